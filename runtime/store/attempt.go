@@ -31,7 +31,12 @@ func (s *Store[D]) launch(key string, d draft[D], began time.Time) *attempt[D] {
 // record is the entry of a changed document.
 func (s *Store[D]) record(key, writeID string, d draft[D]) Entry {
 	e := Entry{Key: key, Value: d.value, Header: s.header(key, writeID, d.base.last, d.group), Follows: d.base.last}
-	if s.codec.TTL != nil {
+	for name, value := range d.group[0].verdict.Header {
+		e.Header[name] = []string{value}
+	}
+	if d.removes() {
+		markDeleted(e.Header)
+	} else if s.codec.TTL != nil {
 		e.TTL = s.codec.TTL(d.doc)
 	}
 	return e

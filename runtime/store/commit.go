@@ -30,7 +30,7 @@ func (s *Store[D]) commit(key string, group []*waiter[D], done func(lost []*wait
 // Otherwise it returns nil and has done nothing.
 func (s *Store[D]) atHand(key string, group []*waiter[D]) *attempt[D] {
 	base := s.guesses.get(key, s.log.Epoch())
-	if base == nil || base.size > quickSize || s.unreadOn(base).full() || s.codec.Alone && len(group) > 1 {
+	if base == nil || group[0].decide != nil || base.size > quickSize || s.unreadOn(base).full() || s.codec.Alone && len(group) > 1 {
 		return nil
 	}
 	d := s.draft(base, group)
@@ -181,10 +181,14 @@ func (s *Store[D]) landed(a *attempt[D], revision uint64, err error) []*waiter[D
 		s.guesses.drop(a.key)
 		return s.refuse(a.group, err)
 	}
-	s.guesses.put(a.key, &guess[D]{
+	next := &guess[D]{
 		last: revision, revision: revision, doc: a.doc, size: len(a.value),
 		time: s.cfg.Now(), writeID: a.writeID, epoch: a.base.epoch, unread: s.ahead(a.base, revision),
-	})
+	}
+	if a.removes() {
+		next.revision = 0
+	}
+	s.guesses.put(a.key, next)
 	s.atOnce(a.group, func(w *waiter[D]) {
 		if w.refusal != nil { // the base it was judged on was the leader's, as the write has shown
 			s.finishRefused(w)

@@ -22,11 +22,16 @@ func (s *Store[D]) draft(base *guess[D], group []*waiter[D]) draft[D] {
 			d.group = append(d.group, w)
 		}
 	}
-	if d.doc, d.changed = s.apply(base, d.group); d.changed {
+	switch d.doc, d.changed = s.apply(base, d.group); {
+	case d.removes():
+		d.doc = s.codec.New()
+	case d.changed:
 		d.value = s.codec.Encode(d.doc)
 	}
 	return d
 }
+
+func (d draft[D]) removes() bool { return d.changed && d.group[0].verdict.Removed }
 
 // apply applies the group's changes in order to a copy of the base.
 func (s *Store[D]) apply(base *guess[D], group []*waiter[D]) (doc D, changed bool) {
@@ -51,7 +56,7 @@ func (s *Store[D]) apply(base *guess[D], group []*waiter[D]) (doc D, changed boo
 			}
 			byMemo[k] = w
 		}
-		w.panicked = Try(func() error { w.changed, w.refusal = w.change(doc, base.revision); return nil })
+		w.panicked = Try(func() error { w.apply(doc, base); return nil })
 		if w.panicked != nil {
 			return s.apply(base, group) // the others alone: it may have left the document half changed
 		}

@@ -83,7 +83,7 @@ func together[D any](waiting []*waiter[D]) (group, rest []*waiter[D]) {
 	group = make([]*waiter[D], 0, min(len(waiting), maxGroup))
 	for i, w := range waiting {
 		switch {
-		case len(group) == maxGroup:
+		case len(group) == maxGroup, len(group) > 0 && (group[0].decide != nil || w.decide != nil):
 			return group, append(rest, waiting[i:]...)
 		case len(group) > 0 && w.from.By != group[0].from.By:
 			rest = append(rest, w)

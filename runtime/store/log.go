@@ -196,3 +196,24 @@ func readAfter(ctx context.Context, log Log, key string, revision uint64) (r Rev
 func First(ctx context.Context, log Log, key string) (Revision, error) {
 	return readAfter(ctx, log, key, 0)
 }
+
+// Between reads the revisions of a key behind one and up to another, in order; [ErrGone] when newer ones have pushed some out.
+func Between(ctx context.Context, log Log, key string, after, last uint64, see func(Revision)) error {
+	for after < last {
+		r, err := readAfter(ctx, log, key, after)
+		if err != nil {
+			return err
+		}
+		if r.Revision == 0 || r.Revision > last {
+			return ErrGone
+		}
+		if r.First(wire.HeaderCEPrevious) != strconv.FormatUint(after, 10) { // the oldest go first: while this one is there, none is missing
+			if _, err := ReadAt(ctx, log, after); err != nil {
+				return err
+			}
+		}
+		see(r)
+		after = r.Revision
+	}
+	return nil
+}

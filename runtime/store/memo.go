@@ -166,11 +166,7 @@ func (s *Store[D]) recallDocument(r *Result[D], record []byte) (*Result[D], erro
 		return r, nil
 	}
 	if record == nil {
-		err := insist(context.Background(), func(ctx context.Context) error {
-			rev, err := s.log.At(ctx, r.Revision)
-			record = rev.Value
-			return err
-		})
+		rev, err := ReadAt(context.Background(), s.log, r.Revision)
 		if errors.Is(err, ErrGone) {
 			r.Partial = true
 			return r, nil
@@ -178,6 +174,10 @@ func (s *Store[D]) recallDocument(r *Result[D], record []byte) (*Result[D], erro
 		if err != nil {
 			return nil, err
 		}
+		if rev.Marker {
+			return r, nil
+		}
+		record = rev.Value
 	}
 	doc, err := s.codec.Decode(record)
 	if err != nil {

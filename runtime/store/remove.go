@@ -13,9 +13,18 @@ import (
 // like others, with an event that has no data.
 func (s *Store[D]) RemoveAt(ctx context.Context, key string, revision uint64, from Origin) (removed bool, err error) {
 	header := s.header(key, s.cfg.NewID(), revision, []*waiter[D]{{from: from, changed: true}})
+	markDeleted(header)
+	return removeAt(ctx, s.log, Entry{Key: key, Header: header, Follows: revision})
+}
+
+func markDeleted(header map[string][]string) {
 	delete(header, wire.HeaderCEDataContentType)
 	header[wire.HeaderKVOperation] = []string{wire.KVDelete}
-	return removeAt(ctx, s.log, Entry{Key: key, Header: header, Follows: revision})
+}
+
+// DeleteAt is RemoveAt for what is not kept in a [Store].
+func DeleteAt(ctx context.Context, log Log, key string, revision uint64) (removed bool, err error) {
+	return removeAt(ctx, log, Entry{Key: key, Header: map[string][]string{wire.HeaderKVOperation: {wire.KVDelete}}, Follows: revision})
 }
 
 // PurgeAt removes a key with all revisions it ever had if it is at that revision; false when it holds another one, which stays.

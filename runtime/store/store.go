@@ -160,13 +160,37 @@ func (s *Store[D]) Update(ctx context.Context, key string, from Origin, change C
 // UpdateThen is Update for those who have many under way: it returns at once and calls then with the outcome, on a
 // goroutine that serves others too.
 func (s *Store[D]) UpdateThen(ctx context.Context, key string, from Origin, change Change[D], then func(Result[D], error)) {
-	w := &waiter[D]{ctx: ctx, from: from, change: change, then: then}
-	if !Awaited(ctx) {
+	s.begin(key, &waiter[D]{ctx: ctx, from: from, change: change, then: then})
+}
+
+// Position is where a key stands.
+type Position struct {
+	Revision uint64 // of its document; 0 for none
+	Last     uint64 // the same, or that of the marker which removed it
+}
+
+// Verdict is what is to become of a document. The zero value leaves it as it was stored.
+type Verdict struct {
+	Changed bool
+	Removed bool              // a marker takes its place: an event without data
+	Header  map[string]string // further attributes of the event
+}
+
+// UpdateAlone is Update for a change that must read before it can decide, or removes the document. It is a revision of its own, and
+// the other writers of the key in this process wait meanwhile. decide gets a copy, and is called again whenever another process came first.
+func (s *Store[D]) UpdateAlone(ctx context.Context, key string, from Origin, decide func(doc D, at Position) (Verdict, error)) (Result[D], error) {
+	return wait(func(then func(Result[D], error)) {
+		s.begin(key, &waiter[D]{ctx: ctx, from: from, decide: decide, then: then})
+	})
+}
+
+func (s *Store[D]) begin(key string, w *waiter[D]) {
+	if !Awaited(w.ctx) {
 		w.stop = func() bool { return true }
 		w.giveUp()
 		return
 	}
-	w.stop = atDeadline(ctx, w.giveUp)
+	w.stop = atDeadline(w.ctx, w.giveUp)
 	s.enqueue(key, w)
 }
 

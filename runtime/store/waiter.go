@@ -21,7 +21,8 @@ type waiter[D any] struct {
 	ctx    context.Context
 	from   Origin
 	change Change[D]
-	then   func(Result[D], error) // called once, with the outcome
+	decide func(D, Position) (Verdict, error) // in place of change, for one that is alone in its group
+	then   func(Result[D], error)             // called once, with the outcome
 	stage  atomic.Int32
 	lost   atomic.Bool // has lost a race before
 	stop   func() bool // stops waiting for the deadline
@@ -31,10 +32,21 @@ type waiter[D any] struct {
 	result  Result[D]
 	err     error
 	changed bool       // by the attempt under way
+	verdict Verdict    // of decide
 	refusal error      // the change's own error in it
 	sameAs  *waiter[D] // an earlier waiter of the group with the same request id
 
 	panicked error // the change did, and is not called again
+}
+
+// apply makes its change of a copy of base.
+func (w *waiter[D]) apply(doc D, base *guess[D]) {
+	if w.decide == nil {
+		w.changed, w.refusal = w.change(doc, base.revision)
+		return
+	}
+	w.verdict, w.refusal = w.decide(doc, Position{Revision: base.revision, Last: base.last})
+	w.changed = w.verdict.Changed || w.verdict.Removed
 }
 
 // take makes the waiter part of a group, unless its caller has given up. Likewise launch, right before the attempt.
