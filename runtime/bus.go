@@ -13,7 +13,6 @@ import (
 	"muster/runtime/link"
 	"muster/runtime/queue"
 	"muster/runtime/store"
-	"muster/runtime/trigger"
 	"muster/runtime/watch"
 )
 
@@ -35,14 +34,14 @@ type Bus struct {
 	late    lateAnswers
 
 	servedMu sync.Mutex
-	served   map[string]*trigger.Triggers // by function
-	durables []func()                     // of workers: have them looked at
-	strays   sync.Once                    // one function of a process looks for them
+	served   map[string]*Service // that take triggers, by function
+	durables []func()            // of workers: have them looked at
+	strays   sync.Once           // one function of a process looks for them
 }
 
 // Connect makes a Bus. It does not wait for the server and fails only on options that can never work.
 func Connect(o Options) (*Bus, error) {
-	b := &Bus{build: o.Build, served: map[string]*trigger.Triggers{}}
+	b := &Bus{build: o.Build, served: map[string]*Service{}}
 	l := link.New(o.Log, b.changed)
 	b.link, b.account = l, kv.NewAccount(l, o.Replicas)
 	if err := l.Dial(o.Name, o.Dial); err != nil {
@@ -102,8 +101,8 @@ func (b *Bus) Put(ctx context.Context, bucket, key string, value []byte, ttl tim
 func (b *Bus) changed(connected bool) {
 	b.account.Look()
 	b.servedMu.Lock()
-	for _, t := range b.served {
-		t.Look()
+	for _, s := range b.served {
+		s.queue.Look()
 	}
 	for _, look := range b.durables {
 		look()
@@ -115,10 +114,17 @@ func (b *Bus) changed(connected bool) {
 }
 
 // takes notes who takes the triggers of a function.
-func (b *Bus) takes(function string, t *trigger.Triggers) {
+func (b *Bus) takes(s *Service) {
 	b.servedMu.Lock()
 	defer b.servedMu.Unlock()
-	b.served[function] = t
+	b.served[s.fn.Name] = s
+}
+
+// service is who does; nil for nobody yet.
+func (b *Bus) service(function string) *Service {
+	b.servedMu.Lock()
+	defer b.servedMu.Unlock()
+	return b.served[function]
 }
 
 // looks notes how a durable is looked at.
@@ -130,13 +136,11 @@ func (b *Bus) looks(look func()) {
 
 // triggersOf checks that the triggers of a function are taken.
 func (b *Bus) triggersOf(function string) Check {
-	b.servedMu.Lock()
-	t := b.served[function]
-	b.servedMu.Unlock()
-	if t == nil {
+	s := b.service(function)
+	if s == nil {
 		return Check{Name: "triggers " + function, Detail: "not served yet"}
 	}
-	return t.Check()
+	return s.queue.Check()
 }
 
 // Work runs a worker until ctx ends, and then gives back what it has in hand. It counts the steps that panic.

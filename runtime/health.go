@@ -37,8 +37,14 @@ func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 		}
 	}
 	for _, fn := range fns {
+		barred := func(use Use) bool { return (fn.Added || use.Added) && b.Bucket(use.Bucket).Barred() }
 		for _, use := range fn.Buckets {
-			add(b.Bucket(use.Bucket).Check())
+			c := b.Bucket(use.Bucket).Check()
+			c.OK = c.OK || barred(use)
+			add(c)
+		}
+		if fn.Added && len(fns) > 1 && slices.ContainsFunc(fn.Buckets, barred) {
+			continue // the others serve without it
 		}
 		for _, spec := range fn.Streams() {
 			add(b.Stream(spec).Check())
@@ -50,6 +56,7 @@ func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 		}
 		if fn.Triggerable() {
 			add(b.triggersOf(fn.Name))
+			checks = append(checks, b.olderOf(fn.Name)...)
 		}
 		if fn.Ready != nil {
 			checks = append(checks, fn.Ready()...)

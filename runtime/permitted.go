@@ -9,6 +9,7 @@ import (
 
 	"muster/runtime/link"
 	"muster/runtime/server"
+	"muster/runtime/spec"
 	"muster/wire"
 )
 
@@ -31,8 +32,12 @@ func (b *Bus) permitted(ctx context.Context, fns []Function) Check {
 		c.Detail = "not known: the server's answer to " + wire.APIUserInfo + " cannot be read"
 		return c
 	}
-	if lacks := lackedBy(&info, PermissionsOf(fns, b.inboxes())); len(lacks) > 0 {
+	if lacks := lackedBy(&info, spec.NeededOf(fns, b.inboxes())); len(lacks) > 0 {
 		c.OK, c.Detail = false, wire.PermissionDenied+": this user may not "+strings.Join(lacks, "; ")
+	} else if lacks := lackedBy(&info, PermissionsOf(fns, b.inboxes())); len(lacks) > 0 {
+		c.Detail = "newer abilities are off; run muster perms again, reload the servers and restart this process. This user may not " + strings.Join(lacks, "; ")
+	} else if deaf := b.link.DeafTo(); deaf != "" {
+		c.Detail = "restart this process: it has its permissions now, but could not subscribe to " + deaf
 	}
 	return c
 }
@@ -52,19 +57,13 @@ func lackedBy(u *server.User, need Permissions) []string {
 		case p.Publish.Covers(s):
 		case strings.HasPrefix(s, wire.APIStreamCreate("")):
 			// Who finds buckets that others made need not make any; one that is absent and cannot be made has a check of its own.
-		case s == wire.APIMessageGet(wire.StreamEvents):
-			// Who may not read events goes by what their stream tells. Users of older releases may not.
-		case strings.HasPrefix(s, wire.APIConsumerCreate(wire.BucketStream(wire.BucketReported), "*", "")):
-			// A hive that may not read its last report goes on without it. Users of older releases may not.
-		case wire.IsSigns(s):
-			// Replicas that do not hear of each other are slower together. Users of older releases may not.
 		case p.Responses != nil && wire.IsInbox(s): // it may answer anywhere
 		default:
 			lacks = append(lacks, "publish to "+s)
 		}
 	}
 	for _, s := range need.Subscribe {
-		if !p.Subscribe.Covers(s) && !wire.IsSigns(s) {
+		if !p.Subscribe.Covers(s) {
 			lacks = append(lacks, "subscribe to "+s)
 		}
 	}

@@ -37,6 +37,7 @@ type Service struct {
 	metrics map[string]*opMetrics
 	queue   *trigger.Triggers // nil when it takes none
 	shares  *shares           // nil for what has no changes to share
+	older   atomic.Int64      // how many of its replicas are of the first release
 
 	handlers  sync.WaitGroup
 	workers   sync.WaitGroup
@@ -77,7 +78,7 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	svc, err := micro.AddService(b.link.NC, micro.Config{
 		Name: wire.Service(fn.Name), Version: version, Description: fn.Description,
 		QueueGroup: wire.QueueGroup(fn.Name),
-		Metadata:   map[string]string{"function": fn.Name},
+		Metadata:   map[string]string{"function": fn.Name, metaRelease: "2"},
 		StatsHandler: func(e *micro.Endpoint) any {
 			if m := s.metrics[e.Name]; m != nil {
 				return m.stats()
@@ -107,7 +108,7 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	}
 	if fn.Triggerable() {
 		s.queue = trigger.New(&s.fn, b.account, s.log, newCounts(reg, fn.Name), s.serveTrigger)
-		b.takes(fn.Name, s.queue)
+		b.takes(s)
 		strays := false // one function of a process looks for them
 		b.strays.Do(func() { strays = true })
 		s.workers.Go(func() { s.queue.Run(b.link.Feeding, strays) })
@@ -115,6 +116,7 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 		b.link.Pulse.Awaits(s.shares.pass)
 		b.link.Work.Go(s.shares.take)
 		s.workers.Go(func() { s.shares.run(b.link.Feeding) })
+		s.workers.Go(func() { s.watchOlder(b.link.Feeding) })
 	}
 	for _, w := range fn.Workers {
 		s.workers.Go(func() { b.Work(b.link.Feeding, w, &s.metrics[w.Durable].panics) })

@@ -19,6 +19,7 @@ import (
 	"muster/functions/declare"
 	"muster/runtime"
 	"muster/runtime/natstest"
+	"muster/runtime/spec"
 	"muster/wire"
 )
 
@@ -47,9 +48,9 @@ func ready(checks []runtime.Check) bool {
 	return !slices.ContainsFunc(checks, func(c runtime.Check) bool { return !c.OK && !strings.HasPrefix(c.Name, "triggers ") })
 }
 
-// TestPerms_OneLess takes each permission of a function away in turn. Readiness names it. Four are not needed to be ready: to
-// ask what is permitted, without which a function says that it cannot tell, to make buckets that are there, to read events, and to hear
-// of other replicas. Users of older releases may not do the last two.
+// TestPerms_OneLess takes each permission of a function away in turn. Readiness names it. Some are not needed to be ready: to
+// ask what is permitted, without which a function says that it cannot tell, to make buckets that are there, and what users of the first
+// release may not do.
 func TestPerms_OneLess(t *testing.T) {
 	t.Parallel()
 	for _, fn := range functions.Values() {
@@ -60,6 +61,8 @@ func TestPerms_OneLess(t *testing.T) {
 			full := &lockedServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
 			full.makeUsers("conf", "function:"+fn.Name)
 			p := full.permits()[user]
+			first := spec.NeededOf([]runtime.Function{fn}, wire.Inbox(user))
+			needed := slices.Concat(first.Publish, first.Subscribe)
 			type missing struct{ user, what string }
 			var all []missing
 			conf := lesser("whole", p, true)
@@ -95,9 +98,10 @@ func TestPerms_OneLess(t *testing.T) {
 						})
 						return
 					}
-					if strings.HasSuffix(m.what, "._signs") {
-						natstest.Eventually(t, startLimit, "ready: replicas that do not hear of each other are slower, and serve", func() bool {
-							return ready(bus.Checks(t.Context(), []runtime.Function{fn}))
+					if _, subject, _ := strings.Cut(m.what, " to "); fn.Added || subject != "" && !slices.Contains(needed, subject) {
+						natstest.Eventually(t, startLimit, "named, and ready for what users of the first release may do", func() bool {
+							said = bus.Checks(t.Context(), []runtime.Function{fn})
+							return (fn.Added || ready(said)) && strings.Contains(fmt.Sprint(said), strings.TrimSuffix(subject, ">"))
 						})
 						return
 					}

@@ -22,6 +22,7 @@ const (
 const (
 	BucketWanted   = "muster_wanted"   // <hive>: what the hive should run, see [Declaration]
 	BucketReported = "muster_reported" // <hive>: what the hive runs, see [Report]
+	BucketLabels   = "muster_labels"   // <hive>: a [LabelRecord]
 	BucketRacks    = "muster_racks"    // <rack>: the rack's record
 	BucketNetworks = "muster_networks" // <rack>.<generation>: a network config, which may hold secrets
 	BucketSleds    = "muster_sleds"    // <part>.<serial>: an [Identity], gone when the sled is silent
@@ -384,6 +385,9 @@ func DiscoverySubjects(function string) []string {
 	}
 	return all
 }
+
+// Ping is the one that all replicas of a function answer with who they are.
+func Ping(function string) string { return discovery + "PING." + Service(function) }
 
 // IsDiscovery tells whether a subject is one of those.
 func IsDiscovery(subject string) bool { return strings.HasPrefix(subject, discovery) }

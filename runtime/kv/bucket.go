@@ -23,6 +23,7 @@ import (
 const (
 	lookEvery   = 500 * time.Millisecond
 	lookTrouble = 250 * time.Millisecond
+	lookBarred  = 2 * time.Second // the server logs each refusal
 )
 
 // Bucket is a JetStream KV bucket as this process sees it, and the [store.Log] of its records.
@@ -44,6 +45,7 @@ type Bucket struct {
 
 type bucketState struct {
 	err        *wire.Error   // why it can not be used; nil: it can
+	barred     bool          // that is since this user may not use it, or not make it
 	differs    []string      // settings that are not ours
 	server.Tip               // of the stream, when a look last found the bucket in order; zero while none was seen
 	past       uint64        // counts how often what it holds was no longer what it held before and more
@@ -80,6 +82,9 @@ func (k *Bucket) follow() {
 		}
 		k.account.report("bucket", k.spec.Name, found{old.err, old.differs}, found{now.err, now.differs})
 		k.compare(old, now)
+		if now.barred && now.Created.IsZero() {
+			return lookBarred
+		}
 		if now.err != nil || now.late {
 			return lookTrouble
 		}
@@ -113,6 +118,7 @@ func (k *Bucket) inspect(ctx context.Context, old *bucketState) *bucketState {
 		}
 		if err != nil && k.account.link.Refused(wire.APIStreamCreate(k.stream), began) {
 			state.err = k.missing("and this process may not make it: no permission to publish to " + wire.APIStreamCreate(k.stream))
+			state.barred = true
 			return state
 		}
 	}
@@ -122,6 +128,7 @@ func (k *Bucket) inspect(ctx context.Context, old *bucketState) *bucketState {
 	}
 	if err != nil {
 		state.err = k.unavailable(err, wire.APIStreamInfo(k.stream), began)
+		state.barred = state.err.Details["reason"] == wire.PermissionDenied
 		return state
 	}
 	info := s.CachedInfo()
@@ -227,6 +234,9 @@ func (k *Bucket) led() error {
 	k.Look()
 	return fmt.Errorf("the leader of bucket %s may be cut off from the others", k.spec.Name)
 }
+
+// Barred tells whether this user may not use it, or not make it.
+func (k *Bucket) Barred() bool { return k.state.Load().barred }
 
 // Check is its line of /readyz.
 func (k *Bucket) Check() spec.Check {

@@ -48,11 +48,12 @@ func (l *Link) asyncError(_ *nats.Conn, sub *nats.Subscription, err error) {
 			if len(l.denied) >= maxDenied {
 				clear(l.denied)
 			}
+			again := time.Since(l.denied[subject]) < refusedAgain
 			l.denied[subject] = time.Now()
 			told := l.mute
 			l.mute = told || wire.IsInbox(subject)
 			l.mu.Unlock()
-			if told && wire.IsInbox(subject) {
+			if again || told && wire.IsInbox(subject) {
 				return
 			}
 		} else if m := refusedSubscribe.FindStringSubmatch(err.Error()); m != nil {
@@ -67,6 +68,9 @@ func (l *Link) asyncError(_ *nats.Conn, sub *nats.Subscription, err error) {
 	}
 	l.Log.Warn("nats error", "subject", subject, "cause", err)
 }
+
+// refusedAgain is within what time another refusal of a subject is no news.
+const refusedAgain = time.Minute
 
 // maxDenied bounds the memory of refused subjects; a process that is refused more of them is misconfigured anyway.
 const maxDenied = 1000

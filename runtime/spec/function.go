@@ -23,6 +23,10 @@ type Function struct {
 	Asks        []Ask                   // requests that it sends itself
 	Tasks       []func(context.Context) // what runs beside requests, from Serve until the service is stopped
 	Ready       func() []Check          // lines of /readyz of its own; may be nil
+
+	// Added says that it came after the first release, whose NATS users may not do what it takes. A process with such a user is
+	// ready without it, and /readyz tells what is missing. Parts of an older function say so for themselves.
+	Added bool
 }
 
 // Key is a single key of a bucket that others make: one that is read, or one that is written.
@@ -30,12 +34,14 @@ type Key struct {
 	Bucket string
 	Key    string
 	Writes bool
+	Added  bool // see [Function.Added]
 }
 
 // Ask is an op of another function that a function asks for.
 type Ask struct {
 	Function string
 	Subject  string // or the pattern of all of them
+	Added    bool   // see [Function.Added]
 }
 
 // ErrSilent says that nobody answered a request in time. Whether it was carried out is not known.
@@ -52,6 +58,7 @@ type Use struct {
 	Log    bool // as a [store.Log] and not through a store, so that nothing is remembered of requests
 	Mirror bool // as a [watch.Mirror]
 	Shown  bool // to callers, who may follow its keys
+	Added  bool // see [Function.Added]
 }
 
 // Eventful tells whether what the function writes there becomes events.

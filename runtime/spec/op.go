@@ -18,6 +18,7 @@ type Op struct {
 	IDs         []string    // what the tokens behind the op in the subject name, e.g. "hive", "agent"
 	Changes     bool        // it changes state, so that a trigger may ask for it
 	Codes       []wire.Code // that it can answer, beside those that every op can
+	Added       bool        // see [Function.Added]
 	request     reflect.Type
 	reply       reflect.Type
 	hot         bool // handle does not wait

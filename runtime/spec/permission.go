@@ -3,6 +3,7 @@ package spec
 import (
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"muster/wire"
@@ -33,6 +34,32 @@ func PermissionsOf(fns []Function, inbox string) Permissions {
 		p.publish(wire.InboxDefault + ".>")
 	}
 	return p.permissions()
+}
+
+// NeededOf are those of them that a process is not ready without: what the first release has let it do.
+func NeededOf(fns []Function, inbox string) Permissions {
+	var first []Function
+	for _, fn := range fns {
+		fn.Ops = slices.DeleteFunc(slices.Clone(fn.Ops), func(o Op) bool { return o.Added })
+		fn.Buckets = slices.DeleteFunc(slices.Clone(fn.Buckets), func(u Use) bool { return u.Added })
+		fn.Keys = slices.DeleteFunc(slices.Clone(fn.Keys), func(k Key) bool { return k.Added })
+		fn.Asks = slices.DeleteFunc(slices.Clone(fn.Asks), func(a Ask) bool { return a.Added })
+		if !fn.Added {
+			first = append(first, fn)
+		}
+	}
+	p := PermissionsOf(first, inbox)
+	p.Publish, p.Subscribe = slices.DeleteFunc(p.Publish, addedForAll), slices.DeleteFunc(p.Subscribe, wire.IsSigns)
+	return p
+}
+
+// addedForAll tells whether publishing to a subject is among what every function has come to do since, and can do without.
+func addedForAll(subject string) bool {
+	function, counted := strings.CutPrefix(subject, wire.APIConsumerInfo(wire.StreamTriggers, wire.DurableTriggers("")))
+	return wire.IsSigns(subject) || // replicas that do not hear of each other are slower together
+		wire.IsDiscovery(subject) || // they do not notice older ones
+		subject == wire.APIMessageGet(wire.StreamEvents) || // they go by what the stream tells
+		counted && !slices.Contains([]string{wire.Declare, wire.Join, wire.Resolve}, function) // they look through its triggers for strays
 }
 
 // CallerPermissions are those of one who has answers sent to inboxes with a prefix. With changes it asks for all ops of
@@ -133,7 +160,7 @@ func (g *grants) function(fn *Function) {
 		g.stream(spec)
 	}
 	if fn.Triggerable() {
-		g.publish(wire.Signs(fn.Path()))
+		g.publish(wire.Signs(fn.Path()), wire.Ping(fn.Name))
 		g.subscribe(wire.Signs(fn.Path()))
 		g.queue(wire.DurableTriggers(fn.Name), wire.TriggersOf(fn.Name))
 		g.strays()

@@ -57,10 +57,14 @@ func (t *Triggers) buryStrays(ctx context.Context) (subjects int, err error) {
 	state := s.CachedInfo().State
 	known := uint64(0)
 	for _, function := range wire.Triggerable() {
-		c, err := t.link.JS.Consumer(ctx, wire.StreamTriggers, wire.DurableTriggers(function))
+		durable, began := wire.DurableTriggers(function), time.Now()
+		ask, cancel := context.WithTimeout(ctx, strayLook)
+		c, err := t.link.JS.Consumer(ask, wire.StreamTriggers, durable)
+		cancel()
 		switch {
 		case err == nil:
 			known += c.CachedInfo().NumPending + uint64(c.CachedInfo().NumAckPending) //nolint:gosec // a count
+		case t.link.Refused(wire.APIConsumerInfo(wire.StreamTriggers, durable), began): // a function that is newer than this user
 		case !errors.Is(err, jetstream.ErrConsumerNotFound): // never served: what waits for it is looked through, too
 			return 0, fmt.Errorf("look at the triggers of %s: %w", function, err)
 		}
