@@ -5,7 +5,7 @@ run:
   timeout: 10m
   modules-download-mode: readonly
   allow-parallel-runners: true
-  build-tags: [releases]
+  build-tags: [releases, long]
 
 issues:
   # Show every finding, not a sample.
@@ -246,6 +246,7 @@ linters:
             - "${config-path}/functions/*/quorum/**"
             - "${config-path}/functions/join/rackconfig/**"
             - "${config-path}/functions/declare/wanted.go"
+            - "${config-path}/functions/declare/reversal.go"
             - "${config-path}/edge/sled/state.go"
             - "${config-path}/edge/sled/request.go"
             - "${config-path}/edge/sled/rules.go"
@@ -481,7 +482,7 @@ linters:
         path: _test\.go$
       - linters: [forbidigo]
         text: '\[pure\]'
-        path-except: ^functions/([^/]+/machine/.+\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/wanted\.go)$|^edge/sled/(state|request|rules|agent|spread)\.go$
+        path-except: ^functions/([^/]+/machine/.+\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(wanted|reversal)\.go)$|^edge/sled/(state|request|rules|agent|spread)\.go$
       # The tables of the machine bring a rack into a state; what matters is the state.
       - linters: [errcheck]
         path: ^functions/join/machine/machine_test\.go$

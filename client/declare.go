@@ -48,3 +48,18 @@ func (c DeclareCalls) List(ctx context.Context, body wire.Page) (*wire.Hives, er
 func (c DeclareCalls) History(ctx context.Context, hive string, body wire.HistoryQuery) (*wire.History, error) {
 	return call[wire.History](ctx, c.f, "history", body, hive)
 }
+
+// Undo takes back what a revision changed, or brings a hive back to a revision.
+func (c DeclareCalls) Undo(ctx context.Context, hive string, body wire.Undo) (*wire.Undone, error) {
+	return call[wire.Undone](ctx, c.f, "undo", body, hive)
+}
+
+// Remove takes out a hive that is gone.
+func (c DeclareCalls) Remove(ctx context.Context, hive string, body wire.RemoveHive) (*wire.HiveRemoved, error) {
+	return call[wire.HiveRemoved](ctx, c.f, "remove", body, hive)
+}
+
+// Label sets and removes labels of a hive, and tells all that it has.
+func (c DeclareCalls) Label(ctx context.Context, hive string, body wire.Label) (*wire.Labelled, error) {
+	return call[wire.Labelled](ctx, c.f, "label", body, hive)
+}

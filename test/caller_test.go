@@ -122,7 +122,7 @@ func read(subject string, reply *nats.Msg) (answer, error) {
 	return a, nil
 }
 
-// contract is the table of error codes of issue 2, as the contract has it.
+// contract is the table of the error codes of all functions and of declare, as the contract has it.
 var contract = map[wire.Code]struct {
 	status    int
 	retryable bool
@@ -131,6 +131,10 @@ var contract = map[wire.Code]struct {
 	"UnsupportedApiVersion": {400, false},
 	"AgentDestroyed":        {400, false},
 	"HiveNotDeclared":       {404, false},
+	"AgentNotDeclared":      {404, false},
+	"RevisionNotFound":      {404, false},
+	"Overtaken":             {409, false},
+	"AgentsNotDestroyed":    {409, false},
 	"RevisionMismatch":      {409, false},
 	"RequestIdReused":       {409, false},
 	"TooLarge":              {413, false},

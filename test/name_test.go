@@ -174,6 +174,7 @@ func (s *spy) sawNothingElse() {
 			requests++
 		case strings.HasPrefix(subject, "_INBOX."), strings.HasPrefix(subject, "$JS.EVENT.ADVISORY.STREAM.CREATED.KV_muster_"), subject == "$JS.EVENT.ADVISORY.API",
 			subject == "$JS.API.STREAM.INFO.KV_muster_wanted", subject == "$JS.API.STREAM.INFO.KV_muster_reported",
+			subject == "$JS.API.STREAM.INFO.KV_muster_labels", strings.HasPrefix(subject, "$SRV.PING."), subject == "muster.declare._signs",
 			strings.HasPrefix(subject, "$JS.API.STREAM.INFO.MUSTER_"), strings.HasPrefix(subject, "$JS.S."), // the latter of the events' sources
 			subject == "$JS.API.CONSUMER.MSG.NEXT.MUSTER_TRIGGERS.muster-declare", subject == "$JS.API.CONSUMER.INFO.MUSTER_TRIGGERS.muster-declare":
 		default:

@@ -181,6 +181,9 @@ func useDeclare(t *testing.T, operator, reader *nats.Conn) {
 	})
 	ask(t, reader, "muster.declare.list", "").into(t, &wire.Hives{})
 	ask(t, reader, "muster.declare.history.h1", "").into(t, &wire.History{})
+	ask(t, operator, "muster.declare.label.h1", `{"labels":{"zone":"b"}}`, "Muster-Request-Id", "once").ok(t)
+	removed := ask(t, operator, "muster.declare.remove.h1", `{"confirm":"h1","force":true}`).ok(t)
+	ask(t, operator, "muster.declare.undo.h1", fmt.Sprintf(`{"revision":%d}`, removed.Revision)).ok(t)
 }
 
 // useJoin does the same with join, and leaves a rack that has joined.

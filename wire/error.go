@@ -17,6 +17,9 @@ const (
 	HiveNotDeclared       Code = "HiveNotDeclared"
 	AgentNotDeclared      Code = "AgentNotDeclared"
 	RevisionMismatch      Code = "RevisionMismatch"
+	RevisionNotFound      Code = "RevisionNotFound"
+	Overtaken             Code = "Overtaken"
+	AgentsNotDestroyed    Code = "AgentsNotDestroyed"
 	RequestIDReused       Code = "RequestIdReused"
 	TooLarge              Code = "TooLarge"
 	CorruptRecord         Code = "CorruptRecord"
@@ -78,6 +81,9 @@ var classes = map[Code]class{
 	HiveNotDeclared:       {404, false},
 	AgentNotDeclared:      {404, false},
 	RevisionMismatch:      {409, false},
+	RevisionNotFound:      {404, false},
+	Overtaken:             {409, false},
+	AgentsNotDestroyed:    {409, false},
 	RequestIDReused:       {409, false},
 	TooLarge:              {413, false},
 	CorruptRecord:         {500, false},

@@ -40,3 +40,38 @@ type AgentChange struct {
 	From *Agent `json:"from"` // nil: it is new
 	To   *Agent `json:"to"`   // nil: it is gone
 }
+
+// Undo is the body of declare.undo. It has either a revision to take back, or one to go back to.
+type Undo struct {
+	Revision   uint64   `json:"revision,omitzero"`     // take back what this revision changed; newer changes stay
+	Agents     []string `json:"agents,omitzero"`       // with revision: of these agents only
+	ToRevision uint64   `json:"to_revision,omitzero"`  // bring the whole hive to what it was then
+	IfRevision *uint64  `json:"if_revision,omitempty"` // only if the hive is at this revision; required with to_revision
+	DryRun     bool     `json:"dry_run,omitzero"`
+	Reply      string   `json:"reply,omitempty" jsonschema:"enum=brief"`
+}
+
+// Undone is the reply of declare.undo.
+type Undone struct {
+	Declaration
+	Left []string `json:"left,omitempty"` // with to_revision: destroyed since, and left as they are
+}
+
+// RemoveHive is the body of declare.remove.
+type RemoveHive struct {
+	Confirm string `json:"confirm"`        // the hive's name once more
+	Force   bool   `json:"force,omitzero"` // also with agents that are not destroyed: they go on running
+}
+
+// HiveRemoved is the reply of declare.remove.
+type HiveRemoved struct {
+	Hive     string `json:"hive"`
+	Revision uint64 `json:"revision"` // of the removal, for declare.undo
+	Changed  bool   `json:"changed"`
+}
+
+// HeaderCELabels is on the removal of a hive: the revision of the labels that it had then.
+const HeaderCELabels = "ce-labels"
+
+// Removal tells whether a function has removed the record: a marker with the headers of an event. One put by hand has none.
+func (r Revision) Removal() bool { return r.Marker && !r.Purge && r.First(HeaderCEType) != "" }

@@ -31,6 +31,33 @@ spec:
 apiVersion: jetstream.nats.io/v1beta2
 kind: Stream
 metadata:
+  name: "kv-muster-labels"
+spec:
+  name: "KV_muster_labels"
+  description: "labels by which hives are selected; key: hive"
+  subjects:
+    - "$KV.muster_labels.>"
+  retention: "limits"
+  storage: "file"
+  discard: "new"
+  replicas: 3
+  maxMsgsPerSubject: 256
+  maxMsgs: -1
+  maxBytes: -1
+  maxMsgSize: -1
+  maxConsumers: -1
+  duplicateWindow: "2m0s"
+  denyDelete: true
+  allowRollup: true
+  allowMsgTtl: true
+  allowDirect: false
+  allowAtomicPublish: true
+  denyPurge: false
+  preventDelete: true
+---
+apiVersion: jetstream.nats.io/v1beta2
+kind: Stream
+metadata:
   name: "kv-muster-networks"
 spec:
   name: "KV_muster_networks"

@@ -1,13 +1,14 @@
 // Package declare keeps what each hive should run. A hive's record is the map of every agent on it, in one key of one
 // bucket, so that a hive reads one consistent document.
 //
-// The rules are pure and stand in wanted.go; the record's form in document.go; what the bus sees in this file. What
-// always holds: the stored map holds every agent that was ever declared there, whoever wrote at the same time; only
+// The rules are pure and stand in wanted.go and reversal.go; the record's form in document.go; what the bus sees in this file. What
+// always holds: the stored map holds every agent that was ever declared there and not removed, whoever wrote at the same time; only
 // create moves an agent off destroyed, and it changes nothing about any other; a record that cannot be read is an error
 // and is never written over.
 package declare
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -29,12 +30,15 @@ type Deps struct {
 	Wanted   store.Log // bucket of record [spec.Wanted]
 	Reported store.Log // bucket [spec.Reported]
 	Now      func() time.Time
+	Labels   store.Log // bucket [spec.Labels]; without it no hive has any
 }
 
 type function struct {
 	wanted   *store.Store[*document]
 	records  store.Log // of wanted
 	reported store.Log
+	labels   *store.Store[*labelRecord] // nil without their bucket
+	labelLog store.Log
 	now      func() time.Time
 }
 
@@ -44,14 +48,23 @@ func New(deps Deps) spec.Function {
 	if deps.Wanted != nil {
 		f.wanted = store.New(deps.Wanted, codec, store.Config{EventType: spec.Wanted.EventType, Now: deps.Now})
 	}
-	hive, agent := []string{"hive"}, []string{"hive", "agent"}
-	writes := []wire.Code{
-		wire.AgentDestroyed, wire.HiveNotDeclared, wire.AgentNotDeclared, wire.RevisionMismatch, wire.RequestIDReused, wire.CorruptRecord, wire.Contended,
+	if deps.Labels != nil {
+		f.labels, f.labelLog = store.New(deps.Labels, labelCodec, store.Config{Now: deps.Now}), deps.Labels
 	}
+	hive, agent := []string{"hive"}, []string{"hive", "agent"}
+	changing := func(own ...wire.Code) []wire.Code {
+		return append(own, wire.RequestIDReused, wire.CorruptRecord, wire.Contended)
+	}
+	writes := changing(wire.AgentDestroyed, wire.HiveNotDeclared, wire.AgentNotDeclared, wire.RevisionMismatch)
 	reads := []wire.Code{wire.HiveNotDeclared, wire.CorruptRecord}
 	return spec.Function{
 		Name: wire.Declare, Version: Version, Description: "what each hive should run",
-		Buckets: []spec.Use{{Bucket: spec.Wanted, Writes: true, Views: true}, {Bucket: spec.Reported}},
+		Buckets: []spec.Use{
+			{Bucket: spec.Wanted, Writes: true, Views: true},
+			{Bucket: spec.Reported},
+			{Bucket: spec.Reported, Writes: true, Added: true}, // a report goes with its hive
+			{Bucket: spec.Labels, Writes: true, Added: true},
+		},
 		Ops: []spec.Op{
 			spec.NewHotOp[wire.Set, wire.Declaration](spec.Op{
 				Name: "set", IDs: agent, Changes: true, Codes: writes,
@@ -78,9 +91,22 @@ func New(deps Deps) spec.Function {
 				Description: "what a hive should run beside what it says it runs",
 			}, f.status),
 			spec.NewOp[wire.HistoryQuery, wire.History](spec.Op{
-				Name: "history", IDs: hive, Codes: []wire.Code{wire.HiveNotDeclared},
+				Name: "history", IDs: hive, Added: true, Codes: []wire.Code{wire.HiveNotDeclared},
 				Description: "who changed what of a hive, newest first",
 			}, f.history),
+			spec.NewOp[wire.Undo, wire.Undone](spec.Op{
+				Name: "undo", IDs: hive, Changes: true, Added: true,
+				Codes:       changing(wire.RevisionNotFound, wire.Overtaken, wire.AgentDestroyed, wire.RevisionMismatch),
+				Description: "takes back what one revision changed and leaves newer changes, or brings the hive back to a revision",
+			}, f.undo),
+			spec.NewOp[wire.RemoveHive, wire.HiveRemoved](spec.Op{
+				Name: "remove", IDs: hive, Changes: true, Added: true, Codes: changing(wire.HiveNotDeclared, wire.AgentsNotDestroyed),
+				Description: "takes out a hive that is gone, with its report and its labels",
+			}, f.remove),
+			spec.NewOp[wire.Label, wire.Labelled](spec.Op{
+				Name: "label", IDs: hive, Changes: true, Added: true, Codes: changing(),
+				Description: "sets and removes labels, by which hives are selected",
+			}, f.label),
 		},
 	}
 }
@@ -204,7 +230,7 @@ func (f *function) changer(wanted wish, hive string, note *[]byte) store.Change[
 	ifRevision := wanted.ifRevision
 	return func(d *document, revision uint64) (bool, error) {
 		if ifRevision != nil && *ifRevision != revision {
-			return false, wire.Errorf(wire.RevisionMismatch, "hive %s is at revision %d", hive, revision).With("revision", revision)
+			return false, mismatch(hive, revision)
 		}
 		if ifRevision != nil && d.json == nil {
 			return false, errOvertaken
@@ -215,11 +241,20 @@ func (f *function) changer(wanted wish, hive string, note *[]byte) store.Change[
 		}
 		changed, err := redeclare(d, revision, wanted.changes, f.wanted.MaxValue())
 		*note = noteAdded(added)
-		if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CorruptRecord {
-			return false, e.With("bucket", wire.BucketWanted).With("key", hive).With("revision", revision)
-		}
-		return changed, err
+		return changed, inRecord(err, hive, revision)
 	}
+}
+
+func mismatch(hive string, revision uint64) error {
+	return wire.Errorf(wire.RevisionMismatch, "hive %s is at revision %d", hive, revision).With("revision", revision)
+}
+
+// inRecord says where it stands, of what cannot be read.
+func inRecord(err error, hive string, revision uint64) error {
+	if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CorruptRecord {
+		return e.With("bucket", wire.BucketWanted).With("key", hive).With("revision", cmp.Or[any](e.Details["revision"], revision))
+	}
+	return err
 }
 
 func (f *function) reply(hive string, r store.Result[*document], form string) declaration {

@@ -79,6 +79,14 @@ func (d *document) find(name string) (int, bool) {
 	return slices.BinarySearchFunc(d.agents, name, byName)
 }
 
+// agent is the one of that name; nil for none.
+func (d *document) agent(name string) *agent {
+	if at, found := d.find(name); found {
+		return &d.agents[at]
+	}
+	return nil
+}
+
 // with is the agent in another state, all else as it was.
 func (a agent) with(s wire.State) agent {
 	if a.to == 0 {

@@ -78,5 +78,9 @@ func only(all []difference, agents ...string) []difference {
 	if len(agents) == 0 {
 		return all
 	}
-	return slices.DeleteFunc(all, func(d difference) bool { return !slices.Contains(agents, d.name) })
+	agents = slices.Sorted(slices.Values(agents))
+	return slices.DeleteFunc(all, func(d difference) bool {
+		_, named := slices.BinarySearch(agents, d.name)
+		return !named
+	})
 }

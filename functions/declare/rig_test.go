@@ -26,6 +26,8 @@ func newRig() *rig {
 		reported: r.reportedLog,
 		now:      time.Now,
 	}
+	r.labelLog = store.NewMemory(wire.BucketLabels)
+	r.labels = store.New(r.labelLog, labelCodec, store.Config{})
 	return r
 }
 

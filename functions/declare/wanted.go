@@ -15,10 +15,14 @@ type change struct {
 	state  wire.State
 	fresh  bool   // create: the agent is newly made, and whatever runs under the name is left alone
 	config []byte // nil: what is stored stays; {} removes it
+	whole  *agent // undo: what it is to be, byte for byte
 }
 
 // made is the agent of a change where none was before.
 func (c change) made() agent {
+	if c.whole != nil {
+		return *c.whole
+	}
 	a := agent{name: c.agent, state: c.state, raw: plain(c.state), shown: plain(c.state)}
 	if c.config != nil {
 		return a.configured(c.config)
@@ -44,6 +48,8 @@ func (c change) next(a agent, revision uint64) (next agent, changed bool, err er
 	case destroyed && c.state != wire.Destroyed:
 		return a, false, wire.Errorf(wire.AgentDestroyed, "agent %s is destroyed; only create brings the name back", c.agent).
 			With("agent", c.agent)
+	case c.whole != nil:
+		return *c.whole, string(c.whole.raw) != string(a.raw), nil
 	}
 	next = a
 	if a.state != c.state {

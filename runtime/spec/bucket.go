@@ -12,13 +12,14 @@ type BucketSpec struct {
 	EventType   string // CloudEvents type of a revision of a bucket of record
 }
 
-// Wanted and Reported are declare's buckets.
+// Wanted, Reported and Labels are declare's buckets.
 var (
 	Wanted = BucketSpec{
 		Name: wire.BucketWanted, Record: true, EventType: wire.EventHiveDeclared,
 		Description: "what each hive should run; key: hive",
 	}
 	Reported = BucketSpec{Name: wire.BucketReported, Description: "what each hive runs; key: hive"}
+	Labels   = BucketSpec{Name: wire.BucketLabels, Record: true, Description: "labels by which hives are selected; key: hive"}
 )
 
 // Racks, Networks and Sleds are join's buckets.

@@ -18,6 +18,7 @@ import (
 	"muster/functions/join"
 	"muster/functions/resolve"
 	"muster/runtime"
+	"muster/runtime/spec"
 	"muster/wire"
 )
 
@@ -32,6 +33,7 @@ var table = []row{
 	function(declare.New, func(p Process) declare.Deps {
 		return declare.Deps{
 			Wanted: p.Bus.Bucket(runtime.Wanted), Reported: p.Bus.Bucket(runtime.Reported), Now: p.Bus.Bucket(runtime.Reported).Now,
+			Labels: p.Bus.Bucket(spec.Labels),
 		}
 	}),
 	function(join.New, func(p Process) join.Deps {

@@ -1,0 +1,112 @@
+package declare
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"muster/runtime"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+// relabel asks for labels of hive h, and tells the outcome in short.
+func (r *rig) relabel(t *testing.T, body string) string {
+	t.Helper()
+	request := &runtime.Request[wire.Label]{IDs: []string{"h"}}
+	if err := json.Unmarshal([]byte(body), &request.Body); err != nil {
+		t.Fatal(err)
+	}
+	done, err := r.label(t.Context(), request)
+	if err != nil {
+		return string(wire.AsError(err).Code)
+	}
+	return fmt.Sprint(done.(wire.Labelled).Changed, done.(wire.Labelled).Labels)
+}
+
+func TestLabel(t *testing.T) {
+	r := newRig()
+	log := r.labelLog.(*store.Memory)
+	log.Put("h", []byte(`{"labels":{"old":"x"},"note":1.50}`))
+	var many []string
+	for i := range wire.LabelsMax {
+		many = append(many, fmt.Sprintf(`"k%d":"v"`, i))
+	}
+	for _, c := range [][2]string{
+		{`{"labels":{"zone":"b"}}`, "true map[old:x zone:b]"},
+		{`{"labels":{"zone":"b"},"remove":["none"]}`, "false map[old:x zone:b]"},
+		{`{"labels":{"zone":"c"},"remove":["old"]}`, "true map[zone:c]"},
+		{`{"labels":{"zone":""}}`, "InvalidRequest"},
+		{`{"labels":{"a.b":"c"}}`, "InvalidRequest"},
+		{`{"labels":{"a":"b"},"remove":["a"]}`, "InvalidRequest"},
+		{`{"labels":{` + strings.Join(many, ",") + `}}`, "InvalidRequest"},
+		{`{}`, "false map[zone:c]"},
+	} {
+		expectLines(t, []string{r.relabel(t, c[0])}, c[1])
+	}
+	if got, _ := log.Last(t.Context(), "h"); string(got.Value) != `{"labels":{"zone":"c"},"note":1.50}` {
+		t.Errorf("stored: %s", got.Value)
+	}
+	for _, garbage := range []string{"null", "", `{"labels":[]}`} {
+		log.Put("h", []byte(garbage))
+		expectLines(t, []string{r.relabel(t, `{"labels":{"a":"b"}}`)}, "CorruptRecord")
+	}
+}
+
+func TestRemove_OnlyWhatIsDeclaredAndDestroyed(t *testing.T) {
+	r := newRig()
+	for _, c := range [][2]string{
+		{"elsewhere", "HiveNotDeclared"}, {"set a offline", "AgentsNotDestroyed"}, {"put [", "CorruptRecord"}, {`put {"a":{"state":"destroyed"}}`, ""},
+	} {
+		r.do(t, c[0])
+		if done, err := r.removeAs("", false); done.Changed != (c[1] == "") || err != nil && string(err.Code) != c[1] {
+			t.Errorf("after %s: %+v, %v", c[0], done, err)
+		}
+	}
+	if _, err := ask(t, r.view, struct{}{}, "h"); err == nil || err.Code != wire.HiveNotDeclared {
+		t.Errorf("a view of it: %v", err)
+	}
+}
+
+// A removal that was cut short behind its write is finished by its repetition, and no repetition takes what came later.
+func TestRemove_ReportAndLabelsFollow(t *testing.T) {
+	for _, id := range []string{"", "once"} {
+		r := newRig()
+		r.do(t, "set a up")
+		r.relabel(t, `{"labels":{"zone":"b","rack":"r1"}}`)
+		r.reportedLog.Put("h", []byte(`{}`))
+		fault := func(f func(op, key string) error) { r.reportedLog.Fault(f); r.labelLog.(*store.Memory).Fault(f) }
+		fault(func(op, _ string) error {
+			if op == "write" {
+				return wire.Errorf(wire.Unavailable, "no room")
+			}
+			return nil
+		})
+		if _, err := r.removeAs(id, true); err == nil || err.Details["outcome"] != wire.Recorded {
+			t.Fatalf("cut short: %v", err)
+		}
+		fault(nil)
+		_, marker := r.stored(t, "h")
+		again := func(labels string, reported bool) {
+			t.Helper()
+			if done, err := r.removeAs(id, true); err != nil || done.Revision != marker || done.Changed != (id != "") {
+				t.Errorf("repeated: %+v, %v", done, err)
+			}
+			expectLines(t, []string{r.relabel(t, `{}`)}, "false "+labels)
+			if report, _ := r.reportedLog.Last(t.Context(), "h"); report.Absent() == reported {
+				t.Errorf("the report is %+v", report)
+			}
+		}
+		r.relabel(t, `{"labels":{"rack":"r2"}}`)
+		again("map[rack:r2]", false)
+		r.relabel(t, `{"labels":{"zone":"b"}}`)
+		again("map[rack:r2 zone:b]", false)
+		if id != "" {
+			r.do(t, "set b up")
+			r.reportedLog.Put("h", []byte(`{}`))
+			again("map[rack:r2 zone:b]", true)
+			expectLines(t, []string{r.do(t, "set b up")}, "false {b:{up}}")
+		}
+	}
+}
