@@ -97,6 +97,11 @@ func (b *Bus) Put(ctx context.Context, bucket, key string, value []byte, ttl tim
 	return b.link.Put(ctx, bucket, key, value, ttl)
 }
 
+// PutAfter is [link.Link.PutAfter].
+func (b *Bus) PutAfter(ctx context.Context, bucket, key string, value []byte, ttl time.Duration, last *uint64) (overwritten bool, err error) {
+	return b.link.PutAfter(ctx, bucket, key, value, ttl, last)
+}
+
 // changed has everything looked at once the link has come or gone.
 func (b *Bus) changed(connected bool) {
 	b.account.Look()

@@ -43,6 +43,9 @@ const (
 	StillInitializing                  Code = "StillInitializing"
 	AlreadyInitialized                 Code = "AlreadyInitialized"
 	InitializationFailed               Code = "InitializationFailed"
+	ChangeInProgress                   Code = "ChangeInProgress"
+	NoSubnetLeft                       Code = "NoSubnetLeft"
+	TooFewMembers                      Code = "TooFewMembers"
 )
 
 // Codes of resolve.
@@ -103,6 +106,9 @@ var classes = map[Code]class{
 	MembershipChangeNoLongerAllowed:    {409, false},
 	StillInitializing:                  {409, false},
 	AlreadyInitialized:                 {409, false},
+	ChangeInProgress:                   {409, false},
+	NoSubnetLeft:                       {409, false},
+	TooFewMembers:                      {503, true},
 	InitializationFailed:               {409, false},
 
 	ServiceNotFound: {404, false},

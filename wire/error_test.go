@@ -31,6 +31,7 @@ var contract = map[string]row{
 	"LeaseExpired": {410, false}, "TooLarge": {413, false}, "CorruptRecord": {500, false}, "Internal": {500, false},
 	"Busy": {503, true}, "Contended": {503, true}, "Unavailable": {503, true},
 	"NotResolvedYet": {503, true}, "TooStale": {503, true}, "DeadlineExceeded": {504, true},
+	"ChangeInProgress": {409, false}, "NoSubnetLeft": {409, false}, "TooFewMembers": {503, true},
 	// of sleds
 	"NotCoordinator": {409, false}, "AlreadyStarted": {409, false}, "LastCommittedEpochMismatch": {409, false},
 	"WrongRack": {409, false}, "StaleEpoch": {409, false}, "EpochConflict": {409, false}, "NotPrepared": {409, false},

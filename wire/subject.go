@@ -48,6 +48,7 @@ const (
 	HeaderEpoch       = "Muster-Epoch"       // of a sled's start and network: the epoch that it must have committed; of coordinator-status: that it coordinates
 	HeaderRackID      = "Muster-Rack-Id"     // of a sled's network: the rack that it must belong to; of coordinator-status: the one that is meant
 	HeaderAnswered    = "Muster-Answered"    // of coordinator-status: the time in the answer that was heard right before
+	HeaderAsker       = "Muster-Asker"       // of a sled's identity: see [SledAsker]
 )
 
 // HeaderRequestInfo is where a server says who sent a request, to functions that have an account of their own. NATS knows it in this
@@ -324,6 +325,11 @@ func StreamDeleted(stream string) string { return "$JS.EVENT.ADVISORY.STREAM.DEL
 // _req.<op>[.<id>…].<request id>. No record's key begins with an underscore.
 func MemoKey(op string, ids []string, requestID string) string {
 	return memoKeys + strings.Join(append(append([]string{op}, ids...), requestID), ".")
+}
+
+// SubnetKey is the key beside the racks under which a subnet is claimed. Who may write memos may write it, and it makes no event.
+func SubnetKey(subnet string) string {
+	return memoKeys + "subnet." + strings.NewReplacer(":", "-", "/", "_").Replace(subnet)
 }
 
 // KeyGap is the key of revisions that are there for their numbers alone. They are no events, as memos are none.

@@ -230,6 +230,9 @@ func (w *Worker) watchWake(ctx context.Context) {
 	}
 	last := map[string]said{}
 	watch.All(ctx, w.link, w.work.Wake.Name, func(r store.Revision) {
+		if w.work.Heard != nil {
+			w.work.Heard(r)
+		}
 		before := last[r.Key]
 		if r.Absent() {
 			delete(last, r.Key)

@@ -3,6 +3,8 @@ package spec
 import (
 	"context"
 	"time"
+
+	"muster/wire"
 )
 
 // Worker is work that a function does on the records of a bucket: each revision is a work item, and the last one of a key
@@ -13,8 +15,9 @@ import (
 // step, a store writes nothing then and nobody is asked anything.
 type Worker struct {
 	Bucket  BucketSpec
-	Durable string     // name of the consumer that hands out the items
-	Wake    BucketSpec // a change in this bucket makes waiting items be looked at at once
+	Durable string              // name of the consumer that hands out the items
+	Wake    BucketSpec          // a change in this bucket makes waiting items be looked at at once
+	Heard   func(wire.Revision) // is told of each revision there, in every replica, and must not wait; may be nil
 	Step    func(ctx context.Context, key string, a Attempt) Progress
 }
 
