@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -15,7 +16,7 @@ type attempt[D any] struct {
 	draft[D]
 	key     string
 	writeID string
-	entries []Entry   // what is remembered of requests with an id, then the record
+	entries []Entry   // other keys, what is remembered of requests with an id, then the record
 	began   time.Time // patience counts from here
 }
 
@@ -25,7 +26,8 @@ func (s *Store[D]) launch(key string, d draft[D], began time.Time) *attempt[D] {
 		return nil
 	}
 	id := s.cfg.NewID()
-	return &attempt[D]{draft: d, key: key, writeID: id, entries: append(s.memos(d.group, d.value), s.record(key, id, d)), began: began}
+	entries := slices.Insert(append(s.memos(d.group, d.value), s.record(key, id, d)), 0, d.group[0].verdict.With...)
+	return &attempt[D]{draft: d, key: key, writeID: id, entries: entries, began: began}
 }
 
 // record is the entry of a changed document.
@@ -127,7 +129,7 @@ func (s *Store[D]) findAgain(a *attempt[D], end time.Time) (uint64, trace, error
 		if err != nil {
 			return 0, unclear, err
 		}
-		if rev.Absent() {
+		if rev.Revision == m.Follows || m.Follows == 0 && rev.Absent() {
 			continue
 		}
 		revision, landed, err := s.find(a, end) // it is ours if the record came with it
