@@ -35,7 +35,7 @@ const (
 func newShares(s *Service) *shares {
 	h := &shares{s: s, ops: map[string]*Op{}, queue: make(chan *nats.Msg, sharesQueue), refused: make(chan struct{}, 1)}
 	for i := range s.fn.Ops {
-		if op := &s.fn.Ops[i]; op.Changes {
+		if op := &s.fn.Ops[i]; op.Changes && len(s.fn.Workers) == 0 { // where workers write the records, requests are few
 			h.ops[wire.RequestSubjects(s.path, op.Name, len(op.IDs))] = op
 		}
 	}
@@ -135,6 +135,9 @@ func (h *shares) share(ctx context.Context, subject string, signs <-chan *nats.M
 
 // adjust subscribes to each op so many times more than once.
 func (h *shares) adjust(n int) {
+	if len(h.ops) == 0 {
+		return
+	}
 	have := len(h.subs) / len(h.ops)
 	for range n - have {
 		for subject := range h.ops {

@@ -2,6 +2,7 @@
 package ask
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -47,7 +48,10 @@ func read(msg *nats.Msg, reply any) error {
 	var form struct {
 		Code wire.Code `json:"error_code"`
 	}
-	err := json.Unmarshal(msg.Data, &form)
+	var err error
+	if reply == nil || bytes.Contains(msg.Data, []byte("error_code")) || bytes.Contains(msg.Data, []byte(`\u`)) { // else once through is enough
+		err = json.Unmarshal(msg.Data, &form)
+	}
 	switch {
 	case form.Code != "" || msg.Header.Get(wire.HeaderErrorCode) != "":
 		var e wire.ErrorBody

@@ -23,6 +23,7 @@ const (
 const (
 	shares      = 300
 	ghostShares = 3 * shares
+	mostShares  = 3 * ghostShares // beside one that fell silent with as many as that
 )
 
 // Sign is a sign of life.
@@ -48,6 +49,7 @@ type Replica struct {
 	holds  bool
 	alone  time.Duration // since when no holder was heard
 	ghost  time.Duration // until then one that fell silent may have its subscriptions
+	beside int           // and this one takes so many
 	busy   time.Duration // until then it shares as others do
 	next   time.Duration // to say something
 }
@@ -111,7 +113,10 @@ func (r Replica) Look(now time.Duration) (Replica, Do) {
 				holder = o.Sign
 			}
 		case o.Holds:
-			r.ghost = max(r.ghost, o.at+ghostFor)
+			r.ghost, r.beside = max(r.ghost, o.at+ghostFor), ghostShares
+			if o.Shares >= ghostShares {
+				r.beside = mostShares
+			}
 			r = r.forget(id)
 			continue
 		case silent > thereFor:
@@ -149,7 +154,7 @@ func (r Replica) sign(now time.Duration) Sign {
 	switch {
 	case !r.holds, now < r.busy:
 	case now < r.ghost:
-		s.Shares = ghostShares
+		s.Shares = r.beside
 	default:
 		s.Shares = shares
 	}

@@ -35,6 +35,7 @@ type Bucket struct {
 	epochs   atomic.Uint64        // counts how often what was read before counts no more
 	feed     atomic.Pointer[feed] // nil while there is none
 	feeding  atomic.Bool          // one is there, or being started
+	feedOwed atomic.Int64         // how often one must be wanted before it is started
 	used     atomic.Bool          // by a function
 	viewed   atomic.Bool          // by one that declares that it does
 	taken    taken                // by the events stream

@@ -26,6 +26,15 @@ const (
 	feedKeys      = 100_000               // changed keys a feed remembers before it begins anew
 )
 
+// A feed costs the server a delivery for each write and each replica, and saves it a read for each view. Where views are few beside writes it
+// ends, until so many have asked again.
+const (
+	feedCredit  = 256 // revisions that it hears for nobody
+	feedPerView = 4   // and so many more for each view, which is what a read costs
+)
+
+var errFeedUnearned = errors.New("it hears much, and few ask")
+
 // feed hears which keys of a bucket change: a consumer delivers the headers of every revision behind where it began.
 // With it a document that was read once is confirmed for all readers at once: the leader tells its last sequence, and
 // when the feed has heard everything up to there, what it has not heard of has not changed. It keeps no values.
@@ -45,6 +54,7 @@ type feed struct {
 	waiting []feedWaiter
 	asked   time.Time
 	dead    bool
+	spent   int // of its credit
 }
 
 type feedWaiter struct {
@@ -129,6 +139,7 @@ func (f *feed) askFull(key string) {
 func (f *feed) unchanged(key string, rev uint64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.spent = max(f.spent-feedPerView, 0)
 	return !f.dead && f.changed[key] <= rev
 }
 
@@ -150,12 +161,14 @@ func (f *feed) wait(until uint64, then func(bool)) {
 // wantFeed starts a feed unless one is there or being started, or the functions that use the bucket declare no views of it: they
 // may not make one. Then every reader asks the leader for himself.
 func (k *Bucket) wantFeed() {
-	if !k.spec.Record || k.used.Load() && !k.viewed.Load() || !k.feeding.CompareAndSwap(false, true) {
+	if !k.spec.Record || k.used.Load() && !k.viewed.Load() || k.feedOwed.Add(-1) > 0 || !k.feeding.CompareAndSwap(false, true) {
 		return
 	}
 	begun := k.account.link.Hear(func(ctx context.Context) {
 		defer k.feeding.Store(false)
-		if err := k.runFeed(ctx); err != nil && ctx.Err() == nil {
+		if err := k.runFeed(ctx); errors.Is(err, errFeedUnearned) {
+			k.feedOwed.Store(feedCredit)
+		} else if err != nil && ctx.Err() == nil {
 			k.account.link.Log.Debug("feed ended", "bucket", k.spec.Name, "cause", err)
 			select { // not at once again: until then every reader asks the leader for itself
 			case <-time.After(time.Second):
@@ -218,10 +231,13 @@ func (f *feed) look(now time.Time) error {
 		}
 	}
 	f.waiting = keep
-	idle, full := now.Sub(f.asked) > feedIdle, len(f.changed) > feedKeys
+	idle, full, unearned := now.Sub(f.asked) > feedIdle, len(f.changed) > feedKeys, f.spent > feedCredit
 	f.mu.Unlock()
 	for _, w := range late {
 		w.then(false)
+	}
+	if unearned {
+		return errFeedUnearned
 	}
 	if idle || full {
 		return fmt.Errorf("no longer needed (idle %t, full %t)", idle, full)
@@ -235,6 +251,7 @@ func (f *feed) take(m *nats.Msg, d *nats.MsgMetadata) error {
 	f.heard.Last, f.heard.Stored = d.Sequence.Stream, d.Timestamp
 	key := wire.SubjectKey(f.bucket.spec.Name, m.Subject)
 	f.changed[key] = d.Sequence.Stream
+	f.spent++
 	f.removed.hear(key, d.Sequence.Stream, m.Header.Get(jetstream.MsgRollup) != "")
 	var ready []feedWaiter
 	keep := f.waiting[:0]
