@@ -28,7 +28,7 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	b := bench{kinds: []kind{kindMuster, kindEtcd, kindLoop}, settle: 2 * time.Second, err: os.Stderr}
+	b := bench{kinds: []kind{kindMuster, kindEtcd, kindTuned, kindLoop}, settle: 2 * time.Second, err: os.Stderr}
 	flag.IntVar(&b.rounds, "rounds", 3, "how often each system has its turn; the table shows medians")
 	flag.DurationVar(&b.time, "time", 500*time.Millisecond, "how long each figure is measured in a round")
 	flag.Func("muster", "the `path` of a muster program to measure instead of this checkout's; several are compared when it is given several times", func(path string) error {

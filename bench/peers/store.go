@@ -27,9 +27,9 @@ type store interface {
 
 // dial opens a connection to a system.
 func dial(ctx context.Context, k kind, url string, seen *sync.Map) (store, error) {
-	if k == kindEtcd {
+	if k == kindEtcd || k == kindTuned {
 		c, err := clientv3.New(clientv3.Config{Endpoints: []string{url}})
-		return etcdStore{c, seen}, err
+		return etcdStore{c, k == kindTuned, seen}, err
 	}
 	nc, err := nats.Connect(url)
 	if err != nil || k == kindMuster {
@@ -90,11 +90,13 @@ func (s loopStore) read(ctx context.Context, record string) (map[string]wire.Age
 	return agents(e.Value())
 }
 
-// etcdStore begins with what its process saw last of a record, so a change that nobody races for takes one transaction. After one that was
-// refused it waits for a random time, which on a record that all change brings several times as many through.
+// etcdStore reads a record and writes it in a transaction that compares its revision. Tuned, it begins with what its process saw last of the
+// record, so a change that nobody races for takes the transaction alone. And after one that was refused it waits for a random time, which on a
+// record that all change brings several times as many through.
 type etcdStore struct {
-	c    *clientv3.Client
-	seen *sync.Map // the last known seenValue of a record
+	c     *clientv3.Client
+	tuned bool
+	seen  *sync.Map // the last known seenValue of a record
 }
 
 type seenValue struct {
@@ -112,6 +114,13 @@ func (s etcdStore) change(ctx context.Context, record, agent string, state wire.
 	last, _ := s.seen.Load(record)
 	seen, _ := last.(seenValue)
 	current := false // seen was read for this change
+	if !s.tuned {
+		var err error
+		if seen, err = s.get(ctx, record); err != nil {
+			return false, err
+		}
+		current = true
+	}
 	for wait := firstWait; ; wait = min(2*wait, lastWait) {
 		next, changed, err := set(seen.value, agent, state)
 		if err != nil || !changed && current {
@@ -128,7 +137,9 @@ func (s etcdStore) change(ctx context.Context, record, agent string, state wire.
 				s.seen.Store(record, seenValue{next, reply.Header.Revision})
 				return true, nil
 			}
-			time.Sleep(rand.N(wait))
+			if s.tuned {
+				time.Sleep(rand.N(wait))
+			}
 		}
 		if seen, err = s.get(ctx, record); err != nil {
 			return false, err

@@ -21,6 +21,7 @@ type kind string
 const (
 	kindMuster kind = "muster"
 	kindEtcd   kind = "etcd"
+	kindTuned  kind = "etcd, tuned"
 	kindLoop   kind = "loop"
 )
 
@@ -48,18 +49,19 @@ func systems(programs string, musters []string) (all []system) {
 	for _, program := range musters {
 		name := "Muster"
 		if len(musters) > 1 {
-			name = program
+			name = filepath.Base(program)
 		}
 		add(system{name: name, kind: kindMuster, server: nats, muster: program}, "replica", "s")
 	}
 	add(system{name: "etcd", kind: kindEtcd, server: etcd}, "client process", "es")
+	all = append(all, system{name: "etcd, cached revisions and backoff", kind: kindTuned, server: etcd, processes: 1})
 	add(system{name: "plain loop", kind: kindLoop, server: nats}, "client process", "es")
 	return all
 }
 
 // start starts the servers of a system and returns the address that callers use.
 func (s system) start(ctx context.Context, on *servers) (url string, err error) {
-	if s.kind == kindEtcd {
+	if s.kind == kindEtcd || s.kind == kindTuned {
 		return on.etcd(ctx, s.server)
 	}
 	url, err = on.nats(ctx, s.server)
