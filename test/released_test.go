@@ -5,6 +5,7 @@ package test
 import (
 	"encoding/json"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -38,6 +39,9 @@ func buildReleased(t *testing.T) string {
 	}
 	return file
 }
+
+// addedSince takes out the members that replies have got since.
+var addedSince = strings.NewReplacer(`,"observed_at":null,"restarts":0,"since":null`, "")
 
 // launchReleased starts the program of the first release.
 func launchReleased(t *testing.T, file string, args ...string) *program {
@@ -88,7 +92,7 @@ func TestReleased_Stored(t *testing.T) {
 		} {
 			a := ask(t, nc, "muster."+subject, "")
 			a.ok(t)
-			said := moving.ReplaceAllString(string(a.raw), `"$1":0`)
+			said := moving.ReplaceAllString(addedSince.Replace(string(a.raw)), `"$1":0`)
 			if strings.HasPrefix(subject, "resolve.") {
 				said = revisions.ReplaceAllString(said, `"revision":0`)
 			}
@@ -134,6 +138,13 @@ func TestReleased_Stored(t *testing.T) {
 	if first := ask(t, nc, "muster.declare.view.h1", "").ok(t); !again.Changed || again.Revision != first.Revision {
 		t.Errorf("a request that the release answered with %d is answered %+v", first.Revision, again)
 	}
+	var past wire.History
+	if ask(t, nc, "muster.declare.history.h2", "").into(t, &past); len(past.Changes) != 1 || !past.Complete {
+		t.Fatalf("the history of what the release stored: %+v", past)
+	}
+	if undone := ask(t, nc, "muster.declare.undo.h2", fmt.Sprintf(`{"revision":%d}`, past.Changes[0].Revision)).ok(t); undone.Agents["a"].State != wire.Offline {
+		t.Errorf("its change undone: %+v", undone)
+	}
 	natstest.Eventually(t, startLimit, "the trigger is applied", func() bool {
 		a, err := try(nc, time.Second, "muster.declare.view.h4", "")
 		return err == nil && a.failure == nil
@@ -159,7 +170,11 @@ func TestReleased_Beside(t *testing.T) {
 	nc := natstest.Connect(t, s.url)
 	old := launchReleased(t, file, "serve", "--nats", s.url, "--http", "127.0.0.1:0")
 	old.waitReady()
-	serveProcess(t, s.url)
+	today := serveProcess(t, s.url)
+	natstest.Eventually(t, startLimit, "the older replica is named", func() bool {
+		status, body := today.get("/readyz")
+		return status == 200 && strings.Contains(body, "1 of the first release") && strings.Contains(today.err.String(), "a replica of the first release")
+	})
 
 	did := t.TempDir()
 	carry := "echo $MUSTER_AGENT $MUSTER_STATE >> " + did + "/"
@@ -220,6 +235,71 @@ func TestReleased_Beside(t *testing.T) {
 			if code := p.waitExit(startLimit); code != c.code || !strings.Contains(p.out.String()+p.err.String(), c.says) {
 				t.Errorf("call %q: exit %d, want %d: %s%s", c.args, code, c.code, p.out, p.err)
 			}
+		}
+	}
+
+	// With two of today's, one of them gets the changes, and nothing is lost when the older one stops.
+	changes := keepChanging(t, s.url)
+	busiest(t, []*program{old, today, serveProcess(t, s.url)})
+	old.signal(syscall.SIGTERM)
+	natstest.Eventually(t, startLimit, "no older replica is named", func() bool {
+		_, body := today.get("/readyz")
+		return !strings.Contains(body, "first release")
+	})
+	changes.check()
+}
+
+// TestReleased_Users has today's processes work as users that the first release has made.
+func TestReleased_Users(t *testing.T) {
+	file := buildReleased(t)
+	s := &lockedServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
+	args := []string{"perms", "--out", s.dir, "--role", "function:all", "--role", "operator", "--role", "reader", "--role", "hive:h1"}
+	for _, serial := range serials(3) {
+		args = append(args, "--role", "sled:913-0000019:"+serial)
+	}
+	if code := launchReleased(t, file, args...).waitExit(startLimit); code != 0 {
+		t.Fatalf("muster perms: exit %d", code)
+	}
+	conf := filepath.Join(s.dir, "server.conf")
+	if err := os.WriteFile(conf, []byte("jetstream: {}\ninclude accounts.conf\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s.Node = natstest.StartConfig(t, conf)
+	start := func(user string, args ...string) *program {
+		return launchReleased(t, binary, s.as(user, append(args, "--http", "127.0.0.1:0")...)...) // it may be refused something
+	}
+	replicas, edges := []*program{start("function.all", "serve"), start("function.all", "serve")}, []*program{start("hive.h1", "hive", "--name", "h1")}
+	for _, serial := range serials(3) {
+		edges = append(edges, start("sled.913-0000019."+serial, "sled", "--part", "913-0000019", "--serial", serial, "--store", t.TempDir()))
+	}
+	for _, p := range replicas {
+		p.waitReady()
+	}
+	operator, reader := s.connect("operator.operator"), s.connect("reader.reader")
+	ask(t, operator, "muster.declare.set.h1.a", state("up"), wire.HeaderRequestID, "once").ok(t)
+	var hives wire.Hives
+	if ask(t, reader, "muster.declare.list", "").into(t, &hives); len(hives.Hives) != 1 {
+		t.Errorf("listed: %+v", hives)
+	}
+	ask(t, operator, "muster.resolve.register.web.w1", `{"address":"[fd00::1]:80"}`).ok(t)
+	ask(t, operator, "muster.join.start.r1", joinBody("172.20.15.22", serials(3)...)).ok(t)
+	waitState(t, reader, "r1", join.AwaitingCompletion)
+	ask(t, operator, "muster.join.complete.r1", "").ok(t)
+	natstest.Eventually(t, startLimit, "the hive is in sync and the backend found", func() bool {
+		var status hiveSynced
+		ask(t, reader, "muster.declare.status.h1", "").into(t, &status)
+		return status.InSync && strings.Contains(string(ask(t, reader, "muster.resolve.lookup.web", "").raw), `"w1"`)
+	})
+	for _, p := range edges {
+		natstest.Eventually(t, startLimit, p.cmd.Args[1]+" is ready", func() bool { status, _ := fetch(t, p.httpAddress()+"/readyz"); return status == 200 })
+	}
+	for _, p := range replicas {
+		natstest.Eventually(t, startLimit, "ready, and the way to the rest is told", func() bool {
+			status, body := p.get("/readyz")
+			return status == 200 && strings.Contains(body, "run muster perms again")
+		})
+		if p.signal(syscall.SIGTERM); p.waitExit(startLimit) != 0 {
+			t.Error("a replica does not stop in order")
 		}
 	}
 }

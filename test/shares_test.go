@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -20,24 +21,40 @@ import (
 
 // changing keeps asking for changes and holds that each one that was acknowledged is stored.
 type changing struct {
-	t    *testing.T
-	nc   *nats.Conn
-	stop atomic.Bool
-	done sync.WaitGroup
-	lost atomic.Int64         // answers
-	last [8]map[string]string // what was acknowledged last, by hive and agent
+	t       *testing.T
+	nc      *nats.Conn
+	stop    atomic.Bool
+	patient atomic.Bool // an answer that is slow does not count as lost
+	done    sync.WaitGroup
+	lost    atomic.Int64         // answers
+	twice   atomic.Int64         // requests that had two
+	last    [8]map[string]string // what was acknowledged last, by hive and agent
 }
 
 func keepChanging(t *testing.T, url string) *changing {
-	c := &changing{t: t, nc: natstest.Connect(t, url)}
+	c := &changing{t: t, nc: natstest.Connect(t, url, nats.CustomInboxPrefix("_INBOX.changing"))}
+	t.Cleanup(c.end)
+	answered := map[string]bool{}
+	if _, err := natstest.Connect(t, url).Subscribe("_INBOX.changing.>", func(m *nats.Msg) {
+		if answered[m.Subject] {
+			c.twice.Add(1)
+		}
+		answered[m.Subject] = true
+	}); err != nil {
+		t.Fatal(err)
+	}
 	for i := range c.last {
 		hive := fmt.Sprintf("own%d", i)
 		c.last[i] = map[string]string{}
 		c.done.Go(func() {
 			for n := 0; !c.stop.Load(); n, _ = n+1, <-time.After(betweenRequests) {
 				id, agent, to := fmt.Sprintf("%s-%d", hive, n), fmt.Sprintf("agent%d", n%20), []string{"up", "paused"}[n/20%2]
-				for {
-					a, err := try(c.nc, 300*time.Millisecond, "muster.declare.set."+hive+"."+agent, state(to), "Muster-Request-Id", id)
+				for !t.Failed() {
+					limit := 300 * time.Millisecond
+					if c.patient.Load() {
+						limit = 5 * time.Second
+					}
+					a, err := try(c.nc, limit, "muster.declare.set."+hive+"."+agent, state(to), "Muster-Request-Id", id)
 					if err == nil && a.failure == nil {
 						c.last[i][agent] = to
 						break
@@ -57,6 +74,23 @@ func keepChanging(t *testing.T, url string) *changing {
 func (c *changing) end() {
 	c.stop.Store(true)
 	c.done.Wait()
+}
+
+// check ends it, and looks at what is stored.
+func (c *changing) check() {
+	c.t.Helper()
+	c.end()
+	for i, last := range c.last {
+		hive := ask(c.t, c.nc, fmt.Sprintf("muster.declare.view.own%d", i), "").ok(c.t)
+		for agent, to := range last {
+			if got := string(hive.Agents[agent].State); got != to {
+				c.t.Errorf("own%d: %s is %s, and %s was acknowledged last", i, agent, got, to)
+			}
+		}
+	}
+	if n := c.twice.Load(); n > 0 {
+		c.t.Errorf("%d requests were answered twice", n)
+	}
 }
 
 // sets is how many changes a replica was asked for.
@@ -84,13 +118,15 @@ func busiest(t *testing.T, replicas []*program) int {
 		for i, p := range replicas {
 			before[i] = sets(t, p)
 		}
-		<-time.After(time.Second)
 		all, most := 0, 0
-		for i, p := range replicas {
-			n := sets(t, p) - before[i]
-			all += n
-			if n > most {
-				most, found = n, i
+		for looks := 0; all <= 40 && looks < 20; looks++ {
+			<-time.After(500 * time.Millisecond)
+			all = 0
+			for i, p := range replicas {
+				n := sets(t, p) - before[i]
+				if all += n; n > most {
+					most, found = n, i
+				}
 			}
 		}
 		return all > 40 && most*10 >= all*9
@@ -105,6 +141,7 @@ func TestReplicas_OneGetsTheChanges(t *testing.T) {
 	s := natstest.Start(t)
 	replicas := []*program{serveProcess(t, s.URL()), serveProcess(t, s.URL()), serveProcess(t, s.URL())}
 	c := keepChanging(t, s.URL())
+	c.patient.Store(true)
 	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL, syscall.SIGSTOP} {
 		i := busiest(t, replicas)
 		lost := c.lost.Load()
@@ -114,6 +151,7 @@ func TestReplicas_OneGetsTheChanges(t *testing.T) {
 		if sig == syscall.SIGTERM && c.lost.Load() != lost {
 			t.Errorf("%d answers were lost by a replica that was told to stop", c.lost.Load()-lost)
 		}
+		c.patient.Store(false)
 		if sig == syscall.SIGSTOP {
 			replicas[i].signal(syscall.SIGCONT)
 			continue
@@ -121,15 +159,36 @@ func TestReplicas_OneGetsTheChanges(t *testing.T) {
 		replicas[i] = serveProcess(t, s.URL())
 	}
 	busiest(t, replicas)
-	c.end()
-	for i, last := range c.last {
-		hive := ask(t, c.nc, fmt.Sprintf("muster.declare.view.own%d", i), "").ok(t)
-		for agent, to := range last {
-			if got := string(hive.Agents[agent].State); got != to {
-				t.Errorf("own%d: %s is %s, and %s was acknowledged last", i, agent, got, to)
-			}
-		}
+	c.check()
+}
+
+// The busiest replica is cut off and hears of no other, so that two think that they are it. When it is back, one gives way. In a cluster
+// each replica has a server of its own.
+func TestReplicas_CutOffAndBack(t *testing.T) {
+	t.Parallel()
+	s := natstest.Start(t)
+	var lines []*natstest.Proxy
+	var replicas []*program
+	for i := range 3 {
+		lines = append(lines, natstest.StartProxy(t, s.URL()))
+		replicas = append(replicas, serveProcess(t, lines[i].URL()))
 	}
+	holders := func() (n int) {
+		for _, p := range replicas {
+			said := p.err.String()
+			n += strings.Count(said, "function=declare most_come_here=true") - strings.Count(said, "function=declare most_come_here=false")
+		}
+		return n
+	}
+	c := keepChanging(t, s.URL())
+	i := busiest(t, replicas)
+	lines[i].Cut()
+	busiest(t, slices.Delete(slices.Clone(replicas), i, i+1))
+	natstest.Eventually(t, startLimit, "two think that they are it", func() bool { return holders() == 2 })
+	lines[i].Heal()
+	natstest.Eventually(t, startLimit, "one gives way", func() bool { return holders() == 1 })
+	busiest(t, replicas)
+	c.check()
 }
 
 // Replicas whose users were made by an older release may not hear of each other. They are ready, serve as before, and say it.
