@@ -42,6 +42,8 @@ type Bucket struct {
 	lineup   lineup               // with what was taken
 	fullTold atomic.Int64         // when it was last said that there is no room, in Unix time, ns
 	first    chan struct{}        // closed after the first look
+
+	scanRefused atomic.Int64 // when the server last refused this user a scan, in Unix time, ns
 }
 
 type bucketState struct {

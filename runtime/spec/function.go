@@ -23,6 +23,7 @@ type Function struct {
 	Asks        []Ask                   // requests that it sends itself
 	Tasks       []func(context.Context) // what runs beside requests, from Serve until the service is stopped
 	Ready       func() []Check          // lines of /readyz of its own; may be nil
+	Glance      *Glance                 // its part of muster status and the board; may be nil
 
 	// Added says that it came after the first release, whose NATS users may not do what it takes. A process with such a user is
 	// ready without it, and /readyz tells what is missing. Parts of an older function say so for themselves.
@@ -57,6 +58,7 @@ type Use struct {
 	Views  bool // with a store's View, which a feed confirms
 	Log    bool // as a [store.Log] and not through a store, so that nothing is remembered of requests
 	Mirror bool // as a [watch.Mirror]
+	Index  bool // by an [index.Index]
 	Shown  bool // to callers, who may follow its keys
 	Added  bool // see [Function.Added]
 }
