@@ -40,8 +40,13 @@ func (c DeclareCalls) Status(ctx context.Context, hive string) (*wire.HiveStatus
 }
 
 // List lists the hives, in pages.
-func (c DeclareCalls) List(ctx context.Context, body wire.Page) (*wire.Hives, error) {
+func (c DeclareCalls) List(ctx context.Context, body wire.HiveQuery) (*wire.Hives, error) {
 	return call[wire.Hives](ctx, c.f, "list", body)
+}
+
+// Fleet tells how many hives are in sync, off and silent, and lists the worst in pages.
+func (c DeclareCalls) Fleet(ctx context.Context, body wire.HiveQuery) (*wire.Fleet, error) {
+	return call[wire.Fleet](ctx, c.f, "fleet", body)
 }
 
 // History tells who changed what of a hive, newest first.

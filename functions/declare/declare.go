@@ -51,6 +51,7 @@ func New(deps Deps) spec.Function {
 	if deps.Labels != nil {
 		f.labels, f.labelLog = store.New(deps.Labels, labelCodec, store.Config{Now: deps.Now}), deps.Labels
 	}
+	all := newOverview(deps)
 	hive, agent := []string{"hive"}, []string{"hive", "agent"}
 	changing := func(own ...wire.Code) []wire.Code {
 		return append(own, wire.RequestIDReused, wire.CorruptRecord, wire.Contended)
@@ -62,9 +63,13 @@ func New(deps Deps) spec.Function {
 		Buckets: []spec.Use{
 			{Bucket: spec.Wanted, Writes: true, Views: true},
 			{Bucket: spec.Reported},
-			{Bucket: spec.Reported, Writes: true, Added: true}, // a report goes with its hive
-			{Bucket: spec.Labels, Writes: true, Added: true},
+			{Bucket: spec.Wanted, Index: true, Added: true},
+			{Bucket: spec.Reported, Writes: true, Index: true, Added: true}, // a report goes with its hive
+			{Bucket: spec.Labels, Writes: true, Index: true, Added: true},
 		},
+		Tasks:  []func(context.Context){all.run},
+		Gauges: []spec.Gauge{all.gauge()},
+		Glance: glance,
 		Ops: []spec.Op{
 			spec.NewHotOp[wire.Set, wire.Declaration](spec.Op{
 				Name: "set", IDs: agent, Changes: true, Codes: writes,
@@ -82,10 +87,14 @@ func New(deps Deps) spec.Function {
 				Name: "view", IDs: hive, Codes: reads,
 				Description: "the declaration of a hive",
 			}, f.view),
-			spec.NewOp[wire.Page, wire.Hives](spec.Op{
+			spec.NewOp[wire.HiveQuery, wire.Hives](spec.Op{
 				Name:        "list",
 				Description: "all hives, in pages",
-			}, f.list),
+			}, all.list),
+			spec.NewOp[wire.HiveQuery, wire.Fleet](spec.Op{
+				Name: "fleet", Added: true,
+				Description: "how many hives are in sync, off and silent, and which are worst",
+			}, all.fleet),
 			spec.NewOp[struct{}, wire.HiveStatus](spec.Op{
 				Name: "status", IDs: hive, Codes: reads,
 				Description: "what a hive should run beside what it says it runs",

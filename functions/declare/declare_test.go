@@ -324,7 +324,7 @@ func TestStoreAway_IsUnavailableAndNeverNotDeclared(t *testing.T) {
 	_, err1 := ask(t, r.view, struct{}{}, "nobody")
 	_, err2 := ask(t, r.set, wire.Set{State: wire.Paused}, "h", "a")
 	_, err3 := ask(t, r.apply, wire.Apply{Agents: map[string]*wire.Agent{}, DryRun: true}, "nobody")
-	_, err4 := r.list(context.Background(), &runtime.Request[wire.Page]{})
+	_, err4 := r.overview().list(context.Background(), &runtime.Request[wire.HiveQuery]{})
 	for i, err := range []error{err1, err2, err3, err4} {
 		if e, ok := errors.AsType[*wire.Error](err); !ok || e.Code != wire.Unavailable {
 			t.Errorf("%d: %v", i, err)

@@ -1,56 +1,167 @@
 package declare
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
+	"sync"
+	"time"
 
-	"golang.org/x/sync/errgroup"
-
+	"muster/functions/declare/census"
+	"muster/runtime/index"
 	"muster/runtime/spec"
 	"muster/wire"
 )
 
-// readers is how many records a list reads at once.
-const readers = 32
-
 // lineSize is the most that a line of a list takes in a reply, in bytes.
 const lineSize = 200
 
-func (f *function) list(ctx context.Context, r *spec.Request[wire.Page]) (any, error) {
-	limit, err := spec.CheckPage(r.Body, 1)
-	if err != nil {
-		return nil, err
+const (
+	fleetFresh = 3 * time.Second // what is older is stale
+	fleetWait  = time.Second     // for the buckets, before the answer is what was known
+)
+
+// overview answers what is asked of all hives, from a census that three indexes fill.
+type overview struct {
+	deps                     Deps
+	census                   census.Census
+	wanted, reported, labels *index.Index // labels is nil without its bucket
+}
+
+func newOverview(deps Deps) *overview {
+	if deps.Now == nil {
+		deps.Now = time.Now
 	}
-	keys, err := f.wanted.Keys(ctx)
-	if err != nil {
-		return nil, err
-	}
-	keys = slices.DeleteFunc(keys, func(key string) bool { return !wire.ValidName(key) }) // stored by hand: no hives
-	keys, next := spec.CutPage(keys, r.Body.After, min(limit, f.wanted.MaxValue()/lineSize))
-	lines := make([]wire.HiveLine, len(keys))
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(readers)
-	for i, hive := range keys {
-		g.Go(func() error {
-			doc, err := f.wanted.View(ctx, hive)
-			if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CorruptRecord {
-				revision, _ := e.Details["revision"].(uint64) // one bad record does not hide the others
-				lines[i] = wire.HiveLine{Hive: hive, Revision: revision, Error: wire.CorruptRecord}
-				return nil
+	o := &overview{deps: deps}
+	var value []byte // many hives are declared alike, one after the other
+	var wanted census.Declaration
+	o.wanted = index.New(deps.Wanted, func(r wire.Revision) {
+		if !bytes.Equal(r.Value, value) {
+			value, wanted = r.Value, essence(r.Value)
+		}
+		o.census.Declare(r, wanted)
+	})
+	o.reported = index.New(deps.Reported, o.census.Report)
+	if deps.Labels != nil {
+		o.labels = index.New(deps.Labels, func(r wire.Revision) {
+			if record, err := labelCodec.Decode(r.Value); err == nil {
+				o.census.Label(r, record.Labels, true)
+			} else {
+				o.census.Label(r, nil, false)
 			}
-			if err != nil {
-				return err
-			}
-			if doc.Revision != 0 {
-				lines[i] = wire.HiveLine{Hive: hive, Revision: doc.Revision, Agents: len(doc.Doc.agents)}
-			}
-			return nil
 		})
 	}
-	if err := g.Wait(); err != nil {
+	return o
+}
+
+// essence is what the census keeps of a record.
+func essence(record []byte) census.Declaration {
+	d, err := decode(record)
+	if err != nil {
+		return census.Declaration{}
+	}
+	agents := make([]census.Agent, len(d.agents))
+	for i, a := range d.agents {
+		agents[i] = census.Agent{Name: a.name, State: a.state, Config: wire.Config(a.config).Hash(), Replaces: a.replaces}
+	}
+	return census.DeclarationOf(agents)
+}
+
+// run keeps the census near to what is stored, until ctx ends.
+func (o *overview) run(ctx context.Context) {
+	var all sync.WaitGroup
+	for _, x := range o.withLabels(true, o.wanted, o.reported) {
+		all.Go(func() { x.Run(ctx) })
+	}
+	all.Wait()
+}
+
+func (o *overview) withLabels(needed bool, others ...*index.Index) []*index.Index {
+	if needed && o.labels != nil {
+		return append(others, o.labels)
+	}
+	return others
+}
+
+// list has every change in it that was acknowledged before it was asked for.
+func (o *overview) list(ctx context.Context, r *spec.Request[wire.HiveQuery]) (any, error) {
+	q := r.Body
+	limit, err := spec.CheckPage(wire.Page{After: q.After, Limit: q.Limit}, 1)
+	if err := cmp.Or(err, checkSelect(q.Select)); err != nil {
 		return nil, err
 	}
-	lines = slices.DeleteFunc(lines, func(l wire.HiveLine) bool { return l.Hive == "" }) // removed by hand
-	return wire.Hives{Hives: lines, Next: next}, nil
+	for _, x := range o.withLabels(len(q.Select) > 0, o.wanted) {
+		if err := x.Sync(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return o.census.List(q.Select, q.After, min(limit, o.deps.Wanted.MaxValue()/lineSize)), nil
+}
+
+func (o *overview) fleet(ctx context.Context, r *spec.Request[wire.HiveQuery]) (any, error) {
+	q := r.Body
+	limit, badLimit := spec.CheckPage(wire.Page{Limit: cmp.Or(q.Limit, wire.FleetPageDefault)}, 1)
+	after, badAfter := census.ParseRank(q.After)
+	if err := cmp.Or(badLimit, badAfter, checkSelect(q.Select)); err != nil {
+		return nil, err
+	}
+	return o.look(ctx, census.Page{Select: q.Select, After: after, Lines: limit, Bytes: o.deps.Wanted.MaxValue()})
+}
+
+// look catches up if that is quick, and judges the hives as of when all was last known: while the replica is blind, none falls silent.
+func (o *overview) look(ctx context.Context, p census.Page) (wire.Fleet, error) {
+	wait := fleetWait
+	if end, limited := ctx.Deadline(); limited {
+		wait = min(wait, time.Until(end)/2)
+	}
+	briefly, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	known, blind := time.Now(), false
+	for _, x := range o.withLabels(len(p.Select) > 0, o.reported, o.wanted) { // reports first, so that none is of a revision that is not known
+		if asOf, _ := x.AsOf(); !asOf.IsZero() {
+			_ = x.Sync(briefly) // AsOf tells
+		} else if err := x.Sync(ctx); err != nil {
+			return wire.Fleet{}, err
+		}
+		asOf, err := x.AsOf()
+		if blind = blind || err != nil; asOf.Before(known) {
+			known = asOf
+		}
+	}
+	age := time.Since(known)
+	f := o.census.Fleet(p, o.deps.Now().Add(-age))
+	f.AgeMS, f.Stale = age.Milliseconds(), blind || age > fleetFresh
+	return f, nil
+}
+
+func (o *overview) gauge() spec.Gauge {
+	return spec.Gauge{
+		Name: "muster_hives", Help: "Hives that are declared, by state.", Label: "state",
+		Values: []string{wire.HiveInSync, wire.HiveOff, wire.HiveSilent},
+		Count: func(ctx context.Context) (map[string]int, error) {
+			f, err := o.look(ctx, census.Page{})
+			if f.Stale {
+				err = errors.New("what is known of the hives is stale")
+			}
+			return map[string]int{wire.HiveInSync: f.InSync, wire.HiveOff: f.Off, wire.HiveSilent: f.Silent}, err
+		},
+	}
+}
+
+func checkSelect(labels map[string]string) error {
+	if len(labels) > wire.LabelsMax {
+		return wire.Invalid("select", "select has %d labels, and a hive at most %d", len(labels), wire.LabelsMax)
+	}
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		if !wire.ValidName(key) {
+			return wire.Invalid("select."+key, "a key of select is not a name: it must match %s", wire.NamePattern)
+		}
+		if err := wire.CheckName("select."+key, labels[key]); err != nil {
+			return err
+		}
+	}
+	return nil
 }

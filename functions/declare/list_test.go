@@ -15,9 +15,18 @@ import (
 	"muster/wire"
 )
 
-func (r *rig) page(t *testing.T, p wire.Page) wire.Hives {
+func (r *rig) overview() *overview {
+	return newOverview(Deps{Wanted: r.wantedLog, Reported: r.reportedLog, Now: r.now})
+}
+
+func (r *rig) page(t *testing.T, p wire.HiveQuery) wire.Hives {
 	t.Helper()
-	reply, err := r.list(context.Background(), &runtime.Request[wire.Page]{Body: p})
+	return listed(t, r.overview(), p)
+}
+
+func listed(t *testing.T, all *overview, p wire.HiveQuery) wire.Hives {
+	t.Helper()
+	reply, err := all.list(context.Background(), &runtime.Request[wire.HiveQuery]{Body: p})
 	if err != nil {
 		t.Fatalf("list %+v: %v", p, err)
 	}
@@ -38,21 +47,21 @@ func TestList_Pages(t *testing.T) {
 		r.mustSet(t, hive, "x", wire.Up)
 	}
 	for name, c := range map[string]struct {
-		page        wire.Page
+		page        wire.HiveQuery
 		hives, next string
 	}{
-		"all, in the order of bytes":   {wire.Page{}, "B a c d e", ""},
-		"the first two":                {wire.Page{Limit: 2}, "B a", "a"},
-		"the next two":                 {wire.Page{After: "a", Limit: 2}, "c d", "d"},
-		"the last one":                 {wire.Page{After: "d", Limit: 2}, "e", ""},
-		"exactly as many as there are": {wire.Page{Limit: 5}, "B a c d e", ""},
-		"one less":                     {wire.Page{Limit: 4}, "B a c d", "d"},
-		"behind the last":              {wire.Page{After: "e"}, "", ""},
-		"behind all":                   {wire.Page{After: "zz"}, "", ""},
-		"behind one that is not there": {wire.Page{After: "b", Limit: 1}, "c", "c"},
-		"limit 0 is the default":       {wire.Page{Limit: 0}, "B a c d e", ""},
-		"limit 1":                      {wire.Page{Limit: 1}, "B", "B"},
-		"limit 1000":                   {wire.Page{Limit: 1000}, "B a c d e", ""},
+		"all, in the order of bytes":   {wire.HiveQuery{}, "B a c d e", ""},
+		"the first two":                {wire.HiveQuery{Limit: 2}, "B a", "a"},
+		"the next two":                 {wire.HiveQuery{After: "a", Limit: 2}, "c d", "d"},
+		"the last one":                 {wire.HiveQuery{After: "d", Limit: 2}, "e", ""},
+		"exactly as many as there are": {wire.HiveQuery{Limit: 5}, "B a c d e", ""},
+		"one less":                     {wire.HiveQuery{Limit: 4}, "B a c d", "d"},
+		"behind the last":              {wire.HiveQuery{After: "e"}, "", ""},
+		"behind all":                   {wire.HiveQuery{After: "zz"}, "", ""},
+		"behind one that is not there": {wire.HiveQuery{After: "b", Limit: 1}, "c", "c"},
+		"limit 0 is the default":       {wire.HiveQuery{Limit: 0}, "B a c d e", ""},
+		"limit 1":                      {wire.HiveQuery{Limit: 1}, "B", "B"},
+		"limit 1000":                   {wire.HiveQuery{Limit: 1000}, "B a c d e", ""},
 	} {
 		if got := r.page(t, c.page); names(got) != c.hives || got.Next != c.next {
 			t.Errorf("%s: %q, next %q; want %q, next %q", name, names(got), got.Next, c.hives, c.next)
@@ -63,18 +72,18 @@ func TestList_Pages(t *testing.T) {
 func TestList_RefusesWrongPages(t *testing.T) {
 	r := newRig()
 	for name, c := range map[string]struct {
-		page  wire.Page
+		page  wire.HiveQuery
 		field string
 	}{
-		"limit below 1":      {wire.Page{Limit: -1}, "limit"},
-		"limit far below":    {wire.Page{Limit: -1 << 62}, "limit"},
-		"limit above 1000":   {wire.Page{Limit: 1001}, "limit"},
-		"after is no name":   {wire.Page{After: "a b"}, "after"},
-		"after is a pattern": {wire.Page{After: ">"}, "after"},
-		"after is a memo":    {wire.Page{After: "_req"}, "after"},
-		"after is too long":  {wire.Page{After: strings.Repeat("a", 65)}, "after"},
+		"limit below 1":      {wire.HiveQuery{Limit: -1}, "limit"},
+		"limit far below":    {wire.HiveQuery{Limit: -1 << 62}, "limit"},
+		"limit above 1000":   {wire.HiveQuery{Limit: 1001}, "limit"},
+		"after is no name":   {wire.HiveQuery{After: "a b"}, "after"},
+		"after is a pattern": {wire.HiveQuery{After: ">"}, "after"},
+		"after is a memo":    {wire.HiveQuery{After: "_req"}, "after"},
+		"after is too long":  {wire.HiveQuery{After: strings.Repeat("a", 65)}, "after"},
 	} {
-		_, err := r.list(context.Background(), &runtime.Request[wire.Page]{Body: c.page})
+		_, err := r.overview().list(context.Background(), &runtime.Request[wire.HiveQuery]{Body: c.page})
 		e, ok := errors.AsType[*wire.Error](err)
 		if !ok || e.Code != wire.InvalidRequest || e.Details["field"] != c.field {
 			t.Errorf("%s: %v", name, err)
@@ -83,7 +92,7 @@ func TestList_RefusesWrongPages(t *testing.T) {
 }
 
 func TestList_OfNothing(t *testing.T) {
-	got := newRig().page(t, wire.Page{})
+	got := newRig().page(t, wire.HiveQuery{})
 	if got.Hives == nil || len(got.Hives) != 0 || got.Next != "" {
 		t.Errorf("%+v, want an empty array", got)
 	}
@@ -109,7 +118,7 @@ func TestList_Lines(t *testing.T) {
 		{Hive: "c", Revision: 4, Agents: 1},
 		{Hive: "d", Revision: 5},
 	}}
-	if d := cmp.Diff(want, r.page(t, wire.Page{})); d != "" {
+	if d := cmp.Diff(want, r.page(t, wire.HiveQuery{})); d != "" {
 		t.Errorf("want -, got +\n%s", d)
 	}
 }
@@ -131,7 +140,7 @@ func TestList_FollowingNextShowsEveryHiveOnce(t *testing.T) {
 	}
 	for limit := 1; limit <= 7; limit++ {
 		var got []string
-		for p, pages := (wire.Page{Limit: limit}), 0; ; pages++ {
+		for p, pages := (wire.HiveQuery{Limit: limit}), 0; ; pages++ {
 			h := r.page(t, p)
 			for _, l := range h.Hives {
 				got = append(got, l.Hive)
@@ -162,13 +171,13 @@ func (t tight) MaxValue() int { return t.max }
 func TestPageFitsAMessage(t *testing.T) {
 	r := newRig()
 	const limit = 16 << 10
-	r.wanted = store.New[*document](tight{r.wantedLog, limit}, codec, store.Config{})
+	all := newOverview(Deps{Wanted: tight{r.wantedLog, limit}})
 	for i := range 300 {
 		r.wantedLog.Put(fmt.Sprintf("%03d%s", i, strings.Repeat("h", 61)), []byte(`[]`)) // the longest lines there are
 	}
 	seen := 0
-	for p := (wire.Page{}); ; {
-		h := r.page(t, p)
+	for p := (wire.HiveQuery{}); ; {
+		h := listed(t, all, p)
 		for i := range h.Hives {
 			h.Hives[i].Revision, h.Hives[i].Agents = 1<<63, 1<<30
 		}

@@ -32,6 +32,7 @@ func PermissionsOf(fns []Function, inbox string) Permissions {
 		// What is permitted by being asked counts for the whole connection: asked all at once, who is there, one would answer
 		// for all of them.
 		p.publish(wire.InboxDefault + ".>")
+		p.glances(fns) // it may show the board
 	}
 	return p.permissions()
 }
@@ -44,6 +45,7 @@ func NeededOf(fns []Function, inbox string) Permissions {
 		fn.Buckets = slices.DeleteFunc(slices.Clone(fn.Buckets), func(u Use) bool { return u.Added })
 		fn.Keys = slices.DeleteFunc(slices.Clone(fn.Keys), func(k Key) bool { return k.Added })
 		fn.Asks = slices.DeleteFunc(slices.Clone(fn.Asks), func(a Ask) bool { return a.Added })
+		fn.Glance = nil
 		if !fn.Added {
 			first = append(first, fn)
 		}
@@ -68,6 +70,7 @@ func addedForAll(subject string) bool {
 func CallerPermissions(fns []Function, changes bool, inbox string) Permissions {
 	p := newGrants()
 	p.subscribe(inbox + ".>")
+	p.glances(fns)
 	if !changes {
 		p.subscribe(wire.EventSubjects())
 	}
@@ -180,6 +183,21 @@ func (g *grants) function(fn *Function) {
 	}
 }
 
+// glances is what is asked for `muster status` and the board.
+func (g *grants) glances(fns []Function) {
+	for _, fn := range fns {
+		if fn.Glance == nil {
+			continue
+		}
+		g.publish(wire.Ping(fn.Name), wire.APIStreamInfo(wire.StreamDead))
+		for _, op := range fn.Ops {
+			if slices.Contains(fn.Glance.Ops, op.Name) {
+				g.publish(wire.RequestSubjects(fn.Path(), op.Name, len(op.IDs)))
+			}
+		}
+	}
+}
+
 // stream is what [kv.Stream] does: it looks at it and makes it, and before it the buckets that it takes its messages from. One
 // that stands still gets another leader.
 func (g *grants) stream(spec StreamSpec) {
@@ -218,6 +236,9 @@ func (g *grants) bucket(use Use) {
 	g.publish(wire.APIStreamInfo(stream), wire.APIStreamCreate(stream), wire.APIMessageGet(stream))
 	if use.Views {
 		g.publish(wire.APIConsumerCreate(stream, "*", "")) // a feed
+	}
+	if use.Index {
+		g.publish(wire.APIConsumerCreate(stream, "*", b.Records()), wire.APIConsumerNext(stream, "*"), wire.APIConsumerDelete(stream, "*"))
 	}
 	if use.Mirror {
 		g.publish(wire.APIConsumerCreate(stream, "*", b.Records()), wire.APIConsumerDelete(stream, "*"))

@@ -1,0 +1,38 @@
+package declare
+
+import (
+	"cmp"
+	"context"
+	"strings"
+	"time"
+
+	"muster/runtime/spec"
+	"muster/wire"
+)
+
+var glance = &spec.Glance{Title: "hives", More: "muster declare fleet", Ops: []string{"fleet"}, Look: summary}
+
+func summary(ctx context.Context, ask spec.AskOp) (spec.Summary, error) {
+	var f wire.Fleet
+	if err := ask(ctx, "fleet", wire.HiveQuery{Limit: spec.FindingsMax}, &f); err != nil {
+		return spec.Summary{}, err
+	}
+	s := spec.Summary{
+		Age: time.Duration(f.AgeMS) * time.Millisecond, Stale: f.Stale,
+		Counts: []spec.Count{
+			{State: wire.HiveOff, N: f.Off, Grade: spec.Wrong},
+			{State: wire.HiveSilent, N: f.Silent, Grade: spec.Wrong},
+			{State: "in sync", N: f.InSync, Grade: spec.Well},
+		},
+	}
+	for _, l := range f.Worst {
+		detail := cmp.Or(l.Error, "it has stopped reporting")
+		if agents := strings.Join(l.Agents, ", "); agents != "" && !strings.HasPrefix(detail, agents+" ") {
+			detail = agents + ": " + detail
+		}
+		s.Findings = append(s.Findings, spec.Finding{
+			Name: l.Hive, State: l.Why, Grade: spec.Wrong, Since: l.Since, Detail: detail, More: "muster declare status " + l.Hive,
+		})
+	}
+	return s, nil
+}
