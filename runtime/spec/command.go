@@ -18,9 +18,16 @@ type Command struct {
 	Formats  map[string]Format // files that -f takes besides JSON, by how their names end, as ".toml"
 }
 
-// Format makes a request's body of a file's text. ids are the names in the subject. An error of ask is returned with its chain; any other
-// says what is wrong with the file, without naming it.
-type Format func(ctx context.Context, text []byte, ids []string, ask Asker) (body []byte, err error)
+// Format makes a request's body of a file. An error of Ask is returned with its chain; any other says what is wrong with the file, without
+// naming it.
+type Format func(context.Context, File) (body []byte, err error)
 
-// Asker sends a request as whoever runs the command, and decodes its reply.
-type Asker = func(ctx context.Context, subject string, body, reply any) error
+// File is what a [Format] gets.
+type File struct {
+	Text []byte
+	IDs  []string          // the names in the subject
+	Keys map[string]string // secrets that the file names and does not hold, from --bgp-key
+	Note func(text string) // tells whoever runs the command
+	// Ask sends a request as that user, and decodes its reply.
+	Ask func(ctx context.Context, subject string, body, reply any) error
+}

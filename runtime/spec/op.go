@@ -19,6 +19,7 @@ type Op struct {
 	Changes     bool        // it changes state, so that a trigger may ask for it
 	Codes       []wire.Code // that it can answer, beside those that every op can
 	Added       bool        // see [Function.Added]
+	Command     Command     // what is special about it on the command line
 	request     reflect.Type
 	reply       reflect.Type
 	hot         bool // handle does not wait
