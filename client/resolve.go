@@ -44,6 +44,11 @@ func (c ResolveCalls) Deregister(ctx context.Context, service, backend string, b
 	return call[wire.Deregistered](ctx, c.f, "deregister", body, service, backend)
 }
 
+// Announce begins, renews or ends the lease of an agent of a hive.
+func (c ResolveCalls) Announce(ctx context.Context, hive, service, agent string, body wire.Announce) (*wire.Announced, error) {
+	return call[wire.Announced](ctx, c.f, "announce", body, hive, service, agent)
+}
+
 // Services lists the services, in pages.
 func (c ResolveCalls) Services(ctx context.Context, body wire.Page) (*wire.Services, error) {
 	return call[wire.Services](ctx, c.f, "services", body)

@@ -94,6 +94,32 @@ type Register struct {
 	Address string   `json:"address"`
 	TTL     LeaseTTL `json:"ttl,omitempty"`   // default 30s
 	Lease   string   `json:"lease,omitempty"` // the current one, to go on with it; none takes the name over
+	Claim   string   `json:"claim,omitempty"` // with it Lease is a token of the caller's choice, and need not be the current one
+}
+
+// Claims of a Register: what becomes of another one who holds the name.
+const (
+	ClaimTakeOver = "take_over" // it loses the name
+	ClaimIfFree   = "if_free"   // it keeps the name, and the answer is LeaseExpired
+)
+
+// Announce is the body of resolve.announce.
+type Announce struct {
+	Address string   `json:"address,omitempty"`
+	TTL     LeaseTTL `json:"ttl,omitempty"` // default 30s
+	End     bool     `json:"end,omitzero"`  // the agent is no backend any more
+}
+
+// Announced is the reply of resolve.announce.
+type Announced struct {
+	Service   string    `json:"service"`
+	Backend   string    `json:"backend"`
+	ExpiresAt time.Time `json:"expires_at,omitzero"` // not of one that has ended
+}
+
+// AnnounceSubject is where a hive says that an agent is a backend of a service.
+func AnnounceSubject(hive, service, agent string) string {
+	return Subject(Resolve, "announce", hive, service, agent)
 }
 
 // Heartbeat is the body of resolve.heartbeat and resolve.deregister.

@@ -128,38 +128,55 @@ func (f *function) leased(ctx context.Context, service string) ([]store.Revision
 }
 
 func (f *function) register(ctx context.Context, r *runtime.Request[wire.Register]) (any, error) {
-	service, name := r.IDs[0], r.IDs[1]
-	ttl, err := machine.TTLOf(r.Body.TTL)
+	switch claim := r.Body.Claim; {
+	case claim == "":
+	case claim != wire.ClaimIfFree && claim != wire.ClaimTakeOver:
+		return nil, wire.Invalid("claim", "claim must be %s or %s", wire.ClaimIfFree, wire.ClaimTakeOver)
+	case !wire.ValidRequestID(r.Body.Lease):
+		return nil, wire.Invalid("lease", "with claim, lease must be a token of your choice: 1 to 64 letters, digits, - and _")
+	}
+	return f.grant(ctx, r.IDs[0], r.IDs[1], r.Origin, r.Body)
+}
+
+// grant begins a lease, or changes the one that there is.
+func (f *function) grant(ctx context.Context, service, name string, from store.Origin, r wire.Register) (none wire.Lease, _ error) {
+	ttl, err := machine.TTLOf(r.TTL)
 	if err != nil {
-		return nil, err
+		return none, err
 	}
-	if err := machine.CheckAddress("address", r.Body.Address); err != nil {
-		return nil, err
+	if err := machine.CheckAddress("address", r.Address); err != nil {
+		return none, err
 	}
-	if first, again, err := f.held.Recall(r.Origin); err != nil {
-		return nil, err
+	if first, again, err := f.held.Recall(from); err != nil {
+		return none, err
 	} else if again { // whatever became of the service since
 		return granted(first), nil
 	}
-	if err := machine.CheckReachable("address", r.Body.Address); err != nil {
-		if goesOn, readErr := f.goesOn(ctx, service+"."+name, r.Body); readErr != nil || !goesOn {
-			return nil, cmp.Or(readErr, err)
+	if err := machine.CheckReachable("address", r.Address); err != nil {
+		if goesOn, readErr := f.goesOn(ctx, service+"."+name, r); readErr != nil || !goesOn {
+			return none, cmp.Or(readErr, err)
 		}
 	}
 	under, err := f.takesLeases(ctx, service)
 	if err != nil {
-		return nil, err
+		return none, err
 	}
-	fresh := f.NewID()
-	got, err := f.lease(ctx, service, name, r.Origin, func(l *machine.Lease, over bool) (bool, error) {
-		if r.Body.Lease != "" && over || !l.Register(r.Body.Lease, fresh, r.Body.Address, ttl, time.Now()) {
+	current, fresh := r.Lease, f.NewID()
+	if r.Claim != "" {
+		current, fresh = "", r.Lease
+	}
+	got, err := f.lease(ctx, service, name, from, func(l *machine.Lease, over bool) (bool, error) {
+		if r.Claim == wire.ClaimIfFree && !over && l.HeldByOther(r.Lease) {
+			return false, wire.Errorf(wire.LeaseExpired, "the name %s is taken: another backend of %s holds it", name, service).With("taken", true)
+		}
+		if current != "" && over || !l.Register(current, fresh, r.Address, ttl, time.Now()) {
 			return false, l.ErrExpired(service, name, over)
 		}
 		l.Under = under
 		return true, nil
 	})
 	if err != nil {
-		return nil, err
+		return none, err
 	}
 	// Again: a remove may have come in between, and seen either nothing to remove or this lease.
 	now, err := f.takesLeases(ctx, service)

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"muster/functions/resolve/machine"
+	"muster/functions/resolve/zone"
 	"muster/runtime"
 	"muster/runtime/store"
 	"muster/wire"
@@ -35,6 +36,7 @@ type Deps struct {
 	Bus   *runtime.Bus
 	NewID func() string // makes lease tokens
 	Log   *slog.Logger
+	DNS   *zone.Server // answers queries from what this replica sees; nil for none
 }
 
 type function struct {
@@ -53,6 +55,7 @@ type function struct {
 	confirmed  sync.Map                     // *confirmed by service
 	open       atomic.Pointer[machine.Told] // when leases were open; nil: nothing was heard of it
 	judgements runtime.Recent[*judgement]
+	spelled    spellings
 }
 
 // New makes the function.
@@ -76,7 +79,7 @@ func New(deps Deps) runtime.Function {
 			{Bucket: runtime.Services, Writes: true, Mirror: true}, {Bucket: runtime.Backends, Writes: true, Mirror: true},
 			{Bucket: runtime.Resolved, Writes: true, Mirror: true, Log: true, Shown: true},
 		},
-		Tasks: []func(context.Context){f.services.Run, f.backends.Run, f.copied.Run, f.chair, f.lasts},
+		Tasks: []func(context.Context){f.services.Run, f.backends.Run, f.copied.Run, f.chair, f.lasts, f.answerDNS},
 		Ready: f.ready,
 		Ops: []runtime.Op{
 			runtime.NewHotOp[wire.Lookup, wire.Answer](runtime.Op{
@@ -100,6 +103,10 @@ func New(deps Deps) runtime.Function {
 			runtime.NewOp[wire.Heartbeat, wire.Deregistered](runtime.Op{
 				Name: "deregister", IDs: backend, Changes: true, Codes: append(writes, wire.LeaseExpired), Description: "ends a lease",
 			}, f.deregister),
+			runtime.NewOp[wire.Announce, wire.Announced](runtime.Op{
+				Name: "announce", IDs: []string{"hive", "service", "agent"}, Changes: true, Added: true, Codes: append(writes, wire.LeaseExpired),
+				Description: "begins, renews or ends the lease of a hive's agent",
+			}, f.announce),
 			runtime.NewOp[wire.Page, wire.Services](runtime.Op{
 				Name: "services", Description: "all services, in pages",
 			}, f.list),
@@ -123,6 +130,7 @@ func (f *function) sees() bool {
 
 // heard takes that something about a service was heard.
 func (f *function) heard(service string) {
+	f.spell(service)
 	if news := f.news.Load(); news != nil {
 		news.Add(service)
 	}
@@ -157,6 +165,22 @@ func (f *function) doubt(kind string, now time.Time) (d machine.Doubt) {
 	return d
 }
 
+// sight is what is seen of a service, and how sure that is.
+func (f *function) sight(service string, now time.Time) (view, machine.Doubt) {
+	s := f.see(service)
+	d := f.doubt(s.kind(), now)
+	if d.Why == nil { // what was seen may be of a doubt that has just ended
+		s = f.see(service)
+	}
+	return s, d
+}
+
+func (f *function) answerDNS(ctx context.Context) {
+	if f.DNS != nil {
+		f.DNS.Serve(ctx, f.inAnyCase, f.Log)
+	}
+}
+
 func (f *function) lookup(ctx context.Context, r *runtime.Request[wire.Lookup], answer func(any, error)) {
 	maxAge := time.Duration(-1)
 	if r.Body.MaxAge != "" {
@@ -167,12 +191,8 @@ func (f *function) lookup(ctx context.Context, r *runtime.Request[wire.Lookup], 
 		}
 		maxAge = d
 	}
-	service, now := r.IDs[0], time.Now()
-	s := f.see(service)
-	d := f.doubt(s.kind(), now)
-	if d.Why == nil { // what was seen may be of a doubt that has just ended
-		s = f.see(service)
-	}
+	now := time.Now()
+	s, d := f.sight(r.IDs[0], now)
 	if s.there() {
 		f.reply(s, d, now, maxAge, answer)
 		return

@@ -257,6 +257,12 @@ type Answer struct {
 	age                             time.Duration
 }
 
+// Complete tells whether all backends are in it as they are now, as far as it is fresh.
+func (a Answer) Complete() bool { return a.complete }
+
+// Reason is why it is stale or not complete.
+func (a Answer) Reason() string { return a.reason }
+
 // AppendJSON appends it as it goes over the wire.
 func (a Answer) AppendJSON(b []byte) []byte {
 	b = slices.Grow(b, 256+160*len(a.Backends))

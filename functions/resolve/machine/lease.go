@@ -79,6 +79,9 @@ func RegisteredAfter(value []byte, revision uint64) bool {
 // live tells whether there is a lease that was not ended.
 func (l *Lease) live() bool { return l.Lease != "" && !l.Ended }
 
+// HeldByOther tells whether there is a lease with another token.
+func (l *Lease) HeldByOther(token string) bool { return l.live() && l.Lease != token }
+
 // ErrExpired is the answer to whoever comes with a lease that is not the current one. One who registers again where another holds the
 // name takes it from him, who does the same: each is to know.
 func (l *Lease) ErrExpired(service, backend string, over bool) error {

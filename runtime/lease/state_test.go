@@ -1,0 +1,81 @@
+package lease
+
+import (
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"muster/wire"
+)
+
+// names is who holds the backend's name in each service: an address of ours, or the rival.
+type names struct {
+	held     map[string]string
+	tookOver bool // is remembered by its request id
+}
+
+const rival = "rival"
+
+func (n *names) do(r request) error {
+	holder := n.held[r.Service]
+	switch {
+	case r.verb == takeOver && n.tookOver:
+	case r.verb == takeOver:
+		n.held[r.Service], n.tookOver = r.Address, true
+	case holder == rival, holder == "" && r.verb != claim:
+		return wire.Errorf(wire.LeaseExpired, "no").With("taken", holder == rival)
+	case r.verb == claim:
+		n.held[r.Service] = r.Address
+	case r.verb == end:
+		delete(n.held, r.Service)
+	}
+	return nil
+}
+
+// Whatever is wished, lost, expired or taken, in any order: once it is calm, what is stored is what is wanted, and nothing else.
+func TestState_ComesToWhatIsWanted(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		s, n, now := state{every: time.Second, first: rapid.Bool().Draw(t, "program")}, names{held: map[string]string{}}, time.Unix(0, 0)
+		wishes, granted := []Backend{{}, {"web", "a:1"}, {"web", "b:1"}, {"api", "a:1"}}, !s.first
+		if s.first {
+			wishes = wishes[:2]
+		}
+		ask := func(way func(request) error) func(*rapid.T) {
+			return func(t *rapid.T) {
+				r, ok := s.next()
+				if !ok {
+					return
+				}
+				if r.verb == takeOver && granted {
+					t.Fatal("takes the name over after its start")
+				}
+				err := way(r)
+				granted = granted || err == nil && r.verb != end
+				if s = s.after(r, err, now); s.due.After(now.Add(s.every)) {
+					t.Fatalf("waits for %v", s.due.Sub(now))
+				}
+			}
+		}
+		t.Repeat(map[string]func(*rapid.T){
+			"wish":         func(t *rapid.T) { s = s.want(rapid.SampledFrom(wishes).Draw(t, "backend")) },
+			"answered":     ask(n.do),
+			"unsent":       ask(func(request) error { return errUnsent }),
+			"request lost": ask(func(request) error { return wire.ErrSilent }),
+			"reply lost":   ask(func(r request) error { _ = n.do(r); return wire.ErrSilent }),
+			"expired":      func(*rapid.T) { clear(n.held) },
+			"taken":        func(*rapid.T) { n.held["web"] = rival },
+		})
+		for range 4 {
+			ask(n.do)(t)
+		}
+		for service, holder := range n.held {
+			if holder != rival && s.wanted != (Backend{service, holder}) {
+				t.Fatalf("%s of %s is left; wanted is %v", holder, service, s.wanted)
+			}
+		}
+		if holder := n.held[s.wanted.Service]; s.wanted != (Backend{}) && (holder == "" || Taken(s.problem) != (holder == rival) || !s.due.After(now)) {
+			t.Fatalf("held by %q: %+v", holder, s)
+		}
+	})
+}
