@@ -246,4 +246,6 @@ var resolveContract = map[wire.Code]struct {
 	"LeaseExpired":    {410, false},
 	"NotResolvedYet":  {503, true},
 	"TooStale":        {503, true},
+	"RolloutNotFound": {404, false},
+	"RolloutState":    {409, false},
 }

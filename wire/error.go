@@ -56,6 +56,12 @@ const (
 	TooStale        Code = "TooStale"
 )
 
+// Codes of rollout.
+const (
+	RolloutNotFound Code = "RolloutNotFound"
+	RolloutState    Code = "RolloutState"
+)
+
 // Codes of sleds.
 const (
 	NotCoordinator             Code = "NotCoordinator"
@@ -115,6 +121,9 @@ var classes = map[Code]class{
 	LeaseExpired:    {410, false},
 	NotResolvedYet:  {503, true},
 	TooStale:        {503, true},
+
+	RolloutNotFound: {404, false},
+	RolloutState:    {409, false},
 
 	NotCoordinator:             {409, false},
 	AlreadyStarted:             {409, false},

@@ -32,6 +32,7 @@ var contract = map[string]row{
 	"Busy": {503, true}, "Contended": {503, true}, "Unavailable": {503, true},
 	"NotResolvedYet": {503, true}, "TooStale": {503, true}, "DeadlineExceeded": {504, true},
 	"ChangeInProgress": {409, false}, "NoSubnetLeft": {409, false}, "TooFewMembers": {503, true},
+	"RolloutNotFound": {404, false}, "RolloutState": {409, false},
 	// of sleds
 	"NotCoordinator": {409, false}, "AlreadyStarted": {409, false}, "LastCommittedEpochMismatch": {409, false},
 	"WrongRack": {409, false}, "StaleEpoch": {409, false}, "EpochConflict": {409, false}, "NotPrepared": {409, false},

@@ -158,13 +158,17 @@ func (w *Worker) run(ctx context.Context, it *item) {
 			w.current(it).Again(0)
 			return
 		}
-		if p.Changed || p.Wait == 0 {
+		if p.Changed || p.Wait == 0 || p.Release {
 			w.mu.Lock()
 			last := it.last
 			if last.same(now) { // nothing newer came meanwhile
 				delete(w.now, it.key)
 				w.mu.Unlock()
-				last.Done()
+				if p.Release {
+					last.Again(p.Wait)
+				} else {
+					last.Done()
+				}
 				return
 			}
 			w.mu.Unlock()

@@ -51,6 +51,9 @@ var (
 	}
 )
 
+// Rollouts is rollout's bucket.
+var Rollouts = BucketSpec{Name: wire.BucketRollouts, Record: true, Description: "how far each rollout has come; key: rollout"}
+
 // Eventful are the buckets whose revisions are events.
 var eventful = []BucketSpec{Wanted, Racks, Services}
 

@@ -101,6 +101,9 @@ func request[In any](o *Op, in *Inbound, known *Recent[In]) (*Request[In], error
 	r.Origin = store.Origin{RequestID: in.RequestID, Trace: in.trace, Cause: in.Cause}
 	if o.Changes {
 		r.Origin.By = cmp.Or(in.By, ByOf(in.Header))
+		if name := in.First(wire.HeaderRollout); name != "" && r.Origin.By == "" && wire.ValidName(name) {
+			r.Origin.By, r.Origin.Cause = wire.ByRollout+name, wire.ByRollout+name // so its write carries nobody else's change
+		}
 	}
 	if in.RequestID != "" && o.Changes {
 		digest, err := payload.Digest(r.Body)

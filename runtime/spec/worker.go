@@ -32,4 +32,5 @@ type Attempt struct {
 type Progress struct {
 	Changed bool          // the record was changed, its new revision goes on
 	Wait    time.Duration // look again after this; 0 and not Changed: finished until the record changes
+	Release bool          // the queue has it while it waits, so this replica may die meanwhile. [Attempt] begins anew, and nothing wakes it
 }
