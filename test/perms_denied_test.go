@@ -68,7 +68,7 @@ func (p *prisoner) mayNot(publish, subscribe []string) {
 }
 
 // outsiders are roles that are not in the functions' account.
-var outsiders = []string{"operator", "reader", "trigger", "dead", "hive:h1", "hive:h2", "sled:P:one", "sled:P:two"}
+var outsiders = []string{"operator", "reader", "trigger", "dead", "hive:h1", "hive:h2", "sled:P:one", "sled:P:two", "backend:web", "backend:web:w1", "listener:audit"}
 
 // jail is a locked server on which all functions run, with two hives declared, and a user root who may do everything.
 func jail(t *testing.T) (s *lockedServer, root *nats.Conn) {
@@ -130,7 +130,7 @@ func TestPerms_EachIsKeptToItsOwn(t *testing.T) {
 	s.imprison(t, "dead.dead").mayNot(everything(everySecret, requests, []string{"$JS.API.STREAM.MSG.DELETE.MUSTER_EVENTS"}), everyEar)
 	s.imprison(t, "function.all").mayNot([]string{
 		"$JS.API.STREAM.DELETE.KV_muster_wanted", "$JS.API.STREAM.UPDATE.KV_muster_wanted", "$JS.API.STREAM.PURGE.KV_muster_wanted",
-		"$KV.muster_reported.h1", "$KV.muster_sleds.P.one", "muster.sled.P.one.prepare", "muster.sled.P.one.share", "muster.declare.set.h1.a",
+		"$KV.muster_sleds.P.one", "muster.sled.P.one.prepare", "muster.sled.P.one.share", "muster.declare.set.h1.a",
 	}, []string{">", "_INBOX.>", "_INBOX.operator.operator.>", "muster.sled.P.one.prepare sled", "muster.declare.set.>"})
 
 	if d := ask(t, root, "muster.declare.view.h1", "").ok(t); d.Revision != 1 {

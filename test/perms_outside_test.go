@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -129,7 +130,11 @@ var astray = []string{
 	"$KV.muster_services.astray", "$KV.muster_backends.astray.", "$KV.muster_resolved.astray", "muster.trigger.declare.set.astray.",
 	"muster.dead.declare.set.astray.", "muster.declare.set.astray.", "muster.sled.P.two.astray", "muster.event.hive.astray",
 	"$JS.API.CONSUMER.CREATE.KV_muster_wanted.c.$KV.muster_wanted.astray", "$SRV.PING.astray", "_INBOX.function.all.astray",
+	"$JS.API.CONSUMER.MSG.NEXT.MUSTER_EVENTS.astray",
 }
+
+// ofNoConsumer is what a listener asks of a consumer that it has not made here.
+var ofNoConsumer = regexp.MustCompile(`^\$JS\.(ACK|API\.CONSUMER\.MSG\.NEXT)\.`)
 
 // TestPerms_AnswersStayOutside: whoever is not a function has the answer to whatever it may ask sent to somebody else's key, and
 // to all else that is kept. It arrives in the account of those outside, where there is no stream, and no further.
@@ -153,7 +158,7 @@ func TestPerms_AnswersStayOutside(t *testing.T) {
 				for user, may := range asks.permits() {
 					conn := s.connectTo(s.servers()[sent%servers], user, nats.IgnoreDiscoveredServers())
 					for _, subject := range may.publish {
-						if strings.HasPrefix(subject, "muster.sled.") || strings.HasPrefix(subject, "_") {
+						if strings.HasPrefix(subject, "muster.sled.") || strings.HasPrefix(subject, "_") || ofNoConsumer.MatchString(subject) {
 							continue // nobody is there
 						}
 						subject = strings.NewReplacer("*", "x", ">", "x").Replace(subject)

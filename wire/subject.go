@@ -354,6 +354,11 @@ func APIConsumerCreate(stream, name, filter string) string {
 	return s
 }
 
+// APIDurableCreate is where older clients ask for a durable consumer.
+func APIDurableCreate(stream, name string) string {
+	return jsAPI + "CONSUMER.DURABLE.CREATE." + stream + "." + name
+}
+
 // IsAPIConsumerCreate tells whether a consumer is asked for there.
 func IsAPIConsumerCreate(subject string) bool {
 	return strings.HasPrefix(subject, jsAPI+"CONSUMER.CREATE.")

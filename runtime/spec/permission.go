@@ -265,3 +265,26 @@ func (g *grants) worker(w Worker) {
 		g.publish(wire.APIConsumerCreate(wire.BucketStream(w.Wake.Name), "*", wire.BucketSubjects(w.Wake.Name)))
 	}
 }
+
+// BackendPermissions are those of one who keeps the lease of a backend of a service, or with * of any.
+func BackendPermissions(service, backend, inbox string) Permissions {
+	p := newGrants()
+	p.subscribe(inbox + ".>")
+	for _, op := range []string{"register", "heartbeat", "deregister"} {
+		p.publish(wire.Subject(wire.Resolve, op, service, backend))
+	}
+	return p.permissions()
+}
+
+// ListenerPermissions are those of one who keeps a durable consumer of the events, in whichever way its client asks for one.
+func ListenerPermissions(durable, inbox string) Permissions {
+	p := newGrants()
+	p.subscribe(inbox + ".>")
+	const stream = wire.StreamEvents
+	p.publish(
+		wire.APIStreamInfo(stream), wire.APIConsumerCreate(stream, durable, ""), wire.APIConsumerCreate(stream, durable, ">"),
+		wire.APIDurableCreate(stream, durable), wire.APIConsumerInfo(stream, durable), wire.APIConsumerDelete(stream, durable),
+		wire.APIConsumerNext(stream, durable), wire.AckSubjects(stream, durable),
+	)
+	return p.permissions()
+}

@@ -40,16 +40,32 @@ func accountsConf(users []confUser) []byte {
 	border := border()
 	fmt.Fprintf(&b, madeBy+"from what the functions declare that they touch; do not edit.\n")
 	fmt.Fprintf(&b, accountsLine+"\n  # Functions trust each other.\n  %s {\n    jetstream: enabled\n", accountInside)
-	fmt.Fprintf(&b, "    exports: [\n      { service: \">\", accounts: [%s] }\n      { stream: \">\", accounts: [%[1]s] }\n    ]\n", accountOutside)
+	confExports(&b)
 	confUsers(&b, accountInside, users)
 	fmt.Fprintf(&b, "  }\n  # Everybody else is here, where an answer that is sent astray is not stored.\n  %s {\n", accountOutside)
 	fmt.Fprintf(&b, "    imports: [\n")
-	confImports(&b, "service", border.Asked)
+	confImports(&b, "service", unstreamed(border.Asked))
+	for _, c := range streamed {
+		fmt.Fprintf(&b, "      { service: { account: %s, subject: %q }, to: %q }\n", accountInside, c.alias, c.subject)
+	}
 	confImports(&b, "stream", border.Heard)
 	fmt.Fprintf(&b, "    ]\n")
 	confUsers(&b, accountOutside, users)
 	fmt.Fprintf(&b, "  }\n}\n")
 	return b.Bytes()
+}
+
+// confExports are what the functions' account lets the other one import.
+func confExports(b *bytes.Buffer) {
+	fmt.Fprintf(b, "    exports: [\n      { service: %q, accounts: [%s] }\n      { stream: \">\", accounts: [%[2]s] }\n", answeredOnce, accountOutside)
+	for _, c := range streamed {
+		fmt.Fprintf(b, "      { service: %q, accounts: [%s], response_type: stream }\n", c.alias, accountOutside)
+	}
+	fmt.Fprintf(b, "    ]\n    mappings {\n")
+	for _, c := range streamed {
+		fmt.Fprintf(b, "      %q: %q\n", c.alias, c.mapped())
+	}
+	fmt.Fprintf(b, "    }\n")
 }
 
 // confImports are what passes from the functions' account. With share the server says in a request who sent it. It would say so in what

@@ -36,17 +36,27 @@ func (r role) scope() scope {
 	if r.kind == roleFunction {
 		return scope{r.user(), r.account(), r.permissions()}
 	}
+	if r.kind == roleBackend && len(r.names) == 2 { // service and backend are one name with a dot in it
+		s := role{roleBackend, []string{"$1", "$2"}}.opened()
+		s.name += ".one"
+		return s
+	}
 	open := role{kind: r.kind, names: []string{"$1"}}
 	if r.kind == roleSled {
 		open.names = []string{"$1", "$2"} // part and serial number are one name with a dot in it
 	}
-	p := open.permissions()
+	return open.opened()
+}
+
+// opened is the scope of a role whose names are $1 and so on.
+func (r role) opened() scope {
+	p := r.permissions()
 	for _, list := range [][]string{p.Publish, p.Subscribe} {
 		for i, s := range list {
 			if strings.Contains(s, "$1") {
 				s, _, _ = strings.Cut(s, " ") // a template takes no queue group
 			}
-			list[i] = strings.ReplaceAll(s, strings.Join(open.names, "."), "{{name()}}")
+			list[i] = strings.ReplaceAll(s, strings.Join(r.names, "."), "{{name()}}")
 		}
 	}
 	return scope{r.kind, r.account(), p}
@@ -54,7 +64,8 @@ func (r role) scope() scope {
 
 // scopes are all there are, by name.
 func scopes() map[string]scope {
-	all := map[string]scope{}
+	one := role{roleBackend, []string{"*", "*"}}.scope()
+	all := map[string]scope{one.name: one}
 	for _, fn := range append(functions.Names(), allFunctions) {
 		s := role{roleFunction, []string{fn}}.scope()
 		all[s.name] = s
@@ -201,10 +212,10 @@ func (a authority) accountClaims(account string) (*jwt.AccountClaims, error) {
 		c.Limits.JetStreamLimits = jwt.JetStreamLimits{
 			MemoryStorage: jwt.NoLimit, DiskStorage: jwt.NoLimit, Streams: jwt.NoLimit, Consumer: jwt.NoLimit,
 		}
-		c.Exports.Add(everything(jwt.Service), everything(jwt.Stream))
+		export(c)
 	} else {
 		border := border()
-		if err := errors.Join(a.imports(c, jwt.Service, border.Asked), a.imports(c, jwt.Stream, border.Heard)); err != nil {
+		if err := errors.Join(a.imports(c, jwt.Service, unstreamed(border.Asked)), a.imports(c, jwt.Stream, border.Heard)); err != nil {
 			return nil, err
 		}
 	}
@@ -218,11 +229,6 @@ func (a authority) accountClaims(account string) (*jwt.AccountClaims, error) {
 	results := jwt.CreateValidationResults()
 	c.Validate(results)
 	return c, errors.Join(results.Errors()...)
-}
-
-// everything is the export of all services or streams to those whom the account gives a token for them.
-func everything(kind jwt.ExportType) *jwt.Export {
-	return &jwt.Export{Name: "everything", Subject: ">", Type: kind, TokenReq: true}
 }
 
 // imports adds subjects of the functions' account, with its token. As in [confImports], requests say who sent them.
@@ -239,6 +245,13 @@ func (a authority) imports(c *jwt.AccountClaims, kind jwt.ExportType, subjects [
 	}
 	for _, s := range subjects {
 		c.Imports.Add(&jwt.Import{Name: s, Subject: jwt.Subject(s), Account: a.public[accountInside], Token: token, Type: kind, Share: kind == jwt.Service && wire.IsRequest(s)})
+	}
+	for _, s := range streamed {
+		if kind == jwt.Service {
+			c.Imports.Add(&jwt.Import{
+				Name: s.subject, Subject: jwt.Subject(s.alias), LocalSubject: jwt.RenamingSubject(s.subject), Account: a.public[accountInside], Token: token, Type: kind,
+			})
+		}
 	}
 	return nil
 }

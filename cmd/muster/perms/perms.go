@@ -23,7 +23,7 @@ import (
 
 // Command is the command `muster perms`.
 type Command struct {
-	Role   []string `placeholder:"ROLE" sep:"none" help:"Who is to be let in, again for each: function:NAME (function:all for muster serve with all of them), operator, trigger, reader, dead, admin (operator:alice for more than one), hive:NAME, sled:PART:SERIAL. None is those that accounts.conf in --out lets in; at first function:all, operator, trigger and reader."`
+	Role   []string `placeholder:"ROLE" sep:"none" help:"Who is to be let in, again for each: function:NAME (function:all for muster serve with all of them), operator, trigger, reader, dead, admin (operator:alice for more than one), backend:SERVICE (backend:SERVICE:NAME for one backend), listener:NAME, hive:NAME, sled:PART:SERIAL. None is those that accounts.conf in --out lets in; at first function:all, operator, trigger and reader."`
 	Format string   `enum:"conf,jwt" default:"conf" help:"conf: accounts for a server's configuration; jwt: an operator, accounts and credentials, so that users are added without touching a server (default ${default})."`
 	Out    string   `placeholder:"DIR" help:"Where to write keys and who may use them, for their owner alone. Who is let in stays, wherever the key is by now: another call adds users. Without it conf prints the accounts, which then take passwords from the server's environment."`
 	URL    string   `name:"url" placeholder:"URL" help:"Servers, for the NATS contexts that are written beside the keys (default those that contexts in --out name, with their authority; at first nats://127.0.0.1:4222)."`

@@ -10,6 +10,7 @@ import (
 	"muster/edge/hive"
 	"muster/edge/sled"
 	"muster/runtime"
+	"muster/runtime/spec"
 	"muster/wire"
 )
 
@@ -27,17 +28,19 @@ const (
 	roleReader   = "reader"       // asks for what changes nothing, and hears events
 	roleDead     = "dead"         // looks at dead triggers and replays them
 	roleAdmin    = "admin"        // repairs by hand: may do everything where the buckets are
+	roleBackend  = "backend"      // keeps leases of one service, or of one backend
+	roleListener = "listener"     // keeps one durable consumer of the events
 	roleHive     = wire.Hive
 	roleSled     = wire.Sled
 )
 
-var roleKinds = []string{roleFunction, roleOperator, roleTrigger, roleReader, roleDead, roleAdmin, roleHive, roleSled}
+var roleKinds = []string{roleFunction, roleOperator, roleTrigger, roleReader, roleDead, roleAdmin, roleHive, roleSled, roleBackend, roleListener}
 
 // allFunctions is the name of the role that serves every function in one process.
 const allFunctions = "all"
 
 // roleForms is what a role may look like, for help and errors.
-const roleForms = "function:NAME (or function:all), operator, trigger, reader, dead, admin (each perhaps with :NAME), hive:NAME, sled:PART:SERIAL"
+const roleForms = "function:NAME (or function:all), operator, trigger, reader, dead, admin (each perhaps with :NAME), backend:SERVICE[:NAME], listener:NAME, hive:NAME, sled:PART:SERIAL"
 
 // parseRole reads a role as the command line has it. Names that would break out of a subject or of a configuration file
 // are refused.
@@ -55,6 +58,8 @@ func roleOf(parts []string) (role, error) {
 	switch r.kind {
 	case roleSled:
 		want = 2
+	case roleBackend:
+		want = min(max(len(r.names), 1), 2)
 	case roleOperator, roleTrigger, roleReader, roleDead, roleAdmin:
 		if len(r.names) == 0 {
 			r.names = []string{r.kind}
@@ -150,6 +155,13 @@ func (r role) permissions() runtime.Permissions {
 		return runtime.TriggerPermissions(functions.Values(), r.inbox())
 	case roleDead:
 		return runtime.DeadPermissions(r.inbox())
+	case roleBackend:
+		if len(r.names) == 1 {
+			return spec.BackendPermissions(r.names[0], "*", r.inbox())
+		}
+		return spec.BackendPermissions(r.names[0], r.names[1], r.inbox())
+	case roleListener:
+		return spec.ListenerPermissions(r.names[0], r.inbox())
 	case roleAdmin:
 		return runtime.Permissions{Publish: []string{">"}, Subscribe: []string{">"}}
 	}
