@@ -235,6 +235,10 @@ var joinContract = map[wire.Code]struct {
 	"StillInitializing":                  {409, false},
 	"AlreadyInitialized":                 {409, false},
 	"InitializationFailed":               {409, false},
+	"ChangeInProgress":                   {409, false},
+	"NoSubnetLeft":                       {409, false},
+	"TooFewMembers":                      {503, true},
+	"StaleGeneration":                    {409, false},
 }
 
 // resolveContract is the table of resolve's own error codes.
