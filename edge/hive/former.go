@@ -13,6 +13,7 @@ type life struct {
 	had      uint64 // the last revision that what is here was right by, or may have been; 0: nothing is here
 	former   bool   // what is here is to be destroyed first
 	stored   uint64 // what the next process would take had for
+	noted    bool   // the runner keeps had beside what is here, which counts more than a report
 }
 
 // follow takes the agent's part of a declaration. A revision that is yet to come was copied from another bucket and says nothing.
@@ -58,7 +59,23 @@ func remains(r wire.Report) map[string]uint64 {
 func (p *plan) recall(r wire.Report) {
 	for name, revision := range remains(r) {
 		a := p.agent(name)
-		a.had, a.stored = revision, revision
+		if a.stored = revision; !a.noted {
+			a.had = revision
+		}
+	}
+	for name, line := range r.Agents {
+		if a := p.agents[name]; a != nil && !a.wished && line.Observed != nil {
+			a.earlier = &recalled{line, r.WantedRevision}
+		}
+	}
+}
+
+// sent takes a report that may be stored from now on.
+func (p *plan) sent(r wire.Report) {
+	for name, revision := range remains(r) {
+		if a := p.agents[name]; a.stored == 0 {
+			a.stored = revision
+		}
 	}
 }
 

@@ -4,21 +4,27 @@
 // It never acts on silence. When the declaration is missing, unreadable or out of sight, everything stays as it is. A
 // dead watch is noticed: the declaration is read again at every reconnect and on a slow poll. A change that fails is
 // tried again with growing pauses, and said in the report. One that hangs holds up no other agent, and its own only for a
-// while. The decisions are in plan.go.
+// while. Where somebody looks, it reports what was seen, and brings an agent that is found wrong to its state again.
+//
+// The decisions are the plan's, which does nothing itself: plan.go changes agents, look.go looks at them, told.go reports them. loop.go
+// does what the plan says, with the operator's commands or with package runner.
 package hive
 
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
 	"io"
 	"log/slog"
-	"math"
 	"os"
-	"strconv"
+	"sync"
 	"time"
 
-	command "muster/edge/hook"
+	"muster/edge/hive/runner"
 	"muster/runtime"
+	"muster/runtime/lease"
 	"muster/wire"
 )
 
@@ -30,6 +36,13 @@ type Config struct {
 	Log      *slog.Logger
 	Output   io.Writer // takes what commands print; nil for standard error. While it takes nothing, no command ends
 
+	Check        string        // shell command that tells whether an agent is in its state; "" for none
+	LookEvery    time.Duration // 0 for [LookEvery]
+	Store        string        // the hive's own folder, which the three below need; "" for none
+	Run          bool          // agents are the processes that their configs name, and there are no commands
+	Demo         bool          // agents that run nothing else are stand-ins, where the host can run any, and all end with the hive
+	OfflineStart bool          // carry out the declaration that was kept when none is seen at the start
+
 	ahead func() time.Duration // of the machine's clock; nil for not at all
 }
 
@@ -40,8 +53,9 @@ func Function(name string) runtime.Function {
 		Keys: []runtime.Key{
 			{Bucket: wire.BucketWanted, Key: name},
 			{Bucket: wire.BucketReported, Key: name, Writes: true},
-			{Bucket: wire.BucketReported, Key: name}, // what its last process had here
+			{Bucket: wire.BucketReported, Key: name, Added: true}, // what its last process had here, and what a twin says
 		},
+		Asks: []runtime.Ask{{Function: wire.Resolve, Subject: wire.AnnounceSubject(name, "*", "*"), Added: true}},
 	}
 }
 
@@ -52,129 +66,68 @@ func (c Config) now() time.Time {
 	return time.Now().Add(c.ahead())
 }
 
-type ended struct {
-	action
-	problem string
+// Hive is a hive that has its store. All of it belongs to the goroutine of [Hive.Run].
+type Hive struct {
+	Config
+	plan    *plan
+	folder  *folder        // nil without a store
+	runner  *runner.Runner // nil where commands do the work
+	found   []runner.Found
+	twin    twin
+	reports reporting
+
+	tasks        sync.WaitGroup
+	events       chan func()
+	answers      chan answer
+	stops, looks map[string]context.CancelFunc // of what is under way, by agent
+	leases       map[string]*lease.Keeper
 }
 
-// Run follows the declaration until ctx ends; then it stops what its commands are at, and returns.
+// Open locks the hive's store and finds the agents that run from it.
+func Open(c Config) (*Hive, error) {
+	h := &Hive{
+		Config: c, plan: newPlan(), reports: reporting{last: heard}, events: make(chan func(), 64), answers: make(chan answer, looksAtOnce),
+		stops: map[string]context.CancelFunc{}, looks: map[string]context.CancelFunc{}, leases: map[string]*lease.Keeper{},
+	}
+	host, _ := os.Hostname()
+	h.twin = twin{own: fmt.Sprintf("%s/%d/%.6s", host, os.Getpid(), rand.Text()), began: c.now()}
+	var err error
+	if c.Store != "" || c.Run || c.Demo || c.OfflineStart {
+		if h.folder, err = openFolder(c.Store, c.Name, c.Log); err != nil {
+			return nil, err
+		}
+		h.plan.owe(h.folder.Borrowed)
+	}
+	if c.Run || c.Demo {
+		h.runner, h.found, err = runner.Open(runner.Options{Hive: c.Name, Dir: c.Store, Configs: c.Run, Demo: c.Demo, Log: c.Log})
+		if err != nil && (c.Run || !errors.Is(err, runner.ErrUnsupported)) {
+			return nil, errors.Join(err, h.Close())
+		}
+	}
+	h.plan.runner, h.plan.checks, h.plan.every = h.runner != nil, c.Check != "", cmp.Or(c.LookEvery, LookEvery)
+	h.plan.backends = c.Run
+	return h, nil
+}
+
+// Close gives the store to the next process. Agents go on, but for those of a demo.
+func (h *Hive) Close() error {
+	if h.runner != nil {
+		h.runner.Close()
+	}
+	if h.folder == nil {
+		return nil
+	}
+	return h.folder.lock.Close()
+}
+
+// Run opens a hive, runs it until ctx ends, and closes it. What is wrong with its store is only logged.
 func Run(ctx context.Context, c Config) {
-	p := newPlan()
-	ends := make(chan ended)
-	orphans := map[string][]command.Orphan{} // by agent: two hives of the name may have died
-	for _, o := range command.Orphans(owner(c.Name, c.OnChange)) {
-		agent := o.Getenv("MUSTER_AGENT")
-		orphans[agent] = append(orphans[agent], o)
+	h, err := Open(c)
+	if err == nil {
+		h.Run(ctx)
+		err = h.Close()
 	}
-	for agent, left := range orphans {
-		had := uint64(math.MaxUint64) // the oldest counts
-		for _, o := range left {
-			c.Log.Warn("ending a command that an earlier process of this hive left under way", "agent", agent, "state", o.Getenv("MUSTER_STATE"))
-			revision, _ := strconv.ParseUint(o.Getenv("MUSTER_REVISION"), 10, 64)
-			had = min(had, revision)
-		}
-		a := p.inherit(agent, had, c.now())
-		go func() {
-			for _, o := range left {
-				o.End()
-			}
-			ends <- ended{a, ""}
-		}()
+	if err != nil {
+		c.Log.Error("the hive cannot use its store", "cause", err)
 	}
-	c.recall(ctx, p)
-	sights := make(chan runtime.Sight)
-	go c.Bus.Follow(ctx, wire.BucketWanted, c.Name, func(s runtime.Sight) {
-		select {
-		case sights <- s:
-		case <-ctx.Done():
-		}
-	})
-	stops := map[string]context.CancelFunc{} // of the changes under way, by agent
-	last := heard                            // what became of the last report
-	report := time.NewTimer(0)
-	defer report.Stop()
-	for {
-		now := c.now()
-		for _, a := range p.stop(now) {
-			c.Log.Warn("stopping a command that still runs, another state is wanted", "agent", a.agent, "state", a.state)
-			stops[a.agent]()
-		}
-		begun := p.start(now)
-		if len(begun) > 0 && !p.news.IsZero() {
-			report.Reset(p.tell(now).Sub(now))
-		}
-		for _, a := range begun {
-			c.Log.Info("changing agent", "agent", a.agent, "state", a.state)
-			config, revision := p.agents[a.agent].config, "MUSTER_REVISION="+strconv.FormatUint(p.agents[a.agent].had, 10)
-			ctx, stop := context.WithCancel(ctx)
-			stops[a.agent] = stop
-			go func() {
-				defer stop()
-				ends <- ended{a, c.carryOut(ctx, a, config, revision)}
-			}()
-		}
-		var due <-chan time.Time
-		if next := p.next(now); !next.IsZero() {
-			due = time.After(next.Sub(now))
-		}
-		select {
-		case <-ctx.Done():
-			for range p.changing {
-				<-ends
-			}
-			return
-		case s := <-sights:
-			c.take(p, s)
-			now := c.now()
-			report.Reset(p.tell(now).Sub(now))
-		case e := <-ends:
-			now := c.now()
-			news := p.done(e.action, e.problem, now)
-			if e.problem != "" {
-				c.Log.Warn("change failed, the agent will be tried again", "agent", e.agent, "state", e.state, "cause", e.problem)
-			}
-			if news {
-				report.Reset(p.tell(now).Sub(now))
-			}
-		case <-due:
-		case <-report.C:
-			report.Reset(wire.ReportEvery)
-			now, err := c.report(ctx, p)
-			if now == unheard {
-				report.Reset(time.Second)
-			}
-			switch {
-			case now == last || ctx.Err() != nil:
-			case now == unheard:
-				c.Log.Warn("report not stored, it will be tried again until it is", "cause", err)
-			case now == crowded:
-				c.Log.Error("the agents have no room in a report, it goes without them; raise the servers' max_payload", "cause", err)
-			default:
-				c.Log.Info("reports are stored again")
-			}
-			last = now
-		}
-	}
-}
-
-func (c Config) take(p *plan, s runtime.Sight) {
-	switch {
-	case s.Blind != nil:
-		c.Log.Warn("cannot see the declaration; everything stays as it is", "cause", s.Blind)
-	case s.Revision.Absent():
-		c.Log.Info("nothing is declared; everything stays as it is")
-	default:
-		if err := p.declare(s.Revision.Revision, s.Revision.Value); err != nil {
-			c.Log.Error("the declaration cannot be read; everything stays as it is", "cause", err)
-			return
-		}
-		c.Log.Info("following declaration", "revision", s.Revision.Revision)
-	}
-}
-
-func (c Config) carryOut(ctx context.Context, a action, config string, env ...string) string {
-	if c.OnChange == "" {
-		return ""
-	}
-	return hook(ctx, cmp.Or[io.Writer](c.Output, os.Stderr), c.OnChange, c.Name, a, config, env...)
 }

@@ -17,11 +17,8 @@ const (
 	retryMax   = 30 * time.Second
 )
 
-// How long a report waits for more to say, and at most while there always is more.
-const (
-	settle     = 20 * time.Millisecond
-	settleMost = time.Second
-)
+// steady is how long a process must have run for its end to count as a first one.
+const steady = time.Minute
 
 // parallel is how many changes run at once, without those that have taken longer than slow: they may never end, and the
 // other agents do not wait for that.
@@ -36,14 +33,22 @@ const (
 	unusual  = time.Minute
 )
 
-// plan is what the hive knows: what it should run, what it runs, what it is at. It is changed by the functions of this
-// file only, which take the time and do nothing else.
+// plan is what the hive knows: what it should run, what it runs, what it is at. It is changed by its methods
+// only, which take the time and do nothing else.
 type plan struct {
 	revision uint64 // of the declaration it follows, 0 for none seen
 	agents   map[string]*agent
 	order    []*agent  // the same by name: they are gone through at every end of a change, and may be thousands
 	changing []*agent  // those with a change under way
 	news     time.Time // since when there is something to report, zero for nothing
+	tellAt   time.Time // when to report that
+
+	runner   bool // agents are processes of the hive's own
+	checks   bool // a command looks at them
+	backends bool // their configs may make them backends
+	rounds
+	loan
+	touched []*agent // those whose backend may have changed
 }
 
 // agent is one agent of the hive. Its state is unknown until a change succeeded in this process, what ran before a restart being set
@@ -56,6 +61,14 @@ type agent struct {
 	state    wire.State
 	has      string // the config that it was brought to its state with
 	life
+	sight
+	telling
+	backend
+	wished   bool   // something was wanted of it in this process
+	runs     bool   // the runner has a process of it
+	ends     int    // of its process, since one ran steadily
+	ended    string // how the last one did, until the next is seen to be well
+	fell     bool   // it is brought to its state again, and that is a restart
 	problem  string
 	failures int
 	retryAt  time.Time
@@ -98,6 +111,18 @@ func (p *plan) declare(revision uint64, record []byte) error {
 	if err != nil {
 		return fmt.Errorf("read declaration of revision %d: %w", revision, err)
 	}
+	p.seen, p.fromStore = true, false
+	p.wish(revision, declared)
+	return nil
+}
+
+// forget takes the removal of the declaration.
+func (p *plan) forget() {
+	p.seen, p.fromStore = true, false
+	p.wish(0, nil)
+}
+
+func (p *plan) wish(revision uint64, declared map[string]wish) {
 	p.revision = revision
 	for _, name := range slices.Sorted(maps.Keys(declared)) {
 		p.agent(name)
@@ -107,22 +132,72 @@ func (p *plan) declare(revision uint64, record []byte) error {
 		d, ok := declared[a.name]
 		if a.declared, a.wanted = ok, d.state; d.state != "" {
 			a.config = d.config
-			a.follow(d.replaces, revision)
+			if !p.fromStore || a.noted && a.had <= revision { // else what is here may be newer than what was kept
+				a.follow(d.replaces, revision)
+			}
 		}
+		p.repay(a)
 		if a.goal() != goal || a.config != config {
-			a.failures, a.retryAt, a.problem = 0, time.Time{}, ""
+			p.anew(a)
 		}
 		if ok && d.state == "" {
 			a.problem = "the declared state cannot be read"
 		}
 	}
-	return nil
+}
+
+// anew takes that something else is wanted of an agent. What went wrong before does not hold that up.
+func (p *plan) anew(a *agent) {
+	a.failures, a.retryAt, a.problem = 0, time.Time{}, ""
+	if !a.wished {
+		a.resume(p.revision)
+	}
+	if a.wished || a.goal() != wire.Up {
+		a.ends, a.ended, a.fell, a.unwell, a.healings = 0, "", false, false, 0
+	}
+	if a.wished {
+		a.restarts, a.earlier = 0, nil
+	}
+	a.wished = true
+	p.offer(a)
+}
+
+// found takes an agent of the runner's store, as it was at a revision. Its process began at a time, zero for none.
+func (p *plan) found(name string, revision uint64, began time.Time) {
+	a := p.agent(name)
+	a.had, a.noted, a.runs, a.adopted = revision, revision != 0, !began.IsZero(), began
+}
+
+// holds takes what the runner has of an agent whose change is about to be done: a process, and anything to look at.
+func (p *plan) holds(name string, runs, looks bool) {
+	a := p.agents[name]
+	a.runs, a.looked, a.noted = runs, looks, a.noted || runs
+}
+
+// end takes the end of an agent's process, which had run for some time. No change is under way.
+func (p *plan) end(name, why string, ran time.Duration, now time.Time) {
+	a := p.agents[name]
+	a.runs, a.adopted = false, time.Time{}
+	if ran >= steady {
+		a.ends = 0
+	}
+	if !a.wished || a.goal() == wire.Up && a.is(wire.Up, a.state, a.has) {
+		a.ended, a.fell, a.retryAt = why, true, now.Add(backoff.After(a.ends, retryFirst, retryMax))
+		a.ends++
+	}
+	if a.state == wire.Up {
+		a.state, a.doubt = wire.StateUnknown, ""
+		p.lookAway(a)
+	}
+	p.serve(a, false)
+	p.show(a, now)
+	p.tell(now)
 }
 
 // inherit takes a command that an earlier process left under way, and that is being ended, for an agent as it was at a revision.
 func (p *plan) inherit(name string, revision uint64, now time.Time) action {
 	a := p.agent(name)
-	a.had = revision
+	a.had, a.adopted = revision, time.Time{}
 	a.change = &change{state: wire.StateUnknown, began: now, stopped: true}
 	p.changing = append(p.changing, a)
 	return action{name, wire.StateUnknown}
@@ -137,14 +212,14 @@ func (p *plan) start(now time.Time) []action {
 		if a == nil {
 			break
 		}
-		if a.state != wire.StateUnknown {
-			p.tell(now)
-		}
+		p.borrow(a)
+		p.lookAway(a)
 		if a.state = wire.StateUnknown; a.had == 0 {
 			a.had = p.revision
 		}
 		a.change = &change{state: a.goal(), config: a.config, began: now}
 		p.changing = append(p.changing, a)
+		p.show(a, now)
 		actions = append(actions, action{a.name, a.change.state})
 	}
 	return actions
@@ -177,9 +252,12 @@ func (a *agent) is(goal, state wire.State, config string) bool {
 
 // free is how many changes may begin, and when the next one may if that is none.
 func (p *plan) free(now time.Time) (n int, at time.Time) {
-	n = parallel
+	n, counts := parallel, slow
+	if p.runner { // what takes longer only waits for a process to end, and one that was killed should not wait with it
+		counts = time.Second
+	}
 	for _, a := range p.changing {
-		if end := a.change.began.Add(slow); now.Before(end) {
+		if end := a.change.began.Add(counts); now.Before(end) {
 			n, at = n-1, earlier(at, end)
 		}
 	}
@@ -239,13 +317,17 @@ func earlier(a, b time.Time) time.Time {
 // reason has none. A failed change leaves the agent in a state that nobody knows.
 func (p *plan) done(did action, problem string, now time.Time) (news bool) {
 	a := p.agents[did.agent]
-	said, before, same := a.said(), a.report(now), a.is(a.goal(), did.state, a.change.config)
+	said, before, same := p.said(a), a.report(now), a.is(a.goal(), did.state, a.change.config)
 	a.has, a.change = a.change.config, nil
 	p.changing = slices.DeleteFunc(p.changing, func(b *agent) bool { return b == a })
 	switch {
 	case !same: // the wish has changed meanwhile, and what is said of it stays
 	case problem == "":
 		a.problem, a.failures, a.retryAt = "", 0, time.Time{}
+		if a.fell {
+			a.restarts++
+		}
+		a.fell, a.unwell = false, false
 	default:
 		if a.problem = problem; a.former {
 			a.problem = "the agent that had this name before is not destroyed yet: " + problem
@@ -259,59 +341,8 @@ func (p *plan) done(did action, problem string, now time.Time) (news bool) {
 	if a.state == wire.Destroyed {
 		a.had, a.former = 0, false
 	}
-	return a.said() != said || said && a.report(now) != before
-}
-
-// tell notes that there is something to report, and returns when to do it.
-func (p *plan) tell(now time.Time) time.Time {
-	if p.news.IsZero() {
-		p.news = now
-	}
-	if last := p.news.Add(settleMost); last.Before(now.Add(settle)) {
-		return last
-	}
-	return now.Add(settle)
-}
-
-// report is what the hive says of itself; all news is told with it.
-func (p *plan) report(now time.Time) wire.Report {
-	p.news = time.Time{}
-	r := wire.Report{WantedRevision: p.revision, ReportedAt: now.UTC(), Agents: map[string]wire.ReportAgent{}}
-	for _, a := range p.order {
-		said := a.said()
-		if said {
-			r.Agents[a.name] = a.report(now)
-		}
-		if a.had != 0 && (!said || a.had != p.revision) {
-			if r.Before == nil {
-				r.Before = map[string]uint64{}
-			}
-			r.Before[a.name] = a.had
-		}
-	}
-	return r
-}
-
-// said tells whether a report lists the agent: it is declared, or something is known of it.
-func (a *agent) said() bool { return a.declared || a.state != wire.StateUnknown }
-
-func (a *agent) report(now time.Time) wire.ReportAgent {
-	config := a.has
-	if a.is(a.goal(), a.state, a.has) {
-		config = a.config
-	}
-	return wire.ReportAgent{State: a.state, Error: a.trouble(now), ConfigHash: wire.Config(config).Hash()}
-}
-
-// trouble is what is wrong with an agent. Of a change that takes long it tells since when, which stays the same from one
-// report to the next.
-func (a *agent) trouble(now time.Time) string {
-	if a.change == nil || now.Sub(a.change.began) < unusual {
-		return a.problem
-	}
-	running := fmt.Sprintf("the command for %s has been running since %s", a.change.state, a.change.began.UTC().Format(time.RFC3339))
-	if a.problem == "" {
-		return running
-	}
-	return a.problem + "; " + running
+	p.repay(a)
+	p.lookAfter(a, now)
+	p.show(a, now)
+	return p.runner || p.said(a) != said || said && a.report(now) != before
 }

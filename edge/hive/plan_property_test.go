@@ -1,12 +1,12 @@
 package hive
 
 import (
-	"maps"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
 	"muster/wire"
@@ -62,7 +62,7 @@ func TestPlan_Property(t *testing.T) {
 		}
 		end := func(i int, problem string) {
 			before := p.report(now).Agents
-			if news := p.done(under[i], problem, now); news == maps.Equal(before, p.report(now).Agents) {
+			if news := p.done(under[i], problem, now); news == cmp.Equal(before, p.report(now).Agents) {
 				t.Fatalf("news is %t, reported was %v, is %v", news, before, p.report(now).Agents)
 			}
 			delete(another, under[i].agent)

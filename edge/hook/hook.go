@@ -26,6 +26,8 @@ type Command struct {
 	Hide  []string  // secrets it is given: they are shown nowhere, should it print them
 	Owner string    // whose command it is, from [Owner]; who begins anew as that finds it
 	Out   io.Writer // takes what it prints, on either stream; for a while also what it left running does, after Run
+	Dir   string    // where it runs; "" for where this process does
+	Alone bool      // Env is all of its environment
 }
 
 // grace is how long a command may take to end after SIGTERM, and how long what it left running is heard.
@@ -35,7 +37,10 @@ const grace = 5 * time.Second
 // failed and the last line it printed on standard error.
 func Run(ctx context.Context, c Command) error {
 	cmd := exec.CommandContext(ctx, "sh", "-c", markedScript, c.Line)
-	cmd.Env = append(append(os.Environ(), c.Env...), markName+"="+newMark(c.Owner))
+	if cmd.Dir = c.Dir; !c.Alone {
+		cmd.Env = os.Environ()
+	}
+	cmd.Env = append(append(cmd.Env, c.Env...), markName+"="+newMark(c.Owner))
 	if c.Stdin != nil {
 		cmd.Stdin = bytes.NewReader(c.Stdin)
 	}

@@ -100,6 +100,9 @@ func compare(s *wire.HiveStatus, wanted *document, report *wire.Report, arrived,
 				if a.replaces != 0 && report.WantedRevision <= a.replaces && a.replaces < s.Revision { // said of the agent that had the name before
 					line.Reported = wire.StateUnknown
 				}
+				if report.Process == "" && report.WantedRevision == s.Revision && config == "" && line.Reported == line.Wanted && wire.Config(a.config).Hash() != "" {
+					line.Error = cmp.Or(line.Error, "the hive is of a release that knows no configs; upgrade it")
+				}
 			}
 		}
 		line.InSync = a.state != "" && !s.Stale && line.Reported == line.Wanted && line.Error == "" && config == wire.Config(a.config).Hash()

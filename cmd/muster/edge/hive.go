@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"log/slog"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -20,9 +22,52 @@ import (
 // Hive is the command `muster hive`.
 type Hive struct {
 	connection.Flags
-	Name     string      `required:"" placeholder:"HIVE" help:"Name of this hive, as in its declaration."`
-	OnChange string      `placeholder:"CMD" help:"Shell command that brings one agent to its declared state. It gets MUSTER_HIVE, MUSTER_AGENT and MUSTER_STATE in its environment, and the config on standard input. It is run for each agent when the hive starts, then for each that changes; while it fails it is tried again, with growing pauses up to 30s. Without it the declared states are only reported as reached."`
-	HTTP     cli.Address `name:"http" placeholder:"ADDR" help:"Where to serve /livez, /readyz and /metrics (default: nowhere)."`
+	Name  string `required:"" placeholder:"HIVE" help:"Name of this hive, as in its declaration."`
+	Store string `placeholder:"DIR" help:"Where the hive keeps its last declaration, and with --run its agents' folders and logs. One hive at a time can use it."`
+	hiveFlags
+	HTTP cli.Address `name:"http" placeholder:"ADDR" help:"Where to serve /livez, /readyz and /metrics (default: nowhere)."`
+}
+
+// hiveFlags say how a hive treats its agents, alone or in a sled.
+type hiveFlags struct {
+	Runs         bool           `name:"run" help:"Run each agent as a process of this host, as its config says: command, env, dir, check, service. Needs --store. Whoever may declare for this hive can then run any command here."`
+	OnChange     string         `placeholder:"CMD" help:"Shell command that brings one agent to its declared state. It gets MUSTER_HIVE, MUSTER_AGENT and MUSTER_STATE in its environment, and the config on standard input. It is run for each agent when the hive starts, then for each that changes; while it fails it is tried again, with growing pauses up to 30s. Without it or --run the declared states are only reported as reached."`
+	Check        string         `placeholder:"CMD" help:"Shell command that tells whether an agent is in its state, with the environment and input of --on-change. Exit code 0: yes. 1: no; after two the agent is brought there again. Anything else, or 10s of silence: cannot tell."`
+	LookEvery    *time.Duration `placeholder:"DURATION" help:"Pause between two looks at an agent, by --run or --check (default 5s)."`
+	OfflineStart bool           `help:"When no declaration can be seen 3s after the start, carry out the last one kept in --store. What was destroyed or moved meanwhile then runs again, until the true one is seen."`
+}
+
+// given tells whether any of the flags was.
+func (f hiveFlags) given() bool { return f != hiveFlags{} }
+
+// usable refuses flags that do not go together.
+func (f hiveFlags) usable(store string) error {
+	var wrong string
+	switch {
+	case f.Runs && (f.OnChange != "" || f.Check != ""):
+		wrong = "--run takes neither --on-change nor --check: it reads command and check from each agent's config"
+	case f.Runs && store == "":
+		wrong = "--run needs --store DIR, for the agents' folders and logs"
+	case f.OfflineStart && store == "":
+		wrong = "--offline-start needs --store DIR, to keep the declaration in"
+	case f.LookEvery != nil && (*f.LookEvery < 10*time.Millisecond || *f.LookEvery > 24*time.Hour):
+		wrong = "--look-every must be 10ms to 24h"
+	default:
+		return nil
+	}
+	return cli.Exit(cli.Usage, errors.New(wrong))
+}
+
+// open opens a hive, which is then to be run and closed.
+func (f hiveFlags) open(name, store string, bus *runtime.Bus, log *slog.Logger, out io.Writer) (*hive.Hive, error) {
+	if err := f.usable(store); err != nil {
+		return nil, err
+	}
+	c := hive.Config{Name: name, OnChange: f.OnChange, Check: f.Check, Store: store, Run: f.Runs, OfflineStart: f.OfflineStart, Bus: bus, Log: log, Output: out}
+	if f.LookEvery != nil {
+		c.LookEvery = *f.LookEvery
+	}
+	return hive.Open(c)
 }
 
 // Daemon says that others rely on it.
@@ -32,11 +77,19 @@ func (c Hive) Run(ctx context.Context, std cli.Streams) error {
 	if !wire.ValidName(c.Name) {
 		return cli.Exit(cli.Usage, errors.New("--name must match "+wire.NamePattern))
 	}
+	if err := c.usable(c.Store); err != nil {
+		return err
+	}
 	log := cli.Log(std.Err).With("hive", c.Name)
 	bus, err := runtime.Connect(runtime.Options{Name: "muster hive " + c.Name, Dial: c.Dial, Log: log})
 	if err != nil {
 		return err
 	}
+	host, err := c.open(c.Name, c.Store, bus, log, std.Err)
+	if err != nil {
+		return errors.Join(err, bus.Close(ctx))
+	}
+	defer host.Close() //nolint:errcheck // the process ends
 	if c.HTTP != "" {
 		reg := prometheus.NewRegistry()
 		reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -48,7 +101,7 @@ func (c Hive) Run(ctx context.Context, std cli.Streams) error {
 		defer h.Close() //nolint:errcheck // the process ends
 		fmt.Fprintf(std.Out, "http=http://%s\n", h.Addr)
 	}
-	hive.Run(ctx, hive.Config{Name: c.Name, OnChange: c.OnChange, Bus: bus, Log: log, Output: std.Err})
+	host.Run(ctx)
 	end, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
 	return bus.Close(end)

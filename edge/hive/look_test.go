@@ -1,0 +1,250 @@
+package hive
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	command "muster/edge/hook"
+	"muster/wire"
+)
+
+var answers = map[rune]error{'y': nil, 'n': command.No("ill"), '?': errors.New("silence")}
+
+// story is a runner's plan with one agent, a backend, and its time.
+type story struct {
+	*plan
+	now time.Time
+}
+
+func runnerPlan() *plan {
+	p := newPlan()
+	p.runner, p.backends, p.every = true, true, LookEvery
+	p.owe(nil)
+	return p
+}
+
+func newStory(t *testing.T) *story {
+	s := &story{runnerPlan(), start}
+	s.want(t, "up", `"n":1`)
+	s.bring()
+	return s
+}
+
+func (s *story) want(t *testing.T, state, member string) {
+	record := `{"agents":{"a":{"state":"` + state + `","config":{"service":{"name":"web","address":"w:80"},` + member + `}}}}`
+	if err := s.declare(s.revision+1, []byte(record)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// bring carries out what is due, and lists it.
+func (s *story) bring() (did string) {
+	for _, a := range s.start(s.now) {
+		s.holds(a.agent, a.state == wire.Up, true)
+		s.done(a, "", s.now)
+		did += " " + a.agent + ":" + string(a.state)
+	}
+	return strings.TrimSpace(did)
+}
+
+// see answers the next looks, each when it is due.
+func (s *story) see(letters string) (wrong bool) {
+	for _, letter := range letters {
+		s.now = s.queue[0].due
+		s.looks(s.now)
+		wrong = s.saw("a", answers[letter], s.now)
+	}
+	return wrong
+}
+
+func (s *story) line() wire.ReportAgent { return s.report(s.now).Agents["a"] }
+
+func TestLook_WhatAnswersMakeOfAnAgent(t *testing.T) {
+	for letters, want := range map[string]string{
+		"": "unknown", "y": "up serves", "nnnnnn": "unknown", "nnnnnnnn": "unknown again", "nnny": "up serves",
+		"yn": "up", "ynynyn": "up", "ynn": "unknown again", "yn?n": "unknown again",
+		"y???": "up serves", "y????": "up", "y?????": "unknown", "y?????????y": "up serves",
+	} {
+		s := newStory(t)
+		s.see(letters)
+		line := s.line()
+		got := string(line.State)
+		if s.agents["a"].serves {
+			got += " serves"
+		}
+		if s.bring() != "" && s.line().Restarts == 1 {
+			got += " again"
+		}
+		if got != want || letters != "" && (line.ObservedAt == nil || (line.Error == "") != (line.State == wire.Up)) {
+			t.Errorf("%q: %s, want %s; %+v", letters, got, want, line)
+		}
+	}
+}
+
+func TestLook_SlowStartersGetTwiceAsLongEachTime(t *testing.T) {
+	s := newStory(t)
+	for _, grace := range []time.Duration{30 * time.Second, time.Minute, 2 * time.Minute} {
+		began := s.now
+		for !s.see("n") {
+		}
+		if took := s.now.Sub(began); took < grace+LookEvery || took > grace+3*LookEvery {
+			t.Errorf("given up after %v, want two looks after %v", took, grace)
+		}
+		s.bring()
+	}
+}
+
+func TestLook_AYesLastsThreeRoundsWhereThoseAreLong(t *testing.T) {
+	s := &story{runnerPlan(), start}
+	if err := s.declare(1, numbered(5000)); err != nil {
+		t.Fatal(err)
+	}
+	for s.bring() != "" {
+	}
+	for range 2 * 5000 / looksAtOnce {
+		turn, _ := s.looks(s.now)
+		s.now = s.now.Add(lookSlow / 2)
+		for _, a := range turn {
+			s.saw(a.name, nil, s.now)
+		}
+	}
+	r := s.report(s.now)
+	if body, err := encode(r, 1<<20); err != nil || strings.Count(string(body), `"up"`) != 5000 || strings.Count(string(body), `"since":"`) != 5000 {
+		t.Errorf("%v, %.300s", err, body)
+	}
+	r.Agents["a0000"] = wire.ReportAgent{State: wire.Up, Error: "whole", ConfigHash: "hash"}
+	if body, err := encode(r, 200_000); err != nil || len(body) > 200_000 || !strings.Contains(string(body), `"error":"whole","config_hash":"hash"`) {
+		t.Errorf("with little room: %v, %.300s", err, body)
+	}
+}
+
+func TestEnd_PausesGrowUntilItRunsForAMinute(t *testing.T) {
+	s := newStory(t)
+	for i, pause := range []time.Duration{1, 2, 4, 8, 16, 30, 30, 1, 2} {
+		ran := steady - 1
+		if i == 7 {
+			ran = steady
+		}
+		s.end("a", "exit status 3: no port", ran, s.now)
+		if got := s.next(s.now).Sub(s.now); got != pause*time.Second {
+			t.Fatalf("end %d: it waits %v, want %d s", i+1, got, pause)
+		}
+		s.now = s.next(s.now)
+		s.bring()
+		if l := s.line(); l.State != wire.StateUnknown || l.Error != "exit status 3: no port" || l.Restarts != i+1 || !l.Since.Equal(start) {
+			t.Fatalf("end %d: %+v %+v", i+1, l, l.Observed)
+		}
+	}
+	s.end("a", "again", 0, s.now)
+	if s.want(t, "up", `"n":2`); s.bring() != "a:up" || s.line().Restarts != 0 || s.line().Error != "" {
+		t.Errorf("a new wish waits for the pause, or has the old one's past: %+v", s.line())
+	}
+}
+
+func TestBackend_GoesWithItsProcessAtOnce(t *testing.T) {
+	for wish, serves := range map[[2]string]bool{{"paused", `"n":1`}: false, {"up", `"n":2`}: false, {"up", `"n":1,"check":{}`}: true} {
+		s := newStory(t)
+		s.see("y")
+		if s.want(t, wish[0], wish[1]); s.agents["a"].serves != serves {
+			t.Errorf("%v: serves is %t", wish, !serves)
+		}
+	}
+}
+
+func TestSince_OfAHiveThatDoesNotLook(t *testing.T) {
+	p, later := settled(t, "a:up:1 b:up"), start.Add(time.Hour)
+	must(t, p, 2, "a:up:2 b:up")
+	p.done(p.start(later)[0], "", later)
+	if r := p.report(later.Add(time.Hour)).Agents; !r["a"].Since.Equal(later) || !r["b"].Since.Equal(start) || r["a"].ObservedAt != nil {
+		t.Errorf("%+v, %+v", r["a"].Observed, r["b"].Observed)
+	}
+}
+
+// Whatever comes in whatever order: one look at a time for an agent and eight quick ones in all, no state is reported without a recent yes from a
+// look that began after its last change or end, only what runs is a backend, and in the end all is as declared.
+func TestLook_Property(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		p, now := runnerPlan(), start
+		var changes []action
+		var looks []string
+		began, counts, yes := map[string]time.Time{}, map[string]bool{}, map[string]time.Time{}
+		forget := func(name string) { delete(counts, name); delete(yes, name) }
+		step := func() {
+			for _, a := range p.start(now) {
+				changes = append(changes, a)
+				forget(a.agent)
+			}
+			turn, _ := p.looks(now)
+			for _, a := range turn {
+				if slices.Contains(looks, a.name) || a.change != nil {
+					t.Fatalf("%s is looked at twice, or while it changes", a.name)
+				}
+				looks, began[a.name], counts[a.name] = append(looks, a.name), now, true
+			}
+			if quick := slices.DeleteFunc(slices.Clone(looks), func(n string) bool { return now.Sub(began[n]) >= lookSlow }); len(quick) > looksAtOnce {
+				t.Fatalf("at once: %v", quick)
+			}
+			for name, line := range p.report(now).Agents {
+				if line.State != wire.StateUnknown && now.Sub(yes[name]) > 3*LookEvery+lookLimit {
+					t.Fatalf("%s is %s by a yes of %v at %v", name, line.State, yes[name], now)
+				}
+				if a := p.agents[name]; a.serves && (!a.runs || a.wanted != "" && a.wanted != wire.Up) {
+					t.Fatalf("%s serves: %+v", name, a)
+				}
+			}
+		}
+		done := func(i int, problem string) {
+			p.holds(changes[i].agent, problem == "" && changes[i].state == wire.Up, true)
+			p.done(changes[i], problem, now)
+			changes = slices.Delete(changes, i, i+1)
+		}
+		saw := func(i int, letter rune) {
+			if p.saw(looks[i], answers[letter], now); letter == 'y' && counts[looks[i]] {
+				yes[looks[i]] = now
+			}
+			looks = slices.Delete(looks, i, i+1)
+		}
+		wishes := map[int]string{}
+		for range 150 {
+			switch event, i := rapid.IntRange(0, 7).Draw(t, "event"), rapid.IntRange(0, 11).Draw(t, "which"); {
+			case event == 0:
+				wishes[i] = rapid.SampledFrom([]string{"up:1", "up:2", "paused:1", "destroyed:1", "banana:1"}).Draw(t, "wish")
+				agents := ""
+				for n, w := range wishes {
+					agents += fmt.Sprintf(`a%d:%s,"service":{"name":"web","address":"w:80"} `, n, w)
+				}
+				must(t, p, p.revision+1, agents)
+			case event <= 2 && len(changes) > 0:
+				done(i%len(changes), rapid.SampledFrom([]string{"", "", "no"}).Draw(t, "problem"))
+			case event <= 5 && len(looks) > 0:
+				saw(i%len(looks), rapid.SampledFrom([]rune("yn?")).Draw(t, "answer"))
+			case event == 6 && i < len(p.order) && p.order[i].runs && p.order[i].change == nil:
+				p.end(p.order[i].name, "ended", 0, now)
+				forget(p.order[i].name)
+			default:
+				now = now.Add(time.Duration(i*i) * 200 * time.Millisecond)
+			}
+			step()
+		}
+		for range 20 {
+			now = now.Add(3 * time.Second)
+			for step(); len(changes) > 0; {
+				done(0, "")
+			}
+			for len(looks) > 0 {
+				saw(0, 'y')
+			}
+		}
+		for name, line := range p.report(now).Agents {
+			if a := p.agents[name]; a.wanted != "" && (line.State != a.wanted || line.Error != "" || a.serves != (a.wanted == wire.Up)) {
+				t.Fatalf("in the end %s is %+v: %+v", name, line, a)
+			}
+		}
+	})
+}

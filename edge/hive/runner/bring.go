@@ -1,0 +1,198 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"muster/wire"
+)
+
+// Order says what an agent is to be.
+type Order struct {
+	Agent    string
+	State    wire.State
+	Config   string // "" for none
+	Revision uint64 // is noted for the next process
+	Unwell   bool   // looking found it wrong: a process that runs is no good, unless it is only frozen
+}
+
+// Bring brings an agent to a state; what is so already stays. When ctx ends during a stop, the next call goes on with that, in any process.
+// A config that cannot be read starts and replaces nothing, and hinders no stop.
+func (r *Runner) Bring(ctx context.Context, o Order) error {
+	if !wire.ValidName(o.Agent) { // written by hand, and about to be a file's
+		return errName
+	}
+	a := r.agent(o.Agent)
+	a.work.Lock()
+	defer a.work.Unlock()
+	p, unreadable := r.programOf(o)
+	if unreadable != nil && o.State == wire.Up {
+		return unreadable
+	}
+	a.program.Store(&p)
+	if s := a.session.Load(); s != nil && !s.stopping.Load() && !s.first.gone() {
+		switch {
+		case o.State == wire.Paused && (p.command != nil || unreadable != nil):
+			r.renote(a, o.Revision)
+			return s.freeze(ctx)
+		case o.State == wire.Up && p.hash == a.note.Program:
+			r.renote(a, o.Revision)
+			if woken, err := s.wake(); err != nil || woken || !o.Unwell {
+				return err
+			}
+		}
+	}
+	if err := r.stop(ctx, a); err != nil {
+		return err
+	}
+	a.end.Store(nil)
+	switch {
+	case o.State == wire.Destroyed:
+		return r.remove(a)
+	case o.State == wire.Up && p.command != nil:
+		if err := r.start(a, p, o.Revision); err != nil {
+			return fmt.Errorf("cannot start: %w", err)
+		}
+	}
+	return nil
+}
+
+// wake lets the session go on, and tells whether any of it stood still.
+func (s *session) wake() (bool, error) {
+	members, err := s.signal(syscall.SIGCONT)
+	return slices.ContainsFunc(members, func(m stat) bool { return m.frozen }), err
+}
+
+// renote writes the note of what goes on whether it can be written or not.
+func (r *Runner) renote(a *agent, revision uint64) {
+	a.note.Revision = revision
+	if err := a.note.write(r.noteFile(a.name)); err != nil {
+		r.Log.Warn("cannot write the note of an agent", "agent", a.name, "cause", err)
+	}
+}
+
+// place is where an agent's commands run, and with which environment.
+func (r *Runner) place(name string, p program) (dir string, env []string) {
+	dir = cmp.Or(p.dir, r.folder(name))
+	return dir, p.environment(os.Environ(), "PWD="+dir, "MUSTER_HIVE="+r.Hive, "MUSTER_AGENT="+name)
+}
+
+func (r *Runner) start(a *agent, p program, revision uint64) error {
+	if err := os.MkdirAll(r.folder(a.name), 0o700); err != nil {
+		return err
+	}
+	out, from, err := a.output.open()
+	if err != nil {
+		return err
+	}
+	defer out.Close() //nolint:errcheck // the agent has its own
+	err = spawn(out, p.standIn, func(first process) (launch, error) {
+		dir, env := r.place(a.name, p)
+		env = append(env, mark{r.id, a.name, p.hash, first}.String())
+		l := launch{Program: p.command[0], Args: p.command, Dir: dir, Env: []byte(strings.Join(env, "\x00"))}
+		if p.standIn {
+			l.Program = self
+		}
+		a.note = note{Revision: revision, Boot: r.boot, First: first, Program: p.hash, Began: time.Now(), Output: from}
+		return l, a.note.write(r.noteFile(a.name))
+	})
+	if err != nil {
+		return err
+	}
+	r.Log.Info("agent started", "agent", a.name, "pid", a.note.First.PID)
+	r.watch(a, &session{first: a.note.First, began: a.note.Began, child: true})
+	return nil
+}
+
+// watch makes a session the agent's. When it ends by itself that is told, and what it left is stopped.
+func (r *Runner) watch(a *agent, s *session) {
+	s.ended = make(chan struct{})
+	a.session.Store(s)
+	r.trimming.Do(func() { r.beside(r.trimLogs) })
+	r.beside(func(ctx context.Context) {
+		why := s.wait(ctx)
+		if why == "" || s.stopping.Load() {
+			close(s.ended)
+			return
+		}
+		if line := a.output.last(); line != "" {
+			why += ": " + line
+		}
+		a.end.Store(&End{Why: why, Ran: time.Since(s.began)})
+		close(s.ended)
+		r.beside(func(ctx context.Context) { r.clear(ctx, a, s) })
+		select {
+		case r.ends <- a.name:
+		case <-ctx.Done():
+		}
+	})
+}
+
+// clear stops a session, unless somebody has.
+func (r *Runner) clear(ctx context.Context, a *agent, s *session) {
+	a.work.Lock()
+	defer a.work.Unlock()
+	if a.session.Load() != s {
+		return
+	}
+	if err := r.stop(ctx, a); err != nil && ctx.Err() == nil {
+		r.Log.Warn("cannot stop what is left of an agent", "agent", a.name, "cause", err)
+	}
+}
+
+// stop ends all that runs of an agent, or goes on with that.
+func (r *Runner) stop(ctx context.Context, a *agent) error {
+	s := a.session.Load()
+	if s == nil {
+		return nil
+	}
+	s.stopping.Store(true)
+	if limit := time.Now().Add(r.grace); !a.note.Told || a.note.KillAt.After(limit) { // the clock may have been set back
+		a.note.KillAt = limit
+		r.renote(a, a.note.Revision)
+	}
+	if !a.note.Told {
+		if _, err := s.signal(syscall.SIGTERM, syscall.SIGCONT); err != nil {
+			return err
+		}
+		a.note.Told = true
+		r.renote(a, a.note.Revision)
+	}
+	if err := s.drain(ctx, a.note.KillAt); err != nil {
+		return err
+	}
+	a.output.trim()
+	a.note = note{Revision: a.note.Revision}
+	r.renote(a, a.note.Revision)
+	a.session.Store(nil)
+	return nil
+}
+
+// remove removes an agent's files, the note last: it says whose they are.
+func (r *Runner) remove(a *agent) error {
+	folder := r.folder(a.name)
+	err := os.RemoveAll(folder)
+	if errors.Is(err, fs.ErrPermission) { // it has made folders that cannot be written, as caches do
+		_ = filepath.WalkDir(folder, func(path string, d fs.DirEntry, err error) error {
+			if err == nil && d.IsDir() {
+				_ = os.Chmod(path, 0o700)
+			}
+			return nil
+		})
+		err = os.RemoveAll(folder)
+	}
+	if err = errors.Join(err, a.output.remove()); err != nil {
+		return err
+	}
+	a.note = note{}
+	return os.RemoveAll(r.noteFile(a.name))
+}

@@ -1,0 +1,204 @@
+// Package runner runs a hive's agents as processes of this host. It does what it is told and tells what it sees; when to start one
+// again is the hive's decision. Begin with [Open].
+//
+// An agent is a session of its own and needs nothing of the hive: it outlives it, and the next one finds it again. A process is noted
+// before its program begins, and a stop before its signal. No signal goes to a process that is not certainly an agent's. What leaves its
+// session, as a daemon does, is no longer part of the agent.
+package runner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"muster/edge/hook"
+	"muster/wire"
+)
+
+// The folders in a store, each with something for each agent.
+const (
+	agentsDir = "agents"
+	logsDir   = "logs"
+	notesDir  = "notes"
+)
+
+// stopGrace is how long an agent may take to end after SIGTERM.
+const stopGrace = 10 * time.Second
+
+// standInsMax is how many stand-ins one hive runs: who tries thousands of agents on a demo wants no thousands of processes.
+const standInsMax = 64
+
+// Options are what a runner is made of.
+type Options struct {
+	Hive    string
+	Dir     string // the store; the caller has it locked
+	Configs bool   // run what configs say
+	Demo    bool   // run a stand-in for each agent that runs nothing else, and stop all at the end
+	Log     *slog.Logger
+}
+
+// Runner runs the agents of one hive.
+type Runner struct {
+	Options
+	id, boot string // of the store, as in marks; of the host
+	grace    time.Duration
+	ends     chan string
+	trimming sync.Once
+	beside   func(func(context.Context)) // runs something until the runner is closed
+	close    func()
+
+	mu       sync.Mutex
+	agents   map[string]*agent
+	standIns map[string]bool
+}
+
+// agent is what there is of one agent.
+type agent struct {
+	name    string
+	output  output
+	program atomic.Pointer[program] // that it was last brought to a state with
+	session atomic.Pointer[session] // nil while nothing runs
+	end     atomic.Pointer[End]     // that nobody has asked for yet
+
+	work sync.Mutex // held by who starts, stops or notes
+	note note
+}
+
+// Found is an agent that an earlier process left.
+type Found struct {
+	Agent    string
+	Revision uint64    // as it was last given to Bring; 0: not known
+	Began    time.Time // zero where nothing runs
+	Stopping bool      // bring it offline, to end that
+}
+
+// End is the end of a first process that nobody stopped.
+type End struct {
+	Why string // how it ended, and its last line
+	Ran time.Duration
+}
+
+// Open takes over the agents of a store.
+func Open(o Options) (r *Runner, found []Found, err error) {
+	r = &Runner{Options: o, grace: stopGrace, ends: make(chan string), agents: map[string]*agent{}, standIns: map[string]bool{}}
+	if r.boot, err = bootID(); err != nil {
+		return nil, nil, err
+	}
+	if r.Dir, err = filepath.Abs(r.Dir); err == nil {
+		r.Dir, err = filepath.EvalSymlinks(r.Dir)
+	}
+	if err != nil {
+		return nil, nil, fmt.Errorf("find the store: %w", err)
+	}
+	r.id = hook.Owner("runner", r.Hive, r.Dir)
+	notes, err := r.notes()
+	if err != nil {
+		return nil, nil, fmt.Errorf("find the agents of the store: %w", err)
+	}
+	var tasks sync.WaitGroup
+	ctx, cancel := context.WithCancel(context.Background())
+	r.beside = func(task func(context.Context)) { tasks.Go(func() { task(ctx) }) }
+	r.close = func() { cancel(); tasks.Wait() }
+	for _, check := range hook.Orphans(r.id) {
+		tasks.Go(check.End)
+	}
+	for name, n := range notes {
+		found = append(found, r.adopt(name, n))
+	}
+	return r, found, nil
+}
+
+func (r *Runner) adopt(name string, n note) Found {
+	a := r.agent(name)
+	a.note, a.output.from = n, n.Output
+	found := Found{Agent: name, Revision: n.Revision, Stopping: !n.KillAt.IsZero()}
+	if n.First.PID != 0 {
+		s := &session{first: n.First, began: n.Began}
+		s.stopping.Store(found.Stopping)
+		if r.watch(a, s); n.First.gone() {
+			<-s.ended
+		} else {
+			found.Began = n.Began
+		}
+	}
+	return found
+}
+
+// Close lets go of the agents, which go on; those of a demo are stopped. No other call may be under way.
+func (r *Runner) Close() {
+	if r.Demo {
+		var stops sync.WaitGroup
+		for _, a := range r.all() {
+			stops.Go(func() { r.clear(context.Background(), a, a.session.Load()) })
+		}
+		stops.Wait()
+	}
+	r.close()
+}
+
+// Ends names agents whose first process has ended. [Runner.Ended] tells whether that still matters.
+func (r *Runner) Ends() <-chan string { return r.ends }
+
+// Ended tells once how an agent ended, unless it was started or stopped since.
+func (r *Runner) Ended(name string) *End { return r.agent(name).end.Swap(nil) }
+
+// Runs tells whether there is a process of the agent, as far as was noticed.
+func (r *Runner) Runs(name string) bool {
+	a := r.agent(name)
+	return a.session.Load() != nil && a.end.Load() == nil
+}
+
+// Looks tells whether the agent has anything to look at.
+func (r *Runner) Looks(name string) bool {
+	p := r.agent(name).program.Load()
+	return p != nil && p.command != nil
+}
+
+func (r *Runner) agent(name string) *agent {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.agents[name] == nil {
+		r.agents[name] = &agent{name: name, output: output{file: filepath.Join(r.Dir, logsDir, name+".log")}}
+	}
+	return r.agents[name]
+}
+
+func (r *Runner) all() []*agent {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Collect(maps.Values(r.agents))
+}
+
+func (r *Runner) folder(name string) string   { return filepath.Join(r.Dir, agentsDir, name) }
+func (r *Runner) noteFile(name string) string { return filepath.Join(r.Dir, notesDir, name+".json") }
+
+// programOf is what is run for an order.
+func (r *Runner) programOf(o Order) (program, error) {
+	p, err := parse(o.Config)
+	if !r.Configs {
+		p, err = program{hash: p.hash}, nil
+	}
+	if !r.Demo || err != nil || p.command != nil {
+		return p, err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case o.State == wire.Offline || o.State == wire.Destroyed:
+		delete(r.standIns, o.Agent)
+	case r.standIns[o.Agent] || len(r.standIns) < standInsMax:
+		r.standIns[o.Agent] = true
+	default:
+		return p, nil
+	}
+	return program{command: []string{standInName, r.Hive, o.Agent}, hash: "demo" + p.hash, standIn: true}, nil
+}
+
+var errName = errors.New("the agent's name must match " + wire.NamePattern)

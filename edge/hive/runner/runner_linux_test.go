@@ -1,0 +1,367 @@
+package runner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"muster/edge/hook"
+	"muster/wire"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// rig is a runner with one agent, "a".
+type rig struct {
+	*Runner
+	t *testing.T
+}
+
+func newRig(t *testing.T) *rig {
+	r := &rig{t: t}
+	r.open(t.TempDir())
+	t.Cleanup(func() {
+		r.Demo = true // so that all is stopped
+		r.Close()
+	})
+	return r
+}
+
+func (r *rig) must(err error) {
+	r.t.Helper()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r *rig) open(dir string) (found []Found) {
+	var err error
+	r.Runner, found, err = Open(Options{Hive: "h1", Dir: dir, Configs: true, Log: slog.New(slog.DiscardHandler)})
+	r.must(err)
+	return found
+}
+
+func (r *rig) try(state wire.State, config string) error {
+	return r.Bring(r.t.Context(), Order{Agent: "a", State: state, Config: config, Revision: 7})
+}
+
+// bring returns the first process afterwards, zero for none.
+func (r *rig) bring(state wire.State, config string) process {
+	r.t.Helper()
+	r.must(r.try(state, config))
+	if s := r.agent("a").session.Load(); s != nil {
+		return s.first
+	}
+	return process{}
+}
+
+func (r *rig) soon(what string, so func() bool) {
+	r.t.Helper()
+	if !until(r.t.Context(), time.Now().Add(30*time.Second), so) {
+		r.t.Fatal("never: " + what)
+	}
+}
+
+// wrote waits for a line in a file of the agent's folder.
+func (r *rig) wrote(file string) string {
+	r.t.Helper()
+	var text []byte
+	r.soon("the agent writes "+file, func() bool {
+		text, _ = os.ReadFile(filepath.Join(r.folder("a"), file))
+		return strings.HasSuffix(string(text), "\n")
+	})
+	return strings.TrimSpace(string(text))
+}
+
+func (r *rig) child() process {
+	pid, _ := strconv.Atoi(r.wrote("child"))
+	s, err := statOf(pid)
+	r.must(err)
+	return s.process
+}
+
+func (r *rig) why() string {
+	r.t.Helper()
+	var end *End
+	r.soon("the end is told", func() bool { end = r.Ended("a"); return end != nil })
+	return end.Why
+}
+
+func (r *rig) look(state wire.State) string {
+	err := r.Look(r.t.Context(), "a", state)
+	if _, no := errors.AsType[hook.No](err); no {
+		return "no"
+	} else if err != nil {
+		return "cannot tell"
+	}
+	return "yes"
+}
+
+func script(text string, members ...string) string {
+	return fmt.Sprintf(`{%s"command":["sh","-c",%q]}`, strings.Join(append(members, ""), ","), text)
+}
+
+func frozen(p process) func() bool {
+	return func() bool { s, _ := p.now(); return s.frozen }
+}
+
+const (
+	sleeps = "exec sleep 600"
+	// family has a child in a process group of its own, which timeout makes.
+	family = `timeout 600 sh -c 'echo $$ >child; exec sleep 600' & wait`
+)
+
+func TestBring_TakesTheWholeSessionThroughItsStates(t *testing.T) {
+	t.Parallel()
+	r, config := newRig(t), script(`trap 'echo >told; exit' TERM; `+family)
+	if r.bring(wire.Paused, config).PID != 0 || r.look(wire.Paused) != "yes" {
+		t.Fatal("paused starts something, or is not reached")
+	}
+	first, child := r.bring(wire.Up, config), r.child()
+	r.bring(wire.Paused, config)
+	r.soon("all is frozen", func() bool { return frozen(first)() && frozen(child)() && r.look(wire.Paused) == "yes" })
+	r.must(syscall.Kill(child.PID, syscall.SIGCONT))
+	if r.look(wire.Paused) != "no" || r.look(wire.Up) != "no" {
+		t.Error("half frozen passes for a state")
+	}
+	r.must(r.Bring(t.Context(), Order{Agent: "a", State: wire.Up, Config: config, Unwell: true}))
+	if first.gone() || r.look(wire.Up) != "yes" {
+		t.Error("it was not woken as it was")
+	}
+	r.bring(wire.Paused, config)
+	r.bring(wire.Offline, config)
+	if r.wrote("told"); !first.gone() || !child.gone() || r.Ended("a") != nil {
+		t.Error("offline leaves something, or counts as an end")
+	}
+	named := t.TempDir()
+	r.bring(wire.Destroyed, script(sleeps, `"dir":"`+named+`"`))
+	if left, _ := filepath.Glob(r.Dir + "/*/*"); len(left) > 0 {
+		t.Errorf("destroyed leaves %v", left)
+	}
+	_, err := os.Stat(named)
+	r.must(err)
+}
+
+func TestBring_ReplacesTheProcessOnlyWhereItMust(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	first := r.bring(wire.Up, script(sleeps))
+	if r.bring(wire.Up, script(sleeps, `"check":{"command":["true"]}`, `"service":{}`)) != first {
+		t.Error("check and service restart it")
+	}
+	if r.try(wire.Up, `{"command":"sleep"}`) == nil || first.gone() {
+		t.Error("a config that cannot be read is carried out")
+	}
+	second := r.bring(wire.Up, script(sleeps, `"version":2`))
+	if !first.gone() || second.gone() {
+		t.Error("another config does not restart it")
+	}
+	if r.bring(wire.Up, `{"version":2}`); !second.gone() || r.Looks("a") || r.Runs("a") {
+		t.Error("something runs without a command")
+	}
+}
+
+func TestBring_GivesFolderAndEnvironment(t *testing.T) {
+	t.Setenv("NATS_PASSWORD", "secret")
+	t.Setenv("KEPT", "kept")
+	r, dir := newRig(t), t.TempDir()
+	r.must(os.Symlink("/bin/sh", dir+"/mine"))
+	r.bring(wire.Up, `{"command":["./mine","-c","echo \"$(pwd) $KEPT $NATS_PASSWORD$A $MUSTER_AGENT\"; exit 3"],"env":{"A":"$b"},"dir":"`+dir+`"}`)
+	if got, want := r.why(), "exit status 3: "+dir+" kept $b a"; got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+	if r.bring(wire.Up, script("exit 0")); r.why() != "exit status 0" {
+		t.Error("it is given the line of the run before")
+	}
+	if r.bring(wire.Up, script(sleeps, `"check":{"command":["sh","-c","test \"$NATS_PASSWORD$KEPT\" = 'kept'"]}`)); r.look(wire.Up) != "yes" {
+		t.Error("its check has another environment")
+	}
+}
+
+func TestBring_SaysWhatCannotBeRun(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	for config, want := range map[string]string{
+		`{"command":["./nothing"]}`: "no such file", `{"command":["no-such-program"]}`: "not found", `{"command":[]}`: "config.command",
+		script(sleeps, `"dir":"/no/where"`): "/no/where", script(sleeps, `"dir":"here"`): "absolute", script(sleeps, `"env":{"A":1}`): "config.env",
+		script(sleeps, `"env":{"A=":""}`): "config.env", script(sleeps, `"check":{"htp":""}`): "config.check", script(sleeps, `"check":{"http":":80"}`): "config.check",
+	} {
+		if err := r.try(wire.Up, config); err == nil || !strings.Contains(err.Error(), want) || r.Runs("a") {
+			t.Errorf("%s: %v, want %q", config, err, want)
+		}
+	}
+	if err := r.Bring(t.Context(), Order{Agent: "..", State: wire.Destroyed}); !errors.Is(err, errName) {
+		t.Errorf("a name that leads out of its folder: %v", err)
+	}
+}
+
+func TestEnd_IsToldAndWhatIsLeftIsStopped(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	first, child := r.bring(wire.Up, script(`printf 'one\n\033two\377\n\n'; env -u `+markName+` `+family)), r.child()
+	r.must(syscall.Kill(first.PID, syscall.SIGKILL))
+	if name, why := <-r.Ends(), r.why(); name != "a" || why != "signal: killed (SIGKILL): two" {
+		t.Errorf("%s: %q", name, why)
+	}
+	r.soon("what is left ends, though it has no mark", child.gone)
+}
+
+func TestOpen_FindsAgentsAgain(t *testing.T) {
+	t.Parallel()
+	r, config := newRig(t), script("echo hello; "+family)
+	first, child := r.bring(wire.Up, config), r.child()
+	for name, harm := range map[string]func(string) error{
+		"whole": func(string) error { return nil }, "lost": os.Remove,
+		"damaged": func(file string) error { return os.WriteFile(file, []byte(`{"rev`), 0o600) },
+	} {
+		r.Close()
+		r.must(harm(r.noteFile("a")))
+		if found := r.open(r.Dir); len(found) != 1 || found[0].Began.IsZero() || r.bring(wire.Up, config) != first {
+			t.Fatalf("its note is %s: found %+v, or started anew", name, found)
+		}
+	}
+	r.Close()
+	r.must(syscall.Kill(first.PID, syscall.SIGKILL))
+	bury(first.PID)
+	if found := r.open(r.Dir); found[0] != (Found{Agent: "a", Revision: 7}) || r.why() != "ended: hello" {
+		t.Errorf("it ended meanwhile: %+v", found)
+	}
+	r.soon("what is left is found by its mark", child.gone)
+
+	first = r.bring(wire.Up, script(sleeps))
+	r.Close()
+	r.open(r.Dir)
+	r.must(syscall.Kill(first.PID, syscall.SIGKILL))
+	if why := r.why(); why != "ended" { // and nobody has buried it
+		t.Errorf("a zombie: %q", why)
+	}
+}
+
+func TestOpen_NeverTouchesAStranger(t *testing.T) {
+	t.Parallel()
+	r, stranger := newRig(t), exec.Command("sleep", "600")
+	stranger.SysProcAttr = ownSession(false)
+	r.must(stranger.Start())
+	defer func() { _, _ = stranger.Process.Kill(), stranger.Wait() }()
+	s, err := statOf(stranger.Process.Pid)
+	r.must(err)
+	for _, n := range []note{{Boot: r.boot, First: process{s.PID, s.Started - 1}}, {Boot: "before", First: s.process}} {
+		r.Close()
+		r.must(n.write(r.noteFile("a")))
+		found := r.open(r.Dir)
+		r.bring(wire.Paused, script(sleeps))
+		r.bring(wire.Destroyed, script(sleeps))
+		if !found[0].Began.IsZero() || s.gone() || frozen(s.process)() {
+			t.Fatalf("%+v is taken for the stranger", n)
+		}
+	}
+}
+
+func TestStop_GoesOnUnderTheNextProcess(t *testing.T) {
+	t.Parallel()
+	r, config := newRig(t), script(`trap 'echo term >>told' TERM; echo >ready; while :; do sleep 0.05; done`)
+	first := r.bring(wire.Up, config)
+	r.wrote("ready")
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	if r.Bring(ended, Order{Agent: "a", State: wire.Offline}) == nil {
+		t.Fatal("a stop that broke off counts as done")
+	}
+	r.wrote("told")
+	r.Close()
+	found := r.open(r.Dir)
+	r.grace = 300 * time.Millisecond
+	if second := r.bring(wire.Up, config); !found[0].Stopping || !first.gone() || second.gone() || r.wrote("told") != "term" {
+		t.Errorf("found %+v, told %q, first is gone: %t", found, r.wrote("told"), first.gone())
+	}
+}
+
+func TestFullDisk_HindersNoStopAndStartsNothingUnnoted(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	first := r.bring(wire.Up, script(sleeps))
+	r.must(errors.Join(os.Remove(r.noteFile("a")), os.Symlink("/dev/full", r.noteFile("a"))))
+	if r.bring(wire.Offline, ""); !first.gone() {
+		t.Error("it is not stopped")
+	}
+	err := r.try(wire.Up, script("echo >began"))
+	if _, absent := os.Stat(r.folder("a") + "/began"); !errors.Is(err, syscall.ENOSPC) || absent == nil || r.Runs("a") {
+		t.Errorf("%v, %v", err, absent)
+	}
+}
+
+func TestOutput_StaysShort(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	first := r.bring(wire.Up, script("yes x | head -c 20000000; echo >done; "+sleeps))
+	r.wrote("done")
+	o := &r.agent("a").output
+	r.soon("the log is cut", func() bool { return o.size() <= logMax })
+	r.must(syscall.Kill(first.PID, syscall.SIGTERM))
+	if why, kept := r.why(), (&output{file: o.file + older}).size(); !strings.HasSuffix(why, ": x") || kept != logMax {
+		t.Errorf("%q, %d bytes in the older part", why, kept)
+	}
+}
+
+func TestLook_AsksTheCheck(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+		status, err := strconv.Atoi(q.URL.Path[1:])
+		if err != nil {
+			<-q.Context().Done()
+			return
+		}
+		w.Header().Set("Location", "/200")
+		w.WriteHeader(status)
+	}))
+	defer server.Close()
+	socket, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0) // a port of ours where nobody listens
+	r.must(errors.Join(err, syscall.Bind(socket, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}})))
+	defer syscall.Close(socket)
+	deaf, err := syscall.Getsockname(socket)
+	r.must(err)
+	at := func(path string) string { return `{"http":"` + server.URL + path + `"}` }
+	for check, want := range map[string]string{
+		at("/204"): "yes", at("/503"): "no", at("/302"): "no", fmt.Sprintf(`{"http":"http://127.0.0.1:%d"}`, deaf.(*syscall.SockaddrInet4).Port): "no",
+		script("test -d ../a"): "yes", script("exit 1"): "no", script("exit 2"): "cannot tell", `{"command":["true; true"]}`: "cannot tell",
+	} {
+		if r.bring(wire.Up, script(sleeps, `"check":`+check)); r.look(wire.Up) != want {
+			t.Errorf("%s: %s, want %s", check, r.look(wire.Up), want)
+		}
+	}
+	for _, check := range []string{at("/hangs"), script(sleeps)} {
+		r.bring(wire.Up, script(sleeps, `"check":`+check))
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		err := r.Look(ctx, "a", wire.Up)
+		if _, no := errors.AsType[hook.No](err); no || err == nil {
+			t.Errorf("%s hangs: %v", check, err)
+		}
+		cancel()
+	}
+}
+
+func FuzzParse(f *testing.F) {
+	f.Add(script(sleeps, `"env":{"A":"b"}`, `"dir":"/"`, `"check":{"http":"http://a"}`))
+	f.Add("1 (a) b) Z 0 1 1 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 55")
+	f.Fuzz(func(t *testing.T, text string) {
+		_, _ = parseStat(1, []byte(text))
+		p, err := parse(text)
+		if err == nil && (!SameProcess(text, text) || p.command != nil && p.command[0] == "" || strings.Contains(strings.Join(p.environment(nil), ""), "\x00")) {
+			t.Errorf("%+v is taken", p)
+		}
+	})
+}
