@@ -97,7 +97,8 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 				}
 				use(t, operator, reader)
 			}
-			useTriggers(t, s.connect("trigger.trigger"))
+			ask(t, s.connect("hive.h1"), "muster.resolve.announce.h1.agents.a", `{"address":"[fd00::3]:80"}`).ok(t)
+	useTriggers(t, s.connect("trigger.trigger"))
 			s.useDead(t)
 			if err := s.connect("dead.dead").Publish("muster.trigger.nosuch.op", nil); err != nil { // a function has to find it
 				t.Fatal(err)

@@ -62,7 +62,7 @@ var varying = []struct {
 	{regexp.MustCompile(`"id":"[0-9a-f-]{36}"`), `"id":"…"`},
 	{regexp.MustCompile(`"reported_at":"[^"]+"`), `"reported_at":"…"`},
 	{regexp.MustCompile(`"age_ms":\d+`), `"age_ms":…`},
-	{regexp.MustCompile(`"(lease|expires_at|observed_at)":"[^"]+"`), `"$1":"…"`},
+	{regexp.MustCompile(`"(lease|expires_at|observed_at|since)":"[^"]+"`), `"$1":"…"`},
 	{regexp.MustCompile(`"source":"leases","revision":\d+`), `"source":"leases","revision":…`}, // moves once more when it is resolved
 }
 
