@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -28,8 +29,10 @@ type shares struct {
 
 const (
 	sharesQueue = 32 << 10
-	sharesEnd   = 2 * time.Second  // to take back what was subscribed
-	sharesRetry = 30 * time.Second // after the server has refused signs of life
+	sharesStep  = 25
+	sharesPace  = 5 * time.Millisecond // between two steps
+	sharesEnd   = 2 * time.Second      // to take back what was subscribed
+	sharesRetry = 30 * time.Second     // after the server has refused signs of life
 )
 
 func newShares(s *Service) *shares {
@@ -60,7 +63,8 @@ func (h *shares) run(ctx context.Context) {
 		}
 		refused := h.share(ctx, subject, signs)
 		h.s.queue.Rest(false)
-		h.adjust(0)
+		drain(h.subs...)
+		h.subs = nil
 		taken := make(chan struct{})
 		h.pass(func() { close(taken) })
 		select {
@@ -92,6 +96,12 @@ func (h *shares) share(ctx context.Context, subject string, signs <-chan *nats.M
 			_ = l.NC.Publish(subject, data) // one that is lost is followed by another
 		}
 	}
+	hear := func(m *nats.Msg) {
+		var s holder.Sign
+		if json.Unmarshal(m.Data, &s) == nil {
+			r = r.Hear(s, now())
+		}
+	}
 	defer func() { say(r.Bye()) }()
 	wait := time.NewTimer(0)
 	defer wait.Stop()
@@ -102,11 +112,11 @@ func (h *shares) share(ctx context.Context, subject string, signs <-chan *nats.M
 		case <-h.refused:
 			return true
 		case m := <-signs:
-			var s holder.Sign
-			if json.Unmarshal(m.Data, &s) == nil {
-				r = r.Hear(s, now())
-			}
+			hear(m)
 		case <-wait.C:
+		}
+		for len(signs) > 0 { // who has not been read is not silent
+			hear(<-signs)
 		}
 		if !l.NC.IsConnected() {
 			wait.Reset(100 * time.Millisecond)
@@ -127,33 +137,36 @@ func (h *shares) share(ctx context.Context, subject string, signs <-chan *nats.M
 				h.s.log.Info("changes are shared anew", "most_come_here", holds)
 			}
 		}
-		h.adjust(do.Shares)
+		if !h.adjust(do.Shares) {
+			do.Wait = sharesPace
+		}
 		h.s.queue.Rest(!do.Helps)
 		wait.Reset(do.Wait)
 	}
 }
 
-// adjust subscribes to each op so many times more than once.
-func (h *shares) adjust(n int) {
-	if len(h.ops) == 0 {
-		return
+// adjust takes one step towards subscribing to each op so many times more than once, and tells whether it is there. All at once would keep the
+// server from reading this replica's signs and writes for so long that another one took over, with even more.
+func (h *shares) adjust(n int) (reached bool) {
+	if len(h.subs) == n*len(h.ops) {
+		return true
 	}
-	have := len(h.subs) / len(h.ops)
-	for range n - have {
+	have, nc := len(h.subs)/len(h.ops), h.s.bus.link.NC
+	next := min(max(n, have-sharesStep), have+sharesStep)
+	// One goes even on the way up. That has the server forget the listeners of these subjects, which it would else copy for each one that comes.
+	keep := max(min(next, have-1), 0)
+	drain(h.subs[keep*len(h.ops):]...)
+	h.subs = slices.Delete(h.subs, keep*len(h.ops), len(h.subs))
+	for range next - keep {
 		for subject := range h.ops {
-			sub, err := h.s.bus.link.NC.ChanQueueSubscribe(subject, wire.QueueGroup(h.s.fn.Name), h.queue)
+			sub, err := nc.ChanQueueSubscribe(subject, wire.QueueGroup(h.s.fn.Name), h.queue)
 			if err != nil {
-				return // the connection is closed
+				return true // the connection is closed
 			}
 			h.subs = append(h.subs, sub)
 		}
 	}
-	if n < have {
-		keep := n * len(h.ops)
-		drain(h.subs[keep:]...)
-		clear(h.subs[keep:])
-		h.subs = h.subs[:keep]
-	}
+	return next == n
 }
 
 // take takes requests off the queue, until the connection closes.

@@ -47,11 +47,10 @@ type Replica struct {
 	id     string
 	others map[string]heard
 	holds  bool
-	alone  time.Duration // since when no holder was heard
-	ghost  time.Duration // until then one that fell silent may have its subscriptions
-	beside int           // and this one takes so many
-	busy   time.Duration // until then it shares as others do
-	next   time.Duration // to say something
+	alone  time.Duration    // since when no holder was heard
+	ghosts map[string]heard // holders that fell silent, and may still have their subscriptions
+	busy   time.Duration    // until then it shares as others do
+	next   time.Duration    // to say something
 }
 
 type heard struct {
@@ -68,18 +67,17 @@ func (r Replica) Hear(s Sign, now time.Duration) Replica {
 	if s.ID == r.id || s.ID == "" {
 		return r
 	}
-	r.others = maps.Clone(r.others)
+	if !s.Holds { // it takes its subscriptions back itself
+		r.ghosts = without(r.ghosts, s.ID)
+	}
 	if s.Bye {
-		delete(r.others, s.ID)
+		r.others = without(r.others, s.ID)
 		if last.Holds { // whoever is next need not wait
 			r.alone = now - heldFor
 		}
 		return r
 	}
-	if r.others == nil {
-		r.others = map[string]heard{}
-	}
-	r.others[s.ID] = heard{s, now}
+	r.others = with(r.others, heard{s, now})
 	if s.Holds {
 		r.alone = now
 	}
@@ -105,6 +103,11 @@ func (r Replica) Linked(now time.Duration) Replica {
 
 // Look says what holds at a time.
 func (r Replica) Look(now time.Duration) (Replica, Do) {
+	for id, g := range r.ghosts {
+		if now-g.at >= ghostFor {
+			r.ghosts = without(r.ghosts, id)
+		}
+	}
 	holder, lowest := Sign{}, true
 	for id, o := range r.others {
 		switch silent := now - o.at; {
@@ -113,14 +116,11 @@ func (r Replica) Look(now time.Duration) (Replica, Do) {
 				holder = o.Sign
 			}
 		case o.Holds:
-			r.ghost, r.beside = max(r.ghost, o.at+ghostFor), ghostShares
-			if o.Shares >= ghostShares {
-				r.beside = mostShares
-			}
-			r = r.forget(id)
+			r.ghosts = with(r.ghosts, o)
+			r.others = without(r.others, id)
 			continue
 		case silent > thereFor:
-			r = r.forget(id)
+			r.others = without(r.others, id)
 			continue
 		}
 		lowest = lowest && r.id < id
@@ -129,7 +129,7 @@ func (r Replica) Look(now time.Duration) (Replica, Do) {
 	switch {
 	case r.holds:
 		r.holds = holder.ID == "" || before.over(holder)
-	case holder.ID == "" && (len(r.others) > 0 || now < r.ghost) && lowest && now-r.alone >= heldFor:
+	case holder.ID == "" && (len(r.others) > 0 || len(r.ghosts) > 0) && lowest && now-r.alone >= heldFor:
 		r.holds = true
 	}
 	do := Do{Shares: r.sign(now).Shares, Wait: holderSays, Helps: r.holds || holder.Shares == 0}
@@ -143,20 +143,26 @@ func (r Replica) Look(now time.Duration) (Replica, Do) {
 	return r, do
 }
 
-func (r Replica) forget(id string) Replica {
-	r.others = maps.Clone(r.others)
-	delete(r.others, id)
-	return r
+func with(all map[string]heard, h heard) map[string]heard {
+	all = without(all, h.ID)
+	all[h.ID] = h
+	return all
+}
+
+func without(all map[string]heard, id string) map[string]heard {
+	rest := map[string]heard{}
+	maps.Copy(rest, all)
+	delete(rest, id)
+	return rest
 }
 
 func (r Replica) sign(now time.Duration) Sign {
 	s := Sign{ID: r.id, Holds: r.holds}
-	switch {
-	case !r.holds, now < r.busy:
-	case now < r.ghost:
-		s.Shares = r.beside
-	default:
+	if r.holds && now >= r.busy {
 		s.Shares = shares
+		for _, g := range r.ghosts {
+			s.Shares = max(s.Shares, min(g.Shares*ghostShares/shares, mostShares))
+		}
 	}
 	return s
 }
