@@ -482,7 +482,7 @@ linters:
         path: _test\.go$
       - linters: [forbidigo]
         text: '\[pure\]'
-        path-except: ^functions/([^/]+/machine/.+\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(wanted|reversal)\.go)$|^edge/sled/(state|request|rules|agent|spread)\.go$
+        path-except: ^functions/([^/]+/machine/.+\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(wanted|reversal)\.go)$|^edge/hive/(plan|former|look|told|offline|backend|twin)\.go$|^edge/sled/(state|request|rules|agent|spread)\.go$
       # The tables of the machine bring a rack into a state; what matters is the state.
       - linters: [errcheck]
         path: ^functions/join/machine/machine_test\.go$

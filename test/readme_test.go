@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	goruntime "runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -61,6 +62,8 @@ var varying = []struct {
 	{regexp.MustCompile(`"request_id":"[^"]+"`), `"request_id":"…"`},
 	{regexp.MustCompile(`"id":"[0-9a-f-]{36}"`), `"id":"…"`},
 	{regexp.MustCompile(`"reported_at":"[^"]+"`), `"reported_at":"…"`},
+	{regexp.MustCompile(`process \d+`), `process …`},
+	{regexp.MustCompile(`"observed_at":null`), `"observed_at":"…"`}, // where no agents can be run
 	{regexp.MustCompile(`"age_ms":\d+`), `"age_ms":…`},
 	{regexp.MustCompile(`"(lease|expires_at|observed_at|since)":"[^"]+"`), `"$1":"…"`},
 	{regexp.MustCompile(`"source":"leases","revision":\d+`), `"source":"leases","revision":…`}, // moves once more when it is resolved
@@ -76,7 +79,8 @@ func steady(s string) string {
 // TestReadme runs every command of the README, then those of the tour that goes on from it, and compares what they print.
 func TestReadme(t *testing.T) {
 	t.Parallel()
-	up := launch(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", t.TempDir())
+	store := t.TempDir()
+	up := launch(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", store)
 	url, _ := up.waitReady()
 	nc := natstest.Connect(t, url)
 	first, tour := steps(t, "../README.md"), steps(t, "../docs/tour.md")
@@ -84,6 +88,11 @@ func TestReadme(t *testing.T) {
 		t.Fatalf("only %d commands found in README.md, %d in docs/tour.md", len(first), len(tour))
 	}
 	for _, s := range slices.Concat(first, tour) {
+		if strings.Contains(s.command, ".muster/hives") && goruntime.GOOS != "linux" {
+			t.Logf("left out, since only Linux runs agents: %s", s.command)
+			continue
+		}
+		s.command = strings.ReplaceAll(s.command, ".muster/", store+"/")
 		var got string
 		run := func() bool {
 			if subject, body, ok := natsRequest(s.command); ok {
@@ -97,8 +106,8 @@ func TestReadme(t *testing.T) {
 			}
 			return steady(got) == steady(s.output)
 		}
-		if strings.Contains(s.command, "declare.status") || strings.Contains(s.command, "resolve.lookup") { // what was told shows a moment later
-			deadline := time.Now().Add(5 * time.Second)
+		if strings.HasPrefix(s.command, "cat ") || strings.Contains(s.command, "declare.status") || strings.Contains(s.command, "resolve.lookup") { // what was told shows a moment later
+			deadline := time.Now().Add(startLimit)
 			for !run() && time.Now().Before(deadline) {
 				<-time.After(50 * time.Millisecond)
 			}

@@ -261,6 +261,38 @@ func TestHive_CheckHealsAndTwinsAreSaid(t *testing.T) {
 	natstest.Eventually(t, startLimit, "the status says so", func() bool { return strings.Contains(h.status().Problem, "twins") })
 }
 
+// muster up runs configs only when told to, as docs/hives.md shows it, and leaves nothing running.
+func TestUp_RunsAgents(t *testing.T) {
+	t.Parallel()
+	store := t.TempDir()
+	h := &host{t: t, store: store + "/hives/h1"}
+	t.Cleanup(func() { h.killAgents("") })
+	up := func(flags ...string) (url string) {
+		h.hive = launch(t, append([]string{"up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--sleds", "0", "--store", store}, flags...)...)
+		url, _ = h.hive.waitReady()
+		h.nc = natstest.Connect(t, url)
+		return url
+	}
+	url := up("--run")
+	for _, s := range steps(t, "../docs/hives.md") {
+		natstest.Eventually(t, startLimit, s.command+" prints "+s.output, func() bool { return shell(t, s.command, url) == s.output })
+	}
+	h.declare("set.h1.a", sleeper(""))
+	h.runs("a", 0)
+	h.nc.Close()
+	if h.end(syscall.SIGTERM); h.pids("a") != nil {
+		t.Error("an agent outlives muster up")
+	}
+
+	up()
+	natstest.Eventually(t, startLimit, "the demo program runs instead", func() bool { return len(lines(t, h.store+"/agents/a/pid")) > 0 })
+	h.end(syscall.SIGKILL)
+	natstest.Eventually(t, startLimit, "it ends with muster up", func() bool {
+		_, err := os.Readlink("/proc/" + lines(t, h.store+"/agents/a/pid")[0] + "/cwd")
+		return err != nil
+	})
+}
+
 // BenchmarkRunner_Replace is the time from a kill until the status has the new process in sync.
 func BenchmarkRunner_Replace(b *testing.B) {
 	h := startHost(b)

@@ -54,12 +54,16 @@ func (d *demo) stop() {
 	d.running.Wait()
 }
 
-func (d *demo) hives(ctx context.Context, n int) error {
+func (d *demo) hives(ctx context.Context, n int, dir string, run bool) error {
 	for i := range n {
 		name := "h" + strconv.Itoa(i+1)
 		err := d.run(ctx, "hive "+name, func(ctx context.Context, bus *runtime.Bus, log *slog.Logger) error {
-			hive.Run(ctx, hive.Config{Name: name, Bus: bus, Log: log})
-			return nil
+			h, err := hive.Open(hive.Config{Name: name, Store: filepath.Join(dir, name), Demo: true, Run: run, Bus: bus, Log: log})
+			if err != nil {
+				return err
+			}
+			h.Run(ctx)
+			return h.Close()
 		})
 		if err != nil {
 			return err

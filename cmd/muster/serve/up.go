@@ -5,15 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"path/filepath"
-	"syscall"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 
 	"muster/cmd/muster/cli"
 	"muster/runtime"
+	"muster/runtime/disk"
 )
 
 // Up is the command `muster up`.
@@ -23,6 +22,7 @@ type Up struct {
 	HTTP   cli.Address `name:"http" placeholder:"ADDR" help:"Where to serve /livez, /readyz and /metrics (default 127.0.0.1:9464, or a free port when that is taken); port 0 takes a free one."`
 	Sleds  int         `default:"5" placeholder:"N" help:"How many demo sleds to run: 913-0000019:2FAKE001 and so on (default ${default})."`
 	Hives  int         `default:"2" placeholder:"N" help:"How many demo hives to run: h1, h2 and so on (default ${default})."`
+	Runs   bool        `name:"run" help:"Have the demo hives run what agents' configs say, not only a demo program. Anybody who can connect can then run any command as you."`
 }
 
 // Daemon says that others rely on it.
@@ -67,7 +67,7 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 		return errors.Join(err, p.stop())
 	}
 	demo := &demo{url: url, log: log}
-	if err := errors.Join(demo.hives(ctx, c.Hives), demo.sleds(ctx, c.Sleds, filepath.Join(c.Store, "sleds"))); err != nil {
+	if err := errors.Join(demo.hives(ctx, c.Hives, filepath.Join(c.Store, "hives"), c.Runs), demo.sleds(ctx, c.Sleds, filepath.Join(c.Store, "sleds"))); err != nil {
 		demo.stop()
 		return errors.Join(err, p.stop())
 	}
@@ -97,19 +97,12 @@ const upText = `Muster is up. In another terminal, try:
 // lockStore keeps the store to one process. The server itself would open it a second time, even when it then finds its
 // port taken, and two servers overwrite each other's files. The lock ends with the process, however it ends.
 func lockStore(dir string) (unlock func(), err error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make the folder of --store: %w", err)
-	}
-	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
-		return nil, fmt.Errorf("lock the folder of --store: %w", err)
-	}
-	err = syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
-	if errors.Is(err, syscall.EWOULDBLOCK) {
+	f, err := disk.Lock(dir)
+	if errors.Is(err, disk.ErrLocked) {
 		err = errors.New("another muster up uses it; stop that one, or choose another folder")
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("lock %s: %w", dir, err), f.Close())
+		return nil, fmt.Errorf("lock --store %s: %w", dir, err)
 	}
 	return func() { f.Close() }, nil //nolint:errcheck // nothing was written
 }
