@@ -18,7 +18,7 @@ var lasting = []string{"hive", "sled", "serve", "up"}
 // to be buried by it; but who waits for any child takes the end of its own commands from those who wait for them. So process 1 does
 // nothing else, and the program runs in a child of it.
 func isFirst(args []string) bool {
-	return os.Getpid() == 1 && len(args) > 1 && slices.Contains(lasting, args[1])
+	return os.Getpid() == 1 && len(args) > 1 && slices.Contains(lasting, cli.CommandName(args[1:]))
 }
 
 // passed are the signals that process 1 passes on. One that it was started to ignore, the program ignores, too.

@@ -14,6 +14,7 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/edge"
 	"muster/cmd/muster/functions"
+	"muster/cmd/muster/manual"
 	"muster/cmd/muster/perms"
 	"muster/cmd/muster/serve"
 	"muster/cmd/muster/watch"
@@ -25,6 +26,7 @@ type commands struct {
 	Sled     edge.Sled     `cmd:"" help:"Run on a sled: its part in the rack's trust quorum, its start and its network."`
 	Hive     edge.Hive     `cmd:"" help:"Run on a hive: carry out its declaration and report."`
 	Call     call.Command  `cmd:"" help:"Send one request and print the reply."`
+	Apply    call.Apply    `cmd:"" help:"Declare what a folder of YAML and JSON files says."`
 	Watch    watch.Command `cmd:"" help:"Show progress as it happens."`
 	Dead     dead          `cmd:"" help:"List, show and replay triggers that failed for good."`
 	AsyncAPI asyncapi      `cmd:"" name:"asyncapi" help:"Print the AsyncAPI document of all subjects."`
@@ -32,13 +34,16 @@ type commands struct {
 	Topology topology      `cmd:"" help:"Print the buckets and streams that Muster keeps, as files for nats stream add."`
 	Certs    perms.Certs   `cmd:"" help:"Make a certificate authority and a server certificate for NATS."`
 	Bench    bench.Command `cmd:"" help:"Measure the functions beside what NATS itself does."`
+
+	Completion manual.Completion `cmd:"" help:"Print the script that completes commands and names in a shell."`
+	Man        manual.Man        `cmd:"" help:"Print the manual page."`
 }
 
 func main() {
 	if isFirst(os.Args) {
 		os.Exit(runFirst(os.Args))
 	}
-	if len(os.Args) > 1 && os.Args[1] == "serve" { // here and not in the command, since it is the process's
+	if cli.CommandName(os.Args[1:]) == "serve" { // here and not in the command, since it is the process's
 		serve.ShareCores()
 	}
 	os.Exit(run(os.Args[1:], cli.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}))
@@ -63,8 +68,9 @@ func run(args []string, std cli.Streams) int {
 func command(ctx context.Context, args []string, std cli.Streams) int {
 	var grammar struct {
 		commands
-		Version cli.Version `help:"Print which build this is, and which NATS it needs."`
+		Complete manual.Complete `cmd:"" name:"__complete" hidden:""`
+		Version  cli.Version     `help:"Print which build this is, and which NATS it needs."`
 	}
-	return cli.Run(ctx, &grammar, args, std, kong.Vars(functions.Vars()),
+	return cli.Run(ctx, &grammar, args, std, kong.Vars(functions.Vars()), call.Ops(functions.Values()),
 		kong.Description("A control plane for a fleet, made of stateless functions on NATS. To see it work: muster up.\n\n"+cli.Codes))
 }

@@ -135,9 +135,10 @@ func replay(t *testing.T, session string) string {
 	t.Helper()
 	var b strings.Builder
 	for line := range strings.Lines(session) {
+		session = session[len(line):]
 		text, isCommand := strings.CutPrefix(line, "$ ")
 		if !isCommand {
-			if strings.HasPrefix(line, "* ") || line == "\n" {
+			if strings.HasPrefix(line, "* ") || line == "\n" && strings.HasPrefix(session, "* ") { // other empty lines were printed
 				b.WriteString(line)
 			}
 			continue

@@ -72,23 +72,23 @@ func New(deps Deps) spec.Function {
 		Glance: glance,
 		Ops: []spec.Op{
 			spec.NewHotOp[wire.Set, wire.Declaration](spec.Op{
-				Name: "set", IDs: agent, Changes: true, Codes: writes,
+				Name: "set", IDs: agent, Changes: true, Codes: writes, Command: setCommand,
 				Description: "adds or changes one agent; every other stays",
 			}, f.set),
 			spec.NewHotOp[wire.Set, wire.Declaration](spec.Op{
-				Name: "create", IDs: agent, Changes: true, Codes: writes,
+				Name: "create", IDs: agent, Changes: true, Codes: writes, Command: createCommand,
 				Description: "declares a newly made agent; one that is there and not destroyed is left as it is",
 			}, f.create),
 			spec.NewHotOp[wire.Apply, wire.Declaration](spec.Op{
-				Name: "apply", IDs: hive, Changes: true, Codes: writes,
+				Name: "apply", IDs: hive, Changes: true, Codes: writes, Command: applyCommand,
 				Description: "sets many agents in one revision, or nothing at all",
 			}, f.apply),
 			spec.NewHotOp[struct{}, wire.Declaration](spec.Op{
-				Name: "view", IDs: hive, Codes: reads,
+				Name: "view", IDs: hive, Codes: reads, Command: viewCommand,
 				Description: "the declaration of a hive",
 			}, f.view),
 			spec.NewOp[wire.HiveQuery, wire.Hives](spec.Op{
-				Name:        "list",
+				Name: "list", Command: listCommand,
 				Description: "all hives, in pages",
 			}, all.list),
 			spec.NewOp[wire.HiveQuery, wire.Fleet](spec.Op{
@@ -100,20 +100,20 @@ func New(deps Deps) spec.Function {
 				Description: "what a hive should run beside what it says it runs",
 			}, f.status),
 			spec.NewOp[wire.HistoryQuery, wire.History](spec.Op{
-				Name: "history", IDs: hive, Added: true, Codes: []wire.Code{wire.HiveNotDeclared},
+				Name: "history", IDs: hive, Added: true, Codes: []wire.Code{wire.HiveNotDeclared}, Command: historyCommand,
 				Description: "who changed what of a hive, newest first",
 			}, f.history),
 			spec.NewOp[wire.Undo, wire.Undone](spec.Op{
-				Name: "undo", IDs: hive, Changes: true, Added: true,
+				Name: "undo", IDs: hive, Changes: true, Added: true, Command: undoCommand,
 				Codes:       changing(wire.RevisionNotFound, wire.Overtaken, wire.AgentDestroyed, wire.RevisionMismatch),
 				Description: "takes back what one revision changed and leaves newer changes, or brings the hive back to a revision",
 			}, f.undo),
 			spec.NewOp[wire.RemoveHive, wire.HiveRemoved](spec.Op{
-				Name: "remove", IDs: hive, Changes: true, Added: true, Codes: changing(wire.HiveNotDeclared, wire.AgentsNotDestroyed),
+				Name: "remove", IDs: hive, Changes: true, Added: true, Codes: changing(wire.HiveNotDeclared, wire.AgentsNotDestroyed), Command: removeCommand,
 				Description: "takes out a hive that is gone, with its report and its labels",
 			}, f.remove),
 			spec.NewOp[wire.Label, wire.Labelled](spec.Op{
-				Name: "label", IDs: hive, Changes: true, Added: true, Codes: changing(),
+				Name: "label", IDs: hive, Changes: true, Added: true, Codes: changing(), Command: labelCommand,
 				Description: "sets and removes labels, by which hives are selected",
 			}, f.label),
 		},

@@ -1,4 +1,5 @@
-// Package call asks a function for something, as a program would. Start with [Command].
+// Package call asks functions for something. Start with [Command], which does it as a program would; [Ops] are the commands for people, one
+// for each op, and [Apply] asks for what a folder says.
 //
 // What a function answers is printed, and what never reached one is told apart from it: by the stream, and by the exit code.
 package call
@@ -8,17 +9,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/go-json-experiment/json"
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nuid"
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
+	"muster/cmd/muster/functions"
 	"muster/wire"
 )
 
@@ -30,6 +30,7 @@ type Command struct {
 	File    *string       `short:"f" placeholder:"FILE" help:"Read the body from a file, - for standard input."`
 	Timeout time.Duration `default:"4s" help:"How long the function may take, at most 60s."`
 	ID      *string       `placeholder:"ID" help:"Id of this request, sent as Muster-Request-Id. Repeated within 10 minutes with the same id, the call is done once and gives the first outcome again."`
+	bgpKeys
 }
 
 // Help is printed by muster call --help.
@@ -44,57 +45,23 @@ func (Command) Help() string {
 }
 
 func (c Command) Run(ctx context.Context, std cli.Streams) error {
-	body, err := c.body(ctx, std.In)
-	if ctx.Err() != nil {
-		return cli.Exit(cli.Interrupted, errors.New("interrupted; nothing was sent"))
-	}
-	if c.ID != nil && *c.ID == "" {
-		return cli.Exit(cli.Usage, errors.New("--id is empty; is a variable not set?"))
-	}
-	if refusal, ok := errors.AsType[*cli.Ended](err); ok && refusal.Code == cli.Refused { // programs read it as if the function had said so
-		if text, err := json.Marshal(wire.Invalid("", "%v", refusal).Body(cmp.Or(*cmp.Or(c.ID, new(string)), nuid.Next()))); err == nil {
-			fmt.Fprintf(std.Out, "%s\n", text)
-		}
-	}
+	to, err := newCaller(c.Flags, c.Timeout, c.ID)
 	if err != nil {
 		return err
 	}
-	if c.Timeout <= 0 {
-		return cli.Exit(cli.Usage, errors.New("--timeout must be above 0"))
-	}
+	defer to.close()
+	to.advice = repeatIt
 	subject := wire.CallSubject(c.Subject)
-	if err := checkSubject(subject); err != nil {
-		return cli.Exit(cli.Refused, err)
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout+time.Second)
-	defer cancel()
-	ctx, refused := connection.Refusable(ctx)
-	nc, err := c.DialToAsk(nats.Name("muster call"), nats.Timeout(2*time.Second), refused)
+	body, err := c.body(ctx, std, subject, to)
 	if err != nil {
-		return connection.DialFailed(err)
+		return to.unsent(ctx, std.Out, err)
 	}
-	defer nc.Close()
-	msg := nats.NewMsg(subject)
-	msg.Data = body
-	msg.Header.Set(wire.HeaderTimeout, c.Timeout.String())
-	if c.ID != nil {
-		msg.Header.Set(wire.HeaderRequestID, *c.ID)
-	}
-	reply, err := nc.RequestMsgWithContext(ctx, msg)
-	switch {
-	case errors.Is(err, nats.ErrNoResponders):
-		return cli.Exit(cli.Unavailable, fmt.Errorf("nobody answers %s: is the function running, and is that one of its ops? See: nats micro ls", subject))
-	case errors.Is(err, context.DeadlineExceeded):
-		return cli.Exit(cli.Unavailable, fmt.Errorf("no answer from %s within %s; a change may or may not be done: repeat it with the same --id", subject, c.Timeout+time.Second))
-	case errors.Is(err, nats.ErrMaxPayload):
-		return cli.Exit(cli.Refused, fmt.Errorf("the body is %d bytes, more than this server takes in a message", len(body)))
-	case err != nil:
-		return connection.Failed(ctx, "request "+subject, err)
-	}
-	fmt.Fprintf(std.Out, "%s\n", reply.Data)
-	err = outcome(reply)
-	if e, ok := errors.AsType[*cli.Ended](err); ok && e.Code == cli.Refused && c.File != nil && len(body) == 0 {
-		e.Err = fmt.Errorf("%s is empty", *c.File)
+	answer, err := to.send(ctx, subject, body)
+	if answer != nil {
+		printJSON(std.Out, answer)
+		if codeOf(err) == cli.Refused && c.File != nil && len(body) == 0 {
+			return cli.Exit(cli.Refused, fmt.Errorf("%s is empty", *c.File))
+		}
 	}
 	return err
 }
@@ -122,26 +89,40 @@ func outcome(reply *nats.Msg) error {
 		}
 		status = cmp.Or(body.Refused.Code, body.Status)
 	}
+	return cli.Exit(exitCode(status), nil)
+}
+
+// exitCode is that of an error's status.
+func exitCode(status int) int {
 	switch {
 	case status == 409:
-		return cli.Exit(cli.Conflict, nil)
+		return cli.Conflict
 	case status >= 400 && status < 500:
-		return cli.Exit(cli.Refused, nil)
+		return cli.Refused
 	case status == 503 || status == 504:
-		return cli.Exit(cli.Unavailable, nil)
+		return cli.Unavailable
 	}
-	return cli.Exit(cli.Fault, nil)
+	return cli.Fault
 }
 
 // body is what is to be sent.
-func (c Command) body(ctx context.Context, stdin io.Reader) ([]byte, error) {
-	if c.File == nil {
+func (c Command) body(ctx context.Context, std cli.Streams, subject string, to *caller) ([]byte, error) {
+	if c.File == nil && c.BGPKey.values == nil {
 		return []byte(c.Body), nil
 	}
-	if c.Body != "" {
+	if c.File != nil && c.Body != "" {
 		return nil, cli.Exit(cli.Usage, errors.New("give the body or -f, not both"))
 	}
-	return readBody(ctx, *c.File, stdin)
+	from := source{file: c.File, keys: c.bgpKeys}
+	for _, fn := range functions.Values() {
+		for _, op := range fn.Ops {
+			rest, ok := strings.CutPrefix(subject+".", wire.Subject(fn.Name, op.Name)+".")
+			if ids := strings.FieldsFunc(rest, func(r rune) bool { return r == '.' }); ok && len(ids) == len(op.IDs) {
+				from.formats, from.ids = op.Command.Formats, ids
+			}
+		}
+	}
+	return from.read(ctx, std, to)
 }
 
 // checkSubject refuses what cannot travel: an empty token or a name that is none is never delivered.

@@ -5,11 +5,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"os/signal"
 	"reflect"
@@ -29,8 +29,8 @@ type Streams struct {
 // Daemon is a command that others rely on for as long as it runs.
 type Daemon interface{ Daemon() }
 
-// Log is the log of a command, in lines for people and machines.
-func Log(w io.Writer) *slog.Logger { return slog.New(slog.NewTextHandler(w, nil)) }
+// Folded is the tag of a command whose subcommands are too many for the program's own help, and are listed in its own.
+const Folded = "folded"
 
 // Run runs the command of a grammar that args say, until it is done or ctx asks it to stop, and returns its exit code. The options
 // are what the grammar takes besides.
@@ -40,15 +40,17 @@ func Run(ctx context.Context, grammar any, args []string, std Streams, options .
 	out := &printer{Writer: std.Out, stop: cancel}
 	std.Out, std.Err = out, veil{std.Err}
 	code := -1
+	var logs logging
 	parser, err := kong.New(grammar, append([]kong.Option{
 		kong.Name("muster"), kong.Writers(std.Out, std.Err), kong.Exit(func(n int) { code = n }),
-		kong.ConfigureHelp(kong.HelpOptions{Compact: true}), kong.Help(help),
+		kong.ConfigureHelp(kong.HelpOptions{Compact: true}), kong.Help(help), kong.Embed(&logs),
 	}, options...)...)
 	if err != nil {
 		return ended(err, std)
 	}
-	if len(args) == 0 {
-		args = []string{"--help"}
+	folded := func(cmd *kong.Node) bool { return cmd.Name == args[0] && cmd.Tag.Has(Folded) }
+	if len(args) == 0 || len(args) == 1 && slices.ContainsFunc(parser.Model.Children, folded) {
+		args = append(slices.Clone(args), "--help")
 	}
 	k, err := parser.Parse(args)
 	if lost := out.lost(); lost != nil { // of --help
@@ -71,10 +73,11 @@ func Run(ctx context.Context, grammar any, args []string, std Streams, options .
 		out.stays = true
 		// Caught, a broken pipe is an error like others. Ignored, it would be ignored by all commands that a daemon runs.
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-		log := newLogbook(std.Err)
+		log := newLogbook(std.Err, logs)
 		defer log.end()
 		std.Err = log
 	}
+	std.Err = logged{std.Err, logs}
 	k.BindTo(ctx, (*context.Context)(nil))
 	k.Bind(std)
 	err = k.Run()
@@ -102,12 +105,27 @@ func help(o kong.HelpOptions, ctx *kong.Context) error {
 	}
 	if ctx.Selected() == nil {
 		for _, cmd := range ctx.Model.Children {
+			if cmd.Tag.Has(Folded) {
+				cmd.Children = nil
+			}
 			if cmd.DefaultCmd != nil { // only the subcommands would be listed
 				cmd.DefaultCmd.Name, cmd.DefaultCmd.Help, cmd.DefaultCmd.Hidden = "", cmd.Help, false
 			}
 		}
 	}
+	for _, f := range ctx.Model.Flags {
+		f.Hidden = !Offered(f, ctx.Selected())
+	}
 	return kong.DefaultHelpPrinter(o, ctx)
+}
+
+// Offered tells whether a flag that a command takes is worth showing there. cmd is nil for the program itself.
+func Offered(f *kong.Flag, cmd *kong.Node) bool {
+	if f.Group == nil || f.Group.Key != logGroup || cmd == nil {
+		return !f.Hidden
+	}
+	_, logs := cmp.Or(cmd.DefaultCmd, cmd).Target.Interface().(Daemon)
+	return logs
 }
 
 // commandOf is the command that a usage error belongs to.

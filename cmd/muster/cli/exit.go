@@ -47,7 +47,11 @@ func ended(err error, std Streams) int {
 	if !ok {
 		e = &Ended{Fault, err}
 	}
-	if e.Err != nil {
+	switch l, _ := std.Err.(logged); {
+	case e.Err == nil:
+	case l.LogFormat.json:
+		Log(l).Error("ended", "cause", e.Err, "exit_code", e.Code)
+	default:
 		fmt.Fprintln(std.Err, "muster:", e.Err)
 	}
 	return e.Code

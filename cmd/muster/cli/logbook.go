@@ -1,7 +1,7 @@
 package cli
 
 import (
-	"fmt"
+	"bytes"
 	"io"
 	"sync"
 	"time"
@@ -14,6 +14,7 @@ const logbookLimit = 1 << 20
 // What is too much, or can not be written at all, is lost, and nobody waits for it.
 type logbook struct {
 	to    io.Writer
+	logs  logging
 	more  chan struct{} // something was kept
 	ended chan struct{} // nothing more is coming
 	empty chan struct{} // and all is written
@@ -23,8 +24,8 @@ type logbook struct {
 	lost int
 }
 
-func newLogbook(to io.Writer) *logbook {
-	l := &logbook{to: to, more: make(chan struct{}, 1), ended: make(chan struct{}), empty: make(chan struct{})}
+func newLogbook(to io.Writer, logs logging) *logbook {
+	l := &logbook{to: to, logs: logs, more: make(chan struct{}, 1), ended: make(chan struct{}), empty: make(chan struct{})}
 	go l.run()
 	return l
 }
@@ -57,7 +58,9 @@ func (l *logbook) run() {
 		l.kept, l.lost = nil, 0
 		l.mu.Unlock()
 		if lost > 0 {
-			text = fmt.Appendf(text, "time=%s level=WARN msg=\"nobody took the log\" lines_lost=%d\n", time.Now().Format(time.RFC3339), lost)
+			all := bytes.NewBuffer(text)
+			l.logs.to(all).Warn("nobody took the log", "lines_lost", lost)
+			text = all.Bytes()
 		}
 		_, _ = l.to.Write(text) // a lost log is no reason to do anything else
 	}

@@ -19,7 +19,7 @@ func (s *stuck) Write(b []byte) (int, error) {
 func TestLogbook_NobodyWaitsForAReaderThatStandsStill(t *testing.T) {
 	t.Parallel()
 	to := &stuck{wait: make(chan struct{})}
-	log := newLogbook(to)
+	log := newLogbook(to, logging{})
 	line := []byte(strings.Repeat("x", 1023) + "\n")
 	for range 3 * logbookLimit / len(line) {
 		if n, err := log.Write(line); n != len(line) || err != nil {

@@ -1,0 +1,67 @@
+package form
+
+import (
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+
+	"muster/wire"
+)
+
+func read(name string) ([]byte, error) {
+	text, ok := map[string]string{"web": "\uFEFF{\"z\": 1.0,\n\"a\":null}", "list": "h1\r\n# none\n\nh2 # two\n", "empty": "", "broken": "{\n,}"}[name]
+	if !ok {
+		return nil, os.ErrNotExist
+	}
+	return []byte(text), nil
+}
+
+var cases = []struct {
+	into        any
+	typed, want string // | is between the values of a repeated flag; ! begins a part of an error
+}{
+	{"", "@a,b=c", `"@a,b=c"`},
+	{uint64(0), "18446744073709551615", "18446744073709551615"},
+	{uint64(0), "-1", "!must be a number"},
+	{0, "null", "!must be a number"},
+	{[]string{}, "1,10%|100%", `["1","10%","100%"]`},
+	{[]string{}, `@list|["a,b"]`, `["h1","h2","a,b"]`},
+	{[]string{}, "[::1]:53,[2001::1]:53", `["[::1]:53","[2001::1]:53"]`},
+	{[]string{}, "a,,b", "!item 2 is empty"},
+	{[]string{}, "@empty", "!empty is empty"},
+	{[]wire.Baseboard{}, "p:s", `[{"part_number":"p","serial_number":"s"}]`},
+	{[]wire.Baseboard{}, "p", "!PART_NUMBER:SERIAL_NUMBER"},
+	{map[string]string{}, "a=b=c|d=e", `{"a":"b=c","d":"e"}`},
+	{map[string]string{}, "a=b,a=c", "!a is given twice"},
+	{map[string]string{}, "{}|a=c", "!given twice"},
+	{map[string]string{}, "a", "!NAME=VALUE"},
+	{map[string]*wire.Agent{}, "web=up,web.config=@web", `{"web":{"config":{"z":1.0,"a":null},"state":"up"}}`},
+	{map[string]*wire.Agent{}, `a.config={"x":"}\",","y":1},b=up`, `{"a":{"config":{"x":"}\",","y":1}},"b":{"state":"up"}}`},
+	{map[string]*wire.Agent{}, "web.stat=up", "!known are: state, config"},
+	{wire.DNSSource{}, "_a._tcp.b,servers=[::1]:53,servers=x:53", `{"name":"_a._tcp.b","servers":["[::1]:53","x:53"]}`},
+	{wire.NoConfig, "@broken", "!broken: line 2"},
+	{wire.NoConfig, "@empty", "!empty is empty"},
+}
+
+func TestValue(t *testing.T) {
+	for _, c := range cases {
+		got, err := Value(reflect.TypeOf(c.into), strings.Split(c.typed, "|"), read)
+		if says, fails := strings.CutPrefix(c.want, "!"); fails && (err == nil || !strings.Contains(err.Error(), says)) || !fails && string(got) != c.want {
+			t.Errorf("%T of %s: %s, %v; want %s", c.into, c.typed, got, err, c.want)
+		}
+	}
+}
+
+func FuzzValue(f *testing.F) {
+	for _, c := range cases {
+		f.Add(c.typed)
+	}
+	f.Fuzz(func(t *testing.T, typed string) {
+		for _, c := range cases {
+			if got, err := Value(reflect.TypeOf(c.into), strings.Split(typed, "|"), read); err == nil && (!got.IsValid() || got.Kind() == 'n') {
+				t.Errorf("%T: %s, which a function would not read, or take for not given", c.into, got)
+			}
+		}
+	})
+}

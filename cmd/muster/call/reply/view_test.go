@@ -1,0 +1,71 @@
+package reply
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"muster/cmd/muster/screen"
+	"muster/wire"
+)
+
+func view(of any) View {
+	now := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
+	return View{Now: now, Named: strings.NewReplacer("UKEY", "alice").Replace, Type: reflect.TypeOf(of), Next: "--before"}
+}
+
+var pages = map[string]struct {
+	of           any
+	answer, want string
+}{
+	"what is wrong is first, and names of agents mean nothing": {wire.HiveStatus{}, `{"hive":"h1","reported_at":"2030-01-01T00:00:00Z","age_ms":4100,
+		"in_sync":false,"agents":{"config":{"in_sync":true,"error":""},"error":{"in_sync":true},
+		"web":{"in_sync":false,"error":"a\u001b[2J\nb","since":"2026-01-01T09:00:00Z"}}}`, `
+hive     h1
+in sync  no
+age      4 s
+
+AGENT   IN SYNC  SINCE    ERROR
+web     no       3 h ago  a\x1b[2J\nb
+config  yes
+error   yes
+`},
+	"a history keeps its order": {wire.History{}, `{"hive":"h1","changes":[{"revision":18446744073709551615,"time":"2026-01-01T11:55:00Z","by":"UKEY",
+		"agents":{"a":{"from":{"state":"up"},"to":null}}},{"revision":9,"error_code":"CorruptRecord"}],"next":9}`, `
+hive  h1
+
+REVISION              TIME       BY     AGENTS          ERROR CODE
+18446744073709551615  5 min ago  alice  a: up → (gone)
+9                                                       CorruptRecord
+
+There is more: --before 9
+`},
+	"members of a newer function": {struct{}{}, `{"racks":[],"change":{"kind":"members","missing":[{"part_number":"p","serial_number":"s"}]}}`, `
+racks           none
+change kind     members
+change missing  p:s
+`},
+}
+
+func TestReply(t *testing.T) {
+	for name, p := range pages {
+		if got := view(p.of).Reply([]byte(p.answer)); got != p.want[1:] {
+			t.Errorf("%s:\n%s", name, got)
+		}
+	}
+}
+
+func FuzzReply(f *testing.F) {
+	for _, p := range pages {
+		f.Add([]byte(p.answer))
+	}
+	f.Fuzz(func(t *testing.T, answer []byte) {
+		v := view(wire.HiveStatus{})
+		v.Screen.Width = 40
+		all := v.Reply(answer) + v.Error(answer) + v.Rows("hive", []string{"h1"}, [][]byte{answer})
+		if strings.ContainsFunc(strings.ReplaceAll(all, "\n", ""), screen.Acts) {
+			t.Errorf("a terminal would act on %q", all)
+		}
+	})
+}
