@@ -44,6 +44,21 @@ func (c JoinCalls) Network(ctx context.Context, rack string) (*wire.RackNetwork,
 	return call[wire.RackNetwork](ctx, c.f, "network", nil, rack)
 }
 
+// Members says which sleds a rack has that has joined.
+func (c JoinCalls) Members(ctx context.Context, rack string, body wire.RackMembers) (*wire.JoinStarted, error) {
+	return call[wire.JoinStarted](ctx, c.f, "members", body, rack)
+}
+
+// Configure puts another network config on trial.
+func (c JoinCalls) Configure(ctx context.Context, rack string, body wire.RackConfigure) (*wire.JoinStarted, error) {
+	return call[wire.JoinStarted](ctx, c.f, "configure", body, rack)
+}
+
+// Confirm keeps the network config that is on trial.
+func (c JoinCalls) Confirm(ctx context.Context, rack string, body wire.RackConfirm) (*wire.JoinStarted, error) {
+	return call[wire.JoinStarted](ctx, c.f, "confirm", body, rack)
+}
+
 // Reset has a rack and its sleds forget each other.
 func (c JoinCalls) Reset(ctx context.Context, rack string, body wire.RackReset) (*wire.RackWasReset, error) {
 	return call[wire.RackWasReset](ctx, c.f, "reset", body, rack)

@@ -2,7 +2,7 @@ package wire
 
 import "time"
 
-// JoinStarted is the reply of join.start.
+// JoinStarted is the reply of join.start, members, configure and confirm.
 type JoinStarted struct {
 	Rack       string `json:"rack"`
 	ID         string `json:"id"`         // of the join, the same for every correction
@@ -92,6 +92,7 @@ type SledLine struct {
 	SeenAt    time.Time `json:"seen_at"` // its last announcement's arrival
 	RackID    *string   `json:"rack_id" jsonschema:"nullable"`
 	State     string    `json:"state"`
+	Slot      *int      `json:"slot,omitzero"`
 	Error     Code      `json:"error_code,omitempty"` // CorruptRecord: the announcement cannot be read, and state is empty
 }
 
@@ -118,6 +119,10 @@ type RackStatus struct {
 	TransientErrors      map[string]string `json:"transient_errors,omitempty"`
 	FatalErrors          map[string]string `json:"fatal_errors,omitempty"`
 	Sleds                []SledStatus      `json:"sleds,omitempty"`
+
+	Change     *RackChange  `json:"change,omitempty"`
+	LastChange *RackChanged `json:"last_change,omitempty"`
+	Expunged   []Baseboard  `json:"expunged,omitempty"` // were removed, and have not said that they forgot the rack
 }
 
 // SledProblem is what is in a sled's way.

@@ -1,6 +1,9 @@
 package wire
 
-import "strconv"
+import (
+	"cmp"
+	"strconv"
+)
 
 // Sled ops, on muster.sled.<part>.<serial>.<op>.
 const (
@@ -24,6 +27,34 @@ type Identity struct {
 	CommittedEpoch    *uint64   `json:"committed_epoch" jsonschema:"nullable"`
 	Started           bool      `json:"started"`
 	NetworkGeneration uint64    `json:"network_generation"` // 0: none written
+
+	Slot  *int       `json:"slot,omitzero"`  // where it sits in its rack
+	Hive  string     `json:"hive,omitzero"`  // that it is, too
+	Twin  bool       `json:"twin,omitzero"`  // another process runs as this sled
+	Clock *SledClock `json:"clock,omitzero"` // for a [SledAsker], by a sled that can go back from a trial
+}
+
+// SledClock is a time by the steady clock of a sled's process.
+type SledClock struct {
+	Process string `json:"process"`
+	MS      int64  `json:"ms"`
+}
+
+// SledAsker asks for a sled's identity with its clock.
+type SledAsker struct {
+	Process string `json:"-"` // of a sled that asks for its own name; "" of the control plane
+}
+
+// Headers are sent with the request.
+func (a SledAsker) Headers() map[string]string {
+	return map[string]string{HeaderAsker: cmp.Or(a.Process, Join)}
+}
+
+// SledTrial puts a network config on trial. Its end is a time by the sled's own clock, so that a message that was held up does not
+// prolong it.
+type SledTrial struct {
+	Until SledClock   `json:"until"`
+	Back  RackNetwork `json:"back" empty:"left out"` // the last confirmed config, with its secrets
 }
 
 // StartSled starts a sled's agent, with the form of the sled-agent start request it is modelled on.
@@ -51,6 +82,7 @@ type Subnet struct {
 type SledNetworkConfig struct {
 	Generation uint64             `json:"generation"`
 	Config     *RackNetworkConfig `json:"config" empty:"left out"`
+	Trial      *SledTrial         `json:"trial,omitzero"` // nil: it is confirmed
 
 	// RackID is the rack that the config is of, and Epoch what a sled of it has committed. They travel in headers beside the
 	// body; "" and 0 do not say.
@@ -94,7 +126,12 @@ type SledNetworkDone struct {
 // SledForget asks a sled to forget its rack.
 type SledForget struct {
 	RackID string `json:"rack_id"`
+
+	Epoch uint64 `json:"-"` // that left it out, in a header: a sled that has a later one stays. 0: the rack is reset
 }
+
+// Headers are sent with the request.
+func (f SledForget) Headers() map[string]string { return SledEpoch{Epoch: f.Epoch}.Headers() }
 
 // SledSubject is the subject of a sled's op.
 func SledSubject(b Baseboard, op string) string {

@@ -122,11 +122,24 @@ func (s *state) forget(r wire.SledForget, newKey func() (quorum.ExchangeKey, err
 	if s.rack == "" && s.network == nil {
 		return s, nil
 	}
+	if highest := s.highest(); r.Epoch != 0 && highest > r.Epoch { // it was added again since
+		return nil, stale(highest)
+	}
 	key, err := newKey()
 	if err != nil {
 		return nil, err
 	}
-	return newState(s.board, key), nil
+	next := newState(s.board, key)
+	next.leaving = s.leaving
+	return next, nil
+}
+
+// self is what this sled is in its rack, as far as it was told.
+func (s *state) self() wire.StartSledBody {
+	if s.agent != nil {
+		return s.agent.request.Body
+	}
+	return wire.StartSledBody{RackID: s.rack}
 }
 
 func sameConfig(a, b *wire.RackNetworkConfig) bool {

@@ -25,6 +25,7 @@ func (s *Sled) announce(ctx context.Context) {
 	defer s.Bus.Conn().RemoveStatusListener(links)
 	next := time.NewTimer(0)
 	defer next.Stop()
+	var last uint64
 	for failing := false; ; {
 		select {
 		case <-ctx.Done():
@@ -33,7 +34,7 @@ func (s *Sled) announce(ctx context.Context) {
 		case <-s.changed:
 		case <-links:
 		}
-		err := s.show(ctx)
+		err := s.show(ctx, &last)
 		switch {
 		case ctx.Err() != nil:
 			return
@@ -51,12 +52,17 @@ func (s *Sled) announce(ctx context.Context) {
 	}
 }
 
-func (s *Sled) show(ctx context.Context) error {
-	value, err := json.Marshal(s.state.Load().identity(), json.Deterministic(true))
+// show announces the sled. last is the revision of its last announcement.
+func (s *Sled) show(ctx context.Context, last *uint64) error {
+	value, err := json.Marshal(s.says(), json.Deterministic(true))
 	if err != nil {
 		return fmt.Errorf("encode identity: %w", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	return s.Bus.Put(ctx, wire.BucketSleds, wire.SledKey(s.Baseboard), value, s.ttl)
+	overwritten, err := s.Bus.PutAfter(ctx, wire.BucketSleds, wire.SledKey(s.Baseboard), value, s.ttl, last)
+	if overwritten {
+		wake(s.suspect)
+	}
+	return err
 }

@@ -348,8 +348,9 @@ func TestUnlock_SaysWhatIsMissing(t *testing.T) {
 		}
 		w.do(board(1), order(1, nil, boards(5)...))
 		synctest.Wait()
-		w.commit(1, boards(3)...) // 4 and 5 have not committed yet
-		w.silence(true, board(2))
+		w.commit(1, boards(3)...)
+		w.silence(true, board(2), board(4))
+		w.do(board(5), wire.SledForget{RackID: rack})
 		_, err := w.unlock(board(1))
 		if err == nil || !strings.Contains(err.Error(), "have 2 of the 3 key shares") ||
 			!strings.Contains(err.Error(), "2FAKE002: ") || !strings.Contains(err.Error(), "2FAKE005: NotPrepared") {

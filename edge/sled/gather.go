@@ -103,7 +103,7 @@ func (s *state) fetch(ctx context.Context, e *prepared, from wire.Baseboard, ask
 	ctx, cancel := context.WithTimeout(ctx, shareTimeout)
 	defer cancel()
 	var sealed quorum.SealedShare
-	body := quorum.ShareRequest{RackID: e.config.RackID, Epoch: e.config.Epoch, Requester: s.board}
+	body := quorum.ShareRequest{RackID: e.config.RackID, Epoch: e.config.Epoch, Requester: s.board, Committed: e.committed}
 	if err := ask(ctx, from, wire.SledShare, body, &sealed); err != nil {
 		return quorum.Share{}, err
 	}

@@ -165,11 +165,18 @@ func (s *Sled) owner() string {
 func (h *hooks) stop() {
 	h.mu.Lock()
 	h.ends = true
+	h.mu.Unlock()
+	h.interrupt()
+	h.work.Wait()
+}
+
+// interrupt ends what runs or waits. What is still wanted is run again as if it had failed.
+func (h *hooks) interrupt() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	for _, r := range h.runs {
 		r.cancel()
 	}
-	h.mu.Unlock()
-	h.work.Wait()
 }
 
 // startAgent runs the on-start command for what the sled was told to be, and notes its success. A start that succeeded
@@ -205,6 +212,7 @@ func (s *Sled) writeNetwork(ctx context.Context, r wire.SledNetworkConfig) error
 		}
 		env := []string{"MUSTER_GENERATION=" + generation}
 		if err := s.command(ctx, "on-network", s.OnNetwork, self, env, r.Config); err != nil {
+			s.goBack(r.Generation, wire.AsError(err).Message)
 			return err
 		}
 		return s.change(func(now *state) (*state, error) { return now.configured(r), nil })

@@ -56,7 +56,7 @@ func (s *Sled) Function() runtime.Function {
 				Description: "gives this sled a network config",
 			}, s.configure),
 			runtime.NewOp[wire.SledForget, struct{}](runtime.Op{
-				Name: wire.SledReset, Codes: []wire.Code{wire.WrongRack}, Description: "makes this sled forget its rack",
+				Name: wire.SledReset, Codes: []wire.Code{wire.WrongRack, wire.StaleEpoch}, Description: "makes this sled forget its rack",
 			}, s.reset),
 		},
 	}
@@ -65,8 +65,22 @@ func (s *Sled) Function() runtime.Function {
 // done is the reply of an op that has nothing to say.
 type done = struct{}
 
-func (s *Sled) identity(context.Context, *runtime.Request[struct{}]) (any, error) {
-	return s.state.Load().identity(), nil
+func (s *Sled) identity(_ context.Context, r *runtime.Request[struct{}]) (any, error) {
+	id := s.says()
+	if asker := first(r.Header, wire.HeaderAsker); asker != "" {
+		id.Clock = new(s.clock())
+		if asker != wire.Join && asker != s.process {
+			wake(s.met)
+		}
+	}
+	return id, nil
+}
+
+// says is what this process says of the sled.
+func (s *Sled) says() wire.Identity {
+	id := s.state.Load().identity()
+	id.Slot, id.Hive, id.Twin = s.Slot, s.Hive, s.twin.Load()
+	return id
 }
 
 // reconfigure answers when the order is stored, and the configuration too if no secret must be recovered for it first. The
@@ -162,7 +176,25 @@ func (s *Sled) commit(ctx context.Context, r *runtime.Request[quorum.Commit]) (a
 	return quorum.Committed{Status: quorum.StatusCommitted}, err
 }
 
-func (s *Sled) share(_ context.Context, r *runtime.Request[quorum.ShareRequest]) (any, error) {
+// catchUp commits an epoch that the member who asks for a share of it has committed. One that does not say so is asked.
+func (s *Sled) catchUp(ctx context.Context, r *runtime.Request[quorum.ShareRequest]) error {
+	said, err := epochIn(r.Header)
+	q := r.Body
+	if err != nil || !s.state.Load().behind(q) || said != q.Epoch && committedBy(ctx, s.ask, q.Requester, q.RackID) != q.Epoch {
+		return err
+	}
+	return s.changeFor(ctx, func(now *state) (*state, error) {
+		if !now.behind(q) {
+			return now, nil
+		}
+		return now.committing(q.Epoch), nil
+	})
+}
+
+func (s *Sled) share(ctx context.Context, r *runtime.Request[quorum.ShareRequest]) (any, error) {
+	if err := s.catchUp(ctx, r); err != nil {
+		return nil, err
+	}
 	now := s.state.Load()
 	share, to, err := now.share(r.Body)
 	if err != nil {
@@ -175,6 +207,9 @@ func (s *Sled) share(_ context.Context, r *runtime.Request[quorum.ShareRequest])
 func (s *Sled) start(ctx context.Context, r *runtime.Request[wire.StartSled]) (any, error) {
 	epoch, err := epochIn(r.Header)
 	if err != nil {
+		return nil, err
+	}
+	if err := s.clearUp(ctx); err != nil { // afterwards it would undo the start
 		return nil, err
 	}
 	if err := s.changeFor(ctx, func(now *state) (*state, error) { return now.start(r.Body, epoch, s.OnStart == "") }); err != nil {
@@ -194,7 +229,7 @@ func (s *Sled) configure(ctx context.Context, r *runtime.Request[wire.SledNetwor
 	}
 	pending := false
 	err = s.changeFor(ctx, func(now *state) (*state, error) {
-		next, err := now.configure(r.Body, s.OnNetwork == "")
+		next, err := now.take(r.Body, s.clock(), s.OnNetwork == "")
 		r.Body.RackID = now.rack // also where the request does not say
 		pending = err == nil && next.awaits(r.Body)
 		return next, err
@@ -203,13 +238,31 @@ func (s *Sled) configure(ctx context.Context, r *runtime.Request[wire.SledNetwor
 		return nil, err
 	}
 	if pending {
-		err = s.writeNetwork(ctx, r.Body)
+		if err = s.writeNetwork(ctx, r.Body); err == nil {
+			err = s.state.Load().inForce(r.Body)
+		}
 	}
 	return wire.SledNetworkDone{Generation: r.Body.Generation}, err
 }
 
 func (s *Sled) reset(ctx context.Context, r *runtime.Request[wire.SledForget]) (any, error) {
+	var err error
+	if r.Body.Epoch, err = epochIn(r.Header); err != nil {
+		return nil, err
+	}
+	if now := s.state.Load(); now.trial != nil && now.rack == r.Body.RackID && r.Body.Epoch == 0 { // afterwards nothing is known to go back to
+		s.endTrial("its rack is reset")
+		if back, is := s.state.Load().returning(); is {
+			if err := s.writeNetwork(ctx, back); err != nil && ctx.Err() != nil {
+				return nil, err
+			}
+		}
+	}
 	return done{}, s.changeFor(ctx, func(now *state) (*state, error) {
-		return now.forget(r.Body, func() (quorum.ExchangeKey, error) { return quorum.NewExchangeKey(s.random) })
+		next, err := now.forget(r.Body, func() (quorum.ExchangeKey, error) { return quorum.NewExchangeKey(s.random) })
+		if err == nil && now.rack != "" && next.leaving == nil && s.OnLeave != "" {
+			next.leaving = new(now.self())
+		}
+		return next, err
 	})
 }

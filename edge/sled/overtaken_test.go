@@ -114,7 +114,7 @@ func TestOvertaken_KeepsNoSharesOfOthers(t *testing.T) {
 					t.Error("the shares of all are on its disk")
 				}
 				want := string(wire.NotCoordinator)
-				if !x.left {
+				if !x.left || !x.restarted { // asked for its share, it has committed
 					want = "12345"
 				}
 				if got := w.acked(board(1)); got != want {

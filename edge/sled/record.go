@@ -26,6 +26,9 @@ type record struct {
 	Agent        *agentRecord        `json:"agent,omitzero"`
 	Network      *networkRecord      `json:"network,omitzero"`
 	Written      uint64              `json:"written_generation,omitzero"`
+	Back         *wire.RackNetwork   `json:"back,omitzero"` // Network is on trial
+	Lost         lostTrial           `json:"lost_trial,omitzero"`
+	Leaving      *wire.StartSledBody `json:"leaving,omitzero"`
 }
 
 type epochRecord struct {
@@ -67,7 +70,10 @@ func encodeState(s *state) ([]byte, error) {
 	}
 	r := record{
 		Version: recordVersion, Baseboard: s.board, ExchangeSeed: string(seed), RackID: s.rack, Written: s.written,
-		Epochs: []epochRecord{},
+		Epochs: []epochRecord{}, Lost: s.lost, Leaving: s.leaving,
+	}
+	if s.trial != nil {
+		r.Back = &s.trial.back
 	}
 	for _, p := range s.epochs {
 		r.Epochs = append(r.Epochs, epochRecord{p.config, p.share.Reveal(), keyList(p.keys), p.committed})
@@ -116,7 +122,10 @@ func decodeState(data []byte) (*state, error) {
 		return nil, err
 	}
 	s := newState(r.Baseboard, key)
-	s.rack, s.written = r.RackID, r.Written
+	s.rack, s.written, s.lost, s.leaving = r.RackID, r.Written, r.Lost, r.Leaving
+	if r.Back != nil {
+		s.trial = &trial{back: *r.Back}
+	}
 	for _, e := range r.Epochs {
 		p, err := e.prepared(r.Baseboard)
 		if err != nil {
@@ -219,7 +228,7 @@ func (s *state) check() error {
 	if s.agent != nil && s.agent.request.Body.RackID != s.rack {
 		return errors.New("the start is of another rack")
 	}
-	if s.network != nil && s.network.config == nil {
+	if s.network != nil && s.network.config == nil || s.trial != nil && (s.network == nil || s.trial.back.Config == nil) {
 		return errors.New("the network config is missing")
 	}
 	return nil

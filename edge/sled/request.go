@@ -121,6 +121,9 @@ func checkNetwork(r wire.SledNetworkConfig) error {
 	if r.Config == nil {
 		l.add("config", "is required")
 	}
+	if t := r.Trial; t != nil && (t.Back.Config == nil || t.Back.Generation == 0 || t.Back.Generation >= r.Generation) {
+		l.add("trial.back", "must be the config of an earlier generation")
+	}
 	return l.err()
 }
 

@@ -148,14 +148,26 @@ func (s *state) commit(r quorum.Commit) (*state, error) {
 	case held == nil:
 		return nil, notPrepared(r.Epoch)
 	}
-	next := s.clone()
+	return s.committing(r.Epoch), nil
+}
+
+// behind tells whether a member asks for a share of an epoch that this sled has only prepared. If that member has committed it, so
+// may this sled, whatever was prepared since.
+func (s *state) behind(r quorum.ShareRequest) bool {
+	held := s.epochs[r.Epoch]
+	return s.rack == r.RackID && held != nil && r.Epoch > s.committed() && held.keys[r.Requester] != ""
+}
+
+// committing commits an epoch that is prepared here.
+func (s *state) committing(epoch uint64) *state {
+	next, held := s.clone(), s.epochs[epoch]
 	// What was superseded before anybody committed it can open nothing that the new secret does not.
-	maps.DeleteFunc(next.epochs, func(e uint64, p *prepared) bool { return e < r.Epoch && !p.committed })
-	next.epochs[r.Epoch] = &prepared{config: held.config, share: held.share, keys: held.keys, committed: true}
-	if l := s.coordination; l != nil {
+	maps.DeleteFunc(next.epochs, func(e uint64, p *prepared) bool { return e < epoch && !p.committed })
+	next.epochs[epoch] = &prepared{config: held.config, share: held.share, keys: held.keys, committed: true}
+	if l := s.coordination; l != nil && l.order.Epoch <= epoch {
 		next.coordination = &coordination{order: l.order, config: l.config} // the others' shares are theirs alone now
 	}
-	return next, nil
+	return next
 }
 
 // yield takes that what this sled coordinates was superseded: of the others' shares none stays. The order does, so that its
@@ -228,7 +240,7 @@ func (s *state) status(p *progress) (quorum.CoordinatorStatus, error) {
 func (s *state) joining(rack string) *state {
 	next := s.clone()
 	if s.rack == "" {
-		next.rack, next.network, next.written = rack, nil, 0
+		next.rack, next.network, next.written, next.trial, next.lost = rack, nil, 0, nil, lostTrial{}
 	}
 	return next
 }

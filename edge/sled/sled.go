@@ -16,7 +16,7 @@
 // The gap: who may send to a sled may make it a coordinator or prepare it; permissions on its subjects are what guards
 // them. Until an epoch is committed or superseded, and its coordinator knows, that one's disk holds all shares.
 //
-// The decisions are pure: rules.go and agent.go for what is answered, spread.go for what a coordinator does next.
+// The decisions are pure: rules.go, agent.go and trial.go for what is answered, spread.go for what a coordinator does next.
 package sled
 
 import (
@@ -47,6 +47,9 @@ type Config struct {
 	Dir       string // where it keeps what it knows; made if absent
 	OnStart   string // shell command for its start; "" for none
 	OnNetwork string // shell command for a network config; "" for none
+	OnLeave   string // shell command for when it has forgotten a rack; "" for none
+	Slot      *int   // where it sits in its rack; nil does not say
+	Hive      string // that runs beside it; "" for none
 	Bus       *runtime.Bus
 	Log       *slog.Logger
 	Metrics   prometheus.Registerer // one for each sled; nil keeps them to itself
@@ -64,6 +67,11 @@ type Sled struct {
 	every  time.Duration // between announcements
 	ttl    time.Duration // of an announcement
 
+	process string // names this one, and its clock
+	born    time.Time
+	twin    atomic.Bool
+	twinFor time.Duration // the constant, but in tests
+
 	mu    sync.Mutex // held while the state changes
 	store *store
 	state atomic.Pointer[state]
@@ -74,6 +82,10 @@ type Sled struct {
 	changed chan struct{} // the state did, for the announcer
 	moved   chan struct{} // the state did, for the coordinator
 	asked   chan struct{} // for what is coordinated already: look again whether its members hold it
+	tried   chan struct{} // the state has changed, for who ends trials
+	due     chan struct{} // and for who does the duties
+	suspect chan struct{} // there may be a twin
+	met     chan struct{} // there is one
 }
 
 // New opens the sled's store. A store that cannot be read is an error: the sled must not start without what it knew.
@@ -89,8 +101,10 @@ func New(c Config) (*Sled, error) {
 	}
 	s := &Sled{
 		Config: c, log: c.Log.With("sled", c.Baseboard.String()), random: rand.Reader, hooks: newHooks(),
-		every: announceEvery, ttl: announceTTL,
-		changed: make(chan struct{}, 1), moved: make(chan struct{}, 1), asked: make(chan struct{}, 1),
+		every: announceEvery, ttl: announceTTL, process: rand.Text(), born: time.Now(), twinFor: twinFor,
+	}
+	for _, c := range []*chan struct{}{&s.changed, &s.moved, &s.asked, &s.tried, &s.due, &s.suspect, &s.met} {
+		*c = make(chan struct{}, 1)
 	}
 	if c.Bus != nil {
 		s.ask, s.link = askOn(c.Bus), c.Bus.Link
@@ -119,6 +133,7 @@ const stopWithin = 15 * time.Second
 // Run serves the sled until ctx ends, and closes its store.
 func (s *Sled) Run(ctx context.Context) error {
 	s.hooks.endOrphans(s.log, s.owner())
+	s.endTrial("it was restarted during the trial")
 	svc, err := s.Bus.Serve(ctx, s.Function(), s.Metrics)
 	if err != nil {
 		return errors.Join(err, s.Close())
@@ -126,11 +141,20 @@ func (s *Sled) Run(ctx context.Context) error {
 	var work sync.WaitGroup
 	work.Go(func() { s.announce(ctx) })
 	work.Go(func() { s.coordinate(ctx) })
-	work.Go(func() { s.startAgain(ctx) })
+	work.Go(func() { s.watchTwin(ctx) })
+	work.Go(func() { s.watchTrial(ctx) })
+	start := sync.OnceFunc(func() { work.Go(func() { s.startAgain(ctx) }) }) // it may need the network that the sled goes back to
+	work.Go(func() { s.doDuties(ctx, start) })
 	<-ctx.Done()
 	stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopWithin)
 	defer cancel()
 	err = s.Bus.Stop(stop, svc)
+	s.endTrial("it was stopped during the trial")
+	if back, is := s.state.Load().returning(); is {
+		if err := s.writeNetwork(stop, back); err != nil {
+			s.log.Error("not back on the last confirmed network config until the next start", "cause", err)
+		}
+	}
 	s.hooks.stop()
 	work.Wait()
 	return errors.Join(err, s.Close())
@@ -163,12 +187,19 @@ func (s *Sled) change(rule func(*state) (*state, error)) error {
 	if err := s.store.save(next); err != nil {
 		return err
 	}
+	s.become(now, next)
+	return nil
+}
+
+// become shows the next state. s.mu is held.
+func (s *Sled) become(now, next *state) {
 	s.state.Store(next)
 	s.tell(now, next)
 	s.hooks.look()
 	wake(s.changed)
 	wake(s.moved)
-	return nil
+	wake(s.tried)
+	wake(s.due)
 }
 
 // changeFor is change for a request: it changes nothing once nobody waits for that any more.
@@ -202,6 +233,7 @@ func (s *Sled) tell(old, now *state) {
 	differ("committed_epoch", number(from.CommittedEpoch), number(to.CommittedEpoch))
 	differ("started", from.Started, to.Started)
 	differ("network_generation", from.NetworkGeneration, to.NetworkGeneration)
+	differ("on_trial", old.trial != nil, now.trial != nil)
 	if len(attrs) > 0 {
 		s.log.Info("changed", attrs...)
 	}

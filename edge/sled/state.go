@@ -19,6 +19,9 @@ type state struct {
 	agent        *agent               // nil: it was not told to start
 	network      *network             // nil: it was given none
 	written      uint64               // generation of the network config in force, 0 for none
+	trial        *trial               // nil: network is confirmed
+	lost         lostTrial
+	leaving      *wire.StartSledBody // what it was in a rack that it has forgotten, until the on-leave command has succeeded
 }
 
 // prepared is an epoch that this sled holds a share of. One that was superseded before it was committed is kept until a

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 
 	"muster/functions/join/quorum"
 	"muster/runtime"
@@ -15,7 +16,7 @@ import (
 // Unlocked is the proof that a rack's secret can be recovered. It holds no secret.
 type Unlocked struct {
 	RackID      string
-	Epoch       uint64           // the last one committed here
+	Epoch       uint64           // the last one committed, of those that the sled has a share of
 	From        []wire.Baseboard // whose shares it took
 	Members     int
 	Fingerprint string
@@ -46,6 +47,7 @@ func Unlock(ctx context.Context, dir string, board wire.Baseboard, bus *runtime.
 var ErrNotCommitted = errors.New("this sled has committed no epoch")
 
 func (s *state) unlock(ctx context.Context, ask asking) (Unlocked, error) {
+	s = s.caughtUp(ctx, ask)
 	epoch := s.committed()
 	if epoch == 0 {
 		return Unlocked{}, ErrNotCommitted
@@ -68,4 +70,39 @@ func (s *state) unlock(ctx context.Context, ask asking) (Unlocked, error) {
 		}
 	}
 	return u, nil
+}
+
+// caughtUp is the state with what this sled has only prepared and another member has committed: the members are changing.
+func (s *state) caughtUp(ctx context.Context, ask asking) *state {
+	last := s.epochs[s.latest(func(*prepared) bool { return true })]
+	if last == nil || last.committed {
+		return s
+	}
+	ctx, cancel := context.WithTimeout(ctx, identityTimeout)
+	defer cancel()
+	epochs := make([]uint64, len(last.config.Members))
+	var all sync.WaitGroup
+	for i, b := range last.config.Baseboards() {
+		all.Go(func() {
+			if epochs[i] = committedBy(ctx, ask, b, s.rack); epochs[i] == last.config.Epoch {
+				cancel()
+			}
+		})
+	}
+	all.Wait()
+	if epoch := slices.Max(epochs); epoch > s.committed() && s.epochs[epoch] != nil {
+		return s.committing(epoch)
+	}
+	return s
+}
+
+// committedBy asks a sled which epoch of a rack it has committed last; 0 when it does not say.
+func committedBy(ctx context.Context, ask asking, b wire.Baseboard, rack string) uint64 {
+	ctx, cancel := context.WithTimeout(ctx, identityTimeout)
+	defer cancel()
+	var id wire.Identity
+	if ask(ctx, b, wire.SledIdentity, nil, &id) != nil || id.RackID == nil || *id.RackID != rack {
+		return 0
+	}
+	return number(id.CommittedEpoch)
 }

@@ -119,27 +119,31 @@ func (w *world) ask(ctx context.Context, to wire.Baseboard, op string, body, rep
 	return json.Unmarshal(data, reply)
 }
 
+func headersOf(sent map[string]string) map[string][]string {
+	header := map[string][]string{}
+	for name, value := range sent {
+		header[name] = []string{value}
+	}
+	return header
+}
+
 func dispatch(ctx context.Context, s *Sled, op string, body any) (any, error) {
 	switch r := body.(type) {
 	case quorum.Prepare:
 		return s.prepare(ctx, &runtime.Request[quorum.Prepare]{Body: r})
 	case quorum.ShareRequest:
-		return s.share(ctx, &runtime.Request[quorum.ShareRequest]{Body: r})
+		return s.share(ctx, &runtime.Request[quorum.ShareRequest]{Body: r, Header: headersOf(r.Headers())})
 	case quorum.Reconfigure:
 		return s.reconfigure(ctx, &runtime.Request[quorum.Reconfigure]{Body: r})
 	case quorum.Commit:
 		return s.commit(ctx, &runtime.Request[quorum.Commit]{Body: r})
 	case wire.SledEpoch:
-		header := map[string][]string{}
-		for name, value := range r.Headers() {
-			header[name] = []string{value}
-		}
-		return s.coordinatorStatus(ctx, &runtime.Request[struct{}]{Header: header})
+		return s.coordinatorStatus(ctx, &runtime.Request[struct{}]{Header: headersOf(r.Headers())})
 	case wire.SledForget:
-		return s.reset(ctx, &runtime.Request[wire.SledForget]{Body: r})
+		return s.reset(ctx, &runtime.Request[wire.SledForget]{Body: r, Header: headersOf(r.Headers())})
 	case nil:
 		if op == wire.SledIdentity {
-			return s.identity(ctx, nil)
+			return s.identity(ctx, &runtime.Request[struct{}]{})
 		}
 		return s.coordinatorStatus(ctx, &runtime.Request[struct{}]{})
 	}

@@ -85,31 +85,26 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 		f.tell(rack, base.Doc, r.Doc)
 		return spec.Progress{Changed: true}
 	}
-	return spec.Progress{Wait: machine.Pace(r.Doc, answers, a.N, age)}
+	return spec.Progress{Wait: r.Doc.AtMost(machine.Pace(r.Doc, answers, a.N, age), now)}
 }
 
 // askAll asks all at once and returns every answer, silence included. With an error there was nothing to send, which counts as the
 // answer of each.
 func (f *function) askAll(ctx context.Context, rack string, asks []machine.Ask) ([]machine.Answer, error) {
-	var config *wire.RackNetworkConfig
-	if n, ok := asks[0].Body.(wire.SledNetworkConfig); ok {
-		var err error
-		if config, err = f.config(ctx, rack, n.Generation); err != nil {
-			answers := make([]machine.Answer, len(asks))
-			for i, a := range asks {
-				answers[i] = machine.Answer{From: a.To, Op: a.Op, Err: wire.AsError(err)}
-			}
-			return answers, err
+	answers := make([]machine.Answer, len(asks))
+	network, err := f.filled(ctx, rack, asks[0].Body)
+	if err != nil {
+		for i, a := range asks {
+			answers[i] = machine.Answer{From: a.To, Op: a.Op, Err: wire.AsError(err)}
 		}
+		return answers, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	answers := make([]machine.Answer, len(asks))
 	var wg sync.WaitGroup
 	for i, a := range asks {
-		if n, ok := a.Body.(wire.SledNetworkConfig); ok {
-			n.Config = config
-			a.Body = n
+		if a.Op == wire.SledNetwork {
+			a.Body = network
 		}
 		wg.Go(func() {
 			select {
@@ -125,9 +120,33 @@ func (f *function) askAll(ctx context.Context, rack string, asks []machine.Ask) 
 	return answers, nil
 }
 
+// filled is the body of a network op with the configs that it names.
+func (f *function) filled(ctx context.Context, rack string, body any) (_ any, err error) {
+	switch n := body.(type) {
+	case wire.SledNetworkConfig:
+		n.Config, err = f.config(ctx, rack, n.Generation)
+		return n, err
+	case machine.OnTrial:
+		if n.Config, err = f.config(ctx, rack, n.Generation); err == nil {
+			n.Back.Config, err = f.config(ctx, rack, n.Back.Generation)
+		}
+		return n, err
+	}
+	return body, nil
+}
+
 // askOne asks a sled. An answer that is not what the op answers is an error: nothing is taken for an ack that is none.
 func (f *function) askOne(ctx context.Context, a machine.Ask) machine.Answer {
 	out := machine.Answer{From: a.To, Op: a.Op}
+	if t, ok := a.Body.(machine.OnTrial); ok {
+		who := f.askOne(ctx, machine.Ask{To: a.To, Op: wire.SledIdentity, Body: wire.SledAsker{}})
+		if out.Err, out.Silent = who.Err, who.Silent; out.Err == nil {
+			a.Body, out.Err = t.For(who.Identity, f.Now())
+		}
+		if out.Err != nil {
+			return out
+		}
+	}
 	var committed quorum.Committed
 	var done wire.SledNetworkDone
 	var reply any

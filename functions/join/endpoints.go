@@ -179,7 +179,7 @@ func (f *function) complete(ctx context.Context, r *spec.Request[struct{}]) (any
 		if err != nil {
 			return nil, err
 		}
-		if done && doc.Doc.State == machine.Completed {
+		if done && doc.Doc.Shown() == machine.Completed {
 			return answer(generation), f.remember(ctx, rack, r.Origin, generation)
 		}
 	}

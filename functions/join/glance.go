@@ -53,6 +53,11 @@ func findingOf(l wire.RackLine, s *wire.RackStatus) spec.Finding {
 		f.State, f.Detail = "in trouble", trouble
 	case trouble != "" || state == InvalidMembershipSize:
 		f.State, f.Detail = "held up", "in "+s.State+": "+trouble
+	case s.Change != nil && s.Change.ConfirmBefore != nil:
+		f.State, f.Grade = "changing", spec.UnderWay
+		f.Detail = fmt.Sprintf("a network config is on trial; to keep it: muster join confirm %s --generation %d", l.Rack, s.Generation)
+	case s.Change != nil:
+		f.State, f.Grade, f.Detail = "changing", spec.UnderWay, "its "+s.Change.Kind+", in "+s.Change.State
 	case joined:
 		f.State, f.Grade = "joined", spec.Well
 	case state == AwaitingCompletion:
@@ -66,8 +71,12 @@ func findingOf(l wire.RackLine, s *wire.RackStatus) spec.Finding {
 // troubleOf is the first thing that is in the way of a sled; "" for nothing.
 func troubleOf(s *wire.RackStatus) string {
 	problems := s.Problems
+	if s.Change != nil {
+		problems = append(problems, s.Change.Problems...)
+	}
+	said := len(problems) > 0
 	for _, sled := range s.Sleds {
-		if e := sled.StartState.LastError; e != "" && len(s.Problems) == 0 {
+		if e := sled.StartState.LastError; e != "" && !said {
 			problems = append(problems, wire.SledProblem{Baseboard: sled.Baseboard, Problem: e})
 		}
 	}

@@ -52,7 +52,7 @@ func (f *function) sleds(ctx context.Context, r *spec.Request[wire.Page]) (any, 
 			line.Error = wire.CorruptRecord // one bad announcement does not hide the others
 			return line, nil
 		}
-		line.RackID, line.State = id.RackID, machine.SledState(id)
+		line.RackID, line.State, line.Slot = id.RackID, machine.SledState(id), id.Slot
 		return line, nil
 	})
 	if err != nil {

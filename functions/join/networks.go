@@ -78,10 +78,10 @@ func (f *function) hold(ctx context.Context, rack, id string, k kept) error {
 // errNoConfig is the cause of the error for an accepted config that is not there.
 var errNoConfig = errors.New("the accepted config is not there")
 
-// accepted reads the config that a record has accepted. It fails with machine.ErrMoved when that is not there since the rack was reset:
+// accepted reads the config that is in force by a record. It fails with machine.ErrMoved when that is not there since the rack was reset:
 // configs go before their record.
 func (f *function) accepted(ctx context.Context, rack string, base *machine.Record) (*wire.RackNetworkConfig, error) {
-	c, err := f.config(ctx, rack, base.Accepted)
+	c, err := f.config(ctx, rack, base.InForce())
 	if !errors.Is(err, errNoConfig) {
 		return c, err
 	}

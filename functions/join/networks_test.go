@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-json-experiment/json"
 	"github.com/google/go-cmp/cmp"
@@ -25,7 +26,7 @@ func TestNetwork_IsWhatTheOperatorWrote(t *testing.T) {
 		}],"bgp":[{"asn":65001,"originate":[],"shaper":"","max_paths":1}],"bfd":[]}`
 	racks := store.NewMemory(wire.BucketRacks)
 	f := &function{
-		Deps: Deps{Racks: racks, Networks: store.NewMemory(wire.BucketNetworks), NewID: func() string { return "id" }},
+		Deps: Deps{Racks: racks, Networks: store.NewMemory(wire.BucketNetworks), NewID: func() string { return "id" }, Now: time.Now},
 		log:  slog.New(slog.DiscardHandler),
 	}
 	f.racks = store.New(store.Log(racks), machine.Codec, store.Config{})

@@ -46,7 +46,7 @@ func newOvertaken(t *testing.T) *overtaken {
 	networks, ids := &stalled{Log: store.NewMemory(wire.BucketNetworks)}, 0
 	f := &function{
 		Deps: Deps{
-			Racks: store.NewMemory(wire.BucketRacks), Networks: networks,
+			Racks: store.NewMemory(wire.BucketRacks), Networks: networks, Now: time.Now,
 			NewID: func() string { ids++; return string(rune('a' + ids)) },
 		},
 		log: slog.New(slog.DiscardHandler), asks: make(chan struct{}, 1),

@@ -21,6 +21,11 @@ func (f *function) check(ctx context.Context, r *spec.Request[wire.JoinRequest])
 	if again, err := f.taken(ctx, r); err != nil || again {
 		return err
 	}
+	return invalid(found)
+}
+
+// invalid is the refusal of a request that has problems.
+func invalid(found []wire.Problem) *wire.Error {
 	more := ""
 	if n := len(found); n > 1 {
 		more = fmt.Sprintf("; and %d more", n-1)

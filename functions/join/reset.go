@@ -53,7 +53,7 @@ func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (
 		return nil, wire.Errorf(wire.Unavailable, "%d sleds did not answer; repeat the reset when they do, or with force to leave them", len(unreachable)).
 			With("reason", wire.NotConnected).With("unreachable", unreachable)
 	}
-	if err := f.remove(ctx, rack, now.Revision, doc.Accepted+resetMargin, r.Origin); err != nil {
+	if err := f.remove(ctx, rack, now.Revision, doc.Highest()+resetMargin, r.Origin); err != nil {
 		return nil, err
 	}
 	f.log.Info("reset", "rack", rack, "id", doc.ID, "left_alone", len(unreachable))

@@ -3,6 +3,7 @@ package join
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -20,8 +21,16 @@ func (f *function) status(ctx context.Context, r *spec.Request[struct{}]) (any, 
 	if err != nil {
 		return nil, err
 	}
-	s := machine.Describe(r.IDs[0], doc.Doc)
-	s.Lose(doc.Doc, f.losses(ctx, r.IDs[0], doc.Doc))
+	rack, now := r.IDs[0], doc.Doc.At(f.Now())
+	s := machine.Describe(rack, now)
+	ctx, cancel := context.WithTimeout(ctx, lossLimit)
+	defer cancel()
+	said := f.announced(ctx, now.Concerned())
+	lost, astray := f.losses(ctx, rack, now, said)
+	s.Lose(now, lost)
+	s.Say(astray, "is not back on the confirmed network config yet; if it stays so, its log says why")
+	s.Say(slices.DeleteFunc(now.Concerned(), func(b wire.Baseboard) bool { return said[b] == nil || !said[b].Twin }),
+		"has a twin: two processes announce themselves as this sled; stop one, or correct its --part and --serial")
 	return s, nil
 }
 
@@ -43,6 +52,7 @@ func (f *function) network(ctx context.Context, r *spec.Request[struct{}]) (any,
 		if !doc.Doc.Exists() {
 			return nil, errNotFound(rack)
 		}
+		doc.Doc = doc.Doc.At(f.Now())
 		config, err := f.accepted(ctx, rack, doc.Doc)
 		switch {
 		case errors.Is(err, machine.ErrMoved) && doc.Doc.Resetting: // and its reset has come that far
@@ -52,7 +62,7 @@ func (f *function) network(ctx context.Context, r *spec.Request[struct{}]) (any,
 		case err != nil:
 			return nil, err
 		}
-		return wire.RackNetwork{Generation: doc.Doc.Accepted, Config: rackconfig.Redacted(config)}, nil
+		return wire.RackNetwork{Generation: doc.Doc.InForce(), Config: rackconfig.Redacted(config)}, nil
 	}
 }
 
@@ -66,42 +76,54 @@ func errNotFound(rack string) error {
 // lossLimit bounds how long is looked for losses: the status is there without them, too.
 const lossLimit = time.Second
 
-// losses lists the sleds of a rack that have lost what they had committed. What an announcement says may be a little old, so those
-// that seem to have are asked.
-func (f *function) losses(ctx context.Context, rack string, r *machine.Record) []wire.Baseboard {
+// losses lists the sleds of a rack that have lost what they had committed, and those that are still on a trial that is over. What an
+// announcement says may be a little old, so they are asked.
+func (f *function) losses(ctx context.Context, rack string, r *machine.Record, said map[wire.Baseboard]*wire.Identity) (lost, astray []wire.Baseboard) {
 	if len(r.Sleds) == 0 || r.LastCommitted == nil || r.Resetting {
-		return nil
+		return nil, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, lossLimit)
-	defer cancel()
-	suspects := make([]bool, len(r.Peers))
-	var all sync.WaitGroup
-	for i, b := range r.Peers {
-		all.Go(func() {
-			rev, err := store.Read(ctx, f.Sleds, wire.SledKey(b))
-			var id wire.Identity
-			suspects[i] = err == nil && !rev.Absent() && json.Unmarshal(rev.Value, &id) == nil && !r.Whole(&id)
-		})
-	}
-	all.Wait()
 	var asks []machine.Ask
-	for i, b := range r.Peers {
-		if suspects[i] {
+	for _, b := range r.Holders() {
+		if id := said[b]; id != nil && (!r.Whole(id) || r.Astray(id)) {
 			asks = append(asks, machine.Ask{To: b, Op: wire.SledIdentity})
 		}
 	}
 	if len(asks) == 0 {
-		return nil
+		return nil, nil
 	}
 	answers, err := f.askAll(ctx, rack, asks)
 	if err != nil {
-		return nil
+		return nil, nil
 	}
-	var lost []wire.Baseboard
 	for _, a := range answers {
-		if a.Identity != nil && !r.Whole(a.Identity) {
+		switch {
+		case a.Identity == nil:
+		case !r.Whole(a.Identity):
 			lost = append(lost, a.From)
+		case r.Astray(a.Identity):
+			astray = append(astray, a.From)
 		}
 	}
-	return lost
+	return lost, astray
+}
+
+// announced reads what sleds have announced, as far as it can.
+func (f *function) announced(ctx context.Context, sleds []wire.Baseboard) map[wire.Baseboard]*wire.Identity {
+	ids := make([]*wire.Identity, len(sleds))
+	var all sync.WaitGroup
+	for i, b := range sleds {
+		all.Go(func() {
+			rev, err := store.Read(ctx, f.Sleds, wire.SledKey(b))
+			var id wire.Identity
+			if err == nil && !rev.Absent() && json.Unmarshal(rev.Value, &id) == nil {
+				ids[i] = &id
+			}
+		})
+	}
+	all.Wait()
+	said := map[wire.Baseboard]*wire.Identity{}
+	for i, b := range sleds {
+		said[b] = ids[i]
+	}
+	return said
 }

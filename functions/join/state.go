@@ -19,6 +19,7 @@ const (
 	StartingAgents        = machine.StartingAgents
 	ConfiguringNetwork    = machine.ConfiguringNetwork
 	AwaitingCompletion    = machine.AwaitingCompletion
+	AwaitingConfirmation  = machine.AwaitingConfirmation
 	Completed             = machine.Completed
 	Initialized           = machine.Initialized
 	Failed                = machine.Failed

@@ -21,12 +21,16 @@ func (f *function) tell(rack string, old, now *machine.Record) {
 			attrs = append(attrs, name, now, "old_"+name, old)
 		}
 	}
-	differ("state", cmp.Or(old.State, machine.Uninitialized), cmp.Or(now.State, machine.Uninitialized))
+	differ("state", cmp.Or(old.Shown(), machine.Uninitialized), cmp.Or(now.Shown(), machine.Uninitialized))
 	differ("epoch", old.Epoch, now.Epoch)
-	differ("generation", old.Accepted, now.Accepted)
+	differ("generation", old.InForce(), now.InForce())
+	differ("change", old.Doing(), now.Doing())
 	differ("written_generation", old.Written, now.Written)
 	differ("sealed", old.Sealed, now.Sealed)
 	differ("resetting", old.Resetting, now.Resetting)
+	if c := now.LastChange; c != nil && (old.LastChange == nil || !old.LastChange.Time.Equal(c.Time)) {
+		attrs = append(attrs, "outcome", c.Outcome)
+	}
 	if len(attrs) == 0 {
 		return
 	}
@@ -66,7 +70,7 @@ func (f *function) count(ctx context.Context) (map[string]int, error) {
 			if e, ok := errors.AsType[*wire.Error](err); err != nil && (!ok || e.Code != wire.CorruptRecord) {
 				return err
 			} else if err == nil {
-				state = string(doc.Doc.State) // "" for one that has gone meanwhile
+				state = string(doc.Doc.Shown()) // "" for one that has gone meanwhile
 			}
 			states[i] = state
 			return nil

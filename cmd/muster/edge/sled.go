@@ -45,7 +45,8 @@ type run struct {
 	connection.Flags
 	whichSled
 	OnStart   string      `placeholder:"CMD" help:"Shell command that starts the sled's agent. It gets MUSTER_SLED_ID, MUSTER_SUBNET and MUSTER_RACK_ID in its environment. It is run when the sled is told to start, and again whenever this program starts; while it fails the start fails, and is tried again."`
-	OnNetwork string      `placeholder:"CMD" help:"Shell command that takes a network config: JSON on standard input, the generation in MUSTER_GENERATION, and what --on-start gets. It is run once for each generation; while it fails the config counts as not written, and it is tried again."`
+	OnNetwork string      `placeholder:"CMD" help:"Shell command that takes a network config: JSON on standard input, the generation in MUSTER_GENERATION, and what --on-start gets. It is run for each generation, and to go back from a trial; while it fails the config counts as not written, and it is tried again."`
+	OnLeave   string      `placeholder:"CMD" help:"Shell command for when the sled has forgotten its rack, because it was removed or the rack was reset. It gets what --on-start got. While it fails it is tried again, and the sled starts in no other rack."`
 	HTTP      cli.Address `name:"http" placeholder:"ADDR" help:"Where to serve /livez, /readyz and /metrics (default: nowhere)."`
 }
 
@@ -74,7 +75,7 @@ func (c run) Run(ctx context.Context, std cli.Streams) (err error) {
 	}()
 	reg := prometheus.NewRegistry()
 	s, err := sled.New(sled.Config{
-		Baseboard: board, Dir: c.Store, OnStart: c.OnStart, OnNetwork: c.OnNetwork,
+		Baseboard: board, Dir: c.Store, OnStart: c.OnStart, OnNetwork: c.OnNetwork, OnLeave: c.OnLeave,
 		Bus: bus, Log: log, Metrics: reg, Output: std.Err,
 	})
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"golang.org/x/term"
 
@@ -36,7 +37,7 @@ func (c rack) Run(ctx context.Context, std cli.Streams) error {
 	defer stop()
 	show := newPainter(std.Out)
 	silent := 0
-	joined := false
+	joined, changing := false, false
 	var last progress
 	err = follow(ctx, c.Flags, std, wire.BucketRacks, c.Name, func(ctx context.Context, bus *runtime.Bus) (bool, error) {
 		var s join.Status
@@ -54,9 +55,19 @@ func (c rack) Run(ctx context.Context, std cli.Streams) error {
 		if s.State == join.Failed {
 			return true, cli.Exit(cli.Conflict, errors.New(s.Message))
 		}
+		if s.Change != nil {
+			changing = true
+			return false, nil
+		}
 		joined = s.State == join.Completed || s.State == join.Initialized
+		if c := s.LastChange; changing && c != nil && c.Outcome == wire.OutcomeWentBack {
+			return true, cli.Exit(cli.Conflict, fmt.Errorf("generation %d was not confirmed in time; the sleds go back to %d", c.Generation, s.Generation))
+		}
 		return joined, nil
 	})
+	if err == nil && !joined && changing {
+		return cli.Exit(cli.Interrupted, errors.New("interrupted; the rack's change goes on"))
+	}
 	if err == nil && !joined {
 		return cli.Exit(cli.Interrupted, errors.New("interrupted before the rack has joined; its join is not affected"))
 	}
@@ -79,13 +90,37 @@ type bar struct {
 // notesShown is how many sleds are named of each kind; the rest is counted.
 const notesShown = 3
 
+// progressOfChange shows a change as the join whose states it passes through.
+func progressOfChange(s join.Status) progress {
+	c := s.Change
+	as := join.Status{
+		Rack: s.Rack + " changes its " + c.Kind + ":", State: join.State(c.State), Message: s.Message, Members: c.Members, Missing: c.Missing,
+	}
+	for _, p := range c.Problems {
+		as.Say([]wire.Baseboard{p.Baseboard}, p.Problem)
+	}
+	as.Problems = append(as.Problems, s.Problems...)
+	p := progressOf(as)
+	if c.Kind == wire.ChangeNetwork {
+		p.bars = p.bars[len(p.bars)-1:]
+	}
+	if c.ConfirmBefore != nil {
+		p.notes = append(p.notes, "goes back at "+c.ConfirmBefore.Format(time.RFC3339),
+			fmt.Sprintf(`to keep it: muster call join.confirm.%s '{"generation":%d}'`, s.Rack, c.Generation))
+	}
+	return p
+}
+
 func progressOf(s join.Status) progress {
+	if s.Change != nil {
+		return progressOfChange(s)
+	}
 	all := max(len(s.Members), len(s.Sleds), len(s.Missing))
 	if s.Config != nil {
 		all = max(all, len(s.Config.Members))
 	}
 	stage := map[join.State]int{
-		join.Preparing: 1, join.Committing: 2, join.StartingAgents: 3, join.ConfiguringNetwork: 4,
+		join.Preparing: 1, join.Committing: 2, join.StartingAgents: 3, join.ConfiguringNetwork: 4, join.AwaitingConfirmation: 4,
 		join.AwaitingCompletion: 5, join.Completed: 5, join.Initialized: 5,
 	}[s.State]
 	p := progress{bars: []bar{{"prepares", 0, all}, {"commits", 0, all}, {"starts", 0, all}, {"network", 0, all}}}
@@ -103,6 +138,9 @@ func progressOf(s join.Status) progress {
 	}
 	if s.State == join.AwaitingCompletion {
 		p.notes = append(p.notes, "to complete it: muster call join.complete."+s.Rack)
+	}
+	if c := s.LastChange; c != nil {
+		p.notes = append(p.notes, "last change, of its "+c.Kind+": "+c.Outcome)
 	}
 	if n := len(s.Missing); n > 0 {
 		var names []string

@@ -51,6 +51,13 @@ func Plan(r *Record, age time.Duration) []Ask {
 	if r.Resetting {
 		return nil
 	}
+	if r.Change != nil {
+		return r.planChange(age)
+	}
+	return r.plan(age)
+}
+
+func (r *Record) plan(age time.Duration) []Ask {
 	switch r.State {
 	case Requested, Starting:
 		return Each(r.Peers, wire.SledIdentity, nil)
@@ -73,15 +80,15 @@ func Plan(r *Record, age time.Duration) []Ask {
 	case StartingAgents:
 		var asks []Ask
 		for _, s := range r.Sleds {
-			if !s.Started {
+			if !r.started(s) {
 				asks = append(asks, Ask{s.Baseboard, wire.SledStart, start{wire.StartSled{SchemaVersion: 1, Body: wire.StartSledBody{
 					ID: s.ID, Subnet: s.Subnet, UseTrustQuorum: true, RackID: r.RackID,
 				}}, r.Epoch}})
 			}
 		}
 		return asks
-	case ConfiguringNetwork:
-		return Each(r.Peers, wire.SledNetwork, wire.SledNetworkConfig{Generation: r.Accepted, RackID: r.RackID, Epoch: r.Epoch})
+	case ConfiguringNetwork, AwaitingConfirmation:
+		return Each(r.Peers, wire.SledNetwork, wire.SledNetworkConfig{Generation: r.InForce(), RackID: r.RackID, Epoch: r.Epoch})
 	case AwaitingCompletion, Completed, Initialized, Failed, InvalidMembershipSize, Uninitialized:
 	}
 	return nil

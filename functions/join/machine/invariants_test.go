@@ -22,7 +22,8 @@ type ledger struct {
 	acks      map[epochOf][]wire.Baseboard        // of prepares, by the sleds that gave them
 	whole     map[epochOf]bool                    // all had acked at one time
 	commits   map[epochOf][]wire.Baseboard
-	seen      map[string]int // states and codes, to know that a property looked at them
+	subnets   map[wire.Subnet]string // whose each is, by sled id
+	seen      map[string]int         // states and codes, to know that a property looked at them
 }
 
 // epochOf is an epoch of a rack.
@@ -35,14 +36,18 @@ func newLedger() ledger {
 	return ledger{
 		wiped: map[wire.Baseboard]int{}, deals: map[epochOf][]*quorum.Configuration{}, acks: map[epochOf][]wire.Baseboard{},
 		whole: map[epochOf]bool{}, commits: map[epochOf][]wire.Baseboard{}, seen: map[string]int{},
+		subnets: map[wire.Subnet]string{},
 	}
 }
 
-// invariants must hold between a record and the one written over it, of the same rack. Each returns what is wrong.
-var invariants = []struct {
+type invariant struct {
 	name  string
 	check func(l *ledger, was, is *Record) string
-}{
+}
+
+// invariants must hold between a record and the one written over it, of the same rack. Each returns what is wrong.
+// The first four hold after the join, too.
+var invariants = []invariant{
 	{"one configuration per rack and epoch", func(l *ledger, was, is *Record) string {
 		if was.Config != nil && is.Config != nil && was.Config.Epoch == is.Config.Epoch && !was.Config.Equal(*is.Config) {
 			return fmt.Sprintf("the configuration of epoch %d changed", is.Config.Epoch)
@@ -196,7 +201,7 @@ func (l *ledger) lose(b wire.Baseboard) {
 // wholeAgain holds a rack that is done against the losses before its driver looked for the last time.
 func (w *world) wholeAgain(r *round) {
 	w.t.Helper()
-	if r.base.State != ConfiguringNetwork {
+	if r.base.State != ConfiguringNetwork || r.base.Joined() {
 		return
 	}
 	for _, b := range w.rec.Peers {
@@ -228,7 +233,11 @@ func (w *world) written(was, is *Record, encoded string) {
 	if is.State == Starting && (was.State == Reconfiguring || was.State == Preparing) {
 		w.seen["another took over"]++
 	}
-	for _, i := range invariants {
+	hold := invariants
+	if was.Joined() {
+		hold = slices.Concat(invariants[:4], changeInvariants)
+	}
+	for _, i := range hold {
 		if wrong := i.check(&w.ledger, was, is); wrong != "" {
 			w.t.Fatalf("%s: %s\nwas %s\nis  %s", i.name, wrong, encodeRecord(was), encoded)
 		}
@@ -322,7 +331,7 @@ func (w *world) begun(was *Record, q *Request, out started, changed bool, err er
 func (w *world) completed(was *Record, changed, done bool, generation uint64, err error) {
 	w.t.Helper()
 	w.code(err)
-	if was.Exists() && was.Kind == ByJoin && !was.Resetting && was.State != Failed && was.Written != 0 && was.Accepted > was.Written {
+	if was.Exists() && was.Kind == ByJoin && !was.Resetting && !was.Joined() && was.State != Failed && was.Written != 0 && was.Accepted > was.Written {
 		if e, ok := errors.AsType[*wire.Error](err); !ok || e.Code != wire.MultirackJoinPendingConfigUpdate {
 			w.t.Fatalf("an accepted config is either written or refused to complete: %v of %s", err, encodeRecord(was))
 		}
@@ -330,7 +339,7 @@ func (w *world) completed(was *Record, changed, done bool, generation uint64, er
 	if err != nil && changed {
 		w.t.Fatalf("a refused complete seals nothing")
 	}
-	if !done {
+	if !done || w.rec.Turn > 0 {
 		return
 	}
 	if w.rec.State != Completed || generation != w.rec.Accepted {

@@ -58,11 +58,14 @@ func (s *Status) Lose(r *Record, lost []wire.Baseboard) {
 	if len(lost) == 0 {
 		return
 	}
-	left, need := len(r.Peers)-len(lost), quorum.Threshold(len(r.Peers))
+	left, need := len(r.Holders())-len(lost), quorum.Threshold(len(r.Holders()))
 	says := fmt.Sprintf("has lost its store, and with it its share of the rack's secret; %d sleds have theirs and it takes %d: ", left, need)
-	if left >= need {
+	switch {
+	case left >= need && r.Joined():
+		says += "the secret can still be recovered. Replace the sled with join.members; any change of members that keeps it gives it a new share"
+	case left >= need:
 		says += "the secret can still be recovered. Save what it protects before another is lost, then reset the rack and start it anew"
-	} else {
+	default:
 		says += "the secret is lost. Reset the rack and start it anew"
 	}
 	s.Problems = slices.DeleteFunc(slices.Clone(s.Problems), func(p sledProblem) bool { return slices.Contains(lost, p.Baseboard) })

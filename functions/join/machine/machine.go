@@ -86,7 +86,7 @@ func Refusal(r *Record, kind, subnet string, same bool) error {
 		return wire.Errorf(wire.InitializationFailed, "the initialization failed: %s", r.Message)
 	case r.State == Failed:
 		return wire.Errorf(wire.MultirackJoinFailed, "the join failed, reset the rack to begin anew: %s", r.Message)
-	case r.Kind == ByInitialize && r.State == Initialized:
+	case r.Kind == ByInitialize && r.Shown() == Initialized:
 		if kind == ByInitialize && same {
 			return nil
 		}
@@ -96,7 +96,7 @@ func Refusal(r *Record, kind, subnet string, same bool) error {
 			return nil
 		}
 		return wire.Errorf(wire.StillInitializing, "the rack is being initialized; it takes no correction until reset")
-	case r.State == Completed:
+	case r.Shown() == Completed:
 		return wire.Errorf(wire.MultirackJoinCompleted, "the rack has joined")
 	case kind == ByInitialize:
 		return wire.Errorf(wire.MultirackJoinInProgress, "the rack is joining a cluster")
@@ -126,7 +126,7 @@ func (r *Record) changePeers(peers []wire.Baseboard) error {
 		r.name(peers)
 		r.restart()
 		return nil
-	case StartingAgents, ConfiguringNetwork, AwaitingCompletion, Completed, Initialized, Failed, Uninitialized:
+	case StartingAgents, ConfiguringNetwork, AwaitingCompletion, AwaitingConfirmation, Completed, Initialized, Failed, Uninitialized:
 	}
 	return wire.Errorf(wire.MembershipChangeNoLongerAllowed, "all sleds have committed; the membership stays as it is")
 }
@@ -174,15 +174,15 @@ func Complete(r *Record) (changed, done bool, generation uint64, err error) {
 		return false, false, 0, wire.Errorf(wire.MultirackJoinNotStarted, "no join was ever started for this rack")
 	case r.Kind == ByInitialize && r.State == Failed:
 		return false, false, 0, wire.Errorf(wire.InitializationFailed, "the initialization failed: %s", r.Message)
-	case r.Kind == ByInitialize && r.State == Initialized:
+	case r.Kind == ByInitialize && r.Shown() == Initialized:
 		return false, false, 0, wire.Errorf(wire.AlreadyInitialized, "the rack was initialized, not joined")
 	case r.Kind == ByInitialize:
 		return false, false, 0, wire.Errorf(wire.StillInitializing, "the rack is being initialized, not joined")
 	case r.State == Failed:
 		return false, false, 0, wire.Errorf(wire.MultirackJoinFailed, "the join failed, reset the rack to begin anew: %s", r.Message)
-	case r.State == Completed && r.Completed == nil:
+	case r.Shown() == Completed && r.Completed == nil:
 		return false, false, 0, wire.Errorf(wire.MultirackJoinGenerationUnavailable, "the join is completed, but the record holds no generation")
-	case r.State == Completed:
+	case r.Shown() == Completed:
 		return false, true, *r.Completed, nil
 	case r.Resetting:
 		return false, false, 0, wire.Errorf(wire.MultirackJoinInProgress, "the rack is being reset")
@@ -223,7 +223,7 @@ func (r *Record) written() {
 // NotTaken tells whether a stored config is certain never to be accepted.
 func NotTaken(doc *Record, generation uint64, err error) bool {
 	if err == nil {
-		return doc.Accepted != generation
+		return doc.InForce() != generation
 	}
 	e, ok := errors.AsType[*wire.Error](err)
 	return errors.Is(err, ErrMoved) || ok && (e.Code.Status() < 500 || e.Code == wire.Contended || e.Details["outcome"] == wire.NotApplied)

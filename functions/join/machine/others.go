@@ -1,6 +1,10 @@
 package machine
 
-import "slices"
+import (
+	"slices"
+
+	"muster/wire"
+)
 
 // A sled is a rack's from when the rack's record names it, whatever the sled knows of that: one that has lost its store says that
 // it is free. Of two racks that name one the first has it, by the order in which their records were written; who has committed an
@@ -35,7 +39,7 @@ func Recognize(own Rival, all []Rival, answers []Answer) {
 
 func othersOf(own Rival, all []Rival, a Answer) (o others) {
 	for _, n := range all {
-		if slices.Contains(n.Peers, a.From) && n.before(own) {
+		if (slices.Contains(n.Peers, a.From) || slices.Contains(n.Members(), a.From)) && n.before(own, a.From) {
 			o.First = n.Name
 		}
 		if a.Identity != nil && a.Identity.RackID != nil && *a.Identity.RackID == n.RackID {
@@ -46,7 +50,10 @@ func othersOf(own Rival, all []Rival, a Answer) (o others) {
 }
 
 // before tells whether n has a sled that both name.
-func (n Rival) before(other Rival) bool {
+func (n Rival) before(other Rival, sled wire.Baseboard) bool {
+	if a, b := slices.Contains(n.Members(), sled), slices.Contains(other.Members(), sled); a != b {
+		return a
+	}
 	if a, b := n.bound(), other.bound(); a != b {
 		return a
 	}
@@ -54,7 +61,12 @@ func (n Rival) before(other Rival) bool {
 }
 
 // bound tells whether a rack has begun to commit an epoch: its sleds cannot do without each other any more.
-func (n Rival) bound() bool { return n.LastCommitted != nil || n.State == Committing }
+func (n Rival) bound() bool {
+	if n.changes(wire.ChangeMembers) {
+		return n.Change.Bound || n.State == Committing
+	}
+	return n.LastCommitted != nil || n.State == Committing
+}
 
 func (n Rival) since() uint64 {
 	if n.Since == 0 {

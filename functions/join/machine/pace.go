@@ -33,7 +33,7 @@ func (r *Record) Patience(asks []Ask, age time.Duration) time.Duration {
 	switch {
 	case r.watched(): // the last look ends when the coordinator is to be replaced
 		return max(coordinatorSilence-age, retryFirst)
-	case r.State == Preparing && len(asks) > 1: // a member that hangs must not hide for long that the coordinator does
+	case (r.State == Preparing || r.State == Reconfiguring) && len(asks) > 1: // a member that hangs must not hide for long that the coordinator does
 		return watchMax
 	}
 	return 0
@@ -48,7 +48,7 @@ func Pace(r *Record, answers []Answer, attempt int, age time.Duration) time.Dura
 		return min(backoff.After(attempt, retryFirst, watchMax), max(coordinatorSilence-age, pollFirst))
 	}
 	for _, a := range answers {
-		if a.Err != nil || a.Op == wire.SledIdentity { // members hold it up
+		if a.Err != nil && (r.Change == nil || a.Err.Code != wire.Busy) || a.Op == wire.SledIdentity { // members hold it up
 			return backoff.After(attempt, retryFirst, watchMax)
 		}
 	}

@@ -31,6 +31,7 @@ const (
 	Initialized           State = "initialized"              // the end of initialize
 	Failed                State = "failed"                   // reset is the only way out
 	InvalidMembershipSize State = "invalid_membership_size"  // start with other peers → requested
+	AwaitingConfirmation  State = "awaiting_confirmation"    // of a trial: confirm → configuring_network; its time is up → the end
 )
 
 // Ways to bring a rack in. They exclude each other until reset.
@@ -43,9 +44,9 @@ const (
 // see and the driver's work item in one.
 type Record struct {
 	Kind       string           `json:"kind"`
-	ID         string           `json:"id"`      // of the operation, a UUID
-	RackID     string           `json:"rack_id"` // what sleds know the rack by, a UUID
-	State      State            `json:"state"`
+	ID         string           `json:"id"`               // of the operation, a UUID
+	RackID     string           `json:"rack_id"`          // what sleds know the rack by, a UUID
+	State      State            `json:"state"`            // while there is a Change, how far that is: see Shown
 	Message    string           `json:"message,omitzero"` // of failed and invalid_membership_size
 	Peers      []wire.Baseboard `json:"peers"`            // wanted, in baseboard order
 	Known      []wire.Baseboard `json:"known"`            // every sled that was ever asked, for reset
@@ -72,6 +73,14 @@ type Record struct {
 	Again         bool                  `json:"again,omitzero"`   // all had, and are asked once more
 	Lost          []wire.Baseboard      `json:"lost,omitzero"`    // have said since that they lost it
 	Problems      []sledProblem         `json:"problems,omitzero"`
+
+	Change     *Change           `json:"change,omitzero"`
+	LastChange *wire.RackChanged `json:"last_change,omitzero"`
+	Turn       uint64            `json:"turn,omitzero"`             // rises whenever a change begins or is replaced
+	Tried      uint64            `json:"tried_generation,omitzero"` // the highest that was ever on trial
+	Subnets    int               `json:"subnets,omitzero"`          // how many were ever given; 0: one to each of Sleds
+	Expunged   []wire.Baseboard  `json:"expunged,omitzero"`         // were left out, and are to forget the rack
+	Left       []wire.Baseboard  `json:"left,omitzero"`             // were left out before; told again should they come back
 
 	Rest map[string]jsontext.Value `json:",embed"` // members that we do not know
 }
@@ -114,6 +123,12 @@ func decodeRecord(value []byte) (*Record, error) {
 	if !r.State.known() {
 		return nil, fmt.Errorf("decode rack record: it has no state that is known")
 	}
+	if c := r.Change; c != nil {
+		if r.State != r.end() || !c.valid() || r.LastCommitted == nil {
+			return nil, fmt.Errorf("decode rack record: it has no change that is known")
+		}
+		r.State, c.State = c.State, ""
+	}
 	if what := r.lacks(); what != "" {
 		return nil, fmt.Errorf("decode rack record: it is in %s without %s", r.State, what)
 	}
@@ -126,6 +141,8 @@ func (r *Record) lacks() string {
 	switch {
 	case len(r.Peers) == 0 && in(Requested, Starting, Reconfiguring, Preparing, Committing, StartingAgents, ConfiguringNetwork):
 		return "peers"
+	case r.LastCommitted == nil && len(r.Expunged)+len(r.Left) > 0:
+		return "last_committed_epoch"
 	case r.Coordinator == nil && in(Reconfiguring, Preparing):
 		return "coordinator"
 	case r.Config == nil && in(Preparing, Committing):
@@ -137,6 +154,11 @@ func (r *Record) lacks() string {
 }
 
 func encodeRecord(r *Record) []byte {
+	if r.Change != nil {
+		stored, c := *r, *r.Change
+		stored.State, c.State, stored.Change = r.end(), r.State, &c
+		r = &stored
+	}
 	b, err := json.Marshal(r, json.Deterministic(true))
 	if err != nil {
 		panic(fmt.Sprintf("encode rack record: %v", err)) // only types that can be encoded, and members that were decoded
@@ -158,6 +180,9 @@ func (r *Record) Clone() *Record {
 	c.Peers, c.Known = slices.Clone(r.Peers), slices.Clone(r.Known)
 	c.Acked, c.Committed, c.Network, c.Lost = slices.Clone(r.Acked), slices.Clone(r.Committed), slices.Clone(r.Network), slices.Clone(r.Lost)
 	c.Sleds, c.Problems, c.Failures = slices.Clone(r.Sleds), slices.Clone(r.Problems), slices.Clone(r.Failures)
+	if r.Change != nil {
+		c.Change = new(*r.Change)
+	}
 	return &c
 }
 
@@ -174,3 +199,9 @@ func missing(all, done []wire.Baseboard) []wire.Baseboard {
 	}
 	return out
 }
+
+// both lists those of all that are in some, too.
+func both(all, some []wire.Baseboard) []wire.Baseboard { return missing(all, missing(all, some)) }
+
+// either lists those that are in a or b.
+func either(a, b []wire.Baseboard) []wire.Baseboard { return slices.Concat(a, missing(b, a)) }

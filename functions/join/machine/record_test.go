@@ -22,6 +22,7 @@ func fullRecord() *Record {
 		Message: "m", Since: 1, Written: 1, Sealed: true, Completed: &n, Resetting: true, Epoch: 1, LastCommitted: &n, Coordinator: &b, Told: true,
 		SilentSince: &now, Config: &quorum.Configuration{}, Acked: one, Committed: one, Sleds: []Sled{{}}, Network: one, Again: true, Lost: one,
 		Problems: []sledProblem{{}}, Failures: []failure{{}},
+		Change: &Change{Kind: wire.ChangeMembers}, LastChange: &wire.RackChanged{}, Turn: 1, Tried: 1, Subnets: 1, Expunged: one, Left: one,
 	}
 }
 

@@ -101,6 +101,7 @@ func (w *world) update(change func(*Record) (bool, error)) (changed bool, err er
 func (w *world) remove() {
 	w.rec, w.older = &Record{}, nil
 	clear(w.configs)
+	clear(w.subnets)
 }
 
 // look is the first half of a driver's step: it sees the record, perhaps an old one, and asks.
@@ -114,6 +115,14 @@ func (w *world) look(driver int, base *Record) {
 	w.rounds[driver] = r
 	for i, a := range r.asks {
 		body := a.Body
+		if t, ok := body.(OnTrial); ok {
+			var err *wire.Error
+			t.Back.Config = w.configs[t.Back.Generation]
+			if body, err = t.For(w.clocked(a.To), w.now); err != nil {
+				r.answers[i] = Answer{From: a.To, Op: a.Op, Err: err}
+				continue
+			}
+		}
 		if n, ok := body.(wire.SledNetworkConfig); ok {
 			if n.Config = w.configs[n.Generation]; n.Config == nil {
 				w.t.Fatalf("the config of generation %d is to be sent and was never stored", n.Generation)

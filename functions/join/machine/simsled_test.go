@@ -3,6 +3,7 @@ package machine
 import (
 	"reflect"
 	"slices"
+	"time"
 
 	"muster/functions/join/quorum"
 	"muster/functions/join/rackconfig"
@@ -25,6 +26,9 @@ type modelSled struct {
 	started    *wire.StartSledBody
 	generation uint64
 	network    *wire.RackNetworkConfig
+	trial      *wire.SledTrial
+	lost       uint64 // the last generation that it went back from
+	old        bool   // of the first release
 }
 
 // coordination is the epoch that a sled coordinates.
@@ -47,6 +51,7 @@ func (s *modelSled) wipe() {
 
 // restart has it forget what it does not store: who has acked what it coordinates.
 func (s *modelSled) restart() {
+	s.goBack()
 	if s.task != nil {
 		s.task = &coordination{asked: s.task.asked, config: s.task.config}
 	}
@@ -72,6 +77,7 @@ func (s *modelSled) foreign(rackID string) bool { return s.rackID != "" && s.rac
 
 // answer does what is asked.
 func (s *modelSled) answer(w *world, op string, body any) Answer {
+	w.tick()
 	out := Answer{From: s.board, Op: op}
 	if s.broken[op] > 0 {
 		s.broken[op]--
@@ -94,9 +100,9 @@ func (s *modelSled) answer(w *world, op string, body any) Answer {
 	case start:
 		out.Err = s.start(b)
 	case wire.SledNetworkConfig:
-		out.Err = s.configure(b)
+		out.Err = s.configure(b, w.now)
 	case wire.SledForget:
-		out.Err = s.reset(b.RackID)
+		out.Err = s.reset(b)
 	default:
 		w.t.Fatalf("a sled was asked %s with %T", op, body)
 	}
@@ -217,7 +223,7 @@ func (s *modelSled) start(m start) *wire.Error {
 	return nil
 }
 
-func (s *modelSled) configure(m wire.SledNetworkConfig) *wire.Error {
+func (s *modelSled) configure(m wire.SledNetworkConfig, now time.Time) *wire.Error {
 	switch {
 	case s.rackID == "":
 		return wire.Errorf(wire.NotPrepared, "of no rack")
@@ -229,13 +235,21 @@ func (s *modelSled) configure(m wire.SledNetworkConfig) *wire.Error {
 		return wire.Errorf(wire.StaleGeneration, "has generation %d", s.generation)
 	case m.Generation == s.generation && !rackconfig.Same(m.Config, s.network):
 		return wire.Errorf(wire.GenerationConflict, "has another config of this generation")
+	case m.Trial == nil:
+	case m.Generation <= s.lost, m.Trial.Until.MS <= now.UnixMilli():
+		return wire.Errorf(wire.StaleGeneration, "went back")
+	case m.Generation == s.generation:
+		return nil
 	}
-	s.generation, s.network = m.Generation, m.Config
+	s.generation, s.network, s.trial = m.Generation, m.Config, m.Trial
 	return nil
 }
 
-func (s *modelSled) reset(rackID string) *wire.Error {
-	if s.foreign(rackID) {
+func (s *modelSled) reset(m wire.SledForget) *wire.Error {
+	if m.Epoch != 0 && s.rackID == m.RackID && s.highest() > m.Epoch {
+		return wire.Errorf(wire.StaleEpoch, "there is a higher epoch")
+	}
+	if s.foreign(m.RackID) {
 		return wire.Errorf(wire.WrongRack, "of another rack")
 	}
 	s.wipe()

@@ -1,6 +1,8 @@
 package machine
 
 import (
+	"slices"
+
 	"muster/functions/join/quorum"
 	"muster/wire"
 )
@@ -35,6 +37,11 @@ type Status struct {
 
 	// from start_sled_agents on
 	Sleds []sledStatus `json:"sleds,omitzero"`
+
+	// of a rack that has joined
+	Change     *wire.RackChange  `json:"change,omitzero"`
+	LastChange *wire.RackChanged `json:"last_change,omitzero"`
+	Expunged   []wire.Baseboard  `json:"expunged,omitempty"`
 }
 
 // sledStatus is how one sled's agent is doing.
@@ -56,8 +63,8 @@ func Describe(rack string, r *Record) Status {
 		return Status{State: Uninitialized, Rack: rack}
 	}
 	s := Status{
-		State: r.State, Rack: rack, ID: r.ID, Message: r.message(), Generation: r.Accepted, WrittenGeneration: r.Written,
-		Problems: r.Problems,
+		State: r.State, Rack: rack, ID: r.ID, Message: r.message(), Generation: r.InForce(), WrittenGeneration: r.Written,
+		Problems: r.Problems, LastChange: r.LastChange, Expunged: r.Expunged,
 	}
 	members := func() {
 		s.RackID, s.Epoch, s.LastCommittedEpoch, s.Members = r.RackID, r.Epoch, r.LastCommitted, r.Peers
@@ -79,7 +86,7 @@ func Describe(rack string, r *Record) Status {
 		}
 		s.Acked, s.CommitCrashTolerance, s.TransientErrors, s.FatalErrors = &acked, &tolerance, &transient, &fatal
 		s.Missing = missing(r.Peers, r.Committed)
-	case ConfiguringNetwork:
+	case ConfiguringNetwork, AwaitingConfirmation:
 		s.Missing = missing(r.Peers, r.Network)
 	case Starting:
 		s.Missing = r.Peers
@@ -89,11 +96,44 @@ func Describe(rack string, r *Record) Status {
 		line := sledStatus{sled.Baseboard, sled.ID, sled.Subnet, startState{Type: "started"}}
 		if !sled.Started {
 			line.StartState = startState{"in_progress", sled.LastError}
+		}
+		if !r.started(sled) && (r.Change == nil || r.State == StartingAgents) {
 			s.Missing = append(s.Missing, sled.Baseboard)
 		}
 		s.Sleds = append(s.Sleds, line)
 	}
+	if r.Change != nil {
+		return s.ofChange(r)
+	}
 	return s
+}
+
+// ofChange is the status of a rack that has joined, with how far its change is.
+func (s Status) ofChange(r *Record) Status {
+	c := &wire.RackChange{
+		Kind: r.Change.Kind, State: string(r.State), Generation: s.Generation, Members: r.Peers, Missing: present(s.Missing),
+		Problems: []wire.SledProblem{},
+	}
+	for _, p := range r.Problems {
+		c.Problems = append(c.Problems, wire.SledProblem(p))
+	}
+	if back := r.returning(); len(back) > 0 {
+		c.Missing = back
+	}
+	if t := r.trial(); t != nil {
+		c.ConfirmBefore = &t.Before
+	}
+	return Status{
+		State: r.Shown(), Rack: s.Rack, ID: s.ID, Message: s.Message, Generation: s.Generation, WrittenGeneration: s.WrittenGeneration,
+		Sleds: s.Sleds, Change: c, LastChange: s.LastChange, Expunged: s.Expunged,
+	}
+}
+
+// Say adds to a status what stands against sleds.
+func (s *Status) Say(sleds []wire.Baseboard, problem string) {
+	if len(sleds) > 0 {
+		s.Problems = slices.Concat(s.Problems, against(sleds, "%s", problem))
+	}
 }
 
 // message is what stands against the rack as a whole. A reset that sleds have not answered leaves it as it was, and at a stand.
@@ -120,13 +160,13 @@ func Operation(r *Record) wire.RackOperation {
 		return wire.RackOperation{Status: wire.OperationUninitialized}
 	case r.Kind == ByInitialize && r.State == Failed:
 		o.Status = wire.OperationInitializationFailed
-	case r.Kind == ByInitialize && r.State == Initialized:
+	case r.Kind == ByInitialize && r.Shown() == Initialized:
 		o.Status = wire.OperationInitialized
 	case r.Kind == ByInitialize:
 		o.Status, o.Step = wire.OperationInitializing, string(r.State)
 	case r.State == Failed:
 		o.Status = wire.OperationJoinFailed
-	case r.State == Completed:
+	case r.Shown() == Completed:
 		o.Status = wire.OperationJoinCompleted
 	default:
 		o.Status, o.Step = wire.OperationJoinInProgress, string(r.State)

@@ -2,12 +2,10 @@ package machine
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
 	"muster/functions/join/quorum"
-	"muster/functions/join/rackconfig"
 	"muster/wire"
 )
 
@@ -19,7 +17,13 @@ func Absorb(base, r *Record, answers []Answer, now time.Time, ids []string, age 
 	if r.Resetting || r.RackID != base.RackID || r.Epoch != base.Epoch || !slices.Equal(r.Peers, base.Peers) {
 		return false
 	}
-	var problems []sledProblem
+	if r.Turn != base.Turn || base.Change != nil && r.State != base.State {
+		return false
+	}
+	if r.Expire(now) {
+		return true
+	}
+	answers, problems, goesOn := r.dismissals(answers)
 	for _, a := range answers {
 		if a.Err != nil && (a.Op != wire.SledIdentity || base.State != Preparing && a.Others.First == "") { // see unprepared and choose
 			problems = append(problems, sledProblem{a.From, clipped(a.Err)})
@@ -28,10 +32,14 @@ func Absorb(base, r *Record, answers []Answer, now time.Time, ids []string, age 
 	switch r.State {
 	case Requested, Starting:
 		r.State = Starting
-		problems = append(problems, r.choose(answers)...)
+		if goesOn {
+			problems = append(problems, r.choose(answers)...)
+		}
 	case Reconfiguring, Preparing:
 		problems = append(problems, r.coordinate(answers, now, age)...)
-		problems = append(problems, r.unprepared(answers)...)
+		if r.Change == nil || base.State == Preparing {
+			problems = append(problems, r.unprepared(answers)...)
+		}
 	case Committing:
 		r.commit(answers, ids)
 		if age >= lostAfter {
@@ -39,8 +47,10 @@ func Absorb(base, r *Record, answers []Answer, now time.Time, ids []string, age 
 		}
 	case StartingAgents:
 		r.start(answers)
-	case ConfiguringNetwork:
-		if base.State == ConfiguringNetwork && base.Accepted == r.Accepted {
+	case ConfiguringNetwork, AwaitingConfirmation:
+		if r.Change != nil {
+			r.reconfigured(answers, now)
+		} else if base.State == ConfiguringNetwork && base.Accepted == r.Accepted {
 			r.configured(base, answers, age)
 		}
 	case AwaitingCompletion, Completed, Initialized, Failed, InvalidMembershipSize, Uninitialized:
@@ -65,12 +75,17 @@ const (
 	lostAfter    = 3 * time.Second
 )
 
+// acksAfter is how often a change writes down who has prepared, until all have.
+const acksAfter = time.Second
+
 // news tells whether what the sleds answered is worth a revision. Progress is, at once. What stands against a sled is once
 // it has stood for a moment, and other words for it are after a while: else a sled that fails in ever new words would have
 // the record written, and itself asked, as fast as it answers.
 func news(before, r *Record, age time.Duration) bool {
 	switch {
 	case sameRecord(before, r):
+		return false
+	case r.Change != nil && r.State == Preparing && before.State == Preparing && r.watched() == before.watched() && age < acksAfter:
 		return false
 	case !sameRecord(before.silenced(), r.silenced()):
 		return true
@@ -303,19 +318,9 @@ func (r *Record) commit(answers []Answer, ids []string) {
 	if r.Committed, all = r.acks(r.Committed, answers, wire.SledCommit); !all || len(ids) < len(r.Peers) {
 		return
 	}
-	epoch := r.Epoch
-	r.LastCommitted, r.State = &epoch, StartingAgents
-	if len(r.Sleds) > 0 {
-		return
-	}
-	for i, b := range r.Peers {
-		subnet, err := rackconfig.SledSubnet(r.RackSubnet, i+1)
-		if err != nil {
-			r.State, r.Message = Failed, fmt.Sprintf("the rack subnet has no room: %v", err)
-			return
-		}
-		r.Sleds = append(r.Sleds, Sled{Baseboard: b, ID: ids[i], Subnet: wire.Subnet{Net: subnet}})
-	}
+	r.bind()
+	r.State = StartingAgents
+	r.seat(ids)
 }
 
 // carryOver begins another epoch with the same sleds when one of them has lost its store since it acked its prepare: what
@@ -325,8 +330,8 @@ func (r *Record) carryOver(answers []Answer) {
 	if r.State != Committing || !r.canFollow() || !slices.ContainsFunc(answers, lost) {
 		return
 	}
-	epoch, before := r.Epoch, r.Coordinator
-	r.LastCommitted = &epoch
+	before := r.Coordinator
+	r.bind()
 	r.restart()
 	r.State, r.Coordinator = Starting, before
 }
@@ -357,11 +362,14 @@ func (r *Record) start(answers []Answer) {
 			}
 			if a.Err == nil {
 				s.Started, s.LastError = true, ""
+				if c := r.Change; c != nil {
+					c.Started = either(c.Started, []wire.Baseboard{a.From})
+				}
 			} else {
 				s.LastError = clipped(a.Err)
 			}
 		}
-		all = all && s.Started
+		all = all && r.started(*s)
 	}
 	if all {
 		r.State = ConfiguringNetwork

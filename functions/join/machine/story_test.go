@@ -37,6 +37,10 @@ var updateStories = flag.Bool("update-stories", false, "write what happens into 
 //	pass 5s                  time goes on; a step takes a second, a run as long as the driver's pace
 //	show                     what the sleds are: free, prepared, member, started, with epoch and network generation
 //	writes                   how often the record was written since the last time
+//	members a,b,d            an operator names the members of a rack that has joined
+//	configure 2 5m           … puts network config 2 on trial; "confirm 3" keeps generation 3
+//	announce a, old a        a replica hears a sled; a sled is of the first release
+//	subnets                  which each member has
 func TestStories(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -169,7 +173,7 @@ func (s *story) do(what string, args []string) string {
 		s.counted = s.writes
 		return strconv.Itoa(n)
 	default:
-		s.t.Fatalf("nobody can %q", what)
+		return s.doChange(what, args)
 	}
 	return ""
 }
@@ -270,6 +274,7 @@ func (s *story) status() string {
 			say("last_error(%s)=%q", a.Baseboard.SerialNumber, a.StartState.LastError)
 		}
 	}
+	out = append(out, changeOf(st)...)
 	if st.Message != "" {
 		say("%q", st.Message)
 	}
@@ -349,6 +354,7 @@ func (s *story) deliverTo(name string) {
 }
 
 func (s *story) show() string {
+	s.tick()
 	var out []string
 	for _, b := range s.boards() {
 		m := s.sleds[b]

@@ -94,6 +94,16 @@ type ShareRequest struct {
 	RackID    string         `json:"rack_id"`
 	Epoch     uint64         `json:"epoch"`
 	Requester wire.Baseboard `json:"requester"`
+
+	Committed bool `json:"-"` // the requester has committed that epoch; it says so in a header
+}
+
+// Headers are sent with the request.
+func (r ShareRequest) Headers() map[string]string {
+	if !r.Committed {
+		return nil
+	}
+	return wire.SledEpoch{Epoch: r.Epoch}.Headers()
 }
 
 // SealedShare is its reply, sealed to the requester's key in that configuration.

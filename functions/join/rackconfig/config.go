@@ -1,6 +1,7 @@
 package rackconfig
 
 import (
+	"cmp"
 	"reflect"
 	"slices"
 
@@ -198,4 +199,30 @@ func clone[T any](p *T) *T {
 	}
 	v := *p
 	return &v
+}
+
+// Unredacted is a copy of c in which each redacted key is that of the same peer in present. Where there is none it stays redacted.
+func Unredacted(c, present *wire.RackNetworkConfig) *wire.RackNetworkConfig {
+	type peer struct {
+		at, port, addr string
+		vlan           int64
+	}
+	each := func(c *wire.RackNetworkConfig, do func(peer, *string)) {
+		for _, port := range c.Ports {
+			for _, p := range port.BGPPeers {
+				if p.MD5AuthKey != nil {
+					do(peer{port.Switch, port.Port, respelled(p.Addr.TargetAddr), *cmp.Or(p.VLANID, new(int64))}, p.MD5AuthKey)
+				}
+			}
+		}
+	}
+	keys := map[peer]string{}
+	each(present, func(p peer, key *string) { keys[p] = *key })
+	c = cloneConfig(c)
+	each(c, func(p peer, key *string) {
+		if *key == redactedKey {
+			*key = cmp.Or(keys[p], redactedKey)
+		}
+	})
+	return c
 }

@@ -29,10 +29,13 @@ func Check(r *wire.JoinRequest) []wire.Problem {
 }
 
 // ValidPeers tells whether nothing is wrong with the sleds that a request names.
-func ValidPeers(peers []wire.Baseboard) bool {
+func ValidPeers(peers []wire.Baseboard) bool { return len(CheckPeers(peers)) == 0 }
+
+// CheckPeers is Check for the sleds alone.
+func CheckPeers(peers []wire.Baseboard) []wire.Problem {
 	var l problems
-	checkPeers(&l, "", peers)
-	return len(l.list) == 0
+	checkPeers(&l, "trust_quorum_peers", peers)
+	return l.all()
 }
 
 func checkPeers(l *problems, path string, peers []wire.Baseboard) {

@@ -1,0 +1,184 @@
+package machine
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"muster/functions/join/quorum"
+	"muster/wire"
+)
+
+var changeInvariants = []invariant{
+	{"a rack that has joined stays so", func(_ *ledger, was, is *Record) string {
+		if is.Shown() != was.Shown() || is.Completed != was.Completed || is.ID != was.ID || is.RackID != was.RackID {
+			return "it is another"
+		}
+		return ""
+	}},
+	{"a subnet is never given twice", func(l *ledger, was, is *Record) string {
+		for _, s := range slices.Concat(was.Sleds, is.Sleds) {
+			if id := l.subnets[s.Subnet]; id != "" && id != s.ID {
+				return s.Subnet.Net + " was another's"
+			}
+			l.subnets[s.Subnet] = s.ID
+		}
+		return ""
+	}},
+	{"an epoch is built on once a threshold has committed it", func(l *ledger, _, is *Record) string {
+		if at := (epochOf{is.RackID, last(is)}); len(l.commits[at]) < l.deals[at][0].Threshold {
+			return "by " + names(l.commits[at])
+		}
+		return ""
+	}},
+}
+
+// living is chaos in a rack that has joined.
+type living struct {
+	chaos
+	waiting   []func() (bool, error) // requests that were judged and not written
+	confirmed map[uint64]bool
+	ends      map[uint64]time.Time // of trials
+}
+
+func joinedWorld(t failer, kind string, members int, all ...wire.Baseboard) *world {
+	w := newWorld(t, all...)
+	_, _, _ = w.begin(w.ask(kind, &wire.JoinRequest{TrustQuorumPeers: all[:members], RackNetworkConfig: configNumber(1)}))
+	_, _, _ = w.complete()
+	for w.step(1) {
+	}
+	return w
+}
+
+func (l *living) operate() {
+	var err error
+	switch rapid.SampledFrom([]string{"members", "members", "later", "write", "former", "leave out", "configure", "confirm", "announce"}).Draw(l.t, "operator") {
+	case "members":
+		_, err = l.ask(l.corrected().TrustQuorumPeers)()
+	case "later":
+		l.waiting = append(l.waiting, l.ask(l.corrected().TrustQuorumPeers))
+	case "write":
+		if len(l.waiting) > 0 {
+			_, err = l.waiting[0]()
+			l.waiting = l.waiting[1:]
+		}
+	case "former":
+		_, err = l.ask(l.rec.Members())()
+	case "leave out":
+		_, err = l.ask(slices.DeleteFunc(slices.Clone(l.rec.Peers), func(b wire.Baseboard) bool { return l.sleds[b].silent }))()
+	case "configure":
+		_, err = l.configure(l.anyConfig(), time.Duration(rapid.IntRange(0, 10).Draw(l.t, "within"))*time.Second)
+	case "confirm":
+		_, err = l.confirm(l.rec.Highest())
+	case "announce":
+		l.announce(l.sled())
+	}
+	l.code(err)
+}
+
+func (l *living) ask(peers []wire.Baseboard) func() (bool, error) {
+	if len(peers) < quorum.MinMembers {
+		peers = l.rec.Peers
+	}
+	return l.members(peers)
+}
+
+// holds is what must be true of the sleds at every moment.
+func (l *living) holds() {
+	l.tick()
+	l.confirmed[l.rec.Accepted] = true
+	if t := l.rec.trial(); t != nil {
+		l.ends[t.Generation] = t.Before
+	}
+	newest := last(l.rec)
+	for b, s := range l.sleds {
+		newest = max(newest, s.committed)
+		if g := s.generation; g != 0 && !l.confirmed[g] && !l.now.Before(l.ends[g]) {
+			l.t.Fatalf("a config that was not confirmed is nowhere after its time: %s has %d", b, g)
+		}
+	}
+	if newest != l.rec.carried() && newest != last(l.rec) {
+		l.t.Fatalf("no epoch is committed whose secret would not be carried on: %d", newest)
+	}
+	for _, epoch := range []uint64{last(l.rec), newest} {
+		members := l.deals[epochOf{l.rec.RackID, epoch}][0].Baseboards()
+		for b, s := range l.sleds {
+			if has, is := s.configs[epoch] != nil, slices.Contains(members, b); has && !is || is && !has && l.wiped[b] == 0 {
+				l.t.Fatalf("every member has its share, and nobody else: %s of epoch %d", b, epoch)
+			}
+		}
+	}
+}
+
+// Operators change members and networks while sleds and drivers stop and come back, and messages are lost, late and repeated.
+func TestChange_Property_RandomInterleavings(t *testing.T) {
+	t.Parallel()
+	seen := map[string]int{}
+	rapid.Check(t, func(rt *rapid.T) {
+		l := &living{confirmed: map[uint64]bool{}, ends: map[uint64]time.Time{}}
+		l.t, l.all, l.wipes = rt, sledsNamed("s01..s08"), rapid.IntRange(0, 3).Draw(rt, "wipes") == 3
+		l.world = joinedWorld(rt, rapid.SampledFrom([]string{ByJoin, ByInitialize}).Draw(rt, "kind"), rapid.IntRange(3, 6).Draw(rt, "members"), l.all...)
+		for range 200 {
+			l.holds()
+			switch n := rapid.IntRange(0, 9).Draw(rt, "whose"); {
+			case n >= 8:
+				l.operate()
+			case n == 7:
+				for _, s := range l.sleds {
+					s.silent = false
+				}
+			default:
+				l.move()
+			}
+		}
+		for _, s := range l.sleds {
+			s.silent, s.broken = false, map[string]int{}
+		}
+		for range calmSteps {
+			l.holds()
+			l.step(3)
+			l.now = l.now.Add(time.Second)
+		}
+		for name, n := range l.seen {
+			seen[name] += n
+		}
+		if c := Describe("r1", l.rec).Change; c != nil && (len(l.wiped) == 0 || len(c.Problems) == 0) {
+			rt.Fatalf("when faults stop a change ends, or says which loss holds it up: %s", encodeRecord(l.rec))
+		} else if c != nil {
+			return
+		}
+		for _, b := range l.all {
+			s := l.sleds[b]
+			l.announce(s)
+			whole := s.started != nil && s.committed == l.rec.Epoch && s.generation == l.rec.Accepted
+			if is := slices.Contains(l.rec.Members(), b); is && !whole && l.wiped[b] == 0 || !is && !s.clean() {
+				rt.Fatalf("in the end members have everything and others nothing: %+v\n%s", s, encodeRecord(l.rec))
+			}
+		}
+	})
+	t.Logf("came by %v", seen)
+}
+
+func TestMembers_UntilNoSubnetIsLeft(t *testing.T) {
+	all := sledsNamed("a,b,c,d,e")
+	w := joinedWorld(t, ByJoin, 3, all...)
+	w.rec.Subnets = 254
+	for i, x := range []struct {
+		n    int
+		want string
+	}{{5, "NoSubnetLeft"}, {4, "<nil>"}, {3, "<nil>"}, {4, "NoSubnetLeft"}} {
+		_, err := w.members(all[:x.n])()
+		got := fmt.Sprint(err)
+		if err != nil {
+			got = code(err)
+		}
+		for w.step(1) {
+		}
+		if got != x.want || w.rec.State != Completed {
+			t.Fatalf("request %d: %s, and the rack is %s", i, got, w.rec.State)
+		}
+	}
+}

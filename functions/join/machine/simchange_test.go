@@ -1,0 +1,138 @@
+package machine
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"muster/functions/join/rackconfig"
+	"muster/wire"
+)
+
+func (s *modelSled) goBack() {
+	if t := s.trial; t != nil {
+		s.lost, s.generation, s.network, s.trial = s.generation, t.Back.Generation, t.Back.Config, nil
+	}
+}
+
+// tick has sleds go back whose time is up, silent or not.
+func (w *world) tick() {
+	for _, s := range w.sleds {
+		if s.trial != nil && s.trial.Until.MS <= w.now.UnixMilli() {
+			s.goBack()
+		}
+	}
+}
+
+func (w *world) clocked(b wire.Baseboard) *wire.Identity {
+	id := w.sleds[b].identity()
+	if !w.sleds[b].old {
+		id.Clock = &wire.SledClock{MS: w.now.UnixMilli()}
+	}
+	return id
+}
+
+func (w *world) identities() (all []Answer) {
+	for _, a := range Each(w.rec.Concerned(), wire.SledIdentity, nil) {
+		if w.sleds[a.To].silent {
+			all = append(all, Silent(a))
+		} else {
+			all = append(all, Answer{From: a.To, Op: a.Op, Identity: w.clocked(a.To)})
+		}
+	}
+	return all
+}
+
+// members asks the sleds, and returns what writes the request, then or later.
+func (w *world) members(peers []wire.Baseboard) func() (bool, error) {
+	base, answers := w.rec, w.identities()
+	peers = slices.SortedFunc(slices.Values(peers), wire.Baseboard.Compare)
+	return func() (bool, error) {
+		return w.update(func(doc *Record) (bool, error) { return doc.SetMembers(base, peers, answers, w.now) })
+	}
+}
+
+func (w *world) configure(c *wire.RackNetworkConfig, within time.Duration) (bool, error) {
+	if err := Untriable(w.identities()); err != nil && within > 0 {
+		return false, err
+	}
+	base, generation := w.rec.At(w.now), uint64(0)
+	if !rackconfig.Same(c, w.configs[base.InForce()]) {
+		generation = base.Highest() + 1
+	}
+	changed, err := w.update(func(doc *Record) (bool, error) { return doc.Configure(base, generation, within, w.now) })
+	if changed && generation != 0 {
+		if w.configs[generation] != nil {
+			w.t.Fatalf("generation %d is used again", generation)
+		}
+		w.configs[generation] = c
+	}
+	return changed, err
+}
+
+func (w *world) confirm(generation uint64) (bool, error) {
+	return w.update(func(doc *Record) (bool, error) { return doc.Confirm(generation, w.now) })
+}
+
+// announce is the roll call for one sled. A copy of what it is told stays under way.
+func (w *world) announce(s *modelSled) {
+	base := w.rec
+	if s.silent || !base.Stray(s.board) {
+		return
+	}
+	r := &round{base: base, asks: base.Dismiss([]wire.Baseboard{s.board}), answers: map[int]Answer{}}
+	w.mail = append(w.mail, &letter{to: s.board, of: r, body: r.asks[0].Body})
+	answer := s.answer(w, wire.SledReset, r.asks[0].Body)
+	_, _ = w.update(func(doc *Record) (bool, error) { return doc.Dismissed(base, []Answer{answer}), nil })
+}
+
+func (s *story) doChange(what string, args []string) string {
+	reply := func(changed bool, err error) string {
+		if err != nil {
+			return code(err)
+		}
+		return fmt.Sprintf("gen=%d changed=%t", s.rec.InForce(), changed)
+	}
+	switch what {
+	case "members":
+		return reply(s.members(sledsNamed(args[0]))())
+	case "configure":
+		within, err := time.ParseDuration(args[1])
+		if err != nil {
+			s.t.Fatalf("configure: %v", err)
+		}
+		return reply(s.configure(configNumber(numeral(args[0])), within))
+	case "confirm":
+		return reply(s.confirm(uint64(numeral(args[0]))))
+	case "announce":
+		s.announce(s.named(args[0]))
+	case "old":
+		s.named(args[0]).old = true
+	case "subnets":
+		var out []string
+		for _, m := range s.rec.Sleds {
+			out = append(out, m.Baseboard.SerialNumber+"="+strings.Split(m.Subnet.Net, ":")[3])
+		}
+		return strings.Join(out, " ")
+	default:
+		s.t.Fatalf("nobody can %q", what)
+	}
+	return ""
+}
+
+// changeOf is what a status says of changes, in short.
+func changeOf(st Status) (out []string) {
+	if c := st.Change; c != nil {
+		out = append(out, c.Kind+":"+c.State, "missing="+names(c.Missing))
+		for _, p := range c.Problems {
+			out = append(out, fmt.Sprintf("problem(%s)=%q", p.Baseboard.SerialNumber, p.Problem))
+		}
+	} else if c := st.LastChange; c != nil {
+		out = append(out, "last="+c.Kind+":"+c.Outcome)
+	}
+	if len(st.Expunged) > 0 {
+		out = append(out, "expunged="+names(st.Expunged))
+	}
+	return out
+}
