@@ -19,8 +19,9 @@ import (
 // They have one queue and one goroutine, which takes the path of all requests.
 type shares struct {
 	s       *Service
-	ops     map[string]*Op // that change something, by the subject they listen on
-	subs    []*nats.Subscription
+	ops     map[string]*Op                  // that change something, by the subject they listen on
+	subs    map[string][]*nats.Subscription // likewise
+	have    int                             // shares
 	queue   chan *nats.Msg
 	passed  sync.Map     // *nats.Msg of ours → func(), to be called when the queue has come to it
 	over    atomic.Int64 // how often it was asked for more than it can do
@@ -36,7 +37,7 @@ const (
 )
 
 func newShares(s *Service) *shares {
-	h := &shares{s: s, ops: map[string]*Op{}, queue: make(chan *nats.Msg, sharesQueue), refused: make(chan struct{}, 1)}
+	h := &shares{s: s, ops: map[string]*Op{}, subs: map[string][]*nats.Subscription{}, queue: make(chan *nats.Msg, sharesQueue), refused: make(chan struct{}, 1)}
 	for i := range s.fn.Ops {
 		if op := &s.fn.Ops[i]; op.Changes && len(s.fn.Workers) == 0 { // where workers write the records, requests are few
 			h.ops[wire.RequestSubjects(s.path, op.Name, len(op.IDs))] = op
@@ -63,8 +64,7 @@ func (h *shares) run(ctx context.Context) {
 		}
 		refused := h.share(ctx, subject, signs)
 		h.s.queue.Rest(false)
-		drain(h.subs...)
-		h.subs = nil
+		h.giveBack()
 		taken := make(chan struct{})
 		h.pass(func() { close(taken) })
 		select {
@@ -148,25 +148,45 @@ func (h *shares) share(ctx context.Context, subject string, signs <-chan *nats.M
 // adjust takes one step towards subscribing to each op so many times more than once, and tells whether it is there. All at once would keep the
 // server from reading this replica's signs and writes for so long that another one took over, with even more.
 func (h *shares) adjust(n int) (reached bool) {
-	if len(h.subs) == n*len(h.ops) {
+	if h.have == n {
 		return true
 	}
-	have, nc := len(h.subs)/len(h.ops), h.s.bus.link.NC
-	next := min(max(n, have-sharesStep), have+sharesStep)
-	// One goes even on the way up. That has the server forget the listeners of these subjects, which it would else copy for each one that comes.
-	keep := max(min(next, have-1), 0)
-	drain(h.subs[keep*len(h.ops):]...)
-	h.subs = slices.Delete(h.subs, keep*len(h.ops), len(h.subs))
-	for range next - keep {
-		for subject := range h.ops {
-			sub, err := nc.ChanQueueSubscribe(subject, wire.QueueGroup(h.s.fn.Name), h.queue)
+	h.have = min(max(n, h.have-sharesStep), h.have+sharesStep)
+	var gone []*nats.Subscription
+	for subject, subs := range h.subs {
+		// One goes even on the way up. That has the server forget the listeners of these subjects, which it would else copy for each that comes.
+		keep := max(min(h.of(subject), len(subs)-1), 0)
+		gone = append(gone, subs[keep:]...)
+		h.subs[subject] = slices.Delete(subs, keep, len(subs))
+	}
+	drain(gone...)
+	for subject := range h.ops {
+		for len(h.subs[subject]) < h.of(subject) {
+			sub, err := h.s.bus.link.NC.ChanQueueSubscribe(subject, wire.QueueGroup(h.s.fn.Name), h.queue)
 			if err != nil {
 				return true // the connection is closed
 			}
-			h.subs = append(h.subs, sub)
+			h.subs[subject] = append(h.subs[subject], sub)
 		}
 	}
-	return next == n
+	return h.have == n
+}
+
+// of is how many subscriptions an op has. One that is not hot does with a tenth: few of its requests meet on one record.
+func (h *shares) of(subject string) int {
+	if h.ops[subject].Hot() {
+		return h.have
+	}
+	return h.have / 10
+}
+
+// giveBack ends all of them: step by step, and the rest at once if the server does not keep up.
+func (h *shares) giveBack() {
+	for end := time.Now().Add(2 * sharesEnd); !h.adjust(0); {
+		if time.Now().After(end) || !h.s.bus.link.NC.IsConnected() {
+			h.have = 1
+		}
+	}
 }
 
 // take takes requests off the queue, until the connection closes.

@@ -67,7 +67,7 @@ func (r Replica) Hear(s Sign, now time.Duration) Replica {
 	if s.ID == r.id || s.ID == "" {
 		return r
 	}
-	if !s.Holds { // it takes its subscriptions back itself
+	if _, ghost := r.ghosts[s.ID]; ghost && !s.Holds { // it takes its subscriptions back itself
 		r.ghosts = without(r.ghosts, s.ID)
 	}
 	if s.Bye {

@@ -153,6 +153,9 @@ func TestHolder_StandsStill(t *testing.T) {
 	if wrong := w.settled(); wrong != "" || w.replicas[i].do.Shares > 0 {
 		t.Errorf("awake: %s %+v", wrong, w.replicas[i].do)
 	}
+	if got := w.replicas[1-i].do.Shares; got != shares {
+		t.Errorf("nobody is silent any more, and the holder has %d shares", got)
+	}
 }
 
 func TestHolder_Busy(t *testing.T) {
