@@ -56,7 +56,7 @@ func (r *Running) Wait(t *testing.T, limit time.Duration) int {
 	}
 }
 
-var readyLine = regexp.MustCompile(`(?m)^ready nats=(\S+) http=(\S+)$`)
+var readyLine = regexp.MustCompile(`(?m)^ready nats=(\S+) http=(\S+)(?: \w+=\S+)*$`)
 
 // Ready waits for the line that says so and returns the addresses in it.
 func (r *Running) Ready(t *testing.T) (nats, http string) {
