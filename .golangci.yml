@@ -232,6 +232,7 @@ linters:
           allow:
             - muster/wire$
             - muster/runtime/ask$
+            - muster/runtime/lease$
             - muster/runtime/link$
             - muster/runtime/watch$
           deny:

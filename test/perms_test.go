@@ -98,7 +98,7 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 				use(t, operator, reader)
 			}
 			ask(t, s.connect("hive.h1"), "muster.resolve.announce.h1.agents.a", `{"address":"[fd00::3]:80"}`).ok(t)
-	useTriggers(t, s.connect("trigger.trigger"))
+			useTriggers(t, s.connect("trigger.trigger"))
 			s.useDead(t)
 			if err := s.connect("dead.dead").Publish("muster.trigger.nosuch.op", nil); err != nil { // a function has to find it
 				t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 )
 
 // lasting are the commands that run until they are told to stop, and whose own commands may leave processes running.
-var lasting = []string{"hive", "sled", "serve", "up"}
+var lasting = []string{"hive", "sled", "serve", "up", "register"}
 
 // isFirst tells whether this is process 1, as in a container, and is to run for long. Every process whose parent has ended is then its child, and
 // to be buried by it; but who waits for any child takes the end of its own commands from those who wait for them. So process 1 does

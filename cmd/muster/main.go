@@ -16,24 +16,26 @@ import (
 	"muster/cmd/muster/functions"
 	"muster/cmd/muster/manual"
 	"muster/cmd/muster/perms"
+	"muster/cmd/muster/register"
 	"muster/cmd/muster/serve"
 	"muster/cmd/muster/watch"
 )
 
 type commands struct {
-	Up       serve.Up      `cmd:"" help:"Run everything on this machine: a NATS server, all functions, demo sleds and hives."`
-	Serve    serve.Command `cmd:"" help:"Run functions on an existing NATS."`
-	Sled     edge.Sled     `cmd:"" help:"Run on a sled: its part in the rack's trust quorum, its start and its network."`
-	Hive     edge.Hive     `cmd:"" help:"Run on a hive: carry out its declaration and report."`
-	Call     call.Command  `cmd:"" help:"Send one request and print the reply."`
-	Apply    call.Apply    `cmd:"" help:"Declare what a folder of YAML and JSON files says."`
-	Watch    watch.Command `cmd:"" help:"Show progress as it happens."`
-	Dead     dead          `cmd:"" help:"List, show and replay triggers that failed for good."`
-	AsyncAPI asyncapi      `cmd:"" name:"asyncapi" help:"Print the AsyncAPI document of all subjects."`
-	Perms    perms.Command `cmd:"" help:"Print or make NATS users with exact permissions."`
-	Topology topology      `cmd:"" help:"Print the buckets and streams that Muster keeps, as files for nats stream add."`
-	Certs    perms.Certs   `cmd:"" help:"Make a certificate authority and a server certificate for NATS."`
-	Bench    bench.Command `cmd:"" help:"Measure the functions beside what NATS itself does."`
+	Up       serve.Up         `cmd:"" help:"Run everything on this machine: a NATS server, all functions, demo sleds and hives."`
+	Serve    serve.Command    `cmd:"" help:"Run functions on an existing NATS."`
+	Sled     edge.Sled        `cmd:"" help:"Run on a sled: its part in the rack's trust quorum, its start and its network."`
+	Hive     edge.Hive        `cmd:"" help:"Run on a hive: carry out its declaration and report."`
+	Register register.Command `cmd:"" help:"Keep a program registered as a backend of a service."`
+	Call     call.Command     `cmd:"" help:"Send one request and print the reply."`
+	Apply    call.Apply       `cmd:"" help:"Declare what a folder of YAML and JSON files says."`
+	Watch    watch.Command    `cmd:"" help:"Show progress as it happens."`
+	Dead     dead             `cmd:"" help:"List, show and replay triggers that failed for good."`
+	AsyncAPI asyncapi         `cmd:"" name:"asyncapi" help:"Print the AsyncAPI document of all subjects."`
+	Perms    perms.Command    `cmd:"" help:"Print or make NATS users with exact permissions."`
+	Topology topology         `cmd:"" help:"Print the buckets and streams that Muster keeps, as files for nats stream add."`
+	Certs    perms.Certs      `cmd:"" help:"Make a certificate authority and a server certificate for NATS."`
+	Bench    bench.Command    `cmd:"" help:"Measure the functions beside what NATS itself does."`
 
 	Completion manual.Completion `cmd:"" help:"Print the script that completes commands and names in a shell."`
 	Man        manual.Man        `cmd:"" help:"Print the manual page."`

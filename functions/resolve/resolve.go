@@ -24,6 +24,7 @@ import (
 	"muster/functions/resolve/machine"
 	"muster/functions/resolve/zone"
 	"muster/runtime"
+	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
 )
@@ -80,14 +81,16 @@ func New(deps Deps) runtime.Function {
 			{Bucket: runtime.Resolved, Writes: true, Mirror: true, Log: true, Shown: true},
 		},
 		Tasks: []func(context.Context){f.services.Run, f.backends.Run, f.copied.Run, f.chair, f.lasts, f.answerDNS},
-		Ready: f.ready,
+		Ready: f.ready, Glance: glance,
 		Ops: []runtime.Op{
 			runtime.NewHotOp[wire.Lookup, wire.Answer](runtime.Op{
 				Name: "lookup", IDs: service, Codes: []wire.Code{wire.ServiceNotFound, wire.NotResolvedYet, wire.TooStale, wire.CorruptRecord},
 				Description: "the backends of a service, and how sure that is",
+				Command:     command([]string{"max_age"}, "web"),
 			}, f.lookup),
 			runtime.NewOp[wire.Source, wire.ServiceDefined](runtime.Op{
 				Name: "define", IDs: service, Changes: true, Codes: writes, Description: "says where the backends of a service come from",
+				Command: command([]string{"dns", "static", "leases"}, "web --static w1=10.0.0.5:8080", "mgs --dns name=_mgs._tcp.rack.internal", "web --leases"),
 			}, f.define),
 			runtime.NewOp[struct{}, wire.ServiceRemoved](runtime.Op{
 				Name: "remove", IDs: service, Changes: true, Codes: append(writes, wire.ServiceNotFound),
@@ -96,19 +99,23 @@ func New(deps Deps) runtime.Function {
 			runtime.NewOp[wire.Register, wire.Lease](runtime.Op{
 				Name: "register", IDs: backend, Changes: true, Codes: append(writes, wire.LeaseExpired),
 				Description: "adds a backend for as long as its lease is renewed",
+				Command:     command([]string{"address", "ttl", "lease", "claim"}, "web w1 --address 10.0.0.5:8080 --ttl 30s"),
 			}, f.register),
 			runtime.NewOp[wire.Heartbeat, wire.Lease](runtime.Op{
 				Name: "heartbeat", IDs: backend, Changes: true, Codes: append(writes, wire.LeaseExpired), Description: "renews a lease",
+				Command: command([]string{"lease"}, "web w1 --lease TOKEN"),
 			}, f.heartbeat),
 			runtime.NewOp[wire.Heartbeat, wire.Deregistered](runtime.Op{
 				Name: "deregister", IDs: backend, Changes: true, Codes: append(writes, wire.LeaseExpired), Description: "ends a lease",
+				Command: command([]string{"lease"}, "web w1 --lease TOKEN"),
 			}, f.deregister),
 			runtime.NewOp[wire.Announce, wire.Announced](runtime.Op{
 				Name: "announce", IDs: []string{"hive", "service", "agent"}, Changes: true, Added: true, Codes: append(writes, wire.LeaseExpired),
 				Description: "begins, renews or ends the lease of a hive's agent",
+				Command:     command([]string{"address", "ttl", "end"}, "h1 web atlas --address 10.0.0.5:8080", "h1 web atlas --end"),
 			}, f.announce),
 			runtime.NewOp[wire.Page, wire.Services](runtime.Op{
-				Name: "services", Description: "all services, in pages",
+				Name: "services", Description: "all services, in pages", Command: spec.Command{Lists: "service"},
 			}, f.list),
 		},
 	}

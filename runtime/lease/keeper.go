@@ -143,6 +143,8 @@ func (k *Keeper) say(s state, last string) (said string) {
 	var problem error
 	switch {
 	case s.wanted == Backend{}:
+	case Taken(s.problem):
+		problem, said = s.problem, "taken" // in whichever words
 	case s.problem != nil:
 		problem, said = s.problem, s.problem.Error()
 	case s.held && s.stored == s.wanted:

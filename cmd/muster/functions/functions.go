@@ -17,6 +17,7 @@ import (
 	"muster/functions/declare"
 	"muster/functions/join"
 	"muster/functions/resolve"
+	"muster/functions/resolve/zone"
 	"muster/runtime"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -26,6 +27,7 @@ import (
 type Process struct {
 	Bus *runtime.Bus
 	Log *slog.Logger // names the function
+	DNS *zone.Server // nil: it answers no DNS
 }
 
 // table has a row for each function, in the order in which all lists have them: how its value is made, and what that takes of the process.
@@ -46,7 +48,7 @@ var table = []row{
 		}
 	}),
 	function(resolve.New, func(p Process) resolve.Deps {
-		return resolve.Deps{Bus: p.Bus, NewID: uuid.NewString, Log: p.Log}
+		return resolve.Deps{Bus: p.Bus, NewID: uuid.NewString, Log: p.Log, DNS: p.DNS}
 	}),
 }
 
@@ -72,7 +74,7 @@ func Serving(p Process, names []string) []runtime.Function {
 	var fns []runtime.Function
 	for _, f := range table {
 		if len(names) == 0 || slices.Contains(names, f.name) {
-			fns = append(fns, f.serve(Process{p.Bus, p.Log.With("function", f.name)}))
+			fns = append(fns, f.serve(Process{p.Bus, p.Log.With("function", f.name), p.DNS}))
 		}
 	}
 	return fns

@@ -22,6 +22,7 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
 	"muster/cmd/muster/functions"
+	"muster/functions/resolve/zone"
 	"muster/runtime"
 )
 
@@ -54,7 +55,7 @@ type process struct {
 }
 
 // start connects and serves. An empty httpAddr means the default, or another port when that is taken.
-func start(ctx context.Context, dial func(...nats.Option) (*nats.Conn, error), replicas int, names []string, httpAddr cli.Address, log *slog.Logger) (*process, error) {
+func start(ctx context.Context, dial func(...nats.Option) (*nats.Conn, error), replicas int, names []string, httpAddr cli.Address, dns *zone.Server, log *slog.Logger) (*process, error) {
 	debug.SetGCPercent(gcPercent)
 	bus, err := runtime.Connect(runtime.Options{Name: "muster serve", Build: cli.Build(), Dial: dial, Replicas: replicas, Log: log})
 	if err != nil {
@@ -63,7 +64,11 @@ func start(ctx context.Context, dial func(...nats.Option) (*nats.Conn, error), r
 	p := &process{bus: bus, log: log}
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	p.fns = functions.Serving(functions.Process{Bus: bus, Log: log}, names)
+	if dns != nil {
+		reg.MustRegister(dns)
+		log.Info("dns", "address", dns.Addr())
+	}
+	p.fns = functions.Serving(functions.Process{Bus: bus, Log: log, DNS: dns}, names)
 	if p.http, err = listenHTTP(httpAddr, reg, p.checks, log); err != nil {
 		return nil, errors.Join(err, bus.Close(ctx))
 	}
@@ -125,6 +130,8 @@ type Command struct {
 	connection.Flags
 	Functions []string    `arg:"" optional:"" enum:"${functions}" help:"Functions to run: ${named_functions}. All when none is named."`
 	HTTP      cli.Address `name:"http" placeholder:"ADDR" help:"Where to serve /livez, /readyz and /metrics (default 127.0.0.1:9464, or a free port when that is taken); port 0 takes a free one."`
+	DNS       cli.Address `name:"dns" placeholder:"ADDR" help:"Where to answer DNS queries for services, over UDP and TCP (default: nowhere)."`
+	Zone      zone.Origin `default:"muster." placeholder:"ZONE" help:"The zone that --dns answers for (default ${default})."`
 	Replicas  int         `default:"1" placeholder:"N" help:"On how many servers of a cluster a bucket that is made here is kept, 1 to 5 (default ${default}). One that is there with fewer stays as it is, and /readyz says so."`
 }
 
@@ -141,7 +148,12 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 		return cli.Exit(cli.Usage, errors.New("--replicas must be 1 to 5"))
 	}
 	log := cli.Log(std.Err)
-	p, err := start(ctx, c.Dial, c.Replicas, c.Functions, c.HTTP, log)
+	dns, err := listenDNS(c.DNS, c.Zone, c.Functions)
+	if err != nil {
+		return err
+	}
+	defer dns.Close()
+	p, err := start(ctx, c.Dial, c.Replicas, c.Functions, c.HTTP, dns, log)
 	switch {
 	case err != nil && ctx.Err() != nil: // told to stop before it had begun
 		log.Info("stopped at the start", "cause", err)
@@ -151,7 +163,7 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	}
 	log.Info("http", "address", p.http.Addr)
 	if p.waitReady(ctx) == nil {
-		fmt.Fprintf(std.Out, "ready nats=%s http=http://%s\n", p.bus.Conn().ConnectedUrlRedacted(), p.http.Addr)
+		fmt.Fprintf(std.Out, "ready nats=%s http=http://%s%s\n", p.bus.Conn().ConnectedUrlRedacted(), p.http.Addr, dnsWord(dns))
 	}
 	<-ctx.Done()
 	log.Info("stopping", "within", StopWithin)

@@ -59,7 +59,7 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 		srv.WaitForShutdown()
 	}()
 	url := srv.ClientURL()
-	p, err := start(ctx, runtime.URL(url), 1, nil, c.HTTP, log)
+	p, err := start(ctx, runtime.URL(url), 1, nil, c.HTTP, nil, log)
 	if err != nil {
 		return err
 	}

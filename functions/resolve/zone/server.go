@@ -71,8 +71,12 @@ func Listen(addr string, origin Origin) (*Server, error) {
 // Addr is where it listens.
 func (s *Server) Addr() string { return s.tcp.Addr().String() }
 
-// Close frees the port, also of one that never served.
-func (s *Server) Close() { _ = errors.Join(s.udp.Close(), s.tcp.Close()) }
+// Close frees the port, also of one that never served. The server may be nil.
+func (s *Server) Close() {
+	if s != nil {
+		_ = errors.Join(s.udp.Close(), s.tcp.Close())
+	}
+}
 
 // Serve answers from a source until ctx ends and what was taken is answered.
 func (s *Server) Serve(ctx context.Context, source Source, log *slog.Logger) {
