@@ -5,7 +5,7 @@ run:
   timeout: 10m
   modules-download-mode: readonly
   allow-parallel-runners: true
-  build-tags: [releases, long]
+  build-tags: [releases, long, packages, shells]
 
 issues:
   # Show every finding, not a sample.
@@ -370,10 +370,12 @@ linters:
           allow:
             - muster/cmd/muster/cli$
             - muster/cmd/muster/connection$
+            - muster/cmd/muster/call/
+            - muster/cmd/muster/screen$
             - muster/cmd/muster/functions$
           deny:
             - pkg: muster/cmd/
-              desc: "a command imports no other: of cmd it may have cli, connection and functions; cmd/muster puts commands together"
+              desc: "a command imports no other: of cmd it may have cli, connection, functions, screen and the readers and writers below call; cmd/muster puts commands together"
         clitest-for-tests:
           list-mode: lax
           files:
