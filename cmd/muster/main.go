@@ -18,6 +18,7 @@ import (
 	"muster/cmd/muster/perms"
 	"muster/cmd/muster/register"
 	"muster/cmd/muster/serve"
+	"muster/cmd/muster/status"
 	"muster/cmd/muster/watch"
 )
 
@@ -26,6 +27,7 @@ type commands struct {
 	Serve    serve.Command    `cmd:"" help:"Run functions on an existing NATS."`
 	Sled     edge.Sled        `cmd:"" help:"Run on a sled: its part in the rack's trust quorum, its start and its network."`
 	Hive     edge.Hive        `cmd:"" help:"Run on a hive: carry out its declaration and report."`
+	Status   status.Command   `cmd:"" help:"Show on one screen what is wrong in the fleet."`
 	Register register.Command `cmd:"" help:"Keep a program registered as a backend of a service."`
 	Call     call.Command     `cmd:"" help:"Send one request and print the reply."`
 	Apply    call.Apply       `cmd:"" help:"Declare what a folder of YAML and JSON files says."`

@@ -130,6 +130,7 @@ type Command struct {
 	connection.Flags
 	Functions []string    `arg:"" optional:"" enum:"${functions}" help:"Functions to run: ${named_functions}. All when none is named."`
 	HTTP      cli.Address `name:"http" placeholder:"ADDR" help:"Where to serve /livez, /readyz and /metrics (default 127.0.0.1:9464, or a free port when that is taken); port 0 takes a free one."`
+	Board     cli.Address `placeholder:"ADDR" help:"Where to serve the board: muster status as a live page, without a login. Port 0 takes a free one."`
 	DNS       cli.Address `name:"dns" placeholder:"ADDR" help:"Where to answer DNS queries for services, over UDP and TCP (default: nowhere)."`
 	Zone      zone.Origin `default:"muster." placeholder:"ZONE" help:"The zone that --dns answers for (default ${default})."`
 	Replicas  int         `default:"1" placeholder:"N" help:"On how many servers of a cluster a bucket that is made here is kept, 1 to 5 (default ${default}). One that is there with fewer stays as it is, and /readyz says so."`
@@ -153,6 +154,11 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	defer dns.Close()
+	stopBoard, err := showBoard(c.Board, c.Dial, std.Out)
+	if err != nil {
+		return err
+	}
+	defer stopBoard()
 	p, err := start(ctx, c.Dial, c.Replicas, c.Functions, c.HTTP, dns, log)
 	switch {
 	case err != nil && ctx.Err() != nil: // told to stop before it had begun

@@ -20,6 +20,7 @@ type Up struct {
 	Listen cli.Address `default:"127.0.0.1:4222" placeholder:"ADDR" help:"Where the NATS server listens, host:port (default ${default}); port 0 takes a free one."`
 	Store  string      `default:".muster" placeholder:"DIR" help:"Where the NATS server keeps its streams (default ${default}). They are there again at the next start; remove the folder to begin anew."`
 	HTTP   cli.Address `name:"http" placeholder:"ADDR" help:"Where to serve /livez, /readyz and /metrics (default 127.0.0.1:9464, or a free port when that is taken); port 0 takes a free one."`
+	Board  cli.Address `default:"127.0.0.1:0" placeholder:"ADDR" help:"Where to serve the board: muster status as a live page (default: a free port of 127.0.0.1)."`
 	Sleds  int         `default:"5" placeholder:"N" help:"How many demo sleds to run: 913-0000019:2FAKE001 and so on (default ${default})."`
 	Hives  int         `default:"2" placeholder:"N" help:"How many demo hives to run: h1, h2 and so on (default ${default})."`
 	Runs   bool        `name:"run" help:"Have the demo hives run what agents' configs say, not only a demo program. Anybody who can connect can then run any command as you."`
@@ -66,6 +67,11 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 	if err := p.waitReady(ctx); err != nil {
 		return errors.Join(err, p.stop())
 	}
+	stopBoard, err := showBoard(c.Board, runtime.URL(url), std.Out)
+	if err != nil {
+		return errors.Join(err, p.stop())
+	}
+	defer stopBoard()
 	demo := &demo{url: url, log: log}
 	if err := errors.Join(demo.hives(ctx, c.Hives, filepath.Join(c.Store, "hives"), c.Runs), demo.sleds(ctx, c.Sleds, filepath.Join(c.Store, "sleds"))); err != nil {
 		demo.stop()

@@ -1,0 +1,57 @@
+package board
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"muster/cmd/muster/glance"
+	"muster/runtime/spec"
+)
+
+func saying(text string) glance.Picture {
+	return glance.Picture{At: time.Now(), Grade: spec.Wrong, Sections: []glance.Section{{
+		Title: "hives", Grade: spec.Wrong, AsOf: time.Now(), Counts: []spec.Count{{State: text, N: 1, Grade: spec.Wrong}},
+		Findings: []spec.Finding{{Name: text, State: text, Grade: spec.Wrong, Detail: text, More: text}},
+	}}}
+}
+
+func TestTell(t *testing.T) {
+	const text = "<script>\r\n\nevent: ages\n"
+	var changed, same strings.Builder
+	if err := tell(&changed, saying("other"), saying(text)); err != nil {
+		t.Fatal(err)
+	}
+	if got := changed.String(); strings.Count(got, "\n") != 6 || strings.Contains(got, "<script") || !strings.Contains(got, "&lt;script&gt;") {
+		t.Errorf("two events, in which text stays text:\n%s", got)
+	}
+	if err := tell(&same, saying(text), saying(text)); err != nil || !strings.HasPrefix(same.String(), "event: ages") || same.Len() > 150 {
+		t.Errorf("when only time has passed: %s, %v", &same, err)
+	}
+}
+
+func TestViewers_ShareLooksUpToALimit(t *testing.T) {
+	var looks atomic.Int64
+	began := time.Now()
+	b, err := Listen("127.0.0.1:0", func(context.Context) glance.Picture { looks.Add(1); return saying("off") })
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+	for i := range maxViewers + 1 {
+		r, err := http.Get(b.URL + "/events")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Body.Close()
+		if (r.StatusCode == http.StatusOK) != (i < maxViewers) {
+			t.Fatalf("viewer %d: %s", i+1, r.Status)
+		}
+	}
+	if n := looks.Load(); n > 1+int64(time.Since(began)/glance.Every) {
+		t.Errorf("%d looks", n)
+	}
+}

@@ -1,0 +1,37 @@
+package glance
+
+import (
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"muster/runtime/spec"
+)
+
+func TestSection_AnswersOfDifferentAges(t *testing.T) {
+	at := func(s int64) time.Time { return time.Unix(s, 0) }
+	answer := func(grade spec.Grade, age time.Duration) spec.Summary {
+		return spec.Summary{Counts: []spec.Count{{N: 0, Grade: spec.Wrong}, {N: 1, Grade: grade}}, Age: age * time.Second, Stale: age > 3}
+	}
+	s := Section{Title: "hives"}.seen(answer(spec.Wrong, 1), at(101)).seen(answer(spec.Well, 60), at(103)).unseen(Blind{at(105), "away"})
+	if s.Grade != Unknown || s.lastGrade() != spec.Wrong || s.AsOf != at(100) || s.Blind.Since != at(100) {
+		t.Errorf("after an older answer, and none: %+v", s)
+	}
+	if p := pictureOf([]Section{{Grade: spec.Well}, s}, nil, at(105)); p.Fine() || p.Headline() != "Cannot see hives" {
+		t.Errorf("it says %q", p.Headline())
+	}
+	if s = s.seen(answer(spec.Well, 0), at(107)); s.Grade != spec.Well || s.Blind != nil {
+		t.Errorf("after a fresh one: %+v", s)
+	}
+}
+
+func TestReplicas_DuringAnUpgrade(t *testing.T) {
+	s := replicasOf([]served{{"declare", map[string]int{"old": 2, "new": 1}}, {"join", map[string]int{"old": 2}}, {"resolve", nil}})
+	want := []spec.Count{
+		{N: 1, State: "not served", Grade: spec.Wrong}, {N: 1, State: "of new (declare)", Grade: spec.Well}, {N: 2, State: "of old (declare, join)", Grade: spec.Well},
+	}
+	if d := cmp.Diff(want, s.Counts); d != "" || len(s.Findings) != 2 || s.Findings[0].Grade != spec.UnderWay {
+		t.Errorf("%s%+v", d, s.Findings)
+	}
+}

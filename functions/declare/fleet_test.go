@@ -1,0 +1,231 @@
+package declare
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+	"unicode/utf8"
+
+	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
+
+	"muster/runtime/spec"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+const webUp = `{"agents":{"web":{"state":"up"}}}`
+
+func fleetOf(t *testing.T, o *overview, q wire.HiveQuery) wire.Fleet {
+	t.Helper()
+	reply, err := o.fleet(t.Context(), &spec.Request[wire.HiveQuery]{Body: q})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return reply.(wire.Fleet)
+}
+
+// follows has a hive report that it follows its present declaration.
+func (r *rig) follows(t *testing.T, hive, agents string) {
+	_, revision := r.stored(t, hive)
+	r.reportedLog.Put(hive, fmt.Appendf(nil, `{"wanted_revision":%d,"agents":{%s}}`, revision, agents))
+}
+
+func TestFleet_EachKindOfTrouble(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, began := newRig(), time.Now().UTC()
+		at := func(s time.Duration) time.Time { return began.Add(s * time.Second) }
+		const up = `"web":{"state":"up"}`
+		for _, hive := range []string{"well", "silent", "never", "behind", "removed", "garbled", "twin"} {
+			r.wantedLog.Put(hive, []byte(webUp))
+		}
+		r.wantedLog.Put("failing", []byte(`{"agents":{"a":{"state":"up"},"b":{"state":"up"},"c":{"state":"up"}}}`))
+		time.Sleep(5 * time.Second)
+		r.follows(t, "silent", `"web":{"state":"offline"}`)
+		r.wantedLog.Put("corrupt", []byte(`[]`))
+		time.Sleep(35 * time.Second)
+		r.follows(t, "well", up)
+		r.follows(t, "behind", up)
+		r.wantedLog.Put("behind", []byte(`{"agents":{"web":{"state":"paused"}}}`))
+		r.wantedLog.Delete("removed", false)
+		r.follows(t, "removed", up)
+		r.follows(t, "failing", `"a":{"state":"up","since":"2000-01-01T00:00:01Z"},
+			"b":{"state":"offline","since":"2000-01-01T00:00:20Z"},"c":{"state":"up","error":"exit 3","since":"2000-01-01T00:00:10Z"}`)
+		r.reportedLog.Put("garbled", []byte(`{`))
+		r.reportedLog.Put("twin", []byte(`{"wanted_revision":7,"problem":"two report","agents":{`+up+`}}`))
+		none := []string{}
+		want := wire.Fleet{Hives: 8, InSync: 1, Off: 5, Silent: 2, Worst: []wire.FleetLine{
+			{Hive: "twin", Why: "off", Agents: none, Since: at(0), Error: "two report"},
+			{Hive: "corrupt", Why: "off", Agents: none, Since: at(5), Error: "its record in muster_wanted cannot be read", Code: wire.CorruptRecord},
+			{Hive: "failing", Why: "off", Agents: []string{"b", "c"}, Since: at(10), Error: "exit 3"},
+			{Hive: "behind", Why: "off", Agents: []string{"web"}, Since: at(40), Error: "it follows revision 4, not 10"},
+			{Hive: "garbled", Why: "off", Agents: none, Since: at(40), Error: "its record in muster_reported cannot be read", Code: wire.CorruptRecord},
+			{Hive: "never", Why: "silent", Agents: none, Since: at(0), Error: "it has never reported"},
+			{Hive: "silent", Why: "silent", Agents: none, Since: at(5)},
+		}}
+		if d := cmp.Diff(want, fleetOf(t, r.overview(), wire.HiveQuery{})); d != "" {
+			t.Fatalf("want -, got +\n%s", d)
+		}
+		for limit := 1; limit <= len(want.Worst); limit++ {
+			var got []wire.FleetLine
+			for q, more := (wire.HiveQuery{Limit: limit}), true; more; more = q.After != "" {
+				page := fleetOf(t, r.overview(), q) // each from another replica
+				if n := len(page.Worst); n == 0 || n > limit || page.Hives != want.Hives {
+					t.Fatalf("a page of at most %d: %+v", limit, page)
+				}
+				got, q.After = append(got, page.Worst...), page.Next
+			}
+			if d := cmp.Diff(want.Worst, got); d != "" {
+				t.Errorf("in pages of %d:\n%s", limit, d)
+			}
+		}
+	})
+}
+
+// A replica that is blind says how old its answer is, and blames no hive for it.
+func TestFleet_ReplicasOfDifferentAges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig()
+		r.wantedLog.Put("h1", []byte(webUp))
+		r.follows(t, "h1", `"web":{"state":"up"}`)
+		early, late := r.overview(), r.overview()
+		fleetOf(t, early, wire.HiveQuery{})
+		time.Sleep(time.Minute)
+		fleetOf(t, late, wire.HiveQuery{})
+		r.reportedLog.Fault(func(string, string) error { return wire.Errorf(wire.Unavailable, "away") })
+		time.Sleep(time.Second)
+		if f := fleetOf(t, early, wire.HiveQuery{}); !f.Stale || f.AgeMS != 61_000 || f.InSync != 1 {
+			t.Errorf("the early one: %+v", f)
+		}
+		if f := fleetOf(t, late, wire.HiveQuery{}); !f.Stale || f.AgeMS != 1000 || f.Silent != 1 {
+			t.Errorf("the late one: %+v", f)
+		}
+		if n, err := early.gauge().Count(t.Context()); err == nil {
+			t.Errorf("the gauge says %v", n)
+		}
+		if f, err := r.overview().fleet(t.Context(), &spec.Request[wire.HiveQuery]{}); wire.AsError(err).Code != wire.Unavailable {
+			t.Errorf("one that never saw: %+v, %v", f, err)
+		}
+		r.reportedLog.Fault(nil)
+		if f := fleetOf(t, early, wire.HiveQuery{}); f.Stale || f.AgeMS != 0 || f.Silent != 1 {
+			t.Errorf("afterwards: %+v", f)
+		}
+	})
+}
+
+func TestFleet_AgreesWithStatusAfterAnyWrites(t *testing.T) {
+	rapid.Check(t, func(rt *rapid.T) {
+		r := newRig()
+		all := r.overview()
+		pick := func(of ...string) string { return rapid.SampledFrom(of).Draw(rt, "pick") }
+		agents := func(more ...string) string {
+			var members []string
+			for _, name := range pick("a", "", "b", "ca", "abc") {
+				members = append(members, fmt.Sprintf(`"%c":{"state":%q%s}`, name, pick("up", "up", "up", "paused", "destroyed", "unknown", ""), pick(more...)))
+			}
+			return strings.Join(members, ",")
+		}
+		for range 12 {
+			switch pick("declare", "report", "report", "remove", "forget", "garble") {
+			case "declare":
+				r.wantedLog.Put("h", []byte(`{"agents":{`+agents("", "", `,"config":{"x":1}`, `,"replaces":2`)+`}}`))
+			case "report":
+				r.follows(t, "h", agents("", "", `,"error":"no"`, `,"config_hash":"`+wire.Config(`{"x":1}`).Hash()+`"`))
+			case "remove":
+				r.wantedLog.Delete("h", false)
+			case "forget":
+				r.reportedLog.Delete("h", false)
+			default:
+				r.reportedLog.Put("h", []byte(`[]`))
+			}
+			f, got := fleetOf(t, all, wire.HiveQuery{}), string(wire.HiveNotDeclared)
+			switch {
+			case f.InSync == 1:
+				got = wire.HiveInSync
+			case f.Hives == 1 && f.Worst[0].Code != "":
+				got = string(f.Worst[0].Code)
+			case f.Hives == 1:
+				got = fmt.Sprint(f.Worst[0].Why, f.Worst[0].Agents)
+			}
+			if want := r.byStatus(t, "h"); got != want {
+				rt.Fatalf("fleet says %s, status %s", got, want)
+			}
+		}
+	})
+}
+
+func (r *rig) byStatus(t *testing.T, hive string) string {
+	reply, err := r.status(t.Context(), &spec.Request[struct{}]{IDs: []string{hive}})
+	var s wire.HiveStatus
+	if err == nil {
+		err = json.Unmarshal(reply.(statusBody), &s)
+	}
+	switch {
+	case err != nil:
+		return string(wire.AsError(err).Code)
+	case s.InSync:
+		return wire.HiveInSync
+	case s.Stale:
+		return "silent[]"
+	}
+	maps.DeleteFunc(s.Agents, func(_ string, a wire.AgentStatus) bool { return a.InSync })
+	return fmt.Sprint(wire.HiveOff, slices.Sorted(maps.Keys(s.Agents)))
+}
+
+func TestFleet_FitsAMessage(t *testing.T) {
+	r := newRig()
+	var agents []string
+	for i := range 12 {
+		agents = append(agents, fmt.Sprintf(`"%064d":{"state":"up","error":"%s"}`, i, strings.Repeat(`\u0001ä`, 200)))
+	}
+	for i := range 30 {
+		r.wantedLog.Put(fmt.Sprintf("%064d", i), []byte(`{"agents":{`+strings.Join(agents, ",")+`}}`))
+		r.follows(t, fmt.Sprintf("%064d", i), strings.Join(agents, ","))
+	}
+	const limit = 16 << 10
+	f := fleetOf(t, newOverview(Deps{Wanted: tight{r.wantedLog, limit}, Reported: r.reportedLog}), wire.HiveQuery{})
+	if size, l := len(encoded(t, f)), f.Worst[0]; size > limit || f.Next == "" || len(l.Agents) != 10 || len(l.Error) > 200 || !utf8.ValidString(l.Error) {
+		t.Errorf("%d bytes, next %q, first %+v", size, f.Next, l)
+	}
+}
+
+func TestSelect(t *testing.T) {
+	r, labels := newRig(), store.NewMemory(wire.BucketLabels)
+	all := newOverview(Deps{Wanted: r.wantedLog, Reported: r.reportedLog, Labels: labels})
+	for hive, l := range map[string]string{"a": `"zone":"b"`, "b": `"zone":"b","os":"x"`, "c": `"zone":"bb","ozone":"b"`, "undeclared": `"zone":"b"`} {
+		labels.Put(hive, []byte(`{"labels":{`+l+`}}`))
+	}
+	for _, hive := range []string{"a", "b", "c", "d"} {
+		r.wantedLog.Put(hive, []byte(webUp))
+	}
+	zone := map[string]string{"zone": "b"}
+	for want, selected := range map[string]map[string]string{"a b c d": {}, "a b": zone, "b": {"zone": "b", "os": "x"}, "": {"os": "b"}} {
+		q := wire.HiveQuery{Select: selected}
+		if got, f := listed(t, all, q), fleetOf(t, all, q); names(got) != want || f.Hives != len(got.Hives) {
+			t.Errorf("%v: %q and %d hives, want %q", selected, names(got), f.Hives, want)
+		}
+	}
+	labels.Delete("a", false)
+	labels.Put("d", []byte(`[]`))
+	q := wire.HiveQuery{Select: zone}
+	if got, f := listed(t, all, q), fleetOf(t, all, q); names(got) != "b d" || got.Hives[1].Error != wire.CorruptRecord || f.Worst[0].Code != wire.CorruptRecord {
+		t.Errorf("with labels that cannot be read: %+v, %+v", got, f)
+	}
+	for field, q := range map[string]wire.HiveQuery{
+		"select.a b": {Select: map[string]string{"a b": "c"}}, "select.a": {Select: map[string]string{"a": "*"}}, "limit": {Limit: 1001}, "after": {After: "off.x.h1"},
+	} {
+		_, ofList := all.list(t.Context(), &spec.Request[wire.HiveQuery]{Body: q})
+		_, ofFleet := all.fleet(t.Context(), &spec.Request[wire.HiveQuery]{Body: q})
+		for _, err := range []error{ofList, ofFleet} {
+			if e, ok := errors.AsType[*wire.Error](err); !ok || e.Details["field"] != field {
+				t.Errorf("%s: %v", field, err)
+			}
+		}
+	}
+}

@@ -1,0 +1,234 @@
+package index_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/runtime"
+	"muster/runtime/index"
+	"muster/runtime/natstest"
+	"muster/runtime/spec"
+	"muster/wire"
+)
+
+func TestMain(m *testing.M) { natstest.Main(m) }
+
+const limit = 30 * time.Second
+
+type bucket = runtime.Bucket
+
+// counted is a real bucket whose reads are counted, and whose scans may go wrong.
+type counted struct {
+	*bucket
+	asked, scanned atomic.Int64
+	spoil          func(batch []wire.Revision) (kept []wire.Revision, err error) // of a scan's first batch, which is then its last
+}
+
+func (c *counted) Last(ctx context.Context, key string) (wire.Revision, error) {
+	c.asked.Add(1)
+	return c.bucket.Last(ctx, key)
+}
+
+func (c *counted) Next(ctx context.Context, after uint64) (wire.Revision, error) {
+	c.asked.Add(1)
+	return c.bucket.Next(ctx, after)
+}
+
+func (c *counted) Scan(ctx context.Context, after uint64, of index.Extent, take func([]wire.Revision)) (spoilt error) {
+	over := false
+	err := c.bucket.Scan(ctx, after, of, func(batch []wire.Revision) {
+		if over {
+			return
+		}
+		if over = c.spoil != nil; over {
+			batch, spoilt = c.spoil(batch)
+		}
+		c.scanned.Add(int64(len(batch)))
+		take(batch)
+	})
+	return errors.Join(err, spoilt)
+}
+
+// rig is an index beside what it should know.
+type rig struct {
+	*testing.T
+	node         *natstest.Node
+	js           jetstream.JetStream
+	bucket       *counted
+	index        *index.Index
+	known, truth map[string]string
+	writes       int
+}
+
+func newRig(t *testing.T, node *natstest.Node, of spec.BucketSpec) *rig {
+	r := &rig{T: t, node: node, known: map[string]string{}, truth: map[string]string{}}
+	bus, err := runtime.Connect(runtime.Options{Dial: runtime.URL(node.URL()), Replicas: natstest.Copies(node.URL(), 1), Log: slog.New(slog.DiscardHandler)})
+	r.must(err)
+	t.Cleanup(func() { bus.Close(context.Background()) })
+	r.connect()
+	r.bucket = &counted{bucket: bus.Bucket(of)}
+	r.index = index.New(r.bucket, func(rev wire.Revision) {
+		if r.known[rev.Key] = string(rev.Value); rev.Absent() {
+			delete(r.known, rev.Key)
+		}
+	})
+	r.check("the start")
+	return r
+}
+
+func (r *rig) connect() {
+	js, err := jetstream.New(natstest.Connect(r, r.node.URL()))
+	r.must(err)
+	r.js = js
+}
+
+func (r *rig) must(err error) {
+	if r.Helper(); err != nil {
+		r.Fatal(err)
+	}
+}
+
+func (r *rig) subject(key string) string { return wire.KeySubject(r.bucket.Bucket(), key) }
+
+func (r *rig) send(key, value string, header nats.Header) {
+	_, err := r.js.PublishMsgAsync(&nats.Msg{Subject: r.subject(key), Data: []byte(value), Header: header})
+	r.must(err)
+}
+
+func (r *rig) put(n int, key func(i int) int) {
+	for i := range n {
+		r.writes++
+		key := fmt.Sprint("k", key(i))
+		r.truth[key] = fmt.Sprint(r.writes)
+		r.send(key, r.truth[key], nil)
+	}
+	<-r.js.PublishAsyncComplete()
+}
+
+func each(i int) int { return i }
+
+// check wants the first Sync that succeeds to know everything.
+func (r *rig) check(after string) {
+	r.Helper()
+	<-r.js.PublishAsyncComplete()
+	natstest.Eventually(r, limit, "a pass succeeds", func() bool { return r.index.Sync(r.Context()) == nil })
+	if d := cmp.Diff(r.truth, r.known); d != "" {
+		r.Fatalf("after %s: stored (-), known (+):\n%s", after, d)
+	}
+}
+
+func TestSync_KnowsWhatIsStored(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		bucket spec.BucketSpec
+		spoil  func([]wire.Revision) ([]wire.Revision, error)
+	}{
+		"with a history":         {bucket: spec.Labels},
+		"without one":            {bucket: spec.Reported},
+		"scans break off":        {spec.Labels, func(b []wire.Revision) ([]wire.Revision, error) { return b[:len(b)/2], errors.New("cut") }},
+		"a follower lags behind": {spec.Labels, func(b []wire.Revision) ([]wire.Revision, error) { return b[:len(b)/2], nil }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r, dice := newRig(t, natstest.Start(t), c.bucket), rand.New(rand.NewPCG(1, 2))
+			r.bucket.spoil = c.spoil
+			stream, err := r.js.Stream(t.Context(), wire.BucketStream(c.bucket.Name))
+			r.must(err)
+			for step := range 150 {
+				n := dice.IntN(80)
+				switch key := fmt.Sprint("k", n); dice.IntN(12) {
+				case 0:
+					r.put(300, func(int) int { return n })
+				case 1, 2:
+					r.put(n, func(int) int { return dice.IntN(80) })
+				case 3, 4:
+					r.send(key, "", nats.Header{wire.HeaderKVOperation: {wire.KVDelete}})
+					delete(r.truth, key)
+				case 5, 6: // leaves no marker
+					r.must(stream.Purge(t.Context(), jetstream.WithPurgeSubject(r.subject(key))))
+					delete(r.truth, key)
+				case 7:
+					r.send(wire.MemoKey("set", nil, key), "no record", nil)
+				default:
+					r.put(1, func(int) int { return n })
+				}
+				if <-r.js.PublishAsyncComplete(); dice.IntN(2) == 0 {
+					r.check(fmt.Sprint("step ", step))
+				}
+			}
+			r.must(stream.Purge(t.Context()))
+			clear(r.truth)
+			r.check("a purge of everything")
+		})
+	}
+}
+
+func TestSync_CostsTheFewerOfChangesAndKeys(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, natstest.StartOne(t), spec.Labels) // a follower's lag would be counted
+	for _, c := range []struct {
+		what           string
+		writes         int
+		key            func(int) int
+		scanned, asked int64
+	}{
+		{"many keys", 600, each, 600, 0},
+		{"nothing", 0, each, 0, 0},
+		{"a few changes", 3, each, 0, 4},
+		{"some changes", 100, each, 100, 0},
+		{"hot keys", 2000, func(i int) int { return i % 10 }, 600, 0},
+	} {
+		natstest.OnTime(t, func() error { // a scan that is late is made up for by asking
+			r.put(c.writes, c.key)
+			r.check(c.what)
+			if scanned, asked := r.bucket.scanned.Swap(0), r.bucket.asked.Swap(0); scanned != c.scanned || asked != c.asked {
+				return fmt.Errorf("%s: %d revisions scanned and %d asked for, want %d and %d", c.what, scanned, asked, c.scanned, c.asked)
+			}
+			return nil
+		})
+	}
+	if e, err := r.bucket.Extent(t.Context(), true); err != nil || e.Keys != 600 {
+		t.Errorf("the server counts %d keys: %v", e.Keys, err)
+	}
+}
+
+// The same revisions then stand for other writes.
+func TestSync_AfterTheServerLostItsEnd(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, natstest.StartOne(t), spec.Labels) // three would not lose it
+	r.put(50, each)
+	kept, back := maps.Clone(r.truth), r.node.Keep()
+	r.put(20, func(i int) int { return 40 + i })
+	r.check("what will be lost")
+	back(func() {})
+	r.truth = kept
+	r.connect()
+	r.put(25, func(i int) int { return i })
+	r.check("other writes")
+}
+
+func TestRun_CatchesUpUnasked(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, natstest.Start(t), spec.Reported)
+	go r.index.Run(t.Context())
+	r.put(3, each)
+	written := time.Now()
+	natstest.Eventually(t, limit, "it knows of now", func() bool {
+		asOf, _ := r.index.AsOf()
+		return asOf.After(written)
+	})
+	if !maps.Equal(r.known, r.truth) {
+		t.Errorf("it knows %v", r.known)
+	}
+}
