@@ -106,10 +106,24 @@ func ListenHTTP(addr string, reg *prometheus.Registry, ready func(context.Contex
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) { writeChecks(w, ready(r.Context())) })
-	mux.Handle("GET /metrics", promhttp.HandlerFor(reg, promhttp.HandlerOpts{Registry: reg}))
+	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.Gatherers{reg, readiness(ready)}, promhttp.HandlerOpts{Registry: reg}))
 	h := &HTTP{Addr: l.Addr().String(), server: &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second}}
 	go h.server.Serve(l) //nolint:errcheck // returns http.ErrServerClosed when closed, and nothing else can be done
 	return h, nil
+}
+
+// readiness is /readyz as a gauge.
+func readiness(ready func(context.Context) []Check) prometheus.Gatherer {
+	reg := prometheus.NewRegistry()
+	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "muster_ready", Help: "1 while /readyz answers 200, else 0."}, func() float64 {
+		ctx, cancel := context.WithTimeout(context.Background(), countLimit)
+		defer cancel()
+		if slices.ContainsFunc(ready(ctx), func(c Check) bool { return !c.OK }) {
+			return 0
+		}
+		return 1
+	}))
+	return reg
 }
 
 // Close ends it at once: nobody's change hangs on a scrape.

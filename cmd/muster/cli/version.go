@@ -36,12 +36,16 @@ type release struct {
 	text string // for people
 }
 
+// packaged is the version of the package that this program is built for. The linker sets it, see deploy/pack.
+var packaged string
+
 // thisRelease is the release of this program.
 var thisRelease = sync.OnceValue(func() release {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		info = &debug.BuildInfo{}
 	}
+	info.Main.Version = cmp.Or(packaged, info.Main.Version)
 	return releaseOf(info, programDigest)
 })
 

@@ -63,7 +63,7 @@ func start(ctx context.Context, dial func(...nats.Option) (*nats.Conn, error), r
 	}
 	p := &process{bus: bus, log: log}
 	reg := prometheus.NewRegistry()
-	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), deadTriggers{bus.Conn()})
 	if dns != nil {
 		reg.MustRegister(dns)
 		log.Info("dns", "address", dns.Addr())

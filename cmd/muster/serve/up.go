@@ -77,28 +77,13 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 		demo.stop()
 		return errors.Join(err, p.stop())
 	}
-	fmt.Fprintf(std.Out, upText, url)
+	fmt.Fprint(std.Out, c.toTry(url))
 	fmt.Fprintf(std.Out, "ready nats=%s http=http://%s\n", url, p.http.Addr)
 	<-ctx.Done()
 	log.Info("stopping", "within", StopWithin)
 	demo.stop()
 	return p.stop()
 }
-
-const upText = `Muster is up. In another terminal, try:
-
-  go run ./cmd/muster call --nats %[1]s declare.create.h1.atlas '{"state":"up"}'
-  go run ./cmd/muster call --nats %[1]s declare.status.h1
-  go run ./cmd/muster call --nats %[1]s resolve.register.web.w1 '{"address":"[fd00::1]:80","ttl":"30s"}'
-  go run ./cmd/muster call --nats %[1]s resolve.lookup.web
-  go run ./cmd/muster call --nats %[1]s join.start.r2 -f docs/rack.json
-  go run ./cmd/muster watch rack r2 --nats %[1]s
-  nats --server %[1]s req muster.declare.view.h1 ''
-  nats --server %[1]s sub 'muster.event.>'
-  nats --server %[1]s pub muster.trigger.declare.set.h1.atlas '{"specversion":"1.0","id":"1","source":"/me","type":"try","data":{"state":"paused"}}'
-  go run ./cmd/muster dead list --nats %[1]s
-
-`
 
 // lockStore keeps the store to one process. The server itself would open it a second time, even when it then finds its
 // port taken, and two servers overwrite each other's files. The lock ends with the process, however it ends.

@@ -11,13 +11,14 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
+	"muster/cmd/muster/screen"
 	"muster/runtime"
 	"muster/wire"
 )
 
 // causes is the flag that has a watch say what caused each revision it sees.
 type causes struct {
-	Causes bool `help:"Print a line for each revision of the record, too: what asked for it, by request id, id of the trigger and trace. It reads the bucket itself, which of the users that muster perms makes only an admin may."`
+	Causes bool `help:"Print a line for each revision of the record, too: who and what asked for it, by user, request id, id of the trigger and trace. It reads the bucket itself, which of the users that muster perms makes only an admin may."`
 }
 
 // beside says what caused the revisions of a record while its watch runs. What it returns is where the watch writes.
@@ -31,7 +32,7 @@ func (c causes) beside(ctx context.Context, conn connection.Flags, std cli.Strea
 		return std, nil, connection.DialFailed(err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	ended := make(chan struct{})
+	ended, named := make(chan struct{}), conn.Named()
 	go func() {
 		defer close(ended)
 		last := "" // the same revision is seen again when the link was away
@@ -41,7 +42,7 @@ func (c causes) beside(ctx context.Context, conn connection.Flags, std cli.Strea
 			}
 			if line := causeLine(key, s); line != "" && line != last {
 				last = line
-				fmt.Fprintln(std.Out, line)
+				fmt.Fprintln(std.Out, screen.Safe(named(line)))
 			}
 		})
 	}()
@@ -67,7 +68,7 @@ func causeLine(key string, s runtime.Sight) string {
 	}
 	for _, h := range []struct{ name, header string }{
 		{"requestid", wire.HeaderCERequestID}, {"causationid", wire.HeaderCECausationID},
-		{"traceparent", wire.HeaderCETraceparent}, {"changes", wire.HeaderCEChanges},
+		{"traceparent", wire.HeaderCETraceparent}, {"changes", wire.HeaderCEChanges}, {"by", wire.HeaderCEAuthID},
 	} {
 		if v := r.Header[h.header]; len(v) > 0 {
 			fmt.Fprintf(&b, " %s=%s", h.name, v[0]) // as it is encoded: one word

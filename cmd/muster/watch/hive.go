@@ -9,6 +9,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
+	"muster/cmd/muster/screen"
 	"muster/runtime"
 	"muster/wire"
 )
@@ -37,7 +38,7 @@ func (c hive) Run(ctx context.Context, std cli.Streams) error {
 		say := func(what, line string) {
 			if last[what] != line {
 				last[what] = line
-				fmt.Fprintln(std.Out, line)
+				fmt.Fprintln(std.Out, screen.Safe(line))
 			}
 		}
 		say("", fmt.Sprintf("%s revision %d stale=%t in_sync=%t", s.Hive, s.Revision, s.Stale, s.InSync))
