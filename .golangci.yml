@@ -126,6 +126,7 @@ linters:
             - "!${config-path}/functions/declare/**"
             - "!${config-path}/functions/join/**"
             - "!${config-path}/functions/resolve/**"
+            - "!${config-path}/functions/rollout/**"
           allow:
             - muster/wire$
             - muster/wire/
@@ -177,6 +178,20 @@ linters:
           deny:
             - pkg: muster/
               desc: "functions never import each other: they meet on the bus, so that each can be run, replaced and tested alone"
+        functions-rollout:
+          list-mode: lax
+          files:
+            - "${config-path}/functions/rollout/**"
+          allow:
+            - muster/wire$
+            - muster/wire/
+            - muster/runtime$
+            - muster/runtime/
+            - muster/functions/rollout$
+            - muster/functions/rollout/
+          deny:
+            - pkg: muster/
+              desc: "functions never import each other: they meet on the bus, so that each can be run, replaced and tested alone"
         functions-know-no-nats:
           list-mode: lax
           files:
@@ -193,7 +208,7 @@ linters:
             - pkg: github.com/cloudevents/sdk-go/protocol/
               desc: "a function knows no NATS: runtime gives it requests, a store and a clock"
 
-        # What a function is, and two functions that are no more than that.
+        # What a function is, and the functions that are no more than that.
         values-hold-no-connection:
           list-mode: lax
           files:
@@ -202,6 +217,7 @@ linters:
             - "${config-path}/runtime/store/**"
             - "${config-path}/functions/declare/**"
             - "${config-path}/functions/join/**"
+            - "${config-path}/functions/rollout/**"
             - "!$test"
           deny:
             - pkg: github.com/nats-io/nats

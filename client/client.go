@@ -1,5 +1,5 @@
 // Package client is for programs of others: it asks Muster's functions over a NATS connection of theirs, and keeps the backends of a
-// service at hand. Start with [Declare], [Join] and [Resolve], which have a call for each op, with [Watch], and with [Register].
+// service at hand. Start with [Declare], [Join], [Resolve] and [Rollout], which have a call for each op, with [Watch], and with [Register].
 //
 // A call sends one request and waits until ctx ends. It fails with the [*wire.Error] that was answered, whose Code says what to do, or with
 // [ErrSilent]: then it is not known whether it was carried out. A change under [WithRequestID] is done once, however often it is asked

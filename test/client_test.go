@@ -21,6 +21,7 @@ import (
 func TestClient_HasACallForEachOp(t *testing.T) {
 	calls := map[string]reflect.Type{
 		wire.Declare: reflect.TypeFor[client.DeclareCalls](), wire.Join: reflect.TypeFor[client.JoinCalls](), wire.Resolve: reflect.TypeFor[client.ResolveCalls](),
+		wire.Rollout: reflect.TypeFor[client.RolloutCalls](),
 	}
 	for _, fn := range functions.Values() {
 		if calls[fn.Name] == nil {

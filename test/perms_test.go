@@ -55,7 +55,7 @@ func (l *trace) Tracef(format string, v ...any) {
 }
 
 // uses has for each function what has it do all that it is permitted.
-var uses = map[string]func(t *testing.T, operator, reader *nats.Conn){wire.Declare: useDeclare, wire.Join: useJoin, wire.Resolve: useResolve}
+var uses = map[string]func(t *testing.T, operator, reader *nats.Conn){wire.Declare: useDeclare, wire.Join: useJoin, wire.Resolve: useResolve, wire.Rollout: useRollout}
 
 // TestPerms_EverythingRunsOnThem runs functions, sleds, a hive and an operator, each with its own generated permissions.
 func TestPerms_EverythingRunsOnThem(t *testing.T) {
@@ -277,8 +277,9 @@ func (s *lockedServer) useDead(t *testing.T) {
 
 // seldom are permissions for what does not happen in every run.
 var seldom = map[string]string{
-	"$JS.API.CONSUMER.INFO.KV_muster_racks.muster-join": "the work queue is there with other settings",
-	"$JS.API.STREAM.LEADER.STEPDOWN.MUSTER_EVENTS":      "the events stand still, on several servers",
+	"$JS.API.CONSUMER.INFO.KV_muster_racks.muster-join":       "the work queue is there with other settings",
+	"$JS.API.CONSUMER.INFO.KV_muster_rollouts.muster-rollout": "likewise",
+	"$JS.API.STREAM.LEADER.STEPDOWN.MUSTER_EVENTS":            "the events stand still, on several servers",
 }
 
 // firstDoes is what the first function does for all: who needs a bucket or a stream looks for what it is made of, and makes it;

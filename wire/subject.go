@@ -290,7 +290,7 @@ func TriggerRequest(function, subject string) (request, op string) {
 
 // Triggerable are the functions that take triggers, whether they run now or not. Triggers for others are buried: by replicas
 // of an older version, too, which do not know a function that is new here.
-func Triggerable() []string { return []string{Declare, Join, Resolve} }
+func Triggerable() []string { return []string{Declare, Join, Resolve, Rollout} }
 
 // IsStray tells whether no function will ever take a trigger on that subject: it names none that takes any, or no op.
 func IsStray(trigger string) bool {

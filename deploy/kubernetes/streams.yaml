@@ -167,6 +167,33 @@ spec:
 apiVersion: jetstream.nats.io/v1beta2
 kind: Stream
 metadata:
+  name: "kv-muster-rollouts"
+spec:
+  name: "KV_muster_rollouts"
+  description: "how far each rollout has come; key: rollout"
+  subjects:
+    - "$KV.muster_rollouts.>"
+  retention: "limits"
+  storage: "file"
+  discard: "new"
+  replicas: 3
+  maxMsgsPerSubject: 256
+  maxMsgs: -1
+  maxBytes: -1
+  maxMsgSize: -1
+  maxConsumers: -1
+  duplicateWindow: "2m0s"
+  denyDelete: true
+  allowRollup: true
+  allowMsgTtl: true
+  allowDirect: false
+  allowAtomicPublish: true
+  denyPurge: false
+  preventDelete: true
+---
+apiVersion: jetstream.nats.io/v1beta2
+kind: Stream
+metadata:
   name: "kv-muster-services"
 spec:
   name: "KV_muster_services"

@@ -17,6 +17,7 @@ import (
 	"muster/functions/declare"
 	"muster/functions/join"
 	"muster/functions/resolve"
+	"muster/functions/rollout"
 	"muster/functions/resolve/zone"
 	"muster/runtime"
 	"muster/runtime/spec"
@@ -49,6 +50,13 @@ var table = []row{
 	}),
 	function(resolve.New, func(p Process) resolve.Deps {
 		return resolve.Deps{Bus: p.Bus, NewID: uuid.NewString, Log: p.Log, DNS: p.DNS}
+	}),
+	function(rollout.New, func(p Process) rollout.Deps {
+		reported := p.Bus.Bucket(spec.Reported)
+		return rollout.Deps{
+			Rollouts: p.Bus.Bucket(spec.Rollouts), Wanted: p.Bus.Bucket(spec.Wanted), Reported: reported,
+			Ask: p.Bus.Ask, Now: reported.Now, NewID: uuid.NewString, Log: p.Log,
+		}
 	}),
 }
 

@@ -1,4 +1,4 @@
-// Package watch shows what becomes of racks, hives and services, as it happens. Start with [Command].
+// Package watch shows what becomes of racks, hives, services and rollouts, as it happens. Start with [Command].
 //
 // Each watch looks anew whenever it hears of a change, and every two seconds besides, since who hears nothing may be deaf.
 package watch
@@ -14,11 +14,12 @@ import (
 	"muster/runtime"
 )
 
-// Command are the commands `muster watch rack`, `muster watch hive` and `muster watch service`.
+// Command are the commands under `muster watch`.
 type Command struct {
 	Rack    rack    `cmd:"" help:"Show how far a rack has come, until it has joined or failed. Exit code: 0 joined, 4 failed, 5 nobody answers, 130 interrupted."`
 	Hive    hive    `cmd:"" help:"Show what a hive should run beside what it says it runs, as it changes, until interrupted."`
 	Service service `cmd:"" help:"Show the backends of a service, or why they are not known, as they change, until interrupted."`
+	Rollout rollout `cmd:"" help:"Show how far a rollout has come, until it ends or halts. Exit code: 0 done, 4 halted or returned, 3 no such rollout, 5 nobody answers, 130 interrupted."`
 }
 
 // every is how often is looked when nothing is heard: a watch may fall silent, and a report ages.

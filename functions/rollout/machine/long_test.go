@@ -1,0 +1,8 @@
+//go:build long
+
+package machine
+
+import "testing"
+
+func TestExplore_TwoHivesWithMoreMishaps(t *testing.T)    { explore(t, "??", 3) }
+func TestExplore_ThreeHivesThatDoAsTheyLike(t *testing.T) { explore(t, "???", 0) }

@@ -1,0 +1,104 @@
+package machine
+
+import (
+	"math"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/go-json-experiment/json"
+	"github.com/google/go-cmp/cmp"
+
+	"muster/wire"
+)
+
+func parse(members string) (Plan, error) {
+	s := wire.RolloutStart{All: true, Agents: map[string]*wire.Agent{"web": {State: wire.Up}}}
+	if err := json.Unmarshal([]byte("{"+members+"}"), &s); err != nil {
+		return Plan{}, err
+	}
+	return Parse(s)
+}
+
+func TestParse_Defaults(t *testing.T) {
+	got, err := parse(`"agents":{"web":{"state":"up","config":{"b": 1.0, "a":"\u00e9"}}}`)
+	want := Plan{
+		Agents: map[string]*wire.Agent{"web": {State: wire.Up, Config: `{"b":1.0,"a":"\u00e9"}`}},
+		Steps:  []string{"100%"}, MaxOff: 1, HealthyFor: 30 * second, Deadline: 300 * second, OnFailure: "halt",
+	}
+	if diff := cmp.Diff(want, got); diff != "" || err != nil {
+		t.Error(err, diff)
+	}
+}
+
+var mistakes = [][2]string{
+	{`"all":false`, "select"}, {`"hives":["h1"]`, "select"}, {`"all":false,"select":{}`, "select"},
+	{`"all":false,"select":{"a":"b c"}`, "select.a"}, {`"all":false,"hives":[]`, "hives"}, {`"all":false,"hives":["h1","*"]`, "hives[1]"},
+	{`"agents":null`, "agents"}, {`"agents":{"a":null}`, "agents.a"}, {`"agents":{"a":{}}`, "agents.a.state"},
+	{`"agents":{"a":{"state":"up","config":{"a":"` + strings.Repeat("x", wire.ConfigMax) + `"}}}`, "agents.a.config"},
+	{`"steps":[]`, "steps"}, {`"steps":["50%"]`, "steps"}, {`"steps":["0","100%"]`, "steps[0]"}, {`"steps":["101%","100%"]`, "steps[0]"},
+	{`"steps":["5","2","100%"]`, "steps[1]"}, {`"max_off":0`, "max_off"}, {`"healthy_for":"-1s"`, "healthy_for"},
+	{`"deadline":"30s"`, "healthy_for"}, {`"deadline":"0s"`, "deadline"}, {`"deadline":"5"`, "deadline"}, {`"on_failure":"stop"`, "on_failure"},
+}
+
+func TestParse_NamesWhatIsWrong(t *testing.T) {
+	for _, m := range mistakes {
+		if _, err := parse(m[0]); err == nil || wire.AsError(err).Details["field"] != m[1] {
+			t.Errorf("%.60s: %v; want a refusal of %s", m[0], err, m[1])
+		}
+	}
+}
+
+// A plan that is taken is read again as it was, and can be driven.
+func FuzzParse(f *testing.F) {
+	f.Add(`"steps":["1","10%","100%"],"agents":{"a":{"state":"up","config":{"b":"\u00e9<","a":1e2}}}`)
+	for _, m := range mistakes {
+		f.Add(m[0])
+	}
+	f.Fuzz(func(t *testing.T, members string) {
+		p, err := parse(members)
+		if err != nil {
+			return
+		}
+		r := Begin("id", p, 3, 0)
+		if again, err := decode(Encode(&r)); err != nil || !cmp.Equal(again.Plan, p) {
+			t.Fatalf("%+v is read as %+v, %v", p, again, err)
+		}
+		s := stage{newWorld(3, p), make([]string, 3)}
+		if s.run(3 * second); s.broken != "" {
+			t.Fatal(s.broken)
+		}
+	})
+}
+
+func TestRecord_IsSmallHoweverManyHivesThereAre(t *testing.T) {
+	const limit, year = 64 << 10, 365 * 24 * 3600 * second
+	long := strings.Repeat("x", 64)
+	p, _ := parse(`"agents":{"web":{"state":"up","config":{"a":"` + strings.Repeat("x", wire.ConfigMax-8) + `"}}}`)
+	r := Begin(long, p, MaxHives, 0)
+	r.Blocks = slices.Repeat([]uint64{math.MaxUint32}, len(r.Blocks))
+	r.Tally.Worst = slices.Repeat([]wire.RolloutHive{{Hive: long, Error: strings.Repeat(`"`, maxTrouble)}}, maxWorst)
+	h := Hive{long, math.MaxUint32, Recalled, math.MaxUint32, Unreadable, true, true, true, true, 60 * year, year / 365, year / 365}
+	if record, block := len(Encode(r)), len(Encode(Block{Hives: slices.Repeat([]Hive{h}, BlockSize)})); record > limit || block > limit {
+		t.Errorf("the record has %d bytes, a block %d", record, block)
+	}
+}
+
+func TestRecord_Turns(t *testing.T) {
+	for from, want := range map[wire.RolloutStage]string{ // after pause, resume, return
+		"running": "paused running returning", "paused": "paused running returning", "halted": "- running returning",
+		"returning": "- - returning", "returned": "- - returned", "done": "- - returning",
+	} {
+		var got []string
+		for _, turn := range []func(*Record) bool{(*Record).Pause, (*Record).Resume, (*Record).Return} {
+			r := Record{State: from}
+			if !turn(&r) && r.State == from {
+				r.State = "-"
+			}
+			got = append(got, string(r.State))
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("%s: %v; want %s", from, got, want)
+		}
+	}
+}

@@ -1,0 +1,180 @@
+package machine
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+
+	"muster/wire"
+)
+
+// Condition is how a hive is by the rollout's agents alone.
+type Condition uint8
+
+// Conditions.
+const (
+	Silent Condition = iota + 1
+	Off
+	InSync
+)
+
+// Sight is what a driver sees of a hive now.
+type Sight struct {
+	Revision uint64 // of its declaration; 0 for none
+	Has      bool   // the agents are declared as the rollout wants them
+	Barred   Reason // why the declaration cannot take the change
+
+	Condition Condition
+	WasOff    bool   // it is silent, and was off by its last report
+	For       Millis // by the report's since; Untold without
+	Follows   uint64 // the revision that the report is of
+	Age       Millis // of the report
+
+	Agent    string     // the first one that is off,
+	Reported wire.State // how it is,
+	Error    string     // and what the hive says of it
+}
+
+// Untold is the time of a hive whose report does not tell since when.
+const Untold Millis = -1
+
+const forever Millis = math.MaxInt64
+
+// Declared is a hive's declaration with hashes for configs: a driver has those of all hives in memory.
+type Declared map[string]Wish
+
+// Wish is one agent of it. What cannot be read has no state.
+type Wish struct {
+	State wire.State
+	Hash  string
+}
+
+// DecodeDeclared reads a declaration. One agent that cannot be read does not hide the others.
+func DecodeDeclared(value []byte) (Declared, error) {
+	var record *struct {
+		Agents map[string]jsontext.Value `json:"agents"`
+	}
+	lenient := jsontext.AllowDuplicateNames(true)
+	if err := json.Unmarshal(value, &record, lenient); err != nil || record == nil {
+		return nil, cmp.Or(err, errors.New("it is no object"))
+	}
+	d := make(Declared, len(record.Agents))
+	for name, raw := range record.Agents {
+		var a wire.Agent
+		if json.Unmarshal(raw, &a, lenient) != nil || !a.State.Valid() {
+			a = wire.Agent{}
+		}
+		d[name] = Wish{a.State, a.Config.Hash()}
+	}
+	return d, nil
+}
+
+// Stored is what a key holds. Revision 0 is nothing.
+type Stored[T any] struct {
+	Value      T
+	Unreadable bool
+	Revision   uint64
+	Time       time.Time // when it arrived
+}
+
+// Lens shows hives by the agents of a plan.
+type Lens []wanted
+
+type wanted struct {
+	Wish
+	name       string
+	keepConfig bool
+}
+
+// Lens makes that of a plan.
+func (p *Plan) Lens() (l Lens) {
+	for _, name := range slices.Sorted(maps.Keys(p.Agents)) {
+		a := p.Agents[name]
+		l = append(l, wanted{Wish{a.State, a.Config.Hash()}, name, a.Config == ""})
+	}
+	return l
+}
+
+// See puts a hive's declaration beside its report.
+func (l Lens) See(d *Stored[Declared], r *Stored[wire.Report], now time.Time) Sight {
+	age := now.Sub(r.Time)
+	s := Sight{Revision: d.Revision, Has: true, For: Untold, Follows: r.Value.WantedRevision, Age: millis(age)}
+	for _, want := range l {
+		is, declared := d.Value[want.name]
+		s.Has = s.Has && is.State == want.State && (want.keepConfig || is.Hash == want.Hash)
+		switch {
+		case d.Unreadable, declared && is.State == "":
+			s.Barred = Unreadable
+		case is.State == wire.Destroyed:
+			s.Barred = cmp.Or(s.Barred, Destroyed)
+		}
+	}
+	if r.Unreadable {
+		s.Condition, s.Error = Off, "its report cannot be read"
+	} else {
+		l.compare(&s, d, &r.Value, now)
+	}
+	if r.Revision == 0 || age > wire.ReportStale {
+		s.Condition, s.For, s.WasOff = Silent, Untold, r.Revision != 0 && s.Condition == Off
+	}
+	return s
+}
+
+// compare has a hive in sync for as long as its last agent is, and off for as long as its first. An agent that is not declared yet is
+// as it should be.
+func (l Lens) compare(s *Sight, d *Stored[Declared], r *wire.Report, now time.Time) {
+	inSync, off := forever, Untold
+	for _, want := range l {
+		is, declared := d.Value[want.name]
+		if !declared {
+			continue
+		}
+		a, lasts := r.Agents[want.name], Untold
+		if a.Observed != nil && a.Since != nil && !r.ReportedAt.IsZero() { // both by the hive's clock, which may be wrong
+			lasts = millis(r.ReportedAt.Sub(*a.Since)) + s.Age
+		}
+		if a.State == is.State && a.Error == "" && a.ConfigHash == is.Hash {
+			inSync = min(inSync, lasts)
+			continue
+		}
+		if off = max(off, lasts); s.Agent == "" {
+			s.Agent, s.Reported, s.Error = want.name, cmp.Or(a.State, wire.StateUnknown), a.Error
+		}
+	}
+	switch {
+	case s.Agent == "":
+		s.Condition, s.For = InSync, inSync
+	case r.WantedRevision < d.Revision: // its state was right until something else was declared
+		s.Condition, s.For = Off, min(off, millis(now.Sub(d.Time)))
+	default:
+		s.Condition, s.For = Off, off
+	}
+}
+
+func millis(d time.Duration) Millis { return Millis(max(d.Milliseconds(), 0)) }
+
+// maxTrouble is how many bytes are kept of what a hive says.
+const maxTrouble = 200
+
+// trouble is what is wrong, in words.
+func (s Sight) trouble() string {
+	text := s.Error
+	switch {
+	case s.Condition == Silent:
+		return "it does not report"
+	case s.Agent != "" && s.Error != "":
+		text = s.Agent + ": " + s.Error
+	case s.Condition == Off && s.Error == "" && s.Follows < s.Revision:
+		return "it has not taken up its declaration"
+	case s.Agent != "":
+		text = s.Agent + " is " + string(s.Reported) + ", not as declared"
+	}
+	return strings.ToValidUTF8(wire.OneLine(text[:min(len(text), maxTrouble)]), "")
+}

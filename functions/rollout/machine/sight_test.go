@@ -1,0 +1,53 @@
+package machine
+
+import (
+	"testing"
+	"time"
+
+	"github.com/go-json-experiment/json"
+
+	"muster/wire"
+)
+
+func TestLens_GoesByTheRolloutsAgentsAlone(t *testing.T) {
+	const up, minute = `"web":{"state":"up"}`, `"since":"2001-01-01T00:00:00Z"`
+	p, _ := parse(`"agents":{"web":{"state":"up","config":{}}}`)
+	now := time.Now()
+	for name, c := range map[string]struct {
+		declared, reported string
+		behind             uint64
+		age                time.Duration
+		want               Sight
+	}{
+		"another agent is off":  {up + `,"db":{"state":"up"},"x":7`, up, 1, 0, Sight{Has: true, Condition: InSync, For: Untold}},
+		"its clock is wrong":    {up, `"web":{"state":"up",` + minute + `}`, 0, time.Second, Sight{Has: true, Condition: InSync, For: 61 * second}},
+		"an error":              {up, `"web":{"state":"up","error":"x",` + minute + `}`, 0, 0, Sight{Has: true, Condition: Off, For: 60 * second}},
+		"declared a moment ago": {up, `"web":{"state":"paused",` + minute + `}`, 1, 0, Sight{Has: true, Condition: Off}},
+		"another config":        {`"web":{"state":"up","config":{"a":1}}`, up, 0, 0, Sight{Condition: Off, For: Untold}},
+		"a new agent":           {``, ``, 0, 0, Sight{Condition: InSync, For: forever}},
+		"stale":                 {up, up, 0, 31 * time.Second, Sight{Has: true, Condition: Silent, For: Untold}},
+		"destroyed":             {`"web":{"state":"destroyed"}`, up, 0, 0, Sight{Barred: Destroyed, Condition: Off, For: Untold}},
+		"unreadable":            {`"web":{"state":"sideways"}`, up, 0, 0, Sight{Barred: Unreadable, Condition: Off, For: Untold}},
+	} {
+		d, err := DecodeDeclared([]byte(`{"agents":{` + c.declared + `}}`))
+		r := wire.Report{WantedRevision: 5 - c.behind}
+		if err != nil || json.Unmarshal([]byte(`{"reported_at":"2001-01-01T00:01:00Z","agents":{`+c.reported+`}}`), &r) != nil {
+			t.Fatal(name, "cannot be read")
+		}
+		s := p.Lens().See(&Stored[Declared]{Value: d, Revision: 5, Time: now}, &Stored[wire.Report]{Value: r, Revision: 1, Time: now.Add(-c.age)}, now)
+		if got := (Sight{Has: s.Has, Barred: s.Barred, Condition: s.Condition, For: s.For}); got != c.want {
+			t.Errorf("%s: %+v; want %+v", name, got, c.want)
+		}
+	}
+}
+
+func TestHealth_CountsFromTheReportOfTheChange(t *testing.T) {
+	p, _ := parse(`"healthy_for":"2s"`)
+	l := Look{Record: Begin("id", p, 1, second), Hives: []Hive{{At: 2, Made: 2, Phase: Changed, Counts: true, Unwell: true}}}
+	for n := Millis(1); n <= 7; n++ {
+		l.Now, l.Sights = n*second, []Sight{{Revision: 2, Has: true, Condition: InSync, For: 3600 * second, Follows: 1 + uint64(n/5)}}
+		if l.Advance(nil); l.Ended() != (n == 7) {
+			t.Fatalf("it is %s at second %d; the report came at second 5", l.State, n)
+		}
+	}
+}
