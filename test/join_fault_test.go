@@ -128,7 +128,7 @@ func TestJoinFault_ResetAtEveryStep(t *testing.T) {
 		if got := fmt.Sprint(e.Details["unreachable"]); !strings.Contains(got, p.sleds()[p.who[0]]) || strings.Count(got, "serial_number") != 1 {
 			t.Errorf("%s: unreachable %s", p.name, got)
 		}
-		ask(t, f.nc, "muster.join.start."+p.name, joinBody("172.20.15.22", p.sleds()...)).refused(t, wire.MultirackJoinInProgress)
+		ask(t, f.nc, "muster.join.start."+p.name, rackBody(p.name, "172.20.15.22", p.sleds()...)).refused(t, wire.MultirackJoinInProgress)
 	}
 	f.letGo()
 	for _, p := range places {
@@ -223,9 +223,9 @@ func TestJoinFault_TwoStartsAtOnce(t *testing.T) {
 		f.run(append(sleds(same), sleds(other)...)...)
 		answers := together(t, f.nc, 8, func(i int) request {
 			if i%2 == 0 {
-				return request{subject: "muster.join.start." + same, body: joinBody("172.20.15.22", sleds(same)...), headers: patient}
+				return request{subject: "muster.join.start." + same, body: rackBody(same, "172.20.15.22", sleds(same)...), headers: patient}
 			}
-			return request{subject: "muster.join.start." + other, body: joinBody(fmt.Sprintf("172.20.15.%d", 30+i), sleds(other)...), headers: patient}
+			return request{subject: "muster.join.start." + other, body: rackBody(other, fmt.Sprintf("172.20.15.%d", 30+i), sleds(other)...), headers: patient}
 		})
 		ids, equal, generations, changed := map[string]bool{}, map[uint64]bool{}, map[uint64]bool{}, 0
 		for i, a := range answers {
@@ -282,7 +282,7 @@ func TestJoinFault_CompleteAndCorrectionAtOnce(t *testing.T) {
 		if i%2 == 0 {
 			f.until(startLimit, rack, "awaits completion", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
 		}
-		correct := request{subject: "muster.join.start." + rack, body: joinBody("172.20.15.23", sleds...)}
+		correct := request{subject: "muster.join.start." + rack, body: rackBody(rack, "172.20.15.23", sleds...)}
 		var complete, correction answer
 		if i%4 < 2 {
 			both := []request{{subject: "muster.join.complete." + rack}, correct}

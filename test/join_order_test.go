@@ -181,7 +181,7 @@ func TestJoinOrder_AnotherSubnetAfterTheFirst(t *testing.T) {
 	f.until(startLimit, "net", "awaits completion", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
 	other := strings.ReplaceAll(joinBody("172.20.15.22", all...), "fd00:1122:3344:200::/56", "fd00:1122:3344:300::/56")
 	e := ask(t, f.nc, "muster.join.start.net", other).refused(t, wire.InvalidRequest)
-	if !strings.Contains(e.Message, "reset") || !strings.Contains(e.Message, "fd00:1122:3344:200::/56") || e.Details["field"] != "rack_network_config.rack_subnet" {
+	if !strings.Contains(e.Message, "reset") || !strings.Contains(e.Message, subnetOf("net")) || e.Details["field"] != "rack_network_config.rack_subnet" {
 		t.Errorf("the refusal: %+v", e)
 	}
 	if g := f.completes("net", all...); g != 1 {
@@ -200,7 +200,7 @@ func TestJoinOrder_OtherSledsWhileSomeCommit(t *testing.T) {
 	f.hold("com3", wire.SledCommit)
 	f.start("com", "172.20.15.22", all...)
 	f.until(startLimit, "com", "waits for two commits", func(s join.Status) bool { return s.State == join.Committing && len(s.Missing) == 2 })
-	e := ask(t, f.nc, "muster.join.start.com", joinBody("172.20.15.23", "com1", "com2", "com4")).refused(t, wire.MembershipChangeNoLongerAllowed)
+	e := ask(t, f.nc, "muster.join.start.com", rackBody("com", "172.20.15.23", "com1", "com2", "com4")).refused(t, wire.MembershipChangeNoLongerAllowed)
 	if !strings.Contains(e.Message, "reset") {
 		t.Errorf("no way out: %s", e.Message)
 	}

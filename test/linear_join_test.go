@@ -71,7 +71,7 @@ func (w *whole) joins(rack string, sleds ...string) (all []porcupine.Operation, 
 		o := porcupine.Operation{ClientId: client, Input: in, Call: time.Since(began).Nanoseconds()}
 		subject, body := "muster.join.complete."+rack, ""
 		if in.start {
-			subject, body = "muster.join.start."+rack, joinBody(in.config, sleds...)
+			subject, body = "muster.join.start."+rack, rackBody(rack, in.config, sleds...)
 		}
 		a, failed := w.tally.insist(w.nc(client), subject, body, wire.HeaderRequestID, id)
 		o.Return = time.Since(began).Nanoseconds()

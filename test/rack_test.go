@@ -135,7 +135,7 @@ func (f *fleet) hold(serial string, ops ...string) {
 // start starts a join and fails the test unless it is accepted.
 func (f *fleet) start(rack, infraLast string, serials ...string) (s wire.JoinStarted) {
 	f.t.Helper()
-	ask(f.t, f.nc, "muster.join.start."+rack, joinBody(infraLast, serials...)).into(f.t, &s)
+	ask(f.t, f.nc, "muster.join.start."+rack, rackBody(rack, infraLast, serials...)).into(f.t, &s)
 	return s
 }
 

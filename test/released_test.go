@@ -79,7 +79,7 @@ func TestReleased_Stored(t *testing.T) {
 	wantedOf(t, nc, wire.BucketWanted).put("h3", `{"note":{"by":"hand"},"agents":{"a":{"state":"up","color":[1,2.50]}}}`)
 	waitState(t, nc, "r1", join.AwaitingCompletion)
 	ask(t, nc, "muster.join.complete.r1", "").ok(t)
-	ask(t, nc, "muster.join.start.r2", joinBody("172.20.15.22", "2FAKE900", "2FAKE901", "2FAKE902")).ok(t) // nobody comes
+	ask(t, nc, "muster.join.start.r2", rackBody("r2", "172.20.15.22", "2FAKE900", "2FAKE901", "2FAKE902")).ok(t) // nobody comes
 
 	// Moving parts, such as ages, are taken out, and so is the hive of the trigger. A service's revision moves once its answer is stored.
 	moving := regexp.MustCompile(`"(age_ms|observed_at|reported_at)":("[^"]*"|[0-9]+)`)
@@ -214,7 +214,7 @@ func TestReleased_Beside(t *testing.T) {
 			waitIdentity(t, nc, serial, "answers", func(wire.Identity) bool { return true })
 		}
 		rack := fmt.Sprintf("r%d", n)
-		ask(t, nc, "muster.join.start."+rack, joinBody("172.20.15.22", sleds...)).ok(t)
+		ask(t, nc, "muster.join.start."+rack, rackBody(rack, "172.20.15.22", sleds...)).ok(t)
 		waitState(t, nc, rack, join.AwaitingCompletion)
 		ask(t, nc, "muster.join.complete."+rack, "").ok(t)
 	}

@@ -52,8 +52,12 @@ func (f *function) begin(ctx context.Context, r *spec.Request[wire.JoinRequest],
 			return nil, false, err
 		}
 		q := machine.Request{Base: base.Doc, Kind: kind, Join: req, Config: config.generation, Stored: config.revision != 0, IDs: ids}
-		result, err := f.racks.Update(ctx, rack, r.Origin, func(doc *machine.Record, revision uint64) (bool, error) {
-			return doc.Dated(revision, func() (bool, error) { return q.Begin(doc) })
+		result, err := f.racks.UpdateAlone(ctx, rack, r.Origin, func(doc *machine.Record, at store.Position) (v store.Verdict, err error) {
+			had := doc.RackSubnet
+			if v.Changed, err = doc.Dated(at.Revision, func() (bool, error) { return q.Begin(doc) }); err == nil && doc.RackSubnet != had {
+				v.With, err = f.claim(ctx, rack, doc.RackSubnet)
+			}
+			return v, err
 		})
 		taken, takenErr := f.took(ctx, rack, config, result, err)
 		if err == nil {

@@ -22,6 +22,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"muster/functions/join/machine"
@@ -50,6 +51,8 @@ type function struct {
 	log   *slog.Logger
 	racks *store.Store[*machine.Record]
 	asks  chan struct{} // bounds the requests to sleds under way
+
+	neighbours atomic.Pointer[neighbours]
 }
 
 // maxAsks is how many requests to sleds a replica has under way.

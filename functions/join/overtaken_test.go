@@ -180,7 +180,7 @@ func TestOthers_TheFirstStaysFirst(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			o := newOvertaken(t)
 			o.must(o.begins("2001:db8::1"))
-			_, err := o.start(t.Context(), &spec.Request[wire.JoinRequest]{IDs: []string{"r2"}, Body: *joinTo(1, "a", "b", "c")})
+			_, err := o.start(t.Context(), &spec.Request[wire.JoinRequest]{IDs: []string{"r2"}, Body: beside("r2", joinTo(1, "a", "b", "c"))})
 			o.must(err)
 			o.must(write(o))
 			all, err := o.rivals(t.Context(), "r1")
@@ -194,4 +194,12 @@ func TestOthers_TheFirstStaysFirst(t *testing.T) {
 			}
 		})
 	}
+}
+
+// beside gives a rack a subnet of its own, by the number in its name.
+func beside(rack string, r *wire.JoinRequest) wire.JoinRequest {
+	if rack != "r1" {
+		r.RackNetworkConfig.RackSubnet = "fd00:" + rack[1:] + "::/56"
+	}
+	return *r
 }

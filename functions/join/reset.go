@@ -82,6 +82,9 @@ func (f *function) remove(ctx context.Context, rack string, revision, last uint6
 			return err
 		}
 	}
+	if err := f.unclaim(ctx, rack, now.Doc.RackSubnet, revision); err != nil {
+		return err
+	}
 	_, err = f.racks.RemoveAt(ctx, rack, revision, from)
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -31,6 +32,9 @@ func (f *function) status(ctx context.Context, r *spec.Request[struct{}]) (any, 
 	s.Say(astray, "is not back on the confirmed network config yet; if it stays so, its log says why")
 	s.Say(slices.DeleteFunc(now.Concerned(), func(b wire.Baseboard) bool { return said[b] == nil || !said[b].Twin }),
 		"has a twin: two processes announce themselves as this sled; stop one, or correct its --part and --serial")
+	if others := f.sharing(ctx, rack, now); len(others) > 0 {
+		s.Say(now.Peers[:1], "its rack shares "+now.RackSubnet+" with rack "+strings.Join(others, ", ")+"; reset one, and start it with another rack_subnet")
+	}
 	return s, nil
 }
 

@@ -2,10 +2,12 @@ package bench
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -186,7 +188,7 @@ func (b *run) joinOnce(ctx context.Context, l joinLine, got *joined) (err error)
 	started := make(chan error, 1)
 	go func() {
 		started <- b.all(racks, func(i int) error {
-			body, err := b.joinRequest(i*l.sleds, l.sleds)
+			body, err := b.joinRequest(b.subnet(i), i*l.sleds, l.sleds)
 			if err == nil {
 				_, err = b.request(i, wire.Subject(wire.Join, "start", racks[i]), body)
 			}
@@ -220,6 +222,13 @@ func (b *run) joinOnce(ctx context.Context, l joinLine, got *joined) (err error)
 
 func (b *run) rack(i int) string { return b.name + "-rack" + strconv.Itoa(i) }
 
+// subnet is the i-th rack's: a unique local one that follows from its name, which is this run's alone.
+func (b *run) subnet(i int) string {
+	sum := sha256.Sum256([]byte(b.rack(i)))
+	sum[0] = 0xfd
+	return netip.PrefixFrom(netip.AddrFrom16([16]byte(sum[:])), 56).Masked().String()
+}
+
 // all does something for each rack at once.
 func (b *run) all(racks []string, do func(i int) error) error {
 	errs := make([]error, len(racks))
@@ -239,9 +248,9 @@ func (b *run) resetAll(racks []string) error {
 }
 
 // joinRequest asks that sleds join, those from one on.
-func (b *run) joinRequest(from, n int) ([]byte, error) {
+func (b *run) joinRequest(subnet string, from, n int) ([]byte, error) {
 	r := wire.JoinRequest{}
-	config := `{"rack_subnet":"fd00:1122:3344:200::/56","infra_ip_first":"192.0.2.1","infra_ip_last":"192.0.2.9","ports":[{"port":"qsfp0",
+	config := `{"rack_subnet":"` + subnet + `","infra_ip_first":"192.0.2.1","infra_ip_last":"192.0.2.9","ports":[{"port":"qsfp0",
 		"switch":"switch0","addresses":[],"routes":[],"bgp_peers":[],"uplink_port_speed":"speed100_g"}]}`
 	if err := json.Unmarshal([]byte(config), &r.RackNetworkConfig); err != nil {
 		return nil, fmt.Errorf("read the bench's network config: %w", err)
@@ -256,7 +265,7 @@ func (b *run) joinRequest(from, n int) ([]byte, error) {
 func (b *run) removeRacks(ctx context.Context, js jetstream.JetStream) error {
 	keys := map[string][]string{wire.BucketSleds: {b.name + ".*"}}
 	for i := range b.Racks {
-		keys[wire.BucketRacks] = append(keys[wire.BucketRacks], b.rack(i))
+		keys[wire.BucketRacks] = append(keys[wire.BucketRacks], b.rack(i), wire.SubnetKey(b.subnet(i)))
 		keys[wire.BucketNetworks] = append(keys[wire.BucketNetworks], b.rack(i)+".*")
 	}
 	for bucket, of := range keys {

@@ -226,5 +226,6 @@ func NotTaken(doc *Record, generation uint64, err error) bool {
 		return doc.InForce() != generation
 	}
 	e, ok := errors.AsType[*wire.Error](err)
-	return errors.Is(err, ErrMoved) || ok && (e.Code.Status() < 500 || e.Code == wire.Contended || e.Details["outcome"] == wire.NotApplied)
+	return errors.Is(err, ErrMoved) || ok && (e.Code.Status() < 500 || e.Code == wire.Contended || e.Code == wire.CorruptRecord ||
+		e.Details["outcome"] == wire.NotApplied)
 }
