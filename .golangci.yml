@@ -387,6 +387,8 @@ linters:
             - muster/cmd/muster/cli$
             - muster/cmd/muster/connection$
             - muster/cmd/muster/call/
+            - muster/cmd/muster/glance$ # what status and the board show
+            - muster/cmd/muster/board$
             - muster/cmd/muster/screen$
             - muster/cmd/muster/functions$
           deny:

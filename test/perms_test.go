@@ -181,6 +181,7 @@ func useDeclare(t *testing.T, operator, reader *nats.Conn) {
 		return status.InSync
 	})
 	ask(t, reader, "muster.declare.list", "").into(t, &wire.Hives{})
+	ask(t, reader, "muster.declare.fleet", "").into(t, &wire.Fleet{})
 	ask(t, reader, "muster.declare.history.h1", "").into(t, &wire.History{})
 	ask(t, operator, "muster.declare.label.h1", `{"labels":{"zone":"b"}}`, "Muster-Request-Id", "once").ok(t)
 	removed := ask(t, operator, "muster.declare.remove.h1", `{"confirm":"h1","force":true}`).ok(t)
@@ -282,6 +283,9 @@ var seldom = map[string]string{
 	"$JS.API.STREAM.LEADER.STEPDOWN.MUSTER_EVENTS":            "the events stand still, on several servers",
 }
 
+// scans are for a large fleet. TestFleet_OnTwoReplicas has one.
+var scans = regexp.MustCompile(`\.CONSUMER\.(CREATE|MSG\.NEXT|DELETE)\.KV_muster_(wanted|reported|labels)\.\*(\.\$KV\.\w+\.\*)?$`)
+
 // firstDoes is what the first function does for all: who needs a bucket or a stream looks for what it is made of, and makes it;
 // who finds a trigger that is for no function buries it.
 var firstDoes = regexp.MustCompile(`\.STREAM\.(CREATE|INFO)\.|\.(STREAM\.MSG\.(GET|DELETE)|CONSUMER\.INFO)\.MUSTER_TRIGGERS`)
@@ -323,7 +327,7 @@ func (s *lockedServer) unused(log *trace) (all []string) {
 				if firstDoes.MatchString(subject) {
 					by = anybody
 				}
-				if seldom[subject] == "" && !used(by, verb+subject) {
+				if seldom[subject] == "" && !scans.MatchString(subject) && !used(by, verb+subject) {
 					all = append(all, fmt.Sprintf("%s may %s%s and never did", user, verb, subject))
 				}
 			}
