@@ -135,7 +135,7 @@ func (p *plan) saw(name string, answer error, now time.Time) (wrong bool) {
 	if !outdated {
 		p.cost, a.cost = p.cost+cost-a.cost, cost
 		if due := now.Add(p.every); p.beat.Before(due) { // many looks share one waking up, which costs more than a look
-			p.beat = due.Add(p.every / 50)
+			p.beat = due.Add(p.every / 20)
 		}
 		a.due = p.beat
 		wrong = p.judge(a, answer, now)

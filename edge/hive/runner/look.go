@@ -1,13 +1,18 @@
 package runner
 
 import (
+	"bufio"
+	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"net/http"
-	"net/url"
 	"strings"
 	"syscall"
+	"time"
 
 	"muster/edge/hook"
 	"muster/wire"
@@ -52,21 +57,8 @@ func shellLine(command []string) string {
 	return line
 }
 
-// web asks the agent itself: no proxy, no redirect, and a new connection each time, since an old one says nothing of who comes next.
-var web = http.Client{
-	Transport:     &http.Transport{DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10},
-	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-}
-
 func get(ctx context.Context, address string) error {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
-	if err != nil {
-		return err
-	}
-	reply, err := web.Do(request)
-	if e, ok := errors.AsType[*url.Error](err); ok {
-		err = e.Err // without the address, which may hold a token
-	}
+	status, err := statusOf(ctx, address)
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		err = errno // without our port, which would be news each time
 	}
@@ -75,9 +67,50 @@ func get(ctx context.Context, address string) error {
 	} else if err != nil {
 		return errors.New(oneLine([]byte(err.Error())))
 	}
-	reply.Body.Close()
-	if reply.StatusCode/100 != 2 {
-		return hook.No(fmt.Sprint("HTTP status ", reply.StatusCode))
+	if status/100 != 2 {
+		return hook.No(fmt.Sprint("HTTP status ", status))
 	}
 	return nil
 }
+
+// statusOf asks the agent itself: no proxy, no redirect, and a new connection each time, since an old one says nothing of who comes next.
+// An [http.Client] would spend three goroutines on that.
+func statusOf(ctx context.Context, address string) (int, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
+	if err != nil {
+		return 0, err
+	}
+	to, dialer := request.URL, net.Dialer{KeepAlive: -1}
+	if request.Close = true; to.User != nil {
+		password, _ := to.User.Password()
+		request.SetBasicAuth(to.User.Username(), password)
+	}
+	line, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(to.Hostname(), cmp.Or(to.Port(), to.Scheme)))
+	if err != nil {
+		return 0, err
+	}
+	defer line.Close()
+	defer context.AfterFunc(ctx, func() { line.Close() })()
+	conn := line
+	if to.Scheme == "https" {
+		conn = tls.Client(line, &tls.Config{ServerName: to.Hostname()})
+	}
+	if err := request.Write(conn); err != nil {
+		return 0, err
+	}
+	for replies := bufio.NewReader(io.LimitReader(conn, replyMax)); ; {
+		reply, err := http.ReadResponse(replies, request)
+		if err != nil {
+			return 0, err
+		}
+		if reply.StatusCode >= http.StatusOK {
+			_ = line.SetDeadline(time.Now().Add(100 * time.Millisecond)) // servers complain of a caller who leaves before the body
+			_, _ = io.Copy(io.Discard, reply.Body)
+			reply.Body.Close()
+			return reply.StatusCode, nil
+		}
+	}
+}
+
+// replyMax is how much of a reply is read, in bytes.
+const replyMax = 64 << 10

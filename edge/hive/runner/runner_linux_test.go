@@ -336,7 +336,8 @@ func TestLook_AsksTheCheck(t *testing.T) {
 	r.must(err)
 	at := func(path string) string { return `{"http":"` + server.URL + path + `"}` }
 	for check, want := range map[string]string{
-		at("/204"): "yes", at("/503"): "no", at("/302"): "no", fmt.Sprintf(`{"http":"http://127.0.0.1:%d"}`, deaf.(*syscall.SockaddrInet4).Port): "no",
+		at("/204"): "yes", at("/103"): "yes", strings.Replace(at("/200"), "http:", "https:", 1): "cannot tell",
+		at("/503"): "no", at("/302"): "no", fmt.Sprintf(`{"http":"http://127.0.0.1:%d"}`, deaf.(*syscall.SockaddrInet4).Port): "no",
 		script("test -d ../a"): "yes", script("exit 1"): "no", script("exit 2"): "cannot tell", `{"command":["true; true"]}`: "cannot tell",
 	} {
 		if r.bring(wire.Up, script(sleeps, `"check":`+check)); r.look(wire.Up) != want {
