@@ -76,7 +76,7 @@ func (d *demo) sleds(ctx context.Context, n int, dir string) error {
 	for i := range n {
 		board := wire.Baseboard{PartNumber: "913-0000019", SerialNumber: fmt.Sprintf("2FAKE%03d", i+1)}
 		err := d.run(ctx, "sled "+board.String(), func(ctx context.Context, bus *runtime.Bus, log *slog.Logger) error {
-			return sled.Run(ctx, sled.Config{Baseboard: board, Dir: filepath.Join(dir, board.SerialNumber), Bus: bus, Log: log})
+			return sled.Run(ctx, sled.Config{Baseboard: board, Slot: new(i + 1), Dir: filepath.Join(dir, board.SerialNumber), Bus: bus, Log: log})
 		})
 		if err != nil {
 			return err

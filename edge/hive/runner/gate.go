@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -46,8 +47,15 @@ type launch struct {
 
 // become is the gate. It returns only when the program cannot be started.
 func become() error {
-	syscall.CloseOnExec(gateOrders)
-	syscall.CloseOnExec(gateAnswers)
+	open, err := os.ReadDir("/proc/self/fd")
+	if err != nil {
+		return err
+	}
+	for _, f := range open { // also what the hive has inherited, such as a lock: the agent would hold it beyond the hive's end
+		if fd, _ := strconv.Atoi(f.Name()); fd >= gateOrders {
+			syscall.CloseOnExec(fd)
+		}
+	}
 	var l launch
 	if err := json.UnmarshalRead(os.NewFile(gateOrders, "orders"), &l); err != nil {
 		return err
