@@ -59,15 +59,15 @@ var varying = []struct {
 	what *regexp.Regexp
 	by   string
 }{
-	{regexp.MustCompile(`"request_id":"[^"]+"`), `"request_id":"…"`},
-	{regexp.MustCompile(`"id":"[0-9a-f-]{36}"`), `"id":"…"`},
-	{regexp.MustCompile(`"reported_at":"[^"]+"`), `"reported_at":"…"`},
+	{regexp.MustCompile(`[0-9a-f-]{36}`), `…`},
 	{regexp.MustCompile(`process \d+`), `process …`},
-	{regexp.MustCompile(`"observed_at":null`), `"observed_at":"…"`}, // where no agents can be run
-	{regexp.MustCompile(`"age_ms":\d+`), `"age_ms":…`},
-	{regexp.MustCompile(`"(lease|expires_at|observed_at|since)":"[^"]+"`), `"$1":"…"`},
-	{regexp.MustCompile(`"source":"leases","revision":\d+`), `"source":"leases","revision":…`}, // moves once more when it is resolved
+	{regexp.MustCompile(`just now|\d+ (s|min)\b( ago)?`), `…`},
+	{regexp.MustCompile(`  +`), `  `},                                    // columns are as wide as their ages
+	{regexp.MustCompile(`leases\nrevision  \d+`), "leases\nrevision  …"}, // moves once more when it is resolved
 }
+
+// tabled are the commands that print a table on a terminal, as the pages show them.
+var tabled = regexp.MustCompile(`^go run ./cmd/muster (apply|` + strings.Join(functions.Names(), "|") + `) `)
 
 func steady(s string) string {
 	for _, v := range varying {
@@ -88,11 +88,14 @@ func TestReadme(t *testing.T) {
 		t.Fatalf("only %d commands found in README.md, %d in docs/tour.md", len(first), len(tour))
 	}
 	for _, s := range slices.Concat(first, tour) {
-		if strings.Contains(s.command, ".muster/hives") && goruntime.GOOS != "linux" {
+		if (strings.Contains(s.command, ".muster/hives") || strings.Contains(s.output, "OBSERVED")) && goruntime.GOOS != "linux" {
 			t.Logf("left out, since only Linux runs agents: %s", s.command)
 			continue
 		}
 		s.command = strings.ReplaceAll(s.command, ".muster/", store+"/")
+		if tabled.MatchString(s.command) && !strings.Contains(s.command, " -o ") {
+			s.command = "COLUMNS= " + s.command + " -o table 2>&1"
+		}
 		var got string
 		run := func() bool {
 			if subject, body, ok := natsRequest(s.command); ok {
@@ -106,7 +109,7 @@ func TestReadme(t *testing.T) {
 			}
 			return steady(got) == steady(s.output)
 		}
-		if strings.HasPrefix(s.command, "cat ") || strings.Contains(s.command, "declare.status") || strings.Contains(s.command, "resolve.lookup") { // what was told shows a moment later
+		if strings.HasPrefix(s.command, "cat ") || strings.Contains(s.command, "declare status") || strings.Contains(s.command, "resolve lookup") { // what was told shows a moment later
 			deadline := time.Now().Add(startLimit)
 			for !run() && time.Now().Before(deadline) {
 				<-time.After(50 * time.Millisecond)

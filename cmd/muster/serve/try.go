@@ -29,7 +29,7 @@ func (c Up) toTry(url string) string {
 	program := startedAs(os.Args[0])
 	var b strings.Builder
 	b.WriteString("Muster is up. In another terminal, try:\n\n")
-	for _, command := range commands {
+	for _, command := range append(commands, "status") {
 		fmt.Fprintf(&b, "  %s %s --nats %s\n", program, command, url)
 	}
 	fmt.Fprintf(&b, asPrograms, program, url)
