@@ -59,11 +59,14 @@ var varying = []struct {
 	what *regexp.Regexp
 	by   string
 }{
+	{regexp.MustCompile(`"(request_id|reported_at|lease|expires_at|observed_at|since)":"[^"]+"`), `"$1":"…"`},
+	{regexp.MustCompile(`"observed_at":null`), `"observed_at":"…"`}, // where no agents can be run
+	{regexp.MustCompile(`"age_ms":\d+`), `"age_ms":…`},
 	{regexp.MustCompile(`[0-9a-f-]{36}`), `…`},
 	{regexp.MustCompile(`process \d+`), `process …`},
 	{regexp.MustCompile(`just now|\d+ (s|min)\b( ago)?`), `…`},
-	{regexp.MustCompile(`  +`), `  `},                                    // columns are as wide as their ages
-	{regexp.MustCompile(`leases\nrevision  \d+`), "leases\nrevision  …"}, // moves once more when it is resolved
+	{regexp.MustCompile(`  +`), `  `},                                          // columns are as wide as their ages
+	{regexp.MustCompile(`(leases\nrevision  |leases","revision":)\d+`), `$1…`}, // moves once more when it is resolved
 }
 
 // tabled are the commands that print a table on a terminal, as the pages show them.
