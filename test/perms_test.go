@@ -278,6 +278,7 @@ func (s *lockedServer) useDead(t *testing.T) {
 
 // seldom are permissions for what does not happen in every run.
 var seldom = map[string]string{
+	"muster.declare.label.*":                                  "a sled is a hive, as in TestSledAsHive",
 	"$JS.API.CONSUMER.INFO.KV_muster_racks.muster-join":       "the work queue is there with other settings",
 	"$JS.API.CONSUMER.INFO.KV_muster_rollouts.muster-rollout": "likewise",
 	"$JS.API.STREAM.LEADER.STEPDOWN.MUSTER_EVENTS":            "the events stand still, on several servers",

@@ -10,14 +10,14 @@ import (
 	"syscall"
 
 	"muster/functions/join/quorum"
+	"muster/runtime/disk"
 	"muster/wire"
 )
 
-// The files in a sled's directory. The lock keeps it to one process and ends with it, however it ends.
+// The files in a sled's directory.
 const (
 	stateFile = "sled.json"
-	newSuffix = ".new" // of a state being written; what a crash left of it means nothing
-	lockFile  = "lock"
+	newSuffix = disk.Unfinished
 )
 
 // store is a sled's directory.
@@ -32,7 +32,7 @@ func openStore(dir string, board wire.Baseboard, random io.Reader) (*store, *sta
 	if err := makeDir(dir); err != nil {
 		return nil, nil, fmt.Errorf("make store: %w", err)
 	}
-	lock, err := lockDir(dir)
+	lock, err := disk.Lock(dir)
 	if err != nil {
 		return nil, nil, fmt.Errorf("lock store %s: %w", dir, err)
 	}
@@ -87,21 +87,10 @@ func (st *store) save(s *state) error {
 	if err != nil {
 		return fmt.Errorf("encode sled's state: %w", err)
 	}
-	if err := st.write(data); err != nil {
+	if err := disk.Replace(filepath.Join(st.dir, stateFile), data); err != nil {
 		return errUnwritten(err)
 	}
 	return nil
-}
-
-func (st *store) write(data []byte) error {
-	path := filepath.Join(st.dir, stateFile)
-	if err := writeSynced(path+newSuffix, data); err != nil {
-		return err
-	}
-	if err := os.Rename(path+newSuffix, path); err != nil {
-		return err
-	}
-	return syncDir(st.dir)
 }
 
 // errUnwritten says why a state could not be stored. Who asked is told, since he shows it to those who can make room.
@@ -113,26 +102,6 @@ func errUnwritten(err error) error {
 	return wire.Errorf(wire.Internal, "this sled cannot write its store: %s", why).Because(err)
 }
 
-func writeSynced(path string, data []byte) error {
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(data)
-	if err == nil {
-		err = f.Sync()
-	}
-	return errors.Join(err, f.Close())
-}
-
-func syncDir(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
-}
-
 // makeDir makes a directory that is for its owner only, to stay.
 func makeDir(dir string) error {
 	_, err := os.Stat(dir)
@@ -142,26 +111,11 @@ func makeDir(dir string) error {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return err
 		}
-		if err := syncDir(filepath.Dir(filepath.Clean(dir))); err != nil {
+		if err := disk.Sync(filepath.Dir(filepath.Clean(dir))); err != nil {
 			return err
 		}
 	}
 	return os.Chmod(dir, 0o700)
-}
-
-func lockDir(dir string) (*os.File, error) {
-	f, err := os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
-		return nil, err
-	}
-	err = syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
-	if errors.Is(err, syscall.EWOULDBLOCK) {
-		err = errors.New("another process uses it")
-	}
-	if err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	return f, nil
 }
 
 // close gives the directory to others.

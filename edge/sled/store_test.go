@@ -52,7 +52,7 @@ func TestStore_IsForItsOwnerAndStays(t *testing.T) {
 	if err := st.save(now); err != nil {
 		t.Fatal(err)
 	}
-	for name, want := range map[string]fs.FileMode{"": 0o700 | fs.ModeDir, stateFile: 0o600, lockFile: 0o600} {
+	for name, want := range map[string]fs.FileMode{"": 0o700 | fs.ModeDir, stateFile: 0o600, "lock": 0o600} {
 		info, err := os.Stat(filepath.Join(dir, name))
 		if err != nil || info.Mode() != want {
 			t.Errorf("%q: %v, %v; want %v", name, info.Mode(), err, want)

@@ -40,6 +40,11 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 		return spec.Progress{Wait: backoff.After(a.N, behindFirst, behindMost)}
 	}
 	asks := machine.Plan(base.Doc, a.Age)
+	if len(asks) == 0 && base.Revision <= a.Revision { // labels hold up no sled
+		if err := f.label(ctx, rack, base.Doc); err != nil {
+			return again(err)
+		}
+	}
 	if len(asks) == 0 || base.Revision > a.Revision { // who has the newer revision goes on, and this one's age says nothing of it
 		return spec.Progress{}
 	}

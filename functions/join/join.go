@@ -40,7 +40,9 @@ type Deps struct {
 	Networks store.Log // bucket of record [spec.Networks]
 	Sleds    store.Log // bucket [spec.Sleds]
 	// Ask sends a sled a request and decodes its reply; it fails with a [*wire.Error] or [spec.ErrSilent].
-	Ask   func(ctx context.Context, to wire.Baseboard, op string, body, reply any) error
+	Ask func(ctx context.Context, to wire.Baseboard, op string, body, reply any) error
+	// Label asks declare.label for a hive that a sled is; nil labels none.
+	Label func(ctx context.Context, hive string, body wire.Label, reply *wire.Labelled) error
 	NewID func() string // makes UUIDs
 	Now   func() time.Time
 	Log   *slog.Logger // nil logs nothing
@@ -83,7 +85,7 @@ func New(deps Deps) spec.Function {
 		Buckets: []spec.Use{
 			{Bucket: spec.Racks, Writes: true, Views: true}, {Bucket: spec.Networks, Writes: true, Log: true}, {Bucket: spec.Sleds},
 		},
-		Asks:   asksOfSleds(),
+		Asks:   append(asksOfSleds(), spec.Ask{Function: wire.Declare, Subject: wire.Subject(wire.Declare, "label", "*"), Added: true}),
 		Glance: glance,
 		Gauges: []spec.Gauge{f.racksByState()},
 		Workers: []spec.Worker{{

@@ -53,6 +53,9 @@ func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (
 		return nil, wire.Errorf(wire.Unavailable, "%d sleds did not answer; repeat the reset when they do, or with force to leave them", len(unreachable)).
 			With("reason", wire.NotConnected).With("unreachable", unreachable)
 	}
+	if err := f.unlabel(ctx, rack, doc.Hives); err != nil && !r.Body.Force {
+		return nil, err
+	}
 	if err := f.remove(ctx, rack, now.Revision, doc.Highest()+resetMargin, r.Origin); err != nil {
 		return nil, err
 	}

@@ -112,7 +112,7 @@ func (c *rollCall) note(r wire.Revision, now time.Time) {
 		rack = &called{}
 		c.racks[id] = rack
 	}
-	changed := rack.epoch != 0 && epoch > rack.epoch
+	changed := rack.epoch != 0 && epoch > rack.epoch || is.Hive != was.Hive || is.Hive != "" && is.Started != was.Started
 	rack.due = rack.due || was.at.IsZero() && epoch != 0 || changed
 	rack.epoch = max(rack.epoch, epoch)
 }
@@ -172,7 +172,7 @@ func (c *rollCall) seek(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// look tells those to forget a rack who are no members of it. sleds say that they are of it.
+// look notes the hives of a rack, and tells those to forget it who are no members. sleds say that they are of it.
 func (c *rollCall) look(ctx context.Context, id string, rack *called, sleds []wire.Identity) error {
 	view, err := c.f.racks.View(ctx, rack.name)
 	if err != nil {
@@ -182,6 +182,11 @@ func (c *rollCall) look(ctx context.Context, id string, rack *called, sleds []wi
 	if rack.expunged = nil; base.RackID != id {
 		rack.name = ""
 		return nil
+	}
+	if base.Clone().Hosts(sleds) {
+		if err := c.f.amend(ctx, rack.name, func(doc *machine.Record) bool { return doc.Hosts(sleds) }); err != nil {
+			return err
+		}
 	}
 	if rack.due = base.Change != nil && base.State == machine.Committing; base.Unchangeable() != nil { // who is expunged is not known before
 		return nil

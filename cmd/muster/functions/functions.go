@@ -17,8 +17,8 @@ import (
 	"muster/functions/declare"
 	"muster/functions/join"
 	"muster/functions/resolve"
-	"muster/functions/rollout"
 	"muster/functions/resolve/zone"
+	"muster/functions/rollout"
 	"muster/runtime"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -44,6 +44,9 @@ var table = []row{
 			Racks: p.Bus.Bucket(runtime.Racks), Networks: p.Bus.Bucket(runtime.Networks), Sleds: p.Bus.Bucket(runtime.Sleds),
 			Ask: func(ctx context.Context, to wire.Baseboard, op string, body, reply any) error {
 				return p.Bus.Ask(ctx, wire.SledSubject(to, op), body, reply)
+			},
+			Label: func(ctx context.Context, hive string, body wire.Label, reply *wire.Labelled) error {
+				return p.Bus.Ask(ctx, wire.Subject(wire.Declare, "label", hive), body, reply)
 			},
 			NewID: uuid.NewString, Now: time.Now, Log: p.Log,
 		}

@@ -23,7 +23,7 @@ import (
 func TestPerms_NamesThatBreakOut(t *testing.T) {
 	for _, role := range []string{
 		"", "nobody", "hive", "hive:", "hive:h1:h2", "hive:*", "hive:>", "hive:h1.h2", `hive:h"1`, "hive:h1\n", "hive:h1 x", "hive:{{name()}}", "hive:$PATH",
-		"hive:_req", "sled", "sled:P", "sled:P:S:T", "sled:P:*", "sled:*:S", "sled::S", "function", "function:", "function:nothing", "function:>",
+		"hive:_req", "sled", "sled:P", "sled:P:S:H:T", "sled:P:S:*", "sled:P:*", "sled:*:S", "sled::S", "function", "function:", "function:nothing", "function:>",
 		"operator:a:b", "operator:a.b", "operator:", "reader:>", "trigger:*", "hive:" + strings.Repeat("h", 65),
 	} {
 		for _, format := range []string{"conf", "jwt"} {

@@ -40,7 +40,7 @@ var roleKinds = []string{roleFunction, roleOperator, roleTrigger, roleReader, ro
 const allFunctions = "all"
 
 // roleForms is what a role may look like, for help and errors.
-const roleForms = "function:NAME (or function:all), operator, trigger, reader, dead, admin (each perhaps with :NAME), backend:SERVICE[:NAME], listener:NAME, hive:NAME, sled:PART:SERIAL"
+const roleForms = "function:NAME (or function:all), operator, trigger, reader, dead, admin (each perhaps with :NAME), backend:SERVICE[:NAME], listener:NAME, hive:NAME, sled:PART:SERIAL[:HIVE]"
 
 // parseRole reads a role as the command line has it. Names that would break out of a subject or of a configuration file
 // are refused.
@@ -57,7 +57,7 @@ func roleOf(parts []string) (role, error) {
 	want := 1
 	switch r.kind {
 	case roleSled:
-		want = 2
+		want = min(max(len(r.names), 2), 3)
 	case roleBackend:
 		want = min(max(len(r.names), 1), 2)
 	case roleOperator, roleTrigger, roleReader, roleDead, roleAdmin:
@@ -165,5 +165,11 @@ func (r role) permissions() runtime.Permissions {
 	case roleAdmin:
 		return runtime.Permissions{Publish: []string{">"}, Subscribe: []string{">"}}
 	}
-	return runtime.PermissionsOf(r.functions(), r.inbox())
+	p := runtime.PermissionsOf(r.functions(), r.inbox())
+	if r.kind == roleSled && len(r.names) == 3 { // it connects once more, as the hive
+		h := role{roleHive, r.names[2:]}.permissions()
+		p.Publish = slices.Compact(slices.Sorted(slices.Values(append(p.Publish, h.Publish...))))
+		p.Subscribe = append(p.Subscribe, h.Subscribe...)
+	}
+	return p
 }

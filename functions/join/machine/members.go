@@ -154,6 +154,7 @@ func (r *Record) seat(ids []string) {
 		}
 		sleds = append(sleds, Sled{Baseboard: b, ID: ids[i], Subnet: wire.Subnet{Net: subnet}})
 	}
+	r.unhost(func(h Hive) bool { return !slices.Contains(r.Peers, h.Sled) })
 	if r.Sleds = sleds; r.Change != nil {
 		r.Subnets, r.Expunged = given, missing(r.Known, either(r.Peers, r.Left))
 	}

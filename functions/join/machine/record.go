@@ -81,6 +81,7 @@ type Record struct {
 	Subnets    int               `json:"subnets,omitzero"`          // how many were ever given; 0: one to each of Sleds
 	Expunged   []wire.Baseboard  `json:"expunged,omitzero"`         // were left out, and are to forget the rack
 	Left       []wire.Baseboard  `json:"left,omitzero"`             // were left out before; told again should they come back
+	Hives      []Hive            `json:"hives,omitzero"`
 
 	Rest map[string]jsontext.Value `json:",embed"` // members that we do not know
 }
@@ -180,6 +181,7 @@ func (r *Record) Clone() *Record {
 	c.Peers, c.Known = slices.Clone(r.Peers), slices.Clone(r.Known)
 	c.Acked, c.Committed, c.Network, c.Lost = slices.Clone(r.Acked), slices.Clone(r.Committed), slices.Clone(r.Network), slices.Clone(r.Lost)
 	c.Sleds, c.Problems, c.Failures = slices.Clone(r.Sleds), slices.Clone(r.Problems), slices.Clone(r.Failures)
+	c.Hives = slices.Clone(r.Hives)
 	if r.Change != nil {
 		c.Change = new(*r.Change)
 	}
