@@ -29,7 +29,7 @@ func (f *function) announce(ctx context.Context, r *runtime.Request[wire.Announc
 	if err != nil {
 		return nil, err
 	}
-	leased := f.see(service).kind() == wire.SourceLeases
+	leased := f.seeRecord(service).kind() == wire.SourceLeases
 	got, err := f.lease(ctx, service, name, r.Origin, func(l *machine.Lease, over bool) (bool, error) { // a renewal needs no look at the record
 		if !leased || over || l.Address != r.Body.Address || l.TTL != ttl.String() || !l.Renew(token, time.Now()) {
 			return false, errNoRenewal

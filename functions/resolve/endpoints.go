@@ -256,7 +256,7 @@ func (f *function) deregister(ctx context.Context, r *runtime.Request[wire.Heart
 func (f *function) lease(ctx context.Context, service, name string, from store.Origin, change func(l *machine.Lease, over bool) (bool, error)) (wire.Lease, error) {
 	key := service + "." + name
 	doc, err := f.held.Update(ctx, key, from, func(l *machine.Lease, revision uint64) (bool, error) {
-		return change(l, f.isOver(service, key, revision, time.Now()))
+		return change(l, f.isOver(key, revision, time.Now()))
 	})
 	if err != nil {
 		return wire.Lease{}, err
@@ -265,13 +265,9 @@ func (f *function) lease(ctx context.Context, service, name string, from store.O
 }
 
 // isOver tells whether a lease that is stored at a revision is over although its key is still there.
-func (f *function) isOver(service, key string, revision uint64, now time.Time) bool {
-	for _, l := range f.backends.Group(service) {
-		if l.Key == key {
-			return f.open.Load().IsOver(itemOf(l), revision, now)
-		}
-	}
-	return false
+func (f *function) isOver(key string, revision uint64, now time.Time) bool {
+	l, seen := f.backends.Get(key)
+	return seen && f.open.Load().IsOver(itemOf(l), revision, now)
 }
 
 func granted(l store.Result[*machine.Lease]) wire.Lease {

@@ -19,6 +19,11 @@ const (
 	resolverAsks  = 256 // services that DNS is asked for at once
 	resolverWrite = 2 * time.Second
 	askLimit      = 8 * time.Second
+
+	// A look goes through all leases and may store them all. So a service with many is not looked at for each that is heard.
+	manyLeases   = 256
+	restPerLease = 100 * time.Microsecond
+	restMost     = 600 * time.Millisecond
 )
 
 // resolver is the replica that resolves, while it does: it carries out what [machine.Service.Look] says is to be done, and tells the service what
@@ -33,6 +38,7 @@ type resolver struct {
 	done  chan outcome
 	wg    sync.WaitGroup
 	known map[string]machine.Service
+	rests map[string]time.Time // until when, of services with many leases
 }
 
 // outcome is what became of something that was done for a service.
@@ -46,6 +52,7 @@ func (f *function) resolve(ctx context.Context, held func() bool) {
 	r := &resolver{
 		function: f, dns: dns.New(dns.Config{May: held}), held: held, begun: time.Now(), news: runtime.NewNews(),
 		asks: make(chan struct{}, resolverAsks), done: make(chan outcome, resolverAsks), known: map[string]machine.Service{},
+		rests: map[string]time.Time{},
 	}
 	f.news.Store(r.news)
 	defer f.news.Store(nil)
@@ -105,7 +112,14 @@ func (r *resolver) panicked(service string, s machine.Service, cause error) mach
 
 // look does what is due for one service. What it is then is kept before anything is done: so nothing is done twice.
 func (r *resolver) look(ctx context.Context, service string, now time.Time) {
+	if now.Before(r.rests[service]) { // a round comes back to it
+		return
+	}
 	s := r.see(service)
+	delete(r.rests, service)
+	if n := len(s.leases); n >= manyLeases {
+		r.rests[service] = now.Add(min(time.Duration(n)*restPerLease, restMost))
+	}
 	next, do := r.known[service].Look(machine.Sight{
 		Seen: s.seen(), Doubt: r.doubt(s.kind(), now), Begun: r.begun, Held: r.held(), Free: len(r.asks) < cap(r.asks), Now: now,
 	})

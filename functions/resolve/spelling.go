@@ -41,7 +41,7 @@ func (f *function) spell(service string) {
 	f.spelled.noting.Lock()
 	defer f.spelled.noting.Unlock()
 	names := slices.DeleteFunc(slices.Clone(f.spelled.of(folded)), func(name string) bool { return name == service })
-	if f.see(service).there() {
+	if f.seeRecord(service).there() || f.see(service).there() {
 		names = append(names, service)
 	}
 	if slices.Sort(names); len(names) == 0 {

@@ -17,10 +17,9 @@ type view struct {
 
 // see gathers what this replica knows of a service.
 func (f *function) see(service string) view {
-	v := view{service: service, leases: f.backends.Group(service)}
-	if g := f.services.Group(service); len(g) == 1 {
-		v.record = &g[0]
-	}
+	leases := f.backends.Group(service)
+	v := f.seeRecord(service)
+	v.leases = leases
 	if g := f.copied.Group(service); len(g) == 1 {
 		v.copied = &g[0]
 	}
@@ -28,6 +27,15 @@ func (f *function) see(service string) view {
 		if c, ok := f.confirmed.Load(service); ok {
 			v.confirmed = c.(*machine.Confirmed)
 		}
+	}
+	return v
+}
+
+// seeRecord is a view of the record alone: thousands of leases are copied when they are seen after a renewal.
+func (f *function) seeRecord(service string) view {
+	v := view{service: service}
+	if g := f.services.Group(service); len(g) == 1 {
+		v.record = &g[0]
 	}
 	return v
 }

@@ -44,8 +44,10 @@ type Mirror[T any] struct {
 
 	told atomic.Pointer[verdict] // the last verdict, for a moment
 
-	mu     sync.Mutex
-	covers coverage
+	mu       sync.Mutex
+	covers   coverage
+	aside    map[string]map[string]Item[T] // by group and key: news of large groups that nobody has read yet
+	anyAside atomic.Bool
 
 	arriving map[string]Item[T] // what a round that is not whole has heard, by key; only the watch uses it and the next
 	owned    []func()           // calls of own that wait for the same
@@ -86,6 +88,22 @@ func (m *Mirror[T]) Own(hear func(r wire.Revision, stored time.Time)) { m.own = 
 
 // Group returns the keys of a group in order. The slice is shared and must not be changed.
 func (m *Mirror[T]) Group(name string) []Item[T] {
+	if m.anyAside.Load() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.merge(name)
+	}
+	return m.merged(name)
+}
+
+// Get returns one key, at a cost that does not grow with its group.
+func (m *Mirror[T]) Get(key string) (Item[T], bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.item(groupOf(key), key)
+}
+
+func (m *Mirror[T]) merged(name string) []Item[T] {
 	if g, ok := m.groups.Load(name); ok {
 		return g.([]Item[T])
 	}

@@ -34,10 +34,18 @@ func (m *Mirror[T]) take(r wire.Revision, round uint64, stored time.Time, live b
 	if !r.Marker {
 		it.Value, it.Err = m.parse(r.Value)
 	}
-	if live {
-		m.put(group, it)
-	} else {
+	switch {
+	case !live:
 		m.arriving[r.Key] = it
+	case it.Gone:
+		m.put(group, it)
+	default:
+		m.mu.Lock()
+		m.set(group, it)
+		m.mu.Unlock()
+		if m.heard != nil {
+			m.heard(group)
+		}
 	}
 }
 
@@ -98,24 +106,78 @@ func byKey[T any](i Item[T], key string) int { return strings.Compare(i.Key, key
 func (m *Mirror[T]) again(group string, r wire.Revision, round uint64, stored time.Time) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	items := m.Group(group)
-	i, found := slices.BinarySearchFunc(items, r.Key, byKey)
-	if !found || items[i].Gone || r.Marker || items[i].Revision != r.Revision || !items[i].arrived.Equal(r.Time) {
+	it, found := m.item(group, r.Key)
+	if !found || it.Gone || r.Marker || it.Revision != r.Revision || !it.arrived.Equal(r.Time) {
 		return false
 	}
-	items = slices.Clone(items)
-	items[i].round = round
-	if !items[i].live { // else a server whose clock is wrong would make it old
-		items[i].Stored = earlier(items[i].Stored, stored)
+	it.round = round
+	if !it.live { // else a server whose clock is wrong would make it old
+		it.Stored = earlier(it.Stored, stored)
+	}
+	m.set(group, it)
+	return true
+}
+
+// largeGroup is from how many keys on a group is copied when it is read, and not whenever one of them is heard.
+const largeGroup = 128
+
+// item, set and merge are called with the lock held.
+func (m *Mirror[T]) item(group, key string) (it Item[T], found bool) {
+	if it, found = m.aside[group][key]; found {
+		return it, true
+	}
+	items := m.merged(group)
+	if i, found := slices.BinarySearchFunc(items, key, byKey); found {
+		return items[i], true
+	}
+	return it, false
+}
+
+// set keeps an item that is not gone.
+func (m *Mirror[T]) set(group string, it Item[T]) {
+	if items := m.merged(group); len(items) < largeGroup {
+		m.groups.Store(group, with(slices.Clone(items), it))
+		return
+	}
+	if m.aside == nil {
+		m.aside = map[string]map[string]Item[T]{}
+	}
+	if m.aside[group] == nil {
+		m.aside[group] = map[string]Item[T]{}
+	}
+	m.aside[group][it.Key] = it
+	m.anyAside.Store(true)
+}
+
+// merge brings into a group what was put aside for it.
+func (m *Mirror[T]) merge(group string) {
+	news := m.aside[group]
+	if news == nil {
+		return
+	}
+	items := slices.Clone(m.merged(group))
+	for _, it := range news {
+		items = with(items, it)
 	}
 	m.groups.Store(group, items)
-	return true
+	delete(m.aside, group)
+	m.anyAside.Store(len(m.aside) > 0)
+}
+
+func with[T any](items []Item[T], it Item[T]) []Item[T] {
+	i, found := slices.BinarySearchFunc(items, it.Key, byKey)
+	if !found {
+		return slices.Insert(items, i, it)
+	}
+	items[i] = it
+	return items
 }
 
 // change replaces a group's items by what f makes of them; nil when nothing changes.
 func (m *Mirror[T]) change(group string, f func([]Item[T]) []Item[T]) {
 	m.mu.Lock()
-	items := f(m.Group(group))
+	m.merge(group)
+	items := f(m.merged(group))
 	switch {
 	case items == nil:
 		m.mu.Unlock()

@@ -1,0 +1,53 @@
+package watch
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"muster/wire"
+)
+
+// Around the size at which news are put aside, what is read is all that was heard, and what was read before stays as it was.
+func TestMirror_ReadsAllThatWasHeard(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		m := &Mirror[string]{parse: func([]byte) (string, error) { return "", nil }}
+		model, revision := map[string]uint64{}, uint64(0)
+		hear := func(key string, gone bool) {
+			revision++
+			m.take(wire.Revision{Key: key, Revision: revision, Marker: gone}, 1, time.Time{}, true)
+			if model[key] = revision; gone {
+				delete(model, key)
+			}
+		}
+		for i := range largeGroup - 2 {
+			hear(fmt.Sprint("g.", i), false)
+		}
+		keys := rapid.SampledFrom([]string{"g.0a", "g.5a", "g.x", "g.y"})
+		var read, was []Item[string]
+		t.Repeat(map[string]func(*rapid.T){
+			"stored":  func(t *rapid.T) { hear(keys.Draw(t, "key"), false) },
+			"removed": func(t *rapid.T) { hear(keys.Draw(t, "key"), true) },
+			"one": func(t *rapid.T) {
+				key := keys.Draw(t, "key")
+				if it, _ := m.Get(key); it.Revision != model[key] {
+					t.Fatalf("revision %d, want %d", it.Revision, model[key])
+				}
+			},
+			"all": func(t *rapid.T) {
+				now := m.Group("g")
+				if !slices.Equal(read, was) || !slices.EqualFunc(now, slices.Sorted(maps.Keys(model)), func(it Item[string], key string) bool {
+					return it.Key == key && it.Revision == model[key]
+				}) {
+					t.Fatalf("read %v, want %v", now, model)
+				}
+				read, was = now, slices.Clone(now)
+			},
+		})
+	})
+}
