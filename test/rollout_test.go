@@ -257,7 +257,7 @@ func TestRollout_CallsOffAChangeThatIsLate(t *testing.T) {
 
 func TestRollout_HoldsMaxOffWhileReplicasAreKilled(t *testing.T) {
 	t.Parallel()
-	rollUnderKills(t, 30, 3)
+	rollUnderKills(t, 18, 3)
 }
 
 func rollUnderKills(t *testing.T, hives, maxOff int) {

@@ -111,7 +111,8 @@ func (e *errand) check(ctx context.Context) error {
 			e.rollout.Read(&e.Answer, line)
 		}
 		if query.Before = page.Next; page.Next == 0 {
-			if e.At > known || e.seen < known { // and the way back to what is known is gone
+			// The way back to what is known is gone. A hive that has the change shows by its declaration whether it still does.
+			if e.At > known && e.hive.Made == 0 || e.seen < known {
 				e.Left = cmp.Or(e.Left, machine.Forgotten)
 			}
 			return nil

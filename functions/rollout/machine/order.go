@@ -75,6 +75,9 @@ func (l *Look) absorb(a Answer) {
 	switch {
 	case h.Phase == Placed && a.Forth != 0:
 		h.moved(Changed, a.Forth, l.Driven)
+	case a.Forth != 0 && (h.Phase == Waiting || h.Phase == Already): // the record was set back, as by a restore
+		h.Counts = true
+		h.moved(Changed, a.Forth, l.Driven)
 	case h.Phase == Placed && (a.Left != "" || a.Verb == CallOff):
 		h.Phase, h.Counts = Waiting, false
 	case h.Phase == Recalled && a.Refused:

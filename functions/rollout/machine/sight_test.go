@@ -51,3 +51,15 @@ func TestHealth_CountsFromTheReportOfTheChange(t *testing.T) {
 		}
 	}
 }
+
+func TestRecordFromABackup_FindsWhatWasChangedSince(t *testing.T) {
+	p, _ := parse(`"healthy_for":"1s"`)
+	s := stage{newWorld(3, p), make([]string, 3)}
+	backup := s.clone()
+	s.run(3 * second)
+	s.Record, s.hives = backup.Record, backup.hives
+	s.Return()
+	if s.run(10 * second); s.show() != "bb. returned step=1" {
+		t.Error(s.show())
+	}
+}
