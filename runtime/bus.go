@@ -12,6 +12,7 @@ import (
 	"muster/runtime/kv"
 	"muster/runtime/link"
 	"muster/runtime/queue"
+	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/runtime/watch"
 )
@@ -23,6 +24,7 @@ type Options struct {
 	Replicas int    // of buckets that are made here
 	Build    string // tells this program from other releases, in the characters of SemVer's build metadata; "" for nothing
 	Log      *slog.Logger
+	Tracer   spec.Tracer // nil: no spans are made
 }
 
 // Bus is one process's connection to NATS, with the buckets it uses. It is made before there is a server, and follows
@@ -31,6 +33,7 @@ type Bus struct {
 	account *kv.Account
 	link    *link.Link
 	build   string
+	tracer  spec.Tracer
 	late    lateAnswers
 
 	servedMu sync.Mutex
@@ -41,7 +44,7 @@ type Bus struct {
 
 // Connect makes a Bus. It does not wait for the server and fails only on options that can never work.
 func Connect(o Options) (*Bus, error) {
-	b := &Bus{build: o.Build, served: map[string]*Service{}}
+	b := &Bus{build: o.Build, tracer: o.Tracer, served: map[string]*Service{}}
 	l := link.New(o.Log, b.changed)
 	b.link, b.account = l, kv.NewAccount(l, o.Replicas)
 	if err := l.Dial(o.Name, o.Dial); err != nil {

@@ -31,12 +31,14 @@ type queued struct{ *trigger.Delivery }
 
 func (q queued) succeed(x *exchange, _ any) {
 	if x.answered.CompareAndSwap(false, true) {
+		x.traced(nil)
 		q.Succeed()
 	}
 }
 
 func (q queued) fail(x *exchange, e *wire.Error) {
 	if x.answered.CompareAndSwap(false, true) {
+		x.traced(e)
 		q.Fail(e)
 	}
 }
@@ -73,7 +75,9 @@ func (caller) succeed(x *exchange, reply any) {
 			With("size", len(data)).With("limit", limit))
 		return
 	}
-	x.send(data, nil)
+	if x.send(data, nil) {
+		x.traced(nil)
+	}
 }
 
 // replies are buffers for replies. The connection copies what it is given before it returns.
@@ -100,6 +104,7 @@ func (caller) fail(x *exchange, e *wire.Error) {
 	if !sent {
 		return
 	}
+	x.traced(e)
 	x.m.failed(e.Code)
 	level := slog.LevelDebug // a refusal is the caller's matter, and what is away was logged when it went
 	if e.Code.Status() == 500 {

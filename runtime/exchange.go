@@ -19,6 +19,7 @@ type exchange struct {
 	m        *opMetrics
 	in       spec.Inbound
 	deadline deadline
+	endSpan  func(*wire.Error) // nil without one
 	answered atomic.Bool
 	returned atomic.Bool
 }

@@ -119,7 +119,7 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 		s.workers.Go(func() { s.watchOlder(b.link.Feeding) })
 	}
 	for _, w := range fn.Workers {
-		s.workers.Go(func() { b.Work(b.link.Feeding, w, &s.metrics[w.Durable].panics) })
+		s.workers.Go(func() { b.Work(b.link.Feeding, s.spanned(w), &s.metrics[w.Durable].panics) })
 	}
 	s.log.Info("serving", "version", version, "id", svc.Info().ID)
 	return s, nil
@@ -174,6 +174,7 @@ func (s *Service) receive(op *Op, m *opMetrics, subject, reply string, data []by
 	x := &exchange{s: s, end: caller{}, op: op, m: m, in: spec.Inbound{
 		Subject: subject, Reply: reply, Data: data, Header: spec.Spelled(header), Arrived: arrived,
 	}}
+	x.trace()
 	size := int64(len(x.in.Data))
 	if s.inFlight.Add(1) > maxInFlight || s.bytes.Add(size) > maxInFlightBytes {
 		if s.shares != nil {
@@ -195,6 +196,7 @@ func (s *Service) receive(op *Op, m *opMetrics, subject, reply string, data []by
 // serveTrigger serves a trigger as if it were a request.
 func (s *Service) serveTrigger(op *Op, in *spec.Inbound, d *trigger.Delivery) {
 	x := &exchange{s: s, end: queued{d}, op: op, m: s.metrics[op.Name], in: *in}
+	x.trace()
 	if op.Hot() && len(in.Data) <= hotBody {
 		x.serve()
 		return

@@ -150,7 +150,9 @@ func (it *item) signal() {
 func (w *Worker) run(ctx context.Context, it *item) {
 	for attempt := 0; ; attempt++ {
 		now := w.current(it)
-		p, deaf := w.step(store.While(ctx, func() bool { return w.holds(it) }), it.key, spec.Attempt{Revision: now.Seq, N: attempt, Age: w.age(now)})
+		p, deaf := w.step(store.While(ctx, func() bool { return w.holds(it) }), it.key, spec.Attempt{
+			Revision: now.Seq, N: attempt, Age: w.age(now), Trace: spec.TraceOf(now.Header[wire.HeaderCETraceparent]),
+		})
 		if w.lost(it) {
 			return
 		}

@@ -1,6 +1,33 @@
 package spec
 
-import "strings"
+import (
+	"strings"
+	"time"
+
+	"muster/wire"
+)
+
+// Tracer begins a span, and returns its traceparent and what ends it, with the error if there was one. It does not wait.
+type Tracer func(Span) (traceparent string, end func(*wire.Error))
+
+// Span is a piece of work in a trace.
+type Span struct {
+	Name       string
+	Kind       SpanKind
+	Parent     string // traceparent; "" begins a trace
+	Start      time.Time
+	Attributes map[string]string // empty ones are left out
+}
+
+// SpanKind is what a span is of.
+type SpanKind int
+
+// The kinds of spans.
+const (
+	SpanRequest SpanKind = iota + 1
+	SpanTrigger
+	SpanStep
+)
 
 // The form of traceparent in version 00 of W3C Trace Context: version, trace, parent and flags in lower-case hexadecimal.
 const (

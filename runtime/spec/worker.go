@@ -26,11 +26,13 @@ type Attempt struct {
 	Revision uint64        // a newer one of the record is an item of its own, perhaps another replica's
 	N        int           // looks since it came, or since waiting items were woken
 	Age      time.Duration // since it came, without time in which this replica stood still
+	Trace    string        // traceparent of the revision, for the next one to carry on; "" while no spans are made
 }
 
 // Progress is what a step came to.
 type Progress struct {
 	Changed bool          // the record was changed, its new revision goes on
+	Did     string        // the stage that it has brought on, one of a few: the name of its span. "" makes none
 	Wait    time.Duration // look again after this; 0 and not Changed: finished until the record changes
 	Release bool          // the queue has it while it waits, so this replica may die meanwhile. [Attempt] begins anew, and nothing wakes it
 }

@@ -24,6 +24,7 @@ import (
 	"muster/cmd/muster/functions"
 	"muster/functions/resolve/zone"
 	"muster/runtime"
+	"muster/runtime/otlp"
 )
 
 // StopWithin is how long a process may take to finish what it has after SIGTERM.
@@ -51,17 +52,23 @@ type process struct {
 	fns      []runtime.Function
 	services []*runtime.Service
 	http     *runtime.HTTP
+	flush    func() // sends the last spans
 	log      *slog.Logger
 }
 
 // start connects and serves. An empty httpAddr means the default, or another port when that is taken.
 func start(ctx context.Context, dial func(...nats.Option) (*nats.Conn, error), replicas int, names []string, httpAddr cli.Address, dns *zone.Server, log *slog.Logger) (*process, error) {
 	debug.SetGCPercent(gcPercent)
-	bus, err := runtime.Connect(runtime.Options{Name: "muster serve", Build: cli.Build(), Dial: dial, Replicas: replicas, Log: log})
+	tracer, flush, err := otlp.FromEnv(ctx, cli.Build(), log)
+	if err != nil { // the variables may be meant for other programs of the host
+		log.Error("no spans are sent", "cause", err)
+	}
+	bus, err := runtime.Connect(runtime.Options{Name: "muster serve", Build: cli.Build(), Dial: dial, Replicas: replicas, Log: log, Tracer: tracer})
 	if err != nil {
+		flush()
 		return nil, err
 	}
-	p := &process{bus: bus, log: log}
+	p := &process{bus: bus, flush: flush, log: log}
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), deadTriggers{bus.Conn()})
 	if dns != nil {
@@ -116,6 +123,7 @@ func (p *process) waitReady(ctx context.Context) error {
 
 // stop finishes what was taken, in reverse order, and closes the connection.
 func (p *process) stop() error {
+	defer p.flush()
 	ctx, cancel := context.WithTimeout(context.Background(), StopWithin-time.Second)
 	defer cancel()
 	errs := []error{p.bus.Stop(ctx, p.services...), p.bus.Close(ctx)}

@@ -21,6 +21,7 @@ type Up struct {
 	Store  string      `default:".muster" placeholder:"DIR" help:"Where the NATS server keeps its streams (default ${default}). They are there again at the next start; remove the folder to begin anew."`
 	HTTP   cli.Address `name:"http" placeholder:"ADDR" help:"Where to serve /livez, /readyz and /metrics (default 127.0.0.1:9464, or a free port when that is taken); port 0 takes a free one."`
 	Board  cli.Address `default:"127.0.0.1:0" placeholder:"ADDR" help:"Where to serve the board: muster status as a live page (default: a free port of 127.0.0.1)."`
+	DNS    cli.Address `name:"dns" default:"127.0.0.1:0" placeholder:"ADDR" help:"Where to answer DNS queries for SERVICE.muster (default: a free port of 127.0.0.1)."`
 	Sleds  int         `default:"5" placeholder:"N" help:"How many demo sleds to run: 913-0000019:2FAKE001 and so on (default ${default})."`
 	Hives  int         `default:"2" placeholder:"N" help:"How many demo hives to run: h1, h2 and so on (default ${default})."`
 	Runs   bool        `name:"run" help:"Have the demo hives run what agents' configs say, not only a demo program. Anybody who can connect can then run any command as you."`
@@ -31,7 +32,7 @@ func (Up) Daemon() {}
 
 // Help is printed by muster up --help.
 func (Up) Help() string {
-	return `For trying it out and for development: one process, no users, nothing to install. It prints what to try, then a line "ready nats=… http=…" once requests are answered, and runs until it is interrupted.`
+	return `For trying it out and for development: one process, no users, nothing to install. It prints what to try, then a line "ready nats=… http=… dns=…" once requests are answered, and runs until it is interrupted.`
 }
 
 func (c Up) Run(ctx context.Context, std cli.Streams) error {
@@ -60,7 +61,12 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 		srv.WaitForShutdown()
 	}()
 	url := srv.ClientURL()
-	p, err := start(ctx, runtime.URL(url), 1, nil, c.HTTP, nil, log)
+	dns, err := listenDNS(c.DNS, "muster.", nil)
+	if err != nil {
+		return err
+	}
+	defer dns.Close()
+	p, err := start(ctx, runtime.URL(url), 1, nil, c.HTTP, dns, log)
 	if err != nil {
 		return err
 	}
@@ -78,7 +84,7 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 		return errors.Join(err, p.stop())
 	}
 	fmt.Fprint(std.Out, c.toTry(url))
-	fmt.Fprintf(std.Out, "ready nats=%s http=http://%s\n", url, p.http.Addr)
+	fmt.Fprintf(std.Out, "ready nats=%s http=http://%s%s\n", url, p.http.Addr, dnsWord(dns))
 	<-ctx.Done()
 	log.Info("stopping", "within", StopWithin)
 	demo.stop()

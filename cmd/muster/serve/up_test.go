@@ -3,6 +3,7 @@ package serve
 import (
 	"net"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -19,7 +20,7 @@ func TestUp(t *testing.T) {
 	if status, body := get(t, http+"/readyz"); status != 200 {
 		t.Errorf("/readyz: %d %s", status, body)
 	}
-	if out := r.Out.String(); !strings.HasSuffix(out, "\nready nats="+url+" http="+http+"\n") || strings.Count(out, url) < 3 {
+	if out := r.Out.String(); !regexp.MustCompile("\nready nats="+url+" http="+http+` dns=127\.0\.0\.1:\d+\n$`).MatchString(out) || strings.Count(out, url) < 3 {
 		t.Errorf("what it says to try does not name %s, or comes after the line that says ready:\n%s", url, out)
 	}
 	if r := muster.Run("call", "--nats", url, "declare.create.h2.atlas", `{"state":"up"}`); r.Code != cli.OK {
