@@ -103,6 +103,8 @@ func (h *shares) share(ctx context.Context, subject string, signs <-chan *nats.M
 		}
 	}
 	defer func() { say(r.Bye()) }()
+	lost := l.NC.StatusChanged(nats.RECONNECTING)
+	defer l.NC.RemoveStatusListener(lost)
 	wait := time.NewTimer(0)
 	defer wait.Stop()
 	for {
@@ -113,12 +115,14 @@ func (h *shares) share(ctx context.Context, subject string, signs <-chan *nats.M
 			return true
 		case m := <-signs:
 			hear(m)
+		case <-lost:
 		case <-wait.C:
 		}
 		for len(signs) > 0 { // who has not been read is not silent
 			hear(<-signs)
 		}
 		if !l.NC.IsConnected() {
+			h.forget()
 			wait.Reset(100 * time.Millisecond)
 			continue
 		}
@@ -183,10 +187,24 @@ func (h *shares) of(subject string) int {
 // giveBack ends all of them: step by step, and the rest at once if the server does not keep up.
 func (h *shares) giveBack() {
 	for end := time.Now().Add(2 * sharesEnd); !h.adjust(0); {
-		if time.Now().After(end) || !h.s.bus.link.NC.IsConnected() {
+		if !h.s.bus.link.NC.IsConnected() {
+			h.forget()
+		} else if time.Now().After(end) {
 			h.have = 1
 		}
 	}
+}
+
+// forget drops all of them while there is no connection. The client would send them to the next server at once, which may then answer no
+// ping in time, and so on for ever.
+func (h *shares) forget() {
+	for _, subs := range h.subs {
+		for _, s := range subs {
+			_ = s.Unsubscribe() // it fails when the connection is closed
+		}
+	}
+	clear(h.subs)
+	h.have = 0
 }
 
 // take takes requests off the queue, until the connection closes.
