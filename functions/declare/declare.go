@@ -92,7 +92,7 @@ func New(deps Deps) spec.Function {
 				Description: "all hives, in pages",
 			}, all.list),
 			spec.NewOp[wire.HiveQuery, wire.Fleet](spec.Op{
-				Name: "fleet", Added: true,
+				Name: "fleet", Added: true, Command: fleetCommand,
 				Description: "how many hives are in sync, off and silent, and which are worst",
 			}, all.fleet),
 			spec.NewOp[struct{}, wire.HiveStatus](spec.Op{

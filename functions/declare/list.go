@@ -24,6 +24,8 @@ const (
 	fleetWait  = time.Second     // for the buckets, before the answer is what was known
 )
 
+var fleetCommand = spec.Command{Examples: []string{"--select zone=b"}}
+
 // overview answers what is asked of all hives, from a census that three indexes fill.
 type overview struct {
 	deps                     Deps

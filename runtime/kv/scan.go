@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"runtime"
 	"strings"
 	"time"
 
@@ -153,8 +154,11 @@ func (k *Bucket) scan(ctx context.Context, after uint64, of index.Extent, take f
 		bucket: k, sub: sub, subject: wire.APIConsumerNext(k.stream, config.Name), last: of.Last, limit: limit,
 		batch: make([]wire.Revision, 0, min(1+scanBytes*of.Messages/(of.Bytes+1), scanBatch)),
 	}
+	err = p.ask()
 	for more := true; more && err == nil; {
-		more, err = p.pull(ctx)
+		if more, err = p.pull(ctx); more {
+			err = p.ask() // the server reads the next batch while this one is taken
+		}
 		take(p.batch)
 	}
 	return err
@@ -171,15 +175,20 @@ type puller struct {
 	batch     []wire.Revision
 }
 
-// pull fills the batch, and tells whether there may be more.
+func (p *puller) ask() error {
+	body := fmt.Appendf(nil, `{"batch":%d,"no_wait":true}`, cap(p.batch))
+	if err := p.bucket.account.link.NC.PublishRequest(p.subject, p.sub.Subject, body); err != nil {
+		return fmt.Errorf("ask %s: %w", p.subject, err)
+	}
+	runtime.Gosched() // on one core the request would not leave until this goroutine waits
+	return nil
+}
+
+// pull fills the batch that was asked for, and tells whether there may be more.
 func (p *puller) pull(ctx context.Context) (more bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, p.limit)
 	defer cancel()
 	p.batch = p.batch[:0]
-	body := fmt.Appendf(nil, `{"batch":%d,"no_wait":true}`, cap(p.batch))
-	if err := p.bucket.account.link.NC.PublishRequest(p.subject, p.sub.Subject, body); err != nil {
-		return false, fmt.Errorf("ask %s: %w", p.subject, err)
-	}
 	for len(p.batch) < cap(p.batch) {
 		m, err := p.sub.NextMsgWithContext(ctx)
 		if err != nil {

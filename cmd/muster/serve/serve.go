@@ -11,7 +11,6 @@ import (
 	"log/slog"
 	"os"
 	goruntime "runtime"
-	"runtime/debug"
 	"syscall"
 	"time"
 
@@ -29,10 +28,6 @@ import (
 
 // StopWithin is how long a process may take to finish what it has after SIGTERM.
 const StopWithin = 25 * time.Second
-
-// gcPercent lets the heap of a process that holds next to nothing grow to three times that between collections: a tenth
-// of its time for a few megabytes.
-const gcPercent = 200
 
 // ShareCores has this process use half of the cores, since the NATS server that it talks with is usually beside it, unless
 // the environment says how many. What a replica does is passing messages on: with two cores of two a tenth to a fifth fewer,
@@ -58,7 +53,7 @@ type process struct {
 
 // start connects and serves. An empty httpAddr means the default, or another port when that is taken.
 func start(ctx context.Context, dial func(...nats.Option) (*nats.Conn, error), replicas int, names []string, httpAddr cli.Address, dns *zone.Server, log *slog.Logger) (*process, error) {
-	debug.SetGCPercent(gcPercent)
+	paceCollector()
 	tracer, flush, err := otlp.FromEnv(ctx, cli.Build(), log)
 	if err != nil { // the variables may be meant for other programs of the host
 		log.Error("no spans are sent", "cause", err)

@@ -61,7 +61,7 @@ func readReport(value []byte) *report {
 var gistSeed = maphash.MakeSeed()
 
 // gistOf is a hash of a report without the times in reported_at and observed_at. Nearly every report differs from the one before in those
-// alone, and to see that takes a tenth of decoding it.
+// alone, and to see that takes a fraction of decoding it.
 func gistOf(value []byte) uint64 {
 	const mark = `_at":"`
 	var h maphash.Hash
