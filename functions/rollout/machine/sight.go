@@ -38,7 +38,7 @@ type Sight struct {
 	Age       Millis // of the report
 
 	Agent    string     // the first one that is off,
-	Reported wire.State // how it is,
+	Reported wire.State // its state, if that is the wrong one,
 	Error    string     // and what the hive says of it
 }
 
@@ -146,6 +146,9 @@ func (l Lens) compare(s *Sight, d *Stored[Declared], r *wire.Report, now time.Ti
 		}
 		if off = max(off, lasts); s.Agent == "" {
 			s.Agent, s.Reported, s.Error = want.name, cmp.Or(a.State, wire.StateUnknown), a.Error
+			if a.State == is.State {
+				s.Reported = ""
+			}
 		}
 	}
 	switch {
@@ -173,8 +176,10 @@ func (s Sight) trouble() string {
 		text = s.Agent + ": " + s.Error
 	case s.Condition == Off && s.Error == "" && s.Follows < s.Revision:
 		return "it has not taken up its declaration"
+	case s.Reported != "":
+		text = s.Agent + " is reported as " + string(s.Reported)
 	case s.Agent != "":
-		text = s.Agent + " is " + string(s.Reported) + ", not as declared"
+		text = s.Agent + " is not reported with its config"
 	}
 	return strings.ToValidUTF8(wire.OneLine(text[:min(len(text), maxTrouble)]), "")
 }

@@ -63,3 +63,15 @@ func TestRecordFromABackup_FindsWhatWasChangedSince(t *testing.T) {
 		t.Error(s.show())
 	}
 }
+
+func TestStatus_KeepsTheErrorOfAHiveThatFailsBetweenTwoCrashes(t *testing.T) {
+	p, _ := parse(`"healthy_for":"2s","deadline":"3s"`)
+	l := Look{Record: Begin("id", p, 1, 0), Hives: []Hive{{Name: "h1", Phase: Changed, Counts: true}}}
+	for l.Sights = []Sight{{Has: true, Condition: Off, Agent: "web", Error: "no\nport"}}; l.Moving(); l.Now += second {
+		l.Advance(nil)
+		l.Sights[0] = Sight{Has: true, Condition: InSync}
+	}
+	if got := l.Status("").Worst[0]; got != (wire.RolloutHive{Hive: "h1", Why: "failed", Error: "web: no port"}) {
+		t.Errorf("%+v", got)
+	}
+}

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"muster/wire"
@@ -14,10 +15,14 @@ type Tally struct {
 	Due        bool               `json:"due,omitzero"`  // some hive is to be changed
 	WaitingFor string             `json:"waiting_for,omitzero"`
 	Worst      []wire.RolloutHive `json:"worst,omitempty"`
+
+	// Said is the last error of some hives that are not healthy with the change. One that crashes again and again mostly reports none.
+	Said map[string]string `json:"said,omitempty"`
 }
 
 func (t *Tally) equal(o Tally) bool {
-	return t.RolloutCounts == o.RolloutCounts && t.Seen == o.Seen && t.WaitingFor == o.WaitingFor && slices.Equal(t.Worst, o.Worst)
+	return t.RolloutCounts == o.RolloutCounts && t.Seen == o.Seen && t.WaitingFor == o.WaitingFor && slices.Equal(t.Worst, o.Worst) &&
+		maps.Equal(t.Said, o.Said)
 }
 
 // forgive forgets failures; how those hives are now the next look tells.
@@ -29,13 +34,13 @@ func (t *Tally) forgive() {
 const maxWorst = 20
 
 func (l *Look) tally(waitingFor string) Tally {
-	t := Tally{Seen: true, WaitingFor: waitingFor}
+	t := Tally{Seen: true, WaitingFor: waitingFor, Said: l.said()}
 	var failed, off, silent, left []wire.RolloutHive
 	for i := range l.Hives {
 		h, s := &l.Hives[i], l.sight(i)
 		note := func(count *int, list *[]wire.RolloutHive, why string) {
 			if *count++; len(*list) < maxWorst {
-				*list = append(*list, wire.RolloutHive{Hive: h.Name, Why: why, Error: cmp.Or(reasons[h.Left], l.trouble(h, s))})
+				*list = append(*list, wire.RolloutHive{Hive: h.Name, Why: why, Error: l.trouble(h, s, t.Said[h.Name])})
 			}
 		}
 		switch {
@@ -60,15 +65,26 @@ func (l *Look) tally(waitingFor string) Tally {
 	return t
 }
 
-// trouble is what is wrong with a hive. Why one failed stays when it has recovered, or was taken back.
-func (l *Look) trouble(h *Hive, s Sight) string {
-	if h.Failed && (h.Phase != Changed || s.Condition == InSync) {
-		if i := slices.IndexFunc(l.Tally.Worst, func(w wire.RolloutHive) bool { return w.Hive == h.Name }); i >= 0 {
-			return l.Tally.Worst[i].Error
+func (l *Look) said() map[string]string {
+	said := map[string]string{}
+	for i := 0; i < len(l.Hives) && len(said) < maxWorst; i++ {
+		h, s := &l.Hives[i], &l.Sights[i]
+		switch ailing := h.Phase == Changed && h.hasPlace(); {
+		case ailing && s.Condition == Off && s.Error != "":
+			said[h.Name] = s.trouble()
+		case (ailing || h.Failed) && l.Tally.Said[h.Name] != "":
+			said[h.Name] = l.Tally.Said[h.Name]
 		}
-		return "it did not stay in sync for " + l.Plan.HealthyFor.String()
 	}
-	return s.trouble()
+	return said
+}
+
+// trouble is what is wrong with a hive. Why one failed stays when it has recovered, or was taken back.
+func (l *Look) trouble(h *Hive, s Sight, said string) string {
+	if h.Failed && (h.Phase != Changed || s.Condition == InSync) {
+		said = cmp.Or(said, "it did not stay in sync for "+l.Plan.HealthyFor.String())
+	}
+	return cmp.Or(reasons[h.Left], said, s.trouble())
 }
 
 // Status is the rollout as callers see it.
