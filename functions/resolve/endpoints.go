@@ -157,7 +157,7 @@ func (f *function) grant(ctx context.Context, service, name string, from store.O
 			return none, cmp.Or(readErr, err)
 		}
 	}
-	under, err := f.takesLeases(ctx, service)
+	under, err := f.tookLeases(ctx, service)
 	if err != nil {
 		return none, err
 	}
@@ -205,6 +205,16 @@ func (f *function) goesOn(ctx context.Context, key string, r wire.Register) (boo
 	}
 	l, err := machine.DecodeLease(rev.Value)
 	return err == nil && l.Lease == r.Lease && l.Address == r.Address, nil //nolint:nilerr // one that cannot be read goes on with nothing
+}
+
+// tookLeases is takesLeases for who asks again afterwards. A record with many backends takes long to read, so what is seen of it is believed.
+func (f *function) tookLeases(ctx context.Context, service string) (uint64, error) {
+	if s := f.seeRecord(service); s.kind() == wire.SourceLeases && f.doubt(wire.SourceLeases, time.Now()).Why == nil {
+		if a := s.record.Value.Answer; a != nil && len(a.Backends) >= manyLeases {
+			return s.record.Revision, nil
+		}
+	}
+	return f.takesLeases(ctx, service)
 }
 
 // takesLeases makes sure that there is a record which says that the service's backends register, and returns its revision.

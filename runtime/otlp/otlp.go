@@ -1,6 +1,6 @@
 // Package otlp sends spans to an OpenTelemetry collector, as the variables OTEL_* say. Start with [FromEnv].
 //
-// Nothing waits for the collector: spans that it does not take in time are dropped, and that is logged. Only the program imports this package.
+// Nothing waits for the collector: spans that it does not take in time are dropped. Only the program imports this package.
 package otlp
 
 import (
