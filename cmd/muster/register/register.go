@@ -30,8 +30,8 @@ type Command struct {
 	connection.Flags
 	Service    string        `arg:"" help:"Name of the service."`
 	Backend    string        `arg:"" help:"Name of this backend, one of its own."`
-	Command    []string      `arg:"" optional:"" help:"After --, the program that serves and its arguments."`
-	Address    string        `required:"" placeholder:"HOST:PORT" help:"Where clients reach the backend."`
+	Command    []string      `arg:"" name:"cmd" optional:"" help:"After --, the program that serves and its arguments."`
+	Address    string        `required:"" placeholder:"ADDR" help:"Where clients reach the backend, as host:port."`
 	CheckHTTP  string        `name:"check-http" xor:"check" placeholder:"URL" help:"It is a backend while this answers with a status of 2xx."`
 	Check      string        `xor:"check" placeholder:"CMD" help:"It is a backend while this shell command succeeds."`
 	CheckEvery time.Duration `default:"5s" placeholder:"DURATION" help:"How often to check, and about how long a check may take (default ${default})."`
