@@ -105,6 +105,9 @@ func read(subject string, reply *nats.Msg) (answer, error) {
 	if !known {
 		want, known = resolveContract[*form.Code]
 	}
+	if !known {
+		want, known = rolloutContract[*form.Code]
+	}
 	switch {
 	case !known:
 		return a, fmt.Errorf("unknown error_code in %s", reply.Data)
@@ -250,6 +253,13 @@ var resolveContract = map[wire.Code]struct {
 	"LeaseExpired":    {410, false},
 	"NotResolvedYet":  {503, true},
 	"TooStale":        {503, true},
+}
+
+// rolloutContract is the table of rollout's own error codes.
+var rolloutContract = map[wire.Code]struct {
+	status    int
+	retryable bool
+}{
 	"RolloutNotFound": {404, false},
 	"RolloutState":    {409, false},
 }

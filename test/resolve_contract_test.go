@@ -73,7 +73,7 @@ func TestResolveRefusesGarbage(t *testing.T) {
 				if e := got.refused(t, wire.InvalidRequest); e.Details["field"] != required[0] {
 					t.Errorf("%s of %q: field %v, want %s", op, body, e.Details["field"], required[0])
 				}
-			case op == "define":
+			case op == "define", op == "announce":
 				got.refused(t, wire.InvalidRequest)
 			case op == "lookup", op == "remove":
 				got.refused(t, wire.ServiceNotFound)
@@ -160,6 +160,7 @@ func TestResolveErrorCodes(t *testing.T) {
 
 // What resolve sends whether anybody asks or not.
 var resolvesOwn = regexp.MustCompile(`^(_INBOX\..*|\$JS\.EVENT\.ADVISORY\..*|\$JS\.ACK\..*|\$KV\.muster_resolved\._resolver|` +
+	`\$SRV\.PING\.muster-resolve|muster\.resolve\._signs|` +
 	`\$JS\.API\.(STREAM\.(INFO|MSG\.GET)|CONSUMER\.(CREATE|DELETE|INFO))\.(KV_muster_(services|backends|resolved)|MUSTER_[A-Z]+)(\..*)?|` +
 	`\$JS\.API\.(STREAM\.NAMES|INFO|CONSUMER\.MSG\.NEXT\.MUSTER_TRIGGERS\.muster-resolve)|\$JS\.S\.[A-Za-z0-9]+)$`)
 
