@@ -122,8 +122,8 @@ func (s *state) forget(r wire.SledForget, newKey func() (quorum.ExchangeKey, err
 	if s.rack == "" && s.network == nil {
 		return s, nil
 	}
-	if highest := s.highest(); r.Epoch != 0 && highest > r.Epoch { // it was added again since
-		return nil, stale(highest)
+	if s.outlives(r) {
+		return nil, stale(s.highest())
 	}
 	key, err := newKey()
 	if err != nil {
@@ -133,6 +133,9 @@ func (s *state) forget(r wire.SledForget, newKey func() (quorum.ExchangeKey, err
 	next.leaving = s.leaving
 	return next, nil
 }
+
+// outlives tells whether this sled was added again since the epoch that left it out.
+func (s *state) outlives(r wire.SledForget) bool { return r.Epoch != 0 && s.highest() > r.Epoch }
 
 // self is what this sled is in its rack, as far as it was told.
 func (s *state) self() wire.StartSledBody {

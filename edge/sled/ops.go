@@ -250,8 +250,8 @@ func (s *Sled) reset(ctx context.Context, r *runtime.Request[wire.SledForget]) (
 	if r.Body.Epoch, err = epochIn(r.Header); err != nil {
 		return nil, err
 	}
-	if now := s.state.Load(); now.trial != nil && now.rack == r.Body.RackID && r.Body.Epoch == 0 { // afterwards nothing is known to go back to
-		s.endTrial("its rack is reset")
+	if now := s.state.Load(); now.trial != nil && now.rack == r.Body.RackID && !now.outlives(r.Body) { // afterwards nothing is known to go back to
+		s.endTrial("it is to forget its rack")
 		if back, is := s.state.Load().returning(); is {
 			if err := s.writeNetwork(ctx, back); err != nil && ctx.Err() != nil {
 				return nil, err

@@ -158,12 +158,19 @@ func (s *state) behind(r quorum.ShareRequest) bool {
 	return s.rack == r.RackID && held != nil && r.Epoch > s.committed() && held.keys[r.Requester] != ""
 }
 
+// keptEpochs is how many a sled keeps its shares of, for members that lag. The newest secret opens all before it.
+const keptEpochs = 4
+
 // committing commits an epoch that is prepared here.
 func (s *state) committing(epoch uint64) *state {
 	next, held := s.clone(), s.epochs[epoch]
 	// What was superseded before anybody committed it can open nothing that the new secret does not.
 	maps.DeleteFunc(next.epochs, func(e uint64, p *prepared) bool { return e < epoch && !p.committed })
 	next.epochs[epoch] = &prepared{config: held.config, share: held.share, keys: held.keys, committed: true}
+	all := slices.Sorted(maps.Keys(next.epochs))
+	for _, e := range all[:max(slices.Index(all, epoch)+1-keptEpochs, 0)] {
+		delete(next.epochs, e)
+	}
 	if l := s.coordination; l != nil && l.order.Epoch <= epoch {
 		next.coordination = &coordination{order: l.order, config: l.config} // the others' shares are theirs alone now
 	}

@@ -75,7 +75,7 @@ const (
 	lostAfter    = 3 * time.Second
 )
 
-// acksAfter is how often a change writes down who has prepared, until all have.
+// acksAfter is how often a change writes down how far its coordinator is.
 const acksAfter = time.Second
 
 // news tells whether what the sleds answered is worth a revision. Progress is, at once. What stands against a sled is once
@@ -85,7 +85,8 @@ func news(before, r *Record, age time.Duration) bool {
 	switch {
 	case sameRecord(before, r):
 		return false
-	case r.Change != nil && r.State == Preparing && before.State == Preparing && r.watched() == before.watched() && age < acksAfter:
+	case r.Change != nil && (r.State == Reconfiguring || r.State == Preparing) && age < acksAfter &&
+		r.State == before.State && r.Told == before.Told && r.watched() == before.watched():
 		return false
 	case !sameRecord(before.silenced(), r.silenced()):
 		return true

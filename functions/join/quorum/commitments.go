@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/cloudflare/circl/group"
 	"github.com/cloudflare/circl/math/polynomial"
@@ -30,10 +31,31 @@ func commit(p polynomial.Polynomial, threshold int) Commitments {
 // Check returns ErrShareMismatch unless s is a share of the committed secret, and
 // the secret takes that threshold to recover.
 func (c Commitments) Check(threshold int, s Share) error {
-	if threshold < 1 || !secretsharing.Verify(uint(threshold-1), s.point(), c.elements) {
+	if threshold < 1 || len(c.elements) != threshold || s.IsZero() || !c.holds(s.point()) {
 		return ErrShareMismatch
 	}
 	return nil
+}
+
+// holds is circl's Verify, which takes a full multiplication for each element.
+// Ids are public, and dealt ones have six bits: a few additions do the same.
+func (c Commitments) holds(p secretsharing.Share) bool {
+	g, id := group.Ristretto255, marshal(p.ID)[0]
+	if !g.NewScalar().SetUint64(uint64(id)).IsEqual(p.ID) {
+		return secretsharing.Verify(uint(len(c.elements)-1), p, c.elements)
+	}
+	sum := g.Identity()
+	for _, e := range slices.Backward(c.elements) {
+		next := e.Copy()
+		for n := id; n != 0; n >>= 1 {
+			if n&1 == 1 {
+				next.Add(next, sum)
+			}
+			sum.Dbl(sum)
+		}
+		sum = next
+	}
+	return g.NewElement().MulGen(p.Value).IsEqual(sum)
 }
 
 // ErrSecretMismatch: a secret is not the committed one.

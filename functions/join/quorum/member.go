@@ -48,7 +48,15 @@ type Member struct {
 
 // MarshalJSON writes the pair.
 func (m Member) MarshalJSON() ([]byte, error) {
-	return json.Marshal([]any{m.Baseboard, m.ShareDigest})
+	return marshalPair(m.Baseboard, m.ShareDigest.String())
+}
+
+// marshalPair writes by hand what needs no escapes: a join writes pairs by the ten thousand.
+func marshalPair(b wire.Baseboard, text string) ([]byte, error) {
+	if b.Check() != nil || !wire.ValidName(text) {
+		return json.Marshal([]any{b, text})
+	}
+	return []byte(`[{"part_number":"` + b.PartNumber + `","serial_number":"` + b.SerialNumber + `"},"` + text + `"]`), nil
 }
 
 var errPair = errors.New("want a pair: baseboard, 64 hex digits")

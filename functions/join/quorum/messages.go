@@ -112,7 +112,7 @@ type SealedShare struct {
 }
 
 // MarshalJSON writes the pair.
-func (k MemberKey) MarshalJSON() ([]byte, error) { return json.Marshal([]any{k.Member, k.Key}) }
+func (k MemberKey) MarshalJSON() ([]byte, error) { return marshalPair(k.Member, k.Key) }
 
 // UnmarshalJSON reads the pair strictly, as a [Member]'s.
 func (k *MemberKey) UnmarshalJSON(data []byte) error {
