@@ -269,6 +269,7 @@ linters:
             - "${config-path}/edge/sled/rules.go"
             - "${config-path}/edge/sled/agent.go"
             - "${config-path}/edge/sled/spread.go"
+            - "${config-path}/edge/sled/trial.go"
             - "!$test"
           deny:
             - pkg: math/rand
@@ -503,7 +504,7 @@ linters:
         path: _test\.go$
       - linters: [forbidigo]
         text: '\[pure\]'
-        path-except: ^functions/([^/]+/machine/.+\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(wanted|reversal)\.go)$|^edge/hive/(plan|former|look|told|offline|backend|twin)\.go$|^edge/sled/(state|request|rules|agent|spread)\.go$
+        path-except: ^functions/([^/]+/machine/.+\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(wanted|reversal)\.go)$|^edge/hive/(plan|former|look|told|offline|backend|twin)\.go$|^edge/sled/(state|request|rules|agent|spread|trial)\.go$
       # The tables of the machine bring a rack into a state; what matters is the state.
       - linters: [errcheck]
         path: ^functions/join/machine/machine_test\.go$

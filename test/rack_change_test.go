@@ -200,8 +200,10 @@ func TestRackChange_Trial(t *testing.T) {
 	ask(t, f.nc, "muster.join.members.r1", membersBody("a", "b", "d")).refused(t, wire.ChangeInProgress)
 	a.killed()
 	replica.killed()
-	f.process("a", hook...)
+	f.sled("a").line.Cut()
+	startSled(t, f.sled("a").line.URL(), "a", a.dir, hook...)
 	has("12131")
+	f.sled("a").line.Heal()
 	f.serve("join")
 	watch := launch(t, "watch", "rack", "r1", "--nats", f.node.URL())
 	natstest.Eventually(t, startLimit, "watch says how to confirm", func() bool { return strings.Contains(watch.out.String(), "confirm") })
@@ -214,6 +216,20 @@ func TestRackChange_Trial(t *testing.T) {
 	for _, e := range wantedOf(t, f.nc, wire.BucketRacks).history("r1") {
 		if !json.Valid(e.Value()) || strings.Contains(string(e.Value()), "hush") {
 			t.Errorf("revision %d: %s", e.Revision(), e.Value())
+		}
+	}
+}
+
+func TestRacksDocument(t *testing.T) {
+	t.Parallel()
+	url, _ := launch(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", t.TempDir(), "--hives", "0").waitReady()
+	f := &fleet{t: t, nc: natstest.Connect(t, url)}
+	natstest.Eventually(t, startLimit, "all are announced", func() bool { return len(f.sledStates()) == 5 })
+	shell(t, "go run ./cmd/muster join start r2 -f docs/rack.json", url)
+	f.completes("r2")
+	for _, s := range steps(t, "../docs/racks.md") {
+		if got := shell(t, s.command, url); steady(got) != steady(s.output) {
+			t.Fatalf("$ %s\nprints\n%s\nthe page says\n%s", s.command, got, s.output)
 		}
 	}
 }

@@ -219,6 +219,8 @@ func TestReleased_Beside(t *testing.T) {
 		ask(t, nc, "muster.join.complete."+rack, "").ok(t)
 	}
 
+	t.Run("a rack changes", func(t *testing.T) { releasedSledsChange(t, file) })
+
 	// Its own caller, with its exit codes.
 	for _, c := range []struct {
 		args []string

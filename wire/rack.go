@@ -91,6 +91,7 @@ type SledLine struct {
 	Baseboard Baseboard `json:"baseboard"`
 	SeenAt    time.Time `json:"seen_at"` // its last announcement's arrival
 	RackID    *string   `json:"rack_id" jsonschema:"nullable"`
+	Rack      string    `json:"rack,omitzero"` // its name, beside a slot
 	State     string    `json:"state"`
 	Slot      *int      `json:"slot,omitzero"`
 	Error     Code      `json:"error_code,omitempty"` // CorruptRecord: the announcement cannot be read, and state is empty

@@ -26,6 +26,7 @@ import (
 	"time"
 
 	"muster/functions/join/machine"
+	"muster/functions/join/rackfile"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
@@ -79,6 +80,8 @@ func New(deps Deps) spec.Function {
 			wire.RequestIDReused, wire.CorruptRecord, wire.Contended)
 	}
 	roll := newRollCall(f)
+	toml := func(f spec.Format) map[string]spec.Format { return map[string]spec.Format{".toml": f} }
+	fromFile := spec.Command{Examples: []string{"r2 -f rack.json", "r2 -f rack.toml"}, Formats: toml(rackfile.Join)}
 	reads := []wire.Code{wire.CorruptRecord}
 	return spec.Function{
 		Name: wire.Join, Version: Version, Description: "brings racks of sleds into a cluster",
@@ -96,6 +99,7 @@ func New(deps Deps) spec.Function {
 			spec.NewOp[wire.JoinRequest, wire.JoinStarted](spec.Op{
 				Name: "start", IDs: rack, Changes: true, Codes: append(stands, wire.MembershipChangeNoLongerAllowed),
 				Description: "starts a join, or corrects one that is under way",
+				Command:     fromFile,
 			}, f.start),
 			spec.NewOp[struct{}, Status](spec.Op{
 				Name: "status", IDs: rack, Codes: reads, Description: "how far a rack has come",
@@ -111,6 +115,7 @@ func New(deps Deps) spec.Function {
 			spec.NewOp[wire.JoinRequest, wire.RackInitializing](spec.Op{
 				Name: "initialize", IDs: rack, Changes: true, Codes: stands,
 				Description: "initializes a rack that joins nobody",
+				Command:     fromFile,
 			}, f.initialize),
 			spec.NewOp[struct{}, wire.RackOperation](spec.Op{
 				Name: "operation", IDs: rack, Codes: reads, Description: "which operation a rack is in",
@@ -126,6 +131,7 @@ func New(deps Deps) spec.Function {
 				Command: spec.Command{
 					Examples: []string{"r2 --trust-quorum-peers 913-0000019:2FAKE001,913-0000019:2FAKE002,913-0000019:2FAKE004"},
 					Help:     map[string]string{"trust_quorum_peers": "All sleds that the rack is to have; others are removed."},
+					Formats:  toml(rackfile.Members),
 				},
 			}, f.members),
 			spec.NewOp[wire.RackConfigure, wire.JoinStarted](spec.Op{
@@ -134,6 +140,7 @@ func New(deps Deps) spec.Function {
 				Command: spec.Command{
 					Examples: []string{"r2 --rack-network-config @network.json --confirm-within 2m"},
 					Help:     map[string]string{"confirm_within": "How long the trial lasts (default 5m); 0s confirms at once."},
+					Formats:  toml(rackfile.Configure),
 				},
 			}, f.configure),
 			spec.NewOp[wire.RackConfirm, wire.JoinStarted](spec.Op{

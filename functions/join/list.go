@@ -18,7 +18,7 @@ import (
 // readers is how many records a list reads at once; lineSize the most that a line takes in a reply, in bytes.
 const (
 	readers  = 32
-	lineSize = 320
+	lineSize = 420
 )
 
 func (f *function) list(ctx context.Context, r *spec.Request[wire.Page]) (any, error) {
@@ -58,7 +58,29 @@ func (f *function) sleds(ctx context.Context, r *spec.Request[wire.Page]) (any, 
 	if err != nil {
 		return nil, err
 	}
+	if err := f.nameRacks(ctx, lines); err != nil {
+		return nil, err
+	}
 	return wire.Sleds{Sleds: slices.DeleteFunc(lines, func(l wire.SledLine) bool { return l.SeenAt.IsZero() }), Next: next}, nil
+}
+
+// nameRacks adds whose slot it is that a sled sits in.
+func (f *function) nameRacks(ctx context.Context, lines []wire.SledLine) error {
+	seated := func(l wire.SledLine) bool { return l.RackID != nil && l.Slot != nil }
+	if !slices.ContainsFunc(lines, seated) {
+		return nil
+	}
+	all, err := f.rivals(ctx, "")
+	names := map[string]string{}
+	for _, r := range all {
+		names[r.RackID] = r.Name
+	}
+	for i, l := range lines {
+		if seated(l) {
+			lines[i].Rack = names[*l.RackID]
+		}
+	}
+	return err
 }
 
 // lines makes a page of what is stored in a bucket, a line a key.

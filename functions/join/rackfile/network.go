@@ -1,0 +1,144 @@
+package rackfile
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/go-json-experiment/json"
+
+	"muster/runtime/payload"
+	"muster/wire"
+)
+
+// network reshapes the file's tables into the request's. What has the same form in both is left as it is, and so is what has a wrong
+// one: strict decoding names it.
+func network(file table, keys map[string]string) (*wire.RackNetworkConfig, error) {
+	t, ok := file[networkKey].(table)
+	if !ok {
+		return nil, errors.New("table " + networkKey + " is required")
+	}
+	if err := without(t, networkKey, "rack_subnet", "ports"); err != nil {
+		return nil, err
+	}
+	address, ok := take(t, "rack_subnet_address").(string)
+	if !ok || strings.Contains(address, "/") {
+		return nil, errors.New(networkKey + `.rack_subnet_address is required: the address at which the rack's /56 begins, as "fd00:1122:3344:200::"`)
+	}
+	ports := []wire.Port{}
+	for _, name := range []string{"switch0", "switch1"} {
+		v := take(t, name)
+		all, ok := v.(table)
+		if v != nil && !ok {
+			return nil, fmt.Errorf("%s.%s must be a table of ports", networkKey, name)
+		}
+		for _, key := range slices.Sorted(maps.Keys(all)) {
+			p, err := port(all[key], networkKey+"."+name+"."+wire.OneLine(key), keys)
+			if err != nil {
+				return nil, err
+			}
+			p.Switch, p.Port = name, key
+			ports = append(ports, p)
+		}
+	}
+	c := &wire.RackNetworkConfig{}
+	err := decode(t, networkKey, c)
+	c.RackSubnet, c.Ports = address+"/56", ports
+	return c, err
+}
+
+func port(v any, path string, keys map[string]string) (p wire.Port, err error) {
+	t, ok := v.(table)
+	if !ok {
+		return p, errors.New(path + " must be a table")
+	}
+	if err := without(t, path, "switch", "port"); err != nil {
+		return p, err
+	}
+	switch kind := take(t, "kind"); {
+	case kind == "ddm", kind == nil && len(t) == 0:
+		if t["allow_ddm_traffic"] = true; t["uplink_port_speed"] == nil {
+			t["uplink_port_speed"] = "speed100_g"
+		}
+	case kind != nil:
+		return p, errors.New(path + `.kind must be "ddm", or left out for an uplink`)
+	}
+	for _, a := range tables(t["addresses"]) {
+		if text, ok := a["address"].(string); text == "addrconf" {
+			a["address"] = table{"type": text}
+		} else if ok {
+			a["address"] = table{"type": "static", "ip_net": text}
+		}
+	}
+	for i, b := range tables(t["bgp_peers"]) {
+		if err := peer(b, fmt.Sprintf("%s.bgp_peers[%d]", path, i), keys); err != nil {
+			return p, err
+		}
+	}
+	err = decode(t, path, &p)
+	return p, err
+}
+
+func peer(t table, path string, keys map[string]string) error {
+	if t["md5_auth_key"] != nil {
+		return errors.New(path + ".md5_auth_key: a key does not belong in this file; name it in auth_key_id")
+	}
+	if v := take(t, "auth_key_id"); v != nil {
+		id, _ := v.(string)
+		if t["md5_auth_key"] = keys[id]; keys[id] == "" {
+			return fmt.Errorf("%s.auth_key_id: give that key with --bgp-key %s=@FILE", path, wire.OneLine(fmt.Sprint(v)))
+		}
+	}
+	addr := table{"type": "numbered", "target_addr": t["addr"]}
+	if t["addr"] == "unnumbered" {
+		addr = table{"type": "unnumbered"}
+	}
+	t["addr"], addr["src_addr"], addr["router_lifetime"] = addr, take(t, "src_addr"), take(t, "router_lifetime")
+	for _, key := range []string{"allowed_import", "allowed_export"} {
+		if t[key] == nil {
+			t[key] = table{"type": "no_filtering"}
+		} else {
+			t[key] = table{"type": "allow", "value": t[key]}
+		}
+	}
+	return nil
+}
+
+// tables are those in a list.
+func tables(v any) (all []table) {
+	list, _ := v.([]any)
+	for _, e := range list {
+		if t, ok := e.(table); ok {
+			all = append(all, t)
+		}
+	}
+	return all
+}
+
+// without refuses keys that only the request has.
+func without(t table, path string, keys ...string) error {
+	for _, key := range keys {
+		if t[key] != nil {
+			return fmt.Errorf("%s.%s is no key of a rack file", path, key)
+		}
+	}
+	return nil
+}
+
+// decode reads a table as a request's is read, where an empty text is left out.
+func decode[T any](t table, path string, into *T) error {
+	text, err := json.Marshal(table{"table": t}, json.Deterministic(true))
+	if err != nil {
+		return errors.New(path + " has a number that is not finite, or a key that is no text")
+	}
+	var in struct {
+		Table T `json:"table" empty:"left out"`
+	}
+	if err := payload.Decode(text, &in); err != nil {
+		return errors.New(strings.Replace(wire.AsError(err).Message, "table", path, 1))
+	}
+	*into = in.Table
+	return nil
+}
