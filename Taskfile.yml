@@ -78,6 +78,11 @@ tasks:
           done
         done
 
+  package:
+    desc: "Make tar.gz, deb and a container image in dist/; flags after --, as in: task package -- --arch amd64"
+    cmds:
+      - go run ./deploy/pack {{.CLI_ARGS}}
+
   ci:
     desc: "Do what continuous integration does"
     cmds:

@@ -5,7 +5,7 @@
 #   kubectl -n muster apply -f deploy/kubernetes/muster.yaml
 #
 # streams.yaml beside this file makes the buckets with NATS' controller (NACK); without it Muster makes them itself.
-# The image is yours to build: the one static program, CGO_ENABLED=0 go build ./cmd/muster.
+# task package makes the image; docs/install.md says how to copy it to your registry.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
