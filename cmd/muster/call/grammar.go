@@ -83,6 +83,9 @@ var usual = map[string]string{
 	"if_revision": "Only if this is the present revision; 0: only if there is none.",
 	"reply":       "Answer without the agents.",
 	confirm:       "The name once more, to show that it is meant.",
+
+	"trust_quorum_peers":  "The sleds of the rack.",
+	"rack_network_config": "The network of the rack: its subnet, ports, routes and BGP.",
 }
 
 // describe gives a command the arguments and flags of its op.

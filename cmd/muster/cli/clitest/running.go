@@ -100,7 +100,8 @@ func Main(m *testing.M, program func()) {
 	if err != nil {
 		panic(err)
 	}
-	err = errors.Join(os.Unsetenv("NATS_URL"), os.Unsetenv("NATS_CREDS"), os.Unsetenv("NATS_CONTEXT"), os.Setenv("XDG_CONFIG_HOME", home))
+	err = errors.Join(os.Unsetenv("NATS_URL"), os.Unsetenv("NATS_CREDS"), os.Unsetenv("NATS_CONTEXT"), os.Unsetenv("COLUMNS"),
+		os.Setenv("XDG_CONFIG_HOME", home))
 	if err != nil {
 		panic(err)
 	}

@@ -1,0 +1,71 @@
+# promtool test rules alerts_test.yml; a value a minute.
+rule_files: [alerts.yml]
+tests:
+  - name: a change, a restart and a join wake nobody
+    interval: 1m
+    input_series:
+      - {series: 'muster_hives{instance="a",state="in_sync"}', values: 200x30}
+      - {series: 'muster_hives{instance="a",state="off"}', values: 9x3 0x26}
+      - {series: 'muster_hives{instance="a",state="silent"}', values: 1x3 0x26}
+      - {series: 'muster_racks{instance="a",state="starting"}', values: 1x9 0x20}
+      - {series: 'muster_racks{instance="a",state="completed"}', values: 3x30}
+      - {series: 'muster_ready{instance="a"}', values: 0 0 1x28}
+      - {series: 'up{job="other"}', values: 0x30}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertstate="firing"}[1h])', eval_time: 30m, exp_samples: []}
+
+  - name: replicas that count differently make one alert, which outlives one of them
+    interval: 1m
+    input_series:
+      - {series: 'muster_hives{instance="a",state="off"}', values: 7x10}
+      - {series: 'muster_hives{instance="b",state="off"}', values: 6x10}
+      - {series: 'muster_hives{instance="a",state="silent"}', values: 3x2 stale}
+      - {series: 'muster_hives{instance="b",state="silent"}', values: 2x10}
+    alert_rule_test:
+      - alertname: MusterHivesOff
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, state: "off"}
+            exp_annotations:
+              summary: "Hives that are not as declared: 7"
+              description: muster declare fleet lists them, and muster declare status HIVE says why.
+    promql_expr_test:
+      - expr: &firing count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="MusterHivesOff"}', value: 1}
+          - {labels: '{alertname="MusterHivesSilent"}', value: 1}
+
+  - name: what needs somebody is told until it is seen to, a rack also when it waits in one state after the other
+    interval: 1m
+    input_series:
+      - {series: 'muster_hives{instance="a",state="off"}', values: 0x20}
+      - {series: 'muster_racks{instance="a",state="starting"}', values: 1x7 0x12}
+      - {series: 'muster_racks{instance="a",state="awaiting_completion"}', values: 0x7 1x8 0x3}
+      - {series: 'muster_racks{instance="a",state="failed"}', values: 1x16 0x3}
+      - {series: 'muster_rollouts{instance="a",state="halted"}', values: 1x16 0x3}
+      - {series: 'muster_dead_triggers{instance="a"}', values: 2x16 0x3}
+      - {series: 'muster_dead_triggers{instance="b"}', values: 2x16 0x3}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="MusterRacksWaiting"}', value: 1}
+          - {labels: '{alertname="MusterRacksFailed"}', value: 1}
+          - {labels: '{alertname="MusterRolloutsHalted"}', value: 1}
+          - {labels: '{alertname="MusterDeadTriggers"}', value: 1}
+      - {expr: *firing, eval_time: 18m, exp_samples: []}
+
+  - name: without NATS nothing is counted, and that is not taken for well
+    interval: 1m
+    input_series:
+      - {series: 'muster_hives{instance="a",state="off"}', values: 0 stale}
+      - {series: 'muster_ready{instance="a"}', values: 1 0x5}
+      - {series: 'up{job="muster",instance="b"}', values: 1 0x5}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="MusterBlind"}', value: 1}
+          - {labels: '{alertname="MusterReplicaNotReady"}', value: 1}
+          - {labels: '{alertname="MusterReplicaDown"}', value: 1}
