@@ -124,7 +124,7 @@ func (r *Runner) watch(a *agent, s *session) {
 			close(s.ended)
 			return
 		}
-		if line := a.output.last(); line != "" {
+		if line := a.output.last(s.began); line != "" {
 			why += ": " + line
 		}
 		a.end.Store(&End{Why: why, Ran: time.Since(s.began)})

@@ -33,7 +33,7 @@ func (r *Runner) Look(ctx context.Context, name string, state wire.State) error 
 		return nil
 	case err != nil:
 		return err
-	case state == wire.Paused && !s.any(awake):
+	case state == wire.Paused && still(s.living()):
 		return nil
 	case state != wire.Up:
 		return hook.No("its process runs")

@@ -38,8 +38,27 @@ func (o *output) open() (*os.File, int64, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	f, err := create(o.file, os.O_APPEND)
+	if err == nil && !o.beginsLine(o.size()) {
+		_, _ = f.WriteString("\n") // a full disk hinders no start
+	}
 	o.from, o.cut = o.size(), false
 	return f, o.from, err
+}
+
+// beginsLine tells whether a line begins at a place in the log.
+func (o *output) beginsLine(at int64) bool {
+	before := []byte{'\n'}
+	if f, err := os.Open(o.file); err == nil {
+		_, _ = f.ReadAt(before, at-1) // there is none before the first
+		_ = f.Close()
+	}
+	return before[0] == '\n'
+}
+
+// emptied tells whether the run that began at a time has emptied the log itself, as "echo >/dev/stderr" does.
+func (o *output) emptied(began time.Time) bool {
+	info, err := os.Stat(o.file)
+	return err == nil && (info.Size() == o.from && info.ModTime().After(began) || info.Size() > o.from && !o.beginsLine(o.from))
 }
 
 func (o *output) size() int64 {
@@ -73,9 +92,12 @@ func (o *output) trim() bool {
 }
 
 // last is the last line of the present run that says something.
-func (o *output) last() string {
+func (o *output) last(began time.Time) string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	if o.emptied(began) {
+		o.from = 0
+	}
 	text, _ := tail(o.file, o.from, tailMax)
 	if o.cut {
 		before, _ := tail(o.file+older, 0, tailMax)

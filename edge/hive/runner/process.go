@@ -19,8 +19,9 @@ type process struct {
 // stat is what /proc says of a process.
 type stat struct {
 	process
-	group, session int
-	ended, frozen  bool
+	parent, group, session int
+	ended, frozen          bool
+	blocked                bool // in the kernel, where it cannot be frozen
 }
 
 // errGone says that a process is certainly not there. After other errors, as when no file can be opened, it may well be.
@@ -49,14 +50,15 @@ func parseStat(pid int, text []byte) (stat, error) {
 	if len(f) < 20 {
 		return stat{}, fmt.Errorf("look at process %d: its stat cannot be read", pid)
 	}
+	parent, err0 := strconv.Atoi(f[1])
 	group, err1 := strconv.Atoi(f[2])
 	session, err2 := strconv.Atoi(f[3])
 	started, err3 := strconv.ParseUint(f[19], 10, 64)
 	return stat{
-		process: process{pid, started}, group: group, session: session,
+		process: process{pid, started}, parent: parent, group: group, session: session,
 		ended:  f[0] == "X" || f[0] == "Z" && (f[17] == "1" || f[17] == "0"), // while other threads go on, they hold its ports
-		frozen: f[0] == "T",
-	}, errors.Join(err1, err2, err3)
+		frozen: f[0] == "T", blocked: f[0] == "D",
+	}, errors.Join(err0, err1, err2, err3)
 }
 
 // now is how the process is; errGone when it has ended, whoever has its id now.

@@ -61,17 +61,29 @@ func (s *session) members() ([]stat, error) {
 	return members, nil
 }
 
-// any tells whether something is true of one of those who were last seen, and live. It costs far less than to list them anew.
-func (s *session) any(is func(stat) bool) bool {
+// living is how those are now who were last seen. It costs far less than to list them anew.
+func (s *session) living() (members []stat) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.ContainsFunc(s.known, func(k stat) bool {
-		m, err := k.now()
-		return err == nil && m.session == s.first.PID && is(m)
-	})
+	for _, k := range s.known {
+		if m, err := k.now(); err == nil && m.session == s.first.PID {
+			members = append(members, m)
+		}
+	}
+	return members
 }
 
-func awake(m stat) bool { return !m.frozen }
+// still tells whether none of them can go on. Who starts a program with vfork, as shells do, waits in the kernel for as long as its
+// child is frozen before that program's start.
+func still(members []stat) bool {
+	for _, m := range members {
+		held := m.blocked && slices.ContainsFunc(members, func(child stat) bool { return child.parent == m.PID && child.frozen })
+		if !m.frozen && !held {
+			return false
+		}
+	}
+	return true
+}
 
 // signal sends signals to each process group of the session, which also reaches who is being forked. It returns who was there before.
 func (s *session) signal(signals ...syscall.Signal) ([]stat, error) {
@@ -94,7 +106,7 @@ func (s *session) freeze(ctx context.Context) (err error) {
 	until(ctx, time.Now().Add(time.Second), func() bool {
 		var members []stat
 		members, err = s.signal(syscall.SIGSTOP)
-		return err == nil && !slices.ContainsFunc(members, awake)
+		return err == nil && still(members)
 	})
 	return err
 }
@@ -105,7 +117,7 @@ func (s *session) drain(ctx context.Context, limit time.Time) error {
 		members, err := s.signal(signals...)
 		return err == nil && len(members) == 0
 	}
-	if !until(ctx, limit, func() bool { return !s.any(func(stat) bool { return true }) && empty() }) && ctx.Err() == nil &&
+	if !until(ctx, limit, func() bool { return len(s.living()) == 0 && empty() }) && ctx.Err() == nil &&
 		!until(ctx, time.Now().Add(stopGrace), func() bool { return empty(syscall.SIGKILL) }) && ctx.Err() == nil {
 		return fmt.Errorf("processes of session %d do not end, not even by SIGKILL", s.first.PID)
 	}

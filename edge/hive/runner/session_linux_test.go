@@ -1,0 +1,35 @@
+package runner
+
+import (
+	"testing"
+
+	"muster/wire"
+)
+
+// A shell that does nothing but start programs is often caught between a fork and the program's start.
+func TestPaused_IsReachedWhileAProgramIsStarted(t *testing.T) {
+	t.Parallel()
+	r, config := newRig(t), script("echo >ready; while :; do sleep 0; done")
+	r.bring(wire.Up, config)
+	r.wrote("ready")
+	for range 20 {
+		r.soon("it is seen to be paused", func() bool { r.bring(wire.Paused, config); return r.look(wire.Paused) == "yes" })
+		r.bring(wire.Up, config)
+	}
+}
+
+// To open /dev/stderr as a shell does empties the log.
+func TestEnd_HasTheLineOfWhoOpensItsOutputAnew(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	for _, run := range [][2]string{
+		{"echo no database >/dev/stderr", ": no database"}, {"sleep 0.05; echo no database >/dev/stderr", ": no database"},
+		{"echo no database, and no disk >/dev/stderr", ": no database, and no disk"},
+		{"printf half", ": half"}, {"true", ""}, {"echo whole", ": whole"},
+	} {
+		r.bring(wire.Up, script(run[0]))
+		if why := r.why(); why != "exit status 0"+run[1] {
+			t.Errorf("%s: %q", run[0], why)
+		}
+	}
+}
