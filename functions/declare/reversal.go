@@ -79,10 +79,14 @@ func rewind(then, now *document, since touches) (changes []change, left []string
 		}
 	}
 	for _, d := range differences(then, now) {
-		if since[d.name].destroyed {
+		t := since[d.name]
+		if t.destroyed {
 			continue
 		}
-		want, err := former(d, d.to, since[d.name].removed)
+		if d.to == nil && isDestroyed(d.from) && !isDestroyed(t.last) { // created again before it went, and its hive may have it still
+			d.to = t.last
+		}
+		want, err := former(d, d.to, t.removed)
 		if err != nil {
 			return nil, nil, err
 		}

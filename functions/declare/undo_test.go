@@ -78,6 +78,7 @@ func TestUndo(t *testing.T) {
 		{"to a revision", `set a up; set b up; set c up; set a paused; set b destroyed; set c destroyed; create c paused; set d up`,
 			`{"to_revision":3,"if_revision":8}`, "true {a:{up},b:{destroyed},c:{paused},d:{offline}} [b c]"},
 		{"to before a removal", `set a up; set b up; set b destroyed; remove`, `{"to_revision":2,"if_revision":0}`, "true {a:{offline}} [b]"},
+		{"to before a create and a removal", `set a destroyed; create a up {"v":1}; remove`, `{"to_revision":1,"if_revision":0}`, "true {a:{offline,config:{v:1}}}"},
 		{"to a revision, overtaken", `set a up; set a paused`, `{"to_revision":1,"if_revision":1}`, "RevisionMismatch"},
 		{"to a revision, blindly", `set a up`, `{"to_revision":1}`, "InvalidRequest"},
 		{"of nothing", `set a up`, `{}`, "InvalidRequest"},
@@ -135,7 +136,7 @@ func TestUndo_Properties(t *testing.T) {
 				for at := last; at >= 0 && was == nil; at-- {
 					was = past[at].agent(d.name)
 				}
-				if d.to == nil || isDestroyed(was) && !isDestroyed(d.to) || d.from != nil && isDestroyed(d.to) && !isDestroyed(d.from) {
+				if d.to == nil || isDestroyed(was) != isDestroyed(d.to) {
 					rt.Fatalf("%s revives, destroys or drops %s: %s", line, d.name, said)
 				}
 				for at := named; kind == "undo" && at < last; at++ {
