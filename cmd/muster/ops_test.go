@@ -130,3 +130,20 @@ func TestNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestNamed_InAHistory(t *testing.T) {
+	t.Parallel()
+	for _, format := range []string{"conf", "jwt"} {
+		dir := t.TempDir()
+		muster.Run("perms", "--out", dir, "--format", format, "--role=function:all", "--role=operator:alice", "--role=operator:bob")
+		url := natstest.StartConfig(t, clitest.Write(t, filepath.Join(dir, "server.conf"), "host: 127.0.0.1\njetstream {}\ninclude accounts.conf\n")).URL()
+		as := func(user, command string) []string {
+			return append(strings.Fields(command), "--nats", url, "--context", filepath.Join(dir, user+".json"))
+		}
+		muster.Start(t, as("function.all", "serve declare --http 127.0.0.1:0")...).Ready(t)
+		muster.Run(as("operator.bob", "declare create h1 web --state up")...)
+		if r := muster.Run(as("operator.alice", "declare history h1 -o table")...); !strings.Contains(r.Out, " operator.bob ") {
+			t.Errorf("%s: %+v", format, r)
+		}
+	}
+}
