@@ -73,7 +73,7 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 	}
 	now := f.Now()
 	age := a.Age + min(now.Sub(asked), askTimeout) // silence takes its time to be heard; what took longer was a standstill here
-	r, err := f.racks.Update(ctx, rack, store.Origin{}, func(doc *machine.Record, revision uint64) (bool, error) {
+	r, err := f.racks.Update(ctx, rack, store.Origin{Trace: a.Trace}, func(doc *machine.Record, revision uint64) (bool, error) {
 		if !doc.Exists() {
 			return false, nil
 		}
@@ -88,7 +88,7 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 		return again(err)
 	case r.Changed:
 		f.tell(rack, base.Doc, r.Doc)
-		return spec.Progress{Changed: true}
+		return spec.Progress{Changed: true, Did: string(base.Doc.State)}
 	}
 	return spec.Progress{Wait: r.Doc.AtMost(machine.Pace(r.Doc, answers, a.N, age), now)}
 }

@@ -142,6 +142,8 @@ var invariants = []invariant{
 	{"a state has what belongs to it", func(_ *ledger, _, is *Record) string {
 		switch is.State {
 		case Requested, Starting, InvalidMembershipSize, Failed, Uninitialized:
+		case AwaitingConfirmation:
+			return "a trial before the rack has joined"
 		case Reconfiguring:
 			if is.Coordinator == nil || is.Epoch == 0 || is.Config != nil {
 				return "no coordinator or a configuration"
