@@ -83,7 +83,10 @@ func TestSpans(t *testing.T) {
 	}
 	ask(t, nc, "muster.join.start.r1", joinBody("172.20.15.22", serials(3)...), "traceparent", parent+"-01").ok(t)
 	waitState(t, nc, "r1", join.AwaitingCompletion)
-	child("join.start", caller, tracepb.Span_SPAN_KIND_SERVER)
+	start := child("join.start", caller, tracepb.Span_SPAN_KIND_SERVER)
+	for _, step := range []string{"trust_quorum_committing", "configuring_network"} {
+		child("join "+step, hex.EncodeToString(start.SpanId), tracepb.Span_SPAN_KIND_INTERNAL)
+	}
 	if s := c.find("declare.create"); s != nil {
 		t.Errorf("of a trace that its caller does not record: %v", s)
 	}
