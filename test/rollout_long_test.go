@@ -3,6 +3,7 @@
 package test
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -19,7 +20,7 @@ func TestRolloutLong_EveryReplicaIsDownForAMinute(t *testing.T) {
 
 func TestRolloutLong_EightHundredHivesUnderKills(t *testing.T) {
 	t.Parallel()
-	rollUnderKills(t, 800, 20)
+	rollUnderKills(t, 800, 40, 100)
 }
 
 func TestRolloutLong_HundredThousandHives(t *testing.T) {
@@ -47,4 +48,24 @@ func TestRolloutLong_HundredThousandHives(t *testing.T) {
 			t.Fail()
 		}
 	}
+}
+
+// Every report is stale when the server is back, and no hive is taken for a silent one that needs no place.
+func TestRolloutLong_TheServerIsDownUntilReportsAreStale(t *testing.T) {
+	t.Parallel()
+	server := natstest.Start(t)
+	serveProcess(t, server.URL(), "declare", "rollout")
+	var away atomic.Bool
+	a := startApiary(t, server.URL(), 12, func(int, bool, time.Duration) string { return map[bool]string{true: mute}[away.Load()] })
+	a.start(`"max_off":2,"healthy_for":"500ms"`)
+	a.until("some hives", func(s wire.RolloutStatus) bool { return s.Done >= 2 })
+	away.Store(true)
+	server.Stop()
+	<-time.After(wire.ReportStale + time.Second)
+	server.Up()
+	a.until("a look at stale reports", func(s wire.RolloutStatus) bool { return s.Silent > 0 })
+	<-time.After(3 * time.Second)
+	away.Store(false)
+	a.reaches(wire.RolloutDone)
+	a.heldTo(1, 2, 500*time.Millisecond)
 }

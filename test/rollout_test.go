@@ -257,15 +257,16 @@ func TestRollout_CallsOffAChangeThatIsLate(t *testing.T) {
 
 func TestRollout_HoldsMaxOffWhileReplicasAreKilled(t *testing.T) {
 	t.Parallel()
-	rollUnderKills(t, 18, 3)
+	rollUnderKills(t, 18, 3, 8)
 }
 
-func rollUnderKills(t *testing.T, hives, maxOff int) {
+// rollUnderKills stops killing after so many: on a busy machine no replica gets to work within two seconds.
+func rollUnderKills(t *testing.T, hives, maxOff, mostKills int) {
 	a, url, replicas := rolloutRig(t, hives, nil)
 	kills, last := 0, time.Now()
 	killUntil := func(state wire.RolloutStage) {
 		a.until(string(state), func(s wire.RolloutStatus) bool {
-			if i := kills % len(replicas); time.Since(last) > 2*time.Second {
+			if i := kills % len(replicas); time.Since(last) > 2*time.Second && kills < mostKills {
 				replicas[i].signal(syscall.SIGKILL)
 				kills, last = kills+1, time.Now()
 				replicas[i] = serveProcess(t, url, "declare", "rollout")

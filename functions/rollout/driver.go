@@ -16,6 +16,7 @@ const (
 	lookPerHive = 8 * time.Microsecond // about ten times what looking at one costs
 	restEvery   = time.Second          // while it is paused, halted or held up: only its status changes
 	behindLimit = 10 * time.Second     // until a record is believed that is older than what was handed out
+	handover    = 2 * time.Second      // a look that takes longer gets a rival, and one of the two is stored
 	tellHeldUp  = 30 * time.Second
 )
 

@@ -72,7 +72,7 @@ func New(deps Deps) spec.Function {
 		},
 		Asks:    asksOfDeclare(),
 		Tasks:   []func(context.Context){f.forget},
-		Workers: []spec.Worker{{Bucket: spec.Rollouts, Durable: wire.DurableRollout, Step: f.step}},
+		Workers: []spec.Worker{{Bucket: spec.Rollouts, Durable: wire.DurableRollout, Step: f.step, Handover: handover}},
 		Gauges:  []spec.Gauge{f.byState()},
 		Glance:  glance,
 		Ops: []spec.Op{

@@ -50,7 +50,7 @@ func decodeReport(value []byte) (r wire.Report, err error) {
 	return r, err
 }
 
-// seeWithin keeps a look shorter than its work item is held. Reading goes on meanwhile.
+// seeWithin is how long a look waits for the buckets. Reading goes on meanwhile.
 const seeWithin = 2 * time.Second
 
 // see fills a look with all that was stored of its hives before the call. Reports come first, so none is of a revision that is not known.

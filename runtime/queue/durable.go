@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,7 +45,7 @@ const notSeenYet = "not seen yet"
 
 // NewDurable makes one of how it is to be. It must acknowledge each message, and gives none up.
 func NewDurable(l *link.Link, source Source, stream string, c jetstream.ConsumerConfig) *Durable {
-	c.AckPolicy, c.AckWait, c.MaxDeliver = jetstream.AckExplicitPolicy, AckWait, -1
+	c.AckPolicy, c.AckWait, c.MaxDeliver = jetstream.AckExplicitPolicy, cmp.Or(c.AckWait, AckWait), -1
 	return &Durable{link: l, source: source, stream: stream, want: c, state: link.NewTended(&durableState{problem: notSeenYet})}
 }
 

@@ -61,6 +61,7 @@ func NewWorker(l *link.Link, records Source, w spec.Worker, panics *atomic.Uint6
 			DeliverPolicy: jetstream.DeliverLastPerSubjectPolicy,
 			FilterSubject: w.Bucket.Records(),
 			MaxAckPending: workPending,
+			AckWait:       w.Handover,
 		}),
 	}
 }

@@ -19,6 +19,9 @@ type Worker struct {
 	Wake    BucketSpec          // a change in this bucket makes waiting items be looked at at once
 	Heard   func(wire.Revision) // is told of each revision there, in every replica, and must not wait; may be nil
 	Step    func(ctx context.Context, key string, a Attempt) Progress
+
+	// Handover, if set, is how soon the others get an item, whether its replica has died or is slow. It is for steps that release.
+	Handover time.Duration
 }
 
 // Attempt tells how often and for how long a revision was worked on before, on this replica.

@@ -60,8 +60,8 @@ func (l *Look) healthy(h *Hive, s Sight, last Millis) bool {
 	case !h.Unwell && l.Tally.Seen:
 		return true
 	case h.Since != 0:
-	case h.Phase == Changed && l.State == wire.RolloutReturning:
-		h.Since = last // nobody looks at a rollout that is done; one that may be healthy by now waits for a place
+	case h.Phase == Changed && !h.Counts && l.State == wire.RolloutReturning:
+		h.Since = last // nobody looks at a rollout that is done; a hive that has no place, and may be healthy by now, waits for one
 	default:
 		h.Since = max(l.Now-s.Age, last)
 	}

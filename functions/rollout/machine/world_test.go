@@ -55,6 +55,9 @@ func (w *world) set(i int, c Condition) {
 	if h := &w.hosts[i]; h.condition != c {
 		restarted := c == InSync && (!w.untold || h.forth == 0) // as far as anybody can tell
 		h.condition, h.since, h.healthy = c, w.now, h.healthy && c != Off && !restarted
+		if c == InSync && w.untold && w.Ended() { // nobody has seen that it was off, and no report will tell
+			h.healthy = !w.hives[i].Unwell
+		}
 	}
 }
 
