@@ -108,9 +108,9 @@ func TestTwoOfNineSledsAreReplaced(t *testing.T) {
 	}
 	f.hold("s1")
 	f.completes("r2", seven...)
-	natstest.Eventually(t, startLimit, "the newcomers have started, the two replaced have not", func() bool {
+	natstest.Eventually(t, startLimit, "the newcomers have started, the two replaced have forgotten the rack", func() bool {
 		s := f.sledStates()
-		return s["x1"] == wire.SledStarted && s["x2"] == wire.SledStarted && s["s8"] == wire.SledPrepared && s["s9"] == wire.SledPrepared
+		return s["x1"] == wire.SledStarted && s["x2"] == wire.SledStarted && s["s8"] == wire.SledFree && s["s9"] == wire.SledFree
 	})
 }
 
