@@ -161,14 +161,16 @@ func (f Found) certainlyEmpty() bool {
 	return f.Err == nil && len(f.Answer.Backends) == 0 && f.Answer.Status == wire.StatusFresh && f.Answer.Complete()
 }
 
-// all answers for the service's own name. An old answer without addresses of one family stays a success: some resolvers give up the
-// other family at a SERVFAIL.
+// all answers for the service's own name. An old answer with addresses of only the other family stays a success: some resolvers give up
+// both at one SERVFAIL.
 func (s *service) all(kind uint16) verdict {
 	v := s.verdict
 	switch {
 	case s.table == nil:
 	case kind == dns.TypeSRV, kind == dns.TypeANY:
 		v.kind, v.targets = dns.TypeSRV, s.srv
+	case isAddress(kind) && len(s.v4)+len(s.v6) == 0 && (s.stale || !s.complete):
+		return cannotTell("no address of service %s is known, but there may be one: %s", s.service, s.reason)
 	case kind == dns.TypeA:
 		v.kind, v.targets = kind, s.v4
 	case kind == dns.TypeAAAA:
@@ -177,12 +179,16 @@ func (s *service) all(kind uint16) verdict {
 	return v
 }
 
+func isAddress(kind uint16) bool { return kind == dns.TypeA || kind == dns.TypeAAAA }
+
 // one answers for the name of a backend.
 func (s *service) one(backend string, kind uint16) verdict {
 	if s.table == nil {
 		return s.verdict
 	}
 	switch named := s.hosts[backend]; {
+	case len(named) == 1 && isAddress(kind) && !named[0].ip.IsValid() && s.stale:
+		return cannotTell("this backend of service %s had a host name, and may have an address now: %s", s.service, s.reason)
 	case len(named) == 1:
 		return s.host(named[0], kind)
 	case len(named) > 1:

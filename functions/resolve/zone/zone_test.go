@@ -44,7 +44,7 @@ func sample() *zone {
 		static("web", nil, "w1=10.0.0.5:80", "w2=[fd00::1]:81", "w3=host.example:82"), static("WEB", nil), static("none", nil), soon,
 		static("odd", nil, "a-=10.0.0.5:1", "B=10.0.0.5:2", "b=10.0.0.5:3", strings.Repeat("c", 64)+"=[::ffff:10.0.0.5]:4"),
 		static("twin", nil, "a=10.0.0.1:1"), static("Twin", nil, "a=10.0.0.2:1"), static("up", nil), static("Up", nil, "A=10.0.0.2:1"),
-		static("old", away, "a=10.0.0.1:1"), static("gone", away), static("hand", nil, "a=nonsense"),
+		static("old", away, "a=10.0.0.1:1"), static("gone", away), static("host", away, "a=db.example:1"), static("hand", nil, "a=nonsense"),
 		Found{Service: "broken", Err: wire.Errorf(wire.CorruptRecord, "unreadable")},
 	)
 }
@@ -104,6 +104,9 @@ func TestReply(t *testing.T) {
 		"AAAA old.muster.":        "NOERROR, SOA 0, EDE 3 away",
 		"A b.old.muster.":         "SERVFAIL, EDE 0 no such backend of service old is known, but there may be one: away",
 		"A gone.muster.":          "SERVFAIL, EDE 0 service gone had no backends, and may have some now: away",
+		"SRV host.muster.":        "NOERROR, 0s 0 0 1 db.example., EDE 3 away",
+		"A host.muster.":          "SERVFAIL, EDE 0 no address of service host is known, but there may be one: away",
+		"AAAA a.host.muster.":     "SERVFAIL, EDE 0 this backend of service host had a host name, and may have an address now: away",
 		"A hand.muster.":          "SERVFAIL, EDE 0 no address of service hand can be read",
 		"A broken.muster.":        "SERVFAIL, EDE 0 unreadable",
 		"A web.example.":          "REFUSED",
