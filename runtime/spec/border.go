@@ -12,7 +12,11 @@ import (
 // accounts that is a subject in the asker's own, where nothing is stored.
 //
 // An import must not take such an answer in once more. The server sees to that for imports of one and the same export, so
-// there is one of everything, for the other account alone, and the imports choose. The functions' account imports nothing:
+// there is one of all that is answered once, for the other account alone, and the imports choose. Pulls and pings have their own.
+// An import with a wildcard passes their answers on under the server's reply subject, where they end. The gap: one without a
+// wildcard takes them, so it must do no harm with an event or a ping's answer as its body.
+//
+// The functions' account imports nothing:
 // of two accounts that import from each other, nats-server 2.15.2 shows one without JetStream while it reads their tokens.
 type Border struct {
 	Asked []string // services inside, for those outside
