@@ -10,9 +10,12 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"muster/functions/declare/census"
 	"muster/runtime/index"
 	"muster/runtime/spec"
+	"muster/runtime/store"
 	"muster/wire"
 )
 
@@ -22,6 +25,12 @@ const lineSize = 200
 const (
 	fleetFresh = 3 * time.Second // what is older is stale
 	fleetWait  = time.Second     // for the buckets, before the answer is what was known
+	listWait   = time.Second     // for the index, before a page is read without it
+)
+
+const (
+	listReaders = 32     // records that such a page reads at once
+	hivesKeptUp = 20_000 // the reports of so many are followed unasked, so that the first question finds little to catch up with
 )
 
 var fleetCommand = spec.Command{Examples: []string{"--select zone=b"}}
@@ -47,6 +56,7 @@ func newOverview(deps Deps) *overview {
 		o.census.Declare(r, wanted)
 	})
 	o.reported = index.New(deps.Reported, o.census.Report)
+	o.reported.AtRest = hivesKeptUp / uint64(wire.ReportEvery/time.Second)
 	if deps.Labels != nil {
 		o.labels = index.New(deps.Labels, func(r wire.Revision) {
 			if record, err := labelCodec.Decode(r.Value); err == nil {
@@ -95,12 +105,59 @@ func (o *overview) list(ctx context.Context, r *spec.Request[wire.HiveQuery]) (a
 	if err := cmp.Or(err, checkSelect(q.Select)); err != nil {
 		return nil, err
 	}
+	limit = min(limit, o.deps.Wanted.MaxValue()/lineSize)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	read := make(chan wire.Hives, 1)
+	if len(q.Select) == 0 { // after a start or a reconnect the index reads the whole fleet, and one page is read sooner
+		defer time.AfterFunc(share(ctx, 4, listWait), func() {
+			if page, err := o.readPage(ctx, q.After, limit); err == nil { // else the index has the last word
+				read <- page
+				cancel()
+			}
+		}).Stop()
+	}
 	for _, x := range o.withLabels(len(q.Select) > 0, o.wanted) {
-		if err := x.Sync(ctx); err != nil {
+		if err := x.Sync(ctx); len(read) > 0 {
+			return <-read, nil
+		} else if err != nil {
 			return nil, err
 		}
 	}
-	return o.census.List(q.Select, q.After, min(limit, o.deps.Wanted.MaxValue()/lineSize)), nil
+	return o.census.List(q.Select, q.After, limit), nil
+}
+
+// readPage reads a page from the bucket. Hives that were removed make it short.
+func (o *overview) readPage(ctx context.Context, after string, limit int) (wire.Hives, error) {
+	keys, err := o.deps.Wanted.Keys(ctx)
+	if err != nil {
+		return wire.Hives{}, err
+	}
+	keys, next := spec.CutPage(slices.DeleteFunc(keys, func(key string) bool { return !wire.ValidName(key) }), after, limit)
+	var these census.Census
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(listReaders)
+	for _, hive := range keys {
+		g.Go(func() error {
+			r, err := store.Read(ctx, o.deps.Wanted, hive)
+			if err == nil {
+				these.Declare(r, essence(r.Value))
+			}
+			return err
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return wire.Hives{}, err
+	}
+	return wire.Hives{Hives: these.List(nil, "", limit).Hives, Next: next}, nil
+}
+
+// share is one of so many parts of the time that a request has left, up to a limit.
+func share(ctx context.Context, parts int, limit time.Duration) time.Duration {
+	if end, limited := ctx.Deadline(); limited {
+		return min(limit, time.Until(end)/time.Duration(parts))
+	}
+	return limit
 }
 
 func (o *overview) fleet(ctx context.Context, r *spec.Request[wire.HiveQuery]) (any, error) {
@@ -115,11 +172,7 @@ func (o *overview) fleet(ctx context.Context, r *spec.Request[wire.HiveQuery]) (
 
 // look catches up if that is quick, and judges the hives as of when all was last known: while the replica is blind, none falls silent.
 func (o *overview) look(ctx context.Context, p census.Page) (wire.Fleet, error) {
-	wait := fleetWait
-	if end, limited := ctx.Deadline(); limited {
-		wait = min(wait, time.Until(end)/2)
-	}
-	briefly, cancel := context.WithTimeout(ctx, wait)
+	briefly, cancel := context.WithTimeout(ctx, share(ctx, 2, fleetWait))
 	defer cancel()
 	known, blind := time.Now(), false
 	for _, x := range o.withLabels(len(p.Select) > 0, o.reported, o.wanted) { // reports first, so that none is of a revision that is not known

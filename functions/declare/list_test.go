@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -192,4 +194,35 @@ func TestPageFitsAMessage(t *testing.T) {
 	if seen != 300 {
 		t.Errorf("%d of 300 hives listed", seen)
 	}
+}
+
+// endless is a bucket whose key "z" is not read until a channel is closed.
+type endless struct {
+	store.Log
+	until <-chan struct{}
+}
+
+func (e endless) Last(ctx context.Context, key string) (wire.Revision, error) {
+	if key == "z" {
+		<-e.until
+	}
+	return e.Log.Last(ctx, key)
+}
+
+func TestList_AnswersBeforeTheFleetIsRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig()
+		for _, key := range []string{"a", "b", "b=x", "d", "z"} {
+			r.wantedLog.Put(key, []byte(`{"agents":{"x":{"state":"up"}}}`))
+		}
+		r.wantedLog.Put("c", []byte(`[]`))
+		q := wire.HiveQuery{After: "a", Limit: 3}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		cold := newOverview(Deps{Wanted: endless{r.wantedLog, t.Context().Done()}})
+		got, err := cold.list(ctx, &runtime.Request[wire.HiveQuery]{Body: q})
+		if d := cmp.Diff(r.page(t, q), got); err != nil || d != "" || ctx.Err() != nil {
+			t.Errorf("%v, %v; warm -, cold +\n%s", err, ctx.Err(), d)
+		}
+	})
 }

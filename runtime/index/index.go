@@ -46,6 +46,9 @@ type Era struct {
 
 // Index is what is known of one bucket.
 type Index struct {
+	// AtRest is how many writes a second the bucket may get while nothing happens. They do not make it busy. Set it before Run.
+	AtRest uint64
+
 	reader reader // of the pass under way
 
 	mu      sync.Mutex
@@ -163,7 +166,7 @@ func (x *Index) due(before, now Extent) bool {
 	case now.Last == x.reached.Last && age > 0:
 		x.reached.Asked = now.Asked
 		return false
-	case now.Last-before.Last > busyFrom:
+	case now.Last-before.Last > busyFrom+x.AtRest/uint64(time.Second/lookEvery):
 		return age >= busyEvery
 	}
 	return age >= calmEvery
