@@ -160,13 +160,17 @@ func (x *Index) due(before, now Extent) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	age := now.Asked.Sub(x.reached.Asked)
+	busy := uint64(busyFrom)
+	if !x.reader.crawls.Load() {
+		busy += x.AtRest / uint64(time.Second/lookEvery)
+	}
 	switch {
 	case now.Era != x.reached.Era || x.failed != nil:
 		return true
 	case now.Last == x.reached.Last && age > 0:
 		x.reached.Asked = now.Asked
 		return false
-	case now.Last-before.Last > busyFrom+x.AtRest/uint64(time.Second/lookEvery):
+	case now.Last-before.Last > busy:
 		return age >= busyEvery
 	}
 	return age >= calmEvery

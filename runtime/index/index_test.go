@@ -232,3 +232,21 @@ func TestRun_CatchesUpUnasked(t *testing.T) {
 		t.Errorf("it knows %v", r.known)
 	}
 }
+
+func TestSync_TakesUpAScanThatBrokeOff(t *testing.T) {
+	t.Parallel()
+	const keys = 600
+	r := newRig(t, natstest.Start(t), spec.Reported)
+	r.put(keys, each)
+	r.check("the first writes")
+	r.put(keys, each)
+	r.bucket.spoil = func([]wire.Revision) ([]wire.Revision, error) {
+		r.bucket.spoil = nil
+		return nil, errors.New("cut")
+	}
+	r.bucket.scanned.Store(0)
+	r.check("a scan that broke off")
+	if r.bucket.scanned.Load() == 0 {
+		t.Error("all revisions were asked for one by one")
+	}
+}

@@ -3,6 +3,7 @@ package index
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -14,6 +15,10 @@ import (
 const (
 	few     = 32 // revisions are asked for one by one sooner than a scan is set up
 	readers = 32 // keys that are read at once without a scan
+
+	// A scan that has left more than so many revisions is taken up again, so often: one by one they cost ten times as much.
+	many    = 250
+	rescans = 3
 
 	// Keys that were purged from the stream leave no marker, and are missed by counting. That takes the server a microsecond a key,
 	// so of more than countFree it is done only once in countEvery for each.
@@ -34,6 +39,7 @@ type reader struct {
 	trusted uint32 // the first round of this era
 	lost    uint64 // how many messages the bucket had ever lost when its keys were last as many as ours
 	counted time.Time
+	crawls  atomic.Bool // the last scan for changes failed, as all do of a user who may not scan
 }
 
 // entry is the revision of a key that was taken last.
@@ -83,7 +89,7 @@ func (r *reader) whole(ctx context.Context, e Extent) error {
 		r.at = e.Last
 		return r.byKeys(ctx)
 	}
-	if err := r.upTo(ctx, e.Last); err != nil {
+	if err := r.rest(ctx, e); err != nil {
 		return err
 	}
 	for _, known := range r.keys {
@@ -108,14 +114,22 @@ func (r *reader) changes(ctx context.Context, e Extent) error {
 		}
 	}
 	if r.at > 0 {
-		_ = r.source.Scan(ctx, r.at, e, r.inOrder) // what it leaves, the leader is asked for
+		r.scan(ctx, e) // what it leaves is read below
 	}
-	return r.upTo(ctx, e.Last)
+	return r.rest(ctx, e)
 }
 
-func (r *reader) upTo(ctx context.Context, last uint64) error {
-	for r.at < last {
-		if _, err := r.step(ctx, last); err != nil {
+func (r *reader) scan(ctx context.Context, e Extent) {
+	r.crawls.Store(r.source.Scan(ctx, r.at, e, r.inOrder) != nil)
+}
+
+// rest reads what a scan has left, in the end from the leader.
+func (r *reader) rest(ctx context.Context, e Extent) error {
+	for i := 0; i < rescans && r.at > 0 && r.at+many < e.Last; i++ {
+		r.scan(ctx, e)
+	}
+	for r.at < e.Last {
+		if _, err := r.step(ctx, e.Last); err != nil {
 			return err
 		}
 	}
