@@ -75,6 +75,10 @@ func command(ctx context.Context, args []string, std cli.Streams) int {
 		Complete manual.Complete `cmd:"" name:"__complete" hidden:""`
 		Version  cli.Version     `help:"Print which build this is, and which NATS it needs."`
 	}
-	return cli.Run(ctx, &grammar, args, std, kong.Vars(functions.Vars()), call.Ops(functions.Values()),
+	fns := functions.Values()
+	if name := cli.CommandName(args); name == "status" || name == "call" { // making the commands of all ops would be half of their work
+		fns = nil
+	}
+	return cli.Run(ctx, &grammar, args, std, kong.Vars(functions.Vars()), call.Ops(fns),
 		kong.Description("A control plane for a fleet, made of stateless functions on NATS. To see it work: muster up.\n\n"+cli.Codes))
 }
