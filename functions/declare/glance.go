@@ -13,9 +13,17 @@ import (
 var glance = &spec.Glance{Title: "hives", More: "muster declare fleet", Ops: []string{"fleet"}, Look: summary}
 
 func summary(ctx context.Context, ask spec.AskOp) (spec.Summary, error) {
-	var f wire.Fleet
-	if err := ask(ctx, "fleet", wire.HiveQuery{Limit: spec.FindingsMax}, &f); err != nil {
+	var f, again wire.Fleet
+	q := wire.HiveQuery{Limit: spec.FindingsMax}
+	if err := ask(ctx, "fleet", q, &f); err != nil {
 		return spec.Summary{}, err
+	}
+	if answered := time.Now(); f.Stale { // it may only have been slow to catch up, or another replica sees
+		if ask(ctx, "fleet", q, &again) == nil {
+			f = again
+		} else {
+			f.AgeMS += time.Since(answered).Milliseconds()
+		}
 	}
 	s := spec.Summary{
 		Age: time.Duration(f.AgeMS) * time.Millisecond, Stale: f.Stale,
