@@ -121,10 +121,14 @@ func TestGarbageToEveryEndpointIsRefused(t *testing.T) {
 		for _, body := range []string{"", " ", "\n", "{}", " { } ", nulls + "}"} {
 			asked++
 			got := ask(t, nc, subject, body)
-			if len(schemas[op].Request.Required) == 0 {
+			required := schemas[op].Request.Required
+			if op == "undo" { // it needs one of two
+				required = []string{"revision"}
+			}
+			if len(required) == 0 {
 				got.ok(t)
-			} else if e := got.refused(t, wire.InvalidRequest); e.Details["field"] != schemas[op].Request.Required[0] {
-				t.Errorf("%s of %q: field %v, want %s", op, body, e.Details["field"], schemas[op].Request.Required[0])
+			} else if e := got.refused(t, wire.InvalidRequest); e.Details["field"] != required[0] {
+				t.Errorf("%s of %q: field %v, want %s", op, body, e.Details["field"], required[0])
 			}
 		}
 	}

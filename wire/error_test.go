@@ -17,11 +17,12 @@ type row struct {
 	retryable bool
 }
 
-// What callers branch on, copied from the contract, sections 2 and 5, by its literal text. A row changes only when the
+// What callers branch on, copied from the contract by its literal text. A row changes only when the
 // contract does. It may be ahead of us: the codes of a function come with the function.
 var contract = map[string]row{
 	"InvalidRequest": {400, false}, "UnsupportedApiVersion": {400, false}, "AgentDestroyed": {400, false},
 	"HiveNotDeclared": {404, false}, "RackNotFound": {404, false}, "ServiceNotFound": {404, false},
+	"AgentNotDeclared": {404, false}, "RevisionNotFound": {404, false}, "Overtaken": {409, false}, "AgentsNotDestroyed": {409, false},
 	"RevisionMismatch": {409, false}, "RequestIdReused": {409, false},
 	"MultirackJoinPendingConfigUpdate": {409, true}, "MultirackJoinGenerationUnavailable": {409, false},
 	"MultirackJoinNotStarted": {409, false}, "MultirackJoinInProgress": {409, false},

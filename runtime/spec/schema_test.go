@@ -15,7 +15,7 @@ func TestSchemas_SayWhichTextsMayNotBeEmpty(t *testing.T) {
 			all = append(all, p.Key)
 		}
 	}
-	if !slices.Equal(all, []string{"ttl", "lease"}) {
+	if !slices.Equal(all, []string{"ttl", "lease", "claim"}) {
 		t.Errorf("%v", all)
 	}
 	if s := schemaOf(NewOp[wire.Page, struct{}](Op{}, nil).request, "x", false); s.Properties.Value("after").MinLength != nil {
