@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"testing"
 	"time"
 
@@ -49,6 +50,9 @@ func serve(t *testing.T, url string) (*runtime.Bus, func()) {
 		}
 	}
 	t.Cleanup(stop)
+	natstest.Eventually(t, limit, "it is ready", func() bool { // on three servers buckets take a while to have leaders
+		return !slices.ContainsFunc(bus.Checks(ctx, []runtime.Function{fn}), func(c runtime.Check) bool { return !c.OK })
+	})
 	return bus, stop
 }
 
