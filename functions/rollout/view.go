@@ -8,8 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-json-experiment/json"
-
 	"muster/functions/rollout/machine"
 	"muster/runtime/index"
 	"muster/runtime/store"
@@ -20,7 +18,7 @@ import (
 // each would take seconds. Nothing is read before the first look.
 type view struct {
 	declared *shelf[machine.Declared]
-	reported *shelf[wire.Report]
+	reported *shelf[machine.Reported]
 	now      func() time.Time
 	blocks   sync.Map // rollout to the []block that were read last
 	troubles sync.Map // rollout to the time.Time when it was last said to be held up
@@ -28,7 +26,7 @@ type view struct {
 }
 
 func newView(deps Deps) *view {
-	return &view{declared: newShelf(deps.Wanted, machine.DecodeDeclared), reported: newShelf(deps.Reported, decodeReport), now: deps.Now}
+	return &view{declared: newShelf(deps.Wanted, machine.DecodeDeclared), reported: newShelf(deps.Reported, machine.DecodeReported), now: deps.Now}
 }
 
 // forget gives the memory of a view back once no rollout was looked at for a minute.
@@ -39,15 +37,11 @@ func (f *function) forget(ctx context.Context) {
 			return
 		case <-time.After(time.Minute):
 		}
+		f.view.Load().blocks.Clear() // else those of ended rollouts stay for as long as any other is looked at
 		if !f.view.Load().used.Swap(false) {
 			f.view.Store(newView(f.Deps))
 		}
 	}
-}
-
-func decodeReport(value []byte) (r wire.Report, err error) {
-	err = json.Unmarshal(value, &r)
-	return r, err
 }
 
 // seeWithin is how long a look waits for the buckets. Reading goes on meanwhile.

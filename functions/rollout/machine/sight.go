@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -47,14 +48,8 @@ const Untold Millis = -1
 
 const forever Millis = math.MaxInt64
 
-// Declared is a hive's declaration with hashes for configs: a driver has those of all hives in memory.
-type Declared map[string]Wish
-
-// Wish is one agent of it. What cannot be read has no state.
-type Wish struct {
-	State wire.State
-	Hash  string
-}
+// Declared is a hive's declaration with hashes for configs. An agent that cannot be read has no state.
+type Declared struct{ agents rows }
 
 // DecodeDeclared reads a declaration. One agent that cannot be read does not hide the others.
 func DecodeDeclared(value []byte) (Declared, error) {
@@ -63,17 +58,43 @@ func DecodeDeclared(value []byte) (Declared, error) {
 	}
 	lenient := jsontext.AllowDuplicateNames(true)
 	if err := json.Unmarshal(value, &record, lenient); err != nil || record == nil {
-		return nil, cmp.Or(err, errors.New("it is no object"))
+		return Declared{}, cmp.Or(err, errors.New("it is no object"))
 	}
-	d := make(Declared, len(record.Agents))
-	for name, raw := range record.Agents {
+	var packed []byte
+	for _, name := range slices.Sorted(maps.Keys(record.Agents)) {
 		var a wire.Agent
-		if json.Unmarshal(raw, &a, lenient) != nil || !a.State.Valid() {
+		if json.Unmarshal(record.Agents[name], &a, lenient) != nil || !a.State.Valid() {
 			a = wire.Agent{}
 		}
-		d[name] = Wish{a.State, a.Config.Hash()}
+		packed = row{name: name, state: string(a.State), hash: a.Config.Hash()}.appendTo(packed)
 	}
-	return d, nil
+	return Declared{rows(packed)}, nil
+}
+
+// Reported is what a rollout needs of a hive's report.
+type Reported struct {
+	follows uint64
+	agents  rows
+}
+
+// lastsBase is the base in which a row has the milliseconds that an agent was in its state when it was reported.
+const lastsBase = 36
+
+// DecodeReported reads a report.
+func DecodeReported(value []byte) (Reported, error) {
+	var r wire.Report
+	if err := json.Unmarshal(value, &r); err != nil {
+		return Reported{follows: r.WantedRevision}, err
+	}
+	var packed []byte
+	for _, name := range slices.Sorted(maps.Keys(r.Agents)) {
+		a, lasts := r.Agents[name], ""
+		if a.Observed != nil && a.Since != nil && !r.ReportedAt.IsZero() { // both by the hive's clock, which may be wrong
+			lasts = strconv.FormatInt(int64(millis(r.ReportedAt.Sub(*a.Since))), lastsBase)
+		}
+		packed = row{name, string(a.State), a.ConfigHash, a.Error, lasts}.appendTo(packed)
+	}
+	return Reported{r.WantedRevision, rows(packed)}, nil
 }
 
 // Stored is what a key holds. Revision 0 is nothing.
@@ -84,35 +105,35 @@ type Stored[T any] struct {
 	Time       time.Time // when it arrived
 }
 
-// Lens shows hives by the agents of a plan.
+// Lens shows hives by the agents of a plan, in order of name.
 type Lens []wanted
 
 type wanted struct {
-	Wish
-	name       string
-	keepConfig bool
+	name, state, hash string
+	keepConfig        bool
 }
 
 // Lens makes that of a plan.
 func (p *Plan) Lens() (l Lens) {
 	for _, name := range slices.Sorted(maps.Keys(p.Agents)) {
 		a := p.Agents[name]
-		l = append(l, wanted{Wish{a.State, a.Config.Hash()}, name, a.Config == ""})
+		l = append(l, wanted{name, string(a.State), a.Config.Hash(), a.Config == ""})
 	}
 	return l
 }
 
 // See puts a hive's declaration beside its report.
-func (l Lens) See(d *Stored[Declared], r *Stored[wire.Report], now time.Time) Sight {
+func (l Lens) See(d *Stored[Declared], r *Stored[Reported], now time.Time) Sight {
 	age := now.Sub(r.Time)
-	s := Sight{Revision: d.Revision, Has: true, For: Untold, Follows: r.Value.WantedRevision, Age: millis(age)}
+	s := Sight{Revision: d.Revision, Has: true, For: Untold, Follows: r.Value.follows, Age: millis(age)}
+	wishes := d.Value.agents
 	for _, want := range l {
-		is, declared := d.Value[want.name]
-		s.Has = s.Has && is.State == want.State && (want.keepConfig || is.Hash == want.Hash)
+		is, declared := wishes.seek(want.name)
+		s.Has = s.Has && is.state == want.state && (want.keepConfig || is.hash == want.hash)
 		switch {
-		case d.Unreadable, declared && is.State == "":
+		case d.Unreadable, declared && is.state == "":
 			s.Barred = Unreadable
-		case is.State == wire.Destroyed:
+		case wire.State(is.state) == wire.Destroyed:
 			s.Barred = cmp.Or(s.Barred, Destroyed)
 		}
 	}
@@ -129,24 +150,27 @@ func (l Lens) See(d *Stored[Declared], r *Stored[wire.Report], now time.Time) Si
 
 // compare has a hive in sync for as long as its last agent is, and off for as long as its first. An agent that is not declared yet is
 // as it should be.
-func (l Lens) compare(s *Sight, d *Stored[Declared], r *wire.Report, now time.Time) {
+func (l Lens) compare(s *Sight, d *Stored[Declared], r *Reported, now time.Time) {
 	inSync, off := forever, Untold
+	wishes, reports := d.Value.agents, r.agents
 	for _, want := range l {
-		is, declared := d.Value[want.name]
+		is, declared := wishes.seek(want.name)
 		if !declared {
 			continue
 		}
-		a, lasts := r.Agents[want.name], Untold
-		if a.Observed != nil && a.Since != nil && !r.ReportedAt.IsZero() { // both by the hive's clock, which may be wrong
-			lasts = millis(r.ReportedAt.Sub(*a.Since)) + s.Age
+		a, _ := reports.seek(want.name)
+		lasts := Untold
+		if a.lasts != "" {
+			told, _ := strconv.ParseInt(a.lasts, lastsBase, 64) // DecodeReported wrote it
+			lasts = Millis(told) + s.Age
 		}
-		if a.State == is.State && a.Error == "" && a.ConfigHash == is.Hash {
+		if a.state == is.state && a.err == "" && a.hash == is.hash {
 			inSync = min(inSync, lasts)
 			continue
 		}
 		if off = max(off, lasts); s.Agent == "" {
-			s.Agent, s.Reported, s.Error = want.name, cmp.Or(a.State, wire.StateUnknown), a.Error
-			if a.State == is.State {
+			s.Agent, s.Reported, s.Error = want.name, cmp.Or(wire.State(a.state), wire.StateUnknown), a.err
+			if a.state == is.state {
 				s.Reported = ""
 			}
 		}
@@ -154,7 +178,7 @@ func (l Lens) compare(s *Sight, d *Stored[Declared], r *wire.Report, now time.Ti
 	switch {
 	case s.Agent == "":
 		s.Condition, s.For = InSync, inSync
-	case r.WantedRevision < d.Revision: // its state was right until something else was declared
+	case r.follows < d.Revision: // its state was right until something else was declared
 		s.Condition, s.For = Off, min(off, millis(now.Sub(d.Time)))
 	default:
 		s.Condition, s.For = Off, off
@@ -163,7 +187,7 @@ func (l Lens) compare(s *Sight, d *Stored[Declared], r *wire.Report, now time.Ti
 
 func millis(d time.Duration) Millis { return Millis(max(d.Milliseconds(), 0)) }
 
-// maxTrouble is how many bytes are kept of what a hive says.
+// maxTrouble is how many bytes are kept of what a hive says. A row has room for 255.
 const maxTrouble = 200
 
 // trouble is what is wrong, in words.

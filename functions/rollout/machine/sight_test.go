@@ -1,10 +1,10 @@
 package machine
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
-
-	"github.com/go-json-experiment/json"
 
 	"muster/wire"
 )
@@ -30,14 +30,39 @@ func TestLens_GoesByTheRolloutsAgentsAlone(t *testing.T) {
 		"unreadable":            {`"web":{"state":"sideways"}`, up, 0, 0, Sight{Barred: Unreadable, Condition: Off, For: Untold}},
 	} {
 		d, err := DecodeDeclared([]byte(`{"agents":{` + c.declared + `}}`))
-		r := wire.Report{WantedRevision: 5 - c.behind}
-		if err != nil || json.Unmarshal([]byte(`{"reported_at":"2001-01-01T00:01:00Z","agents":{`+c.reported+`}}`), &r) != nil {
+		r, unread := DecodeReported(fmt.Appendf(nil, `{"wanted_revision":%d,"reported_at":"2001-01-01T00:01:00Z","agents":{%s}}`, 5-c.behind, c.reported))
+		if err != nil || unread != nil {
 			t.Fatal(name, "cannot be read")
 		}
-		s := p.Lens().See(&Stored[Declared]{Value: d, Revision: 5, Time: now}, &Stored[wire.Report]{Value: r, Revision: 1, Time: now.Add(-c.age)}, now)
+		s := p.Lens().See(&Stored[Declared]{Value: d, Revision: 5, Time: now}, &Stored[Reported]{Value: r, Revision: 1, Time: now.Add(-c.age)}, now)
 		if got := (Sight{Has: s.Has, Barred: s.Barred, Condition: s.Condition, For: s.For}); got != c.want {
 			t.Errorf("%s: %+v; want %+v", name, got, c.want)
 		}
+	}
+}
+
+func TestLens_FindsItsAgentsAmongOthersOfAnySize(t *testing.T) {
+	const up = `{"state":"up"}`
+	p, _ := parse(`"agents":{"b":` + up + `,"c":` + up + `,"d":` + up + `}`)
+	long, now := strings.Repeat("b", 1000), time.Now()
+	d, _ := DecodeDeclared(fmt.Appendf(nil, `{"agents":{"e":%s,"d":%[1]s,"b":%[1]s,"a":%[1]s}}`, up))
+	r, _ := DecodeReported(fmt.Appendf(nil, `{"agents":{"d":{"state":"up","error":%q},%[1]q:{"config_hash":%[1]q},"":{},"b":%s}}`, long, up))
+	s := p.Lens().See(&Stored[Declared]{Value: d, Revision: 1}, &Stored[Reported]{Value: r, Revision: 1, Time: now}, now)
+	if s.Has || s.Barred != "" || s.Condition != Off || s.trouble() != ("d: " + long)[:maxTrouble] {
+		t.Errorf("%+v", s)
+	}
+}
+
+func TestHiveOfTenAgents_IsKeptInFewBytes(t *testing.T) {
+	var agents []string
+	for i := range 10 {
+		agents = append(agents, fmt.Sprintf(`"agent-%d":{"state":"up","config":{"n":%[1]d},"config_hash":"0123abcd","since":"2001-01-01T00:00:00Z"}`, i))
+	}
+	both := []byte(`{"reported_at":"2001-01-09T00:00:00Z","agents":{` + strings.Join(agents, ",") + `}}`)
+	d, _ := DecodeDeclared(both)
+	r, _ := DecodeReported(both)
+	if d.agents == "" || r.agents == "" || len(d.agents)+len(r.agents) > 512 {
+		t.Errorf("its declaration takes %d bytes, its report %d", len(d.agents), len(r.agents))
 	}
 }
 

@@ -1,0 +1,21 @@
+package rollout
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestForget_DropsOldBlocksOfAViewInUse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, v := &function{}, newView(Deps{})
+		f.view.Store(v)
+		v.blocks.Store("ended", []block{{}})
+		v.used.Store(true)
+		go f.forget(t.Context())
+		<-time.After(90 * time.Second)
+		if _, kept := v.blocks.Load("ended"); kept || f.view.Load() != v {
+			t.Errorf("blocks kept: %t, view kept: %t; want only the view", kept, f.view.Load() == v)
+		}
+	})
+}
