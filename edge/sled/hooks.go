@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -115,6 +116,18 @@ func (r *hookRun) unfinished() error {
 		says = "this is recorded, and the sled's command for it waits for another to end; ask again"
 	}
 	return wire.Errorf(wire.DeadlineExceeded, "%s", says).With("outcome", wire.Recorded)
+}
+
+// queued tells whether a wanted command of a kind waits for its turn.
+func (h *hooks) queued(kind string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for what, r := range h.runs {
+		if strings.HasPrefix(what, kind) && !r.turn.Load() && r.wanted() {
+			return true
+		}
+	}
+	return false
 }
 
 // look is called when the state has changed: what is not wanted any more is to end.

@@ -250,7 +250,8 @@ func (s *Sled) reset(ctx context.Context, r *runtime.Request[wire.SledForget]) (
 	if r.Body.Epoch, err = epochIn(r.Header); err != nil {
 		return nil, err
 	}
-	if now := s.state.Load(); now.trial != nil && now.rack == r.Body.RackID && !now.outlives(r.Body) { // afterwards nothing is known to go back to
+	// Afterwards nothing is known to go back to. So the command for that must at least have begun; one that hangs holds up no repeat.
+	if now := s.state.Load(); (now.trial != nil || s.hooks.queued("network")) && now.rack == r.Body.RackID && !now.outlives(r.Body) {
 		s.endTrial("it is to forget its rack")
 		if back, is := s.state.Load().returning(); is {
 			if err := s.writeNetwork(ctx, back); err != nil && ctx.Err() != nil {

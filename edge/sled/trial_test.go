@@ -1,6 +1,7 @@
 package sled
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -102,5 +104,30 @@ func TestTrial_GoesBack(t *testing.T) {
 				return strings.HasPrefix(string(text), "121")
 			})
 		})
+	}
+}
+
+// While a command is slow to end, the one that goes back waits for its turn. However often a reset is repeated, it does not come between.
+func TestTrial_GoesBackBeforeARepeatedReset(t *testing.T) {
+	t.Parallel()
+	s, out := newSled(t, t.TempDir(), board(1), &journal{}), t.TempDir()
+	s.OnNetwork = inDir(out, "printf $MUSTER_GENERATION >> did")
+	s.state.Store(must(t)(member(t).take(trialRequest(2, 1, wire.SledClock{MS: 1}), wire.SledClock{}, true)))
+	reset := func(within time.Duration) error {
+		ctx, cancel := context.WithTimeout(t.Context(), within)
+		defer cancel()
+		_, err := s.reset(ctx, &runtime.Request[wire.SledForget]{Body: wire.SledForget{RackID: rack}})
+		return err
+	}
+	s.hooks.lane.Lock()
+	for i := range 2 {
+		if err := reset(100 * time.Millisecond); code(err) != wire.DeadlineExceeded {
+			t.Errorf("reset %d: %v", i, err)
+		}
+	}
+	s.hooks.lane.Unlock()
+	s.hooks.work.Wait()
+	if err := reset(patience); err != nil || read(t, out, "did") != "1" || s.state.Load().rack != "" {
+		t.Errorf("the last reset: %v; written: %q; rack: %q", err, read(t, out, "did"), s.state.Load().rack)
 	}
 }
