@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -26,11 +27,17 @@ import (
 // released is the commit that counts as the first release. What was written against it, and what it stored, goes on working.
 const released = "81a68dc"
 
-// buildReleased builds the program of that release out of this repository's history.
+var building sync.Mutex
+
+// buildReleased builds the program of that release out of this repository's history, once.
 func buildReleased(t *testing.T) string {
 	t.Helper()
-	dir := t.TempDir()
-	file := filepath.Join(dir, "released")
+	building.Lock()
+	defer building.Unlock()
+	dir, file := t.TempDir(), filepath.Join(filepath.Dir(binary), "released")
+	if exists(file) {
+		return file
+	}
 	script := fmt.Sprintf("git -c safe.directory='*' archive %s | tar -x -C %s && cd %s && go build -o %s ./cmd/muster", released, dir, dir, file)
 	build := exec.Command("bash", "-eo", "pipefail", "-c", script)
 	build.Dir = ".."
