@@ -27,10 +27,11 @@ const (
 )
 
 // A feed costs the server a delivery for each write and each replica, and saves it a read for each view. Where views are few beside writes it
-// ends, until so many have asked again.
+// ends, until it is missed.
 const (
 	feedCredit  = 256 // revisions that it hears for nobody
 	feedPerView = 4   // and so many more for each view, which is what a read costs
+	feedAgain   = 8   // times that it is missed before it begins again; all who wait together count once
 )
 
 var errFeedUnearned = errors.New("it hears much, and few ask")
@@ -167,7 +168,7 @@ func (k *Bucket) wantFeed() {
 	begun := k.account.link.Hear(func(ctx context.Context) {
 		defer k.feeding.Store(false)
 		if err := k.runFeed(ctx); errors.Is(err, errFeedUnearned) {
-			k.feedOwed.Store(feedCredit)
+			k.feedOwed.Store(feedAgain)
 		} else if err != nil && ctx.Err() == nil {
 			k.account.link.Log.Debug("feed ended", "bucket", k.spec.Name, "cause", err)
 			select { // not at once again: until then every reader asks the leader for itself
