@@ -289,6 +289,29 @@ func TestTriggersOfAStreamMadeAnew(t *testing.T) {
 	}
 }
 
+// A stream that is deleted is made again, but not while the server may still be removing its files.
+func TestTriggersOfAStreamThatWasDeleted(t *testing.T) {
+	t.Parallel()
+	s := natstest.Start(t)
+	startReplica(t, s.URL(), "declare")
+	b := busOf(t, s.URL())
+	for _, id := range []string{"a", "b", "c"} {
+		b.event("declare.set.h1."+id, id, `{"state":"up"}`)
+		natstest.Eventually(t, startLimit, "it is done", func() bool { return b.left() == 0 })
+		deleted := time.Now()
+		if err := b.js.DeleteStream(ctx(t), wire.StreamTriggers); err != nil {
+			t.Fatal(err)
+		}
+		natstest.Eventually(t, startLimit, "it is there again", func() bool {
+			_, err := b.js.Stream(ctx(t), wire.StreamTriggers)
+			return err == nil
+		})
+		if after := b.stream(wire.StreamTriggers).CachedInfo().Created.Sub(deleted); after < 300*time.Millisecond {
+			t.Fatalf("made again after %v", after)
+		}
+	}
+}
+
 // A foreign stream that takes triggers stands in the way of ours, and is named.
 func TestTriggersTakenByAForeignStream(t *testing.T) {
 	t.Parallel()

@@ -96,8 +96,8 @@ func (k *Bucket) follow() {
 }
 
 // inspect looks at the stream behind the bucket, and makes it if there never was one.
-func (k *Bucket) inspect(ctx context.Context, old *bucketState) *bucketState {
-	ctx, cancel := context.WithTimeout(ctx, link.LookTimeout)
+func (k *Bucket) inspect(open context.Context, old *bucketState) *bucketState {
+	ctx, cancel := context.WithTimeout(open, link.LookTimeout)
 	defer cancel()
 	state := &bucketState{
 		Tip: old.Tip, past: old.past, differs: old.differs, largest: old.largest, copies: old.copies, batches: old.batches,
@@ -114,6 +114,12 @@ func (k *Bucket) inspect(ctx context.Context, old *bucketState) *bucketState {
 		if !old.Created.IsZero() && !k.spec.Leases { // an empty bucket in its place would say "there is nothing", which nobody knows
 			state.err = k.missing("it was there before; make it again with its contents, or start this process anew to begin with an empty one")
 			return state
+		}
+		if !old.Created.IsZero() {
+			k.account.link.AwaitRemoval()
+			ctx, cancel = context.WithTimeout(open, link.LookTimeout)
+			defer cancel()
+			began = time.Now()
 		}
 		s, err = k.account.link.MakeStream(ctx, want)
 		if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // made by another replica at the same time

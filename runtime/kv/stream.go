@@ -116,6 +116,9 @@ func (s *Stream) inspect(ctx context.Context, old *streamState) *streamState {
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		s.taken(nil, began)
 		again := !old.created.IsZero()
+		if again {
+			s.account.link.AwaitRemoval()
+		}
 		if bucket := s.prepareSources(ctx, !again); bucket != "" {
 			state.err = wire.Errorf(wire.Unavailable, "stream %s is gone, and so is bucket %s that it takes; it is made again once the bucket is there",
 				s.spec.Name, bucket).With("reason", wire.BucketMissing)

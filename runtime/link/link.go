@@ -165,6 +165,18 @@ func (l *Link) Outdated() *wire.Error {
 	return server.TooOld(l.NC.ConnectedServerVersion())
 }
 
+// removalTakes is how long a server is given to remove the files of a stream or a consumer.
+const removalTakes = 400 * time.Millisecond
+
+// AwaitRemoval waits before something is made again that was found gone. A server says "not found" before it has removed the files. What is
+// made under the same name until then loses its own with them: it looks well, and stores nothing until the server is restarted.
+func (l *Link) AwaitRemoval() {
+	select {
+	case <-time.After(removalTakes):
+	case <-l.Closing.Done():
+	}
+}
+
 // MakeStream makes a stream, unless the server would leave out what it does not know.
 func (l *Link) MakeStream(ctx context.Context, c jetstream.StreamConfig) (jetstream.Stream, error) {
 	if e := l.Outdated(); e != nil {

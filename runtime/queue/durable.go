@@ -113,6 +113,7 @@ func (q *Durable) inspect(ctx context.Context, old *durableState) *durableState 
 	if errors.Is(err, jetstream.ErrConsumerNotFound) {
 		if !old.made.IsZero() {
 			q.link.Log.Warn("consumer is gone; making it again", "consumer", q.want.Durable)
+			q.link.AwaitRemoval()
 		}
 		c, err = q.link.JS.CreateConsumer(ctx, q.stream, q.want)
 		if errors.Is(err, jetstream.ErrConsumerExists) { // made by another replica at the same time
