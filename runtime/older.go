@@ -3,10 +3,12 @@ package runtime
 import (
 	"context"
 	"fmt"
+	"strconv"
 	"sync/atomic"
 	"time"
 
 	"github.com/go-json-experiment/json"
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/micro"
 
 	"muster/wire"
@@ -26,8 +28,15 @@ const metaRelease = "release"
 func (s *Service) watchOlder(ctx context.Context) {
 	var refused atomic.Bool
 	defer s.bus.link.Tries(wire.Ping(s.fn.Name), func() { refused.Store(true) })()
-	for !refused.Load() {
-		if n, ok := s.countOlder(ctx); ok {
+	// One for all rounds: each subscription that comes or goes has the server look up anew who listens to every subject.
+	inbox := s.bus.link.NC.NewInbox() + "."
+	answers, err := s.bus.link.NC.SubscribeSync(inbox + "*")
+	if err != nil {
+		return // the connection is closed
+	}
+	defer answers.Unsubscribe() //nolint:errcheck // likewise
+	for round := 0; !refused.Load(); round++ {
+		if n, ok := s.countOlder(ctx, answers, inbox+strconv.Itoa(round)); ok {
 			switch before := s.older.Swap(n); {
 			case n > 0 && before == 0:
 				s.log.Warn("a replica of the first release (81a68dc) is serving; use no new ability until it is upgraded", "replicas", n)
@@ -44,22 +53,19 @@ func (s *Service) watchOlder(ctx context.Context) {
 }
 
 // countOlder asks all replicas; false when not even this one has answered.
-func (s *Service) countOlder(ctx context.Context) (n int64, ok bool) {
-	nc := s.bus.link.NC
-	sub, err := nc.SubscribeSync(nc.NewInbox())
-	if err != nil {
-		return 0, false
-	}
-	defer sub.Unsubscribe() //nolint:errcheck // it fails when the connection is closed
-	if nc.PublishRequest(wire.Ping(s.fn.Name), sub.Subject, nil) != nil {
+func (s *Service) countOlder(ctx context.Context, answers *nats.Subscription, inbox string) (n int64, ok bool) {
+	if s.bus.link.NC.PublishRequest(wire.Ping(s.fn.Name), inbox, nil) != nil {
 		return 0, false
 	}
 	wait, cancel := context.WithTimeout(ctx, olderWait)
 	defer cancel()
 	for {
-		m, err := sub.NextMsgWithContext(wait)
+		m, err := answers.NextMsgWithContext(wait)
 		if err != nil {
 			return n, ok && ctx.Err() == nil
+		}
+		if m.Subject != inbox { // late, of an earlier round
+			continue
 		}
 		var replica micro.Ping
 		if ok = true; json.Unmarshal(m.Data, &replica) == nil && replica.Metadata[metaRelease] == "" {

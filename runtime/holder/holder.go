@@ -19,9 +19,11 @@ const (
 // How often the holder subscribes, where others do once. Whoever falls silent without a word may keep its subscriptions at the server until
 // that finds out, and what comes to them is lost: then the next one takes more. Each further subscription has the server copy, for each subject
 // that it knows by heart, the list of all who listen: with 300 requests wait for 0.1 s when the holder stops, with 1,000 twice as long, and are
-// slower all the time.
+// slower all the time. But a change that comes to another replica costs as much as ten, so in a crowd the holder takes more.
 const (
 	shares      = 300
+	crowd       = 4 // replicas
+	crowdShares = 2 * shares
 	ghostShares = 3 * shares
 	mostShares  = 3 * ghostShares // beside one that fell silent with as many as that
 )
@@ -160,6 +162,9 @@ func (r Replica) sign(now time.Duration) Sign {
 	s := Sign{ID: r.id, Holds: r.holds}
 	if r.holds && now >= r.busy {
 		s.Shares = shares
+		if len(r.others)+1 >= crowd {
+			s.Shares = crowdShares
+		}
 		for _, g := range r.ghosts {
 			s.Shares = max(s.Shares, min(g.Shares*ghostShares/shares, mostShares))
 		}

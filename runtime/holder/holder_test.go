@@ -158,6 +158,21 @@ func TestHolder_StandsStill(t *testing.T) {
 	}
 }
 
+func TestHolder_TakesMoreInACrowd(t *testing.T) {
+	w := &world{lose: func() bool { return false }}
+	for _, want := range []int{0, shares, shares, crowdShares, crowdShares} {
+		w.start()
+		w.run(settles)
+		all := 0
+		for _, r := range w.replicas {
+			all += r.do.Shares
+		}
+		if all != want {
+			t.Errorf("%d replicas have %d shares, want %d", len(w.replicas), all, want)
+		}
+	}
+}
+
 func TestHolder_Busy(t *testing.T) {
 	w := &world{lose: func() bool { return false }}
 	w.start()

@@ -2,6 +2,7 @@ package store
 
 import (
 	"container/list"
+	"strconv"
 	"sync"
 	"time"
 
@@ -16,6 +17,7 @@ const guessBytes = 2 << 20
 type guess[D any] struct {
 	last     uint64 // the key's last revision, which a write must follow: the document's or a marker's
 	revision uint64 // the document's, 0 when the key holds none
+	previous uint64 // the key's revision before last, 0 when that is not known
 	doc      D
 	size     int
 	time     time.Time // when it was stored, zero for one written here
@@ -34,8 +36,9 @@ type guesses[D any] struct {
 }
 
 type guessEntry[D any] struct {
-	key string
-	g   *guess[D]
+	key   string
+	g     *guess[D]
+	wrong bool // another revision has followed it
 }
 
 func newGuesses[D any](limit int) *guesses[D] {
@@ -55,8 +58,21 @@ func (c *guesses[D]) get(key string, epoch uint64) *guess[D] {
 		c.remove(e)
 		return nil
 	}
+	if e.Value.(*guessEntry[D]).wrong {
+		return nil
+	}
 	c.order.MoveToFront(e)
 	return g
+}
+
+// former is what was last seen of a key in this epoch, also if it proved wrong; or nil.
+func (c *guesses[D]) former(key string, epoch uint64) *guess[D] {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if e, ok := c.byKey[key]; ok && e.Value.(*guessEntry[D]).g.epoch == epoch {
+		return e.Value.(*guessEntry[D]).g
+	}
+	return nil
 }
 
 // put keeps g unless a newer one of its epoch is known.
@@ -65,27 +81,27 @@ func (c *guesses[D]) put(key string, g *guess[D]) {
 	defer c.mu.Unlock()
 	if e, ok := c.byKey[key]; ok {
 		old := e.Value.(*guessEntry[D])
-		if old.g.epoch == g.epoch && old.g.last > g.last {
+		if !old.wrong && old.g.epoch == g.epoch && old.g.last > g.last {
 			return
 		}
 		c.size += g.size - old.g.size
-		old.g = g
+		old.g, old.wrong = g, false
 		c.order.MoveToFront(e)
 	} else {
 		c.size += g.size + entryOverhead
-		c.byKey[key] = c.order.PushFront(&guessEntry[D]{key, g})
+		c.byKey[key] = c.order.PushFront(&guessEntry[D]{key: key, g: g})
 	}
 	for c.size > c.limit && c.order.Len() > 1 {
 		c.remove(c.order.Back())
 	}
 }
 
-// drop forgets the guess of a key: it proved wrong.
+// drop takes back the guess of a key: it proved wrong. What it knows of unread revisions stays.
 func (c *guesses[D]) drop(key string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if e, ok := c.byKey[key]; ok {
-		c.remove(e)
+		e.Value.(*guessEntry[D]).wrong = true
 	}
 }
 
@@ -114,6 +130,12 @@ func (s *Store[D]) document(rev Revision, epoch uint64) (*guess[D], error) {
 	g := &guess[D]{
 		last: rev.Revision, revision: rev.Revision, doc: doc, size: len(rev.Value),
 		time: rev.Time, writeID: writeID, epoch: epoch,
+	}
+	if previous, err := strconv.ParseUint(rev.First(wire.HeaderCEPrevious), 10, 64); err == nil && previous < g.last {
+		g.previous = previous
+	}
+	if former := s.guesses.former(rev.Key, epoch); former != nil && g.previous != 0 && former.unread.last == g.previous {
+		g.unread, _ = former.unread.next(g.last) // one write came between: nobody need be asked how many are unread
 	}
 	s.guesses.put(rev.Key, g)
 	return g, nil

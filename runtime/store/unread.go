@@ -75,10 +75,14 @@ func (s *Store[D]) unreadOn(g *guess[D]) unread {
 		return unread{}
 	}
 	taken, era := s.followed.Taken()
-	if g.unread.last != g.last {
-		return unreadOf(g.last, taken, era)
+	switch {
+	case g.unread.last == g.last:
+		return g.unread.at(taken, era)
+	case g.previous != 0:
+		u, _ := unreadOf(g.previous, taken, era).next(g.last)
+		return u.at(taken, era)
 	}
-	return g.unread.at(taken, era)
+	return unreadOf(g.last, taken, era)
 }
 
 // ahead is what is unread of a key behind a write over base.
@@ -124,7 +128,7 @@ func (s *Store[D]) count(key string, base *guess[D]) *guess[D] {
 	defer cancel()
 	taken, era := s.followed.Taken()
 	held := 0
-	for at := taken; held < maxUnread; held++ {
+	for at := taken; at < base.last && held < maxUnread; held++ {
 		r, err := s.log.After(ctx, key, at)
 		if err != nil {
 			return base

@@ -3,6 +3,8 @@ package store
 import (
 	"context"
 	"math"
+	"strconv"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -132,6 +134,39 @@ func TestUnread_WaitingForReadersIsNoContention(t *testing.T) {
 		}
 		if e := wire.AsError(set("second")); e.Code != wire.DeadlineExceeded || e.Details["outcome"] != wire.NotApplied {
 			t.Errorf("%v, details %v", e, e.Details)
+		}
+		time.Sleep(time.Second) // until the last look is over
+	})
+}
+
+// asked is a log whose readers have stopped, and counts how often a write waits to hear of them.
+type asked struct {
+	stopped
+	urgent atomic.Int64
+}
+
+func (a *asked) LookTaken(urgent bool) <-chan struct{} {
+	if urgent {
+		a.urgent.Add(1)
+	}
+	return a.stopped.LookTaken(urgent)
+}
+
+// Two replicas write a key in turn, in a busy bucket. Each counts the other's writes without asking, and none too few.
+func TestUnread_IsCountedOnOverALostRace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := &asked{stopped: stopped{NewMemory("b")}}
+		replicas := []*Store[*string]{New(log, texts, Config{}), New(log, texts, Config{})}
+		for i := range maxUnread + 2 {
+			for range maxUnread {
+				log.Put("other", []byte("by hand"))
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			_, err := replicas[i%2].Update(ctx, "k", Origin{}, func(d *string, _ uint64) (bool, error) { *d = strconv.Itoa(i); return true, nil })
+			cancel()
+			if may := i < maxUnread; may != (err == nil) || may && log.urgent.Load() > 1 {
+				t.Fatalf("write %d: %v, after %d looks", i, err, log.urgent.Load())
+			}
 		}
 		time.Sleep(time.Second) // until the last look is over
 	})
