@@ -8,6 +8,7 @@ import (
 	"net/rpc"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -27,13 +28,27 @@ type line struct {
 	name    string
 	callers int
 	do      func(*caller, context.Context) error
+	figure  func(took []time.Duration, during time.Duration) float64
+}
+
+// rate is requests a second.
+func rate(took []time.Duration, during time.Duration) float64 {
+	return float64(len(took)) / during.Seconds()
+}
+
+// p50 is how long the median request took, in µs. If none was answered, that is all the time there was.
+func p50(took []time.Duration, during time.Duration) float64 {
+	if len(took) == 0 {
+		return float64(during.Microseconds())
+	}
+	return float64(median(took).Microseconds())
 }
 
 var lines = []line{
-	{"own records", callers, (*caller).changeOwn},
-	{"one record", callers, (*caller).changeShared},
-	{"reads", callers, (*caller).readOwn},
-	{"one caller", 1, (*caller).changeOwn},
+	{"own records", callers, (*caller).changeOwn, rate},
+	{"one record", callers, (*caller).changeShared, rate},
+	{"reads", callers, (*caller).readOwn, rate},
+	{"one caller, p50 in µs", 1, (*caller).changeOwn, p50},
 }
 
 // caller changes agents that nobody else changes, in a record of its own and in one that all share. So it knows what each must be.
@@ -143,12 +158,14 @@ func (c *Crew) all(callers int, do func(*caller) error) error {
 	return nil
 }
 
-// Work does a shift and counts the requests that were answered in it. It begins a fifth of its time earlier.
-func (c *Crew) Work(s Shift, answered *int64) error {
+// Work does a shift and tells how long each request took that was answered in it. It begins a fifth of its time earlier.
+func (c *Crew) Work(s Shift, took *[]time.Duration) error {
+	var mu sync.Mutex
 	begin := time.Now().Add(s.Time / 5)
 	end := begin.Add(s.Time)
 	return c.all(lines[s.Line].callers, func(one *caller) error {
-		for time.Now().Before(end) {
+		var own []time.Duration
+		for sent := time.Now(); sent.Before(end); sent = time.Now() {
 			ctx, cancel := context.WithTimeout(context.Background(), requestLimit)
 			err := lines[s.Line].do(one, ctx)
 			cancel()
@@ -156,9 +173,12 @@ func (c *Crew) Work(s Shift, answered *int64) error {
 				return err
 			}
 			if now := time.Now(); now.After(begin) && now.Before(end) {
-				atomic.AddInt64(answered, 1)
+				own = append(own, now.Sub(sent))
 			}
 		}
+		mu.Lock()
+		defer mu.Unlock()
+		*took = append(*took, own...)
 		return nil
 	})
 }
@@ -251,14 +271,12 @@ func hire(ctx context.Context, s system, url string) (all crews, dismiss func(),
 	return all, dismiss, nil
 }
 
-// work has all crews do a line, checks that every acknowledged change is there, and returns the requests answered a second.
-func (c crews) work(line int, during time.Duration) (rate float64, err error) {
-	answered := make([]int64, len(c))
-	err = c.all(func(i int) error { return c[i].Call("Crew.Work", Shift{line, during}, &answered[i]) })
-	for _, n := range answered {
-		rate += float64(n) / during.Seconds()
-	}
-	return rate, errors.Join(err, c.all(func(i int) error { return c[i].Call("Crew.Check", struct{}{}, nil) }))
+// work has all crews do a line, checks that every acknowledged change is there, and returns its figure.
+func (c crews) work(line int, during time.Duration) (figure float64, err error) {
+	took := make([][]time.Duration, len(c))
+	err = c.all(func(i int) error { return c[i].Call("Crew.Work", Shift{line, during}, &took[i]) })
+	figure = lines[line].figure(slices.Concat(took...), during)
+	return figure, errors.Join(err, c.all(func(i int) error { return c[i].Call("Crew.Check", struct{}{}, nil) }))
 }
 
 func (c crews) all(do func(i int) error) error {

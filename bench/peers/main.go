@@ -1,5 +1,5 @@
 // Command peers has Muster, etcd and the plain read-change-write loop over NATS KV do the same work in turn on this machine, and prints
-// their rates as Markdown. It is a module of its own, so that nobody who builds Muster takes its dependencies.
+// their figures as Markdown. It is a module of its own, so that nobody who builds Muster takes its dependencies.
 //
 // Each system works alone, on a store of its own that is empty at first. A record holds agents and what each should do; a change sets
 // one agent of it. A change that was acknowledged and is gone later makes the figure a failure.
@@ -146,14 +146,14 @@ func (b bench) measure(ctx context.Context, s system, place place, t *table) err
 		if l.callers < len(crews) {
 			continue // fewer callers than processes
 		}
-		rate, err := crews.work(i, b.time)
+		figure, err := crews.work(i, b.time)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		if err != nil {
 			fmt.Fprintf(b.err, "%s, %s, %s: %v\n", place.name, s.name, l.name, err)
 		}
-		t.add(cell{s.name, l.name}, rate, err)
+		t.add(cell{s.name, l.name}, figure, err)
 	}
 	return nil
 }

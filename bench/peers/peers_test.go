@@ -35,7 +35,7 @@ func TestTable_ShowsMediansRatiosAndFailures(t *testing.T) {
 		t.Error("it has failed before anything did")
 	}
 	table.add(cell{"b", "one record"}, 10, errors.New("lost"))
-	const want = `| here | own records | one record | reads | one caller |
+	const want = `| here | own records | one record | reads | one caller, p50 in µs |
 | --- | ---: | ---: | ---: | ---: |
 | a | 3,000 | 10 | – | – |
 | b | 1,500 (0.50) | failed | – | – |

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // table holds what was measured with the stores in one place.
@@ -18,17 +19,17 @@ type cell struct{ system, line string }
 
 // result is a figure of each round.
 type result struct {
-	rates  []float64
-	failed bool // in any of them
+	figures []float64
+	failed  bool // in any of them
 }
 
-func (t *table) add(c cell, rate float64, err error) {
+func (t *table) add(c cell, figure float64, err error) {
 	r := t.results[c]
 	if r == nil {
 		r = &result{}
 		t.results[c] = r
 	}
-	r.rates = append(r.rates, rate)
+	r.figures = append(r.figures, figure)
 	r.failed = r.failed || err != nil
 }
 
@@ -41,7 +42,7 @@ func (t *table) failed() bool {
 	return false
 }
 
-// markdown shows the requests a second of each system, and behind them how they compare with the first one's.
+// markdown shows the figures of each system, and behind them how they compare with the first one's.
 func (t *table) markdown() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| %s |", t.title)
@@ -66,13 +67,13 @@ func (t *table) figure(c, base cell) string {
 		return "–"
 	case r.failed:
 		return "failed"
-	case c == base || first == nil || first.failed || median(first.rates) == 0:
-		return thousands(median(r.rates))
+	case c == base || first == nil || first.failed || median(first.figures) == 0:
+		return thousands(median(r.figures))
 	}
-	return fmt.Sprintf("%s (%.2f)", thousands(median(r.rates)), median(r.rates)/median(first.rates))
+	return fmt.Sprintf("%s (%.2f)", thousands(median(r.figures)), median(r.figures)/median(first.figures))
 }
 
-func median(of []float64) float64 {
+func median[N float64 | time.Duration](of []N) N {
 	sorted := slices.Sorted(slices.Values(of))
 	n := len(sorted)
 	return (sorted[(n-1)/2] + sorted[n/2]) / 2
