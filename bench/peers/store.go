@@ -39,8 +39,25 @@ func dial(ctx context.Context, k kind, url string, seen *sync.Map) (store, error
 	if err != nil {
 		return nil, err
 	}
-	kv, err := js.CreateOrUpdateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "hives"})
+	kv, err := js.KeyValue(ctx, loopBucket)
 	return loopStore{kv}, err
+}
+
+const loopBucket = "hives"
+
+// makeLoopBucket is done before there are callers: of several who make and update a bucket at once, one may get no answer.
+func makeLoopBucket(ctx context.Context, url string) error {
+	nc, err := nats.Connect(url)
+	if err != nil {
+		return err
+	}
+	defer nc.Close()
+	js, err := jetstream.New(nc)
+	if err != nil {
+		return err
+	}
+	_, err = js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: loopBucket})
+	return err
 }
 
 type musterStore struct{ declare client.DeclareCalls }

@@ -65,8 +65,11 @@ func (s system) start(ctx context.Context, on *servers) (url string, err error) 
 		return on.etcd(ctx, s.server)
 	}
 	url, err = on.nats(ctx, s.server)
-	if err != nil || s.kind != kindMuster {
-		return url, err
+	if err != nil {
+		return "", err
+	}
+	if s.kind == kindLoop {
+		return url, makeLoopBucket(ctx, url)
 	}
 	for range s.processes {
 		if err := on.muster(ctx, s.muster, url); err != nil {
