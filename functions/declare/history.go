@@ -45,9 +45,13 @@ func (f *function) history(ctx context.Context, r *spec.Request[wire.HistoryQuer
 			return nil, err
 		}
 	}
+	records := f.records
+	if agents != nil || limit > store.KeptRevisions/4 { // it will go far
+		records = store.ReadAhead(ctx, records, oldest, last)
+	}
 	p := page{hive: hive, complete: complete, room: f.wanted.MaxValue() - envelope}
 	for m := momentOf(last); m.Revision.Revision != 0 && p.lines < limit; {
-		previous, kept, err := f.before(ctx, m)
+		previous, kept, err := momentBefore(ctx, records, m)
 		if err != nil {
 			return nil, err
 		}

@@ -27,9 +27,9 @@ func momentOf(r store.Revision) moment {
 	return moment{r, doc}
 }
 
-// before is the moment that another one followed; kept is false when that is no longer known.
-func (f *function) before(ctx context.Context, m moment) (previous moment, kept bool, err error) {
-	r, kept, err := store.Before(ctx, f.records, m.Revision)
+// momentBefore is the moment that another one followed; kept is false when that is no longer known.
+func momentBefore(ctx context.Context, records store.Log, m moment) (previous moment, kept bool, err error) {
+	r, kept, err := store.Before(ctx, records, m.Revision)
 	if err != nil || !kept {
 		return previous, false, err
 	}

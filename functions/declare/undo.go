@@ -135,7 +135,7 @@ func (u *undoing) readNamed(ctx context.Context, last uint64) error {
 		return store.ErrGone
 	}
 	named := momentOf(r)
-	previous, kept, err := u.before(ctx, named)
+	previous, kept, err := momentBefore(ctx, u.records, named)
 	switch {
 	case err != nil:
 		return err

@@ -2,7 +2,6 @@ package store
 
 import (
 	"container/list"
-	"strconv"
 	"sync"
 	"time"
 
@@ -128,11 +127,8 @@ func (s *Store[D]) document(rev Revision, epoch uint64) (*guess[D], error) {
 		return nil, Corrupt(s.log.Bucket(), rev, err)
 	}
 	g := &guess[D]{
-		last: rev.Revision, revision: rev.Revision, doc: doc, size: len(rev.Value),
+		last: rev.Revision, revision: rev.Revision, previous: previousOf(rev), doc: doc, size: len(rev.Value),
 		time: rev.Time, writeID: writeID, epoch: epoch,
-	}
-	if previous, err := strconv.ParseUint(rev.First(wire.HeaderCEPrevious), 10, 64); err == nil && previous < g.last {
-		g.previous = previous
 	}
 	if former := s.guesses.former(rev.Key, epoch); former != nil && g.previous != 0 && former.unread.last == g.previous {
 		g.unread, _ = former.unread.next(g.last) // one write came between: nobody need be asked how many are unread

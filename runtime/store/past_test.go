@@ -1,0 +1,58 @@
+package store
+
+import (
+	"context"
+	"reflect"
+	"strconv"
+	"sync/atomic"
+	"testing"
+
+	"pgregory.net/rapid"
+)
+
+// tallied is a log that counts its reads of the past.
+type tallied struct {
+	*Memory
+	at, after atomic.Int64
+}
+
+func (l *tallied) At(ctx context.Context, rev uint64) (Revision, error) {
+	l.at.Add(1)
+	return l.Memory.At(ctx, rev)
+}
+
+func (l *tallied) After(ctx context.Context, key string, rev uint64) (Revision, error) {
+	l.after.Add(1)
+	return l.Memory.After(ctx, key, rev)
+}
+
+// However a key's revisions lie among others, its past is the same when it was read ahead. Unless one was written by hand, each is read once.
+func TestReadAhead_FindsTheSamePast(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		ctx, log, byHand := t.Context(), &tallied{Memory: NewMemory("b")}, rapid.Bool().Draw(t, "by hand")
+		s := New(log.Memory, texts, Config{})
+		gaps := rapid.SliceOfN(rapid.IntRange(0, 40), 1, 100).Draw(t, "gaps")
+		for i, gap := range gaps {
+			for range gap {
+				log.Put("other", nil)
+			}
+			if byHand && gap%5 == 0 {
+				log.Put("k", []byte("by hand"))
+			} else if _, err := s.Update(ctx, "k", Origin{}, func(d *string, _ uint64) (bool, error) { *d = strconv.Itoa(i); return true, nil }); err != nil {
+				t.Fatal(err)
+			}
+		}
+		last, err := Read(ctx, log.Memory, "k")
+		ahead := ReadAhead(ctx, log, uint64(gaps[0])+1, last)
+		for err == nil && last.Revision != 0 {
+			want, _, _ := Before(ctx, log.Memory, last)
+			if last, _, err = Before(ctx, ahead, last); !reflect.DeepEqual(last, want) {
+				t.Fatalf("%+v, want %+v", last, want)
+			}
+		}
+		if err != nil || !byHand && (log.at.Load() != 0 || int(log.after.Load()) != len(gaps)-1) {
+			t.Fatalf("%v; of %d revisions %d were read ahead and %d later", err, len(gaps), log.after.Load(), log.at.Load())
+		}
+	})
+}
