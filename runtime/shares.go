@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"muster/runtime/holder"
+	"muster/runtime/pulse"
 	"muster/wire"
 )
 
@@ -145,7 +146,7 @@ func (h *shares) share(ctx context.Context, subject string, signs <-chan *nats.M
 			do.Wait = sharesPace
 		}
 		h.s.queue.Rest(!do.Helps)
-		wait.Reset(do.Wait)
+		wait.Reset(pulse.InStep(do.Wait))
 	}
 }
 

@@ -139,7 +139,7 @@ func (r Replica) Look(now time.Duration) (Replica, Do) {
 		sign := r.sign(now)
 		do.Say, r.next = &sign, now+othersSay
 		if r.holds {
-			r.next = now + holderSays
+			r.next = now + holderSays/2 // at the next look, also if that is early
 		}
 	}
 	return r, do

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 	"time"
+
+	"muster/runtime/pulse"
 )
 
 // Tended is something at the server that a process looks at again and again, and perhaps makes, so that it always knows how that is.
@@ -33,13 +35,20 @@ func (t *Tended[S]) Look() {
 	}
 }
 
+// calm is the shortest pause that may end early. A shorter one is the time that some trouble is given to pass.
+const calm = 500 * time.Millisecond
+
 // Tend looks until ctx ends. found takes each outcome and says when to look again.
 func (t *Tended[S]) Tend(ctx context.Context, look func(ctx context.Context, old *S) *S, found func(old, now *S) (wait time.Duration)) {
 	for {
 		old := t.state.Load()
 		now := look(ctx, old)
 		t.state.Store(now)
-		wait := time.NewTimer(found(old, now))
+		pause := found(old, now)
+		if pause >= calm {
+			pause = pulse.InStep(pause)
+		}
+		wait := time.NewTimer(pause)
 		select {
 		case <-ctx.Done():
 		case <-t.again:

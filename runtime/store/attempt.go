@@ -209,8 +209,8 @@ type headers struct {
 	values []string
 }
 
-// maxHeaders is how many a revision has, those that the log adds included.
-const maxHeaders = 16
+// maxHeaders is how many nearly all revisions have, those that the log adds included. A map for one more is twice as large.
+const maxHeaders = 14
 
 func newHeaders() headers {
 	return headers{make(map[string][]string, maxHeaders), make([]string, 0, maxHeaders)}
