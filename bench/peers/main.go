@@ -28,13 +28,19 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	b := bench{kinds: []kind{kindMuster, kindEtcd, kindTuned, kindLoop}, settle: 2 * time.Second, err: os.Stderr}
+	b := bench{kinds: []kind{kindMuster, kindEtcd, kindTuned, kindLoop}, places: places(), settle: 2 * time.Second, err: os.Stderr}
 	flag.IntVar(&b.rounds, "rounds", 3, "how often each system has its turn; the table shows medians")
-	flag.DurationVar(&b.time, "time", 500*time.Millisecond, "how long each figure is measured in a round")
+	flag.DurationVar(&b.time, "time", time.Second, "how long each figure is measured in a round")
 	flag.Func("muster", "the `path` of a muster program to measure instead of this checkout's; several are compared when it is given several times", func(path string) error {
 		path, err := filepath.Abs(path)
 		b.musters = append(b.musters, path)
 		return errors.Join(err, isProgram(path))
+	})
+	flag.Func("store", "the `place` of the stores, memory or disk, for one table instead of both", func(name string) error {
+		if b.places = slices.DeleteFunc(places(), func(p place) bool { return !strings.HasSuffix(p.name, " "+name) }); len(b.places) == 0 {
+			return errors.New("it is disk, or memory where /dev/shm is a tmpfs")
+		}
+		return nil
 	})
 	flag.Parse()
 	if flag.NArg() > 0 || b.rounds < 1 || b.time <= 0 {
@@ -60,6 +66,7 @@ func isProgram(path string) error {
 // bench is what is measured, and for how long.
 type bench struct {
 	kinds   []kind
+	places  []place
 	rounds  int
 	time    time.Duration // of each figure in a round
 	settle  time.Duration // for which a system works before it is measured
@@ -93,7 +100,7 @@ func (b bench) run(ctx context.Context, out io.Writer) error {
 	fmt.Fprintf(out, "%s, %d cores, %s; NATS server %s, etcd %s; %d callers on %d connections, %v a figure in each of %d rounds\n", runtime.GOARCH, runtime.NumCPU(), runtime.Version(),
 		version(ctx, programs, natsProgram), version(ctx, programs, etcdProgram), callers, connections, b.time, b.rounds)
 	failed := false
-	for _, place := range places() {
+	for _, place := range b.places {
 		t := table{title: place.name, systems: all, results: map[cell]*result{}}
 		for range b.rounds {
 			for _, s := range t.systems {

@@ -73,7 +73,7 @@ func TestBench_EverySystemDoesEveryLine(t *testing.T) {
 		kinds = kinds[:2]
 	}
 	var out, failures bytes.Buffer
-	b := bench{kinds: kinds, rounds: 1, time: 20 * time.Millisecond, settle: 20 * time.Millisecond, err: &failures}
+	b := bench{kinds: kinds, places: places(), rounds: 1, time: 20 * time.Millisecond, settle: 20 * time.Millisecond, err: &failures}
 	if err := b.run(t.Context(), &out); err != nil {
 		t.Fatalf("%v\n%s%s", err, &failures, &out)
 	}
