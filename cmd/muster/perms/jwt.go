@@ -256,6 +256,15 @@ func (a authority) imports(c *jwt.AccountClaims, kind jwt.ExportType, subjects [
 	return nil
 }
 
+// loadAtStart has a server load an account before it takes clients: it does so with the system's, and with those that this imports from.
+// Else the first client has it loaded. When several come at once, as a fleet does after a restart, nats-server 2.15.2 lets them in while it
+// still adds the imports, and some of their subscriptions never hear anything. Nothing is sent on the subject.
+func loadAtStart(system, account *jwt.AccountClaims) {
+	const subject = "_loaded"
+	account.Exports.Add(&jwt.Export{Name: subject, Subject: subject, Type: jwt.Stream})
+	system.Imports.Add(&jwt.Import{Name: subject, Subject: subject, Account: account.Subject, Type: jwt.Stream})
+}
+
 // serverConf is the part of a server's configuration that trusts the operator and knows the accounts.
 func (a authority) serverConf() ([]byte, error) {
 	system, err := a.system.PublicKey()
@@ -272,6 +281,7 @@ func (a authority) serverConf() ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("make account %s: %w", accountOutside, err)
 	}
+	loadAtStart(systemClaims, outside)
 	var encoded []string
 	for _, c := range []jwt.Claims{inside, outside, systemClaims} {
 		token, err := c.Encode(a.operator)
