@@ -69,6 +69,7 @@ func licences() (text []byte, err error) {
 		if err != nil {
 			return nil, err
 		}
+		before := len(text)
 		for _, e := range entries {
 			if licenceFile.MatchString(e.Name()) && !e.IsDir() {
 				licence, err := os.ReadFile(filepath.Join(dir, e.Name()))
@@ -77,6 +78,9 @@ func licences() (text []byte, err error) {
 				}
 				text = fmt.Appendf(text, "\n==== %s: %s\n\n%s", module, e.Name(), licence)
 			}
+		}
+		if len(text) == before {
+			return nil, fmt.Errorf("the packages must hold the licence of %s, and there is none in %s", module, dir)
 		}
 	}
 	return text, nil

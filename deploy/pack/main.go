@@ -1,5 +1,5 @@
 // Command pack makes Muster's packages: a tar.gz and a deb for each architecture, and one container image for all. Run it from the
-// repository's root. It needs Go and git, and makes the same bytes of the same commit.
+// repository's root. It needs Go and git, and makes the same bytes of a clean checkout of the same commit.
 package main
 
 import (
@@ -75,7 +75,7 @@ func pack(out string, archs []string, maintainer string) error {
 func (r release) build(dir, system, arch string) (string, error) {
 	fmt.Fprintf(os.Stderr, "building for %s/%s\n", system, arch)
 	path := filepath.Join(dir, system+"-"+arch)
-	_, err := output([]string{"CGO_ENABLED=0", "GOOS=" + system, "GOARCH=" + arch},
+	_, err := output([]string{"CGO_ENABLED=0", "GOOS=" + system, "GOARCH=" + arch, "GOAMD64=v1", "GOARM64=v8.0"},
 		"go", "build", "-trimpath", "-ldflags=-s -w -X muster/cmd/muster/cli.packaged="+r.version, "-o", path, "./cmd/muster")
 	return path, err
 }
