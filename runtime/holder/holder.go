@@ -25,7 +25,7 @@ const (
 	crowd       = 4 // replicas
 	crowdShares = 2 * shares
 	ghostShares = 3 * shares
-	mostShares  = 3 * ghostShares // beside one that fell silent with as many as that
+	mostShares  = 8 * shares // with those of all ops, a connection stays under the 10,000 subscriptions that deploy/nats permits
 )
 
 // Sign is a sign of life.

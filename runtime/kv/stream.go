@@ -114,11 +114,11 @@ func (s *Stream) inspect(ctx context.Context, old *streamState) *streamState {
 	want := streamConfig(s.spec, s.account.replicas)
 	got, err := s.account.link.JS.Stream(ctx, s.spec.Name)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		s.taken(nil, began)
 		again := !old.created.IsZero()
 		if again {
 			s.account.link.AwaitRemoval()
 		}
+		s.taken(nil, began) // not sooner: writers would overwrite meanwhile what the new stream is to take
 		if bucket := s.prepareSources(ctx, !again); bucket != "" {
 			state.err = wire.Errorf(wire.Unavailable, "stream %s is gone, and so is bucket %s that it takes; it is made again once the bucket is there",
 				s.spec.Name, bucket).With("reason", wire.BucketMissing)
@@ -306,7 +306,6 @@ func (s *Stream) askSoon() {
 			s.heard(&p, asked, answered)
 			return
 		case p.Error.ErrorCode == server.CodeStreamNotFound:
-			s.taken(nil, asked)
 			s.Look()
 		}
 		answered()
