@@ -30,11 +30,12 @@ func (s *Service) watchOlder(ctx context.Context) {
 	defer s.bus.link.Tries(wire.Ping(s.fn.Name), func() { refused.Store(true) })()
 	// One for all rounds: each subscription that comes or goes has the server look up anew who listens to every subject.
 	inbox := s.bus.link.NC.NewInbox() + "."
-	answers, err := s.bus.link.NC.SubscribeSync(inbox + "*")
+	answers := make(chan *nats.Msg, 1024)
+	sub, err := s.bus.link.NC.ChanSubscribe(inbox+"*", answers)
 	if err != nil {
 		return // the connection is closed
 	}
-	defer answers.Unsubscribe() //nolint:errcheck // likewise
+	defer sub.Unsubscribe() //nolint:errcheck // likewise
 	for round := 0; !refused.Load(); round++ {
 		if n, ok := s.countOlder(ctx, answers, inbox+strconv.Itoa(round)); ok {
 			switch before := s.older.Swap(n); {
@@ -53,18 +54,20 @@ func (s *Service) watchOlder(ctx context.Context) {
 }
 
 // countOlder asks all replicas; false when not even this one has answered.
-func (s *Service) countOlder(ctx context.Context, answers *nats.Subscription, inbox string) (n int64, ok bool) {
+func (s *Service) countOlder(ctx context.Context, answers <-chan *nats.Msg, inbox string) (n int64, ok bool) {
 	if s.bus.link.NC.PublishRequest(wire.Ping(s.fn.Name), inbox, nil) != nil {
 		return 0, false
 	}
 	wait, cancel := context.WithTimeout(ctx, olderWait)
 	defer cancel()
 	for {
-		m, err := answers.NextMsgWithContext(wait)
-		if err != nil {
+		var m *nats.Msg
+		select {
+		case m = <-answers:
+		case <-wait.Done():
 			return n, ok && ctx.Err() == nil
 		}
-		if m.Subject != inbox { // late, of an earlier round
+		if m.Subject != inbox || len(m.Data) == 0 { // of an earlier round, or the server says that nobody listens
 			continue
 		}
 		var replica micro.Ping

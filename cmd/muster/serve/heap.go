@@ -7,12 +7,18 @@ import (
 	"sync"
 )
 
-// headroom is by how many bytes the heap may grow between collections.
-const headroom = 40 << 20
+// By how many bytes the heap may grow between collections.
+const (
+	leastHeadroom = 26 << 20
+	headroom      = 40 << 20
+)
 
-// gcPercent lets the heap of a process that holds next to nothing grow to three times that: a tenth of its time for a few megabytes.
+// gcPercent lets the heap of a process that holds next to nothing grow to several times that: a tenth of its time for a few megabytes.
 // One that remembers a large fleet would pay a hundred megabytes for the same.
-func gcPercent(live uint64) int { return int(min(max(100*headroom/(live+1), 50), 200)) }
+func gcPercent(live uint64) int {
+	live = max(live, 4<<20)                                                 // Go counts no less
+	return int(max(min(max(2*live, leastHeadroom), headroom)*100/live, 50)) //nolint:gosec // 650 at most
+}
 
 // paceCollector sets that anew after each collection, for as long as the process runs.
 var paceCollector = sync.OnceFunc(func() { pace(0) })
