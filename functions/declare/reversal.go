@@ -2,6 +2,7 @@ package declare
 
 import (
 	"bytes"
+	"cmp"
 	"maps"
 	"slices"
 
@@ -89,6 +90,9 @@ func rewind(then, now *document, since touches) (changes []change, left []string
 		want, err := former(d, d.to, t.removed)
 		if err != nil {
 			return nil, nil, err
+		}
+		if replaced(cmp.Or(d.to, t.last), &want) { // the note went with the hive; back again it would say that this one was destroyed
+			want = decodeAgent(d.name, want.shown)
 		}
 		changes = append(changes, change{agent: d.name, state: want.state, whole: &want})
 	}

@@ -152,6 +152,18 @@ func TestUndo_Properties(t *testing.T) {
 	})
 }
 
+// An agent that once replaced a destroyed one, and was declared anew after its hive was removed, is not replaced again by going back.
+func TestUndo_ReplacesNoAgent(t *testing.T) {
+	r := newRig()
+	for _, line := range []string{"set a destroyed ", "create a up ", "remove", "set a paused ", `undo {"to_revision":2,"if_revision":4}`} {
+		r.do(t, line)
+	}
+	record, _ := r.stored(t, "h")
+	if got := text(read(t, record)); got != `{"agents":{"a":{"state":"up"}}}` {
+		t.Error(got)
+	}
+}
+
 func (r *rig) removeAs(id string, force bool) (wire.HiveRemoved, *wire.Error) {
 	request := &runtime.Request[wire.RemoveHive]{IDs: []string{"h"}, Body: wire.RemoveHive{Confirm: "h", Force: force}}
 	if id != "" {
