@@ -211,8 +211,9 @@ func TestProxy_dropHidesThatTheServerIsGone(t *testing.T) {
 	t.Parallel()
 	n := Start(t)
 	p := StartProxy(t, n.URL())
-	gone := make(chan struct{}, 1)
-	nc := Connect(t, p.URL(), nats.DisconnectErrHandler(func(*nats.Conn, error) { gone <- struct{}{} }))
+	gone := make(chan struct{})
+	tell := sync.OnceFunc(func() { close(gone) }) // closing the connection tells it once more
+	nc := Connect(t, p.URL(), nats.DisconnectErrHandler(func(*nats.Conn, error) { tell() }))
 	p.DropToClient(true)
 	n.Stop()
 	select {
