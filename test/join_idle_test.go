@@ -40,7 +40,7 @@ func TestIdleRacksCostNoTraffic(t *testing.T) {
 
 	var mu sync.Mutex
 	announced, traffic := map[string]int{}, map[string]int{}
-	ofReplicas := regexp.MustCompile(`^(\$JS\.API\.(STREAM\.INFO|CONSUMER\.(MSG\.NEXT|CREATE|INFO))\.(KV_muster_|MUSTER_)|\$JS\.EVENT\.|\$JS\.S\.|\$SRV\.PING\.|muster\.join\._signs|_INBOX\.)`) // $JS.S: the events stream and the servers' own heartbeats
+	ofReplicas := regexp.MustCompile(`^(\$JS\.API\.(STREAM\.INFO|CONSUMER\.(MSG\.NEXT|CREATE|INFO))\.(KV_muster_|MUSTER_)|\$SRV\.PING\.|muster\.join\._signs|_INBOX\.)`)
 	spy := natstest.Connect(t, f.node.URL())
 	begun := time.Now()
 	if _, err := spy.Subscribe(">", func(m *nats.Msg) {
@@ -49,7 +49,7 @@ func TestIdleRacksCostNoTraffic(t *testing.T) {
 		switch {
 		case strings.HasPrefix(m.Subject, "$KV.muster_sleds.913-0000019.idle"):
 			announced[m.Subject]++
-		case !ofReplicas.MatchString(m.Subject), strings.Contains(m.Subject, "idle"):
+		case !ofReplicas.MatchString(m.Subject) && !ofServers.MatchString(m.Subject), strings.Contains(m.Subject, "idle"):
 			traffic[m.Subject]++
 		}
 	}); err != nil {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"net"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -131,13 +132,19 @@ type spy struct {
 	ours map[string]bool
 }
 
+// ofServers is what servers send by themselves: advisories, and all by which the events stream follows its buckets. It may begin to follow
+// that of another function after a replica is ready.
+var ofServers = regexp.MustCompile(`^(\$JS\.(EVENT|S|FC)\.|\$JSC\.|\$JS\.API\.CONSUMER\.[A-Z]+\.KV_muster_[a-z]+\.JS_SRC_)`)
+
 func startSpy(t *testing.T, url string) *spy {
 	t.Helper()
 	s := &spy{t: t, nc: natstest.Connect(t, url), saw: map[string]int{}, ours: map[string]bool{}}
 	if _, err := s.nc.Subscribe(">", func(m *nats.Msg) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.saw[m.Subject]++
+		if !ofServers.MatchString(m.Subject) {
+			s.saw[m.Subject]++
+		}
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -172,10 +179,10 @@ func (s *spy) sawNothingElse() {
 		switch {
 		case s.ours[subject]:
 			requests++
-		case strings.HasPrefix(subject, "_INBOX."), strings.HasPrefix(subject, "$JS.EVENT.ADVISORY.STREAM.CREATED.KV_muster_"), subject == "$JS.EVENT.ADVISORY.API",
+		case strings.HasPrefix(subject, "_INBOX."),
 			subject == "$JS.API.STREAM.INFO.KV_muster_wanted", subject == "$JS.API.STREAM.INFO.KV_muster_reported",
 			subject == "$JS.API.STREAM.INFO.KV_muster_labels", strings.HasPrefix(subject, "$SRV.PING."), subject == "muster.declare._signs",
-			strings.HasPrefix(subject, "$JS.API.STREAM.INFO.MUSTER_"), strings.HasPrefix(subject, "$JS.S."), // the latter of the events' sources
+			strings.HasPrefix(subject, "$JS.API.STREAM.INFO.MUSTER_"),
 			subject == "$JS.API.CONSUMER.MSG.NEXT.MUSTER_TRIGGERS.muster-declare", subject == "$JS.API.CONSUMER.INFO.MUSTER_TRIGGERS.muster-declare":
 		default:
 			s.t.Errorf("the spy saw a message on %q", subject)

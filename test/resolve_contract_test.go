@@ -159,10 +159,10 @@ func TestResolveErrorCodes(t *testing.T) {
 }
 
 // What resolve sends whether anybody asks or not.
-var resolvesOwn = regexp.MustCompile(`^(_INBOX\..*|\$JS\.EVENT\.ADVISORY\..*|\$JS\.ACK\..*|\$KV\.muster_resolved\._resolver|` +
+var resolvesOwn = regexp.MustCompile(`^(_INBOX\..*|\$KV\.muster_backends\._open\.since|\$JS\.ACK\..*|\$KV\.muster_resolved\._resolver|` +
 	`\$SRV\.PING\.muster-resolve|muster\.resolve\._signs|` +
 	`\$JS\.API\.(STREAM\.(INFO|MSG\.GET)|CONSUMER\.(CREATE|DELETE|INFO))\.(KV_muster_(services|backends|resolved)|MUSTER_[A-Z]+)(\..*)?|` +
-	`\$JS\.API\.(STREAM\.NAMES|INFO|CONSUMER\.MSG\.NEXT\.MUSTER_TRIGGERS\.muster-resolve)|\$JS\.S\.[A-Za-z0-9]+)$`)
+	`\$JS\.API\.(STREAM\.NAMES|INFO|CONSUMER\.MSG\.NEXT\.MUSTER_TRIGGERS\.muster-resolve))$`)
 
 func TestResolveTakesOnlyNames(t *testing.T) {
 	t.Parallel()
