@@ -9,7 +9,7 @@ import (
 )
 
 // guessBytes bounds the documents kept as guesses, by their stored size and entryOverhead each: some 6,000 small ones.
-// Decoded they take a few times as much, and a replica is to stay small.
+// Decoded they take a few times as much, and a replica is to stay under 60 MB.
 const guessBytes = 2 << 20
 
 // guess is the last document seen of a key. It may be old, and is never taken for the truth.
