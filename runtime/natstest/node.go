@@ -160,6 +160,9 @@ func (n *Node) up() error {
 	o.Host, o.Port, o.ClientAdvertise = loopback, n.port, ""
 	o.StoreDir = n.dir
 	o.NoLog, o.NoSigs, o.Debug, o.Trace = true, true, false, false
+	if err := keepFolders(n.dir, o.Accounts); err != nil {
+		return err
+	}
 	n.journal.start()
 	if n.release != "" {
 		n.process, err = startProcess(n.release, o, &n.journal)
@@ -181,6 +184,17 @@ func (n *Node) up() error {
 		return failure
 	}
 	n.srv, n.taken, n.since = srv, nil, time.Now()
+	return nil
+}
+
+// keepFolders leaves something in each account's folder of streams. A server removes an empty one after it has answered the deletion of
+// the last stream, and a stream that is made in that moment fails with "error creating store". Replicas try again; tests need not.
+func keepFolders(store string, accounts []*server.Account) error {
+	for _, account := range append([]*server.Account{{Name: server.DEFAULT_GLOBAL_ACCOUNT}}, accounts...) {
+		if err := os.MkdirAll(filepath.Join(store, server.JetStreamStoreDir, account.Name, "streams", "natstest"), 0o700); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

@@ -2,6 +2,7 @@ package natstest
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 )
 
 func TestStart(t *testing.T) {
@@ -182,5 +184,27 @@ func TestStart_failures(t *testing.T) {
 	}
 	if got := failureOf(t, func(t testing.TB) { StartProxy(t, "http://127.0.0.1") }); got == "" {
 		t.Error("a proxy to http was started")
+	}
+}
+
+func TestStreamIsMadeRightAfterTheLastIsDeleted(t *testing.T) {
+	t.Parallel()
+	n := Start(t)
+	js, err := jetstream.New(Connect(t, n.URL()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range 20 {
+		name := fmt.Sprint("S", i)
+		if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: name}); err != nil {
+			t.Fatal(err)
+		}
+		if err := js.DeleteStream(t.Context(), name); err != nil {
+			t.Fatal(err)
+		}
+	}
+	n.Restart()
+	if _, err := os.Stat(filepath.Join(n.Store(), "jetstream", "$G", "streams")); err != nil {
+		t.Errorf("the server removes what a new stream needs: %v", err)
 	}
 }
