@@ -87,7 +87,8 @@ func TestHooks_StartFailsAndIsTriedAgain(t *testing.T) {
 // On each later start of the process the on-start command is run once more, until it succeeds; on-network is not.
 func TestHooks_AgainAtALaterStart(t *testing.T) {
 	t.Parallel()
-	f, out := hooked(t, `echo >> starts; test ! -e broken`, `echo >> networks`)
+	// A run is counted only when its outcome is settled.
+	f, out := hooked(t, `test ! -e broken; outcome=$?; echo >> starts; exit $outcome`, `echo >> networks`)
 	f.must(board(1), wire.SledStart, startRequest(), nil)
 	f.must(board(1), wire.SledNetwork, networkRequest(1), nil)
 	f.down(board(1))
@@ -347,26 +348,33 @@ func TestHooks_NetworkOfTheNextRack(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	configure := func(patience time.Duration) error {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+	configure := func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, patience)
 		defer cancel()
 		_, err := s.configure(ctx, &runtime.Request[wire.SledNetworkConfig]{Body: networkRequest(1)})
 		return err
 	}
-	join("first")
-	if err := configure(time.Millisecond); code(err) != wire.DeadlineExceeded {
-		t.Fatal(err)
+	askAndLeave := func() { // not before it is recorded: a request that nobody waits for changes nothing
+		t.Helper()
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan error, 1)
+		go func() { done <- configure(ctx) }()
+		natstest.Eventually(t, patience, "it is recorded", func() bool { return s.state.Load().network != nil })
+		cancel()
+		if err := <-done; code(err) != wire.DeadlineExceeded {
+			t.Fatal(err)
+		}
 	}
+	join("first")
+	askAndLeave()
 	natstest.Eventually(t, patience, "it runs", func() bool { return read(t, out, "runs") != "" })
 	if _, err := s.reset(t.Context(), &runtime.Request[wire.SledForget]{Body: wire.SledForget{RackID: "first"}}); err != nil {
 		t.Fatal(err)
 	}
 	join("second")
-	if err := configure(time.Millisecond); code(err) != wire.DeadlineExceeded {
-		t.Fatal(err)
-	}
+	askAndLeave()
 	touch(t, out, "go")
-	if err := configure(patience); err != nil {
+	if err := configure(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if got := read(t, out, "runs"); got != "first\nsecond\n" || s.state.Load().written != 1 {
@@ -381,10 +389,12 @@ func TestHooks_EndWithTheSled(t *testing.T) {
 	m := nats.NewMsg(wire.SledSubject(board(1), wire.SledStart))
 	m.Data, m.Reply = encodeRequest(t, startRequest()), "nobody.listens"
 	m.Header.Set(wire.HeaderTimeout, "500ms")
-	if err := f.bus.Conn().PublishMsg(m); err != nil {
-		t.Fatal(err)
-	}
-	natstest.Eventually(t, patience, "it runs", func() bool { return read(t, out, "runs") != "" })
+	natstest.Eventually(t, patience, "it runs", func() bool { // a request that is taken too late starts nothing
+		if err := f.bus.Conn().PublishMsg(m); err != nil {
+			t.Fatal(err)
+		}
+		return read(t, out, "runs") != ""
+	})
 	began := time.Now()
 	f.down(board(1))
 	if took := time.Since(began); took > stopWithin {

@@ -49,10 +49,14 @@ func TestTwin(t *testing.T) {
 	f := newFleet(t, 1)
 	f.config = func(s *Sled) { s.twinFor = twinEvery }
 	said := func() int { return strings.Count(f.log.String(), "a twin") }
+	var last uint64 // the announcement of the process before is still there
 	for range 2 {
 		f.up(board(1))
-		natstest.Eventually(t, patience, "it is announced", func() bool { return f.announced(board(1)) != "" })
+		natstest.Eventually(t, patience, "it is announced", func() bool {
+			return f.announced(board(1)) != "" && f.message(board(1)).Sequence > last
+		})
 		f.down(board(1))
+		last = f.message(board(1)).Sequence
 	}
 	f.up(board(1))
 	if said() != 0 {
