@@ -141,6 +141,8 @@ func left(t *testing.T, ctx context.Context, process string) (lives func(when st
 	if err := Run(ctx, Command{Line: line, Out: out}); err != nil || time.Since(began) > grace/2 {
 		t.Fatalf("%v, after %v", err, time.Since(began))
 	}
+	early := len(out.String()) // until the command is seen to have ended, all is passed on
+
 	written, err := os.ReadFile(filepath.Join(dir, "pid")) // what it printed would stand among what the process does
 	if err != nil {
 		t.Fatal(err)
@@ -165,7 +167,7 @@ func left(t *testing.T, ctx context.Context, process string) (lives func(when st
 		t.Helper()
 		before := size()
 		natstest.Eventually(t, 20*time.Second, "it lives "+when, func() bool { return size() > before+20 })
-		if n := len(out.String()); n > 4*pipeSize {
+		if n := len(out.String()) - early; n > 4*pipeSize {
 			t.Errorf("%d bytes of what it prints are passed on", n)
 		}
 	}
@@ -205,7 +207,7 @@ func TestRun_LeavesAloneWhatIsLeftOnPurpose(t *testing.T) {
 // TestRun_WhatIsLeftMayPrintWithoutEnd: it costs neither room in the log nor the agent's life.
 func TestRun_WhatIsLeftMayPrintWithoutEnd(t *testing.T) {
 	t.Parallel()
-	left(t, t.Context(), "while head -c 1000000 /dev/zero; do echo x >>beats; done")("whatever it prints")
+	left(t, t.Context(), "while yes $(printf %0999d 0) | head -c 1000000; do echo x >>beats; done")("whatever it prints")
 }
 
 func exists(dir, name string) bool {
