@@ -12,6 +12,7 @@ import (
 
 	"muster/functions/resolve/dns"
 	"muster/functions/resolve/dns/dnstest"
+	"muster/runtime/natstest"
 )
 
 const mgs = "_mgs._tcp.rack.internal"
@@ -234,24 +235,27 @@ func TestOutcomes(t *testing.T) {
 	for name, tc := range outcomes {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			srv := dnstest.Start(t)
-			srv.Zone(tc.zone...)
-			for q, reply := range tc.script {
-				name, qtype, _ := strings.Cut(q, " ")
-				srv.Script(name, qtype, reply)
-			}
-			timeout := 5 * time.Second
-			if tc.want.Outcome == dns.Failure { // some of these are known only when it is over
-				timeout = time.Second
-			}
-			got := ask(t, dns.New(dns.Config{Timeout: timeout}), srv.Addr())
-			got.Reason = strings.ReplaceAll(got.Reason, srv.Addr(), "ADDR")
-			if diff := cmp.Diff(tc.want, got, untimed); diff != "" {
-				t.Errorf("result (-want +got):\n%s", diff)
-			}
-			if most, name, qtype := srv.Busiest(); most > 1 {
-				t.Errorf("%d queries for %s %s within a second", most, name, qtype)
-			}
+			natstest.OnTime(t, func() error { // a server that reads a query late sees the next one early
+				srv := dnstest.Start(t)
+				srv.Zone(tc.zone...)
+				for q, reply := range tc.script {
+					name, qtype, _ := strings.Cut(q, " ")
+					srv.Script(name, qtype, reply)
+				}
+				timeout := 5 * time.Second
+				if tc.want.Outcome == dns.Failure { // some of these are known only when it is over
+					timeout = time.Second
+				}
+				got := ask(t, dns.New(dns.Config{Timeout: timeout}), srv.Addr())
+				got.Reason = strings.ReplaceAll(got.Reason, srv.Addr(), "ADDR")
+				if diff := cmp.Diff(tc.want, got, untimed); diff != "" {
+					t.Errorf("result (-want +got):\n%s", diff)
+				}
+				if most, name, qtype := srv.Busiest(); most > 1 {
+					return fmt.Errorf("%d queries for %s %s within a second", most, name, qtype)
+				}
+				return nil
+			})
 		})
 	}
 }

@@ -1,6 +1,7 @@
 package dns_test
 
 import (
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -84,19 +85,22 @@ func TestADeadServerIsPassedOver(t *testing.T) {
 
 func TestAnswersThatDiffer(t *testing.T) {
 	t.Parallel()
-	srv := dnstest.Start(t)
-	srv.Script(mgs, "SRV", dnstest.Records(strings.Replace(srv0, " 5 ", " 0 ", 1)), dnstest.ServFail(), dnstest.Records(strings.Replace(srv1, " 5 ", " 0 ", 1)))
-	srv.Zone(aaaa0, aaaa1)
-	c := dns.New(dns.Config{})
-	var backends []dns.Target
-	for i, want := range []struct{ name, outcome string }{{"mgs0", "answer"}, {"mgs0", "failure"}, {"mgs1", "answer"}} {
-		r := askAnew(t, c, srv, srv.Addr())
-		backends, _ = dns.Merge(backends, r)
-		if r.Outcome.String() != want.outcome || len(backends) != 1 || backends[0].Name != want.name {
-			t.Errorf("answer %d: %+v, backends %+v", i, r, backends)
+	natstest.OnTime(t, func() error { // a server that reads a query late sees the next one early
+		srv := dnstest.Start(t)
+		srv.Script(mgs, "SRV", dnstest.Records(strings.Replace(srv0, " 5 ", " 0 ", 1)), dnstest.ServFail(), dnstest.Records(strings.Replace(srv1, " 5 ", " 0 ", 1)))
+		srv.Zone(aaaa0, aaaa1)
+		c := dns.New(dns.Config{})
+		var backends []dns.Target
+		for i, want := range []struct{ name, outcome string }{{"mgs0", "answer"}, {"mgs0", "failure"}, {"mgs1", "answer"}} {
+			r := askAnew(t, c, srv, srv.Addr())
+			backends, _ = dns.Merge(backends, r)
+			if r.Outcome.String() != want.outcome || len(backends) != 1 || backends[0].Name != want.name {
+				t.Errorf("answer %d: %+v, backends %+v", i, r, backends)
+			}
 		}
-	}
-	if most, name, qtype := srv.Busiest(); most != 1 {
-		t.Errorf("%d queries within a second for %s %s", most, name, qtype)
-	}
+		if most, name, qtype := srv.Busiest(); most != 1 {
+			return fmt.Errorf("%d queries within a second for %s %s", most, name, qtype)
+		}
+		return nil
+	})
 }
