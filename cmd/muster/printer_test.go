@@ -61,6 +61,10 @@ func TestPrinter_WhoReadsNoFurtherHearsNothing(t *testing.T) {
 	}
 	defer write.Close()
 	read.Close()
+	natstest.Eventually(t, 20*time.Second, "nobody reads", func() bool { // a process that is just being started holds a copy of that end
+		_, err := write.WriteString("\n")
+		return err != nil
+	})
 	for _, command := range []string{"asyncapi", "perms", "--help"} {
 		if code, said := printingTo(t, write, command); code == cli.OK || said != "" { // it died of SIGPIPE, as cat does
 			t.Errorf("muster %s: exit %d and %q", command, code, said)
