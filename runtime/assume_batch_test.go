@@ -27,6 +27,9 @@ var assumedOfBatches = map[string]assumption{
 // batch stores messages as one and returns the last one's sequence.
 func (r *raw) batch(t testing.TB, msgs ...*nats.Msg) (uint64, *jetstream.APIError) {
 	t.Helper()
+	if msgs[len(msgs)-1].Header.Get(jetstream.ExpectedLastSubjSeqHeader) != "" {
+		r.settle(t)
+	}
 	ack, err := jetstreamext.PublishMsgBatch(within(t), r.js, msgs)
 	if err == nil {
 		return ack.Sequence, nil

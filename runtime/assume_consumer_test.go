@@ -1,6 +1,7 @@
 package runtime_test
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"time"
@@ -133,7 +134,9 @@ func goesWithSubscription(t *testing.T, r *raw, key string) {
 		t.Fatal(err)
 	}
 	natstest.Eventually(t, limit, "the consumer is gone", func() bool {
-		_, err := r.stream.Consumer(within(t), info.Name)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second) // of several servers none may answer while it goes
+		defer cancel()
+		_, err := r.stream.Consumer(ctx, info.Name)
 		return errors.Is(err, jetstream.ErrConsumerNotFound)
 	})
 }

@@ -20,12 +20,13 @@ func TestAssumeSharesOfAQueueGroup(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			many, few, from := natstest.Connect(t, at[0]), natstest.Connect(t, at[1]), natstest.Connect(t, at[2])
+			subject := "assume.shares." + nuidNext() // servers may still know the subscribers of the case before
 			const shares, messages = 99, 4000
 			got := make(chan *nats.Msg, messages)
 			var lines []*nats.Subscription
 			listen := func(nc *nats.Conn, times int) {
 				for range times {
-					sub, err := nc.ChanQueueSubscribe("assume.shares", "group", got)
+					sub, err := nc.ChanQueueSubscribe(subject, "group", got)
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -37,9 +38,13 @@ func TestAssumeSharesOfAQueueGroup(t *testing.T) {
 			}
 			listen(few, 1)
 			listen(many, shares)
+			natstest.Eventually(t, limit, "anybody is heard of where the messages come from", func() bool {
+				must(t, from.Publish(subject, nil))
+				return len(got) > 0
+			})
 			natstest.Eventually(t, limit, "each is heard of where the messages come from", func() bool {
 				for range 200 { // that the one gets none of them, where there is one, has odds of one to seven
-					if err := from.Publish("assume.shares", nil); err != nil {
+					if err := from.Publish(subject, nil); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -55,7 +60,7 @@ func TestAssumeSharesOfAQueueGroup(t *testing.T) {
 				return seen[lines[0]] && len(seen) > shares/2
 			})
 			for range messages {
-				if err := from.Publish("assume.shares", nil); err != nil {
+				if err := from.Publish(subject, nil); err != nil {
 					t.Fatal(err)
 				}
 			}

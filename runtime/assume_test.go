@@ -75,9 +75,21 @@ func acknowledged(t testing.TB, reply *nats.Msg) (uint64, *jetstream.APIError) {
 	return ack.Seq, ack.Error
 }
 
+// settle returns when no acknowledged write counts as under way any more. The leader of several acknowledges a write first and
+// strikes it off then, before it turns to the next. In between, a write that rightly follows it gets 10164.
+func (r *raw) settle(t testing.TB) {
+	t.Helper()
+	if r.copies > 1 {
+		r.mustPublish(t, "settle", "1")
+	}
+}
+
 // mustPublish stores a value and returns its sequence.
 func (r *raw) mustPublish(t testing.TB, key, value string, headers ...string) uint64 {
 	t.Helper()
+	if slices.Contains(headers, jetstream.ExpectedLastSubjSeqHeader) {
+		r.settle(t)
+	}
 	seq, err := r.publish(t, key, value, headers...)
 	if err != nil {
 		t.Fatalf("publish to %s: %v", key, err)
@@ -134,6 +146,11 @@ func TestAssumeOfThreeServers(t *testing.T) {
 }
 
 func assume(t *testing.T, r *raw) {
+	// The first write that expects a sequence comes alone: it makes a map that nats-server 2.15.2 looks at without a lock.
+	natstest.Eventually(t, limit, "our server knows who takes writes", func() bool {
+		_, err := r.nc.RequestMsgWithContext(within(t), r.message("first", "1", expecting(0)...))
+		return err == nil
+	})
 	for _, list := range []map[string]assumption{assumedOfWrites, assumedOfReads, assumedOfBatches, assumedOfTTLs, assumedOfConsumers} {
 		for name, run := range list {
 			t.Run(name, func(t *testing.T) {
@@ -191,6 +208,7 @@ func oneWins(t *testing.T, r *raw, key string) {
 			t.Fatalf("%d writers behind %d won", len(won), last)
 		}
 		last = won[0]
+		r.settle(t)
 	}
 }
 

@@ -1,6 +1,7 @@
 package runtime_test
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -28,23 +29,28 @@ func (r *raw) waitGone(t *testing.T, key string) {
 }
 
 func ttlGoes(t *testing.T, r *raw, key string) {
-	r.mustPublish(t, key, "1", jetstream.MsgTTLHeader, "1s")
-	if !r.has(t, key) {
-		t.Error("it is gone at once")
-	}
+	natstest.OnTime(t, func() error {
+		r.mustPublish(t, key, "1", jetstream.MsgTTLHeader, "1s")
+		if !r.has(t, key) {
+			return errors.New("it is gone at once")
+		}
+		return nil
+	})
 	r.waitGone(t, key)
 }
 
 // updateDrops compares with one that was made later and did expire.
 func updateDrops(t *testing.T, r *raw, key string) {
 	kv := keyValue(t, r.nc, testBucket.Name)
-	revision, err := kv.Create(within(t), key, []byte("1"), jetstream.KeyTTL(time.Second))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := kv.Update(within(t), key, []byte("2"), revision); err != nil {
-		t.Fatal(err)
-	}
+	natstest.OnTime(t, func() error { // the update has a second
+		revision, err := kv.Create(within(t), key, []byte("1"), jetstream.KeyTTL(time.Second))
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.settle(t)
+		_, err = kv.Update(within(t), key, []byte("2"), revision)
+		return err
+	})
 	r.mustPublish(t, key+"-later", "1", jetstream.MsgTTLHeader, "1s")
 	r.waitGone(t, key+"-later")
 	if !r.has(t, key) {
@@ -53,8 +59,14 @@ func updateDrops(t *testing.T, r *raw, key string) {
 }
 
 func publishRenews(t *testing.T, r *raw, key string) {
-	first := r.mustPublish(t, key, "1", jetstream.MsgTTLHeader, "1s")
-	r.mustPublish(t, key, "2", append(expecting(first), jetstream.MsgTTLHeader, "3s")...)
+	natstest.OnTime(t, func() error { // the renewal has a second
+		first := r.mustPublish(t, key, "1", jetstream.MsgTTLHeader, "1s")
+		r.settle(t)
+		if _, err := r.publish(t, key, "2", append(expecting(first), jetstream.MsgTTLHeader, "3s")...); err != nil {
+			return err
+		}
+		return nil
+	})
 	r.mustPublish(t, key+"-later", "1", jetstream.MsgTTLHeader, "1s")
 	r.waitGone(t, key+"-later")
 	if !r.has(t, key) {

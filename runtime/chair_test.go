@@ -18,6 +18,7 @@ var chairBucket = runtime.BucketSpec{Name: "muster_test_chairs", Leases: true, D
 type chairs struct {
 	mu   sync.Mutex
 	held map[string][]time.Time // every moment at which one was sure that it holds it
+	once bool                   // who has lost it does not wait for it again
 }
 
 // sitter waits for the chair until the test ends, or it is told to leave.
@@ -33,6 +34,9 @@ func (c *chairs) sit(t *testing.T, name string, log *runtime.Bucket) *sitter {
 	go func() {
 		defer close(ended)
 		runtime.Chair{Log: log, Key: "chair", Name: name, Say: slog.New(slog.DiscardHandler)}.Hold(ctx, func(ctx context.Context, held func() bool) {
+			if c.once {
+				defer cancel()
+			}
 			for ctx.Err() == nil {
 				now := time.Now() // before it is asked, as who acts on the answer would
 				if held() {
@@ -197,6 +201,7 @@ func TestChairIsTakenAway(t *testing.T) {
 			t.Parallel()
 			lineA, _, logA, logB := pairOfLines(t, natstest.Start(t).URL(), 1)
 			c, began := newChairs(), time.Now()
+			c.once = true // else a may be the first to find the chair empty
 			c.sit(t, "a", logA)
 			c.taken(t, "a", began, limit)
 			remove(t, lineA)

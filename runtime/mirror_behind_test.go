@@ -1,6 +1,7 @@
 package runtime_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"strings"
@@ -69,6 +70,8 @@ func TestMirrorKnowsThatItLagsBehind(t *testing.T) {
 	if of == nil {
 		t.Fatal("the mirror has no consumer")
 	}
+	// With a new consumer the mirror would be sure again in a quarter of a second, perhaps between two looks of ours.
+	l.proxy.HoldToClient(func(b []byte) bool { return bytes.Contains(b, []byte("consumer_create_response")) })
 	if err := stream.DeleteConsumer(within(t), of.Name); err != nil {
 		t.Fatal(err)
 	}
@@ -100,6 +103,7 @@ func TestMirrorKnowsThatItLagsBehind(t *testing.T) {
 	if since.After(changed.Add(time.Second)) {
 		t.Errorf("unsure since %v after the change", since.Sub(changed))
 	}
+	l.proxy.HoldToClient(nil)
 	close(behind)
 	wg.Wait()
 	m.sees(t, soon, "key", "new")

@@ -291,9 +291,19 @@ func failedAnew(t *testing.T, p *place, key string) {
 
 func memoExpires(t *testing.T, p *place, key string) {
 	s := store.New(p.replicas[0], codec, store.Config{EventType: testBucket.EventType, MemoTTL: time.Second})
-	from, noOp := request(key, "id", "body"), request(key, "id2", "body")
-	first := update(t, s, key, from, add("a"))
-	wantSame(t, "the retry in time", first, update(t, s, key, from, add("a")))
+	var from, noOp store.Origin
+	natstest.OnTime(t, func() error {
+		key += "x" // a new one for each try
+		from, noOp = request(key, "id", "body"), request(key, "id2", "body")
+		began := time.Now()
+		first := update(t, s, key, from, add("a"))
+		retry := update(t, s, key, from, add("a"))
+		if took := time.Since(began); retry.Revision != first.Revision && took >= time.Second {
+			return fmt.Errorf("the retry came after %v", took)
+		}
+		wantSame(t, "the retry in time", first, retry)
+		return nil
+	})
 	update(t, s, key, noOp, set("a", 1))
 	for _, memo := range []string{from.MemoKey, noOp.MemoKey} {
 		natstest.Eventually(t, limit, memo+" is gone", func() bool {

@@ -139,6 +139,10 @@ func TestViewOfABucketMadeAnew(t *testing.T) {
 // What hears of changes is taken away: nothing is confirmed by it any more, and nobody waits for long.
 func TestViewWithoutItsConsumer(t *testing.T) {
 	t.Parallel()
+	natstest.OnTime(t, func() error { return viewWithoutItsConsumer(t) })
+}
+
+func viewWithoutItsConsumer(t *testing.T) error {
 	l := newLine(t, natstest.Start(t).URL(), 1)
 	other := newStore(bucketOf(t, connect(t, l.operator.ConnectedUrl(), 1), testBucket))
 	stream, err := jetStream(t, l.operator).Stream(within(t), wire.BucketStream(testBucket.Name))
@@ -157,9 +161,10 @@ func TestViewWithoutItsConsumer(t *testing.T) {
 		began := time.Now()
 		wantDoc(t, view(t, l.store, "known"), r.Doc)
 		if took := time.Since(began); took > 500*time.Millisecond {
-			t.Errorf("a view took %v", took)
+			return fmt.Errorf("a view took %v", took)
 		}
 	}
+	return nil
 }
 
 // Where a key has as many revisions as the bucket keeps, each write of it removes one. That is everyday, and no reason to

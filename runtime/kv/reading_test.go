@@ -3,6 +3,7 @@ package kv
 import (
 	"bytes"
 	"testing"
+	"time"
 
 	"muster/runtime/natstest"
 	"muster/runtime/spec"
@@ -21,7 +22,8 @@ func TestAskMayRead_NoAnswerIsNoRefusal(t *testing.T) {
 		t.Fatal("known without an answer")
 	}
 	proxy.HoldToClient(nil)
-	if !s.askMayRead(t.Context()) || !s.mayRead.Load() {
+	natstest.Eventually(t, 30*time.Second, "an answer comes in time", func() bool { return s.askMayRead(t.Context()) })
+	if !s.mayRead.Load() {
 		t.Error("a user who may do everything may not read events")
 	}
 }

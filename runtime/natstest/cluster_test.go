@@ -24,7 +24,7 @@ func TestCluster(t *testing.T) {
 		t.Errorf("max payload is %d", nc.MaxPayload())
 	}
 	kv := bucket(t, nc, "b", 3)
-	put(t, kv, "k", "v")
+	eventuallyPut(t, kv, "k", "v")
 
 	t.Run("routes", func(t *testing.T) {
 		echo(t, Connect(t, c.Node(0).URL()), "echo")

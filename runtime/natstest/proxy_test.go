@@ -3,6 +3,7 @@ package natstest
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"net"
 	"strings"
 	"sync"
@@ -89,10 +90,13 @@ func TestProxy_cut(t *testing.T) {
 		p.Cut()
 		p.Cut() // again is nothing
 		Eventually(t, limit, "the client sees the cut", func() bool { return lost.Load() == i+1 && !nc.IsConnected() })
-		if c, err := net.Dial("tcp", p.addr); err == nil {
-			c.Close()
-			t.Fatal("a cut proxy takes connections")
-		}
+		Eventually(t, limit, "a cut proxy takes no connections", func() bool { // a process that starts holds its listener for a moment
+			c, err := net.Dial("tcp", p.addr)
+			if err == nil {
+				c.Close()
+			}
+			return err != nil
+		})
 		p.Heal()
 		p.Heal()
 		Eventually(t, limit, "the client is back", func() bool { return back.Load() == i+1 && nc.IsConnected() })
@@ -176,35 +180,47 @@ func TestProxy_dropToClient(t *testing.T) {
 	p := StartProxy(t, n.URL())
 	direct := Connect(t, n.URL())
 	echo(t, direct, "echo")
+	OnTime(t, func() error { // the proxy must come to the message while it drops
+		nc := Connect(t, p.URL())
+		inbox, err := nc.SubscribeSync("down")
+		if err != nil {
+			t.Fatal(err)
+		}
+		flush(t, nc)
+
+		p.DropToClient(true)
+		publish(t, direct, "down", "lost")
+		flush(t, direct)
+		if _, err := nc.Request("echo", []byte("lost"), short); err == nil {
+			t.Error("an answer arrived")
+		}
+		p.DropToClient(false)
+		publish(t, direct, "down", "kept")
+		m, err := inbox.NextMsg(limit)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if string(m.Data) != "kept" {
+			return fmt.Errorf("after the loss: %q", m.Data)
+		}
+		mustAnswer(t, nc, "echo")
+		return nil
+	})
+
+	// Long enough, and the client's own pings find out. One so impatient may give up a good line, too.
 	var reconnects atomic.Int32
 	nc := Connect(t, p.URL(),
-		nats.PingInterval(short), nats.MaxPingsOutstanding(2), nats.Timeout(short),
+		nats.PingInterval(short), nats.MaxPingsOutstanding(2), nats.Timeout(short), nats.RetryOnFailedConnect(true),
 		nats.ReconnectHandler(func(*nats.Conn) { reconnects.Add(1) }))
-	inbox, err := nc.SubscribeSync("down")
-	if err != nil {
-		t.Fatal(err)
-	}
-	flush(t, nc)
-
-	p.DropToClient(true)
-	publish(t, direct, "down", "lost")
-	flush(t, direct)
-	if _, err := nc.Request("echo", []byte("lost"), short); err == nil {
-		t.Error("an answer arrived")
-	}
-	p.DropToClient(false)
-	publish(t, direct, "down", "kept")
-	if m, err := inbox.NextMsg(limit); err != nil || string(m.Data) != "kept" {
-		t.Errorf("after the loss: %v, %v", m, err)
-	}
-	mustAnswer(t, nc, "echo")
-
-	// Long enough, and the client's own pings find out.
+	Eventually(t, limit, "the client is there", nc.IsConnected)
 	p.DropToClient(true)
 	Eventually(t, limit, "the client finds the line dead", func() bool { return !nc.IsConnected() })
 	p.DropToClient(false)
 	Eventually(t, limit, "the client is back", func() bool { return nc.IsConnected() && reconnects.Load() > 0 })
-	mustAnswer(t, nc, "echo")
+	Eventually(t, limit, "it is answered", func() bool {
+		m, err := nc.Request("echo", []byte("hello"), time.Second)
+		return err == nil && string(m.Data) == "hello"
+	})
 }
 
 func TestProxy_dropHidesThatTheServerIsGone(t *testing.T) {

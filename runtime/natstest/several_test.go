@@ -31,7 +31,7 @@ func TestSeveral(t *testing.T) {
 		t.Errorf("a client is told of %q", others)
 	}
 	kv := bucket(t, nc, "b", Copies(p.URL(), 1))
-	put(t, kv, "k", "v")
+	eventuallyPut(t, kv, "k", "v")
 	n.DisableJetStream()
 	for _, member := range n.whole.nodes {
 		if member.Server().JetStreamEnabled() {

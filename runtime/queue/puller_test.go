@@ -85,6 +85,7 @@ func TestPuller_AsksForNoMoreThanItsHandsOnceItsLinkIsBack(t *testing.T) {
 		}
 	}
 	natstest.Eventually(t, limit, "it asks", waits(1))
+	natstest.Eventually(t, limit, "the first link is counted", func() bool { return d.link.Changes.Load() > 0 })
 	for range 3 {
 		changes := d.link.Changes.Load()
 		line.Cut()

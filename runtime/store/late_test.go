@@ -65,6 +65,7 @@ func late(t *testing.T, log *slowReads, test func(t *testing.T, s *Store[*string
 		if _, err := s.Update(t.Context(), "k", Origin{}, appends("0")); err != nil {
 			t.Fatal(err)
 		}
+		synctest.Wait() // until the key's lane has ended: the next change is a group of its own
 		log.reads.Store(0)
 		test(t, s)
 		time.Sleep(time.Second) // until the last answers are there
