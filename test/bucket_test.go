@@ -11,6 +11,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/runtime/natstest"
 )
 
 // bucket is a KV bucket in an operator's hands.
@@ -66,7 +68,7 @@ func (b bucket) remove(key string, purge bool) uint64 {
 // last is the last message stored for a key, a marker too; nil when there is none.
 func (b bucket) last(key string) *jetstream.RawStreamMsg {
 	b.t.Helper()
-	m, err := b.stream().GetLastMsgForSubject(ctx(b.t), "$KV.muster_wanted."+key)
+	m, err := b.stream().GetLastMsgForSubject(ctx(b.t), "$KV."+b.kv.Bucket()+"."+key)
 	if errors.Is(err, jetstream.ErrMsgNotFound) {
 		return nil
 	}
@@ -86,29 +88,32 @@ func (b bucket) value(key string) (string, uint64) {
 	return string(e.Value()), e.Revision()
 }
 
-// history is every stored revision of a key, the oldest first.
-func (b bucket) history(key string) []jetstream.KeyValueEntry {
+// history is every stored revision of a key, the oldest first. Any server may tell it, so it must reach as far as the leader's.
+func (b bucket) history(key string) (all []jetstream.KeyValueEntry) {
 	b.t.Helper()
-	all, err := b.kv.History(ctx(b.t), key)
-	if errors.Is(err, jetstream.ErrKeyNotFound) {
-		return nil
-	}
-	if err != nil {
-		b.t.Fatalf("history of %s: %v", key, err)
-	}
+	natstest.Eventually(b.t, startLimit, "the history of "+key+" has its last revision", func() bool {
+		last := b.last(key)
+		var err error
+		if all, err = b.kv.History(ctx(b.t), key); err != nil && !errors.Is(err, jetstream.ErrKeyNotFound) {
+			b.t.Fatalf("history of %s: %v", key, err)
+		}
+		return last == nil || len(all) > 0 && all[len(all)-1].Revision() >= last.Sequence
+	})
 	return all
 }
 
-// keys are those that begin with a prefix.
+// keys are those that begin with a prefix of whole tokens, as the leader has them.
 func (b bucket) keys(prefix string) (all []string) {
 	b.t.Helper()
-	list, err := b.kv.ListKeys(ctx(b.t))
+	front := "$KV." + b.kv.Bucket() + "."
+	info, err := b.stream().Info(ctx(b.t), jetstream.WithSubjectFilter(front+prefix+">"))
 	if err != nil {
 		b.t.Fatalf("list keys: %v", err)
 	}
-	for k := range list.Keys() {
-		if strings.HasPrefix(k, prefix) {
-			all = append(all, k)
+	for subject := range info.State.Subjects {
+		key := strings.TrimPrefix(subject, front)
+		if m := b.last(key); m != nil && len(m.Data) > 0 { // no marker
+			all = append(all, key)
 		}
 	}
 	return all
@@ -116,7 +121,7 @@ func (b bucket) keys(prefix string) (all []string) {
 
 func (b bucket) stream() jetstream.Stream {
 	b.t.Helper()
-	s, err := b.js.Stream(ctx(b.t), "KV_muster_wanted")
+	s, err := b.js.Stream(ctx(b.t), "KV_"+b.kv.Bucket())
 	if err != nil {
 		b.t.Fatalf("look at the bucket's stream: %v", err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/runtime/natstest"
 	"muster/wire"
 )
 
@@ -34,6 +35,29 @@ func ask(t testing.TB, nc *nats.Conn, subject, body string, headers ...string) a
 		t.Fatalf("request %s: %v", subject, err)
 	}
 	return a
+}
+
+// askOnce is ask where a second request would be lost, or get another answer.
+func askOnce(t testing.TB, nc *nats.Conn, subject, body string, headers ...string) answer {
+	t.Helper()
+	a, err := try(nc, startLimit, subject, body, headers...)
+	if err != nil {
+		t.Fatalf("request %s: %v", subject, err)
+	}
+	return a
+}
+
+// callerOf connects, and waits until its server knows of replicas of declare. In a cluster that may be after they are ready.
+func callerOf(t testing.TB, url string, replicas ...*replica) *nats.Conn {
+	t.Helper()
+	nc := natstest.Connect(t, url)
+	for _, r := range replicas {
+		natstest.Eventually(t, startLimit, "replica "+r.name+" is reached", func() bool {
+			_, err := nc.Request(r.subject("set.h1.a"), nil, startLimit) // set is subscribed last; without a body it is refused
+			return err == nil
+		})
+	}
+	return nc
 }
 
 // keepTrying is try, and again when the machine stood still meanwhile: what was under way then is given up.

@@ -20,7 +20,7 @@ func TestDestroyedStaysDestroyed(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
 	a, b := pair(t, s.URL(), s.URL())
-	nc := natstest.Connect(t, s.URL())
+	nc := callerOf(t, s.URL(), a, b)
 	replicas := []*replica{a, b}
 	for round := range 20 {
 		hive := fmt.Sprintf("h%d", round)

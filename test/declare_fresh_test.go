@@ -31,13 +31,16 @@ func setHereViewThere(t *testing.T, urls []string, a, b *replica, lasts time.Dur
 	const callers = 24
 	conns := make([]*nats.Conn, len(urls))
 	for i, url := range urls {
-		conns[i] = natstest.Connect(t, url)
+		conns[i] = callerOf(t, url, a, b)
 	}
 	var acknowledged atomic.Uint64 // of the shared hive
-	var views, failures atomic.Int64
-	disturbed := 0
+	var views, failures, disturbed atomic.Int64
 	errs := make(chan error, callers)
 	end := time.Now().Add(lasts)
+	goesOn := func() bool { // on a slow machine for longer, until something was shown
+		little := views.Load() < 100 || disturb != nil && disturbed.Load() == 0
+		return time.Now().Before(end) || little && time.Since(end) < startLimit
+	}
 	var wg sync.WaitGroup
 	for i := range callers {
 		nc := conns[i%len(conns)]
@@ -46,7 +49,7 @@ func setHereViewThere(t *testing.T, urls []string, a, b *replica, lasts time.Dur
 			if i%2 == 0 {
 				hive, agent = "shared", fmt.Sprintf("a%d", i)
 			}
-			for n := 0; time.Now().Before(end); n++ {
+			for n := 0; goesOn(); n++ {
 				st := []string{"up", "paused"}[n%2]
 				set, err := try(nc, startLimit, a.subject("set."+hive+"."+agent), state(st))
 				if err == nil && set.failure != nil && disturb != nil && set.failure.Status > 500 {
@@ -95,7 +98,7 @@ func setHereViewThere(t *testing.T, urls []string, a, b *replica, lasts time.Dur
 		natstest.Eventually(t, startLimit, "views go on", func() bool { return views.Load() > seen+500 || ended() })
 		if !ended() {
 			disturb()
-			disturbed++
+			disturbed.Add(1)
 		}
 	}
 	<-done
@@ -106,10 +109,10 @@ func setHereViewThere(t *testing.T, urls []string, a, b *replica, lasts time.Dur
 	if views.Load() < 100 {
 		t.Errorf("only %d views in %v: nothing was shown", views.Load(), lasts)
 	}
-	if disturb != nil && disturbed == 0 {
+	if disturb != nil && disturbed.Load() == 0 {
 		t.Error("nothing was disturbed")
 	}
-	t.Logf("%d views, %d requests failed, disturbed %d times", views.Load(), failures.Load(), disturbed)
+	t.Logf("%d views, %d requests failed, disturbed %d times", views.Load(), failures.Load(), disturbed.Load())
 }
 
 // raise makes v at least n and returns what it is then.

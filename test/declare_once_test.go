@@ -14,7 +14,7 @@ func TestOneCreateWins(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
 	a, b := pair(t, s.URL(), s.URL())
-	nc := natstest.Connect(t, s.URL())
+	nc := callerOf(t, s.URL(), a, b)
 	kv := wanted(t, nc)
 	states := []string{"up", "offline", "paused"}
 	ask(t, nc, a.subject("set.h1.a"), state("up")).ok(t)
@@ -116,7 +116,7 @@ func lostAck(t *testing.T, before string, second bool, subject, body string, hea
 		revisions++
 	}
 	lose(3 * time.Second)
-	first := ask(t, nc, r.subject(subject), body, headers...)
+	first := askOnce(t, nc, r.subject(subject), body, headers...)
 	stored := kv.last("h1").Sequence
 	if first.failure == nil {
 		t.Fatalf("answered %s while nothing reached the function", first.raw)
@@ -150,18 +150,25 @@ func TestOwnWriteIsFound(t *testing.T) {
 	t.Parallel()
 	for name, headers := range map[string][]string{"without an id": nil, "with an id": {"Muster-Request-Id", "one"}} {
 		t.Run(name, func(t *testing.T) {
-			s, r, lose := lossy(t)
-			nc := natstest.Connect(t, s.URL())
-			kv := wanted(t, nc)
-			ask(t, nc, r.subject("set.h1.a"), state("paused")).ok(t)
-			lose(time.Second)
-			d := ask(t, nc, r.subject("set.h1.a"), state("up"), headers...).ok(t)
-			if !d.Changed || d.Revision != kv.last("h1").Sequence || d.Agents["a"].State != wire.Up {
-				t.Errorf("answered %+v, stored is revision %d", d, kv.last("h1").Sequence)
-			}
-			if h := kv.history("h1"); len(h) != 2 {
-				t.Errorf("%d revisions, want 2", len(h))
-			}
+			natstest.OnTime(t, func() error {
+				s, r, lose := lossy(t)
+				nc := natstest.Connect(t, s.URL())
+				kv := wanted(t, nc)
+				ask(t, nc, r.subject("set.h1.a"), state("paused")).ok(t)
+				lose(time.Second)
+				a := askOnce(t, nc, r.subject("set.h1.a"), state("up"), headers...)
+				if a.failure != nil && a.failure.Retryable { // its last look begins after 1.2 s, and its patience ends at 1.4 s
+					return fmt.Errorf("its write was not found: %s", a.raw)
+				}
+				d := a.ok(t)
+				if !d.Changed || d.Revision != kv.last("h1").Sequence || d.Agents["a"].State != wire.Up {
+					t.Errorf("answered %+v, stored is revision %d", d, kv.last("h1").Sequence)
+				}
+				if h := kv.history("h1"); len(h) != 2 {
+					t.Errorf("%d revisions, want 2", len(h))
+				}
+				return nil
+			})
 		})
 	}
 }
@@ -175,7 +182,7 @@ func TestNewerChangeStaysBehindARetry(t *testing.T) {
 	ask(t, nc, r.subject("set.h1.a"), state("paused")).ok(t)
 	lose(3 * time.Second)
 	id := []string{"Muster-Request-Id", "one"}
-	ask(t, nc, r.subject("set.h1.a"), state("up"), id...).refused(t, wire.Unavailable)
+	askOnce(t, nc, r.subject("set.h1.a"), state("up"), id...).refused(t, wire.Unavailable)
 	first := wanted(t, nc).last("h1").Sequence
 	newer := ask(t, nc, other.subject("set.h1.a"), state("offline")).ok(t)
 	for _, at := range []*replica{other, r} {

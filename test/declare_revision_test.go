@@ -16,7 +16,7 @@ func TestDeclareOverAMarker(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
 	a, b := pair(t, s.URL(), s.URL())
-	nc := natstest.Connect(t, s.URL())
+	nc := callerOf(t, s.URL(), a, b)
 	kv := wanted(t, nc)
 	ways := []struct {
 		op   string
@@ -59,8 +59,8 @@ func TestDeclareOverAMarker(t *testing.T) {
 // The same kind of fault without a marker: `nats stream purge --subject` leaves none.
 func TestDeclareWhereAPurgeLeftNoMarker(t *testing.T) {
 	s := natstest.Start(t)
-	nc := natstest.Connect(t, s.URL())
 	a, b := pair(t, s.URL(), s.URL())
+	nc := callerOf(t, s.URL(), a, b)
 	kv := wanted(t, nc)
 	for round := range 5 {
 		for _, r := range []*replica{a, b} {
@@ -92,8 +92,8 @@ func TestDeclareWhereAPurgeLeftNoMarker(t *testing.T) {
 func TestDeclareInABucketMadeAnew(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
-	nc := natstest.Connect(t, s.URL())
 	a, b := pair(t, s.URL(), s.URL())
+	nc := callerOf(t, s.URL(), a, b)
 	for _, r := range []*replica{a, b} {
 		for range 3 {
 			ask(t, nc, r.subject("set.h1.other"), state("up")).ok(t)
@@ -132,8 +132,8 @@ func succeeds(nc *nats.Conn, subject, body string) bool {
 func TestIfRevisionOfTwoWritesAgo(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
-	nc := natstest.Connect(t, s.URL())
 	a, b := pair(t, s.URL(), s.URL())
+	nc := callerOf(t, s.URL(), a, b)
 	kv := wanted(t, nc)
 	replicas := []*replica{a, b}
 	mismatch := func(subject, body string, current uint64) {
@@ -193,7 +193,7 @@ func TestIfRevisionWhileOthersWrite(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
 	a, b := pair(t, s.URL(), s.URL())
-	nc := natstest.Connect(t, s.URL())
+	nc := callerOf(t, s.URL(), a, b)
 	rev := ask(t, nc, a.subject("set.h1.count"), state("up")).ok(t).Revision
 	for round := range 40 {
 		body := fmt.Sprintf(`{"state":%q,"if_revision":%d}`, []string{"paused", "up"}[round%2], rev)

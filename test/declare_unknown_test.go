@@ -25,7 +25,7 @@ var unknowns = []string{
 func TestUnknownMembersStay(t *testing.T) {
 	s := natstest.Start(t)
 	a, b := pair(t, s.URL(), s.URL())
-	nc := natstest.Connect(t, s.URL())
+	nc := callerOf(t, s.URL(), a, b)
 	kv := wanted(t, nc)
 	kv.put("h1", handmade)
 	gone := map[string]bool{}

@@ -67,7 +67,11 @@ func newSite(t *testing.T) *site {
 		"deploy/nats/cluster.conf": s.ports.Replace(string(conf)),
 		"nats-server":              fmt.Sprintf("#!/bin/sh\n%s=1 exec %s \"$@\"\n", asNATSServer, self),
 	} {
-		if err := os.WriteFile(s.path(name), []byte(text), 0o700); err != nil { //nolint:gosec // a program
+		// A process that another test forks meanwhile would hold the file open for writing, and it could not be run.
+		syscall.ForkLock.RLock()
+		err := os.WriteFile(s.path(name), []byte(text), 0o700) //nolint:gosec // a program
+		syscall.ForkLock.RUnlock()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -221,7 +222,8 @@ func unavailable(t *testing.T) answer {
 			}},
 		}
 	}))
-	connectReplica(t, strings.Replace(denied.URL(), "nats://", "nats://replica:r@", 1), "declare")
+	r := connectReplica(t, strings.Replace(denied.URL(), "nats://", "nats://replica:r@", 1), "declare")
+	natstest.Eventually(t, startLimit, "it has made its bucket", func() bool { return r.bus.Bucket(runtime.Wanted).Usable() == nil })
 	operator := natstest.Connect(t, denied.URL(), nats.UserInfo("operator", "o"))
 	for _, op := range []string{"set.h1.a", "create.h1.a"} {
 		within2s(t, op, func() { reason(ask(t, operator, "muster.declare."+op, state("up")), wire.PermissionDenied) })
@@ -247,29 +249,36 @@ func deadlineExceeded(t *testing.T) answer {
 	startReplica(t, p.URL(), "declare")
 	t.Cleanup(p.Cut)
 	nc := natstest.Connect(t, s.URL())
-	outcome := func(op, body, want string) answer {
+	hives := 0
+	outcome := func(op, body, want string) (a answer) {
 		t.Helper()
-		// The function can publish, and hears nothing: requests are sent before, and answered after.
-		var a answer
-		p.DropToClient(false)
-		natstest.Eventually(t, startLimit, "the function answers", func() bool {
-			a, err := try(nc, time.Second, "muster.declare.set.known.a", state("up"))
-			return err == nil && a.failure == nil
-		})
-		p.OnClientBytes(func(b []byte) { // the function looks at its buckets at any time, too
-			if line := string(b[:min(len(b), 100)]); strings.Contains(line, "STREAM.MSG.GET.KV_muster_wanted") || strings.Contains(line, "$KV.muster_wanted.") {
-				p.OnClientBytes(nil)
-				p.DropToClient(true)
+		natstest.OnTime(t, func() error {
+			hives++ // a read that was lost is repeated, and then its hive is known
+			op := strings.Replace(op, "unknown", fmt.Sprint("unknown", hives), 1)
+			// The function can publish, and hears nothing: requests are sent before, and answered after.
+			p.OnClientBytes(nil)
+			p.DropToClient(false)
+			natstest.Eventually(t, startLimit, "the function answers", func() bool {
+				a, err := try(nc, time.Second, "muster.declare.set.known.a", state("up"))
+				return err == nil && a.failure == nil
+			})
+			key := wire.KeySubject(wire.BucketWanted, strings.Split(op, ".")[1])
+			p.OnClientBytes(func(b []byte) { // the function reads its buckets at any time, too
+				if strings.Contains(string(b), key) {
+					p.OnClientBytes(nil)
+					p.DropToClient(true)
+				}
+			})
+			watch := startWatch()
+			a = askOnce(t, nc, "muster.declare."+op, body, "Muster-Timeout", "400ms")
+			if took := watch.took(); took > 400*time.Millisecond+late { // without a deadline it is 1.4s
+				return fmt.Errorf("%s: told after %v what was to be told within 400ms", op, took)
 			}
+			if e := a.refused(t, wire.DeadlineExceeded); e.Details["outcome"] != want { // its time may be up before it is begun
+				return fmt.Errorf("%s: outcome %v, want %s", op, e.Details["outcome"], want)
+			}
+			return nil
 		})
-		watch := startWatch()
-		a = ask(t, nc, "muster.declare."+op, body, "Muster-Timeout", "400ms")
-		if took := watch.took(); took > 400*time.Millisecond+late { // without a deadline it is 1.4s
-			t.Errorf("%s: told after %v what was to be told within 400ms", op, took)
-		}
-		if e := a.refused(t, wire.DeadlineExceeded); e.Details["outcome"] != want {
-			t.Errorf("%s: outcome %v, want %s", op, e.Details["outcome"], want)
-		}
 		return a
 	}
 	outcome("set.known.a", state("paused"), wire.Unknown)

@@ -156,6 +156,8 @@ func TestEventsUnderAHotKeyOnThreeNodes(t *testing.T) {
 	wait(500 * time.Millisecond)
 	cancel()
 	wg.Wait()
+	c.WaitReady() // a request to a server that has just begun, or during an election, gets no answer
+	c.StreamLeader("KV_muster_wanted")
 	rev := wanted(t, natstest.Connect(t, c.URL())).last("hot").Sequence
 	heard.until("muster.event.hive.hot", rev)
 	if n := heard.of("muster.event.hive.hot"); uint64(n) != rev { // the bucket holds nothing else

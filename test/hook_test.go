@@ -101,6 +101,9 @@ func TestHive_WhatItsCommandLeftRunningOutlivesIt(t *testing.T) {
 	h.kill()
 	h.beats("after its hive was killed")
 	h.again()
+	natstest.Eventually(t, startLimit, "the next hive runs", func() bool { // the killed one's report is in sync, too
+		return strings.Contains(h.hive.err.String(), "following declaration")
+	})
 	h.inSync()
 	h.beats("under the next hive")
 	h.hive.signal(syscall.SIGTERM)
@@ -181,7 +184,8 @@ func TestHive_IsNotInSyncWhileACommandForSomethingElseRuns(t *testing.T) {
 // the next start of the hive take the new one's away.
 func TestHive_DestroysAFormerAgentFirst(t *testing.T) {
 	t.Parallel()
-	h := startCommanded(t, `test $MUSTER_STATE != paused || while ! test -e go; do sleep 0.02; done; echo $MUSTER_STATE >>runs`)
+	h := startCommanded(t, `echo x >$MUSTER_STATE
+		test $MUSTER_STATE != paused || while ! test -e go; do sleep 0.02; done; echo $MUSTER_STATE >>runs`)
 	h.set("create", "a", "up")
 	h.inSync()
 	replace := func() {
@@ -200,7 +204,9 @@ func TestHive_DestroysAFormerAgentFirst(t *testing.T) {
 	natstest.Eventually(t, startLimit, "it sets everything once more", func() bool { return len(h.lines("runs")) == 4 })
 	h.inSync()
 	h.set("set", "a", "paused")
-	natstest.Eventually(t, startLimit, "it is busy", func() bool { return h.status().Agents["a"].Reported == wire.StateUnknown })
+	natstest.Eventually(t, startLimit, "it is busy", func() bool { // the report alone may be of the command before
+		return len(h.lines("paused")) > 0 && h.status().Agents["a"].Reported == wire.StateUnknown
+	})
 	replace()
 	h.touch("go")
 	h.inSync()

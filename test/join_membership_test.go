@@ -21,6 +21,10 @@ import (
 
 // One replica. A sled of rack A sits on its prepare; rack B with quick sleds and 50 declares are not held up by it.
 func TestSlowSledHoldsUpNobody(t *testing.T) {
+	natstest.OnTime(t, func() error { return besideASlowSled(t) })
+}
+
+func besideASlowSled(t *testing.T) (tooLate error) {
 	f := newFleet(t)
 	f.serve()
 	slow, quick := []string{"slow1", "slow2", "slow3"}, []string{"quick1", "quick2", "quick3"}
@@ -39,13 +43,14 @@ func TestSlowSledHoldsUpNobody(t *testing.T) {
 	took := watch.took()
 	t.Logf("rack B and 50 declares were done after %v", took.Round(time.Millisecond))
 	if limit := time.Second; took > limit && len(buildFlags) == 0 {
-		t.Errorf("it took %v, more than %v", took, limit)
+		tooLate = fmt.Errorf("it took %v, more than %v", took, limit)
 	}
 	if s := f.status("A"); s.State != join.Preparing {
 		t.Errorf("A is %s while its sled sits on its prepare", s.State)
 	}
 	f.hold("slow3")
 	f.completes("A", slow...)
+	return tooLate
 }
 
 // sledStates are what join.sleds says of sleds.
