@@ -104,16 +104,14 @@ func TestSeriesExistFromTheStart(t *testing.T) {
 	}
 	ask(t, nc, "muster.declare.view.nowhere", "").refused(t, "HiveNotDeclared")
 	ask(t, nc, "muster.declare.set.h1.a", state("up")).ok(t)
-	got = series(t, p)
 	for name, want := range map[string]string{
 		`muster_request_errors_total{error_code="HiveNotDeclared",function="declare",op="view"}`: "1",
 		`muster_requests_total{function="declare",op="view"}`:                                    "1",
 		`muster_requests_total{function="declare",op="set"}`:                                     "1",
 		`muster_requests_in_flight{function="declare",op="set"}`:                                 "0",
 	} {
-		if got[name] != want {
-			t.Errorf("%s is %q, want %s", name, got[name], want)
-		}
+		// Some are counted behind the answer.
+		natstest.Eventually(t, startLimit, name+" is "+want, func() bool { return series(t, p)[name] == want })
 	}
 }
 

@@ -133,10 +133,9 @@ func (d *disorder) full(bucket string, lasts time.Duration) {
 		_, err = js.UpdateStream(once, config)
 		return err == nil
 	}
-	if !limit(true) { // the server is busy starting
-		return
+	if limit(true) { // else the server is busy starting, and may take the limit without saying so in time
+		d.t.Logf("%s has no room", bucket)
+		<-time.After(lasts)
 	}
-	d.t.Logf("%s has no room", bucket)
-	<-time.After(lasts)
 	natstest.Eventually(d.t, wholeLimit, bucket+" has room again", func() bool { return limit(false) })
 }

@@ -14,9 +14,14 @@ import (
 
 // outages are ways in which nobody can renew a lease. Each begins one and returns what ends it.
 var outages = map[string]func(*testing.T, *resolvers) (end func()){
-	"NATS is away": func(_ *testing.T, r *resolvers) func() {
+	"NATS is away": func(t *testing.T, r *resolvers) func() {
 		r.node.Stop()
-		return r.node.Up
+		return func() { // on three servers leases may run out while another stream still has no leader: who renews does not wait for that
+			var up sync.WaitGroup
+			t.Cleanup(up.Wait)
+			r.starting.Store(true)
+			up.Go(func() { r.node.Up(); r.starting.Store(false) })
+		}
 	},
 	"the bucket has no room": func(t *testing.T, r *resolvers) func() {
 		r.configure(t, func(c *jetstream.StreamConfig) { c.MaxBytes = 1 })
@@ -123,7 +128,8 @@ func leasesOverAnOutage(t *testing.T, begin func(*testing.T, *resolvers) (end fu
 			return err == nil && a.failure == nil
 		})
 	}
-	renew() // three servers that begin anew take a while until each bucket has a leader; times count from then
+	// Three servers that begin anew take a while until each bucket has a leader; times count from then.
+	natstest.Eventually(t, wholeLimit, "the servers are whole", func() bool { renew(); return !r.starting.Load() })
 	natstest.Eventually(t, 10*time.Second, "who is gone is told no longer", func() bool {
 		renew()
 		f, err := look(r.nc, r.a, "mgs", "")
@@ -132,7 +138,11 @@ func leasesOverAnOutage(t *testing.T, begin func(*testing.T, *resolvers) (end fu
 	if took := time.Since(ended); took < 3*time.Second {
 		t.Errorf("who may not have known yet was told no longer after %v", took)
 	}
-	becomes(t, r.nc, r.b, "mgs", "fresh lives", time.Second)
+	natstest.Eventually(t, 5*time.Second+late, "the other replica has read its buckets again, too", func() bool {
+		renew()
+		f, err := look(r.nc, r.b, "mgs", "")
+		return err == nil && f.String() == "fresh lives"
+	})
 	for _, w := range watches {
 		w.stop()
 	}

@@ -181,6 +181,7 @@ func TestPerms_NobodySendsForAnother(t *testing.T) {
 	if _, err := witness.NextMsg(startLimit); err != nil {
 		t.Fatal(err)
 	}
+	natstest.Eventually(t, startLimit, "h3 is declared", func() bool { return ask(t, root, "muster.declare.view.h3", "").failure == nil })
 	for range 3 { // requests that came before are served
 		ask(t, root, "muster.declare.view.h1", "").ok(t)
 		<-time.After(20 * time.Millisecond)

@@ -161,11 +161,12 @@ func TestReleased_Stored(t *testing.T) {
 	if !strings.Contains(value, `"note":{"by":"hand"}`) || !strings.Contains(value, `"color":[1,2.50]`) {
 		t.Errorf("what was put by hand is gone: %s", value)
 	}
-	info, err := events.Info(ctx(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if info.State.FirstSeq != 1 || info.State.LastSeq <= had {
+	var info *jetstream.StreamInfo
+	natstest.Eventually(t, startLimit, "there are new events", func() bool {
+		info, err = events.Info(ctx(t))
+		return err == nil && info.State.LastSeq > had
+	})
+	if info.State.FirstSeq != 1 {
 		t.Errorf("there were %d events, and now %+v", had, info.State)
 	}
 }

@@ -172,6 +172,7 @@ func TestResolveOnBucketsMadeByHand(t *testing.T) {
 		}
 	}
 	r := connectResolve(t, n.URL(), "resolve")
+	becomes(t, nc, nil, "fixed", string(wire.ServiceNotFound), startLimit) // the caller's server knows of the replica
 	s := dnstest.Start(t)
 	s.Zone(zone("named", 1, 2)...)
 	ask(t, nc, "muster.resolve.define.fixed", `{"static":{"a":"[fd00::1]:80"}}`).ok(t)
@@ -222,12 +223,12 @@ func TestResolveOfWhatCannotBeRead(t *testing.T) {
 				t.Errorf("%s: details %v", op, e.Details)
 			}
 		}
-		var list wire.Services
-		ask(t, r.nc, at.subject("services"), "").into(t, &list)
-		line := slices.IndexFunc(list.Services, func(l wire.ServiceLine) bool { return l.Service == "broken" })
-		if line < 0 || list.Services[line].Error != wire.CorruptRecord {
-			t.Errorf("listed as %+v", list.Services)
-		}
+		natstest.Eventually(t, startLimit, "it is listed as corrupt", func() bool { // a lookup asks the leader, a list does not
+			var list wire.Services
+			ask(t, r.nc, at.subject("services"), "").into(t, &list)
+			line := slices.IndexFunc(list.Services, func(l wire.ServiceLine) bool { return l.Service == "broken" })
+			return line >= 0 && list.Services[line].Error == wire.CorruptRecord
+		})
 	}
 	put("muster_resolved", "mgs") // the copy is the resolver's own: it is written again
 	natstest.Eventually(t, startLimit, "the copy can be read again", func() bool {
@@ -321,15 +322,15 @@ func TestResolveOnThreeNodes(t *testing.T) {
 	dead.Stop()
 	r.right(2 * startLimit)
 	var l wire.Lease
-	natstest.Eventually(t, startLimit, "a backend is registered", func() bool { // the others may choose leaders yet
+	natstest.Eventually(t, startLimit, "a backend is registered, and seen", func() bool { // leaders and mirrors may take longer than its ttl
 		a, err := try(nc, 2*time.Second, r.a.subject("register.late.x"), `{"address":"[fd00::1]:80","ttl":"5s"}`)
 		if err != nil || a.failure != nil {
 			return false
 		}
 		a.into(t, &l)
-		return true
+		f, err := look(nc, r.b, "late", "")
+		return err == nil && f.String() == "fresh x"
 	})
-	becomes(t, nc, r.b, "late", "fresh x", 4*time.Second)
 	natstest.Eventually(t, startLimit, "it is renewed", func() bool {
 		got, err := try(nc, 2*time.Second, r.b.subject("heartbeat.late.x"), withLease(l.Lease))
 		return err == nil && (got.failure == nil || got.failure.Code == wire.LeaseExpired)
@@ -351,13 +352,16 @@ func TestResolveInARoll(t *testing.T) {
 	nc := natstest.Connect(t, n.URL())
 	s := dnstest.Start(t)
 	s.Zone(zone("named", 10, 2)...)
-	replicas := []*program{serveProcess(t, n.URL(), "resolve"), serveProcess(t, n.URL(), "resolve")}
+	replicas := []*program{serveProcess(t, n.URL(), "resolve")}
 	defineDNS(t, nc, plainSubject, "named", s)
 	ask(t, nc, "muster.resolve.define.fixed", `{"static":{"a":"[fd00::1]:80"}}`).ok(t)
 	register(t, nc, nil, "leased", "b", "1h")
-	var watches []*watching
 	for service, want := range rightOf {
 		becomes(t, nc, nil, service, want, startLimit)
+	}
+	replicas = append(replicas, serveProcess(t, n.URL(), "resolve")) // only now: a lookup shows what one replica has heard
+	var watches []*watching
+	for service, want := range rightOf {
 		for range 2 {
 			watches = append(watches, watchLookups(t, nc, nil, service, 2*time.Millisecond, func(f found) error {
 				if f.String() != want {

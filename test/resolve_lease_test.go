@@ -95,13 +95,14 @@ func TestLeaseLastsFractionsOfASecond(t *testing.T) {
 		l := register(t, r.nc, r.a, "mgs", "mgs0", "2900ms")
 		natstest.Eventually(t, startLimit, "most of its time is over", func() bool { return time.Since(began) > 2400*time.Millisecond })
 		f := mustLook(t, r.nc, r.b, "mgs")
+		renewed := ask(t, r.nc, r.b.subject("heartbeat.mgs.mgs0"), withLease(l.Lease))
 		if time.Since(began) > 2850*time.Millisecond {
 			continue
 		}
 		if f.String() != "fresh mgs0" {
 			t.Errorf("half a second before its end: %s", f.raw)
 		}
-		ask(t, r.nc, r.b.subject("heartbeat.mgs.mgs0"), withLease(l.Lease)).ok(t)
+		renewed.ok(t)
 		return
 	}
 	t.Error("this machine is too busy to tell")
@@ -157,6 +158,11 @@ func TestLateHeartbeatRevivesNothing(t *testing.T) {
 	registered := time.Now()
 	for _, l := range all {
 		natstest.Eventually(t, startLimit, "it is late enough", func() bool { return time.Since(registered) >= 3*time.Second+l.after })
+		// Until a replica has heard that the lease could have been renewed, it tells of the backend and takes a heartbeat.
+		natstest.Eventually(t, 2*time.Second+late, l.backend+" is told no longer", func() bool {
+			f, err := look(r.nc, l.at, "mgs", "")
+			return err == nil && f.code == "" && !strings.Contains(f.names(), l.backend)
+		})
 		for _, op := range []string{"heartbeat", "deregister"} {
 			e := ask(t, r.nc, l.at.subject(op+".mgs."+l.backend), withLease(l.lease.Lease), l.headers...).refused(t, wire.LeaseExpired)
 			if strings.Contains(e.Message, l.lease.Lease) {
@@ -185,6 +191,7 @@ func TestOldProcessDeregistersAfterItsSuccessorRegistered(t *testing.T) {
 	if old.Lease == successor.Lease {
 		t.Fatal("both hold the same lease")
 	}
+	becomes(t, r.nc, r.a, "mgs", "fresh mgs0", time.Second+late)
 	w := watchLookups(t, r.nc, r.a, "mgs", 10*time.Millisecond, neverEmpty)
 	for _, at := range []*replica{r.a, r.b} {
 		for _, op := range []string{"deregister", "heartbeat"} {

@@ -60,6 +60,7 @@ func TestFailingDNSIsNotAnEmptyService(t *testing.T) {
 			targets[service] = f.names()
 			return err == nil && f.Status == wire.StatusFresh && f.Complete && len(f.Backends) == 3
 		})
+		becomes(t, r.nc, r.a, service, "fresh "+targets[service], startLimit)
 	}
 	began := time.Now()
 	watches := map[string]*watching{}

@@ -157,31 +157,34 @@ func TestLookupsDoNotWaitForDNS(t *testing.T) {
 		becomes(t, nc, nil, fmt.Sprintf("s%d", i), "stale mgs0 mgs1", startLimit)
 	}
 	const callers, requests = 64, 150
-	took := make([][]time.Duration, callers)
-	var wg sync.WaitGroup
-	began := time.Now()
-	for c := range callers {
-		wg.Go(func() {
-			for i := range requests {
-				asked := startWatch()
-				f, err := look(nc, nil, fmt.Sprintf("s%d", (c+i)%services), "")
-				if err != nil || f.String() != "stale mgs0 mgs1" {
-					t.Errorf("caller %d: %v: %s", c, err, f.raw)
-					return
+	natstest.OnTime(t, func() error { // two short halts, which meet all callers, are more than one in a hundred
+		took := make([][]time.Duration, callers)
+		var wg sync.WaitGroup
+		began := time.Now()
+		for c := range callers {
+			wg.Go(func() {
+				for i := range requests {
+					asked := startWatch()
+					f, err := look(nc, nil, fmt.Sprintf("s%d", (c+i)%services), "")
+					if err != nil || f.String() != "stale mgs0 mgs1" {
+						t.Errorf("caller %d: %v: %s", c, err, f.raw)
+						return
+					}
+					took[c] = append(took[c], asked.took())
 				}
-				took[c] = append(took[c], asked.took())
-			}
-		})
-	}
-	wg.Wait()
-	all := slices.Concat(took...)
-	if len(all) != callers*requests {
-		t.Fatal("not all were answered")
-	}
-	slices.Sort(all)
-	p99 := all[len(all)*99/100]
-	t.Logf("%d lookups in %v, p50 %v, p99 %v", len(all), time.Since(began).Round(time.Millisecond), all[len(all)/2], p99)
-	if p99 > 50*time.Millisecond && len(buildFlags) == 0 {
-		t.Errorf("p99 %v", p99)
-	}
+			})
+		}
+		wg.Wait()
+		all := slices.Concat(took...)
+		if len(all) != callers*requests {
+			t.Fatal("not all were answered")
+		}
+		slices.Sort(all)
+		p99 := all[len(all)*99/100]
+		t.Logf("%d lookups in %v, p50 %v, p99 %v", len(all), time.Since(began).Round(time.Millisecond), all[len(all)/2], p99)
+		if p99 > 50*time.Millisecond && len(buildFlags) == 0 {
+			return fmt.Errorf("p99 %v", p99)
+		}
+		return nil
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -40,6 +41,8 @@ type resolvers struct {
 	node *natstest.Node
 	nc   *nats.Conn
 	a, b *replica
+
+	starting atomic.Bool // the servers are not whole again yet
 }
 
 func newResolvers(t *testing.T) *resolvers {

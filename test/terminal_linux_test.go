@@ -84,35 +84,21 @@ func (o *terminal) open() (screen, program *os.File) {
 
 // confirm says yes to each question, until the program has ended, and returns what was shown.
 func confirm(screen *os.File) string {
-	read := make(chan []byte)
-	go func() {
-		defer close(read)
-		for {
-			part := make([]byte, 4096)
-			n, err := screen.Read(part)
-			read <- part[:n]
-			if err != nil { // nobody has the other end
-				return
-			}
-		}
-	}()
 	var shown []byte
 	located, answered := 0, 0
-	for {
-		select {
-		case part, more := <-read:
-			if !more {
-				return string(shown)
-			}
-			shown = append(shown, part...)
-			for ; located < bytes.Count(shown, []byte("\x1b[6n")); located++ { // where is the cursor?
-				fmt.Fprint(screen, "\x1b[1;1R")
-			}
-		case <-time.After(100 * time.Millisecond): // what was typed before it reads keys would be lost
+	for part := make([]byte, 4096); ; {
+		n, err := screen.Read(part)
+		shown = append(shown, part[:n]...)
+		if err != nil { // nobody has the other end
+			return string(shown)
+		}
+		// Behind a question the tool asks where the cursor is. It keeps keys that come before the reply, and may drop those behind it.
+		for ; located < bytes.Count(shown, []byte("\x1b[6n")); located++ {
 			if asked := bytes.Count(shown, []byte("(y/N)")); asked > answered {
 				answered = asked
 				fmt.Fprint(screen, "y\r")
 			}
+			fmt.Fprint(screen, "\x1b[1;1R")
 		}
 	}
 }

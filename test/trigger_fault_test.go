@@ -164,9 +164,7 @@ func TestTriggersEndInMusterDead(t *testing.T) {
 				h.Get("Muster-Stream-Sequence") != strconv.FormatUint(seq, 10) {
 				t.Errorf("%s %v %s", dead[0].Subject, h, dead[0].Data)
 			}
-			if n := triggersOf(t, r, "dead"); n != 1 {
-				t.Errorf("%v are counted", n)
-			}
+			natstest.Eventually(t, startLimit, "it is counted once", func() bool { return triggersOf(t, r, "dead") == 1 })
 		})
 	}
 }
@@ -265,7 +263,7 @@ func TestTriggersSurviveWhatHappensToThem(t *testing.T) {
 	replicas := []*program{serveProcess(t, s.URL(), "declare"), serveProcess(t, s.URL(), "declare")}
 	b := busOf(t, s.URL())
 	var sent atomic.Int64
-	flowing, stop := context.WithCancel(ctx(t))
+	flowing, stop := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	const callers = 8
 	for i := range callers {

@@ -139,7 +139,6 @@ func TestTriggersInEveryForm(t *testing.T) {
 func TestTriggerCausesAnEvent(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
-	startReplica(t, s.URL(), "declare")
 	b := busOf(t, s.URL())
 	const trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 	plain, err := b.nc.SubscribeSync("muster.event.>") // as `nats sub` does
@@ -149,6 +148,7 @@ func TestTriggerCausesAnEvent(t *testing.T) {
 	if err := b.nc.Flush(); err != nil {
 		t.Fatal(err)
 	}
+	startReplica(t, s.URL(), "declare") // meanwhile all servers hear of the subscription
 	b.trigger("declare.set.h1.a", `{"state":"up"}`, "ce-specversion", "1.0", "ce-id", "or%C3%A9 1", "ce-source", "/deploy", "ce-type", "t", "ce-traceparent", trace)
 	m, err := plain.NextMsg(startLimit)
 	if err != nil {
@@ -217,9 +217,7 @@ func TestTriggersThatCanNeverSucceed(t *testing.T) {
 		}
 	}
 	b.settled()
-	if got := triggersOf(t, r, "dead"); got != 6 {
-		t.Errorf("%v are counted", got)
-	}
+	natstest.Eventually(t, startLimit, "each is counted once", func() bool { return triggersOf(t, r, "dead") == 6 })
 }
 
 // triggersOf is what the metrics count of triggers with an outcome.

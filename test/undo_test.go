@@ -1,6 +1,7 @@
 package test
 
 import (
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -56,11 +58,12 @@ func TestUndo_BesideSixteenWriters(t *testing.T) {
 func TestUndo_RepeatedAfterACrash(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
-	first, nc := serveProcess(t, s.URL()), natstest.Connect(t, s.URL())
+	nc := natstest.Connect(t, s.URL())
 	events, err := nc.SubscribeSync("muster.event.hive.h1")
 	if err != nil {
 		t.Fatal(err)
 	}
+	first := serveProcess(t, s.URL()) // meanwhile all servers hear of the subscription
 	ask(t, nc, "muster.declare.set.h1.web", state("up")).ok(t)
 	paused := ask(t, nc, "muster.declare.set.h1.web", state("paused")).ok(t)
 	ask(t, nc, "muster.declare.label.h1", `{"labels":{"zone":"a","old":"yes"}}`).ok(t)
@@ -75,7 +78,10 @@ func TestUndo_RepeatedAfterACrash(t *testing.T) {
 	first.signal(syscall.SIGKILL)
 	first.waitExit(startLimit)
 	serveProcess(t, s.URL())
-	natstest.Eventually(t, startLimit, "the report is gone", func() bool { gone, _ := wire.Marked(reports.last("h1").Header); return gone })
+	natstest.Eventually(t, startLimit, "the report is gone", func() bool {
+		_, err := reports.kv.Get(ctx(t), "h1")
+		return errors.Is(err, jetstream.ErrKeyNotFound)
+	})
 	since := ask(t, nc, "muster.declare.set.h1.web", state("paused")).ok(t)
 	ask(t, nc, "muster.declare.label.h1", `{"labels":{"zone":"a"}}`).ok(t)
 	if again := both(); again != answered {
