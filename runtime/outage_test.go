@@ -394,3 +394,19 @@ func TestWrite_WithoutALinkIsRefusedAtOnce(t *testing.T) {
 	_, err := l.log.Write(ctx, []store.Entry{{Key: "k", Value: []byte("{}")}})
 	wantError(t, err, wire.Unavailable, "reason", wire.NotConnected)
 }
+
+// A change that began on a record of the old bucket could be written over one of the same revision in the next.
+func TestWhatWasReadCountsNoMoreOnceTheBucketIsMissing(t *testing.T) {
+	t.Parallel()
+	l := newLine(t, natstest.Start(t).URL(), 1)
+	update(t, l.store, "key", store.Origin{}, set("old", 1))
+	before := l.log.Epoch()
+	deleteBucket(t, l, jetStream(t, l.operator))
+	natstest.Eventually(t, limit, "the bucket is known to be missing", func() bool {
+		e := l.log.Usable()
+		return e != nil && wire.AsError(e).Details["reason"] == wire.BucketMissing
+	})
+	if l.log.Epoch() == before {
+		t.Error("the epoch is that of the old bucket")
+	}
+}

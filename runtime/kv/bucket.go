@@ -80,9 +80,6 @@ func (k *Bucket) follow() {
 			seen = true
 			close(k.first)
 		}
-		if now.past != old.past {
-			k.epochs.Add(1)
-		}
 		k.account.report("bucket", k.spec.Name, found{old.err, old.differs}, found{now.err, now.differs})
 		k.compare(old, now)
 		if now.barred && now.Created.IsZero() {
@@ -111,6 +108,7 @@ func (k *Bucket) inspect(open context.Context, old *bucketState) *bucketState {
 	want := bucketConfig(k.spec, k.account.replicas)
 	s, err := k.account.link.JS.Stream(ctx, k.stream)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
+		k.epochs.Add(1) // no change begins on what it held, to be written once another is there
 		if !old.Created.IsZero() && !k.spec.Leases { // an empty bucket in its place would say "there is nothing", which nobody knows
 			state.err = k.missing("it was there before; make it again with its contents, or start this process anew to begin with an empty one")
 			return state
@@ -187,8 +185,10 @@ func (k *Bucket) unavailable(err error, subject string, began time.Time) *wire.E
 // Bucket implements [store.Log].
 func (k *Bucket) Bucket() string { return k.spec.Name }
 
-// Epoch implements [store.Log].
-func (k *Bucket) Epoch() uint64 { return k.account.link.Changes.Load()<<32 | k.epochs.Load() }
+// Epoch implements [store.Log]. Part of it is in the state, so that nobody finds a new bucket usable under the epoch of the old one.
+func (k *Bucket) Epoch() uint64 {
+	return k.account.link.Changes.Load()<<32 + k.epochs.Load() + k.state.Load().past
+}
 
 // MaxValue implements [store.Log].
 func (k *Bucket) MaxValue() int { return k.account.link.MaxValue() }
