@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -21,7 +22,7 @@ const keptFile = "declaration.json"
 type folder struct {
 	kept
 	file    string
-	lock    *os.File
+	lock    io.Closer
 	log     *slog.Logger
 	unsaved bool
 	failed  error // the last save

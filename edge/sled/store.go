@@ -23,7 +23,7 @@ const (
 // store is a sled's directory.
 type store struct {
 	dir  string
-	lock *os.File
+	lock io.Closer
 }
 
 // openStore opens a sled's directory, and makes it if it is absent, for the sled with that baseboard. A state that is

@@ -3,6 +3,7 @@ package disk
 
 import (
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -12,7 +13,7 @@ import (
 var ErrLocked = errors.New("another process uses it")
 
 // Lock makes a folder if need be, and keeps it to this process until what it returns is closed, or the process ends in any way.
-func Lock(dir string) (*os.File, error) {
+func Lock(dir string) (io.Closer, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -26,7 +27,14 @@ func Lock(dir string) (*os.File, error) {
 	case err != nil:
 		return nil, errors.Join(err, f.Close())
 	}
-	return f, nil
+	return lock{f}, nil
+}
+
+type lock struct{ file *os.File }
+
+// Close unlocks first: a child that is just being started has a copy of the file, which would keep the lock.
+func (l lock) Close() error {
+	return errors.Join(syscall.Flock(int(l.file.Fd()), syscall.LOCK_UN), l.file.Close())
 }
 
 // Unfinished is added to the name of a file that is being written. What a crash leaves of it means nothing.
