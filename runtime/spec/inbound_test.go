@@ -37,7 +37,7 @@ func TestHeaders_MeanTheSameInAnyLetterCase(t *testing.T) {
 // Every header that the contract has is found under the name that it has there, so a new one is as well.
 func TestHeaders_OfTheContractAreTheirOwnSpelling(t *testing.T) {
 	t.Parallel()
-	source, err := os.ReadFile("../../wire/subject.go")
+	source, err := os.ReadFile("../../wire/header.go")
 	if err != nil {
 		t.Fatal(err)
 	}
