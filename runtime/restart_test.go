@@ -3,6 +3,7 @@ package runtime_test
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nuid"
 	"golang.org/x/sync/errgroup"
@@ -108,5 +109,6 @@ func untilDone(t *testing.T, stores [2]*store.Store[tally], w int, from store.Or
 		case ctx.Err() != nil:
 			return fmt.Errorf("%s: no success within %v: %w", name, limit, err)
 		}
+		<-time.After(time.Millisecond) // an outage refuses at once
 	}
 }

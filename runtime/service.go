@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -102,7 +103,8 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	if b.link.NC.IsConnected() {
 		flush, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
-		if err := b.link.NC.FlushWithContext(flush); err != nil && b.link.NC.IsConnected() {
+		// It may have taken requests already: who is stopped meanwhile gets the service, to end it in order.
+		if err := b.link.NC.FlushWithContext(flush); err != nil && b.link.NC.IsConnected() && !errors.Is(err, context.Canceled) {
 			return nil, fmt.Errorf("flush subscriptions of %s: %w", fn.Name, err)
 		}
 	}

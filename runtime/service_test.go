@@ -109,3 +109,20 @@ func TestReply_FitsTheSmallestServer(t *testing.T) {
 		stopServing(t, bus, service)
 	}
 }
+
+func TestServe_WhoIsStoppedAtItsStartEndsInOrder(t *testing.T) {
+	t.Parallel()
+	p := natstest.StartProxy(t, natstest.Start(t).URL())
+	bus, first := serveOps(t, p.URL())
+	p.HoldToClient(func([]byte) bool { return true })
+	stopped, stop := context.WithCancel(t.Context())
+	stop()
+	second, err := bus.Serve(stopped, Function{Name: "other", Version: "1.0.0"}, prometheus.NewRegistry())
+	p.HoldToClient(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(bus.Stop(t.Context(), first, second), bus.Close(t.Context())); err != nil {
+		t.Error(err)
+	}
+}

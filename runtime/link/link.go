@@ -133,6 +133,9 @@ func (l *Link) Close(ctx context.Context) error {
 	closed := l.NC.StatusChanged(nats.CLOSED)
 	if err := l.NC.Drain(); err != nil {
 		l.NC.Close()
+		if errors.Is(err, nats.ErrConnectionReconnecting) { // it was lost this moment
+			return nil
+		}
 		return fmt.Errorf("drain connection: %w", err)
 	}
 	select {
