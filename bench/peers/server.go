@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -126,6 +127,9 @@ func (s *servers) muster(ctx context.Context, program, url string) error {
 	return s.run(ctx, "http://"+http+"/readyz", program, "serve", "--nats", url, "--http", http)
 }
 
+// given holds the addresses that were handed out: the kernel may name one again before its server listens.
+var given sync.Map
+
 // freeAddress is one on loopback that nobody listens on.
 func freeAddress() string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -133,5 +137,8 @@ func freeAddress() string {
 		return "127.0.0.1:0" // the server that is started there will say what is wrong
 	}
 	defer l.Close()
+	if _, taken := given.LoadOrStore(l.Addr().String(), true); taken {
+		return freeAddress()
+	}
 	return l.Addr().String()
 }

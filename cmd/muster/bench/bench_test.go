@@ -150,8 +150,8 @@ func TestBench_NobodyServes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if names := js.StreamNames(context.Background()); len(names.Name()) > 0 {
-		t.Errorf("left behind: %s", <-names.Name())
+	for name := range js.StreamNames(t.Context()).Name() {
+		t.Errorf("left behind: %s", name)
 	}
 }
 

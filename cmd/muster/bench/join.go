@@ -18,6 +18,7 @@ import (
 
 	"github.com/go-json-experiment/json"
 	"github.com/nats-io/nats.go/jetstream"
+	"golang.org/x/sync/errgroup"
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
@@ -100,14 +101,14 @@ func (b *run) board(i int) wire.Baseboard {
 }
 
 // runSleds runs sleds and returns once they have announced themselves.
-func (b *run) runSleds(ctx context.Context, n int) (stop func(), err error) {
+func (b *run) runSleds(ctx context.Context, n int) (_ func(), err error) {
 	dir, err := os.MkdirTemp("", "muster-bench-")
 	if err != nil {
 		return nil, fmt.Errorf("make a folder for sleds: %w", err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
-	stop = sync.OnceFunc(func() {
+	stop := sync.OnceFunc(func() {
 		cancel()
 		running.Wait()
 		os.RemoveAll(dir) //nolint:errcheck // it lies in the system's temporary directory
@@ -138,14 +139,14 @@ func (b *run) runSleds(ctx context.Context, n int) (stop func(), err error) {
 		return nil, err
 	}
 	there := map[string]bool{}
-	return stop, b.watchKeys(ctx, js, wire.BucketSleds, []string{b.name + ".*"}, func(e jetstream.KeyValueEntry) bool {
+	return stop, b.watchKeys(ctx, js, wire.BucketSleds, []string{b.name + ".*"}, func() {}, func(e jetstream.KeyValueEntry) bool {
 		there[e.Key()] = true
 		return len(there) == n
 	})
 }
 
-// watchKeys calls take with each revision of some keys, until it says that it has seen enough.
-func (b *run) watchKeys(ctx context.Context, js jetstream.JetStream, bucket string, keys []string, take func(jetstream.KeyValueEntry) (done bool)) error {
+// watchKeys calls begin once it hears some keys, and take with each of their revisions, until it says that it has seen enough.
+func (b *run) watchKeys(ctx context.Context, js jetstream.JetStream, bucket string, keys []string, begin func(), take func(jetstream.KeyValueEntry) (done bool)) error {
 	kv, err := js.KeyValue(ctx, bucket)
 	if err != nil {
 		return cli.Exit(cli.Unavailable, fmt.Errorf("look at bucket %s (is muster serving here?): %w", bucket, err))
@@ -155,6 +156,7 @@ func (b *run) watchKeys(ctx context.Context, js jetstream.JetStream, bucket stri
 		return fmt.Errorf("watch bucket %s: %w", bucket, err)
 	}
 	defer w.Stop() //nolint:errcheck // nothing more is wanted of it
+	begin()
 	limit := time.After(joinLimit)
 	for {
 		select {
@@ -184,19 +186,23 @@ func (b *run) joinOnce(ctx context.Context, l joinLine, got *joined) (err error)
 		racks[i] = b.rack(i)
 	}
 	defer func() { err = errors.Join(err, b.resetAll(racks)) }()
-	began := time.Now()
-	started := make(chan error, 1)
-	go func() {
-		started <- b.all(racks, func(i int) error {
+	start := func() error {
+		return b.all(racks, func(i int) error {
 			body, err := b.joinRequest(b.subnet(i), i*l.sleds, l.sleds)
 			if err == nil {
 				_, err = b.request(i, wire.Subject(wire.Join, "start", racks[i]), body)
 			}
 			return err
 		})
-	}()
+	}
+	var began time.Time
+	var starts errgroup.Group
+	begin := func() {
+		began = time.Now()
+		starts.Go(start)
+	}
 	revisions, awaiting := map[string]int{}, map[string]bool{}
-	seen := b.watchKeys(ctx, js, wire.BucketRacks, racks, func(e jetstream.KeyValueEntry) bool {
+	seen := b.watchKeys(ctx, js, wire.BucketRacks, racks, begin, func(e jetstream.KeyValueEntry) bool {
 		var r struct {
 			State join.State `json:"state"`
 		}
@@ -210,7 +216,7 @@ func (b *run) joinOnce(ctx context.Context, l joinLine, got *joined) (err error)
 		return len(awaiting) == len(racks)
 	})
 	took := time.Since(began)
-	if err := errors.Join(<-started, seen); err != nil {
+	if err := errors.Join(starts.Wait(), seen); err != nil {
 		return err
 	}
 	got.took = append(got.took, took)
