@@ -108,7 +108,8 @@ func (k *Bucket) inspect(open context.Context, old *bucketState) *bucketState {
 	want := bucketConfig(k.spec, k.account.replicas)
 	s, err := k.account.link.JS.Stream(ctx, k.stream)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		k.epochs.Add(1) // no change begins on what it held, to be written once another is there
+		// No change may begin on what it held, and be written once another is there.
+		k.epochs.Add(1)
 		if !old.Created.IsZero() && !k.spec.Leases { // an empty bucket in its place would say "there is nothing", which nobody knows
 			state.err = k.missing("it was there before; make it again with its contents, or start this process anew to begin with an empty one")
 			return state
