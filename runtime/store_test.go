@@ -2,6 +2,7 @@ package runtime_test
 
 import (
 	"strconv"
+	"strings"
 	"testing"
 
 	"muster/runtime/store"
@@ -22,7 +23,10 @@ func conform(t *testing.T, newPlace func(*testing.T) *place) {
 	for _, cases := range []conformance{plainCases, markerCases, groupCases, judgementCases, memoCases, lostCases, limitCases, viewCases} {
 		for name, run := range cases {
 			t.Run(name, func(t *testing.T) {
-				t.Parallel()
+				// Megabytes on the shared connections hold up the others, under the race detector for seconds.
+				if !strings.Contains(name, "Large") {
+					t.Parallel()
+				}
 				run(t, p, name)
 			})
 		}
