@@ -98,6 +98,7 @@ linters:
           files:
             - "${config-path}/runtime/**"
           allow:
+            - muster/internal/
             - muster/wire$
             - muster/wire/
             - muster/runtime$
@@ -128,6 +129,7 @@ linters:
             - "!${config-path}/functions/resolve/**"
             - "!${config-path}/functions/rollout/**"
           allow:
+            - muster/internal/
             - muster/wire$
             - muster/wire/
             - muster/runtime$
@@ -140,6 +142,7 @@ linters:
           files:
             - "${config-path}/functions/declare/**"
           allow:
+            - muster/internal/
             - muster/wire$
             - muster/wire/
             - muster/runtime$
@@ -154,6 +157,7 @@ linters:
           files:
             - "${config-path}/functions/join/**"
           allow:
+            - muster/internal/
             - muster/wire$
             - muster/wire/
             - muster/runtime$
@@ -168,6 +172,7 @@ linters:
           files:
             - "${config-path}/functions/resolve/**"
           allow:
+            - muster/internal/
             - muster/wire$
             - muster/wire/
             - muster/runtime$
@@ -183,6 +188,7 @@ linters:
           files:
             - "${config-path}/functions/rollout/**"
           allow:
+            - muster/internal/
             - muster/wire$
             - muster/wire/
             - muster/runtime$
@@ -296,6 +302,7 @@ linters:
             - "!${config-path}/edge/hive/**"
             - "!${config-path}/edge/sled/**"
           allow:
+            - muster/internal/
             - muster/wire$
             - muster/wire/
             - muster/runtime$
@@ -309,6 +316,7 @@ linters:
           files:
             - "${config-path}/edge/hive/**"
           allow:
+            - muster/internal/
             - muster/wire$
             - muster/wire/
             - muster/runtime$
@@ -325,6 +333,7 @@ linters:
           files:
             - "${config-path}/edge/sled/**"
           allow:
+            - muster/internal/
             - muster/wire$
             - muster/wire/
             - muster/runtime$
@@ -416,11 +425,23 @@ linters:
             - pkg: muster/
               desc: "what is compared with others is what callers get: client and wire"
 
+        internal:
+          list-mode: lax
+          files:
+            - "${config-path}/internal/**"
+          allow:
+            - muster/internal/
+            - muster/wire$
+          deny:
+            - pkg: muster/
+              desc: "internal holds pure rules that functions, hives and commands share; it imports only wire"
+
         # cmd/muster, test and the tests of deploy may import everything. A folder that is no room yet may import nothing of ours.
         no-room-yet:
           list-mode: lax
           files:
             - $all
+            - "!${config-path}/internal/**"
             - "!${config-path}/wire/**"
             - "!${config-path}/runtime/**"
             - "!${config-path}/functions/**"

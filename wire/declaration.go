@@ -34,6 +34,7 @@ func (s State) Valid() bool {
 type Agent struct {
 	State  State  `json:"state" jsonschema:"enum=up,enum=offline,enum=paused,enum=destroyed"`
 	Config Config `json:"config,omitzero"` // in a request: "" keeps what is stored, {} removes it
+	Patch  Config `json:"patch,omitzero"`  // in a request, instead of Config: a JSON Merge Patch (RFC 7396) of the stored config
 }
 
 // Config is what an agent is told of itself: a JSON object, kept as it was written. "" is none.

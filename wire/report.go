@@ -15,7 +15,18 @@ type Report struct {
 	Process   string `json:"process,omitzero"`    // tells the process that reports from every other
 	FromStore bool   `json:"from_store,omitzero"` // it follows the last declaration that it kept, since it sees none
 	Problem   string `json:"problem,omitzero"`    // what is wrong with the hive as a whole, such as another process of its name
+
+	Features []string `json:"features,omitempty"` // the config features that the hive supports
 }
+
+// Config features that older hives lack. A hive lists those it supports in [Report.Features].
+const (
+	FeatureCheckStrict  = "check.strict"
+	FeatureCheckTimeout = "check.timeout"
+	FeatureHiveAddress  = "hive-address" // service.address without a host, as in ":8080"
+	FeatureScalars      = "scalars"      // numbers and booleans in command and env
+	FeatureServiceDrain = "service.drain"
+)
 
 // ReportAgent is one agent in a report.
 type ReportAgent struct {
@@ -24,6 +35,8 @@ type ReportAgent struct {
 
 	ConfigHash string `json:"config_hash,omitzero"` // [Config.Hash] of the config that it has, or is being brought to
 	*Observed         // nil where there is no room, and from a hive of a release that does not look
+
+	Warning string `json:"warning,omitzero"` // a probable mistake that does not put the agent out of sync
 }
 
 // Observed is what a hive knows of an agent by having looked.
@@ -55,6 +68,7 @@ type HiveStatus struct {
 	Problem            string                 `json:"problem,omitzero"`    // of the hive as a whole
 	Agents             map[string]AgentStatus `json:"agents"`
 	Undeclared         []string               `json:"undeclared,omitzero"` // what runs there and is declared nowhere
+	Features           []string               `json:"features,omitempty"`  // see [Report.Features]
 }
 
 // AgentStatus is one agent of a HiveStatus.
@@ -64,4 +78,6 @@ type AgentStatus struct {
 	InSync    bool   `json:"in_sync"`
 	Error     string `json:"error"`
 	*Observed        // nil only where there is no room
+
+	Warning string `json:"warning,omitzero"` // see [ReportAgent.Warning]
 }
