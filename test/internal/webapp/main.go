@@ -1,0 +1,55 @@
+// Command webapp is the HTTP app that tests deploy. It listens on $MUSTER_ADDRESS:$PORT (the
+// address defaults to 127.0.0.1) and answers every request with "$VERSION $MUSTER_HIVE".
+//
+// $FAULT makes it fail half a second after it starts, late enough to pass a first health check:
+//
+//	crash      exit with code 1
+//	hang       keep the port open and stop answering
+//	kill-hive  kill the process in $PID_DIR/$MUSTER_HIVE, once per version, then crash
+//
+// It does not handle SIGTERM, so requests fail unless it is drained before it is stopped.
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"log"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"time"
+)
+
+const faultDelay = 500 * time.Millisecond
+
+func main() {
+	log.SetFlags(0)
+	version, hive, fault := os.Getenv("VERSION"), os.Getenv("MUSTER_HIVE"), os.Getenv("FAULT")
+	started := time.Now()
+	time.AfterFunc(faultDelay, func() {
+		if fault == "kill-hive" && os.Mkdir("killed-by-"+version, 0o700) == nil {
+			kill(filepath.Join(os.Getenv("PID_DIR"), hive))
+		}
+		if fault == "crash" || fault == "kill-hive" {
+			log.Fatal("cannot open the database")
+		}
+	})
+	address := net.JoinHostPort(cmp.Or(os.Getenv("MUSTER_ADDRESS"), "127.0.0.1"), os.Getenv("PORT"))
+	log.Fatal(http.ListenAndServe(address, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if fault != "" && time.Since(started) > faultDelay {
+			<-r.Context().Done()
+			return
+		}
+		fmt.Fprint(w, version, " ", hive)
+	})))
+}
+
+func kill(pidFile string) {
+	text, _ := os.ReadFile(pidFile)
+	if pid, _ := strconv.Atoi(string(text)); pid > 1 {
+		_ = syscall.Kill(pid, syscall.SIGKILL) // the hive may have exited already
+	}
+}
