@@ -31,8 +31,7 @@ func (r *Runner) Bring(ctx context.Context, o Order) error {
 	if !wire.ValidName(o.Agent) { // written by hand, and about to be a file's
 		return errName
 	}
-	a := r.agent(o.Agent)
-	a.work.Lock()
+	a := r.lock(o.Agent)
 	defer a.work.Unlock()
 	p, unreadable := r.programOf(o)
 	if unreadable != nil && o.State == wire.Up {
@@ -40,11 +39,12 @@ func (r *Runner) Bring(ctx context.Context, o Order) error {
 	}
 	a.program.Store(&p)
 	if s := a.session.Load(); s != nil && !s.stopping.Load() && !s.first.gone() {
+		same := unreadable == nil && r.recognize(a, p)
 		switch {
-		case o.State == wire.Paused && (p.command != nil || unreadable != nil):
+		case o.State == wire.Paused && (p.Command != nil || unreadable != nil):
 			r.renote(a, o.Revision)
 			return s.freeze(ctx)
-		case o.State == wire.Up && p.hash == a.note.Program:
+		case o.State == wire.Up && same:
 			r.renote(a, o.Revision)
 			if woken, err := s.wake(); err != nil || woken || !o.Unwell {
 				return err
@@ -58,7 +58,7 @@ func (r *Runner) Bring(ctx context.Context, o Order) error {
 	switch {
 	case o.State == wire.Destroyed:
 		return r.remove(a)
-	case o.State == wire.Up && p.command != nil:
+	case o.State == wire.Up && p.Command != nil:
 		if err := r.start(a, p, o.Revision); err != nil {
 			return fmt.Errorf("cannot start: %w", err)
 		}
@@ -82,8 +82,12 @@ func (r *Runner) renote(a *agent, revision uint64) {
 
 // place is where an agent's commands run, and with which environment.
 func (r *Runner) place(name string, p program) (dir string, env []string) {
-	dir = cmp.Or(p.dir, r.folder(name))
-	return dir, p.environment(os.Environ(), "PWD="+dir, "MUSTER_HIVE="+r.Hive, "MUSTER_AGENT="+name)
+	dir = cmp.Or(p.Dir, r.folder(name))
+	added := []string{"PWD=" + dir, "MUSTER_HIVE=" + r.Hive, "MUSTER_AGENT=" + name}
+	if host := r.address(); host != "" {
+		added = append(added, addressName+"="+host)
+	}
+	return dir, p.environment(os.Environ(), added...)
 }
 
 func (r *Runner) start(a *agent, p program, revision uint64) error {
@@ -98,11 +102,11 @@ func (r *Runner) start(a *agent, p program, revision uint64) error {
 	err = spawn(out, p.standIn, func(first process) (launch, error) {
 		dir, env := r.place(a.name, p)
 		env = append(env, mark{r.id, a.name, p.hash, first}.String())
-		l := launch{Program: p.command[0], Args: p.command, Dir: dir, Env: []byte(strings.Join(env, "\x00"))}
+		l := launch{Program: p.Command[0], Args: p.Command, Dir: dir, Env: []byte(strings.Join(env, "\x00"))}
 		if p.standIn {
 			l.Program = self
 		}
-		a.note = note{Revision: revision, Boot: r.boot, First: first, Program: p.hash, Began: time.Now(), Output: from}
+		a.note = note{Revision: revision, Boot: r.boot, First: first, Program: p.textHash, Value: p.hash, Began: time.Now(), Output: from}
 		return l, a.note.write(r.noteFile(a.name))
 	})
 	if err != nil {
@@ -147,6 +151,7 @@ func (r *Runner) clear(ctx context.Context, a *agent, s *session) {
 	if err := r.stop(ctx, a); err != nil && ctx.Err() == nil {
 		r.Log.Warn("cannot stop what is left of an agent", "agent", a.name, "cause", err)
 	}
+	r.prune(a)
 }
 
 // stop ends all that runs of an agent, or goes on with that.
@@ -194,5 +199,6 @@ func (r *Runner) remove(a *agent) error {
 		return err
 	}
 	a.note = note{}
+	defer r.Forget(a.name)
 	return os.RemoveAll(r.noteFile(a.name))
 }

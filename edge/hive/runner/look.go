@@ -10,6 +10,8 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -19,8 +21,9 @@ import (
 )
 
 // Look tells whether an agent is in the state that it was brought to, as [hook.Check] does.
+// It applies the check's timeout itself.
 func (r *Runner) Look(ctx context.Context, name string, state wire.State) error {
-	a := r.agent(name)
+	a := r.find(name)
 	s, p := a.session.Load(), a.program.Load()
 	first, err := stat{}, errGone
 	if s != nil {
@@ -39,13 +42,56 @@ func (r *Runner) Look(ctx context.Context, name string, state wire.State) error 
 		return hook.No("its process runs")
 	case first.frozen:
 		return hook.No("its process is frozen")
-	case p.check.HTTP != "":
-		return get(ctx, p.check.HTTP)
-	case p.check.Command != nil:
-		dir, env := r.place(name, *p)
-		return hook.Check(ctx, hook.Command{Line: shellLine(p.check.Command), Dir: dir, Env: env, Alone: true, Owner: r.id})
+	case p != nil && (p.Check.HTTP != "" || p.Check.Command != nil):
+		return r.check(ctx, name, *p)
 	}
 	return nil
+}
+
+// defaultCheckTimeout applies to a config without check.timeout.
+const defaultCheckTimeout = 10 * time.Second
+
+// check runs the config's health check. It returns nil if the check passed, a [hook.No] if it
+// failed, and any other error if it was inconclusive.
+func (r *Runner) check(ctx context.Context, name string, p program) (err error) {
+	timeout := cmp.Or(p.Check.Timeout, defaultCheckTimeout)
+	limited, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if p.Check.HTTP != "" {
+		err = get(limited, withHost(p.Check.HTTP, r.address()))
+	} else {
+		dir, env := r.place(name, p)
+		err = hook.Check(limited, hook.Command{Line: shellLine(p.Check.Command), Dir: dir, Env: env, Alone: true, Owner: r.id})
+	}
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case limited.Err() != nil:
+		err = fmt.Errorf("no answer within %v", timeout)
+	}
+	if p.Check.Strict && !outOfResources(err) {
+		return hook.No(err.Error())
+	}
+	return err
+}
+
+// outOfResources reports whether the hive could not run a check at all. Even in strict mode that is
+// no reason to restart agents.
+func outOfResources(err error) bool {
+	errno, _ := errors.AsType[syscall.Errno](err)
+	return slices.Contains([]syscall.Errno{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS, syscall.EAGAIN}, errno)
+}
+
+// withHost fills in the host of a URL such as http://:8080/.
+func withHost(address, host string) string {
+	u, err := url.Parse(address)
+	if err != nil || u.Hostname() != "" {
+		return address
+	}
+	u.Host = net.JoinHostPort(cmp.Or(host, "127.0.0.1"), u.Port())
+	return u.String()
 }
 
 // shellLine is the line that has sh become a command, whatever is in its words.
@@ -64,6 +110,8 @@ func get(ctx context.Context, address string) error {
 	}
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		return hook.No(err.Error())
+	} else if outOfResources(err) {
+		return err
 	} else if err != nil {
 		return errors.New(oneLine([]byte(err.Error())))
 	}

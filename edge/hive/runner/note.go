@@ -20,7 +20,8 @@ type note struct {
 
 	Boot    string    `json:"boot,omitzero"` // this and the rest are zero while nothing runs
 	First   process   `json:"first,omitzero"`
-	Program string    `json:"program,omitzero"`
+	Program string    `json:"program,omitzero"` // program.textHash, or the hash in the mark
+	Value   string    `json:"value,omitzero"`   // program.hash; older hives leave it out
 	Began   time.Time `json:"began,omitzero"`
 	Output  int64     `json:"output,omitzero"`  // where in the log this run begins
 	KillAt  time.Time `json:"kill_at,omitzero"` // a stop has begun

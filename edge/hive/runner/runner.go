@@ -57,6 +57,7 @@ type Runner struct {
 	mu       sync.Mutex
 	agents   map[string]*agent
 	standIns map[string]bool
+	host     string // see SetAddress
 }
 
 // agent is what there is of one agent.
@@ -66,6 +67,8 @@ type agent struct {
 	program atomic.Pointer[program] // that it was last brought to a state with
 	session atomic.Pointer[session] // nil while nothing runs
 	end     atomic.Pointer[End]     // that nobody has asked for yet
+
+	forgotten atomic.Bool // leaves Runner.agents once nothing of it runs
 
 	work sync.Mutex // held by who starts, stops or notes
 	note note
@@ -147,18 +150,18 @@ func (r *Runner) Close() {
 func (r *Runner) Ends() <-chan string { return r.ends }
 
 // Ended tells once how an agent ended, unless it was started or stopped since.
-func (r *Runner) Ended(name string) *End { return r.agent(name).end.Swap(nil) }
+func (r *Runner) Ended(name string) *End { return r.find(name).end.Swap(nil) }
 
 // Runs tells whether there is a process of the agent, as far as was noticed.
 func (r *Runner) Runs(name string) bool {
-	a := r.agent(name)
+	a := r.find(name)
 	return a.session.Load() != nil && a.end.Load() == nil
 }
 
 // Looks tells whether the agent has anything to look at.
 func (r *Runner) Looks(name string) bool {
-	p := r.agent(name).program.Load()
-	return p != nil && p.command != nil
+	p := r.find(name).program.Load()
+	return p != nil && p.Command != nil
 }
 
 func (r *Runner) agent(name string) *agent {
@@ -167,7 +170,47 @@ func (r *Runner) agent(name string) *agent {
 	if r.agents[name] == nil {
 		r.agents[name] = &agent{name: name, output: output{file: filepath.Join(r.Dir, logsDir, name+".log")}}
 	}
+	r.agents[name].forgotten.Store(false)
 	return r.agents[name]
+}
+
+// find returns the named agent, or an idle placeholder. Unlike agent, it adds no entry.
+func (r *Runner) find(name string) *agent {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if a := r.agents[name]; a != nil {
+		return a
+	}
+	return &agent{name: name}
+}
+
+// lock returns the named agent with its work mutex held.
+func (r *Runner) lock(name string) *agent {
+	for {
+		a := r.agent(name)
+		a.work.Lock()
+		if r.agent(name) == a {
+			return a
+		}
+		a.work.Unlock() // it was pruned meanwhile
+	}
+}
+
+// Forget frees the memory held for an agent as soon as none of its processes run. Its files stay.
+// Destroying an agent forgets it too. No [Runner.Bring] of the agent may be under way.
+func (r *Runner) Forget(name string) {
+	a := r.find(name)
+	a.forgotten.Store(true)
+	r.prune(a)
+}
+
+func (r *Runner) prune(a *agent) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.agents[a.name] == a && a.forgotten.Load() && a.session.Load() == nil {
+		delete(r.agents, a.name)
+		delete(r.standIns, a.name)
+	}
 }
 
 func (r *Runner) all() []*agent {
@@ -183,9 +226,9 @@ func (r *Runner) noteFile(name string) string { return filepath.Join(r.Dir, note
 func (r *Runner) programOf(o Order) (program, error) {
 	p, err := parse(o.Config)
 	if !r.Configs {
-		p, err = program{hash: p.hash}, nil
+		p, err = program{hash: p.hash, textHash: p.textHash}, nil
 	}
-	if !r.Demo || err != nil || p.command != nil {
+	if !r.Demo || err != nil || p.Command != nil {
 		return p, err
 	}
 	r.mu.Lock()
@@ -198,7 +241,9 @@ func (r *Runner) programOf(o Order) (program, error) {
 	default:
 		return p, nil
 	}
-	return program{command: []string{standInName, r.Hive, o.Agent}, hash: "demo" + p.hash, standIn: true}, nil
+	p.Command, p.standIn = []string{standInName, r.Hive, o.Agent}, true
+	p.hash, p.textHash = "demo"+p.hash, "demo"+p.textHash
+	return p, nil
 }
 
 var errName = errors.New("the agent's name must match " + wire.NamePattern)

@@ -196,7 +196,7 @@ func TestBring_SaysWhatCannotBeRun(t *testing.T) {
 	r := newRig(t)
 	for config, want := range map[string]string{
 		`{"command":["./nothing"]}`: "no such file", `{"command":["no-such-program"]}`: "not found", `{"command":[]}`: "config.command",
-		script(sleeps, `"dir":"/no/where"`): "/no/where", script(sleeps, `"dir":"here"`): "absolute", script(sleeps, `"env":{"A":1}`): "config.env",
+		script(sleeps, `"dir":"/no/where"`): "/no/where", script(sleeps, `"dir":"here"`): "absolute", script(sleeps, `"env":{"A":[]}`): "config.env",
 		script(sleeps, `"env":{"A=":""}`): "config.env", script(sleeps, `"check":{"htp":""}`): "config.check", script(sleeps, `"check":{"http":":80"}`): "config.check",
 	} {
 		if err := r.try(wire.Up, config); err == nil || !strings.Contains(err.Error(), want) || r.Runs("a") {
@@ -361,7 +361,7 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		_, _ = parseStat(1, []byte(text))
 		p, err := parse(text)
-		if err == nil && (!SameProcess(text, text) || p.command != nil && p.command[0] == "" || strings.Contains(strings.Join(p.environment(nil), ""), "\x00")) {
+		if err == nil && (!SameProcess(text, text) || p.Command != nil && p.Command[0] == "" || strings.Contains(strings.Join(p.environment(nil), ""), "\x00")) {
 			t.Errorf("%+v is taken", p)
 		}
 	})

@@ -1,0 +1,120 @@
+package runner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"syscall"
+	"testing"
+
+	"muster/wire"
+)
+
+func TestBring_PassesScalarsAsTyped(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.bring(wire.Up, `{"command":["sh","-c","echo $0 $V $ON",900],"env":{"V":1.10,"ON":true}}`)
+	if got := r.why(); got != "exit status 0: 900 1.10 true" {
+		t.Error(got)
+	}
+}
+
+func TestBring_DropsTheVariablesOfTheHivesUnit(t *testing.T) {
+	for _, name := range []string{"CREDENTIALS_DIRECTORY", "NOTIFY_SOCKET", "STATE_DIRECTORY"} {
+		t.Setenv(name, "/hive")
+	}
+	r := newRig(t)
+	r.bring(wire.Up, script("echo $CREDENTIALS_DIRECTORY$NOTIFY_SOCKET$STATE_DIRECTORY", `"env":{"STATE_DIRECTORY":"/own"}`))
+	if got := r.why(); got != "exit status 0: /own" {
+		t.Error(got)
+	}
+}
+
+func TestBring_KeepsTheProcessWhenKeysAreReordered(t *testing.T) {
+	t.Parallel()
+	const (
+		unsorted  = `{"env":{"B":"2","C":"3","A":"1"},"command":["sleep","600"]}`
+		reordered = `{"command":["sleep","600"],"env":{"C":"3","B":"2","A":"1"}}`
+		olderHash = "a19a6d57a98c3b1d556d88cf" // what an older hive notes for unsorted
+	)
+	r := newRig(t)
+	first := r.bring(wire.Up, unsorted)
+	if r.bring(wire.Up, reordered) != first || !SameProcess(unsorted, reordered) {
+		t.Fatal("reordering keys restarted the agent")
+	}
+	for name, upgrade := range map[string]func(){
+		"up":                 func() { r.bring(wire.Up, unsorted) },
+		"paused":             func() { r.bring(wire.Paused, unsorted) },
+		"cached declaration": func() { r.Recognize("a", unsorted) },
+	} {
+		r.Close()
+		r.must(note{Boot: r.boot, First: first, Program: olderHash}.write(r.noteFile("a")))
+		r.open(r.Dir)
+		upgrade()
+		r.Close()
+		r.open(r.Dir)
+		if r.Recognize("a", script(sleeps)) || r.bring(wire.Up, reordered) != first {
+			t.Fatalf("%s: the process of an older hive was not recognized", name)
+		}
+	}
+}
+
+func TestCheck_TimeoutAndStrict(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) { <-q.Context().Done() }))
+	defer server.Close()
+	for _, check := range []string{
+		`"timeout":"50ms","http":"` + server.URL + `"`, `"timeout":"50ms","command":["sleep",5]`, `"command":["sh","-c","exit 7"]`,
+	} {
+		for strict, want := range map[bool]string{false: "cannot tell", true: "no"} {
+			r.bring(wire.Up, script(sleeps, fmt.Sprintf(`"check":{%s,"strict":%t}`, check, strict)))
+			if got := r.look(wire.Up); got != want {
+				t.Errorf("%s, strict %t: %s, want %s", check, strict, got, want)
+			}
+			ctx, cancel := context.WithCancel(t.Context())
+			cancel()
+			if err := r.Look(ctx, "a", wire.Up); !errors.Is(err, context.Canceled) {
+				t.Errorf("%s: a cancelled check returned %v", check, err)
+			}
+		}
+	}
+}
+
+func TestAddress_ReachesAgentsAndChecks(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	listener, err := net.Listen("tcp", "127.0.0.2:0")
+	r.must(err)
+	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}}
+	server.Start()
+	defer server.Close()
+	r.SetAddress("127.0.0.2")
+	check := fmt.Sprintf(`"check":{"http":"http://:%d/"}`, listener.Addr().(*net.TCPAddr).Port)
+	r.bring(wire.Up, script("echo $MUSTER_ADDRESS >address; "+sleeps, check))
+	if address, result := r.wrote("address"), r.look(wire.Up); address != "127.0.0.2" || result != "yes" {
+		t.Errorf("address %q, check %s", address, result)
+	}
+	if got := withHost("http://:80/a?b", "::1"); got != "http://[::1]:80/a?b" {
+		t.Error(got)
+	}
+}
+
+func TestAgents_AreFreedWhenDestroyedOrForgotten(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.bring(wire.Up, script(sleeps))
+	r.must(r.try(wire.Destroyed, script(sleeps)))
+	if r.Runs("a") || r.Looks("a") || r.Ended("a") != nil || r.look(wire.Destroyed) != "yes" || len(r.all()) != 0 {
+		t.Error("a destroyed agent is still tracked")
+	}
+	first := r.bring(wire.Up, script(sleeps))
+	if r.Forget("a"); !r.Runs("a") {
+		t.Error("a running agent was dropped")
+	}
+	r.must(syscall.Kill(first.PID, syscall.SIGKILL))
+	r.soon("the forgotten agent is dropped", func() bool { return len(r.all()) == 0 })
+}

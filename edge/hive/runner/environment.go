@@ -1,0 +1,53 @@
+package runner
+
+import (
+	"maps"
+	"slices"
+	"strings"
+)
+
+// addressName is the variable that holds the hive's address.
+const addressName = "MUSTER_ADDRESS"
+
+// unitVariables are set by systemd for the hive's own unit (see systemd.exec(5)). An agent that
+// inherited them would use the hive's credentials, folders and sockets as its own.
+var unitVariables = []string{
+	"CREDENTIALS_DIRECTORY", "ENCRYPTED_CREDENTIALS_DIRECTORY",
+	"RUNTIME_DIRECTORY", "STATE_DIRECTORY", "CACHE_DIRECTORY", "LOGS_DIRECTORY", "CONFIGURATION_DIRECTORY",
+	"NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC", "FDSTORE", "PIDFILE",
+	"LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID", "LISTEN_PIDFDID",
+	"MAINPID", "MAINPIDFDID", "MANAGERPID", "MANAGERPIDFDID", "SYSTEMD_EXEC_PID",
+	"INVOCATION_ID", "JOURNAL_STREAM", "LOG_NAMESPACE", "MEMORY_PRESSURE_WATCH", "MEMORY_PRESSURE_WRITE",
+}
+
+// environment returns an agent's variables: the hive's own without those for NATS and systemd,
+// overridden by added, overridden by the config.
+func (p program) environment(own []string, added ...string) []string {
+	all := map[string]string{}
+	for _, v := range slices.Concat(own, added) {
+		if name, value, _ := strings.Cut(v, "="); !strings.HasPrefix(name, "NATS_") && !slices.Contains(unitVariables, name) {
+			all[name] = value
+		}
+	}
+	maps.Copy(all, p.Env)
+	delete(all, markName)
+	env := make([]string, 0, len(all)+1)
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		env = append(env, name+"="+all[name])
+	}
+	return env
+}
+
+// SetAddress sets the hive's host name or IP address, without brackets or port. Agents started from
+// now on get it as MUSTER_ADDRESS, and a check URL without a host refers to it.
+func (r *Runner) SetAddress(host string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.host = host
+}
+
+func (r *Runner) address() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.host
+}
