@@ -120,6 +120,7 @@ func (r *Runner) start(a *agent, p program, revision uint64) error {
 // watch makes a session the agent's. When it ends by itself that is told, and what it left is stopped.
 func (r *Runner) watch(a *agent, s *session) {
 	s.ended = make(chan struct{})
+	a.hash.Store(new(cmp.Or(a.note.Value, a.note.Program)))
 	a.session.Store(s)
 	r.trimming.Do(func() { r.beside(r.trimLogs) })
 	r.beside(func(ctx context.Context) {

@@ -56,7 +56,7 @@ func TestBring_KeepsTheProcessWhenKeysAreReordered(t *testing.T) {
 		upgrade()
 		r.Close()
 		r.open(r.Dir)
-		if r.Recognize("a", script(sleeps)) || r.bring(wire.Up, reordered) != first {
+		if r.Recognize("a", script(sleeps)) || !r.Keeps("a", reordered) || r.bring(wire.Up, reordered) != first {
 			t.Fatalf("%s: the process of an older hive was not recognized", name)
 		}
 	}

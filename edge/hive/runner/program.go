@@ -56,6 +56,19 @@ func SameProcess(config, other string) bool {
 	return err == nil && err2 == nil && p.hash == q.hash
 }
 
+// Keeps reports whether the agent has a live process that bringing it up with config would keep.
+// It never blocks.
+func (r *Runner) Keeps(name, config string) bool {
+	p, err := parse(config)
+	return err == nil && r.find(name).runs(p)
+}
+
+// runs reports whether the agent has a live process that was started from p.
+func (a *agent) runs(p program) bool {
+	s, hash := a.session.Load(), a.hash.Load()
+	return s != nil && !s.stopping.Load() && a.end.Load() == nil && (*hash == p.hash || *hash == p.textHash)
+}
+
 // Recognize reports whether the agent's process was started from config. Call it after [Open] with
 // the cached declaration: an older hive noted only a hash of the config's text, and the keys may
 // have been reordered since.
@@ -72,11 +85,11 @@ func (r *Runner) Recognize(name, config string) bool {
 // recognize reports whether the agent's process runs p, and if so brings both hashes in its note up
 // to date. The caller holds a.work.
 func (r *Runner) recognize(a *agent, p program) bool {
-	n := &a.note
-	if n.Value != p.hash && n.Program != p.hash && n.Program != p.textHash {
+	if !a.runs(p) {
 		return false
 	}
-	if n.Value != p.hash || n.Program != p.textHash {
+	a.hash.Store(&p.hash)
+	if n := &a.note; n.Value != p.hash || n.Program != p.textHash {
 		n.Value, n.Program = p.hash, p.textHash
 		r.renote(a, n.Revision)
 	}

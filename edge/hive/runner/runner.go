@@ -68,7 +68,8 @@ type agent struct {
 	session atomic.Pointer[session] // nil while nothing runs
 	end     atomic.Pointer[End]     // that nobody has asked for yet
 
-	forgotten atomic.Bool // leaves Runner.agents once nothing of it runs
+	hash      atomic.Pointer[string] // of the session's config; the text hash until an adopted process is recognized
+	forgotten atomic.Bool            // leaves Runner.agents once nothing of it runs
 
 	work sync.Mutex // held by who starts, stops or notes
 	note note
