@@ -32,9 +32,9 @@ func (s State) Valid() bool {
 
 // Agent is what one agent should do.
 type Agent struct {
-	State  State  `json:"state" jsonschema:"enum=up,enum=offline,enum=paused,enum=destroyed"`
-	Config Config `json:"config,omitzero"` // in a request: "" keeps what is stored, {} removes it
-	Patch  Config `json:"patch,omitzero"`  // in a request, instead of Config: a JSON Merge Patch (RFC 7396) of the stored config
+	State  State  `json:"state,omitempty" jsonschema:"enum=up,enum=offline,enum=paused,enum=destroyed"` // in a request with Config or Patch: "" keeps the stored state
+	Config Config `json:"config,omitzero"`                                                              // in a request: "" keeps what is stored, {} removes it
+	Patch  Config `json:"patch,omitzero"`                                                               // in a request, instead of Config: a JSON Merge Patch (RFC 7396) of the stored config
 }
 
 // Config is what an agent is told of itself: a JSON object, kept as it was written. "" is none.
@@ -43,7 +43,7 @@ type Config string
 // Limits of configs, in bytes of what is stored.
 const (
 	ConfigMax      = 8 << 10
-	ConfigsPerHive = 64 << 10
+	ConfigsPerHive = 64 << 10 // destroyed agents do not count
 )
 
 // NoConfig removes a config.
@@ -92,11 +92,12 @@ const ReplyBrief = "brief"
 
 // Set is the body of declare.set and declare.create.
 type Set struct {
-	State      State   `json:"state" jsonschema:"enum=up,enum=offline,enum=paused,enum=destroyed"`
-	Config     Config  `json:"config,omitzero"`       // "": what is stored stays; {} removes it
-	Existing   bool    `json:"existing,omitzero"`     // of set: only if the agent is declared
-	IfRevision *uint64 `json:"if_revision,omitempty"` // only if the hive is at this revision; 0: only if it is not declared
+	State      State   `json:"state,omitempty" jsonschema:"enum=up,enum=offline,enum=paused,enum=destroyed"` // of set with Config or Patch: "" keeps the stored state
+	Config     Config  `json:"config,omitzero"`                                                              // "": what is stored stays; {} removes it
+	Existing   bool    `json:"existing,omitzero"`                                                            // of set: only if the agent is declared
+	IfRevision *uint64 `json:"if_revision,omitempty"`                                                        // only if the hive is at this revision; 0: only if it is not declared
 	Reply      string  `json:"reply,omitempty" jsonschema:"enum=brief"`
+	Patch      Config  `json:"patch,omitzero"` // of set, instead of Config: see [Agent.Patch]
 }
 
 // Apply is the body of declare.apply.

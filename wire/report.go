@@ -12,6 +12,10 @@ type Report struct {
 	// process reads it.
 	Before map[string]uint64 `json:"before,omitempty"`
 
+	// Settled holds, by agent, a [Replaces] value that must not destroy the agent's data, because it was
+	// copied from another bucket or was carried out before a restore. The hive's next process reads it.
+	Settled map[string]uint64 `json:"settled,omitempty"`
+
 	Process   string `json:"process,omitzero"`    // tells the process that reports from every other
 	FromStore bool   `json:"from_store,omitzero"` // it follows the last declaration that it kept, since it sees none
 	Problem   string `json:"problem,omitzero"`    // what is wrong with the hive as a whole, such as another process of its name

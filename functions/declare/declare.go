@@ -129,21 +129,25 @@ func (f *function) create(ctx context.Context, r *spec.Request[wire.Set], answer
 }
 
 func (f *function) one(ctx context.Context, r *spec.Request[wire.Set], fresh bool, answer func(any, error)) {
-	if err := errors.Join(checkState("state", r.Body.State), checkReply(r.Body.Reply)); err != nil {
+	c, err := parseChange(r.IDs[1], "", wire.Agent{State: r.Body.State, Config: r.Body.Config, Patch: r.Body.Patch})
+	if err == nil && fresh {
+		c.fresh, err = true, checkCreate(r.Body)
+	}
+	if err = cmp.Or(err, checkReply(r.Body.Reply)); err != nil {
 		answer(nil, err)
 		return
 	}
-	config, err := compact("config", r.Body.Config)
-	if err != nil {
-		answer(nil, err)
-		return
+	f.update(ctx, r.IDs[0], r.Origin, wish{[]change{c}, r.Body.Existing, r.Body.IfRevision}, r.Body.Reply, answer)
+}
+
+func checkCreate(body wire.Set) error {
+	switch {
+	case body.Existing:
+		return wire.Invalid("existing", "existing is for set; create is for agents that are new")
+	case body.Patch != "":
+		return wire.Invalid("patch", "a new agent has no config to patch; give config, or use set")
 	}
-	if fresh && r.Body.Existing {
-		answer(nil, wire.Invalid("existing", "existing is for set; create is for agents that are new"))
-		return
-	}
-	changes := []change{{agent: r.IDs[1], state: r.Body.State, fresh: fresh, config: config}}
-	f.update(ctx, r.IDs[0], r.Origin, wish{changes, r.Body.Existing, r.Body.IfRevision}, r.Body.Reply, answer)
+	return checkState("state", body.State)
 }
 
 func (f *function) apply(ctx context.Context, r *spec.Request[wire.Apply], answer func(any, error)) {
@@ -196,14 +200,11 @@ func applied(body wire.Apply) ([]change, error) {
 		if agent == nil {
 			return nil, wire.Invalid(field, "%s must be an object", field)
 		}
-		if err := checkState(field+".state", agent.State); err != nil {
-			return nil, err
-		}
-		config, err := compact(field+".config", agent.Config)
+		c, err := parseChange(name, field+".", *agent)
 		if err != nil {
 			return nil, err
 		}
-		changes = append(changes, change{agent: name, state: agent.State, config: config})
+		changes = append(changes, c)
 	}
 	slices.SortFunc(changes, func(a, b change) int { return strings.Compare(a.agent, b.agent) })
 	return changes, nil
@@ -245,8 +246,10 @@ func (f *function) changer(wanted wish, hive string, note *[]byte) store.Change[
 			return false, errOvertaken
 		}
 		added := missing(d, wanted.changes)
-		if len(added) > 0 && wanted.existing {
-			return false, notDeclared(hive, d, revision, added)
+		if len(added) > 0 {
+			if err := checkAdded(hive, d, revision, wanted); err != nil {
+				return false, err
+			}
 		}
 		changed, err := redeclare(d, revision, wanted.changes, f.wanted.MaxValue())
 		*note = noteAdded(added)
@@ -306,11 +309,8 @@ func checkState(field string, s wire.State) error {
 	return nil
 }
 
-// compact is a config as it is stored: without its spaces, and otherwise as it was sent. It is nil when none was.
+// compact is a config as it is stored: without its spaces, and otherwise as it was sent.
 func compact(field string, config wire.Config) ([]byte, error) {
-	if config == "" {
-		return nil, nil
-	}
 	value := jsontext.Value(config)
 	if err := value.Compact(); err != nil {
 		return nil, wire.Invalid(field, "%s must be %s", field, config.JSONKind())

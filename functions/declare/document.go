@@ -22,7 +22,7 @@ type document struct {
 	rest   []member // members of the record that we do not know
 	size   int      // of the encoded record, in bytes
 	room   int      // how many bytes it can grow by without another agent
-	config int      // how many bytes of it are configs
+	config int      // the sum of [agent.quota]
 	json   []byte   // the agents as an encoded object; nil while the document is being changed
 	shown  []byte   // the same for replies
 }
@@ -37,6 +37,7 @@ type agent struct {
 	from, to int        // where in raw the state is; 0, 0 for a plain one
 	config   []byte     // nil for none
 	replaces uint64     // the revision that it was created after, over a destroyed one; 0 for none
+	foreign  uint64     // the replaces that [agent.withoutForeignReplaces] dropped; 0 for none
 }
 
 // configMember is the member of an agent that has its config.
@@ -214,7 +215,7 @@ func decode(value []byte) (*document, error) {
 			a := decodeAgent(name, raw)
 			d.agents = append(d.agents, a)
 			d.size += len(appendName(nil, name)) + len(a.raw) + len(`:,`)
-			d.config += len(a.config)
+			d.config += a.quota()
 			if a.state.Valid() {
 				d.room += spare(a.state)
 			}

@@ -17,16 +17,30 @@ func missing(d *document, changes []change) (names []string) {
 	return names
 }
 
+// checkAdded refuses a request that would add an agent without a state, or may not add any.
+func checkAdded(hive string, d *document, revision uint64, wanted wish) error {
+	for _, c := range wanted.changes {
+		switch {
+		case d.agent(c.agent) != nil:
+		case c.state == "":
+			return notDeclared(hive, d, revision, c.agent, "; a new agent needs a state")
+		case wanted.existing:
+			return notDeclared(hive, d, revision, c.agent, "")
+		}
+	}
+	return nil
+}
+
 // notDeclared refuses a change of agents that are not there, and tells which ones are.
-func notDeclared(hive string, d *document, revision uint64, missing []string) error {
+func notDeclared(hive string, d *document, revision uint64, agent, hint string) error {
 	if revision == 0 && len(d.agents) == 0 {
-		return wire.Errorf(wire.HiveNotDeclared, "hive %s is not declared", hive)
+		return wire.Errorf(wire.HiveNotDeclared, "hive %s is not declared%s", hive, hint)
 	}
 	there := []string{}
 	for _, a := range d.agents[:min(len(d.agents), shownAgents)] {
 		there = append(there, a.name)
 	}
-	return wire.Errorf(wire.AgentNotDeclared, "agent %s is not declared on hive %s", missing[0], hive).With("agents", there)
+	return wire.Errorf(wire.AgentNotDeclared, "agent %s is not declared on hive %s%s", agent, hive, hint).With("agents", there)
 }
 
 // noteAdded is what a reply tells of agents that were not there before.

@@ -1,7 +1,6 @@
 package declare
 
 import (
-	"bytes"
 	"context"
 	"slices"
 	"strings"
@@ -24,6 +23,7 @@ func momentOf(r store.Revision) moment {
 	if err != nil {
 		return moment{r, nil}
 	}
+	doc.dropForeignReplaces(r.Revision) // so that undo never restores one, and dropping one is no change
 	return moment{r, doc}
 }
 
@@ -64,7 +64,7 @@ func differences(from, to *document) (all []difference) {
 		case len(a) == 0 || b[0].name < a[0].name:
 			all, b = append(all, difference{b[0].name, nil, &b[0]}), b[1:]
 		default:
-			if !bytes.Equal(a[0].raw, b[0].raw) {
+			if !unchanged(&a[0], &b[0]) {
 				all = append(all, difference{a[0].name, &a[0], &b[0]})
 			}
 			a, b = a[1:], b[1:]

@@ -1,7 +1,6 @@
 package declare
 
 import (
-	"bytes"
 	"cmp"
 	"maps"
 	"slices"
@@ -40,7 +39,9 @@ func (all touches) note(changed []difference, revision uint64, by string, remova
 func isDestroyed(a *agent) bool { return a != nil && a.state == wire.Destroyed }
 
 // replaced tells whether another agent has taken the name. One write may carry both the destroy and the create.
-func replaced(from, to *agent) bool { return from != nil && to != nil && to.replaces > from.replaces }
+func replaced(from, to *agent) bool {
+	return from != nil && to != nil && to.replaces > from.replaces && !sameReplaces(from, to)
+}
 
 // reverse lists the changes of now that take back what one revision did. It refuses when somebody has changed one of those agents
 // since, unless that left it as undoing would.
@@ -58,7 +59,7 @@ func reverse(did []difference, removal bool, now *document, since touches) ([]ch
 		switch {
 		case !touched:
 			changes = append(changes, change{agent: d.name, state: want.state, whole: &want})
-		case present != nil && bytes.Equal(present.shown, want.shown):
+		case present != nil && equalJSON(present.shown, want.shown):
 		case len(overtaken) < shownAgents:
 			if overtaken[d.name] = t; first == "" {
 				first = d.name

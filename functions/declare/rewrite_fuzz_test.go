@@ -45,6 +45,11 @@ func FuzzRewrite(f *testing.F) {
 			}
 			return
 		}
+		for _, a := range d.agents {
+			if local := a.withoutForeignReplaces(rigRevision); local.foreign != 0 {
+				before.agents[a.name] = local.raw
+			}
+		}
 		stored := text(next)
 		checkSize(t, next)
 		back, err := decode([]byte(stored))

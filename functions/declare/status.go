@@ -82,7 +82,7 @@ func compare(s *wire.HiveStatus, wanted *document, report *wire.Report, arrived,
 			s.ReportedAt = &at
 		}
 		s.Stale = age > wire.ReportStale
-		s.FromStore, s.Problem = report.FromStore, report.Problem
+		s.FromStore, s.Problem, s.Features = report.FromStore, report.Problem, report.Features
 		for _, name := range slices.Sorted(maps.Keys(report.Agents)) {
 			if _, declared := wanted.find(name); !declared && runs(report.Agents[name].State) {
 				s.Undeclared = append(s.Undeclared, name)
@@ -96,7 +96,7 @@ func compare(s *wire.HiveStatus, wanted *document, report *wire.Report, arrived,
 		if report != nil {
 			if r, ok := report.Agents[a.name]; ok {
 				line.Reported, line.Error, config = cmp.Or(r.State, wire.StateUnknown), r.Error, r.ConfigHash
-				line.Observed = cmp.Or(r.Observed, line.Observed)
+				line.Observed, line.Warning = cmp.Or(r.Observed, line.Observed), r.Warning
 				if a.replaces != 0 && report.WantedRevision <= a.replaces && a.replaces < s.Revision { // said of the agent that had the name before
 					line.Reported = wire.StateUnknown
 				}

@@ -86,6 +86,7 @@ func (u *undoing) change(ctx context.Context, d *document, at store.Position) (c
 	} else if err != nil {
 		return false, err
 	}
+	d.dropForeignReplaces(at.Revision) // as in the revisions that it is compared with
 	var changes []change
 	var told struct {
 		Added []string `json:"added,omitempty"`

@@ -26,6 +26,12 @@ func (r *rig) do(t testing.TB, line string) string {
 		done.Declaration, err = wait(t, begin(t, h, &runtime.Request[wire.Set]{
 			IDs: []string{"h", w[1]}, Body: wire.Set{State: wire.State(w[2]), Config: wire.Config(w[3])}, Origin: store.Origin{By: "bob"},
 		}))
+	case "apply":
+		var body wire.Apply
+		if err := json.Unmarshal([]byte(w[1]), &body.Agents); err != nil {
+			t.Fatal(err)
+		}
+		done.Declaration, err = ask(t, r.apply, body, "h")
 	case "put":
 		r.wantedLog.Put("h", []byte(`{"agents":`+w[1]+`}`))
 	case "elsewhere":
@@ -43,6 +49,15 @@ func (r *rig) do(t testing.TB, line string) string {
 		return strings.TrimSuffix(string(err.Code)+" "+short(t, err.Details["agents"]), " null")
 	}
 	return strings.TrimSuffix(fmt.Sprint(done.Changed, " ", short(t, done.Agents), " ", done.Left), " []")
+}
+
+// script runs lines separated by semicolons, and returns the outcome of the last.
+func (r *rig) script(t testing.TB, lines string) (outcome string) {
+	t.Helper()
+	for line := range strings.SplitSeq(lines, ";") {
+		outcome = r.do(t, line)
+	}
+	return outcome
 }
 
 func short(t testing.TB, v any) string {

@@ -12,10 +12,11 @@ import (
 // change is what a request wants of one agent.
 type change struct {
 	agent  string
-	state  wire.State
-	fresh  bool   // create: the agent is newly made, and whatever runs under the name is left alone
-	config []byte // nil: what is stored stays; {} removes it
-	whole  *agent // undo: what it is to be, byte for byte
+	state  wire.State // "": the stored state stays
+	fresh  bool       // create: the agent is newly made, and whatever runs under the name is left alone
+	config []byte     // nil: what is stored stays; {} removes it
+	patch  []byte     // instead of config: a JSON Merge Patch of the stored one
+	whole  *agent     // undo: what it is to be, byte for byte
 }
 
 // made is the agent of a change where none was before.
@@ -49,13 +50,17 @@ func (c change) next(a agent, revision uint64) (next agent, changed bool, err er
 		return a, false, wire.Errorf(wire.AgentDestroyed, "agent %s is destroyed; only create brings the name back", c.agent).
 			With("agent", c.agent)
 	case c.whole != nil:
-		return *c.whole, string(c.whole.raw) != string(a.raw), nil
+		next, changed = a.restored(*c.whole)
+		return next, changed, nil
+	}
+	if c, err = c.patched(a.config); err != nil {
+		return a, false, err
 	}
 	next = a
-	if a.state != c.state {
+	if c.state != "" && a.state != c.state {
 		next, changed = a.with(c.state), true
 	}
-	if c.config != nil && !c.fresh && string(c.config) != cmp.Or(string(a.config), string(wire.NoConfig)) {
+	if c.config != nil && !c.fresh && !equalJSON(c.config, a.config) {
 		next, changed = next.configured(c.config), true
 	}
 	return next, changed, nil
@@ -63,7 +68,8 @@ func (c change) next(a agent, revision uint64) (next agent, changed bool, err er
 
 // redeclare applies changes to a document of a revision, all or none, and tells whether it is another one afterwards. The rules:
 //
-//   - Every agent that is not named stays as it is, byte for byte.
+//   - Every agent that is not named stays as it is, byte for byte, except that a write drops a foreign replaces.
+//   - A config that equals the stored one as a JSON value is no change.
 //   - Destroyed is the end: only a fresh agent takes the name again, and notes the revision that it follows, so that its hive knows
 //     what is left of the former one. Destroying it once more is nothing.
 //   - A fresh agent changes nothing about one that is not destroyed, and begins without the config of one that is.
@@ -76,20 +82,28 @@ func redeclare(d *document, revision uint64, changes []change, limit int) (chang
 	}
 	var steps []step
 	size, room, config, added := d.size, d.room, d.config, 0
+	growth := 0            // of all configs, including those of destroyed agents
+	first := d.json != nil // later changes of one write may find a replaces that an earlier one has set
 	for _, c := range changes {
 		at, found := d.find(c.agent)
 		if !found {
+			if c, err = c.patched(nil); err != nil {
+				return false, err
+			}
 			next := c.made()
 			added++
 			size += memberSize(c.agent, len(next.raw))
 			room += spare(c.state)
-			config += len(next.config)
+			config += next.quota()
 			steps = append(steps, step{-1, next})
 			continue
 		}
 		old := d.agents[at]
 		if !old.state.Valid() {
 			return false, wire.Errorf(wire.CorruptRecord, "what is stored of agent %s cannot be read", c.agent).With("agent", c.agent)
+		}
+		if first {
+			old = old.withoutForeignReplaces(revision)
 		}
 		next, changed, err := c.next(old, revision)
 		if err != nil {
@@ -98,20 +112,28 @@ func redeclare(d *document, revision uint64, changes []change, limit int) (chang
 		if changed {
 			size += len(next.raw) - len(old.raw)
 			room += spare(next.state) - spare(old.state)
-			config += len(next.config) - len(old.config)
+			config += next.quota() - old.quota()
+			growth += len(next.config) - len(old.config)
 			steps = append(steps, step{at, next})
 		}
 	}
 	if config > max(d.config, wire.ConfigsPerHive) {
 		return false, store.TooLarge("the configs of the hive's agents together", config, wire.ConfigsPerHive)
 	}
+	if len(steps) == 0 {
+		return false, nil
+	}
 	needed := size
-	if added > 0 || config > d.config {
+	if added > 0 || growth > 0 {
 		needed += room
 	}
-	if len(steps) > 0 && needed+envelope > limit {
+	if needed+envelope > limit {
 		return false, wire.Errorf(wire.TooLarge, "the hive's record would need %d bytes, the limit is %d", needed+envelope, limit).
 			With("size", needed+envelope).With("limit", limit)
+	}
+	d.size, d.room, d.config, d.json, d.shown = size, room, config, nil, nil
+	if first {
+		d.dropForeignReplaces(revision)
 	}
 	for _, s := range steps {
 		if s.at >= 0 {
@@ -129,10 +151,7 @@ func redeclare(d *document, revision uint64, changes []change, limit int) (chang
 	case added > 1:
 		slices.SortFunc(d.agents, func(a, b agent) int { return strings.Compare(a.name, b.name) })
 	}
-	if len(steps) > 0 {
-		d.size, d.room, d.config, d.json, d.shown = size, room, config, nil, nil
-	}
-	return len(steps) > 0, nil
+	return true, nil
 }
 
 // longest is the state that takes most bytes.
