@@ -216,6 +216,9 @@ func (k *Bucket) notWritten(err error, subject string, size int, began time.Time
 		case server.Conflict:
 			return &store.Conflict{Found: server.SequenceIn(api.Description)}
 		case server.Passing:
+			if api.Code == tooManyRequests {
+				return overloadError{err}
+			}
 			return k.failed(err, subject, began) // not stored, tried again
 		case server.Unfit:
 			return k.unfit(api.Description).Because(err)
@@ -243,6 +246,16 @@ func (k *Bucket) notWritten(err error, subject string, size int, began time.Time
 	return fmt.Errorf("%w: %w", store.ErrUnsure, err)
 }
 
+// tooManyRequests is JetStream's status for a full inbound queue and for too many open batches.
+const tooManyRequests = 429
+
+// overloadError marks such a rejection, so that the store retries and then answers Busy.
+type overloadError struct{ error }
+
+func (overloadError) Overloaded() {}
+
+func (e overloadError) Unwrap() error { return e.error }
+
 // unfit is the error of a write that takes what the stream behind the bucket does not have.
 func (k *Bucket) unfit(lacks string) *wire.Error {
 	return wire.Errorf(wire.Unavailable, "bucket %s lacks what this takes: %s; /readyz says what to do", k.spec.Name, lacks).
@@ -265,6 +278,10 @@ func (k *Bucket) Keys(ctx context.Context) ([]string, error) {
 	}
 	if err == nil {
 		err = k.led()
+	}
+	if err != nil && ctx.Err() != nil && time.Since(began) < link.LookTimeout { // too soon to blame JetStream
+		return nil, wire.Errorf(wire.DeadlineExceeded, "the deadline passed while listing bucket %s", k.spec.Name).
+			With("outcome", wire.NotApplied).Because(err)
 	}
 	if err != nil {
 		return nil, k.unavailable(err, wire.APIStreamInfo(k.stream), began)

@@ -230,7 +230,7 @@ func (s *Store[D]) lose(key string, d draft[D], found uint64) (again []*waiter[D
 	s.mu.Lock()
 	l := s.lanes[key]
 	s.mu.Unlock()
-	if l.stuck(d.base.last) {
+	if l.stuck(d.newestDependency(), found) {
 		return s.refuse(d.group, away(errors.New("every write meets another that is not completed")))
 	}
 	recalls := func(w *waiter[D]) bool { return w.from.MemoKey != "" && Awaited(w.ctx) } // nothing is read for nobody

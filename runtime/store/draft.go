@@ -33,6 +33,15 @@ func (s *Store[D]) draft(base *guess[D], group []*waiter[D]) draft[D] {
 
 func (d draft[D]) removes() bool { return d.changed && d.group[0].verdict.Removed }
 
+// newestDependency is the highest revision that the record, or a key written with it, must follow.
+func (d draft[D]) newestDependency() uint64 {
+	newest := d.base.last
+	for _, e := range d.group[0].verdict.With {
+		newest = max(newest, e.Follows)
+	}
+	return newest
+}
+
 // apply applies the group's changes in order to a copy of the base.
 func (s *Store[D]) apply(base *guess[D], group []*waiter[D]) (doc D, changed bool) {
 	doc = s.codec.Clone(base.doc)

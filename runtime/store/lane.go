@@ -59,10 +59,12 @@ func (s *Store[D]) goOn(key string, l *lane[D], lost []*waiter[D]) {
 	time.AfterFunc(time.Duration(s.cfg.Rand()*float64(pause(l.losses))), func() { s.run(key, l) })
 }
 
-// stuck tells whether races have been lost on one revision for as long as a request may wait: nobody's write is completed,
-// as on a cluster without a majority.
-func (l *lane[D]) stuck(on uint64) bool {
-	if l.lostSince.IsZero() || l.lostOn != on {
+// stuck records a lost race and reports whether writes have stopped completing, as on a cluster
+// without quorum. on is the newest revision that the write depended on, over all of its keys, and
+// found is the revision that the conflict named. A new on or any found proves that another write
+// completed: that is contention, however long it lasts.
+func (l *lane[D]) stuck(on, found uint64) bool {
+	if l.lostSince.IsZero() || l.lostOn != on || found != 0 {
 		l.lostOn, l.lostSince = on, time.Now()
 		return false
 	}

@@ -96,7 +96,7 @@ func insistUntil(ctx context.Context, end time.Time, ask func(context.Context) e
 	if !Awaited(ctx) {
 		return errTooLate()
 	}
-	for ; ; time.Sleep(retryEvery) {
+	for first := true; ; first = false {
 		attempt, cancel := context.WithTimeout(ctx, max(min(attemptTimeout, time.Until(end)), retryEvery))
 		err := ask(attempt)
 		cancel()
@@ -106,9 +106,15 @@ func insistUntil(ctx context.Context, end time.Time, ask func(context.Context) e
 		if _, lost := errors.AsType[*Conflict](err); lost || isFinal(err) || errors.Is(err, ErrGone) {
 			return err
 		}
+		if first && ctx.Err() != nil && errors.Is(err, ctx.Err()) {
+			// The caller's time ran out, perhaps in lost races, before JetStream's answer was overdue.
+			late := wire.Errorf(wire.DeadlineExceeded, "the deadline passed while waiting for the store").Because(err)
+			return withOutcome(late.With("outcome", wire.NotApplied), errors.Is(err, ErrUnsure))
+		}
 		if !time.Now().Before(end) || !Awaited(ctx) {
 			return away(err)
 		}
+		time.Sleep(retryEvery)
 	}
 }
 
@@ -117,7 +123,17 @@ func isFinal(err error) bool {
 	return final
 }
 
+// overload is a failure of a [Log] that works, but has too many writes in flight.
+type overload interface {
+	error
+	Overloaded()
+}
+
+// away is the error for a call that the log kept failing.
 func away(cause error) *wire.Error {
+	if _, ok := errors.AsType[overload](cause); ok {
+		return wire.Errorf(wire.Busy, "JetStream has too many writes in flight; try again").Because(cause)
+	}
 	return wire.Errorf(wire.Unavailable, "JetStream does not answer").With("reason", wire.JetStreamUnavailable).Because(cause)
 }
 

@@ -35,15 +35,27 @@ func PurgeAt(ctx context.Context, log Log, key string, revision uint64) (removed
 
 // removeAt writes a marker, and tells whether the key holds nothing then.
 func removeAt(ctx context.Context, log Log, marker Entry) (removed bool, err error) {
+	unsure := false
 	err = insist(ctx, func(ctx context.Context) error {
 		_, err := log.Write(ctx, []Entry{marker})
+		unsure = unsure || errors.Is(err, ErrUnsure)
 		return err
 	})
+	if err == nil {
+		markStored(ctx)
+		return true, nil
+	}
 	if _, lost := errors.AsType[*Conflict](err); !lost {
-		return err == nil, err
+		return false, withOutcome(err, unsure)
 	}
 	rev, err := Read(ctx, log, marker.Key) // it may be gone, by a write of ours whose answer was lost
-	return rev.Absent(), err
+	if err != nil {
+		return false, withOutcome(err, unsure)
+	}
+	if unsure && rev.Absent() {
+		markStored(ctx)
+	}
+	return rev.Absent(), nil
 }
 
 // Create stores a value under a key that holds nothing, and returns its revision: 0 when something of others is there.

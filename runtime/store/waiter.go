@@ -82,6 +82,9 @@ func (w *waiter[D]) finish(r Result[D], err error) {
 	w.result, w.err, w.settled = r, err, true
 	if w.stage.Swap(finished) != finished {
 		w.stop()
+		if r.Changed {
+			markStored(w.ctx)
+		}
 		tell(w.then, r, err)
 	}
 }
@@ -104,7 +107,7 @@ func (w *waiter[D]) giveUp() {
 			With("outcome", wire.Unknown)
 	default:
 		if w.lost.Load() {
-			err = wire.Errorf(wire.Contended, "other writers kept coming first; nothing was written")
+			err = wire.Errorf(wire.Contended, "other writers kept coming first; this write was not stored")
 		} else {
 			err = errTooLate()
 		}
@@ -138,6 +141,14 @@ func Awaited(ctx context.Context) bool {
 	}
 	a, ok := ctx.Value(AwaitedKey{}).(awaiter)
 	return !ok || a.Awaited()
+}
+
+// markStored records on the request behind ctx, if any, that one of its changes is stored. A later
+// failure of that request must not be reported as not_applied.
+func markStored(ctx context.Context) {
+	if request, ok := ctx.Value(AwaitedKey{}).(interface{ MarkStored() }); ok {
+		request.MarkStored()
+	}
 }
 
 // While returns a context under which [Awaited] holds only while still does. It does not end when that ceases.
