@@ -29,6 +29,7 @@ type deadline struct {
 	done       atomic.Pointer[chan struct{}] // made when somebody asks for it
 	ended      atomic.Bool
 	cut        atomic.Bool            // it ended before soft, because the process stops
+	stored     atomic.Bool            // a store has written a change for this request
 	after      atomic.Pointer[func()] // called when it ends
 	owner      interface {
 		late()
@@ -170,7 +171,10 @@ func (c *deadline) over(now time.Time) bool { return now.Add(pulse.Slept(now) - 
 // Awaited tells [store.Awaited] whether the caller still waits.
 func (c *deadline) Awaited() bool { return !c.ended.Load() && !c.over(time.Now()) && c.owner.holds() }
 
-// Value holds that, and nothing else.
+// MarkStored is called by a store that has written a change under this context.
+func (c *deadline) MarkStored() { c.stored.Store(true) }
+
+// Value returns the deadline itself for [store.AwaitedKey], and nothing else.
 func (c *deadline) Value(key any) any {
 	if key == (store.AwaitedKey{}) {
 		return c

@@ -60,7 +60,7 @@ func (x *exchange) handle() error {
 // errTooOld says that a request came when its caller had stopped waiting, as far as can be told. One whose caller waits after all, since
 // it was sent a moment after this process went on, is told to ask again.
 func errTooOld() *wire.Error {
-	return wire.Errorf(wire.DeadlineExceeded, "this replica, or its server, stood still, and the request may be older than its time allows; nothing was changed").
+	return wire.Errorf(wire.DeadlineExceeded, "this replica, or its server, stood still, and the request may be older than its time allows; this attempt changed nothing").
 		With("outcome", wire.NotApplied)
 }
 
@@ -98,7 +98,7 @@ func (x *exchange) fail(err error) {
 	if x.answered.Load() {
 		return
 	}
-	e := wire.AsError(err)
+	e := x.requestOutcome(wire.AsError(err))
 	if e.Code == wire.InvalidRequest && x.in.Read {
 		e = payload.Pointed(e, x.in.Data)
 	}
