@@ -3,7 +3,10 @@ package runtime
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -11,20 +14,21 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/micro"
 
+	"muster/internal/release"
 	"muster/wire"
 )
 
-// A replica of the first release refuses the members that requests have got since, and stores nobody's name. Requests go to any
-// replica, so newer ones look out for it and tell the operator.
+// Older replicas refuse or drop the fields that requests and records have gained since. A request
+// can go to any replica, so newer ones poll for older ones and warn the operator.
 const (
 	olderEvery = 5 * time.Second
 	olderWait  = 500 * time.Millisecond // for the answers
 )
 
-// metaRelease is in the metadata of every service but those of the first release.
-const metaRelease = "release"
+// olderReplicas counts replicas by the name of their release.
+type olderReplicas map[string]int
 
-// watchOlder counts the function's replicas of the first release, until ctx ends.
+// watchOlder counts the function's replicas of older releases until ctx ends.
 func (s *Service) watchOlder(ctx context.Context) {
 	var refused atomic.Bool
 	defer s.bus.link.Tries(wire.Ping(s.fn.Name), func() { refused.Store(true) })()
@@ -36,14 +40,12 @@ func (s *Service) watchOlder(ctx context.Context) {
 		return // the connection is closed
 	}
 	defer sub.Unsubscribe() //nolint:errcheck // likewise
+	var before olderReplicas
 	for round := 0; !refused.Load(); round++ {
-		if n, ok := s.countOlder(ctx, answers, inbox+strconv.Itoa(round)); ok {
-			switch before := s.older.Swap(n); {
-			case n > 0 && before == 0:
-				s.log.Warn("a replica of the first release (81a68dc) is serving; use no new ability until it is upgraded", "replicas", n)
-			case n == 0 && before > 0:
-				s.log.Info("no replica of the first release is left")
-			}
+		if now, ok := s.countOlder(ctx, answers, inbox+strconv.Itoa(round)); ok {
+			s.older.Store(&now)
+			s.logOlder(before, now)
+			before = now
 		}
 		select {
 		case <-ctx.Done():
@@ -53,11 +55,24 @@ func (s *Service) watchOlder(ctx context.Context) {
 	}
 }
 
-// countOlder asks all replicas; false when not even this one has answered.
-func (s *Service) countOlder(ctx context.Context, answers <-chan *nats.Msg, inbox string) (n int64, ok bool) {
-	if s.bus.link.NC.PublishRequest(wire.Ping(s.fn.Name), inbox, nil) != nil {
-		return 0, false
+// logOlder logs when an older release appears, and when the last one is gone.
+func (s *Service) logOlder(before, now olderReplicas) {
+	for name, n := range now {
+		if before[name] == 0 {
+			s.log.Warn("a replica of "+name+" is serving; use no new features until it is upgraded", "replicas", n) //nolint:sloglint // one fixed text for each release
+		}
 	}
+	if len(before) > 0 && len(now) == 0 {
+		s.log.Info("no older replica is left")
+	}
+}
+
+// countOlder asks all replicas; false when not even this one has answered.
+func (s *Service) countOlder(ctx context.Context, answers <-chan *nats.Msg, inbox string) (n olderReplicas, ok bool) {
+	if s.bus.link.NC.PublishRequest(wire.Ping(s.fn.Name), inbox, nil) != nil {
+		return nil, false
+	}
+	n = olderReplicas{}
 	wait, cancel := context.WithTimeout(ctx, olderWait)
 	defer cancel()
 	for {
@@ -71,8 +86,8 @@ func (s *Service) countOlder(ctx context.Context, answers <-chan *nats.Msg, inbo
 			continue
 		}
 		var replica micro.Ping
-		if ok = true; json.Unmarshal(m.Data, &replica) == nil && replica.Metadata[metaRelease] == "" {
-			n++
+		if ok = true; json.Unmarshal(m.Data, &replica) == nil && release.Older(replica.Metadata) != "" {
+			n[release.Older(replica.Metadata)]++
 		}
 	}
 }
@@ -80,9 +95,17 @@ func (s *Service) countOlder(ctx context.Context, answers <-chan *nats.Msg, inbo
 // olderOf is a line of /readyz while a function has such replicas. It stands against nothing.
 func (b *Bus) olderOf(function string) []Check {
 	s := b.service(function)
-	if s == nil || s.older.Load() == 0 {
+	if s == nil {
 		return nil
 	}
-	return []Check{{Name: "replicas " + function, OK: true, Detail: fmt.Sprintf(
-		"%d of the first release (81a68dc): use no new ability until all older replicas are upgraded", s.older.Load())}}
+	older := s.older.Load()
+	if older == nil || len(*older) == 0 {
+		return nil
+	}
+	var counts []string
+	for _, name := range slices.Sorted(maps.Keys(*older)) {
+		counts = append(counts, fmt.Sprintf("%d of %s", (*older)[name], name))
+	}
+	detail := strings.Join(counts, ", ") + ": use no new features until all older replicas are upgraded"
+	return []Check{{Name: "replicas " + function, OK: true, Detail: detail}}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go/micro"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"muster/internal/release"
 	"muster/runtime/spec"
 	"muster/runtime/trigger"
 	"muster/wire"
@@ -38,7 +39,7 @@ type Service struct {
 	metrics map[string]*opMetrics
 	queue   *trigger.Triggers // nil when it takes none
 	shares  *shares           // nil for what has no changes to share
-	older   atomic.Int64      // how many of its replicas are of the first release
+	older   atomic.Pointer[olderReplicas]
 
 	handlers  sync.WaitGroup
 	workers   sync.WaitGroup
@@ -79,7 +80,7 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	svc, err := micro.AddService(b.link.NC, micro.Config{
 		Name: wire.Service(fn.Name), Version: version, Description: fn.Description,
 		QueueGroup: wire.QueueGroup(fn.Name),
-		Metadata:   map[string]string{"function": fn.Name, metaRelease: "2"},
+		Metadata:   map[string]string{"function": fn.Name, release.Key: release.Current},
 		StatsHandler: func(e *micro.Endpoint) any {
 			if m := s.metrics[e.Name]; m != nil {
 				return m.stats()
