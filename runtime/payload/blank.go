@@ -66,7 +66,7 @@ func blankWithin(d *jsontext.Decoder, t reflect.Type) bool {
 	return false
 }
 
-// NoBlanks says the same in the schema s of a request of type t.
+// NoBlanks says the same in the schema s of a request of type t. It also admits numbers where [Decode] does.
 func NoBlanks(s *jsonschema.Schema, t reflect.Type) {
 	t = deref(t)
 	switch {
@@ -80,6 +80,8 @@ func NoBlanks(s *jsonschema.Schema, t reflect.Type) {
 			f, ok := member(t, p.Key)
 			switch {
 			case !ok || f.Tag.Get(emptyTag) != "":
+			case f.Tag.Get(numbersTag) != "":
+				p.Value.Items = &jsonschema.Schema{AnyOf: []*jsonschema.Schema{{Type: "string"}, {Type: "number"}}}
 			case p.Value.Type == "string" && optional(f):
 				p.Value.MinLength = new(uint64(1))
 			default:

@@ -41,7 +41,7 @@ func Decode(body []byte, into any) error {
 		return wire.Invalid("", "%s%s", noObject(body), there(text, len(text)-len(body)))
 	}
 	in := reflect.TypeOf(into).Elem()
-	if err := json.Unmarshal(body, into, strict); err != nil {
+	if err := unmarshal(body, into, in); err != nil {
 		return Explain(err, text, len(text)-len(body), in)
 	}
 	if p := blank(body, in); p != "" {

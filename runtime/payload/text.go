@@ -19,7 +19,7 @@ func FromText(text []byte) ([]byte, error) {
 	if len(text) > MaxText {
 		return nil, fmt.Errorf("it has more than %d bytes; a request has at most %d", MaxText, Max)
 	}
-	body, err := utf8Of(text)
+	body, err := UTF8(text)
 	if err != nil {
 		return nil, err
 	}
@@ -69,8 +69,8 @@ func encodingOf(text []byte) (name string, high, mark int) {
 	return "", 0, 0
 }
 
-// utf8Of is a text in UTF-8, without its byte order mark.
-func utf8Of(text []byte) ([]byte, error) {
+// UTF8 converts a text file from UTF-16 if necessary, and removes its byte order mark.
+func UTF8(text []byte) ([]byte, error) {
 	name, high, mark := encodingOf(text)
 	switch {
 	case name == "":

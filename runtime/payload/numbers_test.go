@@ -1,0 +1,32 @@
+package payload
+
+import (
+	"fmt"
+	"testing"
+
+	"muster/wire"
+)
+
+func TestDecode_NumbersAsText(t *testing.T) {
+	for body, want := range map[string]string{
+		`{"steps":["1", 20,"100%"],"hives":["a"]}`: "{[1 20 100%] [a]}",
+		`{"steps":[1.50]}`:                         "{[1.50] []}",
+		`{"steps":[1,true]}`:                       "member steps[1] must be a string",
+		`{"steps":[1],"hives":["a",2]}`:            "member hives[1] must be a string",
+		`{"steps":1}`:                              "member steps must be an array",
+		`{"steps":[1],"x":1}`:                      "unknown member x; known are: steps, hives",
+	} {
+		var into struct {
+			Steps []string `json:"steps" numbers:"as text"`
+			Hives []string `json:"hives"`
+		}
+		err := Decode([]byte(body), &into)
+		got := fmt.Sprint(into)
+		if err != nil {
+			got = wire.AsError(err).Message
+		}
+		if got != want {
+			t.Errorf("%s: got %s, want %s", body, got, want)
+		}
+	}
+}
