@@ -81,6 +81,7 @@ func TestComplete(t *testing.T) {
 		"declare set --state=p": "--state=paused", "declare set -o ": "table json", "apply -f ": ":files", "declare set --config @w": ":files",
 		"declare set --nats URL h": "h h0 h1", "declare set --nats=URL --add h1 ": "db web", "declare set --nats URL h1 web ": "",
 		"declare set --nats URL --hives a,h0": "a,h0", "declare set --nats URL --hives a,i w": "web", "watch hive --nats URL a": "a",
+		"--context x decl": "declare", "--nats URL declare view h": "h h0 h1",
 		"declare history --nats URL h1 --agent d": "db", "declare view --nats " + natstest.Reserve(t).URL() + " ": "",
 	} {
 		natstest.Eventually(t, 20*time.Second, typed+" to become "+want, func() bool {

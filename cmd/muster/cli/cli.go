@@ -18,6 +18,8 @@ import (
 	"syscall"
 
 	"github.com/alecthomas/kong"
+
+	"muster/cmd/muster/internal/cmdline"
 )
 
 // Streams are what a command reads and writes.
@@ -48,6 +50,7 @@ func Run(ctx context.Context, grammar any, args []string, std Streams, options .
 	if err != nil {
 		return ended(err, std)
 	}
+	args = cmdline.Normalize(parser.Model.Node, args)
 	folded := func(cmd *kong.Node) bool { return cmd.Name == args[0] && cmd.Tag.Has(Folded) }
 	if len(args) == 0 || len(args) == 1 && slices.ContainsFunc(parser.Model.Children, folded) {
 		args = append(slices.Clone(args), "--help")

@@ -4,7 +4,8 @@ import (
 	"errors"
 	"io"
 	"log/slog"
-	"strings"
+
+	"muster/cmd/muster/internal/cmdline"
 )
 
 // logging are the flags that every command takes. Help shows them for daemons, since others have little to log.
@@ -53,15 +54,10 @@ func Log(w io.Writer) *slog.Logger {
 	return l.to(w)
 }
 
-// CommandName is the command that arguments name, behind the flags of the log that may stand before it; "" for none.
+// CommandName returns the command that args name after any shared flags, or "".
 func CommandName(args []string) string {
-	for i := 0; i < len(args); i++ {
-		if !strings.HasPrefix(args[i], "--log-") {
-			return args[i]
-		}
-		if !strings.Contains(args[i], "=") {
-			i++
-		}
+	if _, rest := cmdline.CutShared(args); len(rest) > 0 {
+		return rest[0]
 	}
 	return ""
 }

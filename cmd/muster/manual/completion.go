@@ -13,6 +13,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/cmdline"
 )
 
 //go:embed muster.bash muster.zsh muster.fish
@@ -71,7 +72,7 @@ type line struct {
 
 func read(root *kong.Node, words []string) *line {
 	l := &line{cmd: root, given: map[string]string{}}
-	for _, word := range words {
+	for _, word := range cmdline.Normalize(root, words) {
 		name, value, joined := strings.Cut(word, "=")
 		child := slices.IndexFunc(l.cmd.Children, func(n *kong.Node) bool { return n.Name == word })
 		switch f := l.flag(name); {

@@ -1,0 +1,46 @@
+// Package cmdline lets the flags that many commands share stand before the command's name, as in
+// `muster --context prod status`. The parser accepts a flag only after the command that declares it.
+package cmdline
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/alecthomas/kong"
+)
+
+// shared lists the flags that may precede a command. Each takes a value.
+var shared = strings.Fields("--nats --creds --context --tlsca --inbox-prefix --timeout --output -o --log-level --log-format")
+
+// CutShared splits args after the shared flags that they begin with.
+func CutShared(args []string) (flags, rest []string) {
+	n := 0
+	for n < len(args) {
+		name, _, joined := strings.Cut(args[n], "=")
+		if !slices.Contains(shared, name) || !joined && n+1 == len(args) {
+			break
+		}
+		if n++; !joined {
+			n++
+		}
+	}
+	return args[:n], args[n:]
+}
+
+// Normalize moves shared flags from before and between the command's names to just after them. If
+// args name no runnable command, it drops those flags, so that help or the real mistake is shown.
+func Normalize(node *kong.Node, args []string) []string {
+	var names, moved []string
+	for len(node.Children) > 0 {
+		flags, rest := CutShared(args)
+		child := slices.IndexFunc(node.Children, func(n *kong.Node) bool { return len(rest) > 0 && n.Name == rest[0] })
+		if child < 0 && node.DefaultCmd == nil {
+			return slices.Concat(names, rest)
+		} else if child < 0 {
+			break
+		}
+		node, args = node.Children[child], rest[1:]
+		names, moved = append(names, node.Name), append(moved, flags...)
+	}
+	return slices.Concat(names, moved, args)
+}
