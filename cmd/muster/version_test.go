@@ -28,7 +28,7 @@ func TestVersion_OfTheProgramAndOfItsServices(t *testing.T) {
 	if err := json.Unmarshal(reply.Data, &ping); err != nil {
 		t.Fatal(err)
 	}
-	if want := "+" + cli.Build(); !strings.HasSuffix(ping.Version, want) || want == "+" {
-		t.Errorf("the service has version %s, want one that ends in %s", ping.Version, want)
+	if want := strings.TrimSuffix(strings.Fields(r.Out)[1], ","); ping.Version != want {
+		t.Errorf("the service has version %s, but --version says %s", ping.Version, want)
 	}
 }

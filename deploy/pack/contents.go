@@ -37,7 +37,7 @@ func contents(own string) (files, error) {
 	}
 	all[manual] = zipped(all[manual])
 	// Only what git knows: somebody's keys may lie in these folders.
-	known, err := output(nil, "git", "ls-files", ":(glob)*.md", "LICENSE", "docs", "deploy", ":!*.go")
+	known, err := output(nil, "git", "ls-files", ":(glob)*.md", "LICENSE", "docs", "deploy", ":!*.go", ":!*/testdata/*")
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"strings"
 	"time"
+
+	"muster/internal/version"
 )
 
 // release is what is packed.
@@ -42,7 +44,7 @@ func versionOf(described string, committed time.Time) (string, error) {
 		return tag, nil
 	}
 	if tag == "" {
-		tag, since = "0.0.0", committed.UTC().Format("20060102150405")
+		return version.Untagged(commit, committed, dirty != ""), nil
 	}
 	return tag + "+" + since + ".g" + commit + strings.Replace(dirty, "-", ".", 1), nil
 }

@@ -10,8 +10,11 @@ import (
 	"runtime/debug"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/alecthomas/kong"
+
+	"muster/internal/version"
 )
 
 // natsNeeded is the oldest server that Muster runs on.
@@ -30,10 +33,14 @@ func (Version) BeforeReset(k *kong.Kong) error {
 // Build tells this build of Muster from others, in the characters of SemVer's build metadata.
 func Build() string { return thisRelease().id }
 
+// Release returns the program's version as SemVer. --version, its services and its packages show it.
+func Release() string { return thisRelease().version }
+
 // release says which build of Muster this is.
 type release struct {
-	id   string // as Build has it
-	text string // for people
+	id      string // as Build has it
+	version string // as Release has it
+	text    string // for people
 }
 
 // packaged is the version of the package that this program is built for. The linker sets it, see deploy/pack.
@@ -59,27 +66,29 @@ func releaseOf(info *debug.BuildInfo, digest func() string) release {
 	for _, s := range info.Settings {
 		set[s.Key] = s.Value
 	}
-	version := strings.TrimPrefix(info.Main.Version, "v")
-	if version == "(devel)" {
-		version = ""
+	tagged := strings.TrimPrefix(info.Main.Version, "v")
+	revision, dirty := set["vcs.revision"], set["vcs.modified"] == "true"
+	if tagged == "(devel)" || revision != "" && strings.HasPrefix(tagged, "0.0.0-") { // Go's names for an untagged build
+		tagged = ""
 	}
-	revision := set["vcs.revision"]
-	r := release{id: revision[:min(len(revision), 12)]}
+	r := release{id: revision[:min(len(revision), 12)], version: tagged}
 	switch {
 	case revision != "":
-		r.text = fmt.Sprintf("%s (revision %s of %s", cmp.Or(version, "without a version"), revision, set["vcs.time"])
-		if set["vcs.modified"] == "true" {
+		committed, _ := time.Parse(time.RFC3339, set["vcs.time"]) // Go records it with the revision
+		r.version = cmp.Or(tagged, version.Untagged(r.id, committed, dirty))
+		r.text = fmt.Sprintf(" (revision %s of %s", revision, set["vcs.time"])
+		if dirty {
 			r.id += ".modified"
 			r.text += ", with changes"
 		}
 		r.text += ")"
-	case version != "":
-		r.id, r.text = unfit.ReplaceAllString(version, "."), version
+	case tagged != "":
+		r.id = unfit.ReplaceAllString(tagged, ".")
 	default:
-		sum := digest()
-		r.id, r.text = "program."+sum, "of a build that noted no revision (program "+sum+")"
+		r.id = "program." + digest()
+		r.version = version.Base + "+" + r.id
 	}
-	r.text = "muster " + r.text + ", " + cmp.Or(info.GoVersion, "unknown Go")
+	r.text = "muster " + r.version + r.text + ", " + cmp.Or(info.GoVersion, "unknown Go")
 	return r
 }
 

@@ -23,13 +23,17 @@ func TestRelease_SaysWhatTheBuildKnows(t *testing.T) {
 			built("v1.2.3", "vcs.revision", revision, "vcs.time", "2026-12-20T10:00:00Z", "vcs.modified", "false"),
 			"81a68dc5e1f2", "muster 1.2.3 (revision " + revision + " of 2026-12-20T10:00:00Z), go1.26.8",
 		},
+		"no tag": {
+			built("v0.0.0-20261220100000-81a68dc5e1f2", "vcs.revision", revision, "vcs.time", "2026-12-20T10:00:00Z"),
+			"81a68dc5e1f2", "muster 1.0.0+20261220100000.g81a68dc5e1f2 (revision " + revision + " of 2026-12-20T10:00:00Z), go1.26.8",
+		},
 		"a changed one": {
 			built("(devel)", "vcs.revision", revision, "vcs.time", "2026-12-20T10:00:00Z", "vcs.modified", "true"),
-			"81a68dc5e1f2.modified", "muster without a version (revision " + revision + " of 2026-12-20T10:00:00Z, with changes), go1.26.8",
+			"81a68dc5e1f2.modified", "muster 1.0.0+20261220100000.g81a68dc5e1f2.dirty (revision " + revision + " of 2026-12-20T10:00:00Z, with changes), go1.26.8",
 		},
 		"a module's version": {built("v1.2.3-rc.1+dirty"), "1.2.3-rc.1.dirty", "muster 1.2.3-rc.1+dirty, go1.26.8"},
-		"nothing":            {built("(devel)"), "program.abc", "muster of a build that noted no revision (program abc), go1.26.8"},
-		"no build info":      {&debug.BuildInfo{}, "program.abc", "muster of a build that noted no revision (program abc), unknown Go"},
+		"nothing":            {built("(devel)"), "program.abc", "muster 1.0.0+program.abc, go1.26.8"},
+		"no build info":      {&debug.BuildInfo{}, "program.abc", "muster 1.0.0+program.abc, unknown Go"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if r := releaseOf(c.info, func() string { return "abc" }); r.id != c.id || r.text != c.text {
