@@ -5,7 +5,7 @@ run:
   timeout: 10m
   modules-download-mode: readonly
   allow-parallel-runners: true
-  build-tags: [releases, long, packages, shells]
+  build-tags: [releases, long, packages, shells, clients]
 
 issues:
   # Show every finding, not a sample.

@@ -49,6 +49,15 @@ tasks:
     cmds:
       - go test -count=1 -timeout 0 -v -run '^TestInAnyOrder$' {{.CLI_ARGS}} ./test
 
+  soak:observer:
+    desc: "Make good and bad changes to a real app for SOAK (default 1h), and compare status with what runs; RAPID_SEED sets the order"
+    vars:
+      SOAK: '{{.SOAK | default "1h"}}'
+    env:
+      SOAK: '{{.SOAK}}'
+    cmds:
+      - go test -count=1 -timeout 0 -v -run '^TestObserver_RandomChanges$' {{.CLI_ARGS}} ./test
+
   lint:
     desc: "Check format, imports between rooms and all other rules of .golangci.yml"
     cmds:

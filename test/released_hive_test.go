@@ -11,7 +11,8 @@ import (
 
 // A hive of the first release carries out no config, and the status says that it is too old.
 func TestReleased_HiveUnderAConfig(t *testing.T) {
-	file, s := buildReleased(t), natstest.Start(t)
+	t.Parallel()
+	file, s := buildReleased(t, firstRelease), natstest.Start(t)
 	serveProcess(t, s.URL(), "declare")
 	h := &commanded{t: t, nc: natstest.Connect(t, s.URL())}
 	launchReleased(t, file, "hive", "--nats", s.URL(), "--name", "h1")

@@ -9,8 +9,11 @@ import (
 	"muster/wire"
 )
 
-// Sleds of the first release coordinate a change, are added and removed, and take a config only when it is confirmed.
-func releasedSledsChange(t *testing.T, file string) {
+// Released sleds coordinate a change, and are added and removed. Those of the first release cannot
+// put a network config on trial.
+func TestReleased_RackChanges(t *testing.T) { eachRelease(t, releasedSledsChange) }
+
+func releasedSledsChange(t *testing.T, release, file string) {
 	f := newFleet(t)
 	f.serve("join")
 	for _, serial := range []string{"a", "d"} {
@@ -19,9 +22,11 @@ func releasedSledsChange(t *testing.T, file string) {
 	}
 	f.run("b", "c", "e")
 	f.joined("a", "b", "c")
-	e := ask(t, f.nc, "muster.join.configure.r1", configureBody("172.20.15.23", "1m")).refused(t, wire.InvalidRequest)
-	if !strings.Contains(e.Message, board("a").String()) {
-		t.Errorf("the refusal: %s", e.Message)
+	if release == firstRelease {
+		e := ask(t, f.nc, "muster.join.configure.r1", configureBody("172.20.15.23", "1m")).refused(t, wire.InvalidRequest)
+		if !strings.Contains(e.Message, board("a").String()) {
+			t.Errorf("the refusal: %s", e.Message)
+		}
 	}
 	f.change("configure", configureBody("172.20.15.23", "0s"))
 	f.changed(wire.OutcomeDone)

@@ -24,17 +24,28 @@ import (
 	"muster/wire"
 )
 
-// released is the commit that counts as the first release. What was written against it, and what it stored, goes on working.
-const released = "81a68dc"
+// The released commits. Programs written against them, and the data they stored, keep working.
+const firstRelease, secondRelease = "81a68dc", "a13c4cc"
+
+// eachRelease runs a test with the program of each release.
+func eachRelease(t *testing.T, test func(t *testing.T, release, file string)) {
+	t.Parallel()
+	for _, release := range []string{firstRelease, secondRelease} {
+		t.Run(release, func(t *testing.T) {
+			t.Parallel()
+			test(t, release, buildReleased(t, release))
+		})
+	}
+}
 
 var building sync.Mutex
 
-// buildReleased builds the program of that release out of this repository's history, once.
-func buildReleased(t *testing.T) string {
+// buildReleased builds the program of a release out of this repository's history, once.
+func buildReleased(t *testing.T, released string) string {
 	t.Helper()
 	building.Lock()
 	defer building.Unlock()
-	dir, file := t.TempDir(), filepath.Join(filepath.Dir(binary), "released")
+	dir, file := t.TempDir(), filepath.Join(filepath.Dir(binary), released)
 	if exists(file) {
 		return file
 	}
@@ -50,7 +61,7 @@ func buildReleased(t *testing.T) string {
 // addedSince takes out the members that replies have got since.
 var addedSince = strings.NewReplacer(`,"observed_at":null,"restarts":0,"since":null`, "")
 
-// launchReleased starts the program of the first release.
+// launchReleased starts the program of a release.
 func launchReleased(t *testing.T, file string, args ...string) *program {
 	t.Helper()
 	p := prepare(t, args...)
@@ -59,10 +70,11 @@ func launchReleased(t *testing.T, file string, args ...string) *program {
 	return p
 }
 
-// TestReleased_Stored has the first release store something of every kind, and holds what the present program says of it
+// TestReleased_Stored has a release store something of every kind, and holds what the present program says of it
 // against what that release said.
-func TestReleased_Stored(t *testing.T) {
-	file := buildReleased(t)
+func TestReleased_Stored(t *testing.T) { eachRelease(t, releasedStored) }
+
+func releasedStored(t *testing.T, _, file string) {
 	s := startServers(t, 1)[0]
 	nc := natstest.Connect(t, s.url)
 	old := launchReleased(t, file, "serve", "--nats", s.url, "--http", "127.0.0.1:0")
@@ -171,9 +183,10 @@ func TestReleased_Stored(t *testing.T) {
 	}
 }
 
-// TestReleased_Beside has replicas, hives, sleds and callers of the first release work beside those of today.
-func TestReleased_Beside(t *testing.T) {
-	file := buildReleased(t)
+// TestReleased_Beside has replicas, hives, sleds and callers of a release work beside those of today.
+func TestReleased_Beside(t *testing.T) { eachRelease(t, releasedBeside) }
+
+func releasedBeside(t *testing.T, release, file string) {
 	s := startServers(t, 1)[0]
 	nc := natstest.Connect(t, s.url)
 	old := launchReleased(t, file, "serve", "--nats", s.url, "--http", "127.0.0.1:0")
@@ -181,7 +194,7 @@ func TestReleased_Beside(t *testing.T) {
 	today := serveProcess(t, s.url)
 	natstest.Eventually(t, startLimit, "the older replica is named", func() bool {
 		status, body := today.get("/readyz")
-		return status == 200 && strings.Contains(body, "1 of the first release") && strings.Contains(today.err.String(), "a replica of the first release")
+		return status == 200 && strings.Contains(body, release) && strings.Contains(today.err.String(), release)
 	})
 
 	did := t.TempDir()
@@ -227,8 +240,6 @@ func TestReleased_Beside(t *testing.T) {
 		ask(t, nc, "muster.join.complete."+rack, "").ok(t)
 	}
 
-	t.Run("a rack changes", func(t *testing.T) { releasedSledsChange(t, file) })
-
 	// Its own caller, with its exit codes.
 	for _, c := range []struct {
 		args []string
@@ -254,14 +265,15 @@ func TestReleased_Beside(t *testing.T) {
 	old.signal(syscall.SIGTERM)
 	natstest.Eventually(t, startLimit, "no older replica is named", func() bool {
 		_, body := today.get("/readyz")
-		return !strings.Contains(body, "first release")
+		return !strings.Contains(body, release)
 	})
 	changes.check()
 }
 
-// TestReleased_Users has today's processes work as users that the first release has made.
-func TestReleased_Users(t *testing.T) {
-	file := buildReleased(t)
+// TestReleased_Users has today's processes work as users that a release has made.
+func TestReleased_Users(t *testing.T) { eachRelease(t, releasedUsers) }
+
+func releasedUsers(t *testing.T, _, file string) {
 	s := &lockedServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
 	args := []string{"perms", "--out", s.dir, "--role", "function:all", "--role", "operator", "--role", "reader", "--role", "hive:h1"}
 	for _, serial := range serials(3) {

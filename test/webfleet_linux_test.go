@@ -97,6 +97,12 @@ func (h *webHive) start() {
 	f := h.fleet
 	h.process = launch(f.t, "hive", "--nats", f.url, "--name", h.name, "--run", "--store", h.store,
 		"--address", h.address, "--look-every", webCheckEvery.String())
+	h.writePID()
+}
+
+// writePID lets a webapp with the fault kill-hive find the hive.
+func (h *webHive) writePID() {
+	f := h.fleet
 	if err := os.WriteFile(filepath.Join(f.pidDir, h.name), []byte(strconv.Itoa(h.process.cmd.Process.Pid)), 0o600); err != nil {
 		f.t.Fatal(err)
 	}

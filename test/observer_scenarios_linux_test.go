@@ -1,0 +1,233 @@
+package test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"muster/cmd/muster/glance"
+	"muster/runtime/natstest"
+	"muster/runtime/spec"
+	"muster/wire"
+)
+
+// Deadlines of rollouts that are expected to fail, and of those that must succeed.
+const shortDeadline, longDeadline = "5s", "2m"
+
+// agent returns the declaration of a version of webapp. See faultOf for the names of bad versions.
+func (f *webFleet) agent(version string) string {
+	field := "command"
+	if faultOf(version) == "typo" {
+		field = strings.Replace(field, "mm", "m", 1)
+	}
+	return fmt.Sprintf(`{"state":"up","config":{%q:[%q],"env":{"VERSION":%q,"FAULT":%q,"PID_DIR":%q,"PORT":%d},`+
+		`"check":{"http":"http://:%[6]d/","timeout":%[7]q,"strict":true},"service":{"name":"web","address":":%[6]d","drain":"100ms"}}}`,
+		field, f.app, version, faultOf(version), f.pidDir, f.port, webCheckTimeout)
+}
+
+// rollOut rolls a version out to all hives, with a failure budget of one, and waits for the result.
+func (f *webFleet) rollOut(version, deadline, onFailure string) wire.RolloutStatus {
+	f.t.Helper()
+	f.ask("rollout.start."+version, fmt.Sprintf(`{"all":true,"agents":{"web":%s},"steps":[1,"100%%"],"healthy_for":"2s","deadline":%q,"on_failure":%q}`,
+		f.agent(version), deadline, onFailure)).ok(f.t)
+	return f.waitRollout(version)
+}
+
+// waitFindings waits until `muster status` names exactly these hives and rollouts as needing
+// attention, with the matching exit code, and returns its output.
+func (f *webFleet) waitFindings(want ...string) (output string) {
+	f.t.Helper()
+	defer func() {
+		if f.t.Failed() {
+			f.t.Log(output)
+		}
+	}()
+	natstest.Eventually(f.t, startLimit, fmt.Sprintf("muster status names %q", want), func() bool {
+		cmd := prepare(f.t, "status", "--nats", f.url, "-o", "json")
+		_ = cmd.cmd.Run() // the exit code is checked below
+		output = cmd.out.String()
+		var picture glance.Picture
+		if json.Unmarshal([]byte(output), &picture) != nil {
+			return false
+		}
+		var got []string
+		for _, section := range picture.Sections {
+			for _, finding := range section.Findings {
+				if finding.Grade == spec.Wrong {
+					got = append(got, finding.Name)
+				}
+			}
+		}
+		slices.Sort(got)
+		return slices.Equal(got, want) && cmd.cmd.ProcessState.ExitCode() == min(len(want), 1)
+	})
+	return output
+}
+
+// requireServing fails the test if fewer than n hives answer HTTP requests at any time.
+func (f *webFleet) requireServing(n int) {
+	var done sync.WaitGroup
+	f.t.Cleanup(done.Wait)
+	done.Go(func() {
+		for ; f.t.Context().Err() == nil; <-time.After(50 * time.Millisecond) {
+			ctx, cancel := context.WithCancel(context.Background())
+			versions, serving := make(chan string, len(f.hives)), 0
+			for _, h := range f.hives {
+				go func() { versions <- h.get(ctx) }()
+			}
+			for range f.hives {
+				if serving < n && <-versions != "" {
+					serving++
+				}
+			}
+			if cancel(); serving < n {
+				f.t.Errorf("%d hives are serving, want at least %d", serving, n)
+				return
+			}
+		}
+	})
+}
+
+func TestObserver_AppSurvivesBadRollouts(t *testing.T) {
+	t.Parallel()
+	o := startObserver(t, 3)
+	o.requireServing(2)
+	o.waitFindings()
+	for _, bad := range []struct {
+		version, cause string
+		servingV1      int
+	}{
+		{"v2-typo", "did you mean", 3},
+		{"v3-crash", "cannot open the database", 2},
+		{"v4-hang", "check", 2},
+	} {
+		s := o.rollOut(bad.version, shortDeadline, wire.OnFailureHalt)
+		if s.State != wire.RolloutHalted || s.Done != 0 || s.Failed != 1 {
+			t.Fatalf("rollout %s should halt at one hive: %+v", bad.version, s)
+		}
+		natstest.Eventually(t, startLimit, "muster status says "+bad.cause, func() bool {
+			return strings.Contains(o.waitFindings(s.Worst[0].Hive, bad.version), bad.cause)
+		})
+		onV1 := slices.DeleteFunc(slices.Clone(o.hives), func(h *webHive) bool {
+			return bad.servingV1 < 3 && h.name == s.Worst[0].Hive || h.runs("v1") != nil
+		})
+		if len(onV1) != bad.servingV1 {
+			t.Errorf("after %s, %d hives serve v1, want %d", bad.version, len(onV1), bad.servingV1)
+		}
+	}
+	o.finishWith("v5")
+}
+
+// finishWith rolls out a good version and checks that every hive serves it and is a backend.
+func (o *observer) finishWith(version string) {
+	o.t.Helper()
+	if s := o.rollOut(version, longDeadline, wire.OnFailureHalt); s.State != wire.RolloutDone || s.Failed+s.LeftAlone != 0 {
+		o.t.Fatalf("rollout %s should succeed: %+v", version, s)
+	}
+	for _, h := range o.hives {
+		h.waitServing(version)
+		natstest.Eventually(o.t, startLimit, h.name+" is a backend", func() bool {
+			return strings.Contains(string(o.ask("resolve.lookup.web", "").raw), fmt.Sprint(h.address, ":", o.port))
+		})
+	}
+	o.waitFindings()
+}
+
+// TestObserver_RandomChanges makes each kind of change once, in an order chosen by RAPID_SEED, and
+// then repairs the fleet with one rollout. SOAK=1h repeats that for an hour.
+func TestObserver_RandomChanges(t *testing.T) {
+	end := time.Now().Add(soaks(t))
+	seed, err := strconv.ParseUint(os.Getenv("RAPID_SEED"), 10, 64)
+	if err != nil {
+		seed = rand.Uint64()
+	}
+	t.Logf("RAPID_SEED=%d", seed)
+	r := &randomChanges{observer: startObserver(t, 3), random: rand.New(rand.NewPCG(seed, 0)), versions: 1}
+	kinds := []string{"good", "typo", "crash", "hang", "kill-hive", "roll back", "edit", "stop app", "kill app", "kill host", "restart hives"}
+	for round := 0; !t.Failed() && (round == 0 || time.Now().Before(end)); round++ {
+		for _, i := range r.random.Perm(len(kinds)) {
+			r.change(kinds[i])
+		}
+		r.repair()
+	}
+}
+
+// randomChanges is an operator who makes good and bad changes.
+type randomChanges struct {
+	*observer
+	random   *rand.Rand
+	versions int
+	rollouts []string // of this round
+}
+
+func (r *randomChanges) nextVersion(kind string) string {
+	r.versions++
+	return strings.TrimSuffix(fmt.Sprintf("v%d-%s", r.versions, kind), "-good")
+}
+
+func (r *randomChanges) change(kind string) {
+	h, choice := r.hives[r.random.IntN(len(r.hives))], r.random.IntN(60)
+	r.t.Logf("%s step %q, hive %s", time.Now().Format(time.TimeOnly), kind, h.name)
+	switch kind {
+	case "roll back":
+		if len(r.rollouts) == 0 {
+			r.change("good")
+		}
+		name := r.rollouts[choice%len(r.rollouts)]
+		if a := r.ask("rollout.return."+name, ""); a.failure != nil {
+			a.refused(r.t, wire.RolloutState) // a later rollout has superseded it
+		}
+		r.waitRollout(name)
+	case "edit":
+		r.ask("declare.set."+h.name+".web", r.agent(r.nextVersion([]string{"good", "good", "typo", "hang"}[choice%4]))).ok(r.t)
+	case "stop app":
+		r.ask("declare.set."+h.name+".web", state("offline")).ok(r.t)
+	case "kill app":
+		r.disturb(h, h.killApps)
+	case "kill host":
+		r.disturb(h, func() { h.kill(); h.killApps() })
+	case "restart hives":
+		for _, h := range r.hives {
+			r.disturb(h, func() { h.kill(); h.start() })
+		}
+	default:
+		version := r.nextVersion(kind)
+		r.rollouts = append(r.rollouts, version)
+		s := r.rollOut(version, shortDeadline, []string{wire.OnFailureHalt, wire.OnFailureHalt, wire.OnFailureReturn}[choice%3])
+		if kind != "good" && (s.State == wire.RolloutDone || s.Done > 0) {
+			r.t.Errorf("a bad version passed the health gate: %+v", s)
+		}
+	}
+	r.catchUp()
+}
+
+// repair restarts dead hives and rolls out a good version.
+func (r *randomChanges) repair() {
+	for _, h := range r.hives {
+		r.disturb(h, func() {
+			h.kill()
+			h.start()
+			_ = os.Remove(r.pidDir + "/" + h.name) // a pending kill-hive version must not kill it again
+		})
+	}
+	r.finishWith(r.nextVersion("good"))
+	r.catchUp()
+	r.rollouts = nil
+	for _, h := range r.hives {
+		h.writePID()
+	}
+}
+
+func (h *webHive) kill() {
+	h.process.signal(syscall.SIGKILL)
+	<-h.process.exited
+}
