@@ -35,6 +35,8 @@ type kept struct {
 	SeenAt   time.Time         `json:"seen_at"`
 	Record   string            `json:"record"`
 	Borrowed map[string]string `json:"started_from_store,omitempty"`
+
+	Agents map[string]checkpoint `json:"agents"` // nil in the store of an older release
 }
 
 // sealed is the file: damage that leaves it JSON must not be run either.

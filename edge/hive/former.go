@@ -8,29 +8,82 @@ import "muster/wire"
 //
 // What is here outlives the hive's process, so the next one goes by the last report. Nothing is begun of a new agent before a
 // report says that the former one is gone: else a crash would have the new one destroyed in its place.
+//
+// Destroying data needs all evidence to agree. The report, the store and the runner's note may each
+// be outdated, so the highest revision counts. And replaces is checked against the declaration's
+// history, because a record copied from another bucket carries that bucket's numbers.
 type life struct {
 	replaces uint64 // as it is declared, 0 for none
 	had      uint64 // the last revision that what is here was right by, or may have been; 0: nothing is here
 	former   bool   // what is here is to be destroyed first
 	stored   uint64 // what the next process would take had for
-	noted    bool   // the runner keeps had beside what is here, which counts more than a report
+	noted    bool   // had is saved in the store
+
+	settled    uint64 // the highest replaces under which the agent's data was kept; it never destroys that data
+	unverified bool   // replaces would destroy the data, and has not been checked against the history yet
 }
 
-// follow takes the agent's part of a declaration. A revision that is yet to come was copied from another bucket and says nothing.
-func (a *agent) follow(replaces, revision uint64) {
+// replacedBy reports whether a replaces value in a declaration says that the data on this host
+// belongs to a predecessor. A value that is not below the revision was copied from another bucket.
+func (a *agent) replacedBy(replaces, revision uint64) bool {
+	return a.had != 0 && a.had <= replaces && replaces < revision && replaces != a.settled
+}
+
+// follow applies an agent's replaces value from the current declaration.
+func (p *plan) follow(a *agent, replaces uint64) {
+	replaced := a.replacedBy(replaces, p.revision) && (replaces != a.replaces || a.unverified)
+	a.replaces, a.unverified = replaces, false
 	switch {
-	case a.state == wire.Destroyed:
-	case replaces != a.replaces && replaces < revision && a.had != 0 && replaces >= a.had:
-		a.former, a.state = true, wire.StateUnknown
-	case !a.former:
-		a.had = revision
+	case a.state == wire.Destroyed || a.former:
+		a.settled = 0
+	case replaced && p.verifies:
+		a.unverified = true
+	default:
+		p.settle(a, replaced)
 	}
-	a.replaces = replaces
+}
+
+// settle decides whether the data on this host belongs to a predecessor or to the declared agent.
+func (p *plan) settle(a *agent, replaced bool) {
+	if replaced {
+		a.former, a.state = true, wire.StateUnknown
+		return
+	}
+	a.had, a.settled, p.unkept = p.revision, max(a.settled, a.replaces), true
+}
+
+// nextUnverified returns a replaces value that is waiting for [plan.verify], or 0.
+func (p *plan) nextUnverified() uint64 {
+	for _, a := range p.order {
+		if a.unverified && a.wanted != "" {
+			return a.replaces
+		}
+	}
+	return 0
+}
+
+// verify settles the agents that are waiting for a replaces value to be checked against the
+// declaration's history. It returns the agents whose value turned out to be copied.
+func (p *plan) verify(replaces uint64, past pastRevision) (copied []string) {
+	for _, a := range p.order {
+		if !a.unverified || a.wanted == "" || a.replaces != replaces {
+			continue
+		}
+		a.unverified = false
+		if p.settle(a, past.confirms(a.name, replaces)); !a.former {
+			copied = append(copied, a.name)
+		}
+		p.anew(a)
+	}
+	return copied
 }
 
 // goal is what the agent is brought to next, "" for nothing.
 func (a *agent) goal() wire.State {
-	if a.former && a.wanted != "" {
+	switch {
+	case a.unverified:
+		return ""
+	case a.former && a.wanted != "":
 		return wire.Destroyed
 	}
 	return a.wanted
@@ -59,9 +112,7 @@ func remains(r wire.Report) map[string]uint64 {
 func (p *plan) recall(r wire.Report) {
 	for name, revision := range remains(r) {
 		a := p.agent(name)
-		if a.stored = revision; !a.noted {
-			a.had = revision
-		}
+		a.stored, a.had, a.settled = revision, max(a.had, revision), max(a.settled, r.Settled[name])
 	}
 	for name, line := range r.Agents {
 		if a := p.agents[name]; a != nil && !a.wished && line.Observed != nil {

@@ -76,6 +76,8 @@ type Hive struct {
 	twin    twin
 	reports reporting
 
+	verifying bool // a history lookup is under way
+
 	tasks        sync.WaitGroup
 	events       chan func()
 	answers      chan answer
@@ -96,7 +98,7 @@ func Open(c Config) (*Hive, error) {
 		if h.folder, err = openFolder(c.Store, c.Name, c.Log); err != nil {
 			return nil, err
 		}
-		h.plan.owe(h.folder.Borrowed)
+		h.plan.restore(h.folder.kept)
 	}
 	if c.Run || c.Demo {
 		h.runner, h.found, err = runner.Open(runner.Options{Hive: c.Name, Dir: c.Store, Configs: c.Run, Demo: c.Demo, Log: c.Log})
@@ -105,7 +107,7 @@ func Open(c Config) (*Hive, error) {
 		}
 	}
 	h.plan.runner, h.plan.checks, h.plan.every = h.runner != nil, c.Check != "", cmp.Or(c.LookEvery, LookEvery)
-	h.plan.backends = c.Run
+	h.plan.backends, h.plan.verifies = c.Run, true
 	return h, nil
 }
 

@@ -199,9 +199,10 @@ func (h *Hive) changes(ctx context.Context, now time.Time) time.Time {
 		h.Log.Warn("stopping a command that still runs, another state is wanted", "agent", a.agent, "state", a.state)
 		h.stops[a.agent]()
 	}
+	h.verifyReplacements(ctx)
 	begun := p.start(now)
 	if f := h.folder; f != nil && (f.unsaved || p.unkept) {
-		if f.Borrowed, p.unkept = p.borrowed, false; f.save() {
+		if f.Borrowed, f.Agents, p.unkept = p.borrowed, p.checkpoints(), false; f.save() {
 			p.tell(now)
 		}
 	}

@@ -28,13 +28,15 @@ func (p *plan) owe(borrowed map[string]string) {
 }
 
 // assume takes a declaration that was kept. Nothing is destroyed on its word: a newer one, which could not be kept, may have created the
-// agent again.
+// agent again. An agent whose predecessor may still be here waits for the live declaration.
 func (p *plan) assume(revision uint64, record []byte) error {
 	declared, err := read(record)
 	if err != nil {
 		return err
 	}
-	maps.DeleteFunc(declared, func(_ string, d wish) bool { return d.state == wire.Destroyed })
+	maps.DeleteFunc(declared, func(name string, d wish) bool {
+		return d.state == wire.Destroyed || p.agent(name).replacedBy(d.replaces, revision)
+	})
 	p.fromStore = true
 	p.wish(revision, declared)
 	for _, a := range p.order { // at once, so that it is kept in one write

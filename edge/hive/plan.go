@@ -46,6 +46,7 @@ type plan struct {
 	runner   bool // agents are processes of the hive's own
 	checks   bool // a command looks at them
 	backends bool // their configs may make them backends
+	verifies bool // a predecessor is destroyed only after [plan.verify]
 	rounds
 	loan
 	touched []*agent // those whose backend may have changed
@@ -133,7 +134,7 @@ func (p *plan) wish(revision uint64, declared map[string]wish) {
 		if a.declared, a.wanted = ok, d.state; d.state != "" {
 			a.config = d.config
 			if !p.fromStore || a.noted && a.had <= revision { // else what is here may be newer than what was kept
-				a.follow(d.replaces, revision)
+				p.follow(a, d.replaces)
 			}
 		}
 		p.repay(a)
@@ -165,7 +166,7 @@ func (p *plan) anew(a *agent) {
 // found takes an agent of the runner's store, as it was at a revision. Its process began at a time, zero for none.
 func (p *plan) found(name string, revision uint64, began time.Time) {
 	a := p.agent(name)
-	a.had, a.noted, a.runs, a.adopted = revision, revision != 0, !began.IsZero(), began
+	a.had, a.noted, a.runs, a.adopted = max(a.had, revision), a.noted || revision != 0, !began.IsZero(), began
 }
 
 // holds takes what the runner has of an agent whose change is about to be done: a process, and anything to look at.
@@ -197,7 +198,7 @@ func (p *plan) end(name, why string, ran time.Duration, now time.Time) {
 // inherit takes a command that an earlier process left under way, and that is being ended, for an agent as it was at a revision.
 func (p *plan) inherit(name string, revision uint64, now time.Time) action {
 	a := p.agent(name)
-	a.had, a.adopted = revision, time.Time{}
+	a.had, a.adopted = max(a.had, revision), time.Time{}
 	a.change = &change{state: wire.StateUnknown, began: now, stopped: true}
 	p.changing = append(p.changing, a)
 	return action{name, wire.StateUnknown}
@@ -215,7 +216,7 @@ func (p *plan) start(now time.Time) []action {
 		p.borrow(a)
 		p.lookAway(a)
 		if a.state = wire.StateUnknown; a.had == 0 {
-			a.had = p.revision
+			p.settle(a, false)
 		}
 		a.change = &change{state: a.goal(), config: a.config, began: now}
 		p.changing = append(p.changing, a)
@@ -339,7 +340,7 @@ func (p *plan) done(did action, problem string, now time.Time) (news bool) {
 		a.state = wire.StateUnknown
 	}
 	if a.state == wire.Destroyed {
-		a.had, a.former = 0, false
+		a.had, a.settled, a.former, a.unverified = 0, 0, false, false
 	}
 	p.repay(a)
 	p.lookAfter(a, now)

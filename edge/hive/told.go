@@ -42,7 +42,7 @@ func (a *agent) resume(revision uint64) {
 // show settles which state is reported of an agent, and since when.
 func (p *plan) show(a *agent, now time.Time) {
 	state := a.state
-	if a.looked && (a.yes.IsZero() || now.Sub(a.yes) > p.lasts()) {
+	if a.unverified || a.looked && (a.yes.IsZero() || now.Sub(a.yes) > p.lasts()) {
 		state = wire.StateUnknown
 	}
 	if state == a.shown {
@@ -90,6 +90,12 @@ func (p *plan) report(now time.Time) wire.Report {
 				r.Before = map[string]uint64{}
 			}
 			r.Before[a.name] = a.had
+		}
+		if a.had != 0 && a.settled >= a.had {
+			if r.Settled == nil {
+				r.Settled = map[string]uint64{}
+			}
+			r.Settled[a.name] = a.settled
 		}
 	}
 	return r

@@ -1,0 +1,94 @@
+package hive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/runtime/link"
+	"muster/runtime/store"
+	"muster/runtime/watch"
+	"muster/wire"
+)
+
+// historyTimeout limits one attempt to read an old revision of the declaration.
+const historyTimeout = 5 * time.Second
+
+// pastRevision is an entry in the history of the hive's declaration.
+type pastRevision struct {
+	revision uint64
+	record   []byte
+	later    uint64 // number of entries after it
+}
+
+// confirms reports whether an agent's replaces value was written by a create in this bucket. r is
+// the first entry at or after that revision. A create names the revision that it overwrites, so
+// that revision belongs to this hive and holds the predecessor. If the history is full and starts
+// later, there is nothing to check against and the value is trusted.
+func (r pastRevision) confirms(agent string, replaces uint64) bool {
+	if r.revision != replaces {
+		return r.later+1 >= store.KeptRevisions
+	}
+	agents, err := read(r.record)
+	predecessor, found := agents[agent]
+	return err == nil && found && predecessor.replaces != replaces
+}
+
+// verifyReplacements starts the history lookups that the plan is waiting for.
+func (h *Hive) verifyReplacements(ctx context.Context) {
+	if h.verifying {
+		return
+	}
+	replaces := h.plan.nextUnverified()
+	if replaces == 0 {
+		return
+	}
+	h.verifying = true
+	h.tasks.Go(func() {
+		past, err := h.readHistory(ctx, replaces)
+		if err != nil && ctx.Err() == nil {
+			h.Log.Warn("cannot read the declaration's history; recreated agents wait", "revision", replaces, "cause", err)
+			select {
+			case <-ctx.Done():
+			case <-time.After(retryFirst):
+			}
+		}
+		h.post(ctx, func() {
+			if h.verifying = false; err != nil {
+				return
+			}
+			for _, name := range h.plan.verify(replaces, past) {
+				h.Log.Warn(`ignoring "replaces": it was not written by a create in this bucket`, "agent", name, "replaces", replaces)
+			}
+			h.plan.tell(h.now())
+		})
+	})
+}
+
+// readHistory returns the first revision of the hive's declaration at or after from. It needs the
+// same permissions as following the declaration.
+func (h *Hive) readHistory(ctx context.Context, from uint64) (past pastRevision, err error) {
+	l, err := link.Over(h.Bus.Conn())
+	if err != nil {
+		return past, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
+	defer cancel()
+	errFound := errors.New("found")
+	reader := watch.Hearing{
+		Kind: "watch", Stream: wire.BucketStream(wire.BucketWanted), Filter: wire.KeySubject(wire.BucketWanted, h.Name),
+		Policy: jetstream.DeliverByStartSequencePolicy, From: from, Silence: historyTimeout,
+		Take: func(m *nats.Msg, meta *nats.MsgMetadata) error {
+			past = pastRevision{meta.Sequence.Stream, m.Data, meta.NumPending}
+			return errFound
+		},
+	}
+	if err = reader.Run(ctx, l, nil); errors.Is(err, errFound) {
+		return past, nil
+	}
+	return past, cmp.Or(err, ctx.Err())
+}

@@ -1,0 +1,111 @@
+package hive
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"muster/runtime/natstest"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+func replacing(revision uint64) []byte {
+	return fmt.Appendf(nil, `{"agents":{"a":{"state":"up","replaces":%d}}}`, revision)
+}
+
+// Each source of evidence protects the data by itself, without the declaration's history.
+func TestReplaces_NeverDestroysALiveAgent(t *testing.T) {
+	type declaration struct{ revision, replaces uint64 }
+	for name, seen := range map[string][]declaration{
+		"copied, passed while the hive ran":      {{3, 20}, {25, 20}},
+		"copied, passed while the hive was down": {{3, 20}},
+		"put back into a recreated bucket":       {{21, 20}, {1, 20}},
+		"old backup restored, then a new one":    {{21, 20}, {10, 5}},
+	} {
+		for _, evidence := range []string{"memory", "report", "store"} {
+			s := &story{runnerPlan(), start}
+			follow := func(d declaration) {
+				err := s.declare(d.revision, replacing(d.replaces))
+				if did := s.bring(); err != nil || strings.Contains(did, "destroyed") {
+					t.Errorf("%s, by %s: revision %d does %q, %v", name, evidence, d.revision, did, err)
+				}
+			}
+			for _, d := range seen {
+				follow(d)
+			}
+			if old := s.plan; evidence != "memory" {
+				if s.plan = runnerPlan(); evidence == "store" {
+					s.restore(kept{Agents: old.checkpoints()})
+				}
+				if s.found("a", 1, start); evidence == "report" {
+					s.recall(old.report(start))
+				}
+			}
+			follow(declaration{30, 20})
+			if err := s.declare(32, replacing(31)); err != nil || s.bring() != "a:destroyed" {
+				t.Errorf("%s, by %s: a real predecessor is not destroyed, %v", name, evidence, err)
+			}
+		}
+	}
+}
+
+func TestReplaces_StoreOfAnOlderRelease(t *testing.T) {
+	for revision, offline := range map[uint64]string{3: "a:up", 25: ""} {
+		s := &story{runnerPlan(), start}
+		s.restore(kept{Revision: revision, Record: string(replacing(20))})
+		s.found("a", 3, start)
+		if err := s.assume(revision, replacing(20)); err != nil || s.bring() != offline {
+			t.Errorf("cached at %d: an offline start does not do %q, %v", revision, offline, err)
+		}
+		s.recall(wire.Report{WantedRevision: revision, Agents: map[string]wire.ReportAgent{"a": {State: wire.Up}}})
+		if err := s.declare(30, replacing(20)); err != nil || s.agents["a"].goal() != wire.Up {
+			t.Errorf("cached at %d: the goal is %q, %v", revision, s.agents["a"].goal(), err)
+		}
+	}
+}
+
+func TestReplaces_IsCheckedAgainstTheHistory(t *testing.T) {
+	for name, c := range map[string]struct {
+		past pastRevision
+		want string
+	}{
+		"created over a tombstone":         {pastRevision{20, declared("a:destroyed"), 1}, "a:destroyed"},
+		"destroyed and created in a write": {pastRevision{20, replacing(2), 1}, "a:destroyed"},
+		"older than the history":           {pastRevision{21, replacing(20), store.KeptRevisions - 1}, "a:destroyed"},
+		"another hive's revision":          {pastRevision{21, replacing(20), 1}, ""},
+		"already there at that revision":   {pastRevision{20, replacing(20), 1}, ""},
+		"no such agent at that revision":   {pastRevision{20, declared("b:up"), 1}, ""},
+	} {
+		p := settled(t, "a:up")
+		p.verifies = true
+		for _, revision := range []uint64{300, 301} {
+			if err := p.declare(revision, replacing(20)); err != nil || todo(p, start) != "" || reports(p) != "a:unknown" {
+				t.Errorf("%s: the agent does not wait: %s, %v", name, reports(p), err)
+			}
+		}
+		p.verify(p.nextUnverified(), c.past)
+		if got := todo(p, start); got != c.want {
+			t.Errorf("%s: does %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+// The hive has no store and is down while the record is copied, so only the history can tell.
+func TestHive_IgnoresACopiedReplaces(t *testing.T) {
+	t.Parallel()
+	node := natstest.Start(t)
+	b, h := open(t, node.URL()), run(t, node.URL())
+	last := b.declare("h1", declared("a:up"))
+	b.reports(last, "a:up")
+	h.stop()
+	for copied := last + 3; last <= copied; {
+		last = b.declare("h1", replacing(copied))
+	}
+	h = run(t, node.URL())
+	b.reports(last, "a:up")
+	h.did("a up")
+
+	b.reports(b.declare("h1", replacing(b.declare("h2", declared("b:up")))), "a:up")
+	h.did("")
+}
