@@ -18,8 +18,12 @@ const (
 // each does something for n hives, several at once, and returns what became of each. When it is interrupted or nobody answers any more,
 // what is under way comes to its end, so that it is known, and the rest is not asked.
 func (c *caller) each(ctx context.Context, n int, do func(ctx context.Context, i int) error) []error {
+	outcome := wire.NotApplied
+	if c.id != "" { // an earlier run with this id may have applied it
+		outcome = wire.Unknown
+	}
 	notAsked := func(code int, why string) error {
-		return cli.Exit(code, wire.Errorf(wire.Unavailable, "not asked: %s", why).With("outcome", wire.NotApplied))
+		return cli.Exit(code, wire.Errorf(wire.Unavailable, "not asked: %s", why).With("outcome", outcome))
 	}
 	errs := make([]error, n)
 	var next, unavailable atomic.Int64

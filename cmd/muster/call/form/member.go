@@ -112,6 +112,9 @@ func shapeOf(t reflect.Type) shape {
 // short are the members that the short form of a record gives: the required ones, where all of them are texts.
 func short(t reflect.Type) []Member {
 	required := slices.DeleteFunc(Members(t), func(m Member) bool { return !m.Required })
+	if all := Members(t); len(required) == 0 && len(all) > 0 && len(all[0].Choices) > 0 {
+		return all[:1] // an agent's state is optional, and still its short form
+	}
 	if slices.ContainsFunc(required, func(m Member) bool { return shapeOf(m.Type) != text }) {
 		return nil
 	}
