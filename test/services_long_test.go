@@ -19,7 +19,7 @@ func TestServicesDocument_PythonAndDig(t *testing.T) {
 	url := natstest.StartOne(t).URL() // the example knows one address
 	_, port, _ := net.SplitHostPort(string(serveProcess(t, url, "resolve", "--dns", "127.0.0.1:0").nameserver()))
 	isBackend(t, url, "python3", "-c", servicesBlock(t, "import json", "4222", url[strings.LastIndexByte(url, ':')+1:]))
-	if got := shell(t, servicesBlock(t, "dig ", "8053", port), url); got != "0 0 8080 w1.web.muster.\n" {
+	if got := shell(t, servicesBlock(t, "dig ", "8053", port), url); got != "0 1 8080 w1.web.muster.\n" {
 		t.Errorf("dig prints %q", got)
 	}
 }

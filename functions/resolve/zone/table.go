@@ -66,7 +66,24 @@ func newTable(service string, backends []machine.Backend, origin string) *table 
 		once(&t.srv, to)
 		t.hosts[folded] = append(t.hosts[folded], to)
 	}
+	defaultWeights(t.srv)
 	return t
+}
+
+// defaultWeights sets weight 1 where all weights of a priority are 0. RFC 2782 spreads traffic over
+// such targets either way, but HAProxy sends none to a target with weight 0.
+func defaultWeights(targets []target) {
+	weighted := map[uint16]bool{} // by priority
+	for _, t := range targets {
+		if t.weight > 0 {
+			weighted[t.priority] = true
+		}
+	}
+	for i, t := range targets {
+		if !weighted[t.priority] {
+			targets[i].weight = 1
+		}
+	}
 }
 
 // isOf tells whether the table would be made the same again.

@@ -69,7 +69,7 @@ func said(m *dns.Msg) string {
 
 func TestReply(t *testing.T) {
 	const (
-		web     = "NOERROR, 5s 0 0 80 w1.web.muster., 5s 0 0 81 w2.web.muster., 5s 0 0 82 host.example., 5s 10.0.0.5, 5s fd00::1"
+		web     = "NOERROR, 5s 0 1 80 w1.web.muster., 5s 0 1 81 w2.web.muster., 5s 0 1 82 host.example., 5s 10.0.0.5, 5s fd00::1"
 		empty   = "NOERROR, SOA 1"
 		unknown = "NXDOMAIN, SOA 1"
 		byAddr  = " 0a000005.addr.muster., "
@@ -94,7 +94,7 @@ func TestReply(t *testing.T) {
 		"A nosuch.muster.":        unknown,
 		"A 0a0000.addr.muster.":   unknown,
 		"A 0A000005.addr.muster.": "NOERROR, 5s 10.0.0.5",
-		"SRV odd.muster.":         "NOERROR, 5s 0 0 2" + byAddr + "5s 0 0 1" + byAddr + "5s 0 0 3" + byAddr + "5s 0 0 4" + byAddr + "5s 10.0.0.5",
+		"SRV odd.muster.":         "NOERROR, 5s 0 1 2" + byAddr + "5s 0 1 1" + byAddr + "5s 0 1 3" + byAddr + "5s 0 1 4" + byAddr + "5s 10.0.0.5",
 		"A odd.muster.":           "NOERROR, 5s 10.0.0.5",
 		"A b.odd.muster.":         "SERVFAIL, EDE 0 backends of service odd differ only in letter case, which DNS ignores",
 		"A twin.muster.":          "SERVFAIL, EDE 0 services twin and Twin differ only in letter case, which DNS ignores",
@@ -104,7 +104,7 @@ func TestReply(t *testing.T) {
 		"AAAA old.muster.":        "NOERROR, SOA 0, EDE 3 away",
 		"A b.old.muster.":         "SERVFAIL, EDE 0 no such backend of service old is known, but there may be one: away",
 		"A gone.muster.":          "SERVFAIL, EDE 0 service gone had no backends, and may have some now: away",
-		"SRV host.muster.":        "NOERROR, 0s 0 0 1 db.example., EDE 3 away",
+		"SRV host.muster.":        "NOERROR, 0s 0 1 1 db.example., EDE 3 away",
 		"A host.muster.":          "SERVFAIL, EDE 0 no address of service host is known, but there may be one: away",
 		"AAAA a.host.muster.":     "SERVFAIL, EDE 0 this backend of service host had a host name, and may have an address now: away",
 		"A hand.muster.":          "SERVFAIL, EDE 0 no address of service hand can be read",
