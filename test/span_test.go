@@ -31,7 +31,7 @@ func (c *collector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var sent tracepb.TracesData
 	body, err := io.ReadAll(r.Body)
 	if c.away.Load() || err != nil || r.URL.Path != "/v1/traces" || r.Header.Get("Content-Type") != "application/x-protobuf" || proto.Unmarshal(body, &sent) != nil {
-		w.WriteHeader(http.StatusServiceUnavailable)
+		w.WriteHeader(http.StatusBadRequest)
 		return
 	}
 	c.mu.Lock()

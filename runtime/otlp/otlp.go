@@ -5,15 +5,17 @@ package otlp
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"strings"
 	"time"
 
+	"github.com/go-logr/logr"
+	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
-	"go.opentelemetry.io/otel/exporters/otlp/otlptrace"
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/sdk/resource"
 	sdk "go.opentelemetry.io/otel/sdk/trace"
@@ -26,6 +28,8 @@ import (
 const (
 	flushWithin = 900 * time.Millisecond // a process that stops has a second left
 	maxValue    = 256                    // bytes of an attribute; callers choose subjects
+
+	sdkVerbosity = 3 // moves the SDK's warnings to debug level, and its chattier messages below that
 )
 
 var kinds = map[spec.SpanKind]trace.SpanKind{
@@ -34,17 +38,23 @@ var kinds = map[spec.SpanKind]trace.SpanKind{
 
 // FromEnv makes the tracer of a build of the program, nil when no collector is named. flush sends what is left, and ends it.
 func FromEnv(ctx context.Context, build string, log *slog.Logger) (t spec.Tracer, flush func(), err error) {
-	c, err := collectorOf(os.Getenv)
-	if c == nil {
+	s, err := readSettings(os.Getenv)
+	if s == nil {
 		return nil, func() {}, err
 	}
-	c.log = log
+	// By default the SDK prints to standard error, in a format of its own.
+	otel.SetLogger(logr.FromSlogHandler(log.Handler()).V(sdkVerbosity))
+	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { log.Warn("OpenTelemetry reported a problem", "cause", err) }))
 	who, err := resource.New(ctx, resource.WithAttributes(attribute.String("service.name", "muster"), attribute.String("service.version", build)),
 		resource.WithHost(), resource.WithProcessPID(), resource.WithFromEnv())
-	if err != nil {
-		return nil, func() {}, fmt.Errorf("read OTEL_RESOURCE_ATTRIBUTES: %w", err)
+	if err != nil && !errors.Is(err, resource.ErrPartialResource) { // the SDK skips and reports malformed attributes
+		return nil, func() {}, fmt.Errorf("detect resource attributes: %w", err)
 	}
-	provider := sdk.NewTracerProvider(sdk.WithBatcher(otlptrace.NewUnstarted(c)), sdk.WithResource(who))
+	exporter, err := newExporter(ctx, s, log)
+	if err != nil {
+		return nil, func() {}, err
+	}
+	provider := sdk.NewTracerProvider(sdk.WithBatcher(exporter), sdk.WithResource(who))
 	return tracerOf(provider.Tracer("muster")), func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushWithin)
 		defer cancel()
