@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -66,12 +65,6 @@ func (r *Runner) Bring(ctx context.Context, o Order) error {
 	return nil
 }
 
-// wake lets the session go on, and tells whether any of it stood still.
-func (s *session) wake() (bool, error) {
-	members, err := s.signal(syscall.SIGCONT)
-	return slices.ContainsFunc(members, func(m stat) bool { return m.frozen }), err
-}
-
 // renote writes the note of what goes on whether it can be written or not.
 func (r *Runner) renote(a *agent, revision uint64) {
 	a.note.Revision = revision
@@ -99,7 +92,9 @@ func (r *Runner) start(a *agent, p program, revision uint64) error {
 		return err
 	}
 	defer out.Close() //nolint:errcheck // the agent has its own
+	var group cgroup
 	err = spawn(out, p.standIn, func(first process) (launch, error) {
+		group = r.contain(a.name, first)
 		dir, env := r.place(a.name, p)
 		env = append(env, mark{r.id, a.name, p.hash, first}.String())
 		l := launch{Program: p.Command[0], Args: p.Command, Dir: dir, Env: []byte(strings.Join(env, "\x00"))}
@@ -110,16 +105,18 @@ func (r *Runner) start(a *agent, p program, revision uint64) error {
 		return l, a.note.write(r.noteFile(a.name))
 	})
 	if err != nil {
+		group.remove()
 		return err
 	}
 	r.Log.Info("agent started", "agent", a.name, "pid", a.note.First.PID)
-	r.watch(a, &session{first: a.note.First, began: a.note.Began, child: true})
+	r.watch(a, &session{first: a.note.First, began: a.note.Began, child: true, cgroup: group})
 	return nil
 }
 
 // watch makes a session the agent's. When it ends by itself that is told, and what it left is stopped.
 func (r *Runner) watch(a *agent, s *session) {
-	s.ended = make(chan struct{})
+	s.ended, s.peers = make(chan struct{}), &r.sessions
+	a.output.attach(s.first)
 	a.hash.Store(new(cmp.Or(a.note.Value, a.note.Program)))
 	a.session.Store(s)
 	r.trimming.Do(func() { r.beside(r.trimLogs) })
@@ -167,7 +164,7 @@ func (r *Runner) stop(ctx context.Context, a *agent) error {
 		r.renote(a, a.note.Revision)
 	}
 	if !a.note.Told {
-		if _, err := s.signal(syscall.SIGTERM, syscall.SIGCONT); err != nil {
+		if _, err := s.wake(syscall.SIGTERM); err != nil {
 			return err
 		}
 		a.note.Told = true
@@ -176,7 +173,9 @@ func (r *Runner) stop(ctx context.Context, a *agent) error {
 	if err := s.drain(ctx, a.note.KillAt); err != nil {
 		return err
 	}
+	s.cgroup.remove()
 	a.output.trim()
+	a.output.detach()
 	a.note = note{Revision: a.note.Revision}
 	r.renote(a, a.note.Revision)
 	a.session.Store(nil)

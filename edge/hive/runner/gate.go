@@ -113,6 +113,10 @@ func pass(pid int, orders, answers *os.File, note func(process) (launch, error))
 	if err != nil {
 		return err
 	}
+	if gate.hidden {
+		return errors.New("/proc hides the hive's own program (hidepid); remove its setuid bit or file capabilities")
+	}
+	gate.setTag()
 	l, err := note(gate.process)
 	if err != nil {
 		return err

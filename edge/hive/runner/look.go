@@ -27,7 +27,7 @@ func (r *Runner) Look(ctx context.Context, name string, state wire.State) error 
 	s, p := a.session.Load(), a.program.Load()
 	first, err := stat{}, errGone
 	if s != nil {
-		first, err = s.first.now()
+		first, err = s.leader()
 	}
 	switch gone := errors.Is(err, errGone); {
 	case gone && state == wire.Up:
@@ -36,11 +36,11 @@ func (r *Runner) Look(ctx context.Context, name string, state wire.State) error 
 		return nil
 	case err != nil:
 		return err
-	case state == wire.Paused && still(s.living()):
+	case state == wire.Paused && s.frozen():
 		return nil
 	case state != wire.Up:
 		return hook.No("its process runs")
-	case first.frozen:
+	case first.frozen || s.cgroup.frozen():
 		return hook.No("its process is frozen")
 	case p != nil && (p.Check.HTTP != "" || p.Check.Command != nil):
 		return r.check(ctx, name, *p)

@@ -67,10 +67,12 @@ func readNote(file string) (n note, err error) {
 }
 
 // notes reads what earlier processes left, by agent. Where a note is lost or wrong, the marks of what runs take its place.
-func (r *Runner) notes() (map[string]note, error) {
+// It also returns each agent's marked processes, which include daemons that an older hive left
+// behind from earlier runs.
+func (r *Runner) notes() (map[string]note, map[string][]member, error) {
 	files, err := os.ReadDir(filepath.Join(r.Dir, notesDir))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, err
+		return nil, nil, err
 	}
 	notes := map[string]note{}
 	for _, f := range files {
@@ -87,16 +89,23 @@ func (r *Runner) notes() (map[string]note, error) {
 		}
 		notes[name] = n
 	}
+	marked := map[string][]member{}
 	all, err := pids()
 	for _, pid := range all {
 		m := markOf(pid)
-		n := notes[m.agent]
-		if m.store != r.id || !wire.ValidName(m.agent) || n.First == m.first || !n.First.gone() {
+		if m.store != r.id || !wire.ValidName(m.agent) || m.first.PID <= 1 || pid == os.Getpid() {
 			continue
 		}
-		if s, err := statOf(pid); err == nil && s.session == m.first.PID {
+		s, err := statOf(pid)
+		if err != nil {
+			continue
+		}
+		marked[m.agent] = append(marked[m.agent], member{stat: s})
+		// Only a process in its session may name a live first process; any process can copy a mark.
+		n := notes[m.agent]
+		if n.First != m.first && n.First.gone() && (s.session == m.first.PID || n.First.PID == 0 && m.first.gone()) {
 			notes[m.agent] = note{Revision: n.Revision, Boot: r.boot, First: m.first, Program: m.program, Began: time.Now()}
 		}
 	}
-	return notes, err
+	return notes, marked, err
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"io"
 	"maps"
 	"os"
 	"slices"
@@ -31,6 +30,9 @@ type output struct {
 	mu   sync.Mutex
 	from int64 // where the present run begins
 	cut  bool  // since it began
+
+	sink      *os.File // the file that the present run prints to, or nil
+	forwarded int64    // how much of the sink has been in the log
 }
 
 // open opens the log for a new run, and tells where that begins.
@@ -69,32 +71,11 @@ func (o *output) size() int64 {
 	return info.Size()
 }
 
-// trim moves the end of a log that is too long to the older part, and tells whether it did. What is printed in that moment may be lost.
-func (o *output) trim() bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.size() <= logMax {
-		return false
-	}
-	text, end := tail(o.file, 0, logMax)
-	parts := [][]byte{text}
-	for len(text) > 0 && len(parts) < 4 { // what came while we read
-		text, end = tail(o.file, end, logMax)
-		parts = append(parts, text)
-	}
-	if os.Truncate(o.file, 0) != nil {
-		return false
-	}
-	o.from, o.cut = 0, true
-	text = bytes.Join(parts, nil)
-	_ = os.WriteFile(o.file+older, text[max(len(text)-logMax, 0):], 0o600) // on a full disk it is better gone
-	return true
-}
-
 // last is the last line of the present run that says something.
 func (o *output) last(began time.Time) string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	o.forward()
 	if o.emptied(began) {
 		o.from = 0
 	}
@@ -120,13 +101,7 @@ func tail(file string, from, most int64) (text []byte, size int64) {
 		return nil, 0
 	}
 	defer f.Close() //nolint:errcheck // it was only read
-	size, _ = f.Seek(0, io.SeekEnd)
-	if from > size || from < 0 {
-		from = 0
-	}
-	text = make([]byte, min(size-from, most))
-	n, _ := f.ReadAt(text, size-int64(len(text)))
-	return text[:n], size
+	return readData(f, from, most)
 }
 
 // oneLine makes a short line of plain text of anything.

@@ -2,8 +2,10 @@
 // again is the hive's decision. Begin with [Open].
 //
 // An agent is a session of its own and needs nothing of the hive: it outlives it, and the next one finds it again. A process is noted
-// before its program begins, and a stop before its signal. No signal goes to a process that is not certainly an agent's. What leaves its
-// session, as a daemon does, is no longer part of the agent.
+// before its program begins, and a stop before its signal. No signal goes to a process that is not certainly an agent's.
+//
+// All descendants belong to the agent, even if they leave its session. They are found by cgroup
+// where one is delegated to the hive, and by ancestry and inherited marks (descendants.go).
 package runner
 
 import (
@@ -12,6 +14,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -50,6 +53,8 @@ type Runner struct {
 	id, boot string // of the store, as in marks; of the host
 	grace    time.Duration
 	ends     chan string
+	cgroup   cgroup   // delegated to the hive, or none
+	sessions sync.Map // by pid of their live first process
 	trimming sync.Once
 	beside   func(func(context.Context)) // runs something until the runner is closed
 	close    func()
@@ -102,7 +107,11 @@ func Open(o Options) (r *Runner, found []Found, err error) {
 		return nil, nil, fmt.Errorf("find the store: %w", err)
 	}
 	r.id = hook.Owner("runner", r.Hive, r.Dir)
-	notes, err := r.notes()
+	if own := cgroupOf(os.Getpid()); own.delegated() {
+		r.cgroup = own
+		r.Log.Info("each agent gets a cgroup", "parent", own)
+	}
+	notes, marked, err := r.notes()
 	if err != nil {
 		return nil, nil, fmt.Errorf("find the agents of the store: %w", err)
 	}
@@ -114,17 +123,17 @@ func Open(o Options) (r *Runner, found []Found, err error) {
 		tasks.Go(check.End)
 	}
 	for name, n := range notes {
-		found = append(found, r.adopt(name, n))
+		found = append(found, r.adopt(name, n, marked[name]))
 	}
 	return r, found, nil
 }
 
-func (r *Runner) adopt(name string, n note) Found {
+func (r *Runner) adopt(name string, n note, marked []member) Found {
 	a := r.agent(name)
 	a.note, a.output.from = n, n.Output
 	found := Found{Agent: name, Revision: n.Revision, Stopping: !n.KillAt.IsZero()}
 	if n.First.PID != 0 {
-		s := &session{first: n.First, began: n.Began}
+		s := &session{first: n.First, began: n.Began, known: marked, cgroup: r.findCgroup(name, n.First)}
 		s.stopping.Store(found.Stopping)
 		if r.watch(a, s); n.First.gone() {
 			<-s.ended
@@ -145,6 +154,9 @@ func (r *Runner) Close() {
 		stops.Wait()
 	}
 	r.close()
+	for _, a := range r.all() {
+		a.output.detach()
+	}
 }
 
 // Ends names agents whose first process has ended. [Runner.Ended] tells whether that still matters.
