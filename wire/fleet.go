@@ -16,6 +16,13 @@ const (
 	HiveSilent = "silent" // no report for [ReportStale], or never one
 )
 
+// Why a hive that is in sync, or has no declaration, is listed in [Fleet.Notices].
+const (
+	NoticeRunningUndeclared = "running_undeclared" // it runs agents that are not declared
+	NoticeWarning           = "warning"            // it is in sync, and an agent has a warning
+	NoticeUndeclared        = "undeclared"         // it reports, has no declaration and runs nothing
+)
+
 // Limits of declare.fleet.
 const (
 	FleetPageDefault = 100
@@ -33,6 +40,20 @@ type Fleet struct {
 	Stale  bool        `json:"stale"`  // the replica cannot see whether it still is
 	Worst  []FleetLine `json:"worst"`  // those that are off, then the silent ones, each the longest first
 	Next   string      `json:"next"`   // the next page's "after"; "" on the last
+
+	// Hives with a notice, by kind. Those that are declared also count as InSync.
+	RunningUndeclared int           `json:"running_undeclared,omitzero"`
+	Warnings          int           `json:"warnings,omitzero"`
+	Undeclared        int           `json:"undeclared,omitzero"`
+	Notices           []FleetNotice `json:"notices,omitempty"` // they follow Worst, and share its pages
+}
+
+// FleetNotice is a hive that is neither off nor silent, but that an operator should know about.
+type FleetNotice struct {
+	Hive    string   `json:"hive"`
+	Why     string   `json:"notice" jsonschema:"enum=running_undeclared,enum=warning,enum=undeclared"`
+	Agents  []string `json:"agents"`  // that are undeclared, or have a warning
+	Warning string   `json:"warning"` // of several agents with a warning, the first one's
 }
 
 // FleetLine is a hive that is not in sync.

@@ -68,7 +68,15 @@ type HiveRemoved struct {
 	Hive     string `json:"hive"`
 	Revision uint64 `json:"revision"` // of the removal, for declare.undo
 	Changed  bool   `json:"changed"`
+
+	// Unconfirmed lists up to 100 destroyed agents that may still run, because the hive never confirmed
+	// their destruction. It is nil for none; the pointer keeps HiveRemoved comparable.
+	Unconfirmed *[]string `json:"unconfirmed,omitzero"`
+	Warning     string    `json:"warning,omitzero"` // what to do about them
 }
+
+// HeaderCEUnconfirmed is on the removal of a hive: [HiveRemoved.Unconfirmed], separated by commas.
+const HeaderCEUnconfirmed = "ce-unconfirmed"
 
 // HeaderCELabels is on the removal of a hive: the revision of the labels that it had then.
 const HeaderCELabels = "ce-labels"

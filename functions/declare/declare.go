@@ -68,7 +68,7 @@ func New(deps Deps) spec.Function {
 			{Bucket: spec.Labels, Writes: true, Index: true, Added: true},
 		},
 		Tasks:  []func(context.Context){all.run},
-		Gauges: []spec.Gauge{all.gauge()},
+		Gauges: []spec.Gauge{all.gauge(), all.noticeGauge()},
 		Glance: glance,
 		Ops: []spec.Op{
 			spec.NewHotOp[wire.Set, wire.Declaration](spec.Op{

@@ -1,11 +1,8 @@
 package declare
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,7 +10,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/google/go-cmp/cmp"
-	"pgregory.net/rapid"
 
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -32,7 +28,7 @@ func fleetOf(t *testing.T, o *overview, q wire.HiveQuery) wire.Fleet {
 }
 
 // follows has a hive report that it follows its present declaration.
-func (r *rig) follows(t *testing.T, hive, agents string) {
+func (r *rig) follows(t testing.TB, hive, agents string) {
 	_, revision := r.stored(t, hive)
 	r.reportedLog.Put(hive, fmt.Appendf(nil, `{"wanted_revision":%d,"agents":{%s}}`, revision, agents))
 }
@@ -60,7 +56,7 @@ func TestFleet_EachKindOfTrouble(t *testing.T) {
 		r.reportedLog.Put("garbled", []byte(`{`))
 		r.reportedLog.Put("twin", []byte(`{"wanted_revision":7,"problem":"two report","agents":{`+up+`}}`))
 		none := []string{}
-		want := wire.Fleet{Hives: 8, InSync: 1, Off: 5, Silent: 2, Worst: []wire.FleetLine{
+		want := wire.Fleet{Hives: 8, InSync: 1, Off: 5, Silent: 2, RunningUndeclared: 1, Worst: []wire.FleetLine{
 			{Hive: "twin", Why: "off", Agents: none, Since: at(0), Error: "two report"},
 			{Hive: "corrupt", Why: "off", Agents: none, Since: at(5), Error: "its record in muster_wanted cannot be read", Code: wire.CorruptRecord},
 			{Hive: "failing", Why: "off", Agents: []string{"b", "c"}, Since: at(10), Error: "exit 3"},
@@ -68,6 +64,8 @@ func TestFleet_EachKindOfTrouble(t *testing.T) {
 			{Hive: "garbled", Why: "off", Agents: none, Since: at(40), Error: "its record in muster_reported cannot be read", Code: wire.CorruptRecord},
 			{Hive: "never", Why: "silent", Agents: none, Since: at(0), Error: "it has never reported"},
 			{Hive: "silent", Why: "silent", Agents: none, Since: at(5)},
+		}, Notices: []wire.FleetNotice{
+			{Hive: "removed", Why: "running_undeclared", Agents: []string{"web"}, Warning: "the hive reports but has no declaration"},
 		}}
 		if d := cmp.Diff(want, fleetOf(t, r.overview(), wire.HiveQuery{})); d != "" {
 			t.Fatalf("want -, got +\n%s", d)
@@ -76,7 +74,7 @@ func TestFleet_EachKindOfTrouble(t *testing.T) {
 			var got []wire.FleetLine
 			for q, more := (wire.HiveQuery{Limit: limit}), true; more; more = q.After != "" {
 				page := fleetOf(t, r.overview(), q) // each from another replica
-				if n := len(page.Worst); n == 0 || n > limit || page.Hives != want.Hives {
+				if n := len(page.Worst) + len(page.Notices); n == 0 || n > limit || page.Hives != want.Hives {
 					t.Fatalf("a page of at most %d: %+v", limit, page)
 				}
 				got, q.After = append(got, page.Worst...), page.Next
@@ -117,65 +115,6 @@ func TestFleet_ReplicasOfDifferentAges(t *testing.T) {
 			t.Errorf("afterwards: %+v", f)
 		}
 	})
-}
-
-func TestFleet_AgreesWithStatusAfterAnyWrites(t *testing.T) {
-	rapid.Check(t, func(rt *rapid.T) {
-		r := newRig()
-		all := r.overview()
-		pick := func(of ...string) string { return rapid.SampledFrom(of).Draw(rt, "pick") }
-		agents := func(more ...string) string {
-			var members []string
-			for _, name := range pick("a", "", "b", "ca", "abc") {
-				members = append(members, fmt.Sprintf(`"%c":{"state":%q%s}`, name, pick("up", "up", "up", "paused", "destroyed", "unknown", ""), pick(more...)))
-			}
-			return strings.Join(members, ",")
-		}
-		for range 12 {
-			switch pick("declare", "report", "report", "remove", "forget", "garble") {
-			case "declare":
-				r.wantedLog.Put("h", []byte(`{"agents":{`+agents("", "", `,"config":{"x":1}`, `,"replaces":2`)+`}}`))
-			case "report":
-				r.follows(t, "h", agents("", "", `,"error":"no"`, `,"config_hash":"`+wire.Config(`{"x":1}`).Hash()+`"`))
-			case "remove":
-				r.wantedLog.Delete("h", false)
-			case "forget":
-				r.reportedLog.Delete("h", false)
-			default:
-				r.reportedLog.Put("h", []byte(`[]`))
-			}
-			f, got := fleetOf(t, all, wire.HiveQuery{}), string(wire.HiveNotDeclared)
-			switch {
-			case f.InSync == 1:
-				got = wire.HiveInSync
-			case f.Hives == 1 && f.Worst[0].Code != "":
-				got = string(f.Worst[0].Code)
-			case f.Hives == 1:
-				got = fmt.Sprint(f.Worst[0].Why, f.Worst[0].Agents)
-			}
-			if want := r.byStatus(t, "h"); got != want {
-				rt.Fatalf("fleet says %s, status %s", got, want)
-			}
-		}
-	})
-}
-
-func (r *rig) byStatus(t *testing.T, hive string) string {
-	reply, err := r.status(t.Context(), &spec.Request[struct{}]{IDs: []string{hive}})
-	var s wire.HiveStatus
-	if err == nil {
-		err = json.Unmarshal(reply.(statusBody), &s)
-	}
-	switch {
-	case err != nil:
-		return string(wire.AsError(err).Code)
-	case s.InSync:
-		return wire.HiveInSync
-	case s.Stale:
-		return "silent[]"
-	}
-	maps.DeleteFunc(s.Agents, func(_ string, a wire.AgentStatus) bool { return a.InSync })
-	return fmt.Sprint(wire.HiveOff, slices.Sorted(maps.Keys(s.Agents)))
 }
 
 func TestFleet_FitsAMessage(t *testing.T) {

@@ -42,5 +42,30 @@ func summary(ctx context.Context, ask spec.AskOp) (spec.Summary, error) {
 			Name: l.Hive, State: l.Why, Grade: spec.Wrong, Since: l.Since, Detail: detail, More: "muster declare status " + l.Hive,
 		})
 	}
+	addNotices(&s, f)
 	return s, nil
+}
+
+// addNotices adds the fleet's notices to a summary. Only undeclared agents need attention.
+func addNotices(s *spec.Summary, f wire.Fleet) {
+	for _, kind := range []struct {
+		why string
+		spec.Count
+	}{
+		{wire.NoticeRunningUndeclared, spec.Count{State: "with undeclared agents", N: f.RunningUndeclared, Grade: spec.Wrong}},
+		{wire.NoticeWarning, spec.Count{State: "with warnings", N: f.Warnings, Grade: spec.UnderWay}},
+		{wire.NoticeUndeclared, spec.Count{State: "undeclared", N: f.Undeclared, Grade: spec.UnderWay}},
+	} {
+		s.Counts = append(s.Counts, kind.Count)
+		for _, n := range f.Notices {
+			if n.Why != kind.why {
+				continue
+			}
+			finding := spec.Finding{Name: n.Hive, State: kind.State, Grade: kind.Grade, Detail: n.Warning, More: "muster declare status " + n.Hive}
+			if len(n.Agents) > 0 {
+				finding.Detail = strings.Join(n.Agents, ", ") + ": " + n.Warning
+			}
+			s.Findings = append(s.Findings, finding)
+		}
+	}
 }

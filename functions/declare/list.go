@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"muster/functions/declare/census"
+	"muster/functions/declare/internal/diagnosis"
 	"muster/runtime/index"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -49,9 +50,10 @@ func newOverview(deps Deps) *overview {
 	o := &overview{deps: deps}
 	var value []byte // many hives are declared alike, one after the other
 	var wanted census.Declaration
+	needs := needsCache{}
 	o.wanted = index.New(deps.Wanted, func(r wire.Revision) {
 		if !bytes.Equal(r.Value, value) {
-			value, wanted = r.Value, essence(r.Value)
+			value, wanted = r.Value, essence(r.Value, needs)
 		}
 		o.census.Declare(r, wanted)
 	})
@@ -69,15 +71,33 @@ func newOverview(deps Deps) *overview {
 	return o
 }
 
+// needsCache holds [diagnosis.Needs] by config. Configs repeat across hives and revisions, and
+// parsing them costs more than decoding the record.
+type needsCache map[string]string
+
+const needsCacheMax = 1024
+
+func (c needsCache) of(config []byte) string {
+	needs, cached := c[string(config)]
+	if !cached {
+		if len(c) == needsCacheMax {
+			clear(c)
+		}
+		needs = diagnosis.Needs(wire.Config(config))
+		c[string(config)] = needs
+	}
+	return needs
+}
+
 // essence is what the census keeps of a record.
-func essence(record []byte) census.Declaration {
+func essence(record []byte, needs needsCache) census.Declaration {
 	d, err := decode(record)
 	if err != nil {
 		return census.Declaration{}
 	}
 	agents := make([]census.Agent, len(d.agents))
 	for i, a := range d.agents {
-		agents[i] = census.Agent{Name: a.name, State: a.state, Config: wire.Config(a.config).Hash(), Replaces: a.replaces}
+		agents[i] = census.Agent{Name: a.name, State: a.state, Config: wire.Config(a.config).Hash(), Replaces: a.replaces, Needs: needs.of(a.config)}
 	}
 	return census.DeclarationOf(agents)
 }
@@ -141,7 +161,7 @@ func (o *overview) readPage(ctx context.Context, after string, limit int) (wire.
 		g.Go(func() error {
 			r, err := store.Read(ctx, o.deps.Wanted, hive)
 			if err == nil {
-				these.Declare(r, essence(r.Value))
+				these.Declare(r, essence(r.Value, needsCache{}))
 			}
 			return err
 		})
@@ -197,13 +217,30 @@ func (o *overview) gauge() spec.Gauge {
 		Name: "muster_hives", Help: "Hives that are declared, by state.", Label: "state",
 		Values: []string{wire.HiveInSync, wire.HiveOff, wire.HiveSilent},
 		Count: func(ctx context.Context) (map[string]int, error) {
-			f, err := o.look(ctx, census.Page{})
-			if f.Stale {
-				err = errors.New("what is known of the hives is stale")
-			}
+			f, err := o.counts(ctx)
 			return map[string]int{wire.HiveInSync: f.InSync, wire.HiveOff: f.Off, wire.HiveSilent: f.Silent}, err
 		},
 	}
+}
+
+func (o *overview) noticeGauge() spec.Gauge {
+	return spec.Gauge{
+		Name: "muster_hive_notices", Help: "Hives that run undeclared agents, have warnings or have no declaration.", Label: "notice",
+		Values: []string{wire.NoticeRunningUndeclared, wire.NoticeWarning, wire.NoticeUndeclared},
+		Count: func(ctx context.Context) (map[string]int, error) {
+			f, err := o.counts(ctx)
+			return map[string]int{wire.NoticeRunningUndeclared: f.RunningUndeclared, wire.NoticeWarning: f.Warnings, wire.NoticeUndeclared: f.Undeclared}, err
+		},
+	}
+}
+
+// counts returns the fleet without its lists, and an error if it is stale.
+func (o *overview) counts(ctx context.Context) (wire.Fleet, error) {
+	f, err := o.look(ctx, census.Page{})
+	if f.Stale {
+		err = errors.New("what is known of the hives is stale")
+	}
+	return f, err
 }
 
 func checkSelect(labels map[string]string) error {

@@ -3,7 +3,10 @@ package declare
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/go-json-experiment/json"
 
@@ -16,6 +19,28 @@ import (
 type removal struct {
 	Revision uint64 `json:"revision"` // of the marker, if it was there already
 	Labels   uint64 `json:"labels"`   // the revision of the labels that the hive had then; 0 for none
+
+	Unconfirmed []string `json:"unconfirmed,omitempty"` // see [wire.HiveRemoved]
+}
+
+// planRemoval reads what a removal must record before the hive's report and labels are deleted.
+func (f *function) planRemoval(ctx context.Context, hive string, d *document, revision uint64) (removal, error) {
+	destroys, err := f.checkDestroys(ctx, hive, d, revision)
+	if err != nil {
+		return removal{}, err
+	}
+	names := slices.DeleteFunc(destroys.unconfirmed, func(name string) bool { return !wire.ValidName(name) }) // they go into a header
+	labels, err := f.labelsRevision(ctx, hive)
+	return removal{Labels: labels, Unconfirmed: names[:min(len(names), shownAgents)]}, err
+}
+
+// header returns the marker's attributes, from which a repeated request reads the removal.
+func (r removal) header() map[string]string {
+	h := map[string]string{wire.HeaderCELabels: strconv.FormatUint(r.Labels, 10)}
+	if len(r.Unconfirmed) > 0 {
+		h[wire.HeaderCEUnconfirmed] = strings.Join(r.Unconfirmed, ",")
+	}
+	return h
 }
 
 // remove writes the marker first, which is the event. Report and labels follow, each time it is asked: a crash may have come between.
@@ -30,8 +55,8 @@ func (f *function) remove(ctx context.Context, r *spec.Request[wire.RemoveHive])
 		if at.Revision == 0 {
 			gone, err = f.removed(ctx, hive, at.Last)
 		} else if err = removable(hive, d, r.Body.Force); err == nil {
-			gone.Labels, err = f.labelsRevision(ctx, hive)
-			v = store.Verdict{Removed: true, Header: map[string]string{wire.HeaderCELabels: strconv.FormatUint(gone.Labels, 10)}}
+			gone, err = f.planRemoval(ctx, hive, d, at.Revision)
+			v = store.Verdict{Removed: true, Header: gone.header()}
 		}
 		if err == nil {
 			*from.Note, err = json.Marshal(gone)
@@ -54,7 +79,13 @@ func (f *function) remove(ctx context.Context, r *spec.Request[wire.RemoveHive])
 		}
 		return nil, e.With("outcome", wire.Recorded)
 	}
-	return wire.HiveRemoved{Hive: hive, Revision: marker, Changed: done.Changed}, nil
+	reply := wire.HiveRemoved{Hive: hive, Revision: marker, Changed: done.Changed}
+	if len(gone.Unconfirmed) > 0 {
+		reply.Unconfirmed = &gone.Unconfirmed
+		reply.Warning = fmt.Sprintf("the hive never confirmed these destroys, so the agents may still run; "+
+			"to have it destroy them when it reconnects: muster declare undo %s --revision %d", hive, marker)
+	}
+	return reply, nil
 }
 
 // removable refuses a hive that has agents left.
@@ -82,7 +113,8 @@ func (f *function) removed(ctx context.Context, hive string, last uint64) (remov
 		return removal{}, wire.Errorf(wire.HiveNotDeclared, "hive %s is not declared", hive)
 	}
 	labels, _ := strconv.ParseUint(marker.First(wire.HeaderCELabels), 10, 64) // none, where somebody has copied the marker without it
-	return removal{marker.Revision, labels}, nil
+	unconfirmed := strings.FieldsFunc(attribute(marker, wire.HeaderCEUnconfirmed), func(r rune) bool { return r == ',' })
+	return removal{marker.Revision, labels, unconfirmed}, nil
 }
 
 // removeReport removes the report of a hive, unless that was declared again.

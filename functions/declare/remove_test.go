@@ -110,3 +110,31 @@ func TestRemove_ReportAndLabelsFollow(t *testing.T) {
 		}
 	}
 }
+
+func TestRemove_NamesUnconfirmedDestroys(t *testing.T) {
+	const confirm = `report "a":{"state":"destroyed"};`
+	for _, c := range [][2]string{
+		{`set a up; report "a":{"state":"up"}; set a destroyed`, "[a]"},
+		{`set a destroyed`, "[a]"},
+		{`set a destroyed; report "a":[]`, "[a]"},
+		{`set a destroyed; report "a":{"state":"destroyed","error":"busy"}`, "[a]"},
+		{`set a destroyed {"n":1};` + confirm, "null"},
+		{`set a destroyed;` + confirm + `set b destroyed; set c destroyed`, "[b,c]"},
+		{`set a destroyed;` + confirm + `create a up; set a destroyed`, "[a]"},
+		{`set a destroyed;` + confirm + `put {}; create a up; set a destroyed`, "[a]"},
+		{`set a destroyed; create a up;` + confirm + `set a destroyed`, "[a]"},
+		{`set a destroyed;` + confirm + strings.Repeat("set b up; set b paused;", 130), "[a]"},
+		{`set a up; report "a":{"state":"up"}; set a destroyed; create a up`, "[a]"},
+		{`set a destroyed;` + confirm + `create a up`, "null"},
+		{`set a destroyed; create a up; report "a":{"state":"up"}`, "null"},
+	} {
+		r := newRig()
+		r.script(t, c[0])
+		for _, id := range []string{"once", "once", ""} { // the repeats find no report
+			done, err := r.removeAs(id, true)
+			if got := short(t, done.Unconfirmed); err != nil || got != c[1] || (done.Warning == "") != (got == "null") {
+				t.Errorf("%.120s, id %q: %s, %q, %v, want %s", c[0], id, got, done.Warning, err, c[1])
+			}
+		}
+	}
+}

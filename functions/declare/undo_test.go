@@ -34,6 +34,8 @@ func (r *rig) do(t testing.TB, line string) string {
 		done.Declaration, err = ask(t, r.apply, body, "h")
 	case "put":
 		r.wantedLog.Put("h", []byte(`{"agents":`+w[1]+`}`))
+	case "report":
+		r.follows(t, "h", w[1])
 	case "elsewhere":
 		r.mustSet(t, "other", "a", wire.Up)
 	case "remove":

@@ -18,8 +18,9 @@ func TestDecode_AnEmptyTextIsRefusedWhereItMeansNothing(t *testing.T) {
 		{new(wire.Lookup), `{"max_age" : "" }`, "max_age"},
 		{new(wire.Lookup), `{"max_age":"\u0020"}`, ""}, // its op says what that must be
 		{new(wire.Set), `{"state":"up","reply":""}`, "reply"},
-		{new(wire.Set), `{"state":""}`, ""}, // it is required, and the op says what it must be
-		{new(wire.Apply), `{"agents":{"a":{"state":"up"},"":{"state":""}},"dry_run":true,"reply":""}`, "reply"},
+		{new(wire.Set), `{"state":""}`, "state"},
+		{new(wire.Register), `{"address":""}`, ""}, // it is required, and the op says what it must be
+		{new(wire.Apply), `{"agents":{"a":{"state":"up"},"":{"state":"up"}},"dry_run":true,"reply":""}`, "reply"},
 		{new(wire.Page), `{"after":"","limit":1}`, ""},
 		{new(wire.JoinRequest), `{"trust_quorum_peers":[{"part_number":""}],"rack_network_config":{"bgp":[{"shaper":"","checker":""}]}}`, ""},
 		{new(nested), `{"list":[{"text":"a"},{"text":""}]}`, "list[1].text"},

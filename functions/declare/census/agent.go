@@ -3,6 +3,7 @@ package census
 import (
 	"encoding/binary"
 
+	"muster/internal/insync"
 	"muster/wire"
 )
 
@@ -12,9 +13,19 @@ type Agent struct {
 	State    wire.State // "" when it cannot be read
 	Config   string     // its hash
 	Replaces uint64     // see [wire.Replaces]
+	Needs    string     // of a declaration: the features that the config needs, separated by spaces
 
-	since int64  // of a report, in Unix ns; 0: not known
-	fault string // of a report
+	since   int64  // of a report, in Unix ns; 0: not known
+	fault   string // of a report
+	warning string // of a report
+}
+
+func (a Agent) declared() insync.Declared {
+	return insync.Declared{State: a.State, ConfigHash: a.Config, Replaces: a.Replaces}
+}
+
+func (a Agent) reported() insync.Reported {
+	return insync.Reported{State: a.State, ConfigHash: a.Config, Error: a.fault}
 }
 
 // Declaration is what a hive should run. The zero value is one that cannot be read.
@@ -35,7 +46,7 @@ type packed string
 func pack(agents []Agent) packed {
 	b := make([]byte, 0, 1024)
 	for _, a := range agents {
-		for _, text := range [...]string{a.Name, string(a.State), a.Config, a.fault} {
+		for _, text := range [...]string{a.Name, string(a.State), a.Config, a.Needs, a.fault, a.warning} {
 			b = append(binary.AppendUvarint(b, uint64(len(text))), text...)
 		}
 		b = binary.AppendUvarint(binary.AppendUvarint(b, a.Replaces), uint64(a.since))
@@ -45,7 +56,10 @@ func pack(agents []Agent) packed {
 
 // next takes the first agent off.
 func (p *packed) next() Agent {
-	return Agent{Name: p.text(), State: wire.State(p.text()), Config: p.text(), fault: p.text(), Replaces: p.number(), since: int64(p.number())}
+	return Agent{
+		Name: p.text(), State: wire.State(p.text()), Config: p.text(), Needs: p.text(), fault: p.text(), warning: p.text(),
+		Replaces: p.number(), since: int64(p.number()),
+	}
 }
 
 // find takes agents off up to one of a name.

@@ -121,10 +121,10 @@ func selectionOf(labels map[string]string) (s selection) {
 	return s
 }
 
-// takes tells whether a hive is declared and selected. One whose labels cannot be read may be, and is taken with doubt.
+// takes tells whether a hive is selected. One whose labels cannot be read may be, and is taken with doubt.
 func (s selection) takes(h *hive) (taken, doubt bool) {
 	switch {
-	case h.revision == 0 || len(s) > 0 && h.labels == nil:
+	case len(s) > 0 && h.labels == nil:
 		return false, false
 	case len(s) > 0 && h.labels.unreadable:
 		return true, true
@@ -144,7 +144,7 @@ func (c *Census) List(labels map[string]string, after string, limit int) wire.Hi
 	page := wire.Hives{Hives: make([]wire.HiveLine, 0, min(limit, len(all)-from))}
 	for _, h := range all[from:] {
 		taken, doubt := selected.takes(h)
-		if !taken {
+		if !taken || h.revision == 0 {
 			continue
 		}
 		if n := len(page.Hives); n >= max(limit, 1) {

@@ -50,7 +50,7 @@ type Page struct {
 }
 
 // envelope is the most that a reply takes beside its lines, in bytes.
-const envelope = 320
+const envelope = 440
 
 // Fleet tells how the hives are at a time, by the clock that dates revisions.
 func (c *Census) Fleet(p Page, at time.Time) wire.Fleet {
@@ -64,18 +64,7 @@ func (c *Census) Fleet(p Page, at time.Time) wire.Fleet {
 		if !taken {
 			continue
 		}
-		f.Hives++
-		v := h.judge(now, doubt)
-		switch v.why {
-		case wire.HiveInSync:
-			f.InSync++
-			continue
-		case wire.HiveOff:
-			f.Off++
-		default:
-			f.Silent++
-		}
-		if r := (Rank{v.why, v.since, h.name}); p.Lines > 0 && r.compare(p.After) > 0 {
+		if r, listed := h.count(&f, now, doubt); listed && p.Lines > 0 && r.compare(p.After) > 0 {
 			first.add(r)
 		}
 	}
@@ -83,16 +72,53 @@ func (c *Census) Fleet(p Page, at time.Time) wire.Fleet {
 	size := envelope
 	for i, r := range first.ranks {
 		h := c.byName[r.name]
-		_, doubt := selected.takes(h)
-		line := h.line(h.judge(now, doubt))
-		encoded, _ := json.Marshal(line) // its texts were decoded
+		longer := f
+		var encoded []byte // encoding cannot fail: the texts were decoded
+		if r.isNotice() {
+			notice := h.noticeLine(now)
+			longer.Notices = append(longer.Notices, notice)
+			encoded, _ = json.Marshal(notice)
+		} else {
+			_, doubt := selected.takes(h)
+			line := h.line(h.judge(now, doubt))
+			longer.Worst = append(longer.Worst, line)
+			encoded, _ = json.Marshal(line)
+		}
 		if size += len(encoded) + len(","); i == p.Lines || i > 0 && size > p.Bytes {
 			f.Next = first.ranks[i-1].String()
 			break
 		}
-		f.Worst = append(f.Worst, line)
+		f = longer
 	}
 	return f
+}
+
+// count adds a hive to the counts of f, and returns its rank if it is to be listed.
+func (h *hive) count(f *wire.Fleet, now int64, doubtLabels bool) (r Rank, listed bool) {
+	if h.revision != 0 {
+		f.Hives++
+		switch v := h.judge(now, doubtLabels); v.why {
+		case wire.HiveOff:
+			f.Off++
+			return Rank{v.why, v.since, h.name}, true
+		case wire.HiveSilent:
+			f.Silent++
+			return Rank{v.why, v.since, h.name}, true
+		}
+		f.InSync++
+	}
+	why := h.notice(now)
+	switch why {
+	case wire.NoticeRunningUndeclared:
+		f.RunningUndeclared++
+	case wire.NoticeWarning:
+		f.Warnings++
+	case wire.NoticeUndeclared:
+		f.Undeclared++
+	default:
+		return Rank{}, false
+	}
+	return noticeRank(why, h.name), true
 }
 
 // top keeps the first n of many ranks without sorting all.

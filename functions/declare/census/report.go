@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-json-experiment/json"
 
+	"muster/functions/declare/internal/diagnosis"
 	"muster/wire"
 )
 
@@ -19,10 +20,13 @@ type report struct {
 	follows  uint64 // the revision
 	agents   packed
 	problem  string
+	release  diagnosis.Release
 	readable bool
 
 	// What came of comparing it with the declaration, once that was done.
 	judged, off bool
+	undeclared  bool // it has agents that may run and are not declared
+	warned      bool // a declared agent has a warning
 	since       int64
 }
 
@@ -48,14 +52,14 @@ func readReport(value []byte) *report {
 	}
 	agents := make([]Agent, 0, len(said.Agents))
 	for name, a := range said.Agents {
-		agent := Agent{Name: name, State: a.State, Config: a.ConfigHash, fault: clip(a.Error)}
+		agent := Agent{Name: name, State: a.State, Config: a.ConfigHash, fault: clip(a.Error), warning: clip(a.Warning)}
 		if a.Observed != nil && a.Since != nil && a.Since.Unix() > 0 {
 			agent.since = a.Since.UnixNano()
 		}
 		agents = append(agents, agent)
 	}
 	slices.SortFunc(agents, func(a, b Agent) int { return strings.Compare(a.Name, b.Name) })
-	return &report{follows: said.WantedRevision, agents: pack(agents), problem: clip(said.Problem), readable: true}
+	return &report{follows: said.WantedRevision, agents: pack(agents), problem: clip(said.Problem), release: diagnosis.ReleaseOf(&said), readable: true}
 }
 
 var gistSeed = maphash.MakeSeed()

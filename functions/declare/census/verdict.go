@@ -3,9 +3,9 @@ package census
 import (
 	"cmp"
 	"fmt"
-	"iter"
 	"time"
 
+	"muster/internal/insync"
 	"muster/wire"
 )
 
@@ -16,9 +16,18 @@ type verdict struct {
 	unreadable string // the bucket in which its record is
 }
 
-// judge follows the rules of declare.status, but that a problem of the whole hive makes it off.
-func (h *hive) judge(now int64, doubtLabels bool) verdict {
+// evidence is the input of package insync at a time, in Unix ns.
+func (h *hive) evidence(now int64) insync.Hive {
 	r := h.report
+	if r == nil {
+		return insync.Hive{Revision: h.revision}
+	}
+	return insync.Hive{Revision: h.revision, HasReport: true, Follows: r.follows, Age: time.Duration(now - r.arrived), Problem: r.problem}
+}
+
+// judge classifies a declared hive.
+func (h *hive) judge(now int64, doubtLabels bool) verdict {
+	r, cause := h.report, h.evidence(now).Check()
 	switch {
 	case !h.wanted.readable:
 		return verdict{wire.HiveOff, h.declared, wire.BucketWanted}
@@ -28,41 +37,63 @@ func (h *hive) judge(now int64, doubtLabels bool) verdict {
 		return verdict{why: wire.HiveSilent, since: h.declared}
 	case !r.readable:
 		return verdict{wire.HiveOff, r.arrived, wire.BucketReported}
-	case now-r.arrived > int64(wire.ReportStale):
+	case cause == insync.Silent:
 		return verdict{why: wire.HiveSilent, since: r.arrived}
+	}
+	switch h.compare(); {
+	case cause == insync.OK && !r.off:
+		return verdict{why: wire.HiveInSync}
 	case r.follows != h.revision:
 		return verdict{why: wire.HiveOff, since: h.declared}
 	}
-	if !r.judged {
-		r.judged, r.off, r.since = true, r.problem != "", 0
-		for _, is := range h.differences() {
-			if r.off = true; is.since != 0 && (r.since == 0 || is.since < r.since) {
-				r.since = is.since
-			}
-		}
-	}
-	if r.off {
-		return verdict{why: wire.HiveOff, since: cmp.Or(r.since, h.declared)}
-	}
-	return verdict{why: wire.HiveInSync}
+	return verdict{why: wire.HiveOff, since: cmp.Or(r.since, h.declared)}
 }
 
-// differences are the agents that are not as declared: what each should be, and what it is.
-func (h *hive) differences() iter.Seq2[Agent, Agent] {
-	return func(yield func(Agent, Agent) bool) {
-		for wanted, reported := h.wanted.agents, h.report.agents; wanted != ""; {
-			want := wanted.next()
-			is, found := reported.find(want.Name)
-			if !found {
-				is = Agent{}
-			}
-			former := want.Replaces != 0 && h.report.follows <= want.Replaces && want.Replaces < h.revision
-			if former || is.State == "" {
-				is.State = wire.StateUnknown
-			}
-			if (is.State != want.State || is.fault != "" || is.Config != want.Config) && !yield(want, is) {
-				return
-			}
+// compare caches in the report how its agents relate to the declaration.
+func (h *hive) compare() {
+	r := h.report
+	if r.judged {
+		return
+	}
+	r.judged, r.off, r.since, r.undeclared, r.warned = true, false, 0, false, false
+	for _, is := range h.differences {
+		if r.off = true; is.since != 0 && (r.since == 0 || is.since < r.since) {
+			r.since = is.since
+		}
+	}
+	for range h.undeclaredAgents {
+		r.undeclared = true
+	}
+	for range h.warnedAgents {
+		r.warned = true
+	}
+}
+
+// pairs yields each declared agent with its entry in the report, which is zero if there is none.
+func (h *hive) pairs(yield func(want, got Agent) bool) {
+	for wanted, reported := h.wanted.agents, h.report.agents; wanted != ""; {
+		want := wanted.next()
+		got, found := reported.find(want.Name)
+		if !found {
+			got = Agent{}
+		}
+		if !yield(want, got) {
+			return
+		}
+	}
+}
+
+// differences yields the pairs that are out of sync for a reason of their own, not of the hive's.
+func (h *hive) differences(yield func(want, got Agent) bool) {
+	e := h.evidence(h.report.arrived)
+	for want, got := range h.pairs {
+		declared, reported := want.declared(), got.reported()
+		if cause := e.Agent(declared, reported); cause == insync.OK || cause == insync.HiveProblem {
+			continue
+		}
+		got.State, got.fault = e.State(declared, reported), h.report.release.AgentError(e, declared, reported, want.Needs)
+		if !yield(want, got) {
+			return
 		}
 	}
 }
@@ -80,7 +111,7 @@ func (h *hive) line(v verdict) wire.FleetLine {
 		if h.report.follows != h.revision {
 			seen = fmt.Sprintf("it follows revision %d, not %d", h.report.follows, h.revision)
 		}
-		for want, is := range h.differences() {
+		for want, is := range h.differences {
 			if len(l.Agents) < wire.FleetAgentsMax {
 				l.Agents = append(l.Agents, clip(want.Name))
 			}

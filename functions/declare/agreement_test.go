@@ -1,0 +1,125 @@
+package declare
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"muster/wire"
+)
+
+const strictConfig = `{"command":["x"],"check":{"command":["y"],"strict":true}}`
+
+func TestFleet_AgreesWithStatusAfterAnyWrites(t *testing.T) {
+	rapid.Check(t, func(rt *rapid.T) {
+		r, age := newRig(), time.Duration(0)
+		r.now = func() time.Time { return time.Now().Add(age) }
+		all := newOverview(Deps{Wanted: r.wantedLog, Reported: r.reportedLog, Now: r.now})
+		pick := func(of ...string) string { return rapid.SampledFrom(of).Draw(rt, "pick") }
+		agents := func(more ...string) string {
+			var fields []string
+			for _, name := range pick("a", "a", "", "b", "ca", "abc") {
+				fields = append(fields, fmt.Sprintf(`"%c":{"state":%q%s}`, name, pick("up", "up", "up", "destroyed", "paused", "unknown", ""), pick(more...)))
+			}
+			return strings.Join(fields, ",")
+		}
+		for range 40 {
+			switch age = 0; pick("declare", "report", "report", "wait", "remove", "forget", "garble") {
+			case "declare":
+				r.wantedLog.Put("h", []byte(`{"agents":{`+agents("", "", `,"config":`+strictConfig, `,"replaces":2`)+`}}`))
+			case "report":
+				_, revision := r.stored(t, "h")
+				r.reportedLog.Put("h", fmt.Appendf(nil, `{"wanted_revision":%d%s,"agents":{%s}}`, revision,
+					pick(`,"process":"p"`, "", `,"process":"p","features":["check.strict"]`, `,"problem":"duplicate"`),
+					agents("", `,"warning":"typo"`, `,"error":"no"`, `,"config_hash":"`+wire.Config(strictConfig).Hash()+`"`)))
+			case "wait":
+				age = time.Hour
+			case "remove":
+				r.wantedLog.Delete("h", false)
+			case "forget":
+				r.reportedLog.Delete("h", false)
+			default:
+				r.reportedLog.Put("h", []byte(`[]`))
+			}
+			if got, want := byFleet(fleetOf(t, all, wire.HiveQuery{})), r.byStatus("h"); !strings.HasPrefix(got, want) {
+				rt.Fatalf("fleet says %s, status %s", got, want)
+			}
+		}
+	})
+}
+
+// byFleet describes the only hive of a fleet.
+func byFleet(f wire.Fleet) string {
+	switch {
+	case f.Hives == 0:
+		return string(wire.HiveNotDeclared)
+	case f.InSync == 1 && f.Notices != nil:
+		return fmt.Sprint(f.Notices[0].Why, f.Notices[0].Agents)
+	case f.InSync == 1:
+		return wire.HiveInSync
+	case f.Worst[0].Code != "":
+		return string(f.Worst[0].Code)
+	case f.Worst[0].Error == "duplicate":
+		return f.Worst[0].Why + f.Worst[0].Error
+	}
+	return fmt.Sprint(f.Worst[0].Why, f.Worst[0].Agents, f.Worst[0].Error)
+}
+
+// byStatus is how byFleet must begin, according to declare.status.
+func (r *rig) byStatus(hive string) string {
+	s, err := r.statusOf(hive)
+	var off, warned []string
+	firstError := ""
+	for _, name := range slices.Sorted(maps.Keys(s.Agents)) {
+		a := s.Agents[name]
+		if !a.InSync {
+			off = append(off, name)
+		}
+		if a.Warning != "" {
+			warned = append(warned, name)
+		}
+		if firstError == "" {
+			firstError = a.Error
+		}
+	}
+	switch {
+	case err != nil:
+		return string(wire.AsError(err).Code)
+	case s.InSync && s.Undeclared != nil:
+		return fmt.Sprint(wire.NoticeRunningUndeclared, s.Undeclared)
+	case s.InSync && warned != nil:
+		return fmt.Sprint(wire.NoticeWarning, warned)
+	case s.InSync:
+		return wire.HiveInSync
+	case s.Stale:
+		return "silent[]"
+	case s.Problem != "":
+		return wire.HiveOff + s.Problem
+	}
+	return fmt.Sprint(wire.HiveOff, off, firstError)
+}
+
+func TestStatus_AdvisesToUpgradeAnOldHive(t *testing.T) {
+	for name, c := range map[string]struct{ hive, agent, want string }{
+		"an old runner":     {`"process":"p"`, `"error":"bad check"`, "upgrade this hive: its runner does not support check.strict; bad check"},
+		"an old hook hive":  {`"process":"p"`, `"config_hash":"` + wire.Config(strictConfig).Hash() + `"`, ""},
+		"a new hive":        {`"process":"p","features":["check.strict"]`, `"error":"exit 1"`, "exit 1"},
+		"the first release": {`"process":""`, `"error":""`, "upgrade this hive: its release does not support configs"},
+	} {
+		r := newRig()
+		r.do(t, "set a up "+strictConfig)
+		r.reportedLog.Put("h", []byte(`{"wanted_revision":1,`+c.hive+`,"agents":{"a":{"state":"up",`+c.agent+`}}}`))
+		s, err := r.statusOf("h")
+		if err != nil || s.Agents["a"].Error != c.want || s.InSync != (c.want == "") || (s.Features != nil) != (name == "a new hive") {
+			t.Errorf("%s: %+v, %v", name, s, err)
+		}
+		if got := byFleet(fleetOf(t, r.overview(), wire.HiveQuery{})); got != r.byStatus("h") {
+			t.Errorf("%s: fleet says %s", name, got)
+		}
+	}
+}
