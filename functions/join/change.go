@@ -72,12 +72,41 @@ func (f *function) members(ctx context.Context, r *spec.Request[wire.RackMembers
 			return doc.SetMembers(base, peers, answers, now)
 		}
 		if _, err := request(base.Clone(), f.Now()); errors.Is(err, machine.ErrMoved) { // it depends on the sleds
-			if answers, err = f.askAll(ctx, rack, machine.Each(base.Concerned(), wire.SledIdentity, nil)); err != nil {
+			if answers, err = f.pollMembers(ctx, rack, base, peers); err != nil {
 				return outcome{}, err
 			}
 		}
 		return f.apply(ctx, rack, r.Origin, request)
 	})
+}
+
+const (
+	pollPause  = 250 * time.Millisecond // between two polls of a rack's sleds
+	pollMargin = 750 * time.Millisecond // left of a request's deadline to store its outcome
+)
+
+// pollMembers requests the identities of a rack's sleds. While only silent sleds prevent the change
+// to peers, it polls again until shortly before the deadline.
+func (f *function) pollMembers(ctx context.Context, rack string, base *machine.Record, peers []wire.Baseboard) ([]machine.Answer, error) {
+	asks := machine.Each(base.Concerned(), wire.SledIdentity, nil)
+	answers, err := f.askAll(ctx, rack, asks)
+	deadline, ok := ctx.Deadline()
+	if err != nil || !ok {
+		return answers, err
+	}
+	ctx, cancel := context.WithDeadline(ctx, deadline.Add(-pollMargin))
+	defer cancel()
+	for base.NeedsSilent(peers, answers) && sleep(ctx, pollPause) {
+		next, err := f.askAll(ctx, rack, asks)
+		if err != nil {
+			return nil, err
+		}
+		if ctx.Err() != nil && base.NeedsSilent(peers, next) {
+			break // a poll that was cut short may list working sleds as silent
+		}
+		answers = next
+	}
+	return answers, nil
 }
 
 // How long a trial lasts. While it does, the members cannot change.

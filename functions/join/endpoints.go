@@ -164,6 +164,7 @@ func (f *function) complete(ctx context.Context, r *spec.Request[struct{}]) (any
 	if done {
 		return answer(generation), f.remember(ctx, rack, r.Origin, generation)
 	}
+	f.ensureCompletion(rack, result.Doc)
 	for attempt := 0; ; attempt++ {
 		select {
 		case <-ctx.Done():

@@ -60,6 +60,8 @@ func findingOf(l wire.RackLine, s *wire.RackStatus) spec.Finding {
 		f.State, f.Grade, f.Detail = "changing", spec.UnderWay, "its "+s.Change.Kind+", in "+s.Change.State
 	case joined:
 		f.State, f.Grade = "joined", spec.Well
+	case state == AwaitingCompletion && len(s.Missing) > 0:
+		f.State, f.Grade, f.Detail = "joining", spec.UnderWay, "verifying its sleds before completion"
 	case state == AwaitingCompletion:
 		f.State, f.Grade, f.Detail = "joining", spec.UnderWay, "it waits for: muster join complete "+l.Rack
 	default:

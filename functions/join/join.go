@@ -55,6 +55,8 @@ type function struct {
 	racks *store.Store[*machine.Record]
 	asks  chan struct{} // bounds the requests to sleds under way
 
+	completions chan string // racks for watchCompletions
+
 	neighbours atomic.Pointer[neighbours]
 }
 
@@ -69,6 +71,7 @@ func New(deps Deps) spec.Function {
 	}
 	if deps.Racks != nil {
 		f.racks = store.New(deps.Racks, machine.Codec, store.Config{EventType: spec.Racks.EventType, Now: deps.Now})
+		f.completions = make(chan string, completionQueue)
 	}
 	rack := []string{"rack"}
 	stands := []wire.Code{
@@ -94,7 +97,7 @@ func New(deps Deps) spec.Function {
 		Workers: []spec.Worker{{
 			Bucket: spec.Racks, Durable: wire.DurableJoin, Wake: spec.Sleds, Step: f.step, Heard: roll.hear,
 		}},
-		Tasks: []func(context.Context){roll.run},
+		Tasks: []func(context.Context){roll.run, f.watchCompletions},
 		Ops: []spec.Op{
 			spec.NewOp[wire.JoinRequest, wire.JoinStarted](spec.Op{
 				Name: "start", IDs: rack, Changes: true, Codes: append(stands, wire.MembershipChangeNoLongerAllowed),

@@ -183,6 +183,7 @@ func (c *rollCall) look(ctx context.Context, id string, rack *called, sleds []wi
 		rack.name = ""
 		return nil
 	}
+	c.f.ensureCompletion(rack.name, base)
 	if base.Clone().Hosts(sleds) {
 		if err := c.f.amend(ctx, rack.name, func(doc *machine.Record) bool { return doc.Hosts(sleds) }); err != nil {
 			return err

@@ -47,7 +47,17 @@ func (r *Record) Shown() State {
 	if r.Change != nil {
 		return r.end()
 	}
+	if r.Completing() {
+		return AwaitingCompletion
+	}
 	return r.State
+}
+
+// Completing reports whether the sleds are being verified a last time, after complete was called on
+// a rack in AwaitingCompletion. That repeats the steps of ConfiguringNetwork, so State has that
+// value in memory. The stored and shown state remains AwaitingCompletion: it must not go back.
+func (r *Record) Completing() bool {
+	return r.State == ConfiguringNetwork && r.Change == nil && r.Sealed && r.Written == r.Accepted
 }
 
 // Joined tells whether the rack is completed or initialized.

@@ -41,11 +41,7 @@ func (r *Record) SetMembers(base *Record, peers []wire.Baseboard, answers []Answ
 		case len(answers) == 0 || r.RackID != base.RackID || r.carried() != base.carried():
 			return false, ErrMoved
 		}
-		judge := r.mayCarry
-		if r.State == Committing || r.Change != nil && r.Change.Bound {
-			judge = r.mayLeaveOut
-		}
-		if err := judge(peers, r.standing(answers)); err != nil {
+		if err := r.checkMembers(peers, r.standing(answers)); err != nil {
 			return false, err
 		}
 		if r.State == Committing {
@@ -62,6 +58,24 @@ func (r *Record) SetMembers(base *Record, peers []wire.Baseboard, answers []Answ
 		r.open(c, Starting)
 		return true, nil
 	})
+}
+
+// NeedsSilent reports whether SetMembers refuses peers only because some sleds gave no identity.
+func (r *Record) NeedsSilent(peers []wire.Baseboard, answers []Answer) bool {
+	s := r.standing(answers)
+	if r.checkMembers(peers, s) == nil {
+		return false
+	}
+	s.committed = either(s.committed, s.silent)
+	return r.checkMembers(peers, s) == nil
+}
+
+// checkMembers returns why the members cannot be changed to peers, or nil.
+func (r *Record) checkMembers(peers []wire.Baseboard, s standing) error {
+	if r.State == Committing || r.Change != nil && r.Change.Bound {
+		return r.mayLeaveOut(peers, s)
+	}
+	return r.mayCarry(peers, s)
 }
 
 // carried is the epoch whose secret a new one would have to carry on.

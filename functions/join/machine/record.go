@@ -130,6 +130,9 @@ func decodeRecord(value []byte) (*Record, error) {
 		}
 		r.State, c.State = c.State, ""
 	}
+	if r.State == AwaitingCompletion && r.Sealed { // see Completing
+		r.State = ConfiguringNetwork
+	}
 	if what := r.lacks(); what != "" {
 		return nil, fmt.Errorf("decode rack record: it is in %s without %s", r.State, what)
 	}
@@ -158,6 +161,11 @@ func encodeRecord(r *Record) []byte {
 	if r.Change != nil {
 		stored, c := *r, *r.Change
 		stored.State, c.State, stored.Change = r.end(), r.State, &c
+		r = &stored
+	}
+	if r.Completing() {
+		stored := *r
+		stored.State = AwaitingCompletion
 		r = &stored
 	}
 	b, err := json.Marshal(r, json.Deterministic(true))

@@ -63,7 +63,7 @@ func Describe(rack string, r *Record) Status {
 		return Status{State: Uninitialized, Rack: rack}
 	}
 	s := Status{
-		State: r.State, Rack: rack, ID: r.ID, Message: r.message(), Generation: r.InForce(), WrittenGeneration: r.Written,
+		State: r.Shown(), Rack: rack, ID: r.ID, Message: r.message(), Generation: r.InForce(), WrittenGeneration: r.Written,
 		Problems: r.Problems, LastChange: r.LastChange, Expunged: r.Expunged,
 	}
 	members := func() {
@@ -169,7 +169,7 @@ func Operation(r *Record) wire.RackOperation {
 	case r.Shown() == Completed:
 		o.Status = wire.OperationJoinCompleted
 	default:
-		o.Status, o.Step = wire.OperationJoinInProgress, string(r.State)
+		o.Status, o.Step = wire.OperationJoinInProgress, string(r.Shown())
 	}
 	return o
 }
