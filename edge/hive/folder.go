@@ -36,7 +36,8 @@ type kept struct {
 	Record   string            `json:"record"`
 	Borrowed map[string]string `json:"started_from_store,omitempty"`
 
-	Agents map[string]checkpoint `json:"agents"` // nil in the store of an older release
+	Address string                `json:"address,omitzero"` // the hive's, for an offline start
+	Agents  map[string]checkpoint `json:"agents"`           // nil in the store of an older release
 }
 
 // sealed is the file: damage that leaves it JSON must not be run either.

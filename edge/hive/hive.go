@@ -42,6 +42,7 @@ type Config struct {
 	Run          bool          // agents are the processes that their configs name, and there are no commands
 	Demo         bool          // agents that run nothing else are stand-ins, where the host can run any, and all end with the hive
 	OfflineStart bool          // carry out the declaration that was kept when none is seen at the start
+	Address      string        // IP address or host name at which others reach the agents; "" for the local address towards NATS
 
 	ahead func() time.Duration // of the machine's clock; nil for not at all
 }
@@ -76,7 +77,9 @@ type Hive struct {
 	twin    twin
 	reports reporting
 
-	verifying bool // a history lookup is under way
+	address        string // Config.Address, or else the learned or cached one
+	addressLearned bool
+	verifying      bool // a history lookup is under way
 
 	tasks        sync.WaitGroup
 	events       chan func()
@@ -99,6 +102,7 @@ func Open(c Config) (*Hive, error) {
 			return nil, err
 		}
 		h.plan.restore(h.folder.kept)
+		h.address = h.folder.Address
 	}
 	if c.Run || c.Demo {
 		h.runner, h.found, err = runner.Open(runner.Options{Hive: c.Name, Dir: c.Store, Configs: c.Run, Demo: c.Demo, Log: c.Log})
@@ -108,6 +112,7 @@ func Open(c Config) (*Hive, error) {
 	}
 	h.plan.runner, h.plan.checks, h.plan.every = h.runner != nil, c.Check != "", cmp.Or(c.LookEvery, LookEvery)
 	h.plan.backends, h.plan.verifies = c.Run, true
+	h.setAddress(cmp.Or(c.Address, h.address))
 	return h, nil
 }
 

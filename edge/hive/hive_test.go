@@ -18,6 +18,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/agentconfig"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -275,13 +276,12 @@ func TestHive_RepeatsItsReport(t *testing.T) {
 	one := b.declare("h1", declared("a:up"))
 	b.reports(one, "a:up")
 	_, _, first := b.report()
-	began := time.Now()
 	natstest.Eventually(t, wire.ReportEvery+limit, "the report comes again", func() bool {
 		_, _, now := b.report()
-		return now > first
+		return now > first+2
 	})
-	if took := time.Since(began); took < wire.ReportEvery-5*time.Second {
-		t.Errorf("it came again after %v, and nothing had changed", took)
+	if got := b.last().Features; !slices.Equal(got, agentconfig.Features()) {
+		t.Errorf("it lists the features %v", got)
 	}
 	b.reports(one, "a:up")
 	h.did("a up")

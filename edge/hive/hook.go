@@ -3,6 +3,8 @@ package hive
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"io"
 	"math"
 	"os"
@@ -49,7 +51,21 @@ func (c Config) carryOut(ctx context.Context, a action, config string, env ...st
 // revisionName is the variable that tells the next process which agent of its name a command was for.
 const revisionName = "MUSTER_REVISION"
 
-func revisionOf(a *agent) string { return revisionName + "=" + strconv.FormatUint(a.had, 10) }
+// hookEnv returns the variables that a hook gets in addition to those set by commandFor.
+func (h *Hive) hookEnv(a *agent) []string {
+	return []string{revisionName + "=" + strconv.FormatUint(a.had, 10), "MUSTER_ADDRESS=" + h.address}
+}
+
+// runCheck runs the --check command. A timeout is inconclusive.
+func runCheck(ctx context.Context, c command.Command) error {
+	ctx, cancel := context.WithTimeout(ctx, lookLimit)
+	defer cancel()
+	err := command.Check(ctx, c)
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return fmt.Errorf("no answer within %v", lookLimit)
+	}
+	return err
+}
 
 // endOrphans ends the commands that an earlier process left under way. Their agents wait for that, but not for checks.
 func (h *Hive) endOrphans(ctx context.Context) {

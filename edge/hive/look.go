@@ -51,6 +51,8 @@ type sight struct {
 	outdated bool      // that began before the last change
 	cost     time.Duration
 
+	changedAt time.Time // when the agent was last changed or became healthy
+
 	asked, yes time.Time // when the last look ended, and the last that said yes
 	noes       int       // since the last yes
 	doubts     int       // looks in a row that could not tell
@@ -91,6 +93,7 @@ func (p *plan) lookAfter(a *agent, now time.Time) {
 		p.serve(a, false)
 		return
 	}
+	a.changedAt = now
 	a.due, a.grace = now, now.Add(backoff.After(a.healings, graceFirst, graceMax))
 	switch {
 	case !p.runner || a.state != wire.Up || a.earlier != nil && !a.adopted.IsZero():
@@ -134,12 +137,10 @@ func (p *plan) saw(name string, answer error, now time.Time) (wrong bool) {
 	p.looking = slices.DeleteFunc(p.looking, func(b *agent) bool { return a == b })
 	if !outdated {
 		p.cost, a.cost = p.cost+cost-a.cost, cost
-		if due := now.Add(p.every); p.beat.Before(due) { // many looks share one waking up, which costs more than a look
-			p.beat = due.Add(p.every / 20)
-		}
-		a.due = p.beat
 		wrong = p.judge(a, answer, now)
-		p.show(a, now)
+		if p.show(a, now); !wrong {
+			a.due = p.nextCheck(a, now)
+		}
 	}
 	if !a.due.IsZero() {
 		p.enqueue(a)
@@ -157,6 +158,7 @@ func (p *plan) judge(a *agent, answer error, now time.Time) (wrong bool) {
 	case answer == nil:
 		a.yes, a.noes, a.doubts, a.doubt, a.grace, a.healings, a.ended = now, 0, 0, "", time.Time{}, 0, ""
 		p.serve(a, true)
+		p.reportPassed(a, now)
 		return false
 	case !no:
 		a.doubt = "the check cannot tell: " + textOf(answer)

@@ -37,7 +37,7 @@ func newStory(t *testing.T) *story {
 }
 
 func (s *story) want(t *testing.T, state, member string) {
-	record := `{"agents":{"a":{"state":"` + state + `","config":{"service":{"name":"web","address":"w:80"},` + member + `}}}}`
+	record := `{"agents":{"a":{"state":"` + state + `","config":{"command":["web"],"service":{"name":"web","address":"w:80"},` + member + `}}}}`
 	if err := s.declare(s.revision+1, []byte(record)); err != nil {
 		t.Fatal(err)
 	}
@@ -53,10 +53,11 @@ func (s *story) bring() (did string) {
 	return strings.TrimSpace(did)
 }
 
-// see answers the next looks, each when it is due.
+// see answers the next looks, at the usual interval.
 func (s *story) see(letters string) (wrong bool) {
 	for _, letter := range letters {
-		s.now = s.queue[0].due
+		a := s.queue[0]
+		s.now = slices.MaxFunc([]time.Time{a.due, a.asked.Add(LookEvery + LookEvery/20)}, time.Time.Compare)
 		s.looks(s.now)
 		wrong = s.saw("a", answers[letter], s.now)
 	}
@@ -217,7 +218,7 @@ func TestLook_Property(t *testing.T) {
 				wishes[i] = rapid.SampledFrom([]string{"up:1", "up:2", "paused:1", "destroyed:1", "banana:1"}).Draw(t, "wish")
 				agents := ""
 				for n, w := range wishes {
-					agents += fmt.Sprintf(`a%d:%s,"service":{"name":"web","address":"w:80"} `, n, w)
+					agents += fmt.Sprintf(`a%d:%s,"command":["web"],"service":{"name":"web","address":"w:80"} `, n, w)
 				}
 				must(t, p, p.revision+1, agents)
 			case event <= 2 && len(changes) > 0:

@@ -2,14 +2,11 @@ package hive
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"time"
 
 	"github.com/go-json-experiment/json"
 
 	"muster/edge/hive/runner"
-	command "muster/edge/hook"
 	"muster/runtime"
 	"muster/runtime/lease"
 	"muster/wire"
@@ -113,9 +110,15 @@ func (h *Hive) follow(ctx context.Context) {
 		})
 	}
 	h.Bus.Follow(ctx, wire.BucketWanted, h.Name, func(s runtime.Sight) {
+		local := h.localAddress()
 		h.post(ctx, func() {
+			h.learnAddress(local)
+			before := h.plan.revision
 			if h.take(h.plan, s) {
 				h.folder.take(h.plan.revision, s.Revision.Value, h.now())
+			}
+			if h.plan.revision != before {
+				h.plan.changedAt = h.now()
 			}
 			h.plan.tell(h.now())
 		})
@@ -209,12 +212,12 @@ func (h *Hive) changes(ctx context.Context, now time.Time) time.Time {
 	for _, do := range begun {
 		h.Log.Info("changing agent", "agent", do.agent, "state", do.state)
 		a := p.agents[do.agent]
-		order, revision := runner.Order{Agent: a.name, State: do.state, Config: a.config, Revision: a.had, Unwell: a.unwell}, revisionOf(a)
+		order, env := runner.Order{Agent: a.name, State: do.state, Config: a.config, Revision: a.had, Unwell: a.unwell}, h.hookEnv(a)
 		h.change(ctx, do, func(ctx context.Context) string {
 			if h.runner != nil {
 				return textOf(h.runner.Bring(ctx, order))
 			}
-			return h.carryOut(ctx, do, order.Config, revision)
+			return h.carryOut(ctx, do, order.Config, env...)
 		})
 	}
 	return p.next(now)
@@ -253,8 +256,6 @@ func (h *Hive) ended(name string) {
 	}
 }
 
-var errSilence = fmt.Errorf("no answer within %v", lookLimit)
-
 // look stops and begins the looks that the plan says, and tells when to ask it again.
 func (h *Hive) look(ctx context.Context, now time.Time) time.Time {
 	for _, name := range h.plan.moot {
@@ -263,8 +264,8 @@ func (h *Hive) look(ctx context.Context, now time.Time) time.Time {
 	h.plan.moot = nil
 	turn, next := h.plan.looks(now)
 	for _, a := range turn {
-		at, config, revision := action{a.name, a.state}, a.has, revisionOf(a)
-		its, stop := context.WithTimeout(ctx, lookLimit)
+		at, config, env := action{a.name, a.state}, a.has, h.hookEnv(a)
+		its, stop := context.WithCancel(ctx)
 		h.looks[a.name] = stop
 		h.tasks.Go(func() {
 			defer stop()
@@ -272,10 +273,7 @@ func (h *Hive) look(ctx context.Context, now time.Time) time.Time {
 			if h.runner != nil {
 				err = h.runner.Look(its, at.agent, at.state)
 			} else {
-				err = command.Check(its, commandFor(h.Check, h.Name, at, config, revision))
-			}
-			if errors.Is(its.Err(), context.DeadlineExceeded) {
-				err = errSilence
+				err = runCheck(its, commandFor(h.Check, h.Name, at, config, env...))
 			}
 			select {
 			case h.answers <- answer{at.agent, err}:
@@ -297,7 +295,7 @@ func (h *Hive) announce(ctx context.Context) {
 				h.post(ctx, func() { h.plan.refuse(a, problem, h.now()) })
 			}})
 		}
-		h.leases[a.name].Set(lease.Backend{Service: a.service.Name, Address: a.service.Address}, a.serves)
+		h.leases[a.name].Set(lease.Backend{Service: a.service.Name, Address: expandAddress(a.service.Address, h.address)}, a.serves)
 	}
 	h.plan.touched = nil
 }

@@ -43,6 +43,9 @@ type plan struct {
 	news     time.Time // since when there is something to report, zero for nothing
 	tellAt   time.Time // when to report that
 
+	changedAt  time.Time // when the declaration last changed or an agent reached its state
+	reportedAt time.Time
+
 	runner   bool // agents are processes of the hive's own
 	checks   bool // a command looks at them
 	backends bool // their configs may make them backends

@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-json-experiment/json"
 
+	"muster/internal/agentconfig"
 	"muster/runtime"
 	"muster/runtime/store"
 	"muster/wire"
@@ -39,6 +40,7 @@ func (h *Hive) report(ctx context.Context, now time.Time) time.Time {
 	h.reports.at = time.Time{}
 	r := h.plan.report(now)
 	r.Process, r.Problem = h.twin.own, both(h.twin.problem(), h.folder.problem())
+	r.Features = agentconfig.Features()
 	h.plan.sent(r)
 	h.tasks.Go(func() {
 		became, err := h.put(ctx, &r)
@@ -49,7 +51,7 @@ func (h *Hive) report(ctx context.Context, now time.Time) time.Time {
 
 func (h *Hive) reported(r wire.Report, became outcome, err error) {
 	if h.reports.at = h.now().Add(time.Second); became != unheard {
-		h.reports.at = h.now().Add(wire.ReportEvery)
+		h.reports.at = h.plan.nextReport(h.now())
 		h.plan.told(r)
 	}
 	switch last := h.reports.last; {

@@ -48,7 +48,9 @@ func (p *plan) show(a *agent, now time.Time) {
 	if state == a.shown {
 		return
 	}
-	a.shown, a.since = state, now
+	if a.shown, a.since = state, now; state != wire.StateUnknown {
+		a.changedAt, p.changedAt = now, now
+	}
 	p.tell(now)
 	if e := a.earlier; e != nil && state != wire.StateUnknown {
 		if a.earlier = nil; e.State == state && e.Since != nil && !a.adopted.IsZero() && a.adopted.Before(*e.Since) && e.Since.Before(now) {
@@ -76,7 +78,7 @@ func (p *plan) tell(now time.Time) time.Time {
 // report is what the hive says of itself; all news is told with it.
 func (p *plan) report(now time.Time) wire.Report {
 	p.age(now)
-	p.news, p.tellAt = time.Time{}, time.Time{}
+	p.news, p.tellAt, p.reportedAt = time.Time{}, time.Time{}, now
 	r := wire.Report{WantedRevision: p.revision, ReportedAt: now.UTC(), FromStore: p.fromStore, Agents: map[string]wire.ReportAgent{}}
 	for _, a := range p.order {
 		said := p.said(a)

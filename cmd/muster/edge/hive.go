@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net/netip"
+	"regexp"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -34,6 +36,7 @@ type hiveFlags struct {
 	OnChange     string         `placeholder:"CMD" help:"Shell command that brings one agent to its declared state. It gets MUSTER_HIVE, MUSTER_AGENT and MUSTER_STATE in its environment, and the config on standard input. It is run for each agent when the hive starts, then for each that changes; while it fails it is tried again, with growing pauses up to 30s. Without it or --run the declared states are only reported as reached."`
 	Check        string         `placeholder:"CMD" help:"Shell command that tells whether an agent is in its state, with the environment and input of --on-change. Exit code 0: yes. 1: no; after two the agent is brought there again. Anything else, or 10s of silence: cannot tell."`
 	LookEvery    *time.Duration `placeholder:"DURATION" help:"Pause between two looks at an agent, by --run or --check (default 5s)."`
+	Address      string         `placeholder:"HOST" help:"IP address or host name at which others reach this hive. It completes a service address such as :8080, and agents get it as MUSTER_ADDRESS (default: the local address towards NATS)."`
 	OfflineStart bool           `help:"When no declaration can be seen 3s after the start, carry out the last one kept in --store. What was destroyed or moved meanwhile then runs again, until the true one is seen."`
 }
 
@@ -52,10 +55,22 @@ func (f hiveFlags) usable(store string) error {
 		wrong = "--offline-start needs --store DIR, to keep the declaration in"
 	case f.LookEvery != nil && (*f.LookEvery < 10*time.Millisecond || *f.LookEvery > 24*time.Hour):
 		wrong = "--look-every must be 10ms to 24h"
+	case f.Address != "" && !validHost(f.Address):
+		wrong = fmt.Sprintf("invalid --address %q: give an IP address or host name that others can reach, without port or brackets", f.Address)
 	default:
 		return nil
 	}
 	return cli.Exit(cli.Usage, errors.New(wrong))
+}
+
+// hostName matches DNS names. The last label starts with a letter, which rules out mistyped IP addresses.
+var hostName = regexp.MustCompile(`^([[:alnum:]]([[:alnum:]-]*[[:alnum:]])?\.)*[[:alpha:]]([[:alnum:]-]*[[:alnum:]])?\.?$`)
+
+func validHost(host string) bool {
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return !ip.IsUnspecified() && !ip.IsMulticast()
+	}
+	return len(host) <= 253 && hostName.MatchString(host)
 }
 
 // open opens a hive, which is then to be run and closed.
@@ -63,7 +78,10 @@ func (f hiveFlags) open(name, store string, bus *runtime.Bus, log *slog.Logger, 
 	if err := f.usable(store); err != nil {
 		return nil, err
 	}
-	c := hive.Config{Name: name, OnChange: f.OnChange, Check: f.Check, Store: store, Run: f.Runs, OfflineStart: f.OfflineStart, Bus: bus, Log: log, Output: out}
+	c := hive.Config{
+		Name: name, OnChange: f.OnChange, Check: f.Check, Store: store, Run: f.Runs, OfflineStart: f.OfflineStart,
+		Address: f.Address, Bus: bus, Log: log, Output: out,
+	}
 	if f.LookEvery != nil {
 		c.LookEvery = *f.LookEvery
 	}
