@@ -25,6 +25,7 @@ type Options struct {
 	Build    string // tells this program from other releases, in the characters of SemVer's build metadata; "" for nothing
 	Log      *slog.Logger
 	Tracer   spec.Tracer // nil: no spans are made
+	Version  string      // SemVer that all services of this program report; "" for each function's own, plus Build
 }
 
 // Bus is one process's connection to NATS, with the buckets it uses. It is made before there is a server, and follows
@@ -33,6 +34,7 @@ type Bus struct {
 	account *kv.Account
 	link    *link.Link
 	build   string
+	version string
 	tracer  spec.Tracer
 	late    lateAnswers
 
@@ -44,7 +46,7 @@ type Bus struct {
 
 // Connect makes a Bus. It does not wait for the server and fails only on options that can never work.
 func Connect(o Options) (*Bus, error) {
-	b := &Bus{build: o.Build, tracer: o.Tracer, served: map[string]*Service{}}
+	b := &Bus{build: o.Build, version: o.Version, tracer: o.Tracer, served: map[string]*Service{}}
 	l := link.New(o.Log, b.changed)
 	b.link, b.account = l, kv.NewAccount(l, o.Replicas)
 	if err := l.Dial(o.Name, o.Dial); err != nil {

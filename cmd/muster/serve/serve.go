@@ -54,11 +54,11 @@ type process struct {
 // start connects and serves. An empty httpAddr means the default, or another port when that is taken.
 func start(ctx context.Context, dial func(...nats.Option) (*nats.Conn, error), replicas int, names []string, httpAddr cli.Address, dns *zone.Server, log *slog.Logger) (*process, error) {
 	paceCollector()
-	tracer, flush, err := otlp.FromEnv(ctx, cli.Build(), log)
+	tracer, flush, err := otlp.FromEnv(ctx, cli.Release(), log)
 	if err != nil { // the variables may be meant for other programs of the host
 		log.Error("no spans are sent", "cause", err)
 	}
-	bus, err := runtime.Connect(runtime.Options{Name: "muster serve", Build: cli.Build(), Dial: dial, Replicas: replicas, Log: log, Tracer: tracer})
+	bus, err := runtime.Connect(runtime.Options{Name: "muster serve", Version: cli.Release(), Dial: dial, Replicas: replicas, Log: log, Tracer: tracer})
 	if err != nil {
 		flush()
 		return nil, err
