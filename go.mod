@@ -72,3 +72,7 @@ require (
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20261202194610-22e8acf14972 // indirect
 	google.golang.org/grpc v1.85.0 // indirect
 )
+
+// v4.0.0 refuses manifests that released versions of Muster accept, such as `[cat, -]` and anchors
+// shared between documents. grpc-gateway requires it, but in no package that Muster links.
+replace go.yaml.in/yaml/v4 => go.yaml.in/yaml/v4 v4.0.0-rc.2

@@ -109,3 +109,6 @@ require (
 tool github.com/nats-io/nats-server/v2
 
 tool muster/cmd/muster
+
+// As in ../../go.mod.
+replace go.yaml.in/yaml/v4 => go.yaml.in/yaml/v4 v4.0.0-rc.2
