@@ -94,12 +94,16 @@ func TestAddress_ReachesAgentsAndChecks(t *testing.T) {
 	defer server.Close()
 	r.SetAddress("127.0.0.2")
 	check := fmt.Sprintf(`"check":{"http":"http://:%d/"}`, listener.Addr().(*net.TCPAddr).Port)
-	r.bring(wire.Up, script("echo $MUSTER_ADDRESS >address; "+sleeps, check))
+	r.bring(wire.Up, script("echo $MUSTER_ADDRESS >address; "+sleeps, check, `"service":{"name":"web","address":":80"}`))
 	if address, result := r.wrote("address"), r.look(wire.Up); address != "127.0.0.2" || result != "yes" {
 		t.Errorf("address %q, check %s", address, result)
 	}
-	if got := withHost("http://:80/a?b", "::1"); got != "http://[::1]:80/a?b" {
-		t.Error(got)
+	for address, want := range map[string]string{":80": "http://[::1]:80/a?b", "web:80": "http://:80/a?b", "": "http://:80/a?b"} {
+		var p program
+		p.Check.HTTP, p.Service.Address = "http://:80/a?b", address
+		if got := p.checkURL("::1"); got != want {
+			t.Errorf("service at %q: %s, want %s", address, got, want)
+		}
 	}
 }
 

@@ -39,7 +39,7 @@ func (p program) environment(own []string, added ...string) []string {
 }
 
 // SetAddress sets the hive's host name or IP address, without brackets or port. Agents started from
-// now on get it as MUSTER_ADDRESS, and a check URL without a host refers to it.
+// now on get it as MUSTER_ADDRESS, and HTTP checks of a service at ":port" default to it.
 func (r *Runner) SetAddress(host string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

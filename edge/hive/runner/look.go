@@ -58,7 +58,7 @@ func (r *Runner) check(ctx context.Context, name string, p program) (err error) 
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if p.Check.HTTP != "" {
-		err = get(limited, withHost(p.Check.HTTP, r.address()))
+		err = get(limited, p.checkURL(r.address()))
 	} else {
 		dir, env := r.place(name, p)
 		err = hook.Check(limited, hook.Command{Line: shellLine(p.Check.Command), Dir: dir, Env: env, Alone: true, Owner: r.id})
@@ -84,13 +84,14 @@ func outOfResources(err error) bool {
 	return slices.Contains([]syscall.Errno{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS, syscall.EAGAIN}, errno)
 }
 
-// withHost fills in the host of a URL such as http://:8080/.
-func withHost(address, host string) string {
-	u, err := url.Parse(address)
-	if err != nil || u.Hostname() != "" {
-		return address
+// checkURL returns the URL of the HTTP check. One without a host, such as http://:8080/, refers to
+// the hive's address if the service's address does, and otherwise to localhost.
+func (p program) checkURL(hive string) string {
+	u, err := url.Parse(p.Check.HTTP)
+	if err != nil || u.Hostname() != "" || !strings.HasPrefix(p.Service.Address, ":") {
+		return p.Check.HTTP
 	}
-	u.Host = net.JoinHostPort(cmp.Or(host, "127.0.0.1"), u.Port())
+	u.Host = net.JoinHostPort(hive, u.Port())
 	return u.String()
 }
 
