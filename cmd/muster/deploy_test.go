@@ -48,12 +48,12 @@ func reads(t *testing.T, variable string) {
 
 // unitKeys are the settings of systemd that our units use; any other is a typing error or new here.
 var unitKeys = map[string][]string{
-	"Unit": {"Description", "Documentation", "After", "Wants", "StartLimitIntervalSec"},
+	"Unit": {"Description", "Documentation", "After", "Wants", "Conflicts", "StartLimitIntervalSec"},
 	"Service": {
 		"User", "Group", "DynamicUser", "WorkingDirectory", "EnvironmentFile", "Environment", "LoadCredential", "ExecStart", "ExecReload", "ExecStop",
 		"KillMode", "TimeoutStopSec", "Restart", "RestartSec", "LimitNOFILE", "StateDirectory", "StateDirectoryMode", "UMask", "NoNewPrivileges", "ProtectSystem",
 		"ProtectHome", "PrivateTmp", "PrivateDevices", "ProtectKernelTunables", "ProtectControlGroups", "CapabilityBoundingSet",
-		"RestrictAddressFamilies", "SystemCallFilter", "MemoryDenyWriteExecute",
+		"RestrictAddressFamilies", "SystemCallFilter", "MemoryDenyWriteExecute", "Delegate", "OOMPolicy", "TasksMax",
 	},
 	"Install": {"WantedBy"},
 }
@@ -61,7 +61,7 @@ var unitKeys = map[string][]string{
 // TestDeploy_Units: systemd's units are well formed, and start the program with flags and variables that it has.
 func TestDeploy_Units(t *testing.T) {
 	units, err := filepath.Glob("../../deploy/systemd/*.service")
-	if err != nil || len(units) != 4 {
+	if err != nil || len(units) != 5 {
 		t.Fatalf("units %v, %v", units, err)
 	}
 	example := strings.NewReplacer("${HIVE}", "h1", "${PART}", "913-0000019", "${SERIAL}", "2FAKE001")
@@ -100,7 +100,14 @@ func TestDeploy_Units(t *testing.T) {
 		if d, err := time.ParseDuration(unit["TimeoutStopSec"][0] + "s"); err != nil || d <= serve.StopWithin {
 			t.Errorf("%s: killed after %v, it may take %v", file, d, serve.StopWithin)
 		}
-		if commands := strings.Contains(unit["ExecStart"][0], " --on-"); commands != slices.Equal(unit["KillMode"], []string{"process"}) {
+		runs := slices.Contains(start, "--run")
+		if start[1] == "hive" && !slices.Equal(slices.Concat(unit["OOMPolicy"], unit["TasksMax"]), []string{"continue", "infinity"}) {
+			t.Errorf("%s: an agent's OOM kill or threads would take the hive down", file)
+		}
+		if runs != slices.Equal(unit["Delegate"], []string{"yes"}) {
+			t.Errorf("%s: Delegate %q; exactly the runner needs a cgroup", file, unit["Delegate"])
+		}
+		if commands := runs || strings.Contains(unit["ExecStart"][0], " --on-"); commands != slices.Equal(unit["KillMode"], []string{"process"}) {
 			t.Errorf("%s: KillMode %q; what its commands left running, and nothing else, must outlive it", file, unit["KillMode"])
 		}
 		for _, variables := range unit["Environment"] {
