@@ -43,7 +43,7 @@ func TestRegister(t *testing.T) {
 	for service, test := range map[string]func(t *testing.T, service string){
 		"stopped": func(t *testing.T, service string) {
 			line := natstest.StartProxy(t, url)
-			p := start(t, service, "--nats", line.URL(), "--check-every", "1m", "--", "sh", "-c", idling)
+			p := start(t, service, "--nats", line.URL(), "--drain", "10ms", "--check-every", "1m", "--", "sh", "-c", idling)
 			foundAt(t, nc, service, here)
 			p.out.hears(t, "\n")
 			p.signal(syscall.SIGHUP)
@@ -61,6 +61,19 @@ func TestRegister(t *testing.T) {
 				t.Error("it was not taken out between SIGTERM and the command's end")
 			}
 			becomes(t, nc, nil, service, "fresh -", startLimit/2)
+		},
+		"drains": func(t *testing.T, service string) {
+			p := start(t, service, "--drain", "10m", "--", "sh", "-c", idling)
+			foundAt(t, nc, service, here)
+			p.out.hears(t, "\n")
+			p.signal(syscall.SIGTERM)
+			becomes(t, nc, nil, service, "fresh -", startLimit)
+			for n := range 2 { // one trap could still run beside that of an early SIGTERM
+				p.signal(syscall.SIGHUP)
+				p.out.hears(t, strings.Repeat("HUP\n", n+1))
+			}
+			p.signal(syscall.SIGTERM)
+			ends(t, p, 7)
 		},
 		"command-killed": func(t *testing.T, service string) {
 			p := start(t, service, "--check-every", "1m", "--", "sh", "-c", idling)
@@ -138,7 +151,7 @@ func TestRegister(t *testing.T) {
 		"refused": func(t *testing.T, service string) {
 			ends(t, start(t, service, "--", "./no-such-program"), 127)
 			ends(t, start(t, "a.b"), 2)
-			for _, bad := range []string{"--address=0.0.0.0:80", "--address=web", "--check-every=0s", "--check-http=127.0.0.1:1"} {
+			for _, bad := range []string{"--address=0.0.0.0:80", "--address=web", "--check-every=0s", "--drain=-1s", "--check-http=127.0.0.1:1"} {
 				ends(t, start(t, service, bad, "--", "true"), 2)
 			}
 			becomes(t, nc, nil, service, "ServiceNotFound", startLimit)

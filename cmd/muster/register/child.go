@@ -8,6 +8,7 @@ import (
 	"os/signal"
 	"runtime"
 	"syscall"
+	"time"
 
 	"muster/cmd/muster/cli"
 )
@@ -19,7 +20,7 @@ const (
 )
 
 // run runs a program to its end, and ends with its code. serve is called once it has started.
-func run(ctx context.Context, args []string, serve func() (takeOut func())) error {
+func run(ctx context.Context, args []string, serve func() (takeOut func() time.Duration)) error {
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
 	if !signal.Ignored(syscall.SIGHUP) {
@@ -42,11 +43,19 @@ func run(ctx context.Context, args []string, serve func() (takeOut func())) erro
 	go func() { ended <- cmd.Wait() }()
 	takeOut := serve()
 	defer takeOut()
-	for {
+	var drained <-chan time.Time
+	for stopping := false; ; {
 		select {
+		case <-drained:
+			_ = cmd.Process.Signal(syscall.SIGTERM) // it may have exited
 		case s := <-signals:
 			if s == syscall.SIGTERM || s == syscall.SIGINT || s == syscall.SIGQUIT {
-				takeOut()
+				drain, first := takeOut(), !stopping
+				stopping, drained = true, nil
+				if first && s == syscall.SIGTERM { // clients may still have the address cached
+					drained = time.After(drain)
+					continue
+				}
 			}
 			if s == syscall.SIGINT { // as a terminal does: a shell waits for its child to have it, too
 				_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGINT)

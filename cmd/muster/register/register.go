@@ -35,6 +35,7 @@ type Command struct {
 	CheckHTTP  string        `name:"check-http" xor:"check" placeholder:"URL" help:"It is a backend while this answers with a status of 2xx."`
 	Check      string        `xor:"check" placeholder:"CMD" help:"It is a backend while this shell command succeeds."`
 	CheckEvery time.Duration `default:"5s" placeholder:"DURATION" help:"How often to check, and about how long a check may take (default ${default})."`
+	Drain      time.Duration `default:"6s" placeholder:"DURATION" help:"On SIGTERM, how long the command keeps serving after it is deregistered (default ${default}, just over the DNS TTL)."`
 }
 
 // Daemon says that others rely on it.
@@ -42,7 +43,7 @@ func (Command) Daemon() {}
 
 // Help is printed by muster register --help.
 func (Command) Help() string {
-	return `The command starts even without NATS. On SIGTERM the backend is taken out first, then the signal is passed on. The exit code is the command's: 128+n after a signal, 127 if it cannot be started. Without a command it runs until it is stopped.
+	return `The command starts even without NATS. On SIGTERM the backend is deregistered, and the signal is passed on after --drain; a second one is passed on at once. The exit code is the command's: 128+n after a signal, 127 if it cannot be started. Without a command it runs until it is stopped.
 
     muster register web w1 --address 10.0.0.5:8080 -- ./server --port 8080`
 }
@@ -59,6 +60,9 @@ func (c Command) usable() error {
 	}
 	if c.CheckEvery < leastEvery || c.CheckEvery > time.Hour {
 		return errors.New("--check-every must be 100ms to 1h")
+	}
+	if c.Drain < 0 || c.Drain > 10*time.Minute {
+		return errors.New("--drain must be 0s to 10m")
 	}
 	return nil
 }
@@ -80,7 +84,7 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	k := lease.Register(bus.Conn(), c.Backend, lease.Options{TTL: min(max(3*c.CheckEvery, leastTTL), mostTTL), Log: log})
 	defer k.Leave()
 	if len(c.Command) > 0 {
-		return run(ctx, c.Command, func() func() { return c.serve(k, log) })
+		return run(ctx, c.Command, func() func() time.Duration { return c.serve(k, log) })
 	}
 	defer c.serve(k, log)()
 	select {
@@ -91,18 +95,26 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	}
 }
 
-// serve has it be a backend while the check holds, until it is taken out.
-func (c Command) serve(k *lease.Keeper, log *slog.Logger) (takeOut func()) {
+// serve has it be a backend while the check holds, until it is taken out. takeOut returns how
+// long to drain, which is 0 if the check never passed.
+func (c Command) serve(k *lease.Keeper, log *slog.Logger) (takeOut func() time.Duration) {
 	ctx, stop := context.WithCancel(context.Background())
+	var drain time.Duration
 	var checking sync.WaitGroup
 	checking.Go(func() {
-		c.watch(ctx, log, func(holds bool) { k.Set(lease.Backend{Service: c.Service, Address: c.Address}, holds) })
+		c.watch(ctx, log, func(holds bool) {
+			if holds {
+				drain = c.Drain
+			}
+			k.Set(lease.Backend{Service: c.Service, Address: c.Address}, holds)
+		})
 	})
-	return sync.OnceFunc(func() {
+	return sync.OnceValue(func() time.Duration {
 		stop()
 		if err := k.End(); err != nil {
 			log.Warn("the backend was not taken out", "cause", err)
 		}
 		checking.Wait()
+		return drain
 	})
 }
