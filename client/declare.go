@@ -64,6 +64,11 @@ func (c DeclareCalls) Remove(ctx context.Context, hive string, body wire.RemoveH
 	return call[wire.HiveRemoved](ctx, c.f, "remove", body, hive)
 }
 
+// Prune removes the entries of agents whose destruction the hive has confirmed.
+func (c DeclareCalls) Prune(ctx context.Context, hive string, body wire.Prune) (*wire.Pruned, error) {
+	return call[wire.Pruned](ctx, c.f, "prune", body, hive)
+}
+
 // Label sets and removes labels of a hive, and tells all that it has.
 func (c DeclareCalls) Label(ctx context.Context, hive string, body wire.Label) (*wire.Labelled, error) {
 	return call[wire.Labelled](ctx, c.f, "label", body, hive)

@@ -122,8 +122,11 @@ func TestGarbageToEveryEndpointIsRefused(t *testing.T) {
 			asked++
 			got := ask(t, nc, subject, body)
 			required := schemas[op].Request.Required
-			if op == "undo" { // it needs one of two
+			switch op { // a schema does not say that one of several fields is needed
+			case "undo":
 				required = []string{"revision"}
+			case "set", "create":
+				required = []string{"state"}
 			}
 			if len(required) == 0 {
 				got.ok(t)

@@ -181,6 +181,7 @@ func (s *spy) sawNothingElse() {
 			requests++
 		case strings.HasPrefix(subject, "_INBOX."),
 			subject == "$JS.API.STREAM.INFO.KV_muster_wanted", subject == "$JS.API.STREAM.INFO.KV_muster_reported",
+			subject == "$JS.API.STREAM.INFO.KV_muster_rollouts",
 			subject == "$JS.API.STREAM.INFO.KV_muster_labels", strings.HasPrefix(subject, "$SRV.PING."), subject == "muster.declare._signs",
 			strings.HasPrefix(subject, "$JS.API.STREAM.INFO.MUSTER_"),
 			subject == "$JS.API.CONSUMER.MSG.NEXT.MUSTER_TRIGGERS.muster-declare", subject == "$JS.API.CONSUMER.INFO.MUSTER_TRIGGERS.muster-declare":

@@ -97,6 +97,7 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 				}
 				use(t, operator, reader)
 			}
+			usePrune(t, operator)
 			ask(t, s.connect("hive.h1"), "muster.resolve.announce.h1.agents.a", `{"address":"[fd00::3]:80"}`).ok(t)
 			useTriggers(t, s.connect("trigger.trigger"))
 			s.useDead(t)

@@ -45,7 +45,7 @@ func (r *replica) ready() *replica {
 func connectReplica(t testing.TB, url, name string) *replica {
 	t.Helper()
 	return connectFunction(t, url, name, func(bus *runtime.Bus, _ *slog.Logger) runtime.Function {
-		return declare.New(declare.Deps{Wanted: bus.Bucket(runtime.Wanted), Reported: bus.Bucket(runtime.Reported), Labels: bus.Bucket(spec.Labels), Now: time.Now})
+		return declare.New(declare.Deps{Wanted: bus.Bucket(runtime.Wanted), Reported: bus.Bucket(runtime.Reported), Labels: bus.Bucket(spec.Labels), Rollouts: bus.Bucket(spec.Rollouts), Now: time.Now})
 	})
 }
 

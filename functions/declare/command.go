@@ -40,6 +40,7 @@ var (
 		},
 	}
 	removeCommand = spec.Command{Help: map[string]string{"force": "Also with agents that are not destroyed. They go on running."}}
+	pruneCommand  = spec.Command{Examples: []string{"h1 --dry-run", "--select zone=b"}}
 	labelCommand  = spec.Command{
 		Examples: []string{"h1 --labels zone=b,disk=ssd --remove old", "--hives h1,h2 --labels zone=b"},
 		Help:     map[string]string{"labels": "Labels to set; others stay.", "remove": "Keys of labels to take away."},

@@ -2,7 +2,7 @@
 // bucket, so that a hive reads one consistent document.
 //
 // The rules are pure and stand in wanted.go and reversal.go; the record's form in document.go; what the bus sees in this file. What
-// always holds: the stored map holds every agent that was ever declared there and not removed, whoever wrote at the same time; only
+// always holds: the stored map holds every agent that was ever declared there and not removed or pruned, whoever wrote at the same time; only
 // create moves an agent off destroyed, and it changes nothing about any other; a record that cannot be read is an error
 // and is never written over.
 package declare
@@ -31,6 +31,7 @@ type Deps struct {
 	Reported store.Log // bucket [spec.Reported]
 	Now      func() time.Time
 	Labels   store.Log // bucket [spec.Labels]; without it no hive has any
+	Rollouts store.Log // bucket [spec.Rollouts]; without it nothing can be pruned
 }
 
 type function struct {
@@ -39,12 +40,13 @@ type function struct {
 	reported store.Log
 	labels   *store.Store[*labelRecord] // nil without their bucket
 	labelLog store.Log
+	rollouts store.Log // may be nil
 	now      func() time.Time
 }
 
 // New makes the function.
 func New(deps Deps) spec.Function {
-	f := &function{records: deps.Wanted, reported: deps.Reported, now: deps.Now}
+	f := &function{records: deps.Wanted, reported: deps.Reported, rollouts: deps.Rollouts, now: deps.Now}
 	if deps.Wanted != nil {
 		f.wanted = store.New(deps.Wanted, codec, store.Config{EventType: spec.Wanted.EventType, Now: deps.Now})
 	}
@@ -66,6 +68,7 @@ func New(deps Deps) spec.Function {
 			{Bucket: spec.Wanted, Index: true, Added: true},
 			{Bucket: spec.Reported, Writes: true, Index: true, Added: true}, // a report goes with its hive
 			{Bucket: spec.Labels, Writes: true, Index: true, Added: true},
+			{Bucket: spec.Rollouts, Added: true}, // prune keeps what they name
 		},
 		Tasks:  []func(context.Context){all.run},
 		Gauges: []spec.Gauge{all.gauge(), all.noticeGauge()},
@@ -116,6 +119,10 @@ func New(deps Deps) spec.Function {
 				Name: "label", IDs: hive, Changes: true, Added: true, Codes: changing(), Command: labelCommand,
 				Description: "sets and removes labels, by which hives are selected",
 			}, f.label),
+			spec.NewOp[wire.Prune, wire.Pruned](spec.Op{
+				Name: "prune", IDs: hive, Changes: true, Added: true, Codes: changing(wire.HiveNotDeclared), Command: pruneCommand,
+				Description: "removes the entries of agents whose destruction the hive has confirmed",
+			}, f.prune),
 		},
 	}
 }

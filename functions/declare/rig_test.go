@@ -24,6 +24,7 @@ func newRig() *rig {
 		wanted:   store.New(r.wantedLog, codec, store.Config{EventType: runtime.Wanted.EventType}),
 		records:  r.wantedLog,
 		reported: r.reportedLog,
+		rollouts: store.NewMemory(wire.BucketRollouts),
 		now:      time.Now,
 	}
 	r.labelLog = store.NewMemory(wire.BucketLabels)

@@ -36,6 +36,8 @@ func (r *rig) do(t testing.TB, line string) string {
 		r.wantedLog.Put("h", []byte(`{"agents":`+w[1]+`}`))
 	case "report":
 		r.follows(t, "h", w[1])
+	case "prune":
+		return r.pruneAs(t, "", wire.Prune{})
 	case "elsewhere":
 		r.mustSet(t, "other", "a", wire.Up)
 	case "remove":
@@ -127,13 +129,15 @@ func TestUndo_Properties(t *testing.T) {
 		for range 30 {
 			last := len(past) - 1
 			named := max(last-rapid.IntRange(0, last).Draw(rt, "back"), 1)
-			line := pick("set", "undo", "create", "set", "rewind", "remove")
+			line := pick("set", "undo", "create", "set", "rewind", "remove", "prune")
 			kind := line
 			switch kind {
 			case "set", "create":
 				line += " " + pick("a", "b", "c") + " " + pick("up", "paused", "destroyed", "offline") + " " + pick("", "{}", `{"n":1.0}`, `{"n":null}`)
 			case "undo":
 				line = fmt.Sprintf(`undo {"revision":%d}`, named)
+			case "prune":
+				r.follows(t, "h", `"a":{"state":"destroyed"},"b":{"state":"destroyed"}`)
 			case "rewind":
 				line = fmt.Sprintf(`undo {"to_revision":%d,"if_revision":%d}`, named, last)
 			}

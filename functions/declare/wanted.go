@@ -128,7 +128,11 @@ func redeclare(d *document, revision uint64, changes []change, limit int) (chang
 		needed += room
 	}
 	if needed+envelope > limit {
-		return false, wire.Errorf(wire.TooLarge, "the hive's record would need %d bytes, the limit is %d", needed+envelope, limit).
+		hint := ""
+		if slices.ContainsFunc(d.agents, func(a agent) bool { return a.state == wire.Destroyed }) {
+			hint = "; muster declare prune removes destroyed agents"
+		}
+		return false, wire.Errorf(wire.TooLarge, "the hive's record would need %d bytes, the limit is %d%s", needed+envelope, limit, hint).
 			With("size", needed+envelope).With("limit", limit)
 	}
 	d.size, d.room, d.config, d.json, d.shown = size, room, config, nil, nil

@@ -36,7 +36,7 @@ var table = []row{
 	function(declare.New, func(p Process) declare.Deps {
 		return declare.Deps{
 			Wanted: p.Bus.Bucket(runtime.Wanted), Reported: p.Bus.Bucket(runtime.Reported), Now: p.Bus.Bucket(runtime.Reported).Now,
-			Labels: p.Bus.Bucket(spec.Labels),
+			Labels: p.Bus.Bucket(spec.Labels), Rollouts: p.Bus.Bucket(spec.Rollouts),
 		}
 	}),
 	function(join.New, func(p Process) join.Deps {
