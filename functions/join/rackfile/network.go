@@ -94,6 +94,9 @@ func peer(t table, path string, keys map[string]string) error {
 	addr := table{"type": "numbered", "target_addr": t["addr"]}
 	if t["addr"] == "unnumbered" {
 		addr = table{"type": "unnumbered"}
+		if t["router_lifetime"] == nil {
+			t["router_lifetime"] = 0
+		}
 	}
 	t["addr"], addr["src_addr"], addr["router_lifetime"] = addr, take(t, "src_addr"), take(t, "router_lifetime")
 	for _, key := range []string{"allowed_import", "allowed_export"} {
@@ -137,7 +140,7 @@ func decode[T any](t table, path string, into *T) error {
 		Table T `json:"table" empty:"left out"`
 	}
 	if err := payload.Decode(text, &in); err != nil {
-		return errors.New(strings.Replace(wire.AsError(err).Message, "table", path, 1))
+		return errors.New(fileKeys.Replace(strings.Replace(wire.AsError(err).Message, "table", path, 1)))
 	}
 	*into = in.Table
 	return nil

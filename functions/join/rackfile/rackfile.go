@@ -5,15 +5,12 @@
 package rackfile
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/go-json-experiment/json"
-	"github.com/pelletier/go-toml/v2"
 
 	"muster/runtime/spec"
 	"muster/wire"
@@ -38,12 +35,8 @@ func Members(ctx context.Context, f spec.File) ([]byte, error) { return body(ctx
 func Configure(ctx context.Context, f spec.File) ([]byte, error) { return body(ctx, f, false, true) }
 
 func body(ctx context.Context, f spec.File, withPeers, withNetwork bool) ([]byte, error) {
-	var file table
-	err := toml.Unmarshal(bytes.TrimPrefix(f.Text, []byte("\uFEFF")), &file)
-	if e, ok := errors.AsType[*toml.DecodeError](err); ok {
-		line, column := e.Position()
-		return nil, fmt.Errorf("line %d, column %d: %w", line, column, err)
-	} else if err != nil {
+	file, err := parse(f.Text)
+	if err != nil {
 		return nil, err
 	}
 	for _, key := range slices.Sorted(maps.Keys(file)) {

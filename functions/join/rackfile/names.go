@@ -1,0 +1,35 @@
+package rackfile
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+
+	"muster/wire"
+)
+
+// fileKeys maps the ends of a request's field paths to the keys that a rack file has for them.
+var fileKeys = strings.NewReplacer(
+	".addr.target_addr", ".addr", ".addr.src_addr", ".src_addr", ".addr.router_lifetime", ".router_lifetime",
+	".address.ip_net", ".address", ".allowed_import.value", ".allowed_import", ".allowed_export.value", ".allowed_export",
+	".md5_auth_key", ".auth_key_id",
+)
+
+// RenameFields rewrites the JSON of an error so that it names a rack file's tables and keys, such
+// as switch0.qsfp0 for ports[1]. request is the body that was made from the file.
+func RenameFields(request, refusal []byte) []byte {
+	var r wire.RackConfigure
+	if json.Unmarshal(request, &r) != nil || r.RackNetworkConfig == nil {
+		return refusal
+	}
+	var names []string // longer paths first
+	for i, p := range r.RackNetworkConfig.Ports {
+		quoted, _ := jsontext.AppendQuote(nil, networkKey+"."+p.Switch+"."+p.Port) // decoded text is valid UTF-8
+		path, name := fmt.Sprintf("%s.ports[%d]", networkKey, i), string(quoted[1:len(quoted)-1])
+		names = append(names, path+".port", name, path, name)
+	}
+	names = append(names, networkKey+".rack_subnet", networkKey+".rack_subnet_address", networkKey+".ports", networkKey+".switch0")
+	return []byte(fileKeys.Replace(strings.NewReplacer(names...).Replace(string(refusal))))
+}
