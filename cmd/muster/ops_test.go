@@ -49,7 +49,7 @@ func TestApply_AMistakeInTheMiddleChangesNothing(t *testing.T) {
 	clitest.Write(t, filepath.Join(dir, "a.yaml"), "hive: h1\nagents: {web: {state: up}}\n---\nhive: h3\nagents: {web: {state: up}}")
 	clitest.Write(t, filepath.Join(dir, "z", "z.json"), `{"hive":"h1","agents":{"db":{"state":"up"}}}`)
 	for agent, want := range map[string]string{
-		"web: {state: upp}": "m.yaml:3: agents.web.state", "web: {state: up": "m.yaml: yaml", "old: {state: up}": "m.yaml:3: hive h2: AgentDestroyed",
+		"web: {state: upp}": "m.yaml:3: agents.web.state", "web: {state: up": "m.yaml: line 3: a comma or the closing }", "old: {state: up}": "m.yaml:3: hive h2: AgentDestroyed",
 		"web: {state: up, config: {a: " + strings.Repeat("x", 9000) + "}}": "m.yaml:3: hive h2: TooLarge",
 	} {
 		clitest.Write(t, filepath.Join(dir, "m.yaml"), "hive: h2\nagents:\n  "+agent)

@@ -21,7 +21,7 @@ import (
 // Apply is the command `muster apply`.
 type Apply struct {
 	File             typed         `short:"f" required:"" placeholder:"PATH" help:"A folder of YAML and JSON files, one file, or - for standard input; again for more."`
-	Diff             bool          `help:"Only show what would change."`
+	Diff             bool          `aliases:"dry-run" help:"Only show what would change; --dry-run is the same. Readers may do this."`
 	Yes              bool          `short:"y" help:"On a terminal, do not ask."`
 	Output           output        `short:"o" placeholder:"table|json" help:"By default a table on a terminal; in a pipe a line of JSON for each hive that differs."`
 	Timeout          time.Duration `default:"4s" help:"How long each request may take, at most 60s."`
@@ -51,13 +51,22 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 	if err != nil {
 		return to.unsent(ctx, io.Discard, err)
 	}
-	plans, err := drawAll(ctx, to, fleet)
+	plans, err := drawAll(ctx, to, fleet, false)
+	if c.Diff && to.refused.Err() != nil { // a reader; a caller that NATS has refused sends nothing more
+		if to, err = newCaller(c.Flags, c.Timeout, nil); err != nil {
+			return err
+		}
+		defer to.close()
+		plans, err = drawAll(ctx, to, fleet, true)
+	}
 	if err != nil {
 		return err
 	}
+	printWarnings(std.Err, fleet, plans)
+	plans = slices.DeleteFunc(plans, func(p *plan) bool { return len(p.Agents) == 0 })
 	due := 0
 	for _, p := range plans {
-		if p.body.DryRun = p.body.DryRun || c.Diff; !p.body.DryRun {
+		if p.body.DryRun = p.body.DryRun || c.Diff; !p.body.DryRun && p.blocked == nil {
 			due++
 		}
 	}
@@ -74,8 +83,8 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 		}
 	}
 	errs := to.each(ctx, len(plans), func(ctx context.Context, i int) error {
-		if plans[i].body.DryRun {
-			return nil
+		if plans[i].body.DryRun || plans[i].blocked != nil {
+			return plans[i].blocked
 		}
 		return plans[i].carryOut(ctx, to, asks)
 	})
@@ -115,15 +124,18 @@ func (c Apply) read(ctx context.Context, stdin io.Reader) (_ manifest.Fleet, err
 	return fleet, nil
 }
 
-// drawAll returns the plans of the hives that differ, if none would be refused.
-func drawAll(ctx context.Context, to *caller, fleet manifest.Fleet) (plans []*plan, err error) {
+// drawAll returns a plan for each hive, if none would be refused.
+func drawAll(ctx context.Context, to *caller, fleet manifest.Fleet, readOnly bool) (plans []*plan, err error) {
 	if err := to.connect(); err != nil {
 		return nil, err
 	}
 	for _, hive := range slices.Sorted(maps.Keys(fleet)) {
-		plans = append(plans, &plan{Hive: hive, body: fleet[hive].Body})
+		plans = append(plans, &plan{Hive: hive, body: fleet[hive].Body, readOnly: readOnly})
 	}
 	errs := to.each(ctx, len(plans), func(ctx context.Context, i int) error { return plans[i].draw(ctx, to) })
+	if to.refused.Err() != nil { // no file is to blame
+		return nil, stopped(cli.Refused, unchanged, context.Cause(to.refused))
+	}
 	var refusals []error
 	for i, err := range errs {
 		if code := codeOf(err); code == cli.Unavailable || code == cli.Interrupted { // no file is to blame
@@ -135,12 +147,20 @@ func drawAll(ctx context.Context, to *caller, fleet manifest.Fleet) (plans []*pl
 	if refusals != nil {
 		return nil, stopped(worst(errs), unchanged, refusals...)
 	}
-	return slices.DeleteFunc(plans, func(p *plan) bool { return len(p.Agents) == 0 }), nil
+	return plans, nil
 }
 
 func differences(s screen.Screen, plans []*plan) string {
 	var rows [][]screen.Cell
 	for _, p := range plans {
+		if p.blocked != nil {
+			why := p.blocked.Error()
+			if e, ok := errors.AsType[*wire.Error](p.blocked); ok {
+				why = e.Message
+			}
+			rows = append(rows, []screen.Cell{{Text: p.Hive}, {}, {Text: "skipped: " + why, Tone: screen.Bad}})
+			continue
+		}
 		for _, name := range slices.Sorted(maps.Keys(p.Agents)) {
 			change, tone := p.Agents[name], screen.Warn
 			if change.To.State == wire.Destroyed {

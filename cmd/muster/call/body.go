@@ -13,6 +13,7 @@ import (
 	"muster/cmd/muster/call/manifest"
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/screen"
+	"muster/functions/join/rackfile"
 	"muster/runtime"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -85,6 +86,14 @@ func (s source) read(ctx context.Context, std cli.Streams, to *caller) ([]byte, 
 		return nil, cli.Exit(code, flaw{fileName(file), e})
 	}
 	return nil, cli.Exit(code, fmt.Errorf("%s: %w", fileName(file), err))
+}
+
+// inFileTerms rewrites the refusal of a request made from a rack file to use that file's names.
+func inFileTerms(file *string, request, answer []byte) []byte {
+	if file == nil || !strings.EqualFold(filepath.Ext(*file), ".toml") || answered(answer) == nil {
+		return answer
+	}
+	return rackfile.RenameFields(request, answer)
 }
 
 // flaw is what a function would say of a file.

@@ -58,7 +58,7 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	}
 	answer, err := to.send(ctx, subject, body)
 	if answer != nil {
-		printJSON(std.Out, answer)
+		printJSON(std.Out, inFileTerms(c.File, body, answer))
 		if codeOf(err) == cli.Refused && c.File != nil && len(body) == 0 {
 			return cli.Exit(cli.Refused, fmt.Errorf("%s is empty", *c.File))
 		}

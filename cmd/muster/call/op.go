@@ -16,6 +16,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"muster/cmd/muster/call/form"
+	"muster/cmd/muster/call/internal/document"
 	"muster/cmd/muster/call/manifest"
 	"muster/cmd/muster/call/reply"
 	"muster/cmd/muster/cli"
@@ -38,6 +39,7 @@ type opCommand struct {
 	flags    []flag
 	many     many
 	keys     bgpKeys
+	yaml     *document.Document // the file of -f, if it is YAML
 }
 
 // request are the flags of every op.
@@ -97,7 +99,8 @@ func (c *opCommand) send(ctx context.Context, to *caller, ids []string, body mem
 	if err != nil {
 		return nil, fmt.Errorf("encode the request: %w", err)
 	}
-	return to.send(ctx, wire.Subject(c.function, c.op.Name, ids...), data)
+	answer, err := to.send(ctx, wire.Subject(c.function, c.op.Name, ids...), data)
+	return inFileTerms(c.File, data, answer), err
 }
 
 // ids are the names that were given: all of the subject's, or with many hives those behind the hive.
@@ -154,7 +157,7 @@ func (c *opCommand) body(ctx context.Context, std cli.Streams, ids []string, to 
 			if given.values == nil || f.Blank && slices.Equal(given.values, []string{""}) {
 				continue
 			}
-			if body[f.Name], err = form.Value(f.Type, given.values, files(ctx, std.In)); err != nil {
+			if body[f.Name], err = form.Value(document.FieldType(f.Name, f.Type), given.values, files(ctx, std.In)); err != nil {
 				return nil, usage("--%s: %w", f.name, err)
 			}
 		}
@@ -165,8 +168,12 @@ func (c *opCommand) body(ctx context.Context, std cli.Streams, ids []string, to 
 // file reads -f. It is judged here as the function would, since only here the lines of the file are known.
 func (c *opCommand) file(ctx context.Context, std cli.Streams, ids []string, to *caller) (members, error) {
 	body := members{}
-	yaml := func(_ context.Context, f spec.File) ([]byte, error) {
-		return manifest.JSON(f.Text)
+	request, _ := c.op.Types()
+	yaml := func(_ context.Context, f spec.File) (_ []byte, err error) {
+		if c.yaml, err = document.Single(f.Text, form.Bare(request)); err != nil {
+			return nil, err
+		}
+		return c.yaml.JSON, nil
 	}
 	formats := map[string]spec.Format{".yaml": yaml, ".yml": yaml}
 	maps.Copy(formats, c.op.Command.Formats)
@@ -174,15 +181,22 @@ func (c *opCommand) file(ctx context.Context, std cli.Streams, ids []string, to 
 	if err != nil || text == nil {
 		return body, err
 	}
-	request, _ := c.op.Types()
 	if err = payload.Decode(text, reflect.New(request).Interface()); err == nil {
 		err = json.Unmarshal(text, &body)
 	}
 	if err != nil {
-		return nil, cli.Exit(cli.Refused, flaw{fileName(*c.File), wire.AsError(err)})
+		return nil, cli.Exit(cli.Refused, flaw{c.place(wire.AsError(err).Details), wire.AsError(err)})
 	}
 	maps.DeleteFunc(body, func(_ string, v jsontext.Value) bool { return v.Kind() == 'n' })
 	return body, nil
+}
+
+// place names the file of -f, and in YAML the line of the field that an error's details name.
+func (c *opCommand) place(details map[string]any) string {
+	if field, ok := details["field"].(string); ok && c.yaml != nil {
+		return fmt.Sprintf("%s:%d", *c.File, c.yaml.Line(field))
+	}
+	return fileName(*c.File)
 }
 
 // files reads what follows an @.
@@ -197,10 +211,6 @@ func files(ctx context.Context, stdin io.Reader) form.Files {
 			return nil, err
 		case len(text) > manifest.MaxFile:
 			return nil, fmt.Errorf("%s has more than %d bytes", name, manifest.MaxFile)
-		case manifest.IsYAML(name):
-			if text, err = manifest.JSON(text); err != nil {
-				return nil, fmt.Errorf("%s: %w", name, err)
-			}
 		}
 		return text, nil
 	}
@@ -226,6 +236,9 @@ func (c *opCommand) hint(e *wire.ErrorBody, body members) string {
 		if f.unless && body[f.Name] != nil && e.Status == 404 || !f.unless && c.File == nil && e.Details["field"] == f.Name {
 			return fmt.Sprintf("See --%s: %s\n", f.name, f.help)
 		}
+	}
+	if field, _ := e.Details["field"].(string); c.yaml != nil && c.yaml.Line(field) != c.yaml.Line("") {
+		return fmt.Sprintf("See %s\n", screen.Safe(c.place(e.Details)))
 	}
 	return ""
 }

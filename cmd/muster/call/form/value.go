@@ -10,6 +10,7 @@ import (
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
+	"muster/cmd/muster/call/internal/document"
 	"muster/runtime/payload"
 )
 
@@ -38,6 +39,7 @@ var (
 	errEmpty = errors.New("is empty; is a variable not set?")
 
 	jsonList = regexp.MustCompile(`^\s*\[\s*(["{\]]|[\d\s,]+\]\s*$)`) // and not an IPv6 address
+	flowList = regexp.MustCompile(`^\s*\[[^:]*\]\s*$`)                // as in [1, 100%]
 	comment  = regexp.MustCompile(`#.*`)
 )
 
@@ -61,11 +63,29 @@ func (read Files) add(have any, t reflect.Type, typed string) (any, error) {
 		}
 		return jsontext.Value(typed), nil
 	}
-	return read.object(typed)
+	return read.object(t, typed)
+}
+
+// load reads a file. YAML is converted to the JSON for a type.
+func (read Files) load(file string, t reflect.Type) ([]byte, error) {
+	content, err := read(file)
+	if err != nil {
+		return nil, err
+	}
+	d := &document.Document{}
+	if document.IsYAML(file) {
+		d, err = document.Single(content, t)
+	} else {
+		d.JSON, err = payload.UTF8(content)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	return d.JSON, nil
 }
 
 // object reads JSON, from the flag or its file.
-func (read Files) object(typed string) (any, error) {
+func (read Files) object(t reflect.Type, typed string) (any, error) {
 	file, named := strings.CutPrefix(typed, "@")
 	if !named {
 		if strings.TrimSpace(typed)[0] != '{' {
@@ -74,7 +94,7 @@ func (read Files) object(typed string) (any, error) {
 		body, err := payload.FromText([]byte(typed))
 		return jsontext.Value(body), err
 	}
-	body, err := read(file)
+	body, err := read.load(file, t)
 	if err != nil {
 		return nil, err
 	}
@@ -90,21 +110,31 @@ func (read Files) object(typed string) (any, error) {
 func (read Files) items(have []any, t reflect.Type, typed string) (any, error) {
 	parts := split(typed)
 	if file, ok := strings.CutPrefix(typed, "@"); ok {
-		content, err := read(file)
+		content, err := read.load(file, reflect.SliceOf(t))
 		if err != nil {
 			return nil, err
 		}
-		typed = strings.TrimPrefix(string(content), "\uFEFF")
+		typed = string(content)
 		if parts = strings.Fields(strings.ReplaceAll(comment.ReplaceAllString(typed, ""), ",", " ")); len(parts) == 0 {
 			return nil, fmt.Errorf("%s is empty", file)
 		}
 	}
-	if jsonList.MatchString(typed) {
+	if shapeOf(t) == text && flowList.MatchString(typed) && !jsontext.Value(typed).IsValid() {
+		d, err := document.Single([]byte(typed), reflect.SliceOf(t))
+		if err != nil {
+			return nil, fmt.Errorf("is not a list: %w", err)
+		}
+		typed = string(d.JSON)
+	}
+	if flowList.MatchString(typed) || jsonList.MatchString(typed) {
 		var items []jsontext.Value
 		if err := json.Unmarshal([]byte(typed), &items); err != nil {
 			return nil, fmt.Errorf("is no JSON array: %w", err)
 		}
 		for _, item := range items {
+			if item.Kind() == '0' && shapeOf(t) == text {
+				item = jsontext.Value(`"` + string(item) + `"`)
+			}
 			have = append(have, item)
 		}
 		return have, nil
@@ -152,7 +182,7 @@ func (read Files) set(have any, t reflect.Type, path, typed string) (_ any, err 
 	case inner == nil:
 		err = fmt.Errorf("is no member; known are: %s", strings.Join(names(Members(t)), ", "))
 	case !deeper:
-		object[name], err = read.add(object[name], inner, typed)
+		object[name], err = read.add(object[name], document.FieldType(name, inner), typed)
 	case shapeOf(inner) == pairs || shapeOf(inner) == record:
 		object[name], err = read.set(object[name], inner, rest, typed)
 	default:

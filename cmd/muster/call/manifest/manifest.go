@@ -10,9 +10,12 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 
+	"muster/cmd/muster/call/internal/document"
+	"muster/internal/agentconfig"
 	"muster/runtime/payload"
 	"muster/wire"
 )
@@ -58,36 +61,37 @@ type Fleet map[string]*Hive
 
 // Hive is what all documents say of one hive.
 type Hive struct {
-	Body   wire.Apply
-	places map[string]string // of agents, and of the first document under ""
+	Body    wire.Apply
+	origins map[string]origin // of agents, and of the first document under ""
 }
 
-// Place is the file, and in YAML the line, that an error of declare.apply is about.
+// Place is the file and line that an error of declare.apply is about.
 func (h *Hive) Place(details map[string]any) string {
 	agent, _ := details["agent"].(string)
 	field, _ := details["field"].(string)
-	field, _, _ = strings.Cut(strings.TrimPrefix(field, "agents."), ".")
-	return cmp.Or(h.places[cmp.Or(agent, field)], h.places[""])
+	if field == "" && agent != "" {
+		field = "agents." + agent
+	}
+	agent, _, _ = strings.Cut(strings.TrimPrefix(field, "agents."), ".")
+	return cmp.Or(h.origins[agent], h.origins[""]).place(field)
 }
 
 // Add adds the documents of a file, and returns its mistakes, each with its place.
 func (f Fleet) Add(file string, text []byte) (mistakes []error) {
-	var all []*document
+	var all []*document.Document
 	var err error
 	switch {
 	case len(text) > MaxFile:
 		err = fmt.Errorf("it has more than %d bytes", MaxFile)
 	case isJSON(file) || !IsYAML(file) && bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")):
-		if text, err = payload.FromText(text); err == nil {
-			all = []*document{{json: text}}
-		}
+		all, err = document.JSON(text)
 	default:
-		all, err = documents(text)
+		all, err = document.YAML(text, reflect.TypeFor[entry]())
 	}
 	for _, d := range all {
-		if e := f.add(file, d); e != nil {
+		if e := f.add(origin{file, d}); e != nil {
 			field, _ := e.Details["field"].(string)
-			mistakes = append(mistakes, fmt.Errorf("%s: %s", d.place(file, field), e.Message))
+			mistakes = append(mistakes, fmt.Errorf("%s: %s", origin{file, d}.place(field), e.Message))
 		}
 	}
 	if err != nil {
@@ -96,15 +100,18 @@ func (f Fleet) Add(file string, text []byte) (mistakes []error) {
 	return mistakes
 }
 
-// place is where a member stands, or what would hold it.
-func (d *document) place(file, path string) string {
-	if d.lines == nil {
-		return file
+// origin is a document in a file.
+type origin struct {
+	file string
+	*document.Document
+}
+
+// place returns "file:line" for the field at a dotted path.
+func (o origin) place(path string) string {
+	if o.Document == nil {
+		return ""
 	}
-	for path != "" && d.lines[path] == 0 {
-		path = path[:max(strings.LastIndexByte(path, '.'), 0)]
-	}
-	return fmt.Sprintf("%s:%d", file, d.lines[path])
+	return fmt.Sprintf("%s:%d", o.file, o.Line(path))
 }
 
 // entry is a [wire.Apply] with its hive.
@@ -117,10 +124,13 @@ type entry struct {
 	Reply      string                 `json:"reply"` // means nothing here
 }
 
-func (f Fleet) add(file string, d *document) *wire.Error {
+func (f Fleet) add(d origin) *wire.Error {
 	var e entry
-	if err := payload.Decode(d.json, &e); err != nil {
+	if err := payload.Decode(d.JSON, &e); err != nil {
 		return wire.AsError(err)
+	}
+	if reflect.ValueOf(e).IsZero() { // {}, or only extensions
+		return nil
 	}
 	if !wire.ValidName(e.Hive) {
 		return wire.Invalid("hive", "hive is required, and must match %s", wire.NamePattern)
@@ -130,25 +140,33 @@ func (f Fleet) add(file string, d *document) *wire.Error {
 	}
 	h := f[e.Hive]
 	if h == nil {
-		h = &Hive{wire.Apply{Agents: map[string]*wire.Agent{}, DryRun: e.DryRun, Existing: e.Existing}, map[string]string{"": d.place(file, "")}}
+		h = &Hive{wire.Apply{Agents: map[string]*wire.Agent{}, DryRun: e.DryRun, Existing: e.Existing}, map[string]origin{"": d}}
 		f[e.Hive] = h
 	}
 	h.Body.IfRevision = cmp.Or(h.Body.IfRevision, e.IfRevision)
 	if e.DryRun != h.Body.DryRun || e.Existing != h.Body.Existing || e.IfRevision != nil && *e.IfRevision != *h.Body.IfRevision {
-		return wire.Invalid("", "the documents of hive %s must agree in dry_run, existing and if_revision; the first is %s", e.Hive, h.places[""])
+		return wire.Invalid("", "the documents of hive %s must agree in dry_run, existing and if_revision; the first is %s", e.Hive, h.origins[""].place(""))
 	}
 	for _, name := range slices.Sorted(maps.Keys(e.Agents)) {
 		field := "agents." + name
 		switch agent, other := e.Agents[name], h.Body.Agents[name]; {
 		case !wire.ValidName(name):
 			return wire.Invalid(field, "a member of agents is not a name: it must match %s", wire.NamePattern)
-		case agent == nil || !agent.State.Valid():
+		case agent == nil || *agent == wire.Agent{} || agent.State != "" && !agent.State.Valid():
 			return wire.Invalid(field+".state", "%s.state must be one of up, offline, paused, destroyed", field)
-		case other != nil && *other != *agent:
-			return wire.Invalid(field, "agent %s of hive %s is declared differently in %s", name, e.Hive, h.places[name])
+		case agent.Config != "" && agent.Patch != "":
+			return wire.Invalid(field+".patch", "%s has both config and patch; give one of them", field)
+		case other != nil && !sameRequest(*other, *agent):
+			return wire.Invalid(field, "agent %s of hive %s is declared differently in %s", name, e.Hive, h.origins[name].place(field))
 		default:
-			h.Body.Agents[name], h.places[name] = agent, d.place(file, field)
+			h.Body.Agents[name], h.origins[name] = agent, d
 		}
 	}
 	return nil
+}
+
+// sameRequest reports whether a and b ask for the same. No config keeps the stored one; {} removes it.
+func sameRequest(a, b wire.Agent) bool {
+	return a.State == b.State && (a.Config == "") == (b.Config == "") &&
+		agentconfig.Equal(a.Config, b.Config) && agentconfig.Equal(a.Patch, b.Patch)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"muster/cmd/muster/screen"
+	"muster/internal/agentconfig"
 	"muster/wire"
 )
 
@@ -23,21 +24,33 @@ func Change(c wire.AgentChange, width int) (lines []string) {
 	if c.To == nil || from.Config == to.Config {
 		return lines
 	}
-	var was, is map[string]jsontext.Value
-	_, _ = json.Unmarshal([]byte(from.Config), &was), json.Unmarshal([]byte(to.Config), &is) // none has no members
-	names := slices.AppendSeq(slices.Collect(maps.Keys(was)), maps.Keys(is))
-	slices.Sort(names)
-	told := len(lines)
-	for _, name := range slices.Compact(names) {
-		switch a, b := cmp.Or(string(was[name]), "(none)"), cmp.Or(string(is[name]), "(none)"); {
-		case c.From == nil:
-			lines = append(lines, fmt.Sprintf("config.%s %s", name, screen.Cut(b, width)))
-		case a != b:
-			lines = append(lines, fmt.Sprintf("config.%s %s → %s", name, screen.Cut(a, width), screen.Cut(b, width)))
+	for _, d := range diffObjects("config", jsontext.Value(from.Config), jsontext.Value(to.Config)) {
+		was, is := screen.Cut(cmp.Or(d.was, "(none)"), width), screen.Cut(cmp.Or(d.is, "(none)"), width)
+		if c.From == nil {
+			lines = append(lines, d.path+" "+is)
+		} else {
+			lines = append(lines, fmt.Sprintf("%s %s → %s", d.path, was, is))
 		}
 	}
-	if len(lines) == told { // a hive carries that out like any other config
-		lines = append(lines, "config in another order")
-	}
 	return lines
+}
+
+// difference is a field whose JSON value changes. An absent value is "".
+type difference struct{ path, was, is string }
+
+// diffObjects lists the innermost fields in which two objects differ. Key order and escapes don't count.
+func diffObjects(path string, from, to jsontext.Value) (all []difference) {
+	var was, is map[string]jsontext.Value
+	_, _ = json.Unmarshal(from, &was), json.Unmarshal(to, &is) // an absent config has no fields
+	names := slices.AppendSeq(slices.Collect(maps.Keys(was)), maps.Keys(is))
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		switch a, b := was[name], is[name]; {
+		case a.Kind() == '{' && b.Kind() == '{':
+			all = append(all, diffObjects(path+"."+name, a, b)...)
+		case a == nil || b == nil || !agentconfig.Equal(wire.Config(a), wire.Config(b)):
+			all = append(all, difference{path + "." + name, string(a), string(b)})
+		}
+	}
+	return all
 }

@@ -1,6 +1,7 @@
 package reply
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,7 +27,8 @@ func (n node) tone() screen.Tone {
 		return screen.Plain
 	case n.is("error", "error_code", "last_error", "fatal_errors", "problem", "problems", "why", "stale", "off", "silent", "failed"):
 		return screen.Bad
-	case n.is("reason", "missing", "transient_errors", "unreachable", "undeclared", "expunged", "from_store", "left", "left_alone"):
+	case n.is("reason", "missing", "transient_errors", "unreachable", "undeclared", "expunged", "from_store", "left", "left_alone",
+		"warning", "warnings", "unconfirmed"):
 		return screen.Warn
 	case n.is("in_sync"):
 		return screen.Good
@@ -119,7 +121,7 @@ func (v View) several(n node) string {
 	case n.baseboard():
 		return n.member("part_number").text() + ":" + n.member("serial_number").text()
 	case n.has("from") && n.has("to") && json.Unmarshal(n.raw, &change) == nil:
-		return strings.Join(Change(change, longest/2), ", ")
+		return cmp.Or(strings.Join(Change(change, longest/2), ", "), "same value")
 	}
 	var parts []string
 	between := ", "

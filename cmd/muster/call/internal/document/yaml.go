@@ -1,12 +1,13 @@
-package manifest
+package document
 
 import (
 	"bytes"
 	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
+	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/go-json-experiment/json/jsontext"
@@ -15,63 +16,45 @@ import (
 	"muster/runtime/payload"
 )
 
-// IsYAML tells by a file's name.
-func IsYAML(file string) bool {
-	end := strings.ToLower(filepath.Ext(file))
-	return end == ".yaml" || end == ".yml"
-}
+// version12 is a directive that the parser refuses, although it reads scalars as YAML 1.2 does.
+var version12 = regexp.MustCompile(`(?m)^%YAML 1\.2\b`)
 
-// JSON is the one document of a YAML text as JSON.
-func JSON(text []byte) ([]byte, error) {
-	all, err := documents(text)
-	if err != nil {
+// YAML converts the non-empty documents of a text for a Go type, which may be nil. With an error
+// it returns the documents before it.
+func YAML(text []byte, into reflect.Type) (all []*Document, err error) {
+	if text, err = payload.UTF8(text); err != nil {
 		return nil, err
 	}
-	if len(all) != 1 {
-		return nil, fmt.Errorf("it has %d documents, and must have one", len(all))
+	if bytes.Contains(text, []byte("%YAML")) {
+		text = version12.ReplaceAll(text, []byte("%YAML 1.1"))
 	}
-	return all[0].json, nil
-}
-
-// document is one of a file, as JSON. Members keep their order and numbers their digits, since a config that differs in a byte is another one.
-type document struct {
-	json  []byte
-	lines map[string]int // of members, by their paths with dots; "" is the document
-	steps int            // that were taken to write it: aliases can make a short text endless
-}
-
-// documents reads those of a YAML text that are not empty.
-func documents(text []byte) (all []*document, err error) {
 	for from := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var root yaml.Node
 		if err := from.Decode(&root); errors.Is(err, io.EOF) {
 			return all, nil
 		} else if err != nil {
-			return all, err
+			return all, explain(text, err)
 		}
 		if len(root.Content) == 0 || root.Content[0].ShortTag() == "!!null" {
 			continue
 		}
-		d := &document{lines: map[string]int{"": root.Content[0].Line}}
-		if err := d.write(root.Content[0], "", 0); err != nil {
+		d := &Document{lines: map[string]int{"": root.Content[0].Line}}
+		if err := d.write(root.Content[0], into, "", 0); err != nil {
 			return all, err
 		}
 		all = append(all, d)
 	}
 }
 
-const (
-	deepest = 100 // far more than people write
-	placed  = 3   // how deep the lines of members are kept: agents.web.state
-)
+const deepest = 100 // far more than people write
 
 func wrong(n *yaml.Node, format string, args ...any) error {
 	return fmt.Errorf("line %d: %s", n.Line, fmt.Sprintf(format, args...))
 }
 
 // enter counts a step, and follows an alias.
-func (d *document) enter(n *yaml.Node, depth int) (*yaml.Node, error) {
-	if d.steps++; d.steps > 2*payload.Max || len(d.json) > payload.Max || depth > deepest {
+func (d *Document) enter(n *yaml.Node, depth int) (*yaml.Node, error) {
+	if d.steps++; d.steps > 2*payload.Max || len(d.JSON) > payload.Max || depth > deepest {
 		return nil, wrong(n, "the document is larger than %d bytes or deeper than %d levels", payload.Max, deepest)
 	}
 	if n.Kind == yaml.AliasNode {
@@ -83,13 +66,13 @@ func (d *document) enter(n *yaml.Node, depth int) (*yaml.Node, error) {
 	return n, nil
 }
 
-func (d *document) write(n *yaml.Node, path string, depth int) error {
+func (d *Document) write(n *yaml.Node, t reflect.Type, path string, depth int) error {
 	n, err := d.enter(n, depth)
 	if err != nil {
 		return err
 	}
 	if n.Kind == yaml.ScalarNode {
-		return d.scalar(n)
+		return d.scalar(n, t)
 	}
 	brackets, content, step := "[]", n.Content, 1
 	if n.Kind == yaml.MappingNode {
@@ -97,33 +80,38 @@ func (d *document) write(n *yaml.Node, path string, depth int) error {
 		if content, err = d.pairs(n, depth); err != nil {
 			return err
 		}
+		if isConfig(t) {
+			t = configType(t, content)
+		} else if depth == 0 && kindOf(t) == reflect.Struct {
+			content = withoutExtensions(content)
+		}
 	}
-	d.json = append(d.json, brackets[0])
+	d.JSON = append(d.JSON, brackets[0])
 	for i := 0; i < len(content); i += step {
 		if i > 0 {
-			d.json = append(d.json, ',')
+			d.JSON = append(d.JSON, ',')
 		}
 		inner := path
 		if key := content[i]; n.Kind == yaml.MappingNode {
-			if depth < placed {
+			if depth < lineDepth {
 				inner = strings.TrimPrefix(path+"."+key.Value, ".")
 				d.lines[inner] = key.Line
 			}
 			if err := d.quote(key); err != nil {
 				return err
 			}
-			d.json = append(d.json, ':')
+			d.JSON = append(d.JSON, ':')
 		}
-		if err := d.write(content[i+step-1], inner, depth+1); err != nil {
+		if err := d.write(content[i+step-1], within(t, content[i].Value), inner, depth+1); err != nil {
 			return err
 		}
 	}
-	d.json = append(d.json, brackets[1])
+	d.JSON = append(d.JSON, brackets[1])
 	return nil
 }
 
 // pairs are the keys and values of a mapping in turn, with what << merges into it.
-func (d *document) pairs(n *yaml.Node, depth int) (all []*yaml.Node, err error) {
+func (d *Document) pairs(n *yaml.Node, depth int) (all []*yaml.Node, err error) {
 	there := map[string]bool{}
 	for i := 0; i < len(n.Content); i += 2 {
 		key := n.Content[i]
@@ -166,26 +154,20 @@ func (d *document) pairs(n *yaml.Node, depth int) (all []*yaml.Node, err error) 
 	return all, nil
 }
 
-var jsonNumber = regexp.MustCompile(`^-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?$`)
-
-func (d *document) scalar(n *yaml.Node) error {
-	switch tag, lower := n.ShortTag(), strings.ToLower(n.Value); {
-	case tag == "!!str" || tag == "!!timestamp" || tag == "!!merge":
-		return d.quote(n)
-	case tag == "!!null":
-		d.json = append(d.json, "null"...)
-	case tag == "!!bool" && (lower == "true" || lower == "false"):
-		d.json = append(d.json, lower...)
-	case (tag == "!!int" || tag == "!!float") && jsonNumber.MatchString(n.Value):
-		d.json = append(d.json, n.Value...)
-	default: // as 0755, which versions of YAML read differently
-		return wrong(n, "JSON has no such value: write a number in plain decimal, and a text in quotes")
+func withoutExtensions(pairs []*yaml.Node) (kept []*yaml.Node) {
+	for pair := range slices.Chunk(pairs, 2) {
+		if !strings.HasPrefix(pair[0].Value, extension) {
+			kept = append(kept, pair...)
+		}
 	}
-	return nil
+	return kept
 }
 
-func (d *document) quote(n *yaml.Node) (err error) {
-	if d.json, err = jsontext.AppendQuote(d.json, n.Value); err != nil {
+func (d *Document) quote(n *yaml.Node) (err error) {
+	if err := checkPlain(n); err != nil {
+		return err
+	}
+	if d.JSON, err = jsontext.AppendQuote(d.JSON, n.Value); err != nil {
 		return wrong(n, "a text is not valid UTF-8")
 	}
 	return nil
