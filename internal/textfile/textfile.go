@@ -25,6 +25,8 @@ func Suspect(text string) string {
 		return fmt.Sprintf("an invisible character (%U); delete it", r)
 	case strings.ContainsRune("“”„‘’", r):
 		return "a curly quote; use straight quotes"
+	case strings.HasPrefix(text, "```"):
+		return "a Markdown fence; delete this line"
 	case unicode.IsControl(r) && !strings.ContainsRune("\t\r\n", r):
 		return fmt.Sprintf("a control character (%U); delete it", r)
 	}

@@ -75,7 +75,10 @@ func (c *opCommand) Run(ctx context.Context, std cli.Streams) error {
 		return to.unsent(ctx, io.Discard, err)
 	case err != nil:
 		return to.unsent(ctx, std.Out, err)
-	case c.many.given():
+	case table:
+		warnOfConfigs(std.Err, body)
+	}
+	if c.many.given() {
 		return c.runMany(ctx, std, to, ids, body)
 	}
 	answer, err := c.send(ctx, to, ids, body)

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/go-json-experiment/json"
+
 	"muster/cmd/muster/call/manifest"
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/screen"
@@ -121,5 +123,19 @@ func printWarnings(out io.Writer, fleet manifest.Fleet, plans []*plan) {
 	}
 	if len(seen) > most {
 		fmt.Fprintf(out, "muster: and %d more warnings\n", len(seen)-most)
+	}
+}
+
+// warnOfConfigs prints warnings about the configs in the request of any op.
+func warnOfConfigs(out io.Writer, body members) {
+	if w := lint(wire.Config(body["config"]), ""); w != nil {
+		fmt.Fprintln(out, "muster: warning:", screen.Safe(w.text))
+	}
+	var agents map[string]wire.Agent
+	_ = json.Unmarshal(body["agents"], &agents) // most ops have none
+	for _, name := range slices.Sorted(maps.Keys(agents)) {
+		if w := lint(agents[name].Config, ""); w != nil {
+			fmt.Fprintln(out, "muster: warning: agent", screen.Safe(name+": "+w.text))
+		}
 	}
 }

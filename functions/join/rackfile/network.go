@@ -24,7 +24,7 @@ func network(file table, keys map[string]string) (*wire.RackNetworkConfig, error
 		return nil, err
 	}
 	address, ok := take(t, "rack_subnet_address").(string)
-	if !ok || strings.Contains(address, "/") {
+	if address = strings.TrimSuffix(address, "/56"); !ok || strings.Contains(address, "/") {
 		return nil, errors.New(networkKey + `.rack_subnet_address is required: the address at which the rack's /56 begins, as "fd00:1122:3344:200::"`)
 	}
 	ports := []wire.Port{}

@@ -110,6 +110,56 @@ func TestJoin_SaysWhatIsWrong(t *testing.T) {
 	}
 }
 
+func problemsOf(t *testing.T, text string) string {
+	t.Helper()
+	var r wire.JoinRequest
+	body, _, err := translate(text)
+	if err != nil || payload.Decode(body, &r) != nil {
+		t.Fatal(err)
+	}
+	refusal, err := json.Marshal(rackconfig.Check(&r))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(RenameFields(body, refusal))
+}
+
+func TestJoin_RouterLifetimeIsOptional(t *testing.T) {
+	if got := problemsOf(t, strings.Replace(whole, "router_lifetime = 30", "", 1)); got != "[]" {
+		t.Error(got)
+	}
+}
+
+func TestRenameFields(t *testing.T) {
+	for _, x := range [][3]string{
+		{"speed40_g", "fast", "switch1.qsfp8.uplink_port_speed"},
+		{"= 30", "= 9001", "switch0.qsfp0.bgp_peers[1].router_lifetime"},
+		{`"unnumbered"`, `"x"`, "switch0.qsfp0.bgp_peers[1].addr"},
+		{"53/24", "53", "switch0.qsfp0.addresses[0].address"},
+		{"import = []", `import = ["x"]`, "switch0.qsfp0.bgp_peers[0].allowed_import[0]"},
+		{`port = "qsfp0"`, `port = "qsfp1"`, "switch0.qsfp0"},
+		{"200::", "201::", "rack_subnet_address"},
+	} {
+		got := problemsOf(t, strings.Replace(whole, x[0], x[1], 1))
+		if !strings.Contains(got, `"`+networkKey+"."+x[2]+`"`) || strings.Contains(got, "ports[") {
+			t.Errorf("%q: %s", x, got)
+		}
+	}
+}
+
+func TestParse_NamesLineAndCause(t *testing.T) {
+	for line, cause := range map[string]string{
+		"\u00A0b = 1": "no-break space", "b\u00A0= 1": "no-break space", "b =\u00A01": "no-break space", "b = 1\u00A0": "no-break space",
+		"b = “x”": "curly quote", "b = 'x\xE9'": "not UTF-8", "a = 2": "already", "[t]": "already",
+		"b = [1, 2": "closing", "b = {c = 1": "closing", `b = "x`: "quote", "b = rs": "quotes", "b = 10.0.0.1": "quotes", "b = fd00::": "quotes", "b: 1": "=",
+	} {
+		_, err := parse([]byte("[t]\n\ta = 1\n" + line + "\n\nz = 1\n"))
+		if err == nil || !strings.HasPrefix(err.Error(), "line 3") || !strings.Contains(err.Error(), cause) {
+			t.Errorf("%q: got %v, want %s", line, err, cause)
+		}
+	}
+}
+
 func FuzzJoin(f *testing.F) {
 	f.Add(whole)
 	f.Fuzz(func(t *testing.T, text string) {

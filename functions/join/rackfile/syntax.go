@@ -1,9 +1,9 @@
 package rackfile
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"unicode/utf8"
 
@@ -12,6 +12,14 @@ import (
 	"muster/internal/textfile"
 	"muster/runtime/payload"
 )
+
+// bareValue matches a line up to a character of an unquoted value.
+var bareValue = regexp.MustCompile(`=[\s\[]*[\w.:/-]+$`)
+
+func isBlank(line string) bool {
+	line = strings.TrimSpace(line)
+	return line == "" || line[0] == '#'
+}
 
 // parse reads TOML. A syntax error has its line, its column and its cause.
 func parse(text []byte) (file table, err error) {
@@ -27,6 +35,20 @@ func parse(text []byte) (file table, err error) {
 	lines := strings.Split(string(text), "\n")
 	line := lines[min(max(number, 1), len(lines))-1]
 	offset = min(max(offset-1, 0), len(line))
-	cause := cmp.Or(textfile.Suspect(line[offset:]), strings.TrimPrefix(e.Error(), "toml: "))
+	message, cause := strings.TrimPrefix(e.Error(), "toml: "), textfile.Suspect(line[offset:])
+	switch {
+	case cause != "":
+	case strings.HasPrefix(message, "expected ','") && isBlank(line[:offset]): // the mistake ends an earlier line
+		for number--; number > 1 && isBlank(lines[number-1]); {
+			number--
+		}
+		return nil, fmt.Errorf("line %d: a comma or a closing bracket is missing", number)
+	case strings.Contains(message, "strings cannot have new lines"):
+		cause = "a quote is not closed"
+	case bareValue.MatchString(line[:min(offset+1, len(line))]):
+		cause = "not a number, true or false; text and addresses need quotes"
+	default:
+		cause = message
+	}
 	return nil, fmt.Errorf("line %d, column %d: %s", number, utf8.RuneCountInString(line[:offset])+1, cause)
 }

@@ -10,7 +10,10 @@ import (
 )
 
 func read(name string) ([]byte, error) {
-	text, ok := map[string]string{"web": "\uFEFF{\"z\": 1.0,\n\"a\":null}", "list": "h1\r\n# none\n\nh2 # two\n", "empty": "", "broken": "{\n,}"}[name]
+	text, ok := map[string]string{
+		"steps.yaml": "- 4\n- 9%", "p.yaml": "env: {A: True}",
+		"web": "\uFEFF{\"z\": 1.0,\n\"a\":null}", "list": "h1\r\n# none\n\nh2 # two\n", "empty": "", "broken": "{\n,}",
+	}[name]
 	if !ok {
 		return nil, os.ErrNotExist
 	}
@@ -28,6 +31,8 @@ var cases = []struct {
 	{[]string{}, "1,10%|100%", `["1","10%","100%"]`},
 	{[]string{}, `@list|["a,b"]`, `["h1","h2","a,b"]`},
 	{[]string{}, "[::1]:53,[2001::1]:53", `["[::1]:53","[2001::1]:53"]`},
+	{[]string{}, `[1, 100%]|[2,"5%"]|[3]|@steps.yaml`, `["1","100%","2","5%","3","4","9%"]`},
+	{map[string]*wire.Agent{}, "web.patch=@p.yaml", `{"web":{"patch":{"env":{"A":"True"}}}}`},
 	{[]string{}, "a,,b", "!item 2 is empty"},
 	{[]string{}, "@empty", "!empty is empty"},
 	{[]wire.Baseboard{}, "p:s", `[{"part_number":"p","serial_number":"s"}]`},

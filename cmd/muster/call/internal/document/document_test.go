@@ -41,7 +41,7 @@ var conversions = map[string]string{
 	"a: \"x\"# why\nb: [1]#why":                    `{"a":"x","b":[1]}`,
 	"a:\n  b: [\n  1,\n2\n]":                       `{"a":{"b":[1,2]}}`,
 	"a:\n  b: \"x\ny\"":                            `{"a":{"b":"x y"}}`,
-	"a: [cat, -, --, -c, http://h:1/p]":            `{"a":["cat","-","--","-c","http://h:1/p"]}`,
+	"a: [cat, -, --, -c, http://h:1/p?q]":          `{"a":["cat","-","--","-c","http://h:1/p?q"]}`,
 	"a: [1e3, -0, 12:30, y, off, 1.2.3, 1e999, =]": `{"a":[1e3,-0,"12:30","y","off","1.2.3","1e999","="]}`,
 	"a: [\n\t1]\nb:\t2":                            `{"a":[1],"b":2}`,
 }
@@ -76,6 +76,7 @@ agents:
 `
 
 var mistakes = map[string]string{
+	"```":                           "Markdown fence",
 	"   command: [hush]":            "wrong indentation",
 	"     command: [hush]":          "wrong indentation",
 	"       command: [hush]":        "wrong indentation",

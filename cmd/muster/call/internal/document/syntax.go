@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"sort"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -23,16 +24,19 @@ type failure struct {
 
 const openQuote = "found unexpected end of stream"
 
+// parserError takes an error's text apart. The library has no error codes, and its types vary by version.
+var parserError = regexp.MustCompile(`(?s)^(?:yaml: )?(?:line (\d+): )?(.*)`)
+
 func parseLines(lines []string) failure {
 	// The parser takes line 0 for "unknown", so the text must not begin there.
 	for in := yaml.NewDecoder(strings.NewReader("\n" + strings.Join(lines, ""))); ; {
 		err := in.Decode(new(yaml.Node))
-		if e, ok := errors.AsType[*yaml.ParserError](err); ok {
-			return failure{e.Message, e.Line}
-		} else if errors.Is(err, io.EOF) {
+		if errors.Is(err, io.EOF) {
 			return failure{}
 		} else if err != nil {
-			return failure{message: strings.TrimPrefix(err.Error(), "yaml: ")}
+			parts := parserError.FindStringSubmatch(err.Error())
+			line, _ := strconv.Atoi(parts[1]) // 0 if there is none
+			return failure{parts[2], line}
 		}
 	}
 }
@@ -108,7 +112,7 @@ func badCharacter(line string, f failure) string {
 		}
 	}
 	for i, r := range line {
-		if encoding && (r == utf8.RuneError || r < '\u00A0') || !encoding && textfile.Invisible(r) {
+		if encoding && (r == utf8.RuneError || r < '\u00A0') || !encoding && (textfile.Invisible(r) || r == '`') {
 			if what := textfile.Suspect(line[i:]); what != "" {
 				return what
 			}
@@ -122,8 +126,8 @@ var causes = map[string]string{
 	openQuote:                             "a quote is not closed",
 	"found unexpected document indicator": "a quote is not closed",
 	"could not find expected ':'":         "a key needs a colon and a space after it",
-	"did not find expected ',' or ']'":    "a comma or the closing ] is missing; quote items that contain brackets, braces or ?",
-	"did not find expected ',' or '}'":    "a comma or the closing } is missing; quote values that contain brackets, braces or ?",
+	"did not find expected ',' or ']'":    "a comma or the closing ] is missing; quote items that contain brackets or braces",
+	"did not find expected ',' or '}'":    "a comma or the closing } is missing; quote values that contain brackets or braces",
 	"did not find expected node content":  "a value is missing, or it begins with punctuation and needs quotes",
 	"found unknown escape character":      `unknown escape in double quotes; write a backslash as \\, or use single quotes`,
 

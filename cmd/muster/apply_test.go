@@ -1,0 +1,124 @@
+package main
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"muster/cmd/muster/cli"
+	"muster/cmd/muster/cli/clitest"
+	"muster/runtime/natstest"
+	"muster/wire"
+)
+
+// expectOutput checks a command's exit code, and that it printed each part on either stream.
+func expectOutput(t *testing.T, r clitest.Result, code int, parts ...string) {
+	t.Helper()
+	for _, part := range append(parts, "") {
+		if r.Code != code || !strings.Contains(r.Out+r.Err, part) {
+			t.Fatalf("got exit code %d, want %d and %q:\n%s%s", r.Code, code, part, r.Out, r.Err)
+		}
+	}
+}
+
+// runWith runs commands with flags before their name, as a shell alias does.
+func runWith(flags ...string) func(stdin, command string, args ...string) clitest.Result {
+	return func(stdin, command string, args ...string) clitest.Result {
+		return muster.RunIn(stdin, slices.Concat(flags, []string{"--timeout=30s"}, strings.Fields(command), args)...)
+	}
+}
+
+func TestApply_OrdinaryInput(t *testing.T) {
+	t.Parallel()
+	url, dir := natstest.Start(t).URL(), t.TempDir()
+	muster.Serve(t, url)
+	run := runWith("--nats", url)
+	clitest.Write(t, filepath.Join(dir, "empty.json"), "\n")
+	clitest.Write(t, filepath.Join(dir, "b.json"), `{"hive":"h2","agents":{"db":{"state":"up","config":{`+"\n"+`"comand":["db"]}}}}`)
+	clitest.Write(t, filepath.Join(dir, "a.yaml"), `x-common: &d {command: [sleep, 900]}
+hive: 101
+agents:
+  web:
+    state: up
+    config:
+      <<: *d
+      env: {V: 1.10, M: 0755}
+      dir: srv
+`)
+	expectOutput(t, run("", "apply --dry-run -f", dir), cli.OK, "2 would change",
+		"a.yaml:9: agent web: config.dir must be an absolute path", `b.json:2: agent db: config.comand is not a known field`)
+	expectOutput(t, run("", "apply -f", dir), cli.OK, "2 changed", `{"command":["sleep",900],"env":{"V":1.10,"M":"0755"},"dir":"srv"}`)
+	for agent, want := range map[string]string{
+		"{config: {dir: srv, env: {M: 0755, V: 1.10}, command: [sleep, 900]}}": "1 unchanged",
+		"{config: {dir: srv, env: {M: 0755, V: 1.1}, command: [sleep, 900]}}":  "CHANGE\n101   web    config.env.V 1.10 → 1.1\n\n",
+		"{patch: {env: {D: True}}}": `config.env.D (none) → "True"`,
+		"{config: {version: 2}}":    `standard input:2: agent web: config has no "command"`,
+	} {
+		expectOutput(t, run("hive: 101\nagents: {web: "+agent+"}", "apply --diff -o table -f -"), cli.OK, want)
+	}
+	expectOutput(t, run("", `declare set h2 db -o table --config {"cmd":["db"]}`), cli.OK, `warning: config.cmd is not a known field`)
+
+	rack := clitest.Write(t, filepath.Join(dir, "rack.toml"), "bootstrap_slots = []\n[rack_network_config]\nrack_subnet_address = 'fd00::/56'\nswitch1.qsfp3.autoneg = true")
+	for _, command := range []string{"join start r1 -o table -f", "call join.start.r1 -f"} {
+		expectOutput(t, run("", command, rack), cli.Refused, "rack_network_config.switch1.qsfp3.uplink_port_speed")
+	}
+}
+
+func TestApply_SkipsHivesThatLackAFeature(t *testing.T) {
+	t.Parallel()
+	url := natstest.Start(t).URL()
+	muster.Serve(t, url)
+	run, nc := runWith("--nats", url), natstest.Connect(t, url)
+	const hooked wire.Config = `{"command":["sleep",1]}`
+	expectOutput(t, run("", "declare create --hives old,new,silent web --state up"), cli.OK)
+	expectOutput(t, run("", "declare create hook web --state up --config "+string(hooked)), cli.OK)
+	var manifests string
+	for hive, report := range map[string]string{
+		"old": `{}`, "undeclared": `{}`, "new": `{"features":["scalars"]}`, "silent": "",
+		"hook": fmt.Sprintf(`{"wanted_revision":4,"process":"p","agents":{"web":{"state":"up","config_hash":%q}}}`, hooked.Hash()),
+	} {
+		manifests += "---\nhive: " + hive + "\nagents: {web: {state: up, config: {command: [sleep, 900]}}}\n"
+		if report == "" {
+			continue
+		}
+		if _, err := nc.Request("$KV."+wire.BucketReported+"."+hive, []byte(report), 30*time.Second); err != nil {
+			t.Fatal(err)
+		}
+	}
+	expectOutput(t, run(manifests, "apply -f - --diff -o table"), cli.Refused, "skipped: upgrade this hive", "3 would change, 2 failed")
+	expectOutput(t, run(manifests, "apply -f -"), cli.Refused, `{"hive":"old","error_code":"InvalidRequest","message":"upgrade this hive`, "3 changed, 2 failed")
+	expectOutput(t, run("", "declare view old"), cli.OK, `"web":{"state":"up"}`)
+	expectOutput(t, run(strings.ReplaceAll(manifests, "900", "'900'"), "apply -f -"), cli.OK, "5 changed")
+}
+
+func TestApply_AReaderSeesTheOperatorsDiff(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	muster.Run("perms", "--out", dir, "--role=function:all", "--role=operator:o", "--role=reader:r")
+	url := natstest.StartConfig(t, clitest.Write(t, filepath.Join(dir, "server.conf"), "host: 127.0.0.1\njetstream {}\ninclude accounts.conf\n")).URL()
+	as := func(user string) []string {
+		return []string{"--nats", url, "--context", filepath.Join(dir, user+".json")}
+	}
+	muster.Start(t, append(as("function.all"), "serve", "declare", "--http=127.0.0.1:0")...).Ready(t)
+	operator, reader := runWith(as("operator.o")...), runWith(as("reader.r")...)
+	expectOutput(t, operator("", `declare apply h1 --agents old=destroyed,web=up,web.config={"b":1,"a":{"c":2}}`), cli.OK)
+	for _, rest := range []string{
+		"{web: {state: paused}, db: {state: up, config: {}}}", "{web: {config: {}}}", "{web: {config: {a: {c: 2}, b: 1}}}",
+		"{web: {patch: {a: {c: null, d: 3}}}}", "{web: {patch: {a: null, b: null}}}", "{db: {patch: {a: 1}}}",
+		"{old: {state: up}}", "{old: {patch: {a: 1}}}", "{old: {state: destroyed, config: {a: 1}}}", "{web: {state: destroyed}}",
+		"{db: {state: up}}\nexisting: true", "{}\nif_revision: 9", "{web: {config: {a: " + strings.Repeat("x", wire.ConfigMax) + "}}}",
+	} {
+		manifest := "hive: h1\nagents: " + rest
+		if got, want := reader(manifest, "apply --diff -f -"), operator(manifest, "apply --diff -f -"); got.Code != want.Code || got.Out != want.Out {
+			t.Errorf("%.80s:\nreader   %+v\noperator %+v", rest, got, want)
+		}
+	}
+	expectOutput(t, reader("hive: h1\nagents: {web: {state: paused}}", "apply -f -"), cli.Refused, "Permissions Violation")
+	expectOutput(t, reader("", "declare view h1"), cli.OK, `"revision":1,`)
+	if r := muster.Run(append(as("reader.r"), "status")...); !strings.Contains(r.Out, "h1") {
+		t.Errorf("status after --context: %+v", r)
+	}
+}
