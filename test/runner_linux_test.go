@@ -286,6 +286,7 @@ func TestUp_RunsAgents(t *testing.T) {
 
 	up()
 	natstest.Eventually(t, startLimit, "the demo program runs instead", func() bool { return len(lines(t, h.store+"/agents/a/pid")) > 0 })
+	h.until("the command is not taken for running", func(s wire.HiveStatus) bool { return strings.Contains(s.Agents["a"].Error, "--run") })
 	h.end(syscall.SIGKILL)
 	natstest.Eventually(t, startLimit, "it ends with muster up", func() bool {
 		_, err := os.Readlink("/proc/" + lines(t, h.store+"/agents/a/pid")[0] + "/cwd")

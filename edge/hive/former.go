@@ -21,6 +21,7 @@ type life struct {
 
 	settled    uint64 // the highest replaces under which the agent's data was kept; it never destroys that data
 	unverified bool   // replaces would destroy the data, and has not been checked against the history yet
+	destroyed  bool   // an earlier process reported it destroyed, and it is still declared so
 }
 
 // replacedBy reports whether a replaces value in a declaration says that the data on this host
@@ -52,6 +53,14 @@ func (p *plan) settle(a *agent, replaced bool) {
 	a.had, a.settled, p.unkept = p.revision, max(a.settled, a.replaces), true
 }
 
+// clearLife records that the agent's data is gone. A successor inherits nothing, not even a config
+// to fall back on.
+func (p *plan) clearLife(a *agent) {
+	a.had, a.settled, a.former, a.unverified, p.unkept = 0, 0, false, false, true
+	p.accept(a, "")
+	p.admit(a)
+}
+
 // nextUnverified returns a replaces value that is waiting for [plan.verify], or 0.
 func (p *plan) nextUnverified() uint64 {
 	for _, a := range p.order {
@@ -73,6 +82,7 @@ func (p *plan) verify(replaces uint64, past pastRevision) (copied []string) {
 		if p.settle(a, past.confirms(a.name, replaces)); !a.former {
 			copied = append(copied, a.name)
 		}
+		p.admit(a)
 		p.anew(a)
 	}
 	return copied
@@ -81,7 +91,7 @@ func (p *plan) verify(replaces uint64, past pastRevision) (copied []string) {
 // goal is what the agent is brought to next, "" for nothing.
 func (a *agent) goal() wire.State {
 	switch {
-	case a.unverified:
+	case a.unverified, a.unidentified && a.rejected != "" && !a.former:
 		return ""
 	case a.former && a.wanted != "":
 		return wire.Destroyed
@@ -115,6 +125,9 @@ func (p *plan) recall(r wire.Report) {
 		a.stored, a.had, a.settled = revision, max(a.had, revision), max(a.settled, r.Settled[name])
 	}
 	for name, line := range r.Agents {
+		if line.State == wire.Destroyed {
+			p.agent(name).destroyed = true
+		}
 		if a := p.agents[name]; a != nil && !a.wished && line.Observed != nil {
 			a.earlier = &recalled{line, r.WantedRevision}
 		}

@@ -7,7 +7,8 @@
 // while. Where somebody looks, it reports what was seen, and brings an agent that is found wrong to its state again.
 //
 // The decisions are the plan's, which does nothing itself: plan.go changes agents, look.go looks at them, told.go reports them. loop.go
-// does what the plan says, with the operator's commands or with package runner.
+// does what the plan says, with the operator's commands or with package runner. admission.go decides
+// which config is in force, backend.go registers and drains, and former.go guards agents' data.
 package hive
 
 import (
@@ -31,7 +32,7 @@ import (
 // Config is what a hive is made of.
 type Config struct {
 	Name     string // of the hive
-	OnChange string // shell command for a changed agent; "" only reports the declared states as reached
+	OnChange string // shell command for a changed agent; "" reports agents without a command as being in their states
 	Bus      *runtime.Bus
 	Log      *slog.Logger
 	Output   io.Writer // takes what commands print; nil for standard error. While it takes nothing, no command ends
@@ -101,8 +102,6 @@ func Open(c Config) (*Hive, error) {
 		if h.folder, err = openFolder(c.Store, c.Name, c.Log); err != nil {
 			return nil, err
 		}
-		h.plan.restore(h.folder.kept)
-		h.address = h.folder.Address
 	}
 	if c.Run || c.Demo {
 		h.runner, h.found, err = runner.Open(runner.Options{Hive: c.Name, Dir: c.Store, Configs: c.Run, Demo: c.Demo, Log: c.Log})
@@ -112,6 +111,17 @@ func Open(c Config) (*Hive, error) {
 	}
 	h.plan.runner, h.plan.checks, h.plan.every = h.runner != nil, c.Check != "", cmp.Or(c.LookEvery, LookEvery)
 	h.plan.backends, h.plan.verifies = c.Run, true
+	switch {
+	case c.Run || c.OnChange != "":
+	case c.Demo:
+		h.plan.cannotRun = errDemoOnly
+	default:
+		h.plan.cannotRun = errNoExecutor
+	}
+	if h.folder != nil {
+		h.plan.restore(h.folder.kept)
+		h.address = h.folder.Address
+	}
 	h.setAddress(cmp.Or(c.Address, h.address))
 	return h, nil
 }

@@ -62,9 +62,9 @@ type sight struct {
 	unwell     bool // and that is yet to be done
 }
 
-// lasts is for how long a "yes" holds.
-func (r *rounds) lasts() time.Duration {
-	return max(3*r.every+lookLimit, 3*r.cost/looksAtOnce)
+// lasts returns how long a passed check of the agent counts.
+func (r *rounds) lasts(a *agent) time.Duration {
+	return max(3*r.every+max(lookLimit, a.spec.Check.Timeout), 3*r.cost/looksAtOnce)
 }
 
 func (r *rounds) enqueue(a *agent) {
@@ -89,8 +89,9 @@ func (r *rounds) lookAway(a *agent) {
 
 // lookAfter begins to look at an agent whose change has ended.
 func (p *plan) lookAfter(a *agent, now time.Time) {
+	p.updateBackend(a)
 	if a.looked = a.looked || p.checks; !a.looked || a.state == wire.StateUnknown {
-		p.serve(a, false)
+		p.deregister(a)
 		return
 	}
 	a.changedAt = now
@@ -148,6 +149,12 @@ func (p *plan) saw(name string, answer error, now time.Time) (wrong bool) {
 	return wrong
 }
 
+// markUnhealthy discards the agent's last passed check. Until the next one it is unknown and not a backend.
+func (p *plan) markUnhealthy(a *agent) {
+	a.yes = time.Time{}
+	p.deregister(a)
+}
+
 func (p *plan) judge(a *agent, answer error, now time.Time) (wrong bool) {
 	if answer != nil && a.doubt == "" && a.shown == wire.StateUnknown {
 		p.tell(now)
@@ -157,18 +164,18 @@ func (p *plan) judge(a *agent, answer error, now time.Time) (wrong bool) {
 	switch {
 	case answer == nil:
 		a.yes, a.noes, a.doubts, a.doubt, a.grace, a.healings, a.ended = now, 0, 0, "", time.Time{}, 0, ""
-		p.serve(a, true)
+		p.updateBackend(a)
 		p.reportPassed(a, now)
 		return false
 	case !no:
 		a.doubt = "the check cannot tell: " + textOf(answer)
-		if a.doubts++; a.doubts > doubtsMax {
-			p.serve(a, false)
+		if a.doubts++; a.yes.IsZero() || a.serves && a.doubts > doubtsMax {
+			p.markUnhealthy(a)
 		}
 		return false
 	}
 	a.doubt = "the check says no: " + textOf(answer)
-	p.serve(a, false)
+	p.markUnhealthy(a)
 	if now.Before(a.grace) {
 		return false
 	}
@@ -176,7 +183,6 @@ func (p *plan) judge(a *agent, answer error, now time.Time) (wrong bool) {
 		return false
 	}
 	if a.goal() == "" && a.runs { // nobody wants anything of it, and it may get well by itself
-		a.yes = time.Time{}
 		return false
 	}
 	if a.is(a.goal(), a.state, a.has) {

@@ -59,7 +59,9 @@ func (s *story) see(letters string) (wrong bool) {
 		a := s.queue[0]
 		s.now = slices.MaxFunc([]time.Time{a.due, a.asked.Add(LookEvery + LookEvery/20)}, time.Time.Compare)
 		s.looks(s.now)
-		wrong = s.saw("a", answers[letter], s.now)
+		if wrong = s.saw("a", answers[letter], s.now); a.serves {
+			s.leaseConfirmed(a, true, s.now)
+		}
 	}
 	return wrong
 }
@@ -69,8 +71,8 @@ func (s *story) line() wire.ReportAgent { return s.report(s.now).Agents["a"] }
 func TestLook_WhatAnswersMakeOfAnAgent(t *testing.T) {
 	for letters, want := range map[string]string{
 		"": "unknown", "y": "up serves", "nnnnnn": "unknown", "nnnnnnnn": "unknown again", "nnny": "up serves",
-		"yn": "up", "ynynyn": "up", "ynn": "unknown again", "yn?n": "unknown again",
-		"y???": "up serves", "y????": "up", "y?????": "unknown", "y?????????y": "up serves",
+		"yn": "unknown", "ynynyn": "unknown", "yny": "up serves", "yn?": "unknown", "ynn": "unknown again", "yn?n": "unknown again",
+		"y???": "up serves", "y????": "unknown", "y?????": "unknown", "y?????????y": "up serves",
 	} {
 		s := newStory(t)
 		s.see(letters)
@@ -176,7 +178,14 @@ func TestLook_Property(t *testing.T) {
 		var looks []string
 		began, counts, yes := map[string]time.Time{}, map[string]bool{}, map[string]time.Time{}
 		forget := func(name string) { delete(counts, name); delete(yes, name) }
+		confirm := func() {
+			for _, a := range p.touched {
+				p.leaseConfirmed(a, a.serves, now)
+			}
+			p.touched = nil
+		}
 		step := func() {
+			confirm()
 			for _, a := range p.start(now) {
 				changes = append(changes, a)
 				forget(a.agent)
@@ -242,6 +251,7 @@ func TestLook_Property(t *testing.T) {
 				saw(0, 'y')
 			}
 		}
+		confirm()
 		for name, line := range p.report(now).Agents {
 			if a := p.agents[name]; a.wanted != "" && (line.State != a.wanted || line.Error != "" || a.serves != (a.wanted == wire.Up)) {
 				t.Fatalf("in the end %s is %+v: %+v", name, line, a)

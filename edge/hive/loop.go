@@ -185,6 +185,9 @@ func (h *Hive) age() {
 func (h *Hive) adopt(ctx context.Context) {
 	for _, f := range h.found {
 		h.plan.found(f.Agent, f.Revision, f.Began)
+		if a := h.plan.agents[f.Agent]; h.runner.Recognize(a.name, a.config) {
+			a.has = a.config
+		}
 		if f.Stopping {
 			h.Log.Info("going on with a stop that an earlier process of this hive has begun", "agent", f.Agent)
 			h.change(ctx, h.plan.inherit(f.Agent, f.Revision, h.now()), func(ctx context.Context) string {
@@ -202,6 +205,7 @@ func (h *Hive) changes(ctx context.Context, now time.Time) time.Time {
 		h.Log.Warn("stopping a command that still runs, another state is wanted", "agent", a.agent, "state", a.state)
 		h.stops[a.agent]()
 	}
+	h.prune()
 	h.verifyReplacements(ctx)
 	begun := p.start(now)
 	if f := h.folder; f != nil && (f.unsaved || p.unkept) {
@@ -212,7 +216,7 @@ func (h *Hive) changes(ctx context.Context, now time.Time) time.Time {
 	for _, do := range begun {
 		h.Log.Info("changing agent", "agent", do.agent, "state", do.state)
 		a := p.agents[do.agent]
-		order, env := runner.Order{Agent: a.name, State: do.state, Config: a.config, Revision: a.had, Unwell: a.unwell}, h.hookEnv(a)
+		order, env := runner.Order{Agent: a.name, State: do.state, Config: a.change.config, Revision: a.had, Unwell: a.unwell}, h.hookEnv(a)
 		h.change(ctx, do, func(ctx context.Context) string {
 			if h.runner != nil {
 				return textOf(h.runner.Bring(ctx, order))
@@ -231,6 +235,7 @@ func (h *Hive) change(ctx context.Context, a action, work func(context.Context) 
 		defer stop()
 		problem := work(its)
 		h.post(ctx, func() {
+			delete(h.stops, a.agent)
 			if problem != "" {
 				h.Log.Warn("change failed, the agent will be tried again", "agent", a.agent, "state", a.state, "cause", problem)
 			}
@@ -247,7 +252,7 @@ func (h *Hive) change(ctx context.Context, a action, work func(context.Context) 
 
 // ended tells the plan if an agent's process has ended. During a change that waits: the change may replace the process.
 func (h *Hive) ended(name string) {
-	if h.plan.agents[name].change != nil {
+	if a := h.plan.agents[name]; a == nil || a.change != nil {
 		return
 	}
 	if end := h.runner.Ended(name); end != nil {
@@ -288,12 +293,17 @@ func (h *Hive) look(ctx context.Context, now time.Time) time.Time {
 func (h *Hive) announce(ctx context.Context) {
 	for _, a := range h.plan.touched {
 		if h.leases[a.name] == nil {
-			h.leases[a.name] = lease.Announce(h.Bus.Conn(), h.Name, a.name, lease.Options{Log: h.Log.With("agent", a.name), Told: func(problem error) {
-				if problem != nil && !lease.Taken(problem) && !lease.Refused(problem) { // an outage says nothing of the agent
-					return
-				}
-				h.post(ctx, func() { h.plan.refuse(a, problem, h.now()) })
-			}})
+			h.leases[a.name] = lease.Announce(h.Bus.Conn(), h.Name, a.name, lease.Options{
+				Log: h.Log.With("agent", a.name),
+				Told: func(problem error) {
+					if problem != nil {
+						h.post(ctx, func() { h.plan.leaseFailed(a, problem, h.now()) })
+					}
+				},
+				Confirmed: func(registered bool) {
+					h.post(ctx, func() { h.plan.leaseConfirmed(a, registered, h.now()) })
+				},
+			})
 		}
 		h.leases[a.name].Set(lease.Backend{Service: a.service.Name, Address: expandAddress(a.service.Address, h.address)}, a.serves)
 	}

@@ -23,7 +23,7 @@ func (p *plan) owe(borrowed map[string]string) {
 	p.borrowed = map[string]string{}
 	maps.Copy(p.borrowed, borrowed)
 	for name, config := range borrowed {
-		p.agent(name).config = config
+		p.accept(p.agent(name), config)
 	}
 }
 

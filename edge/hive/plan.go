@@ -46,10 +46,11 @@ type plan struct {
 	changedAt  time.Time // when the declaration last changed or an agent reached its state
 	reportedAt time.Time
 
-	runner   bool // agents are processes of the hive's own
-	checks   bool // a command looks at them
-	backends bool // their configs may make them backends
-	verifies bool // a predecessor is destroyed only after [plan.verify]
+	runner    bool  // agents are processes of the hive's own
+	checks    bool  // a command looks at them
+	backends  bool  // the runner runs their configs, which may make them backends
+	cannotRun error // why the hive ignores the commands in configs; nil if it does not
+	verifies  bool  // a predecessor is destroyed only after [plan.verify]
 	rounds
 	loan
 	touched []*agent // those whose backend may have changed
@@ -61,9 +62,9 @@ type agent struct {
 	name     string
 	declared bool       // by the last readable declaration
 	wanted   wire.State // "" for nothing: it is not declared, or its state cannot be read
-	config   string     // as it is declared; "" for none
 	state    wire.State
 	has      string // the config that it was brought to its state with
+	admission
 	life
 	sight
 	telling
@@ -133,12 +134,16 @@ func (p *plan) wish(revision uint64, declared map[string]wish) {
 	}
 	for _, a := range p.order {
 		goal, config := a.goal(), a.config
+		wanted, desired, unverified := a.wanted, a.desired, a.unverified
 		d, ok := declared[a.name]
 		if a.declared, a.wanted = ok, d.state; d.state != "" {
-			a.config = d.config
+			a.desired, a.destroyed = d.config, a.destroyed && d.state == wire.Destroyed
 			if !p.fromStore || a.noted && a.had <= revision { // else what is here may be newer than what was kept
 				p.follow(a, d.replaces)
 			}
+		}
+		if a.wanted != wanted || a.desired != desired || a.unverified != unverified {
+			p.admit(a)
 		}
 		p.repay(a)
 		if a.goal() != goal || a.config != config {
@@ -163,13 +168,14 @@ func (p *plan) anew(a *agent) {
 		a.restarts, a.earlier = 0, nil
 	}
 	a.wished = true
-	p.offer(a)
+	p.updateBackend(a)
 }
 
 // found takes an agent of the runner's store, as it was at a revision. Its process began at a time, zero for none.
 func (p *plan) found(name string, revision uint64, began time.Time) {
 	a := p.agent(name)
 	a.had, a.noted, a.runs, a.adopted = max(a.had, revision), a.noted || revision != 0, !began.IsZero(), began
+	a.unidentified = p.backends && a.runs && a.spec.Command == nil
 }
 
 // holds takes what the runner has of an agent whose change is about to be done: a process, and anything to look at.
@@ -193,7 +199,7 @@ func (p *plan) end(name, why string, ran time.Duration, now time.Time) {
 		a.state, a.doubt = wire.StateUnknown, ""
 		p.lookAway(a)
 	}
-	p.serve(a, false)
+	p.updateBackend(a)
 	p.show(a, now)
 	p.tell(now)
 }
@@ -202,6 +208,7 @@ func (p *plan) end(name, why string, ran time.Duration, now time.Time) {
 func (p *plan) inherit(name string, revision uint64, now time.Time) action {
 	a := p.agent(name)
 	a.had, a.adopted = max(a.had, revision), time.Time{}
+	p.deregister(a)
 	a.change = &change{state: wire.StateUnknown, began: now, stopped: true}
 	p.changing = append(p.changing, a)
 	return action{name, wire.StateUnknown}
@@ -210,6 +217,7 @@ func (p *plan) inherit(name string, revision uint64, now time.Time) action {
 // start takes what is to be done now; done must be told how each ended.
 func (p *plan) start(now time.Time) []action {
 	var actions []action
+	p.timeDrains(now)
 	free, _ := p.free(now)
 	for range free {
 		a := p.first(now)
@@ -222,6 +230,9 @@ func (p *plan) start(now time.Time) []action {
 			p.settle(a, false)
 		}
 		a.change = &change{state: a.goal(), config: a.config, began: now}
+		if a.former && a.config == "" { // the predecessor's config is not known
+			a.change.config = a.desired
+		}
 		p.changing = append(p.changing, a)
 		p.show(a, now)
 		actions = append(actions, action{a.name, a.change.state})
@@ -234,7 +245,7 @@ func (p *plan) start(now time.Time) []action {
 func (p *plan) first(now time.Time) *agent {
 	var first *agent
 	for _, a := range p.order {
-		if !p.due(a) || now.Before(a.retryAt) || first != nil && !a.retryAt.Before(first.retryAt) {
+		if !p.due(a) || now.Before(a.readyAt()) || first != nil && !a.retryAt.Before(first.retryAt) {
 			continue
 		}
 		if first = a; a.retryAt.IsZero() {
@@ -300,10 +311,10 @@ func (p *plan) next(now time.Time) time.Time {
 	for _, a := range p.order {
 		switch {
 		case !p.due(a):
-		case !now.Before(a.retryAt):
+		case !now.Before(a.readyAt()):
 			return now
 		default:
-			next = earlier(next, a.retryAt)
+			next = earlier(next, a.readyAt())
 		}
 	}
 	return next
@@ -343,7 +354,7 @@ func (p *plan) done(did action, problem string, now time.Time) (news bool) {
 		a.state = wire.StateUnknown
 	}
 	if a.state == wire.Destroyed {
-		a.had, a.settled, a.former, a.unverified = 0, 0, false, false
+		p.clearLife(a)
 	}
 	p.repay(a)
 	p.lookAfter(a, now)

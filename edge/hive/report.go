@@ -133,7 +133,7 @@ func (c Config) recall(ctx context.Context) (_ wire.Report, permitted bool) {
 // brief leaves out what a reader takes for empty when it is missing.
 var brief = json.JoinOptions(json.Deterministic(true), json.OmitZeroStructFields(true))
 
-// encode encodes a report so that it fits limit bytes if it can: first what was observed is left out, then errors are shortened, and where there is no room for
+// encode encodes a report so that it fits limit bytes if it can: first observations and warnings are left out, then errors are shortened, and where there is no room for
 // any, not even empty ones are written. A record that declares so many agents fits too, so the states should.
 func encode(r wire.Report, limit int) ([]byte, error) {
 	body, err := json.Marshal(r, json.Deterministic(true))
@@ -141,7 +141,7 @@ func encode(r wire.Report, limit int) ([]byte, error) {
 		return body, err
 	}
 	for name, a := range r.Agents {
-		a.Observed = nil
+		a.Observed, a.Warning = nil, ""
 		r.Agents[name] = a
 	}
 	if body, err = json.Marshal(r, json.Deterministic(true)); err != nil || len(body) <= limit {

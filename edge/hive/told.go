@@ -32,7 +32,7 @@ type recalled struct {
 // resume goes on counting where an earlier process left off, if the same is wanted still.
 func (a *agent) resume(revision uint64) {
 	e := a.earlier
-	if e == nil || a.former || e.revision != revision && (e.State != a.wanted || e.ConfigHash != wire.Config(a.config).Hash()) {
+	if e == nil || a.former || e.revision != revision && (e.State != a.wanted || e.ConfigHash != wire.Config(a.desired).Hash()) {
 		a.earlier = nil
 		return
 	}
@@ -41,8 +41,12 @@ func (a *agent) resume(revision uint64) {
 
 // show settles which state is reported of an agent, and since when.
 func (p *plan) show(a *agent, now time.Time) {
+	if !a.yes.IsZero() && now.Sub(a.yes) > p.lasts(a) {
+		p.markUnhealthy(a)
+	}
 	state := a.state
-	if a.unverified || a.looked && (a.yes.IsZero() || now.Sub(a.yes) > p.lasts()) {
+	registering := a.serves && !a.registered && a.refused == ""
+	if a.unverified || a.cannotStart() || registering || a.looked && a.yes.IsZero() {
 		state = wire.StateUnknown
 	}
 	if state == a.shown {
@@ -105,16 +109,24 @@ func (p *plan) report(now time.Time) wire.Report {
 
 // said tells whether a report lists the agent: it is declared, or something is known to be there.
 func (p *plan) said(a *agent) bool {
-	return a.declared || a.wanted != "" || a.runs || !p.runner && a.state != wire.StateUnknown
+	return a.declared || a.wanted != "" || a.runs || !p.runner && a.state != wire.StateUnknown && a.state != wire.Destroyed
 }
 
 // report is an agent's line, without what was observed.
 func (a *agent) report(now time.Time) wire.ReportAgent {
 	config := a.has
-	if a.is(a.goal(), a.state, a.has) {
-		config = a.config
+	if a.is(a.goal(), a.state, a.has) && a.rejected == "" {
+		config = a.desired
 	}
-	return wire.ReportAgent{State: a.shown, Error: a.trouble(now), ConfigHash: wire.Config(config).Hash()}
+	return wire.ReportAgent{State: a.shown, Error: both(a.rejected, a.trouble(now)), Warning: a.warningText(), ConfigHash: wire.Config(config).Hash()}
+}
+
+// warningText explains a drain in progress, or else returns the config's warning.
+func (a *agent) warningText() string {
+	if a.draining && !a.keepsProcess() {
+		return fmt.Sprintf("deregistered; draining for %v before the stop", a.service.Drain)
+	}
+	return a.warning
 }
 
 func (a *agent) observed() *wire.Observed {
@@ -144,7 +156,7 @@ func (a *agent) trouble(now time.Time) string {
 		trouble = both(a.ended, a.doubt)
 	}
 	if a.change == nil || now.Sub(a.change.began) < unusual {
-		return cmp.Or(trouble, a.unreadable, a.refused)
+		return cmp.Or(trouble, a.refused, a.unanswered)
 	}
 	return both(trouble, fmt.Sprintf("the command for %s has been running since %s", a.change.state, a.change.began.UTC().Format(time.RFC3339)))
 }

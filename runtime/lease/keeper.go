@@ -31,6 +31,10 @@ type Options struct {
 	// Told, unless nil, gets what stands against a backend that is wanted whenever that changes, and nil when it is registered, or nothing
 	// stands against it any more. It is called from the keeper's goroutine and must not wait for the keeper.
 	Told func(problem error)
+
+	// Confirmed, unless nil, is called when the latest [Keeper.Set] has taken effect, and again after
+	// each recovery from a problem. Like Told, it must not wait for the keeper.
+	Confirmed func(registered bool)
 }
 
 // Keeper keeps one lease. It asks for nothing before [Keeper.Set], and runs until [Keeper.End] or [Keeper.Leave].
@@ -50,7 +54,8 @@ type Keeper struct {
 type wish struct {
 	Backend
 	serves bool
-	last   bool // the keeper ends once it is met
+	last   bool   // the keeper ends once it is met
+	serial uint64 // number of calls to Set
 }
 
 // keep starts a keeper. One that inherits may find a lease of a process before it, and takes no name over.
@@ -65,7 +70,7 @@ func (o Options) ttl() time.Duration { return cmp.Or(o.TTL, DefaultTTL) }
 
 // Set says what the backend is and whether it serves now. It does not wait, and may be repeated at any rate.
 func (k *Keeper) Set(b Backend, serves bool) {
-	k.change(func(w *wish) { w.Backend, w.serves = b, serves && !w.last })
+	k.change(func(w *wish) { w.Backend, w.serves, w.serial = b, serves && !w.last, w.serial+1 })
 }
 
 // Rejected tells when the first registration of a program is [Refused]. The keeper tries on all the same.
@@ -99,6 +104,7 @@ func (k *Keeper) run(ctx context.Context, inherits bool) {
 	defer close(k.ended)
 	defer k.stop()
 	s, said := state{every: k.ttl() / 3, first: !inherits}, ""
+	var confirmed uint64 // serial of the last confirmed wish
 	for ctx.Err() == nil {
 		k.mu.Lock()
 		w := k.wish
@@ -111,6 +117,12 @@ func (k *Keeper) run(ctx context.Context, inherits bool) {
 		}
 		s = s.want(w.Backend)
 		said = k.say(s, said)
+		if !s.converged() {
+			confirmed = 0
+		} else if confirmed != w.serial && k.Confirmed != nil {
+			confirmed = w.serial
+			k.Confirmed(s.held)
+		}
 		var due <-chan time.Time
 		r, asks := s.next()
 		switch now := time.Now(); {

@@ -53,6 +53,11 @@ func (s state) want(b Backend) state {
 	return s
 }
 
+// converged reports whether resolve is known to hold exactly the wanted lease, or none if none is wanted.
+func (s state) converged() bool {
+	return s.problem == nil && s.stored == s.wanted && (s.held || s.wanted == Backend{})
+}
+
 // next is what to ask for once it is due; false for nothing.
 func (s state) next() (request, bool) {
 	switch {
