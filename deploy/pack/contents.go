@@ -14,6 +14,7 @@ import (
 const (
 	program   = "bin/muster"
 	units     = "lib/systemd/system/"
+	sysusers  = "lib/sysusers.d/muster.conf"
 	documents = "share/doc/muster/"
 	copyright = documents + "copyright"
 	manual    = "share/man/man1/muster.1.gz"
@@ -37,7 +38,7 @@ func contents(own string) (files, error) {
 	}
 	all[manual] = zipped(all[manual])
 	// Only what git knows: somebody's keys may lie in these folders.
-	known, err := output(nil, "git", "ls-files", ":(glob)*.md", "LICENSE", "docs", "deploy", ":!*.go", ":!*/testdata/*")
+	known, err := output(nil, "git", "ls-files", ":(glob)*.md", "LICENSE", "docs", "deploy", ":!*.go", ":!*/testdata/*", ":!*_test.yml")
 	if err != nil {
 		return nil, err
 	}
@@ -49,6 +50,7 @@ func contents(own string) (files, error) {
 			all[units+path.Base(name)] = all[documents+name]
 		}
 	}
+	all[sysusers] = all[documents+"deploy/systemd/sysusers.conf"]
 	all[copyright], err = licences()
 	return all, err
 }

@@ -26,6 +26,12 @@ if [ -z "${DPKG_ROOT:-}" ] && [ -d /run/systemd/system ]; then
 fi
 `
 
+// addUser creates the user that muster-hive-run.service runs as.
+const addUser = `if [ -z "${DPKG_ROOT:-}" ] && command -v systemd-sysusers >/dev/null; then
+	systemd-sysusers muster.conf || true
+fi
+`
+
 // deb is a package as deb(5) describes it.
 func (r release) deb(contents files, arch, maintainer string) []byte {
 	data, size := files{}, 0
@@ -41,7 +47,8 @@ func (r release) deb(contents files, arch, maintainer string) []byte {
 		sums = fmt.Appendf(sums, "%x  usr/%s\n", md5.Sum(content), name)
 	}
 	about := files{
-		"control": fmt.Appendf(nil, control, r.debian(), arch, maintainer, size), "md5sums": sums, "postinst": []byte(reload), "postrm": []byte(reload),
+		"control": fmt.Appendf(nil, control, r.debian(), arch, maintainer, size), "md5sums": sums,
+		"postinst": []byte(reload + addUser), "postrm": []byte(reload),
 	}
 	ar := []byte("!<arch>\n")
 	member := func(name string, content []byte) {

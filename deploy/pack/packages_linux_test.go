@@ -75,8 +75,10 @@ func TestGoInstall(t *testing.T) {
 
 func installed(t *testing.T, root, prefix, arch string) {
 	t.Helper()
-	sh(t, root+prefix, `for unit in muster muster-hive muster-sled; do grep -q "^ExecStart=$1/bin/muster " lib/systemd/system/$unit.service; done
+	sh(t, root+prefix, `for unit in muster muster-hive muster-hive-run muster-sled; do grep -q "^ExecStart=$1/bin/muster " lib/systemd/system/$unit.service; done
 		for script in share/bash-completion/completions/muster share/zsh/*/_muster share/fish/*/muster.fish; do grep -q __complete $script; done
+		grep -q '^u muster-hive ' lib/sysusers.d/muster.conf
+		test -z "$(find . -name testdata -o -name '*_test.*')"
 		zgrep -q 'muster declare set' share/man/man1/muster.1.gz
 		grep -q nats-server share/doc/muster/copyright`, prefix)
 	runsIn(t, root, prefix+"/bin/muster", arch)
