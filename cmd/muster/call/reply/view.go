@@ -107,6 +107,8 @@ func (v View) parts(n node, prefix string) (facts [][]screen.Cell, blocks []stri
 		case m.is("reported_at") && m.nothing():
 			facts = append(facts, []screen.Cell{title, {Text: "never", Tone: screen.Bad}})
 		case m.is("reported_at", "observed_at") && n.has("age_ms"): // that needs no two clocks to agree
+		case m.is("preview") && m.has("changes"):
+			blocks = append(blocks, v.preview(m))
 		case m.table():
 			blocks = append(blocks, v.table(m))
 		case m.record():
@@ -158,7 +160,7 @@ func (v View) columns(records []node) []node {
 			filled[m.name] = filled[m.name] || v.words(m) != ""
 			switch {
 			case seen[m.name]:
-			case m.is("error_code", "error", "message", "config"):
+			case m.is("error_code", "error", "warning", "message", "config"):
 				long = append(long, m)
 			default:
 				short = append(short, m)

@@ -41,6 +41,18 @@ REVISION              TIME       BY     AGENTS          ERROR CODE
 
 There is more: --before 9
 `},
+	"a dry run is a diff": {wire.RolloutStarted{}, `{"rollout":"v2","preview":{"changes":[{"hives":["a","b"],"count":12,"agents":{"web":{
+		"from":{"state":"paused","config":{"env":{"A":1,"V":1},"l":[{"x":1,"y":2}]}},"to":{"state":"up","config":{"l":[{"y":2,"x":1}],"env":{"V":2,"A":1}}}}}},
+		{"hives":["c"],"count":1,"error":"upgrade this hive"}],"unchanged":3,"omitted":4}}`, `
+rollout  v2
+
+HIVES             AGENT  CHANGE
+c                        skipped: upgrade this hive
+a, b and 10 more  web    paused → up
+                  web    config.env.V 1 → 2
+
+12 hives would change, 1 skipped, 3 unchanged, 4 more not shown.
+`},
 	"members of a newer function": {struct{}{}, `{"racks":[],"change":{"kind":"members","missing":[{"part_number":"p","serial_number":"s"}]}}`, `
 racks           none
 change kind     members

@@ -25,7 +25,8 @@ func (n node) tone() screen.Tone {
 		return screen.Warn
 	case n.nothing():
 		return screen.Plain
-	case n.is("error", "error_code", "last_error", "fatal_errors", "problem", "problems", "why", "stale", "off", "silent", "failed"):
+	case n.is("error", "error_code", "last_error", "fatal_errors", "problem", "problems", "why", "stale", "off", "silent", "failed",
+		"running_undeclared"), n.is("notice") && n.text() == wire.NoticeRunningUndeclared:
 		return screen.Bad
 	case n.is("reason", "missing", "transient_errors", "unreachable", "undeclared", "expunged", "from_store", "left", "left_alone",
 		"warning", "warnings", "unconfirmed"):
