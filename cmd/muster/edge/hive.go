@@ -99,7 +99,7 @@ func (c Hive) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	log := cli.Log(std.Err).With("hive", c.Name)
-	bus, err := runtime.Connect(runtime.Options{Name: "muster hive " + c.Name, Dial: c.Dial, Log: log})
+	bus, err := runtime.Connect(runtime.Options{Name: "muster hive " + c.Name, Version: cli.Release(), Dial: c.Dial, Log: log})
 	if err != nil {
 		return err
 	}

@@ -77,7 +77,7 @@ func (c run) Run(ctx context.Context, std cli.Streams) (err error) {
 		return err
 	}
 	log := cli.Log(std.Err)
-	bus, err := runtime.Connect(runtime.Options{Name: "muster sled " + board.String(), Build: cli.Build(), Dial: c.Dial, Log: log})
+	bus, err := runtime.Connect(runtime.Options{Name: "muster sled " + board.String(), Version: cli.Release(), Dial: c.Dial, Log: log})
 	if err != nil {
 		return err
 	}

@@ -27,7 +27,7 @@ type demo struct {
 // run runs one of the fleet until the demo stops.
 func (d *demo) run(ctx context.Context, name string, f func(context.Context, *runtime.Bus, *slog.Logger) error) error {
 	log := d.log.With("demo", name)
-	bus, err := runtime.Connect(runtime.Options{Name: "muster " + name, Build: cli.Build(), Dial: runtime.URL(d.url), Log: log})
+	bus, err := runtime.Connect(runtime.Options{Name: "muster " + name, Version: cli.Release(), Dial: runtime.URL(d.url), Log: log})
 	if err != nil {
 		return err
 	}
