@@ -57,6 +57,24 @@ func TestHooks(t *testing.T) {
 					t.Fatalf("%+v: it is %s, started were %q", step, read("state"), read("starts"))
 				}
 			}
+			if hook == "systemd" {
+				write("state", "killed") // while frozen
+				run("check", "offline", "a", 0)
+				run("change", "offline", "a", 0)
+				run("change", "up", "a", 0)
+				run("check", "up", "a", 0)
+				if _, err := os.Stat("/sys/fs/cgroup"); err == nil {
+					write("state", "paused") // says systemd, which has restarted the unit itself
+					write("cgroup.events", "frozen 0\n")
+					run("check", "paused", "a", 1)
+				}
+			} else {
+				write("state", "stopping")
+				run("check", "offline", "a", 1)
+				write("state", "unheard-of")
+				run("check", "offline", "a", 2)
+				run("change", "up", "a", 2)
+			}
 			run("", "up", "a", 2)
 			write("broken", "")
 			run("check", "up", "a", 2)
