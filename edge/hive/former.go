@@ -56,7 +56,7 @@ func (p *plan) settle(a *agent, replaced bool) {
 // clearLife records that the agent's data is gone. A successor inherits nothing, not even a config
 // to fall back on.
 func (p *plan) clearLife(a *agent) {
-	a.had, a.settled, a.former, a.unverified, p.unkept = 0, 0, false, false, true
+	a.had, a.settled, a.former, a.unverified, p.saveSoon = 0, 0, false, false, true
 	p.accept(a, "")
 	p.admit(a)
 }

@@ -172,6 +172,9 @@ func (h *Hive) startOffline() {
 func (h *Hive) age() {
 	now := h.now()
 	h.plan.age(now)
+	if h.plan.saveSoon {
+		h.plan.saveSoon, h.plan.unkept = false, true
+	}
 	if h.twin.gone(now) {
 		h.Log.Info("no other process reports as this hive any more")
 		h.plan.tell(now)

@@ -45,6 +45,7 @@ type plan struct {
 
 	changedAt  time.Time // when the declaration last changed or an agent reached its state
 	reportedAt time.Time
+	saveSoon   bool // a checkpoint is outdated, but saving it can wait for the next tick
 
 	runner    bool  // agents are processes of the hive's own
 	checks    bool  // a command looks at them
