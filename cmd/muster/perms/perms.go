@@ -24,7 +24,7 @@ import (
 // Command is the command `muster perms`.
 type Command struct {
 	Role   []string `placeholder:"ROLE" sep:"none" help:"Who is to be let in, again for each: function:NAME (function:all for muster serve with all of them), operator, trigger, reader, dead, admin (operator:alice for more than one), backend:SERVICE (backend:SERVICE:NAME for one backend), listener:NAME, hive:NAME, sled:PART:SERIAL. None is those that accounts.conf in --out lets in; at first function:all, operator, trigger and reader."`
-	Format string   `enum:"conf,jwt" default:"conf" help:"conf: accounts for a server's configuration; jwt: an operator, accounts and credentials, so that users are added without touching a server (default ${default})."`
+	Format string   `enum:"auto,conf,jwt" default:"auto" help:"conf: accounts for a server's configuration; jwt: an operator, accounts and credentials, so that users are added without touching a server; auto: the format that --out already has, else conf (default ${default})."`
 	Out    string   `placeholder:"DIR" help:"Where to write keys and who may use them, for their owner alone. Who is let in stays, wherever the key is by now: another call adds users. Without it conf prints the accounts, which then take passwords from the server's environment."`
 	URL    string   `name:"url" placeholder:"URL" help:"Servers, for the NATS contexts that are written beside the keys (default those that contexts in --out name, with their authority; at first nats://127.0.0.1:4222)."`
 	TLSCA  string   `name:"tlsca" placeholder:"FILE" help:"Certificate authority of the servers, for the same contexts."`
@@ -53,6 +53,9 @@ func (c Command) Run(std cli.Streams) error {
 			roles = append(roles, r)
 		}
 	}
+	if c.Format == "auto" {
+		c.Format = c.existingFormat()
+	}
 	if err := c.oneFormat(); err != nil {
 		return err
 	}
@@ -78,6 +81,21 @@ func (c Command) hasUsers() bool {
 	return c.Out != "" && len(there) > 0
 }
 
+// existingFormat is the format of the files in --out, or conf if there are none.
+func (c Command) existingFormat() string {
+	conf, _ := c.accounts() // oneFormat reports the error
+	if c.Out == "" || strings.Contains(conf, "\n"+accountsLine) {
+		return "conf"
+	}
+	// A machine that only adds users has signing keys, but no accounts.conf.
+	signers, _ := filepath.Glob(filepath.Join(c.Out, "keys", "signs.*"))
+	creds, _ := filepath.Glob(filepath.Join(c.Out, "*.creds"))
+	if len(signers)+len(creds) > 0 || strings.Contains(conf, "\n"+operatorLine) {
+		return "jwt"
+	}
+	return "conf"
+}
+
 // oneFormat refuses a folder that was filled in the other way, or by somebody else: its users would lose their server.
 func (c Command) oneFormat() error {
 	if c.Out == "" {
@@ -95,7 +113,7 @@ func (c Command) oneFormat() error {
 		other, opens = "*"+seedSuffix, accountsLine
 	}
 	if there, _ := filepath.Glob(filepath.Join(c.Out, other)); len(there) > 0 || strings.Contains(conf, "\n"+opens) {
-		return cli.Exit(cli.Usage, errors.New("--out holds users of the other --format; take another folder"))
+		return cli.Exit(cli.Usage, errors.New("--out holds users of the other --format; omit --format, or take another folder"))
 	}
 	return nil
 }
