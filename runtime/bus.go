@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nuid"
 
 	"muster/runtime/kv"
 	"muster/runtime/link"
@@ -26,11 +27,16 @@ type Options struct {
 	Log      *slog.Logger
 	Tracer   spec.Tracer // nil: no spans are made
 	Version  string      // SemVer that all services of this program report; "" for each function's own, plus Build
+
+	// MaxFileStore is the servers' max_file_store in bytes. If it is 0, it is measured on a
+	// standalone server and stays unknown on a cluster.
+	MaxFileStore int64
 }
 
 // Bus is one process's connection to NATS, with the buckets it uses. It is made before there is a server, and follows
 // servers, buckets and permissions as they come and go.
 type Bus struct {
+	id      string // of this replica
 	account *kv.Account
 	link    *link.Link
 	build   string
@@ -42,13 +48,15 @@ type Bus struct {
 	served   map[string]*Service // that take triggers, by function
 	durables []func()            // of workers: have them looked at
 	strays   sync.Once           // one function of a process looks for them
+	reports  sync.Once           // the first function of a replica starts its health reports
 }
 
 // Connect makes a Bus. It does not wait for the server and fails only on options that can never work.
 func Connect(o Options) (*Bus, error) {
-	b := &Bus{build: o.Build, version: o.Version, tracer: o.Tracer, served: map[string]*Service{}}
+	b := &Bus{id: nuid.Next(), build: o.Build, version: o.Version, tracer: o.Tracer, served: map[string]*Service{}}
 	l := link.New(o.Log, b.changed)
 	b.link, b.account = l, kv.NewAccount(l, o.Replicas)
+	b.account.SetMaxFileStore(o.MaxFileStore)
 	if err := l.Dial(o.Name, o.Dial); err != nil {
 		return nil, err
 	}

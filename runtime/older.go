@@ -2,11 +2,7 @@ package runtime
 
 import (
 	"context"
-	"fmt"
-	"maps"
-	"slices"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -102,10 +98,5 @@ func (b *Bus) olderOf(function string) []Check {
 	if older == nil || len(*older) == 0 {
 		return nil
 	}
-	var counts []string
-	for _, name := range slices.Sorted(maps.Keys(*older)) {
-		counts = append(counts, fmt.Sprintf("%d of %s", (*older)[name], name))
-	}
-	detail := strings.Join(counts, ", ") + ": use no new features until all older replicas are upgraded"
-	return []Check{{Name: "replicas " + function, OK: true, Detail: detail}}
+	return []Check{{Name: "replicas " + function, OK: true, Detail: release.Warning(*older)}}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/nats-io/nats.go/micro"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"muster/internal/health"
 	"muster/internal/release"
 	"muster/runtime/spec"
 	"muster/runtime/trigger"
@@ -32,15 +33,16 @@ const (
 
 // Service is a function that serves requests.
 type Service struct {
-	fn      Function
-	path    string // of its subjects
-	bus     *Bus
-	log     *slog.Logger
-	micro   micro.Service
-	metrics map[string]*opMetrics
-	queue   *trigger.Triggers // nil when it takes none
-	shares  *shares           // nil for what has no changes to share
-	older   atomic.Pointer[olderReplicas]
+	fn       Function
+	declared Function // fn without its schema op
+	path     string   // of its subjects
+	bus      *Bus
+	log      *slog.Logger
+	micro    micro.Service
+	metrics  map[string]*opMetrics
+	queue    *trigger.Triggers // nil when it takes none
+	shares   *shares           // nil for what has no changes to share
+	older    atomic.Pointer[olderReplicas]
 
 	handlers  sync.WaitGroup
 	workers   sync.WaitGroup
@@ -65,14 +67,22 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	for _, spec := range fn.Streams() {
 		b.Stream(spec)
 	}
+	declared := fn
 	fn = spec.WithSchema(fn)
-	s := &Service{fn: fn, path: fn.Path(), bus: b, log: b.link.Log.With("function", fn.Name), metrics: newMetrics(reg, fn), deadlines: newDeadlines()}
+	s := &Service{fn: fn, declared: declared, path: fn.Path(), bus: b, log: b.link.Log.With("function", fn.Name), metrics: newMetrics(reg, fn), deadlines: newDeadlines()}
 	for _, task := range fn.Tasks {
 		s.workers.Go(func() { task(b.link.Feeding) })
 	}
 	b.settle(ctx, fn)
 	if slices.ContainsFunc(fn.Ops, func(o Op) bool { return fn.Acts(&o) }) {
 		b.link.Pulse.Start(b.link.Closing, b.link.NC, b.link.Log, &b.link.Work)
+	}
+	if fn.Triggerable() { // not on hives and sleds
+		var err error
+		b.reports.Do(func() { err = errors.Join(reg.Register(natsCollector{b}), b.serveReports()) })
+		if err != nil {
+			return nil, err
+		}
 	}
 	version := fn.Version
 	if b.build != "" {
@@ -82,7 +92,7 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	svc, err := micro.AddService(b.link.NC, micro.Config{
 		Name: wire.Service(fn.Name), Version: version, Description: fn.Description,
 		QueueGroup: wire.QueueGroup(fn.Name),
-		Metadata:   map[string]string{"function": fn.Name, release.Key: release.Current},
+		Metadata:   map[string]string{"function": fn.Name, release.Key: release.Current, health.ReplicaKey: b.id},
 		StatsHandler: func(e *micro.Endpoint) any {
 			if m := s.metrics[e.Name]; m != nil {
 				return m.stats()

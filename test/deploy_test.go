@@ -172,12 +172,13 @@ func TestDeployReadme_ThreeServers(t *testing.T) {
 			if len(all) != 9 {
 				t.Fatalf("%d commands in the README", len(all))
 			}
+			var replica *program
 			for _, step := range all {
 				command := s.ports.Replace(step.command)
 				switch {
 				case strings.HasPrefix(command, "./muster serve"):
-					launched := s.launch(command + " --http 127.0.0.1:0")
-					natstest.Eventually(t, 3*startLimit, "ready", func() bool { return strings.HasPrefix(launched.out.String(), "ready nats=tls://") })
+					replica = s.launch(command + " --http 127.0.0.1:0")
+					natstest.Eventually(t, 3*startLimit, "ready", func() bool { return strings.HasPrefix(replica.out.String(), "ready nats=tls://") })
 					continue
 				case strings.HasPrefix(command, "./muster hive"):
 					s.launch(command)
@@ -198,6 +199,10 @@ func TestDeployReadme_ThreeServers(t *testing.T) {
 				return err == nil && strings.Contains(string(out), `"in_sync":true`) && strings.Contains(string(out), `"stale":false`)
 			}
 			natstest.Eventually(t, startLimit, "the hive does what is declared", synced)
+			status := func(role string) []string {
+				return []string{"status", "--context", s.path("cluster/" + role + "." + role + ".json")}
+			}
+			statusSays(t, status("operator"), 0, `^All is well\.`, `3 up \(1 may fail\)`, "of 10 GiB")
 
 			if pids := s.servers(); len(pids) == 3 {
 				_ = syscall.Kill(pids[0], syscall.SIGKILL)
@@ -209,6 +214,16 @@ func TestDeployReadme_ThreeServers(t *testing.T) {
 				return exec.Command(binary, "call", "--context", s.path("cluster/operator.operator.json"), "declare.set.h1.iris", `{"state":"up"}`).Run() == nil
 			})
 			t.Logf("answered %v after a server was killed", time.Since(began))
+			statusSays(t, status("reader"), 1, "^NATS servers", "n1 +missing", `2 up \(no more may fail\)`)
+			if format == "jwt" {
+				return
+			}
+			natstest.Eventually(t, 3*startLimit, "the replica to be ready, and to name the server", func() bool {
+				metrics := series(t, replica)
+				return metrics["muster_ready"] == "1" && metrics[`muster_nats_server_up{server="n1"}`] == "0"
+			})
+			_ = syscall.Kill(s.servers()[1], syscall.SIGKILL)
+			statusSays(t, status("operator"), 1, "^NATS has lost its quorum", "n2 +missing")
 		})
 	}
 }

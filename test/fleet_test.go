@@ -174,7 +174,7 @@ func TestGlance_AcrossAccounts(t *testing.T) {
 				p.boardSays("All is well")
 			}
 			statusSays(t, s.as("operator.operator", "status"), 0, "replicas +2 of")
-			statusSays(t, s.as("reader.reader", "status"), 0, "replicas +2 of")
+			statusSays(t, s.as("reader.reader", "status"), 0, "replicas +2 of", `^All is well\.`, "storage +1 server limit")
 			statusSays(t, s.as("trigger.trigger", "status"), 1, "hives +not known\n.*may not ask.*muster perms")
 		})
 	}

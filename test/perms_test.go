@@ -82,6 +82,9 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 					p.waitReady()
 				}
 			}
+			for _, p := range serving {
+				p.get("/metrics") // measures the account's storage
+			}
 			all := slices.Clone(serving)
 			store := t.TempDir()
 			for i, serial := range serials(3) {

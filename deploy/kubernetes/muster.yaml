@@ -48,7 +48,8 @@ spec:
       containers:
         - name: muster
           image: registry.example.org/muster:0.1.0
-          args: [serve, --replicas, "3", --http, "0.0.0.0:9464"]
+          # --max-file-store repeats the NATS servers' max_file_store.
+          args: [serve, --replicas, "3", --max-file-store, 10GB, --http, "0.0.0.0:9464"]
           env:
             - {name: NATS_URL, value: "tls://nats.nats.svc:4222"}
             - {name: NATS_CREDS, value: /etc/muster/user.creds}

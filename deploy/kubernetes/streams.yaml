@@ -313,7 +313,7 @@ spec:
   replicas: 3
   maxMsgsPerSubject: -1
   maxMsgs: -1
-  maxBytes: -1
+  maxBytes: 629145600
   maxMsgSize: -1
   maxConsumers: -1
   maxAge: "720h0m0s"

@@ -20,6 +20,14 @@ groups:
           summary: "Hives that do not report: {{ $value }}"
           description: muster declare fleet lists them. Their agents may well run; look at muster hive there.
 
+      - alert: MusterUndeclaredAgents
+        expr: max without (instance, pod) (muster_hive_notices{notice="running_undeclared"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Hives that run undeclared agents: {{ $value }}"
+          description: muster status lists them. Declare those agents, as destroyed if they should go.
+
       - alert: MusterRacksWaiting
         expr: sum without (state) (max without (instance, pod) (muster_racks{state!~"completed|initialized|failed|unreadable"})) > 0
         for: 15m
@@ -67,6 +75,43 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot be scraped"
           description: Look at the process, and at its --http.
+
+      # min, because a replica that is connected to a cut-off server still sees that server as up.
+      - alert: MusterNATSServerMissing
+        expr: >-
+          min without (instance, pod) (muster_nats_failure_tolerance)
+          + ignoring (server) group_right () (min without (instance, pod) (muster_nats_server_up) == 0)
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "NATS server {{ $labels.server }} is missing; {{ $value }} more may fail"
+          description: It is down, or cut off from the others. Do not restart another server until it is back.
+
+      - alert: MusterNATSServerLagging
+        expr: >-
+          min without (instance, pod) (muster_nats_failure_tolerance)
+          * ignoring (server) group_right () (max without (instance, pod) (muster_nats_server_lagging) == 1)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "NATS server {{ $labels.server }} is lagging; {{ $value }} more may fail"
+          description: muster status names the stream. Check that server's disk, network and log.
+
+      - alert: MusterNATSQuorumLost
+        expr: max without (instance, pod) (muster_nats_quorum) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: JetStream has no quorum, or does not answer
+          description: Changes fail, and agents keep running. muster status names the missing servers.
+
+      - alert: MusterStorageNearlyFull
+        expr: max without (instance, pod) (muster_storage_used_bytes / muster_storage_limit_bytes) >= 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "JetStream storage ({{ $labels.scope }}) is {{ $value | humanizePercentage }} full"
+          description: Changes fail at the limit. nats stream report shows what takes the space.
 
       - alert: MusterBlind
         expr: absent(muster_hives)

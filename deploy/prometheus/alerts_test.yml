@@ -69,3 +69,47 @@ tests:
           - {labels: '{alertname="MusterBlind"}', value: 1}
           - {labels: '{alertname="MusterReplicaNotReady"}', value: 1}
           - {labels: '{alertname="MusterReplicaDown"}', value: 1}
+
+  - name: missing and lagging servers are named with the margin, and a restart is ignored
+    interval: 1m
+    input_series:
+      - {series: 'muster_nats_server_up{instance="a",server="n1"}', values: 0x10}
+      - {series: 'muster_nats_server_up{instance="b",server="n1"}', values: 0x10}
+      - {series: 'muster_nats_server_up{instance="a",server="n2"}', values: 1 1 0 0 1x6}
+      - {series: 'muster_nats_server_lagging{instance="a",server="n2"}', values: 0x10}
+      - {series: 'muster_nats_server_lagging{instance="a",server="n3"}', values: 0x3 1x6}
+      - {series: 'muster_nats_failure_tolerance{instance="a"}', values: 1x3 0x6}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: MusterNATSServerMissing
+        exp_alerts:
+          - exp_labels: {severity: warning, server: n1}
+            exp_annotations:
+              summary: NATS server n1 is missing; 1 more may fail
+              description: It is down, or cut off from the others. Do not restart another server until it is back.
+      - eval_time: 10m
+        alertname: MusterNATSServerLagging
+        exp_alerts:
+          - exp_labels: {severity: warning, server: n3}
+            exp_annotations:
+              summary: NATS server n3 is lagging; 0 more may fail
+              description: muster status names the stream. Check that server's disk, network and log.
+
+  - name: storage fills up, undeclared agents stay, and quorum is lost
+    interval: 1m
+    input_series:
+      - {series: 'muster_hives{instance="a",state="in_sync"}', values: 1x15}
+      - {series: 'muster_hive_notices{instance="a",notice="running_undeclared"}', values: 1x15}
+      - {series: 'muster_nats_quorum{instance="a"}', values: 1x7 0 1 0x5}
+      - {series: 'muster_storage_used_bytes{instance="a",scope="server"}', values: 75+1x15}
+      - {series: 'muster_storage_limit_bytes{instance="a",scope="server"}', values: 100x15}
+      - {series: 'muster_storage_used_bytes{instance="b",scope="server"}', values: 75+1x15}
+      - {series: 'muster_storage_limit_bytes{instance="b",scope="server"}', values: NaN NaN NaN NaN NaN NaN NaN NaN NaN NaN NaN NaN}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 8m, exp_samples: []}
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="MusterStorageNearlyFull"}', value: 1}
+          - {labels: '{alertname="MusterUndeclaredAgents"}', value: 1}
+          - {labels: '{alertname="MusterNATSQuorumLost"}', value: 1}

@@ -17,6 +17,7 @@ type Account struct {
 	link     *link.Link
 	replicas int         // of what is made here
 	copied   atomic.Bool // the events stream has several copies, so that its leader may change
+	capacity capacity
 
 	mu      sync.Mutex
 	buckets map[string]*Bucket

@@ -85,6 +85,7 @@ func streamConfig(s spec.StreamSpec, replicas int) jetstream.StreamConfig {
 		})
 	}
 	if len(s.Sources) > 0 {
+		c.MaxBytes = eventsDefaultBytes
 		c.RePublish = &jetstream.RePublish{Source: wire.EventSubjects(), Destination: wire.EventSubjects()} // for a plain `nats sub`; it costs a tenth of the write rate
 	}
 	return c

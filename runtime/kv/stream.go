@@ -127,7 +127,7 @@ func (s *Stream) inspect(ctx context.Context, old *streamState) *streamState {
 		if again {
 			s.account.link.Log.Warn("stream is gone; making it again", "stream", s.spec.Name)
 		}
-		got, err = s.account.link.MakeStream(ctx, want)
+		got, err = s.account.createStream(ctx, want)
 		if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // made by another replica at the same time
 			got, err = s.account.link.JS.Stream(ctx, s.spec.Name)
 		}

@@ -19,7 +19,7 @@ type AskOp func(ctx context.Context, op string, body, reply any, ids ...string) 
 
 // Summary is how the things of one function are. Its texts may hold anything: whoever shows them keeps them text.
 type Summary struct {
-	Counts   []Count       // each thing is in one of them; those of 0 are not shown
+	Counts   []Count       // a thing is in at most one that is not Well; those of 0 are not shown
 	Findings []Finding     // things that are not simply well. They are shown worst first, otherwise in this order, and no more than FindingsMax
 	Age      time.Duration // of what the replica knew
 	Stale    bool          // the replica cannot see whether it is still so

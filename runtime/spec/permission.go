@@ -52,6 +52,7 @@ func NeededOf(fns []Function, inbox string) Permissions {
 	}
 	p := PermissionsOf(first, inbox)
 	p.Publish, p.Subscribe = slices.DeleteFunc(p.Publish, addedForAll), slices.DeleteFunc(p.Subscribe, wire.IsSigns)
+	p.Subscribe = slices.DeleteFunc(p.Subscribe, func(s string) bool { return s == wire.ReplicaHealth("*") })
 	return p
 }
 
@@ -61,6 +62,7 @@ func addedForAll(subject string) bool {
 	return wire.IsSigns(subject) || // replicas that do not hear of each other are slower together
 		wire.IsDiscovery(subject) || // they do not notice older ones
 		subject == wire.APIMessageGet(wire.StreamEvents) || // they go by what the stream tells
+		subject == wire.APIInfo || // they do not see the account's storage limit
 		counted && !slices.Contains([]string{wire.Declare, wire.Join, wire.Resolve}, function) // they look through its triggers for strays
 }
 
@@ -163,8 +165,8 @@ func (g *grants) function(fn *Function) {
 		g.stream(spec)
 	}
 	if fn.Triggerable() {
-		g.publish(wire.Signs(fn.Path()), wire.Ping(fn.Name))
-		g.subscribe(wire.Signs(fn.Path()))
+		g.publish(wire.Signs(fn.Path()), wire.Ping(fn.Name), wire.APIInfo)
+		g.subscribe(wire.Signs(fn.Path()), wire.ReplicaHealth("*"))
 		g.queue(wire.DurableTriggers(fn.Name), wire.TriggersOf(fn.Name))
 		g.strays()
 	}
@@ -189,7 +191,7 @@ func (g *grants) glances(fns []Function) {
 		if fn.Glance == nil {
 			continue
 		}
-		g.publish(wire.Ping(fn.Name), wire.APIStreamInfo(wire.StreamDead))
+		g.publish(wire.Ping(fn.Name), wire.ReplicaHealth("*"), wire.APIStreamInfo(wire.StreamDead))
 		for _, op := range fn.Ops {
 			if slices.Contains(fn.Glance.Ops, op.Name) {
 				g.publish(wire.RequestSubjects(fn.Path(), op.Name, len(op.IDs)))

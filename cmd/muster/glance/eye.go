@@ -35,6 +35,10 @@ type Eye struct {
 	sections []Section // one for each part
 	blind    *Blind
 
+	functions []string
+	survey    func() *survey // of the current poll, taken on first use
+	timeouts  atomic.Int64   // requests of the current poll that timed out, and were answered on a retry
+
 	lost    atomic.Pointer[time.Time] // the connection, last
 	waiting sync.Map                  // *question that is under way
 }
@@ -57,18 +61,25 @@ func Open(dial func(...nats.Option) (*nats.Conn, error), name string, fns []spec
 	if err != nil {
 		return nil, err
 	}
-	e.add("replicas", "nats micro ls", func(ctx context.Context) (spec.Summary, error) { return e.replicas(ctx, fns) })
+	e.addSurveyed(serversTitle, streamReport, (*survey).servers)
+	e.addSurveyed(replicasTitle, replicaList, (*survey).replicas)
 	for _, fn := range fns {
+		e.functions = append(e.functions, fn.Name)
 		if g := fn.Glance; g != nil {
 			e.add(g.Title, g.More, func(ctx context.Context) (spec.Summary, error) { return g.Look(ctx, e.asker(fn.Name)) })
 		}
 	}
-	e.add("dead triggers", deadList, e.dead)
+	e.addSurveyed("dead triggers", deadList, (*survey).deadTriggers)
+	e.addSurveyed(storageTitle, streamReport, (*survey).storage)
 	return e, nil
 }
 
 func (e *Eye) add(title, more string, look func(context.Context) (spec.Summary, error)) {
 	e.sections, e.parts = append(e.sections, Section{Title: title, More: more}), append(e.parts, look)
+}
+
+func (e *Eye) addSurveyed(title, more string, summarize func(*survey) (spec.Summary, error)) {
+	e.add(title, more, func(context.Context) (spec.Summary, error) { return summarize(e.survey()) })
 }
 
 // Close ends the connection.
@@ -82,6 +93,7 @@ func (e *Eye) Look(ctx context.Context) Picture {
 	sums, errs, answered := make([]spec.Summary, len(e.parts)), make([]error, len(e.parts)), make([]time.Time, len(e.parts))
 	blind := e.away(ctx, began)
 	if blind == nil {
+		e.survey = sync.OnceValue(func() *survey { return e.takeSurvey(ctx) })
 		var all sync.WaitGroup
 		for i, look := range e.parts {
 			all.Go(func() {
@@ -96,6 +108,9 @@ func (e *Eye) Look(ctx context.Context) Picture {
 		e.lost.Store(nil)
 	}
 	for i, s := range e.sections {
+		if s.Title == replicasTitle && e.timeouts.Swap(0) > 0 {
+			sums[i].Findings = append(sums[i].Findings, unresponsive)
+		}
 		switch {
 		case blind != nil:
 			e.sections[i] = s.unseen(*blind)
@@ -131,11 +146,17 @@ func (e *Eye) away(ctx context.Context, now time.Time) *Blind {
 func (e *Eye) asker(function string) spec.AskOp {
 	return func(ctx context.Context, op string, body, reply any, ids ...string) (err error) {
 		subject := wire.Subject(function, op, ids...)
+		timedOut := false
 		for range attempts {
+			began := time.Now()
 			err = e.try(ctx, subject, func(ctx context.Context) error { return ask.Send(ctx, e.nc, subject, nil, body, reply) })
 			answer, answered := errors.AsType[*wire.Error](err)
 			switch {
+			case err == nil && timedOut:
+				e.timeouts.Add(1)
+				return nil
 			case errors.Is(err, wire.ErrSilent):
+				timedOut = timedOut || time.Since(began) >= answerLimit
 				err = fmt.Errorf("no replica answers %s.%s", function, op)
 			case !answered || answer.Code != wire.DeadlineExceeded && answer.Code != wire.Busy:
 				return err

@@ -1,7 +1,7 @@
 // Package glance finds out how everything is, for `muster status` and the board. Start with [Open], then [Eye.Look].
 //
-// Each function says itself what belongs there, in its [spec.Glance]; replicas and dead triggers are looked at here. What cannot be
-// seen stays as it was last seen, is neither well nor wrong, and says since when.
+// Each function says itself what belongs there, in its [spec.Glance]; this package adds the NATS servers, replicas, dead triggers and
+// storage. What cannot be seen stays as it was last seen, is neither well nor wrong, and says since when.
 package glance
 
 import (
@@ -141,10 +141,16 @@ func (p Picture) Headline() string {
 	switch {
 	case p.Blind != nil:
 		return "Blind since " + Clock(p.Blind.Since)
+	case p.Sections[0].outage() != "":
+		return p.Sections[0].outage()
+	case p.Grade == spec.Wrong && named == storageTitle:
+		return "Storage needs attention"
 	case p.Grade == spec.Wrong:
 		return strings.ToUpper(named[:1]) + named[1:] + " need attention"
 	case p.Grade == Unknown:
 		return "Cannot see " + named
+	case slices.ContainsFunc(p.Sections, func(s Section) bool { return s.has(stateUnchecked) || s.has(stateOutdated) }):
+		return "All is well, as far as it could be checked"
 	}
 	return "All is well"
 }

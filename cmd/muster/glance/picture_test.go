@@ -27,7 +27,7 @@ func TestSection_AnswersOfDifferentAges(t *testing.T) {
 }
 
 func TestReplicas_DuringAnUpgrade(t *testing.T) {
-	s := replicasOf([]served{{"declare", map[string]int{"old": 2, "new": 1}}, {"join", map[string]int{"old": 2}}, {"resolve", nil}})
+	s := replicasOf([]served{{function: "declare", versions: map[string]int{"old": 2, "new": 1}}, {function: "join", versions: map[string]int{"old": 2}}, {function: "resolve"}})
 	want := []spec.Count{
 		{N: 1, State: "not served", Grade: spec.Wrong}, {N: 1, State: "of new (declare)", Grade: spec.Well}, {N: 2, State: "of old (declare, join)", Grade: spec.Well},
 	}

@@ -1,6 +1,7 @@
 package glance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,8 +13,9 @@ import (
 	"github.com/go-json-experiment/json"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/micro"
-	"golang.org/x/sync/errgroup"
 
+	"muster/internal/health"
+	"muster/internal/release"
 	"muster/runtime/spec"
 	"muster/wire"
 )
@@ -25,19 +27,43 @@ const stragglers = 120 * time.Millisecond
 type served struct {
 	function string
 	versions map[string]int
+	older    map[string]int  // replicas of older releases, by the release's name
+	ids      map[string]bool // of the replicas that offer a health report
 }
 
-func (e *Eye) replicas(ctx context.Context, fns []spec.Function) (spec.Summary, error) {
-	all := make([]served, len(fns))
-	var g errgroup.Group
-	for i, fn := range fns {
-		all[i] = served{fn.Name, map[string]int{}}
-		g.Go(func() error {
-			return e.try(ctx, wire.Ping(fn.Name), func(ctx context.Context) error { return e.ping(ctx, all[i]) })
-		})
+const (
+	replicasTitle = "replicas"
+	replicaList   = "nats micro ls"
+)
+
+// unresponsive is the only trace of a frozen replica: it answers no ping, but still gets requests.
+var unresponsive = spec.Finding{
+	Name: "some replica", State: "unresponsive", Grade: spec.Wrong, More: replicaList,
+	Detail: "requests timed out and succeeded on a retry: a replica is frozen, overloaded or cut off",
+}
+
+// replicas summarizes the replicas. Answering a ping is not enough: each must report that it is ready.
+func (s *survey) replicas() (spec.Summary, error) {
+	sum := replicasOf(s.served)
+	for _, r := range s.reports {
+		f := spec.Finding{Name: cmp.Or(r.Host, r.id), Grade: spec.Wrong, More: replicaList}
+		switch {
+		case errors.Is(r.err, errNoReports):
+			f.Name, f.State, f.Grade, f.Detail = "readiness", stateUnchecked, spec.UnderWay, r.err.Error()
+		case r.err != nil:
+			f.State, f.Detail = unresponsive.State, "it answers pings, but sent no health report"
+		case len(r.Failing) == 1:
+			f.State, f.Detail = "not ready", r.Failing[0]
+		case len(r.Failing) > 1:
+			f.State, f.Detail = "not ready", fmt.Sprintf("%s (and %d more in its /readyz)", r.Failing[0], len(r.Failing)-1)
+		default:
+			continue
+		}
+		if !slices.Contains(sum.Findings, f) {
+			sum.Findings = append(sum.Findings, f)
+		}
 	}
-	err := g.Wait()
-	return replicasOf(all), err
+	return sum, s.pingErr
 }
 
 // ping counts the replicas that answer.
@@ -53,6 +79,12 @@ func (e *Eye) ping(ctx context.Context, s served) error {
 		var replica micro.Ping
 		if m, err = sub.NextMsgWithContext(next); err == nil && json.Unmarshal(m.Data, &replica) == nil {
 			s.versions[replica.Version]++
+			if name := release.Older(replica.Metadata); name != "" {
+				s.older[name]++
+			}
+			if id := replica.Metadata[health.ReplicaKey]; wire.ValidName(id) {
+				s.ids[id] = true
+			}
 		}
 		cancel()
 	}
@@ -82,6 +114,10 @@ func replicasOf(all []served) (s spec.Summary) {
 		case len(versions) == 0:
 			s.Add(spec.Finding{
 				Name: fn.function, State: "not served", Grade: spec.Wrong, More: more, Detail: "no replica answers; start one: muster serve " + fn.function,
+			})
+		case len(fn.older) > 0:
+			s.Findings = append(s.Findings, spec.Finding{
+				Name: fn.function, State: stateOutdated, Grade: spec.UnderWay, More: more, Detail: release.Warning(fn.older),
 			})
 		case len(versions) > 1:
 			s.Findings = append(s.Findings, spec.Finding{

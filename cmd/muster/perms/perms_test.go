@@ -117,6 +117,10 @@ func TestPerms_FilesAreTheOwnersAlone(t *testing.T) {
 				t.Errorf("%s: %s is not let in", format, user)
 			}
 		}
+		r := muster.Run("perms", "--out", dir, "--role", "reader:late")
+		if _, err := os.Stat(filepath.Join(dir, "reader.late.creds")); r.Code != cli.OK || (err == nil) != (format == "jwt") {
+			t.Errorf("%s folder without --format: exit %d, %s, credentials: %v", format, r.Code, r.Err, err)
+		}
 		other := map[string]string{"conf": "jwt", "jwt": "conf"}[format]
 		if r := muster.Run("perms", "--format", other, "--out", dir, "--role", "operator"); r.Code != cli.Usage {
 			t.Errorf("%s over %s: exit %d", other, format, r.Code)
@@ -191,7 +195,7 @@ func TestPerms_SigningKeysAreScoped(t *testing.T) {
 		}
 		clitest.Write(t, filepath.Join(enrol, "keys", name), string(key))
 	}
-	if r := muster.Run("perms", "--format", "jwt", "--out", enrol, "--role", "hive:h10"); r.Code != cli.OK {
+	if r := muster.Run("perms", "--out", enrol, "--role", "hive:h10"); r.Code != cli.OK {
 		t.Fatal(r.Err)
 	}
 	natstest.Connect(t, node.URL(), nats.UserCredentials(filepath.Join(enrol, "hive.h10.creds")))

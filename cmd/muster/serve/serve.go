@@ -14,7 +14,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/nats-io/nats.go"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
@@ -52,13 +51,14 @@ type process struct {
 }
 
 // start connects and serves. An empty httpAddr means the default, or another port when that is taken.
-func start(ctx context.Context, dial func(...nats.Option) (*nats.Conn, error), replicas int, names []string, httpAddr cli.Address, dns *zone.Server, log *slog.Logger) (*process, error) {
+func start(ctx context.Context, options runtime.Options, names []string, httpAddr cli.Address, dns *zone.Server, log *slog.Logger) (*process, error) {
 	paceCollector()
 	tracer, flush, err := otlp.FromEnv(ctx, cli.Release(), log)
 	if err != nil { // the variables may be meant for other programs of the host
 		log.Error("no spans are sent", "cause", err)
 	}
-	bus, err := runtime.Connect(runtime.Options{Name: "muster serve", Version: cli.Release(), Dial: dial, Replicas: replicas, Log: log, Tracer: tracer})
+	options.Name, options.Version, options.Log, options.Tracer = "muster serve", cli.Release(), log, tracer
+	bus, err := runtime.Connect(options)
 	if err != nil {
 		flush()
 		return nil, err
@@ -137,6 +137,8 @@ type Command struct {
 	DNS       cli.Address `name:"dns" placeholder:"ADDR" help:"Where to answer DNS queries for services, over UDP and TCP (default: nowhere)."`
 	Zone      zone.Origin `default:"muster." placeholder:"ZONE" help:"The zone that --dns answers for (default ${default})."`
 	Replicas  int         `default:"1" placeholder:"N" help:"On how many servers of a cluster a bucket that is made here is kept, 1 to 5 (default ${default}). One that is there with fewer stays as it is, and /readyz says so."`
+
+	MaxFileStore byteSize `placeholder:"SIZE" help:"The max_file_store of the NATS servers, such as 10GB. A cluster does not tell its clients, so set it there to be warned before storage is full."`
 }
 
 // Daemon says that others rely on it.
@@ -162,7 +164,8 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	defer stopBoard()
-	p, err := start(ctx, c.Dial, c.Replicas, c.Functions, c.HTTP, dns, log)
+	options := runtime.Options{Dial: c.Dial, Replicas: c.Replicas, MaxFileStore: int64(c.MaxFileStore)}
+	p, err := start(ctx, options, c.Functions, c.HTTP, dns, log)
 	switch {
 	case err != nil && ctx.Err() != nil: // told to stop before it had begun
 		log.Info("stopped at the start", "cause", err)

@@ -66,7 +66,7 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	defer dns.Close()
-	p, err := start(ctx, runtime.URL(url), 1, nil, c.HTTP, dns, log)
+	p, err := start(ctx, runtime.Options{Dial: runtime.URL(url), Replicas: 1}, nil, c.HTTP, dns, log)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,94 @@
+package kv
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/internal/health"
+	"muster/runtime/link"
+	"muster/runtime/server"
+	"muster/wire"
+)
+
+// Observe reads the state of the streams and buckets that this process uses, and their storage
+// quotas. It leaves out those that do not exist or are not permitted, which /readyz reports.
+func (a *Account) Observe(ctx context.Context) ([]health.Stream, []health.Quota) {
+	if !a.link.NC.IsConnected() {
+		return nil, nil
+	}
+	may := a.permissions(ctx)
+	names := slices.DeleteFunc(a.streamNames(), func(name string) bool { return !may.Covers(wire.APIStreamInfo(name)) })
+	streams := make([]health.Stream, len(names))
+	var requests sync.WaitGroup
+	for i, name := range names {
+		requests.Go(func() {
+			if s, err := a.link.JS.Stream(ctx, name); err == nil {
+				streams[i] = health.StreamOf(s.CachedInfo())
+			} else if !errors.Is(err, jetstream.ErrStreamNotFound) {
+				streams[i] = health.Stream{Name: name, Error: server.Refuses("stream "+name, err).Message}
+			}
+		})
+	}
+	var account *jetstream.AccountInfo
+	var err error
+	if may.Covers(wire.APIInfo) {
+		account, err = a.accountInfo(ctx)
+	}
+	requests.Wait()
+	streams = slices.DeleteFunc(streams, func(s health.Stream) bool { return s.Name == "" })
+	maxFileStore := a.capacity.configured
+	if err == nil && maxFileStore == 0 && may.Covers(wire.APIStreamCreate(wire.StreamEvents)) {
+		maxFileStore, err = a.measureMaxFileStore(ctx, reservedBytes(streams, account))
+		if account != nil {
+			if limit := health.AccountQuota(account, 1).Limit; limit > 0 && maxFileStore >= limit-limit/100 {
+				maxFileStore = 0 // the dry runs met the account's limit, not the server's
+			}
+		}
+	}
+	if err != nil {
+		return streams, nil
+	}
+	return streams, health.Quotas(streams, account, maxFileStore)
+}
+
+// reservedBytes adds up the max_bytes of the account's streams, or of ours if account is nil.
+func reservedBytes(streams []health.Stream, account *jetstream.AccountInfo) (sum int64) {
+	if account != nil {
+		return int64(account.ReservedStore)
+	}
+	for _, s := range streams {
+		sum += s.MaxBytes
+	}
+	return sum
+}
+
+func (a *Account) streamNames() []string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	names := slices.Collect(maps.Keys(a.streams))
+	for _, bucket := range a.buckets {
+		names = append(names, bucket.stream)
+	}
+	slices.Sort(names)
+	return names
+}
+
+// permissions returns where this user may publish, or everywhere if the server does not say.
+func (a *Account) permissions(ctx context.Context) server.Subjects {
+	var user server.User
+	if a.link.Ask(ctx, wire.APIUserInfo, nil, &user) != nil || user.Data.Permissions == nil {
+		return server.Subjects{}
+	}
+	return user.Data.Permissions.Publish
+}
+
+func (a *Account) accountInfo(ctx context.Context) (*jetstream.AccountInfo, error) {
+	ctx, cancel := context.WithTimeout(ctx, link.LookTimeout)
+	defer cancel()
+	return a.link.JS.AccountInfo(ctx)
+}

@@ -1,0 +1,130 @@
+package runtime
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/go-json-experiment/json"
+	"github.com/nats-io/nats.go"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"muster/internal/health"
+	"muster/wire"
+)
+
+const (
+	reportTimeout = 1200 * time.Millisecond // `muster status` waits for 2 s
+	reportReuse   = 100 * time.Millisecond  // requests that queued up behind a report share it
+)
+
+// serveReports answers requests for this replica's [health.Report] until the connection closes.
+func (b *Bus) serveReports() error {
+	subject := wire.ReplicaHealth(b.id)
+	b.link.Tries(subject, func() {}) // an older NATS user may not subscribe; /readyz says so
+	var reply []byte
+	var made time.Time
+	_, err := b.link.NC.Subscribe(subject, func(m *nats.Msg) {
+		if !wire.IsInbox(m.Reply) {
+			return
+		}
+		var err error
+		if time.Since(made) > reportReuse {
+			reply, err = json.Marshal(b.report())
+			made = time.Now()
+		}
+		if err == nil {
+			err = m.Respond(reply)
+		}
+		if err != nil {
+			b.link.Log.Debug("health report not sent", "cause", err)
+		}
+	})
+	if err != nil {
+		return fmt.Errorf("subscribe to %s: %w", subject, err)
+	}
+	return nil
+}
+
+func (b *Bus) report() (r health.Report) {
+	ctx, cancel := context.WithTimeout(b.link.Closing, reportTimeout)
+	defer cancel()
+	r.Host, _ = os.Hostname() // without one, the replica is shown by its id
+	var observing sync.WaitGroup
+	observing.Go(func() { r.Streams, r.Quotas = b.account.Observe(ctx) })
+	for _, c := range b.Checks(ctx, b.functions()) {
+		if !c.OK {
+			r.Failing = append(r.Failing, c.Name+": "+c.Detail)
+		}
+	}
+	observing.Wait()
+	return r
+}
+
+// functions lists the functions that this replica serves, by name.
+func (b *Bus) functions() (fns []Function) {
+	b.servedMu.Lock()
+	defer b.servedMu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(b.served)) {
+		fns = append(fns, b.served[name].declared)
+	}
+	return fns
+}
+
+var (
+	serverUpDesc      = prometheus.NewDesc("muster_nats_server_up", "1 while a NATS server that holds a copy of a stream is heard from, else 0.", []string{"server"}, nil)
+	serverLaggingDesc = prometheus.NewDesc("muster_nats_server_lagging", "1 while a NATS server is up but behind on some stream, else 0.", []string{"server"}, nil)
+	toleranceDesc     = prometheus.NewDesc("muster_nats_failure_tolerance", "How many more NATS servers may fail before a stream loses its quorum.", nil, nil)
+	quorumDesc        = prometheus.NewDesc("muster_nats_quorum", "1 while every stream has a leader and a majority of its servers, else 0.", nil, nil)
+	storageUsedDesc   = prometheus.NewDesc("muster_storage_used_bytes", "JetStream storage in use.", []string{"scope"}, nil)
+	storageLimitDesc  = prometheus.NewDesc("muster_storage_limit_bytes", "JetStream storage at which writes are refused; NaN if unknown.", []string{"scope"}, nil)
+)
+
+// natsCollector exports the state of the NATS servers and their storage. Without a connection its
+// gauges are absent.
+type natsCollector struct{ bus *Bus }
+
+func (natsCollector) Describe(to chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{serverUpDesc, serverLaggingDesc, toleranceDesc, quorumDesc, storageUsedDesc, storageLimitDesc} {
+		to <- d
+	}
+}
+
+func (c natsCollector) Collect(to chan<- prometheus.Metric) {
+	ctx, cancel := context.WithTimeout(c.bus.link.Closing, reportTimeout)
+	defer cancel()
+	streams, quotas := c.bus.account.Observe(ctx)
+	if len(streams) == 0 {
+		return
+	}
+	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
+		to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+	}
+	cluster := health.Assess(streams)
+	gauge(toleranceDesc, float64(cluster.MayFail))
+	gauge(quorumDesc, oneIf(len(cluster.NoQuorum)+len(cluster.Unavailable) == 0))
+	for _, s := range cluster.Servers {
+		gauge(serverUpDesc, oneIf(s.State != health.Missing), s.Name)
+		gauge(serverLaggingDesc, oneIf(s.State == health.Lagging), s.Name)
+	}
+	for _, q := range quotas {
+		limit := float64(q.Limit)
+		if q.Limit == 0 {
+			limit = math.NaN()
+		}
+		gauge(storageUsedDesc, float64(q.Used), q.Scope)
+		gauge(storageLimitDesc, limit, q.Scope)
+	}
+}
+
+func oneIf(holds bool) float64 {
+	if holds {
+		return 1
+	}
+	return 0
+}
