@@ -100,7 +100,7 @@ func (s *session) members() ([]member, error) {
 // inspect gathers the direct evidence that a process is the agent's. Kernel threads and the
 // sessions of other agents yield a zero member at the cost of one system call.
 func (s *session) inspect(pid int, proven bool) (member, error) {
-	if id, err := unix.Getsid(pid); err == nil && id != s.first.PID {
+	if id, err := unix.Getsid(pid); err == nil && !proven && id != s.first.PID {
 		if _, other := s.peers.Load(id); other || id == 0 {
 			return member{}, nil
 		}
