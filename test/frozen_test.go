@@ -31,7 +31,17 @@ func TestFrozenReplica_WhatNobodyWaitsForChangesNothing(t *testing.T) {
 	for hive := range requests {
 		ask(t, nc, "muster.declare.set."+hive+".a", state("up")).ok(t) // so that it has a guess
 	}
+	const applied = "muster.declare.set.applied.a"
+	ask(t, nc, applied, state("up"), wire.HeaderRequestID, "applied").ok(t)
 	frozen.stop()
+	var retry sync.WaitGroup
+	defer retry.Wait()
+	retry.Go(func() { // too old when the replica wakes, but its first attempt is stored
+		a, err := try(nc, startLimit/2, applied, state("up"), wire.HeaderRequestID, "applied")
+		if err == nil && a.failure != nil && a.failure.Details["outcome"] == wire.NotApplied {
+			t.Errorf("the retry of a stored change got %s", a.raw)
+		}
+	})
 	var callers sync.WaitGroup
 	for hive, headers := range requests {
 		limit := 300 * time.Millisecond

@@ -20,7 +20,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
+	"muster/internal/health"
 	"muster/runtime/natstest"
+	"muster/wire"
 )
 
 // startJail makes users for outsiders and functions, and one server or several with them. A root of each account may do
@@ -154,12 +156,15 @@ func TestPerms_AnswersStayOutside(t *testing.T) {
 				}
 				s.askSled(t)
 				taken, arrived := s.hearAstray("MUSTER"), s.hearAstray("MUSTER_OUTSIDE")
-				sent := 0
+				sent, report := 0, healthSubject(t, inside)
 				for user, may := range asks.permits() {
 					conn := s.connectTo(s.servers()[sent%servers], user, nats.IgnoreDiscoveredServers())
 					for _, subject := range may.publish {
 						if strings.HasPrefix(subject, "muster.sled.") || strings.HasPrefix(subject, "_") || ofNoConsumer.MatchString(subject) {
 							continue // nobody is there
+						}
+						if subject == wire.ReplicaHealth("*") {
+							subject = report
 						}
 						subject = strings.NewReplacer("*", "x", ">", "x").Replace(subject)
 						for _, reply := range astray {
@@ -207,6 +212,17 @@ func TestPerms_AnswersStayOutside(t *testing.T) {
 			})
 		}
 	}
+}
+
+// healthSubject is where some replica answers requests for its health report.
+func healthSubject(t *testing.T, nc *nats.Conn) string {
+	t.Helper()
+	var ping struct{ Metadata map[string]string }
+	natstest.Eventually(t, startLimit, "a replica to answer a ping", func() bool {
+		m, err := nc.Request(wire.Ping(wire.Declare), nil, time.Second)
+		return err == nil && json.Unmarshal(m.Data, &ping) == nil
+	})
+	return wire.ReplicaHealth(ping.Metadata[health.ReplicaKey])
 }
 
 // askSled has functions on each server ask a sled.
