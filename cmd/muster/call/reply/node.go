@@ -85,5 +85,8 @@ func (n node) record() bool {
 
 // table tells whether it is a list or a map of records.
 func (n node) table() bool {
+	if n.is("kept") { // a table would have no title, and rows of many hives would leave it out
+		return false
+	}
 	return len(n.inner) > 0 && !n.record() && !slices.ContainsFunc(n.inner, func(m node) bool { return !m.record() })
 }

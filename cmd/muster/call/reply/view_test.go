@@ -53,6 +53,11 @@ a, b and 10 more  web    paused → up
 
 12 hives would change, 1 skipped, 3 unchanged, 4 more not shown.
 `},
+	"prune says what it kept": {struct{}{}, `{"hive":"h1","pruned":["a"],"kept":[{"agent":"b","reason":"unconfirmed"},{"agent":"c","reason":"rollout","rollout":"v2"}]}`, `
+hive    h1
+kept    b (unconfirmed); c (rollout v2)
+pruned  a
+`},
 	"members of a newer function": {struct{}{}, `{"racks":[],"change":{"kind":"members","missing":[{"part_number":"p","serial_number":"s"}]}}`, `
 racks           none
 change kind     members

@@ -121,6 +121,8 @@ func (v View) several(n node) string {
 		return screen.Cut(string(n.raw), longest)
 	case n.baseboard():
 		return n.member("part_number").text() + ":" + n.member("serial_number").text()
+	case n.has("agent") && n.has("reason"):
+		return n.member("agent").text() + " (" + strings.TrimSpace(n.member("reason").text()+" "+n.member("rollout").text()) + ")"
 	case n.has("from") && n.has("to") && json.Unmarshal(n.raw, &change) == nil:
 		return cmp.Or(strings.Join(Change(change, longest/2), ", "), "same value")
 	}
