@@ -28,7 +28,7 @@ func declareTen(t *testing.T, operator *nats.Conn) {
 
 // A server with the accounts of the first release takes today's exports and mappings by a reload.
 func TestListener_AfterAReload(t *testing.T) {
-	first := buildReleased(t)
+	first := buildReleased(t, firstRelease)
 	for _, release := range []string{"2.12.1", "2.15.3"} {
 		var file []byte
 		for range 2 { // the second time it lies in Go's cache
