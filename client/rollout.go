@@ -39,6 +39,16 @@ func (c RolloutCalls) Return(ctx context.Context, rollout string) (*wire.Rollout
 	return call[wire.RolloutStatus](ctx, c.f, "return", nil, rollout)
 }
 
+// Cancel ends a rollout and leaves its hives as they are.
+func (c RolloutCalls) Cancel(ctx context.Context, rollout string) (*wire.RolloutStatus, error) {
+	return call[wire.RolloutStatus](ctx, c.f, "cancel", nil, rollout)
+}
+
+// Remove deletes a rollout that has ended. It can then no longer be rolled back.
+func (c RolloutCalls) Remove(ctx context.Context, rollout string) (*wire.RolloutRemoved, error) {
+	return call[wire.RolloutRemoved](ctx, c.f, "remove", nil, rollout)
+}
+
 // List lists the rollouts, in pages.
 func (c RolloutCalls) List(ctx context.Context, body wire.Page) (*wire.Rollouts, error) {
 	return call[wire.Rollouts](ctx, c.f, "list", body)

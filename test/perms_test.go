@@ -289,7 +289,7 @@ var seldom = map[string]string{
 }
 
 // scans are for a large fleet. TestFleet_OnTwoReplicas has one.
-var scans = regexp.MustCompile(`\.CONSUMER\.(CREATE|MSG\.NEXT|DELETE)\.KV_muster_(wanted|reported|labels)\.\*(\.\$KV\.\w+\.\*)?$`)
+var scans = regexp.MustCompile(`\.CONSUMER\.(CREATE|MSG\.NEXT|DELETE)\.KV_muster_(wanted|reported|labels|rollouts)\.\*(\.\$KV\.\w+\.\*)?$`)
 
 // firstDoes is what the first function does for all: who needs a bucket or a stream looks for what it is made of, and makes it;
 // who finds a trigger that is for no function buries it.

@@ -134,7 +134,7 @@ func (a *apiary) report(n int) {
 	if h.revision == 0 || h.trouble == mute || now.Before(h.due) {
 		return
 	}
-	h.due = now.Add(wire.ReportEvery)
+	h.due = now.Add(min(now.Sub(h.since)/2, wire.ReportEvery)) // like a real hive, it reports often after a change
 	r := wire.Report{WantedRevision: h.revision, ReportedAt: now, Agents: map[string]wire.ReportAgent{}}
 	for name, agent := range h.agents {
 		r.Agents[name] = wire.ReportAgent{State: agent.State, Error: h.trouble, ConfigHash: agent.Config.Hash(), Observed: &wire.Observed{Since: &h.since}}
@@ -250,5 +250,7 @@ func useRollout(t *testing.T, operator, reader *nats.Conn) {
 	if a.ask("declare.history.h1", "").into(t, &h); h.Changes[0].Cause != "rollout:r" || h.Changes[1].Cause != "" {
 		t.Errorf("only the rollout's changes have it as their cause: %+v", h.Changes[:2])
 	}
+	a.ask("rollout.cancel.r", "").refused(t, wire.RolloutState)
+	a.ask("rollout.remove.r", "").into(t, &wire.RolloutRemoved{})
 	ask(t, reader, "muster.rollout.list", "").into(t, &wire.Rollouts{})
 }

@@ -11,7 +11,7 @@ const (
 	// KeyRolloutsActive lists the rollouts that may be under way. Each that gets under way writes it, so two at once see each other.
 	KeyRolloutsActive = "_active.names"
 
-	// RolloutBlockKeys is the pattern of all that [RolloutBlockKey] makes.
+	// RolloutBlockKeys matches [RolloutBlockKey], [RolloutCancelledKey] and [RolloutUnhealthyKey].
 	RolloutBlockKeys = rolloutBlocks + "*.*"
 	rolloutBlocks    = "_hives."
 )
@@ -20,6 +20,13 @@ const (
 func RolloutBlockKey(rollout string, block int) string {
 	return rolloutBlocks + rollout + "." + strconv.Itoa(block)
 }
+
+// RolloutCancelledKey holds the revision of a corrupt rollout record that was cancelled. The record
+// itself is not overwritten.
+func RolloutCancelledKey(rollout string) string { return rolloutBlocks + rollout + ".cancelled" }
+
+// RolloutUnhealthyKey lists the hives on which rollouts left an agent unhealthy.
+func RolloutUnhealthyKey(agent string) string { return rolloutBlocks + "_unhealthy." + agent }
 
 // HeaderRollout names the rollout that asks for a change. The revision has ByRollout and that name as its cause, and as who asked.
 // It is ignored where the server names a user, which it does for all but functions and admins.
@@ -33,17 +40,22 @@ type RolloutStage string
 
 // States of a rollout, each with those that may follow it.
 const (
-	RolloutRunning   RolloutStage = "running"   // paused, halted, returning, done
-	RolloutPaused    RolloutStage = "paused"    // running, returning
-	RolloutHalted    RolloutStage = "halted"    // running, returning
-	RolloutReturning RolloutStage = "returning" // returned
+	RolloutRunning   RolloutStage = "running"   // paused, halted, returning, done, cancelled
+	RolloutPaused    RolloutStage = "paused"    // running, returning, cancelled
+	RolloutHalted    RolloutStage = "halted"    // running, returning, cancelled, superseded
+	RolloutReturning RolloutStage = "returning" // returned, cancelled
 	RolloutReturned  RolloutStage = "returned"
 	RolloutDone      RolloutStage = "done" // returning
+
+	RolloutCancelled  RolloutStage = "cancelled"  // returning
+	RolloutSuperseded RolloutStage = "superseded" // running, returning
 )
 
 // RolloutStages lists them.
 func RolloutStages() []RolloutStage {
-	return []RolloutStage{RolloutRunning, RolloutPaused, RolloutHalted, RolloutReturning, RolloutReturned, RolloutDone}
+	return []RolloutStage{
+		RolloutRunning, RolloutPaused, RolloutHalted, RolloutReturning, RolloutReturned, RolloutDone, RolloutCancelled, RolloutSuperseded,
+	}
 }
 
 // What a rollout does when it has failed.
@@ -57,12 +69,14 @@ type RolloutStart struct {
 	Select     map[string]string `json:"select,omitzero"` // hives that have all of these labels
 	Hives      []string          `json:"hives,omitzero"`
 	All        bool              `json:"all,omitzero"`
-	Agents     map[string]*Agent `json:"agents"`               // as in declare.apply
-	Steps      []string          `json:"steps,omitzero"`       // how many hives are changed by the end of each: "1", "10%", "100%"
-	MaxOff     *int              `json:"max_off,omitzero"`     // default 1
-	HealthyFor string            `json:"healthy_for,omitzero"` // default 30s
-	Deadline   string            `json:"deadline,omitzero"`    // default 5m
+	Agents     map[string]*Agent `json:"agents"`                           // as in declare.apply
+	Steps      []string          `json:"steps,omitzero" numbers:"as text"` // how many hives are changed by the end of each: "1", "10%", "100%"
+	MaxOff     *int              `json:"max_off,omitzero"`                 // default 1
+	HealthyFor string            `json:"healthy_for,omitzero"`             // default 30s
+	Deadline   string            `json:"deadline,omitzero"`                // default 5m
 	OnFailure  string            `json:"on_failure,omitzero" jsonschema:"enum=halt,enum=return"`
+	Exclude    []string          `json:"exclude,omitzero"` // hives to leave out of the selection
+	DryRun     bool              `json:"dry_run,omitzero"` // reply with a preview and start nothing
 }
 
 // RolloutStarted is the reply of rollout.start.
@@ -70,9 +84,32 @@ type RolloutStarted struct {
 	Rollout string `json:"rollout"`
 	Hives   int    `json:"hives"`
 	Changed bool   `json:"changed"`
+
+	Preview *RolloutPreview `json:"preview,omitzero"` // of a dry run
 }
 
-// RolloutStatus is the reply of rollout's status, pause, resume and return.
+// RolloutPreview is what a rollout would do.
+type RolloutPreview struct {
+	Changes   []RolloutChange `json:"changes"`
+	Unchanged int             `json:"unchanged"`        // hives that already have the change
+	Omitted   int             `json:"omitted,omitzero"` // hives whose groups do not fit in the reply
+}
+
+// RolloutChange is a group of hives that would get the same change, or be skipped for the same reason.
+type RolloutChange struct {
+	Hives  []string               `json:"hives"` // the first few
+	Count  int                    `json:"count"`
+	Agents map[string]AgentChange `json:"agents,omitempty"` // configs hold only the fields that differ
+	Error  string                 `json:"error,omitzero"`   // why the hives would be skipped
+}
+
+// RolloutRemoved is the reply of rollout.remove.
+type RolloutRemoved struct {
+	Rollout string `json:"rollout"`
+	Changed bool   `json:"changed"` // false if there was no such rollout
+}
+
+// RolloutStatus is the reply of rollout's status, pause, resume, return and cancel.
 type RolloutStatus struct {
 	Rollout string       `json:"rollout"`
 	By      string       `json:"by"` // who started it
@@ -106,6 +143,14 @@ type RolloutHive struct {
 type Rollouts struct {
 	Rollouts []RolloutLine `json:"rollouts"`
 	Next     string        `json:"next"`
+
+	Summary *RolloutSummary `json:"summary,omitzero"` // on the first page
+}
+
+// RolloutSummary covers all rollouts, so that a status screen need not page through ended ones.
+type RolloutSummary struct {
+	Counts     map[string]int `json:"counts"`     // by state, or "unreadable"
+	Unfinished []RolloutLine  `json:"unfinished"` // up to 50, halted and unreadable ones first
 }
 
 // RolloutLine is one rollout of a list.

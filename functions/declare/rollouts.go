@@ -92,7 +92,7 @@ func (f *function) namedBy(ctx context.Context, rollout, hive string, agents []s
 	if corrupt == nil && (named == nil || !slices.Contains(unfinishedStages, cmp.Or(r.Actual.State, r.State))) {
 		return nil, nil
 	}
-	cancelled, err := store.Read(ctx, f.rollouts, "_hives."+rollout+".cancelled")
+	cancelled, err := store.Read(ctx, f.rollouts, wire.RolloutCancelledKey(rollout))
 	if err != nil || string(cancelled.Value) == strconv.FormatUint(stored.Revision, 10) {
 		return nil, err
 	}

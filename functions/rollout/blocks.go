@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -19,7 +21,9 @@ type block struct {
 }
 
 // is tells whether it is the one that a record has as its nth.
-func (b *block) is(r *machine.Record, n int) bool { return b.ID == r.ID && b.Version == r.Blocks[n] }
+func (b *block) is(r *machine.Record, n int) bool {
+	return b.ID == r.BlockID() && b.Version == r.Blocks[n]
+}
 
 func hivesOf(blocks []block) []machine.Hive {
 	hives := make([]machine.Hive, 0, len(blocks)*machine.BlockSize)
@@ -27,6 +31,14 @@ func hivesOf(blocks []block) []machine.Hive {
 		hives = append(hives, b.Hives...)
 	}
 	return hives
+}
+
+// indexOf finds a hive in a sorted list, and returns -1 if it is not there.
+func indexOf(hives []machine.Hive, name string) int {
+	if i, ok := slices.BinarySearchFunc(hives, name, func(h machine.Hive, name string) int { return strings.Compare(h.Name, name) }); ok {
+		return i
+	}
+	return -1
 }
 
 // readers is how many keys are read at once.
@@ -56,7 +68,7 @@ func (f *function) readBlocks(ctx context.Context, name string, r *machine.Recor
 			return err
 		}
 		b, err := machine.DecodeBlock(stored.Value)
-		if err == nil && b.ID == r.ID && len(b.Hives) != min(r.Hives-n*machine.BlockSize, machine.BlockSize) {
+		if err == nil && b.ID == r.BlockID() && len(b.Hives) != min(r.Hives-n*machine.BlockSize, machine.BlockSize) {
 			err = errors.New("it has another number of hives than the rollout's record says")
 		}
 		if stored.Key = key; err != nil {
@@ -89,26 +101,59 @@ func (f *function) firstBlocks(ctx context.Context, name string, r *machine.Reco
 	if err != nil {
 		return nil, err
 	}
-	return rewrite(name, r, earlier, hives), nil
+	surplus, err := f.deleteBlocks(ctx, name, len(earlier))
+	return append(rewrite(name, r, earlier, hives), surplus...), err
 }
 
-// rewrite lists the writes of the blocks whose hives have changed, and notes their versions in the record. Each takes the place of
-// the one before, of which the bucket would else keep 256.
+// rewrite lists the writes of the blocks whose hives have changed, and notes their versions in the record.
 func rewrite(name string, r *machine.Record, stored []block, hives []machine.Hive) (writes []store.Entry) {
 	r.Blocks = slices.Clone(r.Blocks)
 	for n, now := range slices.Collect(slices.Chunk(hives, machine.BlockSize)) {
-		if slices.Equal(now, stored[n].Hives) {
+		if stored[n].is(r, n) && slices.Equal(now, stored[n].Hives) {
 			continue
 		}
 		r.Blocks[n]++
-		write := store.Entry{
-			Key: wire.RolloutBlockKey(name, n), Follows: stored[n].revision,
-			Value: machine.Encode(machine.Block{ID: r.ID, Version: r.Blocks[n], Hives: now}),
-		}
-		if write.Follows != 0 {
-			write.Header = map[string][]string{wire.HeaderRollup: {wire.RollupSubject}}
-		}
-		writes = append(writes, write)
+		value := machine.Encode(machine.Block{ID: r.BlockID(), Version: r.Blocks[n], Hives: now})
+		writes = append(writes, replacement(wire.RolloutBlockKey(name, n), stored[n].revision, value))
 	}
 	return writes
+}
+
+// replacement is a write that drops the key's earlier revisions, of which the bucket would keep 256.
+func replacement(key string, follows uint64, value []byte) store.Entry {
+	e := store.Entry{Key: key, Follows: follows, Value: value, Header: map[string][]string{}}
+	if follows != 0 {
+		e.Header[wire.HeaderRollup] = []string{wire.RollupSubject}
+	}
+	return e
+}
+
+// tombstoneTTL is how long the marker of a deleted key stays.
+const tombstoneTTL = 10 * time.Minute
+
+// deletion is a write that deletes a key and, after tombstoneTTL, leaves nothing behind.
+func deletion(key string, follows uint64) store.Entry {
+	e := replacement(key, follows, nil)
+	e.Header[wire.HeaderKVOperation], e.TTL = []string{wire.KVDelete}, tombstoneTTL
+	return e
+}
+
+// deleteBlocks returns the writes that delete a rollout's blocks from number first on. It probes for
+// them, since the record may be unreadable.
+func (f *function) deleteBlocks(ctx context.Context, name string, first int) (writes []store.Entry, err error) {
+	for n := first; n < machine.BlocksOf(machine.MaxHives); n++ {
+		key := wire.RolloutBlockKey(name, n)
+		stored, err := store.Read(ctx, f.Rollouts, key)
+		if err != nil || stored.Absent() {
+			return writes, err
+		}
+		writes = append(writes, deletion(key, stored.Revision))
+	}
+	return writes, nil
+}
+
+// readHives reads the hives of a record. If the rollout is being driven, some may be newer than the record.
+func (f *function) readHives(ctx context.Context, name string, r *machine.Record) ([]machine.Hive, error) {
+	blocks, err := f.readBlocks(ctx, name, r, nil)
+	return hivesOf(blocks), err
 }

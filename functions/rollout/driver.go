@@ -83,7 +83,7 @@ func (f *function) look(ctx context.Context, v *view, name string, base store.Re
 	}
 	var answers []machine.Answer
 	if orders := l.Orders(); len(orders) > 0 {
-		if answers, err = carryOut(ctx, f.Ask, name, &l, orders); err != nil {
+		if answers, err = f.carryOut(ctx, name, &l, orders); err != nil {
 			f.heldUp(ctx, v, name, err)
 		}
 		if err := v.see(ctx, &l); err != nil {
@@ -91,25 +91,48 @@ func (f *function) look(ctx context.Context, v *view, name string, base store.Re
 		}
 	}
 	l.Advance(answers)
-	if writes := rewrite(name, &l.Record, blocks, l.Hives); len(writes) > 0 || l.Newsworthy(base.Doc) {
-		return f.save(ctx, name, base, &l.Record, writes)
+	if base.Doc.State == wire.RolloutHalted {
+		if err := f.supersede(ctx, v, name, &l); err != nil {
+			f.heldUp(ctx, v, name, err)
+		}
 	}
-	return false, nil
+	writes := rewrite(name, &l.Record, blocks, l.Hives)
+	if len(writes) == 0 && !l.Newsworthy(base.Doc) {
+		return false, nil
+	}
+	if !l.Active() {
+		lists, err := f.recordUnhealthy(ctx, &l.Record, l.Hives)
+		if err != nil {
+			return false, err
+		}
+		writes = append(writes, lists...)
+	}
+	return f.save(ctx, name, base, &l.Record, writes)
 }
 
 // save stores a look, unless the record is no longer the one that was looked at: then the next look finds what this one has done.
-func (f *function) save(ctx context.Context, name string, base store.Result[*machine.Record], next *machine.Record, blocks []store.Entry) (bool, error) {
+func (f *function) save(ctx context.Context, name string, base store.Result[*machine.Record], next *machine.Record, with []store.Entry) (bool, error) {
+	attempted := false
 	done, err := f.records.UpdateAlone(ctx, name, store.Origin{}, func(doc *machine.Record, at store.Position) (store.Verdict, error) {
-		if at.Revision != base.Revision {
+		if at.Revision != base.Revision || attempted { // a second call means that a key in with has changed
 			return store.Verdict{}, nil
 		}
-		*doc = *next
-		return store.Verdict{Changed: true, With: blocks}, nil
+		*doc, attempted = *next, true
+		return verdict(next, with), nil
 	})
 	if done.Changed {
 		f.tell(name, base.Doc, next)
 	}
 	return done.Changed, err
+}
+
+// verdict writes a record with other keys. An ended rollout keeps only its last revision.
+func verdict(r *machine.Record, with []store.Entry) store.Verdict {
+	v := store.Verdict{Changed: true, With: with}
+	if r.Ended() {
+		v.Header = map[string]string{wire.HeaderRollup: wire.RollupSubject}
+	}
+	return v
 }
 
 // tell logs a new state or step.

@@ -8,6 +8,7 @@ import (
 
 	"muster/functions/rollout/machine"
 	"muster/runtime/spec"
+	"muster/runtime/store"
 	"muster/wire"
 )
 
@@ -27,7 +28,7 @@ func asksOfDeclare() []spec.Ask {
 }
 
 // carryOut returns the answers that there are, also beside an error.
-func carryOut(ctx context.Context, ask Ask, name string, l *machine.Look, orders []machine.Order) ([]machine.Answer, error) {
+func (f *function) carryOut(ctx context.Context, name string, l *machine.Look, orders []machine.Order) ([]machine.Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, errandsEnd)
 	defer cancel()
 	answers, began := make([]machine.Answer, len(orders)), time.Now()
@@ -36,7 +37,7 @@ func carryOut(ctx context.Context, ask Ask, name string, l *machine.Look, orders
 			return nil
 		}
 		o := orders[i]
-		e := errand{ask: ask, name: name, rollout: &l.Record, hive: l.Hives[o.Hive], seen: l.Sights[o.Hive].Revision}
+		e := errand{ask: f.Ask, wanted: f.Wanted, name: name, rollout: &l.Record, hive: l.Hives[o.Hive], seen: l.Sights[o.Hive].Revision}
 		e.Order, e.At = o, e.hive.At
 		switch o.Verb {
 		case machine.Check:
@@ -60,6 +61,7 @@ func carryOut(ctx context.Context, ask Ask, name string, l *machine.Look, orders
 type errand struct {
 	machine.Answer
 	ask     Ask
+	wanted  store.Log
 	name    string
 	rollout *machine.Record
 	hive    machine.Hive
@@ -69,7 +71,7 @@ type errand struct {
 // refusals are what declare would answer again and again.
 var refusals = map[wire.Code]machine.Reason{
 	wire.AgentDestroyed: machine.Destroyed, wire.CorruptRecord: machine.Unreadable, wire.HiveNotDeclared: machine.Removed,
-	wire.RevisionNotFound: machine.Forgotten, wire.TooLarge: machine.Full,
+	wire.RevisionNotFound: machine.Forgotten, wire.TooLarge: machine.Full, wire.AgentNotDeclared: machine.Undeclared,
 }
 
 // refused takes an error that is the answer, and returns any other.
@@ -152,36 +154,6 @@ func (e *errand) callOff(ctx context.Context) error {
 		return err
 	}
 	return e.check(ctx)
-}
-
-// undo takes the change back, but of agents that others have changed since.
-func (e *errand) undo(ctx context.Context) error {
-	agents := e.rollout.Plan.Reversible()
-	if len(agents) == 0 {
-		e.Left, e.Refused = machine.Destroyed, true
-	}
-	for len(agents) > 0 {
-		done, err := e.change(ctx, "undo", e.rollout.BackID(), wire.Undo{Revision: e.hive.Made, Agents: agents, Reply: wire.ReplyBrief})
-		switch code := codeOf(err); {
-		case err == nil:
-			if e.Back = done.Revision; done.Changed {
-				e.At = done.Revision
-			}
-			return nil
-		case code == wire.RequestIDReused: // another driver has done it, without some agents
-			e.Left = machine.Touched
-			return nil
-		case code != wire.Overtaken:
-			return e.refused(err)
-		}
-		overtaken, _ := wire.AsError(err).Details["agents"].(map[string]any)
-		asked := len(agents)
-		if agents = slices.DeleteFunc(agents, func(agent string) bool { return overtaken[agent] != nil }); len(agents) == asked {
-			return err
-		}
-		e.Left = machine.Touched
-	}
-	return nil
 }
 
 func (e *errand) change(ctx context.Context, op, id string, body any) (done wire.Declaration, err error) {

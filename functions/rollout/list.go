@@ -3,7 +3,6 @@ package rollout
 import (
 	"cmp"
 	"context"
-	"math"
 	"slices"
 
 	"muster/runtime/spec"
@@ -18,48 +17,75 @@ func (f *function) list(ctx context.Context, r *spec.Request[wire.Page]) (any, e
 	if err != nil {
 		return nil, err
 	}
-	return f.page(ctx, r.Body.After, min(limit, f.Rollouts.MaxValue()/lineSize))
-}
-
-func (f *function) page(ctx context.Context, after string, limit int) (page wire.Rollouts, err error) {
-	names, err := f.records.Keys(ctx)
+	lines, err := f.lines(ctx)
 	if err != nil {
-		return page, err
+		return nil, err
 	}
-	names, page.Next = spec.CutPage(slices.DeleteFunc(names, func(key string) bool { return !wire.ValidName(key) }), after, limit)
-	lines := make([]wire.RolloutLine, len(names))
-	err = each(len(names), readers, func(i int) error {
-		switch r, err := f.records.View(ctx, names[i]); {
-		case codeOf(err) == wire.CorruptRecord: // it does not hide the others
-			lines[i] = wire.RolloutLine{Rollout: names[i], Error: wire.CorruptRecord}
-		case err != nil:
-			return err
-		case r.Doc.Exists():
-			lines[i] = wire.RolloutLine{Rollout: names[i], State: r.Doc.State, Done: r.Doc.Tally.Done, Hives: r.Doc.Hives}
-		}
-		return nil
-	})
-	page.Rollouts = slices.DeleteFunc(lines, func(l wire.RolloutLine) bool { return l.Rollout == "" })
-	return page, err
+	var page wire.Rollouts
+	if r.Body.After == "" {
+		page.Summary = summaryOf(lines)
+	}
+	limit = max(min(limit, f.Rollouts.MaxValue()/lineSize-spec.FindingsMax), 1)
+	if page.Rollouts = slices.DeleteFunc(lines, func(l wire.RolloutLine) bool { return l.Rollout <= r.Body.After }); len(page.Rollouts) > limit {
+		page.Rollouts, page.Next = page.Rollouts[:limit], page.Rollouts[limit-1].Rollout
+	}
+	return page, nil
 }
 
-// unreadable stands for the state of a rollout whose record is.
-const unreadable = "unreadable"
+// lines lists all rollouts in order of name. A corrupt record does not hide the others.
+func (f *function) lines(ctx context.Context) ([]wire.RolloutLine, error) {
+	all, err := f.catalog.find(ctx, func(listing) bool { return true })
+	if err != nil {
+		return nil, err
+	}
+	lines := make([]wire.RolloutLine, len(all))
+	for i, l := range all {
+		if lines[i] = l.RolloutLine; l.Error == "" {
+			continue
+		}
+		switch c, err := f.readCancellation(ctx, l.Rollout); {
+		case err != nil:
+			return nil, err
+		case c.holds():
+			lines[i].State = wire.RolloutCancelled
+		}
+	}
+	return lines, nil
+}
+
+func summaryOf(lines []wire.RolloutLine) *wire.RolloutSummary {
+	s := &wire.RolloutSummary{Counts: map[string]int{}}
+	byGrade := map[spec.Grade][]wire.RolloutLine{}
+	for _, line := range lines {
+		s.Counts[stateLabel(line)]++
+		if grade := gradeOf(line.State); grade != spec.Well {
+			byGrade[grade] = append(byGrade[grade], line)
+		}
+	}
+	unfinished := slices.Concat(byGrade[spec.Wrong], byGrade[spec.UnderWay])
+	s.Unfinished = append([]wire.RolloutLine{}, unfinished[:min(len(unfinished), spec.FindingsMax)]...)
+	return s
+}
+
+// stateCorrupt is listed for a rollout whose record cannot be decoded.
+const stateCorrupt = "unreadable"
+
+func stateLabel(line wire.RolloutLine) string { return cmp.Or(string(line.State), stateCorrupt) }
+
+func stateLabels() []string {
+	labels := []string{stateCorrupt}
+	for _, s := range wire.RolloutStages() {
+		labels = append(labels, string(s))
+	}
+	return labels
+}
 
 func (f *function) byState() spec.Gauge {
-	states := []string{unreadable}
-	for _, s := range wire.RolloutStages() {
-		states = append(states, string(s))
-	}
 	return spec.Gauge{
-		Name: "muster_rollouts", Help: "Rollouts, by state.", Label: "state", Values: states,
+		Name: "muster_rollouts", Help: "Rollouts, by state.", Label: "state", Values: stateLabels(),
 		Count: func(ctx context.Context) (map[string]int, error) {
-			all, err := f.page(ctx, "", math.MaxInt)
-			counts := map[string]int{}
-			for _, line := range all.Rollouts {
-				counts[cmp.Or(string(line.State), unreadable)]++
-			}
-			return counts, err
+			lines, err := f.lines(ctx)
+			return summaryOf(lines).Counts, err
 		},
 	}
 }

@@ -45,6 +45,8 @@ type function struct {
 	Deps
 	records *store.Store[*machine.Record]
 	view    atomic.Pointer[view]
+	catalog *catalog
+	claims  chan struct{} // holds a token while this replica activates a rollout
 }
 
 // New makes the function.
@@ -53,18 +55,19 @@ func New(deps Deps) spec.Function {
 	if deps.Rollouts != nil {
 		f.records = store.New(deps.Rollouts, machine.Codec, store.Config{Now: deps.Now})
 		f.view.Store(newView(deps))
+		f.catalog, f.claims = newCatalog(deps.Rollouts), make(chan struct{}, 1)
 	}
 	name := []string{"rollout"}
+	steerCodes := []wire.Code{wire.RolloutNotFound, wire.RolloutState, wire.RequestIDReused, wire.CorruptRecord, wire.Contended}
 	steer := func(op, description string, turn func(*machine.Record) bool) spec.Op {
 		return spec.NewOp[struct{}, wire.RolloutStatus](spec.Op{
-			Name: op, IDs: name, Changes: true, Description: description, Command: namedCommand,
-			Codes: []wire.Code{wire.RolloutNotFound, wire.RolloutState, wire.RequestIDReused, wire.CorruptRecord, wire.Contended},
+			Name: op, IDs: name, Changes: true, Description: description, Command: namedCommand, Codes: steerCodes,
 		}, f.steer(op, turn))
 	}
 	return spec.Function{
 		Name: wire.Rollout, Version: Version, Description: "makes one change on many hives, a few at a time", Added: true,
 		Buckets: []spec.Use{
-			{Bucket: spec.Rollouts, Writes: true, Views: true}, {Bucket: spec.Wanted, Index: true}, {Bucket: spec.Reported, Index: true},
+			{Bucket: spec.Rollouts, Writes: true, Views: true, Index: true}, {Bucket: spec.Wanted, Index: true}, {Bucket: spec.Reported, Index: true},
 		},
 		Keys: []spec.Key{
 			{Bucket: wire.BucketRollouts, Key: wire.RolloutBlockKeys, Writes: true},
@@ -88,8 +91,17 @@ func New(deps Deps) spec.Function {
 			steer("pause", "changes no more hives until it is resumed", (*machine.Record).Pause),
 			steer("resume", "goes on with a rollout that is paused or has halted", (*machine.Record).Resume),
 			steer("return", "takes back what a rollout has changed", (*machine.Record).Return),
+			spec.NewOp[struct{}, wire.RolloutStatus](spec.Op{
+				Name: "cancel", IDs: name, Changes: true, Added: true, Command: namedCommand, Codes: steerCodes,
+				Description: "ends a rollout and leaves its hives as they are",
+			}, f.cancel),
+			spec.NewOp[struct{}, wire.RolloutRemoved](spec.Op{
+				Name: "remove", IDs: name, Changes: true, Added: true, Command: namedCommand,
+				Codes:       []wire.Code{wire.RolloutState, wire.RequestIDReused, wire.CorruptRecord, wire.Contended},
+				Description: "deletes a rollout that has ended",
+			}, f.remove),
 			spec.NewOp[wire.Page, wire.Rollouts](spec.Op{
-				Name: "list", Description: "all rollouts, in pages", Command: spec.Command{Lists: "rollout"},
+				Name: "list", Description: "all rollouts, in pages", Command: spec.Command{Lists: "rollout", Omit: []string{"summary"}},
 			}, f.list),
 		},
 	}

@@ -3,10 +3,7 @@ package rollout
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
-
-	"github.com/go-json-experiment/json"
 
 	"muster/functions/rollout/machine"
 	"muster/runtime/spec"
@@ -20,6 +17,9 @@ const undriven machine.Millis = 15_000
 func (f *function) status(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 	name := r.IDs[0]
 	stored, err := f.records.View(ctx, name)
+	if codeOf(err) == wire.CorruptRecord {
+		return f.corruptStatus(ctx, name, err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -37,28 +37,32 @@ func (f *function) status(ctx context.Context, r *spec.Request[struct{}]) (any, 
 func (f *function) steer(op string, turn func(*machine.Record) bool) func(context.Context, *spec.Request[struct{}]) (any, error) {
 	return func(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 		name := r.IDs[0]
+		update := f.updateClaiming
+		if op == "pause" || op == "cancel" { // these must not queue behind starts
+			update = f.records.UpdateAlone
+		}
 		var was machine.Record
-		done, err := f.records.UpdateAlone(ctx, name, r.Origin, func(doc *machine.Record, _ store.Position) (v store.Verdict, err error) {
+		done, err := update(ctx, name, r.Origin, func(doc *machine.Record, _ store.Position) (v store.Verdict, err error) {
 			was = *doc
 			next := was
+			var with []store.Entry
 			switch {
 			case !was.Exists():
 				return v, notFound(name)
 			case !turn(&next):
 				return v, inState(name, doc, "rollout %s is %s, so there is nothing to %s", name, was.State, op)
+			case next.State == was.State:
+				return v, nil
 			case next.Active() && !was.Active():
-				blocks, err := f.readBlocks(ctx, name, doc, nil)
-				if err != nil {
-					return v, err
-				}
-				claim, err := f.claim(ctx, name, doc, hivesOf(blocks))
-				if err != nil {
-					return v, err
-				}
-				v.With = []store.Entry{claim}
+				with, err = f.reactivate(ctx, name, &was, &next)
+			case next.Ended():
+				with, err = f.abandon(ctx, name, &next)
 			}
-			*doc, v.Changed = next, next.State != was.State
-			return v, nil
+			if err != nil {
+				return v, err
+			}
+			*doc = next
+			return verdict(doc, with), nil
 		})
 		switch {
 		case err != nil:
@@ -72,57 +76,39 @@ func (f *function) steer(op string, turn func(*machine.Record) bool) func(contex
 	}
 }
 
-// claim refuses a rollout that would get in the way of an active one. Else it returns what must be written together with the record:
-// that fails if another one has become active meanwhile.
-func (f *function) claim(ctx context.Context, name string, r *machine.Record, hives []machine.Hive) (claim store.Entry, err error) {
-	last, err := store.Read(ctx, f.Rollouts, wire.KeyRolloutsActive)
+// reactivate returns the writes that go with resuming or rolling back a rollout that had stopped.
+// Other rollouts may have changed its hives meanwhile.
+func (f *function) reactivate(ctx context.Context, name string, was, next *machine.Record) ([]store.Entry, error) {
+	blocks, err := f.readBlocks(ctx, name, was, nil)
 	if err != nil {
-		return claim, err
+		return nil, err
 	}
-	var others []string
-	if last.Absent() { // the first rollout, or it was removed by hand
-		if others, err = f.records.Keys(ctx); err != nil {
-			return claim, err
-		}
-	} else if err := json.Unmarshal(last.Value, &others); err != nil {
-		return claim, store.Corrupt(wire.BucketRollouts, last, err)
-	}
-	active := []string{name}
-	for _, other := range others {
-		if other == name || !wire.ValidName(other) {
-			continue
-		}
-		rival, err := f.records.View(ctx, other)
-		if err != nil {
-			return claim, err
-		}
-		if !rival.Doc.Active() {
-			continue
-		}
-		if err := f.apart(ctx, other, rival.Doc, &r.Plan, hives); err != nil {
-			return claim, err
-		}
-		active = append(active, other)
-	}
-	return store.Entry{Key: wire.KeyRolloutsActive, Value: machine.Encode(active), Follows: last.Revision}, nil
-}
-
-// apart fails if a rival changes an agent of a plan on one of its hives.
-func (f *function) apart(ctx context.Context, name string, rival *machine.Record, plan *machine.Plan, hives []machine.Hive) error {
-	agent := plan.Shared(&rival.Plan)
-	if agent == "" {
-		return nil
-	}
-	blocks, err := f.readBlocks(ctx, name, rival, nil)
+	hives := hivesOf(blocks)
+	claim, err := f.claim(ctx, name, next, hives)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	for _, h := range hivesOf(blocks) {
-		if _, both := slices.BinarySearchFunc(hives, h, func(a, b machine.Hive) int { return strings.Compare(a.Name, b.Name) }); both {
-			return inState(name, rival, "rollout %s is %s, and changes agent %s on hive %s too; it has to end first", name, rival.State, agent, h.Name)
+	if belong(name, was, blocks) != nil { // the record has moved on and this write will lose, or the driver will report the damage
+		return []store.Entry{claim}, nil //nolint:nilerr // see above
+	}
+	related, err := f.catalog.related(ctx, name, next)
+	if err != nil {
+		return nil, err
+	}
+	by, err := f.markSuperseded(ctx, next, hives, related)
+	if err != nil {
+		return nil, err
+	}
+	if !next.Yield(hives) {
+		return nil, inState(name, was, "rollout %s is superseded on its hives by %s; return that first", name, strings.Join(by, ", "))
+	}
+	if next.State == wire.RolloutRunning {
+		if err := f.inherit(ctx, &next.Plan, hives); err != nil {
+			return nil, err
 		}
 	}
-	return nil
+	next.Fence(hives)
+	return append(rewrite(name, next, blocks, hives), claim), nil
 }
 
 func notFound(name string) error {

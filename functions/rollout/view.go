@@ -22,6 +22,7 @@ type view struct {
 	now      func() time.Time
 	blocks   sync.Map // rollout to the []block that were read last
 	troubles sync.Map // rollout to the time.Time when it was last said to be held up
+	compared sync.Map // halted rollout to the comparison that last found it not superseded
 	used     atomic.Bool
 }
 
@@ -59,7 +60,7 @@ func (v *view) see(ctx context.Context, l *machine.Look) error {
 	l.Now, l.Sights = machine.Millis(now.UnixMilli()), slices.Grow(l.Sights[:0], len(l.Hives))
 	for i := range l.Hives {
 		name := l.Hives[i].Name
-		l.Sights = append(l.Sights, lens.See(v.declared.get(name), v.reported.get(name), now))
+		l.Sights = append(l.Sights, lens.Observe(&l.Hives[i], v.declared.get(name), v.reported.get(name), now))
 	}
 	return nil
 }

@@ -38,6 +38,7 @@ func (s *Store[D]) record(key, writeID string, d draft[D]) Entry {
 	}
 	if d.removes() {
 		markDeleted(e.Header)
+		e.TTL = d.group[0].verdict.MarkerTTL
 	} else if s.codec.TTL != nil {
 		e.TTL = s.codec.TTL(d.doc)
 	}

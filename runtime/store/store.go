@@ -175,6 +175,8 @@ type Verdict struct {
 	Removed bool              // a marker takes its place: an event without data
 	Header  map[string]string // further attributes of the event
 	With    []Entry           // other keys, written with it or not at all; a conflict over one is a lost race
+
+	MarkerTTL time.Duration // with Removed: how long the marker stays; 0 for ever
 }
 
 // UpdateAlone is Update for a change that must read before it can decide, or removes the document. It is a revision of its own, and

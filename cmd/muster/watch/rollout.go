@@ -43,8 +43,12 @@ func (c rollout) Run(ctx context.Context, std cli.Streams) error {
 		}
 		last = s
 		show.paint(rolloutProgress(s))
-		if s.State == wire.RolloutHalted || s.State == wire.RolloutReturned {
+		switch s.State {
+		case wire.RolloutHalted, wire.RolloutReturned:
 			return true, cli.Exit(cli.Conflict, errors.New(strings.TrimSuffix(fmt.Sprintf("rollout %s has %s: %s", c.Name, s.State, s.Message), ": ")))
+		case wire.RolloutCancelled, wire.RolloutSuperseded: // the message begins with the state
+			return true, cli.Exit(cli.Conflict, fmt.Errorf("rollout %s was %s", c.Name, s.Message))
+		case wire.RolloutRunning, wire.RolloutPaused, wire.RolloutReturning, wire.RolloutDone:
 		}
 		return s.State == wire.RolloutDone, nil
 	})
@@ -66,7 +70,8 @@ func rolloutProgress(s wire.RolloutStatus) progress {
 	}
 	switch {
 	case s.State == wire.RolloutHalted || s.State == wire.RolloutPaused:
-		p.notes = append(p.notes, "to go on: muster rollout resume "+s.Rollout, "to take it back: muster rollout return "+s.Rollout)
+		p.notes = append(p.notes, "to go on: muster rollout resume "+s.Rollout, "to take it back: muster rollout return "+s.Rollout,
+			"to end it as it is: muster rollout cancel "+s.Rollout)
 	case s.WaitingFor != "":
 		p.notes = append(p.notes, "waits for "+s.WaitingFor)
 	}

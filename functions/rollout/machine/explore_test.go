@@ -20,7 +20,8 @@ type explorer struct {
 	path    []string
 }
 
-// explore has a letter for each hive: ? for one that does as it likes, + for one that follows its declaration.
+// explore has a letter for each hive: ? for one that does as it likes, + for one that follows its declaration,
+// and ! for one that does as it likes and was left unhealthy by an earlier rollout.
 func explore(t *testing.T, fleet string, budget int) {
 	hives := len(fleet)
 	seconds := []mishap{{"", func(w *world) { w.pass(second) }}}
@@ -42,7 +43,13 @@ func explore(t *testing.T, fleet string, budget int) {
 	} {
 		p.HealthyFor, p.Deadline = second, 2*second
 		e := explorer{t: t, mishaps: mishaps(hives), seconds: seconds, seen: map[string]bool{}, states: map[wire.RolloutStage]int{}}
-		e.visit(newWorld(hives, p), budget)
+		w := newWorld(hives, p)
+		for i := range hives {
+			if fleet[i] == '!' {
+				w.inherit(i)
+			}
+		}
+		e.visit(w, budget)
 		t.Logf("%s, %d mishaps, max_off %d: %d states, %v", fleet, budget, p.MaxOff, len(e.seen), e.states)
 		if e.states[wire.RolloutDone] == 0 || e.states[wire.RolloutHalted]+e.states[wire.RolloutReturned] == 0 {
 			t.Error("it never succeeds, or never fails")
@@ -102,12 +109,13 @@ func (w *world) key(budget int) string {
 	for i, h := range w.hives {
 		is := w.hosts[i]
 		k = append(append(k, h.Phase...), flags(h.Left != "", is.hand != 0, is.forth != 0, is.back != 0, is.calledOff, is.late, h.At == is.revision))
-		if h.Left != "" {
+		k = append(k, flags(h.Inherited, is.inherited))
+		if h.Left != "" && !h.Inherited {
 			continue
 		}
 		var used, lasts Millis
 		switch {
-		case h.Phase == Waiting && w.State != wire.RolloutReturning:
+		case h.queued() && w.State != wire.RolloutReturning:
 			used, lasts = 2*p.Deadline, p.Deadline
 		case h.counted() && (!h.Failed || h.Phase == Back):
 			used = p.Deadline
@@ -121,8 +129,9 @@ func (w *world) key(budget int) string {
 	return string(k)
 }
 
-func TestExplore_TwoHives(t *testing.T)   { explore(t, "??", 0); explore(t, "?+", 2) }
-func TestExplore_ThreeHives(t *testing.T) { explore(t, "+?+", 2) }
+func TestExplore_TwoHives(t *testing.T)       { explore(t, "??", 0); explore(t, "?+", 2) }
+func TestExplore_InheritedHives(t *testing.T) { explore(t, "+!", 2); explore(t, "!+!", 0) }
+func TestExplore_ThreeHives(t *testing.T)     { explore(t, "+?+", 2) }
 
 func TestFiftyHives_InAnyOrder(t *testing.T) {
 	const hives = 50
@@ -135,6 +144,9 @@ func TestFiftyHives_InAnyOrder(t *testing.T) {
 		})
 		w.untold = rapid.Bool().Draw(t, "untold")
 		s := stage{world: w, natures: make([]string, hives)}
+		for _, i := range rapid.SliceOfN(rapid.IntRange(0, hives-1), 0, 3).Draw(t, "inherited") {
+			w.inherit(i)
+		}
 		for range rapid.IntRange(20, 120).Draw(t, "events") {
 			switch hive := rapid.IntRange(0, hives-1); rapid.IntRange(0, 9).Draw(t, "what") {
 			case 3, 4:

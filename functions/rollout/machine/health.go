@@ -2,10 +2,15 @@ package machine
 
 import "muster/wire"
 
-// sight is what is seen of a hive. A report from before its change says nothing good of that.
+// confirmWithin is how long after healthy_for a hive may take to confirm its health. It covers the
+// default intervals of one health check and one report.
+const confirmWithin Millis = 20_000
+
+// sight returns the observation of a hive. A report from before the hive's last change is no evidence
+// of health.
 func (l *Look) sight(i int) Sight {
-	s := l.Sights[i]
-	if s.Condition == InSync && s.Follows < l.Hives[i].Made {
+	h, s := &l.Hives[i], l.Sights[i]
+	if s.Condition == InSync && (s.Follows < h.Made || h.Inherited && s.Follows < h.At) {
 		s.Condition, s.For = Off, Untold
 	}
 	return s
@@ -22,49 +27,84 @@ func (l *Look) landed(i int) bool {
 	return h.due() && !l.behind(i) && s.Has == (h.Phase == Placed)
 }
 
-// observe brings a hive's health up to date. last is when the look before was.
+// observe brings a hive's health up to date. last is when the previous observation was saved.
 func (l *Look) observe(i int, last Millis) {
 	h, s := &l.Hives[i], l.sight(i)
-	switch {
-	case h.Left != "" || l.behind(i) || l.landed(i):
-		return
-	case s.Barred != "" && h.Phase == Waiting, s.Barred == Unreadable && !h.due():
-		h.Left = s.Barred
-		return
-	case !s.Has && (h.Phase == Changed || h.Phase == Already):
-		h.Left = Touched
+	l.updateLeft(i)
+	if h.Left != "" && !h.Inherited || l.behind(i) || l.landed(i) {
 		return
 	}
 	h.setHealthy(l.healthy(h, s, last), l.Driven)
-	switch overdue := h.counted() && h.used(l.Driven) >= l.Plan.Deadline; {
+	h.Inherited = h.Inherited && h.Unwell
+	switch {
 	case !h.Unwell && !h.Counts: // its deadline begins here
 		h.Spent, h.Counts = 0, h.Phase != Waiting && h.Phase != Already
-	case h.Unwell && overdue && h.Phase == Changed && l.State == wire.RolloutRunning:
-		h.Failed = true
-	case h.Unwell && overdue && h.Phase == Back:
+	case !l.overdue(h, s):
+	case h.Phase == Back:
 		h.Lapsed = true
+	case l.State == wire.RolloutRunning && !h.queued() && !h.due():
+		h.Failed = true
 	}
 }
 
-// healthy tells whether a hive is, and notes since when it is in sync.
-func (l *Look) healthy(h *Hive, s Sight, last Millis) bool {
-	unchanged := h.Made == 0
-	if s.Condition != InSync {
-		h.Since = 0
-		return s.Condition == Silent && !s.WasOff && !h.Unwell && h.Phase != Waiting // one that is silent before its turn goes last
+// updateLeft decides from a hive's declaration and report whether the rollout leaves it alone.
+func (l *Look) updateLeft(i int) {
+	h, s := &l.Hives[i], &l.Sights[i]
+	// A rollback compares each agent's value when it reaches the hive. Until then a hive that others
+	// have changed waits for the failure budget like any other.
+	reverting := l.State == wire.RolloutReturning && (h.Phase == Changed || h.Phase == Recalled)
+	if h.Left == Touched && reverting || h.Left == Unsupported && s.supports(h.Needs) {
+		h.Left, h.Failed = "", h.Failed && reverting
 	}
-	told := s.For >= l.Plan.HealthyFor // else it was off a moment ago, even if no look saw that
+	h.Inherited = h.Inherited && (h.Left == "" || !l.behind(i)) // a removed hive cannot recover
 	switch {
-	case s.For != Untold && (unchanged || !h.Unwell):
-		return told
+	case h.Left != "" || l.behind(i) || l.landed(i):
+	case s.Barred != "" && h.Phase == Waiting, s.Barred == Unreadable && !h.due():
+		h.Left = s.Barred
+	case h.Phase == Waiting && !s.Has && !s.supports(h.Needs):
+		h.Left = Unsupported
+	case !s.Has && !reverting && (h.Phase == Changed || h.Phase == Already):
+		h.Left = Touched
+	}
+}
+
+// overdue reports whether a hive that uses the failure budget has missed its deadline. The decision
+// is postponed while the report that would show it healthy may still be on its way.
+func (l *Look) overdue(h *Hive, s Sight) bool {
+	if !h.Unwell || !h.counted() || h.used(l.Driven) < l.Plan.Deadline {
+		return false
+	}
+	unconfirmed := l.Now - h.Since - l.Plan.HealthyFor
+	stayed := s.Condition == InSync && h.Since != 0 && unconfirmed >= 0 && (s.For == Untold || s.For >= l.Plan.HealthyFor)
+	return !stayed || unconfirmed >= confirmWithin
+}
+
+// healthy reports whether a hive's last report shows that it has been in sync for healthy_for. The
+// time since that report does not count, because the hive may have died. healthy also maintains
+// [Hive.Since].
+func (l *Look) healthy(h *Hive, s Sight, last Millis) bool {
+	if s.Condition != InSync {
+		switch {
+		case s.Condition == Off || s.WasOff:
+			h.Since = 0
+		case !h.Unwell && l.Tally.Seen: // its next report may restore its health at once
+			h.Since = l.Now - s.Age - l.Plan.HealthyFor
+		}
+		return false
+	}
+	unverified := s.Age + s.CheckAge
+	longEnough := s.For == Untold || s.For-unverified >= l.Plan.HealthyFor
+	switch {
+	case s.For != Untold && (h.Made == 0 || !h.Unwell):
+		return longEnough
 	case !h.Unwell && l.Tally.Seen:
 		return true
 	case h.Since != 0:
 	case h.Phase == Changed && !h.Counts && l.State == wire.RolloutReturning:
-		h.Since = last // nobody looks at a rollout that is done; a hive that has no place, and may be healthy by now, waits for one
+		h.Since = last // an ended rollout observes nothing, and the hive may have become healthy meanwhile
 	default:
 		h.Since = max(l.Now-s.Age, last)
 	}
 	h.Since = min(h.Since, l.Now) // the clock may have been set back
-	return l.Now-h.Since >= l.Plan.HealthyFor && (told || s.For == Untold)
+	return longEnough && l.Now-unverified-h.Since >= l.Plan.HealthyFor
 }

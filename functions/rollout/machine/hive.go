@@ -20,7 +20,7 @@ const (
 	Changed  Phase = "changed"  // Recalled
 	Recalled Phase = "recalled" // its return may be on its way: Back, Stuck
 	Back     Phase = "back"
-	Stuck    Phase = "stuck" // its return was refused
+	Stuck    Phase = "stuck" // none of its agents could be rolled back
 )
 
 // Reason is why a hive is left alone.
@@ -34,6 +34,9 @@ const (
 	Removed    Reason = "removed"
 	Forgotten  Reason = "forgotten"
 	Full       Reason = "full"
+
+	Undeclared  Reason = "undeclared"  // the plan gives no state for an agent that the hive lacks
+	Unsupported Reason = "unsupported" // the hive lacks a feature that the new config needs
 )
 
 var reasons = map[Reason]string{
@@ -43,6 +46,7 @@ var reasons = map[Reason]string{
 	Removed:    "its declaration was removed",
 	Forgotten:  "its history no longer reaches back far enough",
 	Full:       "its declaration would be too large",
+	Undeclared: "one of these agents is not declared there; give it a state to add it",
 }
 
 // Hive is what a rollout keeps of one hive. Time alone changes nothing in it, so its block is seldom written.
@@ -60,7 +64,23 @@ type Hive struct {
 	Since  Millis `json:"since,omitzero"`  // it is seen to be in sync, by the server's clock; kept until it is healthy
 	Spent  Millis `json:"spent,omitzero"`  // of its deadline, up to From while it is unwell
 	From   Millis `json:"from,omitzero"`   // by [Clock.Driven]
+
+	// Inherited is set while the hive is still unhealthy from an earlier rollout and this one has not
+	// changed it. It uses the failure budget meanwhile.
+	Inherited bool `json:"inherited,omitzero"`
+
+	Want       uint64   `json:"want,omitzero"`       // with a patch: the fingerprint of the agents after the change
+	Needs      string   `json:"needs,omitzero"`      // features that the hive must report, separated by commas
+	Superseded agentSet `json:"superseded,omitzero"` // agents that a later rollout has taken over
+	Partial    bool     `json:"partial,omitzero"`    // the rollback skipped some agents
 }
+
+// agentSet is a bit set over a plan's agents, in order of name.
+type agentSet [(maxAgents + 63) / 64]uint64
+
+func (s *agentSet) add(i int)      { s[i/64] |= 1 << (i % 64) }
+func (s *agentSet) has(i int) bool { return s[i/64]&(1<<(i%64)) != 0 }
+func (s *agentSet) empty() bool    { return *s == agentSet{} }
 
 // used is how much of its deadline is gone.
 func (h *Hive) used(driven Millis) Millis {
@@ -89,7 +109,7 @@ func (h *Hive) renew(driven Millis) {
 
 // moved notes a revision of ours, with which the hive has to become healthy.
 func (h *Hive) moved(to Phase, revision uint64, driven Millis) {
-	h.Phase, h.Made, h.Unwell, h.Since = to, revision, true, 0
+	h.Phase, h.Made, h.Unwell, h.Since, h.Needs = to, revision, true, 0, ""
 	h.renew(driven)
 }
 
@@ -97,7 +117,10 @@ func (h *Hive) moved(to Phase, revision uint64, driven Millis) {
 func (h *Hive) due() bool { return h.Phase == Placed || h.Phase == Recalled }
 
 // counted tells whether it takes places and is waited for.
-func (h *Hive) counted() bool { return h.Counts && h.Left == "" && !h.Lapsed }
+func (h *Hive) counted() bool { return h.Inherited || h.Counts && h.Left == "" && !h.Lapsed }
+
+// queued reports whether the hive is still waiting for its turn.
+func (h *Hive) queued() bool { return h.Phase == Waiting && h.Left == "" }
 
 // hasPlace tells whether it takes a place.
 func (h *Hive) hasPlace() bool { return h.counted() && (h.Unwell || h.due()) }
@@ -107,7 +130,7 @@ func (h *Hive) proves() bool {
 	return (h.Phase == Changed || h.Phase == Already) && h.Left == "" && !h.Unwell
 }
 
-// A block of the longest names stays under 64 KiB, and all blocks of a rollout fit into one atomic batch.
+// A block of the longest names stays under 128 KiB, and all blocks of a rollout fit into one atomic batch.
 const (
 	BlockSize = 250
 	MaxHives  = 800 * BlockSize

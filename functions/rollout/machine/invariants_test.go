@@ -1,6 +1,10 @@
 package machine
 
-import "muster/wire"
+import (
+	"slices"
+
+	"muster/wire"
+)
 
 func (w *world) holds(invariant string, ok bool) {
 	if !ok && w.broken == "" {
@@ -22,7 +26,7 @@ func (w *world) checkChange(i int) {
 	taken := 0
 	for j, h := range w.hosts {
 		lapsed := h.back != 0 && w.hives[j].used(w.Driven+w.now-w.Looked) >= w.Plan.Deadline
-		if h.counts && !h.healthy && h.hand == 0 && !lapsed {
+		if h.counts && !h.healthy && h.hand == 0 && !lapsed || h.inherited && h.forth == 0 && w.hives[j].Inherited && w.State == wire.RolloutRunning {
 			taken++
 		}
 	}
@@ -42,15 +46,19 @@ func (w *world) checkLook(l *Look) {
 		}
 		proven = proven || w.hosts[i].has() && w.hosts[i].healthy
 	}
+	inheritedWaits := slices.ContainsFunc(l.Hives, func(h Hive) bool { return h.Inherited && h.queued() })
 	passedOver := false // a healthy hive with an earlier name still waits
 	for i, h := range l.Hives {
 		was, is := w.hives[i], w.hosts[i]
 		placed := h.Phase == Placed && was.Phase == Waiting
 		settled := h.Left != "" || !is.counts || is.healthy || h.Failed
-		w.holds("healthy hives go first, in order of name", !placed || !passedOver)
-		w.holds("a silent hive gets the change only when another is healthy with it", !placed || is.condition != Silent || proven)
+		w.holds("healthy hives go first, in order of name", !placed || !passedOver || was.Inherited)
+		w.holds("inherited hives go before all others", !placed || was.Inherited || !inheritedWaits)
+		w.holds("a hive is inherited until it is healthy", !was.Inherited || h.Inherited || placed || !is.inherited || l.State != wire.RolloutRunning)
+		w.holds("a hive is counted as done only while it is healthy", !h.proves() || is.healthy || is.hand != 0)
+		w.holds("a silent hive gets the change only when another is healthy with it", !placed || is.condition != Silent || proven || was.Inherited)
 		w.holds("a hive is left alone only if somebody has changed it", h.Left == "" || is.hand != 0)
-		w.holds("no hive fails before its deadline is used up", was.Failed || !h.Failed || l.Driven >= l.Plan.Deadline && is.forth != 0)
+		w.holds("no hive fails before its deadline is used up", was.Failed || !h.Failed || l.Driven >= l.Plan.Deadline && (is.forth != 0 || was.Inherited))
 		w.holds("a step ends when every changed hive is healthy, has failed or does not count",
 			settled || l.Step == w.Step && l.State != wire.RolloutDone)
 		w.holds("when it is done, every hive has the change or is left alone", l.State != wire.RolloutDone || is.has() || h.Left != "")
@@ -61,7 +69,9 @@ func (w *world) checkLook(l *Look) {
 		passedOver = passedOver || h.Phase == Waiting && h.Left == "" && !h.Unwell
 	}
 	t := l.Tally
-	w.holds("no more hives are changed than the step allows", changed <= l.Plan.reach(l.Step, len(l.Hives)))
+	w.holds("no more hives are changed than the step allows", changed <= l.Plan.reach(l.Step, len(l.Hives)) || w.State == wire.RolloutReturning)
+	w.holds("a step ends only when some hive is healthy with the change",
+		proven || l.Step == w.Step && l.State != wire.RolloutDone)
 	w.holds("it does not go on with max_off failed hives", failed < l.Plan.MaxOff || l.State != wire.RolloutRunning && l.State != wire.RolloutDone)
 	w.holds("deadlines run only while it runs or returns", w.Moving() || l.Driven == w.Driven)
 	w.holds("no hive is counted twice", t.Done+t.Off+t.Failed+t.Silent+t.LeftAlone <= len(l.Hives))

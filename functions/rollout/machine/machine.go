@@ -28,7 +28,7 @@ func (l *Look) Advance(answers []Answer) {
 	}
 	if l.State == wire.RolloutReturning {
 		l.renew()
-		waitingFor = l.back()
+		waitingFor = l.rollBack()
 	}
 	l.Ticking = l.Moving()
 	l.Tally = l.tally(waitingFor)
@@ -37,7 +37,9 @@ func (l *Look) Advance(answers []Answer) {
 // see takes the time, answers and sights, and tells how much of deadlines has passed.
 func (l *Look) see(answers []Answer) (passed Millis) {
 	last := l.Looked
-	passed = l.tick(l.Now)
+	if passed = l.tick(l.Now); l.awaitsReports() {
+		l.Driven, passed = l.Driven-passed, 0
+	}
 	l.renew()
 	for _, a := range answers {
 		l.absorb(a)
@@ -51,6 +53,17 @@ func (l *Look) see(answers []Answer) (passed Millis) {
 	return passed
 }
 
+// awaitsReports reports whether a hive that uses the failure budget may be silent only because of an
+// outage that has just ended. Deadlines do not run meanwhile.
+func (l *Look) awaitsReports() bool {
+	for i := 0; l.Doubt > 0 && i < len(l.Hives); i++ {
+		if l.Hives[i].counted() && l.Sights[i].Condition == Silent {
+			return true
+		}
+	}
+	return false
+}
+
 // renew gives every hive a new deadline, if the record says so. A return keeps the failures, for people to see.
 func (l *Look) renew() {
 	if !l.Renew {
@@ -61,6 +74,7 @@ func (l *Look) renew() {
 		h := &l.Hives[i]
 		h.renew(l.Driven)
 		h.Failed = h.Failed && l.State == wire.RolloutReturning
+		h.Inherited = h.Inherited && l.State != wire.RolloutReturning
 	}
 }
 
@@ -71,39 +85,47 @@ type census struct {
 	due, awaited, failed     []int // of those that have had their turn
 
 	// Those that wait for their turn, in the order in which they get it. Who is rising or falling holds up those behind.
-	healthy, rising, off, falling, silent []int
+	inherited, healthy, rising, off, falling, silent []int
+
+	unproven []int // have the change but are not healthy, whether or not they use the failure budget
 }
 
 func (c *census) waiting() int {
-	return len(c.healthy) + len(c.rising) + len(c.off) + len(c.falling) + len(c.silent)
+	return len(c.inherited) + len(c.healthy) + len(c.rising) + len(c.off) + len(c.falling) + len(c.silent)
 }
 
 func (l *Look) census() (c census) {
 	for i := range l.Hives {
-		switch h := &l.Hives[i]; {
-		case h.Left != "" || h.Phase == Already:
-		case h.Phase == Waiting:
+		h := &l.Hives[i]
+		if h.queued() {
 			if queue := l.queue(&c, i); l.Sights[i].Has && queue != &c.rising && queue != &c.falling {
 				h.Phase = Already
 			} else {
 				*queue = append(*queue, i)
 			}
-		default:
-			c.count(h, i)
 		}
-		c.proven = c.proven || l.Hives[i].proves()
+		c.count(h, i)
 	}
 	return c
 }
 
-// count takes a hive that has had its turn.
+// count adds a hive to the step's size, the failure budget and the evidence for the change.
 func (c *census) count(h *Hive, i int) {
-	c.changed++
-	if h.counted() {
-		c.counted++
+	hadTurn := h.Left == "" && h.Phase != Waiting && h.Phase != Already
+	if hadTurn {
+		c.changed++
 	}
 	if h.hasPlace() {
 		c.places++
+	}
+	if c.proven = c.proven || h.proves(); h.Left == "" && h.Phase != Waiting && !h.proves() {
+		c.unproven = append(c.unproven, i)
+	}
+	if !hadTurn && (!h.Inherited || h.queued()) {
+		return
+	}
+	if h.counted() {
+		c.counted++
 	}
 	switch {
 	case h.due():
@@ -122,6 +144,8 @@ func (l *Look) queue(c *census, i int) *[]int {
 	switch {
 	case l.behind(i):
 		return &c.rising
+	case h.Inherited:
+		return &c.inherited
 	case !h.Unwell:
 		return &c.healthy
 	case s.Condition == Silent && l.Doubt == 0:
@@ -138,13 +162,16 @@ func (l *Look) queue(c *census, i int) *[]int {
 func (l *Look) forth(passed Millis) (waitingFor string) {
 	c := l.census()
 	if n := len(c.failed); n >= l.Plan.MaxOff || n > 0 && n == c.counted {
-		l.fail(fmt.Sprintf("%s failed: not healthy for %s", l.names(c.failed), l.Plan.Deadline))
+		l.fail(fmt.Sprintf("%s failed: not healthy for %s", l.names(c.failed), l.Plan.Deadline) + l.excludeHint(c.failed))
 		return ""
 	}
 	lonely := l.Lonely + passed
 	l.Lonely = 0
 	room := func() int { return min(l.Plan.reach(l.Step, len(l.Hives))-c.changed, c.waiting()) }
 	for room() <= 0 && len(c.due)+len(c.awaited) == 0 {
+		if !c.proven {
+			return l.awaitEvidence(&c, lonely)
+		}
 		if l.Step == len(l.Plan.Steps)-1 {
 			l.State = wire.RolloutDone
 			return ""
@@ -153,12 +180,15 @@ func (l *Look) forth(passed Millis) (waitingFor string) {
 	}
 	place := func(queue []int, most int) {
 		for _, i := range queue[:max(min(len(queue), most), 0)] {
-			l.Hives[i].Phase, l.Hives[i].Counts = Placed, !l.Hives[i].Unwell
+			h := &l.Hives[i]
+			h.Phase, h.Counts, h.Inherited = Placed, !h.Unwell || h.Inherited, false
 			c.due = append(c.due, i)
 		}
 	}
 	switch {
 	case room() <= 0:
+	case len(c.inherited) > 0: // they use the failure budget already
+		place(c.inherited, room())
 	case len(c.healthy) > 0:
 		place(c.healthy, min(room(), l.Plan.MaxOff-c.places))
 	case len(c.due) > 0, len(c.rising) > 0 && len(c.awaited) > 0:
@@ -180,48 +210,41 @@ func (l *Look) forth(passed Millis) (waitingFor string) {
 	return l.awaits(c.awaited, c.due)
 }
 
+// awaitEvidence holds a finished step until some hive is healthy with the change, and fails the
+// rollout if none is within the deadline. waited is how long that has taken so far.
+func (l *Look) awaitEvidence(c *census, waited Millis) (waitingFor string) {
+	switch {
+	case len(c.unproven) == 0:
+		l.fail("every hive was left alone")
+	case waited >= l.Plan.Deadline:
+		l.fail(fmt.Sprintf("no hive became healthy with the change within %s: %s", l.Plan.Deadline, l.names(c.unproven)))
+	default:
+		l.Lonely = waited
+		return l.names(c.unproven) + " to be healthy"
+	}
+	return ""
+}
+
+// excludeHint tells the operator how to get past failed hives that are silent, since they would
+// hold up every later rollout too.
+func (l *Look) excludeHint(failed []int) string {
+	var silent []string
+	for _, i := range failed {
+		if l.Sights[i].Condition == Silent && len(silent) < maxWorst {
+			silent = append(silent, l.Hives[i].Name)
+		}
+	}
+	if silent == nil {
+		return ""
+	}
+	return "; to leave out silent hives, cancel this rollout and repeat muster rollout start with --exclude " + strings.Join(silent, ",")
+}
+
 func (l *Look) fail(why string) {
 	l.State, l.Message = wire.RolloutHalted, why
 	if l.Plan.OnFailure == wire.OnFailureReturn {
 		l.Return()
 	}
-}
-
-// back is forth for a rollout that returns.
-func (l *Look) back() (waitingFor string) {
-	free := l.Plan.MaxOff
-	for i := range l.Hives {
-		if l.Hives[i].hasPlace() {
-			free--
-		}
-	}
-	var due, awaited, stuck []int
-	for i := range l.Hives {
-		h := &l.Hives[i]
-		switch {
-		case h.Phase != Changed:
-		case h.Unwell || h.Left != "":
-			h.Phase = Recalled
-		case free > 0:
-			h.Phase, free = Recalled, free-1
-		}
-		switch {
-		case h.due():
-			due = append(due, i)
-		case h.hasPlace():
-			awaited = append(awaited, i)
-		case h.Phase == Stuck:
-			stuck = append(stuck, i)
-		}
-	}
-	if len(due)+len(awaited) > 0 { // else there was a place for whoever is still changed
-		return l.awaits(awaited, due)
-	}
-	l.State = wire.RolloutReturned
-	if len(stuck) > 0 {
-		l.Message = strings.TrimPrefix(l.Message+"; "+l.names(stuck)+" could not be taken back", "; ")
-	}
-	return ""
 }
 
 func (l *Look) awaits(awaited, due []int) string {

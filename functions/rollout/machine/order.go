@@ -32,6 +32,7 @@ type Answer struct {
 	Back    uint64 // likewise of its return
 	Left    Reason
 	Refused bool // the change stays although it was to be taken back
+	Partial bool // the rollback skipped some agents
 }
 
 // Orders is what the stored record has a driver do, changes first. It changes nothing: places were saved by an earlier look. Since
@@ -41,7 +42,7 @@ func (l Look) Orders() []Order {
 	l.see(nil)
 	free := l.Plan.MaxOff
 	for i := range l.Hives {
-		if h := &l.Hives[i]; h.counted() && (h.Unwell || l.landed(i)) {
+		if h := &l.Hives[i]; h.counted() && !h.queued() && (h.Unwell || l.landed(i)) {
 			free--
 		}
 	}
@@ -83,6 +84,9 @@ func (l *Look) absorb(a Answer) {
 	case h.Phase == Recalled && a.Refused:
 		h.Phase, h.Left = Stuck, a.Left
 	case h.Phase == Recalled && (a.Back != 0 || a.Verb == Undo):
+		if h.Partial = a.Partial; h.Left == Touched { // before the rollback, which has dealt with it
+			h.Left = ""
+		}
 		h.moved(Back, a.Back, l.Driven)
 	}
 }

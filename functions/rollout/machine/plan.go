@@ -96,6 +96,11 @@ func checkChoice(s wire.RolloutStart) error {
 			return wire.CheckName(fmt.Sprintf("hives[%d]", i), name)
 		}
 	}
+	for i, name := range s.Exclude {
+		if !wire.ValidName(name) {
+			return wire.CheckName(fmt.Sprintf("exclude[%d]", i), name)
+		}
+	}
 	for _, key := range slices.Sorted(maps.Keys(s.Select)) {
 		if !wire.ValidName(key) || !wire.ValidName(s.Select[key]) {
 			return wire.Invalid("select."+key, "keys and values of select must match %s", wire.NamePattern)
@@ -117,18 +122,24 @@ func compact(agents map[string]*wire.Agent) (map[string]*wire.Agent, error) {
 			return nil, wire.Invalid(field, "a member of agents is not a name: it must match %s", wire.NamePattern)
 		case a == nil:
 			return nil, wire.Invalid(field, "%s must be an object", field)
-		case !a.State.Valid():
+		case !a.State.Valid() && (a.State != "" || a.Config == "" && a.Patch == ""):
 			return nil, wire.Invalid(field+".state", "%s.state must be one of up, offline, paused, destroyed", field)
+		case a.Config != "" && a.Patch != "":
+			return nil, wire.Invalid(field+".patch", "give %[1]s.config or %[1]s.patch, not both", field)
 		}
-		config := jsontext.Value(a.Config)
-		if field += ".config"; a.Config != "" && config.Compact() != nil {
+		all[name] = &wire.Agent{State: a.State}
+		config, into, key := jsontext.Value(a.Config), &all[name].Config, ".config"
+		if a.Patch != "" {
+			config, into, key = jsontext.Value(a.Patch), &all[name].Patch, ".patch"
+		}
+		if field += key; len(config) > 0 && config.Compact() != nil {
 			return nil, wire.Invalid(field, "%s must be an object", field)
 		}
 		if len(config) > wire.ConfigMax {
 			return nil, store.TooLarge(field, len(config), wire.ConfigMax).With("field", field)
 		}
 		size += len(config)
-		all[name] = &wire.Agent{State: a.State, Config: wire.Config(config)}
+		*into = wire.Config(config)
 	}
 	if size > wire.ConfigsPerHive {
 		return nil, store.TooLarge("the configs of the agents together", size, wire.ConfigsPerHive)
@@ -183,14 +194,17 @@ func (p *Plan) reach(step, hives int) int {
 	return n
 }
 
+// names returns the plan's agents in order.
+func (p *Plan) names() []string { return slices.Sorted(maps.Keys(p.Agents)) }
+
 // Reversible are the agents whose change can be taken back, in order.
 func (p *Plan) Reversible() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.Agents)), func(name string) bool { return p.Agents[name].State == wire.Destroyed })
+	return slices.DeleteFunc(p.names(), func(name string) bool { return p.Agents[name].State == wire.Destroyed })
 }
 
 // Shared is the first agent that two plans both change; "" for none.
 func (p *Plan) Shared(other *Plan) string {
-	for _, name := range slices.Sorted(maps.Keys(p.Agents)) {
+	for _, name := range p.names() {
 		if other.Agents[name] != nil {
 			return name
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/go-json-experiment/json"
 	"github.com/google/go-cmp/cmp"
 
+	"muster/internal/agentconfig"
 	"muster/wire"
 )
 
@@ -35,6 +36,7 @@ var mistakes = [][2]string{
 	{`"all":false`, "select"}, {`"hives":["h1"]`, "select"}, {`"all":false,"select":{}`, "select"},
 	{`"all":false,"select":{"a":"b c"}`, "select.a"}, {`"all":false,"hives":[]`, "hives"}, {`"all":false,"hives":["h1","*"]`, "hives[1]"},
 	{`"agents":null`, "agents"}, {`"agents":{"a":null}`, "agents.a"}, {`"agents":{"a":{}}`, "agents.a.state"},
+	{`"agents":{"a":{"config":{},"patch":{}}}`, "agents.a.patch"}, {`"exclude":["*"]`, "exclude[0]"},
 	{`"agents":{"a":{"state":"up","config":{"a":"` + strings.Repeat("x", wire.ConfigMax) + `"}}}`, "agents.a.config"},
 	{`"steps":[]`, "steps"}, {`"steps":["50%"]`, "steps"}, {`"steps":["0","100%"]`, "steps[0]"}, {`"steps":["101%","100%"]`, "steps[0]"},
 	{`"steps":["5","2","100%"]`, "steps[1]"}, {`"max_off":0`, "max_off"}, {`"healthy_for":"-1s"`, "healthy_for"},
@@ -52,6 +54,7 @@ func TestParse_NamesWhatIsWrong(t *testing.T) {
 // A plan that is taken is read again as it was, and can be driven.
 func FuzzParse(f *testing.F) {
 	f.Add(`"steps":["1","10%","100%"],"agents":{"a":{"state":"up","config":{"b":"\u00e9<","a":1e2}}}`)
+	f.Add(`"agents":{"a":{"patch":{"b":null}},"b":{"config":{}},"c":{"state":"paused","patch":{}}}`)
 	for _, m := range mistakes {
 		f.Add(m[0])
 	}
@@ -61,7 +64,8 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 		r := Begin("id", p, 3, 0)
-		if again, err := decode(Encode(&r)); err != nil || !cmp.Equal(again.Plan, p) {
+		r.Fence(nil)
+		if again, err := decode(encode(&r)); err != nil || !cmp.Equal(again.Plan, p) {
 			t.Fatalf("%+v is read as %+v, %v", p, again, err)
 		}
 		s := stage{newWorld(3, p), make([]string, 3)}
@@ -78,19 +82,23 @@ func TestRecord_IsSmallHoweverManyHivesThereAre(t *testing.T) {
 	r := Begin(long, p, MaxHives, 0)
 	r.Blocks = slices.Repeat([]uint64{math.MaxUint32}, len(r.Blocks))
 	r.Tally.Worst = slices.Repeat([]wire.RolloutHive{{Hive: long, Error: strings.Repeat(`"`, maxTrouble)}}, maxWorst)
-	h := Hive{long, math.MaxUint32, Recalled, math.MaxUint32, Unreadable, true, true, true, true, 60 * year, year / 365, year / 365}
-	if record, block := len(Encode(r)), len(Encode(Block{Hives: slices.Repeat([]Hive{h}, BlockSize)})); record > limit || block > limit {
+	h := Hive{
+		long, math.MaxUint32, Recalled, math.MaxUint32, Unreadable, true, true, true, true, 60 * year, year / 365, year / 365,
+		true, math.MaxUint64, strings.Join(agentconfig.Features(), ","), agentSet{math.MaxUint64, math.MaxUint64}, true,
+	}
+	if record, block := len(Encode(r)), len(Encode(Block{Hives: slices.Repeat([]Hive{h}, BlockSize)})); record > limit || block > 2*limit {
 		t.Errorf("the record has %d bytes, a block %d", record, block)
 	}
 }
 
 func TestRecord_Turns(t *testing.T) {
-	for from, want := range map[wire.RolloutStage]string{ // after pause, resume, return
-		"running": "paused running returning", "paused": "paused running returning", "halted": "- running returning",
-		"returning": "- - returning", "returned": "- - returned", "done": "- - returning",
+	for from, want := range map[wire.RolloutStage]string{ // after pause, resume, return, cancel
+		"running": "paused running returning cancelled", "paused": "paused running returning cancelled",
+		"halted": "- running returning cancelled", "returning": "- - returning cancelled", "returned": "- - returned -",
+		"done": "- - returning -", "cancelled": "- - returning cancelled", "superseded": "- running returning -",
 	} {
 		var got []string
-		for _, turn := range []func(*Record) bool{(*Record).Pause, (*Record).Resume, (*Record).Return} {
+		for _, turn := range []func(*Record) bool{(*Record).Pause, (*Record).Resume, (*Record).Return, (*Record).Cancel} {
 			r := Record{State: from}
 			if !turn(&r) && r.State == from {
 				r.State = "-"

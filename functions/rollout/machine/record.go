@@ -1,16 +1,6 @@
 package machine
 
-import (
-	"cmp"
-	"errors"
-	"slices"
-
-	"github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
-
-	"muster/runtime/store"
-	"muster/wire"
-)
+import "muster/wire"
 
 // Record is a rollout without its hives. Its slices and maps are shared between copies: they are replaced, never changed.
 type Record struct {
@@ -20,6 +10,9 @@ type Record struct {
 	Plan   Plan     `json:"plan"`
 	Hives  int      `json:"hives"`
 	Blocks []uint64 `json:"blocks"` // the version of each block of hives
+
+	Started Millis `json:"started_ms,omitzero"` // by the server's clock; 0 if a replica of format 2 wrote the record
+	Fenced  bool   `json:"-"`                   // replicas of format 2 must not drive it; see [Record.BlockID]
 
 	State   wire.RolloutStage `json:"state"`
 	Step    int               `json:"step"` // from 0
@@ -38,44 +31,11 @@ type Clock struct {
 	Doubt   Millis `json:"doubt_ms,omitzero"`  // for how much longer silence may be that of an outage
 }
 
-// Codec stores records.
-var Codec = store.Codec[*Record]{
-	New:    func() *Record { return &Record{} },
-	Clone:  func(r *Record) *Record { return new(*r) },
-	Decode: decode,
-	Encode: func(r *Record) []byte { return Encode(r) },
-}
-
-// Encode is a value of this package as it is stored, configs byte for byte.
-func Encode(v any) []byte {
-	b, err := json.Marshal(v, json.Deterministic(true), jsontext.PreserveRawStrings(true), jsontext.AllowInvalidUTF8(true))
-	if err != nil {
-		panic(err) // numbers, texts, and configs that were read as JSON
-	}
-	return b
-}
-
-func decode(value []byte) (*Record, error) {
-	r := &Record{}
-	if err := json.Unmarshal(value, r); err != nil {
-		return nil, err
-	}
-	if !wire.ValidName(r.ID) || !slices.Contains(wire.RolloutStages(), r.State) || r.Step < 0 || r.Step >= len(r.Plan.Steps) ||
-		r.Hives < 1 || len(r.Blocks) != BlocksOf(r.Hives) {
-		return nil, errors.New("its id, state, step or number of hives is none that a rollout can have")
-	}
-	_, err := compact(r.Plan.Agents)
-	if err = cmp.Or(err, r.Plan.check()); err != nil {
-		return nil, errors.New(wire.AsError(err).Message)
-	}
-	return r, nil
-}
-
 // Begin is the record of a rollout that has just been asked for.
 func Begin(id string, p Plan, hives int, now Millis) Record {
 	return Record{
 		ID: id, Plan: p, Hives: hives, Blocks: make([]uint64, BlocksOf(hives)), State: wire.RolloutRunning,
-		Clock: Clock{Looked: now}, Tally: Tally{WaitingFor: firstLook},
+		Started: now, Clock: Clock{Looked: now}, Tally: Tally{WaitingFor: firstLook},
 	}
 }
 
@@ -85,7 +45,7 @@ const firstLook = "a replica to look at the hives"
 func (r *Record) Exists() bool { return r.State != "" }
 
 // Ended tells whether nobody drives it any more, and its name is free.
-func (r *Record) Ended() bool { return r.State == wire.RolloutDone || r.State == wire.RolloutReturned }
+func (r *Record) Ended() bool { return r.Exists() && !r.Active() && r.State != wire.RolloutHalted }
 
 // Moving tells whether it changes hives, and deadlines run.
 func (r *Record) Moving() bool {
@@ -105,11 +65,12 @@ func (r *Record) Pause() bool {
 
 // Resume has it go on; after a failure with new deadlines.
 func (r *Record) Resume() bool {
-	if r.State == wire.RolloutHalted {
+	failed := r.State == wire.RolloutHalted || r.State == wire.RolloutSuperseded
+	if failed {
 		r.Renew, r.Message = true, ""
 		r.Tally.forgive()
 	}
-	if r.State == wire.RolloutHalted || r.State == wire.RolloutPaused {
+	if failed || r.State == wire.RolloutPaused {
 		r.State, r.Tally.WaitingFor = wire.RolloutRunning, firstLook
 	}
 	return r.State == wire.RolloutRunning
@@ -117,10 +78,34 @@ func (r *Record) Resume() bool {
 
 // Return has it take back what it changed.
 func (r *Record) Return() bool {
+	if r.State == wire.RolloutCancelled || r.State == wire.RolloutSuperseded {
+		r.Message = ""
+	}
 	if r.State != wire.RolloutReturning && r.State != wire.RolloutReturned {
 		r.State, r.Renew, r.Tally.WaitingFor = wire.RolloutReturning, true, firstLook
 	}
 	return true
+}
+
+// Cancel ends the rollout and leaves its hives as they are. It returns false if the rollout has
+// ended in another way.
+func (r *Record) Cancel() bool {
+	if !r.Ended() {
+		r.end(wire.RolloutCancelled, "cancelled while "+string(r.State))
+	}
+	return r.State == wire.RolloutCancelled
+}
+
+// end moves to a final state, and keeps the cause of an earlier failure in the message.
+func (r *Record) end(state wire.RolloutStage, why string) {
+	r.State, r.Message, r.Ticking, r.Tally.WaitingFor = state, joinMessages(why, r.Message), false, ""
+}
+
+func joinMessages(a, b string) string {
+	if a == "" || b == "" {
+		return a + b
+	}
+	return a + "; " + b
 }
 
 // ForthID is the request id of the change on every hive, and of what calls it off.
@@ -131,19 +116,22 @@ func (r *Record) BackID() string { return r.ID + "-back" }
 
 // How a rollout keeps time. A look is stored at least every beat, so a much longer gap is time in which nobody drove.
 const (
-	beat     Millis = 1000
-	restBeat Millis = 10_000 // while it does not move
-	maxTick  Millis = 1500
+	minBeat, maxBeat Millis = 1000, 5000
+	restBeat         Millis = 10_000 // while it does not move
 
 	// After so long a gap NATS may have been away, and every report be stale. Hives get as long again to be heard.
 	outage Millis = 15_000
 )
 
+// beat is how often a rollout that only waits is saved. Up to one and a half beats of an outage
+// count towards deadlines, so the beat is a small fraction of the deadline.
+func (r *Record) beat() Millis { return min(max(r.Plan.Deadline/60, minBeat), maxBeat) }
+
 // tick moves the clock on to a look.
 func (r *Record) tick(now Millis) (passed Millis) {
 	gap := now - r.Looked
 	if r.Ticking {
-		passed = min(max(gap, 0), maxTick)
+		passed = min(max(gap, 0), r.beat()*3/2)
 	}
 	if r.Doubt = max(r.Doubt-max(gap, 0), 0); gap > outage {
 		r.Doubt = outage
@@ -157,8 +145,8 @@ func (r *Record) tick(now Millis) (passed Millis) {
 func (r *Record) Newsworthy(was *Record) bool {
 	every := restBeat
 	if r.Moving() {
-		every = beat
+		every = r.beat()
 	}
-	return r.Looked-was.Looked >= every || was.Looked-r.Looked >= beat || r.State != was.State || r.Step != was.Step ||
+	return r.Looked-was.Looked >= every || was.Looked-r.Looked >= minBeat || r.State != was.State || r.Step != was.Step ||
 		r.Renew != was.Renew || r.Ticking != was.Ticking || !r.Tally.equal(was.Tally)
 }

@@ -2,17 +2,14 @@ package machine
 
 import (
 	"cmp"
-	"errors"
-	"maps"
+	"hash/fnv"
 	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
-
+	"muster/internal/agentconfig"
+	"muster/internal/insync"
 	"muster/wire"
 )
 
@@ -37,10 +34,28 @@ type Sight struct {
 	For       Millis // by the report's since; Untold without
 	Follows   uint64 // the revision that the report is of
 	Age       Millis // of the report
+	CheckAge  Millis // how old the oldest passed check of the agents was when the report was made
 
 	Agent    string     // the first one that is off,
 	Reported wire.State // its state, if that is the wrong one,
 	Error    string     // and what the hive says of it
+
+	knowsFeatures bool   // the hive has a readable report
+	features      string // see [Reported]
+}
+
+// supports reports whether the hive has every feature of a comma-separated list. A hive that never
+// reported is assumed to be new enough.
+func (s *Sight) supports(needs string) bool {
+	if needs == "" || !s.knowsFeatures {
+		return true
+	}
+	for feature := range strings.SplitSeq(needs, ",") {
+		if !slices.Contains(strings.Split(s.features, ","), feature) {
+			return false
+		}
+	}
+	return true
 }
 
 // Untold is the time of a hive whose report does not tell since when.
@@ -48,93 +63,60 @@ const Untold Millis = -1
 
 const forever Millis = math.MaxInt64
 
-// Declared is a hive's declaration with hashes for configs. An agent that cannot be read has no state.
-type Declared struct{ agents rows }
-
-// DecodeDeclared reads a declaration. One agent that cannot be read does not hide the others.
-func DecodeDeclared(value []byte) (Declared, error) {
-	var record *struct {
-		Agents map[string]jsontext.Value `json:"agents"`
-	}
-	lenient := jsontext.AllowDuplicateNames(true)
-	if err := json.Unmarshal(value, &record, lenient); err != nil || record == nil {
-		return Declared{}, cmp.Or(err, errors.New("it is no object"))
-	}
-	var packed []byte
-	for _, name := range slices.Sorted(maps.Keys(record.Agents)) {
-		var a wire.Agent
-		if json.Unmarshal(record.Agents[name], &a, lenient) != nil || !a.State.Valid() {
-			a = wire.Agent{}
-		}
-		packed = row{name: name, state: string(a.State), hash: a.Config.Hash()}.appendTo(packed)
-	}
-	return Declared{rows(packed)}, nil
-}
-
-// Reported is what a rollout needs of a hive's report.
-type Reported struct {
-	follows uint64
-	agents  rows
-}
-
-// lastsBase is the base in which a row has the milliseconds that an agent was in its state when it was reported.
-const lastsBase = 36
-
-// DecodeReported reads a report.
-func DecodeReported(value []byte) (Reported, error) {
-	var r wire.Report
-	if err := json.Unmarshal(value, &r); err != nil {
-		return Reported{follows: r.WantedRevision}, err
-	}
-	var packed []byte
-	for _, name := range slices.Sorted(maps.Keys(r.Agents)) {
-		a, lasts := r.Agents[name], ""
-		if a.Observed != nil && a.Since != nil && !r.ReportedAt.IsZero() { // both by the hive's clock, which may be wrong
-			lasts = strconv.FormatInt(int64(millis(r.ReportedAt.Sub(*a.Since))), lastsBase)
-		}
-		packed = row{name, string(a.State), a.ConfigHash, a.Error, lasts}.appendTo(packed)
-	}
-	return Reported{r.WantedRevision, rows(packed)}, nil
-}
-
-// Stored is what a key holds. Revision 0 is nothing.
-type Stored[T any] struct {
-	Value      T
-	Unreadable bool
-	Revision   uint64
-	Time       time.Time // when it arrived
-}
-
 // Lens shows hives by the agents of a plan, in order of name.
 type Lens []wanted
 
 type wanted struct {
-	name, state, hash string
-	keepConfig        bool
+	name, state, value string // state is "" to keep the declared one
+	keepConfig, patch  bool
 }
 
 // Lens makes that of a plan.
 func (p *Plan) Lens() (l Lens) {
-	for _, name := range slices.Sorted(maps.Keys(p.Agents)) {
+	for _, name := range p.names() {
 		a := p.Agents[name]
-		l = append(l, wanted{name, string(a.State), a.Config.Hash(), a.Config == ""})
+		l = append(l, wanted{name, string(a.State), agentconfig.Canonical(a.Config).Hash(), a.Config == "", a.Patch != ""})
 	}
 	return l
+}
+
+func (l Lens) patches() bool { return slices.ContainsFunc(l, func(w wanted) bool { return w.patch }) }
+
+// fingerprint identifies the configs of the patched agents in a declaration. The result of a patch
+// differs from hive to hive, so each hive stores the fingerprint that it should have.
+func (l Lens) fingerprint(d Declared) uint64 {
+	h := fnv.New64a()
+	for _, want := range l {
+		if is, _ := d.agents.seek(want.name); want.patch {
+			h.Write([]byte(is.value() + ","))
+		}
+	}
+	return h.Sum64()
+}
+
+// Observe is [Lens.See] for a hive of a rollout. It also compares the results of patches.
+func (l Lens) Observe(h *Hive, d *Stored[Declared], r *Stored[Reported], now time.Time) Sight {
+	s := l.See(d, r, now)
+	s.Has = s.Has && (!l.patches() || l.fingerprint(d.Value) == h.Want)
+	return s
 }
 
 // See puts a hive's declaration beside its report.
 func (l Lens) See(d *Stored[Declared], r *Stored[Reported], now time.Time) Sight {
 	age := now.Sub(r.Time)
 	s := Sight{Revision: d.Revision, Has: true, For: Untold, Follows: r.Value.follows, Age: millis(age)}
+	s.knowsFeatures, s.features = r.Revision != 0 && !r.Unreadable, r.Value.features
 	wishes := d.Value.agents
 	for _, want := range l {
 		is, declared := wishes.seek(want.name)
-		s.Has = s.Has && is.state == want.state && (want.keepConfig || is.hash == want.hash)
+		s.Has = s.Has && declared && is.state == cmp.Or(want.state, is.state) && (want.keepConfig || is.value() == want.value)
 		switch {
 		case d.Unreadable, declared && is.state == "":
 			s.Barred = Unreadable
-		case wire.State(is.state) == wire.Destroyed:
+		case wire.State(is.state) == wire.Destroyed && want.state != is.state:
 			s.Barred = cmp.Or(s.Barred, Destroyed)
+		case !declared && want.state == "":
+			s.Barred = cmp.Or(s.Barred, Undeclared)
 		}
 	}
 	if r.Unreadable {
@@ -142,7 +124,7 @@ func (l Lens) See(d *Stored[Declared], r *Stored[Reported], now time.Time) Sight
 	} else {
 		l.compare(&s, d, &r.Value, now)
 	}
-	if r.Revision == 0 || age > wire.ReportStale {
+	if (insync.Hive{HasReport: r.Revision != 0, Age: age}).Check() == insync.Silent {
 		s.Condition, s.For, s.WasOff = Silent, Untold, r.Revision != 0 && s.Condition == Off
 	}
 	return s
@@ -152,6 +134,8 @@ func (l Lens) See(d *Stored[Declared], r *Stored[Reported], now time.Time) Sight
 // as it should be.
 func (l Lens) compare(s *Sight, d *Stored[Declared], r *Reported, now time.Time) {
 	inSync, off := forever, Untold
+	// The caller judges the report's age, because it also needs to know what a stale report said.
+	hive := insync.Hive{Revision: d.Revision, HasReport: true, Follows: r.follows, Problem: r.problem}
 	wishes, reports := d.Value.agents, r.agents
 	for _, want := range l {
 		is, declared := wishes.seek(want.name)
@@ -160,19 +144,25 @@ func (l Lens) compare(s *Sight, d *Stored[Declared], r *Reported, now time.Time)
 		}
 		a, _ := reports.seek(want.name)
 		lasts := Untold
-		if a.lasts != "" {
-			told, _ := strconv.ParseInt(a.lasts, lastsBase, 64) // DecodeReported wrote it
-			lasts = Millis(told) + s.Age
+		if a.number != "" {
+			lasts = unpackMillis(a.number) + s.Age
 		}
-		if a.state == is.state && a.err == "" && a.hash == is.hash {
-			inSync = min(inSync, lasts)
+		wish := insync.Declared{State: wire.State(is.state), ConfigHash: is.hash, Replaces: is.replaces()}
+		got := insync.Reported{State: wire.State(a.state), ConfigHash: a.hash, Error: a.note}
+		cause := hive.Agent(wish, got)
+		if cause == insync.OK {
+			inSync, s.CheckAge = min(inSync, lasts), max(s.CheckAge, unpackMillis(a.checkAge))
 			continue
 		}
-		if off = max(off, lasts); s.Agent == "" {
-			s.Agent, s.Reported, s.Error = want.name, cmp.Or(wire.State(a.state), wire.StateUnknown), a.err
-			if a.state == is.state {
-				s.Reported = ""
-			}
+		if off = max(off, lasts); s.Agent != "" {
+			continue
+		}
+		s.Agent, s.Error = want.name, got.Error
+		if state := hive.State(wish, got); state != wish.State {
+			s.Reported = state
+		}
+		if cause == insync.HiveProblem {
+			s.Error = r.problem
 		}
 	}
 	switch {

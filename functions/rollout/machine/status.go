@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"muster/wire"
 )
@@ -44,18 +45,18 @@ func (l *Look) tally(waitingFor string) Tally {
 			}
 		}
 		switch {
-		case h.Left != "":
+		case h.Left != "" || h.Partial:
 			note(&t.LeftAlone, &left, "left_alone")
 		case h.Failed:
 			note(&t.Failed, &failed, "failed")
-		case h.proves():
+		case h.proves() && s.Has:
 			t.Done++
 		case s.Condition == Off:
 			note(&t.Off, &off, "off")
 		case s.Condition == Silent:
 			note(&t.Silent, &silent, "silent")
 		}
-		if h.Phase == Back && h.Left == "" {
+		if h.Phase == Back && h.Left == "" && !h.Partial {
 			t.Back++
 		}
 		t.Due = t.Due || h.due()
@@ -81,10 +82,24 @@ func (l *Look) said() map[string]string {
 
 // trouble is what is wrong with a hive. Why one failed stays when it has recovered, or was taken back.
 func (l *Look) trouble(h *Hive, s Sight, said string) string {
-	if h.Failed && (h.Phase != Changed || s.Condition == InSync) {
-		said = cmp.Or(said, "it did not stay in sync for "+l.Plan.HealthyFor.String())
+	switch {
+	case h.Partial:
+		return reasons[Touched]
+	case h.Failed && s.Condition == InSync, h.Failed && h.Phase != Changed && !h.Inherited:
+		said = cmp.Or(said, "no report shows that it stayed in sync for "+l.Plan.HealthyFor.String())
 	}
-	return cmp.Or(reasons[h.Left], said, s.trouble())
+	return cmp.Or(h.whyLeft(), said, s.trouble())
+}
+
+// whyLeft explains why the hive is left alone, and returns "" if it is not.
+func (h *Hive) whyLeft() string {
+	switch {
+	case h.Left == Unsupported:
+		return "upgrade this hive: the config needs " + strings.ReplaceAll(h.Needs, ",", ", ")
+	case h.Left == Touched && !h.Superseded.empty():
+		return "a later rollout has taken over these agents"
+	}
+	return reasons[h.Left]
 }
 
 // Status is the rollout as callers see it.
@@ -94,7 +109,7 @@ func (r *Record) Status(name string) wire.RolloutStatus {
 		WaitingFor: r.Tally.WaitingFor, Message: r.Message, Worst: append([]wire.RolloutHive{}, r.Tally.Worst...),
 	}
 	if !r.Moving() && !r.Ended() {
-		s.WaitingFor = "resume or return"
+		s.WaitingFor = "resume, return or cancel"
 	}
 	return s
 }

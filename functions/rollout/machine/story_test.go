@@ -25,6 +25,7 @@ var natures = []string{
 	"dies",    // silent from the change on
 	"mended",  // off without the change
 	"crashes", // with the change, off for a moment every five seconds
+	"killed",  // stops reporting twelve seconds after the change
 }
 
 // stage is a world whose hives follow their natures.
@@ -38,7 +39,11 @@ func (s stage) run(d Millis) {
 		s.pass(second / 4)
 		for i, h := range s.hosts {
 			switch n := s.natures[i]; {
-			case n == "silent", n == "dies" && h.forth != 0:
+			case n == "killed" && h.has() && h.condition == InSync && s.now-h.since >= 12*second:
+				if s.hosts[i].died = max(h.died, h.since+12*second); s.now-s.hosts[i].died > 30*second {
+					s.set(i, Silent)
+				}
+			case h.died != 0, n == "silent", n == "dies" && h.forth != 0:
 				s.set(i, Silent)
 			case n == "off", n == "breaks" && h.has(), n == "mended" && !h.has(), n == "crashes" && h.has() && s.now-h.since >= 5*second:
 				s.set(i, Off)
@@ -72,6 +77,7 @@ func (s stage) show() string {
 // Stories are told in testdata/*.txt: a line is what happens, and after the arrow how things are then.
 //
 //	start 5 {"max_off":2}  a rollout of so many hives begins, with healthy_for 2s and deadline 10s unless it says otherwise
+//	inherited h2           an earlier rollout left this hive unhealthy
 //	untold                 reports have no since
 //	breaks h1 h2           these hives have that nature from now on
 //	run 3s                 time passes, and a driver looks four times a second
@@ -124,6 +130,9 @@ func (s *stage) play(t *testing.T, line string) (shows bool) {
 			t.Fatal(line, unread, err)
 		}
 		*s = stage{newWorld(n, p), make([]string, n)}
+	case words[0] == "inherited":
+		n, _ := strconv.Atoi(words[1][1:])
+		s.inherit(n - 1)
 	case line == "untold":
 		s.untold = true
 	case words[0] == "run":

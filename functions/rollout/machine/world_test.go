@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -25,13 +26,19 @@ type host struct {
 	forth, back, hand uint64 // the revisions of its change, its return, and a change by hand
 	calledOff, late   bool   // late: a request for the change is held up on its way
 
-	condition Condition
-	since     Millis
-	healthy   bool
-	counts    bool
+	condition  Condition
+	since      Millis
+	healthy    bool
+	wasHealthy bool // and has not been out of sync since
+	counts     bool
+	inherited  bool   // an earlier rollout left it unhealthy, and it has not been healthy since
+	died       Millis // when it made its last report, which is not stale yet; 0 while it reports
 }
 
 func (h *host) has() bool { return h.forth != 0 && h.back == 0 && h.hand == 0 }
+
+// hiveName pads numbers, so that the names of n hives are in order.
+func hiveName(i, n int) string { return fmt.Sprintf("h%0*d", len(fmt.Sprint(n)), i+1) }
 
 // newWorld has hives that have long been in sync.
 func newWorld(n int, p Plan) *world {
@@ -39,10 +46,17 @@ func newWorld(n int, p Plan) *world {
 	p.Agents = map[string]*wire.Agent{"web": {State: wire.Up}}
 	w.Record = Begin("id", p, n, w.now)
 	for i := range n {
-		w.hives = append(w.hives, Hive{Name: fmt.Sprint("h", i+1), At: 1})
-		w.hosts = append(w.hosts, host{revision: 1, condition: InSync, healthy: true})
+		w.hives = append(w.hives, Hive{Name: hiveName(i, n), At: 1})
+		w.hosts = append(w.hosts, host{revision: 1, condition: InSync, healthy: true, wasHealthy: true})
 	}
 	return w
+}
+
+// inherit makes a hive one that an earlier rollout left unhealthy.
+func (w *world) inherit(i int) {
+	w.set(i, Off)
+	w.hosts[i].inherited = true
+	Inherit(w.hives, []string{w.hives[i].Name})
 }
 
 func (w *world) clone() *world {
@@ -53,8 +67,9 @@ func (w *world) clone() *world {
 
 func (w *world) set(i int, c Condition) {
 	if h := &w.hosts[i]; h.condition != c {
-		restarted := c == InSync && (!w.untold || h.forth == 0) // as far as anybody can tell
-		h.condition, h.since, h.healthy = c, w.now, h.healthy && c != Off && !restarted
+		// Without since, nobody can tell whether its agents restarted while it was silent.
+		h.healthy = c == InSync && w.untold && h.wasHealthy && h.condition == Silent
+		h.condition, h.since, h.wasHealthy = c, w.now, h.wasHealthy && c != Off
 		if c == InSync && w.untold && w.Ended() { // nobody has seen that it was off, and no report will tell
 			h.healthy = !w.hives[i].Unwell
 		}
@@ -64,8 +79,8 @@ func (w *world) set(i int, c Condition) {
 func (w *world) pass(d Millis) {
 	w.now += d
 	for i := range w.hosts {
-		if h := &w.hosts[i]; h.condition == InSync && w.now-h.since >= w.Plan.HealthyFor {
-			h.healthy = true
+		if h := &w.hosts[i]; h.condition == InSync && cmp.Or(h.died, w.now)-h.since >= w.Plan.HealthyFor {
+			h.healthy, h.wasHealthy, h.inherited = true, true, false
 		}
 	}
 }
@@ -73,7 +88,7 @@ func (w *world) pass(d Millis) {
 // declare makes a revision that the hive has yet to follow.
 func (w *world) declare(i int) uint64 {
 	h := &w.hosts[i]
-	if h.healthy = false; h.condition == InSync {
+	if h.healthy, h.wasHealthy = false, false; h.condition == InSync {
 		w.set(i, Off)
 	}
 	h.revision++
@@ -89,8 +104,11 @@ func (w *world) byHand(i int) {
 func (w *world) sights() []Sight {
 	all := make([]Sight, len(w.hosts))
 	for i, h := range w.hosts {
-		all[i] = Sight{Revision: h.revision, Has: h.has(), Condition: h.condition, For: w.now - h.since, Follows: h.revision, Age: w.now - h.since}
-		all[i].WasOff = h.condition == Silent && !h.healthy
+		all[i] = Sight{Revision: h.revision, Has: h.has(), Condition: h.condition, For: w.now - h.since, Follows: h.revision}
+		if h.died != 0 {
+			all[i].Age = w.now - h.died
+		}
+		all[i].WasOff = h.condition == Silent && !h.wasHealthy
 		if w.untold || h.condition == Silent {
 			all[i].For = Untold
 		}
@@ -140,7 +158,7 @@ func (w *world) carryOut(o Order) Answer {
 	case Forth:
 		if h.open() {
 			w.checkChange(o.Hive)
-			h.counts = h.healthy && h.condition == InSync && w.hives[o.Hive].Counts
+			h.counts = (h.healthy || h.inherited) && w.hives[o.Hive].Counts
 			h.forth = w.declare(o.Hive)
 		}
 	case CallOff:
@@ -149,6 +167,9 @@ func (w *world) carryOut(o Order) Answer {
 		if h.has() {
 			w.checkChange(o.Hive)
 			h.back = w.declare(o.Hive)
+		}
+		if a.Refused = h.back == 0; a.Refused {
+			a.Left = Touched
 		}
 	}
 	for revision := h.revision; revision > w.hives[o.Hive].At; revision-- {
