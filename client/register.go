@@ -12,7 +12,7 @@ import (
 )
 
 // Register keeps this program registered as a backend of a service, at an address as "10.0.0.5:8080", until ctx ends. Then it takes the
-// backend out and returns; stop serving after that.
+// backend out and returns. It does not drain: DNS clients may use the address for another 6 s, so keep serving that long.
 //
 // It takes the name over at the start. When another takes it later, it registers again once nobody holds it. It tries on while NATS or
 // Muster is away, and says so in the default log of [slog]. It returns early with an error only when the first registration is refused, or
