@@ -7,6 +7,8 @@
 //	hang       keep the port open and stop answering
 //	kill-hive  kill the process in $PID_DIR/$MUSTER_HIVE, once per version, then crash
 //
+// It also hangs while its working directory has a file named "hang".
+//
 // It does not handle SIGTERM, so requests fail unless it is drained before it is stopped.
 package main
 
@@ -39,7 +41,7 @@ func main() {
 	})
 	address := net.JoinHostPort(cmp.Or(os.Getenv("MUSTER_ADDRESS"), "127.0.0.1"), os.Getenv("PORT"))
 	log.Fatal(http.ListenAndServe(address, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if fault != "" && time.Since(started) > faultDelay {
+		if _, err := os.Stat("hang"); err == nil || fault != "" && time.Since(started) > faultDelay {
 			<-r.Context().Done()
 			return
 		}
