@@ -31,6 +31,11 @@ tasks:
     cmds:
       - go test -count=1 -timeout 30m {{.CLI_ARGS | default "./functions/... ./runtime/... ./test/..."}}
 
+  test:clients:
+    desc: "Run HAProxy, nginx and unbound with the recipes in docs/services.md (downloads them on Debian)"
+    cmds:
+      - .ci/clients {{.CLI_ARGS}}
+
   soak:
     desc: "Break three servers and two replicas over and over for SOAK, an hour if it is not said, as in: task soak SOAK=10m"
     vars:
