@@ -41,6 +41,7 @@ type playedHive struct {
 	agents               map[string]wire.Agent
 	trouble              string
 	declared, since, due time.Time
+	noticed              time.Time // the last change of another agent
 	moves                int
 }
 
@@ -119,6 +120,8 @@ func (a *apiary) follow(m jetstream.Msg) {
 	} else if h.agents["web"] != d.Agents["web"] {
 		h.declared, h.since, h.moves = now, now, h.moves+1
 		a.moves = append(a.moves, hiveMove{n, now})
+	} else {
+		h.noticed = now
 	}
 	h.revision, h.agents, h.due = meta.Sequence.Stream, d.Agents, now
 	a.report(n)
@@ -134,7 +137,7 @@ func (a *apiary) report(n int) {
 	if h.revision == 0 || h.trouble == mute || now.Before(h.due) {
 		return
 	}
-	h.due = now.Add(min(now.Sub(h.since)/2, wire.ReportEvery)) // like a real hive, it reports often after a change
+	h.due = now.Add(min(now.Sub(h.since)/2, now.Sub(h.noticed)/2, wire.ReportEvery)) // like a real hive, it reports often after a change
 	r := wire.Report{WantedRevision: h.revision, ReportedAt: now, Agents: map[string]wire.ReportAgent{}}
 	for name, agent := range h.agents {
 		r.Agents[name] = wire.ReportAgent{State: agent.State, Error: h.trouble, ConfigHash: agent.Config.Hash(), Observed: &wire.Observed{Since: &h.since}}

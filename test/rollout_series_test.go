@@ -126,7 +126,7 @@ func TestRollout_LaterOneSupersedes(t *testing.T) {
 	a, url := seriesRig(t, 2, 5)
 	const v5, v6 = `{"web":{"state":"up","config":{"v":5}},"db":{"state":"up"}}`, `{"web":{"state":"up","config":{"v":6}},"db":{"state":"up"}}`
 	a.roll("v5", v5, toFail, wire.RolloutHalted)
-	a.roll("v6", v6, toSucceed, wire.RolloutDone)
+	a.roll("v6", v6, toSucceed+`,"deadline":"5s"`, wire.RolloutDone)
 	if s := a.await("v5", wire.RolloutSuperseded); !strings.HasPrefix(s.Message, "superseded by v6; h00000 failed") || a.unfinished() != nil {
 		t.Errorf("%+v; unfinished: %v", s, a.unfinished())
 	}

@@ -99,7 +99,7 @@ type RolloutPreview struct {
 type RolloutChange struct {
 	Hives  []string               `json:"hives"` // the first few
 	Count  int                    `json:"count"`
-	Agents map[string]AgentChange `json:"agents,omitempty"` // configs hold only the fields that differ
+	Agents map[string]AgentChange `json:"agents,omitempty"` // from and to hold only the fields that differ
 	Error  string                 `json:"error,omitzero"`   // why the hives would be skipped
 }
 

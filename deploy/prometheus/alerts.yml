@@ -50,7 +50,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Rollouts that are {{ $labels.state }}: {{ $value }}"
-          description: muster rollout list has them. Resume or return each.
+          description: muster rollout list has them. Resume, return or cancel each.
 
       - alert: MusterDeadTriggers
         expr: max without (instance, pod) (muster_dead_triggers) > 0

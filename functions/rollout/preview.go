@@ -52,7 +52,7 @@ func (p *preview) add(hive string, f machine.Forecast) {
 	}
 }
 
-// reduce drops the config fields that a change keeps, so that hives with different configs and the same
+// reduce drops the fields that a change keeps, so that hives with different configs and the same
 // diff fall into one group.
 func reduce(c wire.AgentChange) wire.AgentChange {
 	if c.From == nil {
@@ -60,6 +60,9 @@ func reduce(c wire.AgentChange) wire.AgentChange {
 	}
 	from, to := *c.From, *c.To
 	from.Config, to.Config = differing(agentconfig.Canonical(from.Config), agentconfig.Canonical(to.Config))
+	if from.State == to.State {
+		from.State, to.State = "", ""
+	}
 	if from.Config == to.Config {
 		from.Config, to.Config = "", ""
 	}

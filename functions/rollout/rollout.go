@@ -5,7 +5,8 @@
 // record has places for, and writes what came of it.
 //
 // What always holds: a place is stored before its hive is changed; a hive is changed once and taken back once; nobody else's change of
-// these agents is overwritten; of two rollouts of an agent on a hive one is under way. What makes progress: every wait for a hive has a
+// these agents is overwritten; of two rollouts of an agent on a hive one is under way, and the later one inherits the hives that the earlier
+// one left unhealthy. What makes progress: every wait for a hive has a
 // deadline, and a replica that dies leaves its work to the others. The gaps: a hive may go off between a look and its changes, and a
 // change is taken back from the hive's history, which keeps 256 revisions.
 //
