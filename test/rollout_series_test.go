@@ -142,7 +142,7 @@ func TestRollout_LaterOneSupersedes(t *testing.T) {
 	a.declared("51")
 
 	// A later rollout keeps the agents that it names, even where it changed nothing.
-	a.roll("db", `{"db":{"state":"up"}}`, toSucceed+`,"hives":["h00000"]`, wire.RolloutDone)
+	a.roll("db", `{"db":{"state":"up"}}`, toFail+`,"hives":["h00000"]`, wire.RolloutHalted)
 	if s := a.rollBack("v5"); !strings.Contains(s.Message, "skipped agents that were changed since on h00000") {
 		t.Errorf("%+v", s)
 	}

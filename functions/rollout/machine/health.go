@@ -7,11 +7,14 @@ import "muster/wire"
 const confirmWithin Millis = 20_000
 
 // sight returns the observation of a hive. A report from before the hive's last change is no evidence
-// of health.
+// of health, and its errors are not about that change.
 func (l *Look) sight(i int) Sight {
 	h, s := &l.Hives[i], l.Sights[i]
 	if s.Condition == InSync && (s.Follows < h.Made || h.Inherited && s.Follows < h.At) {
 		s.Condition, s.For = Off, Untold
+	}
+	if s.Agent != "" && s.Follows < h.Made {
+		s.Error = ""
 	}
 	return s
 }

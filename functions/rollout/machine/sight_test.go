@@ -100,3 +100,49 @@ func TestStatus_KeepsTheErrorOfAHiveThatFailsBetweenTwoCrashes(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestStatus_OmitsAnErrorFromBeforeTheChange(t *testing.T) {
+	p, _ := parse(``)
+	l := Look{Record: Begin("id", p, 1, 0), Hives: []Hive{{Name: "h1", At: 2, Made: 2, Phase: Changed, Counts: true}}}
+	l.Sights = []Sight{{Revision: 2, Follows: 1, Has: true, Condition: Off, Agent: "web", Error: "of the last version"}}
+	if l.Advance(nil); l.Status("").Worst[0].Error != "it has not taken up its declaration" {
+		t.Errorf("%+v", l.Status("").Worst)
+	}
+}
+
+func TestHealth_NeedsAPassedCheckAfterHealthyFor(t *testing.T) {
+	p, _ := parse(`"healthy_for":"9s","deadline":"10s"`)
+	for _, c := range []struct {
+		confirmed Millis // when a check passes again; until then reports repeat the one of second 1
+		want      wire.RolloutStage
+	}{{25 * second, wire.RolloutDone}, {35 * second, wire.RolloutHalted}} {
+		l := Look{Record: Begin("id", p, 1, 0), Hives: []Hive{{Phase: Changed, Counts: true, Unwell: true, At: 2, Made: 2}}}
+		for l.Now = second; l.Moving(); l.Now += second {
+			l.Sights = []Sight{{Revision: 2, Follows: 2, Has: true, Condition: InSync, For: l.Now}}
+			if l.Now < c.confirmed {
+				l.Sights[0].CheckAge = l.Now - second
+			}
+			l.Advance(nil)
+		}
+		if l.State != c.want || l.Now < 25*second {
+			t.Errorf("confirmed at %s: %s at %s, want %s", c.confirmed, l.State, l.Now, c.want)
+		}
+	}
+}
+
+// Rollouts apply the same rule as declare.status.
+func TestLens_SeesWhatStatusSees(t *testing.T) {
+	p, _ := parse(``)
+	now := time.Now()
+	for _, c := range []struct{ declared, report, want string }{
+		{`{"state":"up"}`, `"wanted_revision":5,"problem":"disk full"`, "web: disk full"},
+		{`{"state":"up","replaces":4}`, `"wanted_revision":3`, "it has not taken up its declaration"},
+	} {
+		d, _ := DecodeDeclared([]byte(`{"agents":{"web":` + c.declared + `}}`))
+		r, _ := DecodeReported([]byte(`{` + c.report + `,"agents":{"web":{"state":"up"}}}`))
+		s := p.Lens().See(&Stored[Declared]{Value: d, Revision: 5, Time: now}, &Stored[Reported]{Value: r, Revision: 1, Time: now}, now)
+		if s.Condition != Off || s.trouble() != c.want {
+			t.Errorf("%s: %+v", c.report, s)
+		}
+	}
+}

@@ -69,7 +69,7 @@ func (l *Look) tally(waitingFor string) Tally {
 func (l *Look) said() map[string]string {
 	said := map[string]string{}
 	for i := 0; i < len(l.Hives) && len(said) < maxWorst; i++ {
-		h, s := &l.Hives[i], &l.Sights[i]
+		h, s := &l.Hives[i], l.sight(i)
 		switch ailing := h.Phase == Changed && h.hasPlace(); {
 		case ailing && s.Condition == Off && s.Error != "":
 			said[h.Name] = s.trouble()
