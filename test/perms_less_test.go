@@ -71,6 +71,9 @@ func TestPerms_OneLess(t *testing.T) {
 				conf += lesser(all[len(all)-1].user, p, answers)
 			}
 			for _, s := range p.publish {
+				if wider := strings.Replace(s, wire.DurableRollout, "*", 1); wider != s && slices.Contains(p.publish, wider) {
+					continue // the permission to scan the bucket covers its work queue
+				}
 				take("publish to "+s, permits{publish: without(p.publish, s), subscribe: p.subscribe}, true)
 			}
 			for _, s := range p.subscribe {

@@ -30,6 +30,12 @@ func TestRolloutLong_HundredThousandHives(t *testing.T) {
 	a := &apiary{t: t, nc: natstest.Connect(t, url)}
 	declareMany(t, a.nc, hives)
 	began := time.Now()
+	var dry wire.RolloutStarted
+	a.ask("rollout.start.r", `{"all":true,"agents":{"web":{"patch":{"v":2}}},"dry_run":true}`).into(t, &dry)
+	if t.Logf("previewed in %s", time.Since(began)); len(dry.Preview.Changes) != 1 || dry.Preview.Changes[0].Count != hives {
+		t.Errorf("%+v", dry.Preview)
+	}
+	began = time.Now()
 	a.start(`"max_off":1000`)
 	t.Logf("started in %s", time.Since(began))
 	a.until("a look at all", func(s wire.RolloutStatus) bool { return s.Silent == hives })

@@ -20,13 +20,13 @@ func (e *errand) undo(ctx context.Context) error {
 	}
 	e.Partial = superseded
 	done, err := e.change(ctx, "undo", e.rollout.BackID(), wire.Undo{Revision: e.hive.Made, Agents: agents, Reply: wire.ReplyBrief})
-	switch codeOf(err) {
-	case "":
+	switch code := codeOf(err); {
+	case err == nil:
 		if e.Back = done.Revision; done.Changed {
 			e.At = done.Revision
 		}
 		return nil
-	case wire.Overtaken, wire.RequestIDReused: // the latter: an older replica has undone some of the agents
+	case code == wire.Overtaken, code == wire.RequestIDReused: // the latter: an older replica has undone some of the agents
 		return e.refused(e.undoByValue(ctx, agents))
 	default:
 		return e.refused(err)
