@@ -177,9 +177,11 @@ func TestReleased_ReplicaBesideNewRollouts(t *testing.T) {
 	for _, h := range f.hives {
 		h.upgrade()
 	}
+	f.startRollout("bad", `{"patch":{"env":{"FAULT":"crash"}}}`, `"healthy_for":"2s","deadline":"4s"`)
+	f.wantRollout("bad", wire.RolloutHalted) // its deadline runs although both replicas get the record
 	f.startRollout("cancelled", f.plainAgent("v9"), `"healthy_for":"1h","deadline":"2h"`)
 	f.askNewReplica("rollout.cancel.cancelled", "")
-	f.startRollout("v2", `{"patch":{"env":{"VERSION":"v2"}}}`, `"healthy_for":"1s"`)
+	f.startRollout("v2", `{"patch":{"env":{"VERSION":"v2","FAULT":null}}}`, `"healthy_for":"1s"`)
 
 	terminate(current)
 	for end := time.Now().Add(4 * time.Second); time.Now().Before(end); <-time.After(200 * time.Millisecond) {

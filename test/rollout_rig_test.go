@@ -40,6 +40,7 @@ type playedHive struct {
 	revision             uint64
 	agents               map[string]wire.Agent
 	trouble              string
+	features             []string
 	declared, since, due time.Time
 	noticed              time.Time // the last change of another agent
 	moves                int
@@ -138,9 +139,13 @@ func (a *apiary) report(n int) {
 		return
 	}
 	h.due = now.Add(min(now.Sub(h.since)/2, now.Sub(h.noticed)/2, wire.ReportEvery)) // like a real hive, it reports often after a change
-	r := wire.Report{WantedRevision: h.revision, ReportedAt: now, Agents: map[string]wire.ReportAgent{}}
+	r := wire.Report{WantedRevision: h.revision, ReportedAt: now, Features: h.features, Agents: map[string]wire.ReportAgent{}}
 	for name, agent := range h.agents {
-		r.Agents[name] = wire.ReportAgent{State: agent.State, Error: h.trouble, ConfigHash: agent.Config.Hash(), Observed: &wire.Observed{Since: &h.since}}
+		line := wire.ReportAgent{State: agent.State, ConfigHash: agent.Config.Hash(), Observed: &wire.Observed{Since: &h.since}}
+		if name == "web" && agent.State == wire.Up {
+			line.Error = h.trouble
+		}
+		r.Agents[name] = line
 	}
 	body, _ := json.Marshal(r)
 	_ = a.nc.Publish(wire.KeySubject(wire.BucketReported, apiaryName(n)), body) // it is repeated

@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/agentconfig"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -126,6 +127,14 @@ func TestRollout_LaterOneSupersedes(t *testing.T) {
 	a, url := seriesRig(t, 2, 5)
 	const v5, v6 = `{"web":{"state":"up","config":{"v":5}},"db":{"state":"up"}}`, `{"web":{"state":"up","config":{"v":6}},"db":{"state":"up"}}`
 	a.roll("v5", v5, toFail, wire.RolloutHalted)
+
+	// Neither a rollout of its other agent nor a repeat that fails too takes its place.
+	a.roll("db-too", `{"db":{"state":"paused"}}`, toSucceed, wire.RolloutDone)
+	a.roll("repeat", webVersion(5), toFail, wire.RolloutHalted)
+	a.rollBack("repeat")
+	a.await("v5", wire.RolloutHalted)
+	a.rollBack("db-too")
+
 	a.roll("v6", v6, toSucceed+`,"deadline":"5s"`, wire.RolloutDone)
 	if s := a.await("v5", wire.RolloutSuperseded); !strings.HasPrefix(s.Message, "superseded by v6; h00000 failed") || a.unfinished() != nil {
 		t.Errorf("%+v; unfinished: %v", s, a.unfinished())
@@ -142,7 +151,7 @@ func TestRollout_LaterOneSupersedes(t *testing.T) {
 	a.declared("51")
 
 	// A later rollout keeps the agents that it names, even where it changed nothing.
-	a.roll("db", `{"db":{"state":"up"}}`, toFail+`,"hives":["h00000"]`, wire.RolloutHalted)
+	a.roll("db", `{"db":{"state":"up"}}`, toSucceed+`,"hives":["h00000"]`, wire.RolloutDone)
 	if s := a.rollBack("v5"); !strings.Contains(s.Message, "skipped agents that were changed since on h00000") {
 		t.Errorf("%+v", s)
 	}
@@ -173,6 +182,19 @@ func TestRollout_RollsBackByValue(t *testing.T) {
 		t.Errorf("%+v", s)
 	}
 	a.declared("191")
+
+	// A hive that was skipped for a later rollout is rolled back once that one has returned.
+	a.roll("v6", webVersion(6), toSucceed, wire.RolloutDone)
+	a.roll("v7", webVersion(7), toSucceed+`,"hives":["h00000"]`, wire.RolloutDone)
+	for range 2 {
+		a.rollBack("v6")
+		a.declared("791")
+	}
+	a.rollBack("v7")
+	if s := a.rollBack("v6"); s.Back != 3 || s.Message != "" {
+		t.Errorf("%+v", s)
+	}
+	a.declared("191")
 }
 
 func TestRollout_PatchKeepsStatesAndAddresses(t *testing.T) {
@@ -198,6 +220,9 @@ func TestRollout_PatchKeepsStatesAndAddresses(t *testing.T) {
 		!strings.Contains(dry.out.String(), "3 hives would change, 1 unchanged") {
 		t.Errorf("the dry run ends with %d: %s%s", code, dry.out, dry.err)
 	}
+	if got := a.begin("v2", `{"api":{"patch":{"comand":["x"]}}}`, `"dry_run":true`); !strings.Contains(string(got.raw), "did you mean") {
+		t.Errorf("the dry run should warn of the typo: %s", got.raw)
+	}
 	a.ask("rollout.status.v2", "").refused(t, wire.RolloutNotFound)
 
 	expect := func(versions ...int) {
@@ -222,7 +247,7 @@ func TestRollout_PatchKeepsStatesAndAddresses(t *testing.T) {
 	}
 }
 
-// The simulated hives report no features, like those of format 2.
+// The simulated hives report no features, like those of older releases.
 func TestRollout_SkipsHivesThatLackAFeature(t *testing.T) {
 	a, _ := seriesRig(t, 2)
 	s := a.roll("v2", `{"web":{"patch":{"command":["sleep",900]}}}`, toSucceed, wire.RolloutHalted)
@@ -230,6 +255,30 @@ func TestRollout_SkipsHivesThatLackAFeature(t *testing.T) {
 		t.Errorf("%+v", s)
 	}
 	a.declared("11")
+
+	// Upgraded hives get the change, unless somebody has changed them meanwhile.
+	a.ask("declare.set.h00000.web", `{"config":{"v":9}}`).ok(t)
+	a.mu.Lock()
+	for i := range a.hives {
+		a.hives[i].features, a.hives[i].due = agentconfig.Features(), time.Now()
+	}
+	a.mu.Unlock()
+	natstest.Eventually(t, startLimit, "the upgrade is noticed", func() bool { return a.await("v2", wire.RolloutHalted).LeftAlone < 2 })
+	a.ask("rollout.resume.v2", "").into(t, &wire.RolloutStatus{})
+	if s := a.await("v2", wire.RolloutDone); s.Done != 1 || s.LeftAlone != 1 {
+		t.Errorf("%+v", s)
+	}
+	a.declared("9")
+}
+
+func TestRollout_AnOfflineAgentIsNoCanary(t *testing.T) {
+	a, _ := seriesRig(t, 4, 2)
+	a.ask("declare.set.h00000.web", state("offline")).ok(t)
+	const steps = `,"steps":[1,"100%"],"max_off":3`
+	a.roll("v2", `{"web":{"patch":{"v":2}}}`, toFail+steps, wire.RolloutHalted)
+	a.declared("1211")
+	a.roll("v3", `{"web":{"patch":{"v":3}}}`, toSucceed+steps, wire.RolloutDone)
+	a.declared("3333")
 }
 
 func TestRollout_ManyStartAtOnce(t *testing.T) {
@@ -272,6 +321,7 @@ func TestRollout_CancelAndRemove(t *testing.T) {
 		}
 	}
 	a.ask("rollout.resume.r", "").refused(t, wire.RolloutState)
+	a.begin("r", webVersion(2), toLinger).refused(t, wire.RolloutState) // that would lose its rollback
 	a.declared("21")
 	a.roll("done", webVersion(3), toSucceed, wire.RolloutDone)
 	for _, name := range []string{"r", "done"} {

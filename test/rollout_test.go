@@ -141,7 +141,7 @@ func TestRollout_LeavesAloneAndDoesNotWaitForTheSilent(t *testing.T) {
 		a.ask("declare.set.h00007.db", state([]string{"up", "paused"}[i%2])).ok(t)
 	}
 	a.steer("return")
-	if s := a.reaches(wire.RolloutReturned); s.Message != "h00007 could not be taken back" {
+	if s := a.reaches(wire.RolloutReturned); s.Message != "h00007 could not be rolled back" {
 		t.Errorf("%+v", s)
 	}
 	a.declared("1111??122")

@@ -101,6 +101,8 @@ type RolloutChange struct {
 	Count  int                    `json:"count"`
 	Agents map[string]AgentChange `json:"agents,omitempty"` // from and to hold only the fields that differ
 	Error  string                 `json:"error,omitzero"`   // why the hives would be skipped
+
+	Warning string `json:"warning,omitzero"` // a probable mistake in a resulting config
 }
 
 // RolloutRemoved is the reply of rollout.remove.

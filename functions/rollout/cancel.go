@@ -24,7 +24,7 @@ func (f *function) cancel(ctx context.Context, r *spec.Request[struct{}]) (any, 
 	}
 	if !c.holds() {
 		value := strconv.AppendUint(nil, c.record.Revision, 10)
-		if err := f.write(ctx, replacement(wire.RolloutCancelledKey(name), c.marker.Revision, value)); err != nil {
+		if err := f.write(ctx, name, replacement(wire.RolloutCancelledKey(name), c.marker.Revision, value)); err != nil {
 			return nil, err
 		}
 		f.Log.Warn("unreadable rollout cancelled", "rollout", name, "revision", c.record.Revision, "by", r.Origin.By)
@@ -94,7 +94,7 @@ func (f *function) remove(ctx context.Context, r *spec.Request[struct{}]) (any, 
 			return v, inState(name, doc, "rollout %s is %s; return or cancel it first", name, doc.State)
 		}
 		blocks, err := f.deleteBlocks(ctx, name, 0)
-		return store.Verdict{Removed: true, MarkerTTL: tombstoneTTL, Header: verdict(doc, nil).Header, With: blocks}, err
+		return store.Verdict{Removed: true, MarkerTTL: tombstoneTTL, Header: saveWith(doc, nil).Header, With: blocks}, err
 	})
 	if codeOf(err) == wire.CorruptRecord {
 		done.Changed, err = true, f.removeCorrupt(ctx, name, err)
@@ -115,14 +115,14 @@ func (f *function) removeCorrupt(ctx context.Context, name string, cause error) 
 	if err != nil {
 		return err
 	}
-	return f.write(ctx, append(blocks, deletion(wire.RolloutCancelledKey(name), c.marker.Revision), deletion(name, c.record.Revision))...)
+	return f.write(ctx, name, append(blocks, deletion(wire.RolloutCancelledKey(name), c.marker.Revision), deletion(name, c.record.Revision))...)
 }
 
 // write stores entries atomically. Its callers are idempotent, so it leaves retries to the client.
-func (f *function) write(ctx context.Context, entries ...store.Entry) error {
+func (f *function) write(ctx context.Context, name string, entries ...store.Entry) error {
 	_, err := f.Rollouts.Write(ctx, entries)
 	if err != nil && codeOf(err) == wire.Internal { // a conflict, or no answer
-		return wire.Errorf(wire.DeadlineExceeded, "the write was not confirmed; try again").With("outcome", wire.Unknown).Because(err)
+		return wire.Errorf(wire.DeadlineExceeded, "JetStream did not confirm the write for rollout %s; try again", name).With("outcome", wire.Unknown).Because(err)
 	}
 	return err
 }

@@ -118,7 +118,7 @@ func (f *function) save(ctx context.Context, name string, base store.Result[*mac
 			return store.Verdict{}, nil
 		}
 		*doc, attempted = *next, true
-		return verdict(next, with), nil
+		return saveWith(next, with), nil
 	})
 	if done.Changed {
 		f.tell(name, base.Doc, next)
@@ -126,8 +126,8 @@ func (f *function) save(ctx context.Context, name string, base store.Result[*mac
 	return done.Changed, err
 }
 
-// verdict writes a record with other keys. An ended rollout keeps only its last revision.
-func verdict(r *machine.Record, with []store.Entry) store.Verdict {
+// saveWith writes a record with other keys. An ended rollout keeps only its last revision.
+func saveWith(r *machine.Record, with []store.Entry) store.Verdict {
 	v := store.Verdict{Changed: true, With: with}
 	if r.Ended() {
 		v.Header = map[string]string{wire.HeaderRollup: wire.RollupSubject}

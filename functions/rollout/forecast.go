@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 
 	"muster/functions/rollout/machine"
 	"muster/runtime/index"
@@ -99,9 +100,14 @@ func (c *planChecks) add(hive string, f machine.Forecast) {
 	}
 }
 
+// stateless returns the agents that the plan can change only where they are declared.
+func (c *planChecks) stateless() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(c.plan.Agents)), func(name string) bool { return c.plan.Agents[name].State != "" })
+}
+
 func (c *planChecks) err(hives int) error {
 	if c.undeclared == hives {
-		return wire.Invalid("agents", "no selected hive declares all agents that have no state; check their names, or give a state to add them")
+		return wire.Invalid("agents", "no selected hive declares %s; check the spelling, or give a state to add an agent", strings.Join(c.stateless(), " and "))
 	}
 	return c.collision
 }

@@ -1,6 +1,9 @@
 package rollout
 
 import (
+	"maps"
+	"slices"
+
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
@@ -33,8 +36,11 @@ func (p *preview) add(hive string, f machine.Forecast) {
 			return
 		}
 		group.Agents = map[string]wire.AgentChange{}
-		for name, change := range f.Changes {
-			group.Agents[name] = reduce(change)
+		for _, name := range slices.Sorted(maps.Keys(f.Changes)) {
+			group.Agents[name] = reduce(f.Changes[name])
+			if warning := lint(f.Changes[name].To.Config); warning != "" && group.Warning == "" {
+				group.Warning = "agent " + name + ": " + warning
+			}
 		}
 	}
 	key := string(machine.Encode(group))
@@ -50,6 +56,15 @@ func (p *preview) add(hive string, f machine.Forecast) {
 	if p.Changes[i].Count++; p.Changes[i].Count <= previewNames {
 		p.Changes[i].Hives = append(p.Changes[i].Hives, hive)
 	}
+}
+
+// lint returns what the runner would say about a config. Only a replica knows the result of a patch.
+func lint(config wire.Config) string {
+	spec, err := agentconfig.Parse(config)
+	if err != nil {
+		return err.Error() + "; `muster hive --run` would refuse this config"
+	}
+	return spec.Warning()
 }
 
 // reduce drops the fields that a change keeps, so that hives with different configs and the same

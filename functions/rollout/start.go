@@ -34,7 +34,9 @@ func (f *function) start(ctx context.Context, r *spec.Request[wire.RolloutStart]
 		case taken && doc.Digest == digest:
 			return v, nil
 		case taken:
-			return v, inState(name, doc, "rollout %s is %s with another change; use another name, or return or cancel it first", name, doc.State)
+			return v, inState(name, doc, "rollout %s is %s with another change; use another name, or return it first", name, doc.State)
+		case doc.State == wire.RolloutCancelled || doc.State == wire.RolloutSuperseded: // its record is the only way to roll it back
+			return v, inState(name, doc, "rollout %s is %s; use another name, or return or remove it first", name, doc.State)
 		case selectErr != nil:
 			return v, selectErr
 		case doc.Digest == digest && doc.State == wire.RolloutDone:
@@ -57,7 +59,7 @@ func (f *function) start(ctx context.Context, r *spec.Request[wire.RolloutStart]
 			return v, err
 		}
 		*doc = next
-		return verdict(doc, append(blocks, claim)), nil
+		return saveWith(doc, append(blocks, claim)), nil
 	})
 	switch {
 	case err != nil:
@@ -70,7 +72,7 @@ func (f *function) start(ctx context.Context, r *spec.Request[wire.RolloutStart]
 	return wire.RolloutStarted{Rollout: name, Hives: done.Doc.Hives, Changed: done.Changed}, nil
 }
 
-// digestOf identifies what a start asks for. Without exclude it equals the digest of format 2.
+// digestOf identifies what a start asks for. Without exclude it equals the digest of release a13c4cc.
 func digestOf(plan machine.Plan, s wire.RolloutStart) (string, error) {
 	parts := []any{plan, sortedSet(s.Hives), s.Select}
 	if len(s.Exclude) > 0 {

@@ -51,18 +51,16 @@ func (f *function) steer(op string, turn func(*machine.Record) bool) func(contex
 				return v, notFound(name)
 			case !turn(&next):
 				return v, inState(name, doc, "rollout %s is %s, so there is nothing to %s", name, was.State, op)
-			case next.State == was.State:
-				return v, nil
-			case next.Active() && !was.Active():
+			case next.Active() && !was.Active(), was.State == wire.RolloutReturned && was.Tally.LeftAlone > 0:
 				with, err = f.reactivate(ctx, name, &was, &next)
-			case next.Ended():
+			case next.Ended() && !was.Ended():
 				with, err = f.abandon(ctx, name, &next)
 			}
-			if err != nil {
+			if err != nil || next.State == was.State {
 				return v, err
 			}
 			*doc = next
-			return verdict(doc, with), nil
+			return saveWith(doc, with), nil
 		})
 		switch {
 		case err != nil:
@@ -84,6 +82,9 @@ func (f *function) reactivate(ctx context.Context, name string, was, next *machi
 		return nil, err
 	}
 	hives := hivesOf(blocks)
+	if was.State == wire.RolloutReturned && !next.Reopen(hives) {
+		return nil, nil
+	}
 	claim, err := f.claim(ctx, name, next, hives)
 	if err != nil {
 		return nil, err
@@ -99,10 +100,14 @@ func (f *function) reactivate(ctx context.Context, name string, was, next *machi
 	if err != nil {
 		return nil, err
 	}
-	if !next.Yield(hives) {
-		return nil, inState(name, was, "rollout %s is superseded on its hives by %s; return that first", name, strings.Join(by, ", "))
-	}
-	if next.State == wire.RolloutRunning {
+	switch workLeft := next.Yield(hives); {
+	case !workLeft && was.State == wire.RolloutReturned:
+		*next = *was
+		return nil, nil
+	case !workLeft:
+		return nil, inState(name, was, "rollout %s is superseded on its hives by %s; it can change them again only after those are rolled back",
+			name, strings.Join(by, ", "))
+	case next.State == wire.RolloutRunning:
 		if err := f.inherit(ctx, &next.Plan, hives); err != nil {
 			return nil, err
 		}

@@ -20,7 +20,9 @@ func (f *function) readUnhealthy(ctx context.Context, agent string) (hives []str
 		return nil, stored.Revision, err
 	}
 	if err := json.Unmarshal(stored.Value, &hives); err != nil {
-		return nil, 0, store.Corrupt(wire.BucketRollouts, stored, err)
+		e := wire.AsError(store.Corrupt(wire.BucketRollouts, stored, err))
+		e.Message += "; to forget which hives are unhealthy, run: nats kv del " + wire.BucketRollouts + " " + wire.RolloutUnhealthyKey(agent)
+		return nil, 0, e
 	}
 	return hives, stored.Revision, nil
 }
@@ -84,10 +86,14 @@ func (f *function) markSuperseded(ctx context.Context, r *machine.Record, hives 
 	return by, nil
 }
 
-// comparison identifies the inputs of a check for superseding rollouts.
+// comparison caches which hives of a halted rollout are superseded.
 type comparison struct {
+	id      string
 	blocks  []uint64
 	related []listing
+
+	marked map[int]machine.Hive
+	by     []string
 }
 
 // supersede ends a halted rollout once later ones have taken over its hives. It compares their hives
@@ -97,17 +103,21 @@ func (f *function) supersede(ctx context.Context, v *view, name string, l *machi
 	if err != nil || len(related) == 0 {
 		return err
 	}
-	if last, ok := v.compared.Load(name); ok && slices.Equal(last.(comparison).blocks, l.Blocks) &&
-		slices.EqualFunc(last.(comparison).related, related, listing.sameHives) {
-		return nil
+	cached, _ := v.compared.Load(name)
+	c, _ := cached.(comparison)
+	if c.id != l.ID || !slices.Equal(c.blocks, l.Blocks) || !slices.EqualFunc(c.related, related, listing.sameHives) {
+		c = comparison{id: l.ID, blocks: l.Blocks, related: related, marked: map[int]machine.Hive{}}
+		hives := slices.Clone(l.Hives)
+		if c.by, err = f.markSuperseded(ctx, &l.Record, hives, related); err != nil {
+			return err
+		}
+		for i, h := range hives {
+			if h.IsSuperseded() {
+				c.marked[i] = h
+			}
+		}
+		v.compared.Store(name, c)
 	}
-	hives := slices.Clone(l.Hives)
-	by, err := f.markSuperseded(ctx, &l.Record, hives, related)
-	if err != nil {
-		return err
-	}
-	if l.Supersede(hives, by); !l.Ended() {
-		v.compared.Store(name, comparison{l.Blocks, related})
-	}
+	l.Supersede(c.marked, c.by)
 	return nil
 }

@@ -22,7 +22,7 @@ type view struct {
 	now      func() time.Time
 	blocks   sync.Map // rollout to the []block that were read last
 	troubles sync.Map // rollout to the time.Time when it was last said to be held up
-	compared sync.Map // halted rollout to the comparison that last found it not superseded
+	compared sync.Map // halted rollout to its last comparison
 	used     atomic.Bool
 }
 
@@ -39,6 +39,7 @@ func (f *function) forget(ctx context.Context) {
 		case <-time.After(time.Minute):
 		}
 		f.view.Load().blocks.Clear() // else those of ended rollouts stay for as long as any other is looked at
+		f.view.Load().compared.Clear()
 		if !f.view.Load().used.Swap(false) {
 			f.view.Store(newView(f.Deps))
 		}

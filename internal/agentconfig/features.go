@@ -2,6 +2,7 @@ package agentconfig
 
 import (
 	"slices"
+	"strings"
 
 	"muster/wire"
 )
@@ -12,6 +13,13 @@ func Features() []string {
 		wire.FeatureCheckStrict, wire.FeatureCheckTimeout, wire.FeatureHiveAddress,
 		wire.FeatureScalars, wire.FeatureServiceDrain,
 	}
+}
+
+// Describe lists features in words for an operator.
+func Describe(features []string) string {
+	return strings.NewReplacer(
+		wire.FeatureScalars, "unquoted numbers and booleans", wire.FeatureHiveAddress, "a service.address without a host",
+	).Replace(strings.Join(features, ", "))
 }
 
 func (s *Spec) require(feature string) {

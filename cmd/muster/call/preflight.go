@@ -94,9 +94,7 @@ func unsupported(changes map[string]wire.AgentChange, now map[string]wire.Agent,
 			running = now[name].Config
 		}
 		if missing := agentconfig.Missing(next.Config, running, status.Features); len(missing) > 0 {
-			list := strings.Replace(strings.Join(missing, ", "), wire.FeatureScalars, "unquoted numbers and booleans", 1)
-			list = strings.Replace(list, wire.FeatureHiveAddress, "a service.address without a host", 1)
-			e := wire.Invalid("agents."+name+".config", "upgrade this hive: agent %s uses %s, which it does not support", name, list)
+			e := wire.Invalid("agents."+name+".config", "upgrade this hive: agent %s uses %s, which it does not support", name, agentconfig.Describe(missing))
 			return cli.Exit(cli.Refused, e.With("missing", missing))
 		}
 	}

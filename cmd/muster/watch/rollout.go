@@ -70,7 +70,7 @@ func rolloutProgress(s wire.RolloutStatus) progress {
 	}
 	switch {
 	case s.State == wire.RolloutHalted || s.State == wire.RolloutPaused:
-		p.notes = append(p.notes, "to go on: muster rollout resume "+s.Rollout, "to take it back: muster rollout return "+s.Rollout,
+		p.notes = append(p.notes, "to go on: muster rollout resume "+s.Rollout, "to roll it back: muster rollout return "+s.Rollout,
 			"to end it as it is: muster rollout cancel "+s.Rollout)
 	case s.WaitingFor != "":
 		p.notes = append(p.notes, "waits for "+s.WaitingFor)

@@ -38,7 +38,7 @@ func (l *Look) observe(i int, last Millis) {
 		return
 	}
 	h.setHealthy(l.healthy(h, s, last), l.Driven)
-	h.Inherited = h.Inherited && h.Unwell
+	h.Inherited, h.Carried = h.Inherited && h.Unwell, h.Carried && h.Unwell
 	switch {
 	case !h.Unwell && !h.Counts: // its deadline begins here
 		h.Spent, h.Counts = 0, h.Phase != Waiting && h.Phase != Already

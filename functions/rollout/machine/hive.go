@@ -68,6 +68,7 @@ type Hive struct {
 	// Inherited is set while the hive is still unhealthy from an earlier rollout and this one has not
 	// changed it. It uses the failure budget meanwhile.
 	Inherited bool `json:"inherited,omitzero"`
+	Carried   bool `json:"carried,omitzero"` // it was inherited at its turn, and has not been healthy since
 
 	Want       uint64   `json:"want,omitzero"`       // with a patch: the fingerprint of the agents after the change
 	Needs      string   `json:"needs,omitzero"`      // features that the hive must report, separated by commas
@@ -80,7 +81,6 @@ type agentSet [(maxAgents + 63) / 64]uint64
 
 func (s *agentSet) add(i int)      { s[i/64] |= 1 << (i % 64) }
 func (s *agentSet) has(i int) bool { return s[i/64]&(1<<(i%64)) != 0 }
-func (s *agentSet) empty() bool    { return *s == agentSet{} }
 
 // used is how much of its deadline is gone.
 func (h *Hive) used(driven Millis) Millis {

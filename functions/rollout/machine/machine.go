@@ -85,40 +85,46 @@ type census struct {
 	due, awaited, failed     []int // of those that have had their turn
 
 	// Those that wait for their turn, in the order in which they get it. Who is rising or falling holds up those behind.
-	inherited, healthy, rising, off, falling, silent []int
+	inherited, healthy, rising, off, falling, idle, silent []int
 
 	unproven []int // have the change but are not healthy, whether or not they use the failure budget
 }
 
 func (c *census) waiting() int {
-	return len(c.inherited) + len(c.healthy) + len(c.rising) + len(c.off) + len(c.falling) + len(c.silent)
+	return len(c.inherited) + len(c.healthy) + len(c.rising) + len(c.off) + len(c.falling) + len(c.idle) + len(c.silent)
 }
 
 func (l *Look) census() (c census) {
+	anyRunning := false
+	for i := 0; i < len(l.Hives) && !anyRunning; i++ {
+		anyRunning = l.Hives[i].Left == "" && !l.Sights[i].Idle
+	}
 	for i := range l.Hives {
-		h := &l.Hives[i]
+		h, idle := &l.Hives[i], anyRunning && l.Sights[i].Idle
 		if h.queued() {
-			if queue := l.queue(&c, i); l.Sights[i].Has && queue != &c.rising && queue != &c.falling {
+			if queue := l.queue(&c, i, idle); l.Sights[i].Has && queue != &c.rising && queue != &c.falling {
 				h.Phase = Already
 			} else {
 				*queue = append(*queue, i)
 			}
 		}
-		c.count(h, i)
+		c.count(h, i, idle)
 	}
 	return c
 }
 
-// count adds a hive to the step's size, the failure budget and the evidence for the change.
-func (c *census) count(h *Hive, i int) {
+// count adds a hive to the step's size, the failure budget and the evidence for the change. An idle
+// hive counts only towards the budget.
+func (c *census) count(h *Hive, i int, idle bool) {
+	c.proven = c.proven || h.proves() && !idle
 	hadTurn := h.Left == "" && h.Phase != Waiting && h.Phase != Already
-	if hadTurn {
+	if hadTurn && !idle {
 		c.changed++
 	}
 	if h.hasPlace() {
 		c.places++
 	}
-	if c.proven = c.proven || h.proves(); h.Left == "" && h.Phase != Waiting && !h.proves() {
+	if h.Left == "" && h.Phase != Waiting && !h.proves() {
 		c.unproven = append(c.unproven, i)
 	}
 	if !hadTurn && (!h.Inherited || h.queued()) {
@@ -138,7 +144,7 @@ func (c *census) count(h *Hive, i int) {
 }
 
 // queue is where a hive waits. One that comes and goes, and is never healthy, is off: else it would be waited for without end.
-func (l *Look) queue(c *census, i int) *[]int {
+func (l *Look) queue(c *census, i int, idle bool) *[]int {
 	h, s := &l.Hives[i], &l.Sights[i]
 	used := h.used(l.Driven)
 	switch {
@@ -146,6 +152,8 @@ func (l *Look) queue(c *census, i int) *[]int {
 		return &c.rising
 	case h.Inherited:
 		return &c.inherited
+	case !h.Unwell && idle:
+		return &c.idle
 	case !h.Unwell:
 		return &c.healthy
 	case s.Condition == Silent && l.Doubt == 0:
@@ -161,8 +169,8 @@ func (l *Look) queue(c *census, i int) *[]int {
 // forth takes a running rollout as far as it can go now, and tells what it waits for then.
 func (l *Look) forth(passed Millis) (waitingFor string) {
 	c := l.census()
-	if n := len(c.failed); n >= l.Plan.MaxOff || n > 0 && n == c.counted {
-		l.fail(fmt.Sprintf("%s failed: not healthy for %s", l.names(c.failed), l.Plan.Deadline) + l.excludeHint(c.failed))
+	if why := l.failure(&c); why != "" {
+		l.fail(why)
 		return ""
 	}
 	lonely := l.Lonely + passed
@@ -181,7 +189,7 @@ func (l *Look) forth(passed Millis) (waitingFor string) {
 	place := func(queue []int, most int) {
 		for _, i := range queue[:max(min(len(queue), most), 0)] {
 			h := &l.Hives[i]
-			h.Phase, h.Counts, h.Inherited = Placed, !h.Unwell || h.Inherited, false
+			h.Phase, h.Counts, h.Carried, h.Inherited = Placed, !h.Unwell || h.Inherited, h.Inherited, false
 			c.due = append(c.due, i)
 		}
 	}
@@ -198,8 +206,12 @@ func (l *Look) forth(passed Millis) (waitingFor string) {
 		place(c.off, room())
 	case len(c.falling) > 0:
 		return fmt.Sprintf("%s to be healthy before the change, or off for %s", l.names(c.falling), l.Plan.Deadline)
+	case c.proven && len(c.idle) > 0:
+		place(c.idle, min(room(), l.Plan.MaxOff-c.places))
 	case c.proven:
 		place(c.silent, room())
+	case len(c.silent) == 0: // only idle hives are left
+		return l.awaitEvidence(&c, lonely)
 	case lonely >= l.Plan.Deadline:
 		l.fail(fmt.Sprintf("no hive was healthy with the change for %s, and only silent ones are left: %s", l.Plan.Deadline, l.names(c.silent)))
 		return ""
@@ -225,19 +237,31 @@ func (l *Look) awaitEvidence(c *census, waited Millis) (waitingFor string) {
 	return ""
 }
 
-// excludeHint tells the operator how to get past failed hives that are silent, since they would
-// hold up every later rollout too.
-func (l *Look) excludeHint(failed []int) string {
+// failure returns why the failed hives fail the rollout, or "" if they do not.
+func (l *Look) failure(c *census) string {
 	var silent []string
-	for _, i := range failed {
-		if l.Sights[i].Condition == Silent && len(silent) < maxWorst {
-			silent = append(silent, l.Hives[i].Name)
+	var inherited []int
+	fatal := len(c.failed) >= l.Plan.MaxOff || len(c.failed) > 0 && len(c.failed) == c.counted
+	for _, i := range c.failed {
+		h, isSilent := &l.Hives[i], l.Sights[i].Condition == Silent
+		if h.Inherited || h.Carried {
+			inherited, fatal = append(inherited, i), fatal || isSilent
+		}
+		if isSilent && len(silent) < maxWorst {
+			silent = append(silent, h.Name)
 		}
 	}
-	if silent == nil {
+	if !fatal {
 		return ""
 	}
-	return "; to leave out silent hives, cancel this rollout and repeat muster rollout start with --exclude " + strings.Join(silent, ",")
+	why := fmt.Sprintf("%s failed: not healthy for %s", l.names(c.failed), l.Plan.Deadline)
+	if inherited != nil {
+		why += "; an earlier rollout had left " + l.names(inherited) + " unhealthy"
+	}
+	if silent != nil { // they would hold up every later rollout too
+		why += "; to leave out silent hives, run muster rollout start under a new name with --exclude " + strings.Join(silent, ",")
+	}
+	return why
 }
 
 func (l *Look) fail(why string) {

@@ -72,6 +72,9 @@ func (l Look) Orders() []Order {
 // absorb takes an answer.
 func (l *Look) absorb(a Answer) {
 	h := &l.Hives[a.Hive]
+	if h.Left == Unsupported && a.Left != "" { // an upgrade lifts Unsupported, but must not lift this
+		h.Left = a.Left
+	}
 	h.At, h.Left = max(h.At, a.At), cmp.Or(h.Left, a.Left)
 	switch {
 	case h.Phase == Placed && a.Forth != 0:

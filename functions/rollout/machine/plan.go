@@ -122,7 +122,9 @@ func compact(agents map[string]*wire.Agent) (map[string]*wire.Agent, error) {
 			return nil, wire.Invalid(field, "a member of agents is not a name: it must match %s", wire.NamePattern)
 		case a == nil:
 			return nil, wire.Invalid(field, "%s must be an object", field)
-		case !a.State.Valid() && (a.State != "" || a.Config == "" && a.Patch == ""):
+		case *a == wire.Agent{}:
+			return nil, wire.Invalid(field+".state", "%s needs a state, a config or a patch", field)
+		case a.State != "" && !a.State.Valid():
 			return nil, wire.Invalid(field+".state", "%s.state must be one of up, offline, paused, destroyed", field)
 		case a.Config != "" && a.Patch != "":
 			return nil, wire.Invalid(field+".patch", "give %[1]s.config or %[1]s.patch, not both", field)

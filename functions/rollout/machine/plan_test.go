@@ -84,7 +84,7 @@ func TestRecord_IsSmallHoweverManyHivesThereAre(t *testing.T) {
 	r.Tally.Worst = slices.Repeat([]wire.RolloutHive{{Hive: long, Error: strings.Repeat(`"`, maxTrouble)}}, maxWorst)
 	h := Hive{
 		long, math.MaxUint32, Recalled, math.MaxUint32, Unreadable, true, true, true, true, 60 * year, year / 365, year / 365,
-		true, math.MaxUint64, strings.Join(agentconfig.Features(), ","), agentSet{math.MaxUint64, math.MaxUint64}, true,
+		true, true, math.MaxUint64, strings.Join(agentconfig.Features(), ","), agentSet{math.MaxUint64, math.MaxUint64}, true,
 	}
 	if record, block := len(Encode(r)), len(Encode(Block{Hives: slices.Repeat([]Hive{h}, BlockSize)})); record > limit || block > 2*limit {
 		t.Errorf("the record has %d bytes, a block %d", record, block)

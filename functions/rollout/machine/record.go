@@ -11,8 +11,8 @@ type Record struct {
 	Hives  int      `json:"hives"`
 	Blocks []uint64 `json:"blocks"` // the version of each block of hives
 
-	Started Millis `json:"started_ms,omitzero"` // by the server's clock; 0 if a replica of format 2 wrote the record
-	Fenced  bool   `json:"-"`                   // replicas of format 2 must not drive it; see [Record.BlockID]
+	Started Millis `json:"started_ms,omitzero"` // by the server's clock; 0 if an older replica wrote the record
+	Fenced  bool   `json:"-"`                   // older replicas must not drive it; see [Record.BlockID]
 
 	State   wire.RolloutStage `json:"state"`
 	Step    int               `json:"step"` // from 0
@@ -130,7 +130,7 @@ func (r *Record) beat() Millis { return min(max(r.Plan.Deadline/60, minBeat), ma
 // tick moves the clock on to a look.
 func (r *Record) tick(now Millis) (passed Millis) {
 	gap := now - r.Looked
-	if r.Ticking {
+	if r.Ticking || r.Fenced && r.Moving() { // an older replica clears Ticking whenever it meets the fence
 		passed = min(max(gap, 0), r.beat()*3/2)
 	}
 	if r.Doubt = max(r.Doubt-max(gap, 0), 0); gap > outage {

@@ -44,7 +44,7 @@ func (l *Look) rollBack() (waitingFor string) {
 		l.Message = joinMessages(l.Message, "skipped agents that were changed since on "+l.names(skipped))
 	}
 	if len(refused) > 0 {
-		l.Message = joinMessages(l.Message, l.names(refused)+" could not be taken back")
+		l.Message = joinMessages(l.Message, l.names(refused)+" could not be rolled back")
 	}
 	return ""
 }

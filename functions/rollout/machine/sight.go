@@ -28,6 +28,7 @@ type Sight struct {
 	Revision uint64 // of its declaration; 0 for none
 	Has      bool   // the agents are declared as the rollout wants them
 	Barred   Reason // why the declaration cannot take the change
+	Idle     bool   // an agent whose state the plan keeps is not up, so its health says nothing of the change
 
 	Condition Condition
 	WasOff    bool   // it is silent, and was off by its last report
@@ -110,6 +111,7 @@ func (l Lens) See(d *Stored[Declared], r *Stored[Reported], now time.Time) Sight
 	for _, want := range l {
 		is, declared := wishes.seek(want.name)
 		s.Has = s.Has && declared && is.state == cmp.Or(want.state, is.state) && (want.keepConfig || is.value() == want.value)
+		s.Idle = s.Idle || want.state == "" && wire.State(is.state) != wire.Up
 		switch {
 		case d.Unreadable, declared && is.state == "":
 			s.Barred = Unreadable

@@ -146,3 +146,12 @@ func TestLens_SeesWhatStatusSees(t *testing.T) {
 		}
 	}
 }
+
+func TestSteps_AnIdleHiveDoesNotFillOne(t *testing.T) {
+	p, _ := parse(`"steps":["1","100%"]`)
+	l := Look{Record: Begin("id", p, 2, 0), Hives: []Hive{{Phase: Changed, Counts: true}, {}}}
+	l.Sights = []Sight{{Has: true, Idle: true, Condition: InSync, For: forever}, {Condition: InSync, For: forever}}
+	if l.Advance(nil); l.Step != 0 || l.Hives[1].Phase != Placed {
+		t.Errorf("the running hive should be the first step: %+v", l)
+	}
+}

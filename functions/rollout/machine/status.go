@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"muster/internal/agentconfig"
 	"muster/wire"
 )
 
@@ -70,7 +71,7 @@ func (l *Look) said() map[string]string {
 	said := map[string]string{}
 	for i := 0; i < len(l.Hives) && len(said) < maxWorst; i++ {
 		h, s := &l.Hives[i], l.sight(i)
-		switch ailing := h.Phase == Changed && h.hasPlace(); {
+		switch ailing := (h.Phase == Changed || h.Inherited) && h.hasPlace(); {
 		case ailing && s.Condition == Off && s.Error != "":
 			said[h.Name] = s.trouble()
 		case (ailing || h.Failed) && l.Tally.Said[h.Name] != "":
@@ -84,7 +85,7 @@ func (l *Look) said() map[string]string {
 func (l *Look) trouble(h *Hive, s Sight, said string) string {
 	switch {
 	case h.Partial:
-		return reasons[Touched]
+		return "rolled back, except for agents that were changed since"
 	case h.Failed && s.Condition == InSync, h.Failed && h.Phase != Changed && !h.Inherited:
 		said = cmp.Or(said, "no report shows that it stayed in sync for "+l.Plan.HealthyFor.String())
 	}
@@ -95,8 +96,8 @@ func (l *Look) trouble(h *Hive, s Sight, said string) string {
 func (h *Hive) whyLeft() string {
 	switch {
 	case h.Left == Unsupported:
-		return "upgrade this hive: the config needs " + strings.ReplaceAll(h.Needs, ",", ", ")
-	case h.Left == Touched && !h.Superseded.empty():
+		return "upgrade this hive: the config needs " + agentconfig.Describe(strings.Split(h.Needs, ","))
+	case h.Left == Touched && h.IsSuperseded():
 		return "a later rollout has taken over these agents"
 	}
 	return reasons[h.Left]

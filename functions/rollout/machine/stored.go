@@ -31,8 +31,9 @@ func Encode(v any) []byte {
 	return b
 }
 
-// storedRecord is a record in a form that replicas of format 2 accept. They reject unknown states and
-// agents without a state, and drop unknown fields when they rewrite a record. Therefore:
+// storedRecord is a record in a form that older replicas, those of release a13c4cc, accept.
+// They reject unknown states and agents without a state, and drop unknown fields when they rewrite a
+// record. Therefore:
 //
 //   - A cancelled or superseded rollout is stored as returned, which they never rewrite. Actual holds
 //     the real state.
@@ -52,7 +53,7 @@ type fence struct {
 }
 
 // BlockID is the [Block.ID] of the record's blocks. For a fenced rollout it differs from the record's
-// ID. A replica of format 2 then takes the blocks for damaged: it changes neither them nor any hive, and
+// ID. An older replica then takes the blocks for damaged: it changes neither them nor any hive, and
 // hands the rollout back to the work queue.
 func (r *Record) BlockID() string {
 	if r.Fenced {
@@ -61,12 +62,12 @@ func (r *Record) BlockID() string {
 	return r.ID
 }
 
-// Fence sets [Record.Fenced] if a replica of format 2 would drive the rollout wrongly.
+// Fence sets [Record.Fenced] if an older replica would drive the rollout wrongly.
 func (r *Record) Fence(hives []Hive) {
 	for _, a := range r.Plan.Agents {
 		r.Fenced = r.Fenced || a.Patch != "" || a.State == ""
 	}
-	r.Fenced = r.Fenced || slices.ContainsFunc(hives, func(h Hive) bool { return h.Inherited || h.Needs != "" || !h.Superseded.empty() })
+	r.Fenced = r.Fenced || slices.ContainsFunc(hives, func(h Hive) bool { return h.Inherited || h.Needs != "" || h.IsSuperseded() })
 }
 
 func encode(r *Record) []byte {

@@ -75,8 +75,8 @@ func (r *Record) MarkSuperseded(hives []Hive, other *Record, theirs []Hive) (mar
 // follows reports whether h's rollout took the hive over after the rollout of earlier.
 func (h *Hive) follows(earlier *Hive) bool {
 	switch {
-	case h.Phase == Already: // it wrote nothing, but saw no change to its agents up to At
-		return h.Left == "" && earlier.Made != 0 && h.At >= earlier.Made
+	case h.Phase == Already: // it wrote nothing, but confirmed the health of its agents as of At
+		return h.Left == "" && !h.Unwell && earlier.Made != 0 && h.At >= earlier.Made
 	case h.Phase != Changed && h.Phase != Recalled:
 		return false
 	case earlier.Made != 0:
@@ -86,12 +86,38 @@ func (h *Hive) follows(earlier *Hive) bool {
 }
 
 // Supersede ends a halted rollout if later ones have taken over every hive that still has its change.
-// by names them, and hives has been through [Record.MarkSuperseded].
-func (r *Record) Supersede(hives []Hive, by []string) {
-	remains := func(h Hive) bool { return h.Phase == Changed && h.Left == "" && h.Superseded.empty() }
-	if r.State == wire.RolloutHalted && len(by) > 0 && !slices.ContainsFunc(hives, remains) {
-		r.end(wire.RolloutSuperseded, "superseded by "+strings.Join(by, ", "))
+// A hive on which they took over only some agents must also be in sync. by names them, and marked holds
+// the hives, by index, that [Record.MarkSuperseded] has marked.
+func (l *Look) Supersede(marked map[int]Hive, by []string) {
+	if l.State != wire.RolloutHalted || len(by) == 0 {
+		return
 	}
+	for i, h := range l.Hives {
+		m, taken := marked[i]
+		s := l.Sights[i]
+		recovered := s.Condition == InSync && (s.For == Untold || s.For >= l.Plan.HealthyFor)
+		if h.Phase == Changed && (!taken && h.Left == "" || taken && !recovered && len(l.Plan.Revertible(&m)) > 0) {
+			return
+		}
+	}
+	l.end(wire.RolloutSuperseded, "superseded by "+strings.Join(by, ", "))
+}
+
+// IsSuperseded reports whether a later rollout has taken over some of the hive's agents.
+func (h *Hive) IsSuperseded() bool { return h.Superseded != agentSet{} }
+
+// Reopen prepares another rollback of a returned rollout, for the hives that the last one skipped
+// because they were superseded. It returns false if there are none.
+func (r *Record) Reopen(hives []Hive) (reopened bool) {
+	for i := range hives {
+		if h := &hives[i]; h.Phase == Stuck && h.IsSuperseded() {
+			h.Phase, reopened = Changed, true
+		}
+	}
+	if reopened {
+		r.State, r.Renew, r.Message, r.Tally.WaitingFor = wire.RolloutReturning, true, "", firstLook
+	}
+	return reopened
 }
 
 // Yield leaves superseded hives alone in a rollout that is resumed or rolled back. It returns false if
@@ -100,7 +126,7 @@ func (r *Record) Yield(hives []Hive) (workLeft bool) {
 	yielded := false
 	for i := range hives {
 		h := &hives[i]
-		switch superseded := !h.Superseded.empty(); {
+		switch superseded := h.IsSuperseded(); {
 		case r.State != wire.RolloutReturning:
 			workLeft = workLeft || !superseded
 			if superseded && h.Left == "" {

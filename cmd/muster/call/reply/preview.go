@@ -39,6 +39,9 @@ func (v View) preview(n node) string {
 				hives = screen.Cell{}
 			}
 		}
+		if warning := group.member("warning"); !warning.nothing() {
+			rows = append(rows, []screen.Cell{{}, {}, {Text: "warning: " + warning.text(), Tone: screen.Bad}})
+		}
 	}
 	sum := []string{screen.Count(changed, "hive") + " would change"}
 	if skipped > 0 {
