@@ -65,7 +65,7 @@ func (v View) Replies(kind string, names []string, answers [][]byte) string {
 func (v View) Rows(kind string, names []string, answers [][]byte) string {
 	rows := v.many(kind, names, answers)
 	for i := range rows {
-		rows[i].inner = slices.DeleteFunc(rows[i].inner, node.table)
+		rows[i].inner = slices.DeleteFunc(rows[i].inner, func(m node) bool { return m.table() || m.jsonOnly() })
 	}
 	return v.table(node{inner: rows})
 }
@@ -103,7 +103,7 @@ func (v View) parts(n node, prefix string) (facts [][]screen.Cell, blocks []stri
 	for _, m := range slices.Concat(n.inner[:1], worstFirst(n.inner[1:])) {
 		title := screen.Cell{Text: prefix + m.title(), Tone: screen.Faint}
 		switch {
-		case m.is("next") && v.Next != "":
+		case m.is("next") && v.Next != "", m.jsonOnly():
 		case m.is("reported_at") && m.nothing():
 			facts = append(facts, []screen.Cell{title, {Text: "never", Tone: screen.Bad}})
 		case m.is("reported_at", "observed_at") && n.has("age_ms"): // that needs no two clocks to agree

@@ -20,7 +20,7 @@ var pages = map[string]struct {
 	answer, want string
 }{
 	"what is wrong is first, and names of agents mean nothing": {wire.HiveStatus{}, `{"hive":"h1","reported_at":"2030-01-01T00:00:00Z","age_ms":4100,
-		"in_sync":false,"agents":{"config":{"in_sync":true,"error":""},"error":{"in_sync":true},
+		"in_sync":false,"features":["scalars"],"agents":{"config":{"in_sync":true,"error":""},"error":{"in_sync":true},
 		"web":{"in_sync":false,"error":"a\u001b[2J\nb","since":"2026-01-01T09:00:00Z"}}}`, `
 hive     h1
 in sync  no

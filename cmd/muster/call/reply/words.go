@@ -62,6 +62,10 @@ func (n node) trouble() screen.Tone {
 	return screen.Plain
 }
 
+// jsonOnly reports whether tables leave the field out. A hive's features are for programs; people
+// are told "upgrade this hive" when one is missing.
+func (n node) jsonOnly() bool { return n.is("features") }
+
 // worstFirst orders by trouble, and otherwise leaves the order.
 func worstFirst(nodes []node) []node {
 	by := map[screen.Tone][]node{}
