@@ -278,7 +278,13 @@ func TestUp_RunsAgents(t *testing.T) {
 		natstest.Eventually(t, startLimit, s.command+" prints "+s.output, func() bool { return shell(t, s.command, url) == s.output })
 	}
 	h.declare("set.h1.a", sleeper(""))
-	h.runs("a", 0)
+	pid := h.runs("a", 0)
+	h.declare("set.h1.a", `{"config":{"version":2}}`)
+	h.until("the config is rejected", func(s wire.HiveStatus) bool { return strings.Contains(s.Agents["a"].Error, `no "command"`) })
+	if h.runs("a", 0) != pid {
+		t.Error("the demo program replaced the agent")
+	}
+	h.declare("set.h1.a", sleeper(""))
 	h.nc.Close()
 	if h.end(syscall.SIGTERM); h.pids("a") != nil {
 		t.Error("an agent outlives muster up")
