@@ -352,6 +352,9 @@ linters:
           files:
             - "${config-path}/cmd/muster/cli/**"
             - "!${config-path}/cmd/muster/cli/clitest/**"
+          allow:
+            - muster/cmd/muster/internal/cmdline$
+            - muster/internal/version$
           deny:
             - pkg: muster/
               desc: "cmd/muster/cli is how any command lives: it knows neither commands nor what they do"
@@ -397,6 +400,7 @@ linters:
             - muster/cmd/muster/cli$
             - muster/cmd/muster/connection$
             - muster/cmd/muster/call/
+            - muster/cmd/muster/internal/cmdline$
             - muster/cmd/muster/glance$ # what status and the board show
             - muster/cmd/muster/board$
             - muster/cmd/muster/screen$
@@ -436,6 +440,17 @@ linters:
             - pkg: muster/
               desc: "internal holds pure rules that functions, hives and commands share; it imports only wire"
 
+        pack:
+          list-mode: lax
+          files:
+            - "${config-path}/deploy/pack/**"
+            - "!$test"
+          allow:
+            - muster/internal/version$
+          deny:
+            - pkg: muster/
+              desc: "pack builds the program, and shares only its version with it"
+
         # cmd/muster, test and the tests of deploy may import everything. A folder that is no room yet may import nothing of ours.
         no-room-yet:
           list-mode: lax
@@ -450,6 +465,7 @@ linters:
             - "!${config-path}/bench/**"
             - "!${config-path}/cmd/**"
             - "!${config-path}/deploy/**_test.go"
+            - "!${config-path}/deploy/pack/**"
             - "!${config-path}/test/**"
           deny:
             - pkg: muster/
