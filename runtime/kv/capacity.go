@@ -50,7 +50,7 @@ type capacity struct {
 
 	mu         sync.Mutex
 	reservable int64 // result of the last dry runs
-	measured   int64 // reservable, plus what was reserved at that time
+	reserved   int64 // by streams, as read before those dry runs
 	at         time.Time
 }
 
@@ -63,18 +63,19 @@ func (a *Account) measureMaxFileStore(ctx context.Context, reserved int64) (int6
 	c := &a.capacity
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if time.Since(c.at) < capacityTTL {
-		return c.measured, nil
+	// A stream created between reading reserved and the dry runs makes their sum too small, so the
+	// result is used again only while reserved stays the same.
+	if time.Since(c.at) >= capacityTTL || reserved != c.reserved {
+		reservable, err := a.reservable(ctx, c.reservable)
+		if err != nil {
+			return 0, err
+		}
+		c.reservable, c.reserved, c.at = reservable, reserved, time.Now()
 	}
-	reservable, err := a.reservable(ctx, c.reservable)
-	if err != nil {
-		return 0, err
+	if c.reservable == 0 {
+		return 0, nil
 	}
-	c.reservable, c.measured, c.at = reservable, 0, time.Now()
-	if reservable > 0 {
-		c.measured = reservable + reserved
-	}
-	return c.measured, nil
+	return c.reservable + c.reserved, nil
 }
 
 // reservable finds how many bytes a new stream could reserve, to within 0.1 %, or 0 if the server
