@@ -273,7 +273,7 @@ func releasedBeside(t *testing.T, release, file string) {
 // TestReleased_Users has today's processes work as users that a release has made.
 func TestReleased_Users(t *testing.T) { eachRelease(t, releasedUsers) }
 
-func releasedUsers(t *testing.T, _, file string) {
+func releasedUsers(t *testing.T, release, file string) {
 	s := &lockedServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
 	args := []string{"perms", "--out", s.dir, "--role", "function:all", "--role", "operator", "--role", "reader", "--role", "hive:h1"}
 	for _, serial := range serials(3) {
@@ -312,6 +312,16 @@ func releasedUsers(t *testing.T, _, file string) {
 		ask(t, reader, "muster.declare.status.h1", "").into(t, &status)
 		return status.InSync && strings.Contains(string(ask(t, reader, "muster.resolve.lookup.web", "").raw), `"w1"`)
 	})
+	if release == secondRelease { // its users may not scan the rollouts, which a replica tries once there are many
+		a := &apiary{t: t, nc: operator}
+		for i := range 20 {
+			a.roll(fmt.Sprint("r", i), `{"a":{"state":"up"}}`, `"healthy_for":"0s"`, wire.RolloutDone)
+		}
+		var list wire.Rollouts
+		if a.ask("rollout.list", "").into(t, &list); len(list.Rollouts) != 20 {
+			t.Errorf("listed: %+v", list)
+		}
+	}
 	for _, p := range edges {
 		natstest.Eventually(t, startLimit, p.cmd.Args[1]+" is ready", func() bool { status, _ := fetch(t, p.httpAddress()+"/readyz"); return status == 200 })
 	}
