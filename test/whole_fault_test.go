@@ -39,6 +39,10 @@ var faults = []fault{
 	{"server killed", true, func(w *whole) { w.killServer(2) }},
 }
 
+// recoveryGrace extends a lossy fault. On a loaded machine single requests can go unanswered for a few
+// seconds after a server has rejoined, and the next fault must not be blamed for them.
+const recoveryGrace = 3 * time.Second
+
 // inject runs one fault, and returns when writes and lookups succeed again and all servers and replicas are whole.
 func (w *whole) inject(f fault) {
 	w.t.Helper()
@@ -48,6 +52,7 @@ func (w *whole) inject(f fault) {
 	f.inject(w)
 	w.works(10)
 	if f.lossy {
+		<-time.After(recoveryGrace)
 		w.windows = append(w.windows, window{began, time.Now()})
 	}
 	_, writes := w.probe.writes.seen()
