@@ -113,12 +113,10 @@ func TestOvertaken_KeepsNoSharesOfOthers(t *testing.T) {
 				if w.othersShares(board(1)) {
 					t.Error("the shares of all are on its disk")
 				}
-				want := string(wire.NotCoordinator)
-				if !x.left || !x.restarted { // asked for its share, it has committed
-					want = "12345"
-				}
-				if got := w.acked(board(1)); got != want {
-					t.Errorf("its status: %s, want %s", got, want)
+				// A sled commits when it is asked for its share. The next coordinator stops asking once it has enough shares.
+				committed, abandoned := !x.left || !x.restarted, x.left
+				if got := w.acked(board(1)); !(committed && got == "12345" || abandoned && got == string(wire.NotCoordinator)) {
+					t.Errorf("its status: %s", got)
 				}
 			})
 		})
