@@ -11,9 +11,9 @@ import (
 )
 
 // The work queue normally drives a completing rack like any other. But a replica of an earlier
-// release sees no work in awaiting_completion, and acknowledges the revision. So the replica that
-// accepts complete, or finds a completing rack after a restart, drives it too if it makes no
-// progress. Two drivers of one rack are safe.
+// release sees no work in awaiting_completion, and acknowledges the revision. So a replica that
+// stores a completing rack, or finds one after a restart, drives it too if it makes no progress. Two
+// drivers of one rack are safe.
 
 const (
 	completionQueue = 1024

@@ -78,3 +78,23 @@ func TestComplete_FinishesWithoutTheWorkQueue(t *testing.T) {
 		})
 	}
 }
+
+// An older replica accepts complete, a newer one takes a step, and the work queue then delivers only
+// to the older one.
+func TestComplete_FinishesWhenAnOlderReplicaAcceptedIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := frozenRack(t, machine.AwaitingCompletion, map[string]time.Duration{"c": 10 * time.Second})
+		sealed, err := f.racks.Update(t.Context(), "r1", store.Origin{}, func(r *machine.Record, _ uint64) (bool, error) {
+			changed, _, _, err := machine.Complete(r)
+			return changed, err
+		})
+		if err != nil || !f.step(t.Context(), "r1", spec.Attempt{Revision: sealed.Revision}).Changed {
+			t.Fatalf("the first step stored nothing: %v", err)
+		}
+		go f.watchCompletions(t.Context())
+		time.Sleep(time.Minute)
+		if view, err := f.racks.View(t.Context(), "r1"); err != nil || view.Doc.State != machine.Completed {
+			t.Errorf("the rack is not completed: %+v, %v", view.Doc, err)
+		}
+	})
+}

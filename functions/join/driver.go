@@ -88,6 +88,7 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 		return again(err)
 	case r.Changed:
 		f.tell(rack, base.Doc, r.Doc)
+		f.ensureCompletion(rack, r.Doc)
 		return spec.Progress{Changed: true, Did: string(base.Doc.State)}
 	}
 	return spec.Progress{Wait: r.Doc.AtMost(machine.Pace(r.Doc, answers, a.N, age), now)}
