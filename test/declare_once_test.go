@@ -3,6 +3,8 @@ package test
 import (
 	"bytes"
 	"fmt"
+	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -18,8 +20,10 @@ func TestOneCreateWins(t *testing.T) {
 	kv := wanted(t, nc)
 	states := []string{"up", "offline", "paused"}
 	ask(t, nc, a.subject("set.h1.a"), state("up")).ok(t)
+	// On nats-server 2.12 a replica rewrites the revisions that follow a purge, so their numbers may change.
+	purges := !strings.HasPrefix(os.Getenv("NATSTEST_RELEASE"), "2.12")
 	for round := range 100 {
-		kv.remove("h1", round%2 == 1)
+		kv.remove("h1", purges && round%2 == 1)
 		what := func(i int) request {
 			return request{
 				[]*replica{a, b}[i%2].subject("create.h1.a"), state(states[i%3]),
