@@ -45,6 +45,9 @@ func StartCluster(t testing.TB, size int, opts ...Option) *Cluster {
 // reserveCluster is a cluster whose members are down.
 func reserveCluster(t testing.TB, size int, opts []Option) *Cluster {
 	t.Helper()
+	if memory.Load() != nil {
+		t.Fatal("natstest: a cluster needs real sockets, and so cannot run in fake time")
+	}
 	ports := make([]int, size)
 	routes := make([]*url.URL, size)
 	for i := range ports {

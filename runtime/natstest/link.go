@@ -7,7 +7,6 @@ import (
 	"net"
 	"strconv"
 	"sync"
-	"time"
 )
 
 // link is one connection through a proxy: two goroutines, one a direction, that
@@ -48,7 +47,7 @@ func (l *link) close() {
 
 // run returns when both directions have ended.
 func (l *link) run() {
-	server, err := net.DialTimeout("tcp", l.p.target, 5*time.Second)
+	server, err := dial(l.p.target)
 	if err != nil {
 		return // the server is down: the client is hung up on
 	}
@@ -168,13 +167,6 @@ func (l *link) release(match func([]byte) bool) {
 		}
 	}
 	l.kept = still
-}
-
-// hangUp tells the other side that nothing more will come. It still may send.
-func hangUp(c net.Conn) {
-	if tcp, ok := c.(*net.TCPConn); ok {
-		_ = tcp.CloseWrite() // it may be gone already, which says the same
-	}
 }
 
 // toggle is a switch whose going off can be waited for. It starts off.

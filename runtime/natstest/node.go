@@ -3,6 +3,7 @@ package natstest
 import (
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"sync"
@@ -28,12 +29,13 @@ type Node struct {
 	journal journal
 	whole   *Cluster // for which this stands, where several are given as one; all else is unused then
 
-	mu      sync.Mutex
-	release string                  // "": the server that is compiled in
-	process *process                // of another release, nil while down
-	srv     *server.Server          // nil while down
-	taken   *server.JetStreamConfig // what DisableJetStream took from srv
-	since   time.Time               // when srv, or its JetStream, was started
+	mu       sync.Mutex
+	release  string                  // "": the server that is compiled in
+	process  *process                // of another release, nil while down
+	srv      *server.Server          // nil while down
+	listener net.Listener            // of srv, in fake time only
+	taken    *server.JetStreamConfig // what DisableJetStream took from srv
+	since    time.Time               // when srv, or its JetStream, was started
 }
 
 // Start starts a server with JetStream and returns when it takes connections. With NATSTEST_SERVERS=3 in the environment
@@ -168,6 +170,7 @@ func (n *Node) up() error {
 		n.process, err = startProcess(n.release, o, &n.journal)
 		return err
 	}
+	o.DontListen = memory.Load() != nil
 	srv, err := server.NewServer(o)
 	if err != nil {
 		return err
@@ -177,6 +180,11 @@ func (n *Node) up() error {
 	failure := n.journal.failure()
 	if failure == nil && !srv.ReadyForConnections(readyLimit) {
 		failure = fmt.Errorf("not ready after %v", readyLimit)
+	}
+	if failure == nil && o.DontListen {
+		if n.listener, failure = listen(address(n.port)); failure == nil {
+			go serveInMemory(n.listener, srv)
+		}
 	}
 	if failure != nil {
 		srv.Shutdown()
@@ -217,6 +225,10 @@ func (n *Node) Stop() {
 	}
 	if n.srv == nil {
 		return
+	}
+	if n.listener != nil {
+		n.listener.Close()
+		n.listener = nil
 	}
 	n.srv.Shutdown()
 	n.srv.WaitForShutdown()

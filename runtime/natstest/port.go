@@ -111,14 +111,4 @@ func givePortBack(port int) {
 	dropPort(port)
 }
 
-// listen listens at an address of this test's own, where it may have listened before.
-func listen(addr string) (net.Listener, error) {
-	for end := time.Now().Add(forkLimit); ; time.Sleep(time.Millisecond) {
-		l, err := net.Listen("tcp", addr)
-		if !errors.Is(err, syscall.EADDRINUSE) || time.Now().After(end) {
-			return l, err
-		}
-	}
-}
-
 func address(port int) string { return fmt.Sprintf("%s:%d", loopback, port) }
