@@ -5,7 +5,7 @@ run:
   timeout: 10m
   modules-download-mode: readonly
   allow-parallel-runners: true
-  build-tags: [releases, long, packages, shells, clients]
+  build-tags: [faults, releases, long, packages, shells, clients]
 
 issues:
   # Show every finding, not a sample.
@@ -438,7 +438,7 @@ linters:
             - muster/wire$
           deny:
             - pkg: muster/
-              desc: "internal holds pure rules that functions, hives and commands share; it imports only wire"
+              desc: "internal holds what functions, hives and commands share; it imports only wire"
 
         pack:
           list-mode: lax

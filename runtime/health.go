@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"net"
 	"net/http"
 	"slices"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"muster/internal/network"
 	"muster/runtime/link"
 	"muster/wire"
 )
@@ -99,7 +99,7 @@ type HTTP struct {
 
 // ListenHTTP binds addr and serves in the background until Close.
 func ListenHTTP(addr string, reg *prometheus.Registry, ready func(context.Context) []Check) (*HTTP, error) {
-	l, err := net.Listen("tcp", addr)
+	l, err := network.Listen(addr)
 	if err != nil {
 		return nil, fmt.Errorf("listen for HTTP: %w", err)
 	}

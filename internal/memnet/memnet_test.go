@@ -21,7 +21,7 @@ func connect(t *testing.T) (client, server net.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if client, err = n.Dial(testAddress); err != nil {
+	if client, err = n.Dial("tcp", testAddress); err != nil {
 		t.Fatal(err)
 	}
 	if server, err = l.Accept(); err != nil {
@@ -67,7 +67,7 @@ func TestAddressBelongsToOneListener(t *testing.T) {
 	if _, err := n.Listen(testAddress); !errors.Is(err, syscall.EADDRINUSE) {
 		t.Errorf("second listener: %v", err)
 	}
-	pending, err := n.Dial(testAddress)
+	pending, err := n.Dial("tcp", testAddress)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,10 +75,39 @@ func TestAddressBelongsToOneListener(t *testing.T) {
 	if _, err := pending.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
 		t.Errorf("connection that was never accepted: %v", err)
 	}
-	if _, err := n.Dial(testAddress); !errors.Is(err, syscall.ECONNREFUSED) {
+	if _, err := n.Dial("tcp", testAddress); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("dial after close: %v", err)
 	}
 	if _, err := n.Listen(testAddress); err != nil {
 		t.Errorf("listen after close: %v", err)
+	}
+}
+
+func TestDatagramsKeepTheirBoundariesAndSender(t *testing.T) {
+	var n Network
+	server, err := n.ListenPacket("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	client, err := n.Dial("udp", server.LocalAddr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	datagrams := []string{"one", "two"}
+	for _, text := range datagrams {
+		if _, err := client.Write([]byte(text)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	buf := make([]byte, 16)
+	for _, want := range datagrams {
+		size, from, err := server.ReadFrom(buf)
+		if err != nil || string(buf[:size]) != want || from.String() != client.LocalAddr().String() {
+			t.Errorf("read %q from %v, want %q: %v", buf[:size], from, want, err)
+		}
+	}
+	server.Close()
+	if _, err := client.Write([]byte("late")); !errors.Is(err, syscall.ECONNREFUSED) {
+		t.Errorf("write to a closed port: %v", err)
 	}
 }

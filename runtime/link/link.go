@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/network"
 	"muster/runtime/pulse"
 	"muster/runtime/server"
 	"muster/wire"
@@ -236,7 +237,7 @@ func (l *Link) Ask(ctx context.Context, subject string, body []byte, reply any) 
 
 // URL dials a NATS URL, which may list several servers with commas between them.
 func URL(url string) func(...nats.Option) (*nats.Conn, error) {
-	return func(o ...nats.Option) (*nats.Conn, error) { return nats.Connect(url, o...) }
+	return func(o ...nats.Option) (*nats.Conn, error) { return network.ConnectNATS(url, o...) }
 }
 
 // Captures says which streams take a message on one of the subjects; "" when none does.

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
+
+	"muster/internal/network"
 )
 
 // clusterLimit is how long a cluster may take to agree on something. A vote that
@@ -45,7 +47,7 @@ func StartCluster(t testing.TB, size int, opts ...Option) *Cluster {
 // reserveCluster is a cluster whose members are down.
 func reserveCluster(t testing.TB, size int, opts []Option) *Cluster {
 	t.Helper()
-	if memory.Load() != nil {
+	if network.Replaced() {
 		t.Fatal("natstest: a cluster needs real sockets, and so cannot run in fake time")
 	}
 	ports := make([]int, size)

@@ -3,9 +3,11 @@ package natstest
 import (
 	"fmt"
 	"os"
+	"os/signal"
 	"runtime"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,16 +15,19 @@ import (
 	"github.com/nats-io/nats-server/v2/server/ats"
 
 	"muster/internal/memnet"
+	"muster/internal/network"
 )
 
-// FakeTime runs test in a [synctest] bubble. Servers, proxies and clients that it starts are the real
-// ones, connected by an in-memory network. The clock starts at the current date and advances only
+// FakeTime runs test in a [synctest] bubble. The servers, clients and commands that it starts are the
+// real ones, connected by an in-memory network. The clock starts at the current date and advances only
 // while every goroutine is blocked. A timeout therefore costs no real time, and the load on the
 // machine cannot change the outcome.
 //
 // Inside the bubble:
 //
-//   - Connect with [Connect] or [Dial]. Real sockets, clusters and child processes do not work.
+//   - Connect with [Connect] or through Muster's own code, not with nats.Connect or package net.
+//     Real sockets, clusters and child processes do not work.
+//   - Work takes no time. A loop that runs until some time has passed must also sleep.
 //   - Do not call t.Run or t.Parallel. Call FakeTime in each subtest instead.
 //   - A goroutine that waits for a mutex stops the clock. If the holder of that mutex waits for a
 //     timer, the test hangs, and FakeTime prints all stacks and ends the process.
@@ -38,11 +43,10 @@ func FakeTime(t *testing.T, test func(t *testing.T)) {
 		return
 	}
 	t.Setenv("NATSTEST_FAKE_TIME", "1") // panics in a parallel test
-	startAccessTime()
+	startGlobals()
 	emptyPools()
 	defer emptyPools()
-	memory.Store(&memnet.Network{})
-	defer memory.Store(nil)
+	defer network.Replace(&memnet.Network{})()
 	defer time.AfterFunc(hangLimit, func() { reportHang(t.Name()) }).Stop()
 	defer tolerateServerLeaks(t)
 
@@ -61,8 +65,14 @@ const (
 	windDown = 3 * time.Minute
 )
 
-// startAccessTime starts the server's global access-time clock, which must not belong to a bubble.
-var startAccessTime = sync.OnceFunc(ats.Register)
+// startGlobals starts the goroutines that last as long as the process, so that no bubble owns them:
+// the server's access-time clock and the signal handler.
+var startGlobals = sync.OnceFunc(func() {
+	ats.Register()
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGPIPE)
+	signal.Stop(signals)
+})
 
 // emptyPools empties every sync.Pool, which takes two garbage collections.
 func emptyPools() {

@@ -3,10 +3,13 @@ package natstest
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"io"
 	"net"
 	"strconv"
 	"sync"
+
+	"muster/internal/network"
 )
 
 // link is one connection through a proxy: two goroutines, one a direction, that
@@ -47,7 +50,7 @@ func (l *link) close() {
 
 // run returns when both directions have ended.
 func (l *link) run() {
-	server, err := dial(l.p.target)
+	server, err := network.Dial(context.Background(), "tcp", l.p.target)
 	if err != nil {
 		return // the server is down: the client is hung up on
 	}

@@ -4,42 +4,23 @@ import (
 	"errors"
 	"io"
 	"net"
-	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 
-	"muster/internal/memnet"
+	"muster/internal/network"
 )
-
-// memory replaces TCP while a test runs in [FakeTime]. It is nil in real time.
-var memory atomic.Pointer[memnet.Network]
 
 // listen listens at an address that belongs to the test, which may have listened there before.
 func listen(addr string) (net.Listener, error) {
-	if network := memory.Load(); network != nil {
-		return network.Listen(addr)
-	}
 	for end := time.Now().Add(forkLimit); ; time.Sleep(time.Millisecond) {
-		l, err := net.Listen("tcp", addr)
+		l, err := network.Listen(addr)
 		if !errors.Is(err, syscall.EADDRINUSE) || time.Now().After(end) {
 			return l, err
 		}
 	}
 }
-
-func dial(addr string) (net.Conn, error) {
-	if network := memory.Load(); network != nil {
-		return network.Dial(addr)
-	}
-	return net.DialTimeout("tcp", addr, connectLimit)
-}
-
-// memoryDialer is a nats.CustomDialer.
-type memoryDialer struct{ *memnet.Network }
-
-func (d memoryDialer) Dial(_, addr string) (net.Conn, error) { return d.Network.Dial(addr) }
 
 // serveInMemory hands the listener's connections to srv until the listener is closed.
 func serveInMemory(l net.Listener, srv *server.Server) {

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
+
+	"muster/internal/network"
 )
 
 // readyLimit is how long a server may take to listen. It takes milliseconds, but
@@ -170,7 +172,7 @@ func (n *Node) up() error {
 		n.process, err = startProcess(n.release, o, &n.journal)
 		return err
 	}
-	o.DontListen = memory.Load() != nil
+	o.DontListen = network.Replaced()
 	srv, err := server.NewServer(o)
 	if err != nil {
 		return err

@@ -8,12 +8,12 @@ import (
 	"context"
 	"embed"
 	"fmt"
-	"net"
 	"net/http"
 	"sync"
 	"time"
 
 	"muster/cmd/muster/glance"
+	"muster/internal/network"
 )
 
 //go:embed assets
@@ -43,7 +43,7 @@ type Board struct {
 
 // Listen binds addr and serves until Close. It calls look from one goroutine at a time.
 func Listen(addr string, look func(context.Context) glance.Picture) (*Board, error) {
-	l, err := net.Listen("tcp", addr)
+	l, err := network.Listen(addr)
 	if err != nil {
 		return nil, fmt.Errorf("listen for the board: %w", err)
 	}

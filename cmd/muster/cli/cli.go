@@ -34,6 +34,9 @@ type Daemon interface{ Daemon() }
 // Folded is the tag of a command whose subcommands are too many for the program's own help, and are listed in its own.
 const Folded = "folded"
 
+// brokenPipes receives SIGPIPE for the rest of the process. Nothing reads it.
+var brokenPipes = make(chan os.Signal, 1)
+
 // Run runs the command of a grammar that args say, until it is done or ctx asks it to stop, and returns its exit code. The options
 // are what the grammar takes besides.
 func Run(ctx context.Context, grammar any, args []string, std Streams, options ...kong.Option) int {
@@ -75,7 +78,7 @@ func Run(ctx context.Context, grammar any, args []string, std Streams, options .
 	if stays {
 		out.stays = true
 		// Caught, a broken pipe is an error like others. Ignored, it would be ignored by all commands that a daemon runs.
-		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+		signal.Notify(brokenPipes, syscall.SIGPIPE)
 		log := newLogbook(std.Err, logs)
 		defer log.end()
 		std.Err = log

@@ -20,6 +20,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/perms"
+	"muster/internal/network"
 )
 
 // Flags say where NATS is and who we are there.
@@ -77,7 +78,7 @@ func (c Flags) connect(s settings, options ...nats.Option) (*nats.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return nats.Connect(strings.Join(servers, ","), append(append(own, c.WithEnv().privateInbox), options...)...)
+	return network.ConnectNATS(strings.Join(servers, ","), append(append(own, c.WithEnv().privateInbox), options...)...)
 }
 
 // servers are the addresses that a setting lists.

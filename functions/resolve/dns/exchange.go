@@ -11,6 +11,8 @@ import (
 	"time"
 
 	mdns "github.com/miekg/dns"
+
+	"muster/internal/network"
 )
 
 // udpSize is the largest answer asked for over UDP: it crosses any network in one piece.
@@ -25,8 +27,8 @@ var errUnreadable = errors.New("unreadable answer")
 
 // overNetwork is the transport over sockets. Each query has a socket of its own, connected to the server, so its port is
 // new each time and packets from elsewhere never arrive.
-func overNetwork(ctx context.Context, network, server string, query []byte, take func([]byte) bool) (time.Time, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, network, server)
+func overNetwork(ctx context.Context, protocol, server string, query []byte, take func([]byte) bool) (time.Time, error) {
+	conn, err := network.Dial(ctx, protocol, server)
 	if err != nil {
 		return time.Time{}, fmt.Errorf("dial: %w", err)
 	}
@@ -36,7 +38,7 @@ func overNetwork(ctx context.Context, network, server string, query []byte, take
 		_ = conn.SetDeadline(time.Unix(1, 0))
 	})
 	defer stop()
-	if network == "tcp" {
+	if protocol == "tcp" {
 		return overTCP(conn, query, take)
 	}
 	if _, err := conn.Write(query); err != nil {

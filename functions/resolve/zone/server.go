@@ -16,6 +16,7 @@ import (
 	"golang.org/x/net/netutil"
 
 	names "muster/functions/resolve/dns"
+	"muster/internal/network"
 	"muster/runtime/store"
 )
 
@@ -55,10 +56,10 @@ func Listen(addr string, origin Origin) (*Server, error) {
 	}
 	for try := 0; ; try++ {
 		var err error
-		if s.tcp, err = net.Listen("tcp", addr); err != nil {
+		if s.tcp, err = network.Listen(addr); err != nil {
 			return nil, fmt.Errorf("listen for DNS: %w", err)
 		}
-		if s.udp, err = net.ListenPacket("udp", s.Addr()); err == nil {
+		if s.udp, err = network.ListenPacket(s.Addr()); err == nil {
 			return s, nil
 		}
 		s.tcp.Close()

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	mdns "github.com/miekg/dns"
+
+	"muster/internal/network"
 )
 
 // Server is a DNS server. What it has no script for does not exist: NXDOMAIN, or no records where the name has others.
@@ -68,11 +70,11 @@ func Start(t testing.TB) *Server {
 func (s *Server) listen() error {
 	var err error
 	for range 20 {
-		if s.udp, err = net.ListenPacket("udp", "127.0.0.1:0"); err != nil {
+		if s.udp, err = network.ListenPacket("127.0.0.1:0"); err != nil {
 			return err
 		}
 		s.addr = s.udp.LocalAddr().String()
-		if s.tcp, err = net.Listen("tcp", s.addr); err == nil {
+		if s.tcp, err = network.Listen(s.addr); err == nil {
 			return nil
 		}
 		_ = s.udp.Close() // another program has the port for TCP

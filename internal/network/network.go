@@ -1,0 +1,64 @@
+// Package network opens the sockets of Muster's functions and commands.
+//
+// It exists so that a test can replace them all with an in-memory network, and so run whole
+// commands in fake time; see natstest.FakeTime. In production each function is a plain call of
+// package net.
+package network
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+
+	"github.com/nats-io/nats.go"
+)
+
+// Stack is a replacement for the operating system's network.
+type Stack interface {
+	Dial(network, address string) (net.Conn, error)
+	Listen(address string) (net.Listener, error)
+	ListenPacket(address string) (net.PacketConn, error)
+}
+
+var replacement atomic.Pointer[Stack]
+
+// Replace makes the whole process use stack until restore is called. Only tests call it.
+func Replace(stack Stack) (restore func()) {
+	replacement.Store(&stack)
+	return func() { replacement.Store(nil) }
+}
+
+// Replaced reports whether a test has replaced the network.
+func Replaced() bool { return replacement.Load() != nil }
+
+// Dial connects over "tcp" or "udp".
+func Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	if stack := replacement.Load(); stack != nil {
+		return (*stack).Dial(network, address)
+	}
+	return new(net.Dialer).DialContext(ctx, network, address)
+}
+
+// Listen listens on a TCP address.
+func Listen(address string) (net.Listener, error) {
+	if stack := replacement.Load(); stack != nil {
+		return (*stack).Listen(address)
+	}
+	return net.Listen("tcp", address)
+}
+
+// ListenPacket listens on a UDP address.
+func ListenPacket(address string) (net.PacketConn, error) {
+	if stack := replacement.Load(); stack != nil {
+		return (*stack).ListenPacket(address)
+	}
+	return net.ListenPacket("udp", address)
+}
+
+// ConnectNATS is [nats.Connect].
+func ConnectNATS(url string, options ...nats.Option) (*nats.Conn, error) {
+	if stack := replacement.Load(); stack != nil {
+		options = append([]nats.Option{nats.SetCustomDialer(*stack), nats.SkipHostLookup()}, options...)
+	}
+	return nats.Connect(url, options...)
+}
