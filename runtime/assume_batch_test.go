@@ -173,15 +173,16 @@ func batchTwice(t *testing.T, r *raw, key string) {
 
 // An atomic batch survives what the store does after a silence: the same messages again are a conflict, not a second write.
 func TestAssumeBatchSentTwice(t *testing.T) {
-	t.Parallel()
-	r := newRaw(t, natstest.Start(t).URL(), 1)
-	send := func() (uint64, *jetstream.APIError) {
-		return r.batch(t, r.memo("id"), r.message("key", "1", expecting(0)...))
-	}
-	if _, err := send(); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := send(); err == nil || err.ErrorCode != 10071 {
-		t.Errorf("the second copy got %v, want 10071", err)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := newRaw(t, natstest.Start(t).URL(), 1)
+		send := func() (uint64, *jetstream.APIError) {
+			return r.batch(t, r.memo("id"), r.message("key", "1", expecting(0)...))
+		}
+		if _, err := send(); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := send(); err == nil || err.ErrorCode != 10071 {
+			t.Errorf("the second copy got %v, want 10071", err)
+		}
+	})
 }

@@ -184,28 +184,29 @@ func sourcedOnce(t *testing.T, r *raw, _ string) {
 
 // FACTS 7: with its stream the consumer is gone, and who listens is told nothing.
 func TestAssumeDeletedStreamIsSilent(t *testing.T) {
-	t.Parallel()
-	r := newRaw(t, natstest.Start(t).URL(), 1)
-	r.mustPublish(t, "key", "1")
-	info, sub := r.push(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = r.subject("key") })
-	next(t, sub)
-	config := r.stream.CachedInfo().Config
-	if err := r.js.DeleteStream(within(t), config.Name); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := r.js.CreateStream(within(t), config); err != nil {
-		t.Fatal(err)
-	}
-	if seq := r.mustPublish(t, "key", "2"); seq != 1 {
-		t.Errorf("the new stream begins at %d", seq)
-	}
-	if _, err := r.js.PushConsumer(within(t), config.Name, info.Name); !errors.Is(err, jetstream.ErrConsumerNotFound) {
-		t.Errorf("the old consumer: %v", err)
-	}
-	if m, err := sub.NextMsg(2500 * time.Millisecond); err == nil {
-		t.Errorf("the listener got %v: it is told now", m.Header)
-	}
-	if s, err := r.js.Stream(within(t), wire.BucketStream(testBucket.Name)); err != nil || !s.CachedInfo().Created.After(r.stream.CachedInfo().Created) {
-		t.Errorf("the time it was made does not tell the new stream from the old: %v", err)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := newRaw(t, natstest.Start(t).URL(), 1)
+		r.mustPublish(t, "key", "1")
+		info, sub := r.push(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = r.subject("key") })
+		next(t, sub)
+		config := r.stream.CachedInfo().Config
+		if err := r.js.DeleteStream(within(t), config.Name); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := r.js.CreateStream(within(t), config); err != nil {
+			t.Fatal(err)
+		}
+		if seq := r.mustPublish(t, "key", "2"); seq != 1 {
+			t.Errorf("the new stream begins at %d", seq)
+		}
+		if _, err := r.js.PushConsumer(within(t), config.Name, info.Name); !errors.Is(err, jetstream.ErrConsumerNotFound) {
+			t.Errorf("the old consumer: %v", err)
+		}
+		if m, err := sub.NextMsg(2500 * time.Millisecond); err == nil {
+			t.Errorf("the listener got %v: it is told now", m.Header)
+		}
+		if s, err := r.js.Stream(within(t), wire.BucketStream(testBucket.Name)); err != nil || !s.CachedInfo().Created.After(r.stream.CachedInfo().Created) {
+			t.Errorf("the time it was made does not tell the new stream from the old: %v", err)
+		}
+	})
 }

@@ -140,43 +140,45 @@ func (r *raw) markExpiry(t testing.TB, ttl time.Duration) {
 
 // With a TTL for markers an expiry leaves one: a purge, for those who watch.
 func TestAssumeExpiryMarker(t *testing.T) {
-	t.Parallel()
-	r := newRaw(t, natstest.Start(t).URL(), 1)
-	r.markExpiry(t, 2*time.Second)
-	watch, err := keyValue(t, r.nc, testBucket.Name).Watch(within(t), "key", jetstream.UpdatesOnly())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer watch.Stop() //nolint:errcheck // the test is over
-	r.mustPublish(t, "key", "1", jetstream.MsgTTLHeader, "2s")
-	for _, want := range []jetstream.KeyValueOp{jetstream.KeyValuePut, jetstream.KeyValuePurge} {
-		select {
-		case e := <-watch.Updates():
-			if e == nil || e.Operation() != want {
-				t.Fatalf("the watcher saw %v, want %v", e, want)
-			}
-		case <-time.After(limit):
-			t.Fatalf("the watcher saw no %v", want)
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := newRaw(t, natstest.Start(t).URL(), 1)
+		r.markExpiry(t, 2*time.Second)
+		watch, err := keyValue(t, r.nc, testBucket.Name).Watch(within(t), "key", jetstream.UpdatesOnly())
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	marker, header, apiErr := r.get(t, r.stream.CachedInfo().Config.Name, `{"last_by_subj":"`+r.subject("key")+`"}`)
-	if apiErr != nil || header.Get("Nats-Marker-Reason") != "MaxAge" {
-		t.Fatalf("the marker: %d, %v, %v", marker, header, apiErr)
-	}
-	if _, err := r.publish(t, "key", "2", expecting(0)...); !isConflict(err) {
-		t.Errorf("a create over the marker got %v", err)
-	}
-	r.mustPublish(t, "key", "2", expecting(marker)...)
+		defer watch.Stop() //nolint:errcheck // the test is over
+		r.mustPublish(t, "key", "1", jetstream.MsgTTLHeader, "2s")
+		for _, want := range []jetstream.KeyValueOp{jetstream.KeyValuePut, jetstream.KeyValuePurge} {
+			select {
+			case e := <-watch.Updates():
+				if e == nil || e.Operation() != want {
+					t.Fatalf("the watcher saw %v, want %v", e, want)
+				}
+			case <-time.After(limit):
+				t.Fatalf("the watcher saw no %v", want)
+			}
+		}
+		marker, header, apiErr := r.get(t, r.stream.CachedInfo().Config.Name, `{"last_by_subj":"`+r.subject("key")+`"}`)
+		if apiErr != nil || header.Get("Nats-Marker-Reason") != "MaxAge" {
+			t.Fatalf("the marker: %d, %v, %v", marker, header, apiErr)
+		}
+		if _, err := r.publish(t, "key", "2", expecting(0)...); !isConflict(err) {
+			t.Errorf("a create over the marker got %v", err)
+		}
+		r.mustPublish(t, "key", "2", expecting(marker)...)
+	})
 }
 
 // A TTL for markers is also the least TTL of a message: a shorter one is raised to it, without a word.
 func TestAssumeMarkerTTLRaisesTTLs(t *testing.T) {
-	t.Parallel()
-	r := newRaw(t, natstest.Start(t).URL(), 1)
-	r.markExpiry(t, time.Minute)
-	r.mustPublish(t, "key", "1", jetstream.MsgTTLHeader, "1s")
-	_, header, err := r.get(t, r.stream.CachedInfo().Config.Name, `{"last_by_subj":"`+r.subject("key")+`"}`)
-	if err != nil || header.Get(jetstream.MsgTTLHeader) != "60" {
-		t.Errorf("stored with headers %v, %v", header, err)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := newRaw(t, natstest.Start(t).URL(), 1)
+		r.markExpiry(t, time.Minute)
+		r.mustPublish(t, "key", "1", jetstream.MsgTTLHeader, "1s")
+		_, header, err := r.get(t, r.stream.CachedInfo().Config.Name, `{"last_by_subj":"`+r.subject("key")+`"}`)
+		if err != nil || header.Get(jetstream.MsgTTLHeader) != "60" {
+			t.Errorf("stored with headers %v, %v", header, err)
+		}
+	})
 }

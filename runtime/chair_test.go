@@ -105,8 +105,9 @@ func pairOfLines(t *testing.T, url string, copies int) (a, b *line, logA, logB *
 }
 
 func TestChairIsHandedOverAtOnce(t *testing.T) {
-	t.Parallel()
-	natstest.OnTime(t, func() error { return handedOver(t) })
+	natstest.FakeTime(t, func(t *testing.T) {
+		natstest.OnTime(t, func() error { return handedOver(t) })
+	})
 }
 
 func handedOver(t *testing.T) error {
@@ -166,21 +167,22 @@ func TestChairOfOneThatIsCutOff(t *testing.T) {
 
 // The holder does not hear that its renewals are stored, and gives the chair up. Once it hears again nobody waits for it.
 func TestChairThatWasRenewedUnheard(t *testing.T) {
-	t.Parallel()
-	l := newLine(t, natstest.Start(t).URL(), 1)
-	c, began := newChairs(), time.Now()
-	c.sit(t, "a", bucketOf(t, l.bus, chairBucket))
-	c.taken(t, "a", began, limit)
-	l.proxy.DropToClient(true)
-	natstest.Eventually(t, limit, "it is given up", func() bool {
-		_, last := c.span("a", began)
-		return time.Since(last) > 200*time.Millisecond
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := newLine(t, natstest.Start(t).URL(), 1)
+		c, began := newChairs(), time.Now()
+		c.sit(t, "a", bucketOf(t, l.bus, chairBucket))
+		c.taken(t, "a", began, limit)
+		l.proxy.DropToClient(true)
+		natstest.Eventually(t, limit, "it is given up", func() bool {
+			_, last := c.span("a", began)
+			return time.Since(last) > 200*time.Millisecond
+		})
+		l.proxy.DropToClient(false)
+		heard := time.Now()
+		if took := c.taken(t, "a", heard, limit).Sub(heard); took > 3*time.Second {
+			t.Errorf("taken again after %v", took)
+		}
 	})
-	l.proxy.DropToClient(false)
-	heard := time.Now()
-	if took := c.taken(t, "a", heard, limit).Sub(heard); took > 3*time.Second {
-		t.Errorf("taken again after %v", took)
-	}
 }
 
 // An operator removes the key, or the bucket: whoever takes the chair then waits until the old holder has noticed.
@@ -224,21 +226,22 @@ func must(t *testing.T, err error) {
 
 // A restart of the server, and of the leader of three, is no reason to give the chair to another.
 func TestChairOutlivesARestart(t *testing.T) {
-	t.Parallel()
-	n := natstest.Start(t)
-	_, _, logA, logB := pairOfLines(t, n.URL(), 1)
-	c, began := newChairs(), time.Now()
-	c.sit(t, "a", logA)
-	c.taken(t, "a", began, limit)
-	c.sit(t, "b", logB)
-	n.Restart()
-	mark := time.Now()
-	natstest.Eventually(t, limit, "somebody works again", func() bool {
-		_, a := c.span("a", mark)
-		_, b := c.span("b", mark)
-		return a.Sub(mark) > 3*time.Second || b.Sub(mark) > 3*time.Second
+	natstest.FakeTime(t, func(t *testing.T) {
+		n := natstest.Start(t)
+		_, _, logA, logB := pairOfLines(t, n.URL(), 1)
+		c, began := newChairs(), time.Now()
+		c.sit(t, "a", logA)
+		c.taken(t, "a", began, limit)
+		c.sit(t, "b", logB)
+		n.Restart()
+		mark := time.Now()
+		natstest.Eventually(t, limit, "somebody works again", func() bool {
+			_, a := c.span("a", mark)
+			_, b := c.span("b", mark)
+			return a.Sub(mark) > 3*time.Second || b.Sub(mark) > 3*time.Second
+		})
+		if first, _ := c.span("b", mark); !first.IsZero() {
+			c.inTurn(t, "a", "b", time.Second)
+		}
 	})
-	if first, _ := c.span("b", mark); !first.IsZero() {
-		c.inTurn(t, "a", "b", time.Second)
-	}
 }

@@ -115,75 +115,79 @@ func (f *followed) put(t *testing.T, key, value string) uint64 {
 }
 
 func TestFollowSeesThePresentFirst(t *testing.T) {
-	t.Parallel()
-	b := newFollowed(t)
-	b.put(t, "key", "1")
-	revision := b.put(t, "key", "2")
-	f := follow(t, b.bus, "key", nil)
-	r := f.sees(t, limit, "2")
-	if all := f.all(); len(all) != 1 || r.Revision != revision || r.Key != "key" || r.Time.IsZero() {
-		t.Errorf("saw %+v, want revision %d alone", all, revision)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		b := newFollowed(t)
+		b.put(t, "key", "1")
+		revision := b.put(t, "key", "2")
+		f := follow(t, b.bus, "key", nil)
+		r := f.sees(t, limit, "2")
+		if all := f.all(); len(all) != 1 || r.Revision != revision || r.Key != "key" || r.Time.IsZero() {
+			t.Errorf("saw %+v, want revision %d alone", all, revision)
+		}
+	})
 }
 
 func TestFollowSeesAbsenceAndChanges(t *testing.T) {
-	t.Parallel()
-	b := newFollowed(t)
-	f := follow(t, b.bus, "key", nil)
-	if r := f.sees(t, limit, ""); r.Revision != 0 {
-		t.Errorf("a key never stored is seen at revision %d", r.Revision)
-	}
-	b.put(t, "another", "x")
-	b.put(t, "key.below", "x")
-	b.put(t, "_req.set.key.id", "x")
-	for i, remove := range []func() error{
-		func() error { return b.kv.Delete(within(t), "key") },
-		func() error { return b.kv.Purge(within(t), "key") },
-	} {
-		revision := b.put(t, "key", fmt.Sprint(i))
-		if r := f.sees(t, limit, fmt.Sprint(i)); r.Revision != revision {
-			t.Errorf("seen at revision %d, stored at %d", r.Revision, revision)
+	natstest.FakeTime(t, func(t *testing.T) {
+		b := newFollowed(t)
+		f := follow(t, b.bus, "key", nil)
+		if r := f.sees(t, limit, ""); r.Revision != 0 {
+			t.Errorf("a key never stored is seen at revision %d", r.Revision)
 		}
-		if err := remove(); err != nil {
-			t.Fatal(err)
+		b.put(t, "another", "x")
+		b.put(t, "key.below", "x")
+		b.put(t, "_req.set.key.id", "x")
+		for i, remove := range []func() error{
+			func() error { return b.kv.Delete(within(t), "key") },
+			func() error { return b.kv.Purge(within(t), "key") },
+		} {
+			revision := b.put(t, "key", fmt.Sprint(i))
+			if r := f.sees(t, limit, fmt.Sprint(i)); r.Revision != revision {
+				t.Errorf("seen at revision %d, stored at %d", r.Revision, revision)
+			}
+			if err := remove(); err != nil {
+				t.Fatal(err)
+			}
+			if r := f.sees(t, limit, ""); !r.Marker || r.Revision <= revision {
+				t.Errorf("the removal is seen as %+v", r)
+			}
 		}
-		if r := f.sees(t, limit, ""); !r.Marker || r.Revision <= revision {
-			t.Errorf("the removal is seen as %+v", r)
+		if all := f.all(); len(all) != 5 || f.wasBlind() {
+			t.Errorf("saw %+v, want nothing, a value, nothing, a value, nothing", all)
 		}
-	}
-	if all := f.all(); len(all) != 5 || f.wasBlind() {
-		t.Errorf("saw %+v, want nothing, a value, nothing, a value, nothing", all)
-	}
+	})
 }
 
 // A restart is seen by no watcher for about 20 s. The follower is, in 5 s.
 func TestFollowAfterAServerRestart(t *testing.T) {
-	t.Parallel()
-	b := newFollowed(t)
-	b.put(t, "key", "1")
-	f := follow(t, b.bus, "key", nil)
-	f.sees(t, limit, "1")
-	b.node.Restart()
-	b.put(t, "key", "2")
-	f.sees(t, 5*time.Second, "2")
-	b.put(t, "key", "3")
-	f.sees(t, 5*time.Second, "3")
+	natstest.FakeTime(t, func(t *testing.T) {
+		b := newFollowed(t)
+		b.put(t, "key", "1")
+		f := follow(t, b.bus, "key", nil)
+		f.sees(t, limit, "1")
+		b.node.Restart()
+		b.put(t, "key", "2")
+		f.sees(t, 5*time.Second, "2")
+		b.put(t, "key", "3")
+		f.sees(t, 5*time.Second, "3")
+	})
 }
 
 // A bucket that was deleted and made anew is followed again within 30 s.
 func TestFollowABucketMadeAnew(t *testing.T) {
-	t.Parallel()
-	b := newFollowed(t)
-	b.put(t, "key", "1")
-	f := follow(t, b.bus, "key", nil)
-	f.sees(t, limit, "1")
-	b.remake(t)
-	if revision := b.put(t, "key", "2"); revision != 1 {
-		t.Fatalf("the new bucket begins at %d", revision)
-	}
-	f.sees(t, 30*time.Second, "2")
-	b.put(t, "key", "3")
-	f.sees(t, 5*time.Second, "3")
+	natstest.FakeTime(t, func(t *testing.T) {
+		b := newFollowed(t)
+		b.put(t, "key", "1")
+		f := follow(t, b.bus, "key", nil)
+		f.sees(t, limit, "1")
+		b.remake(t)
+		if revision := b.put(t, "key", "2"); revision != 1 {
+			t.Fatalf("the new bucket begins at %d", revision)
+		}
+		f.sees(t, 30*time.Second, "2")
+		b.put(t, "key", "3")
+		f.sees(t, 5*time.Second, "3")
+	})
 }
 
 // remake deletes the bucket and makes it again.
@@ -202,103 +206,108 @@ func (f *followed) remake(t *testing.T) {
 
 // The bucket is made anew while the follower is away, and its revision is the one last seen, of another bucket.
 func TestFollowABucketMadeAnewBehindItsBack(t *testing.T) {
-	t.Parallel()
-	b := newFollowed(t)
-	proxy := natstest.StartProxy(t, b.node.URL())
-	bus := connect(t, proxy.URL(), 1)
-	natstest.Eventually(t, limit, "connected", bus.Conn().IsConnected)
-	revision := b.put(t, "key", "1")
-	f := follow(t, bus, "key", nil)
-	f.sees(t, limit, "1")
-	proxy.Cut()
-	natstest.Eventually(t, limit, "the connection is gone", func() bool { return !bus.Conn().IsConnected() })
-	b.remake(t)
-	if again := b.put(t, "key", "2"); again != revision {
-		t.Fatalf("the new bucket begins at %d", again)
-	}
-	proxy.Heal()
-	f.sees(t, 5*time.Second, "2")
+	natstest.FakeTime(t, func(t *testing.T) {
+		b := newFollowed(t)
+		proxy := natstest.StartProxy(t, b.node.URL())
+		bus := connect(t, proxy.URL(), 1)
+		natstest.Eventually(t, limit, "connected", bus.Conn().IsConnected)
+		revision := b.put(t, "key", "1")
+		f := follow(t, bus, "key", nil)
+		f.sees(t, limit, "1")
+		proxy.Cut()
+		natstest.Eventually(t, limit, "the connection is gone", func() bool { return !bus.Conn().IsConnected() })
+		b.remake(t)
+		if again := b.put(t, "key", "2"); again != revision {
+			t.Fatalf("the new bucket begins at %d", again)
+		}
+		proxy.Heal()
+		f.sees(t, 5*time.Second, "2")
+	})
 }
 
 // What is stored while the follower looks is new, whatever the clock of the server shows that its consumer runs on.
 func TestFollowKnowsWhatIsNew(t *testing.T) {
-	t.Parallel()
-	b := newFollowed(t)
-	proxy := natstest.StartProxy(t, b.node.URL())
-	wrongClock(proxy)
-	f := follow(t, connect(t, proxy.URL(), 1), "key", nil)
-	n := 0
-	natstest.Eventually(t, limit, "it is known to be new", func() bool {
-		n++
-		b.put(t, "key", fmt.Sprint(n))
-		f.sees(t, limit, fmt.Sprint(n))
-		s, _ := f.last()
-		return time.Since(s.Stored) < soon
+	natstest.FakeTime(t, func(t *testing.T) {
+		b := newFollowed(t)
+		proxy := natstest.StartProxy(t, b.node.URL())
+		wrongClock(proxy)
+		f := follow(t, connect(t, proxy.URL(), 1), "key", nil)
+		n := 0
+		natstest.Eventually(t, limit, "it is known to be new", func() bool {
+			n++
+			b.put(t, "key", fmt.Sprint(n))
+			f.sees(t, limit, fmt.Sprint(n))
+			s, _ := f.last()
+			return time.Since(s.Stored) < soon
+		})
 	})
 }
 
 // While it cannot see the follower says so, once.
 func TestFollowSaysThatItIsBlind(t *testing.T) {
-	t.Parallel()
-	node := natstest.Reserve(t)
-	bus := connect(t, node.URL(), 1)
-	f := follow(t, bus, "key", nil)
-	natstest.Eventually(t, limit, "the follower says that it is blind", f.wasBlind)
-	node.Up()
-	bucketOf(t, bus, testBucket)
-	f.sees(t, limit, "")
-	if all := f.all(); len(all) != 2 {
-		t.Errorf("saw %+v, want blindness and then absence", all)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Reserve(t)
+		bus := connect(t, node.URL(), 1)
+		f := follow(t, bus, "key", nil)
+		natstest.Eventually(t, limit, "the follower says that it is blind", f.wasBlind)
+		node.Up()
+		bucketOf(t, bus, testBucket)
+		f.sees(t, limit, "")
+		if all := f.all(); len(all) != 2 {
+			t.Errorf("saw %+v, want blindness and then absence", all)
+		}
+	})
 }
 
 // Whoever is told of a sight may take his time. What was last stored is seen nevertheless.
 func TestFollowASlowReader(t *testing.T) {
-	t.Parallel()
-	b := newFollowed(t)
-	b.put(t, "key", "0")
-	held := newStop()
-	f := follow(t, b.bus, "key", held.wait)
-	held.await(t)
-	for i := range 500 {
-		if _, err := b.kv.PutString(within(t), "key", fmt.Sprint(i)); err != nil {
+	natstest.FakeTime(t, func(t *testing.T) {
+		b := newFollowed(t)
+		b.put(t, "key", "0")
+		held := newStop()
+		f := follow(t, b.bus, "key", held.wait)
+		held.await(t)
+		for i := range 500 {
+			if _, err := b.kv.PutString(within(t), "key", fmt.Sprint(i)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		natstest.Eventually(t, limit, "all of it has arrived", func() bool { return b.bus.Conn().Stats().InMsgs >= 500 })
+		if err := b.bus.Conn().FlushTimeout(limit); err != nil {
 			t.Fatal(err)
 		}
-	}
-	natstest.Eventually(t, limit, "all of it has arrived", func() bool { return b.bus.Conn().Stats().InMsgs >= 500 })
-	if err := b.bus.Conn().FlushTimeout(limit); err != nil {
-		t.Fatal(err)
-	}
-	held.open()
-	f.sees(t, 5*time.Second, "499")
+		held.open()
+		f.sees(t, 5*time.Second, "499")
+	})
 }
 
 func TestFollowLeavesNoConsumers(t *testing.T) {
-	t.Parallel()
-	b := newFollowed(t)
-	b.put(t, "key", "1")
-	stream, err := jetStream(t, b.nc).Stream(within(t), wire.BucketStream(testBucket.Name))
-	if err != nil {
-		t.Fatal(err)
-	}
-	consumers := func() int {
-		info, err := stream.Info(within(t))
+	natstest.FakeTime(t, func(t *testing.T) {
+		b := newFollowed(t)
+		b.put(t, "key", "1")
+		stream, err := jetStream(t, b.nc).Stream(within(t), wire.BucketStream(testBucket.Name))
 		if err != nil {
 			t.Fatal(err)
 		}
-		return info.State.Consumers
-	}
-	var all []*follower
-	for range 5 {
-		f := follow(t, b.bus, "key", nil)
-		f.sees(t, limit, "1")
-		all = append(all, f)
-	}
-	if n := consumers(); n != len(all) {
-		t.Errorf("%d followers have %d consumers", len(all), n)
-	}
-	for _, f := range all {
-		f.end()
-	}
-	natstest.Eventually(t, limit, "no consumer is left", func() bool { return consumers() == 0 })
+		consumers := func() int {
+			info, err := stream.Info(within(t))
+			if err != nil {
+				t.Fatal(err)
+			}
+			return info.State.Consumers
+		}
+		var all []*follower
+		for range 5 {
+			f := follow(t, b.bus, "key", nil)
+			f.sees(t, limit, "1")
+			all = append(all, f)
+		}
+		if n := consumers(); n != len(all) {
+			t.Errorf("%d followers have %d consumers", len(all), n)
+		}
+		for _, f := range all {
+			f.end()
+		}
+		natstest.Eventually(t, limit, "no consumer is left", func() bool { return consumers() == 0 })
+	})
 }

@@ -51,61 +51,62 @@ func TestMirrorOfALargeBucket(t *testing.T) {
 
 // A consumer on a server that lags behind gives signs of life, but they say how far it has come.
 func TestMirrorKnowsThatItLagsBehind(t *testing.T) {
-	t.Parallel()
-	l := newLine(t, natstest.Start(t).URL(), 1)
-	m := newMirror(t, l, false)
-	m.put(t, "key", "old")
-	m.sees(t, soon, "key", "old")
-	js := jetStream(t, l.operator)
-	stream, err := js.Stream(within(t), wire.BucketStream(testBucket.Name))
-	if err != nil {
-		t.Fatal(err)
-	}
-	var of *jetstream.ConsumerInfo
-	for c := range stream.ListConsumers(within(t)).Info() {
-		if strings.HasPrefix(c.Name, "mirror-") {
-			of = c
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := newLine(t, natstest.Start(t).URL(), 1)
+		m := newMirror(t, l, false)
+		m.put(t, "key", "old")
+		m.sees(t, soon, "key", "old")
+		js := jetStream(t, l.operator)
+		stream, err := js.Stream(within(t), wire.BucketStream(testBucket.Name))
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	if of == nil {
-		t.Fatal("the mirror has no consumer")
-	}
-	// With a new consumer the mirror would be sure again in a quarter of a second, perhaps between two looks of ours.
-	l.proxy.HoldToClient(func(b []byte) bool { return bytes.Contains(b, []byte("consumer_create_response")) })
-	if err := stream.DeleteConsumer(within(t), of.Name); err != nil {
-		t.Fatal(err)
-	}
-	behind := make(chan struct{})
-	var wg sync.WaitGroup
-	wg.Go(func() { // in its place a server speaks that hears nothing new
-		sign := &nats.Msg{Subject: of.Config.DeliverSubject, Header: nats.Header{
-			"Status": {"100"}, wire.HeaderLastConsumer: {fmt.Sprint(of.Delivered.Consumer)}, wire.HeaderLastStream: {fmt.Sprint(of.Delivered.Stream)},
-		}}
-		for {
-			if err := l.operator.PublishMsg(sign); err != nil {
-				t.Error(err)
-			}
-			select {
-			case <-behind:
-				return
-			case <-time.After(100 * time.Millisecond):
+		var of *jetstream.ConsumerInfo
+		for c := range stream.ListConsumers(within(t)).Info() {
+			if strings.HasPrefix(c.Name, "mirror-") {
+				of = c
 			}
 		}
+		if of == nil {
+			t.Fatal("the mirror has no consumer")
+		}
+		// With a new consumer the mirror would be sure again in a quarter of a second, perhaps between two looks of ours.
+		l.proxy.HoldToClient(func(b []byte) bool { return bytes.Contains(b, []byte("consumer_create_response")) })
+		if err := stream.DeleteConsumer(within(t), of.Name); err != nil {
+			t.Fatal(err)
+		}
+		behind := make(chan struct{})
+		var wg sync.WaitGroup
+		wg.Go(func() { // in its place a server speaks that hears nothing new
+			sign := &nats.Msg{Subject: of.Config.DeliverSubject, Header: nats.Header{
+				"Status": {"100"}, wire.HeaderLastConsumer: {fmt.Sprint(of.Delivered.Consumer)}, wire.HeaderLastStream: {fmt.Sprint(of.Delivered.Stream)},
+			}}
+			for {
+				if err := l.operator.PublishMsg(sign); err != nil {
+					t.Error(err)
+				}
+				select {
+				case <-behind:
+					return
+				case <-time.After(100 * time.Millisecond):
+				}
+			}
+		})
+		m.put(t, "key", "new")
+		changed := time.Now()
+		var since time.Time
+		natstest.Eventually(t, soon, "the mirror knows that it lags behind", func() bool {
+			var why error
+			since, why = m.Doubt(time.Now())
+			return strings.Contains(fmt.Sprint(why), "lags behind")
+		})
+		if since.After(changed.Add(time.Second)) {
+			t.Errorf("unsure since %v after the change", since.Sub(changed))
+		}
+		l.proxy.HoldToClient(nil)
+		close(behind)
+		wg.Wait()
+		m.sees(t, soon, "key", "new")
+		m.sure(t, soon)
 	})
-	m.put(t, "key", "new")
-	changed := time.Now()
-	var since time.Time
-	natstest.Eventually(t, soon, "the mirror knows that it lags behind", func() bool {
-		var why error
-		since, why = m.Doubt(time.Now())
-		return strings.Contains(fmt.Sprint(why), "lags behind")
-	})
-	if since.After(changed.Add(time.Second)) {
-		t.Errorf("unsure since %v after the change", since.Sub(changed))
-	}
-	l.proxy.HoldToClient(nil)
-	close(behind)
-	wg.Wait()
-	m.sees(t, soon, "key", "new")
-	m.sure(t, soon)
 }

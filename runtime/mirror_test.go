@@ -130,65 +130,67 @@ func (m *mirror) never(t *testing.T, key, value string) (stop func()) {
 }
 
 func TestMirrorSeesWhatIsThereAndWhatComes(t *testing.T) {
-	t.Parallel()
-	l := newLine(t, natstest.Start(t).URL(), 1)
-	kv := keyValue(t, l.operator, testBucket.Name)
-	for key, value := range map[string]string{"before": "1", "broken": "bad", "_own": "not one of theirs", "twice": "1"} {
-		if _, err := kv.PutString(within(t), key, value); err != nil {
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := newLine(t, natstest.Start(t).URL(), 1)
+		kv := keyValue(t, l.operator, testBucket.Name)
+		for key, value := range map[string]string{"before": "1", "broken": "bad", "_own": "not one of theirs", "twice": "1"} {
+			if _, err := kv.PutString(within(t), key, value); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := kv.Delete(within(t), "twice"); err != nil {
 			t.Fatal(err)
 		}
-	}
-	if err := kv.Delete(within(t), "twice"); err != nil {
-		t.Fatal(err)
-	}
-	if err := l.operator.Publish(wire.KeySubject(testBucket.Name, "caf\xe9"), []byte("a key that is no name")); err != nil {
-		t.Fatal(err)
-	}
-	m, kept := newMirror(t, l, false), newMirror(t, l, true)
-	if got := strings.Join(m.Groups(), " "); got != "before broken" {
-		t.Errorf("groups %s", got)
-	}
-	m.put(t, "later", "1")
-	m.put(t, "before", "2")
-	m.sees(t, soon, "later", "1")
-	kept.sees(t, soon, "later", "1")
-	if err := kv.Purge(within(t), "later"); err != nil {
-		t.Fatal(err)
-	}
-	for what, m := range map[string]*mirror{"": m, "gone 1": kept} {
-		m.sees(t, soon, "later", what)
-		m.sees(t, soon, "before", "2")
-		m.sees(t, soon, "broken", "bad value")
-		m.sees(t, soon, "_own", "")
-	}
-	m.put(t, "later", "3")
-	for _, m := range []*mirror{m, kept} {
-		m.sees(t, soon, "later", "3")
-	}
+		if err := l.operator.Publish(wire.KeySubject(testBucket.Name, "caf\xe9"), []byte("a key that is no name")); err != nil {
+			t.Fatal(err)
+		}
+		m, kept := newMirror(t, l, false), newMirror(t, l, true)
+		if got := strings.Join(m.Groups(), " "); got != "before broken" {
+			t.Errorf("groups %s", got)
+		}
+		m.put(t, "later", "1")
+		m.put(t, "before", "2")
+		m.sees(t, soon, "later", "1")
+		kept.sees(t, soon, "later", "1")
+		if err := kv.Purge(within(t), "later"); err != nil {
+			t.Fatal(err)
+		}
+		for what, m := range map[string]*mirror{"": m, "gone 1": kept} {
+			m.sees(t, soon, "later", what)
+			m.sees(t, soon, "before", "2")
+			m.sees(t, soon, "broken", "bad value")
+			m.sees(t, soon, "_own", "")
+		}
+		m.put(t, "later", "3")
+		for _, m := range []*mirror{m, kept} {
+			m.sees(t, soon, "later", "3")
+		}
+	})
 }
 
 // What is gone is kept for as long as somebody needs it.
 func TestMirrorForgetsWhatNobodyKeeps(t *testing.T) {
-	t.Parallel()
-	l := newLine(t, natstest.Start(t).URL(), 1)
-	var unneeded atomic.Bool
-	m := &mirror{
-		kv: keyValue(t, l.operator, testBucket.Name), Mirror: runMirrorThat(t, l.bus, func(group string) bool { return group == "needed" || !unneeded.Load() }),
-	}
-	for _, key := range []string{"needed", "not"} {
-		m.put(t, key, "1")
-		m.sees(t, soon, key, "1")
-		if err := m.kv.Delete(within(t), key); err != nil {
-			t.Fatal(err)
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := newLine(t, natstest.Start(t).URL(), 1)
+		var unneeded atomic.Bool
+		m := &mirror{
+			kv: keyValue(t, l.operator, testBucket.Name), Mirror: runMirrorThat(t, l.bus, func(group string) bool { return group == "needed" || !unneeded.Load() }),
 		}
-		m.sees(t, soon, key, "gone 1")
-	}
-	unneeded.Store(true)
-	l.proxy.Cut()
-	m.unsure(t, soon)
-	l.proxy.Heal() // then it reads anew, as it does every now and then
-	m.sees(t, limit, "not", "")
-	m.sees(t, soon, "needed", "gone 1")
+		for _, key := range []string{"needed", "not"} {
+			m.put(t, key, "1")
+			m.sees(t, soon, key, "1")
+			if err := m.kv.Delete(within(t), key); err != nil {
+				t.Fatal(err)
+			}
+			m.sees(t, soon, key, "gone 1")
+		}
+		unneeded.Store(true)
+		l.proxy.Cut()
+		m.unsure(t, soon)
+		l.proxy.Heal() // then it reads anew, as it does every now and then
+		m.sees(t, limit, "not", "")
+		m.sees(t, soon, "needed", "gone 1")
+	})
 }
 
 // What changes while the link is down is not missed, and what was seen before is never sure again until it was looked at.
@@ -232,105 +234,109 @@ func TestMirrorKnowsThatItIsBlind(t *testing.T) {
 }
 
 func TestMirrorAcrossARestart(t *testing.T) {
-	t.Parallel()
-	n := natstest.Start(t)
-	l := newLine(t, n.URL(), 1)
-	m := newMirror(t, l, false)
-	m.put(t, "key", "old")
-	m.sees(t, soon, "key", "old")
-	first := m.Group("key")[0].Stored
-	n.Restart()
-	m.sure(t, limit)
-	if again := m.Group("key")[0].Stored; again.After(first) {
-		t.Errorf("looking again made what is stored younger by %v", again.Sub(first))
-	}
-	m.put(t, "key", "new")
-	m.sees(t, soon, "key", "new")
-	n.DisableJetStream()
-	m.unsure(t, soon)
-	n.EnableJetStream()
-	m.sure(t, limit)
-	if got := text(m.Mirror, "key"); got != "new" {
-		t.Errorf("after JetStream came back: %q", got)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		n := natstest.Start(t)
+		l := newLine(t, n.URL(), 1)
+		m := newMirror(t, l, false)
+		m.put(t, "key", "old")
+		m.sees(t, soon, "key", "old")
+		first := m.Group("key")[0].Stored
+		n.Restart()
+		m.sure(t, limit)
+		if again := m.Group("key")[0].Stored; again.After(first) {
+			t.Errorf("looking again made what is stored younger by %v", again.Sub(first))
+		}
+		m.put(t, "key", "new")
+		m.sees(t, soon, "key", "new")
+		n.DisableJetStream()
+		m.unsure(t, soon)
+		n.EnableJetStream()
+		m.sure(t, limit)
+		if got := text(m.Mirror, "key"); got != "new" {
+			t.Errorf("after JetStream came back: %q", got)
+		}
+	})
 }
 
 // One that begins late knows how long ago what it finds was stored.
 func TestMirrorKnowsTheAgeOfWhatItFinds(t *testing.T) {
-	t.Parallel()
-	l := newLine(t, natstest.Start(t).URL(), 1)
-	first := newMirror(t, l, true)
-	tries := 0
-	natstest.OnTime(t, func() error {
-		tries++
-		key := fmt.Sprintf("key%d", tries)
-		first.put(t, key, "1")
-		first.sees(t, soon, key, "1")
-		stored := first.Group(key)[0].Stored
-		natstest.Eventually(t, soon, "a while has passed", func() bool { return time.Since(stored) > time.Second })
-		off := newMirror(t, l, true).Group(key)[0].Stored.Sub(stored).Abs()
-		if err := first.kv.Delete(within(t), key); err != nil {
-			t.Fatal(err)
-		}
-		first.sees(t, soon, key, "gone 1")
-		if got := first.Group(key)[0].Stored; !got.Equal(stored) {
-			t.Errorf("going made it younger by %v", got.Sub(stored))
-		}
-		if off > 300*time.Millisecond {
-			return fmt.Errorf("one that came late counts from %v off", off)
-		}
-		return nil
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := newLine(t, natstest.Start(t).URL(), 1)
+		first := newMirror(t, l, true)
+		tries := 0
+		natstest.OnTime(t, func() error {
+			tries++
+			key := fmt.Sprintf("key%d", tries)
+			first.put(t, key, "1")
+			first.sees(t, soon, key, "1")
+			stored := first.Group(key)[0].Stored
+			natstest.Eventually(t, soon, "a while has passed", func() bool { return time.Since(stored) > time.Second })
+			off := newMirror(t, l, true).Group(key)[0].Stored.Sub(stored).Abs()
+			if err := first.kv.Delete(within(t), key); err != nil {
+				t.Fatal(err)
+			}
+			first.sees(t, soon, key, "gone 1")
+			if got := first.Group(key)[0].Stored; !got.Equal(stored) {
+				t.Errorf("going made it younger by %v", got.Sub(stored))
+			}
+			if off > 300*time.Millisecond {
+				return fmt.Errorf("one that came late counts from %v off", off)
+			}
+			return nil
+		})
 	})
 }
 
 // A message that is lost between the server and here, while all else arrives.
 func TestMirrorNoticesALostMessage(t *testing.T) {
-	t.Parallel()
-	l := newLine(t, natstest.Start(t).URL(), 1)
-	m := newMirror(t, l, false)
-	m.put(t, "key", "old")
-	m.sees(t, soon, "key", "old")
-	var once sync.Once
-	l.proxy.HoldToClient(func(b []byte) bool {
-		lost := false
-		if bytes.Contains(b[:min(len(b), 200)], []byte(wire.KeySubject(testBucket.Name, "key")+" ")) {
-			once.Do(func() { lost = true })
-		}
-		return lost
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := newLine(t, natstest.Start(t).URL(), 1)
+		m := newMirror(t, l, false)
+		m.put(t, "key", "old")
+		m.sees(t, soon, "key", "old")
+		var once sync.Once
+		l.proxy.HoldToClient(func(b []byte) bool {
+			lost := false
+			if bytes.Contains(b[:min(len(b), 200)], []byte(wire.KeySubject(testBucket.Name, "key")+" ")) {
+				once.Do(func() { lost = true })
+			}
+			return lost
+		})
+		m.put(t, "key", "new")
+		m.sees(t, soon, "key", "new")
+		m.sure(t, soon)
 	})
-	m.put(t, "key", "new")
-	m.sees(t, soon, "key", "new")
-	m.sure(t, soon)
 }
 
 // In place of a deleted bucket there is another one, with less in it. That what is not in it is gone is said when that is
 // certain; until then nothing is.
 func TestMirrorOfABucketMadeAnew(t *testing.T) {
-	t.Parallel()
-	l := newLine(t, natstest.Start(t).URL(), 1)
-	m := newMirror(t, l, false)
-	m.put(t, "kept", "old")
-	m.put(t, "lost", "old")
-	m.sees(t, soon, "lost", "old")
-	config := deleteBucket(t, l, jetStream(t, l.operator))
-	stop := m.never(t, "lost", "")
-	m.unsure(t, soon)
-	stopOld, stopLost := m.never(t, "kept", "old"), m.never(t, "lost", "old")
-	m.kv = makeBucket(t, jetStream(t, l.operator), config)
-	m.put(t, "kept", "new")
-	made := time.Now()
-	m.sees(t, soon, "kept", "new")
-	if got := text(m.Mirror, "lost"); got != "old" {
-		t.Errorf("what was there is %q at once", got)
-	}
-	stop()
-	m.sure(t, limit)
-	m.sees(t, soon, "lost", "")
-	stopOld()
-	stopLost()
-	if took := time.Since(made); took > 5*time.Second+busy*20 {
-		t.Errorf("sure again after %v", took)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := newLine(t, natstest.Start(t).URL(), 1)
+		m := newMirror(t, l, false)
+		m.put(t, "kept", "old")
+		m.put(t, "lost", "old")
+		m.sees(t, soon, "lost", "old")
+		config := deleteBucket(t, l, jetStream(t, l.operator))
+		stop := m.never(t, "lost", "")
+		m.unsure(t, soon)
+		stopOld, stopLost := m.never(t, "kept", "old"), m.never(t, "lost", "old")
+		m.kv = makeBucket(t, jetStream(t, l.operator), config)
+		m.put(t, "kept", "new")
+		made := time.Now()
+		m.sees(t, soon, "kept", "new")
+		if got := text(m.Mirror, "lost"); got != "old" {
+			t.Errorf("what was there is %q at once", got)
+		}
+		stop()
+		m.sure(t, limit)
+		m.sees(t, soon, "lost", "")
+		stopOld()
+		stopLost()
+		if took := time.Since(made); took > 5*time.Second+busy*20 {
+			t.Errorf("sure again after %v", took)
+		}
+	})
 }
 
 func TestMirrorOnAClusterWithoutItsLeader(t *testing.T) {
@@ -375,16 +381,17 @@ func TestMirrorOnAServerThatIsAlone(t *testing.T) {
 
 // The server that a consumer runs on need not be the one that dates what is stored. Its clock says nothing of that.
 func TestMirrorKnowsTheAgeWhateverAConsumersClockShows(t *testing.T) {
-	t.Parallel()
-	l := newLine(t, natstest.Start(t).URL(), 1)
-	first := newMirror(t, l, false)
-	first.put(t, "key", "1")
-	first.sees(t, soon, "key", "1")
-	stored := first.Group("key")[0].Stored
-	wrongClock(l.proxy)
-	if off := newMirror(t, l, false).Group("key")[0].Stored.Sub(stored).Abs(); off > soon {
-		t.Errorf("it counts from %v off", off)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := newLine(t, natstest.Start(t).URL(), 1)
+		first := newMirror(t, l, false)
+		first.put(t, "key", "1")
+		first.sees(t, soon, "key", "1")
+		stored := first.Group("key")[0].Stored
+		wrongClock(l.proxy)
+		if off := newMirror(t, l, false).Group("key")[0].Stored.Sub(stored).Abs(); off > soon {
+			t.Errorf("it counts from %v off", off)
+		}
+	})
 }
 
 // wrongClock has consumers that are made from now on run on a server whose clock is years ahead.

@@ -13,20 +13,21 @@ import (
 )
 
 func TestOlder_DetectsEveryEarlierRelease(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	nc := natstest.Connect(t, s.URL())
-	for _, metadata := range []map[string]string{nil, {"release": "2"}, {"release": "2"}, {release.Key: release.Current}, {release.Key: "99"}} {
-		if _, err := micro.AddService(nc, micro.Config{Name: wire.Service("own"), Version: "1.0.0", Metadata: metadata}); err != nil {
-			t.Fatal(err)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		nc := natstest.Connect(t, s.URL())
+		for _, metadata := range []map[string]string{nil, {"release": "2"}, {"release": "2"}, {release.Key: release.Current}, {release.Key: "99"}} {
+			if _, err := micro.AddService(nc, micro.Config{Name: wire.Service("own"), Version: "1.0.0", Metadata: metadata}); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	bus, service := serveOps(t, s.URL(), NewOp[struct{}, struct{}](Op{Name: "write", Changes: true},
-		func(context.Context, *Request[struct{}]) (any, error) { return struct{}{}, nil }))
-	defer stopServing(t, bus, service)
-	natstest.Eventually(t, limitOfLinks, "/readyz to name both older releases", func() bool {
-		checks := bus.olderOf("own")
-		return len(checks) == 1 && checks[0].OK &&
-			strings.HasPrefix(checks[0].Detail, "1 of the first release (81a68dc), 2 of the second release (a13c4cc):")
+		bus, service := serveOps(t, s.URL(), NewOp[struct{}, struct{}](Op{Name: "write", Changes: true},
+			func(context.Context, *Request[struct{}]) (any, error) { return struct{}{}, nil }))
+		defer stopServing(t, bus, service)
+		natstest.Eventually(t, limitOfLinks, "/readyz to name both older releases", func() bool {
+			checks := bus.olderOf("own")
+			return len(checks) == 1 && checks[0].OK &&
+				strings.HasPrefix(checks[0].Detail, "1 of the first release (81a68dc), 2 of the second release (a13c4cc):")
+		})
 	})
 }

@@ -138,57 +138,61 @@ func findsALostAnswer(t *testing.T, key string, from store.Origin) error {
 
 // Nothing comes back for longer than the store waits. It says so, and the retry finds the first outcome.
 func TestStoreSaysUnknownAndRetryFinds(t *testing.T) {
-	t.Parallel()
-	l := newLine(t, natstest.Start(t).URL(), 1)
-	update(t, l.store, "key", store.Origin{}, add("a"))
-	from := request("key", "id", "body")
-	subject := []byte(wire.KeySubject(testBucket.Name, "key") + " ")
-	l.proxy.OnClientBytes(func(b []byte) {
-		if bytes.Contains(b, subject) {
-			l.proxy.DropToClient(true)
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := newLine(t, natstest.Start(t).URL(), 1)
+		update(t, l.store, "key", store.Origin{}, add("a"))
+		from := request("key", "id", "body")
+		subject := []byte(wire.KeySubject(testBucket.Name, "key") + " ")
+		l.proxy.OnClientBytes(func(b []byte) {
+			if bytes.Contains(b, subject) {
+				l.proxy.DropToClient(true)
+			}
+		})
+		_, err := l.store.Update(t.Context(), "key", from, add("a"))
+		if e := wire.AsError(err); e.Details["outcome"] != wire.Unknown || !e.Code.Retryable() {
+			t.Errorf("got %v with details %v, want one that says the outcome is unknown", err, e.Details)
 		}
+		l.proxy.OnClientBytes(nil)
+		l.proxy.DropToClient(false)
+		var r store.Result[tally]
+		natstest.Eventually(t, limit, "the retry succeeds", func() bool {
+			r, err = l.store.Update(t.Context(), "key", from, add("a"))
+			return err == nil
+		})
+		wantChanged(t, r, tally{"a": 2})
+		wantWrites(t, l.log, "key", 0, 2)
 	})
-	_, err := l.store.Update(t.Context(), "key", from, add("a"))
-	if e := wire.AsError(err); e.Details["outcome"] != wire.Unknown || !e.Code.Retryable() {
-		t.Errorf("got %v with details %v, want one that says the outcome is unknown", err, e.Details)
-	}
-	l.proxy.OnClientBytes(nil)
-	l.proxy.DropToClient(false)
-	var r store.Result[tally]
-	natstest.Eventually(t, limit, "the retry succeeds", func() bool {
-		r, err = l.store.Update(t.Context(), "key", from, add("a"))
-		return err == nil
-	})
-	wantChanged(t, r, tally{"a": 2})
-	wantWrites(t, l.log, "key", 0, 2)
 }
 
 func TestStoreNotConnected(t *testing.T) {
-	t.Parallel()
-	l := newLine(t, natstest.Start(t).URL(), 1)
-	update(t, l.store, "known", store.Origin{}, add("a"))
-	l.proxy.Cut()
-	natstest.Eventually(t, limit, "the connection is gone", func() bool { return !l.bus.Conn().IsConnected() })
-	natstest.OnTime(t, func() error { return l.away(t, wire.NotConnected, 100*time.Millisecond) })
-	l.proxy.Heal()
-	l.works(t, "known")
-	wantDoc(t, view(t, l.store, "known"), tally{"a": 1, "back": 1})
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := newLine(t, natstest.Start(t).URL(), 1)
+		update(t, l.store, "known", store.Origin{}, add("a"))
+		l.proxy.Cut()
+		natstest.Eventually(t, limit, "the connection is gone", func() bool { return !l.bus.Conn().IsConnected() })
+		natstest.OnTime(t, func() error { return l.away(t, wire.NotConnected, 100*time.Millisecond) })
+		l.proxy.Heal()
+		l.works(t, "known")
+		wantDoc(t, view(t, l.store, "known"), tally{"a": 1, "back": 1})
+	})
 }
 
 func TestStoreStartsBeforeItsServer(t *testing.T) {
-	t.Parallel()
-	node := natstest.Reserve(t)
-	log := connect(t, node.URL(), 1).Bucket(testBucket)
-	_, err := newStore(log).Update(t.Context(), "key", store.Origin{}, add("a"))
-	wantError(t, err, wire.Unavailable, "reason", wire.NotConnected)
-	node.Up()
-	usable(t, log)
-	wantChanged(t, update(t, newStore(log), "key", store.Origin{}, add("a")), tally{"a": 1})
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Reserve(t)
+		log := connect(t, node.URL(), 1).Bucket(testBucket)
+		_, err := newStore(log).Update(t.Context(), "key", store.Origin{}, add("a"))
+		wantError(t, err, wire.Unavailable, "reason", wire.NotConnected)
+		node.Up()
+		usable(t, log)
+		wantChanged(t, update(t, newStore(log), "key", store.Origin{}, add("a")), tally{"a": 1})
+	})
 }
 
 func TestStoreJetStreamGoes(t *testing.T) {
-	t.Parallel()
-	natstest.OnTime(t, func() error { return jetStreamGoes(t) })
+	natstest.FakeTime(t, func(t *testing.T) {
+		natstest.OnTime(t, func() error { return jetStreamGoes(t) })
+	})
 }
 
 func jetStreamGoes(t *testing.T) error {
@@ -286,29 +290,31 @@ func TestStoreDoesNotBelieveALeaderThatIsCutOff(t *testing.T) {
 }
 
 func TestStoreNotPermitted(t *testing.T) {
-	t.Parallel()
-	node := natstest.Start(t, natstest.With(func(o *server.Options) {
-		o.Users = []*server.User{{Username: "all", Password: "p"}, {Username: "some", Password: "p", Permissions: &server.Permissions{
-			Publish: &server.SubjectPermission{Deny: []string{wire.BucketSubjects(testBucket.Name)}},
-		}}}
-	}))
-	url := func(user string) string { return "nats://" + user + ":p@" + node.URL()[len("nats://"):] }
-	update(t, newStore(bucketOf(t, connect(t, url("all"), 1), testBucket)), "key", store.Origin{}, add("a"))
-	s := newStore(bucketOf(t, connect(t, url("some"), 1), testBucket))
-	for _, from := range origins("key") {
-		natstest.OnTime(t, func() error {
-			began := time.Now()
-			_, err := s.Update(t.Context(), "key", from, add("a"))
-			wantError(t, err, wire.Unavailable, "reason", wire.PermissionDenied)
-			return late(began)
-		})
-	}
-	wantDoc(t, view(t, s, "key"), tally{"a": 1})
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t, natstest.With(func(o *server.Options) {
+			o.Users = []*server.User{{Username: "all", Password: "p"}, {Username: "some", Password: "p", Permissions: &server.Permissions{
+				Publish: &server.SubjectPermission{Deny: []string{wire.BucketSubjects(testBucket.Name)}},
+			}}}
+		}))
+		url := func(user string) string { return "nats://" + user + ":p@" + node.URL()[len("nats://"):] }
+		update(t, newStore(bucketOf(t, connect(t, url("all"), 1), testBucket)), "key", store.Origin{}, add("a"))
+		s := newStore(bucketOf(t, connect(t, url("some"), 1), testBucket))
+		for _, from := range origins("key") {
+			natstest.OnTime(t, func() error {
+				began := time.Now()
+				_, err := s.Update(t.Context(), "key", from, add("a"))
+				wantError(t, err, wire.Unavailable, "reason", wire.PermissionDenied)
+				return late(began)
+			})
+		}
+		wantDoc(t, view(t, s, "key"), tally{"a": 1})
+	})
 }
 
 func TestStoreBucketDeleted(t *testing.T) {
-	t.Parallel()
-	natstest.OnTime(t, func() error { return bucketDeleted(t, natstest.Start(t).URL(), 1) })
+	natstest.FakeTime(t, func(t *testing.T) {
+		natstest.OnTime(t, func() error { return bucketDeleted(t, natstest.Start(t).URL(), 1) })
+	})
 }
 
 func TestStoreBucketDeletedOnCluster(t *testing.T) {
@@ -365,48 +371,51 @@ func makeBucket(t *testing.T, js jetstream.JetStream, config jetstream.StreamCon
 
 // A bucket is made anew, with revisions that begin again, after the process has seen that it was gone.
 func TestStoreBucketMadeAnew(t *testing.T) {
-	t.Parallel()
-	l := newLine(t, natstest.Start(t).URL(), 1)
-	js := jetStream(t, l.operator)
-	old := update(t, l.store, "key", store.Origin{}, set("old", 1))
-	config := deleteBucket(t, l, js)
-	natstest.Eventually(t, limit, "the bucket is known to be missing", func() bool {
-		_, err := l.store.View(t.Context(), "key")
-		return wire.AsError(err).Details["reason"] == wire.BucketMissing
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := newLine(t, natstest.Start(t).URL(), 1)
+		js := jetStream(t, l.operator)
+		old := update(t, l.store, "key", store.Origin{}, set("old", 1))
+		config := deleteBucket(t, l, js)
+		natstest.Eventually(t, limit, "the bucket is known to be missing", func() bool {
+			_, err := l.store.View(t.Context(), "key")
+			return wire.AsError(err).Details["reason"] == wire.BucketMissing
+		})
+		kv := makeBucket(t, js, config)
+		if revision, err := kv.PutString(within(t), "key", `{"new":1}`); err != nil || revision != old.Revision {
+			t.Fatalf("put: revision %d, %v; the test needs revision %d again", revision, err, old.Revision)
+		}
+		usable(t, l.log)
+		wantChanged(t, update(t, l.store, "key", store.Origin{}, set("more", 1)), tally{"new": 1, "more": 1})
 	})
-	kv := makeBucket(t, js, config)
-	if revision, err := kv.PutString(within(t), "key", `{"new":1}`); err != nil || revision != old.Revision {
-		t.Fatalf("put: revision %d, %v; the test needs revision %d again", revision, err, old.Revision)
-	}
-	usable(t, l.log)
-	wantChanged(t, update(t, l.store, "key", store.Origin{}, set("more", 1)), tally{"new": 1, "more": 1})
 }
 
 // Who writes without a link is told so, and not only once it could have been found out what the events have read.
 func TestWrite_WithoutALinkIsRefusedAtOnce(t *testing.T) {
-	t.Parallel()
-	l := newLine(t, natstest.Start(t).URL(), 1)
-	update(t, l.store, "k", store.Origin{}, add("a"))
-	l.proxy.Cut()
-	natstest.Eventually(t, limit, "the link is gone", func() bool { return !l.bus.Conn().IsConnected() })
-	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
-	defer cancel()
-	_, err := l.log.Write(ctx, []store.Entry{{Key: "k", Value: []byte("{}")}})
-	wantError(t, err, wire.Unavailable, "reason", wire.NotConnected)
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := newLine(t, natstest.Start(t).URL(), 1)
+		update(t, l.store, "k", store.Origin{}, add("a"))
+		l.proxy.Cut()
+		natstest.Eventually(t, limit, "the link is gone", func() bool { return !l.bus.Conn().IsConnected() })
+		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer cancel()
+		_, err := l.log.Write(ctx, []store.Entry{{Key: "k", Value: []byte("{}")}})
+		wantError(t, err, wire.Unavailable, "reason", wire.NotConnected)
+	})
 }
 
 // A change that began on a record of the old bucket could be written over one of the same revision in the next.
 func TestWhatWasReadCountsNoMoreOnceTheBucketIsMissing(t *testing.T) {
-	t.Parallel()
-	l := newLine(t, natstest.Start(t).URL(), 1)
-	update(t, l.store, "key", store.Origin{}, set("old", 1))
-	before := l.log.Epoch()
-	deleteBucket(t, l, jetStream(t, l.operator))
-	natstest.Eventually(t, limit, "the bucket is known to be missing", func() bool {
-		e := l.log.Usable()
-		return e != nil && wire.AsError(e).Details["reason"] == wire.BucketMissing
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := newLine(t, natstest.Start(t).URL(), 1)
+		update(t, l.store, "key", store.Origin{}, set("old", 1))
+		before := l.log.Epoch()
+		deleteBucket(t, l, jetStream(t, l.operator))
+		natstest.Eventually(t, limit, "the bucket is known to be missing", func() bool {
+			e := l.log.Usable()
+			return e != nil && wire.AsError(e).Details["reason"] == wire.BucketMissing
+		})
+		if l.log.Epoch() == before {
+			t.Error("the epoch is that of the old bucket")
+		}
 	})
-	if l.log.Epoch() == before {
-		t.Error("the epoch is that of the old bucket")
-	}
 }

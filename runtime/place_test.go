@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/network"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/runtime/store"
@@ -83,7 +84,7 @@ func connect(t testing.TB, url string, copies int) *runtime.Bus {
 	bus, err := runtime.Connect(runtime.Options{
 		Name: t.Name(), Replicas: natstest.Copies(url, copies), Log: slog.New(slog.DiscardHandler),
 		Dial: func(o ...nats.Option) (*nats.Conn, error) {
-			return nats.Connect(url, append(o, nats.IgnoreDiscoveredServers())...)
+			return network.ConnectNATS(url, append(o, nats.IgnoreDiscoveredServers())...)
 		},
 	})
 	if err != nil {

@@ -17,11 +17,12 @@ func nuidNext() string { return nuid.Next() }
 
 // Callers who repeat what failed, with its id, are done exactly once, whatever the servers go through meanwhile.
 func TestStoreGoesOnAfterRestarts(t *testing.T) {
-	t.Parallel()
-	node := natstest.Start(t)
-	a := bucketOf(t, connect(t, node.URL(), 1), testBucket)
-	b := bucketOf(t, connect(t, node.URL(), 1), testBucket)
-	exactlyOnce(t, [2]store.Log{a, b}, func(int) { node.Restart() })
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t)
+		a := bucketOf(t, connect(t, node.URL(), 1), testBucket)
+		b := bucketOf(t, connect(t, node.URL(), 1), testBucket)
+		exactlyOnce(t, [2]store.Log{a, b}, func(int) { node.Restart() })
+	})
 }
 
 func TestStoreGoesOnAfterRestartsOfMembers(t *testing.T) {

@@ -24,8 +24,9 @@ func (r *raw) configure(t *testing.T, change func(*jetstream.StreamConfig)) {
 }
 
 func TestStoreNoRoom(t *testing.T) {
-	t.Parallel()
-	noRoom(t, newRaw(t, natstest.Start(t).URL(), 1))
+	natstest.FakeTime(t, func(t *testing.T) {
+		noRoom(t, newRaw(t, natstest.Start(t).URL(), 1))
+	})
 }
 
 func TestStoreNoRoomOnCluster(t *testing.T) {
@@ -54,71 +55,74 @@ func noRoom(t *testing.T, r *raw) {
 
 // A full bucket may take what is no larger than what it replaces. What is to find room beside that is refused, as a larger one is.
 func TestStoreNoRoomBesideWhatIsReplaced(t *testing.T) {
-	t.Parallel()
-	r := newRaw(t, natstest.Start(t).URL(), 1)
-	log := bucketOf(t, connect(t, r.nc.ConnectedUrl(), 1), runtime.Backends)
-	var err error
-	if r.stream, err = r.js.Stream(within(t), wire.BucketStream(wire.BucketBackends)); err != nil {
-		t.Fatal(err)
-	}
-	e := store.Entry{Key: "web.a", Value: make([]byte, 1000)}
-	write := func(size int, beside bool) error {
-		e.Value, e.Beside = e.Value[:size], beside
-		revision, err := log.Write(within(t), []store.Entry{e})
-		if err == nil {
-			e.Follows = revision
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := newRaw(t, natstest.Start(t).URL(), 1)
+		log := bucketOf(t, connect(t, r.nc.ConnectedUrl(), 1), runtime.Backends)
+		var err error
+		if r.stream, err = r.js.Stream(within(t), wire.BucketStream(wire.BucketBackends)); err != nil {
+			t.Fatal(err)
 		}
-		return err
-	}
-	if err := write(1000, true); err != nil {
-		t.Fatal(err)
-	}
-	r.configure(t, func(c *jetstream.StreamConfig) { c.MaxBytes = 1500 })
-	wantError(t, write(500, true), wire.Unavailable, "reason", wire.JetStreamUnavailable)
-	if err := write(500, false); err != nil {
-		t.Errorf("a smaller one is not taken: %v", err)
-	}
-	if err := write(500, true); err != nil {
-		t.Errorf("there is room for both: %v", err)
-	}
+		e := store.Entry{Key: "web.a", Value: make([]byte, 1000)}
+		write := func(size int, beside bool) error {
+			e.Value, e.Beside = e.Value[:size], beside
+			revision, err := log.Write(within(t), []store.Entry{e})
+			if err == nil {
+				e.Follows = revision
+			}
+			return err
+		}
+		if err := write(1000, true); err != nil {
+			t.Fatal(err)
+		}
+		r.configure(t, func(c *jetstream.StreamConfig) { c.MaxBytes = 1500 })
+		wantError(t, write(500, true), wire.Unavailable, "reason", wire.JetStreamUnavailable)
+		if err := write(500, false); err != nil {
+			t.Errorf("a smaller one is not taken: %v", err)
+		}
+		if err := write(500, true); err != nil {
+			t.Errorf("there is room for both: %v", err)
+		}
+	})
 }
 
 // A record that is too large for the bucket's own limit is too large, and nobody else's matter.
 func TestStoreBucketWithASizeLimit(t *testing.T) {
-	t.Parallel()
-	r := newRaw(t, natstest.Start(t).URL(), 1)
-	log := bucketOf(t, connect(t, r.nc.ConnectedUrl(), 1), testBucket)
-	r.configure(t, func(c *jetstream.StreamConfig) { c.MaxMsgSize = 4 << 10 })
-	s, writes := heldWrites(log)
-	first := begin(within(t), s, "first", request("first", "id", "body"), add("a"))
-	writes.await(t)
-	large := begin(within(t), s, "large", request("large", "id", "body"), add(strings.Repeat("x", 5<<10)))
-	small := begin(within(t), s, "small", request("small", "id", "body"), add("a")) // may be written with it
-	writes.open()
-	if a := outcome(t, first); a.err != nil {
-		t.Error(a.err)
-	}
-	wantError(t, outcome(t, large).err, wire.TooLarge)
-	if a := outcome(t, small); a.err != nil {
-		t.Errorf("one beside it got %v", a.err)
-	}
-	_, err := s.Update(within(t), "first", store.Origin{}, add(strings.Repeat("x", 5<<10)))
-	wantError(t, err, wire.TooLarge)
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := newRaw(t, natstest.Start(t).URL(), 1)
+		log := bucketOf(t, connect(t, r.nc.ConnectedUrl(), 1), testBucket)
+		r.configure(t, func(c *jetstream.StreamConfig) { c.MaxMsgSize = 4 << 10 })
+		s, writes := heldWrites(log)
+		first := begin(within(t), s, "first", request("first", "id", "body"), add("a"))
+		writes.await(t)
+		large := begin(within(t), s, "large", request("large", "id", "body"), add(strings.Repeat("x", 5<<10)))
+		small := begin(within(t), s, "small", request("small", "id", "body"), add("a")) // may be written with it
+		writes.open()
+		if a := outcome(t, first); a.err != nil {
+			t.Error(a.err)
+		}
+		wantError(t, outcome(t, large).err, wire.TooLarge)
+		if a := outcome(t, small); a.err != nil {
+			t.Errorf("one beside it got %v", a.err)
+		}
+		_, err := s.Update(within(t), "first", store.Origin{}, add(strings.Repeat("x", 5<<10)))
+		wantError(t, err, wire.TooLarge)
+	})
 }
 
 // A bucket that an operator made with the settings of any bucket takes what needs no more than that. A request with an id
 // does: it is told so, and nothing is changed.
 func TestStoreBucketMadeByHand(t *testing.T) {
-	t.Parallel()
-	r := newRaw(t, natstest.Start(t).URL(), 1)
-	if err := r.js.DeleteStream(within(t), wire.BucketStream(testBucket.Name)); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := r.js.CreateKeyValue(within(t), jetstream.KeyValueConfig{Bucket: testBucket.Name, History: 5}); err != nil {
-		t.Fatal(err)
-	}
-	s := newStore(bucketOf(t, connect(t, r.nc.ConnectedUrl(), 1), testBucket))
-	_, err := s.Update(within(t), "key", request("key", "id", "body"), add("a"))
-	wantError(t, err, wire.Unavailable, "reason", wire.BucketMissing, "outcome", nil)
-	wantChanged(t, update(t, s, "key", store.Origin{}, add("b")), tally{"b": 1})
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := newRaw(t, natstest.Start(t).URL(), 1)
+		if err := r.js.DeleteStream(within(t), wire.BucketStream(testBucket.Name)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := r.js.CreateKeyValue(within(t), jetstream.KeyValueConfig{Bucket: testBucket.Name, History: 5}); err != nil {
+			t.Fatal(err)
+		}
+		s := newStore(bucketOf(t, connect(t, r.nc.ConnectedUrl(), 1), testBucket))
+		_, err := s.Update(within(t), "key", request("key", "id", "body"), add("a"))
+		wantError(t, err, wire.Unavailable, "reason", wire.BucketMissing, "outcome", nil)
+		wantChanged(t, update(t, s, "key", store.Origin{}, add("b")), tally{"b": 1})
+	})
 }

@@ -56,73 +56,80 @@ func askOwn(nc *nats.Conn, op, body string, headers ...string) (e wire.ErrorBody
 
 // A handler that does not come back in time is answered for. What changes nothing has surely changed nothing.
 func TestLate_SaysWhatIsKnown(t *testing.T) {
-	s := natstest.Start(t)
-	end := make(chan struct{})
-	hang := func(context.Context, *Request[struct{}]) (any, error) {
-		<-end
-		return struct{}{}, nil
-	}
-	bus, service := serveOps(t, s.URL(),
-		NewOp[struct{}, struct{}](Op{Name: "read"}, hang), NewOp[struct{}, struct{}](Op{Name: "write", Changes: true}, hang))
-	defer stopServing(t, bus, service)
-	defer close(end)
-	nc := natstest.Connect(t, s.URL())
-	for op, want := range map[string]string{"read": wire.NotApplied, "write": wire.Unknown} {
-		var e wire.ErrorBody
-		var err error
-		natstest.Eventually(t, limitOfLinks, "a request reaches its handler in time", func() bool {
-			e, err = askOwn(nc, op, "", wire.HeaderTimeout, "50ms")
-			return e.Message != errTooOld().Message
-		})
-		if err != nil || e.Code != wire.DeadlineExceeded || e.Details["outcome"] != want {
-			t.Errorf("%s: %+v, %v, want the outcome %s", op, e, err, want)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		end := make(chan struct{})
+		hang := func(context.Context, *Request[struct{}]) (any, error) {
+			<-end
+			return struct{}{}, nil
 		}
-	}
+		bus, service := serveOps(t, s.URL(),
+			NewOp[struct{}, struct{}](Op{Name: "read"}, hang), NewOp[struct{}, struct{}](Op{Name: "write", Changes: true}, hang))
+		defer stopServing(t, bus, service)
+		defer close(end)
+		nc := natstest.Connect(t, s.URL())
+		for op, want := range map[string]string{"read": wire.NotApplied, "write": wire.Unknown} {
+			var e wire.ErrorBody
+			var err error
+			natstest.Eventually(t, limitOfLinks, "a request reaches its handler in time", func() bool {
+				e, err = askOwn(nc, op, "", wire.HeaderTimeout, "50ms")
+				return e.Message != errTooOld().Message
+			})
+			if err != nil || e.Code != wire.DeadlineExceeded || e.Details["outcome"] != want {
+				t.Errorf("%s: %+v, %v, want the outcome %s", op, e, err, want)
+			}
+		}
+	})
 }
 
 // An error has the caller's id, however early the request was refused.
 func TestErrors_HaveTheCallersID(t *testing.T) {
-	s := natstest.Start(t)
-	bus, service := serveOps(t, s.URL(), NewOp[struct{}, struct{}](Op{Name: "read"}, func(context.Context, *Request[struct{}]) (any, error) { return struct{}{}, nil }))
-	defer stopServing(t, bus, service)
-	nc := natstest.Connect(t, s.URL())
-	if e, err := askOwn(nc, "read", "", wire.HeaderTimeout, "soon", wire.HeaderRequestID, "mine"); err != nil || e.Code != wire.InvalidRequest || e.RequestID != "mine" {
-		t.Errorf("a wrong header: %+v, %v", e, err)
-	}
-	service.inFlight.Add(maxInFlight)
-	defer service.inFlight.Add(-maxInFlight)
-	if e, err := askOwn(nc, "read", "", wire.HeaderRequestID, "mine"); err != nil || e.Code != wire.Busy || e.RequestID != "mine" {
-		t.Errorf("at the limit: %+v, %v", e, err)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		bus, service := serveOps(t, s.URL(), NewOp[struct{}, struct{}](Op{Name: "read"}, func(context.Context, *Request[struct{}]) (any, error) { return struct{}{}, nil }))
+		defer stopServing(t, bus, service)
+		nc := natstest.Connect(t, s.URL())
+		if e, err := askOwn(nc, "read", "", wire.HeaderTimeout, "soon", wire.HeaderRequestID, "mine"); err != nil || e.Code != wire.InvalidRequest || e.RequestID != "mine" {
+			t.Errorf("a wrong header: %+v, %v", e, err)
+		}
+		service.inFlight.Add(maxInFlight)
+		defer service.inFlight.Add(-maxInFlight)
+		if e, err := askOwn(nc, "read", "", wire.HeaderRequestID, "mine"); err != nil || e.Code != wire.Busy || e.RequestID != "mine" {
+			t.Errorf("at the limit: %+v, %v", e, err)
+		}
+	})
 }
 
 // A server that takes small messages only gets smaller ones.
 func TestReply_FitsTheSmallestServer(t *testing.T) {
-	for _, most := range []int32{4 << 10, 20 << 10, 64 << 10} {
-		s := natstest.Start(t, natstest.With(func(o *server.Options) { o.MaxPayload = most }))
-		bus, service := serveOps(t, s.URL(), NewOp[struct{}, string](Op{Name: "read"}, func(context.Context, *Request[struct{}]) (any, error) {
-			return map[string]string{"text": strings.Repeat("x", int(most))}, nil
-		}))
-		if e, err := askOwn(natstest.Connect(t, s.URL()), "read", ""); err != nil || e.Code != wire.TooLarge {
-			t.Errorf("of %d bytes: %+v, %v", most, e, err)
+	natstest.FakeTime(t, func(t *testing.T) {
+		for _, most := range []int32{4 << 10, 20 << 10, 64 << 10} {
+			s := natstest.Start(t, natstest.With(func(o *server.Options) { o.MaxPayload = most }))
+			bus, service := serveOps(t, s.URL(), NewOp[struct{}, string](Op{Name: "read"}, func(context.Context, *Request[struct{}]) (any, error) {
+				return map[string]string{"text": strings.Repeat("x", int(most))}, nil
+			}))
+			if e, err := askOwn(natstest.Connect(t, s.URL()), "read", ""); err != nil || e.Code != wire.TooLarge {
+				t.Errorf("of %d bytes: %+v, %v", most, e, err)
+			}
+			stopServing(t, bus, service)
 		}
-		stopServing(t, bus, service)
-	}
+	})
 }
 
 func TestServe_WhoIsStoppedAtItsStartEndsInOrder(t *testing.T) {
-	t.Parallel()
-	p := natstest.StartProxy(t, natstest.Start(t).URL())
-	bus, first := serveOps(t, p.URL())
-	p.HoldToClient(func([]byte) bool { return true })
-	stopped, stop := context.WithCancel(t.Context())
-	stop()
-	second, err := bus.Serve(stopped, Function{Name: "other", Version: "1.0.0"}, prometheus.NewRegistry())
-	p.HoldToClient(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(bus.Stop(t.Context(), first, second), bus.Close(t.Context())); err != nil {
-		t.Error(err)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		p := natstest.StartProxy(t, natstest.Start(t).URL())
+		bus, first := serveOps(t, p.URL())
+		p.HoldToClient(func([]byte) bool { return true })
+		stopped, stop := context.WithCancel(t.Context())
+		stop()
+		second, err := bus.Serve(stopped, Function{Name: "other", Version: "1.0.0"}, prometheus.NewRegistry())
+		p.HoldToClient(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(bus.Stop(t.Context(), first, second), bus.Close(t.Context())); err != nil {
+			t.Error(err)
+		}
+	})
 }

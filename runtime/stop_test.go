@@ -18,8 +18,9 @@ import (
 // TestStop_AnswersWhoWouldWaitForLonger: who allows a request more time than the process has to stop is told in time that its
 // own is up.
 func TestStop_AnswersWhoWouldWaitForLonger(t *testing.T) {
-	t.Parallel()
-	natstest.OnTime(t, func() error { return stopAnswers(t) })
+	natstest.FakeTime(t, func(t *testing.T) {
+		natstest.OnTime(t, func() error { return stopAnswers(t) })
+	})
 }
 
 func stopAnswers(t *testing.T) error {

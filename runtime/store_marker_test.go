@@ -53,23 +53,24 @@ func createsOver(t *testing.T, p *place, key string, purge bool) {
 
 // A key that expired, in a bucket that keeps markers of that.
 func TestStoreCreatesOverAnExpiry(t *testing.T) {
-	t.Parallel()
-	r := newRaw(t, natstest.Start(t).URL(), 1)
-	log := bucketOf(t, connect(t, r.nc.ConnectedUrl(), 1), testBucket)
-	s := newStore(log)
-	r.markExpiry(t, 2*time.Second)
-	r.mustPublish(t, "key", `{"a":5}`, jetstream.MsgTTLHeader, "2s")
-	wantDoc(t, view(t, s, "key"), tally{"a": 5})
-	var marker store.Revision
-	natstest.Eventually(t, limit, "the key has expired", func() bool {
-		var err error
-		marker, err = log.Last(within(t), "key")
-		return err == nil && marker.Marker
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := newRaw(t, natstest.Start(t).URL(), 1)
+		log := bucketOf(t, connect(t, r.nc.ConnectedUrl(), 1), testBucket)
+		s := newStore(log)
+		r.markExpiry(t, 2*time.Second)
+		r.mustPublish(t, "key", `{"a":5}`, jetstream.MsgTTLHeader, "2s")
+		wantDoc(t, view(t, s, "key"), tally{"a": 5})
+		var marker store.Revision
+		natstest.Eventually(t, limit, "the key has expired", func() bool {
+			var err error
+			marker, err = log.Last(within(t), "key")
+			return err == nil && marker.Marker
+		})
+		if r := view(t, s, "key"); r.Revision != 0 || len(r.Doc) != 0 {
+			t.Errorf("an expired key shows revision %d, %v", r.Revision, r.Doc)
+		}
+		if got := wantChanged(t, update(t, s, "key", store.Origin{}, add("a")), tally{"a": 1}); got <= marker.Revision {
+			t.Errorf("revision %d does not follow the marker's, %d", got, marker.Revision)
+		}
 	})
-	if r := view(t, s, "key"); r.Revision != 0 || len(r.Doc) != 0 {
-		t.Errorf("an expired key shows revision %d, %v", r.Revision, r.Doc)
-	}
-	if got := wantChanged(t, update(t, s, "key", store.Origin{}, add("a")), tally{"a": 1}); got <= marker.Revision {
-		t.Errorf("revision %d does not follow the marker's, %d", got, marker.Revision)
-	}
 }

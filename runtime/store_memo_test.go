@@ -336,36 +336,37 @@ func oldIDInGroup(t *testing.T, p *place, key string) {
 
 // A memo lies beside the record: with a TTL of its own, and out of the way of who reads the bucket by hand.
 func TestMemoIsOutOfTheWay(t *testing.T) {
-	t.Parallel()
-	r := newRaw(t, natstest.Start(t).URL(), 1)
-	s := newStore(bucketOf(t, connect(t, r.nc.ConnectedUrl(), 1), testBucket))
-	from, noOp := request("key", "id", "body"), request("key", "id2", "body")
-	first := update(t, s, "key", from, add("a"))
-	update(t, s, "key", noOp, set("a", 1))
-	for _, memo := range []string{from.MemoKey, noOp.MemoKey} {
-		m, err := r.stream.GetLastMsgForSubject(within(t), r.subject(memo))
-		if err != nil {
-			t.Errorf("the memo %s: %v", memo, err)
-		} else if ttl := m.Header.Get(jetstream.MsgTTLHeader); ttl != store.MemoTTL.String() {
-			t.Errorf("the memo %s is stored with TTL %q, want %v", memo, ttl, store.MemoTTL)
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := newRaw(t, natstest.Start(t).URL(), 1)
+		s := newStore(bucketOf(t, connect(t, r.nc.ConnectedUrl(), 1), testBucket))
+		from, noOp := request("key", "id", "body"), request("key", "id2", "body")
+		first := update(t, s, "key", from, add("a"))
+		update(t, s, "key", noOp, set("a", 1))
+		for _, memo := range []string{from.MemoKey, noOp.MemoKey} {
+			m, err := r.stream.GetLastMsgForSubject(within(t), r.subject(memo))
+			if err != nil {
+				t.Errorf("the memo %s: %v", memo, err)
+			} else if ttl := m.Header.Get(jetstream.MsgTTLHeader); ttl != store.MemoTTL.String() {
+				t.Errorf("the memo %s is stored with TTL %q, want %v", memo, ttl, store.MemoTTL)
+			}
 		}
-	}
-	kv := keyValue(t, r.nc, testBucket.Name)
-	if e, err := kv.Get(within(t), "key"); err != nil || e.Revision() != first.Revision || string(e.Value()) != `{"a":1}` {
-		t.Errorf("kv get: %v, %v", e, err)
-	}
-	if all, err := kv.History(within(t), "key"); err != nil || len(all) != 1 {
-		t.Errorf("kv history: %v, %v", all, err)
-	}
-	watch, err := kv.Watch(within(t), "*") // what a follower of all records asks for
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer watch.Stop() //nolint:errcheck // the test is over
-	if e := <-watch.Updates(); e == nil || e.Key() != "key" {
-		t.Errorf("watched: %v", e)
-	}
-	if e := <-watch.Updates(); e != nil {
-		t.Errorf("watched beside the record: %v", e)
-	}
+		kv := keyValue(t, r.nc, testBucket.Name)
+		if e, err := kv.Get(within(t), "key"); err != nil || e.Revision() != first.Revision || string(e.Value()) != `{"a":1}` {
+			t.Errorf("kv get: %v, %v", e, err)
+		}
+		if all, err := kv.History(within(t), "key"); err != nil || len(all) != 1 {
+			t.Errorf("kv history: %v, %v", all, err)
+		}
+		watch, err := kv.Watch(within(t), "*") // what a follower of all records asks for
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer watch.Stop() //nolint:errcheck // the test is over
+		if e := <-watch.Updates(); e == nil || e.Key() != "key" {
+			t.Errorf("watched: %v", e)
+		}
+		if e := <-watch.Updates(); e != nil {
+			t.Errorf("watched beside the record: %v", e)
+		}
+	})
 }

@@ -79,8 +79,9 @@ func (l *line) confirms(t *testing.T, key string) {
 }
 
 func TestViewWhenJetStreamGoes(t *testing.T) {
-	t.Parallel()
-	natstest.OnTime(t, func() error { return viewWhenJetStreamGoes(t) })
+	natstest.FakeTime(t, func(t *testing.T) {
+		natstest.OnTime(t, func() error { return viewWhenJetStreamGoes(t) })
+	})
 }
 
 func viewWhenJetStreamGoes(t *testing.T) error {
@@ -98,48 +99,51 @@ func viewWhenJetStreamGoes(t *testing.T) error {
 
 // An operator purges the bucket's stream: no revision says so.
 func TestViewAfterTheStreamWasPurged(t *testing.T) {
-	t.Parallel()
-	l := newLine(t, natstest.Start(t).URL(), 1)
-	stream, err := jetStream(t, l.operator).Stream(within(t), wire.BucketStream(testBucket.Name))
-	if err != nil {
-		t.Fatal(err)
-	}
-	update(t, l.store, "known", store.Origin{}, add("a"))
-	l.confirms(t, "known")
-	if err := stream.Purge(within(t)); err != nil {
-		t.Fatal(err)
-	}
-	if r := view(t, l.store, "known"); r.Revision != 0 {
-		t.Errorf("the bucket is empty, and revision %d is shown: %v", r.Revision, r.Doc)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := newLine(t, natstest.Start(t).URL(), 1)
+		stream, err := jetStream(t, l.operator).Stream(within(t), wire.BucketStream(testBucket.Name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		update(t, l.store, "known", store.Origin{}, add("a"))
+		l.confirms(t, "known")
+		if err := stream.Purge(within(t)); err != nil {
+			t.Fatal(err)
+		}
+		if r := view(t, l.store, "known"); r.Revision != 0 {
+			t.Errorf("the bucket is empty, and revision %d is shown: %v", r.Revision, r.Doc)
+		}
+	})
 }
 
 // The bucket is made anew between two looks at it.
 func TestViewOfABucketMadeAnew(t *testing.T) {
-	t.Parallel()
-	l := newLine(t, natstest.Start(t).URL(), 1)
-	js := jetStream(t, l.operator)
-	for range 3 {
-		update(t, l.store, "known", store.Origin{}, add("a"))
-	}
-	l.confirms(t, "known")
-	kv := makeBucket(t, js, deleteBucket(t, l, js))
-	for i := range 5 {
-		if _, err := kv.PutString(within(t), "known", fmt.Sprintf(`{"new":%d}`, i)); err != nil {
-			t.Fatal(err)
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := newLine(t, natstest.Start(t).URL(), 1)
+		js := jetStream(t, l.operator)
+		for range 3 {
+			update(t, l.store, "known", store.Origin{}, add("a"))
 		}
-		if r, err := l.store.View(within(t), "known"); err != nil {
-			wantError(t, err, wire.Unavailable) // that is honest, too
-		} else if r.Doc["new"] != i || r.Doc["a"] != 0 {
-			t.Errorf("the new bucket holds %d, shown is %v at revision %d", i, r.Doc, r.Revision)
+		l.confirms(t, "known")
+		kv := makeBucket(t, js, deleteBucket(t, l, js))
+		for i := range 5 {
+			if _, err := kv.PutString(within(t), "known", fmt.Sprintf(`{"new":%d}`, i)); err != nil {
+				t.Fatal(err)
+			}
+			if r, err := l.store.View(within(t), "known"); err != nil {
+				wantError(t, err, wire.Unavailable) // that is honest, too
+			} else if r.Doc["new"] != i || r.Doc["a"] != 0 {
+				t.Errorf("the new bucket holds %d, shown is %v at revision %d", i, r.Doc, r.Revision)
+			}
 		}
-	}
+	})
 }
 
 // What hears of changes is taken away: nothing is confirmed by it any more, and nobody waits for long.
 func TestViewWithoutItsConsumer(t *testing.T) {
-	t.Parallel()
-	natstest.OnTime(t, func() error { return viewWithoutItsConsumer(t) })
+	natstest.FakeTime(t, func(t *testing.T) {
+		natstest.OnTime(t, func() error { return viewWithoutItsConsumer(t) })
+	})
 }
 
 func viewWithoutItsConsumer(t *testing.T) error {
@@ -170,30 +174,31 @@ func viewWithoutItsConsumer(t *testing.T) error {
 // Where a key has as many revisions as the bucket keeps, each write of it removes one. That is everyday, and no reason to
 // read everything else again.
 func TestViewsAreConfirmedBesideAFullHistory(t *testing.T) {
-	t.Parallel()
-	l := newLine(t, natstest.Start(t).URL(), 1)
-	for range 300 {
-		update(t, l.store, "written", store.Origin{}, add("a"))
-	}
-	update(t, l.store, "read", store.Origin{}, add("a"))
-	l.confirms(t, "read")
-	var reads atomic.Int64
-	l.proxy.OnClientBytes(func(b []byte) {
-		if bytes.Contains(b, []byte(wire.APIMessageGet(wire.BucketStream(testBucket.Name)))) {
-			reads.Add(1)
-		}
-	})
-	const rounds = 50
-	natstest.OnTime(t, func() error {
-		reads.Store(0)
-		for range rounds {
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := newLine(t, natstest.Start(t).URL(), 1)
+		for range 300 {
 			update(t, l.store, "written", store.Origin{}, add("a"))
-			view(t, l.store, "read")
 		}
-		if n := reads.Load(); n > 5 { // the first few: that the history is full has to be learnt
-			return fmt.Errorf("%d views beside as many writes of another key took %d reads", rounds, n)
-		}
-		return nil
+		update(t, l.store, "read", store.Origin{}, add("a"))
+		l.confirms(t, "read")
+		var reads atomic.Int64
+		l.proxy.OnClientBytes(func(b []byte) {
+			if bytes.Contains(b, []byte(wire.APIMessageGet(wire.BucketStream(testBucket.Name)))) {
+				reads.Add(1)
+			}
+		})
+		const rounds = 50
+		natstest.OnTime(t, func() error {
+			reads.Store(0)
+			for range rounds {
+				update(t, l.store, "written", store.Origin{}, add("a"))
+				view(t, l.store, "read")
+			}
+			if n := reads.Load(); n > 5 { // the first few: that the history is full has to be learnt
+				return fmt.Errorf("%d views beside as many writes of another key took %d reads", rounds, n)
+			}
+			return nil
+		})
+		l.proxy.OnClientBytes(nil)
 	})
-	l.proxy.OnClientBytes(nil)
 }

@@ -37,7 +37,7 @@ func sit(t *testing.T, url string, columns uint16, command string) *sitting {
 		t.Fatal(err)
 	}
 	home := t.TempDir()
-	if err := os.Symlink(binary, filepath.Join(home, "muster")); err != nil {
+	if err := os.Symlink(binary(), filepath.Join(home, "muster")); err != nil {
 		t.Fatal(err)
 	}
 	s := &sitting{t: t, cmd: exec.CommandContext(t.Context(), "sh", "-c", command), keys: screen, closed: make(chan struct{})}

@@ -12,39 +12,40 @@ import (
 // DNS has said the same for 12 s, then it is silent, and no replica runs until all copies of answers are gone. The next one knows
 // when DNS last said it, not only since when.
 func TestAgeIsThatOfTheLastConfirmation(t *testing.T) {
-	t.Parallel()
-	n := natstest.Start(t)
-	nc := natstest.Connect(t, n.URL())
-	first := startResolve(t, n.URL(), "resolve")
-	server := dnstest.Start(t)
-	server.Zone(zone("mgs", 1, 2)...)
-	defineDNS(t, nc, first.subject, "mgs", server)
-	natstest.Eventually(t, startLimit, "it is resolved", func() bool {
-		f, err := look(nc, first, "mgs", "")
-		return err == nil && f.Status == wire.StatusFresh && len(f.Backends) == 2
-	})
-	began := time.Now()
-	natstest.Eventually(t, startLimit, "it was so for a while", func() bool { return time.Since(began) > 12*time.Second })
-	silent := time.Now()
-	server.All(dnstest.Silent())
-	first.stop()
-	copies := bucketNamed(t, nc, wire.BucketResolved)
-	if err := copies.Purge(ctx(t), "mgs"); err != nil { // it would be gone in 12 s
-		t.Fatal(err)
-	}
-	next := startResolve(t, n.URL(), "resolve")
-	for range 3 { // as it starts, and while it asks DNS itself
-		var f found
-		natstest.Eventually(t, startLimit, "there is an answer", func() bool {
-			var err error
-			f, err = look(nc, next, "mgs", "")
-			return err == nil && f.Status == wire.StatusStale
+	natstest.FakeTime(t, func(t *testing.T) {
+		n := natstest.Start(t)
+		nc := natstest.Connect(t, n.URL())
+		first := startResolve(t, n.URL(), "resolve")
+		server := dnstest.Start(t)
+		server.Zone(zone("mgs", 1, 2)...)
+		defineDNS(t, nc, first.subject, "mgs", server)
+		natstest.Eventually(t, startLimit, "it is resolved", func() bool {
+			f, err := look(nc, first, "mgs", "")
+			return err == nil && f.Status == wire.StatusFresh && len(f.Backends) == 2
 		})
-		// The last confirmation came within its TTL before, and is stored every 3 s.
-		if age, since := time.Duration(f.AgeMS)*time.Millisecond, time.Since(silent); age > since+6*time.Second || age < since-2*time.Second {
-			t.Errorf("%v after DNS fell silent its answer is %v old: %s", since, age, f.raw)
+		began := time.Now()
+		natstest.Eventually(t, startLimit, "it was so for a while", func() bool { return time.Since(began) > 12*time.Second })
+		silent := time.Now()
+		server.All(dnstest.Silent())
+		first.stop()
+		copies := bucketNamed(t, nc, wire.BucketResolved)
+		if err := copies.Purge(ctx(t), "mgs"); err != nil { // it would be gone in 12 s
+			t.Fatal(err)
 		}
-		asked := time.Now()
-		natstest.Eventually(t, startLimit, "a while has passed", func() bool { return time.Since(asked) > time.Second })
-	}
+		next := startResolve(t, n.URL(), "resolve")
+		for range 3 { // as it starts, and while it asks DNS itself
+			var f found
+			natstest.Eventually(t, startLimit, "there is an answer", func() bool {
+				var err error
+				f, err = look(nc, next, "mgs", "")
+				return err == nil && f.Status == wire.StatusStale
+			})
+			// The last confirmation came within its TTL before, and is stored every 3 s.
+			if age, since := time.Duration(f.AgeMS)*time.Millisecond, time.Since(silent); age > since+6*time.Second || age < since-2*time.Second {
+				t.Errorf("%v after DNS fell silent its answer is %v old: %s", since, age, f.raw)
+			}
+			asked := time.Now()
+			natstest.Eventually(t, startLimit, "a while has passed", func() bool { return time.Since(asked) > time.Second })
+		}
+	})
 }

@@ -61,154 +61,158 @@ func wrongTypes(right string) []string {
 }
 
 func TestGarbageToEveryEndpointIsRefused(t *testing.T) {
-	s := natstest.Start(t)
-	p := serveProcess(t, s.URL())
-	nc := natstest.Connect(t, s.URL())
-	id := micro(t, nc, "$SRV.PING.muster-declare").ID
-	schemas := schemasOf(t, nc)
-	ask(t, nc, "muster.declare.set.h1.h1", state("up")).ok(t)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		p := serveProcess(t, s.URL())
+		nc := natstest.Connect(t, s.URL())
+		id := micro(t, nc, "$SRV.PING.muster-declare").ID
+		schemas := schemasOf(t, nc)
+		ask(t, nc, "muster.declare.set.h1.h1", state("up")).ok(t)
 
-	var stop atomic.Bool
-	var served atomic.Int64
-	var wg sync.WaitGroup
-	others := make([]error, 4)
-	for i := range others { // that must not be hurt
-		own := natstest.Connect(t, s.URL())
-		wg.Go(func() {
-			for n := 0; !stop.Load() && others[i] == nil; n++ {
-				watch := startWatch()
-				a, err := keepTrying(own, 5*time.Second, fmt.Sprintf("muster.declare.set.other%d.a", i), state([]string{"up", "paused"}[n%2]))
-				if took := watch.took(); err != nil || a.failure != nil || took > 2*time.Second {
-					others[i] = fmt.Errorf("after %v: %w: %s", took, err, a.raw)
+		var stop atomic.Bool
+		var served atomic.Int64
+		var wg sync.WaitGroup
+		others := make([]error, 4)
+		for i := range others { // that must not be hurt
+			own := natstest.Connect(t, s.URL())
+			wg.Go(func() {
+				for n := 0; !stop.Load() && others[i] == nil; n++ {
+					watch := startWatch()
+					a, err := keepTrying(own, 5*time.Second, fmt.Sprintf("muster.declare.set.other%d.a", i), state([]string{"up", "paused"}[n%2]))
+					if took := watch.took(); err != nil || a.failure != nil || took > 2*time.Second {
+						others[i] = fmt.Errorf("after %v: %w: %s", took, err, a.raw)
+					}
+					served.Add(1)
 				}
-				served.Add(1)
-			}
-		})
-	}
-	asked := 0
-	refused := func(op, what, subject, body string) {
-		asked++
-		got := ask(t, nc, subject, body)
-		if got.failure == nil || got.failure.Code != wire.InvalidRequest {
-			t.Errorf("%s, %s: %.200s", op, what, got.raw)
-		} else if strings.Contains(got.failure.Message, "\uFFFD") || len(body) > 60 && strings.Contains(got.failure.Message, body) {
-			t.Errorf("%s, %s: the message repeats the body: %s", op, what, got.failure.Message)
+			})
 		}
-	}
-	for op, e := range endpoints(t, nc) {
-		subject := requestSubject(e.Subject, schemas[op].Subject)
-		for what, body := range garbage() {
-			refused(op, what, subject, body)
-		}
-		properties := schemas[op].Request.Properties
-		for member, p := range properties {
-			for _, v := range wrongTypes(p.Type) {
-				body := map[string]json.RawMessage{"state": json.RawMessage(`"up"`), "agents": json.RawMessage(`{}`)}
-				maps.DeleteFunc(body, func(name string, _ json.RawMessage) bool { _, ok := properties[name]; return !ok })
-				body[member] = json.RawMessage(v)
-				b, err := json.Marshal(body)
-				if err != nil {
-					t.Fatal(err)
-				}
-				refused(op, "wrong type", subject, string(b))
-			}
-		}
-		// Nothing, and nothing in it: what needs no member takes it, everything else says which one it misses.
-		nulls := "{"
-		for i, member := range slices.Sorted(maps.Keys(properties)) {
-			nulls += fmt.Sprintf("%.*s%q:null", min(i, 1), ",", member)
-		}
-		for _, body := range []string{"", " ", "\n", "{}", " { } ", nulls + "}"} {
+		asked := 0
+		refused := func(op, what, subject, body string) {
 			asked++
 			got := ask(t, nc, subject, body)
-			required := schemas[op].Request.Required
-			switch op { // a schema does not say that one of several fields is needed
-			case "undo":
-				required = []string{"revision"}
-			case "set", "create":
-				required = []string{"state"}
-			}
-			if len(required) == 0 {
-				got.ok(t)
-			} else if e := got.refused(t, wire.InvalidRequest); e.Details["field"] != required[0] {
-				t.Errorf("%s of %q: field %v, want %s", op, body, e.Details["field"], required[0])
+			if got.failure == nil || got.failure.Code != wire.InvalidRequest {
+				t.Errorf("%s, %s: %.200s", op, what, got.raw)
+			} else if strings.Contains(got.failure.Message, "\uFFFD") || len(body) > 60 && strings.Contains(got.failure.Message, body) {
+				t.Errorf("%s, %s: the message repeats the body: %s", op, what, got.failure.Message)
 			}
 		}
-	}
-	stop.Store(true)
-	wg.Wait()
-	for i, err := range others {
-		if err != nil {
-			t.Errorf("an orderly caller beside it, %d: %v", i, err)
+		for op, e := range endpoints(t, nc) {
+			subject := requestSubject(e.Subject, schemas[op].Subject)
+			for what, body := range garbage() {
+				refused(op, what, subject, body)
+			}
+			properties := schemas[op].Request.Properties
+			for member, p := range properties {
+				for _, v := range wrongTypes(p.Type) {
+					body := map[string]json.RawMessage{"state": json.RawMessage(`"up"`), "agents": json.RawMessage(`{}`)}
+					maps.DeleteFunc(body, func(name string, _ json.RawMessage) bool { _, ok := properties[name]; return !ok })
+					body[member] = json.RawMessage(v)
+					b, err := json.Marshal(body)
+					if err != nil {
+						t.Fatal(err)
+					}
+					refused(op, "wrong type", subject, string(b))
+				}
+			}
+			// Nothing, and nothing in it: what needs no member takes it, everything else says which one it misses.
+			nulls := "{"
+			for i, member := range slices.Sorted(maps.Keys(properties)) {
+				nulls += fmt.Sprintf("%.*s%q:null", min(i, 1), ",", member)
+			}
+			for _, body := range []string{"", " ", "\n", "{}", " { } ", nulls + "}"} {
+				asked++
+				got := ask(t, nc, subject, body)
+				required := schemas[op].Request.Required
+				switch op { // a schema does not say that one of several fields is needed
+				case "undo":
+					required = []string{"revision"}
+				case "set", "create":
+					required = []string{"state"}
+				}
+				if len(required) == 0 {
+					got.ok(t)
+				} else if e := got.refused(t, wire.InvalidRequest); e.Details["field"] != required[0] {
+					t.Errorf("%s of %q: field %v, want %s", op, body, e.Details["field"], required[0])
+				}
+			}
 		}
-	}
-	if got := micro(t, nc, "$SRV.PING.muster-declare").ID; got != id || !p.running() {
-		t.Errorf("service id %s, was %s", got, id)
-	}
-	_, metrics := p.get("/metrics")
-	for line := range strings.Lines(metrics) {
-		if strings.HasPrefix(line, "muster_panics_total") && !strings.HasSuffix(line, " 0\n") {
-			t.Errorf("a panic: %s", line)
+		stop.Store(true)
+		wg.Wait()
+		for i, err := range others {
+			if err != nil {
+				t.Errorf("an orderly caller beside it, %d: %v", i, err)
+			}
 		}
-	}
-	if value, _ := wanted(t, nc).value("h1"); value != `{"agents":{"h1":{"state":"up"}}}` {
-		t.Errorf("garbage was stored: %s", value)
-	}
-	if asked < 400 || served.Load() < 20 {
-		t.Errorf("%d requests of garbage beside %d orderly ones show little", asked, served.Load())
-	}
-	t.Logf("%d requests of garbage beside %d orderly ones", asked, served.Load())
+		if got := micro(t, nc, "$SRV.PING.muster-declare").ID; got != id || !p.running() {
+			t.Errorf("service id %s, was %s", got, id)
+		}
+		_, metrics := p.get("/metrics")
+		for line := range strings.Lines(metrics) {
+			if strings.HasPrefix(line, "muster_panics_total") && !strings.HasSuffix(line, " 0\n") {
+				t.Errorf("a panic: %s", line)
+			}
+		}
+		if value, _ := wanted(t, nc).value("h1"); value != `{"agents":{"h1":{"state":"up"}}}` {
+			t.Errorf("garbage was stored: %s", value)
+		}
+		if asked < 400 || served.Load() < 20 {
+			t.Errorf("%d requests of garbage beside %d orderly ones show little", asked, served.Load())
+		}
+		t.Logf("%d requests of garbage beside %d orderly ones", asked, served.Load())
+	})
 }
 
 func TestTypoIsRefused(t *testing.T) {
-	s := natstest.Start(t)
-	startReplica(t, s.URL(), "declare")
-	nc := natstest.Connect(t, s.URL())
-	kv := wanted(t, nc)
-	ask(t, nc, "muster.declare.set.h1.a", state("paused")).ok(t)
-	before, rev := kv.value("h1")
-	for _, c := range []struct{ op, body, field string }{
-		{"set.h1.a", `{"stat":"up"}`, "stat"},
-		{"set.h1.a", `{"state":"up","if_revison":7}`, "if_revison"},
-		{"set.h1.a", `{"state":"up","ifRevision":7}`, "ifRevision"},
-		{"set.h1.a", `{"state":"up","If_revision":7}`, "If_revision"},
-		{"set.h1.a", `{"state":"up","if_revision":"7"}`, "if_revision"},
-		{"set.h1.a", `{"state":"up","if_revision":7.5}`, "if_revision"},
-		{"set.h1.a", `{"state":"up","if_revision":-1}`, "if_revision"},
-		{"set.h1.a", `{"state":"up","if_revision":18446744073709551616}`, "if_revision"},
-		{"set.h1.a", `{"state":"up","if_revision":[7]}`, "if_revision"},
-		{"set.h1.a", `{"state":"Up"}`, "state"},
-		{"set.h1.a", `{"state":"running"}`, "state"},
-		{"set.h1.a", `{"state":""}`, "state"},
-		{"set.h1.a", `{"state":"up","reply":"full"}`, "reply"},
-		{"set.h1.a", `{"state":"up","state":"paused"}`, "state"},
-		{"create.h1.a", `{"stat":"up"}`, "stat"},
-		{"create.h1.b", `{"state":"up","if_revison":0}`, "if_revison"},
-		{"create.h1.b", `{"state":"up","dry_run":true}`, "dry_run"},
-		{"apply.h1", `{"agents":{"a":{"stat":"up"}}}`, "agents.a.stat"},
-		{"apply.h1", `{"agents":{"a":{"state":"up","hw":1}}}`, "agents.a.hw"},
-		{"apply.h1", `{"agents":{"a":{"state":"on"}}}`, "agents.a.state"},
-		{"apply.h1", `{"agents":{"a":{}}}`, "agents.a.state"},
-		{"apply.h1", `{"agents":{"a":"up"}}`, "agents.a"},
-		{"apply.h1", `{"agents":{"a":null}}`, "agents.a"},
-		{"apply.h1", `{"agents":{"a":{"state":"up"},"a":{"state":"paused"}}}`, "agents.a"},
-		{"apply.h1", `{"agent":{"a":{"state":"up"}}}`, "agent"},
-		{"apply.h1", `{"agents":{"a":{"state":"up"}},"dryrun":true}`, "dryrun"},
-		{"apply.h1", `{"agents":{"a":{"state":"up"}},"dry_run":"true"}`, "dry_run"},
-		{"apply.h1", `{"agents":{"a":{"state":"up"}},"if_revison":7}`, "if_revison"},
-		{"list", `{"limits":7}`, "limits"},
-		{"list", `{"limit":"7"}`, "limit"},
-		{"list", `{"limit":1001}`, "limit"},
-		{"list", `{"limit":-1}`, "limit"},
-		{"view.h1", `{"revision":7}`, "revision"},
-		{"status.h1", `{"agent":"a"}`, "agent"},
-	} {
-		e := ask(t, nc, "muster.declare."+c.op, c.body).refused(t, wire.InvalidRequest)
-		if e.Details["field"] != c.field || !strings.Contains(e.Message, c.field) {
-			t.Errorf("%s %s: field %v, message %q; want %s named", c.op, c.body, e.Details["field"], e.Message, c.field)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		startReplica(t, s.URL(), "declare")
+		nc := natstest.Connect(t, s.URL())
+		kv := wanted(t, nc)
+		ask(t, nc, "muster.declare.set.h1.a", state("paused")).ok(t)
+		before, rev := kv.value("h1")
+		for _, c := range []struct{ op, body, field string }{
+			{"set.h1.a", `{"stat":"up"}`, "stat"},
+			{"set.h1.a", `{"state":"up","if_revison":7}`, "if_revison"},
+			{"set.h1.a", `{"state":"up","ifRevision":7}`, "ifRevision"},
+			{"set.h1.a", `{"state":"up","If_revision":7}`, "If_revision"},
+			{"set.h1.a", `{"state":"up","if_revision":"7"}`, "if_revision"},
+			{"set.h1.a", `{"state":"up","if_revision":7.5}`, "if_revision"},
+			{"set.h1.a", `{"state":"up","if_revision":-1}`, "if_revision"},
+			{"set.h1.a", `{"state":"up","if_revision":18446744073709551616}`, "if_revision"},
+			{"set.h1.a", `{"state":"up","if_revision":[7]}`, "if_revision"},
+			{"set.h1.a", `{"state":"Up"}`, "state"},
+			{"set.h1.a", `{"state":"running"}`, "state"},
+			{"set.h1.a", `{"state":""}`, "state"},
+			{"set.h1.a", `{"state":"up","reply":"full"}`, "reply"},
+			{"set.h1.a", `{"state":"up","state":"paused"}`, "state"},
+			{"create.h1.a", `{"stat":"up"}`, "stat"},
+			{"create.h1.b", `{"state":"up","if_revison":0}`, "if_revison"},
+			{"create.h1.b", `{"state":"up","dry_run":true}`, "dry_run"},
+			{"apply.h1", `{"agents":{"a":{"stat":"up"}}}`, "agents.a.stat"},
+			{"apply.h1", `{"agents":{"a":{"state":"up","hw":1}}}`, "agents.a.hw"},
+			{"apply.h1", `{"agents":{"a":{"state":"on"}}}`, "agents.a.state"},
+			{"apply.h1", `{"agents":{"a":{}}}`, "agents.a.state"},
+			{"apply.h1", `{"agents":{"a":"up"}}`, "agents.a"},
+			{"apply.h1", `{"agents":{"a":null}}`, "agents.a"},
+			{"apply.h1", `{"agents":{"a":{"state":"up"},"a":{"state":"paused"}}}`, "agents.a"},
+			{"apply.h1", `{"agent":{"a":{"state":"up"}}}`, "agent"},
+			{"apply.h1", `{"agents":{"a":{"state":"up"}},"dryrun":true}`, "dryrun"},
+			{"apply.h1", `{"agents":{"a":{"state":"up"}},"dry_run":"true"}`, "dry_run"},
+			{"apply.h1", `{"agents":{"a":{"state":"up"}},"if_revison":7}`, "if_revison"},
+			{"list", `{"limits":7}`, "limits"},
+			{"list", `{"limit":"7"}`, "limit"},
+			{"list", `{"limit":1001}`, "limit"},
+			{"list", `{"limit":-1}`, "limit"},
+			{"view.h1", `{"revision":7}`, "revision"},
+			{"status.h1", `{"agent":"a"}`, "agent"},
+		} {
+			e := ask(t, nc, "muster.declare."+c.op, c.body).refused(t, wire.InvalidRequest)
+			if e.Details["field"] != c.field || !strings.Contains(e.Message, c.field) {
+				t.Errorf("%s %s: field %v, message %q; want %s named", c.op, c.body, e.Details["field"], e.Message, c.field)
+			}
 		}
-	}
-	if after, at := kv.value("h1"); after != before || at != rev {
-		t.Errorf("a typo was stored: %s at %d", after, at)
-	}
+		if after, at := kv.value("h1"); after != before || at != rev {
+			t.Errorf("a typo was stored: %s at %d", after, at)
+		}
+	})
 }

@@ -13,60 +13,61 @@ import (
 )
 
 func TestOneCreateWins(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	a, b := pair(t, s.URL(), s.URL())
-	nc := callerOf(t, s.URL(), a, b)
-	kv := wanted(t, nc)
-	states := []string{"up", "offline", "paused"}
-	ask(t, nc, a.subject("set.h1.a"), state("up")).ok(t)
-	// On nats-server 2.12 a replica rewrites the revisions that follow a purge, so their numbers may change.
-	purges := !strings.HasPrefix(os.Getenv("NATSTEST_RELEASE"), "2.12")
-	for round := range 100 {
-		kv.remove("h1", purges && round%2 == 1)
-		what := func(i int) request {
-			return request{
-				[]*replica{a, b}[i%2].subject("create.h1.a"), state(states[i%3]),
-				[]string{"Muster-Request-Id", fmt.Sprintf("r%d-%d", round, i)},
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		a, b := pair(t, s.URL(), s.URL())
+		nc := callerOf(t, s.URL(), a, b)
+		kv := wanted(t, nc)
+		states := []string{"up", "offline", "paused"}
+		ask(t, nc, a.subject("set.h1.a"), state("up")).ok(t)
+		// On nats-server 2.12 a replica rewrites the revisions that follow a purge, so their numbers may change.
+		purges := !strings.HasPrefix(os.Getenv("NATSTEST_RELEASE"), "2.12")
+		for round := range 100 {
+			kv.remove("h1", purges && round%2 == 1)
+			what := func(i int) request {
+				return request{
+					[]*replica{a, b}[i%2].subject("create.h1.a"), state(states[i%3]),
+					[]string{"Muster-Request-Id", fmt.Sprintf("r%d-%d", round, i)},
+				}
 			}
-		}
-		answers := together(t, nc, 32, what)
-		winner := -1
-		for i, got := range answers {
-			if !got.ok(t).Changed {
+			answers := together(t, nc, 32, what)
+			winner := -1
+			for i, got := range answers {
+				if !got.ok(t).Changed {
+					continue
+				}
+				if winner >= 0 {
+					t.Fatalf("round %d: both %d and %d changed it: %s %s", round, winner, i, answers[winner].raw, got.raw)
+				}
+				winner = i
+			}
+			if winner < 0 {
+				t.Fatalf("round %d: nobody changed it", round)
+			}
+			value, rev := kv.value("h1")
+			if want := fmt.Sprintf(`{"agents":{"a":{"state":%q}}}`, states[winner%3]); value != want {
+				t.Fatalf("round %d: stored %s, the winner was %d: %s", round, value, winner, want)
+			}
+			for i, got := range answers {
+				if string(got.decl.Agents["a"].State) != states[winner%3] || got.decl.Revision != rev {
+					t.Fatalf("round %d: answer %d is %s, stored is %s at %d", round, i, got.raw, value, rev)
+				}
+			}
+			if round%10 > 0 {
 				continue
 			}
-			if winner >= 0 {
-				t.Fatalf("round %d: both %d and %d changed it: %s %s", round, winner, i, answers[winner].raw, got.raw)
-			}
-			winner = i
-		}
-		if winner < 0 {
-			t.Fatalf("round %d: nobody changed it", round)
-		}
-		value, rev := kv.value("h1")
-		if want := fmt.Sprintf(`{"agents":{"a":{"state":%q}}}`, states[winner%3]); value != want {
-			t.Fatalf("round %d: stored %s, the winner was %d: %s", round, value, winner, want)
-		}
-		for i, got := range answers {
-			if string(got.decl.Agents["a"].State) != states[winner%3] || got.decl.Revision != rev {
-				t.Fatalf("round %d: answer %d is %s, stored is %s at %d", round, i, got.raw, value, rev)
+			again := together(t, nc, 32, func(i int) request { // a retry, at the other replica, gets the first outcome
+				r := what(i)
+				r.subject = []*replica{b, a}[i%2].subject("create.h1.a")
+				return r
+			})
+			for i, got := range again {
+				if !bytes.Equal(got.raw, answers[i].raw) {
+					t.Fatalf("round %d: first answer %s, retried %s", round, answers[i].raw, got.raw)
+				}
 			}
 		}
-		if round%10 > 0 {
-			continue
-		}
-		again := together(t, nc, 32, func(i int) request { // a retry, at the other replica, gets the first outcome
-			r := what(i)
-			r.subject = []*replica{b, a}[i%2].subject("create.h1.a")
-			return r
-		})
-		for i, got := range again {
-			if !bytes.Equal(got.raw, answers[i].raw) {
-				t.Fatalf("round %d: first answer %s, retried %s", round, answers[i].raw, got.raw)
-			}
-		}
-	}
+	})
 }
 
 // lossy is a replica behind a proxy that loses all that goes to it for a while, from right after the next publish to
@@ -179,28 +180,29 @@ func TestOwnWriteIsFound(t *testing.T) {
 
 // A change by somebody else between the attempts stays, and the retry still gets its own outcome.
 func TestNewerChangeStaysBehindARetry(t *testing.T) {
-	t.Parallel()
-	s, r, lose := lossy(t)
-	nc := natstest.Connect(t, s.URL())
-	other := startReplica(t, s.URL(), "declareB")
-	ask(t, nc, r.subject("set.h1.a"), state("paused")).ok(t)
-	lose(3 * time.Second)
-	id := []string{"Muster-Request-Id", "one"}
-	askOnce(t, nc, r.subject("set.h1.a"), state("up"), id...).refused(t, wire.Unavailable)
-	first := wanted(t, nc).last("h1").Sequence
-	newer := ask(t, nc, other.subject("set.h1.a"), state("offline")).ok(t)
-	for _, at := range []*replica{other, r} {
-		var again answer
-		natstest.Eventually(t, 20*time.Second, "the retry is answered", func() bool {
-			var err error
-			again, err = try(nc, time.Second, at.subject("set.h1.a"), state("up"), id...)
-			return err == nil && again.failure == nil
-		})
-		if d := again.decl; d.Revision != first || !d.Changed || d.Agents["a"].State != wire.Up {
-			t.Errorf("the retry at %s got %s, its own revision is %d", at.name, again.raw, first)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s, r, lose := lossy(t)
+		nc := natstest.Connect(t, s.URL())
+		other := startReplica(t, s.URL(), "declareB")
+		ask(t, nc, r.subject("set.h1.a"), state("paused")).ok(t)
+		lose(3 * time.Second)
+		id := []string{"Muster-Request-Id", "one"}
+		askOnce(t, nc, r.subject("set.h1.a"), state("up"), id...).refused(t, wire.Unavailable)
+		first := wanted(t, nc).last("h1").Sequence
+		newer := ask(t, nc, other.subject("set.h1.a"), state("offline")).ok(t)
+		for _, at := range []*replica{other, r} {
+			var again answer
+			natstest.Eventually(t, 20*time.Second, "the retry is answered", func() bool {
+				var err error
+				again, err = try(nc, time.Second, at.subject("set.h1.a"), state("up"), id...)
+				return err == nil && again.failure == nil
+			})
+			if d := again.decl; d.Revision != first || !d.Changed || d.Agents["a"].State != wire.Up {
+				t.Errorf("the retry at %s got %s, its own revision is %d", at.name, again.raw, first)
+			}
 		}
-	}
-	if d := ask(t, nc, other.subject("view.h1"), "").ok(t); d.Revision != newer.Revision || d.Agents["a"].State != wire.Offline {
-		t.Errorf("the newer change is gone: %+v", d)
-	}
+		if d := ask(t, nc, other.subject("view.h1"), "").ok(t); d.Revision != newer.Revision || d.Agents["a"].State != wire.Offline {
+			t.Errorf("the newer change is gone: %+v", d)
+		}
+	})
 }

@@ -75,7 +75,7 @@ func newSite(t *testing.T) *site {
 			t.Fatal(err)
 		}
 	}
-	if err := os.Symlink(binary, s.path("muster")); err != nil {
+	if err := os.Symlink(binary(), s.path("muster")); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -194,7 +194,7 @@ func TestDeployReadme_ThreeServers(t *testing.T) {
 				}
 			}
 			synced := func() bool {
-				cmd := exec.Command(binary, "call", "--context", s.path("cluster/reader.reader.json"), "declare.status.h1")
+				cmd := exec.Command(binary(), "call", "--context", s.path("cluster/reader.reader.json"), "declare.status.h1")
 				out, err := cmd.Output()
 				return err == nil && strings.Contains(string(out), `"in_sync":true`) && strings.Contains(string(out), `"stale":false`)
 			}
@@ -211,7 +211,7 @@ func TestDeployReadme_ThreeServers(t *testing.T) {
 			}
 			began := time.Now()
 			natstest.Eventually(t, startLimit, "requests are answered without one of the servers", func() bool {
-				return exec.Command(binary, "call", "--context", s.path("cluster/operator.operator.json"), "declare.set.h1.iris", `{"state":"up"}`).Run() == nil
+				return exec.Command(binary(), "call", "--context", s.path("cluster/operator.operator.json"), "declare.set.h1.iris", `{"state":"up"}`).Run() == nil
 			})
 			t.Logf("answered %v after a server was killed", time.Since(began))
 			statusSays(t, status("reader"), 1, "^NATS servers", "n1 +missing", `2 up \(no more may fail\)`)

@@ -192,35 +192,36 @@ func TestEventsAfterLostSeconds(t *testing.T) {
 // While nobody serves, a bucket loses its last seconds, and records are put by hand. Whoever serves next makes one event of
 // them, with what is there now.
 func TestEventsOfWhatNobodyWatched(t *testing.T) {
-	t.Parallel()
-	const puts = 20
-	l := &lostSeconds{t: t, server: natstest.StartOne(t)}
-	first := serveProcess(t, l.server.URL(), "declare")
-	made := &changes{bus: busOf(t, l.server.URL())}
-	made.make(20, 2)
-	l.keep("KV_muster_wanted")
-	made.make(40, 2)
-	made.once()
-	first.signal(syscall.SIGTERM)
-	first.waitExit(startLimit)
-	l.lose("KV_muster_wanted")
-	natstest.Eventually(t, startLimit, "the bucket is back", func() bool {
-		_, err := made.nc.Request(wire.APIStreamInfo("KV_muster_wanted"), nil, time.Second)
-		return err == nil
+	natstest.FakeTime(t, func(t *testing.T) {
+		const puts = 20
+		l := &lostSeconds{t: t, server: natstest.StartOne(t)}
+		first := serveProcess(t, l.server.URL(), "declare")
+		made := &changes{bus: busOf(t, l.server.URL())}
+		made.make(20, 2)
+		l.keep("KV_muster_wanted")
+		made.make(40, 2)
+		made.once()
+		first.signal(syscall.SIGTERM)
+		first.waitExit(startLimit)
+		l.lose("KV_muster_wanted")
+		natstest.Eventually(t, startLimit, "the bucket is back", func() bool {
+			_, err := made.nc.Request(wire.APIStreamInfo("KV_muster_wanted"), nil, time.Second)
+			return err == nil
+		})
+		kv := wanted(t, made.nc)
+		for i := range puts {
+			kv.put("byhand", fmt.Sprintf(`{"agents":{"a%d":{"state":"up"}}}`, i))
+		}
+		last := kv.last("byhand")
+		serveProcess(t, l.server.URL(), "declare")
+		made.make(5, 2)
+		made.once()
+		natstest.Eventually(t, startLimit, "the last event says what is there", func() bool {
+			m, err := made.stream("MUSTER_EVENTS").GetLastMsgForSubject(ctx(t), "muster.event.hive.byhand")
+			return err == nil && bytes.Equal(m.Data, last.Data)
+		})
+		if n := made.carried("muster.event.hive.byhand"); n != puts {
+			t.Errorf("%d changes by hand, the events tell of %d", puts, n)
+		}
 	})
-	kv := wanted(t, made.nc)
-	for i := range puts {
-		kv.put("byhand", fmt.Sprintf(`{"agents":{"a%d":{"state":"up"}}}`, i))
-	}
-	last := kv.last("byhand")
-	serveProcess(t, l.server.URL(), "declare")
-	made.make(5, 2)
-	made.once()
-	natstest.Eventually(t, startLimit, "the last event says what is there", func() bool {
-		m, err := made.stream("MUSTER_EVENTS").GetLastMsgForSubject(ctx(t), "muster.event.hive.byhand")
-		return err == nil && bytes.Equal(m.Data, last.Data)
-	})
-	if n := made.carried("muster.event.hive.byhand"); n != puts {
-		t.Errorf("%d changes by hand, the events tell of %d", puts, n)
-	}
 }

@@ -87,24 +87,26 @@ func leaderOf(t testing.TB, nc *nats.Conn, stream string) (name string) {
 // A disk that was lost took the buckets and the events stream with it. Who saw them there does not make the stream again before
 // its buckets are: the server would look for them only now and then, and hot hives would wait for it.
 func TestEventsAreMadeAgainBehindTheirBuckets(t *testing.T) {
-	s := natstest.Start(t)
-	old := startReplica(t, s.URL(), "declareA")
-	js := wanted(t, natstest.Connect(t, s.URL())).js
-	for _, stream := range []string{"KV_muster_wanted", "KV_muster_racks", "KV_muster_services", wire.StreamEvents} {
-		if err := js.DeleteStream(ctx(t), stream); err != nil {
-			t.Fatal(err)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		old := startReplica(t, s.URL(), "declareA")
+		js := wanted(t, natstest.Connect(t, s.URL())).js
+		for _, stream := range []string{"KV_muster_wanted", "KV_muster_racks", "KV_muster_services", wire.StreamEvents} {
+			if err := js.DeleteStream(ctx(t), stream); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	natstest.Eventually(t, startLimit, "the replica says what the events stream waits for", func() bool {
-		return slices.ContainsFunc(old.bus.Checks(ctx(t), []runtime.Function{old.fn}), func(c runtime.Check) bool {
-			return c.Name == "stream "+wire.StreamEvents && strings.Contains(c.Detail, "so is bucket")
+		natstest.Eventually(t, startLimit, "the replica says what the events stream waits for", func() bool {
+			return slices.ContainsFunc(old.bus.Checks(ctx(t), []runtime.Function{old.fn}), func(c runtime.Check) bool {
+				return c.Name == "stream "+wire.StreamEvents && strings.Contains(c.Detail, "so is bucket")
+			})
 		})
+		if _, err := js.Stream(ctx(t), wire.StreamEvents); !errors.Is(err, jetstream.ErrStreamNotFound) {
+			t.Errorf("the events stream is there without its buckets: %v", err)
+		}
+		startReplica(t, s.URL(), "declareB")
+		old.ready()
 	})
-	if _, err := js.Stream(ctx(t), wire.StreamEvents); !errors.Is(err, jetstream.ErrStreamNotFound) {
-		t.Errorf("the events stream is there without its buckets: %v", err)
-	}
-	startReplica(t, s.URL(), "declareB")
-	old.ready()
 }
 
 // No answer is not the answer that a bucket is there: on a busy server it may come too late, and where only declare runs nobody

@@ -171,29 +171,30 @@ func TestEventsUnderAHotKeyOnThreeNodes(t *testing.T) {
 
 // What the product removes is a change like others: its event is a CloudEvent that names its cause, beside NATS' marker.
 func TestEventOfARackThatIsReset(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	serveProcess(t, s.URL(), "join")
-	b := busOf(t, s.URL())
-	ask(t, b.nc, "muster.join.start.r1", joinBody("172.20.15.22", serials(3)...)).into(t, &wire.JoinStarted{})
-	b.event("join.reset.r1", "clean", `{"confirm":"r1","force":true}`)
-	b.settled()
-	var last *jetstream.RawStreamMsg
-	natstest.Eventually(t, startLimit, "the event of the removal", func() bool {
-		m, err := b.stream("MUSTER_EVENTS").GetLastMsgForSubject(ctx(t), "muster.event.rack.r1")
-		last = m
-		return err == nil && m.Header.Get("KV-Operation") == "DEL"
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		serveProcess(t, s.URL(), "join")
+		b := busOf(t, s.URL())
+		ask(t, b.nc, "muster.join.start.r1", joinBody("172.20.15.22", serials(3)...)).into(t, &wire.JoinStarted{})
+		b.event("join.reset.r1", "clean", `{"confirm":"r1","force":true}`)
+		b.settled()
+		var last *jetstream.RawStreamMsg
+		natstest.Eventually(t, startLimit, "the event of the removal", func() bool {
+			m, err := b.stream("MUSTER_EVENTS").GetLastMsgForSubject(ctx(t), "muster.event.rack.r1")
+			last = m
+			return err == nil && m.Header.Get("KV-Operation") == "DEL"
+		})
+		for _, name := range []string{"ce-specversion", "ce-id", "ce-time", "ce-previous", "ce-requestid"} {
+			if last.Header.Get(name) == "" {
+				t.Errorf("%s is missing", name)
+			}
+		}
+		for name, want := range map[string]string{
+			"ce-source": "/muster/muster_racks", "ce-subject": "r1", "ce-type": "muster.rack.changed.v1", "ce-causationid": "clean",
+		} {
+			if got := last.Header.Get(name); got != want {
+				t.Errorf("%s is %q, want %q", name, got, want)
+			}
+		}
 	})
-	for _, name := range []string{"ce-specversion", "ce-id", "ce-time", "ce-previous", "ce-requestid"} {
-		if last.Header.Get(name) == "" {
-			t.Errorf("%s is missing", name)
-		}
-	}
-	for name, want := range map[string]string{
-		"ce-source": "/muster/muster_racks", "ce-subject": "r1", "ce-type": "muster.rack.changed.v1", "ce-causationid": "clean",
-	} {
-		if got := last.Header.Get(name); got != want {
-			t.Errorf("%s is %q, want %q", name, got, want)
-		}
-	}
 }

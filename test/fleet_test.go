@@ -67,36 +67,37 @@ func (p *program) boardSays(text string) {
 }
 
 func TestFleet_OnTwoReplicas(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	replicas := []*program{serveProcess(t, s.URL(), "declare"), serveProcess(t, s.URL(), "declare")}
-	nc := natstest.Connect(t, s.URL())
-	storeHives(t, nc, wire.BucketWanted, 100, webIsUp) // so many are scanned
-	storeHives(t, nc, wire.BucketLabels, 100, func(int) string { return `{"labels":{"zone":"a"}}` })
-	storeHives(t, nc, wire.BucketReported, 100, func(int) string { return `{}` })
-	for i := range 20 {
-		hive := fmt.Sprintf("n%02d", i)
-		set := ask(t, nc, "muster.declare.set."+hive+".web", state("up"), wire.HeaderRequestID, hive).ok(t)
-		ask(t, nc, "muster.declare.label."+hive, `{"labels":{"zone":"b"}}`).ok(t)
-		var page wire.Hives
-		ask(t, nc, "muster.declare.list", `{"select":{"zone":"b"}}`).into(t, &page)
-		if len(page.Hives) != i+1 || page.Hives[i].Revision != set.Revision {
-			t.Fatalf("right after %s was declared and labelled: %+v", hive, page)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		replicas := []*program{serveProcess(t, s.URL(), "declare"), serveProcess(t, s.URL(), "declare")}
+		nc := natstest.Connect(t, s.URL())
+		storeHives(t, nc, wire.BucketWanted, 100, webIsUp) // so many are scanned
+		storeHives(t, nc, wire.BucketLabels, 100, func(int) string { return `{"labels":{"zone":"a"}}` })
+		storeHives(t, nc, wire.BucketReported, 100, func(int) string { return `{}` })
+		for i := range 20 {
+			hive := fmt.Sprintf("n%02d", i)
+			set := ask(t, nc, "muster.declare.set."+hive+".web", state("up"), wire.HeaderRequestID, hive).ok(t)
+			ask(t, nc, "muster.declare.label."+hive, `{"labels":{"zone":"b"}}`).ok(t)
+			var page wire.Hives
+			ask(t, nc, "muster.declare.list", `{"select":{"zone":"b"}}`).into(t, &page)
+			if len(page.Hives) != i+1 || page.Hives[i].Revision != set.Revision {
+				t.Fatalf("right after %s was declared and labelled: %+v", hive, page)
+			}
 		}
-	}
-	ask(t, nc, "muster.declare.remove.h000000", `{"confirm":"h000000","force":true}`).ok(t)
-	storeHives(t, nc, wire.BucketReported, 1, webIsUp) // it reports on
-	for _, p := range replicas {
-		natstest.Eventually(t, startLimit, "the gauge counts them", func() bool {
-			_, text := p.get("/metrics")
-			return strings.Contains(text, "muster_hives{state=\"in_sync\"} 0\nmuster_hives{state=\"off\"} 99\nmuster_hives{state=\"silent\"} 20\n")
+		ask(t, nc, "muster.declare.remove.h000000", `{"confirm":"h000000","force":true}`).ok(t)
+		storeHives(t, nc, wire.BucketReported, 1, webIsUp) // it reports on
+		for _, p := range replicas {
+			natstest.Eventually(t, startLimit, "the gauge counts them", func() bool {
+				_, text := p.get("/metrics")
+				return strings.Contains(text, "muster_hives{state=\"in_sync\"} 0\nmuster_hives{state=\"off\"} 99\nmuster_hives{state=\"silent\"} 20\n")
+			})
+		}
+		s.DisableJetStream()
+		natstest.Eventually(t, startLimit, "without JetStream the answer is the last one, and stale", func() bool {
+			var f wire.Fleet
+			ask(t, nc, "muster.declare.fleet", "").into(t, &f)
+			return f.Stale && f.AgeMS > 0 && f.Hives == 119 && len(f.Worst) == 100
 		})
-	}
-	s.DisableJetStream()
-	natstest.Eventually(t, startLimit, "without JetStream the answer is the last one, and stale", func() bool {
-		var f wire.Fleet
-		ask(t, nc, "muster.declare.fleet", "").into(t, &f)
-		return f.Stale && f.AgeMS > 0 && f.Hives == 119 && len(f.Worst) == 100
 	})
 }
 

@@ -20,67 +20,70 @@ const idleTime = 11 * time.Second
 // Racks that have joined cost no traffic but their sleds' announcements. What a replica does whether there are racks or
 // not, it asks after its buckets and for work, names no rack and no sled.
 func TestIdleRacksCostNoTraffic(t *testing.T) {
-	t.Parallel()
-	f := newFleet(t)
-	replica := serveProcess(t, f.node.URL(), "join")
-	f.run("idle1", "idle2", "idle3", "idle4", "idle5", "idle6")
-	f.start("waits", "172.20.15.22", "idle1", "idle2", "idle3")
-	f.start("done", "172.20.15.22", "idle4", "idle5", "idle6")
-	f.until(startLimit, "waits", "awaits completion", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
-	f.completes("done", "idle4", "idle5", "idle6")
-	for _, line := range []string{`muster_racks{state="awaiting_completion"} 1`, `muster_racks{state="completed"} 1`, `muster_racks{state="failed"} 0`} {
-		natstest.Eventually(t, startLimit, "the metrics have "+line, func() bool {
-			_, metrics := replica.get("/metrics")
-			return strings.Contains(metrics, "\n"+line+"\n")
+	natstest.FakeTime(t, func(t *testing.T) {
+		f := newFleet(t)
+		replica := serveProcess(t, f.node.URL(), "join")
+		f.run("idle1", "idle2", "idle3", "idle4", "idle5", "idle6")
+		f.start("waits", "172.20.15.22", "idle1", "idle2", "idle3")
+		f.start("done", "172.20.15.22", "idle4", "idle5", "idle6")
+		f.until(startLimit, "waits", "awaits completion", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
+		f.completes("done", "idle4", "idle5", "idle6")
+		for _, line := range []string{`muster_racks{state="awaiting_completion"} 1`, `muster_racks{state="completed"} 1`, `muster_racks{state="failed"} 0`} {
+			natstest.Eventually(t, startLimit, "the metrics have "+line, func() bool {
+				_, metrics := replica.get("/metrics")
+				return strings.Contains(metrics, "\n"+line+"\n")
+			})
+		}
+		natstest.Eventually(t, startLimit, "the log says what has changed", func() bool { // after the answer
+			log := replica.err.String()
+			return strings.Contains(log, "msg=changed function=join rack=done") && strings.Contains(log, "state=completed old_state=")
 		})
-	}
-	natstest.Eventually(t, startLimit, "the log says what has changed", func() bool { // after the answer
-		log := replica.err.String()
-		return strings.Contains(log, "msg=changed function=join rack=done") && strings.Contains(log, "state=completed old_state=")
-	})
 
-	var mu sync.Mutex
-	announced, traffic := map[string]int{}, map[string]int{}
-	ofReplicas := regexp.MustCompile(`^(\$JS\.API\.(STREAM\.INFO|CONSUMER\.(MSG\.NEXT|CREATE|INFO))\.(KV_muster_|MUSTER_)|\$SRV\.PING\.|muster\.join\._signs|_INBOX\.)`)
-	spy := natstest.Connect(t, f.node.URL())
-	begun := time.Now()
-	quiet := begun
-	if _, err := spy.Subscribe(">", func(m *nats.Msg) {
-		mu.Lock()
-		defer mu.Unlock()
-		switch {
-		case strings.HasPrefix(m.Subject, "$KV.muster_sleds.913-0000019.idle"):
-			announced[m.Subject]++
-		case !ofReplicas.MatchString(m.Subject) && !ofServers.MatchString(m.Subject), strings.Contains(m.Subject, "idle"):
-			if time.Since(begun) < 2*time.Second { // the driver's last ack and the roll call come after the answer
-				quiet = time.Now()
-				return
+		var mu sync.Mutex
+		announced, traffic := map[string]int{}, map[string]int{}
+		ofReplicas := regexp.MustCompile(`^(\$JS\.API\.(STREAM\.INFO|CONSUMER\.(MSG\.NEXT|CREATE|INFO))\.(KV_muster_|MUSTER_)|\$SRV\.PING\.|muster\.join\._signs|_INBOX\.)`)
+		spy := natstest.Connect(t, f.node.URL())
+		begun := time.Now()
+		quiet := begun
+		if _, err := spy.Subscribe(">", func(m *nats.Msg) {
+			mu.Lock()
+			defer mu.Unlock()
+			switch {
+			case strings.HasPrefix(m.Subject, "$KV.muster_sleds.913-0000019.idle"):
+				announced[m.Subject]++
+			case !ofReplicas.MatchString(m.Subject) && !ofServers.MatchString(m.Subject), strings.Contains(m.Subject, "idle"):
+				if time.Since(begun) < 2*time.Second { // the driver's last ack and the roll call come after the answer
+					quiet = time.Now()
+					return
+				}
+				traffic[m.Subject]++
 			}
-			traffic[m.Subject]++
+		}); err != nil {
+			t.Fatal(err)
 		}
-	}); err != nil {
-		t.Fatal(err)
-	}
-	natstest.Eventually(t, 2*idleTime+startLimit, "the time is over and all sleds have announced themselves", func() bool {
+		natstest.Eventually(t, 2*idleTime+startLimit, "the time is over and all sleds have announced themselves", func() bool {
+			mu.Lock()
+			defer mu.Unlock()
+			return time.Since(quiet) > idleTime && len(announced) == 6
+		})
 		mu.Lock()
 		defer mu.Unlock()
-		return time.Since(quiet) > idleTime && len(announced) == 6
-	})
-	mu.Lock()
-	defer mu.Unlock()
-	if len(traffic) > 0 {
-		t.Errorf("two idle racks cause %v", traffic)
-	}
-	for subject, n := range announced {
-		if most := 2 + int(time.Since(begun)/(10*time.Second)); n > most {
-			t.Errorf("%d messages on %s, want %d at most", n, subject, most)
+		if len(traffic) > 0 {
+			t.Errorf("two idle racks cause %v", traffic)
 		}
-	}
+		for subject, n := range announced {
+			if most := 2 + int(time.Since(begun)/(10*time.Second)); n > most {
+				t.Errorf("%d messages on %s, want %d at most", n, subject, most)
+			}
+		}
+	})
 }
 
 // A rack of 32 joins undisturbed: its record is written 20 times at most, whatever the machine does meanwhile.
 func TestJoinOf32(t *testing.T) {
-	natstest.OnTime(t, func() error { return joinOf32(t) })
+	natstest.FakeTime(t, func(t *testing.T) {
+		natstest.OnTime(t, func() error { return joinOf32(t) })
+	})
 }
 
 func joinOf32(t *testing.T) (tooLate error) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"muster/functions/join"
+	"muster/runtime/natstest"
 	"muster/wire"
 )
 
@@ -40,77 +41,79 @@ func problemsOf(s join.Status) (all []string) {
 // A sled that has lost its store is shown, in whatever state its rack is, while the others can still recover the secret.
 // The rack is not completed over it, and no other rack takes it.
 func TestJoinOrder_ALostStoreIsShownAndNotCompleted(t *testing.T) {
-	t.Parallel()
-	f := newFleet(t)
-	f.serve("join")
-	f.serve("join")
-	waits, done := []string{"waits1", "waits2", "waits3"}, []string{"done1", "done2", "done3"}
-	f.run(append(append(slices.Clone(waits), done...), "spare1", "spare2")...)
-	f.start("waits", "172.20.15.22", waits...)
-	f.start("done", "172.20.15.22", done...)
-	f.until(startLimit, "waits", "awaits completion", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
-	f.completes("done", done...)
-	if s := f.status("waits"); len(s.Problems) > 0 {
-		t.Errorf("nothing was lost, and problems are %q", problemsOf(s))
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		f := newFleet(t)
+		f.serve("join")
+		f.serve("join")
+		waits, done := []string{"waits1", "waits2", "waits3"}, []string{"done1", "done2", "done3"}
+		f.run(append(append(slices.Clone(waits), done...), "spare1", "spare2")...)
+		f.start("waits", "172.20.15.22", waits...)
+		f.start("done", "172.20.15.22", done...)
+		f.until(startLimit, "waits", "awaits completion", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
+		f.completes("done", done...)
+		if s := f.status("waits"); len(s.Problems) > 0 {
+			t.Errorf("nothing was lost, and problems are %q", problemsOf(s))
+		}
 
-	f.lose("waits2", "done2")
-	for _, rack := range []string{"waits", "done"} {
-		s := f.until(startLimit, rack, "shows the lost store", func(s join.Status) bool { return named(s, rack+"2") })
-		if len(s.Problems) != 1 || !strings.Contains(s.Problems[0].Problem, "can still be recovered") {
-			t.Errorf("%s: problems %q", rack, problemsOf(s))
+		f.lose("waits2", "done2")
+		for _, rack := range []string{"waits", "done"} {
+			s := f.until(startLimit, rack, "shows the lost store", func(s join.Status) bool { return named(s, rack+"2") })
+			if len(s.Problems) != 1 || !strings.Contains(s.Problems[0].Problem, "can still be recovered") {
+				t.Errorf("%s: problems %q", rack, problemsOf(s))
+			}
 		}
-	}
-	f.lose("waits3")
-	s := f.until(startLimit, "waits", "shows both", func(s join.Status) bool { return named(s, "waits2") && named(s, "waits3") })
-	if strings.Contains(fmt.Sprint(problemsOf(s)), "can still be recovered") {
-		t.Errorf("the secret is lost, and problems are %q", problemsOf(s))
-	}
-	e := ask(t, f.nc, "muster.join.complete.waits", "", "Muster-Timeout", "2s").failure
-	if e == nil || !strings.Contains(e.Message, "waits2") {
-		t.Errorf("complete over two lost stores: %+v", e)
-	}
+		f.lose("waits3")
+		s := f.until(startLimit, "waits", "shows both", func(s join.Status) bool { return named(s, "waits2") && named(s, "waits3") })
+		if strings.Contains(fmt.Sprint(problemsOf(s)), "can still be recovered") {
+			t.Errorf("the secret is lost, and problems are %q", problemsOf(s))
+		}
+		e := ask(t, f.nc, "muster.join.complete.waits", "", "Muster-Timeout", "2s").failure
+		if e == nil || !strings.Contains(e.Message, "waits2") {
+			t.Errorf("complete over two lost stores: %+v", e)
+		}
 
-	// Another rack is told whose it is.
-	f.start("thief", "172.20.15.22", "waits2", "done2", "spare1", "spare2")
-	s = f.until(startLimit, "thief", "says whose the sleds are", func(s join.Status) bool { return named(s, "waits2") && named(s, "done2") })
-	for _, rack := range []string{"waits", "done"} {
-		if !strings.Contains(fmt.Sprint(problemsOf(s)), "rack "+rack) {
-			t.Errorf("problems do not name %s: %q", rack, problemsOf(s))
+		// Another rack is told whose it is.
+		f.start("thief", "172.20.15.22", "waits2", "done2", "spare1", "spare2")
+		s = f.until(startLimit, "thief", "says whose the sleds are", func(s join.Status) bool { return named(s, "waits2") && named(s, "done2") })
+		for _, rack := range []string{"waits", "done"} {
+			if !strings.Contains(fmt.Sprint(problemsOf(s)), "rack "+rack) {
+				t.Errorf("problems do not name %s: %q", rack, problemsOf(s))
+			}
 		}
-	}
-	for _, serial := range []string{"waits2", "done2", "spare1"} {
-		if id := f.identity(serial); id.RackID != nil {
-			t.Errorf("%s was taken", serial)
+		for _, serial := range []string{"waits2", "done2", "spare1"} {
+			if id := f.identity(serial); id.RackID != nil {
+				t.Errorf("%s was taken", serial)
+			}
 		}
-	}
-	// What problems advise helps.
-	f.reset("waits")
-	f.reset("done")
-	f.completes("thief", "waits2", "done2", "spare1", "spare2")
+		// What problems advise helps.
+		f.reset("waits")
+		f.reset("done")
+		f.completes("thief", "waits2", "done2", "spare1", "spare2")
+	})
 }
 
 // Completion is asked for while a sled is still at its network config, and another has written it and loses its store then.
 func TestJoinOrder_ALostStoreAtTheLastStep(t *testing.T) {
-	t.Parallel()
-	f := newFleet(t)
-	f.serve("join")
-	all := []string{"last1", "last2", "last3"}
-	f.run(all...)
-	f.hold("last3", wire.SledNetwork)
-	f.start("last", "172.20.15.22", all...)
-	f.until(startLimit, "last", "waits for last3", func(s join.Status) bool { return s.State == join.ConfiguringNetwork && len(s.Missing) == 1 })
-	f.startCompletion("last")
-	f.lose("last1")
-	f.hold("last3")
-	s := f.until(startLimit, "last", "shows last1", func(s join.Status) bool { return named(s, "last1") })
-	if s.State == join.Completed {
-		t.Error("it is completed over a lost store")
-	}
-	ask(t, f.nc, "muster.join.complete.last", "", "Muster-Timeout", "1s").refused(t, wire.DeadlineExceeded)
-	f.reset("last")
-	f.start("last", "172.20.15.22", all...)
-	f.completes("last", all...)
+	natstest.FakeTime(t, func(t *testing.T) {
+		f := newFleet(t)
+		f.serve("join")
+		all := []string{"last1", "last2", "last3"}
+		f.run(all...)
+		f.hold("last3", wire.SledNetwork)
+		f.start("last", "172.20.15.22", all...)
+		f.until(startLimit, "last", "waits for last3", func(s join.Status) bool { return s.State == join.ConfiguringNetwork && len(s.Missing) == 1 })
+		f.startCompletion("last")
+		f.lose("last1")
+		f.hold("last3")
+		s := f.until(startLimit, "last", "shows last1", func(s join.Status) bool { return named(s, "last1") })
+		if s.State == join.Completed {
+			t.Error("it is completed over a lost store")
+		}
+		ask(t, f.nc, "muster.join.complete.last", "", "Muster-Timeout", "1s").refused(t, wire.DeadlineExceeded)
+		f.reset("last")
+		f.start("last", "172.20.15.22", all...)
+		f.completes("last", all...)
+	})
 }
 
 // A coordinator is frozen, or cut off, as it is asked to begin an epoch, and its rack is reset without it. When it hears of it at
@@ -172,62 +175,65 @@ func (f *fleet) follow(s join.Status) {
 
 // Once sleds have their subnets, a correction with another rack subnet is refused, with the way out.
 func TestJoinOrder_AnotherSubnetAfterTheFirst(t *testing.T) {
-	t.Parallel()
-	f := newFleet(t)
-	f.serve("join")
-	all := []string{"net1", "net2", "net3"}
-	f.run(all...)
-	f.start("net", "172.20.15.22", all...)
-	f.until(startLimit, "net", "awaits completion", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
-	other := strings.ReplaceAll(joinBody("172.20.15.22", all...), "fd00:1122:3344:200::/56", "fd00:1122:3344:300::/56")
-	e := ask(t, f.nc, "muster.join.start.net", other).refused(t, wire.InvalidRequest)
-	if !strings.Contains(e.Message, "reset") || !strings.Contains(e.Message, subnetOf("net")) || e.Details["field"] != "rack_network_config.rack_subnet" {
-		t.Errorf("the refusal: %+v", e)
-	}
-	if g := f.completes("net", all...); g != 1 {
-		t.Errorf("generation %d", g)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		f := newFleet(t)
+		f.serve("join")
+		all := []string{"net1", "net2", "net3"}
+		f.run(all...)
+		f.start("net", "172.20.15.22", all...)
+		f.until(startLimit, "net", "awaits completion", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
+		other := strings.ReplaceAll(joinBody("172.20.15.22", all...), "fd00:1122:3344:200::/56", "fd00:1122:3344:300::/56")
+		e := ask(t, f.nc, "muster.join.start.net", other).refused(t, wire.InvalidRequest)
+		if !strings.Contains(e.Message, "reset") || !strings.Contains(e.Message, subnetOf("net")) || e.Details["field"] != "rack_network_config.rack_subnet" {
+			t.Errorf("the refusal: %+v", e)
+		}
+		if g := f.completes("net", all...); g != 1 {
+			t.Errorf("generation %d", g)
+		}
+	})
 }
 
 // Other sleds are asked for while an epoch is being committed that may still be: the join goes on as it was.
 func TestJoinOrder_OtherSledsWhileSomeCommit(t *testing.T) {
-	t.Parallel()
-	f := newFleet(t)
-	f.serve("join")
-	all := []string{"com1", "com2", "com3"}
-	f.run(append(all, "com4")...)
-	f.hold("com2", wire.SledCommit)
-	f.hold("com3", wire.SledCommit)
-	f.start("com", "172.20.15.22", all...)
-	f.until(startLimit, "com", "waits for two commits", func(s join.Status) bool { return s.State == join.Committing && len(s.Missing) == 2 })
-	e := ask(t, f.nc, "muster.join.start.com", rackBody("com", "172.20.15.23", "com1", "com2", "com4")).refused(t, wire.MembershipChangeNoLongerAllowed)
-	if !strings.Contains(e.Message, "reset") {
-		t.Errorf("no way out: %s", e.Message)
-	}
-	f.hold("com2")
-	f.hold("com3")
-	if g := f.completes("com", all...); g != 1 {
-		t.Errorf("generation %d", g)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		f := newFleet(t)
+		f.serve("join")
+		all := []string{"com1", "com2", "com3"}
+		f.run(append(all, "com4")...)
+		f.hold("com2", wire.SledCommit)
+		f.hold("com3", wire.SledCommit)
+		f.start("com", "172.20.15.22", all...)
+		f.until(startLimit, "com", "waits for two commits", func(s join.Status) bool { return s.State == join.Committing && len(s.Missing) == 2 })
+		e := ask(t, f.nc, "muster.join.start.com", rackBody("com", "172.20.15.23", "com1", "com2", "com4")).refused(t, wire.MembershipChangeNoLongerAllowed)
+		if !strings.Contains(e.Message, "reset") {
+			t.Errorf("no way out: %s", e.Message)
+		}
+		f.hold("com2")
+		f.hold("com3")
+		if g := f.completes("com", all...); g != 1 {
+			t.Errorf("generation %d", g)
+		}
+	})
 }
 
 // A start that is repeated with its id when its rack was reset gets its first outcome, and leaves nothing behind.
 func TestJoinOrder_ARetryLeavesNothingBehind(t *testing.T) {
-	t.Parallel()
-	f := newFleet(t)
-	f.serve("join")
-	f.run("once1", "once2", "once3")
-	body := joinBody("172.20.15.22", "once1", "once2", "once3")
-	var first, again wire.JoinStarted
-	ask(t, f.nc, "muster.join.start.once", body, "Muster-Request-Id", "one").into(t, &first)
-	f.reset("once")
-	ask(t, f.nc, "muster.join.start.once", body, "Muster-Request-Id", "one").into(t, &again)
-	if again != first {
-		t.Errorf("%+v after %+v", again, first)
-	}
-	if keys := wantedOf(t, f.nc, wire.BucketNetworks).keys("once."); len(keys) != 0 {
-		t.Errorf("configs of a rack that does not exist: %v", keys)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		f := newFleet(t)
+		f.serve("join")
+		f.run("once1", "once2", "once3")
+		body := joinBody("172.20.15.22", "once1", "once2", "once3")
+		var first, again wire.JoinStarted
+		ask(t, f.nc, "muster.join.start.once", body, "Muster-Request-Id", "one").into(t, &first)
+		f.reset("once")
+		ask(t, f.nc, "muster.join.start.once", body, "Muster-Request-Id", "one").into(t, &again)
+		if again != first {
+			t.Errorf("%+v after %+v", again, first)
+		}
+		if keys := wantedOf(t, f.nc, wire.BucketNetworks).keys("once."); len(keys) != 0 {
+			t.Errorf("configs of a rack that does not exist: %v", keys)
+		}
+	})
 }
 
 // A sled whose disk is full holds its rack up: problems say why, whichever sled it is and whatever it cannot store. Once there

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"sync"
 	"testing"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -21,8 +22,19 @@ import (
 	"muster/wire"
 )
 
-// binary is the program, built once for all tests.
-var binary string
+// binaryDir holds the built program.
+var binaryDir string
+
+// binary builds the program on first use and returns its path. Tests in fake time do not need it.
+var binary = sync.OnceValue(func() string {
+	args := append([]string{"build", "-o", binaryPath()}, buildFlags...)
+	if out, err := exec.Command("go", append(args, "muster/cmd/muster")...).CombinedOutput(); err != nil {
+		panic(fmt.Sprintf("build the program: %v\n%s", err, out))
+	}
+	return binaryPath()
+})
+
+func binaryPath() string { return filepath.Join(binaryDir, "program") }
 
 func TestMain(m *testing.M) {
 	if os.Getenv(asNATSServer) != "" {
@@ -38,14 +50,7 @@ func run(m *testing.M) int {
 		return 1
 	}
 	defer os.RemoveAll(dir) //nolint:errcheck // what is left lies in the system's temporary directory
-	binary = filepath.Join(dir, "program")
-	args := append([]string{"build", "-o", binary}, buildFlags...)
-	build := exec.Command("go", append(args, "muster/cmd/muster")...)
-	build.Stdout, build.Stderr = os.Stderr, os.Stderr
-	if err := build.Run(); err != nil {
-		fmt.Fprintln(os.Stderr, "build the program:", err)
-		return 1
-	}
+	binaryDir = dir
 	natstest.Users = users
 	natstest.Parallel(5) // each has processes of its own
 	go keepRunning()

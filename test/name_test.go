@@ -84,43 +84,45 @@ func TestNamesInSubjects(t *testing.T) {
 }
 
 func TestNamesInBodiesAndHeaders(t *testing.T) {
-	s := natstest.Start(t)
-	startReplica(t, s.URL(), "declare")
-	nc := natstest.Connect(t, s.URL())
-	ask(t, nc, "muster.declare.list", "").ok(t)
-	spy := startSpy(t, s.URL())
-	refused := func(what, subject, body, field string, headers ...string) {
-		t.Helper()
-		spy.own(subject)
-		e := ask(t, nc, subject, body, headers...).refused(t, wire.InvalidRequest)
-		if got, _ := e.Details["field"].(string); field != "" && got != field {
-			t.Errorf("%s: field %q, want %q", what, got, field)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		startReplica(t, s.URL(), "declare")
+		nc := natstest.Connect(t, s.URL())
+		ask(t, nc, "muster.declare.list", "").ok(t)
+		spy := startSpy(t, s.URL())
+		refused := func(what, subject, body, field string, headers ...string) {
+			t.Helper()
+			spy.own(subject)
+			e := ask(t, nc, subject, body, headers...).refused(t, wire.InvalidRequest)
+			if got, _ := e.Details["field"].(string); field != "" && got != field {
+				t.Errorf("%s: field %q, want %q", what, got, field)
+			}
 		}
-	}
-	for _, name := range append(noNames, strings.Repeat("a", 4096)) {
-		quoted, err := json.Marshal(name)
-		if err != nil {
-			t.Fatal(err)
+		for _, name := range append(noNames, strings.Repeat("a", 4096)) {
+			quoted, err := json.Marshal(name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			body := fmt.Sprintf(`{"agents":{"good":{"state":"up"},%s:{"state":"up"}}}`, quoted)
+			e := ask(t, nc, "muster.declare.apply.h1", body).refused(t, wire.InvalidRequest)
+			spy.own("muster.declare.apply.h1")
+			if field, _ := e.Details["field"].(string); !strings.Contains(e.Message, pattern) || !strings.HasPrefix(field, "agents.") || len(field) > 300 {
+				t.Errorf("%.80q: %v %s", name, e.Details, e.Message)
+			}
+			if name != "" { // the beginning of the list
+				refused(name, "muster.declare.list", fmt.Sprintf(`{"after":%s}`, quoted), "after")
+			}
+			if name != "_" && name != "-" && name != "_a" && name != "-a" && name != "_req" && name != "_INBOX" && !strings.ContainsAny(name, "\r\n\x00") &&
+				name == strings.TrimSpace(name) { // what headers can carry and ids may not be
+				refused(name, "muster.declare.set.h1.a", state("up"), "Muster-Request-Id", "Muster-Request-Id", name)
+			}
 		}
-		body := fmt.Sprintf(`{"agents":{"good":{"state":"up"},%s:{"state":"up"}}}`, quoted)
-		e := ask(t, nc, "muster.declare.apply.h1", body).refused(t, wire.InvalidRequest)
-		spy.own("muster.declare.apply.h1")
-		if field, _ := e.Details["field"].(string); !strings.Contains(e.Message, pattern) || !strings.HasPrefix(field, "agents.") || len(field) > 300 {
-			t.Errorf("%.80q: %v %s", name, e.Details, e.Message)
+		spy.sawNothingElse()
+		for _, name := range []string{"a", "Z", "0", "a_b-c", "a-", "a_", strings.Repeat("a", 64), "NUL", "true", "null"} { // that are names
+			ask(t, nc, "muster.declare.set."+name+"."+name, state("up")).ok(t)
+			ask(t, nc, "muster.declare.view."+name, "").ok(t)
 		}
-		if name != "" { // the beginning of the list
-			refused(name, "muster.declare.list", fmt.Sprintf(`{"after":%s}`, quoted), "after")
-		}
-		if name != "_" && name != "-" && name != "_a" && name != "-a" && name != "_req" && name != "_INBOX" && !strings.ContainsAny(name, "\r\n\x00") &&
-			name == strings.TrimSpace(name) { // what headers can carry and ids may not be
-			refused(name, "muster.declare.set.h1.a", state("up"), "Muster-Request-Id", "Muster-Request-Id", name)
-		}
-	}
-	spy.sawNothingElse()
-	for _, name := range []string{"a", "Z", "0", "a_b-c", "a-", "a_", strings.Repeat("a", 64), "NUL", "true", "null"} { // that are names
-		ask(t, nc, "muster.declare.set."+name+"."+name, state("up")).ok(t)
-		ask(t, nc, "muster.declare.view."+name, "").ok(t)
-	}
+	})
 }
 
 // spy listens to everything in the account.

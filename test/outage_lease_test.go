@@ -53,12 +53,13 @@ func (r *resolvers) configure(t *testing.T, change func(*jetstream.StreamConfig)
 
 // A bucket that takes small records only keeps no lease longer.
 func TestLeasesEndWhereRecordsAreSmall(t *testing.T) {
-	t.Parallel()
-	r := newResolvers(t)
-	register(t, r.nc, r.a, "mgs", "gone", "1s")
-	r.configure(t, func(c *jetstream.StreamConfig) { c.MaxMsgSize = 700 })
-	register(t, r.nc, r.b, "mgs", "late", "1s")
-	becomes(t, r.nc, r.a, "mgs", "fresh -", 3*time.Second+late)
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := newResolvers(t)
+		register(t, r.nc, r.a, "mgs", "gone", "1s")
+		r.configure(t, func(c *jetstream.StreamConfig) { c.MaxMsgSize = 700 })
+		register(t, r.nc, r.b, "mgs", "late", "1s")
+		becomes(t, r.nc, r.a, "mgs", "fresh -", 3*time.Second+late)
+	})
 }
 
 // For 5 s nobody can renew a lease of 3 s. What was there before is told on, as stale; who renews then has done nothing wrong; and

@@ -17,6 +17,7 @@ import (
 	"muster/cmd/muster/functions"
 	"muster/edge/hive"
 	"muster/functions/declare"
+	"muster/internal/network"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/runtime/spec"
@@ -164,7 +165,7 @@ func busAs(t *testing.T, url, user, inbox string) *runtime.Bus {
 	bus, err := runtime.Connect(runtime.Options{
 		Name: user, Log: slog.New(slog.DiscardHandler),
 		Dial: func(o ...nats.Option) (*nats.Conn, error) {
-			return nats.Connect(url, append(o, nats.UserInfo(user, "less"), nats.CustomInboxPrefix("_INBOX."+inbox))...)
+			return network.ConnectNATS(url, append(o, nats.UserInfo(user, "less"), nats.CustomInboxPrefix("_INBOX."+inbox))...)
 		},
 	})
 	if err != nil {

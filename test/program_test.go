@@ -16,18 +16,22 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/network"
 	"muster/runtime/natstest"
 )
 
 // startLimit is how long the program may take to say that it is ready, on two busy cores under the race detector.
 const startLimit = 30 * time.Second
 
-// program is one process of the built binary. It is gone when the test ends.
+// program is one run of muster: a process of the built binary in real time, a goroutine in fake time.
+// It is gone when the test ends.
 type program struct {
 	t        testing.TB
 	cmd      *exec.Cmd
 	out, err *output
 	exited   chan struct{}
+	exitCode int // set before exited is closed; -1 if a signal ended it
+	deliver  func(syscall.Signal)
 
 	permitted bool // it serves with what muster perms permits, and must not want more
 }
@@ -69,7 +73,7 @@ func prepare(t testing.TB, args ...string) *program {
 		args[i+1] = strings.ReplaceAll(args[i+1], "nats://", "nats://"+served+":"+servedPassword+"@")
 		permitted = true
 	}
-	p := &program{t: t, permitted: permitted, cmd: exec.Command(binary, args...), out: &output{}, err: &output{}, exited: make(chan struct{})}
+	p := &program{t: t, permitted: permitted, cmd: exec.Command(binaryPath(), args...), out: &output{}, err: &output{}, exited: make(chan struct{})}
 	p.cmd.Env = append(bare(os.Environ()), "GORACE=atexit_sleep_ms=0") // else one that was built to watch for races ends a second late
 	p.cmd.Stdout, p.cmd.Stderr = p.out, p.err
 	return p
@@ -77,14 +81,26 @@ func prepare(t testing.TB, args ...string) *program {
 
 func (p *program) start() {
 	p.t.Helper()
+	if network.Replaced() {
+		p.startInProcess()
+	} else {
+		p.startProcess()
+	}
+	p.t.Cleanup(p.end)
+}
+
+func (p *program) startProcess() {
+	p.t.Helper()
+	binary()
 	if err := p.cmd.Start(); err != nil {
 		p.t.Fatalf("start muster %s: %v", strings.Join(p.cmd.Args[1:], " "), err)
 	}
+	p.deliver = func(s syscall.Signal) { _ = p.cmd.Process.Signal(s) } // it may have ended just now
 	go func() {
 		_ = p.cmd.Wait() // ProcessState says how it ended
+		p.exitCode = p.cmd.ProcessState.ExitCode()
 		close(p.exited)
 	}()
-	p.t.Cleanup(p.end)
 }
 
 // bare takes away what would point the program at another NATS than the test's.
@@ -113,21 +129,22 @@ func (p *program) end() {
 	text := p.err.String()
 	for _, bad := range []string{"DATA RACE", "panic:", "goroutine stack exceeds", "fatal error:"} {
 		if strings.Contains(text, bad) {
-			p.t.Errorf("process %d said %q", p.cmd.Process.Pid, bad)
+			p.t.Errorf("%v said %q", p, bad)
 		}
 	}
 	for line := range strings.Lines(text) {
 		// A server that was started anew no longer knows who may be answered. natstest leads requests astray for a moment.
 		if p.permitted && strings.Contains(line, "permissions violation") && !strings.Contains(line, `Publish to \"_INBOX.`) &&
 			!strings.Contains(line, "_NATSTEST.PAUSED.") {
-			p.t.Errorf("process %d may not do all that it does: %s", p.cmd.Process.Pid, line)
+			p.t.Errorf("%v may not do all that it does: %s", p, line)
 		}
 	}
 	if p.t.Failed() {
-		p.t.Logf("process %d, muster %s, ended with %s and said:\n%s%s",
-			p.cmd.Process.Pid, strings.Join(p.cmd.Args[1:], " "), p.cmd.ProcessState, p.out, tail(text, 8<<10))
+		p.t.Logf("%v ended with code %d and said:\n%s%s", p, p.exitCode, p.out, tail(text, 8<<10))
 	}
 }
+
+func (p *program) String() string { return "muster " + strings.Join(p.cmd.Args[1:], " ") }
 
 func tail(s string, n int) string {
 	if len(s) <= n {
@@ -141,7 +158,7 @@ func (p *program) signal(s syscall.Signal) {
 	select {
 	case <-p.exited:
 	default:
-		_ = p.cmd.Process.Signal(s)
+		p.deliver(s)
 	}
 }
 
@@ -168,7 +185,7 @@ func (p *program) stop() {
 func (p *program) waitExit(limit time.Duration) int {
 	p.t.Helper()
 	natstest.Eventually(p.t, limit, "muster "+strings.Join(p.cmd.Args[1:], " ")+" ends", func() bool { return !p.running() })
-	return p.cmd.ProcessState.ExitCode()
+	return p.exitCode
 }
 
 func (p *program) running() bool {
@@ -216,7 +233,7 @@ func (p *program) get(path string) (status int, body string) {
 
 func fetch(t testing.TB, url string) (status int, body string) {
 	t.Helper()
-	c := http.Client{Timeout: 10 * time.Second}
+	c := http.Client{Timeout: startLimit, Transport: &http.Transport{DialContext: network.Dial, DisableKeepAlives: true}}
 	r, err := c.Get(url)
 	if err != nil {
 		t.Fatalf("GET %s: %v", url, err)

@@ -72,41 +72,42 @@ func (p *program) killed() {
 }
 
 func TestRackChange_CoordinatorIsKilledAtEachStep(t *testing.T) {
-	t.Parallel()
-	f := newFleet(t)
-	f.serve("join")
-	all := serials(8)
-	one := f.process(all[0])
-	f.run(all[1:]...)
-	ask(t, f.nc, "muster.join.members.r1", membersBody(all...)).refused(t, wire.RackNotFound)
-	f.start("r1", "172.20.15.22", all[:3]...)
-	ask(t, f.nc, "muster.join.members.r1", membersBody(all...)).refused(t, wire.MultirackJoinInProgress)
-	f.completes("r1", all[:3]...)
-	ask(t, f.nc, "muster.join.members.r1", membersBody(all[:2]...)).refused(t, wire.InvalidRequest)
-	_, text := one.unlock(t)
-	secret := unlockedLine.FindStringSubmatch(text)[2]
-	for i, at := range []place{
-		{state: join.Reconfiguring, op: wire.SledShare}, {state: join.Preparing, op: wire.SledPrepare}, {state: join.Committing, op: wire.SledCommit},
-		{state: join.StartingAgents, op: wire.SledStart}, {state: join.ConfiguringNetwork, op: wire.SledNetwork},
-	} {
-		for _, serial := range all[1:] {
-			f.hold(serial, at.op)
+	natstest.FakeTime(t, func(t *testing.T) {
+		f := newFleet(t)
+		f.serve("join")
+		all := serials(8)
+		one := f.process(all[0])
+		f.run(all[1:]...)
+		ask(t, f.nc, "muster.join.members.r1", membersBody(all...)).refused(t, wire.RackNotFound)
+		f.start("r1", "172.20.15.22", all[:3]...)
+		ask(t, f.nc, "muster.join.members.r1", membersBody(all...)).refused(t, wire.MultirackJoinInProgress)
+		f.completes("r1", all[:3]...)
+		ask(t, f.nc, "muster.join.members.r1", membersBody(all[:2]...)).refused(t, wire.InvalidRequest)
+		_, text := one.unlock(t)
+		secret := unlockedLine.FindStringSubmatch(text)[2]
+		for i, at := range []place{
+			{state: join.Reconfiguring, op: wire.SledShare}, {state: join.Preparing, op: wire.SledPrepare}, {state: join.Committing, op: wire.SledCommit},
+			{state: join.StartingAgents, op: wire.SledStart}, {state: join.ConfiguringNetwork, op: wire.SledNetwork},
+		} {
+			for _, serial := range all[1:] {
+				f.hold(serial, at.op)
+			}
+			f.change("members", membersBody(all[:4+i]...))
+			f.changing(at.state)
+			one.killed()
+			for _, serial := range all[1:] {
+				f.sled(serial).line.HoldToClient(nil)
+			}
+			one = f.process(all[0])
+			if s := f.changed(wire.OutcomeDone); len(s.Sleds) != 4+i {
+				t.Fatalf("killed in %s: %+v", at.state, s.Sleds)
+			}
 		}
-		f.change("members", membersBody(all[:4+i]...))
-		f.changing(at.state)
-		one.killed()
-		for _, serial := range all[1:] {
-			f.sled(serial).line.HoldToClient(nil)
+		if code, text := one.unlock(t); code != 0 || !strings.Contains(text, "shares=5 of 8") || !strings.Contains(text, secret) {
+			t.Errorf("unlock: exit %d, %s", code, text)
 		}
-		one = f.process(all[0])
-		if s := f.changed(wire.OutcomeDone); len(s.Sleds) != 4+i {
-			t.Fatalf("killed in %s: %+v", at.state, s.Sleds)
-		}
-	}
-	if code, text := one.unlock(t); code != 0 || !strings.Contains(text, "shares=5 of 8") || !strings.Contains(text, secret) {
-		t.Errorf("unlock: exit %d, %s", code, text)
-	}
-	f.completes("r1", all...)
+		f.completes("r1", all...)
+	})
 }
 
 func TestRackChange_RemovedSledComesBack(t *testing.T) {

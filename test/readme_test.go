@@ -140,7 +140,7 @@ func shell(t *testing.T, command, url string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "sh", "-c", strings.ReplaceAll(command, "go run ./cmd/muster", binary))
+	cmd := exec.CommandContext(ctx, "sh", "-c", strings.ReplaceAll(command, "go run ./cmd/muster", binary()))
 	cmd.Env = append(bare(os.Environ()), "NATS_URL="+url)
 	cmd.Dir = ".."
 	out, err := cmd.Output()

@@ -45,7 +45,7 @@ func buildReleased(t *testing.T, released string) string {
 	t.Helper()
 	building.Lock()
 	defer building.Unlock()
-	dir, file := t.TempDir(), filepath.Join(filepath.Dir(binary), released)
+	dir, file := t.TempDir(), filepath.Join(binaryDir, released)
 	if exists(file) {
 		return file
 	}
@@ -288,7 +288,7 @@ func releasedUsers(t *testing.T, release, file string) {
 	}
 	s.Node = natstest.StartConfig(t, conf)
 	start := func(user string, args ...string) *program {
-		return launchReleased(t, binary, s.as(user, append(args, "--http", "127.0.0.1:0")...)...) // it may be refused something
+		return launchReleased(t, binary(), s.as(user, append(args, "--http", "127.0.0.1:0")...)...) // it may be refused something
 	}
 	replicas, edges := []*program{start("function.all", "serve"), start("function.all", "serve")}, []*program{start("hive.h1", "hive", "--name", "h1")}
 	for _, serial := range serials(3) {

@@ -103,59 +103,60 @@ func TestResolveRefusesGarbage(t *testing.T) {
 
 // Each code of resolve's own, and those of others that it can give for reasons of its own.
 func TestResolveErrorCodes(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	startResolve(t, s.URL(), "resolve")
-	nc := natstest.Connect(t, s.URL())
-	server := dnstest.Start(t)
-	server.Zone(zone("mgs", 60, 1)...)
-	server.Script("_dead._tcp.rack.internal.", "SRV", dnstest.ServFail())
-	defineDNS(t, nc, plainSubject, "mgs", server)
-	defineDNS(t, nc, plainSubject, "dead", server)
-	becomes(t, nc, nil, "mgs", "fresh mgs0", startLimit)
-	ask(t, nc, "muster.resolve.define.used", `{"leases":{}}`, "Muster-Request-Id", "used").ok(t)
-	natstest.Eventually(t, startLimit, "the answer is a moment old", func() bool { return mustLook(t, nc, nil, "mgs").AgeMS > 20 })
-	covered := map[wire.Code]bool{}
-	for _, c := range []struct {
-		code          wire.Code
-		subject, body string
-		headers       []string
-	}{
-		{wire.ServiceNotFound, "lookup.unknown", "", nil},
-		{wire.ServiceNotFound, "remove.unknown", "", nil},
-		{wire.LeaseExpired, "heartbeat.unknown.b", withLease("x"), nil},
-		{wire.LeaseExpired, "deregister.unknown.b", withLease("x"), nil},
-		{wire.LeaseExpired, "register.unknown2.b", `{"address":"[fd00::1]:80","lease":"never-given"}`, nil},
-		{wire.NotResolvedYet, "lookup.dead", "", nil},
-		{wire.TooStale, "lookup.mgs", `{"max_age":"1ms"}`, nil},
-		{wire.InvalidRequest, "lookup.mgs", `{"max_age":"soon"}`, nil},
-		{wire.InvalidRequest, "lookup.mgs", `{"max_age":"-1s"}`, nil},
-		{wire.InvalidRequest, "define.mgs", `{"static":{},"leases":{}}`, nil},
-		{wire.InvalidRequest, "define.mgs", `{"static":{"a":"fd00::1:80"}}`, nil},
-		{wire.InvalidRequest, "register.x.b", `{"address":"fd00::1:80"}`, nil},
-		{wire.InvalidRequest, "register.mgs.b", `{"address":"[fd00::1]:80"}`, nil}, // its backends come from DNS
-		{wire.RequestIDReused, "define.used", `{"static":{}}`, []string{"Muster-Request-Id", "used"}},
-		{wire.UnsupportedAPIVersion, "lookup.mgs", "", []string{"Muster-Api-Version", "3"}},
-		{wire.TooLarge, "define.mgs", `{"leases":{}` + strings.Repeat(" ", 300<<10) + "}", nil},
-	} {
-		ask(t, nc, "muster.resolve."+c.subject, c.body, c.headers...).refused(t, c.code)
-		covered[c.code] = true
-	}
-	declared := map[string]bool{}
-	for _, op := range schemasIn(t, nc, "resolve") {
-		for _, code := range op.Errors {
-			declared[code] = true
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		startResolve(t, s.URL(), "resolve")
+		nc := natstest.Connect(t, s.URL())
+		server := dnstest.Start(t)
+		server.Zone(zone("mgs", 60, 1)...)
+		server.Script("_dead._tcp.rack.internal.", "SRV", dnstest.ServFail())
+		defineDNS(t, nc, plainSubject, "mgs", server)
+		defineDNS(t, nc, plainSubject, "dead", server)
+		becomes(t, nc, nil, "mgs", "fresh mgs0", startLimit)
+		ask(t, nc, "muster.resolve.define.used", `{"leases":{}}`, "Muster-Request-Id", "used").ok(t)
+		natstest.Eventually(t, startLimit, "the answer is a moment old", func() bool { return mustLook(t, nc, nil, "mgs").AgeMS > 20 })
+		covered := map[wire.Code]bool{}
+		for _, c := range []struct {
+			code          wire.Code
+			subject, body string
+			headers       []string
+		}{
+			{wire.ServiceNotFound, "lookup.unknown", "", nil},
+			{wire.ServiceNotFound, "remove.unknown", "", nil},
+			{wire.LeaseExpired, "heartbeat.unknown.b", withLease("x"), nil},
+			{wire.LeaseExpired, "deregister.unknown.b", withLease("x"), nil},
+			{wire.LeaseExpired, "register.unknown2.b", `{"address":"[fd00::1]:80","lease":"never-given"}`, nil},
+			{wire.NotResolvedYet, "lookup.dead", "", nil},
+			{wire.TooStale, "lookup.mgs", `{"max_age":"1ms"}`, nil},
+			{wire.InvalidRequest, "lookup.mgs", `{"max_age":"soon"}`, nil},
+			{wire.InvalidRequest, "lookup.mgs", `{"max_age":"-1s"}`, nil},
+			{wire.InvalidRequest, "define.mgs", `{"static":{},"leases":{}}`, nil},
+			{wire.InvalidRequest, "define.mgs", `{"static":{"a":"fd00::1:80"}}`, nil},
+			{wire.InvalidRequest, "register.x.b", `{"address":"fd00::1:80"}`, nil},
+			{wire.InvalidRequest, "register.mgs.b", `{"address":"[fd00::1]:80"}`, nil}, // its backends come from DNS
+			{wire.RequestIDReused, "define.used", `{"static":{}}`, []string{"Muster-Request-Id", "used"}},
+			{wire.UnsupportedAPIVersion, "lookup.mgs", "", []string{"Muster-Api-Version", "3"}},
+			{wire.TooLarge, "define.mgs", `{"leases":{}` + strings.Repeat(" ", 300<<10) + "}", nil},
+		} {
+			ask(t, nc, "muster.resolve."+c.subject, c.body, c.headers...).refused(t, c.code)
+			covered[c.code] = true
 		}
-	}
-	for code := range resolveContract {
-		if !covered[code] || !declared[string(code)] {
-			t.Errorf("%s: covered %t, in some op's list of errors %t", code, covered[code], declared[string(code)])
+		declared := map[string]bool{}
+		for _, op := range schemasIn(t, nc, "resolve") {
+			for _, code := range op.Errors {
+				declared[code] = true
+			}
 		}
-	}
-	for _, ok := range []string{`{"max_age":"1h"}`, "", "{}"} {
-		ask(t, nc, "muster.resolve.lookup.mgs", ok).ok(t)
-	}
-	ask(t, nc, "muster.resolve.lookup.used", `{"max_age":"0s"}`).ok(t) // leases are known now
+		for code := range resolveContract {
+			if !covered[code] || !declared[string(code)] {
+				t.Errorf("%s: covered %t, in some op's list of errors %t", code, covered[code], declared[string(code)])
+			}
+		}
+		for _, ok := range []string{`{"max_age":"1h"}`, "", "{}"} {
+			ask(t, nc, "muster.resolve.lookup.mgs", ok).ok(t)
+		}
+		ask(t, nc, "muster.resolve.lookup.used", `{"max_age":"0s"}`).ok(t) // leases are known now
+	})
 }
 
 // What resolve sends whether anybody asks or not.
@@ -227,42 +228,43 @@ func TestResolveTakesOnlyNames(t *testing.T) {
 
 // 1,000 lookups, half of them unknown, and 1,000 registrations.
 func TestSeriesOfResolveStayFew(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	p := serveProcess(t, s.URL(), "resolve")
-	nc := natstest.Connect(t, s.URL())
-	before := series(t, p)
-	for op, schema := range schemasIn(t, nc, "resolve") {
-		for _, code := range schema.Errors {
-			zero(t, before, fmt.Sprintf(`muster_request_errors_total{error_code=%q,function="resolve",op=%q}`, code, op))
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		p := serveProcess(t, s.URL(), "resolve")
+		nc := natstest.Connect(t, s.URL())
+		before := series(t, p)
+		for op, schema := range schemasIn(t, nc, "resolve") {
+			for _, code := range schema.Errors {
+				zero(t, before, fmt.Sprintf(`muster_request_errors_total{error_code=%q,function="resolve",op=%q}`, code, op))
+			}
 		}
-	}
-	for from := 0; from < 1000; from += 250 {
-		for _, got := range together(t, nc, 250, func(i int) request {
-			return request{fmt.Sprintf("muster.resolve.register.userservice-%d.userbackend-%d", (from+i)%500, from+i), `{"address":"[fd00::1]:80"}`, []string{"Muster-Request-Id", fmt.Sprintf("userid-%d", from+i)}}
+		for from := 0; from < 1000; from += 250 {
+			for _, got := range together(t, nc, 250, func(i int) request {
+				return request{fmt.Sprintf("muster.resolve.register.userservice-%d.userbackend-%d", (from+i)%500, from+i), `{"address":"[fd00::1]:80"}`, []string{"Muster-Request-Id", fmt.Sprintf("userid-%d", from+i)}}
+			}) {
+				got.ok(t)
+			}
+		}
+		missing := 0
+		for _, got := range together(t, nc, 1000, func(i int) request {
+			return request{fmt.Sprintf("muster.resolve.lookup.userservice-%d", i), "", nil}
 		}) {
-			got.ok(t)
+			if got.failure != nil {
+				got.refused(t, wire.ServiceNotFound)
+				missing++
+			}
 		}
-	}
-	missing := 0
-	for _, got := range together(t, nc, 1000, func(i int) request {
-		return request{fmt.Sprintf("muster.resolve.lookup.userservice-%d", i), "", nil}
-	}) {
-		if got.failure != nil {
-			got.refused(t, wire.ServiceNotFound)
-			missing++
+		if missing != 500 {
+			t.Errorf("%d of 1,000 lookups found nothing, want 500", missing)
 		}
-	}
-	if missing != 500 {
-		t.Errorf("%d of 1,000 lookups found nothing, want 500", missing)
-	}
-	after := series(t, p)
-	if len(after) >= 500 || len(after)-len(before) >= 50 {
-		t.Errorf("%d series, were %d at the start; must stay under 500 and grow by under 50", len(after), len(before))
-	}
-	for name := range after {
-		if strings.Contains(name, "user") {
-			t.Errorf("a label holds what users made: %s", name)
+		after := series(t, p)
+		if len(after) >= 500 || len(after)-len(before) >= 50 {
+			t.Errorf("%d series, were %d at the start; must stay under 500 and grow by under 50", len(after), len(before))
 		}
-	}
+		for name := range after {
+			if strings.Contains(name, "user") {
+				t.Errorf("a label holds what users made: %s", name)
+			}
+		}
+	})
 }

@@ -36,172 +36,175 @@ func plainSubject(op string) string { return "muster.resolve." + op }
 
 // DNS gives three targets, then fails in each of its ways. It is the same three, stale, getting older, with the reason.
 func TestFailingDNSIsNotAnEmptyService(t *testing.T) {
-	t.Parallel()
-	r := newResolvers(t)
-	type fault struct {
-		reply  dnstest.Reply
-		reason string
-	}
-	faults := map[string]fault{
-		"servfail": {dnstest.ServFail(), "SERVFAIL"}, "refused": {dnstest.Refused(), "REFUSED"}, "silent": {dnstest.Silent(), "no answer"},
-		"garbage": {dnstest.Garbage(), "unreadable"}, "cut": {dnstest.Truncated(), "truncated"},
-		"referral": {dnstest.Referral("rack.internal. 60 IN NS ns.rack.internal."), "referral"},
-	}
-	servers := map[string]*dnstest.Server{}
-	for service := range faults {
-		servers[service] = dnstest.Start(t)
-		servers[service].Zone(zone(service, 1, 3)...)
-		defineDNS(t, r.nc, r.a.subject, service, servers[service])
-	}
-	targets := map[string]string{}
-	for service := range faults {
-		natstest.Eventually(t, startLimit, service+" is resolved", func() bool {
-			f, err := look(r.nc, r.b, service, "")
-			targets[service] = f.names()
-			return err == nil && f.Status == wire.StatusFresh && f.Complete && len(f.Backends) == 3
-		})
-		becomes(t, r.nc, r.a, service, "fresh "+targets[service], startLimit)
-	}
-	began := time.Now()
-	watches := map[string]*watching{}
-	for service, f := range faults {
-		servers[service].All(f.reply)
-		for _, at := range []*replica{r.a, r.b} {
-			watches[service+" "+at.name] = watchLookups(t, r.nc, at, service, 50*time.Millisecond, func(f found) error {
-				if f.code != "" || f.names() != targets[service] {
-					return errors.New("not the same three")
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := newResolvers(t)
+		type fault struct {
+			reply  dnstest.Reply
+			reason string
+		}
+		faults := map[string]fault{
+			"servfail": {dnstest.ServFail(), "SERVFAIL"}, "refused": {dnstest.Refused(), "REFUSED"}, "silent": {dnstest.Silent(), "no answer"},
+			"garbage": {dnstest.Garbage(), "unreadable"}, "cut": {dnstest.Truncated(), "truncated"},
+			"referral": {dnstest.Referral("rack.internal. 60 IN NS ns.rack.internal."), "referral"},
+		}
+		servers := map[string]*dnstest.Server{}
+		for service := range faults {
+			servers[service] = dnstest.Start(t)
+			servers[service].Zone(zone(service, 1, 3)...)
+			defineDNS(t, r.nc, r.a.subject, service, servers[service])
+		}
+		targets := map[string]string{}
+		for service := range faults {
+			natstest.Eventually(t, startLimit, service+" is resolved", func() bool {
+				f, err := look(r.nc, r.b, service, "")
+				targets[service] = f.names()
+				return err == nil && f.Status == wire.StatusFresh && f.Complete && len(f.Backends) == 3
+			})
+			becomes(t, r.nc, r.a, service, "fresh "+targets[service], startLimit)
+		}
+		began := time.Now()
+		watches := map[string]*watching{}
+		for service, f := range faults {
+			servers[service].All(f.reply)
+			for _, at := range []*replica{r.a, r.b} {
+				watches[service+" "+at.name] = watchLookups(t, r.nc, at, service, 50*time.Millisecond, func(f found) error {
+					if f.code != "" || f.names() != targets[service] {
+						return errors.New("not the same three")
+					}
+					return nil
+				})
+			}
+		}
+		for service, fault := range faults {
+			for _, at := range []*replica{r.a, r.b} {
+				natstest.Eventually(t, startLimit, service+" is stale for its reason at "+at.name, func() bool {
+					f, err := look(r.nc, at, service, "")
+					return err == nil && f.Status == wire.StatusStale && strings.Contains(f.Reason, fault.reason)
+				})
+			}
+		}
+		natstest.Eventually(t, startLimit, "it lasts", func() bool { return time.Since(began) > 6*time.Second })
+		for what, w := range watches {
+			w.stop()
+			var last sighting
+			for _, s := range w.all() {
+				if s.Status == "" {
+					continue
 				}
-				return nil
-			})
-		}
-	}
-	for service, fault := range faults {
-		for _, at := range []*replica{r.a, r.b} {
-			natstest.Eventually(t, startLimit, service+" is stale for its reason at "+at.name, func() bool {
-				f, err := look(r.nc, at, service, "")
-				return err == nil && f.Status == wire.StatusStale && strings.Contains(f.Reason, fault.reason)
-			})
-		}
-	}
-	natstest.Eventually(t, startLimit, "it lasts", func() bool { return time.Since(began) > 6*time.Second })
-	for what, w := range watches {
-		w.stop()
-		var last sighting
-		for _, s := range w.all() {
-			if s.Status == "" {
-				continue
+				into := s.at.Sub(began)
+				if into > 3*time.Second+late && s.Status == wire.StatusFresh { // its TTL and 2 s
+					t.Errorf("%s: fresh %v after DNS failed", what, into)
+				}
+				if into > 3*time.Second && last.Status == wire.StatusStale && (s.Status == wire.StatusFresh || s.AgeMS < last.AgeMS-late.Milliseconds() || s.Reason == "") {
+					t.Errorf("%s: from %s to %s", what, last.raw, s.raw)
+				}
+				last = s
 			}
-			into := s.at.Sub(began)
-			if into > 3*time.Second+late && s.Status == wire.StatusFresh { // its TTL and 2 s
-				t.Errorf("%s: fresh %v after DNS failed", what, into)
+			if real := last.at.Sub(began).Milliseconds(); last.AgeMS < real-1000 || last.AgeMS > real+3000 {
+				t.Errorf("%s: an age of %d ms, %d ms after DNS failed", what, last.AgeMS, real)
 			}
-			if into > 3*time.Second && last.Status == wire.StatusStale && (s.Status == wire.StatusFresh || s.AgeMS < last.AgeMS-late.Milliseconds() || s.Reason == "") {
-				t.Errorf("%s: from %s to %s", what, last.raw, s.raw)
+		}
+		ask(t, r.nc, r.b.subject("lookup.servfail"), `{"max_age":"2s"}`).refused(t, wire.TooStale)
+		for _, s := range servers {
+			s.All()
+		}
+		for service := range servers {
+			becomes(t, r.nc, r.b, service, "fresh "+targets[service], startLimit)
+		}
+		for service, s := range servers {
+			if n, name, qtype := s.Busiest(); n > 1 {
+				t.Errorf("%s: %d queries within a second for %s %s", service, n, name, qtype)
 			}
-			last = s
 		}
-		if real := last.at.Sub(began).Milliseconds(); last.AgeMS < real-1000 || last.AgeMS > real+3000 {
-			t.Errorf("%s: an age of %d ms, %d ms after DNS failed", what, last.AgeMS, real)
-		}
-	}
-	ask(t, r.nc, r.b.subject("lookup.servfail"), `{"max_age":"2s"}`).refused(t, wire.TooStale)
-	for _, s := range servers {
-		s.All()
-	}
-	for service := range servers {
-		becomes(t, r.nc, r.b, service, "fresh "+targets[service], startLimit)
-	}
-	for service, s := range servers {
-		if n, name, qtype := s.Busiest(); n > 1 {
-			t.Errorf("%s: %d queries within a second for %s %s", service, n, name, qtype)
-		}
-	}
+	})
 }
 
 // Each answer of DNS makes a service younger at every replica, the same answer too: else one that is well looks stale each
 // time its TTL is over.
 func TestDNSThatSaysTheSameAgain(t *testing.T) {
-	t.Parallel()
-	r := newResolvers(t)
-	s := dnstest.Start(t)
-	s.Zone(zone("mgs", 1, 2)...)
-	defineDNS(t, r.nc, r.a.subject, "mgs", s)
-	becomes(t, r.nc, r.b, "mgs", "fresh mgs0 mgs1", startLimit)
-	w := watchLookups(t, r.nc, r.b, "mgs", 20*time.Millisecond, nil)
-	asked := func() int { return s.Count("_mgs._tcp.rack.internal.", "SRV") }
-	before := asked()
-	natstest.Eventually(t, startLimit, "DNS is asked again", func() bool { return asked() >= before+8 })
-	w.stop()
-	heard, last := 0, time.Time{}
-	for _, at := range w.all() {
-		if at.ObservedAt.Sub(last) > 500*time.Millisecond {
-			heard, last = heard+1, at.ObservedAt
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := newResolvers(t)
+		s := dnstest.Start(t)
+		s.Zone(zone("mgs", 1, 2)...)
+		defineDNS(t, r.nc, r.a.subject, "mgs", s)
+		becomes(t, r.nc, r.b, "mgs", "fresh mgs0 mgs1", startLimit)
+		w := watchLookups(t, r.nc, r.b, "mgs", 20*time.Millisecond, nil)
+		asked := func() int { return s.Count("_mgs._tcp.rack.internal.", "SRV") }
+		before := asked()
+		natstest.Eventually(t, startLimit, "DNS is asked again", func() bool { return asked() >= before+8 })
+		w.stop()
+		heard, last := 0, time.Time{}
+		for _, at := range w.all() {
+			if at.ObservedAt.Sub(last) > 500*time.Millisecond {
+				heard, last = heard+1, at.ObservedAt
+			}
 		}
-	}
-	if heard < 7 { // the last may be under way
-		t.Errorf("DNS has answered 8 times, lookups tell of %d", heard)
-	}
+		if heard < 7 { // the last may be under way
+			t.Errorf("DNS has answered 8 times, lookups tell of %d", heard)
+		}
+	})
 }
 
 // What the zone says is there, and what it does not: five outcomes that are told apart.
 func TestDNSSaysThatThereIsNothing(t *testing.T) {
-	t.Parallel()
-	r := newResolvers(t)
-	s := dnstest.Start(t)
-	name := func(service string) string { return "_" + service + "._tcp.rack.internal." }
-	s.Zone(zone("gone", 1, 2)...)
-	s.Zone(zone("flicker", 1, 2)...)
-	s.Zone(zone("partly", 1, 2)...)
-	s.Script(name("dot"), "SRV", dnstest.Records(name("dot")+" 1 IN SRV 0 0 0 ."))
-	s.Script(name("never"), "SRV", dnstest.NXDomain(3600))
-	s.Script(name("dead"), "SRV", dnstest.ServFail())
-	s.Script(name("lame"), "SRV", dnstest.Records(name("lame")+" 1 IN SRV 0 0 80 nowhere.rack.internal."))
-	for _, service := range []string{"gone", "flicker", "partly", "dot", "never", "dead", "lame"} {
-		defineDNS(t, r.nc, r.a.subject, service, s)
-		if f := mustLook(t, r.nc, r.b, service); f.Status == wire.StatusFresh && len(f.Backends) == 0 && service != "dot" && service != "never" {
-			t.Errorf("%s right after it was defined: %s", service, f.raw)
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := newResolvers(t)
+		s := dnstest.Start(t)
+		name := func(service string) string { return "_" + service + "._tcp.rack.internal." }
+		s.Zone(zone("gone", 1, 2)...)
+		s.Zone(zone("flicker", 1, 2)...)
+		s.Zone(zone("partly", 1, 2)...)
+		s.Script(name("dot"), "SRV", dnstest.Records(name("dot")+" 1 IN SRV 0 0 0 ."))
+		s.Script(name("never"), "SRV", dnstest.NXDomain(3600))
+		s.Script(name("dead"), "SRV", dnstest.ServFail())
+		s.Script(name("lame"), "SRV", dnstest.Records(name("lame")+" 1 IN SRV 0 0 80 nowhere.rack.internal."))
+		for _, service := range []string{"gone", "flicker", "partly", "dot", "never", "dead", "lame"} {
+			defineDNS(t, r.nc, r.a.subject, service, s)
+			if f := mustLook(t, r.nc, r.b, service); f.Status == wire.StatusFresh && len(f.Backends) == 0 && service != "dot" && service != "never" {
+				t.Errorf("%s right after it was defined: %s", service, f.raw)
+			}
 		}
-	}
-	for _, service := range []string{"gone", "flicker", "partly"} {
-		natstest.Eventually(t, startLimit, service+" is resolved", func() bool {
-			f, err := look(r.nc, r.b, service, "")
-			return err == nil && f.Status == wire.StatusFresh && f.Complete && len(f.Backends) == 2
+		for _, service := range []string{"gone", "flicker", "partly"} {
+			natstest.Eventually(t, startLimit, service+" is resolved", func() bool {
+				f, err := look(r.nc, r.b, service, "")
+				return err == nil && f.Status == wire.StatusFresh && f.Complete && len(f.Backends) == 2
+			})
+		}
+		never := map[string]*watching{}
+		for _, service := range []string{"flicker", "partly", "dead", "lame"} {
+			never[service] = watchLookups(t, r.nc, r.b, service, 20*time.Millisecond, neverEmpty)
+		}
+		s.Script(name("gone"), "SRV", dnstest.NXDomain(1))
+		flicker := dnstest.Records(zone("flicker", 1, 2)[0], zone("flicker", 1, 2)[2])
+		var script []dnstest.Reply
+		for range 3 {
+			script = append(script, dnstest.NXDomain(1), flicker, dnstest.NoData(1), dnstest.ServFail(), flicker)
+		}
+		s.Script(name("flicker"), "SRV", append(script, flicker)...)
+		s.Script("mgs1.partly.rack.internal.", "AAAA", dnstest.ServFail())
+		s.Script("mgs1.partly.rack.internal.", "A", dnstest.ServFail())
+		becomes(t, r.nc, r.b, "gone", "fresh -", startLimit)
+		becomes(t, r.nc, r.b, "dot", "fresh -", startLimit)
+		becomes(t, r.nc, r.b, "never", "fresh -", startLimit)
+		becomes(t, r.nc, r.b, "dead", string(wire.NotResolvedYet), startLimit)
+		becomes(t, r.nc, r.b, "lame", string(wire.NotResolvedYet), startLimit)
+		natstest.Eventually(t, startLimit, "partly keeps what it has", func() bool {
+			f, err := look(r.nc, r.b, "partly", "")
+			return err == nil && f.Status == wire.StatusFresh && !f.Complete && len(f.Backends) == 2 && f.Reason != ""
 		})
-	}
-	never := map[string]*watching{}
-	for _, service := range []string{"flicker", "partly", "dead", "lame"} {
-		never[service] = watchLookups(t, r.nc, r.b, service, 20*time.Millisecond, neverEmpty)
-	}
-	s.Script(name("gone"), "SRV", dnstest.NXDomain(1))
-	flicker := dnstest.Records(zone("flicker", 1, 2)[0], zone("flicker", 1, 2)[2])
-	var script []dnstest.Reply
-	for range 3 {
-		script = append(script, dnstest.NXDomain(1), flicker, dnstest.NoData(1), dnstest.ServFail(), flicker)
-	}
-	s.Script(name("flicker"), "SRV", append(script, flicker)...)
-	s.Script("mgs1.partly.rack.internal.", "AAAA", dnstest.ServFail())
-	s.Script("mgs1.partly.rack.internal.", "A", dnstest.ServFail())
-	becomes(t, r.nc, r.b, "gone", "fresh -", startLimit)
-	becomes(t, r.nc, r.b, "dot", "fresh -", startLimit)
-	becomes(t, r.nc, r.b, "never", "fresh -", startLimit)
-	becomes(t, r.nc, r.b, "dead", string(wire.NotResolvedYet), startLimit)
-	becomes(t, r.nc, r.b, "lame", string(wire.NotResolvedYet), startLimit)
-	natstest.Eventually(t, startLimit, "partly keeps what it has", func() bool {
-		f, err := look(r.nc, r.b, "partly", "")
-		return err == nil && f.Status == wire.StatusFresh && !f.Complete && len(f.Backends) == 2 && f.Reason != ""
+		natstest.Eventually(t, startLimit, "the zone has flickered", func() bool { return s.Count(name("flicker"), "SRV") > 6 })
+		for _, w := range never {
+			w.stop()
+		}
+		s.Zone(zone("gone", 1, 2)...)
+		natstest.Eventually(t, 7*time.Second, "what was gone is found within 5 s", func() bool {
+			f, err := look(r.nc, r.b, "gone", "")
+			return err == nil && f.Status == wire.StatusFresh && len(f.Backends) == 2
+		})
+		if n, name, qtype := s.Busiest(); n > 1 {
+			t.Errorf("%d queries within a second for %s %s", n, name, qtype)
+		}
 	})
-	natstest.Eventually(t, startLimit, "the zone has flickered", func() bool { return s.Count(name("flicker"), "SRV") > 6 })
-	for _, w := range never {
-		w.stop()
-	}
-	s.Zone(zone("gone", 1, 2)...)
-	natstest.Eventually(t, 7*time.Second, "what was gone is found within 5 s", func() bool {
-		f, err := look(r.nc, r.b, "gone", "")
-		return err == nil && f.Status == wire.StatusFresh && len(f.Backends) == 2
-	})
-	if n, name, qtype := s.Busiest(); n > 1 {
-		t.Errorf("%d queries within a second for %s %s", n, name, qtype)
-	}
 }
 
 // holder is the one of several processes that resolves.
@@ -296,34 +299,35 @@ func TestOneQueryASecond(t *testing.T) {
 // The replica that resolves is gone, and no other is there: its copy goes within 15 s, and a replica that begins then says
 // stale until it has asked.
 func TestNobodyResolves(t *testing.T) {
-	t.Parallel()
-	n := natstest.Start(t)
-	nc := natstest.Connect(t, n.URL())
-	s := dnstest.Start(t)
-	s.Zone(zone("mgs", 60, 2)...)
-	p := serveProcess(t, n.URL(), "resolve")
-	defineDNS(t, nc, plainSubject, "mgs", s)
-	ask(t, nc, "muster.resolve.define.fixed", `{"static":{"a":"[fd00::1]:80"}}`).ok(t)
-	natstest.Eventually(t, startLimit, "it is resolved", func() bool {
-		f, err := look(nc, nil, "mgs", "")
-		return err == nil && f.Status == wire.StatusFresh
+	natstest.FakeTime(t, func(t *testing.T) {
+		n := natstest.Start(t)
+		nc := natstest.Connect(t, n.URL())
+		s := dnstest.Start(t)
+		s.Zone(zone("mgs", 60, 2)...)
+		p := serveProcess(t, n.URL(), "resolve")
+		defineDNS(t, nc, plainSubject, "mgs", s)
+		ask(t, nc, "muster.resolve.define.fixed", `{"static":{"a":"[fd00::1]:80"}}`).ok(t)
+		natstest.Eventually(t, startLimit, "it is resolved", func() bool {
+			f, err := look(nc, nil, "mgs", "")
+			return err == nil && f.Status == wire.StatusFresh
+		})
+		kv := bucketNamed(t, nc, "muster_resolved")
+		present := func(key string) bool { _, err := kv.Get(ctx(t), key); return err == nil }
+		natstest.Eventually(t, startLimit, "there are copies", func() bool { return present("mgs") && present("fixed") })
+		p.signal(syscall.SIGKILL)
+		killed := startWatch()
+		s.All(dnstest.ServFail())
+		natstest.Eventually(t, startLimit, "the copies are gone", func() bool { return !present("mgs") && !present("fixed") })
+		if gone := killed.took(); gone > 15*time.Second {
+			t.Errorf("the copies stayed for %v", gone)
+		}
+		serveProcess(t, n.URL(), "resolve")
+		f := mustLook(t, nc, nil, "mgs")
+		if f.Status != wire.StatusStale || len(f.Backends) != 2 || f.AgeMS < 10_000 {
+			t.Errorf("after a time without any replica: %s", f.raw)
+		}
+		if f := mustLook(t, nc, nil, "fixed"); f.String() != "fresh a" {
+			t.Errorf("after a time without any replica: %s", f.raw)
+		}
 	})
-	kv := bucketNamed(t, nc, "muster_resolved")
-	present := func(key string) bool { _, err := kv.Get(ctx(t), key); return err == nil }
-	natstest.Eventually(t, startLimit, "there are copies", func() bool { return present("mgs") && present("fixed") })
-	p.signal(syscall.SIGKILL)
-	killed := startWatch()
-	s.All(dnstest.ServFail())
-	natstest.Eventually(t, startLimit, "the copies are gone", func() bool { return !present("mgs") && !present("fixed") })
-	if gone := killed.took(); gone > 15*time.Second {
-		t.Errorf("the copies stayed for %v", gone)
-	}
-	serveProcess(t, n.URL(), "resolve")
-	f := mustLook(t, nc, nil, "mgs")
-	if f.Status != wire.StatusStale || len(f.Backends) != 2 || f.AgeMS < 10_000 {
-		t.Errorf("after a time without any replica: %s", f.raw)
-	}
-	if f := mustLook(t, nc, nil, "fixed"); f.String() != "fresh a" {
-		t.Errorf("after a time without any replica: %s", f.raw)
-	}
 }

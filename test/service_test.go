@@ -46,62 +46,64 @@ var (
 )
 
 func TestServiceDescribesItself(t *testing.T) {
-	s := natstest.Start(t)
-	startReplica(t, s.URL(), "declare")
-	nc := natstest.Connect(t, s.URL())
-	ids := map[string]bool{}
-	for _, verb := range []string{"PING", "INFO", "STATS"} {
-		id := micro(t, nc, "$SRV."+verb).ID
-		for _, subject := range []string{"$SRV." + verb, "$SRV." + verb + ".muster-declare", "$SRV." + verb + ".muster-declare." + id} {
-			m := micro(t, nc, subject)
-			ids[m.ID] = true
-			if want := "io.nats.micro.v1." + strings.ToLower(verb) + "_response"; m.Type != want {
-				t.Errorf("%s: type %q, want %q", subject, m.Type, want)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		startReplica(t, s.URL(), "declare")
+		nc := natstest.Connect(t, s.URL())
+		ids := map[string]bool{}
+		for _, verb := range []string{"PING", "INFO", "STATS"} {
+			id := micro(t, nc, "$SRV."+verb).ID
+			for _, subject := range []string{"$SRV." + verb, "$SRV." + verb + ".muster-declare", "$SRV." + verb + ".muster-declare." + id} {
+				m := micro(t, nc, subject)
+				ids[m.ID] = true
+				if want := "io.nats.micro.v1." + strings.ToLower(verb) + "_response"; m.Type != want {
+					t.Errorf("%s: type %q, want %q", subject, m.Type, want)
+				}
+				if m.Name != "muster-declare" || !microName.MatchString(m.Name) || m.ID == "" {
+					t.Errorf("%s: name %q, id %q", subject, m.Name, m.ID)
+				}
+				if !semVer.MatchString(m.Version) {
+					t.Errorf("%s: version %q is not SemVer", subject, m.Version)
+				}
+				if m.Metadata == nil || len(*m.Metadata) == 0 {
+					t.Errorf("%s: metadata is %v, must be an object that says something", subject, m.Metadata)
+				}
 			}
-			if m.Name != "muster-declare" || !microName.MatchString(m.Name) || m.ID == "" {
-				t.Errorf("%s: name %q, id %q", subject, m.Name, m.ID)
+		}
+		if len(ids) != 1 {
+			t.Errorf("one replica has the ids %v", slices.Collect(maps.Keys(ids)))
+		}
+		ops := endpoints(t, nc)
+		if got, want := slices.Sorted(maps.Keys(ops)), []string{"apply", "create", "fleet", "history", "label", "list", "prune", "remove", "schema", "set", "status", "undo", "view"}; !slices.Equal(got, want) {
+			t.Errorf("endpoints %v, want %v", got, want)
+		}
+		changing := map[string]string{"set": "true", "create": "true", "apply": "true", "label": "true", "prune": "true", "remove": "true", "undo": "true"}
+		schemas := schemasOf(t, nc)
+		for name, e := range ops {
+			if !microName.MatchString(name) {
+				t.Errorf("endpoint name %q", name)
 			}
-			if !semVer.MatchString(m.Version) {
-				t.Errorf("%s: version %q is not SemVer", subject, m.Version)
+			if e.QueueGroup != "declare" {
+				t.Errorf("%s: queue group %q", name, e.QueueGroup)
 			}
-			if m.Metadata == nil || len(*m.Metadata) == 0 {
-				t.Errorf("%s: metadata is %v, must be an object that says something", subject, m.Metadata)
+			if e.Metadata == nil {
+				t.Errorf("%s: no metadata", name)
+				continue
 			}
+			meta := *e.Metadata
+			if want := changing[name]; meta["triggerable"] != want && !(want == "" && meta["triggerable"] == "false") {
+				t.Errorf("%s: triggerable %q", name, meta["triggerable"])
+			}
+			if meta["request_schema"] == "" || meta["reply_schema"] == "" {
+				t.Errorf("%s: metadata %v lacks schemas", name, meta)
+			}
+			if op, ok := schemas[name]; name != "schema" && (!ok || op.Request.ID != meta["request_schema"] || op.Reply.ID != meta["reply_schema"]) {
+				t.Errorf("%s: metadata %v, but the schemas call themselves %q and %q", name, meta, op.Request.ID, op.Reply.ID)
+			}
+			a := ask(t, nc, requestSubject(e.Subject, schemas[name].Subject), "")
+			t.Logf("%s: %.80s", a.subject, a.raw)
 		}
-	}
-	if len(ids) != 1 {
-		t.Errorf("one replica has the ids %v", slices.Collect(maps.Keys(ids)))
-	}
-	ops := endpoints(t, nc)
-	if got, want := slices.Sorted(maps.Keys(ops)), []string{"apply", "create", "fleet", "history", "label", "list", "prune", "remove", "schema", "set", "status", "undo", "view"}; !slices.Equal(got, want) {
-		t.Errorf("endpoints %v, want %v", got, want)
-	}
-	changing := map[string]string{"set": "true", "create": "true", "apply": "true", "label": "true", "prune": "true", "remove": "true", "undo": "true"}
-	schemas := schemasOf(t, nc)
-	for name, e := range ops {
-		if !microName.MatchString(name) {
-			t.Errorf("endpoint name %q", name)
-		}
-		if e.QueueGroup != "declare" {
-			t.Errorf("%s: queue group %q", name, e.QueueGroup)
-		}
-		if e.Metadata == nil {
-			t.Errorf("%s: no metadata", name)
-			continue
-		}
-		meta := *e.Metadata
-		if want := changing[name]; meta["triggerable"] != want && !(want == "" && meta["triggerable"] == "false") {
-			t.Errorf("%s: triggerable %q", name, meta["triggerable"])
-		}
-		if meta["request_schema"] == "" || meta["reply_schema"] == "" {
-			t.Errorf("%s: metadata %v lacks schemas", name, meta)
-		}
-		if op, ok := schemas[name]; name != "schema" && (!ok || op.Request.ID != meta["request_schema"] || op.Reply.ID != meta["reply_schema"]) {
-			t.Errorf("%s: metadata %v, but the schemas call themselves %q and %q", name, meta, op.Request.ID, op.Reply.ID)
-		}
-		a := ask(t, nc, requestSubject(e.Subject, schemas[name].Subject), "")
-		t.Logf("%s: %.80s", a.subject, a.raw)
-	}
+	})
 }
 
 // micro asks on $SRV, which with one replica gets one reply.
@@ -175,32 +177,34 @@ func requestSubject(endpoint, schema string) string {
 
 // What was asked shows in STATS, as `nats micro stats` reads them.
 func TestServiceStatsCount(t *testing.T) {
-	s := natstest.Start(t)
-	startReplica(t, s.URL(), "declare")
-	nc := natstest.Connect(t, s.URL())
-	for range 3 {
-		ask(t, nc, "muster.declare.set.h1.a", state("up")).ok(t)
-	}
-	for range 2 {
-		ask(t, nc, "muster.declare.set.h1.a", "{}").refused(t, "InvalidRequest")
-	}
-	var stats []microEndpoint
-	natstest.Eventually(t, startLimit, "all requests are counted, which is done behind the answer", func() bool {
-		stats = micro(t, nc, "$SRV.STATS.muster-declare").Endpoints
-		i := slices.IndexFunc(stats, func(e microEndpoint) bool { return e.Name == "set" })
-		return i < 0 || stats[i].Requests == nil || *stats[i].Requests >= 5
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		startReplica(t, s.URL(), "declare")
+		nc := natstest.Connect(t, s.URL())
+		for range 3 {
+			ask(t, nc, "muster.declare.set.h1.a", state("up")).ok(t)
+		}
+		for range 2 {
+			ask(t, nc, "muster.declare.set.h1.a", "{}").refused(t, "InvalidRequest")
+		}
+		var stats []microEndpoint
+		natstest.Eventually(t, startLimit, "all requests are counted, which is done behind the answer", func() bool {
+			stats = micro(t, nc, "$SRV.STATS.muster-declare").Endpoints
+			i := slices.IndexFunc(stats, func(e microEndpoint) bool { return e.Name == "set" })
+			return i < 0 || stats[i].Requests == nil || *stats[i].Requests >= 5
+		})
+		for _, e := range stats {
+			if e.Requests == nil || e.Errors == nil || e.Average == nil || e.Data == nil || e.Data.NoReply == nil || e.Data.Panics == nil {
+				t.Errorf("%s: a member is missing: %+v", e.Name, e)
+				continue
+			}
+			asked, failed := 0, uint64(0)
+			if e.Name == "set" {
+				asked, failed = 5, 2
+			}
+			if *e.Requests != asked || e.Data.Requests != uint64(asked) || e.Data.Errors["InvalidRequest"] != failed {
+				t.Errorf("%s: %d and %+v, want %d requests, %d failed", e.Name, *e.Requests, *e.Data, asked, failed)
+			}
+		}
 	})
-	for _, e := range stats {
-		if e.Requests == nil || e.Errors == nil || e.Average == nil || e.Data == nil || e.Data.NoReply == nil || e.Data.Panics == nil {
-			t.Errorf("%s: a member is missing: %+v", e.Name, e)
-			continue
-		}
-		asked, failed := 0, uint64(0)
-		if e.Name == "set" {
-			asked, failed = 5, 2
-		}
-		if *e.Requests != asked || e.Data.Requests != uint64(asked) || e.Data.Errors["InvalidRequest"] != failed {
-			t.Errorf("%s: %d and %+v, want %d requests, %d failed", e.Name, *e.Requests, *e.Data, asked, failed)
-		}
-	}
 }

@@ -57,8 +57,8 @@ func TestServicesDocument(t *testing.T) {
 	startResolve(t, url, "resolve")
 	web := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer web.Close()
-	isBackend(t, url, "sh", "-c", servicesBlock(t, "./server", "muster ", "exec "+binary+" ", "http://127.0.0.1:8080", web.URL, "./server", "sleep 60"))()
-	isBackend(t, url, "sh", "-c", servicesBlock(t, "trap", "nats req", binary+" call"))()
+	isBackend(t, url, "sh", "-c", servicesBlock(t, "./server", "muster ", "exec "+binary()+" ", "http://127.0.0.1:8080", web.URL, "./server", "sleep 60"))()
+	isBackend(t, url, "sh", "-c", servicesBlock(t, "trap", "nats req", binary()+" call"))()
 }
 
 // A program that imports client gets no server, no metrics, no DNS library and no tracing with it.

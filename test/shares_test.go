@@ -165,30 +165,31 @@ func TestReplicas_OneGetsTheChanges(t *testing.T) {
 // The busiest replica is cut off and hears of no other, so that two think that they are it. When it is back, one gives way. In a cluster
 // each replica has a server of its own.
 func TestReplicas_CutOffAndBack(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	var lines []*natstest.Proxy
-	var replicas []*program
-	for i := range 3 {
-		lines = append(lines, natstest.StartProxy(t, s.URL()))
-		replicas = append(replicas, serveProcess(t, lines[i].URL()))
-	}
-	holders := func() (n int) {
-		for _, p := range replicas {
-			said := p.err.String()
-			n += strings.Count(said, "function=declare most_come_here=true") - strings.Count(said, "function=declare most_come_here=false")
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		var lines []*natstest.Proxy
+		var replicas []*program
+		for i := range 3 {
+			lines = append(lines, natstest.StartProxy(t, s.URL()))
+			replicas = append(replicas, serveProcess(t, lines[i].URL()))
 		}
-		return n
-	}
-	c := keepChanging(t, s.URL())
-	i := busiest(t, replicas)
-	lines[i].Cut()
-	busiest(t, slices.Delete(slices.Clone(replicas), i, i+1))
-	natstest.Eventually(t, startLimit, "two think that they are it", func() bool { return holders() == 2 })
-	lines[i].Heal()
-	natstest.Eventually(t, startLimit, "one gives way", func() bool { return holders() == 1 })
-	busiest(t, replicas)
-	c.check()
+		holders := func() (n int) {
+			for _, p := range replicas {
+				said := p.err.String()
+				n += strings.Count(said, "function=declare most_come_here=true") - strings.Count(said, "function=declare most_come_here=false")
+			}
+			return n
+		}
+		c := keepChanging(t, s.URL())
+		i := busiest(t, replicas)
+		lines[i].Cut()
+		busiest(t, slices.Delete(slices.Clone(replicas), i, i+1))
+		natstest.Eventually(t, startLimit, "two think that they are it", func() bool { return holders() == 2 })
+		lines[i].Heal()
+		natstest.Eventually(t, startLimit, "one gives way", func() bool { return holders() == 1 })
+		busiest(t, replicas)
+		c.check()
+	})
 }
 
 // Replicas whose users were made by an older release may not hear of each other. They are ready, serve as before, and say it.

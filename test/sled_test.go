@@ -121,73 +121,75 @@ func TestSledsAreKilledWhileTheirRackJoins(t *testing.T) {
 
 // The coordinator of a rack dies, and the rack is reset without it. When it is back, the others are free for another rack.
 func TestSledIsBackAfterItsRackWasReset(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	nc := natstest.Connect(t, s.URL())
-	serveProcess(t, s.URL())
-	all := serials(4)
-	one := startSled(t, s.URL(), all[0], t.TempDir())
-	startSled(t, s.URL(), all[1], t.TempDir())
-	startSled(t, s.URL(), all[2], t.TempDir())
-	prepared := func(id wire.Identity) bool { return id.PreparedEpoch != nil }
-	waitIdentity(t, nc, all[0], "answers", func(wire.Identity) bool { return true })
-	ask(t, nc, "muster.join.start.r1", joinBody("172.20.15.22", all...)).into(t, &wire.JoinStarted{})
-	waitIdentity(t, nc, all[0], "has prepared", prepared)
-	waitIdentity(t, nc, all[1], "has prepared", prepared)
-	waitIdentity(t, nc, all[2], "has prepared", prepared)
-	one.signal(syscall.SIGKILL)
-	one.waitExit(startLimit)
-	startSled(t, s.URL(), all[3], t.TempDir())
-	waitIdentity(t, nc, all[3], "answers", func(wire.Identity) bool { return true })
-	ask(t, nc, "muster.join.reset.r1", `{"confirm":"r1","force":true}`).into(t, &wire.RackWasReset{})
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		nc := natstest.Connect(t, s.URL())
+		serveProcess(t, s.URL())
+		all := serials(4)
+		one := startSled(t, s.URL(), all[0], t.TempDir())
+		startSled(t, s.URL(), all[1], t.TempDir())
+		startSled(t, s.URL(), all[2], t.TempDir())
+		prepared := func(id wire.Identity) bool { return id.PreparedEpoch != nil }
+		waitIdentity(t, nc, all[0], "answers", func(wire.Identity) bool { return true })
+		ask(t, nc, "muster.join.start.r1", joinBody("172.20.15.22", all...)).into(t, &wire.JoinStarted{})
+		waitIdentity(t, nc, all[0], "has prepared", prepared)
+		waitIdentity(t, nc, all[1], "has prepared", prepared)
+		waitIdentity(t, nc, all[2], "has prepared", prepared)
+		one.signal(syscall.SIGKILL)
+		one.waitExit(startLimit)
+		startSled(t, s.URL(), all[3], t.TempDir())
+		waitIdentity(t, nc, all[3], "answers", func(wire.Identity) bool { return true })
+		ask(t, nc, "muster.join.reset.r1", `{"confirm":"r1","force":true}`).into(t, &wire.RackWasReset{})
 
-	startSled(t, s.URL(), all[0], one.dir)
-	waitIdentity(t, nc, all[0], "is of the rack that was reset", prepared)
-	ask(t, nc, "muster.join.start.r2", joinBody("172.20.15.22", all[1:]...)).into(t, &wire.JoinStarted{})
-	waitState(t, nc, "r2", join.AwaitingCompletion)
+		startSled(t, s.URL(), all[0], one.dir)
+		waitIdentity(t, nc, all[0], "is of the rack that was reset", prepared)
+		ask(t, nc, "muster.join.start.r2", joinBody("172.20.15.22", all[1:]...)).into(t, &wire.JoinStarted{})
+		waitState(t, nc, "r2", join.AwaitingCompletion)
+	})
 }
 
 // A sled does not start without what it knew, nor twice, nor as another.
 func TestSledRefusesToStart(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	nc := natstest.Connect(t, s.URL())
-	sled := startSled(t, s.URL(), "2FAKE001", filepath.Join(t.TempDir(), "store"))
-	waitIdentity(t, nc, "2FAKE001", "answers", func(wire.Identity) bool { return true })
-	refuses := func(what string, p *sledProcess) {
-		t.Helper()
-		if code := p.waitExit(startLimit); code != 6 || p.err.String() == "" {
-			t.Errorf("%s: exit %d, %s", what, code, p.err)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		nc := natstest.Connect(t, s.URL())
+		sled := startSled(t, s.URL(), "2FAKE001", filepath.Join(t.TempDir(), "store"))
+		waitIdentity(t, nc, "2FAKE001", "answers", func(wire.Identity) bool { return true })
+		refuses := func(what string, p *sledProcess) {
+			t.Helper()
+			if code := p.waitExit(startLimit); code != 6 || p.err.String() == "" {
+				t.Errorf("%s: exit %d, %s", what, code, p.err)
+			}
 		}
-	}
-	refuses("a second process", startSled(t, s.URL(), "2FAKE001", sled.dir))
-	sled.signal(syscall.SIGTERM)
-	if code := sled.waitExit(startLimit); code != 0 {
-		t.Errorf("SIGTERM: exit %d", code)
-	}
-	refuses("another sled", startSled(t, s.URL(), "2FAKE002", sled.dir))
-	path := filepath.Join(sled.dir, "sled.json")
-	kept, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(path, kept[:len(kept)/2], 0o600); err != nil {
-		t.Fatal(err)
-	}
-	refuses("half a state", startSled(t, s.URL(), "2FAKE001", sled.dir))
-	for name, x := range map[string]struct {
-		args []string
-		code int
-	}{
-		"no store":         {[]string{"sled", "--part", "p", "--serial", "s"}, 2},
-		"no name":          {[]string{"sled", "--part", "a b", "--serial", "s", "--store", "x"}, 2},
-		"never run":        {[]string{"sled", "unlock", "--part", "p", "--serial", "s", "--store", t.TempDir()}, 2},
-		"unlock, no name":  {[]string{"sled", "unlock", "--part", "p", "--serial", "", "--store", "x"}, 2},
-		"unlock, no time":  {[]string{"sled", "unlock", "--part", "p", "--serial", "s", "--store", "x", "--timeout", "0s"}, 2},
-		"unlock of a half": {[]string{"sled", "unlock", "--part", "913-0000019", "--serial", "2FAKE001", "--store", sled.dir}, 6},
-	} {
-		if code := launch(t, append(x.args, "--nats", s.URL())...).waitExit(startLimit); code != x.code {
-			t.Errorf("%s: exit %d, want %d", name, code, x.code)
+		refuses("a second process", startSled(t, s.URL(), "2FAKE001", sled.dir))
+		sled.signal(syscall.SIGTERM)
+		if code := sled.waitExit(startLimit); code != 0 {
+			t.Errorf("SIGTERM: exit %d", code)
 		}
-	}
+		refuses("another sled", startSled(t, s.URL(), "2FAKE002", sled.dir))
+		path := filepath.Join(sled.dir, "sled.json")
+		kept, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, kept[:len(kept)/2], 0o600); err != nil {
+			t.Fatal(err)
+		}
+		refuses("half a state", startSled(t, s.URL(), "2FAKE001", sled.dir))
+		for name, x := range map[string]struct {
+			args []string
+			code int
+		}{
+			"no store":         {[]string{"sled", "--part", "p", "--serial", "s"}, 2},
+			"no name":          {[]string{"sled", "--part", "a b", "--serial", "s", "--store", "x"}, 2},
+			"never run":        {[]string{"sled", "unlock", "--part", "p", "--serial", "s", "--store", t.TempDir()}, 2},
+			"unlock, no name":  {[]string{"sled", "unlock", "--part", "p", "--serial", "", "--store", "x"}, 2},
+			"unlock, no time":  {[]string{"sled", "unlock", "--part", "p", "--serial", "s", "--store", "x", "--timeout", "0s"}, 2},
+			"unlock of a half": {[]string{"sled", "unlock", "--part", "913-0000019", "--serial", "2FAKE001", "--store", sled.dir}, 6},
+		} {
+			if code := launch(t, append(x.args, "--nats", s.URL())...).waitExit(startLimit); code != x.code {
+				t.Errorf("%s: exit %d, want %d", name, code, x.code)
+			}
+		}
+	})
 }

@@ -3,6 +3,8 @@ package test
 import (
 	"sync"
 	"time"
+
+	"muster/internal/network"
 )
 
 // A machine that many share stands still at times, for seconds, and all processes with it. What the product promises within a
@@ -17,6 +19,9 @@ var running = func() func() time.Duration {
 	var mu sync.Mutex
 	ran, last := time.Duration(0), time.Now()
 	return func() time.Duration {
+		if network.Replaced() { // fake time never stalls
+			return time.Duration(time.Now().UnixNano())
+		}
 		mu.Lock()
 		defer mu.Unlock()
 		now := time.Now()

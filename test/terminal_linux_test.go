@@ -30,7 +30,7 @@ func newTerminal(t testing.TB, url string) *terminal {
 	if err != nil {
 		t.Fatalf("build the nats tool: %v", err)
 	}
-	for name, file := range map[string]string{"nats": strings.TrimSpace(string(tool)), "muster": binary} {
+	for name, file := range map[string]string{"nats": strings.TrimSpace(string(tool)), "muster": binary()} {
 		if err := os.Symlink(file, filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}

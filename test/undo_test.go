@@ -20,84 +20,86 @@ func undoOf(revision uint64) string { return fmt.Sprintf(`{"revision":%d,"agents
 
 // Sixteen writers keep changing agents of their own, through two replicas. An undo beside them gets through, and costs none of them a change.
 func TestUndo_BesideSixteenWriters(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	a, b := pair(t, s.URL(), s.URL())
-	nc := natstest.Connect(t, s.URL())
-	ask(t, nc, a.subject("set.h1.web"), state("up")).ok(t)
-	var writers sync.WaitGroup
-	for round := range 5 {
-		paused := ask(t, nc, a.subject("set.h1.web"), state("paused")).ok(t)
-		var wrote atomic.Int64
-		for i := range 16 {
-			writers.Go(func() {
-				for n := range 12 { // together fewer than the bucket keeps
-					subject := []*replica{a, b}[i%2].subject(fmt.Sprintf("set.h1.w%d", i))
-					got, err := keepTrying(nc, startLimit, subject, state([]string{"offline", "up"}[n%2]))
-					if wrote.Add(1); err != nil || !got.decl.Changed {
-						t.Errorf("%s: %v %.200s", subject, err, got.raw)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		a, b := pair(t, s.URL(), s.URL())
+		nc := natstest.Connect(t, s.URL())
+		ask(t, nc, a.subject("set.h1.web"), state("up")).ok(t)
+		var writers sync.WaitGroup
+		for round := range 5 {
+			paused := ask(t, nc, a.subject("set.h1.web"), state("paused")).ok(t)
+			var wrote atomic.Int64
+			for i := range 16 {
+				writers.Go(func() {
+					for n := range 12 { // together fewer than the bucket keeps
+						subject := []*replica{a, b}[i%2].subject(fmt.Sprintf("set.h1.w%d", i))
+						got, err := keepTrying(nc, startLimit, subject, state([]string{"offline", "up"}[n%2]))
+						if wrote.Add(1); err != nil || !got.decl.Changed {
+							t.Errorf("%s: %v %.200s", subject, err, got.raw)
+						}
 					}
+				})
+			}
+			natstest.Eventually(t, startLimit, "they write", func() bool { return wrote.Load() > 16 })
+			undone := ask(t, nc, []*replica{a, b}[round%2].subject("undo.h1"), undoOf(paused.Revision))
+			writers.Wait()
+			if !undone.ok(t).Changed {
+				t.Fatalf("nothing was undone: %s", undone.raw)
+			}
+			for name, agent := range ask(t, nc, b.subject("view.h1"), "").ok(t).Agents {
+				if agent.State != wire.Up {
+					t.Errorf("round %d: %s is %s", round, name, agent.State)
 				}
-			})
-		}
-		natstest.Eventually(t, startLimit, "they write", func() bool { return wrote.Load() > 16 })
-		undone := ask(t, nc, []*replica{a, b}[round%2].subject("undo.h1"), undoOf(paused.Revision))
-		writers.Wait()
-		if !undone.ok(t).Changed {
-			t.Fatalf("nothing was undone: %s", undone.raw)
-		}
-		for name, agent := range ask(t, nc, b.subject("view.h1"), "").ok(t).Agents {
-			if agent.State != wire.Up {
-				t.Errorf("round %d: %s is %s", round, name, agent.State)
 			}
 		}
-	}
+	})
 }
 
 // An undo and a removal whose replica was killed are repeated on another one. They are answered as before, and what came since stays.
 func TestUndo_RepeatedAfterACrash(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	nc := natstest.Connect(t, s.URL())
-	events, err := nc.SubscribeSync("muster.event.hive.h1")
-	if err != nil {
-		t.Fatal(err)
-	}
-	first := serveProcess(t, s.URL()) // meanwhile all servers hear of the subscription
-	ask(t, nc, "muster.declare.set.h1.web", state("up")).ok(t)
-	paused := ask(t, nc, "muster.declare.set.h1.web", state("paused")).ok(t)
-	ask(t, nc, "muster.declare.label.h1", `{"labels":{"zone":"a","old":"yes"}}`).ok(t)
-	reports := wantedOf(t, nc, wire.BucketReported)
-	reports.put("h1", `{"agents":{}}`)
-	both := func() string {
-		undone := ask(t, nc, "muster.declare.undo.h1", undoOf(paused.Revision), wire.HeaderRequestID, "u")
-		removed := ask(t, nc, "muster.declare.remove.h1", `{"confirm":"h1","force":true}`, wire.HeaderRequestID, "r")
-		return fmt.Sprint(undone.ok(t), removed.ok(t))
-	}
-	answered := both()
-	first.signal(syscall.SIGKILL)
-	first.waitExit(startLimit)
-	serveProcess(t, s.URL())
-	natstest.Eventually(t, startLimit, "the report is gone", func() bool {
-		_, err := reports.kv.Get(ctx(t), "h1")
-		return errors.Is(err, jetstream.ErrKeyNotFound)
-	})
-	since := ask(t, nc, "muster.declare.set.h1.web", state("paused")).ok(t)
-	ask(t, nc, "muster.declare.label.h1", `{"labels":{"zone":"a"}}`).ok(t)
-	if again := both(); again != answered {
-		t.Errorf("first %s, then %s", answered, again)
-	}
-	var labelled wire.Labelled
-	ask(t, nc, "muster.declare.label.h1", "").into(t, &labelled)
-	if now := ask(t, nc, "muster.declare.view.h1", "").ok(t); now.Revision != since.Revision || fmt.Sprint(labelled.Labels) != "map[zone:a]" {
-		t.Errorf("what came since has become %+v, %v", now, labelled.Labels)
-	}
-	for i, operation := range []string{"", "", "", wire.KVDelete, ""} {
-		m, err := events.NextMsg(startLimit)
-		if err != nil || m.Header.Get(wire.HeaderKVOperation) != operation || m.Header.Get(wire.HeaderCEType) != wire.EventHiveDeclared {
-			t.Fatalf("event %d: %v %+v", i, err, m)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		nc := natstest.Connect(t, s.URL())
+		events, err := nc.SubscribeSync("muster.event.hive.h1")
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		first := serveProcess(t, s.URL()) // meanwhile all servers hear of the subscription
+		ask(t, nc, "muster.declare.set.h1.web", state("up")).ok(t)
+		paused := ask(t, nc, "muster.declare.set.h1.web", state("paused")).ok(t)
+		ask(t, nc, "muster.declare.label.h1", `{"labels":{"zone":"a","old":"yes"}}`).ok(t)
+		reports := wantedOf(t, nc, wire.BucketReported)
+		reports.put("h1", `{"agents":{}}`)
+		both := func() string {
+			undone := ask(t, nc, "muster.declare.undo.h1", undoOf(paused.Revision), wire.HeaderRequestID, "u")
+			removed := ask(t, nc, "muster.declare.remove.h1", `{"confirm":"h1","force":true}`, wire.HeaderRequestID, "r")
+			return fmt.Sprint(undone.ok(t), removed.ok(t))
+		}
+		answered := both()
+		first.signal(syscall.SIGKILL)
+		first.waitExit(startLimit)
+		serveProcess(t, s.URL())
+		natstest.Eventually(t, startLimit, "the report is gone", func() bool {
+			_, err := reports.kv.Get(ctx(t), "h1")
+			return errors.Is(err, jetstream.ErrKeyNotFound)
+		})
+		since := ask(t, nc, "muster.declare.set.h1.web", state("paused")).ok(t)
+		ask(t, nc, "muster.declare.label.h1", `{"labels":{"zone":"a"}}`).ok(t)
+		if again := both(); again != answered {
+			t.Errorf("first %s, then %s", answered, again)
+		}
+		var labelled wire.Labelled
+		ask(t, nc, "muster.declare.label.h1", "").into(t, &labelled)
+		if now := ask(t, nc, "muster.declare.view.h1", "").ok(t); now.Revision != since.Revision || fmt.Sprint(labelled.Labels) != "map[zone:a]" {
+			t.Errorf("what came since has become %+v, %v", now, labelled.Labels)
+		}
+		for i, operation := range []string{"", "", "", wire.KVDelete, ""} {
+			m, err := events.NextMsg(startLimit)
+			if err != nil || m.Header.Get(wire.HeaderKVOperation) != operation || m.Header.Get(wire.HeaderCEType) != wire.EventHiveDeclared {
+				t.Fatalf("event %d: %v %+v", i, err, m)
+			}
+		}
+	})
 }
 
 // Requests of two users that come at once are never one revision: history names each change's own user.

@@ -23,7 +23,7 @@ import (
 
 // buildWebapp builds test/internal/webapp once and returns its path.
 var buildWebapp = sync.OnceValues(func() (string, error) {
-	path := filepath.Join(filepath.Dir(binary), "webapp")
+	path := filepath.Join(binaryDir, "webapp")
 	if out, err := exec.Command("go", "build", "-o", path, "muster/test/internal/webapp").CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build webapp: %w\n%s", err, out)
 	}

@@ -32,13 +32,13 @@ func runWith(flags ...string) func(stdin, command string, args ...string) clites
 }
 
 func TestApply_OrdinaryInput(t *testing.T) {
-	t.Parallel()
-	url, dir := natstest.Start(t).URL(), t.TempDir()
-	muster.Serve(t, url)
-	run := runWith("--nats", url)
-	clitest.Write(t, filepath.Join(dir, "empty.json"), "\n")
-	clitest.Write(t, filepath.Join(dir, "b.json"), `{"hive":"h2","agents":{"db":{"state":"up","config":{`+"\n"+`"comand":["db"]}}}}`)
-	clitest.Write(t, filepath.Join(dir, "a.yaml"), `x-common: &d {command: [sleep, 900]}
+	natstest.FakeTime(t, func(t *testing.T) {
+		url, dir := natstest.Start(t).URL(), t.TempDir()
+		muster.Serve(t, url)
+		run := runWith("--nats", url)
+		clitest.Write(t, filepath.Join(dir, "empty.json"), "\n")
+		clitest.Write(t, filepath.Join(dir, "b.json"), `{"hive":"h2","agents":{"db":{"state":"up","config":{`+"\n"+`"comand":["db"]}}}}`)
+		clitest.Write(t, filepath.Join(dir, "a.yaml"), `x-common: &d {command: [sleep, 900]}
 hive: 101
 agents:
   web:
@@ -48,50 +48,52 @@ agents:
       env: {V: 1.10, M: 0755}
       dir: srv
 `)
-	expectOutput(t, run("", "apply --dry-run -f", dir), cli.OK, "2 would change",
-		"a.yaml:9: agent web: config.dir must be an absolute path", `b.json:2: agent db: config.comand is not a known field`)
-	expectOutput(t, run("", "apply -f", dir), cli.OK, "2 changed", `{"command":["sleep",900],"env":{"V":1.10,"M":"0755"},"dir":"srv"}`)
-	for agent, want := range map[string]string{
-		"{config: {dir: srv, env: {M: 0755, V: 1.10}, command: [sleep, 900]}}": "1 unchanged",
-		"{config: {dir: srv, env: {M: 0755, V: 1.1}, command: [sleep, 900]}}":  "CHANGE\n101   web    config.env.V 1.10 → 1.1\n\n",
-		"{patch: {env: {D: True}}}": `config.env.D (none) → "True"`,
-		"{config: {version: 2}}":    `standard input:2: agent web: config has no "command"`,
-	} {
-		expectOutput(t, run("hive: 101\nagents: {web: "+agent+"}", "apply --diff -o table -f -"), cli.OK, want)
-	}
-	expectOutput(t, run("", `declare set h2 db -o table --config {"cmd":["db"]}`), cli.OK, `warning: config.cmd is not a known field`)
+		expectOutput(t, run("", "apply --dry-run -f", dir), cli.OK, "2 would change",
+			"a.yaml:9: agent web: config.dir must be an absolute path", `b.json:2: agent db: config.comand is not a known field`)
+		expectOutput(t, run("", "apply -f", dir), cli.OK, "2 changed", `{"command":["sleep",900],"env":{"V":1.10,"M":"0755"},"dir":"srv"}`)
+		for agent, want := range map[string]string{
+			"{config: {dir: srv, env: {M: 0755, V: 1.10}, command: [sleep, 900]}}": "1 unchanged",
+			"{config: {dir: srv, env: {M: 0755, V: 1.1}, command: [sleep, 900]}}":  "CHANGE\n101   web    config.env.V 1.10 → 1.1\n\n",
+			"{patch: {env: {D: True}}}": `config.env.D (none) → "True"`,
+			"{config: {version: 2}}":    `standard input:2: agent web: config has no "command"`,
+		} {
+			expectOutput(t, run("hive: 101\nagents: {web: "+agent+"}", "apply --diff -o table -f -"), cli.OK, want)
+		}
+		expectOutput(t, run("", `declare set h2 db -o table --config {"cmd":["db"]}`), cli.OK, `warning: config.cmd is not a known field`)
 
-	rack := clitest.Write(t, filepath.Join(dir, "rack.toml"), "bootstrap_slots = []\n[rack_network_config]\nrack_subnet_address = 'fd00::/56'\nswitch1.qsfp3.autoneg = true")
-	for _, command := range []string{"join start r1 -o table -f", "call join.start.r1 -f"} {
-		expectOutput(t, run("", command, rack), cli.Refused, "rack_network_config.switch1.qsfp3.uplink_port_speed")
-	}
+		rack := clitest.Write(t, filepath.Join(dir, "rack.toml"), "bootstrap_slots = []\n[rack_network_config]\nrack_subnet_address = 'fd00::/56'\nswitch1.qsfp3.autoneg = true")
+		for _, command := range []string{"join start r1 -o table -f", "call join.start.r1 -f"} {
+			expectOutput(t, run("", command, rack), cli.Refused, "rack_network_config.switch1.qsfp3.uplink_port_speed")
+		}
+	})
 }
 
 func TestApply_SkipsHivesThatLackAFeature(t *testing.T) {
-	t.Parallel()
-	url := natstest.Start(t).URL()
-	muster.Serve(t, url)
-	run, nc := runWith("--nats", url), natstest.Connect(t, url)
-	const hooked wire.Config = `{"command":["sleep",1]}`
-	expectOutput(t, run("", "declare create --hives old,new,silent web --state up"), cli.OK)
-	expectOutput(t, run("", "declare create hook web --state up --config "+string(hooked)), cli.OK)
-	var manifests string
-	for hive, report := range map[string]string{
-		"old": `{}`, "undeclared": `{}`, "new": `{"features":["scalars"]}`, "silent": "",
-		"hook": fmt.Sprintf(`{"wanted_revision":4,"process":"p","agents":{"web":{"state":"up","config_hash":%q}}}`, hooked.Hash()),
-	} {
-		manifests += "---\nhive: " + hive + "\nagents: {web: {state: up, config: {command: [sleep, 900]}}}\n"
-		if report == "" {
-			continue
+	natstest.FakeTime(t, func(t *testing.T) {
+		url := natstest.Start(t).URL()
+		muster.Serve(t, url)
+		run, nc := runWith("--nats", url), natstest.Connect(t, url)
+		const hooked wire.Config = `{"command":["sleep",1]}`
+		expectOutput(t, run("", "declare create --hives old,new,silent web --state up"), cli.OK)
+		expectOutput(t, run("", "declare create hook web --state up --config "+string(hooked)), cli.OK)
+		var manifests string
+		for hive, report := range map[string]string{
+			"old": `{}`, "undeclared": `{}`, "new": `{"features":["scalars"]}`, "silent": "",
+			"hook": fmt.Sprintf(`{"wanted_revision":4,"process":"p","agents":{"web":{"state":"up","config_hash":%q}}}`, hooked.Hash()),
+		} {
+			manifests += "---\nhive: " + hive + "\nagents: {web: {state: up, config: {command: [sleep, 900]}}}\n"
+			if report == "" {
+				continue
+			}
+			if _, err := nc.Request("$KV."+wire.BucketReported+"."+hive, []byte(report), 30*time.Second); err != nil {
+				t.Fatal(err)
+			}
 		}
-		if _, err := nc.Request("$KV."+wire.BucketReported+"."+hive, []byte(report), 30*time.Second); err != nil {
-			t.Fatal(err)
-		}
-	}
-	expectOutput(t, run(manifests, "apply -f - --diff -o table"), cli.Refused, "skipped: upgrade this hive", "3 would change, 2 failed")
-	expectOutput(t, run(manifests, "apply -f -"), cli.Refused, `{"hive":"old","error_code":"InvalidRequest","message":"upgrade this hive`, "3 changed, 2 failed")
-	expectOutput(t, run("", "declare view old"), cli.OK, `"web":{"state":"up"}`)
-	expectOutput(t, run(strings.ReplaceAll(manifests, "900", "'900'"), "apply -f -"), cli.OK, "5 changed")
+		expectOutput(t, run(manifests, "apply -f - --diff -o table"), cli.Refused, "skipped: upgrade this hive", "3 would change, 2 failed")
+		expectOutput(t, run(manifests, "apply -f -"), cli.Refused, `{"hive":"old","error_code":"InvalidRequest","message":"upgrade this hive`, "3 changed, 2 failed")
+		expectOutput(t, run("", "declare view old"), cli.OK, `"web":{"state":"up"}`)
+		expectOutput(t, run(strings.ReplaceAll(manifests, "900", "'900'"), "apply -f -"), cli.OK, "5 changed")
+	})
 }
 
 func TestApply_AReaderSeesTheOperatorsDiff(t *testing.T) {

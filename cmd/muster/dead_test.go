@@ -17,119 +17,122 @@ import (
 )
 
 func TestDead(t *testing.T) {
-	t.Parallel()
-	node := natstest.Start(t)
-	url := node.URL()
-	if r := muster.Run("dead", "list", "--nats", url); r.Code != cli.Unavailable || !strings.Contains(r.Err, "is muster serving here?") {
-		t.Errorf("before the stream is there: %+v", r)
-	}
-	muster.Serve(t, url)
-	js, err := jetstream.New(natstest.Connect(t, url))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i := range 3 { // the agent is destroyed when they come, and created before they are replayed
-		m := &nats.Msg{Subject: "muster.trigger.declare.set.h1.a", Header: nats.Header{"X-Mine": {"kept"}}}
-		m.Data = fmt.Appendf(nil, `{"specversion":"1.0","id":"%d","source":"/s","type":"t","data":{"state":"paused"}}`, i)
-		if i == 0 {
-			if r := muster.Run("call", "--nats", url, "declare.set.h1.a", `{"state":"destroyed"}`); r.Code != cli.OK {
-				t.Fatalf("%+v", r)
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t)
+		url := node.URL()
+		if r := muster.Run("dead", "list", "--nats", url); r.Code != cli.Unavailable || !strings.Contains(r.Err, "is muster serving here?") {
+			t.Errorf("before the stream is there: %+v", r)
+		}
+		muster.Serve(t, url)
+		js, err := jetstream.New(natstest.Connect(t, url))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i := range 3 { // the agent is destroyed when they come, and created before they are replayed
+			m := &nats.Msg{Subject: "muster.trigger.declare.set.h1.a", Header: nats.Header{"X-Mine": {"kept"}}}
+			m.Data = fmt.Appendf(nil, `{"specversion":"1.0","id":"%d","source":"/s","type":"t","data":{"state":"paused"}}`, i)
+			if i == 0 {
+				if r := muster.Run("call", "--nats", url, "declare.set.h1.a", `{"state":"destroyed"}`); r.Code != cli.OK {
+					t.Fatalf("%+v", r)
+				}
+			}
+			if _, err := js.PublishMsg(t.Context(), m); err != nil {
+				t.Fatal(err)
 			}
 		}
-		if _, err := js.PublishMsg(t.Context(), m); err != nil {
+		list := func() []string {
+			r := muster.Run("dead", "list", "--nats", url)
+			if r.Code != cli.OK {
+				t.Fatalf("list: %+v", r)
+			}
+			return strings.FieldsFunc(r.Out, func(r rune) bool { return r == '\n' })
+		}
+		natstest.Eventually(t, 20*time.Second, "three are dead", func() bool { return len(list()) == 3 })
+		line := regexp.MustCompile(`^\d+ \d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ muster\.dead\.declare\.set\.h1\.a AgentDestroyed 1$`)
+		for _, l := range list() {
+			if !line.MatchString(l) {
+				t.Errorf("line %q", l)
+			}
+		}
+		if r := muster.Run("dead", "show", "2", "--nats", url); r.Code != cli.OK || !strings.Contains(r.Out, "X-Mine: kept\n") || !strings.Contains(r.Out, "Muster-Error-Code: AgentDestroyed\n") ||
+			!strings.Contains(r.Out, `"data":{"state":"paused"}`) {
+			t.Errorf("show: %+v", r)
+		}
+		for _, c := range []struct {
+			args []string
+			code int
+		}{
+			{[]string{"show", "9"}, cli.Refused}, {[]string{"replay", "9"}, cli.Refused}, {[]string{"replay", "0"}, cli.Refused}, {[]string{"replay"}, cli.Usage},
+			{[]string{"replay", "1", "--all"}, cli.Usage}, {[]string{"show"}, cli.Usage}, {[]string{"show", "x"}, cli.Usage},
+		} {
+			if r := muster.Run(append([]string{"dead", "--nats", url}[:1:1], append(c.args, "--nats", url)...)...); r.Code != c.code || r.Err == "" {
+				t.Errorf("%v: %+v, want exit %d and why", c.args, r, c.code)
+			}
+		}
+		if r := muster.Run("call", "--nats", url, "declare.create.h1.a", `{"state":"up"}`); r.Code != cli.OK {
+			t.Fatalf("%+v", r)
+		}
+		if r := muster.Run("dead", "replay", "1", "--nats", url); r.Code != cli.OK || r.Out != "1 muster.trigger.declare.set.h1.a\n" {
+			t.Errorf("replay: %+v", r)
+		}
+		natstest.Eventually(t, 20*time.Second, "it is applied", func() bool {
+			return strings.Contains(muster.Run("call", "--nats", url, "declare.view.h1").Out, "paused")
+		})
+		muster.Run("call", "--nats", url, "declare.set.h1.a", `{"state":"offline"}`)
+		if r := muster.Run("dead", "replay", "1", "--nats", url); r.Code != cli.OK || r.Out != "" || r.Err == "" { // twice is safe
+			t.Errorf("replayed again: %+v", r)
+		}
+		if r := muster.Run("dead", "replay", "--all", "--nats", url); r.Code != cli.OK || strings.Count(r.Out, "\n") != 2 {
+			t.Errorf("replay --all: %+v", r)
+		}
+		if r := muster.Run("dead", "replay", "--all", "--nats", url); r.Code != cli.OK || r.Out != "" {
+			t.Errorf("replay --all again: %+v", r)
+		}
+		natstest.Eventually(t, 20*time.Second, "none is left", func() bool {
+			s, err := js.Stream(t.Context(), wire.StreamTriggers)
+			return err == nil && s.CachedInfo().State.Msgs == 0
+		})
+		if l := list(); len(l) != 0 {
+			t.Errorf("left: %q", l)
+		}
+		// The one that a broken connection left on the list is replayed again, and taken once.
+		s, err := js.Stream(t.Context(), wire.StreamDead)
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	list := func() []string {
-		r := muster.Run("dead", "list", "--nats", url)
-		if r.Code != cli.OK {
-			t.Fatalf("list: %+v", r)
+		m := &jetstream.RawStreamMsg{Subject: "muster.dead.declare.set.h1.a", Sequence: 7, Data: []byte(`{"specversion":"1.0","id":"broken","source":"/s","type":"t","data":{"state":"up"}}`)}
+		for range 2 {
+			if err := replayed(t.Context(), js, s, m); err != nil {
+				t.Fatal(err)
+			}
 		}
-		return strings.FieldsFunc(r.Out, func(r rune) bool { return r == '\n' })
-	}
-	natstest.Eventually(t, 20*time.Second, "three are dead", func() bool { return len(list()) == 3 })
-	line := regexp.MustCompile(`^\d+ \d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ muster\.dead\.declare\.set\.h1\.a AgentDestroyed 1$`)
-	for _, l := range list() {
-		if !line.MatchString(l) {
-			t.Errorf("line %q", l)
-		}
-	}
-	if r := muster.Run("dead", "show", "2", "--nats", url); r.Code != cli.OK || !strings.Contains(r.Out, "X-Mine: kept\n") || !strings.Contains(r.Out, "Muster-Error-Code: AgentDestroyed\n") ||
-		!strings.Contains(r.Out, `"data":{"state":"paused"}`) {
-		t.Errorf("show: %+v", r)
-	}
-	for _, c := range []struct {
-		args []string
-		code int
-	}{
-		{[]string{"show", "9"}, cli.Refused}, {[]string{"replay", "9"}, cli.Refused}, {[]string{"replay", "0"}, cli.Refused}, {[]string{"replay"}, cli.Usage},
-		{[]string{"replay", "1", "--all"}, cli.Usage}, {[]string{"show"}, cli.Usage}, {[]string{"show", "x"}, cli.Usage},
-	} {
-		if r := muster.Run(append([]string{"dead", "--nats", url}[:1:1], append(c.args, "--nats", url)...)...); r.Code != c.code || r.Err == "" {
-			t.Errorf("%v: %+v, want exit %d and why", c.args, r, c.code)
-		}
-	}
-	if r := muster.Run("call", "--nats", url, "declare.create.h1.a", `{"state":"up"}`); r.Code != cli.OK {
-		t.Fatalf("%+v", r)
-	}
-	if r := muster.Run("dead", "replay", "1", "--nats", url); r.Code != cli.OK || r.Out != "1 muster.trigger.declare.set.h1.a\n" {
-		t.Errorf("replay: %+v", r)
-	}
-	natstest.Eventually(t, 20*time.Second, "it is applied", func() bool {
-		return strings.Contains(muster.Run("call", "--nats", url, "declare.view.h1").Out, "paused")
-	})
-	muster.Run("call", "--nats", url, "declare.set.h1.a", `{"state":"offline"}`)
-	if r := muster.Run("dead", "replay", "1", "--nats", url); r.Code != cli.OK || r.Out != "" || r.Err == "" { // twice is safe
-		t.Errorf("replayed again: %+v", r)
-	}
-	if r := muster.Run("dead", "replay", "--all", "--nats", url); r.Code != cli.OK || strings.Count(r.Out, "\n") != 2 {
-		t.Errorf("replay --all: %+v", r)
-	}
-	if r := muster.Run("dead", "replay", "--all", "--nats", url); r.Code != cli.OK || r.Out != "" {
-		t.Errorf("replay --all again: %+v", r)
-	}
-	natstest.Eventually(t, 20*time.Second, "none is left", func() bool {
-		s, err := js.Stream(t.Context(), wire.StreamTriggers)
-		return err == nil && s.CachedInfo().State.Msgs == 0
-	})
-	if l := list(); len(l) != 0 {
-		t.Errorf("left: %q", l)
-	}
-	// The one that a broken connection left on the list is replayed again, and taken once.
-	s, err := js.Stream(t.Context(), wire.StreamDead)
-	if err != nil {
-		t.Fatal(err)
-	}
-	m := &jetstream.RawStreamMsg{Subject: "muster.dead.declare.set.h1.a", Sequence: 7, Data: []byte(`{"specversion":"1.0","id":"broken","source":"/s","type":"t","data":{"state":"up"}}`)}
-	for range 2 {
-		if err := replayed(t.Context(), js, s, m); err != nil {
+		triggers, err := js.Stream(t.Context(), wire.StreamTriggers)
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	triggers, err := js.Stream(t.Context(), wire.StreamTriggers)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if last := triggers.CachedInfo().State.LastSeq; last != 7 { // three, three replayed, and this one
-		t.Errorf("%d triggers were published, want 7", last)
-	}
+		if last := triggers.CachedInfo().State.LastSeq; last != 7 { // three, three replayed, and this one
+			t.Errorf("%d triggers were published, want 7", last)
+		}
+	})
 }
 
 func TestDeadAndWatch_NotPermitted(t *testing.T) {
-	node := natstest.Start(t, natstest.WithoutJetStream(), natstest.With(func(o *server.Options) {
-		o.Users = []*server.User{{Username: "reader", Password: "pw", Permissions: &server.Permissions{
-			Publish: &server.SubjectPermission{Allow: []string{"muster.declare.view.>"}},
-		}}}
-	}))
-	url := strings.Replace(node.URL(), "//", "//reader:pw@", 1)
-	for _, command := range [][]string{{"dead", "list"}, {"dead", "replay", "--all"}, {"watch", "service", "web"}} {
-		began := time.Now()
-		r := muster.Run(append(command, "--nats", url)...)
-		if r.Code != cli.Refused || !strings.Contains(strings.ToLower(r.Err), "permissions violation") || strings.Count(r.Err, "\n") != 1 {
-			t.Errorf("%v: %+v, want exit %d and why", command, r, cli.Refused)
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t, natstest.WithoutJetStream(), natstest.With(func(o *server.Options) {
+			o.Users = []*server.User{{Username: "reader", Password: "pw", Permissions: &server.Permissions{
+				Publish: &server.SubjectPermission{Allow: []string{"muster.declare.view.>"}},
+			}}}
+		}))
+		url := strings.Replace(node.URL(), "//", "//reader:pw@", 1)
+		for _, command := range [][]string{{"dead", "list"}, {"dead", "replay", "--all"}, {"watch", "service", "web"}} {
+			began := time.Now()
+			r := muster.Run(append(command, "--nats", url)...)
+			if r.Code != cli.Refused || !strings.Contains(strings.ToLower(r.Err), "permissions violation") || strings.Count(r.Err, "\n") != 1 {
+				t.Errorf("%v: %+v, want exit %d and why", command, r, cli.Refused)
+			}
+			if took := time.Since(began); took > 4*time.Second {
+				t.Errorf("%v took %v", command, took)
+			}
 		}
-		if took := time.Since(began); took > 4*time.Second {
-			t.Errorf("%v took %v", command, took)
-		}
-	}
+	})
 }

@@ -18,100 +18,104 @@ import (
 
 // TestOps_Examples runs the examples in the help of every op while NATS is away: each comes as far as its files or the connection.
 func TestOps_Examples(t *testing.T) {
-	t.Parallel()
-	away, man := natstest.Reserve(t).URL(), strings.ReplaceAll(muster.Run("man").Out, `\-`, "-")
-	for _, fn := range functions.Values() {
-		for _, op := range fn.Ops {
-			name := "muster " + fn.Name + " " + op.Name
-			examples := regexp.MustCompile(`(?m)^    `+name+`.*`).FindAllString(muster.Run(fn.Name, op.Name, "--help").Out, -1)
-			if examples == nil || !strings.Contains(man, "\n.SS "+name+" ") {
-				t.Errorf("%s has no example, or is not in the manual page", name)
-			}
-			for _, example := range examples {
-				words, _ := shellWords(t, example)
-				r := muster.Run(append(words[1:], "--nats", away)...)
-				if unconnected := r.Code == cli.Unavailable && strings.Contains(r.Err, "connect to NATS"); !unconnected && !strings.Contains(r.Err, "no such file") {
-					t.Errorf("%s: %+v", example, r)
+	natstest.FakeTime(t, func(t *testing.T) {
+		away, man := natstest.Reserve(t).URL(), strings.ReplaceAll(muster.Run("man").Out, `\-`, "-")
+		for _, fn := range functions.Values() {
+			for _, op := range fn.Ops {
+				name := "muster " + fn.Name + " " + op.Name
+				examples := regexp.MustCompile(`(?m)^    `+name+`.*`).FindAllString(muster.Run(fn.Name, op.Name, "--help").Out, -1)
+				if examples == nil || !strings.Contains(man, "\n.SS "+name+" ") {
+					t.Errorf("%s has no example, or is not in the manual page", name)
+				}
+				for _, example := range examples {
+					words, _ := shellWords(t, example)
+					r := muster.Run(append(words[1:], "--nats", away)...)
+					if unconnected := r.Code == cli.Unavailable && strings.Contains(r.Err, "connect to NATS"); !unconnected && !strings.Contains(r.Err, "no such file") {
+						t.Errorf("%s: %+v", example, r)
+					}
 				}
 			}
 		}
-	}
+	})
 }
 
 func TestApply_AMistakeInTheMiddleChangesNothing(t *testing.T) {
-	t.Parallel()
-	url, dir := natstest.Start(t).URL(), t.TempDir()
-	muster.Serve(t, url)
-	run := func(args ...string) clitest.Result {
-		return muster.Run(append(args, "--nats", url, "--timeout=30s")...)
-	}
-	run("declare", "create", "h2", "old", "--state=destroyed")
-	clitest.Write(t, filepath.Join(dir, "a.yaml"), "hive: h1\nagents: {web: {state: up}}\n---\nhive: h3\nagents: {web: {state: up}}")
-	clitest.Write(t, filepath.Join(dir, "z", "z.json"), `{"hive":"h1","agents":{"db":{"state":"up"}}}`)
-	for agent, want := range map[string]string{
-		"web: {state: upp}": "m.yaml:3: agents.web.state", "web: {state: up": "m.yaml: line 3: a comma or the closing }", "old: {state: up}": "m.yaml:3: hive h2: AgentDestroyed",
-		"web: {state: up, config: {a: " + strings.Repeat("x", 9000) + "}}": "m.yaml:3: hive h2: TooLarge",
-	} {
-		clitest.Write(t, filepath.Join(dir, "m.yaml"), "hive: h2\nagents:\n  "+agent)
-		if r := run("apply", "-f", dir); r.Code != cli.Refused || !strings.Contains(r.Err, want) {
-			t.Errorf("want %s: %+v", want, r)
+	natstest.FakeTime(t, func(t *testing.T) {
+		url, dir := natstest.Start(t).URL(), t.TempDir()
+		muster.Serve(t, url)
+		run := func(args ...string) clitest.Result {
+			return muster.Run(append(args, "--nats", url, "--timeout=30s")...)
 		}
-	}
-	if r := run("declare", "view", "--hives=h1,h3"); strings.Count(r.Out, "HiveNotDeclared") != 2 {
-		t.Fatalf("something was changed: %+v", r)
-	}
-	clitest.Write(t, filepath.Join(dir, "m.yaml"), "hive: h2\ndry_run: true\nagents: {web: {state: up}}")
-	for _, want := range []string{"3 hives: 2 changed, 1 would change.\n", "3 hives: 1 would change, 2 unchanged.\n"} {
-		if r := run("apply", "-f", dir); r.Code != cli.OK || r.Err != want {
-			t.Errorf("want %s: %+v", want, r)
+		run("declare", "create", "h2", "old", "--state=destroyed")
+		clitest.Write(t, filepath.Join(dir, "a.yaml"), "hive: h1\nagents: {web: {state: up}}\n---\nhive: h3\nagents: {web: {state: up}}")
+		clitest.Write(t, filepath.Join(dir, "z", "z.json"), `{"hive":"h1","agents":{"db":{"state":"up"}}}`)
+		for agent, want := range map[string]string{
+			"web: {state: upp}": "m.yaml:3: agents.web.state", "web: {state: up": "m.yaml: line 3: a comma or the closing }", "old: {state: up}": "m.yaml:3: hive h2: AgentDestroyed",
+			"web: {state: up, config: {a: " + strings.Repeat("x", 9000) + "}}": "m.yaml:3: hive h2: TooLarge",
+		} {
+			clitest.Write(t, filepath.Join(dir, "m.yaml"), "hive: h2\nagents:\n  "+agent)
+			if r := run("apply", "-f", dir); r.Code != cli.Refused || !strings.Contains(r.Err, want) {
+				t.Errorf("want %s: %+v", want, r)
+			}
 		}
-	}
-	if r := run("declare", "history", "h1"); strings.Count(r.Out, `"revision"`) != 1 || strings.Count(r.Out, `"to"`) != 2 {
-		t.Errorf("two files of a hive are not one revision: %+v", r)
-	}
+		if r := run("declare", "view", "--hives=h1,h3"); strings.Count(r.Out, "HiveNotDeclared") != 2 {
+			t.Fatalf("something was changed: %+v", r)
+		}
+		clitest.Write(t, filepath.Join(dir, "m.yaml"), "hive: h2\ndry_run: true\nagents: {web: {state: up}}")
+		for _, want := range []string{"3 hives: 2 changed, 1 would change.\n", "3 hives: 1 would change, 2 unchanged.\n"} {
+			if r := run("apply", "-f", dir); r.Code != cli.OK || r.Err != want {
+				t.Errorf("want %s: %+v", want, r)
+			}
+		}
+		if r := run("declare", "history", "h1"); strings.Count(r.Out, `"revision"`) != 1 || strings.Count(r.Out, `"to"`) != 2 {
+			t.Errorf("two files of a hive are not one revision: %+v", r)
+		}
+	})
 }
 
 func TestComplete(t *testing.T) {
-	t.Parallel()
-	url := natstest.Start(t).URL()
-	muster.Serve(t, url)
-	muster.Run("declare", "apply", "--hives=a,h,h0,h1,i", "--agents=web=up,db=up", "--nats", url)
-	for typed, want := range map[string]string{
-		"decl": "declare", "__": "", "declare hi": "history", "completion z": "zsh", "sled --seri": "--serial", "serve --log-format ": "text json",
-		"declare set --state=p": "--state=paused", "declare set -o ": "table json", "apply -f ": ":files", "declare set --config @w": ":files",
-		"declare set --nats URL h": "h h0 h1", "declare set --nats=URL --add h1 ": "db web", "declare set --nats URL h1 web ": "",
-		"declare set --nats URL --hives a,h0": "a,h0", "declare set --nats URL --hives a,i w": "web", "watch hive --nats URL a": "a",
-		"--context x decl": "declare", "--nats URL declare view h": "h h0 h1",
-		"declare history --nats URL h1 --agent d": "db", "declare view --nats " + natstest.Reserve(t).URL() + " ": "",
-	} {
-		natstest.Eventually(t, 20*time.Second, typed+" to become "+want, func() bool {
-			r := muster.Run(strings.Split("__complete -- "+strings.ReplaceAll(typed, "URL", url), " ")...)
-			offers := strings.Fields(regexp.MustCompile(`\t.*`).ReplaceAllString(r.Out, ""))
-			return r.Code == cli.OK && r.Err == "" && strings.Join(offers, " ") == want
-		})
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		url := natstest.Start(t).URL()
+		muster.Serve(t, url)
+		muster.Run("declare", "apply", "--hives=a,h,h0,h1,i", "--agents=web=up,db=up", "--nats", url)
+		for typed, want := range map[string]string{
+			"decl": "declare", "__": "", "declare hi": "history", "completion z": "zsh", "sled --seri": "--serial", "serve --log-format ": "text json",
+			"declare set --state=p": "--state=paused", "declare set -o ": "table json", "apply -f ": ":files", "declare set --config @w": ":files",
+			"declare set --nats URL h": "h h0 h1", "declare set --nats=URL --add h1 ": "db web", "declare set --nats URL h1 web ": "",
+			"declare set --nats URL --hives a,h0": "a,h0", "declare set --nats URL --hives a,i w": "web", "watch hive --nats URL a": "a",
+			"--context x decl": "declare", "--nats URL declare view h": "h h0 h1",
+			"declare history --nats URL h1 --agent d": "db", "declare view --nats " + natstest.Reserve(t).URL() + " ": "",
+		} {
+			natstest.Eventually(t, 20*time.Second, typed+" to become "+want, func() bool {
+				r := muster.Run(strings.Split("__complete -- "+strings.ReplaceAll(typed, "URL", url), " ")...)
+				offers := strings.Fields(regexp.MustCompile(`\t.*`).ReplaceAllString(r.Out, ""))
+				return r.Code == cli.OK && r.Err == "" && strings.Join(offers, " ") == want
+			})
+		}
+	})
 }
 
 func TestLogFlags(t *testing.T) {
-	t.Parallel()
-	url := natstest.Start(t).URL()
-	log := func(flag string) string {
-		p := muster.Start(t, "serve", "declare", "--nats", url, "--http", "127.0.0.1:0", flag)
-		p.Ready(t)
-		p.Stop(t)
-		return p.Err.String()
-	}
-	for line := range strings.SplitSeq(strings.TrimSpace(log("--log-format=json")+muster.Run("serve", "--replicas=0", "--log-format=json").Err), "\n") {
-		if !json.Valid([]byte(line)) {
-			t.Errorf("no JSON: %q", line)
+	natstest.FakeTime(t, func(t *testing.T) {
+		url := natstest.Start(t).URL()
+		log := func(flag string) string {
+			p := muster.Start(t, "serve", "declare", "--nats", url, "--http", "127.0.0.1:0", flag)
+			p.Ready(t)
+			p.Stop(t)
+			return p.Err.String()
 		}
-	}
-	if got := log("--log-level=warn"); strings.Contains(got, "level=INFO") {
-		t.Errorf("at level warn:\n%s", got)
-	}
-	if r := muster.Run("man", "--log-level=loud"); r.Code != cli.Usage {
-		t.Errorf("%+v", r)
-	}
+		for line := range strings.SplitSeq(strings.TrimSpace(log("--log-format=json")+muster.Run("serve", "--replicas=0", "--log-format=json").Err), "\n") {
+			if !json.Valid([]byte(line)) {
+				t.Errorf("no JSON: %q", line)
+			}
+		}
+		if got := log("--log-level=warn"); strings.Contains(got, "level=INFO") {
+			t.Errorf("at level warn:\n%s", got)
+		}
+		if r := muster.Run("man", "--log-level=loud"); r.Code != cli.Usage {
+			t.Errorf("%+v", r)
+		}
+	})
 }
 
 func TestNamed(t *testing.T) {
@@ -133,18 +137,19 @@ func TestNamed(t *testing.T) {
 }
 
 func TestNamed_InAHistory(t *testing.T) {
-	t.Parallel()
-	for _, format := range []string{"conf", "jwt"} {
-		dir := t.TempDir()
-		muster.Run("perms", "--out", dir, "--format", format, "--role=function:all", "--role=operator:alice", "--role=operator:bob")
-		url := natstest.StartConfig(t, clitest.Write(t, filepath.Join(dir, "server.conf"), "host: 127.0.0.1\njetstream {}\ninclude accounts.conf\n")).URL()
-		as := func(user, command string) []string {
-			return append(strings.Fields(command), "--nats", url, "--context", filepath.Join(dir, user+".json"))
+	natstest.FakeTime(t, func(t *testing.T) {
+		for _, format := range []string{"conf", "jwt"} {
+			dir := t.TempDir()
+			muster.Run("perms", "--out", dir, "--format", format, "--role=function:all", "--role=operator:alice", "--role=operator:bob")
+			url := natstest.StartConfig(t, clitest.Write(t, filepath.Join(dir, "server.conf"), "host: 127.0.0.1\njetstream {}\ninclude accounts.conf\n")).URL()
+			as := func(user, command string) []string {
+				return append(strings.Fields(command), "--nats", url, "--context", filepath.Join(dir, user+".json"))
+			}
+			muster.Start(t, as("function.all", "serve declare --http 127.0.0.1:0")...).Ready(t)
+			muster.Run(as("operator.bob", "declare create h1 web --state up")...)
+			if r := muster.Run(as("operator.alice", "declare history h1 -o table")...); !strings.Contains(r.Out, " operator.bob ") {
+				t.Errorf("%s: %+v", format, r)
+			}
 		}
-		muster.Start(t, as("function.all", "serve declare --http 127.0.0.1:0")...).Ready(t)
-		muster.Run(as("operator.bob", "declare create h1 web --state up")...)
-		if r := muster.Run(as("operator.alice", "declare history h1 -o table")...); !strings.Contains(r.Out, " operator.bob ") {
-			t.Errorf("%s: %+v", format, r)
-		}
-	}
+	})
 }

@@ -85,45 +85,46 @@ func TestPerms_DiscoveryShowsWhatIsThere(t *testing.T) {
 
 // TestPerms_AdminMayRepair whatever there is, as the documents say it is done with the nats tool.
 func TestPerms_AdminMayRepair(t *testing.T) {
-	t.Parallel()
-	for _, format := range []string{"conf", "jwt"} {
-		dir := filepath.Join(t.TempDir(), "users")
-		if r := muster.Run("perms", "--format", format, "--out", dir, "--role", "admin", "--role", "function:all", "--role", "sled:P:S"); r.Code != cli.OK {
-			t.Fatal(r.Err)
+	natstest.FakeTime(t, func(t *testing.T) {
+		for _, format := range []string{"conf", "jwt"} {
+			dir := filepath.Join(t.TempDir(), "users")
+			if r := muster.Run("perms", "--format", format, "--out", dir, "--role", "admin", "--role", "function:all", "--role", "sled:P:S"); r.Code != cli.OK {
+				t.Fatal(r.Err)
+			}
+			node := natstest.StartConfig(t, clitest.Write(t, filepath.Join(dir, "server.conf"), "jetstream: {}\ninclude accounts.conf\n"))
+			muster.Start(t, "serve", "--context", filepath.Join(dir, "function.all.json"), "--nats", node.URL(), "--http", "127.0.0.1:0").Ready(t)
+			nc, err := connection.Flags{Context: filepath.Join(dir, "admin.admin.json"), NATS: node.URL()}.Dial()
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer nc.Close()
+			if _, err := nc.Request("$SRV.PING.muster-declare", nil, 5*time.Second); err != nil {
+				t.Errorf("%s: nats micro ls: %v", format, err)
+			}
+			js, err := jetstream.New(nc)
+			if err != nil {
+				t.Fatal(err)
+			}
+			events, err := js.Stream(t.Context(), wire.StreamEvents)
+			if err != nil {
+				t.Fatalf("%s: nats stream info: %v", format, err)
+			}
+			settings := events.CachedInfo().Config
+			settings.MaxAge /= 2
+			if _, err := js.UpdateStream(t.Context(), settings); err != nil {
+				t.Errorf("%s: nats stream edit: %v", format, err)
+			}
+			if err := js.DeleteConsumer(t.Context(), wire.StreamTriggers, wire.DurableTriggers(wire.Declare)); err != nil {
+				t.Errorf("%s: nats consumer rm: %v", format, err)
+			}
+			muster.Start(t, "sled", "--part", "P", "--serial", "S", "--store", t.TempDir(), "--context", filepath.Join(dir, "sled.P.S.json"), "--nats", node.URL())
+			ask := func(args ...string) clitest.Result {
+				return muster.Run(append([]string{"call", "--context", filepath.Join(dir, "admin.admin.json"), "--nats", node.URL()}, args...)...)
+			}
+			natstest.Eventually(t, 20*time.Second, "a sled tells an admin who it is", func() bool { return ask("sled.P.S.identity").Code == cli.OK })
+			if r := ask("sled.P.S.reset", `{"rack_id":"none"}`); r.Code != cli.OK {
+				t.Errorf("%s: a sled is reset: %+v", format, r)
+			}
 		}
-		node := natstest.StartConfig(t, clitest.Write(t, filepath.Join(dir, "server.conf"), "jetstream: {}\ninclude accounts.conf\n"))
-		muster.Start(t, "serve", "--context", filepath.Join(dir, "function.all.json"), "--nats", node.URL(), "--http", "127.0.0.1:0").Ready(t)
-		nc, err := connection.Flags{Context: filepath.Join(dir, "admin.admin.json"), NATS: node.URL()}.Dial()
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer nc.Close()
-		if _, err := nc.Request("$SRV.PING.muster-declare", nil, 5*time.Second); err != nil {
-			t.Errorf("%s: nats micro ls: %v", format, err)
-		}
-		js, err := jetstream.New(nc)
-		if err != nil {
-			t.Fatal(err)
-		}
-		events, err := js.Stream(t.Context(), wire.StreamEvents)
-		if err != nil {
-			t.Fatalf("%s: nats stream info: %v", format, err)
-		}
-		settings := events.CachedInfo().Config
-		settings.MaxAge /= 2
-		if _, err := js.UpdateStream(t.Context(), settings); err != nil {
-			t.Errorf("%s: nats stream edit: %v", format, err)
-		}
-		if err := js.DeleteConsumer(t.Context(), wire.StreamTriggers, wire.DurableTriggers(wire.Declare)); err != nil {
-			t.Errorf("%s: nats consumer rm: %v", format, err)
-		}
-		muster.Start(t, "sled", "--part", "P", "--serial", "S", "--store", t.TempDir(), "--context", filepath.Join(dir, "sled.P.S.json"), "--nats", node.URL())
-		ask := func(args ...string) clitest.Result {
-			return muster.Run(append([]string{"call", "--context", filepath.Join(dir, "admin.admin.json"), "--nats", node.URL()}, args...)...)
-		}
-		natstest.Eventually(t, 20*time.Second, "a sled tells an admin who it is", func() bool { return ask("sled.P.S.identity").Code == cli.OK })
-		if r := ask("sled.P.S.reset", `{"rack_id":"none"}`); r.Code != cli.OK {
-			t.Errorf("%s: a sled is reset: %+v", format, r)
-		}
-	}
+	})
 }

@@ -82,37 +82,38 @@ func TestDeploy_FilesAreWhatTheProgramMakes(t *testing.T) {
 // TestTopology_IsTakenByAServer adds each configuration to a server as it is, and Muster then finds no difference and makes
 // nothing more.
 func TestTopology_IsTakenByAServer(t *testing.T) {
-	t.Parallel()
-	node := natstest.Start(t)
-	nc := natstest.Connect(t, node.URL())
-	dir := t.TempDir()
-	if r := muster.Run("topology", "--out", dir); r.Code != cli.OK {
-		t.Fatal(r.Err)
-	}
-	for name, text := range clitest.Files(t, dir) {
-		var c struct {
-			Name string `json:"name"`
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t)
+		nc := natstest.Connect(t, node.URL())
+		dir := t.TempDir()
+		if r := muster.Run("topology", "--out", dir); r.Code != cli.OK {
+			t.Fatal(r.Err)
 		}
-		if err := json.Unmarshal([]byte(text), &c); err != nil || topologyFile(c.Name) != name {
-			t.Fatalf("%s: %v, names %q", name, err, c.Name)
+		for name, text := range clitest.Files(t, dir) {
+			var c struct {
+				Name string `json:"name"`
+			}
+			if err := json.Unmarshal([]byte(text), &c); err != nil || topologyFile(c.Name) != name {
+				t.Fatalf("%s: %v, names %q", name, err, c.Name)
+			}
+			if m, err := nc.Request(wire.APIStreamCreate(c.Name), []byte(text), nats.DefaultTimeout*5); err != nil || strings.Contains(string(m.Data), `"error"`) {
+				t.Errorf("%s: %v, %s", name, err, m.Data)
+			}
 		}
-		if m, err := nc.Request(wire.APIStreamCreate(c.Name), []byte(text), nats.DefaultTimeout*5); err != nil || strings.Contains(string(m.Data), `"error"`) {
-			t.Errorf("%s: %v, %s", name, err, m.Data)
+		muster.Serve(t, node.URL()) // it says that it is ready once no check finds a difference
+		js, err := jetstream.New(nc)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	muster.Serve(t, node.URL()) // it says that it is ready once no check finds a difference
-	js, err := jetstream.New(nc)
-	if err != nil {
-		t.Fatal(err)
-	}
-	have := 0
-	for name := range js.StreamNames(t.Context()).Name() {
-		have++
-		if _, err := os.Stat(filepath.Join(dir, topologyFile(name))); err != nil {
-			t.Errorf("Muster made %s, which muster topology does not know", name)
+		have := 0
+		for name := range js.StreamNames(t.Context()).Name() {
+			have++
+			if _, err := os.Stat(filepath.Join(dir, topologyFile(name))); err != nil {
+				t.Errorf("Muster made %s, which muster topology does not know", name)
+			}
 		}
-	}
-	if want := len(clitest.Files(t, dir)); have != want {
-		t.Errorf("%d streams, %d files", have, want)
-	}
+		if want := len(clitest.Files(t, dir)); have != want {
+			t.Errorf("%d streams, %d files", have, want)
+		}
+	})
 }

@@ -93,19 +93,20 @@ func TestReplaces_IsCheckedAgainstTheHistory(t *testing.T) {
 
 // The hive has no store and is down while the record is copied, so only the history can tell.
 func TestHive_IgnoresACopiedReplaces(t *testing.T) {
-	t.Parallel()
-	node := natstest.Start(t)
-	b, h := open(t, node.URL()), run(t, node.URL())
-	last := b.declare("h1", declared("a:up"))
-	b.reports(last, "a:up")
-	h.stop()
-	for copied := last + 3; last <= copied; {
-		last = b.declare("h1", replacing(copied))
-	}
-	h = run(t, node.URL())
-	b.reports(last, "a:up")
-	h.did("a up")
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t)
+		b, h := open(t, node.URL()), run(t, node.URL())
+		last := b.declare("h1", declared("a:up"))
+		b.reports(last, "a:up")
+		h.stop()
+		for copied := last + 3; last <= copied; {
+			last = b.declare("h1", replacing(copied))
+		}
+		h = run(t, node.URL())
+		b.reports(last, "a:up")
+		h.did("a up")
 
-	b.reports(b.declare("h1", replacing(b.declare("h2", declared("b:up")))), "a:up")
-	h.did("")
+		b.reports(b.declare("h1", replacing(b.declare("h2", declared("b:up")))), "a:up")
+		h.did("")
+	})
 }

@@ -184,152 +184,157 @@ func (b buckets) reports(seen uint64, agents string) {
 }
 
 func TestHive_FollowsItsDeclaration(t *testing.T) {
-	t.Parallel()
-	node := natstest.Reserve(t)
-	h := run(t, node.URL()) // before there is a server
-	node.Up()
-	b := open(t, node.URL())
-	b.reports(0, "") // nothing is declared: it is there, and does nothing
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Reserve(t)
+		h := run(t, node.URL()) // before there is a server
+		node.Up()
+		b := open(t, node.URL())
+		b.reports(0, "") // nothing is declared: it is there, and does nothing
 
-	one := b.declare("h1", []byte(`{"agents":{"a":{"state":"up","cpu":2},"b":{"state":"paused"}},"note":1}`))
-	h.did("a up, b paused")
-	b.reports(one, "a:up b:paused")
+		one := b.declare("h1", []byte(`{"agents":{"a":{"state":"up","cpu":2},"b":{"state":"paused"}},"note":1}`))
+		h.did("a up, b paused")
+		b.reports(one, "a:up b:paused")
 
-	two := b.declare("h1", declared("a:up b:up"))
-	b.reports(two, "a:up b:up")
-	h.did("b up") // the one that changed, and no other
+		two := b.declare("h1", declared("a:up b:up"))
+		b.reports(two, "a:up b:up")
+		h.did("b up") // the one that changed, and no other
 
-	b.declare("h2", declared("a:destroyed b:destroyed")) // another hive
-	b.declare("h1", []byte(`{"agents":{"a":{"state":"destr`))
-	if err := b.wanted.Delete(context.Background(), "h1"); err != nil {
-		t.Fatal(err)
-	}
-	if err := b.wanted.Purge(context.Background(), "h1"); err != nil {
-		t.Fatal(err)
-	}
-	three := b.declare("h1", declared("a:up b:up c:up"))
-	b.reports(three, "a:up b:up c:up")
-	h.did("c up") // nothing came of all that lay between
+		b.declare("h2", declared("a:destroyed b:destroyed")) // another hive
+		b.declare("h1", []byte(`{"agents":{"a":{"state":"destr`))
+		if err := b.wanted.Delete(context.Background(), "h1"); err != nil {
+			t.Fatal(err)
+		}
+		if err := b.wanted.Purge(context.Background(), "h1"); err != nil {
+			t.Fatal(err)
+		}
+		three := b.declare("h1", declared("a:up b:up c:up"))
+		b.reports(three, "a:up b:up c:up")
+		h.did("c up") // nothing came of all that lay between
 
-	node.Restart()
-	four := b.declare("h1", declared("a:paused b:up c:up"))
-	b.reports(four, "a:paused b:up c:up")
-	h.did("a paused")
+		node.Restart()
+		four := b.declare("h1", declared("a:paused b:up c:up"))
+		b.reports(four, "a:paused b:up c:up")
+		h.did("a paused")
 
-	if err := b.wanted.Delete(context.Background(), "h1"); err != nil {
-		t.Fatal(err)
-	}
-	h.stop()
-	b.reports(four, "a:paused b:up c:up") // the last word stays
-	h.did("")
+		if err := b.wanted.Delete(context.Background(), "h1"); err != nil {
+			t.Fatal(err)
+		}
+		h.stop()
+		b.reports(four, "a:paused b:up c:up") // the last word stays
+		h.did("")
 
-	again := run(t, node.URL()) // nothing is declared any more
-	five := b.declare("h1", declared("b:up"))
-	b.reports(five, "b:up")
-	again.did("b up") // a new process does once more what is declared
+		again := run(t, node.URL()) // nothing is declared any more
+		five := b.declare("h1", declared("b:up"))
+		b.reports(five, "b:up")
+		again.did("b up") // a new process does once more what is declared
+	})
 }
 
 func TestHive_FailingCommandIsReportedAndTriedAgain(t *testing.T) {
-	t.Parallel()
-	node := natstest.Start(t)
-	b := open(t, node.URL())
-	h := run(t, node.URL())
-	h.breakDown(true)
-	one := b.declare("h1", declared("a:up"))
-	b.reports(one, "a:unknown(exit status 3: no disk)")
-	h.breakDown(false)
-	b.reports(one, "a:up")
-	h.did("a up")
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t)
+		b := open(t, node.URL())
+		h := run(t, node.URL())
+		h.breakDown(true)
+		one := b.declare("h1", declared("a:up"))
+		b.reports(one, "a:unknown(exit status 3: no disk)")
+		h.breakDown(false)
+		b.reports(one, "a:up")
+		h.did("a up")
+	})
 }
 
 // TestHive_RemembersThoughJetStreamIsAway: one that starts while JetStream is away knows afterwards what was here before, and destroys it.
 func TestHive_RemembersThoughJetStreamIsAway(t *testing.T) {
-	t.Parallel()
-	var away atomic.Bool
-	node := natstest.StartOne(t, natstest.With(func(o *server.Options) { o.JetStream = !away.Load() })) // a cluster has no JetStream to take away at once
-	b := open(t, node.URL())
-	h := run(t, node.URL())
-	one := b.declare("h1", declared("a:up"))
-	b.reports(one, "a:up")
-	h.stop()
-	two := b.declare("h1", declared("a:destroyed"))
-	b.declare("h1", fmt.Appendf(nil, `{"agents":{"a":{"state":"up","replaces":%d}}}`, two))
+	natstest.FakeTime(t, func(t *testing.T) {
+		var away atomic.Bool
+		node := natstest.StartOne(t, natstest.With(func(o *server.Options) { o.JetStream = !away.Load() })) // a cluster has no JetStream to take away at once
+		b := open(t, node.URL())
+		h := run(t, node.URL())
+		one := b.declare("h1", declared("a:up"))
+		b.reports(one, "a:up")
+		h.stop()
+		two := b.declare("h1", declared("a:destroyed"))
+		b.declare("h1", fmt.Appendf(nil, `{"agents":{"a":{"state":"up","replaces":%d}}}`, two))
 
-	away.Store(true)
-	node.Restart()
-	said, did := &logged{}, filepath.Join(t.TempDir(), "did")
-	begin(t, node.URL(), `echo "$MUSTER_STATE" >>`+did, said)
-	natstest.Eventually(t, limit, "it says what it cannot see", func() bool { return strings.Contains(said.String(), "last report") })
-	away.Store(false)
-	node.Restart()
-	natstest.Eventually(t, limit, "the former agent is destroyed before the new one begins", func() bool {
-		text, err := os.ReadFile(did)
-		return err == nil && string(text) == "destroyed\nup\n"
+		away.Store(true)
+		node.Restart()
+		said, did := &logged{}, filepath.Join(t.TempDir(), "did")
+		begin(t, node.URL(), `echo "$MUSTER_STATE" >>`+did, said)
+		natstest.Eventually(t, limit, "it says what it cannot see", func() bool { return strings.Contains(said.String(), "last report") })
+		away.Store(false)
+		node.Restart()
+		natstest.Eventually(t, limit, "the former agent is destroyed before the new one begins", func() bool {
+			text, err := os.ReadFile(did)
+			return err == nil && string(text) == "destroyed\nup\n"
+		})
 	})
 }
 
 func TestHive_RepeatsItsReport(t *testing.T) {
-	t.Parallel()
-	node := natstest.Start(t)
-	b := open(t, node.URL())
-	h := run(t, node.URL())
-	one := b.declare("h1", declared("a:up"))
-	b.reports(one, "a:up")
-	_, _, first := b.report()
-	natstest.Eventually(t, wire.ReportEvery+limit, "the report comes again", func() bool {
-		_, _, now := b.report()
-		return now > first+2
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t)
+		b := open(t, node.URL())
+		h := run(t, node.URL())
+		one := b.declare("h1", declared("a:up"))
+		b.reports(one, "a:up")
+		_, _, first := b.report()
+		natstest.Eventually(t, wire.ReportEvery+limit, "the report comes again", func() bool {
+			_, _, now := b.report()
+			return now > first+2
+		})
+		if got := b.last().Features; !slices.Equal(got, agentconfig.Features()) {
+			t.Errorf("it lists the features %v", got)
+		}
+		b.reports(one, "a:up")
+		h.did("a up")
 	})
-	if got := b.last().Features; !slices.Equal(got, agentconfig.Features()) {
-		t.Errorf("it lists the features %v", got)
-	}
-	b.reports(one, "a:up")
-	h.did("a up")
 }
 
 // TestHive_SaysOnceThatItIsNotHeard, however often it tries, and when it is heard again.
 func TestHive_SaysOnceThatItIsNotHeard(t *testing.T) {
-	t.Parallel()
-	node := natstest.Start(t)
-	js, err := jetstream.New(natstest.Connect(t, node.URL()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := js.CreateKeyValue(t.Context(), jetstream.KeyValueConfig{Bucket: wire.BucketWanted}); err != nil { // and none for reports
-		t.Fatal(err)
-	}
-	var tries atomic.Int32
-	if _, err := natstest.Connect(t, node.URL()).Subscribe(wire.KeySubject(wire.BucketReported, "h1"), func(m *nats.Msg) {
-		answer := `{"error":{"code":503,"description":"no room"}}`
-		if tries.Add(1) > 3 {
-			answer = `{"stream":"KV_muster_reported","seq":1}`
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t)
+		js, err := jetstream.New(natstest.Connect(t, node.URL()))
+		if err != nil {
+			t.Fatal(err)
 		}
-		if err := m.Respond([]byte(answer)); err != nil {
+		if _, err := js.CreateKeyValue(t.Context(), jetstream.KeyValueConfig{Bucket: wire.BucketWanted}); err != nil { // and none for reports
+			t.Fatal(err)
+		}
+		var tries atomic.Int32
+		if _, err := natstest.Connect(t, node.URL()).Subscribe(wire.KeySubject(wire.BucketReported, "h1"), func(m *nats.Msg) {
+			answer := `{"error":{"code":503,"description":"no room"}}`
+			if tries.Add(1) > 3 {
+				answer = `{"stream":"KV_muster_reported","seq":1}`
+			}
+			if err := m.Respond([]byte(answer)); err != nil {
+				t.Error(err)
+			}
+		}); err != nil {
+			t.Fatal(err)
+		}
+		said := &logged{}
+		bus, err := runtime.Connect(runtime.Options{Name: t.Name(), Dial: runtime.URL(node.URL()), Log: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		ended := make(chan struct{})
+		go func() {
+			defer close(ended)
+			Run(ctx, Config{Name: "h1", Bus: bus, Log: slog.New(slog.NewTextHandler(said, nil))})
+		}()
+		natstest.Eventually(t, limit, "it is heard", func() bool { return strings.Contains(said.String(), "reports are stored again") })
+		cancel()
+		<-ended
+		if err := bus.Close(context.Background()); err != nil {
 			t.Error(err)
 		}
-	}); err != nil {
-		t.Fatal(err)
-	}
-	said := &logged{}
-	bus, err := runtime.Connect(runtime.Options{Name: t.Name(), Dial: runtime.URL(node.URL()), Log: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		Run(ctx, Config{Name: "h1", Bus: bus, Log: slog.New(slog.NewTextHandler(said, nil))})
-	}()
-	natstest.Eventually(t, limit, "it is heard", func() bool { return strings.Contains(said.String(), "reports are stored again") })
-	cancel()
-	<-ended
-	if err := bus.Close(context.Background()); err != nil {
-		t.Error(err)
-	}
-	if n := strings.Count(said.String(), "report not stored"); n != 1 {
-		t.Errorf("said %d times in %d tries:\n%s", n, tries.Load(), said)
-	}
+		if n := strings.Count(said.String(), "report not stored"); n != 1 {
+			t.Errorf("said %d times in %d tries:\n%s", n, tries.Load(), said)
+		}
+	})
 }
 
 // logged is a log that can be read while it is written.

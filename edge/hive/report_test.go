@@ -102,34 +102,36 @@ func (b buckets) last() (r wire.Report) {
 
 // TestHive_SaysThatEverythingFails, though what its commands print would fill more than a message.
 func TestHive_SaysThatEverythingFails(t *testing.T) {
-	t.Parallel()
-	node := natstest.Start(t, natstest.MaxPayload(64<<10))
-	b := open(t, node.URL())
-	const agents = 300
-	revision := b.declare("h1", numbered(agents))
-	begin(t, node.URL(), "printf '%0300d' 0 >&2; exit 1", io.Discard)
-	natstest.Eventually(t, limit, "every agent's failure is reported", func() bool {
-		r := b.last()
-		maps.DeleteFunc(r.Agents, func(_ string, a wire.ReportAgent) bool {
-			return a.State != wire.StateUnknown || !strings.HasPrefix(a.Error, "exit status 1: 000")
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t, natstest.MaxPayload(64<<10))
+		b := open(t, node.URL())
+		const agents = 300
+		revision := b.declare("h1", numbered(agents))
+		begin(t, node.URL(), "printf '%0300d' 0 >&2; exit 1", io.Discard)
+		natstest.Eventually(t, limit, "every agent's failure is reported", func() bool {
+			r := b.last()
+			maps.DeleteFunc(r.Agents, func(_ string, a wire.ReportAgent) bool {
+				return a.State != wire.StateUnknown || !strings.HasPrefix(a.Error, "exit status 1: 000")
+			})
+			return len(r.Agents) == agents && r.WantedRevision == revision
 		})
-		return len(r.Agents) == agents && r.WantedRevision == revision
 	})
 }
 
 // TestHive_IsHeardThoughItsAgentsHaveNoRoom: a record written by hand may hold more agents than a report can.
 func TestHive_IsHeardThoughItsAgentsHaveNoRoom(t *testing.T) {
-	t.Parallel()
-	node := natstest.Start(t, natstest.MaxPayload(64<<10))
-	b := open(t, node.URL())
-	revision := b.declare("h1", numbered(2500))
-	said := &logged{}
-	begin(t, node.URL(), "", said)
-	natstest.Eventually(t, limit, "it reports without its agents, and says so", func() bool {
-		r := b.last()
-		return r.WantedRevision == revision && len(r.Agents) == 0 && strings.Contains(said.String(), "the agents have no room")
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t, natstest.MaxPayload(64<<10))
+		b := open(t, node.URL())
+		revision := b.declare("h1", numbered(2500))
+		said := &logged{}
+		begin(t, node.URL(), "", said)
+		natstest.Eventually(t, limit, "it reports without its agents, and says so", func() bool {
+			r := b.last()
+			return r.WantedRevision == revision && len(r.Agents) == 0 && strings.Contains(said.String(), "the agents have no room")
+		})
+		if strings.Contains(said.String(), "not stored") {
+			t.Errorf("it says %s", said)
+		}
 	})
-	if strings.Contains(said.String(), "not stored") {
-		t.Errorf("it says %s", said)
-	}
 }

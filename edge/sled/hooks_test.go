@@ -56,102 +56,105 @@ func touch(t *testing.T, dir, name string) {
 
 // The field report of a sled that acks prepare and commit and fails its start three times.
 func TestHooks_StartFailsAndIsTriedAgain(t *testing.T) {
-	t.Parallel()
-	f, out := hooked(t, `echo "$MUSTER_SLED_ID $MUSTER_SUBNET $MUSTER_RACK_ID" >> runs; test -e ok || { echo "no power" >&2; exit 3; }`, "")
-	for range 3 {
-		err := f.ask(board(1), wire.SledStart, startRequest(), nil)
-		if code(err) != wire.Internal || wire.AsError(err).Message != "the on-start command failed: exit status 3: no power" {
-			t.Fatalf("%v", err)
+	natstest.FakeTime(t, func(t *testing.T) {
+		f, out := hooked(t, `echo "$MUSTER_SLED_ID $MUSTER_SUBNET $MUSTER_RACK_ID" >> runs; test -e ok || { echo "no power" >&2; exit 3; }`, "")
+		for range 3 {
+			err := f.ask(board(1), wire.SledStart, startRequest(), nil)
+			if code(err) != wire.Internal || wire.AsError(err).Message != "the on-start command failed: exit status 3: no power" {
+				t.Fatalf("%v", err)
+			}
+			if id := f.identity(board(1)); id.Started || number(id.CommittedEpoch) != 1 {
+				t.Errorf("%+v", id)
+			}
 		}
-		if id := f.identity(board(1)); id.Started || number(id.CommittedEpoch) != 1 {
-			t.Errorf("%+v", id)
+		other := startRequest()
+		other.Body.ID = "another"
+		if err := f.ask(board(1), wire.SledStart, other, nil); code(err) != wire.AlreadyStarted {
+			t.Errorf("another start meanwhile: %v", err)
 		}
-	}
-	other := startRequest()
-	other.Body.ID = "another"
-	if err := f.ask(board(1), wire.SledStart, other, nil); code(err) != wire.AlreadyStarted {
-		t.Errorf("another start meanwhile: %v", err)
-	}
-	touch(t, out, "ok")
-	f.must(board(1), wire.SledStart, startRequest(), nil)
-	f.must(board(1), wire.SledStart, startRequest(), nil)
-	if !f.identity(board(1)).Started {
-		t.Error("it is not started")
-	}
-	b := startRequest().Body
-	if got, want := read(t, out, "runs"), strings.Repeat(b.ID+" "+b.Subnet.Net+" "+b.RackID+"\n", 4); got != want {
-		t.Errorf("runs\n%swant\n%s", got, want)
-	}
+		touch(t, out, "ok")
+		f.must(board(1), wire.SledStart, startRequest(), nil)
+		f.must(board(1), wire.SledStart, startRequest(), nil)
+		if !f.identity(board(1)).Started {
+			t.Error("it is not started")
+		}
+		b := startRequest().Body
+		if got, want := read(t, out, "runs"), strings.Repeat(b.ID+" "+b.Subnet.Net+" "+b.RackID+"\n", 4); got != want {
+			t.Errorf("runs\n%swant\n%s", got, want)
+		}
+	})
 }
 
 // On each later start of the process the on-start command is run once more, until it succeeds; on-network is not.
 func TestHooks_AgainAtALaterStart(t *testing.T) {
-	t.Parallel()
-	// A run is counted only when its outcome is settled.
-	f, out := hooked(t, `test ! -e broken; outcome=$?; echo >> starts; exit $outcome`, `echo >> networks`)
-	f.must(board(1), wire.SledStart, startRequest(), nil)
-	f.must(board(1), wire.SledNetwork, networkRequest(1), nil)
-	f.down(board(1))
-	touch(t, out, "broken")
-	f.up(board(1))
-	natstest.Eventually(t, patience, "it was tried again twice", func() bool { return len(read(t, out, "starts")) >= 3 })
-	if id := f.identity(board(1)); !id.Started || id.NetworkGeneration != 1 {
-		t.Errorf("%+v", id)
-	}
-	if err := os.Remove(filepath.Join(out, "broken")); err != nil {
-		t.Fatal(err)
-	}
-	n := len(read(t, out, "starts"))
-	natstest.Eventually(t, patience, "it was tried once more", func() bool { return len(read(t, out, "starts")) == n+1 })
-	f.must(board(1), wire.SledStart, startRequest(), nil)
-	f.must(board(1), wire.SledNetwork, networkRequest(1), nil)
-	f.down(board(1)) // waits for what runs
-	if got := len(read(t, out, "starts")); got != n+1 {
-		t.Errorf("run %d times, want %d", got, n+1)
-	}
-	if got := read(t, out, "networks"); got != "\n" {
-		t.Errorf("on-network was run %d times", len(got))
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		// A run is counted only when its outcome is settled.
+		f, out := hooked(t, `test ! -e broken; outcome=$?; echo >> starts; exit $outcome`, `echo >> networks`)
+		f.must(board(1), wire.SledStart, startRequest(), nil)
+		f.must(board(1), wire.SledNetwork, networkRequest(1), nil)
+		f.down(board(1))
+		touch(t, out, "broken")
+		f.up(board(1))
+		natstest.Eventually(t, patience, "it was tried again twice", func() bool { return len(read(t, out, "starts")) >= 3 })
+		if id := f.identity(board(1)); !id.Started || id.NetworkGeneration != 1 {
+			t.Errorf("%+v", id)
+		}
+		if err := os.Remove(filepath.Join(out, "broken")); err != nil {
+			t.Fatal(err)
+		}
+		n := len(read(t, out, "starts"))
+		natstest.Eventually(t, patience, "it was tried once more", func() bool { return len(read(t, out, "starts")) == n+1 })
+		f.must(board(1), wire.SledStart, startRequest(), nil)
+		f.must(board(1), wire.SledNetwork, networkRequest(1), nil)
+		f.down(board(1)) // waits for what runs
+		if got := len(read(t, out, "starts")); got != n+1 {
+			t.Errorf("run %d times, want %d", got, n+1)
+		}
+		if got := read(t, out, "networks"); got != "\n" {
+			t.Errorf("on-network was run %d times", len(got))
+		}
+	})
 }
 
 func TestHooks_Network(t *testing.T) {
-	t.Parallel()
-	f, out := hooked(t, "", `cat > config-$MUSTER_GENERATION; echo "$MUSTER_GENERATION $MUSTER_SLED_ID $MUSTER_SUBNET $MUSTER_RACK_ID" >> runs; test ! -e broken || { cat config-$MUSTER_GENERATION >&2; exit 1; }`)
-	f.must(board(1), wire.SledStart, startRequest(), nil)
-	f.must(board(1), wire.SledNetwork, networkRequest(3), nil)
-	f.must(board(1), wire.SledNetwork, networkRequest(3), nil)
-	if got, want := read(t, out, "config-3"), string(encodeNetwork(networkRequest(3).Config)); !sameJSON(t, got, want) || !strings.Contains(got, "md5_auth_key") {
-		t.Errorf("on standard input: %s, want %s", got, want)
-	}
-	// The next one fails and prints all it got.
-	touch(t, out, "broken")
-	err := f.ask(board(1), wire.SledNetwork, networkRequest(5), nil)
-	if code(err) != wire.Internal || !strings.Contains(err.Error(), "on-network command failed: exit status 1: {") {
-		t.Fatalf("%v", err)
-	}
-	for what, text := range map[string]string{"the error": err.Error(), "the log": f.log.String()} {
-		if strings.Contains(text, "s3cret") {
-			t.Errorf("%s shows the key", what)
+	natstest.FakeTime(t, func(t *testing.T) {
+		f, out := hooked(t, "", `cat > config-$MUSTER_GENERATION; echo "$MUSTER_GENERATION $MUSTER_SLED_ID $MUSTER_SUBNET $MUSTER_RACK_ID" >> runs; test ! -e broken || { cat config-$MUSTER_GENERATION >&2; exit 1; }`)
+		f.must(board(1), wire.SledStart, startRequest(), nil)
+		f.must(board(1), wire.SledNetwork, networkRequest(3), nil)
+		f.must(board(1), wire.SledNetwork, networkRequest(3), nil)
+		if got, want := read(t, out, "config-3"), string(encodeNetwork(networkRequest(3).Config)); !sameJSON(t, got, want) || !strings.Contains(got, "md5_auth_key") {
+			t.Errorf("on standard input: %s, want %s", got, want)
 		}
-	}
-	if id := f.identity(board(1)); id.NetworkGeneration != 3 {
-		t.Errorf("not written, and yet %+v", id)
-	}
-	if err := f.ask(board(1), wire.SledNetwork, networkRequest(4), nil); code(err) != wire.StaleGeneration {
-		t.Errorf("%v", err)
-	}
-	if err := os.Remove(filepath.Join(out, "broken")); err != nil {
-		t.Fatal(err)
-	}
-	f.must(board(1), wire.SledNetwork, networkRequest(5), nil)
-	if id := f.identity(board(1)); id.NetworkGeneration != 5 {
-		t.Errorf("%+v", id)
-	}
-	b := startRequest().Body
-	line := " " + b.ID + " " + b.Subnet.Net + " " + b.RackID + "\n"
-	if got, want := read(t, out, "runs"), "3"+line+"5"+line+"5"+line; got != want {
-		t.Errorf("runs\n%swant\n%s", got, want)
-	}
+		// The next one fails and prints all it got.
+		touch(t, out, "broken")
+		err := f.ask(board(1), wire.SledNetwork, networkRequest(5), nil)
+		if code(err) != wire.Internal || !strings.Contains(err.Error(), "on-network command failed: exit status 1: {") {
+			t.Fatalf("%v", err)
+		}
+		for what, text := range map[string]string{"the error": err.Error(), "the log": f.log.String()} {
+			if strings.Contains(text, "s3cret") {
+				t.Errorf("%s shows the key", what)
+			}
+		}
+		if id := f.identity(board(1)); id.NetworkGeneration != 3 {
+			t.Errorf("not written, and yet %+v", id)
+		}
+		if err := f.ask(board(1), wire.SledNetwork, networkRequest(4), nil); code(err) != wire.StaleGeneration {
+			t.Errorf("%v", err)
+		}
+		if err := os.Remove(filepath.Join(out, "broken")); err != nil {
+			t.Fatal(err)
+		}
+		f.must(board(1), wire.SledNetwork, networkRequest(5), nil)
+		if id := f.identity(board(1)); id.NetworkGeneration != 5 {
+			t.Errorf("%+v", id)
+		}
+		b := startRequest().Body
+		line := " " + b.ID + " " + b.Subnet.Net + " " + b.RackID + "\n"
+		if got, want := read(t, out, "runs"), "3"+line+"5"+line+"5"+line; got != want {
+			t.Errorf("runs\n%swant\n%s", got, want)
+		}
+	})
 }
 
 // A command that takes longer than its request goes on; repeats wait for the same run.

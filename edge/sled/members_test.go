@@ -45,29 +45,30 @@ func TestMembers_AnyThresholdRecoversWhileTheyChange(t *testing.T) {
 }
 
 func TestTwin(t *testing.T) {
-	t.Parallel()
-	f := newFleet(t, 1)
-	f.config = func(s *Sled) { s.twinFor = twinEvery }
-	said := func() int { return strings.Count(f.log.String(), "a twin") }
-	var last uint64 // the announcement of the process before is still there
-	for range 2 {
+	natstest.FakeTime(t, func(t *testing.T) {
+		f := newFleet(t, 1)
+		f.config = func(s *Sled) { s.twinFor = twinEvery }
+		said := func() int { return strings.Count(f.log.String(), "a twin") }
+		var last uint64 // the announcement of the process before is still there
+		for range 2 {
+			f.up(board(1))
+			natstest.Eventually(t, patience, "it is announced", func() bool {
+				return f.announced(board(1)) != "" && f.message(board(1)).Sequence > last
+			})
+			f.down(board(1))
+			last = f.message(board(1)).Sequence
+		}
 		f.up(board(1))
-		natstest.Eventually(t, patience, "it is announced", func() bool {
-			return f.announced(board(1)) != "" && f.message(board(1)).Sequence > last
-		})
-		f.down(board(1))
-		last = f.message(board(1)).Sequence
-	}
-	f.up(board(1))
-	if said() != 0 {
-		t.Fatal("a restart is taken for a twin")
-	}
-	stopFirst := f.stops[board(1)]
-	defer stopFirst()
-	f.dirs[board(1)] = t.TempDir()
-	f.up(board(1))
-	shown := func() bool { return strings.Contains(f.announced(board(1)), `"twin":true`) }
-	natstest.Eventually(t, patience, "both say so", func() bool { return said() >= 2 && shown() })
-	stopFirst()
-	natstest.Eventually(t, patience, "it is over", func() bool { return !shown() })
+		if said() != 0 {
+			t.Fatal("a restart is taken for a twin")
+		}
+		stopFirst := f.stops[board(1)]
+		defer stopFirst()
+		f.dirs[board(1)] = t.TempDir()
+		f.up(board(1))
+		shown := func() bool { return strings.Contains(f.announced(board(1)), `"twin":true`) }
+		natstest.Eventually(t, patience, "both say so", func() bool { return said() >= 2 && shown() })
+		stopFirst()
+		natstest.Eventually(t, patience, "it is over", func() bool { return !shown() })
+	})
 }

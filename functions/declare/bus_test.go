@@ -118,223 +118,235 @@ func (s served) panics(t *testing.T) (n float64) {
 }
 
 func TestBus_TheWayThrough(t *testing.T) {
-	s := serve(t)
-	for _, c := range []struct{ subject, body, want string }{
-		{"view.h1", ``, `HiveNotDeclared`},
-		{"create.h1.atlas", `{"state":"up"}`, `{"hive":"h1","revision":1,"changed":true,"added":["atlas"],"agents":{"atlas":{"state":"up"}}}`},
-		{"create.h1.atlas", `{"state":"paused"}`, `{"hive":"h1","revision":1,"changed":false,"agents":{"atlas":{"state":"up"}}}`},
-		{"set.h1.iris", `{"state":"offline","if_revision":1,"reply":"brief"}`, `{"hive":"h1","revision":2,"changed":true,"added":["iris"]}`},
-		{"set.h1.iris", `{"state":"up","if_revision":1}`, `RevisionMismatch`},
-		{"apply.h1", `{"agents":{"atlas":{"state":"destroyed"},"zed":{"state":"up"}},"dry_run":true}`,
-			`{"hive":"h1","revision":2,"changed":true,"added":["zed"],"agents":{"atlas":{"state":"destroyed"},"iris":{"state":"offline"},"zed":{"state":"up"}}}`},
-		{"apply.h1", `{"agents":{"atlas":{"state":"destroyed"},"zed":{"state":"up"}}}`,
-			`{"hive":"h1","revision":3,"changed":true,"added":["zed"],"agents":{"atlas":{"state":"destroyed"},"iris":{"state":"offline"},"zed":{"state":"up"}}}`},
-		{"set.h1.atlas", `{"state":"up"}`, `AgentDestroyed`},
-		{"view.h1", `{}`, `{"hive":"h1","revision":3,"changed":false,"agents":{"atlas":{"state":"destroyed"},"iris":{"state":"offline"},"zed":{"state":"up"}}}`},
-		{"create.h2.a", `{"state":"up","if_revision":0,"reply":"brief"}`, `{"hive":"h2","revision":4,"changed":true,"added":["a"]}`},
-		{"list", `{"limit":1}`, `{"hives":[{"hive":"h1","revision":3,"agents":3}],"next":"h1"}`},
-		{"list", `{"after":"h1"}`, `{"hives":[{"hive":"h2","revision":4,"agents":1}],"next":""}`},
-		{"status.h2", ``, `{"hive":"h2","revision":4,"wanted_revision_seen":null,"reported_at":null,"age_ms":null,"stale":true,"in_sync":false,` +
-			`"agents":{"a":{"wanted":"up","reported":"unknown","in_sync":false,"error":"","observed_at":null,"restarts":0,"since":null}}}`},
-	} {
-		got, e := s.ask(t, "muster.declare."+c.subject, c.body)
-		if got != c.want && (e.Code == "" || string(e.Code) != c.want) {
-			t.Errorf("%s %s\n got %s\nwant %s", c.subject, c.body, got, c.want)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := serve(t)
+		for _, c := range []struct{ subject, body, want string }{
+			{"view.h1", ``, `HiveNotDeclared`},
+			{"create.h1.atlas", `{"state":"up"}`, `{"hive":"h1","revision":1,"changed":true,"added":["atlas"],"agents":{"atlas":{"state":"up"}}}`},
+			{"create.h1.atlas", `{"state":"paused"}`, `{"hive":"h1","revision":1,"changed":false,"agents":{"atlas":{"state":"up"}}}`},
+			{"set.h1.iris", `{"state":"offline","if_revision":1,"reply":"brief"}`, `{"hive":"h1","revision":2,"changed":true,"added":["iris"]}`},
+			{"set.h1.iris", `{"state":"up","if_revision":1}`, `RevisionMismatch`},
+			{"apply.h1", `{"agents":{"atlas":{"state":"destroyed"},"zed":{"state":"up"}},"dry_run":true}`,
+				`{"hive":"h1","revision":2,"changed":true,"added":["zed"],"agents":{"atlas":{"state":"destroyed"},"iris":{"state":"offline"},"zed":{"state":"up"}}}`},
+			{"apply.h1", `{"agents":{"atlas":{"state":"destroyed"},"zed":{"state":"up"}}}`,
+				`{"hive":"h1","revision":3,"changed":true,"added":["zed"],"agents":{"atlas":{"state":"destroyed"},"iris":{"state":"offline"},"zed":{"state":"up"}}}`},
+			{"set.h1.atlas", `{"state":"up"}`, `AgentDestroyed`},
+			{"view.h1", `{}`, `{"hive":"h1","revision":3,"changed":false,"agents":{"atlas":{"state":"destroyed"},"iris":{"state":"offline"},"zed":{"state":"up"}}}`},
+			{"create.h2.a", `{"state":"up","if_revision":0,"reply":"brief"}`, `{"hive":"h2","revision":4,"changed":true,"added":["a"]}`},
+			{"list", `{"limit":1}`, `{"hives":[{"hive":"h1","revision":3,"agents":3}],"next":"h1"}`},
+			{"list", `{"after":"h1"}`, `{"hives":[{"hive":"h2","revision":4,"agents":1}],"next":""}`},
+			{"status.h2", ``, `{"hive":"h2","revision":4,"wanted_revision_seen":null,"reported_at":null,"age_ms":null,"stale":true,"in_sync":false,` +
+				`"agents":{"a":{"wanted":"up","reported":"unknown","in_sync":false,"error":"","observed_at":null,"restarts":0,"since":null}}}`},
+		} {
+			got, e := s.ask(t, "muster.declare."+c.subject, c.body)
+			if got != c.want && (e.Code == "" || string(e.Code) != c.want) {
+				t.Errorf("%s %s\n got %s\nwant %s", c.subject, c.body, got, c.want)
+			}
 		}
-	}
-	if value, _ := s.stored(t, "h2"); value != `{"agents":{"a":{"state":"up"}}}` {
-		t.Errorf("stored: %s", value)
-	}
+		if value, _ := s.stored(t, "h2"); value != `{"agents":{"a":{"state":"up"}}}` {
+			t.Errorf("stored: %s", value)
+		}
+	})
 }
 
 // A typo never becomes an unconditional write.
 func TestTyposAreRefused(t *testing.T) {
-	s := serve(t)
-	s.ask(t, "muster.declare.set.h.a", `{"state":"up"}`)
-	before, revision := s.stored(t, "h")
-	for _, c := range []struct{ op, body, field string }{
-		{"set.h.a", `{"stat":"up"}`, "stat"},
-		{"set.h.a", `{"state":"paused","if_revison":7}`, "if_revison"},
-		{"set.h.a", `{"state":"paused","If_revision":7}`, "If_revision"},
-		{"set.h.a", `{"state":"paused","if_revision":"7"}`, "if_revision"},
-		{"set.h.a", `{"state":"paused","if_revision":7.5}`, "if_revision"},
-		{"set.h.a", `{"state":"paused","if_revision":1e400}`, "if_revision"},
-		{"set.h.a", `{"state":"paused","dry_run":true}`, "dry_run"},
-		{"set.h.a", `{"state":"paused","state":"up"}`, "state"},
-		{"set.h.a", `{"state":"pasued"}`, "state"},
-		{"set.h.a", `{"ſtate":"paused"}`, "ſtate"},
-		{"create.h.b", `{"state":"up","if_revison":0}`, "if_revison"},
-		{"apply.h", `{"agents":{"a":{"state":"paused","if_revision":1}}}`, "agents.a.if_revision"},
-		{"apply.h", `{"agents":{"a":{"stat":"paused"}}}`, "agents.a.stat"},
-		{"apply.h", `{"agents":{"a":{"state":"pasued"}}}`, "agents.a.state"},
-		{"apply.h", `{"agents":{"a":{"state":"paused"},"b":{}}}`, "agents.b.state"},
-		{"apply.h", `{"agents":{"a":{"state":"paused"},"b c":{"state":"up"}}}`, "agents.b c"},
-		{"apply.h", `{"agents":{"a":{"state":"paused"}},"dryrun":true}`, "dryrun"},
-		{"apply.h", `{"agent":{"a":{"state":"paused"}}}`, "agent"},
-		{"view.h", `{"revision":1}`, "revision"},
-		{"list", `{"Limit":1}`, "Limit"},
-	} {
-		got, e := s.ask(t, "muster.declare."+c.op, c.body)
-		if e.Code != wire.InvalidRequest || e.Details["field"] != c.field {
-			t.Errorf("%s %s: %s, want InvalidRequest for %q", c.op, c.body, got, c.field)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := serve(t)
+		s.ask(t, "muster.declare.set.h.a", `{"state":"up"}`)
+		before, revision := s.stored(t, "h")
+		for _, c := range []struct{ op, body, field string }{
+			{"set.h.a", `{"stat":"up"}`, "stat"},
+			{"set.h.a", `{"state":"paused","if_revison":7}`, "if_revison"},
+			{"set.h.a", `{"state":"paused","If_revision":7}`, "If_revision"},
+			{"set.h.a", `{"state":"paused","if_revision":"7"}`, "if_revision"},
+			{"set.h.a", `{"state":"paused","if_revision":7.5}`, "if_revision"},
+			{"set.h.a", `{"state":"paused","if_revision":1e400}`, "if_revision"},
+			{"set.h.a", `{"state":"paused","dry_run":true}`, "dry_run"},
+			{"set.h.a", `{"state":"paused","state":"up"}`, "state"},
+			{"set.h.a", `{"state":"pasued"}`, "state"},
+			{"set.h.a", `{"ſtate":"paused"}`, "ſtate"},
+			{"create.h.b", `{"state":"up","if_revison":0}`, "if_revison"},
+			{"apply.h", `{"agents":{"a":{"state":"paused","if_revision":1}}}`, "agents.a.if_revision"},
+			{"apply.h", `{"agents":{"a":{"stat":"paused"}}}`, "agents.a.stat"},
+			{"apply.h", `{"agents":{"a":{"state":"pasued"}}}`, "agents.a.state"},
+			{"apply.h", `{"agents":{"a":{"state":"paused"},"b":{}}}`, "agents.b.state"},
+			{"apply.h", `{"agents":{"a":{"state":"paused"},"b c":{"state":"up"}}}`, "agents.b c"},
+			{"apply.h", `{"agents":{"a":{"state":"paused"}},"dryrun":true}`, "dryrun"},
+			{"apply.h", `{"agent":{"a":{"state":"paused"}}}`, "agent"},
+			{"view.h", `{"revision":1}`, "revision"},
+			{"list", `{"Limit":1}`, "Limit"},
+		} {
+			got, e := s.ask(t, "muster.declare."+c.op, c.body)
+			if e.Code != wire.InvalidRequest || e.Details["field"] != c.field {
+				t.Errorf("%s %s: %s, want InvalidRequest for %q", c.op, c.body, got, c.field)
+			}
 		}
-	}
-	if after, now := s.stored(t, "h"); after != before || now != revision {
-		t.Errorf("one of them was written: %s at %d", after, now)
-	}
+		if after, now := s.stored(t, "h"); after != before || now != revision {
+			t.Errorf("one of them was written: %s at %d", after, now)
+		}
+	})
 }
 
 // A config is kept as it was sent, but for its spaces, and shown to whoever reads the declaration.
 func TestConfig_IsKeptAsItWasSent(t *testing.T) {
-	s := serve(t)
-	const config = `{"n":1.50,"big":9007199254740993,"no":null,"":"","text":"\u00e9 \/ <a>","list":[{"state":"up"},{}]}`
-	spaced := strings.NewReplacer(`,"`, ` ,`+"\n"+` "`, `":`, `" : `).Replace(config)
-	want := `"agents":{"a":{"state":"up","config":` + config + `}}`
-	for _, c := range []struct{ op, body string }{
-		{"set.h.a", `{"state":"up","config":` + spaced + `}`},
-		{"create.h2.a", `{"state":"up","config":` + spaced + `}`},
-		{"apply.h3", `{"agents":{"a":{"config":` + spaced + `,"state":"up"}}}`},
-		{"view.h3", ``},
-		{"set.h3.a", `{"state":"up","config":null}`},
-	} {
-		if got, _ := s.ask(t, "muster.declare."+c.op, c.body); !strings.Contains(got, want) {
-			t.Errorf("%s\n got %s\nwant %s", c.op, got, want)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := serve(t)
+		const config = `{"n":1.50,"big":9007199254740993,"no":null,"":"","text":"\u00e9 \/ <a>","list":[{"state":"up"},{}]}`
+		spaced := strings.NewReplacer(`,"`, ` ,`+"\n"+` "`, `":`, `" : `).Replace(config)
+		want := `"agents":{"a":{"state":"up","config":` + config + `}}`
+		for _, c := range []struct{ op, body string }{
+			{"set.h.a", `{"state":"up","config":` + spaced + `}`},
+			{"create.h2.a", `{"state":"up","config":` + spaced + `}`},
+			{"apply.h3", `{"agents":{"a":{"config":` + spaced + `,"state":"up"}}}`},
+			{"view.h3", ``},
+			{"set.h3.a", `{"state":"up","config":null}`},
+		} {
+			if got, _ := s.ask(t, "muster.declare."+c.op, c.body); !strings.Contains(got, want) {
+				t.Errorf("%s\n got %s\nwant %s", c.op, got, want)
+			}
 		}
-	}
-	before, revision := s.stored(t, "h")
-	for _, c := range []struct{ config, field string }{
-		{`[]`, "config"}, {`"x"`, "config"}, {`7`, "config"}, {`""`, "config"},
-		{`{"a":1,"a":2}`, "config.a"}, {`{"x":{"a":1,"\u0061":2}}`, "config.x.a"},
-		{"{\"a\":\"\xff\"}", "config.a"}, {`{"a":"\ud800"}`, "config.a"}, {`{"\udc00":1}`, "config"},
-	} {
-		if got, e := s.ask(t, "muster.declare.set.h.a", `{"state":"up","config":`+c.config+`}`); e.Code != wire.InvalidRequest || e.Details["field"] != c.field {
-			t.Errorf("%q: %s, want InvalidRequest for %q", c.config, got, c.field)
+		before, revision := s.stored(t, "h")
+		for _, c := range []struct{ config, field string }{
+			{`[]`, "config"}, {`"x"`, "config"}, {`7`, "config"}, {`""`, "config"},
+			{`{"a":1,"a":2}`, "config.a"}, {`{"x":{"a":1,"\u0061":2}}`, "config.x.a"},
+			{"{\"a\":\"\xff\"}", "config.a"}, {`{"a":"\ud800"}`, "config.a"}, {`{"\udc00":1}`, "config"},
+		} {
+			if got, e := s.ask(t, "muster.declare.set.h.a", `{"state":"up","config":`+c.config+`}`); e.Code != wire.InvalidRequest || e.Details["field"] != c.field {
+				t.Errorf("%q: %s, want InvalidRequest for %q", c.config, got, c.field)
+			}
 		}
-	}
-	if after, now := s.stored(t, "h"); after != before || now != revision {
-		t.Errorf("one of them was written: %s at %d", after, now)
-	}
+		if after, now := s.stored(t, "h"); after != before || now != revision {
+			t.Errorf("one of them was written: %s at %d", after, now)
+		}
+	})
 }
 
 // In a real bucket, written by hand as an operator would.
 func TestUnknownMembersStayInTheBucket(t *testing.T) {
-	s := serve(t)
-	const rest = `,"n":9007199254740993,"by":{"x":[1.0, 2]}}`
-	put := `{"agents":{"a":{"state":"up","n":9007199254740993,"deep":{"n":9007199254740993}},"b":{"state":"up","n":1e2}}` + rest
-	if _, err := s.wanted.Put(context.Background(), "h1", []byte(put)); err != nil {
-		t.Fatal(err)
-	}
-	const a, b = `"n":9007199254740993,"deep":{"n":9007199254740993}}`, `,"b":{"state":"up","n":1e2}`
-	for _, c := range []struct{ op, body, want string }{
-		{"set.h1.c", `{"state":"up"}`, `{"agents":{"a":{"state":"up",` + a + b + `,"c":{"state":"up"}}` + rest},
-		{"set.h1.a", `{"state":"paused"}`, `{"agents":{"a":{"state":"paused",` + a + b + `,"c":{"state":"up"}}` + rest},
-		{"apply.h1", `{"agents":{"a":{"state":"offline"},"c":{"state":"paused"}}}`, `{"agents":{"a":{"state":"offline",` + a + b + `,"c":{"state":"paused"}}` + rest},
-		{"set.h1.c", `{"state":"destroyed"}`, `{"agents":{"a":{"state":"offline",` + a + b + `,"c":{"state":"destroyed"}}` + rest},
-		{"create.h1.c", `{"state":"up"}`, `{"agents":{"a":{"state":"offline",` + a + b + `,"c":{"state":"up"}}` + rest},
-	} {
-		if got, e := s.ask(t, "muster.declare."+c.op, c.body); e.Code != "" {
-			t.Fatalf("%s %s: %s", c.op, c.body, got)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := serve(t)
+		const rest = `,"n":9007199254740993,"by":{"x":[1.0, 2]}}`
+		put := `{"agents":{"a":{"state":"up","n":9007199254740993,"deep":{"n":9007199254740993}},"b":{"state":"up","n":1e2}}` + rest
+		if _, err := s.wanted.Put(context.Background(), "h1", []byte(put)); err != nil {
+			t.Fatal(err)
 		}
-		if got, _ := s.stored(t, "h1"); replaces.ReplaceAllString(got, "") != c.want {
-			t.Errorf("after %s %s\n got %s\nwant %s", c.op, c.body, got, c.want)
+		const a, b = `"n":9007199254740993,"deep":{"n":9007199254740993}}`, `,"b":{"state":"up","n":1e2}`
+		for _, c := range []struct{ op, body, want string }{
+			{"set.h1.c", `{"state":"up"}`, `{"agents":{"a":{"state":"up",` + a + b + `,"c":{"state":"up"}}` + rest},
+			{"set.h1.a", `{"state":"paused"}`, `{"agents":{"a":{"state":"paused",` + a + b + `,"c":{"state":"up"}}` + rest},
+			{"apply.h1", `{"agents":{"a":{"state":"offline"},"c":{"state":"paused"}}}`, `{"agents":{"a":{"state":"offline",` + a + b + `,"c":{"state":"paused"}}` + rest},
+			{"set.h1.c", `{"state":"destroyed"}`, `{"agents":{"a":{"state":"offline",` + a + b + `,"c":{"state":"destroyed"}}` + rest},
+			{"create.h1.c", `{"state":"up"}`, `{"agents":{"a":{"state":"offline",` + a + b + `,"c":{"state":"up"}}` + rest},
+		} {
+			if got, e := s.ask(t, "muster.declare."+c.op, c.body); e.Code != "" {
+				t.Fatalf("%s %s: %s", c.op, c.body, got)
+			}
+			if got, _ := s.stored(t, "h1"); replaces.ReplaceAllString(got, "") != c.want {
+				t.Errorf("after %s %s\n got %s\nwant %s", c.op, c.body, got, c.want)
+			}
 		}
-	}
-	s.ask(t, "muster.declare.set.h1.a", `{"state":"destroyed"}`)
-	if got, _ := s.stored(t, "h1"); !strings.HasSuffix(replaces.ReplaceAllString(got, ""), b+`,"c":{"state":"up"}}`+rest) {
-		t.Errorf("after the destroy of a: %s", got)
-	}
+		s.ask(t, "muster.declare.set.h1.a", `{"state":"destroyed"}`)
+		if got, _ := s.stored(t, "h1"); !strings.HasSuffix(replaces.ReplaceAllString(got, ""), b+`,"c":{"state":"up"}}`+rest) {
+			t.Errorf("after the destroy of a: %s", got)
+		}
+	})
 }
 
 var replaces = regexp.MustCompile(`,"replaces":[0-9]+`)
 
 // Against a real max_payload.
 func TestRecordUpToMaxPayload(t *testing.T) {
-	s := serve(t, natstest.MaxPayload(64<<10))
-	const limit = 48 << 10
-	var refused wire.ErrorBody
-	agents := 0
-	for refused.Code == "" { // 20 at a time, until they do not fit
-		var members []string
-		for i := range 20 {
-			members = append(members, fmt.Sprintf(`"a%04d%s":{"state":"up"}`, agents+i, strings.Repeat("x", 50)))
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := serve(t, natstest.MaxPayload(64<<10))
+		const limit = 48 << 10
+		var refused wire.ErrorBody
+		agents := 0
+		for refused.Code == "" { // 20 at a time, until they do not fit
+			var members []string
+			for i := range 20 {
+				members = append(members, fmt.Sprintf(`"a%04d%s":{"state":"up"}`, agents+i, strings.Repeat("x", 50)))
+			}
+			_, refused = s.ask(t, "muster.declare.apply.big", `{"agents":{`+strings.Join(members, ",")+`}}`)
+			agents += 20
 		}
-		_, refused = s.ask(t, "muster.declare.apply.big", `{"agents":{`+strings.Join(members, ",")+`}}`)
-		agents += 20
-	}
-	agents -= 20
-	size, _ := refused.Details["size"].(float64)
-	if refused.Code != wire.TooLarge || refused.Details["limit"] != float64(limit) || size <= limit {
-		t.Fatalf("%+v", refused)
-	}
-	record, _ := s.stored(t, "big")
-	if n := strings.Count(record, "state"); n != agents || agents < 400 {
-		t.Errorf("%d agents are stored, %d were accepted", n, agents)
-	}
-	if got, e := s.ask(t, "muster.declare.set.big.a0000"+strings.Repeat("x", 50), `{"state":"destroyed"}`); e.Code != "" {
-		t.Errorf("change one that is there: %.200s", got)
-	}
-	if got, e := s.ask(t, "muster.declare.create.small.a", `{"state":"up"}`); e.Code != "" {
-		t.Errorf("a small new hive: %.200s", got)
-	}
-	if got, e := s.ask(t, "muster.declare.view.big", ``); e.Code != "" {
-		t.Errorf("view: %.200s", got)
-	}
-	if s.nc.Stats().Reconnects != 0 {
-		t.Error("the connection was lost")
-	}
+		agents -= 20
+		size, _ := refused.Details["size"].(float64)
+		if refused.Code != wire.TooLarge || refused.Details["limit"] != float64(limit) || size <= limit {
+			t.Fatalf("%+v", refused)
+		}
+		record, _ := s.stored(t, "big")
+		if n := strings.Count(record, "state"); n != agents || agents < 400 {
+			t.Errorf("%d agents are stored, %d were accepted", n, agents)
+		}
+		if got, e := s.ask(t, "muster.declare.set.big.a0000"+strings.Repeat("x", 50), `{"state":"destroyed"}`); e.Code != "" {
+			t.Errorf("change one that is there: %.200s", got)
+		}
+		if got, e := s.ask(t, "muster.declare.create.small.a", `{"state":"up"}`); e.Code != "" {
+			t.Errorf("a small new hive: %.200s", got)
+		}
+		if got, e := s.ask(t, "muster.declare.view.big", ``); e.Code != "" {
+			t.Errorf("view: %.200s", got)
+		}
+		if s.nc.Stats().Reconnects != 0 {
+			t.Error("the connection was lost")
+		}
+	})
 }
 
 // Nothing that is sent to any endpoint of declare can be anything but refused or served.
 func TestEveryBodyToEveryEndpoint(t *testing.T) {
-	s := serve(t)
-	s.ask(t, "muster.declare.create.h.a", `{"state":"up"}`)
-	_, before := s.stored(t, "h")
-	ping := func() string {
-		m, err := s.nc.Request("$SRV.PING.muster-declare", nil, 10*time.Second)
-		if err != nil {
-			t.Fatal(err)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := serve(t)
+		s.ask(t, "muster.declare.create.h.a", `{"state":"up"}`)
+		_, before := s.stored(t, "h")
+		ping := func() string {
+			m, err := s.nc.Request("$SRV.PING.muster-declare", nil, 10*time.Second)
+			if err != nil {
+				t.Fatal(err)
+			}
+			var p struct{ ID string }
+			if err := json.Unmarshal(m.Data, &p); err != nil || p.ID == "" {
+				t.Fatalf("%s: %v", m.Data, err)
+			}
+			return p.ID
 		}
-		var p struct{ ID string }
-		if err := json.Unmarshal(m.Data, &p); err != nil || p.ID == "" {
-			t.Fatalf("%s: %v", m.Data, err)
-		}
-		return p.ID
-	}
-	id := ping()
-	bodies := []string{"", "null", "[]", "{}", `""`, "7", "true", strings.Repeat("[", 10000), `{"agents":` + strings.Repeat(`[`, 10000), strings.Repeat(`{"a":`, 10000), "{", "\x00", "\uFEFF{}"}
-	for _, name := range []string{"state", "if_revision", "reply", "agents", "dry_run", "after", "limit"} {
-		for _, value := range []string{`null`, `true`, `-7`, `1e400`, `[]`, `{}`, `"x y"`, `[null]`, `{"a":null}`} {
-			bodies = append(bodies, `{"`+name+`":`+value+`}`)
-		}
-	}
-	random := rand.New(rand.NewPCG(1, 2))
-	for range 50 {
-		b := make([]byte, random.IntN(200))
-		for i := range b {
-			b[i] = byte(random.Uint32())
-		}
-		bodies = append(bodies, string(b), `{"state":"`+string(b)+`"}`)
-	}
-	lawful := map[string][]string{ // what an endpoint may serve of all this
-		"set.h.a": nil, "create.h.a": nil, "apply.h": {`{"agents":{}}`},
-		"view.h": {"", "{}"}, "status.h": {"", "{}"}, "schema": {"", "{}"},
-		"list": {"", "{}", `{"limit":null}`, `{"after":null}`},
-	}
-	for _, op := range slices.Sorted(maps.Keys(lawful)) {
-		for _, body := range bodies {
-			got, e := s.ask(t, "muster.declare."+op, body)
-			if want := slices.Contains(lawful[op], body); want != (e.Code == "") || !want && e.Code != wire.InvalidRequest {
-				t.Errorf("%s %.60q: %.200s", op, body, got)
+		id := ping()
+		bodies := []string{"", "null", "[]", "{}", `""`, "7", "true", strings.Repeat("[", 10000), `{"agents":` + strings.Repeat(`[`, 10000), strings.Repeat(`{"a":`, 10000), "{", "\x00", "\uFEFF{}"}
+		for _, name := range []string{"state", "if_revision", "reply", "agents", "dry_run", "after", "limit"} {
+			for _, value := range []string{`null`, `true`, `-7`, `1e400`, `[]`, `{}`, `"x y"`, `[null]`, `{"a":null}`} {
+				bodies = append(bodies, `{"`+name+`":`+value+`}`)
 			}
 		}
-	}
-	if now := ping(); now != id {
-		t.Errorf("service %s became %s", id, now)
-	}
-	if n := s.panics(t); n != 0 {
-		t.Errorf("%v panics", n)
-	}
-	if value, revision := s.stored(t, "h"); revision != before {
-		t.Errorf("something was written: %s", value)
-	}
+		random := rand.New(rand.NewPCG(1, 2))
+		for range 50 {
+			b := make([]byte, random.IntN(200))
+			for i := range b {
+				b[i] = byte(random.Uint32())
+			}
+			bodies = append(bodies, string(b), `{"state":"`+string(b)+`"}`)
+		}
+		lawful := map[string][]string{ // what an endpoint may serve of all this
+			"set.h.a": nil, "create.h.a": nil, "apply.h": {`{"agents":{}}`},
+			"view.h": {"", "{}"}, "status.h": {"", "{}"}, "schema": {"", "{}"},
+			"list": {"", "{}", `{"limit":null}`, `{"after":null}`},
+		}
+		for _, op := range slices.Sorted(maps.Keys(lawful)) {
+			for _, body := range bodies {
+				got, e := s.ask(t, "muster.declare."+op, body)
+				if want := slices.Contains(lawful[op], body); want != (e.Code == "") || !want && e.Code != wire.InvalidRequest {
+					t.Errorf("%s %.60q: %.200s", op, body, got)
+				}
+			}
+		}
+		if now := ping(); now != id {
+			t.Errorf("service %s became %s", id, now)
+		}
+		if n := s.panics(t); n != 0 {
+			t.Errorf("%v panics", n)
+		}
+		if value, revision := s.stored(t, "h"); revision != before {
+			t.Errorf("something was written: %s", value)
+		}
+	})
 }

@@ -144,32 +144,34 @@ func TestRemove_TakenUpByItsRetry(t *testing.T) {
 
 // A backend whose registration is on its way while a remove comes and goes is registered: the retry of that remove leaves it.
 func TestRemove_LeavesWhoeverRegisteredOnTheWay(t *testing.T) {
-	bus, err := runtime.Connect(runtime.Options{Name: "resolve", Dial: runtime.URL(natstest.Start(t).URL()), Log: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer bus.Close(t.Context())
-	backends := store.NewMemory(wire.BucketBackends)
-	log := &busy{Log: backends, keys: []string{"web.a"}}
-	f := &function{
-		Deps: Deps{NewID: func() string { return "token" }}, log: log, held: store.New(store.Log(log), leases, store.Config{}),
-		records:  store.New(store.NewMemory(wire.BucketServices), codec, store.Config{}),
-		backends: runtime.NewMirror(bus, runtime.Backends, machine.DecodeLease, nil, nil), // is not run, so that nothing is known from it
-		services: runtime.NewMirror(bus, runtime.Services, machine.DecodeRecord, nil, nil),
-	}
-	request := &runtime.Request[struct{}]{IDs: []string{"web"}, Origin: store.Origin{RequestID: "one", MemoKey: "_req.remove.web.one", Digest: "0"}}
-	remove := func() {
-		t.Helper()
-		if _, err := f.remove(t.Context(), request); err != nil {
+	natstest.FakeTime(t, func(t *testing.T) {
+		bus, err := runtime.Connect(runtime.Options{Name: "resolve", Dial: runtime.URL(natstest.Start(t).URL()), Log: slog.New(slog.DiscardHandler)})
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	log.before = remove
-	if _, err := f.register(t.Context(), &runtime.Request[wire.Register]{IDs: []string{"web", "a"}, Body: wire.Register{Address: "[fd00::1]:80"}}); err != nil {
-		t.Fatal(err)
-	}
-	remove()
-	if left, err := f.leased(t.Context(), "web"); err != nil || len(left) != 1 {
-		t.Errorf("left: %v, %v", left, err)
-	}
+		defer bus.Close(t.Context())
+		backends := store.NewMemory(wire.BucketBackends)
+		log := &busy{Log: backends, keys: []string{"web.a"}}
+		f := &function{
+			Deps: Deps{NewID: func() string { return "token" }}, log: log, held: store.New(store.Log(log), leases, store.Config{}),
+			records:  store.New(store.NewMemory(wire.BucketServices), codec, store.Config{}),
+			backends: runtime.NewMirror(bus, runtime.Backends, machine.DecodeLease, nil, nil), // is not run, so that nothing is known from it
+			services: runtime.NewMirror(bus, runtime.Services, machine.DecodeRecord, nil, nil),
+		}
+		request := &runtime.Request[struct{}]{IDs: []string{"web"}, Origin: store.Origin{RequestID: "one", MemoKey: "_req.remove.web.one", Digest: "0"}}
+		remove := func() {
+			t.Helper()
+			if _, err := f.remove(t.Context(), request); err != nil {
+				t.Fatal(err)
+			}
+		}
+		log.before = remove
+		if _, err := f.register(t.Context(), &runtime.Request[wire.Register]{IDs: []string{"web", "a"}, Body: wire.Register{Address: "[fd00::1]:80"}}); err != nil {
+			t.Fatal(err)
+		}
+		remove()
+		if left, err := f.leased(t.Context(), "web"); err != nil || len(left) != 1 {
+			t.Errorf("left: %v, %v", left, err)
+		}
+	})
 }

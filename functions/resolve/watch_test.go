@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"muster/functions/resolve"
+	"muster/internal/network"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -74,224 +75,230 @@ func addresses(w *resolve.Watcher) (all []string, err error) {
 }
 
 func TestWatch(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	bus, stop := serve(t, s.URL())
-	caller := natstest.Connect(t, s.URL())
-	w, err := resolve.Watch(t.Context(), caller, "web")
-	if err != nil {
-		t.Fatal(err)
-	}
-	eventually := func(what string, ok func([]string, error) bool) {
-		t.Helper()
-		natstest.Eventually(t, limit, what, func() bool { return ok(addresses(w)) })
-	}
-	eventually("nobody resolves what is not defined", func(_ []string, err error) bool { return errors.Is(err, resolve.ErrNobody) })
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		bus, stop := serve(t, s.URL())
+		caller := natstest.Connect(t, s.URL())
+		w, err := resolve.Watch(t.Context(), caller, "web")
+		if err != nil {
+			t.Fatal(err)
+		}
+		eventually := func(what string, ok func([]string, error) bool) {
+			t.Helper()
+			natstest.Eventually(t, limit, what, func() bool { return ok(addresses(w)) })
+		}
+		eventually("nobody resolves what is not defined", func(_ []string, err error) bool { return errors.Is(err, resolve.ErrNobody) })
 
-	var lease wire.Lease
-	ask(t, bus, "register", wire.Register{Address: "[fd00::1]:80"}, &lease, "web", "w1")
-	eventually("w1 is there", func(all []string, err error) bool {
-		return err == nil && len(all) == 1 && all[0] == "w1=[fd00::1]:80"
-	})
-	ask(t, bus, "deregister", wire.Heartbeat{Lease: lease.Lease}, nil, "web", "w1")
-	eventually("known to have none", func(all []string, err error) bool { return err == nil && len(all) == 0 })
-	ask(t, bus, "register", wire.Register{Address: "[fd00::2]:80"}, &lease, "web", "w2")
-	eventually("w2 is there", func(all []string, err error) bool { return err == nil && len(all) == 1 })
+		var lease wire.Lease
+		ask(t, bus, "register", wire.Register{Address: "[fd00::1]:80"}, &lease, "web", "w1")
+		eventually("w1 is there", func(all []string, err error) bool {
+			return err == nil && len(all) == 1 && all[0] == "w1=[fd00::1]:80"
+		})
+		ask(t, bus, "deregister", wire.Heartbeat{Lease: lease.Lease}, nil, "web", "w1")
+		eventually("known to have none", func(all []string, err error) bool { return err == nil && len(all) == 0 })
+		ask(t, bus, "register", wire.Register{Address: "[fd00::2]:80"}, &lease, "web", "w2")
+		eventually("w2 is there", func(all []string, err error) bool { return err == nil && len(all) == 1 })
 
-	stop()
-	eventually("nobody resolves any more, w2 was the last", func(all []string, err error) bool {
-		return errors.Is(err, resolve.ErrNobody) && len(all) == 1
+		stop()
+		eventually("nobody resolves any more, w2 was the last", func(all []string, err error) bool {
+			return errors.Is(err, resolve.ErrNobody) && len(all) == 1
+		})
+		w.Close()
+		w.Close()
+		if all, err := addresses(w); !errors.Is(err, resolve.ErrClosed) || all != nil {
+			t.Errorf("after Close: %v, %v", all, err)
+		}
+		for range w.Changes() { // is closed
+		}
 	})
-	w.Close()
-	w.Close()
-	if all, err := addresses(w); !errors.Is(err, resolve.ErrClosed) || all != nil {
-		t.Errorf("after Close: %v, %v", all, err)
-	}
-	for range w.Changes() { // is closed
-	}
 }
 
 // A caller whose own link is cut is told so at once, and right again soon after it is back.
 func TestWatch_OwnLink(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	bus, _ := serve(t, s.URL())
-	ask(t, bus, "define", wire.Source{Static: map[string]string{"a": "10.0.0.1:80"}}, nil, "web")
-	p := natstest.StartProxy(t, s.URL())
-	caller, err := nats.Connect(p.URL(), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer caller.Close()
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	w, err := resolve.Watch(ctx, caller, "web")
-	if err != nil {
-		t.Fatal(err)
-	}
-	sure := func() bool { all, err := addresses(w); return err == nil && len(all) == 1 }
-	natstest.Eventually(t, limit, "a is there", sure)
-	p.Cut()
-	natstest.Eventually(t, limit, "stale, with the last backends", func() bool {
-		all, err := addresses(w)
-		_, stale := errors.AsType[*resolve.StaleError](err)
-		return stale && len(all) == 1
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		bus, _ := serve(t, s.URL())
+		ask(t, bus, "define", wire.Source{Static: map[string]string{"a": "10.0.0.1:80"}}, nil, "web")
+		p := natstest.StartProxy(t, s.URL())
+		caller, err := network.ConnectNATS(p.URL(), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer caller.Close()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		w, err := resolve.Watch(ctx, caller, "web")
+		if err != nil {
+			t.Fatal(err)
+		}
+		sure := func() bool { all, err := addresses(w); return err == nil && len(all) == 1 }
+		natstest.Eventually(t, limit, "a is there", sure)
+		p.Cut()
+		natstest.Eventually(t, limit, "stale, with the last backends", func() bool {
+			all, err := addresses(w)
+			_, stale := errors.AsType[*resolve.StaleError](err)
+			return stale && len(all) == 1
+		})
+		p.Heal()
+		natstest.Eventually(t, limit, "sure again", sure)
+		cancel()
+		if _, err := w.Backends(); !errors.Is(err, resolve.ErrClosed) {
+			t.Errorf("after its context ended: %v", err)
+		}
+		w.Close()
 	})
-	p.Heal()
-	natstest.Eventually(t, limit, "sure again", sure)
-	cancel()
-	if _, err := w.Backends(); !errors.Is(err, resolve.ErrClosed) {
-		t.Errorf("after its context ended: %v", err)
-	}
-	w.Close()
 }
 
 // A lease under a key that cannot be a backend's is for nobody. One that is not even text ended one replica after the other.
 func TestWatch_LeaseUnderAKeyThatIsNoName(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	bus, _ := serve(t, s.URL())
-	caller := natstest.Connect(t, s.URL())
-	if err := caller.Publish(wire.KeySubject(wire.BucketBackends, "web.\xe9"), []byte(`{"address":"[fd00::2]:80","lease":"t","ttl":"1h"}`)); err != nil {
-		t.Fatal(err)
-	}
-	if err := caller.FlushTimeout(limit); err != nil {
-		t.Fatal(err)
-	}
-	ask(t, bus, "register", wire.Register{Address: "[fd00::1]:80"}, nil, "web", "w1")
-	w, err := resolve.Watch(t.Context(), caller, "web")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(w.Close)
-	natstest.Eventually(t, limit, "w1 alone is there", func() bool {
-		all, err := addresses(w)
-		return err == nil && len(all) == 1 && all[0] == "w1=[fd00::1]:80"
-	})
-}
-
-// That the link is away is said no longer than it is, also of a service that has no answer, before and after.
-func TestWatch_OwnLinkWithoutAnAnswer(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	serve(t, s.URL())
-	js, err := jetstream.New(natstest.Connect(t, s.URL()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := js.Publish(t.Context(), wire.KeySubject(wire.BucketResolved, "web"), []byte(`{"status":"fresh","backends":[{"name":"a","address":"10.0.0.1:80"}]}`)); err != nil {
-		t.Fatal(err)
-	}
-	p := natstest.StartProxy(t, s.URL())
-	caller, err := nats.Connect(p.URL(), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer caller.Close()
-	w, err := resolve.Watch(t.Context(), caller, "web")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(w.Close)
-	natstest.Eventually(t, limit, "a is there", func() bool { all, _ := addresses(w); return len(all) == 1 })
-	stream, err := js.Stream(t.Context(), wire.BucketStream(wire.BucketResolved))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := stream.Purge(t.Context(), jetstream.WithPurgeSubject(wire.KeySubject(wire.BucketResolved, "web"))); err != nil { // leaves no marker
-		t.Fatal(err)
-	}
-	nobody := func() bool { _, err := w.Backends(); return errors.Is(err, resolve.ErrNobody) }
-	natstest.Eventually(t, limit, "nobody resolves", nobody)
-	p.Cut()
-	natstest.Eventually(t, limit, "the link is away", func() bool {
-		_, err := w.Backends()
-		_, stale := errors.AsType[*resolve.StaleError](err)
-		return stale
-	})
-	p.Heal()
-	natstest.Eventually(t, limit, "nobody resolves, as before", nobody)
-}
-
-// A bucket that was deleted and made anew gives its old watch no sign. The Watcher is right again as soon as lookups must be.
-func TestWatch_BucketMadeAnew(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	bus, _ := serve(t, s.URL())
-	define := func(address string) {
-		ask(t, bus, "define", wire.Source{Static: map[string]string{"a": address}}, nil, "web")
-	}
-	define("10.0.0.1:80")
-	caller := natstest.Connect(t, s.URL())
-	w, err := resolve.Watch(t.Context(), caller, "web")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(w.Close)
-	shows := func(address string) func() bool {
-		return func() bool { all, err := addresses(w); return err == nil && len(all) == 1 && all[0] == "a="+address }
-	}
-	natstest.Eventually(t, limit, "the first is there", shows("10.0.0.1:80"))
-	js, err := jetstream.New(caller)
-	if err != nil {
-		t.Fatal(err)
-	}
-	next := 1
-	natstest.OnTime(t, func() error {
-		next++
-		address := fmt.Sprintf("10.0.0.%d:80", next)
-		if err := js.DeleteKeyValue(t.Context(), wire.BucketResolved); err != nil {
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		bus, _ := serve(t, s.URL())
+		caller := natstest.Connect(t, s.URL())
+		if err := caller.Publish(wire.KeySubject(wire.BucketBackends, "web.\xe9"), []byte(`{"address":"[fd00::2]:80","lease":"t","ttl":"1h"}`)); err != nil {
 			t.Fatal(err)
 		}
-		define(address)
-		defined := time.Now()
-		natstest.Eventually(t, limit, address+" is there", shows(address))
-		if took := time.Since(defined); took > 5*time.Second {
-			return fmt.Errorf("it took %v, want 5s", took)
+		if err := caller.FlushTimeout(limit); err != nil {
+			t.Fatal(err)
 		}
-		return nil
-	})
-}
-
-// An answer that nobody keeps up is none for long, and no younger for who begins to watch.
-func TestWatch_AnswerOfOneWhoIsGone(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	serve(t, s.URL())
-	caller := natstest.Connect(t, s.URL())
-	js, err := jetstream.New(caller)
-	if err != nil {
-		t.Fatal(err)
-	}
-	kv, err := js.KeyValue(t.Context(), wire.BucketResolved)
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, err = kv.PutString(t.Context(), "web", `{"service":"web","status":"fresh","complete":true,"backends":[{"name":"a","address":"10.0.0.1:80"}],"source":"static"}`)
-	if err != nil {
-		t.Fatal(err)
-	}
-	stale := func(w *resolve.Watcher) bool {
-		all, err := addresses(w)
-		_, stale := errors.AsType[*resolve.StaleError](err)
-		return stale && len(all) == 1
-	}
-	watch := func() *resolve.Watcher {
+		ask(t, bus, "register", wire.Register{Address: "[fd00::1]:80"}, nil, "web", "w1")
 		w, err := resolve.Watch(t.Context(), caller, "web")
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(w.Close)
-		return w
-	}
-	first := watch()
-	natstest.Eventually(t, limit, "a is there", func() bool { all, err := addresses(first); return err == nil && len(all) == 1 })
-	natstest.Eventually(t, limit, "stale before the answer is gone", func() bool { return stale(first) })
-	second := watch()
-	natstest.Eventually(t, limit, "something is known", func() bool { all, err := addresses(second); return err == nil || len(all) > 0 })
-	if !stale(second) {
-		t.Error("who begins to watch takes an old answer for a new one")
-	}
+		natstest.Eventually(t, limit, "w1 alone is there", func() bool {
+			all, err := addresses(w)
+			return err == nil && len(all) == 1 && all[0] == "w1=[fd00::1]:80"
+		})
+	})
+}
+
+// That the link is away is said no longer than it is, also of a service that has no answer, before and after.
+func TestWatch_OwnLinkWithoutAnAnswer(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		serve(t, s.URL())
+		js, err := jetstream.New(natstest.Connect(t, s.URL()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := js.Publish(t.Context(), wire.KeySubject(wire.BucketResolved, "web"), []byte(`{"status":"fresh","backends":[{"name":"a","address":"10.0.0.1:80"}]}`)); err != nil {
+			t.Fatal(err)
+		}
+		p := natstest.StartProxy(t, s.URL())
+		caller, err := network.ConnectNATS(p.URL(), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer caller.Close()
+		w, err := resolve.Watch(t.Context(), caller, "web")
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(w.Close)
+		natstest.Eventually(t, limit, "a is there", func() bool { all, _ := addresses(w); return len(all) == 1 })
+		stream, err := js.Stream(t.Context(), wire.BucketStream(wire.BucketResolved))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := stream.Purge(t.Context(), jetstream.WithPurgeSubject(wire.KeySubject(wire.BucketResolved, "web"))); err != nil { // leaves no marker
+			t.Fatal(err)
+		}
+		nobody := func() bool { _, err := w.Backends(); return errors.Is(err, resolve.ErrNobody) }
+		natstest.Eventually(t, limit, "nobody resolves", nobody)
+		p.Cut()
+		natstest.Eventually(t, limit, "the link is away", func() bool {
+			_, err := w.Backends()
+			_, stale := errors.AsType[*resolve.StaleError](err)
+			return stale
+		})
+		p.Heal()
+		natstest.Eventually(t, limit, "nobody resolves, as before", nobody)
+	})
+}
+
+// A bucket that was deleted and made anew gives its old watch no sign. The Watcher is right again as soon as lookups must be.
+func TestWatch_BucketMadeAnew(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		bus, _ := serve(t, s.URL())
+		define := func(address string) {
+			ask(t, bus, "define", wire.Source{Static: map[string]string{"a": address}}, nil, "web")
+		}
+		define("10.0.0.1:80")
+		caller := natstest.Connect(t, s.URL())
+		w, err := resolve.Watch(t.Context(), caller, "web")
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(w.Close)
+		shows := func(address string) func() bool {
+			return func() bool { all, err := addresses(w); return err == nil && len(all) == 1 && all[0] == "a="+address }
+		}
+		natstest.Eventually(t, limit, "the first is there", shows("10.0.0.1:80"))
+		js, err := jetstream.New(caller)
+		if err != nil {
+			t.Fatal(err)
+		}
+		next := 1
+		natstest.OnTime(t, func() error {
+			next++
+			address := fmt.Sprintf("10.0.0.%d:80", next)
+			if err := js.DeleteKeyValue(t.Context(), wire.BucketResolved); err != nil {
+				t.Fatal(err)
+			}
+			define(address)
+			defined := time.Now()
+			natstest.Eventually(t, limit, address+" is there", shows(address))
+			if took := time.Since(defined); took > 5*time.Second {
+				return fmt.Errorf("it took %v, want 5s", took)
+			}
+			return nil
+		})
+	})
+}
+
+// An answer that nobody keeps up is none for long, and no younger for who begins to watch.
+func TestWatch_AnswerOfOneWhoIsGone(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		serve(t, s.URL())
+		caller := natstest.Connect(t, s.URL())
+		js, err := jetstream.New(caller)
+		if err != nil {
+			t.Fatal(err)
+		}
+		kv, err := js.KeyValue(t.Context(), wire.BucketResolved)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = kv.PutString(t.Context(), "web", `{"service":"web","status":"fresh","complete":true,"backends":[{"name":"a","address":"10.0.0.1:80"}],"source":"static"}`)
+		if err != nil {
+			t.Fatal(err)
+		}
+		stale := func(w *resolve.Watcher) bool {
+			all, err := addresses(w)
+			_, stale := errors.AsType[*resolve.StaleError](err)
+			return stale && len(all) == 1
+		}
+		watch := func() *resolve.Watcher {
+			w, err := resolve.Watch(t.Context(), caller, "web")
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(w.Close)
+			return w
+		}
+		first := watch()
+		natstest.Eventually(t, limit, "a is there", func() bool { all, err := addresses(first); return err == nil && len(all) == 1 })
+		natstest.Eventually(t, limit, "stale before the answer is gone", func() bool { return stale(first) })
+		second := watch()
+		natstest.Eventually(t, limit, "something is known", func() bool { all, err := addresses(second); return err == nil || len(all) > 0 })
+		if !stale(second) {
+			t.Error("who begins to watch takes an old answer for a new one")
+		}
+	})
 }
 
 func TestWatch_Name(t *testing.T) {

@@ -176,78 +176,82 @@ func TestSync_KnowsWhatIsStored(t *testing.T) {
 }
 
 func TestSync_CostsTheFewerOfChangesAndKeys(t *testing.T) {
-	t.Parallel()
-	r := newRig(t, natstest.StartOne(t), spec.Labels) // a follower's lag would be counted
-	for _, c := range []struct {
-		what           string
-		writes         int
-		key            func(int) int
-		scanned, asked int64
-	}{
-		{"many keys", 600, each, 600, 0},
-		{"nothing", 0, each, 0, 0},
-		{"a few changes", 3, each, 0, 4},
-		{"some changes", 100, each, 100, 0},
-		{"hot keys", 2000, func(i int) int { return i % 10 }, 600, 0},
-	} {
-		natstest.OnTime(t, func() error { // a scan that is late is made up for by asking
-			r.put(c.writes, c.key)
-			r.check(c.what)
-			if scanned, asked := r.bucket.scanned.Swap(0), r.bucket.asked.Swap(0); scanned != c.scanned || asked != c.asked {
-				return fmt.Errorf("%s: %d revisions scanned and %d asked for, want %d and %d", c.what, scanned, asked, c.scanned, c.asked)
-			}
-			return nil
-		})
-	}
-	if e, err := r.bucket.Extent(t.Context(), true); err != nil || e.Keys != 600 {
-		t.Errorf("the server counts %d keys: %v", e.Keys, err)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := newRig(t, natstest.StartOne(t), spec.Labels) // a follower's lag would be counted
+		for _, c := range []struct {
+			what           string
+			writes         int
+			key            func(int) int
+			scanned, asked int64
+		}{
+			{"many keys", 600, each, 600, 0},
+			{"nothing", 0, each, 0, 0},
+			{"a few changes", 3, each, 0, 4},
+			{"some changes", 100, each, 100, 0},
+			{"hot keys", 2000, func(i int) int { return i % 10 }, 600, 0},
+		} {
+			natstest.OnTime(t, func() error { // a scan that is late is made up for by asking
+				r.put(c.writes, c.key)
+				r.check(c.what)
+				if scanned, asked := r.bucket.scanned.Swap(0), r.bucket.asked.Swap(0); scanned != c.scanned || asked != c.asked {
+					return fmt.Errorf("%s: %d revisions scanned and %d asked for, want %d and %d", c.what, scanned, asked, c.scanned, c.asked)
+				}
+				return nil
+			})
+		}
+		if e, err := r.bucket.Extent(t.Context(), true); err != nil || e.Keys != 600 {
+			t.Errorf("the server counts %d keys: %v", e.Keys, err)
+		}
+	})
 }
 
 // The same revisions then stand for other writes.
 func TestSync_AfterTheServerLostItsEnd(t *testing.T) {
-	t.Parallel()
-	r := newRig(t, natstest.StartOne(t), spec.Labels) // three would not lose it
-	r.put(50, each)
-	kept, back := maps.Clone(r.truth), r.node.Keep()
-	r.put(20, func(i int) int { return 40 + i })
-	r.check("what will be lost")
-	back(func() {})
-	r.truth = kept
-	r.connect()
-	r.put(25, func(i int) int { return i })
-	r.check("other writes")
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := newRig(t, natstest.StartOne(t), spec.Labels) // three would not lose it
+		r.put(50, each)
+		kept, back := maps.Clone(r.truth), r.node.Keep()
+		r.put(20, func(i int) int { return 40 + i })
+		r.check("what will be lost")
+		back(func() {})
+		r.truth = kept
+		r.connect()
+		r.put(25, func(i int) int { return i })
+		r.check("other writes")
+	})
 }
 
 func TestRun_CatchesUpUnasked(t *testing.T) {
-	t.Parallel()
-	r := newRig(t, natstest.Start(t), spec.Reported)
-	go r.index.Run(t.Context())
-	r.put(3, each)
-	written := time.Now()
-	natstest.Eventually(t, limit, "it knows of now", func() bool {
-		asOf, _ := r.index.AsOf()
-		return asOf.After(written)
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := newRig(t, natstest.Start(t), spec.Reported)
+		go r.index.Run(t.Context())
+		r.put(3, each)
+		written := time.Now()
+		natstest.Eventually(t, limit, "it knows of now", func() bool {
+			asOf, _ := r.index.AsOf()
+			return asOf.After(written)
+		})
+		if !maps.Equal(r.known, r.truth) {
+			t.Errorf("it knows %v", r.known)
+		}
 	})
-	if !maps.Equal(r.known, r.truth) {
-		t.Errorf("it knows %v", r.known)
-	}
 }
 
 func TestSync_TakesUpAScanThatBrokeOff(t *testing.T) {
-	t.Parallel()
-	const keys = 600
-	r := newRig(t, natstest.Start(t), spec.Reported)
-	r.put(keys, each)
-	r.check("the first writes")
-	r.put(keys, each)
-	r.bucket.spoil = func([]wire.Revision) ([]wire.Revision, error) {
-		r.bucket.spoil = nil
-		return nil, errors.New("cut")
-	}
-	r.bucket.scanned.Store(0)
-	r.check("a scan that broke off")
-	if r.bucket.scanned.Load() == 0 {
-		t.Error("all revisions were asked for one by one")
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		const keys = 600
+		r := newRig(t, natstest.Start(t), spec.Reported)
+		r.put(keys, each)
+		r.check("the first writes")
+		r.put(keys, each)
+		r.bucket.spoil = func([]wire.Revision) ([]wire.Revision, error) {
+			r.bucket.spoil = nil
+			return nil, errors.New("cut")
+		}
+		r.bucket.scanned.Store(0)
+		r.check("a scan that broke off")
+		if r.bucket.scanned.Load() == 0 {
+			t.Error("all revisions were asked for one by one")
+		}
+	})
 }

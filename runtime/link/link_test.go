@@ -11,16 +11,18 @@ import (
 
 // Who stops waits until the connection has fewer subscriptions, and a request that comes meanwhile must not add one.
 func TestLink_SubscribesToAnswersFromTheBeginning(t *testing.T) {
-	l := New(slog.New(slog.DiscardHandler), func(bool) {})
-	if err := l.Dial(t.Name(), URL(natstest.Start(t).URL())); err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close(t.Context())
-	before := l.NC.NumSubscriptions()
-	if _, err := l.NC.Request(wire.APIUserInfo, nil, 10*time.Second); err != nil {
-		t.Fatal(err)
-	}
-	if now := l.NC.NumSubscriptions(); now != before {
-		t.Errorf("it has %d subscriptions, and had %d before the first request", now, before)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := New(slog.New(slog.DiscardHandler), func(bool) {})
+		if err := l.Dial(t.Name(), URL(natstest.Start(t).URL())); err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close(t.Context())
+		before := l.NC.NumSubscriptions()
+		if _, err := l.NC.Request(wire.APIUserInfo, nil, 10*time.Second); err != nil {
+			t.Fatal(err)
+		}
+		if now := l.NC.NumSubscriptions(); now != before {
+			t.Errorf("it has %d subscriptions, and had %d before the first request", now, before)
+		}
+	})
 }

@@ -53,47 +53,49 @@ func pulled(t *testing.T, url string, c jetstream.ConsumerConfig) *Durable {
 
 // Somebody may have made the durable so that it refuses what a puller asks for. That must not load the server.
 func TestPuller_WhoIsRefusedAsksOnceASecond(t *testing.T) {
-	t.Parallel()
-	url := natstest.Start(t).URL()
-	asked := atomic.Int32{}
-	_, err := natstest.Connect(t, url).Subscribe(wire.APIConsumerNext("work", "hands"), func(*nats.Msg) { asked.Add(1) })
-	if err != nil {
-		t.Fatal(err)
-	}
-	pulled(t, url, jetstream.ConsumerConfig{MaxRequestBatch: 1})
-	natstest.Eventually(t, limit, "it has asked", func() bool { return asked.Load() > 0 })
-	<-time.After(3 * time.Second)
-	if n := asked.Load(); n > 6 {
-		t.Errorf("it asks %d times in 3 s", n)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		url := natstest.Start(t).URL()
+		asked := atomic.Int32{}
+		_, err := natstest.Connect(t, url).Subscribe(wire.APIConsumerNext("work", "hands"), func(*nats.Msg) { asked.Add(1) })
+		if err != nil {
+			t.Fatal(err)
+		}
+		pulled(t, url, jetstream.ConsumerConfig{MaxRequestBatch: 1})
+		natstest.Eventually(t, limit, "it has asked", func() bool { return asked.Load() > 0 })
+		<-time.After(3 * time.Second)
+		if n := asked.Load(); n > 6 {
+			t.Errorf("it asks %d times in 3 s", n)
+		}
+	})
 }
 
 // A server keeps what was asked for on a link that is no more, if it comes back soon.
 func TestPuller_AsksForNoMoreThanItsHandsOnceItsLinkIsBack(t *testing.T) {
-	t.Parallel()
-	url := natstest.Start(t).URL()
-	line := natstest.StartProxy(t, url)
-	d := pulled(t, line.URL(), jetstream.ConsumerConfig{})
-	js, err := jetstream.New(natstest.Connect(t, url))
-	if err != nil {
-		t.Fatal(err)
-	}
-	waits := func(n int) func() bool {
-		return func() bool {
-			c, err := js.Consumer(t.Context(), "work", "hands")
-			return err == nil && c.CachedInfo().NumWaiting == n
+	natstest.FakeTime(t, func(t *testing.T) {
+		url := natstest.Start(t).URL()
+		line := natstest.StartProxy(t, url)
+		d := pulled(t, line.URL(), jetstream.ConsumerConfig{})
+		js, err := jetstream.New(natstest.Connect(t, url))
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	natstest.Eventually(t, limit, "it asks", waits(1))
-	natstest.Eventually(t, limit, "the first link is counted", func() bool { return d.link.Changes.Load() > 0 })
-	for range 3 {
-		changes := d.link.Changes.Load()
-		line.Cut()
-		line.Heal()
-		natstest.Eventually(t, limit, "it looks at the durable on the new link", func() bool { return d.state.Load().link == changes+2 })
-	}
-	<-time.After(pullExpires / 4) // more would stay for ever
-	natstest.Eventually(t, pullExpires, "one request waits", waits(1))
+		waits := func(n int) func() bool {
+			return func() bool {
+				c, err := js.Consumer(t.Context(), "work", "hands")
+				return err == nil && c.CachedInfo().NumWaiting == n
+			}
+		}
+		natstest.Eventually(t, limit, "it asks", waits(1))
+		natstest.Eventually(t, limit, "the first link is counted", func() bool { return d.link.Changes.Load() > 0 })
+		for range 3 {
+			changes := d.link.Changes.Load()
+			line.Cut()
+			line.Heal()
+			natstest.Eventually(t, limit, "it looks at the durable on the new link", func() bool { return d.state.Load().link == changes+2 })
+		}
+		<-time.After(pullExpires / 4) // more would stay for ever
+		natstest.Eventually(t, pullExpires, "one request waits", waits(1))
+	})
 }
 
 // cutShort tells when somebody looks.
@@ -106,20 +108,21 @@ func (c *cutShort) Usable() error { c.looks(); return nil }
 
 // What is asked when a replica stops gets no answer, which is no trouble to tell anybody of.
 func TestDurable_ALookThatIsCutShortSaysNothing(t *testing.T) {
-	t.Parallel()
-	var log strings.Builder
-	l := link.New(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn})), func(bool) {})
-	if err := l.Dial(t.Name(), link.URL(natstest.Start(t).URL())); err != nil {
-		t.Fatal(err)
-	}
-	ctx, stop := context.WithCancel(t.Context())
-	d := NewDurable(l, &cutShort{looks: stop}, "work", jetstream.ConsumerConfig{Durable: "hands"})
-	d.state.Store(&durableState{})
-	d.Tend(ctx)
-	if err := l.Close(t.Context()); err != nil {
-		t.Error(err)
-	}
-	if log.Len() > 0 {
-		t.Errorf("it says %q", log.String())
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		var log strings.Builder
+		l := link.New(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn})), func(bool) {})
+		if err := l.Dial(t.Name(), link.URL(natstest.Start(t).URL())); err != nil {
+			t.Fatal(err)
+		}
+		ctx, stop := context.WithCancel(t.Context())
+		d := NewDurable(l, &cutShort{looks: stop}, "work", jetstream.ConsumerConfig{Durable: "hands"})
+		d.state.Store(&durableState{})
+		d.Tend(ctx)
+		if err := l.Close(t.Context()); err != nil {
+			t.Error(err)
+		}
+		if log.Len() > 0 {
+			t.Errorf("it says %q", log.String())
+		}
+	})
 }

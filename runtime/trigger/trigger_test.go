@@ -58,63 +58,67 @@ func publish(t *testing.T, q *Triggers, id, data string) {
 
 // The stream of triggers is made anew while one is in hand. Another one has its number then, and must not end with it.
 func TestTriggers_OneOfAStreamThatIsNoMoreEndsNoOther(t *testing.T) {
-	old, tried := make(chan *Delivery, 1), make(chan *Delivery, 99)
-	q, _ := begin(t, func(in *spec.Inbound, d *Delivery) {
-		if strings.Contains(string(in.Data), "old") {
-			old <- d
-			return
+	natstest.FakeTime(t, func(t *testing.T) {
+		old, tried := make(chan *Delivery, 1), make(chan *Delivery, 99)
+		q, _ := begin(t, func(in *spec.Inbound, d *Delivery) {
+			if strings.Contains(string(in.Data), "old") {
+				old <- d
+				return
+			}
+			tried <- d
+		})
+		publish(t, q, "1", `{"old":true}`)
+		first, made := <-old, q.stream.Made()
+		if err := q.link.JS.DeleteStream(t.Context(), wire.StreamTriggers); err != nil {
+			t.Fatal(err)
 		}
-		tried <- d
+		natstest.Eventually(t, limit, "the stream is made anew", func() bool { return !q.stream.Made().Equal(made) })
+		publish(t, q, "2", `{}`)
+		(<-tried).Fail(wire.Errorf(wire.Unavailable, "not now"))
+		first.Succeed()
+		if q.counts.Applied.Load() != 1 {
+			t.Error("the old one is not done")
+		}
+		select {
+		case d := <-tried:
+			d.Succeed()
+		case <-time.After(limit):
+			t.Error("the new one does not come again")
+		}
 	})
-	publish(t, q, "1", `{"old":true}`)
-	first, made := <-old, q.stream.Made()
-	if err := q.link.JS.DeleteStream(t.Context(), wire.StreamTriggers); err != nil {
-		t.Fatal(err)
-	}
-	natstest.Eventually(t, limit, "the stream is made anew", func() bool { return !q.stream.Made().Equal(made) })
-	publish(t, q, "2", `{}`)
-	(<-tried).Fail(wire.Errorf(wire.Unavailable, "not now"))
-	first.Succeed()
-	if q.counts.Applied.Load() != 1 {
-		t.Error("the old one is not done")
-	}
-	select {
-	case d := <-tried:
-		d.Succeed()
-	case <-time.After(limit):
-		t.Error("the new one does not come again")
-	}
 }
 
 // A worker that was stopped for so long that another one may have its trigger changes nothing for it, does not bury it, and tells the
 // queue nothing of it.
 func TestTriggers_AStoppedWorkerLeavesThemToOthers(t *testing.T) {
-	taken := make(chan *Delivery, 9)
-	q, account := begin(t, func(_ *spec.Inbound, d *Delivery) { taken <- d })
-	publish(t, q, "1", `{}`)
-	d := <-taken
-	d.Sign.Add(-int64(queue.AckWait)) // what the clock shows behind it
-	if d.Held() {
-		t.Error("it would be carried out")
-	}
-	d.Fail(wire.Errorf(wire.InvalidRequest, "as it looked before"))
-	q.mu.Lock()
-	if len(q.hand) != 0 {
-		t.Error("it is not given up")
-	}
-	q.mu.Unlock()
-	if err := q.link.NC.Flush(); err != nil {
-		t.Fatal(err)
-	}
-	natstest.Eventually(t, limit, "there is a stream for dead ones", func() bool { return account.Stream(spec.Dead).Usable() == nil })
-	for stream, want := range map[string]uint64{wire.StreamTriggers: 1, wire.StreamDead: 0} {
-		s, err := q.link.JS.Stream(t.Context(), stream)
-		if err != nil {
+	natstest.FakeTime(t, func(t *testing.T) {
+		taken := make(chan *Delivery, 9)
+		q, account := begin(t, func(_ *spec.Inbound, d *Delivery) { taken <- d })
+		publish(t, q, "1", `{}`)
+		d := <-taken
+		d.Sign.Add(-int64(queue.AckWait)) // what the clock shows behind it
+		if d.Held() {
+			t.Error("it would be carried out")
+		}
+		d.Fail(wire.Errorf(wire.InvalidRequest, "as it looked before"))
+		q.mu.Lock()
+		if len(q.hand) != 0 {
+			t.Error("it is not given up")
+		}
+		q.mu.Unlock()
+		if err := q.link.NC.Flush(); err != nil {
 			t.Fatal(err)
 		}
-		if got := s.CachedInfo().State.Msgs; got != want {
-			t.Errorf("%s has %d messages, want %d", stream, got, want)
+		natstest.Eventually(t, limit, "there is a stream for dead ones", func() bool { return account.Stream(spec.Dead).Usable() == nil })
+		for stream, want := range map[string]uint64{wire.StreamTriggers: 1, wire.StreamDead: 0} {
+			s, err := q.link.JS.Stream(t.Context(), stream)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := s.CachedInfo().State.Msgs; got != want {
+				t.Errorf("%s has %d messages, want %d", stream, got, want)
+			}
 		}
-	}
-	(<-taken).Succeed() // it comes again
+		(<-taken).Succeed() // it comes again
+	})
 }

@@ -18,66 +18,67 @@ const limit = 30 * time.Second
 
 // What was lost on its way is read again at once. That is no time in which a follower was blind.
 func TestFollow_LooksAgainAfterALossAndTellsNobody(t *testing.T) {
-	t.Parallel()
-	l := link.New(slog.New(slog.DiscardHandler), func(bool) {})
-	if err := l.Dial(t.Name(), link.URL(natstest.Start(t).URL())); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = l.Close(context.Background()) })
-	stream := jetstream.StreamConfig{Name: wire.BucketStream("b"), Subjects: []string{wire.BucketSubjects("b")}, MaxMsgsPerSubject: 1}
-	natstest.Eventually(t, limit, "the bucket is there", func() bool {
-		_, err := l.JS.CreateOrUpdateStream(t.Context(), stream)
-		return err == nil
-	})
-	ctx, stop := context.WithCancel(t.Context())
-	sights, ended := make(chan Sight, 16), make(chan struct{})
-	go func() {
-		defer close(ended)
-		Follow(ctx, l, "b", "k", func(s Sight) { sights <- s })
-	}()
-	t.Cleanup(func() { stop(); <-ended })
-	seen := func(revision uint64) {
-		t.Helper()
-		select {
-		case s := <-sights:
-			if s.Blind != nil || s.Revision.Revision != revision {
-				t.Errorf("it sees revision %d, blind: %v", s.Revision.Revision, s.Blind)
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := link.New(slog.New(slog.DiscardHandler), func(bool) {})
+		if err := l.Dial(t.Name(), link.URL(natstest.Start(t).URL())); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = l.Close(context.Background()) })
+		stream := jetstream.StreamConfig{Name: wire.BucketStream("b"), Subjects: []string{wire.BucketSubjects("b")}, MaxMsgsPerSubject: 1}
+		natstest.Eventually(t, limit, "the bucket is there", func() bool {
+			_, err := l.JS.CreateOrUpdateStream(t.Context(), stream)
+			return err == nil
+		})
+		ctx, stop := context.WithCancel(t.Context())
+		sights, ended := make(chan Sight, 16), make(chan struct{})
+		go func() {
+			defer close(ended)
+			Follow(ctx, l, "b", "k", func(s Sight) { sights <- s })
+		}()
+		t.Cleanup(func() { stop(); <-ended })
+		seen := func(revision uint64) {
+			t.Helper()
+			select {
+			case s := <-sights:
+				if s.Blind != nil || s.Revision.Revision != revision {
+					t.Errorf("it sees revision %d, blind: %v", s.Revision.Revision, s.Blind)
+				}
+			case <-time.After(limit):
+				t.Fatalf("revision %d is not seen", revision)
 			}
-		case <-time.After(limit):
-			t.Fatalf("revision %d is not seen", revision)
 		}
-	}
-	put := func() {
-		t.Helper()
-		if err := l.Put(t.Context(), "b", "k", []byte("v"), 0); err != nil {
+		put := func() {
+			t.Helper()
+			if err := l.Put(t.Context(), "b", "k", []byte("v"), 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		seen(0)
+		put()
+		seen(1)
+		s, err := l.JS.Stream(t.Context(), stream.Name)
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	seen(0)
-	put()
-	seen(1)
-	s, err := l.JS.Stream(t.Context(), stream.Name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	first := ""
-	for c := range s.ListConsumers(t.Context()).Info() {
-		first = c.Name
-		// The server says that it has sent more than has come.
-		if err := l.NC.PublishMsg(&nats.Msg{Subject: c.Config.DeliverSubject, Header: nats.Header{
-			"Status": {"100"}, wire.HeaderLastConsumer: {"7"}, wire.HeaderLastStream: {"7"},
-		}}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	natstest.Eventually(t, limit, "another consumer is there", func() bool {
+		first := ""
 		for c := range s.ListConsumers(t.Context()).Info() {
-			if c.Name != first {
-				return true
+			first = c.Name
+			// The server says that it has sent more than has come.
+			if err := l.NC.PublishMsg(&nats.Msg{Subject: c.Config.DeliverSubject, Header: nats.Header{
+				"Status": {"100"}, wire.HeaderLastConsumer: {"7"}, wire.HeaderLastStream: {"7"},
+			}}); err != nil {
+				t.Fatal(err)
 			}
 		}
-		return false
+		natstest.Eventually(t, limit, "another consumer is there", func() bool {
+			for c := range s.ListConsumers(t.Context()).Info() {
+				if c.Name != first {
+					return true
+				}
+			}
+			return false
+		})
+		put()
+		seen(2)
 	})
-	put()
-	seen(2)
 }

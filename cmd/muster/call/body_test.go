@@ -24,75 +24,81 @@ func saved(t *testing.T, text string) string {
 
 // What is wrong with a file is said before anything is sent: no server runs here.
 func TestCall_SaysWhatIsWrongWithAFile(t *testing.T) {
-	rack, err := os.ReadFile("../../../docs/rack.json")
-	if err != nil {
-		t.Fatal(err)
-	}
-	large := saved(t, "{")
-	if err := os.Truncate(large, 1<<30); err != nil { // takes no room
-		t.Fatal(err)
-	}
-	nowhere := natstest.Reserve(t).URL()
-	none := filepath.Join(t.TempDir(), "none.json")
-	for what, c := range map[string]struct {
-		file, says string
-		code       int
-	}{
-		"a trailing comma": {saved(t, strings.Replace(string(rack), `"bgp": []`, `"bgp": [],`, 1)),
-			"line 21, column 14: a comma with nothing behind it but the } of line 22, column 3", cli.Refused},
-		"a comment":   {saved(t, strings.Replace(string(rack), `"ports": [`, `"ports": [ // uplinks`, 1)), "line 11, column 16: a comment", cli.Refused},
-		"a gigabyte":  {large, "more than 1048576 bytes", cli.Refused},
-		"a folder":    {t.TempDir(), "is a directory", cli.Usage},
-		"no file":     {none, "no such file", cli.Usage},
-		"no name":     {"", "-f is empty", cli.Usage},
-		"a web page":  {saved(t, "<!DOCTYPE html>"), "line 1, column 1: the body must be a JSON object; this is a web page", cli.Refused},
-		"a code page": {saved(t, "{\n\"agents\": {\"W\xe4rme\": {}}}"), "line 2, column 14: a byte that is not UTF-8", cli.Refused},
-	} {
-		r := muster.Run("call", "--nats", nowhere, "join.start.r2", "-f", c.file)
-		if r.Code != c.code || strings.Contains(r.Out, `"error_code":"`) != (c.code == cli.Refused) || !strings.Contains(r.Err, c.says) || !strings.Contains(r.Err, c.file) {
-			t.Errorf("%s: %+v, want exit %d and %q", what, r, c.code, c.says)
+	natstest.FakeTime(t, func(t *testing.T) {
+		rack, err := os.ReadFile("../../../docs/rack.json")
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	r := muster.RunIn(`{"state":'up'}`, "call", "--nats", nowhere, "declare.set.h1.a", "-f", "-")
-	if r.Code != cli.Refused || !strings.Contains(r.Err, "standard input: line 1, column 10: a single quote") {
-		t.Errorf("standard input: %+v", r)
-	}
+		large := saved(t, "{")
+		if err := os.Truncate(large, 1<<30); err != nil { // takes no room
+			t.Fatal(err)
+		}
+		nowhere := natstest.Reserve(t).URL()
+		none := filepath.Join(t.TempDir(), "none.json")
+		for what, c := range map[string]struct {
+			file, says string
+			code       int
+		}{
+			"a trailing comma": {saved(t, strings.Replace(string(rack), `"bgp": []`, `"bgp": [],`, 1)),
+				"line 21, column 14: a comma with nothing behind it but the } of line 22, column 3", cli.Refused},
+			"a comment":   {saved(t, strings.Replace(string(rack), `"ports": [`, `"ports": [ // uplinks`, 1)), "line 11, column 16: a comment", cli.Refused},
+			"a gigabyte":  {large, "more than 1048576 bytes", cli.Refused},
+			"a folder":    {t.TempDir(), "is a directory", cli.Usage},
+			"no file":     {none, "no such file", cli.Usage},
+			"no name":     {"", "-f is empty", cli.Usage},
+			"a web page":  {saved(t, "<!DOCTYPE html>"), "line 1, column 1: the body must be a JSON object; this is a web page", cli.Refused},
+			"a code page": {saved(t, "{\n\"agents\": {\"W\xe4rme\": {}}}"), "line 2, column 14: a byte that is not UTF-8", cli.Refused},
+		} {
+			r := muster.Run("call", "--nats", nowhere, "join.start.r2", "-f", c.file)
+			if r.Code != c.code || strings.Contains(r.Out, `"error_code":"`) != (c.code == cli.Refused) || !strings.Contains(r.Err, c.says) || !strings.Contains(r.Err, c.file) {
+				t.Errorf("%s: %+v, want exit %d and %q", what, r, c.code, c.says)
+			}
+		}
+		r := muster.RunIn(`{"state":'up'}`, "call", "--nats", nowhere, "declare.set.h1.a", "-f", "-")
+		if r.Code != cli.Refused || !strings.Contains(r.Err, "standard input: line 1, column 10: a single quote") {
+			t.Errorf("standard input: %+v", r)
+		}
+	})
 }
 
 func TestCall_SendsWhatAFileSaysHoweverItWasSaved(t *testing.T) {
-	node := natstest.Start(t)
-	muster.Serve(t, node.URL())
-	const text = "{\r\n  \"agents\": {\"atlas\": {\"state\": \"up\"}},\r\n  \"dry_run\": true\r\n}\r\n"
-	utf16 := "\xff\xfe"
-	for _, c := range text {
-		utf16 += string(c) + "\x00"
-	}
-	pipe := filepath.Join(t.TempDir(), "pipe")
-	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	go func() { _ = os.WriteFile(pipe, []byte(text), 0o600) }() // a reader that never comes fails the test
-	for what, file := range map[string]string{
-		"lines of Windows": saved(t, text), "a byte order mark": saved(t, "\uFEFF"+text), "UTF-16": saved(t, utf16), "a pipe": pipe,
-	} {
-		r := muster.Run("call", "--nats", node.URL(), "declare.apply.h1", "-f", file)
-		if r.Code != cli.OK || !strings.Contains(r.Out, `"agents":{"atlas":{"state":"up"}}`) {
-			t.Errorf("%s: %+v", what, r)
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t)
+		muster.Serve(t, node.URL())
+		const text = "{\r\n  \"agents\": {\"atlas\": {\"state\": \"up\"}},\r\n  \"dry_run\": true\r\n}\r\n"
+		utf16 := "\xff\xfe"
+		for _, c := range text {
+			utf16 += string(c) + "\x00"
 		}
-	}
-	r := muster.Run("call", "--nats", node.URL(), "declare.apply.h1", "-f", saved(t, strings.Replace(text, `"up"`, "\"up\u00a0\"", 1)))
-	if r.Code != cli.Refused || !strings.Contains(r.Out, "begins or ends with a space (line 2, column 33)") {
-		t.Errorf("a space that nobody sees: %+v", r)
-	}
-	r = muster.Run("call", "--nats", node.URL(), "declare.apply.h1", "-f", saved(t, ""))
-	if r.Code != cli.Refused || !json.Valid([]byte(r.Out)) || !strings.Contains(r.Err, "rack.json is empty") {
-		t.Errorf("an empty file: %+v", r)
-	}
+		pipe := filepath.Join(t.TempDir(), "pipe")
+		if err := syscall.Mkfifo(pipe, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		go func() { _ = os.WriteFile(pipe, []byte(text), 0o600) }() // a reader that never comes fails the test
+		for what, file := range map[string]string{
+			"lines of Windows": saved(t, text), "a byte order mark": saved(t, "\uFEFF"+text), "UTF-16": saved(t, utf16), "a pipe": pipe,
+		} {
+			r := muster.Run("call", "--nats", node.URL(), "declare.apply.h1", "-f", file)
+			if r.Code != cli.OK || !strings.Contains(r.Out, `"agents":{"atlas":{"state":"up"}}`) {
+				t.Errorf("%s: %+v", what, r)
+			}
+		}
+		r := muster.Run("call", "--nats", node.URL(), "declare.apply.h1", "-f", saved(t, strings.Replace(text, `"up"`, "\"up\u00a0\"", 1)))
+		if r.Code != cli.Refused || !strings.Contains(r.Out, "begins or ends with a space (line 2, column 33)") {
+			t.Errorf("a space that nobody sees: %+v", r)
+		}
+		r = muster.Run("call", "--nats", node.URL(), "declare.apply.h1", "-f", saved(t, ""))
+		if r.Code != cli.Refused || !json.Valid([]byte(r.Out)) || !strings.Contains(r.Err, "rack.json is empty") {
+			t.Errorf("an empty file: %+v", r)
+		}
+	})
 }
 
 func TestCall_RefusesAnIDThatIsEmpty(t *testing.T) {
-	r := muster.Run("call", "--nats", natstest.Reserve(t).URL(), "--id", "", "declare.set.h1.a", `{"state":"up"}`)
-	if r.Code != cli.Usage || !strings.Contains(r.Err, "--id is empty") {
-		t.Errorf("%+v", r)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := muster.Run("call", "--nats", natstest.Reserve(t).URL(), "--id", "", "declare.set.h1.a", `{"state":"up"}`)
+		if r.Code != cli.Usage || !strings.Contains(r.Err, "--id is empty") {
+			t.Errorf("%+v", r)
+		}
+	})
 }

@@ -80,118 +80,130 @@ func exitOf(err error) int {
 }
 
 func TestCall_StoredRecordThatNobodyCanRead(t *testing.T) {
-	node := natstest.Start(t)
-	muster.Serve(t, node.URL())
-	nc := natstest.Connect(t, node.URL())
-	if _, err := nc.Request(wire.KeySubject(wire.BucketWanted, "h1"), []byte(`junk`), 5*time.Second); err != nil {
-		t.Fatal(err)
-	}
-	r := muster.Run("call", "--nats", node.URL(), "declare.view.h1")
-	if r.Code != cli.Fault || !strings.Contains(r.Out, `"error_code":"CorruptRecord"`) {
-		t.Errorf("got %+v, want CorruptRecord and exit %d", r, cli.Fault)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t)
+		muster.Serve(t, node.URL())
+		nc := natstest.Connect(t, node.URL())
+		if _, err := nc.Request(wire.KeySubject(wire.BucketWanted, "h1"), []byte(`junk`), 5*time.Second); err != nil {
+			t.Fatal(err)
+		}
+		r := muster.Run("call", "--nats", node.URL(), "declare.view.h1")
+		if r.Code != cli.Fault || !strings.Contains(r.Out, `"error_code":"CorruptRecord"`) {
+			t.Errorf("got %+v, want CorruptRecord and exit %d", r, cli.Fault)
+		}
+	})
 }
 
 func TestCall_BucketGone(t *testing.T) {
-	node := natstest.Start(t)
-	muster.Serve(t, node.URL())
-	nc := natstest.Connect(t, node.URL())
-	if _, err := nc.Request("$JS.API.STREAM.DELETE."+wire.BucketStream(wire.BucketWanted), nil, 5*time.Second); err != nil {
-		t.Fatal(err)
-	}
-	r := muster.Run("call", "--nats", node.URL(), "declare.set.h1.atlas", `{"state":"up"}`)
-	if r.Code != cli.Unavailable || !strings.Contains(r.Out, `"error_code":"Unavailable"`) {
-		t.Errorf("got %+v, want Unavailable and exit %d", r, cli.Unavailable)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t)
+		muster.Serve(t, node.URL())
+		nc := natstest.Connect(t, node.URL())
+		if _, err := nc.Request("$JS.API.STREAM.DELETE."+wire.BucketStream(wire.BucketWanted), nil, 5*time.Second); err != nil {
+			t.Fatal(err)
+		}
+		r := muster.Run("call", "--nats", node.URL(), "declare.set.h1.atlas", `{"state":"up"}`)
+		if r.Code != cli.Unavailable || !strings.Contains(r.Out, `"error_code":"Unavailable"`) {
+			t.Errorf("got %+v, want Unavailable and exit %d", r, cli.Unavailable)
+		}
+	})
 }
 
 func TestCall_NobodyThere(t *testing.T) {
-	r := muster.Run("call", "--nats", natstest.Reserve(t).URL(), "declare.view.h1")
-	if r.Code != cli.Unavailable || r.Out != "" || !strings.Contains(r.Err, "connect to NATS") {
-		t.Errorf("no server: %+v, want exit %d and why", r, cli.Unavailable)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := muster.Run("call", "--nats", natstest.Reserve(t).URL(), "declare.view.h1")
+		if r.Code != cli.Unavailable || r.Out != "" || !strings.Contains(r.Err, "connect to NATS") {
+			t.Errorf("no server: %+v, want exit %d and why", r, cli.Unavailable)
+		}
 
-	node := natstest.Start(t, natstest.WithoutJetStream())
-	nc := natstest.Connect(t, node.URL())
-	asked := make(chan *nats.Msg, 1)
-	if _, err := nc.ChanSubscribe("muster.declare.set.h1.mute", asked); err != nil {
-		t.Fatal(err)
-	}
-	if err := nc.Flush(); err != nil {
-		t.Fatal(err)
-	}
-	begin := time.Now()
-	r = muster.Run("call", "--nats", node.URL(), "--timeout", "50ms", "--id", "try-1", "declare.set.h1.mute", `{"state":"up"}`)
-	if r.Code != cli.Unavailable || r.Out != "" || !strings.Contains(r.Err, "may or may not be done") {
-		t.Errorf("no answer: %+v, want exit %d and that nothing is known", r, cli.Unavailable)
-	}
-	if took := time.Since(begin); took > 5*time.Second {
-		t.Errorf("no answer took %v", took)
-	}
-	msg := <-asked
-	if msg.Header.Get(wire.HeaderTimeout) != "50ms" || msg.Header.Get(wire.HeaderRequestID) != "try-1" || string(msg.Data) != `{"state":"up"}` {
-		t.Errorf("sent %v %s", msg.Header, msg.Data)
-	}
+		node := natstest.Start(t, natstest.WithoutJetStream())
+		nc := natstest.Connect(t, node.URL())
+		asked := make(chan *nats.Msg, 1)
+		if _, err := nc.ChanSubscribe("muster.declare.set.h1.mute", asked); err != nil {
+			t.Fatal(err)
+		}
+		if err := nc.Flush(); err != nil {
+			t.Fatal(err)
+		}
+		begin := time.Now()
+		r = muster.Run("call", "--nats", node.URL(), "--timeout", "50ms", "--id", "try-1", "declare.set.h1.mute", `{"state":"up"}`)
+		if r.Code != cli.Unavailable || r.Out != "" || !strings.Contains(r.Err, "may or may not be done") {
+			t.Errorf("no answer: %+v, want exit %d and that nothing is known", r, cli.Unavailable)
+		}
+		if took := time.Since(begin); took > 5*time.Second {
+			t.Errorf("no answer took %v", took)
+		}
+		msg := <-asked
+		if msg.Header.Get(wire.HeaderTimeout) != "50ms" || msg.Header.Get(wire.HeaderRequestID) != "try-1" || string(msg.Data) != `{"state":"up"}` {
+			t.Errorf("sent %v %s", msg.Header, msg.Data)
+		}
+	})
 }
 
 // JetStream answers for its stream of triggers, also when it has no room for one.
 func TestCall_TriggerThatIsNotTaken(t *testing.T) {
-	node := natstest.Start(t, natstest.With(func(o *server.Options) { o.JetStreamMaxStore = 4096 }))
-	js, err := jetstream.New(natstest.Connect(t, node.URL()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: wire.StreamTriggers, Subjects: []string{"muster.trigger.>"}}); err != nil {
-		t.Fatal(err)
-	}
-	trigger := func(size int) clitest.Result {
-		return muster.Run("call", "--nats", node.URL(), "trigger.declare.set.h1.atlas", `{"x":"`+strings.Repeat("x", size)+`"}`)
-	}
-	if r := trigger(5000); r.Code != cli.OK {
-		t.Errorf("there is room: %+v", r)
-	}
-	if r := trigger(1); r.Code != cli.Unavailable || !strings.Contains(r.Out, `"stream":"MUSTER_TRIGGERS"`) {
-		t.Errorf("there is none: %+v, want exit %d", r, cli.Unavailable)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t, natstest.With(func(o *server.Options) { o.JetStreamMaxStore = 4096 }))
+		js, err := jetstream.New(natstest.Connect(t, node.URL()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: wire.StreamTriggers, Subjects: []string{"muster.trigger.>"}}); err != nil {
+			t.Fatal(err)
+		}
+		trigger := func(size int) clitest.Result {
+			return muster.Run("call", "--nats", node.URL(), "trigger.declare.set.h1.atlas", `{"x":"`+strings.Repeat("x", size)+`"}`)
+		}
+		if r := trigger(5000); r.Code != cli.OK {
+			t.Errorf("there is room: %+v", r)
+		}
+		if r := trigger(1); r.Code != cli.Unavailable || !strings.Contains(r.Out, `"stream":"MUSTER_TRIGGERS"`) {
+			t.Errorf("there is none: %+v, want exit %d", r, cli.Unavailable)
+		}
+	})
 }
 
 func TestCall_NotPermitted(t *testing.T) {
-	node := natstest.Start(t, natstest.WithoutJetStream(), natstest.With(func(o *server.Options) {
-		o.Users = []*server.User{{Username: "reader", Password: "pw", Permissions: &server.Permissions{
-			Publish: &server.SubjectPermission{Allow: []string{"muster.declare.view.>"}},
-		}}}
-	}))
-	url := strings.Replace(node.URL(), "//", "//reader:pw@", 1)
-	begin := time.Now()
-	r := muster.Run("call", "--nats", url, "--timeout", "20s", "declare.set.h1.atlas", `{"state":"up"}`)
-	if r.Code != cli.Refused || r.Out != "" || !strings.Contains(strings.ToLower(r.Err), "permissions violation") {
-		t.Errorf("got %+v, want exit %d and why", r, cli.Refused)
-	}
-	if took := time.Since(begin); took > 10*time.Second {
-		t.Errorf("took %v: it waited for an answer that cannot come", took)
-	}
-	if r := muster.Run("call", "--nats", node.URL(), "declare.view.h1"); r.Code != cli.Unavailable {
-		t.Errorf("without user: %+v, want exit %d", r, cli.Unavailable)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t, natstest.WithoutJetStream(), natstest.With(func(o *server.Options) {
+			o.Users = []*server.User{{Username: "reader", Password: "pw", Permissions: &server.Permissions{
+				Publish: &server.SubjectPermission{Allow: []string{"muster.declare.view.>"}},
+			}}}
+		}))
+		url := strings.Replace(node.URL(), "//", "//reader:pw@", 1)
+		begin := time.Now()
+		r := muster.Run("call", "--nats", url, "--timeout", "20s", "declare.set.h1.atlas", `{"state":"up"}`)
+		if r.Code != cli.Refused || r.Out != "" || !strings.Contains(strings.ToLower(r.Err), "permissions violation") {
+			t.Errorf("got %+v, want exit %d and why", r, cli.Refused)
+		}
+		if took := time.Since(begin); took > 10*time.Second {
+			t.Errorf("took %v: it waited for an answer that cannot come", took)
+		}
+		if r := muster.Run("call", "--nats", node.URL(), "declare.view.h1"); r.Code != cli.Unavailable {
+			t.Errorf("without user: %+v, want exit %d", r, cli.Unavailable)
+		}
+	})
 }
 
 func TestCall_Interrupted(t *testing.T) {
-	node := natstest.Start(t, natstest.WithoutJetStream())
-	nc := natstest.Connect(t, node.URL())
-	asked, err := nc.SubscribeSync("muster.declare.set.h1.mute")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := nc.Flush(); err != nil {
-		t.Fatal(err)
-	}
-	r := muster.Start(t, "call", "--nats", node.URL(), "--timeout", "60s", "declare.set.h1.mute", `{"state":"up"}`)
-	if _, err := asked.NextMsg(20 * time.Second); err != nil {
-		t.Fatal(err)
-	}
-	if code := r.Stop(t); code != cli.Interrupted || !strings.Contains(r.Err.String(), "interrupted") {
-		t.Errorf("exit %d, want %d: %s", code, cli.Interrupted, &r.Err)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t, natstest.WithoutJetStream())
+		nc := natstest.Connect(t, node.URL())
+		asked, err := nc.SubscribeSync("muster.declare.set.h1.mute")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := nc.Flush(); err != nil {
+			t.Fatal(err)
+		}
+		r := muster.Start(t, "call", "--nats", node.URL(), "--timeout", "60s", "declare.set.h1.mute", `{"state":"up"}`)
+		if _, err := asked.NextMsg(20 * time.Second); err != nil {
+			t.Fatal(err)
+		}
+		if code := r.Stop(t); code != cli.Interrupted || !strings.Contains(r.Err.String(), "interrupted") {
+			t.Errorf("exit %d, want %d: %s", code, cli.Interrupted, &r.Err)
+		}
+	})
 }
 
 func TestCall_InterruptedWhileItReads(t *testing.T) {
@@ -217,12 +229,14 @@ func TestCall_InterruptedWhileItReads(t *testing.T) {
 }
 
 func TestCall_BodyTooLargeForTheServer(t *testing.T) {
-	node := natstest.Start(t, natstest.WithoutJetStream(), natstest.MaxPayload(4096))
-	body := `{"state":"` + strings.Repeat("x", 5000) + `"}`
-	r := muster.RunIn(body, "call", "--nats", node.URL(), "declare.set.h1.atlas", "-f", "-")
-	if r.Code != cli.Refused || !strings.Contains(r.Err, "5012 bytes") {
-		t.Errorf("got %+v, want exit %d and the size", r, cli.Refused)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t, natstest.WithoutJetStream(), natstest.MaxPayload(4096))
+		body := `{"state":"` + strings.Repeat("x", 5000) + `"}`
+		r := muster.RunIn(body, "call", "--nats", node.URL(), "declare.set.h1.atlas", "-f", "-")
+		if r.Code != cli.Refused || !strings.Contains(r.Err, "5012 bytes") {
+			t.Errorf("got %+v, want exit %d and the size", r, cli.Refused)
+		}
+	})
 }
 
 // muster has the commands of this room, and those that its tests need.

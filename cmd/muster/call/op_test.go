@@ -35,46 +35,48 @@ func answering(t *testing.T, answer nats.MsgHandler) *natstest.Node {
 }
 
 func TestOps_AnOpThatComesLaterHasItsCommand(t *testing.T) {
-	t.Parallel()
-	help := later.Run("power", "cycle", "--help")
-	for _, want := range []string{`Costs ${money} and "time".`, "muster power cycle h1 --mode soft\n", "--mode=soft|hard", "--body-timeout=N", "--hives"} {
-		if !strings.Contains(help.Out, want) {
-			t.Errorf("no %q in %+v", want, help)
+	natstest.FakeTime(t, func(t *testing.T) {
+		help := later.Run("power", "cycle", "--help")
+		for _, want := range []string{`Costs ${money} and "time".`, "muster power cycle h1 --mode soft\n", "--mode=soft|hard", "--body-timeout=N", "--hives"} {
+			if !strings.Contains(help.Out, want) {
+				t.Errorf("no %q in %+v", want, help)
+			}
 		}
-	}
-	node := answering(t, func(m *nats.Msg) { _ = m.Respond(m.Data) })
-	file := clitest.Write(t, filepath.Join(t.TempDir(), "body.yml"), "mode: hard\ntimeout: 1")
-	r := later.Run("power", "cycle", "h1", "-f", file, "--body-timeout=3", "--boards=p:s,p:t", "-o", "table", "--nats", node.URL())
-	if want := (clitest.Result{Out: "boards   p:s, p:t\nmode     hard\ntimeout  3\n"}); r != want {
-		t.Errorf("%+v", r)
-	}
+		node := answering(t, func(m *nats.Msg) { _ = m.Respond(m.Data) })
+		file := clitest.Write(t, filepath.Join(t.TempDir(), "body.yml"), "mode: hard\ntimeout: 1")
+		r := later.Run("power", "cycle", "h1", "-f", file, "--body-timeout=3", "--boards=p:s,p:t", "-o", "table", "--nats", node.URL())
+		if want := (clitest.Result{Out: "boards   p:s, p:t\nmode     hard\ntimeout  3\n"}); r != want {
+			t.Errorf("%+v", r)
+		}
+	})
 }
 
 func TestMany_CutShortTellsOfEveryHive(t *testing.T) {
-	t.Parallel()
-	var hives []string
-	for i := range 1000 {
-		hives = append(hives, fmt.Sprint("h", i))
-	}
-	for code, timeout := range map[int]string{cli.Unavailable: "500ms", cli.Interrupted: "30s"} {
-		ctx, interrupt := context.WithCancel(t.Context())
-		defer interrupt()
-		var asked atomic.Int64
-		var node atomic.Pointer[natstest.Node]
-		node.Store(answering(t, func(m *nats.Msg) {
-			if n := asked.Add(1); n == 100 && code == cli.Interrupted {
-				interrupt()
-			} else if n == 100 {
-				node.Load().Stop()
-			}
-			_ = m.Respond([]byte("{}"))
-		}))
-		var out, errs clitest.Output
-		args := []string{"power", "cycle", "--hives", strings.Join(hives, ","), "--timeout", timeout, "--nats", node.Load().URL()}
-		got := later(ctx, args, cli.Streams{Out: &out, Err: &errs})
-		done, unknown, not := strings.Count(out.String(), "{}\n"), strings.Count(out.String(), wire.Unknown), strings.Count(out.String(), wire.NotApplied)
-		if got != code || done+unknown+not != 1000 || not < 800 || int(asked.Load()) > done+unknown || code == cli.Interrupted && unknown > 0 {
-			t.Errorf("exit %d, want %d; %d were asked; done %d, unknown %d, not applied %d\n%s", got, code, asked.Load(), done, unknown, not, &errs)
+	natstest.FakeTime(t, func(t *testing.T) {
+		var hives []string
+		for i := range 1000 {
+			hives = append(hives, fmt.Sprint("h", i))
 		}
-	}
+		for code, timeout := range map[int]string{cli.Unavailable: "500ms", cli.Interrupted: "30s"} {
+			ctx, interrupt := context.WithCancel(t.Context())
+			defer interrupt()
+			var asked atomic.Int64
+			var node atomic.Pointer[natstest.Node]
+			node.Store(answering(t, func(m *nats.Msg) {
+				if n := asked.Add(1); n == 100 && code == cli.Interrupted {
+					interrupt()
+				} else if n == 100 {
+					node.Load().Stop()
+				}
+				_ = m.Respond([]byte("{}"))
+			}))
+			var out, errs clitest.Output
+			args := []string{"power", "cycle", "--hives", strings.Join(hives, ","), "--timeout", timeout, "--nats", node.Load().URL()}
+			got := later(ctx, args, cli.Streams{Out: &out, Err: &errs})
+			done, unknown, not := strings.Count(out.String(), "{}\n"), strings.Count(out.String(), wire.Unknown), strings.Count(out.String(), wire.NotApplied)
+			if got != code || done+unknown+not != 1000 || not < 800 || int(asked.Load()) > done+unknown || code == cli.Interrupted && unknown > 0 {
+				t.Errorf("exit %d, want %d; %d were asked; done %d, unknown %d, not applied %d\n%s", got, code, asked.Load(), done, unknown, not, &errs)
+			}
+		}
+	})
 }

@@ -155,12 +155,14 @@ func TestConnection_FlagsThenEnvironmentThenSelectedContext(t *testing.T) {
 }
 
 func TestConnection_ContextFileBesideUs(t *testing.T) {
-	url, _ := named(t, "A")
-	t.Chdir(t.TempDir())
-	clitest.Write(t, "operator.json", `{"url":"`+url+`"}`)
-	if r := muster.Run("call", "--context", "operator.json", "who.are.you"); r.Out != "A\n" {
-		t.Errorf("%+v", r)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		url, _ := named(t, "A")
+		t.Chdir(t.TempDir())
+		clitest.Write(t, "operator.json", `{"url":"`+url+`"}`)
+		if r := muster.Run("call", "--context", "operator.json", "who.are.you"); r.Out != "A\n" {
+			t.Errorf("%+v", r)
+		}
+	})
 }
 
 // A password that breaks the URL is repeated by none of the errors on the way.

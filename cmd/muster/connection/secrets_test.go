@@ -66,84 +66,86 @@ func hidden(t *testing.T, where, text string) {
 // TestSecrets_AreShownNowhere puts marked secrets into every member of a NATS context, every variable and every flag, and
 // looks for them in all that is said then.
 func TestSecrets_AreShownNowhere(t *testing.T) {
-	node := natstest.Start(t, natstest.WithoutJetStream(), natstest.With(func(o *server.Options) { o.Username, o.Password = "somebody", "else" }))
-	address := strings.TrimPrefix(node.URL(), "nats://")
-	bin := t.TempDir()
-	clitest.Write(t, filepath.Join(bin, "nsc"), "#!/bin/sh\necho "+mark+" >&2\necho "+mark+"\nexit 1\n")
-	if err := os.Chmod(filepath.Join(bin, "nsc"), 0o700); err != nil { //nolint:gosec // it is run
-		t.Fatal(err)
-	}
-	t.Setenv("PATH", bin+string(filepath.ListSeparator)+os.Getenv("PATH"))
-	context := filepath.Join(t.TempDir(), "c.json")
-	said, logs := map[string]bool{}, map[string]int{}
-	try := func(where string, args ...string) {
-		r := muster.Run(append([]string{"call", "declare.list", "--timeout", "1s"}, args...)...)
-		hidden(t, where, r.Out+r.Err)
-		if r.Code != cli.Usage && r.Code != cli.Unavailable {
-			t.Errorf("%s: exit %d, %s", where, r.Code, r.Err)
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t, natstest.WithoutJetStream(), natstest.With(func(o *server.Options) { o.Username, o.Password = "somebody", "else" }))
+		address := strings.TrimPrefix(node.URL(), "nats://")
+		bin := t.TempDir()
+		clitest.Write(t, filepath.Join(bin, "nsc"), "#!/bin/sh\necho "+mark+" >&2\necho "+mark+"\nexit 1\n")
+		if err := os.Chmod(filepath.Join(bin, "nsc"), 0o700); err != nil { //nolint:gosec // it is run
+			t.Fatal(err)
 		}
-		place, _, _ := strings.Cut(where, ",")
-		if said[r.Err] = true; r.Code != cli.Unavailable || logs[place] == 1 {
-			return
-		}
-		logs[place]++
-		d := muster.Start(t, append([]string{"hive", "--name", "h1"}, args...)...)
-		natstest.Eventually(t, 10*time.Second, "it says that it can not connect", func() bool { return d.Err.String() != "" || len(d.Code) > 0 })
-		d.Stop(t)
-		hidden(t, where+", log", d.Out.String()+d.Err.String())
-	}
-	all, urls := marked(t, address)
-	for i, secret := range append(all, urls...) {
-		fits := func(place string) bool { // URLs are for a few places
-			return i < len(all) || slices.Contains([]string{"url", "socks_proxy", "creds", "token", "NATS_URL", "NATS_SOCKS_PROXY", "--nats"}, place)
-		}
-		for _, member := range []string{
-			"url", "socks_proxy", "token", "user", "password", "creds", "nkey", "cert", "key", "ca", "nsc", "jetstream_domain",
-			"jetstream_api_prefix", "jetstream_event_prefix", "inbox_prefix", "user_jwt", "user_seed", "description", "color_scheme", "windows_cert_store",
-		} {
-			if !fits(member) {
-				continue
+		t.Setenv("PATH", bin+string(filepath.ListSeparator)+os.Getenv("PATH"))
+		context := filepath.Join(t.TempDir(), "c.json")
+		said, logs := map[string]bool{}, map[string]int{}
+		try := func(where string, args ...string) {
+			r := muster.Run(append([]string{"call", "declare.list", "--timeout", "1s"}, args...)...)
+			hidden(t, where, r.Out+r.Err)
+			if r.Code != cli.Usage && r.Code != cli.Unavailable {
+				t.Errorf("%s: exit %d, %s", where, r.Code, r.Err)
 			}
-			members := map[string]string{"url": node.URL(), member: secret}
-			for _, beside := range [][2]string{{"password", "user"}, {"user_seed", "user_jwt"}, {"cert", "key"}, {"key", "cert"}} {
-				if member == beside[0] {
-					members[beside[1]] = secret
+			place, _, _ := strings.Cut(where, ",")
+			if said[r.Err] = true; r.Code != cli.Unavailable || logs[place] == 1 {
+				return
+			}
+			logs[place]++
+			d := muster.Start(t, append([]string{"hive", "--name", "h1"}, args...)...)
+			natstest.Eventually(t, 10*time.Second, "it says that it can not connect", func() bool { return d.Err.String() != "" || len(d.Code) > 0 })
+			d.Stop(t)
+			hidden(t, where+", log", d.Out.String()+d.Err.String())
+		}
+		all, urls := marked(t, address)
+		for i, secret := range append(all, urls...) {
+			fits := func(place string) bool { // URLs are for a few places
+				return i < len(all) || slices.Contains([]string{"url", "socks_proxy", "creds", "token", "NATS_URL", "NATS_SOCKS_PROXY", "--nats"}, place)
+			}
+			for _, member := range []string{
+				"url", "socks_proxy", "token", "user", "password", "creds", "nkey", "cert", "key", "ca", "nsc", "jetstream_domain",
+				"jetstream_api_prefix", "jetstream_event_prefix", "inbox_prefix", "user_jwt", "user_seed", "description", "color_scheme", "windows_cert_store",
+			} {
+				if !fits(member) {
+					continue
 				}
+				members := map[string]string{"url": node.URL(), member: secret}
+				for _, beside := range [][2]string{{"password", "user"}, {"user_seed", "user_jwt"}, {"cert", "key"}, {"key", "cert"}} {
+					if member == beside[0] {
+						members[beside[1]] = secret
+					}
+				}
+				text := "{"
+				for name, value := range members {
+					text += fmt.Sprintf("%q:%q,", name, value)
+				}
+				clitest.Write(t, context, strings.TrimSuffix(text, ",")+"}")
+				try(fmt.Sprintf("member %s, secret %d", member, i), "--context", context)
 			}
-			text := "{"
-			for name, value := range members {
-				text += fmt.Sprintf("%q:%q,", name, value)
+			for _, variable := range []string{
+				"NATS_URL", "NATS_CREDS", "NATS_CONTEXT", "NATS_CA", "MUSTER_INBOX_PREFIX", "NATS_USER", "NATS_PASSWORD", "NATS_TOKEN", "NATS_NKEY",
+				"NATS_JWT", "NATS_SEED", "NATS_CERT", "NATS_KEY", "NATS_SOCKS_PROXY",
+			} {
+				if !fits(variable) {
+					continue
+				}
+				t.Setenv("NATS_URL", node.URL())
+				t.Setenv(variable, secret)
+				try(fmt.Sprintf("variable %s, secret %d", variable, i))
+				t.Setenv(variable, "")
 			}
-			clitest.Write(t, context, strings.TrimSuffix(text, ",")+"}")
-			try(fmt.Sprintf("member %s, secret %d", member, i), "--context", context)
-		}
-		for _, variable := range []string{
-			"NATS_URL", "NATS_CREDS", "NATS_CONTEXT", "NATS_CA", "MUSTER_INBOX_PREFIX", "NATS_USER", "NATS_PASSWORD", "NATS_TOKEN", "NATS_NKEY",
-			"NATS_JWT", "NATS_SEED", "NATS_CERT", "NATS_KEY", "NATS_SOCKS_PROXY",
-		} {
-			if !fits(variable) {
-				continue
+			for _, flag := range []string{"--nats", "--creds", "--context", "--tlsca", "--inbox-prefix"} {
+				if !fits(flag) {
+					continue
+				}
+				t.Setenv("NATS_URL", node.URL())
+				try(fmt.Sprintf("flag %s, secret %d", flag, i), flag+"="+secret)
+				t.Setenv("NATS_URL", "")
 			}
-			t.Setenv("NATS_URL", node.URL())
-			t.Setenv(variable, secret)
-			try(fmt.Sprintf("variable %s, secret %d", variable, i))
-			t.Setenv(variable, "")
 		}
-		for _, flag := range []string{"--nats", "--creds", "--context", "--tlsca", "--inbox-prefix"} {
-			if !fits(flag) {
-				continue
+		if len(said) < 30 {
+			t.Errorf("only %d errors were seen", len(said))
+		}
+		if testing.Verbose() {
+			for text := range said {
+				t.Log(text)
 			}
-			t.Setenv("NATS_URL", node.URL())
-			try(fmt.Sprintf("flag %s, secret %d", flag, i), flag+"="+secret)
-			t.Setenv("NATS_URL", "")
 		}
-	}
-	if len(said) < 30 {
-		t.Errorf("only %d errors were seen", len(said))
-	}
-	if testing.Verbose() {
-		for text := range said {
-			t.Log(text)
-		}
-	}
+	})
 }

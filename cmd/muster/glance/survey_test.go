@@ -73,27 +73,28 @@ func TestSurvey_AllIsWellNeedsEvidence(t *testing.T) {
 }
 
 func TestLook_ARetryDoesNotHideAFrozenReplica(t *testing.T) {
-	t.Parallel()
-	url := natstest.Start(t).URL()
-	eye, err := Open(link.URL(url), "test", []spec.Function{{Name: "own", Glance: &spec.Glance{
-		Title: "things",
-		Look: func(ctx context.Context, ask spec.AskOp) (spec.Summary, error) {
-			return spec.Summary{}, ask(ctx, "list", nil, nil)
-		},
-	}}}, false)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer eye.Close()
-	var requests atomic.Int64
-	if _, err := eye.nc.Subscribe(wire.Subject("own", "list"), func(m *nats.Msg) {
-		if requests.Add(1)%2 == 0 {
-			_ = m.Respond([]byte("{}"))
+	natstest.FakeTime(t, func(t *testing.T) {
+		url := natstest.Start(t).URL()
+		eye, err := Open(link.URL(url), "test", []spec.Function{{Name: "own", Glance: &spec.Glance{
+			Title: "things",
+			Look: func(ctx context.Context, ask spec.AskOp) (spec.Summary, error) {
+				return spec.Summary{}, ask(ctx, "list", nil, nil)
+			},
+		}}}, false)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}); err != nil {
-		t.Fatal(err)
-	}
-	natstest.Eventually(t, time.Minute, "the timeout to be reported", func() bool {
-		return strings.Contains(fmt.Sprint(eye.Look(t.Context())), unresponsive.Detail)
+		defer eye.Close()
+		var requests atomic.Int64
+		if _, err := eye.nc.Subscribe(wire.Subject("own", "list"), func(m *nats.Msg) {
+			if requests.Add(1)%2 == 0 {
+				_ = m.Respond([]byte("{}"))
+			}
+		}); err != nil {
+			t.Fatal(err)
+		}
+		natstest.Eventually(t, time.Minute, "the timeout to be reported", func() bool {
+			return strings.Contains(fmt.Sprint(eye.Look(t.Context())), unresponsive.Detail)
+		})
 	})
 }

@@ -133,118 +133,122 @@ func TestPerms_FilesAreTheOwnersAlone(t *testing.T) {
 
 // TestPerms_PrintedConfIsTaken by a server, with passwords, and with bcrypt hashes of them, from its environment.
 func TestPerms_PrintedConfIsTaken(t *testing.T) {
-	r := muster.Run("perms", "--role", "hive:h-1", "--role", "operator")
-	if r.Code != cli.OK {
-		t.Fatal(r.Err)
-	}
-	const secret = "not-in-the-file"
-	hash, err := bcrypt.GenerateFromPassword([]byte(secret), bcrypt.MinCost)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Setenv("MUSTER_PASSWORD_hive_h_1", strconv.Quote(string(hash)))
-	t.Setenv("MUSTER_PASSWORD_operator_operator", secret)
-	file := clitest.Write(t, filepath.Join(t.TempDir(), "server.conf"), "jetstream: {}\n"+r.Out)
-	node := natstest.StartConfig(t, file)
-	nc := natstest.Connect(t, node.URL(), nats.UserInfo("hive.h-1", secret))
-	if _, err := nc.Request("muster.declare.view.h-1", nil, 100*time.Millisecond); err == nil {
-		t.Error("a hive may ask")
-	}
-	natstest.Connect(t, node.URL(), nats.UserInfo("operator.operator", secret))
-	if bad, err := nats.Connect(node.URL(), nats.UserInfo("operator.operator", "other")); err == nil {
-		bad.Close()
-		t.Error("let in with another password")
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := muster.Run("perms", "--role", "hive:h-1", "--role", "operator")
+		if r.Code != cli.OK {
+			t.Fatal(r.Err)
+		}
+		const secret = "not-in-the-file"
+		hash, err := bcrypt.GenerateFromPassword([]byte(secret), bcrypt.MinCost)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Setenv("MUSTER_PASSWORD_hive_h_1", strconv.Quote(string(hash)))
+		t.Setenv("MUSTER_PASSWORD_operator_operator", secret)
+		file := clitest.Write(t, filepath.Join(t.TempDir(), "server.conf"), "jetstream: {}\n"+r.Out)
+		node := natstest.StartConfig(t, file)
+		nc := natstest.Connect(t, node.URL(), nats.UserInfo("hive.h-1", secret))
+		if _, err := nc.Request("muster.declare.view.h-1", nil, 100*time.Millisecond); err == nil {
+			t.Error("a hive may ask")
+		}
+		natstest.Connect(t, node.URL(), nats.UserInfo("operator.operator", secret))
+		if bad, err := nats.Connect(node.URL(), nats.UserInfo("operator.operator", "other")); err == nil {
+			bad.Close()
+			t.Error("let in with another password")
+		}
+	})
 }
 
 // TestPerms_SigningKeysAreScoped: the holder of the key for hives makes hives, and cannot give them more than hives have.
 func TestPerms_SigningKeysAreScoped(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "users")
-	if r := muster.Run("perms", "--format", "jwt", "--out", dir, "--role", "operator"); r.Code != cli.OK {
-		t.Fatal(r.Err)
-	}
-	a, err := openAuthority(filepath.Join(dir, "keys"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	conf := clitest.Write(t, filepath.Join(dir, "server.conf"), "jetstream: {}\ninclude accounts.conf\n")
-	node := natstest.StartConfig(t, conf)
-	creds, err := a.credentials(role{roleHive, []string{"h9"}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	nc := natstest.Connect(t, node.URL(), nats.UserCredentials(clitest.Write(t, filepath.Join(dir, "h9.creds"), string(creds))))
-	m, err := nc.Request("$SYS.REQ.USER.INFO", nil, 100*time.Millisecond) // a hive's inboxes are its own: the answer comes another way
-	if err == nil {
-		t.Fatalf("a hive took another's inbox: %s", m.Data)
-	}
-	nc = natstest.Connect(t, node.URL(), nats.UserCredentials(filepath.Join(dir, "h9.creds")), nats.CustomInboxPrefix("_INBOX.hive.h9"))
-	if m, err = nc.Request("$SYS.REQ.USER.INFO", nil, 5*time.Second); err != nil {
-		t.Fatal(err)
-	}
-	permissions := string(m.Data)
-	if want := `$KV.muster_reported.h9`; !strings.Contains(permissions, want) || strings.Contains(permissions, "{{") {
-		t.Errorf("a hive added without touching the server has %s", permissions)
-	}
-	// Who has that key alone makes hives with it, and nobody else.
-	enrol := filepath.Join(t.TempDir(), "enrol")
-	for _, name := range []string{"outside.pub", "signs.hive.nk"} {
-		key, err := os.ReadFile(filepath.Join(dir, "keys", name))
+	natstest.FakeTime(t, func(t *testing.T) {
+		dir := filepath.Join(t.TempDir(), "users")
+		if r := muster.Run("perms", "--format", "jwt", "--out", dir, "--role", "operator"); r.Code != cli.OK {
+			t.Fatal(r.Err)
+		}
+		a, err := openAuthority(filepath.Join(dir, "keys"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		clitest.Write(t, filepath.Join(enrol, "keys", name), string(key))
-	}
-	if r := muster.Run("perms", "--out", enrol, "--role", "hive:h10"); r.Code != cli.OK {
-		t.Fatal(r.Err)
-	}
-	natstest.Connect(t, node.URL(), nats.UserCredentials(filepath.Join(enrol, "hive.h10.creds")))
-	if r := muster.Run("perms", "--format", "jwt", "--out", enrol, "--role", "operator"); r.Code != cli.Usage {
-		t.Errorf("an operator by the hives' key: exit %d, %s", r.Code, r.Err)
-	}
-	if files := clitest.Files(t, enrol); files["accounts.conf"] != "" || len(files) != 4 {
-		t.Errorf("%d files where hives are enrolled", len(files))
-	}
-	// One who gives itself everything is not let in: the key's scope is all there is.
-	token, err := jwt.ParseDecoratedJWT(creds)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c, err := jwt.DecodeUserClaims(token)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.SetScoped(false)
-	c.Permissions.Pub.Allow.Add(">")
-	forged, err := c.Encode(a.signing[roleHive])
-	if err != nil {
-		t.Fatal(err)
-	}
-	seed, err := jwt.ParseDecoratedUserNKey(creds)
-	if err != nil {
-		t.Fatal(err)
-	}
-	text, err := seed.Seed()
-	if err != nil {
-		t.Fatal(err)
-	}
-	both, err := jwt.FormatUserConfig(forged, text)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if nc, err := nats.Connect(node.URL(), nats.UserCredentials(clitest.Write(t, filepath.Join(dir, "forged.creds"), string(both)))); err == nil {
-		nc.Close()
-		t.Error("a hive's key gave more than a hive has")
-	}
-	for name, s := range scopes() {
-		for _, list := range [][]string{s.Publish, s.Subscribe} {
-			for _, subject := range list {
-				if strings.Contains(subject, "$1") || strings.Contains(subject, "$2") || strings.Contains(subject, "..") {
-					t.Errorf("%s: %s", name, subject)
+		conf := clitest.Write(t, filepath.Join(dir, "server.conf"), "jetstream: {}\ninclude accounts.conf\n")
+		node := natstest.StartConfig(t, conf)
+		creds, err := a.credentials(role{roleHive, []string{"h9"}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		nc := natstest.Connect(t, node.URL(), nats.UserCredentials(clitest.Write(t, filepath.Join(dir, "h9.creds"), string(creds))))
+		m, err := nc.Request("$SYS.REQ.USER.INFO", nil, 100*time.Millisecond) // a hive's inboxes are its own: the answer comes another way
+		if err == nil {
+			t.Fatalf("a hive took another's inbox: %s", m.Data)
+		}
+		nc = natstest.Connect(t, node.URL(), nats.UserCredentials(filepath.Join(dir, "h9.creds")), nats.CustomInboxPrefix("_INBOX.hive.h9"))
+		if m, err = nc.Request("$SYS.REQ.USER.INFO", nil, 5*time.Second); err != nil {
+			t.Fatal(err)
+		}
+		permissions := string(m.Data)
+		if want := `$KV.muster_reported.h9`; !strings.Contains(permissions, want) || strings.Contains(permissions, "{{") {
+			t.Errorf("a hive added without touching the server has %s", permissions)
+		}
+		// Who has that key alone makes hives with it, and nobody else.
+		enrol := filepath.Join(t.TempDir(), "enrol")
+		for _, name := range []string{"outside.pub", "signs.hive.nk"} {
+			key, err := os.ReadFile(filepath.Join(dir, "keys", name))
+			if err != nil {
+				t.Fatal(err)
+			}
+			clitest.Write(t, filepath.Join(enrol, "keys", name), string(key))
+		}
+		if r := muster.Run("perms", "--out", enrol, "--role", "hive:h10"); r.Code != cli.OK {
+			t.Fatal(r.Err)
+		}
+		natstest.Connect(t, node.URL(), nats.UserCredentials(filepath.Join(enrol, "hive.h10.creds")))
+		if r := muster.Run("perms", "--format", "jwt", "--out", enrol, "--role", "operator"); r.Code != cli.Usage {
+			t.Errorf("an operator by the hives' key: exit %d, %s", r.Code, r.Err)
+		}
+		if files := clitest.Files(t, enrol); files["accounts.conf"] != "" || len(files) != 4 {
+			t.Errorf("%d files where hives are enrolled", len(files))
+		}
+		// One who gives itself everything is not let in: the key's scope is all there is.
+		token, err := jwt.ParseDecoratedJWT(creds)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c, err := jwt.DecodeUserClaims(token)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.SetScoped(false)
+		c.Permissions.Pub.Allow.Add(">")
+		forged, err := c.Encode(a.signing[roleHive])
+		if err != nil {
+			t.Fatal(err)
+		}
+		seed, err := jwt.ParseDecoratedUserNKey(creds)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, err := seed.Seed()
+		if err != nil {
+			t.Fatal(err)
+		}
+		both, err := jwt.FormatUserConfig(forged, text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if nc, err := nats.Connect(node.URL(), nats.UserCredentials(clitest.Write(t, filepath.Join(dir, "forged.creds"), string(both)))); err == nil {
+			nc.Close()
+			t.Error("a hive's key gave more than a hive has")
+		}
+		for name, s := range scopes() {
+			for _, list := range [][]string{s.Publish, s.Subscribe} {
+				for _, subject := range list {
+					if strings.Contains(subject, "$1") || strings.Contains(subject, "$2") || strings.Contains(subject, "..") {
+						t.Errorf("%s: %s", name, subject)
+					}
 				}
 			}
 		}
-	}
+	})
 }
 
 // muster has the commands of this room.

@@ -61,11 +61,13 @@ func TestServe_StartsBeforeItsServer(t *testing.T) {
 }
 
 func TestServe_StopsWithoutAServer(t *testing.T) {
-	r := muster.Start(t, "serve", "--nats", natstest.Reserve(t).URL(), "--http", "127.0.0.1:0")
-	natstest.Eventually(t, 10*time.Second, "it serves", func() bool { return strings.Contains(r.Err.String(), "msg=serving") })
-	if code := r.Stop(t); code != cli.OK {
-		t.Errorf("stopped with %d, want %d", code, cli.OK)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := muster.Start(t, "serve", "--nats", natstest.Reserve(t).URL(), "--http", "127.0.0.1:0")
+		natstest.Eventually(t, 10*time.Second, "it serves", func() bool { return strings.Contains(r.Err.String(), "msg=serving") })
+		if code := r.Stop(t); code != cli.OK {
+			t.Errorf("stopped with %d, want %d", code, cli.OK)
+		}
+	})
 }
 
 func TestHTTP_DefaultGivesWayAnAddressThatWasGivenDoesNot(t *testing.T) {
