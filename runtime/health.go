@@ -13,7 +13,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"muster/internal/network"
-	"muster/runtime/link"
 	"muster/wire"
 )
 
@@ -74,7 +73,7 @@ func (b *Bus) captured(ctx context.Context, fn Function) Check {
 	if !b.link.NC.IsConnected() {
 		return c
 	}
-	ctx, cancel := context.WithTimeout(ctx, link.LookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, b.link.Timeout())
 	defer cancel()
 	subjects := []string{wire.FunctionSubjects(fn.Path())}
 	for _, ask := range fn.Asks {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/go-json-experiment/json"
 
-	"muster/runtime/link"
 	"muster/runtime/server"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -17,7 +16,7 @@ import (
 // is no fault: what is refused then shows where it is used.
 func (b *Bus) permitted(ctx context.Context, fns []Function) Check {
 	c := Check{Name: "permissions", OK: true}
-	ctx, cancel := context.WithTimeout(ctx, link.LookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, b.link.Timeout())
 	defer cancel()
 	reply, err := b.link.NC.RequestWithContext(ctx, wire.APIUserInfo, nil)
 	if err != nil {

@@ -4,18 +4,19 @@ import "strings"
 
 // Within tells whether every subject of the pattern s is one of the pattern in.
 func Within(s, in string) bool {
-	ss, is := strings.Split(s, "."), strings.Split(in, ".")
-	for i, t := range is {
+	for {
+		token, rest, more := strings.Cut(s, ".")
+		pattern, patterns, morePatterns := strings.Cut(in, ".")
 		switch {
-		case i >= len(ss):
-			return false
-		case t == ">":
+		case pattern == ">":
 			return true
-		case ss[i] == ">", t != "*" && t != ss[i]:
+		case token == ">", pattern != "*" && pattern != token:
 			return false
+		case !more || !morePatterns:
+			return more == morePatterns
 		}
+		s, in = rest, patterns
 	}
-	return len(ss) == len(is)
 }
 
 // Overlap tells whether two patterns have a subject in common.

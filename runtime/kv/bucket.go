@@ -2,6 +2,7 @@ package kv
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -94,7 +95,7 @@ func (k *Bucket) follow() {
 
 // inspect looks at the stream behind the bucket, and makes it if there never was one.
 func (k *Bucket) inspect(open context.Context, old *bucketState) *bucketState {
-	ctx, cancel := context.WithTimeout(open, link.LookTimeout)
+	ctx, cancel := context.WithTimeout(open, k.account.link.Timeout())
 	defer cancel()
 	state := &bucketState{
 		Tip: old.Tip, past: old.past, differs: old.differs, largest: old.largest, copies: old.copies, batches: old.batches,
@@ -106,7 +107,7 @@ func (k *Bucket) inspect(open context.Context, old *bucketState) *bucketState {
 	}
 	began := time.Now()
 	want := bucketConfig(k.spec, k.account.replicas)
-	s, err := k.account.link.JS.Stream(ctx, k.stream)
+	info, err := k.info(ctx)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		// No change may begin on what it held, and be written once another is there.
 		k.epochs.Add(1)
@@ -116,13 +117,15 @@ func (k *Bucket) inspect(open context.Context, old *bucketState) *bucketState {
 		}
 		if !old.Created.IsZero() {
 			k.account.link.AwaitRemoval()
-			ctx, cancel = context.WithTimeout(open, link.LookTimeout)
+			ctx, cancel = context.WithTimeout(open, k.account.link.Timeout())
 			defer cancel()
 			began = time.Now()
 		}
-		s, err = k.account.link.MakeStream(ctx, want)
-		if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // made by another replica at the same time
-			s, err = k.account.link.JS.Stream(ctx, k.stream)
+		var made jetstream.Stream
+		if made, err = k.account.link.MakeStream(ctx, want); err == nil {
+			info = made.CachedInfo()
+		} else if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // made by another replica at the same time
+			info, err = k.info(ctx)
 		}
 		if err != nil && k.account.link.Refused(wire.APIStreamCreate(k.stream), began) {
 			state.err = k.missing("and this process may not make it: no permission to publish to " + wire.APIStreamCreate(k.stream))
@@ -130,7 +133,9 @@ func (k *Bucket) inspect(open context.Context, old *bucketState) *bucketState {
 			return state
 		}
 	}
-	if errors.Is(err, context.DeadlineExceeded) && old.err == nil && !old.late { // busy, perhaps; requests find out themselves
+	// One late answer proves no outage, and under overload several do not. Requests find out themselves.
+	tolerated := old.err == nil && (!old.late || k.Delay() > 0)
+	if errors.Is(err, context.DeadlineExceeded) && tolerated {
 		state.late = true
 		return state
 	}
@@ -139,9 +144,8 @@ func (k *Bucket) inspect(open context.Context, old *bucketState) *bucketState {
 		state.barred = state.err.Details["reason"] == wire.PermissionDenied
 		return state
 	}
-	info := s.CachedInfo()
 	if state.sole = server.SoleUntil(info.Cluster, began); !state.sole.IsZero() && time.Now().After(state.sole) {
-		if old.err == nil && !old.late { // it was chosen this moment, perhaps; reads find out themselves
+		if tolerated { // the leader may have been elected just now
 			state.late = true
 			return state
 		}
@@ -159,6 +163,30 @@ func (k *Bucket) inspect(open context.Context, old *bucketState) *bucketState {
 	}
 	return state
 }
+
+// info requests the stream's info. It goes through the requester, whose round trips measure the delay.
+func (k *Bucket) info(ctx context.Context) (*jetstream.StreamInfo, error) {
+	msg, err := k.account.link.Requests.Request(ctx, &nats.Msg{Subject: wire.APIStreamInfo(k.stream)})
+	if err != nil {
+		return nil, err
+	}
+	var reply struct {
+		jetstream.StreamInfo
+		Error *jetstream.APIError `json:"error"`
+	}
+	switch err := json.Unmarshal(msg.Data, &reply); { // with encoding/json, for which the client's types are written
+	case err != nil:
+		return nil, fmt.Errorf("decode stream info: %w", err)
+	case reply.Error == nil:
+		return &reply.StreamInfo, nil
+	case reply.Error.ErrorCode == server.CodeStreamNotFound:
+		return nil, jetstream.ErrStreamNotFound
+	}
+	return nil, reply.Error
+}
+
+// Delay is how late the server's answers currently are; see [link.Link.Delay].
+func (k *Bucket) Delay() time.Duration { return k.account.link.Delay() }
 
 // Now is the time by the clock of the server that has the bucket, as of the last look: what the times of revisions are to be
 // held against. A replica's own clock may be wrong.
@@ -181,6 +209,14 @@ func (k *Bucket) unavailable(err error, subject string, began time.Time) *wire.E
 			With("reason", wire.PermissionDenied).Because(fmt.Errorf("publish to %s refused: %w", subject, err))
 	}
 	return server.Refuses("bucket "+k.spec.Name, err)
+}
+
+// gaveUp is the error for a request that has stopped retrying: Busy under overload, otherwise Unavailable.
+func (k *Bucket) gaveUp(err error, subject string, began time.Time) *wire.Error {
+	if delay := k.Delay(); delay > 0 && errors.Is(err, context.DeadlineExceeded) && k.account.link.NC.IsConnected() {
+		return wire.Errorf(wire.Busy, "answers from JetStream take %v; try again", delay.Round(time.Millisecond)).Because(err)
+	}
+	return k.unavailable(err, subject, began)
 }
 
 // Bucket implements [store.Log].

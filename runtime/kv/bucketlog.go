@@ -14,7 +14,6 @@ import (
 	"github.com/nats-io/nuid"
 	"github.com/synadia-io/orbit.go/jetstreamext"
 
-	"muster/runtime/link"
 	"muster/runtime/server"
 	"muster/runtime/store"
 	"muster/wire"
@@ -60,7 +59,7 @@ func (k *Bucket) get(ctx context.Context, ask server.Get) (store.Revision, error
 		return store.Revision{}, fmt.Errorf("encode message get: %w", err)
 	}
 	subject, began := wire.APIMessageGet(k.stream), time.Now()
-	msg, err := k.account.link.NC.RequestWithContext(ctx, subject, body)
+	msg, err := k.account.link.Requests.Request(ctx, &nats.Msg{Subject: subject, Data: body})
 	if err != nil {
 		return store.Revision{}, k.failed(err, subject, began)
 	}
@@ -118,7 +117,7 @@ func (k *Bucket) write(ctx context.Context, entries []store.Entry) (revision uin
 		size = max(size, len(m.Data))
 	}
 	if len(msgs) == 1 && !(record.Beside && k.state.Load().batches) { // a batch is stored only beside what it replaces
-		reply, err := k.account.link.NC.RequestMsgWithContext(ctx, last)
+		reply, err := k.account.link.Requests.Request(ctx, last)
 		return k.acknowledged(reply, err, last.Subject, size, began)
 	}
 	if revision, err = k.publish(ctx, msgs); err != nil {
@@ -135,7 +134,7 @@ func (k *Bucket) publish(ctx context.Context, msgs []*nats.Msg) (uint64, error) 
 	if !k.state.Load().batches { // nor may its next leader be one that knows none, and would store the messages one by one
 		return 0, k.unfit("atomic publish is disabled").Because(&jetstream.APIError{Code: 400, ErrorCode: server.CodeNoBatches})
 	}
-	ack, err := jetstreamext.PublishMsgBatch(ctx, k.account.link.JS, msgs, jetstreamext.BatchFlowControl{AckTimeout: link.LookTimeout})
+	ack, err := jetstreamext.PublishMsgBatch(ctx, k.account.link.JS, msgs, jetstreamext.BatchFlowControl{AckTimeout: k.account.link.Timeout()})
 	if err != nil {
 		return 0, err
 	}
@@ -279,12 +278,12 @@ func (k *Bucket) Keys(ctx context.Context) ([]string, error) {
 	if err == nil {
 		err = k.led()
 	}
-	if err != nil && ctx.Err() != nil && time.Since(began) < link.LookTimeout { // too soon to blame JetStream
+	if err != nil && ctx.Err() != nil && time.Since(began) < k.account.link.Timeout() { // too soon to blame JetStream
 		return nil, wire.Errorf(wire.DeadlineExceeded, "the deadline passed while listing bucket %s", k.spec.Name).
 			With("outcome", wire.NotApplied).Because(err)
 	}
 	if err != nil {
-		return nil, k.unavailable(err, wire.APIStreamInfo(k.stream), began)
+		return nil, k.gaveUp(err, wire.APIStreamInfo(k.stream), began)
 	}
 	keys := make([]string, 0, len(subjects))
 	for subject := range subjects {

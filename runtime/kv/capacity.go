@@ -11,7 +11,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/internal/health"
-	"muster/runtime/link"
 	"muster/runtime/server"
 	"muster/wire"
 )
@@ -86,7 +85,7 @@ func (a *Account) reservable(ctx context.Context, previous int64) (int64, error)
 		if failure != nil {
 			return true
 		}
-		ctx, cancel := context.WithTimeout(ctx, link.LookTimeout)
+		ctx, cancel := context.WithTimeout(ctx, a.link.Timeout())
 		defer cancel()
 		_, err := a.link.MakeStream(ctx, jetstream.StreamConfig{
 			Name: wire.StreamEvents, Description: "dry run to measure storage", MaxBytes: bytes,

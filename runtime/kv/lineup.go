@@ -11,7 +11,6 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"muster/runtime/link"
 	"muster/runtime/server"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -261,7 +260,7 @@ func (k *Bucket) lastRead(ctx context.Context) (r lastRead, err error) {
 		return r, errors.New("the server has not said whether events may be read")
 	}
 	if s.mayRead.Load() {
-		ctx, cancel := context.WithTimeout(ctx, link.LookTimeout)
+		ctx, cancel := context.WithTimeout(ctx, k.account.link.Timeout())
 		defer cancel()
 		ask := lastEventOf(k)
 		e, ok := readLastEvent(k.account.link.NC.RequestWithContext(ctx, ask.Subject, ask.Data))

@@ -10,7 +10,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/internal/health"
-	"muster/runtime/link"
 	"muster/runtime/server"
 	"muster/wire"
 )
@@ -88,7 +87,7 @@ func (a *Account) permissions(ctx context.Context) server.Subjects {
 }
 
 func (a *Account) accountInfo(ctx context.Context) (*jetstream.AccountInfo, error) {
-	ctx, cancel := context.WithTimeout(ctx, link.LookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, a.link.Timeout())
 	defer cancel()
 	return a.link.JS.AccountInfo(ctx)
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"muster/runtime/link"
 	"muster/runtime/server"
 	"muster/wire"
 )
@@ -181,7 +180,7 @@ func (s *Stream) askMayRead(ctx context.Context) (known bool) {
 	if now != 0 && s.mayReadOn == now {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(ctx, link.LookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.account.link.Timeout())
 	defer cancel()
 	reply, err := s.account.link.NC.RequestWithContext(ctx, wire.APIUserInfo, nil)
 	var info server.User

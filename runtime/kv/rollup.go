@@ -12,7 +12,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nuid"
 
-	"muster/runtime/link"
 	"muster/runtime/server"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -83,7 +82,7 @@ func (s *Stream) unblock(ctx context.Context) {
 
 func (k *Bucket) unblockNext(ctx context.Context) error {
 	ask := lastEventOf(k)
-	asked, cancel := context.WithTimeout(ctx, link.LookTimeout)
+	asked, cancel := context.WithTimeout(ctx, k.account.link.Timeout())
 	defer cancel()
 	e, ok := readLastEvent(k.account.link.NC.RequestWithContext(asked, ask.Subject, ask.Data))
 	if !ok {

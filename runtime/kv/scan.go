@@ -31,20 +31,20 @@ const (
 
 // insist asks until there is an answer, or one that is final, or time is up.
 func (k *Bucket) insist(ctx context.Context, limit time.Duration, subject string, ask func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithTimeout(ctx, limit+4*k.Delay())
 	defer cancel()
 	for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
 		if err := k.Usable(); err != nil {
 			return err
 		}
-		attempt, cancel := context.WithTimeout(ctx, limit/2)
+		attempt, cancel := context.WithTimeout(ctx, limit/2+2*k.Delay())
 		err := ask(attempt)
 		cancel()
 		if _, final := errors.AsType[*wire.Error](err); err == nil || final {
 			return err
 		}
 		if ctx.Err() != nil {
-			return k.unavailable(err, subject, began)
+			return k.gaveUp(err, subject, began)
 		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"muster/runtime/link"
 	"muster/wire"
 )
 
@@ -49,7 +48,7 @@ func (s *stall) wait(now time.Time) { s.until = now.Add(s.patience + rand.N(s.pa
 
 // restart has another server lead the stream, if that can help: there is one, and the buckets that it should follow are led.
 func (s *Stream) restart(state *streamState) {
-	ctx, cancel := context.WithTimeout(s.account.link.Closing, 2*link.LookTimeout)
+	ctx, cancel := context.WithTimeout(s.account.link.Closing, 2*s.account.link.Timeout())
 	defer cancel()
 	for _, spec := range s.spec.Sources {
 		if sourceProblem(state, spec) == "" {

@@ -103,7 +103,7 @@ func (s *Stream) follow() {
 
 // inspect looks at the stream, and makes it if there is none.
 func (s *Stream) inspect(ctx context.Context, old *streamState) *streamState {
-	ctx, cancel := context.WithTimeout(ctx, 4*link.LookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 4*s.account.link.Timeout())
 	defer cancel()
 	state := &streamState{created: old.created, differs: old.differs, sources: old.sources, seen: old.seen}
 	if !s.account.link.NC.IsConnected() {
@@ -139,7 +139,7 @@ func (s *Stream) inspect(ctx context.Context, old *streamState) *streamState {
 	}
 	switch {
 	case err == nil:
-	case errors.Is(err, context.DeadlineExceeded) && old.err == nil && !old.late:
+	case errors.Is(err, context.DeadlineExceeded) && old.err == nil && (!old.late || s.account.link.Delay() > 0):
 		state.late = true
 		return state
 	case !s.account.link.NC.IsConnected():
@@ -201,14 +201,14 @@ func (s *Stream) prepareSources(ctx context.Context, create bool) (missing strin
 }
 
 func (s *Stream) lookForSource(ctx context.Context, spec spec.BucketSpec) error {
-	ctx, cancel := context.WithTimeout(ctx, link.LookTimeout/2) // one that may not be asked for gets no answer
+	ctx, cancel := context.WithTimeout(ctx, s.account.link.Timeout()/2) // one that may not be asked for gets no answer
 	defer cancel()
 	_, err := s.account.link.JS.Stream(ctx, wire.BucketStream(spec.Name))
 	return err
 }
 
 func (s *Stream) makeSource(ctx context.Context, spec spec.BucketSpec) {
-	ctx, cancel := context.WithTimeout(ctx, link.LookTimeout/2)
+	ctx, cancel := context.WithTimeout(ctx, s.account.link.Timeout()/2)
 	defer cancel()
 	if _, err := s.account.link.MakeStream(ctx, bucketConfig(spec, s.account.replicas)); err != nil {
 		s.account.link.Log.Debug("bucket for the events not made", "bucket", spec.Name, "cause", err)

@@ -20,7 +20,8 @@ import (
 	"muster/wire"
 )
 
-// LookTimeout is how long the server may take to answer what it knows by heart.
+// LookTimeout is how long a healthy server may take to answer a simple request. Calls use
+// [Link.Timeout], which extends it under overload.
 const LookTimeout = 600 * time.Millisecond
 
 // Link is one process's connection to NATS. It is made before there is a server, and follows servers and permissions as they come and go.
@@ -85,7 +86,7 @@ func (l *Link) Dial(name string, dial func(...nats.Option) (*nats.Conn, error)) 
 	// The client subscribes to the answers to its requests with the first one. That must not come while somebody waits, at the end, for
 	// the connection to have fewer subscriptions.
 	_, _ = nc.Request("", nil, time.Second) // to nowhere: nothing is sent
-	if l.Requests, err = newRequester(nc, LookTimeout); err != nil {
+	if l.Requests, err = newRequester(l.Closing, nc); err != nil {
 		nc.Close()
 		return err
 	}
@@ -223,7 +224,7 @@ func (l *Link) EndFeeds() {
 
 // Ask asks the JetStream API.
 func (l *Link) Ask(ctx context.Context, subject string, body []byte, reply any) error {
-	ctx, cancel := context.WithTimeout(ctx, LookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, l.Timeout())
 	defer cancel()
 	msg, err := l.NC.RequestWithContext(ctx, subject, body)
 	if err != nil {

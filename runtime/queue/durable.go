@@ -101,7 +101,7 @@ func (q *Durable) report(old, now *durableState) {
 }
 
 func (q *Durable) inspect(ctx context.Context, old *durableState) *durableState {
-	ctx, cancel := context.WithTimeout(ctx, 4*link.LookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 4*q.link.Timeout())
 	defer cancel()
 	time.Sleep(time.Until(old.looked.Add(durableTrouble / 10))) // who pulls may ask for a look as often as it is refused
 	now := &durableState{made: old.made, differs: old.differs, link: q.link.Changes.Load(), looked: time.Now()}

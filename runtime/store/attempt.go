@@ -63,14 +63,14 @@ func (s *Store[D]) pursue(a *attempt[D], err error) (revision uint64, _ error) {
 			unsure = true
 		case isFinal(err):
 			return 0, withOutcome(err, unsure)
-		case !time.Now().Before(end):
-			return 0, withOutcome(away(err), unsure)
+		case overdue(s.log, end):
+			return 0, withOutcome(away(s.log, err), unsure)
 		default: // nobody took it; likely a new leader is being chosen
 			time.Sleep(retryEvery)
 			if left, all := a.awaited(); left < all && !unsure {
 				return 0, errLapsed
 			} else if left == 0 {
-				return 0, withOutcome(away(err), unsure)
+				return 0, withOutcome(away(s.log, err), unsure)
 			}
 			continue
 		}
@@ -85,7 +85,7 @@ func (s *Store[D]) pursue(a *attempt[D], err error) (revision uint64, _ error) {
 			return revision, nil
 		case landed == others:
 			return 0, &Conflict{Found: revision}
-		case landed == unclear || !time.Now().Before(end):
+		case landed == unclear || overdue(s.log, end):
 			return 0, wire.Errorf(wire.DeadlineExceeded, "no answer to a write, and no trace that tells whether it was stored").
 				With("outcome", wire.Unknown)
 		}
@@ -123,7 +123,7 @@ const (
 func (s *Store[D]) findAgain(a *attempt[D], end time.Time) (uint64, trace, error) {
 	for _, m := range a.entries[:len(a.entries)-1] {
 		var rev Revision
-		err := insistUntil(context.Background(), end, func(ctx context.Context) (err error) {
+		err := insistUntil(context.Background(), s.log, end, func(ctx context.Context) (err error) {
 			rev, err = s.log.Last(ctx, m.Key)
 			return err
 		})
@@ -146,7 +146,7 @@ func (s *Store[D]) findAgain(a *attempt[D], end time.Time) (uint64, trace, error
 // find looks for what was written behind an attempt's base, until end at the latest.
 func (s *Store[D]) find(a *attempt[D], end time.Time) (uint64, trace, error) {
 	var rev Revision
-	err := insistUntil(context.Background(), end, func(ctx context.Context) (err error) {
+	err := insistUntil(context.Background(), s.log, end, func(ctx context.Context) (err error) {
 		rev, err = s.log.After(ctx, a.key, a.base.last)
 		return err
 	})

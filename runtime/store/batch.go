@@ -114,7 +114,7 @@ func (b *batcher) join(subs []submission) {
 }
 
 func (b *batcher) send(entries []Entry) (uint64, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), attemptTimeout)
+	ctx, cancel := withAttemptTimeout(context.Background(), b.log)
 	defer cancel()
 	return b.log.Write(ctx, entries)
 }

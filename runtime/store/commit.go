@@ -84,7 +84,7 @@ func (s *Store[D]) base(key string) (base *guess[D], fresh bool, err error) {
 func (s *Store[D]) read(key string) (*guess[D], error) {
 	var rev Revision
 	var epoch uint64
-	err := insist(context.Background(), func(ctx context.Context) (err error) {
+	err := insist(context.Background(), s.log, func(ctx context.Context) (err error) {
 		epoch = s.log.Epoch()
 		rev, err = s.log.Last(ctx, key)
 		return err
@@ -231,7 +231,7 @@ func (s *Store[D]) lose(key string, d draft[D], found uint64) (again []*waiter[D
 	l := s.lanes[key]
 	s.mu.Unlock()
 	if l.stuck(d.newestDependency(), found) {
-		return s.refuse(d.group, away(errors.New("every write meets another that is not completed")))
+		return s.refuse(d.group, away(s.log, errors.New("every write meets another that is not completed")))
 	}
 	recalls := func(w *waiter[D]) bool { return w.from.MemoKey != "" && Awaited(w.ctx) } // nothing is read for nobody
 	if slices.ContainsFunc(d.group, func(w *waiter[D]) bool { return w.memorable() && recalls(w) }) && !s.isLast(key, found) {

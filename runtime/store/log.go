@@ -69,72 +69,14 @@ var (
 	ErrGone = errors.New("revision no longer stored")
 )
 
-// How long the store waits for one answer of the log, and for several together, before it says that the log is away.
-// The contract wants Unavailable within 2 s.
-const (
-	attemptTimeout = 600 * time.Millisecond
-	patience       = 1400 * time.Millisecond
-	retryEvery     = 20 * time.Millisecond
-)
-
 // Read reads the last revision of a key from the leader, for what is not kept in a [Store]. It insists for as long as the
 // contract allows, and then says why it failed.
 func Read(ctx context.Context, log Log, key string) (rev Revision, err error) {
-	err = insist(ctx, func(ctx context.Context) (err error) {
+	err = insist(ctx, log, func(ctx context.Context) (err error) {
 		rev, err = log.Last(ctx, key)
 		return err
 	})
 	return rev, err
-}
-
-// insist asks the log until it answers, for as long as the contract lets a request wait for it.
-func insist(ctx context.Context, ask func(context.Context) error) error {
-	return insistUntil(ctx, time.Now().Add(patience), ask)
-}
-
-func insistUntil(ctx context.Context, end time.Time, ask func(context.Context) error) error {
-	if !Awaited(ctx) {
-		return errTooLate()
-	}
-	for first := true; ; first = false {
-		attempt, cancel := context.WithTimeout(ctx, max(min(attemptTimeout, time.Until(end)), retryEvery))
-		err := ask(attempt)
-		cancel()
-		if err == nil {
-			return nil
-		}
-		if _, lost := errors.AsType[*Conflict](err); lost || isFinal(err) || errors.Is(err, ErrGone) {
-			return err
-		}
-		if first && ctx.Err() != nil && errors.Is(err, ctx.Err()) {
-			// The caller's time ran out, perhaps in lost races, before JetStream's answer was overdue.
-			late := wire.Errorf(wire.DeadlineExceeded, "the deadline passed while waiting for the store").Because(err)
-			return withOutcome(late.With("outcome", wire.NotApplied), errors.Is(err, ErrUnsure))
-		}
-		if !time.Now().Before(end) || !Awaited(ctx) {
-			return away(err)
-		}
-		time.Sleep(retryEvery)
-	}
-}
-
-func isFinal(err error) bool {
-	_, final := errors.AsType[*wire.Error](err)
-	return final
-}
-
-// overload is a failure of a [Log] that works, but has too many writes in flight.
-type overload interface {
-	error
-	Overloaded()
-}
-
-// away is the error for a call that the log kept failing.
-func away(cause error) *wire.Error {
-	if _, ok := errors.AsType[overload](cause); ok {
-		return wire.Errorf(wire.Busy, "JetStream has too many writes in flight; try again").Because(cause)
-	}
-	return wire.Errorf(wire.Unavailable, "JetStream does not answer").With("reason", wire.JetStreamUnavailable).Because(cause)
 }
 
 // KeptRevisions is how many revisions of a key a bucket of record keeps.
@@ -193,7 +135,7 @@ func LastBefore(ctx context.Context, log Log, key string, before uint64) (found 
 
 // ReadAt reads one revision by its number, as [Read] reads the last; [ErrGone] when it is no longer stored.
 func ReadAt(ctx context.Context, log Log, revision uint64) (r Revision, err error) {
-	err = insist(ctx, func(ctx context.Context) (err error) {
+	err = insist(ctx, log, func(ctx context.Context) (err error) {
 		r, err = log.At(ctx, revision)
 		return err
 	})
@@ -201,7 +143,7 @@ func ReadAt(ctx context.Context, log Log, revision uint64) (r Revision, err erro
 }
 
 func readAfter(ctx context.Context, log Log, key string, revision uint64) (r Revision, err error) {
-	err = insist(ctx, func(ctx context.Context) (err error) {
+	err = insist(ctx, log, func(ctx context.Context) (err error) {
 		r, err = log.After(ctx, key, revision)
 		return err
 	})

@@ -94,7 +94,7 @@ func (s *Store[D]) remember(w *waiter[D], same Result[D], record []byte) (Result
 		m.Record = record
 	}
 	entry := s.memoEntry(w.from.MemoKey, m)
-	err := insist(context.Background(), func(context.Context) error {
+	err := insist(context.Background(), s.log, func(context.Context) error {
 		_, err := s.batches.write([]Entry{entry})
 		return err
 	})
@@ -138,7 +138,7 @@ func (s *Store[D]) Recall(from Origin) (first Result[D], again bool, err error) 
 // recall finds the outcome of an earlier attempt; nil when there is none.
 func (s *Store[D]) recall(from Origin) (*Result[D], error) {
 	var rev Revision
-	err := insist(context.Background(), func(ctx context.Context) (err error) {
+	err := insist(context.Background(), s.log, func(ctx context.Context) (err error) {
 		rev, err = s.log.Last(ctx, from.MemoKey)
 		return err
 	})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strconv"
 	"sync"
+	"time"
 
 	"muster/wire"
 )
@@ -21,7 +22,7 @@ func ReadAhead(ctx context.Context, log Log, first uint64, last Revision) Log {
 		return log
 	}
 	p := &past{Log: log, key: last.Key, read: map[uint64]Revision{}, turns: make(chan struct{}, aheadReads)}
-	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	ctx, cancel := withAttemptTimeout(ctx, log)
 	defer cancel()
 	p.span(ctx, first-1, previousOf(last))
 	p.all.Wait()
@@ -39,6 +40,9 @@ type past struct {
 	read  map[uint64]Revision
 	bytes int
 }
+
+// Delay implements [delayed].
+func (p *past) Delay() time.Duration { return delayOf(p.Log) }
 
 // span reads the revisions behind one number and up to another, each once. That in the middle names the one before it, where the lower half ends.
 func (p *past) span(ctx context.Context, behind, upTo uint64) {

@@ -36,7 +36,7 @@ func PurgeAt(ctx context.Context, log Log, key string, revision uint64) (removed
 // removeAt writes a marker, and tells whether the key holds nothing then.
 func removeAt(ctx context.Context, log Log, marker Entry) (removed bool, err error) {
 	unsure := false
-	err = insist(ctx, func(ctx context.Context) error {
+	err = insist(ctx, log, func(ctx context.Context) error {
 		_, err := log.Write(ctx, []Entry{marker})
 		unsure = unsure || errors.Is(err, ErrUnsure)
 		return err
@@ -71,7 +71,7 @@ func Create(ctx context.Context, log Log, key string, value []byte) (revision ui
 		case !rev.Absent():
 			return 0, nil
 		}
-		err = insist(ctx, func(ctx context.Context) (err error) {
+		err = insist(ctx, log, func(ctx context.Context) (err error) {
 			revision, err = log.Write(ctx, []Entry{{
 				Key: key, Value: value, Follows: rev.Revision, Header: map[string][]string{wire.HeaderCEID: {id}},
 			}})

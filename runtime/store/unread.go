@@ -124,7 +124,7 @@ func (s *Store[D]) awaitReaders(key string, base *guess[D], group []*waiter[D]) 
 // count is base with what is unread of its key. The distance in the bucket may be far more: what others wrote there is of other keys,
 // or nothing that is read at all.
 func (s *Store[D]) count(key string, base *guess[D]) *guess[D] {
-	ctx, cancel := context.WithTimeout(context.Background(), attemptTimeout)
+	ctx, cancel := withAttemptTimeout(context.Background(), s.log)
 	defer cancel()
 	taken, era := s.followed.Taken()
 	held := 0
