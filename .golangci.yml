@@ -545,10 +545,6 @@ linters:
       # The tables of the machine bring a rack into a state; what matters is the state.
       - linters: [errcheck]
         path: ^functions/join/machine/machine_test\.go$
-      # There each type is written out, since it is what must stay.
-      - linters: [staticcheck]
-        path: ^test/exported/
-        text: QF1011
       # A test that cannot close what it opened fails in other ways.
       - linters: [errcheck]
         path: _test\.go$

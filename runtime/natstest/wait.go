@@ -32,22 +32,12 @@ func Eventually(t testing.TB, limit time.Duration, what string, cond func() bool
 	}
 }
 
-// OnTime runs try until it returns nil, three times at most, and fails the test with what it returned last. It is for what
-// by design takes a good part of the time it is allowed: that a machine stands still for a moment is no fault of what is
-// tested; being late each time is. A try is the whole case, begun anew, and returns only what such a moment explains; of
-// anything else it tells the test at once.
+// OnTime calls try once, and fails the test with its error.
+//
+// Deprecated: Assert timing rules in [FakeTime]. OnTime remains only because it was released.
 func OnTime(t testing.TB, try func() error) {
 	t.Helper()
-	const tries = 3
-	for i := 1; ; i++ {
-		err := try()
-		if err == nil || t.Failed() {
-			return
-		}
-		if i == tries {
-			t.Fatalf("%d times in a row: %v", tries, err)
-			return
-		}
-		t.Logf("try %d of %d: %v", i, tries, err)
+	if err := try(); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -1,7 +1,6 @@
 package natstest
 
 import (
-	"errors"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -33,25 +32,4 @@ func TestEventually(t *testing.T) {
 			t.Errorf("failure %q after %d looks", got, looks)
 		}
 	})
-}
-
-func TestOnTime(t *testing.T) {
-	t.Parallel()
-	for late, want := range map[int]struct {
-		tries int
-		text  string
-	}{0: {1, ""}, 2: {3, ""}, 3: {3, "3 times in a row: late"}} {
-		tries := 0
-		got := failureOf(t, func(t testing.TB) {
-			OnTime(t, func() error {
-				if tries++; tries <= late {
-					return errors.New("late")
-				}
-				return nil
-			})
-		})
-		if got != want.text || tries != want.tries {
-			t.Errorf("late %d times: %d tries, failure %q; want %d, %q", late, tries, got, want.tries, want.text)
-		}
-	}
 }
