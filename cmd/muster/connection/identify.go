@@ -1,6 +1,7 @@
 package connection
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"net"
@@ -10,6 +11,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 	"golang.org/x/net/proxy"
+
+	"muster/internal/network"
 )
 
 // options are what the client makes of the settings but for where the servers are. Whatever can not be used is an error now: the client would find
@@ -176,11 +179,18 @@ func (s settings) authority() (nats.Option, error) {
 	return nats.RootCAs(o.path()), nil
 }
 
+// direct dials the proxy itself.
+type direct struct{}
+
+func (direct) Dial(protocol, address string) (net.Conn, error) {
+	return network.Dial(context.Background(), protocol, address)
+}
+
 // socks dials through a proxy.
 type socks struct{ proxy.Dialer }
 
-func (s socks) Dial(network, address string) (net.Conn, error) {
-	return s.Dialer.Dial(network, address)
+func (s socks) Dial(protocol, address string) (net.Conn, error) {
+	return s.Dialer.Dial(protocol, address)
 }
 
 func (s settings) proxy() (nats.Option, error) {
@@ -192,7 +202,7 @@ func (s settings) proxy() (nats.Option, error) {
 	if err != nil || u.Host == "" {
 		return nil, o.wrong("is no URL of a proxy, as in socks5://127.0.0.1:1080")
 	}
-	d, err := proxy.FromURL(u, proxy.Direct)
+	d, err := proxy.FromURL(u, direct{})
 	if err != nil {
 		return nil, o.wrong("is no proxy that there is: it must be socks5://")
 	}

@@ -36,7 +36,7 @@ type Eye struct {
 	blind    *Blind
 
 	functions []string
-	survey    func() *survey // of the current poll, taken on first use
+	survey    func() *survey // waits for the survey of the current poll
 	timeouts  atomic.Int64   // requests of the current poll that timed out, and were answered on a retry
 
 	lost    atomic.Pointer[time.Time] // the connection, last
@@ -93,8 +93,15 @@ func (e *Eye) Look(ctx context.Context) Picture {
 	sums, errs, answered := make([]spec.Summary, len(e.parts)), make([]error, len(e.parts)), make([]time.Time, len(e.parts))
 	blind := e.away(ctx, began)
 	if blind == nil {
-		e.survey = sync.OnceValue(func() *survey { return e.takeSurvey(ctx) })
+		// The parts wait on a channel, not in a sync.Once, whose mutex would stop a fake clock.
 		var all sync.WaitGroup
+		var taken *survey
+		done := make(chan struct{})
+		e.survey = func() *survey { <-done; return taken }
+		all.Go(func() {
+			defer close(done)
+			taken = e.takeSurvey(ctx)
+		})
 		for i, look := range e.parts {
 			all.Go(func() {
 				sums[i], errs[i] = look(ctx)
