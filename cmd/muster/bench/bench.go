@@ -40,6 +40,9 @@ func (Command) Help() string {
 	return `It needs the functions running on that NATS, and loads both as hard as it can. The sleds that join are run by the bench itself, each on a connection of its own; a join is measured from its start until it awaits completion, and "revisions" is the most that a rack's record had. What it stores, hives, racks, sleds and a service named bench-…, the buckets ` + ownBucket + ` and ` + followedBucket + ` and the stream ` + followingStream + `, it removes at the end.`
 }
 
+// minTime is the least --time. Tests lower it.
+var minTime = 100 * time.Millisecond
+
 // clients is how many connections the callers share.
 const clients = 4
 
@@ -54,7 +57,7 @@ const (
 )
 
 func (c Command) Run(ctx context.Context, std cli.Streams) error {
-	if c.Callers < 1 || c.Callers > 10000 || c.Time < 100*time.Millisecond || c.Agents < 1 || c.Sleds < 3 || c.Sleds > 32 || c.Racks < 1 || c.Racks > 1000 {
+	if c.Callers < 1 || c.Callers > 10000 || c.Time < minTime || c.Agents < 1 || c.Sleds < 3 || c.Sleds > 32 || c.Racks < 1 || c.Racks > 1000 {
 		return cli.Exit(cli.Usage, errors.New("--callers must be 1 to 10000, --time at least 100ms, --agents at least 1, --sleds 3 to 32, --racks 1 to 1000"))
 	}
 	if c.Echo {
@@ -227,51 +230,3 @@ func (b *run) fill(hive string, agents int) error {
 	}
 	return nil
 }
-
-// cleanUp removes what the bench stored.
-func (b *run) cleanUp(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
-	defer cancel()
-	js, err := jetstream.New(b.conns[0])
-	if err != nil {
-		return err
-	}
-	for _, own := range []string{followingStream, wire.BucketStream(followedBucket), wire.BucketStream(ownBucket)} {
-		if err := js.DeleteStream(ctx, own); err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
-			return fmt.Errorf("delete stream %s: %w", own, err)
-		}
-	}
-	s, err := js.Stream(ctx, wire.BucketStream(wire.BucketWanted))
-	if err != nil {
-		return fmt.Errorf("remove the bench's hives: %w", err)
-	}
-	events, err := js.Stream(ctx, wire.StreamEvents)
-	if err != nil {
-		return fmt.Errorf("remove the bench's events: %w", err)
-	}
-	hives := []string{b.name + "-hot", b.name + "-large"}
-	for i := range b.Callers {
-		hives = append(hives, b.name+"-"+strconv.Itoa(i))
-	}
-	for i := range triggerCallers * b.Callers {
-		hives = append(hives, b.name+"-t"+strconv.Itoa(i))
-	}
-	for _, hive := range hives {
-		if err := errors.Join(
-			s.Purge(ctx, jetstream.WithPurgeSubject(wire.KeySubject(wire.BucketWanted, hive))),
-			s.Purge(ctx, jetstream.WithPurgeSubject(wire.KeySubject(wire.BucketWanted, wire.MemoKey("set", []string{hive}, ">")))),
-		); err != nil {
-			return fmt.Errorf("remove the bench's hives: %w", err)
-		}
-	}
-	time.Sleep(eventsLag)
-	for _, hive := range hives {
-		if err := events.Purge(ctx, jetstream.WithPurgeSubject(wire.EventSubject(wire.EventKind(wire.EventHiveDeclared), hive))); err != nil {
-			return fmt.Errorf("remove the bench's events: %w", err)
-		}
-	}
-	return b.removeRacks(ctx, js)
-}
-
-// eventsLag is how long the last events may take to arrive.
-const eventsLag = 200 * time.Millisecond
