@@ -24,8 +24,11 @@ import (
 	"muster/wire"
 )
 
-// limit is how long anything may take that should happen soon.
-const limit = 20 * time.Second
+// limit bounds every wait. It is generous because some tests run in real time.
+//
+// Tests whose commands exit by themselves run in fake time: the clock stands still while a command
+// runs. Tests of commands that hang or get signals need real time.
+const limit = 30 * time.Second
 
 // host is a hive that runs, and what its commands have done.
 type host struct {
@@ -278,11 +281,14 @@ func TestHive_RepeatsItsReport(t *testing.T) {
 		h := run(t, node.URL())
 		one := b.declare("h1", declared("a:up"))
 		b.reports(one, "a:up")
-		_, _, first := b.report()
-		natstest.Eventually(t, wire.ReportEvery+limit, "the report comes again", func() bool {
-			_, _, now := b.report()
-			return now > first+2
-		})
+		time.Sleep(time.Minute) // reports are more frequent just after a change
+		for range 3 {
+			before := b.last().ReportedAt
+			time.Sleep(time.Until(before.Add(wire.ReportEvery * 3 / 2)))
+			if gap := b.last().ReportedAt.Sub(before); gap != wire.ReportEvery {
+				t.Errorf("%v between two reports, want %v", gap, wire.ReportEvery)
+			}
+		}
 		if got := b.last().Features; !slices.Equal(got, agentconfig.Features()) {
 			t.Errorf("it lists the features %v", got)
 		}

@@ -80,16 +80,18 @@ func TestHook_NameThatNoEnvironmentHoldsIsAProblemAndNoPanic(t *testing.T) {
 
 // When the hive stops, so does its command, with everything it started.
 func TestHook_StopsWithTheHive(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "pids")
-	t.Setenv("PIDS", file)
+	// The shell reaps its child, so that the test does not wait for init to do it.
+	const line = `trap 'wait; exit 1' TERM; sh -c 'echo $PPID $$ >"$PIDS.tmp"; mv "$PIDS.tmp" "$PIDS"; exec sleep 600' & wait`
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	ended := make(chan string, 1)
 	go func() {
-		ended <- hook(ctx, io.Discard, `sleep 600 & echo $$ $! > "$PIDS.tmp"; mv "$PIDS.tmp" "$PIDS"; wait`, "h1", action{"a", wire.Up}, "")
+		ended <- hook(ctx, io.Discard, line, "h1", action{"a", wire.Up}, "", "PIDS="+file)
 	}()
 	var pids []string
-	natstest.Eventually(t, 20*time.Second, "the command runs", func() bool {
+	natstest.Eventually(t, limit, "the command runs", func() bool {
 		b, err := os.ReadFile(file)
 		pids = strings.Fields(string(b))
 		return err == nil && len(pids) == 2
@@ -100,7 +102,7 @@ func TestHook_StopsWithTheHive(t *testing.T) {
 		if problem == "" {
 			t.Error("a command that was stopped counts as done")
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(limit):
 		t.Fatal("the command goes on")
 	}
 	for _, pid := range pids {
@@ -108,7 +110,7 @@ func TestHook_StopsWithTheHive(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		natstest.Eventually(t, 20*time.Second, "process "+pid+" is gone", func() bool { return gone(n) })
+		natstest.Eventually(t, limit, "process "+pid+" is gone", func() bool { return gone(n) })
 	}
 }
 
@@ -117,7 +119,7 @@ func TestHive_EndsAllThatWasUnderWayForAnAgent(t *testing.T) {
 	t.Parallel()
 	node, did := natstest.Start(t), filepath.Join(t.TempDir(), "did")
 	line := `echo "$MUSTER_STATE" >>` + did
-	for _, last := range []string{"exit", "sleep 1; echo ended >>" + did + "; exit"} {
+	for _, last := range []string{"exit", "sleep 0.3; echo ended >>" + did + "; exit"} {
 		left := exec.Command("sh", "-c", `trap "`+last+`" TERM; echo; while :; do sleep 0.05; done`)
 		left.Env = append(os.Environ(), "MUSTER_AGENT=a", "MUSTER_RUN="+owner("h1", line)+" 1 1") // of a process 1 that has ended
 		left.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

@@ -8,6 +8,7 @@ package hook
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,14 +29,18 @@ type Command struct {
 	Out   io.Writer // takes what it prints, on either stream; for a while also what it left running does, after Run
 	Dir   string    // where it runs; "" for where this process does
 	Alone bool      // Env is all of its environment
+
+	grace time.Duration // 0 for defaultGrace; only tests set it
 }
 
-// grace is how long a command may take to end after SIGTERM, and how long what it left running is heard.
-const grace = 5 * time.Second
+// defaultGrace is how long a command may take to exit after SIGTERM, and how long the output of its
+// background processes is still logged.
+const defaultGrace = 5 * time.Second
 
 // Run runs the command until it ends, or ctx does: then it and what it started get SIGTERM, and after a grace SIGKILL. The error's text says how it
 // failed and the last line it printed on standard error.
 func Run(ctx context.Context, c Command) error {
+	grace := cmp.Or(c.grace, defaultGrace)
 	cmd := exec.CommandContext(ctx, "sh", "-c", markedScript, c.Line)
 	if cmd.Dir = c.Dir; !c.Alone {
 		cmd.Env = os.Environ()
@@ -71,7 +76,7 @@ func Run(ctx context.Context, c Command) error {
 	case err != nil:
 		limit = time.Now().Add(grace)
 	}
-	if last := out.end(limit); err != nil && last != "" {
+	if last := out.end(limit, grace); err != nil && last != "" {
 		return fmt.Errorf("%w: %s", err, last)
 	}
 	return err

@@ -16,6 +16,11 @@ import (
 	"muster/runtime/natstest"
 )
 
+const (
+	waitLimit  = time.Minute           // bounds every wait; generous because the machine may be busy
+	shortGrace = 50 * time.Millisecond // for tests that wait for the grace period to end
+)
+
 // run runs a command and returns what it printed and how it failed, "" for not at all.
 func run(t *testing.T, c Command) (printed, problem string) {
 	t.Helper()
@@ -27,6 +32,8 @@ func run(t *testing.T, c Command) (printed, problem string) {
 	return out.String(), problem
 }
 
+// Not parallel: a process that another test is forking holds a copy of the output pipe, which delays
+// a last line without a newline until after Run has returned.
 func TestRun(t *testing.T) {
 	for name, c := range map[string]struct {
 		command          Command
@@ -58,19 +65,13 @@ func TestRun(t *testing.T) {
 }
 
 func TestRun_EndsWithItsContext(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	line := "trap 'echo ended > " + filepath.Join(dir, "ended") + "; exit 1' TERM; : > " + filepath.Join(dir, "runs") + "; while :; do sleep 0.01; done"
-	go func() { done <- Run(ctx, Command{Line: line, Out: &bytes.Buffer{}}) }()
-	for limit := time.Now().Add(10 * time.Second); ; <-time.After(time.Millisecond) {
-		if _, err := os.Stat(filepath.Join(dir, "runs")); err == nil {
-			break
-		}
-		if time.Now().After(limit) {
-			t.Fatal("the command does not run")
-		}
-	}
+	go func() { done <- Run(ctx, Command{Line: line, Out: io.Discard, grace: waitLimit}) }()
+	natstest.Eventually(t, waitLimit, "it runs", func() bool { return exists(dir, "runs") })
 	cancel()
 	if err := <-done; err == nil {
 		t.Error("a command that was ended counts as a success")
@@ -90,7 +91,7 @@ func TestRun_LeavesNothingBehindThatIsDeaf(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	go func() {
-		_ = Run(ctx, Command{Line: `trap "" TERM; sleep 60 >"$HELD"; exit 1`, Env: []string{"HELD=" + held}, Out: io.Discard})
+		_ = Run(ctx, Command{Line: `trap "" TERM; sleep 600 >"$HELD"; exit 1`, Env: []string{"HELD=" + held}, Out: io.Discard, grace: shortGrace})
 	}()
 	f, err := os.Open(held) // once the other end is open, too
 	if err != nil {
@@ -107,7 +108,7 @@ func TestRun_LeavesNothingBehindThatIsDeaf(t *testing.T) {
 	}()
 	select {
 	case <-gone:
-	case <-time.After(4 * grace):
+	case <-time.After(waitLimit):
 		t.Error("it still runs")
 	}
 }
@@ -119,10 +120,10 @@ func TestRun_WhatItStartedMayEndInOrder(t *testing.T) {
 	dir := t.TempDir()
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	const installer = `trap "sleep 0.5; : >clean; exit" TERM; : >runs; while :; do sleep 0.01; done`
+	const installer = `trap "sleep 0.2; : >clean; exit" TERM; : >runs; while :; do sleep 0.01; done`
 	line := "cd " + dir + "; sh -c '" + installer + "' >log 2>&1; exit 1"
-	go func() { done <- Run(ctx, Command{Line: line, Out: io.Discard}) }()
-	natstest.Eventually(t, 20*time.Second, "it runs", func() bool { return exists(dir, "runs") })
+	go func() { done <- Run(ctx, Command{Line: line, Out: io.Discard, grace: waitLimit / 2}) }()
+	natstest.Eventually(t, waitLimit, "it runs", func() bool { return exists(dir, "runs") })
 	cancel()
 	if err := <-done; err == nil {
 		t.Error("a command that was ended counts as a success")
@@ -132,14 +133,21 @@ func TestRun_WhatItStartedMayEndInOrder(t *testing.T) {
 	}
 }
 
-// left runs a command that leaves a process running, with a file "beats" that grows while it lives, and returns how to see that and to end it.
-func left(t *testing.T, ctx context.Context, process string) (lives func(when string)) {
+// left runs a command that leaves a background process, which must append to the file "beats".
+// lives waits for more beats, and returns how many bytes of output were passed on meanwhile.
+func left(t *testing.T, ctx context.Context, grace time.Duration, process string) (lives func(when string) int) {
 	t.Helper()
 	dir, out := t.TempDir(), &locked{}
 	line := "cd " + dir + "; sh -c '" + process + "' & echo $! >pid"
-	began := time.Now()
-	if err := Run(ctx, Command{Line: line, Out: out}); err != nil || time.Since(began) > grace/2 {
-		t.Fatalf("%v, after %v", err, time.Since(began))
+	done := make(chan error, 1)
+	go func() { done <- Run(ctx, Command{Line: line, Out: out, grace: grace}) }()
+	select {
+	case err := <-done:
+		if err != nil {
+			t.Fatal(err)
+		}
+	case <-time.After(waitLimit):
+		t.Error("Run waits for the background process")
 	}
 	early := len(out.String()) // until the command is seen to have ended, all is passed on
 
@@ -163,13 +171,14 @@ func left(t *testing.T, ctx context.Context, process string) (lives func(when st
 		}
 		return s.Size()
 	}
-	return func(when string) {
+	return func(when string) int {
 		t.Helper()
-		before := size()
-		natstest.Eventually(t, 20*time.Second, "it lives "+when, func() bool { return size() > before+20 })
+		before, printed := size(), len(out.String())
+		natstest.Eventually(t, waitLimit, "it lives "+when, func() bool { return size() > before+20 })
 		if n := len(out.String()) - early; n > 4*pipeSize {
 			t.Errorf("%d bytes of what it prints are passed on", n)
 		}
+		return len(out.String()) - printed
 	}
 }
 
@@ -196,18 +205,19 @@ func (l *locked) String() string {
 func TestRun_LeavesAloneWhatIsLeftOnPurpose(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
-	lives := left(t, ctx, "while echo alive; do echo x >>beats; sleep 0.01; done")
+	lives := left(t, ctx, shortGrace, "while echo alive; do echo x >>beats; sleep 0.01; done")
 	cancel()
 	lives("when the context ends")
-	for end := time.Now().Add(grace + time.Second); time.Now().Before(end); {
-		lives("when nobody listens any more")
-	}
+	natstest.Eventually(t, waitLimit, "its output is discarded", func() bool {
+		return lives("after the grace period") == 0
+	})
 }
 
-// TestRun_WhatIsLeftMayPrintWithoutEnd: it costs neither room in the log nor the agent's life.
+// TestRun_WhatIsLeftMayPrintWithoutEnd: a background process neither floods the log nor dies of a
+// full pipe. Run does not wait for it, however long the grace period is.
 func TestRun_WhatIsLeftMayPrintWithoutEnd(t *testing.T) {
 	t.Parallel()
-	left(t, t.Context(), "while yes $(printf %0999d 0) | head -c 1000000; do echo x >>beats; done")("whatever it prints")
+	left(t, t.Context(), time.Hour, "while yes $(printf %0999d 0) | head -c 1000000; do echo x >>beats; done")("whatever it prints")
 }
 
 func exists(dir, name string) bool {

@@ -126,6 +126,6 @@ func (o Orphan) End() {
 		return
 	}
 	if syscall.Kill(-id, syscall.SIGTERM) == nil {
-		endGroup(id, time.Now().Add(grace))
+		endGroup(id, time.Now().Add(defaultGrace))
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"muster/runtime/natstest"
 )
@@ -46,7 +45,7 @@ func beginAs(t *testing.T, cmd *exec.Cmd) (process, chan struct{}) {
 // has ended, is somebody else.
 func TestOrphans_AreThoseUnderWayOfADeadProcess(t *testing.T) {
 	t.Parallel()
-	owner := "hive/" + t.Name()
+	owner := Owner("hive", t.Name(), t.TempDir()) // other runs of this test share /proc
 	self, _ := processOf("self")
 	dead := self.id + " 1"
 	alive := self.id + " " + self.started
@@ -63,7 +62,7 @@ func TestOrphans_AreThoseUnderWayOfADeadProcess(t *testing.T) {
 	begin(t, "")                                    // it has nothing to do with us
 	begin(t, "what somebody else may mean by that") // nor has this
 	var found []Orphan
-	natstest.Eventually(t, 20*time.Second, "the command is found, alone", func() bool {
+	natstest.Eventually(t, waitLimit, "the command is found, alone", func() bool {
 		found = Orphans(owner)
 		return len(found) == 1
 	})

@@ -60,7 +60,7 @@ func (o *output) begin() {
 
 // end is called when the command has ended. It returns the last line on standard error, all that the command printed being passed on;
 // until limit, zero for none, it waits for what others may still say of it. What is left running is heard for a while, and not stopped.
-func (o *output) end(limit time.Time) (last string) {
+func (o *output) end(limit time.Time, grace time.Duration) (last string) {
 	for _, s := range o.streams() {
 		s.from.SetReadDeadline(time.Unix(1, 0)) //nolint:errcheck // a pipe has deadlines
 		<-s.heard

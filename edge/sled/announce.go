@@ -60,7 +60,7 @@ func (s *Sled) show(ctx context.Context, last *uint64) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	overwritten, err := s.Bus.PutAfter(ctx, wire.BucketSleds, wire.SledKey(s.Baseboard), value, s.ttl, last)
+	overwritten, err := s.Bus.PutAfter(ctx, wire.BucketSleds, wire.SledKey(s.Baseboard), value, announceTTL, last)
 	if overwritten {
 		wake(s.suspect)
 	}

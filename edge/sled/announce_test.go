@@ -87,24 +87,25 @@ func TestBus_Announcement(t *testing.T) {
 func TestBus_AnnouncementIsRenewedAndExpires(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newFleet(t, 2)
-		f.config = func(s *Sled) { s.every, s.ttl = 300*time.Millisecond, 5*time.Second }
 		f.up(boards(2)...)
 		natstest.Eventually(t, patience, "both are announced", func() bool {
 			return f.announced(board(1)) != "" && f.announced(board(2)) != ""
 		})
 		f.down(board(2))
-		gone, began := f.message(board(2)).Time, f.message(board(1)).Sequence
-		natstest.Eventually(t, patience, "the one that is gone has expired", func() bool {
+		gone := f.message(board(2)).Time
+		natstest.Eventually(t, 2*announceTTL, "the one that is gone has expired", func() bool {
 			if f.announced(board(1)) == "" {
 				t.Fatal("the one that is there has expired, too")
 			}
 			return f.announced(board(2)) == ""
 		})
-		if lived := time.Since(gone); lived < 4500*time.Millisecond {
-			t.Errorf("it lived for %v only", lived)
+		if lived := time.Since(gone); lived < announceTTL || lived > announceTTL+time.Second {
+			t.Errorf("it expired after %v, want %v", lived, announceTTL)
 		}
-		if f.message(board(1)).Sequence <= began {
-			t.Error("it is not renewed")
+		before := f.message(board(1)).Time
+		time.Sleep(time.Until(before.Add(announceEvery * 3 / 2)))
+		if gap := f.message(board(1)).Time.Sub(before); gap != announceEvery {
+			t.Errorf("renewed after %v, want %v", gap, announceEvery)
 		}
 		// The bucket is deleted and made again: the sled is there again by itself.
 		js, err := jetstream.New(f.bus.Conn())

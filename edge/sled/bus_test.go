@@ -17,36 +17,37 @@ import (
 func TestBus_Quorum(t *testing.T) {
 	for _, n := range []int{3, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
-			t.Parallel()
-			f := newFleet(t, n)
-			f.up(boards(n)...)
-			f.form(1, nil, board(1), boards(n)...)
-			first := f.unlock(board(2))
-			if len(first.From) != quorum.Threshold(n) {
-				t.Errorf("%+v", first)
-			}
-			f.form(2, ptr(uint64(1)), board(3), boards(n)...)
-			second := f.unlock(board(1)) // its sled runs meanwhile
-			if len(second.Prior) != 1 || second.Prior[0].Fingerprint != first.Fingerprint || second.Fingerprint == first.Fingerprint {
-				t.Errorf("%+v after %+v", second, first)
-			}
-			for _, b := range boards(n) {
-				f.must(b, wire.SledStart, startRequest(), nil)
-				var written wire.SledNetworkDone
-				f.must(b, wire.SledNetwork, networkRequest(7), &written)
-				id := f.identity(b)
-				if written.Generation != 7 || id.NetworkGeneration != 7 || !id.Started || number(id.CommittedEpoch) != 2 || *id.RackID != rack {
-					t.Errorf("%+v, %+v", written, id)
+			natstest.FakeTime(t, func(t *testing.T) {
+				f := newFleet(t, n)
+				f.up(boards(n)...)
+				f.form(1, nil, board(1), boards(n)...)
+				first := f.unlock(board(2))
+				if len(first.From) != quorum.Threshold(n) {
+					t.Errorf("%+v", first)
 				}
-			}
-			for _, b := range boards(n) {
-				f.must(b, wire.SledReset, wire.SledForget{RackID: rack}, nil)
-				f.must(b, wire.SledReset, wire.SledForget{RackID: rack}, nil)
-				if id := f.identity(b); id.RackID != nil || id.PreparedEpoch != nil || id.Started || id.NetworkGeneration != 0 {
-					t.Errorf("after the reset: %+v", id)
+				f.form(2, ptr(uint64(1)), board(3), boards(n)...)
+				second := f.unlock(board(1)) // its sled runs meanwhile
+				if len(second.Prior) != 1 || second.Prior[0].Fingerprint != first.Fingerprint || second.Fingerprint == first.Fingerprint {
+					t.Errorf("%+v after %+v", second, first)
 				}
-			}
-			f.form(1, nil, board(2), boards(n)...)
+				for _, b := range boards(n) {
+					f.must(b, wire.SledStart, startRequest(), nil)
+					var written wire.SledNetworkDone
+					f.must(b, wire.SledNetwork, networkRequest(7), &written)
+					id := f.identity(b)
+					if written.Generation != 7 || id.NetworkGeneration != 7 || !id.Started || number(id.CommittedEpoch) != 2 || *id.RackID != rack {
+						t.Errorf("%+v, %+v", written, id)
+					}
+				}
+				for _, b := range boards(n) {
+					f.must(b, wire.SledReset, wire.SledForget{RackID: rack}, nil)
+					f.must(b, wire.SledReset, wire.SledForget{RackID: rack}, nil)
+					if id := f.identity(b); id.RackID != nil || id.PreparedEpoch != nil || id.Started || id.NetworkGeneration != 0 {
+						t.Errorf("after the reset: %+v", id)
+					}
+				}
+				f.form(1, nil, board(2), boards(n)...)
+			})
 		})
 	}
 }
@@ -145,15 +146,13 @@ func TestBus_ComesFirst(t *testing.T) {
 	})
 }
 
-// A rack of 32 in one process, as fast as it goes.
+// The largest rack, with each request sent to all sleds at once.
 func TestBus_ARackOf32(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newFleet(t, 32)
 		f.up(boards(32)...)
-		began := time.Now()
 		f.must(board(1), wire.SledReconfigure, order(1, nil, boards(32)...), nil)
 		f.acked(board(1), 32)
-		t.Logf("32 sleds have prepared after %v", time.Since(began))
 		all := func(op string, body any) {
 			var work sync.WaitGroup
 			for _, b := range boards(32) {
@@ -164,7 +163,6 @@ func TestBus_ARackOf32(t *testing.T) {
 				})
 			}
 			work.Wait()
-			t.Logf("%s of all after %v", op, time.Since(began))
 		}
 		all(wire.SledCommit, quorum.Commit{RackID: rack, Epoch: 1})
 		all(wire.SledStart, startRequest())

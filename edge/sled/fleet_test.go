@@ -13,8 +13,11 @@ import (
 	"muster/wire"
 )
 
-// patience is how long anything may take here; it costs nothing when it does not.
-const patience = 20 * time.Second
+// patience bounds every wait. It is generous because some tests run in real time.
+//
+// Tests whose commands exit by themselves run in fake time: the clock stands still while a command
+// runs. Tests of commands that hang need real time.
+const patience = 30 * time.Second
 
 // fleet is sleds on a real server, each with a connection of its own, and a caller.
 type fleet struct {
@@ -99,7 +102,7 @@ func (f *fleet) down(b wire.Baseboard) { f.stops[b]() }
 
 // ask asks a sled over the bus.
 func (f *fleet) ask(to wire.Baseboard, op string, body, reply any) error {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	return f.bus.Ask(ctx, wire.SledSubject(to, op), body, reply)
 }

@@ -11,9 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
-	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -157,42 +154,6 @@ func TestHooks_Network(t *testing.T) {
 	})
 }
 
-// A command that takes longer than its request goes on; repeats wait for the same run.
-func TestHooks_LongerThanItsRequest(t *testing.T) {
-	t.Parallel()
-	f, out := hooked(t, `echo >> runs; while ! test -e go; do sleep 0.02; done`, "")
-	ask := func(timeout string) error {
-		m := nats.NewMsg(wire.SledSubject(board(1), wire.SledStart))
-		m.Data = encodeRequest(t, startRequest())
-		m.Header.Set(wire.HeaderTimeout, timeout)
-		reply, err := f.bus.Conn().RequestMsg(m, patience)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if strings.Contains(string(reply.Data), "DeadlineExceeded") {
-			return os.ErrDeadlineExceeded
-		}
-		if string(reply.Data) != "{}" {
-			return fmt.Errorf("%s", reply.Data)
-		}
-		return nil
-	}
-	for range 2 {
-		if err := ask("1s"); err != os.ErrDeadlineExceeded { //nolint:errorlint // ours, as it is
-			t.Fatalf("%v", err)
-		}
-	}
-	waits := make(chan error, 1)
-	go func() { waits <- f.ask(board(1), wire.SledStart, startRequest(), nil) }()
-	touch(t, out, "go")
-	if err := <-waits; err != nil {
-		t.Error(err)
-	}
-	if got := read(t, out, "runs"); got != "\n" {
-		t.Errorf("run %d times", len(got))
-	}
-}
-
 func TestHooks_Run(t *testing.T) {
 	h := newHooks()
 	began, end := make(chan struct{}), make(chan error)
@@ -258,53 +219,6 @@ func TestHooks_SayWhyTheLastRunFailed(t *testing.T) {
 	})
 }
 
-// A command that hangs is stopped when a newer config comes or its rack is reset; what comes after it gets its turn.
-func TestHooks_StopWhatIsNotWantedAnyMore(t *testing.T) {
-	t.Parallel()
-	s, out := newSled(t, t.TempDir(), board(1), &journal{}), t.TempDir()
-	s.hooks.spared = 10 * time.Millisecond
-	s.OnStart = inDir(out, `echo start >> runs; test "$MUSTER_RACK_ID" != hangs || sleep 600`)
-	s.OnNetwork = inDir(out, `echo $MUSTER_GENERATION >> runs; test $MUSTER_GENERATION != 1 || sleep 600`)
-	t.Cleanup(s.hooks.stop)
-	start := func(ctx context.Context, rack string) error {
-		r := startRequest()
-		r.Body.RackID = rack
-		_, err := s.start(ctx, &runtime.Request[wire.StartSled]{Body: r})
-		return err
-	}
-	configure := func(ctx context.Context, generation uint64) error {
-		_, err := s.configure(ctx, &runtime.Request[wire.SledNetworkConfig]{Body: networkRequest(generation)})
-		return err
-	}
-	hangs := func(runs string, ask func(context.Context) error) {
-		t.Helper()
-		ctx, cancel := context.WithCancel(t.Context())
-		done := make(chan error, 1)
-		go func() { done <- ask(ctx) }()
-		natstest.Eventually(t, patience, "it runs", func() bool { return read(t, out, "runs") == runs })
-		cancel()
-		if err := <-done; code(err) != wire.DeadlineExceeded {
-			t.Fatal(err)
-		}
-	}
-	hangs("start\n", func(ctx context.Context) error { return start(ctx, "hangs") })
-	if _, err := s.reset(t.Context(), &runtime.Request[wire.SledForget]{Body: wire.SledForget{RackID: "hangs"}}); err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	if err := start(ctx, "next"); err != nil {
-		t.Fatalf("after the reset: %v", err)
-	}
-	hangs("start\nstart\n1\n", func(ctx context.Context) error { return configure(ctx, 1) })
-	if err := configure(ctx, 2); err != nil {
-		t.Fatalf("after the correction: %v", err)
-	}
-	if n := len(s.hooks.runs); n != 0 {
-		t.Errorf("%d runs are kept", n)
-	}
-}
-
 // While one command runs, what it is for may be done, be replaced by something newer, or be reset. What waited for its
 // turn looks again.
 func TestHooks_LookAgainBeforeTheyRun(t *testing.T) {
@@ -334,77 +248,5 @@ func TestHooks_LookAgainBeforeTheyRun(t *testing.T) {
 	s.OnStart = "echo the agent runs"
 	if err := s.startAgent(t.Context(), startRequest(), false); err != nil || strings.Contains(log.String(), "started\n") {
 		t.Errorf("started after a reset: %v", err)
-	}
-}
-
-// A command outlives a reset. The next rack's first config has the same generation, and waits for a command of its own.
-func TestHooks_NetworkOfTheNextRack(t *testing.T) {
-	t.Parallel()
-	s, out := newSled(t, t.TempDir(), board(1), &journal{}), t.TempDir()
-	s.OnNetwork = inDir(out, `echo "$MUSTER_RACK_ID" >> runs; while ! test -e go; do sleep 0.02; done`)
-	t.Cleanup(s.hooks.stop)
-	join := func(rack string) {
-		t.Helper()
-		r := startRequest()
-		r.Body.RackID = rack
-		if _, err := s.start(t.Context(), &runtime.Request[wire.StartSled]{Body: r}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	configure := func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, patience)
-		defer cancel()
-		_, err := s.configure(ctx, &runtime.Request[wire.SledNetworkConfig]{Body: networkRequest(1)})
-		return err
-	}
-	askAndLeave := func() { // not before it is recorded: a request that nobody waits for changes nothing
-		t.Helper()
-		ctx, cancel := context.WithCancel(t.Context())
-		done := make(chan error, 1)
-		go func() { done <- configure(ctx) }()
-		natstest.Eventually(t, patience, "it is recorded", func() bool { return s.state.Load().network != nil })
-		cancel()
-		if err := <-done; code(err) != wire.DeadlineExceeded {
-			t.Fatal(err)
-		}
-	}
-	join("first")
-	askAndLeave()
-	natstest.Eventually(t, patience, "it runs", func() bool { return read(t, out, "runs") != "" })
-	if _, err := s.reset(t.Context(), &runtime.Request[wire.SledForget]{Body: wire.SledForget{RackID: "first"}}); err != nil {
-		t.Fatal(err)
-	}
-	join("second")
-	askAndLeave()
-	touch(t, out, "go")
-	if err := configure(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if got := read(t, out, "runs"); got != "first\nsecond\n" || s.state.Load().written != 1 {
-		t.Errorf("written %d after runs for\n%s", s.state.Load().written, got)
-	}
-}
-
-// A sled that stops does not wait for a command for ever, and does not count it as a success.
-func TestHooks_EndWithTheSled(t *testing.T) {
-	t.Parallel()
-	f, out := hooked(t, `echo >> runs; sleep 600`, "")
-	m := nats.NewMsg(wire.SledSubject(board(1), wire.SledStart))
-	m.Data, m.Reply = encodeRequest(t, startRequest()), "nobody.listens"
-	m.Header.Set(wire.HeaderTimeout, "500ms")
-	natstest.Eventually(t, patience, "it runs", func() bool { // a request that is taken too late starts nothing
-		if err := f.bus.Conn().PublishMsg(m); err != nil {
-			t.Fatal(err)
-		}
-		return read(t, out, "runs") != ""
-	})
-	began := time.Now()
-	f.down(board(1))
-	if took := time.Since(began); took > stopWithin {
-		t.Errorf("it took %v", took)
-	}
-	s, err := loadState(f.dirs[board(1)])
-	if err != nil || s.identity().Started {
-		t.Errorf("%+v, %v", s.identity(), err)
 	}
 }

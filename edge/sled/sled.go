@@ -65,7 +65,6 @@ type Sled struct {
 	link   func() uint64 // another number whenever the link comes or goes; not 0 while there is one
 	hooks  *hooks
 	every  time.Duration // between announcements
-	ttl    time.Duration // of an announcement
 
 	process string // names this one, and its clock
 	born    time.Time
@@ -101,7 +100,7 @@ func New(c Config) (*Sled, error) {
 	}
 	s := &Sled{
 		Config: c, log: c.Log.With("sled", c.Baseboard.String()), random: rand.Reader, hooks: newHooks(),
-		every: announceEvery, ttl: announceTTL, process: rand.Text(), born: time.Now(), twinFor: twinFor,
+		every: announceEvery, process: rand.Text(), born: time.Now(), twinFor: twinFor,
 	}
 	for _, c := range []*chan struct{}{&s.changed, &s.moved, &s.asked, &s.tried, &s.due, &s.suspect, &s.met} {
 		*c = make(chan struct{}, 1)

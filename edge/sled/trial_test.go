@@ -66,45 +66,102 @@ func TestTrial_Property(t *testing.T) {
 	})
 }
 
-func TestTrial_GoesBack(t *testing.T) {
-	t.Parallel()
-	for name, x := range map[string]struct {
-		command string // for the trial
-		within  time.Duration
-		then    func(*fleet)
-	}{
-		"its command fails": {command: "false", within: time.Hour},
-		"its command hangs": {command: "sleep 600", within: 3 * time.Second},
-		"it is stopped":     {command: "true", within: time.Hour, then: func(f *fleet) { f.down(board(1)) }},
-		"its disk is full": {command: "true", within: 3 * time.Second, then: func(f *fleet) {
-			if err := os.Mkdir(filepath.Join(f.dirs[board(1)], stateFile+newSuffix), 0o700); err != nil {
-				f.t.Log(err) // it is going back just now
-			}
-		}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			f, did := newFleet(t, 1), filepath.Join(t.TempDir(), "did")
-			f.config = func(s *Sled) {
-				s.OnNetwork = "printf $MUSTER_GENERATION >> " + did + "; test $MUSTER_GENERATION = 1 || " + x.command
-			}
-			f.up(board(1))
-			f.must(board(1), wire.SledNetwork, networkRequest(1), nil)
-			var id wire.Identity
-			f.must(board(1), wire.SledIdentity, wire.SledAsker{}, &id)
-			id.Clock.MS += x.within.Milliseconds()
-			err := f.ask(board(1), wire.SledNetwork, trialRequest(2, 1, *id.Clock), nil)
-			if x.then != nil {
-				x.then(f)
-			} else if again := f.ask(board(1), wire.SledNetwork, trialRequest(2, 1, *id.Clock), nil); err == nil || code(again) != wire.StaleGeneration {
-				t.Errorf("the trial: %v; once more: %v", err, again)
-			}
-			natstest.Eventually(t, patience, "it is back", func() bool {
-				text, _ := os.ReadFile(did)
-				return strings.HasPrefix(string(text), "121")
-			})
-		})
+// trialSled is a running sled on generation 1, which is confirmed.
+type trialSled struct {
+	*fleet
+	sled *Sled
+	out  string
+}
+
+// newTrialSled starts a sled whose on-network command runs command for generations after the first.
+func newTrialSled(t *testing.T, command string) *trialSled {
+	t.Helper()
+	f := &trialSled{fleet: newFleet(t, 1), out: t.TempDir()}
+	f.config = func(s *Sled) {
+		f.sled = s
+		s.OnNetwork = inDir(f.out, "printf $MUSTER_GENERATION >> applied; test $MUSTER_GENERATION = 1 || "+command)
 	}
+	f.up(board(1))
+	f.must(board(1), wire.SledNetwork, networkRequest(1), nil)
+	return f
+}
+
+// trial returns the request that puts generation 2 on trial for some time from now.
+func (f *trialSled) trial(lasts time.Duration) wire.SledNetworkConfig {
+	var id wire.Identity
+	f.must(board(1), wire.SledIdentity, wire.SledAsker{}, &id)
+	id.Clock.MS += lasts.Milliseconds()
+	return trialRequest(2, 1, *id.Clock)
+}
+
+// applied waits until the command has been run for these generations, in this order.
+func (f *trialSled) applied(generations string) {
+	f.t.Helper()
+	natstest.Eventually(f.t, patience, "generations "+generations+" are applied", func() bool {
+		return strings.HasPrefix(read(f.t, f.out, "applied"), generations)
+	})
+}
+
+func TestTrial_RollsBackWhenItsCommandFails(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		f := newTrialSled(t, "false")
+		request := f.trial(time.Hour)
+		first := f.ask(board(1), wire.SledNetwork, request, nil)
+		if again := f.ask(board(1), wire.SledNetwork, request, nil); first == nil || code(again) != wire.StaleGeneration {
+			t.Errorf("the trial: %v; its retry: %v", first, again)
+		}
+		f.applied("121")
+	})
+}
+
+func TestTrial_RollsBackWhenTheSledStops(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		f := newTrialSled(t, "true")
+		f.must(board(1), wire.SledNetwork, f.trial(time.Hour), nil)
+		f.down(board(1))
+		f.applied("121")
+	})
+}
+
+func TestTrial_RollsBackOnTimeThoughTheDiskIsFull(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		f := newTrialSled(t, "true")
+		f.must(board(1), wire.SledNetwork, f.trial(time.Minute), nil)
+		if err := os.Mkdir(filepath.Join(f.dirs[board(1)], stateFile+newSuffix), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		for _, step := range []struct {
+			after time.Duration
+			want  string
+		}{{time.Minute - 2*time.Millisecond, "12"}, {3 * time.Millisecond, "121"}} {
+			time.Sleep(step.after)
+			if got := read(t, f.out, "applied"); got != step.want {
+				t.Errorf("applied generations %s, want %s", got, step.want)
+			}
+		}
+	})
+}
+
+// A running command stops the fake clock, so this test runs in real time, and moves the deadline.
+func TestTrial_RollsBackThoughItsCommandHangs(t *testing.T) {
+	t.Parallel()
+	f := newTrialSled(t, "exec sleep 600")
+	request := f.trial(time.Hour)
+	answer := make(chan error, 1)
+	go func() { answer <- f.ask(board(1), wire.SledNetwork, request, nil) }()
+	f.applied("12")
+	if err := f.sled.change(func(now *state) (*state, error) {
+		next := now.clone()
+		next.trial = &trial{back: now.trial.back}
+		return next, nil
+	}); err != nil {
+		t.Fatal(err)
+	}
+	first := <-answer
+	if again := f.ask(board(1), wire.SledNetwork, request, nil); first == nil || code(again) != wire.StaleGeneration {
+		t.Errorf("the trial: %v; its retry: %v", first, again)
+	}
+	f.applied("121")
 }
 
 // While a command is slow to end, the one that goes back waits for its turn. However often a reset is repeated, it does not come between.

@@ -283,7 +283,7 @@ func TestStop_GoesOnUnderTheNextProcess(t *testing.T) {
 	r.wrote("told")
 	r.Close()
 	found := r.open(r.Dir)
-	r.grace = 300 * time.Millisecond
+	r.grace = 50 * time.Millisecond
 	if second := r.bring(wire.Up, config); !found[0].Stopping || !first.gone() || second.gone() || r.wrote("told") != "term" {
 		t.Errorf("found %+v, told %q, first is gone: %t", found, r.wrote("told"), first.gone())
 	}
