@@ -97,30 +97,31 @@ func TestApply_SkipsHivesThatLackAFeature(t *testing.T) {
 }
 
 func TestApply_AReaderSeesTheOperatorsDiff(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	muster.Run("perms", "--out", dir, "--role=function:all", "--role=operator:o", "--role=reader:r")
-	url := natstest.StartConfig(t, clitest.Write(t, filepath.Join(dir, "server.conf"), "host: 127.0.0.1\njetstream {}\ninclude accounts.conf\n")).URL()
-	as := func(user string) []string {
-		return []string{"--nats", url, "--context", filepath.Join(dir, user+".json")}
-	}
-	muster.Start(t, append(as("function.all"), "serve", "declare", "--http=127.0.0.1:0")...).Ready(t)
-	operator, reader := runWith(as("operator.o")...), runWith(as("reader.r")...)
-	expectOutput(t, operator("", `declare apply h1 --agents old=destroyed,web=up,web.config={"b":1,"a":{"c":2}}`), cli.OK)
-	for _, rest := range []string{
-		"{web: {state: paused}, db: {state: up, config: {}}}", "{web: {config: {}}}", "{web: {config: {a: {c: 2}, b: 1}}}",
-		"{web: {patch: {a: {c: null, d: 3}}}}", "{web: {patch: {a: null, b: null}}}", "{db: {patch: {a: 1}}}",
-		"{old: {state: up}}", "{old: {patch: {a: 1}}}", "{old: {state: destroyed, config: {a: 1}}}", "{web: {state: destroyed}}",
-		"{db: {state: up}}\nexisting: true", "{}\nif_revision: 9", "{web: {config: {a: " + strings.Repeat("x", wire.ConfigMax) + "}}}",
-	} {
-		manifest := "hive: h1\nagents: " + rest
-		if got, want := reader(manifest, "apply --diff -f -"), operator(manifest, "apply --diff -f -"); got.Code != want.Code || got.Out != want.Out {
-			t.Errorf("%.80s:\nreader   %+v\noperator %+v", rest, got, want)
+	natstest.FakeTime(t, func(t *testing.T) {
+		dir := t.TempDir()
+		muster.Run("perms", "--out", dir, "--role=function:all", "--role=operator:o", "--role=reader:r")
+		url := natstest.StartConfig(t, clitest.Write(t, filepath.Join(dir, "server.conf"), "host: 127.0.0.1\njetstream {}\ninclude accounts.conf\n")).URL()
+		as := func(user string) []string {
+			return []string{"--nats", url, "--context", filepath.Join(dir, user+".json")}
 		}
-	}
-	expectOutput(t, reader("hive: h1\nagents: {web: {state: paused}}", "apply -f -"), cli.Refused, "Permissions Violation")
-	expectOutput(t, reader("", "declare view h1"), cli.OK, `"revision":1,`)
-	if r := muster.Run(append(as("reader.r"), "status")...); !strings.Contains(r.Out, "h1") {
-		t.Errorf("status after --context: %+v", r)
-	}
+		muster.Start(t, append(as("function.all"), "serve", "declare", "--http=127.0.0.1:0")...).Ready(t)
+		operator, reader := runWith(as("operator.o")...), runWith(as("reader.r")...)
+		expectOutput(t, operator("", `declare apply h1 --agents old=destroyed,web=up,web.config={"b":1,"a":{"c":2}}`), cli.OK)
+		for _, rest := range []string{
+			"{web: {state: paused}, db: {state: up, config: {}}}", "{web: {config: {}}}", "{web: {config: {a: {c: 2}, b: 1}}}",
+			"{web: {patch: {a: {c: null, d: 3}}}}", "{web: {patch: {a: null, b: null}}}", "{db: {patch: {a: 1}}}",
+			"{old: {state: up}}", "{old: {patch: {a: 1}}}", "{old: {state: destroyed, config: {a: 1}}}", "{web: {state: destroyed}}",
+			"{db: {state: up}}\nexisting: true", "{}\nif_revision: 9", "{web: {config: {a: " + strings.Repeat("x", wire.ConfigMax) + "}}}",
+		} {
+			manifest := "hive: h1\nagents: " + rest
+			if got, want := reader(manifest, "apply --diff -f -"), operator(manifest, "apply --diff -f -"); got.Code != want.Code || got.Out != want.Out {
+				t.Errorf("%.80s:\nreader   %+v\noperator %+v", rest, got, want)
+			}
+		}
+		expectOutput(t, reader("hive: h1\nagents: {web: {state: paused}}", "apply -f -"), cli.Refused, "Permissions Violation")
+		expectOutput(t, reader("", "declare view h1"), cli.OK, `"revision":1,`)
+		if r := muster.Run(append(as("reader.r"), "status")...); !strings.Contains(r.Out, "h1") {
+			t.Errorf("status after --context: %+v", r)
+		}
+	})
 }

@@ -11,22 +11,22 @@ import (
 	"muster/runtime/natstest"
 )
 
+// The bench needs real time; its own tests connect with a context.
 func TestConnection_EveryCommandTakesContexts(t *testing.T) {
-	node := natstest.Start(t, natstest.With(func(o *server.Options) { o.Username, o.Password = "anna", "secret" }))
-	home := t.TempDir()
-	t.Setenv("XDG_CONFIG_HOME", home)
-	clitest.Write(t, filepath.Join(home, "nats", "context", "fleet.json"), `{"url":"`+node.URL()+`","user":"anna","password":"secret"}`)
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t, natstest.With(func(o *server.Options) { o.Username, o.Password = "anna", "secret" }))
+		home := t.TempDir()
+		t.Setenv("XDG_CONFIG_HOME", home)
+		clitest.Write(t, filepath.Join(home, "nats", "context", "fleet.json"), `{"url":"`+node.URL()+`","user":"anna","password":"secret"}`)
 
-	muster.Start(t, "serve", "--context", "fleet", "--http", "127.0.0.1:0").Ready(t)
-	muster.Start(t, "hive", "--context", "fleet", "--name", "h1")
-	if r := muster.Run("call", "--context", "fleet", "declare.set.h1.atlas", `{"state":"up"}`); r.Code != cli.OK {
-		t.Fatalf("call: %+v", r)
-	}
-	muster.InSync(t, "h1", "--context", "fleet")
-	if r := muster.Run("bench", "--context", "fleet", "--time", "100ms", "--callers", "2", "--only", "echo"); r.Code != cli.OK {
-		t.Errorf("bench: %+v", r)
-	}
-	if r := muster.Run("call", "--nats", node.URL(), "declare.view.h1"); r.Code != cli.Unavailable {
-		t.Errorf("a stranger got in: %+v", r)
-	}
+		muster.Start(t, "serve", "--context", "fleet", "--http", "127.0.0.1:0").Ready(t)
+		muster.Start(t, "hive", "--context", "fleet", "--name", "h1")
+		if r := muster.Run("call", "--context", "fleet", "declare.set.h1.atlas", `{"state":"up"}`); r.Code != cli.OK {
+			t.Fatalf("call: %+v", r)
+		}
+		muster.InSync(t, "h1", "--context", "fleet")
+		if r := muster.Run("call", "--nats", node.URL(), "declare.view.h1"); r.Code != cli.Unavailable {
+			t.Errorf("a stranger got in: %+v", r)
+		}
+	})
 }

@@ -130,7 +130,7 @@ func TestDeadAndWatch_NotPermitted(t *testing.T) {
 			if r.Code != cli.Refused || !strings.Contains(strings.ToLower(r.Err), "permissions violation") || strings.Count(r.Err, "\n") != 1 {
 				t.Errorf("%v: %+v, want exit %d and why", command, r, cli.Refused)
 			}
-			if took := time.Since(began); took > 4*time.Second {
+			if took := time.Since(began); took > 0 {
 				t.Errorf("%v took %v", command, took)
 			}
 		}

@@ -7,7 +7,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
@@ -86,11 +85,11 @@ func TestComplete(t *testing.T) {
 			"--context x decl": "declare", "--nats URL declare view h": "h h0 h1",
 			"declare history --nats URL h1 --agent d": "db", "declare view --nats " + natstest.Reserve(t).URL() + " ": "",
 		} {
-			natstest.Eventually(t, 20*time.Second, typed+" to become "+want, func() bool {
-				r := muster.Run(strings.Split("__complete -- "+strings.ReplaceAll(typed, "URL", url), " ")...)
-				offers := strings.Fields(regexp.MustCompile(`\t.*`).ReplaceAllString(r.Out, ""))
-				return r.Code == cli.OK && r.Err == "" && strings.Join(offers, " ") == want
-			})
+			r := muster.Run(strings.Split("__complete -- "+strings.ReplaceAll(typed, "URL", url), " ")...)
+			offers := strings.Fields(regexp.MustCompile(`\t.*`).ReplaceAllString(r.Out, ""))
+			if r.Code != cli.OK || r.Err != "" || strings.Join(offers, " ") != want {
+				t.Errorf("%q: got %+v, want %q", typed, r, want)
+			}
 		}
 	})
 }

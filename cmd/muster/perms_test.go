@@ -21,64 +21,58 @@ import (
 // TestPerms_DiscoveryShowsWhatIsThere: `nats micro ls` asks once, and all that serve answer into one inbox, several of them
 // over one connection.
 func TestPerms_DiscoveryShowsWhatIsThere(t *testing.T) {
-	t.Parallel()
 	for _, format := range []string{"conf", "jwt"} {
 		t.Run(format, func(t *testing.T) {
-			dir := filepath.Join(t.TempDir(), "users")
-			if r := muster.Run("perms", "--format", format, "--out", dir, "--role", "admin", "--role", "function:all", "--role", "function:join"); r.Code != cli.OK {
-				t.Fatal(r.Err)
-			}
-			node := natstest.StartConfig(t, clitest.Write(t, filepath.Join(dir, "server.conf"), "jetstream: {}\ninclude accounts.conf\n"))
-			as := func(user string, args ...string) []string {
-				return append(args, "--context", filepath.Join(dir, user+".json"), "--nats", node.URL())
-			}
-			muster.Start(t, as("function.all", "serve", "--http", "127.0.0.1:0")...).Ready(t)
-			muster.Start(t, as("function.all", "serve", "--http", "127.0.0.1:0")...).Ready(t)
-			muster.Start(t, as("function.join", "serve", "join", "--http", "127.0.0.1:0")...).Ready(t)
-			nc, err := connection.Flags{Context: filepath.Join(dir, "admin.admin.json"), NATS: node.URL()}.Dial()
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer nc.Close()
-			seen := func(least int) map[string]int { // waits for so many
-				all := map[string]int{}
-				inbox := nc.NewInbox()
-				sub, err := nc.SubscribeSync(inbox)
+			natstest.FakeTime(t, func(t *testing.T) {
+				dir := filepath.Join(t.TempDir(), "users")
+				if r := muster.Run("perms", "--format", format, "--out", dir, "--role", "admin", "--role", "function:all", "--role", "function:join"); r.Code != cli.OK {
+					t.Fatal(r.Err)
+				}
+				node := natstest.StartConfig(t, clitest.Write(t, filepath.Join(dir, "server.conf"), "jetstream: {}\ninclude accounts.conf\n"))
+				as := func(user string, args ...string) []string {
+					return append(args, "--context", filepath.Join(dir, user+".json"), "--nats", node.URL())
+				}
+				muster.Start(t, as("function.all", "serve", "--http", "127.0.0.1:0")...).Ready(t)
+				muster.Start(t, as("function.all", "serve", "--http", "127.0.0.1:0")...).Ready(t)
+				muster.Start(t, as("function.join", "serve", "join", "--http", "127.0.0.1:0")...).Ready(t)
+				nc, err := connection.Flags{Context: filepath.Join(dir, "admin.admin.json"), NATS: node.URL()}.Dial()
 				if err != nil {
 					t.Fatal(err)
 				}
-				defer sub.Unsubscribe() //nolint:errcheck // the test ends
-				if err := nc.PublishRequest("$SRV.PING", inbox, nil); err != nil {
-					t.Fatal(err)
-				}
-				for n := 0; ; n++ {
-					patience := 300 * time.Millisecond
-					if n < least {
-						patience = 10 * time.Second
-					}
-					m, err := sub.NextMsg(patience)
+				defer nc.Close()
+				seen := func() map[string]int {
+					all := map[string]int{}
+					inbox := nc.NewInbox()
+					sub, err := nc.SubscribeSync(inbox)
 					if err != nil {
-						return all
-					}
-					var ping micro.Ping
-					if err := json.Unmarshal(m.Data, &ping); err != nil {
 						t.Fatal(err)
 					}
-					all[ping.Name]++
+					defer sub.Unsubscribe() //nolint:errcheck // the test ends
+					if err := nc.PublishRequest("$SRV.PING", inbox, nil); err != nil {
+						t.Fatal(err)
+					}
+					for {
+						m, err := sub.NextMsg(300 * time.Millisecond)
+						if err != nil {
+							return all
+						}
+						var ping micro.Ping
+						if err := json.Unmarshal(m.Data, &ping); err != nil {
+							t.Fatal(err)
+						}
+						all[ping.Name]++
+					}
 				}
-			}
-			want := map[string]int{wire.Service(wire.Join): 1}
-			all := 1
-			for _, name := range functions.Names() {
-				want[wire.Service(name)] += 2
-				all += 2
-			}
-			natstest.Eventually(t, 10*time.Second, "everything is there", func() bool { return maps.Equal(seen(0), want) })
-			for range 5 {
-				if got := seen(all); !maps.Equal(got, want) {
-					t.Errorf("%v are there, want %v", got, want)
+				want := map[string]int{wire.Service(wire.Join): 1}
+				for _, name := range functions.Names() {
+					want[wire.Service(name)] += 2
 				}
-			}
+				for range 5 {
+					if got := seen(); !maps.Equal(got, want) {
+						t.Errorf("%v are there, want %v", got, want)
+					}
+				}
+			})
 		})
 	}
 }

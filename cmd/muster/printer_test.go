@@ -16,7 +16,7 @@ import (
 // printingTo runs the program in a process of its own that prints to a file.
 func printingTo(t *testing.T, to *os.File, args ...string) (code int, said string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, os.Args[0], args...)
 	cmd.Env = append(os.Environ(), "MUSTER_TEST_MAIN=1")
@@ -28,29 +28,37 @@ func printingTo(t *testing.T, to *os.File, args ...string) (code int, said strin
 
 // What a command prints may be all that there is of it: the id of a lease, a dead trigger, a user's permissions.
 func TestPrinter_AnswerThatIsLostIsAFaultWithItsReason(t *testing.T) {
-	t.Parallel()
-	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer full.Close()
-	node := natstest.Start(t)
-	muster.Serve(t, node.URL())
-	if r := muster.Run("call", "declare.set.h1.atlas", `{"state":"up"}`, "--nats", node.URL()); r.Code != cli.OK {
-		t.Fatalf("%+v", r)
-	}
-	for _, args := range [][]string{
-		{"--help"}, {"--version"}, {"call", "--help"}, {"asyncapi"}, {"perms"}, {"perms", "--out", t.TempDir()}, {"topology"},
-		{"topology", "--format", "nack"},
-		{"call", "resolve.register.web.w1", `{"address":"127.0.0.1:80"}`, "--nats", node.URL()},
-		{"call", "declare.view.h1", `{"none":1}`, "--nats", node.URL()}, // refused, and nobody learns it
-		{"watch", "hive", "h1", "--nats", node.URL()}, {"watch", "rack", "r1", "--nats", node.URL()}, {"watch", "service", "web", "--nats", node.URL()},
-	} {
-		code, said := printingTo(t, full, args...)
-		if code != cli.Fault || strings.Count(said, "\n") != 1 || !strings.Contains(said, "no space left on device") {
-			t.Errorf("muster %s > /dev/full: exit %d and %q", strings.Join(args, " "), code, said)
+	natstest.FakeTime(t, func(t *testing.T) {
+		full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		defer full.Close()
+		node := natstest.Start(t)
+		muster.Serve(t, node.URL())
+		if r := muster.Run("call", "declare.set.h1.atlas", `{"state":"up"}`, "--nats", node.URL()); r.Code != cli.OK {
+			t.Fatalf("%+v", r)
+		}
+		for _, args := range [][]string{
+			{"--help"}, {"--version"}, {"call", "--help"}, {"asyncapi"}, {"perms"}, {"perms", "--out", t.TempDir()}, {"topology"},
+			{"topology", "--format", "nack"},
+			{"call", "resolve.register.web.w1", `{"address":"127.0.0.1:80"}`, "--nats", node.URL()},
+			{"call", "declare.view.h1", `{"none":1}`, "--nats", node.URL()}, // refused, and nobody learns it
+			{"watch", "hive", "h1", "--nats", node.URL()}, {"watch", "rack", "r1", "--nats", node.URL()}, {"watch", "service", "web", "--nats", node.URL()},
+		} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			var errs clitest.Output
+			code := muster(ctx, args, cli.Streams{Out: full, Err: &errs})
+			if ctx.Err() != nil {
+				t.Errorf("muster %s > /dev/full does not end by itself", strings.Join(args, " "))
+			}
+			cancel()
+			said := errs.String()
+			if code != cli.Fault || strings.Count(said, "\n") != 1 || !strings.Contains(said, "no space left on device") {
+				t.Errorf("muster %s > /dev/full: exit %d and %q", strings.Join(args, " "), code, said)
+			}
+		}
+	})
 }
 
 func TestPrinter_WhoReadsNoFurtherHearsNothing(t *testing.T) {
@@ -61,7 +69,7 @@ func TestPrinter_WhoReadsNoFurtherHearsNothing(t *testing.T) {
 	}
 	defer write.Close()
 	read.Close()
-	natstest.Eventually(t, 20*time.Second, "nobody reads", func() bool { // a process that is just being started holds a copy of that end
+	natstest.Eventually(t, waitLimit, "nobody reads", func() bool { // a process that is just being started holds a copy of that end
 		_, err := write.WriteString("\n")
 		return err != nil
 	})

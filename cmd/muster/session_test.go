@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/cmd/muster/cli/clitest"
 	"muster/cmd/muster/functions"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -30,60 +31,66 @@ func TestSessions(t *testing.T) {
 	}
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
-			want, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			node := natstest.Start(t)
-			muster.Serve(t, node.URL())
-			t.Setenv("NATS_URL", node.URL())
-			file, err := filepath.Abs(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Chdir(t.TempDir())
-			if err := os.WriteFile("body.json", []byte("{\n  \"state\": \"offline\"\n}\n"), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			got := replay(t, string(want))
-			if *update {
-				if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
+			natstest.FakeTime(t, func(t *testing.T) {
+				want, err := os.ReadFile(file)
+				if err != nil {
 					t.Fatal(err)
 				}
-			}
-			if diff := cmp.Diff(strings.Split(string(want), "\n"), strings.Split(got, "\n")); diff != "" {
-				t.Errorf("go test ./cmd/muster -run TestSessions -update takes this over (-want +got):\n%s", diff)
-			}
+				node := natstest.Start(t)
+				muster.Serve(t, node.URL())
+				t.Setenv("NATS_URL", node.URL())
+				file, err := filepath.Abs(file)
+				if err != nil {
+					t.Fatal(err)
+				}
+				t.Chdir(t.TempDir())
+				if err := os.WriteFile("body.json", []byte("{\n  \"state\": \"offline\"\n}\n"), 0o600); err != nil {
+					t.Fatal(err)
+				}
+				got := replay(t, string(want))
+				if *update {
+					if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
+						t.Fatal(err)
+					}
+				}
+				if diff := cmp.Diff(strings.Split(string(want), "\n"), strings.Split(got, "\n")); diff != "" {
+					t.Errorf("go test ./cmd/muster -run TestSessions -update takes this over (-want +got):\n%s", diff)
+				}
+			})
 		})
 	}
 }
 
 // TestREADME_NATS runs the session in the README of deploy/nats on its server.conf.
 func TestREADME_NATS(t *testing.T) {
-	const dir = "../../deploy/nats/"
-	readme, err := os.ReadFile(dir + "README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var want strings.Builder
-	inSession := false
-	for line := range strings.Lines(string(readme)) {
-		text, indented := strings.CutPrefix(line, "    ")
-		inSession = indented && (inSession || strings.HasPrefix(text, "$ "))
-		if inSession {
-			want.WriteString(text)
+	natstest.FakeTime(t, func(t *testing.T) {
+		const dir = "../../deploy/nats/"
+		readme, err := os.ReadFile(dir + "README.md")
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	if n := strings.Count(want.String(), "$ ./muster"); n < 2 {
-		t.Fatalf("found %d commands", n)
-	}
-	node := natstest.StartConfig(t, dir+"server.conf")
-	muster.Serve(t, node.URL())
-	t.Setenv("NATS_URL", node.URL())
-	if diff := cmp.Diff(want.String(), replay(t, want.String())); diff != "" {
-		t.Errorf("the README shows something else (-README +got):\n%s", diff)
-	}
-	bucketsAsIn(t, string(readme), natstest.Connect(t, node.URL()))
+		var want strings.Builder
+		inSession := false
+		for line := range strings.Lines(string(readme)) {
+			text, indented := strings.CutPrefix(line, "    ")
+			inSession = indented && (inSession || strings.HasPrefix(text, "$ "))
+			if inSession {
+				want.WriteString(text)
+			}
+		}
+		if n := strings.Count(want.String(), "$ ./muster"); n < 2 {
+			t.Fatalf("found %d commands", n)
+		}
+		// The monitoring endpoint would be a real socket, which stops the fake clock.
+		conf := regexp.MustCompile(`(?m)^http: .*`).ReplaceAllString(clitest.Files(t, dir)["server.conf"], "")
+		node := natstest.StartConfig(t, clitest.Write(t, filepath.Join(t.TempDir(), "server.conf"), conf))
+		muster.Serve(t, node.URL())
+		t.Setenv("NATS_URL", node.URL())
+		if diff := cmp.Diff(want.String(), replay(t, want.String())); diff != "" {
+			t.Errorf("the README shows something else (-README +got):\n%s", diff)
+		}
+		bucketsAsIn(t, string(readme), natstest.Connect(t, node.URL()))
+	})
 }
 
 // bucketsAsIn compares the table in a README with the buckets that are there.

@@ -11,6 +11,7 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"log/slog"
+	"maps"
 	"math/big"
 	"net"
 	"os"
@@ -25,10 +26,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"muster/functions/declare"
+	"muster/internal/network"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
+
+// waitLimit bounds every wait. It is generous because the machine may be busy.
+const waitLimit = time.Minute
 
 func TestServerConf_Settings(t *testing.T) {
 	o, err := server.ProcessConfigFile("server.conf")
@@ -121,22 +126,34 @@ func TestClusterConf_Settings(t *testing.T) {
 }
 
 func TestServerConf_DeclareRunsOnIt(t *testing.T) {
-	node := natstest.StartConfig(t, "server.conf")
-	if c := node.Server().JetStreamConfig(); c == nil || !c.SyncAlways {
-		t.Fatalf("the running server does not sync always: %+v", c)
-	}
-	serve(t, node.URL())
-	nc := natstest.Connect(t, node.URL())
-	declareOn(t, nc)
+	natstest.FakeTime(t, func(t *testing.T) {
+		// The monitoring endpoint would be a real socket, which stops the fake clock.
+		conf := regexp.MustCompile(`(?m)^http: .*`).ReplaceAllString(read(t, "server.conf"), "")
+		file := filepath.Join(t.TempDir(), "server.conf")
+		if err := os.WriteFile(file, []byte(conf), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		node := natstest.StartConfig(t, file)
+		if c := node.Server().JetStreamConfig(); c == nil || !c.SyncAlways {
+			t.Fatalf("the running server does not sync always: %+v", c)
+		}
+		serve(t, node.URL())
+		nc := natstest.Connect(t, node.URL())
+		declareOn(t, nc)
 
-	node.Restart()
-	natstest.Eventually(t, 20*time.Second, "the declaration, after a restart of the server", func() bool {
-		d, err := ask(nc, nil, `{}`, "view", "h1")
-		return err == nil && d.Revision == 3 && len(d.Agents) == 2
+		// Let the function finish creating its consumers. A server that shuts down sleeps while it
+		// holds a lock that their creation needs, which would stop the fake clock.
+		time.Sleep(1500 * time.Millisecond)
+		node.Restart()
+		natstest.Eventually(t, waitLimit, "the declaration, after a restart of the server", func() bool {
+			d, err := ask(nc, nil, `{}`, "view", "h1")
+			return err == nil && d.Revision == 3 && len(d.Agents) == 2
+		})
 	})
 }
 
-// TestServerConf_WithTLSAndUsers fills in what is commented out, as the README says.
+// TestServerConf_WithTLSAndUsers fills in what is commented out, as the README says. It runs in real
+// time, because the server does not require TLS of an in-memory connection.
 func TestServerConf_WithTLSAndUsers(t *testing.T) {
 	conf := read(t, "server.conf")
 	head, tail, found := strings.Cut(conf, "# tls {\n")
@@ -181,7 +198,7 @@ func serve(t *testing.T, url string, options ...nats.Option) {
 	t.Helper()
 	bus, err := runtime.Connect(runtime.Options{
 		Name: "muster serve", Log: slog.New(slog.DiscardHandler),
-		Dial: func(o ...nats.Option) (*nats.Conn, error) { return nats.Connect(url, append(options, o...)...) },
+		Dial: func(o ...nats.Option) (*nats.Conn, error) { return network.ConnectNATS(url, append(options, o...)...) },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -192,7 +209,7 @@ func serve(t *testing.T, url string, options ...nats.Option) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
 		defer cancel()
 		if err := bus.Stop(ctx, svc); err != nil {
 			t.Error(err)
@@ -201,7 +218,7 @@ func serve(t *testing.T, url string, options ...nats.Option) {
 			t.Error(err)
 		}
 	})
-	natstest.Eventually(t, 20*time.Second, "ready", func() bool {
+	natstest.Eventually(t, waitLimit, "ready", func() bool {
 		for _, c := range bus.Checks(t.Context(), []runtime.Function{fn}) {
 			if !c.OK {
 				return false
@@ -213,7 +230,11 @@ func serve(t *testing.T, url string, options ...nats.Option) {
 
 // ask sends one request to declare.
 func ask(nc *nats.Conn, header nats.Header, body, op string, ids ...string) (d wire.Declaration, err error) {
-	reply, err := nc.RequestMsg(&nats.Msg{Subject: wire.Subject(wire.Declare, op, ids...), Header: header, Data: []byte(body)}, 5*time.Second)
+	msg := nats.NewMsg(wire.Subject(wire.Declare, op, ids...))
+	maps.Copy(msg.Header, header)
+	msg.Header.Set(wire.HeaderTimeout, "30s")
+	msg.Data = []byte(body)
+	reply, err := nc.RequestMsg(msg, waitLimit)
 	if err != nil {
 		return d, err
 	}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"muster/cmd/muster/glance"
+	"muster/internal/network"
+	"muster/runtime/natstest"
 	"muster/runtime/spec"
 )
 
@@ -34,24 +36,31 @@ func TestTell(t *testing.T) {
 }
 
 func TestViewers_ShareLooksUpToALimit(t *testing.T) {
-	var looks atomic.Int64
-	began := time.Now()
-	b, err := Listen("127.0.0.1:0", func(context.Context) glance.Picture { looks.Add(1); return saying("off") })
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer b.Close()
-	for i := range maxViewers + 1 {
-		r, err := http.Get(b.URL + "/events")
+	natstest.FakeTime(t, func(t *testing.T) {
+		var looks atomic.Int64
+		client := http.Client{Transport: &http.Transport{
+			DisableKeepAlives: true,
+			DialContext:       network.Dial,
+		}}
+		b, err := Listen("127.0.0.1:0", func(context.Context) glance.Picture { looks.Add(1); return saying("off") })
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer r.Body.Close()
-		if (r.StatusCode == http.StatusOK) != (i < maxViewers) {
-			t.Fatalf("viewer %d: %s", i+1, r.Status)
+		defer b.Close()
+		for i := range maxViewers + 1 {
+			r, err := client.Get(b.URL + "/events")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer r.Body.Close()
+			if (r.StatusCode == http.StatusOK) != (i < maxViewers) {
+				t.Fatalf("viewer %d: %s", i+1, r.Status)
+			}
 		}
-	}
-	if n := looks.Load(); n > 1+int64(time.Since(began)/glance.Every) {
-		t.Errorf("%d looks", n)
-	}
+		const periods = 3
+		time.Sleep(periods*glance.Every + time.Millisecond)
+		if n := looks.Load(); n != 1+periods {
+			t.Errorf("%d polls in %d periods, want one at the start and one per period", n, periods)
+		}
+	})
 }

@@ -130,7 +130,7 @@ func TestCall_NobodyThere(t *testing.T) {
 		if r.Code != cli.Unavailable || r.Out != "" || !strings.Contains(r.Err, "may or may not be done") {
 			t.Errorf("no answer: %+v, want exit %d and that nothing is known", r, cli.Unavailable)
 		}
-		if took := time.Since(begin); took > 5*time.Second {
+		if took := time.Since(begin); took != 50*time.Millisecond+time.Second { // the function has a second to report its timeout
 			t.Errorf("no answer took %v", took)
 		}
 		msg := <-asked
@@ -176,7 +176,7 @@ func TestCall_NotPermitted(t *testing.T) {
 		if r.Code != cli.Refused || r.Out != "" || !strings.Contains(strings.ToLower(r.Err), "permissions violation") {
 			t.Errorf("got %+v, want exit %d and why", r, cli.Refused)
 		}
-		if took := time.Since(begin); took > 10*time.Second {
+		if took := time.Since(begin); took > 0 {
 			t.Errorf("took %v: it waited for an answer that cannot come", took)
 		}
 		if r := muster.Run("call", "--nats", node.URL(), "declare.view.h1"); r.Code != cli.Unavailable {
@@ -223,7 +223,7 @@ func TestCall_InterruptedWhileItReads(t *testing.T) {
 		if got != cli.Interrupted || !strings.Contains(r.Err.String(), "nothing was sent") {
 			t.Errorf("exit %d, want %d: %s", got, cli.Interrupted, &r.Err)
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(time.Minute):
 		t.Error("it still waits for the rest")
 	}
 }

@@ -10,10 +10,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/alecthomas/kong"
 	"github.com/nats-io/nats-server/v2/server"
 
+	"muster/cmd/muster/call"
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
+	"muster/cmd/muster/functions"
 	"muster/runtime/natstest"
 )
 
@@ -63,6 +66,11 @@ func hidden(t *testing.T, where, text string) {
 	}
 }
 
+// onlyCall is a program with a small grammar. Building the grammar is most of the cost of a run.
+var onlyCall = clitest.Of[struct {
+	Call call.Command `cmd:""`
+}](kong.Vars(functions.Vars()))
+
 // TestSecrets_AreShownNowhere puts marked secrets into every member of a NATS context, every variable and every flag, and
 // looks for them in all that is said then.
 func TestSecrets_AreShownNowhere(t *testing.T) {
@@ -78,7 +86,7 @@ func TestSecrets_AreShownNowhere(t *testing.T) {
 		context := filepath.Join(t.TempDir(), "c.json")
 		said, logs := map[string]bool{}, map[string]int{}
 		try := func(where string, args ...string) {
-			r := muster.Run(append([]string{"call", "declare.list", "--timeout", "1s"}, args...)...)
+			r := onlyCall.Run(append([]string{"call", "declare.list", "--timeout", "1s"}, args...)...)
 			hidden(t, where, r.Out+r.Err)
 			if r.Code != cli.Usage && r.Code != cli.Unavailable {
 				t.Errorf("%s: exit %d, %s", where, r.Code, r.Err)

@@ -16,6 +16,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
+	"muster/internal/network"
 	"muster/runtime/natstest"
 )
 
@@ -152,7 +153,7 @@ func TestPerms_PrintedConfIsTaken(t *testing.T) {
 			t.Error("a hive may ask")
 		}
 		natstest.Connect(t, node.URL(), nats.UserInfo("operator.operator", secret))
-		if bad, err := nats.Connect(node.URL(), nats.UserInfo("operator.operator", "other")); err == nil {
+		if bad, err := network.ConnectNATS(node.URL(), nats.UserInfo("operator.operator", "other")); err == nil {
 			bad.Close()
 			t.Error("let in with another password")
 		}
@@ -235,7 +236,7 @@ func TestPerms_SigningKeysAreScoped(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if nc, err := nats.Connect(node.URL(), nats.UserCredentials(clitest.Write(t, filepath.Join(dir, "forged.creds"), string(both)))); err == nil {
+		if nc, err := network.ConnectNATS(node.URL(), nats.UserCredentials(clitest.Write(t, filepath.Join(dir, "forged.creds"), string(both)))); err == nil {
 			nc.Close()
 			t.Error("a hive's key gave more than a hive has")
 		}

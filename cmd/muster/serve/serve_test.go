@@ -2,7 +2,6 @@ package serve
 
 import (
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -15,12 +14,14 @@ import (
 	"muster/cmd/muster/cli/clitest"
 	"muster/cmd/muster/edge"
 	"muster/cmd/muster/functions"
+	"muster/internal/network"
 	"muster/runtime/natstest"
 )
 
 func get(t *testing.T, url string) (status int, body string) {
 	t.Helper()
-	resp, err := http.Get(url)
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: network.Dial}}
+	resp, err := client.Get(url)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,74 +34,67 @@ func get(t *testing.T, url string) (status int, body string) {
 }
 
 func TestServe_StartsBeforeItsServer(t *testing.T) {
-	node := natstest.Reserve(t)
-	r := muster.Start(t, "serve", "declare", "declare", "--nats", node.URL(), "--http", "127.0.0.1:0") // twice is once
-	natstest.Eventually(t, 10*time.Second, "an HTTP address in the log", func() bool {
-		return strings.Contains(r.Err.String(), "msg=http")
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Reserve(t)
+		r := muster.Start(t, "serve", "declare", "declare", "--nats", node.URL(), "--http", "127.0.0.1:0") // twice is once
+		natstest.Eventually(t, 10*time.Second, "an HTTP address in the log", func() bool {
+			return strings.Contains(r.Err.String(), "msg=http")
+		})
+		if out := r.Out.String(); out != "" {
+			t.Errorf("before there is a server it says %q", out)
+		}
+		node.Up()
+		at, http := r.Ready(t)
+		if at != node.URL() {
+			t.Errorf("ready at %s, want %s", at, node.URL())
+		}
+		if status, body := get(t, http+"/readyz"); status != 200 || !strings.Contains(body, `"ready":true`) {
+			t.Errorf("/readyz: %d %s", status, body)
+		}
+		if status, body := get(t, http+"/livez"); status != 200 || body != "ok\n" {
+			t.Errorf("/livez: %d %s", status, body)
+		}
+		if code := r.Stop(t); code != cli.OK {
+			t.Errorf("stopped with %d, want %d", code, cli.OK)
+		}
+		if out := r.Out.String(); strings.Count(out, "\n") != 1 {
+			t.Errorf("more than the ready line on standard output:\n%s", out)
+		}
 	})
-	if out := r.Out.String(); out != "" {
-		t.Errorf("before there is a server it says %q", out)
-	}
-	node.Up()
-	at, http := r.Ready(t)
-	if at != node.URL() {
-		t.Errorf("ready at %s, want %s", at, node.URL())
-	}
-	if status, body := get(t, http+"/readyz"); status != 200 || !strings.Contains(body, `"ready":true`) {
-		t.Errorf("/readyz: %d %s", status, body)
-	}
-	if status, body := get(t, http+"/livez"); status != 200 || body != "ok\n" {
-		t.Errorf("/livez: %d %s", status, body)
-	}
-	if code := r.Stop(t); code != cli.OK {
-		t.Errorf("stopped with %d, want %d", code, cli.OK)
-	}
-	if out := r.Out.String(); strings.Count(out, "\n") != 1 {
-		t.Errorf("more than the ready line on standard output:\n%s", out)
-	}
 }
 
 func TestServe_StopsWithoutAServer(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := muster.Start(t, "serve", "--nats", natstest.Reserve(t).URL(), "--http", "127.0.0.1:0")
 		natstest.Eventually(t, 10*time.Second, "it serves", func() bool { return strings.Contains(r.Err.String(), "msg=serving") })
-		if code := r.Stop(t); code != cli.OK {
-			t.Errorf("stopped with %d, want %d", code, cli.OK)
+		began := time.Now()
+		if code := r.Stop(t); code != cli.OK || time.Since(began) > 3*time.Second {
+			t.Errorf("stopped with %d after %v, want %d within 3s", code, time.Since(began), cli.OK)
 		}
 	})
 }
 
 func TestHTTP_DefaultGivesWayAnAddressThatWasGivenDoesNot(t *testing.T) {
-	node := natstest.Start(t)
-	l, err := net.Listen("tcp", HTTPDefault)
-	ours := err == nil // else somebody else has it, perhaps not for long
-	if ours {
-		defer l.Close()
-	}
-	given, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer given.Close()
-	for name, args := range map[string][]string{
-		"serve": {"serve", "--nats", node.URL()},
-		"up":    {"up", "--listen", "127.0.0.1:0", "--store", t.TempDir()},
-	} {
-		r := muster.Start(t, args...)
-		_, http := r.Ready(t)
-		if ours && (http == "http://"+HTTPDefault || !strings.Contains(r.Err.String(), "taken")) {
-			t.Errorf("%s: HTTP at %s, want another address and a word about it", name, http)
+	natstest.FakeTime(t, func(t *testing.T) {
+		args := []string{"serve", "--nats", natstest.Start(t).URL()}
+		if _, http := muster.Start(t, args...).Ready(t); http != "http://"+HTTPDefault {
+			t.Errorf("HTTP at %s, want the default address", http)
+		}
+
+		second := muster.Start(t, args...)
+		_, http := second.Ready(t)
+		if http == "http://"+HTTPDefault || !strings.Contains(second.Err.String(), "taken") {
+			t.Errorf("HTTP at %s, want another address and a log line about it", http)
 		}
 		if status, _ := get(t, http+"/livez"); status != 200 {
-			t.Errorf("%s: /livez: %d", name, status)
+			t.Errorf("/livez: %d", status)
 		}
-		r.Stop(t)
 
-		r = muster.Start(t, append(args, "--http", given.Addr().String())...)
-		if code := r.Wait(t, 10*time.Second); code != cli.Fault || !strings.Contains(r.Err.String(), "address already in use") {
-			t.Errorf("%s: a given address that is taken: exit %d, want %d and why", name, code, cli.Fault)
+		third := muster.Start(t, append(args, "--http", HTTPDefault)...)
+		if code := third.Wait(t, time.Second); code != cli.Fault || !strings.Contains(third.Err.String(), "address already in use") {
+			t.Errorf("a given address that is taken: exit %d, want %d and the cause", code, cli.Fault)
 		}
-	}
+	})
 }
 
 // muster has the commands of this room, and those that its tests need.

@@ -14,6 +14,9 @@ import (
 	"muster/runtime/natstest"
 )
 
+// waitLimit bounds every wait. It is generous because the machine may be busy.
+const waitLimit = time.Minute
+
 // Running is a command that runs until it is stopped.
 type Running struct {
 	Out, Err Output
@@ -40,7 +43,7 @@ func (p Program) Start(t *testing.T, args ...string) *Running {
 func (r *Running) Stop(t *testing.T) int {
 	t.Helper()
 	r.ask()
-	return r.Wait(t, 10*time.Second)
+	return r.Wait(t, waitLimit)
 }
 
 // Wait returns its exit code once it has ended.
@@ -62,7 +65,7 @@ var readyLine = regexp.MustCompile(`(?m)^ready nats=(\S+) http=(\S+)(?: \w+=\S+)
 func (r *Running) Ready(t *testing.T) (nats, http string) {
 	t.Helper()
 	var m []string
-	natstest.Eventually(t, 20*time.Second, "a line that says ready on standard output", func() bool {
+	natstest.Eventually(t, waitLimit, "a line that says ready on standard output", func() bool {
 		m = readyLine.FindStringSubmatch(r.Out.String())
 		return m != nil || len(r.Code) > 0
 	})
@@ -81,7 +84,7 @@ func (p Program) Serve(t *testing.T, url string) {
 // InSync waits until a hive reports what is declared.
 func (p Program) InSync(t *testing.T, hive string, flags ...string) {
 	t.Helper()
-	natstest.Eventually(t, 20*time.Second, "hive "+hive+" in sync", func() bool {
+	natstest.Eventually(t, waitLimit, "hive "+hive+" in sync", func() bool {
 		var status struct {
 			InSync bool `json:"in_sync"`
 		}
@@ -90,8 +93,9 @@ func (p Program) InSync(t *testing.T, hive string, flags ...string) {
 	})
 }
 
-// Main runs the tests of a package without the NATS of whoever runs them. A command that starts itself, and a test that needs a process
-// of its own, start the test binary in place of the program; then it is program that runs. It is nil where no test does.
+// Main runs a package's tests, isolated from the user's variables and NATS contexts. If the test
+// binary was started in place of muster, by a test or by the bench, Main calls program instead.
+// program may be nil if no test does that.
 func Main(m *testing.M, program func()) {
 	if len(os.Args) > 1 && os.Args[1] == "bench" || os.Getenv("MUSTER_TEST_MAIN") != "" {
 		program()
@@ -100,15 +104,25 @@ func Main(m *testing.M, program func()) {
 	if err != nil {
 		panic(err)
 	}
-	err = errors.Join(os.Unsetenv("NATS_URL"), os.Unsetenv("NATS_CREDS"), os.Unsetenv("NATS_CONTEXT"), os.Unsetenv("COLUMNS"),
-		os.Setenv("XDG_CONFIG_HOME", home))
-	if err != nil {
+	if err := errors.Join(unsetInherited(), os.Setenv("XDG_CONFIG_HOME", home)); err != nil {
 		panic(err)
 	}
-	natstest.Parallel(4)
+	natstest.Parallel(8)
 	code := m.Run()
 	if err := os.RemoveAll(home); err != nil {
 		panic(err)
 	}
 	os.Exit(code)
+}
+
+// setting matches the variables that change what a command does.
+var setting = regexp.MustCompile(`^((NATS|MUSTER|OTEL)_.*|COLUMNS|NO_COLOR|TERM)$`)
+
+func unsetInherited() (err error) {
+	for _, variable := range os.Environ() {
+		if name, _, _ := strings.Cut(variable, "="); setting.MatchString(name) {
+			err = errors.Join(err, os.Unsetenv(name))
+		}
+	}
+	return err
 }
