@@ -145,7 +145,8 @@ func TestServerConf_DeclareRunsOnIt(t *testing.T) {
 		// holds a lock that their creation needs, which would stop the fake clock.
 		time.Sleep(1500 * time.Millisecond)
 		node.Restart()
-		natstest.Eventually(t, waitLimit, "the declaration, after a restart of the server", func() bool {
+		// The first request may be lost with the old connection, and then takes all of waitLimit.
+		natstest.Eventually(t, 2*waitLimit, "the declaration, after a restart of the server", func() bool {
 			d, err := ask(nc, nil, `{}`, "view", "h1")
 			return err == nil && d.Revision == 3 && len(d.Agents) == 2
 		})
