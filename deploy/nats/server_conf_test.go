@@ -127,13 +127,7 @@ func TestClusterConf_Settings(t *testing.T) {
 
 func TestServerConf_DeclareRunsOnIt(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		// The monitoring endpoint would be a real socket, which stops the fake clock.
-		conf := regexp.MustCompile(`(?m)^http: .*`).ReplaceAllString(read(t, "server.conf"), "")
-		file := filepath.Join(t.TempDir(), "server.conf")
-		if err := os.WriteFile(file, []byte(conf), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		node := natstest.StartConfig(t, file)
+		node := natstest.StartConfig(t, "server.conf")
 		if c := node.Server().JetStreamConfig(); c == nil || !c.SyncAlways {
 			t.Fatalf("the running server does not sync always: %+v", c)
 		}
@@ -141,9 +135,6 @@ func TestServerConf_DeclareRunsOnIt(t *testing.T) {
 		nc := natstest.Connect(t, node.URL())
 		declareOn(t, nc)
 
-		// Let the function finish creating its consumers. A server that shuts down sleeps while it
-		// holds a lock that their creation needs, which would stop the fake clock.
-		time.Sleep(1500 * time.Millisecond)
 		node.Restart()
 		// The first request may be lost with the old connection, and then takes all of waitLimit.
 		natstest.Eventually(t, 2*waitLimit, "the declaration, after a restart of the server", func() bool {

@@ -26,7 +26,7 @@ import (
 // Inside the bubble:
 //
 //   - Connect with [Connect] or through Muster's own code, not with nats.Connect or package net.
-//     Real sockets, clusters and child processes do not work.
+//     Real sockets and clusters do not work. The clock stands still while a child process is awaited.
 //   - Work takes no time. A loop that runs until some time has passed must also sleep.
 //   - Do not call t.Run or t.Parallel. Call FakeTime in each subtest instead.
 //   - A goroutine that waits for a mutex stops the clock. If the holder of that mutex waits for a

@@ -1,9 +1,11 @@
 package natstest
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net"
+	"sync"
 	"syscall"
 	"time"
 
@@ -22,27 +24,40 @@ func listen(addr string) (net.Listener, error) {
 	}
 }
 
-// serveInMemory hands the listener's connections to srv until the listener is closed.
-func serveInMemory(l net.Listener, srv *server.Server) {
-	for {
-		client, err := l.Accept()
-		if err != nil {
-			return
-		}
-		go func() {
-			defer client.Close()
-			pipe, err := srv.InProcessConn()
-			if err != nil {
-				return // the server is shutting down
-			}
-			// A copy fails only when one side has closed. The other side is then closed too.
-			go func() {
-				defer pipe.Close()
-				_, _ = io.Copy(pipe, client)
-			}()
-			_, _ = io.Copy(client, pipe)
-		}()
+// serveInMemory connects srv to the in-memory network. disconnect closes the listener and all
+// connections.
+func serveInMemory(addr string, srv *server.Server) (disconnect func(), err error) {
+	l, err := listen(addr)
+	if err != nil {
+		return nil, err
 	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var all sync.WaitGroup
+	all.Go(func() {
+		for client, err := l.Accept(); err == nil; client, err = l.Accept() {
+			all.Go(func() { serveClient(ctx, client, srv) })
+		}
+	})
+	return func() {
+		l.Close()
+		cancel()
+		all.Wait()
+	}, nil
+}
+
+// serveClient copies both ways until either side closes or ctx ends.
+func serveClient(ctx context.Context, client net.Conn, srv *server.Server) {
+	defer client.Close()
+	pipe, err := srv.InProcessConn()
+	if err != nil {
+		return // the server is shutting down
+	}
+	defer context.AfterFunc(ctx, func() { pipe.Close() })()
+	go func() {
+		defer pipe.Close()
+		_, _ = io.Copy(pipe, client) // an error means that one side has closed
+	}()
+	_, _ = io.Copy(client, pipe)
 }
 
 // hangUp tells the peer that nothing more will come. The peer may still send.

@@ -3,7 +3,6 @@ package natstest
 import (
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"sync"
@@ -31,13 +30,13 @@ type Node struct {
 	journal journal
 	whole   *Cluster // for which this stands, where several are given as one; all else is unused then
 
-	mu       sync.Mutex
-	release  string                  // "": the server that is compiled in
-	process  *process                // of another release, nil while down
-	srv      *server.Server          // nil while down
-	listener net.Listener            // of srv, in fake time only
-	taken    *server.JetStreamConfig // what DisableJetStream took from srv
-	since    time.Time               // when srv, or its JetStream, was started
+	mu         sync.Mutex
+	release    string                  // "": the server that is compiled in
+	process    *process                // of another release, nil while down
+	srv        *server.Server          // nil while down
+	disconnect func()                  // in fake time, cuts srv off from the network
+	taken      *server.JetStreamConfig // what DisableJetStream took from srv
+	since      time.Time               // when srv, or its JetStream, was started
 }
 
 // Start starts a server with JetStream and returns when it takes connections. With NATSTEST_SERVERS=3 in the environment
@@ -172,7 +171,9 @@ func (n *Node) up() error {
 		n.process, err = startProcess(n.release, o, &n.journal)
 		return err
 	}
-	o.DontListen = network.Replaced()
+	if o.DontListen = network.Replaced(); o.DontListen {
+		o.HTTPPort, o.HTTPSPort, o.ProfPort = 0, 0, 0 // a real socket would stop the clock
+	}
 	srv, err := server.NewServer(o)
 	if err != nil {
 		return err
@@ -184,9 +185,7 @@ func (n *Node) up() error {
 		failure = fmt.Errorf("not ready after %v", readyLimit)
 	}
 	if failure == nil && o.DontListen {
-		if n.listener, failure = listen(address(n.port)); failure == nil {
-			go serveInMemory(n.listener, srv)
-		}
+		n.disconnect, failure = serveInMemory(address(n.port), srv)
 	}
 	if failure != nil {
 		srv.Shutdown()
@@ -228,9 +227,15 @@ func (n *Node) Stop() {
 	if n.srv == nil {
 		return
 	}
-	if n.listener != nil {
-		n.listener.Close()
-		n.listener = nil
+	if n.disconnect != nil {
+		n.disconnect()
+		n.disconnect = nil
+		// With pull requests pending, Shutdown sleeps while it holds JetStream's lock, and a goroutine
+		// that waits for that lock would stop the clock. So JetStream finishes its work and goes first.
+		time.Sleep(time.Nanosecond)
+		if err := n.srv.ShutdownJetStream(); err != nil {
+			n.t.Errorf("natstest: stop JetStream on server %s: %v", n.name, err)
+		}
 	}
 	n.srv.Shutdown()
 	n.srv.WaitForShutdown()
