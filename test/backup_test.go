@@ -1,3 +1,5 @@
+//go:build faults
+
 package test
 
 import (
@@ -28,7 +30,7 @@ func TestOperations_BackupAndRestore(t *testing.T) {
 	run := func(url string, s step) {
 		t.Helper()
 		cmd := exec.Command("sh", "-c", `nats() { "$NATS_TOOL" "$@"; }; `+s.command)
-		cmd.Dir, cmd.Env = dir, append(bare(os.Environ()), "NATS_URL="+url, "HOME="+dir, "NATS_TOOL="+strings.TrimSpace(string(tool)))
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "NATS_URL="+url, "HOME="+dir, "NATS_TOOL="+strings.TrimSpace(string(tool)))
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("$ %s\n%v\n%s", s.command, err, out)
 		}

@@ -28,10 +28,32 @@ type sitting struct {
 	closed chan struct{}
 }
 
+// openTerminal opens a pseudo-terminal, and returns the user's end and the program's end.
+func openTerminal(t testing.TB) (screen, program *os.File) {
+	t.Helper()
+	screen, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	fd := int(screen.Fd())
+	n, err := unix.IoctlGetInt(fd, unix.TIOCGPTN)
+	if err == nil {
+		err = unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0)
+	}
+	if err == nil {
+		program, err = os.OpenFile(fmt.Sprintf("/dev/pts/%d", n), os.O_RDWR|syscall.O_NOCTTY, 0)
+	}
+	if err != nil {
+		screen.Close()
+		t.Fatalf("open a terminal: %v", err)
+	}
+	return screen, program
+}
+
 // sit starts a shell's command on a terminal of so many columns.
 func sit(t *testing.T, url string, columns uint16, command string) *sitting {
 	t.Helper()
-	screen, tty := (&terminal{t: t}).open()
+	screen, tty := openTerminal(t)
 	defer tty.Close()
 	if err := unix.IoctlSetWinsize(int(tty.Fd()), unix.TIOCSWINSZ, &unix.Winsize{Row: 24, Col: columns}); err != nil {
 		t.Fatal(err)
@@ -41,7 +63,7 @@ func sit(t *testing.T, url string, columns uint16, command string) *sitting {
 		t.Fatal(err)
 	}
 	s := &sitting{t: t, cmd: exec.CommandContext(t.Context(), "sh", "-c", command), keys: screen, closed: make(chan struct{})}
-	s.cmd.Env = append(bare(os.Environ()), "NATS_URL="+url, "TERM=xterm", "NO_COLOR=", "COLUMNS=", "HOME="+home, "PATH="+home+":"+os.Getenv("PATH"))
+	s.cmd.Env = append(os.Environ(), "NATS_URL="+url, "TERM=xterm", "HOME="+home, "PATH="+home+":"+os.Getenv("PATH"))
 	s.cmd.Dir, s.cmd.Stdin, s.cmd.Stdout, s.cmd.Stderr = "..", tty, tty, tty
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	if err := s.cmd.Start(); err != nil {

@@ -1,7 +1,8 @@
+//go:build faults
+
 package test
 
 import (
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,32 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats-server/v2/server"
-
 	"muster/runtime/natstest"
 )
-
-// asNATSServer is set in the environment of a process of the test's binary that stands in for the program nats-server.
-const asNATSServer = "MUSTER_TEST_NATS_SERVER"
-
-// natsServer is what the program nats-server does, and does not return.
-func natsServer() {
-	options, err := server.ConfigureOptions(flag.NewFlagSet("nats-server", flag.ExitOnError), os.Args[1:], func() {}, func() {}, func() {})
-	if err == nil && options != nil {
-		var s *server.Server
-		if s, err = server.NewServer(options); err == nil {
-			s.ConfigureLogger()
-			if err = server.Run(s); err == nil {
-				s.WaitForShutdown()
-			}
-		}
-	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "nats-server:", err)
-		os.Exit(1)
-	}
-	os.Exit(0)
-}
 
 // site is a folder in which a document's commands are run as they stand, but for the ports.
 type site struct {
@@ -148,7 +125,7 @@ func (s *site) once(command string) (text, problem string, failed error) {
 }
 
 func (s *site) env() []string {
-	return append(bare(os.Environ()), "PATH="+s.dir+":"+os.Getenv("PATH"), "GORACE=atexit_sleep_ms=0")
+	return append(os.Environ(), "PATH="+s.dir+":"+os.Getenv("PATH"), "GORACE=atexit_sleep_ms=0")
 }
 
 // launch starts one of our own programs that runs until it is stopped.

@@ -25,15 +25,11 @@ func TestProcess1_BuriesTheDead(t *testing.T) {
 	if os.Getuid() != 0 {
 		hive.cmd.SysProcAttr.Cloneflags |= syscall.CLONE_NEWUSER
 	}
-	if err := hive.cmd.Start(); errors.Is(err, syscall.EPERM) {
+	if err := hive.startProcess(); errors.Is(err, syscall.EPERM) {
 		t.Skip("this machine lets nobody make a process 1:", err)
 	} else if err != nil {
 		t.Fatal(err)
 	}
-	go func() {
-		_ = hive.cmd.Wait()
-		close(hive.exited)
-	}()
 	t.Cleanup(hive.end)
 	const changes = 16
 	for i := range changes {

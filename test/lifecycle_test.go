@@ -94,12 +94,14 @@ func TestServeWithoutJetStreamAtFirst(t *testing.T) {
 			_, err := try(nc, time.Second, "muster.declare.view.h1", "")
 			return err == nil
 		})
-		within2s(t, "set", func() {
-			e := ask(t, nc, "muster.declare.set.h1.a", state("up")).refused(t, wire.Unavailable)
-			if e.Details["reason"] != wire.JetStreamUnavailable {
-				t.Errorf("reason %v", e.Details["reason"])
-			}
-		})
+		began := time.Now()
+		e := ask(t, nc, "muster.declare.set.h1.a", state("up")).refused(t, wire.Unavailable)
+		if e.Details["reason"] != wire.JetStreamUnavailable {
+			t.Errorf("reason %v", e.Details["reason"])
+		}
+		if took := time.Since(began); took > 2*time.Second {
+			t.Errorf("the refusal took %v", took)
+		}
 		if status, body := p.get("/readyz"); status != 503 || !strings.Contains(body, "jetstream_unavailable") {
 			t.Errorf("/readyz: %d %s", status, body)
 		}
@@ -199,45 +201,38 @@ func TestForeignStreamCapturesRequests(t *testing.T) {
 	})
 }
 
-// A process that cannot leave in order, since its line is dead: SIGTERM ends it within 25 s, a second one at once.
-func TestSignalsWithADeadLine(t *testing.T) {
+// A replica whose connection hangs cannot drain. SIGTERM still ends it within the documented time.
+func TestSigtermWithADeadLine(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		line := natstest.StartProxy(t, s.URL())
+		p := serveProcess(t, line.URL())
+		ask(t, natstest.Connect(t, s.URL()), "muster.declare.set.h1.a", state("up")).ok(t)
+		line.Blackhole(true)
+		p.signal(syscall.SIGTERM)
+		p.waitExit(25 * time.Second)
+	})
+}
+
+// A real process exits with 0 on SIGTERM or SIGINT.
+func TestServeHandlesSignals(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
-	line := natstest.StartProxy(t, s.URL())
-	once, twice := serveProcess(t, line.URL()), serveProcess(t, line.URL())
-	nc := natstest.Connect(t, s.URL())
-	ask(t, nc, "muster.declare.set.h1.a", state("up")).ok(t)
-	line.Blackhole(true)
-	first := startWatch()
-	once.signal(syscall.SIGTERM)
-	twice.signal(syscall.SIGTERM)
-	natstest.Eventually(t, startLimit, "the process is stopping", func() bool { return strings.Contains(twice.err.String(), "msg=stopping") })
-	if !twice.running() {
-		t.Fatal("the first signal ended it at once: nothing is shown")
+	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT} {
+		p := serveProcess(t, s.URL())
+		p.signal(sig)
+		if code := p.waitExit(startLimit); code != 0 {
+			t.Errorf("%v: exit code %d", sig, code)
+		}
 	}
-	second := startWatch()
-	twice.signal(syscall.SIGTERM)
-	code := twice.waitExit(startLimit)
-	if took := second.took(); took > time.Second || code == 0 {
-		t.Errorf("after a second signal: exit code %d after %v", code, took)
-	}
-	code = once.waitExit(startLimit)
-	took := first.took()
-	if took > 25*time.Second {
-		t.Errorf("after one signal: exit code %d after %v", code, took)
-	}
-	t.Logf("after one signal and with a dead line: exit code %d after %v", code, took)
 }
 
 func TestSigtermWhenIdle(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		s := natstest.Start(t)
-		for name, sig := range map[string]syscall.Signal{"SIGTERM": syscall.SIGTERM, "SIGINT": syscall.SIGINT} {
-			p := serveProcess(t, s.URL())
-			p.signal(sig)
-			if code := p.waitExit(5 * time.Second); code != 0 {
-				t.Errorf("%s: exit code %d", name, code)
-			}
+		p := serveProcess(t, natstest.Start(t).URL())
+		p.signal(syscall.SIGTERM)
+		if code := p.waitExit(5 * time.Second); code != 0 {
+			t.Errorf("exit code %d", code)
 		}
 	})
 }

@@ -28,6 +28,18 @@ func (s *lockedServer) URL() string {
 	return s.Node.URL()
 }
 
+// userFormats are the formats in which `muster perms` makes users.
+var userFormats = []string{"conf", "jwt"}
+
+// forEachFormat runs test in fake time, once for each of userFormats.
+func forEachFormat(t *testing.T, test func(t *testing.T, format string)) {
+	for _, format := range userFormats {
+		t.Run(format, func(t *testing.T) {
+			natstest.FakeTime(t, func(t *testing.T) { test(t, format) })
+		})
+	}
+}
+
 // startLocked makes users for roles, and a server with them and perhaps more of a configuration.
 func startLocked(t *testing.T, format, more string, roles ...string) *lockedServer {
 	t.Helper()

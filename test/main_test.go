@@ -1,12 +1,15 @@
-// Package test holds the whole product to its contract: the built program and the functions, on real servers, alone and
-// in clusters, stopped, killed and cut off.
+// Package test checks the whole product against its contract, on real NATS servers.
 //
-// Replicas are processes of the built binary where their death, their signals or their HTTP are the matter. Elsewhere
-// they run in the test's process, and may each serve under a name of their own, so that a test can choose which of them
-// answers.
+// Most tests run in fake time (see natstest.FakeTime), where a command is a goroutine. Tests of
+// signals, child processes, terminals and clusters run the built binary in real time, and assert no
+// upper bound on a duration. The slow ones among them need the build tag "faults".
+//
+// A replica in the test's process may serve under a name of its own, so that the test can choose
+// which replica answers.
 package test
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -27,7 +30,7 @@ var binaryDir string
 
 // binary builds the program on first use and returns its path. Tests in fake time do not need it.
 var binary = sync.OnceValue(func() string {
-	args := append([]string{"build", "-o", binaryPath()}, buildFlags...)
+	args := append([]string{"build", "-ldflags=-s -w", "-o", binaryPath()}, buildFlags...) // links faster
 	if out, err := exec.Command("go", append(args, "muster/cmd/muster")...).CombinedOutput(); err != nil {
 		panic(fmt.Sprintf("build the program: %v\n%s", err, out))
 	}
@@ -43,6 +46,28 @@ func TestMain(m *testing.M) {
 	os.Exit(run(m))
 }
 
+// asNATSServer is the variable that makes the test binary act as nats-server.
+const asNATSServer = "MUSTER_TEST_NATS_SERVER"
+
+// natsServer runs nats-server with the arguments of the process, and exits.
+func natsServer() {
+	options, err := server.ConfigureOptions(flag.NewFlagSet("nats-server", flag.ExitOnError), os.Args[1:], func() {}, func() {}, func() {})
+	if err == nil && options != nil {
+		var s *server.Server
+		if s, err = server.NewServer(options); err == nil {
+			s.ConfigureLogger()
+			if err = server.Run(s); err == nil {
+				s.WaitForShutdown()
+			}
+		}
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "nats-server:", err)
+		os.Exit(1)
+	}
+	os.Exit(0)
+}
+
 func run(m *testing.M) int {
 	dir, err := os.MkdirTemp("", "whole-product-")
 	if err != nil {
@@ -51,6 +76,10 @@ func run(m *testing.M) int {
 	}
 	defer os.RemoveAll(dir) //nolint:errcheck // what is left lies in the system's temporary directory
 	binaryDir = dir
+	if err := isolate(filepath.Join(dir, "config")); err != nil {
+		fmt.Fprintln(os.Stderr, "reset the environment:", err)
+		return 1
+	}
 	natstest.Users = users
 	natstest.Parallel(5) // each has processes of its own
 	go keepRunning()

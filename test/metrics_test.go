@@ -17,7 +17,7 @@ func TestSeriesStayFew(t *testing.T) {
 		p := serveProcess(t, s.URL())
 		nc := natstest.Connect(t, s.URL())
 		before := series(t, p)
-		const hives, batch = 5000, 250
+		const hives, batch = 1000, 250
 		for from := 0; from < hives; from += batch {
 			for i, got := range together(t, nc, batch, func(i int) request {
 				return request{

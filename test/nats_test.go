@@ -38,7 +38,7 @@ jetstream { store_dir: %q, sync_interval: always, max_file_store: 1GB, max_memor
 
 // natsClusterConf has a server go to the others through lines that a test can cut. Servers tell each other where the rest
 // is, and would go there directly: so they say that they are where nobody is.
-const natsClusterConf = `cluster { name: whole, listen: %q, advertise: "127.0.0.1:1", routes: [ %s ] }
+const natsClusterConf = `cluster { name: whole, listen: %q, advertise: %q, routes: [ %s ] }
 `
 
 // startServers starts n servers, a cluster if there are several, and returns once all follow a leader.
@@ -63,7 +63,7 @@ func startServers(t testing.TB, n int) []*natsProcess {
 					routes = append(routes, "nats-route"+strings.TrimPrefix(line.URL(), "nats"))
 				}
 			}
-			conf += fmt.Sprintf(natsClusterConf, listen[i], strings.Join(routes, ", "))
+			conf += fmt.Sprintf(natsClusterConf, listen[i], address(), strings.Join(routes, ", "))
 		}
 		if err := os.WriteFile(s.conf, []byte(conf), 0o600); err != nil {
 			t.Fatal(err)

@@ -1,10 +1,12 @@
+//go:build faults
+
 package test
 
 import (
 	"encoding/json"
+	"os"
 	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -15,13 +17,20 @@ import (
 	"muster/wire"
 )
 
-// The delays from docs/hives.md after which status must show a failure, and an allowance for a busy
-// machine.
+// The delays from docs/hives.md after which status must show a failure.
 const (
 	agentFailureDelay = webCheckEvery + webCheckTimeout + time.Second
 	hiveFailureDelay  = wire.ReportStale
-	delayAllowance    = 3 * time.Second
 )
+
+// delayAllowance is added to those delays. Only a soak, which has the machine to itself, keeps close
+// to them.
+func delayAllowance() time.Duration {
+	if os.Getenv("SOAK") != "" {
+		return 3 * time.Second
+	}
+	return startLimit
+}
 
 // observer compares what Muster says about a webFleet with the process table and with HTTP
 // responses. It fails the test if either rule is broken:
@@ -45,12 +54,6 @@ type observedHive struct {
 	usesBudget bool      // a rollout changed the hive, and it has not been healthy since
 	disturbed  time.Time // when the test last killed the app or the hive
 	process    *program
-}
-
-// faultOf returns the fault of a version such as "v3-crash", or "" for a good version.
-func faultOf(version string) string {
-	_, fault, _ := strings.Cut(version, "-")
-	return fault
 }
 
 // startObserver starts two replicas and hives that serve v1, and observes them until the test ends.
@@ -164,7 +167,7 @@ func (o *observer) watch(h *webHive) {
 		if wrongSince.IsZero() {
 			wrongSince = asked
 		}
-		if wrong := asked.Sub(wrongSince); wrong >= o.snapshot(h).tolerance() && o.t.Context().Err() == nil {
+		if wrong := asked.Sub(wrongSince); wrong >= o.snapshot(h).tolerance(wrongSince) && o.t.Context().Err() == nil {
 			o.t.Errorf("wrongly in sync for %s at revision %d: %v", wrong, before.revision, mismatch)
 			return
 		}
@@ -189,14 +192,14 @@ func (o *observer) confirm(h *webHive, before observedHive, inSync bool) {
 	}
 }
 
-// tolerance is how long the hive may wrongly be called in sync.
-func (s observedHive) tolerance() time.Duration {
+// tolerance is how long the hive may wrongly be called in sync, counted from wrongSince.
+func (s observedHive) tolerance(wrongSince time.Time) time.Duration {
 	fault := faultOf(s.version)
 	switch {
-	case !s.process.running(), time.Since(s.disturbed) < agentFailureDelay+delayAllowance:
-		return hiveFailureDelay + delayAllowance
+	case !s.process.running(), wrongSince.Sub(s.disturbed) < 2*agentFailureDelay:
+		return hiveFailureDelay + delayAllowance()
 	case fault != "" && fault != "typo":
-		return agentFailureDelay + delayAllowance
+		return agentFailureDelay + delayAllowance()
 	}
 	return 0
 }

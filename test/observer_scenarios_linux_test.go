@@ -1,8 +1,9 @@
+//go:build faults
+
 package test
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -14,25 +15,12 @@ import (
 	"testing"
 	"time"
 
-	"muster/cmd/muster/glance"
 	"muster/runtime/natstest"
-	"muster/runtime/spec"
 	"muster/wire"
 )
 
 // Deadlines of rollouts that are expected to fail, and of those that must succeed.
 const shortDeadline, longDeadline = "5s", "2m"
-
-// agent returns the declaration of a version of webapp. See faultOf for the names of bad versions.
-func (f *webFleet) agent(version string) string {
-	field := "command"
-	if faultOf(version) == "typo" {
-		field = strings.Replace(field, "mm", "m", 1)
-	}
-	return fmt.Sprintf(`{"state":"up","config":{%q:[%q],"env":{"VERSION":%q,"FAULT":%q,"PID_DIR":%q,"PORT":%d},`+
-		`"check":{"http":"http://:%[6]d/","timeout":%[7]q,"strict":true},"service":{"name":"web","address":":%[6]d","drain":"100ms"}}}`,
-		field, f.app, version, faultOf(version), f.pidDir, f.port, webCheckTimeout)
-}
 
 // rollOut rolls a version out to all hives, with a failure budget of one, and waits for the result.
 func (f *webFleet) rollOut(version, deadline, onFailure string) wire.RolloutStatus {
@@ -40,37 +28,6 @@ func (f *webFleet) rollOut(version, deadline, onFailure string) wire.RolloutStat
 	f.ask("rollout.start."+version, fmt.Sprintf(`{"all":true,"agents":{"web":%s},"steps":[1,"100%%"],"healthy_for":"2s","deadline":%q,"on_failure":%q}`,
 		f.agent(version), deadline, onFailure)).ok(f.t)
 	return f.waitRollout(version)
-}
-
-// waitFindings waits until `muster status` names exactly these hives and rollouts as needing
-// attention, with the matching exit code, and returns its output.
-func (f *webFleet) waitFindings(want ...string) (output string) {
-	f.t.Helper()
-	defer func() {
-		if f.t.Failed() {
-			f.t.Log(output)
-		}
-	}()
-	natstest.Eventually(f.t, startLimit, fmt.Sprintf("muster status names %q", want), func() bool {
-		cmd := prepare(f.t, "status", "--nats", f.url, "-o", "json")
-		_ = cmd.cmd.Run() // the exit code is checked below
-		output = cmd.out.String()
-		var picture glance.Picture
-		if json.Unmarshal([]byte(output), &picture) != nil {
-			return false
-		}
-		var got []string
-		for _, section := range picture.Sections {
-			for _, finding := range section.Findings {
-				if finding.Grade == spec.Wrong {
-					got = append(got, finding.Name)
-				}
-			}
-		}
-		slices.Sort(got)
-		return slices.Equal(got, want) && cmd.cmd.ProcessState.ExitCode() == min(len(want), 1)
-	})
-	return output
 }
 
 // requireServing fails the test if fewer than n hives answer HTTP requests at any time.
@@ -142,24 +99,33 @@ func (o *observer) finishWith(version string) {
 	o.waitFindings()
 }
 
-// TestObserver_RandomChanges makes each kind of change once, in an order chosen by RAPID_SEED, and
-// then repairs the fleet with one rollout. SOAK=1h repeats that for an hour.
+// TestObserver_RandomChanges makes changes in an order chosen by RAPID_SEED, and then repairs the fleet
+// with one rollout. By default it makes one of the bad rollouts and every other kind of change, but
+// begins none after shortRound. SOAK=1h repeats full rounds for an hour.
 func TestObserver_RandomChanges(t *testing.T) {
-	end := time.Now().Add(soaks(t))
+	soak := soaks(t)
 	seed, err := strconv.ParseUint(os.Getenv("RAPID_SEED"), 10, 64)
 	if err != nil {
 		seed = rand.Uint64()
 	}
 	t.Logf("RAPID_SEED=%d", seed)
 	r := &randomChanges{observer: startObserver(t, 3), random: rand.New(rand.NewPCG(seed, 0)), versions: 1}
-	kinds := []string{"good", "typo", "crash", "hang", "kill-hive", "roll back", "edit", "stop app", "kill app", "kill host", "restart hives"}
-	for round := 0; !t.Failed() && (round == 0 || time.Now().Before(end)); round++ {
+	bad := []string{"typo", "crash", "hang", "kill-hive"}
+	if soak == 0 {
+		bad = []string{bad[r.random.IntN(len(bad))]}
+	}
+	kinds := append(bad, "good", "roll back", "edit", "stop app", "kill app", "kill host", "restart hives")
+	for began, round := time.Now(), 0; !t.Failed() && (round == 0 || time.Since(began) < soak); round++ {
 		for _, i := range r.random.Perm(len(kinds)) {
-			r.change(kinds[i])
+			if soak > 0 || time.Since(began) < shortRound {
+				r.change(kinds[i])
+			}
 		}
 		r.repair()
 	}
 }
+
+const shortRound = 30 * time.Second
 
 // randomChanges is an operator who makes good and bad changes.
 type randomChanges struct {

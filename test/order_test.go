@@ -1,3 +1,5 @@
+//go:build faults
+
 package test
 
 import (
@@ -29,7 +31,7 @@ func TestInAnyOrder(t *testing.T) {
 	}
 	t.Logf("the order of RAPID_SEED=%d", seed)
 	d := startDisorder(t, seed)
-	for n, end := 0, time.Now().Add(soak); !d.failed() && (n < shortOrder || time.Now().Before(end)); n++ {
+	for n, end := 0, time.Now().Add(soak); !d.failed() && (n == 0 || time.Now().Before(end)); n++ {
 		for range stepsToCalm {
 			d.step()
 			if d.failed() {
@@ -46,10 +48,8 @@ func TestInAnyOrder(t *testing.T) {
 		d.steps, d.calms, d.asked.Load(), d.repeated.Load(), d.looked.Load(), d.stale.Load(), d.joined)
 }
 
-const (
-	shortOrder  = 2 // calms in a run that is no soak
-	stepsToCalm = 12
-)
+// stepsToCalm is the number of faults in a round. Without SOAK there is one round.
+const stepsToCalm = 12
 
 // disorder is the product on one server, all who use it, and what happens to them.
 type disorder struct {

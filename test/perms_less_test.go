@@ -49,105 +49,100 @@ func ready(checks []runtime.Check) bool {
 	return !slices.ContainsFunc(checks, func(c runtime.Check) bool { return !c.OK && !strings.HasPrefix(c.Name, "triggers ") })
 }
 
-// TestPerms_OneLess takes each permission of a function away in turn. Readiness names it. Some are not needed to be ready: to
-// ask what is permitted, without which a function says that it cannot tell, to make buckets that are there, and what users of the first
-// release may not do.
+// TestPerms_OneLess removes each permission of a function in turn, and expects readiness to name it.
 func TestPerms_OneLess(t *testing.T) {
-	t.Parallel()
 	for _, fn := range functions.Values() {
+		fn.Ready = nil // only a function that serves can pass its own check
 		t.Run(fn.Name, func(t *testing.T) {
-			t.Parallel()
-			user := "function." + fn.Name
-			fn.Ready = nil // of a function that serves
-			full := &lockedServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
-			full.makeUsers("conf", "function:"+fn.Name)
-			p := full.permits()[user]
-			first := spec.NeededOf([]runtime.Function{fn}, wire.Inbox(user))
-			needed := slices.Concat(first.Publish, first.Subscribe)
-			type missing struct{ user, what string }
-			var all []missing
-			conf := lesser("whole", p, true)
-			take := func(what string, p permits, answers bool) {
-				all = append(all, missing{fmt.Sprintf("less%d", len(all)), what})
-				conf += lesser(all[len(all)-1].user, p, answers)
-			}
-			for _, s := range p.publish {
-				if wider := strings.Replace(s, wire.DurableRollout, "*", 1); wider != s && slices.Contains(p.publish, wider) {
-					continue // the permission to scan the bucket covers its work queue
-				}
-				take("publish to "+s, permits{publish: without(p.publish, s), subscribe: p.subscribe}, true)
-			}
-			for _, s := range p.subscribe {
-				take("subscribe to "+s, permits{publish: p.publish, subscribe: without(p.subscribe, s)}, true)
-			}
-			take("answer requests", p, false)
-			s := serverWithUsers(t, conf)
-			whole := busAs(t, s.URL(), "whole", user)
-			natstest.Eventually(t, startLimit, "ready with all permissions", func() bool { return ready(whole.Checks(t.Context(), []runtime.Function{fn})) })
-			for _, m := range all {
-				t.Run(m.what, func(t *testing.T) {
-					t.Parallel()
-					bus := busAs(t, s.URL(), m.user, user)
-					var said []runtime.Check
-					if strings.HasSuffix(m.what, wire.APIUserInfo) {
-						natstest.Eventually(t, startLimit, "ready, and says that it cannot tell", func() bool {
-							said = bus.Checks(t.Context(), []runtime.Function{fn})
-							return ready(said) && strings.Contains(fmt.Sprint(said), "not known")
-						})
-						return
-					}
-					if strings.Contains(m.what, "STREAM.CREATE") || strings.HasSuffix(m.what, wire.APIMessageGet(wire.StreamEvents)) {
-						natstest.Eventually(t, startLimit, "ready, since the buckets are there, and their events need not be read", func() bool {
-							return ready(bus.Checks(t.Context(), []runtime.Function{fn}))
-						})
-						return
-					}
-					if _, subject, _ := strings.Cut(m.what, " to "); fn.Added || subject != "" && !slices.Contains(needed, subject) {
-						natstest.Eventually(t, startLimit, "named, and ready for what users of the first release may do", func() bool {
-							said = bus.Checks(t.Context(), []runtime.Function{fn})
-							return (fn.Added || ready(said)) && strings.Contains(fmt.Sprint(said), strings.TrimSuffix(subject, ">"))
-						})
-						return
-					}
-					what := strings.TrimPrefix(m.what, "subscribe to _INBOX.") // named as it was refused, without >
-					what = strings.TrimSuffix(what, ">")
-					natstest.Eventually(t, startLimit, "not ready, and it is said why", func() bool {
-						said = bus.Checks(t.Context(), []runtime.Function{fn})
-						return !ready(said) && strings.Contains(fmt.Sprint(said), what)
-					})
-				})
-			}
+			natstest.FakeTime(t, func(t *testing.T) { removeEachPermission(t, fn) })
 		})
 	}
 }
 
+func removeEachPermission(t *testing.T, fn runtime.Function) {
+	user := "function." + fn.Name
+	full := &lockedServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
+	full.makeUsers("conf", "function:"+fn.Name)
+	p := full.permits()[user]
+	var removed []string // user less<i> lacks removed[i]
+	conf := lesser("whole", p, true)
+	remove := func(what string, p permits, answers bool) {
+		conf += lesser(fmt.Sprint("less", len(removed)), p, answers)
+		removed = append(removed, what)
+	}
+	for _, s := range p.publish {
+		if wider := strings.Replace(s, wire.DurableRollout, "*", 1); wider != s && slices.Contains(p.publish, wider) {
+			continue // the permission to scan the bucket covers its work queue
+		}
+		remove("publish to "+s, permits{publish: without(p.publish, s), subscribe: p.subscribe}, true)
+	}
+	for _, s := range p.subscribe {
+		remove("subscribe to "+s, permits{publish: p.publish, subscribe: without(p.subscribe, s)}, true)
+	}
+	remove("answer requests", p, false)
+
+	s, fns := serverWithUsers(t, conf), []runtime.Function{fn}
+	whole := busAs(t, s.URL(), "whole", user)
+	natstest.Eventually(t, startLimit, "ready with all permissions", func() bool { return ready(whole.Checks(t.Context(), fns)) })
+	for i, what := range removed {
+		bus := busAs(t, s.URL(), fmt.Sprint("less", i), user)
+		want, holds := readinessWithout(fn, what)
+		natstest.Eventually(t, startLimit, "without permission to "+what+": "+want, func() bool {
+			checks := bus.Checks(t.Context(), fns)
+			return holds(ready(checks), fmt.Sprint(checks))
+		})
+		_ = bus.Close(t.Context()) // it may lack the permission to drain
+	}
+}
+
+// readinessWithout returns what readiness must report when fn lacks one permission.
+func readinessWithout(fn runtime.Function, what string) (want string, holds func(ready bool, report string) bool) {
+	first := spec.NeededOf([]runtime.Function{fn}, wire.Inbox("function."+fn.Name))
+	_, subject, _ := strings.Cut(what, " to ")
+	switch {
+	case strings.HasSuffix(what, wire.APIUserInfo):
+		return "ready, with unknown permissions", func(ready bool, report string) bool {
+			return ready && strings.Contains(report, "not known")
+		}
+	case strings.Contains(what, "STREAM.CREATE"), strings.HasSuffix(what, wire.APIMessageGet(wire.StreamEvents)):
+		return "ready, because the buckets exist and their events need not be read", func(ready bool, _ string) bool { return ready }
+	case fn.Added, subject != "" && !slices.Contains(slices.Concat(first.Publish, first.Subscribe), subject):
+		return "named, and ready for what users of the first release may do", func(ready bool, report string) bool {
+			return (fn.Added || ready) && strings.Contains(report, strings.TrimSuffix(subject, ">"))
+		}
+	}
+	named := strings.TrimSuffix(strings.TrimPrefix(what, "subscribe to _INBOX."), ">") // as the server's refusal names it
+	return "named, and not ready", func(ready bool, report string) bool { return !ready && strings.Contains(report, named) }
+}
+
 // TestPerms_HiveOfAnOlderRelease: a hive's user that may not read its own report, as muster perms once made them, keeps the hive ready.
 func TestPerms_HiveOfAnOlderRelease(t *testing.T) {
-	t.Parallel()
-	full := &lockedServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
-	full.makeUsers("conf", "hive:h1")
-	p := full.permits()["hive.h1"]
-	read := wire.APIConsumerCreate(wire.BucketStream(wire.BucketReported), "*", wire.KeySubject(wire.BucketReported, "h1"))
-	older := without(p.publish, read)
-	if len(older) != len(p.publish)-1 {
-		t.Fatalf("%s is not among %v", read, p.publish)
-	}
-	write := wire.KeySubject(wire.BucketReported, "h1")
-	s := serverWithUsers(t, lesser("older", permits{publish: older, subscribe: p.subscribe}, false)+
-		lesser("mute", permits{publish: without(older, write), subscribe: p.subscribe}, false))
-	said := func(user string) string {
-		checks := busAs(t, s.URL(), user, "hive.h1").Checks(t.Context(), []runtime.Function{hive.Function("h1")})
-		if ready(checks) {
-			return "ready"
+	natstest.FakeTime(t, func(t *testing.T) {
+		full := &lockedServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
+		full.makeUsers("conf", "hive:h1")
+		p := full.permits()["hive.h1"]
+		read := wire.APIConsumerCreate(wire.BucketStream(wire.BucketReported), "*", wire.KeySubject(wire.BucketReported, "h1"))
+		older := without(p.publish, read)
+		if len(older) != len(p.publish)-1 {
+			t.Fatalf("%s is not among %v", read, p.publish)
 		}
-		return fmt.Sprint(checks)
-	}
-	if got := said("older"); got != "ready" {
-		t.Errorf("without the permission to read its report: %s", got)
-	}
-	if got := said("mute"); !strings.Contains(got, write) {
-		t.Errorf("without the permission to report: %s", got)
-	}
+		write := wire.KeySubject(wire.BucketReported, "h1")
+		s := serverWithUsers(t, lesser("older", permits{publish: older, subscribe: p.subscribe}, false)+
+			lesser("mute", permits{publish: without(older, write), subscribe: p.subscribe}, false))
+		said := func(user string) string {
+			checks := busAs(t, s.URL(), user, "hive.h1").Checks(t.Context(), []runtime.Function{hive.Function("h1")})
+			if ready(checks) {
+				return "ready"
+			}
+			return fmt.Sprint(checks)
+		}
+		if got := said("older"); got != "ready" {
+			t.Errorf("without the permission to read its report: %s", got)
+		}
+		if got := said("mute"); !strings.Contains(got, write) {
+			t.Errorf("without the permission to report: %s", got)
+		}
+	})
 }
 
 func serverWithUsers(t *testing.T, users string) *natstest.Node {
@@ -177,6 +172,9 @@ func busAs(t *testing.T, url, user, inbox string) *runtime.Bus {
 }
 
 // TestPerms_RefusedWhereUsed: when readiness cannot tell, a request that needs what is not permitted says so.
+//
+// It runs in real time, because kv.Stream holds a mutex while it waits for the refused request for
+// its permissions, and that stops a fake clock.
 func TestPerms_RefusedWhereUsed(t *testing.T) {
 	t.Parallel()
 	full := &lockedServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
@@ -209,32 +207,33 @@ func TestPerms_RefusedWhereUsed(t *testing.T) {
 
 // TestPerms_MayNotMake: a function that may not make its buckets says so, and is ready when somebody else has made them.
 func TestPerms_MayNotMake(t *testing.T) {
-	t.Parallel()
-	full := &lockedServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
-	full.makeUsers("conf", "function:declare")
-	p := full.permits()["function.declare"]
-	create := "$JS.API.STREAM.CREATE."
-	s := serverWithUsers(t, "{user: root, password: less}\n"+lesser("uses", permits{
-		publish:   slices.DeleteFunc(slices.Clone(p.publish), func(s string) bool { return strings.HasPrefix(s, create) }),
-		subscribe: p.subscribe,
-	}, true))
-	fns := []runtime.Function{declare.New(declare.Deps{})}
-	bus := busAs(t, s.URL(), "uses", "function.declare")
-	natstest.Eventually(t, startLimit, "what is missing is named", func() bool {
-		said := fmt.Sprint(bus.Checks(t.Context(), fns))
-		return strings.Contains(said, create+"KV_muster_wanted") && strings.Contains(said, create+"KV_muster_reported")
-	})
-	nc := natstest.Connect(t, s.URL(), nats.UserInfo("root", "less"))
-	for _, c := range runtime.Topology(fns, 1) {
-		body, err := json.Marshal(c)
-		if err != nil {
-			t.Fatal(err)
+	natstest.FakeTime(t, func(t *testing.T) {
+		full := &lockedServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
+		full.makeUsers("conf", "function:declare")
+		p := full.permits()["function.declare"]
+		create := "$JS.API.STREAM.CREATE."
+		s := serverWithUsers(t, "{user: root, password: less}\n"+lesser("uses", permits{
+			publish:   slices.DeleteFunc(slices.Clone(p.publish), func(s string) bool { return strings.HasPrefix(s, create) }),
+			subscribe: p.subscribe,
+		}, true))
+		fns := []runtime.Function{declare.New(declare.Deps{})}
+		bus := busAs(t, s.URL(), "uses", "function.declare")
+		natstest.Eventually(t, startLimit, "what is missing is named", func() bool {
+			said := fmt.Sprint(bus.Checks(t.Context(), fns))
+			return strings.Contains(said, create+"KV_muster_wanted") && strings.Contains(said, create+"KV_muster_reported")
+		})
+		nc := natstest.Connect(t, s.URL(), nats.UserInfo("root", "less"))
+		for _, c := range runtime.Topology(fns, 1) {
+			body, err := json.Marshal(c)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := nc.Request(create+c.Name, body, startLimit); err != nil {
+				t.Fatal(err)
+			}
 		}
-		if _, err := nc.Request(create+c.Name, body, startLimit); err != nil {
-			t.Fatal(err)
-		}
-	}
-	natstest.Eventually(t, startLimit, "ready with what another has made", func() bool {
-		return ready(bus.Checks(t.Context(), fns))
+		natstest.Eventually(t, startLimit, "ready with what another has made", func() bool {
+			return ready(bus.Checks(t.Context(), fns))
+		})
 	})
 }

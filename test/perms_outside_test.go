@@ -3,7 +3,6 @@ package test
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -138,78 +137,75 @@ var astray = []string{
 // ofNoConsumer is what a listener asks of a consumer that it has not made here.
 var ofNoConsumer = regexp.MustCompile(`^\$JS\.(ACK|API\.CONSUMER\.MSG\.NEXT)\.`)
 
-// TestPerms_AnswersStayOutside: whoever is not a function has the answer to whatever it may ask sent to somebody else's key, and
-// to all else that is kept. It arrives in the account of those outside, where there is no stream, and no further.
+// Every user outside the functions' account sends each request that it may send, with a reply subject
+// that is a key, a stream or another request. The replies must arrive only in the outside account,
+// which has no streams.
 func TestPerms_AnswersStayOutside(t *testing.T) {
-	t.Parallel()
+	forEachFormat(t, func(t *testing.T, format string) { checkAnswersStayOutside(t, format, 1) })
+}
+
+func checkAnswersStayOutside(t *testing.T, format string, servers int) {
 	asks := &lockedServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
 	asks.makeUsers("conf", outsiders...)
-	for _, format := range []string{"conf", "jwt"} {
-		for _, servers := range []int{1, 3} {
-			t.Run(fmt.Sprintf("%s, %d servers", format, servers), func(t *testing.T) {
-				t.Parallel()
-				s := startJail(t, format, servers)
-				launch(t, s.as("function.all", "serve", "--replicas", strconv.Itoa(servers), "--http", "127.0.0.1:0")...).waitReady()
-				inside, outside := s.root("MUSTER"), s.root("MUSTER_OUTSIDE")
-				if _, err := inside.Request("muster.dead.declare.set.h1.a", []byte("kept"), startLimit); err != nil {
+	s := startJail(t, format, servers)
+	launch(t, s.as("function.all", "serve", "--replicas", strconv.Itoa(servers), "--http", "127.0.0.1:0")...).waitReady()
+	inside, outside := s.root("MUSTER"), s.root("MUSTER_OUTSIDE")
+	if _, err := inside.Request("muster.dead.declare.set.h1.a", []byte("kept"), startLimit); err != nil {
+		t.Fatal(err)
+	}
+	s.askSled(t)
+	taken, arrived := s.hearAstray("MUSTER"), s.hearAstray("MUSTER_OUTSIDE")
+	sent, report := 0, healthSubject(t, inside)
+	for user, may := range asks.permits() {
+		conn := s.connectTo(s.servers()[sent%servers], user, nats.IgnoreDiscoveredServers())
+		for _, subject := range may.publish {
+			if strings.HasPrefix(subject, "muster.sled.") || strings.HasPrefix(subject, "_") || ofNoConsumer.MatchString(subject) {
+				continue // nobody is there
+			}
+			if subject == wire.ReplicaHealth("*") {
+				subject = report
+			}
+			subject = strings.NewReplacer("*", "x", ">", "x").Replace(subject)
+			for _, reply := range astray {
+				sent++
+				if err := conn.PublishRequest(subject, reply+strconv.Itoa(sent), []byte("{}")); err != nil {
 					t.Fatal(err)
 				}
-				s.askSled(t)
-				taken, arrived := s.hearAstray("MUSTER"), s.hearAstray("MUSTER_OUTSIDE")
-				sent, report := 0, healthSubject(t, inside)
-				for user, may := range asks.permits() {
-					conn := s.connectTo(s.servers()[sent%servers], user, nats.IgnoreDiscoveredServers())
-					for _, subject := range may.publish {
-						if strings.HasPrefix(subject, "muster.sled.") || strings.HasPrefix(subject, "_") || ofNoConsumer.MatchString(subject) {
-							continue // nobody is there
-						}
-						if subject == wire.ReplicaHealth("*") {
-							subject = report
-						}
-						subject = strings.NewReplacer("*", "x", ">", "x").Replace(subject)
-						for _, reply := range astray {
-							sent++
-							if err := conn.PublishRequest(subject, reply+strconv.Itoa(sent), []byte("{}")); err != nil {
-								t.Fatal(err)
-							}
-						}
-						if err := conn.PublishRequest(subject, "$JS.API.STREAM.MSG.DELETE.MUSTER_DEAD", []byte("{}")); err != nil {
-							t.Fatal(err)
-						}
-					}
-					if err := conn.Flush(); err != nil {
-						t.Fatal(err)
-					}
-				}
-				if sent < 60*len(astray) {
-					t.Fatalf("only %d were tried", sent)
-				}
-				natstest.Eventually(t, startLimit, "all answers arrive outside", func() bool {
-					return len(arrived.all()) == sent || len(taken.all()) > 0
-				})
-				if err := errors.Join(inside.Flush(), outside.Flush()); err != nil {
-					t.Fatal(err)
-				}
-				if all := taken.all(); len(all) > 0 {
-					t.Fatalf("%d arrived inside: %v", len(all), all)
-				}
-				for subject, times := range arrived.all() {
-					if times != 1 {
-						t.Fatalf("%d answers arrived at %s", times, subject)
-					}
-				}
-				if keys := subjectsOf(t, inside, "MUSTER_DEAD"); !slices.Contains(keys, "muster.dead.declare.set.h1.a") {
-					t.Errorf("an answer was taken for a request: of dead triggers are left %v", keys)
-				}
-				for _, stream := range []string{
-					"KV_muster_wanted", "KV_muster_reported", "KV_muster_racks", "KV_muster_networks", "KV_muster_sleds", "KV_muster_services",
-					"KV_muster_backends", "KV_muster_resolved", "MUSTER_EVENTS", "MUSTER_TRIGGERS", "MUSTER_DEAD",
-				} {
-					if keys := subjectsOf(t, inside, stream); strings.Contains(strings.Join(keys, " "), "astray") {
-						t.Errorf("%s holds %v", stream, keys)
-					}
-				}
-			})
+			}
+			if err := conn.PublishRequest(subject, "$JS.API.STREAM.MSG.DELETE.MUSTER_DEAD", []byte("{}")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := conn.Flush(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if sent < 60*len(astray) {
+		t.Fatalf("only %d were tried", sent)
+	}
+	natstest.Eventually(t, startLimit, "all answers arrive outside", func() bool {
+		return len(arrived.all()) == sent || len(taken.all()) > 0
+	})
+	if err := errors.Join(inside.Flush(), outside.Flush()); err != nil {
+		t.Fatal(err)
+	}
+	if all := taken.all(); len(all) > 0 {
+		t.Fatalf("%d arrived inside: %v", len(all), all)
+	}
+	for subject, times := range arrived.all() {
+		if times != 1 {
+			t.Fatalf("%d answers arrived at %s", times, subject)
+		}
+	}
+	if keys := subjectsOf(t, inside, "MUSTER_DEAD"); !slices.Contains(keys, "muster.dead.declare.set.h1.a") {
+		t.Errorf("an answer was taken for a request: of dead triggers are left %v", keys)
+	}
+	for _, stream := range []string{
+		"KV_muster_wanted", "KV_muster_reported", "KV_muster_racks", "KV_muster_networks", "KV_muster_sleds", "KV_muster_services",
+		"KV_muster_backends", "KV_muster_resolved", "MUSTER_EVENTS", "MUSTER_TRIGGERS", "MUSTER_DEAD",
+	} {
+		if keys := subjectsOf(t, inside, stream); strings.Contains(strings.Join(keys, " "), "astray") {
+			t.Errorf("%s holds %v", stream, keys)
 		}
 	}
 }
@@ -311,39 +307,40 @@ func subjectsOf(t *testing.T, nc *nats.Conn, stream string) (all []string) {
 
 // TestPerms_NoPermissionBySelf: what a hostile sled or hive may do, it cannot make more of by asking itself, or by headers.
 func TestPerms_NoPermissionBySelf(t *testing.T) {
-	t.Parallel()
-	s, root := jail(t)
-	sled, hive := s.imprison(t, "sled.P.one"), s.connect("hive.h1")
-	// Who may answer anywhere it is asked to may publish anywhere.
-	asked, err := sled.QueueSubscribeSync("muster.sled.P.one.identity", "sled")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, key := range []string{"$KV.muster_wanted.h2", "$KV.muster_sleds.P.two", "$KV.muster_reported.h2", "muster.declare.set.h2.a", "muster.trigger.declare.set.h2.a"} {
-		if err := sled.PublishRequest("muster.sled.P.one.identity", key, nil); err != nil {
+	natstest.FakeTime(t, func(t *testing.T) {
+		s, root := jail(t)
+		sled, hive := s.imprison(t, "sled.P.one"), s.connect("hive.h1")
+		// Who may answer anywhere it is asked to may publish anywhere.
+		asked, err := sled.QueueSubscribeSync("muster.sled.P.one.identity", "sled")
+		if err != nil {
 			t.Fatal(err)
 		}
-		if m, err := asked.NextMsg(startLimit); err != nil || m.Reply != key {
-			t.Fatalf("a sled that asks itself: %v", err)
+		for _, key := range []string{"$KV.muster_wanted.h2", "$KV.muster_sleds.P.two", "$KV.muster_reported.h2", "muster.declare.set.h2.a", "muster.trigger.declare.set.h2.a"} {
+			if err := sled.PublishRequest("muster.sled.P.one.identity", key, nil); err != nil {
+				t.Fatal(err)
+			}
+			if m, err := asked.NextMsg(startLimit); err != nil || m.Reply != key {
+				t.Fatalf("a sled that asks itself: %v", err)
+			}
+			sled.mayNot([]string{key}, nil)
 		}
-		sled.mayNot([]string{key}, nil)
-	}
-	// A message may say that all before it are to go, of all keys.
-	for _, key := range []string{"$KV.muster_reported.h2", "$KV.muster_sleds.P.two"} {
-		if _, err := root.Request(key, []byte("{}"), startLimit); err != nil {
-			t.Fatal(err)
+		// A message may say that all before it are to go, of all keys.
+		for _, key := range []string{"$KV.muster_reported.h2", "$KV.muster_sleds.P.two"} {
+			if _, err := root.Request(key, []byte("{}"), startLimit); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	all := nats.Header{"Nats-Rollup": {"all"}}
-	for subject, conn := range map[string]*nats.Conn{"$KV.muster_reported.h1": hive, "$KV.muster_sleds.P.one": sled.Conn} {
-		if _, err := conn.RequestMsg(&nats.Msg{Subject: subject, Header: all, Data: []byte("{}")}, startLimit); err != nil {
-			t.Fatal(err)
+		all := nats.Header{"Nats-Rollup": {"all"}}
+		for subject, conn := range map[string]*nats.Conn{"$KV.muster_reported.h1": hive, "$KV.muster_sleds.P.one": sled.Conn} {
+			if _, err := conn.RequestMsg(&nats.Msg{Subject: subject, Header: all, Data: []byte("{}")}, startLimit); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	if keys := subjectsOf(t, root, "KV_muster_reported"); !slices.Contains(keys, "$KV.muster_reported.h2") {
-		t.Errorf("a hive left of all reports %v", keys)
-	}
-	if keys := subjectsOf(t, root, "KV_muster_sleds"); !slices.Contains(keys, "$KV.muster_sleds.P.two") {
-		t.Errorf("a sled left of all announcements %v", keys)
-	}
+		if keys := subjectsOf(t, root, "KV_muster_reported"); !slices.Contains(keys, "$KV.muster_reported.h2") {
+			t.Errorf("a hive left of all reports %v", keys)
+		}
+		if keys := subjectsOf(t, root, "KV_muster_sleds"); !slices.Contains(keys, "$KV.muster_sleds.P.two") {
+			t.Errorf("a sled left of all announcements %v", keys)
+		}
+	})
 }

@@ -17,45 +17,41 @@ import (
 
 // Backends and listeners do their work on their own permissions, and nobody else's.
 func TestPerms_BackendsAndListeners(t *testing.T) {
-	t.Parallel()
-	for _, format := range []string{"conf", "jwt"} {
-		t.Run(format, func(t *testing.T) {
-			t.Parallel()
-			s := startJail(t, format, 1)
-			launch(t, s.as("function.all", "serve", "--http", "127.0.0.1:0")...).waitReady()
-			operator := s.connect("operator.operator")
-			denied := make(chan error, 1)
-			other := s.imprison(t, "backend.web.w1")
-			go func() { denied <- client.Register(ctx(t), other.Conn, "web", "w2", "10.0.0.2:80") }()
+	forEachFormat(t, func(t *testing.T, format string) {
+		s := startJail(t, format, 1)
+		launch(t, s.as("function.all", "serve", "--http", "127.0.0.1:0")...).waitReady()
+		operator := s.connect("operator.operator")
+		denied := make(chan error, 1)
+		other := s.imprison(t, "backend.web.w1")
+		go func() { denied <- client.Register(ctx(t), other.Conn, "web", "w2", "10.0.0.2:80") }()
 
-			for user, name := range map[string]string{"backend.web": "any", "backend.web.w1": "w1"} {
-				nc := s.connect(user)
-				held := withLease(register(t, nc, nil, "web", name, "1h").Lease)
-				ask(t, nc, "muster.resolve.heartbeat.web."+name, held).ok(t)
-				ask(t, nc, "muster.resolve.deregister.web."+name, held).ok(t)
-			}
-			foreign := slices.Concat(everySecret, []string{
-				"muster.resolve.register.api.w1", "muster.resolve.deregister.api.w1", "muster.resolve.remove.web", "muster.resolve.define.web",
-				"muster.resolve.lookup.web", "muster.resolve.announce.h2.web.a", "muster.trigger.resolve.register.web.w1", "muster.declare.set.h1.a",
-				"$JS.API.CONSUMER.CREATE.MUSTER_EVENTS", "$JS.API.CONSUMER.CREATE.MUSTER_EVENTS.other", "$JS.API.CONSUMER.DELETE.MUSTER_EVENTS.other",
-				"$JS.API.CONSUMER.MSG.NEXT.MUSTER_EVENTS.other", "_PULL.other", "$JS.ACK.MUSTER_EVENTS.other.1.1.1.1.0",
-				"$JS.API.STREAM.PURGE.MUSTER_EVENTS", "$JS.API.CONSUMER.CREATE.MUSTER_DEAD.audit",
-			})
-			for _, user := range []string{"backend.web", "backend.web.w1", "listener.audit", "hive.h1"} {
-				s.imprison(t, user).mayNot(foreign, everyEar)
-			}
-
-			for i := range 10 + len(astray) {
-				ask(t, operator, fmt.Sprintf("muster.declare.set.h%d.a", i), state("up")).ok(t)
-			}
-			listener := s.connect("listener.audit")
-			pullTen(t, listener)
-			s.pullsStayOutside(t, listener)
-			if err := <-denied; err == nil || !strings.Contains(err.Error(), "muster perms --role backend:web") {
-				t.Errorf("under another's name: %v", err)
-			}
+		for user, name := range map[string]string{"backend.web": "any", "backend.web.w1": "w1"} {
+			nc := s.connect(user)
+			held := withLease(register(t, nc, nil, "web", name, "1h").Lease)
+			ask(t, nc, "muster.resolve.heartbeat.web."+name, held).ok(t)
+			ask(t, nc, "muster.resolve.deregister.web."+name, held).ok(t)
+		}
+		foreign := slices.Concat(everySecret, []string{
+			"muster.resolve.register.api.w1", "muster.resolve.deregister.api.w1", "muster.resolve.remove.web", "muster.resolve.define.web",
+			"muster.resolve.lookup.web", "muster.resolve.announce.h2.web.a", "muster.trigger.resolve.register.web.w1", "muster.declare.set.h1.a",
+			"$JS.API.CONSUMER.CREATE.MUSTER_EVENTS", "$JS.API.CONSUMER.CREATE.MUSTER_EVENTS.other", "$JS.API.CONSUMER.DELETE.MUSTER_EVENTS.other",
+			"$JS.API.CONSUMER.MSG.NEXT.MUSTER_EVENTS.other", "_PULL.other", "$JS.ACK.MUSTER_EVENTS.other.1.1.1.1.0",
+			"$JS.API.STREAM.PURGE.MUSTER_EVENTS", "$JS.API.CONSUMER.CREATE.MUSTER_DEAD.audit",
 		})
-	}
+		for _, user := range []string{"backend.web", "backend.web.w1", "listener.audit", "hive.h1"} {
+			s.imprison(t, user).mayNot(foreign, everyEar)
+		}
+
+		for i := range 10 + len(astray) {
+			ask(t, operator, fmt.Sprintf("muster.declare.set.h%d.a", i), state("up")).ok(t)
+		}
+		listener := s.connect("listener.audit")
+		pullTen(t, listener)
+		s.pullsStayOutside(t, listener)
+		if err := <-denied; err == nil || !strings.Contains(err.Error(), "muster perms --role backend:web") {
+			t.Errorf("under another's name: %v", err)
+		}
+	})
 }
 
 func pullTen(t *testing.T, listener *nats.Conn) {

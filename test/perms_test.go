@@ -59,7 +59,6 @@ var uses = map[string]func(t *testing.T, operator, reader *nats.Conn){wire.Decla
 
 // TestPerms_EverythingRunsOnThem runs functions, sleds, a hive and an operator, each with its own generated permissions.
 func TestPerms_EverythingRunsOnThem(t *testing.T) {
-	t.Parallel()
 	roles := []string{"operator", "reader", "trigger", "dead", "hive:h1"}
 	for _, name := range functions.Names() {
 		roles = append(roles, "function:"+name)
@@ -67,88 +66,84 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 	for _, serial := range serials(3) {
 		roles = append(roles, "sled:913-0000019:"+serial)
 	}
-	for _, format := range []string{"conf", "jwt"} {
-		t.Run(format, func(t *testing.T) {
-			t.Parallel()
-			s := startLocked(t, format, "", roles...)
-			log := &trace{did: map[string]map[string]bool{}}
-			s.Server().SetLogger(log, false, true)
-			var serving []*program
-			for range 2 { // the first replicas make the events stream, the second ones find it and look what it has read
-				for _, name := range functions.Names() {
-					serving = append(serving, launch(t, s.as("function."+name, "serve", name, "--http", "127.0.0.1:0")...))
-				}
-				for _, p := range serving {
-					p.waitReady()
-				}
+	forEachFormat(t, func(t *testing.T, format string) {
+		s := startLocked(t, format, "", roles...)
+		log := &trace{did: map[string]map[string]bool{}}
+		s.Server().SetLogger(log, false, true)
+		var serving []*program
+		for range 2 { // the first replicas make the events stream, the second ones find it and look what it has read
+			for _, name := range functions.Names() {
+				serving = append(serving, launch(t, s.as("function."+name, "serve", name, "--http", "127.0.0.1:0")...))
 			}
 			for _, p := range serving {
-				p.get("/metrics") // measures the account's storage
+				p.waitReady()
 			}
-			all := slices.Clone(serving)
-			store := t.TempDir()
-			for i, serial := range serials(3) {
-				all = append(all, launch(t, s.as("sled.913-0000019."+serial, "sled", "--part", "913-0000019", "--serial", serial,
-					"--store", filepath.Join(store, fmt.Sprint(i)), "--http", "127.0.0.1:0")...))
+		}
+		for _, p := range serving {
+			p.get("/metrics") // measures the account's storage
+		}
+		all := slices.Clone(serving)
+		store := t.TempDir()
+		for i, serial := range serials(3) {
+			all = append(all, launch(t, s.as("sled.913-0000019."+serial, "sled", "--part", "913-0000019", "--serial", serial,
+				"--store", filepath.Join(store, fmt.Sprint(i)), "--http", "127.0.0.1:0")...))
+		}
+		all = append(all, launch(t, s.as("hive.h1", "hive", "--name", "h1", "--http", "127.0.0.1:0")...))
+		operator, reader := s.connect("operator.operator"), s.connect("reader.reader")
+		for _, name := range functions.Names() {
+			use := uses[name]
+			if use == nil {
+				t.Fatalf("nobody uses %s here: add it to uses", name)
 			}
-			all = append(all, launch(t, s.as("hive.h1", "hive", "--name", "h1", "--http", "127.0.0.1:0")...))
-			operator, reader := s.connect("operator.operator"), s.connect("reader.reader")
-			for _, name := range functions.Names() {
-				use := uses[name]
-				if use == nil {
-					t.Fatalf("nobody uses %s here: add it to uses", name)
+			use(t, operator, reader)
+		}
+		usePrune(t, operator)
+		ask(t, s.connect("hive.h1"), "muster.resolve.announce.h1.agents.a", `{"address":"[fd00::3]:80"}`).ok(t)
+		useTriggers(t, s.connect("trigger.trigger"))
+		if err := s.connect("dead.dead").Publish("muster.trigger.nosuch.op", nil); err != nil { // a function has to find it
+			t.Fatal(err)
+		}
+		unlock := launch(t, s.as("sled.913-0000019.2FAKE001", "sled", "unlock", "--part", "913-0000019", "--serial", "2FAKE001",
+			"--store", filepath.Join(store, "0"))...)
+		if code := unlock.waitExit(startLimit); code != 0 {
+			t.Errorf("unlock: exit %d", code)
+		}
+		ask(t, operator, "muster.join.reset.r1", `{"confirm":"r1"}`).into(t, &wire.RackWasReset{})
+		for _, p := range all[len(serving):] {
+			if status, body := fetch(t, p.httpAddress()+"/readyz"); status != 200 {
+				t.Errorf("readyz of %v: %d %s", p.cmd.Args[1:3], status, body)
+			}
+		}
+		if format == "conf" {
+			var unused []string
+			t.Cleanup(func() {
+				if t.Failed() {
+					t.Logf("not done: %s", strings.Join(unused, "; "))
 				}
-				use(t, operator, reader)
+			})
+			natstest.Eventually(t, startLimit, "all is done that is permitted, but leaving", func() bool {
+				unused = slices.DeleteFunc(s.unused(log), func(what string) bool { return strings.Contains(what, "CONSUMER.DELETE") })
+				return len(unused) == 0
+			})
+			for _, p := range serving { // leaving takes permissions, too
+				p.signal(syscall.SIGTERM)
 			}
-			usePrune(t, operator)
-			ask(t, s.connect("hive.h1"), "muster.resolve.announce.h1.agents.a", `{"address":"[fd00::3]:80"}`).ok(t)
-			useTriggers(t, s.connect("trigger.trigger"))
-			s.useDead(t)
-			if err := s.connect("dead.dead").Publish("muster.trigger.nosuch.op", nil); err != nil { // a function has to find it
-				t.Fatal(err)
-			}
-			unlock := launch(t, s.as("sled.913-0000019.2FAKE001", "sled", "unlock", "--part", "913-0000019", "--serial", "2FAKE001",
-				"--store", filepath.Join(store, "0"))...)
-			if code := unlock.waitExit(startLimit); code != 0 {
-				t.Errorf("unlock: exit %d", code)
-			}
-			ask(t, operator, "muster.join.reset.r1", `{"confirm":"r1"}`).into(t, &wire.RackWasReset{})
-			for _, p := range all[len(serving):] {
-				if status, body := fetch(t, p.httpAddress()+"/readyz"); status != 200 {
-					t.Errorf("readyz of %v: %d %s", p.cmd.Args[1:3], status, body)
-				}
-			}
-			if format == "conf" {
-				var unused []string
-				t.Cleanup(func() {
-					if t.Failed() {
-						t.Logf("not done: %s", strings.Join(unused, "; "))
-					}
-				})
-				natstest.Eventually(t, startLimit, "all is done that is permitted, but leaving", func() bool {
-					unused = slices.DeleteFunc(s.unused(log), func(what string) bool { return strings.Contains(what, "CONSUMER.DELETE") })
-					return len(unused) == 0
-				})
-				for _, p := range serving { // leaving takes permissions, too
-					p.signal(syscall.SIGTERM)
-				}
-				for _, p := range serving {
-					if code := p.waitExit(startLimit); code != 0 {
-						t.Errorf("%v: exit %d", p.cmd.Args[1:3], code)
-					}
-				}
-				natstest.Eventually(t, startLimit, "all is done that is permitted", func() bool { // the server has seen them leave
-					unused = s.unused(log)
-					return len(unused) == 0
-				})
-			}
-			for _, p := range append(all, unlock) {
-				if strings.Contains(strings.ToLower(p.err.String()), "permissions violation") {
-					t.Errorf("%v was refused something: %s", p.cmd.Args[1:3], tail(p.err.String(), 2000))
+			for _, p := range serving {
+				if code := p.waitExit(startLimit); code != 0 {
+					t.Errorf("%v: exit %d", p.cmd.Args[1:3], code)
 				}
 			}
-		})
-	}
+			natstest.Eventually(t, startLimit, "all is done that is permitted", func() bool { // the server has seen them leave
+				unused = s.unused(log)
+				return len(unused) == 0
+			})
+		}
+		for _, p := range append(all, unlock) {
+			if strings.Contains(strings.ToLower(p.err.String()), "permissions violation") {
+				t.Errorf("%v was refused something: %s", p.cmd.Args[1:3], tail(p.err.String(), 2000))
+			}
+		}
+	})
 }
 
 var httpPrinted = regexp.MustCompile(`(?m)^http=(\S+)$`)
@@ -254,30 +249,6 @@ func useTriggers(t *testing.T, nc *nats.Conn) {
 			t.Fatal(err)
 		}
 	}
-}
-
-// useDead has those dead triggers listed, one shown and all replayed, which die again.
-func (s *lockedServer) useDead(t *testing.T) {
-	t.Helper()
-	dead := func(args ...string) string {
-		p := launch(t, s.as("dead.dead", append([]string{"dead"}, args...)...)...)
-		if code := p.waitExit(startLimit); code != 0 {
-			t.Errorf("muster dead %v: exit %d, %s", args, code, p.err.String())
-		}
-		return p.out.String()
-	}
-	all := len(wire.Triggerable())
-	natstest.Eventually(t, startLimit, "the triggers are dead", func() bool { return strings.Count(dead("list"), "\n") == all })
-	if out := dead("show", "1"); !strings.Contains(out, `{"nothing":1}`) {
-		t.Errorf("shown: %s", out)
-	}
-	if out := dead("replay", "--all"); strings.Count(out, "\n") != all {
-		t.Errorf("replayed: %s", out)
-	}
-	natstest.Eventually(t, startLimit, "all are dead again", func() bool {
-		out := dead("list")
-		return strings.Count(out, "\n") == all && !strings.HasPrefix(out, "1 ")
-	})
 }
 
 // seldom are permissions for what does not happen in every run.

@@ -124,7 +124,7 @@ func TestCallTimesOut(t *testing.T) {
 		}
 		began := time.Now()
 		code, out, errOut := call(t, s.URL(), "", "declare.view.h1", "--timeout", "300ms")
-		if took := time.Since(began); code != 5 || out != "" || errOut == "" || took > 10*time.Second {
+		if took := time.Since(began); code != 5 || out != "" || errOut == "" || took < 300*time.Millisecond || took > time.Second {
 			t.Errorf("exit code %d after %v, printed %q and %q", code, took, out, errOut)
 		}
 	})

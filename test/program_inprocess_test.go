@@ -13,6 +13,7 @@ import (
 	"muster/cmd/muster/cli/clitest"
 	"muster/cmd/muster/edge"
 	"muster/cmd/muster/functions"
+	permscmd "muster/cmd/muster/perms"
 	registercmd "muster/cmd/muster/register"
 	"muster/cmd/muster/serve"
 	"muster/cmd/muster/status"
@@ -31,6 +32,7 @@ type inProcessCommands struct {
 	Call     callcmd.Command     `cmd:""`
 	Apply    callcmd.Apply       `cmd:""`
 	Watch    watch.Command       `cmd:""`
+	Perms    permscmd.Command    `cmd:""`
 }
 
 // startInProcess runs the command on a goroutine, because a child process cannot follow fake time.

@@ -74,7 +74,7 @@ func prepare(t testing.TB, args ...string) *program {
 		permitted = true
 	}
 	p := &program{t: t, permitted: permitted, cmd: exec.Command(binaryPath(), args...), out: &output{}, err: &output{}, exited: make(chan struct{})}
-	p.cmd.Env = append(bare(os.Environ()), "GORACE=atexit_sleep_ms=0") // else one that was built to watch for races ends a second late
+	p.cmd.Env = append(os.Environ(), "GORACE=atexit_sleep_ms=0") // else one that was built to watch for races ends a second late
 	p.cmd.Stdout, p.cmd.Stderr = p.out, p.err
 	return p
 }
@@ -83,17 +83,16 @@ func (p *program) start() {
 	p.t.Helper()
 	if network.Replaced() {
 		p.startInProcess()
-	} else {
-		p.startProcess()
+	} else if err := p.startProcess(); err != nil {
+		p.t.Fatalf("start %v: %v", p, err)
 	}
 	p.t.Cleanup(p.end)
 }
 
-func (p *program) startProcess() {
-	p.t.Helper()
+func (p *program) startProcess() error {
 	binary()
 	if err := p.cmd.Start(); err != nil {
-		p.t.Fatalf("start muster %s: %v", strings.Join(p.cmd.Args[1:], " "), err)
+		return err
 	}
 	p.deliver = func(s syscall.Signal) { _ = p.cmd.Process.Signal(s) } // it may have ended just now
 	go func() {
@@ -101,17 +100,7 @@ func (p *program) startProcess() {
 		p.exitCode = p.cmd.ProcessState.ExitCode()
 		close(p.exited)
 	}()
-}
-
-// bare takes away what would point the program at another NATS than the test's.
-func bare(env []string) []string {
-	var kept []string
-	for _, v := range env {
-		if !strings.HasPrefix(v, "NATS_") {
-			kept = append(kept, v)
-		}
-	}
-	return kept
+	return nil
 }
 
 // serveProcess starts a replica as a process of its own and returns once it is ready.

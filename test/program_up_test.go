@@ -32,14 +32,14 @@ func TestUp(t *testing.T) {
 	}
 	for _, hive := range []string{"h1", "h2", "h3"} {
 		for _, c := range [][2]string{{"create", "up"}, {"set", "paused"}, {"set", "destroyed"}} {
-			if code, out, errOut := call(t, url, "", "declare."+c[0]+"."+hive+".atlas", state(c[1])); code != 0 {
+			if code, out, errOut := call(t, url, "", "declare."+c[0]+"."+hive+".atlas", state(c[1]), "--timeout", "30s"); code != 0 {
 				t.Fatalf("%s %s: exit code %d: %s%s", c[0], hive, code, out, errOut)
 			}
 			takenUp(t, url, hive, c[1])
 		}
 	}
 	p.signal(syscall.SIGTERM)
-	if code := p.waitExit(25 * time.Second); code != 0 {
+	if code := p.waitExit(startLimit); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
 
@@ -47,7 +47,7 @@ func TestUp(t *testing.T) {
 	url, _ = again.waitReady()
 	takenUp(t, url, "h1", "destroyed")
 	again.signal(syscall.SIGKILL)
-	again.waitExit(5 * time.Second)
+	again.waitExit(startLimit)
 	third := launch(t, args...) // also after a kill
 	url, _ = third.waitReady()
 	takenUp(t, url, "h2", "destroyed")
@@ -62,6 +62,9 @@ func takenUp(t *testing.T, url, hive, st string) {
 	var status wire.HiveStatus
 	natstest.Eventually(t, startLimit, "hive "+hive+" is "+st+" and in sync", func() bool {
 		a = ask(t, nc, "muster.declare.status."+hive, "")
+		if a.failure != nil && a.failure.Retryable {
+			return false
+		}
 		status = wire.HiveStatus{}
 		if err := json.Unmarshal(a.raw, &status); err != nil || a.failure != nil {
 			t.Fatalf("status: %v: %s", err, a.raw)
@@ -105,7 +108,7 @@ func TestHiveProcess(t *testing.T) {
 		t.Errorf("commands run: %v", got)
 	}
 	hive.signal(syscall.SIGTERM)
-	if code := hive.waitExit(25 * time.Second); code != 0 {
+	if code := hive.waitExit(startLimit); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
 }

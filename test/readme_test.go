@@ -97,12 +97,12 @@ func TestReadme(t *testing.T) {
 		}
 		s.command = strings.ReplaceAll(s.command, ".muster/", store+"/")
 		if tabled.MatchString(s.command) && !strings.Contains(s.command, " -o ") {
-			s.command = "COLUMNS= " + s.command + " -o table 2>&1"
+			s.command += " -o table 2>&1"
 		}
 		var got string
 		run := func() bool {
 			if subject, body, ok := natsRequest(s.command); ok {
-				reply, err := nc.Request(subject, []byte(body), 5*time.Second)
+				reply, err := nc.Request(subject, []byte(body), startLimit)
 				if err != nil {
 					t.Fatalf("%s: %v", s.command, err)
 				}
@@ -138,10 +138,10 @@ func natsRequest(command string) (subject, body string, ok bool) {
 // shell runs a command of the document with the program that was built in place of `go run`.
 func shell(t *testing.T, command, url string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*startLimit)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "sh", "-c", strings.ReplaceAll(command, "go run ./cmd/muster", binary()))
-	cmd.Env = append(bare(os.Environ()), "NATS_URL="+url)
+	cmd.Env = append(os.Environ(), "NATS_URL="+url)
 	cmd.Dir = ".."
 	out, err := cmd.Output()
 	if exit, refused := err.(*exec.ExitError); err != nil && (!refused || exit.ExitCode() > 6) { //nolint:errorlint // Output returns it bare

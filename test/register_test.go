@@ -1,6 +1,7 @@
 package test
 
 import (
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -12,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go"
 
 	"muster/runtime/natstest"
 )
@@ -30,7 +33,7 @@ func TestRegister(t *testing.T) {
 	url := natstest.Start(t).URL()
 	startResolve(t, url, "resolve")
 	nc := natstest.Connect(t, url)
-	const here, there = "10.0.0.1:80", "10.0.0.2:80"
+	const here = "10.0.0.1:80"
 	start := func(t *testing.T, service string, more ...string) *program {
 		return launch(t, append([]string{"register", service, "w1", "--nats", url, "--address", here, "--check-every", "500ms"}, more...)...)
 	}
@@ -48,6 +51,7 @@ func TestRegister(t *testing.T) {
 			p.out.hears(t, "\n")
 			p.signal(syscall.SIGHUP)
 			p.out.hears(t, "HUP")
+			deregistered := expectDeregistration(t, nc, service)
 			var first atomic.Bool
 			line.OnClientBytes(func(b []byte) {
 				if strings.Contains(string(b), "deregister") {
@@ -60,7 +64,7 @@ func TestRegister(t *testing.T) {
 			if !first.Load() {
 				t.Error("it was not taken out between SIGTERM and the command's end")
 			}
-			becomes(t, nc, nil, service, "fresh -", startLimit/2)
+			deregistered()
 		},
 		"drains": func(t *testing.T, service string) {
 			p := start(t, service, "--drain", "10m", "--", "sh", "-c", idling)
@@ -79,47 +83,27 @@ func TestRegister(t *testing.T) {
 			p := start(t, service, "--check-every", "1m", "--", "sh", "-c", idling)
 			foundAt(t, nc, service, here)
 			p.out.hears(t, "\n")
+			deregistered := expectDeregistration(t, nc, service)
 			pid, err := strconv.Atoi(strings.TrimSpace(p.out.String()))
 			if err != nil || syscall.Kill(pid, syscall.SIGKILL) != nil {
 				t.Fatalf("kill %q", p.out)
 			}
 			ends(t, p, 137)
-			becomes(t, nc, nil, service, "fresh -", startLimit/2) // before its ttl is over
+			deregistered()
 		},
-		"cut-off-and-killed": func(t *testing.T, service string) {
+		"starts-without-nats-and-is-killed": func(t *testing.T, service string) {
 			line := natstest.StartProxy(t, url)
 			line.Cut()
 			p := start(t, service, "--nats", line.URL(), "--", "sh", "-c", idling)
 			p.out.hears(t, "\n")
 			line.Heal()
 			foundAt(t, nc, service, here)
-			line.Blackhole(true)
-			becomes(t, nc, nil, service, "fresh -", startLimit)
-			line.Blackhole(false)
-			foundAt(t, nc, service, here)
 			if goruntime.GOOS == "linux" {
 				p.signal(syscall.SIGKILL)
-			} else { // there the command would stay
+			} else { // only Linux signals a child when its parent dies
 				p.signal(syscall.SIGTERM)
 			}
 			p.out.hears(t, "TERM")
-			becomes(t, nc, nil, service, "fresh -", startLimit)
-		},
-		"one-name": func(t *testing.T, service string) {
-			first := start(t, service)
-			first.err.hears(t, "registered")
-			second := start(t, service, "--address", there, "--check-every", "1m")
-			first.err.hears(t, "taken")
-			asked, err := nc.SubscribeSync("muster.resolve.register." + service + ".w1")
-			for i := 0; i < 2 && err == nil; i++ {
-				_, err = asked.NextMsg(startLimit)
-			}
-			if f := mustLook(t, nc, nil, service); err != nil || !strings.Contains(f.raw, there) || strings.Count(first.err.String(), "taken") != 1 {
-				t.Errorf("after the first has asked again: %s, %v", f.raw, err)
-			}
-			second.signal(syscall.SIGINT)
-			ends(t, second, 0)
-			foundAt(t, nc, service, here)
 		},
 		"check-http": func(t *testing.T, service string) {
 			var status atomic.Int32 // 0: it hangs
@@ -164,4 +148,64 @@ func TestRegister(t *testing.T) {
 			test(t, service)
 		})
 	}
+}
+
+// expectDeregistration returns a function that waits until backend w1 has asked to be removed, and
+// is gone. The request tells a deregistration from an expired lease.
+func expectDeregistration(t *testing.T, nc *nats.Conn, service string) (wait func()) {
+	t.Helper()
+	requests, err := nc.SubscribeSync("muster.resolve.deregister." + service + ".w1")
+	if err := errors.Join(err, nc.Flush()); err != nil {
+		t.Fatal(err)
+	}
+	return func() {
+		t.Helper()
+		if _, err := requests.NextMsg(startLimit); err != nil {
+			t.Fatalf("wait for the deregistration: %v", err)
+		}
+		becomes(t, nc, nil, service, "fresh -", startLimit)
+	}
+}
+
+// The lease of 3 s expires while the backend is cut off or after it was killed.
+func TestRegister_LeaseFollowsTheConnection(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		url := natstest.Start(t).URL()
+		startResolve(t, url, "resolve")
+		nc, line := natstest.Connect(t, url), natstest.StartProxy(t, url)
+		p := launch(t, "register", "web", "w1", "--nats", line.URL(), "--address", "10.0.0.1:80", "--check-every", "500ms")
+		foundAt(t, nc, "web", "10.0.0.1:80")
+		line.Blackhole(true)
+		becomes(t, nc, nil, "web", "fresh -", 5*time.Second)
+		line.Blackhole(false)
+		foundAt(t, nc, "web", "10.0.0.1:80")
+		p.signal(syscall.SIGKILL)
+		becomes(t, nc, nil, "web", "fresh -", 5*time.Second)
+	})
+}
+
+// Of two processes with one name, the later one keeps it until it stops.
+func TestRegister_TwoProcessesWithOneName(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		url := natstest.Start(t).URL()
+		startResolve(t, url, "resolve")
+		nc := natstest.Connect(t, url)
+		const here, there = "10.0.0.1:80", "10.0.0.2:80"
+		first := launch(t, "register", "web", "w1", "--nats", url, "--address", here, "--check-every", "500ms")
+		first.err.hears(t, "registered")
+		second := launch(t, "register", "web", "w1", "--nats", url, "--address", there, "--check-every", "1m")
+		first.err.hears(t, "taken")
+		asked, err := nc.SubscribeSync("muster.resolve.register.web.w1")
+		for i := 0; i < 2 && err == nil; i++ {
+			_, err = asked.NextMsg(startLimit)
+		}
+		if f := mustLook(t, nc, nil, "web"); err != nil || !strings.Contains(f.raw, there) || strings.Count(first.err.String(), "taken") != 1 {
+			t.Errorf("after the first has asked again: %s, %v", f.raw, err)
+		}
+		second.signal(syscall.SIGINT)
+		if code := second.waitExit(startLimit); code != 0 {
+			t.Errorf("exit code %d", code)
+		}
+		foundAt(t, nc, "web", here)
+	})
 }

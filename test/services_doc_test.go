@@ -44,9 +44,10 @@ func isBackend(t *testing.T, url string, args ...string) (stop func()) {
 	p.start()
 	foundAt(t, nc, "web", "10.0.0.5:8080")
 	return func() {
+		deregistered := expectDeregistration(t, nc, "web")
 		p.signal(syscall.SIGTERM)
 		p.waitExit(startLimit)
-		becomes(t, nc, nil, "web", "fresh -", startLimit/4) // before its ttl is over
+		deregistered()
 	}
 }
 

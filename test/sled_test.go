@@ -82,13 +82,13 @@ func TestSledsAreKilledWhileTheirRackJoins(t *testing.T) {
 	three := startSled(t, s.URL(), "2FAKE003", t.TempDir())
 	waitState(t, nc, "r1", join.AwaitingCompletion)
 
-	code, text := three.unlock(t)
+	code, text := three.unlock(t, "--timeout", "20s")
 	first := unlockedLine.FindStringSubmatch(text)
 	if code != 0 || first == nil {
 		t.Fatalf("unlock: exit %d, %s", code, text)
 	}
 	two.signal(syscall.SIGKILL)
-	if code, text := one.unlock(t); code != 0 || !strings.Contains(text, first[2]) {
+	if code, text := one.unlock(t, "--timeout", "20s"); code != 0 || !strings.Contains(text, first[2]) {
 		t.Errorf("unlock by another: exit %d, %s, want fingerprint %s", code, text, first[2])
 	}
 	one.signal(syscall.SIGTERM)

@@ -1,3 +1,5 @@
+//go:build faults
+
 package test
 
 import (
@@ -10,8 +12,6 @@ import (
 	"syscall"
 	"testing"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // terminal is where an operator types commands of muster and of the nats tool.
@@ -35,14 +35,14 @@ func newTerminal(t testing.TB, url string) *terminal {
 			t.Fatal(err)
 		}
 	}
-	env := append(bare(os.Environ()), "NATS_URL="+url, "HOME="+dir, "TERM=xterm", "PATH="+dir+string(filepath.ListSeparator)+os.Getenv("PATH"))
+	env := append(os.Environ(), "NATS_URL="+url, "HOME="+dir, "TERM=xterm", "PATH="+dir+string(filepath.ListSeparator)+os.Getenv("PATH"))
 	return &terminal{t, dir, env}
 }
 
 // types runs a command as it stands, and says yes to what it asks.
 func (o *terminal) types(command string) {
 	o.t.Helper()
-	screen, keyboard := o.open()
+	screen, keyboard := openTerminal(o.t)
 	defer screen.Close()
 	cmd := exec.Command("sh", "-c", command)
 	cmd.Dir, cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = o.dir, o.env, keyboard, keyboard, keyboard
@@ -58,28 +58,6 @@ func (o *terminal) types(command string) {
 	if err := cmd.Wait(); err != nil {
 		o.t.Fatalf("$ %s\n%v\n%s", command, err, tail(shown, 2000))
 	}
-}
-
-// open makes a terminal: what is shown there, and what is typed, at one end, and at the other a program's.
-func (o *terminal) open() (screen, program *os.File) {
-	o.t.Helper()
-	screen, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
-	if err != nil {
-		o.t.Fatal(err)
-	}
-	fd := int(screen.Fd())
-	n, err := unix.IoctlGetInt(fd, unix.TIOCGPTN)
-	if err == nil {
-		err = unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0)
-	}
-	if err == nil {
-		program, err = os.OpenFile(fmt.Sprintf("/dev/pts/%d", n), os.O_RDWR|syscall.O_NOCTTY, 0)
-	}
-	if err != nil {
-		screen.Close()
-		o.t.Fatalf("open a terminal: %v", err)
-	}
-	return screen, program
 }
 
 // confirm says yes to each question, until the program has ended, and returns what was shown.

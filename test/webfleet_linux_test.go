@@ -1,13 +1,17 @@
+//go:build faults || releases || clients
+
 package test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -17,14 +21,16 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/cmd/muster/glance"
 	"muster/runtime/natstest"
+	"muster/runtime/spec"
 	"muster/wire"
 )
 
 // buildWebapp builds test/internal/webapp once and returns its path.
 var buildWebapp = sync.OnceValues(func() (string, error) {
 	path := filepath.Join(binaryDir, "webapp")
-	if out, err := exec.Command("go", "build", "-o", path, "muster/test/internal/webapp").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", "-ldflags=-s -w", "-o", path, "muster/test/internal/webapp").CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build webapp: %w\n%s", err, out)
 	}
 	return path, nil
@@ -172,4 +178,52 @@ func (h *webHive) waitServing(version string) {
 	natstest.Eventually(h.fleet.t, 2*startLimit, h.name+" is in sync and serves "+version, func() bool {
 		return h.status().InSync && h.runs(version) == nil
 	})
+}
+
+// agent returns the declaration of a version of webapp. See faultOf for the names of bad versions.
+func (f *webFleet) agent(version string) string {
+	field := "command"
+	if faultOf(version) == "typo" {
+		field = strings.Replace(field, "mm", "m", 1)
+	}
+	return fmt.Sprintf(`{"state":"up","config":{%q:[%q],"env":{"VERSION":%q,"FAULT":%q,"PID_DIR":%q,"PORT":%d},`+
+		`"check":{"http":"http://:%[6]d/","timeout":%[7]q,"strict":true},"service":{"name":"web","address":":%[6]d","drain":"100ms"}}}`,
+		field, f.app, version, faultOf(version), f.pidDir, f.port, webCheckTimeout)
+}
+
+// faultOf returns the fault of a version such as "v3-crash", or "" for a good version.
+func faultOf(version string) string {
+	_, fault, _ := strings.Cut(version, "-")
+	return fault
+}
+
+// waitFindings waits until `muster status` names exactly these hives and rollouts as needing
+// attention, with the matching exit code, and returns its output.
+func (f *webFleet) waitFindings(want ...string) (output string) {
+	f.t.Helper()
+	defer func() {
+		if f.t.Failed() {
+			f.t.Log(output)
+		}
+	}()
+	natstest.Eventually(f.t, startLimit, fmt.Sprintf("muster status names %q", want), func() bool {
+		cmd := prepare(f.t, "status", "--nats", f.url, "-o", "json")
+		_ = cmd.cmd.Run() // the exit code is checked below
+		output = cmd.out.String()
+		var picture glance.Picture
+		if json.Unmarshal([]byte(output), &picture) != nil {
+			return false
+		}
+		var got []string
+		for _, section := range picture.Sections {
+			for _, finding := range section.Findings {
+				if finding.Grade == spec.Wrong {
+					got = append(got, finding.Name)
+				}
+			}
+		}
+		slices.Sort(got)
+		return slices.Equal(got, want) && cmd.cmd.ProcessState.ExitCode() == min(len(want), 1)
+	})
+	return output
 }
