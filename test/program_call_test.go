@@ -124,7 +124,8 @@ func TestCallTimesOut(t *testing.T) {
 		}
 		began := time.Now()
 		code, out, errOut := call(t, s.URL(), "", "declare.view.h1", "--timeout", "300ms")
-		if took := time.Since(began); code != 5 || out != "" || errOut == "" || took < 300*time.Millisecond || took > time.Second {
+		const want = 1300 * time.Millisecond // the caller gives the reply a second to arrive
+		if took := time.Since(began); code != 5 || out != "" || errOut == "" || took < want || took > want+100*time.Millisecond {
 			t.Errorf("exit code %d after %v, printed %q and %q", code, took, out, errOut)
 		}
 	})
