@@ -100,8 +100,7 @@ func (o *observer) finishWith(version string) {
 }
 
 // TestObserver_RandomChanges makes changes in an order chosen by RAPID_SEED, and then repairs the fleet
-// with one rollout. By default it makes one of the bad rollouts and every other kind of change, but
-// begins none after shortRound. SOAK=1h repeats full rounds for an hour.
+// with one rollout. It makes one short round; SOAK=1h repeats full rounds for an hour.
 func TestObserver_RandomChanges(t *testing.T) {
 	soak := soaks(t)
 	seed, err := strconv.ParseUint(os.Getenv("RAPID_SEED"), 10, 64)
@@ -110,22 +109,31 @@ func TestObserver_RandomChanges(t *testing.T) {
 	}
 	t.Logf("RAPID_SEED=%d", seed)
 	r := &randomChanges{observer: startObserver(t, 3), random: rand.New(rand.NewPCG(seed, 0)), versions: 1}
-	bad := []string{"typo", "crash", "hang", "kill-hive"}
-	if soak == 0 {
-		bad = []string{bad[r.random.IntN(len(bad))]}
-	}
-	kinds := append(bad, "good", "roll back", "edit", "stop app", "kill app", "kill host", "restart hives")
-	for began, round := time.Now(), 0; !t.Failed() && (round == 0 || time.Since(began) < soak); round++ {
-		for _, i := range r.random.Perm(len(kinds)) {
-			if soak > 0 || time.Since(began) < shortRound {
-				r.change(kinds[i])
-			}
+	for end, round := time.Now().Add(soak), 0; !t.Failed() && (round == 0 || time.Now().Before(end)); round++ {
+		for _, kind := range r.plan(soak > 0) {
+			r.change(kind)
+		}
+		if soak == 0 {
+			r.replaceBadVersions()
 		}
 		r.repair()
 	}
 }
 
-const shortRound = 30 * time.Second
+// plan returns the changes of one round. A full round has every kind, in any order. A short one has
+// only one version that fails on its own, and kills hives last, because each rollout that follows
+// would wait until the dead hive counts as silent.
+func (r *randomChanges) plan(full bool) []string {
+	kinds := []string{"good", "roll back", "edit", "stop app", "kill app", "restart hives"}
+	bad, fatal := []string{"typo", "crash", "hang"}, []string{"kill-hive", "kill host"}
+	if full {
+		kinds, fatal = slices.Concat(kinds, bad, fatal), nil
+	} else {
+		kinds = append(kinds, bad[r.random.IntN(len(bad))])
+	}
+	r.random.Shuffle(len(kinds), func(i, j int) { kinds[i], kinds[j] = kinds[j], kinds[i] })
+	return append(kinds, fatal...)
+}
 
 // randomChanges is an operator who makes good and bad changes.
 type randomChanges struct {
@@ -171,6 +179,17 @@ func (r *randomChanges) change(kind string) {
 		s := r.rollOut(version, shortDeadline, []string{wire.OnFailureHalt, wire.OnFailureHalt, wire.OnFailureReturn}[choice%3])
 		if kind != "good" && (s.State == wire.RolloutDone || s.Done > 0) {
 			r.t.Errorf("a bad version passed the health gate: %+v", s)
+		}
+	}
+	r.catchUp()
+}
+
+// replaceBadVersions declares a good version on hives with a bad one that predates the last rollout.
+// The repair would reach such a hive only after its whole deadline.
+func (r *randomChanges) replaceBadVersions() {
+	for _, h := range r.hives {
+		if fault := faultOf(r.snapshot(h).version); fault != "" && fault != "kill-hive" {
+			r.ask("declare.set."+h.name+".web", r.agent(r.nextVersion("good"))).ok(r.t)
 		}
 	}
 	r.catchUp()
