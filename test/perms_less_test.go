@@ -172,37 +172,35 @@ func busAs(t *testing.T, url, user, inbox string) *runtime.Bus {
 }
 
 // TestPerms_RefusedWhereUsed: when readiness cannot tell, a request that needs what is not permitted says so.
-//
-// It runs in real time, because kv.Stream holds a mutex while it waits for the refused request for
-// its permissions, and that stops a fake clock.
 func TestPerms_RefusedWhereUsed(t *testing.T) {
-	t.Parallel()
-	full := &lockedServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
-	full.makeUsers("conf", "function:declare")
-	p := full.permits()["function.declare"]
-	record, get := wire.RecordSubjects(wire.BucketWanted, 1), wire.APIMessageGet(wire.BucketStream(wire.BucketWanted))
-	s := serverWithUsers(t, "{user: root, password: less}\n"+
-		lesser("nowrite", permits{publish: without(p.publish, record, wire.APIUserInfo), subscribe: p.subscribe}, true)+
-		lesser("noread", permits{publish: without(p.publish, get, wire.APIUserInfo), subscribe: p.subscribe}, true))
-	nc := natstest.Connect(t, s.URL(), nats.UserInfo("root", "less"))
-	for user, subject := range map[string]string{"nowrite": "muster.declare.set.h1.a", "noread": "muster.declare.view.h1"} {
-		bus := busAs(t, s.URL(), user, "function.declare")
-		fn := declare.New(declare.Deps{Wanted: bus.Bucket(runtime.Wanted), Reported: bus.Bucket(runtime.Reported), Now: time.Now})
-		service, err := bus.Serve(t.Context(), fn, prometheus.NewRegistry())
-		if err != nil {
-			t.Fatal(err)
-		}
-		natstest.Eventually(t, startLimit, "the bucket is there", func() bool {
-			e := ask(t, nc, subject, state("up"))
-			if strings.Contains(subject, "view") {
-				e = ask(t, nc, subject, "")
+	natstest.FakeTime(t, func(t *testing.T) {
+		full := &lockedServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
+		full.makeUsers("conf", "function:declare")
+		p := full.permits()["function.declare"]
+		record, get := wire.RecordSubjects(wire.BucketWanted, 1), wire.APIMessageGet(wire.BucketStream(wire.BucketWanted))
+		s := serverWithUsers(t, "{user: root, password: less}\n"+
+			lesser("nowrite", permits{publish: without(p.publish, record, wire.APIUserInfo), subscribe: p.subscribe}, true)+
+			lesser("noread", permits{publish: without(p.publish, get, wire.APIUserInfo), subscribe: p.subscribe}, true))
+		nc := natstest.Connect(t, s.URL(), nats.UserInfo("root", "less"))
+		for user, subject := range map[string]string{"nowrite": "muster.declare.set.h1.a", "noread": "muster.declare.view.h1"} {
+			bus := busAs(t, s.URL(), user, "function.declare")
+			fn := declare.New(declare.Deps{Wanted: bus.Bucket(runtime.Wanted), Reported: bus.Bucket(runtime.Reported), Now: time.Now})
+			service, err := bus.Serve(t.Context(), fn, prometheus.NewRegistry())
+			if err != nil {
+				t.Fatal(err)
 			}
-			return e.failure != nil && e.failure.Code == wire.Unavailable && e.failure.Details["reason"] == wire.PermissionDenied
-		})
-		if err := bus.Stop(t.Context(), service); err != nil {
-			t.Error(err)
+			natstest.Eventually(t, startLimit, "the bucket is there", func() bool {
+				e := ask(t, nc, subject, state("up"))
+				if strings.Contains(subject, "view") {
+					e = ask(t, nc, subject, "")
+				}
+				return e.failure != nil && e.failure.Code == wire.Unavailable && e.failure.Details["reason"] == wire.PermissionDenied
+			})
+			if err := bus.Stop(t.Context(), service); err != nil {
+				t.Error(err)
+			}
 		}
-	}
+	})
 }
 
 // TestPerms_MayNotMake: a function that may not make its buckets says so, and is ready when somebody else has made them.

@@ -25,7 +25,10 @@ type Account struct {
 }
 
 func NewAccount(l *link.Link, replicas int) *Account {
-	return &Account{link: l, replicas: replicas, buckets: map[string]*Bucket{}, streams: map[string]*Stream{}}
+	return &Account{
+		link: l, replicas: replicas, buckets: map[string]*Bucket{}, streams: map[string]*Stream{},
+		capacity: capacity{mu: make(requestLock, 1)},
+	}
 }
 
 // Link is the connection to it.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -47,7 +46,7 @@ const capacityTTL = 30 * time.Second
 type capacity struct {
 	configured int64 // by the operator; 0 to measure it
 
-	mu         sync.Mutex
+	mu         requestLock
 	reservable int64 // result of the last dry runs
 	reserved   int64 // by streams, as read before those dry runs
 	at         time.Time
@@ -60,8 +59,10 @@ func (a *Account) SetMaxFileStore(bytes int64) { a.capacity.configured = bytes }
 // reserved so many bytes, or 0 if it cannot be measured.
 func (a *Account) measureMaxFileStore(ctx context.Context, reserved int64) (int64, error) {
 	c := &a.capacity
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	if err := c.mu.lock(ctx); err != nil {
+		return 0, fmt.Errorf("measure storage: %w", err)
+	}
+	defer c.mu.unlock()
 	// A stream created between reading reserved and the dry runs makes their sum too small, so the
 	// result is used again only while reserved stays the same.
 	if time.Since(c.at) >= capacityTTL || reserved != c.reserved {

@@ -175,8 +175,10 @@ func (s *Stream) mark() time.Time {
 // that is no refusal, and the next one asks again.
 func (s *Stream) askMayRead(ctx context.Context) (known bool) {
 	now, began := s.account.link.Changes.Load(), time.Now()
-	s.readMu.Lock()
-	defer s.readMu.Unlock()
+	if s.readMu.lock(ctx) != nil {
+		return false
+	}
+	defer s.readMu.unlock()
 	if now != 0 && s.mayReadOn == now {
 		return true
 	}

@@ -33,7 +33,7 @@ type Stream struct {
 
 	blocked   atomic.Bool // by rollups: the server is too old to take them from a bucket
 	mayRead   atomic.Bool // what is in the stream
-	readMu    sync.Mutex
+	readMu    requestLock
 	mayReadOn uint64 // the link on which the server was asked whether
 }
 
@@ -63,7 +63,7 @@ const (
 )
 
 func newStream(a *Account, spec spec.StreamSpec) *Stream {
-	return &Stream{account: a, spec: spec, state: link.NewTended(&streamState{err: server.NotConnected()})}
+	return &Stream{account: a, spec: spec, readMu: make(requestLock, 1), state: link.NewTended(&streamState{err: server.NotConnected()})}
 }
 
 // Made is when the stream was, as far as is known.
