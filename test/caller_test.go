@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/network"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -30,7 +32,7 @@ type answer struct {
 // and values in turn.
 func ask(t testing.TB, nc *nats.Conn, subject, body string, headers ...string) answer {
 	t.Helper()
-	a, err := keepTrying(nc, 10*time.Second, subject, body, headers...)
+	a, err := keepTrying(nc, startLimit, subject, body, headers...)
 	if err != nil {
 		t.Fatalf("request %s: %v", subject, err)
 	}
@@ -60,13 +62,17 @@ func callerOf(t testing.TB, url string, replicas ...*replica) *nats.Conn {
 	return nc
 }
 
-// keepTrying is try, and again when the machine stood still meanwhile: what was under way then is given up.
+// keepTrying is try, repeated while an overloaded machine makes the product answer Busy or
+// DeadlineExceeded. It does not repeat in fake time, where load cannot be the cause, nor a request
+// that sets its own deadline.
 func keepTrying(nc *nats.Conn, limit time.Duration, subject, body string, headers ...string) (answer, error) {
-	for {
-		watch := startWatch()
-		a, err := try(nc, limit, subject, body, headers...)
-		lost := errors.Is(err, context.DeadlineExceeded) || a.failure != nil && a.failure.Code == wire.Unavailable
-		if !lost || watch.stood() < longBeat {
+	if network.Replaced() || slices.Contains(headers, wire.HeaderTimeout) {
+		return try(nc, limit, subject, body, headers...)
+	}
+	for end := time.Now().Add(startLimit); ; <-time.After(50 * time.Millisecond) {
+		a, err := try(nc, max(limit, startLimit), subject, body, headers...)
+		overloaded := a.failure != nil && (a.failure.Code == wire.Busy || a.failure.Code == wire.DeadlineExceeded)
+		if !overloaded || time.Now().After(end) {
 			return a, err
 		}
 	}

@@ -23,8 +23,7 @@ func TestAgeIsThatOfTheLastConfirmation(t *testing.T) {
 			f, err := look(nc, first, "mgs", "")
 			return err == nil && f.Status == wire.StatusFresh && len(f.Backends) == 2
 		})
-		began := time.Now()
-		natstest.Eventually(t, startLimit, "it was so for a while", func() bool { return time.Since(began) > 12*time.Second })
+		<-time.After(12 * time.Second)
 		silent := time.Now()
 		server.All(dnstest.Silent())
 		first.stop()
@@ -44,8 +43,7 @@ func TestAgeIsThatOfTheLastConfirmation(t *testing.T) {
 			if age, since := time.Duration(f.AgeMS)*time.Millisecond, time.Since(silent); age > since+6*time.Second || age < since-2*time.Second {
 				t.Errorf("%v after DNS fell silent its answer is %v old: %s", since, age, f.raw)
 			}
-			asked := time.Now()
-			natstest.Eventually(t, startLimit, "a while has passed", func() bool { return time.Since(asked) > time.Second })
+			<-time.After(time.Second)
 		}
 	})
 }

@@ -8,9 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -63,32 +61,24 @@ func wrongTypes(right string) []string {
 func TestGarbageToEveryEndpointIsRefused(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
-		p := serveProcess(t, s.URL())
+		p := serveProcess(t, s.URL(), "declare")
 		nc := natstest.Connect(t, s.URL())
 		id := micro(t, nc, "$SRV.PING.muster-declare").ID
 		schemas := schemasOf(t, nc)
 		ask(t, nc, "muster.declare.set.h1.h1", state("up")).ok(t)
 
-		var stop atomic.Bool
-		var served atomic.Int64
-		var wg sync.WaitGroup
-		others := make([]error, 4)
-		for i := range others { // that must not be hurt
-			own := natstest.Connect(t, s.URL())
-			wg.Go(func() {
-				for n := 0; !stop.Load() && others[i] == nil; n++ {
-					watch := startWatch()
-					a, err := keepTrying(own, 5*time.Second, fmt.Sprintf("muster.declare.set.other%d.a", i), state([]string{"up", "paused"}[n%2]))
-					if took := watch.took(); err != nil || a.failure != nil || took > 2*time.Second {
-						others[i] = fmt.Errorf("after %v: %w: %s", took, err, a.raw)
-					}
-					served.Add(1)
-				}
-			})
-		}
 		asked := 0
 		refused := func(op, what, subject, body string) {
 			asked++
+			var orderly sync.WaitGroup
+			defer orderly.Wait()
+			if asked%10 == 0 {
+				orderly.Go(func() {
+					if !succeeds(nc, "muster.declare.set.other.a", state([]string{"up", "paused"}[asked/10%2])) {
+						t.Errorf("%s, %s: a valid request beside it failed", op, what)
+					}
+				})
+			}
 			got := ask(t, nc, subject, body)
 			if got.failure == nil || got.failure.Code != wire.InvalidRequest {
 				t.Errorf("%s, %s: %.200s", op, what, got.raw)
@@ -136,13 +126,6 @@ func TestGarbageToEveryEndpointIsRefused(t *testing.T) {
 				}
 			}
 		}
-		stop.Store(true)
-		wg.Wait()
-		for i, err := range others {
-			if err != nil {
-				t.Errorf("an orderly caller beside it, %d: %v", i, err)
-			}
-		}
 		if got := micro(t, nc, "$SRV.PING.muster-declare").ID; got != id || !p.running() {
 			t.Errorf("service id %s, was %s", got, id)
 		}
@@ -155,10 +138,9 @@ func TestGarbageToEveryEndpointIsRefused(t *testing.T) {
 		if value, _ := wanted(t, nc).value("h1"); value != `{"agents":{"h1":{"state":"up"}}}` {
 			t.Errorf("garbage was stored: %s", value)
 		}
-		if asked < 400 || served.Load() < 20 {
-			t.Errorf("%d requests of garbage beside %d orderly ones show little", asked, served.Load())
+		if asked < 400 {
+			t.Errorf("only %d invalid requests were sent", asked)
 		}
-		t.Logf("%d requests of garbage beside %d orderly ones", asked, served.Load())
 	})
 }
 

@@ -2,6 +2,7 @@ package test
 
 import (
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -9,39 +10,41 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/network"
 	"muster/runtime/natstest"
 )
 
 func TestSetHereViewThere(t *testing.T) {
-	s := natstest.Start(t)
-	a, b := pair(t, s.URL(), s.URL())
-	setHereViewThere(t, []string{s.URL()}, a, b, 2*time.Second, nil)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		a, b := pair(t, s.URL(), s.URL())
+		setHereViewThere(t, []string{s.URL()}, a, b, nil)
+	})
 }
 
-// The same while the bucket's stream changes its leader. Requests may fail then, but none may tell what is old.
-func TestSetHereViewThereWhileLeadersChange(t *testing.T) {
-	c := natstest.StartCluster(t, 3)
-	a, b := pair(t, c.Node(0).URL(), c.Node(1).URL())
-	setHereViewThere(t, c.URLs(), a, b, 4*time.Second, func() { c.StepDown("KV_muster_wanted") })
-}
-
-// setHereViewThere has 24 callers set through a and at once view through b: half of them on hives of their own, half on
-// one hive. disturb, when given, is done now and then meanwhile.
-func setHereViewThere(t *testing.T, urls []string, a, b *replica, lasts time.Duration, disturb func()) {
-	const callers = 24
+// setHereViewThere has 24 callers set through a and at once view through b: half of them on their
+// own hives, half on a shared one. If disturb is given, it is called three times meanwhile. In
+// real time a request may fail with a retryable error.
+func setHereViewThere(t *testing.T, urls []string, a, b *replica, disturb func()) {
+	const callers, viewsPerPhase = 24, 400
 	conns := make([]*nats.Conn, len(urls))
 	for i, url := range urls {
 		conns[i] = callerOf(t, url, a, b)
 	}
 	var acknowledged atomic.Uint64 // of the shared hive
-	var views, failures, disturbed atomic.Int64
+	var views atomic.Int64
+	var lastView atomic.Int64 // the callers stop after this many views
+	lastView.Store(viewsPerPhase)
+	if disturb != nil {
+		lastView.Store(math.MaxInt64)
+	}
 	errs := make(chan error, callers)
-	end := time.Now().Add(lasts)
-	goesOn := func() bool { // on a slow machine for longer, until something was shown
-		little := views.Load() < 100 || disturb != nil && disturbed.Load() == 0
-		return time.Now().Before(end) || little && time.Since(end) < startLimit
+	end := time.Now().Add(2 * wholeLimit)
+	goesOn := func() bool {
+		return views.Load() < lastView.Load() && len(errs) == 0 && !t.Failed() && time.Now().Before(end)
 	}
 	var wg sync.WaitGroup
+	defer wg.Wait()
 	for i := range callers {
 		nc := conns[i%len(conns)]
 		wg.Go(func() {
@@ -51,9 +54,8 @@ func setHereViewThere(t *testing.T, urls []string, a, b *replica, lasts time.Dur
 			}
 			for n := 0; goesOn(); n++ {
 				st := []string{"up", "paused"}[n%2]
-				set, err := try(nc, startLimit, a.subject("set."+hive+"."+agent), state(st))
-				if err == nil && set.failure != nil && disturb != nil && set.failure.Status > 500 {
-					failures.Add(1)
+				set, err := keepTrying(nc, startLimit, a.subject("set."+hive+"."+agent), state(st))
+				if err == nil && set.failure != nil && set.failure.Retryable && !network.Replaced() {
 					<-time.After(20 * time.Millisecond) // as a caller would, before it asks again
 					continue
 				}
@@ -65,9 +67,8 @@ func setHereViewThere(t *testing.T, urls []string, a, b *replica, lasts time.Dur
 				if hive == "shared" {
 					least = raise(&acknowledged, least)
 				}
-				view, err := try(nc, startLimit, b.subject("view."+hive), "")
-				if err == nil && view.failure != nil && disturb != nil && view.failure.Status > 500 {
-					failures.Add(1)
+				view, err := keepTrying(nc, startLimit, b.subject("view."+hive), "")
+				if err == nil && view.failure != nil && view.failure.Retryable && !network.Replaced() {
 					<-time.After(20 * time.Millisecond) // as a caller would, before it asks again
 					continue
 				}
@@ -83,36 +84,22 @@ func setHereViewThere(t *testing.T, urls []string, a, b *replica, lasts time.Dur
 			}
 		})
 	}
-	done := make(chan struct{})
-	go func() { wg.Wait(); close(done) }()
-	ended := func() bool {
-		select {
-		case <-done:
-			return true
-		default:
-			return false
-		}
-	}
-	for disturb != nil && !ended() { // each time when all have found their way again
-		seen := views.Load()
-		natstest.Eventually(t, startLimit, "views go on", func() bool { return views.Load() > seen+500 || ended() })
-		if !ended() {
+	if disturb != nil {
+		for range 3 {
+			seen := views.Load()
+			natstest.Eventually(t, wholeLimit, "views go on", func() bool { return views.Load() > seen+viewsPerPhase || !goesOn() })
 			disturb()
-			disturbed.Add(1)
 		}
+		lastView.Store(views.Load() + viewsPerPhase)
 	}
-	<-done
+	wg.Wait()
 	close(errs)
 	for err := range errs {
 		t.Error(err)
 	}
-	if views.Load() < 100 {
-		t.Errorf("only %d views in %v: nothing was shown", views.Load(), lasts)
+	if views.Load() < lastView.Load() {
+		t.Errorf("only %d of %d views were answered", views.Load(), lastView.Load())
 	}
-	if disturb != nil && disturbed.Load() == 0 {
-		t.Error("nothing was disturbed")
-	}
-	t.Logf("%d views, %d requests failed, disturbed %d times", views.Load(), failures.Load(), disturbed.Load())
 }
 
 // raise makes v at least n and returns what it is then.

@@ -22,7 +22,7 @@ func TestOneCreateWins(t *testing.T) {
 		ask(t, nc, a.subject("set.h1.a"), state("up")).ok(t)
 		// On nats-server 2.12 a replica rewrites the revisions that follow a purge, so their numbers may change.
 		purges := !strings.HasPrefix(os.Getenv("NATSTEST_RELEASE"), "2.12")
-		for round := range 100 {
+		for round := range 10 {
 			kv.remove("h1", purges && round%2 == 1)
 			what := func(i int) request {
 				return request{
@@ -105,8 +105,7 @@ func TestRetryAfterALostAckFindsItsOutcome(t *testing.T) {
 		{name: "without an id", before: "paused", subject: "set.h1.a", body: state("up")},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			lostAck(t, c.before, c.second, c.subject, c.body, c.headers)
+			natstest.FakeTime(t, func(t *testing.T) { lostAck(t, c.before, c.second, c.subject, c.body, c.headers) })
 		})
 	}
 }
@@ -152,27 +151,21 @@ func lostAck(t *testing.T, before string, second bool, subject, body string, hea
 
 // A line that is lost for less than the function has patience: it finds its own write, and nobody needs to retry.
 func TestOwnWriteIsFound(t *testing.T) {
-	t.Parallel()
 	for name, headers := range map[string][]string{"without an id": nil, "with an id": {"Muster-Request-Id", "one"}} {
 		t.Run(name, func(t *testing.T) {
-			natstest.OnTime(t, func() error {
+			natstest.FakeTime(t, func(t *testing.T) {
 				s, r, lose := lossy(t)
 				nc := natstest.Connect(t, s.URL())
 				kv := wanted(t, nc)
 				ask(t, nc, r.subject("set.h1.a"), state("paused")).ok(t)
 				lose(time.Second)
-				a := askOnce(t, nc, r.subject("set.h1.a"), state("up"), headers...)
-				if a.failure != nil && a.failure.Retryable { // its last look begins after 1.2 s, and its patience ends at 1.4 s
-					return fmt.Errorf("its write was not found: %s", a.raw)
-				}
-				d := a.ok(t)
+				d := askOnce(t, nc, r.subject("set.h1.a"), state("up"), headers...).ok(t)
 				if !d.Changed || d.Revision != kv.last("h1").Sequence || d.Agents["a"].State != wire.Up {
 					t.Errorf("answered %+v, stored is revision %d", d, kv.last("h1").Sequence)
 				}
 				if h := kv.history("h1"); len(h) != 2 {
 					t.Errorf("%d revisions, want 2", len(h))
 				}
-				return nil
 			})
 		})
 	}

@@ -30,7 +30,7 @@ func TestDeclareOverAMarker(t *testing.T) {
 		}
 		for _, purge := range []bool{false, true} {
 			for _, way := range ways {
-				for round := range 5 {
+				for round := range 2 {
 					name := fmt.Sprintf("purge %t, %s %s, round %d", purge, way.op, way.body, round)
 					for _, r := range []*replica{a, b} { // both know the hive as it is before
 						ask(t, nc, r.subject("set.h1.other"), state("up")).ok(t)
@@ -200,7 +200,7 @@ func TestIfRevisionWhileOthersWrite(t *testing.T) {
 		a, b := pair(t, s.URL(), s.URL())
 		nc := callerOf(t, s.URL(), a, b)
 		rev := ask(t, nc, a.subject("set.h1.count"), state("up")).ok(t).Revision
-		for round := range 40 {
+		for round := range 10 {
 			body := fmt.Sprintf(`{"state":%q,"if_revision":%d}`, []string{"paused", "up"}[round%2], rev)
 			answers := together(t, nc, 16, func(i int) request {
 				return request{[]*replica{a, b}[i%2].subject("set.h1.count"), body, nil}

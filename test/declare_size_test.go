@@ -99,12 +99,12 @@ func tooLarge(t *testing.T, a answer) {
 	}
 }
 
-// quick fails the test when f takes more than a second.
+// quick fails the test if f has to wait for a timeout, which is what an oversized message causes.
 func quick(t *testing.T, what string, f func()) {
 	t.Helper()
-	watch := startWatch()
+	began := time.Now()
 	f()
-	if took := watch.took(); took > time.Second {
+	if took := time.Since(began); took > ruleLimit(time.Second) {
 		t.Errorf("%s took %v", what, took)
 	}
 }

@@ -1,13 +1,10 @@
 package test
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -20,69 +17,80 @@ import (
 	"muster/wire"
 )
 
-// Every error code, reached as callers reach it. The answers are read from their bodies alone; read holds the headers
-// against them.
+// Each error code of the contract is provoked the way a caller meets it. read checks the headers
+// of each answer against its body.
 func TestEveryErrorCode(t *testing.T) {
-	ways := map[wire.Code]func(*testing.T) answer{
+	faults := map[wire.Code]func(*testing.T) answer{
 		wire.Internal:         internal,
 		wire.Busy:             busy,
 		wire.Contended:        contended,
 		wire.Unavailable:      unavailable,
 		wire.DeadlineExceeded: deadlineExceeded,
 	}
-	s := natstest.Start(t)
-	startReplica(t, s.URL(), "declare")
-	nc := natstest.Connect(t, s.URL())
-	kv := wanted(t, nc)
-	ask(t, nc, "muster.declare.set.h1.a", state("destroyed")).ok(t)
-	ask(t, nc, "muster.declare.set.h1.b", state("up"), "Muster-Request-Id", "used").ok(t)
-	corrupt := kv.put("broken", "not json")
-	plain := func(subject, body string, headers ...string) func(*testing.T) answer {
-		return func(t *testing.T) answer { return ask(t, nc, "muster.declare."+subject, body, headers...) }
-	}
-	ways[wire.InvalidRequest] = plain("set.h1.a", "{}")
-	ways[wire.UnsupportedAPIVersion] = plain("view.h1", "", "Muster-Api-Version", "3")
-	ways[wire.AgentDestroyed] = plain("set.h1.a", state("up"))
-	ways[wire.HiveNotDeclared] = plain("view.nowhere", "")
-	ways[wire.AgentNotDeclared] = plain("set.h1.typo", `{"state":"up","existing":true}`)
-	ways[wire.AgentsNotDestroyed] = plain("remove.h1", `{"confirm":"h1"}`)
-	ways[wire.RevisionNotFound] = plain("undo.h1", undoOf(999))
-	ways[wire.Overtaken] = plain("undo.h2", undoOf(ask(t, nc, "muster.declare.set.h2.web", state("up")).ok(t).Revision))
-	ask(t, nc, "muster.declare.set.h2.web", state("paused")).ok(t)
-	ways[wire.RevisionMismatch] = plain("set.h1.b", `{"state":"paused","if_revision":999}`)
-	ways[wire.RequestIDReused] = plain("set.h1.b", state("paused"), "Muster-Request-Id", "used")
-	ways[wire.TooLarge] = plain("set.h1.b", `{"state":"up"`+strings.Repeat(" ", 300<<10)+"}")
-	ways[wire.CorruptRecord] = func(t *testing.T) answer {
-		for _, op := range []string{"set.broken.a", "create.broken.a"} {
-			e := ask(t, nc, "muster.declare."+op, state("up")).refused(t, wire.CorruptRecord)
-			if e.Details["bucket"] != "muster_wanted" || e.Details["key"] != "broken" || detail(e, "revision") != int64(corrupt) {
-				t.Errorf("%s: details %v, want the bucket, the key and revision %d", op, e.Details, corrupt)
-			}
-		}
-		if value, rev := kv.value("broken"); value != "not json" || rev != corrupt {
-			t.Errorf("a record that cannot be read was written over: %q", value)
-		}
-		return ask(t, nc, "muster.declare.view.broken", "")
-	}
-	declared := map[string]bool{}
-	for _, op := range schemasOf(t, nc) {
-		for _, code := range op.Errors {
-			declared[code] = true
-		}
-	}
-	for _, code := range slices.Sorted(maps.Keys(contract)) {
-		way := ways[code]
-		if way == nil {
-			t.Errorf("no way to %s", code)
-			continue
-		}
-		if !declared[string(code)] {
-			t.Errorf("%s is in no op's list of errors", code)
-		}
+	for code, provoke := range faults {
 		t.Run(string(code), func(t *testing.T) {
-			e := way(t).refused(t, code)
-			t.Logf("%d %s %v", e.Status, e.Message, e.Details)
+			natstest.FakeTime(t, func(t *testing.T) { provoke(t).refused(t, code) })
 		})
+	}
+	t.Run("refusals", func(t *testing.T) {
+		natstest.FakeTime(t, func(t *testing.T) {
+			s := natstest.Start(t)
+			startReplica(t, s.URL(), "declare")
+			nc := natstest.Connect(t, s.URL())
+			declared := map[string]bool{}
+			for _, op := range schemasOf(t, nc) {
+				for _, code := range op.Errors {
+					declared[code] = true
+				}
+			}
+			answers := refusals(t, nc)
+			for code := range contract {
+				if !declared[string(code)] {
+					t.Errorf("%s is in no op's list of errors", code)
+				}
+				if a, ok := answers[code]; ok {
+					a.refused(t, code)
+				} else if faults[code] == nil {
+					t.Errorf("no test provokes %s", code)
+				}
+			}
+		})
+	})
+}
+
+// refusals provokes the errors that need no fault, and returns the answers by expected code.
+func refusals(t *testing.T, nc *nats.Conn) map[wire.Code]answer {
+	declare := func(subject, body string, headers ...string) answer {
+		return ask(t, nc, "muster.declare."+subject, body, headers...)
+	}
+	kv := wanted(t, nc)
+	corrupt := kv.put("broken", "not json")
+	for _, op := range []string{"set.broken.a", "create.broken.a"} {
+		e := declare(op, state("up")).refused(t, wire.CorruptRecord)
+		if e.Details["bucket"] != "muster_wanted" || e.Details["key"] != "broken" || detail(e, "revision") != int64(corrupt) {
+			t.Errorf("%s: details %v, want the bucket, the key and revision %d", op, e.Details, corrupt)
+		}
+	}
+	if value, rev := kv.value("broken"); value != "not json" || rev != corrupt {
+		t.Errorf("a corrupt record was overwritten: %q", value)
+	}
+	declare("set.h1.a", state("destroyed")).ok(t)
+	declare("set.h1.b", state("up"), wire.HeaderRequestID, "used").ok(t)
+	overtaken := declare("set.h2.web", state("up")).ok(t).Revision
+	declare("set.h2.web", state("paused")).ok(t)
+	return map[wire.Code]answer{
+		wire.InvalidRequest:        declare("set.h1.a", "{}"),
+		wire.UnsupportedAPIVersion: declare("view.h1", "", "Muster-Api-Version", "3"),
+		wire.AgentDestroyed:        declare("set.h1.a", state("up")),
+		wire.HiveNotDeclared:       declare("view.nowhere", ""),
+		wire.AgentNotDeclared:      declare("set.h1.typo", `{"state":"up","existing":true}`),
+		wire.AgentsNotDestroyed:    declare("remove.h1", `{"confirm":"h1"}`),
+		wire.RevisionNotFound:      declare("undo.h1", undoOf(999)),
+		wire.Overtaken:             declare("undo.h2", undoOf(overtaken)),
+		wire.RevisionMismatch:      declare("set.h1.b", `{"state":"paused","if_revision":999}`),
+		wire.RequestIDReused:       declare("set.h1.b", state("paused"), wire.HeaderRequestID, "used"),
+		wire.TooLarge:              declare("set.h1.b", `{"state":"up"`+strings.Repeat(" ", 300<<10)+"}"),
+		wire.CorruptRecord:         declare("view.broken", ""),
 	}
 }
 
@@ -144,36 +152,22 @@ func busy(t *testing.T) answer {
 	return *found
 }
 
-// contended: many write the key by hand, one over the other. Where the deadline finds the change on its way, the outcome
-// is unknown; where it finds it between two lost races, it is contended.
+// contended: a change loses its race against a write by hand, and its deadline passes while the
+// replica reads the record again.
 func contended(t *testing.T) answer {
 	s := natstest.Start(t)
-	startReplica(t, s.URL(), "declare")
+	line := natstest.StartProxy(t, s.URL())
+	startReplica(t, line.URL(), "declare")
 	nc := natstest.Connect(t, s.URL())
 	kv := wanted(t, nc)
-	var stop atomic.Bool
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer stop.Store(true)
-	for range 4 {
-		writer := natstest.Connect(t, s.URL())
-		for range 16 {
-			wg.Go(func() {
-				for !stop.Load() {
-					_, _ = writer.Request("$KV.muster_wanted.h1", []byte(`{"agents":{"by-hand":{"state":"up"}}}`), time.Second)
-				}
-			})
-		}
-	}
-	var a answer
-	natstest.Eventually(t, startLimit, "a change finds no gap", func() bool {
-		a = ask(t, nc, "muster.declare.set.h1.mine", state("up"), "Muster-Timeout", "100ms")
-		return a.failure != nil && a.failure.Code == wire.Contended
-	})
-	stop.Store(true)
-	wg.Wait()
+	ask(t, nc, "muster.declare.set.h1.cached", state("up")).ok(t)
+	line.HoldToClient(func(m []byte) bool { return bytes.Contains(m, []byte(wire.KeySubject(wire.BucketWanted, "h1"))) })
+	kv.put("h1", `{"agents":{"by-hand":{"state":"up"}}}`)
+	a := ask(t, nc, "muster.declare.set.h1.mine", state("up"), wire.HeaderTimeout, "100ms")
+	line.HoldToClient(nil)
+	<-time.After(5 * time.Second)
 	if value, _ := kv.value("h1"); strings.Contains(value, "mine") {
-		t.Errorf("what was told to be contended was written: %s", value)
+		t.Errorf("a change that was answered with Contended was written: %s", value)
 	}
 	return a
 }
@@ -232,16 +226,6 @@ func unavailable(t *testing.T) answer {
 	return gone
 }
 
-// within2s fails the test when f takes longer than the contract lets a caller wait to hear that something is away.
-func within2s(t *testing.T, what string, f func()) {
-	t.Helper()
-	watch := startWatch()
-	f()
-	if took := watch.took(); took > 2*time.Second && watch.stood() < longBeat { // else it may have been asked twice
-		t.Errorf("%s was answered after %v", what, took)
-	}
-}
-
 // deadlineExceeded: with what is known of the outcome, before the caller gives up.
 func deadlineExceeded(t *testing.T) answer {
 	s := natstest.Start(t)
@@ -249,39 +233,33 @@ func deadlineExceeded(t *testing.T) answer {
 	startReplica(t, p.URL(), "declare")
 	t.Cleanup(p.Cut)
 	nc := natstest.Connect(t, s.URL())
-	hives := 0
-	outcome := func(op, body, want string) (a answer) {
+	outcome := func(op, body, want string) answer {
 		t.Helper()
-		natstest.OnTime(t, func() error {
-			hives++ // a read that was lost is repeated, and then its hive is known
-			op := strings.Replace(op, "unknown", fmt.Sprint("unknown", hives), 1)
-			// The function can publish, and hears nothing: requests are sent before, and answered after.
-			p.OnClientBytes(nil)
-			p.DropToClient(false)
-			natstest.Eventually(t, startLimit, "the function answers", func() bool {
-				a, err := try(nc, time.Second, "muster.declare.set.known.a", state("up"))
-				return err == nil && a.failure == nil
-			})
-			key := wire.KeySubject(wire.BucketWanted, strings.Split(op, ".")[1])
-			p.OnClientBytes(func(b []byte) { // the function reads its buckets at any time, too
-				if strings.Contains(string(b), key) {
-					p.OnClientBytes(nil)
-					p.DropToClient(true)
-				}
-			})
-			watch := startWatch()
-			a = askOnce(t, nc, "muster.declare."+op, body, "Muster-Timeout", "400ms")
-			if took := watch.took(); took > 400*time.Millisecond+late { // without a deadline it is 1.4s
-				return fmt.Errorf("%s: told after %v what was to be told within 400ms", op, took)
-			}
-			if e := a.refused(t, wire.DeadlineExceeded); e.Details["outcome"] != want { // its time may be up before it is begun
-				return fmt.Errorf("%s: outcome %v, want %s", op, e.Details["outcome"], want)
-			}
-			return nil
+		// The function can publish, and hears nothing: requests are sent before, and answered after.
+		p.OnClientBytes(nil)
+		p.DropToClient(false)
+		natstest.Eventually(t, startLimit, "the function answers", func() bool {
+			a, err := try(nc, time.Second, "muster.declare.set.known.a", state("up"))
+			return err == nil && a.failure == nil
 		})
+		key := wire.KeySubject(wire.BucketWanted, strings.Split(op, ".")[1])
+		p.OnClientBytes(func(b []byte) { // the function reads its buckets at any time, too
+			if strings.Contains(string(b), key) {
+				p.OnClientBytes(nil)
+				p.DropToClient(true)
+			}
+		})
+		began := time.Now()
+		a := askOnce(t, nc, "muster.declare."+op, body, wire.HeaderTimeout, "400ms")
+		if took := time.Since(began); took > ruleLimit(400*time.Millisecond) {
+			t.Errorf("%s: answered after %v, with a deadline of 400ms", op, took)
+		}
+		if e := a.refused(t, wire.DeadlineExceeded); e.Details["outcome"] != want {
+			t.Errorf("%s: outcome %v, want %s", op, e.Details["outcome"], want)
+		}
 		return a
 	}
 	outcome("set.known.a", state("paused"), wire.Unknown)
-	outcome("view.unknown", "", wire.NotApplied)
-	return outcome("set.unknown.a", state("up"), wire.NotApplied)
+	outcome("view.unknown1", "", wire.NotApplied)
+	return outcome("set.unknown2.a", state("up"), wire.NotApplied)
 }

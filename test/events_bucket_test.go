@@ -80,7 +80,7 @@ func (c *changes) once() {
 		return ids
 	}
 	for end := time.Now().Add(2 * startLimit); len(missing()) > 0 && time.Now().Before(end); {
-		<-time.After(50 * time.Millisecond)
+		<-time.After(500 * time.Millisecond)
 	}
 	if ids := missing(); len(ids) > 0 {
 		c.t.Errorf("%d of %d changes are no events: %v", len(ids), c.asked, ids)
@@ -104,17 +104,15 @@ func unreaders() natstest.Option {
 
 // Hives go on past what their buckets keep unread, on every release, whoever serves.
 func TestEventsOfManyChanges(t *testing.T) {
-	t.Parallel()
 	for name, options := range map[string][]natstest.Option{"who may read events": nil, "who may not": {unreaders()}} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			s := natstest.StartOne(t, options...)
-			serveProcess(t, s.URL(), "declare")
-			c := &changes{bus: busOf(t, s.URL())}
-			began := time.Now()
-			c.make(300, 2)
-			t.Logf("made within %v", time.Since(began))
-			c.once()
+			natstest.FakeTime(t, func(t *testing.T) {
+				s := natstest.StartOne(t, options...)
+				serveProcess(t, s.URL(), "declare")
+				c := &changes{bus: busOf(t, s.URL())}
+				c.make(150, 1) // more than a key may be ahead of its events
+				c.once()
+			})
 		})
 	}
 }
@@ -158,7 +156,6 @@ func (l *lostSeconds) lose(streams ...string) {
 
 // The server dies, and comes back without the last seconds of some of its streams. What is changed then are events, once.
 func TestEventsAfterLostSeconds(t *testing.T) {
-	t.Parallel()
 	const bucket = "KV_muster_wanted"
 	for name, c := range map[string]struct {
 		lost    []string
@@ -170,21 +167,22 @@ func TestEventsAfterLostSeconds(t *testing.T) {
 		"of both":                                {lost: []string{bucket, wire.StreamEvents}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			l := &lostSeconds{t: t, server: natstest.StartOne(t, c.options...)}
-			serveProcess(t, l.server.URL(), "declare")
-			made := &changes{bus: busOf(t, l.server.URL())}
-			made.make(50, 3)
-			made.once()
-			l.keep(c.lost...)
-			made.make(40, 3)
-			made.once()
-			l.lose(c.lost...)
-			if len(c.lost) == 2 {
-				made.forget(40)
-			}
-			made.make(100, 3)
-			made.once()
+			natstest.FakeTime(t, func(t *testing.T) {
+				l := &lostSeconds{t: t, server: natstest.StartOne(t, c.options...)}
+				serveProcess(t, l.server.URL(), "declare")
+				made := &changes{bus: busOf(t, l.server.URL())}
+				made.make(20, 3)
+				made.once()
+				l.keep(c.lost...)
+				made.make(40, 3)
+				made.once()
+				l.lose(c.lost...)
+				if len(c.lost) == 2 {
+					made.forget(40)
+				}
+				made.make(100, 3)
+				made.once()
+			})
 		})
 	}
 }

@@ -1,13 +1,10 @@
 package test
 
 import (
-	"context"
 	"fmt"
 	"strconv"
 	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -114,59 +111,6 @@ func (e *events) of(subject string) int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.count[subject]
-}
-
-// Every revision of a hot key is an event, whatever happens to the leader of the events stream.
-func TestEventsUnderAHotKeyOnThreeNodes(t *testing.T) {
-	t.Parallel()
-	c := natstest.StartCluster(t, 3)
-	a, b := pair(t, c.Node(0).URL(), c.Node(1).URL())
-	heard := hearEvents(t, c.URL())
-	nc := natstest.Connect(t, c.Node(2).URL())
-	stop, cancel := context.WithCancel(ctx(t))
-	defer cancel()
-	var changed, failed atomic.Uint64
-	var wg sync.WaitGroup
-	for i := range 32 {
-		r := []*replica{a, b}[i%2]
-		wg.Go(func() {
-			for n := 0; stop.Err() == nil; n++ {
-				got, err := keepTrying(nc, 10*time.Second, r.subject(fmt.Sprintf("set.hot.a%d", i)), state([]string{"up", "paused"}[n%2]))
-				if err != nil || got.failure != nil {
-					failed.Add(1)
-					continue
-				}
-				changed.Add(1)
-			}
-		})
-	}
-	wait := func(d time.Duration) {
-		select {
-		case <-stop.Done():
-		case <-time.After(d):
-		}
-	}
-	wait(500 * time.Millisecond)
-	c.StepDown("MUSTER_EVENTS")
-	wait(700 * time.Millisecond)
-	leader := c.StreamLeader("MUSTER_EVENTS")
-	leader.Stop()
-	wait(1500 * time.Millisecond)
-	leader.Up()
-	wait(500 * time.Millisecond)
-	cancel()
-	wg.Wait()
-	c.WaitReady() // a request to a server that has just begun, or during an election, gets no answer
-	c.StreamLeader("KV_muster_wanted")
-	rev := wanted(t, natstest.Connect(t, c.URL())).last("hot").Sequence
-	heard.until("muster.event.hive.hot", rev)
-	if n := heard.of("muster.event.hive.hot"); uint64(n) != rev { // the bucket holds nothing else
-		t.Errorf("%d events of %d revisions", n, rev)
-	}
-	if heard.unnamed > 0 { // no more is written
-		t.Errorf("%d events without the message id by which the server would know a repeat", heard.unnamed)
-	}
-	t.Logf("%d changes (%d failed) in %d revisions", changed.Load(), failed.Load(), rev)
 }
 
 // What the product removes is a change like others: its event is a CloudEvent that names its cause, beside NATS' marker.

@@ -103,80 +103,82 @@ func TestFleet_OnTwoReplicas(t *testing.T) {
 
 // Such a user may neither scan nor read labels.
 func TestFleet_ListWithAUserOfTheFirstRelease(t *testing.T) {
-	t.Parallel()
-	first := spec.NeededOf(functions.Values(), wire.Inbox(served))
-	s := serverWithUsers(t, "{user: root, password: less}\n"+lesser(served, permits{publish: first.Publish, subscribe: first.Subscribe}, true))
-	launch(t, "serve", "declare", "--http", "127.0.0.1:0", "--nats="+strings.Replace(s.URL(), "//", "//"+served+":less@", 1)).waitReady()
-	nc := natstest.Connect(t, s.URL(), nats.UserInfo("root", "less"))
-	for _, n := range []int{100, 150} {
-		storeHives(t, nc, wire.BucketWanted, n, webIsUp)
-		var page wire.Hives
-		if ask(t, nc, "muster.declare.list", "").into(t, &page); len(page.Hives) != n {
-			t.Errorf("%d of %d hives", len(page.Hives), n)
+	natstest.FakeTime(t, func(t *testing.T) {
+		first := spec.NeededOf(functions.Values(), wire.Inbox(served))
+		s := serverWithUsers(t, "{user: root, password: less}\n"+lesser(served, permits{publish: first.Publish, subscribe: first.Subscribe}, true))
+		serveAs(t, strings.Replace(s.URL(), "//", "//"+served+":less@", 1), "declare")
+		nc := natstest.Connect(t, s.URL(), nats.UserInfo("root", "less"))
+		for _, n := range []int{100, 150} {
+			storeHives(t, nc, wire.BucketWanted, n, webIsUp)
+			var page wire.Hives
+			if ask(t, nc, "muster.declare.list", "").into(t, &page); len(page.Hives) != n {
+				t.Errorf("%d of %d hives", len(page.Hives), n)
+			}
 		}
-	}
-	if a := ask(t, nc, "muster.declare.list", `{"select":{"zone":"b"}}`); a.refused(t, wire.Unavailable).Details["reason"] != wire.PermissionDenied {
-		t.Errorf("with select: %s", a.raw)
-	}
+		if a := ask(t, nc, "muster.declare.list", `{"select":{"zone":"b"}}`); a.refused(t, wire.Unavailable).Details["reason"] != wire.PermissionDenied {
+			t.Errorf("with select: %s", a.raw)
+		}
+	})
 }
 
 func TestGlance_AtABrokenFleet(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	replica, nc := serveProcess(t, s.URL(), "--board", "127.0.0.1:0"), natstest.Connect(t, s.URL())
-	status := []string{"status", "--nats", s.URL()}
-	statusSays(t, status, 0, "^All is well", "hives +none", `replicas +1 of \d\S+ \(declare`)
-	launch(t, "hive", "--nats", s.URL(), "--name", "h1", "--on-change", "echo '<b>disk full' >&2; exit 3")
-	ask(t, nc, "muster.declare.set.h1.web", state("up")).ok(t)
-	storeHives(t, nc, wire.BucketWanted, 1000, webIsUp)
-	ask(t, nc, "muster.join.start.r1", joinBody("172.20.15.22", serials(2)...)).into(t, &wire.JoinStarted{})
-	ask(t, nc, "muster.resolve.define.web", `{"leases":{}}`).into(t, &wire.ServiceDefined{})
-	if err := nc.Publish("muster.trigger.declare.set.h1.a", []byte("no event")); err != nil {
-		t.Fatal(err)
-	}
-	statusSays(t, status, 1, "hives +1 off, 1000 silent\n +h1 +off .*disk full", "muster declare status h1", "and 991 more: muster declare fleet",
-		"r1 +held up", "muster join status r1", "web +empty", "muster resolve lookup web", "dead triggers +1 failed", "muster dead list")
-	replica.boardSays("&lt;b&gt;disk full")
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		replica, nc := serveProcess(t, s.URL(), "--board", "127.0.0.1:0"), natstest.Connect(t, s.URL())
+		status := []string{"status", "--nats", s.URL()}
+		statusSays(t, status, 0, "^All is well", "hives +none", `replicas +1 of \d\S+ \(declare`)
+		launch(t, "hive", "--nats", s.URL(), "--name", "h1", "--on-change", "echo '<b>disk full' >&2; exit 3")
+		ask(t, nc, "muster.declare.set.h1.web", state("up")).ok(t)
+		storeHives(t, nc, wire.BucketWanted, 1000, webIsUp)
+		ask(t, nc, "muster.join.start.r1", joinBody("172.20.15.22", serials(2)...)).into(t, &wire.JoinStarted{})
+		ask(t, nc, "muster.resolve.define.web", `{"leases":{}}`).into(t, &wire.ServiceDefined{})
+		if err := nc.Publish("muster.trigger.declare.set.h1.a", []byte("no event")); err != nil {
+			t.Fatal(err)
+		}
+		statusSays(t, status, 1, "hives +1 off, 1000 silent\n +h1 +off .*disk full", "muster declare status h1", "and 991 more: muster declare fleet",
+			"r1 +held up", "muster join status r1", "web +empty", "muster resolve lookup web", "dead triggers +1 failed", "muster dead list")
+		replica.boardSays("&lt;b&gt;disk full")
 
-	watch := launch(t, append(status, "--watch", "-o", "json")...)
-	sees := func(what string, ok func(p glance.Picture) bool) {
-		t.Helper()
-		natstest.Eventually(t, startLimit, what, func() bool {
-			var p glance.Picture
-			all := slices.Collect(strings.Lines(watch.out.String()))
-			return len(all) > 0 && json.Unmarshal([]byte(all[len(all)-1]), &p) == nil && ok(p)
+		watch := launch(t, append(status, "--watch", "-o", "json")...)
+		sees := func(what string, ok func(p glance.Picture) bool) {
+			t.Helper()
+			natstest.Eventually(t, startLimit, what, func() bool {
+				var p glance.Picture
+				all := slices.Collect(strings.Lines(watch.out.String()))
+				return len(all) > 0 && json.Unmarshal([]byte(all[len(all)-1]), &p) == nil && ok(p)
+			})
+		}
+		sees("--watch has the hives first", func(p glance.Picture) bool { return p.Sections[0].Trouble() == "1 off, 1000 silent" })
+		s.Stop()
+		sees("--watch is blind, and keeps what it saw", func(p glance.Picture) bool {
+			return p.Blind != nil && p.Grade == glance.Unknown && len(p.Sections[0].Findings) > 0
 		})
-	}
-	sees("--watch has the hives first", func(p glance.Picture) bool { return p.Sections[0].Trouble() == "1 off, 1000 silent" })
-	s.Stop()
-	sees("--watch is blind, and keeps what it saw", func(p glance.Picture) bool {
-		return p.Blind != nil && p.Grade == glance.Unknown && len(p.Sections[0].Findings) > 0
+		replica.boardSays("Blind since")
+		statusSays(t, status, 5)
+		replica.signal(syscall.SIGKILL)
+		s.Up()
+		sees("--watch sees again, and misses the replica", func(p glance.Picture) bool { return strings.HasSuffix(p.Sections[0].Trouble(), "not served") })
+		watch.signal(syscall.SIGINT)
+		if code := watch.waitExit(startLimit); code != 0 {
+			t.Errorf("--watch ends with %d", code)
+		}
 	})
-	replica.boardSays("Blind since")
-	statusSays(t, status, 5)
-	replica.signal(syscall.SIGKILL)
-	s.Up()
-	sees("--watch sees again, and misses the replica", func(p glance.Picture) bool { return strings.HasSuffix(p.Sections[0].Trouble(), "not served") })
-	watch.signal(syscall.SIGINT)
-	if code := watch.waitExit(startLimit); code != 0 {
-		t.Errorf("--watch ends with %d", code)
-	}
 }
 
 func TestGlance_AcrossAccounts(t *testing.T) {
-	t.Parallel()
 	for _, format := range []string{"conf", "jwt"} {
 		t.Run(format, func(t *testing.T) {
-			t.Parallel()
-			s := startLocked(t, format, "", "function:all", "operator", "reader", "trigger")
-			for range 2 {
-				p := launch(t, s.as("function.all", "serve", "--http", "127.0.0.1:0", "--board", "127.0.0.1:0")...)
-				p.waitReady()
-				p.boardSays("All is well")
-			}
-			statusSays(t, s.as("operator.operator", "status"), 0, "replicas +2 of")
-			statusSays(t, s.as("reader.reader", "status"), 0, "replicas +2 of", `^All is well\.`, "storage +1 server limit")
-			statusSays(t, s.as("trigger.trigger", "status"), 1, "hives +not known\n.*may not ask.*muster perms")
+			natstest.FakeTime(t, func(t *testing.T) {
+				s := startLocked(t, format, "", "function:all", "operator", "reader", "trigger")
+				for range 2 {
+					p := launch(t, s.as("function.all", "serve", "--http", "127.0.0.1:0", "--board", "127.0.0.1:0")...)
+					p.waitReady()
+					p.boardSays("All is well")
+				}
+				statusSays(t, s.as("operator.operator", "status"), 0, "replicas +2 of")
+				statusSays(t, s.as("reader.reader", "status"), 0, "replicas +2 of", `^All is well\.`, "storage +1 server limit")
+				statusSays(t, s.as("trigger.trigger", "status"), 1, "hives +not known\n.*may not ask.*muster perms")
+			})
 		})
 	}
 }

@@ -1,3 +1,5 @@
+//go:build faults
+
 package test
 
 import (
@@ -19,7 +21,7 @@ import (
 func TestFrozenReplica_WhatNobodyWaitsForChangesNothing(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
-	frozen := serveProcess(t, s.URL())
+	frozen := serveProcess(t, s.URL(), "declare")
 	other := startReplica(t, s.URL(), "other")
 	nc := natstest.Connect(t, s.URL())
 

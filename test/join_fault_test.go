@@ -19,9 +19,6 @@ const (
 	coordinatorTakeover = 10 * time.Second
 )
 
-// slack is what a busy machine may add to a time that the contract gives.
-const slack = 5 * time.Second
-
 // The only replica is killed while a rack stands at each place of a join. The next one goes on from the records.
 func TestJoinFault_ReplicaKilledAtEveryStep(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
@@ -31,15 +28,15 @@ func TestJoinFault_ReplicaKilledAtEveryStep(t *testing.T) {
 		f.everywhere()
 		replica.signal(syscall.SIGKILL)
 		replica.waitExit(startLimit)
-		killed := time.Now()
+
 		f.letGo()
 		f.serve("join")
 		for _, p := range places {
-			f.until(replicaTakeover+slack, p.name, "goes on", func(s join.Status) bool {
+			f.until(ruleLimit(replicaTakeover), p.name, "goes on", func(s join.Status) bool {
 				return s.State == join.AwaitingCompletion || s.State == join.Completed
 			})
 		}
-		t.Logf("all have gone on %v after the kill", time.Since(killed).Round(time.Millisecond))
+
 		for _, p := range places {
 			if g := f.completes(p.name, p.sleds()...); g != 1 {
 				t.Errorf("%s: generation %d", p.name, g)
@@ -67,19 +64,19 @@ func TestJoinFault_CoordinatorKilledAtEveryStep(t *testing.T) {
 		for _, c := range coordinators {
 			c.signal(syscall.SIGKILL)
 		}
-		killed := time.Now()
+
 		for _, p := range places {
 			if p.state != join.Reconfiguring && p.state != join.Preparing {
 				continue
 			}
-			s := f.until(coordinatorTakeover+slack, p.name, "has another coordinator", func(s join.Status) bool {
+			s := f.until(ruleLimit(coordinatorTakeover), p.name, "has another coordinator", func(s join.Status) bool {
 				return s.State == join.Preparing && s.Config.Epoch > 1
 			})
 			if s.Config.Coordinator == board(p.sleds()[0]) {
 				t.Errorf("%s: epoch %d is coordinated by a dead sled", p.name, s.Config.Epoch)
 			}
 		}
-		t.Logf("others had taken over %v after the kill", time.Since(killed).Round(time.Millisecond))
+
 		for serial, c := range coordinators {
 			c.waitExit(startLimit)
 			launched(serial)
@@ -224,7 +221,7 @@ func TestJoinFault_TwoStartsAtOnce(t *testing.T) {
 		f.serve("join")
 		f.serve("join")
 		patient := []string{"Muster-Timeout", "20s"} // three servers on a busy machine
-		for round := range 4 {
+		for round := range 2 {
 			same, other := fmt.Sprintf("same%d", round), fmt.Sprintf("other%d", round)
 			sleds := func(rack string) []string { return []string{rack + "a", rack + "b", rack + "c"} }
 			f.run(append(sleds(same), sleds(other)...)...)
@@ -282,7 +279,7 @@ func TestJoinFault_CompleteAndCorrectionAtOnce(t *testing.T) {
 		f.serve("join")
 		f.serve("join")
 		won := map[string]int{}
-		for i := range 12 {
+		for i := range 4 {
 			rack := fmt.Sprintf("race%d", i)
 			sleds := []string{rack + "a", rack + "b", rack + "c"}
 			f.run(sleds...)

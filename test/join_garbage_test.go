@@ -66,7 +66,7 @@ func TestJoinFault_SledAnswersGarbage(t *testing.T) {
 			t.Errorf("a rack beside those: generation %d", g)
 		}
 		for _, r := range racks {
-			f.until(coordinatorTakeover+slack, r.name, fmt.Sprintf("goes on without the sled that answers %.40q", r.text), func(s join.Status) bool {
+			f.until(ruleLimit(coordinatorTakeover), r.name, fmt.Sprintf("goes on without the sled that answers %.40q", r.text), func(s join.Status) bool {
 				if !slices.Equal(s.Missing, []wire.Baseboard{board(r.mad)}) {
 					return false
 				}

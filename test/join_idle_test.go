@@ -1,7 +1,6 @@
 package test
 
 import (
-	"fmt"
 	"regexp"
 	"strings"
 	"sync"
@@ -79,31 +78,23 @@ func TestIdleRacksCostNoTraffic(t *testing.T) {
 	})
 }
 
-// A rack of 32 joins undisturbed: its record is written 20 times at most, whatever the machine does meanwhile.
+// An undisturbed rack of 32 joins without waiting for a timeout, in at most 20 revisions.
 func TestJoinOf32(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		natstest.OnTime(t, func() error { return joinOf32(t) })
+		f := newFleet(t)
+		serveProcess(t, f.node.URL(), "join")
+		sleds := serials(32)
+		f.run(sleds...)
+		natstest.Eventually(t, startLimit, "all are announced", func() bool { return len(f.sledStates()) == 32 })
+		began := time.Now()
+		f.start("r32", "172.20.15.22", sleds...)
+		f.until(startLimit, "r32", "awaits completion", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
+		if took := time.Since(began); took > ruleLimit(time.Second) {
+			t.Errorf("the join took %v", took)
+		}
+		if n := len(f.history("r32")); n > 20 {
+			t.Errorf("%d revisions", n)
+		}
+		f.completes("r32", sleds...)
 	})
-}
-
-func joinOf32(t *testing.T) (tooLate error) {
-	f := newFleet(t)
-	serveProcess(t, f.node.URL(), "join")
-	sleds := serials(32)
-	f.run(sleds...)
-	natstest.Eventually(t, startLimit, "all are announced", func() bool { return len(f.sledStates()) == 32 })
-	watch := startWatch()
-	f.start("r32", "172.20.15.22", sleds...)
-	f.until(startLimit, "r32", "awaits completion", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
-	took := watch.took()
-	n := len(f.history("r32"))
-	t.Logf("32 sleds joined after %v, with %d revisions", took.Round(time.Millisecond), n)
-	if n > 20 {
-		t.Errorf("%d revisions", n)
-	}
-	if limit := 3 * time.Second; took > limit && len(buildFlags) == 0 { // three times what it must reach: the machine is shared
-		tooLate = fmt.Errorf("it took %v", took)
-	}
-	f.completes("r32", sleds...)
-	return tooLate
 }

@@ -19,40 +19,34 @@ import (
 	"muster/wire"
 )
 
-// One replica. A sled of rack A sits on its prepare; rack B with quick sleds and 50 declares are not held up by it.
+// A sled of rack A does not answer its prepare. On the same replica, that delays neither rack B
+// nor 50 declarations.
 func TestSlowSledHoldsUpNobody(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		natstest.OnTime(t, func() error { return besideASlowSled(t) })
+		f := newFleet(t)
+		f.serve("join", "declare")
+		slow, quick := []string{"slow1", "slow2", "slow3"}, []string{"quick1", "quick2", "quick3"}
+		f.run(append(slices.Clone(slow), quick...)...)
+		f.hold("slow3", wire.SledPrepare)
+		f.start("A", "172.20.15.22", slow...)
+		f.until(startLimit, "A", "waits for its slow sled", func(s join.Status) bool { return s.State == join.Preparing && len(s.Missing) == 1 })
+		began := time.Now()
+		f.start("B", "172.20.15.22", quick...)
+		for _, a := range together(t, f.nc, 50, func(i int) request {
+			return request{subject: fmt.Sprintf("muster.declare.set.h%d.atlas", i%5), body: state("up")}
+		}) {
+			a.ok(t)
+		}
+		f.until(startLimit, "B", "has joined", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
+		if took := time.Since(began); took > ruleLimit(time.Second) {
+			t.Errorf("rack B and the declarations took %v", took)
+		}
+		if s := f.status("A"); s.State != join.Preparing {
+			t.Errorf("A is %s while its sled sits on its prepare", s.State)
+		}
+		f.hold("slow3")
+		f.completes("A", slow...)
 	})
-}
-
-func besideASlowSled(t *testing.T) (tooLate error) {
-	f := newFleet(t)
-	f.serve()
-	slow, quick := []string{"slow1", "slow2", "slow3"}, []string{"quick1", "quick2", "quick3"}
-	f.run(append(slices.Clone(slow), quick...)...)
-	f.hold("slow3", wire.SledPrepare)
-	f.start("A", "172.20.15.22", slow...)
-	f.until(startLimit, "A", "waits for its slow sled", func(s join.Status) bool { return s.State == join.Preparing && len(s.Missing) == 1 })
-	watch := startWatch()
-	f.start("B", "172.20.15.22", quick...)
-	for _, a := range together(t, f.nc, 50, func(i int) request {
-		return request{subject: fmt.Sprintf("muster.declare.set.h%d.atlas", i%5), body: state("up")}
-	}) {
-		a.ok(t)
-	}
-	f.until(startLimit, "B", "has joined", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
-	took := watch.took()
-	t.Logf("rack B and 50 declares were done after %v", took.Round(time.Millisecond))
-	if limit := time.Second; took > limit && len(buildFlags) == 0 {
-		tooLate = fmt.Errorf("it took %v, more than %v", took, limit)
-	}
-	if s := f.status("A"); s.State != join.Preparing {
-		t.Errorf("A is %s while its sled sits on its prepare", s.State)
-	}
-	f.hold("slow3")
-	f.completes("A", slow...)
-	return tooLate
 }
 
 // sledStates are what join.sleds says of sleds.
@@ -100,7 +94,7 @@ func TestTwoOfNineSledsAreReplaced(t *testing.T) {
 		if s.Epoch < 2 || s.LastCommittedEpoch == nil || *s.LastCommittedEpoch != 1 {
 			t.Errorf("the new epoch is %d, after %v", s.Epoch, s.LastCommittedEpoch)
 		}
-		s = f.until(coordinatorTakeover+slack, "r2", "has another coordinator", func(s join.Status) bool {
+		s = f.until(ruleLimit(coordinatorTakeover), "r2", "has another coordinator", func(s join.Status) bool {
 			return s.State == join.Committing && s.Epoch > 2 && len(s.Missing) == 2
 		})
 		if s.Epoch != 3 || s.LastCommittedEpoch == nil || *s.LastCommittedEpoch != 1 {

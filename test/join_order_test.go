@@ -1,12 +1,12 @@
 package test
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"muster/functions/join"
@@ -116,42 +116,40 @@ func TestJoinOrder_ALostStoreAtTheLastStep(t *testing.T) {
 	})
 }
 
-// A coordinator is frozen, or cut off, as it is asked to begin an epoch, and its rack is reset without it. When it hears of it at
-// last, it binds nobody but itself, and what problems advise frees that one.
+// A coordinator's order to begin an epoch is delayed, and its rack is reset without it. When the
+// order arrives, the coordinator binds only itself, and the advice in the rack's problems frees it.
 func TestJoinOrder_ACoordinatorHearsLate(t *testing.T) {
-	for name, frozen := range map[string]bool{"frozen": true, "its line was slow": false} {
+	for name, silent := range map[string]bool{"all messages are delayed": true, "only orders are delayed": false} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			f := newFleet(t)
-			f.serve("join")
-			one := startSled(t, f.sled("late1").line.URL(), "late1", f.sled("late1").dir)
-			f.run("late2", "late3")
-			f.identity("late1")
-			f.hold("late1", wire.SledReconfigure)
-			f.start("dead", "172.20.15.22", "late1", "late2", "late3")
-			f.until(startLimit, "dead", "begins an epoch", func(s join.Status) bool { return s.State == join.Reconfiguring })
-			if frozen {
-				one.signal(syscall.SIGSTOP)
-			} else {
-				f.hold("late1", wire.SledReconfigure, wire.SledReset)
-			}
-			ask(t, f.nc, "muster.join.reset.dead", `{"confirm":"dead","force":true}`, "Muster-Timeout", "10s").into(t, &wire.RackWasReset{})
-			f.hold("late1")
-			one.signal(syscall.SIGCONT)
-			f.identity("late1")
-			f.start("anew", "172.20.15.22", "late1", "late2", "late3")
-			s := f.until(startLimit, "anew", "has joined, or says what holds it up", func(s join.Status) bool {
-				return s.State == join.AwaitingCompletion || strings.Contains(fmt.Sprint(problemsOf(s)), "muster call ")
-			})
-			for _, serial := range []string{"late2", "late3"} {
-				if named(s, serial) {
-					t.Errorf("more than the late one is bound: %q", problemsOf(s))
+			natstest.FakeTime(t, func(t *testing.T) {
+				f := newFleet(t)
+				f.serve("join")
+				f.run("late1", "late2", "late3")
+				f.hold("late1", wire.SledReconfigure)
+				f.start("dead", "172.20.15.22", "late1", "late2", "late3")
+				f.until(startLimit, "dead", "begins an epoch", func(s join.Status) bool { return s.State == join.Reconfiguring })
+				if silent {
+					f.sled("late1").line.HoldToClient(func(m []byte) bool { return bytes.Contains(m, []byte("MSG ")) })
+				} else {
+					f.hold("late1", wire.SledReconfigure, wire.SledReset)
 				}
-			}
-			if s.State != join.AwaitingCompletion {
-				f.follow(s)
-			}
-			f.completes("anew", "late1", "late2", "late3")
+				ask(t, f.nc, "muster.join.reset.dead", `{"confirm":"dead","force":true}`, "Muster-Timeout", "10s").into(t, &wire.RackWasReset{})
+				f.hold("late1")
+				f.identity("late1")
+				f.start("anew", "172.20.15.22", "late1", "late2", "late3")
+				s := f.until(startLimit, "anew", "has joined, or says what holds it up", func(s join.Status) bool {
+					return s.State == join.AwaitingCompletion || strings.Contains(fmt.Sprint(problemsOf(s)), "muster call ")
+				})
+				for _, serial := range []string{"late2", "late3"} {
+					if named(s, serial) {
+						t.Errorf("more than the late one is bound: %q", problemsOf(s))
+					}
+				}
+				if s.State != join.AwaitingCompletion {
+					f.follow(s)
+				}
+				f.completes("anew", "late1", "late2", "late3")
+			})
 		})
 	}
 }
@@ -248,35 +246,36 @@ func TestJoinOrder_AFullDisk(t *testing.T) {
 		"the coordinator's at commit": {"full1", wire.SledCommit},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			f := newFleet(t)
-			f.serve("join")
-			all := []string{"full1", "full2", "full3"}
-			f.run(all...)
-			if x.until != "" {
-				f.hold(x.serial, x.until)
-				f.start("full", "172.20.15.22", all...)
-				f.until(startLimit, "full", "waits for "+x.serial, func(s join.Status) bool {
-					return len(s.Missing) == 1 && s.Missing[0] == board(x.serial) && s.State != join.Reconfiguring && s.State != join.Preparing
+			natstest.FakeTime(t, func(t *testing.T) {
+				f := newFleet(t)
+				f.serve("join")
+				all := []string{"full1", "full2", "full3"}
+				f.run(all...)
+				if x.until != "" {
+					f.hold(x.serial, x.until)
+					f.start("full", "172.20.15.22", all...)
+					f.until(startLimit, "full", "waits for "+x.serial, func(s join.Status) bool {
+						return len(s.Missing) == 1 && s.Missing[0] == board(x.serial) && s.State != join.Reconfiguring && s.State != join.Preparing
+					})
+				}
+				next := filepath.Join(f.sled(x.serial).dir, "sled.json.new")
+				if err := os.Symlink("/dev/full", next); err != nil {
+					t.Fatal(err)
+				}
+				if x.until == "" {
+					f.start("full", "172.20.15.22", all...)
+				}
+				f.hold(x.serial)
+				f.until(startLimit, "full", "says that there is no space", func(s join.Status) bool {
+					return slices.ContainsFunc(problemsOf(s), func(p string) bool {
+						return strings.HasPrefix(p, x.serial+": ") && strings.Contains(p, "no space left on device")
+					})
 				})
-			}
-			next := filepath.Join(f.sled(x.serial).dir, "sled.json.new")
-			if err := os.Symlink("/dev/full", next); err != nil {
-				t.Fatal(err)
-			}
-			if x.until == "" {
-				f.start("full", "172.20.15.22", all...)
-			}
-			f.hold(x.serial)
-			f.until(startLimit, "full", "says that there is no space", func(s join.Status) bool {
-				return slices.ContainsFunc(problemsOf(s), func(p string) bool {
-					return strings.HasPrefix(p, x.serial+": ") && strings.Contains(p, "no space left on device")
-				})
+				if err := os.Remove(next); err != nil {
+					t.Fatal(err)
+				}
+				f.completes("full", all...)
 			})
-			if err := os.Remove(next); err != nil {
-				t.Fatal(err)
-			}
-			f.completes("full", all...)
 		})
 	}
 }

@@ -83,7 +83,7 @@ func TestLease_OfAProgram(t *testing.T) {
 		if err := <-ended; err != nil {
 			t.Error(err)
 		}
-		becomes(t, nc, nil, "web", "fresh -", lease.DefaultTTL/2)
+		becomes(t, nc, nil, "web", "fresh -", ruleLimit(time.Second))
 
 		for _, bad := range [][3]string{{"a.b", "w1", "a:1"}, {"web", "", "a:1"}, {"web", "w1", ""}} {
 			if err := client.Register(ctx(t), own, bad[0], bad[1], bad[2]); !lease.Refused(err) {

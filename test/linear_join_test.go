@@ -68,13 +68,13 @@ func (w *whole) joins(rack string, sleds ...string) (all []porcupine.Operation, 
 	began := time.Now()
 	var mu sync.Mutex
 	ask := func(client int, id string, in rackAsked) {
-		o := porcupine.Operation{ClientId: client, Input: in, Call: time.Since(began).Nanoseconds()}
+		o := porcupine.Operation{ClientId: client, Input: in, Call: historyTime(began)}
 		subject, body := "muster.join.complete."+rack, ""
 		if in.start {
 			subject, body = "muster.join.start."+rack, rackBody(rack, in.config, sleds...)
 		}
 		a, failed := w.tally.insist(w.nc(client), subject, body, wire.HeaderRequestID, id)
-		o.Return = time.Since(began).Nanoseconds()
+		o.Return = historyTime(began)
 		var out rackTold
 		switch {
 		case failed != nil:

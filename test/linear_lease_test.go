@@ -97,12 +97,12 @@ func (c *leaseClient) round(id string, began time.Time) (porcupine.Operation, er
 	} else {
 		text, err = json.Marshal(wire.Heartbeat{Lease: in.lease})
 	}
-	o := porcupine.Operation{Input: in, Call: time.Since(began).Nanoseconds()}
+	o := porcupine.Operation{Input: in, Call: historyTime(began)}
 	if err != nil {
 		return o, err
 	}
 	a, err := c.tally.insist(c.nc, "muster.resolve."+in.op+".model."+c.backend, string(text), wire.HeaderRequestID, id)
-	o.Return = time.Since(began).Nanoseconds()
+	o.Return = historyTime(began)
 	switch {
 	case err != nil:
 		return o, err

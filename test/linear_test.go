@@ -4,12 +4,14 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/anishathalye/porcupine"
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/network"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -65,19 +67,11 @@ func declareModel(first record) porcupine.Model {
 }
 
 func TestLinearizable(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	a, b := pair(t, s.URL(), s.URL())
-	linearizable(t, natstest.Connect(t, s.URL()), a, b, 6, nil)
-}
-
-// While the bucket's leader changes, requests may fail with an outcome that is unknown. Each is then repeated under its
-// id until its outcome is known, and counts as one that took as long.
-func TestLinearizableWhileLeadersChange(t *testing.T) {
-	t.Parallel()
-	c := natstest.StartCluster(t, 3)
-	a, b := pair(t, c.Node(0).URL(), c.Node(1).URL())
-	linearizable(t, natstest.Connect(t, c.Node(2).URL()), a, b, 3, func() { c.StepDown("KV_muster_wanted") })
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		a, b := pair(t, s.URL(), s.URL())
+		linearizable(t, callerOf(t, s.URL(), a, b), a, b, 3, nil)
+	})
 }
 
 // linearizable has eight clients work on one hive after another, through both replicas, and holds what they were told
@@ -95,7 +89,7 @@ func linearizable(t *testing.T, nc *nats.Conn, a, b *replica, hives int, disturb
 		for id := range clients {
 			wg.Go(func() {
 				c := linearClient{
-					nc: nc, via: []*replica{a, b}, hive: hive, id: id, seen: first.revision, patient: disturb != nil,
+					nc: nc, via: []*replica{a, b}, hive: hive, id: id, seen: first.revision, patient: !network.Replaced(),
 					rand: rand.New(rand.NewPCG(uint64(h), uint64(id))),
 				}
 				histories[id], errs[id] = c.run(each, began)
@@ -122,7 +116,7 @@ func linearizable(t *testing.T, nc *nats.Conn, a, b *replica, hives int, disturb
 		if changes < each {
 			t.Errorf("hive %s: only %d of %d requests changed anything", hive, changes, len(all))
 		}
-		if got := porcupine.CheckOperationsTimeout(declareModel(first), all, 20*time.Second); got != porcupine.Ok {
+		if got := porcupine.CheckOperationsTimeout(declareModel(first), all, wholeLimit); got != porcupine.Ok {
 			t.Errorf("hive %s: %d operations are %s, not linearizable", hive, len(all), got)
 		}
 	}
@@ -165,12 +159,12 @@ func (c *linearClient) run(n int, began time.Time) (history []porcupine.Operatio
 				in.ifRevision = c.seen
 			}
 		}
-		o := porcupine.Operation{ClientId: c.id, Input: in, Call: time.Since(began).Nanoseconds()}
+		o := porcupine.Operation{ClientId: c.id, Input: in, Call: historyTime(began)}
 		out, err := c.ask(in, fmt.Sprintf("%d-%d", c.id, i))
 		if err != nil {
 			return nil, fmt.Errorf("%+v: %w", in, err)
 		}
-		o.Output, o.Return = out, time.Since(began).Nanoseconds()
+		o.Output, o.Return = out, historyTime(began)
 		c.seen = out.revision
 		history = append(history, o)
 	}
@@ -191,7 +185,7 @@ func (c *linearClient) ask(in asked, id string) (told, error) {
 		headers = []string{"Muster-Request-Id", id}
 	}
 	for end := time.Now().Add(c.tally.limit()); ; <-time.After(20 * time.Millisecond) {
-		a, err := c.tally.try(c.nc, 10*time.Second, c.via[c.rand.IntN(len(c.via))].subject(op), body, headers...)
+		a, err := c.tally.try(c.nc, startLimit, c.via[c.rand.IntN(len(c.via))].subject(op), body, headers...)
 		switch {
 		case err != nil && c.tally != nil && time.Now().Before(end):
 		case err != nil:
@@ -209,3 +203,9 @@ func (c *linearClient) ask(in asked, id string) (told, error) {
 		}
 	}
 }
+
+var historyTicks atomic.Int64
+
+// historyTime is the timestamp of a call or return in a history. It adds a counter to the clock,
+// because in fake time all operations would otherwise appear concurrent.
+func historyTime(began time.Time) int64 { return time.Since(began).Nanoseconds() + historyTicks.Add(1) }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/network"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -36,51 +37,53 @@ var noNames = []string{
 func sendable(name string) bool { return !strings.ContainsAny(name, " \t\r\n") }
 
 func TestNamesInSubjects(t *testing.T) {
-	s := natstest.Start(t)
-	startReplica(t, s.URL(), "declare")
-	nc := natstest.Connect(t, s.URL())
-	ask(t, nc, "muster.declare.list", "").ok(t)
-	spy := startSpy(t, s.URL())
-	raw := rawConnect(t, s.URL())
-	for _, name := range noNames {
-		if !sendable(name) {
-			continue
-		}
-		for op, field := range map[string]string{
-			"set.%s.a": "hive", "set.h1.%s": "agent", "create.%s.a": "hive", "create.h1.%s": "agent",
-			"apply.%s": "hive", "view.%s": "hive", "status.%s": "hive", "set.%[1]s.%[1]s": "hive",
-		} {
-			subject := "muster.declare." + fmt.Sprintf(op, name)
-			spy.own(subject)
-			got, delivered := raw.ask(subject, state("up"))
-			if empty := strings.Contains(subject+".", ".."); empty != !delivered {
-				t.Errorf("%q: delivered %t", subject, delivered)
-			}
-			if !delivered {
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		startReplica(t, s.URL(), "declare")
+		nc := natstest.Connect(t, s.URL())
+		ask(t, nc, "muster.declare.list", "").ok(t)
+		spy := startSpy(t, s.URL())
+		raw := rawConnect(t, s.URL())
+		for _, name := range noNames {
+			if !sendable(name) {
 				continue
 			}
-			e := got.refused(t, wire.InvalidRequest)
-			if !strings.Contains(e.Message, pattern) {
-				t.Errorf("%q: the message lacks the pattern: %s", subject, e.Message)
-			}
-			if !strings.Contains(name, ".") && e.Details["field"] != field { // with a dot it is not one name in one place
-				t.Errorf("%q: field %v, want %s", subject, e.Details["field"], field)
+			for op, field := range map[string]string{
+				"set.%s.a": "hive", "set.h1.%s": "agent", "create.%s.a": "hive", "create.h1.%s": "agent",
+				"apply.%s": "hive", "view.%s": "hive", "status.%s": "hive", "set.%[1]s.%[1]s": "hive",
+			} {
+				subject := "muster.declare." + fmt.Sprintf(op, name)
+				spy.own(subject)
+				got, delivered := raw.ask(subject, state("up"))
+				if empty := strings.Contains(subject+".", ".."); empty != !delivered {
+					t.Errorf("%q: delivered %t", subject, delivered)
+				}
+				if !delivered {
+					continue
+				}
+				e := got.refused(t, wire.InvalidRequest)
+				if !strings.Contains(e.Message, pattern) {
+					t.Errorf("%q: the message lacks the pattern: %s", subject, e.Message)
+				}
+				if !strings.Contains(name, ".") && e.Details["field"] != field { // with a dot it is not one name in one place
+					t.Errorf("%q: field %v, want %s", subject, e.Details["field"], field)
+				}
 			}
 		}
-	}
-	for _, subject := range []string{"muster.declare.set.h1", "muster.declare.set.h1.a.b", "muster.declare.view.h1.a", "muster.declare.apply.h1.a"} {
-		spy.own(subject)
-		got, _ := raw.ask(subject, state("up"))
-		got.refused(t, wire.InvalidRequest)
-	}
-	spy.sawNothingElse()
-	names, err := wanted(t, nc).kv.ListKeys(ctx(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for key := range names.Keys() {
-		t.Errorf("key %q was stored", key)
-	}
+		for _, subject := range []string{"muster.declare.set.h1", "muster.declare.set.h1.a.b", "muster.declare.view.h1.a", "muster.declare.apply.h1.a"} {
+			spy.own(subject)
+			got, _ := raw.ask(subject, state("up"))
+			got.refused(t, wire.InvalidRequest)
+		}
+		spy.sawNothingElse()
+		names, err := wanted(t, nc).kv.ListKeys(ctx(t))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for key := range names.Keys() {
+			t.Errorf("key %q was stored", key)
+		}
+	})
 }
 
 func TestNamesInBodiesAndHeaders(t *testing.T) {
@@ -168,7 +171,7 @@ func (s *spy) sawNothingElse() {
 	if err := s.nc.Publish(end, nil); err != nil {
 		s.t.Fatal(err)
 	}
-	natstest.Eventually(s.t, 5*time.Second, "the spy has seen everything", func() bool {
+	natstest.Eventually(s.t, startLimit, "the spy has seen everything", func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		return s.saw[end] > 0
@@ -206,7 +209,7 @@ type rawConn struct {
 
 func rawConnect(t *testing.T, url string) *rawConn {
 	t.Helper()
-	c, err := net.Dial("tcp", strings.TrimPrefix(url, "nats://"))
+	c, err := network.Dial(t.Context(), "tcp", strings.TrimPrefix(url, "nats://"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -229,7 +232,7 @@ func (r *rawConn) ask(subject, body string) (_ answer, delivered bool) {
 	r.id++
 	reply := "_INBOX.raw." + strconv.Itoa(r.id)
 	r.send(fmt.Sprintf("SUB %s %d\r\nPUB %s %s %d\r\n%s\r\n", reply, r.id, subject, reply, len(body), body))
-	if err := r.c.SetReadDeadline(time.Now().Add(10 * time.Second)); err != nil {
+	if err := r.c.SetReadDeadline(time.Now().Add(startLimit)); err != nil {
 		r.t.Fatal(err)
 	}
 	for {

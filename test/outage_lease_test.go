@@ -58,27 +58,29 @@ func TestLeasesEndWhereRecordsAreSmall(t *testing.T) {
 		register(t, r.nc, r.a, "mgs", "gone", "1s")
 		r.configure(t, func(c *jetstream.StreamConfig) { c.MaxMsgSize = 700 })
 		register(t, r.nc, r.b, "mgs", "late", "1s")
-		becomes(t, r.nc, r.a, "mgs", "fresh -", 3*time.Second+late)
+		becomes(t, r.nc, r.a, "mgs", "fresh -", ruleLimit(3*time.Second))
 	})
 }
 
-// For 5 s nobody can renew a lease of 3 s. What was there before is told on, as stale; who renews then has done nothing wrong; and
-// who is gone is told for one lease time more, and then no longer. It makes no difference whether replicas have said before that leases
-// can be renewed.
+// Nobody can renew a lease for longer than its TTL. Lookups keep returning the backends, as stale.
+// Afterwards a renewal succeeds, and a backend that does not renew is listed for one more TTL. This
+// holds whether or not the replicas had already recorded that leases can be renewed.
 func TestLeasesOverAnOutage(t *testing.T) {
-	t.Parallel()
 	for name, begin := range outages {
-		t.Run(name, func(t *testing.T) { leasesOverAnOutage(t, begin, 0) })
-		t.Run(name+" later", func(t *testing.T) { leasesOverAnOutage(t, begin, 2) })
+		for suffix, words := range map[string]int{"": 0, " later": 2} {
+			t.Run(name+suffix, func(t *testing.T) {
+				natstest.FakeTime(t, func(t *testing.T) { leasesOverAnOutage(t, begin, words) })
+			})
+		}
 	}
 }
 
 func leasesOverAnOutage(t *testing.T, begin func(*testing.T, *resolvers) (end func()), words int) {
-	t.Parallel()
-	r := newResolvers(t)
-	lives := register(t, r.nc, r.a, "mgs", "lives", "3s")
-	gone := register(t, r.nc, r.b, "mgs", "gone", "3s")
-	beats := time.NewTicker(200 * time.Millisecond)
+	r, ttl := newResolvers(t), shortTTL()
+	lives := register(t, r.nc, r.a, "mgs", "lives", ttl.String())
+	gone := register(t, r.nc, r.b, "mgs", "gone", ttl.String())
+	beats := time.NewTicker(ttl / 3)
+	defer beats.Stop()
 	began := make(chan struct{})
 	var beating sync.WaitGroup
 	beating.Go(func() { // however long it takes until the outage is there
@@ -89,12 +91,12 @@ func leasesOverAnOutage(t *testing.T, begin func(*testing.T, *resolvers) (end fu
 			case <-beats.C:
 			}
 			for name, l := range map[string]wire.Lease{"lives": lives, "gone": gone} {
-				_, _ = try(r.nc, 200*time.Millisecond, r.b.subject("heartbeat.mgs."+name), withLease(l.Lease))
+				_, _ = try(r.nc, time.Second, r.b.subject("heartbeat.mgs."+name), withLease(l.Lease))
 			}
 		}
 	})
 	for _, at := range []*replica{r.a, r.b} {
-		becomes(t, r.nc, at, "mgs", "fresh gone lives", time.Second+late)
+		becomes(t, r.nc, at, "mgs", "fresh gone lives", ruleLimit(time.Second))
 	}
 	r.said(t, words)
 	unlost := func(f found) error {
@@ -108,9 +110,9 @@ func leasesOverAnOutage(t *testing.T, begin func(*testing.T, *resolvers) (end fu
 	beating.Wait()
 	var watches []*watching
 	for _, at := range []*replica{r.a, r.b} {
-		watches = append(watches, watchLookups(t, r.nc, at, "mgs", 20*time.Millisecond, unlost))
+		watches = append(watches, watchLookups(t, r.nc, at, "mgs", 250*time.Millisecond, unlost))
 	}
-	<-time.After(5 * time.Second)
+	<-time.After(ttl + 2*time.Second)
 	ended := time.Now() // not before; on a busy machine it takes a while
 	end()
 	for _, at := range []*replica{r.a, r.b} {
@@ -123,7 +125,7 @@ func leasesOverAnOutage(t *testing.T, begin func(*testing.T, *resolvers) (end fu
 		t.Helper()
 		natstest.Eventually(t, startLimit, "it is renewed", func() bool {
 			a, err := try(r.nc, time.Second, r.b.subject("heartbeat.mgs.lives"), withLease(lives.Lease))
-			if err == nil && a.failure != nil && a.failure.Code != wire.Unavailable {
+			if err == nil && a.failure != nil && !a.failure.Retryable {
 				t.Fatalf("a lease that nobody could renew: %s", a.raw)
 			}
 			return err == nil && a.failure == nil
@@ -131,15 +133,15 @@ func leasesOverAnOutage(t *testing.T, begin func(*testing.T, *resolvers) (end fu
 	}
 	// Three servers that begin anew take a while until each bucket has a leader; times count from then.
 	natstest.Eventually(t, wholeLimit, "the servers are whole", func() bool { renew(); return !r.starting.Load() })
-	natstest.Eventually(t, 10*time.Second, "who is gone is told no longer", func() bool {
+	natstest.Eventually(t, ruleLimit(ttl+7*time.Second), "who is gone is told no longer", func() bool {
 		renew()
 		f, err := look(r.nc, r.a, "mgs", "")
 		return err == nil && f.String() == "fresh lives"
 	})
-	if took := time.Since(ended); took < 3*time.Second {
+	if took := time.Since(ended); took < ttl {
 		t.Errorf("who may not have known yet was told no longer after %v", took)
 	}
-	natstest.Eventually(t, 5*time.Second+late, "the other replica has read its buckets again, too", func() bool {
+	natstest.Eventually(t, ruleLimit(5*time.Second), "the other replica has read its buckets again, too", func() bool {
 		renew()
 		f, err := look(r.nc, r.b, "mgs", "")
 		return err == nil && f.String() == "fresh lives"

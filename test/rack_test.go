@@ -156,7 +156,11 @@ func (f *fleet) status(rack string) (s join.Status) {
 // until waits until a rack's status is as wanted.
 func (f *fleet) until(limit time.Duration, rack, what string, is func(join.Status) bool) (s join.Status) {
 	f.t.Helper()
+	began := time.Now()
 	natstest.Eventually(f.t, limit, rack+" "+what, func() bool {
+		if time.Since(began) > time.Second { // it waits for a timeout, so frequent polls only cost time
+			<-time.After(200 * time.Millisecond)
+		}
 		s = f.status(rack)
 		return is(s)
 	})

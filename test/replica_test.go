@@ -3,6 +3,7 @@ package test
 import (
 	"context"
 	"log/slog"
+	"syscall"
 	"testing"
 	"time"
 
@@ -106,4 +107,16 @@ func (r *replica) subject(op string) string { return "muster." + r.name + "." + 
 func pair(t testing.TB, urlA, urlB string) (a, b *replica) {
 	t.Helper()
 	return startReplica(t, urlA, "declareA"), startReplica(t, urlB, "declareB")
+}
+
+// serveAs is serveProcess for a URL that names its own user. The replica is stopped with SIGTERM.
+func serveAs(t *testing.T, url string, args ...string) *program {
+	t.Helper()
+	p := launch(t, append([]string{"serve", "--nats=" + url, "--http", "127.0.0.1:0"}, args...)...)
+	t.Cleanup(func() {
+		p.signal(syscall.SIGTERM)
+		p.waitExit(startLimit)
+	})
+	p.waitReady()
+	return p
 }

@@ -42,7 +42,7 @@ func TestDNS_AsItIsFoundOutside(t *testing.T) {
 		})
 		began := old.Count(srv("old"), "SRV")
 		natstest.Eventually(t, startLimit, "the old server is asked again", func() bool { return old.Count(srv("old"), "SRV") > began+2 })
-		if f := mustLook(t, r.nc, r.a, "old"); f.Status != wire.StatusFresh || time.Duration(f.AgeMS)*time.Millisecond > 5*time.Second {
+		if f := mustLook(t, r.nc, r.a, "old"); f.Status != wire.StatusFresh || time.Duration(f.AgeMS)*time.Millisecond > ruleLimit(5*time.Second) {
 			t.Errorf("%s", f.raw)
 		}
 		for name, server := range map[string]*dnstest.Server{"old": old, "alias": alias, "wrong": wrong} {

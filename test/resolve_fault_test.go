@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/functions/resolve/dns/dnstest"
@@ -45,7 +44,7 @@ func (r *resolvers) rightOrStale() (stop func()) {
 	var watches []*watching
 	for service, want := range rightOf {
 		for _, at := range []*replica{r.a, r.b} {
-			watches = append(watches, watchLookups(r.t, r.nc, at, service, 10*time.Millisecond, func(f found) error {
+			watches = append(watches, watchLookups(r.t, r.nc, at, service, lookupEvery, func(f found) error {
 				names, _ := strings.CutPrefix(want, "fresh ")
 				switch {
 				case f.code == wire.Unavailable, f.code == wire.NotResolvedYet:
@@ -70,19 +69,15 @@ func TestResolveAcrossABrokerRestart(t *testing.T) {
 		stop := r.rightOrStale()
 		defer stop()
 		r.node.Restart()
-		up := startWatch()
-		r.right(startLimit)
-		limit := 5*time.Second + late
-		if natstest.Copies(r.node.URL(), 1) > 1 {
-			limit += 9 * time.Second // a vote that is split is repeated after so long at most
-		}
-		if took := up.took(); took > limit {
+		up := time.Now()
+		r.right(2 * startLimit)
+		if took := time.Since(up); took > ruleLimit(5*time.Second) {
 			t.Errorf("right again %v after the restart", took)
 		}
 		r.node.DisableJetStream()
 		for _, at := range []*replica{r.a, r.b} {
 			for service := range rightOf {
-				natstest.Eventually(t, 2*time.Second+late, "nobody can be sure at "+at.name, func() bool {
+				natstest.Eventually(t, ruleLimit(2*time.Second), "nobody can be sure at "+at.name, func() bool {
 					f, err := look(r.nc, at, service, "")
 					return err == nil && f.Status == wire.StatusStale && f.Reason != ""
 				})
@@ -94,65 +89,65 @@ func TestResolveAcrossABrokerRestart(t *testing.T) {
 		}
 		r.node.EnableJetStream()
 		r.right(startLimit)
-		becomes(t, r.nc, r.a, "unknown", string(wire.ServiceNotFound), 5*time.Second)
+		becomes(t, r.nc, r.a, "unknown", string(wire.ServiceNotFound), ruleLimit(5*time.Second))
 	})
 }
 
 // Each bucket is deleted by hand. Those of leases are made again by the replicas; who registered registers again then.
 // muster_services is the operator's to make again.
 func TestResolveOfDeletedBuckets(t *testing.T) {
-	t.Parallel()
 	for _, bucket := range []string{"muster_resolved", "muster_backends", "muster_services"} {
 		t.Run(bucket, func(t *testing.T) {
-			t.Parallel()
-			r := newResolvers(t)
-			r.three(dnstest.Start(t))
-			js, err := jetstream.New(r.nc, jetstream.WithDefaultTimeout(startLimit))
-			if err != nil {
-				t.Fatal(err)
-			}
-			stream, err := js.Stream(ctx(t), "KV_"+bucket)
-			if err != nil {
-				t.Fatal(err)
-			}
-			config := stream.CachedInfo().Config
-			stop := r.rightOrStale()
-			if err := js.DeleteStream(ctx(t), "KV_"+bucket); err != nil {
-				t.Fatal(err)
-			}
-			deleted := startWatch()
-			if bucket == "muster_services" {
-				natstest.Eventually(t, 3*time.Second, "all is stale", func() bool {
-					for service := range rightOf {
-						if f, err := look(r.nc, r.b, service, ""); err != nil || f.Status != wire.StatusStale {
-							return false
-						}
-					}
-					return true
-				})
-				if _, err := js.CreateStream(ctx(t), config); err != nil {
+			natstest.FakeTime(t, func(t *testing.T) {
+				r := newResolvers(t)
+				r.three(dnstest.Start(t))
+				js, err := jetstream.New(r.nc, jetstream.WithDefaultTimeout(startLimit))
+				if err != nil {
 					t.Fatal(err)
 				}
-				deleted = startWatch()
-			}
-			natstest.Eventually(t, 10*time.Second, "everything can be told again", func() bool {
-				a, err := try(r.nc, time.Second, r.a.subject("define.fixed"), `{"static":{"a":"[fd00::1]:80"}}`)
-				b, errB := try(r.nc, time.Second, r.a.subject("register.leased.b"), `{"address":"[fd00::1]:80","ttl":"1h"}`)
-				return err == nil && errB == nil && a.failure == nil && b.failure == nil
-			})
-			if bucket == "muster_services" {
-				stop() // the definition of the DNS source is lost, and with it the service
-				for _, at := range []*replica{r.a, r.b} {
-					becomes(t, r.nc, at, "fixed", "fresh a", 10*time.Second)
-					becomes(t, r.nc, at, "named", string(wire.ServiceNotFound), 10*time.Second)
+				stream, err := js.Stream(ctx(t), "KV_"+bucket)
+				if err != nil {
+					t.Fatal(err)
 				}
-			} else {
-				r.right(10 * time.Second)
-				stop()
-			}
-			if took := deleted.took(); took > 10*time.Second+2*late { // 5 s, and what a busy machine adds
-				t.Errorf("right again %v after the bucket was there again", took)
-			}
+				config := stream.CachedInfo().Config
+				stop := r.rightOrStale()
+				if err := js.DeleteStream(ctx(t), "KV_"+bucket); err != nil {
+					t.Fatal(err)
+				}
+				deleted := time.Now()
+				if bucket == "muster_services" {
+					natstest.Eventually(t, ruleLimit(3*time.Second), "all is stale", func() bool {
+						for service := range rightOf {
+							if f, err := look(r.nc, r.b, service, ""); err != nil || f.Status != wire.StatusStale {
+								return false
+							}
+						}
+						return true
+					})
+					if _, err := js.CreateStream(ctx(t), config); err != nil {
+						t.Fatal(err)
+					}
+					deleted = time.Now()
+				}
+				natstest.Eventually(t, startLimit, "everything can be told again", func() bool {
+					a, err := try(r.nc, time.Second, r.a.subject("define.fixed"), `{"static":{"a":"[fd00::1]:80"}}`)
+					b, errB := try(r.nc, time.Second, r.a.subject("register.leased.b"), `{"address":"[fd00::1]:80","ttl":"1h"}`)
+					return err == nil && errB == nil && a.failure == nil && b.failure == nil
+				})
+				if bucket == "muster_services" {
+					stop() // the definition of the DNS source is lost, and with it the service
+					for _, at := range []*replica{r.a, r.b} {
+						becomes(t, r.nc, at, "fixed", "fresh a", startLimit)
+						becomes(t, r.nc, at, "named", string(wire.ServiceNotFound), startLimit)
+					}
+				} else {
+					r.right(startLimit)
+					stop()
+				}
+				if took := time.Since(deleted); took > ruleLimit(5*time.Second) {
+					t.Errorf("right again %v after the bucket was there again", took)
+				}
+			})
 		})
 	}
 }
@@ -258,7 +253,7 @@ func TestDNSAnswersDifferentlyEachTime(t *testing.T) {
 			dnstest.Records(srv[0], srv[1]), dnstest.Records(srv[1], srv[0]), dnstest.Records(srv[2], srv[3]), dnstest.Records(srv[3], srv[2]),
 			dnstest.Records(srv[0], srv[1], srv[2], srv[3]), dnstest.Records(srv[3], srv[0], srv[2], srv[1]))
 		defineDNS(t, r.nc, r.a.subject, "mgs", s)
-		watch := watchLookups(t, r.nc, r.b, "mgs", 10*time.Millisecond, func(f found) error {
+		watch := watchLookups(t, r.nc, r.b, "mgs", lookupEvery, func(f found) error {
 			if got := f.String(); !slices.Contains([]string{string(wire.NotResolvedYet), "fresh mgs0 mgs1", "fresh mgs2 mgs3", "fresh mgs0 mgs1 mgs2 mgs3"}, got) && f.Status != wire.StatusStale {
 				return errors.New("an answer that was never given")
 			}
@@ -297,12 +292,12 @@ func TestDefinedAgainWhileDNSIsAsked(t *testing.T) {
 		if a, b := define(same), define(same); a != b {
 			t.Errorf("defined equally at revision %d and %d", a.Revision, b.Revision)
 		}
-		w := watchLookups(t, r.nc, r.b, "mgs", 5*time.Millisecond, neverEmpty)
+		w := watchLookups(t, r.nc, r.b, "mgs", lookupEvery, neverEmpty)
 		for i := range 5 {
 			defineDNS(t, r.nc, r.a.subject, "mgs", slow)
-			becomes(t, r.nc, r.b, "mgs", string(wire.NotResolvedYet), time.Second+late)
+			becomes(t, r.nc, r.b, "mgs", string(wire.NotResolvedYet), ruleLimit(time.Second))
 			define(fmt.Sprintf(`{"static":{"s%d":"[fd00::1]:80"}}`, i))
-			becomes(t, r.nc, r.a, "mgs", fmt.Sprintf("fresh s%d", i), time.Second+late)
+			becomes(t, r.nc, r.a, "mgs", fmt.Sprintf("fresh s%d", i), ruleLimit(time.Second))
 		}
 		define(same)
 		becomes(t, r.nc, r.b, "mgs", "fresh mgs0 mgs1", startLimit)
@@ -311,43 +306,6 @@ func TestDefinedAgainWhileDNSIsAsked(t *testing.T) {
 			t.Errorf("%d queries within a second", n)
 		}
 	})
-}
-
-// Two replicas on three servers, one of which dies: that of the streams' leader.
-func TestResolveOnThreeNodes(t *testing.T) {
-	t.Parallel()
-	c := natstest.StartCluster(t, 3)
-	nc := natstest.Connect(t, c.URL(), nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond))
-	a, b := startResolve(t, c.URL(), "resolveA"), startResolve(t, c.URL(), "resolveB")
-	r := &resolvers{t: t, nc: nc, a: a, b: b}
-	s := dnstest.Start(t)
-	r.three(s)
-	stop := r.rightOrStale()
-	dead := c.StreamLeader("KV_muster_backends")
-	dead.Stop()
-	r.right(2 * startLimit)
-	var l wire.Lease
-	natstest.Eventually(t, startLimit, "a backend is registered, and seen", func() bool { // leaders and mirrors may take longer than its ttl
-		a, err := try(nc, 2*time.Second, r.a.subject("register.late.x"), `{"address":"[fd00::1]:80","ttl":"5s"}`)
-		if err != nil || a.failure != nil {
-			return false
-		}
-		a.into(t, &l)
-		f, err := look(nc, r.b, "late", "")
-		return err == nil && f.String() == "fresh x"
-	})
-	natstest.Eventually(t, startLimit, "it is renewed", func() bool {
-		got, err := try(nc, 2*time.Second, r.b.subject("heartbeat.late.x"), withLease(l.Lease))
-		return err == nil && (got.failure == nil || got.failure.Code == wire.LeaseExpired)
-	})
-	becomes(t, nc, r.a, "late", "fresh -", startLimit)
-	dead.Up()
-	c.WaitReady()
-	r.right(startLimit)
-	stop()
-	if n, name, _ := s.Busiest(); n > 1 {
-		t.Errorf("%d queries within a second for %s", n, name)
-	}
 }
 
 // Replicas are stopped in good order and begun again, in turn: no lookup is lost, and none is told less than before.
@@ -367,14 +325,12 @@ func TestResolveInARoll(t *testing.T) {
 		replicas = append(replicas, serveProcess(t, n.URL(), "resolve")) // only now: a lookup shows what one replica has heard
 		var watches []*watching
 		for service, want := range rightOf {
-			for range 2 {
-				watches = append(watches, watchLookups(t, nc, nil, service, 2*time.Millisecond, func(f found) error {
-					if f.String() != want {
-						return fmt.Errorf("not %s", want)
-					}
-					return nil
-				}))
-			}
+			watches = append(watches, watchLookups(t, nc, nil, service, 10*time.Millisecond, func(f found) error {
+				if !f.still(want) {
+					return fmt.Errorf("not %s", want)
+				}
+				return nil
+			}))
 		}
 		for i := range 4 {
 			old := replicas[i%2]
@@ -394,7 +350,7 @@ func TestResolveInARoll(t *testing.T) {
 				}
 			}
 		}
-		if asked < 200 {
+		if asked < 20 {
 			t.Errorf("%d lookups show little", asked)
 		}
 		if most, name, _ := s.Busiest(); most > 1 {

@@ -2,67 +2,62 @@ package test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"muster/internal/network"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
 
-// late is what a busy machine may add to a limit of the contract.
-const late = 500 * time.Millisecond
-
-// Two replicas. One registration with a ttl of 2 s, then silence: it shows while it lasts, and is gone by 4 s.
+// A backend that is never renewed is listed by both replicas for its whole TTL, and at most 2 s longer.
 func TestSilentBackendIsGone(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newResolvers(t)
+		r, ttl := newResolvers(t), shortTTL()
 		register(t, r.nc, r.a, "mgs", "stays", "1h")
 		began := time.Now()
-		register(t, r.nc, r.a, "mgs", "silent", "2s")
-		registered := startWatch()
+		register(t, r.nc, r.a, "mgs", "silent", ttl.String())
 		watches := []*watching{}
 		for _, at := range []*replica{r.a, r.b} {
-			becomes(t, r.nc, at, "mgs", "fresh silent stays", time.Second+late)
-			watches = append(watches, watchLookups(t, r.nc, at, "mgs", 20*time.Millisecond, nil))
+			becomes(t, r.nc, at, "mgs", "fresh silent stays", ruleLimit(time.Second))
+			watches = append(watches, watchLookups(t, r.nc, at, "mgs", lookupEvery, nil))
 		}
 		for _, at := range []*replica{r.a, r.b} {
-			becomes(t, r.nc, at, "mgs", "fresh stays", 10*time.Second)
-			if gone := registered.took(); gone > 4*time.Second+late {
-				t.Errorf("%s showed it for %v", at.name, gone)
-			}
+			becomes(t, r.nc, at, "mgs", "fresh stays", ruleLimit(ttl+2*time.Second-time.Since(began)))
 		}
 		for i, w := range watches {
 			w.stop()
 			for _, s := range w.all() {
-				if early := s.answered.Sub(began) < 2*time.Second; early && s.String() != "fresh silent stays" {
+				if early := s.answered.Sub(began) < ttl; early && s.raw != "" && !s.still("fresh silent stays") {
 					t.Errorf("replica %d, %v after registering: %s", i, s.at.Sub(began), s)
 				}
 			}
 		}
-		becomes(t, r.nc, r.b, "mgs", "fresh stays", late)
+		becomes(t, r.nc, r.b, "mgs", "fresh stays", ruleLimit(0))
 	})
 }
 
-// A registration of 2 s, renewed each 0.5 s for 3 s: it shows without a gap, on the replica that is asked and on the other.
+// A backend that is renewed for longer than its TTL is listed by both replicas without a gap.
 func TestHeartbeatsKeepABackend(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newResolvers(t)
-		l := register(t, r.nc, r.a, "mgs", "mgs0", "2s")
-		if l.TTL != "2s" || l.Lease == "" || l.Revision == 0 || time.Until(l.ExpiresAt) > 2*time.Second || time.Until(l.ExpiresAt) < time.Second {
+		r, ttl := newResolvers(t), shortTTL()
+		last := time.Now()
+		l := register(t, r.nc, r.a, "mgs", "mgs0", ttl.String())
+		if l.TTL != ttl.String() || l.Lease == "" || l.Revision == 0 || time.Until(l.ExpiresAt) > ttl || l.ExpiresAt.Sub(last) < ttl-time.Second {
 			t.Errorf("got %+v", l)
 		}
 		var watches []*watching
 		for _, at := range []*replica{r.a, r.b} {
-			becomes(t, r.nc, at, "mgs", "fresh mgs0", time.Second+late)
-			watches = append(watches, watchLookups(t, r.nc, at, "mgs", 20*time.Millisecond, nil))
+			becomes(t, r.nc, at, "mgs", "fresh mgs0", ruleLimit(time.Second))
+			watches = append(watches, watchLookups(t, r.nc, at, "mgs", lookupEvery, nil))
 		}
-		tick := time.NewTicker(500 * time.Millisecond)
+		tick := time.NewTicker(ttl / 5)
 		defer tick.Stop()
-		var last stopwatch
 		for i := range 6 { // by turns, as callers come to whichever replica
 			<-tick.C
-			last = startWatch()
+			last = time.Now()
 			at := []*replica{r.a, r.b}[i%2]
 			var again wire.Lease
 			ask(t, r.nc, at.subject("heartbeat.mgs.mgs0"), withLease(l.Lease)).into(t, &again)
@@ -72,16 +67,13 @@ func TestHeartbeatsKeepABackend(t *testing.T) {
 			l = again
 		}
 		for _, at := range []*replica{r.a, r.b} {
-			becomes(t, r.nc, at, "mgs", "fresh -", 10*time.Second)
-			if gone := last.took(); gone > 4*time.Second+late {
-				t.Errorf("%s showed it for %v after the last heartbeat", at.name, gone)
-			}
+			becomes(t, r.nc, at, "mgs", "fresh -", ruleLimit(ttl+2*time.Second-time.Since(last)))
 		}
 		for i, w := range watches {
 			w.stop()
 			for _, s := range w.all() {
-				if s.answered.Before(last.at.Add(2*time.Second)) && s.String() != "fresh mgs0" {
-					t.Errorf("replica %d, a gap %v before the last heartbeat: %s", i, last.at.Sub(s.at), s)
+				if s.answered.Before(last.Add(ttl)) && s.raw != "" && !s.still("fresh mgs0") {
+					t.Errorf("replica %d, a gap %v before the last heartbeat: %s", i, last.Sub(s.at), s)
 				}
 			}
 		}
@@ -91,23 +83,16 @@ func TestHeartbeatsKeepABackend(t *testing.T) {
 // NATS counts a key's time in whole seconds; a lease is as long as was said.
 func TestLeaseLastsFractionsOfASecond(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newResolvers(t)
-		for range 9 { // a busy machine may come too late by itself
-			began := time.Now()
-			l := register(t, r.nc, r.a, "mgs", "mgs0", "2900ms")
-			natstest.Eventually(t, startLimit, "most of its time is over", func() bool { return time.Since(began) > 2400*time.Millisecond })
-			f := mustLook(t, r.nc, r.b, "mgs")
-			renewed := ask(t, r.nc, r.b.subject("heartbeat.mgs.mgs0"), withLease(l.Lease))
-			if time.Since(began) > 2850*time.Millisecond {
-				continue
-			}
-			if f.String() != "fresh mgs0" {
-				t.Errorf("half a second before its end: %s", f.raw)
-			}
-			renewed.ok(t)
-			return
+		if !network.Replaced() {
+			t.Skip("a margin of 100 ms needs fake time")
 		}
-		t.Error("this machine is too busy to tell")
+		r := newResolvers(t)
+		l := register(t, r.nc, r.a, "mgs", "mgs0", "2900ms")
+		<-time.After(2800 * time.Millisecond)
+		if f := mustLook(t, r.nc, r.b, "mgs"); f.String() != "fresh mgs0" {
+			t.Errorf("100 ms before the lease ends: %s", f.raw)
+		}
+		ask(t, r.nc, r.b.subject("heartbeat.mgs.mgs0"), withLease(l.Lease)).ok(t)
 	})
 }
 
@@ -161,9 +146,9 @@ func TestLateHeartbeatRevivesNothing(t *testing.T) {
 		}
 		registered := time.Now()
 		for _, l := range all {
-			natstest.Eventually(t, startLimit, "it is late enough", func() bool { return time.Since(registered) >= 3*time.Second+l.after })
+			<-time.After(time.Until(registered.Add(3*time.Second + l.after)))
 			// Until a replica has heard that the lease could have been renewed, it tells of the backend and takes a heartbeat.
-			natstest.Eventually(t, 2*time.Second+late, l.backend+" is told no longer", func() bool {
+			natstest.Eventually(t, ruleLimit(2*time.Second), l.backend+" is told no longer", func() bool {
 				f, err := look(r.nc, l.at, "mgs", "")
 				return err == nil && f.code == "" && !strings.Contains(f.names(), l.backend)
 			})
@@ -176,14 +161,14 @@ func TestLateHeartbeatRevivesNothing(t *testing.T) {
 			ask(t, r.nc, l.at.subject("register.mgs."+l.backend), fmt.Sprintf(`{"address":"[fd00::1]:80","lease":%q}`, l.lease.Lease)).refused(t, wire.LeaseExpired)
 		}
 		for _, at := range []*replica{r.a, r.b} {
-			if f := mustLook(t, r.nc, at, "mgs"); f.String() != "fresh -" {
+			if f := mustLook(t, r.nc, at, "mgs"); !f.still("fresh -") {
 				t.Errorf("%s: %s", at.name, f.raw)
 			}
 		}
-		if again := register(t, r.nc, r.b, "mgs", all[0].backend, "3s"); again.Lease == all[0].lease.Lease {
+		if again := register(t, r.nc, r.b, "mgs", all[0].backend, "1h"); again.Lease == all[0].lease.Lease {
 			t.Error("the old lease was given again")
 		}
-		becomes(t, r.nc, r.a, "mgs", "fresh "+all[0].backend, time.Second+late)
+		becomes(t, r.nc, r.a, "mgs", "fresh "+all[0].backend, ruleLimit(time.Second))
 	})
 }
 
@@ -191,12 +176,12 @@ func TestLateHeartbeatRevivesNothing(t *testing.T) {
 func TestOldProcessDeregistersAfterItsSuccessorRegistered(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newResolvers(t)
-		old := register(t, r.nc, r.a, "mgs", "mgs0", "30s", "Muster-Request-Id", "old")
-		successor := register(t, r.nc, r.b, "mgs", "mgs0", "30s")
+		old := register(t, r.nc, r.a, "mgs", "mgs0", "1h", "Muster-Request-Id", "old")
+		successor := register(t, r.nc, r.b, "mgs", "mgs0", "1h")
 		if old.Lease == successor.Lease {
 			t.Fatal("both hold the same lease")
 		}
-		becomes(t, r.nc, r.a, "mgs", "fresh mgs0", time.Second+late)
+		becomes(t, r.nc, r.a, "mgs", "fresh mgs0", ruleLimit(time.Second))
 		w := watchLookups(t, r.nc, r.a, "mgs", 10*time.Millisecond, neverEmpty)
 		for _, at := range []*replica{r.a, r.b} {
 			for _, op := range []string{"deregister", "heartbeat"} {
@@ -205,14 +190,14 @@ func TestOldProcessDeregistersAfterItsSuccessorRegistered(t *testing.T) {
 				}
 			}
 		}
-		if again := register(t, r.nc, r.b, "mgs", "mgs0", "30s", "Muster-Request-Id", "old"); again != old { // a retry gets its first outcome, and does nothing
+		if again := register(t, r.nc, r.b, "mgs", "mgs0", "1h", "Muster-Request-Id", "old"); again != old { // a retry gets its first outcome, and does nothing
 			t.Errorf("a retry got %+v, the first attempt %+v", again, old)
 		}
 		ask(t, r.nc, r.a.subject("heartbeat.mgs.mgs0"), withLease(successor.Lease)).ok(t)
 		w.stop()
 		ask(t, r.nc, r.a.subject("deregister.mgs.mgs0"), withLease(successor.Lease)).ok(t)
 		for _, at := range []*replica{r.a, r.b} {
-			becomes(t, r.nc, at, "mgs", "fresh -", time.Second+late)
+			becomes(t, r.nc, at, "mgs", "fresh -", ruleLimit(time.Second))
 		}
 		if e := ask(t, r.nc, r.b.subject("deregister.mgs.mgs0"), withLease(successor.Lease)).refused(t, wire.LeaseExpired); e.Details["taken"] != false {
 			t.Errorf("nobody has the name, and yet: %v", e)
@@ -241,17 +226,17 @@ func TestDefinedTwiceAlike(t *testing.T) {
 func TestRemoveService(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newResolvers(t)
-		l := register(t, r.nc, r.a, "mgs", "mgs0", "30s")
-		becomes(t, r.nc, r.b, "mgs", "fresh mgs0", time.Second+late)
+		l := register(t, r.nc, r.a, "mgs", "mgs0", "1h")
+		becomes(t, r.nc, r.b, "mgs", "fresh mgs0", ruleLimit(time.Second))
 		ask(t, r.nc, r.b.subject("remove.mgs"), "").ok(t)
 		ask(t, r.nc, r.a.subject("heartbeat.mgs.mgs0"), withLease(l.Lease)).refused(t, wire.LeaseExpired)
 		for _, at := range []*replica{r.a, r.b} {
-			becomes(t, r.nc, at, "mgs", string(wire.ServiceNotFound), time.Second+late)
+			becomes(t, r.nc, at, "mgs", string(wire.ServiceNotFound), ruleLimit(time.Second))
 			ask(t, r.nc, at.subject("remove.mgs"), "").refused(t, wire.ServiceNotFound)
 		}
 		ask(t, r.nc, r.a.subject("define.mgs"), `{"static":{"a":"[fd00::1]:80"}}`).ok(t)
 		for _, at := range []*replica{r.a, r.b} {
-			becomes(t, r.nc, at, "mgs", "fresh a", time.Second+late)
+			becomes(t, r.nc, at, "mgs", "fresh a", ruleLimit(time.Second))
 		}
 		ask(t, r.nc, r.a.subject("register.mgs.mgs0"), `{"address":"[fd00::1]:80"}`).refused(t, wire.InvalidRequest)
 		ask(t, r.nc, r.a.subject("remove.mgs"), "").ok(t)
@@ -259,26 +244,34 @@ func TestRemoveService(t *testing.T) {
 			_, err := bucketNamed(t, r.nc, "muster_resolved").Get(ctx(t), "mgs")
 			return err != nil
 		})
-		register(t, r.nc, r.b, "mgs", "mgs0", "30s")
-		becomes(t, r.nc, r.a, "mgs", "fresh mgs0", time.Second+late)
+		register(t, r.nc, r.b, "mgs", "mgs0", "1h")
+		becomes(t, r.nc, r.a, "mgs", "fresh mgs0", ruleLimit(time.Second))
 	})
 }
 
-// A remove and a registration at once: either the registrant is told by its next heartbeat, or its backend is there, and
-// when it has ended the service is known to be empty.
+// A remove races two registrations. Each registrant either learns from its next heartbeat that its
+// lease is gone, or is listed by both replicas. Once the survivors deregister, the service is empty.
 func TestRemoveRacesRegister(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newResolvers(t)
-		kept := 0
+		const body = `{"address":"[fd00::1]:80","ttl":"1h"}`
 		for i := range 30 {
 			service := fmt.Sprintf("s%d", i)
 			register(t, r.nc, r.a, service, "first", "1h")
-			answers := together(t, r.nc, 3, func(j int) request {
-				if j == 1 {
-					return request{r.a.subject("remove." + service), "", nil}
+			requests := []request{
+				{r.b.subject("register." + service + ".b0"), body, nil},
+				{r.a.subject("remove." + service), "", nil},
+				{r.b.subject("register." + service + ".b2"), body, nil},
+			}
+			// The first round is sequential, so that there is a lease of each kind in any schedule.
+			var answers []answer
+			if i == 0 {
+				for _, q := range requests {
+					answers = append(answers, ask(t, r.nc, q.subject, q.body))
 				}
-				return request{r.b.subject(fmt.Sprintf("register.%s.b%d", service, j)), `{"address":"[fd00::1]:80"}`, nil}
-			})
+			} else {
+				answers = together(t, r.nc, len(requests), func(j int) request { return requests[j] })
+			}
 			answers[1].ok(t)
 			var left []string
 			leases := map[string]string{}
@@ -292,20 +285,28 @@ func TestRemoveRacesRegister(t *testing.T) {
 				}
 				left, leases[backend] = append(left, backend), l.Lease
 			}
+			if i == 0 && !slices.Equal(left, []string{"b2"}) {
+				t.Fatalf("leases %v survive, want only the one registered after the remove", left)
+			}
+			for _, at := range []*replica{r.a, r.b} {
+				if len(left) > 0 {
+					becomes(t, r.nc, at, service, "fresh "+strings.Join(left, " "), ruleLimit(time.Second))
+					continue
+				}
+				natstest.Eventually(t, ruleLimit(time.Second), service+" has no backend at "+at.name, func() bool {
+					f, err := look(r.nc, at, service, "")
+					return err == nil && (f.code == wire.ServiceNotFound || f.String() == "fresh -")
+				})
+			}
 			if len(left) == 0 {
 				continue
-			}
-			kept++
-			for _, at := range []*replica{r.a, r.b} {
-				becomes(t, r.nc, at, service, "fresh "+strings.Join(left, " "), time.Second+late)
 			}
 			for backend, lease := range leases {
 				ask(t, r.nc, r.a.subject("deregister."+service+"."+backend), withLease(lease)).ok(t)
 			}
 			for _, at := range []*replica{r.a, r.b} {
-				becomes(t, r.nc, at, service, "fresh -", time.Second+late)
+				becomes(t, r.nc, at, service, "fresh -", ruleLimit(time.Second))
 			}
 		}
-		t.Logf("%d of 30 registered after the remove", kept)
 	})
 }

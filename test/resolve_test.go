@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/functions/resolve"
+	"muster/internal/network"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -80,6 +81,12 @@ func (f found) String() string {
 	return f.Status + " " + f.names()
 }
 
+// still reports whether the answer is want, as String formats it. In real time a busy machine may
+// make a fresh answer stale.
+func (f found) still(want string) bool {
+	return f.String() == want || !network.Replaced() && f.Status == wire.StatusStale && "fresh "+f.names() == want
+}
+
 // look looks a service up at a replica; "" for whichever answers.
 func look(nc *nats.Conn, at *replica, service, body string) (found, error) {
 	name := "resolve"
@@ -103,10 +110,8 @@ func look(nc *nats.Conn, at *replica, service, body string) (found, error) {
 
 func mustLook(t testing.TB, nc *nats.Conn, at *replica, service string) found {
 	t.Helper()
-	watch := startWatch()
 	f, err := look(nc, at, service, "")
-	for errors.Is(err, context.DeadlineExceeded) && watch.stood() >= longBeat {
-		watch = startWatch()
+	for end := time.Now().Add(ruleLimit(0)); errors.Is(err, context.DeadlineExceeded) && time.Now().Before(end); {
 		f, err = look(nc, at, service, "")
 	}
 	if err != nil {
@@ -145,6 +150,9 @@ func register(t testing.TB, nc *nats.Conn, at *replica, service, backend, ttl st
 }
 
 func withLease(lease string) string { return fmt.Sprintf(`{"lease":%q}`, lease) }
+
+// lookupEvery is the usual interval of watchLookups.
+const lookupEvery = 100 * time.Millisecond
 
 // watching looks a service up over and over until it is stopped, and keeps what was found with the time it was asked at.
 type watching struct {

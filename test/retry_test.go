@@ -15,7 +15,7 @@ func TestRetryAcrossHandWork(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		a, b := pair(t, s.URL(), s.URL())
-		nc := natstest.Connect(t, s.URL())
+		nc := callerOf(t, s.URL(), a, b)
 		kv := wanted(t, nc)
 		n := 0
 		for _, op := range []struct{ ids, body, other string }{
@@ -83,18 +83,18 @@ func TestRetryAcrossNewerChanges(t *testing.T) {
 			t.Errorf("registered %+v, the retry got %+v", first, l)
 		}
 		for _, at := range []*replica{r.a, r.b} {
-			becomes(t, r.nc, at, "web", string(wire.ServiceNotFound), time.Second+late)
+			becomes(t, r.nc, at, "web", string(wire.ServiceNotFound), ruleLimit(time.Second))
 		}
 
 		since := register(t, r.nc, r.a, "web", "new", "1h")
 		ask(t, r.nc, r.b.subject("remove.web"), "", id...).ok(t)
 		ask(t, r.nc, r.a.subject("heartbeat.web.new"), withLease(since.Lease)).ok(t)
-		becomes(t, r.nc, r.b, "web", "fresh new", time.Second+late)
+		becomes(t, r.nc, r.b, "web", "fresh new", ruleLimit(time.Second))
 
 		ask(t, r.nc, r.a.subject("define.web"), `{"static":{"a":"[fd00::1]:80"}}`).ok(t)
 		if l := again(); l != first {
 			t.Errorf("registered %+v, the retry got %+v", first, l)
 		}
-		becomes(t, r.nc, r.b, "web", "fresh a", time.Second+late)
+		becomes(t, r.nc, r.b, "web", "fresh a", ruleLimit(time.Second))
 	})
 }

@@ -1,6 +1,7 @@
 package test
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"sync"
@@ -14,54 +15,60 @@ import (
 	"muster/runtime/natstest"
 )
 
-// betweenRequests is what callers do besides asking, so that what is started and stopped beneath them gets its turn.
-const betweenRequests = 10 * time.Millisecond
+// betweenRequests is the pause of a caller that sends requests in a loop. It lets fake time advance.
+const betweenRequests = 100 * time.Millisecond
 
-// Two replicas as processes, each told to stop and started again ten times in turn, while 16 callers go on asking: some
-// with an id, some without, on hives of their own and on one that all share.
+// Two replicas are restarted in turn while 16 callers keep sending requests, with and without ids,
+// on their own hives and on a shared one. Each SIGTERM is sent while requests are in flight.
 func TestRollingRestartsLoseNothing(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	replicas := [2]*program{serveProcess(t, s.URL()), serveProcess(t, s.URL())}
-	var conns [4]*nats.Conn
-	for i := range conns {
-		conns[i] = natstest.Connect(t, s.URL())
-	}
-	var stop atomic.Bool // also once a caller has failed
-	var asked atomic.Int64
-	errs := make([]error, 16)
-	var wg sync.WaitGroup
-	for i := range errs {
-		wg.Go(func() {
-			c := rollingCaller{nc: conns[i%len(conns)], id: i, asked: &asked}
-			for n := 0; !stop.Load(); n, _ = n+1, <-time.After(betweenRequests) {
-				if errs[i] = c.round(n); errs[i] != nil {
-					stop.Store(true)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		replicas := [2]*program{serveProcess(t, s.URL(), "declare"), serveProcess(t, s.URL(), "declare")}
+		var conns [4]*nats.Conn
+		for i := range conns {
+			conns[i] = natstest.Connect(t, s.URL())
+		}
+		var stop atomic.Bool // also once a caller has failed
+		var asked atomic.Int64
+		inFlight := make(chan struct{})
+		errs := make([]error, 16)
+		var wg sync.WaitGroup
+		for i := range errs {
+			wg.Go(func() {
+				c := rollingCaller{nc: conns[i%len(conns)], id: i, asked: &asked}
+				for n := 0; !stop.Load(); n, _ = n+1, <-time.After(betweenRequests) {
+					if errs[i] = c.round(n); errs[i] != nil {
+						stop.Store(true)
+					}
+					select { // in fake time the other callers are in the middle of their rounds
+					case inFlight <- struct{}{}:
+					default:
+					}
 				}
+			})
+		}
+		for round := 0; round < 4 && !stop.Load(); round++ {
+			before := asked.Load()
+			natstest.Eventually(t, startLimit, "callers are served", func() bool { return asked.Load() > before+50 || stop.Load() })
+			select {
+			case <-inFlight:
+			case <-time.After(startLimit): // a caller has failed
 			}
-		})
-	}
-	slowest := time.Duration(0)
-	for round := 0; round < 20 && !stop.Load(); round++ {
-		before := asked.Load()
-		natstest.Eventually(t, startLimit, "callers are served", func() bool { return asked.Load() > before+100 || stop.Load() })
-		p := replicas[round%2]
-		began := time.Now()
-		p.signal(syscall.SIGTERM)
-		if code := p.waitExit(25 * time.Second); code != 0 {
-			t.Errorf("round %d: exit code %d after SIGTERM", round, code)
+			p := replicas[round%2]
+			p.signal(syscall.SIGTERM)
+			if code := p.waitExit(ruleLimit(25 * time.Second)); code != 0 {
+				t.Errorf("round %d: exit code %d after SIGTERM", round, code)
+			}
+			replicas[round%2] = serveProcess(t, s.URL(), "declare")
 		}
-		slowest = max(slowest, time.Since(began))
-		replicas[round%2] = serveProcess(t, s.URL())
-	}
-	stop.Store(true)
-	wg.Wait()
-	for i, err := range errs {
-		if err != nil {
-			t.Errorf("caller %d: %v", i, err)
+		stop.Store(true)
+		wg.Wait()
+		for i, err := range errs {
+			if err != nil {
+				t.Errorf("caller %d: %v", i, err)
+			}
 		}
-	}
-	t.Logf("%d requests, slowest stop %v", asked.Load(), slowest)
+	})
 }
 
 // rollingCaller asks in a closed loop and checks that each reply is to what it asked.
@@ -102,61 +109,79 @@ func (c *rollingCaller) round(n int) error {
 	return nil
 }
 
-// A replica that is killed outright while callers are at it. What was acknowledged is stored, and a request whose answer
-// was lost is done once when it is repeated, even though its caller has changed its mind meanwhile.
+// Replicas are killed between a write and its reply. Every acknowledged change is stored, and a
+// request whose reply was lost is applied once, even if it is repeated after a newer change.
 func TestKilledReplica(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	nc := natstest.Connect(t, s.URL())
-	replicas := [2]*program{serveProcess(t, s.URL()), serveProcess(t, s.URL())}
-	callers := make([]*stubborn, 12)
-	var stop atomic.Bool
-	var wg sync.WaitGroup
-	for i := range callers {
-		c := &stubborn{nc: natstest.Connect(t, s.URL()), hive: fmt.Sprintf("h%d", i)}
-		callers[i] = c
-		wg.Go(func() {
-			for n := 0; !stop.Load() && c.err == nil; n, _ = n+1, <-time.After(betweenRequests) {
-				c.err = c.round(n)
-			}
-		})
-	}
-	for round := range 6 {
-		var before int64
-		for _, c := range callers {
-			before += c.done.Load()
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		nc := natstest.Connect(t, s.URL())
+		var lines [2]*natstest.Proxy
+		var replicas [2]*program
+		serve := func(i int) {
+			lines[i] = natstest.StartProxy(t, s.URL())
+			replicas[i] = serveProcess(t, lines[i].URL(), "declare")
 		}
-		natstest.Eventually(t, startLimit, "callers are served", func() bool {
-			var now int64
+		serve(0)
+		serve(1)
+		callers := make([]*stubborn, 4)
+		var stop atomic.Bool
+		var wg sync.WaitGroup
+		for i := range callers {
+			c := &stubborn{nc: natstest.Connect(t, s.URL()), hive: fmt.Sprintf("h%d", i)}
+			callers[i] = c
+			wg.Go(func() {
+				for n := 0; !stop.Load() && c.err == nil; n, _ = n+1, <-time.After(betweenRequests) {
+					c.err = c.round(n)
+				}
+			})
+		}
+		for round := range 3 {
+			var before int64
 			for _, c := range callers {
-				now += c.done.Load()
+				before += c.done.Load()
 			}
-			return now > before+60
-		})
-		p := replicas[round%2]
-		p.signal(syscall.SIGKILL)
-		if code := p.waitExit(5 * time.Second); code != -1 {
-			t.Errorf("round %d: exit code %d of a killed process", round, code)
+			natstest.Eventually(t, startLimit, "callers are served", func() bool {
+				var now int64
+				for _, c := range callers {
+					now += c.done.Load()
+				}
+				return now > before+10
+			})
+			writer := make(chan int, 1)
+			var first sync.Once
+			for i, line := range lines {
+				line.OnClientBytes(func(b []byte) {
+					if bytes.Contains(b, []byte("PUB $KV.muster_wanted.h")) {
+						first.Do(func() { line.DropToClient(true); writer <- i })
+					}
+				})
+			}
+			i := <-writer
+			replicas[i].signal(syscall.SIGKILL)
+			if code := replicas[i].waitExit(startLimit); code != -1 {
+				t.Errorf("round %d: exit code %d of a killed process", round, code)
+			}
+			lines[i].Cut()
+			serve(i)
 		}
-		replicas[round%2] = serveProcess(t, s.URL())
-	}
-	stop.Store(true)
-	wg.Wait()
-	kv := wanted(t, nc)
-	lost, stored := 0, 0
-	for _, c := range callers {
-		if c.err != nil {
-			t.Errorf("hive %s: %v", c.hive, c.err)
-			continue
+		stop.Store(true)
+		wg.Wait()
+		kv := wanted(t, nc)
+		lost, stored := 0, 0
+		for _, c := range callers {
+			if c.err != nil {
+				t.Errorf("hive %s: %v", c.hive, c.err)
+				continue
+			}
+			lost += c.lost
+			stored += c.stored
+			c.check(t, kv)
 		}
-		lost += c.lost
-		stored += c.stored
-		c.check(t, kv)
-	}
-	t.Logf("%d answers lost, %d of them of changes that were stored", lost, stored)
-	if lost == 0 {
-		t.Error("no answer was lost: nothing was shown")
-	}
+		t.Logf("%d answers lost, %d of them of changes that were stored", lost, stored)
+		if lost == 0 {
+			t.Error("no answer was lost: nothing was shown")
+		}
+	})
 }
 
 // stubborn is a caller that repeats what was not answered, on a hive of its own.

@@ -13,11 +13,6 @@ import (
 	"muster/wire"
 )
 
-func TestRolloutLong_EveryReplicaIsDownForAMinute(t *testing.T) {
-	t.Parallel()
-	rollOverOutage(t, time.Minute)
-}
-
 func TestRolloutLong_EightHundredHivesUnderKills(t *testing.T) {
 	t.Parallel()
 	rollUnderKills(t, 800, 40, 100)

@@ -187,7 +187,7 @@ func (a *apiary) steer(op string) (s wire.RolloutStatus) {
 // until polls the status of r.
 func (a *apiary) until(what string, is func(wire.RolloutStatus) bool) wire.RolloutStatus {
 	a.t.Helper()
-	for end := time.Now().Add(rolloutLimit); ; <-time.After(50 * time.Millisecond) {
+	for end := time.Now().Add(rolloutLimit); ; <-time.After(100 * time.Millisecond) {
 		s := a.steer("status")
 		if is(s) {
 			return s

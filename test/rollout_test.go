@@ -88,7 +88,6 @@ func TestRollout_ReturnsAndLeavesWhatOthersDid(t *testing.T) {
 }
 
 func TestRollout_HivesThatFailLateOrFallSilent(t *testing.T) {
-	t.Parallel()
 	for name, c := range map[string]struct {
 		trouble, members string
 		after            time.Duration
@@ -97,13 +96,14 @@ func TestRollout_HivesThatFailLateOrFallSilent(t *testing.T) {
 		"silent after the change":                {mute, `"healthy_for":"100ms","deadline":"2s"`, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			a, _, _ := rolloutRig(t, 5, func(_ int, changed bool, age time.Duration) string {
-				return map[bool]string{true: c.trouble}[changed && age >= c.after]
+			natstest.FakeTime(t, func(t *testing.T) {
+				a, _, _ := rolloutRig(t, 5, func(_ int, changed bool, age time.Duration) string {
+					return map[bool]string{true: c.trouble}[changed && age >= c.after]
+				})
+				a.start(`"max_off":2,` + c.members)
+				a.reaches(wire.RolloutHalted)
+				a.declared("22111")
 			})
-			a.start(`"max_off":2,` + c.members)
-			a.reaches(wire.RolloutHalted)
-			a.declared("22111")
 		})
 	}
 }
@@ -263,11 +263,11 @@ func TestRollout_CallsOffAChangeThatIsLate(t *testing.T) {
 
 func TestRollout_HoldsMaxOffWhileReplicasAreKilled(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		rollUnderKills(t, 18, 3, 8)
+		rollUnderKills(t, 12, 3, 4)
 	})
 }
 
-// rollUnderKills stops killing after so many: on a busy machine no replica gets to work within two seconds.
+// rollUnderKills kills a replica every two seconds, mostKills times at most, during a rollout and its rollback.
 func rollUnderKills(t *testing.T, hives, maxOff, mostKills int) {
 	a, url, replicas := rolloutRig(t, hives, nil)
 	kills, last := 0, time.Now()
@@ -286,10 +286,14 @@ func rollUnderKills(t *testing.T, hives, maxOff, mostKills int) {
 	a.steer("return")
 	killUntil(wire.RolloutReturned)
 	a.heldTo(2, maxOff, 300*time.Millisecond)
-	t.Logf("%d replicas were killed", kills)
+	if kills == 0 {
+		t.Error("no replica was killed")
+	}
 }
 
-func TestRollout_OutlastsAllItsReplicas(t *testing.T) { t.Parallel(); rollOverOutage(t, 9*time.Second) }
+func TestRollout_OutlastsAllItsReplicas(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) { rollOverOutage(t, time.Minute) })
+}
 
 // rollOverOutage has a changed hive be off for longer than its deadline, while nobody drives.
 func rollOverOutage(t *testing.T, outage time.Duration) {
@@ -304,7 +308,7 @@ func rollOverOutage(t *testing.T, outage time.Duration) {
 	}
 	<-time.After(outage)
 	looks, _ := a.nc.SubscribeSync(wire.KeySubject(wire.BucketRollouts, "r"))
-	launch(t, "serve", "--nats", url, "--http", "127.0.0.1:0")
+	launch(t, "serve", "--nats", url, "--http", "127.0.0.1:0", "declare", "rollout")
 	if _, err := looks.NextMsg(rolloutLimit); err != nil {
 		t.Fatal(err)
 	}

@@ -3,7 +3,6 @@ package test
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -87,58 +86,60 @@ func kindOf(value any) string {
 
 // What functions and sleds answer is what they say in their schemas, null and all.
 func TestSchemas_AreWhatIsAnswered(t *testing.T) {
-	t.Parallel()
-	p := launch(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", filepath.Join(t.TempDir(), "store"))
-	url, _ := p.waitReady()
-	nc := natstest.Connect(t, url)
-	rack, err := os.ReadFile("../docs/rack.json")
-	if err != nil {
-		t.Fatal(err)
-	}
-	const sled = "sled.913-0000019.2FAKE001."
-	schemas := map[string]map[string]struct{ Reply said }{}
-	for _, function := range []string{"declare.", "join.", "resolve.", sled} {
-		var s struct {
-			Ops map[string]struct{ Reply said } `json:"ops"`
+	natstest.FakeTime(t, func(t *testing.T) {
+		f := newFleet(t)
+		f.serve("declare", "join", "resolve")
+		f.run(serials(5)...)
+		nc := f.nc
+		rack, err := os.ReadFile("../docs/rack.json")
+		if err != nil {
+			t.Fatal(err)
 		}
-		ask(t, nc, "muster."+function+"schema", "").into(t, &s)
-		schemas[function] = s.Ops
-	}
-	check := func(function, op, body string, headers ...string) {
-		t.Helper()
-		var value any
-		ask(t, nc, "muster."+function+op, body, headers...).into(t, &value)
-		name, _, _ := strings.Cut(op, ".")
-		s, ok := schemas[function][name]
-		if !ok || s.Reply.ID == "" {
-			t.Errorf("%s%s has no schema", function, name)
+		const sled = "sled.913-0000019.2FAKE001."
+		schemas := map[string]map[string]struct{ Reply said }{}
+		for _, function := range []string{"declare.", "join.", "resolve.", sled} {
+			var s struct {
+				Ops map[string]struct{ Reply said } `json:"ops"`
+			}
+			ask(t, nc, "muster."+function+"schema", "").into(t, &s)
+			schemas[function] = s.Ops
 		}
-		if wrong := s.Reply.breaks(function+op, value); wrong != "" {
-			t.Error(wrong)
+		check := func(function, op, body string, headers ...string) {
+			t.Helper()
+			var value any
+			ask(t, nc, "muster."+function+op, body, headers...).into(t, &value)
+			name, _, _ := strings.Cut(op, ".")
+			s, ok := schemas[function][name]
+			if !ok || s.Reply.ID == "" {
+				t.Errorf("%s%s has no schema", function, name)
+			}
+			if wrong := s.Reply.breaks(function+op, value); wrong != "" {
+				t.Error(wrong)
+			}
 		}
-	}
-	check("declare.", "set.silent.a", state("up"))
-	check("declare.", "set.silent.a", `{"state":"up","reply":"brief"}`)
-	check("declare.", "view.silent", "")
-	check("declare.", "status.silent", "")
-	check("declare.", "list", "")
-	check("declare.", "schema", "")
-	check("join.", "sleds", "")
-	check(sled, "identity", "")
-	check("join.", "start.r2", string(rack))
-	check("join.", "status.r2", "")
-	check("join.", "complete.r2", "")
-	check("join.", "complete.r2", "", "Muster-Api-Version", "1")
-	check(sled, "coordinator-status", "")
-	check(sled, "identity", "")
-	for _, op := range []string{"status.r2", "operation.r2", "network.r2", "racks", "sleds"} {
-		check("join.", op, "")
-	}
-	check("join.", "reset.r2", `{"confirm":"r2"}`)
-	check("resolve.", "define.fixed", `{"static":{"a":"[fd00::1]:80"}}`)
-	check("resolve.", "register.web.w1", `{"address":"[fd00::1]:80"}`)
-	check("resolve.", "lookup.fixed", "")
-	check("resolve.", "lookup.web", "")
-	check("resolve.", "services", "")
-	check("resolve.", "remove.web", "")
+		check("declare.", "set.silent.a", state("up"))
+		check("declare.", "set.silent.a", `{"state":"up","reply":"brief"}`)
+		check("declare.", "view.silent", "")
+		check("declare.", "status.silent", "")
+		check("declare.", "list", "")
+		check("declare.", "schema", "")
+		check("join.", "sleds", "")
+		check(sled, "identity", "")
+		check("join.", "start.r2", string(rack))
+		check("join.", "status.r2", "")
+		check("join.", "complete.r2", "")
+		check("join.", "complete.r2", "", "Muster-Api-Version", "1")
+		check(sled, "coordinator-status", "")
+		check(sled, "identity", "")
+		for _, op := range []string{"status.r2", "operation.r2", "network.r2", "racks", "sleds"} {
+			check("join.", op, "")
+		}
+		check("join.", "reset.r2", `{"confirm":"r2"}`)
+		check("resolve.", "define.fixed", `{"static":{"a":"[fd00::1]:80"}}`)
+		check("resolve.", "register.web.w1", `{"address":"[fd00::1]:80"}`)
+		check("resolve.", "lookup.fixed", "")
+		check("resolve.", "lookup.web", "")
+		check("resolve.", "services", "")
+		check("resolve.", "remove.web", "")
+	})
 }

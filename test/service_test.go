@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -109,7 +108,7 @@ func TestServiceDescribesItself(t *testing.T) {
 // micro asks on $SRV, which with one replica gets one reply.
 func micro(t *testing.T, nc *nats.Conn, subject string) microReply {
 	t.Helper()
-	msg, err := nc.Request(subject, nil, 5*time.Second)
+	msg, err := nc.Request(subject, nil, startLimit)
 	if err != nil {
 		t.Fatalf("%s: %v", subject, err)
 	}

@@ -28,7 +28,7 @@ type changing struct {
 	done    sync.WaitGroup
 	lost    atomic.Int64         // answers
 	twice   atomic.Int64         // requests that had two
-	last    [8]map[string]string // what was acknowledged last, by hive and agent
+	last    [4]map[string]string // what was acknowledged last, by hive and agent
 }
 
 func keepChanging(t *testing.T, url string) *changing {
@@ -52,7 +52,7 @@ func keepChanging(t *testing.T, url string) *changing {
 				for !t.Failed() {
 					limit := 300 * time.Millisecond
 					if c.patient.Load() {
-						limit = 5 * time.Second
+						limit = startLimit
 					}
 					a, err := try(c.nc, limit, "muster.declare.set."+hive+"."+agent, state(to), "Muster-Request-Id", id)
 					if err == nil && a.failure == nil {
@@ -63,7 +63,12 @@ func keepChanging(t *testing.T, url string) *changing {
 						t.Errorf("%s: %v %s", id, err, a.raw)
 						return
 					}
-					c.lost.Add(1)
+					if err == nil || errors.Is(err, nats.ErrNoResponders) {
+						<-time.After(20 * time.Millisecond)
+					}
+					if err != nil {
+						c.lost.Add(1)
+					}
 				}
 			}
 		})
@@ -119,8 +124,8 @@ func busiest(t *testing.T, replicas []*program) int {
 			before[i] = sets(t, p)
 		}
 		all, most := 0, 0
-		for looks := 0; all <= 40 && looks < 20; looks++ {
-			<-time.After(500 * time.Millisecond)
+		for looks := 0; all <= 30 && looks < 20; looks++ {
+			<-time.After(time.Second)
 			all = 0
 			for i, p := range replicas {
 				n := sets(t, p) - before[i]
@@ -129,37 +134,61 @@ func busiest(t *testing.T, replicas []*program) int {
 				}
 			}
 		}
-		return all > 40 && most*10 >= all*9
+		return all > 30 && most*10 >= all*9
 	})
 	return found
 }
 
-// One of three replicas gets nearly all changes. When it stops, is killed or stands still another one does, and what callers repeat meanwhile
-// is done once.
+// preferredWriters counts the replicas whose log says that they are the preferred writer.
+func preferredWriters(replicas []*program) (n int) {
+	for _, p := range replicas {
+		log := p.err.String()
+		n += strings.Count(log, "function=declare most_come_here=true") - strings.Count(log, "function=declare most_come_here=false")
+	}
+	return n
+}
+
+// One of three replicas gets nearly all changes. When it is stopped, killed or stops responding,
+// another takes over, and the requests that callers repeat meanwhile are applied once.
 func TestReplicas_OneGetsTheChanges(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	replicas := []*program{serveProcess(t, s.URL()), serveProcess(t, s.URL()), serveProcess(t, s.URL())}
-	c := keepChanging(t, s.URL())
-	c.patient.Store(true)
-	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL, syscall.SIGSTOP} {
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		lines, replicas := make([]*natstest.Proxy, 3), make([]*program, 3)
+		serve := func(i int) {
+			lines[i] = natstest.StartProxy(t, s.URL())
+			replicas[i] = serveProcess(t, lines[i].URL(), "declare")
+		}
+		for i := range replicas {
+			serve(i)
+		}
+		others := func(i int) []*program { return slices.Delete(slices.Clone(replicas), i, i+1) }
+		c := keepChanging(t, s.URL())
+		c.patient.Store(true)
+
 		i := busiest(t, replicas)
 		lost := c.lost.Load()
-		replicas[i].signal(sig)
-		rest := append(append([]*program{}, replicas[:i]...), replicas[i+1:]...)
-		busiest(t, rest)
-		if sig == syscall.SIGTERM && c.lost.Load() != lost {
-			t.Errorf("%d answers were lost by a replica that was told to stop", c.lost.Load()-lost)
+		replicas[i].signal(syscall.SIGTERM)
+		busiest(t, others(i))
+		if n := c.lost.Load() - lost; n > 0 {
+			t.Errorf("%d answers were lost by a replica that was told to stop", n)
 		}
 		c.patient.Store(false)
-		if sig == syscall.SIGSTOP {
-			replicas[i].signal(syscall.SIGCONT)
-			continue
-		}
-		replicas[i] = serveProcess(t, s.URL())
-	}
-	busiest(t, replicas)
-	c.check()
+		serve(i)
+
+		i = busiest(t, replicas)
+		replicas[i].signal(syscall.SIGKILL)
+		busiest(t, others(i))
+		serve(i)
+
+		i = busiest(t, replicas)
+		// The line is restored before the replica reconnects: a stalled handshake would stop fake time.
+		lines[i].Blackhole(true)
+		natstest.Eventually(t, ruleLimit(2*time.Second), "another replica takes over", func() bool { return preferredWriters(others(i)) > 0 })
+		<-time.After(time.Second)
+		lines[i].Blackhole(false)
+		busiest(t, replicas)
+		c.check()
+	})
 }
 
 // The busiest replica is cut off and hears of no other, so that two think that they are it. When it is back, one gives way. In a cluster
@@ -171,22 +200,16 @@ func TestReplicas_CutOffAndBack(t *testing.T) {
 		var replicas []*program
 		for i := range 3 {
 			lines = append(lines, natstest.StartProxy(t, s.URL()))
-			replicas = append(replicas, serveProcess(t, lines[i].URL()))
+			replicas = append(replicas, serveProcess(t, lines[i].URL(), "declare"))
 		}
-		holders := func() (n int) {
-			for _, p := range replicas {
-				said := p.err.String()
-				n += strings.Count(said, "function=declare most_come_here=true") - strings.Count(said, "function=declare most_come_here=false")
-			}
-			return n
-		}
+
 		c := keepChanging(t, s.URL())
 		i := busiest(t, replicas)
 		lines[i].Cut()
 		busiest(t, slices.Delete(slices.Clone(replicas), i, i+1))
-		natstest.Eventually(t, startLimit, "two think that they are it", func() bool { return holders() == 2 })
+		natstest.Eventually(t, startLimit, "two think that they are it", func() bool { return preferredWriters(replicas) == 2 })
 		lines[i].Heal()
-		natstest.Eventually(t, startLimit, "one gives way", func() bool { return holders() == 1 })
+		natstest.Eventually(t, startLimit, "one gives way", func() bool { return preferredWriters(replicas) == 1 })
 		busiest(t, replicas)
 		c.check()
 	})
@@ -194,34 +217,33 @@ func TestReplicas_CutOffAndBack(t *testing.T) {
 
 // Replicas whose users were made by an older release may not hear of each other. They are ready, serve as before, and say it.
 func TestReplicas_WithUsersOfAnOlderRelease(t *testing.T) {
-	t.Parallel()
-	full := &lockedServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
-	full.makeUsers("conf", "function:declare")
-	p := full.permits()["function.declare"]
-	const signs = "muster.declare._signs"
-	older := permits{publish: without(p.publish, signs), subscribe: without(p.subscribe, signs)}
-	if len(older.publish) == len(p.publish) || len(older.subscribe) == len(p.subscribe) {
-		t.Fatalf("%s is not permitted today: %+v", signs, p)
-	}
-	s := serverWithUsers(t, lesser("function.declare", older, true)+`{user: "caller", password: "less"}`)
-	url := func(user string) string { return strings.Replace(s.URL(), "nats://", "nats://"+user+":less@", 1) }
-	var replicas []*program
-	for range 2 {
-		r := launch(t, "serve", "declare", "--inbox-prefix", "_INBOX.function.declare", "--http", "127.0.0.1:0", "--nats="+url("function.declare"))
-		r.waitReady()
-		replicas = append(replicas, r)
-	}
-	nc := natstest.Connect(t, url("caller"))
-	for i := range 20 {
-		ask(t, nc, fmt.Sprintf("muster.declare.set.h1.a%d", i), state("up")).ok(t)
-	}
-	for _, r := range replicas {
-		natstest.Eventually(t, startLimit, "ready, and said once", func() bool {
-			status, _ := r.get("/readyz")
-			return status == 200 && strings.Count(r.err.String(), "may not hear of each other") == 1
-		})
-		if text := r.err.String(); strings.Contains(text, "ermissions violation") {
-			t.Errorf("the refusal itself is logged, too: %s", text)
+	natstest.FakeTime(t, func(t *testing.T) {
+		full := &lockedServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
+		full.makeUsers("conf", "function:declare")
+		p := full.permits()["function.declare"]
+		const signs = "muster.declare._signs"
+		older := permits{publish: without(p.publish, signs), subscribe: without(p.subscribe, signs)}
+		if len(older.publish) == len(p.publish) || len(older.subscribe) == len(p.subscribe) {
+			t.Fatalf("%s is not permitted today: %+v", signs, p)
 		}
-	}
+		s := serverWithUsers(t, lesser("function.declare", older, true)+`{user: "caller", password: "less"}`)
+		url := func(user string) string { return strings.Replace(s.URL(), "nats://", "nats://"+user+":less@", 1) }
+		var replicas []*program
+		for range 2 {
+			replicas = append(replicas, serveAs(t, url("function.declare"), "declare", "--inbox-prefix", "_INBOX.function.declare"))
+		}
+		nc := natstest.Connect(t, url("caller"))
+		for i := range 20 {
+			ask(t, nc, fmt.Sprintf("muster.declare.set.h1.a%d", i), state("up")).ok(t)
+		}
+		for _, r := range replicas {
+			natstest.Eventually(t, startLimit, "ready, and said once", func() bool {
+				status, _ := r.get("/readyz")
+				return status == 200 && strings.Count(r.err.String(), "may not hear of each other") == 1
+			})
+			if text := r.err.String(); strings.Contains(text, "ermissions violation") {
+				t.Errorf("the refusal itself is logged, too: %s", text)
+			}
+		}
+	})
 }

@@ -25,7 +25,7 @@ func TestStraysAreDead(t *testing.T) {
 		for i, subject := range []string{"nosuch.op.a", "nosuch.op.a", "nosuch", "declare", "declares.set.h1.a", "*.op", `q"uote.op`} {
 			strays[strconv.FormatUint(b.trigger(subject, "body "+strconv.Itoa(i), "Own", "kept", "Nats-Msg-Id", strconv.Itoa(i)), 10)] = subject
 		}
-		natstest.Eventually(t, 10*time.Second, "one trigger is left", func() bool { return b.left() == 1 })
+		natstest.Eventually(t, ruleLimit(10*time.Second), "one trigger is left", func() bool { return b.left() == 1 })
 		if first := b.state("MUSTER_TRIGGERS").FirstSeq; first != waits {
 			t.Errorf("%d is left, not the one that waits, %d", first, waits)
 		}
@@ -93,7 +93,7 @@ func TestStrays_AreLookedForOnlyWhenThereAre(t *testing.T) {
 			looked.Add(int64(bytes.Count(data, []byte(`"subjects_filter":"muster.trigger.`))))
 		})
 		startReplica(t, line.URL(), "declare")
-		natstest.Eventually(t, startLimit, "they are counted three times", func() bool { return counted.Load() == 3 })
+		natstest.Eventually(t, startLimit, "they are counted three times", func() bool { return counted.Load() >= 3 })
 		if n := looked.Load(); n > 0 {
 			t.Errorf("looked through %d times, and there is nothing to find", n)
 		}

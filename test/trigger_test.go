@@ -281,6 +281,7 @@ func TestTriggersOfAStreamMadeAnew(t *testing.T) {
 			if got := len(b.dead()); got != i+1 {
 				t.Fatalf("%d dead letters of %d triggers", got, i+1)
 			}
+			<-time.After(time.Millisecond) // in fake time the next trigger would have the same timestamp
 			config := b.stream("MUSTER_TRIGGERS").CachedInfo().Config
 			if err := b.js.DeleteStream(ctx(t), config.Name); err != nil {
 				t.Fatal(err)

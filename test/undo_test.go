@@ -29,18 +29,22 @@ func TestUndo_BesideSixteenWriters(t *testing.T) {
 		for round := range 5 {
 			paused := ask(t, nc, a.subject("set.h1.web"), state("paused")).ok(t)
 			var wrote atomic.Int64
+			writing := make(chan struct{})
 			for i := range 16 {
 				writers.Go(func() {
 					for n := range 12 { // together fewer than the bucket keeps
 						subject := []*replica{a, b}[i%2].subject(fmt.Sprintf("set.h1.w%d", i))
 						got, err := keepTrying(nc, startLimit, subject, state([]string{"offline", "up"}[n%2]))
-						if wrote.Add(1); err != nil || !got.decl.Changed {
+						if wrote.Add(1) == 16 {
+							close(writing)
+						}
+						if err != nil || !got.decl.Changed {
 							t.Errorf("%s: %v %.200s", subject, err, got.raw)
 						}
 					}
 				})
 			}
-			natstest.Eventually(t, startLimit, "they write", func() bool { return wrote.Load() > 16 })
+			<-writing
 			undone := ask(t, nc, []*replica{a, b}[round%2].subject("undo.h1"), undoOf(paused.Revision))
 			writers.Wait()
 			if !undone.ok(t).Changed {
@@ -64,7 +68,7 @@ func TestUndo_RepeatedAfterACrash(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		first := serveProcess(t, s.URL()) // meanwhile all servers hear of the subscription
+		first := serveProcess(t, s.URL(), "declare") // meanwhile all servers hear of the subscription
 		ask(t, nc, "muster.declare.set.h1.web", state("up")).ok(t)
 		paused := ask(t, nc, "muster.declare.set.h1.web", state("paused")).ok(t)
 		ask(t, nc, "muster.declare.label.h1", `{"labels":{"zone":"a","old":"yes"}}`).ok(t)
@@ -78,7 +82,7 @@ func TestUndo_RepeatedAfterACrash(t *testing.T) {
 		answered := both()
 		first.signal(syscall.SIGKILL)
 		first.waitExit(startLimit)
-		serveProcess(t, s.URL())
+		serveProcess(t, s.URL(), "declare")
 		natstest.Eventually(t, startLimit, "the report is gone", func() bool {
 			_, err := reports.kv.Get(ctx(t), "h1")
 			return errors.Is(err, jetstream.ErrKeyNotFound)
@@ -104,34 +108,35 @@ func TestUndo_RepeatedAfterACrash(t *testing.T) {
 
 // Requests of two users that come at once are never one revision: history names each change's own user.
 func TestWho_OfTwoUsersAtOnce(t *testing.T) {
-	t.Parallel()
-	s := startLocked(t, "conf", "", "function:all", "operator:a", "operator:b")
-	launch(t, s.as("function.all", "serve", "--http", "127.0.0.1:0")...).waitReady()
-	conns := map[string]*nats.Conn{"a": s.connect("operator.a"), "b": s.connect("operator.b")}
-	var all sync.WaitGroup
-	for i := range 40 {
-		for user, nc := range conns {
-			all.Go(func() {
-				if a, err := keepTrying(nc, startLimit, fmt.Sprintf("muster.declare.set.h1.%s%d", user, i), state("up")); err != nil || a.failure != nil {
-					t.Errorf("%v %s", err, a.raw)
-				}
-			})
-		}
-	}
-	all.Wait()
-	var past wire.History
-	ask(t, conns["a"], "muster.declare.history.h1", `{"limit":100}`).into(t, &past)
-	told := 0
-	for _, c := range past.Changes {
-		for name := range c.Agents {
-			if told++; c.By != s.key(t, "operator."+name[:1]) {
-				t.Errorf("revision %d by %s has changed %s", c.Revision, c.By, name)
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := startLocked(t, "conf", "", "function:all", "operator:a", "operator:b")
+		launch(t, s.as("function.all", "serve", "--http", "127.0.0.1:0")...).waitReady()
+		conns := map[string]*nats.Conn{"a": s.connect("operator.a"), "b": s.connect("operator.b")}
+		var all sync.WaitGroup
+		for i := range 40 {
+			for user, nc := range conns {
+				all.Go(func() {
+					if a, err := keepTrying(nc, startLimit, fmt.Sprintf("muster.declare.set.h1.%s%d", user, i), state("up")); err != nil || a.failure != nil {
+						t.Errorf("%v %s", err, a.raw)
+					}
+				})
 			}
 		}
-	}
-	if told != 80 {
-		t.Errorf("%d of 80 changes are told", told)
-	}
+		all.Wait()
+		var past wire.History
+		ask(t, conns["a"], "muster.declare.history.h1", `{"limit":100}`).into(t, &past)
+		told := 0
+		for _, c := range past.Changes {
+			for name := range c.Agents {
+				if told++; c.By != s.key(t, "operator."+name[:1]) {
+					t.Errorf("revision %d by %s has changed %s", c.Revision, c.By, name)
+				}
+			}
+		}
+		if told != 80 {
+			t.Errorf("%d of 80 changes are told", told)
+		}
+	})
 }
 
 // BenchmarkHistory asks for the history of a hive of 20 agents that has as many revisions as are kept.

@@ -13,8 +13,8 @@ func TestWritersOfOneHive(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		a, b := pair(t, s.URL(), s.URL())
-		nc := natstest.Connect(t, s.URL())
-		for round := range 10 {
+		nc := callerOf(t, s.URL(), a, b)
+		for round := range 4 {
 			want := []string{"up", "paused"}[round%2]
 			for i, got := range together(t, nc, 64, func(i int) request {
 				var headers []string

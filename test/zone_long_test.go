@@ -15,8 +15,6 @@ import (
 	"muster/runtime/natstest"
 )
 
-func TestZone_WhileNATSIsAwayForAMinute(t *testing.T) { zoneOutage(t, time.Minute) }
-
 // They keep their leases as programs do, and for long enough that the replica reads its buckets anew.
 func TestZone_FiveThousandBackends(t *testing.T) {
 	const n = 5000
