@@ -13,12 +13,17 @@ tasks:
       - go run ./cmd/muster up {{.CLI_ARGS}}
 
   test:
-    desc: "Run all tests"
+    desc: "Run the default tests"
     cmds:
       - go test {{.CLI_ARGS | default "./..."}}
 
+  test:faults:
+    desc: "Run the real-time fault suites: clusters, frozen processes, random faults"
+    cmds:
+      - .ci/faults {{.CLI_ARGS}}
+
   test:race:
-    desc: "Run all tests with the race detector, in random order (needs a C compiler)"
+    desc: "Run the default tests with the race detector, in random order (needs a C compiler)"
     env:
       CGO_ENABLED: "1"
     cmds:
@@ -43,7 +48,7 @@ tasks:
     env:
       SOAK: '{{.SOAK}}'
     cmds:
-      - go test -count=1 -timeout 0 -v -run '^TestWhole$' {{.CLI_ARGS}} ./test
+      - go test -tags faults -count=1 -timeout 0 -v -run '^TestWhole$' {{.CLI_ARGS}} ./test
 
   soak:order:
     desc: "Let everything happen to the whole product, in any order, for SOAK, an hour if it is not said; RAPID_SEED says which order"
@@ -52,7 +57,7 @@ tasks:
     env:
       SOAK: '{{.SOAK}}'
     cmds:
-      - go test -count=1 -timeout 0 -v -run '^TestInAnyOrder$' {{.CLI_ARGS}} ./test
+      - go test -tags faults -count=1 -timeout 0 -v -run '^TestInAnyOrder$' {{.CLI_ARGS}} ./test
 
   soak:observer:
     desc: "Make good and bad changes to a real app for SOAK (default 1h), and compare status with what runs; RAPID_SEED sets the order"
@@ -61,7 +66,7 @@ tasks:
     env:
       SOAK: '{{.SOAK}}'
     cmds:
-      - go test -count=1 -timeout 0 -v -run '^TestObserver_RandomChanges$' {{.CLI_ARGS}} ./test
+      - go test -tags faults -count=1 -timeout 0 -v -run '^TestObserver_RandomChanges$' {{.CLI_ARGS}} ./test
 
   lint:
     desc: "Check format, imports between rooms and all other rules of .golangci.yml"

@@ -82,7 +82,6 @@ func run(m *testing.M) int {
 	}
 	natstest.Users = users
 	natstest.Parallel(5) // each has processes of its own
-	go keepRunning()
 	return m.Run()
 }
 

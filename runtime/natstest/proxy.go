@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"muster/internal/network"
 )
 
 // Proxy is a line to a server that a test can cut, hold and make lossy. It passes
@@ -99,7 +101,8 @@ func (p *Proxy) Heal() {
 // Blackhole holds everything back in both directions while on: connections stay
 // open, new ones are taken, nothing arrives, nobody is told. Switched off, all of
 // it arrives, in order, late; also what a client sent that has given up since. A
-// message that is passing at the moment of the call may still arrive.
+// message that is passing at the moment of the call may still arrive. In fake time, new
+// connections are closed at once; the same goes for [Proxy.DropToClient].
 func (p *Proxy) Blackhole(on bool) { p.hold.set(on) }
 
 // DropToClient loses what the server sends while on; the client's own messages
@@ -161,7 +164,9 @@ func (p *Proxy) accept(listener net.Listener) {
 func (p *Proxy) add(listener net.Listener, client net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.listener != listener {
+	// nats.go holds its lock during a handshake, so one that gets no answer would stop a fake clock.
+	silent := network.Replaced() && (p.hold.isOn() || p.drop.isOn())
+	if p.listener != listener || silent {
 		client.Close()
 		return
 	}
