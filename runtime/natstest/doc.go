@@ -6,6 +6,8 @@
 // where a server will be later. [StartProxy] puts a breakable line in front of
 // any of them, [Connect] makes a client, [Eventually] waits for a condition.
 //
+// Wrap a test with one server in [FakeTime], which makes it fast and independent of the machine's load.
+//
 // Everything listens on 127.0.0.1 only, lives on ports nobody else was given,
 // and is gone when the test ends. A failed precondition fails the test, so no
 // helper returns an error. The helpers may be called from any goroutine, but a

@@ -72,7 +72,7 @@ func build(release string) (string, error) {
 	for range 3 {
 		var failure bytes.Buffer
 		cmd := exec.Command("go", "run", "-exec", "echo", "github.com/nats-io/nats-server/v2@v"+version)
-		cmd.Dir, cmd.Env, cmd.Stderr = os.TempDir(), append(os.Environ(), "GOFLAGS="), &failure
+		cmd.Dir, cmd.Env, cmd.Stderr = os.TempDir(), append(os.Environ(), "GOFLAGS=-trimpath"), &failure
 		out, err := cmd.Output()
 		if err != nil {
 			return "", fmt.Errorf("build nats-server %s: %w\n%s", version, err, failure.Bytes())
