@@ -74,9 +74,7 @@ func TestAssumeNotConnectedFailsAtOnce(t *testing.T) {
 		if _, err := nc.RequestWithContext(within(t), "subject", nil); !errors.Is(err, nats.ErrReconnectBufExceeded) {
 			t.Errorf("request: %v", err)
 		}
-		if took := time.Since(began); took > time.Second {
-			t.Errorf("it took %v", took)
-		}
+		wantWithin(t, began, 0, "the refusal")
 	})
 }
 

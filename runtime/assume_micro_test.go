@@ -2,6 +2,7 @@ package runtime_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/micro"
@@ -68,6 +69,7 @@ func TestAssumeMicroHandlesOneAtATime(t *testing.T) {
 		if err := caller.FlushTimeout(limit); err != nil {
 			t.Fatal(err)
 		}
+		time.Sleep(time.Second) // in fake time, a concurrent handler has run by now
 		select {
 		case <-second:
 			t.Error("two handlers of one endpoint ran at once")

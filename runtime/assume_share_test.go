@@ -2,82 +2,67 @@ package runtime_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"muster/runtime/natstest"
 )
 
-// One more subscription is one more share of what a queue group gets, on one server and over routes.
+// A queue group distributes messages by subscription, not by connection, also across routes.
 func TestAssumeSharesOfAQueueGroup(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		url := natstest.Start(t).URL()
+		wantShares(t, url, url, url)
+	})
+}
+
+// Without JetStream a cluster holds no elections, so this one is ready at once.
+func TestAssumeSharesAcrossRoutes(t *testing.T) {
 	t.Parallel()
-	one := natstest.Start(t).URL()
-	cluster := natstest.StartCluster(t, 3).URLs()
-	for name, at := range map[string][3]string{
-		"one server":     {one, one, one},
-		"three servers":  {cluster[0], cluster[1], cluster[2]},
-		"beside the few": {cluster[0], cluster[1], cluster[1]},
-	} {
-		t.Run(name, func(t *testing.T) {
-			many, few, from := natstest.Connect(t, at[0]), natstest.Connect(t, at[1]), natstest.Connect(t, at[2])
-			subject := "assume.shares." + nuidNext() // servers may still know the subscribers of the case before
-			const shares, messages = 99, 4000
-			got := make(chan *nats.Msg, messages)
-			var lines []*nats.Subscription
-			listen := func(nc *nats.Conn, times int) {
-				for range times {
-					sub, err := nc.ChanQueueSubscribe(subject, "group", got)
-					if err != nil {
-						t.Fatal(err)
-					}
-					lines = append(lines, sub)
-				}
-				if err := nc.Flush(); err != nil {
-					t.Fatal(err)
-				}
-			}
-			listen(few, 1)
-			listen(many, shares)
-			natstest.Eventually(t, limit, "anybody is heard of where the messages come from", func() bool {
-				must(t, from.Publish(subject, nil))
-				return len(got) > 0
-			})
-			natstest.Eventually(t, limit, "each is heard of where the messages come from", func() bool {
-				for range 200 { // that the one gets none of them, where there is one, has odds of one to seven
-					if err := from.Publish(subject, nil); err != nil {
-						t.Fatal(err)
-					}
-				}
-				seen := map[*nats.Subscription]bool{}
-				for range 200 {
-					select {
-					case m := <-got:
-						seen[m.Sub] = true
-					case <-within(t).Done():
-						t.Fatal("a message was lost")
-					}
-				}
-				return seen[lines[0]] && len(seen) > shares/2
-			})
-			for range messages {
-				if err := from.Publish(subject, nil); err != nil {
-					t.Fatal(err)
-				}
-			}
-			ones := 0
-			for range messages {
-				select {
-				case m := <-got:
-					if m.Sub == lines[0] {
-						ones++
-					}
-				case <-within(t).Done():
-					t.Fatal("a message was lost")
-				}
-			}
-			if ones > messages/20 {
-				t.Errorf("who subscribes once of a hundred times got %d of %d messages", ones, messages)
-			}
-		})
+	urls := natstest.StartCluster(t, 3, natstest.WithoutJetStream()).URLs()
+	t.Run("publisher on a third server", func(t *testing.T) { wantShares(t, urls[0], urls[1], urls[2]) })
+	t.Run("publisher beside the single subscription", func(t *testing.T) { wantShares(t, urls[0], urls[1], urls[1]) })
+}
+
+// wantShares checks that a client with 1 of 100 subscriptions gets about 1% of the messages.
+func wantShares(t *testing.T, manyURL, singleURL, publisherURL string) {
+	const messages = 4000
+	subject := "assume.shares." + nuidNext() // the servers may still know an earlier test's subscribers
+	got := make(chan *nats.Msg, 2*messages)
+	subscribe := func(url string, times int) (last *nats.Subscription) {
+		nc := natstest.Connect(t, url)
+		for range times {
+			var err error
+			last, err = nc.ChanQueueSubscribe(subject, "group", got)
+			must(t, err)
+		}
+		must(t, nc.FlushTimeout(limit))
+		return last
 	}
+	single := subscribe(singleURL, 1)
+	subscribe(manyURL, 99)
+	publisher := natstest.Connect(t, publisherURL)
+	natstest.Eventually(t, limit, "a message arrives", func() bool {
+		must(t, publisher.Publish(subject, nil))
+		return len(got) > 0
+	})
+	// The publisher's server learns of remote subscriptions one by one.
+	natstest.Eventually(t, limit, "the single subscription gets some messages, and at most 5%", func() bool {
+		for range messages {
+			must(t, publisher.Publish(subject, nil))
+		}
+		count, timeout := 0, time.After(limit)
+		for range messages {
+			select {
+			case m := <-got:
+				if m.Sub == single {
+					count++
+				}
+			case <-timeout:
+				t.Fatal("a message was lost")
+			}
+		}
+		return count > 0 && count <= messages/20
+	})
 }

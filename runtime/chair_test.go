@@ -2,7 +2,6 @@ package runtime_test
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"sync"
 	"testing"
@@ -106,61 +105,56 @@ func pairOfLines(t *testing.T, url string, copies int) (a, b *line, logA, logB *
 
 func TestChairIsHandedOverAtOnce(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		natstest.OnTime(t, func() error { return handedOver(t) })
+		_, _, logA, logB := pairOfLines(t, natstest.Start(t).URL(), 1)
+		c, began := newChairs(), time.Now()
+		a := c.sit(t, "a", logA)
+		c.taken(t, "a", began, limit)
+		c.sit(t, "b", logB)
+		natstest.Eventually(t, limit, "the chair was renewed", func() bool {
+			_, last := c.span("a", began)
+			return last.Sub(began) > 5*time.Second
+		})
+		if first, _ := c.span("b", began); !first.IsZero() {
+			t.Error("two hold the chair")
+		}
+		left := time.Now()
+		a.leave()
+		took := c.taken(t, "b", began, limit).Sub(left)
+		c.inTurn(t, "a", "b", 0)
+		if took > 2*time.Second {
+			t.Errorf("taken over after %v", took)
+		}
 	})
-}
-
-func handedOver(t *testing.T) error {
-	_, _, logA, logB := pairOfLines(t, natstest.Start(t).URL(), 1)
-	c, began := newChairs(), time.Now()
-	a := c.sit(t, "a", logA)
-	c.taken(t, "a", began, limit)
-	c.sit(t, "b", logB)
-	natstest.Eventually(t, limit, "the chair was renewed", func() bool {
-		_, last := c.span("a", began)
-		return last.Sub(began) > 5*time.Second
-	})
-	if first, _ := c.span("b", began); !first.IsZero() {
-		t.Error("two hold the chair")
-	}
-	left := time.Now()
-	a.leave()
-	took := c.taken(t, "b", began, limit).Sub(left)
-	c.inTurn(t, "a", "b", 0)
-	if took > 2*time.Second {
-		return fmt.Errorf("taken over after %v", took)
-	}
-	return nil
 }
 
 // The holder hears nothing more, and is not heard: it stops before another begins.
 func TestChairOfOneThatIsCutOff(t *testing.T) {
-	t.Parallel()
 	for name, fault := range map[string]func(*natstest.Proxy, bool){
 		"hangs": (*natstest.Proxy).Blackhole,
 		"deaf":  (*natstest.Proxy).DropToClient,
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			lineA, _, logA, logB := pairOfLines(t, natstest.Start(t).URL(), 1)
-			c, began := newChairs(), time.Now()
-			c.sit(t, "a", logA)
-			c.taken(t, "a", began, limit)
-			c.sit(t, "b", logB)
-			cut := time.Now()
-			fault(lineA.proxy, true)
-			took := c.taken(t, "b", began, limit).Sub(cut)
-			t.Logf("taken over after %v", took)
-			if name == "hangs" && took > 9*time.Second { // one that is deaf may go on renewing for a while
-				t.Errorf("taken over after %v", took)
-			}
-			c.inTurn(t, "a", "b", time.Second)
-			fault(lineA.proxy, false)
-			mark := time.Now()
-			natstest.Eventually(t, limit, "b goes on", func() bool { _, last := c.span("b", mark); return last.Sub(mark) > 2*time.Second })
-			if first, _ := c.span("a", mark); !first.IsZero() {
-				t.Error("the old holder goes on")
-			}
+			natstest.FakeTime(t, func(t *testing.T) {
+				lineA, _, logA, logB := pairOfLines(t, natstest.Start(t).URL(), 1)
+				c, began := newChairs(), time.Now()
+				c.sit(t, "a", logA)
+				c.taken(t, "a", began, limit)
+				c.sit(t, "b", logB)
+				cut := time.Now()
+				fault(lineA.proxy, true)
+				took := c.taken(t, "b", began, limit).Sub(cut)
+				t.Logf("taken over after %v", took)
+				if name == "hangs" && took > 9*time.Second { // one that is deaf may go on renewing for a while
+					t.Errorf("taken over after %v", took)
+				}
+				c.inTurn(t, "a", "b", time.Second)
+				fault(lineA.proxy, false)
+				mark := time.Now()
+				natstest.Eventually(t, limit, "b goes on", func() bool { _, last := c.span("b", mark); return last.Sub(mark) > 2*time.Second })
+				if first, _ := c.span("a", mark); !first.IsZero() {
+					t.Error("the old holder goes on")
+				}
+			})
 		})
 	}
 }
@@ -187,7 +181,6 @@ func TestChairThatWasRenewedUnheard(t *testing.T) {
 
 // An operator removes the key, or the bucket: whoever takes the chair then waits until the old holder has noticed.
 func TestChairIsTakenAway(t *testing.T) {
-	t.Parallel()
 	for name, remove := range map[string]func(t *testing.T, l *line){
 		"deleted": func(t *testing.T, l *line) {
 			must(t, keyValue(t, l.operator, chairBucket.Name).Delete(within(t), "chair"))
@@ -200,19 +193,20 @@ func TestChairIsTakenAway(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			lineA, _, logA, logB := pairOfLines(t, natstest.Start(t).URL(), 1)
-			c, began := newChairs(), time.Now()
-			c.once = true // else a may be the first to find the chair empty
-			c.sit(t, "a", logA)
-			c.taken(t, "a", began, limit)
-			remove(t, lineA)
-			removed := time.Now()
-			c.sit(t, "b", logB)
-			if took := c.taken(t, "b", removed, limit).Sub(removed); took > 9*time.Second {
-				t.Errorf("taken over after %v", took)
-			}
-			c.inTurn(t, "a", "b", 0)
+			natstest.FakeTime(t, func(t *testing.T) {
+				lineA, _, logA, logB := pairOfLines(t, natstest.Start(t).URL(), 1)
+				c, began := newChairs(), time.Now()
+				c.once = true // else a may be the first to find the chair empty
+				c.sit(t, "a", logA)
+				c.taken(t, "a", began, limit)
+				remove(t, lineA)
+				removed := time.Now()
+				c.sit(t, "b", logB)
+				if took := c.taken(t, "b", removed, limit).Sub(removed); took > 9*time.Second {
+					t.Errorf("taken over after %v", took)
+				}
+				c.inTurn(t, "a", "b", 0)
+			})
 		})
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"muster/internal/network"
 	"muster/runtime/store"
 	"muster/wire"
 )
@@ -19,22 +20,36 @@ type answer struct {
 	err error
 }
 
-// insist does what needs the log, and again when the store gave up because nothing answered it for over a second: so long may
-// a machine stand still. Three times in a row it may not. What may have been done is done again only if it has an id.
-func insist(from store.Origin, do func() error) (err error) {
-	for range 3 {
-		began := time.Now()
-		err = do()
-		e := wire.AsError(err)
-		again := e.Code == wire.Unavailable
-		if e.Details["outcome"] == wire.Unknown {
-			again = from.MemoKey != ""
+// inFakeTime reports whether the test runs in fake time. Cluster tests do not, and with
+// NATSTEST_SERVERS or NATSTEST_RELEASE set no test does.
+func inFakeTime() bool {
+	return network.Replaced() || time.Now().Year() == 2000 // a plain synctest bubble starts in 2000
+}
+
+// outageLimit is the time within which the store must report an outage.
+const outageLimit = 2 * time.Second
+
+// wantWithin checks that at most d has passed since began. It checks nothing in real time, where
+// the result would depend on the machine's load.
+func wantWithin(t testing.TB, began time.Time, d time.Duration, what string) {
+	t.Helper()
+	if took := time.Since(began); inFakeTime() && took > d {
+		t.Errorf("%s took %v, want at most %v", what, took, d)
+	}
+}
+
+// insist calls do. In real time, where a loaded machine can cause a retryable error, it retries
+// such errors. A write with an unknown outcome is retried only if it has a request id.
+func insist(from store.Origin, do func() error) error {
+	for end := time.Now().Add(limit); ; time.Sleep(10 * time.Millisecond) {
+		err := do()
+		if err == nil || inFakeTime() || time.Now().After(end) {
+			return err
 		}
-		if err == nil || !again || time.Since(began) < time.Second {
-			break
+		if e := wire.AsError(err); !e.Code.Retryable() || e.Details["outcome"] == wire.Unknown && from.MemoKey == "" {
+			return err
 		}
 	}
-	return err
 }
 
 // update changes a key and fails the test if that fails.

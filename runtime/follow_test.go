@@ -259,7 +259,7 @@ func TestFollowSaysThatItIsBlind(t *testing.T) {
 	})
 }
 
-// Whoever is told of a sight may take his time. What was last stored is seen nevertheless.
+// A callback that blocks for a while still sees the last revision afterwards.
 func TestFollowASlowReader(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		b := newFollowed(t)
@@ -271,6 +271,8 @@ func TestFollowASlowReader(t *testing.T) {
 			if _, err := b.kv.PutString(within(t), "key", fmt.Sprint(i)); err != nil {
 				t.Fatal(err)
 			}
+			// Let the server deliver it. A consumer that lags by more than the history skips revisions.
+			time.Sleep(time.Microsecond)
 		}
 		natstest.Eventually(t, limit, "all of it has arrived", func() bool { return b.bus.Conn().Stats().InMsgs >= 500 })
 		if err := b.bus.Conn().FlushTimeout(limit); err != nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -19,34 +20,37 @@ import (
 
 // A bucket is sent as a whole, faster than it is read.
 func TestMirrorOfALargeBucket(t *testing.T) {
-	t.Parallel()
-	l := newLine(t, natstest.Start(t).URL(), 1)
-	js := jetStream(t, l.operator)
-	const keys = 20_000
-	for i := range keys {
-		if _, err := js.PublishAsync(wire.KeySubject(testBucket.Name, fmt.Sprintf("k%d", i)), []byte("v"), jetstream.WithStallWait(limit)); err != nil {
-			t.Fatal(err)
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := newLine(t, natstest.Start(t).URL(), 1)
+		js := jetStream(t, l.operator)
+		const keys = 20_000
+		for i := range keys {
+			if _, err := js.PublishAsync(wire.KeySubject(testBucket.Name, fmt.Sprintf("k%d", i)), []byte("v"), jetstream.WithStallWait(limit)); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	select {
-	case <-js.PublishAsyncComplete():
-	case <-time.After(limit):
-		t.Fatal("the bucket is not filled")
-	}
-	m := runtime.NewMirror(l.bus, testBucket, func(b []byte) (string, error) {
-		for began := time.Now(); time.Since(began) < 20*time.Microsecond; {
+		select {
+		case <-js.PublishAsyncComplete():
+		case <-time.After(limit):
+			t.Fatal("the bucket is not filled")
 		}
-		return string(b), nil
-	}, nil, nil)
-	ctx, cancel := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	wg.Go(func() { m.Run(ctx) })
-	defer wg.Wait()
-	defer cancel()
-	natstest.Eventually(t, limit, "the mirror is sure", func() bool { return !doubtful(m) })
-	if n := len(m.Groups()); n != keys {
-		t.Errorf("it sees %d keys of %d", n, keys)
-	}
+		var decoded atomic.Int64
+		m := runtime.NewMirror(l.bus, testBucket, func(b []byte) (string, error) {
+			if decoded.Add(1)%1000 == 0 {
+				time.Sleep(20 * time.Millisecond)
+			}
+			return string(b), nil
+		}, nil, nil)
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		wg.Go(func() { m.Run(ctx) })
+		defer wg.Wait()
+		defer cancel()
+		natstest.Eventually(t, limit, "the mirror is sure", func() bool { return !doubtful(m) })
+		if n := len(m.Groups()); n != keys {
+			t.Errorf("it sees %d keys of %d", n, keys)
+		}
+	})
 }
 
 // A consumer on a server that lags behind gives signs of life, but they say how far it has come.
@@ -70,7 +74,7 @@ func TestMirrorKnowsThatItLagsBehind(t *testing.T) {
 		if of == nil {
 			t.Fatal("the mirror has no consumer")
 		}
-		// With a new consumer the mirror would be sure again in a quarter of a second, perhaps between two looks of ours.
+		// With a new consumer the mirror would be verified again before the test can observe the lag.
 		l.proxy.HoldToClient(func(b []byte) bool { return bytes.Contains(b, []byte("consumer_create_response")) })
 		if err := stream.DeleteConsumer(within(t), of.Name); err != nil {
 			t.Fatal(err)

@@ -33,7 +33,8 @@ type place struct {
 	instant  bool // writes take no time, so nothing gathers behind one
 }
 
-func inMemory(*testing.T) *place {
+func inMemory(t *testing.T) *place {
+	t.Cleanup(func() { time.Sleep(time.Minute) }) // lets the stores' goroutines end before the bubble does
 	m := store.NewMemory(testBucket.Name)
 	return &place{
 		replicas: [2]store.Log{m, m},
@@ -46,11 +47,6 @@ func inMemory(*testing.T) *place {
 func onServer(t *testing.T) *place {
 	node := natstest.Start(t)
 	return onNodes(t, 1, node.URL(), node.URL())
-}
-
-func onCluster(t *testing.T) *place {
-	c := natstest.StartCluster(t, 3)
-	return onNodes(t, 3, c.Node(0).URL(), c.Node(1).URL())
 }
 
 func onNodes(t *testing.T, copies int, urlA, urlB string) *place {

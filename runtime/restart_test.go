@@ -1,6 +1,7 @@
 package runtime_test
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"time"
@@ -25,29 +26,13 @@ func TestStoreGoesOnAfterRestarts(t *testing.T) {
 	})
 }
 
-func TestStoreGoesOnAfterRestartsOfMembers(t *testing.T) {
-	t.Parallel()
-	c := natstest.StartCluster(t, 3)
-	a := bucketOf(t, connect(t, c.Node(0).URL(), 3), testBucket)
-	b := bucketOf(t, connect(t, c.Node(1).URL(), 3), testBucket)
-	stream := wire.BucketStream(testBucket.Name)
-	exactlyOnce(t, [2]store.Log{a, b}, func(round int) {
-		if round == 0 {
-			c.StepDown(stream)
-			return
-		}
-		c.StreamLeader(stream).Restart()
-		c.WaitReady()
-	})
-}
-
 // exactlyOnce has writers on one key, over both logs, while trouble comes twice. Each makes changes until both troubles
 // are over; one that failed is repeated, on the other log, until it succeeds.
 func exactlyOnce(t *testing.T, logs [2]store.Log, trouble func(round int)) {
 	t.Helper()
 	stores := [2]*store.Store[tally]{newStore(logs[0]), newStore(logs[1])}
 	const writers, least = 8, 20
-	over := make(chan struct{})
+	over, writing := make(chan struct{}), make(chan struct{})
 	var all errgroup.Group
 	var counts [writers]int
 	for w := range writers {
@@ -61,7 +46,11 @@ func exactlyOnce(t *testing.T, logs [2]store.Log, trouble func(round int)) {
 				select {
 				case <-over:
 					done = counts[w] >= least
+				case writing <- struct{}{}:
 				default:
+				}
+				if counts[w]%10 == 9 {
+					time.Sleep(10 * time.Millisecond) // lets fake time advance
 				}
 			}
 			return nil
@@ -80,6 +69,11 @@ func exactlyOnce(t *testing.T, logs [2]store.Log, trouble func(round int)) {
 	start := view(t, stores[0], "key").Revision
 	for round := range 2 {
 		start = beyond(stores[round], start).Revision
+		select {
+		case <-writing: // the trouble must meet writes in flight
+		case <-time.After(limit):
+			t.Error("no write succeeds")
+		}
 		trouble(round)
 	}
 	close(over)
@@ -97,7 +91,8 @@ func exactlyOnce(t *testing.T, logs [2]store.Log, trouble func(round int)) {
 
 // untilDone repeats a request until it succeeds, and checks that its outcome is that of a first attempt.
 func untilDone(t *testing.T, stores [2]*store.Store[tally], w int, from store.Origin, name string, want int) error {
-	ctx := within(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*limit)
+	defer cancel()
 	for try := 0; ; try++ {
 		r, err := stores[(w+try)%2].Update(ctx, "key", from, add(name))
 		switch {
@@ -108,8 +103,8 @@ func untilDone(t *testing.T, stores [2]*store.Store[tally], w int, from store.Or
 		case !wire.AsError(err).Code.Retryable():
 			return fmt.Errorf("%s: %w", name, err)
 		case ctx.Err() != nil:
-			return fmt.Errorf("%s: no success within %v: %w", name, limit, err)
+			return fmt.Errorf("%s: no success within %v: %w", name, 2*limit, err)
 		}
-		<-time.After(time.Millisecond) // an outage refuses at once
+		time.Sleep(10 * time.Millisecond) // during an outage, updates fail at once
 	}
 }

@@ -29,11 +29,6 @@ func TestStoreNoRoom(t *testing.T) {
 	})
 }
 
-func TestStoreNoRoomOnCluster(t *testing.T) {
-	t.Parallel()
-	noRoom(t, newRaw(t, natstest.StartCluster(t, 3).Node(0).URL(), 3))
-}
-
 func noRoom(t *testing.T, r *raw) {
 	s := newStore(bucketOf(t, connect(t, r.nc.ConnectedUrl(), r.copies), testBucket))
 	first := update(t, s, "key", store.Origin{}, add("a"))

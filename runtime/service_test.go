@@ -69,12 +69,7 @@ func TestLate_SaysWhatIsKnown(t *testing.T) {
 		defer close(end)
 		nc := natstest.Connect(t, s.URL())
 		for op, want := range map[string]string{"read": wire.NotApplied, "write": wire.Unknown} {
-			var e wire.ErrorBody
-			var err error
-			natstest.Eventually(t, limitOfLinks, "a request reaches its handler in time", func() bool {
-				e, err = askOwn(nc, op, "", wire.HeaderTimeout, "50ms")
-				return e.Message != errTooOld().Message
-			})
+			e, err := askOwn(nc, op, "", wire.HeaderTimeout, "50ms")
 			if err != nil || e.Code != wire.DeadlineExceeded || e.Details["outcome"] != want {
 				t.Errorf("%s: %+v, %v, want the outcome %s", op, e, err, want)
 			}

@@ -16,32 +16,34 @@ import (
 func TestStatusHeaderOfARecord_IsNoWordOfTheServers(t *testing.T) {
 	for name, value := range map[string]string{"record": `{"a":1}`, "empty": ""} {
 		t.Run(name, func(t *testing.T) {
-			l := newLine(t, natstest.Start(t).URL(), 1)
-			m := newMirror(t, l, true)
-			f := follow(t, l.bus, "k", nil)
-			f.sees(t, limit, "")
-			s := newStore(bucketOf(t, l.bus, testBucket))
-			update(t, s, "other", store.Origin{}, set("a", 1))
-			for _, status := range []string{"100", "503", "fine"} {
-				header := nats.Header{"Status": {status}, "Description": {"Idle Heartbeat"}}
-				reply, err := l.operator.RequestMsg(&nats.Msg{Subject: wire.KeySubject(testBucket.Name, "k"), Data: []byte(value), Header: header}, limit)
-				if err != nil {
-					t.Fatalf("%v, %v", reply, err)
+			natstest.FakeTime(t, func(t *testing.T) {
+				l := newLine(t, natstest.Start(t).URL(), 1)
+				m := newMirror(t, l, true)
+				f := follow(t, l.bus, "k", nil)
+				f.sees(t, limit, "")
+				s := newStore(bucketOf(t, l.bus, testBucket))
+				update(t, s, "other", store.Origin{}, set("a", 1))
+				for _, status := range []string{"100", "503", "fine"} {
+					header := nats.Header{"Status": {status}, "Description": {"Idle Heartbeat"}}
+					reply, err := l.operator.RequestMsg(&nats.Msg{Subject: wire.KeySubject(testBucket.Name, "k"), Data: []byte(value), Header: header}, limit)
+					if err != nil {
+						t.Fatalf("%v, %v", reply, err)
+					}
+					natstest.Eventually(t, limit, "the mirror and the follower see it", func() bool {
+						saw, _ := f.last()
+						return saw.Revision.Header != nil && nats.Header(saw.Revision.Header).Get("Status") == status && text(m.Mirror, "k") == value
+					})
+					if once, err := l.bus.Last(within(t), testBucket.Name, "k"); err != nil || string(once.Value) != value {
+						t.Errorf("read once: %q, %v", once.Value, err)
+					}
+					for range 20 { // some of them asked while a feed runs
+						view(t, s, "other")
+					}
 				}
-				natstest.Eventually(t, limit, "the mirror and the follower see it", func() bool {
-					saw, _ := f.last()
-					return saw.Revision.Header != nil && nats.Header(saw.Revision.Header).Get("Status") == status && text(m.Mirror, "k") == value
-				})
-				if once, err := l.bus.Last(within(t), testBucket.Name, "k"); err != nil || string(once.Value) != value {
-					t.Errorf("read once: %q, %v", once.Value, err)
+				if _, why := m.Doubt(time.Now()); why != nil || f.wasBlind() {
+					t.Errorf("in doubt: %v", why)
 				}
-				for range 20 { // some of them asked while a feed runs
-					view(t, s, "other")
-				}
-			}
-			if _, why := m.Doubt(time.Now()); why != nil || f.wasBlind() {
-				t.Errorf("in doubt: %v", why)
-			}
+			})
 		})
 	}
 }

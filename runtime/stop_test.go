@@ -3,7 +3,6 @@ package runtime_test
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"testing"
 	"time"
 
@@ -19,42 +18,37 @@ import (
 // own is up.
 func TestStop_AnswersWhoWouldWaitForLonger(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		natstest.OnTime(t, func() error { return stopAnswers(t) })
-	})
-}
-
-func stopAnswers(t *testing.T) error {
-	node := natstest.Start(t)
-	bus := connect(t, node.URL(), 1)
-	begun := make(chan struct{})
-	op := runtime.NewOp[struct{}, struct{}](runtime.Op{Name: "wait"}, func(ctx context.Context, _ *runtime.Request[struct{}]) (any, error) {
-		close(begun)
-		<-ctx.Done()
-		if ctx.Err() != context.DeadlineExceeded {
-			t.Errorf("the handler is told %v", ctx.Err())
-		}
-		return nil, wire.Errorf(wire.DeadlineExceeded, "ask again").With("outcome", wire.Recorded)
-	})
-	svc, err := bus.Serve(t.Context(), runtime.Function{Name: "patience", Version: "1.0.0", Ops: []runtime.Op{op}}, prometheus.NewRegistry())
-	if err != nil {
-		t.Fatal(err)
-	}
-	answered := make(chan *nats.Msg, 1)
-	nc := natstest.Connect(t, node.URL())
-	go func() {
-		m, err := nc.RequestMsg(&nats.Msg{Subject: "muster.patience.wait", Header: nats.Header{wire.HeaderTimeout: {"60s"}}}, limit)
+		node := natstest.Start(t)
+		bus := connect(t, node.URL(), 1)
+		begun := make(chan struct{})
+		op := runtime.NewOp[struct{}, struct{}](runtime.Op{Name: "wait"}, func(ctx context.Context, _ *runtime.Request[struct{}]) (any, error) {
+			close(begun)
+			<-ctx.Done()
+			if ctx.Err() != context.DeadlineExceeded {
+				t.Errorf("the handler is told %v", ctx.Err())
+			}
+			return nil, wire.Errorf(wire.DeadlineExceeded, "ask again").With("outcome", wire.Recorded)
+		})
+		svc, err := bus.Serve(t.Context(), runtime.Function{Name: "patience", Version: "1.0.0", Ops: []runtime.Op{op}}, prometheus.NewRegistry())
 		if err != nil {
-			t.Error(err)
+			t.Fatal(err)
 		}
-		answered <- m
-	}()
-	<-begun
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-	defer cancel()
-	stopped := bus.Stop(ctx, svc)
-	var body wire.ErrorBody
-	if m := <-answered; m == nil || json.Unmarshal(m.Data, &body) != nil || body.Code != wire.DeadlineExceeded || body.Details["outcome"] != wire.Recorded {
-		return fmt.Errorf("answered %+v", body)
-	}
-	return stopped
+		answered := make(chan *nats.Msg, 1)
+		nc := natstest.Connect(t, node.URL())
+		go func() {
+			m, err := nc.RequestMsg(&nats.Msg{Subject: "muster.patience.wait", Header: nats.Header{wire.HeaderTimeout: {"60s"}}}, limit)
+			if err != nil {
+				t.Error(err)
+			}
+			answered <- m
+		}()
+		<-begun
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		must(t, bus.Stop(ctx, svc))
+		var body wire.ErrorBody
+		if m := <-answered; m == nil || json.Unmarshal(m.Data, &body) != nil || body.Code != wire.DeadlineExceeded || body.Details["outcome"] != wire.Recorded {
+			t.Errorf("answered %+v", body)
+		}
+	})
 }

@@ -10,9 +10,6 @@ import (
 	"muster/wire"
 )
 
-// busy is what a test machine may add to a limit of time.
-const busy = 50 * time.Millisecond
-
 // Sizes and deadlines.
 var limitCases = conformance{
 	"TooLargeChangesNothing":         tooLarge,

@@ -2,7 +2,6 @@ package runtime_test
 
 import (
 	"context"
-	"fmt"
 	"testing"
 	"time"
 
@@ -29,16 +28,15 @@ func origins(key string) map[string]store.Origin {
 	return map[string]store.Origin{"without an id": {}, "with an id": request(key, "id", "body")}
 }
 
-// each runs a case for a request without an id and one with, on a key each.
+// each runs a case for a request without an id and for one with an id, on separate keys.
 func each(t *testing.T, key string, run func(t *testing.T, key string, from store.Origin)) {
 	for name, from := range origins(key) {
-		t.Run(name, func(t *testing.T) {
-			own := key
-			if from.MemoKey != "" {
-				own += "-id"
-			}
-			run(t, own, from)
-		})
+		t.Log("a request", name)
+		own := key
+		if from.MemoKey != "" {
+			own += "-id"
+		}
+		run(t, own, from)
 	}
 }
 
@@ -236,10 +234,8 @@ func lostMemo(t *testing.T, p *place, key string) {
 
 // A write that is never answered, and of which no trace is ever found, is unknown; in 2 s, as the contract has it.
 func TestStoreNeverAnswered(t *testing.T) {
-	t.Parallel()
-	each(t, "key", func(t *testing.T, key string, from store.Origin) {
-		t.Parallel()
-		natstest.OnTime(t, func() error {
+	natstest.FakeTime(t, func(t *testing.T) {
+		each(t, "key", func(t *testing.T, key string, from store.Origin) {
 			m := store.NewMemory(testBucket.Name)
 			s := newStore(&tap{Log: m, onWrite: func([]store.Entry, func() (uint64, error)) (uint64, error) {
 				<-time.After(100 * time.Millisecond)
@@ -248,22 +244,21 @@ func TestStoreNeverAnswered(t *testing.T) {
 			began := time.Now()
 			_, err := s.Update(within(t), key, from, add("a"))
 			wantError(t, err, wire.DeadlineExceeded, "outcome", wire.Unknown)
-			return late(began)
+			wantWithin(t, began, outageLimit, "the error")
 		})
 	})
 }
 
 // A log that does not answer reads is unavailable, in 2 s.
 func TestStoreReadsNeverAnswered(t *testing.T) {
-	t.Parallel()
-	natstest.OnTime(t, func() error {
+	natstest.FakeTime(t, func(t *testing.T) {
 		s := newStore(silent{store.NewMemory(testBucket.Name)})
 		began := time.Now()
 		done := begin(within(t), s, "key", request("key", "id", "body"), add("a"))
 		_, err := s.View(within(t), "other")
 		wantError(t, err, wire.Unavailable, "reason", wire.JetStreamUnavailable)
 		wantError(t, outcome(t, done).err, wire.Unavailable, "reason", wire.JetStreamUnavailable)
-		return late(began)
+		wantWithin(t, began, outageLimit, "the error")
 	})
 }
 
@@ -273,13 +268,4 @@ type silent struct{ store.Log }
 func (s silent) Last(ctx context.Context, _ string) (store.Revision, error) {
 	<-ctx.Done()
 	return store.Revision{}, ctx.Err()
-}
-
-// late is an error if what began then did not end within the contract's 2 s, and a little for a busy machine. By design it may
-// take nearly all of that, so ask natstest.OnTime.
-func late(began time.Time) error {
-	if took := time.Since(began); took > 2*time.Second+5*busy {
-		return fmt.Errorf("it took %v, the contract says 2s", took.Round(time.Millisecond))
-	}
-	return nil
 }

@@ -291,19 +291,12 @@ func failedAnew(t *testing.T, p *place, key string) {
 
 func memoExpires(t *testing.T, p *place, key string) {
 	s := store.New(p.replicas[0], codec, store.Config{EventType: testBucket.EventType, MemoTTL: time.Second})
-	var from, noOp store.Origin
-	natstest.OnTime(t, func() error {
-		key += "x" // a new one for each try
-		from, noOp = request(key, "id", "body"), request(key, "id2", "body")
-		began := time.Now()
-		first := update(t, s, key, from, add("a"))
-		retry := update(t, s, key, from, add("a"))
-		if took := time.Since(began); retry.Revision != first.Revision && took >= time.Second {
-			return fmt.Errorf("the retry came after %v", took)
-		}
-		wantSame(t, "the retry in time", first, retry)
-		return nil
-	})
+	from, noOp := request(key, "id", "body"), request(key, "id2", "body")
+	first := update(t, s, key, from, add("a"))
+	if inFakeTime() {
+		time.Sleep(time.Second - time.Millisecond)
+		wantSame(t, "a retry just before the TTL ends", first, update(t, s, key, from, add("a")))
+	}
 	update(t, s, key, noOp, set("a", 1))
 	for _, memo := range []string{from.MemoKey, noOp.MemoKey} {
 		natstest.Eventually(t, limit, memo+" is gone", func() bool {

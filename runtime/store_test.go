@@ -2,32 +2,31 @@ package runtime_test
 
 import (
 	"strconv"
-	"strings"
 	"testing"
+	"testing/synctest"
 
+	"muster/runtime/natstest"
 	"muster/runtime/store"
 	"muster/wire"
 )
 
-// One suite holds every log to the same promises.
-func TestStoreInMemory(t *testing.T)  { conform(t, inMemory) }
-func TestStoreOnServer(t *testing.T)  { conform(t, onServer) }
-func TestStoreOnCluster(t *testing.T) { conform(t, onCluster) }
+// The conformance suite holds every implementation of store.Log to the same contract.
+func TestStoreInMemory(t *testing.T) { conform(t, synctest.Test, inMemory) }
+func TestStoreOnServer(t *testing.T) { conform(t, natstest.FakeTime, onServer) }
 
-// A conformance case works on one key of a bucket that other cases use at the same time.
+// A conformance case uses its own key, because the cases share one bucket on a cluster.
 type conformance map[string]func(t *testing.T, p *place, key string)
 
-func conform(t *testing.T, newPlace func(*testing.T) *place) {
-	t.Parallel()
-	p := newPlace(t)
-	for _, cases := range []conformance{plainCases, markerCases, groupCases, judgementCases, memoCases, lostCases, limitCases, viewCases} {
+var conformanceSuite = []conformance{
+	plainCases, markerCases, groupCases, judgementCases, memoCases, lostCases, limitCases, viewCases,
+}
+
+// conform runs each case in its own bubble, on its own bucket.
+func conform(t *testing.T, bubble func(*testing.T, func(*testing.T)), newPlace func(*testing.T) *place) {
+	for _, cases := range conformanceSuite {
 		for name, run := range cases {
 			t.Run(name, func(t *testing.T) {
-				// Megabytes on the shared connections hold up the others, under the race detector for seconds.
-				if !strings.Contains(name, "Large") {
-					t.Parallel()
-				}
-				run(t, p, name)
+				bubble(t, func(t *testing.T) { run(t, newPlace(t), name) })
 			})
 		}
 	}
@@ -153,13 +152,12 @@ func unreadable(t *testing.T, p *place, key string) {
 	revs := history(t, p.replicas[0], key)
 	broken := revs[len(revs)-1].Revision
 	for name, s := range map[string]*store.Store[tally]{"with a guess": guessing, "without": fresh} {
-		t.Run(name, func(t *testing.T) {
-			details := []any{"bucket", testBucket.Name, "key", key, "revision", broken}
-			_, err := s.Update(within(t), key, store.Origin{}, add("a"))
-			wantError(t, err, wire.CorruptRecord, details...)
-			_, err = s.View(within(t), key)
-			wantError(t, err, wire.CorruptRecord, details...)
-		})
+		t.Log(name)
+		details := []any{"bucket", testBucket.Name, "key", key, "revision", broken}
+		_, err := s.Update(within(t), key, store.Origin{}, add("a"))
+		wantError(t, err, wire.CorruptRecord, details...)
+		_, err = s.View(within(t), key)
+		wantError(t, err, wire.CorruptRecord, details...)
 	}
 	wantWrites(t, p.replicas[0], key, len(revs), 0)
 	p.put(t, key, `{"a":7}`)

@@ -35,34 +35,35 @@ func (l *lines) count(of string) int {
 
 // Who starts a function with a wrong address must find that in the log, and not thousands of lines of it.
 func TestConnectSaysThatThereIsNoServer(t *testing.T) {
-	t.Parallel()
-	var log lines
-	tries := 0
-	var mu sync.Mutex
-	bus, err := runtime.Connect(runtime.Options{
-		Name: t.Name(), Log: slog.New(slog.NewTextHandler(&log, nil)),
-		Dial: func(o ...nats.Option) (*nats.Conn, error) {
-			return nats.Connect("nats://127.0.0.1:1", append(o, nats.SetCustomDialer(dialer(func() {
-				mu.Lock()
-				defer mu.Unlock()
-				tries++
-			})))...)
-		},
+	natstest.FakeTime(t, func(t *testing.T) {
+		var log lines
+		tries := 0
+		var mu sync.Mutex
+		bus, err := runtime.Connect(runtime.Options{
+			Name: t.Name(), Log: slog.New(slog.NewTextHandler(&log, nil)),
+			Dial: func(o ...nats.Option) (*nats.Conn, error) {
+				return nats.Connect("nats://127.0.0.1:1", append(o, nats.SetCustomDialer(dialer(func() {
+					mu.Lock()
+					defer mu.Unlock()
+					tries++
+				})))...)
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = bus.Close(t.Context()) })
+		natstest.Eventually(t, limit, "some attempts", func() bool {
+			mu.Lock()
+			defer mu.Unlock()
+			return tries >= 4
+		})
+		const says = `msg="cannot connect to NATS, trying on" cause="no way there"`
+		natstest.Eventually(t, limit, "it is said", func() bool { return log.count(says) > 0 })
+		if n := log.count(says); n != 1 {
+			t.Errorf("it is said %d times", n)
+		}
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = bus.Close(t.Context()) })
-	natstest.Eventually(t, limit, "some attempts", func() bool {
-		mu.Lock()
-		defer mu.Unlock()
-		return tries >= 4
-	})
-	const says = `msg="cannot connect to NATS, trying on" cause="no way there"`
-	natstest.Eventually(t, limit, "it is said", func() bool { return log.count(says) > 0 })
-	if n := log.count(says); n != 1 {
-		t.Errorf("it is said %d times", n)
-	}
 }
 
 // dialer fails, and tells of each attempt.

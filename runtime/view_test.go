@@ -80,21 +80,17 @@ func (l *line) confirms(t *testing.T, key string) {
 
 func TestViewWhenJetStreamGoes(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		natstest.OnTime(t, func() error { return viewWhenJetStreamGoes(t) })
+		node := natstest.Start(t)
+		l := newLine(t, node.URL(), 1)
+		update(t, l.store, "known", store.Origin{}, add("a"))
+		l.afterLook(t)
+		l.confirms(t, "known")
+		node.DisableJetStream()
+		began := time.Now()
+		_, err := l.store.View(t.Context(), "known")
+		wantError(t, err, wire.Unavailable, "reason", wire.JetStreamUnavailable)
+		wantWithin(t, began, outageLimit, "the refusal")
 	})
-}
-
-func viewWhenJetStreamGoes(t *testing.T) error {
-	node := natstest.Start(t)
-	l := newLine(t, node.URL(), 1)
-	update(t, l.store, "known", store.Origin{}, add("a"))
-	l.afterLook(t)
-	l.confirms(t, "known")
-	node.DisableJetStream()
-	began := time.Now()
-	_, err := l.store.View(t.Context(), "known")
-	wantError(t, err, wire.Unavailable, "reason", wire.JetStreamUnavailable)
-	return late(began)
 }
 
 // An operator purges the bucket's stream: no revision says so.
@@ -142,33 +138,26 @@ func TestViewOfABucketMadeAnew(t *testing.T) {
 // What hears of changes is taken away: nothing is confirmed by it any more, and nobody waits for long.
 func TestViewWithoutItsConsumer(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		natstest.OnTime(t, func() error { return viewWithoutItsConsumer(t) })
-	})
-}
-
-func viewWithoutItsConsumer(t *testing.T) error {
-	l := newLine(t, natstest.Start(t).URL(), 1)
-	other := newStore(bucketOf(t, connect(t, l.operator.ConnectedUrl(), 1), testBucket))
-	stream, err := jetStream(t, l.operator).Stream(within(t), wire.BucketStream(testBucket.Name))
-	if err != nil {
-		t.Fatal(err)
-	}
-	update(t, l.store, "known", store.Origin{}, add("a"))
-	l.confirms(t, "known")
-	for name := range stream.ConsumerNames(within(t)).Name() {
-		if err := stream.DeleteConsumer(within(t), name); err != nil {
+		l := newLine(t, natstest.Start(t).URL(), 1)
+		other := newStore(bucketOf(t, connect(t, l.operator.ConnectedUrl(), 1), testBucket))
+		stream, err := jetStream(t, l.operator).Stream(within(t), wire.BucketStream(testBucket.Name))
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	for range 5 {
-		r := update(t, other, "known", store.Origin{}, add("a"))
-		began := time.Now()
-		wantDoc(t, view(t, l.store, "known"), r.Doc)
-		if took := time.Since(began); took > 500*time.Millisecond {
-			return fmt.Errorf("a view took %v", took)
+		update(t, l.store, "known", store.Origin{}, add("a"))
+		l.confirms(t, "known")
+		for name := range stream.ConsumerNames(within(t)).Name() {
+			if err := stream.DeleteConsumer(within(t), name); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	return nil
+		for range 5 {
+			r := update(t, other, "known", store.Origin{}, add("a"))
+			began := time.Now()
+			wantDoc(t, view(t, l.store, "known"), r.Doc)
+			wantWithin(t, began, 500*time.Millisecond, "a view")
+		}
+	})
 }
 
 // Where a key has as many revisions as the bucket keeps, each write of it removes one. That is everyday, and no reason to
@@ -187,18 +176,24 @@ func TestViewsAreConfirmedBesideAFullHistory(t *testing.T) {
 				reads.Add(1)
 			}
 		})
+		// The feed learns that the history is full from a request of its own. A write that overtakes
+		// the reply makes it start again, so these first rounds wait for the reply.
+		for range 5 {
+			update(t, l.store, "written", store.Origin{}, add("a"))
+			view(t, l.store, "read")
+			time.Sleep(time.Millisecond)
+		}
+		if n := reads.Swap(0); n > 5 {
+			t.Errorf("learning that the history is full took %d reads", n)
+		}
 		const rounds = 50
-		natstest.OnTime(t, func() error {
-			reads.Store(0)
-			for range rounds {
-				update(t, l.store, "written", store.Origin{}, add("a"))
-				view(t, l.store, "read")
-			}
-			if n := reads.Load(); n > 5 { // the first few: that the history is full has to be learnt
-				return fmt.Errorf("%d views beside as many writes of another key took %d reads", rounds, n)
-			}
-			return nil
-		})
+		for range rounds {
+			update(t, l.store, "written", store.Origin{}, add("a"))
+			view(t, l.store, "read")
+		}
+		if n := reads.Load(); n > 0 {
+			t.Errorf("%d views beside as many writes of another key took %d reads", rounds, n)
+		}
 		l.proxy.OnClientBytes(nil)
 	})
 }

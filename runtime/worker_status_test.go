@@ -19,41 +19,42 @@ import (
 func TestStatusHeaderOfARecord_IsWork(t *testing.T) {
 	for _, status := range []string{"100", "503", "fine"} {
 		t.Run(status, func(t *testing.T) {
-			t.Parallel()
-			l := newLine(t, natstest.Start(t).URL(), 1)
-			ctx, stop := context.WithCancel(t.Context())
-			var panics atomic.Uint64
-			seen, ended := make(chan string, 16), make(chan struct{})
-			go func() {
-				defer close(ended)
-				l.bus.Work(ctx, runtime.Worker{
-					Bucket: testBucket, Durable: "worker",
-					Step: func(_ context.Context, key string, a runtime.Attempt) runtime.Progress {
-						seen <- fmt.Sprint(key, a.Revision)
-						return runtime.Progress{}
-					},
-				}, &panics)
-			}()
-			t.Cleanup(func() { stop(); <-ended })
-			s := newStore(l.log)
-			sees := func(want string) {
-				t.Helper()
-				select {
-				case got := <-seen:
-					if got != want {
-						t.Errorf("it works on %s, not on %s", got, want)
+			natstest.FakeTime(t, func(t *testing.T) {
+				l := newLine(t, natstest.Start(t).URL(), 1)
+				ctx, stop := context.WithCancel(t.Context())
+				var panics atomic.Uint64
+				seen, ended := make(chan string, 16), make(chan struct{})
+				go func() {
+					defer close(ended)
+					l.bus.Work(ctx, runtime.Worker{
+						Bucket: testBucket, Durable: "worker",
+						Step: func(_ context.Context, key string, a runtime.Attempt) runtime.Progress {
+							seen <- fmt.Sprint(key, a.Revision)
+							return runtime.Progress{}
+						},
+					}, &panics)
+				}()
+				t.Cleanup(func() { stop(); <-ended })
+				s := newStore(l.log)
+				sees := func(want string) {
+					t.Helper()
+					select {
+					case got := <-seen:
+						if got != want {
+							t.Errorf("it works on %s, not on %s", got, want)
+						}
+					case <-time.After(limit):
+						t.Fatalf("nobody works on %s", want)
 					}
-				case <-time.After(limit):
-					t.Fatalf("nobody works on %s", want)
 				}
-			}
-			sees(fmt.Sprint("a", update(t, s, "a", store.Origin{}, set("a", 1)).Revision))
-			if _, err := l.operator.RequestMsg(&nats.Msg{
-				Subject: wire.KeySubject(testBucket.Name, "k"), Header: nats.Header{"Status": {status}},
-			}, limit); err != nil {
-				t.Fatal(err)
-			}
-			sees("k2")
+				sees(fmt.Sprint("a", update(t, s, "a", store.Origin{}, set("a", 1)).Revision))
+				if _, err := l.operator.RequestMsg(&nats.Msg{
+					Subject: wire.KeySubject(testBucket.Name, "k"), Header: nats.Header{"Status": {status}},
+				}, limit); err != nil {
+					t.Fatal(err)
+				}
+				sees("k2")
+			})
 		})
 	}
 }

@@ -39,7 +39,7 @@ func serve(t *testing.T, opts ...natstest.Option) served {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	fn := declare.New(declare.Deps{Wanted: bus.Bucket(runtime.Wanted), Reported: bus.Bucket(runtime.Reported), Now: time.Now})
 	reg := prometheus.NewRegistry()
@@ -48,7 +48,7 @@ func serve(t *testing.T, opts ...natstest.Option) served {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		if err := bus.Stop(ctx, svc); err != nil {
 			t.Error(err)
@@ -62,12 +62,12 @@ func serve(t *testing.T, opts ...natstest.Option) served {
 	if err != nil {
 		t.Fatal(err)
 	}
-	natstest.Eventually(t, 20*time.Second, "the function made its bucket", func() bool {
+	natstest.Eventually(t, time.Minute, "the function made its bucket", func() bool {
 		s.wanted, err = js.KeyValue(ctx, wire.BucketWanted)
 		return err == nil
 	})
 	for _, spec := range []runtime.BucketSpec{runtime.Wanted, runtime.Reported} {
-		natstest.Eventually(t, 20*time.Second, "the function can use "+spec.Name, func() bool {
+		natstest.Eventually(t, time.Minute, "the function can use "+spec.Name, func() bool {
 			_, err := bus.Bucket(spec).Last(ctx, "nothing")
 			return err == nil
 		})

@@ -49,7 +49,7 @@ type answer struct {
 // begin hands a request to a handler.
 func begin[In any](t testing.TB, h handler[In], r *runtime.Request[In]) chan answer {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	t.Cleanup(cancel)
 	answers := make(chan answer, 2)
 	h(ctx, r, func(reply any, err error) { answers <- answer{reply, err} })

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"muster/functions/join/machine"
@@ -163,35 +164,34 @@ func TestReset_BetweenRecordAndConfig(t *testing.T) {
 
 // Of two racks that name a sled the one that did so first has it, whatever else is written of it before its driver looks.
 func TestOthers_TheFirstStaysFirst(t *testing.T) {
-	short := func() context.Context {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-		t.Cleanup(cancel)
-		return ctx
-	}
 	for name, write := range map[string]func(o *overtaken) error{
 		"another network config": func(o *overtaken) error { return o.begins("2001:db8::2") },
 		"completion": func(o *overtaken) error {
-			if _, err := o.complete(short(), &spec.Request[struct{}]{IDs: []string{"r1"}}); wire.AsError(err).Code != wire.DeadlineExceeded {
+			ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
+			defer cancel()
+			if _, err := o.complete(ctx, &spec.Request[struct{}]{IDs: []string{"r1"}}); wire.AsError(err).Code != wire.DeadlineExceeded {
 				return err
 			}
 			return nil
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := newOvertaken(t)
-			o.must(o.begins("2001:db8::1"))
-			_, err := o.start(t.Context(), &spec.Request[wire.JoinRequest]{IDs: []string{"r2"}, Body: beside("r2", joinTo(1, "a", "b", "c"))})
-			o.must(err)
-			o.must(write(o))
-			all, err := o.rivals(t.Context(), "r1")
-			o.must(err)
-			now, err := o.racks.View(t.Context(), "r1")
-			o.must(err)
-			answers := []machine.Answer{{From: sledOf("a")}}
-			machine.Recognize(machine.Rival{Name: "r1", Record: now.Doc, Revision: now.Revision}, all, answers)
-			if answers[0].Others.First != "" {
-				t.Errorf("r2, written at %d, comes before %s", all[0].Revision, machine.Codec.Encode(now.Doc))
-			}
+			synctest.Test(t, func(t *testing.T) {
+				o := newOvertaken(t)
+				o.must(o.begins("2001:db8::1"))
+				_, err := o.start(t.Context(), &spec.Request[wire.JoinRequest]{IDs: []string{"r2"}, Body: beside("r2", joinTo(1, "a", "b", "c"))})
+				o.must(err)
+				o.must(write(o))
+				all, err := o.rivals(t.Context(), "r1")
+				o.must(err)
+				now, err := o.racks.View(t.Context(), "r1")
+				o.must(err)
+				answers := []machine.Answer{{From: sledOf("a")}}
+				machine.Recognize(machine.Rival{Name: "r1", Record: now.Doc, Revision: now.Revision}, all, answers)
+				if answers[0].Others.First != "" {
+					t.Errorf("r2, written at %d, comes before %s", all[0].Revision, machine.Codec.Encode(now.Doc))
+				}
+			})
 		})
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"testing"
+	"testing/synctest"
 
 	"muster/functions/join/machine"
 	"muster/runtime/spec"
@@ -159,18 +160,20 @@ func TestReset_ForceIsTheSameReset(t *testing.T) {
 
 // A sled that says that it cannot be now, as one that has just stood still, is asked again before it counts as out of reach.
 func TestReset_AsksAgainWhoCannotNow(t *testing.T) {
-	board := wire.Baseboard{PartNumber: "p", SerialNumber: "s"}
-	for busy, left := range map[int]int{0: 0, 1: 0, 2: 0, 100: 1} {
-		asked := 0
-		f := &function{asks: make(chan struct{}, 1), Deps: Deps{Ask: func(context.Context, wire.Baseboard, string, any, any) error {
-			if asked++; asked <= busy {
-				return wire.Errorf(wire.DeadlineExceeded, "it stood still")
+	synctest.Test(t, func(t *testing.T) {
+		board := wire.Baseboard{PartNumber: "p", SerialNumber: "s"}
+		for busy, left := range map[int]int{0: 0, 1: 0, 2: 0, 100: 1} {
+			asked := 0
+			f := &function{asks: make(chan struct{}, 1), Deps: Deps{Ask: func(context.Context, wire.Baseboard, string, any, any) error {
+				if asked++; asked <= busy {
+					return wire.Errorf(wire.DeadlineExceeded, "it stood still")
+				}
+				return nil
+			}}}
+			got, err := f.forget(t.Context(), "r1", &machine.Record{Known: []wire.Baseboard{board}})
+			if err != nil || len(got) != left || left == 0 && asked != busy+2 {
+				t.Errorf("busy %d times: left %v after %d requests, %v", busy, got, asked, err)
 			}
-			return nil
-		}}}
-		got, err := f.forget(t.Context(), "r1", &machine.Record{Known: []wire.Baseboard{board}})
-		if err != nil || len(got) != left || left == 0 && asked != busy+2 {
-			t.Errorf("busy %d times: left %v after %d requests, %v", busy, got, asked, err)
 		}
-	}
+	})
 }

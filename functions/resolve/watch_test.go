@@ -3,7 +3,6 @@ package resolve_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 	"testing"
@@ -241,21 +240,16 @@ func TestWatch_BucketMadeAnew(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		next := 1
-		natstest.OnTime(t, func() error {
-			next++
-			address := fmt.Sprintf("10.0.0.%d:80", next)
-			if err := js.DeleteKeyValue(t.Context(), wire.BucketResolved); err != nil {
-				t.Fatal(err)
-			}
-			define(address)
-			defined := time.Now()
-			natstest.Eventually(t, limit, address+" is there", shows(address))
-			if took := time.Since(defined); took > 5*time.Second {
-				return fmt.Errorf("it took %v, want 5s", took)
-			}
-			return nil
-		})
+		const address = "10.0.0.2:80"
+		if err := js.DeleteKeyValue(t.Context(), wire.BucketResolved); err != nil {
+			t.Fatal(err)
+		}
+		define(address)
+		defined := time.Now()
+		natstest.Eventually(t, limit, address+" is there", shows(address))
+		if took := time.Since(defined); network.Replaced() && took > 5*time.Second {
+			t.Errorf("it took %v, want 5s", took)
+		}
 	})
 }
 

@@ -3,6 +3,7 @@ package holder
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -243,4 +244,28 @@ func TestHolder_ThereIsOne(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Only the replica with the lowest id claims a vacant role. If all of them did, each would add
+// hundreds of subscriptions and remove them again a moment later.
+func TestHolder_OnlyTheLowestIDClaims(t *testing.T) {
+	w := &world{lose: func() bool { return false }}
+	for range 5 {
+		w.start()
+	}
+	for _, bye := range []bool{true, false, true, false} {
+		lowest := slices.MinFunc(w.replicas, func(a, b *one) int { return strings.Compare(a.id, b.id) })
+		for range settles / step {
+			w.step()
+			for _, r := range w.replicas {
+				if r != lowest && r.holds {
+					t.Fatalf("at %v, %s claims the role although %s is alive", w.now, r.id, lowest.id)
+				}
+			}
+		}
+		if !lowest.holds {
+			t.Fatalf("at %v, %s has not claimed the role", w.now, lowest.id)
+		}
+		w.stop(slices.Index(w.replicas, lowest), bye)
+	}
 }

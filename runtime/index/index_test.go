@@ -130,7 +130,6 @@ func (r *rig) check(after string) {
 }
 
 func TestSync_KnowsWhatIsStored(t *testing.T) {
-	t.Parallel()
 	for name, c := range map[string]struct {
 		bucket spec.BucketSpec
 		spoil  func([]wire.Revision) ([]wire.Revision, error)
@@ -141,36 +140,37 @@ func TestSync_KnowsWhatIsStored(t *testing.T) {
 		"a follower lags behind": {spec.Labels, func(b []wire.Revision) ([]wire.Revision, error) { return b[:len(b)/2], nil }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			r, dice := newRig(t, natstest.Start(t), c.bucket), rand.New(rand.NewPCG(1, 2))
-			r.bucket.spoil = c.spoil
-			stream, err := r.js.Stream(t.Context(), wire.BucketStream(c.bucket.Name))
-			r.must(err)
-			for step := range 150 {
-				n := dice.IntN(80)
-				switch key := fmt.Sprint("k", n); dice.IntN(12) {
-				case 0:
-					r.put(300, func(int) int { return n })
-				case 1, 2:
-					r.put(n, func(int) int { return dice.IntN(80) })
-				case 3, 4:
-					r.send(key, "", nats.Header{wire.HeaderKVOperation: {wire.KVDelete}})
-					delete(r.truth, key)
-				case 5, 6: // leaves no marker
-					r.must(stream.Purge(t.Context(), jetstream.WithPurgeSubject(r.subject(key))))
-					delete(r.truth, key)
-				case 7:
-					r.send(wire.MemoKey("set", nil, key), "no record", nil)
-				default:
-					r.put(1, func(int) int { return n })
+			natstest.FakeTime(t, func(t *testing.T) {
+				r, dice := newRig(t, natstest.Start(t), c.bucket), rand.New(rand.NewPCG(1, 2))
+				r.bucket.spoil = c.spoil
+				stream, err := r.js.Stream(t.Context(), wire.BucketStream(c.bucket.Name))
+				r.must(err)
+				for step := range 150 {
+					n := dice.IntN(80)
+					switch key := fmt.Sprint("k", n); dice.IntN(12) {
+					case 0:
+						r.put(300, func(int) int { return n })
+					case 1, 2:
+						r.put(n, func(int) int { return dice.IntN(80) })
+					case 3, 4:
+						r.send(key, "", nats.Header{wire.HeaderKVOperation: {wire.KVDelete}})
+						delete(r.truth, key)
+					case 5, 6: // leaves no marker
+						r.must(stream.Purge(t.Context(), jetstream.WithPurgeSubject(r.subject(key))))
+						delete(r.truth, key)
+					case 7:
+						r.send(wire.MemoKey("set", nil, key), "no record", nil)
+					default:
+						r.put(1, func(int) int { return n })
+					}
+					if <-r.js.PublishAsyncComplete(); dice.IntN(2) == 0 {
+						r.check(fmt.Sprint("step ", step))
+					}
 				}
-				if <-r.js.PublishAsyncComplete(); dice.IntN(2) == 0 {
-					r.check(fmt.Sprint("step ", step))
-				}
-			}
-			r.must(stream.Purge(t.Context()))
-			clear(r.truth)
-			r.check("a purge of everything")
+				r.must(stream.Purge(t.Context()))
+				clear(r.truth)
+				r.check("a purge of everything")
+			})
 		})
 	}
 }
@@ -190,14 +190,11 @@ func TestSync_CostsTheFewerOfChangesAndKeys(t *testing.T) {
 			{"some changes", 100, each, 100, 0},
 			{"hot keys", 2000, func(i int) int { return i % 10 }, 600, 0},
 		} {
-			natstest.OnTime(t, func() error { // a scan that is late is made up for by asking
-				r.put(c.writes, c.key)
-				r.check(c.what)
-				if scanned, asked := r.bucket.scanned.Swap(0), r.bucket.asked.Swap(0); scanned != c.scanned || asked != c.asked {
-					return fmt.Errorf("%s: %d revisions scanned and %d asked for, want %d and %d", c.what, scanned, asked, c.scanned, c.asked)
-				}
-				return nil
-			})
+			r.put(c.writes, c.key)
+			r.check(c.what)
+			if scanned, asked := r.bucket.scanned.Swap(0), r.bucket.asked.Swap(0); scanned != c.scanned || asked != c.asked {
+				t.Errorf("%s: %d revisions scanned and %d asked for, want %d and %d", c.what, scanned, asked, c.scanned, c.asked)
+			}
 		}
 		if e, err := r.bucket.Extent(t.Context(), true); err != nil || e.Keys != 600 {
 			t.Errorf("the server counts %d keys: %v", e.Keys, err)

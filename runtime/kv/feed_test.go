@@ -24,15 +24,17 @@ func accountOn(t *testing.T, url string) *Account {
 func TestFeed_OnlyForDeclaredViews(t *testing.T) {
 	for name, views := range map[string]bool{"views": true, "none": false} {
 		t.Run(name, func(t *testing.T) {
-			a := accountOn(t, natstest.Start(t).URL())
-			own := spec.BucketSpec{Name: "muster_own", Record: true}
-			if err := a.Use(t.Context(), spec.Use{Bucket: own, Views: views}); err != nil {
-				t.Fatal(err)
-			}
-			a.Bucket(own).Confirm(func(func(string, uint64) bool) {})
-			if a.Bucket(own).feeding.Load() != views {
-				t.Errorf("a feed was asked for: %v", !views)
-			}
+			natstest.FakeTime(t, func(t *testing.T) {
+				a := accountOn(t, natstest.Start(t).URL())
+				own := spec.BucketSpec{Name: "muster_own", Record: true}
+				if err := a.Use(t.Context(), spec.Use{Bucket: own, Views: views}); err != nil {
+					t.Fatal(err)
+				}
+				a.Bucket(own).Confirm(func(func(string, uint64) bool) {})
+				if a.Bucket(own).feeding.Load() != views {
+					t.Errorf("a feed was asked for: %v", !views)
+				}
+			})
 		})
 	}
 }

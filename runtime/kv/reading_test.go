@@ -14,7 +14,7 @@ import (
 func TestAskMayRead_NoAnswerIsNoRefusal(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		proxy := natstest.StartProxy(t, natstest.Start(t).URL())
-		s := &Stream{account: accountOn(t, proxy.URL()), spec: spec.Events}
+		s := &Stream{account: accountOn(t, proxy.URL()), spec: spec.Events, readMu: make(requestLock, 1)}
 		proxy.HoldToClient(func(m []byte) bool {
 			return bytes.Contains(m, []byte(`"account"`)) && !bytes.HasPrefix(m, []byte("INFO"))
 		})

@@ -13,39 +13,40 @@ import (
 )
 
 func TestJetStream_goesAndComes(t *testing.T) {
-	t.Parallel()
-	n := Start(t)
-	var disconnects atomic.Int32
-	nc := Connect(t, n.URL(), nats.DisconnectErrHandler(func(*nats.Conn, error) { disconnects.Add(1) }))
-	echo(t, Connect(t, n.URL()), "echo")
-	kv := bucket(t, nc, "b", 1)
-	js, err := jetstream.New(nc)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for range 2 {
-		put(t, kv, "k", "v")
+	FakeTime(t, func(t *testing.T) {
+		n := Start(t)
+		var disconnects atomic.Int32
+		nc := Connect(t, n.URL(), nats.DisconnectErrHandler(func(*nats.Conn, error) { disconnects.Add(1) }))
+		echo(t, Connect(t, n.URL()), "echo")
+		kv := bucket(t, nc, "b", 1)
+		js, err := jetstream.New(nc)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range 2 {
+			put(t, kv, "k", "v")
+
+			n.DisableJetStream()
+			if _, err := nc.Request("$JS.API.INFO", nil, short); !errors.Is(err, nats.ErrTimeout) {
+				t.Errorf("an API request without JetStream: %v", err)
+			}
+			if _, err := js.Publish(t.Context(), "$KV.b.k", nil, jetstream.WithRetryAttempts(0)); !errors.Is(err, jetstream.ErrNoStreamResponse) {
+				t.Errorf("publishing without JetStream: %v", err)
+			}
+			mustAnswer(t, nc, "echo")
+
+			n.EnableJetStream()
+			eventuallyHas(t, kv, "k", "v")
+		}
+		if disconnects.Load() != 0 {
+			t.Errorf("the client was disconnected %d times", disconnects.Load())
+		}
 
 		n.DisableJetStream()
-		if _, err := nc.Request("$JS.API.INFO", nil, short); !errors.Is(err, nats.ErrTimeout) {
-			t.Errorf("an API request without JetStream: %v", err)
-		}
-		if _, err := js.Publish(t.Context(), "$KV.b.k", nil, jetstream.WithRetryAttempts(0)); !errors.Is(err, jetstream.ErrNoStreamResponse) {
-			t.Errorf("publishing without JetStream: %v", err)
-		}
-		mustAnswer(t, nc, "echo")
-
-		n.EnableJetStream()
+		n.Restart()
+		Eventually(t, limit, "the client is back", nc.IsConnected)
 		eventuallyHas(t, kv, "k", "v")
-	}
-	if disconnects.Load() != 0 {
-		t.Errorf("the client was disconnected %d times", disconnects.Load())
-	}
-
-	n.DisableJetStream()
-	n.Restart()
-	Eventually(t, limit, "the client is back", nc.IsConnected)
-	eventuallyHas(t, kv, "k", "v")
+	})
 }
 
 // The race detector is the judge of this one.
@@ -80,12 +81,13 @@ func TestJetStream_goesAndComesUnderLoad(t *testing.T) {
 }
 
 func TestJetStream_failures(t *testing.T) {
-	t.Parallel()
-	n := Start(t, WithoutJetStream())
-	for name, call := range map[string]func(){"disable": n.DisableJetStream, "enable": n.EnableJetStream} {
-		if got := failureOf(t, func(tb testing.TB) { n.t = tb; call() }); !strings.Contains(got, name+" JetStream") {
-			t.Errorf("%s on a server without JetStream: %q", name, got)
+	FakeTime(t, func(t *testing.T) {
+		n := Start(t, WithoutJetStream())
+		for name, call := range map[string]func(){"disable": n.DisableJetStream, "enable": n.EnableJetStream} {
+			if got := failureOf(t, func(tb testing.TB) { n.t = tb; call() }); !strings.Contains(got, name+" JetStream") {
+				t.Errorf("%s on a server without JetStream: %q", name, got)
+			}
 		}
-	}
-	n.t = t
+		n.t = t
+	})
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // limit is for what happens in milliseconds on a machine at rest.
-const limit = 20 * time.Second
+const limit = 60 * time.Second
 
 // These tests say themselves how many servers they want.
 func init() { several = 1 }

@@ -13,6 +13,8 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/internal/network"
 )
 
 func TestStart(t *testing.T) {
@@ -59,30 +61,32 @@ func TestStart_options(t *testing.T) {
 }
 
 func TestNodesAtOnce(t *testing.T) {
-	t.Parallel()
-	a, b := Start(t), Start(t)
-	if a.URL() == b.URL() {
-		t.Fatalf("both at %s", a.URL())
-	}
-	put(t, bucket(t, Connect(t, a.URL()), "b", 1), "k", "a")
-	put(t, bucket(t, Connect(t, b.URL()), "b", 1), "k", "b")
-	eventuallyHas(t, bucket(t, Connect(t, a.URL()), "b", 1), "k", "a")
+	FakeTime(t, func(t *testing.T) {
+		a, b := Start(t), Start(t)
+		if a.URL() == b.URL() {
+			t.Fatalf("both at %s", a.URL())
+		}
+		put(t, bucket(t, Connect(t, a.URL()), "b", 1), "k", "a")
+		put(t, bucket(t, Connect(t, b.URL()), "b", 1), "k", "b")
+		eventuallyHas(t, bucket(t, Connect(t, a.URL()), "b", 1), "k", "a")
+	})
 }
 
 func TestReserve(t *testing.T) {
-	t.Parallel()
-	n := Reserve(t)
-	if n.Server() != nil {
-		t.Error("there is a server")
-	}
-	if nc, err := nats.Connect(n.URL()); err == nil {
-		nc.Close()
-		t.Fatal("connected to a server that is not up")
-	}
-	early := Connect(t, n.URL(), nats.RetryOnFailedConnect(true))
-	n.Up()
-	n.Up() // again is nothing
-	Eventually(t, limit, "the early client is connected", early.IsConnected)
+	FakeTime(t, func(t *testing.T) {
+		n := Reserve(t)
+		if n.Server() != nil {
+			t.Error("there is a server")
+		}
+		if nc, err := network.ConnectNATS(n.URL()); err == nil {
+			nc.Close()
+			t.Fatal("connected to a server that is not up")
+		}
+		early := Connect(t, n.URL(), nats.RetryOnFailedConnect(true))
+		n.Up()
+		n.Up() // again is nothing
+		Eventually(t, limit, "the early client is connected", early.IsConnected)
+	})
 }
 
 func TestNode_keepsDataAndAddress(t *testing.T) {
@@ -142,7 +146,7 @@ func TestStartConfig(t *testing.T) {
 	if err := <-denied; !errors.Is(err, nats.ErrPermissionViolation) {
 		t.Errorf("permissions of the file: %v", err)
 	}
-	if _, err := nats.Connect(n.URL()); !errors.Is(err, nats.ErrAuthorization) {
+	if _, err := nats.Connect(n.URL(), nats.Timeout(limit)); !errors.Is(err, nats.ErrAuthorization) {
 		t.Errorf("without a user: %v", err)
 	}
 
@@ -188,23 +192,24 @@ func TestStart_failures(t *testing.T) {
 }
 
 func TestStreamIsMadeRightAfterTheLastIsDeleted(t *testing.T) {
-	t.Parallel()
-	n := Start(t)
-	js, err := jetstream.New(Connect(t, n.URL()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i := range 20 {
-		name := fmt.Sprint("S", i)
-		if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: name}); err != nil {
+	FakeTime(t, func(t *testing.T) {
+		n := Start(t)
+		js, err := jetstream.New(Connect(t, n.URL()))
+		if err != nil {
 			t.Fatal(err)
 		}
-		if err := js.DeleteStream(t.Context(), name); err != nil {
-			t.Fatal(err)
+		for i := range 20 {
+			name := fmt.Sprint("S", i)
+			if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: name}); err != nil {
+				t.Fatal(err)
+			}
+			if err := js.DeleteStream(t.Context(), name); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	n.Restart()
-	if _, err := os.Stat(filepath.Join(n.Store(), "jetstream", "$G", "streams")); err != nil {
-		t.Errorf("the server removes what a new stream needs: %v", err)
-	}
+		n.Restart()
+		if _, err := os.Stat(filepath.Join(n.Store(), "jetstream", "$G", "streams")); err != nil {
+			t.Errorf("the server removes what a new stream needs: %v", err)
+		}
+	})
 }

@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// A process that is being started holds copies of this one's sockets for a moment, of listeners closed meanwhile, too.
+// A forked process briefly holds copies of this process's sockets, including listeners that were
+// closed after the fork. The test is not parallel, because that would disturb tests of closed ports.
 func TestPortsWhileProcessesStart(t *testing.T) {
-	t.Parallel()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -33,7 +33,7 @@ func TestPortsWhileProcessesStart(t *testing.T) {
 		})
 	}
 	n := Start(t)
-	for range 50 {
+	for range 25 {
 		p := StartProxy(t, n.URL())
 		for range 10 {
 			p.Cut()

@@ -18,6 +18,16 @@ import (
 	"muster/runtime/spec"
 )
 
+// TestMain removes inherited OpenTelemetry settings, which would redirect or disable the export.
+func TestMain(m *testing.M) {
+	for _, entry := range os.Environ() {
+		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, "OTEL_") {
+			_ = os.Unsetenv(name) // cannot fail for a name from the environment
+		}
+	}
+	os.Exit(m.Run())
+}
+
 // outcomes receives "accepted" and each request that the collector accepts, and each log line.
 type outcomes chan string
 
@@ -36,7 +46,6 @@ func (o outcomes) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 func (o outcomes) export(t *testing.T, endpoint, want string) {
 	t.Helper()
 	t.Setenv(envPrefix+"ENDPOINT", endpoint)
-	t.Setenv(envPrefix+"TRACES_ENDPOINT", "")
 	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "1")
 	tracer, flush, err := FromEnv(t.Context(), "test", slog.New(slog.NewTextHandler(o, nil)))
 	if err != nil {

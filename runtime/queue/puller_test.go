@@ -63,7 +63,7 @@ func TestPuller_WhoIsRefusedAsksOnceASecond(t *testing.T) {
 		pulled(t, url, jetstream.ConsumerConfig{MaxRequestBatch: 1})
 		natstest.Eventually(t, limit, "it has asked", func() bool { return asked.Load() > 0 })
 		<-time.After(3 * time.Second)
-		if n := asked.Load(); n > 6 {
+		if n := asked.Load(); n > 4 {
 			t.Errorf("it asks %d times in 3 s", n)
 		}
 	})

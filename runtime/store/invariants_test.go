@@ -85,7 +85,7 @@ func (w *world) start(r *request, replica int) {
 
 // turn lets everything that can happen by itself happen.
 func (w *world) turn() {
-	w.waiting = w.settle(w.waiting)
+	w.waiting = w.settle(w.waiting, 300*time.Microsecond)
 	for {
 		select {
 		case f := <-w.answers:
@@ -115,6 +115,12 @@ func (w *world) finish(t rapid.TB) {
 			t.Fatal("the requests do not end")
 		}
 	}
+	// The stores may still work for callers that gave up.
+	for calls := w.settle(nil, time.Minute); len(calls) > 0; calls = w.settle(nil, time.Minute) {
+		for _, c := range calls {
+			w.let(t, c, arrives)
+		}
+	}
 	for _, c := range w.late {
 		_, _ = w.write(t, c.entries) // as late as can be; refused or not, it must not matter
 	}
@@ -131,15 +137,17 @@ func (w *world) finish(t rapid.TB) {
 func TestInvariants(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
-		w := newWorld()
-		steps := rapid.IntRange(5, 40).Draw(rt, "steps")
-		for range steps {
-			w.step(rt)
-			w.turn()
-		}
-		w.finish(rt)
-		w.checkChain(rt)
-		w.checkRequests(rt)
+		rapid.SyncTest(rt, func(rt *rapid.T) {
+			w := newWorld()
+			steps := rapid.IntRange(5, 40).Draw(rt, "steps")
+			for range steps {
+				w.step(rt)
+				w.turn()
+			}
+			w.finish(rt)
+			w.checkChain(rt)
+			w.checkRequests(rt)
+		})
 	})
 }
 

@@ -229,13 +229,13 @@ func (n *network) checkChain(t rapid.TB) {
 	}
 }
 
-// settle gives the calls under way a moment to come to the network: what a test chooses from.
-func (n *network) settle(waiting []*call) []*call {
+// settle appends incoming calls to waiting until none has come for the quiet period.
+func (n *network) settle(waiting []*call, quiet time.Duration) []*call {
 	for {
 		select {
 		case c := <-n.calls:
 			waiting = append(waiting, c)
-		case <-time.After(300 * time.Microsecond):
+		case <-time.After(quiet):
 			return waiting
 		}
 	}

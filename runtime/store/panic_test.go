@@ -19,7 +19,7 @@ func TestStore_APanicIsOneRequestsError(t *testing.T) {
 	}
 	log := NewMemory("b")
 	s := New(log, codec, Config{})
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	panicked := func(what string, err error) {
 		t.Helper()

@@ -108,7 +108,7 @@ func TestUnread_OthersWritesHoldNobodyUp(t *testing.T) {
 		u.Put("other", []byte("by hand"))
 	}
 	u.Put("k", []byte("by hand"))
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if _, err := s.Update(ctx, "k", Origin{}, func(d *string, _ uint64) (bool, error) { *d = "new"; return true, nil }); err != nil {
 		t.Error(err)

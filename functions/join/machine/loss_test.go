@@ -13,6 +13,7 @@ import (
 // Three sleds, and any of them lose their stores at any step of the join, before or after its completion was asked for. In the end
 // the rack is completed with all of them whole, or it is not and says which one holds it up.
 func TestLoss_OfAnySledsAtAnyStep(t *testing.T) {
+	t.Parallel()
 	const steps = 12
 	healed, stuck := 0, 0
 	for at := range steps {

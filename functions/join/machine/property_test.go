@@ -239,6 +239,7 @@ var profiles = []struct {
 // Operators, two drivers, silent, broken and wiped sleds, messages that come late, twice or never, in any order: the
 // invariants hold at every write and for every request, and once it is calm the rack gets where it should.
 func TestMachine_Property_RandomInterleavings(t *testing.T) {
+	t.Parallel()
 	seen := map[string]int{}
 	for _, p := range profiles {
 		t.Run(p.name, func(t *testing.T) {

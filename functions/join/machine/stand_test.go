@@ -23,6 +23,7 @@ func never(op string) func(*modelSled) { return func(s *modelSled) { s.broken[op
 
 // Whatever has happened and whatever faults stay: a rack gets to its end, or its status says what keeps it from there.
 func TestMachine_Property_ARackThatStandsStillSaysWhy(t *testing.T) {
+	t.Parallel()
 	stood := map[State]int{}
 	rapid.Check(t, func(rt *rapid.T) {
 		c := profiles[rapid.IntRange(0, len(profiles)-1).Draw(rt, "profile")].chaos

@@ -231,11 +231,9 @@ var outcomes = map[string]struct {
 var untimed = cmpopts.IgnoreFields(dns.Result{}, "At", "Took")
 
 func TestOutcomes(t *testing.T) {
-	t.Parallel()
 	for name, tc := range outcomes {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			natstest.OnTime(t, func() error { // a server that reads a query late sees the next one early
+			natstest.FakeTime(t, func(t *testing.T) {
 				srv := dnstest.Start(t)
 				srv.Zone(tc.zone...)
 				for q, reply := range tc.script {
@@ -252,9 +250,8 @@ func TestOutcomes(t *testing.T) {
 					t.Errorf("result (-want +got):\n%s", diff)
 				}
 				if most, name, qtype := srv.Busiest(); most > 1 {
-					return fmt.Errorf("%d queries for %s %s within a second", most, name, qtype)
+					t.Errorf("%d queries for %s %s within a second", most, name, qtype)
 				}
-				return nil
 			})
 		})
 	}
@@ -266,7 +263,7 @@ func ExampleClient_Ask() {
 		"_mgs._tcp.rack.internal. 5 IN SRV 0 0 12225 mgs0.rack.internal.",
 		"mgs0.rack.internal.      5 IN AAAA fd00:1122::1",
 	)
-	client := dns.New(dns.Config{})
+	client := dns.New(dns.Config{Timeout: 30 * time.Second})
 	got := client.Ask(context.Background(), "_mgs._tcp.rack.internal", []string{srv.Addr()})
 	backends, complete := dns.Merge(nil, got)
 	fmt.Println(got.Outcome, complete)

@@ -1,7 +1,6 @@
 package dns_test
 
 import (
-	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -68,24 +67,24 @@ func askAnew(t *testing.T, c *dns.Client, srv *dnstest.Server, servers ...string
 }
 
 func TestADeadServerIsPassedOver(t *testing.T) {
-	t.Parallel()
-	dead, alive := dnstest.Start(t), dnstest.Start(t)
-	dead.All(dnstest.Silent())
-	alive.Zone(srv0, aaaa0)
-	c := dns.New(dns.Config{Timeout: time.Second})
-	if got := ask(t, c, dead.Addr(), alive.Addr()); got.Outcome != dns.Answer {
-		t.Fatalf("%+v", got)
-	}
-	alive.All(dnstest.ServFail())
-	got := askAnew(t, c, alive, dead.Addr(), alive.Addr())
-	if want := "SERVFAIL from " + alive.Addr() + "; no answer from " + dead.Addr() + " in 1s"; got.Reason != want {
-		t.Errorf("reason %q, want %q", got.Reason, want)
-	}
+	natstest.FakeTime(t, func(t *testing.T) {
+		dead, alive := dnstest.Start(t), dnstest.Start(t)
+		dead.All(dnstest.Silent())
+		alive.Zone(srv0, aaaa0)
+		c := dns.New(dns.Config{Timeout: time.Second})
+		if got := ask(t, c, dead.Addr(), alive.Addr()); got.Outcome != dns.Answer {
+			t.Fatalf("%+v", got)
+		}
+		alive.All(dnstest.ServFail())
+		got := askAnew(t, c, alive, dead.Addr(), alive.Addr())
+		if want := "SERVFAIL from " + alive.Addr() + "; no answer from " + dead.Addr() + " in 1s"; got.Reason != want {
+			t.Errorf("reason %q, want %q", got.Reason, want)
+		}
+	})
 }
 
 func TestAnswersThatDiffer(t *testing.T) {
-	t.Parallel()
-	natstest.OnTime(t, func() error { // a server that reads a query late sees the next one early
+	natstest.FakeTime(t, func(t *testing.T) {
 		srv := dnstest.Start(t)
 		srv.Script(mgs, "SRV", dnstest.Records(strings.Replace(srv0, " 5 ", " 0 ", 1)), dnstest.ServFail(), dnstest.Records(strings.Replace(srv1, " 5 ", " 0 ", 1)))
 		srv.Zone(aaaa0, aaaa1)
@@ -99,8 +98,7 @@ func TestAnswersThatDiffer(t *testing.T) {
 			}
 		}
 		if most, name, qtype := srv.Busiest(); most != 1 {
-			return fmt.Errorf("%d queries within a second for %s %s", most, name, qtype)
+			t.Errorf("%d queries within a second for %s %s", most, name, qtype)
 		}
-		return nil
 	})
 }

@@ -164,6 +164,7 @@ func TestKeeper_InEveryOrder(t *testing.T) {
 }
 
 func TestKeeper_FiftyInAnyOrder(t *testing.T) {
+	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		newKeepers(t, rapid.IntRange(1, 50).Draw(t, "replicas"), 50).happen(rapid.IntRange(1, 30).Draw(t, "events"), drawn(t))
 	})

@@ -52,14 +52,18 @@ func (w *world) happen(n int) {
 	}
 }
 
-// In every order in which the DNS answers, writes are stored or not, time goes by, backends come and go and replicas take over: no answer says
-// more than was seen, a name is asked for once a second at most, and what is written last is what was seen last.
-func TestService_InEveryOrder(t *testing.T) {
+// Whatever the order of DNS answers, writes, registrations, takeovers and the passing of time: no
+// answer claims more than was observed, a name is queried at most once a second, and the last write
+// holds the last observation.
+func TestService_InEveryOrder(t *testing.T) { inEveryOrder(t, 3) }
+
+// inEveryOrder tries every sequence of depth events. A single service gets two more.
+func inEveryOrder(t *testing.T, depth int) {
 	for what, c := range map[string]struct{ ofDNS, ofLeases, events int }{
-		"one of DNS":                {1, 0, 6},
-		"two of one name":           {2, 0, 4},
-		"one of DNS, one of leases": {1, 1, 4},
-		"two of leases":             {0, 2, 4},
+		"one of DNS":                {1, 0, depth + 2},
+		"two of one name":           {2, 0, depth},
+		"one of DNS, one of leases": {1, 1, depth},
+		"two of leases":             {0, 2, depth},
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
@@ -75,6 +79,7 @@ func TestService_InEveryOrder(t *testing.T) {
 }
 
 func TestService_FiftyInAnyOrder(t *testing.T) {
+	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld(t, drawn(t), 30, 20)
 		w.happen(rapid.IntRange(1, 200).Draw(t, "events"))

@@ -131,7 +131,7 @@ func (w *world) key(budget int) string {
 
 func TestExplore_TwoHives(t *testing.T)       { explore(t, "??", 0); explore(t, "?+", 2) }
 func TestExplore_InheritedHives(t *testing.T) { explore(t, "+!", 2); explore(t, "!+!", 0) }
-func TestExplore_ThreeHives(t *testing.T)     { explore(t, "+?+", 2) }
+func TestExplore_ThreeHives(t *testing.T)     { explore(t, "+?+", 1) }
 
 func TestFiftyHives_InAnyOrder(t *testing.T) {
 	const hives = 50

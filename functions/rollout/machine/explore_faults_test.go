@@ -1,0 +1,7 @@
+//go:build faults
+
+package machine
+
+import "testing"
+
+func TestExplore_ThreeHivesWithTwoFaults(t *testing.T) { explore(t, "+?+", 2) }

@@ -1,0 +1,164 @@
+package natstest
+
+import (
+	"bytes"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+)
+
+func TestProxy_onClientBytes(t *testing.T) {
+	FakeTime(t, func(t *testing.T) {
+		n := Start(t)
+		p := StartProxy(t, n.URL())
+		nc := Connect(t, p.URL())
+		kv := bucket(t, nc, "muster_wanted", 1)
+
+		var mu sync.Mutex
+		var seen [][]byte
+		p.OnClientBytes(func(b []byte) {
+			mu.Lock()
+			defer mu.Unlock()
+			seen = append(seen, b)
+		})
+		put(t, kv, "h1", "plain")
+		if _, err := kv.Create(t.Context(), "h2", []byte("with header")); err != nil {
+			t.Fatal(err)
+		}
+		p.OnClientBytes(nil)
+		put(t, kv, "h1", "unseen")
+		mu.Lock()
+		defer mu.Unlock()
+		count := func(verb, subject, data string) (n int) {
+			for _, b := range seen {
+				if bytes.HasPrefix(b, []byte(verb+" "+subject+" ")) && bytes.HasSuffix(b, []byte(data+"\r\n")) {
+					n++
+				}
+			}
+			return n
+		}
+		if count("PUB", "$KV.muster_wanted.h1", "plain") != 1 ||
+			count("HPUB", "$KV.muster_wanted.h2", "with header") != 1 ||
+			count("PUB", "$KV.muster_wanted.h1", "unseen") != 0 {
+			t.Errorf("seen %q", seen)
+		}
+	})
+}
+
+// This runs in real time. In fake time Stop sleeps, which hangs while the hook holds the link's mutex.
+func TestProxy_onClientBytesMayStopTheServer(t *testing.T) {
+	t.Parallel()
+	n := Start(t)
+	p := StartProxy(t, n.URL())
+	nc := Connect(t, p.URL())
+	kv := bucket(t, nc, "b", 1)
+	ctx, cancel := contextWithin(t, limit)
+	defer cancel()
+	p.OnClientBytes(func(b []byte) {
+		if bytes.HasPrefix(b, []byte("PUB $KV.b.k ")) {
+			p.OnClientBytes(nil)
+			p.DropToClient(true) // the answer is perhaps on its way
+			n.Stop()
+			cancel()
+		}
+	})
+	if _, err := kv.PutString(ctx, "k", "v"); err == nil {
+		t.Error("the write was answered")
+	}
+	n.Up()
+	p.DropToClient(false)
+	Eventually(t, limit, "the client is back", func() bool { return nc.FlushTimeout(limit) == nil })
+	put(t, kv, "k", "again")
+}
+
+// The write is done, its answer is lost: each way of losing it, many times over,
+// because what is to be shown is that there is no race to win.
+func TestProxy_onClientBytesActsBeforeTheAnswer(t *testing.T) {
+	ways := map[string]func(*Proxy){
+		"drop":      func(p *Proxy) { p.DropToClient(true) },
+		"blackhole": func(p *Proxy) { p.Blackhole(true) },
+		"cut":       func(p *Proxy) { p.Cut() },
+	}
+	for name, lose := range ways {
+		t.Run(name, func(t *testing.T) {
+			FakeTime(t, func(t *testing.T) {
+				n := Start(t)
+				p := StartProxy(t, n.URL())
+				direct := bucket(t, Connect(t, n.URL()), "b", 1)
+				nc := Connect(t, p.URL())
+				through := bucket(t, nc, "b", 1)
+				for i := range 30 {
+					value := strings.Repeat("x", i+1)
+					ctx, cancel := contextWithin(t, limit)
+					p.OnClientBytes(func(b []byte) {
+						if bytes.HasPrefix(b, []byte("PUB $KV.b.k ")) {
+							p.OnClientBytes(nil)
+							lose(p)
+							time.AfterFunc(20*time.Millisecond, cancel) // the line must not be healed before it was lost
+						}
+					})
+					if _, err := through.PutString(ctx, "k", value); err == nil {
+						t.Fatalf("write %d was answered", i)
+					}
+					cancel()
+					eventuallyHas(t, direct, "k", value)
+					p.Blackhole(false)
+					p.DropToClient(false)
+					p.Heal()
+					Eventually(t, limit, "the client is back", func() bool { return nc.FlushTimeout(limit) == nil })
+				}
+			})
+		})
+	}
+}
+
+func TestProxy_holdToClient(t *testing.T) {
+	FakeTime(t, func(t *testing.T) {
+		n := Start(t)
+		p := StartProxy(t, n.URL())
+		nc, other := Connect(t, p.URL()), Connect(t, n.URL())
+		got := make(chan string, 10)
+		for _, subject := range []string{"a", "b", "c"} {
+			if _, err := nc.Subscribe(subject, func(m *nats.Msg) { got <- m.Subject + string(m.Data) }); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := nc.Flush(); err != nil {
+			t.Fatal(err)
+		}
+		arrives := func(want ...string) {
+			t.Helper()
+			for _, w := range want {
+				select {
+				case g := <-got:
+					if g != w {
+						t.Errorf("got %s, want %s", g, w)
+					}
+				case <-time.After(limit):
+					t.Fatalf("%s does not arrive", w)
+				}
+			}
+		}
+		of := func(subjects string) func([]byte) bool {
+			return func(b []byte) bool { return bytes.ContainsAny(b[len("MSG "):len("MSG a")], subjects) }
+		}
+		p.HoldToClient(of("ab"))
+		for _, s := range []string{"a", "b", "a", "c"} {
+			if err := other.Publish(s, []byte("1")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		arrives("c1")
+		p.HoldToClient(of("a"))
+		arrives("b1")
+		p.HoldToClient(nil)
+		arrives("a1", "a1")
+		if err := other.Publish("a", []byte("2")); err != nil {
+			t.Fatal(err)
+		}
+		arrives("a2")
+	})
+}
