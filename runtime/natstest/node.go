@@ -231,8 +231,7 @@ func (n *Node) Stop() {
 		n.disconnect()
 		n.disconnect = nil
 		// With pull requests pending, Shutdown sleeps while it holds JetStream's lock, and a goroutine
-		// that waits for that lock would stop the clock. So JetStream finishes its work and goes first.
-		time.Sleep(time.Nanosecond)
+		// that waits for that lock would stop the clock. So JetStream stops first.
 		if err := n.srv.ShutdownJetStream(); err != nil {
 			n.t.Errorf("natstest: stop JetStream on server %s: %v", n.name, err)
 		}
