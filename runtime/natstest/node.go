@@ -95,7 +95,7 @@ func StartConfig(t testing.TB, file string) *Node {
 // newNode makes a node that is down.
 func newNode(t testing.TB, name string, options func() (*server.Options, error)) *Node {
 	t.Helper()
-	n := &Node{t: t, name: name, port: freePort(t), options: options, dir: t.TempDir()}
+	n := &Node{t: t, name: name, port: freePort(t), options: options, dir: storeDir(t)}
 	t.Cleanup(func() {
 		n.Stop()
 		givePortBack(n.port)
