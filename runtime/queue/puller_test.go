@@ -62,9 +62,11 @@ func TestPuller_WhoIsRefusedAsksOnceASecond(t *testing.T) {
 		}
 		pulled(t, url, jetstream.ConsumerConfig{MaxRequestBatch: 1})
 		natstest.Eventually(t, limit, "it has asked", func() bool { return asked.Load() > 0 })
-		<-time.After(3 * time.Second)
-		if n := asked.Load(); n > 4 {
-			t.Errorf("it asks %d times in 3 s", n)
+		time.Sleep(1500 * time.Millisecond) // the start may wake it more than once
+		before := asked.Load()
+		time.Sleep(10 * time.Second)
+		if n := asked.Load() - before; n != 10 {
+			t.Errorf("it asks %d times in 10 s", n)
 		}
 	})
 }
