@@ -113,10 +113,10 @@ linters:
             - "!$test"
             - "!${config-path}/runtime/natstest/**"
             - "!${config-path}/cmd/**"
-            - "!${config-path}/test/**"
+            - "!${config-path}/acceptance/**"
           deny:
             - pkg: muster/runtime/natstest
-              desc: "natstest starts servers for tests; only test files, cmd and test may import it"
+              desc: "natstest starts servers for tests; only test files, cmd and acceptance may import it"
 
         # functions: runtime, wire and their own packages. A function that is not named below may have no packages of
         # its own until it gets a rule like functions-join.
@@ -451,7 +451,7 @@ linters:
             - pkg: muster/
               desc: "pack builds the program, and shares only its version with it"
 
-        # cmd/muster, test and the tests of deploy may import everything. A folder that is no room yet may import nothing of ours.
+        # cmd/muster, acceptance and the tests of deploy may import everything. A folder that is no room yet may import nothing of ours.
         no-room-yet:
           list-mode: lax
           files:
@@ -466,7 +466,7 @@ linters:
             - "!${config-path}/cmd/**"
             - "!${config-path}/deploy/**_test.go"
             - "!${config-path}/deploy/pack/**"
-            - "!${config-path}/test/**"
+            - "!${config-path}/acceptance/**"
           deny:
             - pkg: muster/
               desc: "this folder is no room yet: write down in ARCHITECTURE.md and .golangci.yml what it may import"
@@ -535,7 +535,7 @@ linters:
     rules:
       - linters: [forbidigo]
         text: '\[stdout\]'
-        path: ^cmd/|^test/|_test\.go$
+        path: ^cmd/|^acceptance/|_test\.go$
       - linters: [forbidigo]
         text: '\[pure\]'
         path: _test\.go$

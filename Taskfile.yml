@@ -34,7 +34,7 @@ tasks:
     env:
       NATSTEST_SERVERS: "3"
     cmds:
-      - go test -count=1 -timeout 30m {{.CLI_ARGS | default "./functions/... ./runtime/... ./test/..."}}
+      - go test -count=1 -timeout 30m {{.CLI_ARGS | default "./functions/... ./runtime/... ./acceptance/..."}}
 
   test:clients:
     desc: "Run HAProxy, nginx and unbound with the recipes in docs/services.md (downloads them on Debian)"
@@ -48,7 +48,7 @@ tasks:
     env:
       SOAK: '{{.SOAK}}'
     cmds:
-      - go test -tags faults -count=1 -timeout 0 -v -run '^TestWhole$' {{.CLI_ARGS}} ./test
+      - go test -tags faults -count=1 -timeout 0 -v -run '^TestWhole$' {{.CLI_ARGS}} ./acceptance
 
   soak:order:
     desc: "Let everything happen to the whole product, in any order, for SOAK, an hour if it is not said; RAPID_SEED says which order"
@@ -57,7 +57,7 @@ tasks:
     env:
       SOAK: '{{.SOAK}}'
     cmds:
-      - go test -tags faults -count=1 -timeout 0 -v -run '^TestInAnyOrder$' {{.CLI_ARGS}} ./test
+      - go test -tags faults -count=1 -timeout 0 -v -run '^TestInAnyOrder$' {{.CLI_ARGS}} ./acceptance
 
   soak:observer:
     desc: "Make good and bad changes to a real app for SOAK (default 1h), and compare status with what runs; RAPID_SEED sets the order"
@@ -66,7 +66,7 @@ tasks:
     env:
       SOAK: '{{.SOAK}}'
     cmds:
-      - go test -tags faults -count=1 -timeout 0 -v -run '^TestObserver_RandomChanges$' {{.CLI_ARGS}} ./test
+      - go test -tags faults -count=1 -timeout 0 -v -run '^TestObserver_RandomChanges$' {{.CLI_ARGS}} ./acceptance
 
   lint:
     desc: "Check format, imports between rooms and all other rules of .golangci.yml"

@@ -1,0 +1,50 @@
+package acceptance
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"muster/runtime/natstest"
+)
+
+// TestAlerts_AskForWhatAReplicaTells holds the metrics and states in the alert rules and the dashboard to /metrics.
+func TestAlerts_AskForWhatAReplicaTells(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		p := serveProcess(t, s.URL())
+		tells := func(begin string, there bool) {
+			t.Helper()
+			natstest.Eventually(t, startLimit, "/metrics to gain or lose "+begin, func() bool {
+				_, metrics := p.get("/metrics")
+				return strings.Contains(metrics, "\n"+begin) == there
+			})
+		}
+		selector := regexp.MustCompile(`(muster_\w+)(?:\{[^}]*state[=!~]+\\?"([\w|]+))?`)
+		for _, file := range []string{"../deploy/prometheus/alerts.yml", "../deploy/grafana/muster.json"} {
+			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, m := range selector.FindAllStringSubmatch(string(text), -1) {
+				for state := range strings.SplitSeq(m[2], "|") {
+					if state != "" {
+						state = `{state="` + state + `"}`
+					}
+					tells(m[1]+state, true)
+				}
+			}
+		}
+		tells("muster_ready 1", true)
+		tells("muster_dead_triggers 0", true)
+		if _, err := natstest.Connect(t, s.URL()).Request("muster.trigger.declare.set.h1.web", []byte("no event"), startLimit); err != nil {
+			t.Fatal(err)
+		}
+		tells("muster_dead_triggers 1", true)
+		s.Stop()
+		tells("muster_ready 0", true)
+		tells("muster_dead_triggers", false)
+		tells("muster_hives", false)
+	})
+}

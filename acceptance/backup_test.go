@@ -1,0 +1,68 @@
+//go:build faults
+
+package acceptance
+
+import (
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+
+	"muster/runtime/natstest"
+)
+
+// TestOperations_BackupAndRestore runs the manual's commands as they stand there: a backup, one bucket put back while
+// everything runs, and all of it on a new server.
+func TestOperations_BackupAndRestore(t *testing.T) {
+	t.Parallel()
+	all := steps(t, "../docs/operations.md")
+	if len(all) != 8 { // the last four are of TestReadyz_NamesWhatMendsSettings
+		t.Fatalf("%d commands in the manual", len(all))
+	}
+	dir := t.TempDir()
+	build := exec.Command("go", "tool", "-modfile=tools/go.mod", "-n", "nats")
+	build.Dir = ".."
+	tool, err := build.Output()
+	if err != nil {
+		t.Fatalf("build the nats tool: %v", err)
+	}
+	run := func(url string, s step) {
+		t.Helper()
+		cmd := exec.Command("sh", "-c", `nats() { "$NATS_TOOL" "$@"; }; `+s.command)
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "NATS_URL="+url, "HOME="+dir, "NATS_TOOL="+strings.TrimSpace(string(tool)))
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("$ %s\n%v\n%s", s.command, err, out)
+		}
+	}
+	first := natstest.StartOne(t)
+	serving := serveProcess(t, first.URL(), "declare")
+	c := &changes{bus: busOf(t, first.URL()), repeats: true}
+	c.make(30, 1)
+	c.once()
+	run(first.URL(), all[0])
+	c.make(270, 1)
+	c.once()
+	run(first.URL(), all[1])
+	run(first.URL(), all[2])
+	c.make(300, 1)
+	c.once()
+	declared := string(wanted(t, c.nc).last("h0").Data)
+	for agent, there := range map[string]bool{`"a30"`: true, `"a31"`: false, `"a300"`: false, `"a301"`: true, `"a600"`: true} {
+		if strings.Contains(declared, agent) != there {
+			t.Errorf("agent %s is declared: %t, want %t", agent, !there, there)
+		}
+	}
+	serving.signal(syscall.SIGTERM)
+	serving.waitExit(startLimit)
+
+	second := natstest.StartOne(t)
+	run(second.URL(), all[3])
+	serveProcess(t, second.URL(), "declare")
+	c = &changes{bus: busOf(t, second.URL()), repeats: true, asked: 30}
+	c.make(20, 1)
+	c.once()
+	if now := string(wanted(t, c.nc).last("h0").Data); !strings.Contains(now, `"a30"`) || !strings.Contains(now, `"a50"`) {
+		t.Errorf("a new server with the backup holds %s", now)
+	}
+}

@@ -1,0 +1,139 @@
+package acceptance
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"muster/runtime/natstest"
+	"muster/wire"
+)
+
+// largeFleet stores hives of 10 agents, no two alike, and has the first of them report as hives do. One in a hundred is off.
+func largeFleet(b *testing.B, stored, reporting int) (url string, nc *nats.Conn) {
+	url = natstest.Start(b).URL()
+	serveProcess(b, url).end() // it makes the buckets
+	nc = natstest.Connect(b, url)
+	agents := func(hive int, more string) string {
+		var all []string
+		for a := range 10 {
+			all = append(all, fmt.Sprintf(`"agent-%d-%d":{"state":"up"%s}`, a, hive, more))
+		}
+		return `"agents":{` + strings.Join(all, ",") + `}`
+	}
+	storeHives(b, nc, wire.BucketWanted, stored, func(i int) string { return "{" + agents(i, "") + "}" })
+	report := func(i int) string {
+		now, fault := time.Now().UTC().Format(time.RFC3339Nano), ""
+		if i%100 == 0 {
+			fault = "exit status 1: no space left on device"
+		}
+		return fmt.Sprintf(`{"wanted_revision":%d,"reported_at":%q,%s}`, i+1, now,
+			agents(i, fmt.Sprintf(`,"error":%q,"observed_at":%q,"restarts":0,"since":"2026-01-01T00:00:00Z"`, fault, now)))
+	}
+	storeHives(b, nc, wire.BucketReported, reporting, report)
+	var hives sync.WaitGroup
+	b.Cleanup(hives.Wait)
+	hives.Go(func() {
+		for i, began := 0, time.Now(); b.Context().Err() == nil; i++ {
+			time.Sleep(time.Until(began.Add(time.Duration(i) * wire.ReportEvery / time.Duration(reporting))))
+			_ = nc.Publish(wire.KeySubject(wire.BucketReported, fmt.Sprintf("h%06d", i%reporting)), []byte(report(i%reporting))) // else it is counted as silent
+		}
+	})
+	return url, nc
+}
+
+// spent is how long the process has run on a core, and the most memory that it has had.
+func (p *program) spent() (cpu time.Duration, megabytes float64) {
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", p.cmd.Process.Pid))
+	for _, file := range threads {
+		var ns time.Duration
+		text, _ := os.ReadFile(file)
+		_, _ = fmt.Sscan(string(text), &ns) // a thread may have ended
+		cpu += ns
+	}
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.cmd.Process.Pid))
+	_, peak, _ := strings.Cut(string(status), "VmHWM:")
+	if _, err := fmt.Sscan(peak, &megabytes); err != nil {
+		p.t.Fatal(err)
+	}
+	return cpu, megabytes / 1000
+}
+
+// BenchmarkFleet has 100,000 hives of which 10,000 report. Run it with -benchtime 1x.
+func BenchmarkFleet(b *testing.B) {
+	url, nc := largeFleet(b, 100_000, 10_000)
+	began := time.Now()
+	replica := serveProcess(b, url)
+	for _, unit := range []string{"s/start+list", "s/list"} {
+		hives := 0
+		for page := (wire.Hives{}); hives == 0 || page.Next != ""; hives += len(page.Hives) {
+			a, err := try(nc, time.Minute, "muster.declare.list", fmt.Sprintf(`{"after":%q}`, page.Next), wire.HeaderTimeout, "60s")
+			if err != nil {
+				b.Fatal(err)
+			}
+			a.into(b, &page)
+		}
+		if b.ReportMetric(time.Since(began).Seconds(), unit); hives != 100_000 {
+			b.Fatalf("%d hives are listed", hives)
+		}
+		began = time.Now()
+	}
+	cpu, _ := replica.spent()
+	b.ReportMetric(cpu.Seconds(), "cpu-s/start+lists")
+	time.Sleep(wire.ReportEvery) // the first status finds every report new
+	var took []float64
+	for range 9 {
+		began := time.Now()
+		p := launch(b, "status", "--nats", url)
+		<-p.exited
+		if took = append(took, float64(time.Since(began).Milliseconds())); !strings.Contains(p.out.String(), "100 off, 90000 silent, 9900 in sync") {
+			b.Fatal(p.out)
+		}
+	}
+	b.ReportMetric(took[0], "ms/first-status")
+	b.ReportMetric(slices.Sorted(slices.Values(took))[len(took)/2], "ms/status")
+	after, peak := replica.spent()
+	b.ReportMetric((after - cpu).Seconds(), "cpu-s/statuses")
+	b.ReportMetric(peak, "MB/replica")
+}
+
+// BenchmarkBoard has 10,000 hives that report, and measures the whole replica for 30 s with a viewer and without. Run it with -benchtime 1x.
+func BenchmarkBoard(b *testing.B) {
+	url, _ := largeFleet(b, 10_000, 10_000)
+	replica := serveProcess(b, url, "--board", "127.0.0.1:0")
+	replica.boardSays("<b>9900</b> in sync")
+	measure := func(unit string, do func(context.Context)) {
+		const span = 30 * time.Second
+		ctx, cancel := context.WithTimeout(b.Context(), span)
+		defer cancel()
+		before, _ := replica.spent()
+		do(ctx)
+		after, _ := replica.spent()
+		b.ReportMetric(100*float64(after-before)/float64(span), unit)
+	}
+	measure("%core/watched", func(ctx context.Context) {
+		var sent int64 // before compression
+		for _, path := range []string{"/", "/assets/board.css", "/assets/board.js", "/assets/idiomorph.min.js", "/assets/icon.svg", "/events"} {
+			request, _ := http.NewRequestWithContext(ctx, http.MethodGet, replica.boardURL()+path, nil)
+			r, err := http.DefaultClient.Do(request)
+			if err != nil {
+				b.Fatal(err)
+			}
+			n, _ := io.Copy(io.Discard, r.Body) // events end when time is up
+			r.Body.Close()
+			sent += n
+		}
+		b.ReportMetric(float64(sent)/1000, "KB/viewer")
+	})
+	measure("%core/unwatched", func(ctx context.Context) { <-ctx.Done() })
+}

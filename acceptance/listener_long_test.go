@@ -1,0 +1,69 @@
+//go:build long && releases
+
+package acceptance
+
+import (
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/nats-io/nats.go"
+
+	"muster/runtime/natstest"
+)
+
+func declareTen(t *testing.T, operator *nats.Conn) {
+	t.Helper()
+	for i := range 10 {
+		natstest.Eventually(t, startLimit, "a hive is declared", func() bool {
+			a, err := try(operator, startLimit/6, fmt.Sprintf("muster.declare.set.h%d.a", i), state("up"))
+			return err == nil && a.failure == nil
+		})
+	}
+}
+
+// A server with the accounts of the first release takes today's exports and mappings by a reload.
+func TestListener_AfterAReload(t *testing.T) {
+	first := buildReleased(t, firstRelease)
+	for _, release := range []string{"2.12.1", "2.15.3"} {
+		var file []byte
+		for range 2 { // the second time it lies in Go's cache
+			var err error
+			if file, err = exec.Command("go", "run", "-exec", "echo", "github.com/nats-io/nats-server/v2@v"+release).Output(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, format := range []string{"conf", "jwt"} {
+			t.Run(release+" "+format, func(t *testing.T) {
+				s, port := &lockedServer{t: t, dir: t.TempDir()}, strconv.Itoa(natstest.Ports(t, 1))
+				url := "nats://127.0.0.1:" + port
+				launchReleased(t, first, "perms", "--format", format, "--out", s.dir).waitExit(startLimit)
+				server := launchReleased(t, strings.TrimSpace(string(file)), "-c", filepath.Join(s.dir, "accounts.conf"), "-js", "-sd", t.TempDir(), "-a", "127.0.0.1", "-p", port)
+				launch(t, "serve", "declare", "--http", "127.0.0.1:0", "--nats", url, "--context", filepath.Join(s.dir, "function.all.json")).waitReady()
+				operator := s.connectTo(url, "operator.operator")
+				s.makeUsers(format, "listener:audit")
+				server.signal(syscall.SIGHUP)
+				server.err.hears(t, "Reloaded server configuration")
+				declareTen(t, operator)
+				pullTen(t, s.connectTo(url, "listener.audit"))
+			})
+		}
+	}
+}
+
+func TestListener_AtEachOfThreeServers(t *testing.T) {
+	s := startJail(t, "conf", 3)
+	launch(t, s.as("function.all", "serve", "declare", "--replicas", "3", "--http", "127.0.0.1:0")...).waitReady()
+	declareTen(t, s.connect("operator.operator"))
+	for _, url := range s.servers() {
+		listener := s.connectTo(url, "listener.audit", nats.IgnoreDiscoveredServers())
+		pullTen(t, listener)
+		if _, err := listener.Request("$JS.API.CONSUMER.DELETE.MUSTER_EVENTS.audit", nil, startLimit); err != nil {
+			t.Fatal(err)
+		}
+	}
+}

@@ -1,0 +1,218 @@
+//go:build faults
+
+package acceptance
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"muster/runtime/natstest"
+	"muster/wire"
+)
+
+// Deadlines of rollouts that are expected to fail, and of those that must succeed.
+const shortDeadline, longDeadline = "5s", "2m"
+
+// rollOut rolls a version out to all hives, with a failure budget of one, and waits for the result.
+func (f *webFleet) rollOut(version, deadline, onFailure string) wire.RolloutStatus {
+	f.t.Helper()
+	f.ask("rollout.start."+version, fmt.Sprintf(`{"all":true,"agents":{"web":%s},"steps":[1,"100%%"],"healthy_for":"2s","deadline":%q,"on_failure":%q}`,
+		f.agent(version), deadline, onFailure)).ok(f.t)
+	return f.waitRollout(version)
+}
+
+// requireServing fails the test if fewer than n hives answer HTTP requests at any time.
+func (f *webFleet) requireServing(n int) {
+	var done sync.WaitGroup
+	f.t.Cleanup(done.Wait)
+	done.Go(func() {
+		for ; f.t.Context().Err() == nil; <-time.After(50 * time.Millisecond) {
+			ctx, cancel := context.WithCancel(context.Background())
+			versions, serving := make(chan string, len(f.hives)), 0
+			for _, h := range f.hives {
+				go func() { versions <- h.get(ctx) }()
+			}
+			for range f.hives {
+				if serving < n && <-versions != "" {
+					serving++
+				}
+			}
+			if cancel(); serving < n {
+				f.t.Errorf("%d hives are serving, want at least %d", serving, n)
+				return
+			}
+		}
+	})
+}
+
+func TestObserver_AppSurvivesBadRollouts(t *testing.T) {
+	t.Parallel()
+	o := startObserver(t, 3)
+	o.requireServing(2)
+	o.waitFindings()
+	for _, bad := range []struct {
+		version, cause string
+		servingV1      int
+	}{
+		{"v2-typo", "did you mean", 3},
+		{"v3-crash", "cannot open the database", 2},
+		{"v4-hang", "check", 2},
+	} {
+		s := o.rollOut(bad.version, shortDeadline, wire.OnFailureHalt)
+		if s.State != wire.RolloutHalted || s.Done != 0 || s.Failed != 1 {
+			t.Fatalf("rollout %s should halt at one hive: %+v", bad.version, s)
+		}
+		natstest.Eventually(t, startLimit, "muster status says "+bad.cause, func() bool {
+			return strings.Contains(o.waitFindings(s.Worst[0].Hive, bad.version), bad.cause)
+		})
+		onV1 := slices.DeleteFunc(slices.Clone(o.hives), func(h *webHive) bool {
+			return bad.servingV1 < 3 && h.name == s.Worst[0].Hive || h.runs("v1") != nil
+		})
+		if len(onV1) != bad.servingV1 {
+			t.Errorf("after %s, %d hives serve v1, want %d", bad.version, len(onV1), bad.servingV1)
+		}
+	}
+	o.finishWith("v5")
+}
+
+// finishWith rolls out a good version and checks that every hive serves it and is a backend.
+func (o *observer) finishWith(version string) {
+	o.t.Helper()
+	if s := o.rollOut(version, longDeadline, wire.OnFailureHalt); s.State != wire.RolloutDone || s.Failed+s.LeftAlone != 0 {
+		o.t.Fatalf("rollout %s should succeed: %+v", version, s)
+	}
+	for _, h := range o.hives {
+		h.waitServing(version)
+		natstest.Eventually(o.t, startLimit, h.name+" is a backend", func() bool {
+			return strings.Contains(string(o.ask("resolve.lookup.web", "").raw), fmt.Sprint(h.address, ":", o.port))
+		})
+	}
+	o.waitFindings()
+}
+
+// TestObserver_RandomChanges makes changes in an order chosen by RAPID_SEED, and then repairs the fleet
+// with one rollout. It makes one short round; SOAK=1h repeats full rounds for an hour.
+func TestObserver_RandomChanges(t *testing.T) {
+	soak := soaks(t)
+	seed, err := strconv.ParseUint(os.Getenv("RAPID_SEED"), 10, 64)
+	if err != nil {
+		seed = rand.Uint64()
+	}
+	t.Logf("RAPID_SEED=%d", seed)
+	r := &randomChanges{observer: startObserver(t, 3), random: rand.New(rand.NewPCG(seed, 0)), versions: 1}
+	for end, round := time.Now().Add(soak), 0; !t.Failed() && (round == 0 || time.Now().Before(end)); round++ {
+		for _, kind := range r.plan(soak > 0) {
+			r.change(kind)
+		}
+		if soak == 0 {
+			r.replaceBadVersions()
+		}
+		r.repair()
+	}
+}
+
+// plan returns the changes of one round. A full round has every kind, in any order. A short one has
+// only one version that fails on its own, and kills hives last, because each rollout that follows
+// would wait until the dead hive counts as silent.
+func (r *randomChanges) plan(full bool) []string {
+	kinds := []string{"good", "roll back", "edit", "stop app", "kill app", "restart hives"}
+	bad, fatal := []string{"typo", "crash", "hang"}, []string{"kill-hive", "kill host"}
+	if full {
+		kinds, fatal = slices.Concat(kinds, bad, fatal), nil
+	} else {
+		kinds = append(kinds, bad[r.random.IntN(len(bad))])
+	}
+	r.random.Shuffle(len(kinds), func(i, j int) { kinds[i], kinds[j] = kinds[j], kinds[i] })
+	return append(kinds, fatal...)
+}
+
+// randomChanges is an operator who makes good and bad changes.
+type randomChanges struct {
+	*observer
+	random   *rand.Rand
+	versions int
+	rollouts []string // of this round
+}
+
+func (r *randomChanges) nextVersion(kind string) string {
+	r.versions++
+	return strings.TrimSuffix(fmt.Sprintf("v%d-%s", r.versions, kind), "-good")
+}
+
+func (r *randomChanges) change(kind string) {
+	h, choice := r.hives[r.random.IntN(len(r.hives))], r.random.IntN(60)
+	r.t.Logf("%s step %q, hive %s", time.Now().Format(time.TimeOnly), kind, h.name)
+	switch kind {
+	case "roll back":
+		if len(r.rollouts) == 0 {
+			r.change("good")
+		}
+		name := r.rollouts[choice%len(r.rollouts)]
+		if a := r.ask("rollout.return."+name, ""); a.failure != nil {
+			a.refused(r.t, wire.RolloutState) // a later rollout has superseded it
+		}
+		r.waitRollout(name)
+	case "edit":
+		r.ask("declare.set."+h.name+".web", r.agent(r.nextVersion([]string{"good", "good", "typo", "hang"}[choice%4]))).ok(r.t)
+	case "stop app":
+		r.ask("declare.set."+h.name+".web", state("offline")).ok(r.t)
+	case "kill app":
+		r.disturb(h, h.killApps)
+	case "kill host":
+		r.disturb(h, func() { h.kill(); h.killApps() })
+	case "restart hives":
+		for _, h := range r.hives {
+			r.disturb(h, func() { h.kill(); h.start() })
+		}
+	default:
+		version := r.nextVersion(kind)
+		r.rollouts = append(r.rollouts, version)
+		s := r.rollOut(version, shortDeadline, []string{wire.OnFailureHalt, wire.OnFailureHalt, wire.OnFailureReturn}[choice%3])
+		if kind != "good" && (s.State == wire.RolloutDone || s.Done > 0) {
+			r.t.Errorf("a bad version passed the health gate: %+v", s)
+		}
+	}
+	r.catchUp()
+}
+
+// replaceBadVersions declares a good version on hives with a bad one that predates the last rollout.
+// The repair would reach such a hive only after its whole deadline.
+func (r *randomChanges) replaceBadVersions() {
+	for _, h := range r.hives {
+		if fault := faultOf(r.snapshot(h).version); fault != "" && fault != "kill-hive" {
+			r.ask("declare.set."+h.name+".web", r.agent(r.nextVersion("good"))).ok(r.t)
+		}
+	}
+	r.catchUp()
+}
+
+// repair restarts dead hives and rolls out a good version.
+func (r *randomChanges) repair() {
+	for _, h := range r.hives {
+		r.disturb(h, func() {
+			h.kill()
+			h.start()
+			_ = os.Remove(r.pidDir + "/" + h.name) // a pending kill-hive version must not kill it again
+		})
+	}
+	r.finishWith(r.nextVersion("good"))
+	r.catchUp()
+	r.rollouts = nil
+	for _, h := range r.hives {
+		h.writePID()
+	}
+}
+
+func (h *webHive) kill() {
+	h.process.signal(syscall.SIGKILL)
+	<-h.process.exited
+}

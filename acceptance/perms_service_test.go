@@ -1,0 +1,116 @@
+package acceptance
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/client"
+	"muster/runtime/natstest"
+	"muster/wire"
+)
+
+// Backends and listeners do their work on their own permissions, and nobody else's.
+func TestPerms_BackendsAndListeners(t *testing.T) {
+	forEachFormat(t, func(t *testing.T, format string) {
+		s := startJail(t, format, 1)
+		launch(t, s.as("function.all", "serve", "--http", "127.0.0.1:0")...).waitReady()
+		operator := s.connect("operator.operator")
+		denied := make(chan error, 1)
+		other := s.imprison(t, "backend.web.w1")
+		go func() { denied <- client.Register(ctx(t), other.Conn, "web", "w2", "10.0.0.2:80") }()
+
+		for user, name := range map[string]string{"backend.web": "any", "backend.web.w1": "w1"} {
+			nc := s.connect(user)
+			held := withLease(register(t, nc, nil, "web", name, "1h").Lease)
+			ask(t, nc, "muster.resolve.heartbeat.web."+name, held).ok(t)
+			ask(t, nc, "muster.resolve.deregister.web."+name, held).ok(t)
+		}
+		foreign := slices.Concat(everySecret, []string{
+			"muster.resolve.register.api.w1", "muster.resolve.deregister.api.w1", "muster.resolve.remove.web", "muster.resolve.define.web",
+			"muster.resolve.lookup.web", "muster.resolve.announce.h2.web.a", "muster.trigger.resolve.register.web.w1", "muster.declare.set.h1.a",
+			"$JS.API.CONSUMER.CREATE.MUSTER_EVENTS", "$JS.API.CONSUMER.CREATE.MUSTER_EVENTS.other", "$JS.API.CONSUMER.DELETE.MUSTER_EVENTS.other",
+			"$JS.API.CONSUMER.MSG.NEXT.MUSTER_EVENTS.other", "_PULL.other", "$JS.ACK.MUSTER_EVENTS.other.1.1.1.1.0",
+			"$JS.API.STREAM.PURGE.MUSTER_EVENTS", "$JS.API.CONSUMER.CREATE.MUSTER_DEAD.audit",
+		})
+		for _, user := range []string{"backend.web", "backend.web.w1", "listener.audit", "hive.h1"} {
+			s.imprison(t, user).mayNot(foreign, everyEar)
+		}
+
+		for i := range 10 + len(astray) {
+			ask(t, operator, fmt.Sprintf("muster.declare.set.h%d.a", i), state("up")).ok(t)
+		}
+		listener := s.connect("listener.audit")
+		pullTen(t, listener)
+		s.pullsStayOutside(t, listener)
+		if err := <-denied; err == nil || !strings.Contains(err.Error(), "muster perms --role backend:web") {
+			t.Errorf("under another's name: %v", err)
+		}
+	})
+}
+
+func pullTen(t *testing.T, listener *nats.Conn) {
+	t.Helper()
+	within, cancel := context.WithTimeout(t.Context(), startLimit)
+	defer cancel()
+	js, err := jetstream.New(listener)
+	if err != nil {
+		t.Fatal(err)
+	}
+	events, err := js.Stream(within, wire.StreamEvents)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := events.CreateOrUpdateConsumer(within, jetstream.ConsumerConfig{Durable: "audit", FilterSubject: "muster.event.hive.*"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	batch, err := c.Fetch(10, jetstream.FetchMaxWait(startLimit/2))
+	if err != nil {
+		t.Fatal(err)
+	}
+	n := 0
+	for m := range batch.Messages() {
+		if err := m.DoubleAck(within); err != nil || m.Subject() != fmt.Sprint("muster.event.hive.h", n) {
+			t.Fatalf("event %d is of %s: %v", n, m.Subject(), err)
+		}
+		n++
+	}
+	if n != 10 {
+		t.Fatalf("one pull got %d of 10 events: %v", n, batch.Error())
+	}
+}
+
+// pullsStayOutside has events delivered where no answer must be taken. They come by another export than other answers do.
+func (s *lockedServer) pullsStayOutside(t *testing.T, listener *nats.Conn) {
+	t.Helper()
+	inside, outside := s.root("MUSTER"), s.root("MUSTER_OUTSIDE")
+	for _, reply := range astray {
+		taken, err := inside.SubscribeSync(reply + "1")
+		if err != nil || inside.Flush() != nil {
+			t.Fatal(err)
+		}
+		arrived, err := outside.SubscribeSync(reply + "1")
+		if err != nil || outside.Flush() != nil {
+			t.Fatal(err)
+		}
+		if err := listener.PublishRequest(wire.APIConsumerNext(wire.StreamEvents, "audit"), reply+"1", []byte("1")); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := arrived.NextMsg(startLimit); err != nil || inside.Flush() != nil {
+			t.Fatalf("%s: %v", reply, err)
+		}
+		if n, _, _ := taken.Pending(); n > 0 {
+			t.Errorf("an event arrived inside at %s", reply)
+		}
+	}
+	natstest.Eventually(t, startLimit, "the listener removes its consumer", func() bool {
+		m, err := listener.Request(wire.APIConsumerDelete(wire.StreamEvents, "audit"), nil, startLimit)
+		return err == nil && strings.Contains(string(m.Data), `"success":true`)
+	})
+}

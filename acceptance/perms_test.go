@@ -1,0 +1,322 @@
+package acceptance
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+
+	"muster/cmd/muster/functions"
+	"muster/functions/join"
+	"muster/functions/resolve"
+	"muster/runtime"
+	"muster/runtime/natstest"
+	"muster/wire"
+)
+
+// trace keeps what clients publish and subscribe to, by the number of their connection.
+type trace struct {
+	mu  sync.Mutex
+	did map[string]map[string]bool // connection, then "PUB subject" or "SUB subject [queue]"
+}
+
+var traced = regexp.MustCompile(`cid:(\d+).* - <<- \[(H?PUB|SUB) (\S+)(?: (\S+) )?`)
+
+func (*trace) Noticef(string, ...any) {}
+func (*trace) Warnf(string, ...any)   {}
+func (*trace) Fatalf(string, ...any)  {}
+func (*trace) Errorf(string, ...any)  {}
+func (*trace) Debugf(string, ...any)  {}
+func (l *trace) Tracef(format string, v ...any) {
+	m := traced.FindStringSubmatch(fmt.Sprintf(format, v...))
+	if m == nil {
+		return
+	}
+	what := strings.TrimPrefix(m[2], "H") + " " + m[3]
+	if m[2] == "SUB" && m[4] != "" {
+		what += " " + m[4]
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.did[m[1]] == nil {
+		l.did[m[1]] = map[string]bool{}
+	}
+	l.did[m[1]][what] = true
+}
+
+// uses has for each function what has it do all that it is permitted.
+var uses = map[string]func(t *testing.T, operator, reader *nats.Conn){wire.Declare: useDeclare, wire.Join: useJoin, wire.Resolve: useResolve, wire.Rollout: useRollout}
+
+// TestPerms_EverythingRunsOnThem runs functions, sleds, a hive and an operator, each with its own generated permissions.
+func TestPerms_EverythingRunsOnThem(t *testing.T) {
+	roles := []string{"operator", "reader", "trigger", "dead", "hive:h1"}
+	for _, name := range functions.Names() {
+		roles = append(roles, "function:"+name)
+	}
+	for _, serial := range serials(3) {
+		roles = append(roles, "sled:913-0000019:"+serial)
+	}
+	forEachFormat(t, func(t *testing.T, format string) {
+		s := startLocked(t, format, "", roles...)
+		log := &trace{did: map[string]map[string]bool{}}
+		s.Server().SetLogger(log, false, true)
+		var serving []*program
+		for range 2 { // the first replicas make the events stream, the second ones find it and look what it has read
+			for _, name := range functions.Names() {
+				serving = append(serving, launch(t, s.as("function."+name, "serve", name, "--http", "127.0.0.1:0")...))
+			}
+			for _, p := range serving {
+				p.waitReady()
+			}
+		}
+		for _, p := range serving {
+			p.get("/metrics") // measures the account's storage
+		}
+		all := slices.Clone(serving)
+		store := t.TempDir()
+		for i, serial := range serials(3) {
+			all = append(all, launch(t, s.as("sled.913-0000019."+serial, "sled", "--part", "913-0000019", "--serial", serial,
+				"--store", filepath.Join(store, fmt.Sprint(i)), "--http", "127.0.0.1:0")...))
+		}
+		all = append(all, launch(t, s.as("hive.h1", "hive", "--name", "h1", "--http", "127.0.0.1:0")...))
+		operator, reader := s.connect("operator.operator"), s.connect("reader.reader")
+		for _, name := range functions.Names() {
+			use := uses[name]
+			if use == nil {
+				t.Fatalf("nobody uses %s here: add it to uses", name)
+			}
+			use(t, operator, reader)
+		}
+		usePrune(t, operator)
+		ask(t, s.connect("hive.h1"), "muster.resolve.announce.h1.agents.a", `{"address":"[fd00::3]:80"}`).ok(t)
+		useTriggers(t, s.connect("trigger.trigger"))
+		if err := s.connect("dead.dead").Publish("muster.trigger.nosuch.op", nil); err != nil { // a function has to find it
+			t.Fatal(err)
+		}
+		unlock := launch(t, s.as("sled.913-0000019.2FAKE001", "sled", "unlock", "--part", "913-0000019", "--serial", "2FAKE001",
+			"--store", filepath.Join(store, "0"))...)
+		if code := unlock.waitExit(startLimit); code != 0 {
+			t.Errorf("unlock: exit %d", code)
+		}
+		ask(t, operator, "muster.join.reset.r1", `{"confirm":"r1"}`).into(t, &wire.RackWasReset{})
+		for _, p := range all[len(serving):] {
+			if status, body := fetch(t, p.httpAddress()+"/readyz"); status != 200 {
+				t.Errorf("readyz of %v: %d %s", p.cmd.Args[1:3], status, body)
+			}
+		}
+		if format == "conf" {
+			var unused []string
+			t.Cleanup(func() {
+				if t.Failed() {
+					t.Logf("not done: %s", strings.Join(unused, "; "))
+				}
+			})
+			natstest.Eventually(t, startLimit, "all is done that is permitted, but leaving", func() bool {
+				unused = slices.DeleteFunc(s.unused(log), func(what string) bool { return strings.Contains(what, "CONSUMER.DELETE") })
+				return len(unused) == 0
+			})
+			for _, p := range serving { // leaving takes permissions, too
+				p.signal(syscall.SIGTERM)
+			}
+			for _, p := range serving {
+				if code := p.waitExit(startLimit); code != 0 {
+					t.Errorf("%v: exit %d", p.cmd.Args[1:3], code)
+				}
+			}
+			natstest.Eventually(t, startLimit, "all is done that is permitted", func() bool { // the server has seen them leave
+				unused = s.unused(log)
+				return len(unused) == 0
+			})
+		}
+		for _, p := range append(all, unlock) {
+			if strings.Contains(strings.ToLower(p.err.String()), "permissions violation") {
+				t.Errorf("%v was refused something: %s", p.cmd.Args[1:3], tail(p.err.String(), 2000))
+			}
+		}
+	})
+}
+
+var httpPrinted = regexp.MustCompile(`(?m)^http=(\S+)$`)
+
+// httpAddress is where an edge program serves HTTP.
+func (p *program) httpAddress() string {
+	p.t.Helper()
+	var m []string
+	natstest.Eventually(p.t, startLimit, "the program says where it serves HTTP", func() bool {
+		m = httpPrinted.FindStringSubmatch(p.out.String())
+		return m != nil
+	})
+	return m[1]
+}
+
+// useDeclare has an operator use every op of declare, with and without an id, and a reader see it.
+func useDeclare(t *testing.T, operator, reader *nats.Conn) {
+	t.Helper()
+	events, err := reader.SubscribeSync("muster.event.hive.h1")
+	if err := errors.Join(err, reader.Flush()); err != nil {
+		t.Fatal(err)
+	}
+	ask(t, operator, "muster.declare.create.h1.a", state("up")).ok(t)
+	if m, err := events.NextMsg(startLimit); err != nil || m.Header.Get("ce-type") != "muster.hive.declared.v1" {
+		t.Errorf("the reader hears no event: %v", err)
+	}
+	ask(t, operator, "muster.declare.set.h1.a", state("paused"), "Muster-Request-Id", "once").ok(t)
+	ask(t, operator, "muster.declare.set.h1.a", state("paused"), "Muster-Request-Id", "once").ok(t)
+	ask(t, operator, "muster.declare.apply.h1", `{"agents":{"b":{"state":"up"}}}`).ok(t)
+	ask(t, reader, "muster.declare.view.h1", "").ok(t)
+	natstest.Eventually(t, startLimit, "the hive does what is declared", func() bool {
+		var status wire.HiveStatus
+		ask(t, reader, "muster.declare.status.h1", "").into(t, &status)
+		return status.InSync
+	})
+	ask(t, reader, "muster.declare.list", "").into(t, &wire.Hives{})
+	ask(t, reader, "muster.declare.fleet", "").into(t, &wire.Fleet{})
+	ask(t, reader, "muster.declare.history.h1", "").into(t, &wire.History{})
+	ask(t, operator, "muster.declare.label.h1", `{"labels":{"zone":"b"}}`, "Muster-Request-Id", "once").ok(t)
+	removed := ask(t, operator, "muster.declare.remove.h1", `{"confirm":"h1","force":true}`).ok(t)
+	ask(t, operator, "muster.declare.undo.h1", fmt.Sprintf(`{"revision":%d}`, removed.Revision)).ok(t)
+}
+
+// useJoin does the same with join, and leaves a rack that has joined.
+func useJoin(t *testing.T, operator, reader *nats.Conn) {
+	t.Helper()
+	natstest.Eventually(t, startLimit, "three sleds answer", func() bool {
+		var sleds wire.Sleds
+		ask(t, reader, "muster.join.sleds", "").into(t, &sleds)
+		return len(sleds.Sleds) == 3
+	})
+	ask(t, operator, "muster.join.start.r1", joinBody("172.20.15.22", serials(3)...), "Muster-Request-Id", "once").into(t, &wire.JoinStarted{})
+	waitState(t, reader, "r1", join.AwaitingCompletion)
+	ask(t, operator, "muster.join.complete.r1", "").into(t, &wire.JoinCompleted{})
+	ask(t, reader, "muster.join.network.r1", "").into(t, &wire.RackNetwork{})
+	if m, err := reader.Request("muster.join.operation.r1", nil, 5*time.Second); err != nil || !strings.Contains(string(m.Data), "multirack_join_completed") {
+		t.Errorf("operation: %v, %s", err, m.Data)
+	}
+	ask(t, reader, "muster.join.racks", "").into(t, &wire.Racks{})
+}
+
+// useResolve does the same with resolve.
+func useResolve(t *testing.T, operator, reader *nats.Conn) {
+	t.Helper()
+	ask(t, operator, "muster.resolve.define.fixed", `{"static":{"one":"[fd00::1]:80"}}`, "Muster-Request-Id", "once").into(t, &wire.ServiceDefined{})
+	var lease wire.Lease
+	ask(t, operator, "muster.resolve.register.leased.one", `{"address":"[fd00::2]:80"}`, "Muster-Request-Id", "once").into(t, &lease)
+	ask(t, operator, "muster.resolve.heartbeat.leased.one", `{"lease":"`+lease.Lease+`"}`).into(t, &lease)
+	for _, service := range []string{"fixed", "leased"} {
+		natstest.Eventually(t, startLimit, service+" is resolved", func() bool {
+			var answer wire.Answer
+			m, err := reader.Request("muster.resolve.lookup."+service, nil, 5*time.Second)
+			return err == nil && json.Unmarshal(m.Data, &answer) == nil && answer.Status == wire.StatusFresh && len(answer.Backends) == 1
+		})
+	}
+	ask(t, reader, "muster.resolve.services", "").into(t, &wire.Services{})
+	w, err := resolve.Watch(t.Context(), reader, "fixed")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Close()
+	natstest.Eventually(t, startLimit, "the reader watches a service", func() bool {
+		backends, err := w.Backends()
+		return err == nil && len(backends) == 1
+	})
+	ask(t, operator, "muster.resolve.deregister.leased.one", `{"lease":"`+lease.Lease+`"}`).into(t, &wire.Deregistered{})
+	ask(t, operator, "muster.resolve.remove.fixed", "").into(t, &wire.ServiceRemoved{})
+}
+
+// useTriggers publishes a trigger for each function that is good for nothing. It is taken, and kept as one that failed.
+func useTriggers(t *testing.T, nc *nats.Conn) {
+	t.Helper()
+	for i, fn := range functions.Values() {
+		changes := slices.IndexFunc(fn.Ops, func(op runtime.Op) bool { return op.Changes })
+		if changes < 0 {
+			continue // it takes none
+		}
+		subject := wire.TriggerSubject(fn.Name, fn.Ops[changes].Name, slices.Repeat([]string{"x"}, len(fn.Ops[changes].IDs))...)
+		header := nats.Header{
+			"ce-specversion": {"1.0"}, "ce-id": {fmt.Sprint(i)}, "ce-source": {"/test"}, "ce-type": {"test"}, "ce-datacontenttype": {"application/json"},
+		}
+		if err := nc.PublishMsg(&nats.Msg{Subject: subject, Header: header, Data: []byte(`{"nothing":1}`)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// seldom are permissions for what does not happen in every run.
+var seldom = map[string]string{
+	"muster.declare.label.*":                                  "a sled is a hive, as in TestSledAsHive",
+	"$JS.API.CONSUMER.INFO.KV_muster_racks.muster-join":       "the work queue is there with other settings",
+	"$JS.API.CONSUMER.INFO.KV_muster_rollouts.muster-rollout": "likewise",
+	"$JS.API.STREAM.LEADER.STEPDOWN.MUSTER_EVENTS":            "the events stand still, on several servers",
+}
+
+// scans are for a large fleet. TestFleet_OnTwoReplicas has one.
+var scans = regexp.MustCompile(`\.CONSUMER\.(CREATE|MSG\.NEXT|DELETE)\.KV_muster_(wanted|reported|labels|rollouts)\.\*(\.\$KV\.\w+\.\*)?$`)
+
+// firstDoes is what the first function does for all: who needs a bucket or a stream looks for what it is made of, and makes it;
+// who finds a trigger that is for no function buries it.
+var firstDoes = regexp.MustCompile(`\.STREAM\.(CREATE|INFO)\.|\.(STREAM\.MSG\.(GET|DELETE)|CONSUMER\.INFO)\.MUSTER_TRIGGERS`)
+
+// unused holds what was permitted to what was done: who was permitted something and never did it has too much.
+func (s *lockedServer) unused(log *trace) (all []string) {
+	s.t.Helper()
+	conns, err := s.Server().Connz(&server.ConnzOptions{Username: true, Limit: 1000, State: server.ConnAll})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	log.mu.Lock()
+	defer log.mu.Unlock()
+	board := regexp.MustCompile(`2FAKE00\d`) // sleds do different things: together they must do all
+	did, anybody := map[string]map[string]bool{}, map[string]bool{}
+	for _, by := range log.did {
+		for what := range by {
+			anybody[what] = true
+		}
+	}
+	for user, p := range s.permits() {
+		user = board.ReplaceAllString(user, "*")
+		if did[user] == nil {
+			did[user] = map[string]bool{}
+		}
+		for _, c := range conns.Conns {
+			for what := range log.did[fmt.Sprint(c.Cid)] {
+				did[user][what] = did[user][what] || c.AuthorizedUser == p.nkey
+			}
+		}
+	}
+	for user, p := range s.permits() {
+		if kind, _, _ := strings.Cut(user, "."); slices.Contains([]string{"operator", "reader", "trigger", "dead"}, kind) {
+			continue
+		}
+		for verb, subjects := range map[string][]string{"PUB ": p.publish, "SUB ": p.subscribe} {
+			for _, subject := range subjects {
+				by := did[board.ReplaceAllString(user, "*")]
+				if firstDoes.MatchString(subject) {
+					by = anybody
+				}
+				if seldom[subject] == "" && !scans.MatchString(subject) && !used(by, verb+subject) {
+					all = append(all, fmt.Sprintf("%s may %s%s and never did", user, verb, subject))
+				}
+			}
+		}
+	}
+	return all
+}
+
+func used(did map[string]bool, pattern string) bool {
+	for what, yes := range did {
+		if yes && server.SubjectsCollide(strings.ReplaceAll(what, " ", "."), strings.ReplaceAll(pattern, " ", ".")) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,60 @@
+package acceptance
+
+import (
+	"fmt"
+	"strings"
+	"syscall"
+	"testing"
+
+	"muster/runtime/natstest"
+	"muster/wire"
+)
+
+func TestSledAsHive(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		all, roles := []string{"a", "b", "c", "d"}, []string{"operator", "function:join", "function:declare"}
+		for _, serial := range all {
+			roles = append(roles, "sled:913-0000019:"+serial+":h"+serial)
+		}
+		s := startLocked(t, "conf", "", roles...)
+		for _, name := range []string{wire.Declare, wire.Join} {
+			launch(t, s.as("function."+name, "serve", name, "--http", "127.0.0.1:0")...).waitReady()
+		}
+		var sleds []*program
+		for _, serial := range all {
+			sleds = append(sleds, launch(t, s.as("sled.913-0000019."+serial+".h"+serial, "sled", "--part", "913-0000019", "--serial", serial,
+				"--store", t.TempDir(), "--hive", "h"+serial, "--on-change", "true", "--http", "127.0.0.1:0")...))
+		}
+		f := &fleet{t: t, nc: s.connect("operator.operator")}
+		labelled := func(hive, want string) {
+			t.Helper()
+			natstest.Eventually(t, startLimit, hive+" has "+want, func() bool {
+				var has wire.Labelled
+				ask(t, f.nc, "muster.declare.label."+hive, "").into(t, &has)
+				return fmt.Sprint(has.Labels) == "map["+want+"]"
+			})
+		}
+		ask(t, f.nc, "muster.declare.label.ha", `{"labels":{"zone":"z"}}`).ok(t)
+		ask(t, f.nc, "muster.declare.set.ha.web", state("up")).ok(t)
+		f.start("r1", "172.20.15.22", all[:3]...)
+		labelled("ha", "part:913-0000019 rack:r1 serial:a zone:z")
+		natstest.Eventually(t, startLimit, "the hive does what is declared, and is ready", func() bool {
+			var status wire.HiveStatus
+			ask(t, f.nc, "muster.declare.status.ha", "").into(t, &status)
+			ready, _ := fetch(t, sleds[0].httpAddress()+"/readyz")
+			return status.InSync && ready == 200
+		})
+		f.change("complete", "")
+		sleds[0].signal(syscall.SIGTERM)
+		if code := sleds[0].waitExit(startLimit); code != 0 || strings.Contains(strings.ToLower(sleds[0].err.String()), "violation") {
+			t.Errorf("exit %d: %s", code, sleds[0].err)
+		}
+		f.change("members", membersBody(all[1:]...))
+		labelled("ha", "zone:z")
+		labelled("hd", "part:913-0000019 rack:r1 serial:d")
+		ask(t, f.nc, "muster.declare.label.hb", `{"labels":{"rack":"moved"}}`).ok(t)
+		ask(t, f.nc, "muster.join.reset.r1", `{"confirm":"r1","force":true}`, wire.HeaderTimeout, "20s").ok(t)
+		labelled("hd", "")
+		labelled("hb", "part:913-0000019 rack:moved serial:b")
+	})
+}

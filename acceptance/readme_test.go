@@ -1,0 +1,220 @@
+package acceptance
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"regexp"
+	goruntime "runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"muster/cmd/muster/functions"
+	"muster/edge/sled"
+	"muster/runtime"
+	"muster/runtime/natstest"
+	"muster/wire"
+)
+
+// step is a command of a document and what it prints.
+type step struct {
+	command string
+	output  string
+}
+
+// steps reads the console blocks of a document: lines after "$ " are commands, the others their output.
+func steps(t *testing.T, file string) (all []step) {
+	t.Helper()
+	f, err := os.Open(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	console := false
+	for lines := bufio.NewScanner(f); lines.Scan(); {
+		line := lines.Text()
+		switch {
+		case line == "```console":
+			console = true
+		case strings.HasPrefix(line, "```"):
+			console = false
+		case console && strings.HasPrefix(line, "$ "):
+			all = append(all, step{command: line[2:]})
+		case console:
+			all[len(all)-1].output += line + "\n"
+		}
+	}
+	return all
+}
+
+// varying is what differs from run to run in an output.
+var varying = []struct {
+	what *regexp.Regexp
+	by   string
+}{
+	{regexp.MustCompile(`"(request_id|reported_at|lease|expires_at|observed_at|since)":"[^"]+"`), `"$1":"…"`},
+	{regexp.MustCompile(`"observed_at":null`), `"observed_at":"…"`}, // where no agents can be run
+	{regexp.MustCompile(`"age_ms":\d+`), `"age_ms":…`},
+	{regexp.MustCompile(`[0-9a-f-]{36}`), `…`},
+	{regexp.MustCompile(`process \d+`), `process …`},
+	{regexp.MustCompile(`just now|\d+ (s|min)\b( ago)?`), `…`},
+	{regexp.MustCompile(`  +`), `  `},                                          // columns are as wide as their ages
+	{regexp.MustCompile(`(leases\nrevision  |leases","revision":)\d+`), `$1…`}, // moves once more when it is resolved
+}
+
+// tabled are the commands that print a table on a terminal, as the pages show them.
+var tabled = regexp.MustCompile(`^go run ./cmd/muster (apply|` + strings.Join(functions.Names(), "|") + `) `)
+
+func steady(s string) string {
+	for _, v := range varying {
+		s = v.what.ReplaceAllString(s, v.by)
+	}
+	return strings.TrimSpace(s)
+}
+
+// TestReadme runs every command of the README, then those of the tour that goes on from it, and compares what they print.
+func TestReadme(t *testing.T) {
+	t.Parallel()
+	store := t.TempDir()
+	up := launch(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", store)
+	url, _ := up.waitReady()
+	nc := natstest.Connect(t, url)
+	first, tour := steps(t, "../README.md"), steps(t, "../docs/tour.md")
+	if len(first) < 6 || len(tour) < 10 {
+		t.Fatalf("only %d commands found in README.md, %d in docs/tour.md", len(first), len(tour))
+	}
+	for _, s := range slices.Concat(first, tour) {
+		if (strings.Contains(s.command, ".muster/hives") || strings.Contains(s.output, "OBSERVED")) && goruntime.GOOS != "linux" {
+			t.Logf("left out, since only Linux runs agents: %s", s.command)
+			continue
+		}
+		s.command = strings.ReplaceAll(s.command, ".muster/", store+"/")
+		if tabled.MatchString(s.command) && !strings.Contains(s.command, " -o ") {
+			s.command += " -o table 2>&1"
+		}
+		var got string
+		run := func() bool {
+			if subject, body, ok := natsRequest(s.command); ok {
+				reply, err := nc.Request(subject, []byte(body), startLimit)
+				if err != nil {
+					t.Fatalf("%s: %v", s.command, err)
+				}
+				got = string(reply.Data)
+			} else {
+				got = shell(t, s.command, url)
+			}
+			return steady(got) == steady(s.output)
+		}
+		if strings.HasPrefix(s.command, "cat ") || strings.Contains(s.command, "declare status") || strings.Contains(s.command, "resolve lookup") { // what was told shows a moment later
+			deadline := time.Now().Add(startLimit)
+			for !run() && time.Now().Before(deadline) {
+				<-time.After(50 * time.Millisecond)
+			}
+		} else {
+			run()
+		}
+		if steady(got) != steady(s.output) {
+			t.Fatalf("$ %s\nprints\n%s\nthe page says\n%s", s.command, steady(got), steady(s.output))
+		}
+	}
+}
+
+// natsRequest understands `nats req SUBJECT 'BODY'`; building that program takes longer than all tests.
+func natsRequest(command string) (subject, body string, ok bool) {
+	words := strings.SplitN(command, " ", 4)
+	if len(words) != 4 || words[0] != "nats" || words[1] != "req" {
+		return "", "", false
+	}
+	return words[2], strings.Trim(words[3], "'"), true
+}
+
+// shell runs a command of the document with the program that was built in place of `go run`.
+func shell(t *testing.T, command, url string) string {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*startLimit)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "sh", "-c", strings.ReplaceAll(command, "go run ./cmd/muster", binary()))
+	cmd.Env = append(os.Environ(), "NATS_URL="+url)
+	cmd.Dir = ".."
+	out, err := cmd.Output()
+	if exit, refused := err.(*exec.ExitError); err != nil && (!refused || exit.ExitCode() > 6) { //nolint:errorlint // Output returns it bare
+		t.Fatalf("%s: %v", command, err)
+	}
+	return string(out)
+}
+
+// TestContract_Tables holds the contract's tables of ops and of error codes to the values that functions and sleds are.
+func TestContract_Tables(t *testing.T) {
+	doc, err := os.ReadFile("../docs/contract.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	subjects, codes := map[string]bool{}, map[string]bool{}
+	sled := sled.Function(wire.Baseboard{PartNumber: "<part>", SerialNumber: "<serial>"})
+	for _, fn := range append(functions.Values(), sled) {
+		for _, op := range runtime.SchemasOf(fn).Ops {
+			subjects[op.Subject] = true
+			for _, code := range op.Errors {
+				codes[fmt.Sprintf("%s | %d | %s", code, code.Status(), map[bool]string{true: "yes", false: "no"}[code.Retryable()])] = true
+			}
+		}
+	}
+	for what, table := range map[string]struct {
+		rows  *regexp.Regexp
+		given map[string]bool
+	}{
+		"op":   {regexp.MustCompile("(?m)^\\| `(muster\\.[^`]+)` \\|"), subjects},
+		"code": {regexp.MustCompile(`(?m)^\| ([A-Z]\w+ \| \d{3} \| \w+) \|`), codes},
+	} {
+		var listed []string
+		for _, m := range table.rows.FindAllStringSubmatch(string(doc), -1) {
+			listed = append(listed, m[1])
+		}
+		slices.Sort(listed)
+		if diff := cmp.Diff(slices.Sorted(maps.Keys(table.given)), listed); diff != "" {
+			t.Errorf("%ss: what is given (-), what the contract lists (+):\n%s", what, diff)
+		}
+	}
+	if len(codes) != len(wire.Codes()) {
+		t.Errorf("%d codes are given by ops, %d are in the list", len(codes), len(wire.Codes()))
+	}
+}
+
+// TestContract_BucketsAndEvents holds the documents' lists of buckets and of event types to what the functions declare.
+func TestContract_BucketsAndEvents(t *testing.T) {
+	buckets, events := map[string]bool{}, map[string]bool{}
+	for _, fn := range functions.Values() {
+		for _, use := range fn.Buckets {
+			buckets[use.Bucket.Name] = true
+			if use.Bucket.EventType != "" {
+				events[use.Bucket.EventType] = true
+			}
+		}
+	}
+	for file, list := range map[string]struct {
+		listed *regexp.Regexp
+		there  map[string]bool
+	}{
+		"../docs/contract.md": {regexp.MustCompile("(?m)^\\| `(muster_\\w+)` \\| `<"), buckets},
+		"../docs/triggers.md": {regexp.MustCompile("`(muster\\.\\w+\\.\\w+\\.v\\d+)`"), events},
+	} {
+		doc, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		listed := map[string]bool{}
+		for _, m := range list.listed.FindAllStringSubmatch(string(doc), -1) {
+			listed[m[1]] = true
+		}
+		if diff := cmp.Diff(list.there, listed); diff != "" {
+			t.Errorf("%s: what is there (-), what it lists (+):\n%s", file, diff)
+		}
+	}
+}

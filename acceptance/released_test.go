@@ -1,0 +1,342 @@
+//go:build releases
+
+package acceptance
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/functions/join"
+	"muster/runtime/natstest"
+	"muster/wire"
+)
+
+// The released commits. Programs written against them, and the data they stored, keep working.
+const firstRelease, secondRelease = "81a68dc", "a13c4cc"
+
+// eachRelease runs a test with the program of each release.
+func eachRelease(t *testing.T, test func(t *testing.T, release, file string)) {
+	t.Parallel()
+	for _, release := range []string{firstRelease, secondRelease} {
+		t.Run(release, func(t *testing.T) {
+			t.Parallel()
+			test(t, release, buildReleased(t, release))
+		})
+	}
+}
+
+var building sync.Mutex
+
+// buildReleased builds the program of a release out of this repository's history, once.
+func buildReleased(t *testing.T, released string) string {
+	t.Helper()
+	building.Lock()
+	defer building.Unlock()
+	dir, file := t.TempDir(), filepath.Join(binaryDir, released)
+	if exists(file) {
+		return file
+	}
+	script := fmt.Sprintf("git -c safe.directory='*' archive %s | tar -x -C %s && cd %s && go build -o %s ./cmd/muster", released, dir, dir, file)
+	build := exec.Command("bash", "-eo", "pipefail", "-c", script)
+	build.Dir = ".."
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("build the program of %s (a clone without history has it not): %v\n%s", released, err, out)
+	}
+	return file
+}
+
+// addedSince takes out the members that replies have got since.
+var addedSince = strings.NewReplacer(`,"observed_at":null,"restarts":0,"since":null`, "")
+
+// launchReleased starts the program of a release.
+func launchReleased(t *testing.T, file string, args ...string) *program {
+	t.Helper()
+	p := prepare(t, args...)
+	p.cmd.Path, p.permitted = file, false
+	p.start()
+	return p
+}
+
+// TestReleased_Stored has a release store something of every kind, and holds what the present program says of it
+// against what that release said.
+func TestReleased_Stored(t *testing.T) { eachRelease(t, releasedStored) }
+
+func releasedStored(t *testing.T, _, file string) {
+	s := startServers(t, 1)[0]
+	nc := natstest.Connect(t, s.url)
+	old := launchReleased(t, file, "serve", "--nats", s.url, "--http", "127.0.0.1:0")
+	old.waitReady()
+	sleds := serials(3)
+	for _, serial := range sleds {
+		startSled(t, s.url, serial, t.TempDir())
+		waitIdentity(t, nc, serial, "answers", func(wire.Identity) bool { return true })
+	}
+	for _, r := range []request{
+		{subject: "muster.declare.apply.h1", body: `{"agents":{"a":{"state":"up"},"b":{"state":"paused"},"c":{"state":"destroyed"}}}`},
+		{subject: "muster.declare.set.h1.d", body: state("offline"), headers: []string{wire.HeaderRequestID, "kept"}},
+		{subject: "muster.declare.set.h2.a", body: state("up")},
+		{subject: "muster.resolve.define.fixed", body: `{"static":{"x0":"[fd00::1]:80"}}`},
+		{subject: "muster.resolve.define.leased", body: `{"leases":{}}`},
+		{subject: "muster.resolve.register.web.w1", body: `{"address":"[fd00::1]:80","ttl":"1h"}`},
+		{subject: "muster.join.start.r1", body: joinBody("172.20.15.22", sleds...)},
+	} {
+		ask(t, nc, r.subject, r.body, r.headers...).ok(t)
+	}
+	wantedOf(t, nc, wire.BucketWanted).put("h3", `{"note":{"by":"hand"},"agents":{"a":{"state":"up","color":[1,2.50]}}}`)
+	waitState(t, nc, "r1", join.AwaitingCompletion)
+	ask(t, nc, "muster.join.complete.r1", "").ok(t)
+	ask(t, nc, "muster.join.start.r2", rackBody("r2", "172.20.15.22", "2FAKE900", "2FAKE901", "2FAKE902")).ok(t) // nobody comes
+
+	// Moving parts, such as ages, are taken out, and so is the hive of the trigger. A service's revision moves once its answer is stored.
+	moving := regexp.MustCompile(`"(age_ms|observed_at|reported_at)":("[^"]*"|[0-9]+)`)
+	revisions, ofTrigger := regexp.MustCompile(`"revision":[0-9]+`), regexp.MustCompile(`,\{"hive":"h4"[^}]*\}`)
+	say := func() (all []string) {
+		for _, subject := range []string{
+			"declare.view.h1", "declare.view.h2", "declare.view.h3", "declare.list", "declare.status.h1", "join.status.r1", "join.network.r1",
+			"join.operation.r1", "join.complete.r1", "join.network.r2", "join.racks", "resolve.lookup.fixed", "resolve.lookup.leased",
+			"resolve.lookup.web", "resolve.services",
+		} {
+			a := ask(t, nc, "muster."+subject, "")
+			a.ok(t)
+			said := moving.ReplaceAllString(addedSince.Replace(string(a.raw)), `"$1":0`)
+			if strings.HasPrefix(subject, "resolve.") {
+				said = revisions.ReplaceAllString(said, `"revision":0`)
+			}
+			all = append(all, subject+" "+ofTrigger.ReplaceAllString(said, ""))
+		}
+		return all
+	}
+	natstest.Eventually(t, startLimit, "all services are resolved", func() bool { return !strings.Contains(strings.Join(say(), ""), `"status":"stale"`) })
+	before := say()
+	old.signal(syscall.SIGTERM)
+	if code := old.waitExit(startLimit); code != 0 {
+		t.Errorf("the released program ends with %d", code)
+	}
+	trigger := nats.NewMsg(wire.TriggerSubject(wire.Declare, "set", "h4", "a")) // waits in the queue for who comes
+	trigger.Data = []byte(state("up"))
+	for name, value := range map[string]string{"specversion": "1.0", "id": "1", "source": "/released", "type": "t"} {
+		trigger.Header["ce-"+name] = []string{value}
+	}
+	js, err := jetstream.New(nc)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := js.PublishMsg(ctx(t), trigger); err != nil {
+		t.Fatal(err)
+	}
+	events, err := js.Stream(ctx(t), wire.StreamEvents)
+	if err != nil {
+		t.Fatal(err)
+	}
+	had := events.CachedInfo().State.LastSeq
+
+	serveProcess(t, s.url)
+	after := say()
+	for end := time.Now().Add(startLimit); !slices.Equal(before, after) && time.Now().Before(end); after = say() {
+		<-time.After(100 * time.Millisecond)
+	}
+	for i := range before {
+		if before[i] != after[i] {
+			t.Errorf("the release said\n%s\nand now it is\n%s", before[i], after[i])
+		}
+	}
+	again := ask(t, nc, "muster.declare.set.h1.d", state("offline"), wire.HeaderRequestID, "kept").ok(t)
+	if first := ask(t, nc, "muster.declare.view.h1", "").ok(t); !again.Changed || again.Revision != first.Revision {
+		t.Errorf("a request that the release answered with %d is answered %+v", first.Revision, again)
+	}
+	var past wire.History
+	if ask(t, nc, "muster.declare.history.h2", "").into(t, &past); len(past.Changes) != 1 || !past.Complete {
+		t.Fatalf("the history of what the release stored: %+v", past)
+	}
+	if undone := ask(t, nc, "muster.declare.undo.h2", fmt.Sprintf(`{"revision":%d}`, past.Changes[0].Revision)).ok(t); undone.Agents["a"].State != wire.Offline {
+		t.Errorf("its change undone: %+v", undone)
+	}
+	natstest.Eventually(t, startLimit, "the trigger is applied", func() bool {
+		a, err := try(nc, time.Second, "muster.declare.view.h4", "")
+		return err == nil && a.failure == nil
+	})
+	ask(t, nc, "muster.declare.set.h3.b", state("up")).ok(t)
+	value, _ := wantedOf(t, nc, wire.BucketWanted).value("h3")
+	if !strings.Contains(value, `"note":{"by":"hand"}`) || !strings.Contains(value, `"color":[1,2.50]`) {
+		t.Errorf("what was put by hand is gone: %s", value)
+	}
+	var info *jetstream.StreamInfo
+	natstest.Eventually(t, startLimit, "there are new events", func() bool {
+		info, err = events.Info(ctx(t))
+		return err == nil && info.State.LastSeq > had
+	})
+	if info.State.FirstSeq != 1 {
+		t.Errorf("there were %d events, and now %+v", had, info.State)
+	}
+}
+
+// TestReleased_Beside has replicas, hives, sleds and callers of a release work beside those of today.
+func TestReleased_Beside(t *testing.T) { eachRelease(t, releasedBeside) }
+
+func releasedBeside(t *testing.T, release, file string) {
+	s := startServers(t, 1)[0]
+	nc := natstest.Connect(t, s.url)
+	old := launchReleased(t, file, "serve", "--nats", s.url, "--http", "127.0.0.1:0")
+	old.waitReady()
+	today := serveProcess(t, s.url)
+	natstest.Eventually(t, startLimit, "the older replica is named", func() bool {
+		status, body := today.get("/readyz")
+		return status == 200 && strings.Contains(body, release) && strings.Contains(today.err.String(), release)
+	})
+
+	did := t.TempDir()
+	carry := "echo $MUSTER_AGENT $MUSTER_STATE >> " + did + "/"
+	launchReleased(t, file, "hive", "--nats", s.url, "--name", "h1", "--on-change", carry+"h1")
+	launch(t, "hive", "--nats", s.url, "--name", "h2", "--on-change", carry+"h2")
+	for round, st := range []string{"up", "offline", "paused", "up", "destroyed"} {
+		for i := range 8 { // some at either replica
+			hive := fmt.Sprintf("h%d", 1+i%2)
+			ask(t, nc, fmt.Sprintf("muster.declare.set.%s.a%d", hive, i), state(st), wire.HeaderRequestID, fmt.Sprintf("%d-%d", round, i)).ok(t)
+		}
+		for _, hive := range []string{"h1", "h2"} {
+			natstest.Eventually(t, startLimit, hive+" is in sync as "+st, func() bool {
+				var status hiveSynced
+				a := ask(t, nc, "muster.declare.status."+hive, "")
+				return a.failure == nil && json.Unmarshal(a.raw, &status) == nil && status.InSync
+			})
+			if got := lines(t, filepath.Join(did, hive)); len(got) == 0 || !strings.HasSuffix(got[len(got)-1], " "+st) {
+				t.Errorf("%s is in sync as %s and did %q", hive, st, got)
+			}
+		}
+	}
+	for i := range 8 { // a destroyed one, created by a replica of either
+		ask(t, nc, fmt.Sprintf("muster.declare.create.h%d.a%d", 1+i%2, i), state("up")).ok(t)
+	}
+
+	// A rack of sleds of both, one of either kind the first peer.
+	for n, first := range []bool{true, false} {
+		var sleds []string
+		for i := range 3 {
+			serial := fmt.Sprintf("3FAKE%d%d", n, i)
+			sleds = append(sleds, serial)
+			if first == (i%2 == 0) {
+				launchReleased(t, file, "sled", "--nats", s.url, "--part", "913-0000019", "--serial", serial, "--store", t.TempDir())
+			} else {
+				startSled(t, s.url, serial, t.TempDir())
+			}
+			waitIdentity(t, nc, serial, "answers", func(wire.Identity) bool { return true })
+		}
+		rack := fmt.Sprintf("r%d", n)
+		ask(t, nc, "muster.join.start."+rack, rackBody(rack, "172.20.15.22", sleds...)).ok(t)
+		waitState(t, nc, rack, join.AwaitingCompletion)
+		ask(t, nc, "muster.join.complete."+rack, "").ok(t)
+	}
+
+	// Its own caller, with its exit codes.
+	for _, c := range []struct {
+		args []string
+		code int
+		says string
+	}{
+		{[]string{"declare.set.h5.a", state("destroyed")}, 0, `"state":"destroyed"`},
+		{[]string{"declare.set.h5.a", state("up")}, 3, `"AgentDestroyed"`},
+		{[]string{"declare.set.h5.a", `{"state":"destroyed","if_revision":1}`}, 4, `"RevisionMismatch"`},
+		{[]string{"declare.nothing"}, 5, ""},
+	} {
+		for range 4 { // whichever replica answers
+			p := launchReleased(t, file, append([]string{"call", "--nats", s.url}, c.args...)...)
+			if code := p.waitExit(startLimit); code != c.code || !strings.Contains(p.out.String()+p.err.String(), c.says) {
+				t.Errorf("call %q: exit %d, want %d: %s%s", c.args, code, c.code, p.out, p.err)
+			}
+		}
+	}
+
+	// With two of today's, one of them gets the changes, and nothing is lost when the older one stops.
+	changes := keepChanging(t, s.url)
+	busiest(t, []*program{old, today, serveProcess(t, s.url)})
+	old.signal(syscall.SIGTERM)
+	natstest.Eventually(t, startLimit, "no older replica is named", func() bool {
+		_, body := today.get("/readyz")
+		return !strings.Contains(body, release)
+	})
+	changes.check()
+}
+
+// TestReleased_Users has today's processes work as users that a release has made.
+func TestReleased_Users(t *testing.T) { eachRelease(t, releasedUsers) }
+
+func releasedUsers(t *testing.T, release, file string) {
+	s := &lockedServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
+	args := []string{"perms", "--out", s.dir, "--role", "function:all", "--role", "operator", "--role", "reader", "--role", "hive:h1"}
+	for _, serial := range serials(3) {
+		args = append(args, "--role", "sled:913-0000019:"+serial)
+	}
+	if code := launchReleased(t, file, args...).waitExit(startLimit); code != 0 {
+		t.Fatalf("muster perms: exit %d", code)
+	}
+	conf := filepath.Join(s.dir, "server.conf")
+	if err := os.WriteFile(conf, []byte("jetstream: {}\ninclude accounts.conf\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s.Node = natstest.StartConfig(t, conf)
+	start := func(user string, args ...string) *program {
+		return launchReleased(t, binary(), s.as(user, append(args, "--http", "127.0.0.1:0")...)...) // it may be refused something
+	}
+	replicas, edges := []*program{start("function.all", "serve"), start("function.all", "serve")}, []*program{start("hive.h1", "hive", "--name", "h1")}
+	for _, serial := range serials(3) {
+		edges = append(edges, start("sled.913-0000019."+serial, "sled", "--part", "913-0000019", "--serial", serial, "--store", t.TempDir()))
+	}
+	for _, p := range replicas {
+		p.waitReady()
+	}
+	operator, reader := s.connect("operator.operator"), s.connect("reader.reader")
+	ask(t, operator, "muster.declare.set.h1.a", state("up"), wire.HeaderRequestID, "once").ok(t)
+	var hives wire.Hives
+	if ask(t, reader, "muster.declare.list", "").into(t, &hives); len(hives.Hives) != 1 {
+		t.Errorf("listed: %+v", hives)
+	}
+	ask(t, operator, "muster.resolve.register.web.w1", `{"address":"[fd00::1]:80"}`).ok(t)
+	ask(t, operator, "muster.join.start.r1", joinBody("172.20.15.22", serials(3)...)).ok(t)
+	waitState(t, reader, "r1", join.AwaitingCompletion)
+	ask(t, operator, "muster.join.complete.r1", "").ok(t)
+	natstest.Eventually(t, startLimit, "the hive is in sync and the backend found", func() bool {
+		var status hiveSynced
+		ask(t, reader, "muster.declare.status.h1", "").into(t, &status)
+		return status.InSync && strings.Contains(string(ask(t, reader, "muster.resolve.lookup.web", "").raw), `"w1"`)
+	})
+	if release == secondRelease { // its users may not scan the rollouts, which a replica tries once there are many
+		a := &apiary{t: t, nc: operator}
+		for i := range 20 {
+			a.roll(fmt.Sprint("r", i), `{"a":{"state":"up"}}`, `"healthy_for":"0s"`, wire.RolloutDone)
+		}
+		var list wire.Rollouts
+		if a.ask("rollout.list", "").into(t, &list); len(list.Rollouts) != 20 {
+			t.Errorf("listed: %+v", list)
+		}
+	}
+	for _, p := range edges {
+		natstest.Eventually(t, startLimit, p.cmd.Args[1]+" is ready", func() bool { status, _ := fetch(t, p.httpAddress()+"/readyz"); return status == 200 })
+	}
+	for _, p := range replicas {
+		natstest.Eventually(t, startLimit, "ready, and the way to the rest is told", func() bool {
+			status, body := p.get("/readyz")
+			return status == 200 && strings.Contains(body, "run muster perms again")
+		})
+		if p.signal(syscall.SIGTERM); p.waitExit(startLimit) != 0 {
+			t.Error("a replica does not stop in order")
+		}
+	}
+}
+
+// hiveSynced is as much of declare.status as counts here.
+type hiveSynced struct {
+	InSync bool `json:"in_sync"`
+}

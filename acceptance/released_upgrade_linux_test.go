@@ -1,0 +1,198 @@
+//go:build releases
+
+package acceptance
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"muster/runtime/natstest"
+	"muster/wire"
+)
+
+// releasedFleet is a replica and three hives of the second release, serving v1 of webapp.
+type releasedFleet struct {
+	*webFleet
+	replica *program
+}
+
+func startReleasedFleet(t *testing.T) releasedFleet {
+	t.Parallel()
+	file := buildReleased(t, secondRelease)
+	f := releasedFleet{webFleet: newWebFleet(t, startServers(t, 1)[0].url, 3)}
+	f.replica = launchReleased(t, file, "serve", "--nats", f.url, "--http", "127.0.0.1:0")
+	f.replica.waitReady()
+	for _, h := range f.hives {
+		h.process = prepare(t, "hive", "--nats", f.url, "--name", h.name, "--run", "--store", h.store, "--look-every", webCheckEvery.String())
+		h.process.cmd.Path = file
+		h.process.cmd.Env = append(h.process.cmd.Env, "MUSTER_ADDRESS="+h.address) // its agents inherit this
+		h.process.start()
+		f.ask("declare.set."+h.name+".web", f.plainAgent("v1")).ok(t)
+		f.ask("declare.label."+h.name, `{"labels":{"tier":"web"}}`).ok(t)
+	}
+	f.waitAllServing("v1")
+	return f
+}
+
+// plainAgent uses only what the second release supports. Its keys are not sorted.
+func (f releasedFleet) plainAgent(version string) string {
+	return fmt.Sprintf(`{"state":"up","config":{"env":{"VERSION":%q,"PORT":"%d"},"command":[%q]}}`, version, f.port, f.app)
+}
+
+func (f releasedFleet) startRollout(name, agent, options string) {
+	f.t.Helper()
+	f.askNewReplica("rollout.start."+name, `{"select":{"tier":"web"},"agents":{"web":`+agent+`},`+options+`}`)
+}
+
+// askNewReplica repeats a request until it reaches a replica that accepts it.
+func (f releasedFleet) askNewReplica(op, body string) {
+	f.t.Helper()
+	a := f.ask(op, body)
+	for tries := 0; a.failure != nil && tries < 60; tries++ {
+		a = f.ask(op, body)
+	}
+	a.ok(f.t)
+}
+
+func (f releasedFleet) wantRollout(name string, want wire.RolloutStage) {
+	f.t.Helper()
+	if s := f.waitRollout(name); s.State != want {
+		f.t.Fatalf("rollout %s should be %s: %+v", name, want, s)
+	}
+}
+
+func (f releasedFleet) waitAllServing(version string) {
+	f.t.Helper()
+	for _, h := range f.hives {
+		h.waitServing(version)
+	}
+}
+
+func terminate(p *program) {
+	p.t.Helper()
+	if p.signal(syscall.SIGTERM); p.waitExit(startLimit) != 0 {
+		p.t.Errorf("process ended with %s", p.cmd.ProcessState)
+	}
+}
+
+func (h *webHive) upgrade() {
+	terminate(h.process)
+	h.start()
+	natstest.Eventually(h.fleet.t, startLimit, "the upgraded hive reports", func() bool { return len(h.status().Features) > 0 })
+}
+
+func TestReleased_HiveStoreKeepsRunningAgents(t *testing.T) {
+	f := startReleasedFleet(t)
+	terminate(f.replica)
+	serveProcess(t, f.url)
+	h := f.hives[0]
+	before, data := h.apps(), filepath.Join(h.store, "agents", "web", "data")
+	if err := os.WriteFile(data, []byte("kept"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	unchanged := func(after string) {
+		t.Helper()
+		if now := h.apps(); !maps.Equal(now, before) || !exists(data) {
+			t.Fatalf("after %s the processes are %v, want %v; data exists: %t", after, now, before, exists(data))
+		}
+	}
+	h.upgrade()
+	h.waitServing("v1")
+	unchanged("the upgrade")
+
+	sorted := fmt.Sprintf(`{"state":"up","config":{"command":[%q],"env":{"PORT":"%d","VERSION":"v1"}}}`, f.app, f.port)
+	wantedOf(t, f.nc, wire.BucketWanted).put(h.name, `{"agents":{"web":`+sorted+`}}`)
+	h.waitServing("v1")
+	unchanged("sorting the keys")
+
+	f.ask("declare.set.h1.web", f.agent("v2-typo")).ok(t)
+	natstest.Eventually(t, startLimit, "the typo is reported", func() bool { return h.status().Agents["web"].Error != "" })
+	unchanged("a typo")
+
+	f.ask("declare.set.h1.web", state("offline")).ok(t)
+	h.waitServing("")
+}
+
+func TestReleased_RolloutContinuesAfterUpgrade(t *testing.T) {
+	f := startReleasedFleet(t)
+	f.startRollout("v2", f.plainAgent("v2"), `"steps":["1","100%"],"healthy_for":"2s"`)
+	natstest.Eventually(t, startLimit, "the rollout changes a hive", func() bool {
+		return strings.Contains(fmt.Sprint(f.hives[0].apps(), f.hives[1].apps(), f.hives[2].apps()), "v2")
+	})
+	f.replica.signal(syscall.SIGKILL)
+	f.replica.waitExit(startLimit)
+	serveProcess(t, f.url)
+	f.hives[0].upgrade()
+	f.hives[1].upgrade()
+	f.wantRollout("v2", wire.RolloutDone)
+	f.waitAllServing("v2")
+	for _, h := range f.hives {
+		var history wire.History
+		if f.ask("declare.history."+h.name, "").into(t, &history); len(history.Changes) != 2 {
+			t.Errorf("%s should have been changed once: %+v", h.name, history)
+		}
+	}
+	f.ask("rollout.return.v2", "").ok(t)
+	f.wantRollout("v2", wire.RolloutReturned)
+	f.waitAllServing("v1")
+	f.waitFindings()
+}
+
+func TestReleased_HiveWithoutAFeatureIsSkipped(t *testing.T) {
+	f := startReleasedFleet(t)
+	terminate(f.replica)
+	serveProcess(t, f.url)
+	f.hives[1].upgrade()
+	f.hives[2].upgrade()
+	old := f.hives[0]
+	revision := old.status().Revision
+
+	f.startRollout("v2", f.agent("v2"), `"healthy_for":"1s"`)
+	if s := f.waitRollout("v2"); s.Done != 2 || len(s.Worst) != 1 || !strings.Contains(s.Worst[0].Error, "upgrade this hive") {
+		t.Errorf("the rollout should skip and name h1: %+v", s)
+	}
+	manifest := filepath.Join(t.TempDir(), "h1.json")
+	if err := os.WriteFile(manifest, []byte(`{"hive":"h1","agents":{"web":`+f.agent("v2")+`}}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	apply := launch(t, "apply", "--nats", f.url, "-f", manifest)
+	if apply.waitExit(startLimit) == 0 || !strings.Contains(apply.out.String()+apply.err.String(), "upgrade this hive") {
+		t.Error("apply should fail and ask for an upgrade")
+	}
+	if s := old.status(); s.Revision != revision || old.runs("v1") != nil {
+		t.Errorf("h1 should keep revision %d and v1: %+v", revision, s)
+	}
+}
+
+// An older replica neither drives a patch rollout wrongly nor revives a cancelled one.
+func TestReleased_ReplicaBesideNewRollouts(t *testing.T) {
+	f := startReleasedFleet(t)
+	current := serveProcess(t, f.url)
+	for _, h := range f.hives {
+		h.upgrade()
+	}
+	f.startRollout("bad", `{"patch":{"env":{"FAULT":"crash"}}}`, `"healthy_for":"2s","deadline":"4s"`)
+	f.wantRollout("bad", wire.RolloutHalted) // its deadline runs although both replicas get the record
+	f.startRollout("cancelled", f.plainAgent("v9"), `"healthy_for":"1h","deadline":"2h"`)
+	f.askNewReplica("rollout.cancel.cancelled", "")
+	f.startRollout("v2", `{"patch":{"env":{"VERSION":"v2","FAULT":null}}}`, `"healthy_for":"1s"`)
+
+	terminate(current)
+	for end := time.Now().Add(4 * time.Second); time.Now().Before(end); <-time.After(200 * time.Millisecond) {
+		if list := f.ask("rollout.list", ""); list.failure != nil || strings.Contains(string(list.raw), string(wire.CorruptRecord)) {
+			t.Fatalf("the older replica lists %s", list.raw)
+		}
+	}
+	serveProcess(t, f.url)
+	f.waitAllServing("v2")
+	terminate(f.replica)
+	f.wantRollout("v2", wire.RolloutDone)
+	f.wantRollout("cancelled", "cancelled")
+	f.waitFindings()
+}

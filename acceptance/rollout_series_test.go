@@ -1,0 +1,378 @@
+package acceptance
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/internal/agentconfig"
+	"muster/runtime/natstest"
+	"muster/wire"
+)
+
+// Options of rollouts that are expected to succeed, to fail, and to stay under way.
+const (
+	toSucceed = `"healthy_for":"50ms"`
+	toFail    = `"healthy_for":"50ms","deadline":"1s"`
+	toLinger  = `"healthy_for":"30m","deadline":"1h"`
+)
+
+func webVersion(v int) string { return fmt.Sprintf(`{"web":{"state":"up","config":{"v":%d}}}`, v) }
+
+// seriesRig is a rolloutRig on which the given versions of web are unhealthy.
+func seriesRig(t *testing.T, hives int, bad ...int) (a *apiary, url string) {
+	var started atomic.Pointer[apiary]
+	a, url, _ = rolloutRig(t, hives, func(n int, _ bool, _ time.Duration) string {
+		a := started.Load() // its lock is held
+		if a != nil && slices.ContainsFunc(bad, func(v int) bool { return a.hives[n].agents["web"].Config == wire.Config(fmt.Sprintf(`{"v":%d}`, v)) }) {
+			return "exit status 1"
+		}
+		return ""
+	})
+	started.Store(a)
+	return a, url
+}
+
+// begin starts a rollout, on all hives unless options names some.
+func (a *apiary) begin(name, agents, options string) answer {
+	a.t.Helper()
+	if !strings.Contains(options, `"hives"`) {
+		options += `,"all":true`
+	}
+	return a.ask("rollout.start."+name, `{"agents":`+agents+`,`+options+`}`)
+}
+
+// await waits until a rollout is in a state.
+func (a *apiary) await(name string, want wire.RolloutStage) (s wire.RolloutStatus) {
+	a.t.Helper()
+	defer func() { a.t.Logf("%+v", s) }()
+	natstest.Eventually(a.t, startLimit, fmt.Sprint("rollout ", name, " is ", want), func() bool {
+		s = wire.RolloutStatus{}
+		a.ask("rollout.status."+name, "").into(a.t, &s)
+		return s.State == want
+	})
+	return s
+}
+
+// roll starts a rollout and waits until it is in a state.
+func (a *apiary) roll(name, agents, options string, want wire.RolloutStage) wire.RolloutStatus {
+	a.t.Helper()
+	a.begin(name, agents, options).into(a.t, &wire.RolloutStarted{})
+	return a.await(name, want)
+}
+
+func (a *apiary) rollBack(name string) wire.RolloutStatus {
+	a.t.Helper()
+	a.ask("rollout.return."+name, "").into(a.t, &wire.RolloutStatus{})
+	return a.await(name, wire.RolloutReturned)
+}
+
+func (a *apiary) unfinished() (names []string) {
+	a.t.Helper()
+	var list wire.Rollouts
+	a.ask("rollout.list", `{"limit":1}`).into(a.t, &list)
+	for _, line := range list.Summary.Unfinished {
+		names = append(names, line.Rollout)
+	}
+	return names
+}
+
+func (a *apiary) put(bucket, key, value string) {
+	a.t.Helper()
+	if _, err := a.nc.Request(wire.KeySubject(bucket, key), []byte(value), startLimit); err != nil {
+		a.t.Fatal(err)
+	}
+}
+
+func TestRollout_BadOnesInARowShareOneBudget(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		a, _ := seriesRig(t, 4, 2, 3, 4, 5)
+		a.roll("v2", webVersion(2), toFail+`,"hives":["h00002"]`, wire.RolloutHalted)
+		a.roll("again", webVersion(2), toFail, wire.RolloutHalted)
+		a.declared("1121")
+		a.roll("v3", webVersion(3), toFail, wire.RolloutHalted)
+		a.declared("1131")
+
+		// The unhealthy hive is remembered when its rollout is gone.
+		a.ask("rollout.cancel.v3", "").into(t, &wire.RolloutStatus{})
+		a.ask("rollout.remove.v3", "").into(t, &wire.RolloutRemoved{})
+		a.roll("v4", webVersion(4), toFail, wire.RolloutHalted)
+		a.declared("1141")
+
+		// It also counts for a rollout that is resumed, although that one can no longer change it.
+		a.await("again", wire.RolloutSuperseded)
+		a.ask("rollout.resume.again", "").into(t, &wire.RolloutStatus{})
+		a.await("again", wire.RolloutSuperseded)
+		a.declared("1141")
+
+		a.begin("v6", webVersion(6), toSucceed+`,"exclude":["h2"]`).refused(t, wire.InvalidRequest)
+		a.roll("v6", webVersion(6), toSucceed+`,"exclude":["h00002"]`, wire.RolloutDone)
+		a.declared("6646")
+		a.roll("v7", webVersion(7), toSucceed, wire.RolloutDone)
+		a.declared("7777")
+		natstest.Eventually(t, startLimit, "no rollout is flagged", func() bool { return a.unfinished() == nil })
+
+		// Once it has recovered, it takes its turn in order of name.
+		a.roll("v5", webVersion(5), toFail, wire.RolloutHalted)
+		a.declared("5777")
+	})
+}
+
+func TestRollout_LaterOneSupersedes(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		a, url := seriesRig(t, 2, 5)
+		const v5, v6 = `{"web":{"state":"up","config":{"v":5}},"db":{"state":"up"}}`, `{"web":{"state":"up","config":{"v":6}},"db":{"state":"up"}}`
+		a.roll("v5", v5, toFail, wire.RolloutHalted)
+
+		// Neither a rollout of its other agent nor a repeat that fails too takes its place.
+		a.roll("db-too", `{"db":{"state":"paused"}}`, toSucceed, wire.RolloutDone)
+		a.roll("repeat", webVersion(5), toFail, wire.RolloutHalted)
+		a.rollBack("repeat")
+		a.await("v5", wire.RolloutHalted)
+		a.rollBack("db-too")
+
+		a.roll("v6", v6, toSucceed+`,"deadline":"5s"`, wire.RolloutDone)
+		if s := a.await("v5", wire.RolloutSuperseded); !strings.HasPrefix(s.Message, "superseded by v6; h00000 failed") || a.unfinished() != nil {
+			t.Errorf("%+v; unfinished: %v", s, a.unfinished())
+		}
+		if code := launch(t, "watch", "rollout", "v5", "--nats", url).waitExit(startLimit); code != 4 {
+			t.Errorf("watch ends with %d", code)
+		}
+		for _, op := range []string{"return", "resume"} {
+			if e := a.ask("rollout."+op+".v5", "").refused(t, wire.RolloutState); !strings.Contains(e.Message, "by v6") {
+				t.Errorf("%s: %s", op, e.Message)
+			}
+		}
+		a.rollBack("v6")
+		a.declared("51")
+
+		// A later rollout keeps the agents that it names, even where it changed nothing.
+		a.roll("db", `{"db":{"state":"up"}}`, toSucceed+`,"hives":["h00000"]`, wire.RolloutDone)
+		if s := a.rollBack("v5"); !strings.Contains(s.Message, "skipped agents that were changed since on h00000") {
+			t.Errorf("%+v", s)
+		}
+		if a.declared("11"); a.ask("declare.view.h00000", "").ok(t).Agents["db"].State != wire.Up {
+			t.Error("the rollback of v5 undid rollout db")
+		}
+	})
+}
+
+func TestRollout_RollsBackByValue(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		a, _ := seriesRig(t, 3)
+		const healthyFor = 300 * time.Millisecond
+		a.roll("v3", webVersion(3), `"healthy_for":"300ms"`, wire.RolloutDone)
+		a.roll("v4", webVersion(4), `"healthy_for":"300ms"`, wire.RolloutDone)
+		a.rollBack("v4")
+		if s := a.rollBack("v3"); s.Back != 3 || s.Message != "" {
+			t.Errorf("%+v", s)
+		}
+		a.declared("111")
+		a.heldTo(4, 1, healthyFor)
+
+		a.roll("v5", webVersion(5), toSucceed, wire.RolloutDone)
+		changed := a.ask("declare.view.h00000", "").ok(t).Revision
+		a.ask("declare.set.h00000.web", state("offline")).ok(t)
+		a.ask("declare.set.h00000.web", state("up")).ok(t)
+		a.ask("declare.undo.h00000", fmt.Sprintf(`{"revision":%d}`, changed)).refused(t, wire.Overtaken)
+		a.ask("declare.set.h00001.web", `{"config":{"v":9}}`).ok(t)
+		if s := a.rollBack("v5"); s.Back != 2 || s.LeftAlone != 1 || s.Message != "skipped agents that were changed since on h00001" {
+			t.Errorf("%+v", s)
+		}
+		a.declared("191")
+
+		// A hive that was skipped for a later rollout is rolled back once that one has returned.
+		a.roll("v6", webVersion(6), toSucceed, wire.RolloutDone)
+		a.roll("v7", webVersion(7), toSucceed+`,"hives":["h00000"]`, wire.RolloutDone)
+		for range 2 {
+			a.rollBack("v6")
+			a.declared("791")
+		}
+		a.rollBack("v7")
+		if s := a.rollBack("v6"); s.Back != 3 || s.Message != "" {
+			t.Errorf("%+v", s)
+		}
+		a.declared("191")
+	})
+}
+
+func TestRollout_PatchKeepsStatesAndAddresses(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		a, url := seriesRig(t, 4)
+		declare := func(n int, state string, version int) string {
+			config := fmt.Sprintf(`{"env":{"V":%d},"service":{"address":"10.0.0.%d:80"}}`, version, n)
+			return fmt.Sprintf(`{"state":%q,"config":%s}`, state, config)
+		}
+		states := []string{"up", "offline", "up", "up"}
+		for n, version := range []int{1, 1, 1, 2} {
+			a.ask("declare.set."+apiaryName(n)+".api", declare(n, states[n], version)).ok(t)
+		}
+		for _, agents := range []string{`{"api":` + declare(0, "up", 2) + `}`, `{"api":{"patch":{"service":{"address":"10.0.0.9:80"}}}}`} {
+			if e := a.begin("v2", agents, toSucceed).refused(t, wire.InvalidRequest); !strings.Contains(e.Message, `"address":":PORT"`) {
+				t.Error(e.Message)
+			}
+		}
+		const patch = `{"api":{"patch":{"env":{"V":2}}}}`
+		a.begin("v2", strings.Replace(patch, "api", "ipa", 1), toSucceed).refused(t, wire.InvalidRequest)
+
+		dry := launch(t, "rollout", "start", "v2", "--nats", url, "--all", "--agents", patch, "--steps", "1,100%", "--dry-run", "-o", "table")
+		if code := dry.waitExit(startLimit); code != 0 || !strings.Contains(dry.out.String(), "config.env.V 1 → 2") ||
+			!strings.Contains(dry.out.String(), "3 hives would change, 1 unchanged") {
+			t.Errorf("the dry run ends with %d: %s%s", code, dry.out, dry.err)
+		}
+		if got := a.begin("v2", `{"api":{"patch":{"comand":["x"]}}}`, `"dry_run":true`); !strings.Contains(string(got.raw), "did you mean") {
+			t.Errorf("the dry run should warn of the typo: %s", got.raw)
+		}
+		a.ask("rollout.status.v2", "").refused(t, wire.RolloutNotFound)
+
+		expect := func(versions ...int) {
+			t.Helper()
+			for n, version := range versions {
+				if got := a.ask("declare.set."+apiaryName(n)+".api", declare(n, states[n], version)).ok(t); got.Changed {
+					t.Errorf("%s was not %s", apiaryName(n), declare(n, states[n], version))
+				}
+			}
+		}
+		if s := a.roll("v2", patch, toSucceed+`,"steps":[1,"100%"]`, wire.RolloutDone); s.Done != 4 {
+			t.Errorf("%+v", s)
+		}
+		expect(2, 2, 2, 2)
+		a.rollBack("v2")
+		expect(1, 1, 1, 2)
+
+		// A config that differs only in the order of its keys is no change.
+		reordered := `{"api":{"config":{"service":{"address":"10.0.0.0:80"},"env":{"V":1}}}}`
+		if s := a.roll("same", reordered, toSucceed+`,"hives":["h00000"]`, wire.RolloutDone); s.Done != 1 {
+			t.Errorf("%+v", s)
+		}
+	})
+}
+
+// The simulated hives report no features, like those of older releases.
+func TestRollout_SkipsHivesThatLackAFeature(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		a, _ := seriesRig(t, 2)
+		s := a.roll("v2", `{"web":{"patch":{"command":["sleep",900]}}}`, toSucceed, wire.RolloutHalted)
+		if s.LeftAlone != 2 || !strings.HasPrefix(s.Worst[0].Error, "upgrade this hive") {
+			t.Errorf("%+v", s)
+		}
+		a.declared("11")
+
+		// Upgraded hives get the change, unless somebody has changed them meanwhile.
+		a.ask("declare.set.h00000.web", `{"config":{"v":9}}`).ok(t)
+		a.mu.Lock()
+		for i := range a.hives {
+			a.hives[i].features, a.hives[i].due = agentconfig.Features(), time.Now()
+		}
+		a.mu.Unlock()
+		natstest.Eventually(t, startLimit, "the upgrade is noticed", func() bool { return a.await("v2", wire.RolloutHalted).LeftAlone < 2 })
+		a.ask("rollout.resume.v2", "").into(t, &wire.RolloutStatus{})
+		if s := a.await("v2", wire.RolloutDone); s.Done != 1 || s.LeftAlone != 1 {
+			t.Errorf("%+v", s)
+		}
+		a.declared("9")
+	})
+}
+
+func TestRollout_AnOfflineAgentIsNoCanary(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		a, _ := seriesRig(t, 4, 2)
+		a.ask("declare.set.h00000.web", state("offline")).ok(t)
+		const steps = `,"steps":[1,"100%"],"max_off":3`
+		a.roll("v2", `{"web":{"patch":{"v":2}}}`, toFail+steps, wire.RolloutHalted)
+		a.declared("1211")
+		a.roll("v3", `{"web":{"patch":{"v":3}}}`, toSucceed+steps, wire.RolloutDone)
+		a.declared("3333")
+	})
+}
+
+func TestRollout_ManyStartAtOnce(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		const hives = 32
+		a, _ := seriesRig(t, hives)
+		var starts sync.WaitGroup
+		for n := range hives {
+			starts.Go(func() {
+				body := fmt.Sprintf(`{"agents":%s,"hives":[%q],%s}`, webVersion(2), apiaryName(n), toLinger)
+				if got, err := try(a.nc, time.Minute, fmt.Sprint("muster.rollout.start.r", n), body, wire.HeaderTimeout, "50s"); err != nil || got.failure != nil {
+					t.Errorf("start %d: %v %s", n, err, got.raw)
+				}
+			})
+		}
+		starts.Wait()
+	})
+}
+
+func TestRollout_CancelAndRemove(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		a, _ := seriesRig(t, 2)
+		js, _ := jetstream.New(a.nc)
+		stream, err := js.Stream(t.Context(), wire.BucketStream(wire.BucketRollouts))
+		if err != nil {
+			t.Fatal(err)
+		}
+		stored := func(key string) (revisions uint64, deleted bool) {
+			subject := wire.KeySubject(wire.BucketRollouts, key)
+			info, err := stream.Info(t.Context(), jetstream.WithSubjectFilter(subject))
+			last, lastErr := stream.GetLastMsgForSubject(t.Context(), subject)
+			if err != nil || lastErr != nil {
+				t.Fatal(key, err, lastErr)
+			}
+			return info.State.Subjects[subject], len(last.Data) == 0 && last.Header.Get(jetstream.MsgTTLHeader) != ""
+		}
+		a.roll("r", webVersion(2), toLinger, wire.RolloutRunning)
+		a.until("a change", func(s wire.RolloutStatus) bool { return s.WaitingFor == "h00000 to be healthy" })
+		a.ask("rollout.remove.r", "").refused(t, wire.RolloutState)
+		for range 2 {
+			if s := a.steer("cancel"); s.State != wire.RolloutCancelled {
+				t.Errorf("%+v", s)
+			}
+		}
+		a.ask("rollout.resume.r", "").refused(t, wire.RolloutState)
+		a.begin("r", webVersion(2), toLinger).refused(t, wire.RolloutState) // that would lose its rollback
+		a.declared("21")
+		a.roll("done", webVersion(3), toSucceed, wire.RolloutDone)
+		for _, name := range []string{"r", "done"} {
+			if n, _ := stored(name); n != 1 {
+				t.Errorf("ended rollout %s has %d revisions", name, n)
+			}
+		}
+		var removed wire.RolloutRemoved
+		for _, want := range []bool{true, false} {
+			if a.ask("rollout.remove.r", "", wire.HeaderRequestID, fmt.Sprint(want)).into(t, &removed); removed.Changed != want {
+				t.Errorf("%+v, want changed %t", removed, want)
+			}
+		}
+		for _, key := range []string{"r", wire.RolloutBlockKey("r", 0)} {
+			if n, deleted := stored(key); n != 1 || !deleted {
+				t.Errorf("%s has %d revisions; the last is an expiring tombstone: %t", key, n, deleted)
+			}
+		}
+
+		// A corrupt active rollout blocks every start until it is cancelled, and is not overwritten.
+		a.roll("r", webVersion(4), toLinger, wire.RolloutRunning)
+		a.ask("rollout.remove.r", "", wire.HeaderRequestID, "true") // a retry does not remove the new one
+		a.await("r", wire.RolloutRunning)
+		a.put(wire.BucketRollouts, "r", "{broken")
+		const other = `{"db":{"state":"up"}}`
+		if e := a.begin("db", other, toSucceed).refused(t, wire.CorruptRecord); !strings.Contains(e.Message, "muster rollout cancel r") {
+			t.Error(e.Message)
+		}
+		a.ask("rollout.remove.r", "").refused(t, wire.CorruptRecord)
+		if a.steer("cancel"); a.unfinished() != nil {
+			t.Errorf("unfinished: %v", a.unfinished())
+		}
+		a.roll("db", other, toSucceed, wire.RolloutDone)
+		if last, err := stream.GetLastMsgForSubject(t.Context(), wire.KeySubject(wire.BucketRollouts, "r")); err != nil || string(last.Data) != "{broken" {
+			t.Errorf("the corrupt record was overwritten: %v", err)
+		}
+		a.ask("rollout.remove.r", "").into(t, &removed)
+		a.ask("rollout.status.r", "").refused(t, wire.RolloutNotFound)
+	})
+}

@@ -1,0 +1,91 @@
+package acceptance
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"muster/runtime/natstest"
+	"muster/wire"
+)
+
+func (h *host) waitBackend(address string, want bool) {
+	h.t.Helper()
+	natstest.Eventually(h.t, startLimit, fmt.Sprintf("%s is a backend: %t", address, want), func() bool {
+		return strings.Contains(string(ask(h.t, h.nc, "muster.resolve.lookup.web", "").raw), `"`+address+`"`) == want
+	})
+}
+
+func TestRunner_LastAcceptedConfigSurvivesAReboot(t *testing.T) {
+	t.Parallel()
+	h := startHost(t)
+	h.declare("set.h1.a", sleeper(`,"service":{"name":"web","address":":80","drain":"0s"}`))
+	h.waitBackend("127.0.0.1:80", true)
+	pid := h.runs("a", 0)
+	h.declare("set.h1.a", `{"state":"up","config":{"comand":["sleep","600"]}}`)
+	h.until("the typo is reported", func(s wire.HiveStatus) bool { return !s.InSync && strings.Contains(s.Agents["a"].Error, "comand") })
+	if h.runs("a", 0) != pid {
+		t.Error("the typo restarted the agent")
+	}
+
+	h.end(syscall.SIGKILL)
+	h.killAgents("a")
+	h.args = append(h.args, "--address", "127.0.0.9")
+	h.begin(h.node.URL())
+	pid = h.runs("a", pid)
+	h.waitBackend("127.0.0.9:80", true)
+	if env, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid)); !strings.Contains(string(env), "MUSTER_ADDRESS=127.0.0.9\x00") {
+		t.Errorf("the agent does not get the hive's address: %v", err)
+	}
+
+	h.declare("set.h1.a", `{"state":"up","config":{}}`)
+	if h.well(time.Time{}, 0); h.pids("a") != nil {
+		t.Error("removing the config does not stop the process")
+	}
+}
+
+func TestRunner_DrainsBeforeItStops(t *testing.T) {
+	t.Parallel()
+	h := startHost(t)
+	serve := func(drain string) {
+		h.declare("set.h1.a", sleeper(`,"service":{"name":"web","address":":80","drain":"`+drain+`"}`))
+		h.well(time.Time{}, 0)
+		h.waitBackend("127.0.0.1:80", true)
+	}
+	serve("10m")
+	pid := h.runs("a", 0)
+	h.declare("set.h1.a", state("offline"))
+	h.waitBackend("127.0.0.1:80", false)
+	if serve("300ms"); h.runs("a", 0) != pid {
+		t.Error("the agent was stopped during its drain")
+	}
+	began := time.Now()
+	h.declare("set.h1.a", state("offline"))
+	natstest.Eventually(t, startLimit, "the agent stops", func() bool { return h.pids("a") == nil })
+	if took := time.Since(began); took < 300*time.Millisecond {
+		t.Errorf("it stopped after %v", took)
+	}
+}
+
+func TestRunner_CopiedRecordKeepsItsData(t *testing.T) {
+	t.Parallel()
+	h := startHost(t)
+	bucket := wantedOf(t, h.nc, wire.BucketWanted)
+	for revision := uint64(0); revision < 5; {
+		revision = bucket.put("h1", `{"agents":{"a":{"state":"up","replaces":3,"config":{"command":["sleep","600"]}}}}`)
+		h.well(time.Time{}, 0)
+	}
+	pid, data := h.runs("a", 0), h.store+"/agents/a/data"
+	if err := os.WriteFile(data, []byte("precious\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	h.end(syscall.SIGKILL)
+	began := time.Now()
+	h.begin(h.node.URL())
+	if h.well(began, 0); h.runs("a", 0) != pid || len(lines(t, data)) == 0 {
+		t.Error("the restart of the hive destroyed the agent")
+	}
+}

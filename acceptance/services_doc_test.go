@@ -1,0 +1,72 @@
+package acceptance
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"muster/runtime/natstest"
+)
+
+// servicesBlock is the block of docs/services.md that has a text in it, with replacements: old and new in turn.
+func servicesBlock(t *testing.T, text string, replacements ...string) string {
+	t.Helper()
+	page, err := os.ReadFile("../docs/services.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range regexp.MustCompile("(?s)```\\w+\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
+		if block := m[1]; strings.Contains(block, text) {
+			for i := 0; i < len(replacements); i += 2 {
+				if !strings.Contains(block, replacements[i]) { // it would go elsewhere than to the test's servers
+					t.Fatalf("%q is not in\n%s", replacements[i], block)
+				}
+			}
+			return strings.NewReplacer(replacements...).Replace(block)
+		}
+	}
+	t.Fatalf("no block has %q", text)
+	return ""
+}
+
+// isBackend runs a program of the page until it is found; stop ends it, and sees that it is no longer.
+func isBackend(t *testing.T, url string, args ...string) (stop func()) {
+	t.Helper()
+	p, nc := prepare(t), natstest.Connect(t, url)
+	cmd := exec.Command(args[0], args[1:]...)
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(p.cmd.Env, "NATS_URL="+url), p.out, p.err
+	p.cmd = cmd
+	p.start()
+	foundAt(t, nc, "web", "10.0.0.5:8080")
+	return func() {
+		deregistered := expectDeregistration(t, nc, "web")
+		p.signal(syscall.SIGTERM)
+		p.waitExit(startLimit)
+		deregistered()
+	}
+}
+
+// What needs more than Go and a shell is in services_long_test.go.
+func TestServicesDocument(t *testing.T) {
+	t.Parallel()
+	url := natstest.Start(t).URL()
+	startResolve(t, url, "resolve")
+	web := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer web.Close()
+	isBackend(t, url, "sh", "-c", servicesBlock(t, "./server", "muster ", "exec "+binary()+" ", "http://127.0.0.1:8080", web.URL, "./server", "sleep 60"))()
+	isBackend(t, url, "sh", "-c", servicesBlock(t, "trap", "nats req", binary()+" call"))()
+}
+
+// A program that imports client gets no server, no metrics, no DNS library and no tracing with it.
+func TestClient_ImportsLittle(t *testing.T) {
+	t.Parallel()
+	out, err := exec.Command("go", "list", "-deps", "muster/client").Output()
+	if heavy := regexp.MustCompile(`nats-server|prometheus|miekg|opentelemetry|protobuf|muster/functions`).Find(out); err != nil || heavy != nil {
+		t.Errorf("it imports %s: %v", heavy, err)
+	}
+}

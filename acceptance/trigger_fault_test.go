@@ -1,0 +1,236 @@
+package acceptance
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/runtime/natstest"
+	"muster/wire"
+)
+
+// The function is killed after its write and before its ack: from the moment its write was passed on it hears nothing.
+func TestTriggerIsAppliedOnce_KilledBetweenWriteAndAck(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		line := natstest.StartProxy(t, s.URL())
+		first := serveProcess(t, line.URL(), "declare")
+		b := busOf(t, s.URL())
+		for round := range 2 {
+			hive := "h" + strconv.Itoa(round)
+			line.OnClientBytes(func(data []byte) {
+				if words := strings.Fields(string(data)); len(words) > 1 && strings.HasSuffix(words[0], "PUB") && words[1] == "$KV.muster_wanted."+hive {
+					line.OnClientBytes(nil)
+					line.DropToClient(true)
+				}
+			})
+			b.event("declare.set."+hive+".a", "killed-"+hive, `{"state":"up"}`)
+			natstest.Eventually(t, startLimit, "the change is stored", func() bool { return b.state("MUSTER_EVENTS").Msgs == uint64(round+1) })
+			first.signal(syscall.SIGKILL)
+			first.waitExit(startLimit)
+			line.Cut()
+			line.DropToClient(false)
+			line.Heal()
+			if b.left() != 1 {
+				t.Errorf("%d triggers are left, want the one that was not acknowledged", b.left())
+			}
+			first = serveProcess(t, line.URL(), "declare")
+			b.settled()
+			if h := wanted(t, b.nc).history(hive); len(h) != 1 {
+				t.Errorf("%d revisions, want 1", len(h))
+			}
+		}
+		c, err := b.js.Consumer(ctx(t), "MUSTER_TRIGGERS", wire.DurableTriggers("declare"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if i := c.CachedInfo(); i.NumAckPending != 0 || i.NumPending != 0 || len(b.dead()) != 0 || b.state("MUSTER_EVENTS").Msgs != 2 {
+			t.Errorf("left to redeliver: %+v, dead: %d, events: %d", i, len(b.dead()), b.state("MUSTER_EVENTS").Msgs)
+		}
+	})
+}
+
+// JetStream answers the function nothing for 10 s, while triggers arrive at it.
+func TestTriggersWaitWhileJetStreamIsAway(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		line := natstest.StartProxy(t, s.URL())
+		startReplica(t, line.URL(), "declare")
+		b := busOf(t, s.URL())
+		told := spyOnAcks(t, b.nc)
+		line.HoldToClient(func(m []byte) bool {
+			words := strings.Fields(string(m[:min(len(m), 200)]))
+			return len(words) > 1 && strings.HasSuffix(words[0], "MSG") && strings.HasPrefix(words[1], "_INBOX")
+		})
+		const triggers = 20
+		for i := range triggers {
+			b.event(fmt.Sprintf("declare.set.h%d.a", i), fmt.Sprintf("away-%d", i), `{"state":"paused"}`)
+			<-time.After(100 * time.Millisecond)
+		}
+		<-time.After(10*time.Second - triggers*100*time.Millisecond)
+		line.HoldToClient(nil)
+		b.settled()
+		for i := range triggers {
+			if d := ask(t, b.nc, fmt.Sprintf("muster.declare.view.h%d", i), "").ok(t); d.Agents["a"].State != wire.Paused {
+				t.Errorf("hive h%d: %+v", i, d)
+			}
+		}
+		if len(b.dead()) > 0 {
+			t.Errorf("%d are dead", len(b.dead()))
+		}
+		told.mu.Lock()
+		defer told.mu.Unlock()
+		tried := 0
+		for seq, all := range told.by {
+			for i := range all {
+				tried = max(tried, all[i].count)
+				if i == 0 {
+					continue
+				}
+				gap := all[i].at.Sub(all[i-1].at)
+				if gap < time.Second || i > 1 && all[i].word == "-NAK" && gap < all[i-1].at.Sub(all[i-2].at) {
+					t.Errorf("trigger %d: deliveries %+v: gaps must grow and be 1s at least", seq, all)
+				}
+			}
+		}
+		if tried > 5 || tried < 2 {
+			t.Errorf("%d deliveries, want 2 to 5", tried)
+		}
+	})
+}
+
+// Events and triggers flow while a replica is killed, the durable and the events stream are deleted, and the broker is
+// restarted. Each trigger is applied once, and its event is there.
+func TestTriggersSurviveWhatHappensToThem(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		replicas := []*program{serveProcess(t, s.URL(), "declare"), serveProcess(t, s.URL(), "declare")}
+		b := busOf(t, s.URL())
+		var sent atomic.Int64
+		flowing, stop := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		const callers = 8
+		for i := range callers {
+			wg.Go(func() {
+				for n := 0; flowing.Err() == nil; n++ {
+					m := &nats.Msg{
+						Subject: fmt.Sprintf("muster.trigger.declare.set.h%d-%d.a", i, n/100), // a bucket keeps 256 revisions of a hive
+						Data:    fmt.Appendf(nil, `{"specversion":"1.0","id":"%d-%d","source":"/flow","type":"t","data":{"state":%q}}`, i, n, []string{"up", "paused"}[n%2]),
+					}
+					for flowing.Err() == nil { // at least once; the id makes it once
+						if _, err := b.nc.RequestMsg(m, time.Second); err == nil {
+							sent.Add(1)
+							break
+						}
+						<-time.After(betweenRequests)
+					}
+					<-time.After(betweenRequests)
+				}
+			})
+		}
+		more := func(what string, n int64) {
+			t.Helper()
+			from := sent.Load()
+			natstest.Eventually(t, startLimit, what, func() bool { return sent.Load() > from+n })
+		}
+		more("triggers flow", 50)
+		replicas[0].signal(syscall.SIGKILL)
+		more("they flow past a killed replica", 50)
+		replicas[0] = serveProcess(t, s.URL(), "declare")
+		if err := b.js.DeleteConsumer(ctx(t), "MUSTER_TRIGGERS", wire.DurableTriggers("declare")); err != nil {
+			t.Fatal(err)
+		}
+		more("they flow past a deleted durable", 50)
+		s.Restart()
+		more("they flow past a restart", 50)
+		if err := b.js.DeleteStream(ctx(t), "MUSTER_EVENTS"); err != nil {
+			t.Fatal(err)
+		}
+		more("they flow past deleted events", 50)
+		stop()
+		wg.Wait()
+		b.settled()
+		if dead := b.dead(); len(dead) > 0 {
+			t.Errorf("%d dead, the first of %s", len(dead), dead[0].Header.Get("Muster-Error-Code"))
+		}
+		revisions, causes := map[string]uint64{}, map[string]bool{}
+		for _, m := range b.all("KV_muster_wanted") {
+			if strings.Contains(m.Subject, "_req") {
+				continue
+			}
+			cause := m.Header.Get("ce-causationid")
+			if causes[cause] || cause == "" {
+				t.Errorf("%s: trigger %q was applied twice, or not named", m.Subject, cause)
+			}
+			causes[cause] = true
+			revisions["muster.event.hive."+strings.TrimPrefix(m.Subject, "$KV.muster_wanted.")]++
+		}
+		natstest.Eventually(t, startLimit, "the events of all revisions are there again", func() bool {
+			events := map[string]uint64{}
+			s, err := b.js.Stream(ctx(t), "MUSTER_EVENTS")
+			if err == nil {
+				var info *jetstream.StreamInfo
+				if info, err = s.Info(ctx(t), jetstream.WithSubjectFilter("muster.event.>")); err == nil {
+					events = info.State.Subjects
+				}
+			}
+			return err == nil && maps.Equal(events, revisions)
+		})
+		t.Logf("%d triggers", sent.Load())
+	})
+}
+
+// Whose settings the durable has is defined: those that it was made with. Who would have others says so.
+func TestTriggersDurableIsLeftAsItIs(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		r := startReplica(t, s.URL(), "declare")
+		b := busOf(t, s.URL())
+		name := wire.DurableTriggers("declare")
+		c, err := b.js.Consumer(ctx(t), "MUSTER_TRIGGERS", name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		config := c.CachedInfo().Config
+		config.AckWait = 77 * time.Second
+		if _, err := b.js.UpdateConsumer(ctx(t), "MUSTER_TRIGGERS", config); err != nil {
+			t.Fatal(err)
+		}
+		natstest.Eventually(t, startLimit, "readiness names the difference", func() bool { return strings.Contains(r.problem(ctx(t)), "ack_wait is 1m17s, not 10s") })
+		b.event("declare.set.h1.a", "1", `{"state":"up"}`) // it works on
+		b.settled()
+		if c, err = b.js.Consumer(ctx(t), "MUSTER_TRIGGERS", name); err != nil || c.CachedInfo().Config.AckWait != 77*time.Second {
+			t.Errorf("it was changed: %v", err)
+		}
+		// Somebody else's consumer stands in the way.
+		if _, err := b.js.CreateConsumer(ctx(t), "MUSTER_TRIGGERS", jetstream.ConsumerConfig{Durable: "THIEF", FilterSubject: "muster.trigger.*.set.>"}); err == nil {
+			t.Error("another consumer may take our triggers")
+		}
+		r.stop()
+		if err := b.js.DeleteConsumer(ctx(t), "MUSTER_TRIGGERS", name); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := b.js.CreateConsumer(ctx(t), "MUSTER_TRIGGERS", jetstream.ConsumerConfig{Durable: "THIEF", FilterSubject: "muster.trigger.*.set.>"}); err != nil {
+			t.Fatal(err)
+		}
+		again := connectReplica(t, s.URL(), "declare")
+		natstest.Eventually(t, startLimit, "readiness names the other one", func() bool { return strings.Contains(again.problem(ctx(t)), "THIEF") })
+		ask(t, b.nc, "muster.declare.set.h1.a", state("paused")).ok(t) // requests are served
+		if err := b.js.DeleteConsumer(ctx(t), "MUSTER_TRIGGERS", "THIEF"); err != nil {
+			t.Fatal(err)
+		}
+		b.event("declare.set.h1.a", "2", `{"state":"offline"}`)
+		b.settled()
+		natstest.Eventually(t, startLimit, "ready", func() bool { return again.problem(ctx(t)) == "" })
+	})
+}

@@ -1,0 +1,159 @@
+package acceptance
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/runtime/natstest"
+	"muster/wire"
+)
+
+func undoOf(revision uint64) string { return fmt.Sprintf(`{"revision":%d,"agents":["web"]}`, revision) }
+
+// Sixteen writers keep changing agents of their own, through two replicas. An undo beside them gets through, and costs none of them a change.
+func TestUndo_BesideSixteenWriters(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		a, b := pair(t, s.URL(), s.URL())
+		nc := natstest.Connect(t, s.URL())
+		ask(t, nc, a.subject("set.h1.web"), state("up")).ok(t)
+		var writers sync.WaitGroup
+		for round := range 5 {
+			paused := ask(t, nc, a.subject("set.h1.web"), state("paused")).ok(t)
+			var wrote atomic.Int64
+			writing := make(chan struct{})
+			for i := range 16 {
+				writers.Go(func() {
+					for n := range 12 { // together fewer than the bucket keeps
+						subject := []*replica{a, b}[i%2].subject(fmt.Sprintf("set.h1.w%d", i))
+						got, err := keepTrying(nc, startLimit, subject, state([]string{"offline", "up"}[n%2]))
+						if wrote.Add(1) == 16 {
+							close(writing)
+						}
+						if err != nil || !got.decl.Changed {
+							t.Errorf("%s: %v %.200s", subject, err, got.raw)
+						}
+					}
+				})
+			}
+			<-writing
+			undone := ask(t, nc, []*replica{a, b}[round%2].subject("undo.h1"), undoOf(paused.Revision))
+			writers.Wait()
+			if !undone.ok(t).Changed {
+				t.Fatalf("nothing was undone: %s", undone.raw)
+			}
+			for name, agent := range ask(t, nc, b.subject("view.h1"), "").ok(t).Agents {
+				if agent.State != wire.Up {
+					t.Errorf("round %d: %s is %s", round, name, agent.State)
+				}
+			}
+		}
+	})
+}
+
+// An undo and a removal whose replica was killed are repeated on another one. They are answered as before, and what came since stays.
+func TestUndo_RepeatedAfterACrash(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		nc := natstest.Connect(t, s.URL())
+		events, err := nc.SubscribeSync("muster.event.hive.h1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		first := serveProcess(t, s.URL(), "declare") // meanwhile all servers hear of the subscription
+		ask(t, nc, "muster.declare.set.h1.web", state("up")).ok(t)
+		paused := ask(t, nc, "muster.declare.set.h1.web", state("paused")).ok(t)
+		ask(t, nc, "muster.declare.label.h1", `{"labels":{"zone":"a","old":"yes"}}`).ok(t)
+		reports := wantedOf(t, nc, wire.BucketReported)
+		reports.put("h1", `{"agents":{}}`)
+		both := func() string {
+			undone := ask(t, nc, "muster.declare.undo.h1", undoOf(paused.Revision), wire.HeaderRequestID, "u")
+			removed := ask(t, nc, "muster.declare.remove.h1", `{"confirm":"h1","force":true}`, wire.HeaderRequestID, "r")
+			return fmt.Sprint(undone.ok(t), removed.ok(t))
+		}
+		answered := both()
+		first.signal(syscall.SIGKILL)
+		first.waitExit(startLimit)
+		serveProcess(t, s.URL(), "declare")
+		natstest.Eventually(t, startLimit, "the report is gone", func() bool {
+			_, err := reports.kv.Get(ctx(t), "h1")
+			return errors.Is(err, jetstream.ErrKeyNotFound)
+		})
+		since := ask(t, nc, "muster.declare.set.h1.web", state("paused")).ok(t)
+		ask(t, nc, "muster.declare.label.h1", `{"labels":{"zone":"a"}}`).ok(t)
+		if again := both(); again != answered {
+			t.Errorf("first %s, then %s", answered, again)
+		}
+		var labelled wire.Labelled
+		ask(t, nc, "muster.declare.label.h1", "").into(t, &labelled)
+		if now := ask(t, nc, "muster.declare.view.h1", "").ok(t); now.Revision != since.Revision || fmt.Sprint(labelled.Labels) != "map[zone:a]" {
+			t.Errorf("what came since has become %+v, %v", now, labelled.Labels)
+		}
+		for i, operation := range []string{"", "", "", wire.KVDelete, ""} {
+			m, err := events.NextMsg(startLimit)
+			if err != nil || m.Header.Get(wire.HeaderKVOperation) != operation || m.Header.Get(wire.HeaderCEType) != wire.EventHiveDeclared {
+				t.Fatalf("event %d: %v %+v", i, err, m)
+			}
+		}
+	})
+}
+
+// Requests of two users that come at once are never one revision: history names each change's own user.
+func TestWho_OfTwoUsersAtOnce(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := startLocked(t, "conf", "", "function:all", "operator:a", "operator:b")
+		launch(t, s.as("function.all", "serve", "--http", "127.0.0.1:0")...).waitReady()
+		conns := map[string]*nats.Conn{"a": s.connect("operator.a"), "b": s.connect("operator.b")}
+		var all sync.WaitGroup
+		for i := range 40 {
+			for user, nc := range conns {
+				all.Go(func() {
+					if a, err := keepTrying(nc, startLimit, fmt.Sprintf("muster.declare.set.h1.%s%d", user, i), state("up")); err != nil || a.failure != nil {
+						t.Errorf("%v %s", err, a.raw)
+					}
+				})
+			}
+		}
+		all.Wait()
+		var past wire.History
+		ask(t, conns["a"], "muster.declare.history.h1", `{"limit":100}`).into(t, &past)
+		told := 0
+		for _, c := range past.Changes {
+			for name := range c.Agents {
+				if told++; c.By != s.key(t, "operator."+name[:1]) {
+					t.Errorf("revision %d by %s has changed %s", c.Revision, c.By, name)
+				}
+			}
+		}
+		if told != 80 {
+			t.Errorf("%d of 80 changes are told", told)
+		}
+	})
+}
+
+// BenchmarkHistory asks for the history of a hive of 20 agents that has as many revisions as are kept.
+func BenchmarkHistory(b *testing.B) {
+	url := startServers(b, 1)[0].url
+	serveProcess(b, url)
+	nc := natstest.Connect(b, url)
+	for n := range 300 {
+		ask(b, nc, fmt.Sprintf("muster.declare.set.h1.a%d", n%20), state([]string{"up", "paused"}[n/20%2])).ok(b)
+	}
+	for name, body := range map[string]string{"page": "", "all": `{"limit":256}`, "agent": `{"agent":"a1"}`} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				if m, err := nc.Request("muster.declare.history.h1", []byte(body), time.Second); err != nil || m.Header.Get(wire.HeaderError) != "" {
+					b.Fatal(err, m)
+				}
+			}
+		})
+	}
+}
