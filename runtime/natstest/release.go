@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -57,6 +58,9 @@ var (
 	built   = map[string]string{}
 )
 
+// moduleFlags apply to this module only, and make the build of another one fail.
+var moduleFlags = regexp.MustCompile(`-mod(file)?=\S*`)
+
 // build returns the binary of a release.
 func build(release string) (string, error) {
 	version, known := newest[release]
@@ -72,7 +76,8 @@ func build(release string) (string, error) {
 	for range 3 {
 		var failure bytes.Buffer
 		cmd := exec.Command("go", "run", "-exec", "echo", "github.com/nats-io/nats-server/v2@v"+version)
-		cmd.Dir, cmd.Env, cmd.Stderr = os.TempDir(), append(os.Environ(), "GOFLAGS=-trimpath"), &failure
+		flags := moduleFlags.ReplaceAllString(os.Getenv("GOFLAGS"), "")
+		cmd.Dir, cmd.Env, cmd.Stderr = os.TempDir(), append(os.Environ(), "GOFLAGS="+flags), &failure
 		out, err := cmd.Output()
 		if err != nil {
 			return "", fmt.Errorf("build nats-server %s: %w\n%s", version, err, failure.Bytes())
