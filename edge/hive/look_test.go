@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	command "muster/edge/hook"
+	_ "muster/internal/fixedseed"
 	"muster/wire"
 )
 

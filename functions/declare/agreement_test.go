@@ -10,6 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	_ "muster/internal/fixedseed"
 	"muster/wire"
 )
 

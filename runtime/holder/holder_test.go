@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	_ "muster/internal/fixedseed"
 )
 
 // world is some replicas and what is on its way between them. Nothing takes longer than a step.

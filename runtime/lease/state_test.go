@@ -6,6 +6,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	_ "muster/internal/fixedseed"
 	"muster/wire"
 )
 

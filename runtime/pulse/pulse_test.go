@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	_ "muster/internal/fixedseed"
 )
 
 // line is a process, its server and what is on its way between them, in steps of 10 ms.

@@ -11,6 +11,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	_ "muster/internal/fixedseed"
 	"muster/runtime/store"
 	"muster/wire"
 )

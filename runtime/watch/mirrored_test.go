@@ -9,6 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	_ "muster/internal/fixedseed"
 	"muster/wire"
 )
 

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	_ "muster/internal/fixedseed"
 )
 
 func TestTable(t *testing.T) {

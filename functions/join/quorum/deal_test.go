@@ -16,6 +16,7 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/functions/join/quorum"
+	_ "muster/internal/fixedseed"
 	"muster/wire"
 )
 

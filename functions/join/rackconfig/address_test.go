@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	_ "muster/internal/fixedseed"
 )
 
 func TestSledSubnet(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	mdns "github.com/miekg/dns"
 	"pgregory.net/rapid"
 
+	_ "muster/internal/fixedseed"
 	"muster/wire"
 )
 

@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/functions/resolve/machine"
+	_ "muster/internal/fixedseed"
 	"muster/wire"
 )
 

@@ -54,7 +54,10 @@ func (w *world) checkLook(l *Look) {
 		settled := h.Left != "" || !is.counts || is.healthy || h.Failed
 		w.holds("healthy hives go first, in order of name", !placed || !passedOver || was.Inherited)
 		w.holds("inherited hives go before all others", !placed || was.Inherited || !inheritedWaits)
-		w.holds("a hive is inherited until it is healthy", !was.Inherited || h.Inherited || placed || !is.inherited || l.State != wire.RolloutRunning)
+		// A hive that does not report how long it has been in sync can hide a restart after a change by hand.
+		hidden := w.untold && is.hand != 0
+		w.holds("a hive is inherited until it is healthy",
+			!was.Inherited || h.Inherited || placed || !is.inherited || hidden || l.State != wire.RolloutRunning)
 		w.holds("a hive is counted as done only while it is healthy", !h.proves() || is.healthy || is.hand != 0)
 		w.holds("a silent hive gets the change only when another is healthy with it", !placed || is.condition != Silent || proven || was.Inherited)
 		w.holds("a hive is left alone only if somebody has changed it", h.Left == "" || is.hand != 0)
