@@ -26,18 +26,19 @@ type fault struct {
 	inject func(*whole)
 }
 
-// faults lists the lossy faults last, so that the first pass never waits for recoveryGrace.
 var faults = []fault{
+	{"leader's server cut off", true, (*whole).cutLeader}, // first, while callers are at home at all servers
+	{"replica killed", true, func(w *whole) { w.killReplica(0) }},
 	{"replicas stopped and started in turn", false, (*whole).roll},
 	{"leaders step down", false, (*whole).stepDown},
+	{"server killed", true, func(w *whole) { w.killServer(0) }},
+	{"replica stands still and is flooded", true, func(w *whole) { w.freezeReplica(1) }},
+	{"server killed", true, func(w *whole) { w.killServer(1) }},
 	{"a client reads too slowly", false, (*whole).slowConsumer},
 	{"records and requests too large", false, (*whole).tooLarge},
-	{"no room in the bucket", false, (*whole).noRoom},
-	{"leader's server cut off", true, (*whole).cutLeader}, // while callers are still spread over all servers
-	{"replica killed", true, func(w *whole) { w.killReplica(0) }},
-	{"replica stands still and is flooded", true, func(w *whole) { w.freezeReplica(1) }},
-	{"server killed", true, (*whole).killNextServer},
 	{"leader's server stands still", true, (*whole).freezeLeader},
+	{"no room in the bucket", false, (*whole).noRoom},
+	{"server killed", true, func(w *whole) { w.killServer(2) }},
 }
 
 // recoveryGrace extends a lossy fault. On a loaded machine single requests can go unanswered for a few
@@ -47,16 +48,14 @@ const recoveryGrace = 3 * time.Second
 // inject runs one fault, and returns when writes and lookups succeed again and all servers and replicas are whole.
 func (w *whole) inject(f fault) {
 	w.t.Helper()
-	if n := len(w.windows); n > 0 && !f.lossy {
-		<-time.After(time.Until(w.windows[n-1].ended))
-	}
 	w.probe.writes.reset()
 	w.probe.looks.reset()
 	began := time.Now()
 	f.inject(w)
 	w.works(10)
 	if f.lossy {
-		w.windows = append(w.windows, window{began, time.Now().Add(recoveryGrace)})
+		<-time.After(recoveryGrace)
+		w.windows = append(w.windows, window{began, time.Now()})
 	}
 	_, writes := w.probe.writes.seen()
 	_, looks := w.probe.looks.seen()
@@ -95,10 +94,8 @@ func (w *whole) roll() {
 	}
 }
 
-// killNextServer kills and restarts a server, a different one each time.
-func (w *whole) killNextServer() {
-	s := w.servers[w.kills%len(w.servers)]
-	w.kills++
+func (w *whole) killServer(i int) {
+	s := w.servers[i]
 	s.kill()
 	w.works(10)
 	s.up(w.t)

@@ -45,7 +45,6 @@ type whole struct {
 	triggered int // triggers that were stored
 	crammed   int // hives that were to be declared without room
 	events    int
-	kills     int // of servers
 
 	mu                            sync.Mutex
 	histories, operations, joined int

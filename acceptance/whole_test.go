@@ -13,7 +13,7 @@ import (
 	"muster/runtime/natstest"
 )
 
-// TestWhole runs every kind of caller against three servers and two replicas, and injects each fault
+// TestWhole runs every kind of caller against three servers and two replicas, and injects each fault at least
 // once. It then checks that nothing acknowledged is missing, that nothing was applied twice, and that
 // the replies are linearizable. SOAK=1h repeats the faults for an hour, in random order.
 func TestWhole(t *testing.T) {
