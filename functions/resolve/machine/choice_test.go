@@ -1,6 +1,10 @@
 package machine
 
-import "pgregory.net/rapid"
+import (
+	"pgregory.net/rapid"
+
+	_ "muster/internal/fixedseed"
+)
 
 // choice picks one of n. What happens in a test's world hangs on nothing else.
 type choice func(n int) int
