@@ -16,6 +16,10 @@ type Command struct {
 	Lists    string            // the id whose names the reply lists, as "hive": shells complete them from here
 	Timeout  time.Duration     // of an op that takes longer than others
 	Formats  map[string]Format // files that -f takes besides JSON, by how their names end, as ".toml"
+
+	// Aliases gives the usual word for the op's name, a request field or an enum value, by wire
+	// name. The command line shows the alias, accepts both, and sends the wire name.
+	Aliases map[string]string
 }
 
 // Format makes a request's body of a file. An error of Ask is returned with its chain; any other says what is wrong with the file, without

@@ -23,9 +23,10 @@ func Ops(fns []spec.Function) kong.Option {
 			var ops fields
 			var names []string
 			for _, op := range fn.Ops {
-				ops.add(reflect.TypeFor[opCommand](), "cmd", "", "name", op.Name, "help", sentence(op.Description),
-					"set", "timeout="+cmp.Or(op.Command.Timeout, 4*time.Second).String())
-				names = append(names, op.Name)
+				name := aliases(op.Command.Aliases).display(op.Name)
+				ops.add(reflect.TypeFor[opCommand](), append(nameTags(name, op.Name), "cmd", "", "help", sentence(op.Description),
+					"set", "timeout="+cmp.Or(op.Command.Timeout, 4*time.Second).String())...)
+				names = append(names, name)
 			}
 			group := ops.new()
 			for i, op := range fn.Ops {
@@ -38,6 +39,14 @@ func Ops(fns []spec.Function) kong.Option {
 		}
 		return nil
 	})
+}
+
+// nameTags returns the struct tags that name a command or flag, and keep its wire name working.
+func nameTags(name, wireName string) []string {
+	if name == wireName {
+		return []string{"name", name}
+	}
+	return []string{"name", name, "aliases", wireName}
 }
 
 // fields are those of a struct that is made for the parser, which takes its grammar from types.
@@ -90,7 +99,7 @@ var usual = map[string]string{
 
 // describe gives a command the arguments and flags of its op.
 func (c *opCommand) describe(function string, op spec.Op) {
-	c.function, c.op = function, op
+	c.function, c.op, c.aliases = function, op, op.Command.Aliases
 	reserved := taken
 	var own fields
 	for _, id := range op.IDs {
@@ -120,7 +129,16 @@ func (c *opCommand) describe(function string, op spec.Op) {
 		if m.Switch() != "" {
 			t = reflect.TypeFor[*bool]()
 		}
-		own.add(t, "name", f.name, "placeholder", m.Placeholder(), "help", f.help)
+		wireFlag := f.name
+		if alias, ok := c.aliases[m.Name]; ok {
+			f.name = strings.ReplaceAll(alias, "_", "-")
+			f.help += " Sent as " + m.Name + "."
+		}
+		m.Choices = slices.Clone(m.Choices)
+		for i, choice := range m.Choices {
+			m.Choices[i] = c.aliases.display(choice)
+		}
+		own.add(t, append(nameTags(f.name, wireFlag), "placeholder", m.Placeholder(), "help", f.help)...)
 		c.flags = append(c.flags, f)
 	}
 	c.own = own.new().Elem()
@@ -145,7 +163,7 @@ func (c *opCommand) Help() string {
 	var b strings.Builder
 	b.WriteString("For example:\n\n")
 	for _, e := range examples {
-		fmt.Fprintf(&b, "    %s\n", strings.TrimSpace(fmt.Sprintf("muster %s %s %s", c.function, c.op.Name, e)))
+		fmt.Fprintf(&b, "    %s\n", strings.TrimSpace(fmt.Sprintf("muster %s %s %s", c.function, c.aliases.display(c.op.Name), e)))
 	}
 	if formats := slices.Sorted(maps.Keys(c.op.Command.Formats)); len(formats) > 0 {
 		fmt.Fprintf(&b, "\n-f also takes a file whose name ends in %s.\n", strings.Join(formats, " or "))

@@ -35,6 +35,7 @@ type opCommand struct {
 
 	function string
 	op       spec.Op
+	aliases  aliases
 	own      reflect.Value // a struct of the op's arguments, then its flags
 	flags    []flag
 	many     many
@@ -121,7 +122,7 @@ func (c *opCommand) ids() (ids []string, err error) {
 	case len(ids) > len(wanted):
 		return nil, usage("with --hives or --select, leave the hive out of the arguments")
 	case len(ids) < len(wanted):
-		return nil, usage("expected \"<%s>\"\nSee: muster %s %s --help", strings.Join(wanted[len(ids):], "> <"), c.function, c.op.Name)
+		return nil, usage("expected \"<%s>\"\nSee: muster %s %s --help", strings.Join(wanted[len(ids):], "> <"), c.function, c.aliases.display(c.op.Name))
 	}
 	for i, id := range ids {
 		if err := checkName(wanted[i], id); err != nil {
@@ -160,6 +161,9 @@ func (c *opCommand) body(ctx context.Context, std cli.Streams, ids []string, to 
 			if given.values == nil || f.Blank && slices.Equal(given.values, []string{""}) {
 				continue
 			}
+			if len(f.Choices) > 0 && len(given.values) == 1 {
+				given.values[0] = c.aliases.wireName(given.values[0])
+			}
 			if body[f.Name], err = form.Value(document.FieldType(f.Name, f.Type), given.values, files(ctx, std.In)); err != nil {
 				return nil, usage("--%s: %w", f.name, err)
 			}
@@ -184,6 +188,7 @@ func (c *opCommand) file(ctx context.Context, std cli.Streams, ids []string, to 
 	if err != nil || text == nil {
 		return body, err
 	}
+	text = c.resolveAliases(text)
 	if err = payload.Decode(text, reflect.New(request).Interface()); err == nil {
 		err = json.Unmarshal(text, &body)
 	}
@@ -197,9 +202,14 @@ func (c *opCommand) file(ctx context.Context, std cli.Streams, ids []string, to 
 // place names the file of -f, and in YAML the line of the field that an error's details name.
 func (c *opCommand) place(details map[string]any) string {
 	if field, ok := details["field"].(string); ok && c.yaml != nil {
-		return fmt.Sprintf("%s:%d", *c.File, c.yaml.Line(field))
+		return fmt.Sprintf("%s:%d", *c.File, c.line(field))
 	}
 	return fileName(*c.File)
+}
+
+// line returns the line of a field in the YAML file, where it may be written under its alias.
+func (c *opCommand) line(field string) int {
+	return max(c.yaml.Line(field), c.yaml.Line(c.aliases.display(field)))
 }
 
 // files reads what follows an @.
@@ -240,7 +250,7 @@ func (c *opCommand) hint(e *wire.ErrorBody, body members) string {
 			return fmt.Sprintf("See --%s: %s\n", f.name, f.help)
 		}
 	}
-	if field, _ := e.Details["field"].(string); c.yaml != nil && c.yaml.Line(field) != c.yaml.Line("") {
+	if field, _ := e.Details["field"].(string); c.yaml != nil && c.line(field) != c.yaml.Line("") {
 		return fmt.Sprintf("See %s\n", screen.Safe(c.place(e.Details)))
 	}
 	return ""

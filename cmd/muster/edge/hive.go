@@ -35,7 +35,7 @@ type hiveFlags struct {
 	Runs         bool           `name:"run" help:"Run each agent as a process of this host, as its config says: command, env, dir, check, service. Needs --store. Whoever may declare for this hive can then run any command here."`
 	OnChange     string         `placeholder:"CMD" help:"Shell command that brings one agent to its declared state. It gets MUSTER_HIVE, MUSTER_AGENT and MUSTER_STATE in its environment, and the config on standard input. It is run for each agent when the hive starts, then for each that changes; while it fails it is tried again, with growing pauses up to 30s. Without it or --run nothing is run, and an agent with a command reports an error."`
 	Check        string         `placeholder:"CMD" help:"Shell command that tells whether an agent is in its state, with the environment and input of --on-change. Exit code 0: yes. 1: no; after two the agent is brought there again. Anything else, or 10s of silence: cannot tell."`
-	LookEvery    *time.Duration `placeholder:"DURATION" help:"Pause between two looks at an agent, by --run or --check (default 5s)."`
+	LookEvery    *time.Duration `name:"check-every" aliases:"look-every" placeholder:"DURATION" help:"Interval between health checks of an agent, with --run or --check (default 5s)."`
 	Address      string         `placeholder:"HOST" help:"IP address or host name at which others reach this hive. It completes a service address such as :8080, and agents get it as MUSTER_ADDRESS (default: the local address towards NATS)."`
 	OfflineStart bool           `help:"When no declaration can be seen 3s after the start, carry out the last one kept in --store. What was destroyed or moved meanwhile then runs again, until the true one is seen."`
 }
@@ -54,7 +54,7 @@ func (f hiveFlags) usable(store string) error {
 	case f.OfflineStart && store == "":
 		wrong = "--offline-start needs --store DIR, to keep the declaration in"
 	case f.LookEvery != nil && (*f.LookEvery < 10*time.Millisecond || *f.LookEvery > 24*time.Hour):
-		wrong = "--look-every must be 10ms to 24h"
+		wrong = "--check-every must be 10ms to 24h"
 	case f.Address != "" && !validHost(f.Address):
 		wrong = fmt.Sprintf("invalid --address %q: give an IP address or host name that others can reach, without port or brackets", f.Address)
 	default:

@@ -74,7 +74,7 @@ func read(root *kong.Node, words []string) *line {
 	l := &line{cmd: root, given: map[string]string{}}
 	for _, word := range cmdline.Normalize(root, words) {
 		name, value, joined := strings.Cut(word, "=")
-		child := slices.IndexFunc(l.cmd.Children, func(n *kong.Node) bool { return n.Name == word })
+		child := slices.IndexFunc(l.cmd.Children, func(n *kong.Node) bool { return cmdline.IsNamed(n, word) })
 		switch f := l.flag(name); {
 		case l.pending != nil:
 			l.given[l.pending.Name], l.pending = word, nil
@@ -100,7 +100,8 @@ func (l *line) flags() []*kong.Flag {
 
 func (l *line) flag(word string) *kong.Flag {
 	for _, f := range l.flags() {
-		if word == "--"+f.Name || f.Short != 0 && word == "-"+string(f.Short) {
+		if name, long := strings.CutPrefix(word, "--"); long && (name == f.Name || slices.Contains(f.Aliases, name)) ||
+			f.Short != 0 && word == "-"+string(f.Short) {
 			return f
 		}
 	}

@@ -81,8 +81,11 @@ func (n node) title() string {
 	if n.chosen {
 		return n.name
 	}
-	return strings.ReplaceAll(strings.TrimSuffix(strings.TrimSuffix(n.name, "_at"), "_ms"), "_", " ")
+	return cmp.Or(displayNames[n.name], strings.ReplaceAll(strings.TrimSuffix(strings.TrimSuffix(n.name, "_at"), "_ms"), "_", " "))
 }
+
+// displayNames holds the words that tables show in place of unclear wire names.
+var displayNames = map[string]string{wire.HiveOff: "out of sync", "back": "rolled back"}
 
 func (v View) cell(n node) screen.Cell { return screen.Cell{Text: v.words(n), Tone: n.tone()} }
 
@@ -99,6 +102,9 @@ func (v View) words(n node) string {
 	text := n.text()
 	if n.chosen {
 		return text
+	}
+	if n.is("why", "state", "status") && text == wire.HiveOff {
+		return displayNames[text]
 	}
 	if n.is("by", "message") {
 		return v.Named(text)

@@ -27,13 +27,18 @@ func CutShared(args []string) (flags, rest []string) {
 	return args[:n], args[n:]
 }
 
+// IsNamed reports whether word is the name of a command or one of its aliases.
+func IsNamed(command *kong.Node, word string) bool {
+	return command.Name == word || slices.Contains(command.Aliases, word)
+}
+
 // Normalize moves shared flags from before and between the command's names to just after them. If
 // args name no runnable command, it drops those flags, so that help or the real mistake is shown.
 func Normalize(node *kong.Node, args []string) []string {
 	var names, moved []string
 	for len(node.Children) > 0 {
 		flags, rest := CutShared(args)
-		child := slices.IndexFunc(node.Children, func(n *kong.Node) bool { return len(rest) > 0 && n.Name == rest[0] })
+		child := slices.IndexFunc(node.Children, func(n *kong.Node) bool { return len(rest) > 0 && IsNamed(n, rest[0]) })
 		if child < 0 && node.DefaultCmd == nil {
 			return slices.Concat(names, rest)
 		} else if child < 0 {

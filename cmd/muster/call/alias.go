@@ -1,0 +1,60 @@
+package call
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+	"strconv"
+
+	"github.com/go-json-experiment/json/jsontext"
+)
+
+// aliases maps the wire name of an op, a request field or an enum value to the word that operators
+// use for it, such as "return" to "rollback". The command line accepts both and always sends the
+// wire name, so replicas of every release understand the request.
+type aliases map[string]string
+
+// display returns the word that help shows for a wire name.
+func (a aliases) display(name string) string { return cmp.Or(a[name], name) }
+
+// wireName returns the wire name for word, which may be an alias.
+func (a aliases) wireName(word string) string {
+	for name, alias := range a {
+		if alias == word {
+			return name
+		}
+	}
+	return word
+}
+
+// resolveAliases returns the JSON object body with wire names in place of the aliases of its
+// top-level fields and their enum values. Line numbers stay the same, and invalid JSON is left for
+// the caller's decoder to report.
+func (c *opCommand) resolveAliases(body []byte) []byte {
+	if len(c.aliases) == 0 {
+		return body
+	}
+	var out []byte
+	var field string
+	copied := 0
+	dec := jsontext.NewDecoder(bytes.NewReader(body), jsontext.AllowDuplicateNames(true))
+	for {
+		token, err := dec.ReadToken()
+		if err != nil {
+			return append(out, body[copied:]...)
+		}
+		if dec.StackDepth() != 1 || token.Kind() != '"' {
+			continue
+		}
+		word, end := token.String(), int(dec.InputOffset())
+		name := c.aliases.wireName(word)
+		if _, count := dec.StackIndex(1); count%2 == 1 {
+			field = name
+		} else if !slices.ContainsFunc(c.flags, func(f flag) bool { return f.Name == field && slices.Contains(f.Choices, name) }) {
+			continue
+		}
+		if before, ok := bytes.CutSuffix(body[copied:end], []byte(strconv.Quote(word))); ok && name != word {
+			out, copied = strconv.AppendQuote(append(out, before...), name), end
+		}
+	}
+}
