@@ -11,16 +11,19 @@ import (
 	"github.com/cloudflare/circl/secretsharing"
 )
 
-// Commitments are Feldman's for one deal: one group element for each coefficient
-// of the polynomial, so as many as the threshold. They are public: whoever holds
-// them can tell whether a share lies on that polynomial, and learns the secret no
-// more than from any public key. They bind a member only if the other members hold
-// the same ones; see the package comment. The zero value checks nothing.
+// Commitments are the Feldman commitments to the polynomial with which [Split] shares a rack
+// secret. There is one group element per coefficient, so their number equals the threshold (the
+// number of shares needed to recover the secret).
+//
+// Commitments are public. They allow a member to verify that its share lies on the polynomial, and
+// they reveal no more about the secret than a public key reveals about its private key. They prove
+// that the members' shares are consistent only if all members received the same commitments. The
+// zero value fails every check.
 type Commitments struct {
 	elements secretsharing.SecretCommitment
 }
 
-func commit(p polynomial.Polynomial, threshold int) Commitments {
+func newCommitments(p polynomial.Polynomial, threshold int) Commitments {
 	elements := make(secretsharing.SecretCommitment, threshold)
 	for i := range elements {
 		elements[i] = group.Ristretto255.NewElement().MulGen(p.Coefficient(uint(i)))
@@ -28,19 +31,22 @@ func commit(p polynomial.Polynomial, threshold int) Commitments {
 	return Commitments{elements}
 }
 
-// Check returns ErrShareMismatch unless s is a share of the committed secret, and
-// the secret takes that threshold to recover.
+// Check returns [ErrShareMismatch] unless s lies on the committed polynomial and that polynomial
+// has exactly threshold coefficients.
 func (c Commitments) Check(threshold int, s Share) error {
-	if threshold < 1 || len(c.elements) != threshold || s.IsZero() || !c.holds(s.point()) {
+	if threshold < 1 || len(c.elements) != threshold || s.IsZero() || !c.verifyPoint(s.point()) {
 		return ErrShareMismatch
 	}
 	return nil
 }
 
-// holds is circl's Verify, which takes a full multiplication for each element.
-// Ids are public, and dealt ones have six bits: a few additions do the same.
-func (c Commitments) holds(p secretsharing.Share) bool {
-	g, id := group.Ristretto255, marshal(p.ID)[0]
+// verifyPoint reports whether p lies on the committed polynomial. It is a faster equivalent of
+// circl's secretsharing.Verify, which does a full scalar multiplication per element. Split assigns
+// IDs of at most six bits, so Horner's rule with double-and-add needs only a few additions per
+// element. Variable-time arithmetic is safe here because IDs are public. An ID that does not fit in
+// one byte falls back to circl.
+func (c Commitments) verifyPoint(p secretsharing.Share) bool {
+	g, id := group.Ristretto255, mustMarshal(p.ID)[0]
 	if !g.NewScalar().SetUint64(uint64(id)).IsEqual(p.ID) {
 		return secretsharing.Verify(uint(len(c.elements)-1), p, c.elements)
 	}
@@ -58,10 +64,11 @@ func (c Commitments) holds(p secretsharing.Share) bool {
 	return g.NewElement().MulGen(p.Value).IsEqual(sum)
 }
 
-// ErrSecretMismatch: a secret is not the committed one.
+// ErrSecretMismatch means that a rack secret does not match the commitments.
 var ErrSecretMismatch = errors.New("rack secret does not match")
 
-// CheckSecret returns ErrSecretMismatch unless s is the committed secret.
+// CheckSecret returns [ErrSecretMismatch] unless s is the constant term of the committed
+// polynomial.
 func (c Commitments) CheckSecret(s RackSecret) error {
 	if len(c.elements) == 0 || s.IsZero() {
 		return ErrSecretMismatch
@@ -72,17 +79,18 @@ func (c Commitments) CheckSecret(s RackSecret) error {
 	return nil
 }
 
-// MarshalText is base64 of the elements, 32 bytes each: at most 728 characters. It
-// fits in a message header.
+// MarshalText encodes the concatenated 32-byte elements in base64. The result has at most 728
+// characters, so it fits in a message header.
 func (c Commitments) MarshalText() ([]byte, error) {
 	var all []byte
 	for _, e := range c.elements {
-		all = append(all, marshal(e)...)
+		all = append(all, mustMarshal(e)...)
 	}
 	return base64.StdEncoding.AppendEncode(nil, all), nil
 }
 
-// UnmarshalText reads what MarshalText wrote: 2 to 17 elements, all of the group.
+// UnmarshalText decodes the output of MarshalText. It requires 2 to 17 valid group elements, which
+// is the range of thresholds for 3 to 32 members.
 func (c *Commitments) UnmarshalText(text []byte) error {
 	const size = 32
 	if len(text) > base64.StdEncoding.EncodedLen(size*Threshold(MaxMembers)) {
@@ -98,7 +106,7 @@ func (c *Commitments) UnmarshalText(text []byte) error {
 	for i := range elements {
 		elements[i] = group.Ristretto255.NewElement()
 		if elements[i].UnmarshalBinary(all[i*size:(i+1)*size]) != nil {
-			return fmt.Errorf("parse commitments: element %d is not of the group", i)
+			return fmt.Errorf("parse commitments: element %d is not a valid Ristretto255 element", i)
 		}
 	}
 	c.elements = elements

@@ -9,54 +9,56 @@ import (
 	"muster/wire"
 )
 
-// A Configuration is the quorum of one rack in one epoch. It is public: shares
-// and secrets are in it only as digests and encrypted. Its JSON is
+// A Configuration describes one epoch of a rack's trust quorum: the sleds (machines) that hold
+// shares of that epoch's rack secret. Each sled is identified by its baseboard, that is, its part
+// and serial number. A Configuration is public, since it contains only digests of shares and
+// encrypted secrets. Its JSON form is
 //
 //	{"rack_id":"9bb7…","epoch":1,"coordinator":{…},"members":[[{…},"650973…"],…],
 //	 "threshold":2,"encrypted_rack_secrets":null}
 //
-// Decoding checks shapes only; nothing should be done with a decoded
-// configuration before Validate has passed it. Unknown and repeated members of
-// the configuration itself are for the surrounding decoder to refuse.
+// Decoding checks only the JSON structure, so call Validate before using a decoded configuration.
+// Rejecting unknown or duplicate top-level fields is the job of the caller's decoder.
 type Configuration struct {
 	// RackID is the rack's UUID.
 	RackID string `json:"rack_id"`
-	// Epoch is 1 to 2^63 - 1; a rack's epochs only rise.
+	// Epoch numbers the configuration, from 1 to 2^63 - 1. A rack's epochs only increase.
 	Epoch uint64 `json:"epoch"`
-	// Coordinator is the member that dealt the shares.
+	// Coordinator is the member that generated and distributed the shares.
 	Coordinator wire.Baseboard `json:"coordinator"`
-	// Members are 3 to 32, in baseboard order, each once.
+	// Members lists 3 to 32 distinct sleds, sorted by part number and then serial number.
 	Members []Member `json:"members"`
-	// Threshold is how many shares it takes: Threshold(len(Members)).
+	// Threshold is the number of shares needed to recover the secret. It must equal
+	// Threshold(len(Members)).
 	Threshold int `json:"threshold"`
-	// EncryptedRackSecrets holds the secrets of earlier epochs, or is null when
-	// there is none: no epoch was committed before this one.
+	// EncryptedRackSecrets holds the secrets of earlier committed epochs. It is nil if there are
+	// none.
 	EncryptedRackSecrets *EncryptedRackSecrets `json:"encrypted_rack_secrets" jsonschema:"nullable"`
 }
 
-// Validate reports every broken rule at once; Broken lists them. Fields are as in
-// the JSON, such as "members[3][0].serial_number".
+// Validate checks c and reports all rule violations in one error; [Broken] lists them. Each
+// violation names its field by JSON path, such as "members[3][0].serial_number".
 func (c Configuration) Validate() error {
-	var broken ruleErrors
-	broken.addAll(CheckRackID("rack_id", c.RackID))
-	broken.addAll(CheckEpoch("epoch", c.Epoch))
-	broken.addAll(CheckSize("members", len(c.Members)))
+	var violations ruleErrors
+	violations.addAll(CheckRackID("rack_id", c.RackID))
+	violations.addAll(CheckEpoch("epoch", c.Epoch))
+	violations.addAll(CheckSize("members", len(c.Members)))
 	boards := c.Baseboards()
-	broken.addAll(checkNames(boards, func(i int) string { return fmt.Sprintf("members[%d][0]", i) }))
+	violations.addAll(checkNames(boards, func(i int) string { return fmt.Sprintf("members[%d][0]", i) }))
 	if !slices.IsSortedFunc(boards, wire.Baseboard.Compare) {
-		broken.add(RuleMemberOrder, "members", "must be in baseboard order: by part number, then serial number")
+		violations.add(RuleMemberOrder, "members", "must be sorted by part number, then serial number")
 	}
 	if !slices.Contains(boards, c.Coordinator) {
-		broken.add(RuleCoordinatorIsMember, "coordinator", "is not among the members")
+		violations.add(RuleCoordinatorIsMember, "coordinator", "is not among the members")
 	}
-	broken.addAll(CheckThreshold("threshold", c.Threshold, len(c.Members)))
+	violations.addAll(CheckThreshold("threshold", c.Threshold, len(c.Members)))
 	if c.EncryptedRackSecrets != nil {
-		broken.addAll(c.EncryptedRackSecrets.check("encrypted_rack_secrets"))
+		violations.addAll(c.EncryptedRackSecrets.validate("encrypted_rack_secrets"))
 	}
-	return broken.err()
+	return violations.err()
 }
 
-// Baseboards lists the members' baseboards in the configuration's order.
+// Baseboards returns the members' baseboards, in the order of c.Members.
 func (c Configuration) Baseboards() []wire.Baseboard {
 	boards := make([]wire.Baseboard, len(c.Members))
 	for i, m := range c.Members {
@@ -65,19 +67,19 @@ func (c Configuration) Baseboards() []wire.Baseboard {
 	return boards
 }
 
-// ShareDigest is the digest of a member's key share; false if the sled is no
+// ShareDigest returns the digest of a member's key share. The bool is false if the sled is not a
 // member.
-func (c Configuration) ShareDigest(of wire.Baseboard) (Digest, bool) {
+func (c Configuration) ShareDigest(member wire.Baseboard) (Digest, bool) {
 	for _, m := range c.Members {
-		if m.Baseboard == of {
+		if m.Baseboard == member {
 			return m.ShareDigest, true
 		}
 	}
 	return Digest{}, false
 }
 
-// Equal tells whether both say the same. Two configurations of one rack and epoch
-// that are not Equal are a conflict.
+// Equal reports whether all fields of c and other are equal. Two unequal configurations for the
+// same rack and epoch are in conflict.
 func (c Configuration) Equal(other Configuration) bool {
 	return c.RackID == other.RackID &&
 		c.Epoch == other.Epoch &&
@@ -87,23 +89,23 @@ func (c Configuration) Equal(other Configuration) bool {
 		c.EncryptedRackSecrets.equal(other.EncryptedRackSecrets)
 }
 
-// Canonical is the one encoding of a valid configuration: its JSON in the order of
-// the contract, without spaces, hex in lower case. Equal configurations have equal
-// encodings and the other way round.
+// Canonical returns the canonical encoding of a valid configuration: compact JSON with the fields
+// in declaration order and hex digits in lower case. Two configurations have the same encoding if
+// and only if they are Equal.
 func (c Configuration) Canonical() []byte {
 	var buf bytes.Buffer
 	enc := json.NewEncoder(&buf)
 	enc.SetEscapeHTML(false)
 	if err := enc.Encode(c); err != nil {
-		panic(fmt.Sprintf("encode configuration: %v", err)) // no field of ours can fail
+		panic(fmt.Sprintf("encode configuration: %v", err)) // every field type encodes without error
 	}
 	return bytes.TrimSuffix(buf.Bytes(), []byte("\n"))
 }
 
-// Digest identifies the whole configuration: SHA3-256 over a domain prefix and
-// Canonical.
+// Digest returns a hash that identifies the whole configuration: the SHA3-256 of a domain
+// separation prefix followed by the canonical encoding.
 func (c Configuration) Digest() Digest {
-	h := domain("configuration")
+	h := newDomainHash("configuration")
 	h.Write(c.Canonical())
 	return Digest(h.Sum(nil))
 }

@@ -11,7 +11,7 @@ import (
 	"muster/functions/join/quorum"
 )
 
-// The contract's example with its ellipses filled in.
+// golden is the example configuration of the wire format, with its elided values filled in.
 const golden = `{"rack_id":"9bb7d1f4-2d5c-4d0b-8f3e-6a1c0e5b7a90","epoch":1,` +
 	`"coordinator":{"part_number":"913-0000019","serial_number":"2FAKE001"},` +
 	`"members":[[{"part_number":"913-0000019","serial_number":"2FAKE001"},"650973aabbccddeeff00112233445566778899aabbccddeeff00112233445566"],` +

@@ -51,8 +51,8 @@ func split(t testing.TB, seed byte, p quorum.Plan) quorum.Deal {
 	return deal
 }
 
-// pick is that many shares of the deal, of members drawn at random.
-func pick(t *rapid.T, deal quorum.Deal, n int) map[wire.Baseboard]quorum.Share {
+// drawShares returns the shares of n randomly chosen members.
+func drawShares(t *rapid.T, deal quorum.Deal, n int) map[wire.Baseboard]quorum.Share {
 	order := rapid.Permutation(deal.Config.Baseboards()).Draw(t, "order")
 	some := map[wire.Baseboard]quorum.Share{}
 	for _, b := range order[:n] {
@@ -61,7 +61,8 @@ func pick(t *rapid.T, deal quorum.Deal, n int) map[wire.Baseboard]quorum.Share {
 	return some
 }
 
-func draw(t *rapid.T) quorum.Deal {
+// drawDeal splits a secret among a random number of members, listed in random order.
+func drawDeal(t *rapid.T) quorum.Deal {
 	n := rapid.IntRange(quorum.MinMembers, quorum.MaxMembers).Draw(t, "members")
 	seed := rapid.Byte().Draw(t, "seed")
 	p := plan(n)
@@ -75,9 +76,9 @@ func draw(t *rapid.T) quorum.Deal {
 
 func TestAnyThresholdOfMembersRecoversTheSecret(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		deal := draw(t)
+		deal := drawDeal(t)
 		n := len(deal.Config.Members)
-		some := pick(t, deal, rapid.IntRange(quorum.Threshold(n), n).Draw(t, "shares"))
+		some := drawShares(t, deal, rapid.IntRange(quorum.Threshold(n), n).Draw(t, "shares"))
 		got, err := quorum.Recover(deal.Config, some)
 		if err != nil {
 			t.Fatal(err)
@@ -90,10 +91,10 @@ func TestAnyThresholdOfMembersRecoversTheSecret(t *testing.T) {
 
 func TestFewerMembersDoNotRecoverTheSecret(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		deal := draw(t)
+		deal := drawDeal(t)
 		n := len(deal.Config.Members)
 		few := rapid.IntRange(0, quorum.Threshold(n)-1).Draw(t, "shares")
-		some := pick(t, deal, few)
+		some := drawShares(t, deal, few)
 
 		_, err := quorum.Recover(deal.Config, some)
 		tooFew, ok := errors.AsType[*quorum.TooFewSharesError](err)
@@ -125,9 +126,9 @@ func TestFewerMembersDoNotRecoverTheSecret(t *testing.T) {
 
 func TestAChangedShareIsCaughtByName(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		deal := draw(t)
+		deal := drawDeal(t)
 		n := len(deal.Config.Members)
-		some := pick(t, deal, rapid.IntRange(quorum.Threshold(n), n).Draw(t, "shares"))
+		some := drawShares(t, deal, rapid.IntRange(quorum.Threshold(n), n).Draw(t, "shares"))
 		victim := rapid.SampledFrom(slices.SortedFunc(maps.Keys(some), wire.Baseboard.Compare)).Draw(t, "victim")
 
 		changed := some[victim].Reveal()
@@ -139,7 +140,7 @@ func TestAChangedShareIsCaughtByName(t *testing.T) {
 		some[victim] = bad
 
 		for what, err := range map[string]error{
-			"Recover":    second(quorum.Recover(deal.Config, some)),
+			"Recover":    errOf(quorum.Recover(deal.Config, some)),
 			"CheckShare": deal.Config.CheckShare(victim, bad),
 		} {
 			refused, ok := errors.AsType[*quorum.ShareError](err)
@@ -156,7 +157,7 @@ func TestAChangedShareIsCaughtByName(t *testing.T) {
 	})
 }
 
-func second[A any](_ A, err error) error { return err }
+func errOf[A any](_ A, err error) error { return err }
 
 func TestRecoverNamesEverySledItRefuses(t *testing.T) {
 	deal := split(t, 1, plan(5))

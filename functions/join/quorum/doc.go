@@ -1,45 +1,51 @@
-// Package quorum is the trust quorum of a rack as pure functions: who may be in
-// it, the secret it holds, and how the secret is split, sent, recovered and handed
-// on from epoch to epoch. Start with Split and Recover. It keeps no state and does
-// no IO; randomness comes in as an argument.
+// Package quorum implements the cryptography and validation of a rack's trust quorum. A rack is a
+// group of machines, called sleds. Its trust quorum is the set of sleds that hold Shamir shares of
+// one rack secret, which a majority of them can recover. Each secret and its membership belong to a
+// numbered epoch; changing the membership starts a new epoch with a new secret.
 //
-// # The protocol
+// Start reading at [Split] and [Recover]. The package has no state and does no I/O; callers pass in
+// the source of randomness.
 //
-// A coordinator, one of the members, deals an epoch: Split makes a new rack secret,
-// a share for each member, and a Configuration with the digest of each share. It
-// seals each share to its member's key (ExchangeKey.Seal) and sends it with the
-// configuration: the prepare. The member opens it, validates the configuration and
-// checks the share against its digest (Configuration.CheckShare) before it stores
-// both and answers. When every member has, the epoch is committed. From then on
-// any Threshold of the members recover the secret (Recover), also when the
-// coordinator is gone.
+// # Protocol
 //
-// The next epoch's coordinator first recovers the secret of the last committed
-// epoch, from it all earlier ones (Configuration.Secrets), and encrypts them under
-// the new one (Plan.Prior). So whoever can recover the newest secret has all.
+// One member acts as the coordinator of an epoch. It calls [Split], which generates a rack secret,
+// one share per member, and a [Configuration] that lists the digest of each share. The coordinator
+// encrypts each share to its member's public key ([ExchangeKey.Seal]) and sends it, along with the
+// configuration, in a [Prepare] request. The member decrypts the share, validates the
+// configuration, checks the share against its digest ([Configuration.CheckShare]), stores both, and
+// then acknowledges. Once every member has acknowledged, the control plane commits the epoch. From
+// then on, any [Threshold] members can recover the secret with [Recover], even without the
+// coordinator.
 //
-// # What always holds
+// The coordinator of the next epoch first recovers the secret of the last committed epoch, uses it
+// to decrypt all earlier secrets ([Configuration.Secrets]), and encrypts all of them under the new
+// secret (Plan.Prior). The newest secret therefore gives access to the secret of every committed
+// epoch.
 //
-// Fewer than Threshold shares say nothing about the secret. A share that is not the
-// one dealt is refused by name. A configuration that was not passed by Validate
-// makes no share and recovers nothing. Two coordinators never need to agree:
-// a higher epoch supersedes. Secrets, shares and exchange keys do not print.
+// # Guarantees
 //
-// # Commitments, and the gap
+//   - Fewer than Threshold shares reveal nothing about the secret.
+//   - A share that differs from the one Split generated is rejected, and the error names the
+//     member that supplied it.
+//   - Split and Recover reject a configuration that fails [Configuration.Validate].
+//   - Competing coordinators need no consensus, because a higher epoch supersedes a lower one.
+//   - Secrets, shares and exchange keys are redacted when printed, logged or marshalled.
 //
-// Split also makes Feldman's Commitments, by which a member can tell more than by
-// its digest: that its share and everyone else's are of one secret. They have no
-// place in the contract: a key share in clear is 64 bytes and nothing else, the
-// members of the prepare request and of the configuration are fixed. So the digest
-// is what a member must check, and the commitments travel beside the body of a
-// prepare, in a header; a member checks its share by them too when they are there
-// (Prepare.CheckShare). As nothing in the configuration binds them, a coordinator that lies could give each member
-// others. It could as well keep the secret to itself: coordinators are trusted with
-// the epoch they deal. The commitments catch faults, not lies.
+// # Commitments and trust in the coordinator
 //
-// What catches the lie, late, is Recover: given more shares than the threshold it
-// refuses shares that are not of one secret.
+// Split also produces Feldman [Commitments]. A digest only shows that a share is the one listed in
+// the configuration; the commitments also show that it lies on the same polynomial as the other
+// members' shares. The wire format (docs/contract.md) has no field for them: a plaintext share is
+// exactly 64 bytes, and the fields of the prepare request and of the configuration are fixed. The
+// digest is therefore the mandatory check. The commitments are sent in an optional message header,
+// and [Prepare.CheckShare] verifies them when they are present.
 //
-// Memory is not wiped after use: Go moves values around and gives no way to be
-// sure.
+// The configuration does not include the commitments, so a malicious coordinator could send
+// different ones to each member. Such a coordinator could also just retain the secret, so the
+// protocol trusts each coordinator for its own epoch. The commitments detect a faulty coordinator,
+// not a malicious one. Inconsistent shares are still detected later, if Recover is given more
+// shares than the threshold.
+//
+// Secrets are not wiped from memory after use, because Go copies values freely and offers no
+// reliable way to erase them.
 package quorum

@@ -8,7 +8,7 @@ import (
 	"muster/wire"
 )
 
-// Five sleds get a secret; three of them recover it.
+// A secret is split among five sleds, and three of them recover it.
 func Example() {
 	deal, err := quorum.Split(rand.Reader, quorum.Plan{
 		RackID: rackID, Epoch: 1, Coordinator: board(1), Members: boards(5),
@@ -37,7 +37,7 @@ func Example() {
 	// recover rack secret: have 2 key shares, need 3 of 5
 }
 
-// The next epoch's secret opens all committed epochs before it.
+// The secret of a new epoch decrypts the secrets of all earlier committed epochs.
 func ExampleConfiguration_Secrets() {
 	first, err := quorum.Split(rand.Reader, quorum.Plan{
 		RackID: rackID, Epoch: 1, Coordinator: board(1), Members: boards(3),

@@ -11,17 +11,20 @@ import (
 	"muster/wire"
 )
 
-// A Digest is a SHA3-256, written as 64 hex digits; letters are read in either
-// case and written in lower case.
+// This file defines the member entries of a trust quorum configuration, their share digests, and
+// their JSON encoding.
+
+// A Digest is a SHA3-256 hash. Its text form is 64 hex digits, written in lower case and accepted
+// in either case.
 type Digest [32]byte
 
-// String is the 64 hex digits.
+// String returns d as 64 hex digits.
 func (d Digest) String() string { return hex.EncodeToString(d[:]) }
 
-// MarshalText writes the 64 hex digits.
+// MarshalText encodes d as 64 hex digits.
 func (d Digest) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 
-// UnmarshalText reads 64 hex digits and leaves d alone if they are not that.
+// UnmarshalText decodes 64 hex digits. On error, d is unchanged.
 func (d *Digest) UnmarshalText(text []byte) error {
 	raw, err := hex.DecodeString(string(text))
 	if err != nil || len(raw) != len(d) {
@@ -31,27 +34,31 @@ func (d *Digest) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// domain starts a SHA3-256 that is good for one purpose only. A key share's
-// digest is the one hash of this package without it: the contract fixes that.
-func domain(purpose string) *sha3.SHA3 {
+// newDomainHash returns a SHA3-256 hash that is prefixed with purpose, for domain separation.
+// [Share.Digest] does not use it, because the wire format defines that digest as a plain SHA3-256.
+func newDomainHash(purpose string) *sha3.SHA3 {
 	h := sha3.New256()
 	h.Write([]byte("muster/quorum/v1/" + purpose + "\x00"))
 	return h
 }
 
-// A Member of a configuration: a sled, and the digest of the key share it holds.
-// In JSON it is a pair, [{"part_number":…,"serial_number":…},"hex digest"].
+// A Member is one sled (machine) in a [Configuration]. It holds the sled's baseboard, which
+// identifies the sled by part and serial number, and the digest of the sled's share of the rack
+// secret. In JSON it is a two-element array: [{"part_number":…,"serial_number":…},"hex
+// digest"].
 type Member struct {
 	Baseboard   wire.Baseboard
 	ShareDigest Digest
 }
 
-// MarshalJSON writes the pair.
+// MarshalJSON encodes m as a [baseboard, digest] array.
 func (m Member) MarshalJSON() ([]byte, error) {
 	return marshalPair(m.Baseboard, m.ShareDigest.String())
 }
 
-// marshalPair writes by hand what needs no escapes: a join writes pairs by the ten thousand.
+// marshalPair encodes the JSON array [b, text]. It concatenates the strings directly when none
+// needs escaping, because forming the trust quorum of a large rack encodes tens of thousands of
+// pairs.
 func marshalPair(b wire.Baseboard, text string) ([]byte, error) {
 	if b.Check() != nil || !wire.ValidName(text) {
 		return json.Marshal([]any{b, text})
@@ -59,23 +66,24 @@ func marshalPair(b wire.Baseboard, text string) ([]byte, error) {
 	return []byte(`[{"part_number":"` + b.PartNumber + `","serial_number":"` + b.SerialNumber + `"},"` + text + `"]`), nil
 }
 
-var errPair = errors.New("want a pair: baseboard, 64 hex digits")
+var errMemberPair = errors.New("want a two-element array: a baseboard and a digest of 64 hex digits")
 
-// UnmarshalJSON reads the pair as strictly as requests are read, whatever
-// decoder is at work around it: exactly two elements, the baseboard's two members
-// each once and in their letter case. Names are left to Configuration.Validate.
+// UnmarshalJSON decodes a [baseboard, digest] array. It is strict regardless of the options of the
+// calling decoder: the array must have exactly two elements, and the baseboard must have exactly
+// its two fields, in lower case. The syntax of the part and serial numbers is checked later, by
+// [Configuration.Validate].
 func (m *Member) UnmarshalJSON(data []byte) error {
 	var pair []json.RawMessage
 	if err := json.Unmarshal(data, &pair); err != nil || len(pair) != 2 {
-		return errPair
+		return errMemberPair
 	}
-	board, err := strictBaseboard(pair[0])
+	board, err := decodeBaseboard(pair[0])
 	if err != nil {
 		return err
 	}
 	var text *string
 	if err := json.Unmarshal(pair[1], &text); err != nil || text == nil {
-		return errPair
+		return errMemberPair
 	}
 	var digest Digest
 	if err := digest.UnmarshalText([]byte(*text)); err != nil {
@@ -85,26 +93,27 @@ func (m *Member) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// strictBaseboard walks the tokens because encoding/json cannot be told to refuse
-// duplicates and other letter cases.
-func strictBaseboard(data []byte) (wire.Baseboard, error) {
+// decodeBaseboard decodes a baseboard object and rejects unknown, duplicate and missing fields. It
+// reads token by token, because encoding/json has no option to reject duplicate fields or to match
+// field names case-sensitively.
+func decodeBaseboard(data []byte) (wire.Baseboard, error) {
 	var b wire.Baseboard
-	into := map[string]*string{"part_number": &b.PartNumber, "serial_number": &b.SerialNumber}
+	remaining := map[string]*string{"part_number": &b.PartNumber, "serial_number": &b.SerialNumber}
 	dec := json.NewDecoder(bytes.NewReader(data))
 	if start, err := dec.Token(); err != nil || start != json.Delim('{') {
-		return wire.Baseboard{}, errPair
+		return wire.Baseboard{}, errMemberPair
 	}
 	for dec.More() {
 		key, err := dec.Token()
 		if err != nil {
-			return wire.Baseboard{}, errPair
+			return wire.Baseboard{}, errMemberPair
 		}
 		name, _ := key.(string)
-		field, wanted := into[name]
-		if !wanted {
-			return wire.Baseboard{}, errors.New("baseboard: unknown or repeated member")
+		field, ok := remaining[name]
+		if !ok {
+			return wire.Baseboard{}, errors.New("baseboard: unknown or duplicate field")
 		}
-		delete(into, name)
+		delete(remaining, name)
 		value, err := dec.Token()
 		text, isString := value.(string)
 		if err != nil || !isString {
@@ -112,7 +121,7 @@ func strictBaseboard(data []byte) (wire.Baseboard, error) {
 		}
 		*field = text
 	}
-	if len(into) > 0 {
+	if len(remaining) > 0 {
 		return wire.Baseboard{}, errors.New("baseboard: want part_number and serial_number")
 	}
 	return b, nil

@@ -7,48 +7,60 @@ import (
 	"muster/wire"
 )
 
-// The bodies that the control plane and sleds exchange about a trust quorum, on muster.sled.<part>.<serial>.<op>.
+// This file defines the request and reply bodies of the trust quorum protocol. The control plane
+// and the sleds (the machines of a rack) send them on the NATS subjects
+// muster.sled.<part>.<serial>.<op>.
+//
+// The protocol is a two-phase commit. For each epoch (a version of the rack secret and of the
+// membership), the control plane sends Reconfigure to one sled, the coordinator. The coordinator
+// sends every member its share of the secret in a Prepare. Once all members have acknowledged, the
+// control plane sends each of them a Commit.
 
-// Reconfigure asks a sled to coordinate an epoch: make its secret, its shares and its configuration, and prepare all
-// members until they have acked or a higher epoch comes.
+// Reconfigure instructs a sled to coordinate an epoch. The sled generates the secret, the shares
+// and the configuration, and sends prepare requests until all members have acknowledged or a higher
+// epoch supersedes this one.
 type Reconfigure struct {
 	RackID             string           `json:"rack_id"`
 	Epoch              uint64           `json:"epoch"`
-	LastCommittedEpoch *uint64          `json:"last_committed_epoch" jsonschema:"nullable"` // null for the first
-	Threshold          int              `json:"threshold"`
+	LastCommittedEpoch *uint64          `json:"last_committed_epoch" jsonschema:"nullable"` // nil if no epoch has been committed
+	Threshold          int              `json:"threshold"`                                  // shares needed to recover the secret
 	Members            []wire.Baseboard `json:"members"`
 }
 
-// CoordinatorStatus is how far a coordinator has come.
+// CoordinatorStatus is a coordinator's progress report, which the control plane polls.
 type CoordinatorStatus struct {
 	Config        Configuration    `json:"config"`
-	AckedPrepares []wire.Baseboard `json:"acked_prepares"`
-	Refusals      []Refusal        `json:"refusals,omitzero"` // of those who have not acked and said why
+	AckedPrepares []wire.Baseboard `json:"acked_prepares"`    // members that have stored their share
+	Refusals      []Refusal        `json:"refusals,omitzero"` // members that rejected their prepare request
 
-	// Answered is the time by its clock, in ms, when it does no more until it is asked again with that: a question may have been held up
-	// on its way, and one that knows this answer is of now. 0 when it needs no such question.
+	// Answered is a freshness challenge. A coordinator sends prepare requests only while the
+	// control plane is polling it, but a poll may have been delayed in transit. A paused
+	// coordinator therefore sets Answered to its current Unix time in milliseconds, and resumes
+	// when a poll promptly echoes that value in the header wire.HeaderAnswered. Answered is 0 if
+	// the coordinator is not waiting for such a poll.
 	Answered int64 `json:"answered_ms,omitzero"`
 }
 
-// Refusal is why a member does not take its share.
+// Refusal records why a member rejected its prepare request.
 type Refusal struct {
 	Member  wire.Baseboard `json:"member"`
-	Problem string         `json:"problem"` // its error's code and message
+	Problem string         `json:"problem"` // code and message of the member's error reply
 }
 
-// Prepare gives a member its share, sealed to the member's exchange key by the sender's.
+// Prepare delivers a member's share. The share is encrypted to the member's exchange key (a NATS
+// curve key) and authenticated with the sender's.
 type Prepare struct {
 	Config    Configuration `json:"config"`
-	Share     string        `json:"share"`      // base64
-	SenderKey string        `json:"sender_key"` // X…
-	Keys      []MemberKey   `json:"keys"`       // of all members, for later requests of shares
+	Share     string        `json:"share"`      // output of ExchangeKey.Seal, in base64
+	SenderKey string        `json:"sender_key"` // the coordinator's public exchange key
+	Keys      []MemberKey   `json:"keys"`       // members' public keys, used later to exchange shares
 
-	// Commitments of the deal, as Commitments.MarshalText writes them. They travel in a header beside the body, which
-	// is the contract's; "" when the coordinator gives none.
+	// Commitments is the output of [Commitments.MarshalText], or "" if the coordinator sent none.
+	// It is sent in a header, because the fields of the body are fixed by the wire format.
 	Commitments string `json:"-"`
 }
 
-// Headers are sent with the request.
+// Headers returns the NATS headers to send with the request.
 func (p Prepare) Headers() map[string]string {
 	if p.Commitments == "" {
 		return nil
@@ -56,8 +68,9 @@ func (p Prepare) Headers() map[string]string {
 	return map[string]string{wire.HeaderCommitments: p.Commitments}
 }
 
-// CheckShare returns ErrShareMismatch unless share is the one that the configuration has for member, and, if the
-// coordinator gave commitments, is of the secret that they are of, which then takes the configuration's threshold.
+// CheckShare verifies share against the digest that p.Config lists for member. If p has
+// commitments, it also verifies the share and the configuration's threshold against them. The error
+// matches [ErrShareMismatch], or [ErrNotMember] if member is not listed.
 func (p Prepare) CheckShare(member wire.Baseboard, share Share) error {
 	if err := p.Config.CheckShare(member, share); err != nil || p.Commitments == "" {
 		return err
@@ -69,36 +82,36 @@ func (p Prepare) CheckShare(member wire.Baseboard, share Share) error {
 	return c.Check(p.Config.Threshold, share)
 }
 
-// MemberKey is a member's exchange key; a pair in JSON.
+// MemberKey is a member's public exchange key. In JSON it is the array [baseboard, key].
 type MemberKey struct {
 	Member wire.Baseboard
 	Key    string
 }
 
-// Commit tells a member that every member has acked its prepare.
+// Commit notifies a member that all members have acknowledged the epoch's prepare request.
 type Commit struct {
 	RackID string `json:"rack_id"`
 	Epoch  uint64 `json:"epoch"`
 }
 
-// StatusCommitted is the one status of a [Committed].
+// StatusCommitted is the only value of Committed.Status.
 const StatusCommitted = "committed"
 
-// Committed is the reply to a commit.
+// Committed is the reply to a [Commit].
 type Committed struct {
-	Status string `json:"status"` // [StatusCommitted]
+	Status string `json:"status"` // always StatusCommitted
 }
 
-// ShareRequest asks a member for its share of a committed epoch.
+// ShareRequest is sent by one member to another to obtain that member's share of a committed epoch.
 type ShareRequest struct {
 	RackID    string         `json:"rack_id"`
 	Epoch     uint64         `json:"epoch"`
 	Requester wire.Baseboard `json:"requester"`
 
-	Committed bool `json:"-"` // the requester has committed that epoch; it says so in a header
+	Committed bool `json:"-"` // whether the requester has committed Epoch; sent in a header
 }
 
-// Headers are sent with the request.
+// Headers returns the NATS headers to send with the request.
 func (r ShareRequest) Headers() map[string]string {
 	if !r.Committed {
 		return nil
@@ -106,21 +119,22 @@ func (r ShareRequest) Headers() map[string]string {
 	return wire.SledEpoch{Epoch: r.Epoch}.Headers()
 }
 
-// SealedShare is its reply, sealed to the requester's key in that configuration.
+// SealedShare is the reply to a [ShareRequest]. The share is encrypted to the exchange key that was
+// distributed for the requester when the epoch was prepared.
 type SealedShare struct {
 	Share string `json:"share"`
 }
 
-// MarshalJSON writes the pair.
+// MarshalJSON encodes k as a [baseboard, key] array.
 func (k MemberKey) MarshalJSON() ([]byte, error) { return marshalPair(k.Member, k.Key) }
 
-// UnmarshalJSON reads the pair strictly, as a [Member]'s.
+// UnmarshalJSON decodes a [baseboard, key] array, as strictly as [Member.UnmarshalJSON].
 func (k *MemberKey) UnmarshalJSON(data []byte) error {
 	var pair []json.RawMessage
 	if err := json.Unmarshal(data, &pair); err != nil || len(pair) != 2 {
 		return errKeyPair
 	}
-	board, err := strictBaseboard(pair[0])
+	board, err := decodeBaseboard(pair[0])
 	if err != nil {
 		return err
 	}
@@ -132,4 +146,4 @@ func (k *MemberKey) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-var errKeyPair = errors.New("want a pair: baseboard, exchange key")
+var errKeyPair = errors.New("want a two-element array: a baseboard and an exchange key")

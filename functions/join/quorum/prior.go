@@ -16,16 +16,21 @@ import (
 	"golang.org/x/crypto/chacha20poly1305"
 )
 
-// Secrets are rack secrets of one rack by epoch.
+// Each time the sleds (machines) that share a rack's secret change, a new epoch starts with a new
+// secret. This file encrypts the secrets of earlier epochs under the new one, so that they remain
+// recoverable.
+
+// Secrets maps the epochs of one rack to their rack secrets.
 type Secrets map[uint64]RackSecret
 
-// Hex is bytes written as hex digits, in lower case; read in either.
+// Hex is a byte slice whose text form is hex digits, written in lower case and accepted in either
+// case.
 type Hex []byte
 
-// MarshalText writes the hex digits.
+// MarshalText encodes h as hex digits.
 func (h Hex) MarshalText() ([]byte, error) { return []byte(hex.EncodeToString(h)), nil }
 
-// UnmarshalText reads hex digits.
+// UnmarshalText decodes hex digits.
 func (h *Hex) UnmarshalText(text []byte) error {
 	b, err := hex.DecodeString(string(text))
 	if err != nil {
@@ -35,24 +40,25 @@ func (h *Hex) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// EncryptedRackSecrets are the secrets of all committed epochs before the one
-// whose configuration holds them, so that the newest secret opens all. In JSON:
-// {"salt":"64 hex digits","data":"hex"}.
+// EncryptedRackSecrets holds the secrets of all earlier committed epochs, encrypted under the
+// secret of the [Configuration] that contains it. Its JSON form is {"salt":"64 hex
+// digits","data":"hex"}.
 //
-// The key is HKDF-SHA3-256 of the newest secret with the salt; the cipher is
-// ChaCha20-Poly1305 with a zero nonce, as each key is used once. Rack and epoch
-// are the context of both. The clear text is 40 bytes an epoch, epochs rising: the
-// epoch in 8 bytes, big end first, and its secret.
+// The key is derived from that configuration's secret and the salt with HKDF-SHA3-256. The cipher
+// is ChaCha20-Poly1305 with a zero nonce, which is safe because each key is used only once. The
+// rack ID and epoch are bound in as both the HKDF info and the AEAD additional data. The plaintext
+// has one 40-byte entry per epoch, in ascending order: the epoch as a big-endian uint64, followed
+// by its secret.
 type EncryptedRackSecrets struct {
-	// Salt is 32 random bytes, new each time.
+	// Salt is 32 random bytes, generated for each encryption.
 	Salt Hex `json:"salt"`
-	// Data is the encrypted secrets and the 16 byte tag.
+	// Data is the ciphertext followed by the 16-byte authentication tag.
 	Data Hex `json:"data"`
 }
 
 const (
 	saltSize  = 32
-	entrySize = 8 + SecretSize
+	entrySize = 8 + SecretSize // one plaintext entry: an epoch and its secret
 )
 
 func (e *EncryptedRackSecrets) equal(other *EncryptedRackSecrets) bool {
@@ -62,78 +68,79 @@ func (e *EncryptedRackSecrets) equal(other *EncryptedRackSecrets) bool {
 	return bytes.Equal(e.Salt, other.Salt) && bytes.Equal(e.Data, other.Data)
 }
 
-// check looks at what can be seen without the key.
-func (e *EncryptedRackSecrets) check(field string) error {
-	var broken ruleErrors
+// validate checks the lengths of the salt and the ciphertext, which needs no key. field is the JSON
+// path of e to use in errors.
+func (e *EncryptedRackSecrets) validate(field string) error {
+	var violations ruleErrors
 	if len(e.Salt) != saltSize {
-		broken.add(RuleEncryptedRackSecrets, field+".salt", "want %d bytes in hex, got %d", saltSize, len(e.Salt))
+		violations.add(RuleEncryptedRackSecrets, field+".salt", "want %d bytes in hex, got %d", saltSize, len(e.Salt))
 	}
 	if n := len(e.Data) - chacha20poly1305.Overhead; n <= 0 || n%entrySize != 0 {
-		broken.add(RuleEncryptedRackSecrets, field+".data", "want %d bytes in hex for each prior epoch and %d more, got %d",
+		violations.add(RuleEncryptedRackSecrets, field+".data", "want %d hex-encoded bytes per prior epoch plus a %d-byte tag, got %d bytes",
 			entrySize, chacha20poly1305.Overhead, len(e.Data))
 	}
-	return broken.err()
+	return violations.err()
 }
 
-// EncryptPrior encrypts the secrets of earlier epochs under the secret of a new
-// epoch. It gives nil for no secrets. An epoch in prior that is not 1 to epoch-1
-// breaks RulePriorEpoch; otherwise it fails only when random does.
+// EncryptPrior encrypts prior under secret, the secret of the given epoch. It returns nil if prior
+// is empty. It fails with a violation of RulePriorEpoch if prior contains an empty secret or an
+// epoch outside 1 to epoch-1. The only other error is a failure to read from random.
 func EncryptPrior(random io.Reader, rackID string, epoch uint64, secret RackSecret, prior Secrets) (*EncryptedRackSecrets, error) {
 	if len(prior) == 0 {
 		return nil, nil
 	}
-	plain := make([]byte, 0, len(prior)*entrySize)
+	plaintext := make([]byte, 0, len(prior)*entrySize)
 	for _, e := range slices.Sorted(maps.Keys(prior)) {
 		if e < 1 || e >= epoch || prior[e].IsZero() {
 			return nil, &RuleError{RulePriorEpoch, "prior",
-				fmt.Sprintf("want secrets of epochs 1 to %d, got one, or an empty one, of %d", epoch-1, e)}
+				fmt.Sprintf("want non-empty secrets of epochs 1 to %d; the entry for epoch %d is empty or out of range", epoch-1, e)}
 		}
-		plain = binary.BigEndian.AppendUint64(plain, e)
-		plain = append(plain, prior[e].Reveal()...)
+		plaintext = binary.BigEndian.AppendUint64(plaintext, e)
+		plaintext = append(plaintext, prior[e].Reveal()...)
 	}
 	salt := make([]byte, saltSize)
 	if _, err := io.ReadFull(random, salt); err != nil {
 		return nil, fmt.Errorf("read randomness: %w", err)
 	}
 	aead, context := priorCipher(rackID, epoch, secret, salt)
-	data := aead.Seal(nil, make([]byte, aead.NonceSize()), plain, context)
+	data := aead.Seal(nil, make([]byte, aead.NonceSize()), plaintext, context)
 	return &EncryptedRackSecrets{Salt: salt, Data: data}, nil
 }
 
-// ErrCannotDecrypt: the prior secrets do not open. The secret, the rack or the
-// epoch is another one, or the data was changed; which, cannot be told.
-var ErrCannotDecrypt = errors.New("prior rack secrets do not decrypt")
+// ErrCannotDecrypt means that the prior secrets could not be decrypted. Either the secret, rack ID
+// or epoch is wrong, or the data was modified; these causes cannot be distinguished.
+var ErrCannotDecrypt = errors.New("cannot decrypt the prior rack secrets")
 
-// DecryptPrior is the reverse of EncryptPrior; nil gives no secrets. The error is
-// ErrCannotDecrypt, or a broken RuleEncryptedRackSecrets.
+// DecryptPrior reverses [EncryptPrior]. It returns an empty map if e is nil. The error is
+// [ErrCannotDecrypt] or a violation of RuleEncryptedRackSecrets.
 func DecryptPrior(rackID string, epoch uint64, secret RackSecret, e *EncryptedRackSecrets) (Secrets, error) {
 	if e == nil {
 		return Secrets{}, nil
 	}
-	if err := e.check("encrypted_rack_secrets"); err != nil {
+	if err := e.validate("encrypted_rack_secrets"); err != nil {
 		return nil, err
 	}
 	aead, context := priorCipher(rackID, epoch, secret, e.Salt)
-	plain, err := aead.Open(nil, make([]byte, aead.NonceSize()), e.Data, context)
+	plaintext, err := aead.Open(nil, make([]byte, aead.NonceSize()), e.Data, context)
 	if err != nil {
 		return nil, ErrCannotDecrypt
 	}
 	prior := Secrets{}
 	last := uint64(0)
-	for entry := range slices.Chunk(plain, entrySize) {
-		at := binary.BigEndian.Uint64(entry)
+	for entry := range slices.Chunk(plaintext, entrySize) {
+		priorEpoch := binary.BigEndian.Uint64(entry)
 		s, err := ParseRackSecret(entry[8:])
-		if err != nil || at <= last || at >= epoch {
-			return nil, ErrCannotDecrypt // its writer did not use EncryptPrior
+		if err != nil || priorEpoch <= last || priorEpoch >= epoch {
+			return nil, ErrCannotDecrypt // EncryptPrior never produces such an entry
 		}
-		prior[at], last = s, at
+		prior[priorEpoch], last = s, priorEpoch
 	}
 	return prior, nil
 }
 
-// Secrets are all that the secret of c opens: its own epoch's and those of all
-// epochs committed before. It is what the next epoch's Plan takes as Prior once c
-// is committed. Errors are DecryptPrior's.
+// Secrets takes the secret of c's epoch and returns it together with the decrypted secrets of all
+// earlier committed epochs. Once c is committed, the result is the Prior field of the next epoch's
+// [Plan]. The errors are those of [DecryptPrior].
 func (c Configuration) Secrets(secret RackSecret) (Secrets, error) {
 	all, err := DecryptPrior(c.RackID, c.Epoch, secret, c.EncryptedRackSecrets)
 	if err != nil {
@@ -143,8 +150,9 @@ func (c Configuration) Secrets(secret RackSecret) (Secrets, error) {
 	return all, nil
 }
 
-// priorCipher derives the key. The rack id has its length in front: no other
-// rack and epoch have the same context.
+// priorCipher derives the key and returns the cipher along with the context, which callers pass as
+// additional data. The rack ID is length-prefixed so that each pair of rack ID and epoch has a
+// distinct context.
 func priorCipher(rackID string, epoch uint64, secret RackSecret, salt []byte) (cipher.AEAD, []byte) {
 	context := []byte("muster/quorum/v1/prior-secrets\x00")
 	context = binary.BigEndian.AppendUint64(context, uint64(len(rackID)))
@@ -152,11 +160,11 @@ func priorCipher(rackID string, epoch uint64, secret RackSecret, salt []byte) (c
 	context = binary.BigEndian.AppendUint64(context, epoch)
 	key, err := hkdf.Key(sha3.New256, secret.Reveal(), salt, string(context), chacha20poly1305.KeySize)
 	if err != nil {
-		panic(fmt.Sprintf("derive key: %v", err)) // only for keys of more than 8160 bytes
+		panic(fmt.Sprintf("derive key: %v", err)) // fails only for keys longer than 8160 bytes
 	}
 	aead, err := chacha20poly1305.New(key)
 	if err != nil {
-		panic(fmt.Sprintf("make cipher: %v", err)) // only for keys of another size
+		panic(fmt.Sprintf("create cipher: %v", err)) // fails only for a wrong key size
 	}
 	return aead, context
 }

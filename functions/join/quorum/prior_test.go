@@ -48,7 +48,7 @@ func TestTheNewestSecretOpensAllCommittedEpochs(t *testing.T) {
 			if !rapid.Bool().Draw(t, "commits") {
 				continue
 			}
-			secret, err := quorum.Recover(deal.Config, pick(t, deal, deal.Config.Threshold))
+			secret, err := quorum.Recover(deal.Config, drawShares(t, deal, deal.Config.Threshold))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -68,6 +68,7 @@ func TestTheNewestSecretOpensAllCommittedEpochs(t *testing.T) {
 	})
 }
 
+// secondEpoch returns a deal for epoch 2 and the prior secrets that it holds.
 func secondEpoch(t *testing.T) (quorum.Deal, quorum.Secrets) {
 	t.Helper()
 	first := split(t, 1, plan(3))
@@ -111,8 +112,8 @@ func TestChangedPriorSecretsDoNotDecrypt(t *testing.T) {
 	})
 }
 
-// encrypt is EncryptPrior written again from its description, for clear text that it
-// would not write.
+// encrypt is an independent implementation of EncryptPrior, written from its documentation. It lets
+// tests encrypt plaintext that EncryptPrior would never produce.
 func encrypt(t *testing.T, epoch uint64, secret quorum.RackSecret, plain []byte) *quorum.EncryptedRackSecrets {
 	t.Helper()
 	context := append([]byte("muster/quorum/v1/prior-secrets\x00\x00\x00\x00\x00\x00\x00\x00\x24"), rackID...)

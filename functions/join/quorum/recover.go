@@ -13,24 +13,30 @@ import (
 	"muster/wire"
 )
 
-// A TooFewSharesError says how many shares there were, and how many of how many
-// members' it takes.
+// This file reconstructs a rack secret from the Shamir shares that the members of the rack's trust
+// quorum hold. Members are identified by baseboard (part and serial number).
+
+// A TooFewSharesError reports that [Recover] was given fewer shares than the threshold.
 type TooFewSharesError struct {
-	Have, Need, Members int
+	Have, Need, Members int // shares supplied, shares required, and size of the trust quorum
 }
 
-// Error prints the three numbers.
+// Error returns a message with the three counts.
 func (e *TooFewSharesError) Error() string {
 	return fmt.Sprintf("have %d key shares, need %d of %d", e.Have, e.Need, e.Members)
 }
 
-// Recover gives the rack secret of a configuration from its members' shares, by
-// whose they are. It is strict: one wrong share among enough right ones fails it,
-// so that none goes unnoticed; check each with CheckShare as it arrives.
+// Recover reconstructs the rack secret of c from shares, which is keyed by the member that holds
+// each share. A single invalid share causes an error even if enough valid shares remain, so that
+// corruption is never hidden. Callers should check each share with [Configuration.CheckShare] when
+// it arrives.
 //
-// It fails with the rules a bad configuration breaks; with a *ShareError for each
-// share refused, by ErrNotMember, ErrShareMismatch or ErrShareRepeated, in baseboard
-// order, joined; with a *TooFewSharesError; or with ErrUneven.
+// The error wraps one of the following:
+//
+//   - the rule violations of an invalid configuration (see [Broken]);
+//   - one [*ShareError] per rejected share, sorted by member and combined with errors.Join;
+//   - a [*TooFewSharesError];
+//   - [ErrUneven].
 func Recover(c Configuration, shares map[wire.Baseboard]Share) (RackSecret, error) {
 	secret, err := recoverSecret(c, shares)
 	if err != nil {
@@ -39,9 +45,10 @@ func Recover(c Configuration, shares map[wire.Baseboard]Share) (RackSecret, erro
 	return secret, nil
 }
 
-// ErrUneven: all shares have the digests of the configuration and yet are not of
-// one secret. Whoever dealt them was at fault.
-var ErrUneven = errors.New("the dealt key shares are not of one secret")
+// ErrUneven means that the shares are inconsistent: each matches its digest in the configuration,
+// but they do not lie on one polynomial. The coordinator, the member that generated them, is
+// faulty.
+var ErrUneven = errors.New("key shares are inconsistent: they do not belong to the same secret")
 
 func recoverSecret(c Configuration, shares map[wire.Baseboard]Share) (RackSecret, error) {
 	if err := c.Validate(); err != nil {
@@ -54,9 +61,9 @@ func recoverSecret(c Configuration, shares map[wire.Baseboard]Share) (RackSecret
 	if len(points) < c.Threshold {
 		return RackSecret{}, &TooFewSharesError{len(points), c.Threshold, len(c.Members)}
 	}
-	// The shares beyond the threshold add nothing to the secret; they prove it.
+	// Shares beyond the threshold are not needed for recovery. They serve as a consistency check.
 	enough, surplus := points[:c.Threshold], points[c.Threshold:]
-	if !onOneLine(enough, surplus) {
+	if !onSamePolynomial(enough, surplus) {
 		return RackSecret{}, ErrUneven
 	}
 	secret, err := secretsharing.Recover(uint(c.Threshold-1), enough)
@@ -66,33 +73,33 @@ func recoverSecret(c Configuration, shares map[wire.Baseboard]Share) (RackSecret
 	return newRackSecret(secret), nil
 }
 
-// checkedPoints are the shares in baseboard order, all of them right and with
-// different ids: circl's Recover panics otherwise.
+// checkedPoints verifies each share and returns the shares as polynomial points, sorted by member.
+// It rejects duplicate share IDs, on which circl's Recover would panic.
 func checkedPoints(c Configuration, shares map[wire.Baseboard]Share) ([]secretsharing.Share, error) {
 	var points []secretsharing.Share
-	var refused []error
-	ids := map[[32]byte]bool{}
-	for _, of := range slices.SortedFunc(maps.Keys(shares), wire.Baseboard.Compare) {
-		share := shares[of]
-		if err := c.CheckShare(of, share); err != nil {
-			refused = append(refused, err)
+	var errs []error
+	seenIDs := map[[32]byte]bool{}
+	for _, member := range slices.SortedFunc(maps.Keys(shares), wire.Baseboard.Compare) {
+		share := shares[member]
+		if err := c.CheckShare(member, share); err != nil {
+			errs = append(errs, err)
 			continue
 		}
 		point := share.point()
-		id := [32]byte(marshal(point.ID))
-		if ids[id] {
-			refused = append(refused, &ShareError{of, ErrShareRepeated})
+		id := [32]byte(mustMarshal(point.ID))
+		if seenIDs[id] {
+			errs = append(errs, &ShareError{member, ErrShareRepeated})
 			continue
 		}
-		ids[id] = true
+		seenIDs[id] = true
 		points = append(points, point)
 	}
-	return points, errors.Join(refused...)
+	return points, errors.Join(errs...)
 }
 
-// onOneLine tells whether the polynomial through the points of a goes through
-// those of b as well.
-func onOneLine(a, b []secretsharing.Share) bool {
+// onSamePolynomial reports whether every point in b lies on the polynomial that interpolates the
+// points in a.
+func onSamePolynomial(a, b []secretsharing.Share) bool {
 	if len(b) == 0 {
 		return true
 	}
@@ -100,8 +107,8 @@ func onOneLine(a, b []secretsharing.Share) bool {
 	for i, p := range a {
 		ids[i], values[i] = p.ID, p.Value
 	}
-	line := polynomial.NewLagrangePolynomial(ids, values)
+	poly := polynomial.NewLagrangePolynomial(ids, values)
 	return !slices.ContainsFunc(b, func(p secretsharing.Share) bool {
-		return !line.Evaluate(p.ID).IsEqual(p.Value)
+		return !poly.Evaluate(p.ID).IsEqual(p.Value)
 	})
 }

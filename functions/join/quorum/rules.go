@@ -7,64 +7,67 @@ import (
 	"muster/wire"
 )
 
-// How many sleds a quorum may have. Fewer than three cannot outvote anyone, and
-// thirty-two is what one rack holds.
+// This file holds the validation rules for a trust quorum, the set of sleds (machines) that hold
+// shares of a rack's secret. Each version of that set has a number, its epoch.
+
+// Limits on the size of a trust quorum. With fewer than three members, a majority would require
+// every member. A rack holds at most 32 sleds.
 const (
 	MinMembers = 3
 	MaxMembers = 32
 )
 
-// MaxEpoch is the last legal epoch, 2^63 - 1: readers that hold an epoch in a
-// signed integer stay right. The first legal epoch is 1.
+// MaxEpoch is the highest valid epoch, chosen so that an epoch fits in a signed 64-bit integer. The
+// lowest valid epoch is 1.
 const MaxEpoch = 1<<63 - 1
 
-// A Rule names one of the conditions a configuration or a request must meet.
+// A Rule identifies a validation rule for a configuration or a request.
 type Rule string
 
-// The rules. This list is closed.
+// The complete list of validation rules.
 const (
-	RuleMembershipSize       Rule = "membership_size"
-	RuleDuplicateMember      Rule = "duplicate_member"
-	RuleName                 Rule = "name"
-	RuleThreshold            Rule = "threshold"
-	RuleEpoch                Rule = "epoch"
-	RuleRackID               Rule = "rack_id"
-	RuleCoordinatorIsMember  Rule = "coordinator_is_member"
-	RuleMemberOrder          Rule = "member_order"
-	RuleEncryptedRackSecrets Rule = "encrypted_rack_secrets"
-	RulePriorEpoch           Rule = "prior_epoch"
+	RuleMembershipSize       Rule = "membership_size"        // there are 3 to 32 members
+	RuleDuplicateMember      Rule = "duplicate_member"       // no sled is listed twice
+	RuleName                 Rule = "name"                   // part and serial numbers match wire.NamePattern
+	RuleThreshold            Rule = "threshold"              // the threshold is a majority of the members
+	RuleEpoch                Rule = "epoch"                  // the epoch is between 1 and MaxEpoch
+	RuleRackID               Rule = "rack_id"                // the rack ID matches wire.NamePattern
+	RuleCoordinatorIsMember  Rule = "coordinator_is_member"  // the sled that generated the shares is a member
+	RuleMemberOrder          Rule = "member_order"           // members are sorted by part, then serial number
+	RuleEncryptedRackSecrets Rule = "encrypted_rack_secrets" // the salt and ciphertext have valid lengths
+	RulePriorEpoch           Rule = "prior_epoch"            // prior secrets are non-empty and from earlier epochs
 )
 
-// A RuleError is one broken rule. Its message holds nothing of the request but
-// numbers and positions.
+// A RuleError describes one rule violation. Its message may contain numbers and list indexes from
+// the request, but never strings from it.
 type RuleError struct {
 	Rule Rule
-	// Field is the JSON path of what is wrong, such as "members[3][0].part_number".
+	// Field is the JSON path of the invalid value, such as "members[3][0].part_number".
 	Field string
-	// Problem says what is wrong, for an operator.
+	// Problem is a human-readable description of the violation.
 	Problem string
 }
 
-// Error prints the field, the problem and the rule.
+// Error returns the field, the problem and the rule.
 func (e *RuleError) Error() string {
 	return fmt.Sprintf("%s: %s (rule %s)", e.Field, e.Problem, e.Rule)
 }
 
-// Broken lists the rules that err reports as broken, in the order found. It is
-// empty for nil and for errors of another kind.
+// Broken returns the rule violations in err, in the order in which they were found. It returns nil
+// if err is nil or is not a validation error.
 func Broken(err error) []*RuleError {
 	var list ruleErrors
-	var one *RuleError
+	var single *RuleError
 	switch {
 	case errors.As(err, &list):
 		return list
-	case errors.As(err, &one):
-		return []*RuleError{one}
+	case errors.As(err, &single):
+		return []*RuleError{single}
 	}
 	return nil
 }
 
-// ruleErrors is every broken rule of one document.
+// ruleErrors collects all rule violations of one configuration or request.
 type ruleErrors []*RuleError
 
 func (l ruleErrors) Error() string {
@@ -86,11 +89,12 @@ func (l *ruleErrors) add(rule Rule, field, format string, args ...any) {
 	*l = append(*l, &RuleError{Rule: rule, Field: field, Problem: fmt.Sprintf(format, args...)})
 }
 
+// addAll appends the rule violations in err, which may be nil.
 func (l *ruleErrors) addAll(err error) {
 	*l = append(*l, Broken(err)...)
 }
 
-// err is nil for an empty list.
+// err returns l as an error, or nil if l is empty.
 func (l ruleErrors) err() error {
 	if len(l) == 0 {
 		return nil
@@ -98,13 +102,13 @@ func (l ruleErrors) err() error {
 	return l
 }
 
-// Threshold is how many of n members it takes to recover the rack secret: a
-// majority, n/2 + 1.
+// Threshold returns the number of shares needed to recover the rack secret in a trust quorum of n
+// members. It is a simple majority.
 func Threshold(n int) int { return n/2 + 1 }
 
-// Tolerance is how many of n members beyond the threshold must have committed
-// before an epoch may be superseded: so many may then be lost for good, and the
-// epoch's secret still be recovered.
+// Tolerance returns the crash tolerance of a trust quorum of n members: how many members beyond the
+// threshold must have committed an epoch before a later epoch may supersede it. That many members
+// can then be lost permanently while the epoch's secret remains recoverable.
 func Tolerance(n int) int {
 	switch {
 	case n <= 4:
@@ -119,7 +123,8 @@ func Tolerance(n int) int {
 	return 4
 }
 
-// CheckSize reports RuleMembershipSize unless n is 3 to 32.
+// CheckSize reports a violation of RuleMembershipSize unless n is between 3 and 32. In all Check
+// functions, field is the JSON path to use in the error.
 func CheckSize(field string, n int) error {
 	if n < MinMembers || n > MaxMembers {
 		return &RuleError{RuleMembershipSize, field,
@@ -128,39 +133,40 @@ func CheckSize(field string, n int) error {
 	return nil
 }
 
-// CheckNames reports every baseboard with a bad name (RuleName) and every one
-// listed a second time (RuleDuplicateMember). Fields are field[i].part_number
-// and field[i]. Size and order are not its matter.
+// CheckNames reports each baseboard (a sled's part and serial number) that is malformed (RuleName)
+// or repeats an earlier entry (RuleDuplicateMember). The errors use paths such as
+// field[i].part_number and field[i]. It does not check the size or order of the list.
 func CheckNames(field string, boards []wire.Baseboard) error {
 	return checkNames(boards, func(i int) string { return fmt.Sprintf("%s[%d]", field, i) })
 }
 
+// checkNames implements CheckNames. path returns the JSON path of the i-th baseboard.
 func checkNames(boards []wire.Baseboard, path func(int) string) error {
-	var broken ruleErrors
-	first := make(map[wire.Baseboard]int, len(boards))
+	var violations ruleErrors
+	firstIndex := make(map[wire.Baseboard]int, len(boards))
 	for i, b := range boards {
-		if name, bad := errors.AsType[*wire.NameError](b.Check()); bad {
-			broken.add(RuleName, path(i)+"."+name.Field, "must match %s", wire.NamePattern)
+		if nameErr, invalid := errors.AsType[*wire.NameError](b.Check()); invalid {
+			violations.add(RuleName, path(i)+"."+nameErr.Field, "must match %s", wire.NamePattern)
 			continue
 		}
-		if j, seen := first[b]; seen {
-			broken.add(RuleDuplicateMember, path(i), "is the same sled as %s", path(j))
+		if j, seen := firstIndex[b]; seen {
+			violations.add(RuleDuplicateMember, path(i), "is the same sled as %s", path(j))
 			continue
 		}
-		first[b] = i
+		firstIndex[b] = i
 	}
-	return broken.err()
+	return violations.err()
 }
 
 // CheckMembers applies CheckSize and CheckNames.
 func CheckMembers(field string, boards []wire.Baseboard) error {
-	var broken ruleErrors
-	broken.addAll(CheckSize(field, len(boards)))
-	broken.addAll(CheckNames(field, boards))
-	return broken.err()
+	var violations ruleErrors
+	violations.addAll(CheckSize(field, len(boards)))
+	violations.addAll(CheckNames(field, boards))
+	return violations.err()
 }
 
-// CheckThreshold reports RuleThreshold unless threshold is Threshold(n).
+// CheckThreshold reports a violation of RuleThreshold unless threshold equals Threshold(n).
 func CheckThreshold(field string, threshold, n int) error {
 	if want := Threshold(n); threshold != want {
 		return &RuleError{RuleThreshold, field,
@@ -169,7 +175,7 @@ func CheckThreshold(field string, threshold, n int) error {
 	return nil
 }
 
-// CheckEpoch reports RuleEpoch unless epoch is 1 to 2^63 - 1.
+// CheckEpoch reports a violation of RuleEpoch unless epoch is between 1 and MaxEpoch.
 func CheckEpoch(field string, epoch uint64) error {
 	if epoch < 1 || epoch > MaxEpoch {
 		return &RuleError{RuleEpoch, field, fmt.Sprintf("want 1 to 2^63-1, got %d", epoch)}
@@ -177,8 +183,8 @@ func CheckEpoch(field string, epoch uint64) error {
 	return nil
 }
 
-// CheckRackID reports RuleRackID unless id is a name. Rack ids are UUIDs; any
-// name is taken, since nothing here depends on it.
+// CheckRackID reports a violation of RuleRackID unless id matches wire.NamePattern. Rack IDs are
+// UUIDs in practice, but this package does not depend on that.
 func CheckRackID(field, id string) error {
 	if !wire.ValidName(id) {
 		return &RuleError{RuleRackID, field, "must match " + wire.NamePattern}

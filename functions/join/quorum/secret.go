@@ -10,45 +10,51 @@ import (
 	"github.com/cloudflare/circl/group"
 )
 
-const hidden = "[hidden]"
+// This file defines RackSecret and the redaction that keeps secret values out of logs and output.
 
-// unprintable makes the type that embeds it print as "[hidden]" under every verb
-// of fmt, in encoding/json and other text encodings, and in slog. What is hidden
-// is kept in a function: where the value is an unexported field of something, fmt
-// calls none of these methods, and for a verb such as %s it even follows pointers.
-type unprintable struct{}
+const redactedText = "[hidden]"
 
-// String is "[hidden]".
-func (unprintable) String() string { return hidden }
+// redacted makes any type that embeds it appear as "[hidden]" in fmt output, in JSON and other text
+// encodings, and in slog.
+//
+// The embedding type must also store its secret in a closure. When a value is an unexported field
+// of another struct, fmt bypasses these methods and prints the value by reflection; with a verb
+// such as %s it even follows pointers. It cannot print the variables of a closure.
+type redacted struct{}
 
-// GoString is "[hidden]".
-func (unprintable) GoString() string { return hidden }
+// String returns "[hidden]".
+func (redacted) String() string { return redactedText }
+
+// GoString returns "[hidden]".
+func (redacted) GoString() string { return redactedText }
 
 // Format writes "[hidden]" for every verb and flag.
-func (unprintable) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, hidden) }
+func (redacted) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, redactedText) }
 
-// MarshalJSON writes "[hidden]": storing the value takes its Reveal method.
-func (unprintable) MarshalJSON() ([]byte, error) { return []byte(`"` + hidden + `"`), nil }
+// MarshalJSON returns "[hidden]". To store the real value, call the Reveal method of the embedding
+// type.
+func (redacted) MarshalJSON() ([]byte, error) { return []byte(`"` + redactedText + `"`), nil }
 
-// MarshalText writes "[hidden]".
-func (unprintable) MarshalText() ([]byte, error) { return []byte(hidden), nil }
+// MarshalText returns "[hidden]".
+func (redacted) MarshalText() ([]byte, error) { return []byte(redactedText), nil }
 
-// LogValue is "[hidden]".
-func (unprintable) LogValue() slog.Value { return slog.StringValue(hidden) }
+// LogValue returns "[hidden]".
+func (redacted) LogValue() slog.Value { return slog.StringValue(redactedText) }
 
 // SecretSize is the length of a rack secret in bytes.
 const SecretSize = 32
 
-// A RackSecret is what a threshold of sleds can recover and fewer cannot: a
-// uniform Ristretto255 scalar. It is immutable, prints as "[hidden]" and compares
-// with Equal. The zero value holds nothing.
+// A RackSecret is the secret that is split among the sleds (machines) of a rack, so that a majority
+// of them can recover it. It is a uniformly random Ristretto255 scalar. A RackSecret is immutable,
+// prints as "[hidden]" and must be compared with Equal. The zero value is empty.
 type RackSecret struct {
-	unprintable
+	redacted
 
-	reveal func() [SecretSize]byte // nil holds nothing
+	reveal func() [SecretSize]byte // nil in the zero value
 }
 
-// ParseRackSecret reads what Reveal returned: 32 bytes, a reduced scalar.
+// ParseRackSecret parses the output of [RackSecret.Reveal]: a 32-byte scalar, reduced modulo the
+// group order.
 func ParseRackSecret(b []byte) (RackSecret, error) {
 	s := group.Ristretto255.NewScalar()
 	if err := s.UnmarshalBinary(b); err != nil {
@@ -58,20 +64,20 @@ func ParseRackSecret(b []byte) (RackSecret, error) {
 }
 
 func newRackSecret(s group.Scalar) RackSecret {
-	b := [SecretSize]byte(marshal(s))
+	b := [SecretSize]byte(mustMarshal(s))
 	return RackSecret{reveal: func() [SecretSize]byte { return b }}
 }
 
-// scalar is the secret as circl has it; it must hold one.
+// scalar converts s to circl's scalar type. It panics if s is the zero value.
 func (s RackSecret) scalar() group.Scalar {
 	v := group.Ristretto255.NewScalar()
 	if v.UnmarshalBinary(s.Reveal()) != nil {
-		panic("rack secret: not a reduced scalar") // it was parsed or made as one
+		panic("rack secret: not a reduced scalar") // the constructors accept only valid scalars
 	}
 	return v
 }
 
-// Reveal is a copy of the 32 bytes; nil for the zero value.
+// Reveal returns a copy of the 32 secret bytes, or nil for the zero value.
 func (s RackSecret) Reveal() []byte {
 	if s.reveal == nil {
 		return nil
@@ -80,24 +86,24 @@ func (s RackSecret) Reveal() []byte {
 	return b[:]
 }
 
-// IsZero tells whether s holds nothing.
+// IsZero reports whether s is the zero value.
 func (s RackSecret) IsZero() bool { return s.reveal == nil }
 
-// Equal compares in constant time. Two that hold nothing are equal.
+// Equal compares two secrets in constant time. Two zero values are equal.
 func (s RackSecret) Equal(other RackSecret) bool {
 	return subtle.ConstantTimeCompare(s.Reveal(), other.Reveal()) == 1
 }
 
-// Fingerprint tells a secret from others without revealing it: the first 8 bytes
-// of a domain-separated SHA3-256, as 16 hex digits. It may be printed.
+// Fingerprint returns an identifier for s that is safe to print: the first 8 bytes of a
+// domain-separated SHA3-256 hash, as 16 hex digits.
 func Fingerprint(s RackSecret) string {
-	h := domain("fingerprint")
+	h := newDomainHash("fingerprint")
 	h.Write(s.Reveal())
 	return hex.EncodeToString(h.Sum(nil)[:8])
 }
 
-// marshal is circl's encoding of a scalar or an element of Ristretto255, 32 bytes.
-func marshal(v interface{ MarshalBinary() ([]byte, error) }) []byte {
+// mustMarshal returns the 32-byte encoding of a Ristretto255 scalar or group element.
+func mustMarshal(v interface{ MarshalBinary() ([]byte, error) }) []byte {
 	b, err := v.MarshalBinary()
 	if err != nil || len(b) != SecretSize {
 		panic("marshal Ristretto255 value: not 32 bytes") // circl never fails here

@@ -17,8 +17,9 @@ import (
 	"muster/functions/join/quorum"
 )
 
-// A secret as it ends up somewhere inside: fmt calls no methods of these fields.
-type keeper struct {
+// secretContainer nests secrets in a struct. fmt prints unexported fields by reflection, without
+// calling their methods.
+type secretContainer struct {
 	secret  quorum.RackSecret
 	share   quorum.Share
 	key     quorum.ExchangeKey
@@ -39,7 +40,7 @@ func TestSecretsDoNotPrint(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	inside := keeper{deal.Secret, share, key, prior, &deal.Secret, []quorum.Share{share}}
+	inside := secretContainer{deal.Secret, share, key, prior, &deal.Secret, []quorum.Share{share}}
 	var out bytes.Buffer
 	for _, v := range []any{
 		deal.Secret, &deal.Secret, share, &share, key, &key, prior, deal, &deal, inside, &inside,

@@ -12,39 +12,39 @@ import (
 	"muster/wire"
 )
 
-// ShareSize is the length of a key share in clear, in bytes.
+// ShareSize is the length of a plaintext key share in bytes.
 const ShareSize = 64
 
-// A Share is one sled's part of a rack secret: a point of the polynomial whose
-// value at zero is the secret. In clear it is 64 bytes: its id, never zero, and its
-// value, each as circl marshals a Ristretto255 scalar. It is immutable, prints as
-// "[hidden]" and compares with Equal. The zero value holds nothing.
+// A Share is the Shamir share of a rack secret that one sled (machine) holds: a point on a
+// polynomial whose value at zero is the secret. Its plaintext form is two 32-byte Ristretto255
+// scalars: the non-zero ID (the x coordinate), then the value (the y coordinate). A Share is
+// immutable, prints as "[hidden]" and must be compared with Equal. The zero value is empty.
 type Share struct {
-	unprintable
+	redacted
 
-	reveal func() [ShareSize]byte // nil holds nothing
+	reveal func() [ShareSize]byte // a closure, so that fmt cannot print the bytes; nil in the zero value
 }
 
-// ParseShare reads 64 bytes of clear share. Both scalars must be reduced and the
-// id not zero; the error does not repeat the bytes.
+// ParseShare parses a 64-byte plaintext share. Both scalars must be reduced modulo the group order,
+// and the ID must not be zero. Errors never include the input bytes.
 func ParseShare(b []byte) (Share, error) {
 	if len(b) != ShareSize {
 		return Share{}, fmt.Errorf("parse key share: want %d bytes, got %d", ShareSize, len(b))
 	}
 	id, value := group.Ristretto255.NewScalar(), group.Ristretto255.NewScalar()
 	if id.UnmarshalBinary(b[:32]) != nil || value.UnmarshalBinary(b[32:]) != nil || id.IsZero() {
-		return Share{}, errors.New("parse key share: want two reduced scalars, the first not zero")
+		return Share{}, errors.New("parse key share: want two reduced scalars, the first of them non-zero")
 	}
 	return newShare(secretsharing.Share{ID: id, Value: value}), nil
 }
 
 func newShare(p secretsharing.Share) Share {
-	b := [ShareSize]byte(append(marshal(p.ID), marshal(p.Value)...))
+	b := [ShareSize]byte(append(mustMarshal(p.ID), mustMarshal(p.Value)...))
 	return Share{reveal: func() [ShareSize]byte { return b }}
 }
 
-// point is the share as circl has it. A share was parsed before, so this cannot
-// fail; the zero value gives the id zero, which circl refuses.
+// point converts s to circl's share type. Decoding cannot fail, because the constructors accept
+// only valid scalars. The zero Share converts to ID zero, which circl rejects.
 func (s Share) point() secretsharing.Share {
 	p := secretsharing.Share{ID: group.Ristretto255.NewScalar(), Value: group.Ristretto255.NewScalar()}
 	if s.IsZero() {
@@ -57,7 +57,7 @@ func (s Share) point() secretsharing.Share {
 	return p
 }
 
-// Reveal is a copy of the 64 bytes; nil for the zero value.
+// Reveal returns a copy of the 64 plaintext bytes, or nil for the zero value.
 func (s Share) Reveal() []byte {
 	if s.reveal == nil {
 		return nil
@@ -66,49 +66,50 @@ func (s Share) Reveal() []byte {
 	return b[:]
 }
 
-// IsZero tells whether s holds nothing.
+// IsZero reports whether s is the zero value.
 func (s Share) IsZero() bool { return s.reveal == nil }
 
-// Equal compares in constant time. Two that hold nothing are equal.
+// Equal compares two shares in constant time. Two zero values are equal.
 func (s Share) Equal(other Share) bool {
 	return subtle.ConstantTimeCompare(s.Reveal(), other.Reveal()) == 1
 }
 
-// Digest is the SHA3-256 of the 64 bytes, as a configuration lists it.
+// Digest returns the SHA3-256 hash of the plaintext share. A [Configuration] lists this digest for
+// each member.
 func (s Share) Digest() Digest { return Digest(sha3.Sum256(s.Reveal())) }
 
-// Why a share is refused; errors.Is finds these in a *ShareError.
+// Reasons for rejecting a share. They are wrapped in a [*ShareError]; test for them with errors.Is.
 var (
-	// ErrNotMember: the configuration does not list the sled.
+	// ErrNotMember means that the configuration does not list the sled.
 	ErrNotMember = errors.New("not a member of the configuration")
-	// ErrShareMismatch: the share is not the one the configuration, or the
-	// commitments, were made with.
+	// ErrShareMismatch means that the share does not match its digest in the configuration, or
+	// fails verification against the [Commitments].
 	ErrShareMismatch = errors.New("key share does not match")
-	// ErrShareRepeated: another member gave a share with the same id.
-	ErrShareRepeated = errors.New("key share has the id of another member's")
+	// ErrShareRepeated means that another member supplied a share with the same ID.
+	ErrShareRepeated = errors.New("key share has the same ID as another member's share")
 )
 
-// A ShareError names the sled whose share is refused.
+// A ShareError reports which sled's share was rejected, and why.
 type ShareError struct {
-	Member wire.Baseboard
+	Member wire.Baseboard // part and serial number of the sled
 	Err    error
 }
 
-// Error prints the sled and the reason.
+// Error returns the sled's baseboard and the reason.
 func (e *ShareError) Error() string { return fmt.Sprintf("key share of %v: %v", e.Member, e.Err) }
 
-// Unwrap is the reason.
+// Unwrap returns the reason.
 func (e *ShareError) Unwrap() error { return e.Err }
 
-// CheckShare tells whether s is the share that c has of that member. The error is
-// a *ShareError with ErrNotMember or ErrShareMismatch.
-func (c Configuration) CheckShare(of wire.Baseboard, s Share) error {
-	want, listed := c.ShareDigest(of)
+// CheckShare verifies s against the digest that c lists for member. On failure it returns a
+// [*ShareError] that wraps [ErrNotMember] or [ErrShareMismatch].
+func (c Configuration) CheckShare(member wire.Baseboard, s Share) error {
+	want, listed := c.ShareDigest(member)
 	switch {
 	case !listed:
-		return &ShareError{of, ErrNotMember}
+		return &ShareError{member, ErrNotMember}
 	case s.IsZero() || s.Digest() != want:
-		return &ShareError{of, ErrShareMismatch}
+		return &ShareError{member, ErrShareMismatch}
 	}
 	return nil
 }

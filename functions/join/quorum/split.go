@@ -13,22 +13,23 @@ import (
 	"muster/wire"
 )
 
-// A Plan is what a coordinator is asked to deal.
+// A Plan is the input to [Split]. It describes a new epoch of a rack's trust quorum: the set of
+// sleds (machines) that will hold shares of a new rack secret.
 type Plan struct {
-	// RackID and Epoch become the configuration's.
+	// RackID and Epoch are copied into the [Configuration].
 	RackID string
 	Epoch  uint64
-	// Coordinator is the sled that deals, one of Members.
+	// Coordinator is the sled that generates and distributes the shares. It must be in Members.
 	Coordinator wire.Baseboard
-	// Members are 3 to 32, each once, in any order.
+	// Members lists 3 to 32 distinct sleds, by part and serial number, in any order.
 	Members []wire.Baseboard
-	// Prior are the secrets of the committed epochs before this one, as
-	// Configuration.Secrets gives them for the last committed one. Empty if no
-	// epoch was committed yet.
+	// Prior holds the secrets of all earlier committed epochs, as returned by
+	// [Configuration.Secrets] for the last of them. It is empty if no epoch has been committed.
 	Prior Secrets
 }
 
-// A Deal is a new rack secret, split. All but Shares and Secret is public.
+// A Deal is the result of [Split]: a new rack secret and its Shamir shares. Secret and Shares are
+// confidential; Config and Commitments are public.
 type Deal struct {
 	Config      Configuration
 	Secret      RackSecret
@@ -36,13 +37,15 @@ type Deal struct {
 	Commitments Commitments
 }
 
-// Split makes a new rack secret from random and deals it to the plan's members,
-// with ids from 1 in baseboard order, and encrypts the prior secrets under it.
-// The same bytes of random give the same deal: random must be crypto/rand.Reader
-// outside of tests.
+// Split generates a rack secret and splits it into one share per member. Share IDs count up from 1,
+// with the members sorted by part number and then serial number. Split also encrypts plan.Prior
+// under the new secret and stores the ciphertext in the configuration.
 //
-// It fails with the rules that the plan breaks (Broken lists them), or when random
-// fails; then there is no deal.
+// The result is fully determined by plan and the bytes read from random, so random must be
+// crypto/rand.Reader except in tests.
+//
+// Split fails if the plan is invalid ([Broken] lists the violations) or if reading from random
+// fails.
 func Split(random io.Reader, plan Plan) (Deal, error) {
 	members := slices.SortedFunc(slices.Values(plan.Members), wire.Baseboard.Compare)
 	config := Configuration{
@@ -59,18 +62,18 @@ func Split(random io.Reader, plan Plan) (Deal, error) {
 		return Deal{}, fmt.Errorf("split rack secret: %w", err)
 	}
 
-	line, err := randomPolynomial(random, config.Threshold)
+	poly, err := randomPolynomial(random, config.Threshold)
 	if err != nil {
 		return Deal{}, fmt.Errorf("split rack secret: %w", err)
 	}
 	deal := Deal{
-		Secret:      newRackSecret(line.Coefficient(0)),
+		Secret:      newRackSecret(poly.Coefficient(0)),
 		Shares:      make(map[wire.Baseboard]Share, len(members)),
-		Commitments: commit(line, config.Threshold),
+		Commitments: newCommitments(poly, config.Threshold),
 	}
 	for i, b := range members {
 		id := group.Ristretto255.NewScalar().SetUint64(uint64(i + 1))
-		share := newShare(secretsharing.Share{ID: id, Value: line.Evaluate(id)})
+		share := newShare(secretsharing.Share{ID: id, Value: poly.Evaluate(id)})
 		deal.Shares[b] = share
 		config.Members[i].ShareDigest = share.Digest()
 	}
@@ -79,29 +82,29 @@ func Split(random io.Reader, plan Plan) (Deal, error) {
 		return Deal{}, fmt.Errorf("split rack secret: %w", err)
 	}
 	deal.Config = config
-	if err := deal.check(); err != nil {
+	if err := deal.verify(); err != nil {
 		return Deal{}, fmt.Errorf("split rack secret: %w", err)
 	}
 	return deal, nil
 }
 
-// check recovers the secret from all the shares before any of them is sent:
-// Recover looks at every digest and that all shares lie on one polynomial.
-func (d Deal) check() error {
+// verify is a self-test that runs before any share is sent. It recovers the secret from all shares,
+// which checks every digest and confirms that all shares lie on one polynomial.
+func (d Deal) verify() error {
 	got, err := Recover(d.Config, d.Shares)
 	if err != nil {
-		return fmt.Errorf("check: %w", err)
+		return fmt.Errorf("verify shares: %w", err)
 	}
 	if !got.Equal(d.Secret) || d.Commitments.CheckSecret(got) != nil {
-		return errors.New("check: the shares give another secret")
+		return errors.New("verify shares: the recovered secret differs from the generated one")
 	}
 	return nil
 }
 
-// randomPolynomial has as many uniform coefficients as the threshold, from random
-// alone. secretsharing.New does the same but for Ristretto255 circl ignores the
-// reader it is given and asks the operating system, which would leave nothing to
-// repeat in a test; a test here holds this package to its reader.
+// randomPolynomial returns a polynomial with threshold uniformly random coefficients, derived only
+// from the bytes of random. It replaces circl's secretsharing.New, which for Ristretto255 ignores
+// its reader argument and uses the operating system's randomness, so that tests could not reproduce
+// a result.
 func randomPolynomial(random io.Reader, threshold int) (polynomial.Polynomial, error) {
 	coefficients := make([]group.Scalar, threshold)
 	for i := range coefficients {
