@@ -11,58 +11,61 @@ import (
 	"muster/wire"
 )
 
-// How a sled shows that it is there: its announcement is renewed long before it expires.
+// A sled (one machine of a rack) advertises its presence to the control plane with an announcement:
+// its identity, stored with a TTL under its own key in a KV bucket.
 const (
-	announceEvery = 10 * time.Second
-	announceTTL   = 30 * time.Second
-	announceRetry = time.Second // after one that was not stored
+	defaultAnnounceInterval = 10 * time.Second // time between renewals, well below the TTL
+	announceTTL             = 30 * time.Second
+	announceRetry           = time.Second // delay after a failed write
 )
 
-// announce keeps the sled's identity in the bucket of sleds until ctx ends: every so often, and at once after a change and
-// when the connection is there again. Nothing takes it out but its expiry.
+// announce writes the sled's announcement until ctx is done: periodically, after each state change,
+// and after each reconnect. The key is never deleted; it expires after the sled stops.
 func (s *Sled) announce(ctx context.Context) {
-	links := s.Bus.Conn().StatusChanged(nats.CONNECTED)
-	defer s.Bus.Conn().RemoveStatusListener(links)
-	next := time.NewTimer(0)
-	defer next.Stop()
-	var last uint64
+	connected := s.Bus.Conn().StatusChanged(nats.CONNECTED)
+	defer s.Bus.Conn().RemoveStatusListener(connected)
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	var lastRevision uint64
 	for failing := false; ; {
 		select {
 		case <-ctx.Done():
 			return
-		case <-next.C:
-		case <-s.changed:
-		case <-links:
+		case <-timer.C:
+		case <-s.wakeAnnouncer:
+		case <-connected:
 		}
-		err := s.show(ctx, &last)
+		err := s.putAnnouncement(ctx, &lastRevision)
 		switch {
 		case ctx.Err() != nil:
 			return
 		case err == nil && failing:
-			s.log.Info("announced again")
+			s.log.Info("announcement succeeded after earlier failures")
 		case err != nil && !failing:
-			s.log.Warn("not announced, it will be tried again until it is", "cause", err)
+			s.log.Warn("announcement failed; will keep retrying", "cause", err)
 		}
 		failing = err != nil
 		if failing {
-			next.Reset(announceRetry)
+			timer.Reset(announceRetry)
 		} else {
-			next.Reset(s.every)
+			timer.Reset(s.announceInterval)
 		}
 	}
 }
 
-// show announces the sled. last is the revision of its last announcement.
-func (s *Sled) show(ctx context.Context, last *uint64) error {
-	value, err := json.Marshal(s.says(), json.Deterministic(true))
+// putAnnouncement writes the announcement once and updates lastRevision, the KV revision of this
+// process's previous write. If the key had a different revision, a second process may be running as
+// this sled, so putAnnouncement triggers a check for duplicates.
+func (s *Sled) putAnnouncement(ctx context.Context, lastRevision *uint64) error {
+	value, err := json.Marshal(s.currentIdentity(), json.Deterministic(true))
 	if err != nil {
 		return fmt.Errorf("encode identity: %w", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	overwritten, err := s.Bus.PutAfter(ctx, wire.BucketSleds, wire.SledKey(s.Baseboard), value, announceTTL, last)
+	overwritten, err := s.Bus.PutAfter(ctx, wire.BucketSleds, wire.SledKey(s.Baseboard), value, announceTTL, lastRevision)
 	if overwritten {
-		wake(s.suspect)
+		wake(s.duplicateSuspected)
 	}
 	return err
 }

@@ -13,7 +13,7 @@ import (
 	"muster/wire"
 )
 
-// announced is what the bucket holds of a sled, "" for nothing.
+// announced returns a sled's announcement from the bucket, or "" if there is none.
 func (f *fleet) announced(b wire.Baseboard) string {
 	js, err := jetstream.New(f.bus.Conn())
 	if err != nil {
@@ -32,14 +32,14 @@ func (f *fleet) announced(b wire.Baseboard) string {
 	return string(e.Value())
 }
 
-// message is the last message of a sled's key, with its headers.
+// message returns the last stream message for a sled's key, including its headers.
 func (f *fleet) message(b wire.Baseboard) *jetstream.RawStreamMsg {
 	f.t.Helper()
 	js, err := jetstream.New(f.bus.Conn())
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	s, err := js.Stream(ctx, wire.BucketStream(wire.BucketSleds))
 	if err != nil {
@@ -55,9 +55,9 @@ func (f *fleet) message(b wire.Baseboard) *jetstream.RawStreamMsg {
 func TestBus_Announcement(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newFleet(t, 1)
-		f.config = func(s *Sled) { s.every = time.Hour } // it is not the clock that makes it announce itself
+		f.config = func(s *Sled) { s.announceInterval = time.Hour } // it is not the clock that makes it announce itself
 		f.up(board(1))
-		natstest.Eventually(t, patience, "it is announced", func() bool { return f.announced(board(1)) != "" })
+		natstest.Eventually(t, waitTimeout, "it is announced", func() bool { return f.announced(board(1)) != "" })
 		key := f.identity(board(1)).ExchangeKey
 		want := `{"baseboard":{"part_number":"913-0000019","serial_number":"2FAKE001"},"committed_epoch":null,"exchange_key":"` + key +
 			`","network_generation":0,"prepared_epoch":null,"rack_id":null,"started":false}`
@@ -68,8 +68,8 @@ func TestBus_Announcement(t *testing.T) {
 			t.Errorf("TTL %q", ttl)
 		}
 		// A change shows at once, with the same TTL.
-		f.must(board(1), wire.SledNetwork, networkRequest(3), nil)
-		natstest.Eventually(t, patience, "the change is announced", func() bool {
+		f.mustRequest(board(1), wire.SledNetwork, networkRequest(3), nil)
+		natstest.Eventually(t, waitTimeout, "the change is announced", func() bool {
 			return strings.Contains(f.announced(board(1)), `"network_generation":3`)
 		})
 		last := f.message(board(1))
@@ -78,7 +78,7 @@ func TestBus_Announcement(t *testing.T) {
 		}
 		// So does a new connection: the server may have been away for longer than the announcement lives.
 		f.node.Restart()
-		natstest.Eventually(t, patience, "it is announced again", func() bool {
+		natstest.Eventually(t, waitTimeout, "it is announced again", func() bool {
 			return f.announced(board(1)) != "" && f.message(board(1)).Sequence > last.Sequence
 		})
 	})
@@ -88,7 +88,7 @@ func TestBus_AnnouncementIsRenewedAndExpires(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newFleet(t, 2)
 		f.up(boards(2)...)
-		natstest.Eventually(t, patience, "both are announced", func() bool {
+		natstest.Eventually(t, waitTimeout, "both are announced", func() bool {
 			return f.announced(board(1)) != "" && f.announced(board(2)) != ""
 		})
 		f.down(board(2))
@@ -103,22 +103,22 @@ func TestBus_AnnouncementIsRenewedAndExpires(t *testing.T) {
 			t.Errorf("it expired after %v, want %v", lived, announceTTL)
 		}
 		before := f.message(board(1)).Time
-		time.Sleep(time.Until(before.Add(announceEvery * 3 / 2)))
-		if gap := f.message(board(1)).Time.Sub(before); gap != announceEvery {
-			t.Errorf("renewed after %v, want %v", gap, announceEvery)
+		time.Sleep(time.Until(before.Add(defaultAnnounceInterval * 3 / 2)))
+		if gap := f.message(board(1)).Time.Sub(before); gap != defaultAnnounceInterval {
+			t.Errorf("renewed after %v, want %v", gap, defaultAnnounceInterval)
 		}
 		// The bucket is deleted and made again: the sled is there again by itself.
 		js, err := jetstream.New(f.bus.Conn())
 		if err != nil {
 			t.Fatal(err)
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		defer cancel()
 		if err := js.DeleteKeyValue(ctx, wire.BucketSleds); err != nil {
 			t.Fatal(err)
 		}
 		other := f.connect("another that makes it")
 		other.Bucket(runtime.Sleds)
-		natstest.Eventually(t, patience, "it is announced again", func() bool { return f.announced(board(1)) != "" })
+		natstest.Eventually(t, waitTimeout, "it is announced again", func() bool { return f.announced(board(1)) != "" })
 	})
 }

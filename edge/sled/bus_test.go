@@ -20,33 +20,33 @@ func TestBus_Quorum(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
 				f := newFleet(t, n)
 				f.up(boards(n)...)
-				f.form(1, nil, board(1), boards(n)...)
+				f.formQuorum(1, nil, board(1), boards(n)...)
 				first := f.unlock(board(2))
 				if len(first.From) != quorum.Threshold(n) {
 					t.Errorf("%+v", first)
 				}
-				f.form(2, ptr(uint64(1)), board(3), boards(n)...)
+				f.formQuorum(2, ptr(uint64(1)), board(3), boards(n)...)
 				second := f.unlock(board(1)) // its sled runs meanwhile
 				if len(second.Prior) != 1 || second.Prior[0].Fingerprint != first.Fingerprint || second.Fingerprint == first.Fingerprint {
 					t.Errorf("%+v after %+v", second, first)
 				}
 				for _, b := range boards(n) {
-					f.must(b, wire.SledStart, startRequest(), nil)
+					f.mustRequest(b, wire.SledStart, startRequest(), nil)
 					var written wire.SledNetworkDone
-					f.must(b, wire.SledNetwork, networkRequest(7), &written)
+					f.mustRequest(b, wire.SledNetwork, networkRequest(7), &written)
 					id := f.identity(b)
-					if written.Generation != 7 || id.NetworkGeneration != 7 || !id.Started || number(id.CommittedEpoch) != 2 || *id.RackID != rack {
+					if written.Generation != 7 || id.NetworkGeneration != 7 || !id.Started || epochOrZero(id.CommittedEpoch) != 2 || *id.RackID != rack {
 						t.Errorf("%+v, %+v", written, id)
 					}
 				}
 				for _, b := range boards(n) {
-					f.must(b, wire.SledReset, wire.SledForget{RackID: rack}, nil)
-					f.must(b, wire.SledReset, wire.SledForget{RackID: rack}, nil)
+					f.mustRequest(b, wire.SledReset, wire.SledForget{RackID: rack}, nil)
+					f.mustRequest(b, wire.SledReset, wire.SledForget{RackID: rack}, nil)
 					if id := f.identity(b); id.RackID != nil || id.PreparedEpoch != nil || id.Started || id.NetworkGeneration != 0 {
 						t.Errorf("after the reset: %+v", id)
 					}
 				}
-				f.form(1, nil, board(2), boards(n)...)
+				f.formQuorum(1, nil, board(2), boards(n)...)
 			})
 		})
 	}
@@ -63,12 +63,12 @@ func TestBus_CoordinatorRestartedInTheMiddle(t *testing.T) {
 		if err := f.bus.Conn().Flush(); err != nil {
 			t.Fatal(err)
 		}
-		f.must(board(1), wire.SledReconfigure, order(1, nil, boards(5)...), nil)
-		config := f.acked(board(1), 4)
+		f.mustRequest(board(1), wire.SledReconfigure, reconfigureRequest(1, nil, boards(5)...), nil)
+		config := f.waitForAcks(board(1), 4)
 		f.down(board(1))
 		f.up(board(5))
 		f.up(board(1))
-		if again := f.acked(board(1), 5); !again.Equal(config) {
+		if again := f.waitForAcks(board(1), 5); !again.Equal(config) {
 			t.Error("after its restart it has another configuration")
 		}
 		seen := map[string]int{} // by commitments
@@ -99,14 +99,14 @@ func TestBus_ServerRestartedInTheMiddle(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newFleet(t, 4)
 		f.up(boards(3)...)
-		f.must(board(1), wire.SledReconfigure, order(1, nil, boards(4)...), nil)
-		f.acked(board(1), 3)
+		f.mustRequest(board(1), wire.SledReconfigure, reconfigureRequest(1, nil, boards(4)...), nil)
+		f.waitForAcks(board(1), 3)
 		f.node.Restart()
 		f.up(board(4))
-		f.acked(board(1), 4)
+		f.waitForAcks(board(1), 4)
 		f.commit(1, boards(4)...)
 		for _, b := range boards(4) {
-			natstest.Eventually(t, patience, b.String()+" is announced as a member", func() bool {
+			natstest.Eventually(t, waitTimeout, b.String()+" is announced as a member", func() bool {
 				return strings.Contains(f.announced(b), `"committed_epoch":1`)
 			})
 		}
@@ -117,7 +117,7 @@ func TestBus_ServerRestartedInTheMiddle(t *testing.T) {
 func TestBus_ComesFirst(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Reserve(t)
-		log := &journal{}
+		log := &logBuffer{}
 		bus, err := runtime.Connect(runtime.Options{Name: "sled", Dial: runtime.URL(node.URL()), Log: log.logger()})
 		if err != nil {
 			t.Fatal(err)
@@ -127,20 +127,20 @@ func TestBus_ComesFirst(t *testing.T) {
 		go func() {
 			done <- Run(ctx, Config{Baseboard: board(1), Dir: t.TempDir(), Bus: bus, Log: log.logger(), Output: log})
 		}()
-		natstest.Eventually(t, patience, "it says that it is not announced", func() bool {
-			return strings.Contains(log.String(), "not announced")
+		natstest.Eventually(t, waitTimeout, "it says that it is not announced", func() bool {
+			return strings.Contains(log.String(), "announcement failed")
 		})
 		node.Up()
 		f := &fleet{t: t, node: node, log: log}
 		f.bus = f.connect("caller")
-		natstest.Eventually(t, patience, "it answers", func() bool { return f.ask(board(1), wire.SledIdentity, nil, nil) == nil })
+		natstest.Eventually(t, waitTimeout, "it answers", func() bool { return f.request(board(1), wire.SledIdentity, nil, nil) == nil })
 		f.bus.Bucket(runtime.Sleds)
-		natstest.Eventually(t, patience, "it is announced", func() bool { return f.announced(board(1)) != "" })
+		natstest.Eventually(t, waitTimeout, "it is announced", func() bool { return f.announced(board(1)) != "" })
 		cancel()
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
-		end, stop := context.WithTimeout(context.Background(), patience)
+		end, stop := context.WithTimeout(context.Background(), waitTimeout)
 		defer stop()
 		bus.Close(end)
 	})
@@ -151,13 +151,13 @@ func TestBus_ARackOf32(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newFleet(t, 32)
 		f.up(boards(32)...)
-		f.must(board(1), wire.SledReconfigure, order(1, nil, boards(32)...), nil)
-		f.acked(board(1), 32)
+		f.mustRequest(board(1), wire.SledReconfigure, reconfigureRequest(1, nil, boards(32)...), nil)
+		f.waitForAcks(board(1), 32)
 		all := func(op string, body any) {
 			var work sync.WaitGroup
 			for _, b := range boards(32) {
 				work.Go(func() {
-					if err := f.ask(b, op, body, nil); err != nil {
+					if err := f.request(b, op, body, nil); err != nil {
 						t.Errorf("%s of %v: %v", op, b, err)
 					}
 				})

@@ -9,253 +9,277 @@ import (
 	"muster/wire"
 )
 
-// How long a member may take. A share that is on its way is waited for longer than it takes to send it again.
+// This file holds the goroutine that runs when a sled is the coordinator of an epoch, that is, of a
+// new version of the rack secret and of the set of member sleds that share it. The coordinator
+// recovers the previous secret if there is one, deals the epoch (generates its secret and shares),
+// and sends each member its share in a prepare request. This file does the I/O; the type
+// distribution decides which requests to send.
+
+// Timeouts for requests to members. prepareTimeout is longer than the resend interval, so a slow
+// reply still counts after the request has been resent.
 const (
 	identityTimeout = 1500 * time.Millisecond
 	prepareTimeout  = 20 * time.Second
 )
 
-// lookEvery is how often all members are asked again for who they are: whether the epoch has been committed or superseded
-// without this sled, whose disk holds the shares of all until it knows.
-const lookEvery = time.Minute
+// recheckInterval is how often the coordinator fetches all members' identities, to detect that the
+// epoch was committed or superseded without its knowledge. Until then its disk holds the shares of
+// all members.
+const recheckInterval = time.Minute
 
-// coordinate carries out what the state says this sled coordinates, whenever there is something, until ctx ends. It needs
-// nothing but the state, and to be asked: after a restart it goes on with the same configuration.
+// coordinate works on the active coordination, whenever the state has one, until ctx is done. It
+// relies only on the persistent state and on the control plane's status polls, so after a restart
+// it resumes with the same configuration.
 func (s *Sled) coordinate(ctx context.Context) {
 	for ctx.Err() == nil {
-		var again <-chan time.Time
-		if c := s.state.Load().coordination; c.open() {
-			err := s.lead(ctx, c)
-			if ctx.Err() != nil || !s.leads(c) {
+		var retry <-chan time.Time
+		if c := s.state.Load().coordination; c.active() {
+			err := s.runEpoch(ctx, c)
+			if ctx.Err() != nil || !s.isCurrent(c) {
 				continue
 			}
-			s.log.Error("coordinating has failed, it will be tried again", "rack", c.order.RackID, "epoch", c.order.Epoch, "cause", err)
-			s.progress.Store(&progress{of: c, err: err})
-			again = time.After(retryMax)
+			s.log.Error("coordinating the epoch failed; will retry", "rack", c.request.RackID, "epoch", c.request.Epoch, "cause", err)
+			s.progress.Store(&progress{coordination: c, err: err})
+			retry = time.After(retryMax)
 		}
 		select {
 		case <-ctx.Done():
-		case <-s.moved:
-		case <-s.asked:
-		case <-again:
+		case <-s.wakeCoordinator:
+		case <-s.recheckMembers:
+		case <-retry:
 		}
 	}
 }
 
-// lead takes one epoch a step on: it deals it, or brings it to its members until it is settled. It returns when the state has
-// moved on, or it fails.
-func (s *Sled) lead(ctx context.Context, c *coordination) error {
+// runEpoch performs the next phase of c: it deals the epoch if that has not happened yet, and
+// otherwise distributes the shares until the epoch is committed or superseded. It returns when c is
+// no longer current, or on an error.
+func (s *Sled) runEpoch(ctx context.Context, c *coordination) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if c.config == nil {
-		return s.carryOn(ctx, c)
+		return s.recoverAndDeal(ctx, c)
 	}
-	log := s.log.With("rack", c.order.RackID, "epoch", c.order.Epoch)
-	log.Info("coordinating", "members", len(c.config.Members))
-	p := newSpread(c.config, s.state.Load().key.Public())
-	p.met(s.Baseboard, s.state.Load().identity())
-	results := make(chan result)
-	look := time.NewTicker(lookEvery)
-	defer look.Stop()
-	for told := false; ; {
-		p.wanted = s.wanted.Load().covers(c.order, s.link(), time.Now())
-		for _, st := range p.steps(time.Now()) {
+	log := s.log.With("rack", c.request.RackID, "epoch", c.request.Epoch)
+	log.Info("distributing key shares", "members", len(c.config.Members))
+	dist := newDistribution(c.config, s.state.Load().key.Public())
+	dist.onIdentity(s.Baseboard, s.state.Load().identity())
+	results := make(chan stepResult)
+	recheck := time.NewTicker(recheckInterval)
+	defer recheck.Stop()
+	for loggedDone := false; ; {
+		dist.polled = s.lastPoll.Load().validFor(c.request, s.connSeq(), time.Now())
+		for _, st := range dist.takeDueSteps(time.Now()) {
 			go func() {
-				r := s.carryOut(ctx, c, st)
+				r := s.executeStep(ctx, c, st)
 				select {
 				case results <- r:
 				case <-ctx.Done():
 				}
 			}()
 		}
-		s.progress.Store(&progress{of: c, acked: p.acks(), refusals: p.refusals()})
+		s.progress.Store(&progress{coordination: c, acked: dist.acks(), refusals: dist.refusals()})
 		switch {
-		case p.over:
-			log.Warn("no longer coordinating: a member has seen a higher epoch")
-			return s.advance(c, func(now *state) (*state, error) { return now.yield(), nil })
-		case p.settled: // so every member had prepared, this one too
-			log.Info("a member has committed already")
-			return s.advance(c, func(now *state) (*state, error) {
-				return now.commit(quorum.Commit{RackID: c.order.RackID, Epoch: c.order.Epoch})
+		case dist.superseded:
+			log.Warn("stopped coordinating: a member has seen a higher epoch")
+			return s.updateIfCurrent(c, func(cur *state) (*state, error) { return cur.abandonCoordination(), nil })
+		case dist.committed: // a commit implies that every member has prepared, including this sled
+			log.Info("a member has already committed the epoch")
+			return s.updateIfCurrent(c, func(cur *state) (*state, error) {
+				return cur.commit(quorum.Commit{RackID: c.request.RackID, Epoch: c.request.Epoch})
 			})
 		}
-		if p.done() && !told {
+		if dist.done() && !loggedDone {
 			log.Info("all members have prepared")
 		}
-		told = p.done()
+		loggedDone = dist.done()
 		var retry <-chan time.Time
-		if next := p.next(); !next.IsZero() {
+		if next := dist.nextRetry(); !next.IsZero() {
 			retry = time.After(time.Until(next))
 		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-s.moved:
-			if !s.leads(c) {
+		case <-s.wakeCoordinator:
+			if !s.isCurrent(c) {
 				return nil
 			}
-		case <-s.asked:
-			p.doubt()
-		case <-look.C:
-			p.doubt()
+		case <-s.recheckMembers:
+			dist.recheckAll()
+		case <-recheck.C:
+			dist.recheckAll()
 		case <-retry:
 		case r := <-results:
 			switch {
 			case r.err != nil:
-				if p.failed(r.step, r.err, time.Now()) {
-					log.Warn("a member has not prepared, it will be asked again", "member", r.to, "cause", r.err)
+				if dist.onFailure(r.step, r.err, time.Now()) {
+					log.Warn("a member has not prepared; will retry", "member", r.member, "cause", r.err)
 				}
-			case r.version == 0:
-				p.met(r.to, r.identity)
+			case r.keysVersion == 0: // the step was an identity request
+				dist.onIdentity(r.member, r.identity)
 			default:
-				p.acked(r.to, r.version)
+				dist.onAck(r.member, r.keysVersion)
 			}
 		}
 	}
 }
 
-// leads tells whether c is still what this sled coordinates: rules make another one of it when anything about it changes.
-func (s *Sled) leads(c *coordination) bool { return s.state.Load().coordination == c }
+// isCurrent reports whether c is still the sled's coordination. Comparing pointers is enough,
+// because every change to a coordination creates a new value.
+func (s *Sled) isCurrent(c *coordination) bool { return s.state.Load().coordination == c }
 
-// advance applies a rule that takes c further, unless the state has moved on.
-func (s *Sled) advance(c *coordination, rule func(*state) (*state, error)) error {
-	return s.change(func(now *state) (*state, error) {
-		if now.coordination != c {
-			return now, nil
+// updateIfCurrent applies a state transition, unless c is no longer current.
+func (s *Sled) updateIfCurrent(c *coordination, transition func(*state) (*state, error)) error {
+	return s.update(func(cur *state) (*state, error) {
+		if cur.coordination != c {
+			return cur, nil
 		}
-		return rule(now)
+		return transition(cur)
 	})
 }
 
-// want is that the control plane has asked how far an epoch of a rack is. A rack may be reset by force while its coordinator is
-// cut off or stands still, and must not come back with it. So members are prepared only while somebody asks. The order to
-// coordinate is no such question, since it may be late. So may be a question: it counts as of the answer that it shows to have heard.
-type want struct {
-	rack  string
-	epoch uint64
-	link  uint64    // by which it was asked
-	at    time.Time // by the clock on the wall, which goes on while the machine is suspended
+// statusPoll records a coordinator-status request from the control plane. It acts as a short lease:
+// the coordinator sends prepare requests only while the latest poll is valid.
+//
+// An operator may force a reset of a rack while its coordinator is disconnected or paused. Without
+// the lease, the returning coordinator would enroll the freed sleds in the old rack again. The
+// reconfigure request grants no lease, because it may arrive late. A poll may also arrive late, so
+// it is dated by the timestamp that it echoes from an earlier reply, not by its arrival.
+type statusPoll struct {
+	rackID  string
+	epoch   uint64
+	connSeq uint64    // Sled.connSeq at arrival; a reconnect invalidates the poll
+	at      time.Time // wall clock time, which keeps advancing while the machine is suspended
 }
 
-// wantedFor is shorter than a reset takes that goes on without its coordinator. While members are awaited the control plane asks
-// about as often; what is due is done then.
-const wantedFor = time.Second
+// pollValidity is how long a poll remains valid. It is shorter than the time that a forced reset
+// takes when the coordinator is unreachable. While the control plane waits for members, it polls at
+// about this interval, and the coordinator sends overdue requests after each poll.
+const pollValidity = time.Second
 
-func (w *want) covers(o quorum.Reconfigure, link uint64, now time.Time) bool {
-	return w != nil && w.rack == o.RackID && w.epoch == o.Epoch && w.link == link && now.Round(0).Sub(w.at).Abs() < wantedFor
+// validFor reports whether p is a recent poll for the epoch of r that arrived on the current
+// connection. p may be nil. Round(0) strips the monotonic clock reading.
+func (p *statusPoll) validFor(r quorum.Reconfigure, connSeq uint64, now time.Time) bool {
+	return p != nil && p.rackID == r.RackID && p.epoch == r.Epoch && p.connSeq == connSeq && now.Round(0).Sub(p.at).Abs() < pollValidity
 }
 
-// want takes that the control plane asks for what is coordinated here, and did so for sure at a time. It tells whether that counts now.
-func (s *Sled) want(o quorum.Reconfigure, at time.Time) bool {
-	now, next, last := time.Now(), &want{o.RackID, o.Epoch, s.link(), at.Round(0)}, s.wanted.Load()
-	wanted := last.covers(o, next.link, now)
-	if !next.covers(o, next.link, now) {
-		return wanted
+// recordPoll records a poll for the epoch of r that was sent no earlier than at. It ignores a poll
+// that has already expired, and wakes the coordinator if polling has resumed. It reports whether a
+// valid poll, this one or an earlier one, is now in effect.
+func (s *Sled) recordPoll(r quorum.Reconfigure, at time.Time) bool {
+	now, next, last := time.Now(), &statusPoll{r.RackID, r.Epoch, s.connSeq(), at.Round(0)}, s.lastPoll.Load()
+	wasValid := last.validFor(r, next.connSeq, now)
+	if !next.validFor(r, next.connSeq, now) {
+		return wasValid
 	}
-	if s.wanted.Store(next); !wanted {
-		wake(s.moved)
+	if s.lastPoll.Store(next); !wasValid {
+		wake(s.wakeCoordinator)
 	}
 	return true
 }
 
-// carryOn recovers the secret of the last committed epoch and deals the new one with it.
-func (s *Sled) carryOn(ctx context.Context, c *coordination) error {
-	last := *c.order.LastCommittedEpoch
-	now := s.state.Load()
-	log := s.log.With("rack", c.order.RackID, "epoch", last)
+// recoverAndDeal recovers the secret of the last committed epoch from the members' shares, and then
+// deals the new epoch, which includes the earlier secrets in encrypted form.
+func (s *Sled) recoverAndDeal(ctx context.Context, c *coordination) error {
+	last := *c.request.LastCommittedEpoch
+	cur := s.state.Load()
+	log := s.log.With("rack", c.request.RackID, "epoch", last)
 	log.Info("recovering the rack secret of the last committed epoch")
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	done := make(chan error, 1)
 	go func() {
-		got, err := now.gather(ctx, last, s.ask, func(b wire.Baseboard, err error) {
-			log.Warn("a member has not given its key share, it will be asked again", "member", b, "cause", err)
+		recovered, err := cur.recoverSecret(ctx, last, s.request, func(b wire.Baseboard, err error) {
+			log.Warn("cannot fetch a member's key share; will retry", "member", b, "cause", err)
 		})
 		if err != nil {
 			done <- err
 			return
 		}
-		done <- s.advance(c, func(now *state) (*state, error) {
-			prior, err := now.carried(got.secret)
+		done <- s.updateIfCurrent(c, func(cur *state) (*state, error) {
+			prior, err := cur.priorSecrets(recovered.secret)
 			if err != nil {
 				return nil, err
 			}
-			return now.deal(s.random, prior)
+			return cur.deal(s.random, prior)
 		})
 	}()
 	for {
 		select {
 		case err := <-done:
 			return err
-		case <-s.moved:
-			if !s.leads(c) {
+		case <-s.wakeCoordinator:
+			if !s.isCurrent(c) {
 				return nil
 			}
-		case <-s.asked:
+		case <-s.recheckMembers: // discard the signal: no shares have been distributed yet
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// result is what became of a step.
-type result struct {
+// stepResult is the outcome of one request to a member.
+type stepResult struct {
 	step
-	identity wire.Identity
+	identity wire.Identity // the reply, if the step was an identity request
 	err      error
 }
 
-// carryOut asks a member what a step says. This sled is a member like the others.
-func (s *Sled) carryOut(ctx context.Context, c *coordination, st step) result {
-	r := result{step: st}
-	if st.version == 0 {
-		r.identity, r.err = s.identityOf(ctx, st.to)
+// executeStep sends the request that st describes: an identity request if st.keysVersion is 0, and
+// otherwise a prepare. Requests to the coordinator itself, which is also a member, bypass NATS.
+func (s *Sled) executeStep(ctx context.Context, c *coordination, st step) stepResult {
+	r := stepResult{step: st}
+	if st.keysVersion == 0 {
+		r.identity, r.err = s.fetchIdentity(ctx, st.member)
 		return r
 	}
 	body := quorum.Prepare{Config: *c.config, SenderKey: s.state.Load().key.Public(), Keys: st.keys, Commitments: string(c.commitments)}
 	for _, k := range st.keys {
-		if k.Member == st.to {
-			body.Share, r.err = s.state.Load().key.Seal(s.random, c.shares[st.to], k.Key)
+		if k.Member == st.member {
+			body.Share, r.err = s.state.Load().key.Seal(s.random, c.shares[st.member], k.Key)
 		}
 	}
 	switch {
 	case r.err != nil:
-	case st.to == s.Baseboard:
-		r.err = s.takePrepare(ctx, body)
+	case st.member == s.Baseboard:
+		r.err = s.applyPrepare(ctx, body)
 	default:
 		ctx, cancel := context.WithTimeout(ctx, prepareTimeout)
 		defer cancel()
-		r.err = s.ask(ctx, st.to, wire.SledPrepare, body, nil)
+		r.err = s.request(ctx, st.member, wire.SledPrepare, body, nil)
 	}
 	return r
 }
 
-func (s *Sled) identityOf(ctx context.Context, b wire.Baseboard) (wire.Identity, error) {
+// fetchIdentity returns the identity of member b, after checking that the reply names b and has a
+// valid exchange key.
+func (s *Sled) fetchIdentity(ctx context.Context, b wire.Baseboard) (wire.Identity, error) {
 	if b == s.Baseboard {
 		return s.state.Load().identity(), nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, identityTimeout)
 	defer cancel()
 	var id wire.Identity
-	if err := s.ask(ctx, b, wire.SledIdentity, nil, &id); err != nil {
+	if err := s.request(ctx, b, wire.SledIdentity, nil, &id); err != nil {
 		return id, err
 	}
 	if id.Baseboard != b || quorum.CheckPublicKey(id.ExchangeKey) != nil {
-		return id, wire.Errorf(wire.Internal, "it answers with an identity that is not its own")
+		return id, wire.Errorf(wire.Internal, "invalid identity reply: wrong baseboard or malformed exchange key")
 	}
 	return id, nil
 }
 
-// progress is how far this sled has come with what it coordinates.
+// progress is a snapshot of the coordinator's work, published for the coordinator-status handler.
 type progress struct {
-	of       *coordination
-	acked    []wire.Baseboard
-	refusals []quorum.Refusal
-	err      error // why it failed; until it gets on, also while it is tried again
+	coordination *coordination // the coordination that this snapshot describes
+	acked        []wire.Baseboard
+	refusals     []quorum.Refusal
+	err          error // the last failure; stays set during retries, until distribution starts
 }
 
-// askOn asks sleds over the bus.
-func askOn(bus *runtime.Bus) asking {
+// busRequester returns a requestFunc that sends requests over NATS.
+func busRequester(bus *runtime.Bus) requestFunc {
 	return func(ctx context.Context, to wire.Baseboard, op string, body, reply any) error {
 		return bus.Ask(ctx, wire.SledSubject(to, op), body, reply)
 	}

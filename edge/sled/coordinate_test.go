@@ -19,20 +19,20 @@ import (
 )
 
 func TestCoordinate_AllAtOnce(t *testing.T) {
-	story(t, 5, func(t *testing.T, w *world) {
+	runScenario(t, 5, func(t *testing.T, w *simRack) {
 		began := time.Now()
 		var asked sync.Map // of others, by op and sled
-		w.spy = func(to wire.Baseboard, op string, _ any) error {
+		w.intercept = func(to wire.Baseboard, op string, _ any) error {
 			if _, again := asked.LoadOrStore(op+" "+to.String(), true); again && op != "" && to != board(1) {
 				t.Errorf("%v was asked for %s again", to, op)
 			}
 			return nil
 		}
-		w.do(board(1), order(1, nil, boards(5)...))
+		w.do(board(1), reconfigureRequest(1, nil, boards(5)...))
 		if got := w.acked(board(1)); got != "12345" {
 			t.Fatalf("acks %s", got)
 		}
-		w.spy = nil
+		w.intercept = nil
 		if took := time.Since(began); took != 0 {
 			t.Errorf("it waited for %v", took)
 		}
@@ -47,13 +47,13 @@ func TestCoordinate_AllAtOnce(t *testing.T) {
 // A mistyped sled does not keep the others from their shares, and is the one whose ack is missing; the correction is a
 // higher epoch.
 func TestCoordinate_AMistypedSled(t *testing.T) {
-	story(t, 4, func(t *testing.T, w *world) {
-		w.do(board(1), order(1, nil, board(1), board(2), board(3), board(9)))
+	runScenario(t, 4, func(t *testing.T, w *simRack) {
+		w.do(board(1), reconfigureRequest(1, nil, board(1), board(2), board(3), board(9)))
 		time.Sleep(time.Minute)
 		if got := w.acked(board(1)); got != "123" {
 			t.Fatalf("acks %s", got)
 		}
-		w.do(board(1), order(2, nil, boards(4)...))
+		w.do(board(1), reconfigureRequest(2, nil, boards(4)...))
 		if got := w.acked(board(1)); got != "1234" {
 			t.Fatalf("acks %s", got)
 		}
@@ -65,9 +65,9 @@ func TestCoordinate_AMistypedSled(t *testing.T) {
 }
 
 func TestCoordinate_ALateSled(t *testing.T) {
-	story(t, 5, func(t *testing.T, w *world) {
+	runScenario(t, 5, func(t *testing.T, w *simRack) {
 		w.silence(true, board(3))
-		w.do(board(2), order(1, nil, boards(5)...))
+		w.do(board(2), reconfigureRequest(1, nil, boards(5)...))
 		time.Sleep(20 * time.Second)
 		if got := w.acked(board(2)); got != "1245" {
 			t.Fatalf("acks %s", got)
@@ -91,10 +91,10 @@ func TestCoordinate_ALateSled(t *testing.T) {
 func TestCoordinate_GoesOnAfterItsRestart(t *testing.T) {
 	for _, die := range []int{0, 1, 3, 4, 6} { // 4 identities, 4 prepares
 		t.Run(fmt.Sprint(die), func(t *testing.T) {
-			story(t, 5, func(t *testing.T, w *world) {
+			runScenario(t, 5, func(t *testing.T, w *simRack) {
 				var mu sync.Mutex
 				n := 0
-				w.spy = func(to wire.Baseboard, op string, body any) error {
+				w.intercept = func(to wire.Baseboard, op string, body any) error {
 					mu.Lock()
 					defer mu.Unlock()
 					if _, prepare := body.(quorum.Prepare); !prepare && op != wire.SledIdentity {
@@ -105,11 +105,11 @@ func TestCoordinate_GoesOnAfterItsRestart(t *testing.T) {
 					}
 					return nil
 				}
-				w.do(board(1), order(1, nil, boards(5)...))
+				w.do(board(1), reconfigureRequest(1, nil, boards(5)...))
 				synctest.Wait()
 				w.down(board(1))
 				w.mu.Lock()
-				w.spy = nil
+				w.intercept = nil
 				w.mu.Unlock()
 				w.up(board(1))
 				if got := w.acked(board(1)); got != "12345" {
@@ -132,8 +132,8 @@ func TestCoordinate_GoesOnAfterItsRestart(t *testing.T) {
 // Each epoch carries the secrets of those before, with other members and another coordinator, from a threshold of the old
 // members; what was never committed is not among them.
 func TestCoordinate_CarriesSecretsOn(t *testing.T) {
-	story(t, 6, func(t *testing.T, w *world) {
-		w.do(board(1), order(1, nil, boards(5)...))
+	runScenario(t, 6, func(t *testing.T, w *simRack) {
+		w.do(board(1), reconfigureRequest(1, nil, boards(5)...))
 		synctest.Wait()
 		w.commit(1, boards(5)...)
 		first, err := w.unlock(board(1))
@@ -142,9 +142,9 @@ func TestCoordinate_CarriesSecretsOn(t *testing.T) {
 		}
 		// Epoch 2 is prepared and superseded. Epoch 3: sleds 4 and 5 are silent and replaced by 6.
 		w.silence(true, board(4), board(5))
-		w.do(board(1), order(2, ptr(uint64(1)), boards(5)...))
+		w.do(board(1), reconfigureRequest(2, ptr(uint64(1)), boards(5)...))
 		synctest.Wait()
-		w.do(board(2), order(3, ptr(uint64(1)), board(1), board(2), board(3), board(6)))
+		w.do(board(2), reconfigureRequest(3, ptr(uint64(1)), board(1), board(2), board(3), board(6)))
 		if got := w.acked(board(2)); got != "1236" {
 			t.Fatalf("acks %s", got)
 		}
@@ -156,7 +156,7 @@ func TestCoordinate_CarriesSecretsOn(t *testing.T) {
 		if err != nil || third.Epoch != 3 || len(third.Prior) != 1 || third.Prior[0] != (PriorSecret{1, first.Fingerprint}) {
 			t.Fatalf("%+v, %v; want epoch 1 with %s", third, err, first.Fingerprint)
 		}
-		w.do(board(3), order(7, ptr(uint64(3)), board(1), board(2), board(3), board(6)))
+		w.do(board(3), reconfigureRequest(7, ptr(uint64(3)), board(1), board(2), board(3), board(6)))
 		synctest.Wait()
 		w.commit(7, board(1), board(2), board(3), board(6))
 		u, err := w.unlock(board(1))
@@ -174,12 +174,12 @@ func TestCoordinate_CarriesSecretsOn(t *testing.T) {
 
 // The secret before cannot be recovered yet: the coordinator says so, goes on when it can, also after its restart.
 func TestCoordinate_WaitsForTheSecretBefore(t *testing.T) {
-	story(t, 5, func(t *testing.T, w *world) {
-		w.do(board(1), order(1, nil, boards(5)...))
+	runScenario(t, 5, func(t *testing.T, w *simRack) {
+		w.do(board(1), reconfigureRequest(1, nil, boards(5)...))
 		synctest.Wait()
 		w.commit(1, boards(5)...)
 		w.silence(true, board(3), board(4), board(5))
-		w.do(board(1), order(2, ptr(uint64(1)), boards(5)...))
+		w.do(board(1), reconfigureRequest(2, ptr(uint64(1)), boards(5)...))
 		time.Sleep(30 * time.Second)
 		if got := w.acked(board(1)); got != string(wire.Busy) {
 			t.Fatalf("%s", got)
@@ -197,13 +197,13 @@ func TestCoordinate_WaitsForTheSecretBefore(t *testing.T) {
 // A coordinator whose disk is full has the secret before, and cannot store what it deals. It says so, at every attempt, so that
 // another takes over.
 func TestCoordinate_CannotStoreWhatItDeals(t *testing.T) {
-	story(t, 4, func(t *testing.T, w *world) {
-		w.do(board(1), order(1, nil, boards(4)...))
+	runScenario(t, 4, func(t *testing.T, w *simRack) {
+		w.do(board(1), reconfigureRequest(1, nil, boards(4)...))
 		synctest.Wait()
 		w.commit(1, boards(4)...)
 		w.silence(true, boards(4)[1:]...)
-		w.do(board(1), order(2, ptr(uint64(1)), boards(4)...))
-		full := filepath.Join(w.dirs[board(1)], stateFile+newSuffix)
+		w.do(board(1), reconfigureRequest(2, ptr(uint64(1)), boards(4)...))
+		full := filepath.Join(w.dirs[board(1)], stateFile+tempSuffix)
 		if err := os.Mkdir(full, 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -229,14 +229,14 @@ func TestCoordinate_CannotStoreWhatItDeals(t *testing.T) {
 }
 
 func TestCoordinate_Superseded(t *testing.T) {
-	story(t, 4, func(t *testing.T, w *world) {
+	runScenario(t, 4, func(t *testing.T, w *simRack) {
 		w.silence(true, board(4))
-		w.do(board(1), order(1, nil, boards(4)...))
+		w.do(board(1), reconfigureRequest(1, nil, boards(4)...))
 		time.Sleep(time.Minute)
 		// The control plane gave it up, and another coordinates; the first hears of it from a member.
 		w.silence(true, board(1))
 		w.silence(false, board(4))
-		w.do(board(2), order(2, nil, boards(4)...))
+		w.do(board(2), reconfigureRequest(2, nil, boards(4)...))
 		time.Sleep(time.Minute)
 		if got := w.acked(board(2)); got != "234" {
 			t.Fatalf("acks %s", got)
@@ -244,7 +244,7 @@ func TestCoordinate_Superseded(t *testing.T) {
 		var mu sync.Mutex
 		asked := 0
 		w.mu.Lock()
-		w.spy = func(_ wire.Baseboard, _ string, body any) error {
+		w.intercept = func(_ wire.Baseboard, _ string, body any) error {
 			mu.Lock()
 			defer mu.Unlock()
 			if p, ok := body.(quorum.Prepare); ok && p.Config.Epoch == 1 {
@@ -268,18 +268,18 @@ func TestCoordinate_Superseded(t *testing.T) {
 }
 
 func TestCoordinate_ASledIsWipedAndBack(t *testing.T) {
-	story(t, 4, func(t *testing.T, w *world) {
-		w.do(board(1), order(1, nil, boards(4)...))
+	runScenario(t, 4, func(t *testing.T, w *simRack) {
+		w.do(board(1), reconfigureRequest(1, nil, boards(4)...))
 		if got := w.acked(board(1)); got != "1234" {
 			t.Fatalf("acks %s", got)
 		}
 		w.down(board(3))
 		w.dirs[board(3)] = t.TempDir()
 		w.up(board(3))
-		if err := w.ask(context.Background(), board(3), "", quorum.Commit{RackID: rack, Epoch: 1}, nil); code(err) != wire.NotPrepared {
+		if err := w.request(context.Background(), board(3), "", quorum.Commit{RackID: rack, Epoch: 1}, nil); code(err) != wire.NotPrepared {
 			t.Fatalf("%v", err)
 		}
-		w.do(board(1), order(1, nil, boards(4)...)) // again: it looks
+		w.do(board(1), reconfigureRequest(1, nil, boards(4)...)) // again: it looks
 		if got := w.acked(board(1)); got != "1234" {
 			t.Fatalf("acks %s", got)
 		}
@@ -292,9 +292,9 @@ func TestCoordinate_ASledIsWipedAndBack(t *testing.T) {
 }
 
 func TestCoordinate_ResetInTheMiddle(t *testing.T) {
-	story(t, 4, func(t *testing.T, w *world) {
+	runScenario(t, 4, func(t *testing.T, w *simRack) {
 		w.silence(true, board(4))
-		w.do(board(1), order(1, nil, boards(4)...))
+		w.do(board(1), reconfigureRequest(1, nil, boards(4)...))
 		time.Sleep(time.Second)
 		for _, b := range boards(3) {
 			w.do(b, wire.SledForget{RackID: rack})
@@ -303,7 +303,7 @@ func TestCoordinate_ResetInTheMiddle(t *testing.T) {
 		time.Sleep(time.Hour)
 		for _, b := range boards(4) {
 			var id wire.Identity
-			if err := w.ask(context.Background(), b, wire.SledIdentity, nil, &id); err != nil || id.RackID != nil {
+			if err := w.request(context.Background(), b, wire.SledIdentity, nil, &id); err != nil || id.RackID != nil {
 				t.Errorf("%+v, %v", id, err)
 			}
 		}
@@ -315,7 +315,7 @@ func TestCoordinate_ResetInTheMiddle(t *testing.T) {
 
 // A sled that answers garbage, or refuses, is a sled that has not answered.
 func TestCoordinate_Garbage(t *testing.T) {
-	story(t, 4, func(t *testing.T, w *world) {
+	runScenario(t, 4, func(t *testing.T, w *simRack) {
 		lie := func(ctx context.Context, to wire.Baseboard, op string, body, reply any) error {
 			switch {
 			case to == board(2) && op == wire.SledIdentity:
@@ -323,30 +323,30 @@ func TestCoordinate_Garbage(t *testing.T) {
 			case to == board(3) && op == wire.SledPrepare:
 				return wire.Errorf(wire.Busy, "not now")
 			}
-			return w.ask(ctx, to, op, body, reply)
+			return w.request(ctx, to, op, body, reply)
 		}
-		w.sleds[board(1)].ask = lie
-		w.do(board(1), order(1, nil, boards(4)...))
+		w.sleds[board(1)].request = lie
+		w.do(board(1), reconfigureRequest(1, nil, boards(4)...))
 		time.Sleep(time.Minute)
 		if got := w.acked(board(1)); got != "14" {
 			t.Errorf("acks %s", got)
 		}
-		if said := w.log.String(); !strings.Contains(said, "not its own") || !strings.Contains(said, "Busy") {
+		if said := w.log.String(); !strings.Contains(said, "invalid identity reply") || !strings.Contains(said, "Busy") {
 			t.Errorf("the log does not say why:\n%s", said)
 		}
 		// Said once, not at each attempt.
-		if n := strings.Count(w.log.String(), "not its own"); n != 1 {
+		if n := strings.Count(w.log.String(), "invalid identity reply"); n != 1 {
 			t.Errorf("said %d times", n)
 		}
 	})
 }
 
 func TestUnlock_SaysWhatIsMissing(t *testing.T) {
-	story(t, 5, func(t *testing.T, w *world) {
+	runScenario(t, 5, func(t *testing.T, w *simRack) {
 		if _, err := w.unlock(board(1)); !errors.Is(err, ErrNotCommitted) {
 			t.Errorf("a free sled: %v", err)
 		}
-		w.do(board(1), order(1, nil, boards(5)...))
+		w.do(board(1), reconfigureRequest(1, nil, boards(5)...))
 		synctest.Wait()
 		w.commit(1, boards(3)...)
 		w.silence(true, board(2), board(4))
@@ -361,12 +361,12 @@ func TestUnlock_SaysWhatIsMissing(t *testing.T) {
 
 // One wrong share among the answers is left out; the right ones suffice.
 func TestUnlock_AMemberLies(t *testing.T) {
-	story(t, 5, func(t *testing.T, w *world) {
-		w.do(board(1), order(1, nil, boards(5)...))
+	runScenario(t, 5, func(t *testing.T, w *simRack) {
+		w.do(board(1), reconfigureRequest(1, nil, boards(5)...))
 		synctest.Wait()
 		w.commit(1, boards(5)...)
 		liar, me := w.sleds[board(2)].state.Load(), w.sleds[board(1)].state.Load()
-		wrong := newCast(t, 5).deal(1, 5, nil).Shares[board(2)]
+		wrong := newKeyring(t, 5).deal(1, 5, nil).Shares[board(2)]
 		sealed, err := liar.key.Seal(newCounter(), wrong, me.key.Public())
 		if err != nil {
 			t.Fatal(err)
@@ -379,9 +379,9 @@ func TestUnlock_AMemberLies(t *testing.T) {
 			if _, ok := body.(quorum.ShareRequest); ok {
 				time.Sleep(time.Second) // the liar is the first
 			}
-			return w.ask(ctx, to, op, body, reply)
+			return w.request(ctx, to, op, body, reply)
 		}
-		got, err := me.gather(context.Background(), 1, asked, nil)
+		got, err := me.recoverSecret(context.Background(), 1, asked, nil)
 		if err != nil || len(got.from) != 3 {
 			t.Errorf("%v, %v", got.from, err)
 		}

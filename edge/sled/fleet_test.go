@@ -13,26 +13,27 @@ import (
 	"muster/wire"
 )
 
-// patience bounds every wait. It is generous because some tests run in real time.
+// waitTimeout bounds every wait. It is generous because some tests run in real time.
 //
-// Tests whose commands exit by themselves run in fake time: the clock stands still while a command
-// runs. Tests of commands that hang need real time.
-const patience = 30 * time.Second
+// Tests whose hook commands exit by themselves run in fake time, where the clock does not advance
+// while a command runs. Tests of commands that hang need real time.
+const waitTimeout = 30 * time.Second
 
-// fleet is sleds on a real server, each with a connection of its own, and a caller.
+// fleet is a test harness with a real NATS server, sleds that each have their own connection, and a
+// client that plays the control plane.
 type fleet struct {
 	t      *testing.T
 	node   *natstest.Node
-	log    *journal
-	bus    *runtime.Bus // the caller's
+	log    *logBuffer
+	bus    *runtime.Bus // the client's connection
 	dirs   map[wire.Baseboard]string
 	stops  map[wire.Baseboard]func()
-	config func(*Sled) // of each before it runs
+	config func(*Sled) // called for each sled before it runs
 }
 
 func newFleet(t *testing.T, n int) *fleet {
 	f := &fleet{
-		t: t, node: natstest.Start(t), log: &journal{}, dirs: map[wire.Baseboard]string{}, stops: map[wire.Baseboard]func(){},
+		t: t, node: natstest.Start(t), log: &logBuffer{}, dirs: map[wire.Baseboard]string{}, stops: map[wire.Baseboard]func(){},
 		config: func(*Sled) {},
 	}
 	f.bus = f.connect("caller")
@@ -51,7 +52,7 @@ func newFleet(t *testing.T, n int) *fleet {
 			if err != nil {
 				continue // never run
 			}
-			hides(t, f.log.String(), s)
+			assertNoSecrets(t, f.log.String(), s)
 		}
 	})
 	return f
@@ -64,17 +65,17 @@ func (f *fleet) connect(name string) *runtime.Bus {
 		f.t.Fatal(err)
 	}
 	f.t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		defer cancel()
 		bus.Close(ctx)
 	})
 	return bus
 }
 
-// up runs sleds, and returns once they answer.
-func (f *fleet) up(who ...wire.Baseboard) {
+// up starts the given sleds and waits until they reply to requests.
+func (f *fleet) up(sleds ...wire.Baseboard) {
 	f.t.Helper()
-	for _, b := range who {
+	for _, b := range sleds {
 		s, err := New(Config{Baseboard: b, Dir: f.dirs[b], Bus: f.connect(b.String()), Log: f.log.logger(), Output: f.log})
 		if err != nil {
 			f.t.Fatal(err)
@@ -88,44 +89,45 @@ func (f *fleet) up(who ...wire.Baseboard) {
 			if err := <-done; err != nil {
 				f.t.Errorf("run %v: %v", b, err)
 			}
-			end, stop := context.WithTimeout(context.Background(), patience)
+			end, stop := context.WithTimeout(context.Background(), waitTimeout)
 			defer stop()
 			s.Bus.Close(end)
 		})
 	}
-	for _, b := range who {
-		natstest.Eventually(f.t, patience, b.String()+" answers", func() bool { return f.ask(b, wire.SledIdentity, nil, nil) == nil })
+	for _, b := range sleds {
+		natstest.Eventually(f.t, waitTimeout, b.String()+" answers", func() bool { return f.request(b, wire.SledIdentity, nil, nil) == nil })
 	}
 }
 
 func (f *fleet) down(b wire.Baseboard) { f.stops[b]() }
 
-// ask asks a sled over the bus.
-func (f *fleet) ask(to wire.Baseboard, op string, body, reply any) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+// request sends a request to a sled over NATS.
+func (f *fleet) request(to wire.Baseboard, op string, body, reply any) error {
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	return f.bus.Ask(ctx, wire.SledSubject(to, op), body, reply)
 }
 
-func (f *fleet) must(to wire.Baseboard, op string, body, reply any) {
+func (f *fleet) mustRequest(to wire.Baseboard, op string, body, reply any) {
 	f.t.Helper()
-	if err := f.ask(to, op, body, reply); err != nil {
+	if err := f.request(to, op, body, reply); err != nil {
 		f.t.Fatalf("%s of %v: %v", op, to, err)
 	}
 }
 
 func (f *fleet) identity(b wire.Baseboard) (id wire.Identity) {
 	f.t.Helper()
-	f.must(b, wire.SledIdentity, nil, &id)
+	f.mustRequest(b, wire.SledIdentity, nil, &id)
 	return id
 }
 
-// acked waits until the coordinator has as many acks, and returns its configuration.
-func (f *fleet) acked(coordinator wire.Baseboard, n int) quorum.Configuration {
+// waitForAcks waits until exactly n members have acknowledged their shares, and returns the
+// coordinator's configuration.
+func (f *fleet) waitForAcks(coordinator wire.Baseboard, n int) quorum.Configuration {
 	f.t.Helper()
 	var status quorum.CoordinatorStatus
-	natstest.Eventually(f.t, patience, fmt.Sprintf("%d acks", n), func() bool {
-		return f.ask(coordinator, wire.SledCoordinatorStatus, nil, &status) == nil && len(status.AckedPrepares) >= n
+	natstest.Eventually(f.t, waitTimeout, fmt.Sprintf("%d acks", n), func() bool {
+		return f.request(coordinator, wire.SledCoordinatorStatus, nil, &status) == nil && len(status.AckedPrepares) >= n
 	})
 	if len(status.AckedPrepares) != n {
 		f.t.Fatalf("acks %v, want %d", status.AckedPrepares, n)
@@ -133,31 +135,32 @@ func (f *fleet) acked(coordinator wire.Baseboard, n int) quorum.Configuration {
 	return status.Config
 }
 
-func (f *fleet) commit(epoch uint64, who ...wire.Baseboard) {
+func (f *fleet) commit(epoch uint64, sleds ...wire.Baseboard) {
 	f.t.Helper()
-	for _, b := range who {
+	for _, b := range sleds {
 		var reply quorum.Committed
-		f.must(b, wire.SledCommit, quorum.Commit{RackID: rack, Epoch: epoch}, &reply)
+		f.mustRequest(b, wire.SledCommit, quorum.Commit{RackID: rack, Epoch: epoch}, &reply)
 		if reply.Status != "committed" {
 			f.t.Errorf("commit of %v: %+v", b, reply)
 		}
 	}
 }
 
-// form makes a quorum of all sleds, as the control plane does.
-func (f *fleet) form(epoch uint64, last *uint64, coordinator wire.Baseboard, who ...wire.Baseboard) {
+// formQuorum prepares and commits an epoch with the given members, as the control plane would. last
+// is the last committed epoch, or nil.
+func (f *fleet) formQuorum(epoch uint64, last *uint64, coordinator wire.Baseboard, sleds ...wire.Baseboard) {
 	f.t.Helper()
-	f.must(coordinator, wire.SledReconfigure, order(epoch, last, who...), nil)
-	config := f.acked(coordinator, len(who))
-	if config.Epoch != epoch || config.Coordinator != coordinator || len(config.Members) != len(who) {
+	f.mustRequest(coordinator, wire.SledReconfigure, reconfigureRequest(epoch, last, sleds...), nil)
+	config := f.waitForAcks(coordinator, len(sleds))
+	if config.Epoch != epoch || config.Coordinator != coordinator || len(config.Members) != len(sleds) {
 		f.t.Fatalf("configuration %+v", config)
 	}
-	f.commit(epoch, who...)
+	f.commit(epoch, sleds...)
 }
 
 func (f *fleet) unlock(b wire.Baseboard) Unlocked {
 	f.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	u, err := Unlock(ctx, f.dirs[b], b, f.bus)
 	if err != nil {

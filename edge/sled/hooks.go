@@ -14,87 +14,99 @@ import (
 	"muster/wire"
 )
 
-// hooks runs the operator's commands, one at a time. A command outlives the request that asked for it: its repeat waits
-// for the same run, so that one that takes longer than any request may take succeeds all the same. One that is not wanted
-// any more, since a newer config or a reset came, may hang and must not hold up the others for ever.
-type hooks struct {
-	mu     sync.Mutex
-	runs   map[string]*hookRun // by what they are for: under way, waiting, or failed
-	ends   bool
-	lane   sync.Mutex    // whose command runs
-	spared time.Duration // the constant, but in tests
-	work   sync.WaitGroup
+// hookRunner runs hooks, one at a time. Hooks are the shell commands that the operator configures
+// for a sled (one machine of a rack): on-start, on-network and on-leave.
+//
+// A run outlives the request that triggered it, and a retry of that request waits for the same run.
+// A hook can therefore succeed even if it takes longer than any request's deadline. A run becomes
+// obsolete when a newer network config or a reset arrives. It is then canceled after a grace
+// period, so that a hung command does not block the others forever.
+type hookRunner struct {
+	mu            sync.Mutex
+	runs          map[string]*hookRun // queued, running and failed runs, by a key that identifies the work
+	stopped       bool                // stop was called; no new runs are accepted
+	execMu        sync.Mutex          // held while a hook executes
+	obsoleteGrace time.Duration       // a field so that tests can override it
+	work          sync.WaitGroup
 }
 
-// spared is how long a command may go on that is not wanted any more, as on a hive: it may be just slow, and broken off it
-// leaves half done what it is at. Of one that takes longer than unusual it is said that it does, however the last one failed.
 const (
-	spared  = 30 * time.Second
-	unusual = time.Minute
+	// defaultObsoleteGrace is how long an obsolete run may continue. The command may just be slow,
+	// and killing it would leave its work half done. Hives, which supervise agents on other hosts,
+	// use the same period.
+	defaultObsoleteGrace = 30 * time.Second
+	// slowRunAfter is the age at which a rerun is reported as slow, instead of with the previous
+	// run's error alone.
+	slowRunAfter = time.Minute
 )
 
+// hookRun is one execution of a hook.
 type hookRun struct {
-	wanted func() bool
-	cancel context.CancelFunc
-	began  time.Time
-	turn   atomic.Bool // it has its turn
-	before error       // why the last run for the same failed, nil for none
-	done   chan struct{}
-	err    error // once it is done
+	needed    func() bool // returns false once the run is obsolete
+	cancel    context.CancelFunc
+	createdAt time.Time
+	running   atomic.Bool   // the run has acquired execMu and is no longer queued
+	prevErr   error         // error of the previous run with the same key, if any
+	done      chan struct{} // closed when the run finishes
+	err       error         // valid once done is closed
 }
 
-func newHooks() *hooks { return &hooks{runs: map[string]*hookRun{}, spared: spared} }
+func newHookRunner() *hookRunner {
+	return &hookRunner{runs: map[string]*hookRun{}, obsoleteGrace: defaultObsoleteGrace}
+}
 
 func errStopping() error {
 	return wire.Errorf(wire.Unavailable, "the sled is stopping").With("reason", wire.NotConnected)
 }
 
-// run runs do, or joins the run that is for the same, and returns how it ended. When ctx ends before, it goes on, until it
-// ends or is not wanted any more.
-func (h *hooks) run(ctx context.Context, what string, wanted func() bool, do func(context.Context) error) error {
+// run queues do, or joins the unfinished run with the same key, and returns its result. If ctx is
+// done first, run returns an error, but the run continues until it finishes or is canceled as
+// obsolete. needed reports whether the work is still required.
+func (h *hookRunner) run(ctx context.Context, key string, needed func() bool, do func(context.Context) error) error {
 	h.mu.Lock()
-	if h.ends {
+	if h.stopped {
 		h.mu.Unlock()
 		return errStopping()
 	}
-	r := h.runs[what]
-	if r == nil || r.over() {
-		r = h.begin(ctx, what, wanted, do)
+	r := h.runs[key]
+	if r == nil || r.finished() {
+		r = h.launch(ctx, key, needed, do)
 	}
 	h.mu.Unlock()
 	select {
 	case <-r.done:
 		return r.err
 	case <-ctx.Done():
-		return r.unfinished()
+		return r.errUnfinished()
 	}
 }
 
-// begin begins a run. h.mu is held.
-func (h *hooks) begin(ctx context.Context, what string, wanted func() bool, do func(context.Context) error) *hookRun {
+// launch queues a new run. A failed run stays in h.runs while it is needed, so that the next run
+// can report its error. h.mu must be held.
+func (h *hookRunner) launch(ctx context.Context, key string, needed func() bool, do func(context.Context) error) *hookRun {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	r := &hookRun{wanted: wanted, cancel: cancel, began: time.Now(), done: make(chan struct{})}
-	if last := h.runs[what]; last != nil {
-		r.before = last.err
+	r := &hookRun{needed: needed, cancel: cancel, createdAt: time.Now(), done: make(chan struct{})}
+	if last := h.runs[key]; last != nil {
+		r.prevErr = last.err
 	}
-	h.runs[what] = r
+	h.runs[key] = r
 	h.work.Go(func() {
 		defer cancel()
-		h.lane.Lock()
-		defer h.lane.Unlock()
-		r.turn.Store(true)
+		h.execMu.Lock()
+		defer h.execMu.Unlock()
+		r.running.Store(true)
 		err := do(ctx)
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		if r.err = err; err == nil || !wanted() {
-			delete(h.runs, what)
+		if r.err = err; err == nil || !needed() {
+			delete(h.runs, key)
 		}
 		close(r.done)
 	})
 	return r
 }
 
-func (r *hookRun) over() bool {
+func (r *hookRun) finished() bool {
 	select {
 	case <-r.done:
 		return true
@@ -103,45 +115,48 @@ func (r *hookRun) over() bool {
 	}
 }
 
-// unfinished is what is said of a run that goes on. Why the last one for the same failed may have been said when nobody
-// listened, so it is said again, in the same words: who asks writes down what is new.
-func (r *hookRun) unfinished() error {
-	says := "this is recorded, and the sled's command for it is still running; ask again"
+// errUnfinished returns the error for a caller that stops waiting for r. If the previous run
+// failed, it returns that error again, since no caller may have been waiting at the time. The text
+// is left unchanged because the control plane writes to its store whenever a sled's error text
+// changes.
+func (r *hookRun) errUnfinished() error {
+	message := "the request is saved and the sled's hook command is still running; retry to get the result"
 	switch {
-	case r.before != nil && time.Since(r.began) < unusual:
-		return r.before
-	case r.before != nil:
-		says = "not done after a minute; before, " + wire.AsError(r.before).Message
-	case !r.turn.Load():
-		says = "this is recorded, and the sled's command for it waits for another to end; ask again"
+	case r.prevErr != nil && time.Since(r.createdAt) < slowRunAfter:
+		return r.prevErr
+	case r.prevErr != nil:
+		message = "the hook command has not finished after a minute; previous attempt: " + wire.AsError(r.prevErr).Message
+	case !r.running.Load():
+		message = "the request is saved and the sled's hook command is queued behind another; retry to get the result"
 	}
-	return wire.Errorf(wire.DeadlineExceeded, "%s", says).With("outcome", wire.Recorded)
+	return wire.Errorf(wire.DeadlineExceeded, "%s", message).With("outcome", wire.Recorded)
 }
 
-// queued tells whether a wanted command of a kind waits for its turn.
-func (h *hooks) queued(kind string) bool {
+// hasQueued reports whether a needed run whose key starts with kind is waiting to execute.
+func (h *hookRunner) hasQueued(kind string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for what, r := range h.runs {
-		if strings.HasPrefix(what, kind) && !r.turn.Load() && r.wanted() {
+	for key, r := range h.runs {
+		if strings.HasPrefix(key, kind) && !r.running.Load() && r.needed() {
 			return true
 		}
 	}
 	return false
 }
 
-// look is called when the state has changed: what is not wanted any more is to end.
-func (h *hooks) look() {
+// cancelObsolete must be called after each state change. It drops obsolete runs that have finished,
+// and schedules the others to be canceled after the grace period.
+func (h *hookRunner) cancelObsolete() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for what, r := range h.runs {
+	for key, r := range h.runs {
 		switch {
-		case r.wanted():
-		case r.over():
-			delete(h.runs, what)
+		case r.needed():
+		case r.finished():
+			delete(h.runs, key)
 		default:
-			time.AfterFunc(h.spared, func() {
-				if !r.wanted() {
+			time.AfterFunc(h.obsoleteGrace, func() {
+				if !r.needed() {
 					r.cancel()
 				}
 			})
@@ -149,24 +164,26 @@ func (h *hooks) look() {
 	}
 }
 
-// endOrphans ends commands that were under way when the last process of this sled died, before any other has its turn.
-func (h *hooks) endOrphans(log *slog.Logger, owner string) {
+// stopOrphans terminates hook commands that a previous process of this sled left running when it
+// died. It does so in the background, and no hook runs until they have exited.
+func (h *hookRunner) stopOrphans(log *slog.Logger, owner string) {
 	orphans := hook.Orphans(owner)
 	if len(orphans) == 0 {
 		return
 	}
-	h.lane.Lock()
+	h.execMu.Lock()
 	h.work.Go(func() {
-		defer h.lane.Unlock()
+		defer h.execMu.Unlock()
 		for _, o := range orphans {
-			log.Warn("ending a command that an earlier process of this sled left under way", "rack", o.Getenv("MUSTER_RACK_ID"))
+			log.Warn("terminating a hook command left running by a previous process of this sled", "rack", o.Getenv("MUSTER_RACK_ID"))
 			o.End()
 		}
 	})
 }
 
-// owner is whose commands a sled's are.
-func (s *Sled) owner() string {
+// hookOwner returns the tag that marks this sled's hook processes, by which stopOrphans finds them
+// after a restart.
+func (s *Sled) hookOwner() string {
 	dir, err := filepath.Abs(s.Dir)
 	if err != nil {
 		dir = s.Dir
@@ -174,17 +191,18 @@ func (s *Sled) owner() string {
 	return hook.Owner("sled", s.Baseboard.String(), dir)
 }
 
-// stop ends what runs and waits for its end.
-func (h *hooks) stop() {
+// stop rejects new runs, cancels the existing ones and waits for them to finish.
+func (h *hookRunner) stop() {
 	h.mu.Lock()
-	h.ends = true
+	h.stopped = true
 	h.mu.Unlock()
-	h.interrupt()
+	h.cancelAll()
 	h.work.Wait()
 }
 
-// interrupt ends what runs or waits. What is still wanted is run again as if it had failed.
-func (h *hooks) interrupt() {
+// cancelAll cancels all running and queued runs. Callers see this as a failure, and retry the work
+// that is still needed.
+func (h *hookRunner) cancelAll() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, r := range h.runs {
@@ -192,54 +210,60 @@ func (h *hooks) interrupt() {
 	}
 }
 
-// startAgent runs the on-start command for what the sled was told to be, and notes its success. A start that succeeded
-// meanwhile is not run again, unless that is what is wanted.
-func (s *Sled) startAgent(ctx context.Context, r wire.StartSled, again bool) error {
-	wanted := func() bool { a := s.state.Load().agent; return a != nil && a.request == r }
-	return s.hooks.run(ctx, "start "+r.Body.RackID+" "+r.Body.ID, wanted, func(ctx context.Context) error {
-		if a := s.state.Load().agent; a == nil || a.request != r || a.started && !again {
-			return nil // done, or reset
+// startAgent runs the on-start hook for r, which launches the sled's workload (its agent), and
+// saves the success in the state. It skips a hook that has already succeeded, unless rerun is true.
+func (s *Sled) startAgent(ctx context.Context, r wire.StartSled, rerun bool) error {
+	needed := func() bool { a := s.state.Load().agent; return a != nil && a.request == r }
+	return s.hooks.run(ctx, "start "+r.Body.RackID+" "+r.Body.ID, needed, func(ctx context.Context) error {
+		if a := s.state.Load().agent; a == nil || a.request != r || a.started && !rerun {
+			return nil // already started, or the sled was reset
 		}
-		if err := s.command(ctx, "on-start", s.OnStart, r.Body, nil, nil); err != nil {
+		if err := s.runHook(ctx, "on-start", s.OnStart, r.Body, nil, nil); err != nil {
 			return err
 		}
-		return s.change(func(now *state) (*state, error) { return now.started(r), nil })
+		return s.update(func(cur *state) (*state, error) { return cur.markStarted(r), nil })
 	})
 }
 
-// writeNetwork runs the on-network command for a network config, and notes its success. It is not run for one that is no
-// longer the newest: the command that runs last must have the last word.
-func (s *Sled) writeNetwork(ctx context.Context, r wire.SledNetworkConfig) error {
+// applyNetwork runs the on-network hook for r and saves the success in the state. It skips the hook
+// if r is no longer the desired config, so that an old config never overwrites a newer one. If the
+// hook fails while r is on trial (not yet confirmed by the operator), the sled rolls back to the
+// last confirmed config.
+func (s *Sled) applyNetwork(ctx context.Context, r wire.SledNetworkConfig) error {
 	generation := strconv.FormatUint(r.Generation, 10)
-	what := "network " + r.RackID + " " + generation + " " + string(encodeNetwork(r.Config))
-	wanted := func() bool { return s.state.Load().awaits(r) }
-	return s.hooks.run(ctx, what, wanted, func(ctx context.Context) error {
-		now := s.state.Load()
-		if !now.awaits(r) { // done, replaced or reset meanwhile: who asks now is told the same
-			_, err := now.configure(r, false)
+	key := "network " + r.RackID + " " + generation + " " + string(encodeNetwork(r.Config))
+	needed := func() bool { return s.state.Load().isPendingNetwork(r) }
+	return s.hooks.run(ctx, key, needed, func(ctx context.Context) error {
+		cur := s.state.Load()
+		if !cur.isPendingNetwork(r) {
+			// r was applied, replaced or reset while this run was queued. Return the result that a
+			// new request for r would get, without changing the state.
+			_, err := cur.setNetwork(r, false)
 			return err
 		}
-		var self wire.StartSledBody
-		if now.agent != nil {
-			self = now.agent.request.Body
+		var membership wire.StartSledBody
+		if cur.agent != nil {
+			membership = cur.agent.request.Body
 		}
 		env := []string{"MUSTER_GENERATION=" + generation}
-		if err := s.command(ctx, "on-network", s.OnNetwork, self, env, r.Config); err != nil {
-			s.goBack(r.Generation, wire.AsError(err).Message)
+		if err := s.runHook(ctx, "on-network", s.OnNetwork, membership, env, r.Config); err != nil {
+			s.rollBack(r.Generation, wire.AsError(err).Message)
 			return err
 		}
-		return s.change(func(now *state) (*state, error) { return now.configured(r), nil })
+		return s.update(func(cur *state) (*state, error) { return cur.markApplied(r), nil })
 	})
 }
 
-// command runs one of the operator's commands; "" is none and succeeds.
-func (s *Sled) command(ctx context.Context, name, line string, self wire.StartSledBody, env []string, config *wire.RackNetworkConfig) error {
+// runHook executes a shell command line; an empty line succeeds immediately. The command receives
+// the sled ID, subnet and rack ID as environment variables. If config is not nil, it is written to
+// the command's standard input. name identifies the hook in errors and logs.
+func (s *Sled) runHook(ctx context.Context, name, line string, membership wire.StartSledBody, env []string, config *wire.RackNetworkConfig) error {
 	if line == "" {
 		return nil
 	}
 	c := hook.Command{
-		Line: line, Out: s.Output, Owner: s.owner(),
-		Env: append(env, "MUSTER_SLED_ID="+self.ID, "MUSTER_SUBNET="+self.Subnet.Net, "MUSTER_RACK_ID="+self.RackID),
+		Line: line, Out: s.Output, Owner: s.hookOwner(),
+		Env: append(env, "MUSTER_SLED_ID="+membership.ID, "MUSTER_SUBNET="+membership.Subnet.Net, "MUSTER_RACK_ID="+membership.RackID),
 	}
 	if config != nil {
 		c.Stdin, c.Hide = encodeNetwork(config), secretsOf(config)
@@ -249,36 +273,37 @@ func (s *Sled) command(ctx context.Context, name, line string, self wire.StartSl
 		return nil
 	}
 	if ctx.Err() != nil {
-		s.log.Warn("a command that still ran was stopped", "command", name, "rack", self.RackID)
+		s.log.Warn("hook command was canceled before it finished", "command", name, "rack", membership.RackID)
 	}
 	return wire.Errorf(wire.Internal, "the %s command failed: %v", name, err).Because(err)
 }
 
-// Pauses between attempts to start again what this sled was before its process started.
+// Backoff limits for retrying a hook that no request is waiting for.
 const (
-	restartFirst = time.Second
-	restartMax   = 30 * time.Second
+	hookRetryMin = time.Second
+	hookRetryMax = 30 * time.Second
 )
 
-// startAgain runs the on-start command for a sled that was started in an earlier life of this process, until it succeeds.
-func (s *Sled) startAgain(ctx context.Context) {
+// rerunOnStart runs the on-start hook again at process startup, if a previous process had started
+// the agent. It retries until the hook succeeds, the sled is reset, or ctx is done.
+func (s *Sled) rerunOnStart(ctx context.Context) {
 	a := s.state.Load().agent
 	if a == nil || !a.started || s.OnStart == "" {
 		return
 	}
-	for pause := restartFirst; ; pause = min(2*pause, restartMax) {
+	for pause := hookRetryMin; ; pause = min(2*pause, hookRetryMax) {
 		err := s.startAgent(ctx, a.request, true)
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		s.log.Warn("the on-start command failed, it will be run again", "cause", err)
+		s.log.Warn("the on-start command failed; will retry", "cause", err)
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
 			return
 		}
-		if now := s.state.Load().agent; now == nil || now.request != a.request {
-			return // reset meanwhile
+		if cur := s.state.Load().agent; cur == nil || cur.request != a.request {
+			return // the sled was reset
 		}
 	}
 }

@@ -22,7 +22,7 @@ func startSlowly(t *testing.T, command string) (f *fleet, out string) {
 	f, out = newFleet(t, 1), t.TempDir()
 	f.config = func(s *Sled) { s.OnStart = inDir(out, "echo >> runs; "+command) }
 	f.up(board(1))
-	natstest.Eventually(t, patience, "the command runs", func() bool {
+	natstest.Eventually(t, waitTimeout, "the command runs", func() bool {
 		f.startTimesOut() // a request that has expired on arrival starts nothing
 		return read(f.t, out, "runs") != ""
 	})
@@ -35,7 +35,7 @@ func (f *fleet) startTimesOut() {
 	m := nats.NewMsg(wire.SledSubject(board(1), wire.SledStart))
 	m.Data = encodeRequest(f.t, startRequest())
 	m.Header.Set(wire.HeaderTimeout, "100ms")
-	reply, err := f.bus.Conn().RequestMsg(m, patience)
+	reply, err := f.bus.Conn().RequestMsg(m, waitTimeout)
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -50,7 +50,7 @@ func TestHooks_LongerThanItsRequest(t *testing.T) {
 	f, out := startSlowly(t, `while ! test -e go; do sleep 0.02; done`)
 	f.startTimesOut()
 	waits := make(chan error, 1)
-	go func() { waits <- f.ask(board(1), wire.SledStart, startRequest(), nil) }()
+	go func() { waits <- f.request(board(1), wire.SledStart, startRequest(), nil) }()
 	touch(t, out, "go")
 	if err := <-waits; err != nil {
 		t.Error(err)
@@ -74,8 +74,8 @@ func TestHooks_EndWithTheSled(t *testing.T) {
 // A command that hangs is stopped when a newer config comes or its rack is reset; what comes after it gets its turn.
 func TestHooks_StopWhatIsNotWantedAnyMore(t *testing.T) {
 	t.Parallel()
-	s, out := newSled(t, t.TempDir(), board(1), &journal{}), t.TempDir()
-	s.hooks.spared = 10 * time.Millisecond
+	s, out := newSled(t, t.TempDir(), board(1), &logBuffer{}), t.TempDir()
+	s.hooks.obsoleteGrace = 10 * time.Millisecond
 	s.OnStart = inDir(out, `echo start >> runs; test "$MUSTER_RACK_ID" != hangs || exec sleep 600`)
 	s.OnNetwork = inDir(out, `echo $MUSTER_GENERATION >> runs; test $MUSTER_GENERATION != 1 || exec sleep 600`)
 	t.Cleanup(s.hooks.stop)
@@ -94,7 +94,7 @@ func TestHooks_StopWhatIsNotWantedAnyMore(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- ask(ctx) }()
-		natstest.Eventually(t, patience, "it runs", func() bool { return read(t, out, "runs") == runs })
+		natstest.Eventually(t, waitTimeout, "it runs", func() bool { return read(t, out, "runs") == runs })
 		cancel()
 		if err := <-done; code(err) != wire.DeadlineExceeded {
 			t.Fatal(err)
@@ -104,7 +104,7 @@ func TestHooks_StopWhatIsNotWantedAnyMore(t *testing.T) {
 	if _, err := s.reset(t.Context(), &runtime.Request[wire.SledForget]{Body: wire.SledForget{RackID: "hangs"}}); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	if err := start(ctx, "next"); err != nil {
 		t.Fatalf("after the reset: %v", err)
@@ -121,7 +121,7 @@ func TestHooks_StopWhatIsNotWantedAnyMore(t *testing.T) {
 // A command outlives a reset. The next rack's first config has the same generation, and waits for a command of its own.
 func TestHooks_NetworkOfTheNextRack(t *testing.T) {
 	t.Parallel()
-	s, out := newSled(t, t.TempDir(), board(1), &journal{}), t.TempDir()
+	s, out := newSled(t, t.TempDir(), board(1), &logBuffer{}), t.TempDir()
 	s.OnNetwork = inDir(out, `echo "$MUSTER_RACK_ID" >> runs; while ! test -e go; do sleep 0.02; done`)
 	t.Cleanup(s.hooks.stop)
 	join := func(rack string) {
@@ -133,7 +133,7 @@ func TestHooks_NetworkOfTheNextRack(t *testing.T) {
 		}
 	}
 	configure := func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, patience)
+		ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 		defer cancel()
 		_, err := s.configure(ctx, &runtime.Request[wire.SledNetworkConfig]{Body: networkRequest(1)})
 		return err
@@ -143,7 +143,7 @@ func TestHooks_NetworkOfTheNextRack(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- configure(ctx) }()
-		natstest.Eventually(t, patience, "it is recorded", func() bool { return s.state.Load().network != nil })
+		natstest.Eventually(t, waitTimeout, "it is recorded", func() bool { return s.state.Load().network != nil })
 		cancel()
 		if err := <-done; code(err) != wire.DeadlineExceeded {
 			t.Fatal(err)
@@ -151,7 +151,7 @@ func TestHooks_NetworkOfTheNextRack(t *testing.T) {
 	}
 	join("first")
 	askAndLeave()
-	natstest.Eventually(t, patience, "it runs", func() bool { return read(t, out, "runs") != "" })
+	natstest.Eventually(t, waitTimeout, "it runs", func() bool { return read(t, out, "runs") != "" })
 	if _, err := s.reset(t.Context(), &runtime.Request[wire.SledForget]{Body: wire.SledForget{RackID: "first"}}); err != nil {
 		t.Fatal(err)
 	}
@@ -161,7 +161,7 @@ func TestHooks_NetworkOfTheNextRack(t *testing.T) {
 	if err := configure(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if got := read(t, out, "runs"); got != "first\nsecond\n" || s.state.Load().written != 1 {
-		t.Errorf("written %d after runs for\n%s", s.state.Load().written, got)
+	if got := read(t, out, "runs"); got != "first\nsecond\n" || s.state.Load().appliedGeneration != 1 {
+		t.Errorf("written %d after runs for\n%s", s.state.Load().appliedGeneration, got)
 	}
 }

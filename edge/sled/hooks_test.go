@@ -15,8 +15,9 @@ import (
 	"muster/wire"
 )
 
-// hooked is a fleet of three with a quorum, whose first sled gets commands that see OUT, a directory of their own.
-func hooked(t *testing.T, onStart, onNetwork string) (f *fleet, out string) {
+// newFleetWithHooks returns three sleds with a committed epoch. Sled 1 has the given hook commands,
+// which run in the directory out.
+func newFleetWithHooks(t *testing.T, onStart, onNetwork string) (f *fleet, out string) {
 	f, out = newFleet(t, 3), t.TempDir()
 	f.config = func(s *Sled) {
 		if s.Baseboard == board(1) {
@@ -24,7 +25,7 @@ func hooked(t *testing.T, onStart, onNetwork string) (f *fleet, out string) {
 		}
 	}
 	f.up(boards(3)...)
-	f.form(1, nil, board(1), boards(3)...)
+	f.formQuorum(1, nil, board(1), boards(3)...)
 	return f, out
 }
 
@@ -54,24 +55,24 @@ func touch(t *testing.T, dir, name string) {
 // The field report of a sled that acks prepare and commit and fails its start three times.
 func TestHooks_StartFailsAndIsTriedAgain(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f, out := hooked(t, `echo "$MUSTER_SLED_ID $MUSTER_SUBNET $MUSTER_RACK_ID" >> runs; test -e ok || { echo "no power" >&2; exit 3; }`, "")
+		f, out := newFleetWithHooks(t, `echo "$MUSTER_SLED_ID $MUSTER_SUBNET $MUSTER_RACK_ID" >> runs; test -e ok || { echo "no power" >&2; exit 3; }`, "")
 		for range 3 {
-			err := f.ask(board(1), wire.SledStart, startRequest(), nil)
+			err := f.request(board(1), wire.SledStart, startRequest(), nil)
 			if code(err) != wire.Internal || wire.AsError(err).Message != "the on-start command failed: exit status 3: no power" {
 				t.Fatalf("%v", err)
 			}
-			if id := f.identity(board(1)); id.Started || number(id.CommittedEpoch) != 1 {
+			if id := f.identity(board(1)); id.Started || epochOrZero(id.CommittedEpoch) != 1 {
 				t.Errorf("%+v", id)
 			}
 		}
 		other := startRequest()
 		other.Body.ID = "another"
-		if err := f.ask(board(1), wire.SledStart, other, nil); code(err) != wire.AlreadyStarted {
+		if err := f.request(board(1), wire.SledStart, other, nil); code(err) != wire.AlreadyStarted {
 			t.Errorf("another start meanwhile: %v", err)
 		}
 		touch(t, out, "ok")
-		f.must(board(1), wire.SledStart, startRequest(), nil)
-		f.must(board(1), wire.SledStart, startRequest(), nil)
+		f.mustRequest(board(1), wire.SledStart, startRequest(), nil)
+		f.mustRequest(board(1), wire.SledStart, startRequest(), nil)
 		if !f.identity(board(1)).Started {
 			t.Error("it is not started")
 		}
@@ -86,13 +87,13 @@ func TestHooks_StartFailsAndIsTriedAgain(t *testing.T) {
 func TestHooks_AgainAtALaterStart(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		// A run is counted only when its outcome is settled.
-		f, out := hooked(t, `test ! -e broken; outcome=$?; echo >> starts; exit $outcome`, `echo >> networks`)
-		f.must(board(1), wire.SledStart, startRequest(), nil)
-		f.must(board(1), wire.SledNetwork, networkRequest(1), nil)
+		f, out := newFleetWithHooks(t, `test ! -e broken; outcome=$?; echo >> starts; exit $outcome`, `echo >> networks`)
+		f.mustRequest(board(1), wire.SledStart, startRequest(), nil)
+		f.mustRequest(board(1), wire.SledNetwork, networkRequest(1), nil)
 		f.down(board(1))
 		touch(t, out, "broken")
 		f.up(board(1))
-		natstest.Eventually(t, patience, "it was tried again twice", func() bool { return len(read(t, out, "starts")) >= 3 })
+		natstest.Eventually(t, waitTimeout, "it was tried again twice", func() bool { return len(read(t, out, "starts")) >= 3 })
 		if id := f.identity(board(1)); !id.Started || id.NetworkGeneration != 1 {
 			t.Errorf("%+v", id)
 		}
@@ -100,9 +101,9 @@ func TestHooks_AgainAtALaterStart(t *testing.T) {
 			t.Fatal(err)
 		}
 		n := len(read(t, out, "starts"))
-		natstest.Eventually(t, patience, "it was tried once more", func() bool { return len(read(t, out, "starts")) == n+1 })
-		f.must(board(1), wire.SledStart, startRequest(), nil)
-		f.must(board(1), wire.SledNetwork, networkRequest(1), nil)
+		natstest.Eventually(t, waitTimeout, "it was tried once more", func() bool { return len(read(t, out, "starts")) == n+1 })
+		f.mustRequest(board(1), wire.SledStart, startRequest(), nil)
+		f.mustRequest(board(1), wire.SledNetwork, networkRequest(1), nil)
 		f.down(board(1)) // waits for what runs
 		if got := len(read(t, out, "starts")); got != n+1 {
 			t.Errorf("run %d times, want %d", got, n+1)
@@ -115,16 +116,16 @@ func TestHooks_AgainAtALaterStart(t *testing.T) {
 
 func TestHooks_Network(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f, out := hooked(t, "", `cat > config-$MUSTER_GENERATION; echo "$MUSTER_GENERATION $MUSTER_SLED_ID $MUSTER_SUBNET $MUSTER_RACK_ID" >> runs; test ! -e broken || { cat config-$MUSTER_GENERATION >&2; exit 1; }`)
-		f.must(board(1), wire.SledStart, startRequest(), nil)
-		f.must(board(1), wire.SledNetwork, networkRequest(3), nil)
-		f.must(board(1), wire.SledNetwork, networkRequest(3), nil)
+		f, out := newFleetWithHooks(t, "", `cat > config-$MUSTER_GENERATION; echo "$MUSTER_GENERATION $MUSTER_SLED_ID $MUSTER_SUBNET $MUSTER_RACK_ID" >> runs; test ! -e broken || { cat config-$MUSTER_GENERATION >&2; exit 1; }`)
+		f.mustRequest(board(1), wire.SledStart, startRequest(), nil)
+		f.mustRequest(board(1), wire.SledNetwork, networkRequest(3), nil)
+		f.mustRequest(board(1), wire.SledNetwork, networkRequest(3), nil)
 		if got, want := read(t, out, "config-3"), string(encodeNetwork(networkRequest(3).Config)); !sameJSON(t, got, want) || !strings.Contains(got, "md5_auth_key") {
 			t.Errorf("on standard input: %s, want %s", got, want)
 		}
 		// The next one fails and prints all it got.
 		touch(t, out, "broken")
-		err := f.ask(board(1), wire.SledNetwork, networkRequest(5), nil)
+		err := f.request(board(1), wire.SledNetwork, networkRequest(5), nil)
 		if code(err) != wire.Internal || !strings.Contains(err.Error(), "on-network command failed: exit status 1: {") {
 			t.Fatalf("%v", err)
 		}
@@ -136,13 +137,13 @@ func TestHooks_Network(t *testing.T) {
 		if id := f.identity(board(1)); id.NetworkGeneration != 3 {
 			t.Errorf("not written, and yet %+v", id)
 		}
-		if err := f.ask(board(1), wire.SledNetwork, networkRequest(4), nil); code(err) != wire.StaleGeneration {
+		if err := f.request(board(1), wire.SledNetwork, networkRequest(4), nil); code(err) != wire.StaleGeneration {
 			t.Errorf("%v", err)
 		}
 		if err := os.Remove(filepath.Join(out, "broken")); err != nil {
 			t.Fatal(err)
 		}
-		f.must(board(1), wire.SledNetwork, networkRequest(5), nil)
+		f.mustRequest(board(1), wire.SledNetwork, networkRequest(5), nil)
 		if id := f.identity(board(1)); id.NetworkGeneration != 5 {
 			t.Errorf("%+v", id)
 		}
@@ -155,7 +156,7 @@ func TestHooks_Network(t *testing.T) {
 }
 
 func TestHooks_Run(t *testing.T) {
-	h := newHooks()
+	h := newHookRunner()
 	began, end := make(chan struct{}), make(chan error)
 	do := func(context.Context) error { close(began); return <-end }
 	never := func(context.Context) error { t.Error("run a second time"); return nil }
@@ -189,7 +190,7 @@ func TestHooks_Run(t *testing.T) {
 // ever, when it does not come to an end any more.
 func TestHooks_SayWhyTheLastRunFailed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newHooks()
+		h := newHookRunner()
 		ask := func(takes time.Duration, result error) string {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
@@ -206,9 +207,9 @@ func TestHooks_SayWhyTheLastRunFailed(t *testing.T) {
 				t.Errorf("after a failure %s", got)
 			}
 		}
-		for began := time.Now(); time.Since(began) < 2*unusual; {
-			long := time.Since(began)+time.Second >= unusual
-			if got := ask(2*unusual, nil); !strings.Contains(got, "no route") || strings.HasPrefix(got, "DeadlineExceeded: ") != long {
+		for began := time.Now(); time.Since(began) < 2*slowRunAfter; {
+			long := time.Since(began)+time.Second >= slowRunAfter
+			if got := ask(2*slowRunAfter, nil); !strings.Contains(got, "no route") || strings.HasPrefix(got, "DeadlineExceeded: ") != long {
 				t.Errorf("after %v %s", time.Since(began), got)
 			}
 		}
@@ -222,23 +223,23 @@ func TestHooks_SayWhyTheLastRunFailed(t *testing.T) {
 // While one command runs, what it is for may be done, be replaced by something newer, or be reset. What waited for its
 // turn looks again.
 func TestHooks_LookAgainBeforeTheyRun(t *testing.T) {
-	log := &journal{}
+	log := &logBuffer{}
 	s := newSled(t, t.TempDir(), board(2), log)
 	s.OnNetwork = "echo ran $MUSTER_GENERATION"
 	take := func(generation uint64) {
 		t.Helper()
-		err := s.change(func(now *state) (*state, error) { return now.configure(networkRequest(generation), false) })
+		err := s.update(func(now *state) (*state, error) { return now.setNetwork(networkRequest(generation), false) })
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
 	take(4)
 	take(5)
-	if err := s.writeNetwork(t.Context(), networkRequest(4)); code(err) != wire.StaleGeneration {
+	if err := s.applyNetwork(t.Context(), networkRequest(4)); code(err) != wire.StaleGeneration {
 		t.Errorf("%v", err)
 	}
 	for range 2 {
-		if err := s.writeNetwork(t.Context(), networkRequest(5)); err != nil {
+		if err := s.applyNetwork(t.Context(), networkRequest(5)); err != nil {
 			t.Error(err)
 		}
 	}

@@ -10,42 +10,52 @@ import (
 	"muster/wire"
 )
 
-// Function is the value of a sled's function, which tells what it is but cannot serve.
+// This file holds the handlers for the NATS requests (ops) that a sled, one machine of a rack,
+// serves. Most handlers read the request's headers and apply a transition to the sled's state.
+//
+// The trust quorum is the set of sleds that hold shares of the rack secret, and an epoch is one
+// version of it. One sled, the coordinator, generates an epoch's shares and distributes them. Hooks
+// are shell commands that the operator configures.
+
+// Function describes the service of the sled with baseboard b, for generating permissions and API
+// documents. The result cannot be served; use [Sled.Function] for that.
 func Function(b wire.Baseboard) runtime.Function {
 	s := &Sled{Config: Config{Baseboard: b}}
 	return s.Function()
 }
 
-// Function is the sled as a function. Its ops are no triggers: only the control plane and other sleds ask.
+// Function returns the definition of the sled's NATS micro service: its ops, the key that it writes
+// and the requests that it sends. The ops are request-reply only and cannot be queued in a stream
+// as triggers, because only the control plane and other sleds call them.
 func (s *Sled) Function() runtime.Function {
-	epoch := []wire.Code{wire.WrongRack, wire.StaleEpoch, wire.EpochConflict, wire.NotMember, wire.LastCommittedEpochMismatch}
+	epochCodes := []wire.Code{wire.WrongRack, wire.StaleEpoch, wire.EpochConflict, wire.NotMember, wire.LastCommittedEpochMismatch}
 	return runtime.Function{
 		Name: wire.Sled, Instance: []string{s.Baseboard.PartNumber, s.Baseboard.SerialNumber}, Version: Version,
-		Description: "a sled: its part in the rack's trust quorum, its start and its network",
+		Description: "a sled: takes part in the rack's trust quorum, starts its agent and applies the rack's network config",
 		Keys:        []runtime.Key{{Bucket: wire.BucketSleds, Key: wire.SledKey(s.Baseboard), Writes: true}},
-		Asks:        asksOfSleds(),
+		Asks:        peerRequests(),
 		Ops: []runtime.Op{
 			runtime.NewOp[struct{}, wire.Identity](runtime.Op{
-				Name: wire.SledIdentity, Description: "who this sled is and how far it is",
+				Name: wire.SledIdentity, Description: "returns this sled's identity and state",
 			}, s.identity),
 			runtime.NewOp[quorum.Reconfigure, struct{}](runtime.Op{
-				Name: wire.SledReconfigure, Codes: epoch, Description: "makes this sled the coordinator of an epoch",
+				Name: wire.SledReconfigure, Codes: epochCodes, Description: "makes this sled the coordinator of an epoch",
 			}, s.reconfigure),
 			runtime.NewOp[struct{}, quorum.CoordinatorStatus](runtime.Op{
 				Name: wire.SledCoordinatorStatus, Codes: []wire.Code{wire.NotCoordinator},
-				Description: "how far the epoch has come that this sled coordinates",
+				Description: "returns the progress of the epoch that this sled coordinates",
 			}, s.coordinatorStatus),
 			runtime.NewOp[quorum.Prepare, struct{}](runtime.Op{
-				Name: wire.SledPrepare, Codes: append([]wire.Code{wire.ShareMismatch}, epoch...),
-				Description: "gives this sled its share of an epoch",
+				Name: wire.SledPrepare, Codes: append([]wire.Code{wire.ShareMismatch}, epochCodes...),
+				Description: "stores this sled's share of an epoch",
 			}, s.prepare),
 			runtime.NewOp[quorum.Commit, quorum.Committed](runtime.Op{
 				Name: wire.SledCommit, Codes: []wire.Code{wire.WrongRack, wire.StaleEpoch, wire.NotPrepared},
-				Description: "tells this sled that every member has prepared",
+				Description: "commits an epoch after every member has prepared it",
 			}, s.commit),
 			runtime.NewOp[quorum.ShareRequest, quorum.SealedShare](runtime.Op{
 				Name: wire.SledShare, Codes: []wire.Code{wire.WrongRack, wire.NotPrepared, wire.NotMember},
-				Description: "gives a member this sled's share of a committed epoch, sealed to it",
+				Description: "returns this sled's share of a committed epoch, encrypted to the requesting member",
 			}, s.share),
 			runtime.NewOp[wire.StartSled, struct{}](runtime.Op{
 				Name: wire.SledStart, Codes: []wire.Code{wire.WrongRack, wire.NotPrepared, wire.AlreadyStarted},
@@ -53,43 +63,50 @@ func (s *Sled) Function() runtime.Function {
 			}, s.start),
 			runtime.NewOp[wire.SledNetworkConfig, wire.SledNetworkDone](runtime.Op{
 				Name: wire.SledNetwork, Codes: []wire.Code{wire.WrongRack, wire.NotPrepared, wire.StaleGeneration, wire.GenerationConflict},
-				Description: "gives this sled a network config",
+				Description: "applies a network config on this sled",
 			}, s.configure),
 			runtime.NewOp[wire.SledForget, struct{}](runtime.Op{
-				Name: wire.SledReset, Codes: []wire.Code{wire.WrongRack, wire.StaleEpoch}, Description: "makes this sled forget its rack",
+				Name: wire.SledReset, Codes: []wire.Code{wire.WrongRack, wire.StaleEpoch}, Description: "erases this sled's rack membership",
 			}, s.reset),
 		},
 	}
 }
 
-// done is the reply of an op that has nothing to say.
-type done = struct{}
+// emptyReply is the reply of an op that returns no data.
+type emptyReply = struct{}
 
+// identity returns the sled's identity. If the caller names itself in a header, the reply includes
+// this process's clock. That header is set by the control plane (as wire.Join) and by a sled that
+// probes its own subject (as its process ID). Any other process ID therefore reveals a duplicate: a
+// second process that runs as this sled.
 func (s *Sled) identity(_ context.Context, r *runtime.Request[struct{}]) (any, error) {
-	id := s.says()
-	if asker := first(r.Header, wire.HeaderAsker); asker != "" {
+	id := s.currentIdentity()
+	if caller := headerValue(r.Header, wire.HeaderAsker); caller != "" {
 		id.Clock = new(s.clock())
-		if asker != wire.Join && asker != s.process {
-			wake(s.met)
+		if caller != wire.Join && caller != s.processID {
+			wake(s.duplicateSeen)
 		}
 	}
 	return id, nil
 }
 
-// says is what this process says of the sled.
-func (s *Sled) says() wire.Identity {
+// currentIdentity returns the identity from the persistent state, plus the fields that are specific
+// to this process.
+func (s *Sled) currentIdentity() wire.Identity {
 	id := s.state.Load().identity()
-	id.Slot, id.Hive, id.Twin = s.Slot, s.Hive, s.twin.Load()
+	id.Slot, id.Hive, id.Twin = s.Slot, s.Hive, s.hasDuplicate.Load()
 	return id
 }
 
-// reconfigure answers when the order is stored, and the configuration too if no secret must be recovered for it first. The
-// rest goes on in the background. Repeated, it makes the coordinator look again whether its members hold their shares.
+// reconfigure makes this sled the coordinator of an epoch and replies once the request is saved.
+// For a rack's first epoch, it also generates and saves the shares before it replies. A later epoch
+// needs the previous secret first, which the coordinator goroutine recovers in the background. A
+// repeated request makes the coordinator recheck that the members still hold their shares.
 func (s *Sled) reconfigure(ctx context.Context, r *runtime.Request[quorum.Reconfigure]) (any, error) {
 	repeated := false
-	err := s.changeFor(ctx, func(now *state) (*state, error) {
-		next, err := now.reconfigure(r.Body)
-		repeated = next == now
+	err := s.updateForRequest(ctx, func(cur *state) (*state, error) {
+		next, err := cur.reconfigure(r.Body)
+		repeated = next == cur
 		if err != nil || r.Body.LastCommittedEpoch != nil {
 			return next, err
 		}
@@ -99,59 +116,67 @@ func (s *Sled) reconfigure(ctx context.Context, r *runtime.Request[quorum.Reconf
 		return nil, err
 	}
 	if repeated {
-		wake(s.asked)
+		wake(s.recheckMembers)
 	}
-	return done{}, nil
+	return emptyReply{}, nil
 }
 
-// coordinatorStatus is what keeps a coordinator at work, for the rack and the epoch that are asked for, by who has just heard an
-// answer. A replica of an older version names neither, and means what there is, now.
+// coordinatorStatus reports the coordinator's progress. The request also acts as a keepalive: the
+// coordinator distributes shares only while the control plane polls for the matching rack and
+// epoch.
+//
+// A poll may have been delayed in transit, so it is dated by the timestamp that it echoes from an
+// earlier reply (status.Answered). The reply carries a new timestamp whenever the coordinator is
+// waiting for a fresh poll. Older control plane replicas send no headers; their polls count as
+// fresh and match any rack and epoch.
 func (s *Sled) coordinatorStatus(_ context.Context, r *runtime.Request[struct{}]) (any, error) {
-	epoch, err := epochIn(r.Header)
+	epoch, err := epochHeader(r.Header)
 	if err != nil {
 		return nil, err
 	}
-	answered, err := numberIn(r.Header, wire.HeaderAnswered)
+	echoedMillis, err := uintHeader(r.Header, wire.HeaderAnswered)
 	if err != nil {
 		return nil, err
 	}
-	now, rack := s.state.Load(), first(r.Header, wire.HeaderRackID)
-	if err := now.coordinates(rack, epoch); err != nil {
+	cur, rack := s.state.Load(), headerValue(r.Header, wire.HeaderRackID)
+	if err := cur.checkCoordinating(rack, epoch); err != nil {
 		return nil, err
 	}
-	at := time.UnixMilli(int64(answered)) //nolint:gosec // another time than it was is no recent one
+	polledAt := time.UnixMilli(int64(echoedMillis)) //nolint:gosec // an overflow yields a time that is not recent
 	if rack == "" {
-		at = time.Now()
+		polledAt = time.Now()
 	}
-	wanted := s.want(now.coordination.order, at)
+	polled := s.recordPoll(cur.coordination.request, polledAt)
 	p := s.progress.Load()
-	if p == nil || p.of != now.coordination {
+	if p == nil || p.coordination != cur.coordination {
 		p = &progress{}
 	}
-	status, err := now.status(p)
+	status, err := cur.status(p)
 	if err != nil {
 		return nil, err
 	}
-	if !wanted && now.coordination.open() {
+	if !polled && cur.coordination.active() {
 		status.Answered = time.Now().UnixMilli()
 	}
 	return status, nil
 }
 
-// first is the first value of a header, "" for none.
-func first(header map[string][]string, name string) string {
+// headerValue returns the first value of a header, or "" if it is absent.
+func headerValue(header map[string][]string, name string) string {
 	if v := header[name]; len(v) > 0 {
 		return v[0]
 	}
 	return ""
 }
 
-// epochIn is the epoch that a request names beside its body, 0 for none.
-func epochIn(header map[string][]string) (uint64, error) { return numberIn(header, wire.HeaderEpoch) }
+// epochHeader returns the value of the epoch header, or 0 if it is absent.
+func epochHeader(header map[string][]string) (uint64, error) {
+	return uintHeader(header, wire.HeaderEpoch)
+}
 
-// numberIn is the number in a header, 0 for none.
-func numberIn(header map[string][]string, name string) (uint64, error) {
-	v := first(header, name)
+// uintHeader parses a header as an unsigned integer. It returns 0 if the header is absent.
+func uintHeader(header map[string][]string, name string) (uint64, error) {
+	v := headerValue(header, name)
 	if v == "" {
 		return 0, nil
 	}
@@ -163,106 +188,118 @@ func numberIn(header map[string][]string, name string) (uint64, error) {
 }
 
 func (s *Sled) prepare(ctx context.Context, r *runtime.Request[quorum.Prepare]) (any, error) {
-	r.Body.Commitments = first(r.Header, wire.HeaderCommitments)
-	return done{}, s.takePrepare(ctx, r.Body)
+	r.Body.Commitments = headerValue(r.Header, wire.HeaderCommitments)
+	return emptyReply{}, s.applyPrepare(ctx, r.Body)
 }
 
-func (s *Sled) takePrepare(ctx context.Context, r quorum.Prepare) error {
-	return s.changeFor(ctx, func(now *state) (*state, error) { return now.prepare(r) })
+// applyPrepare stores this sled's share. A coordinator also calls it directly for its own share.
+func (s *Sled) applyPrepare(ctx context.Context, r quorum.Prepare) error {
+	return s.updateForRequest(ctx, func(cur *state) (*state, error) { return cur.prepare(r) })
 }
 
 func (s *Sled) commit(ctx context.Context, r *runtime.Request[quorum.Commit]) (any, error) {
-	err := s.changeFor(ctx, func(now *state) (*state, error) { return now.commit(r.Body) })
+	err := s.updateForRequest(ctx, func(cur *state) (*state, error) { return cur.commit(r.Body) })
 	return quorum.Committed{Status: quorum.StatusCommitted}, err
 }
 
-// catchUp commits an epoch that the member who asks for a share of it has committed. One that does not say so is asked.
+// catchUp handles a missed commit: if the requester has committed the requested epoch and this sled
+// has only prepared it, this sled commits it too. The requester normally states its committed epoch
+// in a header. Otherwise catchUp fetches the requester's identity to find out.
 func (s *Sled) catchUp(ctx context.Context, r *runtime.Request[quorum.ShareRequest]) error {
-	said, err := epochIn(r.Header)
-	q := r.Body
-	if err != nil || !s.state.Load().behind(q) || said != q.Epoch && committedBy(ctx, s.ask, q.Requester, q.RackID) != q.Epoch {
+	requesterEpoch, err := epochHeader(r.Header)
+	body := r.Body
+	if err != nil || !s.state.Load().mayHaveMissedCommit(body) || requesterEpoch != body.Epoch && fetchCommittedEpoch(ctx, s.request, body.Requester, body.RackID) != body.Epoch {
 		return err
 	}
-	return s.changeFor(ctx, func(now *state) (*state, error) {
-		if !now.behind(q) {
-			return now, nil
+	return s.updateForRequest(ctx, func(cur *state) (*state, error) {
+		if !cur.mayHaveMissedCommit(body) {
+			return cur, nil
 		}
-		return now.committing(q.Epoch), nil
+		return cur.withCommitted(body.Epoch), nil
 	})
 }
 
+// share returns this sled's share of an epoch, encrypted to the requesting member.
 func (s *Sled) share(ctx context.Context, r *runtime.Request[quorum.ShareRequest]) (any, error) {
 	if err := s.catchUp(ctx, r); err != nil {
 		return nil, err
 	}
-	now := s.state.Load()
-	share, to, err := now.share(r.Body)
+	cur := s.state.Load()
+	share, recipientKey, err := cur.share(r.Body)
 	if err != nil {
 		return nil, err
 	}
-	sealed, err := now.key.Seal(s.random, share, to)
+	sealed, err := cur.key.Seal(s.random, share, recipientKey)
 	return quorum.SealedShare{Share: sealed}, err
 }
 
+// start saves the start request and runs the on-start hook, unless it has already succeeded.
 func (s *Sled) start(ctx context.Context, r *runtime.Request[wire.StartSled]) (any, error) {
-	epoch, err := epochIn(r.Header)
+	epoch, err := epochHeader(r.Header)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.clearUp(ctx); err != nil { // afterwards it would undo the start
+	// Finish a pending on-leave hook first. If it ran later, it would undo the start.
+	if err := s.runOnLeave(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.changeFor(ctx, func(now *state) (*state, error) { return now.start(r.Body, epoch, s.OnStart == "") }); err != nil {
+	if err := s.updateForRequest(ctx, func(cur *state) (*state, error) { return cur.start(r.Body, epoch, s.OnStart == "") }); err != nil {
 		return nil, err
 	}
 	if a := s.state.Load().agent; a != nil && !a.started {
-		return done{}, s.startAgent(ctx, r.Body, false)
+		return emptyReply{}, s.startAgent(ctx, r.Body, false)
 	}
-	return done{}, nil
+	return emptyReply{}, nil
 }
 
+// configure saves a network config and runs the on-network hook, unless it has already succeeded
+// for that config.
 func (s *Sled) configure(ctx context.Context, r *runtime.Request[wire.SledNetworkConfig]) (any, error) {
-	r.Body.RackID = first(r.Header, wire.HeaderRackID)
+	r.Body.RackID = headerValue(r.Header, wire.HeaderRackID)
 	var err error
-	if r.Body.Epoch, err = epochIn(r.Header); err != nil {
+	if r.Body.Epoch, err = epochHeader(r.Header); err != nil {
 		return nil, err
 	}
 	pending := false
-	err = s.changeFor(ctx, func(now *state) (*state, error) {
-		next, err := now.take(r.Body, s.clock(), s.OnNetwork == "")
-		r.Body.RackID = now.rack // also where the request does not say
-		pending = err == nil && next.awaits(r.Body)
+	err = s.updateForRequest(ctx, func(cur *state) (*state, error) {
+		next, err := cur.acceptNetwork(r.Body, s.clock(), s.OnNetwork == "")
+		r.Body.RackID = cur.rackID // the rack header is optional, but later steps compare the rack ID
+		pending = err == nil && next.isPendingNetwork(r.Body)
 		return next, err
 	})
 	if err != nil {
 		return nil, err
 	}
 	if pending {
-		if err = s.writeNetwork(ctx, r.Body); err == nil {
-			err = s.state.Load().inForce(r.Body)
+		if err = s.applyNetwork(ctx, r.Body); err == nil {
+			err = s.state.Load().checkApplied(r.Body)
 		}
 	}
 	return wire.SledNetworkDone{Generation: r.Body.Generation}, err
 }
 
+// reset erases the sled's rack membership and schedules the on-leave hook.
 func (s *Sled) reset(ctx context.Context, r *runtime.Request[wire.SledForget]) (any, error) {
 	var err error
-	if r.Body.Epoch, err = epochIn(r.Header); err != nil {
+	if r.Body.Epoch, err = epochHeader(r.Header); err != nil {
 		return nil, err
 	}
-	// Afterwards nothing is known to go back to. So the command for that must at least have begun; one that hangs holds up no repeat.
-	if now := s.state.Load(); (now.trial != nil || s.hooks.queued("network")) && now.rack == r.Body.RackID && !now.outlives(r.Body) {
-		s.endTrial("it is to forget its rack")
-		if back, is := s.state.Load().returning(); is {
-			if err := s.writeNetwork(ctx, back); err != nil && ctx.Err() != nil {
+	// If the network config is on trial (applied but not confirmed), roll it back first, because
+	// the reset erases the config to roll back to. The rollback hook must at least have started
+	// before the reset proceeds. If the hook fails, the reset goes ahead. If it hangs, this request
+	// times out, but a retry does not wait for it.
+	if cur := s.state.Load(); (cur.trial != nil || s.hooks.hasQueued("network")) && cur.rackID == r.Body.RackID && !cur.rejoinedSince(r.Body) {
+		s.abortTrial("the sled was reset during the trial")
+		if rollback, ok := s.state.Load().pendingRollback(); ok {
+			if err := s.applyNetwork(ctx, rollback); err != nil && ctx.Err() != nil {
 				return nil, err
 			}
 		}
 	}
-	return done{}, s.changeFor(ctx, func(now *state) (*state, error) {
-		next, err := now.forget(r.Body, func() (quorum.ExchangeKey, error) { return quorum.NewExchangeKey(s.random) })
-		if err == nil && now.rack != "" && next.leaving == nil && s.OnLeave != "" {
-			next.leaving = new(now.self())
+	return emptyReply{}, s.updateForRequest(ctx, func(cur *state) (*state, error) {
+		next, err := cur.reset(r.Body, func() (quorum.ExchangeKey, error) { return quorum.NewExchangeKey(s.random) })
+		if err == nil && cur.rackID != "" && next.pendingLeave == nil && s.OnLeave != "" {
+			next.pendingLeave = new(cur.membership())
 		}
 		return next, err
 	})

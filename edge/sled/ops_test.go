@@ -25,10 +25,10 @@ func sameJSON(t *testing.T, a, b string) bool {
 	return reflect.DeepEqual(x, y)
 }
 
-// raw asks a sled as `nats req` does.
+// raw sends body to a sled unmodified, like `nats req`, and returns the reply message.
 func (f *fleet) raw(to wire.Baseboard, op, body string) *nats.Msg {
 	f.t.Helper()
-	m, err := f.bus.Conn().Request(wire.SledSubject(to, op), []byte(body), patience)
+	m, err := f.bus.Conn().Request(wire.SledSubject(to, op), []byte(body), waitTimeout)
 	if err != nil {
 		f.t.Fatalf("%s %s: %v", op, body, err)
 	}
@@ -93,7 +93,7 @@ func TestBus_Contract(t *testing.T) {
 			{"coordinator-status", "", "NotCoordinator"},
 		} {
 			if x.op == "wait" {
-				f.acked(board(1), 3)
+				f.waitForAcks(board(1), 3)
 				continue
 			}
 			m := f.raw(board(1), x.op, x.body)
@@ -118,7 +118,7 @@ func TestBus_PrepareOfAnotherCoordinator(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newFleet(t, 3)
 		f.up(boards(3)...)
-		c := newCast(t, 3)
+		c := newKeyring(t, 3)
 		for _, b := range boards(3)[1:] {
 			delete(c.keys, b)
 		}
@@ -132,16 +132,16 @@ func TestBus_PrepareOfAnotherCoordinator(t *testing.T) {
 			Config: d.Config, Share: sealed, SenderKey: c.keys[board(1)].Public(),
 			Keys: []quorum.MemberKey{{Member: board(1), Key: c.keys[board(1)].Public()}, {Member: board(2), Key: key}},
 		}
-		f.must(board(2), wire.SledPrepare, body, nil)
-		f.must(board(2), wire.SledPrepare, body, nil)
-		f.must(board(2), wire.SledCommit, quorum.Commit{RackID: rack, Epoch: 1}, nil)
+		f.mustRequest(board(2), wire.SledPrepare, body, nil)
+		f.mustRequest(board(2), wire.SledPrepare, body, nil)
+		f.mustRequest(board(2), wire.SledCommit, quorum.Commit{RackID: rack, Epoch: 1}, nil)
 		var reply quorum.SealedShare
-		f.must(board(2), wire.SledShare, quorum.ShareRequest{RackID: rack, Epoch: 1, Requester: board(1)}, &reply)
+		f.mustRequest(board(2), wire.SledShare, quorum.ShareRequest{RackID: rack, Epoch: 1, Requester: board(1)}, &reply)
 		share, err := c.keys[board(1)].Open(reply.Share, key)
 		if err != nil || !share.Equal(d.Shares[board(2)]) {
 			t.Errorf("%v", err)
 		}
-		if err := f.ask(board(3), wire.SledPrepare, body, nil); code(err) != wire.ShareMismatch {
+		if err := f.request(board(3), wire.SledPrepare, body, nil); code(err) != wire.ShareMismatch {
 			t.Errorf("another's share: %v", err)
 		}
 	})
@@ -203,11 +203,11 @@ func TestBus_NoReply(t *testing.T) {
 		if err := f.bus.Conn().Publish(wire.SledSubject(board(1), wire.SledNetwork), encodeRequest(t, networkRequest(1))); err != nil {
 			t.Fatal(err)
 		}
-		f.must(board(1), wire.SledNetwork, networkRequest(2), nil)
+		f.mustRequest(board(1), wire.SledNetwork, networkRequest(2), nil)
 		if id := f.identity(board(1)); id.NetworkGeneration != 2 {
 			t.Errorf("%+v", id)
 		}
-		if err := f.ask(board(1), wire.SledNetwork, networkRequest(1), nil); code(err) != wire.StaleGeneration {
+		if err := f.request(board(1), wire.SledNetwork, networkRequest(1), nil); code(err) != wire.StaleGeneration {
 			t.Errorf("%v", err)
 		}
 	})

@@ -22,20 +22,21 @@ func TestOrder_TheCoordinatorIsAwayAtAnyStep(t *testing.T) {
 		for back := leaves + 1; back <= steps; back++ {
 			for _, wiped := range []int{0, 2} {
 				t.Run(fmt.Sprintf("from %d to %d, %d lost", leaves, back, wiped), func(t *testing.T) {
-					story(t, 3, func(t *testing.T, w *world) { awayFrom(t, w, leaves, back, wiped) })
+					runScenario(t, 3, func(t *testing.T, w *simRack) { awayFrom(t, w, leaves, back, wiped) })
 				})
 			}
 		}
 	}
 }
 
-func awayFrom(t *testing.T, w *world, leaves, back, wiped int) {
+// awayFrom runs the scenario with the coordinator unreachable from step leaves until step back.
+func awayFrom(t *testing.T, w *simRack, leaves, back, wiped int) {
 	var gone atomic.Bool
 	var late []quorum.Reconfigure
-	o := order(1, nil, boards(3)...)
+	o := reconfigureRequest(1, nil, boards(3)...)
 	one := w.sleds[board(1)]
-	direct := one.ask
-	one.ask = func(ctx context.Context, to wire.Baseboard, op string, body, reply any) error { // it hears and says nothing
+	direct := one.request
+	one.request = func(ctx context.Context, to wire.Baseboard, op string, body, reply any) error { // it hears and says nothing
 		if gone.Load() {
 			<-ctx.Done()
 			return runtime.ErrSilent

@@ -11,25 +11,25 @@ import (
 	"muster/wire"
 )
 
-// A coordinator that was away meets a rack that has gone on without it.
+// These tests cover a coordinator that returns after its rack has moved on without it.
 
-// wipe is a sled that is back without its store.
-func (w *world) wipe(b wire.Baseboard) {
+// wipe restarts a sled with an empty state directory.
+func (w *simRack) wipe(b wire.Baseboard) {
 	w.down(b)
 	w.dirs[b] = w.t.TempDir()
 	w.up(b)
 }
 
-func (w *world) identity(b wire.Baseboard) (id wire.Identity) {
+func (w *simRack) identity(b wire.Baseboard) (id wire.Identity) {
 	w.t.Helper()
-	if err := w.ask(context.Background(), b, wire.SledIdentity, nil, &id); err != nil {
+	if err := w.request(context.Background(), b, wire.SledIdentity, nil, &id); err != nil {
 		w.t.Fatal(err)
 	}
 	return id
 }
 
-// othersShares tells whether a sled's disk holds shares that are not its own.
-func (w *world) othersShares(b wire.Baseboard) bool {
+// storesOtherShares reports whether a sled's state file holds the shares of other members.
+func (w *simRack) storesOtherShares(b wire.Baseboard) bool {
 	s, err := loadState(w.dirs[b])
 	if err != nil {
 		w.t.Fatal(err)
@@ -43,15 +43,15 @@ func TestOvertaken_NoShareAfterTheFirstCommit(t *testing.T) {
 	committed := []wire.Baseboard{board(2), board(3), board(4)}
 	for name, late := range map[string]bool{"committed before it asks": false, "committed while it prepares": true} {
 		t.Run(name, func(t *testing.T) {
-			story(t, 5, func(t *testing.T, w *world) {
-				w.do(board(1), order(1, nil, boards(5)...))
+			runScenario(t, 5, func(t *testing.T, w *simRack) {
+				w.do(board(1), reconfigureRequest(1, nil, boards(5)...))
 				if got := w.acked(board(1)); got != "12345" {
 					t.Fatalf("acks %s", got)
 				}
 				w.down(board(1))
 				w.wipe(board(5))
 				if late {
-					w.spy = func(_ wire.Baseboard, _ string, body any) error {
+					w.intercept = func(_ wire.Baseboard, _ string, body any) error {
 						if _, ok := body.(quorum.Prepare); ok {
 							for _, b := range committed {
 								if _, err := dispatch(t.Context(), w.sleds[b], "", quorum.Commit{RackID: rack, Epoch: 1}); err != nil {
@@ -67,12 +67,12 @@ func TestOvertaken_NoShareAfterTheFirstCommit(t *testing.T) {
 				w.up(board(1))
 				w.acked(board(1))
 				time.Sleep(time.Minute)
-				if err := w.ask(t.Context(), board(5), "", quorum.Commit{RackID: rack, Epoch: 1}, nil); code(err) != wire.NotPrepared {
+				if err := w.request(t.Context(), board(5), "", quorum.Commit{RackID: rack, Epoch: 1}, nil); code(err) != wire.NotPrepared {
 					t.Errorf("the wiped sled commits: %v", err)
 				}
 				// The control plane carries the secret over to another epoch. Any three recover it.
 				w.commit(1, board(1))
-				w.do(board(2), order(2, ptr(uint64(1)), boards(5)...))
+				w.do(board(2), reconfigureRequest(2, ptr(uint64(1)), boards(5)...))
 				if got := w.acked(board(2)); got != "12345" {
 					t.Fatalf("acks %s", got)
 				}
@@ -93,8 +93,8 @@ func TestOvertaken_KeepsNoSharesOfOthers(t *testing.T) {
 		"cut off": {}, "restarted": {restarted: true}, "left out, cut off": {left: true}, "left out, restarted": {left: true, restarted: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			story(t, 5, func(t *testing.T, w *world) {
-				w.do(board(1), order(1, nil, boards(5)...))
+			runScenario(t, 5, func(t *testing.T, w *simRack) {
+				w.do(board(1), reconfigureRequest(1, nil, boards(5)...))
 				synctest.Wait()
 				if x.restarted {
 					w.down(board(1))
@@ -102,7 +102,7 @@ func TestOvertaken_KeepsNoSharesOfOthers(t *testing.T) {
 				others := boards(5)[1:]
 				w.commit(1, others...)
 				if x.left {
-					w.do(board(2), order(2, ptr(uint64(1)), others...))
+					w.do(board(2), reconfigureRequest(2, ptr(uint64(1)), others...))
 					synctest.Wait()
 					w.commit(2, others...)
 				}
@@ -110,7 +110,7 @@ func TestOvertaken_KeepsNoSharesOfOthers(t *testing.T) {
 					w.up(board(1))
 				}
 				time.Sleep(2 * time.Minute)
-				if w.othersShares(board(1)) {
+				if w.storesOtherShares(board(1)) {
 					t.Error("the shares of all are on its disk")
 				}
 				// A sled commits when it is asked for its share. The next coordinator stops asking once it has enough shares.
@@ -128,27 +128,27 @@ func TestOvertaken_KeepsNoSharesOfOthers(t *testing.T) {
 func TestOvertaken_AfterAForcedReset(t *testing.T) {
 	for name, x := range map[string]struct{ restarted, linked bool }{"restarted": {restarted: true}, "cut off": {}, "only slow to hear": {linked: true}} {
 		t.Run(name, func(t *testing.T) {
-			story(t, 4, func(t *testing.T, w *world) {
+			runScenario(t, 4, func(t *testing.T, w *simRack) {
 				w.silence(true, board(4))
-				w.do(board(1), order(1, nil, boards(4)...))
+				w.do(board(1), reconfigureRequest(1, nil, boards(4)...))
 				time.Sleep(identityTimeout)
 				if got := w.acked(board(1)); got != "123" {
 					t.Fatalf("acks %s", got)
 				}
-				w.leave()
+				w.stopPolling()
 				switch {
 				case x.restarted:
 					w.down(board(1))
 				case x.linked:
-					time.Sleep(wantedFor)
+					time.Sleep(pollValidity)
 				default:
-					w.cuts.Add(1)
+					w.reconnects.Add(1)
 					w.mu.Lock()
-					w.spy = func(wire.Baseboard, string, any) error { return errors.New("the link is down") }
+					w.intercept = func(wire.Baseboard, string, any) error { return errors.New("the link is down") }
 					w.mu.Unlock()
 					time.Sleep(time.Minute)
 					w.mu.Lock()
-					w.spy = nil
+					w.intercept = nil
 					w.mu.Unlock()
 				}
 				w.silence(false, board(4))
@@ -172,9 +172,9 @@ func TestOvertaken_AfterAForcedReset(t *testing.T) {
 // The order to coordinate comes when its rack was reset, and so do questions after other racks and epochs: it binds nobody but
 // the sled that takes it.
 func TestOvertaken_ByALateOrder(t *testing.T) {
-	story(t, 3, func(t *testing.T, w *world) {
+	runScenario(t, 3, func(t *testing.T, w *simRack) {
 		for range 2 { // it was sent again
-			if _, err := dispatch(t.Context(), w.sleds[board(1)], "", order(1, nil, boards(3)...)); err != nil {
+			if _, err := dispatch(t.Context(), w.sleds[board(1)], "", reconfigureRequest(1, nil, boards(3)...)); err != nil {
 				t.Fatal(err)
 			}
 			for _, other := range []wire.SledEpoch{{RackID: "another", Epoch: 1}, {RackID: rack, Epoch: 2}} {
@@ -189,7 +189,7 @@ func TestOvertaken_ByALateOrder(t *testing.T) {
 				t.Errorf("%v is bound to a rack that nobody asks for", b)
 			}
 		}
-		w.drive(board(1), order(1, nil, boards(3)...)) // it was not reset after all
+		w.startPolling(board(1), reconfigureRequest(1, nil, boards(3)...)) // it was not reset after all
 		if got := w.acked(board(1)); got != "123" {
 			t.Errorf("acks %s", got)
 		}
@@ -199,7 +199,7 @@ func TestOvertaken_ByALateOrder(t *testing.T) {
 // A question is held up on its way until its rack was reset. It binds nobody, also when another one that followed an answer was held up
 // with it.
 func TestOvertaken_ByALateQuestion(t *testing.T) {
-	story(t, 3, func(t *testing.T, w *world) {
+	runScenario(t, 3, func(t *testing.T, w *simRack) {
 		ask := func(of wire.SledEpoch) int64 {
 			answer, err := dispatch(t.Context(), w.sleds[board(1)], "", of)
 			if err != nil {
@@ -207,13 +207,13 @@ func TestOvertaken_ByALateQuestion(t *testing.T) {
 			}
 			return answer.(quorum.CoordinatorStatus).Answered
 		}
-		if _, err := dispatch(t.Context(), w.sleds[board(1)], "", order(1, nil, boards(3)...)); err != nil {
+		if _, err := dispatch(t.Context(), w.sleds[board(1)], "", reconfigureRequest(1, nil, boards(3)...)); err != nil {
 			t.Fatal(err)
 		}
 		question := wire.SledEpoch{RackID: rack, Epoch: 1}
 		held := question
 		held.Answered = ask(question)
-		time.Sleep(wantedFor)
+		time.Sleep(pollValidity)
 		ask(question)
 		ask(held)
 		time.Sleep(time.Hour)
@@ -240,33 +240,33 @@ func TestSpread_RestartedMeetsOneThatWasWiped(t *testing.T) {
 		id.RackID, id.PreparedEpoch = ptr(rack), ptr(uint64(1))
 		return id
 	}
-	p := spreading(3)
-	p.met(board(1), has(board(1)))
-	p.steps(start)
-	p.met(board(2), has(board(2)))
-	p.met(board(3), identityOf(board(3)))
+	p := newTestDistribution(3)
+	p.onIdentity(board(1), has(board(1)))
+	p.takeDueSteps(start)
+	p.onIdentity(board(2), has(board(2)))
+	p.onIdentity(board(3), identityOf(board(3)))
 	expect(t, p, 0, "1:123 2:123")
-	p.acked(board(1), p.version)
+	p.onAck(board(1), p.keysVersion)
 	// The other one is committed before it hears of the new key.
-	p.failed(step{to: board(2), try: 2, version: p.version}, conflict(1), start)
+	p.onFailure(step{member: board(2), attempt: 2, keysVersion: p.keysVersion}, errEpochConflict(1), start)
 	expect(t, p, time.Second, "2?")
 	id := has(board(2))
 	id.CommittedEpoch = ptr(uint64(1))
-	p.met(board(2), id)
-	if !p.settled || p.over || !p.next().IsZero() {
-		t.Errorf("settled %v, over %v, next %v", p.settled, p.over, p.next())
+	p.onIdentity(board(2), id)
+	if !p.committed || p.superseded || !p.nextRetry().IsZero() {
+		t.Errorf("settled %v, over %v, next %v", p.committed, p.superseded, p.nextRetry())
 	}
 	expect(t, p, time.Hour, "")
 }
 
 // While nobody asks for the epoch, members are asked only who they are.
 func TestSpread_Unwanted(t *testing.T) {
-	p := spreading(3)
-	p.wanted = false
+	p := newTestDistribution(3)
+	p.polled = false
 	expect(t, p, 0, "2? 3?")
-	p.met(board(2), identityOf(board(2)))
-	p.met(board(3), identityOf(board(3)))
+	p.onIdentity(board(2), identityOf(board(2)))
+	p.onIdentity(board(3), identityOf(board(3)))
 	expect(t, p, time.Minute, "")
-	p.wanted = true
+	p.polled = true
 	expect(t, p, time.Minute, "1:123 2:123 3:123")
 }

@@ -16,7 +16,7 @@ import (
 // its epochs and generations only rise, an epoch has one configuration, a commit stays, an equal repeat changes nothing,
 // and what it keeps comes back from disk as it was.
 func TestRules_Property(t *testing.T) {
-	c := newCast(t, 4)
+	c := newKeyring(t, 4)
 	me := board(2)
 	racks := []string{rack, "another-rack"}
 	// Deals are made once: what is drawn is which of them is sent.
@@ -65,7 +65,7 @@ func TestRules_Property(t *testing.T) {
 				rule = func(s *state) (*state, error) { return s.commit(quorum.Commit{RackID: r, Epoch: epoch}) }
 			case 7:
 				done := rapid.Bool().Draw(t, "done")
-				rule = func(s *state) (*state, error) { return s.configure(networkRequest(epoch), done) }
+				rule = func(s *state) (*state, error) { return s.setNetwork(networkRequest(epoch), done) }
 			case 8:
 				start := startRequest()
 				start.Body.RackID = r
@@ -74,13 +74,13 @@ func TestRules_Property(t *testing.T) {
 				if rapid.IntRange(0, 5).Draw(t, "reset") == 0 {
 					reset = true
 					rule = func(s *state) (*state, error) {
-						return s.forget(wire.SledForget{RackID: r}, func() (quorum.ExchangeKey, error) { return c.keys[me], nil })
+						return s.reset(wire.SledForget{RackID: r}, func() (quorum.ExchangeKey, error) { return c.keys[me], nil })
 					}
 				}
 			}
-			before := show(t, now)
+			before := stateJSON(t, now)
 			next, err := rule(now)
-			if show(t, now) != before {
+			if stateJSON(t, now) != before {
 				t.Fatal("a rule changed the state it was given")
 			}
 			if err != nil {
@@ -92,7 +92,7 @@ func TestRules_Property(t *testing.T) {
 			if again, err := rule(next); err != nil || again != next {
 				t.Fatalf("an equal repeat: %v", err)
 			}
-			if back, err := decodeState([]byte(show(t, next))); err != nil || show(t, back) != show(t, next) {
+			if back, err := decodeState([]byte(stateJSON(t, next))); err != nil || stateJSON(t, back) != stateJSON(t, next) {
 				t.Fatalf("what is kept does not come back: %v", err)
 			}
 			if reset {
@@ -102,11 +102,11 @@ func TestRules_Property(t *testing.T) {
 				now = next
 				continue
 			}
-			if now.rack != "" && next.rack != now.rack {
-				t.Fatalf("from rack %q to %q", now.rack, next.rack)
+			if now.rackID != "" && next.rackID != now.rackID {
+				t.Fatalf("from rack %q to %q", now.rackID, next.rackID)
 			}
-			joined := now.rack == "" && next.rack != "" // what it was given while it was free does not count
-			if next.highest() < now.highest() || next.committed() < now.committed() || !joined && (next.written < now.written ||
+			joined := now.rackID == "" && next.rackID != "" // what it was given while it was free does not count
+			if next.highestEpoch() < now.highestEpoch() || next.lastCommitted() < now.lastCommitted() || !joined && (next.appliedGeneration < now.appliedGeneration ||
 				now.network != nil && next.network.generation < now.network.generation) {
 				t.Fatalf("something fell: %+v to %+v", now.identity(), next.identity())
 			}
@@ -133,7 +133,7 @@ func TestRules_Property(t *testing.T) {
 	})
 }
 
-func show(t interface{ Fatal(...any) }, s *state) string {
+func stateJSON(t interface{ Fatal(...any) }, s *state) string {
 	b, err := encodeState(s)
 	if err != nil {
 		t.Fatal(err)
@@ -141,7 +141,8 @@ func show(t interface{ Fatal(...any) }, s *state) string {
 	return string(b)
 }
 
-// counter is a source of bytes that never repeats itself.
+// counter is a deterministic substitute for a random source. Each instance starts at a different
+// offset.
 type counter struct{ n uint64 }
 
 var counters uint64
@@ -158,10 +159,10 @@ func (c *counter) Read(b []byte) (int, error) {
 
 // The record keeps epochs in order, so that equal states have equal records.
 func TestRecord_IsTheSameForTheSameState(t *testing.T) {
-	now := full(t)
-	first := show(t, now)
+	now := fullState(t)
+	first := stateJSON(t, now)
 	for range 20 {
-		if got := show(t, now.clone()); got != first {
+		if got := stateJSON(t, now.clone()); got != first {
 			t.Fatal("two records of one state")
 		}
 	}

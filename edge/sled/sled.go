@@ -1,22 +1,46 @@
-// Package sled is what runs on a sled: it keeps its share of the rack secret, coordinates an epoch of the trust quorum
-// when it is told to, starts its agent and takes the rack's network config. [Run] is all a process needs.
+// Package sled implements the daemon that runs on a sled, one machine of a rack. The daemon stores
+// the sled's Shamir share of the rack secret, coordinates changes to the trust quorum (the set of
+// sleds that hold shares), and runs the operator's hook commands that start the sled's agent and
+// apply the rack's network config. Start reading at [Run], and at [Sled.Function], which lists the
+// requests that a sled serves.
 //
-// Roles: the control plane (functions/join) asks one sled to reconfigure, which makes that one the coordinator: it makes
-// the secret, sends every member its share and shows who has acked. Then the control plane commits, starts and configures
-// every sled. Sleds ask each other only for identities, prepares and shares.
+// # Roles
 //
-// What always holds: what a sled answers is on its disk before it answers; a coordinator's configuration is on its disk
-// before anybody sees it, so there is one for each epoch whatever crashes; an equal repeat is answered as the first time; a
-// sled belongs to one rack, and epochs and generations only rise, until it is reset; a share goes only to members of a
-// committed epoch, sealed; nobody gets a first share of an epoch that a member has committed. What makes progress: a coordinator
-// asks silent members again until all have acked or a higher epoch comes, also after its own restart, as long as the control
-// plane asks it how far that epoch of that rack is. So a rack that was reset while it was away, stood still or heard late does
-// not come back with it.
+// Each version of the trust quorum is a numbered epoch with its own secret. The control plane
+// (package functions/join) sends a reconfigure request to one sled, which becomes the epoch's
+// coordinator. The coordinator generates the secret, sends each member its share in a prepare
+// request, and reports which members have acknowledged. The control plane then sends commit, start
+// and network requests to every member. Between sleds there are only identity, prepare and share
+// requests.
 //
-// The gap: who may send to a sled may make it a coordinator or prepare it; permissions on its subjects are what guards
-// them. Until an epoch is committed or superseded, and its coordinator knows, that one's disk holds all shares.
+// # Safety
 //
-// The decisions are pure: rules.go, agent.go and trial.go for what is answered, spread.go for what a coordinator does next.
+//   - A sled writes a state change to disk before it replies.
+//   - A coordinator writes an epoch's configuration to disk before sending it to anyone, so each
+//     epoch has only one configuration, even across crashes.
+//   - Requests are idempotent: an identical retry gets the same reply.
+//   - Until it is reset, a sled belongs to one rack, and its epoch and network config generation
+//     only increase (except when an unconfirmed network config is rolled back).
+//   - A sled discloses its share only in encrypted form, and only to members of a committed epoch.
+//   - Once any member has committed an epoch, no further member receives a share of that epoch.
+//
+// # Liveness
+//
+// A coordinator retries unresponsive members, even across its own restarts, until all have
+// acknowledged or a higher epoch supersedes its own. It does so only while the control plane keeps
+// polling the status of that rack and epoch. A coordinator that was disconnected or paused, or that
+// received its request late, therefore cannot revive a rack that has since been reset.
+//
+// # Security limits
+//
+// Any client that may publish to a sled's subjects can make it a coordinator or send it a prepare
+// request; NATS permissions are the only access control. A coordinator's disk holds the shares of
+// all members until the coordinator learns that the epoch was committed or superseded.
+//
+// # Layout
+//
+// The decision logic is deterministic and does no I/O. epochs.go, lifecycle.go and trial.go hold
+// the state transitions for requests, and distribution.go decides what a coordinator sends next.
 package sled
 
 import (
@@ -38,56 +62,59 @@ import (
 	"muster/wire"
 )
 
-// Version is the version of the micro service.
+// Version is the version that a sled reports as a NATS micro service.
 const Version = "1.0.0"
 
-// Config is what a sled is made of.
+// Config configures a sled.
 type Config struct {
-	Baseboard wire.Baseboard
-	Dir       string // where it keeps what it knows; made if absent
-	OnStart   string // shell command for its start; "" for none
-	OnNetwork string // shell command for a network config; "" for none
-	OnLeave   string // shell command for when it has forgotten a rack; "" for none
-	Slot      *int   // where it sits in its rack; nil does not say
-	Hive      string // that runs beside it; "" for none
+	Baseboard wire.Baseboard // part and serial number, which identify the sled
+	Dir       string         // directory for the state file; created if missing
+	OnStart   string         // shell command that starts the sled's agent; optional
+	OnNetwork string         // shell command that applies a network config; optional
+	OnLeave   string         // shell command that cleans up after a reset; optional
+	Slot      *int           // physical slot in the rack; nil if unknown
+	Hive      string         // name of the hive (agent supervisor) in the same process, if any
 	Bus       *runtime.Bus
 	Log       *slog.Logger
-	Metrics   prometheus.Registerer // one for each sled; nil keeps them to itself
-	Output    io.Writer             // takes what the commands print; nil is standard error
+	Metrics   prometheus.Registerer // must not be shared between sleds; nil means a private registry
+	Output    io.Writer             // receives the shell commands' output; nil means os.Stderr
 }
 
-// Sled is a sled that has its store open.
+// Sled is a sled daemon. It holds the lock on its state directory from [New] until [Sled.Run]
+// returns or [Sled.Close] is called.
 type Sled struct {
 	Config
-	log    *slog.Logger
-	random io.Reader
-	ask    asking
-	link   func() uint64 // another number whenever the link comes or goes; not 0 while there is one
-	hooks  *hooks
-	every  time.Duration // between announcements
+	log              *slog.Logger
+	random           io.Reader
+	request          requestFunc   // sends a request to a sled
+	connSeq          func() uint64 // changes whenever the NATS connection goes up or down
+	hooks            *hookRunner
+	announceInterval time.Duration // a field so that tests can override it
 
-	process string // names this one, and its clock
-	born    time.Time
-	twin    atomic.Bool
-	twinFor time.Duration // the constant, but in tests
+	processID    string        // random; distinguishes this process from others that run as this sled
+	startTime    time.Time     // origin of the process's monotonic clock
+	hasDuplicate atomic.Bool   // another process is running with the same baseboard
+	duplicateTTL time.Duration // how long hasDuplicate stays set; a field so that tests can override it
 
-	mu    sync.Mutex // held while the state changes
-	store *store
-	state atomic.Pointer[state]
+	mu    sync.Mutex            // serializes state changes
+	store *store                // nil after Close
+	state atomic.Pointer[state] // immutable snapshot; may be read without mu
 
-	progress atomic.Pointer[progress]
-	wanted   atomic.Pointer[want] // what the control plane last asked for of what is coordinated
+	progress atomic.Pointer[progress]   // the coordinator goroutine's latest progress
+	lastPoll atomic.Pointer[statusPoll] // the control plane's latest poll of the coordinated epoch
 
-	changed chan struct{} // the state did, for the announcer
-	moved   chan struct{} // the state did, for the coordinator
-	asked   chan struct{} // for what is coordinated already: look again whether its members hold it
-	tried   chan struct{} // the state has changed, for who ends trials
-	due     chan struct{} // and for who does the duties
-	suspect chan struct{} // there may be a twin
-	met     chan struct{} // there is one
+	// Wake-up signals for the background goroutines. Each channel has a buffer of one.
+	wakeAnnouncer      chan struct{} // the sled's identity may have changed
+	wakeCoordinator    chan struct{} // the state changed, or the control plane resumed polling
+	recheckMembers     chan struct{} // a reconfigure request was repeated: probe the members again
+	wakeTrialTimer     chan struct{} // the state changed, so a network trial may have started or ended
+	wakeCleanup        chan struct{} // the state changed, so a rollback or on-leave hook may be due
+	duplicateSuspected chan struct{} // another writer overwrote this sled's announcement
+	duplicateSeen      chan struct{} // another process sent an identity request as this sled
 }
 
-// New opens the sled's store. A store that cannot be read is an error: the sled must not start without what it knew.
+// New locks the sled's state directory and loads its state. An unreadable state file is an error,
+// because starting with empty state would lose the sled's key share.
 func New(c Config) (*Sled, error) {
 	if err := c.Baseboard.Check(); err != nil {
 		return nil, fmt.Errorf("baseboard: %w", err)
@@ -99,25 +126,28 @@ func New(c Config) (*Sled, error) {
 		c.Metrics = prometheus.NewRegistry()
 	}
 	s := &Sled{
-		Config: c, log: c.Log.With("sled", c.Baseboard.String()), random: rand.Reader, hooks: newHooks(),
-		every: announceEvery, process: rand.Text(), born: time.Now(), twinFor: twinFor,
+		Config: c, log: c.Log.With("sled", c.Baseboard.String()), random: rand.Reader, hooks: newHookRunner(),
+		announceInterval: defaultAnnounceInterval, duplicateTTL: defaultDuplicateTTL, processID: rand.Text(), startTime: time.Now(),
 	}
-	for _, c := range []*chan struct{}{&s.changed, &s.moved, &s.asked, &s.tried, &s.due, &s.suspect, &s.met} {
-		*c = make(chan struct{}, 1)
+	for _, ch := range []*chan struct{}{
+		&s.wakeAnnouncer, &s.wakeCoordinator, &s.recheckMembers, &s.wakeTrialTimer, &s.wakeCleanup, &s.duplicateSuspected, &s.duplicateSeen,
+	} {
+		*ch = make(chan struct{}, 1)
 	}
 	if c.Bus != nil {
-		s.ask, s.link = askOn(c.Bus), c.Bus.Link
+		s.request, s.connSeq = busRequester(c.Bus), c.Bus.Link
 	}
-	st, now, err := openStore(c.Dir, c.Baseboard, s.random)
+	st, initial, err := openStore(c.Dir, c.Baseboard, s.random)
 	if err != nil {
 		return nil, err
 	}
 	s.store = st
-	s.state.Store(now)
+	s.state.Store(initial)
 	return s, nil
 }
 
-// Run runs a sled until ctx ends. Then it takes no more requests, finishes those it has, and returns.
+// Run creates a sled and runs it until ctx is done. It then stops accepting requests, finishes
+// those in progress, and returns.
 func Run(ctx context.Context, c Config) error {
 	s, err := New(c)
 	if err != nil {
@@ -126,13 +156,15 @@ func Run(ctx context.Context, c Config) error {
 	return s.Run(ctx)
 }
 
-// stopWithin is how long a sled may take to finish what it has.
-const stopWithin = 15 * time.Second
+// shutdownTimeout limits how long shutdown waits for requests in progress and for a network
+// rollback.
+const shutdownTimeout = 15 * time.Second
 
-// Run serves the sled until ctx ends, and closes its store.
+// Run serves requests until ctx is done, and then closes the sled. A network config that is still
+// on trial (applied but not yet confirmed) is rolled back, both at startup and at shutdown.
 func (s *Sled) Run(ctx context.Context) error {
-	s.hooks.endOrphans(s.log, s.owner())
-	s.endTrial("it was restarted during the trial")
+	s.hooks.stopOrphans(s.log, s.hookOwner())
+	s.abortTrial("the sled was restarted during the trial")
 	svc, err := s.Bus.Serve(ctx, s.Function(), s.Metrics)
 	if err != nil {
 		return errors.Join(err, s.Close())
@@ -140,18 +172,20 @@ func (s *Sled) Run(ctx context.Context) error {
 	var work sync.WaitGroup
 	work.Go(func() { s.announce(ctx) })
 	work.Go(func() { s.coordinate(ctx) })
-	work.Go(func() { s.watchTwin(ctx) })
+	work.Go(func() { s.watchDuplicate(ctx) })
 	work.Go(func() { s.watchTrial(ctx) })
-	start := sync.OnceFunc(func() { work.Go(func() { s.startAgain(ctx) }) }) // it may need the network that the sled goes back to
-	work.Go(func() { s.doDuties(ctx, start) })
+	// The on-start hook may depend on the network, so rerun it only after the cleanup loop has made
+	// its first attempt at any pending rollback.
+	restartAgent := sync.OnceFunc(func() { work.Go(func() { s.rerunOnStart(ctx) }) })
+	work.Go(func() { s.runCleanupLoop(ctx, restartAgent) })
 	<-ctx.Done()
-	stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopWithin)
+	stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 	defer cancel()
-	err = s.Bus.Stop(stop, svc)
-	s.endTrial("it was stopped during the trial")
-	if back, is := s.state.Load().returning(); is {
-		if err := s.writeNetwork(stop, back); err != nil {
-			s.log.Error("not back on the last confirmed network config until the next start", "cause", err)
+	err = s.Bus.Stop(stopCtx, svc)
+	s.abortTrial("the sled was stopped during the trial")
+	if rollback, ok := s.state.Load().pendingRollback(); ok {
+		if err := s.applyNetwork(stopCtx, rollback); err != nil {
+			s.log.Error("network rollback failed; it will be retried at the next start", "cause", err)
 		}
 	}
 	s.hooks.stop()
@@ -159,7 +193,8 @@ func (s *Sled) Run(ctx context.Context) error {
 	return errors.Join(err, s.Close())
 }
 
-// Close gives the store to others, for a sled that does not run.
+// Close releases the lock on the state directory. Call it only for a sled that is not running; Run
+// calls it on return.
 func (s *Sled) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -171,13 +206,14 @@ func (s *Sled) Close() error {
 	return st.close()
 }
 
-// change applies a rule to the state, keeps what comes out of it, and then shows it. It is on disk before anybody sees it.
-func (s *Sled) change(rule func(*state) (*state, error)) error {
+// update applies a state transition, writes the result to disk, and only then makes it visible to
+// readers. A transition that returns its argument is a no-op.
+func (s *Sled) update(transition func(*state) (*state, error)) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now := s.state.Load()
-	next, err := rule(now)
-	if err != nil || next == now {
+	cur := s.state.Load()
+	next, err := transition(cur)
+	if err != nil || next == cur {
 		return err
 	}
 	if s.store == nil {
@@ -186,31 +222,33 @@ func (s *Sled) change(rule func(*state) (*state, error)) error {
 	if err := s.store.save(next); err != nil {
 		return err
 	}
-	s.become(now, next)
+	s.setState(cur, next)
 	return nil
 }
 
-// become shows the next state. s.mu is held.
-func (s *Sled) become(now, next *state) {
+// setState makes next the current state and wakes the background goroutines. s.mu must be held.
+func (s *Sled) setState(cur, next *state) {
 	s.state.Store(next)
-	s.tell(now, next)
-	s.hooks.look()
-	wake(s.changed)
-	wake(s.moved)
-	wake(s.tried)
-	wake(s.due)
+	s.logChange(cur, next)
+	s.hooks.cancelObsolete()
+	wake(s.wakeAnnouncer)
+	wake(s.wakeCoordinator)
+	wake(s.wakeTrialTimer)
+	wake(s.wakeCleanup)
 }
 
-// changeFor is change for a request: it changes nothing once nobody waits for that any more.
-func (s *Sled) changeFor(ctx context.Context, rule func(*state) (*state, error)) error {
-	return s.change(func(now *state) (*state, error) {
+// updateForRequest is like update, but changes nothing if the caller of the request has stopped
+// waiting for the reply.
+func (s *Sled) updateForRequest(ctx context.Context, transition func(*state) (*state, error)) error {
+	return s.update(func(cur *state) (*state, error) {
 		if !buckets.Awaited(ctx) {
-			return nil, wire.Errorf(wire.DeadlineExceeded, "the time for this request is up; nothing was changed").With("outcome", wire.NotApplied)
+			return nil, wire.Errorf(wire.DeadlineExceeded, "the request's deadline has passed; nothing was changed").With("outcome", wire.NotApplied)
 		}
-		return rule(now)
+		return transition(cur)
 	})
 }
 
+// wake signals c without blocking. Signals that arrive while one is pending are merged.
 func wake(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -218,28 +256,29 @@ func wake(c chan struct{}) {
 	}
 }
 
-// tell logs what has changed, old and new. Neither shares nor network configs are in it.
-func (s *Sled) tell(old, now *state) {
-	from, to := old.identity(), now.identity()
+// logChange logs the old and new value of each summary field that changed. It never logs shares or
+// network configs, which contain secrets.
+func (s *Sled) logChange(old, next *state) {
+	from, to := old.identity(), next.identity()
 	var attrs []any
-	differ := func(name string, old, now any) {
-		if old != now {
-			attrs = append(attrs, name, now, "old_"+name, old)
+	addIfChanged := func(name string, old, next any) {
+		if old != next {
+			attrs = append(attrs, name, next, "old_"+name, old)
 		}
 	}
-	differ("rack", old.rack, now.rack)
-	differ("prepared_epoch", number(from.PreparedEpoch), number(to.PreparedEpoch))
-	differ("committed_epoch", number(from.CommittedEpoch), number(to.CommittedEpoch))
-	differ("started", from.Started, to.Started)
-	differ("network_generation", from.NetworkGeneration, to.NetworkGeneration)
-	differ("on_trial", old.trial != nil, now.trial != nil)
+	addIfChanged("rack", old.rackID, next.rackID)
+	addIfChanged("prepared_epoch", epochOrZero(from.PreparedEpoch), epochOrZero(to.PreparedEpoch))
+	addIfChanged("committed_epoch", epochOrZero(from.CommittedEpoch), epochOrZero(to.CommittedEpoch))
+	addIfChanged("started", from.Started, to.Started)
+	addIfChanged("network_generation", from.NetworkGeneration, to.NetworkGeneration)
+	addIfChanged("on_trial", old.trial != nil, next.trial != nil)
 	if len(attrs) > 0 {
-		s.log.Info("changed", attrs...)
+		s.log.Info("sled state changed", attrs...)
 	}
 }
 
-// number is 0 for none.
-func number(n *uint64) uint64 {
+// epochOrZero returns *n, or 0 if n is nil. Valid epochs start at 1.
+func epochOrZero(n *uint64) uint64 {
 	if n == nil {
 		return 0
 	}

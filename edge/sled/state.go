@@ -8,110 +8,126 @@ import (
 	"muster/wire"
 )
 
-// state is all that a sled knows and keeps. It is never changed: a rule returns another one, or the same one when there is
-// nothing to change.
+// state is the persistent state of a sled, one machine of a rack. It covers the sled's part in the
+// trust quorum (the sleds that hold shares of the rack secret, versioned by epoch), its agent and
+// its network config. Hooks are shell commands that the operator configures to start the agent,
+// apply a network config, and clean up after a reset removes the sled from its rack.
+//
+// A state is immutable. A transition returns a modified copy, or the same pointer if nothing
+// changes.
 type state struct {
-	board        wire.Baseboard
-	key          quorum.ExchangeKey
-	rack         string               // that it belongs to, "" for none; the first prepare or reconfigure says which
-	epochs       map[uint64]*prepared // that it takes part in
-	coordination *coordination        // nil: it coordinates nothing
-	agent        *agent               // nil: it was not told to start
-	network      *network             // nil: it was given none
-	written      uint64               // generation of the network config in force, 0 for none
-	trial        *trial               // nil: network is confirmed
-	lost         lostTrial
-	leaving      *wire.StartSledBody // what it was in a rack that it has forgotten, until the on-leave command has succeeded
+	baseboard         wire.Baseboard         // part and serial number, which identify the sled
+	key               quorum.ExchangeKey     // key pair that encrypts shares in transit
+	rackID            string                 // "" if in no rack; set by the first reconfigure, prepare or start
+	epochs            map[uint64]*epochState // epochs for which this sled holds a share
+	coordination      *coordination          // nil unless this sled is a coordinator
+	agent             *agentState            // nil until the sled accepts a start request
+	network           *networkState          // nil until the sled accepts a network config
+	appliedGeneration uint64                 // generation (version) of the applied network config; 0 if none
+	trial             *trial                 // non-nil while the network config awaits the operator's confirmation
+	rolledBack        rolledBackTrial        // the last unconfirmed network config that was rolled back
+	pendingLeave      *wire.StartSledBody    // IDs in the former rack, from a reset until the on-leave hook succeeds
 }
 
-// prepared is an epoch that this sled holds a share of. One that was superseded before it was committed is kept until a
-// later one is: the next coordinator may have to carry its secret on.
-type prepared struct {
+// epochState is an epoch for which this sled holds a share. An epoch that is superseded before this
+// sled commits it is retained until a later epoch commits. Other members may have committed it, in
+// which case the next coordinator needs its secret.
+type epochState struct {
 	config    quorum.Configuration
 	share     quorum.Share
-	keys      map[wire.Baseboard]string // exchange keys of the members, of as many as were told
+	keys      map[wire.Baseboard]string // the members' public exchange keys; may be incomplete
 	committed bool
 }
 
-// coordination is the epoch that this sled coordinates. Its exits: committed here, superseded by a higher epoch, reset.
+// coordination describes the epoch that this sled coordinates, that is, whose shares it generates
+// and distributes. The work ends when this sled commits the epoch, a higher epoch supersedes it, or
+// the sled is reset.
 type coordination struct {
-	order  quorum.Reconfigure              // members in baseboard order
-	config *quorum.Configuration           // nil until it is dealt
-	shares map[wire.Baseboard]quorum.Share // of all members; nil before it is dealt and once it is committed
+	request quorum.Reconfigure              // Members is sorted
+	config  *quorum.Configuration           // nil until the shares have been generated
+	shares  map[wire.Baseboard]quorum.Share // every member's share; set together with config, cleared when the work ends
 
-	commitments []byte // of the deal, as text; nil with shares
+	commitments []byte // quorum.Commitments in text form; set and cleared together with shares
 }
 
-// open tells whether there is still something to do for it.
-func (c *coordination) open() bool { return c != nil && (c.config == nil || c.shares != nil) }
+// active reports whether the coordinator still has to generate or distribute the shares. c may be
+// nil.
+func (c *coordination) active() bool { return c != nil && (c.config == nil || c.shares != nil) }
 
-// agent is what this sled is to be.
-type agent struct {
+// agentState is the accepted request to start the sled's agent, the workload that the operator's
+// on-start hook command launches.
+type agentState struct {
 	request wire.StartSled
-	started bool // the on-start command has succeeded
+	started bool // the on-start hook has succeeded
 }
 
-// network is the newest network config this sled was given.
-type network struct {
+// networkState is the sled's desired network config.
+type networkState struct {
 	generation uint64
-	config     *wire.RackNetworkConfig // may hold secrets
-	written    bool                    // the on-network command has succeeded
+	config     *wire.RackNetworkConfig // may contain secrets
+	applied    bool                    // the operator's on-network hook has succeeded for this config
 }
 
 func newState(board wire.Baseboard, key quorum.ExchangeKey) *state {
-	return &state{board: board, key: key, epochs: map[uint64]*prepared{}}
+	return &state{baseboard: board, key: key, epochs: map[uint64]*epochState{}}
 }
 
-// clone copies what a rule changes in place.
+// clone returns a copy whose fields and epochs map may be modified. The values behind pointers are
+// shared and must be replaced, not modified.
 func (s *state) clone() *state {
 	c := *s
 	c.epochs = maps.Clone(s.epochs)
 	return &c
 }
 
-// highest is the highest epoch seen, 0 for none.
-func (s *state) highest() uint64 {
-	highest := s.latest(func(*prepared) bool { return true })
+// highestEpoch returns the highest epoch that this sled holds a share of or coordinates, or 0 if
+// there is none.
+func (s *state) highestEpoch() uint64 {
+	highest := s.lastPrepared()
 	if s.coordination != nil {
-		highest = max(highest, s.coordination.order.Epoch)
+		highest = max(highest, s.coordination.request.Epoch)
 	}
 	return highest
 }
 
-// committed is the last epoch committed here, 0 for none.
-func (s *state) committed() uint64 {
-	return s.latest(func(p *prepared) bool { return p.committed })
+// lastPrepared returns the highest epoch that this sled holds a share of, or 0 if there is none.
+func (s *state) lastPrepared() uint64 { return s.lastEpoch(func(*epochState) bool { return true }) }
+
+// lastCommitted returns the highest epoch that this sled has committed, or 0 if there is none.
+func (s *state) lastCommitted() uint64 {
+	return s.lastEpoch(func(p *epochState) bool { return p.committed })
 }
 
-func (s *state) latest(is func(*prepared) bool) (epoch uint64) {
+// lastEpoch returns the highest stored epoch that satisfies match, or 0 if there is none.
+func (s *state) lastEpoch(match func(*epochState) bool) (epoch uint64) {
 	for e, p := range s.epochs {
-		if is(p) {
+		if match(p) {
 			epoch = max(epoch, e)
 		}
 	}
 	return epoch
 }
 
-// identity is what the sled says of itself.
+// identity returns the public summary of the state.
 func (s *state) identity() wire.Identity {
 	id := wire.Identity{
-		Baseboard: s.board, ExchangeKey: s.key.Public(), NetworkGeneration: s.written,
+		Baseboard: s.baseboard, ExchangeKey: s.key.Public(), NetworkGeneration: s.appliedGeneration,
 		Started: s.agent != nil && s.agent.started,
 	}
-	if s.rack != "" {
-		id.RackID = &s.rack
+	if s.rackID != "" {
+		id.RackID = &s.rackID
 	}
-	if e := s.latest(func(*prepared) bool { return true }); e != 0 {
+	if e := s.lastPrepared(); e != 0 {
 		id.PreparedEpoch = &e
 	}
-	if e := s.committed(); e != 0 {
+	if e := s.lastCommitted(); e != 0 {
 		id.CommittedEpoch = &e
 	}
 	return id
 }
 
-// keyList is the keys in the order of the members.
-func keyList(keys map[wire.Baseboard]string) []quorum.MemberKey {
+// sortedKeys converts keys to a list that is sorted by member.
+func sortedKeys(keys map[wire.Baseboard]string) []quorum.MemberKey {
 	list := make([]quorum.MemberKey, 0, len(keys))
 	for _, b := range slices.SortedFunc(maps.Keys(keys), wire.Baseboard.Compare) {
 		list = append(list, quorum.MemberKey{Member: b, Key: keys[b]})

@@ -14,39 +14,43 @@ import (
 	"muster/wire"
 )
 
-// The files in a sled's directory.
+// Names of the files in the state directory.
 const (
-	stateFile = "sled.json"
-	newSuffix = disk.Unfinished
+	stateFile  = "sled.json"
+	tempSuffix = disk.Unfinished // marks the temporary file of a write in progress
 )
 
-// store is a sled's directory.
+// store persists the state of a sled (one machine of a rack) as a single file in a local directory.
+// It holds an exclusive lock on the directory.
 type store struct {
 	dir  string
 	lock io.Closer
 }
 
-// openStore opens a sled's directory, and makes it if it is absent, for the sled with that baseboard. A state that is
-// there and cannot be read is an error, never a fresh start: its share may be the one that the rack needs.
+// openStore locks dir, creating it if necessary, and returns the state of the sled identified by
+// board. An unreadable state file is an error and is never replaced with empty state, because the
+// rack may need the key share in it to recover its secret.
 func openStore(dir string, board wire.Baseboard, random io.Reader) (*store, *state, error) {
 	if err := makeDir(dir); err != nil {
-		return nil, nil, fmt.Errorf("make store: %w", err)
+		return nil, nil, fmt.Errorf("create store directory: %w", err)
 	}
 	lock, err := disk.Lock(dir)
 	if err != nil {
 		return nil, nil, fmt.Errorf("lock store %s: %w", dir, err)
 	}
 	st := &store{dir: dir, lock: lock}
-	s, err := st.begin(board, random)
+	s, err := st.loadOrCreate(board, random)
 	if err != nil {
 		return nil, nil, errors.Join(err, st.close())
 	}
 	return st, s, nil
 }
 
-func (st *store) begin(board wire.Baseboard, random io.Reader) (*state, error) {
-	if err := os.Remove(filepath.Join(st.dir, stateFile+newSuffix)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("remove what a crash left: %w", err)
+// loadOrCreate loads the state file. If there is none, it generates a key pair and saves a new
+// state.
+func (st *store) loadOrCreate(board wire.Baseboard, random io.Reader) (*state, error) {
+	if err := os.Remove(filepath.Join(st.dir, stateFile+tempSuffix)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("remove leftover temporary state file: %w", err)
 	}
 	s, err := loadState(st.dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -60,63 +64,65 @@ func (st *store) begin(board wire.Baseboard, random io.Reader) (*state, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.board != board {
-		return nil, fmt.Errorf("store %s is that of sled %v, not of %v", st.dir, s.board, board)
+	if s.baseboard != board {
+		return nil, fmt.Errorf("store %s belongs to sled %v, not %v", st.dir, s.baseboard, board)
 	}
 	return s, nil
 }
 
-// loadState reads the state in a sled's directory. It may be read while its sled runs.
+// loadState reads the state file in dir. It needs no lock and is safe while the sled is running,
+// because the file is replaced atomically.
 func loadState(dir string) (*state, error) {
 	path := filepath.Join(dir, stateFile)
 	data, err := os.ReadFile(path)
 	if err != nil {
-		return nil, fmt.Errorf("read sled's state: %w", err)
+		return nil, fmt.Errorf("read sled state: %w", err)
 	}
 	s, err := decodeState(data)
 	if err != nil {
-		return nil, fmt.Errorf("read sled's state %s: %w; it is left as it is: bring it back from a copy, or reset the rack and remove it", path, err)
+		return nil, fmt.Errorf("read sled state %s: %w; the file was not modified: restore it from a backup, or reset the rack and delete the file", path, err)
 	}
 	return s, nil
 }
 
-// save makes s what the next start reads. When it returns, that holds through a loss of power; when it fails, the next
-// start reads s or what was there before.
+// save atomically replaces the state file with s. On success, the write survives a power loss. On
+// failure, the file holds either s or the previous state.
 func (st *store) save(s *state) error {
 	data, err := encodeState(s)
 	if err != nil {
-		return fmt.Errorf("encode sled's state: %w", err)
+		return fmt.Errorf("encode sled state: %w", err)
 	}
 	if err := disk.Replace(filepath.Join(st.dir, stateFile), data); err != nil {
-		return errUnwritten(err)
+		return errSaveFailed(err)
 	}
 	return nil
 }
 
-// errUnwritten says why a state could not be stored. Who asked is told, since he shows it to those who can make room.
-func errUnwritten(err error) error {
-	why := "its log says why"
-	if reason, ok := errors.AsType[syscall.Errno](err); ok {
-		why = reason.Error()
+// errSaveFailed wraps a write error for a request's reply. The message includes the errno text,
+// such as "no space left on device", because the control plane shows it to the operators who can
+// fix the problem.
+func errSaveFailed(err error) error {
+	reason := "see the sled's log for the cause"
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
+		reason = errno.Error()
 	}
-	return wire.Errorf(wire.Internal, "this sled cannot write its store: %s", why).Because(err)
+	return wire.Errorf(wire.Internal, "this sled cannot write its store: %s", reason).Because(err)
 }
 
-// makeDir makes a directory that is for its owner only, to stay.
+// makeDir creates dir if it is missing, syncs the parent so that the new entry survives a power
+// loss, and restricts dir to its owner.
 func makeDir(dir string) error {
 	_, err := os.Stat(dir)
-	if absent := errors.Is(err, fs.ErrNotExist); err != nil && !absent {
+	if errors.Is(err, fs.ErrNotExist) {
+		if err = os.MkdirAll(dir, 0o700); err == nil {
+			err = disk.Sync(filepath.Dir(filepath.Clean(dir)))
+		}
+	}
+	if err != nil {
 		return err
-	} else if absent {
-		if err := os.MkdirAll(dir, 0o700); err != nil {
-			return err
-		}
-		if err := disk.Sync(filepath.Dir(filepath.Clean(dir))); err != nil {
-			return err
-		}
 	}
 	return os.Chmod(dir, 0o700)
 }
 
-// close gives the directory to others.
+// close releases the lock on the directory.
 func (st *store) close() error { return st.lock.Close() }

@@ -29,26 +29,26 @@ func open(t testing.TB, dir string) (*store, *state) {
 	return st, s
 }
 
-// full is a state with something of everything.
-func full(t testing.TB) *state {
-	now := must(t)(must(t)(member(t).start(startRequest(), 1, false)).configure(networkRequest(3), true))
-	now = must(t)(now.configure(networkRequest(4), false))
-	now = must(t)(now.reconfigure(order(2, ptr(uint64(1)), boards(3)...)))
+// fullState returns a state with a committed epoch, a coordination, an agent and a network config.
+func fullState(t testing.TB) *state {
+	now := must(t)(must(t)(member(t).start(startRequest(), 1, false)).setNetwork(networkRequest(3), true))
+	now = must(t)(now.setNetwork(networkRequest(4), false))
+	now = must(t)(now.reconfigure(reconfigureRequest(2, ptr(uint64(1)), boards(3)...)))
 	return must(t)(now.deal(newZeros(), quorum.Secrets{1: newSecret(t)}))
 }
 
 func newSecret(t testing.TB) quorum.RackSecret {
-	d := newCast(t, 3).deal(1, 3, nil)
+	d := newKeyring(t, 3).deal(1, 3, nil)
 	return d.Secret
 }
 
 func TestStore_IsForItsOwnerAndStays(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "a", "b")
 	st, s := open(t, dir)
-	if s.board != board(2) || s.key.Public() == "" || s.rack != "" {
+	if s.baseboard != board(2) || s.key.Public() == "" || s.rackID != "" {
 		t.Errorf("fresh: %+v", s.identity())
 	}
-	now := full(t)
+	now := fullState(t)
 	if err := st.save(now); err != nil {
 		t.Fatal(err)
 	}
@@ -62,11 +62,11 @@ func TestStore_IsForItsOwnerAndStays(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, again := open(t, dir)
-	same(t, again, now)
+	assertSameState(t, again, now)
 }
 
-// same fails the test unless two states are stored alike.
-func same(t testing.TB, got, want *state) {
+// assertSameState fails the test unless both states have the same encoding.
+func assertSameState(t testing.TB, got, want *state) {
 	t.Helper()
 	a, err := encodeState(got)
 	if err != nil {
@@ -117,7 +117,7 @@ func TestStore_IsOneSled(t *testing.T) {
 func TestStore_ATornFileMeansNothing(t *testing.T) {
 	dir := t.TempDir()
 	st, _ := open(t, dir)
-	now := full(t)
+	now := fullState(t)
 	if err := st.save(now); err != nil {
 		t.Fatal(err)
 	}
@@ -127,12 +127,12 @@ func TestStore_ATornFileMeansNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, n := range []int{0, 1, len(data) / 2, len(data) - 1} {
-		torn := filepath.Join(dir, stateFile+newSuffix)
+		torn := filepath.Join(dir, stateFile+tempSuffix)
 		if err := os.WriteFile(torn, data[:n], 0o600); err != nil {
 			t.Fatal(err)
 		}
 		st, again := open(t, dir)
-		same(t, again, now)
+		assertSameState(t, again, now)
 		if _, err := os.Stat(torn); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("it is left there: %v", err)
 		}
@@ -142,7 +142,7 @@ func TestStore_ATornFileMeansNothing(t *testing.T) {
 
 // What cannot be read is never taken for less than it was, and stays as it is.
 func TestStore_UnreadableIsAnError(t *testing.T) {
-	now := full(t)
+	now := fullState(t)
 	good, err := encodeState(now)
 	if err != nil {
 		t.Fatal(err)
@@ -188,7 +188,7 @@ func TestStore_UnreadableIsAnError(t *testing.T) {
 			if err == nil {
 				t.Fatal("it was read")
 			}
-			hides(t, err.Error(), now)
+			assertNoSecrets(t, err.Error(), now)
 			if left, _ := os.ReadFile(path); string(left) != bad {
 				t.Error("it was changed")
 			}
@@ -225,24 +225,24 @@ func TestStore_ADirectoryInItsPlaceIsAnError(t *testing.T) {
 
 // A change that is not on disk has not happened.
 func TestChange_FailsWithTheDisk(t *testing.T) {
-	s := newSled(t, t.TempDir(), board(2), &journal{})
-	torn := filepath.Join(s.Dir, stateFile+newSuffix)
+	s := newSled(t, t.TempDir(), board(2), &logBuffer{})
+	torn := filepath.Join(s.Dir, stateFile+tempSuffix)
 	if err := os.Mkdir(torn, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	c := newCast(t, 3)
+	c := newKeyring(t, 3)
 	c.keys[board(2)] = s.state.Load().key
 	ask := c.prepare(c.deal(1, 3, nil), board(2))
-	if err := s.takePrepare(t.Context(), ask); code(err) != wire.Internal {
+	if err := s.applyPrepare(t.Context(), ask); code(err) != wire.Internal {
 		t.Fatalf("%v", err)
 	}
-	if s.state.Load().rack != "" {
+	if s.state.Load().rackID != "" {
 		t.Error("it is shown")
 	}
 	if err := os.Remove(torn); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.takePrepare(t.Context(), ask); err != nil {
+	if err := s.applyPrepare(t.Context(), ask); err != nil {
 		t.Error(err)
 	}
 }
@@ -252,19 +252,19 @@ const writerDir = "MUSTER_TEST_WRITER_DIR"
 
 func TestMain(m *testing.M) {
 	if dir := os.Getenv(writerDir); dir != "" {
-		fmt.Fprintln(os.Stderr, writeForEver(dir))
+		fmt.Fprintln(os.Stderr, writeForever(dir))
 		os.Exit(1)
 	}
 	os.Exit(natstest.Main(m))
 }
 
-func writeForEver(dir string) error {
+func writeForever(dir string) error {
 	st, now, err := openStore(dir, board(2), rand.Reader)
 	if err != nil {
 		return err
 	}
-	for g := now.written + 1; ; g++ {
-		if now, err = now.configure(networkRequest(g), true); err != nil {
+	for g := now.appliedGeneration + 1; ; g++ {
+		if now, err = now.setNetwork(networkRequest(g), true); err != nil {
 			return err
 		}
 		if err := st.save(now); err != nil {
@@ -298,8 +298,8 @@ func TestStore_SurvivesKill(t *testing.T) {
 		}
 		cmd.Wait() //nolint:errcheck // it was killed
 		st, now := open(t, dir)
-		if now.written < said {
-			t.Fatalf("generation %d was said to be stored, %d is", said, now.written)
+		if now.appliedGeneration < said {
+			t.Fatalf("generation %d was said to be stored, %d is", said, now.appliedGeneration)
 		}
 		st.close()
 	}

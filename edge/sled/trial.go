@@ -6,81 +6,94 @@ import (
 	"muster/wire"
 )
 
-// The rules of a network config on trial. Times are those of this process's steady clock, since its start.
+// This file holds the state transitions for network trials. A bad network config could cut a sled
+// (one machine of a rack) off from the control plane, so a new config can be applied on trial:
+// unless it is confirmed before a deadline, the sled rolls back to the last confirmed config. The
+// confirmation is the same request without the Trial field. Configs are numbered by generation.
+//
+// The transitions do no I/O. The caller applies a config by running the operator's on-network hook
+// command. The parameter noHook is true if no such command is configured, in which case the config
+// counts as applied immediately.
 
-// trial says that the sled's network config is not confirmed. Its exits: confirmed, replaced by a later one, gone back.
+// trial marks the sled's network config as unconfirmed. A trial ends when the config is confirmed,
+// replaced by a later generation, or rolled back.
 type trial struct {
-	back  wire.RackNetwork // the last confirmed one
-	until time.Duration    // not stored: for the next process it is over
+	fallback wire.RackNetwork // the last confirmed config
+	deadline time.Duration    // monotonic time since process start; not saved, since a restart ends the trial
 }
 
-// lostTrial is the last trial that the sled went back from. None up to it is taken again but confirmed.
-type lostTrial struct {
+// rolledBackTrial records the most recent rollback. The sled accepts no further trial of this or an
+// earlier generation, but does accept such a config once it is confirmed.
+type rolledBackTrial struct {
 	Generation uint64 `json:"generation"`
-	Why        string `json:"why"`
+	Why        string `json:"why"` // human-readable reason for the rollback
 }
 
-func (l lostTrial) err() error {
-	return wire.Errorf(wire.StaleGeneration, "this sled went back from generation %d: %s", l.Generation, l.Why).With("generation", l.Generation)
+func (t rolledBackTrial) err() error {
+	return wire.Errorf(wire.StaleGeneration, "this sled rolled back generation %d: %s", t.Generation, t.Why).With("generation", t.Generation)
 }
 
-// take takes a network config, on trial or confirmed. done tells that there is no command to run for it.
-func (s *state) take(r wire.SledNetworkConfig, now wire.SledClock, done bool) (*state, error) {
-	next, err := s.configure(r, done)
+// acceptNetwork makes r the desired network config, either on trial or confirmed. now is the
+// current reading of this process's clock, in which the trial's deadline is expressed.
+func (s *state) acceptNetwork(r wire.SledNetworkConfig, now wire.SledClock, noHook bool) (*state, error) {
+	next, err := s.setNetwork(r, noHook)
 	if err != nil {
 		return nil, err
 	}
 	t := r.Trial
 	switch {
-	case t == nil && next == s && s.trial == nil:
+	case t == nil && next == s && s.trial == nil: // a repeat of the confirmed config
 		return s, nil
-	case t == nil:
+	case t == nil: // a confirmed config ends any trial
 		next = next.clone()
-		if next.trial = nil; r.Generation >= s.lost.Generation {
-			next.lost = lostTrial{}
+		if next.trial = nil; r.Generation >= s.rolledBack.Generation {
+			next.rolledBack = rolledBackTrial{}
 		}
 		return next, nil
-	case r.Generation <= s.lost.Generation:
-		return nil, s.lost.err()
-	case s.network != nil && s.network.generation == r.Generation: // a repeat neither prolongs it nor takes its confirmation back
-		return next, nil
+	case r.Generation <= s.rolledBack.Generation:
+		return nil, s.rolledBack.err()
+	case s.network != nil && s.network.generation == r.Generation:
+		return next, nil // a repeat neither extends the trial nor undoes a confirmation
 	case t.Until.Process != now.Process || t.Until.MS <= now.MS:
-		return nil, wire.Errorf(wire.DeadlineExceeded, "the trial is over, or was sent before this sled restarted").With("outcome", wire.NotApplied)
+		return nil, wire.Errorf(wire.DeadlineExceeded, "the trial's deadline has passed, or the request was sent before this sled restarted").With("outcome", wire.NotApplied)
 	}
-	next.trial = &trial{back: t.Back, until: time.Duration(t.Until.MS) * time.Millisecond}
+	next.trial = &trial{fallback: t.Back, deadline: time.Duration(t.Until.MS) * time.Millisecond}
 	return next, nil
 }
 
-// goBack ends the trial of a generation, if that still goes on.
-func (s *state) goBack(generation uint64, why string, done bool) *state {
+// rollBack ends the trial of the given generation and makes the fallback the desired config. It
+// returns s if that generation is not on trial.
+func (s *state) rollBack(generation uint64, reason string, noHook bool) *state {
 	if s.trial == nil || s.network.generation != generation {
 		return s
 	}
-	next, back := s.clone(), s.trial.back
-	next.trial, next.lost = nil, lostTrial{generation, why}
-	next.network = &network{generation: back.Generation, config: back.Config, written: done}
-	if done {
-		next.written = back.Generation
+	next, fallback := s.clone(), s.trial.fallback
+	next.trial, next.rolledBack = nil, rolledBackTrial{generation, reason}
+	next.network = &networkState{generation: fallback.Generation, config: fallback.Config, applied: noHook}
+	if noHook {
+		next.appliedGeneration = fallback.Generation
 	}
 	return next
 }
 
-// returning is the config that the sled has gone back to, while its command has not succeeded.
-func (s *state) returning() (r wire.SledNetworkConfig, is bool) {
+// pendingRollback returns the fallback config if the sled has rolled back to it but the on-network
+// hook has not yet succeeded for it. Otherwise ok is false.
+func (s *state) pendingRollback() (r wire.SledNetworkConfig, ok bool) {
 	n := s.network
-	if n == nil || n.written || n.generation >= s.lost.Generation {
+	if n == nil || n.applied || n.generation >= s.rolledBack.Generation {
 		return r, false
 	}
-	return wire.SledNetworkConfig{Generation: n.generation, Config: n.config, RackID: s.rack}, true
+	return wire.SledNetworkConfig{Generation: n.generation, Config: n.config, RackID: s.rackID}, true
 }
 
-// inForce tells why a config that was taken cannot be acked, nil if it can.
-func (s *state) inForce(r wire.SledNetworkConfig) error {
+// checkApplied returns an error if the accepted request r cannot be acknowledged, because its
+// config is still waiting to be applied or its trial was rolled back.
+func (s *state) checkApplied(r wire.SledNetworkConfig) error {
 	switch {
-	case s.awaits(r):
-		return wire.Errorf(wire.Busy, "generation %d is not in force yet; ask again", r.Generation)
-	case r.Trial != nil && r.Generation <= s.lost.Generation:
-		return s.lost.err()
+	case s.isPendingNetwork(r):
+		return wire.Errorf(wire.Busy, "generation %d has not been applied yet; retry the request", r.Generation)
+	case r.Trial != nil && r.Generation <= s.rolledBack.Generation:
+		return s.rolledBack.err()
 	}
 	return nil
 }

@@ -23,7 +23,7 @@ func trialRequest(generation, back uint64, until wire.SledClock) wire.SledNetwor
 
 // What the control plane has ever sent comes in any order and any number of times, while time passes and the sled restarts.
 func TestTrial_Property(t *testing.T) {
-	begin := must(t)(member(t).configure(networkRequest(1), true))
+	begin := must(t)(member(t).setNetwork(networkRequest(1), true))
 	rapid.Check(t, func(rt *rapid.T) {
 		s, now := begin, wire.SledClock{Process: "p"}
 		sent, ends := []wire.SledNetworkConfig{networkRequest(1)}, map[uint64]wire.SledClock{}
@@ -39,7 +39,7 @@ func TestTrial_Property(t *testing.T) {
 				delete(ends, highest)
 			case "deliver":
 				r := sent[len(sent)-1-rapid.IntRange(0, len(sent)-1).Draw(rt, "which")]
-				if next, err := s.take(r, now, true); err == nil {
+				if next, err := s.acceptNetwork(r, now, true); err == nil {
 					if s = next; r.Trial == nil {
 						acked = r.Generation
 					}
@@ -53,14 +53,14 @@ func TestTrial_Property(t *testing.T) {
 				}
 				s, now = must(t)(decodeState(data)), wire.SledClock{Process: now.Process + "p"}
 			}
-			if s.trial != nil && s.trial.until.Milliseconds() <= now.MS {
-				s = s.goBack(s.network.generation, "time", true)
+			if s.trial != nil && s.trial.deadline.Milliseconds() <= now.MS {
+				s = s.rollBack(s.network.generation, "time", true)
 			}
-			if end, on := ends[s.written]; on && (end.Process != now.Process || end.MS <= now.MS) {
-				rt.Fatalf("generation %d is in force after its time", s.written)
+			if end, on := ends[s.appliedGeneration]; on && (end.Process != now.Process || end.MS <= now.MS) {
+				rt.Fatalf("generation %d is in force after its time", s.appliedGeneration)
 			}
-			if s.written < acked {
-				rt.Fatalf("the confirmation of %d was acked, and %d is in force", acked, s.written)
+			if s.appliedGeneration < acked {
+				rt.Fatalf("the confirmation of %d was acked, and %d is in force", acked, s.appliedGeneration)
 			}
 		}
 	})
@@ -82,14 +82,14 @@ func newTrialSled(t *testing.T, command string) *trialSled {
 		s.OnNetwork = inDir(f.out, "printf $MUSTER_GENERATION >> applied; test $MUSTER_GENERATION = 1 || "+command)
 	}
 	f.up(board(1))
-	f.must(board(1), wire.SledNetwork, networkRequest(1), nil)
+	f.mustRequest(board(1), wire.SledNetwork, networkRequest(1), nil)
 	return f
 }
 
 // trial returns the request that puts generation 2 on trial for some time from now.
 func (f *trialSled) trial(lasts time.Duration) wire.SledNetworkConfig {
 	var id wire.Identity
-	f.must(board(1), wire.SledIdentity, wire.SledAsker{}, &id)
+	f.mustRequest(board(1), wire.SledIdentity, wire.SledAsker{}, &id)
 	id.Clock.MS += lasts.Milliseconds()
 	return trialRequest(2, 1, *id.Clock)
 }
@@ -97,7 +97,7 @@ func (f *trialSled) trial(lasts time.Duration) wire.SledNetworkConfig {
 // applied waits until the command has been run for these generations, in this order.
 func (f *trialSled) applied(generations string) {
 	f.t.Helper()
-	natstest.Eventually(f.t, patience, "generations "+generations+" are applied", func() bool {
+	natstest.Eventually(f.t, waitTimeout, "generations "+generations+" are applied", func() bool {
 		return strings.HasPrefix(read(f.t, f.out, "applied"), generations)
 	})
 }
@@ -106,8 +106,8 @@ func TestTrial_RollsBackWhenItsCommandFails(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newTrialSled(t, "false")
 		request := f.trial(time.Hour)
-		first := f.ask(board(1), wire.SledNetwork, request, nil)
-		if again := f.ask(board(1), wire.SledNetwork, request, nil); first == nil || code(again) != wire.StaleGeneration {
+		first := f.request(board(1), wire.SledNetwork, request, nil)
+		if again := f.request(board(1), wire.SledNetwork, request, nil); first == nil || code(again) != wire.StaleGeneration {
 			t.Errorf("the trial: %v; its retry: %v", first, again)
 		}
 		f.applied("121")
@@ -117,7 +117,7 @@ func TestTrial_RollsBackWhenItsCommandFails(t *testing.T) {
 func TestTrial_RollsBackWhenTheSledStops(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newTrialSled(t, "true")
-		f.must(board(1), wire.SledNetwork, f.trial(time.Hour), nil)
+		f.mustRequest(board(1), wire.SledNetwork, f.trial(time.Hour), nil)
 		f.down(board(1))
 		f.applied("121")
 	})
@@ -126,8 +126,8 @@ func TestTrial_RollsBackWhenTheSledStops(t *testing.T) {
 func TestTrial_RollsBackOnTimeThoughTheDiskIsFull(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newTrialSled(t, "true")
-		f.must(board(1), wire.SledNetwork, f.trial(time.Minute), nil)
-		if err := os.Mkdir(filepath.Join(f.dirs[board(1)], stateFile+newSuffix), 0o700); err != nil {
+		f.mustRequest(board(1), wire.SledNetwork, f.trial(time.Minute), nil)
+		if err := os.Mkdir(filepath.Join(f.dirs[board(1)], stateFile+tempSuffix), 0o700); err != nil {
 			t.Fatal(err)
 		}
 		for _, step := range []struct {
@@ -148,17 +148,17 @@ func TestTrial_RollsBackThoughItsCommandHangs(t *testing.T) {
 	f := newTrialSled(t, "exec sleep 600")
 	request := f.trial(time.Hour)
 	answer := make(chan error, 1)
-	go func() { answer <- f.ask(board(1), wire.SledNetwork, request, nil) }()
+	go func() { answer <- f.request(board(1), wire.SledNetwork, request, nil) }()
 	f.applied("12")
-	if err := f.sled.change(func(now *state) (*state, error) {
+	if err := f.sled.update(func(now *state) (*state, error) {
 		next := now.clone()
-		next.trial = &trial{back: now.trial.back}
+		next.trial = &trial{fallback: now.trial.fallback}
 		return next, nil
 	}); err != nil {
 		t.Fatal(err)
 	}
 	first := <-answer
-	if again := f.ask(board(1), wire.SledNetwork, request, nil); first == nil || code(again) != wire.StaleGeneration {
+	if again := f.request(board(1), wire.SledNetwork, request, nil); first == nil || code(again) != wire.StaleGeneration {
 		t.Errorf("the trial: %v; its retry: %v", first, again)
 	}
 	f.applied("121")
@@ -167,24 +167,24 @@ func TestTrial_RollsBackThoughItsCommandHangs(t *testing.T) {
 // While a command is slow to end, the one that goes back waits for its turn. However often a reset is repeated, it does not come between.
 func TestTrial_GoesBackBeforeARepeatedReset(t *testing.T) {
 	t.Parallel()
-	s, out := newSled(t, t.TempDir(), board(1), &journal{}), t.TempDir()
+	s, out := newSled(t, t.TempDir(), board(1), &logBuffer{}), t.TempDir()
 	s.OnNetwork = inDir(out, "printf $MUSTER_GENERATION >> did")
-	s.state.Store(must(t)(member(t).take(trialRequest(2, 1, wire.SledClock{MS: 1}), wire.SledClock{}, true)))
+	s.state.Store(must(t)(member(t).acceptNetwork(trialRequest(2, 1, wire.SledClock{MS: 1}), wire.SledClock{}, true)))
 	reset := func(within time.Duration) error {
 		ctx, cancel := context.WithTimeout(t.Context(), within)
 		defer cancel()
 		_, err := s.reset(ctx, &runtime.Request[wire.SledForget]{Body: wire.SledForget{RackID: rack}})
 		return err
 	}
-	s.hooks.lane.Lock()
+	s.hooks.execMu.Lock()
 	for i := range 2 {
 		if err := reset(100 * time.Millisecond); code(err) != wire.DeadlineExceeded {
 			t.Errorf("reset %d: %v", i, err)
 		}
 	}
-	s.hooks.lane.Unlock()
+	s.hooks.execMu.Unlock()
 	s.hooks.work.Wait()
-	if err := reset(patience); err != nil || read(t, out, "did") != "1" || s.state.Load().rack != "" {
-		t.Errorf("the last reset: %v; written: %q; rack: %q", err, read(t, out, "did"), s.state.Load().rack)
+	if err := reset(waitTimeout); err != nil || read(t, out, "did") != "1" || s.state.Load().rackID != "" {
+		t.Errorf("the last reset: %v; written: %q; rack: %q", err, read(t, out, "did"), s.state.Load().rackID)
 	}
 }

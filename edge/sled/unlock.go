@@ -13,56 +13,64 @@ import (
 	"muster/wire"
 )
 
-// Unlocked is the proof that a rack's secret can be recovered. It holds no secret.
+// This file implements "muster sled unlock", which checks that a rack's secret can be recovered
+// from the Shamir shares that its sleds (machines) hold. Each epoch, or version of the membership,
+// has its own secret. A sled first prepares an epoch by storing its share, and commits the epoch
+// once all members have prepared it.
+
+// Unlocked is the result of a successful [Unlock]. It contains only fingerprints, never secrets.
 type Unlocked struct {
 	RackID      string
-	Epoch       uint64           // the last one committed, of those that the sled has a share of
-	From        []wire.Baseboard // whose shares it took
-	Members     int
-	Fingerprint string
-	Prior       []PriorSecret // of the committed epochs before, epochs rising
+	Epoch       uint64           // the latest committed epoch for which the sled holds a share
+	From        []wire.Baseboard // the members whose shares were used
+	Members     int              // number of members in the epoch
+	Fingerprint string           // quorum.Fingerprint of the epoch's secret
+	Prior       []PriorSecret    // the earlier committed epochs, in ascending order
 }
 
-// PriorSecret is an earlier secret that the newest one opens.
+// PriorSecret identifies the secret of an earlier epoch, which was decrypted with the recovered
+// secret.
 type PriorSecret struct {
 	Epoch       uint64
 	Fingerprint string
 }
 
-// Unlock recovers the secret of the last epoch that a sled has committed, from its own share and those that other members
-// give it over the bus, and then opens the secrets of the epochs before. The sled may run meanwhile: its store is only
-// read. It tries until ctx ends.
+// Unlock recovers the secret of the latest committed epoch, using the share in the state directory
+// dir and shares that it requests from the other members. It then decrypts the secrets of the
+// earlier epochs. board must identify the sled that owns dir. Unlock only reads dir, so the sled
+// may be running. It retries failed share requests until ctx is done.
 func Unlock(ctx context.Context, dir string, board wire.Baseboard, bus *runtime.Bus) (Unlocked, error) {
 	s, err := loadState(dir)
 	if err != nil {
 		return Unlocked{}, err
 	}
-	if s.board != board {
-		return Unlocked{}, fmt.Errorf("store %s is that of sled %v, not of %v", dir, s.board, board)
+	if s.baseboard != board {
+		return Unlocked{}, fmt.Errorf("store %s belongs to sled %v, not %v", dir, s.baseboard, board)
 	}
-	return s.unlock(ctx, askOn(bus))
+	return s.unlock(ctx, busRequester(bus))
 }
 
-// ErrNotCommitted says that a sled has committed no epoch, so that there is nothing to unlock.
-var ErrNotCommitted = errors.New("this sled has committed no epoch")
+// ErrNotCommitted means that the sled has not committed any epoch, so there is no secret to
+// recover.
+var ErrNotCommitted = errors.New("this sled has not committed any epoch")
 
-func (s *state) unlock(ctx context.Context, ask asking) (Unlocked, error) {
-	s = s.caughtUp(ctx, ask)
-	epoch := s.committed()
+func (s *state) unlock(ctx context.Context, request requestFunc) (Unlocked, error) {
+	s = s.withMissedCommit(ctx, request)
+	epoch := s.lastCommitted()
 	if epoch == 0 {
 		return Unlocked{}, ErrNotCommitted
 	}
-	got, err := s.gather(ctx, epoch, ask, nil)
+	recovered, err := s.recoverSecret(ctx, epoch, request, nil)
 	if err != nil {
 		return Unlocked{}, fmt.Errorf("unlock epoch %d: %w", epoch, err)
 	}
 	config := s.epochs[epoch].config
-	all, err := config.Secrets(got.secret)
+	all, err := config.Secrets(recovered.secret)
 	if err != nil {
-		return Unlocked{}, fmt.Errorf("open the secrets before epoch %d: %w", epoch, err)
+		return Unlocked{}, fmt.Errorf("decrypt the secrets of the epochs before %d: %w", epoch, err)
 	}
 	u := Unlocked{
-		RackID: s.rack, Epoch: epoch, From: got.from, Members: len(config.Members), Fingerprint: quorum.Fingerprint(got.secret),
+		RackID: s.rackID, Epoch: epoch, From: recovered.from, Members: len(config.Members), Fingerprint: quorum.Fingerprint(recovered.secret),
 	}
 	for _, e := range slices.Sorted(maps.Keys(all)) {
 		if e != epoch {
@@ -72,37 +80,41 @@ func (s *state) unlock(ctx context.Context, ask asking) (Unlocked, error) {
 	return u, nil
 }
 
-// caughtUp is the state with what this sled has only prepared and another member has committed: the members are changing.
-func (s *state) caughtUp(ctx context.Context, ask asking) *state {
-	last := s.epochs[s.latest(func(*prepared) bool { return true })]
+// withMissedCommit handles an unlock during a membership change. If this sled has not committed its
+// newest epoch, it queries the members of that epoch. If one of them has committed a newer epoch
+// than this sled has, and this sled holds a share of it, the result is a copy of s with that epoch
+// committed. Otherwise the result is s. Nothing is written to disk.
+func (s *state) withMissedCommit(ctx context.Context, request requestFunc) *state {
+	last := s.epochs[s.lastPrepared()]
 	if last == nil || last.committed {
 		return s
 	}
 	ctx, cancel := context.WithTimeout(ctx, identityTimeout)
 	defer cancel()
 	epochs := make([]uint64, len(last.config.Members))
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, b := range last.config.Baseboards() {
-		all.Go(func() {
-			if epochs[i] = committedBy(ctx, ask, b, s.rack); epochs[i] == last.config.Epoch {
+		wg.Go(func() {
+			if epochs[i] = fetchCommittedEpoch(ctx, request, b, s.rackID); epochs[i] == last.config.Epoch {
 				cancel()
 			}
 		})
 	}
-	all.Wait()
-	if epoch := slices.Max(epochs); epoch > s.committed() && s.epochs[epoch] != nil {
-		return s.committing(epoch)
+	wg.Wait()
+	if epoch := slices.Max(epochs); epoch > s.lastCommitted() && s.epochs[epoch] != nil {
+		return s.withCommitted(epoch)
 	}
 	return s
 }
 
-// committedBy asks a sled which epoch of a rack it has committed last; 0 when it does not say.
-func committedBy(ctx context.Context, ask asking, b wire.Baseboard, rack string) uint64 {
+// fetchCommittedEpoch returns the last epoch that sled b has committed in the given rack. It
+// returns 0 if the request fails, or if b is not in that rack or has committed no epoch.
+func fetchCommittedEpoch(ctx context.Context, request requestFunc, b wire.Baseboard, rack string) uint64 {
 	ctx, cancel := context.WithTimeout(ctx, identityTimeout)
 	defer cancel()
 	var id wire.Identity
-	if ask(ctx, b, wire.SledIdentity, nil, &id) != nil || id.RackID == nil || *id.RackID != rack {
+	if request(ctx, b, wire.SledIdentity, nil, &id) != nil || id.RackID == nil || *id.RackID != rack {
 		return 0
 	}
-	return number(id.CommittedEpoch)
+	return epochOrZero(id.CommittedEpoch)
 }

@@ -10,9 +10,9 @@ import (
 )
 
 func TestReconfigure(t *testing.T) {
-	c := newCast(t, 5)
+	c := newKeyring(t, 5)
 	fresh := c.fresh(board(1))
-	told := must(t)(fresh.reconfigure(order(4, nil, boards(3)...)))
+	told := must(t)(fresh.reconfigure(reconfigureRequest(4, nil, boards(3)...)))
 	d := c.deal(2, 3, nil)
 	prepared := must(t)(c.fresh(board(1)).prepare(c.prepare(d, board(1))))
 	committed := must(t)(prepared.commit(quorum.Commit{RackID: rack, Epoch: 2}))
@@ -28,57 +28,58 @@ func TestReconfigure(t *testing.T) {
 		equal  bool   // nothing changes
 		detail string
 	}{
-		"the first":                   {now: fresh, ask: order(1, nil, boards(3)...)},
-		"any epoch":                   {now: fresh, ask: order(1<<63-1, nil, boards(5)...)},
-		"again":                       {now: told, ask: order(4, nil, boards(3)...), equal: true},
-		"again, members turned round": {now: told, ask: order(4, nil, board(3), board(2), board(1)), equal: true},
-		"a higher epoch":              {now: told, ask: order(5, nil, boards(3)...)},
-		"32 members":                  {now: fresh, ask: order(1, nil, boards(32)...)},
+		"the first":                   {now: fresh, ask: reconfigureRequest(1, nil, boards(3)...)},
+		"any epoch":                   {now: fresh, ask: reconfigureRequest(1<<63-1, nil, boards(5)...)},
+		"again":                       {now: told, ask: reconfigureRequest(4, nil, boards(3)...), equal: true},
+		"again, members turned round": {now: told, ask: reconfigureRequest(4, nil, board(3), board(2), board(1)), equal: true},
+		"a higher epoch":              {now: told, ask: reconfigureRequest(5, nil, boards(3)...)},
+		"32 members":                  {now: fresh, ask: reconfigureRequest(1, nil, boards(32)...)},
 
-		"2 members":          {now: fresh, ask: order(1, nil, boards(2)...), code: wire.InvalidRequest, field: "members"},
-		"33 members":         {now: fresh, ask: order(1, nil, boards(33)...), code: wire.InvalidRequest, field: "members"},
-		"no members":         {now: fresh, ask: order(1, nil), code: wire.InvalidRequest, field: "members"},
-		"a member twice":     {now: fresh, ask: order(1, nil, board(1), board(2), board(2)), code: wire.InvalidRequest, field: "members[2]"},
-		"a nameless member":  {now: fresh, ask: order(1, nil, board(1), board(2), wire.Baseboard{PartNumber: "p"}), code: wire.InvalidRequest, field: "members[2].serial_number"},
-		"threshold 0":        {now: fresh, ask: change(order(1, nil, boards(5)...), func(r *quorum.Reconfigure) { r.Threshold = 0 }), code: wire.InvalidRequest, field: "threshold"},
-		"threshold 1":        {now: fresh, ask: change(order(1, nil, boards(5)...), func(r *quorum.Reconfigure) { r.Threshold = 1 }), code: wire.InvalidRequest, field: "threshold"},
-		"threshold n":        {now: fresh, ask: change(order(1, nil, boards(5)...), func(r *quorum.Reconfigure) { r.Threshold = 5 }), code: wire.InvalidRequest, field: "threshold"},
-		"threshold below 0":  {now: fresh, ask: change(order(1, nil, boards(5)...), func(r *quorum.Reconfigure) { r.Threshold = -3 }), code: wire.InvalidRequest, field: "threshold"},
-		"epoch 0":            {now: fresh, ask: order(0, nil, boards(3)...), code: wire.InvalidRequest, field: "epoch"},
-		"epoch 2^63":         {now: fresh, ask: order(1<<63, nil, boards(3)...), code: wire.InvalidRequest, field: "epoch"},
-		"no rack":            {now: fresh, ask: change(order(1, nil, boards(3)...), func(r *quorum.Reconfigure) { r.RackID = "" }), code: wire.InvalidRequest, field: "rack_id"},
-		"last committed 0":   {now: fresh, ask: order(3, ptr(uint64(0)), boards(3)...), code: wire.InvalidRequest, field: "last_committed_epoch"},
-		"last is itself":     {now: fresh, ask: order(3, ptr(uint64(3)), boards(3)...), code: wire.InvalidRequest, field: "last_committed_epoch"},
-		"it is not a member": {now: fresh, ask: order(1, nil, board(2), board(3), board(4)), code: wire.NotMember},
+		"2 members":          {now: fresh, ask: reconfigureRequest(1, nil, boards(2)...), code: wire.InvalidRequest, field: "members"},
+		"33 members":         {now: fresh, ask: reconfigureRequest(1, nil, boards(33)...), code: wire.InvalidRequest, field: "members"},
+		"no members":         {now: fresh, ask: reconfigureRequest(1, nil), code: wire.InvalidRequest, field: "members"},
+		"a member twice":     {now: fresh, ask: reconfigureRequest(1, nil, board(1), board(2), board(2)), code: wire.InvalidRequest, field: "members[2]"},
+		"a nameless member":  {now: fresh, ask: reconfigureRequest(1, nil, board(1), board(2), wire.Baseboard{PartNumber: "p"}), code: wire.InvalidRequest, field: "members[2].serial_number"},
+		"threshold 0":        {now: fresh, ask: change(reconfigureRequest(1, nil, boards(5)...), func(r *quorum.Reconfigure) { r.Threshold = 0 }), code: wire.InvalidRequest, field: "threshold"},
+		"threshold 1":        {now: fresh, ask: change(reconfigureRequest(1, nil, boards(5)...), func(r *quorum.Reconfigure) { r.Threshold = 1 }), code: wire.InvalidRequest, field: "threshold"},
+		"threshold n":        {now: fresh, ask: change(reconfigureRequest(1, nil, boards(5)...), func(r *quorum.Reconfigure) { r.Threshold = 5 }), code: wire.InvalidRequest, field: "threshold"},
+		"threshold below 0":  {now: fresh, ask: change(reconfigureRequest(1, nil, boards(5)...), func(r *quorum.Reconfigure) { r.Threshold = -3 }), code: wire.InvalidRequest, field: "threshold"},
+		"epoch 0":            {now: fresh, ask: reconfigureRequest(0, nil, boards(3)...), code: wire.InvalidRequest, field: "epoch"},
+		"epoch 2^63":         {now: fresh, ask: reconfigureRequest(1<<63, nil, boards(3)...), code: wire.InvalidRequest, field: "epoch"},
+		"no rack":            {now: fresh, ask: change(reconfigureRequest(1, nil, boards(3)...), func(r *quorum.Reconfigure) { r.RackID = "" }), code: wire.InvalidRequest, field: "rack_id"},
+		"last committed 0":   {now: fresh, ask: reconfigureRequest(3, ptr(uint64(0)), boards(3)...), code: wire.InvalidRequest, field: "last_committed_epoch"},
+		"last is itself":     {now: fresh, ask: reconfigureRequest(3, ptr(uint64(3)), boards(3)...), code: wire.InvalidRequest, field: "last_committed_epoch"},
+		"it is not a member": {now: fresh, ask: reconfigureRequest(1, nil, board(2), board(3), board(4)), code: wire.NotMember},
 
-		"another rack":                  {now: told, ask: change(order(5, nil, boards(3)...), func(r *quorum.Reconfigure) { r.RackID = "other" }), code: wire.WrongRack, detail: "rack_id"},
-		"a lower epoch":                 {now: told, ask: order(3, nil, boards(3)...), code: wire.StaleEpoch, detail: "epoch"},
-		"the same epoch, other members": {now: told, ask: order(4, nil, boards(5)...), code: wire.EpochConflict, detail: "epoch"},
-		"the same epoch, another's":     {now: prepared, ask: order(2, nil, boards(3)...), code: wire.EpochConflict, detail: "epoch"},
-		"the same epoch, another last":  {now: must(t)(committed.reconfigure(order(4, ptr(uint64(2)), boards(3)...))), ask: order(4, ptr(uint64(1)), boards(3)...), code: wire.EpochConflict},
+		"another rack":                  {now: told, ask: change(reconfigureRequest(5, nil, boards(3)...), func(r *quorum.Reconfigure) { r.RackID = "other" }), code: wire.WrongRack, detail: "rack_id"},
+		"a lower epoch":                 {now: told, ask: reconfigureRequest(3, nil, boards(3)...), code: wire.StaleEpoch, detail: "epoch"},
+		"the same epoch, other members": {now: told, ask: reconfigureRequest(4, nil, boards(5)...), code: wire.EpochConflict, detail: "epoch"},
+		"the same epoch, another's":     {now: prepared, ask: reconfigureRequest(2, nil, boards(3)...), code: wire.EpochConflict, detail: "epoch"},
+		"the same epoch, another last":  {now: must(t)(committed.reconfigure(reconfigureRequest(4, ptr(uint64(2)), boards(3)...))), ask: reconfigureRequest(4, ptr(uint64(1)), boards(3)...), code: wire.EpochConflict},
 
-		"after a commit":                {now: committed, ask: order(3, ptr(uint64(2)), boards(5)...)},
-		"after a commit, none named":    {now: committed, ask: order(3, nil, boards(3)...), code: wire.LastCommittedEpochMismatch, detail: "last_committed_epoch"},
-		"after a commit, another named": {now: committed, ask: order(3, ptr(uint64(1)), boards(3)...), code: wire.LastCommittedEpochMismatch, detail: "last_committed_epoch"},
-		"others have committed":         {now: prepared, ask: order(3, ptr(uint64(2)), boards(3)...)},
-		"a newcomer cannot carry on":    {now: fresh, ask: order(3, ptr(uint64(2)), boards(3)...), code: wire.LastCommittedEpochMismatch},
+		"after a commit":                {now: committed, ask: reconfigureRequest(3, ptr(uint64(2)), boards(5)...)},
+		"after a commit, none named":    {now: committed, ask: reconfigureRequest(3, nil, boards(3)...), code: wire.LastCommittedEpochMismatch, detail: "last_committed_epoch"},
+		"after a commit, another named": {now: committed, ask: reconfigureRequest(3, ptr(uint64(1)), boards(3)...), code: wire.LastCommittedEpochMismatch, detail: "last_committed_epoch"},
+		"others have committed":         {now: prepared, ask: reconfigureRequest(3, ptr(uint64(2)), boards(3)...)},
+		"a newcomer cannot carry on":    {now: fresh, ask: reconfigureRequest(3, ptr(uint64(2)), boards(3)...), code: wire.LastCommittedEpochMismatch},
 	} {
 		t.Run(name, func(t *testing.T) {
 			next, err := x.now.reconfigure(x.ask)
-			judge(t, err, x.code, x.field, x.detail)
+			assertError(t, err, x.code, x.field, x.detail)
 			switch {
 			case err != nil:
 			case x.equal != (next == x.now):
 				t.Errorf("changed %v", next != x.now)
-			case next.rack != rack || next.highest() != x.ask.Epoch || !next.coordination.open():
-				t.Errorf("rack %s, epoch %d, %+v", next.rack, next.highest(), next.coordination)
+			case next.rackID != rack || next.highestEpoch() != x.ask.Epoch || !next.coordination.active():
+				t.Errorf("rack %s, epoch %d, %+v", next.rackID, next.highestEpoch(), next.coordination)
 			}
 		})
 	}
 }
 
-// judge compares an error with the code, the field of an InvalidRequest, and a detail.
-func judge(t *testing.T, err error, want wire.Code, field, detail string) {
+// assertError checks that err has the code want. For InvalidRequest it also checks that field is
+// the first invalid field. If detail is not empty, the error's details must contain that key.
+func assertError(t *testing.T, err error, want wire.Code, field, detail string) {
 	t.Helper()
 	if code(err) != want {
 		t.Fatalf("%v, want code %q", err, want)
@@ -99,7 +100,7 @@ func judge(t *testing.T, err error, want wire.Code, field, detail string) {
 }
 
 func TestInvalidRequest_NamesEveryRule(t *testing.T) {
-	_, err := newCast(t, 1).fresh(board(1)).reconfigure(quorum.Reconfigure{RackID: rack, Members: []wire.Baseboard{board(1), board(1)}})
+	_, err := newKeyring(t, 1).fresh(board(1)).reconfigure(quorum.Reconfigure{RackID: rack, Members: []wire.Baseboard{board(1), board(1)}})
 	e := wire.AsError(err)
 	got := fmt.Sprint(e.Details["problems"])
 	for _, rule := range []string{"rule epoch", "rule membership_size", "rule duplicate_member", "rule threshold"} {
@@ -113,12 +114,12 @@ func TestInvalidRequest_NamesEveryRule(t *testing.T) {
 }
 
 func TestPrepare(t *testing.T) {
-	c := newCast(t, 5)
+	c := newKeyring(t, 5)
 	one, other := c.deal(4, 3, nil), c.deal(4, 3, nil)
 	me := board(2)
 	fresh := c.fresh(me)
 	now := must(t)(fresh.prepare(c.prepare(one, me)))
-	leading := must(t)(must(t)(fresh.reconfigure(order(4, nil, boards(3)...))).deal(newZeros(), nil))
+	leading := must(t)(must(t)(fresh.reconfigure(reconfigureRequest(4, nil, boards(3)...))).deal(newZeros(), nil))
 	committed := must(t)(now.commit(quorum.Commit{RackID: rack, Epoch: 4}))
 	next := func(prior quorum.Secrets) quorum.Prepare { return c.prepare(c.deal(5, 3, prior), me) }
 	change := func(p quorum.Prepare, f func(*quorum.Prepare)) quorum.Prepare {
@@ -177,19 +178,19 @@ func TestPrepare(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := x.now.prepare(x.ask)
-			judge(t, err, x.code, x.field, "")
+			assertError(t, err, x.code, x.field, "")
 			switch {
 			case err != nil:
 			case x.equal != (got == x.now):
 				t.Errorf("changed %v", got != x.now)
-			case got.rack != rack || number(got.identity().PreparedEpoch) != x.ask.Config.Epoch:
+			case got.rackID != rack || epochOrZero(got.identity().PreparedEpoch) != x.ask.Config.Epoch:
 				t.Errorf("%+v", got.identity())
 			}
 		})
 	}
 }
 
-// newZeros is a source of no randomness at all.
+// newZeros returns a substitute for a random source that yields only zero bytes.
 func newZeros() zeros { return zeros{} }
 
 type zeros struct{}
@@ -197,7 +198,7 @@ type zeros struct{}
 func (zeros) Read(b []byte) (int, error) { clear(b); return len(b), nil }
 
 func TestPrepare_AddsKeysUntilTheCommit(t *testing.T) {
-	c := newCast(t, 3)
+	c := newKeyring(t, 3)
 	d, me := c.deal(1, 3, nil), board(2)
 	some, all := c.prepare(d, me), c.prepare(d, me)
 	some.Keys = some.Keys[:2]
@@ -213,9 +214,9 @@ func TestPrepare_AddsKeysUntilTheCommit(t *testing.T) {
 }
 
 func TestPrepare_OfAHigherEpochEndsTheCoordination(t *testing.T) {
-	c := newCast(t, 3)
+	c := newKeyring(t, 3)
 	me := board(2)
-	now := must(t)(must(t)(c.fresh(me).reconfigure(order(4, nil, boards(3)...))).deal(newZeros(), nil))
+	now := must(t)(must(t)(c.fresh(me).reconfigure(reconfigureRequest(4, nil, boards(3)...))).deal(newZeros(), nil))
 	now = must(t)(now.prepare(c.prepare(c.deal(5, 3, nil), me)))
 	if _, err := now.status(&progress{}); code(err) != wire.NotCoordinator {
 		t.Errorf("status: %v", err)
@@ -223,7 +224,7 @@ func TestPrepare_OfAHigherEpochEndsTheCoordination(t *testing.T) {
 }
 
 func TestCommit(t *testing.T) {
-	c := newCast(t, 3)
+	c := newKeyring(t, 3)
 	me := board(2)
 	fresh := c.fresh(me)
 	one := must(t)(fresh.prepare(c.prepare(c.deal(4, 3, nil), me)))
@@ -253,12 +254,12 @@ func TestCommit(t *testing.T) {
 				x.rack = rack
 			}
 			got, err := x.now.commit(quorum.Commit{RackID: x.rack, Epoch: x.epoch})
-			judge(t, err, x.code, x.field, "")
+			assertError(t, err, x.code, x.field, "")
 			switch {
 			case err != nil:
 			case x.equal != (got == x.now):
 				t.Errorf("changed %v", got != x.now)
-			case number(got.identity().CommittedEpoch) != x.epoch:
+			case epochOrZero(got.identity().CommittedEpoch) != x.epoch:
 				t.Errorf("%+v", got.identity())
 			}
 		})
@@ -269,13 +270,13 @@ func TestCommit(t *testing.T) {
 }
 
 func TestCommit_TakesTheOthersSharesOffTheCoordinator(t *testing.T) {
-	c := newCast(t, 3)
+	c := newKeyring(t, 3)
 	me := board(1)
-	now := must(t)(must(t)(c.fresh(me).reconfigure(order(1, nil, boards(3)...))).deal(newZeros(), nil))
+	now := must(t)(must(t)(c.fresh(me).reconfigure(reconfigureRequest(1, nil, boards(3)...))).deal(newZeros(), nil))
 	d := quorum.Deal{Config: *now.coordination.config, Shares: now.coordination.shares}
 	now = must(t)(now.prepare(c.prepare(d, me)))
 	now = must(t)(now.commit(quorum.Commit{RackID: rack, Epoch: 1}))
-	if now.coordination.open() || now.coordination.shares != nil {
+	if now.coordination.active() || now.coordination.shares != nil {
 		t.Error("the shares are still there")
 	}
 	status, err := now.status(&progress{})
@@ -285,10 +286,10 @@ func TestCommit_TakesTheOthersSharesOffTheCoordinator(t *testing.T) {
 }
 
 func TestYield(t *testing.T) {
-	c := newCast(t, 3)
+	c := newKeyring(t, 3)
 	me := board(1)
-	now := must(t)(must(t)(c.fresh(me).reconfigure(order(4, nil, boards(3)...))).deal(newZeros(), nil)).yield()
-	if now.coordination.open() || len(secrets(now)) != 1 {
+	now := must(t)(must(t)(c.fresh(me).reconfigure(reconfigureRequest(4, nil, boards(3)...))).deal(newZeros(), nil)).abandonCoordination()
+	if now.coordination.active() || len(secrets(now)) != 1 {
 		t.Error("the shares are still there")
 	}
 	if _, err := now.status(&progress{}); code(err) != wire.NotCoordinator {
@@ -297,11 +298,11 @@ func TestYield(t *testing.T) {
 	if _, err := now.prepare(c.prepare(c.deal(4, 3, nil), me)); code(err) != wire.EpochConflict {
 		t.Errorf("another configuration of the epoch: %v", err)
 	}
-	must(t)(now.reconfigure(order(5, nil, boards(3)...)))
+	must(t)(now.reconfigure(reconfigureRequest(5, nil, boards(3)...)))
 }
 
 func TestShare(t *testing.T) {
-	c := newCast(t, 5)
+	c := newKeyring(t, 5)
 	me := board(2)
 	first := c.deal(1, 4, nil)
 	some := c.prepare(first, me)
@@ -337,7 +338,7 @@ func TestShare(t *testing.T) {
 				x.rack = rack
 			}
 			share, to, err := x.now.share(quorum.ShareRequest{RackID: x.rack, Epoch: x.epoch, Requester: x.who})
-			judge(t, err, x.code, x.field, "")
+			assertError(t, err, x.code, x.field, "")
 			if err == nil && (to != c.keys[x.who].Public() || !share.Equal(first.Shares[me])) {
 				t.Errorf("sealed to %s", to)
 			}
@@ -346,7 +347,7 @@ func TestShare(t *testing.T) {
 }
 
 func TestStatus(t *testing.T) {
-	c := newCast(t, 3)
+	c := newKeyring(t, 3)
 	me := board(1)
 	if _, err := c.fresh(me).status(&progress{}); code(err) != wire.NotCoordinator {
 		t.Errorf("a free sled: %v", err)
@@ -354,11 +355,11 @@ func TestStatus(t *testing.T) {
 	d := c.deal(1, 3, nil)
 	now := must(t)(c.fresh(me).prepare(c.prepare(d, me)))
 	now = must(t)(now.commit(quorum.Commit{RackID: rack, Epoch: 1}))
-	now = must(t)(now.reconfigure(order(2, ptr(uint64(1)), boards(3)...)))
+	now = must(t)(now.reconfigure(reconfigureRequest(2, ptr(uint64(1)), boards(3)...)))
 	if _, err := now.status(&progress{}); code(err) != wire.Busy {
 		t.Errorf("not dealt: %v", err)
 	}
-	prior, err := now.carried(d.Secret)
+	prior, err := now.priorSecrets(d.Secret)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -26,15 +26,15 @@ func networkRequest(generation uint64) wire.SledNetworkConfig {
 	}}
 }
 
-// member is a sled that has committed epoch 1.
+// member returns the state of a sled that has committed epoch 1.
 func member(t testing.TB) *state {
-	c := newCast(t, 3)
+	c := newKeyring(t, 3)
 	now := must(t)(c.fresh(board(2)).prepare(c.prepare(c.deal(1, 3, nil), board(2))))
 	return must(t)(now.commit(quorum.Commit{RackID: rack, Epoch: 1}))
 }
 
 func TestStart(t *testing.T) {
-	c := newCast(t, 3)
+	c := newKeyring(t, 3)
 	in := member(t)
 	pending, started := must(t)(in.start(startRequest(), 1, false)), must(t)(in.start(startRequest(), 1, true))
 	prepared := must(t)(c.fresh(board(2)).prepare(c.prepare(c.deal(1, 3, nil), board(2))))
@@ -80,27 +80,27 @@ func TestStart(t *testing.T) {
 				epoch = 0
 			}
 			got, err := x.now.start(x.ask, epoch, x.done)
-			judge(t, err, x.code, x.field, "")
-			if err == nil && (x.equal != (got == x.now) || got.identity().Started != x.started || got.rack != rack) {
-				t.Errorf("changed %v, started %v, of rack %q", got != x.now, got.identity().Started, got.rack)
+			assertError(t, err, x.code, x.field, "")
+			if err == nil && (x.equal != (got == x.now) || got.identity().Started != x.started || got.rackID != rack) {
+				t.Errorf("changed %v, started %v, of rack %q", got != x.now, got.identity().Started, got.rackID)
 			}
 		})
 	}
-	if got := pending.started(startRequest()); !got.identity().Started {
+	if got := pending.markStarted(startRequest()); !got.identity().Started {
 		t.Error("a success is not taken")
 	}
-	if got := in.started(startRequest()); got != in {
+	if got := in.markStarted(startRequest()); got != in {
 		t.Error("a success is taken that belongs to nothing")
 	}
 }
 
 func TestConfigure(t *testing.T) {
-	c := newCast(t, 3)
+	c := newKeyring(t, 3)
 	fresh := c.fresh(board(2))
 	other := networkRequest(4)
 	other.Config.InfraIPLast = "10.0.0.8"
-	pending, written := must(t)(fresh.configure(networkRequest(4), false)), must(t)(fresh.configure(networkRequest(4), true))
-	next := must(t)(written.configure(networkRequest(5), false))
+	pending, written := must(t)(fresh.setNetwork(networkRequest(4), false)), must(t)(fresh.setNetwork(networkRequest(4), true))
+	next := must(t)(written.setNetwork(networkRequest(5), false))
 	in := member(t)
 	of := func(rack string, generation uint64) wire.SledNetworkConfig {
 		r := networkRequest(generation)
@@ -134,21 +134,21 @@ func TestConfigure(t *testing.T) {
 		"no config":                   {now: fresh, ask: wire.SledNetworkConfig{Generation: 1}, code: wire.InvalidRequest, field: "config"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := x.now.configure(x.ask, x.done)
-			judge(t, err, x.code, x.field, "")
+			got, err := x.now.setNetwork(x.ask, x.done)
+			assertError(t, err, x.code, x.field, "")
 			if err == nil && (x.equal != (got == x.now) || got.identity().NetworkGeneration != x.written) {
 				t.Errorf("changed %v, written %d", got != x.now, got.identity().NetworkGeneration)
 			}
 		})
 	}
-	if got := next.configured(networkRequest(5)); got.identity().NetworkGeneration != 5 {
+	if got := next.markApplied(networkRequest(5)); got.identity().NetworkGeneration != 5 {
 		t.Error("a success is not taken")
 	}
-	if got := next.configured(networkRequest(4)); got != next {
+	if got := next.markApplied(networkRequest(4)); got != next {
 		t.Error("a success is taken that came too late")
 	}
 	for what, r := range map[string]wire.SledNetworkConfig{"another config": other, "another rack's": of("other", 4)} {
-		if got := pending.configured(r); got != pending {
+		if got := pending.markApplied(r); got != pending {
 			t.Errorf("the success of %s is taken", what)
 		}
 	}
@@ -156,21 +156,21 @@ func TestConfigure(t *testing.T) {
 
 // What a free sled was given, such as by a driver that a reset had overtaken, does not stand against the rack it joins next.
 func TestConfigure_InTheNextRack(t *testing.T) {
-	c := newCast(t, 3)
-	left := must(t)(c.fresh(board(2)).configure(networkRequest(9), true))
+	c := newKeyring(t, 3)
+	left := must(t)(c.fresh(board(2)).setNetwork(networkRequest(9), true))
 	for what, joined := range map[string]*state{
-		"reconfigure": must(t)(left.reconfigure(order(1, nil, boards(3)...))),
+		"reconfigure": must(t)(left.reconfigure(reconfigureRequest(1, nil, boards(3)...))),
 		"prepare":     must(t)(left.prepare(c.prepare(c.deal(1, 3, nil), board(2)))),
 	} {
-		if got := must(t)(joined.configure(networkRequest(1), true)); joined.written != 0 || got.written != 1 {
-			t.Errorf("after %s: written %d, then %d", what, joined.written, got.written)
+		if got := must(t)(joined.setNetwork(networkRequest(1), true)); joined.appliedGeneration != 0 || got.appliedGeneration != 1 {
+			t.Errorf("after %s: written %d, then %d", what, joined.appliedGeneration, got.appliedGeneration)
 		}
 	}
 }
 
 func TestForget(t *testing.T) {
-	in := must(t)(must(t)(member(t).start(startRequest(), 1, true)).configure(networkRequest(3), true))
-	fresh := newCast(t, 2).fresh(board(2))
+	in := must(t)(must(t)(member(t).start(startRequest(), 1, true)).setNetwork(networkRequest(3), true))
+	fresh := newKeyring(t, 2).fresh(board(2))
 	key := func() (quorum.ExchangeKey, error) { return newKey(t), nil }
 	for name, x := range map[string]struct {
 		now   *state
@@ -184,17 +184,17 @@ func TestForget(t *testing.T) {
 		"no name of a rack": {now: in, rack: "", code: wire.InvalidRequest},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := x.now.forget(wire.SledForget{RackID: x.rack}, key)
+			got, err := x.now.reset(wire.SledForget{RackID: x.rack}, key)
 			field := ""
 			if x.code == wire.InvalidRequest {
 				field = "rack_id"
 			}
-			judge(t, err, x.code, field, "")
+			assertError(t, err, x.code, field, "")
 			switch {
 			case err != nil:
 			case x.equal != (got == x.now):
 				t.Errorf("changed %v", got != x.now)
-			case got.rack != "" || got.highest() != 0 || got.agent != nil || got.network != nil || got.coordination != nil:
+			case got.rackID != "" || got.highestEpoch() != 0 || got.agent != nil || got.network != nil || got.coordination != nil:
 				t.Errorf("left: %+v", got.identity())
 			case !x.equal && got.key.Public() == x.now.key.Public():
 				t.Error("a share under way to it would still open")
@@ -202,7 +202,7 @@ func TestForget(t *testing.T) {
 		})
 	}
 	broken := errors.New("no randomness")
-	if _, err := in.forget(wire.SledForget{RackID: rack}, func() (quorum.ExchangeKey, error) { return quorum.ExchangeKey{}, broken }); !errors.Is(err, broken) {
+	if _, err := in.reset(wire.SledForget{RackID: rack}, func() (quorum.ExchangeKey, error) { return quorum.ExchangeKey{}, broken }); !errors.Is(err, broken) {
 		t.Errorf("%v, want %v", err, broken)
 	}
 }

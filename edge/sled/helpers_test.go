@@ -15,8 +15,12 @@ import (
 	"muster/wire"
 )
 
+// This file holds fixtures and assertions that the package's tests share.
+
+// rack is the ID of the rack in all tests.
 const rack = "9bb7e0c4-0000-4000-8000-000000000001"
 
+// board returns the baseboard (part and serial number) of the i-th test sled, counting from 1.
 func board(i int) wire.Baseboard {
 	return wire.Baseboard{PartNumber: "913-0000019", SerialNumber: fmt.Sprintf("2FAKE%03d", i)}
 }
@@ -38,24 +42,25 @@ func newKey(t testing.TB) quorum.ExchangeKey {
 	return key
 }
 
-// cast is the members of one rack as states, and what a coordinator deals them.
-type cast struct {
+// keyring holds the exchange keys of a rack's sleds. It builds their initial states and the
+// requests that a coordinator would send them.
+type keyring struct {
 	t    testing.TB
 	keys map[wire.Baseboard]quorum.ExchangeKey
 }
 
-func newCast(t testing.TB, n int) *cast {
-	c := &cast{t: t, keys: map[wire.Baseboard]quorum.ExchangeKey{}}
+func newKeyring(t testing.TB, n int) *keyring {
+	c := &keyring{t: t, keys: map[wire.Baseboard]quorum.ExchangeKey{}}
 	for _, b := range boards(n) {
 		c.keys[b] = newKey(t)
 	}
 	return c
 }
 
-func (c *cast) fresh(b wire.Baseboard) *state { return newState(b, c.keys[b]) }
+func (c *keyring) fresh(b wire.Baseboard) *state { return newState(b, c.keys[b]) }
 
-// deal deals an epoch to the first n sleds, with the first as coordinator.
-func (c *cast) deal(epoch uint64, n int, prior quorum.Secrets) quorum.Deal {
+// deal generates an epoch's secret and shares for the first n sleds, with sled 1 as coordinator.
+func (c *keyring) deal(epoch uint64, n int, prior quorum.Secrets) quorum.Deal {
 	c.t.Helper()
 	d, err := quorum.Split(rand.Reader, quorum.Plan{RackID: rack, Epoch: epoch, Coordinator: board(1), Members: boards(n), Prior: prior})
 	if err != nil {
@@ -64,8 +69,8 @@ func (c *cast) deal(epoch uint64, n int, prior quorum.Secrets) quorum.Deal {
 	return d
 }
 
-// prepare is what the coordinator sends a member.
-func (c *cast) prepare(d quorum.Deal, to wire.Baseboard) quorum.Prepare {
+// prepare returns the request in which the coordinator sends a member its share of d.
+func (c *keyring) prepare(d quorum.Deal, to wire.Baseboard) quorum.Prepare {
 	c.t.Helper()
 	sender := c.keys[d.Config.Coordinator]
 	sealed, err := sender.Seal(rand.Reader, d.Shares[to], c.keys[to].Public())
@@ -88,7 +93,7 @@ func commitments(t *testing.T, d quorum.Deal) string {
 	return string(text)
 }
 
-func order(epoch uint64, last *uint64, members ...wire.Baseboard) quorum.Reconfigure {
+func reconfigureRequest(epoch uint64, last *uint64, members ...wire.Baseboard) quorum.Reconfigure {
 	return quorum.Reconfigure{
 		RackID: rack, Epoch: epoch, LastCommittedEpoch: last, Threshold: quorum.Threshold(len(members)), Members: members,
 	}
@@ -96,7 +101,7 @@ func order(epoch uint64, last *uint64, members ...wire.Baseboard) quorum.Reconfi
 
 func ptr[T any](v T) *T { return &v }
 
-// must is a rule's outcome that has to be a success.
+// must returns a function that fails the test if a state transition returned an error.
 func must(t testing.TB) func(*state, error) *state {
 	return func(s *state, err error) *state {
 		t.Helper()
@@ -107,7 +112,7 @@ func must(t testing.TB) func(*state, error) *state {
 	}
 }
 
-// code is an error's code, "" for no error.
+// code returns the wire error code of err, or "" if err is nil.
 func code(err error) wire.Code {
 	if err == nil {
 		return ""
@@ -115,30 +120,30 @@ func code(err error) wire.Code {
 	return wire.AsError(err).Code
 }
 
-// journal is a log and what it holds.
-type journal struct {
+// logBuffer collects log output. It is safe for concurrent use.
+type logBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (j *journal) Write(b []byte) (int, error) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.text.Write(b)
+func (l *logBuffer) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(b)
 }
 
-func (j *journal) String() string {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.text.String()
+func (l *logBuffer) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
 }
 
-// logger logs everything, also what is off by default.
-func (j *journal) logger() *slog.Logger {
-	return slog.New(slog.NewTextHandler(j, &slog.HandlerOptions{Level: slog.LevelDebug}))
+// logger returns a logger that writes all levels, including debug, to the buffer.
+func (l *logBuffer) logger() *slog.Logger {
+	return slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
-// secrets lists, in every form they might take, what a state must show nobody.
+// secrets returns the secret values in s, in each encoding in which they might leak.
 func secrets(s *state) []string {
 	var raw [][]byte
 	seed, _ := s.key.Reveal()
@@ -161,28 +166,28 @@ func secrets(s *state) []string {
 	return list
 }
 
-// hides fails the test if a text holds a secret of one of the states.
-func hides(t testing.TB, text string, states ...*state) {
+// assertNoSecrets fails the test if text contains a secret from any of the states.
+func assertNoSecrets(t testing.TB, text string, states ...*state) {
 	t.Helper()
 	for _, s := range states {
 		for _, secret := range secrets(s) {
 			if strings.Contains(text, secret) {
-				t.Errorf("a secret of %v is shown", s.board)
+				t.Errorf("a secret of %v is shown", s.baseboard)
 			}
 		}
 	}
 }
 
-var _ io.Writer = (*journal)(nil)
+var _ io.Writer = (*logBuffer)(nil)
 
-// newSled is a sled without a bus.
-func newSled(t testing.TB, dir string, b wire.Baseboard, log *journal) *Sled {
+// newSled returns a sled that has no NATS connection.
+func newSled(t testing.TB, dir string, b wire.Baseboard, log *logBuffer) *Sled {
 	t.Helper()
 	s, err := New(Config{Baseboard: b, Dir: dir, Log: log.logger(), Output: log})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.link = func() uint64 { return 1 }
+	s.connSeq = func() uint64 { return 1 }
 	t.Cleanup(func() { s.Close() })
 	return s
 }

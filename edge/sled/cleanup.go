@@ -1,0 +1,125 @@
+package sled
+
+import (
+	"context"
+	"time"
+
+	"muster/runtime/backoff"
+	"muster/wire"
+)
+
+// This file holds the background work that a sled (one machine of a rack) does without a request
+// and without needing a NATS connection:
+//
+//   - It rolls back a network trial, which is a network config that was applied provisionally and
+//     not confirmed in time. Configs are numbered by generation.
+//   - It runs the on-leave hook after the sled has been reset and has left its rack.
+//
+// Hooks are shell commands that the operator configures.
+
+// clock returns the process ID and the monotonic time since the process started. The control plane
+// expresses trial deadlines in this clock.
+func (s *Sled) clock() wire.SledClock {
+	return wire.SledClock{Process: s.processID, MS: time.Since(s.startTime).Milliseconds()}
+}
+
+// watchTrial rolls back each trial when its deadline passes. It runs until ctx is done.
+func (s *Sled) watchTrial(ctx context.Context) {
+	for {
+		var expired <-chan time.Time
+		cur := s.state.Load()
+		if cur.trial != nil {
+			expired = time.After(cur.trial.deadline - time.Since(s.startTime))
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.wakeTrialTimer:
+		case <-expired:
+			s.rollBack(cur.network.generation, "the trial was not confirmed in time")
+		}
+	}
+}
+
+// abortTrial rolls back the current trial, if there is one.
+func (s *Sled) abortTrial(reason string) {
+	if cur := s.state.Load(); cur.trial != nil {
+		s.rollBack(cur.network.generation, reason)
+	}
+}
+
+// rollBack ends the trial of the given generation and cancels all running and queued hooks, so that
+// runCleanupLoop can apply the last confirmed config without delay.
+//
+// Unlike other state changes, it takes effect even if it cannot be saved, for example on a full
+// disk. That is safe because a sled also rolls back any trial that it finds on disk at startup.
+func (s *Sled) rollBack(generation uint64, reason string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	cur := s.state.Load()
+	next := cur.rollBack(generation, reason, s.OnNetwork == "")
+	if next == cur || s.store == nil {
+		return
+	}
+	s.log.Warn("rolling back to the last confirmed network config", "generation", next.network.generation, "old_generation", generation, "cause", reason)
+	if err := s.store.save(next); err != nil {
+		s.log.Error("cannot save the network rollback; continuing anyway", "cause", err)
+	}
+	s.hooks.cancelAll()
+	s.setState(cur, next)
+}
+
+// runCleanupLoop calls runPendingCleanup at startup and after each state change, and retries
+// failures with backoff, until ctx is done. It calls afterAttempt after every attempt, successful
+// or not.
+func (s *Sled) runCleanupLoop(ctx context.Context, afterAttempt func()) {
+	for failures := 0; ; {
+		var retry <-chan time.Time
+		err := s.runPendingCleanup(ctx)
+		if afterAttempt(); err != nil && ctx.Err() == nil {
+			s.log.Warn("a hook command failed; will retry", "cause", err)
+			retry = time.After(backoff.After(failures, hookRetryMin, hookRetryMax))
+			failures++
+		} else {
+			failures = 0
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.wakeCleanup:
+		case <-retry:
+		}
+	}
+}
+
+// runPendingCleanup runs the on-network hook if a rollback is waiting to be applied, and otherwise
+// the on-leave hook if that is pending.
+func (s *Sled) runPendingCleanup(ctx context.Context) error {
+	if r, ok := s.state.Load().pendingRollback(); ok {
+		return s.applyNetwork(ctx, r)
+	}
+	return s.runOnLeave(ctx)
+}
+
+// runOnLeave runs the on-leave hook if a reset has scheduled it, and saves its success in the
+// state.
+func (s *Sled) runOnLeave(ctx context.Context) error {
+	membership := s.state.Load().pendingLeave
+	if membership == nil {
+		return nil
+	}
+	needed := func() bool { return s.state.Load().pendingLeave == membership }
+	return s.hooks.run(ctx, "leave "+membership.RackID+" "+membership.ID, needed, func(ctx context.Context) error {
+		if !needed() {
+			return nil
+		}
+		if err := s.runHook(ctx, "on-leave", s.OnLeave, *membership, nil, nil); err != nil {
+			return err
+		}
+		return s.update(func(cur *state) (*state, error) {
+			next := cur.clone()
+			next.pendingLeave = nil
+			return next, nil
+		})
+	})
+}

@@ -1,0 +1,75 @@
+package sled
+
+import (
+	"context"
+	"time"
+
+	"muster/wire"
+)
+
+// This file detects duplicates: two processes that run as the same sled (one machine of a rack),
+// because they were given the same part and serial number. They share a NATS queue group, so each
+// receives only some of the sled's requests.
+//
+// A sled suspects a duplicate when another writer overwrites its announcement, the key that it
+// periodically writes to a KV bucket. It then sends identity requests to its own subject. A
+// duplicate is confirmed when a different process replies, or when such a request arrives from a
+// different process. A restart raises only the suspicion, because the old process is gone.
+
+const (
+	duplicateProbes        = 24               // requests per check; NATS delivers each to a random process
+	duplicateProbeInterval = 2 * time.Second  // time between checks while a duplicate is reported
+	defaultDuplicateTTL    = 28 * time.Second // how long a duplicate is reported after it was last seen
+)
+
+// watchDuplicate maintains s.hasDuplicate, which is published in the sled's announcement, until ctx
+// is done. It probes when a duplicate is suspected, and periodically while one is reported.
+func (s *Sled) watchDuplicate(ctx context.Context) {
+	var lastSeen time.Time
+	for {
+		var recheck <-chan time.Time
+		if s.hasDuplicate.Load() {
+			recheck = time.After(min(duplicateProbeInterval, s.duplicateTTL))
+		}
+		found := true
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.duplicateSeen:
+		case <-s.duplicateSuspected:
+			found = s.probeDuplicate(ctx)
+		case <-recheck:
+			found = s.probeDuplicate(ctx)
+		}
+		if found {
+			lastSeen = time.Now()
+		}
+		present := time.Since(lastSeen) < s.duplicateTTL
+		if s.hasDuplicate.Swap(present) == present {
+			continue
+		}
+		if wake(s.wakeAnnouncer); present {
+			s.log.Error("duplicate sled: another process is running as this sled; stop one of them, or correct its --part and --serial")
+		} else {
+			s.log.Info("the duplicate process is no longer running as this sled")
+		}
+	}
+}
+
+// probeDuplicate reports whether a different process replies on this sled's subject. A reply
+// without a clock comes from an older release, and so from a different process. A failed request
+// ends the check with false.
+func (s *Sled) probeDuplicate(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, identityTimeout)
+	defer cancel()
+	for range duplicateProbes {
+		var id wire.Identity
+		if s.request(ctx, s.Baseboard, wire.SledIdentity, wire.SledAsker{Process: s.processID}, &id) != nil {
+			return false
+		}
+		if id.Clock == nil || id.Clock.Process != s.processID {
+			return true
+		}
+	}
+	return false
+}
