@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,167 +12,185 @@ import (
 	"muster/wire"
 )
 
-// attempt is a draft on its way to the log. What it stores is the same each time it is sent.
+// This file builds the entries and headers of a write, and determines whether a write that failed
+// or was not acknowledged has been stored. A write is conditional on its base, the revision that
+// its document was computed from. It can include idempotency records, which hold the outcomes of
+// requests that have an id.
+
+// attempt is a pending write that is ready to be sent to the bucket. Every resend uses the same
+// entries and write id, so the write is stored at most once.
 type attempt[D any] struct {
-	draft[D]
+	pendingWrite[D]
 	key     string
-	writeID string
-	entries []Entry   // other keys, what is remembered of requests with an id, then the record
-	began   time.Time // patience counts from here
+	writeID string    // unique id, sent as the CloudEvents id of the revision
+	entries []Entry   // in order: additional keys, idempotency records, the document itself
+	began   time.Time // start of the retry budget
 }
 
-// launch makes an attempt of a draft; nil when somebody whose change is in it has given up just now.
-func (s *Store[D]) launch(key string, d draft[D], began time.Time) *attempt[D] {
-	if !d.launch() {
+// newAttempt marks p as sent and builds its entries. It returns nil if a caller whose change is
+// part of p has just stopped waiting.
+func (s *Store[D]) newAttempt(key string, p pendingWrite[D], began time.Time) *attempt[D] {
+	if !p.markSent() {
 		return nil
 	}
 	id := s.cfg.NewID()
-	entries := slices.Insert(append(s.memos(d.group, d.value), s.record(key, id, d)), 0, d.group[0].verdict.With...)
-	return &attempt[D]{draft: d, key: key, writeID: id, entries: entries, began: began}
+	entries := slices.Insert(append(s.idempotencyEntries(p.group, p.value), s.documentEntry(key, id, p)), 0, p.group[0].verdict.With...)
+	return &attempt[D]{pendingWrite: p, key: key, writeID: id, entries: entries, began: began}
 }
 
-// record is the entry of a changed document.
-func (s *Store[D]) record(key, writeID string, d draft[D]) Entry {
-	e := Entry{Key: key, Value: d.value, Header: s.header(key, writeID, d.base.last, d.group), Follows: d.base.last}
-	for name, value := range d.group[0].verdict.Header {
+// documentEntry returns the entry that stores p's document, or the tombstone that deletes it.
+func (s *Store[D]) documentEntry(key, writeID string, p pendingWrite[D]) Entry {
+	e := Entry{Key: key, Value: p.value, Header: s.eventHeaders(key, writeID, p.base.last, p.group), Follows: p.base.last}
+	for name, value := range p.group[0].verdict.Header {
 		e.Header[name] = []string{value}
 	}
-	if d.removes() {
+	if p.removes() {
 		markDeleted(e.Header)
-		e.TTL = d.group[0].verdict.MarkerTTL
+		e.TTL = p.group[0].verdict.MarkerTTL
 	} else if s.codec.TTL != nil {
-		e.TTL = s.codec.TTL(d.doc)
+		e.TTL = s.codec.TTL(p.doc)
 	}
 	return e
 }
 
-// pursue finds out what became of an attempt that failed with err. It returns the record's revision; [*Conflict] when another write
-// came first and nothing of ours is or will be stored; or an error that says whether the outcome is known. The same entries are sent
-// again under the same write id for as long as they may still be the next revision: whichever copy arrives first is the one that
-// counts. Nothing is sent again for nobody: with [errLapsed] the rest is to be written without those who have given up.
-func (s *Store[D]) pursue(a *attempt[D], err error) (revision uint64, _ error) {
-	unsure := false
-	for end := a.began.Add(patience); ; revision, err = s.batches.write(a.entries) {
-		_, lost := errors.AsType[*Conflict](err)
+// resolveFailure determines the outcome of an attempt that failed with err. It resends the attempt
+// for as long as the attempt can still become the key's next revision, a caller is waiting and the
+// retry budget lasts. Only the first copy to arrive is stored.
+//
+// It returns the document's new revision, or one of these errors:
+//
+//   - [*Conflict]: another write came first, and no copy of this write is or will be stored.
+//   - [errAbandoned]: nothing was stored and a caller has stopped waiting. The remaining changes
+//     must be written without that caller's change.
+//   - Any other error is final. It has the detail outcome=unknown if the write may be stored.
+func (s *Store[D]) resolveFailure(a *attempt[D], err error) (revision uint64, _ error) {
+	maybeStored := false
+	for deadline := a.began.Add(retryBudget); ; revision, err = s.batcher.write(a.entries) {
+		_, conflict := errors.AsType[*Conflict](err)
 		switch {
 		case err == nil:
 			return revision, nil
-		case lost && !unsure:
+		case conflict && !maybeStored:
 			return 0, err
-		case lost: // perhaps to the first copy of ourselves
+		case conflict: // the conflict may be with an earlier copy of this write
 		case errors.Is(err, ErrUnsure):
-			unsure = true
+			maybeStored = true
 		case isFinal(err):
-			return 0, withOutcome(err, unsure)
-		case overdue(s.log, end):
-			return 0, withOutcome(away(s.log, err), unsure)
-		default: // nobody took it; likely a new leader is being chosen
-			time.Sleep(retryEvery)
-			if left, all := a.awaited(); left < all && !unsure {
-				return 0, errLapsed
-			} else if left == 0 {
-				return 0, withOutcome(away(s.log, err), unsure)
+			return 0, markUnknownIf(err, maybeStored)
+		case overdue(s.log, deadline):
+			return 0, markUnknownIf(unavailableError(s.log, err), maybeStored)
+		default: // the write was not accepted, probably because of a leader election
+			time.Sleep(retryInterval)
+			if active, total := a.countWriters(); active < total && !maybeStored {
+				return 0, errAbandoned
+			} else if active == 0 {
+				return 0, markUnknownIf(unavailableError(s.log, err), maybeStored)
 			}
 			continue
 		}
-		revision, landed, err := s.find(a, end)
-		if err == nil && lost && landed == nobodys {
-			revision, landed, err = s.findAgain(a, end)
+		revision, status, err := s.readStatus(a, deadline)
+		if err == nil && conflict && status == writePending {
+			revision, status, err = s.statusAfterConflict(a, deadline)
 		}
 		switch {
 		case err != nil:
-			return 0, withOutcome(err, true)
-		case landed == ours:
+			return 0, markUnknownIf(err, true)
+		case status == writeStored:
 			return revision, nil
-		case landed == others:
+		case status == writeSuperseded:
 			return 0, &Conflict{Found: revision}
-		case landed == unclear || overdue(s.log, end):
-			return 0, wire.Errorf(wire.DeadlineExceeded, "no answer to a write, and no trace that tells whether it was stored").
+		case status == writeUnknown || overdue(s.log, deadline):
+			return 0, wire.Errorf(wire.DeadlineExceeded, "a write was not acknowledged, and the key's history does not show whether it was stored").
 				With("outcome", wire.Unknown)
 		}
-		if left, _ := a.awaited(); left == 0 {
-			return 0, withOutcome(errTooLate(), true)
+		if active, _ := a.countWriters(); active == 0 {
+			return 0, markUnknownIf(errExpired(), true)
 		}
 	}
 }
 
-// withOutcome says of a failure after an unanswered write that the outcome is unknown.
-func withOutcome(err error, unsure bool) error {
-	if !unsure {
+// markUnknownIf returns a copy of err with the detail outcome=unknown if maybeStored is true, and
+// err itself otherwise.
+func markUnknownIf(err error, maybeStored bool) error {
+	if !maybeStored {
 		return err
 	}
 	e := *wire.AsError(err)
 	e.Details = map[string]any{}
-	for k, v := range wire.AsError(err).Details {
-		e.Details[k] = v
-	}
+	maps.Copy(e.Details, wire.AsError(err).Details)
 	return e.With("outcome", wire.Unknown)
 }
 
-// What the revision behind the one that a write follows tells about the write.
-type trace int
+// writeStatus is the state of an unacknowledged write. It is inferred from the revision that
+// follows the write's base.
+type writeStatus int
 
 const (
-	nobodys trace = iota // there is none: the write may still arrive
-	ours                 // it is the write
-	others               // it is another: the write can never be stored
-	unclear              // revisions were removed: cannot tell
+	writePending    writeStatus = iota // no revision follows the base; the write may still arrive
+	writeStored                        // the next revision is this write
+	writeSuperseded                    // the next revision is another write; this write can never be stored
+	writeUnknown                       // the status cannot be determined, for example because revisions were purged
 )
 
-// findAgain is find for a write that was refused though nothing follows its base: another may be under way, or one of the memos
-// in front of the record is there already. If that is an earlier request's, no copy of the write can ever be stored.
-func (s *Store[D]) findAgain(a *attempt[D], end time.Time) (uint64, trace, error) {
-	for _, m := range a.entries[:len(a.entries)-1] {
+// statusAfterConflict determines the status of a write that was rejected with a conflict although
+// no revision follows its base. Either another write is in flight, or one of the entries before the
+// document, such as an idempotency record, has changed. If another request wrote that entry, no
+// copy of this write can ever be stored.
+func (s *Store[D]) statusAfterConflict(a *attempt[D], deadline time.Time) (uint64, writeStatus, error) {
+	for _, entry := range a.entries[:len(a.entries)-1] {
 		var rev Revision
-		err := insistUntil(context.Background(), s.log, end, func(ctx context.Context) (err error) {
-			rev, err = s.log.Last(ctx, m.Key)
+		err := withRetriesUntil(context.Background(), s.log, deadline, func(ctx context.Context) (err error) {
+			rev, err = s.log.Last(ctx, entry.Key)
 			return err
 		})
 		if err != nil {
-			return 0, unclear, err
+			return 0, writeUnknown, err
 		}
-		if rev.Revision == m.Follows || m.Follows == 0 && rev.Absent() {
+		if rev.Revision == entry.Follows || entry.Follows == 0 && rev.Absent() {
 			continue
 		}
-		revision, landed, err := s.find(a, end) // it is ours if the record came with it
-		if err == nil && landed == nobodys {
-			landed = others
+		// The batch is atomic, so this write changed the entry only if it stored the document too.
+		revision, status, err := s.readStatus(a, deadline)
+		if err == nil && status == writePending {
+			status = writeSuperseded
 		}
-		return revision, landed, err
+		return revision, status, err
 	}
-	time.Sleep(retryEvery)
-	return 0, nobodys, nil
+	time.Sleep(retryInterval)
+	return 0, writePending, nil
 }
 
-// find looks for what was written behind an attempt's base, until end at the latest.
-func (s *Store[D]) find(a *attempt[D], end time.Time) (uint64, trace, error) {
+// readStatus reads the revision that follows the attempt's base, retrying until deadline. It
+// returns that revision's number and the status of the attempt.
+func (s *Store[D]) readStatus(a *attempt[D], deadline time.Time) (uint64, writeStatus, error) {
 	var rev Revision
-	err := insistUntil(context.Background(), s.log, end, func(ctx context.Context) (err error) {
+	err := withRetriesUntil(context.Background(), s.log, deadline, func(ctx context.Context) (err error) {
 		rev, err = s.log.After(ctx, a.key, a.base.last)
 		return err
 	})
 	switch {
 	case err != nil:
-		return 0, unclear, err
+		return 0, writeUnknown, err
 	case rev.Revision == 0:
-		return 0, nobodys, nil
+		return 0, writePending, nil
 	case rev.First(wire.HeaderCEID) == a.writeID:
-		return rev.Revision, ours, nil
+		return rev.Revision, writeStored, nil
 	case rev.Purge, rev.First(wire.HeaderCEPrevious) != "" && rev.First(wire.HeaderCEPrevious) != strconv.FormatUint(a.base.last, 10):
-		return rev.Revision, unclear, nil // what stood between is gone
+		return rev.Revision, writeUnknown, nil // the revision directly after the base has been removed
 	default:
-		return rev.Revision, others, nil
+		return rev.Revision, writeSuperseded, nil
 	}
 }
 
-// header makes the headers of a revision: a CloudEvent in binary mode, whose id is the write's.
-func (s *Store[D]) header(key, writeID string, previous uint64, group []*waiter[D]) map[string][]string {
-	if s.cfg.EventType == "" { // no event, but a write that is known again
+// eventHeaders returns the headers of a new revision, which form a CloudEvent in binary mode whose
+// id is writeID. The user, request id, cause and trace are those of the first change in the group.
+func (s *Store[D]) eventHeaders(key, writeID string, previous uint64, group []*waiter[D]) map[string][]string {
+	if s.cfg.EventType == "" { // not an event: only the headers needed to recognize the write later
 		return map[string][]string{
 			wire.HeaderCEID: {writeID}, wire.HeaderCEPrevious: {strconv.FormatUint(previous, 10)},
 		}
 	}
-	h := newHeaders()
+	h := newHeaderBuilder()
 	h.set(wire.HeaderCESpecVersion, "1.0")
 	h.set(wire.HeaderCEID, writeID)
 	h.set(wire.HeaderCESource, wire.EventSource(s.log.Bucket()))
@@ -183,19 +202,19 @@ func (s *Store[D]) header(key, writeID string, previous uint64, group []*waiter[
 	changes := 0
 	var ids []string
 	for _, w := range group {
-		if w.sameAs != nil || w.refusal != nil || !w.changed {
+		if w.duplicateOf != nil || w.rejection != nil || !w.changed {
 			continue
 		}
-		if w.from.RequestID != "" && len(ids) < wire.RequestIDsMax {
-			ids = append(ids, w.from.RequestID)
+		if w.origin.RequestID != "" && len(ids) < wire.RequestIDsMax {
+			ids = append(ids, w.origin.RequestID)
 		}
 		if changes++; changes > 1 {
 			continue
 		}
-		h.set(wire.HeaderCEAuthID, wire.EncodeHeader(w.from.By))
-		h.set(wire.HeaderCERequestID, wire.EncodeHeader(w.from.RequestID))
-		h.set(wire.HeaderCECausationID, wire.EncodeHeader(w.from.Cause))
-		h.set(wire.HeaderCETraceparent, wire.EncodeHeader(w.from.Trace))
+		h.set(wire.HeaderCEAuthID, wire.EncodeHeader(w.origin.By))
+		h.set(wire.HeaderCERequestID, wire.EncodeHeader(w.origin.RequestID))
+		h.set(wire.HeaderCECausationID, wire.EncodeHeader(w.origin.Cause))
+		h.set(wire.HeaderCETraceparent, wire.EncodeHeader(w.origin.Trace))
 	}
 	if changes > 1 {
 		h.set(wire.HeaderCEChanges, strconv.Itoa(changes))
@@ -204,21 +223,22 @@ func (s *Store[D]) header(key, writeID string, previous uint64, group []*waiter[
 	return h.byName
 }
 
-// headers are made for every write, so they are made with few allocations.
-type headers struct {
+// headerBuilder builds a header map with few allocations, because every write needs one.
+type headerBuilder struct {
 	byName map[string][]string
-	values []string
+	values []string // backing array shared by all value slices in byName
 }
 
-// maxHeaders is how many nearly all revisions have, those that the log adds included. A map for one more is twice as large.
-const maxHeaders = 14
+// typicalHeaders is an upper bound on the header count of nearly all revisions, including the
+// headers that the [Log] adds. A map sized for one more entry would be twice as large.
+const typicalHeaders = 14
 
-func newHeaders() headers {
-	return headers{make(map[string][]string, maxHeaders), make([]string, 0, maxHeaders)}
+func newHeaderBuilder() headerBuilder {
+	return headerBuilder{make(map[string][]string, typicalHeaders), make([]string, 0, typicalHeaders)}
 }
 
-// set sets a header that has a value.
-func (h *headers) set(name, value string) {
+// set adds a header unless value is empty.
+func (h *headerBuilder) set(name, value string) {
 	if value != "" {
 		h.values = append(h.values, value)
 		n := len(h.values)

@@ -7,32 +7,34 @@ import (
 	"sync"
 )
 
-// What one atomic batch holds at most: the server takes 1,000 messages.
+// Size limits of one atomic batch. The NATS server accepts at most 1,000 messages per batch.
 const (
-	batchEntries = 900
-	batchBytes   = 2 << 20
+	maxBatchEntries = 900
+	maxBatchBytes   = 2 << 20
 )
 
-// batchesAtOnce is how many batches are under way: while the server stores one, the next is sent.
-const batchesAtOnce = 2
+// maxConcurrentBatches is the number of batches in flight. With two, the next batch is sent while
+// the server stores the previous one.
+const maxConcurrentBatches = 2
 
-// batcher writes what is to be stored as one. A single entry goes out by itself. Several need an atomic batch, which
-// takes about 2 ms on one server whatever its size, so all that wait are joined in one, across keys; a joined batch
-// that fails is taken apart.
+// batcher sends atomic writes to a bucket. A write with a single entry is sent directly. A write
+// with several entries needs a JetStream atomic batch, which takes about 2 ms on a single server
+// regardless of its size, so all waiting writes are combined into one batch, across keys.
 type batcher struct {
 	log Log
 
 	mu      sync.Mutex
 	waiting []submission
-	running int
+	running int // number of goroutines executing run
 }
 
+// submission is a queued write whose entries must be stored together.
 type submission struct {
-	entries []Entry
-	then    func(revision uint64, err error)
+	entries  []Entry
+	callback func(revision uint64, err error)
 }
 
-// write stores entries, all or none, and returns the revision of the last one.
+// write stores entries atomically and returns the revision of the last entry.
 func (b *batcher) write(entries []Entry) (uint64, error) {
 	if len(entries) == 1 {
 		return b.send(entries)
@@ -48,16 +50,16 @@ func (b *batcher) write(entries []Entry) (uint64, error) {
 	return last, failure
 }
 
-// submit is write for those who have many under way: it returns at once and calls then with the outcome, on a goroutine that
-// serves others too.
-func (b *batcher) submit(entries []Entry, then func(revision uint64, err error)) {
+// submit is the asynchronous form of write. It returns immediately and passes the outcome to
+// callback, which runs on a shared goroutine and must not block.
+func (b *batcher) submit(entries []Entry, callback func(revision uint64, err error)) {
 	if len(entries) == 1 {
-		b.log.Send(entries[0], then)
+		b.log.Send(entries[0], callback)
 		return
 	}
 	b.mu.Lock()
-	b.waiting = append(b.waiting, submission{entries, then})
-	start := b.running < batchesAtOnce
+	b.waiting = append(b.waiting, submission{entries, callback})
+	start := b.running < maxConcurrentBatches
 	if start {
 		b.running++
 	}
@@ -67,6 +69,7 @@ func (b *batcher) submit(entries []Entry, then func(revision uint64, err error))
 	}
 }
 
+// run sends the waiting submissions in batches until none are left.
 func (b *batcher) run() {
 	for {
 		b.mu.Lock()
@@ -81,34 +84,35 @@ func (b *batcher) run() {
 			for _, e := range b.waiting[n].entries {
 				bytes += len(e.Value)
 			}
-			if n > 0 && (entries > batchEntries || bytes > batchBytes) {
+			if n > 0 && (entries > maxBatchEntries || bytes > maxBatchBytes) {
 				break
 			}
 		}
 		subs := slices.Clone(b.waiting[:n])
 		b.waiting = append([]submission(nil), b.waiting[n:]...)
 		b.mu.Unlock()
-		b.join(subs)
+		b.sendCombined(subs)
 	}
 }
 
-// join writes submissions as one batch, or, when one of them lost a race or cannot be stored, each half by itself.
-func (b *batcher) join(subs []submission) {
+// sendCombined writes subs as one batch. If the batch is rejected with a conflict or a permanent
+// error, it retries each half separately, so that only the offending submissions fail.
+func (b *batcher) sendCombined(subs []submission) {
 	var all []Entry
 	for _, sub := range subs {
 		all = append(all, sub.entries...)
 	}
 	last, err := b.send(all)
-	if _, lost := errors.AsType[*Conflict](err); (lost || isFinal(err)) && len(subs) > 1 {
-		b.join(subs[:len(subs)/2])
-		b.join(subs[len(subs)/2:])
+	if _, conflict := errors.AsType[*Conflict](err); (conflict || isFinal(err)) && len(subs) > 1 {
+		b.sendCombined(subs[:len(subs)/2])
+		b.sendCombined(subs[len(subs)/2:])
 		return
 	}
-	go func() { // the next batch need not wait for them
-		after := len(all)
+	go func() { // so that the callbacks do not delay the next batch
+		remaining := len(all) // revisions in a batch are consecutive, so count back from the last
 		for _, sub := range subs {
-			after -= len(sub.entries)
-			sub.then(last-uint64(after), err)
+			remaining -= len(sub.entries)
+			sub.callback(last-uint64(remaining), err)
 		}
 	}()
 }

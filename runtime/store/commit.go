@@ -9,82 +9,95 @@ import (
 	"muster/wire"
 )
 
-// commit tries once to commit a group of one key, and waits for nothing itself. It calls done, then or later, with those that lost a
-// race and are to be tried again; all others have their outcome.
-func (s *Store[D]) commit(key string, group []*waiter[D], done func(lost []*waiter[D])) {
-	a := s.atHand(key, group)
+// This file implements group commit. A group is a list of queued changes (waiters) to one key,
+// which are applied to a base document and written as one revision. The functions below that return
+// waiters return those that must be queued again, usually after a conflict; all other waiters have
+// received their outcome. "The leader" is the NATS server that leads the bucket's stream.
+//
+// A request that has an id stores its outcome in an idempotency record under Origin.MemoKey. When
+// such a request is retried, that record causes a conflict and supplies the original outcome.
+
+// commit makes one attempt to commit a group, without blocking. When the attempt is over, it calls
+// done with the waiters that must be retried.
+func (s *Store[D]) commit(key string, group []*waiter[D], done func(retry []*waiter[D])) {
+	a := s.tryFastPath(key, group)
 	if a == nil {
-		go func() { done(s.consult(key, group)) }()
+		go func() { done(s.commitSlow(key, group)) }()
 		return
 	}
-	s.batches.submit(a.entries, func(revision uint64, err error) {
+	s.batcher.submit(a.entries, func(revision uint64, err error) {
 		if err == nil {
-			done(s.landed(a, revision, nil))
+			done(s.finishWrite(a, revision, nil))
 			return
 		}
-		go func() { done(s.landed(a, 0, err)) }()
+		go func() { done(s.finishWrite(a, 0, err)) }()
 	})
 }
 
-// atHand launches a group for which nobody must be asked: its base is known, something changes, and no outcome has to be looked up.
-// Otherwise it returns nil and has done nothing.
-func (s *Store[D]) atHand(key string, group []*waiter[D]) *attempt[D] {
-	base := s.guesses.get(key, s.log.Epoch())
-	if base == nil || group[0].decide != nil || base.size > quickSize || s.unreadOn(base).full() || s.codec.Alone && len(group) > 1 {
+// tryFastPath prepares a write that needs no read from the leader: the document is cached and
+// small, the key's backlog of unpublished events is below its limit, the group changes the
+// document, and no idempotency record has to be looked up. In all other cases it returns nil and
+// writes nothing.
+func (s *Store[D]) tryFastPath(key string, group []*waiter[D]) *attempt[D] {
+	base := s.cache.get(key, s.log.Epoch())
+	if base == nil || group[0].decide != nil || base.size > maxFastPathSize || s.backlogOf(base).full() || s.codec.Alone && len(group) > 1 {
 		return nil
 	}
-	d := s.draft(base, group)
-	if !d.changed || len(d.value) > s.log.MaxValue() || slices.ContainsFunc(d.group, (*waiter[D]).looksUp) {
+	p := s.prepare(base, group)
+	if !p.changed || len(p.value) > s.log.MaxValue() || slices.ContainsFunc(p.group, (*waiter[D]).needsOutcomeLookup) {
 		return nil
 	}
-	return s.launch(key, d, time.Now())
+	return s.newAttempt(key, p, time.Now())
 }
 
-// quickSize is the largest document that is changed and encoded on a goroutine that serves others too, in bytes.
-const quickSize = 16 << 10
+// maxFastPathSize is the size in bytes of the largest document that the fast path handles. The fast
+// path modifies and encodes documents on goroutines that other requests share.
+const maxFastPathSize = 16 << 10
 
-// consult commits what takes asking the leader, or waiting for others.
-func (s *Store[D]) consult(key string, group []*waiter[D]) []*waiter[D] {
+// commitSlow commits a group that the fast path cannot handle. It may block on reads from the
+// leader and on the event backlog.
+func (s *Store[D]) commitSlow(key string, group []*waiter[D]) []*waiter[D] {
 	if s.codec.Alone && len(group) > 1 {
-		return s.oneByOne(key, group)
+		return s.commitEach(key, group)
 	}
-	if !slices.ContainsFunc(group, (*waiter[D]).awaited) {
-		return nil // the leader is asked for nobody
+	if !slices.ContainsFunc(group, (*waiter[D]).checkActive) {
+		return nil // all callers have stopped waiting, so skip the read
 	}
 	began := time.Now()
-	base, fresh, err := s.base(key)
+	base, fresh, err := s.loadBase(key)
 	if err != nil {
-		return s.unreadable(group, err)
+		return s.finishReadError(group, err)
 	}
-	reading := time.Since(began) // takes of the same patience as writing
-	base = s.awaitReaders(key, base, group)
-	d := s.draft(base, group)
-	if !d.changed && !fresh && len(d.group) > 0 { // nothing will be written over the guess: the leader must confirm it
+	readTime := time.Since(began) // counts against the retry budget of the write
+	base = s.waitForBacklog(key, base, group)
+	p := s.prepare(base, group)
+	if !p.changed && !fresh && len(p.group) > 0 { // no write will check the cached document, so reread it
 		if base, err = s.read(key); err != nil {
-			return s.unreadable(d.group, err)
+			return s.finishReadError(p.group, err)
 		}
-		d = s.draft(base, d.group)
+		p = s.prepare(base, p.group)
 	}
-	if !d.changed {
-		return s.settle(d)
+	if !p.changed {
+		return s.finishUnchanged(p)
 	}
-	return s.write(key, d, time.Now().Add(-reading))
+	return s.write(key, p, time.Now().Add(-readTime))
 }
 
-// base is the document to change: the guess, or the leader's when there is none.
-func (s *Store[D]) base(key string) (base *guess[D], fresh bool, err error) {
-	if g := s.guesses.get(key, s.log.Epoch()); g != nil {
-		return g, false, nil
+// loadBase returns the document to modify, from the cache if possible. fresh reports whether the
+// document was just read from the leader instead.
+func (s *Store[D]) loadBase(key string) (base *cachedDoc[D], fresh bool, err error) {
+	if cached := s.cache.get(key, s.log.Epoch()); cached != nil {
+		return cached, false, nil
 	}
-	g, err := s.read(key)
-	return g, true, err
+	cached, err := s.read(key)
+	return cached, true, err
 }
 
-// read reads the document from the leader.
-func (s *Store[D]) read(key string) (*guess[D], error) {
+// read fetches the current document from the leader and caches it.
+func (s *Store[D]) read(key string) (*cachedDoc[D], error) {
 	var rev Revision
 	var epoch uint64
-	err := insist(context.Background(), s.log, func(ctx context.Context) (err error) {
+	err := withRetries(context.Background(), s.log, func(ctx context.Context) (err error) {
 		epoch = s.log.Epoch()
 		rev, err = s.log.Last(ctx, key)
 		return err
@@ -92,174 +105,185 @@ func (s *Store[D]) read(key string) (*guess[D], error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.document(rev, epoch)
+	return s.decodeAndCache(rev, epoch)
 }
 
-// unreadable ends a group whose document cannot be read. A retry still finds its first outcome.
-func (s *Store[D]) unreadable(group []*waiter[D], err error) []*waiter[D] {
+// finishReadError fails a group whose document could not be read. If the document is corrupt, a
+// retried request still receives the outcome of its first attempt.
+func (s *Store[D]) finishReadError(group []*waiter[D], err error) []*waiter[D] {
 	if wire.AsError(err).Code != wire.CorruptRecord {
-		return s.refuse(group, err)
+		return s.failAll(group, err)
 	}
 	for _, w := range group {
-		w.refusal, w.sameAs = err, nil
+		w.rejection, w.duplicateOf = err, nil
 	}
-	s.atOnce(group, s.finishRefused)
+	s.finishEach(group, s.finishRejected)
 	return nil
 }
 
-// refuse ends a group none of which was written.
-func (s *Store[D]) refuse(group []*waiter[D], err error) []*waiter[D] {
+// failAll finishes every waiter in the group with err.
+func (s *Store[D]) failAll(group []*waiter[D], err error) []*waiter[D] {
 	for _, w := range group {
 		w.finish(Result[D]{}, err)
 	}
 	return nil
 }
 
-// settle ends a group that changes nothing about what the leader holds.
-func (s *Store[D]) settle(d draft[D]) []*waiter[D] {
-	same := Result[D]{Revision: d.base.revision, Doc: d.base.doc, Time: d.base.time}
-	var record []byte
-	if slices.ContainsFunc(d.group, (*waiter[D]).memorable) {
-		record = s.codec.Encode(d.base.doc)
+// finishUnchanged finishes a group that leaves the leader's document unchanged. It stores an
+// idempotency record for each accepted request that has an id.
+func (s *Store[D]) finishUnchanged(p pendingWrite[D]) []*waiter[D] {
+	unchanged := Result[D]{Revision: p.base.revision, Doc: p.base.doc, Time: p.base.time}
+	var encoded []byte
+	if slices.ContainsFunc(p.group, (*waiter[D]).needsIdempotencyRecord) {
+		encoded = s.codec.Encode(p.base.doc)
 	}
-	s.atOnce(d.group, func(w *waiter[D]) {
+	s.finishEach(p.group, func(w *waiter[D]) {
 		switch {
-		case w.refusal != nil:
-			s.finishRefused(w)
-		case w.from.MemoKey != "":
-			r, err := s.remember(w, same, record)
+		case w.rejection != nil:
+			s.finishRejected(w)
+		case w.origin.MemoKey != "":
+			r, err := s.storeUnchangedOutcome(w, unchanged, encoded)
 			w.finish(r, err)
 		default:
-			r := same
-			r.Note = w.from.note()
+			r := unchanged
+			r.Note = w.origin.note()
 			w.finish(r, nil)
 		}
 	})
 	return nil
 }
 
-// write writes a draft over its base, with the memos of the requests that have an id. Patience counts from began.
-func (s *Store[D]) write(key string, d draft[D], began time.Time) []*waiter[D] {
-	if limit := s.log.MaxValue(); len(d.value) > limit {
-		return s.oversize(key, d.group, len(d.value), limit)
+// write stores p on top of its base, together with the idempotency records of its requests. The
+// retry budget starts at began.
+func (s *Store[D]) write(key string, p pendingWrite[D], began time.Time) []*waiter[D] {
+	if limit := s.log.MaxValue(); len(p.value) > limit {
+		return s.handleOversize(key, p.group, len(p.value), limit)
 	}
-	a := s.launch(key, d, began)
+	a := s.newAttempt(key, p, began)
 	if a == nil {
-		return s.rewrite(key, d, began)
+		return s.writeWithoutAbandoned(key, p, began)
 	}
-	revision, err := s.batches.write(a.entries)
-	return s.landed(a, revision, err)
+	revision, err := s.batcher.write(a.entries)
+	return s.finishWrite(a, revision, err)
 }
 
-// rewrite is write without those who have given up, of a draft of which nothing is stored or ever will be.
-func (s *Store[D]) rewrite(key string, d draft[D], began time.Time) []*waiter[D] {
-	d.abort()
-	if d = s.draft(d.base, d.group); d.changed {
-		return s.write(key, d, began)
+// writeWithoutAbandoned rebuilds p without the changes of callers that have stopped waiting, and
+// writes the result. No copy of p may be stored or still in flight.
+func (s *Store[D]) writeWithoutAbandoned(key string, p pendingWrite[D], began time.Time) []*waiter[D] {
+	p.unmarkSent()
+	if p = s.prepare(p.base, p.group); p.changed {
+		return s.write(key, p, began)
 	}
-	var again []*waiter[D] // what is left changes nothing, and the leader has to confirm that
-	for _, w := range d.group {
-		if w.stage.CompareAndSwap(grouped, waiting) {
-			again = append(again, w)
+	var retry []*waiter[D] // the remaining changes are no-ops; requeue them so that the base is verified
+	for _, w := range p.group {
+		if w.stage.CompareAndSwap(stageGrouped, stageQueued) {
+			retry = append(retry, w)
 		}
 	}
-	return again
+	return retry
 }
 
-// landed ends a group whose write has come back, as soon as it is known what became of it.
-func (s *Store[D]) landed(a *attempt[D], revision uint64, err error) []*waiter[D] {
+// finishWrite handles the result of sending a write. After an error it first determines whether the
+// write was stored. On success it caches the new document and finishes the group.
+func (s *Store[D]) finishWrite(a *attempt[D], revision uint64, err error) []*waiter[D] {
 	if err != nil {
-		revision, err = s.pursue(a, err)
+		revision, err = s.resolveFailure(a, err)
 	}
-	if errors.Is(err, errLapsed) {
-		return s.rewrite(a.key, a.draft, a.began)
+	if errors.Is(err, errAbandoned) {
+		return s.writeWithoutAbandoned(a.key, a.pendingWrite, a.began)
 	}
-	if c, lost := errors.AsType[*Conflict](err); lost {
-		return s.lose(a.key, a.draft, c.Found)
+	if c, conflict := errors.AsType[*Conflict](err); conflict {
+		return s.handleConflict(a.key, a.pendingWrite, c.Found)
 	}
 	if err != nil {
-		s.guesses.drop(a.key)
-		return s.refuse(a.group, err)
+		s.cache.markStale(a.key)
+		return s.failAll(a.group, err)
 	}
-	next := &guess[D]{
+	next := &cachedDoc[D]{
 		last: revision, revision: revision, doc: a.doc, size: len(a.value),
-		time: s.cfg.Now(), writeID: a.writeID, epoch: a.base.epoch, unread: s.ahead(a.base, revision),
+		time: s.cfg.Now(), writeID: a.writeID, epoch: a.base.epoch, backlog: s.backlogAfterWrite(a.base, revision),
 	}
 	if a.removes() {
 		next.revision = 0
 	}
-	s.guesses.put(a.key, next)
-	s.atOnce(a.group, func(w *waiter[D]) {
-		if w.refusal != nil { // the base it was judged on was the leader's, as the write has shown
-			s.finishRefused(w)
+	s.cache.put(a.key, next)
+	s.finishEach(a.group, func(w *waiter[D]) {
+		if w.rejection != nil { // the rejection is valid: the successful write proves that the base was current
+			s.finishRejected(w)
 		} else {
-			w.finish(Result[D]{Revision: revision, Changed: w.changed, Doc: a.doc, Note: w.from.note()}, nil)
+			w.finish(Result[D]{Revision: revision, Changed: w.changed, Doc: a.doc, Note: w.origin.note()}, nil)
 		}
 	})
 	return nil
 }
 
-// oversize ends a group whose document would not fit: one by one, so that only those that make it too large fail.
-func (s *Store[D]) oversize(key string, group []*waiter[D], size, limit int) []*waiter[D] {
+// handleOversize handles a group whose document exceeds the size limit. It commits the changes one
+// at a time, so that only those that make the document too large fail.
+func (s *Store[D]) handleOversize(key string, group []*waiter[D], size, limit int) []*waiter[D] {
 	if len(group) == 1 {
-		group[0].refusal = TooLarge("the record of "+key, size, limit)
-		s.finishRefused(group[0])
+		group[0].rejection = TooLarge("the record of "+key, size, limit)
+		s.finishRejected(group[0])
 		return nil
 	}
-	return s.oneByOne(key, group)
+	return s.commitEach(key, group)
 }
 
-// oneByOne commits each of a group by itself.
-func (s *Store[D]) oneByOne(key string, group []*waiter[D]) (lost []*waiter[D]) {
+// commitEach commits each change of a group separately.
+func (s *Store[D]) commitEach(key string, group []*waiter[D]) (retry []*waiter[D]) {
 	for i := range group {
-		lost = append(lost, s.consult(key, group[i:i+1])...)
+		retry = append(retry, s.commitSlow(key, group[i:i+1])...)
 	}
-	return lost
+	return retry
 }
 
-// TooLarge is the error for something of size bytes where limit bytes fit.
+// TooLarge returns the error for a value of size bytes that exceeds limit. what describes the value
+// in the message.
 func TooLarge(what string, size, limit int) *wire.Error {
 	return wire.Errorf(wire.TooLarge, "%s would be %d bytes, the limit is %d", what, size, limit).
 		With("size", size).With("limit", limit)
 }
 
-// lose handles a lost race: retries find their first attempt's outcome, the others try again. found is the revision that the
-// conflict named.
-func (s *Store[D]) lose(key string, d draft[D], found uint64) (again []*waiter[D]) {
-	s.guesses.drop(key)
+// handleConflict handles a write that was rejected with a conflict. A request that already has an
+// idempotency record receives the recorded outcome, and the others are returned for another
+// attempt. found is the revision that the server reported in the conflict, or 0.
+func (s *Store[D]) handleConflict(key string, p pendingWrite[D], found uint64) (retry []*waiter[D]) {
+	s.cache.markStale(key)
 	s.mu.Lock()
-	l := s.lanes[key]
+	q := s.queues[key]
 	s.mu.Unlock()
-	if l.stuck(d.newestDependency(), found) {
-		return s.refuse(d.group, away(s.log, errors.New("every write meets another that is not completed")))
+	if q.recordConflict(p.newestDependency(), found) {
+		return s.failAll(p.group, unavailableError(s.log, errors.New("writes keep conflicting with another write that never completes")))
 	}
-	recalls := func(w *waiter[D]) bool { return w.from.MemoKey != "" && Awaited(w.ctx) } // nothing is read for nobody
-	if slices.ContainsFunc(d.group, func(w *waiter[D]) bool { return w.memorable() && recalls(w) }) && !s.isLast(key, found) {
-		s.atOnce(d.group, func(w *waiter[D]) {
-			if !recalls(w) {
+	// Skip the lookup for callers that have stopped waiting.
+	needsLookup := func(w *waiter[D]) bool { return w.origin.MemoKey != "" && Awaited(w.ctx) }
+	if slices.ContainsFunc(p.group, func(w *waiter[D]) bool { return w.needsIdempotencyRecord() && needsLookup(w) }) && !s.conflictWasOnDocument(key, found) {
+		s.finishEach(p.group, func(w *waiter[D]) {
+			if !needsLookup(w) {
 				return
 			}
-			if r, err := s.recall(w.from); err != nil {
+			if r, err := s.lookUpOutcome(w.origin); err != nil {
 				w.finish(Result[D]{}, err)
 			} else if r != nil {
 				w.finish(*r, nil)
 			}
 		})
 	}
-	for _, w := range d.group {
-		if !w.settled && w.release() {
-			again = append(again, w)
+	for _, w := range p.group {
+		if !w.hasOutcome && w.markRequeued() {
+			retry = append(retry, w)
 		}
 	}
-	return again
+	return retry
 }
 
-// isLast tells whether a conflict was over the record: then no memo stood in the way, as they come before it. What is read for
-// that is the base of the next attempt.
-func (s *Store[D]) isLast(key string, found uint64) bool {
+// conflictWasOnDocument reports whether found is the latest revision of key, meaning that the
+// conflict was on the document itself. The server checks the idempotency records of a batch before
+// the document, so in that case none of them exists yet. The read is not wasted: it caches the base
+// for the next attempt.
+func (s *Store[D]) conflictWasOnDocument(key string, found uint64) bool {
 	if found == 0 {
 		return false
 	}
-	g, err := s.read(key)
-	return err == nil && g.last == found
+	cached, err := s.read(key)
+	return err == nil && cached.last == found
 }

@@ -13,8 +13,8 @@ import (
 func TestStore_ContentionOnASharedKeyIsNoOutage(t *testing.T) {
 	for _, dumb := range []bool{false, true} {
 		for rivalsFor, want := range map[time.Duration]wire.Code{3 * time.Second: "", time.Hour: wire.Contended} {
-			log := &slowReads{dumb: dumb}
-			late(t, log, func(t *testing.T, s *Store[*string]) {
+			log := &slowReads{hideRevision: dumb}
+			withCachedStore(t, log, func(t *testing.T, s *Store[*string]) {
 				ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
 				defer cancel()
 				began := time.Now()
@@ -43,7 +43,7 @@ func TestStore_OnlyAStalledLogIsAnOutage(t *testing.T) {
 		wire.Busy:        overloaded{errors.New("too many batches")},
 	} {
 		log := &slowReads{}
-		late(t, log, func(t *testing.T, s *Store[*string]) {
+		withCachedStore(t, log, func(t *testing.T, s *Store[*string]) {
 			log.Fault(func(op, _ string) error {
 				if op == "write" {
 					return failure
@@ -58,8 +58,8 @@ func TestStore_OnlyAStalledLogIsAnOutage(t *testing.T) {
 }
 
 func TestRead_TheCallersDeadlineIsNoOutage(t *testing.T) {
-	log := &slowReads{takes: 10 * time.Millisecond}
-	late(t, log, func(t *testing.T, _ *Store[*string]) {
+	log := &slowReads{latency: 10 * time.Millisecond}
+	withCachedStore(t, log, func(t *testing.T, _ *Store[*string]) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		if _, err := Read(ctx, log, "k"); codeOf(err) != wire.DeadlineExceeded {
@@ -70,14 +70,14 @@ func TestRead_TheCallersDeadlineIsNoOutage(t *testing.T) {
 
 func TestRemoveAt_AnUnacknowledgedRemovalIsUnknown(t *testing.T) {
 	log := &slowReads{}
-	late(t, log, func(t *testing.T, s *Store[*string]) {
+	withCachedStore(t, log, func(t *testing.T, s *Store[*string]) {
 		log.Fault(func(op, _ string) error {
 			if op == "acked" {
 				return ErrUnsure
 			}
 			return nil
 		})
-		ctx, cancel := context.WithTimeout(t.Context(), retryEvery/2)
+		ctx, cancel := context.WithTimeout(t.Context(), retryInterval/2)
 		defer cancel()
 		if _, err := s.RemoveAt(ctx, "k", 1, Origin{}); outcome(err) != wire.Unknown {
 			t.Errorf("got %v with outcome %v, but the record is removed", err, outcome(err))

@@ -16,41 +16,42 @@ import (
 	"muster/wire"
 )
 
-// request is one call of Update, and what became of it.
+// request is one call of Update and its outcome.
 type request struct {
-	name    string // its effect is counted under it; requests of one id and content share it
-	key     string
-	id      string // "" for none
-	body    string
-	sameAs  bool     // it wants a state, and changes nothing where that is so
-	cancel  func()   // its caller gives up
-	earlier []uint64 // revisions acknowledged for its key before it began
+	name       string // counter that the request increments; shared by requests with the same id and body
+	key        string
+	id         string // "" for none
+	body       string
+	idempotent bool     // if set, the request changes nothing when its counter is already positive
+	cancel     func()   // makes the caller stop waiting
+	earlier    []uint64 // revisions acknowledged for its key before it began
 
 	done bool
 	res  store.Result[tally]
 	err  error
 }
 
-type finished struct {
+type completion struct {
 	r   *request
 	res store.Result[tally]
 	err error
 }
 
-// world is two replicas, the network between them and their bucket, and everything that was asked of them.
-type world struct {
+// simulation holds two replicas, the network between them and their bucket, and all requests made
+// so far.
+type simulation struct {
 	*network
-	stores   [2]*store.Store[tally]
-	waiting  []*call
-	requests []*request
-	answers  chan finished
+	stores      [2]*store.Store[tally]
+	waiting     []*call
+	requests    []*request
+	completions chan completion
 }
 
-func newWorld() *world {
-	w := &world{network: newNetwork(), answers: make(chan finished, 100)}
+func newSimulation() *simulation {
+	w := &simulation{network: newNetwork(), completions: make(chan completion, 100)}
 	for i := range w.stores {
 		var ids atomic.Int64
-		w.stores[i] = store.New(port{w.bucket, w.network}, codec, store.Config{
+		w.stores[i] = store.New(networkLog{w.bucket, w.network}, codec, store.Config{
 			EventType: "test",
 			Rand:      func() float64 { return 0 },
 			NewID:     func() string { return fmt.Sprintf("write-%d-%d", i, ids.Add(1)) },
@@ -59,7 +60,7 @@ func newWorld() *world {
 	return w
 }
 
-func (w *world) start(r *request, replica int) {
+func (w *simulation) start(r *request, replica int) {
 	for _, other := range w.requests {
 		if other.done && other.err == nil && other.key == r.key {
 			r.earlier = append(r.earlier, other.res.Revision)
@@ -73,23 +74,23 @@ func (w *world) start(r *request, replica int) {
 	ctx, cancel := context.WithCancel(context.Background())
 	r.cancel = cancel
 	change := func(d tally, _ uint64) (bool, error) {
-		if r.sameAs && d[r.name] > 0 {
+		if r.idempotent && d[r.name] > 0 {
 			return false, nil
 		}
 		d[r.name]++
 		return true, nil
 	}
 	w.stores[replica].UpdateThen(ctx, r.key, from, change, func(res store.Result[tally], err error) {
-		w.answers <- finished{r, res, err}
+		w.completions <- completion{r, res, err}
 	})
 }
 
-// turn lets everything that can happen by itself happen.
-func (w *world) turn() {
-	w.waiting = w.settle(w.waiting, 300*time.Microsecond)
+// runUntilIdle lets the stores run until they block on the network, and collects finished requests.
+func (w *simulation) runUntilIdle() {
+	w.waiting = w.collectCalls(w.waiting, 300*time.Microsecond)
 	for {
 		select {
-		case f := <-w.answers:
+		case f := <-w.completions:
 			f.r.done, f.r.res, f.r.err = true, f.res, f.err
 			f.r.cancel()
 		default:
@@ -98,14 +99,14 @@ func (w *world) turn() {
 	}
 }
 
-// finish has the network heal and everything come to its end.
-func (w *world) finish(t rapid.TB) {
+// finish heals the network and runs until all requests have completed.
+func (w *simulation) finish(t rapid.TB) {
 	t.Helper()
 	end := time.Now().Add(30 * time.Second)
 	for left := true; left; {
-		w.turn()
+		w.runUntilIdle()
 		for _, c := range w.waiting {
-			w.let(t, c, arrives)
+			w.complete(t, c, arrives)
 		}
 		left = len(w.waiting) > 0
 		w.waiting = nil
@@ -117,9 +118,9 @@ func (w *world) finish(t rapid.TB) {
 		}
 	}
 	// The stores may still work for callers that gave up.
-	for calls := w.settle(nil, time.Minute); len(calls) > 0; calls = w.settle(nil, time.Minute) {
+	for calls := w.collectCalls(nil, time.Minute); len(calls) > 0; calls = w.collectCalls(nil, time.Minute) {
 		for _, c := range calls {
-			w.let(t, c, arrives)
+			w.complete(t, c, arrives)
 		}
 	}
 	for _, c := range w.late {
@@ -139,11 +140,11 @@ func TestInvariants(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		rapid.SyncTest(rt, func(rt *rapid.T) {
-			w := newWorld()
+			w := newSimulation()
 			steps := rapid.IntRange(5, 40).Draw(rt, "steps")
 			for range steps {
 				w.step(rt)
-				w.turn()
+				w.runUntilIdle()
 			}
 			w.finish(rt)
 			w.checkChain(rt)
@@ -152,18 +153,18 @@ func TestInvariants(t *testing.T) {
 	})
 }
 
-func (w *world) step(t *rapid.T) {
+func (w *simulation) step(t *rapid.T) {
 	key := rapid.SampledFrom([]string{"k1", "k1", "k1", "k2"}).Draw(t, "key")
 	replica := rapid.IntRange(0, 1).Draw(t, "replica")
 	name := fmt.Sprintf("n%d", len(w.requests))
 	switch what := rapid.IntRange(0, 19).Draw(t, "what"); {
 	case what < 4:
-		w.start(&request{name: name, key: key, sameAs: rapid.Bool().Draw(t, "same")}, replica)
+		w.start(&request{name: name, key: key, idempotent: rapid.Bool().Draw(t, "same")}, replica)
 	case what < 7:
-		w.start(&request{name: name, key: key, id: "id-" + name, body: "body", sameAs: rapid.Bool().Draw(t, "same")}, replica)
+		w.start(&request{name: name, key: key, id: "id-" + name, body: "body", idempotent: rapid.Bool().Draw(t, "same")}, replica)
 	case what < 9 && len(w.requests) > 0: // again, there or elsewhere
 		if old := rapid.SampledFrom(w.requests).Draw(t, "again"); old.id != "" {
-			again := &request{name: old.name, key: old.key, id: old.id, body: old.body, sameAs: old.sameAs}
+			again := &request{name: old.name, key: old.key, id: old.id, body: old.body, idempotent: old.idempotent}
 			if rapid.IntRange(0, 4).Draw(t, "other body") == 0 {
 				again.body, again.name = "body of "+name, name
 			}
@@ -172,21 +173,21 @@ func (w *world) step(t *rapid.T) {
 	case what == 9 && len(w.requests) > 0:
 		rapid.SampledFrom(w.requests).Draw(t, "gives up").cancel()
 	case what == 10:
-		w.hand(t, key, rapid.SampledFrom([]string{"put", "del", "purge"}).Draw(t, "hand"))
+		w.editManually(t, key, rapid.SampledFrom([]string{"put", "del", "purge"}).Draw(t, "hand"))
 	case what == 11 && len(w.late) > 0:
 		c := rapid.SampledFrom(w.late).Draw(t, "arrives late")
 		w.late = slices.DeleteFunc(w.late, func(other *call) bool { return other == c })
 		_, _ = w.write(t, c.entries)
 	case len(w.waiting) > 0:
 		i := rapid.IntRange(0, len(w.waiting)-1).Draw(t, "call")
-		fate := rapid.SampledFrom([]int{arrives, arrives, arrives, answerLost, answerLost, requestLost, anotherWrite, away}).Draw(t, "fate")
+		fate := rapid.SampledFrom([]int{arrives, arrives, arrives, replyLost, replyLost, requestLost, spuriousConflict, disconnected}).Draw(t, "fate")
 		c := w.waiting[i]
 		w.waiting = slices.Delete(w.waiting, i, i+1)
-		w.let(t, c, fate)
+		w.complete(t, c, fate)
 	}
 }
 
-func (w *world) checkRequests(t *rapid.T) {
+func (w *simulation) checkRequests(t *rapid.T) {
 	effects := w.effects()
 	byID := map[string]*request{}
 	for _, r := range w.requests {
@@ -209,7 +210,7 @@ func (w *world) checkRequests(t *rapid.T) {
 	}
 }
 
-func (w *world) checkSucceeded(t *rapid.T, r *request, effect int) {
+func (w *simulation) checkSucceeded(t *rapid.T, r *request, effect int) {
 	switch {
 	case r.res.Changed && effect != 1:
 		t.Errorf("%s was acknowledged and took effect %d times", r.describe(), effect)
@@ -231,8 +232,9 @@ func (w *world) checkSucceeded(t *rapid.T, r *request, effect int) {
 	}
 }
 
-// checkFailed: an effect there may only be where the outcome is said to be unknown, or was another attempt's.
-func (w *world) checkFailed(t *rapid.T, r *request, effect int) {
+// checkFailed verifies that a failed request had no effect, unless its outcome is reported as
+// unknown or another attempt of the request may have succeeded.
+func (w *simulation) checkFailed(t *rapid.T, r *request, effect int) {
 	e, ok := errors.AsType[*wire.Error](r.err)
 	if !ok {
 		t.Errorf("%s is no error for a caller", r.describe())

@@ -13,26 +13,26 @@ import (
 	"muster/wire"
 )
 
-// slowReads is a bucket whose answers to reads take their time, many at once.
+// slowReads is a bucket whose reads are delayed. Concurrent reads do not delay each other.
 type slowReads struct {
 	*Memory
-	takes time.Duration
-	reads atomic.Int64 // of records
-	memos atomic.Int64
-	dumb  bool // it does not say which revision was in the way
+	latency          time.Duration
+	reads            atomic.Int64 // reads of documents
+	idempotencyReads atomic.Int64
+	hideRevision     bool // omit the current revision from conflicts
 
-	writes int
-	other  int // before that write another replica changes the record
+	writes      int
+	rivalBefore int // simulate a competing write just before the write with this number
 }
 
 func (l *slowReads) Last(ctx context.Context, key string) (Revision, error) {
 	if wire.ValidName(key) {
 		l.reads.Add(1)
 	} else {
-		l.memos.Add(1)
+		l.idempotencyReads.Add(1)
 	}
 	select {
-	case <-time.After(l.takes):
+	case <-time.After(l.latency):
 	case <-ctx.Done():
 		return Revision{}, ctx.Err()
 	}
@@ -47,28 +47,28 @@ func (l *slowReads) Send(e Entry, then func(uint64, error)) {
 }
 
 func (l *slowReads) Write(ctx context.Context, entries []Entry) (uint64, error) {
-	if l.writes++; l.writes == l.other {
+	if l.writes++; l.writes == l.rivalBefore {
 		l.Put("k", []byte("9"))
 	}
 	rev, err := l.Memory.Write(ctx, entries)
-	if _, lost := errors.AsType[*Conflict](err); lost && l.dumb {
+	if _, lost := errors.AsType[*Conflict](err); lost && l.hideRevision {
 		err = &Conflict{}
 	}
 	return rev, err
 }
 
-// late runs a test with a store whose guess of "k" is known.
-func late(t *testing.T, log *slowReads, test func(t *testing.T, s *Store[*string])) {
+// withCachedStore runs test in fake time, with a store that has key "k" in its cache.
+func withCachedStore(t *testing.T, log *slowReads, test func(t *testing.T, s *Store[*string])) {
 	synctest.Test(t, func(t *testing.T) {
 		log.Memory = NewMemory("b")
-		s := New(Log(log), texts, Config{})
+		s := New(Log(log), textCodec, Config{})
 		if _, err := s.Update(t.Context(), "k", Origin{}, appends("0")); err != nil {
 			t.Fatal(err)
 		}
-		synctest.Wait() // until the key's lane has ended: the next change is a group of its own
+		synctest.Wait() // let the key's queue drain, so that the next change starts a new group
 		log.reads.Store(0)
 		test(t, s)
-		time.Sleep(time.Second) // until the last answers are there
+		time.Sleep(time.Second) // let outstanding replies arrive
 	})
 }
 
@@ -84,9 +84,9 @@ func outcome(err error) any { return wire.AsError(err).Details["outcome"] }
 // it was the record which somebody else had written.
 func TestStore_ALostRaceCostsOneRead(t *testing.T) {
 	for _, dumb := range []bool{false, true} {
-		log := &slowReads{takes: 10 * time.Millisecond, dumb: dumb}
-		late(t, log, func(t *testing.T, s *Store[*string]) {
-			log.other = log.writes + 2
+		log := &slowReads{latency: 10 * time.Millisecond, hideRevision: dumb}
+		withCachedStore(t, log, func(t *testing.T, s *Store[*string]) {
+			log.rivalBefore = log.writes + 2
 			const n = 100
 			done := make(chan error, n+1)
 			then := func(_ Result[*string], err error) { done <- err }
@@ -101,10 +101,10 @@ func TestStore_ALostRaceCostsOneRead(t *testing.T) {
 					t.Error(err)
 				}
 			}
-			if took := time.Since(began); took > 200*time.Millisecond || log.writes < log.other {
+			if took := time.Since(began); took > 200*time.Millisecond || log.writes < log.rivalBefore {
 				t.Errorf("dumb %t: it took %v", dumb, took)
 			}
-			if got := log.memos.Load(); !dumb && got != 0 {
+			if got := log.idempotencyReads.Load(); !dumb && got != 0 {
 				t.Errorf("%d outcomes were looked for, though the record was in the way", got)
 			}
 		})
@@ -114,8 +114,8 @@ func TestStore_ALostRaceCostsOneRead(t *testing.T) {
 // Who gives up while the leader is only asked is told that nothing was changed.
 func TestStore_NothingSentIsNothingUnknown(t *testing.T) {
 	log := &slowReads{}
-	late(t, log, func(t *testing.T, s *Store[*string]) {
-		log.takes = 500 * time.Millisecond
+	withCachedStore(t, log, func(t *testing.T, s *Store[*string]) {
+		log.latency = 500 * time.Millisecond
 		for name, change := range map[string]Change[*string]{"a change that changes nothing": changesNothing, "a refused one": func(*string, uint64) (bool, error) {
 			return true, errors.New("no")
 		}} {
@@ -132,7 +132,7 @@ func TestStore_NothingSentIsNothingUnknown(t *testing.T) {
 // The leader is asked for nobody.
 func TestStore_AGroupWithoutCallersReadsNothing(t *testing.T) {
 	log := &slowReads{}
-	late(t, log, func(t *testing.T, s *Store[*string]) {
+	withCachedStore(t, log, func(t *testing.T, s *Store[*string]) {
 		waits := true
 		ctx := While(t.Context(), func() bool { return waits })
 		_, err := s.Update(ctx, "k", Origin{}, func(*string, uint64) (bool, error) {
@@ -148,9 +148,9 @@ func TestStore_AGroupWithoutCallersReadsNothing(t *testing.T) {
 // Nor is it for a group that lost a race while its callers gave up, and whose earlier outcomes would be looked for.
 func TestStore_ALostRaceOfNobodyReadsNothing(t *testing.T) {
 	for _, dumb := range []bool{false, true} {
-		log := &slowReads{dumb: dumb}
-		late(t, log, func(t *testing.T, s *Store[*string]) {
-			log.other = log.writes + 1
+		log := &slowReads{hideRevision: dumb}
+		withCachedStore(t, log, func(t *testing.T, s *Store[*string]) {
+			log.rivalBefore = log.writes + 1
 			waits := true
 			log.Fault(func(op, _ string) error {
 				waits = waits && op != "write"
@@ -158,8 +158,8 @@ func TestStore_ALostRaceOfNobodyReadsNothing(t *testing.T) {
 			})
 			from := Origin{RequestID: "x", Digest: "aa", MemoKey: "_memo.x"}
 			_, err := s.Update(While(t.Context(), func() bool { return waits }), "k", from, appends("1"))
-			if wire.AsError(err).Code != wire.Contended || log.reads.Load() != 0 || log.memos.Load() != 0 {
-				t.Errorf("dumb %t: %v, after %d reads of records and %d of outcomes", dumb, err, log.reads.Load(), log.memos.Load())
+			if wire.AsError(err).Code != wire.Contended || log.reads.Load() != 0 || log.idempotencyReads.Load() != 0 {
+				t.Errorf("dumb %t: %v, after %d reads of records and %d of outcomes", dumb, err, log.reads.Load(), log.idempotencyReads.Load())
 			}
 		})
 	}
@@ -170,7 +170,7 @@ func TestStore_ALostRaceOfNobodyReadsNothing(t *testing.T) {
 func TestStore_WhatNobodyWaitsForIsNotWritten(t *testing.T) {
 	for name, failure := range map[string]error{"a lost race": &Conflict{}, "no leader": errors.New("nobody there")} {
 		log := &slowReads{}
-		late(t, log, func(t *testing.T, s *Store[*string]) {
+		withCachedStore(t, log, func(t *testing.T, s *Store[*string]) {
 			waits, writes := true, 0
 			hold := make(chan struct{})
 			log.Fault(func(op, _ string) error {
@@ -214,7 +214,7 @@ func TestStore_WhatNobodyWaitsForIsNotWritten(t *testing.T) {
 func TestAwaited_IsAskedBeforeEveryWrite(t *testing.T) {
 	m := NewMemory("b")
 	m.Put("k", []byte("1"))
-	s := New(Log(m), texts, Config{})
+	s := New(Log(m), textCodec, Config{})
 	gone := While(t.Context(), func() bool { return false })
 	_, removed := s.RemoveAt(gone, "k", 1, Origin{})
 	_, purged := PurgeAt(gone, m, "k", 1)

@@ -11,85 +11,102 @@ import (
 	"muster/wire"
 )
 
-// Log is what the store asks of a bucket: the revisions of its keys, in order, and writes that name the revision they
-// follow. The product runs on JetStream (package runtime), tests of functions on [Memory].
+// Log is the store's interface to a key-value bucket: ordered revisions of keys, and conditional
+// writes. Revision numbers are sequence numbers of the whole bucket, so those of one key are
+// increasing but not consecutive. "The leader" is the NATS server that leads the bucket's stream.
+// Package kv implements Log on JetStream, and [Memory] implements it for tests.
 //
-// Failures are [*Conflict], [ErrUnsure], [ErrGone] or a [*wire.Error] that is passed on to callers.
+// A method fails with [*Conflict], [ErrUnsure], [ErrGone], or a [*wire.Error], which the store
+// passes on to its caller. The store treats any other error as transient and retries.
 type Log interface {
-	// Bucket is the bucket's name.
+	// Bucket returns the bucket's name.
 	Bucket() string
-	// Epoch changes whenever what was read before may no longer hold: the bucket was made anew, or the link was down.
+	// Epoch returns a number that changes whenever earlier reads may have become invalid, because
+	// the bucket was recreated or the connection was lost.
 	Epoch() uint64
-	// MaxValue is the size in bytes of the largest value that can be stored.
+	// MaxValue returns the size in bytes of the largest value that can be stored.
 	MaxValue() int
-	// Last reads the last revision of key from the leader; Revision 0 when there is none.
+	// Last reads the latest revision of key from the leader. Its Revision is 0 if there is none.
 	Last(ctx context.Context, key string) (Revision, error)
-	// Confirm tells, for all keys at once, what has not changed: it calls then with a function that tells whether rev, read
-	// in the present Epoch, is still the last revision of key as of a moment behind the call; or with nil when it cannot
-	// tell now. then must not wait.
-	Confirm(then func(unchanged func(key string, rev uint64) bool))
-	// After reads the first revision of key behind rev that is still stored; Revision 0 when there is none.
+	// Confirm validates cached revisions of all keys with a single request to the leader. It passes
+	// callback a function that reports whether rev, which must have been read in the current Epoch,
+	// was still the latest revision of key at some time after Confirm was called. It passes nil if
+	// it cannot find out. callback must not block.
+	Confirm(callback func(unchanged func(key string, rev uint64) bool))
+	// After reads the oldest retained revision of key that is newer than rev. Its Revision is 0 if
+	// there is none.
 	After(ctx context.Context, key string, rev uint64) (Revision, error)
-	// At reads one revision by its number; [ErrGone] when it is no longer stored.
+	// At reads a revision by number. It returns [ErrGone] if the revision is no longer stored.
 	At(ctx context.Context, rev uint64) (Revision, error)
-	// Write stores all entries or none, with successive revisions, and returns the last one. An entry whose key is not
-	// at its Follows fails the whole with [*Conflict].
+	// Write stores entries atomically under consecutive revisions and returns the last revision. It
+	// fails with [*Conflict] if the latest revision of any entry's key differs from the entry's
+	// Follows.
 	Write(ctx context.Context, entries []Entry) (uint64, error)
-	// Send is Write of one entry that does not wait: then is called once with the outcome, on a goroutine that it must
-	// not hold up.
-	Send(entry Entry, then func(uint64, error))
-	// Keys lists the keys that are one name, in order, markers included.
+	// Send is the asynchronous form of Write for a single entry. callback is called once with the
+	// outcome and must not block.
+	Send(entry Entry, callback func(uint64, error))
+	// Keys returns the sorted keys of the bucket's records, including deleted ones. It omits
+	// auxiliary keys, such as those of idempotency records.
 	Keys(ctx context.Context) ([]string, error)
 }
 
 // Revision is one stored revision of a key.
 type Revision = wire.Revision
 
-// Entry is one value to write.
+// Entry is a conditional write of one key.
 type Entry struct {
 	Key     string
 	Value   []byte
 	Header  map[string][]string
-	Follows uint64        // the key's last revision, 0 for none
-	TTL     time.Duration // 0: for ever
-	Beside  bool          // only where there is room beside what it replaces; a full bucket may take what is no larger than that
+	Follows uint64        // expected latest revision of the key; 0 if the key must have none
+	TTL     time.Duration // 0 for no expiry
+
+	// Beside makes the write fail in a full bucket. Without it, a full bucket may still accept a
+	// value that is no larger than the value it replaces.
+	Beside bool
 }
 
-// Conflict says that a key was not at the revision that a write should follow. Nothing was written.
-type Conflict struct{ Found uint64 } // Found is the revision of one of the keys, 0 when the server did not say
+// Conflict reports that a key was not at the revision that a write expected. Nothing was written.
+// Found is the current revision of the conflicting key, or 0 if the server did not report it.
+type Conflict struct{ Found uint64 }
 
 func (c *Conflict) Error() string {
 	return fmt.Sprintf("another write came first, at revision %d", c.Found)
 }
 
 var (
-	// ErrUnsure says that no answer came: the write may be stored, now or later.
-	ErrUnsure = errors.New("no answer to a write")
-	// ErrGone says that a revision is no longer stored.
+	// ErrUnsure reports that a write was not acknowledged. It may be stored already, later or
+	// never.
+	ErrUnsure = errors.New("write was not acknowledged")
+	// ErrGone reports that a revision is no longer stored.
 	ErrGone = errors.New("revision no longer stored")
 )
 
-// Read reads the last revision of a key from the leader, for what is not kept in a [Store]. It insists for as long as the
-// contract allows, and then says why it failed.
+// Read reads the latest revision of key from the leader, for data that no [Store] manages. It
+// retries transient failures until the retry budget is used up.
 func Read(ctx context.Context, log Log, key string) (rev Revision, err error) {
-	err = insist(ctx, log, func(ctx context.Context) (err error) {
+	err = withRetries(ctx, log, func(ctx context.Context) (err error) {
 		rev, err = log.Last(ctx, key)
 		return err
 	})
 	return rev, err
 }
 
-// KeptRevisions is how many revisions of a key a bucket of record keeps.
+// KeptRevisions is the number of revisions per key that a bucket of records retains.
 const KeptRevisions = 256
 
-// Before reads the revision of a key that another one followed: Revision 0 when there was none. kept is false when it is no longer
-// stored, or nobody can tell. What our writes followed they say themselves; for what was written by hand it is looked for.
-func Before(ctx context.Context, log Log, r Revision) (previous Revision, kept bool, err error) {
+// Before reads the revision of r's key that preceded r. previous.Revision is 0 if there was none.
+// retained is false if the previous revision is no longer stored or cannot be determined.
+//
+// A revision written by Muster names its predecessor in a header. A revision that was rewritten to
+// make up for lost events has the ce-instead header, which takes precedence and names the last
+// revision whose event was lost. For a revision written manually, Before searches the bucket.
+func Before(ctx context.Context, log Log, r Revision) (previous Revision, retained bool, err error) {
 	if r.Purge {
 		return previous, false, nil
 	}
-	if said := cmp.Or(r.First(wire.HeaderCEInstead), r.First(wire.HeaderCEPrevious)); said != "" {
-		n, err := strconv.ParseUint(said, 10, 64)
+	if header := cmp.Or(r.First(wire.HeaderCEInstead), r.First(wire.HeaderCEPrevious)); header != "" {
+		n, err := strconv.ParseUint(header, 10, 64)
 		if err != nil || n == 0 {
 			return previous, err == nil, nil
 		}
@@ -108,12 +125,14 @@ func Before(ctx context.Context, log Log, r Revision) (previous Revision, kept b
 			return previous, false, err
 		}
 	}
-	return previous, n < KeptRevisions, nil // where so many came later, it may have pushed out others
+	return previous, n < KeptRevisions, nil // with a full history, a predecessor may have been evicted
 }
 
-// LastBefore reads the last revision of a key before a number; Revision 0 when none is stored.
+// LastBefore reads the newest stored revision of key whose number is less than before. Its Revision
+// is 0 if there is none.
 func LastBefore(ctx context.Context, log Log, key string, before uint64) (found Revision, err error) {
-	// What is looked for lies between found and before. Most keys that are asked for were written not long ago.
+	// Invariant: the result is found, or lies between found and before. Most keys were written
+	// recently, so search backwards in growing steps until the first hit, and then bisect.
 	for step := uint64(1); found.Revision+1 < before; {
 		at := found.Revision + (before-found.Revision-1)/2
 		if found.Revision == 0 {
@@ -133,30 +152,33 @@ func LastBefore(ctx context.Context, log Log, key string, before uint64) (found 
 	return found, nil
 }
 
-// ReadAt reads one revision by its number, as [Read] reads the last; [ErrGone] when it is no longer stored.
+// ReadAt reads a revision by number, retrying like [Read]. It returns [ErrGone] if the revision is
+// no longer stored.
 func ReadAt(ctx context.Context, log Log, revision uint64) (r Revision, err error) {
-	err = insist(ctx, log, func(ctx context.Context) (err error) {
+	err = withRetries(ctx, log, func(ctx context.Context) (err error) {
 		r, err = log.At(ctx, revision)
 		return err
 	})
 	return r, err
 }
 
+// readAfter is [Log.After] with retries.
 func readAfter(ctx context.Context, log Log, key string, revision uint64) (r Revision, err error) {
-	err = insist(ctx, log, func(ctx context.Context) (err error) {
+	err = withRetries(ctx, log, func(ctx context.Context) (err error) {
 		r, err = log.After(ctx, key, revision)
 		return err
 	})
 	return r, err
 }
 
-// First reads the oldest revision of a key that is stored; Revision 0 when there is none.
+// First reads the oldest stored revision of key. Its Revision is 0 if there is none.
 func First(ctx context.Context, log Log, key string) (Revision, error) {
 	return readAfter(ctx, log, key, 0)
 }
 
-// Between reads the revisions of a key behind one and up to another, in order; [ErrGone] when newer ones have pushed some out.
-func Between(ctx context.Context, log Log, key string, after, last uint64, see func(Revision)) error {
+// Between calls visit for each revision of key in the range (after, last], in order. It returns
+// [ErrGone] if some of those revisions have been evicted from the key's history.
+func Between(ctx context.Context, log Log, key string, after, last uint64, visit func(Revision)) error {
 	for after < last {
 		r, err := readAfter(ctx, log, key, after)
 		if err != nil {
@@ -165,12 +187,14 @@ func Between(ctx context.Context, log Log, key string, after, last uint64, see f
 		if r.Revision == 0 || r.Revision > last {
 			return ErrGone
 		}
-		if r.First(wire.HeaderCEPrevious) != strconv.FormatUint(after, 10) { // the oldest go first: while this one is there, none is missing
+		// r does not name after as its predecessor, so there may be a gap. The oldest revisions are
+		// evicted first, so nothing is missing if revision after is still stored.
+		if r.First(wire.HeaderCEPrevious) != strconv.FormatUint(after, 10) {
 			if _, err := ReadAt(ctx, log, after); err != nil {
 				return err
 			}
 		}
-		see(r)
+		visit(r)
 		after = r.Revision
 	}
 	return nil

@@ -10,38 +10,37 @@ import (
 	"muster/wire"
 )
 
-// Memory is a bucket in memory, for tests of what is built on the store. Its rules are those of JetStream with a history
-// of 256; the conformance suite holds both to them.
+// Memory is an in-memory [Log] for testing code that uses the store. It behaves like a JetStream
+// bucket that retains [KeptRevisions] revisions per key; a conformance test suite runs against
+// both.
 type Memory struct {
 	mu       sync.Mutex
 	bucket   string
-	revision uint64
-	byKey    map[string][]stored
-	now      func() time.Time
+	revision uint64                      // latest revision of the whole bucket
+	byKey    map[string][]storedRevision // history of each key, oldest first
 	fault    func(op string, key string) error
 }
 
-type stored struct {
+type storedRevision struct {
 	Revision
-	expires time.Time
+	expires time.Time // zero for no expiry
 }
 
-const memoryHistory = KeptRevisions
-
-// NewMemory makes an empty bucket.
+// NewMemory returns an empty bucket with the given name.
 func NewMemory(bucket string) *Memory {
-	return &Memory{bucket: bucket, byKey: map[string][]stored{}, now: time.Now}
+	return &Memory{bucket: bucket, byKey: map[string][]storedRevision{}}
 }
 
-// Fault makes calls fail: f is asked with "last", "after", "at", "write", or "acked" for a write that is stored but whose
-// answer may be lost.
+// Fault installs a fault injector. f is called with the bucket locked, and an error from f fails
+// the operation. op is "last", "after", "at" or "write" before the method of that name runs. It is
+// "acked" after a write has been stored, to simulate a lost acknowledgement.
 func (m *Memory) Fault(f func(op, key string) error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.fault = f
 }
 
-func (m *Memory) fail(op, key string) error {
+func (m *Memory) injectFault(op, key string) error {
 	if m.fault == nil {
 		return nil
 	}
@@ -54,11 +53,13 @@ func (m *Memory) Bucket() string { return m.bucket }
 // Epoch implements [Log].
 func (m *Memory) Epoch() uint64 { return 0 }
 
-// MaxValue implements [Log].
+// MaxValue implements [Log]. The limit is NATS's default payload size less an allowance for
+// headers.
 func (m *Memory) MaxValue() int { return 1<<20 - 16<<10 }
 
-func (m *Memory) live(key string) []stored {
-	revs := slices.DeleteFunc(m.byKey[key], func(r stored) bool { return !r.expires.IsZero() && m.now().After(r.expires) })
+// unexpired drops the expired revisions of key and returns the rest. m.mu must be held.
+func (m *Memory) unexpired(key string) []storedRevision {
+	revs := slices.DeleteFunc(m.byKey[key], func(r storedRevision) bool { return !r.expires.IsZero() && time.Now().After(r.expires) })
 	if revs != nil {
 		m.byKey[key] = revs
 	}
@@ -66,12 +67,12 @@ func (m *Memory) live(key string) []stored {
 }
 
 // Confirm implements [Log].
-func (m *Memory) Confirm(then func(func(string, uint64) bool)) {
-	go then(func(key string, rev uint64) bool {
+func (m *Memory) Confirm(callback func(func(string, uint64) bool)) {
+	go callback(func(key string, rev uint64) bool {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		revs := m.live(key)
-		return m.fail("last", key) == nil && len(revs) > 0 && revs[len(revs)-1].Revision.Revision == rev
+		revs := m.unexpired(key)
+		return m.injectFault("last", key) == nil && len(revs) > 0 && revs[len(revs)-1].Revision.Revision == rev
 	})
 }
 
@@ -79,10 +80,10 @@ func (m *Memory) Confirm(then func(func(string, uint64) bool)) {
 func (m *Memory) Last(_ context.Context, key string) (Revision, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.fail("last", key); err != nil {
+	if err := m.injectFault("last", key); err != nil {
 		return Revision{}, err
 	}
-	if revs := m.live(key); len(revs) > 0 {
+	if revs := m.unexpired(key); len(revs) > 0 {
 		return revs[len(revs)-1].Revision, nil
 	}
 	return Revision{}, nil
@@ -92,10 +93,10 @@ func (m *Memory) Last(_ context.Context, key string) (Revision, error) {
 func (m *Memory) After(_ context.Context, key string, rev uint64) (Revision, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.fail("after", key); err != nil {
+	if err := m.injectFault("after", key); err != nil {
 		return Revision{}, err
 	}
-	for _, r := range m.live(key) {
+	for _, r := range m.unexpired(key) {
 		if r.Revision.Revision > rev {
 			return r.Revision, nil
 		}
@@ -107,11 +108,11 @@ func (m *Memory) After(_ context.Context, key string, rev uint64) (Revision, err
 func (m *Memory) At(_ context.Context, rev uint64) (Revision, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.fail("at", ""); err != nil {
+	if err := m.injectFault("at", ""); err != nil {
 		return Revision{}, err
 	}
 	for key := range m.byKey {
-		for _, r := range m.live(key) {
+		for _, r := range m.unexpired(key) {
 			if r.Revision.Revision == rev {
 				return r.Revision, nil
 			}
@@ -124,12 +125,12 @@ func (m *Memory) At(_ context.Context, rev uint64) (Revision, error) {
 func (m *Memory) Write(_ context.Context, entries []Entry) (uint64, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.fail("write", entries[len(entries)-1].Key); err != nil {
+	if err := m.injectFault("write", entries[len(entries)-1].Key); err != nil {
 		return 0, err
 	}
 	for _, e := range entries {
 		last := uint64(0)
-		if revs := m.live(e.Key); len(revs) > 0 {
+		if revs := m.unexpired(e.Key); len(revs) > 0 {
 			last = revs[len(revs)-1].Revision.Revision
 		}
 		if last != e.Follows {
@@ -137,59 +138,61 @@ func (m *Memory) Write(_ context.Context, entries []Entry) (uint64, error) {
 		}
 	}
 	for _, e := range entries {
-		r := stored{Revision: Revision{Key: e.Key, Value: e.Value, Header: e.Header}}
+		r := storedRevision{Revision: Revision{Key: e.Key, Value: e.Value, Header: e.Header}}
 		operation := r.Revision.First(wire.HeaderKVOperation)
 		r.Marker, r.Purge = operation != "", operation == wire.KVPurge
 		if r.Purge {
 			m.byKey[e.Key] = nil
 		}
 		if e.TTL > 0 {
-			r.expires = m.now().Add(e.TTL)
+			r.expires = time.Now().Add(e.TTL)
 		}
 		m.append(r)
 	}
-	return m.revision, m.fail("acked", entries[len(entries)-1].Key)
+	return m.revision, m.injectFault("acked", entries[len(entries)-1].Key)
 }
 
 // Send implements [Log].
-func (m *Memory) Send(e Entry, then func(uint64, error)) {
-	go func() { then(m.Write(context.Background(), []Entry{e})) }()
+func (m *Memory) Send(e Entry, callback func(uint64, error)) {
+	go func() { callback(m.Write(context.Background(), []Entry{e})) }()
 }
 
-func (m *Memory) append(r stored) {
+// append stores r under the next revision number and trims the key's history. m.mu must be held.
+func (m *Memory) append(r storedRevision) {
 	m.revision++
-	r.Revision.Revision, r.Time = m.revision, m.now()
-	revs := append(m.live(r.Key), r)
-	if len(revs) > memoryHistory {
-		revs = slices.Clone(revs[len(revs)-memoryHistory:])
+	r.Revision.Revision, r.Time = m.revision, time.Now()
+	revs := append(m.unexpired(r.Key), r)
+	if len(revs) > KeptRevisions {
+		revs = slices.Clone(revs[len(revs)-KeptRevisions:])
 	}
 	m.byKey[r.Key] = revs
 }
 
-// Put stores a value as an operator would by hand.
+// Put stores a value unconditionally and without headers, like "nats kv put".
 func (m *Memory) Put(key string, value []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.append(stored{Revision: Revision{Key: key, Value: value}})
+	m.append(storedRevision{Revision: Revision{Key: key, Value: value}})
 }
 
-// Delete removes a key as an operator would by hand, with its history if purge is set.
+// Delete writes a tombstone for key, like "nats kv del". If purge is true, it also removes the
+// key's history.
 func (m *Memory) Delete(key string, purge bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if purge {
 		m.byKey[key] = nil
 	}
-	m.append(stored{Revision: Revision{Key: key, Marker: true, Purge: purge}})
+	m.append(storedRevision{Revision: Revision{Key: key, Marker: true, Purge: purge}})
 }
 
-// Keys implements [Log].
+// Keys implements [Log]. It treats keys that contain a dot as auxiliary and omits them.
 func (m *Memory) Keys(context.Context) ([]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var keys []string
 	for key := range m.byKey {
-		if len(m.live(key)) > 0 && !strings.ContainsRune(key, '.') {
+		if len(m.unexpired(key)) > 0 && !strings.ContainsRune(key, '.') {
 			keys = append(keys, key)
 		}
 	}

@@ -35,21 +35,21 @@ var codec = store.Codec[tally]{
 	Clone: maps.Clone[tally],
 }
 
-// network stands between two stores and the bucket they share. Every call waits in it until the test says what becomes
-// of it; the bucket itself is touched by the test's own goroutine only.
+// network simulates the connection between two stores and their shared bucket. Each call blocks
+// until the test chooses its fate. Only the test's goroutine accesses the bucket.
 type network struct {
 	bucket *store.Memory
 	calls  chan *call
-	late   []*call // requests that were given up on, and may arrive yet
+	late   []*call // writes that timed out and may still arrive
 
-	revisions map[uint64]revision // all that were ever stored, markers included
-	last      map[string]uint64   // of each key
+	revisions map[uint64]revision // every revision ever stored, including tombstones
+	last      map[string]uint64   // latest revision of each key
 }
 
 type revision struct {
 	store.Revision
 	follows uint64
-	hand    bool // by an operator
+	manual  bool // written by an operator instead of a store
 	doc     tally
 }
 
@@ -57,10 +57,10 @@ type revision struct {
 type call struct {
 	entries []store.Entry // of a write
 	read    func() (store.Revision, error)
-	answer  chan answer
+	reply   chan reply
 }
 
-type answer struct {
+type reply struct {
 	number uint64
 	rev    store.Revision
 	err    error
@@ -73,86 +73,86 @@ func newNetwork() *network {
 	}
 }
 
-// port is the bucket as a store sees it, through the network.
-type port struct {
+// networkLog is a [store.Log] that reaches the bucket through the simulated network.
+type networkLog struct {
 	*store.Memory
 	n *network
 }
 
-func (p port) ask(c *call) answer {
-	c.answer = make(chan answer, 1)
+func (p networkLog) roundTrip(c *call) reply {
+	c.reply = make(chan reply, 1)
 	p.n.calls <- c
-	return <-c.answer
+	return <-c.reply
 }
 
-func (p port) Last(ctx context.Context, key string) (store.Revision, error) {
-	a := p.ask(&call{read: func() (store.Revision, error) { return p.Memory.Last(ctx, key) }})
+func (p networkLog) Last(ctx context.Context, key string) (store.Revision, error) {
+	a := p.roundTrip(&call{read: func() (store.Revision, error) { return p.Memory.Last(ctx, key) }})
 	return a.rev, a.err
 }
 
-func (p port) After(ctx context.Context, key string, rev uint64) (store.Revision, error) {
-	a := p.ask(&call{read: func() (store.Revision, error) { return p.Memory.After(ctx, key, rev) }})
+func (p networkLog) After(ctx context.Context, key string, rev uint64) (store.Revision, error) {
+	a := p.roundTrip(&call{read: func() (store.Revision, error) { return p.Memory.After(ctx, key, rev) }})
 	return a.rev, a.err
 }
 
-func (p port) At(ctx context.Context, rev uint64) (store.Revision, error) {
-	a := p.ask(&call{read: func() (store.Revision, error) { return p.Memory.At(ctx, rev) }})
+func (p networkLog) At(ctx context.Context, rev uint64) (store.Revision, error) {
+	a := p.roundTrip(&call{read: func() (store.Revision, error) { return p.Memory.At(ctx, rev) }})
 	return a.rev, a.err
 }
 
-func (p port) Write(_ context.Context, entries []store.Entry) (uint64, error) {
-	a := p.ask(&call{entries: entries})
+func (p networkLog) Write(_ context.Context, entries []store.Entry) (uint64, error) {
+	a := p.roundTrip(&call{entries: entries})
 	return a.number, a.err
 }
 
-func (p port) Send(e store.Entry, then func(uint64, error)) {
+func (p networkLog) Send(e store.Entry, then func(uint64, error)) {
 	go func() { then(p.Write(context.Background(), []store.Entry{e})) }()
 }
 
-// What can become of a call.
+// Possible fates of a call.
 const (
-	arrives      = iota
-	answerLost   // it arrives, and its answer does not
-	requestLost  // neither; it may still arrive later
-	anotherWrite // the server says that another write is in flight, whatever is true
-	away         // there is no connection: it was not sent
+	arrives          = iota
+	replyLost        // the call is executed, but its reply is lost
+	requestLost      // the call times out; a write may still arrive later
+	spuriousConflict // the server reports a conflict with an in-flight write
+	disconnected     // the call is not sent
 	fates
 )
 
-var errAway = wire.Errorf(wire.Unavailable, "not connected").With("reason", wire.NotConnected)
+var errDisconnected = wire.Errorf(wire.Unavailable, "not connected").With("reason", wire.NotConnected)
 
-// let a call have its fate.
-func (n *network) let(t rapid.TB, c *call, fate int) {
+// complete finishes a call with the given fate.
+func (n *network) complete(t rapid.TB, c *call, fate int) {
 	switch {
-	case fate == away:
-		c.answer <- answer{err: errAway}
-	case c.read != nil && (fate == answerLost || fate == requestLost):
-		c.answer <- answer{err: errors.New("no answer")}
+	case fate == disconnected:
+		c.reply <- reply{err: errDisconnected}
+	case c.read != nil && (fate == replyLost || fate == requestLost):
+		c.reply <- reply{err: errors.New("no answer")}
 	case c.read != nil:
 		rev, err := c.read()
-		c.answer <- answer{rev: rev, err: err}
-	case fate == anotherWrite:
-		c.answer <- answer{err: &store.Conflict{}}
+		c.reply <- reply{rev: rev, err: err}
+	case fate == spuriousConflict:
+		c.reply <- reply{err: &store.Conflict{}}
 	case fate == requestLost:
 		n.late = append(n.late, c)
-		c.answer <- answer{err: store.ErrUnsure}
+		c.reply <- reply{err: store.ErrUnsure}
 	default:
 		number, err := n.write(t, c.entries)
-		if fate == answerLost {
+		if fate == replyLost {
 			err = store.ErrUnsure
 		}
-		c.answer <- answer{number: number, err: err}
+		c.reply <- reply{number: number, err: err}
 	}
 }
 
-// write has the bucket take a write, and notes what was stored.
+// write applies a write to the bucket and records the new revisions.
 func (n *network) write(t rapid.TB, entries []store.Entry) (uint64, error) {
 	last, err := n.bucket.Write(context.Background(), entries)
 	if err != nil {
 		return 0, err
 	}
 	for i, e := range entries {
-		n.note(t, revision{
+		n.record(t, revision{
 			Revision: store.Revision{Key: e.Key, Revision: last - uint64(len(entries)-1-i), Value: e.Value, Header: e.Header},
 			follows:  e.Follows,
 		})
@@ -160,10 +160,10 @@ func (n *network) write(t rapid.TB, entries []store.Entry) (uint64, error) {
 	return last, nil
 }
 
-func (n *network) note(t rapid.TB, r revision) {
+func (n *network) record(t rapid.TB, r revision) {
 	t.Helper()
 	n.revisions[r.Revision.Revision] = r
-	if !wire.ValidName(r.Key) { // a memo
+	if !wire.ValidName(r.Key) { // an idempotency record
 		return
 	}
 	r.doc = tally{}
@@ -173,33 +173,33 @@ func (n *network) note(t rapid.TB, r revision) {
 			t.Fatalf("stored under %s: %q", r.Key, r.Value)
 		}
 	}
-	if !r.hand && r.follows != n.last[r.Key] {
+	if !r.manual && r.follows != n.last[r.Key] {
 		t.Fatalf("revision %d of %s follows %d, the last was %d", r.Revision.Revision, r.Key, r.follows, n.last[r.Key])
 	}
 	n.revisions[r.Revision.Revision] = r
 	n.last[r.Key] = r.Revision.Revision
 }
 
-// hand does what an operator does with nats kv.
-func (n *network) hand(t rapid.TB, key, what string) {
-	switch what {
+// editManually puts, deletes or purges key, as an operator would with "nats kv".
+func (n *network) editManually(t rapid.TB, key, action string) {
+	switch action {
 	case "put":
 		n.bucket.Put(key, []byte(`{"operator":1}`))
 	default:
-		n.bucket.Delete(key, what == "purge")
+		n.bucket.Delete(key, action == "purge")
 	}
 	r, err := n.bucket.Last(context.Background(), key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.note(t, revision{Revision: r, hand: true})
+	n.record(t, revision{Revision: r, manual: true})
 }
 
 // effects counts how often each change took effect: what each write of a store added to the revision it follows.
 func (n *network) effects() map[string]int {
 	effects := map[string]int{}
 	for _, r := range n.revisions {
-		if r.hand {
+		if r.manual {
 			continue
 		}
 		for name, count := range r.doc {
@@ -209,13 +209,14 @@ func (n *network) effects() map[string]int {
 	return effects
 }
 
-// checkChain checks what each stored revision must be, whoever wrote it.
+// checkChain verifies that each revision written by a store names its predecessor and loses none of
+// the predecessor's changes.
 func (n *network) checkChain(t rapid.TB) {
 	t.Helper()
 	numbers := slices.Sorted(maps.Keys(n.revisions))
 	for _, number := range numbers {
 		r := n.revisions[number]
-		if r.hand || !wire.ValidName(r.Key) {
+		if r.manual || !wire.ValidName(r.Key) {
 			continue
 		}
 		if previous := r.Header[wire.HeaderCEPrevious]; len(previous) != 1 || previous[0] != strconv.FormatUint(r.follows, 10) {
@@ -229,8 +230,8 @@ func (n *network) checkChain(t rapid.TB) {
 	}
 }
 
-// settle appends incoming calls to waiting until none has come for the quiet period.
-func (n *network) settle(waiting []*call, quiet time.Duration) []*call {
+// collectCalls appends incoming calls to waiting until no call has arrived for the quiet period.
+func (n *network) collectCalls(waiting []*call, quiet time.Duration) []*call {
 	for {
 		select {
 		case c := <-n.calls:

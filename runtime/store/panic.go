@@ -5,7 +5,8 @@ import (
 	"runtime/debug"
 )
 
-// Panic is the error of a call that panicked. It has the stack in its text, which is for the log.
+// Panic is the error for a recovered panic. Its message includes the stack trace, so it belongs in
+// the log rather than in a reply.
 type Panic struct {
 	value any
 	stack []byte
@@ -13,8 +14,9 @@ type Panic struct {
 
 func (p *Panic) Error() string { return fmt.Sprintf("panic: %v\n%s", p.value, p.stack) }
 
-// Try calls f and returns a panic of it as a [*Panic]. What decides on stored or received data runs in it: the same data comes
-// to every replica, and one after the other would end, with all functions that it runs.
+// Try calls f and converts a panic into a [*Panic] error. Use it around code that processes stored
+// or received data. Every Muster replica sees the same data, so one bad value would otherwise crash
+// all replicas in turn.
 func Try(f func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {

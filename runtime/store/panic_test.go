@@ -10,12 +10,12 @@ import (
 
 // A change, a document or a caller's own callback that panics fails the request that it belongs to, and nobody else's.
 func TestStore_APanicIsOneRequestsError(t *testing.T) {
-	codec := texts
+	codec := textCodec
 	codec.Decode = func(b []byte) (*string, error) {
 		if string(b) == "poison" {
 			panic("decode")
 		}
-		return texts.Decode(b)
+		return textCodec.Decode(b)
 	}
 	log := NewMemory("b")
 	s := New(log, codec, Config{})

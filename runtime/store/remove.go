@@ -9,58 +9,64 @@ import (
 	"muster/wire"
 )
 
-// RemoveAt removes a document if it is at that revision; false when the key holds another one, which stays. It is a change
-// like others, with an event that has no data.
-func (s *Store[D]) RemoveAt(ctx context.Context, key string, revision uint64, from Origin) (removed bool, err error) {
-	header := s.header(key, s.cfg.NewID(), revision, []*waiter[D]{{from: from, changed: true}})
+// This file has the conditional deletes and the conditional create, which write directly to the
+// bucket and bypass the store's per-key queues.
+
+// RemoveAt deletes the document under key if it is at the given revision. removed is true if the
+// key is absent afterwards, and false if the key holds a different revision, which is left in
+// place. Like any other change, the deletion is published as an event; the event has no data.
+func (s *Store[D]) RemoveAt(ctx context.Context, key string, revision uint64, origin Origin) (removed bool, err error) {
+	header := s.eventHeaders(key, s.cfg.NewID(), revision, []*waiter[D]{{origin: origin, changed: true}})
 	markDeleted(header)
-	return removeAt(ctx, s.log, Entry{Key: key, Header: header, Follows: revision})
+	return writeMarker(ctx, s.log, Entry{Key: key, Header: header, Follows: revision})
 }
 
+// markDeleted turns the headers of a revision into those of a tombstone.
 func markDeleted(header map[string][]string) {
 	delete(header, wire.HeaderCEDataContentType)
 	header[wire.HeaderKVOperation] = []string{wire.KVDelete}
 }
 
-// DeleteAt is RemoveAt for what is not kept in a [Store].
+// DeleteAt is like [Store.RemoveAt], for data that no [Store] manages. It writes no event headers.
 func DeleteAt(ctx context.Context, log Log, key string, revision uint64) (removed bool, err error) {
-	return removeAt(ctx, log, Entry{Key: key, Header: map[string][]string{wire.HeaderKVOperation: {wire.KVDelete}}, Follows: revision})
+	return writeMarker(ctx, log, Entry{Key: key, Header: map[string][]string{wire.HeaderKVOperation: {wire.KVDelete}}, Follows: revision})
 }
 
-// PurgeAt removes a key with all revisions it ever had if it is at that revision; false when it holds another one, which stays.
+// PurgeAt is like [DeleteAt], but also removes the key's history.
 func PurgeAt(ctx context.Context, log Log, key string, revision uint64) (removed bool, err error) {
 	header := map[string][]string{wire.HeaderKVOperation: {wire.KVPurge}, wire.HeaderRollup: {wire.RollupSubject}}
-	return removeAt(ctx, log, Entry{Key: key, Header: header, Follows: revision})
+	return writeMarker(ctx, log, Entry{Key: key, Header: header, Follows: revision})
 }
 
-// removeAt writes a marker, and tells whether the key holds nothing then.
-func removeAt(ctx context.Context, log Log, marker Entry) (removed bool, err error) {
-	unsure := false
-	err = insist(ctx, log, func(ctx context.Context) error {
+// writeMarker writes a delete or purge tombstone and reports whether the key is absent afterwards.
+func writeMarker(ctx context.Context, log Log, marker Entry) (removed bool, err error) {
+	maybeStored := false
+	err = withRetries(ctx, log, func(ctx context.Context) error {
 		_, err := log.Write(ctx, []Entry{marker})
-		unsure = unsure || errors.Is(err, ErrUnsure)
+		maybeStored = maybeStored || errors.Is(err, ErrUnsure)
 		return err
 	})
 	if err == nil {
 		markStored(ctx)
 		return true, nil
 	}
-	if _, lost := errors.AsType[*Conflict](err); !lost {
-		return false, withOutcome(err, unsure)
+	if _, conflict := errors.AsType[*Conflict](err); !conflict {
+		return false, markUnknownIf(err, maybeStored)
 	}
-	rev, err := Read(ctx, log, marker.Key) // it may be gone, by a write of ours whose answer was lost
+	rev, err := Read(ctx, log, marker.Key) // the conflict may be with an unacknowledged copy of this write
 	if err != nil {
-		return false, withOutcome(err, unsure)
+		return false, markUnknownIf(err, maybeStored)
 	}
-	if unsure && rev.Absent() {
+	if maybeStored && rev.Absent() {
 		markStored(ctx)
 	}
 	return rev.Absent(), nil
 }
 
-// Create stores a value under a key that holds nothing, and returns its revision: 0 when something of others is there.
+// Create stores value under key if the key is absent, and returns the new revision. It returns 0
+// and no error if another writer's value is already there.
 func Create(ctx context.Context, log Log, key string, value []byte) (revision uint64, err error) {
-	id := nuid.Next() // tells its own write again whose answer was lost
+	id := nuid.Next() // identifies this write if its acknowledgement is lost
 	for {
 		rev, err := Read(ctx, log, key)
 		switch {
@@ -71,7 +77,7 @@ func Create(ctx context.Context, log Log, key string, value []byte) (revision ui
 		case !rev.Absent():
 			return 0, nil
 		}
-		err = insist(ctx, log, func(ctx context.Context) (err error) {
+		err = withRetries(ctx, log, func(ctx context.Context) (err error) {
 			revision, err = log.Write(ctx, []Entry{{
 				Key: key, Value: value, Follows: rev.Revision, Header: map[string][]string{wire.HeaderCEID: {id}},
 			}})
@@ -80,7 +86,7 @@ func Create(ctx context.Context, log Log, key string, value []byte) (revision ui
 		if err == nil {
 			return revision, nil
 		}
-		if _, lost := errors.AsType[*Conflict](err); !lost {
+		if _, conflict := errors.AsType[*Conflict](err); !conflict {
 			return 0, err
 		}
 	}

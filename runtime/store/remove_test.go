@@ -7,13 +7,13 @@ import (
 	"muster/wire"
 )
 
-// deaf is a log that does not hear the answer to its first write.
-type deaf struct {
+// lostAckLog stores its first write but reports it as unacknowledged.
+type lostAckLog struct {
 	*Memory
 	written bool
 }
 
-func (d *deaf) Write(ctx context.Context, entries []Entry) (uint64, error) {
+func (d *lostAckLog) Write(ctx context.Context, entries []Entry) (uint64, error) {
 	revision, err := d.Memory.Write(ctx, entries)
 	if !d.written {
 		d.written = true
@@ -24,7 +24,7 @@ func (d *deaf) Write(ctx context.Context, entries []Entry) (uint64, error) {
 
 // Who creates a key and does not hear of it has created it, and does not look for another place for what is there.
 func TestCreate_KnowsItsOwnWriteAgain(t *testing.T) {
-	log := &deaf{Memory: NewMemory(wire.BucketNetworks)}
+	log := &lostAckLog{Memory: NewMemory(wire.BucketNetworks)}
 	revision, err := Create(t.Context(), log, "k", []byte("mine"))
 	if err != nil || revision != 1 {
 		t.Errorf("revision %d, %v; want 1", revision, err)

@@ -8,84 +8,93 @@ import (
 	"muster/wire"
 )
 
-// An outage is reported as Unavailable within 2 s. Under overload these limits grow; see [delayOf].
+// Timeouts for calls to the bucket ([Log]), chosen so that an outage is reported as Unavailable
+// within 2 s. Under overload they are extended in proportion to the current reply delay.
 const (
-	attemptTimeout = 600 * time.Millisecond  // for one answer of the log
-	patience       = 1400 * time.Millisecond // for all attempts of one operation
-	retryEvery     = 20 * time.Millisecond
+	attemptTimeout = 600 * time.Millisecond  // limit for one call
+	retryBudget    = 1400 * time.Millisecond // limit for all attempts of one operation
+	retryInterval  = 20 * time.Millisecond
 )
 
-// delayed is a [Log] that can tell overload from an outage.
-type delayed interface {
-	// Delay is how late its answers currently are. It is zero while they are prompt or absent.
+// delayReporter is an optional interface of a [Log] that distinguishes overload from an outage.
+type delayReporter interface {
+	// Delay returns how late the server's replies currently are. It is zero if replies are prompt,
+	// and also if there are none.
 	Delay() time.Duration
 }
 
 func delayOf(log Log) time.Duration {
-	if d, ok := log.(delayed); ok {
+	if d, ok := log.(delayReporter); ok {
 		return d.Delay()
 	}
 	return 0
 }
 
-// withAttemptTimeout limits one call of the log.
+// withAttemptTimeout returns a context for a single call to log.
 func withAttemptTimeout(ctx context.Context, log Log) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, attemptTimeout+2*delayOf(log))
 }
 
-// overdue reports whether an operation that should end at end has to give up. Under overload it gets
-// four more round trips.
-func overdue(log Log, end time.Time) bool { return !time.Now().Before(end.Add(4 * delayOf(log))) }
-
-// insist calls the log until it answers or patience runs out.
-func insist(ctx context.Context, log Log, ask func(context.Context) error) error {
-	return insistUntil(ctx, log, time.Now().Add(patience), ask)
+// overdue reports whether an operation has run past its deadline. Under overload the deadline is
+// extended by four round trips.
+func overdue(log Log, deadline time.Time) bool {
+	return !time.Now().Before(deadline.Add(4 * delayOf(log)))
 }
 
-func insistUntil(ctx context.Context, log Log, end time.Time, ask func(context.Context) error) error {
+// withRetries calls call until it succeeds, fails with an error that retrying cannot fix, or uses
+// up retryBudget. It also stops when the request behind ctx has no waiting caller.
+func withRetries(ctx context.Context, log Log, call func(context.Context) error) error {
+	return withRetriesUntil(ctx, log, time.Now().Add(retryBudget), call)
+}
+
+// withRetriesUntil is like withRetries, with an explicit deadline.
+func withRetriesUntil(ctx context.Context, log Log, deadline time.Time, call func(context.Context) error) error {
 	if !Awaited(ctx) {
-		return errTooLate()
+		return errExpired()
 	}
 	for first := true; ; first = false {
-		attempt, cancel := context.WithTimeout(ctx, max(min(attemptTimeout, time.Until(end)), retryEvery)+2*delayOf(log))
-		err := ask(attempt)
+		attempt, cancel := context.WithTimeout(ctx, max(min(attemptTimeout, time.Until(deadline)), retryInterval)+2*delayOf(log))
+		err := call(attempt)
 		cancel()
 		if err == nil {
 			return nil
 		}
-		if _, lost := errors.AsType[*Conflict](err); lost || isFinal(err) || errors.Is(err, ErrGone) {
+		if _, conflict := errors.AsType[*Conflict](err); conflict || isFinal(err) || errors.Is(err, ErrGone) {
 			return err
 		}
 		if first && ctx.Err() != nil && errors.Is(err, ctx.Err()) {
-			// The caller's time ran out, perhaps in lost races, before JetStream's answer was overdue.
-			late := wire.Errorf(wire.DeadlineExceeded, "the deadline passed while waiting for the store").Because(err)
-			return withOutcome(late.With("outcome", wire.NotApplied), errors.Is(err, ErrUnsure))
+			// The caller's deadline passed before the first attempt timed out, perhaps because
+			// earlier conflicts used up the time. That is no evidence of a JetStream outage.
+			timeout := wire.Errorf(wire.DeadlineExceeded, "the deadline passed while waiting for the store").Because(err)
+			return markUnknownIf(timeout.With("outcome", wire.NotApplied), errors.Is(err, ErrUnsure))
 		}
-		if overdue(log, end) || !Awaited(ctx) {
-			return away(log, err)
+		if overdue(log, deadline) || !Awaited(ctx) {
+			return unavailableError(log, err)
 		}
-		time.Sleep(retryEvery)
+		time.Sleep(retryInterval)
 	}
 }
 
+// isFinal reports whether err is a [*wire.Error], which is passed to the caller without a retry.
 func isFinal(err error) bool {
 	_, final := errors.AsType[*wire.Error](err)
 	return final
 }
 
-// overload is a failure of a [Log] that works, but has too many writes in flight.
-type overload interface {
+// overloadError is an error from a [Log] that is healthy but has too many writes in flight.
+type overloadError interface {
 	error
 	Overloaded()
 }
 
-// away is the error for a call that the log kept failing: Busy under overload, otherwise Unavailable.
-func away(log Log, cause error) *wire.Error {
-	if _, ok := errors.AsType[overload](cause); ok {
+// unavailableError returns the error for a call that kept failing. Its code is Busy under overload
+// and Unavailable otherwise.
+func unavailableError(log Log, cause error) *wire.Error {
+	if _, ok := errors.AsType[overloadError](cause); ok {
 		return wire.Errorf(wire.Busy, "JetStream has too many writes in flight; try again").Because(cause)
 	}
 	if delay := delayOf(log); delay > 0 {
-		return wire.Errorf(wire.Busy, "answers from JetStream take %v; try again", delay.Round(time.Millisecond)).Because(cause)
+		return wire.Errorf(wire.Busy, "JetStream is taking %v to reply; try again", delay.Round(time.Millisecond)).Because(cause)
 	}
 	return wire.Errorf(wire.Unavailable, "JetStream does not answer").With("reason", wire.JetStreamUnavailable).Because(cause)
 }

@@ -12,7 +12,7 @@ import (
 func TestPursue_AnEarlierMemoIsNoWriteUnderWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory("b")
-		first, second := New(m, texts, Config{}), New(m, texts, Config{})
+		first, second := New(m, textCodec, Config{}), New(m, textCodec, Config{})
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		add := func(digit string) Change[*string] { // a number is JSON, too
@@ -70,7 +70,7 @@ func TestRecall_ARecordWithAMemberTwice(t *testing.T) {
 	m.Put("k", []byte(`{"note":1,"note":2}`))
 	from := Origin{RequestID: "x", Digest: "aa", MemoKey: "_memo.x"}
 	for range 2 {
-		r, err := New(m, texts, Config{}).Update(t.Context(), "k", from, func(d *string, _ uint64) (bool, error) {
+		r, err := New(m, textCodec, Config{}).Update(t.Context(), "k", from, func(d *string, _ uint64) (bool, error) {
 			*d = `{"state":"up","note":1,"note":2}`
 			return true, nil
 		})

@@ -1,23 +1,32 @@
-// Package store holds the product's one compare-and-set loop.
+// Package store implements the compare-and-set loop through which Muster writes its records.
 //
-// A [Store] keeps documents of one kind in a bucket, one a key. [Store.Update] takes a pure change and returns once the
-// change is stored, or was found to change nothing. What always holds:
+// A [Store] holds documents of one type in a key-value bucket, one document per key. Start with
+// [Store.Update], which applies a pure function to a document and returns once the result is stored
+// or turns out to be unchanged. [Store.View] reads a document, and [Log] is the interface to the
+// bucket. Below, "leader" is the NATS server that leads the bucket's stream, and "replica" is a
+// Muster process.
 //
-//   - A document is written only over the revision it was computed from. Nobody's change is lost.
-//   - Changes of one key that wait in this process are applied to one document in order and written once (group commit),
-//     so that writers of a hot key share its conflicts instead of fighting each other.
-//   - The last document of a hot key is kept as a guess. A guess is only the base of a write, which the server checks; an
-//     answer that writes nothing is given after the leader confirmed the guess.
-//   - A write without an answer is looked for by its write id before anything is said about it. What stays unknown is
-//     said to be unknown.
-//   - The outcome of a request with an id is written with its change, or not at all, and found by a retry on any replica.
-//   - A value that cannot be decoded is an error, never "absent", and never overwritten.
+// The store guarantees the following:
 //
-// What makes progress: a lost race means that another writer won; a replica reads again and comes back with everything
-// that waits. The gaps: an operator who purges a key between a write without answer and the look for it makes that
-// outcome unknown, unless the request had an id. And a bucket of record that is deleted and made anew within the half
-// second between two looks at it may have a guess of the old one written over a key that is at the same revision again;
-// stop the functions before you make one anew.
+//   - A document is only written on top of the revision it was computed from, so no update is lost.
+//   - Changes to one key that are queued in this process are applied in order and written once
+//     (group commit), so that the writers of a hot key do not conflict with each other.
+//   - The latest document of a recently used key is cached. A cached document is either the base of
+//     a write, whose revision the server checks, or is confirmed by the leader before it is returned.
+//   - When a write is not acknowledged, the store searches the bucket for the write's id before it
+//     reports a result. If the search is inconclusive, the error reports the outcome as unknown.
+//   - The outcome of a request with an id is stored atomically with its change, in an idempotency
+//     record. A retry of the request on any replica returns that outcome.
+//   - A value that cannot be decoded is an error. It is never treated as absent or overwritten.
+//
+// A conflict means that another writer succeeded, so the system as a whole makes progress. The
+// replica that lost rereads the document and retries with all queued changes.
+//
+// There are two known limitations. If an operator purges a key between an unacknowledged write and
+// the search for that write, the outcome is unknown unless the request had an id. And a replica
+// checks only every half second whether a bucket was deleted and recreated. Until then, a document
+// cached from the old bucket can overwrite a key that has reached the same revision number in the
+// new bucket. Stop all replicas before you recreate a bucket.
 package store
 
 import (
@@ -29,39 +38,45 @@ import (
 	"github.com/nats-io/nuid"
 )
 
-// Codec is how documents of one kind are made, read, copied and written. D is usually a pointer; a document given to a
-// [Change] may be changed in place, one given to anybody else is shared and must not be.
+// Codec defines how documents of type D are created, decoded, encoded and copied. D is usually a
+// pointer. A [Change] may modify its document in place; documents returned anywhere else are shared
+// and must not be modified.
 type Codec[D any] struct {
-	New    func() D // the document of a key that holds nothing
+	New    func() D // returns the document for an absent key
 	Decode func([]byte) (D, error)
 	Encode func(D) []byte
-	Clone  func(D) D             // a copy that can be changed while the original is read
-	TTL    func(D) time.Duration // after which the document is gone unless it is written again; nil: never
+	Clone  func(D) D             // returns a copy that is safe to modify while the original is being read
+	TTL    func(D) time.Duration // time after the last write at which the document expires; nil for no expiry
 
-	// Alone has each change be a revision of its own, for documents that hold what only the caller of that change may know.
-	// Otherwise callers whose changes are written together are all told the document that came out in the end.
+	// Alone disables group commit, so that each change gets its own revision. Set it if a document
+	// holds data that only the caller of one change may see. With group commit, all callers in a
+	// group receive the document that results from the whole group.
 	Alone bool
 }
 
-// Change changes a document in place and tells whether it did. rev is the revision that the document was stored at, 0
-// for a key that holds nothing. It must be pure, since it is called again whenever another writer came first, and it
-// must leave the document as it was when it returns false or an error. The error goes to the caller as it is.
+// Change modifies doc in place and reports whether it did so. rev is the revision of the stored
+// document, or 0 if the key is absent. A Change must be pure, because it is called again after
+// every conflict, and it must leave doc untouched if it returns false or an error. The error is
+// returned to the caller unchanged.
 type Change[D any] func(doc D, rev uint64) (changed bool, err error)
 
-// Origin is where a change comes from: what makes its retry recognisable, and what its event tells.
+// Origin describes the request behind a change. It is used to recognize retries and to fill in the
+// headers of the event that is published for the new revision. A trigger is a request that arrives
+// through a stream and has no caller waiting for a reply.
 type Origin struct {
-	RequestID string // the caller's Muster-Request-Id, or what a trigger's source and id make; "" for none
-	MemoKey   string // where the outcome is remembered; "" for a request without an id
-	Digest    string // of the request's content; the same id with another digest is refused
-	By        string // who asks for it; "" when nobody says. One write carries the changes of one alone
-	Cause     string // CloudEvents id of the trigger; "" for a request
+	RequestID string // Muster-Request-Id header, or derived from a trigger's source and id; may be empty
+	MemoKey   string // key of the idempotency record; empty for a request without an id
+	Digest    string // hash of the request body; reusing an id with a different digest is an error
+	By        string // requesting user, if known; changes of different users never share a write
+	Cause     string // CloudEvents id of the trigger; empty for an ordinary request
 	Trace     string // W3C traceparent
 
-	// Note is where the change puts what else is to be told of it, as JSON. It is remembered with the outcome. Nil for nothing.
+	// Note, if not nil, points to a variable in which the change function stores additional result
+	// data as JSON. The data is saved in the idempotency record and returned in [Result].
 	Note *[]byte
 }
 
-// note is what the last application of the change put there.
+// note returns the data that the most recent call of the change function stored in Note.
 func (o Origin) note() []byte {
 	if o.Note == nil {
 		return nil
@@ -69,27 +84,28 @@ func (o Origin) note() []byte {
 	return *o.Note
 }
 
-// Result is the outcome of an update or a view.
+// Result is the outcome of an update or a read.
 type Result[D any] struct {
-	Revision uint64    // of the document; 0 for none
-	Changed  bool      // false: the document was found as wanted, nothing was written
-	Doc      D         // the document at Revision; shared, not to be changed
-	Time     time.Time // by the server's clock: of a view, when the document was stored; of a retry, when its first attempt was
-	Note     []byte    // what the change told beside: see [Origin]
-	Partial  bool      // a retry found its outcome, but the document of that revision is no longer stored: Doc is empty
+	Revision uint64    // revision of the document; 0 if the key is absent
+	Changed  bool      // false if the document was already in the desired state
+	Doc      D         // the document at Revision; shared, so it must not be modified
+	Time     time.Time // when the document (for a retry, the first outcome) was stored; zero after a write
+	Note     []byte    // additional result data; see [Origin]
+	Partial  bool      // Doc is empty because this is a retry and the original revision is no longer stored
 }
 
-// Config is what differs between stores.
+// Config holds the settings of a [Store]. All fields are optional.
 type Config struct {
-	EventType string        // CloudEvents type of a revision
-	MemoTTL   time.Duration // how long outcomes are remembered
+	EventType string        // CloudEvents type of each revision; empty if revisions are not events
+	MemoTTL   time.Duration // lifetime of idempotency records
 	Now       func() time.Time
-	NewID     func() string // makes write ids, unique in the world
-	Rand      func() float64
-	Log       func(msg string, args ...any) // state changes and surprises
+	NewID     func() string                 // returns a globally unique write id
+	Rand      func() float64                // returns a number in [0, 1), for jitter
+	Log       func(msg string, args ...any) // not used by the store
 }
 
-// MemoTTL is how long the outcome of a request with an id is remembered.
+// MemoTTL is the default lifetime of an idempotency record, which holds the outcome of a request
+// with an id.
 const MemoTTL = 10 * time.Minute
 
 func (c Config) withDefaults() Config {
@@ -105,29 +121,27 @@ func (c Config) withDefaults() Config {
 	if c.Rand == nil {
 		c.Rand = rand.Float64
 	}
-	if c.Log == nil {
-		c.Log = func(string, ...any) {}
-	}
 	return c
 }
 
-// Store keeps documents of kind D in one bucket. It is safe for any number of goroutines.
+// Store holds documents of type D in one bucket. It is safe for concurrent use.
 type Store[D any] struct {
 	log      Log
 	codec    Codec[D]
 	cfg      Config
-	guesses  *guesses[D]
-	batches  *batcher
-	followed Followed // nil: nobody reads every revision
+	cache    *docCache[D]
+	batcher  *batcher
+	followed Followed // log, if its revisions feed the events stream; otherwise nil
 
-	mu       sync.Mutex
-	lanes    map[string]*lane[D]
-	readings map[string]*reading[D]
-	viewers  []*viewer[D] // wait for their guesses to be confirmed
-	rounds   []*round     // of confirming, under way
+	mu         sync.Mutex
+	queues     map[string]*keyQueue[D]  // queued updates, by key
+	readQueues map[string]*readQueue[D] // reads that wait for a fetch from the leader, by key
+	viewers    []*viewer[D]             // reads that wait for the leader to confirm a cached document
+	confirmers []*confirmer             // running loops that serve viewers
 }
 
-// New makes a store on a bucket's log.
+// New returns a store for the bucket behind log. A panic in codec.Decode is treated as a decoding
+// error.
 func New[D any](log Log, codec Codec[D], cfg Config) *Store[D] {
 	followed, _ := log.(Followed)
 	decode := codec.Decode
@@ -137,68 +151,73 @@ func New[D any](log Log, codec Codec[D], cfg Config) *Store[D] {
 	}
 	return &Store[D]{
 		log: log, codec: codec, cfg: cfg.withDefaults(),
-		guesses:  newGuesses[D](guessBytes),
-		batches:  &batcher{log: log},
-		followed: followed,
-		lanes:    map[string]*lane[D]{},
-		readings: map[string]*reading[D]{},
+		cache:      newDocCache[D](cacheBytes),
+		batcher:    &batcher{log: log},
+		followed:   followed,
+		queues:     map[string]*keyQueue[D]{},
+		readQueues: map[string]*readQueue[D]{},
 	}
 }
 
-// MaxValue is the size in bytes of the largest document that can be stored and sent.
+// MaxValue returns the size in bytes of the largest document that can be stored and sent.
 func (s *Store[D]) MaxValue() int { return s.log.MaxValue() }
 
-// Keys lists the keys of all documents in order. It may name some that were removed by hand.
+// Keys returns the sorted keys of all documents. The list may include deleted keys.
 func (s *Store[D]) Keys(ctx context.Context) ([]string, error) { return s.log.Keys(ctx) }
 
-// Update applies change to the document under key. It returns before ctx ends; then with [wire.DeadlineExceeded] and
-// what is known of the outcome, or [wire.Contended] when others kept winning.
-func (s *Store[D]) Update(ctx context.Context, key string, from Origin, change Change[D]) (Result[D], error) {
-	return wait(func(then func(Result[D], error)) { s.UpdateThen(ctx, key, from, change, then) })
+// Update applies change to the document under key. It returns no later than when ctx ends. In that
+// case the error is [wire.Contended] if the write kept losing conflicts, and otherwise
+// [wire.DeadlineExceeded] with an "outcome" detail that states whether the change may be stored.
+func (s *Store[D]) Update(ctx context.Context, key string, origin Origin, change Change[D]) (Result[D], error) {
+	return wait(func(callback func(Result[D], error)) { s.UpdateThen(ctx, key, origin, change, callback) })
 }
 
-// UpdateThen is Update for those who have many under way: it returns at once and calls then with the outcome, on a
-// goroutine that serves others too.
-func (s *Store[D]) UpdateThen(ctx context.Context, key string, from Origin, change Change[D], then func(Result[D], error)) {
-	s.begin(key, &waiter[D]{ctx: ctx, from: from, change: change, then: then})
+// UpdateThen is the asynchronous form of [Store.Update]. It returns immediately and passes the
+// outcome to callback, which runs on a shared goroutine and must not block.
+func (s *Store[D]) UpdateThen(ctx context.Context, key string, origin Origin, change Change[D], callback func(Result[D], error)) {
+	s.submit(key, &waiter[D]{ctx: ctx, origin: origin, change: change, callback: callback})
 }
 
-// Position is where a key stands.
+// Position holds the current revision numbers of a key.
 type Position struct {
-	Revision uint64 // of its document; 0 for none
-	Last     uint64 // the same, or that of the marker which removed it
+	Revision uint64 // revision of the document; 0 if the key is absent
+	Last     uint64 // latest revision of the key: the document's, or that of the tombstone that deleted it
 }
 
-// Verdict is what is to become of a document. The zero value leaves it as it was stored.
+// Verdict is the decision that the callback of [Store.UpdateAlone] makes about a document. The zero
+// value leaves the stored document unchanged.
 type Verdict struct {
-	Changed bool
-	Removed bool              // a marker takes its place: an event without data
-	Header  map[string]string // further attributes of the event
-	With    []Entry           // other keys, written with it or not at all; a conflict over one is a lost race
+	Changed bool              // write the modified document
+	Removed bool              // replace the document with a tombstone, whose event has no data
+	Header  map[string]string // additional headers for the event
+	With    []Entry           // other keys to write atomically with the document; a conflict on any causes a retry
 
-	MarkerTTL time.Duration // with Removed: how long the marker stays; 0 for ever
+	MarkerTTL time.Duration // lifetime of the tombstone if Removed is set; 0 for no expiry
 }
 
-// UpdateAlone is Update for a change that must read before it can decide, or removes the document. It is a revision of its own, and
-// the other writers of the key in this process wait meanwhile. decide gets a copy, and is called again whenever another process came first.
-func (s *Store[D]) UpdateAlone(ctx context.Context, key string, from Origin, decide func(doc D, at Position) (Verdict, error)) (Result[D], error) {
-	return wait(func(then func(Result[D], error)) {
-		s.begin(key, &waiter[D]{ctx: ctx, from: from, decide: decide, then: then})
+// UpdateAlone is like [Store.Update], for a change that has to read other data before it can
+// decide, or that deletes the document. The change gets its own revision, and other writers of the
+// key in this process wait until it is done. decide receives a copy of the document and is called
+// again after every conflict.
+func (s *Store[D]) UpdateAlone(ctx context.Context, key string, origin Origin, decide func(doc D, at Position) (Verdict, error)) (Result[D], error) {
+	return wait(func(callback func(Result[D], error)) {
+		s.submit(key, &waiter[D]{ctx: ctx, origin: origin, decide: decide, callback: callback})
 	})
 }
 
-func (s *Store[D]) begin(key string, w *waiter[D]) {
+// submit queues w and arranges for it to be abandoned when its context ends.
+func (s *Store[D]) submit(key string, w *waiter[D]) {
 	if !Awaited(w.ctx) {
 		w.stop = func() bool { return true }
-		w.giveUp()
+		w.abandon()
 		return
 	}
-	w.stop = atDeadline(w.ctx, w.giveUp)
+	w.stop = afterDone(w.ctx, w.abandon)
 	s.enqueue(key, w)
 }
 
-// wait calls f and waits for what it hands to its callback.
-func wait[D any](f func(then func(Result[D], error))) (Result[D], error) {
+// wait calls the asynchronous function f and blocks until f invokes its callback.
+func wait[D any](f func(callback func(Result[D], error))) (Result[D], error) {
 	type outcome struct {
 		r   Result[D]
 		err error
@@ -209,10 +228,11 @@ func wait[D any](f func(then func(Result[D], error))) (Result[D], error) {
 	return o.r, o.err
 }
 
-// atDeadline calls f once ctx ends, unless it is stopped before.
-func atDeadline(ctx context.Context, f func()) (stop func() bool) {
-	if own, ok := ctx.(interface{ AfterFunc(func()) func() bool }); ok { // without the goroutine of context.AfterFunc
-		return own.AfterFunc(f)
+// afterDone is like [context.AfterFunc], but prefers the context's own AfterFunc method, which
+// avoids starting a goroutine.
+func afterDone(ctx context.Context, f func()) (stop func() bool) {
+	if custom, ok := ctx.(interface{ AfterFunc(func()) func() bool }); ok {
+		return custom.AfterFunc(f)
 	}
 	return context.AfterFunc(ctx, f)
 }

@@ -9,150 +9,162 @@ import (
 	"muster/wire"
 )
 
-// reading is a key being read for all who ask: everyone who waits is served by one leader read that began after they asked.
-type reading[D any] struct {
-	waiting []*viewer[D] // those that the next read will serve
+// This file implements linearizable reads. A cached document is returned once the leader (the NATS
+// server that leads the bucket's stream) has confirmed that it is current; one confirmation covers
+// all keys. Any other document is fetched from the leader, with one fetch for all waiting readers
+// of its key.
+
+// readQueue holds the readers that wait for one key to be fetched. Each reader is served by a fetch
+// that starts after the reader arrived.
+type readQueue[D any] struct {
+	waiting []*viewer[D] // readers that the next fetch will serve
 }
 
-// viewer is one who waits for a read.
+// viewer is a pending call of [Store.ViewThen].
 type viewer[D any] struct {
 	key      string
-	then     func(Result[D], error)
-	stop     func() bool
-	answered atomic.Bool
+	callback func(Result[D], error)
+	stop     func() bool // cancels the timeout
+	finished atomic.Bool
 }
 
-// View reads the document under key from the leader. It never returns what is older than any answer given before it was
-// called, by any replica. Revision 0: the key holds nothing.
+// View reads the document under key. The result is at least as recent as any result that any Muster
+// process returned before View was called. Its Revision is 0 if the key is absent.
 func (s *Store[D]) View(ctx context.Context, key string) (Result[D], error) {
-	return wait(func(then func(Result[D], error)) { s.ViewThen(ctx, key, then) })
+	return wait(func(callback func(Result[D], error)) { s.ViewThen(ctx, key, callback) })
 }
 
-// ViewThen is View for those who have many under way, as [Store.UpdateThen] is Update.
-func (s *Store[D]) ViewThen(ctx context.Context, key string, then func(Result[D], error)) {
-	v := &viewer[D]{key: key, then: then}
-	v.stop = atDeadline(ctx, func() {
-		v.answer(Result[D]{}, wire.Errorf(wire.DeadlineExceeded, "the store did not answer in time").With("outcome", wire.NotApplied))
+// ViewThen is the asynchronous form of [Store.View]. callback runs on a shared goroutine and must
+// not block.
+func (s *Store[D]) ViewThen(ctx context.Context, key string, callback func(Result[D], error)) {
+	v := &viewer[D]{key: key, callback: callback}
+	v.stop = afterDone(ctx, func() {
+		v.finish(Result[D]{}, wire.Errorf(wire.DeadlineExceeded, "the store did not reply in time").With("outcome", wire.NotApplied))
 	})
-	if s.guesses.get(key, s.log.Epoch()) == nil {
-		s.ask(v)
+	if s.cache.get(key, s.log.Epoch()) == nil {
+		s.enqueueRead(v)
 		return
 	}
 	s.mu.Lock()
 	s.viewers = append(s.viewers, v)
-	r := s.newRound()
+	c := s.newConfirmer()
 	s.mu.Unlock()
-	if r != nil {
-		s.confirm(r)
+	if c != nil {
+		s.confirm(c)
 	}
 }
 
-// round asks the leader one question after the other, each for all who wait then. One is enough: a second would cost the
-// leader more than it saves, unless the question of the first is lost.
-type round struct {
-	began time.Time // of the question under way
+// confirmer is a loop that calls [Log.Confirm] repeatedly, each time for all viewers that are
+// waiting. Normally only one runs, because a second would cost the leader more than it saves. A
+// second starts only if the request of the first appears to be lost.
+type confirmer struct {
+	began time.Time // when the current request was sent
 }
 
 const (
-	maxRounds = 2
-	slowRound = 50 * time.Millisecond // a question that takes longer may be lost
+	maxConfirmers = 2
+	slowConfirm   = 50 * time.Millisecond // a request that takes longer may be lost
 )
 
-func (r *round) slow() bool { return time.Since(r.began) >= slowRound }
+func (c *confirmer) slow() bool { return time.Since(c.began) >= slowConfirm }
 
-// newRound is a round to begin, nil when those under way are enough. s.mu is held.
-func (s *Store[D]) newRound() *round {
-	if len(s.rounds) == maxRounds || slices.ContainsFunc(s.rounds, func(r *round) bool { return !r.slow() }) {
+// newConfirmer registers a confirmer, which the caller must start with confirm. It returns nil if
+// no additional confirmer is needed or allowed. s.mu must be held.
+func (s *Store[D]) newConfirmer() *confirmer {
+	if len(s.confirmers) == maxConfirmers || slices.ContainsFunc(s.confirmers, func(c *confirmer) bool { return !c.slow() }) {
 		return nil
 	}
-	r := &round{time.Now()}
-	s.rounds = append(s.rounds, r)
-	return r
+	c := &confirmer{time.Now()}
+	s.confirmers = append(s.confirmers, c)
+	return c
 }
 
-// confirm answers all whose document is known from before, of whatever key, once the leader has confirmed it.
-func (s *Store[D]) confirm(r *round) {
+// confirm runs one iteration of c. Viewers whose cached document the leader confirms receive that
+// document, and the others fall back to a fetch. c ends when no viewer is waiting or another
+// confirmer is making progress.
+func (s *Store[D]) confirm(c *confirmer) {
 	s.mu.Lock()
-	now := s.viewers
-	others := slices.ContainsFunc(s.rounds, func(o *round) bool { return o != r && !o.slow() })
-	if now == nil || others {
-		s.rounds = slices.DeleteFunc(s.rounds, func(o *round) bool { return o == r })
+	viewers := s.viewers
+	otherActive := slices.ContainsFunc(s.confirmers, func(other *confirmer) bool { return other != c && !other.slow() })
+	if viewers == nil || otherActive {
+		s.confirmers = slices.DeleteFunc(s.confirmers, func(other *confirmer) bool { return other == c })
 		s.mu.Unlock()
 		return
 	}
-	s.viewers, r.began = nil, time.Now()
+	s.viewers, c.began = nil, time.Now()
 	s.mu.Unlock()
-	lost := time.AfterFunc(slowRound, s.confirmBeside)
+	slowTimer := time.AfterFunc(slowConfirm, s.startBackupConfirmer)
 	epoch := s.log.Epoch()
 	s.log.Confirm(func(unchanged func(string, uint64) bool) {
-		lost.Stop()
-		for _, v := range now {
-			g := s.guesses.get(v.key, epoch)
-			if g == nil || unchanged == nil || s.log.Epoch() != epoch || !unchanged(v.key, g.last) {
-				s.ask(v)
+		slowTimer.Stop()
+		for _, v := range viewers {
+			cached := s.cache.get(v.key, epoch)
+			if cached == nil || unchanged == nil || s.log.Epoch() != epoch || !unchanged(v.key, cached.last) {
+				s.enqueueRead(v)
 				continue
 			}
 			v.stop()
-			v.answer(Result[D]{Revision: g.revision, Doc: g.doc, Time: g.time}, nil)
+			v.finish(Result[D]{Revision: cached.revision, Doc: cached.doc, Time: cached.time}, nil)
 		}
-		go s.confirm(r)
+		go s.confirm(c)
 	})
 }
 
-// confirmBeside serves those who wait behind a question that is slow.
-func (s *Store[D]) confirmBeside() {
+// startBackupConfirmer starts another confirmer if viewers are queued behind a slow request.
+func (s *Store[D]) startBackupConfirmer() {
 	s.mu.Lock()
-	var r *round
+	var c *confirmer
 	if s.viewers != nil {
-		r = s.newRound()
+		c = s.newConfirmer()
 	}
 	s.mu.Unlock()
-	if r != nil {
-		s.confirm(r)
+	if c != nil {
+		s.confirm(c)
 	}
 }
 
-// ask has a viewer served by the leader.
-func (s *Store[D]) ask(v *viewer[D]) {
+// enqueueRead queues v for a fetch of its key from the leader.
+func (s *Store[D]) enqueueRead(v *viewer[D]) {
 	s.mu.Lock()
-	r, running := s.readings[v.key]
+	q, running := s.readQueues[v.key]
 	if !running {
-		r = &reading[D]{}
-		s.readings[v.key] = r
+		q = &readQueue[D]{}
+		s.readQueues[v.key] = q
 	}
-	r.waiting = append(r.waiting, v)
+	q.waiting = append(q.waiting, v)
 	s.mu.Unlock()
 	if !running {
-		go s.serve(v.key, r)
+		go s.serveReads(v.key, q)
 	}
 }
 
-// serve reads until nobody waits.
-func (s *Store[D]) serve(key string, r *reading[D]) {
+// serveReads fetches key repeatedly until q is empty.
+func (s *Store[D]) serveReads(key string, q *readQueue[D]) {
 	for {
 		s.mu.Lock()
-		now := r.waiting
-		r.waiting = nil
-		if now == nil {
-			delete(s.readings, key)
+		viewers := q.waiting
+		q.waiting = nil
+		if viewers == nil {
+			delete(s.readQueues, key)
 			s.mu.Unlock()
 			return
 		}
 		s.mu.Unlock()
-		doc, err := s.read(key)
+		cached, err := s.read(key)
 		result := Result[D]{}
 		if err == nil {
-			result = Result[D]{Revision: doc.revision, Doc: doc.doc, Time: doc.time}
+			result = Result[D]{Revision: cached.revision, Doc: cached.doc, Time: cached.time}
 		}
-		for _, v := range now {
+		for _, v := range viewers {
 			v.stop()
-			v.answer(result, err)
+			v.finish(result, err)
 		}
 	}
 }
 
-func (v *viewer[D]) answer(r Result[D], err error) {
-	if v.answered.CompareAndSwap(false, true) {
-		tell(v.then, r, err)
+// finish delivers the result, unless v has already received a result or timed out.
+func (v *viewer[D]) finish(result Result[D], err error) {
+	if v.finished.CompareAndSwap(false, true) {
+		deliver(v.callback, result, err)
 	}
 }

@@ -8,20 +8,20 @@ import (
 	"time"
 )
 
-// texts are documents that are a text.
-var texts = Codec[*string]{
+// textCodec stores plain strings as documents.
+var textCodec = Codec[*string]{
 	New: func() *string { return new(string) }, Clone: func(d *string) *string { c := *d; return &c },
 	Decode: func(b []byte) (*string, error) { d := string(b); return &d, nil }, Encode: func(d *string) []byte { return []byte(*d) },
 }
 
-// losing is a log whose first question is lost: it ends as the requester ends it.
-type losing struct {
+// lostConfirmLog is a log whose first Confirm request is lost and times out.
+type lostConfirmLog struct {
 	*Memory
-	asked atomic.Int64
+	calls atomic.Int64
 }
 
-func (l *losing) Confirm(then func(func(string, uint64) bool)) {
-	if l.asked.Add(1) == 1 {
+func (l *lostConfirmLog) Confirm(then func(func(string, uint64) bool)) {
+	if l.calls.Add(1) == 1 {
 		time.AfterFunc(600*time.Millisecond, func() { then(nil) })
 		return
 	}
@@ -33,8 +33,8 @@ func TestView_ALostQuestionHoldsUpOnlyItsOwn(t *testing.T) {
 	for name, later := range map[string]time.Duration{"while it looks well": time.Millisecond, "when it is slow": 200 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := &losing{Memory: NewMemory("b")}
-				s := New(l, texts, Config{})
+				l := &lostConfirmLog{Memory: NewMemory("b")}
+				s := New(l, textCodec, Config{})
 				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 				defer cancel()
 				if _, err := s.Update(ctx, "k", Origin{}, func(d *string, _ uint64) (bool, error) { *d = "v"; return true, nil }); err != nil {
@@ -54,7 +54,7 @@ func TestView_ALostQuestionHoldsUpOnlyItsOwn(t *testing.T) {
 					if r, err := s.View(ctx, "k"); err != nil || *r.Doc != "v" {
 						t.Errorf("%v, %v", r, err)
 					}
-					if took := time.Since(asked); took > slowRound {
+					if took := time.Since(asked); took > slowConfirm {
 						t.Errorf("it took %v", took)
 					}
 				}
@@ -64,8 +64,8 @@ func TestView_ALostQuestionHoldsUpOnlyItsOwn(t *testing.T) {
 				synctest.Wait()
 				s.mu.Lock()
 				defer s.mu.Unlock()
-				if len(s.rounds) > 0 || len(s.viewers) > 0 {
-					t.Errorf("%d rounds go on, %d wait", len(s.rounds), len(s.viewers))
+				if len(s.confirmers) > 0 || len(s.viewers) > 0 {
+					t.Errorf("%d rounds go on, %d wait", len(s.confirmers), len(s.viewers))
 				}
 			})
 		})

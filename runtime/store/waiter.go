@@ -8,127 +8,144 @@ import (
 	"muster/wire"
 )
 
-// Stages of a waiter. It goes waiting → grouped → sent → (waiting after a lost race, or finished).
+// This file tracks an update from the time it is queued until its caller has an outcome, and
+// decides whether that caller is still waiting.
+
+// Stages of a waiter. It normally passes through them in order, and returns to stageQueued after a
+// conflict.
 const (
-	waiting  int32 = iota // in its key's lane
-	grouped               // in a group: nothing of it is on its way
-	sent                  // part of a write that may be on its way
-	finished              // it has its outcome, or its caller has given up
+	stageQueued   int32 = iota // in its key's queue
+	stageGrouped               // selected for the next write, but not sent
+	stageSent                  // part of a write that may be in flight
+	stageFinished              // the caller has received an outcome or a timeout
 )
 
-// waiter is one change that waits for its outcome.
+// waiter is a queued change to a document, with the callback that receives its outcome. Waiters of
+// one key are committed in groups, with one write per group.
 type waiter[D any] struct {
-	ctx    context.Context
-	from   Origin
-	change Change[D]
-	decide func(D, Position) (Verdict, error) // in place of change, for one that is alone in its group
-	then   func(Result[D], error)             // called once, with the outcome
-	stage  atomic.Int32
-	lost   atomic.Bool // has lost a race before
-	stop   func() bool // stops waiting for the deadline
+	ctx         context.Context
+	origin      Origin
+	change      Change[D]
+	decide      func(D, Position) (Verdict, error) // set instead of change by [Store.UpdateAlone]
+	callback    func(Result[D], error)             // receives the outcome
+	stage       atomic.Int32
+	hadConflict atomic.Bool // whether an earlier write of this change hit a conflict
+	stop        func() bool // cancels the call of abandon that is scheduled for the end of ctx
 
-	// Only the committer reads and writes these.
-	settled bool // result and err are set
-	result  Result[D]
-	err     error
-	changed bool       // by the attempt under way
-	verdict Verdict    // of decide
-	refusal error      // the change's own error in it
-	sameAs  *waiter[D] // an earlier waiter of the group with the same request id
+	// The fields below are used only by the code that commits the group.
+	hasOutcome  bool // whether result and err are set
+	result      Result[D]
+	err         error
+	changed     bool       // whether the change modified the document in the current attempt
+	verdict     Verdict    // result of decide in the current attempt
+	rejection   error      // why the change was rejected in the current attempt, usually its own error
+	duplicateOf *waiter[D] // earlier waiter in the group with the same request id and body
 
-	panicked error // the change did, and is not called again
+	panicErr error // set if the change panicked; it is then not called again
 }
 
-// apply makes its change of a copy of base.
-func (w *waiter[D]) apply(doc D, base *guess[D]) {
+// apply runs the waiter's change on doc, a copy of base's document, and records the result in w.
+func (w *waiter[D]) apply(doc D, base *cachedDoc[D]) {
 	if w.decide == nil {
-		w.changed, w.refusal = w.change(doc, base.revision)
+		w.changed, w.rejection = w.change(doc, base.revision)
 		return
 	}
-	w.verdict, w.refusal = w.decide(doc, Position{Revision: base.revision, Last: base.last})
+	w.verdict, w.rejection = w.decide(doc, Position{Revision: base.revision, Last: base.last})
 	w.changed = w.verdict.Changed || w.verdict.Removed
 }
 
-// take makes the waiter part of a group, unless its caller has given up. Likewise launch, right before the attempt.
-func (w *waiter[D]) take() bool   { return w.stage.CompareAndSwap(waiting, grouped) }
-func (w *waiter[D]) launch() bool { return w.stage.CompareAndSwap(grouped, sent) }
+// markGrouped and markSent move w to the next stage. They return false if the caller has stopped
+// waiting.
+func (w *waiter[D]) markGrouped() bool { return w.stage.CompareAndSwap(stageQueued, stageGrouped) }
+func (w *waiter[D]) markSent() bool    { return w.stage.CompareAndSwap(stageGrouped, stageSent) }
 
-// release takes it out of an attempt that lost a race; false when its caller has given up meanwhile.
-func (w *waiter[D]) release() bool {
-	w.lost.Store(true)
-	return w.stage.CompareAndSwap(sent, waiting) || w.stage.CompareAndSwap(grouped, waiting)
+// markRequeued returns w to stageQueued after a conflict. It returns false if the caller has
+// stopped waiting.
+func (w *waiter[D]) markRequeued() bool {
+	w.hadConflict.Store(true)
+	return w.stage.CompareAndSwap(stageSent, stageQueued) || w.stage.CompareAndSwap(stageGrouped, stageQueued)
 }
 
-// awaited tells whether its caller still waits, and tells one that does not what is known.
-func (w *waiter[D]) awaited() bool {
-	if w.stage.Load() == finished {
+// checkActive reports whether w's caller is still waiting. If the caller's deadline has passed, it
+// abandons w.
+func (w *waiter[D]) checkActive() bool {
+	if w.stage.Load() == stageFinished {
 		return false
 	}
-	if !Awaited(w.ctx) { // nobody has come round to end it
-		w.giveUp()
+	if !Awaited(w.ctx) { // the deadline has passed, but its timer has not abandoned w yet
+		w.abandon()
 		return false
 	}
 	return true
 }
 
-// writes tells whether its change is in the draft under way.
-func (w *waiter[D]) writes() bool { return w.changed && w.refusal == nil && w.sameAs == nil }
+// modifiesDoc reports whether w's change modified the document in the current attempt.
+func (w *waiter[D]) modifiesDoc() bool {
+	return w.changed && w.rejection == nil && w.duplicateOf == nil
+}
 
-// looksUp tells whether an earlier attempt's outcome is wanted in place of a refusal.
-func (w *waiter[D]) looksUp() bool { return w.refusal != nil && w.from.MemoKey != "" }
+// needsOutcomeLookup reports whether w was rejected and has a request id. An earlier attempt of the
+// request may have succeeded, and its recorded outcome would then replace the rejection.
+func (w *waiter[D]) needsOutcomeLookup() bool { return w.rejection != nil && w.origin.MemoKey != "" }
 
-// finish sets the outcome and hands it to the caller, if that still waits.
+// finish records the outcome and delivers it to the caller, if the caller is still waiting.
 func (w *waiter[D]) finish(r Result[D], err error) {
-	w.result, w.err, w.settled = r, err, true
-	if w.stage.Swap(finished) != finished {
+	w.result, w.err, w.hasOutcome = r, err, true
+	if w.stage.Swap(stageFinished) != stageFinished {
 		w.stop()
 		if r.Changed {
 			markStored(w.ctx)
 		}
-		tell(w.then, r, err)
+		deliver(w.callback, r, err)
 	}
 }
 
-// tell calls who waits for an outcome. One that panics on it is told that, in place of it.
-func tell[D any](then func(Result[D], error), r Result[D], err error) {
-	if panicked := Try(func() error { then(r, err); return nil }); panicked != nil {
-		then(Result[D]{}, panicked)
+// deliver calls callback with an outcome. If callback panics, it is called again with the panic as
+// the error.
+func deliver[D any](callback func(Result[D], error), r Result[D], err error) {
+	if panicErr := Try(func() error { callback(r, err); return nil }); panicErr != nil {
+		callback(Result[D]{}, panicErr)
 	}
 }
 
-// giveUp ends the wait at the caller's deadline and says what is known.
-func (w *waiter[D]) giveUp() {
+// abandon finishes w with a timeout error that states whether the change may be stored.
+func (w *waiter[D]) abandon() {
 	var err error
-	switch w.stage.Swap(finished) {
-	case finished: // the outcome came just now
+	switch w.stage.Swap(stageFinished) {
+	case stageFinished: // the outcome has just been delivered
 		return
-	case sent:
-		err = wire.Errorf(wire.DeadlineExceeded, "no answer from the store in time; the change may or may not be stored").
+	case stageSent:
+		err = wire.Errorf(wire.DeadlineExceeded, "the store did not reply in time; the change may or may not be stored").
 			With("outcome", wire.Unknown)
 	default:
-		if w.lost.Load() {
-			err = wire.Errorf(wire.Contended, "other writers kept coming first; this write was not stored")
+		if w.hadConflict.Load() {
+			err = wire.Errorf(wire.Contended, "the write kept conflicting with other writers and was not stored")
 		} else {
-			err = errTooLate()
+			err = errExpired()
 		}
 	}
-	w.then(Result[D]{}, err)
+	w.callback(Result[D]{}, err)
 }
 
-func errTooLate() *wire.Error {
+func errExpired() *wire.Error {
 	return wire.Errorf(wire.DeadlineExceeded, "the deadline passed before the change was sent to the store").
 		With("outcome", wire.NotApplied)
 }
 
-// AwaitedKey is the key under which a context has what knows better than its own end whether anybody waits.
+// AwaitedKey is a context key. Its value has an Awaited() bool method that reports whether the
+// caller is still waiting, and is more accurate than the context's own cancellation.
 type AwaitedKey struct{}
 
 type awaiter interface{ Awaited() bool }
 
-// Awaited tells whether anybody still waits for what is done under ctx. Ask it right before what must not be done late: a context
-// is ended by a timer, and in a process that was stopped for a while everything goes on at once, the timers too.
-// [Store.Update] asks before it writes. What is to be done whoever waits, such as taking back what was stored in vain, begins with
-// [context.Background]: [context.WithoutCancel] keeps what is known of who waits.
+// Awaited reports whether a caller is still waiting for the work that runs under ctx. Call it
+// immediately before an action that must not happen late, as [Store.Update] does before each write.
+// Checking ctx.Err is not enough: a context is cancelled by a timer, and when a suspended process
+// resumes, other goroutines can run before the overdue timers fire.
+//
+// Work that must happen even without a waiting caller, such as undoing a write, must use
+// [context.Background]. [context.WithoutCancel] is not enough, because it preserves the value of
+// [AwaitedKey].
 func Awaited(ctx context.Context) bool {
 	if a, ok := ctx.(awaiter); ok {
 		return a.Awaited()
@@ -136,7 +153,7 @@ func Awaited(ctx context.Context) bool {
 	if ctx.Err() != nil {
 		return false
 	}
-	if end, limited := ctx.Deadline(); limited && !time.Now().Before(end) {
+	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
 		return false
 	}
 	a, ok := ctx.Value(AwaitedKey{}).(awaiter)
@@ -151,18 +168,21 @@ func markStored(ctx context.Context) {
 	}
 }
 
-// While returns a context under which [Awaited] holds only while still does. It does not end when that ceases.
-func While(ctx context.Context, still func() bool) context.Context { return while{ctx, still} }
-
-type while struct {
-	context.Context
-	still func() bool
+// While returns a context for which [Awaited] additionally requires condition to return true. The
+// context is not cancelled when condition becomes false.
+func While(ctx context.Context, condition func() bool) context.Context {
+	return conditionalContext{ctx, condition}
 }
 
-func (w while) Awaited() bool { return w.still() && Awaited(w.Context) }
+type conditionalContext struct {
+	context.Context
+	condition func() bool
+}
+
+func (w conditionalContext) Awaited() bool { return w.condition() && Awaited(w.Context) }
 
 // Value implements [context.Context].
-func (w while) Value(key any) any {
+func (w conditionalContext) Value(key any) any {
 	if key == (AwaitedKey{}) {
 		return w
 	}

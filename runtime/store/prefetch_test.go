@@ -10,18 +10,18 @@ import (
 	"pgregory.net/rapid"
 )
 
-// tallied is a log that counts its reads of the past.
-type tallied struct {
+// countingLog counts the calls to At and After.
+type countingLog struct {
 	*Memory
 	at, after atomic.Int64
 }
 
-func (l *tallied) At(ctx context.Context, rev uint64) (Revision, error) {
+func (l *countingLog) At(ctx context.Context, rev uint64) (Revision, error) {
 	l.at.Add(1)
 	return l.Memory.At(ctx, rev)
 }
 
-func (l *tallied) After(ctx context.Context, key string, rev uint64) (Revision, error) {
+func (l *countingLog) After(ctx context.Context, key string, rev uint64) (Revision, error) {
 	l.after.Add(1)
 	return l.Memory.After(ctx, key, rev)
 }
@@ -30,8 +30,8 @@ func (l *tallied) After(ctx context.Context, key string, rev uint64) (Revision, 
 func TestReadAhead_FindsTheSamePast(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		ctx, log, byHand := t.Context(), &tallied{Memory: NewMemory("b")}, rapid.Bool().Draw(t, "by hand")
-		s := New(log.Memory, texts, Config{})
+		ctx, log, byHand := t.Context(), &countingLog{Memory: NewMemory("b")}, rapid.Bool().Draw(t, "by hand")
+		s := New(log.Memory, textCodec, Config{})
 		gaps := rapid.SliceOfN(rapid.IntRange(0, 40), 1, 100).Draw(t, "gaps")
 		for i, gap := range gaps {
 			for range gap {

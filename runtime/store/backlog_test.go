@@ -20,7 +20,7 @@ func TestUnread_NeverHidesAnUnreadRevision(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		type replica struct {
-			unread unread
+			unread backlog
 			known  uint64 // what it last saw of taken
 		}
 		replicas := make([]replica, rapid.IntRange(1, 4).Draw(t, "replicas"))
@@ -33,15 +33,15 @@ func TestUnread_NeverHidesAnUnreadRevision(t *testing.T) {
 				for range rapid.IntRange(1, 40).Draw(t, "times") {
 					u := r.unread
 					if u.last != last {
-						u = unreadOf(last, r.known, 1)
+						u = estimateBacklog(last, r.known, 1)
 					}
-					if u = u.at(r.known, 1); u.full() {
+					if u = u.advance(r.known, 1); u.full() {
 						break
 					}
 					seq++
 					last = seq
 					revisions = append(revisions, seq)
-					r.unread, _ = u.next(seq)
+					r.unread, _ = u.add(seq)
 				}
 			case "other":
 				seq += uint64(rapid.IntRange(1, 50).Draw(t, "others"))
@@ -54,7 +54,7 @@ func TestUnread_NeverHidesAnUnreadRevision(t *testing.T) {
 			for i := len(revisions) - 1; i >= 0 && revisions[i] > taken; i-- {
 				ahead++
 			}
-			if ahead > maxUnread {
+			if ahead > maxBacklog {
 				t.Fatalf("%d revisions of the key are unread", ahead)
 			}
 		}
@@ -64,16 +64,16 @@ func TestUnread_NeverHidesAnUnreadRevision(t *testing.T) {
 // A key that is written all the time is not held up by readers that keep up.
 func TestUnread_ShrinksWhileTheKeyIsWritten(t *testing.T) {
 	t.Parallel()
-	var u unread
+	var u backlog
 	known, seq := uint64(0), uint64(0)
 	for range 10_000 {
-		u = u.at(known, 0)
+		u = u.advance(known, 0)
 		if u.full() {
 			t.Fatalf("held up at revision %d: %+v", seq, u)
 		}
 		seq++
 		var look bool
-		if u, look = u.next(seq); look {
+		if u, look = u.add(seq); look {
 			known = seq - 20 // the readers are 20 behind
 			if seq < 20 {
 				known = 0
@@ -84,27 +84,27 @@ func TestUnread_ShrinksWhileTheKeyIsWritten(t *testing.T) {
 
 func TestUnread_AnotherEraCountsAnew(t *testing.T) {
 	t.Parallel()
-	u := unread{era: 1, last: 500}
-	if got := u.at(0, 2); !got.full() {
+	u := backlog{era: 1, last: 500}
+	if got := u.advance(0, 2); !got.full() {
 		t.Errorf("nothing of the new stream is read, and the key may be written: %+v", got)
 	}
-	if got := u.at(math.MaxUint64, 2); got.full() {
+	if got := u.advance(math.MaxUint64, 2); got.full() {
 		t.Errorf("nobody reads, and the key is held up: %+v", got)
 	}
 }
 
-// stopped is a log whose readers have stopped.
-type stopped struct{ *Memory }
+// stalledReaderLog is a log whose consumer never gets past revision 1.
+type stalledReaderLog struct{ *Memory }
 
-func (stopped) Taken() (uint64, uint64)        { return 1, 1 }
-func (stopped) LookTaken(bool) <-chan struct{} { c := make(chan struct{}); close(c); return c }
+func (stalledReaderLog) Taken() (uint64, uint64)        { return 1, 1 }
+func (stalledReaderLog) LookTaken(bool) <-chan struct{} { c := make(chan struct{}); close(c); return c }
 
 // What is written to other keys, or is no event at all, holds nobody up while the readers stand still.
 func TestUnread_OthersWritesHoldNobodyUp(t *testing.T) {
 	t.Parallel()
-	u := stopped{NewMemory("b")}
-	s := New(u, texts, Config{})
-	for range 3 * maxUnread {
+	u := stalledReaderLog{NewMemory("b")}
+	s := New(u, textCodec, Config{})
+	for range 3 * maxBacklog {
 		u.Put("other", []byte("by hand"))
 	}
 	u.Put("k", []byte("by hand"))
@@ -118,8 +118,8 @@ func TestUnread_OthersWritesHoldNobodyUp(t *testing.T) {
 // Who lost a race first, and then waits for the readers until its deadline, is not told of other writers.
 func TestUnread_WaitingForReadersIsNoContention(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		u := stopped{NewMemory("b")}
-		s := New(u, texts, Config{})
+		u := stalledReaderLog{NewMemory("b")}
+		s := New(u, textCodec, Config{})
 		set := func(value string) error {
 			ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
 			defer cancel()
@@ -129,7 +129,7 @@ func TestUnread_WaitingForReadersIsNoContention(t *testing.T) {
 		if err := set("first"); err != nil {
 			t.Fatal(err)
 		}
-		for range maxUnread {
+		for range maxBacklog {
 			u.Put("k", []byte("by hand"))
 		}
 		if e := wire.AsError(set("second")); e.Code != wire.DeadlineExceeded || e.Details["outcome"] != wire.NotApplied {
@@ -139,32 +139,33 @@ func TestUnread_WaitingForReadersIsNoContention(t *testing.T) {
 	})
 }
 
-// asked is a log whose readers have stopped, and counts how often a write waits to hear of them.
-type asked struct {
-	stopped
+// refreshCountingLog is a stalledReaderLog that counts urgent refreshes, which blocked writes
+// request.
+type refreshCountingLog struct {
+	stalledReaderLog
 	urgent atomic.Int64
 }
 
-func (a *asked) LookTaken(urgent bool) <-chan struct{} {
+func (a *refreshCountingLog) LookTaken(urgent bool) <-chan struct{} {
 	if urgent {
 		a.urgent.Add(1)
 	}
-	return a.stopped.LookTaken(urgent)
+	return a.stalledReaderLog.LookTaken(urgent)
 }
 
 // Two replicas write a key in turn, in a busy bucket. Each counts the other's writes without asking, and none too few.
 func TestUnread_IsCountedOnOverALostRace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log := &asked{stopped: stopped{NewMemory("b")}}
-		replicas := []*Store[*string]{New(log, texts, Config{}), New(log, texts, Config{})}
-		for i := range maxUnread + 2 {
-			for range maxUnread {
+		log := &refreshCountingLog{stalledReaderLog: stalledReaderLog{NewMemory("b")}}
+		replicas := []*Store[*string]{New(log, textCodec, Config{}), New(log, textCodec, Config{})}
+		for i := range maxBacklog + 2 {
+			for range maxBacklog {
 				log.Put("other", []byte("by hand"))
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			_, err := replicas[i%2].Update(ctx, "k", Origin{}, func(d *string, _ uint64) (bool, error) { *d = strconv.Itoa(i); return true, nil })
 			cancel()
-			if may := i < maxUnread; may != (err == nil) || may && log.urgent.Load() > 1 {
+			if may := i < maxBacklog; may != (err == nil) || may && log.urgent.Load() > 1 {
 				t.Fatalf("write %d: %v, after %d looks", i, err, log.urgent.Load())
 			}
 		}

@@ -14,34 +14,34 @@ import (
 	"muster/wire"
 )
 
-// standstill is two replicas of one function, which can be stopped, on one bucket. Times are a second and more, so that a step is
-// longer than any wait inside.
-type standstill struct {
+// stallScenario simulates two replicas that share a bucket and can be paused. Its timeouts are a
+// second or more, so that each step outlasts any wait inside the store.
+type stallScenario struct {
 	bucket   *Memory
 	replicas [2]*stoppable
-	sent     map[string][]time.Time // by request
-	told     map[string][]string    // what callers who still waited were answered
+	sent     map[string][]time.Time // send times, by request name
+	replies  map[string][]string    // replies that arrived before the caller timed out, by request name
 	mu       sync.Mutex
 }
 
-// stoppable is a replica. What is sent to it while it is stopped waits in its queue; what it does then waits for the answer of its
-// bucket.
+// stoppable is a replica that can be paused. While it is paused, new requests stay in its queue,
+// and requests in progress block when they read the bucket.
 type stoppable struct {
 	*Memory
-	store *Store[map[string]int]
-	mu    sync.Mutex
-	on    *sync.Cond
-	off   bool
-	queue []func()
+	store   *Store[map[string]int]
+	mu      sync.Mutex
+	resumed *sync.Cond
+	paused  bool
+	queue   []func()
 }
 
 const (
-	callerWaits = time.Second
-	guessed     = 300 * time.Millisecond // by how much a request may be older than it seems
-	givenUp     = 3 * time.Second
+	callerTimeout = time.Second
+	ageTolerance  = 300 * time.Millisecond // how much older a request may be than the replica assumes
+	longWait      = 3 * time.Second
 )
 
-var counts = Codec[map[string]int]{
+var countCodec = Codec[map[string]int]{
 	New: func() map[string]int { return map[string]int{} }, Clone: maps.Clone[map[string]int],
 	Decode: func(b []byte) (map[string]int, error) {
 		d := map[string]int{}
@@ -61,27 +61,27 @@ var counts = Codec[map[string]int]{
 
 func newStoppable(m *Memory) *stoppable {
 	r := &stoppable{Memory: m}
-	r.on = sync.NewCond(&r.mu)
-	r.store = New(Log(r), counts, Config{EventType: "test"})
+	r.resumed = sync.NewCond(&r.mu)
+	r.store = New(Log(r), countCodec, Config{EventType: "test"})
 	return r
 }
 
-// Last waits while the replica is stopped, as all that it does.
+// Last blocks while the replica is paused.
 func (r *stoppable) Last(ctx context.Context, key string) (Revision, error) {
 	rev, err := r.Memory.Last(ctx, key)
 	time.Sleep(time.Millisecond)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for r.off {
-		r.on.Wait()
+	for r.paused {
+		r.resumed.Wait()
 	}
 	return rev, err
 }
 
-// live handles what came, if the replica runs.
-func (r *stoppable) live() {
+// handleQueued handles the queued requests, unless the replica is paused.
+func (r *stoppable) handleQueued() {
 	r.mu.Lock()
-	if r.off {
+	if r.paused {
 		r.mu.Unlock()
 		return
 	}
@@ -93,15 +93,16 @@ func (r *stoppable) live() {
 	}
 }
 
-func (r *stoppable) stop(off bool) {
+func (r *stoppable) setPaused(paused bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.off = off
-	r.on.Broadcast()
+	r.paused = paused
+	r.resumed.Broadcast()
 }
 
-// send has a replica add a request to the record, for a caller who waits for callerWaits.
-func (s *standstill) send(name string, to int, id string) {
+// send queues a request at replica number to. The request increments the counter of name, and its
+// caller waits for callerTimeout.
+func (s *stallScenario) send(name string, to int, id string) {
 	r, sent := s.replicas[to], time.Now()
 	s.sent[name] = append(s.sent[name], sent)
 	from := Origin{}
@@ -111,24 +112,24 @@ func (s *standstill) send(name string, to int, id string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.queue = append(r.queue, func() {
-		ctx := While(context.Background(), func() bool { return time.Since(sent) < callerWaits+guessed })
+		ctx := While(context.Background(), func() bool { return time.Since(sent) < callerTimeout+ageTolerance })
 		change := func(d map[string]int, _ uint64) (bool, error) { d[name]++; return true, nil }
 		r.store.UpdateThen(ctx, "k", from, change, func(res Result[map[string]int], err error) {
-			if time.Since(sent) > callerWaits {
+			if time.Since(sent) > callerTimeout {
 				return
 			}
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			s.told[name] = append(s.told[name], fmt.Sprint(res.Revision, err))
+			s.replies[name] = append(s.replies[name], fmt.Sprint(res.Revision, err))
 		})
 	})
 }
 
-// pass lets time go by.
-func (s *standstill) pass(d time.Duration) {
+// advance lets d pass while the replicas handle their queues.
+func (s *stallScenario) advance(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		for _, r := range s.replicas {
-			r.live()
+			r.handleQueued()
 		}
 		synctest.Wait()
 	}
@@ -147,7 +148,7 @@ func TestStandstill_EveryOrder(t *testing.T) {
 		orders++
 		for _, id := range []string{"", "id"} {
 			for _, known := range []bool{false, true} { // else the replica is stopped while it reads
-				synctest.Test(t, func(t *testing.T) { standstillIn(t, order, id, known) })
+				synctest.Test(t, func(t *testing.T) { runStallScenario(t, order, id, known) })
 			}
 		}
 	})
@@ -156,11 +157,11 @@ func TestStandstill_EveryOrder(t *testing.T) {
 	}
 }
 
-func standstillIn(t *testing.T, order []string, id string, known bool) {
-	s := &standstill{bucket: NewMemory("b"), sent: map[string][]time.Time{}, told: map[string][]string{}}
+func runStallScenario(t *testing.T, order []string, id string, cached bool) {
+	s := &stallScenario{bucket: NewMemory("b"), sent: map[string][]time.Time{}, replies: map[string][]string{}}
 	for i := range s.replicas {
 		s.replicas[i] = newStoppable(s.bucket)
-		if known {
+		if cached {
 			if _, err := s.replicas[i].store.View(t.Context(), "k"); err != nil {
 				t.Fatal(err)
 			}
@@ -177,25 +178,26 @@ func standstillIn(t *testing.T, order []string, id string, known bool) {
 		switch what {
 		case "send": // a goes to the one that is stopped, b to the other
 			s.send(name, int(name[0]-'a'), idOf(name))
-			if !known {
-				s.replicas[0].live() // it is taken off the queue at once
+			if !cached {
+				s.replicas[0].handleQueued() // it is taken off the queue at once
 			}
 		case "repeat":
 			s.send(name, 1-int(name[0]-'a'), idOf(name))
 		case "stop":
-			s.replicas[0].stop(true)
+			s.replicas[0].setPaused(true)
 		case "go":
-			s.replicas[0].stop(false)
+			s.replicas[0].setPaused(false)
 		case "give":
-			s.pass(givenUp)
+			s.advance(longWait)
 		}
 	}
-	s.pass(givenUp)
-	s.check(t, fmt.Sprintf("%q, id %q, known %t", order, id, known))
+	s.advance(longWait)
+	s.check(t, fmt.Sprintf("%q, id %q, known %t", order, id, cached))
 }
 
-// check holds every revision against who waited when it was stored.
-func (s *standstill) check(t *testing.T, order string) {
+// check verifies that each change was stored while its caller was waiting, that no change was lost,
+// and that requests with an id took effect at most once.
+func (s *stallScenario) check(t *testing.T, order string) {
 	t.Helper()
 	before := map[string]int{}
 	for at := uint64(0); ; {
@@ -207,10 +209,10 @@ func (s *standstill) check(t *testing.T, order string) {
 			break
 		}
 		at = r.Revision
-		now, _ := counts.Decode(r.Value)
+		now, _ := countCodec.Decode(r.Value)
 		for name, n := range now {
 			waited := slices.ContainsFunc(s.sent[name], func(sent time.Time) bool {
-				return !r.Time.Before(sent) && r.Time.Sub(sent) <= callerWaits+guessed
+				return !r.Time.Before(sent) && r.Time.Sub(sent) <= callerTimeout+ageTolerance
 			})
 			if n > before[name] && !waited {
 				t.Errorf("%s: %s is stored when nobody waits for it", order, name)
@@ -227,7 +229,7 @@ func (s *standstill) check(t *testing.T, order string) {
 		return
 	}
 	for name := range s.sent {
-		if told := slices.Compact(s.told[name]); before[name] > 1 || len(told) > 1 {
+		if told := slices.Compact(s.replies[name]); before[name] > 1 || len(told) > 1 {
 			t.Errorf("%s: %s took effect %d times, and its callers were told %q", order, name, before[name], told)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // Requests that come at once share a write only with others of their user, and every revision names the one who asked for it.
 func TestGroups_AreOfOneUser(t *testing.T) {
 	log := NewMemory("b")
-	s := New(log, counts, Config{EventType: "t"})
+	s := New(log, countCodec, Config{EventType: "t"})
 	held, hold := make(chan struct{}), make(chan struct{})
 	var once sync.Once
 	log.Fault(func(op, _ string) error {
@@ -42,7 +42,7 @@ func TestGroups_AreOfOneUser(t *testing.T) {
 	}
 	for waiting := 0; waiting < 100; goruntime.Gosched() {
 		s.mu.Lock()
-		l := s.lanes["k"]
+		l := s.queues["k"]
 		s.mu.Unlock()
 		l.mu.Lock()
 		waiting = len(l.waiting)
@@ -62,7 +62,7 @@ func TestGroups_AreOfOneUser(t *testing.T) {
 		}
 		rev = next
 		by := rev.First(wire.HeaderCEAuthID)
-		now, err := counts.Decode(rev.Value)
+		now, err := countCodec.Decode(rev.Value)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -8,13 +8,15 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 )
 
-// EachMember calls f with every member of an object: its name, its encoded name and its encoded value, both slices of
-// object. A member may be there twice, at any depth: of those that a reader does not know that is not its matter, and the
-// others it can count.
+// EachMember calls f for each field of a JSON object. It passes the decoded name, and the encoded
+// name and value as subslices of object. Duplicate names are allowed at any depth: they do not
+// matter in fields that the caller ignores, and the caller can detect them in the others.
 //
-// Members that a reader does not know are to survive its writes: a newer release may have put them there. A record keeps them in
-// a field that is tagged `json:",embed"`. Where records are large and written often, as those of hives, they are kept as the slices that
-// come from here: such a write costs a third.
+// EachMember helps to preserve unknown fields, which a newer release may have written, when a
+// stored record is rewritten. Most record types keep those in a struct field tagged
+// `json:",embed"`. Large and frequently written records, such as the list of agents that a host
+// should run, keep the raw slices from EachMember instead, which cuts the cost of a write to a
+// third.
 func EachMember(object []byte, f func(name string, quoted, raw jsontext.Value) error) error {
 	dec := jsontext.NewDecoder(bytes.NewBuffer(object), jsontext.AllowDuplicateNames(true))
 	if dec.PeekKind() != '{' {
@@ -26,17 +28,17 @@ func EachMember(object []byte, f func(name string, quoted, raw jsontext.Value) e
 	for dec.PeekKind() == '"' {
 		quoted, err := dec.ReadValue()
 		if err != nil {
-			return fmt.Errorf("read member: %w", err)
+			return fmt.Errorf("read field: %w", err)
 		}
 		end := int(dec.InputOffset())
 		quoted = object[end-len(quoted) : end]
 		name, err := jsontext.AppendUnquote(nil, quoted)
 		if err != nil {
-			return fmt.Errorf("read member name: %w", err)
+			return fmt.Errorf("read field name: %w", err)
 		}
 		raw, err := dec.ReadValue()
 		if err != nil {
-			return fmt.Errorf("read member value: %w", err)
+			return fmt.Errorf("read field value: %w", err)
 		}
 		end = int(dec.InputOffset())
 		if err := f(string(name), quoted, object[end-len(raw):end]); err != nil {
@@ -47,7 +49,7 @@ func EachMember(object []byte, f func(name string, quoted, raw jsontext.Value) e
 		return fmt.Errorf("read object: %w", err)
 	}
 	if rest := bytes.TrimLeft(object[dec.InputOffset():], " \t\r\n"); len(rest) > 0 {
-		return errors.New("something stands behind the object")
+		return errors.New("unexpected data after the JSON object")
 	}
 	return nil
 }

@@ -1,0 +1,197 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+
+	"muster/wire"
+)
+
+// idempotencyRecord holds the outcome of a request that has an id, so that a retry receives the
+// same outcome. It is stored under its own key (Origin.MemoKey) in the same atomic batch as the
+// document, ahead of the document. The write requires that key to be absent, so a retry causes a
+// conflict instead of applying the change twice.
+type idempotencyRecord struct {
+	Digest   string         `json:"digest"`            // hash of the request body
+	Changed  bool           `json:"changed"`           // whether the request changed the document
+	Revision uint64         `json:"revision,omitzero"` // revision of the document, if no new one was written
+	Ahead    uint64         `json:"ahead,omitzero"`    // otherwise: the document's revision minus this record's
+	Note     jsontext.Value `json:"note,omitzero"`     // additional result data; see [Origin]
+	Record   jsontext.Value `json:"record,omitzero"`   // copy of the document; if too large, it is read by revision
+}
+
+// maxInlineBytes limits the total size of the document copies in the idempotency records of one
+// write.
+const maxInlineBytes = 64 << 10
+
+func errRequestIDReused() *wire.Error {
+	return wire.Errorf(wire.RequestIDReused, "this Muster-Request-Id was already used on this subject with a different body; use a new id")
+}
+
+// idempotencyEntries returns the idempotency records for a group of changes that are written
+// together. encoded is the document, whose entry must directly follow the returned entries
+// in the batch.
+func (s *Store[D]) idempotencyEntries(group []*waiter[D], encoded []byte) []Entry {
+	n := 0
+	for _, w := range group {
+		if w.needsIdempotencyRecord() {
+			n++
+		}
+	}
+	if n == 0 {
+		return nil
+	}
+	entries := make([]Entry, 0, n+1)
+	for _, w := range group {
+		if !w.needsIdempotencyRecord() {
+			continue
+		}
+		rec := idempotencyRecord{Digest: w.origin.Digest, Changed: w.changed, Ahead: uint64(n - len(entries)), Note: w.origin.note()}
+		if n*len(encoded) <= maxInlineBytes {
+			rec.Record = encoded
+		}
+		entries = append(entries, s.idempotencyEntry(w.origin.MemoKey, rec))
+	}
+	return entries
+}
+
+// needsIdempotencyRecord reports whether w's request has an id, is not a duplicate within its
+// group, and was not rejected.
+func (w *waiter[D]) needsIdempotencyRecord() bool {
+	return w.origin.MemoKey != "" && w.duplicateOf == nil && w.rejection == nil
+}
+
+func (s *Store[D]) idempotencyEntry(key string, rec idempotencyRecord) Entry {
+	return Entry{Key: key, Value: rec.encode(), TTL: s.cfg.MemoTTL}
+}
+
+// encode builds the JSON by hand, because an encoder would parse the embedded document again.
+func (rec idempotencyRecord) encode() []byte {
+	b := make([]byte, 0, len(rec.Record)+len(rec.Note)+len(rec.Digest)+104)
+	b = append(b, `{"digest":"`...)
+	b = append(b, rec.Digest...) // hexadecimal, so it needs no escaping
+	b = append(b, `","changed":`...)
+	b = strconv.AppendBool(b, rec.Changed)
+	if rec.Revision != 0 {
+		b = strconv.AppendUint(append(b, `,"revision":`...), rec.Revision, 10)
+	}
+	if rec.Ahead != 0 {
+		b = strconv.AppendUint(append(b, `,"ahead":`...), rec.Ahead, 10)
+	}
+	if len(rec.Note) > 0 {
+		b = append(append(b, `,"note":`...), rec.Note...)
+	}
+	if len(rec.Record) > 0 {
+		b = append(append(b, `,"record":`...), rec.Record...)
+	}
+	return append(b, '}')
+}
+
+// storeUnchangedOutcome stores the idempotency record of a request that did not change the
+// document. It returns unchanged, or the recorded outcome if the request already has a record.
+func (s *Store[D]) storeUnchangedOutcome(w *waiter[D], unchanged Result[D], encoded []byte) (Result[D], error) {
+	unchanged.Note = w.origin.note()
+	rec := idempotencyRecord{Digest: w.origin.Digest, Revision: unchanged.Revision, Note: unchanged.Note}
+	if unchanged.Revision != 0 && len(encoded) <= maxInlineBytes {
+		rec.Record = encoded
+	}
+	entry := s.idempotencyEntry(w.origin.MemoKey, rec)
+	err := withRetries(context.Background(), s.log, func(context.Context) error {
+		_, err := s.batcher.write([]Entry{entry})
+		return err
+	})
+	if _, conflict := errors.AsType[*Conflict](err); !conflict {
+		return unchanged, err
+	}
+	r, err := s.lookUpOutcome(w.origin) // written by an earlier attempt, or by an unacknowledged copy of this write
+	if err != nil || r == nil {
+		return unchanged, err
+	}
+	return *r, nil
+}
+
+// finishRejected finishes a waiter whose change was rejected. If an earlier attempt of the same
+// request succeeded, the waiter receives that outcome instead of the rejection.
+func (s *Store[D]) finishRejected(w *waiter[D]) {
+	if w.origin.MemoKey != "" {
+		if r, err := s.lookUpOutcome(w.origin); r != nil {
+			w.finish(*r, nil)
+			return
+		} else if err != nil {
+			w.finish(Result[D]{}, err)
+			return
+		}
+	}
+	w.finish(Result[D]{}, w.rejection)
+}
+
+// Recall returns the recorded outcome of an earlier attempt of the request. found is false if there
+// is none or the request has no id. A handler that modifies more than the one key it passes to
+// [Store.Update] must call Recall first, so that a retry does not overwrite changes that others
+// have made since the first attempt.
+func (s *Store[D]) Recall(origin Origin) (first Result[D], found bool, err error) {
+	if origin.MemoKey == "" {
+		return first, false, nil
+	}
+	r, err := s.lookUpOutcome(origin)
+	if err != nil || r == nil {
+		return first, false, err
+	}
+	return *r, true, nil
+}
+
+// lookUpOutcome reads the request's idempotency record. It returns nil if there is none.
+func (s *Store[D]) lookUpOutcome(origin Origin) (*Result[D], error) {
+	rev, err := Read(context.Background(), s.log, origin.MemoKey)
+	if err != nil || rev.Absent() {
+		return nil, err
+	}
+	var rec idempotencyRecord
+	// The embedded document may have duplicate field names if an operator edited it.
+	if err := json.Unmarshal(rev.Value, &rec, jsontext.AllowDuplicateNames(true)); err != nil {
+		return nil, wire.Errorf(wire.CorruptRecord, "the idempotency record of this request cannot be decoded").Because(err).
+			With("bucket", s.log.Bucket()).With("key", origin.MemoKey).With("revision", rev.Revision)
+	}
+	if rec.Digest != origin.Digest {
+		return nil, errRequestIDReused()
+	}
+	r := &Result[D]{Revision: rec.Revision, Changed: rec.Changed, Time: rev.Time, Note: rec.Note}
+	if rec.Ahead > 0 {
+		r.Revision = rev.Revision + rec.Ahead
+	}
+	return s.attachDocument(r, rec.Record)
+}
+
+// attachDocument sets r.Doc from encoded, the inline copy of the document. If encoded is nil, it
+// reads revision r.Revision instead, and sets r.Partial if that is no longer stored.
+func (s *Store[D]) attachDocument(r *Result[D], encoded []byte) (*Result[D], error) {
+	r.Doc = s.codec.New()
+	if r.Revision == 0 {
+		return r, nil
+	}
+	if encoded == nil {
+		rev, err := ReadAt(context.Background(), s.log, r.Revision)
+		if errors.Is(err, ErrGone) {
+			r.Partial = true
+			return r, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		if rev.Marker {
+			return r, nil
+		}
+		encoded = rev.Value
+	}
+	doc, err := s.codec.Decode(encoded)
+	if err != nil {
+		return nil, fmt.Errorf("decode the document of an earlier attempt: %w", err)
+	}
+	r.Doc = doc
+	return r, nil
+}

@@ -1,0 +1,147 @@
+package store
+
+import (
+	"errors"
+	"sync"
+)
+
+// pendingWrite is the result of applying a group of queued changes (waiters) to one document,
+// before the document is stored. A change whose request has an id also has an idempotency key
+// (Origin.MemoKey), under which its outcome is stored for retries.
+type pendingWrite[D any] struct {
+	base    *cachedDoc[D] // the document that the changes were applied to
+	group   []*waiter[D]  // the changes whose callers were still waiting
+	doc     D             // the resulting document
+	changed bool          // whether any change modified or deleted the document
+	value   []byte        // doc encoded; nil if it is unchanged or deleted
+}
+
+// prepare applies the changes whose callers are still waiting to a copy of base. It sends nothing.
+func (s *Store[D]) prepare(base *cachedDoc[D], group []*waiter[D]) pendingWrite[D] {
+	p := pendingWrite[D]{base: base, group: make([]*waiter[D], 0, len(group))}
+	for _, w := range group {
+		if w.checkActive() {
+			p.group = append(p.group, w)
+		}
+	}
+	switch p.doc, p.changed = s.applyChanges(base, p.group); {
+	case p.removes():
+		p.doc = s.codec.New()
+	case p.changed:
+		p.value = s.codec.Encode(p.doc)
+	}
+	return p
+}
+
+// removes reports whether p deletes the document. Only [Store.UpdateAlone] can delete a document or
+// write additional keys, and its waiter is the only one in its group.
+func (p pendingWrite[D]) removes() bool { return p.changed && p.group[0].verdict.Removed }
+
+// newestDependency returns the highest revision that the write expects, over the document's key and
+// any additional keys.
+func (p pendingWrite[D]) newestDependency() uint64 {
+	newest := p.base.last
+	for _, e := range p.group[0].verdict.With {
+		newest = max(newest, e.Follows)
+	}
+	return newest
+}
+
+// applyChanges applies the group's changes in order to a copy of base. If several waiters have the
+// same request id, only the first is applied. A later one is marked as a duplicate, or rejected if
+// its body differs.
+func (s *Store[D]) applyChanges(base *cachedDoc[D], group []*waiter[D]) (doc D, changed bool) {
+	doc = s.codec.Clone(base.doc)
+	var byRequest map[string]*waiter[D] // first waiter for each idempotency key
+	for _, w := range group {
+		w.changed, w.rejection, w.duplicateOf = false, w.panicErr, nil
+		if w.panicErr != nil {
+			continue
+		}
+		if k := w.origin.MemoKey; k != "" {
+			if first := byRequest[k]; first != nil {
+				if first.origin.Digest == w.origin.Digest {
+					w.duplicateOf = first
+				} else {
+					w.rejection = errRequestIDReused()
+				}
+				continue
+			}
+			if byRequest == nil {
+				byRequest = map[string]*waiter[D]{}
+			}
+			byRequest[k] = w
+		}
+		w.panicErr = Try(func() error { w.apply(doc, base); return nil })
+		if w.panicErr != nil {
+			return s.applyChanges(base, group) // doc may be half modified, so start over without this change
+		}
+		changed = changed || w.changed && w.rejection == nil
+	}
+	return doc, changed
+}
+
+// markSent marks the changes in p as in flight. A caller that times out from now on gets an error
+// saying that its change may be stored. If a caller whose change is in p has already stopped
+// waiting, markSent undoes the marks and returns false.
+func (p pendingWrite[D]) markSent() bool {
+	for _, w := range p.group {
+		switch {
+		case w.modifiesDoc():
+			if !w.markSent() {
+				p.unmarkSent()
+				return false
+			}
+		case w.duplicateOf != nil && w.duplicateOf.modifiesDoc():
+			w.markSent()
+		}
+	}
+	return true
+}
+
+// unmarkSent reverses markSent.
+func (p pendingWrite[D]) unmarkSent() {
+	for _, w := range p.group {
+		w.stage.CompareAndSwap(stageSent, stageGrouped)
+	}
+}
+
+// countWriters counts the waiters whose change modified the document. total is the number of such
+// waiters, and active is the number whose callers are still waiting.
+func (p pendingWrite[D]) countWriters() (active, total int) {
+	for _, w := range p.group {
+		if w.modifiesDoc() {
+			total++
+			if w.checkActive() {
+				active++
+			}
+		}
+	}
+	return active, total
+}
+
+// errAbandoned reports that a write was not stored, and that a caller whose change it contains has
+// since stopped waiting.
+var errAbandoned = errors.New("write contains a change whose caller has stopped waiting")
+
+// finishEach calls f for each waiter in the group except duplicates, which then receive the outcome
+// of their original. Waiters with a request id are handled concurrently, because f may have to read
+// or write their idempotency records.
+func (s *Store[D]) finishEach(group []*waiter[D], f func(*waiter[D])) {
+	var wg sync.WaitGroup
+	for i, w := range group {
+		switch {
+		case w.duplicateOf != nil:
+		case w.origin.MemoKey == "" || i == len(group)-1:
+			f(w)
+		default:
+			wg.Go(func() { f(w) })
+		}
+	}
+	wg.Wait()
+	for _, w := range group {
+		if w.duplicateOf != nil && w.duplicateOf.hasOutcome {
+			w.finish(w.duplicateOf.result, w.duplicateOf.err)
+		}
+	}
+}
