@@ -2,6 +2,7 @@ package payload
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -16,70 +17,74 @@ import (
 	"muster/wire"
 )
 
-// Max is the size of the largest request body, in bytes.
+// Max is the maximum size of a request body in bytes.
 const Max = 256 << 10
 
-// strict is one value, so that it is not made for every request.
+// strict holds the decoder options, so that they are not allocated for every request.
 var strict = json.JoinOptions(json.RejectUnknownMembers(true))
 
 var byteOrderMark = []byte("\xEF\xBB\xBF")
 
-// Decode reads a request body strictly: no unknown or duplicate members, no member in another letter case, no wrong
-// types, nothing behind the object, valid UTF-8 only, and no empty text where that means nothing. An empty body is {}. A null
-// is a missing member. The error is an InvalidRequest with the member's dotted path in details.field, as in agents.a.state or
-// ports[0].port.
+// Decode strictly decodes a JSON request body into the value that into points to. It rejects
+// unknown and duplicate fields, field names in the wrong case, wrong types, data after the object,
+// invalid UTF-8, and empty strings in optional fields (see [emptyTag]). An empty body is treated as
+// {}, and null as an omitted field.
+//
+// The error is a [*wire.Error] with code InvalidRequest. Its "field" detail holds the path of the
+// offending field, such as agents.a.state or ports[0].port.
 func Decode(body []byte, into any) error {
 	if bytes.HasPrefix(body, byteOrderMark) {
-		return wire.Invalid("", "the body begins with a UTF-8 byte order mark; send it without")
+		return wire.Invalid("", "the body begins with a UTF-8 byte order mark; remove it")
 	}
 	text := body
-	body = bytes.TrimLeft(body, blanks)
+	body = bytes.TrimLeft(body, whitespace)
 	if len(body) == 0 {
 		return nil
 	}
 	if body[0] != '{' {
-		return wire.Invalid("", "%s%s", noObject(body), there(text, len(text)-len(body)))
+		return wire.Invalid("", "%s%s", notObjectMessage(body), positionSuffix(text, len(text)-len(body)))
 	}
-	in := reflect.TypeOf(into).Elem()
-	if err := unmarshal(body, into, in); err != nil {
-		return Explain(err, text, len(text)-len(body), in)
+	bodyType := reflect.TypeOf(into).Elem()
+	if err := unmarshal(body, into, bodyType); err != nil {
+		return Explain(err, text, len(text)-len(body), bodyType)
 	}
-	if p := blank(body, in); p != "" {
-		field := dotted(p, in)
-		return wire.Invalid(field, "member %s is empty; give it a value, or leave it out", Printable(field))
+	if p := findEmptyString(body, bodyType); p != "" {
+		field := dottedPath(p, bodyType)
+		return wire.Invalid(field, "field %s is empty; give it a value or omit it", Printable(field))
 	}
 	return nil
 }
 
-// Explain says what is wrong with a body without repeating more of it than member names that are names. before is how many
-// bytes in front of what was read are blank.
-func Explain(err error, text []byte, before int, in reflect.Type) *wire.Error {
-	if e := syntactic(err); e != nil {
-		field := dotted(e.JSONPointer, in)
+// Explain converts an error from decoding text into an InvalidRequest error. The message quotes
+// field names, but no values. skipped is the number of leading whitespace bytes of text that the
+// decoder was not given, and bodyType is the type that text was decoded into.
+func Explain(err error, text []byte, skipped int, bodyType reflect.Type) *wire.Error {
+	if e := asSyntacticError(err); e != nil {
+		field := dottedPath(e.JSONPointer, bodyType)
 		if errors.Is(e, jsontext.ErrDuplicateName) {
-			return wire.Invalid(field, "member %s is there twice%s", Printable(field), there(text, before+int(e.ByteOffset)))
+			return wire.Invalid(field, "field %s appears twice%s", Printable(field), positionSuffix(text, skipped+int(e.ByteOffset)))
 		}
-		f := flawOf(text, e, before)
-		where := "byte " + strconv.Itoa(f.at)
+		syntaxErr := newSyntaxError(text, e, skipped)
+		where := "byte " + strconv.Itoa(syntaxErr.offset)
 		if HasLines(text) {
-			where = place(text, f.at)
+			where = formatPosition(text, syntaxErr.offset)
 		}
-		return wire.Invalid(field, "the body is not valid JSON, at %s: %v", where, f)
+		return wire.Invalid(field, "the body is not valid JSON, at %s: %v", where, syntaxErr)
 	}
 	e, ok := errors.AsType[*json.SemanticError](err)
 	if !ok {
-		return wire.Invalid("", "the body cannot be read")
+		return wire.Invalid("", "the body cannot be decoded")
 	}
-	field := dotted(e.JSONPointer, in)
+	field := dottedPath(e.JSONPointer, bodyType)
 	if errors.Is(e, json.ErrUnknownName) {
-		return wire.Invalid(field, "unknown member %s%s; known are: %s", Printable(field), there(text, before+int(e.ByteOffset)), known(e.JSONPointer.Parent(), in))
+		return wire.Invalid(field, "unknown field %s%s; valid fields: %s", Printable(field), positionSuffix(text, skipped+int(e.ByteOffset)), allowedFields(e.JSONPointer.Parent(), bodyType))
 	}
-	return wire.Invalid(field, "member %s must be %s%s", Printable(field), kind(e.GoType), there(text, before+int(e.ByteOffset)))
+	return wire.Invalid(field, "field %s must be %s%s", Printable(field), describeType(e.GoType), positionSuffix(text, skipped+int(e.ByteOffset)))
 }
 
-// known lists the members that the object at p may have.
-func known(p jsontext.Pointer, in reflect.Type) string {
-	t := at(p, in)
+// allowedFields lists the JSON field names of the object at p, for an error message.
+func allowedFields(p jsontext.Pointer, bodyType reflect.Type) string {
+	t := typeAt(p, bodyType)
 	if t == nil || t.Kind() != reflect.Struct {
 		return "none"
 	}
@@ -89,23 +94,23 @@ func known(p jsontext.Pointer, in reflect.Type) string {
 			names = append(names, name)
 		}
 	}
-	if len(names) == 0 {
-		return "none"
-	}
-	return strings.Join(names, ", ")
+	return cmp.Or(strings.Join(names, ", "), "none")
 }
 
-// at is the type of the value at p within a value of type t; nil when there is none.
-func at(p jsontext.Pointer, t reflect.Type) reflect.Type {
+// typeAt returns the type of the value at p within a value of type t, or nil if p does not exist in
+// t.
+func typeAt(p jsontext.Pointer, t reflect.Type) reflect.Type {
 	for token := range p.Tokens() {
-		if t = step(t, token); t == nil {
+		if t = childType(t, token); t == nil {
 			return nil
 		}
 	}
 	return deref(t)
 }
 
-func step(t reflect.Type, token string) reflect.Type {
+// childType returns the type of the field or element of t that a JSON pointer token selects, or nil
+// if there is none.
+func childType(t reflect.Type, token string) reflect.Type {
 	t = deref(t)
 	if t == nil {
 		return nil
@@ -114,16 +119,16 @@ func step(t reflect.Type, token string) reflect.Type {
 	case reflect.Map, reflect.Slice, reflect.Array:
 		return t.Elem()
 	}
-	if f, ok := member(t, token); ok {
+	if f, ok := fieldByJSONName(t, token); ok {
 		return f.Type
 	}
 	return nil
 }
 
-// member is the field of a struct that a member of its JSON object is read into.
-func member(t reflect.Type, name string) (reflect.StructField, bool) {
+// fieldByJSONName returns the field of struct type t that has the given JSON name.
+func fieldByJSONName(t reflect.Type, name string) (reflect.StructField, bool) {
 	for i := 0; t.Kind() == reflect.Struct && i < t.NumField(); i++ {
-		if own, _, _ := strings.Cut(t.Field(i).Tag.Get("json"), ","); own == name {
+		if jsonName, _, _ := strings.Cut(t.Field(i).Tag.Get("json"), ","); jsonName == name {
 			return t.Field(i), true
 		}
 	}
@@ -137,8 +142,9 @@ func deref(t reflect.Type) reflect.Type {
 	return t
 }
 
-// dotted writes a JSON pointer into a value of type t as people write it: agents.a.state, ports[0].port.
-func dotted(p jsontext.Pointer, t reflect.Type) string {
+// dottedPath formats a JSON pointer into a value of type t as a readable path, such as
+// agents.a.state or ports[0].port.
+func dottedPath(p jsontext.Pointer, t reflect.Type) string {
 	var b strings.Builder
 	for token := range p.Tokens() {
 		if k := deref(t); k != nil && k.Kind() == reflect.Slice {
@@ -149,7 +155,7 @@ func dotted(p jsontext.Pointer, t reflect.Type) string {
 			}
 			b.WriteString(token)
 		}
-		t = step(t, token)
+		t = childType(t, token)
 		if b.Len() > MaxField {
 			return strings.ToValidUTF8(b.String()[:MaxField], "") + "…"
 		}
@@ -157,10 +163,12 @@ func dotted(p jsontext.Pointer, t reflect.Type) string {
 	return strings.ToValidUTF8(b.String(), "\uFFFD")
 }
 
-// MaxField bounds a path in an error; deeper than our own bodies go, it is the sender's fantasy.
+// MaxField is the length in bytes at which a field path in an error is truncated. No valid request
+// has a longer path.
 const MaxField = 200
 
-// Printable is a path for a message: quoted unless it looks like a path of names.
+// Printable formats a field path for an error message. It quotes the path if it is empty or
+// contains anything other than ASCII letters, digits and the characters _-.[]
 func Printable(field string) string {
 	if field == "" {
 		return `""`
@@ -173,14 +181,15 @@ func Printable(field string) string {
 	return field
 }
 
-// kind names a type as JSON knows it.
-func kind(t reflect.Type) string {
+// describeType names the JSON type that t decodes from, to complete the phrase "must be ...". A
+// type can supply its own description with a JSONKind method.
+func describeType(t reflect.Type) string {
 	t = deref(t)
 	if t == nil {
 		return "of another type"
 	}
-	if own, ok := reflect.Zero(t).Interface().(interface{ JSONKind() string }); ok {
-		return own.JSONKind()
+	if custom, ok := reflect.Zero(t).Interface().(interface{ JSONKind() string }); ok {
+		return custom.JSONKind()
 	}
 	switch t.Kind() {
 	case reflect.String:
@@ -201,7 +210,8 @@ func kind(t reflect.Type) string {
 	return "of another type"
 }
 
-// Digest identifies a body by its content, not by its spaces or the order of its members.
+// Digest returns a hash of a decoded request body. The hash does not depend on the whitespace or
+// field order of the original JSON.
 func Digest(body any) (string, error) {
 	b, err := json.Marshal(body, json.Deterministic(true))
 	if err != nil {

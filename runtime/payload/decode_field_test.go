@@ -11,7 +11,7 @@ func TestDecode_LongFieldIsCutBetweenCharacters(t *testing.T) {
 	for shift := range 4 {
 		for _, char := range []string{"é", "€", "😀"} {
 			name := strings.Repeat("a", 190+shift) + strings.Repeat(char, 50)
-			e := refusedBody(t, name, `{"`+name+`":1}`)
+			e := mustReject(t, name, `{"`+name+`":1}`)
 			if e == nil {
 				return
 			}

@@ -30,21 +30,21 @@ func FuzzDecode(f *testing.F) {
 			if d := cmp.Diff(want, got); d != "" {
 				t.Fatalf("want -, got +\n%s", d)
 			}
-			readAgain(t, got)
+			checkRoundTrip(t, got)
 		default:
-			fitToSend(t, err)
+			checkSendable(t, err)
 		}
-		fitToSend(t, Pointed(wire.Invalid("agents.a.state", "no"), body))
+		checkSendable(t, Pointed(wire.Invalid("agents.a.state", "no"), body))
 		for _, into := range []any{new(wire.Set), new(wire.Apply), new(wire.Page), new(struct{})} {
 			if err := Decode(body, into); err != nil {
-				fitToSend(t, err)
+				checkSendable(t, err)
 			}
 		}
 	})
 }
 
-// readAgain checks that a value that was read is read the same once it is written.
-func readAgain(t *testing.T, v sample) {
+// checkRoundTrip checks that v is unchanged after it is encoded and decoded again.
+func checkRoundTrip(t *testing.T, v sample) {
 	b, err := Encode(nil, v)
 	if err != nil {
 		t.Fatalf("encode: %v", err)
@@ -58,8 +58,9 @@ func readAgain(t *testing.T, v sample) {
 	}
 }
 
-// fitToSend checks what holds of every refusal.
-func fitToSend(t *testing.T, err error) {
+// checkSendable checks that err is an InvalidRequest error that is small and valid enough to send
+// as a reply.
+func checkSendable(t *testing.T, err error) {
 	e, ok := err.(*wire.Error) //nolint:errorlint // it must be one itself, not wrap one
 	if !ok || e.Code != wire.InvalidRequest {
 		t.Fatalf("%v, want InvalidRequest", err)
@@ -72,10 +73,10 @@ func fitToSend(t *testing.T, err error) {
 	}
 }
 
-// oracle is the other reader.
+// oracle is an independent decoder for sample, built on encoding/json.
 type oracle struct{}
 
-// read reads a sample body as the contract says, by other means than the decoder.
+// read decodes body according to the documented rules. ok is false if the body is invalid.
 func (x oracle) read(body []byte) (o sample, ok bool) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -92,7 +93,7 @@ func (x oracle) read(body []byte) (o sample, ok bool) {
 	x.must(body[0] == '{' && utf8.Valid(body) && json.Valid(body) && x.pairedSurrogates(body))
 	dec := json.NewDecoder(bytes.NewReader(body))
 	dec.UseNumber()
-	for name, v := range x.members(x.value(dec)) {
+	for name, v := range x.fields(x.value(dec)) {
 		switch name {
 		case "state":
 			o.State = wire.State(x.text(v))
@@ -106,15 +107,15 @@ func (x oracle) read(body []byte) (o sample, ok bool) {
 			if v != nil {
 				o.Agents = map[string]*wire.Agent{}
 			}
-			for agent, v := range x.members(v) {
-				o.Agents[agent] = x.anAgent(v)
+			for agent, v := range x.fields(v) {
+				o.Agents[agent] = x.agent(v)
 			}
 		case "ports":
 			if v != nil {
 				o.Ports = []samplePort{}
 			}
 			for _, v := range x.elements(v) {
-				o.Ports = append(o.Ports, x.aPort(v))
+				o.Ports = append(o.Ports, x.port(v))
 			}
 		default:
 			x.must(false)
@@ -123,20 +124,20 @@ func (x oracle) read(body []byte) (o sample, ok bool) {
 	return o, true
 }
 
-func (x oracle) anAgent(v any) *wire.Agent {
+func (x oracle) agent(v any) *wire.Agent {
 	if v == nil {
 		return nil
 	}
 	a := new(wire.Agent)
-	for name, v := range x.members(v) {
+	for name, v := range x.fields(v) {
 		x.must(name == "state")
 		a.State = wire.State(x.text(v))
 	}
 	return a
 }
 
-func (x oracle) aPort(v any) (p samplePort) {
-	for name, v := range x.members(v) {
+func (x oracle) port(v any) (p samplePort) {
+	for name, v := range x.fields(v) {
 		switch name {
 		case "port":
 			p.Port = x.text(v)
@@ -159,7 +160,7 @@ func (x oracle) aPort(v any) (p samplePort) {
 	return p
 }
 
-// illegal is what [oracle.must] panics with.
+// illegal is the panic value of [oracle.must].
 type illegal struct{}
 
 func (oracle) must(ok bool) {
@@ -196,7 +197,7 @@ func (x oracle) value(dec *json.Decoder) any {
 	return token
 }
 
-func (x oracle) members(v any) map[string]any {
+func (x oracle) fields(v any) map[string]any {
 	m, ok := v.(map[string]any)
 	x.must(ok || v == nil)
 	return m
@@ -242,7 +243,8 @@ func (x oracle) integer(v any) int {
 	return int(i)
 }
 
-// pairedSurrogates tells whether every surrogate that legal JSON escapes is one half of a pair.
+// pairedSurrogates reports whether every escaped surrogate in body, which must be valid JSON, is
+// part of a pair.
 func (x oracle) pairedSurrogates(body []byte) bool {
 	unit := func(at int) uint64 {
 		if at+6 > len(body) || body[at] != '\\' || body[at+1] != 'u' {

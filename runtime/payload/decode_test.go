@@ -11,7 +11,8 @@ import (
 	"muster/wire"
 )
 
-// sample is a body with everything that bodies of ours have: nested objects, maps, arrays, integers of both kinds.
+// sample is a request body with every kind of field that real requests use: nested objects, maps,
+// arrays, and signed and unsigned integers.
 type sample struct {
 	State      wire.State             `json:"state"`
 	IfRevision *uint64                `json:"if_revision,omitempty"`
@@ -138,7 +139,7 @@ func TestDecode_Refuses(t *testing.T) {
 		"10,000 [ for a map":         {`{"agents":` + strings.Repeat("[", 10000), "agents"},
 		"20,000 { as unknown":        {`{"x":` + strings.Repeat(`{"x":`, 20000), "x"},
 	} {
-		e := refusedBody(t, name, c.body)
+		e := mustReject(t, name, c.body)
 		if e == nil {
 			continue
 		}
@@ -148,8 +149,8 @@ func TestDecode_Refuses(t *testing.T) {
 	}
 }
 
-// refusedBody decodes a body that must not pass, and checks what holds of every such error.
-func refusedBody(t *testing.T, name, body string) *wire.Error {
+// mustReject decodes an invalid body and checks the properties that all decoding errors share.
+func mustReject(t *testing.T, name, body string) *wire.Error {
 	t.Helper()
 	err := Decode([]byte(body), new(sample))
 	if err == nil {
@@ -172,7 +173,7 @@ func refusedBody(t *testing.T, name, body string) *wire.Error {
 
 // 10,000 brackets where a string belongs: the path that the decoder was on is cut, not repeated.
 func TestDecode_DeepNestingGetsAShortAnswer(t *testing.T) {
-	e := refusedBody(t, "deep", `{"state":`+strings.Repeat("[", 10000))
+	e := mustReject(t, "deep", `{"state":`+strings.Repeat("[", 10000))
 	if field, _ := e.Details["field"].(string); !strings.HasPrefix(field, "state") || len(field) > 256 {
 		t.Errorf("details.field has %d bytes and begins with %.20q", len(field), field)
 	}
@@ -183,8 +184,8 @@ func TestDecode_SaysWhatIsWrong(t *testing.T) {
 		"a byte order mark by its name": {"\uFEFF{}", "byte order mark"},
 		"that an object is wanted":      {"[]", "JSON object"},
 		"the members there are":         {`{"stat":"up"}`, "state, if_revision, limit, dry_run, agents, ports"},
-		"the members of the agent":      {`{"agents":{"a":{"stat":1}}}`, "known are: state"},
-		"that a member is there twice":  {`{"state":"up","state":"up"}`, "state is there twice"},
+		"the members of the agent":      {`{"agents":{"a":{"stat":1}}}`, "valid fields: state"},
+		"that a member is there twice":  {`{"state":"up","state":"up"}`, "state appears twice"},
 		"the type it wants":             {`{"agents":{"a":{"state":1}}}`, "agents.a.state must be a string"},
 		"integers":                      {`{"limit":"x"}`, "limit must be an integer"},
 		"unsigned integers":             {`{"if_revision":-1}`, "if_revision must be an unsigned integer"},
@@ -193,7 +194,7 @@ func TestDecode_SaysWhatIsWrong(t *testing.T) {
 		"objects":                       {`{"agents":1}`, "agents must be an object"},
 		"where JSON ends":               {`{"state":"up"`, "not valid JSON, at byte 13"},
 	} {
-		if e := refusedBody(t, name, c.body); e != nil && !strings.Contains(e.Message, c.says) {
+		if e := mustReject(t, name, c.body); e != nil && !strings.Contains(e.Message, c.says) {
 			t.Errorf("%s: message %q, want %q in it", name, e.Message, c.says)
 		}
 	}
@@ -207,7 +208,7 @@ func TestDecode_NeverRepeatsAValue(t *testing.T) {
 		`{"stat":"` + secret + `"}`, `{"limit":` + secret + `}`, `"` + secret + `"`, secret, `{"state":"` + secret,
 		`{"state":"` + secret + `"} ` + secret, `{"state":"up","state":"` + secret + `"}`,
 	} {
-		e := refusedBody(t, body, body)
+		e := mustReject(t, body, body)
 		if e == nil {
 			continue
 		}
@@ -216,7 +217,7 @@ func TestDecode_NeverRepeatsAValue(t *testing.T) {
 			t.Errorf("%s is answered with %s, %v", body, sent, err)
 		}
 	}
-	e := refusedBody(t, "odd name", "{\"\x7f\u202eé\\n\":1}")
+	e := mustReject(t, "odd name", "{\"\x7f\u202eé\\n\":1}")
 	for _, c := range e.Message {
 		if c < ' ' || c > '~' {
 			t.Errorf("message %q has %q in it", e.Message, c)

@@ -1,4 +1,7 @@
-// Package payload is what people and programs send as JSON. [Decode] reads a request's body strictly and refuses what is wrong by the
-// name of its member; [FromText] makes a body of what an editor saved. Both say where in a text something is, and what stands there,
-// without repeating it. [Encode] writes replies.
+// Package payload decodes JSON requests and encodes replies.
+//
+// Start with [Decode], which parses a request body strictly and names the offending field in its
+// errors. [FromText] converts a file saved by a text editor into a request body. The errors of both
+// describe the position and the kind of problem, but never quote a value, which might be a secret.
+// [Encode] encodes replies.
 package payload

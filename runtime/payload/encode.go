@@ -2,12 +2,13 @@ package payload
 
 import "github.com/go-json-experiment/json"
 
-// Appender is a reply that encodes itself, for the hot paths. It must append one JSON object.
+// Appender is implemented by replies on hot paths that encode themselves. AppendJSON must append
+// exactly one JSON object.
 type Appender interface {
 	AppendJSON([]byte) []byte
 }
 
-// Encode appends an encoded reply.
+// Encode appends the JSON encoding of reply to b.
 func Encode(b []byte, reply any) ([]byte, error) {
 	if a, ok := reply.(Appender); ok {
 		return a.AppendJSON(b), nil

@@ -8,25 +8,28 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 )
 
-// numbersTag marks a list of strings in which a JSON number counts as the text typed:
+// numbersTag is the struct tag for a list of strings that also accepts JSON numbers. A number is
+// decoded as its literal text, so [10, "50%"] becomes ["10", "50%"]:
 //
 //	Steps []string `json:"steps" numbers:"as text"`
 const numbersTag = "numbers"
 
-// takesNumber reports whether p points to an item of such a list in a value of type t.
-func takesNumber(p jsontext.Pointer, t reflect.Type) bool {
-	holder := at(p.Parent().Parent(), t)
-	if holder == nil {
+// acceptsNumber reports whether p points to an element of a list with numbersTag, within a value of
+// type t.
+func acceptsNumber(p jsontext.Pointer, t reflect.Type) bool {
+	parent := typeAt(p.Parent().Parent(), t)
+	if parent == nil {
 		return false
 	}
-	f, ok := member(holder, p.Parent().LastToken())
+	f, ok := fieldByJSONName(parent, p.Parent().LastToken())
 	return ok && f.Tag.Get(numbersTag) != ""
 }
 
-// unmarshal decodes strictly. Only a body that needs numbersTag pays for it, with a second pass.
+// unmarshal strictly decodes body into a value of type t. If the first pass fails on a number in a
+// list with numbersTag, it decodes again with a slower decoder that accepts such numbers.
 func unmarshal(body []byte, into any, t reflect.Type) error {
 	err := json.Unmarshal(body, into, strict)
-	if e, ok := errors.AsType[*json.SemanticError](err); !ok || e.JSONKind != '0' || !takesNumber(e.JSONPointer, t) {
+	if e, ok := errors.AsType[*json.SemanticError](err); !ok || e.JSONKind != '0' || !acceptsNumber(e.JSONPointer, t) {
 		return err
 	}
 	return json.Unmarshal(body, into, strict, json.WithUnmarshalers(json.UnmarshalFromFunc(func(d *jsontext.Decoder, s *string) error {
@@ -34,7 +37,7 @@ func unmarshal(body []byte, into any, t reflect.Type) error {
 			return errors.ErrUnsupported // selects the default decoding
 		}
 		number, err := d.ReadValue()
-		if *s = string(number); err == nil && !takesNumber(d.StackPointer(), t) {
+		if *s = string(number); err == nil && !acceptsNumber(d.StackPointer(), t) {
 			return errors.New("not a string")
 		}
 		return err

@@ -5,64 +5,67 @@ import (
 	"unicode/utf8"
 )
 
-// Shorten makes a message smaller that holds lines, each with a text that may be cut. The message is over bytes too large as
-// JSON; the longest texts are cut, all to the same length, and keep their beginnings. It returns how many bytes the message is
-// too large now: 0, unless it was so without any text.
-func Shorten[K comparable, L any](lines map[K]L, text func(*L) *string, over int) int {
-	if over <= 0 {
+// Shorten reduces the JSON size of a reply by excess bytes, by truncating one string in each of the
+// reply's items. text returns a pointer to that string. The longest strings are cut to a common
+// length, and items is updated in place. Shorten returns the remaining excess, which is 0 unless
+// the reply is too large even with all those strings empty.
+func Shorten[K comparable, L any](items map[K]L, text func(*L) *string, excess int) int {
+	if excess <= 0 {
 		return 0
 	}
-	sizes, room := make([]int, 0, len(lines)), -over
-	for _, line := range lines {
-		n := quotedSize(*text(&line))
-		sizes, room = append(sizes, n), room+n
+	sizes, budget := make([]int, 0, len(items)), -excess
+	for _, item := range items {
+		n := quotedSize(*text(&item))
+		sizes, budget = append(sizes, n), budget+n
 	}
-	most := share(sizes, max(room, 0))
-	for key, line := range lines {
-		if t := text(&line); quotedSize(*t) > most {
-			*t = beginning(*t, most)
-			lines[key] = line
+	limit := maxItemSize(sizes, max(budget, 0))
+	for key, item := range items {
+		if t := text(&item); quotedSize(*t) > limit {
+			*t = truncate(*t, limit)
+			items[key] = item
 		}
 	}
-	return max(-room, 0)
+	return max(-budget, 0)
 }
 
-// share is the greatest size to which all are to be cut so that together they take no more than room.
-func share(sizes []int, room int) (most int) {
+// maxItemSize returns the largest limit for which sizes, each capped at that limit, add up to at
+// most budget. It sorts sizes in place.
+func maxItemSize(sizes []int, budget int) (limit int) {
 	slices.Sort(sizes)
 	for i, n := range sizes {
-		if most = room / (len(sizes) - i); most < n {
+		if limit = budget / (len(sizes) - i); limit < n {
 			break
 		}
-		room -= n
+		budget -= n
 	}
-	return most
+	return limit
 }
 
-// beginning is what most bytes hold of a text that takes more, with a mark that it was cut if there is room for one.
-func beginning(s string, most int) string {
-	mark := "…"
-	if most < len(mark) {
-		mark = ""
+// truncate cuts s, whose quotedSize must exceed limit, to at most limit bytes. The result ends with
+// an ellipsis if one fits.
+func truncate(s string, limit int) string {
+	ellipsis := "…"
+	if limit < len(ellipsis) {
+		ellipsis = ""
 	}
-	room := most - len(mark)
+	budget := limit - len(ellipsis)
 	for i, r := range s {
-		if room -= quotedRune(r); room < 0 {
-			return s[:i] + mark
+		if budget -= quotedRuneSize(r); budget < 0 {
+			return s[:i] + ellipsis
 		}
 	}
 	return s
 }
 
-// quotedSize is what a text takes within a JSON string, in bytes.
+// quotedSize returns the size of s in bytes after JSON escaping, without the enclosing quotes.
 func quotedSize(s string) (n int) {
 	for _, r := range s {
-		n += quotedRune(r)
+		n += quotedRuneSize(r)
 	}
 	return n
 }
 
-func quotedRune(r rune) int {
+func quotedRuneSize(r rune) int {
 	switch {
 	case r == '"', r == '\\', r == '\b', r == '\f', r == '\n', r == '\r', r == '\t':
 		return len(`\n`)

@@ -10,43 +10,48 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 )
 
-// MaxText is the size of the longest text that [FromText] takes, in bytes: a body of that length is too large in any encoding.
+// MaxText is the maximum size in bytes of the input to [FromText]. A longer input would exceed
+// [Max] whatever its encoding.
 const MaxText = 4 * Max
 
-// FromText is the request's body that a text holds, in whatever way editors and other programs save one: with a byte order mark,
-// and in UTF-16. What is no JSON object is refused with its line and column, before anything is sent. Nothing is still {}.
+// FromText converts the contents of a text file into a JSON request body. It accepts UTF-8 and
+// UTF-16, with or without a byte order mark. If the text is not a JSON object, the error gives the
+// line and column, so that a client can report the problem before it sends anything. Blank text
+// yields an empty body, which means {}.
 func FromText(text []byte) ([]byte, error) {
 	if len(text) > MaxText {
-		return nil, fmt.Errorf("it has more than %d bytes; a request has at most %d", MaxText, Max)
+		return nil, fmt.Errorf("the text is larger than %d bytes; the limit for a request is %d", MaxText, Max)
 	}
 	body, err := UTF8(text)
 	if err != nil {
 		return nil, err
 	}
-	begin := len(body) - len(bytes.TrimLeft(body, blanks))
+	begin := len(body) - len(bytes.TrimLeft(body, whitespace))
 	if begin == len(body) {
 		return nil, nil
 	}
 	if body[begin] != '{' {
-		return nil, fmt.Errorf("%s: %s", place(body, begin), noObject(body[begin:]))
+		return nil, fmt.Errorf("%s: %s", formatPosition(body, begin), notObjectMessage(body[begin:]))
 	}
 	var whole jsontext.Value
-	if e := syntactic(json.Unmarshal(body, &whole, jsontext.AllowDuplicateNames(true))); e != nil {
-		f := flawOf(body, e, 0)
-		return nil, fmt.Errorf("%s: %v", place(body, f.at), f)
+	if e := asSyntacticError(json.Unmarshal(body, &whole, jsontext.AllowDuplicateNames(true))); e != nil {
+		syntaxErr := newSyntaxError(body, e, 0)
+		return nil, fmt.Errorf("%s: %v", formatPosition(body, syntaxErr.offset), syntaxErr)
 	}
 	return body, nil
 }
 
-// blanks are what JSON takes for spaces.
-const blanks = " \t\r\n"
+// whitespace holds the characters that JSON treats as whitespace.
+const whitespace = " \t\r\n"
 
-// encodings are told by how a text begins: with a mark, or with an ASCII character, as every JSON text does. Longer marks come first.
+// encodings lists the encodings other than UTF-8 that can be detected, by their byte order mark or
+// by the zero bytes around the ASCII characters that start a JSON text. UTF-32 comes first, because
+// its little-endian mark starts with that of UTF-16.
 var encodings = []struct {
-	name  string
-	mark  string
-	first func(b []byte) bool // without a mark; b has at least four bytes
-	high  int                 // which of a unit's two bytes is the high one; -1 in an encoding that is not read
+	name     string
+	bom      string
+	matches  func(b []byte) bool // detects the encoding without a byte order mark; len(b) >= 4
+	highByte int                 // index of the high byte in a UTF-16 code unit; -1 if unsupported
 }{
 	{"UTF-32", "\xFF\xFE\x00\x00", func(b []byte) bool { return b[0] != 0 && b[1]|b[2]|b[3] == 0 }, -1},
 	{"UTF-32", "\x00\x00\xFE\xFF", func(b []byte) bool { return b[0]|b[1]|b[2] == 0 && b[3] != 0 }, -1},
@@ -54,16 +59,17 @@ var encodings = []struct {
 	{"UTF-16", "\xFE\xFF", func(b []byte) bool { return b[0] == 0 && b[1] != 0 && b[2] == 0 && b[3] != 0 }, 0},
 }
 
-// encodingOf names the encoding of a text that is not in UTF-8, as far as it can be told; "" for UTF-8.
-func encodingOf(text []byte) (name string, high, mark int) {
+// detectEncoding returns the name and highByte of text's entry in encodings, and the size of its
+// byte order mark. name is "" if the text appears to be UTF-8.
+func detectEncoding(text []byte) (name string, highByte, bomSize int) {
 	for _, e := range encodings {
-		if bytes.HasPrefix(text, []byte(e.mark)) {
-			return e.name, e.high, len(e.mark)
+		if bytes.HasPrefix(text, []byte(e.bom)) {
+			return e.name, e.highByte, len(e.bom)
 		}
 	}
 	for _, e := range encodings {
-		if len(text) >= 4 && e.first(text) {
-			return e.name, e.high, 0
+		if len(text) >= 4 && e.matches(text) {
+			return e.name, e.highByte, 0
 		}
 	}
 	return "", 0, 0
@@ -71,17 +77,17 @@ func encodingOf(text []byte) (name string, high, mark int) {
 
 // UTF8 converts a text file from UTF-16 if necessary, and removes its byte order mark.
 func UTF8(text []byte) ([]byte, error) {
-	name, high, mark := encodingOf(text)
+	name, highByte, bomSize := detectEncoding(text)
 	switch {
 	case name == "":
 		return bytes.TrimPrefix(text, byteOrderMark), nil
-	case high < 0:
+	case highByte < 0:
 		return nil, fmt.Errorf("the text is in %s; save it as UTF-8", name)
 	case len(text)%2 != 0:
-		return nil, fmt.Errorf("the text is in %s and ends within a character", name)
+		return nil, fmt.Errorf("the text is in %s and ends in the middle of a character", name)
 	}
-	text = text[mark:]
-	unit := func(i int) rune { return rune(text[i+high])<<8 | rune(text[i+1-high]) }
+	text = text[bomSize:]
+	unit := func(i int) rune { return rune(text[i+highByte])<<8 | rune(text[i+1-highByte]) }
 	out := make([]byte, 0, len(text))
 	for i := 0; i < len(text); i += 2 {
 		r := unit(i)
@@ -90,7 +96,7 @@ func UTF8(text []byte) ([]byte, error) {
 				r = utf16.DecodeRune(r, unit(i))
 			}
 			if i >= len(text) || r == utf8.RuneError {
-				return nil, fmt.Errorf("%s: half of a character of %s", place(out, len(out)), name)
+				return nil, fmt.Errorf("%s: an unpaired %s surrogate", formatPosition(out, len(out)), name)
 			}
 		}
 		out = utf8.AppendRune(out, r)
@@ -98,49 +104,51 @@ func UTF8(text []byte) ([]byte, error) {
 	return out, nil
 }
 
-// noObject says that a text is no JSON object, and what it is instead. It does not begin with a blank.
-func noObject(text []byte) string {
-	const says = "the body must be a JSON object"
-	if is := WhatIs(text); is != "" {
-		return says + "; " + is
+// notObjectMessage returns the error message for a text that is not a JSON object. text must not be
+// empty or begin with whitespace.
+func notObjectMessage(text []byte) string {
+	const message = "the body must be a JSON object"
+	if hint := WhatIs(text); hint != "" {
+		return message + "; " + hint
 	}
-	return says
+	return message
 }
 
-// WhatIs names what a text is that does not begin as a JSON object; "" for what nobody can tell.
+// WhatIs guesses the format of a non-empty text that does not begin like a JSON object. It returns
+// a hint for an error message, such as "this looks like YAML", or "" if it has no guess.
 func WhatIs(text []byte) string {
-	if name, _, _ := encodingOf(text); name != "" {
+	if name, _, _ := detectEncoding(text); name != "" {
 		return "this is in " + name
 	}
 	first, _ := utf8.DecodeRune(text)
 	switch {
-	case invisible(first):
+	case isInvisible(first):
 		return fmt.Sprintf("this begins with an invisible character (%U)", first)
 	case bytes.HasPrefix(text, []byte("<")):
 		return "this is a web page or XML"
 	case bytes.HasPrefix(text, []byte("PK\x03\x04")), bytes.HasPrefix(text, []byte("\x1f\x8b")):
 		return "this is a compressed file"
 	case bytes.HasPrefix(text, []byte("```")):
-		return "this begins with the fence of a Markdown text"
+		return "this begins with a Markdown code fence"
 	case bytes.HasPrefix(text, []byte("//")), bytes.HasPrefix(text, []byte("/*")):
-		return "this begins with a comment, and JSON has none"
+		return "this begins with a comment, which JSON does not allow"
 	case text[0] == '\'':
-		return "this begins with a single quote, which some shells pass on"
+		return "this begins with a single quote, which some shells do not strip"
 	case jsontext.Value(text).IsValid():
 		return map[byte]string{'[': "this is an array", '"': "this is a string"}[text[0]]
 	case !utf8.Valid(text), bytes.IndexByte(text, 0) >= 0:
-		return "this is no text in UTF-8"
+		return "this is not UTF-8 text"
 	}
 	for line := range bytes.Lines(text) {
-		line = bytes.Trim(line, blanks)
-		name := bytes.IndexAny(line, ":=")
+		line = bytes.Trim(line, whitespace)
+		separator := bytes.IndexAny(line, ":=")
 		switch {
 		case len(line) == 0, line[0] == '#':
 		case line[0] == '{':
-			return "this begins with a comment, and JSON has none"
-		case line[0] == '[' && line[len(line)-1] == ']', name > 0 && line[name] == '=':
+			return "this begins with a comment, which JSON does not allow"
+		case line[0] == '[' && line[len(line)-1] == ']', separator > 0 && line[separator] == '=':
 			return "this looks like TOML"
-		case bytes.HasPrefix(line, []byte("---")), bytes.HasPrefix(line, []byte("- ")), name > 0 && line[0] != '"':
+		case bytes.HasPrefix(line, []byte("---")), bytes.HasPrefix(line, []byte("- ")), separator > 0 && line[0] != '"':
 			return "this looks like YAML"
 		default:
 			return ""

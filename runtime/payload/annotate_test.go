@@ -10,10 +10,10 @@ func TestPointed_SaysWhereAValueStandsAndWhatCannotBeSeenInIt(t *testing.T) {
 	const body = "{\n  \"agents\": {\"a\": {\"state\": \"up\"}, \"b\": {\"state\": \"up\u00a0\"}},\n  \"ports\": [{\"port\": \" x\"}, [\"é\"], 7]\n}"
 	for field, says := range map[string]string{
 		"agents.a.state": "no (line 2, column 29)",
-		"agents.b.state": "no; what is given begins or ends with a space (line 2, column 51)",
+		"agents.b.state": "no; the value begins or ends with whitespace (line 2, column 51)",
 		"agents":         "no (line 2, column 13)",
-		"ports[0].port":  "no; what is given begins or ends with a space (line 3, column 22)",
-		"ports[1][0]":    "no; what is given has a character that is not ASCII (line 3, column 30)",
+		"ports[0].port":  "no; the value begins or ends with whitespace (line 3, column 22)",
+		"ports[1][0]":    "no; the value contains a non-ASCII character (line 3, column 30)",
 		"ports[2]":       "no (line 3, column 36)",
 		"ports[3]":       "no",
 		"agents.c":       "no",
@@ -25,7 +25,7 @@ func TestPointed_SaysWhereAValueStandsAndWhatCannotBeSeenInIt(t *testing.T) {
 			t.Errorf("%s: %q, want %q", field, e.Message, says)
 		}
 	}
-	for body, says := range map[string]string{`{"state":"ｕｐ"}`: "no; what is given has a character that is not ASCII", `{"state":"banana"}`: "no", "": "no", "[": "no"} {
+	for body, says := range map[string]string{`{"state":"ｕｐ"}`: "no; the value contains a non-ASCII character", `{"state":"banana"}`: "no", "": "no", "[": "no"} {
 		if e := Pointed(wire.Invalid("state", "no"), []byte(body)); e.Message != says {
 			t.Errorf("%s: %q, want %q", body, e.Message, says)
 		}

@@ -40,7 +40,7 @@ func TestDecode_AnEmptyTextIsRefusedWhereItMeansNothing(t *testing.T) {
 	}
 }
 
-// nested has texts at every depth, and a member of which nobody knows the type.
+// nested has optional strings at every depth, and a field of type any.
 type nested struct {
 	List    []nested          `json:"list,omitempty"`
 	Map     map[string]nested `json:"map,omitempty"`

@@ -1,0 +1,81 @@
+package payload
+
+import (
+	"bytes"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+
+	"muster/wire"
+)
+
+// Pointed annotates a handler's InvalidRequest error about one field of the request body. It
+// appends the line and column of the field's value if body has several lines. It also appends a
+// hint if a string value has a problem that is hard to see: surrounding whitespace, or a non-ASCII
+// character that may look like an ASCII one. The value is never quoted. Other errors are returned
+// unchanged.
+func Pointed(e *wire.Error, body []byte) *wire.Error {
+	field, _ := e.Details["field"].(string)
+	if e.Code != wire.InvalidRequest || field == "" {
+		return e
+	}
+	d := jsontext.NewDecoder(bytes.NewReader(body))
+	value := findValue(d, "", field)
+	if value == nil {
+		return e
+	}
+	hint := ""
+	var text string
+	if value.Kind() == '"' && json.Unmarshal(value, &text) == nil {
+		switch {
+		case strings.TrimSpace(text) != text:
+			hint = "; the value begins or ends with whitespace"
+		case strings.ContainsFunc(text, func(r rune) bool { return r >= utf8.RuneSelf }):
+			hint = "; the value contains a non-ASCII character"
+		}
+	}
+	annotated := *e // copy, because the handler may share e between requests
+	annotated.Message += hint + positionSuffix(body, int(d.InputOffset())-len(value))
+	return &annotated
+}
+
+// findValue reads the next JSON value from d, whose dotted path is path, and searches it for the
+// value at the dotted path field, such as ports[0].port. It returns nil if there is none.
+func findValue(d *jsontext.Decoder, path, field string) jsontext.Value {
+	rest, isPrefix := strings.CutPrefix(field, path)
+	kind := d.PeekKind()
+	switch {
+	case isPrefix && rest == "":
+		value, _ := d.ReadValue()
+		return value
+	case !isPrefix || path != "" && rest[0] != '.' && rest[0] != '[' || kind != '{' && kind != '[':
+		_ = d.SkipValue()
+		return nil
+	}
+	_, err := d.ReadToken()
+	for i := 0; err == nil && hasMore(d); i++ {
+		inner := path + "[" + strconv.Itoa(i) + "]"
+		if kind == '{' {
+			var name jsontext.Token
+			if name, err = d.ReadToken(); err != nil {
+				return nil
+			}
+			inner = strings.TrimPrefix(path+"."+name.String(), ".")
+		}
+		if value := findValue(d, inner, field); value != nil {
+			return value
+		}
+	}
+	_, _ = d.ReadToken()
+	return nil
+}
+
+// hasMore reports whether the current array or object has another entry. It returns false on a
+// syntax error.
+func hasMore(d *jsontext.Decoder) bool {
+	kind := d.PeekKind()
+	return kind != '}' && kind != ']' && kind != 0
+}
