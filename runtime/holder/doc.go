@@ -1,9 +1,14 @@
-// Package holder decides which replica of a function gets nearly all of its changes.
+// Package holder elects the preferred writer, or "holder", among the replicas of a function (one of
+// Muster's NATS services). The holder receives nearly all requests that change records. Start with
+// [Replica].
 //
-// Replicas that write the same records find each other's revisions instead of their own, read again and try again: two do half of what one
-// does. NATS gives a request to any subscription of a queue group, not to any member. So one replica, the holder, subscribes to each
-// changing op many times more than the others. Its guesses of what a record holds stay right, and its groups of changes large.
+// Replicas that write the same records conflict with each other and have to reread and retry, so
+// two replicas achieve half the throughput of one. NATS delivers each request to a random
+// subscription in the queue group, not to a random client. The holder exploits this by subscribing
+// to each mutating operation hundreds of times, while the other replicas subscribe once. As a
+// result, the holder's cached records stay current and it can combine many changes in one write.
 //
-// Nothing hangs on there being one holder: each write is checked against the record's revision as ever. Two of them, none or the wrong one
-// cost speed and nothing else. That is why signs of life suffice, which may be lost.
+// Correctness does not depend on the election, because every write is conditional on the record's
+// revision. Having two holders, or none, only reduces throughput. The election can therefore rely
+// on heartbeats that may be lost.
 package holder

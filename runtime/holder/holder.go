@@ -5,180 +5,213 @@ import (
 	"time"
 )
 
-// How replicas hear of each other. All times are by a clock that stands still while the process does: who was not heard meanwhile need
-// not have been silent.
+// This file elects the holder: the replica that makes many extra subscriptions ("shares") to its
+// NATS queue group, so that it receives nearly all writes. Replicas exchange heartbeats. If there
+// is no holder, the live replica with the lowest id takes over.
+
+// Heartbeat intervals and timeouts. All times in this package come from a clock that pauses while
+// the process is stalled, so that a replica does not mistake its own stall for the silence of its
+// peers.
 const (
-	holderSays = 250 * time.Millisecond
-	othersSay  = 2 * time.Second
-	heldFor    = time.Second     // without a sign of the holder
-	thereFor   = 5 * time.Second // without one of another replica
-	ghostFor   = 6 * time.Minute // a server asks a silent client twice, two minutes apart, before it gives it up
-	busyFor    = 10 * time.Second
+	holderInterval   = 250 * time.Millisecond // between heartbeats of the holder
+	peerInterval     = 2 * time.Second        // between heartbeats of other replicas
+	holderTimeout    = time.Second            // silence after which the holder is considered lost
+	peerTimeout      = 5 * time.Second        // silence after which another replica is forgotten
+	overloadCooldown = 10 * time.Second       // how long an overloaded holder drops its extra subscriptions
+
+	// orphanTimeout is how long the subscriptions of a lost holder may remain at the NATS server. The
+	// server pings a silent client twice, two minutes apart, before it disconnects the client.
+	orphanTimeout = 6 * time.Minute
 )
 
-// How often the holder subscribes, where others do once. Whoever falls silent without a word may keep its subscriptions at the server until
-// that finds out, and what comes to them is lost: then the next one takes more. Each further subscription has the server copy, for each subject
-// that it knows by heart, the list of all who listen: with 300 requests wait for 0.1 s when the holder stops, with 1,000 twice as long, and are
-// slower all the time. But a change that comes to another replica costs as much as ten, so in a crowd the holder takes more.
+// Numbers of extra subscriptions that the holder makes per operation.
+//
+// Extra subscriptions have a cost: for each one, the NATS server copies the subscriber list of
+// every matching subject in its cache. With 300, requests pause for 0.1 s when the holder stops.
+// With 1,000, they pause twice as long and are also slower in normal operation. On the other hand,
+// a write that reaches another replica costs ten times as much, so the holder makes more
+// subscriptions when there are many replicas.
+//
+// A holder that disappears without notice may leave its subscriptions at the server, and requests
+// routed to them are lost. Its successor therefore makes three times as many, up to maxShares.
 const (
-	shares      = 300
-	crowd       = 4 // replicas
-	crowdShares = 2 * shares
-	ghostShares = 3 * shares
-	mostShares  = 8 * shares // with those of all ops, a connection stays under the 10,000 subscriptions that deploy/nats permits
+	baseShares       = 300
+	largeGroup       = 4 // number of replicas from which largeGroupShares applies
+	largeGroupShares = 2 * baseShares
+	takeoverShares   = 3 * baseShares
+
+	// maxShares keeps the total over all operations below the 10,000 subscriptions per connection
+	// that the server configuration in deploy/nats allows.
+	maxShares = 8 * baseShares
 )
 
-// Sign is a sign of life.
+// Sign is the heartbeat that replicas broadcast to each other.
 type Sign struct {
-	ID     string `json:"id"`
-	Holds  bool   `json:"holds,omitzero"`
-	Shares int    `json:"shares,omitzero"` // it subscribes so many times more than once
-	Bye    bool   `json:"bye,omitzero"`    // it is about to stop
+	ID     string `json:"id"`              // the sender
+	Holds  bool   `json:"holds,omitzero"`  // the sender is the holder
+	Shares int    `json:"shares,omitzero"` // the sender's number of extra subscriptions per operation
+	Bye    bool   `json:"bye,omitzero"`    // the sender is shutting down
 }
 
-// over tells whether of two holders this one stays.
-func (s Sign) over(o Sign) bool {
-	if s.Shares != o.Shares {
-		return s.Shares > o.Shares
+// outranks reports whether s remains the holder when both s and other claim the role.
+func (s Sign) outranks(other Sign) bool {
+	if s.Shares != other.Shares {
+		return s.Shares > other.Shares
 	}
-	return s.ID < o.ID
+	return s.ID < other.ID
 }
 
-// Replica is one that may be the holder, with what it knows of others.
+// Replica is the election state of one replica. It is an immutable value that does no I/O: methods
+// return the updated state. Pass incoming heartbeats to [Replica.Hear], and call [Replica.Look] to
+// find out what to do next.
 type Replica struct {
-	id     string
-	others map[string]heard
-	holds  bool
-	alone  time.Duration    // since when no holder was heard
-	ghosts map[string]heard // holders that fell silent, and may still have their subscriptions
-	busy   time.Duration    // until then it shares as others do
-	next   time.Duration    // to say something
+	id            string
+	peers         map[string]peer // live replicas other than this one, by id
+	holds         bool            // this replica is the holder
+	holderSeen    time.Duration   // when a holder's heartbeat was last received
+	lostHolders   map[string]peer // holders that went silent and may still have subscriptions
+	busyUntil     time.Duration   // no extra subscriptions until this time
+	nextHeartbeat time.Duration   // when to send the next heartbeat
 }
 
-type heard struct {
+// peer is the latest heartbeat of another replica and the time it was received.
+type peer struct {
 	Sign
-	at time.Duration
+	seen time.Duration
 }
 
-// New makes a replica at a time. An id is its own.
-func New(id string, now time.Duration) Replica { return Replica{id: id, alone: now, next: now} }
+// New returns the initial state of a replica. id must be unique.
+func New(id string, now time.Duration) Replica {
+	return Replica{id: id, holderSeen: now, nextHeartbeat: now}
+}
 
-// Hear takes a sign of life.
+// Hear records a heartbeat that was received at now.
 func (r Replica) Hear(s Sign, now time.Duration) Replica {
-	last, known := r.others[s.ID]
+	last, known := r.peers[s.ID]
 	if s.ID == r.id || s.ID == "" {
 		return r
 	}
-	if _, ghost := r.ghosts[s.ID]; ghost && !s.Holds { // it takes its subscriptions back itself
-		r.ghosts = without(r.ghosts, s.ID)
+	if _, lost := r.lostHolders[s.ID]; lost && !s.Holds { // it is alive and removes its own extra subscriptions
+		r.lostHolders = withoutPeer(r.lostHolders, s.ID)
 	}
 	if s.Bye {
-		r.others = without(r.others, s.ID)
-		if last.Holds { // whoever is next need not wait
-			r.alone = now - heldFor
+		r.peers = withoutPeer(r.peers, s.ID)
+		if last.Holds { // let a successor take over without waiting for the timeout
+			r.holderSeen = now - holderTimeout
 		}
 		return r
 	}
-	r.others = with(r.others, heard{s, now})
+	r.peers = withPeer(r.peers, peer{s, now})
 	if s.Holds {
-		r.alone = now
+		r.holderSeen = now
 	}
-	if !known { // it does not know of this one
-		r.next = now
+	if !known { // announce this replica to the new peer right away
+		r.nextHeartbeat = now
 	}
 	return r
 }
 
-// Busy notes that it was asked for more than it can do: for a while others get their share.
+// Busy records that this replica is overloaded. If it is the holder, it drops its extra
+// subscriptions for overloadCooldown, which spreads requests evenly over all replicas.
 func (r Replica) Busy(now time.Duration) Replica {
 	if r.holds {
-		r.busy = now + busyFor
+		r.busyUntil = now + overloadCooldown
 	}
 	return r
 }
 
-// Linked notes that there is a new connection: who was not heard until now need not have been silent.
+// Linked records a reconnect to NATS. It forgets all peers and restarts the holder timeout, because
+// heartbeats may have been missed while the connection was down.
 func (r Replica) Linked(now time.Duration) Replica {
-	r.others, r.alone, r.next = nil, now, now
+	r.peers, r.holderSeen, r.nextHeartbeat = nil, now, now
 	return r
 }
 
-// Look says what holds at a time.
+// Look expires silent peers and runs the election. It returns the updated state and the actions to
+// take. A replica that knows of no other replica does not become the holder.
 func (r Replica) Look(now time.Duration) (Replica, Do) {
-	for id, g := range r.ghosts {
-		if now-g.at >= ghostFor {
-			r.ghosts = without(r.ghosts, id)
+	for id, lost := range r.lostHolders {
+		if now-lost.seen >= orphanTimeout {
+			r.lostHolders = withoutPeer(r.lostHolders, id)
 		}
 	}
-	holder, lowest := Sign{}, true
-	for id, o := range r.others {
-		switch silent := now - o.at; {
-		case o.Holds && silent <= heldFor:
-			if holder.ID == "" || o.over(holder) {
-				holder = o.Sign
+	holder, hasLowestID := Sign{}, true
+	for id, p := range r.peers {
+		switch silent := now - p.seen; {
+		case p.Holds && silent <= holderTimeout:
+			if holder.ID == "" || p.outranks(holder) {
+				holder = p.Sign
 			}
-		case o.Holds:
-			r.ghosts = with(r.ghosts, o)
-			r.others = without(r.others, id)
+		case p.Holds:
+			r.lostHolders = withPeer(r.lostHolders, p)
+			r.peers = withoutPeer(r.peers, id)
 			continue
-		case silent > thereFor:
-			r.others = without(r.others, id)
+		case silent > peerTimeout:
+			r.peers = withoutPeer(r.peers, id)
 			continue
 		}
-		lowest = lowest && r.id < id
+		hasLowestID = hasLowestID && r.id < id
 	}
-	before := r.sign(now)
+	before := r.heartbeat(now)
 	switch {
 	case r.holds:
-		r.holds = holder.ID == "" || before.over(holder)
-	case holder.ID == "" && (len(r.others) > 0 || len(r.ghosts) > 0) && lowest && now-r.alone >= heldFor:
+		r.holds = holder.ID == "" || before.outranks(holder)
+	case holder.ID == "" && (len(r.peers) > 0 || len(r.lostHolders) > 0) && hasLowestID && now-r.holderSeen >= holderTimeout:
 		r.holds = true
 	}
-	do := Do{Shares: r.sign(now).Shares, Wait: holderSays, Helps: r.holds || holder.Shares == 0}
-	if r.sign(now) != before || now >= r.next {
-		sign := r.sign(now)
-		do.Say, r.next = &sign, now+othersSay
+	heartbeat := r.heartbeat(now)
+	do := Do{Shares: heartbeat.Shares, Wait: holderInterval, Helps: r.holds || holder.Shares == 0}
+	if heartbeat != before || now >= r.nextHeartbeat {
+		do.Say, r.nextHeartbeat = &heartbeat, now+peerInterval
 		if r.holds {
-			r.next = now + holderSays/2 // at the next look, also if that is early
+			r.nextHeartbeat = now + holderInterval/2 // due at the next Look, even if that runs early
 		}
 	}
 	return r, do
 }
 
-func with(all map[string]heard, h heard) map[string]heard {
-	all = without(all, h.ID)
-	all[h.ID] = h
-	return all
+// withPeer returns a copy of peers that includes p.
+func withPeer(peers map[string]peer, p peer) map[string]peer {
+	peers = withoutPeer(peers, p.ID)
+	peers[p.ID] = p
+	return peers
 }
 
-func without(all map[string]heard, id string) map[string]heard {
-	rest := map[string]heard{}
-	maps.Copy(rest, all)
+// withoutPeer returns a copy of peers without id.
+func withoutPeer(peers map[string]peer, id string) map[string]peer {
+	rest := map[string]peer{}
+	maps.Copy(rest, peers)
 	delete(rest, id)
 	return rest
 }
 
-func (r Replica) sign(now time.Duration) Sign {
+// heartbeat returns the heartbeat that describes r at now.
+func (r Replica) heartbeat(now time.Duration) Sign {
 	s := Sign{ID: r.id, Holds: r.holds}
-	if r.holds && now >= r.busy {
-		s.Shares = shares
-		if len(r.others)+1 >= crowd {
-			s.Shares = crowdShares
+	if r.holds && now >= r.busyUntil {
+		s.Shares = baseShares
+		if len(r.peers)+1 >= largeGroup {
+			s.Shares = largeGroupShares
 		}
-		for _, g := range r.ghosts {
-			s.Shares = max(s.Shares, min(g.Shares*ghostShares/shares, mostShares))
+		for _, lost := range r.lostHolders {
+			s.Shares = max(s.Shares, min(lost.Shares*takeoverShares/baseShares, maxShares))
 		}
 	}
 	return s
 }
 
-// Bye is the last sign.
+// Bye returns the final heartbeat, to be sent at shutdown.
 func (r Replica) Bye() Sign { return Sign{ID: r.id, Bye: true} }
 
-// Do is what a replica does from a time on.
+// Do holds the actions that [Replica.Look] asks the replica to take.
 type Do struct {
-	Say    *Sign // unless nil
-	Shares int   // to subscribe so many times more than once
-	Helps  bool  // it takes triggers: it is the holder, or none takes them all
-	Wait   time.Duration
+	Say    *Sign // heartbeat to broadcast, or nil
+	Shares int   // number of extra subscriptions to maintain per operation
+
+	// Helps reports whether the replica should consume triggers, which are requests queued in a
+	// stream. It is true for the holder, and for all replicas while no holder has extra
+	// subscriptions.
+	Helps bool
+
+	Wait time.Duration // time until the next call to Look
 }

@@ -12,76 +12,77 @@ import (
 	_ "muster/internal/fixedseed"
 )
 
-// world is some replicas and what is on its way between them. Nothing takes longer than a step.
-type world struct {
+// simulation runs several replicas in fixed time steps. A heartbeat arrives within one step.
+type simulation struct {
 	now      time.Duration
-	replicas []*one
-	made     int
-	lose     func() bool
+	replicas []*simReplica
+	started  int
+	lose     func() bool // reports whether to drop a heartbeat
 }
 
-type one struct {
+type simReplica struct {
 	Replica
-	do     Do
-	asleep time.Duration // so far; its clock stands still
-	frozen bool
-	cut    bool // it hears and says nothing
-	inbox  []Sign
+	do          Do
+	frozenFor   time.Duration // total time frozen, during which its clock is paused
+	frozen      bool
+	partitioned bool // neither sends nor receives heartbeats
+	inbox       []Sign
 }
 
 const step = 50 * time.Millisecond
 
-func (w *world) start() {
-	w.made++
-	// Their ids are in no order of time.
-	id := fmt.Sprintf("%c%d", 'a'+(w.made*7)%13, w.made)
-	w.replicas = append(w.replicas, &one{Replica: New(id, w.now)})
+func (w *simulation) start() {
+	w.started++
+	// Choose ids that do not sort in start order.
+	id := fmt.Sprintf("%c%d", 'a'+(w.started*7)%13, w.started)
+	w.replicas = append(w.replicas, &simReplica{Replica: New(id, w.now)})
 }
 
-func (w *world) say(from *one, s Sign) {
+func (w *simulation) broadcast(from *simReplica, s Sign) {
 	for _, r := range w.replicas {
-		if r != from && !from.cut && !r.cut && !w.lose() {
+		if r != from && !from.partitioned && !r.partitioned && !w.lose() {
 			r.inbox = append(r.inbox, s)
 		}
 	}
 }
 
-func (w *world) step() {
+func (w *simulation) step() {
 	w.now += step
 	for _, r := range w.replicas {
 		if r.frozen {
-			r.asleep += step
+			r.frozenFor += step
 			continue
 		}
-		now := w.now - r.asleep
+		now := w.now - r.frozenFor
 		for _, s := range r.inbox {
 			r.Replica = r.Hear(s, now)
 		}
 		r.inbox = nil
 		r.Replica, r.do = r.Look(now)
 		if r.do.Say != nil {
-			w.say(r, *r.do.Say)
+			w.broadcast(r, *r.do.Say)
 		}
 	}
 }
 
-func (w *world) run(d time.Duration) {
+func (w *simulation) run(d time.Duration) {
 	for range d / step {
 		w.step()
 	}
 }
 
-// stop ends one as a process that stops does, or one that is killed.
-func (w *world) stop(i int, bye bool) {
+// stop removes replica i. bye selects a graceful shutdown instead of a crash.
+func (w *simulation) stop(i int, bye bool) {
 	r := w.replicas[i]
 	w.replicas = slices.Delete(w.replicas, i, i+1)
 	if bye && !r.frozen {
-		w.say(r, r.Bye())
+		w.broadcast(r, r.Bye())
 	}
 }
 
-// settled says what is wrong a while after nothing happens any more.
-func (w *world) settled() string {
+// checkConverged returns a description of the problem if the election has not converged, and ""
+// otherwise.
+func (w *simulation) checkConverged() string {
 	holders, helpers := 0, 0
 	for _, r := range w.replicas {
 		if r.do.Shares > 0 {
@@ -92,7 +93,7 @@ func (w *world) settled() string {
 		}
 	}
 	switch {
-	case len(w.replicas) > 1 && holders != 1, holders > 1: // one that is alone may have followed one that fell silent
+	case len(w.replicas) > 1 && holders != 1, holders > 1: // a lone replica may be the successor of a lost holder
 		return fmt.Sprintf("%d replicas, %d holders", len(w.replicas), holders)
 	case len(w.replicas) > 0 && helpers == 0:
 		return "nobody takes triggers"
@@ -102,10 +103,10 @@ func (w *world) settled() string {
 	return ""
 }
 
-const settles = thereFor + 2*othersSay
+const convergeTime = peerTimeout + 2*peerInterval
 
 func TestHolder_Alone(t *testing.T) {
-	w := &world{lose: func() bool { return false }}
+	w := &simulation{lose: func() bool { return false }}
 	w.start()
 	w.run(time.Minute)
 	if r := w.replicas[0]; r.do.Shares != 0 || !r.do.Helps {
@@ -119,20 +120,20 @@ func TestHolder_IsFollowed(t *testing.T) {
 		bye    bool
 		within time.Duration
 		shares int
-	}{{true, 3 * step, shares}, {false, heldFor + 6*step, ghostShares}} {
-		w := &world{lose: func() bool { return false }}
+	}{{true, 3 * step, baseShares}, {false, holderTimeout + 6*step, takeoverShares}} {
+		w := &simulation{lose: func() bool { return false }}
 		for range 3 {
 			w.start()
 		}
-		w.run(settles)
-		w.stop(slices.IndexFunc(w.replicas, func(r *one) bool { return r.do.Shares > 0 }), c.bye)
+		w.run(convergeTime)
+		w.stop(slices.IndexFunc(w.replicas, func(r *simReplica) bool { return r.do.Shares > 0 }), c.bye)
 		w.run(c.within)
-		i := slices.IndexFunc(w.replicas, func(r *one) bool { return r.do.Shares > 0 })
+		i := slices.IndexFunc(w.replicas, func(r *simReplica) bool { return r.do.Shares > 0 })
 		if i < 0 || w.replicas[i].do.Shares != c.shares {
-			t.Fatalf("after a holder has gone (a word was said: %t): %d, %s", c.bye, i, w.settled())
+			t.Fatalf("after a holder has gone (a word was said: %t): %d, %s", c.bye, i, w.checkConverged())
 		}
-		w.run(ghostFor)
-		if got := w.replicas[i].do.Shares; got != shares {
+		w.run(orphanTimeout)
+		if got := w.replicas[i].do.Shares; got != baseShares {
 			t.Errorf("what the last one had at the server is gone, and its follower has %d shares", got)
 		}
 	}
@@ -140,32 +141,32 @@ func TestHolder_IsFollowed(t *testing.T) {
 
 // What comes to a holder that stands still is lost: the only other one takes most of it.
 func TestHolder_StandsStill(t *testing.T) {
-	w := &world{lose: func() bool { return false }}
+	w := &simulation{lose: func() bool { return false }}
 	w.start()
 	w.start()
-	w.run(settles)
-	i := slices.IndexFunc(w.replicas, func(r *one) bool { return r.do.Shares > 0 })
+	w.run(convergeTime)
+	i := slices.IndexFunc(w.replicas, func(r *simReplica) bool { return r.do.Shares > 0 })
 	w.replicas[i].frozen = true
-	w.run(heldFor + 6*step)
-	if got := w.replicas[1-i].do.Shares; got != ghostShares {
+	w.run(holderTimeout + 6*step)
+	if got := w.replicas[1-i].do.Shares; got != takeoverShares {
 		t.Fatalf("the other one has %d shares", got)
 	}
 	w.run(time.Minute)
 	w.replicas[i].frozen = false
-	w.run(settles)
-	if wrong := w.settled(); wrong != "" || w.replicas[i].do.Shares > 0 {
+	w.run(convergeTime)
+	if wrong := w.checkConverged(); wrong != "" || w.replicas[i].do.Shares > 0 {
 		t.Errorf("awake: %s %+v", wrong, w.replicas[i].do)
 	}
-	if got := w.replicas[1-i].do.Shares; got != shares {
+	if got := w.replicas[1-i].do.Shares; got != baseShares {
 		t.Errorf("nobody is silent any more, and the holder has %d shares", got)
 	}
 }
 
 func TestHolder_TakesMoreInACrowd(t *testing.T) {
-	w := &world{lose: func() bool { return false }}
-	for _, want := range []int{0, shares, shares, crowdShares, crowdShares} {
+	w := &simulation{lose: func() bool { return false }}
+	for _, want := range []int{0, baseShares, baseShares, largeGroupShares, largeGroupShares} {
 		w.start()
-		w.run(settles)
+		w.run(convergeTime)
 		all := 0
 		for _, r := range w.replicas {
 			all += r.do.Shares
@@ -177,22 +178,22 @@ func TestHolder_TakesMoreInACrowd(t *testing.T) {
 }
 
 func TestHolder_Busy(t *testing.T) {
-	w := &world{lose: func() bool { return false }}
+	w := &simulation{lose: func() bool { return false }}
 	w.start()
 	w.start()
-	w.run(settles)
-	i := slices.IndexFunc(w.replicas, func(r *one) bool { return r.do.Shares > 0 })
+	w.run(convergeTime)
+	i := slices.IndexFunc(w.replicas, func(r *simReplica) bool { return r.do.Shares > 0 })
 	h := w.replicas[i]
 	h.Replica = h.Busy(w.now)
-	w.run(busyFor - 2*step)
+	w.run(overloadCooldown - 2*step)
 	for _, r := range w.replicas {
 		if r.do.Shares != 0 || !r.do.Helps {
 			t.Errorf("while the holder has too much to do: %+v", r.do)
 		}
 	}
 	w.run(time.Second)
-	if h.do.Shares == 0 || w.settled() != "" {
-		t.Errorf("afterwards: %+v %s", h.do, w.settled())
+	if h.do.Shares == 0 || w.checkConverged() != "" {
+		t.Errorf("afterwards: %+v %s", h.do, w.checkConverged())
 	}
 }
 
@@ -200,10 +201,10 @@ func TestHolder_Busy(t *testing.T) {
 func TestHolder_ThereIsOne(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		losses := true
-		w := &world{lose: func() bool { return losses && rapid.IntRange(0, 9).Draw(t, "lost") == 0 }}
+		w := &simulation{lose: func() bool { return losses && rapid.IntRange(0, 9).Draw(t, "lost") == 0 }}
 		w.start()
 		for range rapid.IntRange(1, 12).Draw(t, "events") {
-			var r *one
+			var r *simReplica
 			i := 0
 			if n := len(w.replicas); n > 0 {
 				i = rapid.IntRange(0, n-1).Draw(t, "who")
@@ -218,30 +219,30 @@ func TestHolder_ThereIsOne(t *testing.T) {
 			case what == "freeze":
 				r.frozen = !r.frozen
 			case what == "cut":
-				r.cut = !r.cut
-				if !r.cut {
-					r.Replica = r.Linked(w.now - r.asleep)
+				r.partitioned = !r.partitioned
+				if !r.partitioned {
+					r.Replica = r.Linked(w.now - r.frozenFor)
 				}
 			case what == "busy":
-				r.Replica = r.Busy(w.now - r.asleep)
+				r.Replica = r.Busy(w.now - r.frozenFor)
 			}
 			w.run(time.Duration(rapid.IntRange(1, 100).Draw(t, "steps")) * step)
 		}
 		losses = false
 		for _, r := range w.replicas {
 			r.frozen = false
-			if r.cut {
-				r.cut, r.Replica = false, r.Linked(w.now-r.asleep)
+			if r.partitioned {
+				r.partitioned, r.Replica = false, r.Linked(w.now-r.frozenFor)
 			}
 		}
-		w.run(busyFor + settles)
-		if wrong := w.settled(); wrong != "" {
+		w.run(overloadCooldown + convergeTime)
+		if wrong := w.checkConverged(); wrong != "" {
 			t.Fatal(wrong)
 		}
-		holder := slices.IndexFunc(w.replicas, func(r *one) bool { return r.do.Shares > 0 })
-		for range ghostFor / step { // and it stays
+		holder := slices.IndexFunc(w.replicas, func(r *simReplica) bool { return r.do.Shares > 0 })
+		for range orphanTimeout / step { // and it stays
 			w.step()
-			if now := slices.IndexFunc(w.replicas, func(r *one) bool { return r.do.Shares > 0 }); now != holder {
+			if now := slices.IndexFunc(w.replicas, func(r *simReplica) bool { return r.do.Shares > 0 }); now != holder {
 				t.Fatalf("a holder that is heard was replaced: %d after %d", now, holder)
 			}
 		}
@@ -251,13 +252,13 @@ func TestHolder_ThereIsOne(t *testing.T) {
 // Only the replica with the lowest id claims a vacant role. If all of them did, each would add
 // hundreds of subscriptions and remove them again a moment later.
 func TestHolder_OnlyTheLowestIDClaims(t *testing.T) {
-	w := &world{lose: func() bool { return false }}
+	w := &simulation{lose: func() bool { return false }}
 	for range 5 {
 		w.start()
 	}
 	for _, bye := range []bool{true, false, true, false} {
-		lowest := slices.MinFunc(w.replicas, func(a, b *one) int { return strings.Compare(a.id, b.id) })
-		for range settles / step {
+		lowest := slices.MinFunc(w.replicas, func(a, b *simReplica) int { return strings.Compare(a.id, b.id) })
+		for range convergeTime / step {
 			w.step()
 			for _, r := range w.replicas {
 				if r != lowest && r.holds {
