@@ -5,32 +5,35 @@ import (
 	"time"
 )
 
-// awake is a clock that stands still while this process does. Who was not heard meanwhile need not have been silent. All times are by
-// [Uptime].
-type awake struct {
-	mu     sync.Mutex
-	looked time.Duration // last; 0 while nobody does
-	still  time.Duration // so far
+// awakeClock is a clock that pauses while this process is stalled, that is, stopped or suspended.
+// Timeouts on other processes use it, so that this process does not mistake its own stall for their
+// silence. All arguments named now are [Uptime] values.
+type awakeClock struct {
+	mu       sync.Mutex
+	lastTick time.Duration // 0 before the first tick
+	stalled  time.Duration // total duration of the stalls before lastTick
 }
 
-// look is called every so often.
-func (a *awake) look(now time.Duration) {
+// tick records that the process is running. It must be called at intervals well below pingInterval
+// (one second).
+func (a *awakeClock) tick(now time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.still += a.gap(now)
-	a.looked = now
+	a.stalled += a.currentStall(now)
+	a.lastTick = now
 }
 
-// at is what it shows at a time.
-func (a *awake) at(now time.Duration) time.Duration {
+// at returns the clock's reading: now minus all time spent in stalls.
+func (a *awakeClock) at(now time.Duration) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return now - a.still - a.gap(now)
+	return now - a.stalled - a.currentStall(now)
 }
 
-// gap is a standstill that lasts until now, or has ended just now. A machine that is only busy makes none.
-func (a *awake) gap(now time.Duration) time.Duration {
-	if d := now - a.looked; a.looked != 0 && d > pingEvery {
+// currentStall returns the time since the last tick if that is long enough to count as a stall, and
+// 0 otherwise. The threshold is above the scheduling delays of a busy machine.
+func (a *awakeClock) currentStall(now time.Duration) time.Duration {
+	if d := now - a.lastTick; a.lastTick != 0 && d > pingInterval {
 		return d
 	}
 	return 0

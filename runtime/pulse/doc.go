@@ -1,3 +1,8 @@
-// Package pulse tells how old something is in a process that may have stood still, or been suspended with its machine: [Uptime] is a
-// clock that goes on meanwhile, [Pulse.Awake] one that does not, and [Pulse.Sent] says when what is handled now may have been sent.
+// Package pulse is a stall detector. A stall is a period in which this process or its NATS server
+// does not run, for example because of SIGSTOP or a suspended machine. Requests that were buffered
+// during a stall look new afterwards, although their callers may have timed out.
+//
+// Start with [Pulse], whose Sent method estimates when a message was really sent. The package also
+// has two clocks: [Uptime] keeps running during stalls and machine suspension, and [Pulse.Awake]
+// pauses during stalls of this process.
 package pulse

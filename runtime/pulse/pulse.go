@@ -10,48 +10,54 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// A request says for how long its caller waits, and not since when. Most are handled within a millisecond; but what came for a
-// process that was stopped lies in its queues, in its socket and at the server, and looks new when the process goes on. So does what a
-// server kept that stood still itself. Whoever sent it has given up long ago, and has perhaps asked another replica since.
-
-// Pulse tells how old what is handled may be. It beats while the process runs and its server answers, and then nothing counts
-// as old. When it has missed beats, what is handled counts as sent at its last one, until the server has answered a ping and
-// what was received before that answer was handled.
+// Pulse detects stalls of this process and of its NATS server, in order to estimate the age of
+// incoming messages.
 //
-// Package runtime has it beat for every function whose ops change something, and for all ops of what there is one of each, as a sled: a
-// request that was too old when it came never reaches its handler. What a handler, a worker's step or whoever holds a chair is
-// about to do may have become too old meanwhile: [store.Awaited] tells, of the context that they were given, right before they do it.
+// A request states how long its caller will wait, but not when it was sent. Usually that does not
+// matter, because requests are handled within a millisecond. While the process or the server is
+// stalled, however, requests pile up in buffers and look new when they are finally handled. By then
+// their callers may have timed out and retried on another replica.
 //
-// What lies with the caller, or with another server that stands still, nobody here can tell from what was just sent.
+// Pulse runs a ticker and pings the server. While both are on time, messages count as new. After a
+// stall, messages count as sent at the start of the stall, until the server has replied to a ping
+// on time and all messages received before that reply have been handled.
+//
+// Package runtime starts a Pulse for every service that has mutating operations, and for
+// single-instance services, such as the one on each sled (a machine in a rack). The runtime drops
+// requests that have expired on arrival. A request can also expire while it is handled, so handlers
+// and background workers call store.Awaited on their context immediately before they act.
+//
+// Pulse cannot detect a delay in the caller or in another NATS server.
 type Pulse struct {
-	nc     *nats.Conn
-	log    *slog.Logger
-	once   sync.Once
-	oldest atomic.Int64 // when what is handled now may have been sent, by [Uptime]; 0 while it does not beat
-	awake  awake
-	queues atomic.Pointer[[]func(passed func())]
+	nc       *nats.Conn
+	log      *slog.Logger
+	once     sync.Once
+	oldest   atomic.Int64 // [Uptime] at which unhandled messages may have been sent; 0 if not running
+	awake    awakeClock
+	barriers atomic.Pointer[[]func(done func())] // registered by Awaits
 }
 
 const (
-	pulseEvery = 100 * time.Millisecond
-	pulseLate  = 300 * time.Millisecond // without a beat, or until a ping is answered, is a standstill
-	pingEvery  = time.Second
-	pingLimit  = 10 * time.Second
-	wakeLimit  = 200 * time.Millisecond // in which a server that goes on has read what lay in its sockets
-	queueLimit = time.Second            // in which the queues of a process that runs are empty once, whatever holds up one of them
+	tickInterval   = 100 * time.Millisecond
+	stallThreshold = 300 * time.Millisecond // a longer gap between ticks, or a slower ping, is a stall
+	pingInterval   = time.Second
+	pingTimeout    = 10 * time.Second
+	resumeGrace    = 200 * time.Millisecond // time for a resumed server to read its sockets
+	drainTimeout   = time.Second            // longest wait for the queues to drain, in case one of them is blocked
 )
 
-// Sent is when a message that is handled at now, and was on its way for no longer than others, was sent at the earliest as far as
-// that counts: now itself unless something stood still.
+// Sent estimates the earliest time at which a message that is handled at now was sent. It ignores
+// normal network latency, and so returns now unless a stall has been detected.
 func (p *Pulse) Sent(now time.Time) time.Time {
 	oldest := time.Duration(p.oldest.Load())
-	if age := Uptime(now) - oldest; age > pulseLate && oldest != 0 {
+	if age := Uptime(now) - oldest; age > stallThreshold && oldest != 0 {
 		return now.Add(-age)
 	}
 	return now
 }
 
-// Start has it beat until ctx ends, once, among the work of its owner.
+// Start runs the detector until ctx ends, in a goroutine that is added to work. Calls after the
+// first have no effect.
 func (p *Pulse) Start(ctx context.Context, nc *nats.Conn, log *slog.Logger, work *sync.WaitGroup) {
 	p.once.Do(func() {
 		p.nc, p.log = nc, log
@@ -60,67 +66,69 @@ func (p *Pulse) Start(ctx context.Context, nc *nats.Conn, log *slog.Logger, work
 	})
 }
 
-// Awaits has it wait for one more queue in which messages lie before they are handled, beside those of the connection. pass calls passed once
-// all is handled that lies there now.
-func (p *Pulse) Awaits(pass func(passed func())) {
+// Awaits registers an additional message queue that must drain after a stall, besides the
+// subscription queues of the connection. barrier must call done once all messages that are in the
+// queue at the time of the call have been handled.
+func (p *Pulse) Awaits(barrier func(done func())) {
 	for {
-		old := p.queues.Load()
-		all := []func(func()){pass}
+		old := p.barriers.Load()
+		all := []func(func()){barrier}
 		if old != nil {
 			all = append(all, *old...)
 		}
-		if p.queues.CompareAndSwap(old, &all) {
+		if p.barriers.CompareAndSwap(old, &all) {
 			return
 		}
 	}
 }
 
-// Beat notes that the process runs, at a time by [Uptime].
-func (p *Pulse) Beat(now time.Duration) { p.awake.look(now) }
+// Beat records, for the [Pulse.Awake] clock, that the process is running. now is an [Uptime].
+func (p *Pulse) Beat(now time.Duration) { p.awake.tick(now) }
 
-// Awake is the time by a clock that stands still while this process does.
+// Awake converts t, the current time, to a clock that pauses while this process is stalled.
 func (p *Pulse) Awake(t time.Time) time.Duration { return p.awake.at(Uptime(t)) }
 
-// run beats until ctx ends.
+// run drives the detector with ticks and ping results until ctx ends.
 func (p *Pulse) run(ctx context.Context) {
-	tick := time.NewTicker(pulseEvery)
+	tick := time.NewTicker(tickInterval)
 	defer tick.Stop()
-	answers := make(chan bool, 1)
-	b, told := newBeats(Uptime(time.Now())), false
+	results := make(chan bool, 1)
+	d, warned := newDetector(Uptime(time.Now())), false
 	for {
-		p.oldest.Store(int64(b.oldest))
-		if still := b.last - b.oldest; still > pingEvery && !told {
-			p.log.Warn("this process or its server stood still; what was asked for before is done only if somebody may still wait for it", "for", still)
-			told = true
+		p.oldest.Store(int64(d.oldest))
+		if stalled := d.lastTick - d.oldest; stalled > pingInterval && !warned {
+			p.log.Warn("this process or its NATS server stalled; earlier requests are executed only if their callers may still be waiting", "for", stalled)
+			warned = true
 		}
-		told = told && b.doubt()
+		warned = warned && d.stalled()
 		select {
 		case <-ctx.Done():
 			p.oldest.Store(0)
-			if b.pinged != 0 {
-				<-answers
+			if d.pingSent != 0 {
+				<-results
 			}
 			return
 		case <-tick.C:
 			now := Uptime(time.Now())
 			p.Beat(now)
-			if b.tick(now, p.nc.IsConnected()) {
-				go func(emptied bool) { answers <- p.ping(ctx, emptied) }(b.emptied)
+			if d.tick(now, p.nc.IsConnected()) {
+				go func(drain bool) { results <- p.ping(ctx, drain) }(d.pingDrains)
 			}
-		case answered := <-answers:
-			b.pong(Uptime(time.Now()), answered)
+		case ok := <-results:
+			d.pong(Uptime(time.Now()), ok)
 		}
 	}
 }
 
-// ping tells whether the server has answered, and what was received before was handled. Without a connection there is only that.
-func (p *Pulse) ping(ctx context.Context, emptied bool) bool {
-	ctx, cancel := context.WithTimeout(ctx, pingLimit)
+// ping makes a round trip to the server, if connected, and reports whether it succeeded. If drain
+// is true, it also waits up to drainTimeout for the messages received so far to be handled.
+func (p *Pulse) ping(ctx context.Context, drain bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
 	if p.nc.IsConnected() && p.nc.FlushWithContext(ctx) != nil {
 		return false
 	}
-	if !emptied {
+	if !drain {
 		return true
 	}
 	var handled sync.WaitGroup
@@ -128,83 +136,85 @@ func (p *Pulse) ping(ctx context.Context, emptied bool) bool {
 	if p.nc.Barrier(handled.Done) != nil {
 		return false
 	}
-	if queues := p.queues.Load(); queues != nil {
-		handled.Add(len(*queues))
-		for _, pass := range *queues {
-			go pass(handled.Done)
+	if barriers := p.barriers.Load(); barriers != nil {
+		handled.Add(len(*barriers))
+		for _, barrier := range *barriers {
+			go barrier(handled.Done)
 		}
 	}
-	all := make(chan struct{})
-	go func() { handled.Wait(); close(all) }()
+	drained := make(chan struct{})
+	go func() { handled.Wait(); close(drained) }()
 	select {
-	case <-all:
-	case <-time.After(queueLimit):
+	case <-drained:
+	case <-time.After(drainTimeout):
 	case <-ctx.Done():
 	}
 	return ctx.Err() == nil
 }
 
-// beats is what a pulse goes by. All times are of one clock.
-type beats struct {
-	oldest  time.Duration // see pulse
-	last    time.Duration // when it was looked at the clock
-	pinged  time.Duration // when the ping under way was sent, 0 for none
-	emptied bool          // its answer counts once what came before was handled
-	heard   time.Duration // when the last one was answered
-	next    time.Duration // not before is the next one sent
-	stopped bool          // the process was, and no ping has been answered in time since
-	slow    bool          // so is the server, or the line
+// detector is the state machine of a [Pulse]. It does no I/O. All times are [Uptime] values.
+type detector struct {
+	oldest         time.Duration // earliest time at which an unhandled message may have been sent
+	lastTick       time.Duration // when tick was last called
+	pingSent       time.Duration // when the outstanding ping was sent; 0 if there is none
+	pingDrains     bool          // the outstanding ping also waits for the queues to drain
+	lastPong       time.Duration // when the last successful ping completed
+	nextPing       time.Duration // earliest time for the next ping
+	processStalled bool          // this process stalled, and no ping has completed on time since
+	serverStalled  bool          // the server or the network stalled, and no ping has completed on time since
 }
 
-func newBeats(now time.Duration) beats {
-	return beats{oldest: now, last: now, heard: now, next: now + pingEvery}
+func newDetector(now time.Duration) detector {
+	return detector{oldest: now, lastTick: now, lastPong: now, nextPing: now + pingInterval}
 }
 
-func (b *beats) doubt() bool { return b.stopped || b.slow }
+func (d *detector) stalled() bool { return d.processStalled || d.serverStalled }
 
-// tick looks at the clock, and tells whether to send a ping.
-func (b *beats) tick(now time.Duration, connected bool) (ping bool) {
-	before := b.last
-	b.last = now
+// tick advances the detector to now and reports whether to send a ping.
+func (d *detector) tick(now time.Duration, connected bool) (ping bool) {
+	before := d.lastTick
+	d.lastTick = now
 	switch gap := now - before; {
-	case gap > pingEvery: // the server may have stood still with us
-		b.stopped, b.next = true, now+wakeLimit
-	case gap > pulseLate && !b.stopped: // as on a busy machine
-		b.stopped, b.next = true, now
+	case gap > pingInterval: // the server may have been suspended too, so give it time to catch up
+		d.processStalled, d.nextPing = true, now+resumeGrace
+	case gap > stallThreshold && !d.processStalled: // a short stall, typical of a busy machine
+		d.processStalled, d.nextPing = true, now
 	}
-	switch late := b.pinged != 0 && now-b.pinged > pulseLate; {
-	case !connected: // no server sends anything, and the next one has kept nothing for us
-		b.slow = false
-	case late && !b.doubt():
-		b.slow, b.oldest = true, b.heard
+	switch late := d.pingSent != 0 && now-d.pingSent > stallThreshold; {
+	case !connected: // nothing arrives while disconnected, and a new connection has no backlog
+		d.serverStalled = false
+	case late && !d.stalled():
+		d.serverStalled, d.oldest = true, d.lastPong
 	}
-	if !b.doubt() {
-		b.oldest = now
+	if !d.stalled() {
+		d.oldest = now
 	}
-	if b.pinged != 0 || now < b.next || !connected && !b.stopped {
+	if d.pingSent != 0 || now < d.nextPing || !connected && !d.processStalled {
 		return false
 	}
-	b.pinged, b.emptied = now, b.doubt()
+	d.pingSent, d.pingDrains = now, d.stalled()
 	return true
 }
 
-// pong takes what became of a ping. One that was answered late may have been so before all that the server had kept meanwhile; what
-// had come to that before it was last heard is through by then.
-func (b *beats) pong(now time.Duration, answered bool) {
-	late := now-b.pinged > pulseLate
-	b.pinged = 0
+// pong records the result of the outstanding ping. A late reply does not end a stall, because it
+// may have overtaken messages that the server buffered while it was stalled. However, if the ping
+// drained the queues, all messages that reached the server before the previous reply have been
+// handled, so oldest can advance to that time.
+func (d *detector) pong(now time.Duration, ok bool) {
+	late := now-d.pingSent > stallThreshold
+	d.pingSent = 0
 	switch {
-	case !answered:
-		b.next = now
+	case !ok:
+		d.nextPing = now
 		return
 	case late:
-		b.slow, b.next = true, now+wakeLimit
-		if b.emptied {
-			b.oldest = max(b.oldest, b.heard)
+		d.serverStalled, d.nextPing = true, now+resumeGrace
+		if d.pingDrains {
+			d.oldest = max(d.oldest, d.lastPong)
 		}
 	default:
-		b.stopped, b.slow = false, false
-		b.oldest, b.next = now, now+pingEvery
+		d.processStalled, d.serverStalled = false, false
+		d.oldest, d.nextPing = now, now+pingInterval
 	}
-	b.heard = now
+	d.lastPong = now
 }

@@ -9,27 +9,29 @@ import (
 	_ "muster/internal/fixedseed"
 )
 
-// line is a process, its server and what is on its way between them, in steps of 10 ms.
-type line struct {
+// simulation models a process, its NATS server and the messages in flight, in steps of 10 ms.
+type simulation struct {
 	now      time.Duration
-	b        beats
-	next     time.Duration // tick of the process
-	outbound []packet      // what the server has to read
-	inbound  []packet      // what the process has to read, in order
+	detector detector
+	nextTick time.Duration // when the process next calls tick
+	outbound []packet      // waiting to be read by the server
+	inbound  []packet      // waiting to be read by the process, in order
 }
 
 type packet struct {
 	sent time.Duration
 	ping bool
-	read time.Duration // the server reads its sockets in any order, and takes a moment when it goes on
+	read time.Duration // when the server reads it; a resumed server reads its sockets in any order
 }
 
-const instant = 10 * time.Millisecond
+const simStep = 10 * time.Millisecond
 
-// run lets a step go by and returns the messages that the process handles in it. Each comes with when it seems to be sent.
-func (l *line) run(process, server bool, moment time.Duration) (handled map[time.Duration]time.Duration) {
-	l.now += instant
-	l.outbound = append(l.outbound, packet{sent: l.now, read: l.now + moment})
+// run simulates one step, in which a caller sends one message. process and server select which of
+// the two are running. The result maps the real send time of each handled message to its estimated
+// send time.
+func (l *simulation) run(process, server bool, readDelay time.Duration) (handled map[time.Duration]time.Duration) {
+	l.now += simStep
+	l.outbound = append(l.outbound, packet{sent: l.now, read: l.now + readDelay})
 	if server {
 		var left []packet
 		for _, p := range l.outbound {
@@ -40,10 +42,10 @@ func (l *line) run(process, server bool, moment time.Duration) (handled map[time
 			}
 		}
 		l.outbound = left
-	} else { // they are read some time after it goes on
+	} else { // the server reads them some time after it resumes
 		for i := range l.outbound {
 			if p := &l.outbound[i]; !p.ping {
-				p.read = l.now + instant + moment
+				p.read = l.now + simStep + readDelay
 			}
 		}
 	}
@@ -53,18 +55,18 @@ func (l *line) run(process, server bool, moment time.Duration) (handled map[time
 	handled = map[time.Duration]time.Duration{}
 	for _, p := range l.inbound {
 		if p.ping {
-			l.b.pong(l.now, true)
+			l.detector.pong(l.now, true)
 			continue
 		}
 		handled[p.sent] = l.now
-		if age := l.now - l.b.oldest; age > pulseLate {
-			handled[p.sent] = l.b.oldest
+		if age := l.now - l.detector.oldest; age > stallThreshold {
+			handled[p.sent] = l.detector.oldest
 		}
 	}
 	l.inbound = nil
-	if l.now >= l.next { // as late as can be: what came is handled before the process has looked at its clock
-		l.next = l.now + pulseEvery
-		if l.b.tick(l.now, true) {
+	if l.now >= l.nextTick { // worst case: messages are handled before the process checks its clock
+		l.nextTick = l.now + tickInterval
+		if l.detector.tick(l.now, true) {
 			l.outbound = append(l.outbound, packet{sent: l.now, ping: true, read: l.now})
 		}
 	}
@@ -75,22 +77,22 @@ func (l *line) run(process, server bool, moment time.Duration) (handled map[time
 // as new.
 func TestPulse_WhatIsOldCountsAsOld(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		l := &line{b: newBeats(0)}
+		l := &simulation{detector: newDetector(0)}
 		calm := time.Duration(0)
 		for i := range 8 {
-			length := instant * time.Duration(rapid.IntRange(1, 500).Draw(t, "length"))
+			length := simStep * time.Duration(rapid.IntRange(1, 500).Draw(t, "length"))
 			which := rapid.SampledFrom([]string{"process stopped", "server stopped", "both stopped"}).Draw(t, "spell")
 			if i%2 == 0 {
 				which, length = "runs", length+time.Second
 			}
-			moment := instant * time.Duration(rapid.IntRange(0, 9).Draw(t, "moment"))
+			moment := simStep * time.Duration(rapid.IntRange(0, 9).Draw(t, "moment"))
 			process, server := which == "runs" || which == "server stopped", which == "runs" || which == "process stopped"
 			for end := l.now + length; l.now < end; {
 				for sent, seems := range l.run(process, server, moment) {
-					if seems > sent+pingEvery+2*pulseLate {
+					if seems > sent+pingInterval+2*stallThreshold {
 						t.Fatalf("at %v a message of %v counts as of %v", l.now, sent, seems)
 					}
-					if l.now-calm > pingEvery+3*pulseLate && calm != 0 && seems != l.now {
+					if l.now-calm > pingInterval+3*stallThreshold && calm != 0 && seems != l.now {
 						t.Fatalf("at %v, calm since %v, a message of %v counts as of %v", l.now, calm, sent, seems)
 					}
 				}
@@ -105,11 +107,11 @@ func TestPulse_WhatIsOldCountsAsOld(t *testing.T) {
 // A process that was stopped, however short of what its server would notice, is noticed by itself.
 func TestPulse_AStoppedProcessNeedsNoPingToNotice(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		l := &line{b: newBeats(0)}
+		l := &simulation{detector: newDetector(0)}
 		spell := func(name string, process bool, most int) {
 			for range rapid.IntRange(1, most).Draw(t, name) {
 				for sent, seems := range l.run(process, true, 0) {
-					if l.now-sent > pulseLate+pulseEvery && seems > sent {
+					if l.now-sent > stallThreshold+tickInterval && seems > sent {
 						t.Fatalf("at %v a message of %v counts as of %v", l.now, sent, seems)
 					}
 				}
@@ -125,9 +127,9 @@ func TestPulse_AStoppedProcessNeedsNoPingToNotice(t *testing.T) {
 
 // A server that is slow for long, as on a busy machine, makes requests a little older and not ever older.
 func TestPulse_ASlowServerIsNoDeadOne(t *testing.T) {
-	b, now := newBeats(0), time.Duration(0)
+	b, now := newDetector(0), time.Duration(0)
 	var pinged time.Duration
-	for ; now < time.Minute; now += pulseEvery {
+	for ; now < time.Minute; now += tickInterval {
 		if pinged != 0 && now-pinged >= 800*time.Millisecond {
 			b.pong(now, true)
 			pinged = 0
@@ -142,12 +144,12 @@ func TestPulse_ASlowServerIsNoDeadOne(t *testing.T) {
 }
 
 func TestPulse_ALostConnectionKeepsNothingOld(t *testing.T) {
-	b := newBeats(0)
+	b := newDetector(0)
 	now := time.Duration(0)
-	for ; now < 10*time.Second; now += pulseEvery {
+	for ; now < 10*time.Second; now += tickInterval {
 		b.tick(now, now < time.Second)
 	}
-	if b.pong(now, false); now-b.oldest > pulseLate {
+	if b.pong(now, false); now-b.oldest > stallThreshold {
 		t.Errorf("with the next connection everything seems %v old", now-b.oldest)
 	}
 }
@@ -155,7 +157,7 @@ func TestPulse_ALostConnectionKeepsNothingOld(t *testing.T) {
 // The clock that stands still while the machine does is not the one that ages are taken from.
 func TestUptime_CountsTheTimeSuspended(t *testing.T) {
 	total, asked := time.Hour, 0 // before the process began
-	s := newSuspension(func() time.Duration { asked++; return total })
+	s := newSuspendTracker(func() time.Duration { asked++; return total })
 	now := time.Now()
 	if got := s.at(now); got != 0 {
 		t.Errorf("suspended for %v before it ever was", got)

@@ -5,39 +5,41 @@ import (
 	"time"
 )
 
-// begun is when this process was.
-var begun = time.Now()
+var processStart = time.Now()
 
-// Uptime is how long the process has been there at t, which was read from the clock just now. It counts the time for which the
-// machine was suspended, which Go's own clock leaves out.
-func Uptime(t time.Time) time.Duration { return t.Sub(begun) + Slept(t) }
+// Uptime returns the time from the start of the process to t, which must be a recent result of
+// time.Now. Unlike Go's monotonic clock, it includes the time for which the machine was suspended.
+func Uptime(t time.Time) time.Duration { return t.Sub(processStart) + Slept(t) }
 
-// Slept is how much of that the machine was suspended.
-func Slept(t time.Time) time.Duration { return machine.at(t) }
+// Slept returns how long the machine has been suspended since the process started. t must be a
+// recent result of time.Now.
+func Slept(t time.Time) time.Duration { return hostSuspension.at(t) }
 
-var machine = newSuspension(suspended)
+var hostSuspension = newSuspendTracker(suspended)
 
-// suspension asks the machine for how long it was suspended only when the clock on the wall has run another way than the
-// monotonic one: that costs two calls of the kernel, and every request wants to know.
-type suspension struct {
-	total func() time.Duration // since the machine was started
-	first time.Duration        // what that was when the process began
-	since atomic.Int64         // then
-	drift atomic.Int64         // of the two clocks, when it was asked last
+// suspendTracker caches how long the machine has been suspended. Every request needs that value,
+// and reading it takes two system calls. The tracker therefore rereads it only when the wall clock
+// has moved relative to the monotonic clock, as happens after a suspension.
+type suspendTracker struct {
+	total      func() time.Duration // reads the time suspended since boot
+	atStart    time.Duration        // result of total when the process started
+	sinceStart atomic.Int64         // cached time suspended since the process started
+	drift      atomic.Int64         // wall clock minus monotonic clock when sinceStart was last updated
 }
 
-func newSuspension(total func() time.Duration) *suspension {
-	return &suspension{total: total, first: total()}
+func newSuspendTracker(total func() time.Duration) *suspendTracker {
+	return &suspendTracker{total: total, atStart: total()}
 }
 
-// clockNoise is by how much the two clocks may part before it is looked why.
-const clockNoise = 20 * time.Millisecond
+// driftTolerance is how far the two clocks may diverge before the cached value is refreshed.
+const driftTolerance = 20 * time.Millisecond
 
-func (s *suspension) at(t time.Time) time.Duration {
-	drift := t.UnixNano() - int64(t.Sub(begun))
-	if d := time.Duration(drift - s.drift.Load()); d > clockNoise || d < -clockNoise {
-		s.since.Store(int64(s.total() - s.first))
+// at returns the time suspended between the start of the process and t.
+func (s *suspendTracker) at(t time.Time) time.Duration {
+	drift := t.UnixNano() - int64(t.Sub(processStart))
+	if d := time.Duration(drift - s.drift.Load()); d > driftTolerance || d < -driftTolerance {
+		s.sinceStart.Store(int64(s.total() - s.atStart))
 		s.drift.Store(drift)
 	}
-	return time.Duration(s.since.Load())
+	return time.Duration(s.sinceStart.Load())
 }

@@ -6,11 +6,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// suspended is for how long the machine was suspended since it was started.
+// suspended returns how long the machine has been suspended since boot, or 0 if the clocks cannot
+// be read. CLOCK_BOOTTIME includes suspended time, and CLOCK_MONOTONIC does not.
 func suspended() time.Duration {
-	var all, awake unix.Timespec
-	if unix.ClockGettime(unix.CLOCK_MONOTONIC, &awake) != nil || unix.ClockGettime(unix.CLOCK_BOOTTIME, &all) != nil {
+	var boot, monotonic unix.Timespec
+	if unix.ClockGettime(unix.CLOCK_MONOTONIC, &monotonic) != nil || unix.ClockGettime(unix.CLOCK_BOOTTIME, &boot) != nil {
 		return 0
 	}
-	return time.Duration(all.Nano() - awake.Nano())
+	return time.Duration(boot.Nano() - monotonic.Nano())
 }

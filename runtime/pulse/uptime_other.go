@@ -4,5 +4,6 @@ package pulse
 
 import "time"
 
-// suspended is not known here. A process that was stopped is noticed all the same, and so is a line that stood still.
+// suspended returns 0, because the time for which the machine was suspended is only measured on
+// Linux. [Pulse] still detects a stopped process and a stalled connection.
 func suspended() time.Duration { return 0 }
