@@ -10,13 +10,17 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Get is the body of the JetStream API's message get, and getReply its answer.
+// This file defines the JetStream API messages that Muster encodes and decodes directly, without
+// the nats.go jetstream client. They have only the fields that Muster uses.
+
+// Get is the body of a request to the JetStream API STREAM.MSG.GET.
 type Get struct {
-	LastFor string `json:"last_by_subj,omitzero"`
-	NextFor string `json:"next_by_subj,omitzero"`
-	Seq     uint64 `json:"seq,omitzero"`
+	LastFor string `json:"last_by_subj,omitzero"` // get the last message on this subject
+	NextFor string `json:"next_by_subj,omitzero"` // get the first message on this subject at or after Seq
+	Seq     uint64 `json:"seq,omitzero"`          // on its own: get the message with this sequence number
 }
 
+// Got is the reply to a [Get] request.
 type Got struct {
 	Error   *jetstream.APIError `json:"error"`
 	Message struct {
@@ -28,13 +32,15 @@ type Got struct {
 	} `json:"message"`
 }
 
+// Ack is JetStream's acknowledgement of a publish.
 type Ack struct {
 	Error     *jetstream.APIError `json:"error"`
 	Seq       uint64              `json:"seq"`
 	Duplicate bool                `json:"duplicate"`
 }
 
-// Published reads the answer to a publish into a stream. A message that was there already is not new.
+// Published decodes the acknowledgement of a publish to a stream. isNew is false if the stream
+// discarded the message as a duplicate.
 func Published(reply *nats.Msg) (isNew bool, err error) {
 	var ack Ack
 	if err := json.Unmarshal(reply.Data, &ack); err != nil {
@@ -46,30 +52,32 @@ func Published(reply *nats.Msg) (isNew bool, err error) {
 	return !ack.Duplicate, nil
 }
 
-// Position is what a feed takes from the leader's stream info.
+// Position is the part of a STREAM.INFO reply that shows where the stream ends.
 type Position struct {
 	Created time.Time `json:"created"`
 	State   struct {
 		Messages uint64            `json:"messages"`
 		LastSeq  uint64            `json:"last_seq"`
 		LastTime time.Time         `json:"last_ts"`
-		Subjects map[string]uint64 `json:"subjects"` // of the one key that was asked about
+		Subjects map[string]uint64 `json:"subjects"` // message counts for the request's subject filter
 	} `json:"state"`
 	Error *jetstream.APIError `json:"error"`
 }
 
+// Tip returns the end of the stream. The fields Asked and Alone are not set.
 func (p Position) Tip() Tip {
 	return Tip{Created: p.Created, Last: p.State.LastSeq, Stored: p.State.LastTime}
 }
 
-// TTL is a TTL as NATS takes it. NATS drops fractions of a second, so that a key would be gone before its time: it
-// stays a little longer instead.
+// TTL formats d as a NATS message TTL. It rounds up to whole seconds, because NATS truncates
+// fractions and would expire the message early.
 func TTL(d time.Duration) string {
 	return (d + time.Second - 1).Truncate(time.Second).String()
 }
 
-// SequenceIn is the number at the end of a description: the server tells in no other form which revision it found. 0 when there is
-// none, with which everything works, and reads more.
+// SequenceIn parses the number at the end of a JetStream error description, such as "wrong last
+// sequence: 42". The server reports the conflicting sequence number in no other form. SequenceIn
+// returns 0 if there is no number; callers then still work, but need additional reads.
 func SequenceIn(description string) uint64 {
 	n, err := strconv.ParseUint(description[strings.LastIndexByte(description, ' ')+1:], 10, 64)
 	if err != nil {

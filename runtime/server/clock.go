@@ -2,8 +2,10 @@ package server
 
 import "time"
 
-// Ahead is by how much the server's clock is before ours, when its answer to a question that took from began to ended says
-// its time. Less than the answer took is nothing.
+// Ahead estimates how far the server's clock is ahead of the local clock; the result is negative if
+// it is behind. server is the timestamp in a reply, and began and ended are the local times of the
+// request and the reply. Ahead returns 0 if the timestamp is missing, or lies between began and
+// ended and so shows no measurable skew.
 func Ahead(began, ended, server time.Time) time.Duration {
 	if server.IsZero() || !server.Before(began) && !server.After(ended) {
 		return 0

@@ -7,29 +7,33 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// leaderLasts is how long a stream's leader that has just heard from a majority is surely the only one. The others choose
-// another once they have heard nothing for 4 s at least; a second of that is for what was on its way.
+// leaderLease is how long a stream leader is certain to be the only leader after its last contact
+// with a majority. Followers start an election after at least 4 s of silence; one second of that is
+// reserved for messages in transit.
 //
-// One that is cut off goes on answering as the leader for up to 20 s, with what it had. A moment remains, when the servers
-// meet again and the old one has not heard yet that there is another.
-const leaderLasts = 3 * time.Second
+// The check is needed because a partitioned leader keeps replying as the leader, with stale data,
+// for up to 20 s. A short window remains: when the partition heals, the old leader is in contact
+// with its peers just before it learns of the new leader.
+const leaderLease = 3 * time.Second
 
-// SoleUntil is until when the server that told this of a stream is surely its only leader; zero for ever, when there is one
-// copy. The times at which it heard from the others count from when it was asked.
-func SoleUntil(c *jetstream.ClusterInfo, asked time.Time) time.Time {
+// SoleUntil returns the time until which the server that reported c is certain to be the stream's
+// only leader. It returns the zero time, meaning no limit, if the stream is not replicated.
+// requested is when the stream info was requested; the followers' idle times are conservatively
+// counted back from then.
+func SoleUntil(c *jetstream.ClusterInfo, requested time.Time) time.Time {
 	if c == nil || len(c.Replicas) == 0 {
 		return time.Time{}
 	}
-	var silent []time.Duration
+	var idle []time.Duration
 	for _, r := range c.Replicas {
-		if r.Active > 0 { // else it was never heard
-			silent = append(silent, r.Active)
+		if r.Active > 0 { // 0 means that the leader has had no contact with this follower
+			idle = append(idle, r.Active)
 		}
 	}
-	slices.Sort(silent)
-	others := (len(c.Replicas) + 1) / 2 // that make a majority with the leader
-	if len(silent) < others {
-		return asked
+	slices.Sort(idle)
+	needed := (len(c.Replicas) + 1) / 2 // followers that form a majority together with the leader
+	if len(idle) < needed {
+		return requested
 	}
-	return asked.Add(leaderLasts - silent[others-1])
+	return requested.Add(leaderLease - idle[needed-1])
 }

@@ -6,8 +6,10 @@ import (
 	"muster/wire"
 )
 
-// StatusOf is the server's own word on a delivery, such as a heartbeat; "" for what a stream holds. The server says it to the
-// inbox itself, while what is delivered has the subject that it was stored under, and any header that somebody gave it.
+// StatusOf returns the Status header of a control message from the server, such as an idle
+// heartbeat, and "" for a message from a stream. It distinguishes them by subject, because a
+// publisher can set any header: control messages are addressed to the subscription's inbox, while
+// stream messages keep their original subject.
 func StatusOf(m *nats.Msg) string {
 	if m.Sub == nil || m.Subject != m.Sub.Subject {
 		return ""
@@ -15,7 +17,8 @@ func StatusOf(m *nats.Msg) string {
 	return m.Header.Get("Status")
 }
 
-// Revision is a message that a consumer of a bucket's stream delivered.
+// Revision converts a message from a consumer on a key-value bucket's stream, with its metadata d,
+// into a revision of a key.
 func Revision(bucket string, m *nats.Msg, d *nats.MsgMetadata) wire.Revision {
 	r := wire.Revision{
 		Key: wire.SubjectKey(bucket, m.Subject), Revision: d.Sequence.Stream,

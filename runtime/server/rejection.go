@@ -8,67 +8,69 @@ import (
 	"muster/wire"
 )
 
-// rejection is what JetStream means when it does not store a write.
+// rejection classifies the errors with which JetStream rejects a write, by the action that resolves
+// them.
 type rejection int
 
 const (
-	Unlisted  rejection = iota // nothing that ours should ever meet
-	Conflict                   // another write came before it: read again
-	Passing                    // it could not now, and may in a moment: the same write again
-	NoRoom                     // until an operator makes some
-	Oversized                  // for the limits that an operator has set
-	Unfit                      // the stream lacks what the write needs, until an operator changes it
-	Outdated                   // the server does
+	Unlisted  rejection = iota // unexpected; Muster's writes should never cause it
+	Conflict                   // another write came first; reread and retry
+	Passing                    // transient; retry the same write
+	NoRoom                     // out of storage until an operator frees or adds some
+	Oversized                  // the message exceeds a configured size limit
+	Unfit                      // the stream lacks a required feature until an operator enables it
+	Outdated                   // the server version lacks a required feature
 )
 
-// JetStream's error codes that are told apart elsewhere, too.
+// JetStream error codes that other packages check for.
 const (
 	CodeNoMessage      jetstream.ErrorCode = 10037
 	CodeStreamNotFound jetstream.ErrorCode = 10059
-	CodeOverlap        jetstream.ErrorCode = 10065 // another stream takes the same subjects
-	CodeNoTTL          jetstream.ErrorCode = 10166 // the bucket was made by hand without TTLs
-	CodeNoBatches      jetstream.ErrorCode = 10174 // or without atomic batches
+	CodeOverlap        jetstream.ErrorCode = 10065 // another stream already uses the same subjects
+	CodeNoTTL          jetstream.ErrorCode = 10166 // the stream does not allow per-message TTLs
+	CodeNoBatches      jetstream.ErrorCode = 10174 // the stream does not allow atomic batches
 )
 
-// rejections sorts what the server documents in errors.json.
+// rejections classifies the error codes that nats-server documents in its errors.json.
 var rejections = map[jetstream.ErrorCode]rejection{
-	10071: Conflict, // another revision is the last one
-	10164: Conflict, // another write to the key is not replicated yet; ours may be right
+	10071: Conflict, // wrong last sequence
+	10164: Conflict, // another write to the key is not replicated yet; the expected sequence may be right
 	10158: Conflict, // an earlier copy of this write is not replicated yet
-	10201: Conflict, // or one of a batch is stored or under way
+	10201: Conflict, // a message of the batch is already stored or in flight
 
 	10004: Passing, // incomplete results
 	10006: Passing, // the server is joining its cluster
 	10007: Passing, // the stream is moving
 	10008: Passing, // no leader
 	10009: Passing, // the leader has changed
-	10041: Passing, // nor could the leader tell the others
+	10041: Passing, // Raft failure: the leader could not replicate the write
 	10118: Passing, // the stream is offline
-	10194: Passing, // likewise, with a reason
-	10163: Passing, // the last revision is not known yet
+	10194: Passing, // the stream is offline, with a reason given
+	10163: Passing, // the last sequence is not known yet
 	10167: Passing, // the stream's inbound queue is full
-	10176: Passing, // a part of the batch is missing
-	10210: Passing, // too many batches are under way
-	10211: Passing, // likewise
+	10176: Passing, // the batch is incomplete
+	10210: Passing, // too many batches in flight
+	10211: Passing, // too many batches in flight
 
-	10002: NoRoom, // for the account
-	10023: NoRoom, // nor enough of anything else
-	10028: NoRoom, // in memory
-	10047: NoRoom, // on disk
-	10077: NoRoom, // in the stream, or its disk fails
+	10002: NoRoom, // account limit exceeded
+	10023: NoRoom, // insufficient resources
+	10028: NoRoom, // insufficient memory
+	10047: NoRoom, // insufficient disk space
+	10077: NoRoom, // the stream is full, or its disk has failed
 
-	10054: Oversized, // the message
-	10097: Oversized, // its headers
+	10054: Oversized, // message too large
+	10097: Oversized, // headers too large
 
-	10111: Unfit, // it takes no roll-ups
-	10166: Unfit, // nor TTLs
-	10174: Unfit, // nor atomic batches
+	10111: Unfit, // rollups are disabled
+	10166: Unfit, // per-message TTLs are disabled
+	10174: Unfit, // atomic batches are disabled
 
-	10177: Outdated, // batches take no message ids
-	10185: Outdated,
+	10177: Outdated, // message ids are not supported in batches
+	10185: Outdated, // the required API level is not supported
 }
 
-// RejectionOf sorts an error of JetStream's. What is new in a server is told by its class.
+// RejectionOf classifies a JetStream error. An unknown error code, for example from a newer server,
+// is transient if its status is 429 or 503.
 func RejectionOf(e *jetstream.APIError) rejection {
 	if r, ok := rejections[e.ErrorCode]; ok {
 		return r
@@ -79,15 +81,17 @@ func RejectionOf(e *jetstream.APIError) rejection {
 	return Unlisted
 }
 
-// Refuses is the error of asking JetStream for something, in its own words if it answered.
-func Refuses(what string, err error) *wire.Error {
+// Refuses returns the Unavailable error for a failed JetStream request about resource, such as
+// "bucket muster_racks". If JetStream replied with an error, the message includes its description.
+func Refuses(resource string, err error) *wire.Error {
 	e := wire.Errorf(wire.Unavailable, "JetStream does not answer")
 	if api := APIError(err); api != nil {
-		e = wire.Errorf(wire.Unavailable, "JetStream refuses %s: %s", what, api.Description)
+		e = wire.Errorf(wire.Unavailable, "JetStream rejected a request for %s: %s", resource, api.Description)
 	}
 	return e.With("reason", wire.JetStreamUnavailable).Because(err)
 }
 
+// APIError returns the JetStream API error in err's chain, or nil if there is none.
 func APIError(err error) *jetstream.APIError {
 	if api, ok := errors.AsType[*jetstream.APIError](err); ok {
 		return api

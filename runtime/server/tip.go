@@ -6,26 +6,28 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Tip is the end of a stream as its leader told it.
+// Tip describes the end of a JetStream stream, as reported by the stream's leader.
 type Tip struct {
-	Created time.Time // of the stream
-	Last    uint64    // revision
-	Stored  time.Time // when that was, by the server's clock
-	Asked   time.Time // for it
-	Alone   bool      // there is one copy: nobody can have more
+	Created time.Time // when the stream was created
+	Last    uint64    // sequence number of the last message
+	Stored  time.Time // when the last message was stored, by the server's clock
+	Asked   time.Time // when the stream info was requested, by the local clock
+	Alone   bool      // the stream is not replicated, so no other server can have newer messages
 }
 
-func TipOf(info *jetstream.StreamInfo, asked time.Time) Tip {
+// TipOf extracts the tip from stream info that was requested at the given time.
+func TipOf(info *jetstream.StreamInfo, requested time.Time) Tip {
 	return Tip{
-		Created: info.Created, Last: info.State.LastSeq, Stored: info.State.LastTime, Asked: asked,
+		Created: info.Created, Last: info.State.LastSeq, Stored: info.State.LastTime, Asked: requested,
 		Alone: info.Cluster == nil || len(info.Cluster.Replicas) == 0,
 	}
 }
 
-// Continues tells whether a stream that ends so can be what the one has become that ended like that before. If it cannot, it was
-// made anew or has lost its end, by a restore or a crash: what was heard of it may not be in it. All who remember revisions ask
-// this, and forget them then: what a bucket holds now is the truth.
-func (t Tip) Continues(before Tip) bool {
-	return before.Created.IsZero() || t.Created.Equal(before.Created) &&
-		(t.Last > before.Last || t.Last == before.Last && t.Stored.Equal(before.Stored))
+// Continues reports whether t can be a later state of the stream whose tip was earlier. It is true
+// if earlier is the zero Tip. If it is false, the stream was recreated, or lost its latest messages
+// in a crash or restore. Code that caches data from the stream must then discard the cache, because
+// the stream's current contents are authoritative.
+func (t Tip) Continues(earlier Tip) bool {
+	return earlier.Created.IsZero() || t.Created.Equal(earlier.Created) &&
+		(t.Last > earlier.Last || t.Last == earlier.Last && t.Stored.Equal(earlier.Stored))
 }

@@ -25,7 +25,7 @@ func TestTip_TellsThatAStreamIsNotWhatItWas(t *testing.T) {
 	}
 }
 
-// at is a time on the clock of these tests, in seconds.
+// at returns the time n seconds after a fixed origin.
 func at(n float64) time.Time {
 	return time.Unix(1000, 0).Add(time.Duration(n * float64(time.Second)))
 }

@@ -6,26 +6,29 @@ import (
 	"muster/wire"
 )
 
-// User is what the server says of who asks. No permissions means all.
+// User is the server's reply to $SYS.REQ.USER.INFO, which describes the requesting NATS user. Nil
+// Permissions mean that the user is unrestricted.
 type User struct {
 	Data struct {
 		Permissions *struct {
 			Publish   Subjects  `json:"publish"`
 			Subscribe Subjects  `json:"subscribe"`
-			Responses *struct{} `json:"responses"`
+			Responses *struct{} `json:"responses"` // non-nil if the user may publish to reply subjects
 		} `json:"permissions"`
 	} `json:"data"`
 }
 
+// Subjects holds the allow and deny lists of a publish or subscribe permission. Each entry is a
+// subject pattern, optionally followed by a space and a queue group.
 type Subjects struct {
 	Allow []string `json:"allow"`
 	Deny  []string `json:"deny"`
 }
 
-// Covers tells whether a need, a subject and perhaps a queue group, is within one of the allowed and beside all of the
-// denied. An empty list allows everything.
-func (l Subjects) Covers(need string) bool {
-	subject, queue, _ := strings.Cut(need, " ")
+// Covers reports whether required, which has the same form as a list entry, is fully matched by an
+// Allow entry and overlaps no Deny entry. An empty Allow list allows everything that is not denied.
+func (l Subjects) Covers(required string) bool {
+	subject, queue, _ := strings.Cut(required, " ")
 	for _, d := range l.Deny {
 		denied, q, _ := strings.Cut(d, " ")
 		if (q == "" || q == queue) && wire.Overlap(denied, subject) {
