@@ -18,34 +18,38 @@ import (
 
 const maxRedirects = 10
 
-// retry starts sooner than the library's 5 s, so that several attempts fit into the timeout.
+// retry shortens the initial delay from otlptracehttp's default of 5 s, so that several attempts
+// fit into the export timeout.
 var retry = otlptracehttp.RetryConfig{Enabled: true, InitialInterval: 250 * time.Millisecond, MaxInterval: 5 * time.Second, MaxElapsedTime: time.Minute}
 
-// exporter wraps otlptracehttp. It logs when exports start and stop failing, not once per batch.
+// exporter sends spans to an OpenTelemetry collector through otlptracehttp. It adds a timeout, and
+// logs when exports start and stop failing instead of once per batch.
 type exporter struct {
 	sdk.SpanExporter
-	timeout time.Duration
+	timeout time.Duration // per batch; 0 means no limit
 	log     *slog.Logger
-	failing atomic.Bool
+	failing atomic.Bool // whether the last export failed
 }
 
 func newExporter(ctx context.Context, s *settings, log *slog.Logger) (*exporter, error) {
 	base := http.DefaultTransport.(*http.Transport).Clone()
 	base.TLSClientConfig = s.tls
-	official, err := otlptracehttp.New(ctx,
+	inner, err := otlptracehttp.New(ctx,
 		otlptracehttp.WithEndpointURL(s.endpoint.Scheme+"://"+s.endpoint.Host+"/"),
 		otlptracehttp.WithHeaders(s.headers),
 		otlptracehttp.WithRetry(retry),
-		otlptracehttp.WithTLSClientConfig(s.tls), // nil for http, where the library would refuse a certificate
+		otlptracehttp.WithTLSClientConfig(s.tls), // nil for http://, where otlptracehttp rejects a TLS config
 		otlptracehttp.WithHTTPClient(&http.Client{
 			Transport: transport{s.endpoint, &http.Client{Transport: base, CheckRedirect: checkRedirect}},
 		}))
 	if err != nil {
 		return nil, fmt.Errorf("start the OTLP exporter: %w", err)
 	}
-	return &exporter{SpanExporter: official, timeout: s.timeout, log: log}, nil
+	return &exporter{SpanExporter: inner, timeout: s.timeout, log: log}, nil
 }
 
+// ExportSpans implements [sdk.SpanExporter]. It always returns nil, because the SDK would log every
+// error again.
 func (e *exporter) ExportSpans(ctx context.Context, spans []sdk.ReadOnlySpan) error {
 	if e.timeout > 0 {
 		var cancel context.CancelFunc
@@ -53,17 +57,19 @@ func (e *exporter) ExportSpans(ctx context.Context, spans []sdk.ReadOnlySpan) er
 		defer cancel()
 	}
 	err := e.SpanExporter.ExportSpans(ctx, spans)
-	switch failed := e.failing.Swap(err != nil); {
-	case err != nil && !failed:
-		e.log.Warn("spans are dropped until the collector takes them", "cause", err)
-	case err == nil && failed:
-		e.log.Info("the collector takes spans again")
+	switch wasFailing := e.failing.Swap(err != nil); {
+	case err != nil && !wasFailing:
+		e.log.Warn("span export failed; dropping spans until the collector accepts them", "cause", err)
+	case err == nil && wasFailing:
+		e.log.Info("span export recovered")
 	}
 	return nil
 }
 
-// transport sends the library's requests to the full endpoint. The library would drop the URL's
-// credentials and query, and quote its path and the body of a refusal, which may hold a token.
+// transport sends otlptracehttp's requests to the full endpoint URL; otlptracehttp itself is given
+// only the scheme and host. Otherwise it would drop the URL's credentials and query, and its errors
+// would quote the path, which may hold a token. For the same reason, transport replaces the body of
+// an error response with the status line.
 type transport struct {
 	endpoint *url.URL
 	client   *http.Client
@@ -74,7 +80,7 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r.URL = t.endpoint
 	reply, err := t.client.Do(r)
 	if err != nil {
-		return nil, errors.Unwrap(err) // without the URL
+		return nil, errors.Unwrap(err) // strip the *url.Error, which quotes the URL
 	}
 	if reply.StatusCode/100 != 2 {
 		reply.Body.Close()
@@ -84,8 +90,8 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return reply, nil
 }
 
-// checkRedirect refuses 301, 302 and 303. They turn the POST into a GET without spans, and a login
-// page would answer that with success.
+// checkRedirect rejects the redirects 301, 302 and 303, and overly long redirect chains. Those
+// codes turn the POST into a GET without the spans, to which a login page would reply with success.
 func checkRedirect(r *http.Request, via []*http.Request) error {
 	if r.Method != http.MethodPost || len(via) >= maxRedirects {
 		return fmt.Errorf("redirected with status %d: set %sENDPOINT to the collector's own URL", r.Response.StatusCode, envPrefix)

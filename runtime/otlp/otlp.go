@@ -1,6 +1,8 @@
-// Package otlp sends spans to an OpenTelemetry collector, as the variables OTEL_* say. Start with [FromEnv].
+// Package otlp exports trace spans to an OpenTelemetry collector, configured by the standard OTEL_*
+// environment variables. Start with [FromEnv].
 //
-// Nothing waits for the collector: spans that it does not take in time are dropped. Only the program imports this package.
+// Requests never wait for the collector: spans that it does not accept in time are dropped. Only
+// the muster command imports this package, so library users do not depend on the OpenTelemetry SDK.
 package otlp
 
 import (
@@ -26,17 +28,19 @@ import (
 )
 
 const (
-	flushWithin = 900 * time.Millisecond // a process that stops has a second left
-	maxValue    = 256                    // bytes of an attribute; callers choose subjects
+	flushTimeout      = 900 * time.Millisecond // shutdown leaves one second for flushing
+	maxAttributeBytes = 256                    // attributes include NATS subjects, whose length callers control
 
 	sdkVerbosity = 3 // moves the SDK's warnings to debug level, and its chattier messages below that
 )
 
-var kinds = map[spec.SpanKind]trace.SpanKind{
+var spanKinds = map[spec.SpanKind]trace.SpanKind{
 	spec.SpanRequest: trace.SpanKindServer, spec.SpanTrigger: trace.SpanKindConsumer, spec.SpanStep: trace.SpanKindInternal,
 }
 
-// FromEnv makes the tracer of a build of the program, nil when no collector is named. flush sends what is left, and ends it.
+// FromEnv returns a tracer that is configured from the environment, or nil if tracing is disabled
+// or no collector endpoint is set. build is reported as the service version. flush exports the
+// remaining spans and shuts the tracer down; it is never nil.
 func FromEnv(ctx context.Context, build string, log *slog.Logger) (t spec.Tracer, flush func(), err error) {
 	s, err := readSettings(os.Getenv)
 	if s == nil {
@@ -45,7 +49,7 @@ func FromEnv(ctx context.Context, build string, log *slog.Logger) (t spec.Tracer
 	// By default the SDK prints to standard error, in a format of its own.
 	otel.SetLogger(logr.FromSlogHandler(log.Handler()).V(sdkVerbosity))
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { log.Warn("OpenTelemetry reported a problem", "cause", err) }))
-	who, err := resource.New(ctx, resource.WithAttributes(attribute.String("service.name", "muster"), attribute.String("service.version", build)),
+	res, err := resource.New(ctx, resource.WithAttributes(attribute.String("service.name", "muster"), attribute.String("service.version", build)),
 		resource.WithHost(), resource.WithProcessPID(), resource.WithFromEnv())
 	if err != nil && !errors.Is(err, resource.ErrPartialResource) { // the SDK skips and reports malformed attributes
 		return nil, func() {}, fmt.Errorf("detect resource attributes: %w", err)
@@ -54,31 +58,34 @@ func FromEnv(ctx context.Context, build string, log *slog.Logger) (t spec.Tracer
 	if err != nil {
 		return nil, func() {}, err
 	}
-	provider := sdk.NewTracerProvider(sdk.WithBatcher(exporter), sdk.WithResource(who))
+	provider := sdk.NewTracerProvider(sdk.WithBatcher(exporter), sdk.WithResource(res))
 	return tracerOf(provider.Tracer("muster")), func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushWithin)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
 		defer cancel()
 		if err := provider.Shutdown(ctx); err != nil {
-			log.Warn("the last spans were not sent", "cause", err)
+			log.Warn("could not export the remaining spans at shutdown", "cause", err)
 		}
 	}, nil
 }
 
+// tracerOf adapts an OpenTelemetry tracer to [spec.Tracer], which starts a span and returns its W3C
+// traceparent and a function that ends it.
 func tracerOf(t trace.Tracer) spec.Tracer {
 	var w3c propagation.TraceContext
 	return func(s spec.Span) (string, func(*wire.Error)) {
 		carrier := propagation.MapCarrier{wire.HeaderTraceparent: s.Parent}
-		ctx, span := t.Start(w3c.Extract(context.Background(), carrier), s.Name, trace.WithSpanKind(kinds[s.Kind]), trace.WithTimestamp(s.Start))
+		ctx, span := t.Start(w3c.Extract(context.Background(), carrier), s.Name, trace.WithSpanKind(spanKinds[s.Kind]), trace.WithTimestamp(s.Start))
 		for key, value := range s.Attributes {
-			if value != "" { // one that is no UTF-8 would spoil the whole batch
-				span.SetAttributes(attribute.String(key, strings.ToValidUTF8(value[:min(len(value), maxValue)], "?")))
+			if value != "" { // sanitize: invalid UTF-8 would make the whole batch fail
+				span.SetAttributes(attribute.String(key, strings.ToValidUTF8(value[:min(len(value), maxAttributeBytes)], "?")))
 			}
 		}
 		w3c.Inject(ctx, carrier)
 		return carrier[wire.HeaderTraceparent], func(e *wire.Error) {
 			if e != nil {
 				span.SetAttributes(attribute.String("error.type", string(e.Code)))
-				if e.Code.Status() >= 500 || s.Kind != spec.SpanRequest { // a refusal is the caller's matter
+				// A 4xx reply is the caller's error, so it does not mark a request span as failed.
+				if e.Code.Status() >= 500 || s.Kind != spec.SpanRequest {
 					span.SetStatus(codes.Error, string(e.Code))
 				}
 			}

@@ -18,8 +18,9 @@ const (
 	defaultTimeout = 10 * time.Second
 )
 
-// settings holds the variables that are not left to otlptracehttp. It replaces a malformed endpoint
-// by localhost, and ignores the TLS and timeout variables when it is given an HTTP client.
+// settings holds the OTEL_EXPORTER_OTLP_* environment variables that this package parses itself
+// instead of leaving them to otlptracehttp. That library replaces a malformed endpoint with
+// localhost, and ignores the TLS and timeout variables when it is given an HTTP client.
 type settings struct {
 	endpoint *url.URL
 	headers  map[string]string
@@ -27,7 +28,8 @@ type settings struct {
 	timeout  time.Duration // per batch, including retries; 0 means no limit
 }
 
-// readSettings returns nil if tracing is off. Its errors quote no endpoint or header, since those
+// readSettings parses the environment. A variable with the TRACES_ infix overrides the general one.
+// The result is nil if tracing is disabled. Errors never quote the endpoint or the headers, which
 // may hold secrets.
 func readSettings(getenv func(string) string) (*settings, error) {
 	get := func(name string) string { return strings.TrimSpace(getenv(envPrefix + name)) }
@@ -37,10 +39,10 @@ func readSettings(getenv func(string) string) (*settings, error) {
 	}
 	u, err := url.Parse(setting("ENDPOINT"))
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		return nil, errors.New(envPrefix + "ENDPOINT must be a URL, as http://127.0.0.1:4318")
+		return nil, errors.New(envPrefix + "ENDPOINT must be a URL, such as http://127.0.0.1:4318")
 	}
 	if strings.EqualFold(setting("PROTOCOL"), "grpc") {
-		return nil, errors.New(envPrefix + "PROTOCOL must be http/protobuf or http/json; collectors take those on port 4318")
+		return nil, errors.New(envPrefix + "PROTOCOL must be http/protobuf or http/json; collectors accept those on port 4318")
 	}
 	if u.Path = cmp.Or(u.Path, "/"); get("TRACES_ENDPOINT") == "" {
 		u = u.JoinPath("v1/traces")
@@ -60,19 +62,21 @@ func readSettings(getenv func(string) string) (*settings, error) {
 	return s, nil
 }
 
+// parseHeaders parses a comma-separated list of name=value pairs with percent-encoded values.
 func parseHeaders(list string) (map[string]string, error) {
 	headers := map[string]string{}
 	for pair := range strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' }) {
 		name, escaped, ok := strings.Cut(pair, "=")
 		value, err := url.PathUnescape(escaped)
 		if name = strings.TrimSpace(name); !ok || err != nil || name == "" || strings.ContainsAny(name, ": ") {
-			return nil, errors.New(envPrefix + "HEADERS must be name=value, with commas between several")
+			return nil, errors.New(envPrefix + "HEADERS must be a comma-separated list of name=value pairs")
 		}
 		headers[name] = strings.TrimSpace(value)
 	}
 	return headers, nil
 }
 
+// loadTLS builds the TLS configuration from PEM files. All three files are optional.
 func loadTLS(caFile, certFile, keyFile string) (*tls.Config, error) {
 	config := &tls.Config{}
 	if caFile != "" {
@@ -91,7 +95,7 @@ func loadTLS(caFile, certFile, keyFile string) (*tls.Config, error) {
 	if certFile != "" {
 		cert, err := tls.LoadX509KeyPair(certFile, keyFile)
 		if pathErr, ok := errors.AsType[*os.PathError](err); ok {
-			err = pathErr.Err // the variable may hold the key itself by mistake
+			err = pathErr.Err // omit the path: the variable may hold the key itself by mistake
 		}
 		if err != nil {
 			return nil, fmt.Errorf("read the files in %s: %w", pair, err)
