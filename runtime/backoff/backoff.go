@@ -1,12 +1,14 @@
-// Package backoff tells how long to wait before something that failed is tried again.
+// Package backoff computes exponential retry delays.
 package backoff
 
 import "time"
 
-// doublings is how often a wait is doubled at most: enough for any that we have, and never too much for a [time.Duration].
-const doublings = 16
+// maxDoublings caps the exponent. It is high enough for every delay in Muster to reach its limit,
+// and low enough that those delays do not overflow a [time.Duration].
+const maxDoublings = 16
 
-// After is the wait after so many failures before the last one: first, doubled with each, and never more than most.
-func After(failures int, first, most time.Duration) time.Duration {
-	return min(first<<min(max(failures, 0), doublings), most)
+// After returns the delay before a retry: initial, doubled for each earlier failure, and at most
+// limit. failures excludes the most recent failure, so it is 0 for the first retry.
+func After(failures int, initial, limit time.Duration) time.Duration {
+	return min(initial<<min(max(failures, 0), maxDoublings), limit)
 }

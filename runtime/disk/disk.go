@@ -1,4 +1,5 @@
-// Package disk keeps a process's own folder: for one process at a time, with files that are whole whenever the power fails.
+// Package disk manages a process's state directory. [Lock] gives one process exclusive use of the
+// directory, and [Replace] writes files atomically and durably.
 package disk
 
 import (
@@ -9,10 +10,11 @@ import (
 	"syscall"
 )
 
-// ErrLocked says that a folder is somebody else's.
-var ErrLocked = errors.New("another process uses it")
+// ErrLocked is returned by [Lock] if the directory is already locked.
+var ErrLocked = errors.New("directory is locked by another process")
 
-// Lock makes a folder if need be, and keeps it to this process until what it returns is closed, or the process ends in any way.
+// Lock creates dir if necessary and locks it exclusively, without blocking. The lock is held until
+// the returned Closer is closed or the process exits for any reason.
 func Lock(dir string) (io.Closer, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
@@ -32,16 +34,19 @@ func Lock(dir string) (io.Closer, error) {
 
 type lock struct{ file *os.File }
 
-// Close unlocks first: a child that is just being started has a copy of the file, which would keep the lock.
+// Close unlocks explicitly before it closes the file. A child process between fork and exec has a
+// copy of the file descriptor, which would otherwise keep the lock held.
 func (l lock) Close() error {
 	return errors.Join(syscall.Flock(int(l.file.Fd()), syscall.LOCK_UN), l.file.Close())
 }
 
-// Unfinished is added to the name of a file that is being written. What a crash leaves of it means nothing.
+// Unfinished is the suffix of the temporary file that [Replace] writes. A file with this suffix
+// that is left after a crash can be ignored.
 const Unfinished = ".new"
 
-// Replace gives a file new content, for its owner only. When it returns, that holds through a loss of power; when it fails, the file has
-// the new content or the old.
+// Replace atomically replaces the contents of file, with permissions for its owner only. After a
+// successful return, the new contents survive a power loss. After an error, the file has either the
+// old or the new contents.
 func Replace(file string, content []byte) error {
 	f, err := os.OpenFile(file+Unfinished, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -59,7 +64,8 @@ func Replace(file string, content []byte) error {
 	return Sync(filepath.Dir(file))
 }
 
-// Sync makes the names in a folder stay.
+// Sync flushes dir's entries to disk, so that file creations, renames and removals in it survive a
+// power loss.
 func Sync(dir string) error {
 	f, err := os.Open(dir)
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package sweep ends what takes too long. One goroutine looks at all that is under way, since a timer for each would cost more than
-// most of it does.
+// Package sweep enforces timeouts on many short operations with a single goroutine that scans them
+// periodically. A timer per operation would cost more than most of the operations do.
 package sweep
 
 import (
@@ -7,21 +7,24 @@ import (
 	"time"
 )
 
-// Sweeper looks at what is under way, every so often and for as long as there is anything.
+// Sweeper periodically scans a set of pending operations that its owner maintains. Its goroutine
+// runs only while the set is not empty.
 type Sweeper struct {
-	every   time.Duration
-	lock    sync.Locker
-	look    func(now time.Time) (late []func(), left bool)
-	running bool
+	interval time.Duration
+	lock     sync.Locker // the owner's lock; guards the set and running
+	collect  func(now time.Time) (expired []func(), pending bool)
+	running  bool
 }
 
-// New makes a sweeper that calls look with the lock held. look takes out what is late, and tells what is to be done about it without
-// the lock, and whether anything is left.
-func New(every time.Duration, lock sync.Locker, look func(now time.Time) (late []func(), left bool)) *Sweeper {
-	return &Sweeper{every: every, lock: lock, look: look}
+// New returns a sweeper that calls collect every interval, with lock held. collect removes the
+// expired operations from the set and returns a timeout action for each, which the sweeper runs
+// after it releases the lock. pending reports whether any operations remain.
+func New(interval time.Duration, lock sync.Locker, collect func(now time.Time) (expired []func(), pending bool)) *Sweeper {
+	return &Sweeper{interval: interval, lock: lock, collect: collect}
 }
 
-// Begin says that something is under way. The lock is held.
+// Begin starts the sweeper unless it is already running. Call it with the lock held whenever an
+// operation is added.
 func (s *Sweeper) Begin() {
 	if !s.running {
 		s.running = true
@@ -30,15 +33,15 @@ func (s *Sweeper) Begin() {
 }
 
 func (s *Sweeper) run() {
-	for left := true; left; {
-		time.Sleep(s.every)
-		var late []func()
+	for pending := true; pending; {
+		time.Sleep(s.interval)
+		var expired []func()
 		s.lock.Lock()
-		late, left = s.look(time.Now())
-		s.running = left
+		expired, pending = s.collect(time.Now())
+		s.running = pending
 		s.lock.Unlock()
-		for _, end := range late {
-			end()
+		for _, action := range expired {
+			action()
 		}
 	}
 }
