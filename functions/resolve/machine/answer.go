@@ -13,34 +13,41 @@ import (
 	"muster/wire"
 )
 
-// Item is one key of a bucket, as a replica sees it.
+// This file computes the answer to a service lookup ([Judge]) from a replica's in-memory copies of
+// three key-value buckets: service records, backend leases and published answers. Answers are
+// published by the resolver, the one replica that is elected to query DNS.
+
+// Item is a replica's in-memory copy of one key of a bucket.
 type Item[T any] struct {
 	Key      string
 	Value    T
-	Err      error // Value could not be read
+	Err      error // non-nil if the stored value could not be decoded
 	Revision uint64
-	Stored   time.Time // by this process's clock
-	Gone     bool      // the key is there no more; Value is what it was
+	Stored   time.Time // when the value was written, on this process's clock
+	Gone     bool      // the key was deleted or has expired; Value is its last value
 }
 
-// Seen is all that a replica knows of a service.
+// Seen is a snapshot of everything that a replica has observed about one service.
 type Seen struct {
 	Service string
-	Record  *Item[*Record] // nil: there is none
-	Copied  *Item[*Copied] // its expiring copy, perhaps gone; nil: never seen
-	Leases  []Item[*Lease] // of its backends, in the order of their names
+	Record  *Item[*Record] // the service's definition; nil if there is no record
+	Copied  *Item[*Copied] // the published answer, possibly expired; nil if never observed
+	Leases  []Item[*Lease] // the leases of registered backends, sorted by backend name
 
-	Confirmed *Confirmed // its recorded answer, last; nil: not known, or told by the copy
+	// Confirmed is when DNS last returned the answer that is stored in Record. It is nil if that
+	// time is unknown, or if Copied has not expired and therefore carries the time itself.
+	Confirmed *Confirmed
 }
 
-// Doubt is why what is known may not be so any more, and since when.
+// Doubt describes why a [Seen] snapshot may be out of date, for example because the replica is
+// disconnected from NATS. The zero value means that the snapshot is current.
 type Doubt struct {
-	Why   error // nil: there is none
-	Since time.Time
-	Never bool // nothing was ever seen
+	Why   error     // the cause; nil if the snapshot is current
+	Since time.Time // when the snapshot was last known to be current
+	Never bool      // the replica has never read the bucket
 }
 
-// kind is the kind of the service's source.
+// kind returns the service's source kind; see [KindOf].
 func (s Seen) kind() string {
 	if s.Record == nil || s.Record.Err != nil {
 		return KindOf(nil, len(s.Leases) > 0)
@@ -48,29 +55,32 @@ func (s Seen) kind() string {
 	return KindOf(s.Record.Value, len(s.Leases) > 0)
 }
 
-// KindOf is the kind of a service's source, as its record says; nil when there is none to be read. What registers without having been
-// defined is of leases.
-func KindOf(r *Record, leased bool) string {
+// KindOf returns the kind of a service's source: wire.SourceDNS, SourceStatic or SourceLeases, or
+// "" if the service does not exist. r is nil if the record is missing or corrupt. A service that
+// has leases but no defined source counts as SourceLeases.
+func KindOf(r *Record, hasLeases bool) string {
 	if r != nil {
 		if k := r.Source.Kind(); k != "" {
 			return k
 		}
 	}
-	if leased {
+	if hasLeases {
 		return wire.SourceLeases
 	}
 	return ""
 }
 
-// Judge makes the answer from what is known at a time. An error is a [*wire.Error]: ServiceNotFound, NotResolvedYet, or
-// CorruptRecord.
+// Judge computes the lookup answer for a service at time now. An error is a [*wire.Error] with the
+// code ServiceNotFound, NotResolvedYet or CorruptRecord.
 //
-//	source   fresh while                                   backends when it is stale
-//	static   the record is seen                            those of the record
-//	leases   the leases are seen, and each was renewed     those that were live when they were last seen, and those that
-//	         or ended                                      could not be renewed; NotResolvedYet if they never were seen
-//	dns      its last good answer is not older than its    those of the last good answer
-//	         TTL, and it did not fail since
+// The answer is fresh only if d reports no problem and the condition for its source holds:
+//
+//   - static: no further condition. A stale answer lists the backends in the record.
+//   - leases: no lease is past its TTL. A stale answer lists the backends that were live when the
+//     leases were last observed, including overdue ones. If the leases were never observed, the
+//     error is NotResolvedYet.
+//   - dns: the last successful DNS answer is not older than its TTL plus [wire.FreshFor], and no
+//     query has failed since. A stale answer lists the backends of that DNS answer.
 func Judge(s Seen, d Doubt, now time.Time) (Answer, error) {
 	if s.Record != nil && s.Record.Err != nil {
 		return Answer{}, wire.Errorf(wire.CorruptRecord, "the record of service %s cannot be read", s.Service).Because(s.Record.Err).
@@ -81,37 +91,38 @@ func Judge(s Seen, d Doubt, now time.Time) (Answer, error) {
 		a.revision = s.Record.Revision
 	}
 	if d.Why != nil {
-		a.stale(d.Why.Error())
+		a.markStale(d.Why.Error())
 		a.observed = d.Since
 	}
 	switch a.source {
 	case wire.SourceStatic:
-		a.Backends = static(s.Record.Value.Source.Static)
+		a.Backends = staticBackends(s.Record.Value.Source.Static)
 	case wire.SourceLeases:
 		if d.Never {
-			return Answer{}, notYet(s.Service, d.Why.Error())
+			return Answer{}, notResolvedError(s.Service, d.Why.Error())
 		}
-		at := now
-		if d.Why != nil { // nobody's heartbeat is seen, so nobody's absence is
-			at = d.Since
+		asOf := now
+		if d.Why != nil { // Renewals after d.Since are invisible, so do not count them as missed.
+			asOf = d.Since
 		}
-		a.live(s.Leases, at, now)
-		if err := s.unreadable(); err != nil && len(a.Backends) == 0 {
-			return Answer{}, err // it may be a backend
+		a.addLeases(s.Leases, asOf, now)
+		if err := s.corruptLeaseError(); err != nil && len(a.Backends) == 0 {
+			return Answer{}, err // The corrupt lease may be a live backend, so "no backends" could be wrong.
 		}
 	case wire.SourceDNS:
-		if err := a.resolved(s, d, now); err != nil {
+		if err := a.fillFromPublished(s, d, now); err != nil {
 			return Answer{}, err
 		}
 	default:
-		return Answer{}, wire.Errorf(wire.ServiceNotFound, "service %s is not defined and nobody has registered for it", s.Service)
+		return Answer{}, wire.Errorf(wire.ServiceNotFound, "service %s is not defined and has no registered backends", s.Service)
 	}
 	a.age = max(now.Sub(a.observed), 0)
 	return a, nil
 }
 
-// unreadable is the error of the first lease that cannot be read.
-func (s Seen) unreadable() error {
+// corruptLeaseError returns a CorruptRecord error for the first lease that could not be decoded, or
+// nil if all leases are valid.
+func (s Seen) corruptLeaseError() error {
 	for _, l := range s.Leases {
 		if l.Err != nil {
 			return wire.Errorf(wire.CorruptRecord, "the lease %s cannot be read", l.Key).Because(l.Err).
@@ -121,31 +132,32 @@ func (s Seen) unreadable() error {
 	return nil
 }
 
-func (a *Answer) stale(reason string) {
+func (a *Answer) markStale(reason string) {
 	a.Status = wire.StatusStale
-	a.because(reason)
+	a.addReason(reason)
 }
 
-func (a *Answer) because(reason string) {
+func (a *Answer) addReason(reason string) {
 	if a.reason != "" {
 		a.reason += "; "
 	}
 	a.reason += reason
 }
 
-// live takes the leases that hold at a time. One whose time is over holds until somebody has ended it: its holder may have had no way
-// to renew it.
-func (a *Answer) live(leases []Item[*Lease], at, now time.Time) {
+// addLeases adds a backend for each live lease. A lease that is past its TTL at time asOf makes the
+// answer stale, but stays in the answer until a replica marks the lease as ended: an outage may
+// have prevented the backend from renewing it.
+func (a *Answer) addLeases(leases []Item[*Lease], asOf, now time.Time) {
 	for _, l := range leases {
 		name := l.Key[strings.IndexByte(l.Key, '.')+1:]
 		switch {
 		case l.Gone:
 		case l.Err != nil:
 			a.complete = false
-			a.because("the lease of backend " + name + " cannot be read")
-		case l.Value.live():
-			if end := l.Stored.Add(l.Value.ttl); !at.Before(end) {
-				a.unrenewed(end)
+			a.addReason("the lease of backend " + name + " cannot be read")
+		case l.Value.isLive():
+			if end := l.Stored.Add(l.Value.ttl); !asOf.Before(end) {
+				a.markOverdue(end)
 			}
 			expires := expiresAt(l, now)
 			a.Backends = append(a.Backends, Backend{Backend: wire.Backend{Name: name, Address: l.Value.Address, ExpiresAt: &expires}})
@@ -153,10 +165,11 @@ func (a *Answer) live(leases []Item[*Lease], at, now time.Time) {
 	}
 }
 
-// unrenewed makes an answer doubtful since a lease in it was to end.
-func (a *Answer) unrenewed(end time.Time) {
+// markOverdue marks the answer as stale because one of its leases was due at time end. The age of
+// the answer then counts from the earliest such time.
+func (a *Answer) markOverdue(end time.Time) {
 	if a.overdue.IsZero() {
-		a.stale("a backend has not renewed its lease, and perhaps could not")
+		a.markStale("a backend has not renewed its lease, possibly because of an outage")
 	}
 	if a.overdue.IsZero() || end.Before(a.overdue) {
 		a.overdue = end
@@ -166,78 +179,82 @@ func (a *Answer) unrenewed(end time.Time) {
 	}
 }
 
-// expiresAt is when a lease ends: what its holder was told, so that all replicas say the same, unless the clocks of who took
-// it and ours differ; then what it is by ours.
+// expiresAt returns the wall-clock expiry time to report for a lease. It prefers the time that was
+// returned to the backend, so that all replicas report the same value. If that time differs from
+// the locally computed one by maxClockSkew or more, it returns the local one.
 func expiresAt(l Item[*Lease], now time.Time) time.Time {
-	own := now.Add(l.Stored.Add(l.Value.ttl).Sub(now)).UTC()
-	if own.Sub(l.Value.ExpiresAt).Abs() < clocksAgree {
+	local := now.Add(l.Stored.Add(l.Value.ttl).Sub(now)).UTC()
+	if local.Sub(l.Value.ExpiresAt).Abs() < maxClockSkew {
 		return l.Value.ExpiresAt
 	}
-	return own
+	return local
 }
 
-const clocksAgree = time.Second
+const maxClockSkew = time.Second
 
-// resolved takes the last answer of DNS.
-func (a *Answer) resolved(s Seen, d Doubt, now time.Time) error {
+// fillFromPublished fills in the answer for a DNS source from the answer that the resolver has
+// published. If there is no usable published answer, it falls back to fillFromRecord.
+func (a *Answer) fillFromPublished(s Seen, d Doubt, now time.Time) error {
 	c := s.Copied
-	if c == nil || c.Err != nil || c.Value.Of != s.Record.Value.of {
-		return a.remembered(s, d, now)
+	if c == nil || c.Err != nil || c.Value.Of != s.Record.Value.sourceID { // Of is the ID of the answer's source.
+		return a.fillFromRecord(s, d, now)
 	}
 	v := c.Value
 	if v.Status == wire.StatusUnresolved {
 		if c.Gone {
-			return a.remembered(s, d, now)
+			return a.fillFromRecord(s, d, now)
 		}
-		return notYet(s.Service, v.Reason)
+		return notResolvedError(s.Service, v.Reason)
 	}
 	a.observed = c.Stored.Add(-time.Duration(v.AgeMS) * time.Millisecond)
 	a.Backends, a.complete = v.Backends, v.Complete
 	if v.Reason != "" {
-		a.because(v.Reason)
+		a.addReason(v.Reason)
 	}
 	switch {
 	case c.Gone:
-		a.stale(errNobody.Error())
+		a.markStale(errNoResolver.Error())
 	case v.Status != wire.StatusFresh:
 		a.Status = wire.StatusStale
 	case now.Sub(a.observed) > v.ttl+wire.FreshFor:
-		a.stale("no newer answer came")
+		a.markStale("the DNS answer expired and was not refreshed")
 	}
 	return nil
 }
 
-// remembered takes the answer that is stored with the service, while nobody resolves it.
-func (a *Answer) remembered(s Seen, d Doubt, now time.Time) error {
+// fillFromRecord fills in the answer for a DNS source from the last answer that was saved in the
+// service record. The result is always stale.
+func (a *Answer) fillFromRecord(s Seen, d Doubt, now time.Time) error {
 	r := s.Record.Value
-	why := errNobody
+	cause := errNoResolver
 	if d.Why != nil {
-		why = d.Why
+		cause = d.Why
 	}
-	if r.Answer == nil && d.Why == nil && s.Copied == nil && now.Sub(s.Record.Stored) < firstAnswer {
-		return notYet(s.Service, "the first answer is awaited")
+	if r.Answer == nil && d.Why == nil && s.Copied == nil && now.Sub(s.Record.Stored) < firstAnswerGrace {
+		return notResolvedError(s.Service, "waiting for the first DNS answer")
 	}
 	if r.Answer == nil {
-		return notYet(s.Service, why.Error())
+		return notResolvedError(s.Service, cause.Error())
 	}
 	a.Backends, a.complete = r.Answer.Backends, r.Answer.Complete
-	a.observed = s.Confirmed.last(r.of, r.Answer.ObservedAt)
+	a.observed = s.Confirmed.lastObserved(r.sourceID, r.Answer.ObservedAt)
 	if d.Why == nil {
-		a.stale(errNobody.Error())
+		a.markStale(errNoResolver.Error())
 	}
 	return nil
 }
 
-var errNobody = errors.New("nobody is resolving")
+var errNoResolver = errors.New("no replica is resolving the service")
 
-// firstAnswer is how long a service that was just defined may wait for whoever resolves to hear of it.
-const firstAnswer = 3 * time.Second
+// firstAnswerGrace is how long the resolver may take to pick up a newly defined service before
+// lookups report errNoResolver.
+const firstAnswerGrace = 3 * time.Second
 
-func notYet(service, why string) error {
-	return wire.Errorf(wire.NotResolvedYet, "service %s was not resolved yet: %s", service, why)
+func notResolvedError(service, reason string) error {
+	return wire.Errorf(wire.NotResolvedYet, "service %s was not resolved yet: %s", service, reason)
 }
 
-// Within refuses an answer that is older than its reader can use.
+// Within returns a TooStale error if the answer is older than maxAge.
 func (a Answer) Within(maxAge time.Duration) error {
 	if a.age <= maxAge {
 		return nil
@@ -246,28 +263,30 @@ func (a Answer) Within(maxAge time.Duration) error {
 		With("age_ms", a.age.Milliseconds()).With("max_age", maxAge.String()).With("reason", a.reason)
 }
 
-// Answer is the reply of lookup; on the wire a [wire.Answer].
+// Answer is the reply to a lookup. It is encoded as a [wire.Answer].
 type Answer struct {
-	service, source, Status, reason string
-	complete                        bool
-	Backends                        []Backend
-	revision                        uint64
-	observed                        time.Time
-	overdue                         time.Time // when the first lease in it was to end that nobody has renewed or ended; zero: none
-	age                             time.Duration
+	service, source, Status, reason string // source is the source kind; Status is a wire.Status constant
+
+	complete bool // see [Answer.Complete]
+	Backends []Backend
+	revision uint64        // revision of the service record; 0 if there is none
+	observed time.Time     // when Backends was last known to be correct
+	overdue  time.Time     // earliest missed lease deadline; zero if no lease is overdue
+	age      time.Duration // time since observed
 }
 
-// Complete tells whether all backends are in it as they are now, as far as it is fresh.
+// Complete reports whether every backend could be determined. It is false if a lease is corrupt, or
+// if an SRV target did not resolve and is missing or listed with its previous address.
 func (a Answer) Complete() bool { return a.complete }
 
-// Reason is why it is stale or not complete.
+// Reason explains why the answer is stale or incomplete. It is empty otherwise.
 func (a Answer) Reason() string { return a.reason }
 
-// AppendJSON appends it as it goes over the wire.
+// AppendJSON appends the answer to b in the JSON form of [wire.Answer].
 func (a Answer) AppendJSON(b []byte) []byte {
 	b = slices.Grow(b, 256+160*len(a.Backends))
 	b = append(b, `{"service":"`...)
-	b = append(b, a.service...) // a name, as all that stands here between quotes
+	b = append(b, a.service...) // Service names, statuses and source kinds need no escaping.
 	b = append(b, `","status":"`...)
 	b = append(b, a.Status...)
 	b = append(b, `","complete":`...)
@@ -288,29 +307,30 @@ func (a Answer) AppendJSON(b []byte) []byte {
 	b = append(b, `","age_ms":`...)
 	b = strconv.AppendInt(b, a.age.Milliseconds(), 10)
 	b = append(b, `,"reason":`...)
-	b = quoted(b, a.reason)
+	b = appendQuoted(b, a.reason)
 	return append(b, '}')
 }
 
-func appendBackend(b []byte, k *Backend) []byte {
+func appendBackend(b []byte, backend *Backend) []byte {
 	b = append(b, `{"name":`...)
-	b = quoted(b, k.Name)
+	b = appendQuoted(b, backend.Name)
 	b = append(b, `,"address":`...)
-	b = quoted(b, k.Address)
+	b = appendQuoted(b, backend.Address)
 	b = append(b, `,"priority":`...)
-	b = strconv.AppendUint(b, uint64(k.Priority), 10)
+	b = strconv.AppendUint(b, uint64(backend.Priority), 10)
 	b = append(b, `,"weight":`...)
-	b = strconv.AppendUint(b, uint64(k.Weight), 10)
-	if k.ExpiresAt != nil {
+	b = strconv.AppendUint(b, uint64(backend.Weight), 10)
+	if backend.ExpiresAt != nil {
 		b = append(b, `,"expires_at":"`...)
-		b = k.ExpiresAt.UTC().AppendFormat(b, time.RFC3339Nano)
+		b = backend.ExpiresAt.UTC().AppendFormat(b, time.RFC3339Nano)
 		b = append(b, '"')
 	}
 	return append(b, '}')
 }
 
-// quoted appends a JSON string; what was stored by hand may not be valid UTF-8.
-func quoted(b []byte, s string) []byte {
+// appendQuoted appends s as a JSON string. It replaces invalid UTF-8, which can occur in values
+// that an operator wrote directly to a bucket.
+func appendQuoted(b []byte, s string) []byte {
 	out, err := jsontext.AppendQuote(b, s)
 	if err != nil {
 		out, err = jsontext.AppendQuote(b, strings.ToValidUTF8(s, "\uFFFD"))

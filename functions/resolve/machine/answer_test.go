@@ -11,13 +11,13 @@ import (
 	"muster/wire"
 )
 
-// start is the time that these tests count from. What is stored keeps its monotonic reading, as what a mirror hears does.
+// start is time zero of these tests. It has a monotonic reading, like the times in a real [Item].
 var start = time.Now()
 
 func at(s float64) time.Time { return start.Add(time.Duration(s * float64(time.Second))) }
 
 func recorded(s *wire.Source, last *Found) *Item[*Record] {
-	return &Item[*Record]{Key: "mgs", Revision: 7, Value: &Record{Source: s, Answer: last, of: SourceOf(s)}}
+	return &Item[*Record]{Key: "mgs", Revision: 7, Value: &Record{Source: s, Answer: last, sourceID: SourceOf(s)}}
 }
 
 var (
@@ -27,7 +27,7 @@ var (
 	leasesSource = &wire.Source{Leases: &struct{}{}}
 )
 
-// named are backends of these names.
+// named returns backends with the given names.
 func named(names ...string) []Backend {
 	all := []Backend{}
 	for i, n := range names {
@@ -44,7 +44,7 @@ func names(all []Backend) string {
 	return strings.Join(n, " ")
 }
 
-// copyOf is a copy stored at 0 s, of an answer that was ageMS old then.
+// copyOf returns a published answer that was stored at time zero, when it was ageMS old.
 func copyOf(s *wire.Source, status string, ageMS int64, ttl time.Duration, reason string, backends ...string) *Item[*Copied] {
 	return &Item[*Copied]{Key: "mgs", Stored: start, Value: &Copied{
 		Copy: wire.Copy[Backend]{Service: "mgs", Status: status, Complete: true, Backends: named(backends...), AgeMS: ageMS, Reason: reason, Of: SourceOf(s)},
@@ -54,7 +54,7 @@ func copyOf(s *wire.Source, status string, ageMS int64, ttl time.Duration, reaso
 
 func gone(c *Item[*Copied]) *Item[*Copied] { c.Gone = true; return c }
 
-// leased is a lease of a backend, stored at a time.
+// leased returns a backend's lease. stored and ttl are in seconds.
 func leased(name string, stored, ttl float64) Item[*Lease] {
 	return Item[*Lease]{Key: "mgs." + name, Revision: 3, Stored: at(stored), Value: &Lease{
 		Address: "[fd00::1]:80", Lease: "token", ttl: time.Duration(ttl * float64(time.Second)),
@@ -99,11 +99,11 @@ func TestJudge(t *testing.T) {
 		"leases of a removed":       {seen: Seen{Record: recorded(nil, nil), Leases: []Item[*Lease]{leased("a", 0, 9)}}, status: "fresh", backends: "a"},
 		"lease just before its end": {seen: Seen{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2)}}, now: 1.99, status: "fresh", backends: "a"},
 		"lease at its end, and nobody has ended it": {seen: Seen{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2)}}, now: 2, status: "stale", backends: "a",
-			reason: "could not"},
+			reason: "possibly because of an outage"},
 		"last lease ended, no record": {seen: Seen{Leases: []Item[*Lease]{ended(leased("a", 0, 2))}}, now: 2,
 			status: "fresh"},
 		"one lease not renewed": {seen: Seen{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2), leased("b", 0, 30), leased("c", 0, 1)}}, now: 3,
-			status: "stale", backends: "a b c", age: 2, reason: "could not"},
+			status: "stale", backends: "a b c", age: 2, reason: "possibly because of an outage"},
 		"ended": {seen: Seen{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{ended(leased("a", 0, 30)), leased("b", 0, 30)}}, status: "fresh", backends: "b"},
 		"leases, blind: who was live then": {seen: Seen{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2), leased("b", 0, 30)}},
 			doubt: blind(1), now: 100, status: "stale", backends: "a b", age: 99, reason: "blind"},
@@ -119,7 +119,7 @@ func TestJudge(t *testing.T) {
 		"dns, never":            {seen: Seen{Record: recorded(dnsSource, nil)}, code: wire.NotResolvedYet},
 		"dns, first answer due": {seen: Seen{Record: recorded(dnsSource, nil), Copied: copyOf(dnsSource, "unresolved", 0, 0, "SERVFAIL")}, code: wire.NotResolvedYet, reason: "SERVFAIL"},
 		"dns, first answer due, nobody asks": {seen: Seen{Record: recorded(dnsSource, nil), Copied: gone(copyOf(dnsSource, "unresolved", 0, 0, "SERVFAIL"))},
-			code: wire.NotResolvedYet, reason: "nobody"},
+			code: wire.NotResolvedYet, reason: "no replica"},
 		"dns": {seen: Seen{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 500, 5*time.Second, "", "a", "c")},
 			now: 1, status: "fresh", backends: "a c", age: 1.5},
 		"dns, said to be empty": {seen: Seen{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 0, 5*time.Second, "")},
@@ -132,17 +132,17 @@ func TestJudge(t *testing.T) {
 		"dns, TTL over, the next under way": {seen: Seen{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 0, 5*time.Second, "", "a")},
 			now: 6.5, status: "fresh", backends: "a", age: 6.5},
 		"dns, 2 s after its TTL": {seen: Seen{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 0, 5*time.Second, "", "a")},
-			now: 7, status: "stale", backends: "a", age: 7, reason: "no newer answer"},
+			now: 7, status: "stale", backends: "a", age: 7, reason: "expired and was not refreshed"},
 		"dns, 2 s after its TTL, age counted from the answer": {seen: Seen{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 6000, 5*time.Second, "", "a")},
-			now: 1, status: "stale", backends: "a", age: 7, reason: "no newer answer"},
+			now: 1, status: "stale", backends: "a", age: 7, reason: "expired and was not refreshed"},
 		"dns, failing": {seen: Seen{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "stale", 60_000, 5*time.Second, "SERVFAIL", "a")},
 			now: 10, status: "stale", backends: "a", age: 70, reason: "SERVFAIL"},
 		"dns, nobody resolves": {seen: Seen{Record: recorded(dnsSource, last), Copied: gone(copyOf(dnsSource, "fresh", 0, time.Minute, "", "a"))},
-			now: 12, status: "stale", backends: "a", age: 12, reason: "nobody is resolving"},
+			now: 12, status: "stale", backends: "a", age: 12, reason: "no replica is resolving"},
 		"dns, copy of another source": {seen: Seen{Record: recorded(dnsSource, nil), Copied: copyOf(otherSource, "fresh", 0, time.Minute, "", "a")}, code: wire.NotResolvedYet},
 		"dns, copy of another source, remembered": {seen: Seen{Record: recorded(dnsSource, last), Copied: copyOf(otherSource, "fresh", 0, time.Minute, "", "c")},
-			status: "stale", backends: "a b", age: 60, reason: "nobody is resolving"},
-		"dns, copy cannot be read": {seen: Seen{Record: recorded(dnsSource, last), Copied: badCopy}, status: "stale", backends: "a b", age: 60, reason: "nobody is resolving"},
+			status: "stale", backends: "a b", age: 60, reason: "no replica is resolving"},
+		"dns, copy cannot be read": {seen: Seen{Record: recorded(dnsSource, last), Copied: badCopy}, status: "stale", backends: "a b", age: 60, reason: "no replica is resolving"},
 		"dns, copy never seen":     {seen: Seen{Record: recorded(dnsSource, last)}, doubt: never, now: 1, status: "stale", backends: "a b", age: 61, reason: "blind"},
 		"dns, blind": {seen: Seen{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 0, time.Minute, "", "a")}, doubt: blind(9), now: 10,
 			status: "stale", backends: "a", age: 10, reason: "blind"},
@@ -233,7 +233,7 @@ func TestTold_IsOver(t *testing.T) {
 		{"before its end", leased("a", 0, 2), 3, 1.9, false}, {"at its end", leased("a", 0, 2), 3, 2, true},
 		{"another revision", leased("a", 0, 2), 4, 9, false}, {"cannot be read", unreadable("b"), 9, 9, false},
 	} {
-		told := &Told{Open: Open{heard: at(c.now), since: at(-9)}}
+		told := &Told{Open: Open{lastProbe: at(c.now), openedAt: at(-9)}}
 		if got := told.IsOver(c.lease, c.revision, at(c.now)); got != c.want {
 			t.Errorf("%s: %t", c.what, got)
 		}

@@ -8,10 +8,11 @@ import (
 	"muster/wire"
 )
 
-// stepped is what the clock says at t after it was set by whole seconds: it shows another time, and as much has gone by.
-func stepped(t time.Time, seconds int64) time.Time {
-	const wallSeconds = 30                                           // bits below those of the seconds that the clock shows
-	*(*uint64)(unsafe.Pointer(&t)) += uint64(seconds) << wallSeconds //nolint:gosec // nothing else makes such a time
+// stepWallClock returns t with its wall clock shifted by seconds and its monotonic reading
+// unchanged.
+func stepWallClock(t time.Time, seconds int64) time.Time {
+	const wallSeconds = 30                                           // bit offset of the seconds in time.Time's wall field
+	*(*uint64)(unsafe.Pointer(&t)) += uint64(seconds) << wallSeconds //nolint:gosec // package time cannot construct such a value
 	return t
 }
 
@@ -19,7 +20,7 @@ func stepped(t time.Time, seconds int64) time.Time {
 // or behind, nor what the replica that stored it thought the time was.
 func TestLeaseHoldsWhateverClocksShow(t *testing.T) {
 	const hour = 3600
-	if there := stepped(start, hour); there.Unix() != start.Unix()+hour || !start.Equal(there.Round(0).Add(-time.Hour)) || there.Sub(start) != 0 {
+	if there := stepWallClock(start, hour); there.Unix() != start.Unix()+hour || !start.Equal(there.Round(0).Add(-time.Hour)) || there.Sub(start) != 0 {
 		t.Fatalf("a clock cannot be set like that any more: %v from %v", there, start)
 	}
 	for _, set := range []int64{0, hour, -hour, 10 * 365 * 24 * hour} {
@@ -28,12 +29,12 @@ func TestLeaseHoldsWhateverClocksShow(t *testing.T) {
 			l.Value.ExpiresAt = at(10).Add(time.Duration(written) * time.Second).UTC()
 			seen := Seen{Service: "mgs", Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{l}}
 			for after, want := range map[float64]int{0.1: 1, 9.9: 1, 10: 0, 4000: 0} {
-				now := stepped(at(after), set)
+				now := stepWallClock(at(after), set)
 				a, err := Judge(seen, Doubt{}, now)
 				if err != nil || (a.Status == wire.StatusFresh) != (want == 1) {
 					t.Errorf("clock set by %d s, %v s after it was stored: %s, %v", set, after, a.Status, err)
 				}
-				if over := (&Told{Open: Open{heard: now, since: start}}).IsOver(l, 3, now); over != (want == 0) {
+				if over := (&Told{Open: Open{lastProbe: now, openedAt: start}}).IsOver(l, 3, now); over != (want == 0) {
 					t.Errorf("clock set by %d s, %v s after it was stored: expired is %t", set, after, over)
 				}
 				if want == 1 && a.Backends[0].ExpiresAt.Sub(now.Round(0)).Round(time.Millisecond) != at(10).Sub(at(after)).Round(time.Millisecond) {

@@ -12,7 +12,7 @@ import (
 	"muster/wire"
 )
 
-// drawSeen draws anything that a replica may see of a service, orderly or not.
+// drawSeen draws an arbitrary snapshot of a service, which may be inconsistent or corrupt.
 func drawSeen(t *rapid.T) Seen {
 	s := Seen{Service: "mgs"}
 	some := func(label string) []string {
@@ -133,14 +133,14 @@ func FuzzDecode(f *testing.F) {
 		}
 		if r, err := DecodeRecord(value); err == nil {
 			again, err := DecodeRecord(Encode(r))
-			if err != nil || again.of != r.of || again.Source.Kind() != r.Source.Kind() {
+			if err != nil || again.sourceID != r.sourceID || again.Source.Kind() != r.Source.Kind() {
 				t.Errorf("%s came back as %+v, %v", value, again, err)
 			}
 			s.Record = &Item[*Record]{Key: "mgs", Value: r}
 		}
 		if c, err := DecodeCopied(value); err == nil {
 			if s.Record != nil {
-				c.Of = s.Record.Value.of
+				c.Of = s.Record.Value.sourceID
 			}
 			s.Copied = &Item[*Copied]{Key: "mgs", Value: c, Stored: now}
 		}

@@ -10,42 +10,44 @@ import (
 	"muster/wire"
 )
 
-// Bounds of a lease's ttl. Below 1 s NATS keeps no key's time.
+// Bounds and default of a lease's TTL. NATS does not support key TTLs below one second.
 const (
 	minTTL     = time.Second
 	MaxTTL     = time.Hour
 	defaultTTL = 30 * time.Second
 )
 
-// Lease is what is stored of a backend that has registered. It is ended when its ttl is over, unless it is written again.
+// Lease is the stored registration of one backend of a service. Unless the backend renews the lease
+// within its TTL, a replica marks the lease as ended. The zero value means "not registered".
 type Lease struct {
 	Address   string         `json:"address"`
-	Lease     string         `json:"lease"` // the token that proves who registered
-	TTL       string         `json:"ttl"`
-	ExpiresAt time.Time      `json:"expires_at"`     // for readers; what counts is when it was stored
-	Ended     bool           `json:"ended,omitzero"` // by its holder; it goes at once
-	Under     uint64         `json:"under,omitzero"` // revision of the service's record when its holder last registered
-	Rest      jsontext.Value `json:",embed"`         // members that we do not know
+	Lease     string         `json:"lease"`          // the token that identifies the lease holder
+	TTL       string         `json:"ttl"`            // a Go duration
+	ExpiresAt time.Time      `json:"expires_at"`     // informational; expiry counts from the time of the write
+	Ended     bool           `json:"ended,omitzero"` // deregistered or expired; the key is removed after EndedTTL
+	Under     uint64         `json:"under,omitzero"` // service record's revision at the holder's last registration
+	Rest      jsontext.Value `json:",embed"`         // unknown JSON fields, preserved when rewriting
 
-	ttl time.Duration
+	ttl time.Duration // TTL, parsed
 }
 
-// leaseKept is how much longer than its ttl a lease is stored: replicas end those that are over. Time in which none could is none of
-// the lease's, so that what it was is known after any outage.
-const leaseKept = 30 * 24 * time.Hour
+// leaseRetention is how long NATS retains a lease's key beyond the lease's TTL. Replicas end
+// expired leases themselves, and an outage does not count towards expiry, so the key must outlast
+// any outage.
+const leaseRetention = 30 * 24 * time.Hour
 
-// EndedTTL is how long a lease that was ended is stored: NATS keeps no key for less.
+// EndedTTL is the key TTL of an ended lease. It is the shortest TTL that NATS supports.
 const EndedTTL = time.Second
 
-// Kept is for how long it is stored.
+// Kept returns the TTL with which the lease's key is written.
 func (l *Lease) Kept() time.Duration {
 	if l.Ended {
 		return EndedTTL
 	}
-	return l.ttl + leaseKept
+	return l.ttl + leaseRetention
 }
 
-// DecodeLease reads a lease, and refuses one that none of ours would have stored.
+// DecodeLease decodes a stored lease. It rejects a lease whose TTL or address is invalid.
 func DecodeLease(value []byte) (*Lease, error) {
 	l := &Lease{}
 	if err := json.Unmarshal(value, l); err != nil {
@@ -53,7 +55,7 @@ func DecodeLease(value []byte) (*Lease, error) {
 	}
 	ttl, err := time.ParseDuration(l.TTL)
 	if err != nil || ttl < minTTL || ttl > MaxTTL {
-		return nil, fmt.Errorf("decode lease: its ttl is not %v to %v", minTTL, MaxTTL)
+		return nil, fmt.Errorf("decode lease: ttl must be a duration from %v to %v", minTTL, MaxTTL)
 	}
 	if err := CheckAddress("address", l.Address); err != nil {
 		return nil, fmt.Errorf("decode lease: %w", err)
@@ -62,69 +64,73 @@ func DecodeLease(value []byte) (*Lease, error) {
 	return l, nil
 }
 
-// SameLease tells whether two stored values are of one lease.
+// SameLease reports whether a and b are valid encoded leases with the same token.
 func SameLease(a, b []byte) bool {
-	one, errOne := DecodeLease(a)
-	other, errOther := DecodeLease(b)
-	return errOne == nil && errOther == nil && one.Lease == other.Lease
+	leaseA, errA := DecodeLease(a)
+	leaseB, errB := DecodeLease(b)
+	return errA == nil && errB == nil && leaseA.Lease == leaseB.Lease
 }
 
-// RegisteredAfter tells whether the holder of a stored lease has registered since a revision of the service's record. A heartbeat
-// is no registration.
+// RegisteredAfter reports whether the holder of an encoded lease registered after the given
+// revision of the service's record. Heartbeats do not count as registrations.
 func RegisteredAfter(value []byte, revision uint64) bool {
 	l, err := DecodeLease(value)
 	return err == nil && l.Under > revision
 }
 
-// live tells whether there is a lease that was not ended.
-func (l *Lease) live() bool { return l.Lease != "" && !l.Ended }
+// isLive reports whether the lease exists and was not marked as ended. It ignores the TTL.
+func (l *Lease) isLive() bool { return l.Lease != "" && !l.Ended }
 
-// HeldByOther tells whether there is a lease with another token.
-func (l *Lease) HeldByOther(token string) bool { return l.live() && l.Lease != token }
+// HeldByOther reports whether the lease is live and has a token other than the given one.
+func (l *Lease) HeldByOther(token string) bool { return l.isLive() && l.Lease != token }
 
-// ErrExpired is the answer to whoever comes with a lease that is not the current one. One who registers again where another holds the
-// name takes it from him, who does the same: each is to know.
-func (l *Lease) ErrExpired(service, backend string, over bool) error {
-	taken := l.live() && !over
+// ErrExpired returns the LeaseExpired error for a caller whose token is no longer valid. expired is
+// true if the stored lease has expired but is not marked as ended yet. If another process holds the
+// backend name, the error reports that, because two processes that keep registering the same name
+// would replace each other forever.
+func (l *Lease) ErrExpired(service, backend string, expired bool) error {
+	taken := l.isLive() && !expired
 	e := wire.Errorf(wire.LeaseExpired, "the lease of backend %s of %s has expired or was removed: register again", backend, service)
 	if taken {
-		e = wire.Errorf(wire.LeaseExpired, "another one has registered as backend %s of %s since. If both run, stop one or give it another name: "+
-			"registering again takes the name back, and the other does the same", backend, service)
+		e = wire.Errorf(wire.LeaseExpired, "another process has registered as backend %s of %s. If both are running, stop or rename one: "+
+			"otherwise each registration replaces the other", backend, service)
 	}
 	return e.With("taken", taken)
 }
 
-// Register makes or goes on with a lease. token is the one the caller holds, "" for none; fresh the one it gets then.
-func (l *Lease) Register(token, fresh, address string, ttl time.Duration, now time.Time) bool {
-	if token != "" && (token != l.Lease || !l.live()) {
+// Register creates or updates the lease. If token is empty, it replaces any existing lease with a
+// new one whose token is newToken. Otherwise token must match the live lease; if it does not,
+// Register changes nothing and returns false.
+func (l *Lease) Register(token, newToken, address string, ttl time.Duration, now time.Time) bool {
+	if token != "" && (token != l.Lease || !l.isLive()) {
 		return false
 	}
 	if token == "" {
-		token = fresh
+		token = newToken
 	}
 	*l = Lease{Address: address, Lease: token, TTL: ttl.String(), ttl: ttl, ExpiresAt: now.Add(ttl).UTC(), Rest: l.Rest}
 	return true
 }
 
-// Renew starts the lease's time anew.
+// Renew restarts the lease's TTL. It returns false if token does not match a live lease.
 func (l *Lease) Renew(token string, now time.Time) bool {
-	if token != l.Lease || !l.live() {
+	if token != l.Lease || !l.isLive() {
 		return false
 	}
 	l.ExpiresAt = now.Add(l.ttl).UTC()
 	return true
 }
 
-// End ends the lease.
+// End marks the lease as ended. It returns false if token does not match a live lease.
 func (l *Lease) End(token string) bool {
-	if token != l.Lease || !l.live() {
+	if token != l.Lease || !l.isLive() {
 		return false
 	}
 	l.Ended = true
 	return true
 }
 
-// TTLOf reads the ttl of a register.
+// TTLOf parses and validates the ttl field of a request. An empty field selects the default.
 func TTLOf(s wire.LeaseTTL) (time.Duration, error) {
 	if s == "" {
 		return defaultTTL, nil

@@ -57,7 +57,7 @@ func TestLease(t *testing.T) {
 			if c.before.Rest != nil && string(l.Rest) != string(c.before.Rest) {
 				t.Errorf("members that we do not know became %s", l.Rest)
 			}
-			want := l.ttl + leaseKept
+			want := l.ttl + leaseRetention
 			if l.Ended {
 				want = EndedTTL
 			}

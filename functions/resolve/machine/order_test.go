@@ -9,22 +9,22 @@ import (
 	"muster/functions/resolve/dns"
 )
 
-// event is something that may happen next in a world.
+// event is a possible next step of a simulation.
 type event struct {
-	what string
+	name string
 	do   func()
 }
 
-// events are those that can happen now.
-func (w *world) events() []event {
+// events returns the events that are possible in the current state.
+func (w *simulation) events() []event {
 	all := []event{
-		{"100 ms", func() { w.pass(100 * time.Millisecond) }},
-		{"2 s", func() { w.pass(2 * time.Second) }},
+		{"100 ms", func() { w.advance(100 * time.Millisecond) }},
+		{"2 s", func() { w.advance(2 * time.Second) }},
 		{"another takes over", w.takeOver},
 	}
 	for _, s := range w.services {
-		add := func(what string, do func()) { all = append(all, event{s.name + " " + what, do}) }
-		if s.ask != nil && !s.out.IsZero() {
+		add := func(name string, do func()) { all = append(all, event{s.name + " " + name, do}) }
+		if s.query != nil && !s.sentAt.IsZero() {
 			add("is a b", func() { w.answer(s, dns.Answer, "a", "b") })
 			add("is absent", func() { w.answer(s, dns.Absent) })
 			add("is not known", func() { w.answer(s, dns.Failure) })
@@ -34,7 +34,7 @@ func (w *world) events() []event {
 			add("is recorded alone", func() { w.store(s, true, false) })
 			add("is not stored", func() { w.store(s, false, false) })
 		}
-		if !s.ofDNS() {
+		if !s.usesDNS() {
 			add("has b", func() { w.register(s, "b") })
 			add("has no b", func() { w.put(s, "b", &Lease{Ended: true}) })
 		}
@@ -42,12 +42,12 @@ func (w *world) events() []event {
 	return all
 }
 
-// happen lets so many things happen, one after another.
-func (w *world) happen(n int) {
+// runEvents runs n events, each selected by w.choose.
+func (w *simulation) runEvents(n int) {
 	for range n {
 		all := w.events()
 		e := all[w.choose(len(all))]
-		w.story = append(w.story, e.what)
+		w.history = append(w.history, e.name)
 		e.do()
 	}
 }
@@ -67,11 +67,11 @@ func inEveryOrder(t *testing.T, depth int) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
-			n := every(func(choose choice) {
-				w := newWorld(t, choose, c.ofDNS, c.ofLeases)
-				w.pass(firstPause)
-				w.happen(c.events)
-				w.calm()
+			n := forEachPath(func(choose choice) {
+				w := newSimulation(t, choose, c.ofDNS, c.ofLeases)
+				w.advance(takeoverDelay)
+				w.runEvents(c.events)
+				w.settle()
 			})
 			t.Logf("%d orders", n)
 		})
@@ -81,8 +81,8 @@ func inEveryOrder(t *testing.T, depth int) {
 func TestService_FiftyInAnyOrder(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		w := newWorld(t, drawn(t), 30, 20)
-		w.happen(rapid.IntRange(1, 200).Draw(t, "events"))
-		w.calm()
+		w := newSimulation(t, randomChoice(t), 30, 20)
+		w.runEvents(rapid.IntRange(1, 200).Draw(t, "events"))
+		w.settle()
 	})
 }

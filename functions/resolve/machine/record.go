@@ -14,52 +14,55 @@ import (
 	"muster/wire"
 )
 
-// Record is what is stored of a service: where its backends come from and the last answer that this gave. A record
-// without a source is a service that was removed.
+// Record is the durable record of a service: the source of its backends (DNS, a static list or
+// leases) and the last answer from that source. A record without a source is the tombstone of a
+// removed service.
 type Record struct {
 	Source *wire.Source   `json:"source,omitzero"`
-	Answer *Found         `json:"answer,omitzero"`
-	Rest   jsontext.Value `json:",embed"` // members that we do not know
+	Answer *Found         `json:"answer,omitzero"` // nil until the source has produced an answer
+	Rest   jsontext.Value `json:",embed"`          // unknown JSON fields, preserved when rewriting
 
-	of string // what tells this source from others
+	sourceID string // SourceOf(Source)
 }
 
-// Found is a set of backends as a source gave it.
+// Found is a set of backends that a source has produced.
 type Found struct {
 	Backends   []Backend `json:"backends"`
-	Complete   bool      `json:"complete"`
-	ObservedAt time.Time `json:"observed_at"` // when it first was so
+	Complete   bool      `json:"complete"`    // false if some backends are missing or outdated
+	ObservedAt time.Time `json:"observed_at"` // in a Record: when this set was first observed
 }
 
-// Backend is a backend with what it is known by at its source.
+// Backend is a [wire.Backend] together with the SRV target that it was resolved from.
 type Backend struct {
 	wire.Backend
-	Target string `json:"target,omitempty"` // of a DNS source: host and port of the SRV target
+	Target string `json:"target,omitempty"` // "host:port" of the SRV target; DNS sources only
 }
 
-// DecodeRecord reads a record.
+// DecodeRecord decodes a service record. It rejects a source of an unknown kind.
 func DecodeRecord(value []byte) (*Record, error) {
 	r := &Record{}
 	if err := json.Unmarshal(value, r); err != nil {
 		return nil, fmt.Errorf("decode service record: %w", err)
 	}
 	if r.Source != nil && r.Source.Kind() == "" {
-		return nil, fmt.Errorf("decode service record: its source is of no kind that is known")
+		return nil, fmt.Errorf("decode service record: unknown source kind")
 	}
-	r.of = SourceOf(r.Source)
+	r.sourceID = SourceOf(r.Source)
 	return r, nil
 }
 
-// Encode makes what is stored of any of these.
+// Encode returns the deterministic JSON encoding of one of this package's stored types.
 func Encode(v any) []byte {
-	b, err := json.Marshal(v, json.Deterministic(true), jsontext.AllowInvalidUTF8(true)) // reasons quote what others say
+	// Reasons may quote external text.
+	b, err := json.Marshal(v, json.Deterministic(true), jsontext.AllowInvalidUTF8(true))
 	if err != nil {
-		panic(fmt.Sprintf("encode: %v", err)) // only types that can be encoded, and members that were decoded
+		panic(fmt.Sprintf("encode: %v", err)) // Unreachable: the types are encodable, and unknown fields were valid JSON.
 	}
 	return b
 }
 
-// SourceOf identifies a source by its content.
+// SourceOf returns the ID of a source, which is a hash of its definition, or "" for no source.
+// Answers carry this ID so that they can be discarded when the service is redefined.
 func SourceOf(s *wire.Source) string {
 	if s.Kind() == "" {
 		return ""
@@ -68,60 +71,62 @@ func SourceOf(s *wire.Source) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// Has tells whether a source is the one that there is.
-func (r *Record) Has(s *wire.Source) bool { return r.of == SourceOf(s) }
+// Has reports whether s equals the record's current source.
+func (r *Record) Has(s *wire.Source) bool { return r.sourceID == SourceOf(s) }
 
-// Define sets the source; an answer of another source is none of this one.
+// Define sets the source. If the source differs from the current one, Define discards the previous
+// answer; the answer of a static source is filled in immediately.
 func (r *Record) Define(s *wire.Source, now time.Time) (changed bool) {
-	of := SourceOf(s)
-	if r.Source != nil && r.of == of {
+	sourceID := SourceOf(s)
+	if r.Source != nil && r.sourceID == sourceID {
 		return false
 	}
-	r.Source, r.of, r.Answer = s, of, nil
+	r.Source, r.sourceID, r.Answer = s, sourceID, nil
 	if s.Static != nil {
-		r.Answer = &Found{Backends: static(s.Static), Complete: true, ObservedAt: now.UTC()}
+		r.Answer = &Found{Backends: staticBackends(s.Static), Complete: true, ObservedAt: now.UTC()}
 	}
 	return true
 }
 
-// Remove takes the source away.
-func (r *Record) Remove() { r.Source, r.of, r.Answer = nil, "", nil }
+// Remove turns the record into a tombstone.
+func (r *Record) Remove() { r.Source, r.sourceID, r.Answer = nil, "", nil }
 
-// Answered notes what the source of says now; nothing when it is no longer the source, or says what it said.
-func (r *Record) Answered(of string, f Found) (changed bool) {
-	if r.of != of || r.Source == nil || r.Answer != nil && r.Answer.same(f) {
+// Answered saves f as the answer of the source with the given ID. It changes nothing if that source
+// is no longer the record's source, or if f equals the saved answer.
+func (r *Record) Answered(sourceID string, f Found) (changed bool) {
+	if r.sourceID != sourceID || r.Source == nil || r.Answer != nil && r.Answer.equal(f) {
 		return false
 	}
 	f.Backends = append([]Backend{}, f.Backends...)
 	for i := range f.Backends {
-		f.Backends[i].ExpiresAt = nil // it moves with each refresh
+		f.Backends[i].ExpiresAt = nil // Expiry times change with every refresh, so they are not saved.
 	}
 	r.Answer = &f
 	return true
 }
 
-// Leased notes what leases say at a time.
+// Leased saves the backends of the given live leases as the record's answer.
 func (r *Record) Leased(leases []Item[*Lease], now time.Time) {
 	a := Answer{complete: true}
-	a.live(leases, now, now)
-	r.Answered(r.of, Found{Backends: a.Backends, Complete: a.complete, ObservedAt: now.UTC()})
+	a.addLeases(leases, now, now)
+	r.Answered(r.sourceID, Found{Backends: a.Backends, Complete: a.complete, ObservedAt: now.UTC()})
 }
 
-func (f *Found) same(g Found) bool {
+// equal reports whether two sets are equal, ignoring observation and expiry times.
+func (f *Found) equal(g Found) bool {
 	return f.Complete == g.Complete && slices.EqualFunc(f.Backends, g.Backends, func(a, b Backend) bool {
 		a.ExpiresAt, b.ExpiresAt = nil, nil
 		return a == b
 	})
 }
 
-// static are the backends of a static source, in the order of their names.
-func static(addresses map[string]string) []Backend {
+// staticBackends returns the backends of a static source, sorted by name. addresses maps backend
+// names to addresses.
+func staticBackends(addresses map[string]string) []Backend {
 	all := make([]Backend, 0, len(addresses))
 	for name, address := range addresses {
 		all = append(all, Backend{Backend: wire.Backend{Name: name, Address: address}})
 	}
-	slices.SortFunc(all, compareNames)
+	slices.SortFunc(all, func(a, b Backend) int { return strings.Compare(a.Name, b.Name) })
 	return all
 }
-
-func compareNames(a, b Backend) int { return strings.Compare(a.Name, b.Name) }

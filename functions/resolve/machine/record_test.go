@@ -12,7 +12,7 @@ func TestRecord(t *testing.T) {
 	if !r.Define(dnsSource, start) || r.Define(&wire.Source{DNS: &wire.DNSSource{Name: dnsSource.DNS.Name}}, start) {
 		t.Error("an equal source is no change, a new one is")
 	}
-	of := r.of
+	of := r.sourceID
 	if !r.Answered(of, Found{Backends: named("a"), Complete: true}) || r.Answered(of, Found{Backends: named("a"), Complete: true, ObservedAt: at(9)}) {
 		t.Error("an equal answer is no change, a new one is")
 	}
@@ -29,7 +29,7 @@ func TestRecord(t *testing.T) {
 		t.Error("the answer of another source was taken")
 	}
 	withServers := &wire.Source{DNS: &wire.DNSSource{Name: dnsSource.DNS.Name, Servers: []string{"[::1]:53"}}}
-	if !r.Define(withServers, start) || r.Answer != nil || r.of == of {
+	if !r.Define(withServers, start) || r.Answer != nil || r.sourceID == of {
 		t.Error("other servers are another source, and its answer is not there yet")
 	}
 	if !r.Define(staticSource, start) || names(r.Answer.Backends) != "mgs0 mgs1" {
@@ -50,7 +50,7 @@ func TestRecordKeepsWhatItDoesNotKnow(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, change := range []func(){
-		func() { r.Answered(r.of, Found{Backends: named("a")}) }, func() { r.Define(staticSource, start) }, r.Remove,
+		func() { r.Answered(r.sourceID, Found{Backends: named("a")}) }, func() { r.Define(staticSource, start) }, r.Remove,
 	} {
 		change()
 		if out := string(Encode(r)); !strings.Contains(out, `"n":9007199254740993`) || !strings.Contains(out, `"o":{"b":1,"a":[2]}`) {

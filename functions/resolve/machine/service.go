@@ -1,10 +1,14 @@
-// Package machine decides what the backends of a service are, and what is to be done so that they are known. From what is seen of a service
-// it makes the answer ([Judge]), for the replica that resolves the next state of a service and what to ask and write ([Service.Look]), and for
-// each replica which leases to end and when to say that they could be renewed ([Keeper.Look]).
+// Package machine holds the decision logic of service discovery. It has three entry points:
 //
-// What always holds: the same state, sight and time come to the same. An answer says no more than was seen. A lease is over by time in which
-// it could have been renewed. It keeps nothing and asks nobody: that is the part of package resolve, which also tells it what became of what
-// it wanted done.
+//   - [Judge] computes the answer to a lookup from a replica's snapshot of a service. Start here.
+//   - [Service.Look] runs on the resolver, the one replica that is elected to query DNS and publish
+//     answers. It decides which DNS queries to send and which answers to store.
+//   - [Keeper.Look] runs on every replica. It decides which backend leases have expired.
+//
+// The package is deterministic: the same state, snapshot and time give the same result. An answer
+// never claims more than was observed, and only time during which a lease could be renewed counts
+// towards its expiry. The package does no I/O. Package resolve executes the returned effects and
+// reports their results back.
 package machine
 
 import (
@@ -14,166 +18,181 @@ import (
 	"muster/wire"
 )
 
-// How the replica that resolves works.
+// Timing of the resolver.
 const (
-	firstPause = 1200 * time.Millisecond // before its first questions: the one before may just have asked
-	leaseEnds  = 500 * time.Millisecond  // in which a lease that is over is ended, unless it cannot be
-	panicRest  = 10 * time.Second        // that a service rests on which something panicked
-	leastTTL   = time.Second             // that an answer of DNS can have
-	copyRetry  = time.Second             // after a write that failed
+	// takeoverDelay postpones a new resolver's first DNS queries. The previous resolver may just
+	// have sent the same queries, and each name may be queried only once a second.
+	takeoverDelay = 1200 * time.Millisecond
+	// overdueGrace is how long publishing waits for an overdue lease to be ended. The answer is
+	// published as stale only if the lease is still there afterwards.
+	overdueGrace = 500 * time.Millisecond
+
+	panicBackoff    = 10 * time.Second // how long a service is skipped after processing it panicked
+	minDNSTTL       = time.Second      // the smallest TTL that package dns reports
+	writeRetryDelay = time.Second      // wait before retrying a failed write
 )
 
-// Service is one service at the replica that resolves: how far it has come with the source, what it wrote last, and what is under way.
-// The zero value is one that it has never looked at.
+// Service is the resolver's state for one service: the DNS results so far, the last write and the
+// operations in flight. The zero value is a service that has not been reconciled yet.
+//
+// The resolver stores each answer in two places: in the durable service record, and as a published
+// answer ([Copied]), a key that expires unless it is rewritten.
 type Service struct {
-	of       string // what tells its source from others
-	progress progress
+	sourceID string   // hash of the source definition; see [SourceOf]
+	dnsState dnsState // used for DNS sources only
 
-	status  string // written last
-	last    Found  // written last
-	missed  bool   // some of it was not stored
-	follows uint64 // last revision of the copy
-	sure    bool   // follows is known
+	lastStatus        string // status of the last answer written; "" before the first Look
+	lastBackends      Found  // backends of the last answer written
+	writeFailed       bool   // part of the last write was not stored
+	publishedRevision uint64 // revision of the published answer after the last write
+	revisionKnown     bool   // publishedRevision is valid
 
-	asking, writing bool
+	querying, writing bool // a DNS query or a write is in flight
 
-	next    time.Time // DNS is asked from then on
-	written time.Time // when the copy was, last
-	rests   time.Time // until then
-	confirmation
+	nextQuery time.Time // earliest time of the next DNS query
+	lastWrite time.Time // when the last write was issued
+	skipUntil time.Time // end of the backoff after a panic
+	confirmThrottle
 }
 
-// Sight is all that the replica that resolves sees of a service at a time.
+// Sight is the input of [Service.Look]: a snapshot of the service and the resolver's own status.
 type Sight struct {
 	Seen
-	Doubt Doubt     // of what is seen of the source
-	Begun time.Time // when it took over
-	Held  bool      // nobody has taken over since
-	Free  bool      // one more question may be under way
+	Doubt Doubt     // whether the snapshot may be out of date
+	Begun time.Time // when this replica became the resolver
+	Held  bool      // this replica is still the elected resolver
+	Free  bool      // the limit on concurrent DNS queries allows another one
 	Now   time.Time
 }
 
-// Effects are what is to be done for a service. Who does it tells the service what came of it: [Service.Answered], [Service.Stored].
+// Effects lists the actions that the caller of [Service.Look] must execute.
 type Effects struct {
-	Ask    *Question
-	Write  *Write
-	Gone   bool   // there is no such service, and nothing to remember of it
-	Forget uint64 // the revision of its copy, which goes, too; 0: none
+	Ask    *Question // DNS query to send, or nil; pass the result to [Service.Answered]
+	Write  *Write    // answer to store, or nil; pass the result to [Service.Stored]
+	Gone   bool      // the service is removed or its record is corrupt: drop its state
+	Forget uint64    // if non-zero, delete the published answer if it is at this revision
 }
 
-// Question is one for DNS.
+// Question is a request to resolve the SRV records of a name.
 type Question struct {
-	Of      string
+	Of      string // source ID, to be passed to [Service.Answered]
 	Name    string
-	Servers []string
+	Servers []string // empty to use the system's DNS servers
 }
 
-// Look does what is due for a service: what it is then, and what is to be done.
-func (s Service) Look(at Sight) (Service, Effects) {
-	kind := at.kind()
+// Look reconciles one service. It returns the service's next state and the effects to execute.
+func (s Service) Look(in Sight) (Service, Effects) {
+	kind := in.kind()
 	switch {
-	case at.Now.Before(s.rests):
+	case in.Now.Before(s.skipUntil):
 		return s, Effects{}
-	case kind == "" || at.Record != nil && at.Record.Err != nil:
-		return s.gone(at.Held)
+	case kind == "" || in.Record != nil && in.Record.Err != nil:
+		return s.drop(in.Held)
 	}
-	s = s.begin(kind, at)
+	s = s.initFromStored(kind, in)
 	if kind == wire.SourceDNS {
-		var do Effects
-		if !s.asking && !at.Now.Before(s.next) && at.Held && at.Free {
-			s.asking = true
-			source := at.Record.Value.Source.DNS
-			do.Ask = &Question{Of: s.of, Name: source.Name, Servers: source.Servers}
+		var effects Effects
+		if !s.querying && !in.Now.Before(s.nextQuery) && in.Held && in.Free {
+			s.querying = true
+			source := in.Record.Value.Source.DNS
+			effects.Ask = &Question{Of: s.sourceID, Name: source.Name, Servers: source.Servers}
 		}
-		s, do.Write = s.publish(s.progress.answer(at.Service, at.Now), at)
-		return s, do
+		s, effects.Write = s.publish(s.dnsState.answer(in.Service, in.Now), in)
+		return s, effects
 	}
-	if at.Doubt.Why != nil {
+	if in.Doubt.Why != nil {
 		return s, Effects{}
 	}
-	a, err := Judge(at.Seen, at.Doubt, at.Now)
-	if err != nil || !a.overdue.IsZero() && at.Now.Sub(a.overdue) < leaseEnds {
+	a, err := Judge(in.Seen, in.Doubt, in.Now)
+	if err != nil || !a.overdue.IsZero() && in.Now.Sub(a.overdue) < overdueGrace {
 		return s, Effects{}
 	}
-	s, write := s.publish(a, at)
+	s, write := s.publish(a, in)
 	return s, Effects{Write: write}
 }
 
-// gone is a service that is no more. What is being written of it is waited for.
-func (s Service) gone(held bool) (Service, Effects) {
+// drop handles a service that was removed or whose record is corrupt. If a write is in flight, it
+// does nothing yet, so that the write cannot recreate the deleted published answer.
+func (s Service) drop(isResolver bool) (Service, Effects) {
 	if s.writing {
 		return s, Effects{}
 	}
-	do := Effects{Gone: true}
-	if s.sure && held {
-		do.Forget = s.follows
+	effects := Effects{Gone: true}
+	if s.revisionKnown && isResolver {
+		effects.Forget = s.publishedRevision
 	}
-	return Service{}, do
+	return Service{}, effects
 }
 
-// begin goes on from what is stored, if the service is new here or has another source.
-func (s Service) begin(kind string, at Sight) Service {
-	of := ""
-	if at.Record != nil {
-		of = at.Record.Value.of
+// initFromStored initializes the state from stored data if the service is new to this resolver or
+// its source has changed. Otherwise it returns s unchanged.
+func (s Service) initFromStored(kind string, in Sight) Service {
+	sourceID := ""
+	if in.Record != nil {
+		sourceID = in.Record.Value.sourceID
 	}
-	if s.of == of && s.status != "" {
+	if s.sourceID == sourceID && s.lastStatus != "" {
 		return s
 	}
-	s.of, s.status, s.written = of, wire.StatusUnresolved, time.Time{}
+	s.sourceID, s.lastStatus, s.lastWrite = sourceID, wire.StatusUnresolved, time.Time{}
 	if kind != wire.SourceDNS {
 		return s
 	}
-	s.next = at.Begun.Add(firstPause)
-	if c := at.Copied; c != nil && c.Err == nil && !c.Gone && c.Value.Of == of && c.Value.Status != wire.StatusUnresolved {
-		s.progress = resume(c.Value, c.Stored)
-		s.status = s.progress.status
-		if due := s.progress.observed.Add(s.progress.ttl); s.status == wire.StatusFresh && due.After(s.next) {
-			s.next = due
+	s.nextQuery = in.Begun.Add(takeoverDelay)
+	// Continue from the previous resolver's published answer if it has not expired, belongs to the
+	// same source and holds a DNS result.
+	if c := in.Copied; c != nil && c.Err == nil && !c.Gone && c.Value.Of == sourceID && c.Value.Status != wire.StatusUnresolved {
+		s.dnsState = stateFromPublished(c.Value, c.Stored)
+		s.lastStatus = s.dnsState.status
+		if due := s.dnsState.observed.Add(s.dnsState.ttl); s.lastStatus == wire.StatusFresh && due.After(s.nextQuery) {
+			s.nextQuery = due
 		}
 		return s
 	}
-	s.progress = begin(at.Record.Value, at.lastHeard(at.Now))
+	s.dnsState = stateFromRecord(in.Record.Value, in.lastObserved(in.Now))
 	return s
 }
 
-// lastHeard is when the source of a service was last heard, as far as it is stored.
-func (s Seen) lastHeard(now time.Time) time.Time {
+// lastObserved returns when DNS last returned the service's answer according to stored data, or now
+// if no earlier time is stored.
+func (s Seen) lastObserved(now time.Time) time.Time {
 	r := s.Record.Value
-	if c := s.Copied; c != nil && c.Err == nil && c.Value.Of == r.of && c.Value.Status != wire.StatusUnresolved {
+	if c := s.Copied; c != nil && c.Err == nil && c.Value.Of == r.sourceID && c.Value.Status != wire.StatusUnresolved {
 		return c.Stored.Add(-time.Duration(c.Value.AgeMS) * time.Millisecond)
 	}
 	if r.Answer != nil {
-		if at := s.Confirmed.last(r.of, r.Answer.ObservedAt); at.Before(now) {
+		if at := s.Confirmed.lastObserved(r.sourceID, r.Answer.ObservedAt); at.Before(now) {
 			return at
 		}
 	}
 	return now
 }
 
-// Answered takes what DNS said to a question; rand is a random number from 0 up to 1. It tells whether it was of use: the service may have
-// another source by now, or another replica resolve.
-func (s Service) Answered(of string, r dns.Result, held bool, rand float64, now time.Time) (Service, bool) {
-	s.asking = false
-	if s.of != of || !held {
+// Answered applies the result r of a [Question] and schedules the next query. sourceID is the
+// question's Of field, and rand is a random number in [0, 1) for jitter. The bool is false if the
+// result was discarded because the source has changed or this replica is no longer the resolver.
+func (s Service) Answered(sourceID string, r dns.Result, isResolver bool, rand float64, now time.Time) (Service, bool) {
+	s.querying = false
+	if s.sourceID != sourceID || !isResolver {
 		return s, false
 	}
-	s.progress = s.progress.after(r)
-	wait := dns.Next(r, s.progress.failures, rand)
-	if r.TTL == leastTTL { // an answer shared with another service is older than that
+	s.dnsState = s.dnsState.apply(r)
+	wait := dns.Next(r, s.dnsState.failures, rand)
+	if r.TTL == minDNSTTL { // A result shared with another service's query has already used part of its TTL.
 		wait -= now.Sub(r.At)
 	}
-	s.next = now.Add(wait)
+	s.nextQuery = now.Add(wait)
 	return s, true
 }
 
-// Says is what the source has said so far.
+// Says returns the status and the number of backends according to the DNS results so far.
 func (s Service) Says() (status string, backends int) {
-	return s.progress.status, len(s.progress.backends)
+	return s.dnsState.status, len(s.dnsState.backends)
 }
 
-// Panicked is a service on which something panicked: it rests. The next replica would fare no better.
+// Panicked records that processing the service panicked, and skips the service for panicBackoff.
+// Failing over would not help, because the next resolver would panic on the same data.
 func (s Service) Panicked(now time.Time) Service {
-	s.rests = now.Add(panicRest)
+	s.skipUntil = now.Add(panicBackoff)
 	return s
 }

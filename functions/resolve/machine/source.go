@@ -12,10 +12,13 @@ import (
 	"muster/wire"
 )
 
-// maxServers is how many DNS servers a source may name: who has more has a resolver in front of them.
+// This file validates service sources (the definitions of where a service's backends come from) and
+// backend addresses. Errors are InvalidRequest errors that name the offending field.
+
+// maxServers limits the DNS servers of a source. Larger setups should use a recursive resolver.
 const maxServers = 8
 
-// CheckSource checks the body of define.
+// CheckSource validates the syntax of a source, which is the body of a define request.
 func CheckSource(s *wire.Source) error {
 	n := 0
 	for _, set := range []bool{s.DNS != nil, s.Static != nil, s.Leases != nil} {
@@ -24,26 +27,26 @@ func CheckSource(s *wire.Source) error {
 		}
 	}
 	if n != 1 {
-		return wire.Invalid("", "a source is exactly one of dns, static and leases; %d are given", n)
+		return wire.Invalid("", "a source must have exactly one of dns, static and leases; got %d", n)
 	}
-	switch {
-	case s.DNS != nil:
+	if s.DNS != nil {
 		return checkDNS(s.DNS)
-	case s.Static != nil:
-		for name, address := range s.Static {
-			if !wire.ValidName(name) {
-				return wire.Invalid("static."+name, "a member of static is not a name: it must match %s", wire.NamePattern)
-			}
-			if err := CheckAddress("static."+name, address); err != nil {
-				return err
-			}
+	}
+	for name, address := range s.Static {
+		if !wire.ValidName(name) {
+			return wire.Invalid("static."+name, "invalid backend name in static: it must match %s", wire.NamePattern)
+		}
+		if err := CheckAddress("static."+name, address); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// CheckReach refuses a source that cannot lead to a backend: an address that no client can use, a service's name in DNS without its
-// domain for servers that have no search list. It is for new definitions: what is stored stays.
+// CheckReach rejects a source that passes [CheckSource] but can never yield a usable backend: it
+// contains an address that no client can connect to, or it combines explicit DNS servers, for which
+// no search list applies, with a name that has no domain. Only new definitions are checked; stored
+// sources remain valid.
 func CheckReach(s *wire.Source) error {
 	for _, name := range slices.Sorted(maps.Keys(s.Static)) {
 		if err := CheckReachable("static."+name, s.Static[name]); err != nil {
@@ -51,8 +54,8 @@ func CheckReach(s *wire.Source) error {
 		}
 	}
 	if s.DNS != nil {
-		if len(s.DNS.Servers) > 0 && domainless(s.DNS.Name) {
-			return wire.Invalid("dns.name", "dns.name has no domain, and is absolute since dns.servers are given; give all of it, as in _mgs._tcp.rack.internal")
+		if len(s.DNS.Servers) > 0 && lacksDomain(s.DNS.Name) {
+			return wire.Invalid("dns.name", "dns.name has no domain, and no search list applies when dns.servers is set; use the full name, as in _mgs._tcp.rack.internal")
 		}
 		for i, server := range s.DNS.Servers {
 			if err := CheckReachable("dns.servers["+strconv.Itoa(i)+"]", server); err != nil {
@@ -63,8 +66,8 @@ func CheckReach(s *wire.Source) error {
 	return nil
 }
 
-// domainless tells whether a name is no more than a service and its protocol, as in _mgs._tcp.
-func domainless(name string) bool {
+// lacksDomain reports whether name has only service and protocol labels, as in _http._tcp.
+func lacksDomain(name string) bool {
 	for label := range strings.SplitSeq(name, ".") {
 		if !strings.HasPrefix(label, "_") {
 			return false
@@ -78,7 +81,7 @@ func checkDNS(s *wire.DNSSource) error {
 		return wire.Invalid("dns.name", "dns.name must be a DNS name: %v", err)
 	}
 	if len(s.Servers) > maxServers {
-		return wire.Invalid("dns.servers", "dns.servers must be at most %d", maxServers)
+		return wire.Invalid("dns.servers", "dns.servers must have at most %d entries", maxServers)
 	}
 	for i, server := range s.Servers {
 		if err := dns.CheckServer(server); err != nil {
@@ -88,29 +91,30 @@ func checkDNS(s *wire.DNSSource) error {
 	return nil
 }
 
-// hostname is what may stand for an IP address in an address.
-var hostname = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?(\.[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?)*\.?$`)
+// hostnamePattern matches a host name. Underscores and a trailing dot are allowed.
+var hostnamePattern = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?(\.[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?)*\.?$`)
 
-// CheckAddress checks an address: an IP address or host name and a port from 1 to 65535, IPv6 in brackets.
+// CheckAddress validates the syntax of address s: an IP address or host name and a port from 1 to
+// 65535, with IPv6 in brackets. field is the request field to name in the error.
 func CheckAddress(field, s string) error {
-	bad := func(why string) error {
-		return wire.Invalid(field, "%s must be host:port, IPv6 in brackets, as in [fd00::1]:80: %s", field, why)
+	invalid := func(reason string) error {
+		return wire.Invalid(field, "%s must be host:port, IPv6 in brackets, as in [fd00::1]:80: %s", field, reason)
 	}
 	if s == "" {
 		return wire.Invalid(field, "%s is required: host:port, IPv6 in brackets, as in [fd00::1]:80", field)
 	}
 	i := strings.LastIndexByte(s, ':')
 	if i < 0 {
-		return bad("there is no port")
+		return invalid("the port is missing")
 	}
 	host, port := s[:i], s[i+1:]
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || port[0] == '0' || port[0] == '+' {
-		return bad("the port is not 1 to 65535")
+		return invalid("the port must be from 1 to 65535")
 	}
 	if strings.HasPrefix(host, "[") {
 		ip, err := netip.ParseAddr(strings.TrimSuffix(host[1:], "]"))
 		if err != nil || !ip.Is6() || !strings.HasSuffix(host, "]") {
-			return bad("what is in brackets is not an IPv6 address")
+			return invalid("the brackets do not contain an IPv6 address")
 		}
 		return nil
 	}
@@ -118,30 +122,31 @@ func CheckAddress(field, s string) error {
 	case err == nil && ip.Is4():
 		return nil
 	case strings.Contains(host, ":"):
-		return bad("an IPv6 address stands in brackets")
+		return invalid("an IPv6 address must be in brackets")
 	}
-	if len(host) > 253 || !hostname.MatchString(host) || allNumeric(host) {
-		return bad("the host is neither an IP address nor a host name")
+	if len(host) > 253 || !hostnamePattern.MatchString(host) || endsInNumber(host) {
+		return invalid("the host is neither an IP address nor a host name")
 	}
 	return nil
 }
 
-// CheckReachable refuses an address, one that its op takes, which no client can connect to, wherever it runs. Loopback
-// is right for clients on the same host.
+// CheckReachable rejects an address that no client on any host can connect to, such as 0.0.0.0:80.
+// Loopback addresses are accepted, because clients on the same host can use them. s must already
+// have passed a syntax check such as [CheckAddress].
 func CheckReachable(field, s string) error {
 	ip, err := netip.ParseAddr(strings.Trim(s[:strings.LastIndexByte(s, ':')], "[]"))
 	if err != nil {
-		return nil // a host name
+		return nil // Host names are not checked.
 	}
-	why := dns.Unusable(ip)
-	if why == "" {
-		return nil
+	if reason := dns.Unusable(ip); reason != "" {
+		return wire.Invalid(field, "%s is an address that no client can use: %s", field, reason)
 	}
-	return wire.Invalid(field, "%s is an address that no client can use: %s", field, why)
+	return nil
 }
 
-// allNumeric tells whether the last label of a host name is a number, which makes it a broken IPv4 address.
-func allNumeric(host string) bool {
+// endsInNumber reports whether the last label of host is a number. Such a host is a malformed IPv4
+// address rather than a host name.
+func endsInNumber(host string) bool {
 	last := host[strings.LastIndexByte(strings.TrimSuffix(host, "."), '.')+1:]
 	_, err := strconv.ParseUint(strings.TrimSuffix(last, "."), 10, 64)
 	return err == nil

@@ -16,35 +16,35 @@ func TestOpen(t *testing.T) {
 		ttl         time.Duration
 		end         float64 // from when on the lease is over; -1: not for now
 	}{
-		"open all along":                       {Open{heard: at(9), since: at(0)}, 5, 9, 3 * second, 8},
-		"the last word is some time ago":       {Open{heard: at(7), since: at(0)}, 5, 9, 3 * second, 8},
-		"closed since the last word":           {Open{heard: at(6), since: at(0)}, 5, 9, 3 * second, -1},
+		"open all along":                       {Open{lastProbe: at(9), openedAt: at(0)}, 5, 9, 3 * second, 8},
+		"the last word is some time ago":       {Open{lastProbe: at(7), openedAt: at(0)}, 5, 9, 3 * second, 8},
+		"closed since the last word":           {Open{lastProbe: at(6), openedAt: at(0)}, 5, 9, 3 * second, -1},
 		"never heard of":                       {Open{}, 5, 9, 3 * second, -1},
-		"closed when 1 s was left":             {Open{heard: at(20), since: at(20), until: at(7)}, 5, 20, 3 * second, 24},
-		"closed as it was stored":              {Open{heard: at(20), since: at(20), until: at(5)}, 5, 20, 3 * second, 26},
-		"closed when it was over, not ended":   {Open{heard: at(20), since: at(20), until: at(9)}, 5, 20, 3 * second, 23},
-		"closed, nobody knows since when":      {Open{heard: at(20), since: at(20)}, 5, 20, 3 * second, 26},
-		"renewed since they are open again":    {Open{heard: at(24), since: at(20), until: at(7)}, 20, 24, 3 * second, 23},
-		"closed and open again within its ttl": {Open{heard: at(20), since: at(15), until: at(10)}, 5, 20, 60 * second, 65},
+		"closed when 1 s was left":             {Open{lastProbe: at(20), openedAt: at(20), closedAt: at(7)}, 5, 20, 3 * second, 24},
+		"closed as it was stored":              {Open{lastProbe: at(20), openedAt: at(20), closedAt: at(5)}, 5, 20, 3 * second, 26},
+		"closed when it was over, not ended":   {Open{lastProbe: at(20), openedAt: at(20), closedAt: at(9)}, 5, 20, 3 * second, 23},
+		"closed, nobody knows since when":      {Open{lastProbe: at(20), openedAt: at(20)}, 5, 20, 3 * second, 26},
+		"renewed since they are open again":    {Open{lastProbe: at(24), openedAt: at(20), closedAt: at(7)}, 20, 24, 3 * second, 23},
+		"closed and open again within its ttl": {Open{lastProbe: at(20), openedAt: at(15), closedAt: at(10)}, 5, 20, 60 * second, 65},
 	} {
 		l := leased("a", c.stored, c.ttl.Seconds())
-		end := c.open.ends(l, at(c.now))
+		end := c.open.deadline(l, at(c.now))
 		if never := end.After(at(c.now).Add(c.ttl - 1)); c.end < 0 && !never || c.end >= 0 && !end.Equal(at(c.end)) {
 			t.Errorf("%s: over at %v s", what, end.Sub(start).Seconds())
 		}
-		again, err := opened(c.open.opening(at(c.now), at(c.now)), at(c.now), at(c.now))
-		if err != nil || !again.ends(l, at(c.now)).Equal(end) {
-			t.Errorf("%s: who reads it has it over at %v s, %v", what, again.ends(l, at(c.now)).Sub(start).Seconds(), err)
+		again, err := decodeProbe(c.open.encodeProbe(at(c.now), at(c.now)), at(c.now), at(c.now))
+		if err != nil || !again.deadline(l, at(c.now)).Equal(end) {
+			t.Errorf("%s: who reads it has it over at %v s, %v", what, again.deadline(l, at(c.now)).Sub(start).Seconds(), err)
 		}
 	}
-	if o, err := opened([]byte(`[]`), at(1), at(1)); err == nil || !o.heard.IsZero() {
+	if o, err := decodeProbe([]byte(`[]`), at(1), at(1)); err == nil || !o.lastProbe.IsZero() {
 		t.Errorf("what cannot be read is read as %+v", o)
 	}
 }
 
 // Who was refused a word knows at once that leases are closed; who was not, when the last word is too old.
 func TestOpen_WhoWasRefusedAWordKnowsThatLeasesAreClosed(t *testing.T) {
-	told := Open{heard: at(10), since: at(0)}
+	told := Open{lastProbe: at(10), openedAt: at(0)}
 	for what, c := range map[string]struct {
 		told, own Open
 		refused   float64
@@ -52,13 +52,13 @@ func TestOpen_WhoWasRefusedAWordKnowsThatLeasesAreClosed(t *testing.T) {
 	}{
 		"never refused":                  {told, Open{}, 0, told},
 		"refused before the last word":   {told, Open{}, 9, told},
-		"refused after the last word":    {told, Open{}, 10.5, Open{heard: at(10), since: at(11), until: at(10)}},
-		"there was no lease until now":   {Open{}, unheld(at(10.9)), 0, unheld(at(10.9))},
-		"the last word is an hour ago":   {Open{heard: at(-3600), since: at(-7200)}, unheld(at(10.9)), 0, unheld(at(10.9))},
-		"refused the first of all words": {Open{}, unheld(at(10)), 10.5, Open{heard: at(10), since: at(11), until: at(10)}},
-		"nobody has seen anything yet":   {Open{}, Open{}, 0, Open{since: at(11)}},
+		"refused after the last word":    {told, Open{}, 10.5, Open{lastProbe: at(10), openedAt: at(11), closedAt: at(10)}},
+		"there was no lease until now":   {Open{}, idleWindow(at(10.9)), 0, idleWindow(at(10.9))},
+		"the last word is an hour ago":   {Open{lastProbe: at(-3600), openedAt: at(-7200)}, idleWindow(at(10.9)), 0, idleWindow(at(10.9))},
+		"refused the first of all words": {Open{}, idleWindow(at(10)), 10.5, Open{lastProbe: at(10), openedAt: at(11), closedAt: at(10)}},
+		"nobody has seen anything yet":   {Open{}, Open{}, 0, Open{openedAt: at(11)}},
 	} {
-		if got := c.told.soFar(c.own, at(c.refused), at(11)); got != c.want {
+		if got := c.told.withLocal(c.own, at(c.refused), at(11)); got != c.want {
 			t.Errorf("%s: %+v", what, got)
 		}
 	}
@@ -66,20 +66,20 @@ func TestOpen_WhoWasRefusedAWordKnowsThatLeasesAreClosed(t *testing.T) {
 
 // A word is as large as it is to be, and means the same.
 func TestOpen_AWordOfAnySizeMeansTheSame(t *testing.T) {
-	told := Open{heard: at(9), since: at(0)}
-	value := roomy(told.opening(at(9), at(9)), openRoom)
-	if again, err := opened(value, at(9), at(9)); err != nil || again != told || len(value) != openRoom {
+	told := Open{lastProbe: at(9), openedAt: at(0)}
+	value := pad(told.encodeProbe(at(9), at(9)), minProbeSize)
+	if again, err := decodeProbe(value, at(9), at(9)); err != nil || again != told || len(value) != minProbeSize {
 		t.Errorf("%d bytes are read as %+v, %v", len(value), again, err)
 	}
 }
 
-// server is what the replicas' writes meet.
-type server int
+// serverState is the behaviour of the simulated NATS server.
+type serverState int
 
 const (
-	takes server = iota
-	full         // refuses words and renewals, and takes ends, which are smaller
-	still        // takes later what is sent meanwhile
+	accepting serverState = iota
+	full                  // rejects probes and renewals, but accepts the smaller writes that end a lease
+	stalled               // stores writes only after it resumes
 )
 
 // However often leases are closed, and in whichever way, whichever replicas are there, and whoever starts anew from what is stored: a
@@ -100,12 +100,12 @@ func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
 		var late []byte // sent to a server that stands still, which takes it when it goes on
 		l := leased("a", 0, ttl.Seconds())
 		closed, quiet, last := time.Duration(0), time.Duration(0), at(0) // last is when anybody could renew
-		state, left := takes, 0
+		state, left := accepting, 0
 		renewed := at(float64(rapid.IntRange(0, 200).Draw(t, "renewed")) / 10) // or as soon as it can be
 		hear := func(value []byte, now time.Time) {
 			stored, when = value, now
 			for i := range replicas {
-				o, err := opened(stored, when, when)
+				o, err := decodeProbe(stored, when, when)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -113,7 +113,7 @@ func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
 			}
 		}
 		pass := func(now time.Time, noticed bool) {
-			if gap := now.Sub(last); noticed || gap > openLate {
+			if gap := now.Sub(last); noticed || gap > maxProbeGap {
 				closed += gap
 			}
 			last = now
@@ -121,16 +121,16 @@ func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
 		for now := at(0); ; now = now.Add(step) {
 			if left--; left < 0 { // something changes, until all stays well
 				if now.After(at(60)) {
-					state, left = takes, 1e9
+					state, left = accepting, 1e9
 				} else {
-					state, left = server(rapid.IntRange(int(takes), int(still)).Draw(t, "server")), rapid.IntRange(1, 80).Draw(t, "steps")
+					state, left = serverState(rapid.IntRange(int(accepting), int(stalled)).Draw(t, "server")), rapid.IntRange(1, 80).Draw(t, "steps")
 				}
 				for i := range replicas {
 					up := left == 1e9 && i == 0 || left != 1e9 && rapid.Bool().Draw(t, "up")
 					if up && !replicas[i].up { // it starts anew, from what is stored
-						replicas[i] = replica{own: Open{heard: now, since: now}}
+						replicas[i] = replica{own: Open{lastProbe: now, openedAt: now}}
 						if stored != nil {
-							o, err := opened(stored, when, when)
+							o, err := decodeProbe(stored, when, when)
 							if err != nil {
 								t.Fatal(err)
 							}
@@ -140,8 +140,8 @@ func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
 					replicas[i].up = up
 				}
 			}
-			if state != still && late != nil {
-				if state == takes {
+			if state != stalled && late != nil {
+				if state == accepting {
 					hear(late, now)
 					pass(now, false)
 				}
@@ -153,26 +153,26 @@ func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
 				if !r.up {
 					continue
 				}
-				served = served || state == takes
+				served = served || state == accepting
 				if leaseStored.IsZero() { // nobody says anything
-					if state != still {
-						r.own = unheld(now)
+					if state != stalled {
+						r.own = idleWindow(now)
 					}
 					continue
 				}
-				if now.Sub(r.heard) < openEvery && (now.Before(r.ends(l, now)) || r.isOver(l, now)) {
+				if now.Sub(r.lastProbe) < probeInterval && (now.Before(r.deadline(l, now)) || r.isExpired(l, now)) {
 					continue
 				}
-				known := r.soFar(r.own, r.refused, now)
-				switch word := known.opening(now, now); state {
-				case takes: // and all that are up hear of it
-					noticed = noticed || r.refused.After(r.heard)
+				known := r.withLocal(r.own, r.refused, now)
+				switch word := known.encodeProbe(now, now); state {
+				case accepting: // and all that are up hear of it
+					noticed = noticed || r.refused.After(r.lastProbe)
 					hear(word, now)
 					r.Open = known
-					r.heard = now
+					r.lastProbe = now
 				case full:
 					r.refused = now
-				case still:
+				case stalled:
 					if late == nil {
 						late = word
 					}
@@ -190,7 +190,7 @@ func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
 				continue
 			}
 			for _, r := range replicas {
-				if leaseStored.IsZero() || !r.up || state == still || !r.isOver(l, now) {
+				if leaseStored.IsZero() || !r.up || state == stalled || !r.isExpired(l, now) {
 					continue
 				}
 				if renewable := last.Sub(leaseStored) - closed; renewable < ttl {
@@ -198,7 +198,7 @@ func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
 				}
 				return
 			}
-			if !leaseStored.IsZero() && quiet > 2*ttl+openLate {
+			if !leaseStored.IsZero() && quiet > 2*ttl+maxProbeGap {
 				t.Fatalf("not over after %v in which it could be renewed without a gap, of %v", quiet, ttl)
 			}
 		}

@@ -13,7 +13,7 @@ func target(name string) dns.Target {
 	return dns.Target{Name: name, Host: name + ".rack.internal:80", Address: "[fd00::" + name + "]:80"}
 }
 
-// answerTTL is that of these answers.
+// answerTTL is the TTL of the DNS results in these tests.
 const answerTTL = 5 * time.Second
 
 func result(outcome dns.Outcome, second float64, targets ...string) dns.Result {
@@ -30,8 +30,8 @@ func result(outcome dns.Outcome, second float64, targets ...string) dns.Result {
 	return r
 }
 
-// without adds a target that could not be resolved.
-func without(r dns.Result, name string) dns.Result {
+// withGap adds a target that could not be resolved.
+func withGap(r dns.Result, name string) dns.Result {
 	r.Gaps = append(r.Gaps, dns.Gap{Host: name + ".rack.internal:80"})
 	return r
 }
@@ -82,28 +82,28 @@ func TestProgress(t *testing.T) {
 		},
 		"some cannot be resolved": {
 			{result: result(dns.Answer, 1, "a", "b"), status: "fresh", backends: "a b", observed: 1},
-			{result: without(result(dns.Partial, 2, "a"), "b"), status: "fresh", backends: "a b", observed: 2, incomplete: true, failures: 1},
-			{result: without(result(dns.Partial, 3, "a", "c"), "b"), status: "fresh", backends: "a b c", observed: 3, incomplete: true, failures: 2},
+			{result: withGap(result(dns.Partial, 2, "a"), "b"), status: "fresh", backends: "a b", observed: 2, incomplete: true, failures: 1},
+			{result: withGap(result(dns.Partial, 3, "a", "c"), "b"), status: "fresh", backends: "a b c", observed: 3, incomplete: true, failures: 2},
 			{result: result(dns.Answer, 4, "a", "c"), status: "fresh", backends: "a c", observed: 4},
 		},
 		"none can be resolved, all known": {
 			{result: result(dns.Answer, 1, "a"), status: "fresh", backends: "a", observed: 1},
-			{result: without(result(dns.Partial, 2), "a"), status: "fresh", backends: "a", observed: 2, incomplete: true, failures: 1},
+			{result: withGap(result(dns.Partial, 2), "a"), status: "fresh", backends: "a", observed: 2, incomplete: true, failures: 1},
 		},
 		"none can be resolved, none known": {
-			{result: without(result(dns.Partial, 1), "a"), status: "unresolved", failures: 1},
+			{result: withGap(result(dns.Partial, 1), "a"), status: "unresolved", failures: 1},
 			{result: result(dns.Answer, 2, "a"), status: "fresh", backends: "a", observed: 2},
-			{result: without(result(dns.Partial, 3), "b"), status: "stale", backends: "a", observed: 2, failures: 1},
+			{result: withGap(result(dns.Partial, 3), "b"), status: "stale", backends: "a", observed: 2, failures: 1},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := begin(&Record{}, time.Time{})
+			p := stateFromRecord(&Record{}, time.Time{})
 			for i, s := range steps {
-				p = p.after(s.result)
+				p = p.apply(s.result)
 				if p.status != s.status || names(p.backends) != s.backends || p.failures != s.failures {
 					t.Fatalf("step %d: got %s %q after %d failures; want %s %q after %d", i, p.status, names(p.backends), p.failures, s.status, s.backends, s.failures)
 				}
-				if p.answered && (p.complete == s.incomplete || !p.observed.Equal(at(s.observed)) || p.ttl != 5*time.Second) {
+				if p.hasAnswer && (p.complete == s.incomplete || !p.observed.Equal(at(s.observed)) || p.ttl != 5*time.Second) {
 					t.Errorf("step %d: complete %t, observed %v, TTL %v", i, p.complete, p.observed.Sub(start), p.ttl)
 				}
 				if good := p.status == "fresh" && p.complete; good != (p.reason == "") {
@@ -115,14 +115,14 @@ func TestProgress(t *testing.T) {
 }
 
 func TestProgressGoesOnFromWhatIsStored(t *testing.T) {
-	p := begin(&Record{Answer: &Found{Backends: named("a"), Complete: false}}, at(-30))
+	p := stateFromRecord(&Record{Answer: &Found{Backends: named("a"), Complete: false}}, at(-30))
 	if p.status != "stale" || names(p.backends) != "a" || p.complete || !p.observed.Equal(at(-30)) {
 		t.Errorf("got %+v", p)
 	}
-	if n := p.after(result(dns.Failure, 1)); n.status != "stale" || names(n.backends) != "a" || !n.observed.Equal(at(-30)) {
+	if n := p.apply(result(dns.Failure, 1)); n.status != "stale" || names(n.backends) != "a" || !n.observed.Equal(at(-30)) {
 		t.Errorf("after a failure: %+v", n)
 	}
-	if n := p.after(result(dns.Absent, 1)); n.status != "stale" || names(n.backends) != "a" {
+	if n := p.apply(result(dns.Absent, 1)); n.status != "stale" || names(n.backends) != "a" {
 		t.Errorf("one absence is believed right after a takeover: %+v", n)
 	}
 }
@@ -138,7 +138,7 @@ func drawResult(t *rapid.T, second float64) dns.Result {
 		if i < known {
 			r.Targets = append(r.Targets, target(n))
 		} else if r.Outcome == dns.Partial {
-			r = without(r, n)
+			r = withGap(r, n)
 		}
 	}
 	return r
@@ -146,13 +146,13 @@ func drawResult(t *rapid.T, second float64) dns.Result {
 
 func TestProgressNeverEmptyUnlessItWasSaid(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		p := begin(&Record{}, time.Time{})
+		p := stateFromRecord(&Record{}, time.Time{})
 		var before dns.Result
 		for i := range rapid.IntRange(1, 30).Draw(t, "steps") {
 			r := drawResult(t, float64(i))
-			n := p.after(r)
+			n := p.apply(r)
 			emptied := n.status == "fresh" && len(n.backends) == 0
-			confirmed := r.Outcome == dns.Absent && (before.Outcome == dns.Absent || p.answered && len(p.backends) == 0)
+			confirmed := r.Outcome == dns.Absent && (before.Outcome == dns.Absent || p.hasAnswer && len(p.backends) == 0)
 			if emptied && r.Outcome != dns.Empty && !confirmed {
 				t.Fatalf("fresh and empty after %s then %s", before.Outcome, r.Outcome)
 			}
@@ -170,11 +170,11 @@ func TestProgressNeverEmptyUnlessItWasSaid(t *testing.T) {
 // A copy that is kept up is as good as the answers that it was made of.
 func TestProgressGoesOnFromACopy(t *testing.T) {
 	c := copyOf(dnsSource, "fresh", 500, 5*time.Second, "", "a", "b")
-	p := resume(c.Value, c.Stored)
-	if p.status != "fresh" || names(p.backends) != "a b" || !p.complete || !p.observed.Equal(at(-0.5)) || p.ttl != 5*time.Second || !p.answered {
+	p := stateFromPublished(c.Value, c.Stored)
+	if p.status != "fresh" || names(p.backends) != "a b" || !p.complete || !p.observed.Equal(at(-0.5)) || p.ttl != 5*time.Second || !p.hasAnswer {
 		t.Errorf("got %+v", p)
 	}
-	if n := p.after(result(dns.Absent, 1)); n.status != "stale" || names(n.backends) != "a b" {
+	if n := p.apply(result(dns.Absent, 1)); n.status != "stale" || names(n.backends) != "a b" {
 		t.Errorf("one absence is believed right after a takeover: %+v", n)
 	}
 }

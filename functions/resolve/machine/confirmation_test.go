@@ -7,23 +7,23 @@ import (
 
 // An answer may hold for an hour. That its confirmation was not stored must not wait for the next one.
 func TestConfirmation_IsTriedUntilItIsStored(t *testing.T) {
-	var c confirmation
+	var c confirmThrottle
 	observed := time.Unix(1000, 0)
 	now := observed
 	for range 3 {
-		if !c.due(observed, now) {
+		if !c.allow(observed, now) {
 			t.Fatal("it is not tried")
 		}
-		if c.due(observed, now.Add(confirmEvery-1)) {
+		if c.allow(observed, now.Add(confirmInterval-1)) {
 			t.Error("it is tried at once again")
 		}
-		now = now.Add(confirmEvery)
+		now = now.Add(confirmInterval)
 	}
-	c.stored = observed
-	if c.due(observed, now.Add(time.Hour)) {
+	c.confirmed = observed
+	if c.allow(observed, now.Add(time.Hour)) {
 		t.Error("it is stored, and tried again")
 	}
-	if !c.due(observed.Add(time.Second), now) {
+	if !c.allow(observed.Add(time.Second), now) {
 		t.Error("a newer one is not stored")
 	}
 }

@@ -1,0 +1,213 @@
+package machine
+
+import (
+	"iter"
+	"time"
+
+	"muster/wire"
+)
+
+// This file decides when backend leases expire. A lease must not expire because of an outage that
+// prevented its renewal. One of the replicas therefore periodically writes a probe, a value at
+// least as large as a renewal, to one key in the lease bucket. A stored probe shows that renewals
+// could be stored at that time. The probes define the renewal window ([Open]), the latest period
+// without an outage.
+
+const (
+	// followerDelay is the minimum time by which other replicas lag behind the resolver (the
+	// replica elected to query DNS), so that normally only the resolver writes.
+	followerDelay = 200 * time.Millisecond
+	// OpenAgain is the retry delay after a probe has failed or the leases could not be observed.
+	OpenAgain = 100 * time.Millisecond
+	// maxCheckInterval is the longest time between two checks. It is shorter than any lease, so a
+	// new lease is checked before it expires.
+	maxCheckInterval = minTTL / 2
+)
+
+// Keeper is one replica's state for expiring leases. It schedules probes, and ends a lease only
+// after a probe was stored at or after the lease's deadline. No lease is therefore ended while
+// renewals cannot be stored, and all replicas agree on which leases have expired.
+type Keeper struct {
+	delay           time.Duration // how far this replica lags behind the resolver
+	started         time.Time     // when this replica started
+	localWindow     Open          // window assumed while there are no leases, and hence no probes
+	lastRejected    time.Time     // when the server last rejected a probe
+	revisionUnknown bool          // the last probe failed, so the key's revision must be read again
+	probeSize       int           // bytes to pad a probe to: the size of the largest renewal
+	tooLargeSize    int           // a size known to exceed the bucket's value limit; 0 if none
+}
+
+// NewKeeper returns the Keeper for a replica that started at the given time. rand is a random
+// number in [0, 1) that staggers the replicas' writes.
+func NewKeeper(started time.Time, rand float64) Keeper {
+	return Keeper{started: started, delay: followerDelay + time.Duration(rand*float64(followerDelay))}
+}
+
+// Told is the latest probe that a replica has observed. A nil *Told means that there is none.
+type Told struct {
+	Open
+	Revision   uint64    // revision of the probe key
+	serverTime time.Time // server's timestamp; zero for our own probe until the watch delivers it
+}
+
+// Hear returns the latest probe after the watch has delivered r, a revision of the probe key.
+// stored is when r was written, on this process's clock. For a delete marker or a redelivered
+// revision Hear returns t itself, so that rereading a probe does not make it appear newer. If r
+// cannot be decoded, Hear returns an error together with a Told whose window is unknown.
+func (t *Told) Hear(r wire.Revision, stored time.Time) (*Told, error) {
+	if r.Marker || t != nil && t.Revision == r.Revision && t.serverTime.Equal(r.Time) {
+		return t, nil
+	}
+	o, err := decodeProbe(r.Value, stored, r.Time)
+	return &Told{o, r.Revision, r.Time}, err
+}
+
+// window returns the renewal window according to the probe, or the unknown window if t is nil.
+func (t *Told) window() Open {
+	if t == nil {
+		return Open{}
+	}
+	return t.Open
+}
+
+// IsOver reports whether lease l has expired, although its key still exists. It returns false if l
+// is corrupt or is not at the given revision.
+func (t *Told) IsOver(l Item[*Lease], revision uint64, now time.Time) bool {
+	return l.Revision == revision && l.Err == nil && t.window().isExpired(l, now)
+}
+
+// Leases is the input of [Keeper.Look]: a replica's snapshot of the leases of all services.
+type Leases struct {
+	All      iter.Seq[Item[*Lease]]
+	Blind    bool  // the snapshot may be out of date, for example while disconnected
+	Told     *Told // the latest probe; nil if none was observed
+	Resolves bool  // this replica is the resolver
+	Now      time.Time
+}
+
+// Chores lists the actions that the caller of [Keeper.Look] must execute, in field order.
+type Chores struct {
+	End  []End     // expired leases to mark as ended
+	Tell bool      // write a probe, built with [Keeper.Word]
+	Next time.Time // when to call Look again; ignored if Tell is set
+}
+
+// End is the write that marks an expired lease as ended.
+type End struct {
+	Key     string
+	Value   []byte // the encoded lease with Ended set
+	Follows uint64 // expected revision of the key, so that a concurrent renewal wins
+}
+
+// Look checks all leases. It returns the Keeper's next state and the actions to execute.
+func (k Keeper) Look(in Leases) (Keeper, Chores) {
+	if in.Blind {
+		return k, Chores{Next: in.Now.Add(OpenAgain)}
+	}
+	delay := k.delay
+	if in.Resolves {
+		delay = 0
+	}
+	if k.localWindow.lastProbe.IsZero() && in.Told == nil { // No probe exists yet: assume a window since startup.
+		k.localWindow = Open{lastProbe: k.started, openedAt: k.started}
+	}
+	window, next, anyLive, needsProbe, maxUnknownBytes := in.Told.window(), in.Now.Add(maxCheckInterval), false, false, 0
+	var expired []Item[*Lease]
+	for l := range in.All {
+		if l.Gone || l.Err != nil || !l.Value.isLive() {
+			continue
+		}
+		anyLive, maxUnknownBytes = true, max(maxUnknownBytes, len(l.Value.Rest)) // Rest holds the unknown JSON fields.
+		switch end := window.deadline(l, in.Now).Add(delay); {
+		case in.Now.Before(end):
+			next = earlier(next, end)
+		case window.isExpired(l, in.Now):
+			expired = append(expired, l)
+		default:
+			needsProbe = true // The deadline has passed, but no probe was stored since.
+		}
+	}
+	if !anyLive {
+		k.localWindow = idleWindow(in.Now)
+		return k, Chores{Next: in.Now.Add(maxCheckInterval)}
+	}
+	// A renewal stores the lease's unknown JSON fields twice: in the lease and in the request's
+	// idempotency record.
+	if k.probeSize = minProbeSize + 2*maxUnknownBytes; k.tooLargeSize > 0 {
+		k.probeSize = min(k.probeSize, k.tooLargeSize/2)
+	}
+	probeDue := window.lastProbe.Add(probeInterval + delay)
+	chores := Chores{Tell: needsProbe || !in.Now.Before(probeDue), Next: earlier(next, probeDue)}
+	if in.Now.Before(probeDue) { // End leases only while the latest probe is recent.
+		chores.End = endWrites(expired)
+	}
+	return k, chores
+}
+
+func endWrites(expired []Item[*Lease]) []End {
+	all := make([]End, len(expired))
+	for i, l := range expired {
+		ended := *l.Value
+		ended.Ended = true
+		all[i] = End{Key: l.Key, Value: Encode(&ended), Follows: l.Revision}
+	}
+	return all
+}
+
+func earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// Word is a probe that is ready to be written.
+type Word struct {
+	Value     []byte // the encoded, padded probe
+	Follows   uint64 // expected revision of the probe key
+	Unsure    bool   // read the key first; write only if it is absent or still at Follows
+	createdAt time.Time
+	Open      // the window that the probe reports
+}
+
+// Word builds the probe that follows last, which may be nil. now is the current time on this
+// process's clock, and serverNow is the same instant on the NATS server's clock.
+func (k Keeper) Word(last *Told, now, serverNow time.Time) Word {
+	w := Word{Unsure: last == nil || k.revisionUnknown, createdAt: now, Open: last.window().withLocal(k.localWindow, k.lastRejected, now)}
+	if last != nil {
+		w.Follows = last.Revision
+	}
+	w.Value = pad(w.encodeProbe(now, serverNow), k.probeSize)
+	return w
+}
+
+// Told returns w as the latest probe, after w was stored at the given revision.
+func (w Word) Told(revision uint64) *Told {
+	t := &Told{Open: w.Open, Revision: revision}
+	t.lastProbe = w.createdAt
+	return t
+}
+
+// Fate is the result of writing a probe.
+type Fate int
+
+// The results of writing a probe. Only Refused implies that a renewal would have failed too.
+const (
+	Taken     Fate = iota + 1 // the probe was stored
+	Overtaken                 // the key was changed or removed concurrently, or no reply came
+	TooLarge                  // the probe exceeds the value limit, which no renewal can exceed
+	Refused                   // any other failure, such as a full bucket
+)
+
+// Wrote returns the Keeper's state after an attempt to write probe w.
+func (k Keeper) Wrote(w Word, fate Fate) Keeper {
+	k.revisionUnknown = fate != Taken
+	switch fate {
+	case TooLarge:
+		k.tooLargeSize = len(w.Value)
+	case Refused:
+		k.lastRejected = w.createdAt
+	case Taken, Overtaken:
+	}
+	return k
+}

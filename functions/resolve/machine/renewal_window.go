@@ -1,0 +1,144 @@
+package machine
+
+import (
+	"bytes"
+	"fmt"
+	"time"
+
+	"github.com/go-json-experiment/json"
+)
+
+// Only time during which a backend's lease could be renewed counts towards its expiry. This file
+// tracks that time as a renewal window, which is open while a replica is running and NATS stores
+// its writes. As long as any lease exists, one of the replicas writes a probe to a key in the lease
+// bucket every probeInterval. A gap between probes is an outage, during which the window is closed.
+// Each probe summarizes the window, so a replica that starts later needs only the latest probe.
+//
+// A probe must fail whenever a renewal would fail for lack of space. A full bucket may accept a
+// small value and reject a large one, or accept a value that is no larger than the one it replaces.
+// A probe is therefore padded to the size of the largest renewal, and is stored only if it fits in
+// addition to the previous probe.
+const (
+	probeInterval = 700 * time.Millisecond
+	maxProbeGap   = 2 * time.Second // a longer gap between probes closes the window
+	minProbeSize  = 2 << 10         // upper bound on the bytes of a renewal and its idempotency record
+)
+
+// probeValue is the stored form of a probe. Its durations are as of the time of writing.
+type probeValue struct {
+	OpenMS   int64     `json:"open_ms"`           // how long the window has been open
+	ClosedMS int64     `json:"closed_ms"`         // how long it was closed before that; 0 if unknown
+	QuietMS  int64     `json:"quiet_ms,omitzero"` // time since the previous probe
+	Sent     time.Time `json:"sent,omitzero"`     // when the probe was sent, on the NATS server's clock
+}
+
+// Open is the renewal window: the latest period during which leases could be renewed. Its times are
+// on this process's clock. The zero value means that no such period is known.
+type Open struct {
+	lastProbe time.Time // when the latest probe was stored
+	openedAt  time.Time // when the current window opened
+	closedAt  time.Time // when the previous window closed; zero if unknown
+}
+
+// decodeProbe returns the window that a probe describes. stored and serverTime are the time at
+// which the probe was stored, on this process's clock and on the NATS server's clock.
+func decodeProbe(value []byte, stored, serverTime time.Time) (Open, error) {
+	var v probeValue
+	if err := json.Unmarshal(value, &v); err != nil {
+		return Open{}, fmt.Errorf("decode lease renewal probe: %w", err)
+	}
+	// A stalled server stores a probe late, and delays renewals just as long. Count that delay as
+	// part of the gap since the previous probe.
+	gap := max(serverTime.Sub(v.Sent), 0) + time.Duration(max(v.QuietMS, 0))*time.Millisecond
+	if !v.Sent.IsZero() && gap > maxProbeGap {
+		return Open{lastProbe: stored, openedAt: stored, closedAt: stored.Add(-gap)}, nil
+	}
+	o := Open{lastProbe: stored, openedAt: stored.Add(-time.Duration(max(v.OpenMS, 0)) * time.Millisecond)}
+	if v.ClosedMS > 0 {
+		o.closedAt = o.openedAt.Add(-time.Duration(v.ClosedMS) * time.Millisecond)
+	}
+	return o, nil
+}
+
+// asOf returns the window at time now. If the latest probe is too old, the window closed at that
+// probe and can reopen no earlier than now.
+func (o Open) asOf(now time.Time) Open {
+	if now.Sub(o.lastProbe) <= maxProbeGap {
+		return o
+	}
+	return o.reopen(now)
+}
+
+// reopen returns a window that opens at now, after an outage that began at the latest probe.
+func (o Open) reopen(now time.Time) Open {
+	return Open{lastProbe: o.lastProbe, openedAt: now, closedAt: o.lastProbe}
+}
+
+// idleWindow returns the window that a replica assumes when it observes no live lease at time now.
+// The window starts slightly in the past, so that it covers a lease that is already stored but has
+// not reached this replica yet.
+func idleWindow(now time.Time) Open { return Open{lastProbe: now, openedAt: now.Add(-maxProbeGap)} }
+
+// withLocal returns the window to report in a new probe. It combines o, the window of the latest
+// probe, with this replica's own observations: local is the window that the replica assumed while
+// there were no leases, and lastRejected is when the server last rejected one of its probes.
+func (o Open) withLocal(local Open, lastRejected, now time.Time) Open {
+	if local.lastProbe.After(o.lastProbe) { // No probes are written while there are no leases.
+		o = local
+	}
+	if lastRejected.After(o.lastProbe) {
+		return o.reopen(now)
+	}
+	return o.asOf(now)
+}
+
+// encodeProbe encodes the window as a probe. serverNow is now on the NATS server's clock.
+func (o Open) encodeProbe(now, serverNow time.Time) []byte {
+	v := probeValue{Sent: serverNow}
+	if !o.lastProbe.IsZero() {
+		v.QuietMS = now.Sub(o.lastProbe).Milliseconds()
+	}
+	o = o.asOf(now)
+	v.OpenMS = now.Sub(o.openedAt).Milliseconds()
+	if !o.closedAt.IsZero() {
+		v.ClosedMS = o.openedAt.Sub(o.closedAt).Milliseconds()
+	}
+	return Encode(v)
+}
+
+// pad appends spaces to a JSON value until it is at least size bytes long.
+func pad(value []byte, size int) []byte {
+	return append(value, bytes.Repeat([]byte{' '}, max(size-len(value), 0))...)
+}
+
+// expiry returns when a lease that was written at time stored expires. If the window has been open
+// since then, the lease expires after its TTL. Otherwise the lease gets, from the reopening, the
+// time it had left when the window closed plus one full TTL, because the backend may need that long
+// to notice that the outage is over.
+func (o Open) expiry(stored time.Time, ttl time.Duration) time.Time {
+	if !stored.Before(o.openedAt) {
+		return stored.Add(ttl)
+	}
+	left := ttl
+	if !o.closedAt.IsZero() {
+		left = min(max(ttl-o.closedAt.Sub(stored), 0), ttl)
+	}
+	return o.openedAt.Add(left + ttl)
+}
+
+// deadline returns when lease l should be ended, given the information available at time now. While
+// the window is closed, the result is always in the future.
+func (o Open) deadline(l Item[*Lease], now time.Time) time.Time {
+	end := l.Stored.Add(l.Value.ttl)
+	if now.Before(end) {
+		return end
+	}
+	return o.asOf(now).expiry(l.Stored, l.Value.ttl)
+}
+
+// isExpired reports whether the deadline of lease l has passed and a probe was stored at or after
+// the deadline, which proves that the backend could have renewed the lease.
+func (o Open) isExpired(l Item[*Lease], now time.Time) bool {
+	end := o.deadline(l, now)
+	return !now.Before(end) && !o.lastProbe.Before(end)
+}
