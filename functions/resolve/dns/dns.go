@@ -1,18 +1,21 @@
-// Package dns asks the DNS which backends a service has now: the SRV records of a name, then the AAAA and A records of
-// their targets.
+// Package dns is a DNS client that finds the backends of a service. It resolves the SRV records of
+// a name, and then the AAAA and A records of their targets.
 //
-// It promises three things. A question goes out at most once a second for each name and record type, whatever happens:
-// another server, TCP after a truncated answer and a second service with the same target all wait for their turn. "Cannot
-// tell" is never "nothing there": what is not a whole, matching, believable answer is a [Failure]. And equal records give
-// an equal result, in whatever order a server lists them.
+// Start with [Client.Ask], which resolves a name once. [Merge] fills in the previous addresses of
+// targets that failed to resolve, and [Next] computes when to resolve the name again.
 //
-// [Client.Ask] asks once and says when the answer ends, [Merge] brings in the last addresses of targets that could not be
-// resolved this time, and [Next] says when to ask again. Who asks is the caller's matter: the promise of one question a
-// second holds within one Client, so at any time one Client of a deployment may ask for a name and for what it points to.
+// The package guarantees that:
 //
-// What it leaves open: answers are believed as they come, without DNSSEC, so the servers and the way to them are trusted.
-// A name is looked for in the search list of resolv.conf where the system's servers are asked, as the system does it; for
-// other servers it is absolute.
+//   - A Client sends at most one query per second for each name and record type. The limit also
+//     covers failover to another server, TCP retries and services that share a target. To keep
+//     the limit across a deployment, the caller must use only one Client at a time.
+//   - A failure is never reported as "no backends". Any reply that is not complete, trustworthy
+//     and a match for the query results in [Failure].
+//   - The same records give the same result, in whichever order the server lists them.
+//
+// DNSSEC is not validated, so the servers and the network path to them must be trusted. With the
+// system's servers, the search list in resolv.conf applies. With explicit servers, names are
+// absolute.
 package dns
 
 import (
@@ -24,16 +27,16 @@ import (
 	mdns "github.com/miekg/dns"
 )
 
-// Outcome says what an answer is worth.
+// Outcome classifies a [Result].
 type Outcome int
 
-// The outcomes. Only the first three say anything about backends.
+// The outcomes of [Client.Ask]. Only the first three carry information about backends.
 const (
 	Answer  Outcome = iota + 1 // every target has an address
-	Partial                    // some target has none, see Result.Gaps
-	Empty                      // the zone says that there is no such service: the SRV target is "."
-	Absent                     // NXDOMAIN or no SRV record; believe it when it comes twice in a row
-	Failure                    // nobody knows: SERVFAIL, REFUSED, silence, garbage, a cut answer, no server
+	Partial                    // some target has no address; see Result.Gaps
+	Empty                      // the service explicitly has no backends: the SRV target is "."
+	Absent                     // NXDOMAIN or no SRV record; trust it only if it occurs twice in a row
+	Failure                    // SERVFAIL, REFUSED, timeout, malformed or truncated reply, or no server
 )
 
 func (o Outcome) String() string {
@@ -52,84 +55,90 @@ func (o Outcome) String() string {
 	return "unknown"
 }
 
-// Target is one backend that DNS names: one address of one SRV target.
+// Target is one backend: one address of one SRV target.
 type Target struct {
-	// Name is unique among the targets of an answer and fits the pattern of names.
+	// Name is a valid Muster backend name that is unique among the targets of a result.
 	Name string
-	// Host is the SRV target this is an address of, with its port: "mgs0.rack.internal:12225". It is what [Merge] knows
-	// a target by, so keep it with the target.
+	// Host is the host name and port of the SRV target, as in "web0.example.org:8080". [Merge]
+	// identifies targets by Host, so callers must store it with the target.
 	Host string
 	// Address is "host:port", IPv6 in brackets.
 	Address          string
 	Priority, Weight uint16
 }
 
-// Gap is what an answer does not tell: addresses of a target that could not be had. [Merge] closes it with the last ones.
+// Gap is an SRV target of which some or all addresses could not be resolved. [Merge] fills the gap
+// with the target's previous addresses.
 type Gap struct {
 	Host             string // as in Target
 	Priority, Weight uint16
-	// Type is the address record type that failed while the other gave addresses, "AAAA" or "A". It is "" when there is
-	// no address at all, because of a failure or because the target has none.
+	// Type is the record type, "AAAA" or "A", whose query failed while the other type returned
+	// addresses. It is "" if the target has no address at all, whether or not a query failed.
 	Type string
 }
 
-// Result is what one Ask found out.
+// Result is the result of one call to [Client.Ask].
 type Result struct {
 	Outcome Outcome
 	Targets []Target // sorted by priority, then name
 	Gaps    []Gap    // sorted by host
-	// At is when the SRV answer came: the age of the result counts from here. For a Failure it is when that was known.
+	// At is when the SRV reply arrived, or when a Failure was detected. The result's age counts
+	// from At.
 	At time.Time
-	// TTL is for how long the answer holds, counted from At, 1 s to 60 s: the smallest TTL of the records it is made of.
-	// For Empty and Absent it is at most 5 s. A Failure has none.
+	// TTL is how long the result is valid after At: the smallest TTL of its records, clamped to
+	// between 1 s and 60 s. It is at most 5 s for Empty and Absent, and 0 for Failure.
 	TTL time.Duration
-	// Took is how long ago At was when Ask returned: addresses may take a while. Next counts it in.
+	// Took is the time from At until Ask returned, which is spent resolving addresses. [Next]
+	// subtracts it from the TTL.
 	Took time.Duration
-	// Reason says what went wrong, for an operator: at most 300 bytes of printable text. An Answer without gaps has none.
+	// Reason describes any problem for operators, in at most 300 bytes of printable text. It is
+	// empty for an Answer without gaps.
 	Reason string
 }
 
-// Bounds of what TTLs count for.
+// Bounds to which the TTLs of records are clamped.
 const (
 	minTTL      = time.Second
 	maxTTL      = time.Minute
-	maxEmptyTTL = 5 * time.Second
+	maxEmptyTTL = 5 * time.Second // for negative answers
 )
 
-// DefaultTimeout of one query. A backend list is called stale 2 s after its TTL: with this timeout one lost packet or one
-// dead server is made good before.
+// DefaultTimeout is the default timeout of one query. A backend list becomes stale shortly after
+// its TTL, and this timeout leaves time to recover from one lost packet or dead server before then.
 const DefaultTimeout = time.Second
 
-// Config of a Client; the zero value is ready to use.
+// Config configures a [Client]. The zero value is ready to use.
 type Config struct {
 	// Timeout is how long one server may take for one query. 0 is DefaultTimeout.
 	Timeout time.Duration
-	// May is asked right before a query leaves; if it says no, the query stays and its Ask is a Failure. nil always says
-	// yes. A process that was stopped for a while must not go on where it was.
+	// May is called immediately before each query is sent. If it returns false, the query is not
+	// sent and fails. Callers use it to stop a process that was paused and has lost its leadership
+	// in the meantime. A nil May allows all queries.
 	May func() bool
 	// ResolvConf is the file that names the system's servers. "" is /etc/resolv.conf.
 	ResolvConf string
 }
 
-// Client asks DNS servers. One serves all services of a process, since it keeps the pace of its questions and shares
-// answers between services. Any number of goroutines may use it. It has nothing to close.
+// Client sends DNS queries. Use one Client for all services of a process, because it enforces the
+// rate limit and shares replies between services. It is safe for concurrent use and does not need
+// to be closed.
 type Client struct {
 	timeout    time.Duration
 	resolvConf string
 	exchange   transport
-	may        func() bool
+	maySend    func() bool
 	slots      chan struct{} // bounds how many sockets are open at once
 
 	mu        sync.Mutex
-	questions map[key]*question
-	swept     time.Time
-	preferred map[string]string // list of servers → the one that answered last
+	questions map[key]*question // rate limit and cache, by name and record type
+	lastSweep time.Time         // when unused questions were last removed
+	preferred map[string]string // space-separated server list to the server that last replied
 }
 
-// maxSockets leaves room under the usual limit of 1,024 open files.
+// maxSockets stays well below the usual limit of 1,024 open files.
 const maxSockets = 256
 
-// New makes a client.
+// New returns a Client with the given configuration.
 func New(cfg Config) *Client {
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = DefaultTimeout
@@ -138,60 +147,63 @@ func New(cfg Config) *Client {
 		cfg.ResolvConf = "/etc/resolv.conf"
 	}
 	return &Client{
-		timeout: cfg.Timeout, resolvConf: cfg.ResolvConf, exchange: overNetwork, may: cfg.May, slots: make(chan struct{}, maxSockets),
+		timeout: cfg.Timeout, resolvConf: cfg.ResolvConf, exchange: socketTransport, maySend: cfg.May, slots: make(chan struct{}, maxSockets),
 		questions: map[key]*question{}, preferred: map[string]string{},
 	}
 }
 
-// Ask asks once which backends name has. It asks the servers ("[::1]:5353", see [CheckServer]) in their order, beginning
-// with the one that answered last, until one answers; without any, those of resolv.conf, which is read each time. Its search list
-// and ndots then count for a name that does not end with a dot.
+// Ask resolves the backends of an SRV name once. It tries the servers (such as "[::1]:5353"; see
+// [CheckServer]) in order until one answers, starting with the server that answered last. If
+// servers is empty, Ask rereads resolv.conf and uses its servers, and applies its search list and
+// ndots option to a name without a trailing dot.
 //
-// It may take several seconds, for it waits until each question may be asked again; an end of ctx is a Failure. Two
-// callers who ask the same at once share one answer, as do those who come within a second of it.
+// Ask may take several seconds because of the rate limit. If ctx is canceled, the result is a
+// Failure. Calls for the same name share one reply if they are concurrent or follow within a
+// second.
 func (c *Client) Ask(ctx context.Context, name string, servers []string) Result {
 	if err := CheckName(name); err != nil {
-		return failure("the name to ask for is no DNS name")
+		return failure("the service's name is not a valid DNS name")
 	}
 	names := []string{mdns.CanonicalName(name)}
 	if len(servers) == 0 {
-		s := readSystem(c.resolvConf)
+		s := readResolvConf(c.resolvConf)
 		if servers = s.servers; len(servers) == 0 {
-			return failure("no DNS server is named in " + c.resolvConf)
+			return failure("no DNS server is configured in " + c.resolvConf)
 		}
-		names = s.names(name)
+		names = s.searchNames(name)
 	}
 	r := c.search(ctx, names, servers)
 	r.Took = time.Since(r.At)
 	return r
 }
 
-// service makes the result of SRV records.
-func (c *Client) service(ctx context.Context, srv reply, servers []string) Result {
+// resolveTargets resolves the targets of a successful SRV reply and builds the Result.
+func (c *Client) resolveTargets(ctx context.Context, srv reply, servers []string) Result {
 	hosts := srv.hosts()
 	if len(hosts) == 0 {
-		return Result{Outcome: Empty, At: srv.at, TTL: clamp(srv.ttl, maxEmptyTTL), Reason: "the zone says that there is no such service"}
+		return Result{Outcome: Empty, At: srv.at, TTL: clampTTL(srv.ttl, maxEmptyTTL), Reason: "the zone marks the service as unavailable (SRV target is a dot)"}
 	}
-	return assemble(srv, c.addresses(ctx, srv, hosts, servers))
+	return buildResult(srv, c.resolveAddresses(ctx, srv, hosts, servers))
 }
 
 func failure(reason string) Result {
-	return Result{Outcome: Failure, At: time.Now(), Reason: bounded(reason)}
+	return Result{Outcome: Failure, At: time.Now(), Reason: truncateReason(reason)}
 }
 
-// addresses asks for the addresses of all hosts at once.
+// resolveAddresses resolves the AAAA and A records of all hosts concurrently.
 //
-// Addresses that came with the SRV answer are taken instead, family by family: they are from the server that is believed
-// anyway, and a server adds a set of records whole or not at all.
-func (c *Client) addresses(ctx context.Context, srv reply, hosts []string, servers []string) map[key]reply {
-	// A target that does not resolve must not hold the others up for so long that they become stale: long enough for
-	// one server that is silent and another that answers.
-	ctx, cancel := context.WithTimeout(ctx, spacing+c.timeout/2)
+// It sends no query for a host and record type that the SRV reply's additional section (glue)
+// already covers. Glue comes from the same trusted server, and a server includes a record set
+// either completely or not at all.
+func (c *Client) resolveAddresses(ctx context.Context, srv reply, hosts []string, servers []string) map[key]reply {
+	// A target that does not resolve must not delay the others until they become stale. The timeout
+	// is just long enough for one server to time out and a second one to answer.
+	ctx, cancel := context.WithTimeout(ctx, queryInterval+c.timeout/2)
 	defer cancel()
 	var (
-		mu    sync.Mutex
-		wait  sync.WaitGroup
-		known = map[key]reply{}
+		mu      sync.Mutex
+		wg      sync.WaitGroup
+		replies = map[key]reply{}
 	)
 	for _, host := range hosts {
 		for _, qtype := range addressTypes {
@@ -199,24 +211,25 @@ func (c *Client) addresses(ctx context.Context, srv reply, hosts []string, serve
 			if glue, ok := srv.glue[k]; ok {
 				glue.at = srv.at
 				mu.Lock()
-				known[k] = glue
+				replies[k] = glue
 				mu.Unlock()
 				continue
 			}
-			wait.Go(func() {
+			wg.Go(func() {
 				r := c.resolve(ctx, k, servers)
 				mu.Lock()
-				known[k] = r
+				replies[k] = r
 				mu.Unlock()
 			})
 		}
 	}
-	wait.Wait()
-	return known
+	wg.Wait()
+	return replies
 }
 
-// order are the servers to try, the one that answered last first.
-func (c *Client) order(servers []string, list string) []string {
+// serverOrder rotates servers so that the one that answered last comes first. list is the key of
+// servers in c.preferred.
+func (c *Client) serverOrder(servers []string, list string) []string {
 	c.mu.Lock()
 	first := slices.Index(servers, c.preferred[list])
 	c.mu.Unlock()
@@ -226,7 +239,7 @@ func (c *Client) order(servers []string, list string) []string {
 	return slices.Concat(servers[first:], servers[:first])
 }
 
-func (c *Client) prefer(server, list string) {
+func (c *Client) setPreferred(server, list string) {
 	c.mu.Lock()
 	c.preferred[list] = server
 	c.mu.Unlock()

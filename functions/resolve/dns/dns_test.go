@@ -41,7 +41,8 @@ var (
 	gap1 = dns.Gap{Host: "mgs1.rack.internal:12225", Weight: 2}
 )
 
-// outcomes: what the server does, and what is made of it. Reasons name the server as ADDR.
+// outcomes maps each server behaviour to the expected Result. In reasons, ADDR is the server's
+// address.
 var outcomes = map[string]struct {
 	zone   []string
 	script map[string]dnstest.Reply // "name type", replaces what the zone says
@@ -105,7 +106,7 @@ var outcomes = map[string]struct {
 	},
 	"the zone says that there is no service": {
 		zone: []string{mgs + ". 30 IN SRV 0 0 0 ."},
-		want: dns.Result{Outcome: dns.Empty, TTL: 5 * time.Second, Reason: "the zone says that there is no such service"},
+		want: dns.Result{Outcome: dns.Empty, TTL: 5 * time.Second, Reason: "the zone marks the service as unavailable (SRV target is a dot)"},
 	},
 	"NXDOMAIN": {
 		script: map[string]dnstest.Reply{mgs + " SRV": dnstest.NXDomain(2)},
@@ -199,7 +200,7 @@ var outcomes = map[string]struct {
 	},
 	"absence without its question": {
 		script: map[string]dnstest.Reply{mgs + " SRV": dnstest.WithoutQuestion(dnstest.NXDomain(1))},
-		want:   dns.Result{Outcome: dns.Failure, Reason: "an answer without its question from ADDR"},
+		want:   dns.Result{Outcome: dns.Failure, Reason: "reply without a question section from ADDR"},
 	},
 	"a refusal without its question": {
 		script: map[string]dnstest.Reply{mgs + " SRV": dnstest.WithoutQuestion(dnstest.Refused())},
@@ -214,7 +215,7 @@ var outcomes = map[string]struct {
 	},
 	"an alias of itself": {
 		script: map[string]dnstest.Reply{mgs + " SRV": dnstest.Records(mgs + ". 5 IN CNAME a.internal."), "a.internal SRV": dnstest.Records("a.internal. 5 IN CNAME " + mgs + ".")},
-		want:   dns.Result{Outcome: dns.Failure, Reason: "an alias without its records from ADDR"},
+		want:   dns.Result{Outcome: dns.Failure, Reason: "CNAME without the records of its target from ADDR"},
 	},
 	"an address that no client can use": {
 		zone: []string{srv0, srv1, aaaa0, "mgs1.rack.internal. 5 IN A 224.0.0.1"},
@@ -227,7 +228,7 @@ var outcomes = map[string]struct {
 	},
 }
 
-// untimed leaves out when it was heard.
+// untimed ignores the timing fields when comparing results.
 var untimed = cmpopts.IgnoreFields(dns.Result{}, "At", "Took")
 
 func TestOutcomes(t *testing.T) {
@@ -275,7 +276,7 @@ func ExampleClient_Ask() {
 	// mgs0 [fd00:1122::1]:12225
 }
 
-// exampleTB lets an example start a server, which then lasts as long as the test program.
+// exampleTB lets an example start a server, which then runs until the test binary exits.
 type exampleTB struct{ testing.TB }
 
 func (exampleTB) Helper()               {}

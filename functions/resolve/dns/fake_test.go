@@ -10,21 +10,22 @@ import (
 	mdns "github.com/miekg/dns"
 )
 
-// fakeDNS stands for servers without a network, so that time is the test's own. serve returns nil to stay silent.
+// fakeDNS simulates DNS servers without a network, so that tests can run in fake time. serve
+// returns nil to simulate a timeout.
 type fakeDNS struct {
 	serve func(server, network string, query *mdns.Msg) *mdns.Msg
 
-	mu   sync.Mutex
-	seen []sighting
+	mu      sync.Mutex
+	queries []loggedQuery
 }
 
-type sighting struct {
+type loggedQuery struct {
 	key             key
 	server, network string
 	at              time.Time
 }
 
-func (f *fakeDNS) exchange(ctx context.Context, network, server string, packet []byte, take func([]byte) bool) (time.Time, error) {
+func (f *fakeDNS) exchange(ctx context.Context, network, server string, packet []byte, accept func([]byte) bool) (time.Time, error) {
 	query := new(mdns.Msg)
 	if err := query.Unpack(packet); err != nil {
 		return time.Time{}, err
@@ -32,28 +33,28 @@ func (f *fakeDNS) exchange(ctx context.Context, network, server string, packet [
 	q := query.Question[0]
 	sent := time.Now()
 	f.mu.Lock()
-	f.seen = append(f.seen, sighting{key{q.Name, q.Qtype}, server, network, sent})
+	f.queries = append(f.queries, loggedQuery{key{q.Name, q.Qtype}, server, network, sent})
 	f.mu.Unlock()
 	m := f.serve(server, network, query)
 	if m == nil {
 		<-ctx.Done()
 		return sent, ctx.Err()
 	}
-	time.Sleep(time.Millisecond) // the way there and back
+	time.Sleep(time.Millisecond) // round-trip time
 	p, err := m.Pack()
 	if err != nil {
 		return sent, err
 	}
-	take(p)
+	accept(p)
 	return sent, nil
 }
 
-// asked says what was asked for a type, as "server network" with whole milliseconds since start.
-func (f *fakeDNS) asked(start time.Time, qtype uint16) string {
+// queryLog formats the queries of one type as "server network ms", with ms counted from start.
+func (f *fakeDNS) queryLog(start time.Time, qtype uint16) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var all []string
-	for _, s := range f.seen {
+	for _, s := range f.queries {
 		if s.key.qtype == qtype {
 			all = append(all, fmt.Sprintf("%s %s %d", s.server, s.network, s.at.Sub(start).Milliseconds()))
 		}
@@ -68,7 +69,7 @@ func newFake(serve func(server, network string, query *mdns.Msg) *mdns.Msg) (*Cl
 	return c, f
 }
 
-// zone answers like a server that has these records and no others.
+// zone replies like a recursive server that has exactly the given records.
 func zone(query *mdns.Msg, records ...string) *mdns.Msg {
 	m := new(mdns.Msg)
 	m.SetReply(query)
@@ -90,6 +91,7 @@ func fail(query *mdns.Msg, code int) *mdns.Msg {
 	return m.SetRcode(query, code)
 }
 
-func one(query *mdns.Msg) *mdns.Msg {
+// sharedTargetZone serves the SRV names a.x and b.x, which both point to the target t.x.
+func sharedTargetZone(query *mdns.Msg) *mdns.Msg {
 	return zone(query, "a.x. 3 IN SRV 0 0 80 t.x.", "b.x. 3 IN SRV 0 0 80 t.x.", "t.x. 3 IN A 192.0.2.1")
 }

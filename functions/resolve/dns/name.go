@@ -8,7 +8,10 @@ import (
 	"strings"
 )
 
-// Lengths of a DNS name as it is written, without the last dot: 255 bytes with the length bytes and the root (RFC 1035).
+// This file validates DNS names and server addresses, and derives backend names from SRV targets.
+
+// Length limits of a DNS name in text form, without the trailing dot. 253 characters correspond to
+// the 255 bytes of the wire format (RFC 1035).
 const (
 	maxDomain = 253
 	maxLabel  = 63
@@ -16,8 +19,9 @@ const (
 
 var errName = errors.New("not a DNS name: labels of 1 to 63 letters, digits, _ or -, joined by dots, 253 characters at most")
 
-// CheckName tells whether an SRV name can be asked for, with or without the last dot. Names that are not ASCII letters,
-// digits, underscores and hyphens are refused although DNS could carry them. The error does not repeat the name.
+// CheckName validates an SRV name, with or without a trailing dot. Labels may contain only ASCII
+// letters, digits, underscores and hyphens, although DNS allows more. The error does not include
+// the name.
 func CheckName(name string) error {
 	name = strings.TrimSuffix(name, ".")
 	if len(name) > maxDomain {
@@ -33,8 +37,9 @@ func CheckName(name string) error {
 
 var errServer = errors.New("not the address of a DNS server: an IP address and a port, IPv6 in brackets, as in [::1]:53")
 
-// CheckServer tells whether addr can be asked: an IP literal with a port, IPv6 in brackets. A host name is refused, for
-// it would need another DNS to be found. The error does not repeat the address.
+// CheckServer validates the address of a DNS server: an IP literal and a port, with IPv6 in
+// brackets. Host names are rejected, because resolving them would need another DNS server. The
+// error does not include the address.
 func CheckServer(addr string) error {
 	a, err := netip.ParseAddrPort(addr)
 	if err != nil || a.Port() == 0 || a.Addr().IsUnspecified() || a.Addr().IsMulticast() ||
@@ -54,45 +59,48 @@ func alphanumeric(r rune) bool {
 // maxName is the length of the longest backend name.
 const maxName = 64
 
-// giveNames names targets that differ in host or address. A name is the first label of the host, as short as it can be:
-// where several would get the same, all of them get a longer one. So it depends on the set of targets alone.
-func giveNames(targets []Target) {
+// assignNames gives each target a unique Name; the targets must differ in host or address. Every
+// target starts at level 0, the first label of its host. While several targets have the same name,
+// all of them move to the next level, which has a more specific suffix. The names therefore depend
+// only on the set of targets, not on their order.
+func assignNames(targets []Target) {
 	level := make([]int, len(targets))
 	for {
-		holders := map[string][]int{}
+		byName := map[string][]int{}
 		for i := range targets {
-			targets[i].Name = candidate(targets[i], level[i])
-			holders[targets[i].Name] = append(holders[targets[i].Name], i)
+			targets[i].Name = candidateName(targets[i], level[i])
+			byName[targets[i].Name] = append(byName[targets[i].Name], i)
 		}
-		again := false
-		for _, same := range holders {
-			if len(same) == 1 {
+		changed := false
+		for _, indexes := range byName {
+			if len(indexes) == 1 {
 				continue
 			}
-			for _, i := range same {
+			for _, i := range indexes {
 				if level[i] < lastLevel {
 					level[i]++
-					again = true
+					changed = true
 				}
 			}
 		}
-		if !again {
+		if !changed {
 			return
 		}
 	}
 }
 
-// lastLevel is unique but for a collision of 128 bits of SHA-256.
+// lastLevel is the highest naming level. Its names are unique unless 128 bits of SHA-256 collide.
 const lastLevel = 5
 
-// candidate is the name of a target by its level: mgs0, mgs0-v6, mgs0-80, mgs0-80-v6, mgs0-1f2e3d4c, and with more digits.
-func candidate(t Target, level int) string {
+// candidateName returns the name of a target at a level. For web0.example.org:80 with an IPv6
+// address, the levels are web0, web0-v6, web0-80, web0-80-v6, and web0 with a short or long hash.
+func candidateName(t Target, level int) string {
 	host, port := t.Host, ""
 	if i := strings.LastIndexByte(host, ':'); i >= 0 {
 		host, port = host[:i], host[i+1:]
 	}
 	version := "-v4"
-	if family(t.Address) == "AAAA" {
+	if recordType(t.Address) == "AAAA" {
 		version = "-v6"
 	}
 	sum := sha256.Sum256([]byte(t.Host + " " + t.Address))
@@ -103,7 +111,7 @@ func candidate(t Target, level int) string {
 	return label[:min(len(label), maxName-len(suffix))] + suffix
 }
 
-// nameLabel is the first label of a host made to fit the pattern of names.
+// nameLabel converts the first label of host into a valid backend name.
 func nameLabel(host string) string {
 	label, _, _ := strings.Cut(host, ".")
 	label = strings.Map(func(r rune) rune {

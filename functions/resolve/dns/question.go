@@ -9,248 +9,262 @@ import (
 	mdns "github.com/miekg/dns"
 )
 
-// spacing is between two queries of one question, from the end of sending one to the beginning of the next. It is more than
-// the second that is allowed, so that a server that is slow to read does not see two within one.
-const spacing = 1100 * time.Millisecond
+// This file resolves a single question, that is, one name and record type. It implements the
+// per-question rate limit, the reply cache, server failover and the TCP and EDNS fallbacks.
 
-// pause is how long a question that was last sent at sent has to wait at now.
-func pause(sent, now time.Time) time.Duration {
+// queryInterval is the minimum time between two queries for one question, measured from the end of
+// one send to the start of the next. The package guarantees one second. The margin ensures that a
+// server that is slow to read still never receives two queries within a second.
+const queryInterval = 1100 * time.Millisecond
+
+// rateLimitDelay returns how long to wait at time now if the last query was sent at time sent.
+func rateLimitDelay(sent, now time.Time) time.Duration {
 	if sent.IsZero() {
 		return 0
 	}
-	return min(spacing, max(0, spacing-now.Sub(sent)))
+	return min(queryInterval, max(0, queryInterval-now.Sub(sent)))
 }
 
-// rememberTCP is for how long a server whose answer did not fit over UDP is asked over TCP at once: asking over UDP first
-// would cost a second query and the wait before it each time.
+// rememberTCP is how long queries go directly over TCP after a server has truncated a UDP reply.
+// Trying UDP first would cost an extra query and an extra queryInterval every time.
 const rememberTCP = 10 * time.Minute
 
-// shareSRV is for how long an SRV answer serves others that ask: less than the spacing, so that it never delays a query that
-// may be sent.
-const shareSRV = time.Second
+// srvCacheTime is how long an SRV reply is reused for other callers. It is less than queryInterval,
+// so the cache never suppresses a query that the rate limit would allow.
+const srvCacheTime = time.Second
 
-// restSilent is for how long the addresses of a target are not asked for after silence. Each time costs the whole service
-// the time of the timeout; with two such rounds in a row, the next answer would come too late for a TTL of 1 s.
-const restSilent = 4 * time.Second
+// timeoutCacheTime is how long an address query is not repeated after it has timed out. Each
+// timeout delays the result of the whole service, and two such delays in a row would make a result
+// with a TTL of 1 s stale.
+const timeoutCacheTime = 4 * time.Second
 
-// key names a question. The name is in canonical form: absolute, lower case.
+// key identifies a question. The name is in canonical form: absolute and lower case.
 type key struct {
 	name  string
 	qtype uint16
 }
 
-// question is what is known of one name and record type, whatever servers are asked.
+// question is the client's state for one name and record type, across all servers.
 type question struct {
-	turn chan struct{} // held by whoever asks it
-	// Under the turn:
-	sent  time.Time            // when it was last sent to any server
-	heard map[string]heard     // list of servers → what they said last
-	tcp   map[string]time.Time // server → until when it is asked over TCP
-	plain map[string]bool      // servers that are asked without EDNS, until they fail
-	users int                  // how many hold it; under Client.mu
+	refs int // callers between acquire and release; guarded by Client.mu
+
+	lock     chan struct{}          // cancelable mutex, held while querying; guards the fields below
+	lastSent time.Time              // when a query was last sent to any server
+	cache    map[string]cachedReply // by space-separated server list
+	tcpUntil map[string]time.Time   // by server: use TCP until this time
+	noEDNS   map[string]bool        // by server: omit EDNS until a query fails
 }
 
-// heard is the last outcome of a question.
-type heard struct {
+// cachedReply is the latest reply to a question.
+type cachedReply struct {
 	reply reply
-	until time.Time // until then it is told again without asking
+	until time.Time // the reply is reused without a query until this time
 }
 
-// use returns the question and keeps it from being swept until drop.
-func (c *Client) use(k key, now time.Time) *question {
+// acquire returns the state for k, creating it if needed, and protects it from sweep until release.
+func (c *Client) acquire(k key, now time.Time) *question {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.sweep(now)
 	q := c.questions[k]
 	if q == nil {
-		q = &question{turn: make(chan struct{}, 1), heard: map[string]heard{}, tcp: map[string]time.Time{}, plain: map[string]bool{}}
+		q = &question{lock: make(chan struct{}, 1), cache: map[string]cachedReply{}, tcpUntil: map[string]time.Time{}, noEDNS: map[string]bool{}}
 		c.questions[k] = q
 	}
-	q.users++
+	q.refs++
 	return q
 }
 
-func (c *Client) drop(q *question) {
+func (c *Client) release(q *question) {
 	c.mu.Lock()
-	q.users--
+	q.refs--
 	c.mu.Unlock()
 }
 
-// sweep forgets, once a minute, the questions that were not asked for longer than any answer holds. It also forgets which
-// servers were preferred, so that the first one is tried again after an outage.
+// sweep removes unused questions whose last query is older than any cached reply can be. It also
+// resets the preferred servers, so that the first server is tried again after an outage. It runs at
+// most once a minute. c.mu must be held.
 func (c *Client) sweep(now time.Time) {
-	if now.Sub(c.swept) < time.Minute {
+	if now.Sub(c.lastSweep) < time.Minute {
 		return
 	}
-	c.swept = now
+	c.lastSweep = now
 	clear(c.preferred)
 	for k, q := range c.questions {
-		if q.users == 0 && now.Sub(q.sent) > 2*maxTTL {
+		if q.refs == 0 && now.Sub(q.lastSent) > 2*maxTTL {
 			delete(c.questions, k)
 		}
 	}
 }
 
-// resolve answers a question. Where servers tell no more than another name for it, as those do that ask no others, that is asked for.
+// resolve resolves a question. If a server returns only a CNAME, as non-recursive servers do,
+// resolve follows the alias with further queries.
 func (c *Client) resolve(ctx context.Context, k key, servers []string) reply {
-	r := c.answer(ctx, k, servers)
-	for aliases := 1; r.next != "" && r.next != k.name && aliases <= maxAliases; aliases++ {
+	r := c.cachedQuery(ctx, k, servers)
+	for aliases := 1; r.aliasTarget != "" && r.aliasTarget != k.name && aliases <= maxAliases; aliases++ {
 		ttl := r.ttl
-		r = c.answer(ctx, key{r.next, k.qtype}, servers)
+		r = c.cachedQuery(ctx, key{r.aliasTarget, k.qtype}, servers)
 		r.ttl = min(r.ttl, ttl)
 	}
 	return r
 }
 
-// answer answers a question: from what was heard while that holds, else by asking. Callers who wait for one question
-// take the outcome of the one who asks, good or bad: it is newer than their wish.
-func (c *Client) answer(ctx context.Context, k key, servers []string) reply {
-	came := time.Now()
-	q := c.use(k, came)
-	defer c.drop(q)
+// cachedQuery returns the cached reply to a question if it is still valid, and queries the servers
+// otherwise. A caller that had to wait for a concurrent query uses that query's reply, even a
+// failure, because the reply is newer than the call.
+func (c *Client) cachedQuery(ctx context.Context, k key, servers []string) reply {
+	calledAt := time.Now()
+	q := c.acquire(k, calledAt)
+	defer c.release(q)
 	select {
-	case q.turn <- struct{}{}:
-		defer func() { <-q.turn }()
+	case q.lock <- struct{}{}:
+		defer func() { <-q.lock }()
 	case <-ctx.Done():
-		return gaveUp()
+		return abortedReply()
 	}
 	list := strings.Join(servers, " ")
-	if h, ok := q.heard[list]; ok && (h.reply.at.After(came) || time.Now().Before(h.until)) {
-		return h.reply
+	if cached, ok := q.cache[list]; ok && (cached.reply.at.After(calledAt) || time.Now().Before(cached.until)) {
+		return cached.reply
 	}
-	r := c.ask(ctx, q, k, servers, list)
-	if !r.cut {
-		q.heard[list] = heard{r, r.shared(k.qtype)}
+	r := c.queryServers(ctx, q, k, servers, list)
+	if !r.aborted {
+		q.cache[list] = cachedReply{r, r.cacheUntil(k.qtype)}
 	}
 	return r
 }
 
-// shared is until when a reply may be told again without asking. That of an SRV question holds for a moment only and only
-// when it has records: absence counts when it was heard twice, and the caller asks when a TTL is over.
-func (r reply) shared(qtype uint16) time.Time {
+// cacheUntil returns until when reply r may be reused. SRV replies are cached only briefly, because
+// the caller already schedules its queries by TTL. Negative SRV replies are not cached, because the
+// caller needs two independent ones before it trusts them.
+func (r reply) cacheUntil(qtype uint16) time.Time {
 	switch {
 	case r.kind == found && qtype == mdns.TypeSRV:
-		return r.at.Add(shareSRV)
+		return r.at.Add(srvCacheTime)
 	case r.kind == found:
-		// Not to the very end: whoever takes it would have to ask again at once.
-		return r.at.Add(max(minTTL, clamp(r.ttl, maxTTL)-minTTL))
+		// Expire the entry a second early. A caller that received a nearly expired reply would have
+		// to query again immediately.
+		return r.at.Add(max(minTTL, clampTTL(r.ttl, maxTTL)-minTTL))
 	case r.kind == absent && qtype != mdns.TypeSRV:
-		return r.at.Add(clamp(r.ttl, maxEmptyTTL))
-	case r.silent && qtype != mdns.TypeSRV:
-		return r.at.Add(restSilent)
+		return r.at.Add(clampTTL(r.ttl, maxEmptyTTL))
+	case r.timedOut && qtype != mdns.TypeSRV:
+		return r.at.Add(timeoutCacheTime)
 	}
 	return time.Time{}
 }
 
-// ask asks the servers one after the other until one answers. A single one that stays silent is asked twice: one lost
-// packet is not an outage.
-func (c *Client) ask(ctx context.Context, q *question, k key, servers []string, list string) reply {
+// queryServers tries the servers in turn until one answers. If there is only one server and it
+// times out, it is tried a second time, because one lost packet is not an outage. list is the
+// space-separated form of servers.
+func (c *Client) queryServers(ctx context.Context, q *question, k key, servers []string, list string) reply {
 	var (
-		why    []string
-		silent = false
-		alias  reply
+		reasons  []string
+		timedOut = false
+		alias    reply
 	)
-	tried := c.order(servers, list)
-	for i := 0; i < len(tried); i++ {
-		r := c.askServer(ctx, q, k, tried[i])
-		if r.kind != broken {
-			c.prefer(tried[i], list)
+	order := c.serverOrder(servers, list)
+	for i := 0; i < len(order); i++ {
+		r := c.queryServer(ctx, q, k, order[i])
+		if r.kind != failed {
+			c.setPreferred(order[i], list)
 			return r
 		}
-		if r.cut {
-			if len(why) == 0 {
+		if r.aborted {
+			if len(reasons) == 0 {
 				return r
 			}
-			break // what a server did before tells more
+			break // The failures of the earlier servers are more informative.
 		}
-		silent = silent || r.silent
-		if r.next != "" {
+		timedOut = timedOut || r.timedOut
+		if r.aliasTarget != "" {
 			alias = r
 		}
-		if !slices.Contains(why, r.reason) {
-			why = append(why, r.reason)
+		if !slices.Contains(reasons, r.reason) {
+			reasons = append(reasons, r.reason)
 		}
-		if r.silent && i == 0 && len(servers) == 1 {
-			tried = []string{tried[0], tried[0]}
+		if r.timedOut && i == 0 && len(servers) == 1 {
+			order = []string{order[0], order[0]}
 		}
 	}
-	r := brokenf("%s", strings.Join(why, "; "))
-	r.at, r.silent, r.next, r.ttl = time.Now(), silent, alias.next, alias.ttl
+	r := failedf("%s", strings.Join(reasons, "; "))
+	r.at, r.timedOut, r.aliasTarget, r.ttl = time.Now(), timedOut, alias.aliasTarget, alias.ttl
 	return r
 }
 
-// askServer asks one server, over TCP if the answer does not fit otherwise, and without EDNS if the server does not know it.
-func (c *Client) askServer(ctx context.Context, q *question, k key, server string) reply {
+// queryServer queries one server. It retries over TCP if the reply is truncated, and without EDNS
+// if the server does not support EDNS.
+func (c *Client) queryServer(ctx context.Context, q *question, k key, server string) reply {
 	for {
-		tcp, network := time.Now().Before(q.tcp[server]), "udp"
+		tcp, network := time.Now().Before(q.tcpUntil[server]), "udp"
 		if tcp {
 			network = "tcp"
 		}
-		r := c.send(ctx, q, newQuery(k, !q.plain[server]), network, server)
+		r := c.send(ctx, q, newQuery(k, !q.noEDNS[server]), network, server)
 		switch {
-		case r.kind == older: // never the answer to a query without
-			q.plain[server] = true
+		case r.kind == ednsUnsupported: // This cannot loop: it occurs only for queries with EDNS.
+			q.noEDNS[server] = true
 			continue
 		case r.kind == truncated && !tcp:
-			q.tcp[server] = time.Now().Add(rememberTCP)
+			q.tcpUntil[server] = time.Now().Add(rememberTCP)
 			continue
 		case r.kind == truncated:
-			r = brokenf("truncated answer over TCP from %s", server)
+			r = failedf("truncated answer over TCP from %s", server)
 		}
-		if r.kind == broken {
-			delete(q.tcp, server) // the answer may fit again, and the server be another one, so begin as usual next time
-			delete(q.plain, server)
+		if r.kind == failed {
+			// The reply may have shrunk or the server may have been replaced, so start with UDP and
+			// EDNS again next time.
+			delete(q.tcpUntil, server)
+			delete(q.noEDNS, server)
 		}
 		return r
 	}
 }
 
-// send sends one query when the question may be asked again, and reads what comes.
+// send waits for the rate limit and a free socket, sends one query and parses the reply.
 func (c *Client) send(ctx context.Context, q *question, query *mdns.Msg, network, server string) reply {
-	if !sleep(ctx, pause(q.sent, time.Now())) {
-		return gaveUp()
+	if !sleep(ctx, rateLimitDelay(q.lastSent, time.Now())) {
+		return abortedReply()
 	}
 	select {
 	case c.slots <- struct{}{}:
 		defer func() { <-c.slots }()
 	case <-ctx.Done():
-		return gaveUp()
+		return abortedReply()
 	}
 	packet, err := query.Pack()
 	if err != nil {
-		return brokenf("the question cannot be written")
+		return failedf("cannot encode the query")
 	}
 	var got reply
-	unread := 0
-	limited, cancel := context.WithTimeout(ctx, c.timeout)
+	ignored := 0
+	queryCtx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	if c.may != nil && !c.may() {
-		return gaveUp()
+	if c.maySend != nil && !c.maySend() {
+		return abortedReply()
 	}
-	sent, err := c.exchange(limited, network, server, packet, func(p []byte) bool {
-		got = read(query, p)
-		if got.kind == foreign {
-			unread++
+	sent, err := c.exchange(queryCtx, network, server, packet, func(p []byte) bool {
+		got = parseReply(query, p)
+		if got.kind == unrelated {
+			ignored++
 		}
-		return got.kind != foreign
+		return got.kind != unrelated
 	})
 	if !sent.IsZero() {
-		q.sent = sent
+		q.lastSent = sent
 	}
-	if err != nil || got.kind == 0 || got.kind == foreign {
+	if err != nil || got.kind == 0 || got.kind == unrelated {
 		if ctx.Err() != nil {
-			return gaveUp()
+			return abortedReply()
 		}
-		return unanswered(err, network, server, c.timeout, unread)
+		return transportFailure(err, network, server, c.timeout, ignored)
 	}
 	got.at = time.Now()
-	if got.kind == broken {
+	if got.kind == failed {
 		got.reason += " from " + server
 	}
 	return got
 }
 
-// sleep waits and tells whether ctx is still on.
+// sleep waits for d. It returns false if ctx is canceled first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	if d <= 0 {
 		return ctx.Err() == nil

@@ -20,14 +20,14 @@ func TestPause(t *testing.T) {
 	for _, tc := range []struct {
 		ago, want time.Duration
 	}{
-		{0, spacing}, {100 * time.Millisecond, time.Second}, {spacing, 0}, {time.Hour, 0},
-		{-time.Hour, spacing}, // the clock was set back
+		{0, queryInterval}, {100 * time.Millisecond, time.Second}, {queryInterval, 0}, {time.Hour, 0},
+		{-time.Hour, queryInterval}, // the clock was set back
 	} {
-		if got := pause(now.Add(-tc.ago), now); got != tc.want {
+		if got := rateLimitDelay(now.Add(-tc.ago), now); got != tc.want {
 			t.Errorf("pause, sent %v ago: got %v, want %v", tc.ago, got, tc.want)
 		}
 	}
-	if got := pause(time.Time{}, now); got != 0 {
+	if got := rateLimitDelay(time.Time{}, now); got != 0 {
 		t.Errorf("pause of what was never sent: got %v, want 0", got)
 	}
 }
@@ -45,7 +45,7 @@ func TestSystemServers(t *testing.T) {
 		if err := os.WriteFile(conf, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := strings.Join(readSystem(conf).servers, " "); got != want {
+		if got := strings.Join(readResolvConf(conf).servers, " "); got != want {
 			t.Errorf("%q: got %s, want %s", text, got, want)
 		}
 	}
@@ -58,7 +58,7 @@ func TestAnotherServerWaitsItsTurnAndIsPreferredThen(t *testing.T) {
 			if server == "one" {
 				return fail(query, mdns.RcodeServerFailure)
 			}
-			return one(query)
+			return sharedTargetZone(query)
 		})
 		start := time.Now()
 		servers := []string{"one", "two"}
@@ -69,10 +69,10 @@ func TestAnotherServerWaitsItsTurnAndIsPreferredThen(t *testing.T) {
 		if r := c.Ask(t.Context(), "a.x", servers); r.Outcome != Answer {
 			t.Fatalf("second: %+v", r)
 		}
-		if got, want := f.asked(start, mdns.TypeSRV), "one udp 0, two udp 1100, two udp 6102"; got != want {
+		if got, want := f.queryLog(start, mdns.TypeSRV), "one udp 0, two udp 1100, two udp 6102"; got != want {
 			t.Errorf("asked %s, want %s", got, want)
 		}
-		if got := f.asked(start, mdns.TypeA); strings.Contains(got, "one") {
+		if got := f.queryLog(start, mdns.TypeA); strings.Contains(got, "one") {
 			t.Errorf("addresses were asked of the server that had just failed: %s", got)
 		}
 	})
@@ -82,7 +82,7 @@ func TestTCPWaitsItsTurnAndIsRemembered(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, f := newFake(func(_, network string, query *mdns.Msg) *mdns.Msg {
-			m := one(query)
+			m := sharedTargetZone(query)
 			if m.Truncated = network == "udp" && query.Question[0].Qtype == mdns.TypeSRV; m.Truncated {
 				m.Answer = nil
 			}
@@ -95,7 +95,7 @@ func TestTCPWaitsItsTurnAndIsRemembered(t *testing.T) {
 			}
 			time.Sleep(3 * time.Second)
 		}
-		if got, want := f.asked(start, mdns.TypeSRV), "one udp 0, one tcp 1100, one tcp 4102"; got != want {
+		if got, want := f.queryLog(start, mdns.TypeSRV), "one udp 0, one tcp 1100, one tcp 4102"; got != want {
 			t.Errorf("asked %s, want %s", got, want)
 		}
 	})
@@ -108,7 +108,7 @@ func TestAServerWithoutEDNSIsAskedInTurnAndRemembered(t *testing.T) {
 			if query.IsEdns0() != nil && query.Question[0].Qtype == mdns.TypeSRV {
 				return fail(query, mdns.RcodeFormatError)
 			}
-			return one(query)
+			return sharedTargetZone(query)
 		})
 		start := time.Now()
 		for range 2 {
@@ -117,7 +117,7 @@ func TestAServerWithoutEDNSIsAskedInTurnAndRemembered(t *testing.T) {
 			}
 			time.Sleep(3 * time.Second)
 		}
-		if got, want := f.asked(start, mdns.TypeSRV), "one udp 0, one udp 1100, one udp 4102"; got != want {
+		if got, want := f.queryLog(start, mdns.TypeSRV), "one udp 0, one udp 1100, one udp 4102"; got != want {
 			t.Errorf("asked %s, want %s", got, want)
 		}
 	})
@@ -128,7 +128,7 @@ func TestTCPThatFailsIsNotStuckTo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		long := true
 		c, f := newFake(func(_, network string, query *mdns.Msg) *mdns.Msg {
-			m := one(query)
+			m := sharedTargetZone(query)
 			if long && network == "tcp" {
 				return fail(query, mdns.RcodeRefused)
 			}
@@ -143,7 +143,7 @@ func TestTCPThatFailsIsNotStuckTo(t *testing.T) {
 		if r := c.Ask(t.Context(), "a.x", []string{"one"}); r.Outcome != Answer {
 			t.Fatalf("%+v", r)
 		}
-		if got, want := f.asked(start, mdns.TypeSRV), "one udp 0, one tcp 1100, one udp 2200"; got != want {
+		if got, want := f.queryLog(start, mdns.TypeSRV), "one udp 0, one tcp 1100, one udp 2200"; got != want {
 			t.Errorf("asked %s, want %s", got, want)
 		}
 	})
@@ -158,13 +158,13 @@ func TestSilenceOfTheOnlyServerIsAskedAgainOnce(t *testing.T) {
 				lost = false
 				return nil
 			}
-			return one(query)
+			return sharedTargetZone(query)
 		})
 		start := time.Now()
 		if r := c.Ask(t.Context(), "a.x", []string{"one"}); r.Outcome != Answer {
 			t.Fatalf("%+v", r)
 		}
-		if got, want := f.asked(start, mdns.TypeSRV), "one udp 0, one udp 1100"; got != want {
+		if got, want := f.queryLog(start, mdns.TypeSRV), "one udp 0, one udp 1100"; got != want {
 			t.Errorf("asked %s, want %s", got, want)
 		}
 		if took := time.Since(start); took > 1500*time.Millisecond {
@@ -176,7 +176,7 @@ func TestSilenceOfTheOnlyServerIsAskedAgainOnce(t *testing.T) {
 func TestServicesShareTheAnswersOfTheirTarget(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := newFake(func(_, _ string, query *mdns.Msg) *mdns.Msg { return one(query) })
+		c, f := newFake(func(_, _ string, query *mdns.Msg) *mdns.Msg { return sharedTargetZone(query) })
 		start := time.Now()
 		var wait sync.WaitGroup
 		for i := range 20 {
@@ -190,10 +190,10 @@ func TestServicesShareTheAnswersOfTheirTarget(t *testing.T) {
 		if took := time.Since(start); took > 100*time.Millisecond {
 			t.Errorf("it took %v", took)
 		}
-		if got, want := f.asked(start, mdns.TypeSRV), "one udp 0, one udp 0"; got != want {
+		if got, want := f.queryLog(start, mdns.TypeSRV), "one udp 0, one udp 0"; got != want {
 			t.Errorf("SRV asked %s, want %s", got, want)
 		}
-		if got, want := f.asked(start, mdns.TypeA), "one udp 1"; got != want {
+		if got, want := f.queryLog(start, mdns.TypeA), "one udp 1"; got != want {
 			t.Errorf("A asked %s, want %s", got, want)
 		}
 	})
@@ -212,7 +212,7 @@ func TestAbsenceIsAskedForAgainEachTime(t *testing.T) {
 		if !second.At.After(first.At) {
 			t.Error("one absence counts twice")
 		}
-		if got, want := f.asked(start, mdns.TypeSRV), "one udp 0, one udp 1100"; got != want {
+		if got, want := f.queryLog(start, mdns.TypeSRV), "one udp 0, one udp 1100"; got != want {
 			t.Errorf("asked %s, want %s", got, want)
 		}
 	})
@@ -258,7 +258,7 @@ func TestTheEndOfACallerIsNoAnswerForOthers(t *testing.T) {
 				first = false
 				return nil
 			}
-			return one(query)
+			return sharedTargetZone(query)
 		})
 		impatient, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
@@ -306,7 +306,7 @@ func TestNoQuestionGoesOutTwiceWithinASecond(t *testing.T) {
 			case 3:
 				time.Sleep(time.Duration(dice(900)) * time.Millisecond)
 			case 4:
-				m := one(query)
+				m := sharedTargetZone(query)
 				m.Truncated = network == "udp"
 				return m
 			}
@@ -330,17 +330,17 @@ func TestNoQuestionGoesOutTwiceWithinASecond(t *testing.T) {
 		}
 		wait.Wait()
 		last := map[key]time.Time{}
-		for _, s := range f.seen {
+		for _, s := range f.queries {
 			if before, ok := last[s.key]; ok && s.at.Sub(before) < time.Second {
 				t.Errorf("%v went out %v after it went out before", s.key, s.at.Sub(before))
 			}
 			last[s.key] = s.at
 		}
-		if len(f.seen) < 50 || outcomes[Answer] == 0 || outcomes[Partial] == 0 || outcomes[Absent] == 0 || outcomes[Failure] == 0 {
-			t.Errorf("the test saw too little: %d queries, %v", len(f.seen), outcomes)
+		if len(f.queries) < 50 || outcomes[Answer] == 0 || outcomes[Partial] == 0 || outcomes[Absent] == 0 || outcomes[Failure] == 0 {
+			t.Errorf("the test saw too little: %d queries, %v", len(f.queries), outcomes)
 		}
 		time.Sleep(5 * time.Minute)
-		c.drop(c.use(key{"other.", mdns.TypeSRV}, time.Now()))
+		c.release(c.acquire(key{"other.", mdns.TypeSRV}, time.Now()))
 		if len(c.questions) != 1 {
 			t.Errorf("%d questions are kept for ever", len(c.questions))
 		}

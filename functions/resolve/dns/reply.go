@@ -13,85 +13,90 @@ import (
 	"muster/runtime/store"
 )
 
-// kind is what a reply is worth.
-type kind int
+// This file parses and validates the packets that DNS servers send in reply to a query.
+
+// replyKind classifies a reply.
+type replyKind int
 
 const (
-	found     kind = iota + 1 // records of the type asked for
-	absent                    // there are none: NXDOMAIN or NODATA
-	truncated                 // ask again over TCP
-	older                     // the server does not know EDNS; ask again without it
-	broken                    // the server, or all of them, cannot say
-	foreign                   // not an answer to this question at all; wait for another packet
+	found           replyKind = iota + 1 // the reply has records of the requested type
+	absent                               // there are no such records: NXDOMAIN or NODATA
+	truncated                            // retry over TCP
+	ednsUnsupported                      // retry without EDNS
+	failed                               // no server gave a usable answer
+	unrelated                            // malformed, or not a reply to this query; wait for another packet
 )
 
-// reply is what was said to one question.
+// reply is the outcome of a query for one name and record type.
 type reply struct {
-	kind   kind
-	srv    []*mdns.SRV   // of an SRV question, as they came
-	addrs  []netip.Addr  // of an address question, as they came
-	glue   map[key]reply // address records that came with an SRV answer
-	ttl    time.Duration // the smallest of the records used, not clamped
-	reason string        // of absent and broken
-	silent bool          // broken because nothing came
-	next   string        // broken because the answer ends with an alias: the name that it leads to
-	cut    bool          // broken because the caller had no more time, which says nothing about the servers
-	at     time.Time     // when it came; read leaves that to the one who asked
+	kind        replyKind
+	srv         []*mdns.SRV   // records of an SRV query, in the order received
+	addrs       []netip.Addr  // addresses of an A or AAAA query, in the order received
+	glue        map[key]reply // address records in the additional section of an SRV reply
+	ttl         time.Duration // smallest TTL of the records used, not clamped; -1 before the first
+	reason      string        // explanation, if kind is absent or failed
+	timedOut    bool          // failed because no packet arrived
+	aliasTarget string        // failed because the answer ends in a CNAME to this name
+	aborted     bool          // failed because the caller gave up, not because of a server
+	at          time.Time     // arrival time; set by the caller of parseReply
 }
 
-// noTTL is for an absence that does not say how long it holds.
-const noTTL = maxEmptyTTL
+// defaultNegativeTTL is the TTL of a negative answer that has no SOA record.
+const defaultNegativeTTL = maxEmptyTTL
 
-func brokenf(format string, args ...any) reply {
-	return reply{kind: broken, reason: fmt.Sprintf(format, args...)}
+func failedf(format string, args ...any) reply {
+	return reply{kind: failed, reason: fmt.Sprintf(format, args...)}
 }
 
-// read judges one packet as the answer to a query. It believes nothing that does not parse to its end: a server that
-// sends half of its records must not make the other half vanish.
-func read(query *mdns.Msg, packet []byte) reply {
+// parseReply classifies a packet as the reply to query. It uses records only from a packet that
+// parses completely, because accepting half of the records would drop the remaining backends.
+func parseReply(query *mdns.Msg, packet []byte) reply {
 	m := new(mdns.Msg)
-	err := store.Try(func() error { return m.Unpack(packet) })
+	err := store.Try(func() error { return m.Unpack(packet) }) // Try converts a panic into an error.
 	if len(packet) < headerSize || m.Id != query.Id || !m.Response || m.Opcode != mdns.OpcodeQuery {
-		return reply{kind: foreign}
+		return reply{kind: unrelated}
 	}
-	asked := len(m.Question) > 0
-	if asked && (len(m.Question) != 1 || !sameQuestion(m.Question[0], query.Question[0])) {
-		return reply{kind: foreign}
+	hasQuestion := len(m.Question) > 0
+	if hasQuestion && (len(m.Question) != 1 || !sameQuestion(m.Question[0], query.Question[0])) {
+		return reply{kind: unrelated}
 	}
-	if m.Rcode != mdns.RcodeSuccess && m.Rcode != mdns.RcodeNameError && err == nil && (asked || len(m.Answer) == 0) {
-		return refusal(m.Rcode, query.IsEdns0() != nil) // some servers refuse with a header alone
+	if m.Rcode != mdns.RcodeSuccess && m.Rcode != mdns.RcodeNameError && err == nil && (hasQuestion || len(m.Answer) == 0) {
+		return errorReply(m.Rcode, query.IsEdns0() != nil) // Some servers send errors as a bare header.
 	}
 	if m.Truncated {
 		return reply{kind: truncated}
 	}
-	// Unpack takes a packet that ends before its counts are reached for a shorter one.
-	if err != nil || len(m.Question) != count(packet, 0) || len(m.Answer) != count(packet, 1) || len(m.Ns) != count(packet, 2) || len(m.Extra) != count(packet, 3) {
-		return reply{kind: foreign}
+	// Unpack accepts a packet that has fewer records than its header announces.
+	if err != nil || len(m.Question) != sectionCount(packet, 0) || len(m.Answer) != sectionCount(packet, 1) || len(m.Ns) != sectionCount(packet, 2) || len(m.Extra) != sectionCount(packet, 3) {
+		return reply{kind: unrelated}
 	}
-	if asked {
+	if hasQuestion {
 		return readRecords(m)
 	}
-	// Some servers leave the question out. Records name what they are for, and absence does not.
+	// Some servers omit the question section. Records carry their own name and can still be matched
+	// to the query, but a negative answer cannot.
 	m.Question = query.Question
 	if r := readRecords(m); r.kind == found {
 		return r
 	}
-	return brokenf("an answer without its question")
+	return failedf("reply without a question section")
 }
 
-// refusal is an answer with a return code that says nothing of the name. Servers that know no EDNS, or not our version, refuse
-// whatever has it.
-func refusal(code int, edns bool) reply {
+// errorReply converts a response code other than NOERROR and NXDOMAIN into a reply. edns is true if
+// the query used EDNS. Servers that do not support EDNS, or our version of it, reject such queries
+// with one of three codes.
+func errorReply(code int, edns bool) reply {
 	if edns && slices.Contains([]int{mdns.RcodeFormatError, mdns.RcodeNotImplemented, mdns.RcodeBadVers}, code) {
-		return reply{kind: older}
+		return reply{kind: ednsUnsupported}
 	}
-	return brokenf("%s", rcode(code))
+	return failedf("%s", rcodeName(code))
 }
 
 const headerSize = 12
 
-// count is how many entries the header announces for section i: question, answer, authority, additional.
-func count(packet []byte, i int) int { return int(binary.BigEndian.Uint16(packet[4+2*i:])) }
+// sectionCount returns the number of entries that the header announces for section i. The sections
+// are question (0), answer, authority and additional.
+func sectionCount(packet []byte, i int) int { return int(binary.BigEndian.Uint16(packet[4+2*i:])) }
 
 func sameQuestion(a, b mdns.Question) bool {
 	return a.Qtype == b.Qtype && a.Qclass == b.Qclass && sameName(a.Name, b.Name)
@@ -99,17 +104,18 @@ func sameQuestion(a, b mdns.Question) bool {
 
 func sameName(a, b string) bool { return mdns.CanonicalName(a) == mdns.CanonicalName(b) }
 
-func rcode(code int) string {
+func rcodeName(code int) string {
 	if s, ok := mdns.RcodeToString[code]; ok {
 		return s
 	}
 	return fmt.Sprintf("RCODE %d", code)
 }
 
-// maxAliases bounds a chain of CNAME records; a loop ends there too.
+// maxAliases limits the length of a CNAME chain, and thereby ends CNAME loops.
 const maxAliases = 16
 
-// readRecords reads a whole answer with a good return code.
+// readRecords extracts the requested records from a complete NOERROR or NXDOMAIN message, following
+// CNAMEs within the message.
 func readRecords(m *mdns.Msg) reply {
 	name, qtype := mdns.CanonicalName(m.Question[0].Name), m.Question[0].Qtype
 	r := reply{kind: found, ttl: -1}
@@ -122,35 +128,35 @@ func readRecords(m *mdns.Msg) reply {
 			}
 			if alias, ok := rr.(*mdns.CNAME); ok {
 				next = mdns.CanonicalName(alias.Target)
-				r.lower(rr)
+				r.lowerTTL(rr)
 			} else if rr.Header().Rrtype == qtype {
-				if why := r.take(rr); why != "" {
-					unusable = why
+				if reason := r.add(rr); reason != "" {
+					unusable = reason
 					continue
 				}
-				r.lower(rr)
+				r.lowerTTL(rr)
 			}
 		}
 		if next == "" || len(r.srv)+len(r.addrs) > 0 {
 			break
 		}
 		if aliases++; aliases > maxAliases {
-			return brokenf("an alias that never ends")
+			return failedf("CNAME chain is too long or loops")
 		}
 		name = next
 	}
 	if len(r.srv)+len(r.addrs) == 0 {
 		if unusable != "" {
-			return brokenf("%s", unusable)
+			return failedf("%s", unusable)
 		}
-		none := readAbsence(m, aliases > 0)
-		if none.kind == broken && aliases > 0 {
-			none.next, none.ttl = name, r.ttl
+		negative := readNegative(m, aliases > 0)
+		if negative.kind == failed && aliases > 0 {
+			negative.aliasTarget, negative.ttl = name, r.ttl
 		}
-		return none
+		return negative
 	}
 	if m.Rcode != mdns.RcodeSuccess {
-		return brokenf("NXDOMAIN with records")
+		return failedf("NXDOMAIN with records")
 	}
 	if qtype == mdns.TypeSRV {
 		r.glue = readGlue(m.Extra)
@@ -158,42 +164,44 @@ func readRecords(m *mdns.Msg) reply {
 	return r
 }
 
-// readAbsence judges an answer without records. Absence is believed when it is said: by NXDOMAIN, by a SOA record, or by
-// nothing at all if the server is one for that zone or asks others. A referral to other servers, an alias that leads out of the answer or records of other names say that
-// this server does not know.
-func readAbsence(m *mdns.Msg, aliased bool) reply {
+// readNegative classifies a message without the requested records. aliased is true if the answer
+// contains a CNAME for the name. The records count as absent if the message is NXDOMAIN, has a SOA
+// record, or is empty and comes from an authoritative or recursive server. A referral, an
+// unresolved CNAME or records for other names show only that this server lacks the data, and count
+// as a failure.
+func readNegative(m *mdns.Msg, aliased bool) reply {
 	r := reply{kind: absent, ttl: -1, reason: "no records"}
-	refers := false
+	isReferral := false
 	for _, rr := range m.Ns {
 		switch rr := rr.(type) {
 		case *mdns.SOA:
-			r.lower(rr)
-			r.ttl = min(r.ttl, seconds(rr.Minttl))
+			r.lowerTTL(rr)
+			r.ttl = min(r.ttl, ttlDuration(rr.Minttl))
 		case *mdns.NS:
-			refers = true
+			isReferral = true
 		}
 	}
-	said := r.ttl >= 0
-	if !said {
-		r.ttl = noTTL
+	hasSOA := r.ttl >= 0
+	if !hasSOA {
+		r.ttl = defaultNegativeTTL
 	}
 	switch {
 	case m.Rcode == mdns.RcodeNameError:
 		r.reason = "NXDOMAIN"
-	case said:
+	case hasSOA:
 	case aliased:
-		return brokenf("an alias without its records")
+		return failedf("CNAME without the records of its target")
 	case len(m.Answer) > 0:
-		return brokenf("records that do not answer the question")
-	case refers:
-		return brokenf("referral to other servers")
+		return failedf("records that do not answer the question")
+	case isReferral:
+		return failedf("referral to other servers")
 	case !m.Authoritative && !m.RecursionAvailable:
-		return brokenf("an empty answer of a server that does not know the zone")
+		return failedf("empty answer from a server that is neither authoritative nor recursive")
 	}
 	return r
 }
 
-// readGlue are the addresses in the additional section.
+// readGlue returns the usable addresses in the additional section, by name and record type.
 func readGlue(extra []mdns.RR) map[key]reply {
 	glue := map[key]reply{}
 	for _, rr := range extra {
@@ -206,16 +214,16 @@ func readGlue(extra []mdns.RR) map[key]reply {
 		if !ok {
 			r = reply{kind: found, ttl: -1}
 		}
-		if r.take(rr) == "" {
-			r.lower(rr)
+		if r.add(rr) == "" {
+			r.lowerTTL(rr)
 			glue[k] = r
 		}
 	}
 	return glue
 }
 
-// take adds a record, or says why it is one that nobody can use.
-func (r *reply) take(rr mdns.RR) (why string) {
+// add adds a record to the reply. If the record is unusable, add returns the reason instead.
+func (r *reply) add(rr mdns.RR) (reason string) {
 	var raw []byte
 	switch rr := rr.(type) {
 	case *mdns.SRV:
@@ -230,36 +238,39 @@ func (r *reply) take(rr mdns.RR) (why string) {
 	if !ok {
 		return "a record without an address"
 	}
-	if why := Unusable(a); why != "" {
-		return "no client can use " + a.String() + " (" + why + ")"
+	if reason := Unusable(a); reason != "" {
+		return "no client can use " + a.String() + " (" + reason + ")"
 	}
 	r.addrs = append(r.addrs, a)
 	return ""
 }
 
-// lower brings the TTL down to that of a record.
-func (r *reply) lower(rr mdns.RR) {
-	if t := seconds(rr.Header().Ttl); r.ttl < 0 || t < r.ttl {
+// lowerTTL reduces the reply's TTL to that of rr if that is smaller.
+func (r *reply) lowerTTL(rr mdns.RR) {
+	if t := ttlDuration(rr.Header().Ttl); r.ttl < 0 || t < r.ttl {
 		r.ttl = t
 	}
 }
 
-// seconds reads a TTL: one with the top bit set counts as 0 (RFC 2181, section 8).
-func seconds(ttl uint32) time.Duration {
+// ttlDuration converts a TTL in seconds. A TTL with the top bit set counts as 0
+// (RFC 2181, section 8).
+func ttlDuration(ttl uint32) time.Duration {
 	if ttl > 1<<31-1 {
 		return 0
 	}
 	return time.Duration(ttl) * time.Second
 }
 
-func clamp(ttl, most time.Duration) time.Duration { return min(max(ttl, minTTL), most) }
+func clampTTL(ttl, limit time.Duration) time.Duration { return min(max(ttl, minTTL), limit) }
 
-// left is what remained of the TTL at a time; nothing has passed before the reply came.
-func (r reply) left(at time.Time) time.Duration {
-	return clamp(clamp(r.ttl, maxTTL)-max(0, at.Sub(r.at)), maxTTL)
+// remainingTTL returns the clamped TTL that is left at time at. If at is before the reply's
+// arrival, that is the full TTL.
+func (r reply) remainingTTL(at time.Time) time.Duration {
+	return clampTTL(clampTTL(r.ttl, maxTTL)-max(0, at.Sub(r.at)), maxTTL)
 }
 
-// hosts are the names that SRV records point to, each once, sorted; none if they all say that there is no such service.
+// hosts returns the distinct SRV targets, sorted. It omits the target ".", which means that the
+// service is not available (RFC 2782).
 func (r reply) hosts() []string {
 	var hosts []string
 	for _, s := range r.srv {
@@ -271,12 +282,12 @@ func (r reply) hosts() []string {
 	return slices.Compact(hosts)
 }
 
-// maxReason bounds what an operator has to read.
+// maxReason is the maximum length of Result.Reason in bytes.
 const maxReason = 300
 
-// bounded makes a reason fit. All that comes from a packet was escaped to printable
-// ASCII before, so it may be cut anywhere.
-func bounded(reason string) string {
+// truncateReason shortens a reason to maxReason bytes. Text from packets has already been escaped
+// to printable ASCII, so it can be cut at any byte.
+func truncateReason(reason string) string {
 	reason = strings.ToValidUTF8(reason, "?")
 	if len(reason) > maxReason {
 		return strings.TrimRight(reason[:maxReason-3], " ;,") + "..."

@@ -7,7 +7,7 @@ import (
 	mdns "github.com/miekg/dns"
 )
 
-// wholeAnswer is a query and an answer to it with records in all sections.
+// wholeAnswer returns a query and a reply that has records in every section.
 func wholeAnswer(t testing.TB) (query *mdns.Msg, packet []byte) {
 	query = newQuery(key{"a.x.", mdns.TypeSRV}, true)
 	query.Id = 7
@@ -30,11 +30,11 @@ func wholeAnswer(t testing.TB) (query *mdns.Msg, packet []byte) {
 func TestACutAnswerIsNeverBelieved(t *testing.T) {
 	t.Parallel()
 	query, packet := wholeAnswer(t)
-	if r := read(query, packet); r.kind != found || len(r.srv) != 3 || len(r.glue) != 2 {
+	if r := parseReply(query, packet); r.kind != found || len(r.srv) != 3 || len(r.glue) != 2 {
 		t.Fatalf("the whole answer: %+v", r)
 	}
 	for n := range packet {
-		if r := read(query, packet[:n]); r.kind != foreign {
+		if r := parseReply(query, packet[:n]); r.kind != unrelated {
 			t.Errorf("cut to %d of %d bytes: kind %d", n, len(packet), r.kind)
 		}
 	}
@@ -45,7 +45,7 @@ func TestACutAnswerIsNeverBelieved(t *testing.T) {
 		t.Fatal(err)
 	}
 	packet[7]++
-	if r := read(query, packet); r.kind != foreign {
+	if r := parseReply(query, packet); r.kind != unrelated {
 		t.Errorf("two records of three: kind %d", r.kind)
 	}
 }
@@ -55,17 +55,17 @@ func TestReadAliases(t *testing.T) {
 	const soa = "x. 9 IN SOA ns.x. host.x. 1 2 3 4 5"
 	for name, tc := range map[string]struct {
 		answer, ns []string
-		kind       kind
+		kind       replyKind
 		reason     string
 	}{
-		"a loop":                            {answer: []string{"t.x. 3 IN CNAME u.x.", "u.x. 3 IN CNAME t.x."}, kind: broken, reason: "an alias that never ends"},
-		"out of the answer":                 {answer: []string{"t.x. 3 IN CNAME u.y."}, kind: broken, reason: "an alias without its records"},
+		"a loop":                            {answer: []string{"t.x. 3 IN CNAME u.x.", "u.x. 3 IN CNAME t.x."}, kind: failed, reason: "CNAME chain is too long or loops"},
+		"out of the answer":                 {answer: []string{"t.x. 3 IN CNAME u.y."}, kind: failed, reason: "CNAME without the records of its target"},
 		"to a name without addresses":       {answer: []string{"t.x. 3 IN CNAME u.x."}, ns: []string{soa}, kind: absent, reason: "no records"},
-		"only other names":                  {answer: []string{"u.x. 3 IN A 192.0.2.1"}, kind: broken, reason: "records that do not answer the question"},
-		"only zeros":                        {answer: []string{"t.x. 3 IN A 0.0.0.0"}, kind: broken, reason: "no client can use 0.0.0.0 (it stands for all addresses of a host, to listen on; give the one that clients connect to)"},
+		"only other names":                  {answer: []string{"u.x. 3 IN A 192.0.2.1"}, kind: failed, reason: "records that do not answer the question"},
+		"only zeros":                        {answer: []string{"t.x. 3 IN A 0.0.0.0"}, kind: failed, reason: "no client can use 0.0.0.0 (it is the wildcard address for listening; use the address that clients connect to)"},
 		"some zeros":                        {answer: []string{"t.x. 3 IN A 0.0.0.0", "t.x. 3 IN A 192.0.2.1"}, kind: found},
-		"nothing, of one who does not know": {kind: broken, reason: "an empty answer of a server that does not know the zone"},
-		"a referral with its zone":          {ns: []string{"x. 3 IN NS ns.x."}, kind: broken, reason: "referral to other servers"},
+		"nothing, of one who does not know": {kind: failed, reason: "empty answer from a server that is neither authoritative nor recursive"},
+		"a referral with its zone":          {ns: []string{"x. 3 IN NS ns.x."}, kind: failed, reason: "referral to other servers"},
 		"name servers and SOA":              {ns: []string{"x. 3 IN NS ns.x.", soa}, kind: absent, reason: "no records"},
 	} {
 		query := newQuery(key{"t.x.", mdns.TypeA}, true)
@@ -83,7 +83,7 @@ func TestReadAliases(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := read(query, packet); got.kind != tc.kind || got.reason != tc.reason {
+		if got := parseReply(query, packet); got.kind != tc.kind || got.reason != tc.reason {
 			t.Errorf("%s: kind %d, reason %q; want %d, %q", name, got.kind, got.reason, tc.kind, tc.reason)
 		}
 	}
@@ -101,14 +101,14 @@ func FuzzReply(f *testing.F) {
 	f.Add(refused)
 	f.Add(refused[:headerSize])
 	f.Fuzz(func(t *testing.T, packet []byte) {
-		r := read(query, packet)
-		if r.kind < found || r.kind > foreign {
+		r := parseReply(query, packet)
+		if r.kind < found || r.kind > unrelated {
 			t.Fatalf("kind %d", r.kind)
 		}
-		if ours := len(packet) >= headerSize && packet[0] == 0 && packet[1] == 7 && packet[2]&0x80 != 0; !ours && r.kind != foreign {
+		if ours := len(packet) >= headerSize && packet[0] == 0 && packet[1] == 7 && packet[2]&0x80 != 0; !ours && r.kind != unrelated {
 			t.Errorf("a packet under another id or no response is taken: %+v", r)
 		}
-		if (r.kind == found) != (len(r.srv) > 0) || (r.kind == absent || r.kind == broken) != (r.reason != "") {
+		if (r.kind == found) != (len(r.srv) > 0) || (r.kind == absent || r.kind == failed) != (r.reason != "") {
 			t.Errorf("kind %d with %d records and reason %q", r.kind, len(r.srv), r.reason)
 		}
 		if r.kind == found && r.ttl < 0 || r.kind == absent && r.ttl < 0 {
@@ -121,7 +121,7 @@ func FuzzReply(f *testing.F) {
 		for k, g := range r.glue {
 			known[k] = g
 		}
-		res := assemble(r, known)
+		res := buildResult(r, known)
 		if res.TTL < minTTL || res.TTL > maxTTL || len(res.Reason) > maxReason ||
 			strings.ContainsFunc(res.Reason, func(r rune) bool { return r < ' ' || r > '~' }) {
 			t.Errorf("TTL %v, reason %q", res.TTL, res.Reason)

@@ -50,13 +50,13 @@ func TestWithoutAServerNobodyKnows(t *testing.T) {
 	t.Parallel()
 	conf := filepath.Join(t.TempDir(), "resolv.conf")
 	got := ask(t, dns.New(dns.Config{ResolvConf: conf}))
-	if got.Outcome != dns.Failure || got.Reason != "no DNS server is named in "+conf {
+	if got.Outcome != dns.Failure || got.Reason != "no DNS server is configured in "+conf {
 		t.Errorf("%+v", got)
 	}
 }
 
-// askAnew asks until a query has reached the server: an answer serves for a second.
-func askAnew(t *testing.T, c *dns.Client, srv *dnstest.Server, servers ...string) (r dns.Result) {
+// askUncached calls Ask until a query reaches the server, because replies are cached for a second.
+func askUncached(t *testing.T, c *dns.Client, srv *dnstest.Server, servers ...string) (r dns.Result) {
 	t.Helper()
 	before := srv.Count(mgs, "SRV")
 	natstest.Eventually(t, 30*time.Second, "a query reaches the server", func() bool {
@@ -76,7 +76,7 @@ func TestADeadServerIsPassedOver(t *testing.T) {
 			t.Fatalf("%+v", got)
 		}
 		alive.All(dnstest.ServFail())
-		got := askAnew(t, c, alive, dead.Addr(), alive.Addr())
+		got := askUncached(t, c, alive, dead.Addr(), alive.Addr())
 		if want := "SERVFAIL from " + alive.Addr() + "; no answer from " + dead.Addr() + " in 1s"; got.Reason != want {
 			t.Errorf("reason %q, want %q", got.Reason, want)
 		}
@@ -91,7 +91,7 @@ func TestAnswersThatDiffer(t *testing.T) {
 		c := dns.New(dns.Config{})
 		var backends []dns.Target
 		for i, want := range []struct{ name, outcome string }{{"mgs0", "answer"}, {"mgs0", "failure"}, {"mgs1", "answer"}} {
-			r := askAnew(t, c, srv, srv.Addr())
+			r := askUncached(t, c, srv, srv.Addr())
 			backends, _ = dns.Merge(backends, r)
 			if r.Outcome.String() != want.outcome || len(backends) != 1 || backends[0].Name != want.name {
 				t.Errorf("answer %d: %+v, backends %+v", i, r, backends)

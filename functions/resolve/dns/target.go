@@ -10,92 +10,97 @@ import (
 	mdns "github.com/miekg/dns"
 )
 
-// addressTypes are the families of addresses; both are backends.
+// This file converts SRV and address records into the list of backends in a [Result].
+
+// addressTypes are the record types queried for each SRV target. Every address is a backend.
 var addressTypes = []uint16{mdns.TypeAAAA, mdns.TypeA}
 
-// assemble makes the result of SRV records and of what is known about the addresses of their targets.
-func assemble(srv reply, known map[key]reply) Result {
-	res := Result{Outcome: Answer, At: srv.at, TTL: clamp(srv.ttl, maxTTL)}
-	var why []string
-	for _, s := range distinct(srv.srv) {
+// buildResult combines an SRV reply with the replies to the address queries for its targets. A
+// target with missing addresses becomes a [Gap].
+func buildResult(srv reply, addrReplies map[key]reply) Result {
+	res := Result{Outcome: Answer, At: srv.at, TTL: clampTTL(srv.ttl, maxTTL)}
+	var reasons []string
+	for _, s := range distinctSRV(srv.srv) {
 		host := mdns.CanonicalName(s.Target)
-		shown := strings.TrimSuffix(host, ".")
-		origin := shown + ":" + strconv.Itoa(int(s.Port))
-		hole := Gap{Host: origin, Priority: s.Priority, Weight: s.Weight}
+		displayName := strings.TrimSuffix(host, ".")
+		hostPort := displayName + ":" + strconv.Itoa(int(s.Port))
+		gap := Gap{Host: hostPort, Priority: s.Priority, Weight: s.Weight}
 		if s.Port == 0 {
-			res.Outcome, res.Gaps, why = Partial, append(res.Gaps, hole), append(why, shown+": port 0")
+			res.Outcome, res.Gaps, reasons = Partial, append(res.Gaps, gap), append(reasons, displayName+": port 0")
 			continue
 		}
-		var failed, failures, absences []string
-		usable := false
+		var failedTypes, failures, absences []string
+		hasAddress := false
 		for _, qtype := range addressTypes {
-			r := known[key{host, qtype}]
+			r := addrReplies[key{host, qtype}]
 			if r.kind == absent {
 				absences = append(absences, r.reason)
 				continue
 			}
 			if r.kind != found {
-				failed, failures = append(failed, mdns.TypeToString[qtype]), append(failures, r.reason)
+				failedTypes, failures = append(failedTypes, mdns.TypeToString[qtype]), append(failures, r.reason)
 				continue
 			}
-			usable = true
-			res.TTL = min(res.TTL, r.left(srv.at))
+			hasAddress = true
+			res.TTL = min(res.TTL, r.remainingTTL(srv.at))
 			for _, a := range r.addrs {
 				res.Targets = append(res.Targets, Target{
-					Host: origin, Address: netip.AddrPortFrom(a, s.Port).String(), Priority: s.Priority, Weight: s.Weight,
+					Host: hostPort, Address: netip.AddrPortFrom(a, s.Port).String(), Priority: s.Priority, Weight: s.Weight,
 				})
 			}
 		}
 		switch {
-		case !usable:
+		case !hasAddress:
 			res.Outcome = Partial
-		case len(failed) == 1:
-			hole.Type = failed[0]
+		case len(failedTypes) == 1:
+			gap.Type = failedTypes[0]
 		default:
 			continue
 		}
 		if len(failures) == 0 {
 			failures = absences
 		}
-		res.Gaps = append(res.Gaps, hole)
-		why = append(why, shown+": "+strings.Join(slices.Compact(failures), ", "))
+		res.Gaps = append(res.Gaps, gap)
+		reasons = append(reasons, displayName+": "+strings.Join(slices.Compact(failures), ", "))
 	}
-	res.Targets = arrange(res.Targets)
-	res.Reason = bounded(strings.Join(why, "; "))
+	res.Targets = normalize(res.Targets)
+	res.Reason = truncateReason(strings.Join(reasons, "; "))
 	return res
 }
 
-// distinct are the SRV records by host and port, each once: the most preferred of several.
-func distinct(records []*mdns.SRV) []*mdns.SRV {
+// distinctSRV returns one record per host and port, and omits the target ".". Among duplicates it
+// keeps the record with the lowest priority value, and then the highest weight.
+func distinctSRV(records []*mdns.SRV) []*mdns.SRV {
 	all := slices.DeleteFunc(slices.Clone(records), func(s *mdns.SRV) bool { return s.Target == "." })
-	place := func(a, b *mdns.SRV) int {
+	byHostPort := func(a, b *mdns.SRV) int {
 		return cmp.Or(cmp.Compare(mdns.CanonicalName(a.Target), mdns.CanonicalName(b.Target)), cmp.Compare(a.Port, b.Port))
 	}
 	slices.SortFunc(all, func(a, b *mdns.SRV) int {
-		return cmp.Or(place(a, b), cmp.Compare(a.Priority, b.Priority), cmp.Compare(b.Weight, a.Weight))
+		return cmp.Or(byHostPort(a, b), cmp.Compare(a.Priority, b.Priority), cmp.Compare(b.Weight, a.Weight))
 	})
-	return slices.CompactFunc(all, func(a, b *mdns.SRV) bool { return place(a, b) == 0 })
+	return slices.CompactFunc(all, func(a, b *mdns.SRV) bool { return byHostPort(a, b) == 0 })
 }
 
-// arrange names the targets and puts them in order; equal ones become one.
-func arrange(targets []Target) []Target {
+// normalize removes duplicate targets, names the rest and sorts them by priority and name.
+func normalize(targets []Target) []Target {
 	slices.SortFunc(targets, func(a, b Target) int {
 		return cmp.Or(cmp.Compare(a.Host, b.Host), cmp.Compare(a.Address, b.Address))
 	})
 	targets = slices.CompactFunc(targets, func(a, b Target) bool { return a.Host == b.Host && a.Address == b.Address })
-	giveNames(targets)
+	assignNames(targets)
 	slices.SortFunc(targets, func(a, b Target) int {
 		return cmp.Or(cmp.Compare(a.Priority, b.Priority), cmp.Compare(a.Name, b.Name))
 	})
 	return targets
 }
 
-// Merge closes the gaps of an Answer or a Partial result with the last targets, and tells whether the list is complete,
-// that is, without anything kept or missing. A target that is in the zone no more is not kept. An Empty result is complete
-// and has no targets.
+// Merge fills the gaps of an Answer or Partial result with the matching addresses from last, the
+// previous list of targets. Targets that are no longer in the SRV records are dropped. complete is
+// true if no previous address was reused and every SRV target has an address.
 //
-// Absent and Failure bring nothing to merge: the last targets come back, and are incomplete. A list that is empty and
-// incomplete is no empty service: nobody knows a backend.
+// An Empty result gives a complete list without targets. Absent and Failure give last, marked as
+// incomplete. An empty, incomplete list means that the backends are unknown, not that there are
+// none.
 func Merge(last []Target, r Result) (targets []Target, complete bool) {
 	switch r.Outcome {
 	case Absent, Failure:
@@ -110,7 +115,7 @@ func Merge(last []Target, r Result) (targets []Target, complete bool) {
 			complete = false
 		}
 		for _, t := range last {
-			if t.Host != g.Host || g.Type != "" && g.Type != family(t.Address) {
+			if t.Host != g.Host || g.Type != "" && g.Type != recordType(t.Address) {
 				continue
 			}
 			complete = false
@@ -118,11 +123,11 @@ func Merge(last []Target, r Result) (targets []Target, complete bool) {
 			targets = append(targets, t)
 		}
 	}
-	return arrange(targets), complete
+	return normalize(targets), complete
 }
 
-// family is the type of the record that an address comes from.
-func family(address string) string {
+// recordType returns "AAAA" for a bracketed IPv6 "host:port" address, and "A" otherwise.
+func recordType(address string) string {
 	if strings.HasPrefix(address, "[") {
 		return mdns.TypeToString[mdns.TypeAAAA]
 	}

@@ -21,8 +21,8 @@ var namePattern = regexp.MustCompile(wire.NamePattern)
 
 func validName(s string) bool { return namePattern.MatchString(s) }
 
-// found1 is an answer with addresses.
-func found1(at time.Time, addrs ...string) reply {
+// addressReply returns a successful reply with the given addresses.
+func addressReply(at time.Time, addrs ...string) reply {
 	r := reply{kind: found, ttl: 9 * time.Second, at: at}
 	for _, a := range addrs {
 		r.addrs = append(r.addrs, netip.MustParseAddr(a))
@@ -56,7 +56,7 @@ func TestNames(t *testing.T) {
 			targets = append(targets, tg)
 		}
 		var got []string
-		for _, tg := range arrange(targets) {
+		for _, tg := range normalize(targets) {
 			got = append(got, tg.Name)
 		}
 		slices.Sort(tc.want)
@@ -83,22 +83,22 @@ func TestOrderMeansNothing(t *testing.T) {
 				case 0:
 					known[key{h, qtype}] = reply{kind: absent, reason: "NXDOMAIN"}
 				case 1:
-					known[key{h, qtype}] = brokenf("SERVFAIL")
+					known[key{h, qtype}] = failedf("SERVFAIL")
 				case 2:
-					known[key{h, qtype}] = found1(now, addrs[0])
+					known[key{h, qtype}] = addressReply(now, addrs[0])
 				case 3:
-					known[key{h, qtype}] = found1(now, addrs...)
+					known[key{h, qtype}] = addressReply(now, addrs...)
 				}
 			}
 		}
-		first := assemble(srv, known)
+		first := buildResult(srv, known)
 		seed := rapid.Uint64().Draw(t, "order")
 		random := rand.New(rand.NewPCG(seed, seed))
 		random.Shuffle(len(srv.srv), func(i, j int) { srv.srv[i], srv.srv[j] = srv.srv[j], srv.srv[i] })
 		for _, r := range known {
 			slices.Reverse(r.addrs)
 		}
-		if diff := cmp.Diff(first, assemble(srv, known)); diff != "" {
+		if diff := cmp.Diff(first, buildResult(srv, known)); diff != "" {
 			t.Fatalf("another order (-first +second):\n%s", diff)
 		}
 		names := map[string]bool{}
@@ -117,9 +117,9 @@ func TestOrderMeansNothing(t *testing.T) {
 		}
 		// What answered before keeps its place and its name while it cannot be asked.
 		for k := range known {
-			known[k] = brokenf("SERVFAIL")
+			known[k] = failedf("SERVFAIL")
 		}
-		kept, complete := Merge(first.Targets, assemble(srv, known))
+		kept, complete := Merge(first.Targets, buildResult(srv, known))
 		if !cmp.Equal(kept, first.Targets) {
 			t.Fatalf("while nothing resolves: %+v, want %+v", kept, first.Targets)
 		}
@@ -176,10 +176,10 @@ func TestNext(t *testing.T) {
 				t.Fatalf("Next(%v %v, %d, %v) = %v, want %v to %v", r.Outcome, r.TTL, failures, random, got, least, most)
 			}
 		}
-		between(Result{Outcome: Answer, TTL: ttl}, ttl, ttl+spread)
-		between(Result{Outcome: Answer, TTL: ttl, Took: ttl / 2}, ttl/2, ttl/2+spread)
-		between(Result{Outcome: Answer, TTL: ttl, Took: 2 * ttl}, 0, spread)
-		between(Result{Outcome: Partial, TTL: ttl}, 750*time.Millisecond, ttl+spread)
+		between(Result{Outcome: Answer, TTL: ttl}, ttl, ttl+maxJitter)
+		between(Result{Outcome: Answer, TTL: ttl, Took: ttl / 2}, ttl/2, ttl/2+maxJitter)
+		between(Result{Outcome: Answer, TTL: ttl, Took: 2 * ttl}, 0, maxJitter)
+		between(Result{Outcome: Partial, TTL: ttl}, 750*time.Millisecond, ttl+maxJitter)
 		between(Result{Outcome: Absent, TTL: min(ttl, maxEmptyTTL)}, 900*time.Millisecond, 5*time.Second)
 		between(Result{Outcome: Failure}, 750*time.Millisecond, 10*time.Second)
 	})

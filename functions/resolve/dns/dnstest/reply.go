@@ -6,12 +6,13 @@ import (
 	mdns "github.com/miekg/dns"
 )
 
-// Reply is what the server does with one query. Make one with the functions below.
+// Reply is a scripted response of the test DNS server to one query. Create one with the functions
+// in this file. They panic on invalid input.
 type Reply struct {
-	packets func(query *mdns.Msg, network string) [][]byte
+	packets func(query *mdns.Msg, network string) [][]byte // network is "udp" or "tcp"
 }
 
-// message replies with one well-formed message.
+// message returns a Reply that sends one well-formed, authoritative message, completed by fill.
 func message(fill func(m *mdns.Msg, network string)) Reply {
 	return Reply{func(query *mdns.Msg, network string) [][]byte {
 		m := new(mdns.Msg)
@@ -19,7 +20,7 @@ func message(fill func(m *mdns.Msg, network string)) Reply {
 		m.Authoritative = true
 		m.Compress = true
 		fill(m, network)
-		if size := room(query); network == "udp" && m.Len() > size {
+		if size := maxUDPSize(query); network == "udp" && m.Len() > size {
 			m.Truncate(size)
 		}
 		packet, err := m.Pack()
@@ -30,31 +31,31 @@ func message(fill func(m *mdns.Msg, network string)) Reply {
 	}}
 }
 
-// room is how large an answer over UDP may be.
-func room(query *mdns.Msg) int {
+// maxUDPSize returns the largest UDP reply that the query allows.
+func maxUDPSize(query *mdns.Msg) int {
 	if opt := query.IsEdns0(); opt != nil {
 		return int(opt.UDPSize())
 	}
 	return mdns.MinMsgSize
 }
 
-// Records answers with records, written as in a zone file, in the order given.
+// Records answers with the given records, which are in zone file syntax, in the given order.
 func Records(records ...string) Reply { return RecordsAndGlue(records, nil) }
 
-// RecordsAndGlue has records in the additional section too.
+// RecordsAndGlue is like [Records], and also puts the glue records into the additional section.
 func RecordsAndGlue(records, glue []string) Reply {
 	answer, extra := parseAll(records), parseAll(glue)
 	return message(func(m *mdns.Msg, _ string) { m.Answer, m.Extra = answer, extra })
 }
 
-// Referral points to other name servers instead of answering.
+// Referral refers the client to other name servers, with the records in the authority section.
 func Referral(records ...string) Reply {
 	ns := parseAll(records)
 	return message(func(m *mdns.Msg, _ string) { m.Authoritative, m.Ns = false, ns })
 }
 
-// Truncated says over UDP that the answer does not fit, and gives the records over TCP. Without any it says the same
-// over TCP.
+// Truncated sets the truncation bit over UDP, and returns the records over TCP. If no records are
+// given, it sets the truncation bit over TCP too.
 func Truncated(records ...string) Reply {
 	answer := parseAll(records)
 	return message(func(m *mdns.Msg, network string) {
@@ -64,33 +65,34 @@ func Truncated(records ...string) Reply {
 	})
 }
 
-// Code fails with a return code as it is written, "SERVFAIL".
+// Code replies with the named response code, such as "SERVFAIL".
 func Code(name string) Reply {
 	code, ok := mdns.StringToRcode[name]
-	if name == "BADVERS" { // it shares its number with another one, whose name is there
+	if name == "BADVERS" { // BADVERS shares code 16 with BADSIG, and the library lists only the latter.
 		code, ok = mdns.RcodeBadVers, true
 	}
 	if !ok {
-		panic("dnstest: no return code: " + name)
+		panic("dnstest: unknown response code: " + name)
 	}
 	return message(func(m *mdns.Msg, _ string) {
-		if m.Rcode = code; code > 0xF { // what is larger has its place in EDNS
+		if m.Rcode = code; code > 0xF { // Codes above 15 need an EDNS record for their upper bits.
 			m.SetEdns0(mdns.DefaultMsgSize, false)
 		}
 	})
 }
 
-// WithoutEDNS refuses queries with EDNS by another reply, as servers that do not know it do.
-func WithoutEDNS(refusal, r Reply) Reply {
+// WithoutEDNS simulates a server without EDNS support. It sends rejection to queries that use EDNS,
+// and r to all others.
+func WithoutEDNS(rejection, r Reply) Reply {
 	return Reply{func(query *mdns.Msg, network string) [][]byte {
 		if query.IsEdns0() != nil {
-			return refusal.packets(query, network)
+			return rejection.packets(query, network)
 		}
 		return r.packets(query, network)
 	}}
 }
 
-// WithoutQuestion is another reply without its question section, of which some servers have no need.
+// WithoutQuestion sends r without its question section, as some servers do.
 func WithoutQuestion(r Reply) Reply {
 	return Changed(r, func(p []byte) []byte {
 		m := new(mdns.Msg)
@@ -106,42 +108,45 @@ func WithoutQuestion(r Reply) Reply {
 	})
 }
 
-// Replies that fail.
+// ServFail replies with SERVFAIL.
 func ServFail() Reply { return Code("SERVFAIL") }
-func Refused() Reply  { return Code("REFUSED") }
 
-// NXDomain says that the name does not exist; minimum is how many seconds that holds.
+// Refused replies with REFUSED.
+func Refused() Reply { return Code("REFUSED") }
+
+// NXDomain replies that the name does not exist. minimum is the negative TTL in seconds.
 func NXDomain(minimum uint32) Reply {
 	return message(func(m *mdns.Msg, _ string) {
 		m.Rcode, m.Ns = mdns.RcodeNameError, soa(minimum)
 	})
 }
 
-// NoData says that the name has no records of this type.
+// NoData replies that the name has no records of the queried type. minimum is the negative TTL in
+// seconds.
 func NoData(minimum uint32) Reply {
 	return message(func(m *mdns.Msg, _ string) { m.Ns = soa(minimum) })
 }
 
-// NoDataBare says the same without a SOA record.
+// NoDataBare is like [NoData], but without a SOA record.
 func NoDataBare() Reply { return message(func(*mdns.Msg, string) {}) }
 
-// Silent does not answer. Over TCP it hangs up.
+// Silent sends nothing. Over TCP, the server closes the connection.
 func Silent() Reply { return Raw() }
 
-// Raw sends packets as they are.
+// Raw sends the given packets unchanged.
 func Raw(packets ...[]byte) Reply {
 	return Reply{func(*mdns.Msg, string) [][]byte { return packets }}
 }
 
-// Garbage sends bytes that are no DNS message.
+// Garbage sends bytes that are not a DNS message.
 func Garbage() Reply { return Raw([]byte("\x00\xff\xfe this is no answer \x80\x81")) }
 
-// HeaderOnly is what a reply has before its sections, its counts included.
+// HeaderOnly sends only the 12-byte header of r, with the section counts unchanged.
 func HeaderOnly(r Reply) Reply {
 	return Changed(r, func(p []byte) []byte { return p[:12] })
 }
 
-// Changed sends what change makes of the packet of another reply: a wrong id, a tail cut off.
+// Changed sends the packets of r after passing each through change, for example to corrupt them.
 func Changed(r Reply, change func(packet []byte) []byte) Reply {
 	return Reply{func(query *mdns.Msg, network string) [][]byte {
 		packets := r.packets(query, network)
@@ -152,12 +157,12 @@ func Changed(r Reply, change func(packet []byte) []byte) Reply {
 	}}
 }
 
-// WrongID is another reply under another id.
+// WrongID sends r with a message ID that does not match the query.
 func WrongID(r Reply) Reply {
 	return Changed(r, func(p []byte) []byte { p[0] ^= 0xff; return p })
 }
 
-// WrongName is another reply to a question that was not asked.
+// WrongName sends r as the reply to a query for a different name.
 func WrongName(r Reply) Reply {
 	return Reply{func(query *mdns.Msg, network string) [][]byte {
 		other := query.Copy()
@@ -166,7 +171,7 @@ func WrongName(r Reply) Reply {
 	}}
 }
 
-// Then sends the packets of several replies one after the other, as a forger and the real server would.
+// Then sends several replies to one query, in order, such as a forged reply and then the real one.
 func Then(replies ...Reply) Reply {
 	return Reply{func(query *mdns.Msg, network string) [][]byte {
 		var all [][]byte

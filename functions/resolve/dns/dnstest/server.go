@@ -1,6 +1,7 @@
-// Package dnstest is a real DNS server for tests: on loopback, UDP and TCP on one port, with an answer scripted for each
-// name and record type, down to garbage and silence. It keeps the time of every query, so that a test can tell how often
-// a question was asked.
+// Package dnstest provides a DNS server for tests. Start with [Start]. The server listens on one
+// loopback port for UDP and TCP. Tests script its replies for each name and record type, including
+// malformed replies and silence. It records the time of every query, so that tests can check query
+// rates.
 package dnstest
 
 import (
@@ -15,16 +16,17 @@ import (
 	"muster/internal/network"
 )
 
-// Server is a DNS server. What it has no script for does not exist: NXDOMAIN, or no records where the name has others.
+// Server is a scripted DNS server. It answers an unscripted question with NXDOMAIN, or with NODATA
+// if the name has a script for another record type.
 type Server struct {
 	addr string
 	udp  net.PacketConn
 	tcp  net.Listener
 
-	mu      sync.Mutex
-	scripts map[question][]Reply
-	all     []Reply
-	queries map[question][]Query
+	mu       sync.Mutex
+	scripts  map[question][]Reply // remaining replies for each question
+	override []Reply              // if not empty, the first element answers every query
+	queries  map[question][]Query
 }
 
 type question struct {
@@ -32,13 +34,13 @@ type question struct {
 	qtype uint16
 }
 
-// Query is one that came.
+// Query is a query that the server has received.
 type Query struct {
 	At      time.Time
 	Network string // "udp" or "tcp"
 }
 
-// Start starts a server on a port of its own; it ends with the test.
+// Start starts a server on a free port, and stops it when the test ends.
 func Start(t testing.TB) *Server {
 	t.Helper()
 	s := &Server{scripts: map[question][]Reply{}, queries: map[question][]Query{}}
@@ -66,7 +68,7 @@ func Start(t testing.TB) *Server {
 	return s
 }
 
-// listen takes a port that is free for both networks.
+// listen binds a port that is free for both UDP and TCP.
 func (s *Server) listen() error {
 	var err error
 	for range 20 {
@@ -77,20 +79,20 @@ func (s *Server) listen() error {
 		if s.tcp, err = network.Listen(s.addr); err == nil {
 			return nil
 		}
-		_ = s.udp.Close() // another program has the port for TCP
+		_ = s.udp.Close() // The TCP port is in use; try another one.
 	}
 	return err
 }
 
-// Addr is where the server listens, "127.0.0.1:port".
+// Addr returns the server's address, "127.0.0.1:port".
 func (s *Server) Addr() string { return s.addr }
 
-// Script says what is replied to a question from now on: the replies in turn, the last one again and again. Without any
-// the question has no script any more. The type is as it is written, "SRV".
+// Script sets the replies for a name and a record type such as "SRV". Successive queries get the
+// replies in order, and the last reply repeats forever. With no replies, Script removes the script.
 func (s *Server) Script(name, qtype string, replies ...Reply) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	q := ask(name, qtype)
+	q := newQuestion(name, qtype)
 	if len(replies) == 0 {
 		delete(s.scripts, q)
 		return
@@ -98,9 +100,11 @@ func (s *Server) Script(name, qtype string, replies ...Reply) {
 	s.scripts[q] = replies
 }
 
-// Zone scripts records, as a zone file writes them, under the names and types they have. Other scripts stay.
+// Zone scripts the given records, in zone file syntax, as the answers for their names and types.
+// Scripts for other names and types are unchanged.
 //
-//	s.Zone("_mgs._tcp.rack.internal. 5 IN SRV 0 0 80 mgs0.rack.internal.", "mgs0.rack.internal. 5 IN AAAA fd00::1")
+//	s.Zone("_web._tcp.example.org. 5 IN SRV 0 0 80 w0.example.org.", "w0.example.org. 5 IN AAAA
+//	  fd00::1")
 func (s *Server) Zone(records ...string) {
 	sets := map[question][]string{}
 	for _, r := range records {
@@ -113,47 +117,49 @@ func (s *Server) Zone(records ...string) {
 	}
 }
 
-// All gives every query the same reply, whatever its script: an outage. Without a reply the scripts are back.
+// All overrides all scripts with one reply, for example to simulate an outage. Calling All without
+// arguments removes the override.
 func (s *Server) All(reply ...Reply) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.all = reply
+	s.override = reply
 }
 
-// Queries are all that came for a question, oldest first.
+// Queries returns the queries received for a name and record type, oldest first.
 func (s *Server) Queries(name, qtype string) []Query {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return append([]Query(nil), s.queries[ask(name, qtype)]...)
+	return append([]Query(nil), s.queries[newQuestion(name, qtype)]...)
 }
 
-// Count is how many queries came for a question.
+// Count returns the number of queries received for a name and record type.
 func (s *Server) Count(name, qtype string) int { return len(s.Queries(name, qtype)) }
 
-// second is the least that two queries of one second are apart here. The client leaves 1.1 s between them, and a query's
-// time is when this process gets to it. That no two go out within a whole second is shown where no clock runs, by
-// TestNoQuestionGoesOutTwiceWithinASecond.
-const second = 750 * time.Millisecond
+// rateWindow is the window in which queries count as "within one second". The client sends them 1.1
+// s apart, but the server timestamps a query only when it is scheduled to handle it, so the window
+// allows for that delay. TestNoQuestionGoesOutTwiceWithinASecond checks the exact limit in fake
+// time.
+const rateWindow = 750 * time.Millisecond
 
-// MaxPerSecond is the most queries for a question that came within any one second.
-func (s *Server) MaxPerSecond(name, qtype string) int { return busiest(s.Queries(name, qtype)) }
+// MaxPerSecond returns the peak number of queries per second for a name and record type.
+func (s *Server) MaxPerSecond(name, qtype string) int { return peakRate(s.Queries(name, qtype)) }
 
-// Busiest is the most queries that came within any one second for any question, and which.
+// Busiest returns the highest [Server.MaxPerSecond] of any question, and that question.
 func (s *Server) Busiest() (most int, name, qtype string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for q, all := range s.queries {
-		if n := busiest(all); n > most {
+		if n := peakRate(all); n > most {
 			most, name, qtype = n, q.name, mdns.TypeToString[q.qtype]
 		}
 	}
 	return most, name, qtype
 }
 
-func busiest(all []Query) int {
+func peakRate(all []Query) int {
 	most, first := 0, 0
 	for i, q := range all {
-		for q.At.Sub(all[first].At) >= second {
+		for q.At.Sub(all[first].At) >= rateWindow {
 			first++
 		}
 		most = max(most, i-first+1)
@@ -161,29 +167,29 @@ func busiest(all []Query) int {
 	return most
 }
 
-// ServeDNS answers one query; it is for the server below.
+// ServeDNS implements [mdns.Handler]. Tests do not call it.
 func (s *Server) ServeDNS(w mdns.ResponseWriter, m *mdns.Msg) {
 	at := time.Now()
-	defer func() { _ = w.Close() }() // hangs up over TCP: a query has a connection of its own
+	defer func() { _ = w.Close() }() // Close a TCP connection after one query.
 	if len(m.Question) != 1 {
 		return
 	}
 	network := w.LocalAddr().Network()
-	for _, packet := range s.reply(m, network, at).packets(m, network) {
+	for _, packet := range s.nextReply(m, network, at).packets(m, network) {
 		if _, err := w.Write(packet); err != nil {
-			return // the one who asked is gone
+			return // The client has disconnected.
 		}
 	}
 }
 
-// reply counts a query and takes the next reply of its script.
-func (s *Server) reply(m *mdns.Msg, network string, at time.Time) Reply {
+// nextReply records a query and returns the next reply of its script.
+func (s *Server) nextReply(m *mdns.Msg, network string, at time.Time) Reply {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q := question{mdns.CanonicalName(m.Question[0].Name), m.Question[0].Qtype}
 	s.queries[q] = append(s.queries[q], Query{at, network})
-	if len(s.all) > 0 {
-		return s.all[0]
+	if len(s.override) > 0 {
+		return s.override[0]
 	}
 	script, ok := s.scripts[q]
 	if !ok {
@@ -205,10 +211,10 @@ func (s *Server) unscripted(m *mdns.Msg) Reply {
 	return NXDomain(1)
 }
 
-func ask(name, qtype string) question {
+func newQuestion(name, qtype string) question {
 	t, ok := mdns.StringToType[strings.ToUpper(qtype)]
 	if !ok {
-		panic("dnstest: no record type: " + qtype)
+		panic("dnstest: unknown record type: " + qtype)
 	}
 	return question{mdns.CanonicalName(name), t}
 }

@@ -33,7 +33,7 @@ func TestNamesAreThoseThatTheSystemTries(t *testing.T) {
 		{pod, "_http._tcp.web.apps.svc.cluster.local.", "_http._tcp.web.apps.svc.cluster.local."},
 		{pod, strings.Repeat("a23456789.", 24) + "_tcp", strings.Repeat("a23456789.", 24) + "_tcp."}, // with more it would be too long
 	} {
-		if got := strings.Join(readSystem(resolvConf(t, c.conf)).names(c.name), " "); got != c.want {
+		if got := strings.Join(readResolvConf(resolvConf(t, c.conf)).searchNames(c.name), " "); got != c.want {
 			t.Errorf("%q: %s stands for %s, want %s", c.conf, c.name, got, c.want)
 		}
 	}
@@ -76,7 +76,7 @@ func TestAShortNameIsFoundAsTheSystemFindsIt(t *testing.T) {
 					t.Errorf("%v, %q; want %v, %q", r.Outcome, r.Reason, c.outcome, c.reason)
 				}
 				asked := 0
-				for _, s := range f.seen {
+				for _, s := range f.queries {
 					if s.key.qtype == mdns.TypeSRV {
 						asked++
 					}
