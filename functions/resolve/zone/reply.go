@@ -8,108 +8,114 @@ import (
 	"github.com/miekg/dns"
 )
 
+// This file builds the DNS reply to a query for a service, and fits it into the size limit.
+
 // Sizes in bytes.
 const (
-	maxUDP      = 1232 // no path splits that into fragments
-	maxReason   = 200
-	headerSize  = 12 + 5 // with what the question takes beside its name
-	optSize     = 11
-	errorSize   = 6
-	partialSize = errorSize + 80 // of the extended error of an answer in which not all fit
+	maxUDP      = 1232           // largest UDP reply; avoids IP fragmentation
+	maxReason   = 200            // longest text of an extended DNS error
+	headerSize  = 12 + 5         // message header, plus the question without the text of its name
+	optSize     = 11             // EDNS OPT record without options
+	errorSize   = 6              // extended DNS error without its text
+	partialSize = errorSize + 80 // reserved for the extended error that marks a partial answer
 )
 
-// deniedTTL is for how many seconds at most it may be remembered that there is nothing: a first backend is soon found.
-const deniedTTL = 1
+// negativeTTL is the maximum time in seconds for which a negative answer may be cached. It is short
+// so that clients soon find a service's first backend.
+const negativeTTL = 1
 
-// reply answers a query. turn is a random number, which says with which backend the answer begins.
-func (z *zone) reply(query *dns.Msg, tcp bool, turn uint32, now time.Time) (*dns.Msg, verdict) {
-	var v verdict
-	switch asked := query.IsEdns0(); {
+// reply builds the reply to a query, and also returns the decision on which the reply is based.
+// rotation is a random number that selects the first backend in the answer, to spread load.
+func (z *zone) reply(query *dns.Msg, tcp bool, rotation uint32, now time.Time) (*dns.Msg, decision) {
+	var d decision
+	switch edns := query.IsEdns0(); {
 	case query.Opcode != dns.OpcodeQuery:
-		v.rcode = dns.RcodeNotImplemented
+		d.rcode = dns.RcodeNotImplemented
 	case len(query.Question) != 1:
-		v.rcode = dns.RcodeFormatError
-	case asked != nil && asked.Version() != 0:
-		v.rcode = dns.RcodeBadVers
+		d.rcode = dns.RcodeFormatError
+	case edns != nil && edns.Version() != 0:
+		d.rcode = dns.RcodeBadVers
 	default:
-		v = z.judge(query.Question[0], now)
+		d = z.decide(query.Question[0], now)
 	}
-	m := new(dns.Msg).SetRcode(query, v.rcode)
-	m.Authoritative = v.rcode == dns.RcodeSuccess || v.rcode == dns.RcodeNameError
+	m := new(dns.Msg).SetRcode(query, d.rcode)
+	m.Authoritative = d.rcode == dns.RcodeSuccess || d.rcode == dns.RcodeNameError
 	limit, used := dns.MinMsgSize, headerSize
 	opt := &dns.OPT{Hdr: dns.RR_Header{Name: ".", Rrtype: dns.TypeOPT, Class: maxUDP}}
-	asked := query.IsEdns0()
-	if asked != nil {
-		opt.SetDo(asked.Do())
-		limit, used = min(max(int(asked.UDPSize()), limit), maxUDP), used+optSize+v.explain(opt)
+	edns := query.IsEdns0()
+	if edns != nil {
+		opt.SetDo(edns.Do())
+		limit, used = min(max(int(edns.UDPSize()), limit), maxUDP), used+optSize+d.addExtendedError(opt)
 	}
 	if tcp {
 		limit = dns.MaxMsgSize
 	}
-	ttl := uint32(min(max(v.until.Sub(now), 0), maxTTL) / time.Second)
+	ttl := uint32(min(max(d.validUntil.Sub(now), 0), maxTTL) / time.Second)
 	switch {
-	case len(v.targets) > 0:
-		room := limit - used - len(m.Question[0].Name)
-		switch fits := v.fill(m, room, turn, ttl); {
+	case len(d.targets) > 0:
+		space := limit - used - len(m.Question[0].Name)
+		switch fits := d.fill(m, space, rotation, ttl); {
 		case fits:
 		case !tcp:
 			m.Truncated = true
-		case asked != nil:
-			v.fill(m, room-partialSize, turn, ttl)
-			verdict{reason: fmt.Sprintf("only %d of %d records fit; the next answer has others", len(m.Answer), len(v.targets))}.explain(opt)
+		case edns != nil: // Over TCP, send a partial answer with a note.
+			d.fill(m, space-partialSize, rotation, ttl)
+			decision{reason: fmt.Sprintf("only %d of %d records fit; query again for others", len(m.Answer), len(d.targets))}.addExtendedError(opt)
 		}
-	case v.kind == dns.TypeSOA:
+	case d.rrtype == dns.TypeSOA:
 		m.Answer = []dns.RR{z.soa(ttl)}
 	case m.Authoritative:
-		m.Ns = []dns.RR{z.soa(min(ttl, deniedTTL))}
+		m.Ns = []dns.RR{z.soa(min(ttl, negativeTTL))}
 	}
-	if asked != nil {
+	if edns != nil {
 		m.Extra = append(m.Extra, opt)
 	}
-	if len(v.targets) == 0 {
+	if len(d.targets) == 0 {
 		m.Truncate(limit)
 	} else {
-		m.Compress = m.Len() > min(limit, maxUDP) // it takes time
+		m.Compress = m.Len() > min(limit, maxUDP) // Compression is slow, so use it only if needed.
 	}
-	return m, v
+	return m, d
 }
 
-// explain adds the extended error (RFC 8914), if there is one, and returns its size.
-func (v verdict) explain(opt *dns.OPT) int {
-	if v.reason == "" && !v.stale {
+// addExtendedError adds an extended DNS error (RFC 8914) to opt if the decision is stale or has a
+// reason. It returns the number of bytes added.
+func (d decision) addExtendedError(opt *dns.OPT) int {
+	if d.reason == "" && !d.stale {
 		return 0
 	}
-	e := &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeOther, ExtraText: strings.ToValidUTF8(v.reason[:min(len(v.reason), maxReason)], "")}
-	if v.stale {
+	e := &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeOther, ExtraText: strings.ToValidUTF8(d.reason[:min(len(d.reason), maxReason)], "")}
+	if d.stale {
 		e.InfoCode = dns.ExtendedErrorCodeStaleAnswer
 	}
 	opt.Option = append(opt.Option, e)
 	return errorSize + len(e.ExtraText)
 }
 
-// fill puts in as many records as have room, and tells whether all had. In what room is left come the addresses of SRV targets.
-func (v verdict) fill(m *dns.Msg, room int, turn, ttl uint32) (fits bool) {
-	n := len(v.targets)
-	first := int(turn % uint32(n))
+// fill adds as many answer records as fit into space bytes, and reports whether all of them fit.
+// Any remaining space is used for the addresses of SRV targets, in the additional section.
+func (d decision) fill(m *dns.Msg, space int, rotation, ttl uint32) (fits bool) {
+	n := len(d.targets)
+	first := int(rotation % uint32(n))
 	m.Answer = make([]dns.RR, 0, min(n, 64))
 	for i := range n {
-		rr, size := v.targets[(first+i)%n].record(m.Question[0].Name, v.kind, ttl)
-		if room -= size; room < 0 {
+		rr, size := d.targets[(first+i)%n].record(m.Question[0].Name, d.rrtype, ttl)
+		if space -= size; space < 0 {
 			return false
 		}
 		m.Answer = append(m.Answer, rr)
 	}
-	if v.kind != dns.TypeSRV {
+	if d.rrtype != dns.TypeSRV {
 		return true
 	}
 	m.Extra = make([]dns.RR, 0, n+1)
 	added := map[string]bool{}
-	for _, t := range v.targets {
+	for _, t := range d.targets {
 		if !t.ip.IsValid() || added[t.name] {
 			continue
 		}
-		rr, size := t.record(t.name, t.family(), ttl)
-		if room -= size + len(t.name); room < 0 { // its owner may be too far away to point to
+		rr, size := t.record(t.name, t.addressType(), ttl)
+		if space -= size + len(t.name); space < 0 { // The owner name may be out of reach of a compression pointer.
 			break
 		}
 		added[t.name], m.Extra = true, append(m.Extra, rr)
@@ -117,10 +123,11 @@ func (v verdict) fill(m *dns.Msg, room int, turn, ttl uint32) (fits bool) {
 	return true
 }
 
-// soa tells resolvers for how long a denial holds. Nobody copies the zone, so its other numbers mean nothing.
+// soa returns the zone's SOA record, which gives resolvers the TTL of negative answers. The zone is
+// never transferred, so the serial, refresh, retry and expire values are arbitrary.
 func (z *zone) soa(ttl uint32) dns.RR {
 	return &dns.SOA{
 		Hdr: dns.RR_Header{Name: z.origin, Rrtype: dns.TypeSOA, Class: dns.ClassINET, Ttl: ttl},
-		Ns:  z.origin, Mbox: z.origin, Serial: 1, Refresh: 3600, Retry: 600, Expire: 86400, Minttl: min(ttl, deniedTTL),
+		Ns:  z.origin, Mbox: z.origin, Serial: 1, Refresh: 3600, Retry: 600, Expire: 86400, Minttl: min(ttl, negativeTTL),
 	}
 }

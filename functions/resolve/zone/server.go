@@ -20,36 +20,40 @@ import (
 	"muster/runtime/store"
 )
 
+// This file holds the UDP and TCP listeners of the DNS server that answers queries for services.
+
 const (
-	maxOrigin      = 253 - 2*(maxLabel+1) // a backend and a service have room before it
-	maxConnections = 1024                 // over TCP; further ones wait
-	writeWithin    = 2 * time.Second
+	maxOrigin      = 253 - 2*(maxLabel+1) // leaves space for a backend label and a service label
+	maxConnections = 1024                 // concurrent TCP connections; further ones wait
+	writeTimeout   = 2 * time.Second
 )
 
-// Origin is the name of a zone, in lower case and with the last dot.
+// Origin is the name of the DNS zone, in lower case and with a trailing dot.
 type Origin string
 
-// UnmarshalText reads one as people write it.
+// UnmarshalText parses a zone name in any letter case, with or without the trailing dot.
 func (o *Origin) UnmarshalText(text []byte) error {
 	if names.CheckName(string(text)) != nil || len(text) > maxOrigin {
-		return fmt.Errorf("must be a DNS name of at most %d characters, as muster. or svc.example.org", maxOrigin)
+		return fmt.Errorf("must be a DNS name of at most %d characters, such as muster. or svc.example.org", maxOrigin)
 	}
 	*o = Origin(dns.CanonicalName(string(text)))
 	return nil
 }
 
-// Server has one port over UDP and TCP. It is a collector of its metrics.
+// Server serves DNS on one port over UDP and TCP. It is also the Prometheus collector of its
+// metrics.
 type Server struct {
 	prometheus.Collector
-	answers map[string]prometheus.Counter
+	answers map[string]prometheus.Counter // by outcome label
 	origin  Origin
 	udp     net.PacketConn
 	tcp     net.Listener
 }
 
-// Listen takes the port of an address, or for 0 one that is free. Queries wait until [Server.Serve].
+// Listen binds addr for UDP and TCP. If the port is 0, it picks one that is free for both. Queries
+// are not answered until [Server.Serve] is called.
 func Listen(addr string, origin Origin) (*Server, error) {
-	counts := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "muster_dns_answers_total", Help: "DNS queries, by how they were answered."}, []string{"outcome"})
+	counts := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "muster_dns_answers_total", Help: "DNS queries answered, by outcome."}, []string{"outcome"})
 	s := &Server{Collector: counts, answers: map[string]prometheus.Counter{}, origin: origin}
 	for _, outcome := range []string{"fresh", "stale", "nxdomain", "servfail", "refused"} {
 		s.answers[outcome] = counts.WithLabelValues(outcome)
@@ -69,33 +73,34 @@ func Listen(addr string, origin Origin) (*Server, error) {
 	}
 }
 
-// Addr is where it listens.
+// Addr returns the address that the server listens on.
 func (s *Server) Addr() string { return s.tcp.Addr().String() }
 
-// Close frees the port, also of one that never served. The server may be nil.
+// Close releases the port, whether or not Serve was called. It does nothing if s is nil.
 func (s *Server) Close() {
 	if s != nil {
 		_ = errors.Join(s.udp.Close(), s.tcp.Close())
 	}
 }
 
-// Serve answers from a source until ctx ends and what was taken is answered.
+// Serve answers queries with data from source. It returns after ctx is canceled and the queries in
+// progress have been answered.
 func (s *Server) Serve(ctx context.Context, source Source, log *slog.Logger) {
 	z := &zone{origin: string(s.origin), source: source}
 	var wg sync.WaitGroup
 	for _, srv := range []*dns.Server{
 		{PacketConn: s.udp, UDPSize: maxUDP, Handler: s.handler(z, false, log)},
-		{Listener: impatient{netutil.LimitListener(s.tcp, maxConnections)}, MaxTCPQueries: -1, Handler: s.handler(z, true, log)},
+		{Listener: timeoutListener{netutil.LimitListener(s.tcp, maxConnections)}, MaxTCPQueries: -1, Handler: s.handler(z, true, log)},
 	} {
 		srv.NotifyStartedFunc = func() {
 			wg.Go(func() {
 				<-ctx.Done()
-				_ = srv.Shutdown() // it fails when it has ended by itself
+				_ = srv.Shutdown() // This fails only if the server has already stopped.
 			})
 		}
 		wg.Go(func() {
 			if err := srv.ActivateAndServe(); err != nil && ctx.Err() == nil {
-				log.Error("DNS is no longer answered", "cause", err)
+				log.Error("DNS server stopped unexpectedly", "cause", err)
 			}
 		})
 	}
@@ -105,54 +110,56 @@ func (s *Server) Serve(ctx context.Context, source Source, log *slog.Logger) {
 func (s *Server) handler(z *zone, tcp bool, log *slog.Logger) dns.HandlerFunc {
 	return func(w dns.ResponseWriter, query *dns.Msg) {
 		var packet []byte
-		var v verdict
+		var d decision
 		err := store.Try(func() (err error) {
 			var m *dns.Msg
-			m, v = z.reply(query, tcp, rand.Uint32(), time.Now())
+			m, d = z.reply(query, tcp, rand.Uint32(), time.Now())
 			packet, err = m.Pack()
 			return err
 		})
 		if err != nil {
 			log.Error("DNS query failed", "cause", err)
-			v = verdict{rcode: dns.RcodeServerFailure}
-			packet, _ = new(dns.Msg).SetRcode(query, v.rcode).Pack() // of what was unpacked
+			d = decision{rcode: dns.RcodeServerFailure}
+			packet, _ = new(dns.Msg).SetRcode(query, d.rcode).Pack() // This holds only data that was unpacked before.
 		}
-		s.answers[v.outcome()].Inc()
+		s.answers[d.outcome()].Inc()
 		if _, err := w.Write(packet); err != nil {
 			_ = w.Close()
 		}
 	}
 }
 
-func (v verdict) outcome() string {
+// outcome returns the metric label for a reply.
+func (d decision) outcome() string {
 	switch {
-	case v.stale:
+	case d.stale:
 		return "stale"
-	case v.rcode == dns.RcodeSuccess:
+	case d.rcode == dns.RcodeSuccess:
 		return "fresh"
-	case v.rcode == dns.RcodeNameError:
+	case d.rcode == dns.RcodeNameError:
 		return "nxdomain"
-	case v.rcode == dns.RcodeServerFailure:
+	case d.rcode == dns.RcodeServerFailure:
 		return "servfail"
 	}
 	return "refused"
 }
 
-// impatient gives up clients that do not read: the library would wait for them for ever, also when it is to stop.
-type impatient struct{ net.Listener }
+// timeoutListener sets a write timeout on its connections. Without one, the DNS library would block
+// forever on a client that does not read, even during shutdown.
+type timeoutListener struct{ net.Listener }
 
-type impatientConn struct{ net.Conn }
+type timeoutConn struct{ net.Conn }
 
-func (l impatient) Accept() (net.Conn, error) {
+func (l timeoutListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return impatientConn{c}, nil
+	return timeoutConn{c}, nil
 }
 
-func (c impatientConn) Write(b []byte) (int, error) {
-	if err := c.SetWriteDeadline(time.Now().Add(writeWithin)); err != nil {
+func (c timeoutConn) Write(b []byte) (int, error) {
+	if err := c.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
 		return 0, err
 	}
 	return c.Conn.Write(b)

@@ -14,57 +14,62 @@ import (
 )
 
 const (
-	maxLabel = 63
-	addrs    = "addr" // the label under which each address is its own name
+	maxLabel  = 63     // maximum length of a DNS label
+	addrLabel = "addr" // <hex address>.addr.<origin> resolves to that address
 )
 
-// table is the backends of a service as DNS has them. It is never changed once made.
+// table holds the backends of one service, prepared for building DNS records. It is immutable.
 type table struct {
 	service  string
-	backends []machine.Backend
-	srv      []target
-	v4, v6   []target            // each address once
-	hosts    map[string][]target // by a backend's name in lower case
+	backends []machine.Backend   // the input, retained for builtFrom
+	srv      []target            // for SRV records, without duplicates
+	v4, v6   []target            // for A and AAAA records, without duplicates
+	hosts    map[string][]target // by lower-case backend name
 }
 
+// target is the data of one SRV, A or AAAA record.
 type target struct {
-	name                   string
+	name                   string     // SRV target, fully qualified
 	ip                     netip.Addr // zero for a backend with a host name
 	port, priority, weight uint16
 }
 
+// newTable builds the table for a service in the zone origin. The SRV target of a backend is its
+// host name if its address has one, and otherwise <backend>.<service>.<origin>. If that name would
+// be invalid or ambiguous in DNS, the target is <hex address>.addr.<origin> instead.
 func newTable(service string, backends []machine.Backend, origin string) *table {
 	t := &table{service: service, backends: backends, hosts: make(map[string][]target, len(backends))}
-	alike := make(map[string]int, len(backends))
+	nameCount := make(map[string]int, len(backends))
 	for _, b := range backends {
-		alike[strings.ToLower(b.Name)]++
+		nameCount[strings.ToLower(b.Name)]++
 	}
 	listed := make(map[target]bool, 2*len(backends))
-	once := func(list *[]target, to target) {
-		if !listed[to] {
-			listed[to], *list = true, append(*list, to)
+	addOnce := func(list *[]target, entry target) {
+		if !listed[entry] {
+			listed[entry], *list = true, append(*list, entry)
 		}
 	}
 	for _, b := range backends {
 		host, digits, _ := net.SplitHostPort(b.Address)
 		port, err := strconv.ParseUint(digits, 10, 16)
-		if _, ok := dns.IsDomainName(host); err != nil || !ok { // stored by hand
+		// Skip a malformed address, which only a manual edit of the bucket can store.
+		if _, ok := dns.IsDomainName(host); err != nil || !ok {
 			continue
 		}
-		to, folded := target{name: dns.Fqdn(host), port: uint16(port), priority: b.Priority, weight: b.Weight}, strings.ToLower(b.Name)
+		entry, lower := target{name: dns.Fqdn(host), port: uint16(port), priority: b.Priority, weight: b.Weight}, strings.ToLower(b.Name)
 		if ip, err := netip.ParseAddr(host); err == nil {
-			to.ip, to.name = ip.Unmap().WithZone(""), b.Name+"."+service+"."+origin
-			if !isLabel(b.Name) || !isLabel(service) || alike[folded] > 1 || strings.EqualFold(service, addrs) && addressOf(folded).IsValid() {
-				to.name = hex.EncodeToString(to.ip.AsSlice()) + "." + addrs + "." + origin
+			entry.ip, entry.name = ip.Unmap().WithZone(""), b.Name+"."+service+"."+origin
+			if !isLabel(b.Name) || !isLabel(service) || nameCount[lower] > 1 || strings.EqualFold(service, addrLabel) && parseHexAddress(lower).IsValid() {
+				entry.name = hex.EncodeToString(entry.ip.AsSlice()) + "." + addrLabel + "." + origin
 			}
-			if to.ip.Is4() {
-				once(&t.v4, target{ip: to.ip})
+			if entry.ip.Is4() {
+				addOnce(&t.v4, target{ip: entry.ip})
 			} else {
-				once(&t.v6, target{ip: to.ip})
+				addOnce(&t.v6, target{ip: entry.ip})
 			}
 		}
-		once(&t.srv, to)
-		t.hosts[folded] = append(t.hosts[folded], to)
+		addOnce(&t.srv, entry)
+		t.hosts[lower] = append(t.hosts[lower], entry)
 	}
 	defaultWeights(t.srv)
 	return t
@@ -86,19 +91,21 @@ func defaultWeights(targets []target) {
 	}
 }
 
-// isOf tells whether the table would be made the same again.
-func (t *table) isOf(service string, backends []machine.Backend) bool {
+// builtFrom reports whether t was built from the same service and backends, ignoring expiry times.
+// t may be nil.
+func (t *table) builtFrom(service string, backends []machine.Backend) bool {
 	return t != nil && t.service == service && slices.EqualFunc(t.backends, backends, func(a, b machine.Backend) bool {
 		a.ExpiresAt, b.ExpiresAt = nil, nil
 		return a == b
 	})
 }
 
-// isLabel tells whether resolvers take one of our names in a host name.
+// isLabel reports whether resolvers accept a valid service or backend name as a host name label.
 func isLabel(name string) bool { return len(name) <= maxLabel && !strings.HasSuffix(name, "-") }
 
-// addressOf is the address that a label spells in hexadecimal digits; zero for none.
-func addressOf(label string) netip.Addr {
+// parseHexAddress parses a label that spells an IP address in hexadecimal. It returns the zero Addr
+// for any other label.
+func parseHexAddress(label string) netip.Addr {
 	b, err := hex.DecodeString(label)
 	if err != nil {
 		return netip.Addr{}
@@ -107,8 +114,8 @@ func addressOf(label string) netip.Addr {
 	return ip
 }
 
-// family is the type of the record that has its address; 0 for none.
-func (t target) family() uint16 {
+// addressType returns the record type of the target's address: A, AAAA, or 0 if it has none.
+func (t target) addressType() uint16 {
 	switch {
 	case t.ip.Is4():
 		return dns.TypeA
@@ -118,15 +125,17 @@ func (t target) family() uint16 {
 	return 0
 }
 
-// record is its record of a type, and how many bytes that takes with a compressed owner.
-func (t target) record(owner string, kind uint16, ttl uint32) (rr dns.RR, size int) {
-	const head = 12
-	h := dns.RR_Header{Name: owner, Rrtype: kind, Class: dns.ClassINET, Ttl: ttl}
-	switch kind {
+// record returns the target's record of the given type, and the record's size in bytes, assuming
+// that the owner name is compressed.
+func (t target) record(owner string, rrtype uint16, ttl uint32) (rr dns.RR, size int) {
+	const rrHeaderSize = 12 // compressed owner, type, class, TTL and data length
+	h := dns.RR_Header{Name: owner, Rrtype: rrtype, Class: dns.ClassINET, Ttl: ttl}
+	switch rrtype {
 	case dns.TypeA:
-		return &dns.A{Hdr: h, A: t.ip.AsSlice()}, head + net.IPv4len
+		return &dns.A{Hdr: h, A: t.ip.AsSlice()}, rrHeaderSize + net.IPv4len
 	case dns.TypeAAAA:
-		return &dns.AAAA{Hdr: h, AAAA: t.ip.AsSlice()}, head + net.IPv6len
+		return &dns.AAAA{Hdr: h, AAAA: t.ip.AsSlice()}, rrHeaderSize + net.IPv6len
 	}
-	return &dns.SRV{Hdr: h, Priority: t.priority, Weight: t.weight, Port: t.port, Target: t.name}, head + 6 + len(t.name) + 1
+	// SRV data is 6 bytes of priority, weight and port, followed by the uncompressed target name.
+	return &dns.SRV{Hdr: h, Priority: t.priority, Weight: t.weight, Port: t.port, Target: t.name}, rrHeaderSize + 6 + len(t.name) + 1
 }

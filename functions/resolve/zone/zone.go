@@ -1,7 +1,14 @@
-// Package zone answers DNS queries for the backends of services. Start with [Listen].
+// Package zone is an authoritative DNS server for the backends of services. Start with [Listen].
 //
-// What always holds: only what is certain is denied. What cannot be told is SERVFAIL, what is old says so, and neither may be kept by anybody.
-// The gap: a client without EDNS is told no reason, and cannot tell an old answer from a fresh one.
+// For the zone "muster.", it serves these names:
+//
+//	web.muster., _web._tcp.muster.   SRV, A and AAAA records of all backends of service web
+//	w1.web.muster.                   A or AAAA record of backend w1
+//	0a000005.addr.muster.            the address spelled by the hex label, here 10.0.0.5
+//
+// The server returns NXDOMAIN only if a name certainly does not exist, and SERVFAIL if it cannot
+// determine the answer. Stale answers have TTL 0 and carry an extended DNS error (RFC 8914).
+// Clients without EDNS get no extended errors, so they see no reasons and no mark on stale answers.
 package zone
 
 import (
@@ -17,191 +24,199 @@ import (
 )
 
 const (
-	maxTTL = 5 * time.Second
+	maxTTL = 5 * time.Second // upper limit of all TTLs
 
-	// For how long what was found is answered again. Finding takes time by the number of backends; this keeps it to a small part of a core.
-	reusePerBackend = 20 * time.Microsecond
-	reuseMost       = 100 * time.Millisecond
+	// A service lookup takes time in proportion to the number of backends. To keep that cost at a
+	// small fraction of a core, its result is cached for cachePerBackend times the number of
+	// backends, up to maxCacheTime.
+	cachePerBackend = 20 * time.Microsecond
+	maxCacheTime    = 100 * time.Millisecond
 )
 
-// Source tells what lookup says of each service that has a name, in any letter case; the name is in lower case. None means that there
-// certainly is none.
+// Source looks up services for the server. name is in lower case, and the result has one entry for
+// each service with that name in any letter case. An empty result means that there certainly is no
+// such service.
 type Source func(name string, now time.Time) []Found
 
-// Found is what lookup says of a service.
+// Found is the result of looking up one service: its answer (the list of backends) or an error.
 type Found struct {
-	Service string
+	Service string // the service's name in its original letter case
 	Answer  machine.Answer
 	Err     error
 }
 
+// zone decides how to answer DNS questions. It does no network I/O.
 type zone struct {
-	origin string // in lower case, with the last dot
+	origin string // lower case, with a trailing dot
 	source Source
-	recent spec.Recent[*service]
+	cache  spec.Recent[*service] // by lower-case service name
 }
 
-// verdict is what is to be said to a question, whatever room there is.
-type verdict struct {
-	rcode   int
-	stale   bool
-	reason  string
-	until   time.Time // it is known to hold
-	kind    uint16    // of the records
-	targets []target
+// decision is the content of a DNS reply, before it is fitted into a message of limited size.
+type decision struct {
+	rcode      int
+	stale      bool      // the backends may be out of date
+	reason     string    // text of the extended DNS error, if any
+	validUntil time.Time // determines the TTL
+	rrtype     uint16    // type of the answer records; 0 if there are none
+	targets    []target  // one per answer record
 }
 
-func cannotTell(format string, args ...any) verdict {
-	return verdict{rcode: dns.RcodeServerFailure, reason: fmt.Sprintf(format, args...)}
+func servfail(format string, args ...any) decision {
+	return decision{rcode: dns.RcodeServerFailure, reason: fmt.Sprintf(format, args...)}
 }
 
-// service is what a name stood for at a time.
+// service is the result of looking up a service name, from which replies of all types are derived.
 type service struct {
-	verdict
-	*table   // nil unless the verdict is a success
-	complete bool
-	reuse    time.Time
+	decision         // response code, staleness and validity; has no targets
+	*table           // the backends as DNS records; nil unless rcode is NOERROR
+	complete    bool // no backend is missing or has an outdated address
+	cachedUntil time.Time
 }
 
-// judge decides on a question.
-func (z *zone) judge(q dns.Question, now time.Time) verdict {
+// decide returns the decision for a question.
+func (z *zone) decide(q dns.Question, now time.Time) decision {
 	name := strings.ToLower(q.Name)
-	rest, below := strings.CutSuffix(name, "."+z.origin)
-	if strings.HasSuffix(rest, `\`) { // that dot may be part of a label
-		below = dns.IsSubDomain(z.origin, name)
+	relative, isSubdomain := strings.CutSuffix(name, "."+z.origin)
+	if strings.HasSuffix(relative, `\`) { // The dot before the origin may be escaped, and thus part of a label.
+		isSubdomain = dns.IsSubDomain(z.origin, name)
 	}
-	first, second, _ := strings.Cut(rest, ".")
-	certain := verdict{until: now.Add(maxTTL)}
+	first, second, _ := strings.Cut(relative, ".")
+	success := decision{validUntil: now.Add(maxTTL)} // NOERROR, so far without records
 	switch {
-	case !below && name != z.origin, q.Qclass != dns.ClassINET, q.Qtype == dns.TypeAXFR, q.Qtype == dns.TypeIXFR:
-		return verdict{rcode: dns.RcodeRefused}
-	case !below && q.Qtype == dns.TypeSOA:
-		certain.kind = dns.TypeSOA
-		return certain
-	case !below, rest == "_tcp": // NXDOMAIN would deny all names under it (RFC 8020)
-		return certain
-	case second == "":
-		v := z.find(first, now).all(q.Qtype)
-		if first == addrs && v.rcode == dns.RcodeNameError {
-			return certain
+	case !isSubdomain && name != z.origin, q.Qclass != dns.ClassINET, q.Qtype == dns.TypeAXFR, q.Qtype == dns.TypeIXFR:
+		return decision{rcode: dns.RcodeRefused}
+	case !isSubdomain && q.Qtype == dns.TypeSOA:
+		success.rrtype = dns.TypeSOA
+		return success
+	case !isSubdomain, relative == "_tcp": // NXDOMAIN would deny all names below these (RFC 8020).
+		return success
+	case second == "": // <service>
+		d := z.find(first, now).decideService(q.Qtype)
+		if first == addrLabel && d.rcode == dns.RcodeNameError { // The addr label has names below it too.
+			return success
 		}
-		return v
-	case second == "_tcp" && strings.HasPrefix(first, "_"):
-		return z.find(first[1:], now).all(q.Qtype)
-	case second == addrs && addressOf(first).IsValid():
-		return certain.host(target{ip: addressOf(first)}, q.Qtype)
+		return d
+	case second == "_tcp" && strings.HasPrefix(first, "_"): // _<service>._tcp
+		return z.find(first[1:], now).decideService(q.Qtype)
+	case second == addrLabel && parseHexAddress(first).IsValid(): // <hex address>.addr
+		return success.withAddress(target{ip: parseHexAddress(first)}, q.Qtype)
 	}
-	return z.find(second, now).one(first, q.Qtype)
+	return z.find(second, now).decideBackend(first, q.Qtype) // <backend>.<service>
 }
 
-// find finds the one service that a name means.
+// find looks up the service with the given lower-case name, using the cache if possible.
 func (z *zone) find(name string, now time.Time) *service {
-	last, known := z.recent.Get([]byte(name))
-	if known && now.Before(last.reuse) {
-		return last
+	cached, ok := z.cache.Get([]byte(name))
+	if ok && now.Before(cached.cachedUntil) {
+		return cached
 	}
 	var all []Found
 	if wire.ValidName(name) {
 		all = z.source(name, now)
 	}
-	meant, v := choose(all, now)
-	s := &service{verdict: v}
-	if v.rcode != dns.RcodeSuccess {
+	chosen, d := choose(all, now)
+	s := &service{decision: d}
+	if d.rcode != dns.RcodeSuccess {
 		return s
 	}
-	backends := meant.Answer.Backends
-	if known && last.isOf(meant.Service, backends) {
-		s.table = last.table
+	backends := chosen.Answer.Backends
+	if ok && cached.builtFrom(chosen.Service, backends) {
+		s.table = cached.table
 	} else {
-		s.table = newTable(meant.Service, backends, z.origin)
+		s.table = newTable(chosen.Service, backends, z.origin)
 	}
 	if len(s.srv) == 0 && len(backends) > 0 {
-		return &service{verdict: cannotTell("no address of service %s can be read", meant.Service)}
+		return &service{decision: servfail("service %s has no backend with a valid address", chosen.Service)}
 	}
-	s.complete, s.reuse = meant.Answer.Complete(), now.Add(min(time.Duration(len(backends))*reusePerBackend, reuseMost))
-	z.recent.Put([]byte(name), s)
+	s.complete, s.cachedUntil = chosen.Answer.Complete(), now.Add(min(time.Duration(len(backends))*cachePerBackend, maxCacheTime))
+	z.cache.Put([]byte(name), s)
 	return s
 }
 
-// choose picks among services whose names differ in letter case only.
-func choose(all []Found, now time.Time) (meant Found, v verdict) {
-	v.until = now.Add(maxTTL)
+// choose selects one of the services whose names differ only in letter case, and derives the
+// response code, staleness and validity from its answer. Services that certainly have no backends
+// yield to the others. If more than one service may have backends, the result is SERVFAIL.
+func choose(all []Found, now time.Time) (chosen Found, d decision) {
+	d.validUntil = now.Add(maxTTL)
 	if len(all) == 0 {
-		v.rcode = dns.RcodeNameError
-		return meant, v
+		d.rcode = dns.RcodeNameError
+		return chosen, d
 	}
-	meant = all[0]
+	chosen = all[0]
 	for _, f := range all[1:] {
 		switch {
-		case meant.certainlyEmpty():
-			meant = f
+		case chosen.certainlyEmpty():
+			chosen = f
 		case !f.certainlyEmpty():
-			return meant, cannotTell("services %s and %s differ only in letter case, which DNS ignores", meant.Service, f.Service)
+			return chosen, servfail("services %s and %s differ only in letter case, which DNS ignores", chosen.Service, f.Service)
 		}
 	}
-	a := meant.Answer
+	a := chosen.Answer
 	switch {
-	case meant.Err != nil:
-		return meant, cannotTell("%s", wire.AsError(meant.Err).Message)
-	case len(a.Backends) == 0 && !meant.certainlyEmpty():
-		return meant, cannotTell("service %s had no backends, and may have some now: %s", meant.Service, a.Reason())
+	case chosen.Err != nil:
+		return chosen, servfail("%s", wire.AsError(chosen.Err).Message)
+	case len(a.Backends) == 0 && !chosen.certainlyEmpty():
+		return chosen, servfail("service %s had no backends when last observed, but may have some now: %s", chosen.Service, a.Reason())
 	case a.Status != wire.StatusFresh:
-		v.stale, v.until = true, now
+		d.stale, d.validUntil = true, now
 	}
-	v.reason = a.Reason()
+	d.reason = a.Reason()
 	for i := range a.Backends {
-		if end := a.Backends[i].ExpiresAt; end != nil && end.Before(v.until) {
-			v.until = *end
+		if end := a.Backends[i].ExpiresAt; end != nil && end.Before(d.validUntil) {
+			d.validUntil = *end
 		}
 	}
-	return meant, v
+	return chosen, d
 }
 
 func (f Found) certainlyEmpty() bool {
 	return f.Err == nil && len(f.Answer.Backends) == 0 && f.Answer.Status == wire.StatusFresh && f.Answer.Complete()
 }
 
-// all answers for the service's own name. An old answer with addresses of only the other family stays a success: some resolvers give up
-// both at one SERVFAIL.
-func (s *service) all(kind uint16) verdict {
-	v := s.verdict
+// decideService answers a query for the service's own name. If a stale answer has addresses of only
+// the other IP family, the reply is still NOERROR, because some resolvers abandon both families
+// after one SERVFAIL.
+func (s *service) decideService(qtype uint16) decision {
+	d := s.decision
 	switch {
 	case s.table == nil:
-	case kind == dns.TypeSRV, kind == dns.TypeANY:
-		v.kind, v.targets = dns.TypeSRV, s.srv
-	case isAddress(kind) && len(s.v4)+len(s.v6) == 0 && (s.stale || !s.complete):
-		return cannotTell("no address of service %s is known, but there may be one: %s", s.service, s.reason)
-	case kind == dns.TypeA:
-		v.kind, v.targets = kind, s.v4
-	case kind == dns.TypeAAAA:
-		v.kind, v.targets = kind, s.v6
+	case qtype == dns.TypeSRV, qtype == dns.TypeANY:
+		d.rrtype, d.targets = dns.TypeSRV, s.srv
+	case isAddressType(qtype) && len(s.v4)+len(s.v6) == 0 && (s.stale || !s.complete):
+		return servfail("service %s has no known address, but its backend list may be out of date: %s", s.service, s.reason)
+	case qtype == dns.TypeA:
+		d.rrtype, d.targets = qtype, s.v4
+	case qtype == dns.TypeAAAA:
+		d.rrtype, d.targets = qtype, s.v6
 	}
-	return v
+	return d
 }
 
-func isAddress(kind uint16) bool { return kind == dns.TypeA || kind == dns.TypeAAAA }
+func isAddressType(qtype uint16) bool { return qtype == dns.TypeA || qtype == dns.TypeAAAA }
 
-// one answers for the name of a backend.
-func (s *service) one(backend string, kind uint16) verdict {
+// decideBackend answers a query for the name of one backend, given in lower case.
+func (s *service) decideBackend(backend string, qtype uint16) decision {
 	if s.table == nil {
-		return s.verdict
+		return s.decision
 	}
-	switch named := s.hosts[backend]; {
-	case len(named) == 1 && isAddress(kind) && !named[0].ip.IsValid() && s.stale:
-		return cannotTell("this backend of service %s had a host name, and may have an address now: %s", s.service, s.reason)
-	case len(named) == 1:
-		return s.host(named[0], kind)
-	case len(named) > 1:
-		return cannotTell("backends of service %s differ only in letter case, which DNS ignores", s.service)
+	switch matches := s.hosts[backend]; {
+	case len(matches) == 1 && isAddressType(qtype) && !matches[0].ip.IsValid() && s.stale:
+		return servfail("this backend of service %s had a host name when last observed, but may have an address now: %s", s.service, s.reason)
+	case len(matches) == 1:
+		return s.withAddress(matches[0], qtype)
+	case len(matches) > 1:
+		return servfail("backends of service %s differ only in letter case, which DNS ignores", s.service)
 	case s.stale || !s.complete:
-		return cannotTell("no such backend of service %s is known, but there may be one: %s", s.service, s.reason)
+		return servfail("service %s has no such backend, but its backend list may be out of date: %s", s.service, s.reason)
 	}
-	return verdict{rcode: dns.RcodeNameError, until: s.until}
+	return decision{rcode: dns.RcodeNameError, validUntil: s.validUntil}
 }
 
-func (v verdict) host(t target, kind uint16) verdict {
-	if t.ip.IsValid() && (kind == t.family() || kind == dns.TypeANY) {
-		v.kind, v.targets = t.family(), []target{t}
+// withAddress adds the address record of t to the decision if t has one that matches qtype.
+func (d decision) withAddress(t target, qtype uint16) decision {
+	if t.ip.IsValid() && (qtype == t.addressType() || qtype == dns.TypeANY) {
+		d.rrtype, d.targets = t.addressType(), []target{t}
 	}
-	return v
+	return d
 }

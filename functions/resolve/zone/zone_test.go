@@ -18,8 +18,9 @@ import (
 
 var now = time.Unix(1e9, 0)
 
-// static is what lookup says of a service with backends, each as name=address.
-func static(service string, doubt error, backends ...string) Found {
+// static returns the lookup result of a service whose backends are given as name=address. A non-nil
+// staleErr makes the answer stale.
+func static(service string, staleErr error, backends ...string) Found {
 	addresses := map[string]string{}
 	for _, b := range backends {
 		name, address, _ := strings.Cut(b, "=")
@@ -27,7 +28,7 @@ func static(service string, doubt error, backends ...string) Found {
 	}
 	r := &machine.Record{}
 	r.Define(&wire.Source{Static: addresses}, now)
-	a, err := machine.Judge(machine.Seen{Service: service, Record: &machine.Item[*machine.Record]{Value: r}}, machine.Doubt{Why: doubt, Since: now}, now)
+	a, err := machine.Judge(machine.Seen{Service: service, Record: &machine.Item[*machine.Record]{Value: r}}, machine.Doubt{Why: staleErr, Since: now}, now)
 	return Found{service, a, err}
 }
 
@@ -50,8 +51,9 @@ func sample() *zone {
 	)
 }
 
-// said is a reply in short: its code, then TTL and data of each record, then extended errors.
-func said(m *dns.Msg) string {
+// formatReply formats a reply as its code, the TTL and data of each record, and any extended
+// errors.
+func formatReply(m *dns.Msg) string {
 	parts := []string{dns.RcodeToString[m.Rcode]}
 	for _, rr := range slices.Concat(m.Answer, m.Ns, m.Extra) {
 		switch rr := rr.(type) {
@@ -103,12 +105,12 @@ func TestReply(t *testing.T) {
 		"A soon.muster.":          "NOERROR, 2s 10.0.0.1",
 		"A old.muster.":           "NOERROR, 0s 10.0.0.1, EDE 3 away",
 		"AAAA old.muster.":        "NOERROR, SOA 0, EDE 3 away",
-		"A b.old.muster.":         "SERVFAIL, EDE 0 no such backend of service old is known, but there may be one: away",
-		"A gone.muster.":          "SERVFAIL, EDE 0 service gone had no backends, and may have some now: away",
+		"A b.old.muster.":         "SERVFAIL, EDE 0 service old has no such backend, but its backend list may be out of date: away",
+		"A gone.muster.":          "SERVFAIL, EDE 0 service gone had no backends when last observed, but may have some now: away",
 		"SRV host.muster.":        "NOERROR, 0s 0 1 1 db.example., EDE 3 away",
-		"A host.muster.":          "SERVFAIL, EDE 0 no address of service host is known, but there may be one: away",
-		"AAAA a.host.muster.":     "SERVFAIL, EDE 0 this backend of service host had a host name, and may have an address now: away",
-		"A hand.muster.":          "SERVFAIL, EDE 0 no address of service hand can be read",
+		"A host.muster.":          "SERVFAIL, EDE 0 service host has no known address, but its backend list may be out of date: away",
+		"AAAA a.host.muster.":     "SERVFAIL, EDE 0 this backend of service host had a host name when last observed, but may have an address now: away",
+		"A hand.muster.":          "SERVFAIL, EDE 0 service hand has no backend with a valid address",
 		"A broken.muster.":        "SERVFAIL, EDE 0 unreadable",
 		"A web.example.":          "REFUSED",
 		"A webmuster.":            "REFUSED",
@@ -116,8 +118,8 @@ func TestReply(t *testing.T) {
 		"AXFR muster.":            "REFUSED",
 	} {
 		kind, name, _ := strings.Cut(question, " ")
-		if m, _ := z.reply(new(dns.Msg).SetQuestion(name, dns.StringToType[kind]).SetEdns0(1232, false), false, 0, now); said(m) != want {
-			t.Errorf("%s:\n got %s\nwant %s", question, said(m), want)
+		if m, _ := z.reply(new(dns.Msg).SetQuestion(name, dns.StringToType[kind]).SetEdns0(1232, false), false, 0, now); formatReply(m) != want {
+			t.Errorf("%s:\n got %s\nwant %s", question, formatReply(m), want)
 		}
 	}
 }
