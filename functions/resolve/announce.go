@@ -10,35 +10,42 @@ import (
 	"muster/wire"
 )
 
-var errNoRenewal = errors.New("no renewal")
+// errNotRenewal aborts the fast path of announce when a full registration is needed.
+var errNotRenewal = errors.New("not a plain renewal")
 
-// announce begins, renews or ends the lease of a hive's agent. The subject proves who asks, so the token is made of it: the hive's next
-// process has the same, and hive a-b with agent c has another than hive a with agent b-c.
+// announce creates, renews or ends the lease that makes an agent (a workload) on a hive (a managed
+// host) a backend of a service. The backend is named <hive>-<agent>.
+//
+// NATS permissions on the request subject authenticate the hive, so the lease token is derived from
+// the subject instead of being a secret. A restarted hive therefore has the same token. The token
+// is joined with a dot, which names cannot contain, so hive "a-b" with agent "c" and hive "a" with
+// agent "b-c" get different tokens although their backend names collide.
 func (f *function) announce(ctx context.Context, r *runtime.Request[wire.Announce]) (any, error) {
 	hive, service, agent := r.IDs[0], r.IDs[1], r.IDs[2]
 	name, token := hive+"-"+agent, hive+"."+agent
 	if !wire.ValidName(name) {
-		return nil, wire.Invalid("agent", "the backend's name %s is too long: hive and agent may have 63 characters together", name)
+		return nil, wire.Invalid("agent", "backend name %s is too long: the hive and agent names may have at most 63 characters together", name)
 	}
 	reply := wire.Announced{Service: service, Backend: name}
 	if r.Body.End {
-		_, err := f.lease(ctx, service, name, r.Origin, func(l *machine.Lease, _ bool) (bool, error) { return l.End(token), nil })
+		_, err := f.updateLease(ctx, service, name, r.Origin, func(l *machine.Lease, _ bool) (bool, error) { return l.End(token), nil })
 		return reply, err
 	}
 	ttl, err := machine.TTLOf(r.Body.TTL)
 	if err != nil {
 		return nil, err
 	}
-	leased := f.seeRecord(service).kind() == wire.SourceLeases
-	got, err := f.lease(ctx, service, name, r.Origin, func(l *machine.Lease, over bool) (bool, error) { // a renewal needs no look at the record
-		if !leased || over || l.Address != r.Body.Address || l.TTL != ttl.String() || !l.Renew(token, time.Now()) {
-			return false, errNoRenewal
+	usesLeases := f.recordView(service).kind() == wire.SourceLeases
+	// Fast path: renewing an unchanged lease does not read the service record from NATS.
+	lease, err := f.updateLease(ctx, service, name, r.Origin, func(l *machine.Lease, expired bool) (bool, error) {
+		if !usesLeases || expired || l.Address != r.Body.Address || l.TTL != ttl.String() || !l.Renew(token, time.Now()) {
+			return false, errNotRenewal
 		}
 		return true, nil
 	})
-	if errors.Is(err, errNoRenewal) {
-		got, err = f.grant(ctx, service, name, r.Origin, wire.Register{Address: r.Body.Address, TTL: r.Body.TTL, Lease: token, Claim: wire.ClaimIfFree})
+	if errors.Is(err, errNotRenewal) {
+		lease, err = f.grant(ctx, service, name, r.Origin, wire.Register{Address: r.Body.Address, TTL: r.Body.TTL, Lease: token, Claim: wire.ClaimIfFree})
 	}
-	reply.ExpiresAt = got.ExpiresAt
+	reply.ExpiresAt = lease.ExpiresAt
 	return reply, err
 }

@@ -31,12 +31,12 @@ func BenchmarkJudge(b *testing.B) {
 	for name, v := range map[string]view{
 		"leases": leasedView(now, names...),
 		"static": {service: "mgs", record: defined(&wire.Source{Static: map[string]string{"mgs1": "[fd00::1]:80", "mgs0": "[fd00::]:80"}})},
-		"dns":    {service: "mgs", record: defined(source), copied: &runtime.Item[*machine.Copied]{Key: "mgs", Value: last, Stored: now}},
+		"dns":    {service: "mgs", record: defined(source), published: &runtime.Item[*machine.Copied]{Key: "mgs", Value: last, Stored: now}},
 	} {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				a, err := machine.Judge(v.seen(), machine.Doubt{}, now.Add(time.Second))
+				a, err := machine.Judge(v.snapshot(), machine.Doubt{}, now.Add(time.Second))
 				if err != nil || len(a.AppendJSON(nil)) == 0 {
 					b.Fatal(err)
 				}

@@ -11,9 +11,14 @@ import (
 	"muster/wire"
 )
 
-// lineSize is the most that a line of a list takes in a reply, in bytes.
-const lineSize = 256
+// maxLineSize is an upper bound on the encoded size of one [wire.ServiceLine], in bytes. It limits
+// a page to what fits into one NATS message.
+const maxLineSize = 256
 
+// list handles the "services" operation. It returns one page of services, sorted by name, each with
+// its source kind, status and number of backends. It reads only this replica's in-memory copies of
+// the buckets, in which keys are grouped by service name. Names that start with "_" are internal
+// keys.
 func (f *function) list(_ context.Context, r *runtime.Request[wire.Page]) (any, error) {
 	limit, err := runtime.CheckPage(r.Body, 1)
 	if err != nil {
@@ -21,20 +26,20 @@ func (f *function) list(_ context.Context, r *runtime.Request[wire.Page]) (any, 
 	}
 	now := time.Now()
 	if !f.services.Synced() || !f.backends.Synced() {
-		why := f.doubt("", now).Why
-		return nil, wire.Errorf(wire.Unavailable, "services cannot be seen yet").With("reason", reasonOf(why)).Because(why)
+		cause := f.staleness("", now).Why
+		return nil, wire.Errorf(wire.Unavailable, "services have not been loaded from NATS yet").With("reason", unavailableReason(cause)).Because(cause)
 	}
 	names := append(f.services.Groups(), f.backends.Groups()...)
 	slices.Sort(names)
 	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool {
-		return !f.see(name).there() || strings.HasPrefix(name, "_")
+		return !f.currentView(name).exists() || strings.HasPrefix(name, "_")
 	})
-	names, next := runtime.CutPage(names, r.Body.After, min(limit, f.records.MaxValue()/lineSize))
+	names, next := runtime.CutPage(names, r.Body.After, min(limit, f.records.MaxValue()/maxLineSize))
 	lines := make([]wire.ServiceLine, len(names))
 	for i, name := range names {
-		s := f.see(name)
+		s := f.currentView(name)
 		line := wire.ServiceLine{Service: name, Source: s.kind(), Status: wire.StatusUnresolved}
-		a, err := machine.Judge(s.seen(), f.doubt(s.kind(), now), now)
+		a, err := machine.Judge(s.snapshot(), f.staleness(s.kind(), now), now) // Judge computes the lookup answer.
 		switch {
 		case err == nil:
 			line.Status, line.Backends = a.Status, len(a.Backends)

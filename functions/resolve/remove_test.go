@@ -14,16 +14,17 @@ import (
 	"muster/wire"
 )
 
-// busy is a bucket in which others write before the first removal does. One in memory does not list such keys.
-type busy struct {
+// racingLog is a bucket that calls before ahead of its first write, to simulate concurrent writers.
+// Keys returns a fixed list, because the in-memory bucket does not list lease keys.
+type racingLog struct {
 	store.Log
 	keys   []string
 	before func()
 }
 
-func (b *busy) Keys(context.Context) ([]string, error) { return b.keys, nil }
+func (b *racingLog) Keys(context.Context) ([]string, error) { return b.keys, nil }
 
-func (b *busy) Write(ctx context.Context, entries []store.Entry) (uint64, error) {
+func (b *racingLog) Write(ctx context.Context, entries []store.Entry) (uint64, error) {
 	if f := b.before; f != nil {
 		b.before = nil
 		f()
@@ -35,9 +36,9 @@ func (b *busy) Write(ctx context.Context, entries []store.Entry) (uint64, error)
 // told that it is registered, and is.
 func TestRemove_WhileBackendsWrite(t *testing.T) {
 	memory := store.NewMemory(wire.BucketBackends)
-	log := &busy{Log: memory, keys: []string{"web.a", "web.renewed", "web.restarted"}}
-	f := &function{log: log, records: store.New(store.NewMemory(wire.BucketServices), codec, store.Config{})}
-	held := store.New(memory, leases, store.Config{})
+	log := &racingLog{Log: memory, keys: []string{"web.a", "web.renewed", "web.restarted"}}
+	f := &function{leaseLog: log, records: store.New(store.NewMemory(wire.BucketServices), recordCodec, store.Config{})}
+	held := store.New(memory, leaseCodec, store.Config{})
 	change := func(name string, do func(*machine.Lease) bool) {
 		t.Helper()
 		_, err := held.Update(t.Context(), "web."+name, store.Origin{}, func(l *machine.Lease, _ uint64) (bool, error) { return do(l), nil })
@@ -58,7 +59,7 @@ func TestRemove_WhileBackendsWrite(t *testing.T) {
 	if _, err := f.remove(t.Context(), &runtime.Request[struct{}]{IDs: []string{"web"}}); err != nil {
 		t.Fatal(err)
 	}
-	left, err := f.leased(t.Context(), "web")
+	left, err := f.listLeases(t.Context(), "web")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,8 +84,8 @@ func TestRemove_TakenUpByItsRetry(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			services, backends := store.NewMemory(wire.BucketServices), store.NewMemory(wire.BucketBackends)
-			f := &function{log: &busy{Log: backends, keys: []string{"web.a", "web.b", "web.c", "web.new"}}, records: store.New(services, codec, store.Config{})}
-			held := store.New(backends, leases, store.Config{})
+			f := &function{leaseLog: &racingLog{Log: backends, keys: []string{"web.a", "web.b", "web.c", "web.new"}}, records: store.New(services, recordCodec, store.Config{})}
+			held := store.New(backends, leaseCodec, store.Config{})
 			register := func(key string) {
 				t.Helper()
 				record, err := f.records.Update(t.Context(), "web", store.Origin{}, func(r *machine.Record, _ uint64) (bool, error) { return r.Define(leaseSource, time.Now()), nil })
@@ -127,7 +128,7 @@ func TestRemove_TakenUpByItsRetry(t *testing.T) {
 			if _, err := f.remove(t.Context(), request); err != nil {
 				t.Fatal(err)
 			}
-			left, err := f.leased(t.Context(), "web")
+			left, err := f.listLeases(t.Context(), "web")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -151,10 +152,10 @@ func TestRemove_LeavesWhoeverRegisteredOnTheWay(t *testing.T) {
 		}
 		defer bus.Close(t.Context())
 		backends := store.NewMemory(wire.BucketBackends)
-		log := &busy{Log: backends, keys: []string{"web.a"}}
+		log := &racingLog{Log: backends, keys: []string{"web.a"}}
 		f := &function{
-			Deps: Deps{NewID: func() string { return "token" }}, log: log, held: store.New(store.Log(log), leases, store.Config{}),
-			records:  store.New(store.NewMemory(wire.BucketServices), codec, store.Config{}),
+			Deps: Deps{NewID: func() string { return "token" }}, leaseLog: log, leaseStore: store.New(store.Log(log), leaseCodec, store.Config{}),
+			records:  store.New(store.NewMemory(wire.BucketServices), recordCodec, store.Config{}),
 			backends: runtime.NewMirror(bus, runtime.Backends, machine.DecodeLease, nil, nil), // is not run, so that nothing is known from it
 			services: runtime.NewMirror(bus, runtime.Services, machine.DecodeRecord, nil, nil),
 		}
@@ -170,7 +171,7 @@ func TestRemove_LeavesWhoeverRegisteredOnTheWay(t *testing.T) {
 			t.Fatal(err)
 		}
 		remove()
-		if left, err := f.leased(t.Context(), "web"); err != nil || len(left) != 1 {
+		if left, err := f.listLeases(t.Context(), "web"); err != nil || len(left) != 1 {
 			t.Errorf("left: %v, %v", left, err)
 		}
 	})

@@ -1,16 +1,24 @@
-// Package resolve tells which backends serve a service now, and never lets "cannot tell" look like "there are none".
+// Package resolve implements service discovery: it reports which backends currently serve a
+// service, and never reports "unknown" as "no backends". Start with [New], which lists the
+// operations. The decision logic is in package machine; this package does the I/O.
 //
-// Roles: a service's record says where its backends come from; backends register and hold leases, or stand in the DNS; one
-// replica, which holds the chair, asks DNS for the whole deployment, follows the leases, and writes what it finds, to the
-// record when it changes and always anew to an expiring copy; every replica answers lookups from what it sees of the
-// buckets, without waiting for anything; a caller's Watch follows the copy.
+// A service's record names the source of its backends: a static list, DNS SRV records, or leases
+// that backends register and renew. One elected replica, the resolver, queries DNS for the whole
+// deployment and watches the leases. It saves a service's answer in the record whenever the answer
+// changes, and periodically rewrites it to an expiring key, the published answer, which clients can
+// watch. Every replica serves lookups from in-memory copies of the key-value buckets.
 //
-// What always holds: an answer is right, or says that it is stale and how old it is. A copy that nobody renews is gone. A
-// lease that is over shows nowhere, a late heartbeat does not bring it back, and who was replaced can remove nothing. What
-// makes progress: a chair that is not renewed is taken by another replica; a view that falls silent is read again. The gap:
-// a registration shows on other replicas once they have heard of it, usually within milliseconds.
+// Guarantees:
 //
-// The decisions are pure and stand in package machine; this one sees, asks and writes.
+//   - An answer is either correct or marked as stale, with its age.
+//   - A published answer expires if no replica rewrites it.
+//   - An expired lease appears in no answer, and a late heartbeat does not revive it.
+//   - A backend whose name was taken over cannot remove its successor's lease.
+//   - Another replica takes over if the resolver stops renewing its leadership, and a bucket is
+//     read again if its watch falls silent.
+//
+// A registration becomes visible on other replicas only when their watches deliver it, which
+// usually takes milliseconds.
 package resolve
 
 import (
@@ -29,219 +37,238 @@ import (
 	"muster/wire"
 )
 
-// Version is the version of the function on the bus.
+// Version is the version that the function advertises as a NATS micro service.
 const Version = "1.0.0"
 
-// Deps are what the function needs to run. A Function made of none tells what it is but cannot serve.
+// Deps holds the dependencies of the function. With the zero value, [New] returns a function that
+// can describe itself (for schemas, permissions and commands) but cannot serve requests.
 type Deps struct {
 	Bus   *runtime.Bus
-	NewID func() string // makes lease tokens
+	NewID func() string // generates lease tokens
 	Log   *slog.Logger
-	DNS   *zone.Server // answers queries from what this replica sees; nil for none
+	DNS   *zone.Server // serves this replica's answers over DNS; nil to disable
 }
 
+// function is the state of service discovery on one replica.
 type function struct {
 	Deps
 	started time.Time
-	news    atomic.Pointer[runtime.News] // services about which something was heard; nil while another replica resolves
 
-	services *runtime.Mirror[*machine.Record]
-	backends *runtime.Mirror[*machine.Lease]
-	copied   *runtime.Mirror[*machine.Copied]
-	records  *store.Store[*machine.Record]
-	held     *store.Store[*machine.Lease]
-	log      store.Log // of the leases
-	copies   store.Log
+	// changed queues the names of changed services for the resolver loop. It is non-nil only while
+	// this replica is the resolver.
+	changed atomic.Pointer[runtime.News]
 
-	confirmed  sync.Map                     // *confirmed by service
-	open       atomic.Pointer[machine.Told] // when leases were open; nil: nothing was heard of it
-	judgements runtime.Recent[*judgement]
-	spelled    spellings
+	// In-memory copies of the buckets, kept current by watches. They are not JetStream mirrors.
+	services  *runtime.Mirror[*machine.Record]
+	backends  *runtime.Mirror[*machine.Lease]
+	published *runtime.Mirror[*machine.Copied]
+
+	records      *store.Store[*machine.Record] // compare-and-set updates of service records
+	leaseStore   *store.Store[*machine.Lease]  // compare-and-set updates of leases
+	leaseLog     store.Log                     // raw access to the bucket of leases
+	publishedLog store.Log                     // raw access to the bucket of published answers
+
+	// confirmations maps a service name to a *machine.Confirmed, the time at which DNS last
+	// returned the answer in the service's record.
+	confirmations sync.Map
+	// latestProbe is the last of the periodic test writes that show that leases can be renewed.
+	// It is nil if none was observed.
+	latestProbe atomic.Pointer[machine.Told]
+
+	answerCache runtime.Recent[*cachedAnswer]
+	caseIndex   caseIndex
 }
 
-// New makes the function.
+// New returns the resolve function: its operations, buckets and background tasks.
 func New(deps Deps) runtime.Function {
 	f := &function{Deps: deps, started: time.Now()}
 	if deps.Bus != nil {
-		f.services = runtime.NewMirror(deps.Bus, runtime.Services, machine.DecodeRecord, f.heard, nil)
-		f.backends = runtime.NewMirror(deps.Bus, runtime.Backends, machine.DecodeLease, f.heard, nil)
-		f.backends.Own(f.hearOpen)
-		f.copied = runtime.NewMirror(deps.Bus, runtime.Resolved, machine.DecodeCopied, nil, f.exists)
-		f.copied.Own(f.hearConfirmed)
-		f.records = runtime.Store(deps.Bus.Bucket(runtime.Services), codec)
-		f.held = runtime.Store(deps.Bus.Bucket(runtime.Backends), leases)
-		f.log, f.copies = deps.Bus.Bucket(runtime.Backends), deps.Bus.Bucket(runtime.Resolved)
+		// NewMirror takes a decoder, a change callback, and a filter that selects which deleted
+		// keys to retain. Own sets the receiver of a bucket's internal keys.
+		f.services = runtime.NewMirror(deps.Bus, runtime.Services, machine.DecodeRecord, f.onChange, nil)
+		f.backends = runtime.NewMirror(deps.Bus, runtime.Backends, machine.DecodeLease, f.onChange, nil)
+		f.backends.Own(f.onProbe)
+		f.published = runtime.NewMirror(deps.Bus, runtime.Resolved, machine.DecodeCopied, nil, f.mayExist)
+		f.published.Own(f.onConfirmation)
+		f.records = runtime.Store(deps.Bus.Bucket(runtime.Services), recordCodec)
+		f.leaseStore = runtime.Store(deps.Bus.Bucket(runtime.Backends), leaseCodec)
+		f.leaseLog, f.publishedLog = deps.Bus.Bucket(runtime.Backends), deps.Bus.Bucket(runtime.Resolved)
 	}
 	service, backend := []string{"service"}, []string{"service", "backend"}
-	writes := []wire.Code{wire.RequestIDReused, wire.CorruptRecord, wire.Contended}
+	writeCodes := []wire.Code{wire.RequestIDReused, wire.CorruptRecord, wire.Contended}
 	return runtime.Function{
-		Name: wire.Resolve, Version: Version, Description: "which backends serve a service now",
+		Name: wire.Resolve, Version: Version, Description: "service discovery: which backends currently serve a service",
 		Buckets: []runtime.Use{
 			{Bucket: runtime.Services, Writes: true, Mirror: true}, {Bucket: runtime.Backends, Writes: true, Mirror: true},
+			// Shown lets clients watch this bucket. Log means raw writes, without idempotency
+			// records.
 			{Bucket: runtime.Resolved, Writes: true, Mirror: true, Log: true, Shown: true},
 		},
-		Tasks: []func(context.Context){f.services.Run, f.backends.Run, f.copied.Run, f.chair, f.lasts, f.answerDNS},
-		Ready: f.ready, Glance: glance,
+		Tasks: []func(context.Context){f.services.Run, f.backends.Run, f.published.Run, f.campaign, f.runLeaseExpiry, f.serveDNS},
+		Ready: f.ready, Glance: statusSummary,
 		Ops: []runtime.Op{
 			runtime.NewHotOp[wire.Lookup, wire.Answer](runtime.Op{
 				Name: "lookup", IDs: service, Codes: []wire.Code{wire.ServiceNotFound, wire.NotResolvedYet, wire.TooStale, wire.CorruptRecord},
-				Description: "the backends of a service, and how sure that is",
+				Description: "returns the backends of a service, and whether that list is fresh or stale",
 				Command:     command([]string{"max_age"}, "web"),
 			}, f.lookup),
 			runtime.NewOp[wire.Source, wire.ServiceDefined](runtime.Op{
-				Name: "define", IDs: service, Changes: true, Codes: writes, Description: "says where the backends of a service come from",
+				Name: "define", IDs: service, Changes: true, Codes: writeCodes, Description: "sets the source of a service's backends: DNS, a static list or leases",
 				Command: command([]string{"dns", "static", "leases"}, "web --static w1=10.0.0.5:8080", "mgs --dns name=_mgs._tcp.rack.internal", "web --leases"),
 			}, f.define),
 			runtime.NewOp[struct{}, wire.ServiceRemoved](runtime.Op{
-				Name: "remove", IDs: service, Changes: true, Codes: append(writes, wire.ServiceNotFound),
-				Description: "forgets a service and its leases",
+				Name: "remove", IDs: service, Changes: true, Codes: append(writeCodes, wire.ServiceNotFound),
+				Description: "removes a service and its leases",
 			}, f.remove),
 			runtime.NewOp[wire.Register, wire.Lease](runtime.Op{
-				Name: "register", IDs: backend, Changes: true, Codes: append(writes, wire.LeaseExpired),
+				Name: "register", IDs: backend, Changes: true, Codes: append(writeCodes, wire.LeaseExpired),
 				Description: "adds a backend for as long as its lease is renewed",
 				Command:     command([]string{"address", "ttl", "lease", "claim"}, "web w1 --address 10.0.0.5:8080 --ttl 30s"),
 			}, f.register),
 			runtime.NewOp[wire.Heartbeat, wire.Lease](runtime.Op{
-				Name: "heartbeat", IDs: backend, Changes: true, Codes: append(writes, wire.LeaseExpired), Description: "renews a lease",
+				Name: "heartbeat", IDs: backend, Changes: true, Codes: append(writeCodes, wire.LeaseExpired), Description: "renews a lease",
 				Command: command([]string{"lease"}, "web w1 --lease TOKEN"),
 			}, f.heartbeat),
 			runtime.NewOp[wire.Heartbeat, wire.Deregistered](runtime.Op{
-				Name: "deregister", IDs: backend, Changes: true, Codes: append(writes, wire.LeaseExpired), Description: "ends a lease",
+				Name: "deregister", IDs: backend, Changes: true, Codes: append(writeCodes, wire.LeaseExpired), Description: "ends a lease",
 				Command: command([]string{"lease"}, "web w1 --lease TOKEN"),
 			}, f.deregister),
 			runtime.NewOp[wire.Announce, wire.Announced](runtime.Op{
-				Name: "announce", IDs: []string{"hive", "service", "agent"}, Changes: true, Added: true, Codes: append(writes, wire.LeaseExpired),
-				Description: "begins, renews or ends the lease of a hive's agent",
+				// Added marks an operation that the NATS users of older releases have no permission
+				// for.
+				Name: "announce", IDs: []string{"hive", "service", "agent"}, Changes: true, Added: true, Codes: append(writeCodes, wire.LeaseExpired),
+				Description: "creates, renews or ends the backend lease of an agent on a hive",
 				Command:     command([]string{"address", "ttl", "end"}, "h1 web atlas --address 10.0.0.5:8080", "h1 web atlas --end"),
 			}, f.announce),
 			runtime.NewOp[wire.Page, wire.Services](runtime.Op{
-				Name: "services", Description: "all services, in pages", Command: spec.Command{Lists: "service"},
+				Name: "services", Description: "lists all services, one page at a time", Command: spec.Command{Lists: "service"},
 			}, f.list),
 		},
 	}
 }
 
-// ready is a line of /readyz: whether this replica sees what it answers from.
+// ready returns the function's /readyz check, which passes once the buckets have been loaded.
 func (f *function) ready() []runtime.Check {
-	c := runtime.Check{Name: "view of services and backends", OK: true}
-	if !f.sees() {
-		c.OK, c.Detail = false, "not read yet"
+	c := runtime.Check{Name: "service and backend cache", OK: true}
+	if !f.isSynced() {
+		c.OK, c.Detail = false, "not loaded yet"
 	}
 	return []runtime.Check{c}
 }
 
-// sees tells whether this replica has ever read what it answers from.
-func (f *function) sees() bool {
-	return f.services.Synced() && f.backends.Synced() && f.copied.Synced()
+// isSynced reports whether each of the three buckets has been read completely at least once.
+func (f *function) isSynced() bool {
+	return f.services.Synced() && f.backends.Synced() && f.published.Synced()
 }
 
-// heard takes that something about a service was heard.
-func (f *function) heard(service string) {
-	f.spell(service)
-	if news := f.news.Load(); news != nil {
-		news.Add(service)
+// onChange is called when the record or a lease of a service has changed.
+func (f *function) onChange(service string) {
+	f.updateCaseIndex(service)
+	if changed := f.changed.Load(); changed != nil {
+		changed.Add(service)
 	}
 }
 
-// exists tells whether there is a service, as far as is seen. The last answer of one that was removed is for nobody.
-func (f *function) exists(service string) bool {
-	s := f.see(service)
-	return s.there() || !f.services.Synced()
+// mayExist reports whether the service exists or the records are not loaded yet. An expired
+// published answer is retained in memory only for such services.
+func (f *function) mayExist(service string) bool {
+	return f.currentView(service).exists() || !f.services.Synced()
 }
 
-// doubt tells whether what is seen of a kind of source may not be so any more.
-func (f *function) doubt(kind string, now time.Time) (d machine.Doubt) {
-	take := func(since time.Time, why error) {
-		if why == nil || d.Why != nil && !since.Before(d.Since) {
+// staleness reports whether the in-memory buckets that a source kind depends on may be out of date:
+// d.Why is the cause, or nil if they are current. If several buckets are affected, it returns the
+// oldest problem. Kind "" is an unknown service, which could have leases.
+func (f *function) staleness(kind string, now time.Time) (d machine.Doubt) {
+	consider := func(since time.Time, cause error) {
+		if cause == nil || d.Why != nil && !since.Before(d.Since) {
 			return
 		}
-		d = machine.Doubt{Why: why, Since: since, Never: since.IsZero()}
+		d = machine.Doubt{Why: cause, Since: since, Never: since.IsZero()}
 	}
-	take(f.services.Doubt(now))
-	defer func() {
-		if d.Never {
-			d.Since = f.started
-		}
-	}()
+	consider(f.services.Doubt(now))
 	switch kind {
 	case wire.SourceDNS:
-		take(f.copied.Doubt(now))
+		consider(f.published.Doubt(now))
 	case wire.SourceLeases, "":
-		take(f.backends.Doubt(now))
+		consider(f.backends.Doubt(now))
+	}
+	if d.Never {
+		d.Since = f.started
 	}
 	return d
 }
 
-// sight is what is seen of a service, and how sure that is.
-func (f *function) sight(service string, now time.Time) (view, machine.Doubt) {
-	s := f.see(service)
-	d := f.doubt(s.kind(), now)
-	if d.Why == nil { // what was seen may be of a doubt that has just ended
-		s = f.see(service)
+// observe returns this replica's view of a service, and whether the view may be out of date.
+func (f *function) observe(service string, now time.Time) (view, machine.Doubt) {
+	s := f.currentView(service)
+	d := f.staleness(s.kind(), now)
+	if d.Why == nil { // A resync may have finished after s was read, so read it again.
+		s = f.currentView(service)
 	}
 	return s, d
 }
 
-func (f *function) answerDNS(ctx context.Context) {
+func (f *function) serveDNS(ctx context.Context) {
 	if f.DNS != nil {
-		f.DNS.Serve(ctx, f.inAnyCase, f.Log)
+		f.DNS.Serve(ctx, f.lookupIgnoringCase, f.Log)
 	}
 }
 
-func (f *function) lookup(ctx context.Context, r *runtime.Request[wire.Lookup], answer func(any, error)) {
-	maxAge := time.Duration(-1)
+// lookup handles the lookup operation. It must not block, and calls respond exactly once.
+func (f *function) lookup(ctx context.Context, r *runtime.Request[wire.Lookup], respond func(any, error)) {
+	maxAge := time.Duration(-1) // negative means no limit
 	if r.Body.MaxAge != "" {
 		d, err := time.ParseDuration(r.Body.MaxAge)
 		if err != nil || d < 0 {
-			answer(nil, wire.Invalid("max_age", "max_age must be a Go duration in quotes that is not negative, as in \"5s\""))
+			respond(nil, wire.Invalid("max_age", "max_age must be a non-negative Go duration string, as in \"5s\""))
 			return
 		}
 		maxAge = d
 	}
 	now := time.Now()
-	s, d := f.sight(r.IDs[0], now)
-	if s.there() {
-		f.reply(s, d, now, maxAge, answer)
+	s, d := f.observe(r.IDs[0], now) // IDs holds the names from the request subject.
+	if s.exists() {
+		f.reply(s, d, now, maxAge, respond)
 		return
 	}
-	f.lookUnseen(ctx, s, d, now, maxAge, answer)
+	f.lookupUncached(ctx, s, d, now, maxAge, respond)
 }
 
-// reply answers a lookup from what is seen.
-func (f *function) reply(s view, d machine.Doubt, now time.Time, maxAge time.Duration, answer func(any, error)) {
-	a, err := f.judged(s, d, now)
+// reply responds to a lookup with the answer computed from view s.
+func (f *function) reply(s view, d machine.Doubt, now time.Time, maxAge time.Duration, respond func(any, error)) {
+	a, err := f.answerFor(s, d, now)
 	if err == nil && maxAge >= 0 {
 		err = a.Within(maxAge)
 	}
 	if err != nil {
-		answer(nil, err)
+		respond(nil, err)
 		return
 	}
-	answer(a, nil)
+	respond(a, nil)
 }
 
-// lookUnseen answers for a service that is not seen here: another replica may have taken its definition a moment ago. The
-// leader knows.
-func (f *function) lookUnseen(ctx context.Context, s view, d machine.Doubt, now time.Time, maxAge time.Duration, answer func(any, error)) {
+// lookupUncached handles a lookup for a service that is not in this replica's memory. Another
+// replica may have just defined the service, so it reads the record from the JetStream leader.
+func (f *function) lookupUncached(ctx context.Context, s view, d machine.Doubt, now time.Time, maxAge time.Duration, respond func(any, error)) {
 	f.records.ViewThen(ctx, s.service, func(doc store.Result[*machine.Record], err error) {
 		switch {
 		case err != nil:
-			answer(nil, err)
+			respond(nil, err)
 			return
 		case d.Why != nil && doc.Doc.Source == nil:
-			answer(nil, wire.Errorf(wire.Unavailable, "service %s is not seen, but leases cannot be seen now", s.service).
-				With("reason", reasonOf(d.Why)).Because(d.Why))
+			respond(nil, wire.Errorf(wire.Unavailable, "service %s is not defined, and its leases cannot be read at the moment", s.service).
+				With("reason", unavailableReason(d.Why)).Because(d.Why))
 			return
 		case doc.Revision != 0:
 			s.record = &runtime.Item[*machine.Record]{Key: s.service, Value: doc.Doc, Revision: doc.Revision}
 		}
 		s.leases = f.backends.Group(s.service)
-		f.reply(s, d, now, maxAge, answer)
+		f.reply(s, d, now, maxAge, respond)
 	})
 }
 
-// reasonOf is the reason of Unavailable that an error stands for.
-func reasonOf(err error) any {
+// unavailableReason returns the "reason" detail for an Unavailable error that was caused by err.
+func unavailableReason(err error) any {
 	if e, ok := errors.AsType[*wire.Error](err); ok && e.Details["reason"] != nil {
 		return e.Details["reason"]
 	}

@@ -15,47 +15,50 @@ import (
 )
 
 const (
-	resolverTick  = 200 * time.Millisecond
-	resolverAsks  = 256 // services that DNS is asked for at once
-	resolverWrite = 2 * time.Second
-	askLimit      = 8 * time.Second
+	resolverTick = 200 * time.Millisecond // interval at which all services are reconciled
+	maxQueries   = 256                    // services that may have a DNS query in flight
+	writeTimeout = 2 * time.Second
+	queryTimeout = 8 * time.Second
 
-	// A look goes through all leases and may store them all. So a service with many is not looked at for each that is heard.
-	manyLeases   = 256
-	restPerLease = 100 * time.Microsecond
-	restMost     = 600 * time.Millisecond
+	// Reconciling a service reads all of its leases and may write all of them as its answer. A
+	// service with at least manyLeases is therefore not reconciled on every change, but pauses for
+	// throttlePerLease times its number of leases, up to maxThrottle.
+	manyLeases       = 256
+	throttlePerLease = 100 * time.Microsecond
+	maxThrottle      = 600 * time.Millisecond
 )
 
-// resolver is the replica that resolves, while it does: it carries out what [machine.Service.Look] says is to be done, and tells the service what
-// became of it.
+// resolver queries DNS and publishes the answers (backend lists) of all services. It runs on one
+// elected replica, for one term of leadership. It executes the effects that [machine.Service.Look]
+// returns, and feeds their results back. Only the goroutine of runResolver accesses the maps.
 type resolver struct {
 	*function
-	dns   *dns.Client
-	held  func() bool
-	begun time.Time
-	news  *runtime.News
-	asks  chan struct{}
-	done  chan outcome
-	wg    sync.WaitGroup
-	known map[string]machine.Service
-	rests map[string]time.Time // until when, of services with many leases
+	dns            *dns.Client
+	isLeader       func() bool // reports whether this replica is still the elected resolver
+	electedAt      time.Time
+	changes        *runtime.News // queue of services whose record or leases have changed
+	querySlots     chan struct{} // semaphore for DNS queries
+	results        chan effectResult
+	wg             sync.WaitGroup
+	states         map[string]machine.Service // by service name
+	throttledUntil map[string]time.Time       // by service name, for services with many leases
 }
 
-// outcome is what became of something that was done for a service.
-type outcome struct {
+// effectResult carries the result of a DNS query or write back to the resolver loop.
+type effectResult struct {
 	service string
-	take    func(machine.Service) machine.Service
+	apply   func(machine.Service) machine.Service // updates the service's state
 }
 
-// resolve works until ctx ends.
-func (f *function) resolve(ctx context.Context, held func() bool) {
+// runResolver runs the resolver loop until ctx is canceled.
+func (f *function) runResolver(ctx context.Context, isLeader func() bool) {
 	r := &resolver{
-		function: f, dns: dns.New(dns.Config{May: held}), held: held, begun: time.Now(), news: runtime.NewNews(),
-		asks: make(chan struct{}, resolverAsks), done: make(chan outcome, resolverAsks), known: map[string]machine.Service{},
-		rests: map[string]time.Time{},
+		function: f, dns: dns.New(dns.Config{May: isLeader}), isLeader: isLeader, electedAt: time.Now(), changes: runtime.NewNews(),
+		querySlots: make(chan struct{}, maxQueries), results: make(chan effectResult, maxQueries), states: map[string]machine.Service{},
+		throttledUntil: map[string]time.Time{},
 	}
-	f.news.Store(r.news)
-	defer f.news.Store(nil)
+	f.changed.Store(r.changes)
+	defer f.changed.Store(nil)
 	defer r.wg.Wait()
 	tick := time.NewTicker(resolverTick)
 	defer tick.Stop()
@@ -63,202 +66,211 @@ func (f *function) resolve(ctx context.Context, held func() bool) {
 		select {
 		case <-ctx.Done():
 			return
-		case o := <-r.done:
-			if s, ok := r.known[o.service]; ok {
-				r.apart(o.service, func() { r.known[o.service] = o.take(s) })
-				r.apart(o.service, func() { r.look(ctx, o.service, time.Now()) }) // it may have changed meanwhile
+		case result := <-r.results:
+			if s, ok := r.states[result.service]; ok {
+				r.isolate(result.service, func() { r.states[result.service] = result.apply(s) })
+				r.isolate(result.service, func() { r.reconcile(ctx, result.service, time.Now()) }) // Pick up changes made in the meantime.
 			}
-		case <-r.news.C:
-			for _, service := range r.news.Take() {
-				r.apart(service, func() { r.look(ctx, service, time.Now()) })
+		case <-r.changes.C:
+			for _, service := range r.changes.Take() {
+				r.isolate(service, func() { r.reconcile(ctx, service, time.Now()) })
 			}
 		case now := <-tick.C:
-			r.round(ctx, now)
+			r.reconcileAll(ctx, now)
 		}
 	}
 }
 
-// round looks at every service.
-func (r *resolver) round(ctx context.Context, now time.Time) {
-	if _, why := r.services.Doubt(now); why != nil {
-		return // what is written on a doubtful view could be wrong
+// reconcileAll reconciles every service that has a record, leases or resolver state.
+func (r *resolver) reconcileAll(ctx context.Context, now time.Time) {
+	if _, cause := r.services.Doubt(now); cause != nil { // The in-memory records may be out of date.
+		return // Answers computed from outdated records could be wrong.
 	}
 	all := map[string]bool{}
-	for _, service := range r.services.Groups() {
+	for _, service := range append(r.services.Groups(), r.backends.Groups()...) {
 		all[service] = true
 	}
-	for _, service := range r.backends.Groups() {
-		all[service] = true
-	}
-	for service := range r.known {
+	for service := range r.states {
 		all[service] = true
 	}
 	for service := range all {
-		r.apart(service, func() { r.look(ctx, service, now) })
+		r.isolate(service, func() { r.reconcile(ctx, service, now) })
 	}
 }
 
-// apart works on one service. If that panics the others are resolved all the same, and this one rests.
-func (r *resolver) apart(service string, work func()) {
+// isolate runs work for one service. If work panics, that service is skipped for a while and the
+// other services are unaffected.
+func (r *resolver) isolate(service string, work func()) {
 	if err := store.Try(func() error { work(); return nil }); err != nil {
-		r.known[service] = r.panicked(service, r.known[service], err)
+		r.states[service] = r.handlePanic(service, r.states[service], err)
 	}
 }
 
-func (r *resolver) panicked(service string, s machine.Service, cause error) machine.Service {
-	r.Log.Error("service not resolved, it will be tried again", "service", service, "cause", cause)
+func (r *resolver) handlePanic(service string, s machine.Service, cause error) machine.Service {
+	r.Log.Error("resolving a service panicked; will retry", "service", service, "cause", cause)
 	return s.Panicked(time.Now())
 }
 
-// look does what is due for one service. What it is then is kept before anything is done: so nothing is done twice.
-func (r *resolver) look(ctx context.Context, service string, now time.Time) {
-	if now.Before(r.rests[service]) { // a round comes back to it
+// reconcile advances the state of one service and starts the resulting effects. It saves the new
+// state first, so that no effect is started twice.
+func (r *resolver) reconcile(ctx context.Context, service string, now time.Time) {
+	if now.Before(r.throttledUntil[service]) { // A later reconcileAll picks the service up.
 		return
 	}
-	s := r.see(service)
-	delete(r.rests, service)
+	s := r.currentView(service)
+	delete(r.throttledUntil, service)
 	if n := len(s.leases); n >= manyLeases {
-		r.rests[service] = now.Add(min(time.Duration(n)*restPerLease, restMost))
+		r.throttledUntil[service] = now.Add(min(time.Duration(n)*throttlePerLease, maxThrottle))
 	}
-	next, do := r.known[service].Look(machine.Sight{
-		Seen: s.seen(), Doubt: r.doubt(s.kind(), now), Begun: r.begun, Held: r.held(), Free: len(r.asks) < cap(r.asks), Now: now,
+	next, effects := r.states[service].Look(machine.Sight{
+		Seen: s.snapshot(), Doubt: r.staleness(s.kind(), now), Begun: r.electedAt, Now: now,
+		Held: r.isLeader(), Free: len(r.querySlots) < cap(r.querySlots),
 	})
-	r.known[service] = next
-	if do.Gone {
-		delete(r.known, service)
+	r.states[service] = next
+	if effects.Gone { // The service was removed, or its record is corrupt.
+		delete(r.states, service)
 	}
-	if do.Forget != 0 {
-		r.wg.Go(func() { r.forget(ctx, service, do.Forget) })
+	if effects.Forget != 0 { // Forget is the revision of the published answer to delete.
+		r.wg.Go(func() { r.deletePublished(ctx, service, effects.Forget) })
 	}
-	if do.Ask != nil {
-		r.asks <- struct{}{}
+	if effects.Ask != nil {
+		r.querySlots <- struct{}{}
 		r.wg.Go(func() {
-			defer func() { <-r.asks }()
-			r.ask(ctx, service, do.Ask)
+			defer func() { <-r.querySlots }()
+			r.queryDNS(ctx, service, effects.Ask)
 		})
 	}
-	if do.Write != nil {
-		r.wg.Go(func() { r.write(ctx, service, do.Write) })
+	if effects.Write != nil {
+		r.wg.Go(func() { r.write(ctx, service, effects.Write) })
 	}
 }
 
-// tell has the loop take what became of something.
-func (r *resolver) tell(ctx context.Context, service string, take func(machine.Service) machine.Service) {
+// sendResult hands a state update for a service to the resolver loop.
+func (r *resolver) sendResult(ctx context.Context, service string, apply func(machine.Service) machine.Service) {
 	select {
-	case r.done <- outcome{service, take}:
+	case r.results <- effectResult{service, apply}:
 	case <-ctx.Done():
 	}
 }
 
-// ask asks DNS.
-func (r *resolver) ask(ctx context.Context, service string, q *machine.Question) {
-	limited, cancel := context.WithTimeout(ctx, askLimit)
+// queryDNS resolves q and sends the result to the resolver loop.
+func (r *resolver) queryDNS(ctx context.Context, service string, q *machine.Question) {
+	queryCtx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	result := r.dns.Ask(limited, q.Name, q.Servers)
-	r.tell(ctx, service, func(s machine.Service) machine.Service {
-		next, ok := s.Answered(q.Of, result, r.held(), rand.Float64(), time.Now())
-		before, _ := s.Says()
-		if now, backends := next.Says(); ok && now != before {
-			r.Log.Info("service resolved otherwise", "service", service, "old", before, "new", now, "backends", backends, "reason", result.Reason)
+	result := r.dns.Ask(queryCtx, q.Name, q.Servers)
+	r.sendResult(ctx, service, func(s machine.Service) machine.Service {
+		// q.Of identifies the source definition.
+		next, ok := s.Answered(q.Of, result, r.isLeader(), rand.Float64(), time.Now())
+		before, _ := s.Says() // Says returns the status and the number of backends.
+		if after, backends := next.Says(); ok && after != before {
+			r.Log.Info("service DNS status changed", "service", service, "old", before, "new", after, "backends", backends, "reason", result.Reason)
 		}
 		return next
 	})
 }
 
-// write stores an answer: the record, then the copy, then the confirmation.
+// write stores an answer in up to three places: the service record, the published answer and the
+// confirmation. It then sends the result to the resolver loop.
 func (r *resolver) write(ctx context.Context, service string, w *machine.Write) {
-	var o machine.Stored
-	failure := store.Try(func() error {
-		o.Recorded = w.Record == nil || r.record(ctx, service, w)
-		o.Copy = r.copy(ctx, service, w)
-		o.Confirmed = w.Confirms && o.Recorded && r.confirm(ctx, service, w)
+	var result machine.Stored
+	panicErr := store.Try(func() error {
+		result.Recorded = w.Record == nil || r.writeRecord(ctx, service, w)
+		result.Copy = r.writePublished(ctx, service, w)
+		result.Confirmed = w.Confirms && result.Recorded && r.writeConfirmation(ctx, service, w)
 		return nil
 	})
-	r.tell(ctx, service, func(s machine.Service) machine.Service {
-		if s = s.Stored(w, o); failure != nil {
-			return r.panicked(service, s, failure)
+	r.sendResult(ctx, service, func(s machine.Service) machine.Service {
+		if s = s.Stored(w, result); panicErr != nil {
+			return r.handlePanic(service, s, panicErr)
 		}
 		return s
 	})
 }
 
-// record notes a new answer with the service.
-func (r *resolver) record(ctx context.Context, service string, w *machine.Write) bool {
+// writeRecord saves a changed answer in the service record, and reports whether it succeeded.
+func (r *resolver) writeRecord(ctx context.Context, service string, w *machine.Write) bool {
 	_, err := r.records.Update(ctx, service, store.Origin{}, func(doc *machine.Record, _ uint64) (bool, error) {
-		if !r.held() { // one that goes on after a stop would write an old answer over a newer one
-			return false, errNotHeld
+		if !r.isLeader() { // A deposed resolver must not overwrite its successor's newer answer.
+			return false, errNotLeader
 		}
-		return doc.Answered(w.Of, *w.Record), nil
+		return doc.Answered(w.Of, *w.Record), nil // Answered saves the answer unless the source was redefined.
 	})
-	if err != nil && ctx.Err() == nil && !errors.Is(err, errNotHeld) {
-		r.Log.Warn("answer not recorded", "service", service, "cause", err)
+	if err != nil && ctx.Err() == nil && !errors.Is(err, errNotLeader) {
+		r.Log.Warn("failed to save the answer in the service record", "service", service, "cause", err)
 	}
 	return err == nil
 }
 
-var errNotHeld = errors.New("another replica resolves now")
+var errNotLeader = errors.New("this replica is no longer the resolver")
 
-// copy writes the expiring copy over the last one and returns its revision, 0 if it is not known. It names the revision it follows, so that
-// a replica that resolved before, and does not know yet that it no longer does, overwrites nothing.
-func (r *resolver) copy(ctx context.Context, service string, w *machine.Write) uint64 {
-	ctx, cancel := context.WithTimeout(ctx, resolverWrite)
+// writePublished replaces the published answer, an expiring key that replicas and clients watch. It
+// returns the new revision, or 0 if the write failed or its outcome is unknown. The write is a
+// compare-and-set, so a resolver that has not yet noticed its loss of leadership cannot overwrite
+// its successor's answer. A conflict is retried once.
+func (r *resolver) writePublished(ctx context.Context, service string, w *machine.Write) uint64 {
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
-	follows, sure := w.Follows, w.Sure
+	expected, revisionKnown := w.Follows, w.Sure
 	for range 2 {
-		if !sure {
-			rev, err := store.Read(ctx, r.copies, service)
+		if !revisionKnown {
+			rev, err := store.Read(ctx, r.publishedLog, service)
 			if err != nil {
 				return 0
 			}
-			follows = rev.Revision
+			expected = rev.Revision
 		}
-		if !r.held() {
+		if !r.isLeader() {
 			return 0
 		}
-		rev, err := r.copies.Write(ctx, []store.Entry{{Key: service, Value: w.Copy(time.Now()), Follows: follows, TTL: wire.CopyTTL}})
+		rev, err := r.publishedLog.Write(ctx, []store.Entry{{Key: service, Value: w.Copy(time.Now()), Follows: expected, TTL: wire.CopyTTL}})
 		if err == nil {
 			return rev
 		}
-		if _, lost := errors.AsType[*store.Conflict](err); !lost {
+		if _, conflict := errors.AsType[*store.Conflict](err); !conflict {
 			return 0
 		}
-		sure = false
+		revisionKnown = false
 	}
 	return 0
 }
 
-// confirm stores when a service's answer was last given. If it fails it is tried again, though the answer may hold for long.
-func (r *resolver) confirm(ctx context.Context, service string, w *machine.Write) bool {
-	if !r.held() {
+// writeConfirmation stores when DNS last returned the service's answer, and reports whether it
+// succeeded. A failed write is repeated with a later Write, even if DNS was not queried again.
+func (r *resolver) writeConfirmation(ctx context.Context, service string, w *machine.Write) bool {
+	if !r.isLeader() {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, resolverWrite)
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	return r.Bus.Put(ctx, wire.BucketResolved, wire.ConfirmedKey(service), w.Confirmation(time.Now()), machine.ConfirmedKept) == nil
 }
 
-// forget removes the copy of a service that is no more. If it is another one than the last it stays: the service may have
-// been defined again, and if not, the copy expires.
-func (r *resolver) forget(ctx context.Context, service string, follows uint64) {
-	ctx, cancel := context.WithTimeout(ctx, resolverWrite)
+// deletePublished deletes the published answer and the confirmation of a removed service. The
+// published answer is deleted only if it is still at the given revision: a newer revision may
+// belong to a redefined service, and otherwise expires by itself.
+func (r *resolver) deletePublished(ctx context.Context, service string, revision uint64) {
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
-	gone := map[string][]string{wire.HeaderKVOperation: {wire.KVPurge}, wire.HeaderRollup: {wire.RollupSubject}}
-	if _, err := r.copies.Write(ctx, []store.Entry{{Key: service, Header: gone, Follows: follows}}); err != nil && ctx.Err() == nil {
-		r.Log.Debug("copy not removed", "service", service, "cause", err)
+	purgeHeader := map[string][]string{wire.HeaderKVOperation: {wire.KVPurge}, wire.HeaderRollup: {wire.RollupSubject}}
+	if _, err := r.publishedLog.Write(ctx, []store.Entry{{Key: service, Header: purgeHeader, Follows: revision}}); err != nil && ctx.Err() == nil {
+		r.Log.Debug("failed to delete the published answer", "service", service, "cause", err)
 	}
-	if rev, err := store.Read(ctx, r.copies, wire.ConfirmedKey(service)); err == nil && !rev.Absent() && r.held() {
-		_, _ = store.PurgeAt(ctx, r.copies, rev.Key, rev.Revision) // else it expires
+	if rev, err := store.Read(ctx, r.publishedLog, wire.ConfirmedKey(service)); err == nil && !rev.Absent() && r.isLeader() {
+		_, _ = store.PurgeAt(ctx, r.publishedLog, rev.Key, rev.Revision) // On failure the key expires by itself.
 	}
 }
 
-// chair is the work of resolving, which one replica does: one that sees what there is, and so goes on where another ended.
-func (f *function) chair(ctx context.Context) {
-	for !f.sees() {
+// campaign takes part in the election of the resolver until ctx is canceled, and runs the resolver
+// while this replica is elected. It first waits for the buckets to load, so that a new resolver can
+// continue from its predecessor's state.
+func (f *function) campaign(ctx context.Context) {
+	for !f.isSynced() {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
-	runtime.Chair{Log: f.copies, Key: wire.KeyResolver, Name: "resolver", Say: f.Log}.Hold(ctx, f.resolve)
+	// runtime.Chair is a leader election on one key. Hold calls runResolver once for each term.
+	runtime.Chair{Log: f.publishedLog, Key: wire.KeyResolver, Name: "resolver", Say: f.Log}.Hold(ctx, f.runResolver)
 }

@@ -1,38 +1,60 @@
 package resolve
 
 import (
+	"strings"
+	"time"
+
 	"muster/functions/resolve/machine"
 	"muster/runtime"
+	"muster/runtime/store"
+	"muster/wire"
 )
 
-// view is what this replica's mirrors hold of a service. It is shared with them, so that to look costs nothing and two views are easily told
-// apart; what is judged is made of it when there is something to judge.
+// view references the data about one service in this replica's in-memory copies of the buckets.
+// That data is shared and immutable, so a view is cheap to build and two views can be compared by
+// pointer. snapshot converts a view into the input of package machine when an answer is needed.
 type view struct {
 	service   string
-	record    *runtime.Item[*machine.Record]
-	copied    *runtime.Item[*machine.Copied]
-	leases    []runtime.Item[*machine.Lease]
-	confirmed *machine.Confirmed
+	record    *runtime.Item[*machine.Record] // the service's definition; nil if there is none
+	published *runtime.Item[*machine.Copied] // the answer published by the elected replica; may be nil
+	leases    []runtime.Item[*machine.Lease] // the leases of registered backends
+	confirmed *machine.Confirmed             // when DNS last returned the answer in record; may be nil
 }
 
-// see gathers what this replica knows of a service.
-func (f *function) see(service string) view {
+// currentView returns this replica's view of a service.
+func (f *function) currentView(service string) view {
 	leases := f.backends.Group(service)
-	v := f.seeRecord(service)
+	v := f.recordView(service)
 	v.leases = leases
-	if g := f.copied.Group(service); len(g) == 1 {
-		v.copied = &g[0]
+	if g := f.published.Group(service); len(g) == 1 {
+		v.published = &g[0]
 	}
-	if v.copied == nil || v.copied.Gone { // else it says so itself
-		if c, ok := f.confirmed.Load(service); ok {
+	if v.published == nil || v.published.Gone { // An unexpired published answer carries its own age.
+		if c, ok := f.confirmations.Load(service); ok {
 			v.confirmed = c.(*machine.Confirmed)
 		}
 	}
 	return v
 }
 
-// seeRecord is a view of the record alone: thousands of leases are copied when they are seen after a renewal.
-func (f *function) seeRecord(service string) view {
+// onConfirmation receives the internal keys of the bucket of published answers. It caches the
+// confirmations among them, which store when DNS last returned the answer in a service's record.
+func (f *function) onConfirmation(r store.Revision, stored time.Time) {
+	service, ok := strings.CutPrefix(r.Key, wire.ConfirmedKey(""))
+	if !ok {
+		return
+	}
+	c, err := machine.DecodeConfirmed(r.Value, stored)
+	if r.Marker || err != nil {
+		f.confirmations.Delete(service)
+		return
+	}
+	f.confirmations.Store(service, c)
+}
+
+// recordView returns a view that holds only the service record. It is cheaper than currentView,
+// which may have to copy thousands of leases after a renewal.
+func (f *function) recordView(service string) view {
 	v := view{service: service}
 	if g := f.services.Group(service); len(g) == 1 {
 		v.record = &g[0]
@@ -40,7 +62,7 @@ func (f *function) seeRecord(service string) view {
 	return v
 }
 
-// kind is the kind of the service's source.
+// kind returns the service's source kind (DNS, static or leases), or "" if it has none.
 func (v view) kind() string {
 	if v.record == nil || v.record.Err != nil {
 		return machine.KindOf(nil, len(v.leases) > 0)
@@ -48,40 +70,41 @@ func (v view) kind() string {
 	return machine.KindOf(v.record.Value, len(v.leases) > 0)
 }
 
-// there tells whether there is such a service, be it one that cannot be read.
-func (v view) there() bool { return v.kind() != "" || v.record != nil && v.record.Err != nil }
+// exists reports whether the service exists. A service with a corrupt record exists.
+func (v view) exists() bool { return v.kind() != "" || v.record != nil && v.record.Err != nil }
 
-// same tells whether two are the very same: what a mirror holds is replaced, never changed.
-func (v view) same(o view) bool {
-	return v.service == o.service && v.record == o.record && v.copied == o.copied && v.confirmed == o.confirmed && len(v.leases) == len(o.leases) &&
+// identical reports whether two views reference the same data. Comparing pointers is enough,
+// because the in-memory items are replaced and never modified.
+func (v view) identical(o view) bool {
+	return v.service == o.service && v.record == o.record && v.published == o.published && v.confirmed == o.confirmed && len(v.leases) == len(o.leases) &&
 		(len(v.leases) == 0 || &v.leases[0] == &o.leases[0])
 }
 
-// seen is the view as it is judged.
-func (v view) seen() machine.Seen {
-	s := machine.Seen{Service: v.service, Leases: itemsOf(v.leases), Confirmed: v.confirmed}
+// snapshot converts the view into the input of package machine.
+func (v view) snapshot() machine.Seen {
+	s := machine.Seen{Service: v.service, Leases: toMachineItems(v.leases), Confirmed: v.confirmed}
 	if v.record != nil {
-		r := itemOf(*v.record)
+		r := toMachineItem(*v.record)
 		s.Record = &r
 	}
-	if v.copied != nil {
-		c := itemOf(*v.copied)
+	if v.published != nil {
+		c := toMachineItem(*v.published)
 		s.Copied = &c
 	}
 	return s
 }
 
-func itemOf[T any](i runtime.Item[T]) machine.Item[T] {
+func toMachineItem[T any](i runtime.Item[T]) machine.Item[T] {
 	return machine.Item[T]{Key: i.Key, Value: i.Value, Err: i.Err, Revision: i.Revision, Stored: i.Stored, Gone: i.Gone}
 }
 
-func itemsOf[T any](all []runtime.Item[T]) []machine.Item[T] {
+func toMachineItems[T any](all []runtime.Item[T]) []machine.Item[T] {
 	if len(all) == 0 {
 		return nil
 	}
 	items := make([]machine.Item[T], len(all))
 	for i := range all {
-		items[i] = itemOf(all[i])
+		items[i] = toMachineItem(all[i])
 	}
 	return items
 }

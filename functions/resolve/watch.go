@@ -8,22 +8,25 @@ import (
 	"muster/client"
 )
 
-// What callers use over a connection of theirs is package client's, and known here, too.
+// This file re-exports the API for watching a service's backends from package client, so that
+// programs can also use it through this package.
 
-// Watcher is [client.Watcher].
+// Watcher tracks the backends of one service. It is an alias of [client.Watcher].
 type Watcher = client.Watcher
 
-// StaleError is [client.StaleError].
+// StaleError reports why and since when a Watcher's backends may be out of date. It is an alias of
+// [client.StaleError].
 type StaleError = client.StaleError
 
-// What Backends returns beside backends when these are not known to be right.
+// Errors that [client.Watcher.Backends] returns, along with the last known backends, when those
+// backends may be wrong.
 var (
-	ErrClosed = client.ErrClosed
-	ErrNobody = client.ErrNobody
-	ErrNotYet = client.ErrNotYet
+	ErrClosed = client.ErrClosed // the Watcher was closed or its context was canceled
+	ErrNobody = client.ErrNobody // no replica is publishing the service's backends
+	ErrNotYet = client.ErrNotYet // no answer for the service has arrived yet
 )
 
-// Watch is [client.Watch].
+// Watch starts watching the backends of a service over nc. It calls [client.Watch].
 func Watch(ctx context.Context, nc *nats.Conn, service string) (*Watcher, error) {
 	return client.Watch(ctx, nc, service)
 }

@@ -22,7 +22,7 @@ import (
 
 const limit = 30 * time.Second
 
-// serve starts a replica of the function. Its end is returned, for tests that stop it early.
+// serve starts a replica of the function. The returned func stops the replica early.
 func serve(t *testing.T, url string) (*runtime.Bus, func()) {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)

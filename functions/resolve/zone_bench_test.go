@@ -63,6 +63,8 @@ func BenchmarkDNS(b *testing.B) {
 	b.Run("away", func(b *testing.B) { hammer(b, ours.Addr(), 3) })
 }
 
+// hammer sends b.N SRV queries to addr from concurrent clients, and expects the given number of
+// records in each answer.
 func hammer(b *testing.B, addr string, records byte) {
 	const clients = 16
 	query, err := new(dns.Msg).SetQuestion("web.muster.", dns.TypeSRV).SetEdns0(1232, false).Pack()

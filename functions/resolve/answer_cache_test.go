@@ -11,7 +11,8 @@ import (
 	"muster/wire"
 )
 
-// leasedView is a view of leases that are stored at a time, each for a minute.
+// leasedView returns a view with one lease per name, each written at time stored with a one-minute
+// TTL.
 func leasedView(stored time.Time, names ...string) view {
 	v := view{service: "mgs", record: &runtime.Item[*machine.Record]{Key: "mgs", Revision: 7, Value: &machine.Record{Source: leaseSource}}}
 	for _, name := range names {
@@ -26,10 +27,10 @@ func leasedView(stored time.Time, names ...string) view {
 
 var leaseSource = &wire.Source{Leases: &struct{}{}}
 
-// setBack is what the clock says at t after it was set back by whole seconds: it shows another time, and as much has gone by.
+// setBack returns t with its wall clock set back by seconds and its monotonic reading unchanged.
 func setBack(t time.Time, seconds uint64) time.Time {
-	const wallSeconds = 30                                   // bits below those of the seconds that the clock shows
-	*(*uint64)(unsafe.Pointer(&t)) -= seconds << wallSeconds //nolint:gosec // nothing else makes such a time
+	const wallSeconds = 30                                   // bit offset of the seconds in time.Time's wall field
+	*(*uint64)(unsafe.Pointer(&t)) -= seconds << wallSeconds //nolint:gosec // package time cannot construct such a value
 	return t
 }
 
@@ -38,11 +39,11 @@ func TestJudged_IsWhatJudgeSays(t *testing.T) {
 	now := time.Now()
 	v := leasedView(now, "a")
 	f := &function{}
-	first, err := f.judged(v, machine.Doubt{}, now)
+	first, err := f.answerFor(v, machine.Doubt{}, now)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if again, err := f.judged(v, machine.Doubt{}, now.Add(999*time.Microsecond)); err != nil || again != first {
+	if again, err := f.answerFor(v, machine.Doubt{}, now.Add(999*time.Microsecond)); err != nil || again != first {
 		t.Errorf("within a millisecond it was judged again, %v", err)
 	}
 	other := v
@@ -58,11 +59,11 @@ func TestJudged_IsWhatJudgeSays(t *testing.T) {
 		"a doubt":                                {v, machine.Doubt{Why: errors.New("cut off"), Since: now.Add(-time.Second)}, now},
 	} {
 		f := &function{}
-		if _, err := f.judged(v, machine.Doubt{}, now); err != nil {
+		if _, err := f.answerFor(v, machine.Doubt{}, now); err != nil {
 			t.Fatal(err)
 		}
-		want, wantErr := machine.Judge(c.v.seen(), c.d, c.now)
-		got, err := f.judged(c.v, c.d, c.now)
+		want, wantErr := machine.Judge(c.v.snapshot(), c.d, c.now)
+		got, err := f.answerFor(c.v, c.d, c.now)
 		if err != nil || wantErr != nil || string(got.json) != string(want.AppendJSON(nil)) {
 			t.Errorf("%s: %s, %v; judge says %s, %v", name, got.json, err, want.AppendJSON(nil), wantErr)
 		}

@@ -19,7 +19,7 @@ func TestOpen_AWordTakesAsMuchAsARenewal(t *testing.T) {
 		Address: strings.Repeat("a", 253) + ":65535", Lease: name, TTL: (machine.MaxTTL - 1).String(), ExpiresAt: now.Add(123456789), Under: math.MaxUint64,
 	}
 	memory := store.NewMemory(wire.BucketBackends)
-	held := store.New(memory, leases, store.Config{})
+	held := store.New(memory, leaseCodec, store.Config{})
 	from := store.Origin{RequestID: name, Digest: strings.Repeat("d", 64), MemoKey: wire.MemoKey("heartbeat", []string{name, name}, name)}
 	if _, err := held.Update(t.Context(), name+"."+name, from, func(doc *machine.Lease, _ uint64) (bool, error) {
 		*doc = *l

@@ -1,0 +1,26 @@
+package resolve
+
+import (
+	"muster/functions/resolve/machine"
+	"muster/runtime/store"
+)
+
+// recordCodec defines how the store creates, decodes, encodes and clones service records.
+var recordCodec = store.Codec[*machine.Record]{
+	New:    func() *machine.Record { return &machine.Record{} },
+	Decode: machine.DecodeRecord,
+	Encode: func(r *machine.Record) []byte { return machine.Encode(r) },
+	Clone:  func(r *machine.Record) *machine.Record { c := *r; return &c },
+}
+
+// leaseCodec does the same for the leases of registered backends. It sets Alone, which disables the
+// batching of concurrent updates to one key: all callers in a batch receive the final document, so
+// one backend would receive another backend's lease token.
+var leaseCodec = store.Codec[*machine.Lease]{
+	New:    func() *machine.Lease { return &machine.Lease{} },
+	Decode: machine.DecodeLease,
+	Encode: func(l *machine.Lease) []byte { return machine.Encode(l) },
+	Clone:  func(l *machine.Lease) *machine.Lease { c := *l; return &c },
+	TTL:    (*machine.Lease).Kept,
+	Alone:  true,
+}

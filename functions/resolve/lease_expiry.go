@@ -1,0 +1,138 @@
+package resolve
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"muster/functions/resolve/machine"
+	"muster/runtime"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+// This file runs the background task that ends expired backend leases; [machine.Keeper] makes the
+// decisions. A lease must not expire during an outage that prevents its renewal. Replicas therefore
+// write a periodic probe to the key [wire.KeyOpen] in the lease bucket, and end a lease only after
+// a stored probe has shown that renewals were possible.
+
+const (
+	minCheckInterval   = 5 * time.Millisecond // shortest wait between two checks of the leases
+	expiryWriteTimeout = time.Second          // for one probe, or for one batch of lease endings
+	maxConcurrentEnds  = 64                   // leases that may be ended in parallel
+)
+
+// onProbe receives the internal keys of the lease bucket and records the latest probe. stored is
+// when r was written, on this process's clock.
+func (f *function) onProbe(r store.Revision, stored time.Time) {
+	if r.Key != wire.KeyOpen {
+		return
+	}
+	last := f.latestProbe.Load()
+	probe, err := last.Hear(r, stored)
+	if probe == last { // r is a redelivery or a delete marker.
+		return
+	}
+	if err != nil {
+		f.Log.Warn("failed to decode the lease renewal probe", "key", r.Key, "cause", err)
+	}
+	f.latestProbe.Store(probe)
+}
+
+// runLeaseExpiry writes probes and ends expired leases until ctx is canceled.
+func (f *function) runLeaseExpiry(ctx context.Context) {
+	k := machine.NewKeeper(f.started, rand.Float64())
+	for {
+		now := time.Now()
+		_, staleErr := f.backends.Doubt(now) // non-nil if the in-memory leases may be out of date
+		// Look decides which leases to end and whether to write a probe. Resolves is true on the
+		// replica that is elected to query DNS, which acts before the other replicas.
+		next, chores := k.Look(machine.Leases{All: f.allLeases, Blind: staleErr != nil, Told: f.latestProbe.Load(), Resolves: f.changed.Load() != nil, Now: now})
+		k = next
+		f.endLeases(ctx, chores.End)
+		wait := max(time.Until(chores.Next), minCheckInterval)
+		if chores.Tell { // A probe is due.
+			k, wait = f.writeProbe(ctx, k, now)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(wait):
+		}
+	}
+}
+
+// allLeases iterates over the leases of all services in this replica's memory.
+func (f *function) allLeases(yield func(machine.Item[*machine.Lease]) bool) {
+	for _, service := range f.backends.Groups() {
+		for _, l := range f.backends.Group(service) {
+			if !yield(toMachineItem(l)) {
+				return
+			}
+		}
+	}
+}
+
+// writeProbe writes a probe. It returns the Keeper's next state and the time to wait before the
+// next check.
+func (f *function) writeProbe(ctx context.Context, k machine.Keeper, now time.Time) (machine.Keeper, time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, expiryWriteTimeout)
+	defer cancel()
+	last := f.latestProbe.Load()
+	// Word builds the probe. The bucket's Now is the time on the NATS server's clock.
+	probe := k.Word(last, now, f.Bus.Bucket(runtime.Backends).Now())
+	if probe.Unsure { // The expected revision (Follows) must be verified first.
+		rev, err := f.leaseLog.Last(ctx, wire.KeyOpen)
+		if err != nil || !rev.Absent() && rev.Revision != probe.Follows {
+			return k, machine.OpenAgain // Retry after the watch has delivered the newer probe.
+		}
+		probe.Follows = rev.Revision
+	}
+	// With Beside, the probe must fit in addition to the previous probe, so a full bucket rejects
+	// it.
+	revision, err := f.leaseLog.Write(ctx, []store.Entry{{Key: wire.KeyOpen, Value: probe.Value, Follows: probe.Follows, Beside: true}})
+	if err != nil {
+		return k.Wrote(probe, classifyProbeError(err)), machine.OpenAgain
+	}
+	// Use the new probe immediately, unless the watch has already delivered a newer one.
+	f.latestProbe.CompareAndSwap(last, probe.Told(revision))
+	return k.Wrote(probe, machine.Taken), minCheckInterval
+}
+
+// classifyProbeError classifies a failed probe write: Overtaken for a lost race or a missing reply,
+// TooLarge for a probe above the value size limit, and Refused for any other error. Only Refused
+// counts as an outage.
+func classifyProbeError(err error) machine.Fate {
+	switch _, conflict := errors.AsType[*store.Conflict](err); {
+	case conflict, errors.Is(err, store.ErrUnsure):
+		return machine.Overtaken
+	case wire.AsError(err).Code == wire.TooLarge:
+		return machine.TooLarge
+	}
+	return machine.Refused
+}
+
+// endLeases marks expired leases as ended, with the same write as a deregistration. A conflict
+// means that the lease was renewed or ended concurrently, and is ignored.
+func (f *function) endLeases(ctx context.Context, expired []machine.End) {
+	if len(expired) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, expiryWriteTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	slots := make(chan struct{}, maxConcurrentEnds)
+	for _, l := range expired {
+		slots <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-slots }()
+			_, err := f.leaseLog.Write(ctx, []store.Entry{{Key: l.Key, Value: l.Value, Follows: l.Follows, TTL: machine.EndedTTL}})
+			if _, conflict := errors.AsType[*store.Conflict](err); err != nil && !conflict {
+				f.Log.Debug("failed to end an expired lease; will retry", "key", l.Key, "cause", err)
+			}
+		})
+	}
+	wg.Wait()
+}

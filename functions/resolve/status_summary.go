@@ -1,0 +1,53 @@
+package resolve
+
+import (
+	"cmp"
+	"context"
+
+	"muster/runtime/spec"
+	"muster/wire"
+)
+
+// statusSummary defines the "services" section of `muster status` and of the web dashboard. It runs
+// in those commands, not in a replica, and gets its data by calling the listed operations.
+var statusSummary = &spec.Glance{Title: "services", More: "muster resolve services", Ops: []string{"services", "lookup"}, Look: summarize}
+
+// summarize pages through all services and adds a finding for each. For a stale service it also
+// calls lookup to report the reason and age, as long as the summary has space for more findings.
+func summarize(ctx context.Context, call spec.AskOp) (s spec.Summary, err error) {
+	for after, more := "", true; more; {
+		var page wire.Services
+		if err := call(ctx, "services", wire.Page{After: after}, &page); err != nil {
+			return s, err
+		}
+		for _, line := range page.Services {
+			f := findingFor(line)
+			var a wire.Answer
+			if line.Status == wire.StatusStale && len(s.Findings) < spec.FindingsMax && call(ctx, "lookup", nil, &a, line.Service) == nil {
+				f.Since, f.Detail = a.ObservedAt, cmp.Or(a.Reason, f.Detail)
+			}
+			s.Add(f)
+		}
+		after, more = page.Next, page.Next != ""
+	}
+	return s, nil
+}
+
+// findingFor grades one service. Only a service with a fresh, non-empty list of backends is healthy
+// (spec.Well). The field More is the command that shows details.
+func findingFor(line wire.ServiceLine) spec.Finding {
+	f := spec.Finding{Name: line.Service, State: line.Status, Grade: spec.Wrong, More: "muster resolve lookup " + line.Service}
+	switch {
+	case line.Error != "":
+		f.State, f.Detail = "unreadable", "its record cannot be read"
+	case line.Status == wire.StatusStale:
+		f.Detail = "its backend list is out of date; the last known backends are served"
+	case line.Status != wire.StatusFresh:
+		f.Detail = "its source (" + line.Source + ") has not answered yet"
+	case line.Backends == 0:
+		f.State, f.Detail = "empty", "it has no backends"
+	default:
+		f.Grade = spec.Well
+	}
+	return f
+}
