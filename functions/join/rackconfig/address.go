@@ -6,17 +6,18 @@ import (
 	"net/netip"
 )
 
-// A rack's subnet is a /56, which holds 256 of the /64 that sleds get. Number 0 is reserved.
+// This file parses the addresses and networks in a rack's network config. The parse errors are
+// phrased to follow a field name, as in "nexthop must be an IPv4 or IPv6 address".
+
+// A rack's subnet is a /56. It contains 256 /64 subnets, one per sled (server); number 0 is reserved.
 const (
 	rackBits      = 56
 	sledBits      = 64
 	maxSledNumber = 255
 )
 
-// The errors of the parsers below are texts of problems.
-
-// parseHost reads the address of one host. The same IP has one form: an IPv4 address within IPv6 is refused, and so is a
-// zone, which means something on one machine only.
+// parseHost parses the address of a single host. It rejects IPv4-mapped IPv6 addresses, so that
+// each address has one representation, and zones, which are meaningful on only one machine.
 func parseHost(s string) (netip.Addr, error) {
 	if s == "" {
 		return netip.Addr{}, errors.New("is required: an IPv4 or IPv6 address")
@@ -25,10 +26,10 @@ func parseHost(s string) (netip.Addr, error) {
 	if err != nil || a.Zone() != "" {
 		return netip.Addr{}, errors.New("must be an IPv4 or IPv6 address")
 	}
-	return a, hostly(a)
+	return a, checkHostAddr(a)
 }
 
-// parseHostNet reads the address of one host with the length of its network, as in 192.0.2.7/24.
+// parseHostNet parses a host address with a prefix length, as in 192.0.2.7/24.
 func parseHostNet(s string) (netip.Prefix, error) {
 	if s == "" {
 		return netip.Prefix{}, errors.New("is required: an address with its prefix length, as in 192.0.2.7/24")
@@ -37,17 +38,17 @@ func parseHostNet(s string) (netip.Prefix, error) {
 	if err != nil {
 		return netip.Prefix{}, errors.New("must be an address with its prefix length, as in 192.0.2.7/24")
 	}
-	if err := hostly(p.Addr()); err != nil {
+	if err := checkHostAddr(p.Addr()); err != nil {
 		return p, err
 	}
-	if which := notHost(p, p.Addr()); which != "" {
-		return p, fmt.Errorf("must be the address of one host, and not the %s one of its network", which)
+	if kind := reservedAddrKind(p, p.Addr()); kind != "" {
+		return p, fmt.Errorf("must be the address of one host, not the %s address of its network", kind)
 	}
 	return p, nil
 }
 
-// hostly wants an address that a host can have.
-func hostly(a netip.Addr) error {
+// checkHostAddr returns an error if a is IPv4-mapped or cannot be assigned to a host.
+func checkHostAddr(a netip.Addr) error {
 	switch {
 	case a.Is4In6():
 		return fmt.Errorf("must be written as IPv4, %s", a.Unmap())
@@ -57,7 +58,7 @@ func hostly(a netip.Addr) error {
 	return nil
 }
 
-// parseNet reads a network, as in 192.0.2.0/24.
+// parseNet parses a network without host bits, as in 192.0.2.0/24.
 func parseNet(s string) (netip.Prefix, error) {
 	p, err := netip.ParsePrefix(s)
 	switch {
@@ -73,7 +74,7 @@ func parseNet(s string) (netip.Prefix, error) {
 	return p, nil
 }
 
-// parseRackSubnet reads the subnet of a rack.
+// parseRackSubnet parses a rack's subnet, which must be an IPv6 /56 without host bits.
 func parseRackSubnet(s string) (netip.Prefix, error) {
 	const form = "an IPv6 network of 56 bits, as in fd00:1122:3344:200::/56"
 	p, err := netip.ParsePrefix(s)
@@ -88,7 +89,7 @@ func parseRackSubnet(s string) (netip.Prefix, error) {
 	return p, nil
 }
 
-// SledSubnet is the number-th /64 of a rack's subnet. The first sled is number 1, the last possible one 255.
+// SledSubnet returns the /64 with the given number, from 1 to 255, within a rack's subnet.
 func SledSubnet(rackSubnet string, number int) (string, error) {
 	rack, err := parseRackSubnet(rackSubnet)
 	if err != nil {
@@ -102,9 +103,9 @@ func SledSubnet(rackSubnet string, number int) (string, error) {
 	return netip.PrefixFrom(netip.AddrFrom16(net), sledBits).String(), nil
 }
 
-// respelled is an address or a network in the one spelling that netip prints. What is neither stays as it is, since it
-// is another's task to refuse it.
-func respelled(s string) string {
+// canonicalAddr returns an address or prefix in the form that netip prints. Any other string is
+// returned unchanged; rejecting it is left to validation.
+func canonicalAddr(s string) string {
 	if a, err := netip.ParseAddr(s); err == nil {
 		return a.String()
 	}
@@ -114,7 +115,7 @@ func respelled(s string) string {
 	return s
 }
 
-// lastAddr is the last address of a network.
+// lastAddr returns the highest address in a network.
 func lastAddr(p netip.Prefix) netip.Addr {
 	b := p.Masked().Addr().AsSlice()
 	for i := p.Bits(); i < len(b)*8; i++ {

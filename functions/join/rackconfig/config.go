@@ -8,118 +8,126 @@ import (
 	"muster/wire"
 )
 
-// redactedKey stands in place of every key that is shown.
+// This file normalizes, compares, copies and redacts a rack's network config. The only secrets in a
+// config are the MD5 keys of its BGP peers.
+
+// redactedKey replaces each BGP key in a config that is shown to users.
 const redactedKey = "[redacted]"
 
-// normalConfig is c in the one form that all configs equal to it have, as a copy. Addresses and networks are spelled one
-// way. What may be left out is left out when it says nothing: empty lists, empty texts, max_paths of 1, a policy that
-// filters nothing. Lists that must be there are never nil. The order of a list is the operator's and stays.
+// normalConfig returns a copy of c in canonical form, which is identical for equivalent configs.
+// Addresses and networks get their canonical spelling. Optional values that equal their default are
+// dropped: empty lists, empty strings, a max_paths of 1, and policies that filter nothing. Required
+// lists are never nil. The order of lists is preserved.
 func normalConfig(c *wire.RackNetworkConfig) *wire.RackNetworkConfig {
 	c = cloneConfig(c)
 	if c == nil {
 		return nil
 	}
-	c.RackSubnet, c.InfraIPFirst, c.InfraIPLast = respelled(c.RackSubnet), respelled(c.InfraIPFirst), respelled(c.InfraIPLast)
-	c.Ports, c.BGP, c.BFD = required(c.Ports), required(c.BGP), optional(c.BFD)
+	c.RackSubnet, c.InfraIPFirst, c.InfraIPLast = canonicalAddr(c.RackSubnet), canonicalAddr(c.InfraIPFirst), canonicalAddr(c.InfraIPLast)
+	c.Ports, c.BGP, c.BFD = emptyIfNil(c.Ports), emptyIfNil(c.BGP), nilIfEmpty(c.BFD)
 	for i := range c.Ports {
-		normalPort(&c.Ports[i])
+		normalizePort(&c.Ports[i])
 	}
 	for i := range c.BGP {
 		b := &c.BGP[i]
-		b.Originate, b.Checker, b.Shaper = respelledAll(required(b.Originate)), said(b.Checker), said(b.Shaper)
+		b.Originate, b.Checker, b.Shaper = canonicalizeAddrs(emptyIfNil(b.Originate)), nilIfEmptyString(b.Checker), nilIfEmptyString(b.Shaper)
 		if b.MaxPaths != nil && *b.MaxPaths == 1 {
 			b.MaxPaths = nil
 		}
 	}
 	for i := range c.BFD {
 		b := &c.BFD[i]
-		b.Remote = respelled(b.Remote)
-		respell(b.Local)
+		b.Remote = canonicalAddr(b.Remote)
+		canonicalizeAddr(b.Local)
 	}
 	return c
 }
 
-func normalPort(p *wire.Port) {
-	p.Addresses, p.Routes, p.BGPPeers = required(p.Addresses), required(p.Routes), required(p.BGPPeers)
+// normalizePort normalizes p in place.
+func normalizePort(p *wire.Port) {
+	p.Addresses, p.Routes, p.BGPPeers = emptyIfNil(p.Addresses), emptyIfNil(p.Routes), emptyIfNil(p.BGPPeers)
 	for i := range p.Addresses {
 		a := &p.Addresses[i].Address
-		a.IPNet = respelled(a.IPNet)
+		a.IPNet = canonicalAddr(a.IPNet)
 	}
 	for i := range p.Routes {
 		r := &p.Routes[i]
-		r.Destination, r.Nexthop = respelled(r.Destination), respelled(r.Nexthop)
+		r.Destination, r.Nexthop = canonicalAddr(r.Destination), canonicalAddr(r.Nexthop)
 	}
 	for i := range p.BGPPeers {
 		b := &p.BGPPeers[i]
-		b.Addr.TargetAddr = respelled(b.Addr.TargetAddr)
-		respell(b.Addr.SrcAddr)
-		b.AllowedExport, b.AllowedImport = normalPolicy(b.AllowedExport), normalPolicy(b.AllowedImport)
-		b.Communities = optional(b.Communities)
+		b.Addr.TargetAddr = canonicalAddr(b.Addr.TargetAddr)
+		canonicalizeAddr(b.Addr.SrcAddr)
+		b.AllowedExport, b.AllowedImport = normalizePolicy(b.AllowedExport), normalizePolicy(b.AllowedImport)
+		b.Communities = nilIfEmpty(b.Communities)
 	}
 	if t := p.LLDP; t != nil {
-		t.ManagementAddrs = respelledAll(optional(t.ManagementAddrs))
-		t.ChassisID, t.PortID, t.PortDescription = said(t.ChassisID), said(t.PortID), said(t.PortDescription)
-		t.SystemName, t.SystemDescription = said(t.SystemName), said(t.SystemDescription)
+		t.ManagementAddrs = canonicalizeAddrs(nilIfEmpty(t.ManagementAddrs))
+		t.ChassisID, t.PortID, t.PortDescription = nilIfEmptyString(t.ChassisID), nilIfEmptyString(t.PortID), nilIfEmptyString(t.PortDescription)
+		t.SystemName, t.SystemDescription = nilIfEmptyString(t.SystemName), nilIfEmptyString(t.SystemDescription)
 	}
 	if p.TxEq != nil && *p.TxEq == (wire.TxEq{}) {
 		p.TxEq = nil
 	}
 }
 
-func normalPolicy(p *wire.RoutePolicy) *wire.RoutePolicy {
+// normalizePolicy normalizes p in place and returns it, or returns nil if p filters nothing.
+func normalizePolicy(p *wire.RoutePolicy) *wire.RoutePolicy {
 	switch {
 	case p == nil:
 	case p.Type == "no_filtering" && len(p.Value) == 0:
 		return nil
 	case p.Type == "allow":
-		p.Value = respelledAll(required(p.Value))
+		p.Value = canonicalizeAddrs(emptyIfNil(p.Value))
 	default:
-		p.Value = respelledAll(optional(p.Value))
+		p.Value = canonicalizeAddrs(nilIfEmpty(p.Value))
 	}
 	return p
 }
 
-func required[T any](list []T) []T {
+func emptyIfNil[T any](list []T) []T {
 	if list == nil {
 		return []T{}
 	}
 	return list
 }
 
-func optional[T any](list []T) []T {
+func nilIfEmpty[T any](list []T) []T {
 	if len(list) == 0 {
 		return nil
 	}
 	return list
 }
 
-// said is nil for an empty text too.
-func said(s *string) *string {
+func nilIfEmptyString(s *string) *string {
 	if s != nil && *s == "" {
 		return nil
 	}
 	return s
 }
 
-func respell(s *string) {
+// canonicalizeAddr applies canonicalAddr in place to an optional address.
+func canonicalizeAddr(s *string) {
 	if s != nil {
-		*s = respelled(*s)
+		*s = canonicalAddr(*s)
 	}
 }
 
-func respelledAll(list []string) []string {
+// canonicalizeAddrs applies canonicalAddr in place to each element, and returns the list.
+func canonicalizeAddrs(list []string) []string {
 	for i := range list {
-		list[i] = respelled(list[i])
+		list[i] = canonicalAddr(list[i])
 	}
 	return list
 }
 
-// Same tells whether two configs say the same. They differ if only a key differs.
+// Same reports whether two configs are equivalent. BGP keys are part of the comparison.
 func Same(a, b *wire.RackNetworkConfig) bool {
 	return reflect.DeepEqual(normalConfig(a), normalConfig(b))
 }
 
-// Redacted is a copy of c as replies may show it, with every key replaced. A key that is not there stays so.
+// Redacted returns a copy of c that is safe to show, with every BGP key replaced by "[redacted]".
+// Peers without a key are unchanged.
 func Redacted(c *wire.RackNetworkConfig) *wire.RackNetworkConfig {
 	c = cloneConfig(c)
 	if c == nil {
@@ -135,7 +143,7 @@ func Redacted(c *wire.RackNetworkConfig) *wire.RackNetworkConfig {
 	return c
 }
 
-// cloneConfig is a copy that shares nothing with c.
+// cloneConfig returns a deep copy of c.
 func cloneConfig(c *wire.RackNetworkConfig) *wire.RackNetworkConfig {
 	c = clone(c)
 	if c == nil {
@@ -155,7 +163,7 @@ func cloneConfig(c *wire.RackNetworkConfig) *wire.RackNetworkConfig {
 	return c
 }
 
-// clonePort parts p from the port that it was copied from.
+// clonePort turns the shallow copy p into a deep copy, in place.
 func clonePort(p *wire.Port) {
 	p.Addresses, p.Routes, p.BGPPeers = slices.Clone(p.Addresses), slices.Clone(p.Routes), slices.Clone(p.BGPPeers)
 	for i := range p.Addresses {
@@ -179,6 +187,7 @@ func clonePort(p *wire.Port) {
 	}
 }
 
+// clonePeer turns the shallow copy p into a deep copy, in place.
 func clonePeer(p *wire.BGPPeer) {
 	p.Addr.RouterLifetime, p.Addr.SrcAddr = clone(p.Addr.RouterLifetime), clone(p.Addr.SrcAddr)
 	for _, policy := range []**wire.RoutePolicy{&p.AllowedExport, &p.AllowedImport} {
@@ -197,29 +206,29 @@ func clone[T any](p *T) *T {
 	if p == nil {
 		return nil
 	}
-	v := *p
-	return &v
+	return new(*p)
 }
 
-// Unredacted is a copy of c in which each redacted key is that of the same peer in present. Where there is none it stays redacted.
-func Unredacted(c, present *wire.RackNetworkConfig) *wire.RackNetworkConfig {
+// Unredacted returns a copy of c in which each redacted key is replaced by the key of the same BGP
+// peer in current. A key without such a match remains redacted, which Check rejects.
+func Unredacted(c, current *wire.RackNetworkConfig) *wire.RackNetworkConfig {
 	type peer struct {
-		at, port, addr string
-		vlan           int64
+		switchName, port, addr string
+		vlan                   int64
 	}
-	each := func(c *wire.RackNetworkConfig, do func(peer, *string)) {
+	forEachKey := func(c *wire.RackNetworkConfig, visit func(peer, *string)) {
 		for _, port := range c.Ports {
 			for _, p := range port.BGPPeers {
 				if p.MD5AuthKey != nil {
-					do(peer{port.Switch, port.Port, respelled(p.Addr.TargetAddr), *cmp.Or(p.VLANID, new(int64))}, p.MD5AuthKey)
+					visit(peer{port.Switch, port.Port, canonicalAddr(p.Addr.TargetAddr), vlanOf(p.VLANID)}, p.MD5AuthKey)
 				}
 			}
 		}
 	}
 	keys := map[peer]string{}
-	each(present, func(p peer, key *string) { keys[p] = *key })
+	forEachKey(current, func(p peer, key *string) { keys[p] = *key })
 	c = cloneConfig(c)
-	each(c, func(p peer, key *string) {
+	forEachKey(c, func(p peer, key *string) {
 		if *key == redactedKey {
 			*key = cmp.Or(keys[p], redactedKey)
 		}

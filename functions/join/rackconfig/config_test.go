@@ -13,7 +13,7 @@ import (
 	"muster/wire"
 )
 
-// leaves calls visit with each string, number and bool within v, and with where it is: type and member.
+// leaves calls visit for each string, number and bool within v. at names its struct type and field.
 func leaves(v reflect.Value, at string, visit func(at string, v reflect.Value)) {
 	switch v.Kind() {
 	case reflect.Pointer:
@@ -33,7 +33,7 @@ func leaves(v reflect.Value, at string, visit func(at string, v reflect.Value)) 
 	}
 }
 
-// alter makes a leaf another value.
+// alter changes the value of a leaf.
 func alter(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.String:
@@ -49,21 +49,21 @@ func alter(v reflect.Value) {
 	}
 }
 
-// twin copies v, whatever it is made of.
-func twin(v reflect.Value) reflect.Value {
+// deepCopy copies v by reflection, independently of cloneConfig.
+func deepCopy(v reflect.Value) reflect.Value {
 	to := reflect.New(v.Type()).Elem()
 	switch {
 	case v.Kind() == reflect.Pointer && !v.IsNil():
 		to.Set(reflect.New(v.Type().Elem()))
-		to.Elem().Set(twin(v.Elem()))
+		to.Elem().Set(deepCopy(v.Elem()))
 	case v.Kind() == reflect.Slice && !v.IsNil():
 		to.Set(reflect.MakeSlice(v.Type(), v.Len(), v.Len()))
 		for i := range v.Len() {
-			to.Index(i).Set(twin(v.Index(i)))
+			to.Index(i).Set(deepCopy(v.Index(i)))
 		}
 	case v.Kind() == reflect.Struct:
 		for i := range v.NumField() {
-			to.Field(i).Set(twin(v.Field(i)))
+			to.Field(i).Set(deepCopy(v.Field(i)))
 		}
 	default:
 		to.Set(v)
@@ -71,8 +71,8 @@ func twin(v reflect.Value) reflect.Value {
 	return to
 }
 
-func twinOf(r *wire.JoinRequest) *wire.JoinRequest {
-	return twin(reflect.ValueOf(r)).Interface().(*wire.JoinRequest)
+func copyRequest(r *wire.JoinRequest) *wire.JoinRequest {
+	return deepCopy(reflect.ValueOf(r)).Interface().(*wire.JoinRequest)
 }
 
 // The tests below lean on this: a member that the config gains has to be in the full request too.
@@ -183,7 +183,7 @@ func TestRedacted_LeavesNothingOfAKey(t *testing.T) {
 				}
 			}
 		}
-		before := twin(reflect.ValueOf(c)).Interface()
+		before := deepCopy(reflect.ValueOf(c)).Interface()
 		shown := Redacted(c)
 		if d := cmp.Diff(before, any(c)); d != "" {
 			t.Fatalf("redacting changed the config: want -, got +\n%s", d)
@@ -209,7 +209,7 @@ func TestRedacted_LeavesNothingOfAKey(t *testing.T) {
 func TestNormal_IsOneFormOfEqualRequests(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := drawRequest(t)
-		before, other := twinOf(r), drawOtherForm(t, r)
+		before, other := copyRequest(r), drawOtherForm(t, r)
 		n := Normal(r)
 		if d := cmp.Diff(before, r); d != "" {
 			t.Fatalf("normal changed its argument: want -, got +\n%s", d)

@@ -112,7 +112,7 @@ func TestCheckNetwork_Addresses(t *testing.T) {
 	}
 	const field, form = "ports[0].addresses[0].address.ip_net", "an address with its prefix length, as in 192.0.2.7/24"
 	overlaps := func(s string) wrongRequest {
-		return ipNet(s, "rack_subnet: overlaps the network of ^"+field, field+": is of a network that overlaps ^rack_subnet")
+		return ipNet(s, "rack_subnet: overlaps the network of ^"+field, field+": is in a network that overlaps ^rack_subnet")
 	}
 	vlan := func(id int64) wrongRequest {
 		return inNetwork(func(c *network) { c.Ports[0].Addresses[2].VLANID = &id }, "ports[0].addresses[2].vlan_id: must be 1 to 4094")
@@ -139,8 +139,8 @@ func TestCheckNetwork_Addresses(t *testing.T) {
 		"around all networks": overlaps("2001:db8::11/0"),
 		"two in the rack subnet": inNetwork(func(c *network) {
 			c.Ports[0].Addresses[0].Address.IPNet, c.Ports[1].Addresses[0].Address.IPNet = "fd00:1122:3344:200::1/64", "fd00:1122:3344:200::2/64"
-		}, "rack_subnet: overlaps the network of ^"+field, field+": is of a network that overlaps ^rack_subnet",
-			"ports[1].addresses[0].address.ip_net: is of a network that overlaps ^rack_subnet"),
+		}, "rack_subnet: overlaps the network of ^"+field, field+": is in a network that overlaps ^rack_subnet",
+			"ports[1].addresses[0].address.ip_net: is in a network that overlaps ^rack_subnet"),
 		"vlan 0":     vlan(0),
 		"vlan 4095":  vlan(4095),
 		"vlan 70000": vlan(70000),

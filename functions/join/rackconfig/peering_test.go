@@ -83,7 +83,7 @@ func TestCheckNetwork_Peers(t *testing.T) {
 		"key with LF":  key("secret\n"),
 		"key in UTF-8": key("sécret"),
 		"redacted key": peer(func(p *wire.BGPPeer) { p.MD5AuthKey = new("[redacted]") },
-			at+"md5_auth_key: is what replies show in place of a key; give the key itself"),
+			at+"md5_auth_key: is the placeholder for a redacted key; give the key itself"),
 	})
 }
 

@@ -2,50 +2,52 @@ package rackconfig
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
 	"muster/wire"
 )
 
-// maxProblems is how many are told of one request: a reply must stay small however wrong its request is.
+// maxProblems limits the problems reported for one request, to keep the reply small.
 const maxProblems = 50
 
-// problems collects what is wrong with a request, in the order of its members. What was given is never repeated: the field
-// names it, and it may be long, garbled or a secret.
+// problems collects the validation errors of a request in the order in which they are found. An
+// entry names a field by its JSON path and does not echo the value, which may be long, malformed or
+// secret.
 type problems struct {
-	list []wire.Problem
-	more int // left out past maxProblems
+	list    []wire.Problem
+	omitted int // number of problems omitted beyond maxProblems
 }
 
 func (l *problems) add(field, format string, args ...any) {
 	if len(l.list) == maxProblems {
-		l.more++
+		l.omitted++
 		return
 	}
 	l.list = append(l.list, wire.Problem{Field: field, Problem: fmt.Sprintf(format, args...)})
 }
 
-// pair says the same of two fields, each naming the other.
-func (l *problems) pair(a, b, says string) {
-	l.add(a, "%s %s", says, b)
-	l.add(b, "%s %s", says, a)
+// addPair reports a conflict between fields a and b on both of them. relation is a phrase such as
+// "is the same address as", to which the other field's path is appended.
+func (l *problems) addPair(a, b, relation string) {
+	l.add(a, "%s %s", relation, b)
+	l.add(b, "%s %s", relation, a)
 }
 
-// all is the list, with a last entry that tells how much was left out. It is nil when nothing is wrong.
+// all returns the problems, or nil if there are none. If some were omitted, a final entry counts
+// them.
 func (l *problems) all() []wire.Problem {
-	if l.more == 0 {
+	if l.omitted == 0 {
 		return l.list
 	}
-	return append(l.list, wire.Problem{Problem: fmt.Sprintf("%d more not listed; mend these first", l.more)})
+	return append(l.list, wire.Problem{Problem: fmt.Sprintf("%d more not listed; fix these first", l.omitted)})
 }
 
-// oneOf wants value to be one of the choices.
-func (l *problems) oneOf(field, value string, choices ...string) bool {
-	for _, c := range choices {
-		if value == c {
-			return true
-		}
+// checkOneOf reports whether value is one of the choices, and adds a problem if it is not.
+func (l *problems) checkOneOf(field, value string, choices ...string) bool {
+	if slices.Contains(choices, value) {
+		return true
 	}
 	if value == "" {
 		l.add(field, "is required: one of %s", strings.Join(choices, ", "))
@@ -55,8 +57,8 @@ func (l *problems) oneOf(field, value string, choices ...string) bool {
 	return false
 }
 
-// printable tells whether s is 1 to limit bytes of printable ASCII.
-func printable(s string, limit int) bool {
+// isPrintable reports whether s consists of 1 to limit bytes of printable ASCII.
+func isPrintable(s string, limit int) bool {
 	for i := range len(s) {
 		if s[i] < ' ' || s[i] > '~' {
 			return false
@@ -65,41 +67,43 @@ func printable(s string, limit int) bool {
 	return s != "" && len(s) <= limit
 }
 
-// within wants a number that is given to be low to high.
-func within(l *problems, field string, n *int64, low, high int64) {
+// checkRange adds a problem if n is set and outside the inclusive range from low to high.
+func checkRange(l *problems, field string, n *int64, low, high int64) {
 	if n != nil && (*n < low || *n > high) {
 		l.add(field, "must be %d to %d", low, high)
 	}
 }
 
-// given wants a list to be there, if only as [].
-func given[T any](l *problems, field string, list []T) {
+// requireList adds a problem if the list is absent. An empty list is valid.
+func requireList[T any](l *problems, field string, list []T) {
 	if list == nil {
 		l.add(field, "is required: a list, [] for none")
 	}
 }
 
-// firsts finds what may be there once only. It keeps where each was seen first.
-type firsts[K comparable] map[K]*firstSeen
+// duplicates detects values that must be unique. It maps each value to its first occurrence.
+type duplicates[K comparable] map[K]*occurrence
 
-type firstSeen struct {
-	field string
-	told  bool // that it is there again
+type occurrence struct {
+	field    string
+	reported bool // a problem was already added for this field
 }
 
-// see notes key at field. Each repeat is a problem that names the first, and the first gets one that names its first repeat.
-func (f firsts[K]) see(l *problems, key K, field, says string) {
-	one, again := f[key]
-	if !again {
-		f[key] = &firstSeen{field: field}
+// check records that key occurs at field. Each repeat gets a problem that names the first
+// occurrence, and the first occurrence gets one that names the first repeat. relation is as in
+// addPair.
+func (d duplicates[K]) check(l *problems, key K, field, relation string) {
+	first, seen := d[key]
+	if !seen {
+		d[key] = &occurrence{field: field}
 		return
 	}
-	if !one.told {
-		one.told = true
-		l.add(one.field, "%s %s", says, field)
+	if !first.reported {
+		first.reported = true
+		l.add(first.field, "%s %s", relation, field)
 	}
-	l.add(field, "%s %s", says, one.field)
+	l.add(field, "%s %s", relation, first.field)
 }
 
-// element is the path of a list's i-th entry.
-func element(list string, i int) string { return list + "[" + strconv.Itoa(i) + "]" }
+// indexPath returns the JSON path of element i of a list.
+func indexPath(list string, i int) string { return list + "[" + strconv.Itoa(i) + "]" }

@@ -1,8 +1,9 @@
-// Package rackconfig judges what a request says of a rack: its sleds and its network config. It tells all that is wrong with
-// them, and it knows the one form that all requests have that say the same.
+// Package rackconfig validates and normalizes the description of a rack in a join request: its
+// sleds (servers) and its network config. Start with [Check] and [Normal].
 //
-// What always holds: nothing that was given is repeated in what is said of it, so that no key shows; the normal form of what is
-// taken is taken as well. What routers make of a config is theirs to say.
+// Problems name the offending field instead of echoing its value, so secrets never appear in them.
+// The normalized form of a valid request is also valid. Validation covers syntax and internal
+// consistency, not whether the upstream routers will accept the config.
 package rackconfig
 
 import (
@@ -11,12 +12,13 @@ import (
 	"muster/wire"
 )
 
-// maxPeers bounds what a record has to hold. How many sleds make a quorum is not judged here: that is a state of the rack,
-// not a fault of the request.
+// maxPeers limits the size of the stored rack record. The tighter limit on the size of a trust
+// quorum is not checked here: violating it puts the rack into an error state instead of failing the
+// request.
 const maxPeers = 256
 
-// Check lists everything that is wrong with r, at most maxProblems and one entry that counts the rest; nil when
-// nothing is. Of two fields that do not go together each gets an entry naming the other. Keys are never repeated.
+// Check returns the problems of r, or nil if it is valid. The list has at most maxProblems entries,
+// plus one that counts the rest. If two fields conflict, each gets an entry that names the other.
 func Check(r *wire.JoinRequest) []wire.Problem {
 	var l problems
 	checkPeers(&l, "trust_quorum_peers", r.TrustQuorumPeers)
@@ -28,10 +30,10 @@ func Check(r *wire.JoinRequest) []wire.Problem {
 	return l.all()
 }
 
-// ValidPeers tells whether nothing is wrong with the sleds that a request names.
+// ValidPeers reports whether CheckPeers finds no problem.
 func ValidPeers(peers []wire.Baseboard) bool { return len(CheckPeers(peers)) == 0 }
 
-// CheckPeers is Check for the sleds alone.
+// CheckPeers is like Check, but validates only the list of sleds.
 func CheckPeers(peers []wire.Baseboard) []wire.Problem {
 	var l problems
 	checkPeers(&l, "trust_quorum_peers", peers)
@@ -39,29 +41,29 @@ func CheckPeers(peers []wire.Baseboard) []wire.Problem {
 }
 
 func checkPeers(l *problems, path string, peers []wire.Baseboard) {
-	given(l, path, peers)
+	requireList(l, path, peers)
 	if len(peers) > maxPeers {
 		l.add(path, "must be at most %d sleds; got %d", maxPeers, len(peers))
 		return
 	}
-	seen := firsts[wire.Baseboard]{}
+	seen := duplicates[wire.Baseboard]{}
 	for i, b := range peers {
-		at := element(path, i)
-		part, serial := wire.ValidName(b.PartNumber), wire.ValidName(b.SerialNumber)
-		if !part {
-			l.add(at+".part_number", "must match %s", wire.NamePattern)
+		field := indexPath(path, i)
+		partOK, serialOK := wire.ValidName(b.PartNumber), wire.ValidName(b.SerialNumber)
+		if !partOK {
+			l.add(field+".part_number", "must match %s", wire.NamePattern)
 		}
-		if !serial {
-			l.add(at+".serial_number", "must match %s", wire.NamePattern)
+		if !serialOK {
+			l.add(field+".serial_number", "must match %s", wire.NamePattern)
 		}
-		if part && serial {
-			seen.see(l, b, at, "is the same sled as")
+		if partOK && serialOK {
+			seen.check(l, b, field, "is the same sled as")
 		}
 	}
 }
 
-// Normal is r in the one form that all requests equal to it have, as a copy: peers in baseboard order, the config as
-// normalConfig has it.
+// Normal returns a normalized copy of r, with the peers sorted and the config in canonical form.
+// Equivalent requests have identical normalized forms.
 func Normal(r *wire.JoinRequest) *wire.JoinRequest {
 	peers := append([]wire.Baseboard{}, r.TrustQuorumPeers...)
 	slices.SortFunc(peers, wire.Baseboard.Compare)

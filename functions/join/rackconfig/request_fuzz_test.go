@@ -11,8 +11,8 @@ import (
 	"muster/wire"
 )
 
-// FuzzCheck judges whatever JSON can say: it never panics, what it says is fit to be sent and holds no key, and a
-// request that it takes has a normal form that it takes as well.
+// FuzzCheck runs Check on arbitrary JSON. Check must not panic, its problems must be short,
+// printable and free of keys, and the normalized form of a valid request must be valid.
 func FuzzCheck(f *testing.F) {
 	full, err := os.ReadFile("testdata/request.json")
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"muster/wire"
 )
 
-// fullRequest is a legal request with every member that there is.
+// fullRequest returns a valid request with every field set.
 func fullRequest(t testing.TB) *wire.JoinRequest { return requestIn(t, "testdata/request.json") }
 
 func requestIn(t testing.TB, file string) *wire.JoinRequest {
@@ -29,7 +29,7 @@ func requestIn(t testing.TB, file string) *wire.JoinRequest {
 	return r
 }
 
-// smallRequest is one with nothing that may be left out.
+// smallRequest returns a valid request with only the required fields.
 func smallRequest() *wire.JoinRequest {
 	return &wire.JoinRequest{
 		TrustQuorumPeers: []wire.Baseboard{},
@@ -43,14 +43,15 @@ func smallRequest() *wire.JoinRequest {
 	}
 }
 
-// wrongRequest is a change that makes the full request wrong, and all that is said of it then, as "field: problem".
+// wrongRequest is a change that makes fullRequest invalid, with all expected problems as "field:
+// problem".
 type wrongRequest struct {
 	change func(r *wire.JoinRequest)
 	want   []string
 }
 
-// inNetwork makes a wrongRequest of a change to the network config. The paths of what is said begin behind it, and "^" stands
-// for it within the texts.
+// inNetwork builds a wrongRequest from a change to the network config. The fields in want are
+// relative to rack_network_config, and "^" within a problem stands for that prefix.
 func inNetwork(change func(c *wire.RackNetworkConfig), want ...string) wrongRequest {
 	want = slices.Clone(want)
 	for i := range want {
@@ -162,8 +163,8 @@ func TestCheck_AllProblemsComeInOneList(t *testing.T) {
 func TestCheck_LongListsEndWithACount(t *testing.T) {
 	for n, last := range map[int]string{
 		50: "trust_quorum_peers[49].serial_number: must match " + wire.NamePattern,
-		51: ": 1 more not listed; mend these first",
-		99: ": 49 more not listed; mend these first",
+		51: ": 1 more not listed; fix these first",
+		99: ": 49 more not listed; fix these first",
 	} {
 		r := smallRequest()
 		r.TrustQuorumPeers = manyPeers(n)

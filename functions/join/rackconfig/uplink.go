@@ -6,70 +6,77 @@ import (
 	"muster/wire"
 )
 
-// uplink is what the routes and peers of a port have to agree with.
+// This file validates references within a rack's network config: a route's next hop must be
+// reachable from its port, and a BGP peer must name a configured router. Paths and fields are the
+// JSON paths under which problems are reported.
+
+// uplink holds the settings of a switch port that its routes and BGP peers must agree with.
 type uplink struct {
-	path   string // of the port
-	port   string // its name, "" for one that is wrong
-	static []placedNet
-	open   bool // it has networks that are not told here, or wrongly: those of addrconf come from the other end
-	told   bool // that there is a next hop in none of its networks
+	path           string
+	port           string        // port name; "" if the name is invalid
+	static         []portAddress // valid static addresses
+	hasUnknownNets bool          // the address list is missing, or has an invalid or autoconfigured entry
+	hopReported    bool          // an unreachable next hop was already reported on the address list
 }
 
-type placedNet struct {
-	path string       // of its entry
-	net  netip.Prefix // with the port's own address
+// portAddress is a static address of a port.
+type portAddress struct {
+	path string       // path of the entry in the port's address list
+	net  netip.Prefix // the address with its prefix length
 	vlan int64        // 0 for none
 }
 
-func (p placedNet) field() string { return p.path + ".address.ip_net" }
+func (p portAddress) field() string { return p.path + ".address.ip_net" }
 
-// own wants an address of another host than the port.
-func (u *uplink) own(l *problems, field string, a netip.Addr) bool {
+// rejectOwnAddress adds a problem and returns true if a is one of the port's own addresses.
+func (u *uplink) rejectOwnAddress(l *problems, field string, a netip.Addr) bool {
 	for _, s := range u.static {
 		if s.net.Addr() == a {
-			l.pair(field, s.field(), "is the same address as")
+			l.addPair(field, s.field(), "is the same address as")
 			return true
 		}
 	}
 	return false
 }
 
-// hop checks that the port can reach the next hop of a route. Link-local ones are on every link.
-func (u *uplink) hop(l *problems, route string, w way) {
-	field := route + ".nexthop"
-	if u.own(l, field, w.hop) || u.open || w.hop.IsLinkLocalUnicast() {
+// checkNextHop verifies that the port can reach the next hop of a route. A link-local next hop is
+// always reachable. The check is skipped if the port has unknown networks.
+func (u *uplink) checkNextHop(l *problems, routePath string, route routeKey) {
+	field := routePath + ".nexthop"
+	if u.rejectOwnAddress(l, field, route.nextHop) || u.hasUnknownNets || route.nextHop.IsLinkLocalUnicast() {
 		return
 	}
-	var elsewhere *placedNet
+	var onOtherVLAN *portAddress
 	for i, s := range u.static {
-		if !s.net.Contains(w.hop) {
+		if !s.net.Contains(route.nextHop) {
 			continue
 		}
-		if which := notHost(s.net, w.hop); which != "" {
-			l.add(field, "is the %s address of the network of %s", which, s.field())
-			l.add(s.field(), "is of a network whose %s address is %s", which, field)
+		if kind := reservedAddrKind(s.net, route.nextHop); kind != "" {
+			l.add(field, "is the %s address of the network of %s", kind, s.field())
+			l.add(s.field(), "is in a network whose %s address is %s", kind, field)
 			return
 		}
-		if w.vlan == 0 || s.vlan == 0 || w.vlan == s.vlan {
+		if route.vlan == 0 || s.vlan == 0 || route.vlan == s.vlan {
 			return
 		}
-		elsewhere = &u.static[i]
+		onOtherVLAN = &u.static[i]
 	}
-	if elsewhere != nil {
-		l.pair(route+".vlan_id", elsewhere.path+".vlan_id", "must be the same VLAN as")
+	if onOtherVLAN != nil {
+		l.addPair(routePath+".vlan_id", onOtherVLAN.path+".vlan_id", "must be the same VLAN as")
 		return
 	}
 	addresses := u.path + ".addresses"
 	l.add(field, "is in no network of %s", addresses)
-	if !u.told {
-		u.told = true
+	if !u.hopReported {
+		u.hopReported = true
 		l.add(addresses, "have no network with %s in it", field)
 	}
 }
 
-// notHost tells which address of a network a is when no host can have it. Networks of two addresses or one have only hosts' (RFC 3021,
-// RFC 6164), and IPv6 has no broadcast.
-func notHost(p netip.Prefix, a netip.Addr) string {
+// reservedAddrKind returns "first" or "broadcast" if a is that reserved address of the network p,
+// and "" if a host may use a. Networks of one or two addresses reserve none (RFC 3021, RFC 6164),
+// and IPv6 has no broadcast address.
+func reservedAddrKind(p netip.Prefix, a netip.Addr) string {
 	switch {
 	case p.Bits() >= a.BitLen()-1:
 	case a == p.Masked().Addr():
@@ -80,31 +87,31 @@ func notHost(p netip.Prefix, a netip.Addr) string {
 	return ""
 }
 
-// routerSet is which BGP routers a rack has.
+// routerSet holds the ASNs of the rack's BGP routers.
 type routerSet struct {
-	path  string
-	asns  map[int64]bool
-	wrong bool // one is given wrongly, so that peers cannot be held to them
-	told  bool // that there is a peer without a router
+	path     string
+	asns     map[int64]bool
+	invalid  bool // a router has an invalid or duplicate ASN, so peers are not checked
+	reported bool // a peer without a router was already reported on path
 }
 
-func routersOf(path string, routers []wire.BGP) routerSet {
+func newRouterSet(path string, routers []wire.BGP) routerSet {
 	r := routerSet{path: path, asns: map[int64]bool{}}
 	for _, b := range routers {
-		r.wrong = r.wrong || b.ASN < 1 || b.ASN > maxASN || r.asns[b.ASN]
+		r.invalid = r.invalid || b.ASN < 1 || b.ASN > maxASN || r.asns[b.ASN]
 		r.asns[b.ASN] = true
 	}
 	return r
 }
 
-// peer wants a peer's ASN to be that of a router.
-func (r *routerSet) peer(l *problems, field string, asn int64) {
-	if r.wrong || r.asns[asn] || asn < 1 || asn > maxASN {
+// checkPeerASN adds a problem if no router has the ASN. An out-of-range ASN is reported elsewhere.
+func (r *routerSet) checkPeerASN(l *problems, field string, asn int64) {
+	if r.invalid || r.asns[asn] || asn < 1 || asn > maxASN {
 		return
 	}
 	l.add(field, "is the ASN of no router in %s", r.path)
-	if !r.told {
-		r.told = true
+	if !r.reported {
+		r.reported = true
 		l.add(r.path, "has no router with the ASN of %s", field)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"muster/wire"
 )
 
-// rackFile is the example of the manual.
+// rackFile returns the example request from the documentation.
 func rackFile(t *testing.T) *wire.JoinRequest { return requestIn(t, "../../../docs/rack.json") }
 
 func static(ipNet string) wire.UplinkAddress {
@@ -38,9 +38,9 @@ func TestCheckNetwork_NamesBothPlacesThatContradictEachOther(t *testing.T) {
 			nexthop+"is in no network of ^ports[0].addresses", addresses+"have no network with ^ports[0].routes[0].nexthop in it"),
 		"a next hop that is the port itself": hop("192.0.2.10", nexthop+"is the same address as ^"+first, first+": is the same address as ^ports[0].routes[0].nexthop"),
 		"a next hop that is a network": hop("192.0.2.0", nexthop+"is the first address of the network of ^"+first,
-			first+": is of a network whose first address is ^ports[0].routes[0].nexthop"),
+			first+": is in a network whose first address is ^ports[0].routes[0].nexthop"),
 		"a next hop that is everybody": hop("192.0.2.255", nexthop+"is the broadcast address of the network of ^"+first,
-			first+": is of a network whose broadcast address is ^ports[0].routes[0].nexthop"),
+			first+": is in a network whose broadcast address is ^ports[0].routes[0].nexthop"),
 		"a next hop in another VLAN": port(func(p *wire.Port) { p.Addresses[0].VLANID = new(int64(2)) },
 			"ports[0].routes[0].vlan_id: must be the same VLAN as ^ports[0].addresses[0].vlan_id",
 			"ports[0].addresses[0].vlan_id: must be the same VLAN as ^ports[0].routes[0].vlan_id"),
@@ -65,9 +65,9 @@ func TestCheckNetwork_NamesBothPlacesThatContradictEachOther(t *testing.T) {
 
 func TestCheckNetwork_AnAddressIsThatOfOneHost(t *testing.T) {
 	for ipNet, want := range map[string]string{
-		"172.20.15.0/24":    "must be the address of one host, and not the first one of its network",
-		"172.20.15.255/24":  "must be the address of one host, and not the broadcast one of its network",
-		"2001:db8::/64":     "must be the address of one host, and not the first one of its network",
+		"172.20.15.0/24":    "must be the address of one host, not the first address of its network",
+		"172.20.15.255/24":  "must be the address of one host, not the broadcast address of its network",
+		"2001:db8::/64":     "must be the address of one host, not the first address of its network",
 		"255.255.255.255/8": "must be the address of one host",
 		"0.0.0.7/24":        "must be the address of one host",
 		"224.0.0.1/4":       "must be the address of one host",

@@ -9,7 +9,7 @@ import (
 	"muster/wire"
 )
 
-// drawRequest makes requests, right and wrong ones, in all forms.
+// drawRequest draws a random join request, which may be valid or invalid.
 func drawRequest(t *rapid.T) *wire.JoinRequest {
 	d := drawer{t}
 	peers := rapid.SliceOfNDistinct(rapid.Custom(func(t *rapid.T) wire.Baseboard {
@@ -102,23 +102,24 @@ func (d drawer) bfd() wire.BFDPeer {
 		DetectionThreshold: number[int64](d)(), RequiredRx: number[uint64](d)()}
 }
 
-// drawOtherForm writes r in another way that says the same and is judged the same.
+// drawOtherForm returns a copy of r that is written differently but is equivalent and equally
+// valid.
 func drawOtherForm(t *rapid.T, r *wire.JoinRequest) *wire.JoinRequest {
 	d := drawer{t}
-	o := twinOf(r)
+	o := copyRequest(r)
 	if len(o.TrustQuorumPeers) > 0 {
 		o.TrustQuorumPeers = rapid.Permutation(o.TrustQuorumPeers).Draw(t, "order")
 	}
 	c := o.RackNetworkConfig
 	d.spell(&c.RackSubnet, &c.InfraIPFirst, &c.InfraIPLast)
-	nothing(d, &c.BGP)
-	nothing(d, &c.BFD)
+	toggleEmptyList(d, &c.BGP)
+	toggleEmptyList(d, &c.BFD)
 	for i := range c.Ports {
 		d.otherPort(&c.Ports[i])
 	}
 	for i := range c.BGP {
 		b := &c.BGP[i]
-		d.unsaid(&b.Checker, &b.Shaper)
+		d.toggleEmptyStrings(&b.Checker, &b.Shaper)
 		d.spellAll(b.Originate)
 		if b.MaxPaths == nil && d.flip() {
 			b.MaxPaths = new(int64(1))
@@ -142,7 +143,7 @@ func (d drawer) otherPort(p *wire.Port) {
 	for i := range p.BGPPeers {
 		b := &p.BGPPeers[i]
 		d.spell(&b.Addr.TargetAddr, b.Addr.SrcAddr)
-		nothing(d, &b.Communities)
+		toggleEmptyList(d, &b.Communities)
 		for _, policy := range []**wire.RoutePolicy{&b.AllowedExport, &b.AllowedImport} {
 			switch {
 			case *policy == nil && d.flip():
@@ -156,17 +157,17 @@ func (d drawer) otherPort(p *wire.Port) {
 		}
 	}
 	if p.LLDP != nil {
-		nothing(d, &p.LLDP.ManagementAddrs)
+		toggleEmptyList(d, &p.LLDP.ManagementAddrs)
 		d.spellAll(p.LLDP.ManagementAddrs)
-		d.unsaid(&p.LLDP.ChassisID, &p.LLDP.PortID, &p.LLDP.PortDescription, &p.LLDP.SystemName, &p.LLDP.SystemDescription)
+		d.toggleEmptyStrings(&p.LLDP.ChassisID, &p.LLDP.PortID, &p.LLDP.PortDescription, &p.LLDP.SystemName, &p.LLDP.SystemDescription)
 	}
 	if p.TxEq == nil && d.flip() {
 		p.TxEq = &wire.TxEq{}
 	}
 }
 
-// nothing may turn an empty list into none and the other way round.
-func nothing[T any](d drawer, list *[]T) {
+// toggleEmptyList randomly switches between an empty list and nil.
+func toggleEmptyList[T any](d drawer, list *[]T) {
 	if len(*list) == 0 && d.flip() {
 		*list = nil
 	} else if *list == nil && d.flip() {
@@ -174,8 +175,8 @@ func nothing[T any](d drawer, list *[]T) {
 	}
 }
 
-// unsaid may turn an empty text into none and the other way round.
-func (d drawer) unsaid(texts ...**string) {
+// toggleEmptyStrings randomly switches between an empty string and nil.
+func (d drawer) toggleEmptyStrings(texts ...**string) {
 	for _, s := range texts {
 		if *s == nil && d.flip() {
 			*s = new("")
@@ -185,7 +186,7 @@ func (d drawer) unsaid(texts ...**string) {
 	}
 }
 
-// spell may write an IPv6 address or network at full length, in capitals.
+// spell randomly rewrites IPv6 addresses and networks in expanded, uppercase form.
 func (d drawer) spell(texts ...*string) {
 	for _, s := range texts {
 		if s == nil || !d.flip() {
