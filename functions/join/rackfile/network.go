@@ -13,29 +13,31 @@ import (
 	"muster/wire"
 )
 
-// network reshapes the file's tables into the request's. What has the same form in both is left as it is, and so is what has a wrong
-// one: strict decoding names it.
-func network(file table, keys map[string]string) (*wire.RackNetworkConfig, error) {
+// convertNetwork converts the network section of a rack's TOML file to the network config of a
+// request. It rewrites, in place, the values whose shape differs between the two formats, and
+// leaves other values, including malformed ones, to the strict JSON decoder. keys maps each
+// auth_key_id to the BGP key given on the command line.
+func convertNetwork(file table, keys map[string]string) (*wire.RackNetworkConfig, error) {
 	t, ok := file[networkKey].(table)
 	if !ok {
 		return nil, errors.New("table " + networkKey + " is required")
 	}
-	if err := without(t, networkKey, "rack_subnet", "ports"); err != nil {
+	if err := rejectKeys(t, networkKey, "rack_subnet", "ports"); err != nil {
 		return nil, err
 	}
-	address, ok := take(t, "rack_subnet_address").(string)
+	address, ok := pop(t, "rack_subnet_address").(string)
 	if address = strings.TrimSuffix(address, "/56"); !ok || strings.Contains(address, "/") {
-		return nil, errors.New(networkKey + `.rack_subnet_address is required: the address at which the rack's /56 begins, as "fd00:1122:3344:200::"`)
+		return nil, errors.New(networkKey + `.rack_subnet_address is required: the first address of the rack's /56, such as "fd00:1122:3344:200::"`)
 	}
 	ports := []wire.Port{}
 	for _, name := range []string{"switch0", "switch1"} {
-		v := take(t, name)
-		all, ok := v.(table)
+		v := pop(t, name)
+		portTables, ok := v.(table)
 		if v != nil && !ok {
 			return nil, fmt.Errorf("%s.%s must be a table of ports", networkKey, name)
 		}
-		for _, key := range slices.Sorted(maps.Keys(all)) {
-			p, err := port(all[key], networkKey+"."+name+"."+wire.OneLine(key), keys)
+		for _, key := range slices.Sorted(maps.Keys(portTables)) {
+			p, err := convertPort(portTables[key], networkKey+"."+name+"."+wire.OneLine(key), keys)
 			if err != nil {
 				return nil, err
 			}
@@ -49,15 +51,17 @@ func network(file table, keys map[string]string) (*wire.RackNetworkConfig, error
 	return c, err
 }
 
-func port(v any, path string, keys map[string]string) (p wire.Port, err error) {
+// convertPort converts the table of one switch port; path names the table in errors. An empty
+// table, or one with kind "ddm", is a port for DDM, the routing protocol between racks.
+func convertPort(v any, path string, keys map[string]string) (p wire.Port, err error) {
 	t, ok := v.(table)
 	if !ok {
 		return p, errors.New(path + " must be a table")
 	}
-	if err := without(t, path, "switch", "port"); err != nil {
+	if err := rejectKeys(t, path, "switch", "port"); err != nil {
 		return p, err
 	}
-	switch kind := take(t, "kind"); {
+	switch kind := pop(t, "kind"); {
 	case kind == "ddm", kind == nil && len(t) == 0:
 		if t["allow_ddm_traffic"] = true; t["uplink_port_speed"] == nil {
 			t["uplink_port_speed"] = "speed100_g"
@@ -65,15 +69,15 @@ func port(v any, path string, keys map[string]string) (p wire.Port, err error) {
 	case kind != nil:
 		return p, errors.New(path + `.kind must be "ddm", or left out for an uplink`)
 	}
-	for _, a := range tables(t["addresses"]) {
+	for _, a := range tablesIn(t["addresses"]) {
 		if text, ok := a["address"].(string); text == "addrconf" {
 			a["address"] = table{"type": text}
 		} else if ok {
 			a["address"] = table{"type": "static", "ip_net": text}
 		}
 	}
-	for i, b := range tables(t["bgp_peers"]) {
-		if err := peer(b, fmt.Sprintf("%s.bgp_peers[%d]", path, i), keys); err != nil {
+	for i, b := range tablesIn(t["bgp_peers"]) {
+		if err := rewritePeer(b, fmt.Sprintf("%s.bgp_peers[%d]", path, i), keys); err != nil {
 			return p, err
 		}
 	}
@@ -81,11 +85,12 @@ func port(v any, path string, keys map[string]string) (p wire.Port, err error) {
 	return p, err
 }
 
-func peer(t table, path string, keys map[string]string) error {
+// rewritePeer rewrites the table of a BGP peer, in place, to the shape that a request uses.
+func rewritePeer(t table, path string, keys map[string]string) error {
 	if t["md5_auth_key"] != nil {
-		return errors.New(path + ".md5_auth_key: a key does not belong in this file; name it in auth_key_id")
+		return errors.New(path + ".md5_auth_key: a secret key does not belong in this file; refer to it with auth_key_id")
 	}
-	if v := take(t, "auth_key_id"); v != nil {
+	if v := pop(t, "auth_key_id"); v != nil {
 		id, _ := v.(string)
 		if t["md5_auth_key"] = keys[id]; keys[id] == "" {
 			return fmt.Errorf("%s.auth_key_id: give that key with --bgp-key %s=@FILE", path, wire.OneLine(fmt.Sprint(v)))
@@ -98,7 +103,7 @@ func peer(t table, path string, keys map[string]string) error {
 			t["router_lifetime"] = 0
 		}
 	}
-	t["addr"], addr["src_addr"], addr["router_lifetime"] = addr, take(t, "src_addr"), take(t, "router_lifetime")
+	t["addr"], addr["src_addr"], addr["router_lifetime"] = addr, pop(t, "src_addr"), pop(t, "router_lifetime")
 	for _, key := range []string{"allowed_import", "allowed_export"} {
 		if t[key] == nil {
 			t[key] = table{"type": "no_filtering"}
@@ -109,8 +114,8 @@ func peer(t table, path string, keys map[string]string) error {
 	return nil
 }
 
-// tables are those in a list.
-func tables(v any) (all []table) {
+// tablesIn returns the tables in the list v. It ignores other elements, and a v that is not a list.
+func tablesIn(v any) (all []table) {
 	list, _ := v.([]any)
 	for _, e := range list {
 		if t, ok := e.(table); ok {
@@ -120,21 +125,24 @@ func tables(v any) (all []table) {
 	return all
 }
 
-// without refuses keys that only the request has.
-func without(t table, path string, keys ...string) error {
+// rejectKeys returns an error if t has any of the keys, which are valid in a request but not in a
+// file.
+func rejectKeys(t table, path string, keys ...string) error {
 	for _, key := range keys {
 		if t[key] != nil {
-			return fmt.Errorf("%s.%s is no key of a rack file", path, key)
+			return fmt.Errorf("%s.%s is not a valid key in a rack file", path, key)
 		}
 	}
 	return nil
 }
 
-// decode reads a table as a request's is read, where an empty text is left out.
+// decode decodes t with the strict rules for request bodies. It wraps t in a field named "table",
+// whose empty tag makes the decoder treat empty strings as omitted. In errors, that field name is
+// replaced by path, and request field names by the file's keys.
 func decode[T any](t table, path string, into *T) error {
 	text, err := json.Marshal(table{"table": t}, json.Deterministic(true))
 	if err != nil {
-		return errors.New(path + " has a number that is not finite, or a key that is no text")
+		return errors.New(path + " has a number that is not finite, or a key that is not valid text")
 	}
 	var in struct {
 		Table T `json:"table" empty:"left out"`

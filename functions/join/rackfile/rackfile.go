@@ -1,7 +1,8 @@
-// Package rackfile makes requests of the TOML file in which operators describe a rack: its sleds by their slots, and its network.
-// [Join], [Members] and [Configure] each take what their op needs of one file.
+// Package rackfile converts a rack file to the JSON body of a join request. A rack file is the TOML
+// file in which operators describe a rack: its sleds (servers), by slot number, and its network.
+// Start with [Join]; [Members] and [Configure] each convert one part of the same file.
 //
-// It only translates. Whether the network makes sense is for the function to say, as of any other request.
+// The package only translates. The join function validates the result like any other request.
 package rackfile
 
 import (
@@ -16,25 +17,32 @@ import (
 	"muster/wire"
 )
 
-// Keys at the top of the file.
+// Top-level keys of a rack file.
 const (
 	slotsKey    = "bootstrap_slots"
-	oldSlotsKey = "bootstrap_sleds"
+	oldSlotsKey = "bootstrap_sleds" // older name of slotsKey
 	networkKey  = "rack_network_config"
 )
 
+// table is a decoded TOML table.
 type table = map[string]any
 
-// Join makes the body of start and initialize.
-func Join(ctx context.Context, f spec.File) ([]byte, error) { return body(ctx, f, true, true) }
+// Join returns the request body for join.start and join.initialize: the sleds and the network.
+func Join(ctx context.Context, f spec.File) ([]byte, error) { return buildRequest(ctx, f, true, true) }
 
-// Members makes the body of members.
-func Members(ctx context.Context, f spec.File) ([]byte, error) { return body(ctx, f, true, false) }
+// Members returns the request body for join.members: only the sleds.
+func Members(ctx context.Context, f spec.File) ([]byte, error) {
+	return buildRequest(ctx, f, true, false)
+}
 
-// Configure makes the body of configure.
-func Configure(ctx context.Context, f spec.File) ([]byte, error) { return body(ctx, f, false, true) }
+// Configure returns the request body for join.configure: only the network.
+func Configure(ctx context.Context, f spec.File) ([]byte, error) {
+	return buildRequest(ctx, f, false, true)
+}
 
-func body(ctx context.Context, f spec.File, withPeers, withNetwork bool) ([]byte, error) {
+// buildRequest parses the file and encodes the selected parts. Unknown top-level keys are reported
+// to the user through f.Note and otherwise ignored.
+func buildRequest(ctx context.Context, f spec.File, withPeers, withNetwork bool) ([]byte, error) {
 	file, err := parse(f.Text)
 	if err != nil {
 		return nil, err
@@ -49,10 +57,10 @@ func body(ctx context.Context, f spec.File, withPeers, withNetwork bool) ([]byte
 		Config *wire.RackNetworkConfig `json:"rack_network_config,omitzero"`
 	}
 	if withNetwork {
-		request.Config, err = network(file, f.Keys)
+		request.Config, err = convertNetwork(file, f.Keys)
 	}
 	if withPeers && err == nil {
-		request.Peers, err = peers(ctx, file, f)
+		request.Peers, err = resolveSlots(ctx, file, f)
 	}
 	if err != nil {
 		return nil, err
@@ -60,8 +68,8 @@ func body(ctx context.Context, f spec.File, withPeers, withNetwork bool) ([]byte
 	return json.Marshal(request)
 }
 
-// take takes a key out of a table; nil when it is not there.
-func take(t table, key string) any {
+// pop removes key from t and returns its value, or nil if the key is absent.
+func pop(t table, key string) any {
 	v := t[key]
 	delete(t, key)
 	return v

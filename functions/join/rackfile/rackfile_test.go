@@ -13,7 +13,7 @@ import (
 	"muster/wire"
 )
 
-const whole = `bootstrap_slots = [0, 1, 2]
+const exampleFile = `bootstrap_slots = [0, 1, 2]
 ntp_servers = ["ntp.example"]
 [rack_network_config]
 rack_subnet_address = "fd00:1122:3344:200::"
@@ -49,7 +49,7 @@ asn = 65001
 originate = ["172.20.0.0/16"]
 `
 
-// translate asks a cluster whose sleds come in two pages.
+// translate runs Join on text against a fake cluster that lists its sleds in two pages.
 func translate(text string) (body []byte, notes string, err error) {
 	sled := func(serial string, slot int, rack string) wire.SledLine {
 		l := wire.SledLine{Baseboard: wire.Baseboard{PartNumber: "p", SerialNumber: serial}, Slot: &slot, Rack: rack}
@@ -73,7 +73,7 @@ func translate(text string) (body []byte, notes string, err error) {
 }
 
 func TestJoin(t *testing.T) {
-	for _, text := range []string{whole, "\uFEFF" + strings.Replace(whole, slotsKey, oldSlotsKey, 1)} {
+	for _, text := range []string{exampleFile, "\uFEFF" + strings.Replace(exampleFile, slotsKey, oldSlotsKey, 1)} {
 		body, notes, err := translate(text)
 		if err != nil || notes != `"ntp_servers" is ignored` {
 			t.Fatal(err, notes)
@@ -104,7 +104,7 @@ func TestJoin_SaysWhatIsWrong(t *testing.T) {
 		{"= 9", `= "9"`, "qsfp0.bgp_peers[0].hold_time"}, {"= 9", "= nan", "finite"}, {"= 9", "=", "line 24"}, {`"ddm"`, `"dmm"`, "kind"},
 		{`"uplink"`, `"other"`, "--bgp-key other=@FILE"}, {"auth_key_id", "md5_auth_key", "does not belong"},
 	} {
-		if _, _, err := translate(strings.Replace(whole, x[0], x[1], 1)); err == nil || !strings.Contains(err.Error(), x[2]) {
+		if _, _, err := translate(strings.Replace(exampleFile, x[0], x[1], 1)); err == nil || !strings.Contains(err.Error(), x[2]) {
 			t.Errorf("%q: %v", x, err)
 		}
 	}
@@ -125,7 +125,7 @@ func problemsOf(t *testing.T, text string) string {
 }
 
 func TestJoin_RouterLifetimeIsOptional(t *testing.T) {
-	if got := problemsOf(t, strings.Replace(whole, "router_lifetime = 30", "", 1)); got != "[]" {
+	if got := problemsOf(t, strings.Replace(exampleFile, "router_lifetime = 30", "", 1)); got != "[]" {
 		t.Error(got)
 	}
 }
@@ -140,7 +140,7 @@ func TestRenameFields(t *testing.T) {
 		{`port = "qsfp0"`, `port = "qsfp1"`, "switch0.qsfp0"},
 		{"200::", "201::", "rack_subnet_address"},
 	} {
-		got := problemsOf(t, strings.Replace(whole, x[0], x[1], 1))
+		got := problemsOf(t, strings.Replace(exampleFile, x[0], x[1], 1))
 		if !strings.Contains(got, `"`+networkKey+"."+x[2]+`"`) || strings.Contains(got, "ports[") {
 			t.Errorf("%q: %s", x, got)
 		}
@@ -161,7 +161,7 @@ func TestParse_NamesLineAndCause(t *testing.T) {
 }
 
 func FuzzJoin(f *testing.F) {
-	f.Add(whole)
+	f.Add(exampleFile)
 	f.Fuzz(func(t *testing.T, text string) {
 		body, _, err := translate(text)
 		if err == nil && json.Unmarshal(body, &wire.JoinRequest{}) != nil || err != nil && strings.Contains(err.Error(), "hush") && !strings.Contains(text, "hush") {

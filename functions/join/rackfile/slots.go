@@ -11,8 +11,10 @@ import (
 	"muster/wire"
 )
 
-// peers are the sleds in the file's slots.
-func peers(ctx context.Context, file table, f spec.File) ([]wire.Baseboard, error) {
+// resolveSlots returns the sleds (servers) that occupy the slots listed in a rack's TOML file. A
+// slot is a physical position, which each sled announces itself. Every listed slot must match
+// exactly one sled.
+func resolveSlots(ctx context.Context, file table, f spec.File) ([]wire.Baseboard, error) {
 	key := slotsKey
 	if file[oldSlotsKey] != nil {
 		if key = oldSlotsKey; file[slotsKey] != nil {
@@ -21,33 +23,34 @@ func peers(ctx context.Context, file table, f spec.File) ([]wire.Baseboard, erro
 	}
 	slots, ok := file[key].([]any)
 	if !ok || slices.ContainsFunc(slots, func(v any) bool { n, ok := v.(int64); return !ok || n < 0 }) {
-		return nil, errors.New(key + " must be a list of slots, as [14, 15, 17]")
+		return nil, errors.New(key + " must be a list of slots, such as [14, 15, 17]")
 	}
-	in, err := candidates(ctx, f)
+	bySlot, err := sledsBySlot(ctx, f)
 	if err != nil {
 		return nil, err
 	}
-	all, wrong := []wire.Baseboard{}, []string(nil)
+	peers, problems := []wire.Baseboard{}, []string(nil)
 	for i, slot := range slots {
-		switch sleds := in[slot.(int64)]; {
+		switch sleds := bySlot[slot.(int64)]; {
 		case slices.Contains(slots[:i], slot):
-			wrong = append(wrong, fmt.Sprintf("slot %d is named twice", slot))
+			problems = append(problems, fmt.Sprintf("slot %d is listed twice", slot))
 		case len(sleds) == 0:
-			wrong = append(wrong, fmt.Sprintf("no sled that is free or of this rack announces --slot %d", slot))
+			problems = append(problems, fmt.Sprintf("no sled that is free or in this rack announces --slot %d", slot))
 		case len(sleds) > 1:
-			wrong = append(wrong, fmt.Sprintf("slot %d is announced by %d sleds, %v", slot, len(sleds), sleds))
+			problems = append(problems, fmt.Sprintf("slot %d is announced by %d sleds, %v", slot, len(sleds), sleds))
 		default:
-			all = append(all, sleds[0])
+			peers = append(peers, sleds[0])
 		}
 	}
-	if wrong != nil {
-		return nil, fmt.Errorf("%s: %s; see: muster join sleds", key, strings.Join(wrong, "; "))
+	if problems != nil {
+		return nil, fmt.Errorf("%s: %s; see: muster join sleds", key, strings.Join(problems, "; "))
 	}
-	return all, nil
+	return peers, nil
 }
 
-// candidates are the free sleds and those of the rack, by slot. A slot says nothing of which rack it is in.
-func candidates(ctx context.Context, f spec.File) (map[int64][]wire.Baseboard, error) {
+// sledsBySlot queries join.sleds and groups the sleds by slot. Slot numbers repeat across racks, so
+// it includes only free sleds and sleds of the rack that the request is for (f.IDs).
+func sledsBySlot(ctx context.Context, f spec.File) (map[int64][]wire.Baseboard, error) {
 	var sleds []wire.SledLine
 	for after, more := "", true; more; {
 		var page wire.Sleds
@@ -56,11 +59,11 @@ func candidates(ctx context.Context, f spec.File) (map[int64][]wire.Baseboard, e
 		}
 		sleds, after, more = append(sleds, page.Sleds...), page.Next, page.Next != ""
 	}
-	in := map[int64][]wire.Baseboard{}
+	bySlot := map[int64][]wire.Baseboard{}
 	for _, l := range sleds {
 		if l.Slot != nil && (l.RackID == nil || slices.Contains(f.IDs, l.Rack)) {
-			in[int64(*l.Slot)] = append(in[int64(*l.Slot)], l.Baseboard)
+			bySlot[int64(*l.Slot)] = append(bySlot[int64(*l.Slot)], l.Baseboard)
 		}
 	}
-	return in, nil
+	return bySlot, nil
 }

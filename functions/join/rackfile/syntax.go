@@ -13,15 +13,17 @@ import (
 	"muster/runtime/payload"
 )
 
-// bareValue matches a line up to a character of an unquoted value.
+// bareValue matches the start of a TOML line that ends inside an unquoted value.
 var bareValue = regexp.MustCompile(`=[\s\[]*[\w.:/-]+$`)
 
+// isBlank reports whether line is empty or only a comment.
 func isBlank(line string) bool {
 	line = strings.TrimSpace(line)
 	return line == "" || line[0] == '#'
 }
 
-// parse reads TOML. A syntax error has its line, its column and its cause.
+// parse decodes a TOML file. It rewrites syntax errors to give the position and, for common
+// mistakes, a plainer cause than the TOML library does.
 func parse(text []byte) (file table, err error) {
 	if text, err = payload.UTF8(text); err != nil {
 		return nil, err
@@ -37,8 +39,9 @@ func parse(text []byte) (file table, err error) {
 	offset = min(max(offset-1, 0), len(line))
 	message, cause := strings.TrimPrefix(e.Error(), "toml: "), textfile.Suspect(line[offset:])
 	switch {
-	case cause != "":
-	case strings.HasPrefix(message, "expected ','") && isBlank(line[:offset]): // the mistake ends an earlier line
+	case cause != "": // an invisible or look-alike character, such as a curly quote
+	// The mistake is at the end of the last non-blank line.
+	case strings.HasPrefix(message, "expected ','") && isBlank(line[:offset]):
 		for number--; number > 1 && isBlank(lines[number-1]); {
 			number--
 		}

@@ -10,26 +10,28 @@ import (
 	"muster/wire"
 )
 
-// fileKeys maps the ends of a request's field paths to the keys that a rack file has for them.
+// fileKeys maps the suffixes of field paths in a JSON request to the corresponding keys in a rack
+// file, the TOML file from which the request was built.
 var fileKeys = strings.NewReplacer(
 	".addr.target_addr", ".addr", ".addr.src_addr", ".src_addr", ".addr.router_lifetime", ".router_lifetime",
 	".address.ip_net", ".address", ".allowed_import.value", ".allowed_import", ".allowed_export.value", ".allowed_export",
 	".md5_auth_key", ".auth_key_id",
 )
 
-// RenameFields rewrites the JSON of an error so that it names a rack file's tables and keys, such
-// as switch0.qsfp0 for ports[1]. request is the body that was made from the file.
-func RenameFields(request, refusal []byte) []byte {
+// RenameFields rewrites errorJSON, the error reply to a request, so that it names the rack file's
+// tables and keys, such as switch0.qsfp0 instead of ports[1]. request is the body that was built
+// from the file. If the request has no network config, errorJSON is returned unchanged.
+func RenameFields(request, errorJSON []byte) []byte {
 	var r wire.RackConfigure
 	if json.Unmarshal(request, &r) != nil || r.RackNetworkConfig == nil {
-		return refusal
+		return errorJSON
 	}
-	var names []string // longer paths first
+	var names []string // old/new pairs; a path must come before its prefixes
 	for i, p := range r.RackNetworkConfig.Ports {
 		quoted, _ := jsontext.AppendQuote(nil, networkKey+"."+p.Switch+"."+p.Port) // decoded text is valid UTF-8
 		path, name := fmt.Sprintf("%s.ports[%d]", networkKey, i), string(quoted[1:len(quoted)-1])
 		names = append(names, path+".port", name, path, name)
 	}
 	names = append(names, networkKey+".rack_subnet", networkKey+".rack_subnet_address", networkKey+".ports", networkKey+".switch0")
-	return []byte(fileKeys.Replace(strings.NewReplacer(names...).Replace(string(refusal))))
+	return []byte(fileKeys.Replace(strings.NewReplacer(names...).Replace(string(errorJSON))))
 }
