@@ -7,22 +7,29 @@ import (
 	"muster/wire"
 )
 
-// Change is what is under way in a rack that has joined. It passes through the states of a join, by the same steps: so here the record's
-// State is the change's. In what is stored and shown the rack stays at its end, and the change has a state of its own.
+// Change is a membership or network change in progress on a rack that has already joined. A change
+// reuses the states and steps of a join, so in memory Record.State holds the progress of the
+// change. In the stored record and in the status, the rack remains in its final state and the
+// change has a separate state.
 //
-// Its lists and its trial are replaced, never changed in place.
+// The member sleds (servers) hold shares of a rack secret. A membership change distributes new
+// shares, and each such distribution is an epoch.
+//
+// Copies of a record share the slices and the Trial, so replace them instead of modifying them.
 type Change struct {
-	Kind  string `json:"kind"`
-	State State  `json:"state"` // only as stored
+	Kind  string `json:"kind"`  // wire.ChangeMembers or wire.ChangeNetwork
+	State State  `json:"state"` // set only in the encoded record
 
-	Former  []wire.Baseboard `json:"former,omitzero"`  // the members before it
-	Holders []wire.Baseboard `json:"holders,omitzero"` // those of the last committed epoch
-	Bound   bool             `json:"bound,omitzero"`   // that is one of its own: it cannot be called off
-	Started []wire.Baseboard `json:"started,omitzero"` // have acked their start since; any may have lost its store before
+	Former  []wire.Baseboard `json:"former,omitzero"`  // member sleds before the change
+	Holders []wire.Baseboard `json:"holders,omitzero"` // sleds given a key share in the last committed epoch
+	Bound   bool             `json:"bound,omitzero"`   // this change committed an epoch and can no longer be canceled
+	// Sleds that acked a start request since that commit; older acks may predate a data loss.
+	Started []wire.Baseboard `json:"started,omitzero"`
 
-	Trial *Trial `json:"trial,omitzero"`
+	Trial *Trial `json:"trial,omitzero"` // set while a network config awaits the operator's confirmation
 }
 
+// valid reports whether a decoded change has a known kind and a state that fits the kind.
 func (c *Change) valid() bool {
 	switch c.Kind {
 	case wire.ChangeMembers:
@@ -34,18 +41,19 @@ func (c *Change) valid() bool {
 	return false
 }
 
-// end is the state of the rack once it has joined.
-func (r *Record) end() State {
+// finalState returns the state in which the rack's join or initialization ends.
+func (r *Record) finalState() State {
 	if r.Kind == ByInitialize {
 		return Initialized
 	}
 	return Completed
 }
 
-// Shown is the state of the rack itself.
+// Shown returns the externally visible state of the rack. It differs from r.State during a change
+// and while Completing is true.
 func (r *Record) Shown() State {
 	if r.Change != nil {
-		return r.end()
+		return r.finalState()
 	}
 	if r.Completing() {
 		return AwaitingCompletion
@@ -53,17 +61,18 @@ func (r *Record) Shown() State {
 	return r.State
 }
 
-// Completing reports whether the sleds are being verified a last time, after complete was called on
-// a rack in AwaitingCompletion. That repeats the steps of ConfiguringNetwork, so State has that
-// value in memory. The stored and shown state remains AwaitingCompletion: it must not go back.
+// Completing reports whether the sleds are being verified one last time, after complete was called
+// on a rack in AwaitingCompletion. The verification repeats the steps of ConfiguringNetwork, so
+// State has that value in memory. The stored and visible state remains AwaitingCompletion, because
+// it must not move backward.
 func (r *Record) Completing() bool {
 	return r.State == ConfiguringNetwork && r.Change == nil && r.Sealed && r.Written == r.Accepted
 }
 
-// Joined tells whether the rack is completed or initialized.
-func (r *Record) Joined() bool { return r.Shown() == r.end() }
+// Joined reports whether the rack is completed or initialized.
+func (r *Record) Joined() bool { return r.Shown() == r.finalState() }
 
-// Doing names the change and its state, "" for none.
+// Doing returns "kind:state" of the change in progress, or "" if there is none.
 func (r *Record) Doing() string {
 	if r.Change == nil {
 		return ""
@@ -71,23 +80,24 @@ func (r *Record) Doing() string {
 	return r.Change.Kind + ":" + string(r.State)
 }
 
-func (r *Record) changes(kind string) bool { return r.Change != nil && r.Change.Kind == kind }
+func (r *Record) isChanging(kind string) bool { return r.Change != nil && r.Change.Kind == kind }
 
-// Unchangeable tells why a rack takes no change at all, nil if it does.
+// Unchangeable returns the reason why the rack currently accepts no change of any kind, or nil.
 func (r *Record) Unchangeable() error {
 	switch {
 	case !r.Exists():
-		return wire.Errorf(wire.RackNotFound, "nothing is known of this rack")
+		return wire.Errorf(wire.RackNotFound, "the rack does not exist")
 	case r.Resetting, r.State == Failed:
 		return Refusal(r, r.Kind, r.RackSubnet, false)
 	case !r.Joined() || r.LastCommitted == nil:
-		return wire.Errorf(wire.MultirackJoinInProgress, "the rack has not joined yet; until it is completed, correct it with start")
+		return wire.Errorf(wire.MultirackJoinInProgress, "the rack has not joined yet; until it is completed, use start to change its sleds or network")
 	}
 	return nil
 }
 
-// ask applies an operator's request to what the record is at a time. One that is refused, or changes nothing, leaves it as it was.
-func (r *Record) ask(now time.Time, request func(*Record) (bool, error)) (bool, error) {
+// applyRequest runs an operator's request on a copy of the record as of now (see At). It updates r
+// only if the request reports a change, and returns the request's results.
+func (r *Record) applyRequest(now time.Time, request func(*Record) (bool, error)) (bool, error) {
 	if err := r.Unchangeable(); err != nil {
 		return false, err
 	}
@@ -99,35 +109,40 @@ func (r *Record) ask(now time.Time, request func(*Record) (bool, error)) (bool, 
 	return changed, err
 }
 
-// open begins a change, in place of any other. Answers to what was asked before count no more.
-func (r *Record) open(c Change, state State) {
+// beginChange starts a change, replacing any change in progress. Incrementing Turn makes Absorb
+// discard replies to earlier requests.
+func (r *Record) beginChange(c Change, state State) {
 	r.Change, r.State, r.Network, r.Problems = &c, state, nil, nil
 	r.Turn++
 }
 
-// close ends the change.
-func (r *Record) close(outcome string, now time.Time) {
+// endChange ends the change and stores its outcome in r.LastChange. A membership change that ends
+// with the original members counts as canceled.
+func (r *Record) endChange(outcome string, now time.Time) {
 	last := &wire.RackChanged{Kind: r.Change.Kind, Outcome: outcome, Generation: r.InForce(), Time: now.UTC()}
-	if r.changes(wire.ChangeMembers) {
-		last.Added, last.Removed = missing(r.Peers, r.Change.Former), missing(r.Change.Former, r.Peers)
+	if r.isChanging(wire.ChangeMembers) {
+		last.Added, last.Removed = subtract(r.Peers, r.Change.Former), subtract(r.Change.Former, r.Peers)
 		if len(last.Added)+len(last.Removed) == 0 {
 			last.Outcome = wire.OutcomeCalledOff
 		}
 	}
-	r.Change, r.LastChange, r.State, r.Problems = nil, last, r.end(), nil
+	r.Change, r.LastChange, r.State, r.Problems = nil, last, r.finalState(), nil
 }
 
-// planChange is what a change asks beside, or in place of, what a join does in its state.
+// planChange returns the requests for a change: those of a join in the same state, with
+// adjustments. A peer that was removed earlier must erase its old state before anything else
+// happens.
 func (r *Record) planChange(age time.Duration) []Ask {
-	asks := r.plan(age)
-	switch back := r.returning(); {
-	case len(back) > 0:
-		return r.Dismiss(back)
-	case r.State == Reconfiguring && r.Told && r.heldUp(age): // the coordinator does not say whose shares it waits for
-		return append(asks, Each(missing(r.Holders(), []wire.Baseboard{*r.Coordinator}), wire.SledIdentity, nil)...)
-	case r.State == StartingAgents:
+	asks := r.planState(age)
+	switch rejoining := r.rejoiningPeers(); {
+	case len(rejoining) > 0:
+		return r.Dismiss(rejoining)
+	// The coordinating sled does not report whose old shares it is waiting for.
+	case r.State == Reconfiguring && r.Told && r.shouldProbeMembers(age):
+		return append(asks, Each(subtract(r.Holders(), []wire.Baseboard{*r.Coordinator}), wire.SledIdentity, nil)...)
+	case r.State == StartingAgents: // the new members have committed, so removed sleds may erase their shares
 		return append(asks, r.Dismiss(r.Expunged)...)
-	case r.trial() != nil:
+	case r.trial() != nil: // add the deadline and the config to roll back to
 		for i, a := range asks {
 			asks[i].Body = OnTrial{a.Body.(wire.SledNetworkConfig), wire.RackNetwork{Generation: r.Accepted}, *r.trial()}
 		}
@@ -135,14 +150,15 @@ func (r *Record) planChange(age time.Duration) []Ask {
 	return asks
 }
 
-// reconfigured takes acks of the network config, with which every change ends.
-func (r *Record) reconfigured(answers []Answer, now time.Time) {
+// applyChangeNetworkReplies records which peers wrote the network config, the last step of every
+// change. Once all have, the change ends or, if the config is on trial, waits for confirmation.
+func (r *Record) applyChangeNetworkReplies(answers []Answer, now time.Time) {
 	for _, a := range answers {
 		switch from := []wire.Baseboard{a.From}; {
 		case a.Err == nil:
-			r.Network = both(r.Peers, either(r.Network, from))
+			r.Network = intersect(r.Peers, union(r.Network, from))
 		case !a.Silent:
-			r.Network = missing(r.Network, from)
+			r.Network = subtract(r.Network, from)
 		}
 	}
 	switch {
@@ -151,6 +167,6 @@ func (r *Record) reconfigured(answers []Answer, now time.Time) {
 		r.State = AwaitingConfirmation
 	default:
 		r.Written = r.Accepted
-		r.close(wire.OutcomeDone, now)
+		r.endChange(wire.OutcomeDone, now)
 	}
 }

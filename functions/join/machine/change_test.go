@@ -14,14 +14,14 @@ import (
 )
 
 var changeInvariants = []invariant{
-	{"a rack that has joined stays so", func(_ *ledger, was, is *Record) string {
-		if is.Shown() != was.Shown() || is.Completed != was.Completed || is.ID != was.ID || is.RackID != was.RackID {
+	{"a rack that has joined stays so", func(_ *history, before, after *Record) string {
+		if after.Shown() != before.Shown() || after.Completed != before.Completed || after.ID != before.ID || after.RackID != before.RackID {
 			return "it is another"
 		}
 		return ""
 	}},
-	{"a subnet is never given twice", func(l *ledger, was, is *Record) string {
-		for _, s := range slices.Concat(was.Sleds, is.Sleds) {
+	{"a subnet is never given twice", func(l *history, before, after *Record) string {
+		for _, s := range slices.Concat(before.Sleds, after.Sleds) {
 			if id := l.subnets[s.Subnet]; id != "" && id != s.ID {
 				return s.Subnet.Net + " was another's"
 			}
@@ -29,47 +29,47 @@ var changeInvariants = []invariant{
 		}
 		return ""
 	}},
-	{"an epoch is built on once a threshold has committed it", func(l *ledger, _, is *Record) string {
-		if at := (epochOf{is.RackID, last(is)}); len(l.commits[at]) < l.deals[at][0].Threshold {
+	{"an epoch is built on once a threshold has committed it", func(l *history, _, after *Record) string {
+		if at := (epochOf{after.RackID, lastCommitted(after)}); len(l.commits[at]) < l.deals[at][0].Threshold {
 			return "by " + names(l.commits[at])
 		}
 		return ""
 	}},
 }
 
-// living is chaos in a rack that has joined.
-type living struct {
+// joinedChaos applies random events to a rack that has joined.
+type joinedChaos struct {
 	chaos
-	waiting   []func() (bool, error) // requests that were judged and not written
-	confirmed map[uint64]bool
-	ends      map[uint64]time.Time // of trials
+	waiting   []func() (bool, error) // members requests that are evaluated but not yet applied
+	confirmed map[uint64]bool        // by generation
+	ends      map[uint64]time.Time   // deadline of each trial, by generation
 }
 
-func joinedWorld(t failer, kind string, members int, all ...wire.Baseboard) *world {
-	w := newWorld(t, all...)
-	_, _, _ = w.begin(w.ask(kind, &wire.JoinRequest{TrustQuorumPeers: all[:members], RackNetworkConfig: configNumber(1)}))
+func joinedSimulation(t failer, kind string, members int, all ...wire.Baseboard) *simulation {
+	w := newSimulation(t, all...)
+	_, _, _ = w.begin(w.stage(kind, &wire.JoinRequest{TrustQuorumPeers: all[:members], RackNetworkConfig: configNumber(1)}))
 	_, _, _ = w.complete()
 	for w.step(1) {
 	}
 	return w
 }
 
-func (l *living) operate() {
+func (l *joinedChaos) operate() {
 	var err error
 	switch rapid.SampledFrom([]string{"members", "members", "later", "write", "former", "leave out", "configure", "confirm", "announce"}).Draw(l.t, "operator") {
 	case "members":
-		_, err = l.ask(l.corrected().TrustQuorumPeers)()
+		_, err = l.stageMembers(l.corrected().TrustQuorumPeers)()
 	case "later":
-		l.waiting = append(l.waiting, l.ask(l.corrected().TrustQuorumPeers))
+		l.waiting = append(l.waiting, l.stageMembers(l.corrected().TrustQuorumPeers))
 	case "write":
 		if len(l.waiting) > 0 {
 			_, err = l.waiting[0]()
 			l.waiting = l.waiting[1:]
 		}
 	case "former":
-		_, err = l.ask(l.rec.Members())()
+		_, err = l.stageMembers(l.rec.Members())()
 	case "leave out":
-		_, err = l.ask(slices.DeleteFunc(slices.Clone(l.rec.Peers), func(b wire.Baseboard) bool { return l.sleds[b].silent }))()
+		_, err = l.stageMembers(slices.DeleteFunc(slices.Clone(l.rec.Peers), func(b wire.Baseboard) bool { return l.sleds[b].silent }))()
 	case "configure":
 		_, err = l.configure(l.anyConfig(), time.Duration(rapid.IntRange(0, 10).Draw(l.t, "within"))*time.Second)
 	case "confirm":
@@ -77,34 +77,34 @@ func (l *living) operate() {
 	case "announce":
 		l.announce(l.sled())
 	}
-	l.code(err)
+	l.countCode(err)
 }
 
-func (l *living) ask(peers []wire.Baseboard) func() (bool, error) {
+func (l *joinedChaos) stageMembers(peers []wire.Baseboard) func() (bool, error) {
 	if len(peers) < quorum.MinMembers {
 		peers = l.rec.Peers
 	}
 	return l.members(peers)
 }
 
-// holds is what must be true of the sleds at every moment.
-func (l *living) holds() {
+// checkSleds verifies the invariants that must hold for the sleds at all times.
+func (l *joinedChaos) checkSleds() {
 	l.tick()
 	l.confirmed[l.rec.Accepted] = true
 	if t := l.rec.trial(); t != nil {
 		l.ends[t.Generation] = t.Before
 	}
-	newest := last(l.rec)
+	newest := lastCommitted(l.rec)
 	for b, s := range l.sleds {
 		newest = max(newest, s.committed)
 		if g := s.generation; g != 0 && !l.confirmed[g] && !l.now.Before(l.ends[g]) {
 			l.t.Fatalf("a config that was not confirmed is nowhere after its time: %s has %d", b, g)
 		}
 	}
-	if newest != l.rec.carried() && newest != last(l.rec) {
+	if newest != l.rec.epochToPreserve() && newest != lastCommitted(l.rec) {
 		l.t.Fatalf("no epoch is committed whose secret would not be carried on: %d", newest)
 	}
-	for _, epoch := range []uint64{last(l.rec), newest} {
+	for _, epoch := range []uint64{lastCommitted(l.rec), newest} {
 		members := l.deals[epochOf{l.rec.RackID, epoch}][0].Baseboards()
 		for b, s := range l.sleds {
 			if has, is := s.configs[epoch] != nil, slices.Contains(members, b); has && !is || is && !has && l.wiped[b] == 0 {
@@ -119,11 +119,11 @@ func TestChange_Property_RandomInterleavings(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}
 	rapid.Check(t, func(rt *rapid.T) {
-		l := &living{confirmed: map[uint64]bool{}, ends: map[uint64]time.Time{}}
+		l := &joinedChaos{confirmed: map[uint64]bool{}, ends: map[uint64]time.Time{}}
 		l.t, l.all, l.wipes = rt, sledsNamed("s01..s08"), rapid.IntRange(0, 3).Draw(rt, "wipes") == 3
-		l.world = joinedWorld(rt, rapid.SampledFrom([]string{ByJoin, ByInitialize}).Draw(rt, "kind"), rapid.IntRange(3, 6).Draw(rt, "members"), l.all...)
+		l.simulation = joinedSimulation(rt, rapid.SampledFrom([]string{ByJoin, ByInitialize}).Draw(rt, "kind"), rapid.IntRange(3, 6).Draw(rt, "members"), l.all...)
 		for range 200 {
-			l.holds()
+			l.checkSleds()
 			switch n := rapid.IntRange(0, 9).Draw(rt, "whose"); {
 			case n >= 8:
 				l.operate()
@@ -138,8 +138,8 @@ func TestChange_Property_RandomInterleavings(t *testing.T) {
 		for _, s := range l.sleds {
 			s.silent, s.broken = false, map[string]int{}
 		}
-		for range calmSteps {
-			l.holds()
+		for range settleSteps {
+			l.checkSleds()
 			l.step(3)
 			l.now = l.now.Add(time.Second)
 		}
@@ -165,7 +165,7 @@ func TestChange_Property_RandomInterleavings(t *testing.T) {
 
 func TestMembers_UntilNoSubnetIsLeft(t *testing.T) {
 	all := sledsNamed("a,b,c,d,e")
-	w := joinedWorld(t, ByJoin, 3, all...)
+	w := joinedSimulation(t, ByJoin, 3, all...)
 	w.rec.Subnets = 254
 	for i, x := range []struct {
 		n    int

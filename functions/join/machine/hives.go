@@ -6,23 +6,25 @@ import (
 	"muster/wire"
 )
 
-// Hive is one that a started sled has said it is. It is in the record before its labels are set, and until they are removed: its sled
-// may be silent by then.
+// Hive is a managed host that runs on one of the rack's sleds (servers). Package join labels each
+// such hive with its rack and sled. The entry is stored before the labels are set and remains until
+// they are removed, because the sled may be unreachable by then.
 type Hive struct {
 	Name     string         `json:"name"`
 	Sled     wire.Baseboard `json:"sled"`
-	Labelled bool           `json:"labelled,omitzero"`
-	Gone     bool           `json:"gone,omitzero"` // the sled is no member, or not this hive, any more
+	Labelled bool           `json:"labelled,omitzero"` // the labels were set
+	Gone     bool           `json:"gone,omitzero"`     // the sled left the rack or no longer runs this hive
 }
 
-// Hosts takes which hives sleds say they are.
+// Hosts updates r.Hives from the hive names that the sleds announce. It considers only members
+// whose agent has started, and does nothing during a reset.
 func (r *Record) Hosts(sleds []wire.Identity) (changed bool) {
 	before := slices.Clone(r.Hives)
 	for _, s := range sleds {
-		if r.Resetting || !s.Started || r.foreign(&s) || !slices.Contains(r.Members(), s.Baseboard) {
+		if r.Resetting || !s.Started || r.inOtherRack(&s) || !slices.Contains(r.Members(), s.Baseboard) {
 			continue
 		}
-		r.unhost(func(h Hive) bool { return h.Sled == s.Baseboard && h.Name != s.Hive })
+		r.markHivesGone(func(h Hive) bool { return h.Sled == s.Baseboard && h.Name != s.Hive })
 		if wire.ValidName(s.Hive) && !slices.ContainsFunc(r.Hives, func(h Hive) bool { return h.Sled == s.Baseboard && !h.Gone }) {
 			r.Hives = append(r.Hives, Hive{Name: s.Hive, Sled: s.Baseboard})
 		}
@@ -30,18 +32,21 @@ func (r *Record) Hosts(sleds []wire.Identity) (changed bool) {
 	return !slices.Equal(before, r.Hives)
 }
 
-func (r *Record) unhost(gone func(Hive) bool) {
+// markHivesGone sets Gone on the hives that match.
+func (r *Record) markHivesGone(match func(Hive) bool) {
 	for i, h := range r.Hives {
-		r.Hives[i].Gone = h.Gone || gone(h)
+		r.Hives[i].Gone = h.Gone || match(h)
 	}
 }
 
-// Unlabelled lists the hives whose labels are to be set or removed, in the order in which that is to be done.
+// Unlabelled returns the hives whose labels must be set, or removed if Gone is true, in the order
+// in which to process them. It returns none during a reset, which removes the labels itself.
 func (r *Record) Unlabelled() []Hive {
 	return slices.DeleteFunc(slices.Clone(r.Hives), func(h Hive) bool { return r.Resetting || h.Labelled && !h.Gone })
 }
 
-// Labelled takes that this was done for some.
+// Labelled records that the given entries from Unlabelled were processed. An entry that has changed
+// in the meantime is skipped.
 func (r *Record) Labelled(done []Hive) (changed bool) {
 	for _, h := range done {
 		switch i := slices.Index(r.Hives, h); {

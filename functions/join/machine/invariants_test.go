@@ -12,48 +12,50 @@ import (
 	"muster/wire"
 )
 
-// ledger is what was seen of a world: what every invariant is held against.
-type ledger struct {
-	writes    int
-	losses    int
-	conflicts int                                 // sleds that were shown two configurations for one epoch
-	wiped     map[wire.Baseboard]int              // sleds that lost what they knew of the rack: which loss it was, of all
-	deals     map[epochOf][]*quorum.Configuration // what coordinators made
-	acks      map[epochOf][]wire.Baseboard        // of prepares, by the sleds that gave them
-	whole     map[epochOf]bool                    // all had acked at one time
-	commits   map[epochOf][]wire.Baseboard
-	subnets   map[wire.Subnet]string // whose each is, by sled id
-	seen      map[string]int         // states and codes, to know that a property looked at them
+// history records the events of a simulation, against which the invariants are checked. An epoch is
+// one distribution of key shares: a coordinating sled deals them, and every sled prepares (stores)
+// and then commits its share.
+type history struct {
+	writes     int
+	losses     int                                 // how often any sled was wiped
+	conflicts  int                                 // how often a sled saw two configurations for one epoch
+	wiped      map[wire.Baseboard]int              // value of losses at each sled's last wipe
+	deals      map[epochOf][]*quorum.Configuration // configurations that coordinators created
+	acks       map[epochOf][]wire.Baseboard        // sleds that acked their prepare
+	fullyAcked map[epochOf]bool                    // the coordinator held the acks of all members at once
+	commits    map[epochOf][]wire.Baseboard
+	subnets    map[wire.Subnet]string // ID of the sled that got each subnet
+	seen       map[string]int         // coverage counters for states, error codes and events
 }
 
-// epochOf is an epoch of a rack.
+// epochOf identifies an epoch of a rack.
 type epochOf struct {
 	rackID string
 	epoch  uint64
 }
 
-func newLedger() ledger {
-	return ledger{
+func newHistory() history {
+	return history{
 		wiped: map[wire.Baseboard]int{}, deals: map[epochOf][]*quorum.Configuration{}, acks: map[epochOf][]wire.Baseboard{},
-		whole: map[epochOf]bool{}, commits: map[epochOf][]wire.Baseboard{}, seen: map[string]int{},
+		fullyAcked: map[epochOf]bool{}, commits: map[epochOf][]wire.Baseboard{}, seen: map[string]int{},
 		subnets: map[wire.Subnet]string{},
 	}
 }
 
 type invariant struct {
 	name  string
-	check func(l *ledger, was, is *Record) string
+	check func(l *history, before, after *Record) string
 }
 
-// invariants must hold between a record and the one written over it, of the same rack. Each returns what is wrong.
-// The first four hold after the join, too.
+// invariants must hold between consecutive versions of a rack's record. Each check describes the
+// violation, or returns "". The first four also apply after the join.
 var invariants = []invariant{
-	{"one configuration per rack and epoch", func(l *ledger, was, is *Record) string {
-		if was.Config != nil && is.Config != nil && was.Config.Epoch == is.Config.Epoch && !was.Config.Equal(*is.Config) {
-			return fmt.Sprintf("the configuration of epoch %d changed", is.Config.Epoch)
+	{"one configuration per rack and epoch", func(l *history, before, after *Record) string {
+		if before.Config != nil && after.Config != nil && before.Config.Epoch == after.Config.Epoch && !before.Config.Equal(*after.Config) {
+			return fmt.Sprintf("the configuration of epoch %d changed", after.Config.Epoch)
 		}
-		if c := is.Config; c != nil {
-			if c.Epoch != is.Epoch || c.RackID != is.RackID || c.Coordinator != *is.Coordinator || !slices.Equal(c.Baseboards(), is.Peers) {
+		if c := after.Config; c != nil {
+			if c.Epoch != after.Epoch || c.RackID != after.RackID || c.Coordinator != *after.Coordinator || !slices.Equal(c.Baseboards(), after.Peers) {
 				return "the configuration is not the record's"
 			}
 			deals := l.deals[epochOf{c.RackID, c.Epoch}]
@@ -63,145 +65,147 @@ var invariants = []invariant{
 		}
 		return ""
 	}},
-	{"epochs only rise", func(_ *ledger, was, is *Record) string {
-		if is.Epoch < was.Epoch || last(is) < last(was) || last(is) > is.Epoch {
-			return fmt.Sprintf("from %d (committed %d) to %d (%d)", was.Epoch, last(was), is.Epoch, last(is))
+	{"epochs only rise", func(_ *history, before, after *Record) string {
+		if after.Epoch < before.Epoch || lastCommitted(after) < lastCommitted(before) || lastCommitted(after) > after.Epoch {
+			return fmt.Sprintf("from %d (committed %d) to %d (%d)", before.Epoch, lastCommitted(before), after.Epoch, lastCommitted(after))
 		}
-		if is.Epoch == was.Epoch && was.Coordinator != nil && is.Coordinator != nil && *was.Coordinator != *is.Coordinator {
+		if after.Epoch == before.Epoch && before.Coordinator != nil && after.Coordinator != nil && *before.Coordinator != *after.Coordinator {
 			return "an epoch got another coordinator"
 		}
 		return ""
 	}},
-	{"generations only rise", func(_ *ledger, was, is *Record) string {
-		if is.Accepted < was.Accepted || is.Written < was.Written || is.Written > is.Accepted {
-			return fmt.Sprintf("from %d (written %d) to %d (%d)", was.Accepted, was.Written, is.Accepted, is.Written)
+	{"generations only rise", func(_ *history, before, after *Record) string {
+		if after.Accepted < before.Accepted || after.Written < before.Written || after.Written > after.Accepted {
+			return fmt.Sprintf("from %d (written %d) to %d (%d)", before.Accepted, before.Written, after.Accepted, after.Written)
 		}
 		return ""
 	}},
-	{"members only by commit", func(l *ledger, _, is *Record) string {
-		at := epochOf{is.RackID, is.Epoch}
-		for _, b := range is.Committed {
+	{"members only by commit", func(l *history, _, after *Record) string {
+		at := epochOf{after.RackID, after.Epoch}
+		for _, b := range after.Committed {
 			if !slices.Contains(l.commits[at], b) {
 				return b.String() + " shows as committed and is not"
 			}
 		}
-		for _, b := range is.Acked {
+		for _, b := range after.Acked {
 			if !slices.Contains(l.acks[at], b) {
 				return b.String() + " shows as prepared and is not"
 			}
 		}
 		return ""
 	}},
-	{"a superseded epoch has been committed by threshold + tolerance", func(l *ledger, was, is *Record) string {
-		if last(is) == last(was) {
+	{"a superseded epoch has been committed by threshold + tolerance", func(l *history, before, after *Record) string {
+		if lastCommitted(after) == lastCommitted(before) {
 			return ""
 		}
-		c := l.deals[epochOf{is.RackID, last(is)}]
-		if n := len(l.commits[epochOf{is.RackID, last(is)}]); n < c[0].Threshold+quorum.Tolerance(len(c[0].Members)) {
+		c := l.deals[epochOf{after.RackID, lastCommitted(after)}]
+		if n := len(l.commits[epochOf{after.RackID, lastCommitted(after)}]); n < c[0].Threshold+quorum.Tolerance(len(c[0].Members)) {
 			return fmt.Sprintf("by %d only", n)
 		}
 		return ""
 	}},
-	{"sealed after complete", func(_ *ledger, was, is *Record) string {
-		if was.Sealed && (!is.Sealed || is.Accepted != was.Accepted || !slices.Equal(is.Peers, was.Peers) || is.RackSubnet != was.RackSubnet) {
+	{"sealed after complete", func(_ *history, before, after *Record) string {
+		if before.Sealed && (!after.Sealed || after.Accepted != before.Accepted || !slices.Equal(after.Peers, before.Peers) || after.RackSubnet != before.RackSubnet) {
 			return "a sealed join took a change"
 		}
-		if was.Completed != nil && (is.Completed == nil || *is.Completed != *was.Completed || is.State != Completed) {
+		if before.Completed != nil && (after.Completed == nil || *after.Completed != *before.Completed || after.State != Completed) {
 			return "what was completed changed"
 		}
 		return ""
 	}},
-	{"a completed generation is the accepted one and written", func(_ *ledger, _, is *Record) string {
-		if (is.State == Completed) != (is.Completed != nil) {
+	{"a completed generation is the accepted one and written", func(_ *history, _, after *Record) string {
+		if (after.State == Completed) != (after.Completed != nil) {
 			return "completed without a generation"
 		}
-		if is.Completed != nil && (*is.Completed != is.Accepted || is.Written != is.Accepted) {
-			return fmt.Sprintf("completed %d, accepted %d, written %d", *is.Completed, is.Accepted, is.Written)
+		if after.Completed != nil && (*after.Completed != after.Accepted || after.Written != after.Accepted) {
+			return fmt.Sprintf("completed %d, accepted %d, written %d", *after.Completed, after.Accepted, after.Written)
 		}
 		return ""
 	}},
-	{"ids and subnets are fixed before the first start", func(_ *ledger, was, is *Record) string {
-		if len(was.Sleds) > 0 && len(is.Sleds) != len(was.Sleds) {
+	{"ids and subnets are fixed before the first start", func(_ *history, before, after *Record) string {
+		if len(before.Sleds) > 0 && len(after.Sleds) != len(before.Sleds) {
 			return "the list of sleds changed"
 		}
 		ids := map[string]bool{}
-		for i, s := range is.Sleds {
-			if len(was.Sleds) > 0 {
-				if o := was.Sleds[i]; o.Baseboard != s.Baseboard || o.ID != s.ID || o.Subnet != s.Subnet || o.Started && !s.Started {
+		for i, s := range after.Sleds {
+			if len(before.Sleds) > 0 {
+				if o := before.Sleds[i]; o.Baseboard != s.Baseboard || o.ID != s.ID || o.Subnet != s.Subnet || o.Started && !s.Started {
 					return s.Baseboard.String() + " changed"
 				}
 			}
-			want, err := rackconfig.SledSubnet(is.RackSubnet, i+1)
-			if err != nil || s.Subnet.Net != want || s.ID == "" || ids[s.ID] || s.Baseboard != is.Peers[i] {
+			want, err := rackconfig.SledSubnet(after.RackSubnet, i+1)
+			if err != nil || s.Subnet.Net != want || s.ID == "" || ids[s.ID] || s.Baseboard != after.Peers[i] {
 				return fmt.Sprintf("number %d is %+v", i+1, s)
 			}
 			ids[s.ID] = true
 		}
 		return ""
 	}},
-	{"a state has what belongs to it", func(_ *ledger, _, is *Record) string {
-		switch is.State {
+	{"a state has what belongs to it", func(_ *history, _, after *Record) string {
+		switch after.State {
 		case Requested, Starting, InvalidMembershipSize, Failed, Uninitialized:
 		case AwaitingConfirmation:
 			return "a trial before the rack has joined"
 		case Reconfiguring:
-			if is.Coordinator == nil || is.Epoch == 0 || is.Config != nil {
+			if after.Coordinator == nil || after.Epoch == 0 || after.Config != nil {
 				return "no coordinator or a configuration"
 			}
 		case Preparing:
-			if is.Config == nil || !is.Told || len(is.Acked) == len(is.Peers) {
+			if after.Config == nil || !after.Told || len(after.Acked) == len(after.Peers) {
 				return "nothing to prepare"
 			}
 		case Committing:
-			if is.Config == nil || len(is.Acked) != len(is.Peers) || len(is.Committed) == len(is.Peers) {
+			if after.Config == nil || len(after.Acked) != len(after.Peers) || len(after.Committed) == len(after.Peers) {
 				return "nothing to commit"
 			}
 		case StartingAgents, ConfiguringNetwork, AwaitingCompletion, Completed, Initialized:
-			if is.State == ConfiguringNetwork && len(is.Network) == len(is.Peers) {
+			if after.State == ConfiguringNetwork && len(after.Network) == len(after.Peers) {
 				return "nobody is missing: a replica of an older version would ask nobody, and leave the rack"
 			}
-			if len(is.Sleds) != len(is.Peers) || len(is.Committed) != len(is.Peers) || last(is) != is.Epoch {
+			if len(after.Sleds) != len(after.Peers) || len(after.Committed) != len(after.Peers) || lastCommitted(after) != after.Epoch {
 				return "not all have committed"
 			}
-			for _, s := range is.Sleds {
-				if !s.Started && is.State != StartingAgents {
+			for _, s := range after.Sleds {
+				if !s.Started && after.State != StartingAgents {
 					return s.Baseboard.String() + " is not started"
 				}
 			}
 		}
-		if done := is.State == AwaitingCompletion || is.State == Completed || is.State == Initialized; done && is.Written != is.Accepted {
+		if done := after.State == AwaitingCompletion || after.State == Completed || after.State == Initialized; done && after.Written != after.Accepted {
 			return "the accepted config is not written"
 		}
-		if (is.State == Initialized) && is.Kind != ByInitialize || (is.State == AwaitingCompletion || is.State == Completed) && is.Kind != ByJoin {
+		if (after.State == Initialized) && after.Kind != ByInitialize || (after.State == AwaitingCompletion || after.State == Completed) && after.Kind != ByJoin {
 			return "the end of the other kind"
 		}
 		return ""
 	}},
-	{"every sled that was asked to join is known for reset", func(_ *ledger, was, is *Record) string {
-		if len(missing(was.Known, is.Known)) > 0 || is.State != Requested && is.State != Starting && is.Epoch > 0 &&
-			is.State != InvalidMembershipSize && is.State != Failed && len(missing(is.Peers, is.Known)) > 0 {
-			return "known are " + names(is.Known)
+	{"every sled that was asked to join is known for reset", func(_ *history, before, after *Record) string {
+		if len(subtract(before.Known, after.Known)) > 0 || after.State != Requested && after.State != Starting && after.Epoch > 0 &&
+			after.State != InvalidMembershipSize && after.State != Failed && len(subtract(after.Peers, after.Known)) > 0 {
+			return "known are " + names(after.Known)
 		}
 		return ""
 	}},
-	{"a rack stays what it is", func(_ *ledger, was, is *Record) string {
-		if was.Exists() && (is.ID != was.ID || is.RackID != was.RackID || is.Kind != was.Kind) {
+	{"a rack stays what it is", func(_ *history, before, after *Record) string {
+		if before.Exists() && (after.ID != before.ID || after.RackID != before.RackID || after.Kind != before.Kind) {
 			return "its ids changed"
 		}
-		if was.State == Failed && is.State != Failed || was.State == Initialized && is.State != Initialized {
+		if before.State == Failed && after.State != Failed || before.State == Initialized && after.State != Initialized {
 			return "it left its end"
 		}
 		return ""
 	}},
 }
 
-func (l *ledger) lose(b wire.Baseboard) {
+// recordLoss records that a sled was wiped.
+func (l *history) recordLoss(b wire.Baseboard) {
 	l.losses++
 	l.wiped[b] = l.losses
 }
 
-// wholeAgain holds a rack that is done against the losses before its driver looked for the last time.
-func (w *world) wholeAgain(r *round) {
+// checkNoLostSled verifies that a join did not finish with a sled that was wiped before the final
+// round r began.
+func (w *simulation) checkNoLostSled(r *round) {
 	w.t.Helper()
 	if r.base.State != ConfiguringNetwork || r.base.Joined() {
 		return
@@ -217,44 +221,46 @@ func (w *world) wholeAgain(r *round) {
 	}
 }
 
-func last(r *Record) uint64 {
+func lastCommitted(r *Record) uint64 {
 	if r.LastCommitted == nil {
 		return 0
 	}
 	return *r.LastCommitted
 }
 
-// written holds a write against every invariant. A status must be there for whatever is stored.
-func (w *world) written(was, is *Record, encoded string) {
+// checkWrite checks a write against the invariants, and verifies that the record survives a round
+// trip and has a status.
+func (w *simulation) checkWrite(before, after *Record, encoded string) {
 	w.t.Helper()
 	w.writes++
-	w.seen[string(is.State)]++
-	if last(is) > last(was) && is.State == Requested {
+	w.seen[string(after.State)]++
+	if lastCommitted(after) > lastCommitted(before) && after.State == Requested {
 		w.seen["an epoch followed one that was being committed"]++
 	}
-	if is.State == Starting && (was.State == Reconfiguring || was.State == Preparing) {
+	if after.State == Starting && (before.State == Reconfiguring || before.State == Preparing) {
 		w.seen["another took over"]++
 	}
-	hold := invariants
-	if was.Joined() {
-		hold = slices.Concat(invariants[:4], changeInvariants)
+	applicable := invariants
+	if before.Joined() {
+		applicable = slices.Concat(invariants[:4], changeInvariants)
 	}
-	for _, i := range hold {
-		if wrong := i.check(&w.ledger, was, is); wrong != "" {
-			w.t.Fatalf("%s: %s\nwas %s\nis  %s", i.name, wrong, encodeRecord(was), encoded)
+	for _, i := range applicable {
+		if wrong := i.check(&w.history, before, after); wrong != "" {
+			w.t.Fatalf("%s: %s\nwas %s\nis  %s", i.name, wrong, encodeRecord(before), encoded)
 		}
 	}
 	back, err := decodeRecord([]byte(encoded))
 	if err != nil || string(encodeRecord(back)) != encoded {
 		w.t.Fatalf("a record is not read as it was written: %v\n%s", err, encoded)
 	}
-	if _, err := json.Marshal(Describe("r1", is)); err != nil {
+	if _, err := json.Marshal(Describe("r1", after)); err != nil {
 		w.t.Fatalf("encode status: %v", err)
 	}
 }
 
-// sent is told of every request to a sled. It was planned on a stored record, so what it says is stored.
-func (w *world) sent(base *Record, a Ask) {
+// checkSent verifies that a request to a sled matches the stored record base and is not sent too
+// early.
+func (w *simulation) checkSent(base *Record, a Ask) {
 	w.t.Helper()
 	at := epochOf{base.RackID, base.Epoch}
 	switch b := a.Body.(type) {
@@ -263,14 +269,14 @@ func (w *world) sent(base *Record, a Ask) {
 			w.t.Fatalf("saved before sent: epoch %d", b.Epoch)
 		}
 	case quorum.Commit:
-		if without := missing(base.Config.Baseboards(), w.acks[at]); b.Epoch != base.Epoch || len(without) > 0 {
+		if without := subtract(base.Config.Baseboards(), w.acks[at]); b.Epoch != base.Epoch || len(without) > 0 {
 			w.t.Fatalf("every member acks its prepare before the first commit: %s had not", names(without))
 		}
-		if !w.whole[at] {
+		if !w.fullyAcked[at] {
 			w.t.Fatalf("every member has all keys before the first commit: the coordinator never had the acks of all")
 		}
-	case start:
-		if without := missing(base.Peers, w.commits[at]); len(without) > 0 {
+	case startRequest:
+		if without := subtract(base.Peers, w.commits[at]); len(without) > 0 {
 			w.t.Fatalf("every member commits before the first start: %s had not", names(without))
 		}
 		i := slices.IndexFunc(base.Sleds, func(s Sled) bool { return s.Baseboard == a.To })
@@ -280,11 +286,11 @@ func (w *world) sent(base *Record, a Ask) {
 	}
 }
 
-// took is told what a sled did as it was asked.
-func (w *world) took(s *modelSled, body any) {
+// recordSuccess records a request that a sled executed successfully.
+func (w *simulation) recordSuccess(s *modelSled, body any) {
 	switch b := body.(type) {
 	case quorum.Commit:
-		note(w.commits, epochOf{b.RackID, b.Epoch}, s.board)
+		addSled(w.commits, epochOf{b.RackID, b.Epoch}, s.board)
 	case wire.SledNetworkConfig:
 		if s.generation != b.Generation {
 			w.t.Fatalf("%s took generation %d and has %d", s.board, b.Generation, s.generation)
@@ -292,11 +298,11 @@ func (w *world) took(s *modelSled, body any) {
 	}
 }
 
-func (w *world) prepared(b wire.Baseboard, c *quorum.Configuration) {
-	note(w.acks, epochOf{c.RackID, c.Epoch}, b)
+func (w *simulation) recordPrepare(b wire.Baseboard, c *quorum.Configuration) {
+	addSled(w.acks, epochOf{c.RackID, c.Epoch}, b)
 }
 
-func (w *world) dealt(c *quorum.Configuration) {
+func (w *simulation) recordDeal(c *quorum.Configuration) {
 	w.t.Helper()
 	at := epochOf{c.RackID, c.Epoch}
 	if w.deals[at] = append(w.deals[at], c); len(w.deals[at]) > 1 && len(w.wiped) == 0 {
@@ -304,38 +310,38 @@ func (w *world) dealt(c *quorum.Configuration) {
 	}
 }
 
-func note(m map[epochOf][]wire.Baseboard, at epochOf, b wire.Baseboard) {
+func addSled(m map[epochOf][]wire.Baseboard, at epochOf, b wire.Baseboard) {
 	if !slices.Contains(m[at], b) {
 		m[at] = append(m[at], b)
 	}
 }
 
-// begun is told how a start or initialize went.
-func (w *world) begun(was *Record, q *Request, out started, changed bool, err error) {
+// checkBegin verifies the result of a start or initialize request.
+func (w *simulation) checkBegin(before *Record, q *Request, out startResult, changed bool, err error) {
 	w.t.Helper()
-	w.code(err)
+	w.countCode(err)
 	if err != nil {
 		return
 	}
-	if was.Exists() && !changed && (out.ID != was.ID || out.Generation != was.Accepted) {
-		w.t.Fatalf("an equal start is the first one: %+v of %s", out, encodeRecord(was))
+	if before.Exists() && !changed && (out.ID != before.ID || out.Generation != before.Accepted) {
+		w.t.Fatalf("an equal start is the first one: %+v of %s", out, encodeRecord(before))
 	}
 	if out.ID != w.rec.ID || out.Generation != w.rec.Accepted || w.configs[out.Generation] == nil ||
 		!rackconfig.Same(w.configs[out.Generation], q.Join.RackNetworkConfig) {
 		w.t.Fatalf("an accepted config is stored under its generation: %+v", out)
 	}
-	if was.Exists() && q.Config == 0 && out.Generation != was.Accepted {
-		w.t.Fatalf("a membership-only change keeps the generation: %d after %d", out.Generation, was.Accepted)
+	if before.Exists() && q.Config == 0 && out.Generation != before.Accepted {
+		w.t.Fatalf("a membership-only change keeps the generation: %d after %d", out.Generation, before.Accepted)
 	}
 }
 
-// completed is told how a complete went.
-func (w *world) completed(was *Record, changed, done bool, generation uint64, err error) {
+// checkComplete verifies the result of a complete request.
+func (w *simulation) checkComplete(before *Record, changed, done bool, generation uint64, err error) {
 	w.t.Helper()
-	w.code(err)
-	if was.Exists() && was.Kind == ByJoin && !was.Resetting && !was.Joined() && was.State != Failed && was.Written != 0 && was.Accepted > was.Written {
+	w.countCode(err)
+	if before.Exists() && before.Kind == ByJoin && !before.Resetting && !before.Joined() && before.State != Failed && before.Written != 0 && before.Accepted > before.Written {
 		if e, ok := errors.AsType[*wire.Error](err); !ok || e.Code != wire.MultirackJoinPendingConfigUpdate {
-			w.t.Fatalf("an accepted config is either written or refused to complete: %v of %s", err, encodeRecord(was))
+			w.t.Fatalf("an accepted config is either written or refused to complete: %v of %s", err, encodeRecord(before))
 		}
 	}
 	if err != nil && changed {
@@ -347,7 +353,7 @@ func (w *world) completed(was *Record, changed, done bool, generation uint64, er
 	if w.rec.State != Completed || generation != w.rec.Accepted {
 		w.t.Fatalf("complete answered %d of %s", generation, encodeRecord(w.rec))
 	}
-	if w.rec.Resetting { // its sleds forget it, and one that was away may send them a share once more
+	if w.rec.Resetting { // sleds are erasing their state, and a late share may still reach them
 		return
 	}
 	for _, b := range w.rec.Peers {
@@ -358,7 +364,7 @@ func (w *world) completed(was *Record, changed, done bool, generation uint64, er
 	}
 }
 
-func (w *world) code(err error) {
+func (w *simulation) countCode(err error) {
 	if e, ok := errors.AsType[*wire.Error](err); ok {
 		w.seen[string(e.Code)]++
 	}

@@ -1,42 +1,50 @@
-// Package machine decides what becomes of a rack: from its record and what operators ask or sleds answer it makes the next record,
-// and from a record what to ask of sleds next, how long to wait, and what its status says.
+// Package machine is the state machine that brings a rack of sleds (servers) into a cluster.
 //
-// What always holds: the same record, input and time come to the same; a record that has changed says so; a state that waits for
-// a sled, or for an operator, says for which and why. It keeps nothing and asks nobody: that is the driver's and the endpoints' part.
+// To join, the sleds form a trust quorum: they share a rack secret that any majority can recover.
+// Each distribution of key shares is an epoch. One sled, the coordinator, sends every peer its
+// share (prepare), and the peers then commit the epoch. Next, each sled starts its agent and writes
+// the rack's network config. Versions of that config are numbered by generation.
+//
+// Start with [Record], the stored state of a rack, and its [State]. [Request.Begin] and [Complete]
+// apply operator requests to a record. [Plan] returns the next requests to send to sleds, [Absorb]
+// applies their replies, and [Describe] builds the status.
+//
+// The package does no I/O; package join sends the requests and stores the records. Results depend
+// only on the arguments, every mutation reports whether it changed the record, and the status of a
+// blocked rack names the cause.
 package machine
 
 import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"muster/functions/join/quorum"
 	"muster/wire"
 )
 
-// coordinatorSilence is how long a coordinator may be silent before another takes over.
-const coordinatorSilence = 5 * time.Second
-
-// Fresh is what a new record needs from outside.
+// Fresh holds newly generated UUIDs for the ID and RackID fields of a new Record.
 type Fresh struct {
 	ID, RackID string
 }
 
-// ErrMoved says that the record is no longer the one that a request was judged on.
-var ErrMoved = errors.New("the record has moved on")
+// ErrMoved reports that the record changed after a request was evaluated against it. The caller
+// should read the record again and retry.
+var ErrMoved = errors.New("the record changed concurrently")
 
-// Request is a start or initialize that was judged on a record.
+// Request is an operator's start or initialize request, evaluated against a snapshot of the record.
+// Sending start again with other peers or another config corrects a join in progress.
 type Request struct {
-	Base   *Record
+	Base   *Record           // the snapshot
 	Kind   string            // ByJoin or ByInitialize
-	Join   *wire.JoinRequest // in its normal form
-	Config uint64            // generation of its network config; 0: that is the accepted one
-	Stored bool              // its config is; one that is sure to be refused is not
-	IDs    Fresh
+	Join   *wire.JoinRequest // normalized by rackconfig.Normal
+	Config uint64            // generation assigned to the request's config; 0 if it equals the accepted config
+	Stored bool              // the config was stored; false if the snapshot showed that the request would be rejected
+	IDs    Fresh             // used only if the request creates the record
 }
 
-// Begin takes the request, or fails with ErrMoved when it is to be judged anew.
+// Begin applies the request to r. It returns ErrMoved if r differs from the snapshot in a way that
+// requires the request to be evaluated again.
 func (q *Request) Begin(r *Record) (changed bool, err error) {
 	if base := q.Base; r.Exists() != base.Exists() || r.Accepted != base.Accepted || r.ID != base.ID {
 		return false, ErrMoved
@@ -44,32 +52,34 @@ func (q *Request) Begin(r *Record) (changed bool, err error) {
 	if q.Config != 0 && !q.Stored && Refusal(r, q.Kind, q.Join.RackNetworkConfig.RackSubnet, false) == nil {
 		return false, ErrMoved
 	}
-	return begin(r, q.Kind, q.Join, q.Config, q.IDs)
+	return startOrCorrect(r, q.Kind, q.Join, q.Config, q.IDs)
 }
 
-// begin takes a join request. The outcome of an equal request is the first one's.
-func begin(r *Record, kind string, req *wire.JoinRequest, config uint64, ids Fresh) (changed bool, err error) {
+// startOrCorrect creates the record or corrects its peers and network config. A request that
+// matches the record changes nothing. generation is as in Request.Config.
+func startOrCorrect(r *Record, kind string, req *wire.JoinRequest, generation uint64, ids Fresh) (changed bool, err error) {
 	if !r.Exists() {
 		r.Kind, r.ID, r.RackID = kind, ids.ID, ids.RackID
-		r.Peers, r.RackSubnet, r.Accepted = req.TrustQuorumPeers, req.RackNetworkConfig.RackSubnet, config
-		r.restart()
+		r.Peers, r.RackSubnet, r.Accepted = req.TrustQuorumPeers, req.RackNetworkConfig.RackSubnet, generation
+		r.restartQuorum()
 		return true, nil
 	}
 	samePeers := slices.Equal(r.Peers, req.TrustQuorumPeers)
-	same := samePeers && config == 0
-	if err := Refusal(r, kind, req.RackNetworkConfig.RackSubnet, same); err != nil {
+	matchesRecord := samePeers && generation == 0
+	if err := Refusal(r, kind, req.RackNetworkConfig.RackSubnet, matchesRecord); err != nil {
 		return false, err
 	}
-	if same {
+	if matchesRecord {
 		return false, nil
 	}
 	if !samePeers {
-		if err := r.changePeers(req.TrustQuorumPeers); err != nil {
+		if err := r.correctPeers(req.TrustQuorumPeers); err != nil {
 			return false, err
 		}
 	}
-	if config != 0 {
-		r.Accepted, r.Network, r.Again, r.RackSubnet = config, nil, false, req.RackNetworkConfig.RackSubnet
+	if generation != 0 {
+		// Accept the new config and discard the sleds' acks of the previous one.
+		r.Accepted, r.Network, r.Again, r.RackSubnet = generation, nil, false, req.RackNetworkConfig.RackSubnet
 		if r.State == AwaitingCompletion {
 			r.State = ConfiguringNetwork
 		}
@@ -77,97 +87,100 @@ func begin(r *Record, kind string, req *wire.JoinRequest, config uint64, ids Fre
 	return true, nil
 }
 
-// Refusal tells why a start or initialize cannot be taken, nil if it can. same says that it asks for what there is.
-func Refusal(r *Record, kind, subnet string, same bool) error {
+// Refusal returns the error with which a start or initialize request must be rejected, or nil. kind
+// is ByJoin or ByInitialize, and subnet is the requested rack subnet. matchesRecord means that the
+// request has the record's current peers and network config.
+func Refusal(r *Record, kind, subnet string, matchesRecord bool) error {
 	switch {
 	case r.Resetting:
 		return wire.Errorf(wire.MultirackJoinInProgress, "the rack is being reset; repeat the reset until it is done")
 	case r.State == Failed && r.Kind == ByInitialize:
 		return wire.Errorf(wire.InitializationFailed, "the initialization failed: %s", r.Message)
 	case r.State == Failed:
-		return wire.Errorf(wire.MultirackJoinFailed, "the join failed, reset the rack to begin anew: %s", r.Message)
+		return wire.Errorf(wire.MultirackJoinFailed, "the join failed, reset the rack to start over: %s", r.Message)
+	case r.Kind == ByInitialize && kind == ByInitialize && matchesRecord:
+		return nil
 	case r.Kind == ByInitialize && r.Shown() == Initialized:
-		if kind == ByInitialize && same {
-			return nil
-		}
 		return wire.Errorf(wire.AlreadyInitialized, "the rack is initialized")
 	case r.Kind == ByInitialize:
-		if kind == ByInitialize && same {
-			return nil
-		}
-		return wire.Errorf(wire.StillInitializing, "the rack is being initialized; it takes no correction until reset")
+		return wire.Errorf(wire.StillInitializing, "the rack is being initialized; to change the request, reset the rack first")
 	case r.Shown() == Completed:
 		return wire.Errorf(wire.MultirackJoinCompleted, "the rack has joined")
 	case kind == ByInitialize:
 		return wire.Errorf(wire.MultirackJoinInProgress, "the rack is joining a cluster")
-	case r.Sealed && !same:
-		return wire.Errorf(wire.MultirackJoinInProgress, "the join is being completed and takes no change")
-	case len(r.Sleds) > 0 && !same && subnet != r.RackSubnet:
-		return wire.Invalid("rack_network_config.rack_subnet", "the sleds have their subnets from %s already: keep that rack_subnet, "+
-			"or reset the rack and start it anew with another", r.RackSubnet)
+	case r.Sealed && !matchesRecord:
+		return wire.Errorf(wire.MultirackJoinInProgress, "the join is being completed and can no longer be changed")
+	case len(r.Sleds) > 0 && !matchesRecord && subnet != r.RackSubnet:
+		return wire.Invalid("rack_network_config.rack_subnet", "sled subnets are already allocated from %s: keep that rack_subnet, "+
+			"or reset the rack and start over with another", r.RackSubnet)
 	}
 	return nil
 }
 
-// changePeers takes a correction of the membership.
-func (r *Record) changePeers(peers []wire.Baseboard) error {
+// correctPeers replaces the peers of a join in progress, unless too much is already committed.
+func (r *Record) correctPeers(peers []wire.Baseboard) error {
 	switch r.State {
 	case Requested, Starting, Reconfiguring, Preparing, InvalidMembershipSize:
-		r.name(peers)
-		r.restart()
+		r.setPeers(peers)
+		r.restartQuorum()
 		return nil
 	case Committing:
-		if !r.canFollow() {
+		if !r.canSupersedeEpoch() {
 			return wire.Errorf(wire.MembershipChangeNoLongerAllowed, "epoch %d is being committed: the membership can change once %d sleds "+
-				"have committed, %d have; wait for them, or reset the rack and start it anew with other sleds", r.Epoch, r.enough(), len(r.Committed))
+				"have committed, %d have; wait for them, or reset the rack and start over with other sleds", r.Epoch, r.commitsToSupersede(), len(r.Committed))
 		}
-		epoch := r.Epoch
-		r.LastCommitted = &epoch
-		r.name(peers)
-		r.restart()
+		r.LastCommitted = new(r.Epoch)
+		r.setPeers(peers)
+		r.restartQuorum()
 		return nil
 	case StartingAgents, ConfiguringNetwork, AwaitingCompletion, AwaitingConfirmation, Completed, Initialized, Failed, Uninitialized:
 	}
-	return wire.Errorf(wire.MembershipChangeNoLongerAllowed, "all sleds have committed; the membership stays as it is")
+	return wire.Errorf(wire.MembershipChangeNoLongerAllowed, "all sleds have committed; the membership of this join can no longer change")
 }
 
-// name takes other peers. With one that is new among them they count as named from now on.
-func (r *Record) name(peers []wire.Baseboard) {
-	if len(missing(peers, r.Peers)) > 0 {
+// setPeers replaces the peers. Adding a sled resets Since, so the rack loses its precedence over
+// other racks that list the same sleds.
+func (r *Record) setPeers(peers []wire.Baseboard) {
+	if len(subtract(peers, r.Peers)) > 0 {
 		r.Since = 0
 	}
 	r.Peers = peers
 }
 
-// canFollow tells whether another epoch may follow the one that is being committed. Commits may have gone out: what was
-// committed must be known to stay.
-func (r *Record) canFollow() bool { return len(r.Committed) >= r.enough() }
+// canSupersedeEpoch reports whether a new epoch may replace the epoch being committed. Some sleds
+// may have committed already, so enough commits must be confirmed to keep the secret recoverable.
+func (r *Record) canSupersedeEpoch() bool { return len(r.Committed) >= r.commitsToSupersede() }
 
-// enough is how many sleds must have committed for that.
-func (r *Record) enough() int { return r.Config.Threshold + quorum.Tolerance(len(r.Config.Members)) }
+// commitsToSupersede returns the number of commits that canSupersedeEpoch requires.
+func (r *Record) commitsToSupersede() int {
+	return r.Config.Threshold + quorum.Tolerance(len(r.Config.Members))
+}
 
-// restart begins with the present peers. The epoch that follows is above every one before.
-func (r *Record) restart() {
+// restartQuorum discards the progress of the current epoch and starts over with the current peers.
+// It leaves r.Epoch unchanged, so that the next epoch is higher than all earlier ones.
+func (r *Record) restartQuorum() {
 	r.Coordinator, r.Told, r.SilentSince, r.Config = nil, false, nil, nil
 	r.Acked, r.Committed, r.Problems, r.Failures, r.Message = nil, nil, nil, nil, ""
 	r.State = Requested
 	if n := len(r.Peers); n < quorum.MinMembers || n > quorum.MaxMembers {
 		r.State = InvalidMembershipSize
-		r.sayWrongSize()
+		r.setSizeMessage()
 	}
 }
 
-// sayWrongSize tells what stands against the membership, and what is left to do about it.
-func (r *Record) sayWrongSize() {
-	mend := "send start again with the right ones"
+// setSizeMessage explains in r.Message that the number of peers is invalid and how to fix it.
+func (r *Record) setSizeMessage() {
+	advice := "send start again with the right sleds"
 	if r.Sealed || r.Kind == ByInitialize {
-		mend = "it takes no correction any more: reset the rack and begin anew with the right ones"
+		advice = "the request can no longer be corrected: reset the rack and start over with the right sleds"
 	}
-	r.Message = fmt.Sprintf("%d sleds cannot form a trust quorum, it takes %d to %d; %s",
-		len(r.Peers), quorum.MinMembers, quorum.MaxMembers, mend)
+	r.Message = fmt.Sprintf("%d sleds cannot form a trust quorum, which needs %d to %d; %s",
+		len(r.Peers), quorum.MinMembers, quorum.MaxMembers, advice)
 }
 
-// Complete takes a request to complete. done tells that generation is the answer; otherwise the caller waits.
+// Complete applies a complete request, which seals the join against further corrections. If done is
+// true, the join has finished and generation is its final network config generation. Otherwise the
+// caller should wait and call Complete again.
 func Complete(r *Record) (changed, done bool, generation uint64, err error) {
 	switch {
 	case !r.Exists():
@@ -179,7 +192,7 @@ func Complete(r *Record) (changed, done bool, generation uint64, err error) {
 	case r.Kind == ByInitialize:
 		return false, false, 0, wire.Errorf(wire.StillInitializing, "the rack is being initialized, not joined")
 	case r.State == Failed:
-		return false, false, 0, wire.Errorf(wire.MultirackJoinFailed, "the join failed, reset the rack to begin anew: %s", r.Message)
+		return false, false, 0, wire.Errorf(wire.MultirackJoinFailed, "the join failed, reset the rack to start over: %s", r.Message)
 	case r.Shown() == Completed && r.Completed == nil:
 		return false, false, 0, wire.Errorf(wire.MultirackJoinGenerationUnavailable, "the join is completed, but the record holds no generation")
 	case r.Shown() == Completed:
@@ -188,39 +201,36 @@ func Complete(r *Record) (changed, done bool, generation uint64, err error) {
 		return false, false, 0, wire.Errorf(wire.MultirackJoinInProgress, "the rack is being reset")
 	case r.Written != 0 && r.Accepted > r.Written:
 		return false, false, 0, wire.Errorf(wire.MultirackJoinPendingConfigUpdate,
-			"network config %d is accepted and not written yet; it is being applied, complete again", r.Accepted)
-	case r.State == AwaitingCompletion: // that they all had it is some time ago: each is to say so now
+			"network config %d is accepted but not yet written by all sleds; retry complete once it is", r.Accepted)
+	case r.State == AwaitingCompletion: // the acks may be old, so verify every sled again
 		r.Sealed, r.State, r.Network, r.Again = true, ConfiguringNetwork, nil, false
 		return true, false, 0, nil
 	}
 	changed = !r.Sealed
 	r.Sealed = true
 	if r.State == InvalidMembershipSize {
-		r.sayWrongSize()
+		r.setSizeMessage()
 	}
 	return changed, false, 0, nil
 }
 
-// finish ends a join whose accepted config is written and whose completion was asked for.
-func (r *Record) finish() {
-	generation := r.Written
-	r.State, r.Completed = Completed, &generation
-}
-
-// written takes that every sled has written the accepted config.
-func (r *Record) written() {
+// markNetworkWritten records that every sled has written the accepted config, and advances the
+// state.
+func (r *Record) markNetworkWritten() {
 	r.Written, r.Network, r.Again, r.Lost = r.Accepted, r.Peers, false, nil
 	switch {
 	case r.Kind == ByInitialize:
 		r.State = Initialized
 	case r.Sealed:
-		r.finish()
+		r.State, r.Completed = Completed, new(r.Written)
 	default:
 		r.State = AwaitingCompletion
 	}
 }
 
-// NotTaken tells whether a stored config is certain never to be accepted.
+// NotTaken reports whether the stored network config with the given generation is certain never to
+// be accepted, so that it can be deleted. doc and err are the result of the record update that
+// tried to accept it. NotTaken returns false if err leaves the outcome of that update unknown.
 func NotTaken(doc *Record, generation uint64, err error) bool {
 	if err == nil {
 		return doc.InForce() != generation

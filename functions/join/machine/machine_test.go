@@ -11,51 +11,57 @@ import (
 	"muster/wire"
 )
 
-// joinOf is a request with these sleds and that network config.
+// joinOf returns a request with network config configNumber(config) and the named sleds.
 func joinOf(config int, peers ...string) *wire.JoinRequest {
 	return &wire.JoinRequest{TrustQuorumPeers: sledsNamed(strings.Join(peers, ",")), RackNetworkConfig: configNumber(config)}
 }
 
-// worldOf is one with sleds of these names.
-func worldOf(t failer, sleds ...string) *world {
-	return newWorld(t, sledsNamed(strings.Join(sleds, ","))...)
+// simulationOf returns a simulation with the named sleds.
+func simulationOf(t failer, sleds ...string) *simulation {
+	return newSimulation(t, sledsNamed(strings.Join(sleds, ","))...)
 }
 
-// situations are all that a rack can be in when a request comes, each with how it got there; nil sleds for none yet.
+// situations lists the conditions in which a request can find a rack, each with the steps to get
+// there.
 var situations = []struct {
-	name string
-	get  func(w *world)
+	name  string
+	setUp func(w *simulation)
 }{
-	{"nothing", func(*world) {}},
-	{"requested", func(w *world) { w.join("a", "b", "c") }},
-	{"starting", func(w *world) { w.join("a", "b", "c"); w.silence("a", "b", "c"); w.step(1) }},
-	{"reconfiguring", func(w *world) { w.join("a", "b", "c"); w.until(Reconfiguring) }},
-	{"preparing", func(w *world) { w.join("a", "b", "c"); w.silence("c"); w.until(Preparing) }},
-	{"committing, no ack", func(w *world) { w.join("a", "b", "c"); w.until(Committing) }},
-	{"committing, too few", func(w *world) { w.join("a", "b", "c"); w.until(Committing); w.silence("b", "c"); w.step(1) }},
-	{"committing, enough", func(w *world) { w.join("a", "b", "c"); w.until(Committing); w.silence("c"); w.step(1) }},
-	{"starting agents", func(w *world) { w.join("a", "b", "c"); w.until(StartingAgents) }},
-	{"configuring, the first config", func(w *world) { w.join("a", "b", "c"); w.until(ConfiguringNetwork) }},
-	{"configuring, a later config", func(w *world) { w.join("a", "b", "c"); w.until(AwaitingCompletion); w.update2() }},
-	{"awaiting completion", func(w *world) { w.join("a", "b", "c"); w.until(AwaitingCompletion) }},
-	{"sealed, preparing", func(w *world) { w.join("a", "b", "c"); w.silence("c"); w.until(Preparing); w.complete() }},
-	{"sealed, configuring", func(w *world) { w.join("a", "b", "c"); w.until(ConfiguringNetwork); w.complete() }},
-	{"completed", func(w *world) { w.join("a", "b", "c"); w.until(AwaitingCompletion); w.complete(); w.until(Completed) }},
-	{"completed by an older writer", func(w *world) {
+	{"nothing", func(*simulation) {}},
+	{"requested", func(w *simulation) { w.join("a", "b", "c") }},
+	{"starting", func(w *simulation) { w.join("a", "b", "c"); w.silence("a", "b", "c"); w.step(1) }},
+	{"reconfiguring", func(w *simulation) { w.join("a", "b", "c"); w.until(Reconfiguring) }},
+	{"preparing", func(w *simulation) { w.join("a", "b", "c"); w.silence("c"); w.until(Preparing) }},
+	{"committing, no ack", func(w *simulation) { w.join("a", "b", "c"); w.until(Committing) }},
+	{"committing, too few", func(w *simulation) { w.join("a", "b", "c"); w.until(Committing); w.silence("b", "c"); w.step(1) }},
+	{"committing, enough", func(w *simulation) { w.join("a", "b", "c"); w.until(Committing); w.silence("c"); w.step(1) }},
+	{"starting agents", func(w *simulation) { w.join("a", "b", "c"); w.until(StartingAgents) }},
+	{"configuring, the first config", func(w *simulation) { w.join("a", "b", "c"); w.until(ConfiguringNetwork) }},
+	{"configuring, a later config", func(w *simulation) { w.join("a", "b", "c"); w.until(AwaitingCompletion); w.correctConfig() }},
+	{"awaiting completion", func(w *simulation) { w.join("a", "b", "c"); w.until(AwaitingCompletion) }},
+	{"sealed, preparing", func(w *simulation) { w.join("a", "b", "c"); w.silence("c"); w.until(Preparing); w.complete() }},
+	{"sealed, configuring", func(w *simulation) { w.join("a", "b", "c"); w.until(ConfiguringNetwork); w.complete() }},
+	{"completed", func(w *simulation) {
+		w.join("a", "b", "c")
+		w.until(AwaitingCompletion)
+		w.complete()
+		w.until(Completed)
+	}},
+	{"completed by an older writer", func(w *simulation) {
 		w.join("a", "b", "c")
 		w.until(AwaitingCompletion)
 		w.rec = w.rec.Clone()
 		w.rec.State = Completed
 	}},
-	{"failed", func(w *world) {
+	{"failed", func(w *simulation) {
 		w.join("a", "b", "c")
 		w.until(Committing)
 		w.rec = w.rec.Clone()
 		w.rec.State, w.rec.Message = Failed, "no room"
 	}},
-	{"wrong size", func(w *world) { w.join("a", "b") }},
-	{"being reset", func(w *world) { w.join("a", "b", "c"); w.until(Reconfiguring); w.silence("c"); w.reset(false) }},
-	{"completed, being reset", func(w *world) {
+	{"wrong size", func(w *simulation) { w.join("a", "b") }},
+	{"being reset", func(w *simulation) { w.join("a", "b", "c"); w.until(Reconfiguring); w.silence("c"); w.reset(false) }},
+	{"completed, being reset", func(w *simulation) {
 		w.join("a", "b", "c")
 		w.until(AwaitingCompletion)
 		w.complete()
@@ -63,47 +69,52 @@ var situations = []struct {
 		w.silence("c")
 		w.reset(false)
 	}},
-	{"initialize requested", func(w *world) { w.initialize("a", "b", "c") }},
-	{"initialize preparing", func(w *world) { w.initialize("a", "b", "c"); w.silence("c"); w.until(Preparing) }},
-	{"initialized", func(w *world) { w.initialize("a", "b", "c"); w.until(Initialized) }},
-	{"initialize failed", func(w *world) {
+	{"initialize requested", func(w *simulation) { w.initialize("a", "b", "c") }},
+	{"initialize preparing", func(w *simulation) { w.initialize("a", "b", "c"); w.silence("c"); w.until(Preparing) }},
+	{"initialized", func(w *simulation) { w.initialize("a", "b", "c"); w.until(Initialized) }},
+	{"initialize failed", func(w *simulation) {
 		w.initialize("a", "b", "c")
 		w.rec = w.rec.Clone()
 		w.rec.State, w.rec.Message = Failed, "no room"
 	}},
-	{"initialize, wrong size", func(w *world) { w.initialize("a", "b") }},
-	{"initialize being reset", func(w *world) { w.initialize("a", "b", "c"); w.until(Reconfiguring); w.silence("c"); w.reset(false) }},
+	{"initialize, wrong size", func(w *simulation) { w.initialize("a", "b") }},
+	{"initialize being reset", func(w *simulation) {
+		w.initialize("a", "b", "c")
+		w.until(Reconfiguring)
+		w.silence("c")
+		w.reset(false)
+	}},
 }
 
-func (w *world) join(peers ...string) {
+func (w *simulation) join(peers ...string) {
 	w.t.Helper()
-	if _, _, err := w.begin(w.ask(ByJoin, joinOf(1, peers...))); err != nil {
+	if _, _, err := w.begin(w.stage(ByJoin, joinOf(1, peers...))); err != nil {
 		w.t.Fatalf("start: %v", err)
 	}
 }
 
-func (w *world) initialize(peers ...string) {
+func (w *simulation) initialize(peers ...string) {
 	w.t.Helper()
-	if _, _, err := w.begin(w.ask(ByInitialize, joinOf(1, peers...))); err != nil {
+	if _, _, err := w.begin(w.stage(ByInitialize, joinOf(1, peers...))); err != nil {
 		w.t.Fatalf("initialize: %v", err)
 	}
 }
 
-func (w *world) update2() {
+func (w *simulation) correctConfig() {
 	w.t.Helper()
-	if _, _, err := w.begin(w.ask(ByJoin, joinOf(2, "a", "b", "c"))); err != nil {
+	if _, _, err := w.begin(w.stage(ByJoin, joinOf(2, "a", "b", "c"))); err != nil {
 		w.t.Fatalf("start: %v", err)
 	}
 }
 
-func (w *world) silence(names ...string) {
+func (w *simulation) silence(names ...string) {
 	for _, n := range names {
 		w.sleds[sledNamed(n)].silent = true
 	}
 }
 
-// until makes steps until the rack is in a state.
-func (w *world) until(s State) {
+// until runs driver steps until the rack is in state s.
+func (w *simulation) until(s State) {
 	w.t.Helper()
 	for n := 0; w.rec.State != s; n++ {
 		if n > 20 {
@@ -113,8 +124,8 @@ func (w *world) until(s State) {
 	}
 }
 
-// What each request comes to in each situation: the code that it is refused with, "same" when it changes nothing, "waits" or
-// the generation of complete, or the state that it leads to.
+// outcomes gives the expected result of each request in each situation: an error code, "same" if
+// nothing changes, the resulting state, or, for complete, "waits" or the generation.
 var outcomes = `
 situation                     | start     | other config | other sleds | initialize | other initialize | complete
 nothing                       | requested | requested | requested | requested | requested | MultirackJoinNotStarted
@@ -160,8 +171,8 @@ func TestRequests_InEverySituation(t *testing.T) {
 	}
 	for _, s := range situations {
 		for i, request := range requests {
-			w := worldOf(t, "a", "b", "c", "d")
-			s.get(w)
+			w := simulationOf(t, "a", "b", "c", "d")
+			s.setUp(w)
 			if got := w.outcome(request); len(want[s.name]) <= i || got != want[s.name][i] {
 				t.Errorf("%s, %s: got %s", s.name, request, got)
 			}
@@ -169,8 +180,8 @@ func TestRequests_InEverySituation(t *testing.T) {
 	}
 }
 
-// outcome makes a request and says in a word what came of it.
-func (w *world) outcome(request string) string {
+// outcome sends the named request and returns its result in the notation of outcomes.
+func (w *simulation) outcome(request string) string {
 	if request == "complete" {
 		generation, done, err := w.complete()
 		switch {
@@ -196,7 +207,7 @@ func (w *world) outcome(request string) string {
 	case "other initialize":
 		kind, j.TrustQuorumPeers = ByInitialize, sledsNamed("b,c,d")
 	}
-	out, changed, err := w.begin(w.ask(kind, j))
+	out, changed, err := w.begin(w.stage(kind, j))
 	switch {
 	case err != nil:
 		return code(err)
@@ -213,15 +224,15 @@ func TestRefusals_SayWhatStandsAgainstThem(t *testing.T) {
 	for _, c := range []struct{ situation, request, says string }{
 		{"failed", "start", "no room"},
 		{"committing, too few", "start", "once 2 sleds have committed, 1 have; wait for them, or reset"},
-		{"failed", "complete", "reset the rack to begin anew"},
+		{"failed", "complete", "reset the rack to start over"},
 		{"initialize failed", "initialize", "no room"},
 		{"being reset", "start", "repeat the reset"},
-		{"configuring, a later config", "complete", "network config 2 is accepted and not written yet"},
+		{"configuring, a later config", "complete", "network config 2 is accepted but not yet written by all sleds"},
 	} {
-		w := worldOf(t, "a", "b", "c", "d")
+		w := simulationOf(t, "a", "b", "c", "d")
 		for _, s := range situations {
 			if s.name == c.situation {
-				s.get(w)
+				s.setUp(w)
 			}
 		}
 		var err error
@@ -229,7 +240,7 @@ func TestRefusals_SayWhatStandsAgainstThem(t *testing.T) {
 			_, _, err = w.complete()
 		} else {
 			kind := map[string]string{"start": ByJoin, "initialize": ByInitialize}[c.request]
-			_, err = begin(w.rec.Clone(), kind, rackconfig.Normal(joinOf(7, "a", "b", "d")), 7, Fresh{})
+			_, err = startOrCorrect(w.rec.Clone(), kind, rackconfig.Normal(joinOf(7, "a", "b", "d")), 7, Fresh{})
 		}
 		if err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s, %s: %v, want %q", c.situation, c.request, err, c.says)
@@ -253,7 +264,7 @@ func TestCorrection_WhileCommitting_ForEverySize(t *testing.T) {
 			}
 			others := append(slices.Clone(peers[:n-1]), sledNamed("x"))
 			before := string(encodeRecord(r))
-			changed, err := begin(r, ByJoin, &wire.JoinRequest{TrustQuorumPeers: others, RackNetworkConfig: configNumber(1)}, 0, Fresh{})
+			changed, err := startOrCorrect(r, ByJoin, &wire.JoinRequest{TrustQuorumPeers: others, RackNetworkConfig: configNumber(1)}, 0, Fresh{})
 			ok := !changed && code(err) == string(wire.MembershipChangeNoLongerAllowed) && before == string(encodeRecord(r))
 			if committed >= enough {
 				ok = err == nil && r.State == Requested && *r.LastCommitted == 5 && slices.Equal(r.Peers, others) && r.Message == ""

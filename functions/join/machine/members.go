@@ -10,7 +10,17 @@ import (
 	"muster/wire"
 )
 
-// Members are the sleds that have an id and a subnet in the rack.
+// This file changes the member sleds (servers) of a rack that has joined. Each member holds a share
+// of the rack's secret, and a threshold number of shares recovers it. A change distributes shares
+// of a new secret in a new epoch. The new secret encrypts the previous one, so a threshold of the
+// old members must take part. Removed sleds are then ordered to erase their state of the rack.
+//
+// In a Record, Known lists the sleds that took part in any epoch, Expunged the removed sleds that
+// must still erase their state, and Left the sleds that were removed earlier. Change.Bound is set
+// once a change has committed an epoch.
+
+// Members returns the sleds that have been assigned an ID and a subnet in the rack. During a change
+// they differ from r.Peers, the desired members.
 func (r *Record) Members() (all []wire.Baseboard) {
 	for _, s := range r.Sleds {
 		all = append(all, s.Baseboard)
@@ -18,216 +28,234 @@ func (r *Record) Members() (all []wire.Baseboard) {
 	return all
 }
 
-// Holders are the sleds that were given a share of the last committed epoch.
+// Holders returns the sleds that were given a share in the last committed epoch.
 func (r *Record) Holders() []wire.Baseboard {
-	if r.changes(wire.ChangeMembers) {
+	if r.isChanging(wire.ChangeMembers) {
 		return r.Change.Holders
 	}
 	return r.Peers
 }
 
-// Concerned are the sleds that hold a share, or are to.
-func (r *Record) Concerned() []wire.Baseboard { return either(r.Peers, r.Holders()) }
+// Concerned returns the sleds that hold a share or are about to receive one.
+func (r *Record) Concerned() []wire.Baseboard { return union(r.Peers, r.Holders()) }
 
-// SetMembers takes a request for other members, in baseboard order. answers are the identities of those concerned when the record was
-// base; it fails with ErrMoved when they say nothing of what it is now.
+// SetMembers starts or redirects a membership change toward peers, which must be sorted, and
+// reports whether r changed. answers holds the identity replies of base.Concerned(). SetMembers
+// returns ErrMoved if it needs those replies and they are missing or outdated.
 func (r *Record) SetMembers(base *Record, peers []wire.Baseboard, answers []Answer, now time.Time) (bool, error) {
-	return r.ask(now, func(r *Record) (bool, error) {
+	return r.applyRequest(now, func(r *Record) (bool, error) {
 		switch {
 		case r.trial() != nil:
-			return false, wire.Errorf(wire.ChangeInProgress, "network config %d is on trial; confirm it, or wait until the sleds have gone back", r.InForce())
+			return false, wire.Errorf(wire.ChangeInProgress, "network config %d is on trial; confirm it, or wait until the sleds have rolled back", r.InForce())
 		case slices.Equal(peers, r.Peers):
 			return false, nil
-		case len(answers) == 0 || r.RackID != base.RackID || r.carried() != base.carried():
+		case len(answers) == 0 || r.RackID != base.RackID || r.epochToPreserve() != base.epochToPreserve():
 			return false, ErrMoved
 		}
-		if err := r.checkMembers(peers, r.standing(answers)); err != nil {
+		if err := r.checkMembers(peers, r.classifyHolders(answers)); err != nil {
 			return false, err
 		}
 		if r.State == Committing {
-			r.bind()
+			r.markEpochCommitted()
 		}
 		c := Change{Kind: wire.ChangeMembers, Former: r.Peers, Holders: r.Peers}
-		if r.changes(wire.ChangeMembers) {
+		if r.isChanging(wire.ChangeMembers) {
 			c = *r.Change
 		} else {
-			r.Left = either(r.Left, missing(r.Known, either(r.Peers, r.Expunged))) // by corrections of the join
+			// Treat sleds that were dropped before the join finished as removed.
+			r.Left = union(r.Left, subtract(r.Known, union(r.Peers, r.Expunged)))
 		}
-		r.name(peers)
-		r.restart()
-		r.open(c, Starting)
+		r.setPeers(peers)
+		r.restartQuorum()
+		r.beginChange(c, Starting)
 		return true, nil
 	})
 }
 
-// NeedsSilent reports whether SetMembers refuses peers only because some sleds gave no identity.
+// NeedsSilent reports whether SetMembers rejects peers only because some sleds did not reply.
 func (r *Record) NeedsSilent(peers []wire.Baseboard, answers []Answer) bool {
-	s := r.standing(answers)
+	s := r.classifyHolders(answers)
 	if r.checkMembers(peers, s) == nil {
 		return false
 	}
-	s.committed = either(s.committed, s.silent)
+	s.committed = union(s.committed, s.silent)
 	return r.checkMembers(peers, s) == nil
 }
 
 // checkMembers returns why the members cannot be changed to peers, or nil.
-func (r *Record) checkMembers(peers []wire.Baseboard, s standing) error {
+func (r *Record) checkMembers(peers []wire.Baseboard, s holderStatus) error {
 	if r.State == Committing || r.Change != nil && r.Change.Bound {
-		return r.mayLeaveOut(peers, s)
+		return r.checkRemovalOnly(peers, s)
 	}
-	return r.mayCarry(peers, s)
+	return r.checkNewMembers(peers, s)
 }
 
-// carried is the epoch whose secret a new one would have to carry on.
-func (r *Record) carried() uint64 {
+// epochToPreserve returns the epoch whose secret a new epoch would have to preserve.
+func (r *Record) epochToPreserve() uint64 {
 	if r.State == Committing || r.LastCommitted == nil {
 		return r.Epoch
 	}
 	return *r.LastCommitted
 }
 
-// standing is what has become of the sleds that were given a share of that epoch.
-type standing struct {
-	committed, silent, lost []wire.Baseboard
-	threshold               int
+// holderStatus classifies the sleds that were given a share in epochToPreserve. A sled that has
+// stored its share but not yet committed is in none of the lists.
+type holderStatus struct {
+	committed []wire.Baseboard // have committed the epoch
+	silent    []wire.Baseboard // returned no identity
+	lost      []wire.Baseboard // no longer have their share
+	threshold int              // number of shares needed to recover the secret
 }
 
-func (r *Record) standing(answers []Answer) standing {
-	holders, epoch := r.Holders(), r.carried()
+func (r *Record) classifyHolders(answers []Answer) holderStatus {
+	holders, epoch := r.Holders(), r.epochToPreserve()
 	if r.State == Committing {
 		holders = r.Peers
 	}
-	s := standing{threshold: quorum.Threshold(len(holders))}
+	s := holderStatus{threshold: quorum.Threshold(len(holders))}
 	for _, a := range answers {
 		switch id := a.Identity; {
 		case !slices.Contains(holders, a.From):
 		case id == nil:
 			s.silent = append(s.silent, a.From)
-		case !r.foreign(id) && id.CommittedEpoch != nil && *id.CommittedEpoch == epoch:
+		case !r.inOtherRack(id) && id.CommittedEpoch != nil && *id.CommittedEpoch == epoch:
 			s.committed = append(s.committed, a.From)
-		case r.foreign(id) || id.PreparedEpoch == nil || *id.PreparedEpoch != epoch:
+		case r.inOtherRack(id) || id.PreparedEpoch == nil || *id.PreparedEpoch != epoch:
 			s.lost = append(s.lost, a.From)
 		}
 	}
 	return s
 }
 
-// mayCarry tells why the secret cannot be carried on to other members.
-func (r *Record) mayCarry(peers []wire.Baseboard, s standing) error {
-	if n := len(missing(peers, r.Members())); n > 0 {
-		if _, err := rackconfig.SledSubnet(r.RackSubnet, r.given()+n); err != nil {
-			return wire.Errorf(wire.NoSubnetLeft, "%s has no subnets for %d more sleds: %d were given, and none is given twice", r.RackSubnet, n, r.given())
+// checkNewMembers verifies that there are subnets for the new peers and that the secret can be
+// handed over to them.
+func (r *Record) checkNewMembers(peers []wire.Baseboard, s holderStatus) error {
+	if n := len(subtract(peers, r.Members())); n > 0 {
+		if _, err := rackconfig.SledSubnet(r.RackSubnet, r.subnetsAllocated()+n); err != nil {
+			return wire.Errorf(wire.NoSubnetLeft, "%s has no subnets left for %d more sleds: %d were allocated, and subnets are never reused", r.RackSubnet, n, r.subnetsAllocated())
 		}
 	}
 	switch {
 	case len(s.committed) < s.threshold:
-		return wire.Errorf(wire.TooFewMembers, "it takes %d members with their shares to carry the secret on; %d answer, %d are silent, %d have lost theirs",
-			s.threshold, len(s.committed), len(s.silent), len(s.lost)).With("silent", present(s.silent))
-	case len(both(peers, s.committed)) == 0:
-		return wire.Errorf(wire.TooFewMembers, "at least one member that answers and has its share must stay; replace them in two steps").
-			With("silent", present(s.silent))
+		return wire.Errorf(wire.TooFewMembers, "%d members with their shares are needed to preserve the secret; %d responded with a share, %d did not respond, %d lost their share",
+			s.threshold, len(s.committed), len(s.silent), len(s.lost)).With("silent", nonNil(s.silent))
+	case len(intersect(peers, s.committed)) == 0:
+		return wire.Errorf(wire.TooFewMembers, "at least one responsive member with its share must stay; replace the members in two steps").
+			With("silent", nonNil(s.silent))
 	}
 	return nil
 }
 
-// mayLeaveOut tells why a change that is being committed cannot go on with other members.
-func (r *Record) mayLeaveOut(peers []wire.Baseboard, s standing) error {
-	if len(missing(peers, both(r.Peers, s.committed))) == 0 && len(peers) >= s.threshold &&
-		len(missing(r.Peers, slices.Concat(peers, s.silent, s.lost))) == 0 {
+// checkRemovalOnly validates peers once a change has begun to commit. Only unresponsive sleds and
+// sleds that lost their share may be dropped. All remaining peers must have committed, and must
+// reach the threshold.
+func (r *Record) checkRemovalOnly(peers []wire.Baseboard, s holderStatus) error {
+	if len(subtract(peers, intersect(r.Peers, s.committed))) == 0 && len(peers) >= s.threshold &&
+		len(subtract(r.Peers, slices.Concat(peers, s.silent, s.lost))) == 0 {
 		return nil
 	}
-	return wire.Errorf(wire.MembershipChangeNoLongerAllowed, "epoch %d is being committed: until this change has ended, only members that are silent or "+
-		"have lost their share can be left out, once all others have committed and are %d or more", r.carried(), s.threshold)
+	return wire.Errorf(wire.MembershipChangeNoLongerAllowed, "epoch %d is being committed: until this change ends, you can only remove members that do not respond or "+
+		"have lost their share, and only after all others (at least %d) have committed", r.epochToPreserve(), s.threshold)
 }
 
-// bind takes the epoch that is being committed for the last committed one.
-func (r *Record) bind() {
+// markEpochCommitted makes the current epoch the last committed epoch.
+func (r *Record) markEpochCommitted() {
 	r.LastCommitted = new(r.Epoch)
 	if c := r.Change; c != nil {
 		c.Bound, c.Holders, c.Started = true, r.Peers, nil
 	}
 }
 
-// given is how many subnets were ever given.
-func (r *Record) given() int { return max(r.Subnets, len(r.Sleds)) }
+// subnetsAllocated returns how many sled subnets the rack has ever allocated.
+func (r *Record) subnetsAllocated() int { return max(r.Subnets, len(r.Sleds)) }
 
-// seat makes the peers the members: new ones get an id and the next subnet, and all others that were asked are to forget the rack.
-func (r *Record) seat(ids []string) {
+// admitPeers makes the peers the members. A new peer r.Peers[i] gets the ID ids[i] and the next
+// unused subnet. During a change, sleds that are no longer peers are added to r.Expunged.
+func (r *Record) admitPeers(ids []string) {
 	var sleds []Sled
-	members, given := r.Members(), r.given()
+	members, allocated := r.Members(), r.subnetsAllocated()
 	for i, b := range r.Peers {
 		if at := slices.Index(members, b); at >= 0 {
 			sleds = append(sleds, r.Sleds[at])
 			continue
 		}
-		given++
-		subnet, err := rackconfig.SledSubnet(r.RackSubnet, given)
+		allocated++
+		subnet, err := rackconfig.SledSubnet(r.RackSubnet, allocated)
 		if err != nil {
-			r.Change, r.State, r.Message = nil, Failed, fmt.Sprintf("the rack subnet has no room: %v", err)
+			r.Change, r.State, r.Message = nil, Failed, fmt.Sprintf("the rack subnet is exhausted: %v", err)
 			return
 		}
 		sleds = append(sleds, Sled{Baseboard: b, ID: ids[i], Subnet: wire.Subnet{Net: subnet}})
 	}
-	r.unhost(func(h Hive) bool { return !slices.Contains(r.Peers, h.Sled) })
+	r.markHivesGone(func(h Hive) bool { return !slices.Contains(r.Peers, h.Sled) })
 	if r.Sleds = sleds; r.Change != nil {
-		r.Subnets, r.Expunged = given, missing(r.Known, either(r.Peers, r.Left))
+		r.Subnets, r.Expunged = allocated, subtract(r.Known, union(r.Peers, r.Left))
 	}
 }
 
-// started tells whether a sled need not be told to start.
-func (r *Record) started(s Sled) bool {
+// agentStarted reports whether a sled needs no further start request. During a change, every member
+// must ack a start request again.
+func (r *Record) agentStarted(s Sled) bool {
 	return s.Started && (r.Change == nil || slices.Contains(r.Change.Started, s.Baseboard))
 }
 
-// returning are peers that were left out once, and must forget that before they get a share.
-func (r *Record) returning() []wire.Baseboard { return both(r.Peers, either(r.Expunged, r.Left)) }
+// rejoiningPeers returns the peers that were removed from the rack earlier. They must erase their
+// old state before they receive a new share.
+func (r *Record) rejoiningPeers() []wire.Baseboard {
+	return intersect(r.Peers, union(r.Expunged, r.Left))
+}
 
-// Dismiss tells sleds that are no members to forget the rack.
+// Dismiss returns the requests that order removed sleds to erase their state of this rack.
 func (r *Record) Dismiss(sleds []wire.Baseboard) []Ask {
 	return Each(sleds, wire.SledReset, wire.SledForget{RackID: r.RackID, Epoch: *r.LastCommitted})
 }
 
-// Stray tells whether a sled that says it is of the rack is to forget it.
+// Stray reports whether a sled that announces itself as part of this rack is not a member and
+// should be sent a Dismiss request. Sleds that a membership change is still removing are exempt
+// until the new epoch is committed.
 func (r *Record) Stray(b wire.Baseboard) bool {
 	if r.Unchangeable() != nil || slices.Contains(r.Peers, b) {
 		return false
 	}
-	return !r.changes(wire.ChangeMembers) || !slices.Contains(r.Known, b) || slices.Contains(r.Expunged, b) || slices.Contains(r.Left, b)
+	return !r.isChanging(wire.ChangeMembers) || !slices.Contains(r.Known, b) || slices.Contains(r.Expunged, b) || slices.Contains(r.Left, b)
 }
 
-// forgot tells whether a sled has nothing of the rack any more.
-func (a Answer) forgot() bool {
+// confirmsErased reports whether the reply shows that the sled holds no state of this rack.
+func (a Answer) confirmsErased() bool {
 	return a.Op == wire.SledReset && (a.Err == nil || a.Err.Code == wire.WrongRack)
 }
 
-// Dismissed takes what sleds answered that were told to forget the rack when its record was base.
+// Dismissed applies the replies to base.Dismiss: sleds that erased their state move from r.Expunged
+// to r.Left. The replies are ignored if another change or a reset has begun since base.
 func (r *Record) Dismissed(base *Record, answers []Answer) (changed bool) {
 	if r.RackID != base.RackID || r.Turn != base.Turn || r.Resetting {
 		return false
 	}
 	for _, a := range answers {
-		if from := []wire.Baseboard{a.From}; a.forgot() && slices.Contains(r.Expunged, a.From) {
-			r.Expunged, r.Known, r.Left = missing(r.Expunged, from), missing(r.Known, from), either(r.Left, from)
+		if from := []wire.Baseboard{a.From}; a.confirmsErased() && slices.Contains(r.Expunged, a.From) {
+			r.Expunged, r.Known, r.Left = subtract(r.Expunged, from), subtract(r.Known, from), union(r.Left, from)
 			changed = true
 		}
 	}
 	return changed
 }
 
-// dismissals takes those out of the answers of a step. goesOn tells that no peer had to forget first.
-func (r *Record) dismissals(answers []Answer) (rest []Answer, problems []sledProblem, goesOn bool) {
-	goesOn = len(r.returning()) == 0
+// applyDismissReplies applies the replies to Dismiss requests, and returns the other replies in
+// rest. mayChoose is false if any peer still had to erase its state in this round, in which case it
+// is too early to choose a sled to coordinate the new epoch.
+func (r *Record) applyDismissReplies(answers []Answer) (rest []Answer, problems []sledProblem, mayChoose bool) {
+	mayChoose = len(r.rejoiningPeers()) == 0
 	r.Dismissed(r, answers)
 	for _, a := range answers {
 		switch {
 		case a.Op != wire.SledReset:
 			rest = append(rest, a)
 		case !slices.Contains(r.Peers, a.From):
-		case a.forgot():
-			r.Left = missing(r.Left, []wire.Baseboard{a.From})
+		case a.confirmsErased():
+			r.Left = subtract(r.Left, []wire.Baseboard{a.From})
 		default:
-			problems = append(problems, sledProblem{a.From, "was left out of this rack once, and must forget it first: " + clipped(a.Err)})
+			problems = append(problems, sledProblem{a.From, "was removed from this rack earlier and must erase its old state first: " + clipError(a.Err)})
 		}
 	}
-	return rest, problems, goesOn
+	return rest, problems, mayChoose
 }

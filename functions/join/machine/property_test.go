@@ -13,11 +13,12 @@ import (
 	"muster/wire"
 )
 
-// sledNamed is a sled of the tests, and configNumber one of their network configs.
+// sledNamed returns the ID of a test sled with the given serial number.
 func sledNamed(name string) wire.Baseboard {
 	return wire.Baseboard{PartNumber: "913-0000019", SerialNumber: name}
 }
 
+// configNumber returns a valid network config. Different values of n give different configs.
 func configNumber(n int) *wire.RackNetworkConfig {
 	return &wire.RackNetworkConfig{
 		RackSubnet: "fd00:1122:3344:200::/56", InfraIPFirst: "2001:db8::1", InfraIPLast: fmt.Sprintf("2001:db8::%d", n),
@@ -28,19 +29,19 @@ func configNumber(n int) *wire.RackNetworkConfig {
 	}
 }
 
-// chaos moves a world at random.
+// chaos applies random events to a simulated rack.
 type chaos struct {
-	*world
+	*simulation
 	t        *rapid.T
 	all      []wire.Baseboard
-	rivals   []*Request // operators' requests that were judged and not yet written
-	first    string     // join or initialize
-	wipes    bool
-	sticky   bool // the commits of two sleds fail for a while
-	operator int  // of twenty events, so many are an operator's
+	staged   []*Request // requests that are staged but not yet applied
+	first    string     // kind of the first request: ByJoin or ByInitialize
+	wipes    bool       // sleds may lose their state
+	sticky   bool       // two sleds fail their first few commits
+	operator int        // how many of 20 events are operator requests
 }
 
-// The events, as often as they stand here.
+// events lists the random events. Repetition sets their relative frequency.
 var events = []string{
 	"step", "step", "step", "step", "part", "part", "part", "part", "look", "look", "look", "write", "write", "write", "crash",
 	"deliver", "deliver", "deliver", "deliver", "deliver all", "lose", "twice", "coordinate", "coordinate", "time", "time",
@@ -52,6 +53,7 @@ var operatorEvents = []string{
 	"complete", "complete", "complete", "initialize", "reset",
 }
 
+// move applies one random event.
 func (c *chaos) move() {
 	if rapid.IntRange(0, 19).Draw(c.t, "whose") < c.operator {
 		c.operate(rapid.SampledFrom(operatorEvents).Draw(c.t, "operator"))
@@ -63,7 +65,7 @@ func (c *chaos) move() {
 	if c.wipes && rapid.IntRange(0, 15).Draw(c.t, "wipe") == 15 {
 		if s := c.sled(); !s.clean() {
 			s.wipe()
-			c.lose(s.board)
+			c.recordLoss(s.board)
 		}
 	}
 	switch e := rapid.SampledFrom(events).Draw(c.t, "event"); e {
@@ -73,7 +75,7 @@ func (c *chaos) move() {
 		}
 	case "part":
 		if r := c.driver(); c.rounds[r] == nil {
-			c.part(r)
+			c.partialStep(r)
 		}
 	case "look":
 		base := c.rec
@@ -81,7 +83,7 @@ func (c *chaos) move() {
 			base = c.older[n-1-rapid.IntRange(0, min(n, 4)-1).Draw(c.t, "how old")]
 		}
 		if r := c.driver(); base.Exists() && c.rounds[r] == nil {
-			c.look(r, base)
+			c.sendRequests(r, base)
 		}
 	case "write":
 		if r := c.driver(); c.rounds[r] != nil {
@@ -90,12 +92,12 @@ func (c *chaos) move() {
 	case "crash":
 		delete(c.rounds, c.driver())
 	case "deliver", "lose", "twice":
-		if len(c.mail) == 0 {
+		if len(c.inFlight) == 0 {
 			return
 		}
-		i := rapid.IntRange(0, min(len(c.mail), 12)-1).Draw(c.t, "letter")
+		i := rapid.IntRange(0, min(len(c.inFlight), 12)-1).Draw(c.t, "letter")
 		if e == "twice" {
-			c.deliver(c.mail[i])
+			c.deliver(c.inFlight[i])
 		} else if l := c.take(i); e == "deliver" {
 			c.deliver(l)
 		}
@@ -116,15 +118,15 @@ func (c *chaos) move() {
 	}
 }
 
-// part is a step in which some letters come too late.
-func (c *chaos) part(driver int) {
+// partialStep runs a driver step in which some messages arrive too late.
+func (c *chaos) partialStep(driver int) {
 	c.coordinateAll()
-	c.look(driver, c.rec)
+	c.sendRequests(driver, c.rec)
 	late := rapid.Uint16().Draw(c.t, "late") & rapid.Uint16().Draw(c.t, "and")
-	for range 2 { // there and back
-		mail := c.mail
-		c.mail = nil
-		var kept []*letter
+	for range 2 { // requests, then replies
+		mail := c.inFlight
+		c.inFlight = nil
+		var kept []*message
 		for i, l := range mail {
 			if late&(1<<(i%16)) != 0 {
 				kept = append(kept, l)
@@ -132,7 +134,7 @@ func (c *chaos) part(driver int) {
 				c.deliver(l)
 			}
 		}
-		c.mail = append(kept, c.mail...)
+		c.inFlight = append(kept, c.inFlight...)
 	}
 	c.write(driver)
 }
@@ -142,39 +144,39 @@ func (c *chaos) operate(e string) {
 	case "complete":
 		_, _, _ = c.complete()
 	case "initialize":
-		_, _, _ = c.begin(c.world.ask(ByInitialize, c.join()))
+		_, _, _ = c.begin(c.simulation.stage(ByInitialize, c.join()))
 	case "half a start":
-		c.rivals = append(c.rivals, c.world.ask(ByJoin, c.corrected()))
+		c.staged = append(c.staged, c.simulation.stage(ByJoin, c.corrected()))
 	case "other half":
-		if n := len(c.rivals); n > 0 {
-			q := c.rivals[0]
-			c.rivals = c.rivals[1:]
+		if n := len(c.staged); n > 0 {
+			q := c.staged[0]
+			c.staged = c.staged[1:]
 			_, _, _ = c.begin(q)
 		}
 	case "reset":
-		if rapid.IntRange(0, 4).Draw(c.t, "really") == 4 && len(c.rivals) == 0 {
+		if rapid.IntRange(0, 4).Draw(c.t, "really") == 4 && len(c.staged) == 0 {
 			c.tryReset(rapid.Bool().Draw(c.t, "force"))
 		}
 	case "correct":
-		_, _, _ = c.begin(c.world.ask(ByJoin, c.corrected()))
+		_, _, _ = c.begin(c.simulation.stage(ByJoin, c.corrected()))
 	case "other config":
 		j := c.join()
 		j.RackNetworkConfig = c.anyConfig()
-		_, _, _ = c.begin(c.world.ask(ByJoin, j))
+		_, _, _ = c.begin(c.simulation.stage(ByJoin, j))
 	case "start again":
-		_, _, _ = c.begin(c.world.ask(ByJoin, c.join()))
+		_, _, _ = c.begin(c.simulation.stage(ByJoin, c.join()))
 	}
 }
 
-// tryReset resets the rack. What is under way then is lost: that a sled takes nothing of a rack that it was told to forget
-// is for the sleds to see to.
+// tryReset resets the rack and drops the messages in flight. Rejecting late messages after a reset
+// is the sleds' responsibility and is not modeled here.
 func (c *chaos) tryReset(force bool) {
 	rackID := c.rec.RackID
-	c.mail, c.rounds = nil, map[int]*round{}
+	c.inFlight, c.rounds = nil, map[int]*round{}
 	left, err := c.reset(force)
-	c.older = nil // what it was before the reset began, too
+	c.older = nil // drivers no longer see records from before the reset
 	if err != nil {
-		c.code(err)
+		c.countCode(err)
 		return
 	}
 	c.seen["reset"]++
@@ -193,7 +195,7 @@ func (c *chaos) anyConfig() *wire.RackNetworkConfig {
 	return configNumber(rapid.IntRange(1, 3).Draw(c.t, "config"))
 }
 
-// join is the request that is equal to what is accepted; on a fresh rack any.
+// join returns a request that matches the record, or a random request if there is no record.
 func (c *chaos) join() *wire.JoinRequest {
 	if c.rec.Exists() {
 		return &wire.JoinRequest{TrustQuorumPeers: c.rec.Peers, RackNetworkConfig: c.configs[c.rec.Accepted]}
@@ -202,7 +204,8 @@ func (c *chaos) join() *wire.JoinRequest {
 	return &wire.JoinRequest{TrustQuorumPeers: rapid.Permutation(c.all).Draw(c.t, "peers")[:n], RackNetworkConfig: c.anyConfig()}
 }
 
-// corrected is that with some sleds replaced, added or left out, and perhaps another config.
+// corrected returns the request of join with some sleds replaced, added or removed, and sometimes
+// with another config.
 func (c *chaos) corrected() *wire.JoinRequest {
 	j := c.join()
 	peers := slices.Clone(j.TrustQuorumPeers)
@@ -223,7 +226,7 @@ func (c *chaos) corrected() *wire.JoinRequest {
 	return j
 }
 
-// What the random worlds differ in.
+// profiles are the mixes of faults and operator activity to test.
 var profiles = []struct {
 	name string
 	chaos
@@ -268,18 +271,18 @@ func TestMachine_Property_RandomInterleavings(t *testing.T) {
 }
 
 func (c *chaos) run(rt *rapid.T) {
-	c.stir(rt)
-	c.calm()
+	c.runRandomEvents(rt)
+	c.settle()
 }
 
-// stir makes a world and moves it for a while.
-func (c *chaos) stir(rt *rapid.T) {
+// runRandomEvents creates the simulation, starts a rack and applies a random number of events.
+func (c *chaos) runRandomEvents(rt *rapid.T) {
 	c.t = rt
 	for i := range 9 {
 		c.all = append(c.all, sledNamed(fmt.Sprintf("s%d", i+1)))
 	}
-	c.world = newWorld(rt, c.all...)
-	_, _, _ = c.begin(c.world.ask(c.first, c.join()))
+	c.simulation = newSimulation(rt, c.all...)
+	_, _, _ = c.begin(c.simulation.stage(c.first, c.join()))
 	for i := range 2 {
 		if c.sticky {
 			c.sleds[c.rec.Peers[i]].broken[wire.SledCommit] = rapid.IntRange(1, 10).Draw(rt, "sticks")
@@ -293,26 +296,27 @@ func (c *chaos) stir(rt *rapid.T) {
 	}
 }
 
-// calmSteps bounds the steps of a driver, and calmTime the time, from when faults stop until the rack is where it should be.
+// Limits on the driver steps and the time that a rack may need to finish once the faults stop.
 const (
-	calmSteps = 40
-	calmTime  = 15 * time.Second
+	settleSteps = 40
+	settleTime  = 15 * time.Second
 )
 
-// calm ends all faults and lets what is under way arrive. Then a rack with legal peers goes on to its end.
-func (c *chaos) calm() {
+// settle ends all faults, delivers pending messages, and verifies that the rack reaches its final
+// state.
+func (c *chaos) settle() {
 	for _, s := range c.sleds {
 		s.silent, s.broken = false, map[string]int{}
 	}
 	c.deliverAll()
-	for _, q := range c.rivals {
+	for _, q := range c.staged {
 		_, _, _ = c.begin(q)
 	}
 	for r := range c.rounds {
 		c.write(r)
 	}
 	since, before := c.now, c.writes
-	for range calmSteps {
+	for range settleSteps {
 		if len(Plan(c.rec, 0)) == 0 {
 			break
 		}
@@ -330,14 +334,15 @@ func (c *chaos) calm() {
 	case c.rec.Sealed:
 		want = Completed
 	}
-	if c.rec.State != want || c.now.Sub(since) > calmTime || c.writes-before > 20 {
+	if c.rec.State != want || c.now.Sub(since) > settleTime || c.writes-before > 20 {
 		c.t.Fatalf("when faults stop a join goes on: wanted %s, after %v and %d writes it is\n%s",
 			want, c.now.Sub(since), c.writes-before, encodeRecord(c.rec))
 	}
 	c.seen["progress was made"]++
 }
 
-// excused tells why a rack need not get to its end without an operator; "" if it must.
+// excused returns the reason why the rack cannot finish without an operator, or "" if it must
+// finish.
 func (c *chaos) excused() string {
 	switch r := c.rec; {
 	case !r.Exists(), r.Resetting:
@@ -346,7 +351,7 @@ func (c *chaos) excused() string {
 		return string(r.State)
 	case len(c.wiped) > 0:
 		return "a sled was wiped"
-	case c.knowsLast() == 0 && r.LastCommitted != nil:
+	case c.peersWithLastEpoch() == 0 && r.LastCommitted != nil:
 		return "all sleds that knew the last secret were replaced"
 	}
 	for _, b := range c.rec.Peers {
@@ -357,10 +362,10 @@ func (c *chaos) excused() string {
 	return ""
 }
 
-// knowsLast counts the peers that have committed the last committed epoch.
-func (c *chaos) knowsLast() (n int) {
+// peersWithLastEpoch counts the peers that have committed the last committed epoch.
+func (c *chaos) peersWithLastEpoch() (n int) {
 	for _, b := range c.rec.Peers {
-		if c.sleds[b].committed >= last(c.rec) {
+		if c.sleds[b].committed >= lastCommitted(c.rec) {
 			n++
 		}
 	}

@@ -13,80 +13,85 @@ import (
 	"muster/wire"
 )
 
-// State is how far a rack has come. The zero value is no state.
+// State is the stage that a rack of sleds (servers) has reached in joining a cluster. The sleds
+// first form a trust quorum: one sled, the coordinator, distributes shares of a rack secret
+// (prepare), and all sleds commit that distribution, which is called an epoch. The sleds then start
+// their agents and write the rack's network config. The zero value means that no record exists.
 type State string
 
-// The states of a rack, in order, each with its exits.
+// The states of a rack, in order. Each comment lists transitions as "event → next state".
 const (
 	Uninitialized         State = "uninitialized"            // no record; start or initialize → requested
 	Requested             State = "requested"                // → starting, or invalid_membership_size
-	Starting              State = "starting"                 // a sled answers → trust_quorum_reconfigure
-	Reconfiguring         State = "trust_quorum_reconfigure" // the coordinator has a configuration → preparing; is silent → starting
-	Preparing             State = "trust_quorum_preparing"   // all have acked → committing; the coordinator is silent → starting
-	Committing            State = "trust_quorum_committing"  // all have committed → start_sled_agents
-	StartingAgents        State = "start_sled_agents"        // all have started → configuring_network
-	ConfiguringNetwork    State = "configuring_network"      // all have written → awaiting_completion, completed or initialized
-	AwaitingCompletion    State = "awaiting_completion"      // complete → completed; another config → configuring_network
-	Completed             State = "completed"                // the end
-	Initialized           State = "initialized"              // the end of initialize
-	Failed                State = "failed"                   // reset is the only way out
-	InvalidMembershipSize State = "invalid_membership_size"  // start with other peers → requested
-	AwaitingConfirmation  State = "awaiting_confirmation"    // of a trial: confirm → configuring_network; its time is up → the end
+	Starting              State = "starting"                 // a coordinator is chosen → trust_quorum_reconfigure
+	Reconfiguring         State = "trust_quorum_reconfigure" // the coordinator created the shares → preparing; it failed → starting
+	Preparing             State = "trust_quorum_preparing"   // all sleds acked their share → committing; the coordinator failed → starting
+	Committing            State = "trust_quorum_committing"  // all sleds committed → start_sled_agents
+	StartingAgents        State = "start_sled_agents"        // all agents started → configuring_network
+	ConfiguringNetwork    State = "configuring_network"      // all sleds wrote the config → awaiting_completion, completed or initialized
+	AwaitingCompletion    State = "awaiting_completion"      // complete request → completed; new config → configuring_network
+	Completed             State = "completed"                // final state of a join
+	Initialized           State = "initialized"              // final state of an initialization
+	Failed                State = "failed"                   // only a reset leaves this state
+	InvalidMembershipSize State = "invalid_membership_size"  // start request with other peers → requested
+	AwaitingConfirmation  State = "awaiting_confirmation"    // a new config is on probation: confirmed → configuring_network; timeout → final state
 )
 
-// Ways to bring a rack in. They exclude each other until reset.
+// Values of Record.Kind. A rack cannot switch between them without a reset.
 const (
-	ByJoin       = "join"
-	ByInitialize = "initialize"
+	ByJoin       = "join"       // the rack joins an existing cluster; ends with a complete request
+	ByInitialize = "initialize" // the rack is set up on its own
 )
 
-// Record is all that is known of a rack; it holds no secret. It is the state that status shows, the event that others
-// see and the driver's work item in one.
+// Record is the stored state of a rack. Each revision is also published as an event and queued as a
+// work item, so a record must not contain secrets. Network configs are stored separately and are
+// referenced by their version number, the generation. A sled is identified by its baseboard (part
+// and serial number).
 type Record struct {
-	Kind       string           `json:"kind"`
-	ID         string           `json:"id"`               // of the operation, a UUID
-	RackID     string           `json:"rack_id"`          // what sleds know the rack by, a UUID
-	State      State            `json:"state"`            // while there is a Change, how far that is: see Shown
-	Message    string           `json:"message,omitzero"` // of failed and invalid_membership_size
-	Peers      []wire.Baseboard `json:"peers"`            // wanted, in baseboard order
-	Known      []wire.Baseboard `json:"known"`            // every sled that was ever asked, for reset
-	Since      uint64           `json:"since,omitzero"`   // revision that named the peers; 0: the present one
-	RackSubnet string           `json:"rack_subnet"`
+	Kind       string           `json:"kind"`             // ByJoin or ByInitialize
+	ID         string           `json:"id"`               // UUID of the join or initialization
+	RackID     string           `json:"rack_id"`          // UUID by which sleds identify the rack
+	State      State            `json:"state"`            // the rack's state or, while Change is set, the change's; see Shown
+	Message    string           `json:"message,omitzero"` // explains Failed and InvalidMembershipSize
+	Peers      []wire.Baseboard `json:"peers"`            // desired members, sorted
+	Known      []wire.Baseboard `json:"known"`            // peers of current and past epochs; a reset contacts them
+	Since      uint64           `json:"since,omitzero"`   // revision that last added a peer; 0 means the current revision
+	RackSubnet string           `json:"rack_subnet"`      // IPv6 /56 from which sled subnets are allocated
 
-	Accepted  uint64  `json:"generation"`                    // of the network config that counts
-	Written   uint64  `json:"written_generation,omitzero"`   // the last one that every sled has written
-	Sealed    bool    `json:"sealed,omitzero"`               // complete was accepted: no config is taken any more
-	Completed *uint64 `json:"completed_generation,omitzero"` // what complete answers, for ever
-	Resetting bool    `json:"resetting,omitzero"`
+	Accepted  uint64  `json:"generation"`                    // generation of the desired network config
+	Written   uint64  `json:"written_generation,omitzero"`   // last generation that every sled has written
+	Sealed    bool    `json:"sealed,omitzero"`               // a complete request was accepted; the join can no longer be corrected
+	Completed *uint64 `json:"completed_generation,omitzero"` // generation returned by complete; never changes once set
+	Resetting bool    `json:"resetting,omitzero"`            // a reset has begun
 
-	Epoch         uint64                `json:"epoch,omitzero"` // the highest ever begun
-	LastCommitted *uint64               `json:"last_committed_epoch,omitzero"`
-	Coordinator   *wire.Baseboard       `json:"coordinator,omitzero"`
-	Failures      []failure             `json:"failures,omitzero"`     // of coordinators, since one last made a configuration
-	Told          bool                  `json:"told,omitzero"`         // the coordinator took the epoch on
-	SilentSince   *time.Time            `json:"silent_since,omitzero"` // the coordinator
-	Config        *quorum.Configuration `json:"config,omitzero"`       // of Epoch; set once
-	Acked         []wire.Baseboard      `json:"acked_prepares,omitzero"`
-	Committed     []wire.Baseboard      `json:"committed,omitzero"`
-	Sleds         []Sled                `json:"sleds,omitzero"`   // fixed before the first is started
-	Network       []wire.Baseboard      `json:"network,omitzero"` // have written Accepted
-	Again         bool                  `json:"again,omitzero"`   // all had, and are asked once more
-	Lost          []wire.Baseboard      `json:"lost,omitzero"`    // have said since that they lost it
-	Problems      []sledProblem         `json:"problems,omitzero"`
+	Epoch         uint64                `json:"epoch,omitzero"`                // highest epoch ever started
+	LastCommitted *uint64               `json:"last_committed_epoch,omitzero"` // epoch whose secret the next epoch must preserve
+	Coordinator   *wire.Baseboard       `json:"coordinator,omitzero"`          // coordinator of Epoch
+	Failures      []coordinatorFailure  `json:"failures,omitzero"`             // cleared when a coordinator creates its shares
+	Told          bool                  `json:"told,omitzero"`                 // the coordinator accepted the request to run Epoch
+	SilentSince   *time.Time            `json:"silent_since,omitzero"`         // when the coordinator stopped giving usable replies
+	Config        *quorum.Configuration `json:"config,omitzero"`               // members and share digests of Epoch; set once per epoch
+	Acked         []wire.Baseboard      `json:"acked_prepares,omitzero"`       // peers that stored their share of Epoch
+	Committed     []wire.Baseboard      `json:"committed,omitzero"`            // peers that committed Epoch
+	Sleds         []Sled                `json:"sleds,omitzero"`                // members; stored before any agent is started
+	Network       []wire.Baseboard      `json:"network,omitzero"`              // peers that wrote the current network config
+	Again         bool                  `json:"again,omitzero"`                // all peers acked that config; a verification round is running
+	Lost          []wire.Baseboard      `json:"lost,omitzero"`                 // peers whose last reply to that config reported lost state
+	Problems      []sledProblem         `json:"problems,omitzero"`             // per-sled reasons why the rack is blocked
 
-	Change     *Change           `json:"change,omitzero"`
-	LastChange *wire.RackChanged `json:"last_change,omitzero"`
-	Turn       uint64            `json:"turn,omitzero"`             // rises whenever a change begins or is replaced
-	Tried      uint64            `json:"tried_generation,omitzero"` // the highest that was ever on trial
-	Subnets    int               `json:"subnets,omitzero"`          // how many were ever given; 0: one to each of Sleds
-	Expunged   []wire.Baseboard  `json:"expunged,omitzero"`         // were left out, and are to forget the rack
-	Left       []wire.Baseboard  `json:"left,omitzero"`             // were left out before; told again should they come back
-	Hives      []Hive            `json:"hives,omitzero"`
+	Change     *Change           `json:"change,omitzero"`           // membership or network change in progress after the join
+	LastChange *wire.RackChanged `json:"last_change,omitzero"`      // outcome of the previous change
+	Turn       uint64            `json:"turn,omitzero"`             // incremented whenever a change begins or is replaced
+	Tried      uint64            `json:"tried_generation,omitzero"` // highest generation ever applied on probation
+	Subnets    int               `json:"subnets,omitzero"`          // number of sled subnets ever allocated; 0 means len(Sleds)
+	Expunged   []wire.Baseboard  `json:"expunged,omitzero"`         // removed sleds that must still erase their rack state
+	Left       []wire.Baseboard  `json:"left,omitzero"`             // sleds removed earlier; they must erase it if they reappear
+	Hives      []Hive            `json:"hives,omitzero"`            // hives (managed hosts) that run on the member sleds
 
-	Rest map[string]jsontext.Value `json:",embed"` // members that we do not know
+	Rest map[string]jsontext.Value `json:",embed"` // unknown JSON fields, preserved for newer releases
 }
 
-// Sled is one sled's agent.
+// Sled is a member of the rack, with its assigned ID and subnet and the start status of its agent.
 type Sled struct {
 	Baseboard wire.Baseboard `json:"baseboard_id"`
 	ID        string         `json:"sled_id"`
@@ -95,72 +100,78 @@ type Sled struct {
 	LastError string         `json:"last_error,omitzero"`
 }
 
-// sledProblem is what stands against a sled now.
+// sledProblem describes why a sled blocks the rack or needs an operator's attention.
 type sledProblem struct {
 	Baseboard wire.Baseboard `json:"baseboard"`
 	Problem   string         `json:"problem"`
 }
 
-// failure is a sled that did not do as a coordinator.
-type failure struct {
+// coordinatorFailure counts how often a sled failed as coordinator, and holds its latest error.
+type coordinatorFailure struct {
 	sledProblem
 	Times int `json:"times"`
 }
 
-// Codec stores records.
+// Codec encodes, decodes and copies records for package store.
 var Codec = store.Codec[*Record]{
 	New:    func() *Record { return &Record{} },
 	Decode: decodeRecord,
 	Encode: encodeRecord,
 	Clone:  (*Record).Clone,
-	Alone:  true, // else who asks for the accepted config is told the generation of a correction that comes with it
+	// Disable write batching. In a batch, a repeated start request could be answered with the
+	// generation of a concurrent correction.
+	Alone: true,
 }
 
+// decodeRecord parses and validates a stored record, and undoes the state mapping of encodeRecord.
 func decodeRecord(value []byte) (*Record, error) {
 	r := &Record{}
 	if err := json.Unmarshal(value, r); err != nil {
 		return nil, fmt.Errorf("decode rack record: %w", err)
 	}
-	if !r.State.known() {
-		return nil, fmt.Errorf("decode rack record: it has no state that is known")
+	if !slices.Contains(States, r.State) {
+		return nil, fmt.Errorf("decode rack record: unknown state")
 	}
 	if c := r.Change; c != nil {
-		if r.State != r.end() || !c.valid() || r.LastCommitted == nil {
-			return nil, fmt.Errorf("decode rack record: it has no change that is known")
+		if r.State != r.finalState() || !c.valid() || r.LastCommitted == nil {
+			return nil, fmt.Errorf("decode rack record: invalid change")
 		}
 		r.State, c.State = c.State, ""
 	}
 	if r.State == AwaitingCompletion && r.Sealed { // see Completing
 		r.State = ConfiguringNetwork
 	}
-	if what := r.lacks(); what != "" {
-		return nil, fmt.Errorf("decode rack record: it is in %s without %s", r.State, what)
+	if field := r.missingField(); field != "" {
+		return nil, fmt.Errorf("decode rack record: state %s requires field %s", r.State, field)
 	}
 	return r, nil
 }
 
-// lacks names a member that a record needs in its state and does not have, as one written by hand; "" for none.
-func (r *Record) lacks() string {
-	in := func(states ...State) bool { return slices.Contains(states, r.State) }
+// missingField returns the JSON name of a field that the record's state requires but that is not
+// set, as can happen after a manual edit. It returns "" if nothing is missing.
+func (r *Record) missingField() string {
+	inState := func(states ...State) bool { return slices.Contains(states, r.State) }
 	switch {
-	case len(r.Peers) == 0 && in(Requested, Starting, Reconfiguring, Preparing, Committing, StartingAgents, ConfiguringNetwork):
+	case len(r.Peers) == 0 && inState(Requested, Starting, Reconfiguring, Preparing, Committing, StartingAgents, ConfiguringNetwork):
 		return "peers"
 	case r.LastCommitted == nil && len(r.Expunged)+len(r.Left) > 0:
 		return "last_committed_epoch"
-	case r.Coordinator == nil && in(Reconfiguring, Preparing):
+	case r.Coordinator == nil && inState(Reconfiguring, Preparing):
 		return "coordinator"
-	case r.Config == nil && in(Preparing, Committing):
+	case r.Config == nil && inState(Preparing, Committing):
 		return "config"
-	case len(r.Sleds) == 0 && in(StartingAgents):
+	case len(r.Sleds) == 0 && inState(StartingAgents):
 		return "sleds"
 	}
 	return ""
 }
 
+// encodeRecord serializes r. The stored state is the externally visible one (see Shown); the
+// progress of a change is stored in Change.State.
 func encodeRecord(r *Record) []byte {
 	if r.Change != nil {
 		stored, c := *r, *r.Change
-		stored.State, c.State, stored.Change = r.end(), r.State, &c
+		stored.State, c.State, stored.Change = r.finalState(), r.State, &c
 		r = &stored
 	}
 	if r.Completing() {
@@ -170,20 +181,20 @@ func encodeRecord(r *Record) []byte {
 	}
 	b, err := json.Marshal(r, json.Deterministic(true))
 	if err != nil {
-		panic(fmt.Sprintf("encode rack record: %v", err)) // only types that can be encoded, and members that were decoded
+		// Unreachable: all fields are encodable, and Rest came from valid JSON.
+		panic(fmt.Sprintf("encode rack record: %v", err))
 	}
 	return b
 }
 
-// States are those that a record may be in.
+// States lists the values that the state field of a stored record may have.
 var States = []State{
 	Requested, Starting, Reconfiguring, Preparing, Committing, StartingAgents, ConfiguringNetwork,
 	AwaitingCompletion, Completed, Initialized, Failed, InvalidMembershipSize,
 }
 
-func (s State) known() bool { return slices.Contains(States, s) }
-
-// Clone copies what is changed in place.
+// Clone returns a copy that can be modified without affecting r. Fields that are only ever
+// replaced, never modified in place, remain shared.
 func (r *Record) Clone() *Record {
 	c := *r
 	c.Peers, c.Known = slices.Clone(r.Peers), slices.Clone(r.Known)
@@ -196,22 +207,24 @@ func (r *Record) Clone() *Record {
 	return &c
 }
 
-// Exists tells whether there is a record at all.
+// Exists reports whether r is a stored record rather than the empty record of an unknown rack.
 func (r *Record) Exists() bool { return r.State != "" }
 
-// missing lists those of all that are not in done.
-func missing(all, done []wire.Baseboard) []wire.Baseboard {
+// subtract returns the sleds in all that are not in exclude, in their original order.
+func subtract(all, exclude []wire.Baseboard) []wire.Baseboard {
 	var out []wire.Baseboard
 	for _, b := range all {
-		if !slices.Contains(done, b) {
+		if !slices.Contains(exclude, b) {
 			out = append(out, b)
 		}
 	}
 	return out
 }
 
-// both lists those of all that are in some, too.
-func both(all, some []wire.Baseboard) []wire.Baseboard { return missing(all, missing(all, some)) }
+// intersect returns the sleds in all that are also in some, in their original order.
+func intersect(all, some []wire.Baseboard) []wire.Baseboard {
+	return subtract(all, subtract(all, some))
+}
 
-// either lists those that are in a or b.
-func either(a, b []wire.Baseboard) []wire.Baseboard { return slices.Concat(a, missing(b, a)) }
+// union returns a followed by the sleds in b that are not in a.
+func union(a, b []wire.Baseboard) []wire.Baseboard { return slices.Concat(a, subtract(b, a)) }

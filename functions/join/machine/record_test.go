@@ -14,14 +14,14 @@ import (
 	"muster/wire"
 )
 
-// fullRecord has every member set.
+// fullRecord returns a record with every optional field set.
 func fullRecord() *Record {
 	n, now, b := uint64(1), time.Unix(1, 0), wire.Baseboard{PartNumber: "p", SerialNumber: "s"}
 	one := []wire.Baseboard{b}
 	return &Record{
 		Message: "m", Since: 1, Written: 1, Sealed: true, Completed: &n, Resetting: true, Epoch: 1, LastCommitted: &n, Coordinator: &b, Told: true,
 		SilentSince: &now, Config: &quorum.Configuration{}, Acked: one, Committed: one, Sleds: []Sled{{}}, Network: one, Again: true, Lost: one,
-		Problems: []sledProblem{{}}, Failures: []failure{{}},
+		Problems: []sledProblem{{}}, Failures: []coordinatorFailure{{}},
 		Change: &Change{Kind: wire.ChangeMembers}, LastChange: &wire.RackChanged{}, Turn: 1, Tried: 1, Subnets: 1, Expunged: one, Left: one,
 		Hives: []Hive{{}},
 	}
@@ -63,7 +63,8 @@ func TestRecord_RoundTrip(t *testing.T) {
 	}
 }
 
-// missingMembers names a member of b that a record made of it does not have.
+// missingMembers returns the name of a JSON field of b that is missing or different when r is
+// encoded, or "" if there is none.
 func missingMembers(b []byte, r *Record) string {
 	var m, again map[string]jsontext.Value
 	_ = json.Unmarshal(b, &m)
@@ -78,7 +79,7 @@ func missingMembers(b []byte, r *Record) string {
 
 // Members that we do not know survive every rewrite, and do not become part of another record.
 func TestRecord_UnknownMembersSurvive(t *testing.T) {
-	w := worldOf(t, "a", "b", "c")
+	w := simulationOf(t, "a", "b", "c")
 	w.join("a", "b", "c")
 	text := strings.Replace(string(encodeRecord(w.rec)), "{", `{"colour":"red","n":9007199254740993,"x":{"b":[1,{"c":1e2}],"a":null},`, 1)
 	r, err := decodeRecord([]byte(text))

@@ -8,16 +8,16 @@ import (
 // The coordinator has one more ack at each look, and takes three seconds for all.
 func TestMembers_AddingOneTo31TakesAtMost12Revisions(t *testing.T) {
 	all := sledsNamed("s01..s32")
-	w := joinedWorld(t, ByJoin, 31, all...)
+	w := joinedSimulation(t, ByJoin, 31, all...)
 	before := len(w.older)
 	if _, err := w.members(all)(); err != nil {
 		t.Fatal(err)
 	}
 	for range 50 {
 		w.coordinateAll()
-		w.mail = w.mail[:min(len(w.mail), 1)]
+		w.inFlight = w.inFlight[:min(len(w.inFlight), 1)]
 		w.deliverAll()
-		w.look(1, w.rec)
+		w.sendRequests(1, w.rec)
 		w.deliverAll()
 		w.write(1)
 		w.now = w.now.Add(100 * time.Millisecond)

@@ -11,23 +11,23 @@ import (
 	"muster/wire"
 )
 
-// world is one rack, its sleds, and what is under way between them and the drivers. Nothing in it moves by itself: a test
-// moves it, one event at a time, in any order. It stands for the parts that are not pure: the endpoints.go, driver.go and
-// reset.go of package join do on the bus what its methods of the same names do here.
-type world struct {
-	t    failer
-	now  time.Time
-	made int // ids
+// simulation models one rack: its stored record, its sleds (servers), and the messages in flight
+// between the sleds and the drivers (the replicas that advance the record). It replaces the I/O of
+// package join. Nothing happens spontaneously: a test triggers one event at a time, in any order.
+type simulation struct {
+	t      failer
+	now    time.Time
+	lastID int // for newID
 
-	rec     *Record                            // as stored; never changed in place
-	since   time.Time                          // when
-	older   []*Record                          // what it was before, for drivers that look at an old one
-	configs map[uint64]*wire.RackNetworkConfig // stored, by generation
-	sleds   map[wire.Baseboard]*modelSled
-	mail    []*letter
-	rounds  map[int]*round // of each driver
+	rec      *Record                            // the stored record; never modified in place
+	since    time.Time                          // when rec was stored
+	older    []*Record                          // earlier versions of rec, for drivers that read a stale record
+	configs  map[uint64]*wire.RackNetworkConfig // stored network configs, by generation
+	sleds    map[wire.Baseboard]*modelSled
+	inFlight []*message
+	rounds   map[int]*round // the unfinished round of each driver
 
-	ledger
+	history
 }
 
 // failer is *testing.T or *rapid.T.
@@ -36,33 +36,34 @@ type failer interface {
 	Fatalf(format string, args ...any)
 }
 
-// letter is one message under way: a driver's request, a coordinator's prepare, or the answer to either.
-type letter struct {
+// message is a message in flight: a driver's request, a coordinator's prepare (which delivers a key
+// share), or the reply to either.
+type message struct {
 	to       wire.Baseboard
-	of       *round        // whose request it is; nil for a prepare
-	ask      int           // of the round's
-	body     any           // as sent
-	sender   *modelSled    // of a prepare
-	key      int           // that the share of a prepare is sealed to
-	task     *coordination // the sender's
-	reply    *Answer       // it is on its way back
-	prepared bool          // a prepare was acked; on its way back
-	back     bool
+	round    *round        // the driver round that sent the request; nil for a prepare
+	ask      int           // index in round.asks
+	body     any           // request body
+	sender   *modelSled    // coordinator that sent the prepare
+	key      int           // exchange key to which the prepare's share is encrypted
+	task     *coordination // the sender's task when it sent the prepare
+	reply    *Answer       // set in the reply to a driver's request
+	prepared bool          // set in the reply to a successful prepare
+	isReply  bool
 }
 
-// round is one step of a driver, from its look at the record until it writes.
+// round is one step of a driver, from reading the record to writing it.
 type round struct {
 	base    *Record
 	asks    []Ask
-	answers map[int]Answer
-	losses  int // before it
+	answers map[int]Answer // by index in asks
+	losses  int            // history.losses when the round began
 }
 
-func newWorld(t failer, sleds ...wire.Baseboard) *world {
-	w := &world{
+func newSimulation(t failer, sleds ...wire.Baseboard) *simulation {
+	w := &simulation{
 		t: t, now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC), rec: &Record{},
 		configs: map[uint64]*wire.RackNetworkConfig{}, sleds: map[wire.Baseboard]*modelSled{}, rounds: map[int]*round{},
-		ledger: newLedger(),
+		history: newHistory(),
 	}
 	for _, b := range sleds {
 		w.sleds[b] = newModelSled(b)
@@ -70,13 +71,14 @@ func newWorld(t failer, sleds ...wire.Baseboard) *world {
 	return w
 }
 
-func (w *world) newID() string {
-	w.made++
-	return fmt.Sprint(w.made)
+func (w *simulation) newID() string {
+	w.lastID++
+	return fmt.Sprint(w.lastID)
 }
 
-// update is the store's: change works on a copy of the stored record, which is written if it says that it changed it.
-func (w *world) update(change func(*Record) (bool, error)) (changed bool, err error) {
+// update mimics store.Update: change gets a copy of the record, which is stored if change reports a
+// modification. update fails the test if that report is wrong or an invariant is violated.
+func (w *simulation) update(change func(*Record) (bool, error)) (changed bool, err error) {
 	w.t.Helper()
 	doc := w.rec.Clone()
 	before := string(encodeRecord(doc))
@@ -90,22 +92,23 @@ func (w *world) update(change func(*Record) (bool, error)) (changed bool, err er
 	case changed && before == after:
 		w.t.Fatalf("a change that changed nothing is written\n%s", after)
 	case changed:
-		w.written(w.rec, doc, after)
+		w.checkWrite(w.rec, doc, after)
 		w.older = append(w.older, w.rec)
 		w.rec, w.since = doc, w.now
 	}
 	return changed, err
 }
 
-// remove is what a reset does in the end.
-func (w *world) remove() {
+// remove deletes the rack, as the last step of a reset does.
+func (w *simulation) remove() {
 	w.rec, w.older = &Record{}, nil
 	clear(w.configs)
 	clear(w.subnets)
 }
 
-// look is the first half of a driver's step: it sees the record, perhaps an old one, and asks.
-func (w *world) look(driver int, base *Record) {
+// sendRequests is the first half of a driver's step: it plans on base, which may be stale, and
+// sends the requests.
+func (w *simulation) sendRequests(driver int, base *Record) {
 	w.t.Helper()
 	age := time.Duration(0)
 	if base == w.rec {
@@ -118,7 +121,7 @@ func (w *world) look(driver int, base *Record) {
 		if t, ok := body.(OnTrial); ok {
 			var err *wire.Error
 			t.Back.Config = w.configs[t.Back.Generation]
-			if body, err = t.For(w.clocked(a.To), w.now); err != nil {
+			if body, err = t.For(w.identityWithClock(a.To), w.now); err != nil {
 				r.answers[i] = Answer{From: a.To, Op: a.Op, Err: err}
 				continue
 			}
@@ -129,13 +132,14 @@ func (w *world) look(driver int, base *Record) {
 			}
 			body = n
 		}
-		w.sent(base, a)
-		w.mail = append(w.mail, &letter{to: a.To, of: r, ask: i, body: body})
+		w.checkSent(base, a)
+		w.inFlight = append(w.inFlight, &message{to: a.To, round: r, ask: i, body: body})
 	}
 }
 
-// write is the second half: what was answered so far goes into the record, the rest counts as silent.
-func (w *world) write(driver int) bool {
+// write is the second half of a driver's step: it applies the replies received so far, and treats
+// the others as missing. It reports whether the record changed.
+func (w *simulation) write(driver int) bool {
 	w.t.Helper()
 	r := w.rounds[driver]
 	delete(w.rounds, driver)
@@ -170,67 +174,69 @@ func (w *world) write(driver int) bool {
 		w.t.Fatalf("absorb: %v", err)
 	}
 	if changed {
-		w.wholeAgain(r)
+		w.checkNoLostSled(r)
 	}
 	w.now = w.now.Add(time.Millisecond)
 	return changed
 }
 
-// age is how long the record is what it is, where that is all that counts; elsewhere as long as it takes.
-func (w *world) age() time.Duration {
+// age returns the age to pass to Plan and Absorb: the real age of the record while a coordinator is
+// at work, and otherwise a value long enough for problems to be stored.
+func (w *simulation) age() time.Duration {
 	if w.rec.State == Reconfiguring || w.rec.State == Preparing {
 		return w.now.Sub(w.since)
 	}
-	return restateAfter
+	return problemTextDelay
 }
 
-// deliver hands a letter over; the answer is a letter of its own. A silent sled gets nothing.
-func (w *world) deliver(l *letter) {
+// deliver delivers a message and puts its reply in flight. A silent sled drops requests.
+func (w *simulation) deliver(l *message) {
 	s := w.sleds[l.to]
 	switch {
-	case l.back && l.of != nil:
-		l.of.answers[l.ask] = *l.reply
-	case l.back:
+	case l.isReply && l.round != nil:
+		l.round.answers[l.ask] = *l.reply
+	case l.isReply:
 		if l.sender.task == l.task && l.prepared && !slices.Contains(l.task.acked, l.to) {
 			l.task.acked = append(l.task.acked, l.to)
-			if len(l.task.acked) == len(l.task.asked.Members) {
-				w.whole[epochOf{l.task.asked.RackID, l.task.asked.Epoch}] = true
+			if len(l.task.acked) == len(l.task.request.Members) {
+				w.fullyAcked[epochOf{l.task.request.RackID, l.task.request.Epoch}] = true
 			}
 		}
 	case s.silent:
-	case l.of != nil:
-		a := s.answer(w, l.of.asks[l.ask].Op, l.body)
+	case l.round != nil:
+		a := s.answer(w, l.round.asks[l.ask].Op, l.body)
 		if a.Err == nil {
-			w.took(s, l.body)
+			w.recordSuccess(s, l.body)
 		}
-		w.mail = append(w.mail, &letter{to: l.to, of: l.of, ask: l.ask, reply: &a, back: true})
+		w.inFlight = append(w.inFlight, &message{to: l.to, round: l.round, ask: l.ask, reply: &a, isReply: true})
 	default:
 		err := s.prepare(l.task.config, l.key)
 		if err == nil {
-			w.prepared(s.board, l.task.config)
+			w.recordPrepare(s.board, l.task.config)
 		} else if err.Code == wire.EpochConflict {
 			w.conflicts++
 		}
-		w.mail = append(w.mail, &letter{to: l.to, sender: l.sender, task: l.task, prepared: err == nil, back: true})
+		w.inFlight = append(w.inFlight, &message{to: l.to, sender: l.sender, task: l.task, prepared: err == nil, isReply: true})
 	}
 }
 
-// take takes the i-th letter out.
-func (w *world) take(i int) *letter {
-	l := w.mail[i]
-	w.mail = slices.Delete(w.mail, i, i+1)
+// take removes and returns the i-th message in flight.
+func (w *simulation) take(i int) *message {
+	l := w.inFlight[i]
+	w.inFlight = slices.Delete(w.inFlight, i, i+1)
 	return l
 }
 
-// deliverAll delivers until nothing is under way.
-func (w *world) deliverAll() {
-	for len(w.mail) > 0 {
+// deliverAll delivers messages until none is in flight.
+func (w *simulation) deliverAll() {
+	for len(w.inFlight) > 0 {
 		w.deliver(w.take(0))
 	}
 }
 
-// coordinate lets a sled do its work as a coordinator: make the configuration, and prepare those who have not acked.
-func (w *world) coordinate(s *modelSled) {
+// coordinate runs a sled's coordinator task, if it has one: it creates the quorum configuration and
+// sends prepares to the members that have not acked.
+func (w *simulation) coordinate(s *modelSled) {
 	if s.silent || s.task == nil {
 		return
 	}
@@ -242,29 +248,29 @@ func (w *world) coordinate(s *modelSled) {
 		if s.prepare(t.config, s.key) != nil {
 			return
 		}
-		w.prepared(s.board, t.config)
+		w.recordPrepare(s.board, t.config)
 		t.acked = []wire.Baseboard{s.board}
 	}
-	for _, b := range t.asked.Members { // with a commit the keys are settled: nobody gets a share of the epoch any more
-		if o := w.sleds[b]; !o.silent && o.rackID == t.asked.RackID && o.committed == t.asked.Epoch {
+	for _, b := range t.request.Members { // no more shares are sent once a member has committed
+		if o := w.sleds[b]; !o.silent && o.rackID == t.request.RackID && o.committed == t.request.Epoch {
 			return
 		}
 	}
-	for _, b := range missing(t.asked.Members, t.acked) {
-		w.mail = append(w.mail, &letter{to: b, sender: s, key: w.sleds[b].key, task: t})
+	for _, b := range subtract(t.request.Members, t.acked) {
+		w.inFlight = append(w.inFlight, &message{to: b, sender: s, key: w.sleds[b].key, task: t})
 	}
 }
 
-func (w *world) coordinateAll() {
+func (w *simulation) coordinateAll() {
 	for _, b := range w.boards() {
 		w.coordinate(w.sleds[b])
 	}
 }
 
-// deal makes the configuration of a coordinator's epoch, another one each time; nil while it cannot recover the secret of
-// the last committed epoch.
-func (w *world) deal(s *modelSled) *quorum.Configuration {
-	m := s.task.asked
+// deal creates a unique quorum configuration for a coordinator's epoch. It returns nil if too few
+// sleds are available to recover the secret of the last committed epoch.
+func (w *simulation) deal(s *modelSled) *quorum.Configuration {
+	m := s.task.request
 	if m.LastCommittedEpoch != nil {
 		last := s.configs[*m.LastCommittedEpoch]
 		n := 0
@@ -285,11 +291,11 @@ func (w *world) deal(s *modelSled) *quorum.Configuration {
 	for _, b := range m.Members {
 		c.Members = append(c.Members, quorum.Member{Baseboard: b, ShareDigest: sha3.Sum256([]byte(nonce + b.String()))})
 	}
-	w.dealt(c)
+	w.recordDeal(c)
 	return c
 }
 
-func (w *world) boards() []wire.Baseboard {
+func (w *simulation) boards() []wire.Baseboard {
 	var all []wire.Baseboard
 	for b := range w.sleds {
 		all = append(all, b)
@@ -298,18 +304,18 @@ func (w *world) boards() []wire.Baseboard {
 	return all
 }
 
-// step is one undisturbed step of a driver, with the coordinator's work before and after. It tells whether the record was
-// written.
-func (w *world) step(driver int) bool {
+// step runs the coordinators and then one driver step without faults. It reports whether the record
+// changed.
+func (w *simulation) step(driver int) bool {
 	w.t.Helper()
 	w.coordinateAll()
 	w.deliverAll()
-	w.look(driver, w.rec)
+	w.sendRequests(driver, w.rec)
 	w.deliverAll()
 	return w.write(driver)
 }
 
-// names are baseboards' serial numbers.
+// names returns the sleds' serial numbers, separated by commas.
 func names(boards []wire.Baseboard) string {
 	var list []string
 	for _, b := range boards {

@@ -10,22 +10,25 @@ import (
 	"muster/wire"
 )
 
-func (s *modelSled) goBack() {
+// rollBack ends the sled's network trial, if any, and restores the confirmed config.
+func (s *modelSled) rollBack() {
 	if t := s.trial; t != nil {
-		s.lost, s.generation, s.network, s.trial = s.generation, t.Back.Generation, t.Back.Config, nil
+		s.rolledBack, s.generation, s.network, s.trial = s.generation, t.Back.Generation, t.Back.Config, nil
 	}
 }
 
-// tick has sleds go back whose time is up, silent or not.
-func (w *world) tick() {
+// tick rolls back the expired trials of all sleds, including silent ones.
+func (w *simulation) tick() {
 	for _, s := range w.sleds {
 		if s.trial != nil && s.trial.Until.MS <= w.now.UnixMilli() {
-			s.goBack()
+			s.rollBack()
 		}
 	}
 }
 
-func (w *world) clocked(b wire.Baseboard) *wire.Identity {
+// identityWithClock returns a sled's identity, with its clock unless the sled runs an older
+// release.
+func (w *simulation) identityWithClock(b wire.Baseboard) *wire.Identity {
 	id := w.sleds[b].identity()
 	if !w.sleds[b].old {
 		id.Clock = &wire.SledClock{MS: w.now.UnixMilli()}
@@ -33,19 +36,20 @@ func (w *world) clocked(b wire.Baseboard) *wire.Identity {
 	return id
 }
 
-func (w *world) identities() (all []Answer) {
+func (w *simulation) identities() (all []Answer) {
 	for _, a := range Each(w.rec.Concerned(), wire.SledIdentity, nil) {
 		if w.sleds[a.To].silent {
 			all = append(all, Silent(a))
 		} else {
-			all = append(all, Answer{From: a.To, Op: a.Op, Identity: w.clocked(a.To)})
+			all = append(all, Answer{From: a.To, Op: a.Op, Identity: w.identityWithClock(a.To)})
 		}
 	}
 	return all
 }
 
-// members asks the sleds, and returns what writes the request, then or later.
-func (w *world) members(peers []wire.Baseboard) func() (bool, error) {
+// members collects the sleds' identities for a members request. It returns a function that applies
+// the request, so that a test can run other events in between.
+func (w *simulation) members(peers []wire.Baseboard) func() (bool, error) {
 	base, answers := w.rec, w.identities()
 	peers = slices.SortedFunc(slices.Values(peers), wire.Baseboard.Compare)
 	return func() (bool, error) {
@@ -53,7 +57,7 @@ func (w *world) members(peers []wire.Baseboard) func() (bool, error) {
 	}
 }
 
-func (w *world) configure(c *wire.RackNetworkConfig, within time.Duration) (bool, error) {
+func (w *simulation) configure(c *wire.RackNetworkConfig, within time.Duration) (bool, error) {
 	if err := Untriable(w.identities()); err != nil && within > 0 {
 		return false, err
 	}
@@ -71,30 +75,32 @@ func (w *world) configure(c *wire.RackNetworkConfig, within time.Duration) (bool
 	return changed, err
 }
 
-func (w *world) confirm(generation uint64) (bool, error) {
+func (w *simulation) confirm(generation uint64) (bool, error) {
 	return w.update(func(doc *Record) (bool, error) { return doc.Confirm(generation, w.now) })
 }
 
-// announce is the roll call for one sled. A copy of what it is told stays under way.
-func (w *world) announce(s *modelSled) {
+// announce simulates sled discovery for one sled: a removed sled is ordered to erase its state. A
+// duplicate of the order stays in flight.
+func (w *simulation) announce(s *modelSled) {
 	base := w.rec
 	if s.silent || !base.Stray(s.board) {
 		return
 	}
 	r := &round{base: base, asks: base.Dismiss([]wire.Baseboard{s.board}), answers: map[int]Answer{}}
-	w.mail = append(w.mail, &letter{to: s.board, of: r, body: r.asks[0].Body})
+	w.inFlight = append(w.inFlight, &message{to: s.board, round: r, body: r.asks[0].Body})
 	answer := s.answer(w, wire.SledReset, r.asks[0].Body)
 	_, _ = w.update(func(doc *Record) (bool, error) { return doc.Dismissed(base, []Answer{answer}), nil })
 }
 
-func (s *story) doChange(what string, args []string) string {
+// doChange runs the story commands that concern changes to a joined rack; see TestStories.
+func (s *story) doChange(command string, args []string) string {
 	reply := func(changed bool, err error) string {
 		if err != nil {
 			return code(err)
 		}
 		return fmt.Sprintf("gen=%d changed=%t", s.rec.InForce(), changed)
 	}
-	switch what {
+	switch command {
 	case "members":
 		return reply(s.members(sledsNamed(args[0]))())
 	case "configure":
@@ -116,12 +122,12 @@ func (s *story) doChange(what string, args []string) string {
 		}
 		return strings.Join(out, " ")
 	default:
-		s.t.Fatalf("nobody can %q", what)
+		s.t.Fatalf("unknown command %q", command)
 	}
 	return ""
 }
 
-// changeOf is what a status says of changes, in short.
+// changeOf summarizes the fields of a status that describe changes.
 func changeOf(st Status) (out []string) {
 	if c := st.Change; c != nil {
 		out = append(out, c.Kind+":"+c.State, "missing="+names(c.Missing))

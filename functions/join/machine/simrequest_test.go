@@ -7,14 +7,15 @@ import (
 	"muster/wire"
 )
 
-// started is what a start or initialize comes to.
-type started struct {
+// startResult is the reply to a start or initialize request.
+type startResult struct {
 	ID         string
 	Generation uint64
 }
 
-// ask is the first half of an operator's request: it is judged on the record, and its config may be stored.
-func (w *world) ask(kind string, join *wire.JoinRequest) *Request {
+// stage is the first half of a start or initialize request: it evaluates the request against the
+// record and stores its network config if needed.
+func (w *simulation) stage(kind string, join *wire.JoinRequest) *Request {
 	q := &Request{Kind: kind, Join: rackconfig.Normal(join), Base: w.rec, IDs: Fresh{w.newID(), "rack-" + w.newID()}}
 	if w.rec.Exists() {
 		if rackconfig.Same(w.configs[w.rec.Accepted], join.RackNetworkConfig) {
@@ -31,16 +32,16 @@ func (w *world) ask(kind string, join *wire.JoinRequest) *Request {
 	return q
 }
 
-// begin is the second half, and the whole again as often as the record has moved on.
-func (w *world) begin(q *Request) (started, bool, error) {
+// begin is the second half: it applies the request, and stages it again if the record has changed.
+func (w *simulation) begin(q *Request) (startResult, bool, error) {
 	w.t.Helper()
 	for {
-		var out started
-		was := w.rec
+		var out startResult
+		before := w.rec
 		changed, err := w.update(func(doc *Record) (_ bool, err error) {
 			changed, err := q.Begin(doc)
-			if out = (started{}); err == nil {
-				out = started{doc.ID, doc.Accepted}
+			if out = (startResult{}); err == nil {
+				out = startResult{doc.ID, doc.Accepted}
 			}
 			return changed, err
 		})
@@ -48,28 +49,28 @@ func (w *world) begin(q *Request) (started, bool, error) {
 			delete(w.configs, q.Config)
 		}
 		if errors.Is(err, ErrMoved) {
-			q = w.ask(q.Kind, q.Join)
+			q = w.stage(q.Kind, q.Join)
 			continue
 		}
-		w.begun(was, q, out, changed, err)
+		w.checkBegin(before, q, out, changed, err)
 		return out, changed, err
 	}
 }
 
-// complete is one look of an operator's complete at the record.
-func (w *world) complete() (generation uint64, done bool, err error) {
+// complete applies a complete request once, without waiting for the join.
+func (w *simulation) complete() (generation uint64, done bool, err error) {
 	w.t.Helper()
-	was := w.rec
+	before := w.rec
 	changed, err := w.update(func(doc *Record) (changed bool, err error) {
 		changed, done, generation, err = Complete(doc)
 		return changed, err
 	})
-	w.completed(was, changed, done, generation, err)
+	w.checkComplete(before, changed, done, generation, err)
 	return generation, done, err
 }
 
-// reset is an operator's, with nothing else under way that it can meet.
-func (w *world) reset(force bool) (unreachable []wire.Baseboard, err error) {
+// reset runs a reset request to its end, with no other event in between.
+func (w *simulation) reset(force bool) (unreachable []wire.Baseboard, err error) {
 	w.t.Helper()
 	if !w.rec.Exists() {
 		return nil, wire.Errorf(wire.RackNotFound, "nothing is known of it")

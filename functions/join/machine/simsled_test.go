@@ -10,73 +10,73 @@ import (
 	"muster/wire"
 )
 
-// modelSled is a sled as the contract's table has it, with the rules of edge/sled: no bus, no disk, no secrets. What it
-// keeps, it keeps over a restart.
+// modelSled is an in-memory model of a sled (server). It follows the protocol rules of package
+// edge/sled, without networking, disk or cryptography. Its state survives a restart.
 type modelSled struct {
 	board  wire.Baseboard
-	silent bool           // neither answers nor sends
-	broken map[string]int // op → how many more times it fails
-	text   func() string  // of these failures; nil for one that is always the same
+	silent bool           // neither replies nor sends
+	broken map[string]int // number of requests still to fail, by op
+	text   func() string  // generates the error text of those failures; nil for a fixed text
 
-	key        int // its exchange key, another one after a wipe or a reset: shares that are under way do not open then
+	key        int // exchange key; wipe changes it, which invalidates shares in flight
 	rackID     string
-	configs    map[uint64]*quorum.Configuration
-	committed  uint64
-	task       *coordination
+	configs    map[uint64]*quorum.Configuration // prepared epochs
+	committed  uint64                           // last committed epoch
+	task       *coordination                    // nil unless the sled is a coordinator
 	started    *wire.StartSledBody
-	generation uint64
+	generation uint64 // of network
 	network    *wire.RackNetworkConfig
-	trial      *wire.SledTrial
-	lost       uint64 // the last generation that it went back from
-	old        bool   // of the first release
+	trial      *wire.SledTrial // set while network awaits confirmation
+	rolledBack uint64          // last generation that was rolled back
+	old        bool            // runs an older release without network trials
 }
 
-// coordination is the epoch that a sled coordinates.
+// coordination is a sled's task of distributing the key shares of one epoch.
 type coordination struct {
-	asked  quorum.Reconfigure
-	config *quorum.Configuration // nil until it is made
-	acked  []wire.Baseboard
+	request quorum.Reconfigure
+	config  *quorum.Configuration // nil until created
+	acked   []wire.Baseboard
 }
 
 func newModelSled(b wire.Baseboard) *modelSled {
 	return &modelSled{board: b, broken: map[string]int{}, configs: map[uint64]*quorum.Configuration{}}
 }
 
-// wipe makes it a sled without a past, of the same name.
+// wipe erases the sled's stored state, and keeps its ID and injected faults.
 func (s *modelSled) wipe() {
 	fresh := newModelSled(s.board)
 	fresh.silent, fresh.broken, fresh.text, fresh.key = s.silent, s.broken, s.text, s.key+1
 	*s = *fresh
 }
 
-// restart has it forget what it does not store: who has acked what it coordinates.
+// restart rolls back any network trial and drops the acks that the sled collected as coordinator.
 func (s *modelSled) restart() {
-	s.goBack()
+	s.rollBack()
 	if s.task != nil {
-		s.task = &coordination{asked: s.task.asked, config: s.task.config}
+		s.task = &coordination{request: s.task.request, config: s.task.config}
 	}
 }
 
-// clean tells whether it holds nothing of any rack.
+// clean reports whether the sled has no rack state.
 func (s *modelSled) clean() bool {
 	return s.rackID == "" && len(s.configs) == 0 && s.committed == 0 && s.task == nil && s.started == nil && s.generation == 0
 }
 
-// highest is the highest epoch that it knows of.
+// highest returns the highest epoch that the sled has prepared or coordinates.
 func (s *modelSled) highest() (epoch uint64) {
 	for e := range s.configs {
 		epoch = max(epoch, e)
 	}
 	if s.task != nil {
-		epoch = max(epoch, s.task.asked.Epoch)
+		epoch = max(epoch, s.task.request.Epoch)
 	}
 	return epoch
 }
 
 func (s *modelSled) foreign(rackID string) bool { return s.rackID != "" && s.rackID != rackID }
 
-// answer does what is asked.
-func (s *modelSled) answer(w *world, op string, body any) Answer {
+// answer executes a request and returns the reply.
+func (s *modelSled) answer(w *simulation, op string, body any) Answer {
 	w.tick()
 	out := Answer{From: s.board, Op: op}
 	if s.broken[op] > 0 {
@@ -97,7 +97,7 @@ func (s *modelSled) answer(w *world, op string, body any) Answer {
 		out.Err = s.reconfigure(b)
 	case quorum.Commit:
 		out.Err = s.commit(b)
-	case start:
+	case startRequest:
 		out.Err = s.start(b)
 	case wire.SledNetworkConfig:
 		out.Err = s.configure(b, w.now)
@@ -141,7 +141,7 @@ func (s *modelSled) reconfigure(m quorum.Reconfigure) *wire.Error {
 		return wire.Errorf(wire.NotMember, "not a member")
 	case m.Epoch < highest:
 		return wire.Errorf(wire.StaleEpoch, "there is a higher epoch")
-	case m.Epoch == highest && s.task != nil && reflect.DeepEqual(s.task.asked, m):
+	case m.Epoch == highest && s.task != nil && reflect.DeepEqual(s.task.request, m):
 		return nil
 	case m.Epoch == highest:
 		return wire.Errorf(wire.EpochConflict, "this epoch has another content here")
@@ -150,13 +150,13 @@ func (s *modelSled) reconfigure(m quorum.Reconfigure) *wire.Error {
 	case last != 0 && s.configs[last] == nil:
 		return wire.Errorf(wire.LastCommittedEpochMismatch, "has no part in epoch %d", last)
 	}
-	s.rackID, s.task = m.RackID, &coordination{asked: m}
+	s.rackID, s.task = m.RackID, &coordination{request: m}
 	return nil
 }
 
 func (s *modelSled) status(of wire.SledEpoch) (*quorum.CoordinatorStatus, *wire.Error) {
 	switch {
-	case s.task == nil, s.task.asked.RackID != of.RackID, s.task.asked.Epoch != of.Epoch:
+	case s.task == nil, s.task.request.RackID != of.RackID, s.task.request.Epoch != of.Epoch:
 		return nil, wire.Errorf(wire.NotCoordinator, "coordinates nothing")
 	case s.task.config == nil:
 		return nil, wire.Errorf(wire.Busy, "the configuration is not made yet")
@@ -180,7 +180,7 @@ func (s *modelSled) prepare(c *quorum.Configuration, key int) *wire.Error {
 		return wire.Errorf(wire.StaleEpoch, "there is a higher epoch")
 	case held != nil && held.Equal(*c):
 		return nil
-	case held != nil, s.task != nil && s.task.asked.Epoch == c.Epoch && s.task.config != c:
+	case held != nil, s.task != nil && s.task.request.Epoch == c.Epoch && s.task.config != c:
 		return wire.Errorf(wire.EpochConflict, "has another configuration of this epoch")
 	case s.committed != 0 && c.EncryptedRackSecrets == nil:
 		return wire.Errorf(wire.LastCommittedEpochMismatch, "committed epoch %d", s.committed)
@@ -188,7 +188,7 @@ func (s *modelSled) prepare(c *quorum.Configuration, key int) *wire.Error {
 		return wire.Errorf(wire.ShareMismatch, "the share is sealed to another key")
 	}
 	s.rackID, s.configs[c.Epoch] = c.RackID, c
-	if s.task != nil && s.task.asked.Epoch < c.Epoch {
+	if s.task != nil && s.task.request.Epoch < c.Epoch {
 		s.task = nil
 	}
 	return nil
@@ -209,7 +209,7 @@ func (s *modelSled) commit(m quorum.Commit) *wire.Error {
 	return nil
 }
 
-func (s *modelSled) start(m start) *wire.Error {
+func (s *modelSled) start(m startRequest) *wire.Error {
 	b := m.Body
 	switch {
 	case s.foreign(b.RackID):
@@ -236,7 +236,7 @@ func (s *modelSled) configure(m wire.SledNetworkConfig, now time.Time) *wire.Err
 	case m.Generation == s.generation && !rackconfig.Same(m.Config, s.network):
 		return wire.Errorf(wire.GenerationConflict, "has another config of this generation")
 	case m.Trial == nil:
-	case m.Generation <= s.lost, m.Trial.Until.MS <= now.UnixMilli():
+	case m.Generation <= s.rolledBack, m.Trial.Until.MS <= now.UnixMilli():
 		return wire.Errorf(wire.StaleGeneration, "went back")
 	case m.Generation == s.generation:
 		return nil

@@ -7,44 +7,49 @@ import (
 	"muster/wire"
 )
 
-// Status is the reply of join.status: a rack's state with what belongs to it, flat, as in the join API that it speaks.
+// Status is the reply of join.status: the state of a rack of sleds (servers), with the fields that
+// apply to that state. The flat layout follows the multirack join API that Muster implements.
+// Pointers to slices and maps distinguish "empty" from "not applicable in this state".
+//
+// The trust quorum is the set of sleds that hold shares of the rack's secret. Each distribution of
+// shares is an epoch, which the sleds first prepare (store) and then commit.
 type Status struct {
 	State             State            `json:"state"`
 	Rack              string           `json:"rack"`
 	ID                string           `json:"id,omitzero"`
 	Message           string           `json:"message,omitzero"`
-	Generation        uint64           `json:"generation,omitzero"`
-	WrittenGeneration uint64           `json:"written_generation,omitzero"`
-	Missing           []wire.Baseboard `json:"missing,omitzero"` // are awaited
+	Generation        uint64           `json:"generation,omitzero"`         // version of the network config in force
+	WrittenGeneration uint64           `json:"written_generation,omitzero"` // last version that every sled has written
+	Missing           []wire.Baseboard `json:"missing,omitzero"`            // sleds that the rack is waiting for
 	Problems          []sledProblem    `json:"problems,omitzero"`
 
-	// of trust_quorum_reconfigure and trust_quorum_committing
+	// Set in trust_quorum_reconfigure and trust_quorum_committing.
 	RackID             string           `json:"rack_id,omitzero"`
 	Epoch              uint64           `json:"epoch,omitzero"`
 	LastCommittedEpoch *uint64          `json:"last_committed_epoch,omitzero"`
 	Members            []wire.Baseboard `json:"members,omitzero"`
-	Threshold          int              `json:"threshold,omitzero"`
+	Threshold          int              `json:"threshold,omitzero"` // shares needed to recover the secret
 
-	// of trust_quorum_preparing
+	// Set in trust_quorum_preparing.
 	Config        *quorum.Configuration `json:"config,omitzero"`
 	AckedPrepares *[]wire.Baseboard     `json:"acked_prepares,omitzero"`
 
-	// of trust_quorum_committing
-	Acked                *[]wire.Baseboard  `json:"acked,omitzero"`
-	CommitCrashTolerance *int               `json:"commit_crash_tolerance,omitzero"`
-	TransientErrors      *map[string]string `json:"transient_errors,omitzero"`
-	FatalErrors          *map[string]string `json:"fatal_errors,omitzero"`
+	// Set in trust_quorum_committing.
+	Acked                *[]wire.Baseboard  `json:"acked,omitzero"`                  // sleds that committed
+	CommitCrashTolerance *int               `json:"commit_crash_tolerance,omitzero"` // commits needed beyond Threshold to replace the epoch
+	TransientErrors      *map[string]string `json:"transient_errors,omitzero"`       // Problems, keyed by sled
+	FatalErrors          *map[string]string `json:"fatal_errors,omitzero"`           // always empty
 
-	// from start_sled_agents on
+	// Set from start_sled_agents onward.
 	Sleds []sledStatus `json:"sleds,omitzero"`
 
-	// of a rack that has joined
+	// Set once the rack has joined.
 	Change     *wire.RackChange  `json:"change,omitzero"`
 	LastChange *wire.RackChanged `json:"last_change,omitzero"`
-	Expunged   []wire.Baseboard  `json:"expunged,omitempty"`
+	Expunged   []wire.Baseboard  `json:"expunged,omitempty"` // removed sleds that must still erase their rack state
 }
 
-// sledStatus is how one sled's agent is doing.
+// sledStatus describes one member and whether its agent has started.
 type sledStatus struct {
 	Baseboard  wire.Baseboard `json:"baseboard_id"`
 	ID         string         `json:"sled_id"`
@@ -53,11 +58,11 @@ type sledStatus struct {
 }
 
 type startState struct {
-	Type      string `json:"type"` // in_progress, started
+	Type      string `json:"type"` // "in_progress" or "started"
 	LastError string `json:"last_error,omitzero"`
 }
 
-// Describe makes the status of a rack.
+// Describe builds the status of the named rack from its record.
 func Describe(rack string, r *Record) Status {
 	if !r.Exists() {
 		return Status{State: Uninitialized, Rack: rack}
@@ -66,28 +71,28 @@ func Describe(rack string, r *Record) Status {
 		State: r.Shown(), Rack: rack, ID: r.ID, Message: r.message(), Generation: r.InForce(), WrittenGeneration: r.Written,
 		Problems: r.Problems, LastChange: r.LastChange, Expunged: r.Expunged,
 	}
-	members := func() {
+	setQuorumFields := func() {
 		s.RackID, s.Epoch, s.LastCommittedEpoch, s.Members = r.RackID, r.Epoch, r.LastCommitted, r.Peers
 		s.Threshold = quorum.Threshold(len(r.Peers))
 	}
 	switch r.State {
 	case Reconfiguring:
-		members()
+		setQuorumFields()
 		s.Missing = []wire.Baseboard{*r.Coordinator}
 	case Preparing:
-		acked := present(r.Acked)
-		s.Config, s.AckedPrepares, s.Missing = r.Config, &acked, missing(r.Peers, r.Acked)
+		acked := nonNil(r.Acked)
+		s.Config, s.AckedPrepares, s.Missing = r.Config, &acked, subtract(r.Peers, r.Acked)
 	case Committing:
-		members()
-		acked, tolerance := present(r.Committed), quorum.Tolerance(len(r.Peers))
+		setQuorumFields()
+		acked, tolerance := nonNil(r.Committed), quorum.Tolerance(len(r.Peers))
 		transient, fatal := map[string]string{}, map[string]string{}
 		for _, p := range r.Problems {
 			transient[p.Baseboard.String()] = p.Problem
 		}
 		s.Acked, s.CommitCrashTolerance, s.TransientErrors, s.FatalErrors = &acked, &tolerance, &transient, &fatal
-		s.Missing = missing(r.Peers, r.Committed)
+		s.Missing = subtract(r.Peers, r.Committed)
 	case ConfiguringNetwork, AwaitingConfirmation:
-		s.Missing = missing(r.Peers, r.Network)
+		s.Missing = subtract(r.Peers, r.Network)
 	case Starting:
 		s.Missing = r.Peers
 	case Requested, StartingAgents, AwaitingCompletion, Completed, Initialized, Failed, InvalidMembershipSize, Uninitialized:
@@ -97,28 +102,29 @@ func Describe(rack string, r *Record) Status {
 		if !sled.Started {
 			line.StartState = startState{"in_progress", sled.LastError}
 		}
-		if !r.started(sled) && (r.Change == nil || r.State == StartingAgents) {
+		if !r.agentStarted(sled) && (r.Change == nil || r.State == StartingAgents) {
 			s.Missing = append(s.Missing, sled.Baseboard)
 		}
 		s.Sleds = append(s.Sleds, line)
 	}
 	if r.Change != nil {
-		return s.ofChange(r)
+		return s.withChange(r)
 	}
 	return s
 }
 
-// ofChange is the status of a rack that has joined, with how far its change is.
-func (s Status) ofChange(r *Record) Status {
+// withChange converts s into the status of a rack with a membership or network change in progress.
+// The pending sleds and the problems move into Change, and the trust quorum fields are dropped.
+func (s Status) withChange(r *Record) Status {
 	c := &wire.RackChange{
-		Kind: r.Change.Kind, State: string(r.State), Generation: s.Generation, Members: r.Peers, Missing: present(s.Missing),
+		Kind: r.Change.Kind, State: string(r.State), Generation: s.Generation, Members: r.Peers, Missing: nonNil(s.Missing),
 		Problems: []wire.SledProblem{},
 	}
 	for _, p := range r.Problems {
 		c.Problems = append(c.Problems, wire.SledProblem(p))
 	}
-	if back := r.returning(); len(back) > 0 {
-		c.Missing = back
+	if rejoining := r.rejoiningPeers(); len(rejoining) > 0 {
+		c.Missing = rejoining
 	}
 	if t := r.trial(); t != nil {
 		c.ConfirmBefore = &t.Before
@@ -129,30 +135,31 @@ func (s Status) ofChange(r *Record) Status {
 	}
 }
 
-// Say adds to a status what stands against sleds.
+// Say adds the given problem to the status for each of the sleds.
 func (s *Status) Say(sleds []wire.Baseboard, problem string) {
 	if len(sleds) > 0 {
-		s.Problems = slices.Concat(s.Problems, against(sleds, "%s", problem))
+		s.Problems = slices.Concat(s.Problems, problemForEach(sleds, "%s", problem))
 	}
 }
 
-// message is what stands against the rack as a whole. A reset that sleds have not answered leaves it as it was, and at a stand.
+// message returns the problem of the rack as a whole, or "". An unfinished reset takes precedence,
+// because it halts the rack without changing its state.
 func (r *Record) message() string {
 	if r.Resetting {
-		return "the rack is being reset; repeat the reset until it is done, with force to leave sleds that do not answer"
+		return "the rack is being reset; repeat the reset until it is done, with force to skip sleds that do not respond"
 	}
 	return r.Message
 }
 
-// present is never null in JSON.
-func present(b []wire.Baseboard) []wire.Baseboard {
+// nonNil returns b, or an empty slice if b is nil, so that the JSON value is never null.
+func nonNil(b []wire.Baseboard) []wire.Baseboard {
 	if b == nil {
 		return []wire.Baseboard{}
 	}
 	return b
 }
 
-// Operation tells which operation a rack is in.
+// Operation returns the reply of join.operation, a coarse summary of the join or initialization.
 func Operation(r *Record) wire.RackOperation {
 	o := wire.RackOperation{ID: r.ID, Message: r.message()}
 	switch {
@@ -174,18 +181,20 @@ func Operation(r *Record) wire.RackOperation {
 	return o
 }
 
-// Unfinished is what is said of a completion that takes longer than its caller waits, with what holds it up.
+// Unfinished returns the error for a complete request that timed out while waiting for the join.
+// The error names the first sled that blocks the join, if any.
 func (r *Record) Unfinished() error {
-	e := wire.Errorf(wire.DeadlineExceeded, "completion is recorded, the join is not done yet; ask again")
+	e := wire.Errorf(wire.DeadlineExceeded, "completion is recorded, but the join is not done yet; retry the request")
 	if len(r.Problems) > 0 {
 		p := r.Problems[0]
-		e = wire.Errorf(wire.DeadlineExceeded, "completion is recorded, the join is held up by %s: %s", p.Baseboard, p.Problem).
+		e = wire.Errorf(wire.DeadlineExceeded, "completion is recorded, but the join is blocked by %s: %s", p.Baseboard, p.Problem).
 			With("problems", r.Problems)
 	}
 	return e.With("outcome", wire.Recorded)
 }
 
-// SledState is how far a sled is, by what it says of itself. It is a member only once it has committed.
+// SledState derives the state that join.sleds lists from a sled's identity. A sled counts as a
+// member only once it has committed an epoch.
 func SledState(id wire.Identity) string {
 	switch {
 	case id.Started:

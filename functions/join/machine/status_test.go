@@ -13,8 +13,8 @@ import (
 	"muster/wire"
 )
 
-// schema is what of OpenAPI stands in testdata/join_state.json: the reference's MultirackJoinServiceState and what belongs to
-// it, without its comments.
+// schema is the subset of an OpenAPI schema that testdata/join_state.json uses. That file holds
+// MultirackJoinServiceState and its dependencies from the reference API, without descriptions.
 type schema struct {
 	Ref        string            `json:"$ref"`
 	Type       string            `json:"type"`
@@ -41,8 +41,8 @@ func readSchemas(t *testing.T) (all schemas) {
 	return all
 }
 
-// check returns what is wrong with v. Schemas that are not there are texts or, as the contract has it for a configuration's
-// members, pairs.
+// check validates v against s and returns the violations. A referenced schema that is missing
+// counts as a string, except ConfigurationMember, which is a two-element array.
 func (all schemas) check(at string, s schema, v any) []string {
 	wrong := func(format string, args ...any) []string {
 		return []string{at + ": " + fmt.Sprintf(format, args...)}
@@ -117,7 +117,7 @@ func (all schemas) check(at string, s schema, v any) []string {
 	return problems
 }
 
-// asJSON is a status as an operator gets it.
+// asJSON returns the record's status as a client decodes it.
 func asJSON(t *testing.T, r *Record) map[string]any {
 	t.Helper()
 	b, err := json.Marshal(Describe("r1", r))
@@ -171,14 +171,14 @@ func TestStatus_IsTheReferencesForEveryState(t *testing.T) {
 	}
 }
 
-// statuses are records of every state, among them an epoch that follows a committed one.
+// statuses returns records in every state, including an epoch that follows a committed one.
 func statuses(t *testing.T) (all []*Record) {
 	for _, s := range situations {
-		w := worldOf(t, "a", "b", "c", "d")
-		s.get(w)
+		w := simulationOf(t, "a", "b", "c", "d")
+		s.setUp(w)
 		all = append(all, w.rec)
 	}
-	w := worldOf(t, "a", "b", "c", "d")
+	w := simulationOf(t, "a", "b", "c", "d")
 	w.join("a", "b", "c")
 	w.until(Committing)
 	w.silence("c")
@@ -217,8 +217,8 @@ func TestStatus_MembersByState(t *testing.T) {
 		if want[s.name] == "" {
 			continue
 		}
-		w := worldOf(t, "a", "b", "c", "d")
-		s.get(w)
+		w := simulationOf(t, "a", "b", "c", "d")
+		s.setUp(w)
 		names := strings.Fields(want[s.name])
 		slices.Sort(names)
 		if got := slices.Sorted(maps.Keys(asJSON(t, w.rec))); !slices.Equal(got, names) {
@@ -229,7 +229,7 @@ func TestStatus_MembersByState(t *testing.T) {
 
 // An error of a sled's agent is shown until it has started, and beside it who has.
 func TestStatus_LastErrorUntilStarted(t *testing.T) {
-	w := worldOf(t, "a", "b", "c")
+	w := simulationOf(t, "a", "b", "c")
 	w.join("a", "b", "c")
 	w.until(StartingAgents)
 	w.sleds[sledNamed("b")].broken[wire.SledStart] = 1
@@ -261,15 +261,15 @@ func TestOperation_OfEverySituation(t *testing.T) {
 		"completed":                   {Status: "multirack_join_completed", ID: "1"},
 		"failed":                      {Status: "multirack_join_failed", ID: "1", Message: "no room"},
 		"wrong size": {Status: "multirack_join_in_progress", ID: "1", Step: "invalid_membership_size",
-			Message: "2 sleds cannot form a trust quorum, it takes 3 to 32; send start again with the right ones"},
+			Message: "2 sleds cannot form a trust quorum, which needs 3 to 32; send start again with the right sleds"},
 		"initialize requested": {Status: "initializing", ID: "1", Step: "requested"},
 		"initialize preparing": {Status: "initializing", ID: "1", Step: "trust_quorum_preparing"},
 		"initialized":          {Status: "initialized", ID: "1"},
 		"initialize failed":    {Status: "initialization_failed", ID: "1", Message: "no room"},
 	}
 	for _, s := range situations {
-		if w, ok := worldOf(t, "a", "b", "c", "d"), want[s.name].Status != ""; ok {
-			s.get(w)
+		if w, ok := simulationOf(t, "a", "b", "c", "d"), want[s.name].Status != ""; ok {
+			s.setUp(w)
 			if got := Operation(w.rec); got != want[s.name] {
 				t.Errorf("%s: %+v", s.name, got)
 			}

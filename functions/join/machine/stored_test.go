@@ -18,8 +18,8 @@ import (
 func TestRecord_Property_NoneThatIsReadPanics(t *testing.T) {
 	var stored [][]byte
 	for _, s := range situations {
-		w := worldOf(t, "a", "b", "c", "d")
-		s.get(w)
+		w := simulationOf(t, "a", "b", "c", "d")
+		s.setUp(w)
 		if w.rec.Exists() {
 			stored = append(stored, encodeRecord(w.rec))
 		}
@@ -62,7 +62,8 @@ func FuzzRecord_NoneThatIsReadPanics(f *testing.F) {
 	})
 }
 
-// tryRecord does with a stored value all that is done with one; nil if it cannot be read.
+// tryRecord decodes a stored value and runs the state machine's operations on it. It returns nil if
+// the value cannot be decoded.
 func tryRecord(value []byte, answers func(Ask) Answer) *Record {
 	r, err := decodeRecord(value)
 	if err != nil {
@@ -72,7 +73,7 @@ func tryRecord(value []byte, answers func(Ask) Answer) *Record {
 	Describe("r1", r)
 	Operation(r)
 	ids := make([]string, len(r.Peers))
-	for _, age := range []time.Duration{0, coordinatorSilence} {
+	for _, age := range []time.Duration{0, coordinatorTimeout} {
 		var got []Answer
 		for _, a := range Plan(r, age) {
 			got = append(got, answers(a))
@@ -85,15 +86,15 @@ func tryRecord(value []byte, answers func(Ask) Answer) *Record {
 	}
 	for _, j := range []*wire.JoinRequest{joinOf(1, "a", "b", "c"), joinOf(1, "b", "c", "d")} {
 		for _, kind := range []string{ByJoin, ByInitialize} {
-			_, _ = begin(r.Clone(), kind, j, 7, Fresh{})
-			_, _ = begin(r.Clone(), kind, j, 0, Fresh{})
+			_, _ = startOrCorrect(r.Clone(), kind, j, 7, Fresh{})
+			_, _ = startOrCorrect(r.Clone(), kind, j, 0, Fresh{})
 		}
 	}
 	_, _, _, _ = Complete(r.Clone())
 	return r
 }
 
-// drawAnswer is any that a sled may give.
+// drawAnswer draws a random reply to a request.
 func drawAnswer(t *rapid.T, a Ask) Answer {
 	out := Answer{From: a.To, Op: a.Op}
 	switch rapid.IntRange(0, 3).Draw(t, "answer") {

@@ -14,58 +14,61 @@ import (
 	"muster/wire"
 )
 
-var updateStories = flag.Bool("update-stories", false, "write what happens into testdata/*.txt")
+var updateStories = flag.Bool("update-stories", false, "rewrite testdata/*.txt with the actual results")
 
-// Stories are told in testdata/*.txt: a line is what somebody does, and after the arrow what comes of it. Sleds go by their
-// serial numbers. A line without an arrow comes to nothing that shows.
+// TestStories runs the scripts ("stories") in testdata/*.txt against a simulated rack. Each line is
+// a command, followed by " -> " and its expected output, if it has any. Sleds (servers) are named
+// by serial number.
 //
-//	sleds a b c              there are these sleds
-//	start peers=a,b config=1 an operator asks to start; what is left out is as accepted. config=2 is another network
-//	initialize …             as start
-//	complete                 an operator completes: the generation, "waits", or the code of the refusal
-//	status, operation        what an operator sees
-//	reset [force]            an operator resets
-//	step [2]                 a driver (1 or 2) makes a step: what it asks of whom, and the state that follows
-//	run                      a driver goes on until nothing changes: the states that it goes through
-//	look 1, write 1          the two halves of a step, with "deliver [a]" between them, to all or only to and from a
-//	lose                     what is under way is lost
-//	work                     coordinators make configurations and send prepares; steps do that by themselves
-//	silent a, back a         a sled does not answer; it does again
-//	restart a                a sled forgets whose acks it had as a coordinator
-//	wipe a, foreign a        a sled loses its store; a sled belongs to another rack
-//	break a start 3          the next three starts of a sled fail
-//	pass 5s                  time goes on; a step takes a second, a run as long as the driver's pace
-//	show                     what the sleds are: free, prepared, member, started, with epoch and network generation
-//	writes                   how often the record was written since the last time
-//	members a,b,d            an operator names the members of a rack that has joined
-//	configure 2 5m           … puts network config 2 on trial; "confirm 3" keeps generation 3
-//	announce a, old a        a replica hears a sled; a sled is of the first release
-//	subnets                  which each member has
+//	sleds a b c              create these sleds
+//	start peers=a,b config=1 send start; omitted arguments keep their accepted value
+//	initialize …             send initialize, with the arguments of start
+//	complete                 send complete; prints the generation, "waits", or the error code
+//	status, operation        print the reply of that op
+//	reset [force]            send reset
+//	step [2]                 run one step of driver 1 or 2; prints its requests and the new state
+//	run                      run steps until nothing changes; prints the states passed
+//	look 1, write 1          run the first (send) or second (store) half of a step
+//	deliver [a]              deliver the messages in flight, or only those to and from sled a
+//	lose                     drop the messages in flight
+//	work                     let coordinators send their prepares; step does this implicitly
+//	silent a, back a         make a sled stop or resume replying
+//	restart a                restart a sled, which drops the acks it collected as coordinator
+//	wipe a, foreign a        erase a sled's state; assign a sled to another rack
+//	break a start 3          make the sled's next three start requests fail
+//	pass 5s                  advance the clock; step advances it by 1 s, and run by Pace
+//	show                     print each sled's state, epoch and network generation
+//	writes                   print the number of record writes since the last writes command
+//	members a,b,d            set the members of a joined rack
+//	configure 2 5m           put network config 2 on trial for 5 minutes
+//	confirm 3                confirm generation 3
+//	announce a, old a        process a sled's announcement; make a sled run an older release
+//	subnets                  print each member's subnet number
 func TestStories(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no stories: %v", err)
 	}
 	for _, file := range files {
-		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) { tell(t, file) })
+		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) { runStory(t, file) })
 	}
 }
 
-func tell(t *testing.T, file string) {
+func runStory(t *testing.T, file string) {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &story{world: newWorld(t)}
+	s := &story{simulation: newSimulation(t)}
 	var out strings.Builder
 	for i, line := range strings.Split(strings.TrimSuffix(string(text), "\n"), "\n") {
-		does, want, _ := strings.Cut(line, " -> ")
-		if words := strings.Fields(does); len(words) > 0 && words[0] != "#" {
+		command, want, _ := strings.Cut(line, " -> ")
+		if words := strings.Fields(command); len(words) > 0 && words[0] != "#" {
 			got := s.do(words[0], words[1:])
 			if got != want && !*updateStories {
-				t.Errorf("%s:%d: %s\n got %s\nwant %s", file, i+1, does, got, want)
+				t.Errorf("%s:%d: %s\n got %s\nwant %s", file, i+1, command, got, want)
 			}
-			if line = does; got != "" {
+			if line = command; got != "" {
 				line += " -> " + got
 			}
 		}
@@ -81,18 +84,18 @@ func tell(t *testing.T, file string) {
 	}
 }
 
-// story is a world and those who act in it.
+// story executes script commands on a simulation.
 type story struct {
-	*world
-	counted int // writes that were shown
+	*simulation
+	counted int // number of writes at the last writes command
 }
 
-func (s *story) do(what string, args []string) string {
+func (s *story) do(command string, args []string) string {
 	first := ""
 	if len(args) > 0 {
 		first = args[0]
 	}
-	switch what {
+	switch command {
 	case "sleds":
 		for _, b := range sledsNamed(strings.Join(args, ",")) {
 			s.sleds[b] = newModelSled(b)
@@ -103,7 +106,8 @@ func (s *story) do(what string, args []string) string {
 		return s.start(ByInitialize, args)
 	case "complete":
 		generation, done, err := s.complete()
-		if r := s.rec; err == nil && !done && r.State == ConfiguringNetwork && r.Written == r.Accepted { // all had it: they are asked once more
+		// run the two verification rounds
+		if r := s.rec; err == nil && !done && r.State == ConfiguringNetwork && r.Written == r.Accepted {
 			s.step(1)
 			s.step(1)
 			generation, done, err = s.complete()
@@ -133,29 +137,29 @@ func (s *story) do(what string, args []string) string {
 	case "step":
 		s.coordinateAll()
 		s.deliverAll()
-		out := s.lookOf(numeral(first))
+		out := s.sendAndPrint(numeral(first))
 		s.deliverAll()
 		s.now = s.now.Add(time.Second)
-		return out + s.writeOf(numeral(first))
+		return out + s.writeAndPrint(numeral(first))
 	case "run":
 		return s.run()
 	case "look":
-		return s.lookOf(numeral(first))
+		return s.sendAndPrint(numeral(first))
 	case "write":
-		return strings.TrimPrefix(s.writeOf(numeral(first)), ": ")
+		return strings.TrimPrefix(s.writeAndPrint(numeral(first)), ": ")
 	case "deliver":
 		s.deliverTo(first)
 	case "lose":
-		s.mail = nil
+		s.inFlight = nil
 	case "work":
 		s.coordinateAll()
 	case "silent", "back":
-		s.named(first).silent = what == "silent"
+		s.named(first).silent = command == "silent"
 	case "restart":
 		s.named(first).restart()
 	case "wipe":
 		s.named(first).wipe()
-		s.lose(sledNamed(first))
+		s.recordLoss(sledNamed(first))
 	case "foreign":
 		s.named(first).rackID = "rack-of-others"
 	case "break":
@@ -173,12 +177,12 @@ func (s *story) do(what string, args []string) string {
 		s.counted = s.writes
 		return strconv.Itoa(n)
 	default:
-		return s.doChange(what, args)
+		return s.doChange(command, args)
 	}
 	return ""
 }
 
-// numeral reads a number; 1 if there is none.
+// numeral parses an integer, and returns 1 if s is not one.
 func numeral(s string) int {
 	if n, err := strconv.Atoi(s); err == nil {
 		return n
@@ -194,7 +198,7 @@ func (s *story) named(name string) *modelSled {
 	return sled
 }
 
-// sledsNamed reads a,b,c and s01..s33.
+// sledsNamed parses a list such as "a,b,c", in which an element may be a range such as "s01..s33".
 func sledsNamed(list string) []wire.Baseboard {
 	all := []wire.Baseboard{}
 	for name := range strings.SplitSeq(list, ",") {
@@ -230,7 +234,7 @@ func (s *story) start(kind string, args []string) string {
 			join.RackNetworkConfig = configNumber(numeral(value))
 		}
 	}
-	out, changed, err := s.begin(s.ask(kind, join))
+	out, changed, err := s.begin(s.stage(kind, join))
 	switch {
 	case err != nil:
 		return code(err)
@@ -240,7 +244,7 @@ func (s *story) start(kind string, args []string) string {
 	return fmt.Sprintf("id=%s gen=%d unchanged", out.ID, out.Generation)
 }
 
-// status is what join.status says, in short.
+// status returns a one-line summary of the reply of join.status.
 func (s *story) status() string {
 	st := Describe("r1", s.rec)
 	out := []string{string(st.State)}
@@ -281,9 +285,9 @@ func (s *story) status() string {
 	return strings.Join(out, " ")
 }
 
-// lookOf tells what a driver asks.
-func (s *story) lookOf(driver int) string {
-	s.look(driver, s.rec)
+// sendAndPrint runs the first half of a driver's step and describes its requests.
+func (s *story) sendAndPrint(driver int) string {
+	s.sendRequests(driver, s.rec)
 	asks := s.rounds[driver].asks
 	if len(asks) == 0 {
 		return "nothing to do"
@@ -299,8 +303,8 @@ func (s *story) lookOf(driver int) string {
 	return strings.Join(out, ", ")
 }
 
-// writeOf tells the state after a driver's write, and the epoch while there is no configuration of it.
-func (s *story) writeOf(driver int) string {
+// writeAndPrint runs the second half of a driver's step and describes the resulting state.
+func (s *story) writeAndPrint(driver int) string {
 	if len(s.rounds[driver].asks) == 0 {
 		delete(s.rounds, driver)
 		return ""
@@ -323,7 +327,7 @@ func (s *story) run() string {
 		if len(Plan(s.rec, 0)) == 0 {
 			break
 		}
-		s.look(1, s.rec)
+		s.sendRequests(1, s.rec)
 		s.deliverAll()
 		if r := s.rounds[1]; s.write(1) {
 			same = 0
@@ -342,10 +346,10 @@ func (s *story) run() string {
 	return strings.Join(states, " ")
 }
 
-// deliverTo delivers what is under way to a sled and back; to all if name is empty.
+// deliverTo delivers the messages to and from the named sled, or all messages if name is empty.
 func (s *story) deliverTo(name string) {
-	for i := 0; i < len(s.mail); {
-		if l := s.mail[i]; name == "" || l.to.SerialNumber == name {
+	for i := 0; i < len(s.inFlight); {
+		if l := s.inFlight[i]; name == "" || l.to.SerialNumber == name {
 			s.deliver(s.take(i))
 			continue
 		}

@@ -19,7 +19,7 @@ func TestLoss_OfAnySledsAtAnyStep(t *testing.T) {
 	for at := range steps {
 		for who := 1; who < 1<<3; who++ {
 			for _, early := range []bool{true, false} {
-				w := worldOf(t, "a", "b", "c")
+				w := simulationOf(t, "a", "b", "c")
 				w.join("a", "b", "c")
 				if early {
 					_, _, _ = w.complete()
@@ -31,7 +31,7 @@ func TestLoss_OfAnySledsAtAnyStep(t *testing.T) {
 				for i, b := range w.boards() {
 					if who&(1<<i) != 0 {
 						w.sleds[b].wipe()
-						w.lose(b)
+						w.recordLoss(b)
 						lost = append(lost, b)
 					}
 				}
@@ -55,7 +55,7 @@ func TestLoss_OfAnySledsAtAnyStep(t *testing.T) {
 				case was == Completed: // before the loss
 				case w.rec.State == Completed && whole:
 					healed++
-				case w.rec.State != Completed && slices.ContainsFunc(lost, func(b wire.Baseboard) bool { return named(w.rec.Problems, b) }):
+				case w.rec.State != Completed && slices.ContainsFunc(lost, func(b wire.Baseboard) bool { return hasProblem(w.rec.Problems, b) }):
 					stuck++
 				default:
 					t.Errorf("%s: whole %t\n%s", name, whole, encodeRecord(w.rec))
@@ -76,12 +76,12 @@ func TestComplete_WithoutASledThatIsAway(t *testing.T) {
 		age              time.Duration
 		want             State
 	}{
-		{"for a moment", "c", "", awayAfter - 1, ConfiguringNetwork},
-		{"for long", "c", "", awayAfter, Completed},
-		{"without its store", "c", "c", awayAfter, ConfiguringNetwork},
-		{"with another", "b,c", "", awayAfter, ConfiguringNetwork},
+		{"for a moment", "c", "", silentSledTimeout - 1, ConfiguringNetwork},
+		{"for long", "c", "", silentSledTimeout, Completed},
+		{"without its store", "c", "c", silentSledTimeout, ConfiguringNetwork},
+		{"with another", "b,c", "", silentSledTimeout, ConfiguringNetwork},
 	} {
-		w := worldOf(t, "a", "b", "c")
+		w := simulationOf(t, "a", "b", "c")
 		w.join("a", "b", "c")
 		w.until(AwaitingCompletion)
 		if _, _, err := w.complete(); err != nil {
@@ -126,14 +126,14 @@ func TestOthers_TwoRacksAgreeOnWhoHasASled(t *testing.T) {
 	}
 	for i, one := range racks {
 		for _, other := range racks[i+1:] {
-			first := othersOf(one, []Rival{other}, Answer{From: b}).First != ""
-			second := othersOf(other, []Rival{one}, Answer{From: b}).First != ""
+			first := findOtherRacks(one, []Rival{other}, Answer{From: b}).First != ""
+			second := findOtherRacks(other, []Rival{one}, Answer{From: b}).First != ""
 			if first == second {
 				t.Errorf("%s and %s: %t, %t", one.Name, other.Name, first, second)
 			}
 		}
 	}
-	if got := othersOf(racks[0], racks[1:], Answer{From: sledNamed("b")}); got != (others{}) {
+	if got := findOtherRacks(racks[0], racks[1:], Answer{From: sledNamed("b")}); got != (otherRacks{}) {
 		t.Errorf("of a sled that nobody names: %+v", got)
 	}
 }
@@ -142,20 +142,20 @@ func TestOthers_TwoRacksAgreeOnWhoHasASled(t *testing.T) {
 func TestChoose_TakesNoSledOfAnother(t *testing.T) {
 	for name, id := range map[string]*wire.Identity{"free": {}, "silent": nil} {
 		r := &Record{State: Starting, RackID: "r", Peers: sledsNamed("a,b,c")}
-		answers := []Answer{{From: sledNamed("a"), Op: wire.SledIdentity, Identity: id, Others: others{First: "r9"}}}
+		answers := []Answer{{From: sledNamed("a"), Op: wire.SledIdentity, Identity: id, Others: otherRacks{First: "r9"}}}
 		if id == nil {
 			answers[0].Silent, answers[0].Err = true, wire.Errorf(wire.Unavailable, "no answer")
 		}
 		for _, b := range sledsNamed("b,c") {
 			answers = append(answers, Answer{From: b, Op: wire.SledIdentity, Identity: &wire.Identity{}})
 		}
-		Absorb(r.Clone(), r, answers, time.Time{}, nil, problemAfter)
+		Absorb(r.Clone(), r, answers, time.Time{}, nil, newProblemDelay)
 		if r.State != Starting || len(r.Problems) != 1 || !strings.Contains(r.Problems[0].Problem, "rack r9") {
 			t.Errorf("%s: %s", name, encodeRecord(r))
 		}
 		own := "r"
-		answers[0] = Answer{From: sledNamed("a"), Op: wire.SledIdentity, Identity: &wire.Identity{RackID: &own}, Others: others{First: "r9"}}
-		if Absorb(r.Clone(), r, answers, time.Time{}, nil, problemAfter); r.State != Reconfiguring {
+		answers[0] = Answer{From: sledNamed("a"), Op: wire.SledIdentity, Identity: &wire.Identity{RackID: &own}, Others: otherRacks{First: "r9"}}
+		if Absorb(r.Clone(), r, answers, time.Time{}, nil, newProblemDelay); r.State != Reconfiguring {
 			t.Errorf("one that is ours already: %s", encodeRecord(r))
 		}
 	}
@@ -165,7 +165,7 @@ func TestChoose_TakesNoSledOfAnother(t *testing.T) {
 func TestForeign_AdvisesNoCommandOfASleds(t *testing.T) {
 	evil := "x'; reboot; '"
 	for id, command := range map[string]bool{"9bb7e0c4-0000": true, evil: false} {
-		p := foreignTo(Answer{From: sledNamed("a"), Identity: &wire.Identity{RackID: &id}})
+		p := otherRackProblem(Answer{From: sledNamed("a"), Identity: &wire.Identity{RackID: &id}})
 		if got := strings.Contains(p.Problem, `muster call sled.913-0000019.a.reset '{"rack_id":"`+id+`"}'`); got != command {
 			t.Errorf("%q: %s", id, p.Problem)
 		}
@@ -180,7 +180,7 @@ func TestStatus_SaysWhatALossMeans(t *testing.T) {
 	r := &Record{RackID: "r", State: Completed, LastCommitted: new(uint64(2)), Epoch: 2, Peers: sledsNamed("a,b,c,d,e,f"), Sleds: []Sled{{}}}
 	s := Describe("r1", r)
 	s.Lose(r, sledsNamed("b,e"))
-	if len(s.Problems) != 2 || !strings.Contains(s.Problems[0].Problem, "4 sleds have theirs and it takes 4: the secret can still be recovered") {
+	if len(s.Problems) != 2 || !strings.Contains(s.Problems[0].Problem, "4 sleds still have a share and 4 are needed: the secret can still be recovered") {
 		t.Errorf("%+v", s.Problems)
 	}
 	s.Lose(r, sledsNamed("a,b,e"))

@@ -10,16 +10,16 @@ import (
 	"muster/wire"
 )
 
-// faults are what may keep a sled from doing as it is asked, for good. Some have none.
+// faults are the permanent faults that a sled can be given. The first two entries inject none.
 var faults = []func(*modelSled){
 	func(*modelSled) {}, func(*modelSled) {}, func(s *modelSled) { s.silent = true }, (*modelSled).wipe,
 	func(s *modelSled) { s.wipe(); s.rackID = "rack-of-others" },
 	func(s *modelSled) { s.committed += 3 },
-	never(wire.SledIdentity), never(wire.SledReconfigure), never(wire.SledPrepare), never(wire.SledCommit), never(wire.SledStart),
-	never(wire.SledNetwork),
+	alwaysFail(wire.SledIdentity), alwaysFail(wire.SledReconfigure), alwaysFail(wire.SledPrepare), alwaysFail(wire.SledCommit), alwaysFail(wire.SledStart),
+	alwaysFail(wire.SledNetwork),
 }
 
-func never(op string) func(*modelSled) { return func(s *modelSled) { s.broken[op] = 1 << 30 } }
+func alwaysFail(op string) func(*modelSled) { return func(s *modelSled) { s.broken[op] = 1 << 30 } }
 
 // Whatever has happened and whatever faults stay: a rack gets to its end, or its status says what keeps it from there.
 func TestMachine_Property_ARackThatStandsStillSaysWhy(t *testing.T) {
@@ -27,14 +27,14 @@ func TestMachine_Property_ARackThatStandsStillSaysWhy(t *testing.T) {
 	stood := map[State]int{}
 	rapid.Check(t, func(rt *rapid.T) {
 		c := profiles[rapid.IntRange(0, len(profiles)-1).Draw(rt, "profile")].chaos
-		c.stir(rt)
+		c.runRandomEvents(rt)
 		for _, b := range c.all {
 			s := c.sleds[b]
 			s.silent, s.broken = false, map[string]int{}
 			faults[rapid.IntRange(0, len(faults)-1).Draw(rt, "fault")](s)
-			c.lose(b) // it may be
+			c.recordLoss(b) // it may be
 		}
-		c.rounds, c.mail = map[int]*round{}, nil
+		c.rounds, c.inFlight = map[int]*round{}, nil
 		if !c.rec.Exists() {
 			return
 		}

@@ -25,13 +25,13 @@ func TestAbsorb_WritesProblemsNowAndThen(t *testing.T) {
 		written bool
 	}{
 		{0, []Answer{fails(a)}, false},
-		{problemAfter - 1, []Answer{fails(a)}, false},
-		{problemAfter, []Answer{fails(a)}, true},
-		{problemAfter, []Answer{fails(a)}, false},          // other words
-		{0, []Answer{fails(a), fails(b)}, false},           // another sled, too
-		{problemAfter, []Answer{fails(a), fails(b)}, true}, //
-		{restateAfter - 1, []Answer{fails(b), fails(a)}, false},
-		{restateAfter, []Answer{fails(a), fails(b)}, true},
+		{newProblemDelay - 1, []Answer{fails(a)}, false},
+		{newProblemDelay, []Answer{fails(a)}, true},
+		{newProblemDelay, []Answer{fails(a)}, false},          // other words
+		{0, []Answer{fails(a), fails(b)}, false},              // another sled, too
+		{newProblemDelay, []Answer{fails(a), fails(b)}, true}, //
+		{problemTextDelay - 1, []Answer{fails(b), fails(a)}, false},
+		{problemTextDelay, []Answer{fails(a), fails(b)}, true},
 		{0, []Answer{fails(a), fails(b), acks(c)}, true}, // progress
 		{0, []Answer{fails(a), acks(b)}, true},
 	} {
@@ -46,7 +46,8 @@ func TestAbsorb_WritesProblemsNowAndThen(t *testing.T) {
 	}
 }
 
-// clocks are what a clock may show of the time that passes, and those of the replicas that look in turn.
+// clocks maps elapsed time to wall-clock readings, including clocks that jump or differ between
+// replicas.
 var clocks = map[string]func(d time.Duration) time.Time{
 	"right":     func(d time.Duration) time.Time { return time.Unix(1000, 0).Add(d) },
 	"set back":  func(d time.Duration) time.Time { return time.Unix(1000, 0).Add(-d * 3600) },
@@ -79,16 +80,16 @@ func TestAbsorb_ReplacesACoordinatorThatIsOfNoUse(t *testing.T) {
 				x.answer.From, x.answer.Op = peers[0], cmp.Or(x.answer.Op, wire.SledCoordinatorStatus)
 				r := &Record{State: Reconfiguring, RackID: "r", Epoch: 2, Peers: peers, Coordinator: &peers[0], Told: true}
 				replaced := time.Duration(-1)
-				for d := time.Duration(0); d < 2*coordinatorSilence && replaced < 0; d += time.Second {
+				for d := time.Duration(0); d < 2*coordinatorTimeout && replaced < 0; d += time.Second {
 					Absorb(r.Clone(), r, []Answer{x.answer}, clock(d), nil, d)
 					if r.State == Starting {
 						replaced = d
 					}
 				}
-				if x.replaced != (replaced == coordinatorSilence) || !x.replaced && replaced >= 0 {
+				if x.replaced != (replaced == coordinatorTimeout) || !x.replaced && replaced >= 0 {
 					t.Errorf("replaced after %v: %s", replaced, encodeRecord(r))
 				}
-				if r.refused() {
+				if r.coordinatorRejected() {
 					t.Error("it counts as refused at once")
 				}
 			})
@@ -101,7 +102,7 @@ func TestAbsorb_NoEpochIsLeft(t *testing.T) {
 	a := wire.Baseboard{PartNumber: "p", SerialNumber: "a"}
 	r := &Record{State: Starting, RackID: "r", Peers: []wire.Baseboard{a}}
 	id := &wire.Identity{Baseboard: a, RackID: new("r"), PreparedEpoch: new(uint64(quorum.MaxEpoch))}
-	Absorb(r.Clone(), r, []Answer{{From: a, Op: wire.SledIdentity, Identity: id}}, time.Time{}, nil, problemAfter)
+	Absorb(r.Clone(), r, []Answer{{From: a, Op: wire.SledIdentity, Identity: id}}, time.Time{}, nil, newProblemDelay)
 	if r.State != Starting || len(r.Problems) != 1 {
 		t.Errorf("it does not say why it stands still: %s", encodeRecord(r))
 	}

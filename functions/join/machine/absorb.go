@@ -1,0 +1,228 @@
+package machine
+
+import (
+	"slices"
+	"time"
+
+	"muster/wire"
+)
+
+// Absorb applies the replies of a rack's sleds (servers) to its record r, advances the state, and
+// reports whether r changed. The replies belong to the requests that Plan returned for base. r may
+// be newer than base: concurrent changes are preserved, and obsolete replies are ignored.
+//
+// The peers are the desired members. They first set up a shared secret: one peer, the coordinator,
+// sends each a key share (prepare), and all then commit. Each such attempt is an epoch. The peers
+// then start their agents and write the network config. r.Change is set when a rack that has already
+// joined repeats these steps to change its members or its network.
+//
+// In state Committing, ids must hold one unused sled ID per peer. age is how long the same requests
+// have been retried without a change to the record.
+func Absorb(base, r *Record, answers []Answer, now time.Time, ids []string, age time.Duration) bool {
+	before := r.Clone()
+	if r.Resetting || r.RackID != base.RackID || r.Epoch != base.Epoch || !slices.Equal(r.Peers, base.Peers) {
+		return false
+	}
+	// Ignore the replies if a change has begun, was replaced or has advanced since base.
+	if r.Turn != base.Turn || base.Change != nil && r.State != base.State {
+		return false
+	}
+	if r.Expire(now) { // an unconfirmed network config timed out
+		return true
+	}
+	answers, problems, mayChoose := r.applyDismissReplies(answers)
+	for _, a := range answers {
+		// Two kinds of failed identity request are reported elsewhere: by prepareProblems in state
+		// Preparing, and by chooseCoordinator if another rack has claimed the sled.
+		if a.Err != nil && (a.Op != wire.SledIdentity || base.State != Preparing && a.Others.First == "") {
+			problems = append(problems, sledProblem{a.From, clipError(a.Err)})
+		}
+	}
+	switch r.State {
+	case Requested, Starting:
+		r.State = Starting
+		if mayChoose {
+			problems = append(problems, r.chooseCoordinator(answers)...)
+		}
+	case Reconfiguring, Preparing:
+		problems = append(problems, r.applyCoordinatorReply(answers, now, age)...)
+		if r.Change == nil || base.State == Preparing {
+			problems = append(problems, r.prepareProblems(answers)...)
+		}
+	case Committing:
+		r.applyCommitReplies(answers, ids)
+		if age >= lostShareDelay {
+			r.restartIfShareLost(answers)
+		}
+	case StartingAgents:
+		r.applyStartReplies(answers)
+	case ConfiguringNetwork, AwaitingConfirmation:
+		if r.Change != nil {
+			r.applyChangeNetworkReplies(answers, now)
+		} else if base.State == ConfiguringNetwork && base.Accepted == r.Accepted {
+			r.applyNetworkReplies(base, answers, age)
+		}
+	case AwaitingCompletion, Completed, Initialized, Failed, InvalidMembershipSize, Uninitialized:
+		return false
+	}
+	if r.State != before.State {
+		problems = nil // the problems belonged to the previous state
+	}
+	r.Problems = append(problems, r.coordinatorProblems(problems, answers)...)
+	if !shouldStore(before, r, age) {
+		*r = *before
+		return false
+	}
+	return true
+}
+
+// Thresholds for the age parameter of Absorb.
+const (
+	newProblemDelay  = 200 * time.Millisecond // before storing that the set of sleds with problems changed
+	problemTextDelay = 5 * time.Second        // before storing a change in only the text of a problem
+	lostShareDelay   = 3 * time.Second        // before treating a sled's key share as lost
+	ackProgressDelay = time.Second            // before storing partial prepare acks of a membership change
+)
+
+// shouldStore reports whether the difference between before and r justifies a new revision.
+// Progress is normally stored immediately, and problems only after a delay. Every revision triggers
+// a new round of requests, so without the delay a sled whose error text varies would cause a busy
+// loop.
+func shouldStore(before, r *Record, age time.Duration) bool {
+	switch {
+	case sameRecord(before, r):
+		return false
+	// During a membership change, batch prepare acks. Do not delay a new state, the coordinator's
+	// acceptance of the epoch (Told), or a change in its health.
+	case r.Change != nil && (r.State == Reconfiguring || r.State == Preparing) && age < ackProgressDelay &&
+		r.State == before.State && r.Told == before.Told && r.coordinatorSuspect() == before.coordinatorSuspect():
+		return false
+	case !sameRecord(before.withoutProblems(), r.withoutProblems()):
+		return true
+	case slices.Equal(before.sledsWithProblems(), r.sledsWithProblems()):
+		return age >= problemTextDelay
+	}
+	return age >= newProblemDelay
+}
+
+// withoutProblems returns a copy of r without per-sled problems and errors.
+func (r *Record) withoutProblems() *Record {
+	c := r.Clone()
+	c.Problems = nil
+	for i := range c.Sleds {
+		c.Sleds[i].LastError = ""
+	}
+	return c
+}
+
+// sledsWithProblems returns the sleds listed in r.Problems, sorted.
+func (r *Record) sledsWithProblems() []wire.Baseboard {
+	var all []wire.Baseboard
+	for _, p := range r.Problems {
+		all = append(all, p.Baseboard)
+	}
+	slices.SortFunc(all, wire.Baseboard.Compare)
+	return all
+}
+
+// mergeAcks combines the acks of earlier rounds with those of the current round. all reports
+// whether every peer acked in the current round, which is required to advance. If the peers have
+// all acked, but in different rounds, only the current round's acks are returned, so that the other
+// peers are listed as pending again.
+func (r *Record) mergeAcks(earlier, current []wire.Baseboard) (acked []wire.Baseboard, all bool) {
+	pending := subtract(r.Peers, current)
+	acked = subtract(r.Peers, subtract(pending, earlier))
+	if len(acked) == len(r.Peers) {
+		acked = subtract(r.Peers, pending)
+	}
+	return acked, len(pending) == 0
+}
+
+// collectAcks calls mergeAcks with the successful replies to op. It drops the earlier ack of any
+// sled that reports having lost its state.
+func (r *Record) collectAcks(earlier []wire.Baseboard, answers []Answer, op string) (acked []wire.Baseboard, all bool) {
+	var current, lost []wire.Baseboard
+	for _, a := range answers {
+		switch {
+		case a.Op != op:
+		case a.Err == nil:
+			current = append(current, a.From)
+		case a.reportsLostState():
+			lost = append(lost, a.From)
+		}
+	}
+	return r.mergeAcks(subtract(earlier, lost), current)
+}
+
+// applyCommitReplies records which peers committed the epoch. Once all have, it assigns each new
+// member a permanent ID from ids and a subnet.
+func (r *Record) applyCommitReplies(answers []Answer, ids []string) {
+	var all bool
+	if r.Committed, all = r.collectAcks(r.Committed, answers, wire.SledCommit); !all || len(ids) < len(r.Peers) {
+		return
+	}
+	r.markEpochCommitted()
+	r.State = StartingAgents
+	r.admitPeers(ids)
+}
+
+// restartIfShareLost starts a new epoch with the same peers if a peer lost its key share between
+// prepare and commit, because that peer can never commit the current epoch. Enough other peers must
+// have committed to keep the secret recoverable.
+func (r *Record) restartIfShareLost(answers []Answer) {
+	lost := func(a Answer) bool { return a.Op == wire.SledCommit && a.Err != nil && a.Err.Code == wire.NotPrepared }
+	if r.State != Committing || !r.canSupersedeEpoch() || !slices.ContainsFunc(answers, lost) {
+		return
+	}
+	previous := r.Coordinator
+	r.markEpochCommitted()
+	r.restartQuorum()
+	r.State, r.Coordinator = Starting, previous
+}
+
+// applyNetworkReplies records which peers wrote the network config during a join. The state
+// advances only after two consecutive rounds in which all peers ack, because a sled that replied
+// early in the first round may have lost its state while another was still writing. Again is set
+// during the second round. As an exception, sleds that wrote the config earlier and have long been
+// unresponsive may be skipped.
+func (r *Record) applyNetworkReplies(base *Record, answers []Answer, age time.Duration) {
+	network, all := r.collectAcks(r.Network, answers, wire.SledNetwork)
+	r.updateLost(answers)
+	switch {
+	case all && base.Again, age >= silentSledTimeout && r.canCompleteWithoutSilent(answers):
+		r.markNetworkWritten()
+	case all:
+		r.Network, r.Again = nil, true // clear the acks: older replicas contact only peers that are not in r.Network
+	default:
+		r.Network, r.Again = network, false
+	}
+}
+
+// applyStartReplies records which sled agents started and why the others did not, and advances the
+// state once all have started.
+func (r *Record) applyStartReplies(answers []Answer) {
+	all := true
+	for i := range r.Sleds {
+		s := &r.Sleds[i]
+		for _, a := range answers {
+			if a.From != s.Baseboard || a.Op != wire.SledStart {
+				continue
+			}
+			if a.Err == nil {
+				s.Started, s.LastError = true, ""
+				if c := r.Change; c != nil {
+					c.Started = union(c.Started, []wire.Baseboard{a.From})
+				}
+			} else {
+				s.LastError = clipError(a.Err)
+			}
+		}
+		all = all && r.agentStarted(*s)
+	}
+	if all {
+		r.State = ConfiguringNetwork
+	}
+}
+
+// sameRecord reports whether two records have the same encoding.
+func sameRecord(a, b *Record) bool { return string(encodeRecord(a)) == string(encodeRecord(b)) }

@@ -1,0 +1,85 @@
+package machine
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"muster/functions/join/quorum"
+	"muster/wire"
+)
+
+// This file handles sleds (servers) that are unresponsive or have lost their store, the on-disk
+// state that holds their share of the rack's secret. The shares are versioned by epoch, and a
+// threshold number of them is needed to recover the secret.
+
+// Whole reports whether a sled still belongs to this rack and has committed its last committed
+// epoch or a later one. r.LastCommitted must not be nil.
+func (r *Record) Whole(id *wire.Identity) bool {
+	return id.RackID != nil && *id.RackID == r.RackID && id.CommittedEpoch != nil && *id.CommittedEpoch >= *r.LastCommitted
+}
+
+// reportsLostState reports whether the reply shows that the sled no longer has this rack's state.
+func (a Answer) reportsLostState() bool {
+	return a.Err != nil && (a.Err.Code == wire.NotPrepared || a.Err.Code == wire.WrongRack)
+}
+
+// updateLost updates r.Lost from the replies. A sled that did not reply keeps its previous status.
+func (r *Record) updateLost(answers []Answer) {
+	for _, a := range answers {
+		if !a.Silent {
+			r.Lost = subtract(r.Lost, []wire.Baseboard{a.From})
+		}
+		if a.reportsLostState() {
+			r.Lost = append(r.Lost, a.From)
+		}
+	}
+}
+
+// silentSledTimeout is how long a join waits for unresponsive sleds before it may complete without
+// them. It is long enough for a restarting sled to come back and report any loss.
+const silentSledTimeout = 20 * time.Second
+
+// canCompleteWithoutSilent reports whether the final verification of a join may skip the sleds that
+// did not reply. That requires that all sleds wrote the accepted network config earlier, that none
+// has reported a loss or an error, and that the threshold plus a safety margin acked in this round.
+func (r *Record) canCompleteWithoutSilent(answers []Answer) bool {
+	if r.Written != r.Accepted {
+		return false
+	}
+	acked := 0
+	for _, a := range answers {
+		switch {
+		case a.Err == nil:
+			acked++
+		case !a.Silent || slices.Contains(r.Lost, a.From):
+			return false
+		}
+	}
+	return acked >= quorum.Threshold(len(r.Peers))+quorum.Tolerance(len(r.Peers))
+}
+
+// Lose marks the given sleds in the status as having lost their store. The problem text states
+// whether the rack's secret is still recoverable, and replaces any other problem of those sleds.
+func (s *Status) Lose(r *Record, lost []wire.Baseboard) {
+	if len(lost) == 0 {
+		return
+	}
+	remaining, need := len(r.Holders())-len(lost), quorum.Threshold(len(r.Holders()))
+	problem := fmt.Sprintf("has lost its store, including its share of the rack's secret; %d sleds still have a share and %d are needed: ", remaining, need)
+	switch {
+	case remaining >= need && r.Joined():
+		problem += "the secret can still be recovered. Replace the sled with join.members; any membership change that keeps the sled gives it a new share"
+	case remaining >= need:
+		problem += "the secret can still be recovered. Back up the data it protects before another share is lost, then reset the rack and start over"
+	default:
+		problem += "the secret is lost. Reset the rack and start over"
+	}
+	s.Problems = slices.DeleteFunc(slices.Clone(s.Problems), func(p sledProblem) bool { return slices.Contains(lost, p.Baseboard) })
+	s.Problems = append(s.Problems, problemForEach(lost, "%s", problem)...)
+	for i := range s.Sleds {
+		if line := &s.Sleds[i]; slices.Contains(lost, line.Baseboard) {
+			line.StartState = startState{"in_progress", "the sled has lost its store"}
+		}
+	}
+}

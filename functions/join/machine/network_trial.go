@@ -1,0 +1,172 @@
+package machine
+
+import (
+	"time"
+
+	"muster/wire"
+)
+
+// Trial is a network config applied on probation. Unless an operator confirms it in time, every
+// sled (server) of the rack rolls back on its own. Configs are identified by generation number, and
+// Record.Accepted remains the last confirmed generation during the trial.
+type Trial struct {
+	Generation uint64    `json:"generation"`
+	Since      time.Time `json:"since"`          // start of the trial
+	Before     time.Time `json:"confirm_before"` // deadline for the confirmation
+}
+
+// trial returns the trial in progress, or nil.
+func (r *Record) trial() *Trial {
+	if r.Change == nil {
+		return nil
+	}
+	return r.Change.Trial
+}
+
+// InForce returns the generation that the sleds should currently have.
+func (r *Record) InForce() uint64 {
+	if t := r.trial(); t != nil {
+		return t.Generation
+	}
+	return r.Accepted
+}
+
+// Highest returns the highest generation that was ever accepted or on trial.
+func (r *Record) Highest() uint64 { return max(r.Accepted, r.Tried) }
+
+// Astray reports whether a sled still has the config of a trial that has ended.
+func (r *Record) Astray(id *wire.Identity) bool {
+	return r.Change == nil && id.NetworkGeneration > r.Accepted && id.NetworkGeneration <= r.Tried
+}
+
+// Expire ends the trial if its deadline has passed. The sleds need no notification, because each
+// has its own timer.
+func (r *Record) Expire(now time.Time) (changed bool) {
+	t := r.trial()
+	if t == nil || now.Before(t.Before) {
+		return false
+	}
+	// Some sleds had not written the accepted config when the trial began.
+	if r.endChange(wire.OutcomeWentBack, t.Before); r.Written < r.Accepted {
+		r.beginNetworkChange(nil)
+	}
+	return true
+}
+
+// At returns the record as of now, with an overdue trial expired even if that is not stored yet. It
+// does not modify r, but may return r itself.
+func (r *Record) At(now time.Time) *Record {
+	if r.trial() != nil {
+		r = r.Clone()
+		r.Expire(now)
+	}
+	return r
+}
+
+// AtMost caps wait so that it ends at about the deadline of the trial, if there is one.
+func (r *Record) AtMost(wait time.Duration, now time.Time) time.Duration {
+	if t := r.trial(); t != nil {
+		return min(wait, max(t.Before.Sub(now), pollInitial))
+	}
+	return wait
+}
+
+// beginNetworkChange starts sending the config of t to all sleds, or the accepted config if t is
+// nil.
+func (r *Record) beginNetworkChange(t *Trial) {
+	r.beginChange(Change{Kind: wire.ChangeNetwork, Trial: t}, ConfiguringNetwork)
+}
+
+// Unconfigurable returns the reason why the rack currently accepts no network config, or nil.
+func (r *Record) Unconfigurable() error {
+	if err := r.Unchangeable(); err != nil || !r.isChanging(wire.ChangeMembers) {
+		return err
+	}
+	return wire.Errorf(wire.ChangeInProgress, "a membership change is in progress; the rack's status shows what it is waiting for")
+}
+
+// Configure applies the stored network config with the given generation, and reports whether r
+// changed. Generation 0 means the config that is in force in base, the snapshot against which the
+// request was evaluated. within is the duration of the trial; 0 confirms the config immediately.
+// Configure returns ErrMoved if base is outdated.
+func (r *Record) Configure(base *Record, generation uint64, within time.Duration, now time.Time) (bool, error) {
+	return r.applyRequest(now, func(r *Record) (bool, error) {
+		if err := r.Unconfigurable(); err != nil {
+			return false, err
+		}
+		switch {
+		case r.RackID != base.RackID || r.Epoch != base.Epoch || r.InForce() != base.InForce() || r.Highest() != base.Highest():
+			return false, ErrMoved
+		case generation == 0 && within == 0:
+			return r.Confirm(r.InForce(), now)
+		case generation == 0:
+			return false, nil
+		case within == 0:
+			r.Accepted = generation
+			r.beginNetworkChange(nil)
+		default:
+			r.Tried = generation
+			r.beginNetworkChange(&Trial{generation, now.UTC(), now.Add(within).UTC()})
+		}
+		return true, nil
+	})
+}
+
+// Confirm makes the generation on trial permanent, and reports whether r changed. Confirming the
+// accepted generation does nothing; any other generation is an error.
+func (r *Record) Confirm(generation uint64, now time.Time) (bool, error) {
+	return r.applyRequest(now, func(r *Record) (bool, error) {
+		reason := "is no longer on trial: it timed out or was replaced"
+		switch {
+		case generation == r.Accepted:
+			return false, nil
+		case generation == r.InForce():
+			r.Accepted = generation
+			r.beginNetworkChange(nil)
+			return true, nil
+		case generation > r.Highest():
+			reason = "was never on trial"
+		}
+		return false, wire.Errorf(wire.StaleGeneration, "generation %d %s; %d is in force", generation, reason, r.InForce()).With("generation", r.InForce())
+	})
+}
+
+// OnTrial is the template of a network request during a trial. The deadline is expressed in each
+// sled's own clock, so the sender reads that clock first and then calls For.
+type OnTrial struct {
+	wire.SledNetworkConfig
+
+	Back  wire.RackNetwork // the confirmed config to roll back to
+	trial Trial
+}
+
+const noRollbackText = "runs an older release that cannot roll back a trial"
+
+// For returns the request for the sled with the given identity. now must be taken after the sled
+// read its clock, so that the trial never ends later on the sled than in the record.
+func (t OnTrial) For(id *wire.Identity, now time.Time) (wire.SledNetworkConfig, *wire.Error) {
+	n := t.SledNetworkConfig
+	if id.Clock == nil {
+		return n, wire.Errorf(wire.InvalidRequest, "the sled %s; it will get the config once that is confirmed", noRollbackText)
+	}
+	until := *id.Clock
+	// Capped at the trial's length, in case this replica's clock is behind.
+	until.MS += min(t.trial.Before.Sub(now), t.trial.Before.Sub(t.trial.Since)).Milliseconds()
+	n.Trial = &wire.SledTrial{Until: until, Back: t.Back}
+	return n, nil
+}
+
+// Untriable returns an error if any identity reply lacks a clock, which marks a sled that is too
+// old to support trials.
+func Untriable(answers []Answer) error {
+	var old []wire.Baseboard
+	for _, a := range answers {
+		if a.Identity != nil && a.Identity.Clock == nil {
+			old = append(old, a.From)
+		}
+	}
+	if len(old) == 0 {
+		return nil
+	}
+	return wire.Invalid("confirm_within", `sled %v %s; upgrade it, or skip the trial with "confirm_within":"0s"`, old[0], noRollbackText).With("sleds", old)
+}

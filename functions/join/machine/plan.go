@@ -1,0 +1,123 @@
+package machine
+
+import (
+	"slices"
+	"strconv"
+	"time"
+
+	"muster/functions/join/quorum"
+	"muster/wire"
+)
+
+// Ask is a request to one sled (server) of a rack. It is derived only from a stored record. After a
+// crash the same request is therefore sent again, which is safe because sled ops are idempotent.
+type Ask struct {
+	To   wire.Baseboard
+	Op   string
+	Body any // may be nil; for wire.SledNetwork, the sender fills in the config
+}
+
+// startRequest is the body of a request to start a sled's agent.
+type startRequest struct {
+	wire.StartSled
+
+	epoch uint64 // the sled rejects the request unless it holds a committed key share of this epoch
+}
+
+// Headers returns the NATS headers to send with the request.
+func (s startRequest) Headers() map[string]string {
+	return map[string]string{wire.HeaderEpoch: strconv.FormatUint(s.epoch, 10)}
+}
+
+// Answer is a sled's reply to an Ask, or the absence of a reply.
+type Answer struct {
+	From     wire.Baseboard
+	Op       string
+	Err      *wire.Error               // non-nil if the request failed or got no reply
+	Silent   bool                      // the sled did not reply
+	Identity *wire.Identity            // set by a successful wire.SledIdentity
+	Status   *quorum.CoordinatorStatus // set by a successful wire.SledCoordinatorStatus
+	Others   otherRacks                // other racks that claim the sled; set by Recognize
+}
+
+// Silent returns the Answer for a request that got no reply.
+func Silent(a Ask) Answer {
+	return Answer{From: a.To, Op: a.Op, Silent: true, Err: wire.Errorf(wire.Unavailable, "no answer")}
+}
+
+// Plan returns the requests to send next, or none if the rack is not waiting for any sled. age is
+// how long the record has been unchanged.
+//
+// Commit and network requests go to every peer until all ack in the same round, because a peer that
+// acked earlier may have lost its state since.
+func Plan(r *Record, age time.Duration) []Ask {
+	if r.Resetting {
+		return nil
+	}
+	if r.Change != nil {
+		return r.planChange(age)
+	}
+	return r.planState(age)
+}
+
+// planState returns the requests for the current state. The coordinator is the sled that
+// distributes the key shares of an epoch (one version of the rack's shared secret). It is sent one
+// reconfigure request, which sets r.Told, and is then polled until all peers have acked their
+// shares.
+func (r *Record) planState(age time.Duration) []Ask {
+	switch r.State {
+	case Requested, Starting:
+		return Each(r.Peers, wire.SledIdentity, nil)
+	case Reconfiguring:
+		if !r.Told {
+			return []Ask{{*r.Coordinator, wire.SledReconfigure, quorum.Reconfigure{
+				RackID: r.RackID, Epoch: r.Epoch, LastCommittedEpoch: r.LastCommitted,
+				Threshold: quorum.Threshold(len(r.Peers)), Members: r.Peers,
+			}}}
+		}
+		return []Ask{{*r.Coordinator, wire.SledCoordinatorStatus, wire.SledEpoch{RackID: r.RackID, Epoch: r.Epoch}}}
+	case Preparing:
+		asks := []Ask{{*r.Coordinator, wire.SledCoordinatorStatus, wire.SledEpoch{RackID: r.RackID, Epoch: r.Epoch}}}
+		if r.shouldProbeMembers(age) {
+			asks = slices.Concat(asks, Each(subtract(r.Peers, r.Acked), wire.SledIdentity, nil))
+		}
+		return asks
+	case Committing:
+		return Each(r.Peers, wire.SledCommit, quorum.Commit{RackID: r.RackID, Epoch: r.Epoch})
+	case StartingAgents:
+		var asks []Ask
+		for _, s := range r.Sleds {
+			if !r.agentStarted(s) {
+				asks = append(asks, Ask{s.Baseboard, wire.SledStart, startRequest{wire.StartSled{SchemaVersion: 1, Body: wire.StartSledBody{
+					ID: s.ID, Subnet: s.Subnet, UseTrustQuorum: true, RackID: r.RackID,
+				}}, r.Epoch}})
+			}
+		}
+		return asks
+	case ConfiguringNetwork, AwaitingConfirmation:
+		return Each(r.Peers, wire.SledNetwork, wire.SledNetworkConfig{Generation: r.InForce(), RackID: r.RackID, Epoch: r.Epoch})
+	case AwaitingCompletion, Completed, Initialized, Failed, InvalidMembershipSize, Uninitialized:
+	}
+	return nil
+}
+
+// memberProbeDelay is how long the coordinator may make no progress before the pending members are
+// contacted directly. The coordinator cannot always report why a member is late. The delay spares a
+// healthy join the extra requests.
+const memberProbeDelay = 2 * time.Second
+
+// shouldProbeMembers reports whether to request the identities of pending members. Probing
+// continues while any problem is recorded, because problems are rebuilt from each round's replies
+// and would otherwise disappear.
+func (r *Record) shouldProbeMembers(age time.Duration) bool {
+	return !r.coordinatorSuspect() && (age >= memberProbeDelay || len(r.Problems) > 0)
+}
+
+// Each returns the same request for each of the given sleds.
+func Each(to []wire.Baseboard, op string, body any) []Ask {
+	asks := make([]Ask, len(to))
+	for i, b := range to {
+		asks[i] = Ask{b, op, body}
+	}
+	return asks
+}
