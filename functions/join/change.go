@@ -19,20 +19,27 @@ import (
 	"muster/wire"
 )
 
-// outcome is that of a change of a rack's record.
-type outcome = store.Result[*machine.Record]
+// This file implements the ops that change a rack after it has joined: members replaces its sleds
+// (servers), and configure and confirm replace its network config. Each version of the config has a
+// number, its generation. The handlers only update the rack's record; the driver then contacts the
+// sleds.
 
-// change has a request for a rack that has joined judged on its record, again while that moves on, and makes the reply.
-func (f *function) change(ctx context.Context, rack string, from store.Origin, judge func(base *machine.Record) (outcome, error)) (wire.JoinStarted, error) {
+// rackResult is the result of reading or updating a rack's record.
+type rackResult = store.Result[*machine.Record]
+
+// runChange calls attempt with a snapshot of the rack's record and builds the reply. attempt must
+// end in applyChange, and is called again with a new snapshot if it returns machine.ErrMoved. A
+// retried request gets the result of its first attempt.
+func (f *function) runChange(ctx context.Context, rack string, from store.Origin, attempt func(base *machine.Record) (rackResult, error)) (wire.JoinStarted, error) {
 	for {
-		result, again, err := f.racks.Recall(from)
-		if err == nil && !again {
-			var base outcome
+		result, isRetry, err := f.racks.Recall(from)
+		if err == nil && !isRetry {
+			var base rackResult
 			if base, err = f.racks.View(ctx, rack); err == nil {
-				result, err = judge(base.Doc.At(f.Now()))
+				result, err = attempt(base.Doc.At(f.Now()))
 			}
 			if err == nil && result.Changed {
-				f.tell(rack, base.Doc, result.Doc)
+				f.logChange(rack, base.Doc, result.Doc)
 			}
 		}
 		if errors.Is(err, machine.ErrMoved) {
@@ -46,8 +53,10 @@ func (f *function) change(ctx context.Context, rack string, from store.Origin, j
 	}
 }
 
-// apply applies a request to the record, and notes the generation in force then: that depends on the time, and a retry is told the same.
-func (f *function) apply(ctx context.Context, rack string, from store.Origin, request func(*machine.Record, time.Time) (bool, error)) (outcome, error) {
+// applyChange updates the record with request, and puts the generation then in force into the
+// result's Note. That generation depends on the time, so it is saved with the request's idempotency
+// record to give a retry the same reply.
+func (f *function) applyChange(ctx context.Context, rack string, from store.Origin, request func(*machine.Record, time.Time) (bool, error)) (rackResult, error) {
 	from.Note = new([]byte)
 	return f.racks.Update(ctx, rack, from, func(doc *machine.Record, revision uint64) (bool, error) {
 		now := f.Now()
@@ -57,39 +66,41 @@ func (f *function) apply(ctx context.Context, rack string, from store.Origin, re
 	})
 }
 
+// members handles join.members, which sets the member sleds of a rack.
 func (f *function) members(ctx context.Context, r *spec.Request[wire.RackMembers]) (any, error) {
-	rack, found := r.IDs[0], rackconfig.CheckPeers(r.Body.TrustQuorumPeers)
+	rack, problems := r.IDs[0], rackconfig.CheckPeers(r.Body.TrustQuorumPeers)
 	peers := slices.SortedFunc(slices.Values(r.Body.TrustQuorumPeers), wire.Baseboard.Compare)
 	for _, b := range quorum.Broken(quorum.CheckSize("trust_quorum_peers", len(peers))) {
-		found = append(found, wire.Problem{Field: b.Field, Problem: b.Problem})
+		problems = append(problems, wire.Problem{Field: b.Field, Problem: b.Problem})
 	}
-	if len(found) > 0 {
-		return nil, invalid(found)
+	if len(problems) > 0 {
+		return nil, invalidRequest(problems)
 	}
-	return f.change(ctx, rack, r.Origin, func(base *machine.Record) (outcome, error) {
+	return f.runChange(ctx, rack, r.Origin, func(base *machine.Record) (rackResult, error) {
 		var answers []machine.Answer
 		request := func(doc *machine.Record, now time.Time) (bool, error) {
 			return doc.SetMembers(base, peers, answers, now)
 		}
-		if _, err := request(base.Clone(), f.Now()); errors.Is(err, machine.ErrMoved) { // it depends on the sleds
+		// A dry run shows that the decision needs the sleds' identities.
+		if _, err := request(base.Clone(), f.Now()); errors.Is(err, machine.ErrMoved) {
 			if answers, err = f.pollMembers(ctx, rack, base, peers); err != nil {
-				return outcome{}, err
+				return rackResult{}, err
 			}
 		}
-		return f.apply(ctx, rack, r.Origin, request)
+		return f.applyChange(ctx, rack, r.Origin, request)
 	})
 }
 
 const (
-	pollPause  = 250 * time.Millisecond // between two polls of a rack's sleds
-	pollMargin = 750 * time.Millisecond // left of a request's deadline to store its outcome
+	pollPause  = 250 * time.Millisecond // delay between two polls of a rack's sleds
+	pollMargin = 750 * time.Millisecond // time reserved before the request's deadline to store the result
 )
 
-// pollMembers requests the identities of a rack's sleds. While only silent sleds prevent the change
-// to peers, it polls again until shortly before the deadline.
+// pollMembers requests the identities of the rack's sleds. While only unresponsive sleds prevent
+// the change to peers, it polls again until shortly before the deadline.
 func (f *function) pollMembers(ctx context.Context, rack string, base *machine.Record, peers []wire.Baseboard) ([]machine.Answer, error) {
 	asks := machine.Each(base.Concerned(), wire.SledIdentity, nil)
-	answers, err := f.askAll(ctx, rack, asks)
+	answers, err := f.sendAll(ctx, rack, asks)
 	deadline, ok := ctx.Deadline()
 	if err != nil || !ok {
 		return answers, err
@@ -97,108 +108,111 @@ func (f *function) pollMembers(ctx context.Context, rack string, base *machine.R
 	ctx, cancel := context.WithDeadline(ctx, deadline.Add(-pollMargin))
 	defer cancel()
 	for base.NeedsSilent(peers, answers) && sleep(ctx, pollPause) {
-		next, err := f.askAll(ctx, rack, asks)
+		next, err := f.sendAll(ctx, rack, asks)
 		if err != nil {
 			return nil, err
 		}
 		if ctx.Err() != nil && base.NeedsSilent(peers, next) {
-			break // a poll that was cut short may list working sleds as silent
+			break // a poll that was cut short may list healthy sleds as unresponsive
 		}
 		answers = next
 	}
 	return answers, nil
 }
 
-// How long a trial lasts. While it does, the members cannot change.
+// The default and maximum duration of a network trial. A trial blocks membership changes.
 const (
 	trialDefault = "5m"
-	trialMost    = 24 * time.Hour
+	trialMax     = 24 * time.Hour
 )
 
+// configure handles join.configure. It applies a network config on trial: the sleds roll back
+// unless the config is confirmed within the requested time.
 func (f *function) configure(ctx context.Context, r *spec.Request[wire.RackConfigure]) (any, error) {
 	within, err := time.ParseDuration(cmp.Or(r.Body.ConfirmWithin, trialDefault))
 	switch {
-	case err != nil || within < 0 || within > trialMost:
-		return nil, wire.Invalid("confirm_within", `confirm_within must be a duration of at most 24h, as "5m"; "0s" confirms at once`)
+	case err != nil || within < 0 || within > trialMax:
+		return nil, wire.Invalid("confirm_within", `confirm_within must be a duration of at most 24h, such as "5m"; "0s" confirms immediately`)
 	case r.Body.RackNetworkConfig == nil:
-		return nil, invalid([]wire.Problem{{Field: "rack_network_config", Problem: "is required"}})
+		return nil, invalidRequest([]wire.Problem{{Field: "rack_network_config", Problem: "is required"}})
 	}
 	rack := r.IDs[0]
-	return f.change(ctx, rack, r.Origin, func(base *machine.Record) (outcome, error) {
-		config, err := f.next(ctx, rack, base, r.Body.RackNetworkConfig, within > 0)
+	return f.runChange(ctx, rack, r.Origin, func(base *machine.Record) (rackResult, error) {
+		config, err := f.stageNextConfig(ctx, rack, base, r.Body.RackNetworkConfig, within > 0)
 		if err != nil {
-			return outcome{}, err
+			return rackResult{}, err
 		}
-		result, err := f.apply(ctx, rack, r.Origin, func(doc *machine.Record, now time.Time) (bool, error) {
+		result, err := f.applyChange(ctx, rack, r.Origin, func(doc *machine.Record, now time.Time) (bool, error) {
 			return doc.Configure(base, config.generation, within, now)
 		})
 		if config.revision != 0 && machine.NotTaken(result.Doc, config.generation, err) {
-			ctx, cancel := context.WithTimeout(context.Background(), dropLimit)
-			defer cancel()
-			err = cmp.Or(err, f.drop(ctx, rack, config))
+			err = cmp.Or(err, f.deleteConfig(rack, config)) // the record did not accept the config
 		}
 		return result, err
 	})
 }
 
-// next judges a config for a rack that has joined, and stores it as the next generation unless it is the one in force.
-func (f *function) next(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig, trial bool) (kept, error) {
+// stageNextConfig validates c and stores it under the next generation. If c equals the config in
+// force, it stores nothing and returns generation 0. Redacted keys in c stand for the current keys.
+func (f *function) stageNextConfig(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig, onTrial bool) (stagedConfig, error) {
 	if err := base.Unconfigurable(); err != nil {
-		return kept{}, err
+		return stagedConfig{}, err
 	}
-	present, err := f.accepted(ctx, rack, base)
+	current, err := f.readConfigInForce(ctx, rack, base)
 	if err != nil {
-		return kept{}, err
+		return stagedConfig{}, err
 	}
-	if c = rackconfig.Unredacted(c, present); rackconfig.Same(c, present) {
-		return kept{}, nil
+	if c = rackconfig.Unredacted(c, current); rackconfig.Same(c, current) {
+		return stagedConfig{}, nil
 	}
-	whole := &wire.JoinRequest{TrustQuorumPeers: base.Peers, RackNetworkConfig: c}
-	found := rackconfig.Check(whole)
-	if rackconfig.Normal(whole).RackNetworkConfig.RackSubnet != base.RackSubnet {
-		found = append(found, wire.Problem{Field: subnetField, Problem: "cannot change: the sleds have their subnets from " + base.RackSubnet})
+	req := &wire.JoinRequest{TrustQuorumPeers: base.Peers, RackNetworkConfig: c}
+	problems := rackconfig.Check(req)
+	if rackconfig.Normal(req).RackNetworkConfig.RackSubnet != base.RackSubnet {
+		problems = append(problems, wire.Problem{Field: subnetField, Problem: "cannot change: sled subnets are already allocated from " + base.RackSubnet})
 	}
-	if len(found) > 0 {
-		return kept{}, invalid(found)
+	if len(problems) > 0 {
+		return stagedConfig{}, invalidRequest(problems)
 	}
-	if trial {
-		if err := f.triable(ctx, rack, base, c); err != nil {
-			return kept{}, err
+	if onTrial {
+		if err := f.checkTrialPossible(ctx, rack, base, c); err != nil {
+			return stagedConfig{}, err
 		}
 	}
-	return f.keep(ctx, rack, base.Highest()+1, c)
+	return f.storeConfig(ctx, rack, base.Highest()+1, c)
 }
 
 const subnetField = "rack_network_config.rack_subnet"
 
-// trialFrame is more than a trial's request has beside its two configs, in bytes.
-const trialFrame = 512
+// trialOverhead is an upper bound on the bytes in a trial request besides its two configs.
+const trialOverhead = 512
 
-// triable tells why the sleds could not take a config on trial.
-func (f *function) triable(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig) error {
-	back, err := f.config(ctx, rack, base.Accepted)
+// checkTrialPossible returns an error if a trial request for c would be too large, or if a
+// responding sled is too old to support trials.
+func (f *function) checkTrialPossible(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig) error {
+	rollback, err := f.readConfig(ctx, rack, base.Accepted)
 	if err != nil {
 		return err
 	}
-	both, err := json.Marshal([]any{c, back})
+	encoded, err := json.Marshal([]any{c, rollback})
 	if err != nil {
 		return err
 	}
-	if limit := min(payload.Max, f.Networks.MaxValue()) - trialFrame; len(both) > limit {
-		return store.TooLarge("the config on trial with the one to go back to", len(both), limit)
+	if limit := min(payload.Max, f.Networks.MaxValue()) - trialOverhead; len(encoded) > limit {
+		return store.TooLarge("the trial config together with the rollback config", len(encoded), limit)
 	}
-	answers, err := f.askAll(ctx, rack, machine.Each(base.Peers, wire.SledIdentity, wire.SledAsker{}))
+	answers, err := f.sendAll(ctx, rack, machine.Each(base.Peers, wire.SledIdentity, wire.SledAsker{}))
 	return cmp.Or(err, machine.Untriable(answers))
 }
 
+// confirm handles join.confirm, which makes the config on trial permanent.
 func (f *function) confirm(ctx context.Context, r *spec.Request[wire.RackConfirm]) (any, error) {
 	rack, generation := r.IDs[0], r.Body.Generation
 	if generation == 0 {
-		return nil, wire.Invalid("generation", "generation is required: the one that configure has answered")
+		return nil, wire.Invalid("generation", "generation is required: pass the generation that configure returned")
 	}
-	reply, err := f.change(ctx, rack, r.Origin, func(*machine.Record) (outcome, error) {
-		return f.apply(ctx, rack, r.Origin, func(doc *machine.Record, now time.Time) (bool, error) { return doc.Confirm(generation, now) })
+	reply, err := f.runChange(ctx, rack, r.Origin, func(*machine.Record) (rackResult, error) {
+		return f.applyChange(ctx, rack, r.Origin, func(doc *machine.Record, now time.Time) (bool, error) { return doc.Confirm(generation, now) })
 	})
-	reply.Generation = generation // not that of a later trial
+	reply.Generation = generation // a later trial may already be in force
 	return reply, err
 }

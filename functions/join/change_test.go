@@ -23,9 +23,9 @@ func TestMembers_PollsSilentSledsUntilTheDeadline(t *testing.T) {
 		{"both wake", "a b d", brief, brief, "", brief},
 		{"one wakes", "a b d", brief, long, "", deadline - pollMargin},
 		{"the only sled that stays wakes", "b d e", brief, 0, "", brief},
-		{"neither wakes", "a b d", long, long, "1 answer, 2 are silent", deadline - pollMargin},
-		{"the silent sled is not needed", "a b d", 0, long, "", askTimeout},
-		{"waiting cannot help", "d e f", 0, long, "must stay", askTimeout},
+		{"neither wakes", "a b d", long, long, "1 responded with a share, 2 did not respond", deadline - pollMargin},
+		{"the silent sled is not needed", "a b d", 0, long, "", sledTimeout},
+		{"waiting cannot help", "d e f", 0, long, "must stay", sledTimeout},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -14,98 +14,113 @@ import (
 	"muster/wire"
 )
 
-// askTimeout is how long a sled may take to answer.
-const askTimeout = 1500 * time.Millisecond
+// This file is the driver, which advances a rack by exchanging requests with its sleds (servers). A
+// work queue delivers each revision of a rack's record to one replica, which calls step until the
+// record changes or no work remains. Package machine decides what to send and what the replies
+// mean.
 
-// A record that is not there, or older than what was handed out, is looked at again after 20 ms, doubling to 5 s. Then it is believed.
+// sledTimeout limits the wait for a sled's reply.
+const sledTimeout = 1500 * time.Millisecond
+
+// If the stored record is missing or older than the delivered revision, step reads it again with
+// exponential backoff. After readLagLimit, step accepts the stored record as current.
 const (
-	behindFirst = 20 * time.Millisecond
-	behindMost  = 5 * time.Second
-	behindLimit = 10 * time.Second
+	readLagInitial = 20 * time.Millisecond
+	readLagMax     = 5 * time.Second
+	readLagLimit   = 10 * time.Second
 )
 
-// step does what a rack's record says is next: asks the sleds, and writes once what they answered.
+// step runs one round for a rack: it sends the requests that the record calls for and stores the
+// replies in one update. a.N and a.Age are the number of rounds and the time spent on revision
+// a.Revision. The result says when to call step again; the zero value finishes the work item.
 func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.Progress {
-	again := func(err error) spec.Progress {
-		if a.N == 0 && a.Age < machine.Retry(0) && ctx.Err() == nil { // once, and not whenever a sled announces itself
-			f.log.Warn("a rack is held up here, it will be tried again", "rack", rack, "cause", err)
+	retryLater := func(err error) spec.Progress {
+		// Log only the first failure; a.N alone is not enough, because sled heartbeats reset it.
+		if a.N == 0 && a.Age < machine.Retry(0) && ctx.Err() == nil {
+			f.log.Warn("cannot advance the rack; will retry", "rack", rack, "cause", err)
 		}
 		return spec.Progress{Wait: machine.Retry(a.N)}
 	}
 	base, err := f.racks.View(ctx, rack)
 	if err != nil {
-		return again(err)
+		return retryLater(err)
 	}
-	if base.Revision < a.Revision && a.Age < behindLimit { // what a follower has handed out its leader may not have stored yet
-		return spec.Progress{Wait: backoff.After(a.N, behindFirst, behindMost)}
+	// A JetStream follower can deliver a revision before the leader has stored it.
+	if base.Revision < a.Revision && a.Age < readLagLimit {
+		return spec.Progress{Wait: backoff.After(a.N, readLagInitial, readLagMax)}
 	}
 	asks := machine.Plan(base.Doc, a.Age)
-	if len(asks) == 0 && base.Revision <= a.Revision { // labels hold up no sled
-		if err := f.label(ctx, rack, base.Doc); err != nil {
-			return again(err)
+	// Label hives only when idle, so that labeling never delays the sleds.
+	if len(asks) == 0 && base.Revision <= a.Revision {
+		if err := f.syncLabels(ctx, rack, base.Doc); err != nil {
+			return retryLater(err)
 		}
 	}
-	if len(asks) == 0 || base.Revision > a.Revision { // who has the newer revision goes on, and this one's age says nothing of it
+	// A newer revision is a separate work item, to which a.Age does not apply.
+	if len(asks) == 0 || base.Revision > a.Revision {
 		return spec.Progress{}
 	}
+	// Back off if the sled that was chosen to distribute the key shares has rejected the task.
 	if wait := base.Doc.Pause() - a.Age; wait > 0 {
 		return spec.Progress{Wait: wait}
 	}
-	asked := f.Now()
-	look := ctx
+	sentAt := f.Now()
+	roundCtx := ctx
 	if limit := base.Doc.Patience(asks, a.Age); limit > 0 {
 		var cancel context.CancelFunc
-		look, cancel = context.WithTimeout(ctx, limit)
+		roundCtx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
-	answers, err := f.askAll(look, rack, asks)
+	answers, err := f.sendAll(roundCtx, rack, asks)
 	if err != nil {
-		again(err) // and the record is to say it, too
+		retryLater(err) // only log, and continue so that the record shows the error too
 	}
-	if err := f.recognize(ctx, rack, base.Doc, base.Revision, answers); err != nil {
-		return again(err)
+	if err := f.markOtherRacks(ctx, rack, base.Doc, base.Revision, answers); err != nil {
+		return retryLater(err)
 	}
-	var ids []string
+	var ids []string // sled IDs, assigned if this round finishes the commit
 	if base.Doc.State == machine.Committing {
 		for range base.Doc.Peers {
 			ids = append(ids, f.NewID())
 		}
 	}
 	now := f.Now()
-	age := a.Age + min(now.Sub(asked), askTimeout) // silence takes its time to be heard; what took longer was a standstill here
+	// Any time beyond sledTimeout was a stall of this process, not of a sled.
+	age := a.Age + min(now.Sub(sentAt), sledTimeout)
 	r, err := f.racks.Update(ctx, rack, store.Origin{Trace: a.Trace}, func(doc *machine.Record, revision uint64) (bool, error) {
 		if !doc.Exists() {
 			return false, nil
 		}
 		age := age
-		if revision != base.Revision { // it has just become what it is
+		if revision != base.Revision { // the record changed during this round
 			age = 0
 		}
 		return doc.Dated(revision, func() (bool, error) { return machine.Absorb(base.Doc, doc, answers, now, ids, age), nil })
 	})
 	switch {
 	case err != nil:
-		return again(err)
+		return retryLater(err)
 	case r.Changed:
-		f.tell(rack, base.Doc, r.Doc)
+		f.logChange(rack, base.Doc, r.Doc)
 		f.ensureCompletion(rack, r.Doc)
 		return spec.Progress{Changed: true, Did: string(base.Doc.State)}
 	}
 	return spec.Progress{Wait: r.Doc.AtMost(machine.Pace(r.Doc, answers, a.N, age), now)}
 }
 
-// askAll asks all at once and returns every answer, silence included. With an error there was nothing to send, which counts as the
-// answer of each.
-func (f *function) askAll(ctx context.Context, rack string, asks []machine.Ask) ([]machine.Answer, error) {
+// sendAll sends the requests concurrently and returns one Answer for each, even if the sled did not
+// reply. asks must not be empty. If a network config cannot be loaded, sendAll sends nothing and
+// returns the error, which it also sets in every Answer.
+func (f *function) sendAll(ctx context.Context, rack string, asks []machine.Ask) ([]machine.Answer, error) {
 	answers := make([]machine.Answer, len(asks))
-	network, err := f.filled(ctx, rack, asks[0].Body)
+	network, err := f.loadConfigs(ctx, rack, asks[0].Body)
 	if err != nil {
 		for i, a := range asks {
 			answers[i] = machine.Answer{From: a.To, Op: a.Op, Err: wire.AsError(err)}
 		}
 		return answers, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, sledTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	for i, a := range asks {
@@ -114,9 +129,9 @@ func (f *function) askAll(ctx context.Context, rack string, asks []machine.Ask) 
 		}
 		wg.Go(func() {
 			select {
-			case f.asks <- struct{}{}:
-				defer func() { <-f.asks }()
-				answers[i] = f.askOne(ctx, a)
+			case f.requestSlots <- struct{}{}:
+				defer func() { <-f.requestSlots }()
+				answers[i] = f.sendOne(ctx, a)
 			case <-ctx.Done():
 				answers[i] = machine.Silent(a)
 			}
@@ -126,28 +141,31 @@ func (f *function) askAll(ctx context.Context, rack string, asks []machine.Ask) 
 	return answers, nil
 }
 
-// filled is the body of a network op with the configs that it names.
-func (f *function) filled(ctx context.Context, rack string, body any) (_ any, err error) {
+// loadConfigs returns the body of a network request with the stored configs that it refers to
+// filled in. Other bodies are returned unchanged.
+func (f *function) loadConfigs(ctx context.Context, rack string, body any) (_ any, err error) {
 	switch n := body.(type) {
 	case wire.SledNetworkConfig:
-		n.Config, err = f.config(ctx, rack, n.Generation)
+		n.Config, err = f.readConfig(ctx, rack, n.Generation)
 		return n, err
 	case machine.OnTrial:
-		if n.Config, err = f.config(ctx, rack, n.Generation); err == nil {
-			n.Back.Config, err = f.config(ctx, rack, n.Back.Generation)
+		if n.Config, err = f.readConfig(ctx, rack, n.Generation); err == nil {
+			n.Back.Config, err = f.readConfig(ctx, rack, n.Back.Generation)
 		}
 		return n, err
 	}
 	return body, nil
 }
 
-// askOne asks a sled. An answer that is not what the op answers is an error: nothing is taken for an ack that is none.
-func (f *function) askOne(ctx context.Context, a machine.Ask) machine.Answer {
+// sendOne sends one request and validates the reply, so that a malformed reply never counts as an
+// ack.
+func (f *function) sendOne(ctx context.Context, a machine.Ask) machine.Answer {
 	out := machine.Answer{From: a.To, Op: a.Op}
+	// A config on trial rolls back at a deadline in the sled's own clock, so read that clock first.
 	if t, ok := a.Body.(machine.OnTrial); ok {
-		who := f.askOne(ctx, machine.Ask{To: a.To, Op: wire.SledIdentity, Body: wire.SledAsker{}})
-		if out.Err, out.Silent = who.Err, who.Silent; out.Err == nil {
-			a.Body, out.Err = t.For(who.Identity, f.Now())
+		clockReply := f.sendOne(ctx, machine.Ask{To: a.To, Op: wire.SledIdentity, Body: wire.SledAsker{}})
+		if out.Err, out.Silent = clockReply.Err, clockReply.Silent; out.Err == nil {
+			a.Body, out.Err = t.For(clockReply.Identity, f.Now())
 		}
 		if out.Err != nil {
 			return out
@@ -169,10 +187,12 @@ func (f *function) askOne(ctx context.Context, a machine.Ask) machine.Answer {
 		reply = &done
 	}
 	err := f.Ask(ctx, a.To, a.Op, a.Body, reply)
-	if of, ok := a.Body.(wire.SledEpoch); ok && err == nil && out.Status.Answered != 0 {
-		of.Answered = out.Status.Answered
+	// A non-zero Answered is a challenge from the coordinating sled: it pauses until a request
+	// echoes the value, which proves that the request is recent and was not delayed in transit.
+	if query, ok := a.Body.(wire.SledEpoch); ok && err == nil && out.Status.Answered != 0 {
+		query.Answered = out.Status.Answered
 		*out.Status = quorum.CoordinatorStatus{}
-		err = f.Ask(ctx, a.To, a.Op, of, reply)
+		err = f.Ask(ctx, a.To, a.Op, query, reply)
 	}
 	n, _ := a.Body.(wire.SledNetworkConfig)
 	switch {
@@ -181,10 +201,10 @@ func (f *function) askOne(ctx context.Context, a machine.Ask) machine.Answer {
 	case err != nil:
 		out.Err = wire.AsError(err)
 	case a.Op == wire.SledIdentity && out.Identity.Baseboard != a.To:
-		out.Err = wire.Errorf(wire.Internal, "it answers with an identity that is not its own")
+		out.Err = wire.Errorf(wire.Internal, "the sled replied with an identity that is not its own")
 	case a.Op == wire.SledCommit && committed.Status != quorum.StatusCommitted,
 		a.Op == wire.SledNetwork && done.Generation != n.Generation:
-		out.Err = wire.Errorf(wire.Internal, "it answers with something else than an ack")
+		out.Err = wire.Errorf(wire.Internal, "the sled's reply is not a valid ack")
 	}
 	if out.Err != nil {
 		out.Identity, out.Status = nil, nil
@@ -192,8 +212,9 @@ func (f *function) askOne(ctx context.Context, a machine.Ask) machine.Answer {
 	return out
 }
 
-// asksOfSleds lists what the driver asks of sleds. Preparing and giving shares they do among themselves.
-func asksOfSleds() []spec.Ask {
+// sledOps declares the sled ops that the driver calls; its NATS permissions derive from this list.
+// The prepare and share ops are absent because sleds call those on each other.
+func sledOps() []spec.Ask {
 	var asks []spec.Ask
 	for _, op := range []string{
 		wire.SledIdentity, wire.SledReconfigure, wire.SledCoordinatorStatus, wire.SledCommit, wire.SledStart, wire.SledNetwork,

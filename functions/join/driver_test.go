@@ -21,8 +21,9 @@ func TestStep_HangingCoordinatorIsReplacedInTime(t *testing.T) {
 	}
 }
 
-// hangingCoordinator has the rack looked at again after woken at the latest, as announcements of sleds do.
-func hangingCoordinator(t *testing.T, woken time.Duration) {
+// hangingCoordinator checks that a hung coordinator is replaced in time if step is called at least
+// every wakeInterval, as happens when sleds announce themselves.
+func hangingCoordinator(t *testing.T, wakeInterval time.Duration) {
 	t.Helper()
 	first, second := sledOf("a"), sledOf("b")
 	now, silent := time.Unix(1, 0), time.Time{}
@@ -50,7 +51,7 @@ func hangingCoordinator(t *testing.T, woken time.Duration) {
 				return nil
 			},
 		},
-		log: slog.New(slog.DiscardHandler), asks: make(chan struct{}, maxAsks),
+		log: slog.New(slog.DiscardHandler), requestSlots: make(chan struct{}, maxSledRequests),
 	}
 	f.racks = store.New(store.Log(racks), machine.Codec, store.Config{})
 	body := wire.JoinRequest{TrustQuorumPeers: []wire.Baseboard{first, second, sledOf("c")}, RackNetworkConfig: configOf(1)}
@@ -61,15 +62,15 @@ func hangingCoordinator(t *testing.T, woken time.Duration) {
 		if p := f.step(t.Context(), "r1", spec.Attempt{Revision: revision(t, f), N: n, Age: now.Sub(came)}); p.Changed {
 			n, came = -1, now
 		} else {
-			now = now.Add(min(p.Wait, woken))
+			now = now.Add(min(p.Wait, wakeInterval))
 		}
 	}
 	if d := now.Sub(silent); took != second || d < 5*time.Second || d > 9*time.Second {
-		t.Errorf("looked at each %v, %v took over after %v", woken, took, d)
+		t.Errorf("looked at each %v, %v took over after %v", wakeInterval, took, d)
 	}
 }
 
-// revision is the last one of the record.
+// revision returns the current revision of the record of rack r1.
 func revision(t *testing.T, f *function) uint64 {
 	t.Helper()
 	r, err := f.racks.View(t.Context(), "r1")
@@ -86,7 +87,7 @@ func TestStep_ARecordThatTheLeaderHasNotYetIsNotFinished(t *testing.T) {
 	if p := f.step(t.Context(), "r1", spec.Attempt{Revision: 1}); p.Wait == 0 || p.Wait > machine.Retry(0) {
 		t.Errorf("it comes to %+v", p)
 	}
-	if p := f.step(t.Context(), "r1", spec.Attempt{Revision: 1, N: 9, Age: behindLimit}); p != (spec.Progress{}) {
+	if p := f.step(t.Context(), "r1", spec.Attempt{Revision: 1, N: 9, Age: readLagLimit}); p != (spec.Progress{}) {
 		t.Errorf("of a record that is gone it comes to %+v", p)
 	}
 }
@@ -97,7 +98,7 @@ func TestStep_AnItemsAgeIsOfItsRevision(t *testing.T) {
 	begun := recordIn(t, machine.Preparing)
 	racks := store.NewMemory(wire.BucketRacks)
 	asked := 0
-	f := &function{Deps: Deps{Racks: racks, Now: time.Now}, log: slog.New(slog.DiscardHandler), asks: make(chan struct{}, maxAsks)}
+	f := &function{Deps: Deps{Racks: racks, Now: time.Now}, log: slog.New(slog.DiscardHandler), requestSlots: make(chan struct{}, maxSledRequests)}
 	f.racks = store.New(store.Log(racks), machine.Codec, store.Config{})
 	write := func(change func(*machine.Record)) uint64 {
 		r, err := f.racks.Update(t.Context(), "r1", store.Origin{}, func(r *machine.Record, _ uint64) (bool, error) { change(r); return true, nil })
@@ -129,7 +130,7 @@ func TestStep_AnItemsAgeIsOfItsRevision(t *testing.T) {
 func TestStep_AStandstillIsNoSilence(t *testing.T) {
 	begun := recordIn(t, machine.Preparing)
 	now := time.Unix(1, 0)
-	f := &function{Deps: Deps{Racks: store.NewMemory(wire.BucketRacks), Now: func() time.Time { return now }}, log: slog.New(slog.DiscardHandler), asks: make(chan struct{}, maxAsks)}
+	f := &function{Deps: Deps{Racks: store.NewMemory(wire.BucketRacks), Now: func() time.Time { return now }}, log: slog.New(slog.DiscardHandler), requestSlots: make(chan struct{}, maxSledRequests)}
 	f.racks = store.New(f.Racks, machine.Codec, store.Config{})
 	f.Ask = func(context.Context, wire.Baseboard, string, any, any) error {
 		now = now.Add(8 * time.Second)
@@ -152,7 +153,7 @@ func TestStep_AStandstillIsNoSilence(t *testing.T) {
 func TestStep_RefusalsAreWrittenNowAndThen(t *testing.T) {
 	begun := recordIn(t, machine.Requested)
 	racks, now := store.NewMemory(wire.BucketRacks), time.Unix(1, 0)
-	f := &function{Deps: Deps{Racks: racks, Now: func() time.Time { return now }}, log: slog.New(slog.DiscardHandler), asks: make(chan struct{}, maxAsks)}
+	f := &function{Deps: Deps{Racks: racks, Now: func() time.Time { return now }}, log: slog.New(slog.DiscardHandler), requestSlots: make(chan struct{}, maxSledRequests)}
 	f.racks = store.New(store.Log(racks), machine.Codec, store.Config{})
 	f.Ask = func(_ context.Context, to wire.Baseboard, op string, _, reply any) error {
 		if op == wire.SledReconfigure {
@@ -191,7 +192,7 @@ func TestStep_ANetworkConfigThatIsGoneIsAProblem(t *testing.T) {
 			Racks: racks, Networks: store.NewMemory(wire.BucketNetworks), Now: time.Now,
 			Ask: func(context.Context, wire.Baseboard, string, any, any) error { t.Error("a sled was asked"); return nil },
 		},
-		log: slog.New(slog.DiscardHandler), asks: make(chan struct{}, maxAsks),
+		log: slog.New(slog.DiscardHandler), requestSlots: make(chan struct{}, maxSledRequests),
 	}
 	f.racks = store.New(store.Log(racks), machine.Codec, store.Config{})
 	if _, err := f.racks.Update(t.Context(), "r1", store.Origin{}, func(r *machine.Record, _ uint64) (bool, error) { *r = *begun.Clone(); return true, nil }); err != nil {

@@ -1,21 +1,34 @@
-// Package join brings a rack of sleds into a cluster. The sleds form a trust quorum, start their agents and take the
-// rack's network config; the control plane then completes the join.
+// Package join implements the ops that bring a rack of sleds (servers) into a cluster. The sleds
+// form a trust quorum, in which each holds a share of a rack secret. They then start their agents
+// and write the rack's network config, and the control plane completes the join. A joined rack
+// accepts one change at a time to its members or its network config.
 //
-// Roles: an operator asks to start, and corrects by asking again; the rack's record, one key of one bucket, is all that is
-// known; the driver takes each revision of a record as a work item, asks sleds what the record says is next, and writes
-// what they answered; one of the sleds coordinates and makes the secret, which nobody else ever sees whole.
+// Each rack has one record in a key-value bucket. Operator requests only update that record
+// (start.go, complete.go, change.go). The driver (driver.go) receives each revision as a work item,
+// sends the requests that the record calls for, and stores the replies. One sled, the coordinator,
+// generates the secret and distributes the shares; the control plane never sees the secret. Each
+// distribution is an epoch, and each version of the network config is a generation.
 //
-// What always holds: one configuration for a rack and epoch; epochs and generations only rise; only who has committed is a
-// member; ids and subnets are stored before the first sled is started; after complete was accepted the join takes no config, and
-// its generation never changes; what a sled has lost since it acked it counts no more, and no rack is done before all have it
-// at one time; of two racks that name a sled one has it. What makes progress: a sled that is silent is asked again, a
-// coordinator that is silent is replaced, a replica that dies leaves its work to the others, and a sled that lost its store is
-// given its share in another epoch. The gap: once too few others have committed for that, or all have, it holds its rack up
-// until an operator resets it.
+// Start reading at [New]. Package machine holds the state machine, package rackconfig validates
+// requests, and package rackfile converts TOML files to requests.
 //
-// A rack that has joined takes changes, one at a time: other members, or another network config. They pass through the same states.
+// # Invariants
 //
-// The decisions are pure and stand in package machine; what is wrong with a network config is told by package rackconfig.
+//   - A rack has one quorum configuration per epoch. Epochs and generations only increase.
+//   - A sled is a member only after it has committed an epoch.
+//   - Sled IDs and subnets are stored before the first agent is started.
+//   - Once complete is accepted, the join accepts no other config and its generation is fixed.
+//   - An ack no longer counts once the sled reports having lost its state. A join finishes only
+//     after all sleds have acked in the same round.
+//   - If two racks list the same sled, only one of them gets it.
+//
+// # Failure handling
+//
+// Requests to unresponsive sleds are retried, an unresponsive coordinator is replaced, and other
+// replicas take over the work of a failed replica. A sled that loses its stored state receives a
+// share in a new epoch. One case is not handled: if the loss occurs during the commit and too few
+// other sleds have committed, or after all have, the join is blocked until an operator resets the
+// rack.
 package join
 
 import (
@@ -32,40 +45,44 @@ import (
 	"muster/wire"
 )
 
-// Version is the version of the function on the bus.
+// Version is the version of the join function's NATS micro service.
 const Version = "1.0.0"
 
-// Deps are what the function needs to run. A Function made of none tells what it is but cannot serve.
+// Deps holds the dependencies of the function. With the zero Deps, New returns a function that
+// describes its ops but cannot serve them.
 type Deps struct {
-	Racks    store.Log // bucket of record [spec.Racks]
-	Networks store.Log // bucket of record [spec.Networks]
-	Sleds    store.Log // bucket [spec.Sleds]
-	// Ask sends a sled a request and decodes its reply; it fails with a [*wire.Error] or [spec.ErrSilent].
+	Racks    store.Log // bucket [spec.Racks]: one record per rack
+	Networks store.Log // bucket [spec.Networks]: network configs
+	Sleds    store.Log // bucket [spec.Sleds]: the sleds' periodic announcements
+	// Ask sends a request to a sled and decodes the reply. It fails with a [*wire.Error], or with
+	// [spec.ErrSilent] if no reply arrives.
 	Ask func(ctx context.Context, to wire.Baseboard, op string, body, reply any) error
-	// Label asks declare.label for a hive that a sled is; nil labels none.
+	// Label calls the declare.label op for a hive (managed host) that runs on a sled. If it is nil,
+	// no hives are labeled.
 	Label func(ctx context.Context, hive string, body wire.Label, reply *wire.Labelled) error
-	NewID func() string // makes UUIDs
+	NewID func() string // generates a UUID
 	Now   func() time.Time
-	Log   *slog.Logger // nil logs nothing
+	Log   *slog.Logger // nil disables logging
 }
 
+// function is the state that the handlers and the driver share within one replica.
 type function struct {
 	Deps
-	log   *slog.Logger
-	racks *store.Store[*machine.Record]
-	asks  chan struct{} // bounds the requests to sleds under way
+	log          *slog.Logger
+	racks        *store.Store[*machine.Record]
+	requestSlots chan struct{} // semaphore that limits concurrent requests to sleds
 
-	completions chan string // racks for watchCompletions
+	completions chan string // names of racks for watchCompletions to monitor
 
-	neighbours atomic.Pointer[neighbours]
+	subnetCache atomic.Pointer[subnetIndex] // used by racksSharingSubnet
 }
 
-// maxAsks is how many requests to sleds a replica has under way.
-const maxAsks = 512
+// maxSledRequests limits the requests to sleds that one replica has in flight.
+const maxSledRequests = 512
 
-// New makes the function.
+// New returns the definition of the join function: its ops, buckets and background work.
 func New(deps Deps) spec.Function {
-	f := &function{Deps: deps, log: cmp.Or(deps.Log, slog.New(slog.DiscardHandler)), asks: make(chan struct{}, maxAsks)}
+	f := &function{Deps: deps, log: cmp.Or(deps.Log, slog.New(slog.DiscardHandler)), requestSlots: make(chan struct{}, maxSledRequests)}
 	if f.Now == nil {
 		f.Now = time.Now
 	}
@@ -74,97 +91,97 @@ func New(deps Deps) spec.Function {
 		f.completions = make(chan string, completionQueue)
 	}
 	rack := []string{"rack"}
-	stands := []wire.Code{
+	joinCodes := []wire.Code{
 		wire.MultirackJoinInProgress, wire.MultirackJoinCompleted, wire.MultirackJoinFailed, wire.StillInitializing,
 		wire.AlreadyInitialized, wire.InitializationFailed, wire.RequestIDReused, wire.CorruptRecord, wire.Contended,
 	}
-	changes := func(own ...wire.Code) []wire.Code {
-		return append(own, wire.RackNotFound, wire.MultirackJoinInProgress, wire.MultirackJoinFailed, wire.InitializationFailed,
+	changeCodes := func(extra ...wire.Code) []wire.Code {
+		return append(extra, wire.RackNotFound, wire.MultirackJoinInProgress, wire.MultirackJoinFailed, wire.InitializationFailed,
 			wire.RequestIDReused, wire.CorruptRecord, wire.Contended)
 	}
-	roll := newRollCall(f)
+	discovery := newSledDiscovery(f)
 	toml := func(f spec.Format) map[string]spec.Format { return map[string]spec.Format{".toml": f} }
 	fromFile := spec.Command{Examples: []string{"r2 -f rack.json", "r2 -f rack.toml"}, Formats: toml(rackfile.Join)}
-	reads := []wire.Code{wire.CorruptRecord}
+	readCodes := []wire.Code{wire.CorruptRecord}
 	return spec.Function{
 		Name: wire.Join, Version: Version, Description: "brings racks of sleds into a cluster",
 		Buckets: []spec.Use{
 			{Bucket: spec.Racks, Writes: true, Views: true}, {Bucket: spec.Networks, Writes: true, Log: true}, {Bucket: spec.Sleds},
 		},
-		Asks:   append(asksOfSleds(), spec.Ask{Function: wire.Declare, Subject: wire.Subject(wire.Declare, "label", "*"), Added: true}),
-		Glance: glance,
+		Asks:   append(sledOps(), spec.Ask{Function: wire.Declare, Subject: wire.Subject(wire.Declare, "label", "*"), Added: true}),
+		Glance: statusSection,
 		Gauges: []spec.Gauge{f.racksByState()},
 		Workers: []spec.Worker{{
-			Bucket: spec.Racks, Durable: wire.DurableJoin, Wake: spec.Sleds, Step: f.step, Heard: roll.hear,
+			Bucket: spec.Racks, Durable: wire.DurableJoin, Wake: spec.Sleds, Step: f.step, Heard: discovery.enqueue,
 		}},
-		Tasks: []func(context.Context){roll.run, f.watchCompletions},
+		Tasks: []func(context.Context){discovery.run, f.watchCompletions},
 		Ops: []spec.Op{
 			spec.NewOp[wire.JoinRequest, wire.JoinStarted](spec.Op{
-				Name: "start", IDs: rack, Changes: true, Codes: append(stands, wire.MembershipChangeNoLongerAllowed),
-				Description: "starts a join, or corrects one that is under way",
+				Name: "start", IDs: rack, Changes: true, Codes: append(joinCodes, wire.MembershipChangeNoLongerAllowed),
+				Description: "starts a join, or corrects a join in progress",
 				Command:     fromFile,
 			}, f.start),
 			spec.NewOp[struct{}, Status](spec.Op{
-				Name: "status", IDs: rack, Codes: reads, Description: "how far a rack has come",
+				Name: "status", IDs: rack, Codes: readCodes, Description: "shows a rack's state and what it is waiting for",
 				Command: spec.Command{Omit: []string{"config", "sled_id", "rack_id"}},
 			}, f.status),
 			spec.NewOp[struct{}, wire.JoinCompleted](spec.Op{
 				Name: "complete", IDs: rack, Changes: true,
-				Codes: append(stands, wire.MultirackJoinNotStarted, wire.MultirackJoinPendingConfigUpdate,
+				Codes: append(joinCodes, wire.MultirackJoinNotStarted, wire.MultirackJoinPendingConfigUpdate,
 					wire.MultirackJoinGenerationUnavailable),
 				Description: "stops config updates, waits for the join, and returns the generation of its network config",
 				Command:     spec.Command{Timeout: time.Minute},
 			}, f.complete),
 			spec.NewOp[wire.JoinRequest, wire.RackInitializing](spec.Op{
-				Name: "initialize", IDs: rack, Changes: true, Codes: stands,
-				Description: "initializes a rack that joins nobody",
+				Name: "initialize", IDs: rack, Changes: true, Codes: joinCodes,
+				Description: "initializes a rack on its own, without joining a cluster",
 				Command:     fromFile,
 			}, f.initialize),
 			spec.NewOp[struct{}, wire.RackOperation](spec.Op{
-				Name: "operation", IDs: rack, Codes: reads, Description: "which operation a rack is in",
+				Name: "operation", IDs: rack, Codes: readCodes, Description: "shows the status of a rack's join or initialization",
 			}, f.operation),
 			spec.NewOp[struct{}, wire.RackNetwork](spec.Op{
-				Name: "network", IDs: rack, Codes: append(reads, wire.RackNotFound),
-				Description: "the network config in force in a rack, its secrets redacted",
+				Name: "network", IDs: rack, Codes: append(readCodes, wire.RackNotFound),
+				Description: "shows the network config in force in a rack, with secrets redacted",
 			}, f.network),
 			spec.NewOp[wire.RackMembers, wire.JoinStarted](spec.Op{
 				Name: "members", IDs: rack, Changes: true, Added: true,
-				Codes:       changes(wire.ChangeInProgress, wire.MembershipChangeNoLongerAllowed, wire.TooFewMembers, wire.NoSubnetLeft),
-				Description: "says which sleds a joined rack has: adds and removes them, and carries its secret on",
+				Codes:       changeCodes(wire.ChangeInProgress, wire.MembershipChangeNoLongerAllowed, wire.TooFewMembers, wire.NoSubnetLeft),
+				Description: "sets the sleds of a joined rack, adding and removing members while preserving its secret",
 				Command: spec.Command{
 					Examples: []string{"r2 --trust-quorum-peers 913-0000019:2FAKE001,913-0000019:2FAKE002,913-0000019:2FAKE004"},
-					Help:     map[string]string{"trust_quorum_peers": "All sleds that the rack is to have; others are removed."},
+					Help:     map[string]string{"trust_quorum_peers": "The complete list of the rack's sleds; sleds not listed are removed."},
 					Formats:  toml(rackfile.Members),
 				},
 			}, f.members),
 			spec.NewOp[wire.RackConfigure, wire.JoinStarted](spec.Op{
-				Name: "configure", IDs: rack, Changes: true, Added: true, Codes: changes(wire.ChangeInProgress),
-				Description: "puts another network config on trial in a joined rack: unless it is confirmed in time, every sled goes back",
+				Name: "configure", IDs: rack, Changes: true, Added: true, Codes: changeCodes(wire.ChangeInProgress),
+				Description: "applies a network config to a joined rack on trial: unless it is confirmed in time, every sled rolls back",
 				Command: spec.Command{
 					Examples: []string{"r2 --rack-network-config @network.json --confirm-within 2m"},
-					Help:     map[string]string{"confirm_within": "How long the trial lasts (default 5m); 0s confirms at once."},
+					Help:     map[string]string{"confirm_within": "How long the trial lasts (default 5m); 0s confirms immediately."},
 					Formats:  toml(rackfile.Configure),
 				},
 			}, f.configure),
 			spec.NewOp[wire.RackConfirm, wire.JoinStarted](spec.Op{
-				Name: "confirm", IDs: rack, Changes: true, Added: true, Codes: changes(wire.StaleGeneration),
-				Description: "keeps the network config that is on trial",
-				Command:     spec.Command{Examples: []string{"r2 --generation 2"}, Help: map[string]string{"generation": "The one that configure has answered."}},
+				Name: "confirm", IDs: rack, Changes: true, Added: true, Codes: changeCodes(wire.StaleGeneration),
+				Description: "confirms the network config on trial, making it permanent",
+				Command:     spec.Command{Examples: []string{"r2 --generation 2"}, Help: map[string]string{"generation": "The generation that configure returned."}},
 			}, f.confirm),
 			spec.NewOp[wire.RackReset, wire.RackWasReset](spec.Op{
 				Name: "reset", IDs: rack, Changes: true, Codes: []wire.Code{wire.RackNotFound, wire.CorruptRecord, wire.Contended},
-				Description: "has every sled forget the rack, and forgets it",
+				Description: "erases the rack's state from every sled and deletes the rack",
 				Command: spec.Command{Examples: []string{"r2 --confirm r2"}, Help: map[string]string{
-					"confirm": "The rack's name once more.", "force": "Also when sleds do not answer; they keep what they have.",
+					"confirm": "The rack's name, repeated as a safeguard.", "force": "Reset even if some sleds do not respond; those sleds keep their state.",
 				}},
 			}, f.reset),
 			spec.NewOp[wire.Page, wire.Racks](spec.Op{
-				Name: "racks", Description: "all racks, in pages",
+				Name: "racks", Description: "lists all racks, in pages",
 				Command: spec.Command{Lists: "rack"},
-			}, f.list),
+			}, f.listRacks),
 			spec.NewOp[wire.Page, wire.Sleds](spec.Op{
-				Name: "sleds", Description: "all sleds that answer, in pages",
-			}, f.sleds),
+				Name: "sleds", Description: "lists all sleds that announce themselves, in pages",
+			}, f.listSleds),
 		},
 	}
 }

@@ -11,40 +11,44 @@ import (
 	"muster/wire"
 )
 
-// label sets and removes the labels of hives that a record says are due, and notes that.
-func (f *function) label(ctx context.Context, rack string, base *machine.Record) error {
-	due := base.Unlabelled()
-	if len(due) == 0 {
+// syncLabels sets or removes the labels "rack", "part" and "serial" of the hives (managed hosts)
+// that run on the rack's sleds (servers), as far as the record base lists such work as pending. It
+// then marks the finished work in the record. The labels are stored by the declare function.
+func (f *function) syncLabels(ctx context.Context, rack string, base *machine.Record) error {
+	pending := base.Unlabelled()
+	if len(pending) == 0 {
 		return nil
 	}
 	var done []machine.Hive
 	var failed error
-	for _, h := range due {
-		err := f.labelOne(ctx, rack, h)
+	for _, h := range pending {
+		err := f.updateHiveLabels(ctx, rack, h)
 		if err == nil {
 			done = append(done, h)
 			continue
 		}
-		if failed = fmt.Errorf("have declare label hive %s: %w", h.Name, err); h.Gone || errors.Is(err, wire.ErrSilent) {
-			break // a removal must not come after what follows it
+		if failed = fmt.Errorf("update labels of hive %s: %w", h.Name, err); h.Gone || errors.Is(err, wire.ErrSilent) {
+			break // keep a failed removal ahead of later entries, and do not wait for more timeouts
 		}
 	}
-	if err := f.amend(ctx, rack, func(doc *machine.Record) bool { return doc.RackID == base.RackID && doc.Labelled(done) }); err != nil {
+	if err := f.updateRecord(ctx, rack, func(doc *machine.Record) bool { return doc.RackID == base.RackID && doc.Labelled(done) }); err != nil {
 		return err
 	}
-	now, err := f.racks.View(ctx, rack)
-	if err == nil && (now.Doc.Resetting || !now.Doc.Exists()) { // the reset may have come before them
-		err = f.unlabel(ctx, rack, done)
+	current, err := f.racks.View(ctx, rack)
+	// A concurrent reset may have removed labels before these were set.
+	if err == nil && (current.Doc.Resetting || !current.Doc.Exists()) {
+		err = f.removeLabels(ctx, rack, done)
 	}
 	return errors.Join(failed, err)
 }
 
-// unlabel removes the labels of a rack's hives. It fails only for one that is known to have them.
-func (f *function) unlabel(ctx context.Context, rack string, hives []machine.Hive) error {
+// removeLabels removes the rack's labels from the hives, and stops at the first failure. The
+// failure is returned only if that hive or a later one is recorded as labeled.
+func (f *function) removeLabels(ctx context.Context, rack string, hives []machine.Hive) error {
 	for i, h := range hives {
 		h.Gone = true
-		if err := f.labelOne(ctx, rack, h); err != nil && slices.ContainsFunc(hives[i:], func(h machine.Hive) bool { return h.Labelled }) {
-			return wire.Errorf(wire.Unavailable, "function declare did not remove the labels of hive %s; repeat the reset, or with force to leave them", h.Name).
+		if err := f.updateHiveLabels(ctx, rack, h); err != nil && slices.ContainsFunc(hives[i:], func(h machine.Hive) bool { return h.Labelled }) {
+			return wire.Errorf(wire.Unavailable, "the declare function did not remove the labels of hive %s; repeat the reset, or use force to leave them in place", h.Name).
 				With("reason", wire.NotConnected).Because(err)
 		} else if err != nil {
 			break
@@ -53,25 +57,27 @@ func (f *function) unlabel(ctx context.Context, rack string, hives []machine.Hiv
 	return nil
 }
 
-// labelOne leaves labels that say something else by now: the hive has moved to another sled, or its sled to another rack.
-func (f *function) labelOne(ctx context.Context, rack string, h machine.Hive) error {
+// updateHiveLabels sets the labels of a hive, or removes them if h.Gone is true. It does not remove
+// them if any has a different value, which means that the hive has moved to another sled or its
+// sled to another rack.
+func (f *function) updateHiveLabels(ctx context.Context, rack string, h machine.Hive) error {
 	if f.Label == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, sledTimeout)
 	defer cancel()
-	ours := map[string]string{"rack": rack, "part": h.Sled.PartNumber, "serial": h.Sled.SerialNumber}
-	var has wire.Labelled
+	labels := map[string]string{"rack": rack, "part": h.Sled.PartNumber, "serial": h.Sled.SerialNumber}
+	var reply wire.Labelled
 	if !h.Gone {
-		return f.Label(ctx, h.Name, wire.Label{Labels: ours}, &has)
+		return f.Label(ctx, h.Name, wire.Label{Labels: labels}, &reply)
 	}
-	if err := f.Label(ctx, h.Name, wire.Label{}, &has); err != nil {
+	if err := f.Label(ctx, h.Name, wire.Label{}, &reply); err != nil { // an empty request reads the current labels
 		return err
 	}
-	for key, value := range ours {
-		if is, set := has.Labels[key]; set && is != value {
+	for key, value := range labels {
+		if actual, ok := reply.Labels[key]; ok && actual != value {
 			return nil
 		}
 	}
-	return f.Label(ctx, h.Name, wire.Label{Remove: slices.Sorted(maps.Keys(ours))}, &has)
+	return f.Label(ctx, h.Name, wire.Label{Remove: slices.Sorted(maps.Keys(labels))}, &reply)
 }

@@ -15,17 +15,17 @@ import (
 	"muster/wire"
 )
 
-// readers is how many records a list reads at once; lineSize the most that a line takes in a reply, in bytes.
 const (
-	readers  = 32
-	lineSize = 420
+	maxConcurrentReads = 32  // parallel reads when scanning a bucket
+	maxLineBytes       = 420 // upper bound on the encoded size of one list entry
 )
 
-func (f *function) list(ctx context.Context, r *spec.Request[wire.Page]) (any, error) {
-	lines, next, err := lines(ctx, f.Racks, 1, r.Body, func(ctx context.Context, rack string) (wire.RackLine, error) {
+// listRacks handles join.racks, which returns one page of the list of racks.
+func (f *function) listRacks(ctx context.Context, r *spec.Request[wire.Page]) (any, error) {
+	lines, next, err := readPage(ctx, f.Racks, 1, r.Body, func(ctx context.Context, rack string) (wire.RackLine, error) {
 		doc, err := f.racks.View(ctx, rack)
 		if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CorruptRecord {
-			return wire.RackLine{Rack: rack, Error: wire.CorruptRecord}, nil // one bad record does not hide the others
+			return wire.RackLine{Rack: rack, Error: wire.CorruptRecord}, nil // a corrupt record must not fail the whole list
 		}
 		if err != nil || !doc.Doc.Exists() {
 			return wire.RackLine{}, err
@@ -39,8 +39,10 @@ func (f *function) list(ctx context.Context, r *spec.Request[wire.Page]) (any, e
 	return wire.Racks{Racks: slices.DeleteFunc(lines, func(l wire.RackLine) bool { return l.Rack == "" }), Next: next}, nil
 }
 
-func (f *function) sleds(ctx context.Context, r *spec.Request[wire.Page]) (any, error) {
-	lines, next, err := lines(ctx, f.Sleds, 2, r.Body, func(ctx context.Context, key string) (wire.SledLine, error) {
+// listSleds handles join.sleds, which returns one page of the list of sleds (servers). The list is
+// built from the identities that sleds periodically write to a bucket, keyed by "<part>.<serial>".
+func (f *function) listSleds(ctx context.Context, r *spec.Request[wire.Page]) (any, error) {
+	lines, next, err := readPage(ctx, f.Sleds, 2, r.Body, func(ctx context.Context, key string) (wire.SledLine, error) {
 		rev, err := store.Read(ctx, f.Sleds, key)
 		if err != nil || rev.Absent() {
 			return wire.SledLine{}, err
@@ -49,7 +51,7 @@ func (f *function) sleds(ctx context.Context, r *spec.Request[wire.Page]) (any, 
 		line := wire.SledLine{Baseboard: wire.Baseboard{PartNumber: part, SerialNumber: serial}, SeenAt: rev.Time.UTC()}
 		var id wire.Identity
 		if err := json.Unmarshal(rev.Value, &id); err != nil || id.Baseboard != line.Baseboard {
-			line.Error = wire.CorruptRecord // one bad announcement does not hide the others
+			line.Error = wire.CorruptRecord // a corrupt announcement must not fail the whole list
 			return line, nil
 		}
 		line.RackID, line.State, line.Slot = id.RackID, machine.SledState(id), id.Slot
@@ -58,34 +60,37 @@ func (f *function) sleds(ctx context.Context, r *spec.Request[wire.Page]) (any, 
 	if err != nil {
 		return nil, err
 	}
-	if err := f.nameRacks(ctx, lines); err != nil {
+	if err := f.fillRackNames(ctx, lines); err != nil {
 		return nil, err
 	}
 	return wire.Sleds{Sleds: slices.DeleteFunc(lines, func(l wire.SledLine) bool { return l.SeenAt.IsZero() }), Next: next}, nil
 }
 
-// nameRacks adds whose slot it is that a sled sits in.
-func (f *function) nameRacks(ctx context.Context, lines []wire.SledLine) error {
-	seated := func(l wire.SledLine) bool { return l.RackID != nil && l.Slot != nil }
-	if !slices.ContainsFunc(lines, seated) {
+// fillRackNames sets the rack name of each sled that reports both a rack ID and a slot (its
+// physical position), because a slot number is unique only within a rack.
+func (f *function) fillRackNames(ctx context.Context, lines []wire.SledLine) error {
+	hasRackAndSlot := func(l wire.SledLine) bool { return l.RackID != nil && l.Slot != nil }
+	if !slices.ContainsFunc(lines, hasRackAndSlot) {
 		return nil
 	}
-	all, err := f.rivals(ctx, "")
+	all, err := f.readRacks(ctx, "")
 	names := map[string]string{}
 	for _, r := range all {
 		names[r.RackID] = r.Name
 	}
 	for i, l := range lines {
-		if seated(l) {
+		if hasRackAndSlot(l) {
 			lines[i].Rack = names[*l.RackID]
 		}
 	}
 	return err
 }
 
-// lines makes a page of what is stored in a bucket, a line a key.
-func lines[L any](ctx context.Context, log store.Log, names int, page wire.Page, line func(context.Context, string) (L, error)) ([]L, string, error) {
-	limit, err := spec.CheckPage(page, names)
+// readPage calls readLine concurrently for each key on the requested page of a bucket. It returns
+// the lines and the cursor of the next page, which is "" after the last page. keyParts is the
+// number of dot-separated parts in the bucket's keys.
+func readPage[L any](ctx context.Context, log store.Log, keyParts int, page wire.Page, readLine func(context.Context, string) (L, error)) ([]L, string, error) {
+	limit, err := spec.CheckPage(page, keyParts)
 	if err != nil {
 		return nil, "", err
 	}
@@ -93,13 +98,13 @@ func lines[L any](ctx context.Context, log store.Log, names int, page wire.Page,
 	if err != nil {
 		return nil, "", err
 	}
-	keys, next := spec.CutPage(keys, page.After, min(limit, log.MaxValue()/lineSize))
+	keys, next := spec.CutPage(keys, page.After, min(limit, log.MaxValue()/maxLineBytes))
 	out := make([]L, len(keys))
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(readers)
+	g.SetLimit(maxConcurrentReads)
 	for i, key := range keys {
 		g.Go(func() (err error) {
-			out[i], err = line(ctx, key)
+			out[i], err = readLine(ctx, key)
 			return err
 		})
 	}

@@ -10,17 +10,17 @@ import (
 	"muster/wire"
 )
 
-// listed is a log with keys of more than one name, which one in memory does not list.
-type listed struct {
+// fixedKeysLog overrides Keys, because store.Memory does not list keys that contain a dot.
+type fixedKeysLog struct {
 	store.Log
 	keys []string
 }
 
-func (l listed) Keys(context.Context) ([]string, error) { return l.keys, nil }
+func (l fixedKeysLog) Keys(context.Context) ([]string, error) { return l.keys, nil }
 
 // One announcement that cannot be read, or is another sled's, does not hide the others.
 func TestSleds_UnreadableAnnouncement(t *testing.T) {
-	f := &function{Deps: Deps{Sleds: listed{store.NewMemory(wire.BucketSleds), []string{"p.broken", "p.free", "p.other"}}}}
+	f := &function{Deps: Deps{Sleds: fixedKeysLog{store.NewMemory(wire.BucketSleds), []string{"p.broken", "p.free", "p.other"}}}}
 	for key, value := range map[string]string{
 		"p.broken": `{"baseboard":`,
 		"p.free":   `{"baseboard":{"part_number":"p","serial_number":"free"}}`,
@@ -30,7 +30,7 @@ func TestSleds_UnreadableAnnouncement(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	reply, err := f.sleds(t.Context(), &spec.Request[wire.Page]{})
+	reply, err := f.listSleds(t.Context(), &spec.Request[wire.Page]{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,13 +12,13 @@ import (
 	"muster/wire"
 )
 
-// late is a log whose first write of a kind waits for others to do theirs.
-type late struct {
+// beforeWriteLog runs a one-shot hook before the next write.
+type beforeWriteLog struct {
 	store.Log
 	before func()
 }
 
-func (l *late) Write(ctx context.Context, entries []store.Entry) (uint64, error) {
+func (l *beforeWriteLog) Write(ctx context.Context, entries []store.Entry) (uint64, error) {
 	if f := l.before; f != nil {
 		l.before = nil
 		f()
@@ -31,19 +31,19 @@ func (l *late) Write(ctx context.Context, entries []store.Entry) (uint64, error)
 func TestReset_LateTouchesNoNewStart(t *testing.T) {
 	for _, overtaken := range []string{"before it looks", "before the first config", "before the record"} {
 		t.Run(overtaken, func(t *testing.T) {
-			racks, networks := &late{Log: store.NewMemory(wire.BucketRacks)}, &late{Log: store.NewMemory(wire.BucketNetworks)}
+			racks, networks := &beforeWriteLog{Log: store.NewMemory(wire.BucketRacks)}, &beforeWriteLog{Log: store.NewMemory(wire.BucketNetworks)}
 			f := &function{Deps: Deps{Racks: racks, Networks: networks}}
 			f.racks = store.New(store.Log(racks), machine.Codec, store.Config{})
 			ctx := t.Context()
 			start := func(id string) {
 				t.Helper()
-				config, err := f.keep(ctx, "r1", 1, &wire.RackNetworkConfig{InfraIPFirst: id})
+				config, err := f.storeConfig(ctx, "r1", 1, &wire.RackNetworkConfig{InfraIPFirst: id})
 				if err != nil {
 					t.Fatal(err)
 				}
 				req := &wire.JoinRequest{RackNetworkConfig: &wire.RackNetworkConfig{}}
 				if _, err := f.racks.Update(ctx, "r1", store.Origin{}, func(r *machine.Record, _ uint64) (bool, error) {
-					return begins(r, id, req, config.generation)
+					return beginRecord(r, id, req, config.generation)
 				}); err != nil {
 					t.Fatal(err)
 				}
@@ -57,7 +57,7 @@ func TestReset_LateTouchesNoNewStart(t *testing.T) {
 				t.Fatal(err)
 			}
 			other := func() {
-				if err := f.remove(ctx, "r1", resetting.Revision, 1+resetMargin, store.Origin{}); err != nil {
+				if err := f.deleteRack(ctx, "r1", resetting.Revision, 1+resetMargin, store.Origin{}); err != nil {
 					t.Fatal(err)
 				}
 				start("second")
@@ -70,14 +70,14 @@ func TestReset_LateTouchesNoNewStart(t *testing.T) {
 			default:
 				racks.before = other
 			}
-			if err := f.remove(ctx, "r1", resetting.Revision, 1+resetMargin, store.Origin{}); err != nil {
+			if err := f.deleteRack(ctx, "r1", resetting.Revision, 1+resetMargin, store.Origin{}); err != nil {
 				t.Fatal(err)
 			}
 			now, err := f.racks.View(ctx, "r1")
 			if err != nil || now.Doc.ID != "second" {
 				t.Fatalf("the new start is %+v, %v", now.Doc, err)
 			}
-			if c, err := f.config(ctx, "r1", now.Doc.Accepted); err != nil || c.InfraIPFirst != "second" {
+			if c, err := f.readConfig(ctx, "r1", now.Doc.Accepted); err != nil || c.InfraIPFirst != "second" {
 				t.Errorf("its config is %+v, %v", c, err)
 			}
 		})
@@ -92,7 +92,7 @@ func TestReset_RetryTouchesNoNewStart(t *testing.T) {
 	start := func(id string) {
 		t.Helper()
 		if _, err := f.racks.Update(t.Context(), "r1", store.Origin{}, func(r *machine.Record, _ uint64) (bool, error) {
-			return begins(r, id, &wire.JoinRequest{RackNetworkConfig: &wire.RackNetworkConfig{}}, 1)
+			return beginRecord(r, id, &wire.JoinRequest{RackNetworkConfig: &wire.RackNetworkConfig{}}, 1)
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -134,7 +134,7 @@ func TestReset_ForceIsTheSameReset(t *testing.T) {
 			Racks: store.NewMemory(wire.BucketRacks), Networks: store.NewMemory(wire.BucketNetworks),
 			Ask: func(context.Context, wire.Baseboard, string, any, any) error { return spec.ErrSilent },
 		},
-		log: slog.New(slog.DiscardHandler), asks: make(chan struct{}, 1),
+		log: slog.New(slog.DiscardHandler), requestSlots: make(chan struct{}, 1),
 	}
 	f.racks = store.New(f.Racks, machine.Codec, store.Config{})
 	if _, err := f.racks.Update(t.Context(), "r1", store.Origin{}, func(r *machine.Record, _ uint64) (bool, error) {
@@ -164,13 +164,13 @@ func TestReset_AsksAgainWhoCannotNow(t *testing.T) {
 		board := wire.Baseboard{PartNumber: "p", SerialNumber: "s"}
 		for busy, left := range map[int]int{0: 0, 1: 0, 2: 0, 100: 1} {
 			asked := 0
-			f := &function{asks: make(chan struct{}, 1), Deps: Deps{Ask: func(context.Context, wire.Baseboard, string, any, any) error {
+			f := &function{requestSlots: make(chan struct{}, 1), Deps: Deps{Ask: func(context.Context, wire.Baseboard, string, any, any) error {
 				if asked++; asked <= busy {
 					return wire.Errorf(wire.DeadlineExceeded, "it stood still")
 				}
 				return nil
 			}}}
-			got, err := f.forget(t.Context(), "r1", &machine.Record{Known: []wire.Baseboard{board}})
+			got, err := f.eraseSleds(t.Context(), "r1", &machine.Record{Known: []wire.Baseboard{board}})
 			if err != nil || len(got) != left || left == 0 && asked != busy+2 {
 				t.Errorf("busy %d times: left %v after %d requests, %v", busy, got, asked, err)
 			}

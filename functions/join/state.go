@@ -2,13 +2,14 @@ package join
 
 import "muster/functions/join/machine"
 
-// State is how far a rack has come. The zero value is no state.
+// State is the stage that a rack has reached in joining a cluster. This file re-exports the types
+// and constants of package machine that callers of the join ops need.
 type State = machine.State
 
 // Status is the reply of join.status.
 type Status = machine.Status
 
-// The states of a rack, in order.
+// The states of a rack, in order. Package machine documents the transitions.
 const (
 	Uninitialized         = machine.Uninitialized
 	Requested             = machine.Requested

@@ -9,33 +9,40 @@ import (
 	"muster/wire"
 )
 
-// No two racks get one rack_subnet; all are /56, so they are equal or apart. The records say who has which. A claim is a key for the
-// subnet that is read before they are, and written with the record that takes it: of two racks that start at once, one finds it moved.
+// This file ensures that no two racks get the same rack_subnet. All rack subnets are /56 networks,
+// so any two are either equal or disjoint.
+//
+// The racks' records are the source of truth. To prevent races, each subnet also has a claim key in
+// the same bucket, whose value is a rack name. A request reads the claim, checks the records, and
+// writes the claim atomically with its own record, on condition that the claim is unchanged. If two
+// racks start concurrently, one write therefore conflicts and is evaluated again.
 
-// claim makes the claim of a subnet, unless another rack has that.
-func (f *function) claim(ctx context.Context, rack, subnet string) ([]store.Entry, error) {
+// claimSubnet returns the claim entry to write with the rack's record, or an error if another rack
+// has the subnet.
+func (f *function) claimSubnet(ctx context.Context, rack, subnet string) ([]store.Entry, error) {
 	key := wire.SubnetKey(subnet)
 	last, err := store.Read(ctx, f.Racks, key)
 	if err != nil {
 		return nil, err
 	}
-	if holder := string(last.Value); wire.ValidName(holder) && holder != rack {
-		if _, err := f.racks.View(ctx, holder); err != nil { // one that cannot be read has it still
+	if owner := string(last.Value); wire.ValidName(owner) && owner != rack {
+		if _, err := f.racks.View(ctx, owner); err != nil { // a rack whose record is unreadable keeps its subnet
 			return nil, err
 		}
 	}
-	others, err := f.rivals(ctx, rack)
+	others, err := f.readRacks(ctx, rack)
 	for _, o := range others {
 		if o.RackSubnet == subnet {
-			return nil, invalid([]wire.Problem{{Field: subnetField, Problem: "overlaps that of rack " + o.Name + "; take another, or reset that rack"}}).
+			return nil, invalidRequest([]wire.Problem{{Field: subnetField, Problem: "overlaps the subnet of rack " + o.Name + "; choose another subnet, or reset that rack"}}).
 				With("rack", o.Name)
 		}
 	}
 	return []store.Entry{{Key: key, Value: []byte(rack), Follows: last.Revision}}, err
 }
 
-// unclaim removes the claim of a rack that is being reset since a revision.
-func (f *function) unclaim(ctx context.Context, rack, subnet string, revision uint64) error {
+// releaseSubnet deletes the rack's claim during a reset. revision is the revision of the record
+// that is being reset; a newer claim belongs to a later join and is left in place.
+func (f *function) releaseSubnet(ctx context.Context, rack, subnet string, revision uint64) error {
 	if subnet == "" {
 		return nil
 	}
@@ -46,36 +53,37 @@ func (f *function) unclaim(ctx context.Context, rack, subnet string, revision ui
 	return err
 }
 
-// neighbours are the racks by their subnets, as they were a moment ago.
-type neighbours struct {
-	at time.Time
-	by map[string][]string
+// subnetIndex is a cached mapping from subnet to rack names.
+type subnetIndex struct {
+	builtAt time.Time
+	racks   map[string][]string
 }
 
-const neighboursFor = 2 * time.Second
+const subnetIndexTTL = 2 * time.Second
 
-// sharing lists the other racks that have a rack's subnet, as far as it can: the first release let them.
-func (f *function) sharing(ctx context.Context, rack string, r *machine.Record) (names []string) {
+// racksSharingSubnet returns the other racks that have the same subnet as r, which older releases
+// allowed. It is best effort and ignores read errors.
+func (f *function) racksSharingSubnet(ctx context.Context, rack string, r *machine.Record) (names []string) {
 	if len(r.Peers) == 0 {
 		return nil
 	}
-	n := f.neighbours.Load()
-	if n == nil || f.Now().Sub(n.at) > neighboursFor {
-		all, err := f.rivals(ctx, "")
+	index := f.subnetCache.Load()
+	if index == nil || f.Now().Sub(index.builtAt) > subnetIndexTTL {
+		all, err := f.readRacks(ctx, "")
 		if err != nil {
 			return nil
 		}
-		n = &neighbours{f.Now(), map[string][]string{}}
+		index = &subnetIndex{f.Now(), map[string][]string{}}
 		for _, o := range all {
-			n.by[o.RackSubnet] = append(n.by[o.RackSubnet], o.Name)
+			index.racks[o.RackSubnet] = append(index.racks[o.RackSubnet], o.Name)
 		}
-		f.neighbours.Store(n)
+		f.subnetCache.Store(index)
 	}
-	for _, name := range n.by[r.RackSubnet] {
+	for _, name := range index.racks[r.RackSubnet] {
 		if name == rack {
 			continue
 		}
-		if now, err := f.racks.View(ctx, name); err == nil && now.Doc.RackSubnet == r.RackSubnet {
+		if current, err := f.racks.View(ctx, name); err == nil && current.Doc.RackSubnet == r.RackSubnet {
 			names = append(names, name)
 		}
 	}

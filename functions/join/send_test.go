@@ -32,16 +32,16 @@ func TestAskOne_TakesNoGarbageForAnAck(t *testing.T) {
 		{wire.SledNetwork, wire.SledNetworkConfig{Generation: 2}, `{}`, false},
 		{wire.SledStart, wire.StartSled{}, `{}`, true},
 	} {
-		f := &function{Deps: Deps{Ask: answering(x.reply)}}
-		a := f.askOne(t.Context(), machine.Ask{To: board, Op: x.op, Body: x.body})
+		f := &function{Deps: Deps{Ask: replyWith(x.reply)}}
+		a := f.sendOne(t.Context(), machine.Ask{To: board, Op: x.op, Body: x.body})
 		if (a.Err == nil) != x.ok || a.Silent || (a.Identity != nil) != (x.ok && x.op == wire.SledIdentity) {
 			t.Errorf("%d, %s %s: %+v", i, x.op, x.reply, a)
 		}
 	}
 }
 
-// answering is a sled that has one answer.
-func answering(reply string) func(context.Context, wire.Baseboard, string, any, any) error {
+// replyWith returns a Deps.Ask that always replies with the given JSON.
+func replyWith(reply string) func(context.Context, wire.Baseboard, string, any, any) error {
 	return func(_ context.Context, _ wire.Baseboard, _ string, _, into any) error {
 		if into == nil {
 			return nil

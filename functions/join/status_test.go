@@ -13,11 +13,13 @@ import (
 	"muster/wire"
 )
 
-// announcing is a function whose sleds have announced themselves, and answer, as they are told to.
-func announcing(t *testing.T, said, are map[string]*wire.Identity) *function {
+// withSleds returns a function whose sleds bucket holds the announced identities, and whose sleds
+// reply with the actual identities. Both maps are keyed by serial number. A sled that is not in
+// actual does not reply.
+func withSleds(t *testing.T, announced, actual map[string]*wire.Identity) *function {
 	t.Helper()
-	f := &function{Deps: Deps{Sleds: store.NewMemory(wire.BucketSleds)}, asks: make(chan struct{}, 4)}
-	for name, id := range said {
+	f := &function{Deps: Deps{Sleds: store.NewMemory(wire.BucketSleds)}, requestSlots: make(chan struct{}, 4)}
+	for name, id := range announced {
 		id.Baseboard = sledOf(name)
 		value, err := json.Marshal(id)
 		if err != nil {
@@ -28,7 +30,7 @@ func announcing(t *testing.T, said, are map[string]*wire.Identity) *function {
 		}
 	}
 	f.Ask = func(_ context.Context, to wire.Baseboard, _ string, _, reply any) error {
-		id := are[to.SerialNumber]
+		id := actual[to.SerialNumber]
 		if id == nil {
 			return spec.ErrSilent
 		}
@@ -46,14 +48,14 @@ func TestLosses_AreWhatSledsSayThemselves(t *testing.T) {
 		return &wire.Identity{RackID: &rack, CommittedEpoch: &epoch}
 	}
 	r := &machine.Record{RackID: "r", State: machine.Completed, LastCommitted: new(uint64(2)), Epoch: 2, Peers: sledsOf("a", "b", "c", "d", "e", "f"), Sleds: []machine.Sled{{}}}
-	f := announcing(t, map[string]*wire.Identity{
+	f := withSleds(t, map[string]*wire.Identity{
 		"a": has("r", 2), "b": {}, "c": {}, "d": has("r", 1), "e": has("another", 2), // f is away
 	}, map[string]*wire.Identity{"a": {}, "b": {}, "c": has("r", 2), "e": has("another", 2)})
-	if got, _ := f.losses(t.Context(), "r1", r, f.announced(t.Context(), r.Peers)); !slices.Equal(got, []wire.Baseboard{sledOf("b"), sledOf("e")}) {
+	if got, _ := f.probeSleds(t.Context(), "r1", r, f.readAnnouncements(t.Context(), r.Peers)); !slices.Equal(got, []wire.Baseboard{sledOf("b"), sledOf("e")}) {
 		t.Errorf("lost: %v", got)
 	}
 	r.Resetting = true
-	if got, _ := f.losses(t.Context(), "r1", r, f.announced(t.Context(), r.Peers)); got != nil {
+	if got, _ := f.probeSleds(t.Context(), "r1", r, f.readAnnouncements(t.Context(), r.Peers)); got != nil {
 		t.Errorf("while it is reset: %v", got)
 	}
 }

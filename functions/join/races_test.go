@@ -13,13 +13,14 @@ import (
 	"muster/wire"
 )
 
-// stalled is a log whose next read or write is followed, or preceded, by what others do meanwhile.
-type stalled struct {
+// hookedLog runs one-shot hooks around reads and writes, to interleave other requests at those
+// points.
+type hookedLog struct {
 	store.Log
 	beforeRead, afterWrite func()
 }
 
-func (s *stalled) Last(ctx context.Context, key string) (store.Revision, error) {
+func (s *hookedLog) Last(ctx context.Context, key string) (store.Revision, error) {
 	if f := s.beforeRead; f != nil {
 		s.beforeRead = nil
 		f()
@@ -27,7 +28,7 @@ func (s *stalled) Last(ctx context.Context, key string) (store.Revision, error) 
 	return s.Log.Last(ctx, key)
 }
 
-func (s *stalled) Write(ctx context.Context, entries []store.Entry) (uint64, error) {
+func (s *hookedLog) Write(ctx context.Context, entries []store.Entry) (uint64, error) {
 	revision, err := s.Log.Write(ctx, entries)
 	if f := s.afterWrite; f != nil {
 		s.afterWrite = nil
@@ -36,41 +37,41 @@ func (s *stalled) Write(ctx context.Context, entries []store.Entry) (uint64, err
 	return revision, err
 }
 
-// overtaken is the function on stores in memory, and what operators ask of it.
-type overtaken struct {
+// harness is the join function on in-memory stores, with shortcuts for requests to rack r1.
+type harness struct {
 	*function
 	t        *testing.T
-	networks *stalled
+	networks *hookedLog
 }
 
-func newOvertaken(t *testing.T) *overtaken {
-	networks, ids := &stalled{Log: store.NewMemory(wire.BucketNetworks)}, 0
+func newHarness(t *testing.T) *harness {
+	networks, ids := &hookedLog{Log: store.NewMemory(wire.BucketNetworks)}, 0
 	f := &function{
 		Deps: Deps{
 			Racks: store.NewMemory(wire.BucketRacks), Networks: networks, Now: time.Now,
 			NewID: func() string { ids++; return string(rune('a' + ids)) },
 		},
-		log: slog.New(slog.DiscardHandler), asks: make(chan struct{}, 1),
+		log: slog.New(slog.DiscardHandler), requestSlots: make(chan struct{}, 1),
 	}
 	f.racks = store.New(f.Racks, machine.Codec, store.Config{})
-	return &overtaken{f, t, networks}
+	return &harness{f, t, networks}
 }
 
-// begins starts the rack with a network whose infrastructure has that address.
-func (o *overtaken) begins(infra string) error {
-	r := &spec.Request[wire.JoinRequest]{IDs: []string{"r1"}, Body: *joinTo(1, "a", "b", "c")}
+// startRack sends a start request whose network config has the given infrastructure address.
+func (o *harness) startRack(infra string) error {
+	r := &spec.Request[wire.JoinRequest]{IDs: []string{"r1"}, Body: *joinRequest(1, "a", "b", "c")}
 	r.Body.RackNetworkConfig.InfraIPFirst, r.Body.RackNetworkConfig.InfraIPLast = infra, infra
 	_, err := o.start(o.t.Context(), r)
 	return err
 }
 
-func (o *overtaken) resets() error {
+func (o *harness) resetRack() error {
 	_, err := o.reset(o.t.Context(), &spec.Request[wire.RackReset]{IDs: []string{"r1"}, Body: wire.RackReset{Confirm: "r1"}})
 	return err
 }
 
-// shows is the address in the accepted config.
-func (o *overtaken) shows() (string, error) {
+// infraAddr returns the infrastructure address in the accepted network config.
+func (o *harness) infraAddr() (string, error) {
 	reply, err := o.network(o.t.Context(), &spec.Request[struct{}]{IDs: []string{"r1"}})
 	if err != nil {
 		return "", err
@@ -78,7 +79,7 @@ func (o *overtaken) shows() (string, error) {
 	return reply.(wire.RackNetwork).Config.InfraIPFirst, nil
 }
 
-func (o *overtaken) must(err error) {
+func (o *harness) must(err error) {
 	o.t.Helper()
 	if err != nil {
 		o.t.Fatal(err)
@@ -90,16 +91,16 @@ func (o *overtaken) must(err error) {
 func TestStart_StalledBehindAReset(t *testing.T) {
 	for name, anew := range map[string]bool{"and nothing more": false, "and a new start": true} {
 		t.Run(name, func(t *testing.T) {
-			o := newOvertaken(t)
+			o := newHarness(t)
 			o.networks.afterWrite = func() {
-				o.must(o.begins("2001:db8::2"))
-				o.must(o.resets())
+				o.must(o.startRack("2001:db8::2"))
+				o.must(o.resetRack())
 				if anew {
-					o.must(o.begins("2001:db8::1"))
+					o.must(o.startRack("2001:db8::1"))
 				}
 			}
-			o.must(o.begins("2001:db8::1"))
-			if got, err := o.shows(); got != "2001:db8::1" {
+			o.must(o.startRack("2001:db8::1"))
+			if got, err := o.infraAddr(); got != "2001:db8::1" {
 				t.Errorf("the accepted config is %q, %v", got, err)
 			}
 		})
@@ -109,8 +110,8 @@ func TestStart_StalledBehindAReset(t *testing.T) {
 // A reset removes the configs before the record, and may break off in between. What is asked then is answered as during any
 // reset.
 func TestReset_BrokenOff(t *testing.T) {
-	o := newOvertaken(t)
-	o.must(o.begins("2001:db8::1"))
+	o := newHarness(t)
+	o.must(o.startRack("2001:db8::1"))
 	rev, err := store.Read(t.Context(), o.Networks, "r1.1")
 	o.must(err)
 	remove := func() {
@@ -123,50 +124,50 @@ func TestReset_BrokenOff(t *testing.T) {
 		return true, nil
 	})
 	o.must(err)
-	if got, err := o.shows(); got != "2001:db8::1" {
+	if got, err := o.infraAddr(); got != "2001:db8::1" {
 		t.Errorf("before the configs go: %q, %v", got, err)
 	}
 	remove()
-	if err := o.begins("2001:db8::1"); err == nil || wire.AsError(err).Code != wire.MultirackJoinInProgress {
+	if err := o.startRack("2001:db8::1"); err == nil || wire.AsError(err).Code != wire.MultirackJoinInProgress {
 		t.Errorf("start: %v", err)
 	}
-	if _, err := o.shows(); err == nil || wire.AsError(err).Code != wire.RackNotFound {
+	if _, err := o.infraAddr(); err == nil || wire.AsError(err).Code != wire.RackNotFound {
 		t.Errorf("network: %v", err)
 	}
-	o.must(o.resets())
-	o.must(o.begins("2001:db8::3"))
+	o.must(o.resetRack())
+	o.must(o.startRack("2001:db8::3"))
 }
 
 // A request that has seen the record looks for its config when a reset is through.
 func TestReset_BetweenRecordAndConfig(t *testing.T) {
-	o := newOvertaken(t)
-	reset := func() { o.must(o.resets()) }
-	o.must(o.begins("2001:db8::1"))
+	o := newHarness(t)
+	reset := func() { o.must(o.resetRack()) }
+	o.must(o.startRack("2001:db8::1"))
 	o.networks.beforeRead = reset
-	if _, err := o.shows(); err == nil || wire.AsError(err).Code != wire.RackNotFound {
+	if _, err := o.infraAddr(); err == nil || wire.AsError(err).Code != wire.RackNotFound {
 		t.Errorf("network: %v", err)
 	}
-	o.must(o.begins("2001:db8::1"))
+	o.must(o.startRack("2001:db8::1"))
 	o.networks.beforeRead = reset
-	o.must(o.begins("2001:db8::1"))
+	o.must(o.startRack("2001:db8::1"))
 	// One that is missing while nobody resets the rack is an error as before.
 	rev, err := store.Read(t.Context(), o.Networks, "r1.1")
 	o.must(err)
 	_, err = store.PurgeAt(t.Context(), o.Networks, "r1.1", rev.Revision)
 	o.must(err)
-	if _, err := o.shows(); err == nil || wire.AsError(err).Code != wire.CorruptRecord {
+	if _, err := o.infraAddr(); err == nil || wire.AsError(err).Code != wire.CorruptRecord {
 		t.Errorf("network without a config: %v", err)
 	}
-	if err := o.begins("2001:db8::2"); err == nil || wire.AsError(err).Code != wire.CorruptRecord {
+	if err := o.startRack("2001:db8::2"); err == nil || wire.AsError(err).Code != wire.CorruptRecord {
 		t.Errorf("start without a config: %v", err)
 	}
 }
 
 // Of two racks that name a sled the one that did so first has it, whatever else is written of it before its driver looks.
 func TestOthers_TheFirstStaysFirst(t *testing.T) {
-	for name, write := range map[string]func(o *overtaken) error{
-		"another network config": func(o *overtaken) error { return o.begins("2001:db8::2") },
-		"completion": func(o *overtaken) error {
+	for name, write := range map[string]func(o *harness) error{
+		"another network config": func(o *harness) error { return o.startRack("2001:db8::2") },
+		"completion": func(o *harness) error {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
 			defer cancel()
 			if _, err := o.complete(ctx, &spec.Request[struct{}]{IDs: []string{"r1"}}); wire.AsError(err).Code != wire.DeadlineExceeded {
@@ -177,12 +178,12 @@ func TestOthers_TheFirstStaysFirst(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				o := newOvertaken(t)
-				o.must(o.begins("2001:db8::1"))
-				_, err := o.start(t.Context(), &spec.Request[wire.JoinRequest]{IDs: []string{"r2"}, Body: beside("r2", joinTo(1, "a", "b", "c"))})
+				o := newHarness(t)
+				o.must(o.startRack("2001:db8::1"))
+				_, err := o.start(t.Context(), &spec.Request[wire.JoinRequest]{IDs: []string{"r2"}, Body: withOwnSubnet("r2", joinRequest(1, "a", "b", "c"))})
 				o.must(err)
 				o.must(write(o))
-				all, err := o.rivals(t.Context(), "r1")
+				all, err := o.readRacks(t.Context(), "r1")
 				o.must(err)
 				now, err := o.racks.View(t.Context(), "r1")
 				o.must(err)
@@ -196,8 +197,8 @@ func TestOthers_TheFirstStaysFirst(t *testing.T) {
 	}
 }
 
-// beside gives a rack a subnet of its own, by the number in its name.
-func beside(rack string, r *wire.JoinRequest) wire.JoinRequest {
+// withOwnSubnet gives the request a subnet derived from the number in the rack's name.
+func withOwnSubnet(rack string, r *wire.JoinRequest) wire.JoinRequest {
 	if rack != "r1" {
 		r.RackNetworkConfig.RackSubnet = "fd00:" + rack[1:] + "::/56"
 	}

@@ -68,12 +68,12 @@ func asAny(t *testing.T, text string) (v any) {
 // A config may hold secrets. When the time for its request was up before the record could take it, it does not stay behind.
 func TestTook_LateRequestLeavesNoConfig(t *testing.T) {
 	f := &function{Deps: Deps{Networks: store.NewMemory(wire.BucketNetworks)}}
-	k, err := f.keep(t.Context(), "r1", 1, &wire.RackNetworkConfig{})
+	k, err := f.storeConfig(t.Context(), "r1", 1, &wire.RackNetworkConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	late := store.While(t.Context(), func() bool { return false })
-	if _, err := f.took(late, "r1", k, store.Result[*machine.Record]{}, wire.Errorf(wire.DeadlineExceeded, "late").With("outcome", wire.NotApplied)); err != nil {
+	if _, err := f.settleConfig(late, "r1", k, store.Result[*machine.Record]{}, wire.Errorf(wire.DeadlineExceeded, "late").With("outcome", wire.NotApplied)); err != nil {
 		t.Errorf("remove the config: %v", err)
 	}
 	if rev, err := store.Read(t.Context(), f.Networks, networkKey("r1", k.generation)); err != nil || !rev.Absent() {

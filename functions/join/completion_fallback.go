@@ -10,17 +10,22 @@ import (
 	"muster/runtime/store"
 )
 
-// The work queue normally drives a completing rack like any other. But a replica of an earlier
-// release sees no work in awaiting_completion, and acknowledges the revision. So a replica that
-// stores a completing rack, or finds one after a restart, drives it too if it makes no progress. Two
-// drivers of one rack are safe.
+// This file is a fallback for clusters with replicas of mixed releases.
+//
+// After an operator calls complete, the rack is "completing": its stored state is still
+// awaiting_completion while its sleds (servers) are verified one last time. Normally the work queue
+// runs step for such a rack. An older replica, however, finds no work in that state and
+// acknowledges the revision. So a replica that stores a completing rack, or finds one after a
+// restart, also runs step itself if the rack makes no progress. Concurrent steps on a rack are
+// safe.
 
 const (
-	completionQueue = 1024
+	completionQueue = 1024                   // capacity of function.completions
 	completionGrace = 250 * time.Millisecond // head start of the work queue on each revision
 )
 
-// ensureCompletion hands a completing rack to watchCompletions. It never blocks.
+// ensureCompletion passes the rack to watchCompletions if it is completing. It never blocks: if the
+// channel is full, the rack is dropped.
 func (f *function) ensureCompletion(rack string, r *machine.Record) {
 	if !r.Completing() {
 		return
@@ -54,7 +59,7 @@ func (f *function) watchCompletions(ctx context.Context) {
 	}
 }
 
-// driveCompletion steps a rack for as long as it is completing.
+// driveCompletion calls step for as long as the rack is completing.
 func (f *function) driveCompletion(ctx context.Context, rack string) {
 	var attempt spec.Attempt
 	for wait := time.Duration(0); sleep(ctx, wait); {
@@ -68,11 +73,12 @@ func (f *function) driveCompletion(ctx context.Context, rack string) {
 		case view.Revision != attempt.Revision:
 			attempt, wait = spec.Attempt{Revision: view.Revision}, completionGrace
 		default:
-			// Age adds up bounded waits, so that a stall of this process is not counted as a sled's silence.
+			// Age sums bounded intervals instead of measuring elapsed time, so that a stall of this
+			// process does not count as time in which a sled was unresponsive.
 			attempt.Age += wait
 			started := f.Now()
-			wait = max(f.step(ctx, rack, attempt).Wait, waitFirst)
-			attempt.Age += min(f.Now().Sub(started), askTimeout)
+			wait = max(f.step(ctx, rack, attempt).Wait, completePollInitial)
+			attempt.Age += min(f.Now().Sub(started), sledTimeout)
 			attempt.N++
 		}
 	}

@@ -19,7 +19,7 @@ import (
 func frozenRack(t *testing.T, state machine.State, frozen map[string]time.Duration) *function {
 	t.Helper()
 	started := time.Now()
-	f := &function{log: slog.New(slog.DiscardHandler), asks: make(chan struct{}, maxAsks), completions: make(chan string, 1)}
+	f := &function{log: slog.New(slog.DiscardHandler), requestSlots: make(chan struct{}, maxSledRequests), completions: make(chan string, 1)}
 	f.Racks, f.Networks, f.Now = store.NewMemory(wire.BucketRacks), store.NewMemory(spec.Networks.Name), time.Now
 	f.racks = store.New(f.Racks, machine.Codec, store.Config{})
 	record := recordIn(t, state)
@@ -36,10 +36,10 @@ func frozenRack(t *testing.T, state machine.State, frozen map[string]time.Durati
 		}
 		return nil
 	}
-	if _, err := f.keep(t.Context(), "r1", 1, configOf(1)); err != nil {
+	if _, err := f.storeConfig(t.Context(), "r1", 1, configOf(1)); err != nil {
 		t.Fatal(err)
 	}
-	if err := f.amend(t.Context(), "r1", func(r *machine.Record) bool { *r = *record; return true }); err != nil {
+	if err := f.updateRecord(t.Context(), "r1", func(r *machine.Record) bool { *r = *record; return true }); err != nil {
 		t.Fatal(err)
 	}
 	return f
@@ -59,7 +59,7 @@ func TestComplete_FinishesWithoutTheWorkQueue(t *testing.T) {
 				if restart {
 					<-f.completions
 					f.racks = store.New(f.Racks, machine.Codec, store.Config{})
-					if err := newRollCall(f).look(t.Context(), "rack id", &called{name: "r1"}, nil); err != nil {
+					if err := newSledDiscovery(f).reconcileRack(t.Context(), "rack id", &trackedRack{name: "r1"}, nil); err != nil {
 						t.Fatal(err)
 					}
 				}

@@ -11,12 +11,14 @@ import (
 	"muster/wire"
 )
 
-// recognize adds to what sleds answered which other racks have to do with them, where that matters.
-func (f *function) recognize(ctx context.Context, rack string, r *machine.Record, revision uint64, answers []machine.Answer) error {
+// markOtherRacks annotates each reply from a sled (server) with the other racks that claim the
+// sled, so that two racks never take the same sled. r is the record of the named rack, stored at
+// revision. The other records are read only if r.Contested reports that they are needed.
+func (f *function) markOtherRacks(ctx context.Context, rack string, r *machine.Record, revision uint64, answers []machine.Answer) error {
 	if !r.Contested(answers) {
 		return nil
 	}
-	all, err := f.rivals(ctx, rack)
+	all, err := f.readRacks(ctx, rack)
 	if err != nil {
 		return err
 	}
@@ -24,17 +26,18 @@ func (f *function) recognize(ctx context.Context, rack string, r *machine.Record
 	return nil
 }
 
-// rivals reads the records of all other racks. One that cannot be read names nobody.
-func (f *function) rivals(ctx context.Context, rack string) ([]machine.Rival, error) {
+// readRacks returns the records of all racks other than except, which may be "". It skips records
+// that cannot be decoded.
+func (f *function) readRacks(ctx context.Context, except string) ([]machine.Rival, error) {
 	keys, err := f.racks.Keys(ctx)
 	if err != nil {
 		return nil, err
 	}
 	all := make([]machine.Rival, len(keys))
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(readers)
+	g.SetLimit(maxConcurrentReads)
 	for i, key := range keys {
-		if key == rack {
+		if key == except {
 			continue
 		}
 		g.Go(func() error {

@@ -9,7 +9,7 @@ import (
 	"muster/wire"
 )
 
-// sledOf is a sled of the tests, configOf one of their network configs, and joinTo a request with both.
+// sledOf returns the ID of a test sled with the given serial number.
 func sledOf(name string) wire.Baseboard {
 	return wire.Baseboard{PartNumber: "913-0000019", SerialNumber: name}
 }
@@ -22,6 +22,7 @@ func sledsOf(names ...string) []wire.Baseboard {
 	return all
 }
 
+// configOf returns a valid network config. Different values of n give different configs.
 func configOf(n int) *wire.RackNetworkConfig {
 	return &wire.RackNetworkConfig{
 		RackSubnet: "fd00:1122:3344:200::/56", InfraIPFirst: "2001:db8::1", InfraIPLast: fmt.Sprintf("2001:db8::%d", n),
@@ -32,21 +33,23 @@ func configOf(n int) *wire.RackNetworkConfig {
 	}
 }
 
-func joinTo(config int, peers ...string) *wire.JoinRequest {
+// joinRequest returns a request with network config configOf(config) and the named sleds.
+func joinRequest(config int, peers ...string) *wire.JoinRequest {
 	return &wire.JoinRequest{TrustQuorumPeers: sledsOf(peers...), RackNetworkConfig: configOf(config)}
 }
 
-// begins starts a rack, or corrects one, with a config that is stored under a generation.
-func begins(r *machine.Record, id string, req *wire.JoinRequest, generation uint64) (bool, error) {
+// beginRecord applies a start request to r, as if its config were stored under generation.
+func beginRecord(r *machine.Record, id string, req *wire.JoinRequest, generation uint64) (bool, error) {
 	q := &machine.Request{Base: r.Clone(), Kind: machine.ByJoin, Join: req, Config: generation, Stored: true, IDs: machine.Fresh{ID: id, RackID: "rack " + id}}
 	return q.Begin(r)
 }
 
-// recordIn is the record of three sleds that have come to a state. In preparing one has not acked yet.
+// recordIn returns the record of a rack with sleds a, b and c in the given state. Beyond Requested,
+// sled a is the coordinator and sled c has not acked its key share.
 func recordIn(t *testing.T, state machine.State) *machine.Record {
 	t.Helper()
 	r := &machine.Record{}
-	if _, err := begins(r, "id", joinTo(1, "a", "b", "c"), 1); err != nil {
+	if _, err := beginRecord(r, "id", joinRequest(1, "a", "b", "c"), 1); err != nil {
 		t.Fatal(err)
 	}
 	if r.State = state; state != machine.Requested {

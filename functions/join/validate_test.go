@@ -21,7 +21,7 @@ func TestStart_AConfigThatWasTakenIsNotJudgedAnew(t *testing.T) {
 	}
 	f.racks = store.New(store.Log(racks), machine.Codec, store.Config{})
 	old := func() *spec.Request[wire.JoinRequest] {
-		r := &spec.Request[wire.JoinRequest]{IDs: []string{"r1"}, Body: *joinTo(1, "a", "b", "c")}
+		r := &spec.Request[wire.JoinRequest]{IDs: []string{"r1"}, Body: *joinRequest(1, "a", "b", "c")}
 		r.Body.RackNetworkConfig.InfraIPFirst = "2001:db8::9" // after the last
 		return r
 	}
@@ -33,11 +33,11 @@ func TestStart_AConfigThatWasTakenIsNotJudgedAnew(t *testing.T) {
 	}
 	refused("a new rack", old())
 
-	if _, err := f.keep(t.Context(), "r1", 1, old().Body.RackNetworkConfig); err != nil {
+	if _, err := f.storeConfig(t.Context(), "r1", 1, old().Body.RackNetworkConfig); err != nil {
 		t.Fatal(err)
 	}
 	_, err := f.racks.Update(t.Context(), "r1", store.Origin{}, func(doc *machine.Record, _ uint64) (bool, error) {
-		return begins(doc, "id", rackconfig.Normal(&old().Body), 1)
+		return beginRecord(doc, "id", rackconfig.Normal(&old().Body), 1)
 	})
 	if err != nil {
 		t.Fatal(err)

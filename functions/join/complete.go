@@ -1,0 +1,98 @@
+package join
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"muster/functions/join/machine"
+	"muster/runtime/backoff"
+	"muster/runtime/spec"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+// complete handles join.complete. It seals the join of a rack against further corrections, then
+// waits until the driver has finished the join. The reply holds the generation (version number) of
+// the network config that every sled (server) has written.
+func (f *function) complete(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
+	rack := r.IDs[0]
+	reply := func(generation uint64) any {
+		if r.API == 1 { // API version 1 has no generation in its reply
+			return wire.JoinCompleted{}
+		}
+		return wire.JoinCompleted{BootstoreGeneration: generation}
+	}
+	if first, isRetry, err := f.racks.Recall(r.Origin); err != nil {
+		return nil, err
+	} else if isRetry && first.Doc.Completed != nil { // the rack may have been reset and started again since
+		return reply(*first.Doc.Completed), nil
+	}
+	// The origin omits MemoKey, so that sealing creates no idempotency record: a retry that arrives
+	// while the first attempt is waiting must wait as well.
+	var done bool
+	var generation uint64
+	var before *machine.Record
+	result, err := f.racks.Update(ctx, rack, store.Origin{RequestID: r.Origin.RequestID, Trace: r.Origin.Trace, Cause: r.Origin.Cause},
+		func(doc *machine.Record, revision uint64) (bool, error) {
+			before = doc.Clone()
+			return doc.Dated(revision, func() (changed bool, err error) {
+				changed, done, generation, err = machine.Complete(doc)
+				return changed, err
+			})
+		})
+	if err != nil {
+		return nil, err
+	}
+	if result.Changed {
+		f.logChange(rack, before, result.Doc)
+	}
+	if done {
+		return reply(generation), f.recordCompletion(ctx, rack, r.Origin, generation)
+	}
+	f.ensureCompletion(rack, result.Doc)
+	for attempt := 0; ; attempt++ {
+		if !sleep(ctx, backoff.After(attempt, completePollInitial, completePollMax)) {
+			return nil, result.Doc.Unfinished()
+		}
+		doc, err := f.racks.View(ctx, rack)
+		if err != nil {
+			if ctx.Err() != nil {
+				continue
+			}
+			return nil, err
+		}
+		result = doc
+		_, done, generation, err := machine.Complete(doc.Doc.Clone())
+		if err != nil {
+			return nil, err
+		}
+		if done && doc.Doc.Shown() == machine.Completed {
+			return reply(generation), f.recordCompletion(ctx, rack, r.Origin, generation)
+		}
+	}
+}
+
+// Bounds of the backoff with which complete polls the record.
+const (
+	completePollInitial = 20 * time.Millisecond
+	completePollMax     = 250 * time.Millisecond
+)
+
+// recordCompletion stores an idempotency record for a successful complete request, so that a retry
+// with the same request ID gets the same reply. The update leaves the rack's record unchanged.
+func (f *function) recordCompletion(ctx context.Context, rack string, from store.Origin, generation uint64) error {
+	if from.MemoKey == "" {
+		return nil
+	}
+	_, err := f.racks.Update(ctx, rack, from, func(doc *machine.Record, _ uint64) (bool, error) {
+		if doc.Completed == nil || *doc.Completed != generation {
+			return false, machine.ErrMoved // the rack was reset, so the current record is not this request's result
+		}
+		return false, nil
+	})
+	if errors.Is(err, machine.ErrMoved) {
+		return nil
+	}
+	return err
+}

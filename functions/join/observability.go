@@ -1,0 +1,89 @@
+package join
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+
+	"golang.org/x/sync/errgroup"
+
+	"muster/functions/join/machine"
+	"muster/runtime/spec"
+	"muster/wire"
+)
+
+// logChange logs the main fields that differ between two versions of a rack's record. It logs
+// nothing if none differ, and uses warning level if the rack has an error message.
+func (f *function) logChange(rack string, before, after *machine.Record) {
+	var attrs []any
+	addIfChanged := func(name string, from, to any) {
+		if from != to {
+			attrs = append(attrs, name, to, "old_"+name, from)
+		}
+	}
+	addIfChanged("state", cmp.Or(before.Shown(), machine.Uninitialized), cmp.Or(after.Shown(), machine.Uninitialized))
+	addIfChanged("epoch", before.Epoch, after.Epoch)
+	addIfChanged("generation", before.InForce(), after.InForce())
+	addIfChanged("change", before.Doing(), after.Doing())
+	addIfChanged("written_generation", before.Written, after.Written)
+	addIfChanged("sealed", before.Sealed, after.Sealed)
+	addIfChanged("resetting", before.Resetting, after.Resetting)
+	if c := after.LastChange; c != nil && (before.LastChange == nil || !before.LastChange.Time.Equal(c.Time)) {
+		attrs = append(attrs, "outcome", c.Outcome)
+	}
+	if len(attrs) == 0 {
+		return
+	}
+	level := slog.LevelInfo
+	if after.Message != "" {
+		level, attrs = slog.LevelWarn, append(attrs, "message", after.Message)
+	}
+	f.log.Log(context.Background(), level, "changed", append([]any{"rack", rack, "id", after.ID}, attrs...)...)
+}
+
+// stateUnreadable is reported as the state of a rack whose record cannot be decoded.
+const stateUnreadable = "unreadable"
+
+// racksByState returns the gauge that counts racks by state.
+func (f *function) racksByState() spec.Gauge {
+	g := spec.Gauge{
+		Name: "muster_racks", Help: "Number of racks, by state.", Label: "state", Values: []string{stateUnreadable}, Count: f.countByState,
+	}
+	for _, s := range machine.States {
+		g.Values = append(g.Values, string(s))
+	}
+	return g
+}
+
+// countByState reads every rack's record and returns the number of racks in each state.
+func (f *function) countByState(ctx context.Context) (map[string]int, error) {
+	keys, err := f.Racks.Keys(ctx)
+	if err != nil {
+		return nil, err
+	}
+	states := make([]string, len(keys))
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(maxConcurrentReads)
+	for i, rack := range keys {
+		g.Go(func() error {
+			doc, err := f.racks.View(ctx, rack)
+			state := stateUnreadable
+			if e, ok := errors.AsType[*wire.Error](err); err != nil && (!ok || e.Code != wire.CorruptRecord) {
+				return err
+			} else if err == nil {
+				state = string(doc.Doc.Shown()) // "" if the rack was deleted after the keys were listed
+			}
+			states[i] = state
+			return nil
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return nil, err
+	}
+	n := map[string]int{}
+	for _, state := range states {
+		n[state]++
+	}
+	return n, nil
+}

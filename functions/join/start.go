@@ -1,0 +1,132 @@
+package join
+
+import (
+	"context"
+	"errors"
+
+	"muster/functions/join/machine"
+	"muster/functions/join/rackconfig"
+	"muster/runtime/spec"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+// start handles join.start, which begins to bring a rack of sleds (servers) into the cluster or
+// corrects a join in progress. It only updates the rack's record; a background worker then contacts
+// the sleds.
+func (f *function) start(ctx context.Context, r *spec.Request[wire.JoinRequest]) (any, error) {
+	doc, changed, err := f.beginJoin(ctx, r, machine.ByJoin)
+	if err != nil {
+		return nil, err
+	}
+	return wire.JoinStarted{Rack: r.IDs[0], ID: doc.ID, Generation: doc.Accepted, Changed: changed}, nil
+}
+
+// initialize handles join.initialize, which sets up a rack without joining a cluster.
+func (f *function) initialize(ctx context.Context, r *spec.Request[wire.JoinRequest]) (any, error) {
+	doc, _, err := f.beginJoin(ctx, r, machine.ByInitialize)
+	if err != nil {
+		return nil, err
+	}
+	return wire.RackInitializing{Rack: r.IDs[0], ID: doc.ID}, nil
+}
+
+// beginJoin handles a start or initialize request, as selected by kind. It returns the rack's
+// record and whether the request changed it.
+//
+// The network config is stored first, under a new generation (version number), and the record is
+// then updated to refer to it. If that update is rejected, the config is deleted. The sequence
+// repeats if the record changed in between.
+func (f *function) beginJoin(ctx context.Context, r *spec.Request[wire.JoinRequest], kind string) (*machine.Record, bool, error) {
+	if err := f.validateJoin(ctx, r); err != nil {
+		return nil, false, err
+	}
+	rack, req, ids := r.IDs[0], rackconfig.Normal(&r.Body), machine.Fresh{ID: f.NewID(), RackID: f.NewID()}
+	if first, isRetry, err := f.racks.Recall(r.Origin); err != nil || isRetry {
+		return first.Doc, first.Changed, err
+	}
+	for {
+		base, err := f.racks.View(ctx, rack)
+		if err != nil {
+			return nil, false, err
+		}
+		config, err := f.stageConfig(ctx, rack, base.Doc, kind, req, r.Body.RackNetworkConfig)
+		if errors.Is(err, machine.ErrMoved) {
+			continue
+		}
+		if err != nil {
+			return nil, false, err
+		}
+		q := machine.Request{Base: base.Doc, Kind: kind, Join: req, Config: config.generation, Stored: config.revision != 0, IDs: ids}
+		result, err := f.racks.UpdateAlone(ctx, rack, r.Origin, func(doc *machine.Record, at store.Position) (v store.Verdict, err error) {
+			oldSubnet := doc.RackSubnet
+			if v.Changed, err = doc.Dated(at.Revision, func() (bool, error) { return q.Begin(doc) }); err == nil && doc.RackSubnet != oldSubnet {
+				v.With, err = f.claimSubnet(ctx, rack, doc.RackSubnet)
+			}
+			return v, err
+		})
+		accepted, settleErr := f.settleConfig(ctx, rack, config, result, err)
+		if err == nil {
+			err = settleErr
+		}
+		if errors.Is(err, machine.ErrMoved) {
+			continue
+		}
+		if err == nil && accepted && !base.Doc.Exists() {
+			err = f.ensureConfigStored(ctx, rack, result.Doc.ID, config)
+		}
+		if err == nil && result.Changed {
+			f.logChange(rack, base.Doc, result.Doc)
+		}
+		return result.Doc, result.Changed, err
+	}
+}
+
+// settleConfig reports whether the record update with the given result and error accepted the
+// stored config. It deletes the config if it is certain never to be accepted.
+func (f *function) settleConfig(ctx context.Context, rack string, config stagedConfig, result store.Result[*machine.Record], err error) (bool, error) {
+	if config.revision == 0 {
+		return false, nil
+	}
+	accepted := !machine.NotTaken(result.Doc, config.generation, err)
+	// A non-zero Time marks the result of an earlier attempt. The rack may have been reset since.
+	if err == nil && accepted && !result.Time.IsZero() {
+		current, err := f.racks.View(ctx, rack)
+		if err != nil {
+			return false, err
+		}
+		accepted = current.Doc.ID == result.Doc.ID && current.Doc.Accepted == config.generation
+	}
+	if accepted {
+		return err == nil, nil
+	}
+	return false, f.deleteConfig(rack, config)
+}
+
+// stageConfig stores the network config of a request if it differs from the rack's accepted config.
+// req is the normalized request, and config is the config as the operator wrote it, which is the
+// form that is stored. The result has generation 0 if the configs are equivalent.
+//
+// If base shows that the request will be rejected, stageConfig stores nothing and returns a
+// placeholder generation; the record update then produces the error. If the rejection does not
+// depend on the config, the accepted config is not read, because a reset may have deleted it.
+func (f *function) stageConfig(ctx context.Context, rack string, base *machine.Record, kind string, req *wire.JoinRequest, config *wire.RackNetworkConfig) (stagedConfig, error) {
+	subnet := req.RackNetworkConfig.RackSubnet
+	placeholder := stagedConfig{generation: base.Accepted + 1}
+	if base.Exists() {
+		if machine.Refusal(base, kind, subnet, true) != nil {
+			return placeholder, nil
+		}
+		accepted, err := f.readConfigInForce(ctx, rack, base)
+		if err != nil {
+			return stagedConfig{}, err
+		}
+		if rackconfig.Same(accepted, config) {
+			return stagedConfig{}, nil
+		}
+		if machine.Refusal(base, kind, subnet, false) != nil {
+			return placeholder, nil
+		}
+	}
+	return f.storeConfig(ctx, rack, base.Accepted+1, config)
+}

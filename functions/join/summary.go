@@ -1,0 +1,103 @@
+package join
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"golang.org/x/sync/errgroup"
+
+	"muster/runtime/spec"
+	"muster/wire"
+)
+
+// statusSection defines the "racks" section of the muster status command and of the dashboard.
+var statusSection = &spec.Glance{Title: "racks", More: "muster join racks", Ops: []string{"racks", "status"}, Look: summarizeRacks}
+
+// summarizeRacks lists all racks, requests the status of each, and returns the counts and findings.
+// It runs in the client, and uses call to invoke the join ops.
+func summarizeRacks(ctx context.Context, call spec.AskOp) (s spec.Summary, err error) {
+	for after, more := "", true; more; {
+		var page wire.Racks
+		if err := call(ctx, "racks", wire.Page{After: after}, &page); err != nil {
+			return s, err
+		}
+		// Get the status of every rack, because a joined rack can have problems too.
+		statuses := make([]wire.RackStatus, len(page.Racks))
+		g, ctx := errgroup.WithContext(ctx)
+		g.SetLimit(maxConcurrentReads)
+		for i, l := range page.Racks {
+			if l.Error == "" {
+				g.Go(func() error { return call(ctx, "status", nil, &statuses[i], l.Rack) })
+			}
+		}
+		if err := g.Wait(); err != nil {
+			return s, err
+		}
+		for i, l := range page.Racks {
+			if State(statuses[i].State) != Uninitialized { // skip a rack that was reset after it was listed
+				s.Add(classifyRack(l, &statuses[i]))
+			}
+		}
+		after, more = page.Next, page.Next != ""
+	}
+	return s, nil
+}
+
+// classifyRack converts a rack's list entry and status into a finding. A rack is graded spec.Wrong
+// (needs an operator) unless it is healthy or progressing normally.
+func classifyRack(l wire.RackLine, s *wire.RackStatus) spec.Finding {
+	f := spec.Finding{Name: l.Rack, Grade: spec.Wrong, More: "muster join status " + l.Rack}
+	state, problem := State(s.State), cmp.Or(s.Message, firstProblem(s))
+	joined := state == Completed || state == Initialized
+	switch {
+	case l.Error != "":
+		f.State, f.Detail = stateUnreadable, "its record cannot be read"
+	case state == Failed:
+		f.State, f.Detail = "failed", problem
+	case problem != "" && joined:
+		f.State, f.Detail = "in trouble", problem
+	case problem != "" || state == InvalidMembershipSize:
+		f.State, f.Detail = "held up", "in "+s.State+": "+problem
+	case s.Change != nil && s.Change.ConfirmBefore != nil:
+		f.State, f.Grade = "changing", spec.UnderWay
+		f.Detail = fmt.Sprintf("a network config is on trial; to keep it: muster join confirm %s --generation %d", l.Rack, s.Generation)
+	case s.Change != nil:
+		f.State, f.Grade, f.Detail = "changing", spec.UnderWay, s.Change.Kind+" change, in "+s.Change.State
+	case joined:
+		f.State, f.Grade = "joined", spec.Well
+	case state == AwaitingCompletion && len(s.Missing) > 0:
+		f.State, f.Grade, f.Detail = "joining", spec.UnderWay, "verifying its sleds before completion"
+	case state == AwaitingCompletion:
+		f.State, f.Grade, f.Detail = "joining", spec.UnderWay, "waiting for: muster join complete "+l.Rack
+	default:
+		f.State, f.Grade, f.Detail = "joining", spec.UnderWay, "in "+s.State
+	}
+	return f
+}
+
+// firstProblem describes the first problem of any sled (server) in the rack and counts the rest. It
+// falls back to errors from starting the sleds' agents, and returns "" if there are none.
+func firstProblem(s *wire.RackStatus) string {
+	problems := s.Problems
+	if s.Change != nil {
+		problems = append(problems, s.Change.Problems...)
+	}
+	hasProblems := len(problems) > 0
+	for _, sled := range s.Sleds {
+		if e := sled.StartState.LastError; e != "" && !hasProblems {
+			problems = append(problems, wire.SledProblem{Baseboard: sled.Baseboard, Problem: e})
+		}
+	}
+	if len(problems) == 0 {
+		return ""
+	}
+	text := problems[0].Problem
+	if sled := problems[0].Baseboard; sled != (wire.Baseboard{}) {
+		text = fmt.Sprintf("sled %s: %s", sled, text)
+	}
+	if len(problems) > 1 {
+		text += fmt.Sprintf(" (and %d more)", len(problems)-1)
+	}
+	return text
+}
