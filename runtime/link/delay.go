@@ -2,24 +2,25 @@ package link
 
 import "time"
 
-// A timeout cannot tell an outage from overload. A late answer can: JetStream works, but the server,
-// the network or this process is slow. So every timeout grows with the delay that was last observed.
+// This file implements adaptive timeouts. A timeout alone cannot distinguish an outage from
+// overload. A late reply can: it shows that JetStream works, but that the server, the network or
+// this process is slow. Every timeout therefore grows with the most recently observed delay.
 
 const (
-	slowAnswer = LookTimeout / 2 // a shorter delay is normal, and is ignored
-	maxDelay   = 4 * time.Second // a longer delay counts as this much
-	delayGrace = time.Second     // covers the pause between two polls of a bucket
+	minDelay   = LookTimeout / 2 // shorter delays are normal and are ignored
+	maxDelay   = 4 * time.Second // longer delays are capped to this
+	delayGrace = time.Second     // extra lifetime of an observation, to last until the next periodic request
 )
 
-// delay is the longest recent round trip or stall.
+// delay is the longest recent round-trip time, or the longest recent stall of this process.
 type delay struct {
 	length time.Duration
-	until  time.Time // it is forgotten then, unless it is observed again
+	until  time.Time // when the observation expires
 }
 
 // observe records a round trip or a stall that ended at now.
 func (d *delay) observe(length time.Duration, now time.Time) {
-	if length < slowAnswer {
+	if length < minDelay {
 		return
 	}
 	length = min(length, maxDelay)
@@ -28,7 +29,7 @@ func (d *delay) observe(length time.Duration, now time.Time) {
 	}
 }
 
-// at returns the delay that is in force at now, or zero.
+// at returns the delay that applies at now, or zero if the observation has expired.
 func (d *delay) at(now time.Time) time.Duration {
 	if now.After(d.until) {
 		return 0
@@ -36,8 +37,8 @@ func (d *delay) at(now time.Time) time.Duration {
 	return d.length
 }
 
-// Delay returns how late answers currently are. It is zero while they are prompt, and also while none
-// arrive, so it is positive only under overload.
+// Delay returns the current reply delay. It is zero when replies are prompt and also when no
+// replies arrive at all, so it is positive only under overload.
 func (l *Link) Delay() time.Duration {
 	if l.Requests == nil {
 		return 0
@@ -47,7 +48,7 @@ func (l *Link) Delay() time.Duration {
 	return l.Requests.currentDelay(time.Now())
 }
 
-// Timeout is [LookTimeout], extended under overload.
+// Timeout returns the timeout for a simple request: [LookTimeout], extended under overload.
 func (l *Link) Timeout() time.Duration { return timeoutAt(l.Delay()) }
 
 func timeoutAt(delay time.Duration) time.Duration { return LookTimeout + 2*delay }

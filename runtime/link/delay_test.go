@@ -39,7 +39,7 @@ func TestDelay(t *testing.T) {
 func TestRequester_AStallIsNoTimeout(t *testing.T) {
 	start := time.Now()
 	r := &Requester{
-		closing: context.Background(), swept: start,
+		closing: context.Background(), sweptAt: start,
 		pending: map[uint64]pendingRequest{1: {start, func(*nats.Msg, error) {}}},
 	}
 	now := start.Add(3 * time.Second)

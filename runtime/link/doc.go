@@ -1,3 +1,5 @@
-// Package link is a process's connection to NATS. A [Link] is there before there is a server, and tells what it was refused, and when
-// it came and went. [Requester] sends requests whose answers are taken by callbacks.
+// Package link manages a process's connection to NATS. Start with [Link], which can be created
+// before a server is reachable, reconnects indefinitely, and records connection changes and
+// permission errors. [Requester] sends requests whose replies are handled by callbacks. [Tended]
+// polls the state of a server-side resource, such as a stream.
 package link

@@ -20,48 +20,54 @@ import (
 	"muster/wire"
 )
 
-// LookTimeout is how long a healthy server may take to answer a simple request. Calls use
+// LookTimeout is the base timeout for a simple request to a healthy server. Callers should use
 // [Link.Timeout], which extends it under overload.
 const LookTimeout = 600 * time.Millisecond
 
-// Link is one process's connection to NATS. It is made before there is a server, and follows servers and permissions as they come and go.
+// Link is a process's connection to NATS. It can be created before a server is reachable, and it
+// reconnects indefinitely. It also records permission errors and owns the background goroutines
+// that depend on the connection.
 type Link struct {
 	NC       *nats.Conn
 	JS       jetstream.JetStream
 	Log      *slog.Logger
-	Requests *Requester
-	Pulse    pulse.Pulse
-	Changes  atomic.Uint64        // counts connections and their ends
-	notify   func(connected bool) // it has come or gone
+	Requests *Requester           // nil for a link from [Over]
+	Pulse    pulse.Pulse          // detects stalls of this process or its server
+	Changes  atomic.Uint64        // incremented on every connect and disconnect
+	notify   func(connected bool) // called on every connect and disconnect
 
-	outdatedTold atomic.Value // the last server version that was said to be too old
+	outdatedLogged atomic.Value // the last server version that was logged as too old
 
-	mu              sync.Mutex
-	denied          map[string]time.Time // subjects the server refused us, and when
-	tried           map[string]func()    // what may be refused, and nobody minds
-	deaf            string               // the last subscription that the server refused us on this link
-	mute            bool                 // it was said that the server refuses answers on this link
-	unreachableTold time.Time            // when it was last said that no server can be reached
+	mu                  sync.Mutex
+	denied              map[string]time.Time // time of the last denied publish, by subject
+	onDenied            map[string]func()    // callbacks for expected denials, by subject; see Tries
+	deniedSub           string               // subject of the last denied subscription since connecting
+	replyDenialLogged   bool                 // a denied reply was logged since connecting
+	unreachableLoggedAt time.Time            // when a failed connection attempt was last logged
 
-	Closing context.Context
+	Closing context.Context // done once Close is called
 	close   context.CancelFunc
-	Work    sync.WaitGroup
+	Work    sync.WaitGroup // goroutines that Close waits for; they must stop when Closing is done
 
-	Feeding   context.Context // of what hears and takes work, which ends first
+	// Feeding is the context of the feeds: the goroutines that bring in new work, such as bucket
+	// watches and queue consumers. They are the first to stop on shutdown; see [Link.EndFeeds].
+	Feeding   context.Context
 	stopFeeds context.CancelFunc
-	feedMu    sync.Mutex
-	feeds     sync.WaitGroup
+	feedMu    sync.Mutex     // orders Hear and EndFeeds
+	feeds     sync.WaitGroup // goroutines started by Hear
 }
 
-// New makes a link that is dialled later. Whenever it has come or gone, changed is called.
+// New returns a link that is not connected yet; call [Link.Dial] next. changed is called on every
+// connect and disconnect.
 func New(log *slog.Logger, changed func(connected bool)) *Link {
-	l := &Link{Log: log, notify: changed, denied: map[string]time.Time{}, tried: map[string]func(){}}
+	l := &Link{Log: log, notify: changed, denied: map[string]time.Time{}, onDenied: map[string]func(){}}
 	l.Closing, l.close = context.WithCancel(context.Background())
 	l.Feeding, l.stopFeeds = context.WithCancel(l.Closing)
 	return l
 }
 
-// Dial connects under a name. It does not wait for the server and fails only on options that can never work.
+// Dial starts connecting, with name as the connection name. It does not wait for a server, and
+// fails only if the options are invalid.
 func (l *Link) Dial(name string, dial func(...nats.Option) (*nats.Conn, error)) error {
 	nc, err := dial(
 		nats.Name(name),
@@ -69,23 +75,23 @@ func (l *Link) Dial(name string, dial func(...nats.Option) (*nats.Conn, error)) 
 		nats.MaxReconnects(-1),
 		nats.ReconnectWait(200*time.Millisecond),
 		nats.ReconnectJitter(100*time.Millisecond, 200*time.Millisecond),
-		nats.ReconnectBufSize(-1), // nothing is sent later than its caller thinks
+		nats.ReconnectBufSize(-1), // fail publishes while disconnected; never send them late
 		nats.IgnoreAuthErrorAbort(),
 		nats.PingInterval(2*time.Second),
 		nats.MaxPingsOutstanding(2),
-		nats.ConnectHandler(l.connected),
-		nats.ReconnectHandler(l.connected),
-		nats.DisconnectErrHandler(l.disconnected),
-		nats.ReconnectErrHandler(l.unreachable),
-		nats.ErrorHandler(l.asyncError),
+		nats.ConnectHandler(l.onConnect),
+		nats.ReconnectHandler(l.onConnect),
+		nats.DisconnectErrHandler(l.onDisconnect),
+		nats.ReconnectErrHandler(l.onConnectError),
+		nats.ErrorHandler(l.onAsyncError),
 	)
 	if err != nil {
 		return fmt.Errorf("connect to NATS: %w", err)
 	}
 	l.NC = nc
-	// The client subscribes to the answers to its requests with the first one. That must not come while somebody waits, at the end, for
-	// the connection to have fewer subscriptions.
-	_, _ = nc.Request("", nil, time.Second) // to nowhere: nothing is sent
+	// The client subscribes to its reply inbox on the first request. Force that now: a graceful
+	// shutdown waits for the subscription count to drop, and a new subscription would prevent that.
+	_, _ = nc.Request("", nil, time.Second) // the subject is invalid, so nothing is sent
 	if l.Requests, err = newRequester(l.Closing, nc); err != nil {
 		nc.Close()
 		return err
@@ -97,7 +103,8 @@ func (l *Link) Dial(name string, dial func(...nats.Option) (*nats.Conn, error)) 
 	return nil
 }
 
-// Over makes a link of a connection that stays its owner's, and hears nothing of its troubles.
+// Over wraps an existing connection, which the caller continues to own. The link installs no
+// handlers, so it does not observe reconnects or permission errors.
 func Over(nc *nats.Conn) (*Link, error) {
 	js, err := jetstream.New(nc)
 	if err != nil {
@@ -106,16 +113,16 @@ func Over(nc *nats.Conn) (*Link, error) {
 	return &Link{NC: nc, JS: js, Log: slog.New(slog.DiscardHandler)}, nil
 }
 
-func (l *Link) connected(nc *nats.Conn) {
+func (l *Link) onConnect(nc *nats.Conn) {
 	l.Changes.Add(1)
 	l.mu.Lock()
-	l.deaf, l.mute, l.unreachableTold = "", false, time.Time{}
+	l.deniedSub, l.replyDenialLogged, l.unreachableLoggedAt = "", false, time.Time{}
 	l.mu.Unlock()
 	l.Log.Info("connected", "server", nc.ConnectedUrlRedacted(), "server_name", nc.ConnectedServerName())
 	l.notify(true)
 }
 
-func (l *Link) disconnected(_ *nats.Conn, err error) {
+func (l *Link) onDisconnect(_ *nats.Conn, err error) {
 	l.Changes.Add(1)
 	if l.Closing.Err() == nil {
 		l.Log.Warn("disconnected", "cause", err)
@@ -123,7 +130,8 @@ func (l *Link) disconnected(_ *nats.Conn, err error) {
 	l.notify(false)
 }
 
-// Close ends the connection after what was published has left, within the time ctx gives.
+// Close stops the background goroutines, flushes published messages and closes the connection. It
+// stops waiting for the flush when ctx is done.
 func (l *Link) Close(ctx context.Context) error {
 	l.close()
 	l.EndFeeds()
@@ -135,7 +143,7 @@ func (l *Link) Close(ctx context.Context) error {
 	closed := l.NC.StatusChanged(nats.CLOSED)
 	if err := l.NC.Drain(); err != nil {
 		l.NC.Close()
-		if errors.Is(err, nats.ErrConnectionReconnecting) { // it was lost this moment
+		if errors.Is(err, nats.ErrConnectionReconnecting) { // disconnected since the check above
 			return nil
 		}
 		return fmt.Errorf("drain connection: %w", err)
@@ -149,40 +157,45 @@ func (l *Link) Close(ctx context.Context) error {
 	}
 }
 
-// MaxValue is the size of the largest record, reply or error: what the server takes, less room for headers.
+// MaxValue returns the size limit in bytes for a stored value, reply or error: the server's maximum
+// payload minus a reserve for headers.
 func (l *Link) MaxValue() int {
 	limit := int(l.NC.MaxPayload())
 	if limit <= 0 {
 		limit = 1 << 20 // not connected yet: the server's default
 	}
-	return max(limit-headerRoom, limit/2) // of less than twice the room, half
+	return max(limit-headerReserve, limit/2) // reserve at most half of a small limit
 }
 
-// headerRoom is what the contract keeps free for headers in a message.
-const headerRoom = 16 << 10
+// headerReserve is the number of bytes in each message that are reserved for headers.
+const headerReserve = 16 << 10
 
-// Outdated is the error of asking something new of the server that this process is connected to, nil if it is new enough. One
-// without JetStream only passes on what it is asked.
+// Outdated returns an error if the connected server is older than Muster requires, and nil
+// otherwise. The version of a server without JetStream is ignored, because such a server only
+// forwards requests.
 func (l *Link) Outdated() *wire.Error {
-	if has, _ := l.NC.ConnectedServerJetStream(); !has {
+	if hasJetStream, _ := l.NC.ConnectedServerJetStream(); !hasJetStream {
 		return nil
 	}
 	return server.TooOld(l.NC.ConnectedServerVersion())
 }
 
-// removalTakes is how long a server is given to remove the files of a stream or a consumer.
-const removalTakes = 400 * time.Millisecond
+// removalWait is the time allowed for a server to remove the files of a deleted stream or consumer.
+const removalWait = 400 * time.Millisecond
 
-// AwaitRemoval waits before something is made again that was found gone. A server says "not found" before it has removed the files. What is
-// made under the same name until then loses its own with them: it looks well, and stores nothing until the server is restarted.
+// AwaitRemoval sleeps briefly. Call it before recreating a stream or consumer that was deleted. The
+// server reports "not found" before it has removed the old files. A resource created under the same
+// name in that window loses its files too: it appears healthy but stores nothing until the server
+// restarts.
 func (l *Link) AwaitRemoval() {
 	select {
-	case <-time.After(removalTakes):
+	case <-time.After(removalWait):
 	case <-l.Closing.Done():
 	}
 }
 
-// MakeStream makes a stream, unless the server would leave out what it does not know.
+// MakeStream creates a stream. It fails if the server is too old, because an old server silently
+// ignores settings that it does not support.
 func (l *Link) MakeStream(ctx context.Context, c jetstream.StreamConfig) (jetstream.Stream, error) {
 	if e := l.Outdated(); e != nil {
 		return nil, e
@@ -190,20 +203,21 @@ func (l *Link) MakeStream(ctx context.Context, c jetstream.StreamConfig) (jetstr
 	return l.JS.CreateStream(ctx, c)
 }
 
-// TellsOutdated logs that the server is too old, if that is the trouble: once for a version, since it concerns all buckets and
-// streams alike.
-func (l *Link) TellsOutdated(trouble *wire.Error) bool {
-	if trouble == nil || trouble.Details["reason"] != wire.ServerTooOld {
+// TellsOutdated reports whether err is a "server too old" error, and if so logs it. The error
+// affects all buckets and streams alike, so it is logged only once for each server version.
+func (l *Link) TellsOutdated(err *wire.Error) bool {
+	if err == nil || err.Details["reason"] != wire.ServerTooOld {
 		return false
 	}
-	version := trouble.Details["server_version"]
-	if l.outdatedTold.Swap(version) != version {
-		l.Log.Error("nats server too old, nothing is written", "server_version", version, "needed_version", server.Needed)
+	version := err.Details["server_version"]
+	if l.outdatedLogged.Swap(version) != version {
+		l.Log.Error("nats server too old; writes are disabled", "server_version", version, "needed_version", server.Needed)
 	}
 	return true
 }
 
-// Hear runs what hears until the feeds end; false when they have.
+// Hear runs f in a new goroutine with the [Link.Feeding] context. It returns false, without running
+// f, if that context is already done.
 func (l *Link) Hear(f func(ctx context.Context)) bool {
 	l.feedMu.Lock()
 	defer l.feedMu.Unlock()
@@ -214,7 +228,8 @@ func (l *Link) Hear(f func(ctx context.Context)) bool {
 	return true
 }
 
-// EndFeeds ends for good what hears.
+// EndFeeds permanently cancels the [Link.Feeding] context and waits for the goroutines that
+// [Link.Hear] started.
 func (l *Link) EndFeeds() {
 	l.feedMu.Lock()
 	l.stopFeeds()
@@ -222,38 +237,40 @@ func (l *Link) EndFeeds() {
 	l.feeds.Wait()
 }
 
-// Ask asks the JetStream API.
+// Ask sends a JetStream API request, limited by [Link.Timeout], and decodes the JSON response into
+// reply.
 func (l *Link) Ask(ctx context.Context, subject string, body []byte, reply any) error {
 	ctx, cancel := context.WithTimeout(ctx, l.Timeout())
 	defer cancel()
 	msg, err := l.NC.RequestWithContext(ctx, subject, body)
 	if err != nil {
-		return fmt.Errorf("ask %s: %w", subject, err)
+		return fmt.Errorf("request to %s: %w", subject, err)
 	}
 	if err := json.Unmarshal(msg.Data, reply); err != nil {
-		return fmt.Errorf("decode answer of %s: %w", subject, err)
+		return fmt.Errorf("decode reply from %s: %w", subject, err)
 	}
 	return nil
 }
 
-// URL dials a NATS URL, which may list several servers with commas between them.
+// URL returns a dial function for a comma-separated list of NATS server URLs.
 func URL(url string) func(...nats.Option) (*nats.Conn, error) {
 	return func(o ...nats.Option) (*nats.Conn, error) { return network.ConnectNATS(url, o...) }
 }
 
-// Captures says which streams take a message on one of the subjects; "" when none does.
+// Captures checks whether any stream stores messages published to one of the subjects. It returns a
+// description of the first such overlap for an operator, or "" if there is none.
 func (l *Link) Captures(ctx context.Context, subjects []string) (string, error) {
 	for _, subject := range subjects {
 		names := l.JS.StreamNames(ctx, jetstream.WithStreamListSubject(subject))
-		var taken []string
+		var streams []string
 		for name := range names.Name() {
-			taken = append(taken, name)
+			streams = append(streams, name)
 		}
 		if err := names.Err(); err != nil && !errors.Is(err, jetstream.ErrEndOfData) {
 			return "", err
 		}
-		if len(taken) > 0 {
-			return fmt.Sprintf("stream %s captures %s; remove that from its subjects", strings.Join(taken, ", "), subject), nil
+		if len(streams) > 0 {
+			return fmt.Sprintf("stream %s captures %s; remove that from its subjects", strings.Join(streams, ", "), subject), nil
 		}
 	}
 	return "", nil

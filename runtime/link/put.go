@@ -15,13 +15,16 @@ import (
 	"muster/wire"
 )
 
-// Put stores a value under a key that has one writer, whatever it held. With a ttl the key is gone that long after the
-// last Put; a KV update would make it stay for ever. Less than 1 s counts as none.
+// Put writes value to a key of a key-value bucket unconditionally. It is meant for keys with a
+// single writer. The key expires ttl after the last Put; a ttl below one second means no expiry.
+// Put publishes directly to the bucket's stream because the client's KV update would drop the TTL.
 func (l *Link) Put(ctx context.Context, bucket, key string, value []byte, ttl time.Duration) error {
 	return l.put(ctx, bucket, key, value, ttl, nats.Header{}, new(uint64))
 }
 
-// PutAfter is Put that tells whether the key was at another revision than last, where it notes the new one.
+// PutAfter is like [Link.Put], but detects other writers. *last is the revision of the caller's
+// previous write. If the key is at a different revision, the value is written anyway and
+// overwritten is true. On success, *last is set to the new revision.
 func (l *Link) PutAfter(ctx context.Context, bucket, key string, value []byte, ttl time.Duration, last *uint64) (overwritten bool, err error) {
 	err = l.put(ctx, bucket, key, value, ttl, nats.Header{jetstream.ExpectedLastSubjSeqHeader: {strconv.FormatUint(*last, 10)}}, last)
 	if e := server.APIError(err); e == nil || server.RejectionOf(e) != server.Conflict {
@@ -30,6 +33,7 @@ func (l *Link) PutAfter(ctx context.Context, bucket, key string, value []byte, t
 	return true, l.put(ctx, bucket, key, value, ttl, nats.Header{}, last)
 }
 
+// put publishes one write with the given headers and stores the new revision in *revision.
 func (l *Link) put(ctx context.Context, bucket, key string, value []byte, ttl time.Duration, header nats.Header, revision *uint64) error {
 	if !l.NC.IsConnected() {
 		return server.NotConnected()
@@ -43,7 +47,7 @@ func (l *Link) put(ctx context.Context, bucket, key string, value []byte, ttl ti
 	}
 	reply, err := l.NC.RequestMsgWithContext(ctx, msg)
 	if errors.Is(err, nats.ErrNoResponders) {
-		return wire.Errorf(wire.Unavailable, "bucket %s is missing, or JetStream is away", bucket).With("reason", wire.BucketMissing)
+		return wire.Errorf(wire.Unavailable, "bucket %s is missing, or JetStream is unavailable", bucket).With("reason", wire.BucketMissing)
 	}
 	if err != nil {
 		return fmt.Errorf("put %s in %s: %w", key, bucket, err)

@@ -12,72 +12,74 @@ import (
 	"muster/runtime/sweep"
 )
 
-// answerBytes is how much may have come and not been taken yet.
-const answerBytes = 256 << 20
+// maxPendingBytes limits the replies that were received but not yet passed to their callbacks.
+const maxPendingBytes = 256 << 20
 
-// sweepEvery is how precise timeouts are.
+// sweepEvery is the interval between timeout checks, and therefore the precision of timeouts.
 const sweepEvery = LookTimeout / 10
 
-// errNoAnswer says that a request was sent and nothing came back in time.
-var errNoAnswer = fmt.Errorf("no answer in time: %w", context.DeadlineExceeded)
+// errNoReply means that a request was sent but timed out.
+var errNoReply = fmt.Errorf("no reply in time: %w", context.DeadlineExceeded)
 
-// Requester sends requests whose answers are taken by callbacks, all on one goroutine: a thousand under way need no
-// goroutine, channel or timer each. A callback must not wait.
+// Requester sends NATS requests and passes the replies to callbacks, so that an in-flight request
+// needs no goroutine, channel or timer of its own. All replies are handled on one goroutine, so a
+// callback must not block.
 //
-// It also measures [Link.Delay], for which it remembers a request for a while after its timeout.
+// Requester also measures the reply delay that extends timeouts under overload; see [Link.Delay].
+// To measure late replies too, it keeps a request for a while after the request has timed out.
 type Requester struct {
 	nc      *nats.Conn
 	closing context.Context
 
 	mu      sync.Mutex
-	prefix  string
-	next    uint64
+	prefix  string // a reply subject is prefix plus the request's id
+	lastID  uint64 // the most recently assigned id
 	pending map[uint64]pendingRequest
-	late    *sweep.Sweeper
-	swept   time.Time // the last sweep, or when pending ceased to be empty
+	sweeper *sweep.Sweeper // calls expire periodically while pending is not empty
+	sweptAt time.Time      // time of the last sweep, or when pending became non-empty
 	delay   delay
 }
 
 type pendingRequest struct {
-	sent time.Time
-	then func(*nats.Msg, error) // nil after the timeout
+	sent     time.Time
+	callback func(*nats.Msg, error) // nil once the request has timed out
 }
 
 func newRequester(closing context.Context, nc *nats.Conn) (*Requester, error) {
 	r := &Requester{nc: nc, closing: closing, prefix: nc.NewInbox() + ".", pending: map[uint64]pendingRequest{}}
-	r.late = sweep.New(sweepEvery, &r.mu, r.expire)
+	r.sweeper = sweep.New(sweepEvery, &r.mu, r.expire)
 	sub, err := nc.Subscribe(r.prefix+"*", r.receive)
-	if err != nil {
-		return nil, fmt.Errorf("subscribe to answers: %w", err)
+	if err == nil {
+		err = sub.SetPendingLimits(-1, maxPendingBytes)
 	}
-	if err := sub.SetPendingLimits(-1, answerBytes); err != nil {
-		return nil, fmt.Errorf("subscribe to answers: %w", err)
+	if err != nil {
+		return nil, fmt.Errorf("subscribe to replies: %w", err)
 	}
 	return r, nil
 }
 
-// Send sends msg and calls then once: with the answer, [nats.ErrNoResponders], [errNoAnswer], or what kept the request
-// from being sent.
-func (r *Requester) Send(msg *nats.Msg, then func(*nats.Msg, error)) {
+// Send publishes msg and calls callback exactly once: with the reply, with [nats.ErrNoResponders],
+// with a timeout error that wraps [context.DeadlineExceeded], or with the publish error.
+func (r *Requester) Send(msg *nats.Msg, callback func(*nats.Msg, error)) {
 	now := time.Now()
 	r.mu.Lock()
-	r.next++
-	id := r.next
+	r.lastID++
+	id := r.lastID
 	if len(r.pending) == 0 {
-		r.swept = now
+		r.sweptAt = now
 	}
-	r.pending[id] = pendingRequest{now, then}
-	r.late.Begin()
+	r.pending[id] = pendingRequest{now, callback}
+	r.sweeper.Begin()
 	r.mu.Unlock()
 	msg.Reply = r.prefix + strconv.FormatUint(id, 36)
 	if err := r.nc.PublishMsg(msg); err != nil {
-		if then := r.take(id); then != nil {
-			then(nil, err)
+		if callback := r.finish(id); callback != nil {
+			callback(nil, err)
 		}
 	}
 }
 
-// Request is [Requester.Send] for a caller that waits, until ctx ends at the latest.
+// Request is the blocking form of [Requester.Send]. It returns early if ctx is done.
 func (r *Requester) Request(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -96,8 +98,9 @@ func (r *Requester) Request(ctx context.Context, msg *nats.Msg) (*nats.Msg, erro
 	}
 }
 
-// take ends a request. It returns the callback, or nil if that was called already.
-func (r *Requester) take(id uint64) func(*nats.Msg, error) {
+// finish removes a request and records its round-trip time. It returns the request's callback, or
+// nil if the callback was already called.
+func (r *Requester) finish(id uint64) func(*nats.Msg, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	p, ok := r.pending[id]
@@ -107,7 +110,7 @@ func (r *Requester) take(id uint64) func(*nats.Msg, error) {
 	delete(r.pending, id)
 	took := time.Since(p.sent)
 	r.delay.observe(took, p.sent.Add(took))
-	return p.then
+	return p.callback
 }
 
 func (r *Requester) receive(msg *nats.Msg) {
@@ -115,36 +118,38 @@ func (r *Requester) receive(msg *nats.Msg) {
 	if err != nil {
 		return
 	}
-	switch then := r.take(id); {
-	case then == nil: // too late
+	switch callback := r.finish(id); {
+	case callback == nil: // the request has timed out
 	case len(msg.Data) == 0 && msg.Header.Get("Status") == "503":
-		then(nil, nats.ErrNoResponders)
+		callback(nil, nats.ErrNoResponders)
 	default:
-		then(msg, nil)
+		callback(msg, nil)
 	}
 }
 
-// currentDelay includes a stall of this process, which shows as an overdue sweep. After a stall, timers
-// may fire before the answers that arrived meanwhile are read. r.mu is held.
+// currentDelay returns the reply delay, counting a stall of this process as a delay too. A stall
+// shows up as an overdue sweep. It must extend the timeout because timers may fire before the
+// replies that arrived during the stall are read. r.mu must be held.
 func (r *Requester) currentDelay(now time.Time) time.Duration {
 	if len(r.pending) > 0 {
-		r.delay.observe(now.Sub(r.swept)-sweepEvery, now)
+		r.delay.observe(now.Sub(r.sweptAt)-sweepEvery, now)
 	}
 	return r.delay.at(now)
 }
 
-// expire fails what was not answered in time.
-func (r *Requester) expire(now time.Time) (late []func(), left bool) {
+// expire marks overdue requests as timed out and later removes them. It is called with r.mu held.
+// It returns the callbacks to run without the lock, and whether any request is still tracked.
+func (r *Requester) expire(now time.Time) (timeouts []func(), remaining bool) {
 	timeout := timeoutAt(r.currentDelay(now))
-	r.swept = now
+	r.sweptAt = now
 	for id, p := range r.pending {
 		switch age := now.Sub(p.sent); {
-		case p.then != nil && age > timeout:
-			late = append(late, func() { p.then(nil, errNoAnswer) })
+		case p.callback != nil && age > timeout:
+			timeouts = append(timeouts, func() { p.callback(nil, errNoReply) })
 			r.pending[id] = pendingRequest{sent: p.sent}
-		case p.then == nil && (age > maxDelay || r.closing.Err() != nil):
+		case p.callback == nil && (age > maxDelay || r.closing.Err() != nil):
 			delete(r.pending, id)
 		}
 	}
-	return late, len(r.pending) > 0
+	return timeouts, len(r.pending) > 0
 }

@@ -1,0 +1,134 @@
+package link
+
+import (
+	"errors"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"muster/wire"
+)
+
+// This file handles the errors that the NATS client reports through callbacks: failed connection
+// attempts and permission violations. It rate-limits their log messages and records the denied
+// subjects, because a denied request otherwise shows up only as a timeout.
+
+// unreachableLogInterval limits the logging of failed connection attempts, which occur several
+// times a second.
+const unreachableLogInterval = 30 * time.Second
+
+// onConnectError is called for every failed connection attempt.
+func (l *Link) onConnectError(_ *nats.Conn, err error) {
+	l.mu.Lock()
+	loggedRecently := time.Since(l.unreachableLoggedAt) < unreachableLogInterval
+	if !loggedRecently {
+		l.unreachableLoggedAt = time.Now()
+	}
+	l.mu.Unlock()
+	if !loggedRecently && l.Closing.Err() == nil {
+		l.Log.Warn("cannot connect to NATS; retrying", "cause", err)
+	}
+}
+
+// These patterns extract the subject from a permission violation. NATS provides the subject only in
+// the error text.
+var (
+	deniedPublishPattern   = regexp.MustCompile(`Publish to "([^"]+)"`)
+	deniedSubscribePattern = regexp.MustCompile(`Subscription to "([^"]+)"`)
+)
+
+// onAsyncError records permission violations and logs asynchronous errors. It does not log expected
+// or repeated denials. Denied replies are logged once per connection, because each has its own
+// subject.
+func (l *Link) onAsyncError(_ *nats.Conn, sub *nats.Subscription, err error) {
+	subject := ""
+	if sub != nil {
+		subject = sub.Subject
+	}
+	if errors.Is(err, nats.ErrPermissionViolation) {
+		if m := deniedPublishPattern.FindStringSubmatch(err.Error()); m != nil {
+			subject = m[1]
+			if l.handleExpectedDenial(subject) {
+				return
+			}
+			l.mu.Lock()
+			if len(l.denied) >= maxDenied {
+				clear(l.denied)
+			}
+			repeated := time.Since(l.denied[subject]) < denialRepeatWindow
+			l.denied[subject] = time.Now()
+			replyLogged := l.replyDenialLogged
+			l.replyDenialLogged = replyLogged || wire.IsInbox(subject)
+			l.mu.Unlock()
+			if repeated || replyLogged && wire.IsInbox(subject) {
+				return
+			}
+		} else if m := deniedSubscribePattern.FindStringSubmatch(err.Error()); m != nil {
+			subject = m[1]
+			if l.handleExpectedDenial(subject) {
+				return
+			}
+			l.mu.Lock()
+			l.deniedSub = subject
+			l.mu.Unlock()
+		}
+	}
+	l.Log.Warn("nats error", "subject", subject, "cause", err)
+}
+
+// denialRepeatWindow is the time after a denied publish in which another denial of the same subject
+// is not logged.
+const denialRepeatWindow = time.Minute
+
+// maxDenied bounds the number of recorded subjects. A process that exceeds it is misconfigured
+// anyway.
+const maxDenied = 1000
+
+// DeafTo returns the subject of the last subscription that the server denied since the connection
+// was established, or "" if there is none.
+func (l *Link) DeafTo() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.deniedSub
+}
+
+// Refused reports whether the server denied a publish to subject at or after since.
+func (l *Link) Refused(subject string, since time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return !l.denied[subject].Before(since)
+}
+
+// Tries declares that the caller expects that the server may deny a subject. Until done is called,
+// a denial calls onDenied and is neither logged nor recorded. This covers publishing to filter,
+// subscribing to it, and creating a consumer with it as the filter subject. onDenied runs with the
+// link's lock held and must not block.
+func (l *Link) Tries(filter string, onDenied func()) (done func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.onDenied == nil {
+		l.onDenied = map[string]func(){}
+	}
+	l.onDenied[filter] = onDenied
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		delete(l.onDenied, filter)
+	}
+}
+
+// handleExpectedDenial calls the callback that [Link.Tries] registered for subject, and reports
+// whether there was one.
+func (l *Link) handleExpectedDenial(subject string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for filter, onDenied := range l.onDenied {
+		if subject == filter || wire.IsAPIConsumerCreate(subject) && strings.HasSuffix(subject, "."+filter) {
+			onDenied()
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,64 @@
+package link
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"muster/runtime/pulse"
+)
+
+// Tended is a poller that caches the state S of a server-side resource, such as a stream or a
+// consumer. The poll function may also create the resource if it is missing.
+type Tended[S any] struct {
+	state atomic.Pointer[S]
+	wake  chan struct{} // requests an immediate poll
+}
+
+// NewTended returns a poller whose state is initial until the first poll completes.
+func NewTended[S any](initial *S) *Tended[S] {
+	t := &Tended[S]{wake: make(chan struct{}, 1)}
+	t.state.Store(initial)
+	return t
+}
+
+// Load returns the cached state.
+func (t *Tended[S]) Load() *S { return t.state.Load() }
+
+// Store replaces the cached state.
+func (t *Tended[S]) Store(s *S) { t.state.Store(s) }
+
+// Look requests an immediate poll. It does not block.
+func (t *Tended[S]) Look() {
+	select {
+	case t.wake <- struct{}{}:
+	default:
+	}
+}
+
+// minAlignedPause is the shortest pause that is rounded down to a common tick, so that an idle
+// process wakes up less often. Shorter pauses are retry delays after an error and must not be
+// shortened.
+const minAlignedPause = 500 * time.Millisecond
+
+// Tend polls until ctx is done. poll returns the new state, given the previous one. After each
+// poll, onResult receives both states and returns the pause before the next poll.
+func (t *Tended[S]) Tend(ctx context.Context, poll func(ctx context.Context, old *S) *S, onResult func(old, current *S) (wait time.Duration)) {
+	for {
+		old := t.state.Load()
+		current := poll(ctx, old)
+		t.state.Store(current)
+		pause := onResult(old, current)
+		if pause >= minAlignedPause {
+			pause = pulse.InStep(pause)
+		}
+		select {
+		case <-ctx.Done():
+		case <-t.wake:
+		case <-time.After(pause):
+		}
+		if ctx.Err() != nil {
+			return
+		}
+	}
+}
