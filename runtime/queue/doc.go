@@ -1,5 +1,9 @@
-// Package queue hands work to replicas: messages of a stream, each to one of them at a time. A [Durable] is the consumer that does, kept
-// there and as it was made; a [Puller] asks it for as many [Message]s as there are hands free. [Worker] is what functions do on records.
+// Package queue distributes the messages of a JetStream stream among replicas, one replica per
+// message. Start with [Durable], which maintains the shared durable consumer, and [Puller], which
+// fetches as many [Message] values from it as the replica has free slots. [Worker] builds on both
+// to run a reconcile loop over the records of a bucket.
 //
-// A message is ours for as long as we show life. One that is not comes again, to anybody; so whoever stood still goes on with nothing.
+// A replica owns a message only as long as it keeps sending in-progress acks. Otherwise the server
+// redelivers the message to any replica. A replica that was stalled must therefore abandon its
+// messages; see [Message.Held].
 package queue

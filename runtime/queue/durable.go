@@ -16,45 +16,51 @@ import (
 	"muster/wire"
 )
 
-// Durable is the consumer that hands out a stream's messages to all replicas. Its settings are those that it was
-// made with: a replica that would have others says so and changes nothing. One that was deleted is made again.
+// Durable maintains the durable JetStream pull consumer that all replicas share. It polls the
+// consumer and creates it if it is missing. It never reconfigures an existing consumer: if the
+// settings differ from the desired ones, it only reports the differences.
 type Durable struct {
-	link   *link.Link
-	source Source
-	stream string
-	want   jetstream.ConsumerConfig
-	state  *link.Tended[durableState]
-	wake   []func() // those who pull
-	rests  atomic.Bool
+	link    *link.Link
+	source  Source
+	stream  string
+	desired jetstream.ConsumerConfig
+	state   *link.Tended[durableState]
+	wake    []func()    // wakes each Puller of this consumer
+	paused  atomic.Bool // this replica does not pull; see Rest
 }
 
+// durableState is the result of one poll of the consumer.
 type durableState struct {
-	problem string // why it hands nothing out; "" when it does
-	differs []string
-	made    time.Time // zero while none was seen
-	link    uint64    // that it was looked at on
-	looked  time.Time
+	problem     string    // why the consumer is unusable; "" if it is usable
+	differences []string  // settings that differ from the desired config
+	created     time.Time // the consumer's creation time; zero until the consumer is first seen
+	connection  uint64    // the link's connection counter at the time of the poll
+	polledAt    time.Time
 }
 
+// Intervals between polls of the consumer.
 const (
-	durableCalm    = 3 * time.Second
-	durableTrouble = 500 * time.Millisecond
+	pollWhenHealthy  = 3 * time.Second
+	pollWhenUnusable = 500 * time.Millisecond
 )
 
-const notSeenYet = "not seen yet"
+// notCheckedYet is the problem that is reported before the first poll.
+const notCheckedYet = "not checked yet"
 
-// NewDurable makes one of how it is to be. It must acknowledge each message, and gives none up.
+// NewDurable returns a Durable for the consumer config c on the named stream, whose state source
+// tracks. It overrides c to use explicit acks and unlimited redeliveries. Call [Durable.Tend] to
+// run it.
 func NewDurable(l *link.Link, source Source, stream string, c jetstream.ConsumerConfig) *Durable {
 	c.AckPolicy, c.AckWait, c.MaxDeliver = jetstream.AckExplicitPolicy, cmp.Or(c.AckWait, AckWait), -1
-	return &Durable{link: l, source: source, stream: stream, want: c, state: link.NewTended(&durableState{problem: notSeenYet})}
+	return &Durable{link: l, source: source, stream: stream, desired: c, state: link.NewTended(&durableState{problem: notCheckedYet})}
 }
 
-// Look has it looked at now.
+// Look requests an immediate poll of the consumer.
 func (q *Durable) Look() { q.state.Look() }
 
-// Rest leaves what it hands out to other replicas, or no longer.
-func (q *Durable) Rest(rest bool) {
-	if q.rests.Swap(rest) != rest {
+// Rest pauses (true) or resumes (false) pulling on this replica. Other replicas are not affected.
+func (q *Durable) Rest(paused bool) {
+	if q.paused.Swap(paused) != paused {
 		for _, wake := range q.wake {
 			wake()
 		}
@@ -62,81 +68,85 @@ func (q *Durable) Rest(rest bool) {
 }
 
 func (q *Durable) usable() bool {
-	return q.state.Load().problem == "" && !q.rests.Load() && q.link.NC.IsConnected()
+	return q.state.Load().problem == "" && !q.paused.Load() && q.link.NC.IsConnected()
 }
 
-// Tend keeps the consumer there, until ctx ends.
+// Tend polls the consumer, and recreates it if needed, until ctx is done.
 func (q *Durable) Tend(ctx context.Context) {
-	q.state.Tend(ctx, q.inspect, func(old, now *durableState) time.Duration {
-		if ctx.Err() != nil { // the look was cut short, which says nothing
+	q.state.Tend(ctx, q.poll, func(old, current *durableState) time.Duration {
+		if ctx.Err() != nil { // the poll was canceled, so its result is meaningless
 			return 0
 		}
-		q.report(old, now)
-		if now.problem != old.problem || !now.made.Equal(old.made) || now.link != old.link { // else who was refused would be again
+		q.logChanges(old, current)
+		// Wake the pullers only on a change. Otherwise a rejected pull would be repeated after every poll.
+		if current.problem != old.problem || !current.created.Equal(old.created) || current.connection != old.connection {
 			for _, wake := range q.wake {
 				wake()
 			}
 		}
-		if now.problem != "" {
-			return durableTrouble
+		if current.problem != "" {
+			return pollWhenUnusable
 		}
-		return durableCalm
+		return pollWhenHealthy
 	})
 }
 
-func (q *Durable) report(old, now *durableState) {
-	log := q.link.Log.With("consumer", q.want.Durable, "stream", q.stream)
+func (q *Durable) logChanges(old, current *durableState) {
+	log := q.link.Log.With("consumer", q.desired.Durable, "stream", q.stream)
 	switch outdated, _ := errors.AsType[*wire.Error](q.source.Usable()); {
-	case now.problem == old.problem:
-	case now.problem == "":
+	case current.problem == old.problem:
+	case current.problem == "":
 		log.Info("consumer usable")
-	case old.problem == notSeenYet, q.link.TellsOutdated(outdated): // the process has just begun, and perhaps the server too
-		log.Debug("consumer unusable", "cause", now.problem)
+	case old.problem == notCheckedYet, q.link.TellsOutdated(outdated):
+		// No warning: errors are normal during startup, and TellsOutdated has its own log message.
+		log.Debug("consumer unusable", "cause", current.problem)
 	default:
-		log.Warn("consumer unusable", "cause", now.problem)
+		log.Warn("consumer unusable", "cause", current.problem)
 	}
-	if all := strings.Join(now.differs, "; "); all != "" && all != strings.Join(old.differs, "; ") {
-		log.Warn("consumer has other settings than ours; left as it is", "differences", all)
+	if all := strings.Join(current.differences, "; "); all != "" && all != strings.Join(old.differences, "; ") {
+		log.Warn("consumer settings differ from the desired ones; leaving them unchanged", "differences", all)
 	}
 }
 
-func (q *Durable) inspect(ctx context.Context, old *durableState) *durableState {
+// poll reads the consumer's state, and creates the consumer if it is missing.
+func (q *Durable) poll(ctx context.Context, old *durableState) *durableState {
 	ctx, cancel := context.WithTimeout(ctx, 4*q.link.Timeout())
 	defer cancel()
-	time.Sleep(time.Until(old.looked.Add(durableTrouble / 10))) // who pulls may ask for a look as often as it is refused
-	now := &durableState{made: old.made, differs: old.differs, link: q.link.Changes.Load(), looked: time.Now()}
+	time.Sleep(time.Until(old.polledAt.Add(pollWhenUnusable / 10))) // rate limit: every rejected pull requests a poll
+	current := &durableState{created: old.created, differences: old.differences, connection: q.link.Changes.Load(), polledAt: time.Now()}
 	if err := q.source.Usable(); err != nil {
-		now.problem = wire.AsError(err).Message
-		return now
+		current.problem = wire.AsError(err).Message
+		return current
 	}
-	c, err := q.link.JS.Consumer(ctx, q.stream, q.want.Durable)
+	c, err := q.link.JS.Consumer(ctx, q.stream, q.desired.Durable)
 	if errors.Is(err, jetstream.ErrConsumerNotFound) {
-		if !old.made.IsZero() {
-			q.link.Log.Warn("consumer is gone; making it again", "consumer", q.want.Durable)
+		if !old.created.IsZero() {
+			q.link.Log.Warn("consumer was deleted; recreating it", "consumer", q.desired.Durable)
 			q.link.AwaitRemoval()
 		}
-		c, err = q.link.JS.CreateConsumer(ctx, q.stream, q.want)
-		if errors.Is(err, jetstream.ErrConsumerExists) { // made by another replica at the same time
-			c, err = q.link.JS.Consumer(ctx, q.stream, q.want.Durable)
+		c, err = q.link.JS.CreateConsumer(ctx, q.stream, q.desired)
+		if errors.Is(err, jetstream.ErrConsumerExists) { // another replica created it concurrently
+			c, err = q.link.JS.Consumer(ctx, q.stream, q.desired.Durable)
 		}
 	}
 	switch {
 	case err == nil:
 	case errors.Is(err, jetstream.ErrNotPullConsumer):
-		now.problem = "somebody made it a push consumer; delete it"
-		return now
+		current.problem = "a push consumer with this name exists; delete it"
+		return current
 	default:
-		now.problem = q.explain(ctx, err)
-		if old.problem == "" && errors.Is(err, context.DeadlineExceeded) { // busy, perhaps
-			now.problem = ""
+		current.problem = q.explain(ctx, err)
+		if old.problem == "" && errors.Is(err, context.DeadlineExceeded) { // probably overload: keep pulling
+			current.problem = ""
 		}
-		return now
+		return current
 	}
-	now.made, now.differs = c.CachedInfo().Created, consumerDifferences(q.want, c.CachedInfo().Config)
-	return now
+	current.created, current.differences = c.CachedInfo().Created, consumerDifferences(q.desired, c.CachedInfo().Config)
+	return current
 }
 
-// explain says why the consumer cannot be made, with the name of another one that stands in the way.
+// explain describes why the consumer could not be created. A work queue stream rejects consumers
+// with overlapping filters, so explain looks for such a consumer and names it.
 func (q *Durable) explain(ctx context.Context, cause error) string {
 	if api := server.APIError(cause); api == nil || api.Code != 400 {
 		return cause.Error()
@@ -149,38 +159,39 @@ func (q *Durable) explain(ctx context.Context, cause error) string {
 	for c := range all.Info() {
 		filters := append(c.Config.FilterSubjects, c.Config.FilterSubject)
 		for _, f := range filters {
-			if c.Name != q.want.Durable && (f == "" && len(filters) == 1 || f != "" && wire.Overlap(f, q.want.FilterSubject)) {
-				return fmt.Sprintf("consumer %s of %s takes the same triggers; delete it", c.Name, q.stream)
+			if c.Name != q.desired.Durable && (f == "" && len(filters) == 1 || f != "" && wire.Overlap(f, q.desired.FilterSubject)) {
+				return fmt.Sprintf("consumer %s of %s has an overlapping filter subject; delete it", c.Name, q.stream)
 			}
 		}
 	}
 	return cause.Error()
 }
 
-// consumerDifferences tells where a durable is not as the product would have made it.
-func consumerDifferences(want, have jetstream.ConsumerConfig) []string {
+// consumerDifferences describes each relevant setting in which actual differs from want.
+func consumerDifferences(want, actual jetstream.ConsumerConfig) []string {
 	var d []string
-	say := func(name string, want, have any) {
-		if want != have {
-			d = append(d, fmt.Sprintf("%s is %v, not %v", name, have, want))
+	compare := func(name string, want, actual any) {
+		if want != actual {
+			d = append(d, fmt.Sprintf("%s is %v, not %v", name, actual, want))
 		}
 	}
-	say("filter", want.FilterSubject, strings.Join(append(have.FilterSubjects, have.FilterSubject), " "))
-	say("deliver_policy", want.DeliverPolicy, have.DeliverPolicy)
-	say("ack_policy", want.AckPolicy, have.AckPolicy)
-	say("ack_wait", want.AckWait, have.AckWait)
-	say("max_deliver", want.MaxDeliver, have.MaxDeliver)
-	say("max_ack_pending", want.MaxAckPending, have.MaxAckPending)
-	say("backoff", len(want.BackOff), len(have.BackOff))
-	say("headers_only", want.HeadersOnly, have.HeadersOnly)
+	compare("filter", want.FilterSubject, strings.Join(append(actual.FilterSubjects, actual.FilterSubject), " "))
+	compare("deliver_policy", want.DeliverPolicy, actual.DeliverPolicy)
+	compare("ack_policy", want.AckPolicy, actual.AckPolicy)
+	compare("ack_wait", want.AckWait, actual.AckWait)
+	compare("max_deliver", want.MaxDeliver, actual.MaxDeliver)
+	compare("max_ack_pending", want.MaxAckPending, actual.MaxAckPending)
+	compare("backoff", len(want.BackOff), len(actual.BackOff))
+	compare("headers_only", want.HeadersOnly, actual.HeadersOnly)
 	return d
 }
 
-// Problem is why it hands nothing out, or not as it should; "" when it does.
+// Problem describes why the consumer is unusable or misconfigured. It returns "" if neither is the
+// case.
 func (q *Durable) Problem() string {
 	state := q.state.Load()
-	if state.problem == "" && len(state.differs) > 0 {
-		return "the durable " + q.want.Durable + " has other settings, left as they are: " + strings.Join(state.differs, "; ")
+	if state.problem == "" && len(state.differences) > 0 {
+		return "consumer " + q.desired.Durable + " has unexpected settings, which were left unchanged: " + strings.Join(state.differences, "; ")
 	}
 	return state.problem
 }

@@ -12,44 +12,50 @@ import (
 )
 
 const (
-	// AckWait is how long after its last sign of life a message is handed to another replica.
+	// AckWait is the time without an ack after which the server redelivers a message.
 	AckWait = 10 * time.Second
 
-	// SignOf is between two signs of life.
+	// SignOf is the interval between heartbeats (in-progress acks) for a message that is being
+	// processed.
 	SignOf = 3 * time.Second
 
-	held = 9 * time.Second // without a sign: then another replica may have it
+	// ownershipTimeout is how long after its last heartbeat a message is certain not to be
+	// redelivered, given the default AckWait.
+	ownershipTimeout = 9 * time.Second
 )
 
-// Source is the stream that messages are handed out of.
+// Source provides the cached state of the stream that messages come from.
 type Source interface {
-	Usable() error   // why not, nil when it is
-	Made() time.Time // as far as is known
-	Look()           // has it looked at now
+	Usable() error   // returns nil if the stream is usable, otherwise the reason
+	Made() time.Time // returns the stream's last known creation time
+	Look()           // requests an immediate refresh of the cached state
 }
 
-// Message is one delivery. The queue is told nothing of one that another replica may have, nor of one that was in a stream before this one:
-// it goes by the number alone. If what it is told is lost, the message comes again.
+// Message is one delivery of a JetStream message to this replica.
+//
+// The server identifies a message only by its sequence number, so a stale ack could settle the
+// wrong delivery. Message therefore suppresses acks if the message may have been redelivered to
+// another replica, or if the stream was recreated since. A lost or suppressed ack is safe: it
+// causes at most a redelivery.
 type Message struct {
 	Subject string
 	Header  nats.Header
 	Data    []byte
-	Seq     uint64       // in its stream
-	Stored  time.Time    // there, by the server's clock
-	Count   int          // of deliveries, this one included
-	Sent    time.Time    // to us, or earlier if something stood still
-	Link    uint64       // by which it came
-	Sign    atomic.Int64 // of life, the last one, or when it came; by [pulse.Uptime]
+	Seq     uint64       // stream sequence number
+	Stored  time.Time    // when the stream stored the message, by the server's clock
+	Count   int          // number of deliveries, including this one
+	Sent    time.Time    // when the message was received, backdated after a stall
+	Link    uint64       // the link's connection counter when the message was received
+	Sign    atomic.Int64 // time of the last heartbeat, initially Sent, as a [pulse.Uptime]
 
-	queue  acks
-	source Source
-	log    *slog.Logger
-	made   time.Time // the stream, as far as was known when this came
-
+	acker         acker
+	source        Source
+	log           *slog.Logger
+	streamCreated time.Time // source.Made() when the message was received
 }
 
-// acks is how a queue is told of a message; a [*nats.Msg].
-type acks interface {
+// acker is the part of [*nats.Msg] that sends acks. Tests replace it.
+type acker interface {
 	Ack(opts ...nats.AckOpt) error
 	Nak(opts ...nats.AckOpt) error
 	NakWithDelay(delay time.Duration, opts ...nats.AckOpt) error
@@ -57,66 +63,77 @@ type acks interface {
 	InProgress(opts ...nats.AckOpt) error
 }
 
-// received is a message that has just come.
-func received(l *link.Link, source Source, m *nats.Msg, d *nats.MsgMetadata) *Message {
-	now := &Message{
+// newMessage wraps a message that was just received.
+func newMessage(l *link.Link, source Source, m *nats.Msg, meta *nats.MsgMetadata) *Message {
+	msg := &Message{
 		Subject: m.Subject, Header: m.Header, Data: m.Data,
-		Seq: d.Sequence.Stream, Stored: d.Timestamp, Count: int(d.NumDelivered), //nolint:gosec // a count
+		Seq: meta.Sequence.Stream, Stored: meta.Timestamp, Count: int(meta.NumDelivered), //nolint:gosec // the count cannot overflow
 	}
-	return now.from(l, source, m)
+	return msg.bind(l, source, m)
 }
 
-func (m *Message) from(l *link.Link, source Source, queue acks) *Message {
+// bind records when and from where m was received, and returns m.
+func (m *Message) bind(l *link.Link, source Source, a acker) *Message {
 	now := time.Now()
 	m.Sent, m.Link = l.Pulse.Sent(now), l.Changes.Load()
-	m.queue, m.source, m.log, m.made = queue, source, l.Log, source.Made()
+	m.acker, m.source, m.log, m.streamCreated = a, source, l.Log, source.Made()
 	m.Sign.Store(int64(pulse.Uptime(now) - now.Sub(m.Sent)))
 	return m
 }
 
-// Size is what it takes in memory, about, in bytes.
+// Size returns the approximate memory use of the message in bytes.
 func (m *Message) Size() int {
 	return (&nats.Msg{Subject: m.Subject, Header: m.Header, Data: m.Data}).Size()
 }
 
-// Held tells whether it is surely ours.
-func (m *Message) Held() bool { return pulse.Uptime(time.Now())-time.Duration(m.Sign.Load()) < held }
+// Held reports whether this replica is certain to still own the message, which means that the last
+// heartbeat is too recent for the server to have redelivered it.
+func (m *Message) Held() bool {
+	return pulse.Uptime(time.Now())-time.Duration(m.Sign.Load()) < ownershipTimeout
+}
 
-// Alive shows that somebody works on it, or tells that it is no longer ours.
+// Alive sends a heartbeat, which postpones redelivery. It returns false, and sends nothing, if this
+// replica may no longer own the message.
 func (m *Message) Alive() bool {
 	if !m.Held() {
 		return false
 	}
 	m.Sign.Store(int64(pulse.Uptime(time.Now())))
-	m.tell(m.queue.InProgress)
+	m.sendAck(m.acker.InProgress)
 	return true
 }
 
-// Done takes it off the queue.
-func (m *Message) Done() { m.tell(m.queue.Ack) }
+// Done acknowledges the message as processed (ack).
+func (m *Message) Done() { m.sendAck(m.acker.Ack) }
 
-// Drop takes it off the queue although it came to nothing.
-func (m *Message) Drop() { m.tell(m.queue.Term) }
+// Drop removes the message from the queue although processing failed (term).
+func (m *Message) Drop() { m.sendAck(m.acker.Term) }
 
-// Again gives it back, for anybody, after a while.
+// Again returns the message to the queue, for redelivery to any replica after the given delay
+// (nak).
 func (m *Message) Again(after time.Duration) {
 	if after == 0 {
-		m.tell(m.queue.Nak)
+		m.sendAck(m.acker.Nak)
 		return
 	}
-	m.tell(func(...nats.AckOpt) error { return m.queue.NakWithDelay(after) })
+	m.sendAck(func(...nats.AckOpt) error { return m.acker.NakWithDelay(after) })
 }
 
-func (m *Message) tell(what func(...nats.AckOpt) error) {
-	if !m.Held() || outlived(m.Stored, m.made, m.source.Made()) {
+// sendAck calls ack unless the ack would be stale.
+func (m *Message) sendAck(ack func(...nats.AckOpt) error) {
+	if !m.Held() || fromDeletedStream(m.Stored, m.streamCreated, m.source.Made()) {
 		return
 	}
-	if err := what(); err != nil {
+	if err := ack(); err != nil {
 		m.log.Debug("ack not sent", "subject", m.Subject, "sequence", m.Seq, "cause", err)
 	}
 }
 
-// outlived tells whether a message is of a stream that is no more: it was stored at a time, and taken when the stream was
-// made at another time than the one there is now. Neither says it alone. Servers' clocks differ, and a stream that was made anew
-// is noticed a moment later than its first messages come.
-func outlived(stored, then, now time.Time) bool { return !then.Equal(now) && stored.Before(now) }
+// fromDeletedStream reports whether a message belongs to an earlier stream of the same name. That
+// is the case if the stream's creation time has changed since the message was received, and the
+// message was stored before the current stream was created. Neither condition is enough alone: a
+// recreated stream is noticed slightly after its first messages arrive, and the clocks of servers
+// differ.
+func fromDeletedStream(stored, createdAtReceipt, createdNow time.Time) bool {
+	return !createdAtReceipt.Equal(createdNow) && stored.Before(createdNow)
+}

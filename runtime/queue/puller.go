@@ -13,39 +13,43 @@ import (
 	"muster/wire"
 )
 
-// Puller asks a durable for as many messages as it has hands free, and never holds one that waits.
+// Puller fetches messages from a durable JetStream consumer. It has a fixed number of slots, one
+// for each message in progress, and requests only as many messages as it has free slots. Messages
+// therefore never wait in a local buffer while another replica could process them.
 type Puller struct {
-	link    *link.Link
-	durable *Durable
-	take    func(m *Message)
-	wake    chan struct{}
-	on      uint64 // the link that inbox is for
+	link       *link.Link
+	durable    *Durable
+	handle     func(m *Message)
+	wake       chan struct{}
+	connection uint64 // the link's connection counter when inbox was created
 
-	mu    sync.Mutex
-	inbox *nats.Subscription
-	free  int
-	asked int       // of them, asked for and not here yet
-	sign  time.Time // of life of the last pull
+	mu           sync.Mutex
+	inbox        *nats.Subscription // receives the replies to pull requests
+	free         int                // number of free slots
+	requested    int                // messages requested but not yet received
+	lastActivity time.Time          // when the current pull request was sent or last got a reply
 }
 
 const (
-	pullExpires   = 5 * time.Second
-	pullHeartbeat = 2 * time.Second
-	pullSilence   = 5 * time.Second
+	pullExpires   = 5 * time.Second // lifetime of a pull request on the server
+	pullHeartbeat = 2 * time.Second // interval of the server's idle heartbeats
+	pullSilence   = 5 * time.Second // a pull request without replies for this long is presumed lost
 )
 
-// NewPuller makes one with a number of hands, before the durable is tended. take gets each message, and must not wait; Release says that a
-// hand is free again.
-func NewPuller(l *link.Link, d *Durable, hands int, take func(*Message)) *Puller {
-	p := &Puller{link: l, durable: d, take: take, free: hands, wake: make(chan struct{}, 1)}
+// NewPuller returns a Puller with the given number of slots. It must be called before
+// [Durable.Tend]. handle receives each message and must not block. Each message occupies a slot
+// until [Puller.Release] is called.
+func NewPuller(l *link.Link, d *Durable, slots int, handle func(*Message)) *Puller {
+	p := &Puller{link: l, durable: d, handle: handle, free: slots, wake: make(chan struct{}, 1)}
 	d.wake = append(d.wake, p.signal)
 	return p
 }
 
-// Run takes messages until ctx ends, and those that are on their way then.
+// Run fetches messages until ctx is done. Messages that are in transit at that point are still
+// handled.
 func (p *Puller) Run(ctx context.Context) {
-	if err := p.listen(); err != nil {
-		p.link.Log.Error("nothing is taken", "consumer", p.durable.want.Durable, "cause", err)
+	if err := p.ensureInbox(); err != nil {
+		p.link.Log.Error("cannot subscribe to pull replies; no messages will be processed", "consumer", p.durable.desired.Durable, "cause", err)
 		return
 	}
 	tick := time.NewTicker(time.Second)
@@ -61,12 +65,13 @@ func (p *Puller) Run(ctx context.Context) {
 	drain(p.inbox)
 }
 
-// listen has an inbox for the link that is there now. A server may keep what was asked for on another one, and would hand out more than
-// there are hands if anybody heard it.
-func (p *Puller) listen() error {
-	on := p.link.Changes.Load()
+// ensureInbox subscribes to a new inbox on the first call and after each reconnect. A server may
+// keep pull requests from an earlier connection. With the old inbox, those would deliver more
+// messages than there are free slots.
+func (p *Puller) ensureInbox() error {
+	connection := p.link.Changes.Load()
 	if p.inbox != nil {
-		if on == p.on {
+		if connection == p.connection {
 			return nil
 		}
 		drain(p.inbox)
@@ -77,93 +82,94 @@ func (p *Puller) listen() error {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.inbox, p.on, p.asked = inbox, on, 0
+	p.inbox, p.connection, p.requested = inbox, connection, 0
 	return nil
 }
 
-// drain ends a subscription once all is taken that was on its way.
+// drain unsubscribes and waits up to two seconds for the messages in transit to be handled.
 func drain(sub *nats.Subscription) {
 	if err := sub.Drain(); err != nil {
-		return // the connection is gone
+		return // the connection is closed
 	}
 	for end := time.Now().Add(2 * time.Second); sub.IsValid() && time.Now().Before(end); {
 		time.Sleep(time.Millisecond)
 	}
 }
 
-// pull asks for messages if none are on their way.
+// pull sends a pull request for all free slots, unless a request is outstanding.
 func (p *Puller) pull() {
-	if !p.durable.usable() || p.listen() != nil {
+	if !p.durable.usable() || p.ensureInbox() != nil {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.asked > 0 && time.Since(p.sign) > pullSilence {
-		p.asked = 0
+	if p.requested > 0 && time.Since(p.lastActivity) > pullSilence {
+		p.requested = 0
 		p.durable.Look()
 	}
-	if p.asked > 0 || p.free <= 0 {
+	if p.requested > 0 || p.free <= 0 {
 		return
 	}
 	body := `{"batch":` + strconv.Itoa(p.free) + `,"expires":` + strconv.FormatInt(int64(pullExpires), 10) +
 		`,"idle_heartbeat":` + strconv.FormatInt(int64(pullHeartbeat), 10) + `}`
-	subject := wire.APIConsumerNext(p.durable.stream, p.durable.want.Durable)
+	subject := wire.APIConsumerNext(p.durable.stream, p.durable.desired.Durable)
 	if err := p.link.NC.PublishMsg(&nats.Msg{Subject: subject, Reply: p.inbox.Subject, Data: []byte(body)}); err != nil {
 		return
 	}
-	p.asked, p.sign = p.free, time.Now()
+	p.requested, p.lastActivity = p.free, time.Now()
 }
 
-// receive takes a message, or what the server says of the pull.
+// receive handles a delivered message or a status reply to a pull request.
 func (p *Puller) receive(msg *nats.Msg) {
 	status := server.StatusOf(msg)
 	if status == "" {
 		p.mu.Lock()
 		p.free--
 		if msg.Sub == p.inbox {
-			p.asked = max(p.asked-1, 0)
-			p.sign = time.Now()
+			p.requested = max(p.requested-1, 0)
+			p.lastActivity = time.Now()
 		}
-		done := p.asked == 0
+		done := p.requested == 0
 		p.mu.Unlock()
 		if done {
 			p.signal()
 		}
 		meta, err := msg.Metadata()
 		if err != nil {
-			p.link.Log.Warn("something that is no message of a stream", "consumer", p.durable.want.Durable, "cause", err)
+			p.link.Log.Warn("ignoring a message without JetStream metadata", "consumer", p.durable.desired.Durable, "cause", err)
 			p.Release()
 			return
 		}
-		p.take(received(p.link, p.durable.source, msg, meta))
+		p.handle(newMessage(p.link, p.durable.source, msg, meta))
 		return
 	}
 	p.mu.Lock()
-	if msg.Sub != p.inbox {
+	if msg.Sub != p.inbox { // a status for a pull request from an earlier connection
 		p.mu.Unlock()
 		return
 	}
-	p.sign = time.Now()
-	if status != "100" { // the pull has ended: in time, or the consumer is gone, or its leader has changed
-		p.asked = 0
+	p.lastActivity = time.Now()
+	// Status 100 is an idle heartbeat. Any other status ends the pull request: it has expired, the
+	// consumer was deleted, or the consumer's leader has changed.
+	if status != "100" {
+		p.requested = 0
 	}
 	p.mu.Unlock()
-	if status == "100" {
-		return
-	}
-	if status == "408" || status == "404" {
+	switch status {
+	case "100":
+	case "408", "404": // expired, or no messages
 		p.signal()
-		return
+	default:
+		p.durable.source.Look() // the stream may have been deleted, and even recreated by another replica
+		p.durable.Look()
 	}
-	p.durable.source.Look() // it may be gone, and made anew by another replica at once
-	p.durable.Look()
 }
 
-// Release says that a hand is free again.
+// Release frees one slot. Call it once for each message that was passed to handle.
 func (p *Puller) Release() {
 	p.mu.Lock()
 	p.free++
-	idle := p.asked == 0
+	idle := p.requested == 0
 	p.mu.Unlock()
 	if idle {
 		p.signal()

@@ -19,12 +19,12 @@ import (
 
 const limit = 30 * time.Second
 
-// pulled is a durable of a stream that is empty, and asked by a puller until the test ends.
-func pulled(t *testing.T, url string, c jetstream.ConsumerConfig) *Durable {
+// startPuller creates a durable consumer on an empty stream and pulls from it until the test ends.
+func startPuller(t *testing.T, url string, c jetstream.ConsumerConfig) *Durable {
 	t.Helper()
-	var made atomic.Pointer[Durable]
+	var durable atomic.Pointer[Durable]
 	l := link.New(slog.New(slog.DiscardHandler), func(bool) {
-		if d := made.Load(); d != nil {
+		if d := durable.Load(); d != nil {
 			d.Look()
 		}
 	})
@@ -36,8 +36,8 @@ func pulled(t *testing.T, url string, c jetstream.ConsumerConfig) *Durable {
 		return err == nil
 	})
 	c.Durable, c.FilterSubject = "hands", "work.>"
-	d := NewDurable(l, &racksOf{}, "work", c)
-	made.Store(d)
+	d := NewDurable(l, &fakeSource{}, "work", c)
+	durable.Store(d)
 	ctx, cancel := context.WithCancel(context.Background())
 	var all sync.WaitGroup
 	p := NewPuller(l, d, 10, func(*Message) {})
@@ -60,7 +60,7 @@ func TestPuller_WhoIsRefusedAsksOnceASecond(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		pulled(t, url, jetstream.ConsumerConfig{MaxRequestBatch: 1})
+		startPuller(t, url, jetstream.ConsumerConfig{MaxRequestBatch: 1})
 		natstest.Eventually(t, limit, "it has asked", func() bool { return asked.Load() > 0 })
 		time.Sleep(1500 * time.Millisecond) // the start may wake it more than once
 		before := asked.Load()
@@ -76,7 +76,7 @@ func TestPuller_AsksForNoMoreThanItsHandsOnceItsLinkIsBack(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		url := natstest.Start(t).URL()
 		line := natstest.StartProxy(t, url)
-		d := pulled(t, line.URL(), jetstream.ConsumerConfig{})
+		d := startPuller(t, line.URL(), jetstream.ConsumerConfig{})
 		js, err := jetstream.New(natstest.Connect(t, url))
 		if err != nil {
 			t.Fatal(err)
@@ -93,20 +93,20 @@ func TestPuller_AsksForNoMoreThanItsHandsOnceItsLinkIsBack(t *testing.T) {
 			changes := d.link.Changes.Load()
 			line.Cut()
 			line.Heal()
-			natstest.Eventually(t, limit, "it looks at the durable on the new link", func() bool { return d.state.Load().link == changes+2 })
+			natstest.Eventually(t, limit, "it looks at the durable on the new link", func() bool { return d.state.Load().connection == changes+2 })
 		}
 		<-time.After(pullExpires / 4) // more would stay for ever
 		natstest.Eventually(t, pullExpires, "one request waits", waits(1))
 	})
 }
 
-// cutShort tells when somebody looks.
-type cutShort struct {
-	racksOf
-	looks func()
+// pollSpy is a Source that calls onPoll whenever the consumer is polled.
+type pollSpy struct {
+	fakeSource
+	onPoll func()
 }
 
-func (c *cutShort) Usable() error { c.looks(); return nil }
+func (c *pollSpy) Usable() error { c.onPoll(); return nil }
 
 // What is asked when a replica stops gets no answer, which is no trouble to tell anybody of.
 func TestDurable_ALookThatIsCutShortSaysNothing(t *testing.T) {
@@ -117,7 +117,7 @@ func TestDurable_ALookThatIsCutShortSaysNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		ctx, stop := context.WithCancel(t.Context())
-		d := NewDurable(l, &cutShort{looks: stop}, "work", jetstream.ConsumerConfig{Durable: "hands"})
+		d := NewDurable(l, &pollSpy{onPoll: stop}, "work", jetstream.ConsumerConfig{Durable: "hands"})
 		d.state.Store(&durableState{})
 		d.Tend(ctx)
 		if err := l.Close(t.Context()); err != nil {

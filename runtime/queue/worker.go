@@ -16,127 +16,138 @@ import (
 )
 
 const (
-	workHands    = 500              // messages asked for at once; those that wait are in no hand
-	workPending  = 20_000           // items in hand at once, over all replicas: waiting ones are cheap
-	workPanicked = 10 * time.Second // until a step that panicked is tried again
-	workOlder    = 30 * time.Second // until an older revision than the one in hand is handed out again
+	workerSlots         = 500              // messages per pull; a slot is freed as soon as its message is dispatched
+	workerMaxAckPending = 20_000           // unacknowledged messages across all replicas; waiting items are cheap
+	panicRetryDelay     = 10 * time.Second // before a step that panicked is retried
+	staleRetryDelay     = 30 * time.Second // before an out-of-order, older revision is redelivered
 )
 
-// Worker runs a [spec.Worker] on this replica.
+// Worker runs a [spec.Worker], a reconcile loop over the records (keys) of a key-value bucket, on
+// this replica. A durable consumer on the bucket's stream delivers each new revision to one
+// replica. That replica calls the worker's Step function until Step reports that it is finished,
+// and only then acknowledges the revision. A newer revision of the same key replaces the one in
+// progress.
 type Worker struct {
 	Durable *Durable
 
-	work   spec.Worker
-	link   *link.Link
-	panics *atomic.Uint64
-	mu     sync.Mutex
-	now    map[string]*item
-	all    sync.WaitGroup
+	work       spec.Worker
+	link       *link.Link
+	panics     *atomic.Uint64   // counts the steps that panic
+	mu         sync.Mutex       // guards items and item.latest
+	items      map[string]*item // the keys in progress
+	goroutines sync.WaitGroup
 }
 
-// item is a key in hand.
+// item is a key that this replica is working on. Each item has its own goroutine.
 type item struct {
-	key  string
-	last delivered // its newest revision here
-	wake chan struct{}
+	key    string
+	latest delivery      // the newest revision of the key that this replica has received
+	wake   chan struct{} // ends the pause between two steps
 }
 
-// delivered is one revision.
-type delivered struct {
+// delivery is one revision of a key, as delivered to this replica.
+type delivery struct {
 	*Message
-	came time.Duration // by [pulse.Pulse.Awake]
+	receivedAt time.Duration // on a clock that excludes stalls of this process
 }
 
-func (d delivered) same(other delivered) bool {
+// sameRevision also compares timestamps, because a recreated bucket reuses sequence numbers.
+func (d delivery) sameRevision(other delivery) bool {
 	return d.Seq == other.Seq && d.Stored.Equal(other.Stored)
 }
 
-// NewWorker makes one for the records of a bucket. It counts the steps that panic.
+// NewWorker returns a Worker for w. records tracks the state of w's bucket. Each step that panics
+// increments panics.
 func NewWorker(l *link.Link, records Source, w spec.Worker, panics *atomic.Uint64) *Worker {
 	return &Worker{
-		work: w, link: l, panics: panics, now: map[string]*item{},
+		work: w, link: l, panics: panics, items: map[string]*item{},
 		Durable: NewDurable(l, records, wire.BucketStream(w.Bucket.Name), jetstream.ConsumerConfig{
 			Durable:       w.Durable,
 			Description:   "hands out records that are not finished; made and owned by muster",
 			DeliverPolicy: jetstream.DeliverLastPerSubjectPolicy,
 			FilterSubject: w.Bucket.Records(),
-			MaxAckPending: workPending,
+			MaxAckPending: workerMaxAckPending,
 			AckWait:       w.Handover,
 		}),
 	}
 }
 
-// Run works until ctx ends, and then gives back what it has in hand.
+// Run processes records until ctx is done, and then returns the unfinished ones to the queue.
 func (w *Worker) Run(ctx context.Context) {
 	var p *Puller
-	p = NewPuller(w.link, w.Durable, workHands, func(m *Message) {
-		w.take(ctx, m)
+	p = NewPuller(w.link, w.Durable, workerSlots, func(m *Message) {
+		w.dispatch(ctx, m)
 		p.Release()
 	})
-	w.all.Go(func() { w.watchWake(ctx) })
-	w.all.Go(func() { w.Durable.Tend(ctx) })
+	w.goroutines.Go(func() { w.watchWake(ctx) })
+	w.goroutines.Go(func() { w.Durable.Tend(ctx) })
 	p.Run(ctx)
-	w.all.Wait()
+	w.goroutines.Wait()
 }
 
-// take puts a revision in hand, in place of an older one of its key.
-func (w *Worker) take(ctx context.Context, m *Message) {
+// dispatch starts work on a delivered revision, or replaces the older revision of a key in
+// progress.
+func (w *Worker) dispatch(ctx context.Context, m *Message) {
 	if ctx.Err() != nil {
-		m.Again(0)
+		m.Again(0) // requeue for another replica
 		return
 	}
 	key := wire.SubjectKey(w.work.Bucket.Name, m.Subject)
-	now := delivered{m, w.link.Pulse.Awake(time.Now())}
-	if gone, _ := wire.Marked(m.Header); gone {
+	incoming := delivery{m, w.link.Pulse.Awake(time.Now())}
+	if deleted, _ := wire.Marked(m.Header); deleted {
 		m.Done()
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	switch it := w.now[key]; {
+	switch it := w.items[key]; {
 	case it == nil:
-	case it.last.same(now): // again, since signs of life were late; an ack of either delivery would end the other
-		it.last.Message = m
+	case it.latest.sameRevision(incoming):
+		// Redelivered because heartbeats were late. Keep the new delivery, but do not ack the old one:
+		// an ack of either delivery would settle both.
+		it.latest.Message = m
 		return
-	case now.Seq < it.last.Seq && now.Stored.Before(it.last.Stored): // clocks go back, and buckets begin again
-		// Nor is it ended: a server that has lost its last seconds may have none that is newer.
-		m.Again(workOlder)
+	case incoming.Seq < it.latest.Seq && incoming.Stored.Before(it.latest.Stored):
+		// An older revision. Both sequence and time are compared, because clocks can go back and a
+		// recreated bucket restarts its sequence. Requeue the revision and do not ack it: if the
+		// server has lost its most recent writes, this may be the newest revision that is left.
+		m.Again(staleRetryDelay)
 		return
 	default:
-		it.last.Done()
-		it.last = now
+		it.latest.Done()
+		it.latest = incoming
 		it.signal()
 		return
 	}
-	it := &item{key: key, last: now, wake: make(chan struct{}, 1)}
-	w.now[key] = it
-	w.all.Go(func() { w.run(ctx, it) })
+	it := &item{key: key, latest: incoming, wake: make(chan struct{}, 1)}
+	w.items[key] = it
+	w.goroutines.Go(func() { w.process(ctx, it) })
 }
 
-// current is an item's newest revision.
-func (w *Worker) current(it *item) delivered {
+// current returns the newest revision of an item.
+func (w *Worker) current(it *item) delivery {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return it.last
+	return it.latest
 }
 
-// age is since when a revision is here.
-func (w *Worker) age(d delivered) time.Duration {
-	return max(w.link.Pulse.Awake(time.Now())-d.came, 0)
+// age returns the time since d was received, excluding stalls of this process.
+func (w *Worker) age(d delivery) time.Duration {
+	return max(w.link.Pulse.Awake(time.Now())-d.receivedAt, 0)
 }
 
-// holds tells whether an item is surely ours. One that is not is another replica's, or comes again: a process that was stopped must not
-// go on with it.
-func (w *Worker) holds(it *item) bool { return w.current(it).Held() }
+// owns reports whether this replica is certain to still own an item. If not, the item has been or
+// will be redelivered, and this replica must stop working on it. That happens after a stall.
+func (w *Worker) owns(it *item) bool { return w.current(it).Held() }
 
-// lost gives an item up that is not surely ours.
-func (w *Worker) lost(it *item) bool {
+// abandonIfLost removes an item that this replica may no longer own, and reports whether it did.
+func (w *Worker) abandonIfLost(it *item) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if it.last.Held() {
+	if it.latest.Held() {
 		return false
 	}
-	delete(w.now, it.key)
+	delete(w.items, it.key)
 	return true
 }
 
@@ -147,25 +158,29 @@ func (it *item) signal() {
 	}
 }
 
-// run works on a key until it is finished, or its next revision is.
-func (w *Worker) run(ctx context.Context, it *item) {
+// process runs steps for a key until its newest revision is finished, the item is returned to the
+// queue, or ownership is lost. The attempt count restarts at 0 when the item is woken or a newer
+// revision has arrived.
+func (w *Worker) process(ctx context.Context, it *item) {
 	for attempt := 0; ; attempt++ {
-		now := w.current(it)
-		p, deaf := w.step(store.While(ctx, func() bool { return w.holds(it) }), it.key, spec.Attempt{
-			Revision: now.Seq, N: attempt, Age: w.age(now), Trace: spec.TraceOf(now.Header[wire.HeaderCETraceparent]),
+		started := w.current(it)
+		p, panicked := w.step(store.While(ctx, func() bool { return w.owns(it) }), it.key, spec.Attempt{
+			Revision: started.Seq, N: attempt, Age: w.age(started), Trace: spec.TraceOf(started.Header[wire.HeaderCETraceparent]),
 		})
-		if w.lost(it) {
+		if w.abandonIfLost(it) {
 			return
 		}
 		if ctx.Err() != nil {
 			w.current(it).Again(0)
 			return
 		}
+		// The step is done with this revision if it wrote a new one (Changed), has nothing to wait
+		// for, or wants to wait in the queue instead of on this replica (Release).
 		if p.Changed || p.Wait == 0 || p.Release {
 			w.mu.Lock()
-			last := it.last
-			if last.same(now) { // nothing newer came meanwhile
-				delete(w.now, it.key)
+			last := it.latest
+			if last.sameRevision(started) { // no newer revision arrived during the step
+				delete(w.items, it.key)
 				w.mu.Unlock()
 				if p.Release {
 					last.Again(p.Wait)
@@ -178,66 +193,68 @@ func (w *Worker) run(ctx context.Context, it *item) {
 			attempt = -1
 			continue
 		}
-		if !w.pause(ctx, it, p.Wait, deaf) {
+		if !w.pause(ctx, it, p.Wait, panicked) {
 			attempt = -1
 		}
-		if w.lost(it) {
+		if w.abandonIfLost(it) {
 			return
 		}
 	}
 }
 
-// step makes a step. What made one panic is stored, and would end every replica in turn.
+// step calls the worker's Step function and recovers from a panic. The record that caused the panic
+// is persistent, so without recovery it would crash every replica in turn.
 func (w *Worker) step(ctx context.Context, key string, a spec.Attempt) (p spec.Progress, panicked bool) {
 	if err := store.Try(func() error { p = w.work.Step(ctx, key, a); return nil }); err != nil {
 		w.panics.Add(1)
-		w.link.Log.Error("a step panicked, it will be tried again", "consumer", w.work.Durable, "key", key, "revision", a.Revision, "cause", err)
-		return spec.Progress{Wait: workPanicked}, true
+		w.link.Log.Error("worker step panicked; it will be retried", "consumer", w.work.Durable, "key", key, "revision", a.Revision, "cause", err)
+		return spec.Progress{Wait: panicRetryDelay}, true
 	}
 	return p, false
 }
 
-// pause waits, showing that the item is alive; false when it was woken. Nothing wakes one that is deaf.
-func (w *Worker) pause(ctx context.Context, it *item, wait time.Duration, deaf bool) bool {
+// pause waits between two steps and sends heartbeats (in-progress acks) for the item. It returns
+// false if the item was woken early. If ignoreWake is true, the item cannot be woken.
+func (w *Worker) pause(ctx context.Context, it *item, wait time.Duration, ignoreWake bool) bool {
 	wake := it.wake
-	if deaf {
+	if ignoreWake {
 		wake = nil
 	}
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
-	alive := time.NewTicker(SignOf)
-	defer alive.Stop()
-	show := func() (held bool) { return w.current(it).Alive() }
+	heartbeats := time.NewTicker(SignOf)
+	defer heartbeats.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return true
 		case <-timer.C:
-			show()
+			w.current(it).Alive()
 			return true
 		case <-wake:
 			return false
-		case <-alive.C:
-			if !show() {
+		case <-heartbeats.C:
+			if !w.current(it).Alive() {
 				return true
 			}
 		}
 	}
 }
 
-// watchWake wakes waiting items when something appears or changes in the bucket they wait for. What is only said again
-// wakes nobody.
+// watchWake watches the worker's optional Wake bucket and wakes all waiting items when a key there
+// is created or changed. Rewriting a key with the same value, as a periodic heartbeat does, wakes
+// no items.
 func (w *Worker) watchWake(ctx context.Context) {
 	if w.work.Wake.Name == "" {
 		return
 	}
-	type said struct {
+	type lastWrite struct {
 		value string
 		at    time.Time
 	}
-	last := map[string]said{}
+	last := map[string]lastWrite{}
 	watch.All(ctx, w.link, w.work.Wake.Name, func(r store.Revision) {
-		if w.work.Heard != nil {
+		if w.work.Heard != nil { // optional callback for every revision
 			w.work.Heard(r)
 		}
 		before := last[r.Key]
@@ -245,17 +262,18 @@ func (w *Worker) watchWake(ctx context.Context) {
 			delete(last, r.Key)
 			return
 		}
-		last[r.Key] = said{string(r.Value), time.Now()}
-		if before.value == string(r.Value) && time.Since(before.at) < wakeAgain {
+		last[r.Key] = lastWrite{string(r.Value), time.Now()}
+		if before.value == string(r.Value) && time.Since(before.at) < wakeAfterSilence {
 			return
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		for _, it := range w.now {
+		for _, it := range w.items {
 			it.signal()
 		}
 	})
 }
 
-// wakeAgain is how long something must have been silent for its return to be news.
-const wakeAgain = 25 * time.Second
+// wakeAfterSilence is the gap between two writes of a key after which even an unchanged value wakes
+// the waiting items, because the writer has evidently come back from an outage.
+const wakeAfterSilence = 25 * time.Second

@@ -19,39 +19,39 @@ import (
 	"muster/wire"
 )
 
-// handed is how a queue is told of an item, with a note of that.
-type handed struct {
-	acks
+// fakeAcker records the acks and naks of one named message.
+type fakeAcker struct {
+	acker
 	name string
-	all  *settled
+	all  *ackLog
 }
 
-type settled struct {
+type ackLog struct {
 	sync.Mutex
-	of []string
+	entries []string
 }
 
-func (h *handed) Ack(...nats.AckOpt) error        { return h.settled(h.name) }
-func (h *handed) InProgress(...nats.AckOpt) error { return nil }
-func (h *handed) NakWithDelay(time.Duration, ...nats.AckOpt) error {
-	return h.settled(h.name + " is to come again")
+func (h *fakeAcker) Ack(...nats.AckOpt) error        { return h.record(h.name) }
+func (h *fakeAcker) InProgress(...nats.AckOpt) error { return nil }
+func (h *fakeAcker) NakWithDelay(time.Duration, ...nats.AckOpt) error {
+	return h.record(h.name + " is to come again")
 }
-func (h *handed) settled(as string) error {
+func (h *fakeAcker) record(entry string) error {
 	h.all.Lock()
 	defer h.all.Unlock()
-	h.all.of = append(h.all.of, as)
+	h.all.entries = append(h.all.entries, entry)
 	return nil
 }
 
-// handOut has a worker take a revision of rack r1.
-func handOut(t *testing.T, w *Worker, records Source, name string, revision uint64, stored time.Time, all *settled) {
+// deliver passes a revision of rack r1 to the worker.
+func deliver(t *testing.T, w *Worker, records Source, name string, revision uint64, stored time.Time, all *ackLog) {
 	m := &Message{Subject: wire.KeySubject(wire.BucketRacks, "r1"), Seq: revision, Stored: stored}
-	w.take(t.Context(), m.from(w.link, records, &handed{name: name, all: all}))
+	w.dispatch(t.Context(), m.bind(w.link, records, &fakeAcker{name: name, all: all}))
 }
 
-// workerFor is one without a connection.
-func workerFor(log *slog.Logger, step func(context.Context, string, spec.Attempt) spec.Progress) (*Worker, *racksOf) {
-	racks := &racksOf{}
+// newOfflineWorker returns a worker without a NATS connection.
+func newOfflineWorker(log *slog.Logger, step func(context.Context, string, spec.Attempt) spec.Progress) (*Worker, *fakeSource) {
+	racks := &fakeSource{}
 	return NewWorker(link.New(log, nil), racks, spec.Worker{Bucket: spec.Racks, Durable: "racks", Step: step}, new(atomic.Uint64)), racks
 }
 
@@ -60,22 +60,22 @@ func workerFor(log *slog.Logger, step func(context.Context, string, spec.Attempt
 // older one may be the last that a server has which lost its last seconds.
 func TestWorker_TheSameRevisionAgainEndsNothing(t *testing.T) {
 	made := time.Unix(1, 0)
-	var done settled
+	var done ackLog
 	steps, finish := make(chan uint64), make(chan struct{})
-	c, bucket := workerFor(slog.New(slog.DiscardHandler), func(_ context.Context, _ string, a spec.Attempt) spec.Progress {
+	c, bucket := newOfflineWorker(slog.New(slog.DiscardHandler), func(_ context.Context, _ string, a spec.Attempt) spec.Progress {
 		steps <- a.Revision
 		<-finish
 		return spec.Progress{}
 	})
 	take := func(name string, revision uint64, stored time.Time) {
-		handOut(t, c, bucket, name, revision, stored, &done)
+		deliver(t, c, bucket, name, revision, stored, &done)
 	}
 	acked := func(want ...string) {
 		t.Helper()
 		done.Lock()
 		defer done.Unlock()
-		if !slices.Equal(done.of, want) {
-			t.Errorf("acked are %v, want %v", done.of, want)
+		if !slices.Equal(done.entries, want) {
+			t.Errorf("acked are %v, want %v", done.entries, want)
 		}
 	}
 	take("first", 7, made)
@@ -85,7 +85,7 @@ func TestWorker_TheSameRevisionAgainEndsNothing(t *testing.T) {
 	acked("an older one is to come again")
 	take("of a clock that was set back", 8, made.Add(-time.Minute))
 	acked("an older one is to come again", "first again")
-	bucket.is(made.Add(time.Second))
+	bucket.setCreated(made.Add(time.Second))
 	take("of a bucket made anew", 1, made.Add(2*time.Second))
 	acked("an older one is to come again", "first again")
 	finish <- struct{}{}
@@ -93,14 +93,14 @@ func TestWorker_TheSameRevisionAgainEndsNothing(t *testing.T) {
 		t.Errorf("it goes on with revision %d", r)
 	}
 	finish <- struct{}{}
-	c.all.Wait()
+	c.goroutines.Wait()
 	acked("an older one is to come again", "first again", "of a bucket made anew")
 }
 
 // A step that panics is counted, logged with where it did, and tried again after a pause.
 func TestWorker_AStepThatPanicsIsTriedAgain(t *testing.T) {
 	var log strings.Builder
-	c, _ := workerFor(slog.New(slog.NewTextHandler(&log, nil)), func(_ context.Context, _ string, a spec.Attempt) spec.Progress {
+	c, _ := newOfflineWorker(slog.New(slog.NewTextHandler(&log, nil)), func(_ context.Context, _ string, a spec.Attempt) spec.Progress {
 		if a.N == 0 {
 			var nothing *spec.Attempt
 			_ = nothing.Age
@@ -122,9 +122,9 @@ func TestWorker_AStepThatPanicsIsTriedAgain(t *testing.T) {
 // A replica that was stopped for so long that another one may have its item goes on with nothing: not with the step that it was in,
 // and not by an ack, which would end the other's item.
 func TestWorker_AStoppedReplicaGoesOnWithNothing(t *testing.T) {
-	var done settled
+	var done ackLog
 	before, on, after := make(chan bool), make(chan struct{}), make(chan bool)
-	c, bucket := workerFor(slog.New(slog.DiscardHandler), func(ctx context.Context, _ string, _ spec.Attempt) spec.Progress {
+	c, bucket := newOfflineWorker(slog.New(slog.DiscardHandler), func(ctx context.Context, _ string, _ spec.Attempt) spec.Progress {
 		look, cancel := context.WithTimeout(ctx, time.Hour)
 		defer cancel()
 		before <- store.Awaited(look)
@@ -135,10 +135,10 @@ func TestWorker_AStoppedReplicaGoesOnWithNothing(t *testing.T) {
 	stop := func(d time.Duration) { // what a clock shows behind it
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.now["r1"].last.Sign.Add(-int64(d))
+		c.items["r1"].latest.Sign.Add(-int64(d))
 	}
 	take := func(name string) {
-		handOut(t, c, bucket, name, 7, time.Unix(1, 0), &done)
+		deliver(t, c, bucket, name, 7, time.Unix(1, 0), &done)
 	}
 	take("for another by now")
 	if !<-before {
@@ -149,9 +149,9 @@ func TestWorker_AStoppedReplicaGoesOnWithNothing(t *testing.T) {
 	if <-after {
 		t.Error("it goes on with a step")
 	}
-	c.all.Wait()
-	if len(done.of) != 0 || len(c.now) != 0 {
-		t.Errorf("acked are %v, %d items are in hand", done.of, len(c.now))
+	c.goroutines.Wait()
+	if len(done.entries) != 0 || len(c.items) != 0 {
+		t.Errorf("acked are %v, %d items are in hand", done.entries, len(c.items))
 	}
 	take("ours")
 	<-before
@@ -161,20 +161,20 @@ func TestWorker_AStoppedReplicaGoesOnWithNothing(t *testing.T) {
 	if !<-after {
 		t.Error("an item that comes again is not ours")
 	}
-	c.all.Wait()
-	if !slices.Equal(done.of, []string{"ours again"}) {
-		t.Errorf("acked are %v", done.of)
+	c.goroutines.Wait()
+	if !slices.Equal(done.entries, []string{"ours again"}) {
+		t.Errorf("acked are %v", done.entries)
 	}
 }
 
 // What a replica did not hear while it stood still is nobody's silence.
 func TestWorker_AnItemsAgeLeavesOutStandstills(t *testing.T) {
-	c, _ := workerFor(slog.New(slog.DiscardHandler), nil)
+	c, _ := newOfflineWorker(slog.New(slog.DiscardHandler), nil)
 	clock := &c.link.Pulse
 	start := time.Now()
 	now := pulse.Uptime(start)
 	clock.Beat(now - 10*time.Second)
-	came := delivered{came: clock.Awake(start.Add(-10 * time.Second))}
+	came := delivery{receivedAt: clock.Awake(start.Add(-10 * time.Second))}
 	for s := range 3 {
 		clock.Beat(now - time.Duration(10-s)*time.Second)
 	}
@@ -187,13 +187,13 @@ func TestWorker_AnItemsAgeLeavesOutStandstills(t *testing.T) {
 	}
 }
 
-// racksOf is a bucket of racks that was made at a time.
-type racksOf struct{ made atomic.Pointer[time.Time] }
+// fakeSource is a Source that is always usable and has a settable creation time.
+type fakeSource struct{ made atomic.Pointer[time.Time] }
 
-func (r *racksOf) is(made time.Time) { r.made.Store(&made) }
-func (*racksOf) Usable() error       { return nil }
-func (*racksOf) Look()               {}
-func (r *racksOf) Made() time.Time {
+func (r *fakeSource) setCreated(made time.Time) { r.made.Store(&made) }
+func (*fakeSource) Usable() error               { return nil }
+func (*fakeSource) Look()                       {}
+func (r *fakeSource) Made() time.Time {
 	if made := r.made.Load(); made != nil {
 		return *made
 	}
