@@ -1,4 +1,6 @@
-// Package trigger takes requests without a caller: CloudEvents in a stream that is a work queue. [Triggers] makes a request of each, and
-// says to the queue what became of it; what failed for good becomes a dead letter in MUSTER_DEAD. [EncodeEvent] and [DecodeEvent] are the
-// NATS binding of CloudEvents.
+// Package trigger processes triggers: asynchronous requests that are stored as CloudEvents in a
+// JetStream work queue and have no waiting caller. Start with [Triggers], which converts each
+// trigger to a request and acks or requeues it according to the outcome. A trigger that fails
+// permanently is moved to the dead-letter stream, MUSTER_DEAD. [EncodeEvent] and [DecodeEvent]
+// implement the NATS binding of CloudEvents.
 package trigger

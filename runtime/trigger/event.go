@@ -20,13 +20,16 @@ import (
 	"muster/wire"
 )
 
-// This file is the NATS binding of CloudEvents 1.0: how an event lies in a message. The event itself and what makes it valid
-// are those of the Go SDK; its own NATS protocol is not used, since it encodes no values and prefixes not every attribute.
+// This file implements the NATS protocol binding of CloudEvents 1.0, which maps an event to a
+// message. The event type and its validation come from the Go SDK. The SDK's own NATS binding is
+// not used, because it does not percent-encode header values and does not prefix every attribute.
 
-// maxAttribute is the size of the longest attribute that is taken, in bytes: it goes into headers of what is stored.
+// maxAttribute is the size limit for an attribute value, in bytes. Attributes are copied into the
+// headers of stored messages.
 const maxAttribute = 1024
 
-// EncodeEvent writes an event in binary mode: the headers and the body of a message.
+// EncodeEvent encodes an event in binary content mode: attributes become headers and the data
+// becomes the body.
 func EncodeEvent(e event.Event) (header map[string][]string, body []byte, err error) {
 	if err := e.Validate(); err != nil {
 		return nil, nil, err
@@ -55,8 +58,9 @@ func EncodeEvent(e event.Event) (header map[string][]string, body []byte, err er
 	return header, e.Data(), nil
 }
 
-// DecodeEvent reads an event from a message, in whatever form it came: structured, if the content type says so; binary, if
-// an attribute is among the headers; else a JSON object with the required attributes. The error is an InvalidRequest.
+// DecodeEvent decodes an event from a message. It uses structured content mode if the content type
+// specifies it, and otherwise binary mode if any header is an attribute. A message with neither is
+// decoded as structured. Errors have the code InvalidRequest.
 func DecodeEvent(header map[string][]string, body []byte) (event.Event, error) {
 	attributes, contentType, err := eventHeaders(header)
 	if err != nil {
@@ -65,24 +69,25 @@ func DecodeEvent(header map[string][]string, body []byte) (event.Event, error) {
 	media := mediaType(contentType)
 	switch {
 	case strings.HasPrefix(media, wire.ContentTypeEventBatch):
-		return event.Event{}, wire.Invalid("", "batches of events are not taken; send each by itself")
-	case media == wire.ContentTypeEvent, media == wire.ContentTypeEvents: // the NATS binding has the second, which names no format
-		return structured(body)
+		return event.Event{}, wire.Invalid("", "event batches are not supported; send each event separately")
+	case media == wire.ContentTypeEvent, media == wire.ContentTypeEvents: // the NATS binding allows omitting "+json"
+		return decodeStructured(body)
 	case strings.HasPrefix(media, wire.ContentTypeEvents):
-		return event.Event{}, wire.Invalid(wire.HeaderContentType, "events are taken as %s, or in binary mode", wire.ContentTypeEvent)
+		return event.Event{}, wire.Invalid(wire.HeaderContentType, "events must have the content type %s or use binary mode", wire.ContentTypeEvent)
 	case len(attributes) > 0:
-		return binary(attributes, contentType, body)
+		return decodeBinary(attributes, contentType, body)
 	}
-	return structured(body)
+	return decodeStructured(body)
 }
 
-// mediaType is a content type without its parameters.
+// mediaType returns a content type in lower case and without its parameters.
 func mediaType(contentType string) string {
 	media, _, _ := strings.Cut(contentType, ";")
 	return strings.ToLower(strings.TrimSpace(media))
 }
 
-// eventHeaders picks the attributes and the content type out of headers.
+// eventHeaders extracts the CloudEvents attributes and the content type from message headers.
+// Header names are matched case-insensitively.
 func eventHeaders(header map[string][]string) (attributes map[string]string, contentType string, err error) {
 	attributes = map[string]string{}
 	for name, values := range header {
@@ -93,7 +98,7 @@ func eventHeaders(header map[string][]string) (attributes map[string]string, con
 			continue
 		}
 		if _, twice := attributes[attribute]; len(values) != 1 || isAttribute && twice || isType && contentType != "" {
-			return nil, "", wire.Invalid(payload.Printable(lower), "header %s is there more than once", payload.Printable(clipped(lower)))
+			return nil, "", wire.Invalid(payload.Printable(lower), "header %s appears more than once", displayName(lower))
 		}
 		plain := wire.UnquoteHeader(values[0])
 		if isType {
@@ -103,17 +108,17 @@ func eventHeaders(header map[string][]string) (attributes map[string]string, con
 		value, err := wire.DecodeHeader(plain)
 		switch {
 		case errors.Is(err, wire.ErrNotUTF8):
-			shown := payload.Printable(clipped(attribute))
-			return nil, "", wire.Invalid(shown, "attribute %s is not UTF-8", shown)
+			return nil, "", wire.Invalid(displayName(attribute), "attribute %s is not UTF-8", displayName(attribute))
 		case err != nil:
-			value = plain // who does not encode, like the Go SDK, may send a bare percent sign
+			value = plain // senders that do not encode, such as the Go SDK, may send a bare "%"
 		}
 		attributes[attribute] = value
 	}
 	return attributes, contentType, nil
 }
 
-func binary(attributes map[string]string, contentType string, body []byte) (event.Event, error) {
+// decodeBinary decodes an event in binary content mode.
+func decodeBinary(attributes map[string]string, contentType string, body []byte) (event.Event, error) {
 	if attributes["datacontenttype"] == "" && contentType != "" {
 		attributes["datacontenttype"] = contentType
 	}
@@ -134,44 +139,40 @@ func errVersion() *wire.Error {
 	return wire.Invalid("specversion", "specversion must be %s", event.CloudEventsVersionV1)
 }
 
-// structured reads an event in the JSON format.
-func structured(text []byte) (event.Event, error) {
+// decodeStructured decodes an event in the CloudEvents JSON format. Null fields count as absent.
+func decodeStructured(text []byte) (event.Event, error) {
 	var e event.Event
 	trimmed := bytes.TrimLeft(text, " \t\r\n")
 	switch {
 	case bytes.HasPrefix(trimmed, []byte("[")):
-		return e, wire.Invalid("", "batches of events are not taken; send each by itself")
+		return e, wire.Invalid("", "event batches are not supported; send each event separately")
 	case !bytes.HasPrefix(trimmed, []byte("{")):
-		return e, wire.Invalid("", "this is no CloudEvent: neither are its attributes in headers, nor is it a JSON object%s", instead(trimmed))
+		return e, wire.Invalid("", "not a CloudEvent: the message has no attribute headers and its body is not a JSON object%s", formatHint(trimmed))
 	}
-	var members map[string]jsontext.Value
-	if err := json.Unmarshal(text, &members); err != nil {
+	var fields map[string]jsontext.Value
+	if err := json.Unmarshal(text, &fields); err != nil {
 		return e, payload.Explain(err, text, 0, reflect.TypeFor[map[string]any]())
 	}
-	for name, value := range members {
-		if value.Kind() == 'n' {
-			delete(members, name)
-		}
-	}
+	maps.DeleteFunc(fields, func(_ string, value jsontext.Value) bool { return value.Kind() == 'n' })
 	for _, name := range []string{"specversion", "id", "source", "type"} {
-		if _, ok := members[name]; !ok {
-			return e, wire.Invalid(name, "this is no CloudEvent: attribute %s is required", name)
+		if _, ok := fields[name]; !ok {
+			return e, wire.Invalid(name, "not a CloudEvent: attribute %s is required", name)
 		}
 	}
 	var version string
-	if json.Unmarshal(members["specversion"], &version) != nil || version != event.CloudEventsVersionV1 {
+	if json.Unmarshal(fields["specversion"], &version) != nil || version != event.CloudEventsVersionV1 {
 		return e, errVersion()
 	}
 	e = event.New(version)
-	data, plain := members["data"]
-	encoded, coded := members["data_base64"]
-	if plain && coded {
-		return e, wire.Invalid("data_base64", "an event has data or data_base64, not both")
+	data, hasData := fields["data"]
+	encoded, hasBase64 := fields["data_base64"]
+	if hasData && hasBase64 {
+		return e, wire.Invalid("data_base64", "an event must not have both data and data_base64")
 	}
-	delete(members, "data")
-	delete(members, "data_base64")
-	for _, name := range slices.Sorted(maps.Keys(members)) {
-		value, err := attributeValue(name, members[name])
+	delete(fields, "data")
+	delete(fields, "data_base64")
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		value, err := attributeValue(name, fields[name])
 		if err == nil {
 			err = setAttribute(&e, name, value)
 		}
@@ -180,56 +181,58 @@ func structured(text []byte) (event.Event, error) {
 		}
 	}
 	e.DataEncoded = data
-	if coded {
+	if hasBase64 {
 		var text string
 		err := json.Unmarshal(encoded, &text)
 		if err == nil {
 			e.DataEncoded, err = base64.StdEncoding.DecodeString(text)
 		}
 		if err != nil {
-			return e, wire.Invalid("data_base64", "data_base64 must be a string in base64")
+			return e, wire.Invalid("data_base64", "data_base64 must be a base64 string")
 		}
 	}
 	return e, checkEvent(e)
 }
 
-// instead says what a text is that is no event, where it can be told.
-func instead(text []byte) string {
+// formatHint returns an error suffix that names the apparent format of text, or "" if the format is
+// not recognized.
+func formatHint(text []byte) string {
 	if len(text) > 0 {
-		if is := payload.WhatIs(text); is != "" {
-			return "; " + is
+		if hint := payload.WhatIs(text); hint != "" {
+			return "; " + hint
 		}
 	}
 	return ""
 }
 
-// attributeValue reads an attribute in JSON. Those that CloudEvents names are strings; extensions may be booleans and integers.
+// attributeValue converts a JSON attribute value to a string. Standard attributes must be strings.
+// Extension attributes may also be booleans or 32-bit integers.
 func attributeValue(name string, value jsontext.Value) (string, error) {
 	switch value.Kind() {
 	case '"':
 		var text string
 		if err := json.Unmarshal(value, &text); err != nil {
-			return "", wire.Invalid(payload.Printable(clipped(name)), "attribute %s cannot be read", payload.Printable(clipped(name)))
+			return "", wire.Invalid(displayName(name), "attribute %s is not a valid JSON string", displayName(name))
 		}
 		return text, nil
 	case 't', 'f', '0':
 		_, err := strconv.ParseInt(string(value), 10, 32)
-		if known := isContext(name); !known && (err == nil || value.Kind() != '0') {
+		if !isStandardAttribute(name) && (err == nil || value.Kind() != '0') {
 			return string(value), nil
 		}
 	}
-	return "", wire.Invalid(payload.Printable(clipped(name)), "attribute %s must be a string", payload.Printable(clipped(name)))
+	return "", wire.Invalid(displayName(name), "attribute %s must be a string", displayName(name))
 }
 
-func isContext(name string) bool {
+func isStandardAttribute(name string) bool {
 	return slices.Contains([]string{"id", "source", "type", "subject", "time", "dataschema", "datacontenttype", "specversion"}, name)
 }
 
-// setAttribute sets an attribute. What the SDK finds wrong with it shows in checkEvent.
+// setAttribute sets one attribute of e. The SDK's setters return no errors; checkEvent reports them
+// later.
 func setAttribute(e *event.Event, name, value string) error {
-	if len(value) > maxAttribute || strings.ContainsFunc(value, forbidden) {
-		shown := payload.Printable(clipped(name))
-		return wire.Invalid(shown, "attribute %s must be at most %d bytes without control characters", shown, maxAttribute)
+	if len(value) > maxAttribute || strings.ContainsFunc(value, isForbidden) {
+		return wire.Invalid(displayName(name), "attribute %s must be at most %d bytes without control characters", displayName(name), maxAttribute)
 	}
 	switch name {
 	case "specversion":
@@ -248,7 +251,7 @@ func setAttribute(e *event.Event, name, value string) error {
 	case "time":
 		at, err := types.ParseTime(value)
 		if err != nil {
-			return wire.Invalid(name, "time must be as in RFC 3339")
+			return wire.Invalid(name, "time must be an RFC 3339 timestamp")
 		}
 		e.SetTime(at)
 	default:
@@ -257,32 +260,36 @@ func setAttribute(e *event.Event, name, value string) error {
 	return nil
 }
 
-// forbidden are the characters that CloudEvents takes in no string.
-func forbidden(r rune) bool { return r < ' ' || r >= 0x7F && r <= 0x9F || r == '\uFFFD' }
+// isForbidden reports whether r is a control character or invalid UTF-8, which CloudEvents forbids
+// in strings.
+func isForbidden(r rune) bool { return r < ' ' || r >= 0x7F && r <= 0x9F || r == '\uFFFD' }
 
-// checkEvent says what is wrong with an event in the order of its attributes' names.
+// checkEvent validates e. If several attributes are invalid, it reports the first in alphabetical
+// order.
 func checkEvent(e event.Event) error {
 	err := e.Validate()
 	if err == nil {
 		return nil
 	}
-	wrong, ok := errors.AsType[event.ValidationError](err)
-	if !ok || len(wrong) == 0 {
-		return wire.Invalid("", "this is no valid CloudEvent").Because(err)
+	invalid, ok := errors.AsType[event.ValidationError](err)
+	if !ok || len(invalid) == 0 {
+		return wire.Invalid("", "invalid CloudEvent").Because(err)
 	}
-	name := payload.Printable(clipped(slices.Sorted(maps.Keys(wrong))[0]))
-	return wire.Invalid(name, "this is no valid CloudEvent: attribute %s is not valid", name).Because(err)
+	name := displayName(slices.Sorted(maps.Keys(invalid))[0])
+	return wire.Invalid(name, "invalid CloudEvent: attribute %s is not valid", name).Because(err)
 }
 
-// clipped is as much of a stranger's name as an error repeats.
-func clipped(name string) string {
-	if len(name) <= payload.MaxField {
-		return name
+// displayName truncates and sanitizes an untrusted name for use in an error message.
+func displayName(name string) string {
+	if len(name) > payload.MaxField {
+		name = strings.ToValidUTF8(name[:payload.MaxField], "") + "…"
 	}
-	return strings.ToValidUTF8(name[:payload.MaxField], "") + "…"
+	return payload.Printable(name)
 }
 
-// eventBody is the request that an event carries. Its type is JSON by the rule of the JSON format: "json", or what ends with "+json".
+// eventBody returns the event's data, which is the request body. The data content type must be
+// absent or JSON. As in the CloudEvents JSON format, that means a subtype of "json" or one that
+// ends in "+json".
 func eventBody(e event.Event) ([]byte, error) {
 	media := mediaType(e.DataContentType())
 	if media != "" && !strings.HasSuffix(media, "/json") && !strings.HasSuffix(media, "+json") {
@@ -291,10 +298,11 @@ func eventBody(e event.Event) ([]byte, error) {
 	return e.Data(), nil
 }
 
-// placed puts a body that people wrote in several lines behind as many blanks as there is text before it in its event: so what is
-// wrong with it is told by the line and column that they see.
-func placed(text, inner []byte) []byte {
-	at := bytes.Index(text, inner) // no string has line breaks, so there is one such place
+// padToPosition prefixes inner, a multi-line request body, with whitespace in place of the text
+// that precedes it in the enclosing event. The lines and columns in validation errors then match
+// the file that the user wrote. A single-line body is returned unchanged.
+func padToPosition(text, inner []byte) []byte {
+	at := bytes.Index(text, inner) // JSON strings have no raw line breaks, so this is not inside one
 	if at <= 0 || !payload.HasLines(inner) || at+len(inner) > payload.Max {
 		return inner
 	}

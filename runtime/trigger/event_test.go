@@ -15,7 +15,7 @@ import (
 	"muster/wire"
 )
 
-// headers makes headers of names and values in turn.
+// headers builds headers from alternating names and values.
 func headers(pairs ...string) map[string][]string {
 	h := map[string][]string{}
 	for i := 0; i < len(pairs); i += 2 {
@@ -24,7 +24,7 @@ func headers(pairs ...string) map[string][]string {
 	return h
 }
 
-// an event with everything, as each form has it.
+// An event with all attributes, in each encoding.
 const (
 	fullData = `{"state":"up"}`
 	fullJSON = `{"specversion":"1.0","id":"a 1","source":"/rack/é","type":"t.v1","subject":"rack é 1","time":"2026-11-30T18:00:00.5Z",` +
@@ -174,7 +174,8 @@ func TestEncodeEvent(t *testing.T) {
 	}
 }
 
-// sdkMessage reads headers as the SDK's protocols for NATS do: attributes by prefix, values as they are.
+// sdkMessage reads headers as the SDK's NATS bindings do: attributes by prefix, without
+// percent-decoding.
 type sdkMessage struct {
 	header map[string][]string
 	body   []byte

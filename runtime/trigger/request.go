@@ -8,8 +8,11 @@ import (
 	"muster/wire"
 )
 
-// requestOf makes a request of a trigger. Its source and id stand in place of a request id.
-func requestOf(subject string, header map[string][]string, data []byte) (*spec.Inbound, error) {
+// decodeRequest converts a trigger, which is a CloudEvent from the work queue, to the request that
+// a handler expects. The request id is derived from the event's source and id, so that a
+// redelivered trigger is not applied twice. A valid traceparent attribute in the event overrides
+// the header.
+func decodeRequest(subject string, header map[string][]string, data []byte) (*spec.Inbound, error) {
 	e, err := DecodeEvent(header, data)
 	if err != nil {
 		return nil, err
@@ -18,10 +21,11 @@ func requestOf(subject string, header map[string][]string, data []byte) (*spec.I
 	if err != nil {
 		return nil, err
 	}
-	in := &spec.Inbound{Subject: subject, Data: placed(data, body), Arrived: time.Now(), Header: map[string][]string{}, Cause: e.ID(), Trigger: true}
+	in := &spec.Inbound{Subject: subject, Data: padToPosition(data, body), Arrived: time.Now(), Header: map[string][]string{}, Cause: e.ID(), Trigger: true}
 	in.By = wire.ByTrigger + e.Source()
 	in.RequestID = wire.TriggerID(e.Source(), e.ID())
-	sent := spec.Spelled(maps.Clone(header)) // a dead trigger has them as they came
+	// Spelled normalizes the case of header names in place. A dead letter needs the originals.
+	sent := spec.Spelled(maps.Clone(header))
 	for _, name := range []string{wire.HeaderTimeout, wire.HeaderAPIVersion, wire.HeaderTraceparent} {
 		if v, ok := sent[name]; ok {
 			in.Header[name] = v

@@ -13,7 +13,7 @@ func TestTrigger_SaysWhereInItsEventTheRequestIsWrong(t *testing.T) {
 		{"{\"specversion\": \"1.0\", \"id\": \"é\",\n \"source\": \"/s\", \"type\": \"t\",\n \"data\": {\"state\": \"up\",\n  \"stat\": 1}}", "line 4, column 3"},
 		{"{\"specversion\": \"1.0\", \"id\": \"1\", \"source\": \"/é\", \"type\": \"t\", \"data\": {\"stat\":\n 1}}", "line 1, column 73"},
 	} {
-		in, err := requestOf("muster.declare.set.h1.a", nil, []byte(c.event))
+		in, err := decodeRequest("muster.declare.set.h1.a", nil, []byte(c.event))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -18,120 +18,129 @@ import (
 )
 
 const (
-	maxDeliveries = 20
-	atOnce        = 512    // of one function on one replica; requests have their own limit
-	pullers       = 2      // share them: one has work while the other asks for more
-	pending       = 20_000 // handed out and not settled, over all replicas: those that wait to be retried count
+	maxDeliveries = 20     // a trigger is dead-lettered after this many failed deliveries
+	maxConcurrent = 512    // concurrent triggers per function and replica; requests have their own limit
+	pullers       = 2      // they split maxConcurrent, so that one is busy while the other refills
+	maxAckPending = 20_000 // unacknowledged triggers across all replicas, including those awaiting a retry
 )
 
-// retryAfter is how long a trigger waits after each failed delivery; the last one stands for all later ones.
-//
-// retryPad is for how the gap between two attempts is seen: the later one may fail quicker.
+// retryAfter holds the delay after each failed delivery. The last entry applies to all later
+// failures.
 var retryAfter = []time.Duration{time.Second, 2 * time.Second, 5 * time.Second, 10 * time.Second, 30 * time.Second}
 
+// retryPad is added to each retry delay. The later attempt may fail faster than the earlier one, so
+// without it the observed gap between two attempts could be shorter than retryAfter.
 const retryPad = 50 * time.Millisecond
 
-// Triggers are those of one function, as they come to this replica. A trigger takes the path of a request; this is its one
-// table from outcome to what the queue is told:
+// Triggers consumes the triggers of one function (service) on this replica. A trigger is an
+// asynchronous request in a JetStream work queue, and it runs through the same handler as a normal
+// request. The outcome determines what happens to the message:
 //
-//	success                           ack, once the change is stored
-//	retryable, and deliveries left    nak with a delay
-//	anything else                     published to MUSTER_DEAD, then term
-//	no outcome, the worker is gone    comes again after [queue.AckWait]
-//	delivered too often without one   as "anything else", by the worker that gets it next
+//	success                                 ack, after the change is stored
+//	retryable error, deliveries left        nak with a delay
+//	any other error                         publish to MUSTER_DEAD, then term
+//	no outcome, because the replica died    redelivered after [queue.AckWait]
+//	too many deliveries without an outcome  dead-lettered by the next replica to receive it
 //
-// So nothing has to collect what the queue gave up on: it never gives up, its count of deliveries does.
+// The consumer itself redelivers without limit, and the replicas enforce maxDeliveries. No
+// component therefore has to listen for the server's max-deliveries advisories.
 type Triggers struct {
-	fn     *spec.Function
-	ops    map[string]*spec.Op
-	serve  func(*spec.Op, *spec.Inbound, *Delivery)
-	link   *link.Link
-	log    *slog.Logger
-	stream *kv.Stream
-	queue  *queue.Durable
-	counts *Counts
+	fn       *spec.Function
+	ops      map[string]*spec.Op // by name; only ops that change state can be triggered
+	serve    func(*spec.Op, *spec.Inbound, *Delivery)
+	link     *link.Link
+	log      *slog.Logger
+	stream   *kv.Stream
+	consumer *queue.Durable
+	counts   *Counts
 
-	hands  sync.WaitGroup // until each trigger taken has come to an end here
-	mu     sync.Mutex
-	hand   map[*Delivery]struct{} // what is worked on, and what is unsent
-	unsent unsent
-	quit   chan struct{}
+	inFlight sync.WaitGroup         // counts the deliveries in active
+	mu       sync.Mutex             // guards active and unsent
+	active   map[*Delivery]struct{} // deliveries that are being handled or are in unsent
+	unsent   unsentLetters          // dead letters that could not be published yet
+	quit     chan struct{}          // stops sendHeartbeats
 }
 
-// Counts counts deliveries by what became of them.
+// Counts holds the number of deliveries by outcome.
 type Counts struct{ Applied, Retried, Dead atomic.Uint64 }
 
-// Delivery is one delivery of a trigger. Whoever serves it says once what became of it.
+// Delivery is one delivery of a trigger. Its handler must call either [Delivery.Succeed] or
+// [Delivery.Fail], exactly once.
 type Delivery struct {
 	*queue.Message
-	t *Triggers
-	p *queue.Puller
+	triggers *Triggers
+	puller   *queue.Puller // the delivery occupies one of this puller's slots
 
-	reason  *wire.Error // why it is dead
-	due     time.Time   // not before is its letter sent; zero: at once
-	refused bool        // its letter, at some time; t.mu is for this one and the next
-	sending bool        // it once more
+	// The remaining fields are used only for dead-lettering.
+	reason        *wire.Error // why the trigger failed
+	due           time.Time   // earliest time to publish the dead letter; zero means immediately
+	publishFailed bool        // publishing has failed at least once; guarded by triggers.mu
+	sending       bool        // a retry of the publish is in progress; guarded by triggers.mu
 }
 
-// New makes those of a function that serve takes, each with what is asked for.
+// New returns the trigger consumer for fn. serve is called for each valid trigger, with the op
+// (operation) and the request that the trigger contains, and must not block.
 func New(fn *spec.Function, a *kv.Account, log *slog.Logger, counts *Counts, serve func(*spec.Op, *spec.Inbound, *Delivery)) *Triggers {
 	t := &Triggers{
 		fn: fn, ops: map[string]*spec.Op{}, serve: serve, link: a.Link(), log: log, stream: a.Stream(spec.Triggers), counts: counts,
-		hand: map[*Delivery]struct{}{}, unsent: unsent{of: map[triggerID]*Delivery{}}, quit: make(chan struct{}),
+		active: map[*Delivery]struct{}{}, unsent: unsentLetters{byID: map[triggerID]*Delivery{}}, quit: make(chan struct{}),
 	}
 	for i := range fn.Ops {
 		if op := &fn.Ops[i]; op.Changes {
 			t.ops[op.Name] = op
 		}
 	}
-	t.queue = queue.NewDurable(t.link, t.stream, wire.StreamTriggers, jetstream.ConsumerConfig{
+	t.consumer = queue.NewDurable(t.link, t.stream, wire.StreamTriggers, jetstream.ConsumerConfig{
 		Durable:       wire.DurableTriggers(fn.Name),
 		Description:   "hands out triggers; made and owned by muster",
 		DeliverPolicy: jetstream.DeliverAllPolicy,
 		FilterSubject: wire.TriggersOf(fn.Name),
-		MaxAckPending: pending,
+		MaxAckPending: maxAckPending,
 	})
-	go t.showLife()
+	go t.sendHeartbeats()
 	return t
 }
 
-// Look has the queue looked at now.
-func (t *Triggers) Look() { t.queue.Look() }
+// Look requests an immediate check of the JetStream consumer.
+func (t *Triggers) Look() { t.consumer.Look() }
 
-// Rest leaves them to another replica, or no longer.
-func (t *Triggers) Rest(rest bool) { t.queue.Rest(rest) }
+// Rest pauses (true) or resumes (false) the fetching of triggers on this replica.
+func (t *Triggers) Rest(paused bool) { t.consumer.Rest(paused) }
 
-// Check is their line of /readyz.
+// Check returns the readiness check of the JetStream consumer.
 func (t *Triggers) Check() spec.Check {
-	problem := t.queue.Problem()
+	problem := t.consumer.Problem()
 	return spec.Check{Name: "triggers " + t.fn.Name, OK: problem == "", Detail: problem}
 }
 
-// Run works on triggers until ctx ends, and returns once no more are taken. What is in hand is finished behind it. One function of a
-// process buries strays.
-func (t *Triggers) Run(ctx context.Context, strays bool) {
+// Run fetches triggers until ctx is done. Handlers may still be running when it returns; see
+// [Triggers.Wait]. If scanUnroutable is true, Run also dead-letters triggers that match no
+// function. That is needed for only one function in each process.
+func (t *Triggers) Run(ctx context.Context, scanUnroutable bool) {
 	var all sync.WaitGroup
-	if strays {
-		all.Go(func() { t.findStrays(ctx) })
+	if scanUnroutable {
+		all.Go(func() { t.watchUnroutable(ctx) })
 	}
 	for range pullers {
 		var p *queue.Puller
-		p = queue.NewPuller(t.link, t.queue, atOnce/pullers, func(m *queue.Message) { t.take(p, m) })
+		p = queue.NewPuller(t.link, t.consumer, maxConcurrent/pullers, func(m *queue.Message) { t.handle(p, m) })
 		all.Go(func() { p.Run(ctx) })
 	}
-	all.Go(func() { t.queue.Tend(ctx) })
+	all.Go(func() { t.consumer.Tend(ctx) })
 	all.Wait()
-	t.giveUp()
+	t.requeueUnsent()
 }
 
-// Wait returns once all that was taken has come to an end here.
+// Wait blocks until every fetched trigger is finished on this replica. Call it once, after Run
+// returns.
 func (t *Triggers) Wait() {
-	t.hands.Wait()
+	t.inFlight.Wait()
 	close(t.quit)
 }
 
-// showLife keeps what takes long from being handed to others, until the end, and sends again what is unsent.
-func (t *Triggers) showLife() {
+// sendHeartbeats periodically sends in-progress acks for long-running deliveries, which prevents
+// their redelivery. It also retries unsent dead letters. It runs until Wait returns.
+func (t *Triggers) sendHeartbeats() {
 	tick := time.NewTicker(queue.SignOf)
 	defer tick.Stop()
 	for {
@@ -140,93 +149,97 @@ func (t *Triggers) showLife() {
 			return
 		case now := <-tick.C:
 			t.mu.Lock()
-			var long []*Delivery
-			for d := range t.hand {
+			var longRunning []*Delivery
+			for d := range t.active {
 				if now.Sub(d.Sent) > queue.SignOf/2 {
-					long = append(long, d)
+					longRunning = append(longRunning, d)
 				}
 			}
 			t.mu.Unlock()
-			for _, d := range long {
+			for _, d := range longRunning {
 				d.Alive()
 			}
-			t.sendAgain(lettersAtOnce)
+			t.retryUnsent(retryBatchSize)
 		}
 	}
 }
 
-// take begins work on a message.
-func (t *Triggers) take(p *queue.Puller, m *queue.Message) {
-	d := &Delivery{Message: m, t: t, p: p}
+// handle decodes a message and passes it to t.serve, or dead-letters it if it is invalid.
+func (t *Triggers) handle(p *queue.Puller, m *queue.Message) {
+	d := &Delivery{Message: m, triggers: t, puller: p}
 	t.mu.Lock()
-	known := t.unsent.of[d.id()] != nil // it comes again since signs of life were late; why it is dead is known
-	if known || !d.Held() {
+	// A trigger that is in unsent was redelivered because heartbeats were late. It has already failed.
+	awaitsDeadLetter := t.unsent.byID[d.id()] != nil
+	if awaitsDeadLetter || !d.Held() {
 		t.mu.Unlock()
 		p.Release()
 		return
 	}
-	t.hand[d] = struct{}{}
+	t.active[d] = struct{}{}
 	t.mu.Unlock()
-	t.hands.Add(1)
-	request, name := wire.TriggerRequest(t.fn.Name, m.Subject)
+	t.inFlight.Add(1)
+	subject, name := wire.TriggerRequest(t.fn.Name, m.Subject)
 	op := t.ops[name]
 	if op == nil {
-		d.bury(wire.Invalid("subject", "no op of %s that a trigger may ask for has that name", t.fn.Name))
+		d.deadLetter(wire.Invalid("subject", "%s has no op with that name that accepts triggers", t.fn.Name))
 		return
 	}
 	var in *spec.Inbound
-	err := store.Try(func() (err error) { in, err = requestOf(request, m.Header, m.Data); return err })
+	err := store.Try(func() (err error) { in, err = decodeRequest(subject, m.Header, m.Data); return err })
 	if err != nil {
-		d.bury(wire.AsError(err))
+		d.deadLetter(wire.AsError(err))
 		return
 	}
 	in.Arrived = m.Sent
-	if d.Count > maxDeliveries { // looked at last: what can be told of it by reading is the better reason
-		d.buryLate(wire.Errorf(wire.Internal, "tried %d times, and no worker came to an end with it", maxDeliveries))
+	if d.Count > maxDeliveries { // checked last, because a decoding error is the more useful reason
+		d.deadLetterLater(wire.Errorf(wire.Internal, "delivered %d times, and no replica finished processing it", maxDeliveries))
 		return
 	}
 	t.serve(op, in, d)
 }
 
-// Succeed takes a trigger off the queue whose change is stored.
+// Succeed acknowledges the trigger. Call it only after the trigger's change is stored.
 func (d *Delivery) Succeed() {
 	d.Done()
-	d.t.counts.Applied.Add(1)
-	d.end()
+	d.triggers.counts.Applied.Add(1)
+	d.finish()
 }
 
-// Fail hands a trigger back, or buries it.
+// Fail requeues the trigger if e is retryable and deliveries are left. Otherwise it dead-letters
+// the trigger.
 func (d *Delivery) Fail(e *wire.Error) {
 	if !e.Code.Retryable() || d.Count >= maxDeliveries {
-		d.bury(e)
+		d.deadLetter(e)
 		return
 	}
-	d.t.counts.Retried.Add(1)
-	d.again()
+	d.triggers.counts.Retried.Add(1)
+	d.requeue()
 }
 
-// again hands it back, to come again after a while.
-func (d *Delivery) again() {
+// requeue returns the trigger to the queue for redelivery after the retry delay.
+func (d *Delivery) requeue() {
 	d.Again(retryAfter[min(max(d.Count, 1), len(retryAfter))-1] + retryPad)
-	d.end()
+	d.finish()
 }
 
-// op is the name of the op it asks for, for the log: "" when there is none of that name.
-func (d *Delivery) op() string {
-	_, name := wire.TriggerRequest(d.t.fn.Name, d.Subject)
-	if d.t.ops[name] == nil {
+// opName returns the name of the requested op for logging, or "" if the function has no such op.
+func (d *Delivery) opName() string {
+	_, name := wire.TriggerRequest(d.triggers.fn.Name, d.Subject)
+	if d.triggers.ops[name] == nil {
 		return ""
 	}
 	return name
 }
 
-func (d *Delivery) end() {
-	d.t.mu.Lock()
-	delete(d.t.hand, d)
-	free := !d.t.unsent.remove(d)
-	d.t.mu.Unlock()
-	if free {
-		d.p.Release()
+// finish stops tracking d and frees its puller slot. A delivery in unsent has freed its slot
+// already.
+func (d *Delivery) finish() {
+	d.triggers.mu.Lock()
+	delete(d.triggers.active, d)
+	holdsSlot := !d.triggers.unsent.remove(d)
+	d.triggers.mu.Unlock()
+	if holdsSlot {
+		d.puller.Release()
 	}
-	d.t.hands.Done()
+	d.triggers.inFlight.Done()
 }

@@ -19,8 +19,8 @@ import (
 
 const limit = 30 * time.Second
 
-// begin takes the triggers of a function with an op "set" on a server of its own.
-func begin(t *testing.T, serve func(in *spec.Inbound, d *Delivery)) (*Triggers, *kv.Account) {
+// startTriggers starts a server and consumes the triggers of a function with one op, "set".
+func startTriggers(t *testing.T, serve func(in *spec.Inbound, d *Delivery)) (*Triggers, *kv.Account) {
 	url := natstest.Start(t).URL()
 	l := link.New(slog.New(slog.DiscardHandler), func(bool) {})
 	if err := l.Dial(t.Name(), link.URL(url)); err != nil {
@@ -38,7 +38,7 @@ func begin(t *testing.T, serve func(in *spec.Inbound, d *Delivery)) (*Triggers, 
 	t.Cleanup(func() {
 		stop()
 		<-ended
-		if !t.Failed() { // else something may be in hand for good
+		if !t.Failed() { // after a failure, a delivery may never finish
 			q.Wait()
 		}
 		_ = l.Close(context.Background())
@@ -60,7 +60,7 @@ func publish(t *testing.T, q *Triggers, id, data string) {
 func TestTriggers_OneOfAStreamThatIsNoMoreEndsNoOther(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		old, tried := make(chan *Delivery, 1), make(chan *Delivery, 99)
-		q, _ := begin(t, func(in *spec.Inbound, d *Delivery) {
+		q, _ := startTriggers(t, func(in *spec.Inbound, d *Delivery) {
 			if strings.Contains(string(in.Data), "old") {
 				old <- d
 				return
@@ -93,7 +93,7 @@ func TestTriggers_OneOfAStreamThatIsNoMoreEndsNoOther(t *testing.T) {
 func TestTriggers_AStoppedWorkerLeavesThemToOthers(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		taken := make(chan *Delivery, 9)
-		q, account := begin(t, func(_ *spec.Inbound, d *Delivery) { taken <- d })
+		q, account := startTriggers(t, func(_ *spec.Inbound, d *Delivery) { taken <- d })
 		publish(t, q, "1", `{}`)
 		d := <-taken
 		d.Sign.Add(-int64(queue.AckWait)) // what the clock shows behind it
@@ -102,7 +102,7 @@ func TestTriggers_AStoppedWorkerLeavesThemToOthers(t *testing.T) {
 		}
 		d.Fail(wire.Errorf(wire.InvalidRequest, "as it looked before"))
 		q.mu.Lock()
-		if len(q.hand) != 0 {
+		if len(q.active) != 0 {
 			t.Error("it is not given up")
 		}
 		q.mu.Unlock()

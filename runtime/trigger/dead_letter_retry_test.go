@@ -10,25 +10,25 @@ import (
 // What is kept is bounded, and each is there once and tried by one at a time, when it is due.
 func TestUnsent(t *testing.T) {
 	now := time.Unix(100, 0)
-	u := unsent{of: map[triggerID]*Delivery{}}
+	u := unsentLetters{byID: map[triggerID]*Delivery{}}
 	of := func(seq uint64, size int) *Delivery {
 		return &Delivery{Message: &queue.Message{Seq: seq, Stored: now, Data: make([]byte, size)}}
 	}
 	first, again, late := of(1, 10), of(1, 10), of(2, 10)
 	late.due = now.Add(time.Second)
-	if !u.add(first) || u.add(again) || !u.add(late) || u.add(of(3, unsentBytes)) {
-		t.Errorf("kept are %v", u.of)
+	if !u.add(first) || u.add(again) || !u.add(late) || u.add(of(3, maxUnsentBytes)) {
+		t.Errorf("kept are %v", u.byID)
 	}
-	if got := u.pick(9, now); len(got) != 1 || got[0] != first {
+	if got := u.claimDue(9, now); len(got) != 1 || got[0] != first {
 		t.Errorf("due are %v", got)
 	}
-	if got := u.pick(9, late.due); len(got) != 1 || got[0] != late {
+	if got := u.claimDue(9, late.due); len(got) != 1 || got[0] != late {
 		t.Errorf("due later are %v", got)
 	}
 	if u.remove(again) || !u.remove(first) || !u.remove(late) || u.bytes != 0 {
-		t.Errorf("left are %v of %d bytes", u.of, u.bytes)
+		t.Errorf("left are %v of %d bytes", u.byID, u.bytes)
 	}
-	u.over = true
+	u.closed = true
 	if u.add(first) {
 		t.Error("it is kept at the end")
 	}

@@ -1,0 +1,126 @@
+package trigger
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"muster/runtime/queue"
+	"muster/runtime/server"
+	"muster/wire"
+)
+
+// newDeadLetter builds the dead letter for a trigger (a queued asynchronous request) that has
+// failed permanently. The dead letter is the original message plus headers with the reason. If that
+// exceeds limit bytes, the data is dropped, and then the original headers too. The reason is always
+// kept.
+//
+// The message id is the same on every replica, so that the server deduplicates dead letters. It
+// includes the time at which the trigger was stored, because a recreated stream reuses sequence
+// numbers.
+func newDeadLetter(trigger *nats.Msg, e *wire.Error, deliveries int, sequence uint64, stored time.Time, limit int64) *nats.Msg {
+	reason := nats.Header{
+		wire.HeaderDeadCode:       {string(e.Code)},
+		wire.HeaderDeadError:      {wire.OneLine(e.Message)},
+		wire.HeaderDeliveries:     {strconv.Itoa(deliveries)},
+		wire.HeaderStreamSequence: {strconv.FormatUint(sequence, 10)},
+	}
+	header := plainHeaders(trigger.Header)
+	maps.Copy(header, reason)
+	msg := &nats.Msg{Subject: wire.DeadSubject(trigger.Subject), Header: header, Data: trigger.Data}
+	const reserve = 1024 // bytes reserved for the headers that are added on publish
+	if int64(msg.Size())+reserve > limit {
+		msg.Data = nil
+		msg.Header[wire.HeaderDeadError] = []string{wire.OneLine(e.Message) + " (the trigger's data was too large to keep)"}
+	}
+	if int64(msg.Size())+reserve > limit {
+		msg.Header = reason
+	}
+	msg.Header[nats.MsgIdHdr] = []string{strconv.FormatInt(stored.UnixNano(), 36) + "-" + strconv.FormatUint(sequence, 10)}
+	return msg
+}
+
+// plainHeaders returns a copy of h without the Nats-* headers, which the server would act on.
+func plainHeaders(h nats.Header) nats.Header {
+	plain := nats.Header{}
+	for name, values := range h {
+		if !strings.HasPrefix(name, "Nats-") {
+			plain[name] = slices.Clone(values)
+		}
+	}
+	return plain
+}
+
+// Revived converts a dead letter back to the original trigger, ready to be published again.
+func Revived(subject string, header nats.Header, data []byte) *nats.Msg {
+	h := plainHeaders(header)
+	for _, name := range []string{wire.HeaderDeadCode, wire.HeaderDeadError, wire.HeaderDeliveries, wire.HeaderStreamSequence} {
+		delete(h, name)
+	}
+	return &nats.Msg{Subject: wire.LiveSubject(subject), Header: h, Data: data}
+}
+
+// deadLetter publishes the trigger to MUSTER_DEAD and, once that has succeeded, removes it from the
+// work queue. If a replica dies between the two steps, the server discards the duplicate dead
+// letter.
+func (d *Delivery) deadLetter(e *wire.Error) {
+	d.reason = e
+	d.publishDeadLetter()
+}
+
+// deadLetterLater dead-letters a trigger whose real failure reason is not known on this replica.
+// Another replica may have that reason and be retrying its own dead letter, for example after an
+// outage. The delay lets that more informative dead letter be stored first.
+func (d *Delivery) deadLetterLater(e *wire.Error) {
+	d.reason, d.due = e, time.Now().Add(2*queue.SignOf)
+	d.triggers.mu.Lock()
+	queued := d.triggers.unsent.add(d)
+	d.triggers.mu.Unlock()
+	if !queued {
+		d.publishDeadLetter()
+		return
+	}
+	d.puller.Release()
+}
+
+// publishDeadLetter publishes d's dead letter asynchronously. If that fails, d is kept for a retry.
+func (d *Delivery) publishDeadLetter() {
+	if !d.Held() { // redelivered: the new owner retries or dead-letters the trigger
+		d.finish()
+		return
+	}
+	letter := newDeadLetter(&nats.Msg{Subject: d.Subject, Header: d.Header, Data: d.Data}, d.reason, min(d.Count, maxDeliveries), d.Seq, d.Stored, d.triggers.link.NC.MaxPayload())
+	d.triggers.link.Requests.Send(letter, func(reply *nats.Msg, err error) {
+		isNew := false
+		if err == nil {
+			isNew, err = server.Published(reply)
+		}
+		if err != nil {
+			d.triggers.keepForRetry(d, err)
+			return
+		}
+		d.Drop()
+		if isNew || d.due.IsZero() { // a delayed duplicate was already counted by another replica
+			d.triggers.recordDeadLetter(d.opName(), d.reason, d.Seq, d.Count)
+		}
+		d.finish()
+		d.triggers.retryUnsent(1) // publishing works, so try the next unsent dead letter
+	})
+}
+
+// recordDeadLetter counts and logs a dead-lettered trigger.
+func (t *Triggers) recordDeadLetter(op string, e *wire.Error, seq uint64, deliveries int) {
+	t.counts.Dead.Add(1)
+	level := slog.LevelWarn
+	if e.Code.Status() == 500 {
+		level = slog.LevelError
+	}
+	t.log.Log(context.Background(), level, "trigger dead-lettered", "op", op, "code", e.Code, "sequence", seq,
+		"deliveries", deliveries, "message", e.Message, "cause", e.Unwrap())
+}

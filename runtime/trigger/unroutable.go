@@ -1,0 +1,133 @@
+package trigger
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/go-json-experiment/json"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/runtime/server"
+	"muster/wire"
+)
+
+// A trigger (a queued asynchronous request) is unroutable if its subject matches no function's
+// consumer; see [wire.IsStray]. This file moves such triggers to the dead-letter stream.
+//
+// The consumers of a work queue must not overlap, so there cannot be a catch-all consumer. Instead,
+// a periodic scan compares counts. If the stream holds more messages than the consumers account
+// for, the scan lists the stream's subjects. The more subjects there are, the longer the next
+// pause.
+const (
+	scanInterval      = 2 * time.Second  // minimum pause between scans
+	subjectsPerSecond = 5000             // the pause grows by one second for this many subjects
+	scanErrorDelay    = 10 * time.Second // additional pause after an error
+	scanTimeout       = 5 * time.Second  // for one scan, including dead-lettering; the next scan does the rest
+)
+
+// watchUnroutable scans for unroutable triggers until ctx is done. They belong to no function, so
+// they appear in the logs and metrics of t's function.
+func (t *Triggers) watchUnroutable(ctx context.Context) {
+	for wait := scanInterval; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(wait):
+		}
+		wait = scanInterval
+		if t.stream.Messages() == 0 {
+			continue
+		}
+		subjects, err := t.scanUnroutable(ctx)
+		wait += time.Duration(subjects) * time.Second / subjectsPerSecond //nolint:gosec // the count cannot overflow
+		if err != nil && ctx.Err() == nil {
+			t.log.Warn("cannot scan for unroutable triggers", "cause", err)
+			wait += scanErrorDelay
+		}
+	}
+}
+
+// scanUnroutable dead-letters all unroutable triggers and returns the number of subjects that it
+// listed.
+func (t *Triggers) scanUnroutable(ctx context.Context) (subjects int, err error) {
+	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
+	defer cancel()
+	s, err := t.link.JS.Stream(ctx, wire.StreamTriggers)
+	if err != nil {
+		return 0, fmt.Errorf("get stream %s: %w", wire.StreamTriggers, err)
+	}
+	state := s.CachedInfo().State
+	routable := uint64(0)
+	for _, function := range wire.Triggerable() {
+		durable, began := wire.DurableTriggers(function), time.Now()
+		infoCtx, cancel := context.WithTimeout(ctx, scanInterval)
+		c, err := t.link.JS.Consumer(infoCtx, wire.StreamTriggers, durable)
+		cancel()
+		switch {
+		case err == nil:
+			routable += c.CachedInfo().NumPending + uint64(c.CachedInfo().NumAckPending) //nolint:gosec // the count cannot overflow
+		case t.link.Refused(wire.APIConsumerInfo(wire.StreamTriggers, durable), began):
+			// The NATS user predates this function. As with a consumer that does not exist yet, the
+			// function's triggers go uncounted, which only causes the subjects to be listed.
+		case !errors.Is(err, jetstream.ErrConsumerNotFound):
+			return 0, fmt.Errorf("get the trigger consumer of %s: %w", function, err)
+		}
+	}
+	if state.Msgs <= routable {
+		return 0, nil
+	}
+	info, err := s.Info(ctx, jetstream.WithSubjectFilter(wire.AllTriggers()))
+	if err != nil {
+		return int(state.NumSubjects), fmt.Errorf("list the subjects of %s: %w", wire.StreamTriggers, err) //nolint:gosec // the count cannot overflow
+	}
+	for subject, n := range info.State.Subjects { // random order: a failing subject cannot block the rest
+		for ; n > 0 && wire.IsStray(subject); n-- {
+			if err := t.deadLetterUnroutable(ctx, s, subject); err != nil {
+				return len(info.State.Subjects), err
+			}
+		}
+	}
+	return len(info.State.Subjects), nil
+}
+
+// deadLetterUnroutable publishes the first trigger on subject to MUSTER_DEAD and then deletes it.
+// Several replicas may do this for the same trigger. The server stores the dead letter once, and
+// only the replica whose delete succeeds counts it.
+func (t *Triggers) deadLetterUnroutable(ctx context.Context, s jetstream.Stream, subject string) error {
+	request, err := json.Marshal(server.Get{NextFor: subject, Seq: 1})
+	if err != nil {
+		return fmt.Errorf("encode message get: %w", err)
+	}
+	reply, err := t.link.NC.RequestWithContext(ctx, wire.APIMessageGet(wire.StreamTriggers), request)
+	if err != nil {
+		return fmt.Errorf("read a trigger: %w", err)
+	}
+	var got server.Got
+	if err := json.Unmarshal(reply.Data, &got); err != nil {
+		return fmt.Errorf("decode message get: %w", err)
+	}
+	m := got.Message
+	// Another replica removed the trigger first, or subject contains a literal wildcard and has
+	// matched a different message.
+	if m.Subject != subject {
+		return nil
+	}
+	header, _ := nats.DecodeHeadersMsg(m.Header) // nil if the headers are missing or malformed
+	e := wire.Invalid("subject", "the subject must be %s, where the function is one of %s",
+		wire.TriggerSubject("<function>", "<op>"), strings.Join(wire.Triggerable(), ", "))
+	letter := newDeadLetter(&nats.Msg{Subject: subject, Header: header, Data: m.Data}, e, 0, m.Seq, m.Time, t.link.NC.MaxPayload())
+	if _, err := t.link.JS.PublishMsg(ctx, letter); err != nil {
+		return fmt.Errorf("store dead letter: %w", err)
+	}
+	switch err := s.DeleteMsg(ctx, m.Seq); {
+	case err == nil:
+		t.recordDeadLetter("", e, m.Seq, 0)
+	case !errors.Is(err, jetstream.ErrMsgDeleteUnsuccessful):
+		return fmt.Errorf("delete a dead-lettered trigger: %w", err)
+	}
+	return nil
+}
