@@ -1,4 +1,5 @@
-// Package leader chooses one replica among many, by a key that expires; see [Election].
+// Package leader elects one replica as leader, using compare-and-set writes to a key with a TTL.
+// Start with [Election.Hold].
 package leader
 
 import (
@@ -16,87 +17,98 @@ import (
 	"muster/wire"
 )
 
-// How long one leads. Who has not renewed its key for leadsFor gives it up before another replica may take it, after
-// takenAfter without a renewal; the server drops the key after keyTTL. Where nothing tells that the last leader has left, it
-// may still believe that it leads, until its next renewal fails: whoever takes the key then keeps still for keepsStill.
+// Election timing. A leader that cannot renew steps down (leaseDuration) before a candidate may
+// take over (takeoverAfter), which in turn is before the server deletes the key (keyTTL).
 const (
-	renewEvery = 1500 * time.Millisecond
-	writeLimit = time.Second // a renewal that is not answered by then is looked for
-	leadsFor   = 4 * time.Second
-	takenAfter = 5500 * time.Millisecond
-	keyTTL     = 8 * time.Second
-	lookEvery  = 500 * time.Millisecond
-	keepsStill = 2 * time.Second
+	renewEvery    = 1500 * time.Millisecond // interval between the leader's renewals
+	writeTimeout  = time.Second             // after this, the leader reads the key to learn if the renewal was stored
+	leaseDuration = 4 * time.Second         // leadership ends this long after the last successful renewal began
+	takeoverAfter = 5500 * time.Millisecond // a candidate takes over a key that was unchanged for this long
+	keyTTL        = 8 * time.Second
+	pollInterval  = 500 * time.Millisecond // interval between a candidate's reads
+	// takeoverGrace delays a new leader if the key vanished without a handover or an expiry. The
+	// previous leader does not notice such a loss until its next renewal fails.
+	takeoverGrace = 2 * time.Second
 )
 
-// Election chooses who does work that one replica at a time does: the one that holds a key. It is for what would do harm twice, or cost
-// too much; a replica that was stopped for a while and goes on finds its context ended.
+// Election selects one replica for work that would be harmful or too expensive if several replicas
+// did it. The leader is the replica whose id is stored under Key. A leader that is paused for
+// longer than its lease has lost leadership when it resumes.
 //
-// No two replicas hold it at once as long as their clocks run at the same speed; what the clocks show does not matter.
+// At most one replica is the leader at any time, provided that the replicas' clocks run at the same
+// rate. The clocks need not be synchronized.
 type Election struct {
-	Log  store.Log // of a bucket whose keys expire
+	Log  store.Log // the key-value bucket; it must support per-key TTLs
 	Key  string
-	Name string // who holds it, for operators who read the key
-	Say  *slog.Logger
+	Name string       // identifies this replica to operators who read the key
+	Say  *slog.Logger // logs changes of leadership
 }
 
-// Hold waits to be the leader, over and over, and calls work with a context that ends when it no longer is, until ctx ends. held
-// tells whether it still is: ask right before what must not be done by two. So does [store.Awaited] of the context, which a store asks
-// by itself.
+// Hold campaigns for leadership until ctx is done. Each time this replica wins, Hold calls work
+// with a context that ends when leadership is lost. If work returns, the replica resigns and
+// campaigns again.
+//
+// work must call held immediately before any action that only the leader may take, because the
+// context can end late in a process that was paused. [store.Awaited] on the context also reports
+// whether the lease is still valid, and stores check it before each write.
 func (e Election) Hold(ctx context.Context, work func(ctx context.Context, held func() bool)) {
 	id := e.Name + " " + nuid.Next()
-	var seen uint64    // the holder's last revision
-	var when time.Time // since when we see it
+	var seen uint64      // the latest revision observed
+	var seenAt time.Time // when that revision was first observed
 	for ctx.Err() == nil {
 		rev, err := store.Read(ctx, e.Log, e.Key)
 		switch {
 		case err != nil:
-		// Our own: a renewal was stored after we had given the key up for not hearing of it.
-		case rev.Absent(), string(rev.Value) == id, rev.Revision == seen && time.Since(when) > takenAfter:
+		// Try to acquire the key if it is absent, if its holder has stopped renewing, or if it
+		// holds our own id. The last case occurs when a renewal was stored but we stepped down
+		// without its ack.
+		case rev.Absent(), string(rev.Value) == id, rev.Revision == seen && time.Since(seenAt) > takeoverAfter:
 			began := time.Now()
-			if mine, err := e.write(ctx, id, rev.Revision); err == nil {
-				e.Say.Info("leader now", "key", e.Key, "bucket", e.Log.Bucket())
-				still := time.Duration(0)
-				if rev.Absent() && !free(rev) {
-					still = keepsStill
+			if revision, err := e.write(ctx, id, rev.Revision); err == nil {
+				e.Say.Info("acquired leadership", "key", e.Key, "bucket", e.Log.Bucket())
+				grace := time.Duration(0)
+				if rev.Absent() && !released(rev) {
+					grace = takeoverGrace
 				}
-				e.hold(ctx, id, mine, began, still, work)
-				e.Say.Info("leader no more", "key", e.Key, "bucket", e.Log.Bucket())
+				e.lead(ctx, id, revision, began, grace, work)
+				e.Say.Info("lost leadership", "key", e.Key, "bucket", e.Log.Bucket())
 			}
 		case rev.Revision != seen:
-			seen, when = rev.Revision, time.Now()
+			seen, seenAt = rev.Revision, time.Now()
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(lookEvery):
+		case <-time.After(pollInterval):
 		}
 	}
 }
 
-// free tells whether a key that nobody holds was left by its holder, or not renewed for keyTTL. Else it may have been
-// taken away from one who does not know yet: by an operator, or with its bucket.
-func free(rev store.Revision) bool {
+// released reports whether an absent key was handed over by its holder or has expired. Otherwise an
+// operator may have deleted the key or its bucket, and the holder may not have noticed yet.
+func released(rev store.Revision) bool {
 	return rev.Header[wire.HeaderHandedOver] != nil || rev.Header[wire.HeaderMarker] != nil
 }
 
-// hold works and renews until the key is lost.
-func (e Election) hold(ctx context.Context, id string, mine uint64, renewed time.Time, still time.Duration, work func(context.Context, func() bool)) {
+// lead runs work and renews the key until leadership is lost, work returns or ctx is done. It then
+// resigns. revision is the key's current revision, whose write began at renewed. For the duration
+// of grace after that, work's held function returns false.
+func (e Election) lead(ctx context.Context, id string, revision uint64, renewed time.Time, grace time.Duration, work func(context.Context, func() bool)) {
 	working, stop := context.WithCancel(ctx)
 	done := make(chan struct{})
-	var until atomic.Int64 // by [pulse.Uptime]: a machine that was suspended has lost it, too
-	left := func() time.Duration { return time.Duration(until.Load()) - pulse.Uptime(time.Now()) }
-	until.Store(int64(pulse.Uptime(renewed) + leadsFor))
-	from := renewed.Add(still)
+	var expiry atomic.Int64 // end of the lease, on a clock that includes machine suspends
+	remaining := func() time.Duration { return time.Duration(expiry.Load()) - pulse.Uptime(time.Now()) }
+	expiry.Store(int64(pulse.Uptime(renewed) + leaseDuration))
+	activeFrom := renewed.Add(grace)
 	go func() {
 		defer close(done)
-		work(store.While(working, func() bool { return left() > 0 }), func() bool {
-			return working.Err() == nil && !time.Now().Before(from) && left() > 0
+		work(store.While(working, func() bool { return remaining() > 0 }), func() bool {
+			return working.Err() == nil && !time.Now().Before(activeFrom) && remaining() > 0
 		})
 	}()
 	defer func() {
 		stop()
 		<-done
-		e.leave(mine)
+		e.resign(revision)
 	}()
 	for {
 		select {
@@ -104,45 +116,49 @@ func (e Election) hold(ctx context.Context, id string, mine uint64, renewed time
 			return
 		case <-done:
 			return
-		case <-time.After(min(renewEvery, left())):
+		case <-time.After(min(renewEvery, remaining())):
 		}
 		began := time.Now()
-		limit := left()
+		limit := remaining()
 		if limit <= 0 {
 			return
 		}
-		rev, err := e.renew(ctx, id, mine, began.Add(limit))
+		rev, err := e.renew(ctx, id, revision, began.Add(limit))
 		switch _, lost := errors.AsType[*store.Conflict](err); {
 		case err == nil:
-			mine = rev
-			until.Store(int64(pulse.Uptime(began) + leadsFor))
+			revision = rev
+			expiry.Store(int64(pulse.Uptime(began) + leaseDuration))
 		case lost:
 			return
 		}
 	}
 }
 
-// renew writes the key anew, and looks what became of that when it is not told.
-func (e Election) renew(ctx context.Context, id string, mine uint64, end time.Time) (uint64, error) {
-	ctx, cancel := context.WithDeadline(ctx, end)
+// renew rewrites the key and returns its new revision. If the write fails, renew reads the key to
+// find out whether the write was stored anyway. A [*store.Conflict] means that leadership is lost.
+func (e Election) renew(ctx context.Context, id string, revision uint64, deadline time.Time) (uint64, error) {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	attempt, cancelAttempt := context.WithTimeout(ctx, writeLimit)
-	rev, err := e.write(attempt, id, mine)
+	attempt, cancelAttempt := context.WithTimeout(ctx, writeTimeout)
+	rev, err := e.write(attempt, id, revision)
 	cancelAttempt()
 	if err != nil {
-		look, cancelLook := context.WithTimeout(ctx, writeLimit)
-		defer cancelLook()
-		rev, err = e.mine(look, id, mine, err)
+		readCtx, cancelRead := context.WithTimeout(ctx, writeTimeout)
+		defer cancelRead()
+		rev, err = e.verifyRenewal(readCtx, id, revision, err)
 	}
 	return rev, err
 }
 
-func (e Election) write(ctx context.Context, id string, follows uint64) (uint64, error) {
-	return e.Log.Write(ctx, []store.Entry{{Key: e.Key, Value: []byte(id), Follows: follows, TTL: keyTTL}})
+// write stores id under the key if the key's current revision is expected.
+func (e Election) write(ctx context.Context, id string, expected uint64) (uint64, error) {
+	return e.Log.Write(ctx, []store.Entry{{Key: e.Key, Value: []byte(id), Follows: expected, TTL: keyTTL}})
 }
 
-// mine looks whether a renewal that failed is stored nevertheless, by us.
-func (e Election) mine(ctx context.Context, id string, last uint64, err error) (uint64, error) {
+// verifyRenewal reads the key after a renewal of revision last failed with err. It returns the new
+// revision if the renewal was stored, an ordinary error if the key is still ours but was not
+// renewed, and a [*store.Conflict] if the key is no longer ours.
+func (e Election) verifyRenewal(ctx context.Context, id string, last uint64, err error) (uint64, error) {
 	rev, readErr := e.Log.Last(ctx, e.Key)
 	switch {
 	case readErr != nil:
@@ -151,21 +167,19 @@ func (e Election) mine(ctx context.Context, id string, last uint64, err error) (
 		if rev.Revision != last {
 			return rev.Revision, nil
 		}
-		return 0, fmt.Errorf("renew leadership: %v", err) //nolint:errorlint // a conflict that is none is not passed on
+		return 0, fmt.Errorf("renew leadership: %v", err) //nolint:errorlint // %w would expose a false conflict
 	}
 	return 0, &store.Conflict{Found: rev.Revision}
 }
 
-// leave lets another replica have the key at once.
-func (e Election) leave(mine uint64) {
+// resign deletes the key, unless it has changed since revision, and marks the deletion as a
+// handover so that another replica can take over immediately.
+func (e Election) resign(revision uint64) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_, err := e.Log.Write(ctx, []store.Entry{{Key: e.Key, Follows: mine, TTL: time.Second, Header: leftHeader()}})
+	header := map[string][]string{wire.HeaderKVOperation: {wire.KVDelete}, wire.HeaderHandedOver: {"1"}}
+	_, err := e.Log.Write(ctx, []store.Entry{{Key: e.Key, Follows: revision, TTL: time.Second, Header: header}})
 	if err != nil {
 		e.Say.Debug("leadership not handed over", "key", e.Key, "cause", err)
 	}
-}
-
-func leftHeader() map[string][]string {
-	return map[string][]string{wire.HeaderKVOperation: {wire.KVDelete}, wire.HeaderHandedOver: {"1"}}
 }
