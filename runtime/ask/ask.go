@@ -1,4 +1,5 @@
-// Package ask sends requests to whatever answers as functions do.
+// Package ask sends one JSON request over NATS and decodes the reply, in the format that Muster's
+// services use. Its only entry point is [Send].
 package ask
 
 import (
@@ -15,9 +16,13 @@ import (
 	"muster/wire"
 )
 
-// Send sends a request and decodes the reply into reply, which may be nil. Whoever answers is told for how long ctx lets it wait, so that
-// what takes longer is said while somebody listens. It fails with the [*wire.Error] that was answered, or with [wire.ErrSilent]. A reply
-// with members that are not known is taken; one that cannot be read is an error, also where nothing of it is wanted.
+// Send encodes body as JSON, sends it to subject and decodes the response into reply, which may be
+// nil. The time left until ctx's deadline is sent in a header, so that the service can report a
+// timeout while the caller is still waiting.
+//
+// Send returns a [*wire.Error] if the service replied with an error. It returns [wire.ErrSilent] if
+// there was no responder or ctx ended first. Unknown fields in the reply are ignored. A malformed
+// reply is an error even if reply is nil.
 func Send(ctx context.Context, nc *nats.Conn, subject string, header map[string]string, body, reply any) error {
 	var data []byte
 	if body != nil {
@@ -27,8 +32,8 @@ func Send(ctx context.Context, nc *nats.Conn, subject string, header map[string]
 		}
 	}
 	request := &nats.Msg{Subject: subject, Data: data, Header: nats.Header{}}
-	if end, limited := ctx.Deadline(); limited {
-		request.Header.Set(wire.HeaderTimeout, max(time.Until(end), time.Millisecond).String())
+	if deadline, ok := ctx.Deadline(); ok {
+		request.Header.Set(wire.HeaderTimeout, max(time.Until(deadline), time.Millisecond).String())
 	}
 	for name, value := range header {
 		request.Header.Set(name, value)
@@ -36,36 +41,39 @@ func Send(ctx context.Context, nc *nats.Conn, subject string, header map[string]
 	msg, err := nc.RequestMsgWithContext(ctx, request)
 	if err != nil {
 		if errors.Is(err, nats.ErrNoResponders) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
-			return fmt.Errorf("ask %s: %w", subject, wire.ErrSilent)
+			return fmt.Errorf("request to %s: %w", subject, wire.ErrSilent)
 		}
-		return fmt.Errorf("ask %s: %w", subject, err)
+		return fmt.Errorf("request to %s: %w", subject, err)
 	}
-	return read(msg, reply)
+	return decodeReply(msg, reply)
 }
 
-// read reads a reply. Its body alone tells success from failure; a header that says failure is believed, too.
-func read(msg *nats.Msg, reply any) error {
-	var form struct {
+// decodeReply decodes msg into reply. A reply is an error if its body has an error_code field or if
+// it has the error code header.
+func decodeReply(msg *nats.Msg, reply any) error {
+	var probe struct {
 		Code wire.Code `json:"error_code"`
 	}
 	var err error
-	if reply == nil || bytes.Contains(msg.Data, []byte("error_code")) || bytes.Contains(msg.Data, []byte(`\u`)) { // else once through is enough
-		err = json.Unmarshal(msg.Data, &form)
+	// Skip the probe if the body cannot contain error_code, even with \u escapes, and is about to be
+	// decoded anyway. A typical successful reply is then parsed only once.
+	if reply == nil || bytes.Contains(msg.Data, []byte("error_code")) || bytes.Contains(msg.Data, []byte(`\u`)) {
+		err = json.Unmarshal(msg.Data, &probe)
 	}
 	switch {
-	case form.Code != "" || msg.Header.Get(wire.HeaderErrorCode) != "":
+	case probe.Code != "" || msg.Header.Get(wire.HeaderErrorCode) != "":
 		var e wire.ErrorBody
 		if err := json.Unmarshal(msg.Data, &e); err != nil || e.Code == "" {
-			return wire.Errorf(wire.Internal, "an error that cannot be read was answered")
+			return wire.Errorf(wire.Internal, "cannot decode the error reply")
 		}
 		return &wire.Error{Code: e.Code, Message: e.Message, Details: e.Details}
 	case err == nil && jsontext.Value(msg.Data).Kind() != jsontext.KindBeginObject:
-		err = errors.New("it is no object")
+		err = errors.New("not a JSON object")
 	case err == nil && reply != nil:
 		err = json.Unmarshal(msg.Data, reply)
 	}
 	if err != nil {
-		return wire.Errorf(wire.Internal, "a reply that cannot be read was answered").Because(err)
+		return wire.Errorf(wire.Internal, "cannot decode the reply").Because(err)
 	}
 	return nil
 }
