@@ -8,21 +8,21 @@ import (
 	"muster/wire"
 )
 
-// How soon what has failed is tried again.
+// Bounds of the exponential backoff after a failed request.
 const (
-	retryFirst = 100 * time.Millisecond
-	retryMost  = 2 * time.Second
+	minRetryDelay = 100 * time.Millisecond
+	maxRetryDelay = 2 * time.Second
 )
 
-// Backend is what is served, and where.
+// Backend is one instance of a service: the service's name and the instance's network address.
 type Backend struct{ Service, Address string }
 
-// verb is what a keeper can ask for.
+// verb is the kind of a request to resolve, Muster's service registry.
 type verb int
 
 const (
-	takeOver verb = iota + 1 // begin a lease, whoever holds the name
-	claim                    // begin one, unless another holds the name
+	takeOver verb = iota + 1 // acquire the lease even if another backend holds the name
+	claim                    // acquire the lease unless another backend holds the name
 	renew
 	end
 )
@@ -32,65 +32,71 @@ type request struct {
 	Backend
 }
 
-// state is all that a keeper knows. Its methods are pure.
+// state is the state machine of a [Keeper], which maintains one backend's lease in the registry.
+// Its methods are pure: they return a new state or a decision and perform no I/O.
 type state struct {
-	every time.Duration // between renewals
-	first bool          // it may take the name over: it has not had it yet
+	renewInterval time.Duration // time between renewals
+	mayTakeOver   bool          // true until the first successful registration; always false for agents
 
-	wanted   Backend // zero: none
-	stored   Backend // what may be stored under our token; zero: nothing is
-	held     bool    // stored was granted, and nothing was heard against it
-	due      time.Time
-	failures int
-	problem  error // why what is wanted is not known to be so
+	desired  Backend   // the backend to register; zero means none
+	stored   Backend   // the backend that the registry may hold for this Keeper; zero means certainly none
+	held     bool      // the lease for stored was granted, and no later result has put that in question
+	due      time.Time // earliest time for the next request
+	failures int       // consecutive transient failures, for the backoff
+	problem  error     // error of the last request, or nil
 }
 
-// want takes a wish. One that is no news changes nothing, so that it may be repeated at any rate.
-func (s state) want(b Backend) state {
-	if b != s.wanted {
-		s.wanted, s.due, s.failures, s.problem = b, time.Time{}, 0, nil
+// withDesired sets the desired backend, and makes the next request due immediately if that is a
+// change. It is idempotent, so it may be called at any rate.
+func (s state) withDesired(b Backend) state {
+	if b != s.desired {
+		s.desired, s.due, s.failures, s.problem = b, time.Time{}, 0, nil
 	}
 	return s
 }
 
-// converged reports whether resolve is known to hold exactly the wanted lease, or none if none is wanted.
+// converged reports whether the registry is known to hold exactly the desired lease, or no lease if
+// none is desired.
 func (s state) converged() bool {
-	return s.problem == nil && s.stored == s.wanted && (s.held || s.wanted == Backend{})
+	return s.problem == nil && s.stored == s.desired && (s.held || s.desired == Backend{})
 }
 
-// next is what to ask for once it is due; false for nothing.
+// next returns the request to send at s.due. The result is false if no request is needed.
 func (s state) next() (request, bool) {
 	switch {
-	case s.stored.Service != "" && s.stored.Service != s.wanted.Service:
+	case s.stored.Service != "" && s.stored.Service != s.desired.Service:
 		return request{end, s.stored}, true
-	case s.wanted == Backend{}:
+	case s.desired == Backend{}:
 		return request{}, false
-	case s.held && s.stored == s.wanted:
-		return request{renew, s.wanted}, true
-	case s.first:
-		return request{takeOver, s.wanted}, true
+	case s.held && s.stored == s.desired:
+		return request{renew, s.desired}, true
+	case s.mayTakeOver:
+		return request{takeOver, s.desired}, true
 	}
-	return request{claim, s.wanted}, true
+	return request{claim, s.desired}, true
 }
 
-// after takes what came of a request that was made at a time.
-func (s state) after(r request, err error, asked time.Time) state {
+// withResult returns the state after request r, which was sent at sentAt, has returned err.
+func (s state) withResult(r request, err error, sentAt time.Time) state {
 	e, _ := errors.AsType[*wire.Error](err)
 	expired := e != nil && e.Code == wire.LeaseExpired
 	failures := s.failures
-	s.due, s.failures, s.problem = asked.Add(s.every), 0, err
+	s.due, s.failures, s.problem = sentAt.Add(s.renewInterval), 0, err
 	switch {
 	case r.verb == end && (err == nil || expired || Refused(err)), r.verb == renew && expired && !Taken(err):
-		s.stored, s.held, s.due, s.problem = Backend{}, false, asked, nil
+		// There is no lease left to renew or end. Send the next request, if any, immediately.
+		s.stored, s.held, s.due, s.problem = Backend{}, false, sentAt, nil
 	case err == nil:
-		s.stored, s.held, s.first = r.Backend, true, false
+		s.stored, s.held, s.mayTakeOver = r.Backend, true, false
 	case expired:
+		// Another backend holds the name. Try again after the renewal interval.
 		s.stored, s.held = Backend{}, false
 	case Refused(err):
+		// A permanent error. An earlier request may still have stored the lease.
 		s.stored, s.held = r.Backend, false
 	default:
-		s.due, s.failures = asked.Add(backoff.After(failures, retryFirst, min(retryMost, s.every))), failures+1
-		if !errors.Is(err, errUnsent) && r.verb != renew { // it may have been done
+		s.due, s.failures = sentAt.Add(backoff.After(failures, minRetryDelay, min(maxRetryDelay, s.renewInterval))), failures+1
+		if !errors.Is(err, errUnsent) && r.verb != renew { // the request may have been applied
 			s.stored, s.held = r.Backend, false
 		}
 	}
@@ -98,17 +104,18 @@ func (s state) after(r request, err error, asked time.Time) state {
 }
 
 var (
-	errUnsent = errors.New("not connected to NATS")
+	errUnsent = errors.New("not connected to NATS") // the request was certainly not sent
 	errDenied = errors.New("this user is not permitted")
 )
 
-// Taken tells whether a problem is that another one holds the name.
+// Taken reports whether problem means that another backend holds the name.
 func Taken(problem error) bool {
 	e, ok := errors.AsType[*wire.Error](problem)
 	return ok && e.Code == wire.LeaseExpired && e.Details["taken"] == true
 }
 
-// Refused tells whether a problem lasts until somebody changes something: a name, an address, the service's source, the user.
+// Refused reports whether problem is permanent, which means that it lasts until an operator changes
+// the name, the address, the service's definition or the NATS user's permissions.
 func Refused(problem error) bool {
 	e, ok := errors.AsType[*wire.Error](problem)
 	return ok && e.Code == wire.InvalidRequest || errors.Is(problem, errDenied)

@@ -10,15 +10,16 @@ import (
 	"muster/wire"
 )
 
-// names is who holds the backend's name in each service: an address of ours, or the rival.
-type names struct {
+// fakeRegistry models the service registry. held maps each service to the holder of the backend's
+// name: one of our addresses, or rival.
+type fakeRegistry struct {
 	held     map[string]string
-	tookOver bool // is remembered by its request id
+	tookOver bool // a repeated takeover is a no-op, because it has the same request id
 }
 
 const rival = "rival"
 
-func (n *names) do(r request) error {
+func (n *fakeRegistry) do(r request) error {
 	holder := n.held[r.Service]
 	switch {
 	case r.verb == takeOver && n.tookOver:
@@ -37,9 +38,9 @@ func (n *names) do(r request) error {
 // Whatever is wished, lost, expired or taken, in any order: once it is calm, what is stored is what is wanted, and nothing else.
 func TestState_ComesToWhatIsWanted(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		s, n, now := state{every: time.Second, first: rapid.Bool().Draw(t, "program")}, names{held: map[string]string{}}, time.Unix(0, 0)
-		wishes, granted := []Backend{{}, {"web", "a:1"}, {"web", "b:1"}, {"api", "a:1"}}, !s.first
-		if s.first {
+		s, n, now := state{renewInterval: time.Second, mayTakeOver: rapid.Bool().Draw(t, "program")}, fakeRegistry{held: map[string]string{}}, time.Unix(0, 0)
+		wishes, granted := []Backend{{}, {"web", "a:1"}, {"web", "b:1"}, {"api", "a:1"}}, !s.mayTakeOver
+		if s.mayTakeOver {
 			wishes = wishes[:2]
 		}
 		ask := func(way func(request) error) func(*rapid.T) {
@@ -53,13 +54,13 @@ func TestState_ComesToWhatIsWanted(t *testing.T) {
 				}
 				err := way(r)
 				granted = granted || err == nil && r.verb != end
-				if s = s.after(r, err, now); s.due.After(now.Add(s.every)) {
+				if s = s.withResult(r, err, now); s.due.After(now.Add(s.renewInterval)) {
 					t.Fatalf("waits for %v", s.due.Sub(now))
 				}
 			}
 		}
 		t.Repeat(map[string]func(*rapid.T){
-			"wish":         func(t *rapid.T) { s = s.want(rapid.SampledFrom(wishes).Draw(t, "backend")) },
+			"wish":         func(t *rapid.T) { s = s.withDesired(rapid.SampledFrom(wishes).Draw(t, "backend")) },
 			"answered":     ask(n.do),
 			"unsent":       ask(func(request) error { return errUnsent }),
 			"request lost": ask(func(request) error { return wire.ErrSilent }),
@@ -71,11 +72,11 @@ func TestState_ComesToWhatIsWanted(t *testing.T) {
 			ask(n.do)(t)
 		}
 		for service, holder := range n.held {
-			if holder != rival && s.wanted != (Backend{service, holder}) {
-				t.Fatalf("%s of %s is left; wanted is %v", holder, service, s.wanted)
+			if holder != rival && s.desired != (Backend{service, holder}) {
+				t.Fatalf("%s of %s is left; wanted is %v", holder, service, s.desired)
 			}
 		}
-		if holder := n.held[s.wanted.Service]; s.wanted != (Backend{}) && (holder == "" || Taken(s.problem) != (holder == rival) || !s.due.After(now)) {
+		if holder := n.held[s.desired.Service]; s.desired != (Backend{}) && (holder == "" || Taken(s.problem) != (holder == rival) || !s.due.After(now)) {
 			t.Fatalf("held by %q: %+v", holder, s)
 		}
 	})

@@ -1,0 +1,203 @@
+// Package lease registers a service backend with resolve, Muster's service registry, and renews the
+// backend's lease. Start with [Register] for a standalone program, or [Announce] for an agent (a
+// process on a managed host). Both return a [Keeper].
+//
+// The package guarantees the following:
+//   - Only one request is in flight at a time, so the most recent desired state wins.
+//   - The lease token is chosen before the first request. A lease whose grant was stored but whose
+//     reply was lost can therefore be renewed or ended like any other.
+//   - Only a program's first registration takes a backend name over from another holder.
+//   - Failed requests are retried.
+//
+// If the process is killed or partitioned, its lease remains until the TTL expires.
+package lease
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+)
+
+// DefaultTTL is the default lifetime of a lease, and so the time for which a killed backend is
+// still listed. A lease is renewed three times per TTL.
+const DefaultTTL = 15 * time.Second
+
+// requestTimeout limits one request. endTimeout limits [Keeper.End] and allows for one lost
+// request.
+const (
+	requestTimeout = 2 * time.Second
+	endTimeout     = requestTimeout + time.Second
+)
+
+// Options configure a [Keeper].
+type Options struct {
+	TTL time.Duration // 0 means [DefaultTTL]
+	Log *slog.Logger  // logs each status change once
+
+	// Told, if not nil, is called when the registration status changes. problem is the reason why
+	// the backend cannot be registered, or nil if the backend is registered or is being
+	// deregistered. Told runs on the Keeper's goroutine and must not wait for the Keeper.
+	Told func(problem error)
+
+	// Confirmed, if not nil, is called when the latest [Keeper.Set] has taken effect, and again
+	// after each recovery from a problem. Like Told, it must not wait for the Keeper.
+	Confirmed func(registered bool)
+}
+
+// Keeper acquires and renews one lease in the background. It sends no requests before the first
+// [Keeper.Set], and runs until [Keeper.End] or [Keeper.Leave].
+type Keeper struct {
+	Options
+	send     func(context.Context, request) error
+	stop     context.CancelFunc
+	wake     chan struct{} // signals a change of desired
+	ended    chan struct{} // closed when run returns
+	rejected chan error
+	endErr   error // set if a lease may remain; read only after ended is closed
+
+	mu      sync.Mutex
+	desired desiredState
+}
+
+// desiredState is the state that the Keeper's owner last requested.
+type desiredState struct {
+	Backend
+	serving bool   // the backend should be registered
+	ending  bool   // End was called: exit once the lease has ended
+	serial  uint64 // number of calls to Set
+}
+
+// startKeeper starts a Keeper that sends its requests through send. If inherits is true, the Keeper
+// assumes that a previous process may have left a lease, and it never takes a name over.
+func startKeeper(o Options, inherits bool, send func(context.Context, request) error) *Keeper {
+	ctx, stop := context.WithCancel(context.Background())
+	k := &Keeper{Options: o, send: send, stop: stop, wake: make(chan struct{}, 1), ended: make(chan struct{}), rejected: make(chan error, 1)}
+	go k.run(ctx, inherits)
+	return k
+}
+
+func (o Options) ttl() time.Duration { return cmp.Or(o.TTL, DefaultTTL) }
+
+// Set declares the backend and whether it should be registered. It does not block and may be called
+// at any rate.
+func (k *Keeper) Set(b Backend, serving bool) {
+	k.update(func(d *desiredState) { d.Backend, d.serving, d.serial = b, serving && !d.ending, d.serial+1 })
+}
+
+// Rejected returns a channel that receives the error if a program's first registration fails
+// permanently, as defined by [Refused]. The Keeper continues to retry regardless.
+func (k *Keeper) Rejected() <-chan error { return k.rejected }
+
+// End deregisters the backend and stops the Keeper, within three seconds. An error means that the
+// lease may remain until it expires.
+func (k *Keeper) End() error {
+	k.update(func(d *desiredState) { d.serving, d.ending = false, true })
+	defer time.AfterFunc(endTimeout, k.stop).Stop()
+	<-k.ended
+	return k.endErr
+}
+
+// Leave stops the Keeper immediately without ending the lease, so that the next process can
+// continue it.
+func (k *Keeper) Leave() {
+	k.stop()
+	<-k.ended
+}
+
+// update applies f to the desired state and wakes run.
+func (k *Keeper) update(f func(*desiredState)) {
+	k.mu.Lock()
+	f(&k.desired)
+	k.mu.Unlock()
+	select {
+	case k.wake <- struct{}{}:
+	default:
+	}
+}
+
+// run is the Keeper's reconcile loop. It sends the requests that the state machine selects.
+func (k *Keeper) run(ctx context.Context, inherits bool) {
+	defer close(k.ended)
+	defer k.stop()
+	s, status := state{renewInterval: k.ttl() / 3, mayTakeOver: !inherits}, ""
+	var confirmed uint64 // serial of the last desired state passed to Confirmed
+	for ctx.Err() == nil {
+		k.mu.Lock()
+		d := k.desired
+		k.mu.Unlock()
+		if inherits && d.Service != "" { // assume that the previous process left this lease
+			s.stored, inherits = d.Backend, false
+		}
+		if !d.serving {
+			d.Backend = Backend{}
+		}
+		s = s.withDesired(d.Backend)
+		status = k.reportStatus(s, status)
+		if !s.converged() {
+			confirmed = 0
+		} else if confirmed != d.serial && k.Confirmed != nil {
+			confirmed = d.serial
+			k.Confirmed(s.held)
+		}
+		var due <-chan time.Time
+		r, needed := s.next()
+		switch now := time.Now(); {
+		case needed && !now.Before(s.due):
+			requestCtx, cancel := context.WithTimeout(ctx, min(requestTimeout, s.renewInterval))
+			s = s.withResult(r, k.send(requestCtx, r), now)
+			cancel()
+			if s.mayTakeOver && Refused(s.problem) && len(k.rejected) == 0 {
+				k.rejected <- s.problem
+			}
+			continue
+		case needed:
+			due = time.After(s.due.Sub(now))
+		case d.ending:
+			return
+		}
+		select {
+		case <-ctx.Done():
+		case <-k.wake:
+		case <-due:
+		}
+	}
+	if s.stored.Service != "" {
+		k.endErr = fmt.Errorf("cannot end the lease, which may remain for up to %v: %w", k.ttl(), cmp.Or(s.problem, ctx.Err()))
+	}
+}
+
+// reportStatus logs the registration status and calls Told, unless the status equals last. The
+// returned status is used only for that comparison. It is "" if no registration is desired.
+func (k *Keeper) reportStatus(s state, last string) (status string) {
+	var problem error
+	switch {
+	case s.desired == Backend{}:
+	case Taken(s.problem):
+		problem, status = s.problem, "taken" // a fixed value, because the error text may vary
+	case s.problem != nil:
+		problem, status = s.problem, s.problem.Error()
+	case s.held && s.stored == s.desired:
+		status = fmt.Sprint(s.desired)
+	default:
+		return last // a request is pending
+	}
+	switch {
+	case status == last:
+		return status
+	case Taken(problem):
+		k.Log.Error("another backend holds the name; registration resumes when the name is free", "service", s.desired.Service)
+	case problem != nil:
+		k.Log.Warn("cannot acquire or renew the lease; retrying", "service", s.desired.Service, "cause", problem)
+	case status == "":
+		k.Log.Info("deregistering the backend")
+	default:
+		k.Log.Info("registered", "service", s.desired.Service, "address", s.desired.Address)
+	}
+	if k.Told != nil {
+		k.Told(problem)
+	}
+	return status
+}
