@@ -11,17 +11,22 @@ import (
 	"muster/wire"
 )
 
-// Ask sends a request to a service that answers as functions do, and decodes the reply into reply, which may be nil. The
-// service is told for how long ctx lets it wait, so that what takes longer is said while somebody listens. A body with a
-// method Headers() map[string]string has these sent beside it. It fails with the [*wire.Error] that was answered, or with
-// [ErrSilent]. A reply with members that are not known is taken; one that cannot be read is an error, also where nothing of
-// it is wanted.
+// Ask sends a request to a Muster function, or to any service that uses the same reply format, and
+// decodes the response into reply, which may be nil. The time left until ctx's deadline is sent in
+// a header, so that the service can report a timeout while the caller is still waiting. If body has
+// a method Headers() map[string]string, those headers are sent too.
+//
+// Ask returns a [*wire.Error] if the service replied with an error, and [ErrSilent] if no reply
+// arrived. Unknown fields in the reply are ignored. A malformed reply is an error even if reply is
+// nil.
 func (b *Bus) Ask(ctx context.Context, subject string, body, reply any) error {
 	if !b.link.NC.IsConnected() {
 		return server.NotConnected()
 	}
-	if !store.Awaited(ctx) { // this process was stopped since it was decided
-		return fmt.Errorf("ask %s: %w", subject, ErrSilent)
+	// If this process was paused, the work that needs this request may have expired or moved to
+	// another replica although ctx is not done yet.
+	if !store.Awaited(ctx) {
+		return fmt.Errorf("request to %s: %w", subject, ErrSilent)
 	}
 	var header map[string]string
 	if h, ok := body.(interface{ Headers() map[string]string }); ok {
@@ -29,7 +34,7 @@ func (b *Bus) Ask(ctx context.Context, subject string, body, reply any) error {
 	}
 	err := store.Try(func() error { return ask.Send(ctx, b.link.NC, subject, header, body, reply) })
 	if _, panicked := errors.AsType[*store.Panic](err); panicked {
-		return wire.Errorf(wire.Internal, "a reply that cannot be read was answered").Because(err)
+		return wire.Errorf(wire.Internal, "cannot decode the reply").Because(err)
 	}
 	return err
 }

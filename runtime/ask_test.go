@@ -95,7 +95,7 @@ func TestAsk_TellsForHowLongItWaits(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		for _, body := range []any{nil, labelled{}} {
+		for _, body := range []any{nil, bodyWithHeaders{}} {
 			if err := bus.Ask(ctx, "service", body, nil); err != nil {
 				t.Fatal(err)
 			}
@@ -103,14 +103,14 @@ func TestAsk_TellsForHowLongItWaits(t *testing.T) {
 			if d, err := time.ParseDuration(h.Get(wire.HeaderTimeout)); err != nil || d <= 0 || d > time.Minute {
 				t.Errorf("beside %T it is sent %v: %v", body, h, err)
 			}
-			if _, labels := body.(labelled); labels && h.Get("Label") != "x" {
+			if _, labels := body.(bodyWithHeaders); labels && h.Get("Label") != "x" {
 				t.Errorf("the body's own headers: %v", h)
 			}
 		}
 	})
 }
 
-// labelled is a body with a header of its own.
-type labelled struct{}
+// bodyWithHeaders is a request body that supplies its own headers.
+type bodyWithHeaders struct{}
 
-func (labelled) Headers() map[string]string { return map[string]string{"Label": "x"} }
+func (bodyWithHeaders) Headers() map[string]string { return map[string]string{"Label": "x"} }

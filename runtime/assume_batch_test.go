@@ -14,8 +14,8 @@ import (
 	"muster/runtime/natstest"
 )
 
-// FACTS 19 and 20.
-var assumedOfBatches = map[string]assumption{
+// batchAssumptions cover JetStream's atomic batch publishing.
+var batchAssumptions = map[string]assumption{
 	"BatchIsStoredAsOne":           batchAsOne,
 	"FailedBatchStoresNothing":     failedBatch,
 	"BatchHasSuccessiveSequences":  successive,
@@ -24,8 +24,8 @@ var assumedOfBatches = map[string]assumption{
 	"BatchWithAnIdSentTwice":       batchTwice,
 }
 
-// batch stores messages as one and returns the last one's sequence.
-func (r *raw) batch(t testing.TB, msgs ...*nats.Msg) (uint64, *jetstream.APIError) {
+// batch stores messages atomically and returns the last message's sequence.
+func (r *rawBucket) batch(t testing.TB, msgs ...*nats.Msg) (uint64, *jetstream.APIError) {
 	t.Helper()
 	if msgs[len(msgs)-1].Header.Get(jetstream.ExpectedLastSubjSeqHeader) != "" {
 		r.settle(t)
@@ -41,7 +41,7 @@ func (r *raw) batch(t testing.TB, msgs ...*nats.Msg) (uint64, *jetstream.APIErro
 	return 0, api
 }
 
-func (r *raw) has(t testing.TB, key string) bool {
+func (r *rawBucket) has(t testing.TB, key string) bool {
 	t.Helper()
 	_, _, err := r.get(t, r.stream.CachedInfo().Config.Name, `{"last_by_subj":"`+r.subject(key)+`"}`)
 	if err != nil && err.ErrorCode != 10037 {
@@ -50,14 +50,14 @@ func (r *raw) has(t testing.TB, key string) bool {
 	return err == nil
 }
 
-// memo is a message as a remembered outcome is written.
-func (r *raw) memo(id string) *nats.Msg {
+// idempotencyRecord returns a message like the one in which the store saves a request's outcome.
+func (r *rawBucket) idempotencyRecord(id string) *nats.Msg {
 	return r.message("_req."+id, "memo", append(expecting(0), jetstream.MsgTTLHeader, "10m0s")...)
 }
 
-func batchAsOne(t *testing.T, r *raw, key string) {
+func batchAsOne(t *testing.T, r *rawBucket, key string) {
 	seq := r.mustPublish(t, key, "1")
-	last, err := r.batch(t, r.memo(key), r.message(key, "2", expecting(seq)...))
+	last, err := r.batch(t, r.idempotencyRecord(key), r.message(key, "2", expecting(seq)...))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,26 +71,27 @@ func batchAsOne(t *testing.T, r *raw, key string) {
 	}
 }
 
-func failedBatch(t *testing.T, r *raw, key string) {
+func failedBatch(t *testing.T, r *rawBucket, key string) {
 	seq := r.mustPublish(t, key, "1")
-	if _, err := r.batch(t, r.memo(key+"1"), r.message(key, "2", expecting(seq-1)...)); !isConflict(err) {
+	if _, err := r.batch(t, r.idempotencyRecord(key+"1"), r.message(key, "2", expecting(seq-1)...)); !isConflict(err) {
 		t.Errorf("a stale record in a batch got %v", err)
 	}
 	if r.has(t, "_req."+key+"1") {
 		t.Error("the memo of a failed batch is stored")
 	}
 	r.mustPublish(t, "_req."+key+"2", "memo")
-	if _, err := r.batch(t, r.memo(key+"2"), r.message(key, "2", expecting(seq)...)); !isConflict(err) {
+	if _, err := r.batch(t, r.idempotencyRecord(key+"2"), r.message(key, "2", expecting(seq)...)); !isConflict(err) {
 		t.Errorf("a memo that exists got %v", err)
 	}
-	last, err := r.batch(t, r.memo(key+"3"), r.message(key, "2", expecting(seq)...)) // the failed ones hold nothing up
+	last, err := r.batch(t, r.idempotencyRecord(key+"3"), r.message(key, "2", expecting(seq)...)) // the failed ones hold nothing up
 	if err != nil || last <= seq {
 		t.Errorf("the right batch got %d, %v", last, err)
 	}
 }
 
-// successive: a memo tells the record's revision as an offset from its own, so nothing may come between them.
-func successive(t *testing.T, r *raw, key string) {
+// An idempotency record stores the record's revision as an offset from its own sequence, so no
+// other message may come between the messages of a batch.
+func successive(t *testing.T, r *rawBucket, key string) {
 	var writers errgroup.Group
 	for w := range 4 {
 		writers.Go(func() error {
@@ -123,8 +124,8 @@ func successive(t *testing.T, r *raw, key string) {
 	}
 }
 
-// thousand: the store's batches hold at most 901 messages.
-func thousand(t *testing.T, r *raw, key string) {
+// The store's batches hold at most 901 messages, which must be within the server's limit.
+func thousand(t *testing.T, r *rawBucket, key string) {
 	messages := func(n int) []*nats.Msg {
 		msgs := make([]*nats.Msg, n)
 		for i := range msgs {
@@ -140,7 +141,7 @@ func thousand(t *testing.T, r *raw, key string) {
 	}
 }
 
-func unfinished(t *testing.T, r *raw, key string) {
+func unfinished(t *testing.T, r *rawBucket, key string) {
 	p, err := jetstreamext.NewBatchPublisher(r.js)
 	if err != nil {
 		t.Fatal(err)
@@ -158,10 +159,11 @@ func unfinished(t *testing.T, r *raw, key string) {
 	}
 }
 
-// With a message id, which revisions have on three servers, the second copy has a code of its own while the id is known.
-func batchTwice(t *testing.T, r *raw, key string) {
+// On a cluster, revisions have a message id. Resending a batch within the deduplication window
+// fails with a distinct error code.
+func batchTwice(t *testing.T, r *rawBucket, key string) {
 	send := func() (uint64, *jetstream.APIError) {
-		return r.batch(t, r.memo(key), r.message(key, "1", append(expecting(0), jetstream.MsgIDHeader, "id-"+key)...))
+		return r.batch(t, r.idempotencyRecord(key), r.message(key, "1", append(expecting(0), jetstream.MsgIDHeader, "id-"+key)...))
 	}
 	if _, err := send(); err != nil {
 		t.Fatal(err)
@@ -174,9 +176,9 @@ func batchTwice(t *testing.T, r *raw, key string) {
 // An atomic batch survives what the store does after a silence: the same messages again are a conflict, not a second write.
 func TestAssumeBatchSentTwice(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newRaw(t, natstest.Start(t).URL(), 1)
+		r := newRawBucket(t, natstest.Start(t).URL(), 1)
 		send := func() (uint64, *jetstream.APIError) {
-			return r.batch(t, r.memo("id"), r.message("key", "1", expecting(0)...))
+			return r.batch(t, r.idempotencyRecord("id"), r.message("key", "1", expecting(0)...))
 		}
 		if _, err := send(); err != nil {
 			t.Fatal(err)

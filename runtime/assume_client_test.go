@@ -14,7 +14,7 @@ import (
 	"muster/wire"
 )
 
-// FACTS 5: the library refuses what is too large, and the connection lives on.
+// The client library rejects an oversized message and keeps the connection open.
 func TestAssumeTooLargeIsNotSent(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		nc := natstest.Connect(t, natstest.Start(t, natstest.MaxPayload(4096)).URL())
@@ -36,7 +36,8 @@ func TestAssumeTooLargeIsNotSent(t *testing.T) {
 	})
 }
 
-// FACTS 5: therefore names are checked before anything is asked of NATS.
+// An overlong key makes the server close the connection, so names are validated before they are
+// sent.
 func TestAssumeLongKeyEndsTheConnection(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		nc := natstest.Connect(t, natstest.Start(t).URL(), nats.NoReconnect())
@@ -50,7 +51,7 @@ func TestAssumeLongKeyEndsTheConnection(t *testing.T) {
 // Subjects are lines: a space in a key makes another message of it, whose answer goes elsewhere.
 func TestAssumeSpaceInAKeyIsNotAnswered(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newRaw(t, natstest.Start(t).URL(), 1)
+		r := newRawBucket(t, natstest.Start(t).URL(), 1)
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
 		if m, err := r.nc.RequestMsgWithContext(ctx, r.message("a b", "1")); err == nil {
@@ -59,7 +60,8 @@ func TestAssumeSpaceInAKeyIsNotAnswered(t *testing.T) {
 	})
 }
 
-// FACTS 13: not connected, with the product's options nothing is kept to be sent later, and the caller is told at once.
+// With Muster's connection options, a publish fails immediately while disconnected and is not
+// buffered.
 func TestAssumeNotConnectedFailsAtOnce(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
@@ -78,12 +80,12 @@ func TestAssumeNotConnectedFailsAtOnce(t *testing.T) {
 	})
 }
 
-// FACTS 13 and 23: when JetStream vanishes from a running server a publish is told that nobody takes it, and the API is
-// silent.
+// When JetStream is disabled on a running server, a publish gets "no responders" and API requests
+// get no reply.
 func TestAssumeJetStreamVanishes(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.StartOne(t) // three without JetStream are not silent in the same way
-		r := newRaw(t, node.URL(), 1)
+		r := newRawBucket(t, node.URL(), 1)
 		node.DisableJetStream()
 		if _, err := r.nc.RequestMsgWithContext(within(t), r.message("key", "1")); !errors.Is(err, nats.ErrNoResponders) {
 			t.Errorf("publish: %v", err)

@@ -14,8 +14,9 @@ import (
 	"muster/wire"
 )
 
-// What [runtime.Bus.Follow] and the confirmation of views lean on.
-var assumedOfConsumers = map[string]assumption{
+// consumerAssumptions cover the behavior that [runtime.Bus.Follow] and the store's cached reads
+// rely on.
+var consumerAssumptions = map[string]assumption{
 	"NewConsumerTellsThatNothingIsThere": tellsNothing,
 	"NewConsumerBringsTheLastOfAKey":     bringsLast,
 	"FeedIsWithoutGaps":                  withoutGaps,
@@ -24,8 +25,8 @@ var assumedOfConsumers = map[string]assumption{
 	"SourcedIdIsStoredOnce":              sourcedOnce,
 }
 
-// push makes a consumer like the product's and returns what it delivers.
-func (r *raw) push(t *testing.T, change func(*jetstream.ConsumerConfig)) (*jetstream.ConsumerInfo, *nats.Subscription) {
+// push creates a push consumer configured like Muster's and subscribes to its messages.
+func (r *rawBucket) push(t *testing.T, change func(*jetstream.ConsumerConfig)) (*jetstream.ConsumerInfo, *nats.Subscription) {
 	t.Helper()
 	inbox := r.nc.NewInbox()
 	sub, err := r.nc.SubscribeSync(inbox)
@@ -45,7 +46,7 @@ func (r *raw) push(t *testing.T, change func(*jetstream.ConsumerConfig)) (*jetst
 	return c.CachedInfo(), sub
 }
 
-// next is the next message that is no heartbeat.
+// next returns the next message that is not a heartbeat.
 func next(t *testing.T, sub *nats.Subscription) *nats.Msg {
 	t.Helper()
 	for {
@@ -59,14 +60,14 @@ func next(t *testing.T, sub *nats.Subscription) *nats.Msg {
 	}
 }
 
-func tellsNothing(t *testing.T, r *raw, key string) {
+func tellsNothing(t *testing.T, r *rawBucket, key string) {
 	info, _ := r.push(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = r.subject(key) })
 	if info.NumPending != 0 || info.Delivered.Consumer != 0 {
 		t.Errorf("pending %d, delivered %d", info.NumPending, info.Delivered.Consumer)
 	}
 }
 
-func bringsLast(t *testing.T, r *raw, key string) {
+func bringsLast(t *testing.T, r *rawBucket, key string) {
 	r.mustPublish(t, key, "1")
 	seq := r.mustPublish(t, key, "2")
 	for range 20 { // on three servers a consumer may begin a little behind, and its first info may say that nothing is there
@@ -87,9 +88,9 @@ func bringsLast(t *testing.T, r *raw, key string) {
 	}
 }
 
-// withoutGaps: a consumer from a sequence delivers every later revision of every key, in order, counted without a gap,
-// and its headers only if that was asked for.
-func withoutGaps(t *testing.T, r *raw, key string) {
+// A consumer that starts at a sequence delivers every later revision of every key, in order and
+// with consecutive consumer sequences. With HeadersOnly it omits the data.
+func withoutGaps(t *testing.T, r *rawBucket, key string) {
 	begin, err := r.stream.Info(within(t))
 	if err != nil {
 		t.Fatal(err)
@@ -118,7 +119,7 @@ func withoutGaps(t *testing.T, r *raw, key string) {
 	}
 }
 
-func heartbeat(t *testing.T, r *raw, key string) {
+func heartbeat(t *testing.T, r *rawBucket, key string) {
 	_, sub := r.push(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = r.subject(key) })
 	m, err := sub.NextMsgWithContext(within(t))
 	if err != nil || m.Header.Get("Status") != "100" || len(m.Data) != 0 {
@@ -126,7 +127,7 @@ func heartbeat(t *testing.T, r *raw, key string) {
 	}
 }
 
-func goesWithSubscription(t *testing.T, r *raw, key string) {
+func goesWithSubscription(t *testing.T, r *rawBucket, key string) {
 	info, sub := r.push(t, func(c *jetstream.ConsumerConfig) {
 		c.FilterSubject, c.InactiveThreshold = r.subject(key), time.Second
 	})
@@ -141,8 +142,8 @@ func goesWithSubscription(t *testing.T, r *raw, key string) {
 	})
 }
 
-// sourcedOnce: a stream that takes others' messages leaves out those whose message id it has, and goes on behind them.
-func sourcedOnce(t *testing.T, r *raw, _ string) {
+// A stream with sources skips messages whose message id it already has, and continues after them.
+func sourcedOnce(t *testing.T, r *rawBucket, _ string) {
 	create := func(c jetstream.StreamConfig) jetstream.Stream {
 		c.Replicas, c.Storage = r.copies, jetstream.MemoryStorage
 		s, err := r.js.CreateStream(within(t), c)
@@ -182,10 +183,10 @@ func sourcedOnce(t *testing.T, r *raw, _ string) {
 	}
 }
 
-// FACTS 7: with its stream the consumer is gone, and who listens is told nothing.
+// Deleting a stream deletes its consumers without notifying their subscribers.
 func TestAssumeDeletedStreamIsSilent(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newRaw(t, natstest.Start(t).URL(), 1)
+		r := newRawBucket(t, natstest.Start(t).URL(), 1)
 		r.mustPublish(t, "key", "1")
 		info, sub := r.push(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = r.subject("key") })
 		next(t, sub)

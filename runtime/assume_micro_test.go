@@ -10,7 +10,7 @@ import (
 	"muster/runtime/natstest"
 )
 
-// FACTS 3, what package runtime works around in the micro library.
+// These tests cover the behavior of the NATS micro library that package runtime works around.
 
 func newMicro(t *testing.T, nc *nats.Conn, handle func(micro.Request)) micro.Service {
 	t.Helper()

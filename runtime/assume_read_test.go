@@ -11,7 +11,7 @@ import (
 	"muster/runtime/natstest"
 )
 
-var assumedOfReads = map[string]assumption{
+var readAssumptions = map[string]assumption{
 	"LeaderTellsTheLastMessage":  lastMessage,
 	"NothingThereIsItsOwnCode":   nothingThere,
 	"NextMessageOfAKey":          nextMessage,
@@ -21,8 +21,8 @@ var assumedOfReads = map[string]assumption{
 	"SubjectFilterListsKeysOnly": filterLists,
 }
 
-func lastMessage(t *testing.T, r *raw, key string) {
-	for i := range 50 { // FACTS 2: the leader is never stale
+func lastMessage(t *testing.T, r *rawBucket, key string) {
+	for i := range 50 { // the leader is never stale
 		want := r.mustPublish(t, key, strconv.Itoa(i), "X-Test", strconv.Itoa(i))
 		seq, header, err := r.get(t, r.stream.CachedInfo().Config.Name, `{"last_by_subj":"`+r.subject(key)+`"}`)
 		if err != nil || seq != want || header.Get("X-Test") != strconv.Itoa(i) {
@@ -31,7 +31,7 @@ func lastMessage(t *testing.T, r *raw, key string) {
 	}
 }
 
-func nothingThere(t *testing.T, r *raw, key string) {
+func nothingThere(t *testing.T, r *rawBucket, key string) {
 	last := r.mustPublish(t, key, "1")
 	for _, body := range []string{
 		`{"last_by_subj":"` + r.subject("nothing") + `"}`,
@@ -44,13 +44,13 @@ func nothingThere(t *testing.T, r *raw, key string) {
 	}
 }
 
-func missingStream(t *testing.T, r *raw, _ string) {
+func missingStream(t *testing.T, r *rawBucket, _ string) {
 	if _, _, err := r.get(t, "KV_missing", `{"seq":1}`); err == nil || err.ErrorCode != 10059 {
 		t.Errorf("got %v, want 10059", err)
 	}
 }
 
-func nextMessage(t *testing.T, r *raw, key string) {
+func nextMessage(t *testing.T, r *rawBucket, key string) {
 	first := r.mustPublish(t, key, "1")
 	r.mustPublish(t, key+"-other", "1")
 	second := r.mustPublish(t, key, "2")
@@ -62,8 +62,9 @@ func nextMessage(t *testing.T, r *raw, key string) {
 	}
 }
 
-// FACTS 2 and 9.
-func bindsAsBucket(t *testing.T, r *raw, key string) {
+// The standard KV client can read Muster's buckets, although their stream config is not the
+// default.
+func bindsAsBucket(t *testing.T, r *rawBucket, key string) {
 	c := r.stream.CachedInfo().Config
 	if c.AllowDirect || c.MaxMsgsPerSubject != 256 || !c.AllowAtomicPublish || !c.AllowMsgTTL {
 		t.Errorf("direct get %t, history %d, atomic batches %t, TTLs %t", c.AllowDirect, c.MaxMsgsPerSubject, c.AllowAtomicPublish, c.AllowMsgTTL)
@@ -83,8 +84,9 @@ func bindsAsBucket(t *testing.T, r *raw, key string) {
 	})
 }
 
-// Shared views lean on it: what was acknowledged to anybody is in the last sequence the leader tells afterwards.
-func lastSequence(t *testing.T, r *raw, key string) {
+// Shared reads rely on this: the last sequence that the leader reports includes every acknowledged
+// write.
+func lastSequence(t *testing.T, r *rawBucket, key string) {
 	for range 50 {
 		seq := r.mustPublish(t, key, "1")
 		info, err := r.stream.Info(within(t))
@@ -94,7 +96,7 @@ func lastSequence(t *testing.T, r *raw, key string) {
 	}
 }
 
-func filterLists(t *testing.T, r *raw, key string) {
+func filterLists(t *testing.T, r *rawBucket, key string) {
 	r.mustPublish(t, key, "1")
 	r.mustPublish(t, "_req."+key+".id", "1")
 	info, err := r.stream.Info(within(t), jetstream.WithSubjectFilter(r.subject("*")))

@@ -16,22 +16,22 @@ import (
 	"muster/wire"
 )
 
-// The files assume_*_test.go hold what the product believes of NATS, a test for each belief, without the product's own
-// code: after an upgrade they tell which one no longer holds. One of them failing is no fault by itself; what leans on
-// it must be looked at.
+// The assume_*_test.go files test each assumption that Muster makes about NATS, without involving
+// Muster's own logic. After a NATS upgrade, they show which assumptions no longer hold. A failure
+// is not necessarily a bug, but the code that relies on the assumption must be reviewed.
 
-// raw is the product's bucket of record as the protocol shows it.
-type raw struct {
+// rawBucket accesses a Muster bucket through the plain JetStream protocol.
+type rawBucket struct {
 	nc     *nats.Conn
 	js     jetstream.JetStream
 	stream jetstream.Stream
-	copies int
+	copies int // the stream's replica count
 }
 
-func newRaw(t *testing.T, url string, copies int) *raw {
+func newRawBucket(t *testing.T, url string, copies int) *rawBucket {
 	t.Helper()
-	bucketOf(t, connect(t, url, copies), testBucket) // makes it
-	r := &raw{nc: natstest.Connect(t, url), copies: natstest.Copies(url, copies)}
+	bucketOf(t, connect(t, url, copies), testBucket) // creates the bucket
+	r := &rawBucket{nc: natstest.Connect(t, url), copies: natstest.Copies(url, copies)}
 	r.js = jetStream(t, r.nc)
 	var err error
 	if r.stream, err = r.js.Stream(within(t), wire.BucketStream(testBucket.Name)); err != nil {
@@ -40,10 +40,10 @@ func newRaw(t *testing.T, url string, copies int) *raw {
 	return r
 }
 
-func (r *raw) subject(key string) string { return wire.KeySubject(testBucket.Name, key) }
+func (r *rawBucket) subject(key string) string { return wire.KeySubject(testBucket.Name, key) }
 
-// message is one to publish under key, with headers given as name and value in turn.
-func (r *raw) message(key, value string, headers ...string) *nats.Msg {
+// message builds a write to key. headers holds alternating names and values.
+func (r *rawBucket) message(key, value string, headers ...string) *nats.Msg {
 	m := nats.NewMsg(r.subject(key))
 	m.Data = []byte(value)
 	for i := 0; i < len(headers); i += 2 {
@@ -53,16 +53,16 @@ func (r *raw) message(key, value string, headers ...string) *nats.Msg {
 }
 
 // publish stores a value under key and returns its sequence or the API's error.
-func (r *raw) publish(t testing.TB, key, value string, headers ...string) (uint64, *jetstream.APIError) {
+func (r *rawBucket) publish(t testing.TB, key, value string, headers ...string) (uint64, *jetstream.APIError) {
 	t.Helper()
 	reply, err := r.nc.RequestMsgWithContext(within(t), r.message(key, value, headers...))
 	if err != nil {
 		t.Fatalf("publish to %s: %v", key, err)
 	}
-	return acknowledged(t, reply)
+	return decodeAck(t, reply)
 }
 
-func acknowledged(t testing.TB, reply *nats.Msg) (uint64, *jetstream.APIError) {
+func decodeAck(t testing.TB, reply *nats.Msg) (uint64, *jetstream.APIError) {
 	t.Helper()
 	var ack struct {
 		Error *jetstream.APIError `json:"error"`
@@ -74,9 +74,10 @@ func acknowledged(t testing.TB, reply *nats.Msg) (uint64, *jetstream.APIError) {
 	return ack.Seq, ack.Error
 }
 
-// settle returns when no acknowledged write counts as under way any more. The leader of several acknowledges a write first and
-// strikes it off then, before it turns to the next. In between, a write that rightly follows it gets 10164.
-func (r *raw) settle(t testing.TB) {
+// settle waits until the server no longer counts any acknowledged write as in flight. In a cluster,
+// the leader acknowledges a write before it clears the write's in-flight state, and it does both
+// before it processes the next write. In between, a correct compare-and-set fails with error 10164.
+func (r *rawBucket) settle(t testing.TB) {
 	t.Helper()
 	if r.copies > 1 {
 		r.mustPublish(t, "settle", "1")
@@ -84,7 +85,7 @@ func (r *raw) settle(t testing.TB) {
 }
 
 // mustPublish stores a value and returns its sequence.
-func (r *raw) mustPublish(t testing.TB, key, value string, headers ...string) uint64 {
+func (r *rawBucket) mustPublish(t testing.TB, key, value string, headers ...string) uint64 {
 	t.Helper()
 	if slices.Contains(headers, jetstream.ExpectedLastSubjSeqHeader) {
 		r.settle(t)
@@ -96,13 +97,13 @@ func (r *raw) mustPublish(t testing.TB, key, value string, headers ...string) ui
 	return seq
 }
 
-// expecting is the header of a write that follows a sequence.
+// expecting returns the header of a compare-and-set write that expects the key to be at seq.
 func expecting(seq uint64) []string {
 	return []string{jetstream.ExpectedLastSubjSeqHeader, strconv.FormatUint(seq, 10)}
 }
 
-// get asks the stream's leader for a message, as the product does.
-func (r *raw) get(t testing.TB, stream, body string) (seq uint64, header nats.Header, apiErr *jetstream.APIError) {
+// get reads a message from the stream's leader, as Muster does.
+func (r *rawBucket) get(t testing.TB, stream, body string) (seq uint64, header nats.Header, apiErr *jetstream.APIError) {
 	t.Helper()
 	reply, err := r.nc.RequestWithContext(within(t), wire.APIMessageGet(stream), []byte(body))
 	if err != nil {
@@ -126,16 +127,16 @@ func (r *raw) get(t testing.TB, stream, body string) (seq uint64, header nats.He
 	return got.Message.Seq, header, got.Error
 }
 
-// isConflict tells whether an error is one of the two that say that another write came first.
+// isConflict reports whether err is one of the two errors for a failed compare-and-set.
 func isConflict(err *jetstream.APIError) bool {
 	return err != nil && (err.ErrorCode == 10071 || err.ErrorCode == 10164)
 }
 
-// assumption holds on one server and on three; key is its own.
-type assumption func(t *testing.T, r *raw, key string)
+// An assumption is a test that must pass on one server and on three. key is reserved for its use.
+type assumption func(t *testing.T, r *rawBucket, key string)
 
 var assumptions = []map[string]assumption{
-	assumedOfWrites, assumedOfReads, assumedOfBatches, assumedOfTTLs, assumedOfConsumers,
+	writeAssumptions, readAssumptions, batchAssumptions, ttlAssumptions, consumerAssumptions,
 }
 
 func TestAssumeOfOneServer(t *testing.T) {
@@ -143,7 +144,7 @@ func TestAssumeOfOneServer(t *testing.T) {
 		for name, run := range list {
 			t.Run(name, func(t *testing.T) {
 				natstest.FakeTime(t, func(t *testing.T) {
-					r := newRaw(t, natstest.Start(t).URL(), 1)
+					r := newRawBucket(t, natstest.Start(t).URL(), 1)
 					r.firstWrite(t)
 					run(t, r, name)
 				})
@@ -154,14 +155,14 @@ func TestAssumeOfOneServer(t *testing.T) {
 
 // firstWrite waits until the stream takes writes. The first write that expects a sequence must run
 // alone, because it creates a map that nats-server 2.15.2 reads without a lock.
-func (r *raw) firstWrite(t *testing.T) {
+func (r *rawBucket) firstWrite(t *testing.T) {
 	natstest.Eventually(t, limit, "the stream takes writes", func() bool {
 		_, err := r.nc.RequestMsgWithContext(within(t), r.message("first", "1", expecting(0)...))
 		return err == nil
 	})
 }
 
-var assumedOfWrites = map[string]assumption{
+var writeAssumptions = map[string]assumption{
 	"StaleWriteIsAConflict":           staleWrite,
 	"OneOfManyWritersWins":            oneWins,
 	"CreateNeedsTheMarkersSequence":   overMarker,
@@ -170,8 +171,7 @@ var assumedOfWrites = map[string]assumption{
 	"LibraryMissesConflictsOfACreate": libraryMisses,
 }
 
-// FACTS 1.
-func staleWrite(t *testing.T, r *raw, key string) {
+func staleWrite(t *testing.T, r *rawBucket, key string) {
 	seq := r.mustPublish(t, key, "1")
 	for _, stale := range []uint64{0, seq - 1, seq + 1} {
 		_, err := r.publish(t, key, "2", expecting(stale)...)
@@ -184,7 +184,7 @@ func staleWrite(t *testing.T, r *raw, key string) {
 	}
 }
 
-func oneWins(t *testing.T, r *raw, key string) {
+func oneWins(t *testing.T, r *rawBucket, key string) {
 	last := uint64(0)
 	for range 10 {
 		var mu sync.Mutex
@@ -212,7 +212,7 @@ func oneWins(t *testing.T, r *raw, key string) {
 	}
 }
 
-func overMarker(t *testing.T, r *raw, key string) {
+func overMarker(t *testing.T, r *rawBucket, key string) {
 	kv := keyValue(t, r.nc, testBucket.Name)
 	r.mustPublish(t, key, "1")
 	for _, remove := range []func() error{
@@ -233,8 +233,9 @@ func overMarker(t *testing.T, r *raw, key string) {
 	}
 }
 
-// FACTS 1: a lost create over a marker is sometimes a bare 10164, which the library's errors do not match.
-func libraryMisses(t *testing.T, _ *raw, _ string) {
+// A create that loses a race over a delete marker sometimes fails with a bare error 10164, which
+// does not match the client library's ErrKeyExists.
+func libraryMisses(t *testing.T, _ *rawBucket, _ string) {
 	bare := &jetstream.APIError{Code: 400, ErrorCode: 10164}
 	if errors.Is(bare, jetstream.ErrKeyExists) {
 		t.Error("errors.Is(ErrKeyExists) knows 10164 now")
@@ -244,8 +245,9 @@ func libraryMisses(t *testing.T, _ *raw, _ string) {
 	}
 }
 
-// FACTS 8.
-func messageID(t *testing.T, r *raw, key string) {
+// A message id cannot replace an idempotency record: a repeated write behaves differently on one
+// server and on three.
+func messageID(t *testing.T, r *rawBucket, key string) {
 	headers := append(expecting(0), jetstream.MsgIDHeader, "id-"+key)
 	seq := r.mustPublish(t, key, "1", headers...)
 	again, err := r.publish(t, key, "1", headers...)
@@ -257,7 +259,7 @@ func messageID(t *testing.T, r *raw, key string) {
 	}
 }
 
-func markerHeaders(t *testing.T, r *raw, key string) {
+func markerHeaders(t *testing.T, r *rawBucket, key string) {
 	kv := keyValue(t, r.nc, testBucket.Name)
 	for want, remove := range map[string]func() error{
 		"DEL":   func() error { return kv.Delete(within(t), key) },

@@ -10,8 +10,8 @@ import (
 	"muster/runtime/natstest"
 )
 
-// FACTS 6.
-var assumedOfTTLs = map[string]assumption{
+// ttlAssumptions cover per-message TTLs.
+var ttlAssumptions = map[string]assumption{
 	"MessageWithATTLGoes":         ttlGoes,
 	"UpdateDropsTheTTL":           updateDrops,
 	"PublishWithATTLRenewsIt":     publishRenews,
@@ -22,7 +22,7 @@ var assumedOfTTLs = map[string]assumption{
 	"ExpiryUncoversWhatWasBefore": uncovers,
 }
 
-func (r *raw) waitGone(t *testing.T, key string) {
+func (r *rawBucket) waitGone(t *testing.T, key string) {
 	t.Helper()
 	natstest.Eventually(t, limit, key+" has expired", func() bool { return !r.has(t, key) })
 }
@@ -37,7 +37,7 @@ func failUnlessLate(t *testing.T, began time.Time, d time.Duration, failure any)
 	t.Fatal(failure)
 }
 
-func ttlGoes(t *testing.T, r *raw, key string) {
+func ttlGoes(t *testing.T, r *rawBucket, key string) {
 	began := time.Now()
 	r.mustPublish(t, key, "1", jetstream.MsgTTLHeader, "1s")
 	if !r.has(t, key) {
@@ -46,8 +46,8 @@ func ttlGoes(t *testing.T, r *raw, key string) {
 	r.waitGone(t, key)
 }
 
-// updateDrops compares with one that was made later and did expire.
-func updateDrops(t *testing.T, r *raw, key string) {
+// A KV update removes the TTL: the key outlives a key that was created later with the same TTL.
+func updateDrops(t *testing.T, r *rawBucket, key string) {
 	kv := keyValue(t, r.nc, testBucket.Name)
 	began := time.Now()
 	revision, err := kv.Create(within(t), key, []byte("1"), jetstream.KeyTTL(time.Second))
@@ -65,7 +65,7 @@ func updateDrops(t *testing.T, r *raw, key string) {
 	}
 }
 
-func publishRenews(t *testing.T, r *raw, key string) {
+func publishRenews(t *testing.T, r *rawBucket, key string) {
 	began := time.Now()
 	first := r.mustPublish(t, key, "1", jetstream.MsgTTLHeader, "1s")
 	r.settle(t)
@@ -80,7 +80,7 @@ func publishRenews(t *testing.T, r *raw, key string) {
 	r.waitGone(t, key)
 }
 
-func fraction(t *testing.T, r *raw, key string) {
+func fraction(t *testing.T, r *rawBucket, key string) {
 	began := time.Now()
 	r.mustPublish(t, key, "1", jetstream.MsgTTLHeader, "2900ms")
 	r.waitGone(t, key)
@@ -89,14 +89,14 @@ func fraction(t *testing.T, r *raw, key string) {
 	}
 }
 
-func shortTTL(t *testing.T, r *raw, key string) {
+func shortTTL(t *testing.T, r *rawBucket, key string) {
 	if _, err := r.publish(t, key, "1", jetstream.MsgTTLHeader, "500ms"); err == nil {
 		t.Error("half a second is taken now")
 	}
 }
 
-// nothingBehind: no marker is left where the bucket has no TTL for markers.
-func nothingBehind(t *testing.T, r *raw, key string) {
+// An expired message leaves no delete marker if the bucket has no marker TTL.
+func nothingBehind(t *testing.T, r *rawBucket, key string) {
 	seq, err := r.batch(t, r.message("_req."+key, "memo", append(expecting(0), jetstream.MsgTTLHeader, "1s")...), r.message(key, "1"))
 	if err != nil {
 		t.Fatal(err)
@@ -105,13 +105,14 @@ func nothingBehind(t *testing.T, r *raw, key string) {
 	if _, _, err := r.get(t, r.stream.CachedInfo().Config.Name, `{"next_by_subj":"`+r.subject("_req."+key)+`","seq":1}`); err == nil {
 		t.Error("something is left of the memo")
 	}
-	if last, err := r.batch(t, r.memo(key), r.message(key, "2", expecting(seq)...)); err != nil {
+	if last, err := r.batch(t, r.idempotencyRecord(key), r.message(key, "2", expecting(seq)...)); err != nil {
 		t.Errorf("the id cannot be used again: %d, %v", last, err)
 	}
 }
 
-// uncovers: with a history, what expires is the revision, not the key. So keys that expire need a history of 1.
-func uncovers(t *testing.T, r *raw, key string) {
+// A TTL expires one revision, not the key, and exposes the previous revision. Buckets with expiring
+// keys therefore need a history of 1.
+func uncovers(t *testing.T, r *rawBucket, key string) {
 	first := r.mustPublish(t, key, "1")
 	second := r.mustPublish(t, key, "2", append(expecting(first), jetstream.MsgTTLHeader, "1s")...)
 	natstest.Eventually(t, limit, "the second revision has expired", func() bool {
@@ -124,14 +125,14 @@ func uncovers(t *testing.T, r *raw, key string) {
 	}
 }
 
-func createdFromZero(t *testing.T, r *raw, key string) {
+func createdFromZero(t *testing.T, r *rawBucket, key string) {
 	r.mustPublish(t, key, "1", jetstream.MsgTTLHeader, "1s")
 	r.waitGone(t, key)
 	r.mustPublish(t, key, "2", expecting(0)...)
 }
 
-// markExpiry gives the bucket a TTL for markers.
-func (r *raw) markExpiry(t testing.TB, ttl time.Duration) {
+// markExpiry sets the bucket's TTL for delete markers.
+func (r *rawBucket) markExpiry(t testing.TB, ttl time.Duration) {
 	t.Helper()
 	config := r.stream.CachedInfo().Config
 	config.SubjectDeleteMarkerTTL = ttl
@@ -143,7 +144,7 @@ func (r *raw) markExpiry(t testing.TB, ttl time.Duration) {
 // With a TTL for markers an expiry leaves one: a purge, for those who watch.
 func TestAssumeExpiryMarker(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newRaw(t, natstest.Start(t).URL(), 1)
+		r := newRawBucket(t, natstest.Start(t).URL(), 1)
 		r.markExpiry(t, 2*time.Second)
 		watch, err := keyValue(t, r.nc, testBucket.Name).Watch(within(t), "key", jetstream.UpdatesOnly())
 		if err != nil {
@@ -175,7 +176,7 @@ func TestAssumeExpiryMarker(t *testing.T) {
 // A TTL for markers is also the least TTL of a message: a shorter one is raised to it, without a word.
 func TestAssumeMarkerTTLRaisesTTLs(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newRaw(t, natstest.Start(t).URL(), 1)
+		r := newRawBucket(t, natstest.Start(t).URL(), 1)
 		r.markExpiry(t, time.Minute)
 		r.mustPublish(t, "key", "1", jetstream.MsgTTLHeader, "1s")
 		_, header, err := r.get(t, r.stream.CachedInfo().Config.Name, `{"last_by_subj":"`+r.subject("key")+`"}`)

@@ -16,7 +16,8 @@ import (
 	"muster/wire"
 )
 
-// Rates of the store alone, without a service before it, and of a service without a store, on one server in this process: read them as ratios.
+// These benchmarks measure the store without a service, and a service without a store, on one
+// in-process server. Compare the results as ratios.
 //
 //	go test -run '^$' -bench . -cpu 2 ./runtime
 

@@ -18,43 +18,45 @@ import (
 	"muster/runtime/watch"
 )
 
-// Options are what a process on the bus chooses.
+// Options configure a [Bus], the process's connection to NATS.
 type Options struct {
-	Name     string // of the connection, as operators see it in `nats server report connections`
-	Dial     func(...nats.Option) (*nats.Conn, error)
-	Replicas int    // of buckets that are made here
-	Build    string // tells this program from other releases, in the characters of SemVer's build metadata; "" for nothing
+	Name     string                                   // connection name, shown by `nats server report connections`
+	Dial     func(...nats.Option) (*nats.Conn, error) // opens the connection; see [URL]
+	Replicas int                                      // JetStream replica count for the buckets that this process creates
+	Build    string                                   // optional SemVer build metadata that identifies this binary
 	Log      *slog.Logger
-	Tracer   spec.Tracer // nil: no spans are made
-	Version  string      // SemVer that all services of this program report; "" for each function's own, plus Build
+	Tracer   spec.Tracer // nil disables tracing
+	Version  string      // SemVer reported by all services; "" means each function's version plus Build
 
 	// MaxFileStore is the servers' max_file_store in bytes. If it is 0, it is measured on a
 	// standalone server and stays unknown on a cluster.
 	MaxFileStore int64
 }
 
-// Bus is one process's connection to NATS, with the buckets it uses. It is made before there is a server, and follows
-// servers, buckets and permissions as they come and go.
+// Bus is a process's connection to NATS, together with the buckets and streams that the process
+// uses and the functions (stateless services) that it serves. A Bus can be created before any
+// server is reachable. It adapts as servers, buckets and permissions appear and disappear.
 type Bus struct {
-	id      string // of this replica
-	account *kv.Account
-	link    *link.Link
-	build   string
-	version string
-	tracer  spec.Tracer
-	late    lateAnswers
+	id       string // random id of this replica (process)
+	account  *kv.Account
+	link     *link.Link
+	build    string
+	version  string
+	tracer   spec.Tracer
+	deferred deferredReplies // replies waiting for a reconnect
 
-	servedMu sync.Mutex
-	served   map[string]*Service // that take triggers, by function
-	durables []func()            // of workers: have them looked at
-	strays   sync.Once           // one function of a process looks for them
-	reports  sync.Once           // the first function of a replica starts its health reports
+	servedMu       sync.Mutex          // guards served and refreshers
+	served         map[string]*Service // by function name; only functions that accept triggers (queued requests)
+	refreshers     []func()            // each makes one worker recheck its JetStream consumer
+	unroutableOnce sync.Once           // picks the one function that scans for unroutable triggers
+	reportsOnce    sync.Once           // starts the replica's health reports with its first function
 }
 
-// Connect makes a Bus. It does not wait for the server and fails only on options that can never work.
+// Connect returns a Bus that connects in the background. It does not wait for a server, and fails
+// only if the options are invalid.
 func Connect(o Options) (*Bus, error) {
 	b := &Bus{id: nuid.Next(), build: o.Build, version: o.Version, tracer: o.Tracer, served: map[string]*Service{}}
-	l := link.New(o.Log, b.changed)
+	l := link.New(o.Log, b.connectionChanged)
 	b.link, b.account = l, kv.NewAccount(l, o.Replicas)
 	b.account.SetMaxFileStore(o.MaxFileStore)
 	if err := l.Dial(o.Name, o.Dial); err != nil {
@@ -63,7 +65,8 @@ func Connect(o Options) (*Bus, error) {
 	return b, nil
 }
 
-// Over makes a Bus of a connection that stays its owner's, for Follow and Ask alone.
+// Over wraps an existing connection, which the caller continues to own. The resulting Bus supports
+// only [Bus.Follow] and [Bus.Ask].
 func Over(nc *nats.Conn) (*Bus, error) {
 	l, err := link.Over(nc)
 	if err != nil {
@@ -72,98 +75,102 @@ func Over(nc *nats.Conn) (*Bus, error) {
 	return &Bus{link: l, account: kv.NewAccount(l, 0)}, nil
 }
 
-// Conn is the connection itself, for what package runtime does not wrap.
+// Conn returns the underlying NATS connection.
 func (b *Bus) Conn() *nats.Conn { return b.link.NC }
 
-// Link is another number whenever the link comes or goes, 0 before there was any.
+// Link returns a counter that increases on every connect and disconnect. It is 0 until the first
+// connect.
 func (b *Bus) Link() uint64 { return b.link.Changes.Load() }
 
-// MaxValue is the size of the largest record, reply or error: what the server takes, less room for headers.
+// MaxValue returns the size limit in bytes for a record, reply or error: the server's maximum
+// payload minus a reserve for headers.
 func (b *Bus) MaxValue() int { return b.link.MaxValue() }
 
-// Bucket follows a bucket and makes it if it is absent and may be made. The same bucket is returned every time.
+// Bucket returns the handle on a key-value bucket and starts monitoring the bucket. A missing
+// bucket is created if the spec and the user's permissions allow it. Repeated calls return the same
+// handle.
 func (b *Bus) Bucket(spec BucketSpec) *Bucket { return b.account.Bucket(spec) }
 
-// Stream follows a stream and makes it if it is absent and may be made. The same one is returned every time.
+// Stream is like [Bus.Bucket] for a JetStream stream.
 func (b *Bus) Stream(spec StreamSpec) *Stream { return b.account.Stream(spec) }
 
-// Close ends the connection after what was published has left, within the time ctx gives.
+// Close flushes published messages and closes the connection. It stops waiting when ctx is done.
 func (b *Bus) Close(ctx context.Context) error { return b.link.Close(ctx) }
 
-// Follow is [watch.Follow].
-func (b *Bus) Follow(ctx context.Context, bucket, key string, see func(Sight)) {
-	watch.Follow(ctx, b.link, bucket, key, see)
+// Follow watches one key until ctx is done. It calls observe with the current revision, after each
+// change, and when the key becomes unreadable. See [watch.Follow].
+func (b *Bus) Follow(ctx context.Context, bucket, key string, observe func(Sight)) {
+	watch.Follow(ctx, b.link, bucket, key, observe)
 }
 
-// FollowAll is [watch.All].
-func (b *Bus) FollowAll(ctx context.Context, bucket string, see func(store.Revision)) {
-	watch.All(ctx, b.link, bucket, see)
+// FollowAll calls observe with each new revision in a bucket until ctx is done. Revisions written
+// while disconnected may be missed. See [watch.All].
+func (b *Bus) FollowAll(ctx context.Context, bucket string, observe func(store.Revision)) {
+	watch.All(ctx, b.link, bucket, observe)
 }
 
-// Last is [watch.Last].
+// Last reads the latest revision of a key. See [watch.Last].
 func (b *Bus) Last(ctx context.Context, bucket, key string) (store.Revision, error) {
 	return watch.Last(ctx, b.link, bucket, key)
 }
 
-// Put is [link.Link.Put].
+// Put writes a key unconditionally, with an optional TTL. See [link.Link.Put].
 func (b *Bus) Put(ctx context.Context, bucket, key string, value []byte, ttl time.Duration) error {
 	return b.link.Put(ctx, bucket, key, value, ttl)
 }
 
-// PutAfter is [link.Link.PutAfter].
+// PutAfter is like [Bus.Put], but also reports whether the key had changed since revision *last,
+// and stores the new revision in *last. See [link.Link.PutAfter].
 func (b *Bus) PutAfter(ctx context.Context, bucket, key string, value []byte, ttl time.Duration, last *uint64) (overwritten bool, err error) {
 	return b.link.PutAfter(ctx, bucket, key, value, ttl, last)
 }
 
-// changed has everything looked at once the link has come or gone.
-func (b *Bus) changed(connected bool) {
+// connectionChanged is called on every connect and disconnect. It schedules a recheck of all
+// buckets, streams and consumers, and after a connect sends the deferred replies.
+func (b *Bus) connectionChanged(connected bool) {
 	b.account.Look()
 	b.servedMu.Lock()
 	for _, s := range b.served {
-		s.queue.Look()
+		s.triggers.Look()
 	}
-	for _, look := range b.durables {
-		look()
+	for _, refresh := range b.refreshers {
+		refresh()
 	}
 	b.servedMu.Unlock()
 	if connected {
-		b.sendLate()
+		b.sendDeferred()
 	}
 }
 
-// takes notes who takes the triggers of a function.
-func (b *Bus) takes(s *Service) {
+// register records s as the service that handles its function's triggers.
+func (b *Bus) register(s *Service) {
 	b.servedMu.Lock()
 	defer b.servedMu.Unlock()
 	b.served[s.fn.Name] = s
 }
 
-// service is who does; nil for nobody yet.
+// service returns the registered service of a function, or nil if there is none yet.
 func (b *Bus) service(function string) *Service {
 	b.servedMu.Lock()
 	defer b.servedMu.Unlock()
 	return b.served[function]
 }
 
-// looks notes how a durable is looked at.
-func (b *Bus) looks(look func()) {
-	b.servedMu.Lock()
-	defer b.servedMu.Unlock()
-	b.durables = append(b.durables, look)
-}
-
-// triggersOf checks that the triggers of a function are taken.
-func (b *Bus) triggersOf(function string) Check {
+// checkTriggers returns the readiness check for a function's trigger consumer.
+func (b *Bus) checkTriggers(function string) Check {
 	s := b.service(function)
 	if s == nil {
 		return Check{Name: "triggers " + function, Detail: "not served yet"}
 	}
-	return s.queue.Check()
+	return s.triggers.Check()
 }
 
-// Work runs a worker until ctx ends, and then gives back what it has in hand. It counts the steps that panic.
+// Work runs w, a reconcile loop over the records of a bucket, until ctx is done. It then returns
+// unfinished records to the queue for other replicas. Each step that panics increments panics.
 func (b *Bus) Work(ctx context.Context, w Worker, panics *atomic.Uint64) {
 	worker := queue.NewWorker(b.link, b.Bucket(w.Bucket), w, panics)
-	b.looks(worker.Durable.Look)
+	b.servedMu.Lock()
+	b.refreshers = append(b.refreshers, worker.Durable.Look)
+	b.servedMu.Unlock()
 	worker.Run(ctx)
 }

@@ -26,7 +26,7 @@ func TestStoreOnCluster(t *testing.T) {
 
 func TestStoreNoRoomOnCluster(t *testing.T) {
 	t.Parallel()
-	noRoom(t, newRaw(t, natstest.StartCluster(t, 3).Node(0).URL(), 3))
+	noRoom(t, newRawBucket(t, natstest.StartCluster(t, 3).Node(0).URL(), 3))
 }
 
 // stopAllBut leaves one member of a cluster of three without a majority.
@@ -44,9 +44,9 @@ func TestStoreQuorumGoes(t *testing.T) {
 	c := natstest.StartCluster(t, 3)
 	bucketOf(t, connect(t, c.Node(0).URL(), 3), testBucket)
 	leader := c.StreamLeader(wire.BucketStream(testBucket.Name))
-	l := newLine(t, leader.URL(), 3)
+	l := newProxiedBus(t, leader.URL(), 3)
 	update(t, l.store, "known", request("known", "before", "body"), add("a"))
-	l.afterLook(t)
+	l.awaitPoll(t)
 	stopAllBut(c, leader)
 	try := func() (store.Result[tally], error) {
 		return l.store.Update(within(t), "known", request("known", "while-away", "body"), add("a"))
@@ -107,7 +107,7 @@ func TestStoreDoesNotBelieveALeaderThatIsCutOff(t *testing.T) {
 
 func TestStoreBucketDeletedOnCluster(t *testing.T) {
 	t.Parallel()
-	l := newLine(t, natstest.StartCluster(t, 3).Node(0).URL(), 3)
+	l := newProxiedBus(t, natstest.StartCluster(t, 3).Node(0).URL(), 3)
 	bucketDeleted(t, l, func() {
 		natstest.Eventually(t, limit, "views and updates report the missing bucket", func() bool {
 			_, viewErr := l.store.View(within(t), "known")
@@ -124,10 +124,10 @@ func TestStoreBucketDeletedOnCluster(t *testing.T) {
 func TestMirrorOnAClusterWithoutItsLeader(t *testing.T) {
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
-	l := newLine(t, c.Node(0).URL(), 3)
+	l := newProxiedBus(t, c.Node(0).URL(), 3)
 	m := newMirror(t, l, false)
 	m.put(t, "key", "old")
-	m.sees(t, limit, "key", "old")
+	m.awaitValue(t, limit, "key", "old")
 	for c.StreamLeader(wire.BucketStream(testBucket.Name)) == c.Node(0) {
 		c.StepDown(wire.BucketStream(testBucket.Name))
 	}
@@ -138,27 +138,27 @@ func TestMirrorOnAClusterWithoutItsLeader(t *testing.T) {
 		_, err := m.kv.PutString(ctx, "key", "new")
 		return err == nil
 	})
-	m.sees(t, limit, "key", "new")
-	m.sure(t, limit)
+	m.awaitValue(t, limit, "key", "new")
+	m.awaitFresh(t, limit)
 }
 
 // A server that is alone keeps sending heartbeats of what it last knew. It is no sign that nothing has changed.
 func TestMirrorOnAServerThatIsAlone(t *testing.T) {
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
-	l := newLine(t, c.Node(0).URL(), 3)
+	l := newProxiedBus(t, c.Node(0).URL(), 3)
 	m := newMirror(t, l, false)
 	m.put(t, "key", "old")
-	m.sees(t, limit, "key", "old")
+	m.awaitValue(t, limit, "key", "old")
 	c.Node(1).Stop()
 	c.Node(2).Stop()
-	m.unsure(t, limit) // a leader that is left alone takes its time to notice
+	m.awaitStale(t, limit) // a leader that is left alone takes its time to notice
 	if got := text(m.Mirror, "key"); got != "old" {
 		t.Errorf("alone, it sees %q", got)
 	}
 	c.Node(1).Up()
 	c.Node(2).Up()
-	m.sure(t, 2*limit)
+	m.awaitFresh(t, 2*limit)
 }
 
 func TestStoreGoesOnAfterRestartsOfMembers(t *testing.T) {
@@ -179,7 +179,7 @@ func TestStoreGoesOnAfterRestartsOfMembers(t *testing.T) {
 
 func TestAssumeOfThreeServers(t *testing.T) {
 	t.Parallel()
-	r := newRaw(t, natstest.StartCluster(t, 3).Node(0).URL(), 3)
+	r := newRawBucket(t, natstest.StartCluster(t, 3).Node(0).URL(), 3)
 	r.firstWrite(t)
 	for _, list := range assumptions {
 		for name, run := range list {

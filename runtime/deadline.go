@@ -11,69 +11,75 @@ import (
 	"muster/runtime/sweep"
 )
 
-// sweepEvery is how precise deadlines are.
+// sweepEvery is the interval between deadline checks, and therefore the precision of deadlines.
 const sweepEvery = 5 * time.Millisecond
 
-// deadlines ends the contexts of the requests under way in time.
-type deadlines struct {
-	mu   sync.Mutex
-	head *deadline // all under way, in no order
-	last time.Time // none is later than this; zero while the process does not stop
-	over *sweep.Sweeper
+// deadlineTracker enforces the deadlines of a service's in-flight requests. One goroutine scans all
+// requests periodically, which is cheaper than a timer for each request.
+type deadlineTracker struct {
+	mu         sync.Mutex
+	head       *requestContext // unordered doubly linked list of in-flight requests
+	shutdownAt time.Time       // during shutdown, an upper bound on all deadlines; otherwise zero
+	sweeper    *sweep.Sweeper
 }
 
-// deadline is the context of one request. It ends at soft; at hard, its owner is told if it was not removed by then.
-type deadline struct {
+// requestContext is the [context.Context] of one request. The context ends at the soft deadline,
+// which leaves the handler time to return its own error. If the request is still tracked at the
+// hard deadline, its owner sends a timeout reply without waiting for the handler.
+//
+// Go's monotonic clock stops while the machine is suspended. Deadline checks therefore add the
+// suspended time, which [pulse.Slept] measures.
+type requestContext struct {
 	soft, hard time.Time
-	slept      time.Duration                 // of the machine, when they were set
-	done       atomic.Pointer[chan struct{}] // made when somebody asks for it
+	suspended  time.Duration                 // value of pulse.Slept when the deadlines were set
+	done       atomic.Pointer[chan struct{}] // allocated by the first call to Done
 	ended      atomic.Bool
-	cut        atomic.Bool            // it ended before soft, because the process stops
+	aborted    atomic.Bool            // ended early because the process is shutting down
 	stored     atomic.Bool            // a store has written a change for this request
-	after      atomic.Pointer[func()] // called when it ends
+	afterFunc  atomic.Pointer[func()] // called when the context ends
 	owner      interface {
-		late()
-		holds() bool // what it is for is still its matter
+		timeOut()    // replies with a timeout error
+		owned() bool // reports whether this replica is still responsible for the request
 	}
-	prev, next *deadline
+	prev, next *requestContext
 }
 
-func newDeadlines() *deadlines {
-	d := &deadlines{}
-	d.over = sweep.New(sweepEvery, &d.mu, d.sweep)
+func newDeadlineTracker() *deadlineTracker {
+	d := &deadlineTracker{}
+	d.sweeper = sweep.New(sweepEvery, &d.mu, d.sweep)
 	return d
 }
 
-// endBy has all requests under way end by then, whatever their callers allow.
-func (d *deadlines) endBy(last time.Time) {
+// endBy makes all current and future requests expire no later than t. It is called on shutdown.
+func (d *deadlineTracker) endBy(t time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.last = last
+	d.shutdownAt = t
 }
 
-// lastWord is how long after the last deadline of all a handler may take to come back.
-const lastWord = 500 * time.Millisecond
+// shutdownGrace is how long after shutdownAt a handler may take to return before it is timed out.
+const shutdownGrace = 500 * time.Millisecond
 
-func (d *deadlines) add(c *deadline) {
+func (d *deadlineTracker) add(c *requestContext) {
 	d.mu.Lock()
 	if c.next = d.head; c.next != nil {
 		c.next.prev = c
 	}
 	d.head = c
-	d.over.Begin()
+	d.sweeper.Begin()
 	d.mu.Unlock()
 }
 
-// remove forgets a request that is answered, and ends its context.
-func (d *deadlines) remove(c *deadline) {
+// remove stops tracking a finished request and ends its context.
+func (d *deadlineTracker) remove(c *requestContext) {
 	d.mu.Lock()
 	d.unlink(c)
 	d.mu.Unlock()
 	c.end()
 }
 
-// unlink takes c off the list; a second time it does nothing. d.mu is held.
-func (d *deadlines) unlink(c *deadline) {
+// unlink removes c from the list. It is idempotent. d.mu must be held.
+func (d *deadlineTracker) unlink(c *requestContext) {
 	switch {
 	case c.prev != nil:
 		c.prev.next = c.next
@@ -88,58 +94,62 @@ func (d *deadlines) unlink(c *deadline) {
 	c.prev, c.next = nil, nil
 }
 
-func (c *deadline) end() {
+// end cancels the context. It is idempotent.
+func (c *requestContext) end() {
 	if c.ended.CompareAndSwap(false, true) {
-		if done := c.done.Swap(&closed); done != nil {
+		if done := c.done.Swap(&closedChan); done != nil {
 			close(*done)
 		}
-		if f := c.after.Swap(nil); f != nil {
+		if f := c.afterFunc.Swap(nil); f != nil {
 			go (*f)()
 		}
 	}
 }
 
-// AfterFunc arranges for f to be called when the context ends, for one caller at a time; see [context.AfterFunc].
-func (c *deadline) AfterFunc(f func()) (stop func() bool) {
+// AfterFunc arranges for f to be called when the context ends; see [context.AfterFunc]. The context
+// has one slot for a callback. Further callbacks use the standard library's slower path.
+func (c *requestContext) AfterFunc(f func()) (stop func() bool) {
 	p := &f
-	if !c.after.CompareAndSwap(nil, p) {
-		return context.AfterFunc(struct{ context.Context }{c}, f) // the one place is taken
+	if !c.afterFunc.CompareAndSwap(nil, p) {
+		return context.AfterFunc(struct{ context.Context }{c}, f) // the wrapper hides this method
 	}
-	stop = func() bool { return c.after.CompareAndSwap(p, nil) }
+	stop = func() bool { return c.afterFunc.CompareAndSwap(p, nil) }
 	if c.ended.Load() && stop() {
 		go f()
 	}
 	return stop
 }
 
-// sweep ends the contexts whose time is up, and takes out those whose owners are to be told.
-func (d *deadlines) sweep(now time.Time) (late []func(), left bool) {
-	asleep := pulse.Slept(now)
-	cut := !d.last.IsZero() && now.After(d.last)
-	gone := cut && now.After(d.last.Add(lastWord))
+// sweep ends the contexts that are past their soft deadline and unlinks those past their hard
+// deadline. It is called with d.mu held. It returns the timeOut callbacks of the unlinked requests,
+// to be called without the lock, and whether any request is still tracked.
+func (d *deadlineTracker) sweep(now time.Time) (timeouts []func(), remaining bool) {
+	suspended := pulse.Slept(now)
+	abort := !d.shutdownAt.IsZero() && now.After(d.shutdownAt)
+	graceOver := abort && now.After(d.shutdownAt.Add(shutdownGrace))
 	for c := d.head; c != nil; {
 		next := c.next
-		if cut {
-			c.cut.Store(true)
+		if abort {
+			c.aborted.Store(true)
 		}
-		awake := now.Add(asleep - c.slept)
-		if cut || awake.After(c.soft) {
+		adjustedNow := now.Add(suspended - c.suspended)
+		if abort || adjustedNow.After(c.soft) {
 			c.end()
 		}
-		if gone || awake.After(c.hard) {
+		if graceOver || adjustedNow.After(c.hard) {
 			d.unlink(c)
-			late = append(late, c.owner.late)
+			timeouts = append(timeouts, c.owner.timeOut)
 		}
 		c = next
 	}
-	return late, d.head != nil
+	return timeouts, d.head != nil
 }
 
-// Deadline implements [context.Context], as do the following.
-func (c *deadline) Deadline() (time.Time, bool) { return c.soft, true }
+// Deadline returns the soft deadline.
+func (c *requestContext) Deadline() (time.Time, bool) { return c.soft, true }
 
-// Done is closed at the deadline, and once the request is answered.
-func (c *deadline) Done() <-chan struct{} {
+// Done returns a channel that is closed at the soft deadline or when the request finishes.
+func (c *requestContext) Done() <-chan struct{} {
 	if done := c.done.Load(); done != nil {
 		return *done
 	}
@@ -150,32 +160,38 @@ func (c *deadline) Done() <-chan struct{} {
 	return *c.done.Load()
 }
 
-// closed stands in for a channel that nobody asked for in time.
-var closed = func() chan struct{} { c := make(chan struct{}); close(c); return c }()
+// closedChan is returned by Done if the context ended before the first call to Done.
+var closedChan = func() chan struct{} { c := make(chan struct{}); close(c); return c }()
 
-// Err tells which of the two it was.
-func (c *deadline) Err() error {
+// Err returns nil until the context ends. It then returns DeadlineExceeded if the deadline has
+// passed or was shortened by a shutdown, and Canceled if the request finished in time.
+func (c *requestContext) Err() error {
 	switch {
 	case !c.ended.Load():
 		return nil
-	case c.cut.Load() || c.over(time.Now()):
+	case c.aborted.Load() || c.expired(time.Now()):
 		return context.DeadlineExceeded
 	}
 	return context.Canceled
 }
 
-// over tells whether its time is up, also where nobody has come round to end it: a process that was stopped goes on everywhere
-// at once.
-func (c *deadline) over(now time.Time) bool { return now.Add(pulse.Slept(now) - c.slept).After(c.soft) }
+// expired reports whether the soft deadline has passed, even if sweep has not ended the context
+// yet. When a paused process resumes, a handler may run before the next sweep.
+func (c *requestContext) expired(now time.Time) bool {
+	return now.Add(pulse.Slept(now) - c.suspended).After(c.soft)
+}
 
-// Awaited tells [store.Awaited] whether the caller still waits.
-func (c *deadline) Awaited() bool { return !c.ended.Load() && !c.over(time.Now()) && c.owner.holds() }
+// Awaited reports whether the request's result is still needed from this replica. Stores call it
+// through [store.Awaited] before each write.
+func (c *requestContext) Awaited() bool {
+	return !c.ended.Load() && !c.expired(time.Now()) && c.owner.owned()
+}
 
 // MarkStored is called by a store that has written a change under this context.
-func (c *deadline) MarkStored() { c.stored.Store(true) }
+func (c *requestContext) MarkStored() { c.stored.Store(true) }
 
-// Value returns the deadline itself for [store.AwaitedKey], and nothing else.
-func (c *deadline) Value(key any) any {
+// Value returns c for [store.AwaitedKey] and nil for any other key.
+func (c *requestContext) Value(key any) any {
 	if key == (store.AwaitedKey{}) {
 		return c
 	}

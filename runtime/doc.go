@@ -1,15 +1,20 @@
-// Package runtime is how a function lives on the bus. A [Function] is a value that declares its ops, their types and the
-// buckets it touches; [Bus.Serve] makes a NATS micro service of it, with admission, strict decoding, deadlines, error
-// replies, schemas and metrics. Functions know neither NATS nor each other.
+// Package runtime runs Muster's functions on NATS. A [Function] is a stateless service, described
+// by a value that declares its ops (operations), their request and reply types, and the key-value
+// buckets it uses. [Bus.Serve] turns a Function into a NATS micro service and adds admission
+// control, strict decoding, deadlines, error replies, schemas and metrics. Functions depend neither
+// on NATS nor on each other.
 //
-// Roles: a [Bus] is one process's connection, made before there is a server and following it; a [Bucket] is a KV bucket as
-// this process sees it, made if absent, never changed if different; package store keeps documents in it; [Service] serves
-// requests; [Bus.Follow] shows one key as it changes, for those at the edge.
+// Start with [Connect], which returns the process's [Bus], and then [Bus.Serve], which returns a
+// running [Service]. A [Bucket] is this process's handle on a key-value bucket. A missing bucket is
+// created, but an existing bucket is never reconfigured. [Store] keeps typed documents in a bucket.
+// Programs on managed machines use [Bus.Follow] to watch a single key.
 //
-// What always holds: every request with a reply subject gets one answer, before its deadline; a request that cannot be
-// served now is told so at once and with the reason, because nothing here waits for a connection; what a stranger sent
-// becomes neither a subject nor a label nor a line of the log before it was checked.
+// The package guarantees the following:
+//   - Every request with a reply subject gets exactly one reply before its deadline.
+//   - Requests never wait for a connection. A request that cannot be served fails immediately,
+//     with the reason.
+//   - Untrusted input is validated before it is used in a subject, a metric label or a log line.
 //
-// The gap: a process that is killed answers nothing; the caller asks again, with the same request id if it must not
-// happen twice.
+// A process that is killed cannot reply. The caller must then retry, with the same request id if
+// the request must not be applied twice.
 package runtime

@@ -11,96 +11,126 @@ import (
 	"muster/wire"
 )
 
-// exchange is one request, or trigger, and its one answer. The two differ in their ends only.
+// An exchange is one invocation of an op's handler, from the incoming message to its single
+// outcome. The message is either a request with a waiting caller or a trigger (an asynchronous
+// request from a work queue). Only the responder differs between the two.
 type exchange struct {
-	s        *Service
-	end      end
-	op       *Op
-	m        *opMetrics
-	in       spec.Inbound
-	deadline deadline
-	endSpan  func(*wire.Error) // nil without one
-	answered atomic.Bool
-	returned atomic.Bool
+	service   *Service
+	responder responder
+	op        *Op
+	metrics   *opMetrics
+	in        spec.Inbound
+	ctx       requestContext
+	endSpan   func(*wire.Error) // nil if tracing is disabled
+	replied   atomic.Bool       // the outcome was delivered, possibly as a timeout
+	returned  atomic.Bool       // the handler has produced its result
 }
 
-// serve answers a request, before its deadline whatever the handler does.
+// start serves the exchange, on the calling goroutine if possible.
+func (x *exchange) start() {
+	if x.runsInline() {
+		x.serve()
+		return
+	}
+	go x.serve()
+}
+
+// maxInlineBody is the size in bytes of the largest body that is decoded on the goroutine that
+// receives messages.
+const maxInlineBody = 4 << 10
+
+// runsInline reports whether the exchange is cheap enough to run on the goroutine that receives
+// messages. That requires a small body and a "hot" op, whose handler never blocks.
+func (x *exchange) runsInline() bool { return x.op.Hot() && len(x.in.Data) <= maxInlineBody }
+
+// serve runs the handler and converts a panic into an error. The outcome is delivered before the
+// caller's deadline even if the handler never returns.
 func (x *exchange) serve() {
 	if err := store.Try(x.handle); err != nil {
 		x.done(nil, err)
 	}
 }
 
+// handle parses the message, sets its deadlines and calls the handler, which passes its result to
+// x.done. It returns an error only if the handler was not called.
 func (x *exchange) handle() error {
 	in := &x.in
-	if err := in.Parse(x.s.path, x.op); err != nil {
+	if err := in.Parse(x.service.path, x.op); err != nil {
 		return err
 	}
+	// Both deadlines precede the caller's timeout, so that an error reply still arrives in time.
 	margin := min(max(in.Timeout/10, min(in.Timeout/2, 2*sweepEvery)), 200*time.Millisecond)
 	end := in.Arrived.Add(in.Timeout)
-	x.deadline.soft, x.deadline.hard, x.deadline.owner = end.Add(-margin), end.Add(-margin/4), x
-	x.deadline.slept = pulse.Slept(in.Arrived)
-	if x.s.fn.Acts(x.op) && x.deadline.over(time.Now()) {
+	x.ctx.soft, x.ctx.hard, x.ctx.owner = end.Add(-margin), end.Add(-margin/4), x
+	x.ctx.suspended = pulse.Slept(in.Arrived)
+	// Never start an op with side effects after the caller has timed out.
+	if x.service.fn.Acts(x.op) && x.ctx.expired(time.Now()) {
 		return errTooOld()
 	}
-	quick := x.op.Hot() && len(in.Data) <= hotBody // most of these have come back when handle returns
-	if !quick {
-		x.s.deadlines.add(&x.deadline)
+	// Most inline handlers finish before Handle returns, so track their deadline only if they do not.
+	inline := x.runsInline()
+	if !inline {
+		x.service.deadlines.add(&x.ctx)
 	}
-	x.op.Handle(&x.deadline, in, x.done)
-	if quick && !x.returned.Load() {
-		x.s.deadlines.add(&x.deadline)
-		if x.returned.Load() {
-			x.s.deadlines.remove(&x.deadline)
+	x.op.Handle(&x.ctx, in, x.done)
+	if inline && !x.returned.Load() {
+		x.service.deadlines.add(&x.ctx)
+		if x.returned.Load() { // done ran concurrently, possibly before the add
+			x.service.deadlines.remove(&x.ctx)
 		}
 	}
 	return nil
 }
 
-// errTooOld says that a request came when its caller had stopped waiting, as far as can be told. One whose caller waits after all, since
-// it was sent a moment after this process went on, is told to ask again.
+// errTooOld rejects a request whose caller has probably timed out. After a stall, the age of queued
+// requests is estimated pessimistically. A request sent just after the stall may therefore be
+// rejected too, so the error states that a retry is safe.
 func errTooOld() *wire.Error {
-	return wire.Errorf(wire.DeadlineExceeded, "this replica, or its server, stood still, and the request may be older than its time allows; this attempt changed nothing").
+	return wire.Errorf(wire.DeadlineExceeded, "this replica or its NATS server stalled, and the request may have expired while it was queued; this attempt changed nothing").
 		With("outcome", wire.NotApplied)
 }
 
-// done takes the handler's outcome. A handler that comes back twice, or panics after it did, is heard once.
+// done delivers the handler's result. Only the first call has an effect, in case a handler responds
+// twice or panics after responding. Every panic is counted.
 func (x *exchange) done(reply any, err error) {
-	x.m.panicked(err)
+	x.metrics.countPanic(err)
 	if !x.returned.CompareAndSwap(false, true) {
 		return
 	}
 	if err != nil {
 		x.fail(err)
 	} else {
-		x.end.succeed(x, reply)
+		x.responder.succeed(x, reply)
 	}
-	x.s.deadlines.remove(&x.deadline)
-	x.end.left(x)
+	x.service.deadlines.remove(&x.ctx)
+	x.responder.release(x)
 }
 
-// holds tells whether it is still in these hands.
-func (x *exchange) holds() bool { return x.end.holds() }
+// owned reports whether this replica is still responsible for the exchange. It becomes false when a
+// trigger may have been redelivered to another replica.
+func (x *exchange) owned() bool { return x.responder.owned() }
 
-// late answers for a handler that has not come back.
-func (x *exchange) late() {
-	if x.answered.Load() {
+// timeOut delivers a timeout error for a handler that has not returned by the hard deadline.
+func (x *exchange) timeOut() {
+	if x.replied.Load() {
 		return
 	}
-	e := wire.Errorf(wire.DeadlineExceeded, "not done in time; what is recorded stays").With("outcome", wire.Unknown)
+	e := wire.Errorf(wire.DeadlineExceeded, "the request timed out; changes that were already stored are not rolled back").With("outcome", wire.Unknown)
 	if !x.op.Changes {
-		e = wire.Errorf(wire.DeadlineExceeded, "no answer was found in time").With("outcome", wire.NotApplied)
+		e = wire.Errorf(wire.DeadlineExceeded, "the request timed out before a result was available").With("outcome", wire.NotApplied)
 	}
 	x.fail(e)
 }
 
+// fail delivers err as the outcome, unless an outcome was already delivered.
 func (x *exchange) fail(err error) {
-	if x.answered.Load() {
+	if x.replied.Load() {
 		return
 	}
 	e := x.requestOutcome(wire.AsError(err))
+	// If the handler rejected a field of the decoded body, add the field's position to the error.
 	if e.Code == wire.InvalidRequest && x.in.Read {
 		e = payload.Pointed(e, x.in.Data)
 	}
-	x.end.fail(x, e)
+	x.responder.fail(x, e)
 }

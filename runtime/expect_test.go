@@ -14,8 +14,8 @@ import (
 	"muster/wire"
 )
 
-// answer is what became of an update or a view.
-type answer struct {
+// storeResult is the result of an update or a view.
+type storeResult struct {
 	store.Result[tally]
 	err error
 }
@@ -38,9 +38,9 @@ func wantWithin(t testing.TB, began time.Time, d time.Duration, what string) {
 	}
 }
 
-// insist calls do. In real time, where a loaded machine can cause a retryable error, it retries
-// such errors. A write with an unknown outcome is retried only if it has a request id.
-func insist(from store.Origin, do func() error) error {
+// retryInRealTime calls do. In real time, where a loaded machine can cause a retryable error, it
+// retries such errors. A write with an unknown outcome is retried only if it has a request id.
+func retryInRealTime(from store.Origin, do func() error) error {
 	for end := time.Now().Add(limit); ; time.Sleep(10 * time.Millisecond) {
 		err := do()
 		if err == nil || inFakeTime() || time.Now().After(end) {
@@ -56,7 +56,7 @@ func insist(from store.Origin, do func() error) error {
 func update(t testing.TB, s *store.Store[tally], key string, from store.Origin, change store.Change[tally]) store.Result[tally] {
 	t.Helper()
 	var r store.Result[tally]
-	err := insist(from, func() (err error) {
+	err := retryInRealTime(from, func() (err error) {
 		r, err = s.Update(within(t), key, from, change)
 		return err
 	})
@@ -66,29 +66,30 @@ func update(t testing.TB, s *store.Store[tally], key string, from store.Origin, 
 	return r
 }
 
-// begin starts an update. It is in line, behind all begun before it, when begin returns.
-func begin(ctx context.Context, s *store.Store[tally], key string, from store.Origin, change store.Change[tally]) <-chan answer {
-	done := make(chan answer, 1)
-	s.UpdateThen(ctx, key, from, change, func(r store.Result[tally], err error) { done <- answer{r, err} })
+// begin starts an asynchronous update. When begin returns, the update is queued behind all earlier
+// ones.
+func begin(ctx context.Context, s *store.Store[tally], key string, from store.Origin, change store.Change[tally]) <-chan storeResult {
+	done := make(chan storeResult, 1)
+	s.UpdateThen(ctx, key, from, change, func(r store.Result[tally], err error) { done <- storeResult{r, err} })
 	return done
 }
 
-// outcome waits for what was begun.
-func outcome(t testing.TB, done <-chan answer) answer {
+// outcome waits for the result of an update that begin started.
+func outcome(t testing.TB, done <-chan storeResult) storeResult {
 	t.Helper()
 	select {
 	case a := <-done:
 		return a
 	case <-time.After(limit):
 		t.Fatalf("no outcome within %v", limit)
-		return answer{}
+		return storeResult{}
 	}
 }
 
 func view(t testing.TB, s *store.Store[tally], key string) store.Result[tally] {
 	t.Helper()
 	var r store.Result[tally]
-	err := insist(store.Origin{}, func() (err error) {
+	err := retryInRealTime(store.Origin{}, func() (err error) {
 		r, err = s.View(within(t), key)
 		return err
 	})
@@ -98,7 +99,7 @@ func view(t testing.TB, s *store.Store[tally], key string) store.Result[tally] {
 	return r
 }
 
-// wantChanged checks that a result is of a change, and returns its revision.
+// wantChanged checks that r reports a change that produced want, and returns its revision.
 func wantChanged(t testing.TB, r store.Result[tally], want tally) uint64 {
 	t.Helper()
 	if !r.Changed || r.Revision == 0 {
@@ -115,7 +116,7 @@ func wantDoc(t testing.TB, r store.Result[tally], want tally) {
 	}
 }
 
-// wantSame checks that a retry was given the first outcome.
+// wantSame checks that a retry returned the same result as the first attempt.
 func wantSame(t testing.TB, what string, first, got store.Result[tally]) {
 	t.Helper()
 	if got.Revision != first.Revision || got.Changed != first.Changed || got.Partial {
@@ -127,7 +128,7 @@ func wantSame(t testing.TB, what string, first, got store.Result[tally]) {
 	}
 }
 
-// wantError checks an error's code and details, given as name and value in turn.
+// wantError checks an error's code and details. details holds alternating names and values.
 func wantError(t testing.TB, err error, code wire.Code, details ...any) {
 	t.Helper()
 	e, ok := errors.AsType[*wire.Error](err)
@@ -142,7 +143,7 @@ func wantError(t testing.TB, err error, code wire.Code, details ...any) {
 	}
 }
 
-// wantWrites checks how many revisions a key gained since it had before of them.
+// wantWrites checks that key has gained want revisions, given that it had before revisions.
 func wantWrites(t testing.TB, log store.Log, key string, before, want int) {
 	t.Helper()
 	if got := len(history(t, log, key)) - before; got != want {
@@ -150,7 +151,8 @@ func wantWrites(t testing.TB, log store.Log, key string, before, want int) {
 	}
 }
 
-// wantChain checks that every revision names the one before it, and counts the changes they carry.
+// wantChain checks that every revision refers to its predecessor, and returns the total number of
+// changes in the revisions.
 func wantChain(t testing.TB, revs []store.Revision) (changes int) {
 	t.Helper()
 	for i, r := range revs {

@@ -16,28 +16,29 @@ import (
 	"muster/wire"
 )
 
-// follower keeps what was seen of a key.
+// follower records the observations of a watched key.
 type follower struct {
-	mu     sync.Mutex
-	sights []runtime.Sight
-	stop   context.CancelFunc
-	ended  chan struct{}
+	mu           sync.Mutex
+	observations []runtime.Sight
+	stop         context.CancelFunc
+	ended        chan struct{}
 }
 
-// follow follows key on a bus of its own until the test ends. held, if not nil, holds up every sight.
-func follow(t *testing.T, bus *runtime.Bus, key string, held func()) *follower {
+// follow watches key until the test ends. If beforeRecord is not nil, it is called before each
+// observation is recorded and may block.
+func follow(t *testing.T, bus *runtime.Bus, key string, beforeRecord func()) *follower {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	f := &follower{stop: cancel, ended: make(chan struct{})}
 	go func() {
 		defer close(f.ended)
 		bus.Follow(ctx, testBucket.Name, key, func(s runtime.Sight) {
-			if held != nil {
-				held()
+			if beforeRecord != nil {
+				beforeRecord()
 			}
 			f.mu.Lock()
 			defer f.mu.Unlock()
-			f.sights = append(f.sights, s)
+			f.observations = append(f.observations, s)
 		})
 	}()
 	t.Cleanup(f.end)
@@ -52,7 +53,7 @@ func (f *follower) end() {
 func (f *follower) all() []runtime.Sight {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return append([]runtime.Sight(nil), f.sights...)
+	return append([]runtime.Sight(nil), f.observations...)
 }
 
 func (f *follower) last() (s runtime.Sight, seen bool) {
@@ -63,8 +64,8 @@ func (f *follower) last() (s runtime.Sight, seen bool) {
 	return all[len(all)-1], true
 }
 
-// sees waits until the last sight is of a value; "" for a key that holds nothing.
-func (f *follower) sees(t *testing.T, limit time.Duration, value string) store.Revision {
+// awaitValue waits until the latest observation has the given value. "" means an absent key.
+func (f *follower) awaitValue(t *testing.T, limit time.Duration, value string) store.Revision {
 	t.Helper()
 	natstest.Eventually(t, limit, fmt.Sprintf("the follower sees %q", value), func() bool {
 		s, seen := f.last()
@@ -74,7 +75,7 @@ func (f *follower) sees(t *testing.T, limit time.Duration, value string) store.R
 	return s.Revision
 }
 
-func (f *follower) wasBlind() bool {
+func (f *follower) wasDisconnected() bool {
 	for _, s := range f.all() {
 		if s.Blind != nil {
 			return true
@@ -83,17 +84,18 @@ func (f *follower) wasBlind() bool {
 	return false
 }
 
-// followed is a bucket with an operator beside the follower.
-type followed struct {
+// followFixture is a server with the test bucket, a bus to watch it, and a direct connection to
+// modify it.
+type followFixture struct {
 	node *natstest.Node
 	bus  *runtime.Bus
 	nc   *nats.Conn
 	kv   jetstream.KeyValue
 }
 
-func newFollowed(t *testing.T) *followed {
+func newFollowFixture(t *testing.T) *followFixture {
 	t.Helper()
-	f := &followed{node: natstest.Start(t)}
+	f := &followFixture{node: natstest.Start(t)}
 	f.bus = connect(t, f.node.URL(), 1)
 	bucketOf(t, f.bus, testBucket)
 	f.nc = natstest.Connect(t, f.node.URL())
@@ -101,10 +103,10 @@ func newFollowed(t *testing.T) *followed {
 	return f
 }
 
-func (f *followed) put(t *testing.T, key, value string) uint64 {
+func (f *followFixture) put(t *testing.T, key, value string) uint64 {
 	t.Helper()
 	var revision uint64
-	natstest.Eventually(t, limit, "put "+key, func() bool { // after a restart the first may fail
+	natstest.Eventually(t, limit, "put "+key, func() bool { // the first put after a restart may fail
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		var err error
@@ -116,11 +118,11 @@ func (f *followed) put(t *testing.T, key, value string) uint64 {
 
 func TestFollowSeesThePresentFirst(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		b := newFollowed(t)
+		b := newFollowFixture(t)
 		b.put(t, "key", "1")
 		revision := b.put(t, "key", "2")
 		f := follow(t, b.bus, "key", nil)
-		r := f.sees(t, limit, "2")
+		r := f.awaitValue(t, limit, "2")
 		if all := f.all(); len(all) != 1 || r.Revision != revision || r.Key != "key" || r.Time.IsZero() {
 			t.Errorf("saw %+v, want revision %d alone", all, revision)
 		}
@@ -129,9 +131,9 @@ func TestFollowSeesThePresentFirst(t *testing.T) {
 
 func TestFollowSeesAbsenceAndChanges(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		b := newFollowed(t)
+		b := newFollowFixture(t)
 		f := follow(t, b.bus, "key", nil)
-		if r := f.sees(t, limit, ""); r.Revision != 0 {
+		if r := f.awaitValue(t, limit, ""); r.Revision != 0 {
 			t.Errorf("a key never stored is seen at revision %d", r.Revision)
 		}
 		b.put(t, "another", "x")
@@ -142,17 +144,17 @@ func TestFollowSeesAbsenceAndChanges(t *testing.T) {
 			func() error { return b.kv.Purge(within(t), "key") },
 		} {
 			revision := b.put(t, "key", fmt.Sprint(i))
-			if r := f.sees(t, limit, fmt.Sprint(i)); r.Revision != revision {
+			if r := f.awaitValue(t, limit, fmt.Sprint(i)); r.Revision != revision {
 				t.Errorf("seen at revision %d, stored at %d", r.Revision, revision)
 			}
 			if err := remove(); err != nil {
 				t.Fatal(err)
 			}
-			if r := f.sees(t, limit, ""); !r.Marker || r.Revision <= revision {
+			if r := f.awaitValue(t, limit, ""); !r.Marker || r.Revision <= revision {
 				t.Errorf("the removal is seen as %+v", r)
 			}
 		}
-		if all := f.all(); len(all) != 5 || f.wasBlind() {
+		if all := f.all(); len(all) != 5 || f.wasDisconnected() {
 			t.Errorf("saw %+v, want nothing, a value, nothing, a value, nothing", all)
 		}
 	})
@@ -161,37 +163,37 @@ func TestFollowSeesAbsenceAndChanges(t *testing.T) {
 // A restart is seen by no watcher for about 20 s. The follower is, in 5 s.
 func TestFollowAfterAServerRestart(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		b := newFollowed(t)
+		b := newFollowFixture(t)
 		b.put(t, "key", "1")
 		f := follow(t, b.bus, "key", nil)
-		f.sees(t, limit, "1")
+		f.awaitValue(t, limit, "1")
 		b.node.Restart()
 		b.put(t, "key", "2")
-		f.sees(t, 5*time.Second, "2")
+		f.awaitValue(t, 5*time.Second, "2")
 		b.put(t, "key", "3")
-		f.sees(t, 5*time.Second, "3")
+		f.awaitValue(t, 5*time.Second, "3")
 	})
 }
 
 // A bucket that was deleted and made anew is followed again within 30 s.
 func TestFollowABucketMadeAnew(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		b := newFollowed(t)
+		b := newFollowFixture(t)
 		b.put(t, "key", "1")
 		f := follow(t, b.bus, "key", nil)
-		f.sees(t, limit, "1")
-		b.remake(t)
+		f.awaitValue(t, limit, "1")
+		b.recreate(t)
 		if revision := b.put(t, "key", "2"); revision != 1 {
 			t.Fatalf("the new bucket begins at %d", revision)
 		}
-		f.sees(t, 30*time.Second, "2")
+		f.awaitValue(t, 30*time.Second, "2")
 		b.put(t, "key", "3")
-		f.sees(t, 5*time.Second, "3")
+		f.awaitValue(t, 5*time.Second, "3")
 	})
 }
 
-// remake deletes the bucket and makes it again.
-func (f *followed) remake(t *testing.T) {
+// recreate deletes the bucket and creates it again.
+func (f *followFixture) recreate(t *testing.T) {
 	t.Helper()
 	js := jetStream(t, f.nc)
 	s, err := js.Stream(within(t), wire.BucketStream(testBucket.Name))
@@ -207,28 +209,28 @@ func (f *followed) remake(t *testing.T) {
 // The bucket is made anew while the follower is away, and its revision is the one last seen, of another bucket.
 func TestFollowABucketMadeAnewBehindItsBack(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		b := newFollowed(t)
+		b := newFollowFixture(t)
 		proxy := natstest.StartProxy(t, b.node.URL())
 		bus := connect(t, proxy.URL(), 1)
 		natstest.Eventually(t, limit, "connected", bus.Conn().IsConnected)
 		revision := b.put(t, "key", "1")
 		f := follow(t, bus, "key", nil)
-		f.sees(t, limit, "1")
+		f.awaitValue(t, limit, "1")
 		proxy.Cut()
 		natstest.Eventually(t, limit, "the connection is gone", func() bool { return !bus.Conn().IsConnected() })
-		b.remake(t)
+		b.recreate(t)
 		if again := b.put(t, "key", "2"); again != revision {
 			t.Fatalf("the new bucket begins at %d", again)
 		}
 		proxy.Heal()
-		f.sees(t, 5*time.Second, "2")
+		f.awaitValue(t, 5*time.Second, "2")
 	})
 }
 
 // What is stored while the follower looks is new, whatever the clock of the server shows that its consumer runs on.
 func TestFollowKnowsWhatIsNew(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		b := newFollowed(t)
+		b := newFollowFixture(t)
 		proxy := natstest.StartProxy(t, b.node.URL())
 		wrongClock(proxy)
 		f := follow(t, connect(t, proxy.URL(), 1), "key", nil)
@@ -236,7 +238,7 @@ func TestFollowKnowsWhatIsNew(t *testing.T) {
 		natstest.Eventually(t, limit, "it is known to be new", func() bool {
 			n++
 			b.put(t, "key", fmt.Sprint(n))
-			f.sees(t, limit, fmt.Sprint(n))
+			f.awaitValue(t, limit, fmt.Sprint(n))
 			s, _ := f.last()
 			return time.Since(s.Stored) < soon
 		})
@@ -249,10 +251,10 @@ func TestFollowSaysThatItIsBlind(t *testing.T) {
 		node := natstest.Reserve(t)
 		bus := connect(t, node.URL(), 1)
 		f := follow(t, bus, "key", nil)
-		natstest.Eventually(t, limit, "the follower says that it is blind", f.wasBlind)
+		natstest.Eventually(t, limit, "the follower says that it is blind", f.wasDisconnected)
 		node.Up()
 		bucketOf(t, bus, testBucket)
-		f.sees(t, limit, "")
+		f.awaitValue(t, limit, "")
 		if all := f.all(); len(all) != 2 {
 			t.Errorf("saw %+v, want blindness and then absence", all)
 		}
@@ -262,9 +264,9 @@ func TestFollowSaysThatItIsBlind(t *testing.T) {
 // A callback that blocks for a while still sees the last revision afterwards.
 func TestFollowASlowReader(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		b := newFollowed(t)
+		b := newFollowFixture(t)
 		b.put(t, "key", "0")
-		held := newStop()
+		held := newBreakpoint()
 		f := follow(t, b.bus, "key", held.wait)
 		held.await(t)
 		for i := range 500 {
@@ -279,13 +281,13 @@ func TestFollowASlowReader(t *testing.T) {
 			t.Fatal(err)
 		}
 		held.open()
-		f.sees(t, 5*time.Second, "499")
+		f.awaitValue(t, 5*time.Second, "499")
 	})
 }
 
 func TestFollowLeavesNoConsumers(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		b := newFollowed(t)
+		b := newFollowFixture(t)
 		b.put(t, "key", "1")
 		stream, err := jetStream(t, b.nc).Stream(within(t), wire.BucketStream(testBucket.Name))
 		if err != nil {
@@ -301,7 +303,7 @@ func TestFollowLeavesNoConsumers(t *testing.T) {
 		var all []*follower
 		for range 5 {
 			f := follow(t, b.bus, "key", nil)
-			f.sees(t, limit, "1")
+			f.awaitValue(t, limit, "1")
 			all = append(all, f)
 		}
 		if n := consumers(); n != len(all) {

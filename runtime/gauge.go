@@ -7,29 +7,31 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// countLimit is how long a scrape waits for a count.
-const countLimit = 3 * time.Second
+// scrapeTimeout is how long a Prometheus scrape waits for a gauge's value to be computed.
+const scrapeTimeout = 3 * time.Second
 
-// counted is a gauge as Prometheus collects it.
-type counted struct {
+// gaugeCollector exports a [Gauge] to Prometheus, with one series for each label value. It calls
+// the gauge's Count function on every scrape. If Count fails, the series are omitted, not reported
+// as 0.
+type gaugeCollector struct {
 	Gauge
 	desc *prometheus.Desc
 }
 
-func newCounted(g Gauge) counted {
-	return counted{g, prometheus.NewDesc(g.Name, g.Help, []string{g.Label}, nil)}
+func newGaugeCollector(g Gauge) gaugeCollector {
+	return gaugeCollector{g, prometheus.NewDesc(g.Name, g.Help, []string{g.Label}, nil)}
 }
 
-func (c counted) Describe(to chan<- *prometheus.Desc) { to <- c.desc }
+func (c gaugeCollector) Describe(ch chan<- *prometheus.Desc) { ch <- c.desc }
 
-func (c counted) Collect(to chan<- prometheus.Metric) {
-	ctx, cancel := context.WithTimeout(context.Background(), countLimit)
+func (c gaugeCollector) Collect(ch chan<- prometheus.Metric) {
+	ctx, cancel := context.WithTimeout(context.Background(), scrapeTimeout)
 	defer cancel()
-	n, err := c.Count(ctx)
+	counts, err := c.Count(ctx)
 	if err != nil {
 		return
 	}
 	for _, value := range c.Values {
-		to <- prometheus.MustNewConstMetric(c.desc, prometheus.GaugeValue, float64(n[value]), value)
+		ch <- prometheus.MustNewConstMetric(c.desc, prometheus.GaugeValue, float64(counts[value]), value)
 	}
 }

@@ -16,7 +16,9 @@ import (
 	"muster/wire"
 )
 
-// Checks tells whether this process can serve the functions, and what stands against it.
+// Checks runs the readiness checks behind /readyz for the functions (stateless services) in fns.
+// The process is ready if every check is OK. A resource that several functions share is listed
+// once.
 func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 	checks := []Check{{Name: "nats", OK: b.link.NC.IsConnected()}}
 	if !checks[0].OK {
@@ -26,7 +28,7 @@ func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 		}
 	}
 	if checks[0].OK && len(fns) > 0 {
-		checks = append(checks, b.permitted(ctx, fns))
+		checks = append(checks, b.checkPermissions(ctx, fns))
 	}
 	seen := map[string]bool{}
 	add := func(c Check) {
@@ -36,39 +38,44 @@ func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 		}
 	}
 	for _, fn := range fns {
-		barred := func(use Use) bool { return (fn.Added || use.Added) && b.Bucket(use.Bucket).Barred() }
+		// A function or bucket marked Added is optional: a NATS user created for an older release
+		// may lack permission for it. That must not make the process unready.
+		optionalAndDenied := func(use Use) bool { return (fn.Added || use.Added) && b.Bucket(use.Bucket).Barred() }
 		for _, use := range fn.Buckets {
 			c := b.Bucket(use.Bucket).Check()
-			c.OK = c.OK || barred(use)
+			c.OK = c.OK || optionalAndDenied(use)
 			add(c)
 		}
-		if fn.Added && len(fns) > 1 && slices.ContainsFunc(fn.Buckets, barred) {
-			continue // the others serve without it
+		if fn.Added && len(fns) > 1 && slices.ContainsFunc(fn.Buckets, optionalAndDenied) {
+			continue // the process can still serve its other functions
 		}
 		for _, spec := range fn.Streams() {
 			add(b.Stream(spec).Check())
 		}
 		for _, use := range fn.Buckets {
+			// Writes to some buckets become events. Check that the events stream sources those
+			// buckets.
 			if use.Eventful() {
 				add(b.Stream(Events).Followed(use.Bucket))
 			}
 		}
 		if fn.Triggerable() {
-			add(b.triggersOf(fn.Name))
-			checks = append(checks, b.olderOf(fn.Name)...)
+			add(b.checkTriggers(fn.Name))
+			checks = append(checks, b.checkOlder(fn.Name)...)
 		}
 		if fn.Ready != nil {
 			checks = append(checks, fn.Ready()...)
 		}
 		if fn.ChecksCapture() {
-			checks = append(checks, b.captured(ctx, fn))
+			checks = append(checks, b.checkCapture(ctx, fn))
 		}
 	}
 	return checks
 }
 
-// captured checks that no stream takes the requests of a function: it would answer them with its own acknowledgements.
-func (b *Bus) captured(ctx context.Context, fn Function) Check {
+// checkCapture checks that no JetStream stream captures the request subjects of fn or of the
+// functions that fn calls. Such a stream would reply to requests with its own publish acks.
+func (b *Bus) checkCapture(ctx context.Context, fn Function) Check {
 	c := Check{Name: "requests " + fn.Name, OK: true}
 	if !b.link.NC.IsConnected() {
 		return c
@@ -76,27 +83,28 @@ func (b *Bus) captured(ctx context.Context, fn Function) Check {
 	ctx, cancel := context.WithTimeout(ctx, b.link.Timeout())
 	defer cancel()
 	subjects := []string{wire.FunctionSubjects(fn.Path())}
-	for _, ask := range fn.Asks {
-		if s := wire.FunctionSubjects(ask.Function); !slices.Contains(subjects, s) {
+	for _, call := range fn.Asks {
+		if s := wire.FunctionSubjects(call.Function); !slices.Contains(subjects, s) {
 			subjects = append(subjects, s)
 		}
 	}
-	taken, err := b.link.Captures(ctx, subjects)
+	problem, err := b.link.Captures(ctx, subjects)
 	if err != nil {
-		c.Detail = "cannot ask JetStream which streams take them: " + err.Error()
+		c.Detail = "cannot list the streams that capture these requests: " + err.Error()
 		return c
 	}
-	c.OK, c.Detail = taken == "", taken
+	c.OK, c.Detail = problem == "", problem
 	return c
 }
 
-// HTTP serves /livez, /readyz and /metrics.
+// HTTP is the server for the /livez, /readyz and /metrics endpoints.
 type HTTP struct {
-	Addr   string // as it was bound
+	Addr   string // the address that was bound, with the actual port
 	server *http.Server
 }
 
-// ListenHTTP binds addr and serves in the background until Close.
+// ListenHTTP binds addr and serves in the background until Close is called. ready supplies the
+// checks for /readyz.
 func ListenHTTP(addr string, reg *prometheus.Registry, ready func(context.Context) []Check) (*HTTP, error) {
 	l, err := network.Listen(addr)
 	if err != nil {
@@ -105,17 +113,17 @@ func ListenHTTP(addr string, reg *prometheus.Registry, ready func(context.Contex
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) { writeChecks(w, ready(r.Context())) })
-	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.Gatherers{reg, readiness(ready)}, promhttp.HandlerOpts{Registry: reg}))
+	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.Gatherers{reg, readinessGauge(ready)}, promhttp.HandlerOpts{Registry: reg}))
 	h := &HTTP{Addr: l.Addr().String(), server: &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second}}
-	go h.server.Serve(l) //nolint:errcheck // returns http.ErrServerClosed when closed, and nothing else can be done
+	go h.server.Serve(l) //nolint:errcheck // always fails after Close; other errors cannot be handled
 	return h, nil
 }
 
-// readiness is /readyz as a gauge.
-func readiness(ready func(context.Context) []Check) prometheus.Gatherer {
+// readinessGauge exports the result of /readyz as the muster_ready metric.
+func readinessGauge(ready func(context.Context) []Check) prometheus.Gatherer {
 	reg := prometheus.NewRegistry()
-	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "muster_ready", Help: "1 while /readyz answers 200, else 0."}, func() float64 {
-		ctx, cancel := context.WithTimeout(context.Background(), countLimit)
+	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "muster_ready", Help: "1 if /readyz returns 200, otherwise 0."}, func() float64 {
+		ctx, cancel := context.WithTimeout(context.Background(), scrapeTimeout)
 		defer cancel()
 		if slices.ContainsFunc(ready(ctx), func(c Check) bool { return !c.OK }) {
 			return 0
@@ -125,10 +133,11 @@ func readiness(ready func(context.Context) []Check) prometheus.Gatherer {
 	return reg
 }
 
-// Close ends it at once: nobody's change hangs on a scrape.
+// Close stops the server immediately. The endpoints are read-only, so there is nothing to drain.
 func (h *HTTP) Close() error { return h.server.Close() }
 
-// writeChecks writes the checks as one JSON object, a line per check.
+// writeChecks writes the checks as one JSON object, with one line per check. The status is 503 if
+// any check failed.
 func writeChecks(w http.ResponseWriter, checks []Check) {
 	ready := true
 	var lines bytes.Buffer

@@ -12,22 +12,24 @@ import (
 	"muster/wire"
 )
 
-// latencyBuckets are the upper bounds in seconds of the classic histogram. It is of the whole function: one of each op
-// would be most of what a replica has to tell. A scraper that takes native histograms sees finer ones.
+// latencyBuckets are the upper bounds, in seconds, of the classic latency histogram. There is one
+// histogram for each function (service), because one for each op (operation) would dominate the
+// size of a scrape. A scraper that supports native histograms gets finer buckets.
 var latencyBuckets = []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5}
 
-// opMetrics counts one op's requests, for Prometheus and for the STATS of the micro service alike.
+// opMetrics holds the request counters of one op. They feed both Prometheus and the STATS endpoint
+// of the NATS micro service.
 type opMetrics struct {
 	requests atomic.Uint64
-	noReply  atomic.Uint64
+	noReply  atomic.Uint64 // messages dropped for lack of a valid reply subject
 	panics   atomic.Uint64
-	nanos    atomic.Int64
+	nanos    atomic.Int64 // sum of all request latencies
 	inflight atomic.Int64
-	errors   map[wire.Code]*atomic.Uint64 // one for every code the op can give; the map is not changed
-	seconds  prometheus.Observer
+	errors   map[wire.Code]*atomic.Uint64 // one counter per code that the op declares; the map is read-only
+	seconds  prometheus.Observer          // the latency histogram, shared by the function's ops
 }
 
-// opStats is the data of an endpoint in the STATS of the micro service.
+// opStats is the custom data of one endpoint in the micro service's STATS reply.
 type opStats struct {
 	Requests   uint64               `json:"requests"`
 	Errors     map[wire.Code]uint64 `json:"errors"`
@@ -50,8 +52,9 @@ func (m *opMetrics) stats() opStats {
 	return s
 }
 
-// failed counts an error. A code that the op did not declare counts as Internal: labels come from closed sets.
-func (m *opMetrics) failed(code wire.Code) {
+// countError counts an error reply. A code that the op did not declare is counted as Internal,
+// which keeps the set of label values fixed.
+func (m *opMetrics) countError(code wire.Code) {
 	n := m.errors[code]
 	if n == nil {
 		n = m.errors[wire.Internal]
@@ -59,16 +62,17 @@ func (m *opMetrics) failed(code wire.Code) {
 	n.Add(1)
 }
 
-const panicsHelp = "Handlers that panicked; each was answered with Internal. Of workers, steps that did and are tried again."
+const panicsHelp = "Panics in request handlers, which reply with Internal, and in worker steps, which are retried."
 
-// panicked counts an error that is a panic.
-func (m *opMetrics) panicked(err error) {
+// countPanic increments the panic counter if err wraps a recovered panic.
+func (m *opMetrics) countPanic(err error) {
 	if _, ok := errors.AsType[*store.Panic](err); ok {
 		m.panics.Add(1)
 	}
 }
 
-// newMetrics makes the metrics of a function's ops. Every series exists from the start.
+// newMetrics registers a function's metrics and returns them keyed by op name, or by consumer name
+// for background workers. Every series is exported from the start, with value 0.
 func newMetrics(reg prometheus.Registerer, fn Function) map[string]*opMetrics {
 	seconds := prometheus.NewHistogram(prometheus.HistogramOpts{
 		Name: "muster_request_duration_seconds", Help: "Time from a request's arrival to its reply.",
@@ -77,16 +81,16 @@ func newMetrics(reg prometheus.Registerer, fn Function) map[string]*opMetrics {
 	})
 	reg.MustRegister(seconds)
 	for _, g := range fn.Gauges {
-		reg.MustRegister(newCounted(g))
+		reg.MustRegister(newGaugeCollector(g))
 	}
 	ops := map[string]*opMetrics{}
 	for _, op := range fn.Ops {
 		m := &opMetrics{errors: map[wire.Code]*atomic.Uint64{}, seconds: seconds}
 		labels := prometheus.Labels{"function": fn.Name, "op": op.Name}
-		counter(reg, "muster_requests_total", "Requests that came, answered or not.", labels, whole(&m.requests))
-		counter(reg, "muster_request_seconds_total", "Time from requests' arrivals to their replies, added up.", labels, m.sum)
-		counter(reg, "muster_no_reply_total", "Messages without a reply subject, not applied: publish with a reply, or to a trigger.", labels, whole(&m.noReply))
-		counter(reg, "muster_panics_total", panicsHelp, labels, whole(&m.panics))
+		registerCounter(reg, "muster_requests_total", "Requests received, whether or not a reply was sent.", labels, valueOf(&m.requests))
+		registerCounter(reg, "muster_request_seconds_total", "Total time from the arrival of requests to their replies.", labels, m.totalSeconds)
+		registerCounter(reg, "muster_no_reply_total", "Messages dropped because they had no reply subject. Send a request, or publish a trigger instead.", labels, valueOf(&m.noReply))
+		registerCounter(reg, "muster_panics_total", panicsHelp, labels, valueOf(&m.panics))
 		reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "muster_requests_in_flight", Help: "Requests being served.", ConstLabels: labels,
 		}, func() float64 { return float64(m.inflight.Load()) }))
@@ -94,32 +98,32 @@ func newMetrics(reg prometheus.Registerer, fn Function) map[string]*opMetrics {
 			n := new(atomic.Uint64)
 			m.errors[code] = n
 			withCode := prometheus.Labels{"function": fn.Name, "op": op.Name, "error_code": string(code)}
-			counter(reg, "muster_request_errors_total", "Requests that were answered with an error.", withCode, whole(n))
+			registerCounter(reg, "muster_request_errors_total", "Requests that got an error reply.", withCode, valueOf(n))
 		}
 		ops[op.Name] = m
 	}
-	for _, w := range fn.Workers { // of an op only its panics
+	for _, w := range fn.Workers { // workers export only a panic counter
 		m := &opMetrics{}
 		ops[w.Durable] = m
-		counter(reg, "muster_panics_total", panicsHelp, prometheus.Labels{"function": fn.Name, "op": w.Durable}, whole(&m.panics))
+		registerCounter(reg, "muster_panics_total", panicsHelp, prometheus.Labels{"function": fn.Name, "op": w.Durable}, valueOf(&m.panics))
 	}
 	return ops
 }
 
-// newCounts counts the deliveries of one function's triggers.
-func newCounts(reg prometheus.Registerer, function string) *trigger.Counts {
+// newTriggerCounts registers the counters for a function's triggers (queued asynchronous requests).
+func newTriggerCounts(reg prometheus.Registerer, function string) *trigger.Counts {
 	c := &trigger.Counts{}
 	for outcome, n := range map[string]*atomic.Uint64{"applied": &c.Applied, "retried": &c.Retried, "dead": &c.Dead} {
-		counter(reg, "muster_triggers_total", "Deliveries of triggers, by what became of them.",
-			prometheus.Labels{"function": function, "outcome": outcome}, whole(n))
+		registerCounter(reg, "muster_triggers_total", "Trigger deliveries, by outcome.",
+			prometheus.Labels{"function": function, "outcome": outcome}, valueOf(n))
 	}
 	return c
 }
 
-func counter(reg prometheus.Registerer, name, help string, labels prometheus.Labels, value func() float64) {
+func registerCounter(reg prometheus.Registerer, name, help string, labels prometheus.Labels, value func() float64) {
 	reg.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help, ConstLabels: labels}, value))
 }
 
-func whole(n *atomic.Uint64) func() float64 { return func() float64 { return float64(n.Load()) } }
+func valueOf(n *atomic.Uint64) func() float64 { return func() float64 { return float64(n.Load()) } }
 
-func (m *opMetrics) sum() float64 { return time.Duration(m.nanos.Load()).Seconds() }
+func (m *opMetrics) totalSeconds() float64 { return time.Duration(m.nanos.Load()).Seconds() }

@@ -21,7 +21,7 @@ import (
 // A bucket is sent as a whole, faster than it is read.
 func TestMirrorOfALargeBucket(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		js := jetStream(t, l.operator)
 		const keys = 20_000
 		for i := range keys {
@@ -46,7 +46,7 @@ func TestMirrorOfALargeBucket(t *testing.T) {
 		wg.Go(func() { m.Run(ctx) })
 		defer wg.Wait()
 		defer cancel()
-		natstest.Eventually(t, limit, "the mirror is sure", func() bool { return !doubtful(m) })
+		natstest.Eventually(t, limit, "the mirror is sure", func() bool { return !isStale(m) })
 		if n := len(m.Groups()); n != keys {
 			t.Errorf("it sees %d keys of %d", n, keys)
 		}
@@ -56,10 +56,10 @@ func TestMirrorOfALargeBucket(t *testing.T) {
 // A consumer on a server that lags behind gives signs of life, but they say how far it has come.
 func TestMirrorKnowsThatItLagsBehind(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		m := newMirror(t, l, false)
 		m.put(t, "key", "old")
-		m.sees(t, soon, "key", "old")
+		m.awaitValue(t, soon, "key", "old")
 		js := jetStream(t, l.operator)
 		stream, err := js.Stream(within(t), wire.BucketStream(testBucket.Name))
 		if err != nil {
@@ -110,7 +110,7 @@ func TestMirrorKnowsThatItLagsBehind(t *testing.T) {
 		l.proxy.HoldToClient(nil)
 		close(behind)
 		wg.Wait()
-		m.sees(t, soon, "key", "new")
-		m.sure(t, soon)
+		m.awaitValue(t, soon, "key", "new")
+		m.awaitFresh(t, soon)
 	})
 }

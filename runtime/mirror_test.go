@@ -18,27 +18,29 @@ import (
 	"muster/wire"
 )
 
-// soon limits, in fake time, the wait for what a mirror must notice without a full reload.
+// soon is the time, on the fake clock, within which a mirror must notice a change without a full
+// reload.
 const soon = 5 * time.Second
 
-// mirror is a mirror of the test's bucket that runs until the test ends, and an operator's hands on the bucket.
+// mirror is an in-memory copy of the test bucket that runs until the test ends. kv modifies the
+// bucket directly.
 type mirror struct {
 	*runtime.Mirror[string]
 	kv jetstream.KeyValue
 }
 
-func newMirror(t *testing.T, l *line, keep bool) *mirror {
+func newMirror(t *testing.T, l *proxiedBus, keep bool) *mirror {
 	t.Helper()
 	m := &mirror{kv: keyValue(t, l.operator, testBucket.Name), Mirror: runMirror(t, l.bus, keep)}
-	m.sure(t, limit)
+	m.awaitFresh(t, limit)
 	return m
 }
 
 func runMirror(t *testing.T, bus *runtime.Bus, keep bool) *runtime.Mirror[string] {
-	return runMirrorThat(t, bus, func(string) bool { return keep })
+	return runMirrorWith(t, bus, func(string) bool { return keep })
 }
 
-func runMirrorThat(t *testing.T, bus *runtime.Bus, keeps func(group string) bool) *runtime.Mirror[string] {
+func runMirrorWith(t *testing.T, bus *runtime.Bus, keeps func(group string) bool) *runtime.Mirror[string] {
 	m := runtime.NewMirror(bus, testBucket, func(b []byte) (string, error) {
 		if strings.HasPrefix(string(b), "bad") {
 			return "", errors.New("bad value")
@@ -58,25 +60,25 @@ func runMirrorThat(t *testing.T, bus *runtime.Bus, keeps func(group string) bool
 	return m
 }
 
-func doubtful(m *runtime.Mirror[string]) bool {
-	_, why := m.Doubt(time.Now())
-	return why != nil
+func isStale(m *runtime.Mirror[string]) bool {
+	_, err := m.Doubt(time.Now())
+	return err != nil
 }
 
-// sure waits until the mirror is.
-func (m *mirror) sure(t *testing.T, limit time.Duration) {
+// awaitFresh waits until the mirror reports that it is up to date.
+func (m *mirror) awaitFresh(t *testing.T, limit time.Duration) {
 	t.Helper()
-	natstest.Eventually(t, limit, "the mirror is sure", func() bool { return !doubtful(m.Mirror) })
+	natstest.Eventually(t, limit, "the mirror is up to date", func() bool { return !isStale(m.Mirror) })
 }
 
-func (m *mirror) unsure(t *testing.T, limit time.Duration) {
+func (m *mirror) awaitStale(t *testing.T, limit time.Duration) {
 	t.Helper()
-	natstest.Eventually(t, limit, "the mirror knows that it is blind", func() bool { return doubtful(m.Mirror) })
+	natstest.Eventually(t, limit, "the mirror reports that it is stale", func() bool { return isStale(m.Mirror) })
 }
 
 func (m *mirror) put(t *testing.T, key, value string) {
 	t.Helper()
-	natstest.Eventually(t, limit, "put "+key, func() bool { // after a restart the first may get lost
+	natstest.Eventually(t, limit, "put "+key, func() bool { // the first put after a restart may be lost
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := m.kv.PutString(ctx, key, value)
@@ -84,7 +86,7 @@ func (m *mirror) put(t *testing.T, key, value string) {
 	})
 }
 
-// text is what is seen under a key, "" for nothing.
+// text describes the mirror's entry for key. It returns "" if there is none.
 func text(m *runtime.Mirror[string], key string) string {
 	group := m.Group(key)
 	if len(group) == 0 {
@@ -100,20 +102,21 @@ func text(m *runtime.Mirror[string], key string) string {
 	}
 }
 
-func (m *mirror) sees(t *testing.T, limit time.Duration, key, value string) {
+func (m *mirror) awaitValue(t *testing.T, limit time.Duration, key, value string) {
 	t.Helper()
 	natstest.Eventually(t, limit, fmt.Sprintf("%s is seen to be %q", key, value), func() bool { return text(m.Mirror, key) == value })
 }
 
-// never watches that the mirror is not sure of a value from now on, until the function it returns is called.
-func (m *mirror) never(t *testing.T, key, value string) (stop func()) {
+// forbidValue fails the test if the mirror reports value for key while it claims to be up to date.
+// It checks continuously until stop is called.
+func (m *mirror) forbidValue(t *testing.T, key, value string) (stop func()) {
 	end := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for {
 			_, before := m.Doubt(time.Now())
-			if got := text(m.Mirror, key); got == value && before == nil && !doubtful(m.Mirror) {
-				t.Errorf("the mirror is sure of %s being %q, which it is not", key, value)
+			if got := text(m.Mirror, key); got == value && before == nil && !isStale(m.Mirror) {
+				t.Errorf("the mirror claims to be up to date but has %s = %q", key, value)
 				return
 			}
 			select {
@@ -131,7 +134,7 @@ func (m *mirror) never(t *testing.T, key, value string) (stop func()) {
 
 func TestMirrorSeesWhatIsThereAndWhatComes(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		kv := keyValue(t, l.operator, testBucket.Name)
 		for key, value := range map[string]string{"before": "1", "broken": "bad", "_own": "not one of theirs", "twice": "1"} {
 			if _, err := kv.PutString(within(t), key, value); err != nil {
@@ -150,20 +153,20 @@ func TestMirrorSeesWhatIsThereAndWhatComes(t *testing.T) {
 		}
 		m.put(t, "later", "1")
 		m.put(t, "before", "2")
-		m.sees(t, soon, "later", "1")
-		kept.sees(t, soon, "later", "1")
+		m.awaitValue(t, soon, "later", "1")
+		kept.awaitValue(t, soon, "later", "1")
 		if err := kv.Purge(within(t), "later"); err != nil {
 			t.Fatal(err)
 		}
 		for what, m := range map[string]*mirror{"": m, "gone 1": kept} {
-			m.sees(t, soon, "later", what)
-			m.sees(t, soon, "before", "2")
-			m.sees(t, soon, "broken", "bad value")
-			m.sees(t, soon, "_own", "")
+			m.awaitValue(t, soon, "later", what)
+			m.awaitValue(t, soon, "before", "2")
+			m.awaitValue(t, soon, "broken", "bad value")
+			m.awaitValue(t, soon, "_own", "")
 		}
 		m.put(t, "later", "3")
 		for _, m := range []*mirror{m, kept} {
-			m.sees(t, soon, "later", "3")
+			m.awaitValue(t, soon, "later", "3")
 		}
 	})
 }
@@ -171,25 +174,25 @@ func TestMirrorSeesWhatIsThereAndWhatComes(t *testing.T) {
 // What is gone is kept for as long as somebody needs it.
 func TestMirrorForgetsWhatNobodyKeeps(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		var unneeded atomic.Bool
 		m := &mirror{
-			kv: keyValue(t, l.operator, testBucket.Name), Mirror: runMirrorThat(t, l.bus, func(group string) bool { return group == "needed" || !unneeded.Load() }),
+			kv: keyValue(t, l.operator, testBucket.Name), Mirror: runMirrorWith(t, l.bus, func(group string) bool { return group == "needed" || !unneeded.Load() }),
 		}
 		for _, key := range []string{"needed", "not"} {
 			m.put(t, key, "1")
-			m.sees(t, soon, key, "1")
+			m.awaitValue(t, soon, key, "1")
 			if err := m.kv.Delete(within(t), key); err != nil {
 				t.Fatal(err)
 			}
-			m.sees(t, soon, key, "gone 1")
+			m.awaitValue(t, soon, key, "gone 1")
 		}
 		unneeded.Store(true)
 		l.proxy.Cut()
-		m.unsure(t, soon)
+		m.awaitStale(t, soon)
 		l.proxy.Heal() // then it reads anew, as it does every now and then
-		m.sees(t, limit, "not", "")
-		m.sees(t, soon, "needed", "gone 1")
+		m.awaitValue(t, limit, "not", "")
+		m.awaitValue(t, soon, "needed", "gone 1")
 	})
 }
 
@@ -208,14 +211,14 @@ func TestMirrorKnowsThatItIsBlind(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
-				l := newLine(t, natstest.Start(t).URL(), 1)
+				l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 				m := newMirror(t, l, false)
 				m.put(t, "key", "old")
 				m.put(t, "other", "old")
-				m.sees(t, soon, "other", "old")
+				m.awaitValue(t, soon, "other", "old")
 				began := time.Now()
 				fault(l.proxy, true)
-				m.unsure(t, soon)
+				m.awaitStale(t, soon)
 				if since, _ := m.Doubt(time.Now()); since.Before(began.Add(-soon)) || since.After(time.Now()) {
 					t.Errorf("unsure since %v before the fault", began.Sub(since))
 				}
@@ -226,12 +229,12 @@ func TestMirrorKnowsThatItIsBlind(t *testing.T) {
 				if text(m.Mirror, "key") != "old" || text(m.Mirror, "other") != "old" {
 					t.Error("what was seen is forgotten while nothing is seen")
 				}
-				stop := m.never(t, "key", "old")
-				alsoStop := m.never(t, "other", "old")
+				stop := m.forbidValue(t, "key", "old")
+				alsoStop := m.forbidValue(t, "other", "old")
 				fault(l.proxy, false)
-				m.sure(t, limit)
-				m.sees(t, soon, "key", "new")
-				m.sees(t, soon, "other", "")
+				m.awaitFresh(t, limit)
+				m.awaitValue(t, soon, "key", "new")
+				m.awaitValue(t, soon, "other", "")
 				stop()
 				alsoStop()
 			})
@@ -242,22 +245,22 @@ func TestMirrorKnowsThatItIsBlind(t *testing.T) {
 func TestMirrorAcrossARestart(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		n := natstest.Start(t)
-		l := newLine(t, n.URL(), 1)
+		l := newProxiedBus(t, n.URL(), 1)
 		m := newMirror(t, l, false)
 		m.put(t, "key", "old")
-		m.sees(t, soon, "key", "old")
+		m.awaitValue(t, soon, "key", "old")
 		first := m.Group("key")[0].Stored
 		n.Restart()
-		m.sure(t, limit)
+		m.awaitFresh(t, limit)
 		if again := m.Group("key")[0].Stored; again.After(first) {
 			t.Errorf("looking again made what is stored younger by %v", again.Sub(first))
 		}
 		m.put(t, "key", "new")
-		m.sees(t, soon, "key", "new")
+		m.awaitValue(t, soon, "key", "new")
 		n.DisableJetStream()
-		m.unsure(t, soon)
+		m.awaitStale(t, soon)
 		n.EnableJetStream()
-		m.sure(t, limit)
+		m.awaitFresh(t, limit)
 		if got := text(m.Mirror, "key"); got != "new" {
 			t.Errorf("after JetStream came back: %q", got)
 		}
@@ -267,18 +270,18 @@ func TestMirrorAcrossARestart(t *testing.T) {
 // One that begins late knows how long ago what it finds was stored.
 func TestMirrorKnowsTheAgeOfWhatItFinds(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		first := newMirror(t, l, true)
 		const key = "key"
 		first.put(t, key, "1")
-		first.sees(t, soon, key, "1")
+		first.awaitValue(t, soon, key, "1")
 		stored := first.Group(key)[0].Stored
 		natstest.Eventually(t, soon, "a while has passed", func() bool { return time.Since(stored) > time.Second })
 		off := newMirror(t, l, true).Group(key)[0].Stored.Sub(stored).Abs()
 		if err := first.kv.Delete(within(t), key); err != nil {
 			t.Fatal(err)
 		}
-		first.sees(t, soon, key, "gone 1")
+		first.awaitValue(t, soon, key, "gone 1")
 		if got := first.Group(key)[0].Stored; !got.Equal(stored) {
 			t.Errorf("going made it younger by %v", got.Sub(stored))
 		}
@@ -291,10 +294,10 @@ func TestMirrorKnowsTheAgeOfWhatItFinds(t *testing.T) {
 // A message that is lost between the server and here, while all else arrives.
 func TestMirrorNoticesALostMessage(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		m := newMirror(t, l, false)
 		m.put(t, "key", "old")
-		m.sees(t, soon, "key", "old")
+		m.awaitValue(t, soon, "key", "old")
 		var once sync.Once
 		l.proxy.HoldToClient(func(b []byte) bool {
 			lost := false
@@ -304,8 +307,8 @@ func TestMirrorNoticesALostMessage(t *testing.T) {
 			return lost
 		})
 		m.put(t, "key", "new")
-		m.sees(t, soon, "key", "new")
-		m.sure(t, soon)
+		m.awaitValue(t, soon, "key", "new")
+		m.awaitFresh(t, soon)
 	})
 }
 
@@ -313,25 +316,25 @@ func TestMirrorNoticesALostMessage(t *testing.T) {
 // certain; until then nothing is.
 func TestMirrorOfABucketMadeAnew(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		m := newMirror(t, l, false)
 		m.put(t, "kept", "old")
 		m.put(t, "lost", "old")
-		m.sees(t, soon, "lost", "old")
+		m.awaitValue(t, soon, "lost", "old")
 		config := deleteBucket(t, l, jetStream(t, l.operator))
-		stop := m.never(t, "lost", "")
-		m.unsure(t, soon)
-		stopOld, stopLost := m.never(t, "kept", "old"), m.never(t, "lost", "old")
+		stop := m.forbidValue(t, "lost", "")
+		m.awaitStale(t, soon)
+		stopOld, stopLost := m.forbidValue(t, "kept", "old"), m.forbidValue(t, "lost", "old")
 		m.kv = makeBucket(t, jetStream(t, l.operator), config)
 		m.put(t, "kept", "new")
 		made := time.Now()
-		m.sees(t, soon, "kept", "new")
+		m.awaitValue(t, soon, "kept", "new")
 		if got := text(m.Mirror, "lost"); got != "old" {
 			t.Errorf("what was there is %q at once", got)
 		}
 		stop()
-		m.sure(t, limit)
-		m.sees(t, soon, "lost", "")
+		m.awaitFresh(t, limit)
+		m.awaitValue(t, soon, "lost", "")
 		stopOld()
 		stopLost()
 		wantWithin(t, made, 5*time.Second, "verifying the new bucket")
@@ -341,10 +344,10 @@ func TestMirrorOfABucketMadeAnew(t *testing.T) {
 // The server that a consumer runs on need not be the one that dates what is stored. Its clock says nothing of that.
 func TestMirrorKnowsTheAgeWhateverAConsumersClockShows(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		first := newMirror(t, l, false)
 		first.put(t, "key", "1")
-		first.sees(t, soon, "key", "1")
+		first.awaitValue(t, soon, "key", "1")
 		stored := first.Group("key")[0].Stored
 		wrongClock(l.proxy)
 		if off := newMirror(t, l, false).Group("key")[0].Stored.Sub(stored).Abs(); off > soon {
@@ -353,7 +356,8 @@ func TestMirrorKnowsTheAgeWhateverAConsumersClockShows(t *testing.T) {
 	})
 }
 
-// wrongClock has consumers that are made from now on run on a server whose clock is years ahead.
+// wrongClock makes consumers that are created later appear to run on a server whose clock is years
+// ahead.
 func wrongClock(p *natstest.Proxy) {
 	p.HoldToClient(func(b []byte) bool {
 		if bytes.Contains(b, []byte("consumer_create_response")) {

@@ -24,9 +24,9 @@ func TestStoreFindsALostAnswer(t *testing.T) {
 }
 
 func findsALostAnswer(t *testing.T, key string, from store.Origin) {
-	l := newLine(t, natstest.Start(t).URL(), 1)
+	l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 	before := update(t, l.store, key, store.Origin{}, add("a"))
-	l.afterLook(t)
+	l.awaitPoll(t)
 	lost, subject := 0, []byte(wire.KeySubject(testBucket.Name, key)+" ")
 	l.proxy.OnClientBytes(func(b []byte) {
 		switch {
@@ -56,7 +56,7 @@ func findsALostAnswer(t *testing.T, key string, from store.Origin) {
 // Nothing comes back for longer than the store waits. It says so, and the retry finds the first outcome.
 func TestStoreSaysUnknownAndRetryFinds(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		update(t, l.store, "key", store.Origin{}, add("a"))
 		from := request("key", "id", "body")
 		subject := []byte(wire.KeySubject(testBucket.Name, "key") + " ")
@@ -83,13 +83,13 @@ func TestStoreSaysUnknownAndRetryFinds(t *testing.T) {
 
 func TestStoreNotConnected(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		update(t, l.store, "known", store.Origin{}, add("a"))
 		l.proxy.Cut()
 		natstest.Eventually(t, limit, "the connection is gone", func() bool { return !l.bus.Conn().IsConnected() })
-		l.away(t, wire.NotConnected, 0)
+		l.wantUnavailable(t, wire.NotConnected, 0)
 		l.proxy.Heal()
-		l.works(t, "known")
+		l.awaitRecovery(t, "known")
 		wantDoc(t, view(t, l.store, "known"), tally{"a": 1, "back": 1})
 	})
 }
@@ -101,7 +101,7 @@ func TestStoreStartsBeforeItsServer(t *testing.T) {
 		_, err := newStore(log).Update(t.Context(), "key", store.Origin{}, add("a"))
 		wantError(t, err, wire.Unavailable, "reason", wire.NotConnected)
 		node.Up()
-		usable(t, log)
+		awaitUsable(t, log)
 		wantChanged(t, update(t, newStore(log), "key", store.Origin{}, add("a")), tally{"a": 1})
 	})
 }
@@ -109,14 +109,14 @@ func TestStoreStartsBeforeItsServer(t *testing.T) {
 func TestStoreJetStreamGoes(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
-		l := newLine(t, node.URL(), 1)
+		l := newProxiedBus(t, node.URL(), 1)
 		update(t, l.store, "known", store.Origin{}, add("a"))
-		l.afterLook(t)
+		l.awaitPoll(t)
 		node.DisableJetStream()
-		l.away(t, wire.JetStreamUnavailable, outageLimit)
-		l.away(t, wire.JetStreamUnavailable, outageLimit)
+		l.wantUnavailable(t, wire.JetStreamUnavailable, outageLimit)
+		l.wantUnavailable(t, wire.JetStreamUnavailable, outageLimit)
 		node.EnableJetStream()
-		l.works(t, "known")
+		l.awaitRecovery(t, "known")
 		wantDoc(t, view(t, l.store, "known"), tally{"a": 1, "back": 1})
 	})
 }
@@ -143,16 +143,16 @@ func TestStoreNotPermitted(t *testing.T) {
 
 func TestStoreBucketDeleted(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		bucketDeleted(t, l, func() {
-			l.away(t, wire.BucketMissing, outageLimit)
-			l.away(t, wire.BucketMissing, 0) // the store knows by now
+			l.wantUnavailable(t, wire.BucketMissing, outageLimit)
+			l.wantUnavailable(t, wire.BucketMissing, 0) // the store knows by now
 		})
 	})
 }
 
 // bucketDeleted deletes the bucket, calls whileMissing, and checks that a recreated bucket works.
-func bucketDeleted(t *testing.T, l *line, whileMissing func()) {
+func bucketDeleted(t *testing.T, l *proxiedBus, whileMissing func()) {
 	js := jetStream(t, l.operator)
 	for range 10 {
 		update(t, l.store, "known", request("known", nuidNext(), "body"), add("a"))
@@ -160,22 +160,22 @@ func bucketDeleted(t *testing.T, l *line, whileMissing func()) {
 	config := deleteBucket(t, l, js)
 	whileMissing()
 	makeBucket(t, js, config)
-	usable(t, l.log)
+	awaitUsable(t, l.log)
 	if r := view(t, l.store, "known"); r.Revision != 0 {
 		t.Errorf("the bucket made anew shows revision %d", r.Revision)
 	}
 	wantChanged(t, update(t, l.store, "known", store.Origin{}, add("b")), tally{"b": 1})
 }
 
-// deleteBucket deletes the bucket by hand, as soon as its settings tell how to make it again.
-func deleteBucket(t *testing.T, l *line, js jetstream.JetStream) jetstream.StreamConfig {
+// deleteBucket deletes the bucket directly and returns its config, so that it can be recreated.
+func deleteBucket(t *testing.T, l *proxiedBus, js jetstream.JetStream) jetstream.StreamConfig {
 	t.Helper()
 	stream := wire.BucketStream(testBucket.Name)
 	s, err := js.Stream(within(t), stream)
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.afterLook(t)
+	l.awaitPoll(t)
 	if err := js.DeleteStream(within(t), stream); err != nil {
 		t.Fatal(err)
 	}
@@ -184,7 +184,8 @@ func deleteBucket(t *testing.T, l *line, js jetstream.JetStream) jetstream.Strea
 
 func makeBucket(t *testing.T, js jetstream.JetStream, config jetstream.StreamConfig) jetstream.KeyValue {
 	t.Helper()
-	natstest.Eventually(t, limit, "the bucket is made anew", func() bool { // the server may still be at the old one's files
+	// the server may still be removing the old files
+	natstest.Eventually(t, limit, "the bucket is recreated", func() bool {
 		_, err := js.CreateStream(within(t), config)
 		return err == nil
 	})
@@ -198,7 +199,7 @@ func makeBucket(t *testing.T, js jetstream.JetStream, config jetstream.StreamCon
 // A bucket is made anew, with revisions that begin again, after the process has seen that it was gone.
 func TestStoreBucketMadeAnew(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		js := jetStream(t, l.operator)
 		old := update(t, l.store, "key", store.Origin{}, set("old", 1))
 		config := deleteBucket(t, l, js)
@@ -210,7 +211,7 @@ func TestStoreBucketMadeAnew(t *testing.T) {
 		if revision, err := kv.PutString(within(t), "key", `{"new":1}`); err != nil || revision != old.Revision {
 			t.Fatalf("put: revision %d, %v; the test needs revision %d again", revision, err, old.Revision)
 		}
-		usable(t, l.log)
+		awaitUsable(t, l.log)
 		wantChanged(t, update(t, l.store, "key", store.Origin{}, set("more", 1)), tally{"new": 1, "more": 1})
 	})
 }
@@ -218,7 +219,7 @@ func TestStoreBucketMadeAnew(t *testing.T) {
 // Who writes without a link is told so, and not only once it could have been found out what the events have read.
 func TestWrite_WithoutALinkIsRefusedAtOnce(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		update(t, l.store, "k", store.Origin{}, add("a"))
 		l.proxy.Cut()
 		natstest.Eventually(t, limit, "the link is gone", func() bool { return !l.bus.Conn().IsConnected() })
@@ -232,7 +233,7 @@ func TestWrite_WithoutALinkIsRefusedAtOnce(t *testing.T) {
 // A change that began on a record of the old bucket could be written over one of the same revision in the next.
 func TestWhatWasReadCountsNoMoreOnceTheBucketIsMissing(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		update(t, l.store, "key", store.Origin{}, set("old", 1))
 		before := l.log.Epoch()
 		deleteBucket(t, l, jetStream(t, l.operator))

@@ -6,11 +6,14 @@ import (
 	"muster/wire"
 )
 
-// requestOutcome turns the error of one step into the error of the whole request.
+// requestOutcome converts the error from one step of a handler into the error for the whole
+// request.
 //
-// A step that reports not_applied or Contended knows only that it wrote nothing itself. The caller
-// takes that as a promise about the request, which is false if an earlier step of the handler
-// stored a change, or if another attempt with the same request id did or still will.
+// An error with the outcome not_applied, or with the code Contended (too many write conflicts),
+// means only that the failed step wrote nothing. The caller would read it as a guarantee that the
+// request had no effect. That is false if an earlier step of the handler stored a change, or if
+// another attempt with the same request id did or still will. In those cases requestOutcome returns
+// a copy of the error with the outcome unknown.
 func (x *exchange) requestOutcome(e *wire.Error) *wire.Error {
 	outcome := e.Details["outcome"]
 	unwritten := outcome == wire.NotApplied || outcome == nil && e.Code == wire.Contended
@@ -19,7 +22,7 @@ func (x *exchange) requestOutcome(e *wire.Error) *wire.Error {
 	}
 	var caveat string
 	switch {
-	case x.deadline.stored.Load():
+	case x.ctx.stored.Load():
 		caveat = "an earlier step of this request was stored"
 	case x.in.RequestID != "":
 		caveat = "another attempt with this request id may have been applied, so repeat the request with the same id"
@@ -27,6 +30,6 @@ func (x *exchange) requestOutcome(e *wire.Error) *wire.Error {
 		return e
 	}
 	unknown := wire.Errorf(e.Code, "%s; %s", e.Message, caveat).Because(e.Unwrap())
-	unknown.Details = maps.Clone(e.Details) // the requests of a group commit share one error
+	unknown.Details = maps.Clone(e.Details) // requests batched into one write share the error
 	return unknown.With("outcome", wire.Unknown)
 }

@@ -26,9 +26,10 @@ func TestStoreGoesOnAfterRestarts(t *testing.T) {
 	})
 }
 
-// exactlyOnce has writers on one key, over both logs, while trouble comes twice. Each makes changes until both troubles
-// are over; one that failed is repeated, on the other log, until it succeeds.
-func exactlyOnce(t *testing.T, logs [2]store.Log, trouble func(round int)) {
+// exactlyOnce runs concurrent writers on one key while it calls injectFault twice, and checks that
+// every change is applied exactly once. A failed change is retried, alternating between the two
+// logs, until it succeeds.
+func exactlyOnce(t *testing.T, logs [2]store.Log, injectFault func(round int)) {
 	t.Helper()
 	stores := [2]*store.Store[tally]{newStore(logs[0]), newStore(logs[1])}
 	const writers, least = 8, 20
@@ -56,9 +57,9 @@ func exactlyOnce(t *testing.T, logs [2]store.Log, trouble func(round int)) {
 			return nil
 		})
 	}
-	// beyond waits until a store shows more than a revision. One that did not get an answer may take a moment to ask again,
-	// although the other one has heard already that all is well.
-	beyond := func(s *store.Store[tally], revision uint64) (r store.Result[tally]) {
+	// awaitNewer waits until a store returns a revision above the given one. A store whose request
+	// timed out may recover later than the other store.
+	awaitNewer := func(s *store.Store[tally], revision uint64) (r store.Result[tally]) {
 		natstest.Eventually(t, limit, "the writers go on", func() bool {
 			var err error
 			r, err = s.View(t.Context(), "key")
@@ -68,19 +69,19 @@ func exactlyOnce(t *testing.T, logs [2]store.Log, trouble func(round int)) {
 	}
 	start := view(t, stores[0], "key").Revision
 	for round := range 2 {
-		start = beyond(stores[round], start).Revision
+		start = awaitNewer(stores[round], start).Revision
 		select {
-		case <-writing: // the trouble must meet writes in flight
+		case <-writing: // the fault must hit in-flight writes
 		case <-time.After(limit):
 			t.Error("no write succeeds")
 		}
-		trouble(round)
+		injectFault(round)
 	}
 	close(over)
 	if err := all.Wait(); err != nil {
 		t.Fatal(err)
 	}
-	doc := beyond(stores[0], start).Doc
+	doc := awaitNewer(stores[0], start).Doc
 	for w, want := range counts {
 		if name := fmt.Sprintf("w%d", w); doc[name] != want {
 			t.Errorf("%s made %d changes, each acknowledged once; stored are %d", name, want, doc[name])
@@ -89,7 +90,7 @@ func exactlyOnce(t *testing.T, logs [2]store.Log, trouble func(round int)) {
 	wantChain(t, history(t, logs[1], "key"))
 }
 
-// untilDone repeats a request until it succeeds, and checks that its outcome is that of a first attempt.
+// untilDone retries a request until it succeeds, and checks that it was applied only once.
 func untilDone(t *testing.T, stores [2]*store.Store[tally], w int, from store.Origin, name string, want int) error {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*limit)
 	defer cancel()

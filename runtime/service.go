@@ -23,41 +23,48 @@ import (
 	"muster/wire"
 )
 
-// What one function takes in at once on one replica. Past it the answer is Busy, long before NATS would drop messages.
+// Admission limits for one function on one replica. A request beyond maxInFlight or
+// maxInFlightBytes gets a Busy error, long before the NATS client would drop messages.
+// pendingMessages and pendingBytes limit the client's buffer for each subscription, which is
+// normally almost empty.
 const (
 	maxInFlight      = 4096
 	maxInFlightBytes = 64 << 20
-	pendingMessages  = 64 << 10 // of each subscription; they are taken off it at once
+	pendingMessages  = 64 << 10
 	pendingBytes     = 256 << 20
 )
 
-// Service is a function that serves requests.
+// Service is a running function: a NATS micro service with one endpoint for each op (operation),
+// plus the function's background goroutines. It serves requests, which have a waiting caller, and
+// triggers, which are asynchronous requests from a JetStream work queue.
 type Service struct {
-	fn       Function
-	declared Function // fn without its schema op
-	path     string   // of its subjects
-	bus      *Bus
-	log      *slog.Logger
-	micro    micro.Service
-	metrics  map[string]*opMetrics
-	queue    *trigger.Triggers // nil when it takes none
-	shares   *shares           // nil for what has no changes to share
-	older    atomic.Pointer[olderReplicas]
+	fn        Function // includes the generated "schema" op
+	declared  Function // as passed to Serve, without the "schema" op
+	path      string   // the part of the request subjects that names the function
+	bus       *Bus
+	log       *slog.Logger
+	micro     micro.Service
+	metrics   map[string]*opMetrics
+	triggers  *trigger.Triggers             // nil if the function accepts no triggers
+	extraSubs *extraSubscriptions           // attract writes to one replica; nil if triggers is nil
+	older     atomic.Pointer[olderReplicas] // latest count of replicas that run an older release
 
-	handlers  sync.WaitGroup
-	workers   sync.WaitGroup
-	inFlight  atomic.Int64
-	bytes     atomic.Int64
-	deadlines *deadlines
-	subs      int // subscriptions that the micro service holds
+	handlers      sync.WaitGroup // running request handlers
+	workers       sync.WaitGroup // background goroutines
+	inFlight      atomic.Int64   // admitted requests
+	inFlightBytes atomic.Int64   // total body size of the admitted requests
+	deadlines     *deadlineTracker
+	subs          int // number of subscriptions that the micro service holds
 }
 
-// microSubscriptions is how many a micro service holds beside those of its endpoints: PING, INFO and STATS, of all services,
-// of those of its name, and its own.
+// microSubscriptions is the number of subscriptions that a micro service holds in addition to its
+// endpoints: PING, INFO and STATS, each for all services, for the service name and for the
+// instance.
 const microSubscriptions = 9
 
-// Serve makes the function a micro service on the bus. It returns once the subscriptions are at the server, or at once
-// when there is none yet; then they follow when there is.
+// Serve starts fn as a micro service. If the bus is connected, Serve returns once the server has
+// the subscriptions. Otherwise it returns without waiting, and the subscriptions are sent on
+// connect.
 func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer) (*Service, error) {
 	for _, use := range fn.Buckets {
 		if err := b.account.Use(ctx, use); err != nil {
@@ -69,17 +76,19 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	}
 	declared := fn
 	fn = spec.WithSchema(fn)
-	s := &Service{fn: fn, declared: declared, path: fn.Path(), bus: b, log: b.link.Log.With("function", fn.Name), metrics: newMetrics(reg, fn), deadlines: newDeadlines()}
+	s := &Service{fn: fn, declared: declared, path: fn.Path(), bus: b, log: b.link.Log.With("function", fn.Name), metrics: newMetrics(reg, fn), deadlines: newDeadlineTracker()}
 	for _, task := range fn.Tasks {
-		s.workers.Go(func() { task(b.link.Feeding) })
+		s.workers.Go(func() { task(b.link.Feeding) }) // Stop cancels the Feeding context
 	}
-	b.settle(ctx, fn)
+	b.awaitReady(ctx, fn)
+	// Ops with side effects need the stall detector, so that they can reject requests that expired
+	// while this process or its server was paused.
 	if slices.ContainsFunc(fn.Ops, func(o Op) bool { return fn.Acts(&o) }) {
 		b.link.Pulse.Start(b.link.Closing, b.link.NC, b.link.Log, &b.link.Work)
 	}
-	if fn.Triggerable() { // not on hives and sleds
+	if fn.Triggerable() { // false for the per-machine functions that run on managed hosts
 		var err error
-		b.reports.Do(func() { err = errors.Join(reg.Register(natsCollector{b}), b.serveReports()) })
+		b.reportsOnce.Do(func() { err = errors.Join(reg.Register(natsCollector{b}), b.serveReports()) })
 		if err != nil {
 			return nil, err
 		}
@@ -100,15 +109,15 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 			return nil
 		},
 		ErrorHandler: func(_ micro.Service, err *micro.NATSError) {
-			s.log.Error("service subscription", "subject", err.Subject, "cause", err.Description)
+			s.log.Error("service subscription failed", "subject", err.Subject, "cause", err.Description)
 		},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("add service %s: %w", fn.Name, err)
 	}
 	s.micro = svc
-	for i := range slices.Backward(fn.Ops) { // when the first op answers, all others do
-		if err := s.listen(&fn.Ops[i]); err != nil {
+	for i := range slices.Backward(fn.Ops) { // in reverse: once the first op replies, all ops do
+		if err := s.addEndpoint(&fn.Ops[i]); err != nil {
 			return nil, err
 		}
 	}
@@ -116,34 +125,35 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	if b.link.NC.IsConnected() {
 		flush, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
-		// It may have taken requests already: who is stopped meanwhile gets the service, to end it in order.
+		// Cancellation is not an error here. The service may have accepted requests already, so the
+		// caller needs it in order to stop it gracefully.
 		if err := b.link.NC.FlushWithContext(flush); err != nil && b.link.NC.IsConnected() && !errors.Is(err, context.Canceled) {
 			return nil, fmt.Errorf("flush subscriptions of %s: %w", fn.Name, err)
 		}
 	}
 	if fn.Triggerable() {
-		s.queue = trigger.New(&s.fn, b.account, s.log, newCounts(reg, fn.Name), s.serveTrigger)
-		b.takes(s)
-		strays := false // one function of a process looks for them
-		b.strays.Do(func() { strays = true })
-		s.workers.Go(func() { s.queue.Run(b.link.Feeding, strays) })
-		s.shares = newShares(s)
-		b.link.Pulse.Awaits(s.shares.pass)
-		b.link.Work.Go(s.shares.take)
-		s.workers.Go(func() { s.shares.run(b.link.Feeding) })
+		s.triggers = trigger.New(&s.fn, b.account, s.log, newTriggerCounts(reg, fn.Name), s.serveTrigger)
+		b.register(s)
+		scanUnroutable := false // true for only one function in each process
+		b.unroutableOnce.Do(func() { scanUnroutable = true })
+		s.workers.Go(func() { s.triggers.Run(b.link.Feeding, scanUnroutable) })
+		s.extraSubs = newExtraSubscriptions(s)
+		b.link.Pulse.Awaits(s.extraSubs.barrier) // after a stall, this queue may hold old requests too
+		b.link.Work.Go(s.extraSubs.dispatch)
+		s.workers.Go(func() { s.extraSubs.run(b.link.Feeding) })
 		s.workers.Go(func() { s.watchOlder(b.link.Feeding) })
 	}
 	for _, w := range fn.Workers {
-		s.workers.Go(func() { b.Work(b.link.Feeding, s.spanned(w), &s.metrics[w.Durable].panics) })
+		s.workers.Go(func() { b.Work(b.link.Feeding, s.withTracing(w), &s.metrics[w.Durable].panics) })
 	}
 	s.log.Info("serving", "version", version, "id", svc.Info().ID)
 	return s, nil
 }
 
-// settle waits, not for long, until a function says that it is ready by itself: one that has just begun would be asked like
-// the others, and know less.
-func (b *Bus) settle(ctx context.Context, fn Function) {
-	ctx, cancel := context.WithTimeout(ctx, settleLimit)
+// awaitReady waits up to readyTimeout for fn's own readiness checks to pass. Without the wait, a
+// replica that has just started would get its share of requests before it has loaded its state.
+func (b *Bus) awaitReady(ctx context.Context, fn Function) {
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for fn.Ready != nil && b.link.NC.IsConnected() && slices.ContainsFunc(fn.Ready(), func(c Check) bool { return !c.OK }) {
 		select {
@@ -154,9 +164,9 @@ func (b *Bus) settle(ctx context.Context, fn Function) {
 	}
 }
 
-const settleLimit = time.Second
+const readyTimeout = time.Second
 
-func (s *Service) listen(op *Op) error {
+func (s *Service) addEndpoint(op *Op) error {
 	m := s.metrics[op.Name]
 	err := s.micro.AddEndpoint(op.Name, micro.HandlerFunc(func(r micro.Request) {
 		s.receive(op, m, r.Subject(), r.Reply(), r.Data(), nats.Header(r.Headers()))
@@ -174,92 +184,92 @@ func (s *Service) listen(op *Op) error {
 	return nil
 }
 
-// receive runs on the subscription's goroutine and must not wait. micro reads its request after it returns, so nothing
-// that runs longer may touch it: the reply goes out through the connection.
+// receive admits a request and starts its handler. It runs on the subscription's goroutine and must
+// not block. The micro library reads its Request after the callback returns, so a handler that
+// outlives the callback must not touch the Request. Replies are published on the connection
+// instead.
 func (s *Service) receive(op *Op, m *opMetrics, subject, reply string, data []byte, header nats.Header) {
-	if !wire.IsInbox(reply) { // nobody waits: published without, delivered by a stream, or meant to be stored in one
+	// Without a reply inbox, no caller is waiting. The message was a plain publish, was delivered
+	// by a stream, or has a reply subject that would get the reply stored in a stream.
+	if !wire.IsInbox(reply) {
 		m.noReply.Add(1)
 		return
 	}
 	m.requests.Add(1)
 	arrived := time.Now()
-	if s.fn.Acts(op) { // who only wants to know something is answered, just in case
+	// After a stall, backdate requests with side effects to the earliest time at which they may have
+	// been sent. Reads are harmless, so they are served in case the caller is still waiting.
+	if s.fn.Acts(op) {
 		arrived = s.bus.link.Pulse.Sent(arrived)
 	}
-	x := &exchange{s: s, end: caller{}, op: op, m: m, in: spec.Inbound{
+	x := &exchange{service: s, responder: requestResponder{}, op: op, metrics: m, in: spec.Inbound{
 		Subject: subject, Reply: reply, Data: data, Header: spec.Spelled(header), Arrived: arrived,
 	}}
-	x.trace()
+	x.startSpan()
 	size := int64(len(x.in.Data))
-	if s.inFlight.Add(1) > maxInFlight || s.bytes.Add(size) > maxInFlightBytes {
-		if s.shares != nil {
-			s.shares.over.Add(1)
+	if s.inFlight.Add(1) > maxInFlight || s.inFlightBytes.Add(size) > maxInFlightBytes {
+		if s.extraSubs != nil {
+			s.extraSubs.overloads.Add(1)
 		}
-		x.fail(wire.Errorf(wire.Busy, "this replica serves as many requests as it can; ask again"))
-		s.leave(size)
+		x.fail(wire.Errorf(wire.Busy, "this replica has too many requests in flight; retry later"))
+		s.releaseCapacity(size)
 		return
 	}
 	m.inflight.Add(1)
 	s.handlers.Add(1)
-	if op.Hot() && size <= hotBody {
-		x.serve()
-		return
-	}
-	go x.serve()
+	x.start()
 }
 
-// serveTrigger serves a trigger as if it were a request.
+// serveTrigger runs a trigger through the same handler as a request. Triggers have their own
+// concurrency limit and skip admission.
 func (s *Service) serveTrigger(op *Op, in *spec.Inbound, d *trigger.Delivery) {
-	x := &exchange{s: s, end: queued{d}, op: op, m: s.metrics[op.Name], in: *in}
-	x.trace()
-	if op.Hot() && len(in.Data) <= hotBody {
-		x.serve()
-		return
-	}
-	go x.serve()
+	x := &exchange{service: s, responder: triggerResponder{d}, op: op, metrics: s.metrics[op.Name], in: *in}
+	x.startSpan()
+	x.start()
 }
 
-// hotBody is the largest body that is decoded on the goroutine that takes requests off the connection, in bytes.
-const hotBody = 4 << 10
-
-func (s *Service) leave(size int64) {
+// releaseCapacity returns the admission capacity of a request whose body has size bytes.
+func (s *Service) releaseCapacity(size int64) {
 	s.inFlight.Add(-1)
-	s.bytes.Add(-size)
+	s.inFlightBytes.Add(-size)
 }
 
-// stopMargin is what is kept of the time to stop for the last answers to leave.
+// stopMargin is the part of the shutdown timeout that is reserved for sending the last replies.
 const stopMargin = 2 * time.Second
 
-// Stop stops the services of this bus and returns once every request taken is answered and on its way, or when ctx ends. A
-// request whose caller would wait for longer is answered before, that its time is up.
-// micro's own Stop returns before its subscriptions are drained, so this waits until the connection holds none of them.
+// Stop shuts down the given services gracefully. It returns when every accepted request has its
+// reply queued on the connection, or when ctx is done. A request that is still running shortly
+// before ctx's deadline gets a timeout error.
 func (b *Bus) Stop(ctx context.Context, services ...*Service) error {
-	if end, limited := ctx.Deadline(); limited {
+	if end, hasDeadline := ctx.Deadline(); hasDeadline {
 		for _, s := range services {
 			s.deadlines.endBy(end.Add(-min(stopMargin, time.Until(end)/4)))
 		}
 	}
-	b.link.EndFeeds() // and workers, which give back what they have in hand
+	b.link.EndFeeds() // stops watches and workers; workers requeue unfinished items
 	for _, s := range services {
 		s.workers.Wait()
 	}
-	left := b.link.NC.NumSubscriptions()
+	// micro's Stop returns before its subscriptions are drained, so poll the connection's
+	// subscription count until they are gone.
+	otherSubs := b.link.NC.NumSubscriptions()
 	for _, s := range services {
-		left -= s.subs
+		otherSubs -= s.subs
 		if err := s.micro.Stop(); err != nil {
 			return fmt.Errorf("stop service %s: %w", s.fn.Name, err)
 		}
 	}
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
-	for b.link.NC.IsConnected() && b.link.NC.NumSubscriptions() > max(left, 0) {
+	for b.link.NC.IsConnected() && b.link.NC.NumSubscriptions() > max(otherSubs, 0) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return fmt.Errorf("drain subscriptions: %w", ctx.Err())
 		}
 	}
-	// A subscription counts as drained when its last message is taken off, a moment before the handler has counted it.
+	// A subscription counts as drained when its last message is dequeued, which is slightly before
+	// receive has added that message to s.handlers.
 	select {
 	case <-time.After(25 * time.Millisecond):
 	case <-ctx.Done():
@@ -269,8 +279,8 @@ func (b *Bus) Stop(ctx context.Context, services ...*Service) error {
 		defer close(done)
 		for _, s := range services {
 			s.handlers.Wait()
-			if s.queue != nil {
-				s.queue.Wait()
+			if s.triggers != nil {
+				s.triggers.Wait()
 			}
 			s.log.Info("stopped")
 		}
@@ -279,6 +289,6 @@ func (b *Bus) Stop(ctx context.Context, services ...*Service) error {
 	case <-done:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("wait for requests under way: %w", ctx.Err())
+		return fmt.Errorf("wait for in-flight requests: %w", ctx.Err())
 	}
 }

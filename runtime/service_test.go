@@ -17,7 +17,7 @@ import (
 	"muster/wire"
 )
 
-// serveOps serves a function of its own, with no more than these ops.
+// serveOps serves a test function named "own" that has only the given ops.
 func serveOps(t *testing.T, url string, ops ...Op) (*Bus, *Service) {
 	t.Helper()
 	bus, err := Connect(Options{Name: "own", Dial: URL(url), Replicas: natstest.Copies(url, 1), Log: slog.New(slog.DiscardHandler)})
@@ -40,7 +40,8 @@ func stopServing(t *testing.T, bus *Bus, service *Service) {
 	}
 }
 
-// askOwn asks that function, with names and values of headers in turn. It returns no code for no error.
+// askOwn sends a request to the function from serveOps. headers holds alternating names and values.
+// On success, e.Code is empty.
 func askOwn(nc *nats.Conn, op, body string, headers ...string) (e wire.ErrorBody, err error) {
 	msg := nats.NewMsg(wire.Subject("own", op))
 	msg.Data = []byte(body)

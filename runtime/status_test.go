@@ -17,10 +17,10 @@ func TestStatusHeaderOfARecord_IsNoWordOfTheServers(t *testing.T) {
 	for name, value := range map[string]string{"record": `{"a":1}`, "empty": ""} {
 		t.Run(name, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
-				l := newLine(t, natstest.Start(t).URL(), 1)
+				l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 				m := newMirror(t, l, true)
 				f := follow(t, l.bus, "k", nil)
-				f.sees(t, limit, "")
+				f.awaitValue(t, limit, "")
 				s := newStore(bucketOf(t, l.bus, testBucket))
 				update(t, s, "other", store.Origin{}, set("a", 1))
 				for _, status := range []string{"100", "503", "fine"} {
@@ -40,7 +40,7 @@ func TestStatusHeaderOfARecord_IsNoWordOfTheServers(t *testing.T) {
 						view(t, s, "other")
 					}
 				}
-				if _, why := m.Doubt(time.Now()); why != nil || f.wasBlind() {
+				if _, why := m.Doubt(time.Now()); why != nil || f.wasDisconnected() {
 					t.Errorf("in doubt: %v", why)
 				}
 			})

@@ -12,7 +12,7 @@ import (
 	"muster/wire"
 )
 
-// Many writers of one key.
+// groupCases cover group commit: many concurrent writers of one key.
 var groupCases = conformance{
 	"WhatWaitsIsWrittenOnce":         writtenOnce,
 	"EachOfAGroupGetsItsOwnResult":   ownResults,
@@ -25,9 +25,9 @@ var groupCases = conformance{
 	"GroupIsBoundedAndNothingIsLeft": bounded,
 }
 
-func writtenOnce(t *testing.T, p *place, key string) {
+func writtenOnce(t *testing.T, p *bucketFixture, key string) {
 	s, writes := heldWrites(p.replicas[0])
-	var done []<-chan answer
+	var done []<-chan storeResult
 	done = append(done, begin(within(t), s, key, store.Origin{}, add("first")))
 	writes.await(t)
 	for range 63 {
@@ -51,7 +51,7 @@ func writtenOnce(t *testing.T, p *place, key string) {
 	}
 }
 
-func ownResults(t *testing.T, p *place, key string) {
+func ownResults(t *testing.T, p *bucketFixture, key string) {
 	s, writes := heldWrites(p.replicas[0])
 	no := wire.Errorf(wire.AgentDestroyed, "no")
 	first := begin(within(t), s, key, store.Origin{}, set("a", 1))
@@ -68,7 +68,7 @@ func ownResults(t *testing.T, p *place, key string) {
 	if a := outcome(t, same); a.err != nil || a.Changed || a.Revision != rev {
 		t.Errorf("what was so already: changed %t at %d, %v; want unchanged at %d", a.Changed, a.Revision, a.err, rev)
 	}
-	for _, d := range []<-chan answer{refused, seesEarlier} {
+	for _, d := range []<-chan storeResult{refused, seesEarlier} {
 		if a := outcome(t, d); !errors.Is(a.err, no) {
 			t.Errorf("the refused change got %v, want its own error", a.err)
 		}
@@ -78,13 +78,14 @@ func ownResults(t *testing.T, p *place, key string) {
 	}
 }
 
-// Changes that are alone are told of nobody else's, nor are their retries, however many wait together.
-func aloneResults(t *testing.T, p *place, key string) {
+// With Codec.Alone, each change and its retry return that change's own document, even when many
+// changes are queued together.
+func aloneResults(t *testing.T, p *bucketFixture, key string) {
 	alone := codec
 	alone.Alone = true
 	s := store.New(p.replicas[0], alone, store.Config{})
 	const n = 24
-	var done []<-chan answer
+	var done []<-chan storeResult
 	from := func(i int) store.Origin {
 		if i%2 == 0 {
 			return store.Origin{}
@@ -117,22 +118,22 @@ func aloneResults(t *testing.T, p *place, key string) {
 	}
 }
 
-func manyWriters(t *testing.T, p *place, key string) {
+func manyWriters(t *testing.T, p *bucketFixture, key string) {
 	revisions := flood(t, []*store.Store[tally]{newStore(p.replicas[0])}, p.replicas[1], key, 64, 10)
 	if !p.instant && revisions > 640/2 { // the size of a group depends on the scheduler
 		t.Errorf("640 changes took %d revisions, want far fewer", revisions)
 	}
 }
 
-func twoReplicas(t *testing.T, p *place, key string) {
+func twoReplicas(t *testing.T, p *bucketFixture, key string) {
 	revisions := flood(t, []*store.Store[tally]{newStore(p.replicas[0]), newStore(p.replicas[1])}, p.replicas[1], key, 64, 5)
 	if !p.instant && revisions > 320/2 {
 		t.Errorf("320 changes took %d revisions, want far fewer", revisions)
 	}
 }
 
-// flood lets writers, spread over stores, make so many changes each, one after the other. It checks that all succeed and
-// nothing is lost, and returns how many revisions that took.
+// flood runs concurrent writers, spread over stores, that each make the given number of changes. It
+// checks that all succeed and none is lost, and returns the number of revisions written.
 func flood(t *testing.T, stores []*store.Store[tally], log store.Log, key string, writers, each int) int {
 	t.Helper()
 	var all errgroup.Group
@@ -170,8 +171,9 @@ func flood(t *testing.T, stores []*store.Store[tally], log store.Log, key string
 	return len(revs)
 }
 
-// lostRace has the server say "another write in flight" although the revision was right, as three replicas do.
-func lostRace(t *testing.T, p *place, key string) {
+// lostRace simulates the "write in flight" conflict that a cluster can report for a correct
+// revision.
+func lostRace(t *testing.T, p *bucketFixture, key string) {
 	losses := 0
 	s := newStore(&tap{Log: p.replicas[0], onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
 		if losses++; losses <= 5 {
@@ -184,11 +186,11 @@ func lostRace(t *testing.T, p *place, key string) {
 	wantWrites(t, p.replicas[0], key, 0, 2)
 }
 
-func contended(t *testing.T, p *place, key string) {
+func contended(t *testing.T, p *bucketFixture, key string) {
 	rival := newStore(p.replicas[1])
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	reread := newStop()
+	reread := newBreakpoint()
 	wrote := false
 	s := newStore(&tap{
 		Log: p.replicas[0],
@@ -213,8 +215,8 @@ func contended(t *testing.T, p *place, key string) {
 	wantDoc(t, view(t, rival, key), tally{"rival": 2})
 }
 
-func otherKeys(t *testing.T, p *place, key string) {
-	held := newStop()
+func otherKeys(t *testing.T, p *bucketFixture, key string) {
+	held := newBreakpoint()
 	s := newStore(&tap{Log: p.replicas[0], onWrite: func(e []store.Entry, pass func() (uint64, error)) (uint64, error) {
 		if e[len(e)-1].Key == key {
 			held.wait()
@@ -228,10 +230,10 @@ func otherKeys(t *testing.T, p *place, key string) {
 	wantChanged(t, outcome(t, done).Result, tally{"a": 1})
 }
 
-// bounded has more waiting than one atomic batch of the server takes.
-func bounded(t *testing.T, p *place, key string) {
+// bounded queues more changes than fit in one atomic batch.
+func bounded(t *testing.T, p *bucketFixture, key string) {
 	s, writes := heldWrites(p.replicas[0])
-	done := []<-chan answer{begin(within(t), s, key, store.Origin{}, add("a"))}
+	done := []<-chan storeResult{begin(within(t), s, key, store.Origin{}, add("a"))}
 	writes.await(t)
 	for i := range 1100 {
 		done = append(done, begin(within(t), s, key, request(key, fmt.Sprint("id", i), "body"), add("a")))

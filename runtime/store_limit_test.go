@@ -23,7 +23,7 @@ var limitCases = conformance{
 	"GoneCallerIsNotWrittenForLater": goneCaller,
 }
 
-func tooLarge(t *testing.T, p *place, key string) {
+func tooLarge(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	before := update(t, s, key, store.Origin{}, add("a"))
 	size := s.MaxValue() + 1
@@ -39,7 +39,7 @@ func tooLarge(t *testing.T, p *place, key string) {
 	wantChanged(t, update(t, s, key+"-other", store.Origin{}, add("a")), tally{"a": 1})
 }
 
-func tooLargeAlone(t *testing.T, p *place, key string) {
+func tooLargeAlone(t *testing.T, p *bucketFixture, key string) {
 	s, writes := heldWrites(p.replicas[0])
 	first := begin(within(t), s, key, store.Origin{}, add("a"))
 	writes.await(t)
@@ -49,7 +49,7 @@ func tooLargeAlone(t *testing.T, p *place, key string) {
 	after := begin(within(t), s, key, request(key, "id2", "body"), add("c"))
 	again := begin(within(t), s, key, request(key, "id2", "body"), add("c"))
 	writes.open()
-	for _, d := range []<-chan answer{first, before, after, again} {
+	for _, d := range []<-chan storeResult{first, before, after, again} {
 		if a := outcome(t, d); a.err != nil || !a.Changed {
 			t.Errorf("beside one that is too large: changed %t, %v", a.Changed, a.err)
 		}
@@ -59,8 +59,9 @@ func tooLargeAlone(t *testing.T, p *place, key string) {
 	wantDoc(t, view(t, s, key), tally{"a": 1, "b": 1, "c": 1})
 }
 
-// largest writes a record of exactly the limit, with the longest headers that are allowed, in a batch with its memo.
-func largest(t *testing.T, p *place, key string) {
+// largest writes a record of exactly the size limit, with the longest allowed headers, in a batch
+// with its idempotency record.
+func largest(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	name := strings.Repeat("x", s.MaxValue()-len(`{"":1}`))
 	from := request(key, strings.Repeat("i", 64), "body")
@@ -70,7 +71,7 @@ func largest(t *testing.T, p *place, key string) {
 	wantSame(t, "the retry", first, update(t, newStore(p.replicas[1]), key, from, add(name)))
 }
 
-func deadlineBefore(t *testing.T, p *place, key string) {
+func deadlineBefore(t *testing.T, p *bucketFixture, key string) {
 	s, reads := heldReads(p.replicas[0])
 	ctx, cancel := context.WithCancel(t.Context())
 	done := begin(ctx, s, key, request(key, "id", "body"), add("a"))
@@ -82,7 +83,7 @@ func deadlineBefore(t *testing.T, p *place, key string) {
 	wantWrites(t, p.replicas[0], key, 0, 1)
 }
 
-func deadlinePassed(t *testing.T, p *place, key string) {
+func deadlinePassed(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	update(t, s, key, store.Origin{}, add("a"))
 	over, cancel := context.WithDeadline(t.Context(), time.Now().Add(-time.Second))
@@ -97,7 +98,7 @@ func deadlinePassed(t *testing.T, p *place, key string) {
 	wantChanged(t, update(t, s, key, store.Origin{}, add("a")), tally{"a": 2})
 }
 
-func deadlineInLine(t *testing.T, p *place, key string) {
+func deadlineInLine(t *testing.T, p *bucketFixture, key string) {
 	s, writes := heldWrites(p.replicas[0])
 	first := begin(within(t), s, key, store.Origin{}, add("a"))
 	writes.await(t)
@@ -110,7 +111,7 @@ func deadlineInLine(t *testing.T, p *place, key string) {
 	wantChanged(t, update(t, s, key, store.Origin{}, add("a")), tally{"a": 2})
 }
 
-func deadlineOnTheWay(t *testing.T, p *place, key string) {
+func deadlineOnTheWay(t *testing.T, p *bucketFixture, key string) {
 	s, writes := heldWrites(p.replicas[0])
 	ctx, cancel := context.WithCancel(t.Context())
 	done := begin(ctx, s, key, store.Origin{}, add("a"))
@@ -121,7 +122,7 @@ func deadlineOnTheWay(t *testing.T, p *place, key string) {
 	wantChanged(t, update(t, s, key, store.Origin{}, add("a")), tally{"a": 2}) // it was stored, and is not lost
 }
 
-func deadlineOfView(t *testing.T, p *place, key string) {
+func deadlineOfView(t *testing.T, p *bucketFixture, key string) {
 	s, reads := heldReads(p.replicas[0])
 	defer reads.open()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -130,9 +131,9 @@ func deadlineOfView(t *testing.T, p *place, key string) {
 	wantError(t, err, wire.DeadlineExceeded, "outcome", wire.NotApplied)
 }
 
-// goneCaller: a race is lost after the caller's deadline; nothing is tried for it again.
-func goneCaller(t *testing.T, p *place, key string) {
-	held := newStop()
+// A write that loses a race after the caller's deadline is not retried.
+func goneCaller(t *testing.T, p *bucketFixture, key string) {
+	held := newBreakpoint()
 	s := newStore(&tap{Log: p.replicas[0], onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
 		held.wait()
 		return pass()

@@ -10,7 +10,7 @@ import (
 	"muster/wire"
 )
 
-// Writes without an answer.
+// lostCases cover writes whose request or reply is lost.
 var lostCases = conformance{
 	"LostAnswerIsFound":             lostAnswer,
 	"LostRequestIsSentAgain":        lostRequest,
@@ -23,7 +23,8 @@ var lostCases = conformance{
 	"LostAnswerOfAMemo":             lostMemo,
 }
 
-// origins are a request without an id and one with: the latter's write is an atomic batch.
+// origins returns a request without an id and a request with an id. The latter is written as an
+// atomic batch.
 func origins(key string) map[string]store.Origin {
 	return map[string]store.Origin{"without an id": {}, "with an id": request(key, "id", "body")}
 }
@@ -40,7 +41,7 @@ func each(t *testing.T, key string, run func(t *testing.T, key string, from stor
 	}
 }
 
-func lostAnswer(t *testing.T, p *place, key string) {
+func lostAnswer(t *testing.T, p *bucketFixture, key string) {
 	each(t, key, func(t *testing.T, key string, from store.Origin) {
 		lose := 1
 		s := newStore(&tap{Log: p.replicas[0], onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
@@ -59,7 +60,7 @@ func lostAnswer(t *testing.T, p *place, key string) {
 	})
 }
 
-func lostRequest(t *testing.T, p *place, key string) {
+func lostRequest(t *testing.T, p *bucketFixture, key string) {
 	each(t, key, func(t *testing.T, key string, from store.Origin) {
 		lose := 3
 		s := newStore(&tap{Log: p.replicas[0], onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
@@ -73,8 +74,9 @@ func lostRequest(t *testing.T, p *place, key string) {
 	})
 }
 
-// lateCopy: the first copy arrives after the store looked for it and before the second.
-func lateCopy(t *testing.T, p *place, key string) {
+// The first attempt reaches the server after the store has checked for it, but before the second
+// attempt.
+func lateCopy(t *testing.T, p *bucketFixture, key string) {
 	each(t, key, func(t *testing.T, key string, from store.Origin) {
 		var late func() (uint64, error)
 		s := newStore(&tap{Log: p.replicas[0], onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
@@ -95,7 +97,7 @@ func lateCopy(t *testing.T, p *place, key string) {
 	})
 }
 
-func lostAnswerNewer(t *testing.T, p *place, key string) {
+func lostAnswerNewer(t *testing.T, p *bucketFixture, key string) {
 	each(t, key, func(t *testing.T, key string, from store.Origin) {
 		rival := newStore(p.replicas[1])
 		lose := true
@@ -117,7 +119,7 @@ func lostAnswerNewer(t *testing.T, p *place, key string) {
 	})
 }
 
-func lostRequestNewer(t *testing.T, p *place, key string) {
+func lostRequestNewer(t *testing.T, p *bucketFixture, key string) {
 	each(t, key, func(t *testing.T, key string, from store.Origin) {
 		rival := newStore(p.replicas[1])
 		lose := true
@@ -134,8 +136,8 @@ func lostRequestNewer(t *testing.T, p *place, key string) {
 	})
 }
 
-// purgeHides: an operator removes the trace before the store looks for it.
-func purgeHides(t *testing.T, p *place, key string) {
+// An operator purges the key before the store can check whether its write was stored.
+func purgeHides(t *testing.T, p *bucketFixture, key string) {
 	each(t, key, func(t *testing.T, key string, from store.Origin) {
 		lose := true
 		s := newStore(&tap{Log: p.replicas[0], onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
@@ -162,7 +164,7 @@ func purgeHides(t *testing.T, p *place, key string) {
 	})
 }
 
-func cannotLook(t *testing.T, p *place, key string) {
+func cannotLook(t *testing.T, p *bucketFixture, key string) {
 	each(t, key, func(t *testing.T, key string, from store.Origin) {
 		gone := wire.Errorf(wire.Unavailable, "gone").With("reason", wire.NotConnected)
 		blind := true
@@ -195,7 +197,7 @@ func cannotLook(t *testing.T, p *place, key string) {
 	})
 }
 
-func refusedForGood(t *testing.T, p *place, key string) {
+func refusedForGood(t *testing.T, p *bucketFixture, key string) {
 	each(t, key, func(t *testing.T, key string, from store.Origin) {
 		refuse := true
 		s := newStore(&tap{Log: p.replicas[0], onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
@@ -212,8 +214,9 @@ func refusedForGood(t *testing.T, p *place, key string) {
 	})
 }
 
-// lostMemo: a request that changes nothing writes its memo alone; the answer to that is lost.
-func lostMemo(t *testing.T, p *place, key string) {
+// A request that changes nothing writes only its idempotency record. The reply to that write is
+// lost.
+func lostMemo(t *testing.T, p *bucketFixture, key string) {
 	first := update(t, newStore(p.replicas[1]), key, store.Origin{}, set("a", 1))
 	lose := 2
 	s := newStore(&tap{Log: p.replicas[0], onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
@@ -252,7 +255,7 @@ func TestStoreNeverAnswered(t *testing.T) {
 // A log that does not answer reads is unavailable, in 2 s.
 func TestStoreReadsNeverAnswered(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		s := newStore(silent{store.NewMemory(testBucket.Name)})
+		s := newStore(unresponsiveLog{store.NewMemory(testBucket.Name)})
 		began := time.Now()
 		done := begin(within(t), s, "key", request("key", "id", "body"), add("a"))
 		_, err := s.View(within(t), "other")
@@ -262,10 +265,10 @@ func TestStoreReadsNeverAnswered(t *testing.T) {
 	})
 }
 
-// silent answers no read.
-type silent struct{ store.Log }
+// unresponsiveLog never replies to a read.
+type unresponsiveLog struct{ store.Log }
 
-func (s silent) Last(ctx context.Context, _ string) (store.Revision, error) {
+func (s unresponsiveLog) Last(ctx context.Context, _ string) (store.Revision, error) {
 	<-ctx.Done()
 	return store.Revision{}, ctx.Err()
 }

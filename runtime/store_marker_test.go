@@ -11,13 +11,13 @@ import (
 	"muster/runtime/store"
 )
 
-// Keys that an operator removed by hand.
+// markerCases cover keys that an operator has deleted or purged.
 var markerCases = conformance{
-	"CreatesOverADelete": func(t *testing.T, p *place, key string) { createsOver(t, p, key, false) },
-	"CreatesOverAPurge":  func(t *testing.T, p *place, key string) { createsOver(t, p, key, true) },
+	"CreatesOverADelete": func(t *testing.T, p *bucketFixture, key string) { createsOver(t, p, key, false) },
+	"CreatesOverAPurge":  func(t *testing.T, p *bucketFixture, key string) { createsOver(t, p, key, true) },
 }
 
-func createsOver(t *testing.T, p *place, key string, purge bool) {
+func createsOver(t *testing.T, p *bucketFixture, key string, purge bool) {
 	s := newStore(p.replicas[0])
 	for range 5 {
 		update(t, s, key, store.Origin{}, add("a"))
@@ -54,7 +54,7 @@ func createsOver(t *testing.T, p *place, key string, purge bool) {
 // A key that expired, in a bucket that keeps markers of that.
 func TestStoreCreatesOverAnExpiry(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newRaw(t, natstest.Start(t).URL(), 1)
+		r := newRawBucket(t, natstest.Start(t).URL(), 1)
 		log := bucketOf(t, connect(t, r.nc.ConnectedUrl(), 1), testBucket)
 		s := newStore(log)
 		r.markExpiry(t, 2*time.Second)

@@ -15,18 +15,18 @@ func TestStoreInMemory(t *testing.T) { conform(t, synctest.Test, inMemory) }
 func TestStoreOnServer(t *testing.T) { conform(t, natstest.FakeTime, onServer) }
 
 // A conformance case uses its own key, because the cases share one bucket on a cluster.
-type conformance map[string]func(t *testing.T, p *place, key string)
+type conformance map[string]func(t *testing.T, p *bucketFixture, key string)
 
 var conformanceSuite = []conformance{
-	plainCases, markerCases, groupCases, judgementCases, memoCases, lostCases, limitCases, viewCases,
+	plainCases, markerCases, groupCases, noWriteCases, idempotencyCases, lostCases, limitCases, viewCases,
 }
 
-// conform runs each case in its own bubble, on its own bucket.
-func conform(t *testing.T, bubble func(*testing.T, func(*testing.T)), newPlace func(*testing.T) *place) {
+// conform runs each case in its own synctest bubble, on its own bucket.
+func conform(t *testing.T, bubble func(*testing.T, func(*testing.T)), newFixture func(*testing.T) *bucketFixture) {
 	for _, cases := range conformanceSuite {
 		for name, run := range cases {
 			t.Run(name, func(t *testing.T) {
-				bubble(t, func(t *testing.T) { run(t, newPlace(t), name) })
+				bubble(t, func(t *testing.T) { run(t, newFixture(t), name) })
 			})
 		}
 	}
@@ -41,7 +41,7 @@ var plainCases = conformance{
 	"UnreadableIsNeverOverwritten": unreadable,
 }
 
-func firstChange(t *testing.T, p *place, key string) {
+func firstChange(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	if r := view(t, s, key); r.Revision != 0 || len(r.Doc) != 0 {
 		t.Errorf("before anything was stored: revision %d, document %v", r.Revision, r.Doc)
@@ -60,7 +60,7 @@ func firstChange(t *testing.T, p *place, key string) {
 	}
 }
 
-func nextChange(t *testing.T, p *place, key string) {
+func nextChange(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	first := update(t, s, key, store.Origin{}, add("a"))
 	second := update(t, s, key, store.Origin{}, func(d tally, rev uint64) (bool, error) {
@@ -76,7 +76,7 @@ func nextChange(t *testing.T, p *place, key string) {
 	wantDoc(t, first, tally{"a": 1}) // what was given away did not change
 }
 
-func revisionIsAnEvent(t *testing.T, p *place, key string) {
+func revisionIsAnEvent(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	first := update(t, s, key, store.Origin{}, add("a"))
 	update(t, s, key, store.Origin{RequestID: "r1", Cause: "cause 1", Trace: "00-aa-bb-01"}, add("a"))
@@ -112,7 +112,7 @@ func revisionIsAnEvent(t *testing.T, p *place, key string) {
 	}
 }
 
-func viewSees(t *testing.T, p *place, key string) {
+func viewSees(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	for i := range 5 {
 		wrote := update(t, a, key, store.Origin{}, add("a"))
@@ -123,7 +123,7 @@ func viewSees(t *testing.T, p *place, key string) {
 	}
 }
 
-func keysAreRecords(t *testing.T, p *place, key string) {
+func keysAreRecords(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	update(t, s, key, request(key, "one", "body"), add("a"))
 	keys, err := s.Keys(within(t))
@@ -145,7 +145,7 @@ func keysAreRecords(t *testing.T, p *place, key string) {
 	}
 }
 
-func unreadable(t *testing.T, p *place, key string) {
+func unreadable(t *testing.T, p *bucketFixture, key string) {
 	guessing, fresh := newStore(p.replicas[0]), newStore(p.replicas[1])
 	update(t, guessing, key, store.Origin{}, add("a"))
 	p.put(t, key, `{"a":`)

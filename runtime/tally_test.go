@@ -10,7 +10,8 @@ import (
 	"muster/runtime/store"
 )
 
-// tally is the suite's document: named counters. A change that was lost or applied twice shows in a count.
+// tally is the document type of the store tests: named counters. A change that was lost or applied
+// twice shows up as a wrong count.
 type tally map[string]int
 
 var codec = store.Codec[tally]{
@@ -28,14 +29,14 @@ var codec = store.Codec[tally]{
 	Encode: func(d tally) []byte {
 		b, err := json.Marshal(d, json.Deterministic(true))
 		if err != nil {
-			panic(err) // a map of numbers
+			panic(err) // encoding a map of numbers cannot fail
 		}
 		return bytes.TrimSpace(b)
 	},
 	Clone: maps.Clone[tally],
 }
 
-// add counts one more. It changes something every time, so a repetition shows.
+// add increments a counter. It is not idempotent, so applying it twice is detectable.
 func add(name string) store.Change[tally] {
 	return func(d tally, _ uint64) (bool, error) {
 		d[name]++
@@ -43,7 +44,7 @@ func add(name string) store.Change[tally] {
 	}
 }
 
-// set changes nothing where the count is n already.
+// set sets a counter to n. It is a no-op if the counter is already n.
 func set(name string, n int) store.Change[tally] {
 	return func(d tally, _ uint64) (bool, error) {
 		if have, ok := d[name]; ok && have == n {
@@ -54,7 +55,7 @@ func set(name string, n int) store.Change[tally] {
 	}
 }
 
-// addUnless refuses with err while the count of name is n.
+// addUnless is like add, but fails with err if the counter equals n.
 func addUnless(name string, n int, err error) store.Change[tally] {
 	return func(d tally, _ uint64) (bool, error) {
 		if d[name] == n {

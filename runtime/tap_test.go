@@ -9,7 +9,8 @@ import (
 	"muster/runtime/store"
 )
 
-// tap is a log whose traffic a test holds up, loses and gets between. A hook that is nil lets everything pass.
+// tap wraps a log with hooks through which a test delays, drops or interleaves calls. A nil hook
+// passes calls through.
 type tap struct {
 	store.Log
 	onRead  func(key string) error                                                                // before Last
@@ -40,7 +41,8 @@ func (l *tap) Write(ctx context.Context, entries []store.Entry) (uint64, error) 
 		return l.Log.Write(ctx, entries)
 	}
 	return l.onWrite(entries, func() (uint64, error) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit) // a test may have held it long
+		// the test may have blocked this call past its deadline
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 		defer cancel()
 		return l.Log.Write(ctx, entries)
 	})
@@ -54,25 +56,27 @@ func (l *tap) Send(entry store.Entry, then func(uint64, error)) {
 	go func() { then(l.Write(context.Background(), []store.Entry{entry})) }()
 }
 
-// stop is a place where a call waits until the test lets it go on.
-type stop struct {
-	reached chan struct{} // closed when the first call is there
-	goOn    chan struct{}
-	once    sync.Once
+// A breakpoint blocks calls until the test releases them.
+type breakpoint struct {
+	reached  chan struct{} // closed when the first call arrives
+	released chan struct{}
+	once     sync.Once
 }
 
-func newStop() *stop { return &stop{reached: make(chan struct{}), goOn: make(chan struct{})} }
+func newBreakpoint() *breakpoint {
+	return &breakpoint{reached: make(chan struct{}), released: make(chan struct{})}
+}
 
-// wait holds the caller up; once open was called, for no time.
-func (s *stop) wait() {
+// wait blocks until open is called.
+func (s *breakpoint) wait() {
 	s.once.Do(func() { close(s.reached) })
-	<-s.goOn
+	<-s.released
 }
 
-func (s *stop) open() { close(s.goOn) }
+func (s *breakpoint) open() { close(s.released) }
 
-// await returns when a call waits.
-func (s *stop) await(t testing.TB) {
+// await blocks until a call has reached the breakpoint.
+func (s *breakpoint) await(t testing.TB) {
 	t.Helper()
 	select {
 	case <-s.reached:
@@ -81,18 +85,19 @@ func (s *stop) await(t testing.TB) {
 	}
 }
 
-// heldWrites is a store on log whose writes wait at the stop.
-func heldWrites(log store.Log) (*store.Store[tally], *stop) {
-	s := newStop()
+// heldWrites returns a store on log whose writes block at the returned breakpoint.
+func heldWrites(log store.Log) (*store.Store[tally], *breakpoint) {
+	s := newBreakpoint()
 	return newStore(&tap{Log: log, onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
 		s.wait()
 		return pass()
 	}}), s
 }
 
-// heldReads is a store on log whose reads of last revisions wait at the stop.
-func heldReads(log store.Log) (*store.Store[tally], *stop) {
-	s := newStop()
+// heldReads returns a store on log whose reads of the latest revision block at the returned
+// breakpoint.
+func heldReads(log store.Log) (*store.Store[tally], *breakpoint) {
+	s := newBreakpoint()
 	return newStore(&tap{Log: log, onRead: func(string) error {
 		s.wait()
 		return nil

@@ -15,34 +15,34 @@ import (
 	"muster/runtime/natstest"
 )
 
-// lines is a log that can be looked at while it is written.
-type lines struct {
+// logBuffer collects log output and is safe for concurrent use.
+type logBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (l *lines) Write(p []byte) (int, error) {
+func (l *logBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.Write(p)
 }
 
-func (l *lines) count(of string) int {
+func (l *logBuffer) count(substring string) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return strings.Count(l.text.String(), of)
+	return strings.Count(l.text.String(), substring)
 }
 
 // Who starts a function with a wrong address must find that in the log, and not thousands of lines of it.
 func TestConnectSaysThatThereIsNoServer(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		var log lines
+		var log logBuffer
 		tries := 0
 		var mu sync.Mutex
 		bus, err := runtime.Connect(runtime.Options{
 			Name: t.Name(), Log: slog.New(slog.NewTextHandler(&log, nil)),
 			Dial: func(o ...nats.Option) (*nats.Conn, error) {
-				return nats.Connect("nats://127.0.0.1:1", append(o, nats.SetCustomDialer(dialer(func() {
+				return nats.Connect("nats://127.0.0.1:1", append(o, nats.SetCustomDialer(failingDialer(func() {
 					mu.Lock()
 					defer mu.Unlock()
 					tries++
@@ -58,7 +58,7 @@ func TestConnectSaysThatThereIsNoServer(t *testing.T) {
 			defer mu.Unlock()
 			return tries >= 4
 		})
-		const says = `msg="cannot connect to NATS, trying on" cause="no way there"`
+		const says = `msg="cannot connect to NATS; retrying" cause="no way there"`
 		natstest.Eventually(t, limit, "it is said", func() bool { return log.count(says) > 0 })
 		if n := log.count(says); n != 1 {
 			t.Errorf("it is said %d times", n)
@@ -66,10 +66,10 @@ func TestConnectSaysThatThereIsNoServer(t *testing.T) {
 	})
 }
 
-// dialer fails, and tells of each attempt.
-type dialer func()
+// failingDialer fails every connection attempt and calls the function for each.
+type failingDialer func()
 
-func (d dialer) Dial(string, string) (net.Conn, error) {
+func (d failingDialer) Dial(string, string) (net.Conn, error) {
 	d()
 	return nil, errors.New("no way there")
 }

@@ -14,13 +14,14 @@ import (
 	"muster/wire"
 )
 
-// Views are confirmed for all readers at once where that can be done. They must not be older for it.
+// viewCases cover reads. The store validates its cache for many readers at once where it can, which
+// must never make a read stale.
 var viewCases = conformance{
 	"ViewIsNeverOlderThanWhatWasAcknowledged": neverOlder,
 	"ViewSeesHandsAtOnce":                     seesHands,
 }
 
-func neverOlder(t *testing.T, p *place, key string) {
+func neverOlder(t *testing.T, p *bucketFixture, key string) {
 	writers := [2]*store.Store[tally]{newStore(p.replicas[0]), newStore(p.replicas[1])}
 	const callers, rounds = 8, 60
 	var all errgroup.Group
@@ -29,10 +30,10 @@ func neverOlder(t *testing.T, p *place, key string) {
 		all.Go(func() error {
 			for range rounds {
 				var r, v store.Result[tally]
-				if err := insist(store.Origin{}, func() (err error) { r, err = wrote.Update(within(t), own, store.Origin{}, add("a")); return err }); err != nil {
+				if err := retryInRealTime(store.Origin{}, func() (err error) { r, err = wrote.Update(within(t), own, store.Origin{}, add("a")); return err }); err != nil {
 					return err
 				}
-				if err := insist(store.Origin{}, func() (err error) { v, err = seen.View(within(t), own); return err }); err != nil {
+				if err := retryInRealTime(store.Origin{}, func() (err error) { v, err = seen.View(within(t), own); return err }); err != nil {
 					return err
 				}
 				if v.Revision < r.Revision || v.Doc["a"] < r.Doc["a"] {
@@ -47,7 +48,7 @@ func neverOlder(t *testing.T, p *place, key string) {
 	}
 }
 
-func seesHands(t *testing.T, p *place, key string) {
+func seesHands(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	for i := range 30 {
 		update(t, s, key, store.Origin{}, set("a", -1))
@@ -61,8 +62,8 @@ func seesHands(t *testing.T, p *place, key string) {
 	}
 }
 
-// confirms returns when views of the key are confirmed without a read of it.
-func (l *line) confirms(t *testing.T, key string) {
+// awaitCachedViews waits until views of key are served from the cache, without reading the key.
+func (l *proxiedBus) awaitCachedViews(t *testing.T, key string) {
 	t.Helper()
 	var reads atomic.Int64
 	l.proxy.OnClientBytes(func(b []byte) {
@@ -81,10 +82,10 @@ func (l *line) confirms(t *testing.T, key string) {
 func TestViewWhenJetStreamGoes(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
-		l := newLine(t, node.URL(), 1)
+		l := newProxiedBus(t, node.URL(), 1)
 		update(t, l.store, "known", store.Origin{}, add("a"))
-		l.afterLook(t)
-		l.confirms(t, "known")
+		l.awaitPoll(t)
+		l.awaitCachedViews(t, "known")
 		node.DisableJetStream()
 		began := time.Now()
 		_, err := l.store.View(t.Context(), "known")
@@ -96,13 +97,13 @@ func TestViewWhenJetStreamGoes(t *testing.T) {
 // An operator purges the bucket's stream: no revision says so.
 func TestViewAfterTheStreamWasPurged(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		stream, err := jetStream(t, l.operator).Stream(within(t), wire.BucketStream(testBucket.Name))
 		if err != nil {
 			t.Fatal(err)
 		}
 		update(t, l.store, "known", store.Origin{}, add("a"))
-		l.confirms(t, "known")
+		l.awaitCachedViews(t, "known")
 		if err := stream.Purge(within(t)); err != nil {
 			t.Fatal(err)
 		}
@@ -115,12 +116,12 @@ func TestViewAfterTheStreamWasPurged(t *testing.T) {
 // The bucket is made anew between two looks at it.
 func TestViewOfABucketMadeAnew(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		js := jetStream(t, l.operator)
 		for range 3 {
 			update(t, l.store, "known", store.Origin{}, add("a"))
 		}
-		l.confirms(t, "known")
+		l.awaitCachedViews(t, "known")
 		kv := makeBucket(t, js, deleteBucket(t, l, js))
 		for i := range 5 {
 			if _, err := kv.PutString(within(t), "known", fmt.Sprintf(`{"new":%d}`, i)); err != nil {
@@ -138,14 +139,14 @@ func TestViewOfABucketMadeAnew(t *testing.T) {
 // What hears of changes is taken away: nothing is confirmed by it any more, and nobody waits for long.
 func TestViewWithoutItsConsumer(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		other := newStore(bucketOf(t, connect(t, l.operator.ConnectedUrl(), 1), testBucket))
 		stream, err := jetStream(t, l.operator).Stream(within(t), wire.BucketStream(testBucket.Name))
 		if err != nil {
 			t.Fatal(err)
 		}
 		update(t, l.store, "known", store.Origin{}, add("a"))
-		l.confirms(t, "known")
+		l.awaitCachedViews(t, "known")
 		for name := range stream.ConsumerNames(within(t)).Name() {
 			if err := stream.DeleteConsumer(within(t), name); err != nil {
 				t.Fatal(err)
@@ -164,12 +165,12 @@ func TestViewWithoutItsConsumer(t *testing.T) {
 // read everything else again.
 func TestViewsAreConfirmedBesideAFullHistory(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		for range 300 {
 			update(t, l.store, "written", store.Origin{}, add("a"))
 		}
 		update(t, l.store, "read", store.Origin{}, add("a"))
-		l.confirms(t, "read")
+		l.awaitCachedViews(t, "read")
 		var reads atomic.Int64
 		l.proxy.OnClientBytes(func(b []byte) {
 			if bytes.Contains(b, []byte(wire.APIMessageGet(wire.BucketStream(testBucket.Name)))) {

@@ -20,7 +20,7 @@ func TestStatusHeaderOfARecord_IsWork(t *testing.T) {
 	for _, status := range []string{"100", "503", "fine"} {
 		t.Run(status, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
-				l := newLine(t, natstest.Start(t).URL(), 1)
+				l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 				ctx, stop := context.WithCancel(t.Context())
 				var panics atomic.Uint64
 				seen, ended := make(chan string, 16), make(chan struct{})

@@ -11,23 +11,23 @@ import (
 	"muster/runtime/natstest"
 )
 
-var chairBucket = runtime.BucketSpec{Name: "muster_test_chairs", Leases: true, Description: "the chair's tests"}
+var electionBucket = runtime.BucketSpec{Name: "muster_test_chairs", Leases: true, Description: "the chair's tests"}
 
-// chairs is who holds the chair, and when.
-type chairs struct {
+// leaderHistory records which candidate was the leader at which times.
+type leaderHistory struct {
 	mu   sync.Mutex
-	held map[string][]time.Time // every moment at which one was sure that it holds it
-	once bool                   // who has lost it does not wait for it again
+	held map[string][]time.Time // by candidate: the times at which held() returned true
+	once bool                   // a candidate that loses leadership does not campaign again
 }
 
-// sitter waits for the chair until the test ends, or it is told to leave.
-type sitter struct {
+// A candidate campaigns for leadership until the test ends or leave is called.
+type candidate struct {
 	name  string
 	log   *runtime.Bucket
 	leave func()
 }
 
-func (c *chairs) sit(t *testing.T, name string, log *runtime.Bucket) *sitter {
+func (c *leaderHistory) campaign(t *testing.T, name string, log *runtime.Bucket) *candidate {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	go func() {
@@ -37,7 +37,7 @@ func (c *chairs) sit(t *testing.T, name string, log *runtime.Bucket) *sitter {
 				defer cancel()
 			}
 			for ctx.Err() == nil {
-				now := time.Now() // before it is asked, as who acts on the answer would
+				now := time.Now() // read before held(), as a caller that acts on the result would
 				if held() {
 					c.mu.Lock()
 					c.held[name] = append(c.held[name], now)
@@ -55,11 +55,11 @@ func (c *chairs) sit(t *testing.T, name string, log *runtime.Bucket) *sitter {
 		<-ended
 	}
 	t.Cleanup(leave)
-	return &sitter{name, log, leave}
+	return &candidate{name, log, leave}
 }
 
-// first and last moment that one was sure since a time.
-func (c *chairs) span(name string, since time.Time) (first, last time.Time) {
+// span returns the first and last time, not before since, at which name was the leader.
+func (c *leaderHistory) span(name string, since time.Time) (first, last time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, at := range c.held[name] {
@@ -74,8 +74,8 @@ func (c *chairs) span(name string, since time.Time) (first, last time.Time) {
 	return first, last
 }
 
-// taken waits until one holds the chair.
-func (c *chairs) taken(t *testing.T, name string, since time.Time, within time.Duration) time.Time {
+// awaitLeader waits until name is the leader and returns the first time at which it was.
+func (c *leaderHistory) awaitLeader(t *testing.T, name string, since time.Time, within time.Duration) time.Time {
 	t.Helper()
 	natstest.Eventually(t, within, name+" holds the chair", func() bool {
 		first, _ := c.span(name, since)
@@ -85,8 +85,8 @@ func (c *chairs) taken(t *testing.T, name string, since time.Time, within time.D
 	return first
 }
 
-// inTurn checks that one never held the chair while the other did, and how long nobody did in between.
-func (c *chairs) inTurn(t *testing.T, before, after string, pause time.Duration) {
+// wantSuccession checks that after became the leader at least pause later than before last was.
+func (c *leaderHistory) wantSuccession(t *testing.T, before, after string, pause time.Duration) {
 	t.Helper()
 	_, last := c.span(before, time.Time{})
 	first, _ := c.span(after, time.Time{})
@@ -95,21 +95,21 @@ func (c *chairs) inTurn(t *testing.T, before, after string, pause time.Duration)
 	}
 }
 
-func newChairs() *chairs { return &chairs{held: map[string][]time.Time{}} }
+func newLeaderHistory() *leaderHistory { return &leaderHistory{held: map[string][]time.Time{}} }
 
-// pairOfLines is two processes, each with a line of its own.
-func pairOfLines(t *testing.T, url string, copies int) (a, b *line, logA, logB *runtime.Bucket) {
-	a, b = newLine(t, url, copies), newLine(t, url, copies)
-	return a, b, bucketOf(t, a.bus, chairBucket), bucketOf(t, b.bus, chairBucket)
+// twoProxiedBuses simulates two processes, each behind its own proxy.
+func twoProxiedBuses(t *testing.T, url string, copies int) (a, b *proxiedBus, logA, logB *runtime.Bucket) {
+	a, b = newProxiedBus(t, url, copies), newProxiedBus(t, url, copies)
+	return a, b, bucketOf(t, a.bus, electionBucket), bucketOf(t, b.bus, electionBucket)
 }
 
 func TestChairIsHandedOverAtOnce(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		_, _, logA, logB := pairOfLines(t, natstest.Start(t).URL(), 1)
-		c, began := newChairs(), time.Now()
-		a := c.sit(t, "a", logA)
-		c.taken(t, "a", began, limit)
-		c.sit(t, "b", logB)
+		_, _, logA, logB := twoProxiedBuses(t, natstest.Start(t).URL(), 1)
+		c, began := newLeaderHistory(), time.Now()
+		a := c.campaign(t, "a", logA)
+		c.awaitLeader(t, "a", began, limit)
+		c.campaign(t, "b", logB)
 		natstest.Eventually(t, limit, "the chair was renewed", func() bool {
 			_, last := c.span("a", began)
 			return last.Sub(began) > 5*time.Second
@@ -119,8 +119,8 @@ func TestChairIsHandedOverAtOnce(t *testing.T) {
 		}
 		left := time.Now()
 		a.leave()
-		took := c.taken(t, "b", began, limit).Sub(left)
-		c.inTurn(t, "a", "b", 0)
+		took := c.awaitLeader(t, "b", began, limit).Sub(left)
+		c.wantSuccession(t, "a", "b", 0)
 		if took > 2*time.Second {
 			t.Errorf("taken over after %v", took)
 		}
@@ -135,19 +135,19 @@ func TestChairOfOneThatIsCutOff(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
-				lineA, _, logA, logB := pairOfLines(t, natstest.Start(t).URL(), 1)
-				c, began := newChairs(), time.Now()
-				c.sit(t, "a", logA)
-				c.taken(t, "a", began, limit)
-				c.sit(t, "b", logB)
+				lineA, _, logA, logB := twoProxiedBuses(t, natstest.Start(t).URL(), 1)
+				c, began := newLeaderHistory(), time.Now()
+				c.campaign(t, "a", logA)
+				c.awaitLeader(t, "a", began, limit)
+				c.campaign(t, "b", logB)
 				cut := time.Now()
 				fault(lineA.proxy, true)
-				took := c.taken(t, "b", began, limit).Sub(cut)
+				took := c.awaitLeader(t, "b", began, limit).Sub(cut)
 				t.Logf("taken over after %v", took)
 				if name == "hangs" && took > 9*time.Second { // one that is deaf may go on renewing for a while
 					t.Errorf("taken over after %v", took)
 				}
-				c.inTurn(t, "a", "b", time.Second)
+				c.wantSuccession(t, "a", "b", time.Second)
 				fault(lineA.proxy, false)
 				mark := time.Now()
 				natstest.Eventually(t, limit, "b goes on", func() bool { _, last := c.span("b", mark); return last.Sub(mark) > 2*time.Second })
@@ -162,10 +162,10 @@ func TestChairOfOneThatIsCutOff(t *testing.T) {
 // The holder does not hear that its renewals are stored, and gives the chair up. Once it hears again nobody waits for it.
 func TestChairThatWasRenewedUnheard(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		l := newLine(t, natstest.Start(t).URL(), 1)
-		c, began := newChairs(), time.Now()
-		c.sit(t, "a", bucketOf(t, l.bus, chairBucket))
-		c.taken(t, "a", began, limit)
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
+		c, began := newLeaderHistory(), time.Now()
+		c.campaign(t, "a", bucketOf(t, l.bus, electionBucket))
+		c.awaitLeader(t, "a", began, limit)
 		l.proxy.DropToClient(true)
 		natstest.Eventually(t, limit, "it is given up", func() bool {
 			_, last := c.span("a", began)
@@ -173,7 +173,7 @@ func TestChairThatWasRenewedUnheard(t *testing.T) {
 		})
 		l.proxy.DropToClient(false)
 		heard := time.Now()
-		if took := c.taken(t, "a", heard, limit).Sub(heard); took > 3*time.Second {
+		if took := c.awaitLeader(t, "a", heard, limit).Sub(heard); took > 3*time.Second {
 			t.Errorf("taken again after %v", took)
 		}
 	})
@@ -181,31 +181,31 @@ func TestChairThatWasRenewedUnheard(t *testing.T) {
 
 // An operator removes the key, or the bucket: whoever takes the chair then waits until the old holder has noticed.
 func TestChairIsTakenAway(t *testing.T) {
-	for name, remove := range map[string]func(t *testing.T, l *line){
-		"deleted": func(t *testing.T, l *line) {
-			must(t, keyValue(t, l.operator, chairBucket.Name).Delete(within(t), "chair"))
+	for name, remove := range map[string]func(t *testing.T, l *proxiedBus){
+		"deleted": func(t *testing.T, l *proxiedBus) {
+			must(t, keyValue(t, l.operator, electionBucket.Name).Delete(within(t), "chair"))
 		},
-		"purged": func(t *testing.T, l *line) {
-			must(t, keyValue(t, l.operator, chairBucket.Name).Purge(within(t), "chair"))
+		"purged": func(t *testing.T, l *proxiedBus) {
+			must(t, keyValue(t, l.operator, electionBucket.Name).Purge(within(t), "chair"))
 		},
-		"with its bucket": func(t *testing.T, l *line) {
-			must(t, jetStream(t, l.operator).DeleteStream(within(t), "KV_"+chairBucket.Name))
+		"with its bucket": func(t *testing.T, l *proxiedBus) {
+			must(t, jetStream(t, l.operator).DeleteStream(within(t), "KV_"+electionBucket.Name))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
-				lineA, _, logA, logB := pairOfLines(t, natstest.Start(t).URL(), 1)
-				c, began := newChairs(), time.Now()
+				lineA, _, logA, logB := twoProxiedBuses(t, natstest.Start(t).URL(), 1)
+				c, began := newLeaderHistory(), time.Now()
 				c.once = true // else a may be the first to find the chair empty
-				c.sit(t, "a", logA)
-				c.taken(t, "a", began, limit)
+				c.campaign(t, "a", logA)
+				c.awaitLeader(t, "a", began, limit)
 				remove(t, lineA)
 				removed := time.Now()
-				c.sit(t, "b", logB)
-				if took := c.taken(t, "b", removed, limit).Sub(removed); took > 9*time.Second {
+				c.campaign(t, "b", logB)
+				if took := c.awaitLeader(t, "b", removed, limit).Sub(removed); took > 9*time.Second {
 					t.Errorf("taken over after %v", took)
 				}
-				c.inTurn(t, "a", "b", 0)
+				c.wantSuccession(t, "a", "b", 0)
 			})
 		})
 	}
@@ -222,11 +222,11 @@ func must(t *testing.T, err error) {
 func TestChairOutlivesARestart(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		n := natstest.Start(t)
-		_, _, logA, logB := pairOfLines(t, n.URL(), 1)
-		c, began := newChairs(), time.Now()
-		c.sit(t, "a", logA)
-		c.taken(t, "a", began, limit)
-		c.sit(t, "b", logB)
+		_, _, logA, logB := twoProxiedBuses(t, n.URL(), 1)
+		c, began := newLeaderHistory(), time.Now()
+		c.campaign(t, "a", logA)
+		c.awaitLeader(t, "a", began, limit)
+		c.campaign(t, "b", logB)
 		n.Restart()
 		mark := time.Now()
 		natstest.Eventually(t, limit, "somebody works again", func() bool {
@@ -235,7 +235,7 @@ func TestChairOutlivesARestart(t *testing.T) {
 			return a.Sub(mark) > 3*time.Second || b.Sub(mark) > 3*time.Second
 		})
 		if first, _ := c.span("b", mark); !first.IsZero() {
-			c.inTurn(t, "a", "b", time.Second)
+			c.wantSuccession(t, "a", "b", time.Second)
 		}
 	})
 }

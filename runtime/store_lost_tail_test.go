@@ -15,34 +15,34 @@ func TestBucketThatLostItsEnd(t *testing.T) {
 		t.Run(fmt.Sprintf("%d writes since", writes), func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
 				n := natstest.Start(t)
-				l := newLine(t, n.URL(), 1)
+				l := newProxiedBus(t, n.URL(), 1)
 				m := newMirror(t, l, false)
 				m.put(t, "untouched", "1")
 				m.put(t, "changed", "before")
-				m.sees(t, soon, "changed", "before")
+				m.awaitValue(t, soon, "changed", "before")
 				back := n.Keep()
 				m.put(t, "changed", "lost")
 				m.put(t, "lost", "1")
 				f := follow(t, l.bus, "changed", nil)
-				f.sees(t, limit, "lost")
-				m.sees(t, soon, "lost", "1")
+				f.awaitValue(t, limit, "lost")
+				m.awaitValue(t, soon, "lost", "1")
 				l.proxy.Cut()
-				m.unsure(t, soon)
+				m.awaitStale(t, soon)
 				back(nil)
 				for i := range writes {
 					m.put(t, "other", fmt.Sprint(i))
 				}
-				stop := m.never(t, "changed", "")
-				stopLost := m.never(t, "changed", "lost")
+				stop := m.forbidValue(t, "changed", "")
+				stopLost := m.forbidValue(t, "changed", "lost")
 				l.proxy.Heal()
-				m.sure(t, limit)
+				m.awaitFresh(t, limit)
 				for key, want := range map[string]string{"untouched": "1", "changed": "before", "lost": ""} {
 					if got := text(m.Mirror, key); got != want {
 						t.Errorf("%s is seen to be %q, the bucket holds %q", key, got, want)
 					}
 				}
 				if writes > 0 {
-					m.sees(t, soon, "other", fmt.Sprint(writes-1))
+					m.awaitValue(t, soon, "other", fmt.Sprint(writes-1))
 				}
 				stop()
 				stopLost()
@@ -50,7 +50,7 @@ func TestBucketThatLostItsEnd(t *testing.T) {
 				if writes == 0 && natstest.Copies(n.URL(), 1) > 1 { // nothing tells that from a server that lags behind
 					patience = time.Minute
 				}
-				f.sees(t, patience, "before")
+				f.awaitValue(t, patience, "before")
 			})
 		})
 	}

@@ -18,25 +18,30 @@ import (
 	"muster/wire"
 )
 
+// This file exports the health of this replica (process) and of the NATS servers that it uses, both
+// as a report for `muster status` and as Prometheus metrics.
+
 const (
-	reportTimeout = 1200 * time.Millisecond // `muster status` waits for 2 s
-	reportReuse   = 100 * time.Millisecond  // requests that queued up behind a report share it
+	reportTimeout  = 1200 * time.Millisecond // below the 2 s that `muster status` waits
+	reportCacheTTL = 100 * time.Millisecond  // how long a report is cached for queued requests
 )
 
-// serveReports answers requests for this replica's [health.Report] until the connection closes.
+// serveReports replies to requests for this replica's [health.Report] until the connection closes.
 func (b *Bus) serveReports() error {
 	subject := wire.ReplicaHealth(b.id)
-	b.link.Tries(subject, func() {}) // an older NATS user may not subscribe; /readyz says so
+	// A NATS user created for an older release may be denied this subscription. /readyz reports
+	// that, so suppress the log message.
+	b.link.Tries(subject, func() {})
 	var reply []byte
-	var made time.Time
+	var builtAt time.Time
 	_, err := b.link.NC.Subscribe(subject, func(m *nats.Msg) {
 		if !wire.IsInbox(m.Reply) {
 			return
 		}
 		var err error
-		if time.Since(made) > reportReuse {
-			reply, err = json.Marshal(b.report())
-			made = time.Now()
+		if time.Since(builtAt) > reportCacheTTL {
+			reply, err = json.Marshal(b.buildReport())
+			builtAt = time.Now()
 		}
 		if err == nil {
 			err = m.Respond(reply)
@@ -51,10 +56,12 @@ func (b *Bus) serveReports() error {
 	return nil
 }
 
-func (b *Bus) report() (r health.Report) {
+// buildReport collects the state of the streams, the storage quotas and the failing readiness
+// checks.
+func (b *Bus) buildReport() (r health.Report) {
 	ctx, cancel := context.WithTimeout(b.link.Closing, reportTimeout)
 	defer cancel()
-	r.Host, _ = os.Hostname() // without one, the replica is shown by its id
+	r.Host, _ = os.Hostname() // on error, the replica is shown by its id
 	var observing sync.WaitGroup
 	observing.Go(func() { r.Streams, r.Quotas = b.account.Observe(ctx) })
 	for _, c := range b.Checks(ctx, b.functions()) {
@@ -66,7 +73,7 @@ func (b *Bus) report() (r health.Report) {
 	return r
 }
 
-// functions lists the functions that this replica serves, by name.
+// functions returns the functions (services) that this replica serves, sorted by name.
 func (b *Bus) functions() (fns []Function) {
 	b.servedMu.Lock()
 	defer b.servedMu.Unlock()
@@ -77,25 +84,25 @@ func (b *Bus) functions() (fns []Function) {
 }
 
 var (
-	serverUpDesc      = prometheus.NewDesc("muster_nats_server_up", "1 while a NATS server that holds a copy of a stream is heard from, else 0.", []string{"server"}, nil)
+	serverUpDesc      = prometheus.NewDesc("muster_nats_server_up", "1 if a NATS server that holds a copy of a stream is reachable, otherwise 0.", []string{"server"}, nil)
 	serverLaggingDesc = prometheus.NewDesc("muster_nats_server_lagging", "1 while a NATS server is up but behind on some stream, else 0.", []string{"server"}, nil)
 	toleranceDesc     = prometheus.NewDesc("muster_nats_failure_tolerance", "How many more NATS servers may fail before a stream loses its quorum.", nil, nil)
 	quorumDesc        = prometheus.NewDesc("muster_nats_quorum", "1 while every stream has a leader and a majority of its servers, else 0.", nil, nil)
 	storageUsedDesc   = prometheus.NewDesc("muster_storage_used_bytes", "JetStream storage in use.", []string{"scope"}, nil)
-	storageLimitDesc  = prometheus.NewDesc("muster_storage_limit_bytes", "JetStream storage at which writes are refused; NaN if unknown.", []string{"scope"}, nil)
+	storageLimitDesc  = prometheus.NewDesc("muster_storage_limit_bytes", "JetStream storage at which writes are rejected; NaN if unknown.", []string{"scope"}, nil)
 )
 
-// natsCollector exports the state of the NATS servers and their storage. Without a connection its
-// gauges are absent.
+// natsCollector exports the state of the NATS servers and their storage. Its gauges are omitted
+// while the process is disconnected.
 type natsCollector struct{ bus *Bus }
 
-func (natsCollector) Describe(to chan<- *prometheus.Desc) {
+func (natsCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{serverUpDesc, serverLaggingDesc, toleranceDesc, quorumDesc, storageUsedDesc, storageLimitDesc} {
-		to <- d
+		ch <- d
 	}
 }
 
-func (c natsCollector) Collect(to chan<- prometheus.Metric) {
+func (c natsCollector) Collect(ch chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(c.bus.link.Closing, reportTimeout)
 	defer cancel()
 	streams, quotas := c.bus.account.Observe(ctx)
@@ -103,7 +110,7 @@ func (c natsCollector) Collect(to chan<- prometheus.Metric) {
 		return
 	}
 	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
-		to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 	}
 	cluster := health.Assess(streams)
 	gauge(toleranceDesc, float64(cluster.MayFail))
@@ -122,8 +129,8 @@ func (c natsCollector) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-func oneIf(holds bool) float64 {
-	if holds {
+func oneIf(condition bool) float64 {
+	if condition {
 		return 1
 	}
 	return 0

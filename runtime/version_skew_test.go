@@ -24,8 +24,8 @@ func TestOlder_DetectsEveryEarlierRelease(t *testing.T) {
 		bus, service := serveOps(t, s.URL(), NewOp[struct{}, struct{}](Op{Name: "write", Changes: true},
 			func(context.Context, *Request[struct{}]) (any, error) { return struct{}{}, nil }))
 		defer stopServing(t, bus, service)
-		natstest.Eventually(t, limitOfLinks, "/readyz to name both older releases", func() bool {
-			checks := bus.olderOf("own")
+		natstest.Eventually(t, reconnectLimit, "/readyz to name both older releases", func() bool {
+			checks := bus.checkOlder("own")
 			return len(checks) == 1 && checks[0].OK &&
 				strings.HasPrefix(checks[0].Detail, "1 of the first release (81a68dc), 2 of the second release (a13c4cc):")
 		})

@@ -13,8 +13,9 @@ import (
 	"muster/wire"
 )
 
-// line is a bus that reaches its server through a proxy, and an operator's direct connection.
-type line struct {
+// proxiedBus is a bus that reaches its server through a fault-injecting proxy. operator is a direct
+// connection that bypasses the proxy.
+type proxiedBus struct {
 	proxy    *natstest.Proxy
 	bus      *runtime.Bus
 	log      *runtime.Bucket
@@ -22,44 +23,44 @@ type line struct {
 	operator *nats.Conn
 }
 
-func newLine(t *testing.T, url string, copies int) *line {
+func newProxiedBus(t *testing.T, url string, copies int) *proxiedBus {
 	t.Helper()
-	l := &line{proxy: natstest.StartProxy(t, url), operator: natstest.Connect(t, url)}
+	l := &proxiedBus{proxy: natstest.StartProxy(t, url), operator: natstest.Connect(t, url)}
 	l.bus = connect(t, l.proxy.URL(), copies)
 	l.log = bucketOf(t, l.bus, testBucket)
 	l.store = newStore(l.log)
-	t.Cleanup(func() { // a client that missed an answer to its pings would take long to drain
+	t.Cleanup(func() { // a client with unanswered pings would be slow to drain
 		l.proxy.Cut()
 		natstest.Eventually(t, limit, "the connection is gone", func() bool { return !l.bus.Conn().IsConnected() })
 	})
 	return l
 }
 
-// afterLook returns when the bucket has just looked at its stream, so that it will not do so again for a while: what a
-// test breaks then is met by a request first.
-func (l *line) afterLook(t *testing.T) {
+// awaitPoll returns just after the bucket has polled its stream. The next poll is then some time
+// away, so a fault that the test injects is first detected by a request.
+func (l *proxiedBus) awaitPoll(t *testing.T) {
 	t.Helper()
-	looked := make(chan struct{}, 1)
+	polled := make(chan struct{}, 1)
 	l.proxy.OnClientBytes(func(b []byte) {
 		if bytes.Contains(b, []byte(wire.APIStreamInfo(wire.BucketStream(testBucket.Name)))) {
 			select {
-			case looked <- struct{}{}:
+			case polled <- struct{}{}:
 			default:
 			}
 		}
 	})
 	select {
-	case <-looked:
+	case <-polled:
 	case <-time.After(limit):
-		t.Fatal("the bucket is not looked at")
+		t.Fatal("the bucket did not poll its stream")
 	}
 	l.proxy.OnClientBytes(nil)
-	view(t, l.store, "nothing") // its answer comes behind that of the look
+	view(t, l.store, "nothing") // this reply arrives after the poll's reply
 }
 
-// away checks that a view, updates of a known key and an update of a new key are all refused for
-// the given reason, within the given time.
-func (l *line) away(t *testing.T, reason string, within time.Duration) {
+// wantUnavailable checks that a view, updates of a cached key and an update of a new key all fail
+// with the given reason, within the given time.
+func (l *proxiedBus) wantUnavailable(t *testing.T, reason string, within time.Duration) {
 	t.Helper()
 	began := time.Now()
 	known := begin(t.Context(), l.store, "known", store.Origin{}, add("a"))
@@ -67,14 +68,14 @@ func (l *line) away(t *testing.T, reason string, within time.Duration) {
 	fresh := begin(t.Context(), l.store, "fresh", store.Origin{}, add("a"))
 	_, err := l.store.View(t.Context(), "known")
 	wantError(t, err, wire.Unavailable, "reason", reason)
-	for _, d := range []<-chan answer{known, withID, fresh} {
+	for _, d := range []<-chan storeResult{known, withID, fresh} {
 		wantError(t, outcome(t, d).err, wire.Unavailable, "reason", reason)
 	}
 	wantWithin(t, began, within, "reporting "+reason)
 }
 
-// works checks that the bucket can be used again, by somebody who keeps asking.
-func (l *line) works(t *testing.T, key string) store.Result[tally] {
+// awaitRecovery retries an update of key until it succeeds.
+func (l *proxiedBus) awaitRecovery(t *testing.T, key string) store.Result[tally] {
 	t.Helper()
 	var r store.Result[tally]
 	natstest.Eventually(t, limit, "updates work again", func() (ok bool) {

@@ -47,12 +47,12 @@ func TestAnswersWaitForALink(t *testing.T) {
 		<-came
 		<-came
 		line.Cut()
-		natstest.Eventually(t, limitOfLinks, "the replica sees that", func() bool { return !bus.link.NC.IsConnected() })
+		natstest.Eventually(t, reconnectLimit, "the replica sees that", func() bool { return !bus.link.NC.IsConnected() })
 		close(cut)
-		natstest.Eventually(t, limitOfLinks, "both answers are ready", func() bool {
-			bus.late.mu.Lock()
-			defer bus.late.mu.Unlock()
-			return len(bus.late.all) == 2
+		natstest.Eventually(t, reconnectLimit, "both answers are ready", func() bool {
+			bus.deferred.mu.Lock()
+			defer bus.deferred.mu.Unlock()
+			return len(bus.deferred.pending) == 2
 		})
 		line.Heal()
 		for name, want := range map[string]string{"good": "done", "bad": "others"} {
@@ -63,4 +63,4 @@ func TestAnswersWaitForALink(t *testing.T) {
 	})
 }
 
-const limitOfLinks = 20 * time.Second
+const reconnectLimit = 20 * time.Second

@@ -12,9 +12,9 @@ import (
 	"muster/wire"
 )
 
-// Limits that an operator gave the bucket.
+// These tests cover buckets on which an operator has set limits.
 
-func (r *raw) configure(t *testing.T, change func(*jetstream.StreamConfig)) {
+func (r *rawBucket) configure(t *testing.T, change func(*jetstream.StreamConfig)) {
 	t.Helper()
 	config := r.stream.CachedInfo().Config
 	change(&config)
@@ -25,11 +25,11 @@ func (r *raw) configure(t *testing.T, change func(*jetstream.StreamConfig)) {
 
 func TestStoreNoRoom(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		noRoom(t, newRaw(t, natstest.Start(t).URL(), 1))
+		noRoom(t, newRawBucket(t, natstest.Start(t).URL(), 1))
 	})
 }
 
-func noRoom(t *testing.T, r *raw) {
+func noRoom(t *testing.T, r *rawBucket) {
 	s := newStore(bucketOf(t, connect(t, r.nc.ConnectedUrl(), r.copies), testBucket))
 	first := update(t, s, "key", store.Origin{}, add("a"))
 	r.configure(t, func(c *jetstream.StreamConfig) { c.MaxBytes = 4 << 10 })
@@ -51,7 +51,7 @@ func noRoom(t *testing.T, r *raw) {
 // A full bucket may take what is no larger than what it replaces. What is to find room beside that is refused, as a larger one is.
 func TestStoreNoRoomBesideWhatIsReplaced(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newRaw(t, natstest.Start(t).URL(), 1)
+		r := newRawBucket(t, natstest.Start(t).URL(), 1)
 		log := bucketOf(t, connect(t, r.nc.ConnectedUrl(), 1), runtime.Backends)
 		var err error
 		if r.stream, err = r.js.Stream(within(t), wire.BucketStream(wire.BucketBackends)); err != nil {
@@ -83,7 +83,7 @@ func TestStoreNoRoomBesideWhatIsReplaced(t *testing.T) {
 // A record that is too large for the bucket's own limit is too large, and nobody else's matter.
 func TestStoreBucketWithASizeLimit(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newRaw(t, natstest.Start(t).URL(), 1)
+		r := newRawBucket(t, natstest.Start(t).URL(), 1)
 		log := bucketOf(t, connect(t, r.nc.ConnectedUrl(), 1), testBucket)
 		r.configure(t, func(c *jetstream.StreamConfig) { c.MaxMsgSize = 4 << 10 })
 		s, writes := heldWrites(log)
@@ -108,7 +108,7 @@ func TestStoreBucketWithASizeLimit(t *testing.T) {
 // does: it is told so, and nothing is changed.
 func TestStoreBucketMadeByHand(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newRaw(t, natstest.Start(t).URL(), 1)
+		r := newRawBucket(t, natstest.Start(t).URL(), 1)
 		if err := r.js.DeleteStream(within(t), wire.BucketStream(testBucket.Name)); err != nil {
 			t.Fatal(err)
 		}

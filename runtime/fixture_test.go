@@ -17,26 +17,27 @@ import (
 	"muster/wire"
 )
 
-// limit is for what happens in milliseconds on a machine at rest.
+// limit is a generous timeout for operations that take milliseconds on an idle machine.
 const limit = 30 * time.Second
 
-// testBucket is a bucket of record like the product's.
+// testBucket is configured like the buckets that hold Muster's records.
 var testBucket = runtime.BucketSpec{
 	Name: "muster_test", Record: true, EventType: "muster.test.changed.v1", Description: "the store's tests",
 }
 
-// place is a bucket that the conformance suite runs on, as two replicas see it, and an operator's hands on it.
-type place struct {
+// bucketFixture is a bucket on which the store's conformance suite runs. replicas are two
+// processes' handles on the bucket. put and remove modify it directly, as an operator would.
+type bucketFixture struct {
 	replicas [2]store.Log
 	put      func(t *testing.T, key, value string)
 	remove   func(t *testing.T, key string, purge bool)
-	instant  bool // writes take no time, so nothing gathers behind one
+	instant  bool // writes complete instantly, so they are never batched
 }
 
-func inMemory(t *testing.T) *place {
+func inMemory(t *testing.T) *bucketFixture {
 	t.Cleanup(func() { time.Sleep(time.Minute) }) // lets the stores' goroutines end before the bubble does
 	m := store.NewMemory(testBucket.Name)
-	return &place{
+	return &bucketFixture{
 		replicas: [2]store.Log{m, m},
 		put:      func(_ *testing.T, key, value string) { m.Put(key, []byte(value)) },
 		remove:   func(_ *testing.T, key string, purge bool) { m.Delete(key, purge) },
@@ -44,16 +45,16 @@ func inMemory(t *testing.T) *place {
 	}
 }
 
-func onServer(t *testing.T) *place {
+func onServer(t *testing.T) *bucketFixture {
 	node := natstest.Start(t)
 	return onNodes(t, 1, node.URL(), node.URL())
 }
 
-func onNodes(t *testing.T, copies int, urlA, urlB string) *place {
+func onNodes(t *testing.T, copies int, urlA, urlB string) *bucketFixture {
 	a := bucketOf(t, connect(t, urlA, copies), testBucket)
 	b := bucketOf(t, connect(t, urlB, copies), testBucket)
 	kv := keyValue(t, natstest.Connect(t, urlB), testBucket.Name)
-	return &place{
+	return &bucketFixture{
 		replicas: [2]store.Log{a, b},
 		put: func(t *testing.T, key, value string) {
 			t.Helper()
@@ -74,7 +75,7 @@ func onNodes(t *testing.T, copies int, urlA, urlB string) *place {
 	}
 }
 
-// connect joins the bus as a process of the product would, and stays with that one server.
+// connect returns a bus that stays connected to the one server at url.
 func connect(t testing.TB, url string, copies int) *runtime.Bus {
 	t.Helper()
 	bus, err := runtime.Connect(runtime.Options{
@@ -96,15 +97,15 @@ func connect(t testing.TB, url string, copies int) *runtime.Bus {
 	return bus
 }
 
-// bucketOf returns a bucket once it can be used.
+// bucketOf returns a bucket once it is usable.
 func bucketOf(t testing.TB, bus *runtime.Bus, spec runtime.BucketSpec) *runtime.Bucket {
 	t.Helper()
 	bucket := bus.Bucket(spec)
-	usable(t, bucket)
+	awaitUsable(t, bucket)
 	return bucket
 }
 
-func usable(t testing.TB, log store.Log) {
+func awaitUsable(t testing.TB, log store.Log) {
 	t.Helper()
 	natstest.Eventually(t, 2*limit, "bucket "+log.Bucket()+" is usable", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -123,7 +124,7 @@ func jetStream(t testing.TB, nc *nats.Conn) jetstream.JetStream {
 	return js
 }
 
-// keyValue is the bucket as `nats kv` sees it.
+// keyValue opens the bucket with the standard KV client, as `nats kv` does.
 func keyValue(t testing.TB, nc *nats.Conn, bucket string) jetstream.KeyValue {
 	t.Helper()
 	kv, err := jetStream(t, nc).KeyValue(within(t), bucket)
@@ -133,31 +134,31 @@ func keyValue(t testing.TB, nc *nats.Conn, bucket string) jetstream.KeyValue {
 	return kv
 }
 
-// within is a context for one step of a test.
+// within returns a context with a timeout for one step of a test.
 func within(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// newStore is a replica's store on log.
+// newStore returns a store on log. Each store acts as a separate replica.
 func newStore(log store.Log) *store.Store[tally] {
 	return store.New(log, codec, store.Config{EventType: testBucket.EventType})
 }
 
-// request is where a change with a request id comes from.
+// request returns the origin of a change that has a request id.
 func request(key, id, body string) store.Origin {
 	return store.Origin{RequestID: id, MemoKey: wire.MemoKey("set", []string{key}, id), Digest: body}
 }
 
-// history reads every stored revision of a key, markers included.
+// history reads every stored revision of a key, including delete markers.
 func history(t testing.TB, log store.Log, key string) []store.Revision {
 	t.Helper()
 	var revs []store.Revision
 	for at := uint64(0); ; at = revs[len(revs)-1].Revision {
 		var r store.Revision
 		natstest.Eventually(t, limit, "the history of "+key+" can be read", func() bool {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second) // right behind a restart an answer may be lost
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second) // a reply may be lost just after a restart
 			defer cancel()
 			var err error
 			r, err = log.After(ctx, key, at)

@@ -13,8 +13,9 @@ import (
 	"muster/wire"
 )
 
-// Requests with an id: a retry, on any replica, gets the first outcome, whatever happened since.
-var memoCases = conformance{
+// idempotencyCases cover requests with an id. A retry on any replica returns the first outcome,
+// regardless of later changes.
+var idempotencyCases = conformance{
 	"RetryGetsTheFirstOutcome":           retryGetsFirst,
 	"RetryOfANoOpGetsTheFirstOutcome":    retryOfNoOp,
 	"RetryIsNotRefusedByWhatCameAfter":   retryNotRefused,
@@ -32,7 +33,7 @@ var memoCases = conformance{
 	"SameIdAtOnceIsRefusedWithItsReason": sameIDRefused,
 }
 
-func retryGetsFirst(t *testing.T, p *place, key string) {
+func retryGetsFirst(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	update(t, a, key, store.Origin{}, set("a", 1))
 	from := request(key, "id", "body")
@@ -61,7 +62,7 @@ func retryGetsFirst(t *testing.T, p *place, key string) {
 	}
 }
 
-func retryOfNoOp(t *testing.T, p *place, key string) {
+func retryOfNoOp(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	update(t, a, key, store.Origin{}, set("a", 1))
 	from := request(key, "id", "body")
@@ -80,8 +81,9 @@ func retryOfNoOp(t *testing.T, p *place, key string) {
 	}
 }
 
-// retryNotRefused: a request with if_revision is in conflict with its own first attempt, and must not hear of it.
-func retryNotRefused(t *testing.T, p *place, key string) {
+// The retry of a request with if_revision conflicts with its own first attempt. It must not fail
+// for that.
+func retryNotRefused(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	base := update(t, a, key, store.Origin{}, set("a", 1))
 	mismatch := wire.Errorf(wire.RevisionMismatch, "another revision")
@@ -101,7 +103,7 @@ func retryNotRefused(t *testing.T, p *place, key string) {
 	wantError(t, err, wire.RevisionMismatch)
 }
 
-func retryUnreadable(t *testing.T, p *place, key string) {
+func retryUnreadable(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	from := request(key, "id", "body")
 	first := update(t, a, key, from, add("a"))
@@ -117,8 +119,8 @@ func retryUnreadable(t *testing.T, p *place, key string) {
 	wantError(t, err, wire.CorruptRecord)
 }
 
-// retryFull: since the first attempt others have filled the record, so that the change would not fit any more.
-func retryFull(t *testing.T, p *place, key string) {
+// Other writers have filled the record since the first attempt, so the change would no longer fit.
+func retryFull(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	name := strings.Repeat("n", 1000)
 	from := request(key, "id", "body")
@@ -137,9 +139,9 @@ func retryFull(t *testing.T, p *place, key string) {
 	}
 }
 
-// retryLarge has a record that is too large to be kept with the memo: it is read by its revision, as long as that is
-// stored.
-func retryLarge(t *testing.T, p *place, key string) {
+// A record that is too large to be copied into the idempotency record is read by its revision, as
+// long as that revision is retained.
+func retryLarge(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	update(t, a, key, store.Origin{}, set(strings.Repeat("n", 100<<10), 1))
 	from := request(key, "id", "body")
@@ -154,12 +156,12 @@ func retryLarge(t *testing.T, p *place, key string) {
 	}
 }
 
-// retriesOfGroup: requests that were written as one are remembered one by one.
-func retriesOfGroup(t *testing.T, p *place, key string) {
+// Requests that were written in one batch each get their own idempotency record.
+func retriesOfGroup(t *testing.T, p *bucketFixture, key string) {
 	s, writes := heldWrites(p.replicas[0])
 	plain := begin(within(t), s, key, store.Origin{}, add("plain"))
 	writes.await(t)
-	var begun []<-chan answer
+	var begun []<-chan storeResult
 	for i := range 5 {
 		begun = append(begun, begin(within(t), s, key, request(key, fmt.Sprint("id", i), "body"), set(fmt.Sprint("a", i/2), i/2)))
 	}
@@ -167,7 +169,7 @@ func retriesOfGroup(t *testing.T, p *place, key string) {
 	if a := outcome(t, plain); a.err != nil {
 		t.Fatal(a.err)
 	}
-	var firsts []answer
+	var firsts []storeResult
 	for i, d := range begun {
 		first := outcome(t, d)
 		if first.err != nil || first.Changed != (i%2 == 0) {
@@ -185,10 +187,10 @@ func retriesOfGroup(t *testing.T, p *place, key string) {
 	wantWrites(t, p.replicas[0], key, before, 1)
 }
 
-func otherBody(t *testing.T, p *place, key string) {
+func otherBody(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	update(t, a, key, request(key, "id", "body"), add("a"))
-	for _, change := range []store.Change[tally]{add("a"), set("a", 1), addUnless("a", 1, errNo)} { // changes, changes nothing, is refused
+	for _, change := range []store.Change[tally]{add("a"), set("a", 1), addUnless("a", 1, errRejected)} { // changes, changes nothing, is refused
 		for _, s := range []*store.Store[tally]{a, b} {
 			_, err := s.Update(within(t), key, request(key, "id", "other body"), change)
 			wantError(t, err, wire.RequestIDReused)
@@ -210,7 +212,7 @@ func otherBody(t *testing.T, p *place, key string) {
 	wantDoc(t, view(t, a, key), tally{"a": 3})
 }
 
-func otherSubject(t *testing.T, p *place, key string) {
+func otherSubject(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	for i, from := range []store.Origin{
 		{MemoKey: wire.MemoKey("set", []string{key, "x"}, "id"), Digest: "body"},
@@ -221,21 +223,21 @@ func otherSubject(t *testing.T, p *place, key string) {
 	}
 }
 
-func sameIDOneReplica(t *testing.T, p *place, key string) {
+func sameIDOneReplica(t *testing.T, p *bucketFixture, key string) {
 	s, writes := heldWrites(p.replicas[0])
 	from := request(key, "id", "body")
-	begun := []<-chan answer{begin(within(t), s, key, from, add("a"))} // two in one group, and one on its way before them
+	begun := []<-chan storeResult{begin(within(t), s, key, from, add("a"))} // two in one group, and one on its way before them
 	writes.await(t)
 	begun = append(begun, begin(within(t), s, key, from, add("a")), begin(within(t), s, key, from, add("a")))
 	writes.open()
 	oneEffect(t, p, key, begun)
 }
 
-func sameIDTwoReplicas(t *testing.T, p *place, key string) {
+func sameIDTwoReplicas(t *testing.T, p *bucketFixture, key string) {
 	a, writesA := heldWrites(p.replicas[0])
 	b, writesB := heldWrites(p.replicas[1])
 	from := request(key, "id", "body")
-	begun := []<-chan answer{begin(within(t), a, key, from, add("a")), begin(within(t), b, key, from, add("a"))}
+	begun := []<-chan storeResult{begin(within(t), a, key, from, add("a")), begin(within(t), b, key, from, add("a"))}
 	writesA.await(t) // both have computed their change from the same base
 	writesB.await(t)
 	writesA.open()
@@ -243,8 +245,9 @@ func sameIDTwoReplicas(t *testing.T, p *place, key string) {
 	oneEffect(t, p, key, begun)
 }
 
-// oneEffect checks that all of one id got the same outcome, of one change.
-func oneEffect(t *testing.T, p *place, key string, begun []<-chan answer) {
+// oneEffect checks that all attempts with the same id returned the same result and caused one
+// change.
+func oneEffect(t *testing.T, p *bucketFixture, key string, begun []<-chan storeResult) {
 	t.Helper()
 	first := outcome(t, begun[0])
 	if first.err != nil {
@@ -261,35 +264,35 @@ func oneEffect(t *testing.T, p *place, key string, begun []<-chan answer) {
 	wantWrites(t, p.replicas[0], key, 0, 1)
 }
 
-func sameIDRefused(t *testing.T, p *place, key string) {
+func sameIDRefused(t *testing.T, p *bucketFixture, key string) {
 	s, writes := heldWrites(p.replicas[0])
 	plain := begin(within(t), s, key, store.Origin{}, set("a", 1))
 	writes.await(t)
 	from := request(key, "id", "body")
-	first := begin(within(t), s, key, from, addUnless("a", 1, errNo))
-	second := begin(within(t), s, key, from, addUnless("a", 1, errNo))
+	first := begin(within(t), s, key, from, addUnless("a", 1, errRejected))
+	second := begin(within(t), s, key, from, addUnless("a", 1, errRejected))
 	writes.open()
 	outcome(t, plain)
 	wantError(t, outcome(t, first).err, wire.AgentDestroyed)
 	wantError(t, outcome(t, second).err, wire.AgentDestroyed)
 }
 
-func failedAnew(t *testing.T, p *place, key string) {
+func failedAnew(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	update(t, a, key, store.Origin{}, set("a", 1))
 	from := request(key, "id", "body")
-	_, err := a.Update(within(t), key, from, addUnless("a", 1, errNo))
+	_, err := a.Update(within(t), key, from, addUnless("a", 1, errRejected))
 	wantError(t, err, wire.AgentDestroyed)
 	update(t, b, key, store.Origin{}, set("a", 2))
-	first := update(t, b, key, from, addUnless("a", 1, errNo))
+	first := update(t, b, key, from, addUnless("a", 1, errRejected))
 	wantChanged(t, first, tally{"a": 3})
-	wantSame(t, "the retry of what succeeded", first, update(t, a, key, from, addUnless("a", 1, errNo)))
-	_, err = a.Update(within(t), key, request(key, "id2", "body"), addUnless("a", 3, errNo))
+	wantSame(t, "the retry of what succeeded", first, update(t, a, key, from, addUnless("a", 1, errRejected)))
+	_, err = a.Update(within(t), key, request(key, "id2", "body"), addUnless("a", 3, errRejected))
 	wantError(t, err, wire.AgentDestroyed)
 	update(t, a, key, request(key, "id2", "other body"), set("a", 4)) // nothing was remembered, so it may be another one
 }
 
-func memoExpires(t *testing.T, p *place, key string) {
+func memoExpires(t *testing.T, p *bucketFixture, key string) {
 	s := store.New(p.replicas[0], codec, store.Config{EventType: testBucket.EventType, MemoTTL: time.Second})
 	from, noOp := request(key, "id", "body"), request(key, "id2", "body")
 	first := update(t, s, key, from, add("a"))
@@ -308,11 +311,12 @@ func memoExpires(t *testing.T, p *place, key string) {
 	wantChanged(t, update(t, s, key, noOp, add("a")), tally{"a": 3})
 }
 
-// oldIDInGroup: a group that holds a retry is refused by the server as a whole, and must come through nevertheless.
-func oldIDInGroup(t *testing.T, p *place, key string) {
+// The server rejects a whole batch that contains a retry. The batch's other requests must still
+// succeed.
+func oldIDInGroup(t *testing.T, p *bucketFixture, key string) {
 	first := update(t, newStore(p.replicas[1]), key, request(key, "old", "body"), add("a"))
 	s, writes := heldWrites(p.replicas[0])
-	begun := []<-chan answer{begin(within(t), s, key, store.Origin{}, add("a"))}
+	begun := []<-chan storeResult{begin(within(t), s, key, store.Origin{}, add("a"))}
 	writes.await(t)
 	begun = append(begun, begin(within(t), s, key, request(key, "new", "body"), add("a")))
 	old := begin(within(t), s, key, request(key, "old", "body"), add("a"))
@@ -330,7 +334,7 @@ func oldIDInGroup(t *testing.T, p *place, key string) {
 // A memo lies beside the record: with a TTL of its own, and out of the way of who reads the bucket by hand.
 func TestMemoIsOutOfTheWay(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newRaw(t, natstest.Start(t).URL(), 1)
+		r := newRawBucket(t, natstest.Start(t).URL(), 1)
 		s := newStore(bucketOf(t, connect(t, r.nc.ConnectedUrl(), 1), testBucket))
 		from, noOp := request("key", "id", "body"), request("key", "id2", "body")
 		first := update(t, s, "key", from, add("a"))

@@ -8,8 +8,9 @@ import (
 	"muster/wire"
 )
 
-// Answers that write nothing. A store's guess may be old; it is never the ground of such an answer.
-var judgementCases = conformance{
+// noWriteCases cover results that write nothing: no-ops and rejections. The store's cached revision
+// may be stale, so it must never be the basis of such a result.
+var noWriteCases = conformance{
 	"NoOpWritesNothing":               noOpWritesNothing,
 	"StaleGuessGivesNoNoOp":           staleNoOp,
 	"StaleGuessFindsTheNoOp":          staleFindsNoOp,
@@ -19,14 +20,14 @@ var judgementCases = conformance{
 	"NoOpOfNothingIsRevisionZero":     noOpOfNothing,
 	"RefusedChangeWritesNothing":      refusedWritesNothing,
 	"ChangeThatFailsLeavesDocAlone":   failedLeavesDoc,
-	"JudgementOfAGroupIsTheLeaders":   groupJudgement,
+	"JudgementOfAGroupIsTheLeaders":   groupOfNoOps,
 	"NoOpNamesTheLeadersRevision":     noOpRevision,
 	"HandPutIsSeenByTheNextJudgement": handPutSeen,
 }
 
-var errNo = wire.Errorf(wire.AgentDestroyed, "no")
+var errRejected = wire.Errorf(wire.AgentDestroyed, "no")
 
-func noOpWritesNothing(t *testing.T, p *place, key string) {
+func noOpWritesNothing(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	first := update(t, s, key, store.Origin{}, set("a", 1))
 	for _, s := range []*store.Store[tally]{s, newStore(p.replicas[1])} {
@@ -37,7 +38,7 @@ func noOpWritesNothing(t *testing.T, p *place, key string) {
 	wantWrites(t, p.replicas[0], key, 0, 1)
 }
 
-func staleNoOp(t *testing.T, p *place, key string) {
+func staleNoOp(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	update(t, a, key, store.Origin{}, set("a", 1))
 	update(t, b, key, store.Origin{}, set("a", 2))
@@ -45,7 +46,7 @@ func staleNoOp(t *testing.T, p *place, key string) {
 	wantWrites(t, p.replicas[0], key, 0, 3)
 }
 
-func staleFindsNoOp(t *testing.T, p *place, key string) {
+func staleFindsNoOp(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	update(t, a, key, store.Origin{}, set("a", 1))
 	second := update(t, b, key, store.Origin{}, set("a", 2))
@@ -55,24 +56,24 @@ func staleFindsNoOp(t *testing.T, p *place, key string) {
 	wantWrites(t, p.replicas[0], key, 0, 2)
 }
 
-func staleRefusal(t *testing.T, p *place, key string) {
+func staleRefusal(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	update(t, a, key, store.Origin{}, set("a", 1))
 	update(t, b, key, store.Origin{}, set("a", 2))
-	wantChanged(t, update(t, a, key, store.Origin{}, addUnless("a", 1, errNo)), tally{"a": 3})
+	wantChanged(t, update(t, a, key, store.Origin{}, addUnless("a", 1, errRejected)), tally{"a": 3})
 }
 
-func staleFindsRefusal(t *testing.T, p *place, key string) {
+func staleFindsRefusal(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	update(t, a, key, store.Origin{}, set("a", 1))
 	update(t, b, key, store.Origin{}, set("a", 2))
-	if _, err := a.Update(within(t), key, store.Origin{}, addUnless("a", 2, errNo)); !errors.Is(err, errNo) {
+	if _, err := a.Update(within(t), key, store.Origin{}, addUnless("a", 2, errRejected)); !errors.Is(err, errRejected) {
 		t.Errorf("got %v, want the change's own refusal", err)
 	}
 	wantDoc(t, view(t, b, key), tally{"a": 2})
 }
 
-func removedNoOp(t *testing.T, p *place, key string) {
+func removedNoOp(t *testing.T, p *bucketFixture, key string) {
 	for _, purge := range []bool{false, true} {
 		s := newStore(p.replicas[0])
 		update(t, s, key, store.Origin{}, add("a"))
@@ -83,7 +84,7 @@ func removedNoOp(t *testing.T, p *place, key string) {
 	}
 }
 
-func noOpOfNothing(t *testing.T, p *place, key string) {
+func noOpOfNothing(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	nothing := func(tally, uint64) (bool, error) { return false, nil }
 	for _, from := range []store.Origin{{}, request(key, "id", "body")} {
@@ -94,28 +95,29 @@ func noOpOfNothing(t *testing.T, p *place, key string) {
 	wantWrites(t, p.replicas[0], key, 0, 0)
 }
 
-func refusedWritesNothing(t *testing.T, p *place, key string) {
+func refusedWritesNothing(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
-	if _, err := s.Update(within(t), key, store.Origin{}, addUnless("a", 0, errNo)); !errors.Is(err, errNo) {
+	if _, err := s.Update(within(t), key, store.Origin{}, addUnless("a", 0, errRejected)); !errors.Is(err, errRejected) {
 		t.Errorf("got %v, want the change's own refusal", err)
 	}
 	wantWrites(t, p.replicas[0], key, 0, 0)
 }
 
-func failedLeavesDoc(t *testing.T, p *place, key string) {
+func failedLeavesDoc(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	update(t, s, key, store.Origin{}, set("a", 1))
 	for range 3 { // the last two are judged on the guess
-		_, err := s.Update(within(t), key, store.Origin{}, addUnless("a", 1, errNo))
+		_, err := s.Update(within(t), key, store.Origin{}, addUnless("a", 1, errRejected))
 		wantError(t, err, wire.AgentDestroyed)
 	}
 	wantDoc(t, view(t, s, key), tally{"a": 1})
 	wantChanged(t, update(t, s, key, store.Origin{}, add("b")), tally{"a": 1, "b": 1})
 }
 
-// groupJudgement has a group of nothing but no-ops and refusals in the eyes of a stale guess.
-func groupJudgement(t *testing.T, p *place, key string) {
-	held := newStop()
+// groupOfNoOps queues a batch that, according to the stale cached revision, contains only no-ops
+// and rejections.
+func groupOfNoOps(t *testing.T, p *bucketFixture, key string) {
+	held := newBreakpoint()
 	a := newStore(&tap{Log: p.replicas[0], onWrite: func(e []store.Entry, pass func() (uint64, error)) (uint64, error) {
 		revision, err := pass()
 		held.wait()
@@ -125,19 +127,19 @@ func groupJudgement(t *testing.T, p *place, key string) {
 	held.await(t)
 	update(t, newStore(p.replicas[1]), key, store.Origin{}, set("a", 2)) // before a knows that its own is stored
 	again := begin(within(t), a, key, store.Origin{}, set("a", 1))
-	refused := begin(within(t), a, key, store.Origin{}, addUnless("a", 1, errNo))
+	refused := begin(within(t), a, key, store.Origin{}, addUnless("a", 1, errRejected))
 	held.open()
 	if a := outcome(t, first); a.err != nil {
 		t.Fatal(a.err)
 	}
 	wantChanged(t, outcome(t, again).Result, tally{"a": 1})
-	if a := outcome(t, refused); !errors.Is(a.err, errNo) { // it stands behind the one that made it so again
+	if a := outcome(t, refused); !errors.Is(a.err, errRejected) { // it stands behind the one that made it so again
 		t.Errorf("got %v, want the refusal", a.err)
 	}
 	wantDoc(t, view(t, a, key), tally{"a": 1})
 }
 
-func noOpRevision(t *testing.T, p *place, key string) {
+func noOpRevision(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	update(t, a, key, store.Origin{}, set("a", 1))
 	second := update(t, b, key, store.Origin{}, set("b", 1))
@@ -148,7 +150,7 @@ func noOpRevision(t *testing.T, p *place, key string) {
 	wantDoc(t, r, tally{"a": 1, "b": 1})
 }
 
-func handPutSeen(t *testing.T, p *place, key string) {
+func handPutSeen(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	update(t, s, key, store.Origin{}, set("a", 1))
 	p.put(t, key, `{"a":5}`)

@@ -1,0 +1,271 @@
+package runtime
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-json-experiment/json"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nuid"
+
+	"muster/runtime/holder"
+	"muster/runtime/pulse"
+	"muster/wire"
+)
+
+// extraSubscriptions steers nearly all writes of a function (service) to one of its replicas, the
+// preferred writer, so that replicas rarely conflict on a record. NATS delivers each request to a
+// random subscription of the queue group, so the preferred writer subscribes to each mutating op
+// (operation) hundreds of times. Replicas exchange heartbeats, from which package holder elects the
+// preferred writer and computes its number of extra subscriptions.
+//
+// All extra subscriptions feed one channel. One goroutine, dispatch, passes their messages to the
+// normal request path.
+type extraSubscriptions struct {
+	service   *Service
+	ops       map[string]*Op                  // mutating ops, by request subject
+	subs      map[string][]*nats.Subscription // by request subject
+	count     int                             // current number of extra subscriptions for each op; see countFor
+	queue     chan *nats.Msg                  // requests and barrier markers
+	barriers  sync.Map                        // barrier marker (*nats.Msg) → func() to call when it is dequeued
+	overloads atomic.Int64                    // number of requests rejected as Busy
+	denied    chan struct{}                   // signaled when the server denies the heartbeat subject
+}
+
+const (
+	extraQueueSize   = 32 << 10
+	adjustStep       = 25                   // subscriptions added or removed per op in one step
+	adjustInterval   = 5 * time.Millisecond // pause between two steps
+	drainTimeout     = 2 * time.Second      // longest wait for subscriptions to drain
+	deniedRetryDelay = 30 * time.Second     // pause after the server denies the heartbeat subject
+)
+
+func newExtraSubscriptions(s *Service) *extraSubscriptions {
+	e := &extraSubscriptions{service: s, ops: map[string]*Op{}, subs: map[string][]*nats.Subscription{}, queue: make(chan *nats.Msg, extraQueueSize), denied: make(chan struct{}, 1)}
+	for i := range s.fn.Ops {
+		// A function with background workers needs no extra subscriptions: it gets few requests,
+		// and the workers do most of its writes.
+		if op := &s.fn.Ops[i]; op.Changes && len(s.fn.Workers) == 0 {
+			e.ops[wire.RequestSubjects(s.path, op.Name, len(op.IDs))] = op
+		}
+	}
+	return e
+}
+
+// run takes part in the election until ctx is done, and retries if the heartbeats are denied. It
+// drains all extra subscriptions before it returns.
+func (e *extraSubscriptions) run(ctx context.Context) {
+	l, subject := e.service.bus.link, wire.Signs(e.service.path)
+	// Signal e.denied if the server denies permission for the heartbeat subject.
+	defer l.Tries(subject, func() {
+		select {
+		case e.denied <- struct{}{}:
+		default:
+		}
+	})()
+	warned := false
+	for ctx.Err() == nil {
+		heartbeats := make(chan *nats.Msg, 1024)
+		sub, err := l.NC.ChanSubscribe(subject, heartbeats)
+		if err != nil {
+			return // the connection is closed
+		}
+		denied := e.participate(ctx, subject, heartbeats)
+		e.service.triggers.Rest(false) // resume fetching triggers, if participate paused that
+		e.drainAll()
+		dispatched := make(chan struct{})
+		e.barrier(func() { close(dispatched) })
+		select {
+		case <-dispatched:
+		case <-l.Closing.Done():
+		}
+		drain(sub)
+		if !denied {
+			return
+		}
+		if !warned {
+			e.service.log.Warn("replicas are not permitted to exchange heartbeats, so writes slow down as replicas are added; regenerate their NATS users with muster perms", "subject", subject)
+			warned = true
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(deniedRetryDelay):
+		}
+	}
+}
+
+// participate exchanges heartbeats and applies the election's decisions. It returns false when ctx
+// is done, and true when the server denies permission for the heartbeat subject.
+func (e *extraSubscriptions) participate(ctx context.Context, subject string, heartbeats <-chan *nats.Msg) (denied bool) {
+	l := e.service.bus.link
+	now := func() time.Duration { return l.Pulse.Awake(time.Now()) } // a clock that excludes stalls
+	election, connection, overloads, preferred := holder.New(nuid.Next(), now()), l.Changes.Load(), e.overloads.Load(), false
+	publish := func(s holder.Sign) {
+		if data, err := json.Marshal(s); err == nil {
+			_ = l.NC.Publish(subject, data) // heartbeats are periodic, so a loss is harmless
+		}
+	}
+	receive := func(m *nats.Msg) {
+		var s holder.Sign
+		if json.Unmarshal(m.Data, &s) == nil {
+			election = election.Hear(s, now())
+		}
+	}
+	defer func() { publish(election.Bye()) }()
+	disconnected := l.NC.StatusChanged(nats.RECONNECTING)
+	defer l.NC.RemoveStatusListener(disconnected)
+	wait := time.NewTimer(0)
+	defer wait.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-e.denied:
+			return true
+		case m := <-heartbeats:
+			receive(m)
+		case <-disconnected:
+		case <-wait.C:
+		}
+		for len(heartbeats) > 0 { // read the backlog first, or a live peer would appear silent
+			receive(<-heartbeats)
+		}
+		if !l.NC.IsConnected() {
+			e.dropAll()
+			wait.Reset(100 * time.Millisecond)
+			continue
+		}
+		if current := l.Changes.Load(); current != connection { // reconnected
+			election, connection = election.Linked(now()), current
+		}
+		if n := e.overloads.Load(); n != overloads {
+			election, overloads = election.Busy(now()), n
+		}
+		var decision holder.Do
+		election, decision = election.Look(now())
+		if decision.Say != nil { // a heartbeat is due
+			publish(*decision.Say)
+			if decision.Say.Holds != preferred {
+				preferred = decision.Say.Holds
+				e.service.log.Info("preferred writer changed", "most_come_here", preferred)
+			}
+		}
+		if !e.adjust(decision.Shares) {
+			decision.Wait = adjustInterval
+		}
+		// Stop fetching triggers (queued requests) while another replica takes nearly all writes.
+		e.service.triggers.Rest(!decision.Helps)
+		wait.Reset(pulse.InStep(decision.Wait)) // aligned with other timers, to save wake-ups
+	}
+}
+
+// adjust takes one step towards n extra subscriptions and reports whether the target is reached.
+// Subscribing all at once would delay the server's processing of this replica's heartbeats and
+// writes for so long that another replica would take over, with even more subscriptions.
+func (e *extraSubscriptions) adjust(n int) (reached bool) {
+	if e.count == n {
+		return true
+	}
+	e.count = min(max(n, e.count-adjustStep), e.count+adjustStep)
+	var removed []*nats.Subscription
+	for subject, subs := range e.subs {
+		// Remove at least one subscription even when growing. That evicts these subjects from the
+		// server's match cache, whose entries the server would otherwise copy for each new
+		// subscription.
+		keep := max(min(e.countFor(subject), len(subs)-1), 0)
+		removed = append(removed, subs[keep:]...)
+		e.subs[subject] = slices.Delete(subs, keep, len(subs))
+	}
+	drain(removed...)
+	for subject := range e.ops {
+		for len(e.subs[subject]) < e.countFor(subject) {
+			sub, err := e.service.bus.link.NC.ChanQueueSubscribe(subject, wire.QueueGroup(e.service.fn.Name), e.queue)
+			if err != nil {
+				return true // the connection is closed
+			}
+			e.subs[subject] = append(e.subs[subject], sub)
+		}
+	}
+	return e.count == n
+}
+
+// countFor returns the number of extra subscriptions for an op's subject. Ops that are not marked
+// as hot (high rate) get a tenth, because their requests rarely collide on a record.
+func (e *extraSubscriptions) countFor(subject string) int {
+	if e.ops[subject].Hot() {
+		return e.count
+	}
+	return e.count / 10
+}
+
+// drainAll drains all extra subscriptions step by step. If the server is too slow, it drains the
+// remainder in one step.
+func (e *extraSubscriptions) drainAll() {
+	for end := time.Now().Add(2 * drainTimeout); !e.adjust(0); {
+		if !e.service.bus.link.NC.IsConnected() {
+			e.dropAll()
+		} else if time.Now().After(end) {
+			e.count = 1 // the next step then reaches 0
+		}
+	}
+}
+
+// dropAll unsubscribes without draining. It is called while disconnected. Otherwise the client
+// would resend all subscriptions at once on reconnect, the server might then miss the client's
+// pings, and the client would reconnect in an endless loop.
+func (e *extraSubscriptions) dropAll() {
+	for _, subs := range e.subs {
+		for _, s := range subs {
+			_ = s.Unsubscribe() // fails only if the connection is closed
+		}
+	}
+	clear(e.subs)
+	e.count = 0
+}
+
+// dispatch passes queued requests to the service until the connection closes.
+func (e *extraSubscriptions) dispatch() {
+	for {
+		select {
+		case <-e.service.bus.link.Closing.Done():
+			return
+		case m := <-e.queue:
+			if m.Sub == nil { // a barrier marker
+				if callback, ok := e.barriers.LoadAndDelete(m); ok {
+					callback.(func())()
+				}
+				continue
+			}
+			op := e.ops[m.Sub.Subject]
+			e.service.receive(op, e.service.metrics[op.Name], m.Subject, m.Reply, m.Data, m.Header)
+		}
+	}
+}
+
+// barrier arranges for f to be called once all messages that are currently queued are dispatched.
+func (e *extraSubscriptions) barrier(f func()) {
+	m := &nats.Msg{}
+	e.barriers.Store(m, f)
+	select {
+	case e.queue <- m:
+	case <-e.service.bus.link.Closing.Done():
+	}
+}
+
+// drain unsubscribes and waits up to drainTimeout for the messages that the server has already
+// sent.
+func drain(subs ...*nats.Subscription) {
+	for _, s := range subs {
+		_ = s.Drain() // fails only if the connection is closed
+	}
+	for end := time.Now().Add(drainTimeout); len(subs) > 0 && time.Now().Before(end); {
+		if !subs[0].IsValid() {
+			subs = subs[1:]
+			continue
+		}
+		time.Sleep(time.Millisecond)
+	}
+}

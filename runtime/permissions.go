@@ -1,0 +1,77 @@
+package runtime
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"github.com/go-json-experiment/json"
+
+	"muster/runtime/server"
+	"muster/runtime/spec"
+	"muster/wire"
+)
+
+// checkPermissions is the readiness check that compares the NATS permissions required by fns with
+// the permissions that the server reports for this user. The check passes if the server does not
+// report them; a missing permission then shows up when it is used. Permissions that only features
+// of newer releases need produce a warning but do not fail the check.
+func (b *Bus) checkPermissions(ctx context.Context, fns []Function) Check {
+	c := Check{Name: "permissions", OK: true}
+	ctx, cancel := context.WithTimeout(ctx, b.link.Timeout())
+	defer cancel()
+	reply, err := b.link.NC.RequestWithContext(ctx, wire.APIUserInfo, nil)
+	if err != nil {
+		c.Detail = "unknown: no reply to " + wire.APIUserInfo
+		if denied := b.link.DeafTo(); denied != "" { // the reply inbox itself may be denied
+			c.OK, c.Detail = false, wire.PermissionDenied+": this user may not subscribe to "+denied
+		}
+		return c
+	}
+	var info server.User
+	if err := json.Unmarshal(reply.Data, &info); err != nil {
+		c.Detail = "unknown: cannot decode the server's reply to " + wire.APIUserInfo
+		return c
+	}
+	if missing := missingPermissions(&info, spec.NeededOf(fns, b.inboxPrefix())); len(missing) > 0 {
+		c.OK, c.Detail = false, wire.PermissionDenied+": this user may not "+strings.Join(missing, "; ")
+	} else if missing := missingPermissions(&info, PermissionsOf(fns, b.inboxPrefix())); len(missing) > 0 {
+		c.Detail = "newer features are disabled; run muster perms again, reload the servers and restart this process. This user may not " + strings.Join(missing, "; ")
+	} else if denied := b.link.DeafTo(); denied != "" {
+		c.Detail = "restart this process: the permissions are correct now, but it was earlier denied a subscription to " + denied
+	}
+	return c
+}
+
+// inboxPrefix returns the prefix of this connection's reply subjects.
+func (b *Bus) inboxPrefix() string { return cmp.Or(b.link.NC.Opts.InboxPrefix, wire.InboxDefault) }
+
+// missingPermissions lists the permissions in need that u lacks. Each entry completes the sentence
+// "this user may not ...".
+func missingPermissions(u *server.User, need Permissions) []string {
+	p := u.Data.Permissions
+	if p == nil { // the user is unrestricted
+		return nil
+	}
+	var missing []string
+	for _, s := range need.Publish {
+		switch {
+		case p.Publish.Covers(s):
+		case strings.HasPrefix(s, wire.APIStreamCreate("")):
+			// Creating streams is optional, because another process may have created the buckets. A
+			// bucket that is missing and cannot be created fails its own check.
+		case p.Responses != nil && wire.IsInbox(s): // covered by allow_responses
+		default:
+			missing = append(missing, "publish to "+s)
+		}
+	}
+	for _, s := range need.Subscribe {
+		if !p.Subscribe.Covers(s) {
+			missing = append(missing, "subscribe to "+s)
+		}
+	}
+	if need.Answers && p.Responses == nil && !p.Publish.Covers(wire.InboxDefault+".>") {
+		missing = append(missing, "reply to requests (allow_responses)")
+	}
+	return missing
+}

@@ -1,0 +1,135 @@
+package runtime
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/go-json-experiment/json"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nuid"
+
+	"muster/runtime/payload"
+	"muster/runtime/store"
+	"muster/runtime/trigger"
+	"muster/wire"
+)
+
+// A responder delivers the outcome of an exchange, which is one invocation of a handler. There are
+// two implementations: requestResponder replies to a waiting caller, and triggerResponder
+// acknowledges a trigger (an asynchronous request read from a JetStream work queue).
+type responder interface {
+	succeed(x *exchange, reply any)
+	fail(x *exchange, e *wire.Error)
+	owned() bool         // reports whether this replica is still responsible for the exchange
+	release(x *exchange) // frees the exchange's resources after its handler has returned
+}
+
+// triggerResponder reports the outcome of a trigger to the work queue.
+type triggerResponder struct{ *trigger.Delivery }
+
+func (r triggerResponder) succeed(x *exchange, _ any) {
+	if x.replied.CompareAndSwap(false, true) {
+		x.finishSpan(nil)
+		r.Succeed()
+	}
+}
+
+func (r triggerResponder) fail(x *exchange, e *wire.Error) {
+	if x.replied.CompareAndSwap(false, true) {
+		x.finishSpan(e)
+		r.Fail(e)
+	}
+}
+
+func (r triggerResponder) owned() bool       { return r.Held() }
+func (r triggerResponder) release(*exchange) {}
+
+// requestResponder sends the outcome of a request to the caller's reply subject.
+type requestResponder struct{}
+
+func (requestResponder) owned() bool { return true }
+
+func (requestResponder) release(x *exchange) {
+	x.metrics.inflight.Add(-1)
+	x.service.releaseCapacity(int64(len(x.in.Data)))
+	x.service.handlers.Done()
+}
+
+func (requestResponder) succeed(x *exchange, reply any) {
+	buffer := replyBuffers.Get().(*[]byte)
+	defer replyBuffers.Put(buffer)
+	var data []byte
+	err := store.Try(func() (err error) { data, err = payload.Encode((*buffer)[:0], reply); return err })
+	if err != nil {
+		x.metrics.countPanic(err)
+		x.fail(fmt.Errorf("encode reply: %w", err))
+		return
+	}
+	if cap(data) <= maxReplyBuffer {
+		*buffer = data
+	}
+	if limit := x.service.bus.link.MaxValue(); len(data) > limit {
+		x.fail(wire.Errorf(wire.TooLarge, "the reply would be %d bytes, the limit is %d", len(data), limit).
+			With("size", len(data)).With("limit", limit))
+		return
+	}
+	if x.send(data, nil) {
+		x.finishSpan(nil)
+	}
+}
+
+// replyBuffers pools the buffers in which replies are encoded. A buffer can be reused as soon as
+// Publish returns, because the connection copies the data.
+var replyBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// maxReplyBuffer is the capacity in bytes above which a buffer is not pooled.
+const maxReplyBuffer = 16 << 10
+
+func (requestResponder) fail(x *exchange, e *wire.Error) {
+	id := x.in.First(wire.HeaderRequestID) // the raw header, because parsing may have failed
+	if !wire.ValidRequestID(id) {
+		id = nuid.Next()
+	}
+	data, encodeErr := json.Marshal(e.Body(id), json.Deterministic(true))
+	if encodeErr != nil {
+		x.service.log.Error("cannot encode error reply", "code", e.Code, "request_id", id, "cause", encodeErr)
+		e = wire.AsError(encodeErr)
+		data = []byte(`{"error_code":"Internal","message":"internal error","request_id":"` + id + `","status":500,"retryable":false,"details":{}}`)
+	}
+	sent := x.send(data, nats.Header{
+		wire.HeaderError:     {wire.OneLine(e.Message)},
+		wire.HeaderErrorCode: {strconv.Itoa(e.Code.Status())},
+	})
+	if !sent {
+		return
+	}
+	x.finishSpan(e)
+	x.metrics.countError(e.Code)
+	// Only internal errors are logged as errors. A rejected request is the caller's problem, and an
+	// outage was already logged when it began.
+	level := slog.LevelDebug
+	if e.Code.Status() == 500 {
+		level = slog.LevelError
+	}
+	x.service.log.Log(context.Background(), level, "request failed", "subject", x.in.Subject, "code", e.Code, "request_id", id, "cause", e.Unwrap())
+}
+
+// send publishes the reply and records the request's latency. It returns false, and does nothing,
+// if the request already has a reply.
+func (x *exchange) send(data []byte, header nats.Header) bool {
+	if !x.replied.CompareAndSwap(false, true) {
+		return false
+	}
+	err := x.service.bus.sendReply(x.in.Reply, data, header, x.in.Arrived.Add(x.in.Timeout))
+	if err != nil {
+		x.service.log.Warn("reply not sent", "subject", x.in.Subject, "cause", err)
+	}
+	took := time.Since(x.in.Arrived)
+	x.metrics.nanos.Add(int64(took))
+	x.metrics.seconds.Observe(took.Seconds())
+	return true
+}

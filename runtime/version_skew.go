@@ -1,0 +1,108 @@
+package runtime
+
+import (
+	"context"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-json-experiment/json"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/micro"
+
+	"muster/internal/release"
+	"muster/wire"
+)
+
+// During a rolling upgrade, replicas of an older release reject or drop the fields that newer
+// releases added to requests and records. A request can go to any replica, so each newer replica
+// polls for older ones and warns the operator.
+const (
+	olderPollInterval = 5 * time.Second
+	olderPollWait     = 500 * time.Millisecond // how long each poll collects replies
+)
+
+// olderReplicas counts replicas by the name of their release.
+type olderReplicas map[string]int
+
+// watchOlder periodically counts the function's replicas that run an older release. It returns when
+// ctx is done or when the server denies permission to ping the replicas.
+func (s *Service) watchOlder(ctx context.Context) {
+	var denied atomic.Bool
+	// Set denied if the server denies permission for the ping subject.
+	defer s.bus.link.Tries(wire.Ping(s.fn.Name), func() { denied.Store(true) })()
+	// All rounds share one subscription, because each subscribe or unsubscribe invalidates the
+	// server's cache of subject matches.
+	inbox := s.bus.link.NC.NewInbox() + "."
+	replies := make(chan *nats.Msg, 1024)
+	sub, err := s.bus.link.NC.ChanSubscribe(inbox+"*", replies)
+	if err != nil {
+		return // the connection is closed
+	}
+	defer sub.Unsubscribe() //nolint:errcheck // fails only if the connection is closed
+	var previous olderReplicas
+	for round := 0; !denied.Load(); round++ {
+		if current, ok := s.countOlder(ctx, replies, inbox+strconv.Itoa(round)); ok {
+			s.older.Store(&current)
+			s.logOlder(previous, current)
+			previous = current
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(olderPollInterval):
+		}
+	}
+}
+
+// logOlder logs when an older release appears, and when the last one is gone.
+func (s *Service) logOlder(previous, current olderReplicas) {
+	for name, n := range current {
+		if previous[name] == 0 {
+			s.log.Warn("a replica of "+name+" is serving; use no new features until it is upgraded", "replicas", n) //nolint:sloglint // one fixed text for each release
+		}
+	}
+	if len(previous) > 0 && len(current) == 0 {
+		s.log.Info("no older replica is left")
+	}
+}
+
+// countOlder pings the function's micro service and counts the replies from older releases. ok is
+// false if the count is unusable: ctx is done, or no replica replied, not even this one.
+func (s *Service) countOlder(ctx context.Context, replies <-chan *nats.Msg, inbox string) (n olderReplicas, ok bool) {
+	if s.bus.link.NC.PublishRequest(wire.Ping(s.fn.Name), inbox, nil) != nil {
+		return nil, false
+	}
+	n = olderReplicas{}
+	wait, cancel := context.WithTimeout(ctx, olderPollWait)
+	defer cancel()
+	for {
+		var m *nats.Msg
+		select {
+		case m = <-replies:
+		case <-wait.Done():
+			return n, ok && ctx.Err() == nil
+		}
+		if m.Subject != inbox || len(m.Data) == 0 { // from an earlier round, or "no responders"
+			continue
+		}
+		var replica micro.Ping
+		if ok = true; json.Unmarshal(m.Data, &replica) == nil && release.Older(replica.Metadata) != "" {
+			n[release.Older(replica.Metadata)]++
+		}
+	}
+}
+
+// checkOlder returns an informational /readyz entry if the function has older replicas. The entry
+// is always OK, so it does not affect readiness.
+func (b *Bus) checkOlder(function string) []Check {
+	s := b.service(function)
+	if s == nil {
+		return nil
+	}
+	older := s.older.Load()
+	if older == nil || len(*older) == 0 {
+		return nil
+	}
+	return []Check{{Name: "replicas " + function, OK: true, Detail: release.Warning(*older)}}
+}
