@@ -7,6 +7,7 @@ import (
 
 	"muster/functions/declare/internal/diagnosis"
 	"muster/internal/insync"
+	"muster/internal/packed"
 	"muster/wire"
 )
 
@@ -42,19 +43,19 @@ const firstNotice = math.MaxInt64 - 100
 func (a Rank) isNotice() bool { return a.why == wire.HiveSilent && a.since >= firstNotice }
 
 // undeclaredAgents yields the reported agents that may run and are not declared.
-func (h *hive) undeclaredAgents(yield func(Agent) bool) {
+func (h *hive) undeclaredAgents(yield func(packed.Reported) bool) {
 	for wanted, reported := h.wanted.agents, h.report.agents; reported != ""; {
-		a := reported.next()
-		if _, declared := wanted.find(a.Name); !declared && diagnosis.MayRun(a.State) && !yield(a) {
+		a := reported.Next()
+		if _, declared := wanted.Seek(a.Name); !declared && diagnosis.MayRun(a.State) && !yield(a) {
 			return
 		}
 	}
 }
 
 // warnedAgents yields the declared agents that are reported with a warning.
-func (h *hive) warnedAgents(yield func(Agent) bool) {
+func (h *hive) warnedAgents(yield func(packed.Reported) bool) {
 	for _, got := range h.pairs {
-		if got.warning != "" && !yield(got) {
+		if got.Warning != "" && !yield(got) {
 			return
 		}
 	}
@@ -74,7 +75,7 @@ func (h *hive) noticeLine(now int64) wire.FleetNotice {
 		agents = h.warnedAgents
 	}
 	for a := range agents {
-		n.Agents, n.Warning = append(n.Agents, clip(a.Name)), cmp.Or(n.Warning, a.warning)
+		n.Agents, n.Warning = append(n.Agents, clip(a.Name)), cmp.Or(n.Warning, a.Warning)
 		if len(n.Agents) == wire.FleetAgentsMax {
 			break
 		}

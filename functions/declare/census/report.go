@@ -3,6 +3,7 @@ package census
 import (
 	"bytes"
 	"hash/maphash"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/go-json-experiment/json"
 
 	"muster/functions/declare/internal/diagnosis"
+	"muster/internal/packed"
 	"muster/wire"
 )
 
@@ -18,7 +20,7 @@ type report struct {
 	arrived  int64
 	gist     uint64
 	follows  uint64 // the revision
-	agents   packed
+	agents   packed.Report
 	problem  string
 	release  diagnosis.Release
 	readable bool
@@ -50,16 +52,17 @@ func readReport(value []byte) *report {
 	if json.Unmarshal(value, &said) != nil {
 		return &report{}
 	}
-	agents := make([]Agent, 0, len(said.Agents))
-	for name, a := range said.Agents {
-		agent := Agent{Name: name, State: a.State, Config: a.ConfigHash, fault: clip(a.Error), warning: clip(a.Warning)}
+	agents := make([]byte, 0, 1024)
+	for _, name := range slices.Sorted(maps.Keys(said.Agents)) {
+		a := said.Agents[name]
+		agent := packed.Reported{Name: name, Warning: clip(a.Warning)}
+		agent.State, agent.ConfigHash, agent.Error = a.State, a.ConfigHash, clip(a.Error)
 		if a.Observed != nil && a.Since != nil && a.Since.Unix() > 0 {
-			agent.since = a.Since.UnixNano()
+			agent.Since = a.Since.UnixNano()
 		}
-		agents = append(agents, agent)
+		agents = agent.Append(agents)
 	}
-	slices.SortFunc(agents, func(a, b Agent) int { return strings.Compare(a.Name, b.Name) })
-	return &report{follows: said.WantedRevision, agents: pack(agents), problem: clip(said.Problem), release: diagnosis.ReleaseOf(&said), readable: true}
+	return &report{follows: said.WantedRevision, agents: packed.Report(agents), problem: clip(said.Problem), release: diagnosis.ReleaseOf(&said), readable: true}
 }
 
 var gistSeed = maphash.MakeSeed()

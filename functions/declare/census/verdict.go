@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"muster/internal/insync"
+	"muster/internal/packed"
 	"muster/wire"
 )
 
@@ -57,8 +58,8 @@ func (h *hive) compare() {
 	}
 	r.judged, r.off, r.since, r.undeclared, r.warned = true, false, 0, false, false
 	for _, is := range h.differences {
-		if r.off = true; is.since != 0 && (r.since == 0 || is.since < r.since) {
-			r.since = is.since
+		if r.off = true; is.Since != 0 && (r.since == 0 || is.Since < r.since) {
+			r.since = is.Since
 		}
 	}
 	for range h.undeclaredAgents {
@@ -70,28 +71,23 @@ func (h *hive) compare() {
 }
 
 // pairs yields each declared agent with its entry in the report, which is zero if there is none.
-func (h *hive) pairs(yield func(want, got Agent) bool) {
+func (h *hive) pairs(yield func(want packed.Declared, got packed.Reported) bool) {
 	for wanted, reported := h.wanted.agents, h.report.agents; wanted != ""; {
-		want := wanted.next()
-		got, found := reported.find(want.Name)
-		if !found {
-			got = Agent{}
-		}
-		if !yield(want, got) {
+		want := wanted.Next()
+		if got, _ := reported.Seek(want.Name); !yield(want, got) {
 			return
 		}
 	}
 }
 
 // differences yields the pairs that are out of sync for a reason of their own, not of the hive's.
-func (h *hive) differences(yield func(want, got Agent) bool) {
+func (h *hive) differences(yield func(want packed.Declared, got packed.Reported) bool) {
 	e := h.evidence(h.report.arrived)
 	for want, got := range h.pairs {
-		declared, reported := want.declared(), got.reported()
-		if cause := e.Agent(declared, reported); cause == insync.OK || cause == insync.HiveProblem {
+		if cause := e.Agent(want.Declared, got.Reported); cause == insync.OK || cause == insync.HiveProblem {
 			continue
 		}
-		got.State, got.fault = e.State(declared, reported), h.report.release.AgentError(e, declared, reported, want.Needs)
+		got.State, got.Error = e.State(want.Declared, got.Reported), h.report.release.AgentError(e, want.Declared, got.Reported, want.Needs)
 		if !yield(want, got) {
 			return
 		}
@@ -115,7 +111,7 @@ func (h *hive) line(v verdict) wire.FleetLine {
 			if len(l.Agents) < wire.FleetAgentsMax {
 				l.Agents = append(l.Agents, clip(want.Name))
 			}
-			if said = cmp.Or(said, is.fault); seen == "" {
+			if said = cmp.Or(said, is.Error); seen == "" {
 				seen = difference(want, is)
 			}
 		}
@@ -124,7 +120,7 @@ func (h *hive) line(v verdict) wire.FleetLine {
 	return l
 }
 
-func difference(want, is Agent) string {
+func difference(want packed.Declared, is packed.Reported) string {
 	switch string(want.State) {
 	case "":
 		return "the declared state of " + want.Name + " cannot be read"

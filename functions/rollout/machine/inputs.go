@@ -14,6 +14,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"muster/internal/agentconfig"
+	"muster/internal/packed"
 	"muster/wire"
 )
 
@@ -26,7 +27,7 @@ type Stored[T any] struct {
 }
 
 // Declared is a hive's declaration with hashes for configs. An agent that cannot be read has no state.
-type Declared struct{ agents rows }
+type Declared struct{ agents packed.Declaration }
 
 // DecodeDeclared reads a declaration. One agent that cannot be read does not hide the others.
 func DecodeDeclared(value []byte) (Declared, error) {
@@ -67,25 +68,22 @@ func decodeDeclaration(value []byte) (agents map[string]wire.Agent, replaces map
 }
 
 func packDeclared(agents map[string]wire.Agent, replaces map[string]uint64) Declared {
-	var packed []byte
+	var b []byte
 	for _, name := range slices.Sorted(maps.Keys(agents)) {
-		a := agents[name]
-		r := row{name: name, state: string(a.State), hash: a.Config.Hash()}
-		if canonical := agentconfig.Canonical(a.Config); r.hash != "" && canonical != a.Config {
-			r.note = canonical.Hash()
+		a, entry := agents[name], packed.Declared{Name: truncate(name)}
+		entry.State, entry.ConfigHash, entry.Replaces = a.State, a.Config.Hash(), replaces[name]
+		if canonical := agentconfig.Canonical(a.Config); entry.ConfigHash != "" && canonical != a.Config {
+			entry.CanonicalHash = canonical.Hash()
 		}
-		if n := replaces[name]; n != 0 {
-			r.number = strconv.FormatUint(n, numberBase)
-		}
-		packed = r.appendTo(packed)
+		b = entry.Append(b)
 	}
-	return Declared{rows(packed)}
+	return Declared{packed.Declaration(b)}
 }
 
 // Reported is what a rollout needs of a hive's report.
 type Reported struct {
 	follows  uint64
-	agents   rows
+	agents   packed.Report
 	problem  string
 	features string // separated by commas
 }
@@ -96,20 +94,23 @@ func DecodeReported(value []byte) (Reported, error) {
 	if err := json.Unmarshal(value, &r); err != nil {
 		return Reported{follows: r.WantedRevision}, err
 	}
-	var packed []byte
+	var b []byte
 	for _, name := range slices.Sorted(maps.Keys(r.Agents)) {
-		a := r.Agents[name]
-		line := row{name: name, state: string(a.State), hash: a.ConfigHash, note: a.Error}
+		a, entry := r.Agents[name], packed.Reported{Name: truncate(name), StateAge: int64(Untold)}
+		entry.State, entry.ConfigHash, entry.Error = truncate(a.State), truncate(a.ConfigHash), truncate(a.Error)
 		if a.Observed != nil && !r.ReportedAt.IsZero() { // only differences count: the hive's clock may be wrong
 			if a.Since != nil {
-				line.number = packMillis(r.ReportedAt.Sub(*a.Since))
+				entry.StateAge = int64(millis(r.ReportedAt.Sub(*a.Since)))
 			}
 			if a.ObservedAt != nil && a.State == wire.Up {
-				line.checkAge = packMillis(r.ReportedAt.Sub(*a.ObservedAt))
+				entry.CheckAge = int64(millis(r.ReportedAt.Sub(*a.ObservedAt)))
 			}
 		}
-		packed = line.appendTo(packed)
+		b = entry.Append(b)
 	}
 	features := unique.Make(strings.Join(r.Features, ",")).Value() // nearly all hives share one list
-	return Reported{r.WantedRevision, rows(packed), strings.Clone(r.Problem[:min(len(r.Problem), maxTrouble)]), features}, nil
+	return Reported{r.WantedRevision, packed.Report(b), strings.Clone(truncate(r.Problem)), features}, nil
 }
+
+// truncate cuts s to the length that a status shows. No valid name, state or hash is that long.
+func truncate[S ~string](s S) S { return s[:min(len(s), maxTrouble)] }

@@ -68,15 +68,16 @@ const forever Millis = math.MaxInt64
 type Lens []wanted
 
 type wanted struct {
-	name, state, value string // state is "" to keep the declared one
-	keepConfig, patch  bool
+	name, value       string
+	state             wire.State // "" to keep the declared one
+	keepConfig, patch bool
 }
 
 // Lens makes that of a plan.
 func (p *Plan) Lens() (l Lens) {
 	for _, name := range p.names() {
 		a := p.Agents[name]
-		l = append(l, wanted{name, string(a.State), agentconfig.Canonical(a.Config).Hash(), a.Config == "", a.Patch != ""})
+		l = append(l, wanted{name, agentconfig.Canonical(a.Config).Hash(), a.State, a.Config == "", a.Patch != ""})
 	}
 	return l
 }
@@ -88,8 +89,8 @@ func (l Lens) patches() bool { return slices.ContainsFunc(l, func(w wanted) bool
 func (l Lens) fingerprint(d Declared) uint64 {
 	h := fnv.New64a()
 	for _, want := range l {
-		if is, _ := d.agents.seek(want.name); want.patch {
-			h.Write([]byte(is.value() + ","))
+		if is, _ := d.agents.Seek(want.name); want.patch {
+			h.Write([]byte(cmp.Or(is.CanonicalHash, is.ConfigHash) + ","))
 		}
 	}
 	return h.Sum64()
@@ -109,13 +110,13 @@ func (l Lens) See(d *Stored[Declared], r *Stored[Reported], now time.Time) Sight
 	s.knowsFeatures, s.features = r.Revision != 0 && !r.Unreadable, r.Value.features
 	wishes := d.Value.agents
 	for _, want := range l {
-		is, declared := wishes.seek(want.name)
-		s.Has = s.Has && declared && is.state == cmp.Or(want.state, is.state) && (want.keepConfig || is.value() == want.value)
-		s.Idle = s.Idle || want.state == "" && wire.State(is.state) != wire.Up
+		is, declared := wishes.Seek(want.name)
+		s.Has = s.Has && declared && is.State == cmp.Or(want.state, is.State) && (want.keepConfig || cmp.Or(is.CanonicalHash, is.ConfigHash) == want.value)
+		s.Idle = s.Idle || want.state == "" && is.State != wire.Up
 		switch {
-		case d.Unreadable, declared && is.state == "":
+		case d.Unreadable, declared && is.State == "":
 			s.Barred = Unreadable
-		case wire.State(is.state) == wire.Destroyed && want.state != is.state:
+		case is.State == wire.Destroyed && want.state != is.State:
 			s.Barred = cmp.Or(s.Barred, Destroyed)
 		case !declared && want.state == "":
 			s.Barred = cmp.Or(s.Barred, Undeclared)
@@ -140,27 +141,25 @@ func (l Lens) compare(s *Sight, d *Stored[Declared], r *Reported, now time.Time)
 	hive := insync.Hive{Revision: d.Revision, HasReport: true, Follows: r.follows, Problem: r.problem}
 	wishes, reports := d.Value.agents, r.agents
 	for _, want := range l {
-		is, declared := wishes.seek(want.name)
+		is, declared := wishes.Seek(want.name)
 		if !declared {
 			continue
 		}
-		a, _ := reports.seek(want.name)
+		got, listed := reports.Seek(want.name)
 		lasts := Untold
-		if a.number != "" {
-			lasts = unpackMillis(a.number) + s.Age
+		if listed && Millis(got.StateAge) != Untold {
+			lasts = Millis(got.StateAge) + s.Age
 		}
-		wish := insync.Declared{State: wire.State(is.state), ConfigHash: is.hash, Replaces: is.replaces()}
-		got := insync.Reported{State: wire.State(a.state), ConfigHash: a.hash, Error: a.note}
-		cause := hive.Agent(wish, got)
+		cause := hive.Agent(is.Declared, got.Reported)
 		if cause == insync.OK {
-			inSync, s.CheckAge = min(inSync, lasts), max(s.CheckAge, unpackMillis(a.checkAge))
+			inSync, s.CheckAge = min(inSync, lasts), max(s.CheckAge, Millis(got.CheckAge))
 			continue
 		}
 		if off = max(off, lasts); s.Agent != "" {
 			continue
 		}
 		s.Agent, s.Error = want.name, got.Error
-		if state := hive.State(wish, got); state != wish.State {
+		if state := hive.State(is.Declared, got.Reported); state != is.State {
 			s.Reported = state
 		}
 		if cause == insync.HiveProblem {
@@ -179,7 +178,7 @@ func (l Lens) compare(s *Sight, d *Stored[Declared], r *Reported, now time.Time)
 
 func millis(d time.Duration) Millis { return Millis(max(d.Milliseconds(), 0)) }
 
-// maxTrouble is how many bytes are kept of what a hive says. A row has room for 255.
+// maxTrouble is how many bytes are kept of what a hive says.
 const maxTrouble = 200
 
 // trouble is what is wrong, in words.
@@ -197,5 +196,5 @@ func (s Sight) trouble() string {
 	case s.Agent != "":
 		text = s.Agent + " is not reported with its config"
 	}
-	return strings.ToValidUTF8(wire.OneLine(text[:min(len(text), maxTrouble)]), "")
+	return strings.ToValidUTF8(wire.OneLine(truncate(text)), "")
 }
