@@ -1,5 +1,9 @@
-// Package insync decides whether a hive runs what is declared for it. Hive status, the fleet
-// summary and rollouts all use [Hive.Agent], so they agree.
+// Package insync decides whether a hive (a managed host) runs the agents (workloads) that are
+// declared for it. It compares the hive's declaration, which is the desired state, with the hive's
+// latest report, which is the observed state.
+//
+// Start with [Hive.Agent]. Hive status, the fleet summary and rollouts all call it, so they agree
+// on the meaning of "in sync".
 package insync
 
 import (
@@ -11,43 +15,47 @@ import (
 // Cause is the reason why a hive or an agent is not in sync.
 type Cause uint8
 
-// Causes. The zero value is not OK, so a result that was never computed does not pass as healthy.
+// Values of Cause. The zero value is Silent rather than OK, so a result that was never computed
+// does not pass as healthy.
 const (
 	Silent      Cause = iota // the hive has no recent report
 	Unreadable               // the agent's declared state cannot be decoded
-	AgentError               // the hive reports an error for the agent
+	AgentError               // the report has an error for the agent
 	WrongState               // the reported state is unknown, or is not the declared one
 	WrongConfig              // the reported config is not the declared one
-	HiveProblem              // the hive reports a problem of its own, such as a duplicate process
+	HiveProblem              // the report has a hive-wide problem, such as two hive processes with one name
 	Behind                   // the report is for another revision of the declaration
 	OK                       // in sync
 )
 
-// Hive is the part of a declaration and a report that applies to all of a hive's agents.
+// Hive holds the fields of a declaration and a report that apply to all of a hive's agents.
 type Hive struct {
-	Revision  uint64        // of the declaration
+	Revision  uint64        // current revision of the declaration
 	HasReport bool          // false if the hive never reported
-	Follows   uint64        // the declaration revision that the report is for
-	Age       time.Duration // since the report arrived
-	Problem   string        // [wire.Report.Problem]
+	Follows   uint64        // revision of the declaration that the hive was applying when it reported
+	Age       time.Duration // time since the report arrived
+	Problem   string        // hive-wide error from the report; "" for none
 }
 
-// Declared is an agent in a declaration.
+// Declared is the desired state of one agent.
 type Declared struct {
 	State      wire.State // "" if it cannot be decoded
 	ConfigHash string
-	Replaces   uint64 // see [wire.Replaces]
+	// Replaces is nonzero if the agent was created in place of a destroyed agent of the same name.
+	// It is the last revision of the declaration that still held the destroyed agent.
+	Replaces uint64
 }
 
-// Reported is an agent in a report. The zero value is an agent that the report does not list.
+// Reported is the observed state of one agent. The zero value stands for an agent that the report
+// does not list.
 type Reported struct {
 	State      wire.State
 	ConfigHash string
 	Error      string
 }
 
-// Check judges the hive apart from its agents. A whole hive is in sync when Check and
-// [Hive.Agent], for every declared agent, return OK.
+// Check evaluates the hive-wide conditions and ignores the agents. A whole hive is in sync when
+// Check returns OK and [Hive.Agent] returns OK for every declared agent.
 func (h Hive) Check() Cause {
 	switch {
 	case !h.HasReport || h.Age > wire.ReportStale:
@@ -60,8 +68,9 @@ func (h Hive) Check() Cause {
 	return OK
 }
 
-// Agent judges one agent. It never returns Behind: an agent stays in sync while its hive catches
-// up with a change to another agent. The config of a destroyed agent is not compared.
+// Agent returns the reason why one agent is out of sync, or OK. It never returns Behind: an agent
+// stays in sync while its hive catches up with a change to another agent. The config of a destroyed
+// agent is not compared.
 func (h Hive) Agent(want Declared, got Reported) Cause {
 	switch hive := h.Check(); {
 	case hive == Silent:
@@ -80,9 +89,11 @@ func (h Hive) Agent(want Declared, got Reported) Cause {
 	return OK
 }
 
-// State returns the agent's reported state. It is unknown if the report does not list the agent,
-// or describes a destroyed predecessor of the same name.
+// State returns the agent's reported state. The state is unknown if the report does not list the
+// agent, or if the report is so old that it describes a destroyed predecessor of the same name.
 func (h Hive) State(want Declared, got Reported) wire.State {
+	// A Replaces value at or above the current revision cannot come from this declaration's history
+	// (the record may have been copied), and is ignored.
 	predecessor := want.Replaces != 0 && h.Follows <= want.Replaces && want.Replaces < h.Revision
 	if predecessor || got.State == "" {
 		return wire.StateUnknown

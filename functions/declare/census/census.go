@@ -1,8 +1,13 @@
-// Package census is what a replica remembers of all hives: of each declaration, report and set of labels just enough to list the hive
-// and to tell whether it is in sync. It is told of records and asked with a time; it reads neither buckets nor clocks.
+// Package census is the fleet index: a replica's in-memory summary of all hives (managed hosts).
+// For each hive it keeps just enough of the declaration (desired state), the latest report
+// (observed state) and the labels to list the hive and to decide whether it is in sync.
 //
-// What it answers depends only on the last record of each key, not on the order in which they came. So replicas that have seen the same
-// agree, and one continues the pages of another.
+// Start with [Census]. The caller feeds it key-value revisions through Declare, Report and Label,
+// and queries it through List and Fleet. The package reads neither buckets nor clocks.
+//
+// Query results depend only on the latest revision of each key, not on the order in which revisions
+// arrived. Replicas that have received the same revisions therefore agree, and a client can fetch
+// each page of a listing from a different replica.
 package census
 
 import (
@@ -13,146 +18,160 @@ import (
 	"muster/wire"
 )
 
-// Census is safe for concurrent use. The zero value knows no hive.
+// Census is the fleet index. It is safe for concurrent use. The zero value is an empty index.
 type Census struct {
-	mu      sync.Mutex
-	byName  map[string]*hive
-	sorted  []*hive // by name; some may be gone or not declared
-	arrived []*hive // not among them yet
+	mu       sync.Mutex
+	byName   map[string]*hive
+	sorted   []*hive // sorted by name; may include hives that are undeclared or have been deleted
+	unsorted []*hive // added since the last merge into sorted
 }
 
-// hive is kept small: there may be hundreds of thousands.
+// hive is the index entry of one hive. It is kept small, because there may be hundreds of
+// thousands.
 type hive struct {
-	name     string
-	revision uint64 // of its declaration; 0 for none
-	declared int64  // when, in Unix ns
-	wanted   Declaration
-	report   *report // nil for none
-	labels   *labels // nil for none
+	name       string
+	revision   uint64 // revision of the declaration; 0 if the hive is not declared
+	declaredAt int64  // when the declaration was stored, in Unix ns
+	desired    Declaration
+	report     *report // nil if no report is stored
+	labels     *labels // nil if no labels are stored
 }
 
+// labels holds the labels of one hive.
 type labels struct {
-	pairs      string // each as pair makes it
-	stored     int64
-	unreadable bool
+	tokens     string // all labels, each formatted by labelToken, concatenated
+	storedAt   int64  // when the labels were stored, in Unix ns
+	unreadable bool   // the stored labels cannot be decoded
 }
 
-func pair(key, value string) string { return " " + key + "=" + value + " " }
+// labelToken formats one label. The surrounding spaces make a substring search match whole labels
+// only.
+func labelToken(key, value string) string { return " " + key + "=" + value + " " }
 
-func (h *hive) gone() bool { return h.revision == 0 && h.report == nil && h.labels == nil }
+// empty reports whether the hive has no declaration, report or labels, so that its entry can be
+// dropped.
+func (h *hive) empty() bool { return h.revision == 0 && h.report == nil && h.labels == nil }
 
-// change has f change what is known of a hive. Keys that are no names were stored by hand, and are no hives.
-func (c *Census) change(name string, f func(*hive)) {
+// update calls f, under the lock, with the entry of the named hive. It creates and deletes entries
+// as needed. A key that is not a valid hive name was written by hand, and is ignored.
+func (c *Census) update(name string, f func(*hive)) {
 	if !wire.ValidName(name) {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	h, known := c.byName[name]
-	if !known {
+	h, exists := c.byName[name]
+	if !exists {
 		h = &hive{name: name}
 	}
 	f(h)
 	switch {
-	case h.gone():
+	case h.empty():
 		delete(c.byName, name)
-	case !known:
+	case !exists:
 		if c.byName == nil {
 			c.byName = map[string]*hive{}
 		}
 		c.byName[name] = h
-		if c.arrived = append(c.arrived, h); len(c.arrived) > len(c.sorted) { // so that those go that are gone, if nobody asks
-			c.all()
+		// Merging also drops empty entries, which bounds memory use even if no query ever arrives.
+		if c.unsorted = append(c.unsorted, h); len(c.unsorted) > len(c.sorted) {
+			c.sortedHives()
 		}
 	}
 }
 
-// Declare takes the last revision of a hive's declaration, and what it says.
+// Declare records the latest revision r of a hive's declaration. d is the decoded value of r. If r
+// is a deletion, the hive becomes undeclared.
 func (c *Census) Declare(r wire.Revision, d Declaration) {
-	c.change(r.Key, func(h *hive) {
-		h.revision, h.declared, h.wanted = r.Revision, r.Time.UnixNano(), d
+	c.update(r.Key, func(h *hive) {
+		h.revision, h.declaredAt, h.desired = r.Revision, r.Time.UnixNano(), d
 		if r.Absent() {
-			h.revision, h.wanted = 0, Declaration{}
+			h.revision, h.desired = 0, Declaration{}
 		}
 		if h.report != nil {
-			h.report.judged = false
+			h.report.compared = false
 		}
 	})
 }
 
-// Label takes the last revision of a hive's labels, and what it says.
+// Label records the latest revision r of a hive's labels. all holds the decoded labels, and
+// readable is false if the value of r could not be decoded.
 func (c *Census) Label(r wire.Revision, all map[string]string, readable bool) {
 	var l *labels
 	if !r.Absent() {
-		l = &labels{stored: r.Time.UnixNano(), unreadable: !readable}
+		l = &labels{storedAt: r.Time.UnixNano(), unreadable: !readable}
 		for key, value := range all {
-			if wire.ValidName(key) && wire.ValidName(value) { // others cannot be asked for
-				l.pairs += pair(key, value)
+			if wire.ValidName(key) && wire.ValidName(value) { // a selector cannot name any other label
+				l.tokens += labelToken(key, value)
 			}
 		}
 	}
-	c.change(r.Key, func(h *hive) { h.labels = l })
+	c.update(r.Key, func(h *hive) { h.labels = l })
 }
 
-// all lists the hives by name.
-func (c *Census) all() []*hive {
-	if len(c.arrived) == 0 {
+// sortedHives merges newly added hives into c.sorted and returns that slice. The caller must hold
+// c.mu.
+func (c *Census) sortedHives() []*hive {
+	if len(c.unsorted) == 0 {
 		return c.sorted
 	}
-	slices.SortFunc(c.arrived, func(a, b *hive) int { return byName(a, b.name) })
-	old, merged := c.sorted, make([]*hive, 0, len(c.sorted)+len(c.arrived))
-	for _, h := range c.arrived {
-		i, _ := slices.BinarySearchFunc(old, h.name, byName)
+	slices.SortFunc(c.unsorted, func(a, b *hive) int { return compareName(a, b.name) })
+	old, merged := c.sorted, make([]*hive, 0, len(c.sorted)+len(c.unsorted))
+	for _, h := range c.unsorted {
+		i, _ := slices.BinarySearchFunc(old, h.name, compareName)
 		merged, old = append(append(merged, old[:i]...), h), old[i:]
 	}
-	c.sorted, c.arrived = slices.DeleteFunc(append(merged, old...), (*hive).gone), nil
+	c.sorted, c.unsorted = slices.DeleteFunc(append(merged, old...), (*hive).empty), nil
 	return c.sorted
 }
 
-func byName(h *hive, name string) int { return strings.Compare(h.name, name) }
+func compareName(h *hive, name string) int { return strings.Compare(h.name, name) }
 
-// selection is the pairs that a hive must have.
-type selection []string
+// selector lists the labels that a hive must have, each formatted by labelToken.
+type selector []string
 
-func selectionOf(labels map[string]string) (s selection) {
+func newSelector(labels map[string]string) (s selector) {
 	for key, value := range labels {
-		s = append(s, pair(key, value))
+		s = append(s, labelToken(key, value))
 	}
 	return s
 }
 
-// takes tells whether a hive is selected. One whose labels cannot be read may be, and is taken with doubt.
-func (s selection) takes(h *hive) (taken, doubt bool) {
+// match reports whether the selector matches h. A hive whose labels cannot be decoded might match,
+// so it is included, with corruptLabels set.
+func (s selector) match(h *hive) (matched, corruptLabels bool) {
 	switch {
 	case len(s) > 0 && h.labels == nil:
 		return false, false
 	case len(s) > 0 && h.labels.unreadable:
 		return true, true
 	}
-	return !slices.ContainsFunc(s, func(p string) bool { return !strings.Contains(h.labels.pairs, p) }), false
+	return !slices.ContainsFunc(s, func(p string) bool { return !strings.Contains(h.labels.tokens, p) }), false
 }
 
-// List makes a page of declare.list, of at least one line.
+// List returns one page of the reply to declare.list: the declared hives that have all the given
+// labels and whose names sort after the name in after. A page holds up to limit hives; a limit
+// below 1 counts as 1.
 func (c *Census) List(labels map[string]string, after string, limit int) wire.Hives {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	all, selected := c.all(), selectionOf(labels)
-	from, found := slices.BinarySearchFunc(all, after, byName)
+	all, sel := c.sortedHives(), newSelector(labels)
+	from, found := slices.BinarySearchFunc(all, after, compareName)
 	if found {
 		from++
 	}
 	page := wire.Hives{Hives: make([]wire.HiveLine, 0, min(limit, len(all)-from))}
 	for _, h := range all[from:] {
-		taken, doubt := selected.takes(h)
-		if !taken || h.revision == 0 {
+		matched, corruptLabels := sel.match(h)
+		if !matched || h.revision == 0 {
 			continue
 		}
 		if n := len(page.Hives); n >= max(limit, 1) {
 			page.Next = page.Hives[n-1].Hive
 			break
 		}
-		line := wire.HiveLine{Hive: h.name, Revision: h.revision, Agents: int(h.wanted.count)}
-		if doubt || !h.wanted.readable {
+		line := wire.HiveLine{Hive: h.name, Revision: h.revision, Agents: int(h.desired.count)}
+		if corruptLabels || !h.desired.readable {
 			line.Error = wire.CorruptRecord
 		}
 		page.Hives = append(page.Hives, line)

@@ -5,14 +5,15 @@ import (
 	"testing"
 )
 
-// A report that is not decoded, since it has the gist of the last one, would have been read as that one was.
+// A report is not decoded if its content hash equals that of the previous report. Two reports with
+// the same hash must therefore decode to the same value.
 func FuzzGist(f *testing.F) {
 	const first, later = "2026-01-02T03:04:05Z", "2026-01-02T03:04:15.5Z"
 	report := func(at, fault string) []byte {
 		return fmt.Appendf(nil, `{"reported_at":"%s","agents":{"a":{"error":"%s","observed_at":"%[1]s","since":"%[3]s"}}}`, at, fault, first)
 	}
-	if gistOf(report(first, "")) != gistOf(report(later, "")) {
-		f.Error("a report that only is later has another gist")
+	if contentHash(report(first, "")) != contentHash(report(later, "")) {
+		f.Error("reports that differ only in their timestamps have different hashes")
 	}
 	for _, at := range []string{later, "", "2026-01-02T3:04:05Z", "2026-01-02T03:04:05,1Z", "2026-13-02T03:04:05Z", "2026-01-02T03:04:05+24:00"} {
 		f.Add(at, "")
@@ -21,8 +22,8 @@ func FuzzGist(f *testing.F) {
 	f.Fuzz(func(t *testing.T, at, fault string) {
 		a, b := report(first, fault+first), report(at, fault+first)
 		for _, b := range [][]byte{b, report(at, fault+at)} {
-			if gistOf(a) == gistOf(b) && *readReport(a) != *readReport(b) {
-				t.Errorf("the same gist:\n%s\n%s", a, b)
+			if contentHash(a) == contentHash(b) && *decodeReport(a) != *decodeReport(b) {
+				t.Errorf("different reports have the same hash:\n%s\n%s", a, b)
 			}
 		}
 	})

@@ -13,102 +13,111 @@ import (
 	"muster/wire"
 )
 
-// Rank is a place among the hives that are not in sync. The zero value is before all.
+// This file builds the reply to declare.fleet: counts over all hives (managed hosts), and one page
+// of the hives that need attention. Those are, in order: hives that are out of sync ("off" on the
+// wire), hives that are silent (no recent report), and hives with a notice (a finding that does not
+// make a hive out of sync, such as a warning).
+
+// Rank is the sort key of a hive that needs attention, and serves as the page cursor. The zero
+// value sorts before all hives.
 type Rank struct {
-	why   string // off sorts before silent
-	since int64
-	name  string
+	status string // wire.HiveOff or wire.HiveSilent; "off" sorts before "silent"
+	since  int64  // when the hive entered that status, in Unix ns; notices use reserved high values
+	name   string // name of the hive
 }
 
 func (a Rank) compare(b Rank) int {
-	return cmp.Or(strings.Compare(a.why, b.why), cmp.Compare(a.since, b.since), strings.Compare(a.name, b.name))
+	return cmp.Or(strings.Compare(a.status, b.status), cmp.Compare(a.since, b.since), strings.Compare(a.name, b.name))
 }
 
-// String is a page's "next".
-func (a Rank) String() string { return fmt.Sprintf("%s.%d.%s", a.why, a.since, a.name) }
+// String encodes the rank as a page cursor, for the "next" field of a reply.
+func (a Rank) String() string { return fmt.Sprintf("%s.%d.%s", a.status, a.since, a.name) }
 
-// ParseRank reads a request's "after".
+// ParseRank decodes the page cursor in the "after" field of a request. An empty cursor selects the
+// first page.
 func ParseRank(after string) (Rank, error) {
 	if after == "" {
 		return Rank{}, nil
 	}
-	why, rest, _ := strings.Cut(after, ".")
+	status, rest, _ := strings.Cut(after, ".")
 	number, name, _ := strings.Cut(rest, ".")
 	since, err := strconv.ParseInt(number, 10, 64)
-	if err != nil || why != wire.HiveOff && why != wire.HiveSilent || !wire.ValidName(name) {
-		return Rank{}, wire.Invalid("after", "after must be what next was")
+	if err != nil || status != wire.HiveOff && status != wire.HiveSilent || !wire.ValidName(name) {
+		return Rank{}, wire.Invalid("after", "after must be the value of next in the previous page")
 	}
-	return Rank{why, since, name}, nil
+	return Rank{status, since, name}, nil
 }
 
-// Page is what is asked of the fleet.
+// Page is a query for [Census.Fleet].
 type Page struct {
-	Select map[string]string
-	After  Rank
-	Lines  int // at most; 0 for the counts alone
-	Bytes  int // of the reply, at most
+	Select map[string]string // labels that a hive must have
+	After  Rank              // list only hives that sort after this cursor
+	Lines  int               // maximum number of hives to list; 0 returns only the counts
+	Bytes  int               // maximum size of the encoded reply; the first hive is listed regardless
 }
 
-// envelope is the most that a reply takes beside its lines, in bytes.
-const envelope = 440
+// replyOverhead is the maximum size in bytes of an encoded reply without its listed hives.
+const replyOverhead = 440
 
-// Fleet tells how the hives are at a time, by the clock that dates revisions.
+// Fleet returns the status of the selected hives as of time at, which must come from the clock that
+// timestamps revisions (the NATS server's).
 func (c *Census) Fleet(p Page, at time.Time) wire.Fleet {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f := wire.Fleet{Worst: []wire.FleetLine{}}
-	selected, now := selectionOf(p.Select), at.UnixNano()
-	first := top{n: p.Lines + 1} // one more tells that there is a next page
-	for _, h := range c.all() {
-		taken, doubt := selected.takes(h)
-		if !taken {
+	sel, now := newSelector(p.Select), at.UnixNano()
+	lowest := lowestRanks{n: p.Lines + 1} // the extra rank shows whether there is a next page
+	for _, h := range c.sortedHives() {
+		matched, corruptLabels := sel.match(h)
+		if !matched {
 			continue
 		}
-		if r, listed := h.count(&f, now, doubt); listed && p.Lines > 0 && r.compare(p.After) > 0 {
-			first.add(r)
+		if r, listed := h.count(&f, now, corruptLabels); listed && p.Lines > 0 && r.compare(p.After) > 0 {
+			lowest.add(r)
 		}
 	}
-	first.cut()
-	size := envelope
-	for i, r := range first.ranks {
+	lowest.trim()
+	size := replyOverhead
+	for i, r := range lowest.ranks {
 		h := c.byName[r.name]
-		longer := f
-		var encoded []byte // encoding cannot fail: the texts were decoded
+		extended := f      // f plus this hive; discarded if the hive does not fit on the page
+		var encoded []byte // encoding cannot fail, because all strings came from valid JSON
 		if r.isNotice() {
 			notice := h.noticeLine(now)
-			longer.Notices = append(longer.Notices, notice)
+			extended.Notices = append(extended.Notices, notice)
 			encoded, _ = json.Marshal(notice)
 		} else {
-			_, doubt := selected.takes(h)
-			line := h.line(h.judge(now, doubt))
-			longer.Worst = append(longer.Worst, line)
+			_, corruptLabels := sel.match(h)
+			line := h.fleetLine(h.evaluate(now, corruptLabels))
+			extended.Worst = append(extended.Worst, line)
 			encoded, _ = json.Marshal(line)
 		}
 		if size += len(encoded) + len(","); i == p.Lines || i > 0 && size > p.Bytes {
-			f.Next = first.ranks[i-1].String()
+			f.Next = lowest.ranks[i-1].String()
 			break
 		}
-		f = longer
+		f = extended
 	}
 	return f
 }
 
-// count adds a hive to the counts of f, and returns its rank if it is to be listed.
-func (h *hive) count(f *wire.Fleet, now int64, doubtLabels bool) (r Rank, listed bool) {
+// count adds the hive to the counts in f. If the hive needs attention, count returns its rank and
+// true. now is in Unix ns, and corruptLabels means that the hive's labels cannot be decoded.
+func (h *hive) count(f *wire.Fleet, now int64, corruptLabels bool) (r Rank, listed bool) {
 	if h.revision != 0 {
 		f.Hives++
-		switch v := h.judge(now, doubtLabels); v.why {
+		switch v := h.evaluate(now, corruptLabels); v.status {
 		case wire.HiveOff:
 			f.Off++
-			return Rank{v.why, v.since, h.name}, true
+			return Rank{v.status, v.since, h.name}, true
 		case wire.HiveSilent:
 			f.Silent++
-			return Rank{v.why, v.since, h.name}, true
+			return Rank{v.status, v.since, h.name}, true
 		}
 		f.InSync++
 	}
-	why := h.notice(now)
-	switch why {
+	kind := h.notice(now)
+	switch kind {
 	case wire.NoticeRunningUndeclared:
 		f.RunningUndeclared++
 	case wire.NoticeWarning:
@@ -118,26 +127,28 @@ func (h *hive) count(f *wire.Fleet, now int64, doubtLabels bool) (r Rank, listed
 	default:
 		return Rank{}, false
 	}
-	return noticeRank(why, h.name), true
+	return noticeRank(kind, h.name), true
 }
 
-// top keeps the first n of many ranks without sorting all.
-type top struct {
+// lowestRanks selects the n lowest of many ranks without sorting them all. Call trim after the last
+// add.
+type lowestRanks struct {
 	n     int
 	ranks []Rank
-	full  bool // the first n are in order, and nothing behind them is wanted
+	full  bool // ranks[:n] is sorted, so any rank above ranks[n-1] can be discarded
 }
 
-func (t *top) add(r Rank) {
+func (t *lowestRanks) add(r Rank) {
 	if t.full && r.compare(t.ranks[t.n-1]) > 0 {
 		return
 	}
 	if t.ranks = append(t.ranks, r); len(t.ranks) == 2*t.n {
-		t.cut()
+		t.trim()
 	}
 }
 
-func (t *top) cut() {
+// trim sorts the ranks and keeps the lowest n.
+func (t *lowestRanks) trim() {
 	slices.SortFunc(t.ranks, Rank.compare)
 	if t.full = len(t.ranks) >= t.n; t.full {
 		t.ranks = t.ranks[:t.n]

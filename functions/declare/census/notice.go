@@ -11,19 +11,23 @@ import (
 	"muster/wire"
 )
 
-// notice returns why a hive that is in sync, or has no declaration, is listed in
-// [wire.Fleet.Notices], or "" if it is not. Nothing is expected of an undeclared hive, so it is
-// listed only while it reports.
+// A notice is a finding about a hive (a managed host) that is neither out of sync nor silent
+// (without a recent report), but that an operator should still see: the hive runs agents that are
+// not declared, an agent has a warning, or the hive reports without having a declaration.
+
+// notice returns the kind of notice for a hive that is in sync or has no declaration, or "" if
+// there is none. An undeclared hive is not expected to report, so it has a notice only while it
+// does. now is in Unix ns.
 func (h *hive) notice(now int64) string {
-	if h.evidence(now).Check() == insync.Silent {
+	if h.syncInput(now).Check() == insync.Silent {
 		return ""
 	}
-	switch h.compare(); {
-	case h.report.undeclared:
+	switch h.compareAgents(); {
+	case h.report.hasUndeclared:
 		return wire.NoticeRunningUndeclared
 	case h.revision == 0:
 		return wire.NoticeUndeclared
-	case h.report.warned:
+	case h.report.hasWarning:
 		return wire.NoticeWarning
 	}
 	return ""
@@ -32,21 +36,23 @@ func (h *hive) notice(now int64) string {
 // noticeOrder lists the kinds of notice, the most urgent first.
 var noticeOrder = []string{wire.NoticeRunningUndeclared, wire.NoticeWarning, wire.NoticeUndeclared}
 
-// noticeRank sorts a notice after all silent hives. It takes the form of a silent hive's rank, so
-// that an older replica accepts it as a page cursor.
-func noticeRank(why, hive string) Rank {
-	return Rank{wire.HiveSilent, firstNotice + int64(slices.Index(noticeOrder, why)), hive}
+// noticeRank returns the sort key and page cursor of a notice. Notices sort after all silent hives,
+// by urgency and then by hive name. The key has the form of a silent hive's rank with a timestamp
+// in the far future, so that an older replica, which has no notices, still accepts the cursor.
+func noticeRank(kind, hive string) Rank {
+	return Rank{wire.HiveSilent, firstNotice + int64(slices.Index(noticeOrder, kind)), hive}
 }
 
+// firstNotice is the lowest of the timestamps that are reserved for the ranks of notices.
 const firstNotice = math.MaxInt64 - 100
 
-func (a Rank) isNotice() bool { return a.why == wire.HiveSilent && a.since >= firstNotice }
+func (a Rank) isNotice() bool { return a.status == wire.HiveSilent && a.since >= firstNotice }
 
-// undeclaredAgents yields the reported agents that may run and are not declared.
+// undeclaredAgents yields the reported agents that are not declared and may have a running process.
 func (h *hive) undeclaredAgents(yield func(packed.Reported) bool) {
-	for wanted, reported := h.wanted.agents, h.report.agents; reported != ""; {
+	for desired, reported := h.desired.agents, h.report.agents; reported != ""; {
 		a := reported.Next()
-		if _, declared := wanted.Seek(a.Name); !declared && diagnosis.MayRun(a.State) && !yield(a) {
+		if _, declared := desired.Seek(a.Name); !declared && diagnosis.MayRun(a.State) && !yield(a) {
 			return
 		}
 	}
@@ -54,13 +60,14 @@ func (h *hive) undeclaredAgents(yield func(packed.Reported) bool) {
 
 // warnedAgents yields the declared agents that are reported with a warning.
 func (h *hive) warnedAgents(yield func(packed.Reported) bool) {
-	for _, got := range h.pairs {
+	for _, got := range h.agentPairs {
 		if got.Warning != "" && !yield(got) {
 			return
 		}
 	}
 }
 
+// noticeLine returns the hive's entry in [wire.Fleet.Notices]. The hive must have a notice.
 func (h *hive) noticeLine(now int64) wire.FleetNotice {
 	n := wire.FleetNotice{Hive: h.name, Why: h.notice(now), Agents: []string{}}
 	agents := h.undeclaredAgents
@@ -75,7 +82,7 @@ func (h *hive) noticeLine(now int64) wire.FleetNotice {
 		agents = h.warnedAgents
 	}
 	for a := range agents {
-		n.Agents, n.Warning = append(n.Agents, clip(a.Name)), cmp.Or(n.Warning, a.Warning)
+		n.Agents, n.Warning = append(n.Agents, truncate(a.Name)), cmp.Or(n.Warning, a.Warning)
 		if len(n.Agents) == wire.FleetAgentsMax {
 			break
 		}

@@ -15,73 +15,83 @@ import (
 	"muster/wire"
 )
 
-// report is what a hive said last.
+// report is the cached form of the latest report (observed state) of a hive, a managed host.
 type report struct {
-	arrived  int64
-	gist     uint64
-	follows  uint64 // the revision
-	agents   packed.Report
-	problem  string
-	release  diagnosis.Release
-	readable bool
+	storedAt        int64             // when the report was stored, in Unix ns
+	hash            uint64            // see contentHash
+	appliedRevision uint64            // revision of the declaration (desired state) that the hive was applying
+	agents          packed.Report     // all reported agents, encoded in one string
+	problem         string            // hive-wide error; "" for none
+	release         diagnosis.Release // features that the hive's software version lacks
+	readable        bool              // false if the report cannot be decoded
 
-	// What came of comparing it with the declaration, once that was done.
-	judged, off bool
-	undeclared  bool // it has agents that may run and are not declared
-	warned      bool // a declared agent has a warning
-	since       int64
+	// The remaining fields cache the result of comparing the report with the declaration.
+	compared       bool  // the fields below are valid
+	outOfSync      bool  // a declared agent is out of sync
+	hasUndeclared  bool  // an agent that is not declared may be running
+	hasWarning     bool  // a declared agent has a warning
+	outOfSyncSince int64 // earliest state change of an out-of-sync agent, in Unix ns; 0 if unknown
 }
 
-// Report takes the last revision of a hive's report.
+// Report records the latest revision r of a hive's report. The value is decoded only if its content
+// hash differs from that of the previous report.
 func (c *Census) Report(r wire.Revision) {
-	gist := gistOf(r.Value)
-	c.change(r.Key, func(h *hive) {
+	hash := contentHash(r.Value)
+	c.update(r.Key, func(h *hive) {
 		if r.Absent() {
 			h.report = nil
 			return
 		}
-		if h.report == nil || h.report.gist != gist {
-			h.report = readReport(r.Value)
+		if h.report == nil || h.report.hash != hash {
+			h.report = decodeReport(r.Value)
 		}
-		h.report.gist, h.report.arrived = gist, r.Time.UnixNano()
+		h.report.hash, h.report.storedAt = hash, r.Time.UnixNano()
 	})
 }
 
-func readReport(value []byte) *report {
-	var said wire.Report
-	if json.Unmarshal(value, &said) != nil {
+// decodeReport converts a stored report to its cached form. For an invalid report it returns the
+// zero value, in which readable is false.
+func decodeReport(value []byte) *report {
+	var decoded wire.Report
+	if json.Unmarshal(value, &decoded) != nil {
 		return &report{}
 	}
 	agents := make([]byte, 0, 1024)
-	for _, name := range slices.Sorted(maps.Keys(said.Agents)) {
-		a := said.Agents[name]
-		agent := packed.Reported{Name: name, Warning: clip(a.Warning)}
-		agent.State, agent.ConfigHash, agent.Error = a.State, a.ConfigHash, clip(a.Error)
+	for _, name := range slices.Sorted(maps.Keys(decoded.Agents)) {
+		a := decoded.Agents[name]
+		agent := packed.Reported{Name: name, Warning: truncate(a.Warning)}
+		agent.State, agent.ConfigHash, agent.Error = a.State, a.ConfigHash, truncate(a.Error)
 		if a.Observed != nil && a.Since != nil && a.Since.Unix() > 0 {
 			agent.Since = a.Since.UnixNano()
 		}
 		agents = agent.Append(agents)
 	}
-	return &report{follows: said.WantedRevision, agents: packed.Report(agents), problem: clip(said.Problem), release: diagnosis.ReleaseOf(&said), readable: true}
+	return &report{
+		appliedRevision: decoded.WantedRevision, agents: packed.Report(agents), problem: truncate(decoded.Problem),
+		release: diagnosis.ReleaseOf(&decoded), readable: true,
+	}
 }
 
-var gistSeed = maphash.MakeSeed()
+var hashSeed = maphash.MakeSeed()
 
-// gistOf is a hash of a report without the times in reported_at and observed_at. Nearly every report differs from the one before in those
-// alone, and to see that takes a fraction of decoding it.
-func gistOf(value []byte) uint64 {
-	const mark = `_at":"`
+// contentHash hashes an encoded report without the timestamps in reported_at and observed_at. Most
+// reports differ from the previous one only in those timestamps, and hashing is much cheaper than
+// decoding.
+func contentHash(value []byte) uint64 {
+	const keySuffix = `_at":"`
 	var h maphash.Hash
-	h.SetSeed(gistSeed)
+	h.SetSeed(hashSeed)
 	for {
-		i := bytes.Index(value, []byte(mark))
+		i := bytes.Index(value, []byte(keySuffix))
 		if i < 0 {
-			_, _ = h.Write(value) // it never fails
+			_, _ = h.Write(value) // maphash writes never fail
 			return h.Sum64()
 		}
-		_, _ = h.Write(value[:i+len(mark)])
-		value = value[i+len(mark):]
-		if end := bytes.IndexByte(value, '"'); end > 0 && isTime(value[:end]) {
+		_, _ = h.Write(value[:i+len(keySuffix)])
+		value = value[i+len(keySuffix):]
+		// Skip a valid timestamp. The extra byte records whether one was skipped, so that a report
+		// with an empty or invalid timestamp has a different hash.
+		if end := bytes.IndexByte(value, '"'); end > 0 && isTimestamp(value[:end]) {
 			value = value[end:]
 			_ = h.WriteByte(1)
 		} else {
@@ -90,14 +100,16 @@ func gistOf(value []byte) uint64 {
 	}
 }
 
-// isTime tells whether text is a time as hives write it. Package time alone takes more than JSON's decoder does.
-func isTime(text []byte) bool {
+// isTimestamp reports whether text is a UTC timestamp in the strict RFC 3339 form that hives write.
+// The extra checks reject forms that package time accepts but the JSON decoder does not, such as a
+// one-digit hour or a decimal comma.
+func isTimestamp(text []byte) bool {
 	var t time.Time
 	return t.UnmarshalText(text) == nil && text[len(text)-1] == 'Z' && text[len("2006-01-02T15")] == ':' && bytes.IndexByte(text, ',') < 0
 }
 
-// clip cuts a text to what a line may have.
-func clip(text string) string {
+// truncate shortens text to [wire.FleetErrorMax] bytes, the limit for a string in a fleet listing.
+func truncate(text string) string {
 	if len(text) <= wire.FleetErrorMax {
 		return text
 	}

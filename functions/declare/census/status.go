@@ -1,0 +1,141 @@
+package census
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"muster/internal/insync"
+	"muster/internal/packed"
+	"muster/wire"
+)
+
+// syncStatus is the result of comparing a hive's declaration (desired state) with its latest report
+// (observed state). A hive is a managed host. It is in sync, out of sync ([wire.HiveOff]), or
+// silent, which means that it has no recent report.
+type syncStatus struct {
+	status        string // wire.HiveInSync, HiveOff or HiveSilent
+	since         int64  // when the hive entered that status, in Unix ns; 0 if it is in sync
+	corruptBucket string // bucket in which a record of the hive cannot be decoded; "" for none
+}
+
+// syncInput returns the hive-wide input for package insync as of now, in Unix ns.
+func (h *hive) syncInput(now int64) insync.Hive {
+	r := h.report
+	if r == nil {
+		return insync.Hive{Revision: h.revision}
+	}
+	return insync.Hive{Revision: h.revision, HasReport: true, Follows: r.appliedRevision, Age: time.Duration(now - r.storedAt), Problem: r.problem}
+}
+
+// evaluate returns the status of a declared hive as of now, in Unix ns. corruptLabels means that
+// the query selects by label and the hive's labels cannot be decoded. A hive with a corrupt record
+// counts as out of sync.
+func (h *hive) evaluate(now int64, corruptLabels bool) syncStatus {
+	r, cause := h.report, h.syncInput(now).Check()
+	switch {
+	case !h.desired.readable:
+		return syncStatus{wire.HiveOff, h.declaredAt, wire.BucketWanted}
+	case corruptLabels:
+		return syncStatus{wire.HiveOff, h.labels.storedAt, wire.BucketLabels}
+	case r == nil:
+		return syncStatus{status: wire.HiveSilent, since: h.declaredAt}
+	case !r.readable:
+		return syncStatus{wire.HiveOff, r.storedAt, wire.BucketReported}
+	case cause == insync.Silent:
+		return syncStatus{status: wire.HiveSilent, since: r.storedAt}
+	}
+	switch h.compareAgents(); {
+	case cause == insync.OK && !r.outOfSync:
+		return syncStatus{status: wire.HiveInSync}
+	case r.appliedRevision != h.revision:
+		return syncStatus{status: wire.HiveOff, since: h.declaredAt}
+	}
+	return syncStatus{status: wire.HiveOff, since: cmp.Or(r.outOfSyncSince, h.declaredAt)}
+}
+
+// compareAgents compares the reported agents with the declared ones, and caches the result in
+// h.report until the report or the declaration changes.
+func (h *hive) compareAgents() {
+	r := h.report
+	if r.compared {
+		return
+	}
+	r.compared, r.outOfSync, r.outOfSyncSince, r.hasUndeclared, r.hasWarning = true, false, 0, false, false
+	for _, got := range h.outOfSyncAgents {
+		if r.outOfSync = true; got.Since != 0 && (r.outOfSyncSince == 0 || got.Since < r.outOfSyncSince) {
+			r.outOfSyncSince = got.Since
+		}
+	}
+	for range h.undeclaredAgents {
+		r.hasUndeclared = true
+	}
+	for range h.warnedAgents {
+		r.hasWarning = true
+	}
+}
+
+// agentPairs yields each declared agent with its entry in the report. The entry is the zero value
+// if the report does not list the agent.
+func (h *hive) agentPairs(yield func(want packed.Declared, got packed.Reported) bool) {
+	for desired, reported := h.desired.agents, h.report.agents; desired != ""; {
+		want := desired.Next()
+		if got, _ := reported.Seek(want.Name); !yield(want, got) {
+			return
+		}
+	}
+}
+
+// outOfSyncAgents yields the agents that are out of sync for a reason other than a hive-wide
+// problem. It adjusts each reported entry for display: State is unknown if the report does not
+// describe the agent, and Error includes advice to upgrade a hive that is too old for the config.
+func (h *hive) outOfSyncAgents(yield func(want packed.Declared, got packed.Reported) bool) {
+	in := h.syncInput(h.report.storedAt) // as of the report's arrival, so that its age is ignored
+	for want, got := range h.agentPairs {
+		if cause := in.Agent(want.Declared, got.Reported); cause == insync.OK || cause == insync.HiveProblem {
+			continue
+		}
+		got.State, got.Error = in.State(want.Declared, got.Reported), h.report.release.AgentError(in, want.Declared, got.Reported, want.Needs)
+		if !yield(want, got) {
+			return
+		}
+	}
+}
+
+// fleetLine returns the hive's entry in [wire.Fleet.Worst]. An error that the hive reported takes
+// precedence over a description derived from the comparison.
+func (h *hive) fleetLine(v syncStatus) wire.FleetLine {
+	l := wire.FleetLine{Hive: h.name, Why: v.status, Since: time.Unix(0, v.since).UTC(), Agents: []string{}}
+	switch {
+	case v.corruptBucket != "":
+		l.Code, l.Error = wire.CorruptRecord, "the hive's record in "+v.corruptBucket+" cannot be read"
+	case h.report == nil:
+		l.Error = "the hive has never reported"
+	case v.status == wire.HiveOff:
+		reported, derived := h.report.problem, ""
+		if h.report.appliedRevision != h.revision {
+			derived = fmt.Sprintf("the hive last reported on revision %d; its declaration is at revision %d", h.report.appliedRevision, h.revision)
+		}
+		for want, got := range h.outOfSyncAgents {
+			if len(l.Agents) < wire.FleetAgentsMax {
+				l.Agents = append(l.Agents, truncate(want.Name))
+			}
+			if reported = cmp.Or(reported, got.Error); derived == "" {
+				derived = describeMismatch(want, got)
+			}
+		}
+		l.Error = truncate(cmp.Or(reported, derived))
+	}
+	return l
+}
+
+// describeMismatch explains how an out-of-sync agent differs from its declaration.
+func describeMismatch(want packed.Declared, got packed.Reported) string {
+	switch string(want.State) {
+	case "":
+		return "the declared state of " + want.Name + " cannot be read"
+	case string(got.State):
+		return want.Name + " does not have the declared config"
+	}
+	return fmt.Sprintf("%s is %s and should be %s", want.Name, got.State, want.State)
+}
