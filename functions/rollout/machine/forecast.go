@@ -12,15 +12,17 @@ import (
 	"muster/wire"
 )
 
-// Forecast is what a plan would do to one hive.
+// Forecast is the predicted effect of a rollout's plan on one hive (a managed host). It is computed
+// before the rollout starts, for dry runs and to detect mistakes in the plan.
 type Forecast struct {
 	Changes map[string]wire.AgentChange // the agents that would change
-	Skip    Reason                      // why the hive would be left alone
-	Why     string                      // Skip in words
+	Skip    Reason                      // why the hive would be skipped; "" if it would not be
+	Why     string                      // Skip as a message for operators
 }
 
-// NeedsForecast reports whether the plan's effect depends on a hive's present declaration, or may
-// need a feature that hives lack.
+// NeedsForecast reports whether the plan must be forecast even without a dry run. That is the case
+// if its effect depends on a hive's current declaration (desired state), if it sets a service
+// address that includes a host, or if it needs a feature that older hives lack.
 func (p *Plan) NeedsForecast() bool {
 	for _, a := range p.Agents {
 		if a.Patch != "" || a.State == "" || fixedAddress(a.Config) != "" || len(agentconfig.Missing(a.Config, "", nil)) > 0 {
@@ -30,22 +32,29 @@ func (p *Plan) NeedsForecast() bool {
 	return false
 }
 
-// Forecast predicts the plan's effect on a hive from its stored declaration and its report. It sets
-// the hive's Want and Needs, and leaves the hive alone if its result cannot be computed.
+// Forecast predicts the plan's effect on a hive from its encoded declaration and its last report r.
+// It also fills in the hive's stored progress h:
+//
+//   - h.Want, the hash of the configs that the plan's patches should produce;
+//   - h.Needs, the features that the hive must support for the new configs;
+//   - h.Left, the reason to skip the hive, if the new configs cannot be computed or are too large.
+//
+// Other reasons to skip the hive appear only in the result, because the running rollout evaluates
+// them again.
 func (p *Plan) Forecast(h *Hive, declaration []byte, r *Stored[Reported], now time.Time) Forecast {
 	agents, replaces, err := decodeDeclaration(declaration)
 	if err != nil {
 		h.Left = Unreadable
-		return Forecast{Skip: h.Left, Why: h.whyLeft()}
+		return Forecast{Skip: h.Left, Why: h.skipMessage()}
 	}
 	lens, f := p.Lens(), Forecast{Changes: map[string]wire.AgentChange{}}
 	before := lens.See(&Stored[Declared]{Value: packDeclared(agents, replaces), Revision: h.At}, r, now)
 	var needs []string
 	for name, want := range p.Agents {
 		from, declared := agents[name]
-		to, left := applied(from, *want)
-		if left != "" {
-			h.Left = left
+		to, skipReason := applyChange(from, *want)
+		if skipReason != "" {
+			h.Left = skipReason
 		}
 		if agents[name] = to; sameValue(from, to) {
 			continue
@@ -58,23 +67,24 @@ func (p *Plan) Forecast(h *Hive, declaration []byte, r *Stored[Reported], now ti
 		needs = append(needs, neededFeatures(from, to, before.Condition == InSync)...)
 	}
 	h.Needs = strings.Join(slices.Compact(slices.Sorted(slices.Values(needs))), ",")
-	if lens.patches() {
+	if lens.hasPatch() {
 		h.Want = lens.fingerprint(packDeclared(agents, replaces))
 	}
 	skipped := *h
 	switch {
 	case h.Left != "":
-	case before.Barred != "":
+	case before.Barred != "": // the declaration cannot accept the change
 		skipped.Left = before.Barred
 	case !before.supports(h.Needs):
 		skipped.Left = Unsupported
 	}
-	f.Skip, f.Why = skipped.Left, skipped.whyLeft()
+	f.Skip, f.Why = skipped.Left, skipped.skipMessage()
 	return f
 }
 
-// applied returns an agent as declare would store it after a change.
-func applied(a, change wire.Agent) (wire.Agent, Reason) {
+// applyChange returns agent a as the declare function would store it after the change. If the
+// change cannot be applied, it also returns the reason to skip the hive.
+func applyChange(a, change wire.Agent) (wire.Agent, Reason) {
 	if change.State != "" {
 		a.State = change.State
 	}
@@ -94,8 +104,9 @@ func applied(a, change wire.Agent) (wire.Agent, Reason) {
 	return a, ""
 }
 
-// neededFeatures returns the features that a hive must report before it gets a new config. Those of a
-// config that it runs in sync are known to work.
+// neededFeatures returns the features that a hive must list in its report before an agent can be
+// changed from one value to the other. If the agent is up and in sync, the features of its current
+// config are known to work and are left out.
 func neededFeatures(from, to wire.Agent, inSync bool) []string {
 	if to.State == wire.Destroyed || agentconfig.Equal(from.Config, to.Config) {
 		return nil
@@ -107,16 +118,18 @@ func neededFeatures(from, to wire.Agent, inSync bool) []string {
 	return agentconfig.Missing(to.Config, running, nil)
 }
 
-// Readdresses reports whether the change replaces an agent's service.address by one that names a
-// host, and returns the address that it replaces.
+// Readdresses reports whether the plan gives the agent a service.address that includes a host, on
+// the hive that f describes, and returns the address that the agent has there now. ok is false if
+// the hive is skipped or the agent has no address yet. The caller uses this to reject a plan that
+// would give hives with different addresses the same one.
 func (p *Plan) Readdresses(agent string, f Forecast) (old string, ok bool) {
 	want := p.Agents[agent]
 	address := fixedAddress(want.Config) + fixedAddress(want.Patch)
-	change, changes := f.Changes[agent]
+	change, isChanged := f.Changes[agent]
 	switch {
 	case address == "" || f.Skip != "":
 		return "", false
-	case !changes:
+	case !isChanged:
 		return address, true
 	case change.From == nil:
 		return "", false
@@ -125,7 +138,8 @@ func (p *Plan) Readdresses(agent string, f Forecast) (old string, ok bool) {
 	return old, old != ""
 }
 
-// fixedAddress returns a config's service.address if that is the same on every hive.
+// fixedAddress returns a config's service.address if it includes a host, and "" otherwise. An
+// address of the form ":port" stands for each hive's own address.
 func fixedAddress(c wire.Config) string {
 	if address := serviceAddress(c); !strings.HasPrefix(address, ":") {
 		return address
@@ -133,12 +147,14 @@ func fixedAddress(c wire.Config) string {
 	return ""
 }
 
+// serviceAddress returns a config's service.address, or "" if it has none.
 func serviceAddress(c wire.Config) string {
 	var config struct {
 		Service struct {
 			Address string `json:"address"`
 		} `json:"service"`
 	}
-	_ = json.Unmarshal([]byte(c), &config, jsontext.AllowDuplicateNames(true)) // any other shape has no address
+	// The error is ignored, because a config of any other shape has no address.
+	_ = json.Unmarshal([]byte(c), &config, jsontext.AllowDuplicateNames(true))
 	return config.Service.Address
 }

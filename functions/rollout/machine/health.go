@@ -2,13 +2,34 @@ package machine
 
 import "muster/wire"
 
-// confirmWithin is how long after healthy_for a hive may take to confirm its health. It covers the
-// default intervals of one health check and one report.
+// This file decides, in each reconcile pass of a rollout (a [Look]), whether a hive (a managed
+// host) is healthy, has failed or must be skipped. It compares the hive's stored progress, a
+// [Hive], with the current observation, a [Sight]. A hive is healthy once it has been in sync with
+// its declaration (desired state) for the plan's HealthyFor. It fails once it has been unhealthy
+// for the plan's Deadline in total. The fields used most are:
+//
+//	Hive.Made      the declaration revision that the rollout wrote; 0 before that
+//	Hive.At        the declaration revision up to which the rollout has read the history
+//	Hive.Unwell    the hive is not healthy
+//	Hive.Counts    the hive is subject to the failure budget, the limit on unhealthy hives
+//	Hive.Left      why the hive is skipped; Touched means that another writer changed its agents
+//	Hive.Inherited an earlier rollout left the hive unhealthy (Carried: and this one changed it)
+//	Sight.Has      the declaration contains the rollout's change
+//	Sight.Follows  the declaration revision that the hive's last report refers to
+//	Sight.For      how long the hive has been in sync or out of sync (Off); Untold if unknown
+//	Tally.Seen     an earlier pass has been saved, so the stored health is meaningful
+//
+// A hive's phase is Placed while its change is being written, and Changed afterwards. In a rollback
+// (state "returning") the corresponding phases are Recalled and Back.
+
+// confirmWithin is how long after HealthyFor a hive may take to confirm its health in a report. It
+// covers the default intervals of one health check and one report.
 const confirmWithin Millis = 20_000
 
-// sight returns the observation of a hive. A report from before the hive's last change is no evidence
-// of health, and its errors are not about that change.
-func (l *Look) sight(i int) Sight {
+// observation returns the observation of hive i, corrected for an outdated report. A report from
+// before the hive's last change is no evidence of health, and its errors do not concern that
+// change.
+func (l *Look) observation(i int) Sight {
 	h, s := &l.Hives[i], l.Sights[i]
 	if s.Condition == InSync && (s.Follows < h.Made || h.Inherited && s.Follows < h.At) {
 		s.Condition, s.For = Off, Untold
@@ -19,94 +40,102 @@ func (l *Look) sight(i int) Sight {
 	return s
 }
 
-// behind tells whether a declaration is gone, or older than it is known to have been. Its history will tell why.
-func (l *Look) behind(i int) bool {
+// declarationBehind reports whether the observed declaration of hive i is missing, or is older than
+// a revision that the rollout has already seen. The hive cannot be evaluated until a read of its
+// history shows the cause.
+func (l *Look) declarationBehind(i int) bool {
 	return l.Sights[i].Revision < max(l.Hives[i].At, l.Hives[i].Made)
 }
 
-// landed tells whether what is due for a hive seems to have happened, and only the answer is missing.
-func (l *Look) landed(i int) bool {
+// writeUnconfirmed reports whether the declaration of hive i already reflects its pending change or
+// rollback, although the rollout has not received the reply to that write.
+func (l *Look) writeUnconfirmed(i int) bool {
 	h, s := &l.Hives[i], &l.Sights[i]
-	return h.due() && !l.behind(i) && s.Has == (h.Phase == Placed)
+	return h.writePending() && !l.declarationBehind(i) && s.Has == (h.Phase == Placed)
 }
 
-// observe brings a hive's health up to date. last is when the previous observation was saved.
-func (l *Look) observe(i int, last Millis) {
-	h, s := &l.Hives[i], l.sight(i)
-	l.updateLeft(i)
-	if h.Left != "" && !h.Inherited || l.behind(i) || l.landed(i) {
+// updateHealth updates the health of hive i, and marks the hive if it has missed its deadline.
+// previousPass is the time of the last saved pass.
+func (l *Look) updateHealth(i int, previousPass Millis) {
+	h, s := &l.Hives[i], l.observation(i)
+	l.updateSkipReason(i)
+	if h.Left != "" && !h.Inherited || l.declarationBehind(i) || l.writeUnconfirmed(i) {
 		return
 	}
-	h.setHealthy(l.healthy(h, s, last), l.Driven)
+	h.setHealthy(l.evaluateHealth(h, s, previousPass), l.Driven)
 	h.Inherited, h.Carried = h.Inherited && h.Unwell, h.Carried && h.Unwell
 	switch {
-	case !h.Unwell && !h.Counts: // its deadline begins here
+	case !h.Unwell && !h.Counts:
+		// A hive that is healthy after its turn becomes subject to the budget, with a full deadline.
 		h.Spent, h.Counts = 0, h.Phase != Waiting && h.Phase != Already
 	case !l.overdue(h, s):
 	case h.Phase == Back:
-		h.Lapsed = true
-	case l.State == wire.RolloutRunning && !h.queued() && !h.due():
+		h.Lapsed = true // stop waiting for the hive, so that the rollback can continue
+	case l.State == wire.RolloutRunning && !h.queued() && !h.writePending():
 		h.Failed = true
 	}
 }
 
-// updateLeft decides from a hive's declaration and report whether the rollout leaves it alone.
-func (l *Look) updateLeft(i int) {
+// updateSkipReason sets or clears [Hive.Left] of hive i from its declaration and its report.
+func (l *Look) updateSkipReason(i int) {
 	h, s := &l.Hives[i], &l.Sights[i]
-	// A rollback compares each agent's value when it reaches the hive. Until then a hive that others
-	// have changed waits for the failure budget like any other.
-	reverting := l.State == wire.RolloutReturning && (h.Phase == Changed || h.Phase == Recalled)
-	if h.Left == Touched && reverting || h.Left == Unsupported && s.supports(h.Needs) {
-		h.Left, h.Failed = "", h.Failed && reverting
+	// A rollback compares each agent's value when it reaches the hive. Until then, a hive that
+	// another writer has changed is not skipped, and waits for the failure budget like any other.
+	rollingBack := l.State == wire.RolloutReturning && (h.Phase == Changed || h.Phase == Recalled)
+	if h.Left == Touched && rollingBack || h.Left == Unsupported && s.supports(h.Needs) {
+		h.Left, h.Failed = "", h.Failed && rollingBack
 	}
-	h.Inherited = h.Inherited && (h.Left == "" || !l.behind(i)) // a removed hive cannot recover
+	h.Inherited = h.Inherited && (h.Left == "" || !l.declarationBehind(i)) // a removed hive cannot recover
 	switch {
-	case h.Left != "" || l.behind(i) || l.landed(i):
-	case s.Barred != "" && h.Phase == Waiting, s.Barred == Unreadable && !h.due():
+	case h.Left != "" || l.declarationBehind(i) || l.writeUnconfirmed(i):
+	// Barred is the reason, if any, why the declaration cannot accept the change.
+	case s.Barred != "" && h.Phase == Waiting, s.Barred == Unreadable && !h.writePending():
 		h.Left = s.Barred
 	case h.Phase == Waiting && !s.Has && !s.supports(h.Needs):
 		h.Left = Unsupported
-	case !s.Has && !reverting && (h.Phase == Changed || h.Phase == Already):
+	case !s.Has && !rollingBack && (h.Phase == Changed || h.Phase == Already):
 		h.Left = Touched
 	}
 }
 
-// overdue reports whether a hive that uses the failure budget has missed its deadline. The decision
-// is postponed while the report that would show it healthy may still be on its way.
+// overdue reports whether a hive that is subject to the failure budget has missed its deadline. If
+// the hive has stayed in sync for HealthyFor, the decision is postponed by up to confirmWithin,
+// because the report that shows it healthy may still be on its way.
 func (l *Look) overdue(h *Hive, s Sight) bool {
-	if !h.Unwell || !h.counted() || h.used(l.Driven) < l.Plan.Deadline {
+	if !h.Unwell || !h.budgeted() || h.deadlineUsed(l.Driven) < l.Plan.Deadline {
 		return false
 	}
-	unconfirmed := l.Now - h.Since - l.Plan.HealthyFor
-	stayed := s.Condition == InSync && h.Since != 0 && unconfirmed >= 0 && (s.For == Untold || s.For >= l.Plan.HealthyFor)
-	return !stayed || unconfirmed >= confirmWithin
+	awaitingReportFor := l.Now - h.Since - l.Plan.HealthyFor
+	stayedInSync := s.Condition == InSync && h.Since != 0 && awaitingReportFor >= 0 && (s.For == Untold || s.For >= l.Plan.HealthyFor)
+	return !stayedInSync || awaitingReportFor >= confirmWithin
 }
 
-// healthy reports whether a hive's last report shows that it has been in sync for healthy_for. The
-// time since that report does not count, because the hive may have died. healthy also maintains
-// [Hive.Since].
-func (l *Look) healthy(h *Hive, s Sight, last Millis) bool {
+// evaluateHealth reports whether a hive's last report shows that it has been in sync for
+// HealthyFor. The time since that report does not count, because the hive may have died.
+// evaluateHealth also maintains [Hive.Since], the time since which the rollout has observed the
+// hive to be in sync.
+func (l *Look) evaluateHealth(h *Hive, s Sight, previousPass Millis) bool {
 	if s.Condition != InSync {
 		switch {
-		case s.Condition == Off || s.WasOff:
+		case s.Condition == Off || s.WasOff: // out of sync now, or in its last report before it fell silent
 			h.Since = 0
-		case !h.Unwell && l.Tally.Seen: // its next report may restore its health at once
+		case !h.Unwell && l.Tally.Seen: // healthy until it fell silent, so one good report restores its health
 			h.Since = l.Now - s.Age - l.Plan.HealthyFor
 		}
 		return false
 	}
-	unverified := s.Age + s.CheckAge
+	unverified := s.Age + s.CheckAge // time since the oldest passed health check in the report
 	longEnough := s.For == Untold || s.For-unverified >= l.Plan.HealthyFor
 	switch {
-	case s.For != Untold && (h.Made == 0 || !h.Unwell):
+	case s.For != Untold && (h.Made == 0 || !h.Unwell): // no new change to verify: trust the reported duration
 		return longEnough
-	case !h.Unwell && l.Tally.Seen:
+	case !h.Unwell && l.Tally.Seen: // no reported duration: a healthy hive stays healthy
 		return true
-	case h.Since != 0:
+	case h.Since != 0: // keep timing from the first observation
 	case h.Phase == Changed && !h.Counts && l.State == wire.RolloutReturning:
-		h.Since = last // an ended rollout observes nothing, and the hive may have become healthy meanwhile
+		h.Since = previousPass // no passes run after a rollout ends, and the hive may have recovered then
 	default:
-		h.Since = max(l.Now-s.Age, last)
+		h.Since = max(l.Now-s.Age, previousPass)
 	}
 	h.Since = min(h.Since, l.Now) // the clock may have been set back
 	return longEnough && l.Now-unverified-h.Since >= l.Plan.HealthyFor

@@ -9,24 +9,31 @@ import (
 	"muster/wire"
 )
 
-// Phase is how far a hive has come. Most hives of a large rollout wait, so that takes no room.
+// This file defines the progress that a rollout stores for each hive (a managed host). A rollout
+// changes a hive by writing a new revision of its declaration (desired state) through the declare
+// function. Two limits apply: the failure budget is the number of hives that may be unhealthy at
+// once, and the progress deadline is the total time for which one hive may be unhealthy.
+
+// Phase is the progress of one hive in a rollout. Waiting is the empty string, so that the many
+// waiting hives of a large rollout take no space for it when stored.
 type Phase string
 
-// Phases, each with those that may follow it.
+// Values of Phase. The normal sequence is Waiting, Placed, Changed; a rollback continues with
+// Recalled and then Back or Stuck.
 const (
-	Waiting  Phase = ""         // Placed, Already
-	Already  Phase = "already"  // it was as wanted before: nothing to change or take back
-	Placed   Phase = "placed"   // its change may be on its way: Changed, or Waiting when that is called off
-	Changed  Phase = "changed"  // Recalled
-	Recalled Phase = "recalled" // its return may be on its way: Back, Stuck
-	Back     Phase = "back"
-	Stuck    Phase = "stuck" // none of its agents could be rolled back
+	Waiting  Phase = ""         // waiting for its turn
+	Already  Phase = "already"  // had the change already, so there is nothing to write or roll back
+	Placed   Phase = "placed"   // selected; the write may be in flight. Becomes Waiting if it is abandoned
+	Changed  Phase = "changed"  // the change is written
+	Recalled Phase = "recalled" // selected for rollback; the write may be in flight
+	Back     Phase = "back"     // rolled back
+	Stuck    Phase = "stuck"    // none of its agents could be rolled back
 )
 
-// Reason is why a hive is left alone.
+// Reason is the reason why a rollout skips a hive. The status lists such a hive as "left_alone".
 type Reason string
 
-// Reasons.
+// Values of Reason. See skipMessages for the meaning of those without a comment.
 const (
 	Touched    Reason = "touched"
 	Destroyed  Reason = "destroyed"
@@ -39,121 +46,131 @@ const (
 	Unsupported Reason = "unsupported" // the hive lacks a feature that the new config needs
 )
 
-var reasons = map[Reason]string{
-	Touched:    "somebody else has changed these agents",
+// skipMessages explains each Reason to operators. The message for Unsupported is built separately,
+// because it names the missing features.
+var skipMessages = map[Reason]string{
+	Touched:    "these agents were changed outside this rollout",
 	Destroyed:  "one of these agents is destroyed",
-	Unreadable: "its declaration cannot be read",
-	Removed:    "its declaration was removed",
-	Forgotten:  "its history no longer reaches back far enough",
-	Full:       "its declaration would be too large",
-	Undeclared: "one of these agents is not declared there; give it a state to add it",
+	Unreadable: "the hive's declaration cannot be read",
+	Removed:    "the hive's declaration was removed",
+	Forgotten:  "the hive's revision history no longer reaches back far enough",
+	Full:       "the hive's declaration would be too large",
+	Undeclared: "one of these agents is not declared on the hive; give it a state to add it",
 }
 
-// Hive is what a rollout keeps of one hive. Time alone changes nothing in it, so its block is seldom written.
+// Hive is the stored progress of one hive in a rollout. No field changes merely because time
+// passes, so the [Block] that holds it is rarely rewritten.
 type Hive struct {
 	Name   string `json:"hive"`
-	At     uint64 `json:"at"` // up to this revision nobody else has changed the agents
+	At     uint64 `json:"at"` // declaration revision up to which other writers' changes are known
 	Phase  Phase  `json:"phase,omitzero"`
-	Made   uint64 `json:"made,omitzero"` // the revision of its change, then that of its return
-	Left   Reason `json:"left,omitzero"`
-	Counts bool   `json:"counts,omitzero"` // it was healthy at its turn, or since
-	Failed bool   `json:"failed,omitzero"`
-	Lapsed bool   `json:"lapsed,omitzero"` // it is back, and has used up its deadline
+	Made   uint64 `json:"made,omitzero"`   // revision that the rollout wrote: the change, later the rollback
+	Left   Reason `json:"left,omitzero"`   // why the hive is skipped; "" if it is not
+	Counts bool   `json:"counts,omitzero"` // subject to the failure budget: healthy at its turn or since
+	Failed bool   `json:"failed,omitzero"` // missed its progress deadline
+	Lapsed bool   `json:"lapsed,omitzero"` // missed its progress deadline after being rolled back
 
 	Unwell bool   `json:"unwell,omitzero"` // not healthy
-	Since  Millis `json:"since,omitzero"`  // it is seen to be in sync, by the server's clock; kept until it is healthy
-	Spent  Millis `json:"spent,omitzero"`  // of its deadline, up to From while it is unwell
-	From   Millis `json:"from,omitzero"`   // by [Clock.Driven]
+	Since  Millis `json:"since,omitzero"`  // server time since which it is observed in sync; 0 once healthy
+	Spent  Millis `json:"spent,omitzero"`  // progress deadline consumed, not counting the period since From
+	From   Millis `json:"from,omitzero"`   // value of [Clock.Driven] when it last became unhealthy
 
-	// Inherited is set while the hive is still unhealthy from an earlier rollout and this one has not
-	// changed it. It uses the failure budget meanwhile.
+	// Inherited is set while the hive is still unhealthy from an earlier rollout and this rollout
+	// has not changed it. An inherited hive uses the failure budget.
 	Inherited bool `json:"inherited,omitzero"`
-	Carried   bool `json:"carried,omitzero"` // it was inherited at its turn, and has not been healthy since
+	Carried   bool `json:"carried,omitzero"` // was inherited at its turn, and has not been healthy since
 
-	Want       uint64   `json:"want,omitzero"`       // with a patch: the fingerprint of the agents after the change
-	Needs      string   `json:"needs,omitzero"`      // features that the hive must report, separated by commas
+	Want       uint64   `json:"want,omitzero"`       // for a patch: hash of the configs that the patch should produce
+	Needs      string   `json:"needs,omitzero"`      // features that the hive must support, separated by commas
 	Superseded agentSet `json:"superseded,omitzero"` // agents that a later rollout has taken over
 	Partial    bool     `json:"partial,omitzero"`    // the rollback skipped some agents
 }
 
-// agentSet is a bit set over a plan's agents, in order of name.
+// agentSet is a bit set. Bit i stands for the plan's ith agent in name order.
 type agentSet [(maxAgents + 63) / 64]uint64
 
 func (s *agentSet) add(i int)      { s[i/64] |= 1 << (i % 64) }
 func (s *agentSet) has(i int) bool { return s[i/64]&(1<<(i%64)) != 0 }
 
-// used is how much of its deadline is gone.
-func (h *Hive) used(driven Millis) Millis {
+// deadlineUsed returns how much of its progress deadline the hive has consumed. driven, here and
+// below, is the current value of [Clock.Driven], the clock that runs only while the rollout does.
+func (h *Hive) deadlineUsed(driven Millis) Millis {
 	if h.Unwell {
 		return h.Spent + driven - h.From
 	}
 	return h.Spent
 }
 
-// setHealthy stops or starts its deadline.
+// setHealthy records the hive's health. The progress deadline runs only while the hive is
+// unhealthy.
 func (h *Hive) setHealthy(healthy bool, driven Millis) {
 	switch {
 	case healthy:
-		h.Spent, h.From, h.Since, h.Unwell = h.used(driven), 0, 0, false
+		h.Spent, h.From, h.Since, h.Unwell = h.deadlineUsed(driven), 0, 0, false
 	case !h.Unwell:
 		h.From, h.Unwell = driven, true
 	}
 }
 
-// renew gives it a whole deadline.
-func (h *Hive) renew(driven Millis) {
+// resetDeadline gives the hive a full progress deadline.
+func (h *Hive) resetDeadline(driven Millis) {
 	if h.Spent = 0; h.Unwell {
 		h.From = driven
 	}
 }
 
-// moved notes a revision of ours, with which the hive has to become healthy.
-func (h *Hive) moved(to Phase, revision uint64, driven Millis) {
+// markWritten records that the rollout wrote the given revision, and moves the hive to phase to.
+// The hive counts as unhealthy until it is observed to be healthy with that revision.
+func (h *Hive) markWritten(to Phase, revision uint64, driven Millis) {
 	h.Phase, h.Made, h.Unwell, h.Since, h.Needs = to, revision, true, 0, ""
-	h.renew(driven)
+	h.resetDeadline(driven)
 }
 
-// due tells whether declare is to be asked to change it, forth or back.
-func (h *Hive) due() bool { return h.Phase == Placed || h.Phase == Recalled }
+// writePending reports whether the hive is selected for a change or a rollback that is not
+// confirmed yet.
+func (h *Hive) writePending() bool { return h.Phase == Placed || h.Phase == Recalled }
 
-// counted tells whether it takes places and is waited for.
-func (h *Hive) counted() bool { return h.Inherited || h.Counts && h.Left == "" && !h.Lapsed }
+// budgeted reports whether the hive is subject to the failure budget. The rollout waits only for
+// such hives to become healthy.
+func (h *Hive) budgeted() bool { return h.Inherited || h.Counts && h.Left == "" && !h.Lapsed }
 
 // queued reports whether the hive is still waiting for its turn.
 func (h *Hive) queued() bool { return h.Phase == Waiting && h.Left == "" }
 
-// hasPlace tells whether it takes a place.
-func (h *Hive) hasPlace() bool { return h.counted() && (h.Unwell || h.due()) }
+// usesBudget reports whether the hive occupies one slot of the failure budget now.
+func (h *Hive) usesBudget() bool { return h.budgeted() && (h.Unwell || h.writePending()) }
 
-// proves tells whether it is healthy with the change.
-func (h *Hive) proves() bool {
+// healthyWithChange reports whether the hive has the rollout's change and is healthy.
+func (h *Hive) healthyWithChange() bool {
 	return (h.Phase == Changed || h.Phase == Already) && h.Left == "" && !h.Unwell
 }
 
-// A block of the longest names stays under 128 KiB, and all blocks of a rollout fit into one atomic batch.
+// The hives of a rollout are stored in blocks of BlockSize, one key each. The limits keep a block
+// under 128 KiB even with the longest names, and let all blocks fit into one atomic batch write.
 const (
 	BlockSize = 250
 	MaxHives  = 800 * BlockSize
 )
 
-// BlocksOf is how many blocks so many hives take.
+// BlocksOf returns the number of blocks needed for the given number of hives.
 func BlocksOf(hives int) int { return (hives + BlockSize - 1) / BlockSize }
 
-// Block is some hives of a rollout, in order of name. It is written only together with the record.
+// Block is a stored run of up to BlockSize hives, sorted by name. A block is only ever written in
+// one atomic batch with the rollout's [Record].
 type Block struct {
-	ID      string `json:"id"`
-	Version uint64 `json:"version"`
+	ID      string `json:"id"`      // must equal [Record.BlockID]
+	Version uint64 `json:"version"` // must equal the block's entry in [Record.Blocks]
 	Hives   []Hive `json:"hives"`
 }
 
-// DecodeBlock reads one.
+// DecodeBlock decodes and validates a stored block.
 func DecodeBlock(value []byte) (b Block, err error) {
 	if err := json.Unmarshal(value, &b); err != nil {
 		return b, err
 	}
 	for _, h := range b.Hives {
 		if !wire.ValidName(h.Name) || !slices.Contains([]Phase{Waiting, Already, Placed, Changed, Recalled, Back, Stuck}, h.Phase) {
-			return b, errors.New("it has a hive without a name, or in a phase that is not known")
+			return b, errors.New("the block has a hive with an invalid name or an unknown phase")
 		}
 	}
 	return b, nil

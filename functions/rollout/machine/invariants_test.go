@@ -6,36 +6,37 @@ import (
 	"muster/wire"
 )
 
-func (w *world) holds(invariant string, ok bool) {
-	if !ok && w.broken == "" {
-		w.broken = invariant
+// assert records the first invariant that is violated.
+func (w *world) assert(invariant string, ok bool) {
+	if !ok && w.violated == "" {
+		w.violated = invariant
 	}
 }
 
-// checkOrder is asked before declare is.
+// checkOrder checks the invariants that must hold before an order is sent to the declare function.
 func (w *world) checkOrder(o Order) {
 	stored := w.hives[o.Hive]
-	w.holds("a hive is changed only while the rollout runs, and after its place is stored",
+	w.assert("a hive is changed only while the rollout runs, and after its selection is saved",
 		o.Verb != Forth || w.State == wire.RolloutRunning && stored.Phase == Placed)
-	w.holds("only the rollout's own revision is undone, while it returns, and after the place is stored",
-		o.Verb != Undo || w.State == wire.RolloutReturning && stored.Phase == Recalled && stored.Made == w.hosts[o.Hive].forth)
+	w.assert("only the rollout's own revision is rolled back, during a rollback, and after the selection is saved",
+		o.Verb != Undo || w.State == wire.RolloutReturning && stored.Phase == Recalled && stored.Made == w.hosts[o.Hive].changeRev)
 }
 
-// checkChange is asked right before a declaration changes, forth or back.
+// checkChange checks the failure budget just before a change or a rollback is written to hive i.
 func (w *world) checkChange(i int) {
-	taken := 0
+	budgetUsed := 0
 	for j, h := range w.hosts {
-		lapsed := h.back != 0 && w.hives[j].used(w.Driven+w.now-w.Looked) >= w.Plan.Deadline
-		if h.counts && !h.healthy && h.hand == 0 && !lapsed || h.inherited && h.forth == 0 && w.hives[j].Inherited && w.State == wire.RolloutRunning {
-			taken++
+		lapsed := h.rollbackRev != 0 && w.hives[j].deadlineUsed(w.Driven+w.now-w.Looked) >= w.Plan.Deadline
+		if h.budgeted && !h.healthy && h.manualRev == 0 && !lapsed || h.inherited && h.changeRev == 0 && w.hives[j].Inherited && w.State == wire.RolloutRunning {
+			budgetUsed++
 		}
 	}
 	h := w.hosts[i]
-	w.holds("while max_off places are taken no healthy hive is changed", taken < w.Plan.MaxOff || !h.healthy || h.condition == Silent)
+	w.assert("no healthy hive is changed while the failure budget is full", budgetUsed < w.Plan.MaxOff || !h.healthy || h.condition == Silent)
 }
 
-// checkLook is asked before a look is stored.
-func (w *world) checkLook(l *Look) {
+// checkPass checks the invariants that must hold before the result of a reconcile pass is saved.
+func (w *world) checkPass(l *Look) {
 	changed, proven, failed := 0, false, 0
 	for i, h := range l.Hives {
 		if h.Left == "" && h.Phase != Waiting {
@@ -44,39 +45,39 @@ func (w *world) checkLook(l *Look) {
 		if h.Left == "" && h.Failed {
 			failed++
 		}
-		proven = proven || w.hosts[i].has() && w.hosts[i].healthy
+		proven = proven || w.hosts[i].hasChange() && w.hosts[i].healthy
 	}
 	inheritedWaits := slices.ContainsFunc(l.Hives, func(h Hive) bool { return h.Inherited && h.queued() })
 	passedOver := false // a healthy hive with an earlier name still waits
 	for i, h := range l.Hives {
-		was, is := w.hives[i], w.hosts[i]
-		placed := h.Phase == Placed && was.Phase == Waiting
-		settled := h.Left != "" || !is.counts || is.healthy || h.Failed
-		w.holds("healthy hives go first, in order of name", !placed || !passedOver || was.Inherited)
-		w.holds("inherited hives go before all others", !placed || was.Inherited || !inheritedWaits)
+		before, actual := w.hives[i], w.hosts[i]
+		placed := h.Phase == Placed && before.Phase == Waiting
+		settled := h.Left != "" || !actual.budgeted || actual.healthy || h.Failed
+		w.assert("healthy hives go first, in order of name", !placed || !passedOver || before.Inherited)
+		w.assert("inherited hives go before all others", !placed || before.Inherited || !inheritedWaits)
 		// A hive that does not report how long it has been in sync can hide a restart after a change by hand.
-		hidden := w.untold && is.hand != 0
-		w.holds("a hive is inherited until it is healthy",
-			!was.Inherited || h.Inherited || placed || !is.inherited || hidden || l.State != wire.RolloutRunning)
-		w.holds("a hive is counted as done only while it is healthy", !h.proves() || is.healthy || is.hand != 0)
-		w.holds("a silent hive gets the change only when another is healthy with it", !placed || is.condition != Silent || proven || was.Inherited)
-		w.holds("a hive is left alone only if somebody has changed it", h.Left == "" || is.hand != 0)
-		w.holds("no hive fails before its deadline is used up", was.Failed || !h.Failed || l.Driven >= l.Plan.Deadline && (is.forth != 0 || was.Inherited))
-		w.holds("a step ends when every changed hive is healthy, has failed or does not count",
+		hidden := w.noSince && actual.manualRev != 0
+		w.assert("a hive is inherited until it is healthy",
+			!before.Inherited || h.Inherited || placed || !actual.inherited || hidden || l.State != wire.RolloutRunning)
+		w.assert("a hive is counted as done only while it is healthy", !h.healthyWithChange() || actual.healthy || actual.manualRev != 0)
+		w.assert("a silent hive gets the change only when another hive is healthy with it", !placed || actual.condition != Silent || proven || before.Inherited)
+		w.assert("a hive is skipped only if another writer has changed it", h.Left == "" || actual.manualRev != 0)
+		w.assert("no hive fails before its deadline is used up", before.Failed || !h.Failed || l.Driven >= l.Plan.Deadline && (actual.changeRev != 0 || before.Inherited))
+		w.assert("a step ends only when every changed hive is healthy, has failed or is exempt from the budget",
 			settled || l.Step == w.Step && l.State != wire.RolloutDone)
-		w.holds("when it is done, every hive has the change or is left alone", l.State != wire.RolloutDone || is.has() || h.Left != "")
-		w.holds("when it has returned, no hive has the change or can still get it",
-			l.State != wire.RolloutReturned || !is.has() && !(is.late && is.open()))
-		w.holds("when it has returned, every hive is healthy or does not count",
-			l.State != wire.RolloutReturned || !is.counts || !h.Unwell || h.Lapsed || h.Left != "")
+		w.assert("when the rollout is done, every hive has the change or is skipped", l.State != wire.RolloutDone || actual.hasChange() || h.Left != "")
+		w.assert("after a rollback, no hive has the change or can still get it",
+			l.State != wire.RolloutReturned || !actual.hasChange() && !(actual.delayed && actual.acceptsChange()))
+		w.assert("after a rollback, every hive is healthy or exempt from the budget",
+			l.State != wire.RolloutReturned || !actual.budgeted || !h.Unwell || h.Lapsed || h.Left != "")
 		passedOver = passedOver || h.Phase == Waiting && h.Left == "" && !h.Unwell
 	}
 	t := l.Tally
-	w.holds("no more hives are changed than the step allows", changed <= l.Plan.reach(l.Step, len(l.Hives)) || w.State == wire.RolloutReturning)
-	w.holds("a step ends only when some hive is healthy with the change",
+	w.assert("no more hives are changed than the step allows", changed <= l.Plan.stepTarget(l.Step, len(l.Hives)) || w.State == wire.RolloutReturning)
+	w.assert("a step ends only when some hive is healthy with the change",
 		proven || l.Step == w.Step && l.State != wire.RolloutDone)
-	w.holds("it does not go on with max_off failed hives", failed < l.Plan.MaxOff || l.State != wire.RolloutRunning && l.State != wire.RolloutDone)
-	w.holds("deadlines run only while it runs or returns", w.Moving() || l.Driven == w.Driven)
-	w.holds("no hive is counted twice", t.Done+t.Off+t.Failed+t.Silent+t.LeftAlone <= len(l.Hives))
-	w.holds("it says what it waits for, and why it has halted", l.Moving() == (t.WaitingFor != "") && (l.State != wire.RolloutHalted || l.Message != ""))
+	w.assert("the rollout does not continue once failed hives fill the budget", failed < l.Plan.MaxOff || l.State != wire.RolloutRunning && l.State != wire.RolloutDone)
+	w.assert("deadlines run only while the rollout is running or rolling back", w.Moving() || l.Driven == w.Driven)
+	w.assert("no hive is counted twice", t.Done+t.Off+t.Failed+t.Silent+t.LeftAlone <= len(l.Hives))
+	w.assert("the status shows what the rollout waits for, and why it has halted", l.Moving() == (t.WaitingFor != "") && (l.State != wire.RolloutHalted || l.Message != ""))
 }

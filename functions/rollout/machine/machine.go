@@ -1,7 +1,36 @@
-// Package machine decides what becomes of a rollout. Start with [Look]: a driver carries out its Orders, hands the answers to
-// Advance, and stores what has changed. So a place is saved by one look, and the hive changed by a later one, of any driver.
+// Package machine is the state machine of a rollout, which applies one change to many hives
+// (managed hosts) in steps. The package is deterministic and does no I/O. The driver in package
+// rollout supplies the time and the observations, and performs the effects.
 //
-// The rules are those of docs/rollouts.md; invariants_test.go says what always holds.
+// Start with [Look], which is one reconcile pass. In each pass the driver
+//
+//  1. loads the stored [Record] and [Hive] entries, and observes each hive as a [Sight];
+//  2. sends the requests that [Look.Orders] returns to the declare function, which owns the
+//     hives' declarations (their desired state);
+//  3. passes the results to [Look.Advance], and saves the new state.
+//
+// So one pass saves the decision to change a hive, and a later pass, possibly on another replica,
+// makes the change.
+//
+// Some exported names differ from the terms that operators use:
+//
+//	MaxOff           the failure budget (max_unhealthy): how many hives may be unhealthy at once
+//	Deadline         the progress deadline: how long one hive may be unhealthy in total
+//	Off, Silent      out of sync; without a recent report
+//	Unwell           not healthy; a hive is healthy once it has been in sync for HealthyFor
+//	Counts           the hive is subject to the failure budget
+//	Inherited        an earlier rollout left the hive unhealthy (Carried, once this one changes it)
+//	Placed           selected to be changed
+//	Has              the hive's declaration contains the change
+//	Left             why a hive is skipped ("left alone")
+//	Return, Back     rollback; rolled back
+//	Looked           the time of the last pass
+//	Driven           the clock for progress deadlines; it runs only while Ticking
+//	Lonely           the time spent waiting for a first hive to be healthy with the change
+//	Doubt            the remaining grace period for hives to report after a NATS outage
+//	Tally            the summary of the last pass; Tally.Seen is false before the first
+//
+// docs/rollouts.md describes the rules, and invariants_test.go lists the invariants.
 package machine
 
 import (
@@ -11,90 +40,111 @@ import (
 	"muster/wire"
 )
 
-// Look is a stored rollout beside what is seen now.
+// Look is the state of one reconcile pass: a stored rollout together with current observations of
+// its hives.
 type Look struct {
 	Record
-	Hives  []Hive  // in order of name
-	Sights []Sight // one for each
-	Now    Millis  // by the server's clock
+	Hives  []Hive  // per-hive progress, sorted by name
+	Sights []Sight // Sights[i] is the observation of Hives[i]
+	Now    Millis  // time of the pass, by the NATS server's clock
 }
 
-// Advance changes the record and the hives by what is seen and what was answered.
+// Advance updates the record and the hives from the observations and from answers, which are the
+// results of this pass's [Look.Orders]. It then selects the next hives to change or roll back.
 func (l *Look) Advance(answers []Answer) {
-	passed := l.see(answers)
+	elapsed := l.refresh(answers)
 	waitingFor := ""
 	if l.State == wire.RolloutRunning {
-		waitingFor = l.forth(passed)
+		waitingFor = l.rollForward(elapsed)
 	}
 	if l.State == wire.RolloutReturning {
-		l.renew()
+		l.resetDeadlines()
 		waitingFor = l.rollBack()
 	}
 	l.Ticking = l.Moving()
-	l.Tally = l.tally(waitingFor)
+	l.Tally = l.summarize(waitingFor)
 }
 
-// see takes the time, answers and sights, and tells how much of deadlines has passed.
-func (l *Look) see(answers []Answer) (passed Millis) {
-	last := l.Looked
-	if passed = l.tick(l.Now); l.awaitsReports() {
-		l.Driven, passed = l.Driven-passed, 0
+// refresh advances the rollout's clock, applies the answers and updates the health of every hive.
+// It returns the elapsed time that counts towards progress deadlines.
+func (l *Look) refresh(answers []Answer) (elapsed Millis) {
+	previousPass := l.Looked
+	if elapsed = l.tick(l.Now); l.awaitsReports() {
+		l.Driven, elapsed = l.Driven-elapsed, 0
 	}
-	l.renew()
+	l.resetDeadlines()
 	for _, a := range answers {
-		l.absorb(a)
+		l.applyAnswer(a)
 	}
 	for i := range l.Hives {
-		if !l.Tally.Seen && l.behind(i) {
+		// A hive starts out as healthy, so mark it unhealthy if the first pass cannot evaluate it.
+		if !l.Tally.Seen && l.declarationBehind(i) {
 			l.Hives[i].setHealthy(false, l.Driven)
 		}
-		l.observe(i, last)
+		l.updateHealth(i, previousPass)
 	}
-	return passed
+	return elapsed
 }
 
-// awaitsReports reports whether a hive that uses the failure budget may be silent only because of an
-// outage that has just ended. Deadlines do not run meanwhile.
+// awaitsReports reports whether a hive that is subject to the failure budget may be silent only
+// because of a NATS outage that has just ended. Progress deadlines are suspended while this holds.
 func (l *Look) awaitsReports() bool {
 	for i := 0; l.Doubt > 0 && i < len(l.Hives); i++ {
-		if l.Hives[i].counted() && l.Sights[i].Condition == Silent {
+		if l.Hives[i].budgeted() && l.Sights[i].Condition == Silent {
 			return true
 		}
 	}
 	return false
 }
 
-// renew gives every hive a new deadline, if the record says so. A return keeps the failures, for people to see.
-func (l *Look) renew() {
+// resetDeadlines gives every hive a full progress deadline if a resume or a rollback has set
+// [Record.Renew]. A resume clears the hives' failures; a rollback keeps them for operators to see.
+func (l *Look) resetDeadlines() {
 	if !l.Renew {
 		return
 	}
 	l.Renew, l.Lonely = false, 0
 	for i := range l.Hives {
 		h := &l.Hives[i]
-		h.renew(l.Driven)
+		h.resetDeadline(l.Driven)
 		h.Failed = h.Failed && l.State == wire.RolloutReturning
 		h.Inherited = h.Inherited && l.State != wire.RolloutReturning
 	}
 }
 
-// census sorts the hives of a running rollout, but for those that are left alone.
-type census struct {
-	changed, counted, places int
-	proven                   bool  // some hive is healthy with the change
-	due, awaited, failed     []int // of those that have had their turn
+// hiveGroups classifies the hives of a running rollout. The slices hold indexes into [Look.Hives].
+type hiveGroups struct {
+	changed    int   // hives that count towards the size of the step
+	budgeted   int   // hives past their turn that are subject to the failure budget
+	budgetUsed int   // hives that use the failure budget now
+	proven     bool  // at least one hive is healthy with the change
+	unproven   []int // past their turn and not skipped, but not healthy with the change
 
-	// Those that wait for their turn, in the order in which they get it. Who is rising or falling holds up those behind.
-	inherited, healthy, rising, off, falling, idle, silent []int
+	// Hives past their turn.
+	pending []int // selected, but the change is not confirmed yet
+	awaited []int // unhealthy, and still within the progress deadline
+	failed  []int // missed the progress deadline
 
-	unproven []int // have the change but are not healthy, whether or not they use the failure budget
+	// Hives waiting for their turn, in the order in which the queues are served. Hives in
+	// recovering and degrading are not changed, but block the later queues until they settle.
+	inherited  []int // left unhealthy by an earlier rollout
+	healthy    []int
+	recovering []int // not healthy yet, but expected to become so
+	outOfSync  []int // out of sync for a whole progress deadline
+	degrading  []int // out of sync for less than a progress deadline
+	idle       []int // healthy, but the agent is not running, so its health does not test the change
+	silent     []int // no recent report
 }
 
-func (c *census) waiting() int {
-	return len(c.inherited) + len(c.healthy) + len(c.rising) + len(c.off) + len(c.falling) + len(c.idle) + len(c.silent)
+// waiting returns the number of hives that are waiting for their turn.
+func (c *hiveGroups) waiting() int {
+	return len(c.inherited) + len(c.healthy) + len(c.recovering) + len(c.outOfSync) + len(c.degrading) + len(c.idle) + len(c.silent)
 }
 
-func (l *Look) census() (c census) {
+// classify groups the hives. It also moves a waiting hive that already has the change to phase
+// [Already], once the hive's health has settled. If the agent runs on none of the hives, no hive is
+// treated as idle, because the rollout could otherwise never finish.
+func (l *Look) classify() (c hiveGroups) {
 	anyRunning := false
 	for i := 0; i < len(l.Hives) && !anyRunning; i++ {
 		anyRunning = l.Hives[i].Left == "" && !l.Sights[i].Idle
@@ -102,7 +152,7 @@ func (l *Look) census() (c census) {
 	for i := range l.Hives {
 		h, idle := &l.Hives[i], anyRunning && l.Sights[i].Idle
 		if h.queued() {
-			if queue := l.queue(&c, i, idle); l.Sights[i].Has && queue != &c.rising && queue != &c.falling {
+			if queue := l.queueFor(&c, i, idle); l.Sights[i].Has && queue != &c.recovering && queue != &c.degrading {
 				h.Phase = Already
 			} else {
 				*queue = append(*queue, i)
@@ -113,72 +163,79 @@ func (l *Look) census() (c census) {
 	return c
 }
 
-// count adds a hive to the step's size, the failure budget and the evidence for the change. An idle
-// hive counts only towards the budget.
-func (c *census) count(h *Hive, i int, idle bool) {
-	c.proven = c.proven || h.proves() && !idle
+// count adds hive i to the counters and to the lists of hives past their turn. An idle hive counts
+// towards the failure budget, but neither fills the step nor proves the change.
+func (c *hiveGroups) count(h *Hive, i int, idle bool) {
+	c.proven = c.proven || h.healthyWithChange() && !idle
 	hadTurn := h.Left == "" && h.Phase != Waiting && h.Phase != Already
 	if hadTurn && !idle {
 		c.changed++
 	}
-	if h.hasPlace() {
-		c.places++
+	if h.usesBudget() {
+		c.budgetUsed++
 	}
-	if h.Left == "" && h.Phase != Waiting && !h.proves() {
+	if h.Left == "" && h.Phase != Waiting && !h.healthyWithChange() {
 		c.unproven = append(c.unproven, i)
 	}
+	// An inherited hive that will not get a turn is awaited, and can fail, like a changed hive.
 	if !hadTurn && (!h.Inherited || h.queued()) {
 		return
 	}
-	if h.counted() {
-		c.counted++
+	if h.budgeted() {
+		c.budgeted++
 	}
 	switch {
-	case h.due():
-		c.due = append(c.due, i)
+	case h.writePending():
+		c.pending = append(c.pending, i)
 	case h.Failed:
 		c.failed = append(c.failed, i)
-	case h.hasPlace():
+	case h.usesBudget():
 		c.awaited = append(c.awaited, i)
 	}
 }
 
-// queue is where a hive waits. One that comes and goes, and is never healthy, is off: else it would be waited for without end.
-func (l *Look) queue(c *census, i int, idle bool) *[]int {
+// queueFor returns the queue in which hive i waits for its turn. A flapping hive, which is in sync
+// at times but never for long enough to be healthy, is treated as out of sync after two progress
+// deadlines. Otherwise it would block the rollout forever.
+func (l *Look) queueFor(c *hiveGroups, i int, idle bool) *[]int {
 	h, s := &l.Hives[i], &l.Sights[i]
-	used := h.used(l.Driven)
+	unhealthyFor := h.deadlineUsed(l.Driven)
 	switch {
-	case l.behind(i):
-		return &c.rising
+	case l.declarationBehind(i):
+		return &c.recovering
 	case h.Inherited:
 		return &c.inherited
 	case !h.Unwell && idle:
 		return &c.idle
 	case !h.Unwell:
 		return &c.healthy
-	case s.Condition == Silent && l.Doubt == 0:
+	case s.Condition == Silent && l.Doubt == 0: // no recent outage explains the silence
 		return &c.silent
-	case s.Condition == Silent, s.Condition == InSync && used < 2*l.Plan.Deadline:
-		return &c.rising
-	case max(used, s.For) >= l.Plan.Deadline:
-		return &c.off
+	case s.Condition == Silent, s.Condition == InSync && unhealthyFor < 2*l.Plan.Deadline:
+		return &c.recovering
+	case max(unhealthyFor, s.For) >= l.Plan.Deadline:
+		return &c.outOfSync
 	}
-	return &c.falling
+	return &c.degrading
 }
 
-// forth takes a running rollout as far as it can go now, and tells what it waits for then.
-func (l *Look) forth(passed Millis) (waitingFor string) {
-	c := l.census()
-	if why := l.failure(&c); why != "" {
-		l.fail(why)
+// rollForward advances a running rollout as far as it can go now: it fails the rollout, completes
+// steps, or selects the next hives to change. It returns a description of what the rollout then
+// waits for, or "" if the rollout has stopped running.
+func (l *Look) rollForward(elapsed Millis) (waitingFor string) {
+	c := l.classify()
+	if reason := l.failureReason(&c); reason != "" {
+		l.fail(reason)
 		return ""
 	}
-	lonely := l.Lonely + passed
+	// l.Lonely accumulates only while the rollout waits for a first hive to be healthy with the
+	// change. The branches that keep waiting store it again.
+	unprovenFor := l.Lonely + elapsed
 	l.Lonely = 0
-	room := func() int { return min(l.Plan.reach(l.Step, len(l.Hives))-c.changed, c.waiting()) }
-	for room() <= 0 && len(c.due)+len(c.awaited) == 0 {
+	remainingInStep := func() int { return min(l.Plan.stepTarget(l.Step, len(l.Hives))-c.changed, c.waiting()) }
+	for remainingInStep() <= 0 && len(c.pending)+len(c.awaited) == 0 {
 		if !c.proven {
-			return l.awaitEvidence(&c, lonely)
+			return l.awaitHealthyHive(&c, unprovenFor)
 		}
 		if l.Step == len(l.Plan.Steps)-1 {
 			l.State = wire.RolloutDone
@@ -186,62 +243,68 @@ func (l *Look) forth(passed Millis) (waitingFor string) {
 		}
 		l.Step++
 	}
-	place := func(queue []int, most int) {
-		for _, i := range queue[:max(min(len(queue), most), 0)] {
+	// A hive that is already unhealthy at its turn is exempt from the failure budget, unless an
+	// earlier rollout made it unhealthy.
+	selectHives := func(queue []int, limit int) {
+		for _, i := range queue[:max(min(len(queue), limit), 0)] {
 			h := &l.Hives[i]
 			h.Phase, h.Counts, h.Carried, h.Inherited = Placed, !h.Unwell || h.Inherited, h.Inherited, false
-			c.due = append(c.due, i)
+			c.pending = append(c.pending, i)
 		}
 	}
 	switch {
-	case room() <= 0:
-	case len(c.inherited) > 0: // they use the failure budget already
-		place(c.inherited, room())
+	case remainingInStep() <= 0:
+	case len(c.inherited) > 0: // these already use the failure budget
+		selectHives(c.inherited, remainingInStep())
 	case len(c.healthy) > 0:
-		place(c.healthy, min(room(), l.Plan.MaxOff-c.places))
-	case len(c.due) > 0, len(c.rising) > 0 && len(c.awaited) > 0:
-	case len(c.rising) > 0:
-		return l.names(c.rising) + " to be healthy before the change"
-	case len(c.off) > 0:
-		place(c.off, room())
-	case len(c.falling) > 0:
-		return fmt.Sprintf("%s to be healthy before the change, or off for %s", l.names(c.falling), l.Plan.Deadline)
+		selectHives(c.healthy, min(remainingInStep(), l.Plan.MaxOff-c.budgetUsed))
+	case len(c.pending) > 0, len(c.recovering) > 0 && len(c.awaited) > 0:
+		// Select no unhealthy hive until the hives that are in progress have settled.
+	case len(c.recovering) > 0:
+		return l.listNames(c.recovering) + " to be healthy before the change"
+	case len(c.outOfSync) > 0:
+		selectHives(c.outOfSync, remainingInStep())
+	case len(c.degrading) > 0:
+		return fmt.Sprintf("%s to be healthy before the change, or out of sync for %s", l.listNames(c.degrading), l.Plan.Deadline)
 	case c.proven && len(c.idle) > 0:
-		place(c.idle, min(room(), l.Plan.MaxOff-c.places))
+		selectHives(c.idle, min(remainingInStep(), l.Plan.MaxOff-c.budgetUsed))
 	case c.proven:
-		place(c.silent, room())
+		selectHives(c.silent, remainingInStep())
 	case len(c.silent) == 0: // only idle hives are left
-		return l.awaitEvidence(&c, lonely)
-	case lonely >= l.Plan.Deadline:
-		l.fail(fmt.Sprintf("no hive was healthy with the change for %s, and only silent ones are left: %s", l.Plan.Deadline, l.names(c.silent)))
+		return l.awaitHealthyHive(&c, unprovenFor)
+	case unprovenFor >= l.Plan.Deadline:
+		l.fail(fmt.Sprintf("no hive was healthy with the change for %s, and only silent hives are left: %s", l.Plan.Deadline, l.listNames(c.silent)))
 		return ""
 	default:
-		l.Lonely = lonely
-		return "a hive that is healthy with the change, before silent ones get it"
+		l.Lonely = unprovenFor
+		return "a hive to be healthy with the change, before silent hives are changed"
 	}
-	return l.awaits(c.awaited, c.due)
+	return l.describeWait(c.awaited, c.pending)
 }
 
-// awaitEvidence holds a finished step until some hive is healthy with the change, and fails the
-// rollout if none is within the deadline. waited is how long that has taken so far.
-func (l *Look) awaitEvidence(c *census, waited Millis) (waitingFor string) {
+// awaitHealthyHive keeps a step open until at least one hive is healthy with the change. It fails
+// the rollout if that does not happen within the progress deadline. waited is the time spent so
+// far.
+func (l *Look) awaitHealthyHive(c *hiveGroups, waited Millis) (waitingFor string) {
 	switch {
 	case len(c.unproven) == 0:
-		l.fail("every hive was left alone")
+		l.fail("every hive was skipped")
 	case waited >= l.Plan.Deadline:
-		l.fail(fmt.Sprintf("no hive became healthy with the change within %s: %s", l.Plan.Deadline, l.names(c.unproven)))
+		l.fail(fmt.Sprintf("no hive became healthy with the change within %s: %s", l.Plan.Deadline, l.listNames(c.unproven)))
 	default:
 		l.Lonely = waited
-		return l.names(c.unproven) + " to be healthy"
+		return l.listNames(c.unproven) + " to be healthy"
 	}
 	return ""
 }
 
-// failure returns why the failed hives fail the rollout, or "" if they do not.
-func (l *Look) failure(c *census) string {
+// failureReason returns why the failed hives fail the whole rollout, or "" if they do not. They do
+// if they fill the failure budget, if all hives that are subject to the budget have failed, or if
+// an inherited hive has failed and is silent.
+func (l *Look) failureReason(c *hiveGroups) string {
 	var silent []string
 	var inherited []int
-	fatal := len(c.failed) >= l.Plan.MaxOff || len(c.failed) > 0 && len(c.failed) == c.counted
+	fatal := len(c.failed) >= l.Plan.MaxOff || len(c.failed) > 0 && len(c.failed) == c.budgeted
 	for _, i := range c.failed {
 		h, isSilent := &l.Hives[i], l.Sights[i].Condition == Silent
 		if h.Inherited || h.Carried {
@@ -254,39 +317,42 @@ func (l *Look) failure(c *census) string {
 	if !fatal {
 		return ""
 	}
-	why := fmt.Sprintf("%s failed: not healthy for %s", l.names(c.failed), l.Plan.Deadline)
+	reason := fmt.Sprintf("%s failed: not healthy for %s", l.listNames(c.failed), l.Plan.Deadline)
 	if inherited != nil {
-		why += "; an earlier rollout had left " + l.names(inherited) + " unhealthy"
+		reason += "; an earlier rollout had left " + l.listNames(inherited) + " unhealthy"
 	}
-	if silent != nil { // they would hold up every later rollout too
-		why += "; to leave out silent hives, run muster rollout start under a new name with --exclude " + strings.Join(silent, ",")
+	if silent != nil { // silent hives would block every later rollout too
+		reason += "; to leave out silent hives, run muster rollout start under a new name with --exclude " + strings.Join(silent, ",")
 	}
-	return why
+	return reason
 }
 
-func (l *Look) fail(why string) {
-	l.State, l.Message = wire.RolloutHalted, why
+// fail halts the rollout, and starts a rollback if the plan requests one on failure.
+func (l *Look) fail(reason string) {
+	l.State, l.Message = wire.RolloutHalted, reason
 	if l.Plan.OnFailure == wire.OnFailureReturn {
 		l.Return()
 	}
 }
 
-func (l *Look) awaits(awaited, due []int) string {
+// describeWait returns the waiting_for text of the status: the hives that have yet to become
+// healthy or, if there are none, the hives that the declare function has yet to change.
+func (l *Look) describeWait(awaited, pending []int) string {
 	if len(awaited) > 0 {
-		return l.names(awaited) + " to be healthy"
+		return l.listNames(awaited) + " to be healthy"
 	}
-	return "declare to change " + l.names(due)
+	return "the declare function to change " + l.listNames(pending)
 }
 
-// names names the first few of some hives.
-func (l *Look) names(hives []int) string {
-	const few = 3
+// listNames formats the names of the first few of the given hives for a message.
+func (l *Look) listNames(hives []int) string {
+	const limit = 3
 	var names []string
-	for _, i := range hives[:min(len(hives), few)] {
+	for _, i := range hives[:min(len(hives), limit)] {
 		names = append(names, l.Hives[i].Name)
 	}
-	if len(hives) > few {
-		return fmt.Sprintf("%s and %d more", strings.Join(names, ", "), len(hives)-few)
+	if len(hives) > limit {
+		return fmt.Sprintf("%s and %d more", strings.Join(names, ", "), len(hives)-limit)
 	}
 	return strings.Join(names, ", ")
 }

@@ -15,22 +15,23 @@ import (
 	"muster/wire"
 )
 
-// Millis is a duration, or a time since 1970, in milliseconds.
+// Millis is a duration in milliseconds, or a point in time in milliseconds since the Unix epoch.
 type Millis int64
 
 func (m Millis) String() string { return (time.Duration(m) * time.Millisecond).String() }
 
-// Plan is what a rollout was asked to do, checked and with its defaults.
+// Plan is the validated request of a rollout, with defaults applied. A rollout makes one change to
+// the agents (workloads) of many hives (managed hosts), in steps.
 type Plan struct {
-	Agents     map[string]*wire.Agent `json:"agents"`
-	Steps      []string               `json:"steps"`
-	MaxOff     int                    `json:"max_off"`
-	HealthyFor Millis                 `json:"healthy_for_ms"`
-	Deadline   Millis                 `json:"deadline_ms"`
-	OnFailure  string                 `json:"on_failure"`
+	Agents     map[string]*wire.Agent `json:"agents"`         // the change, by agent name
+	Steps      []string               `json:"steps"`          // cumulative hive counts ("5") or percentages ("10%")
+	MaxOff     int                    `json:"max_off"`        // failure budget: how many hives may be unhealthy at once
+	HealthyFor Millis                 `json:"healthy_for_ms"` // how long a hive must be in sync to be healthy
+	Deadline   Millis                 `json:"deadline_ms"`    // progress deadline: total time a hive may be unhealthy
+	OnFailure  string                 `json:"on_failure"`     // "halt", or "return" to roll back
 }
 
-// Limits of a plan, which stands in every revision of the record.
+// Limits on the size of a plan, which is stored in every revision of the rollout's record.
 const (
 	maxSteps  = 100
 	maxAgents = 100
@@ -38,9 +39,9 @@ const (
 
 const lastStep = "100%"
 
-// Parse checks a request.
+// Parse validates a start request and returns its plan.
 func Parse(s wire.RolloutStart) (p Plan, err error) {
-	if err := checkChoice(s); err != nil {
+	if err := validateSelection(s); err != nil {
 		return p, err
 	}
 	p = Plan{Steps: s.Steps, MaxOff: 1, OnFailure: cmp.Or(s.OnFailure, wire.OnFailureHalt)}
@@ -50,44 +51,47 @@ func Parse(s wire.RolloutStart) (p Plan, err error) {
 	if s.MaxOff != nil {
 		p.MaxOff = *s.MaxOff
 	}
-	if p.Agents, err = compact(s.Agents); err != nil {
+	if p.Agents, err = normalizeAgents(s.Agents); err != nil {
 		return p, err
 	}
-	if p.HealthyFor, err = duration("healthy_for", cmp.Or(s.HealthyFor, "30s")); err != nil {
+	if p.HealthyFor, err = parseDuration("healthy_for", cmp.Or(s.HealthyFor, "30s")); err != nil {
 		return p, err
 	}
-	if p.Deadline, err = duration("deadline", cmp.Or(s.Deadline, "5m")); err != nil {
+	if p.Deadline, err = parseDuration("deadline", cmp.Or(s.Deadline, "5m")); err != nil {
 		return p, err
 	}
-	return p, p.check()
+	return p, p.validate()
 }
 
-func (p *Plan) check() error {
+// validate checks the plan's limits and steps. Its messages give both the command line's name and
+// the wire name where the two differ.
+func (p *Plan) validate() error {
 	switch {
 	case p.MaxOff < 1:
-		return wire.Invalid("max_off", "max_off must be 1 or more")
+		return wire.Invalid("max_off", "max_unhealthy (max_off in JSON requests) must be at least 1")
 	case p.Deadline <= 0:
-		return wire.Invalid("deadline", "deadline must be above 0, as in 5m")
+		return wire.Invalid("deadline", "deadline must be greater than 0, for example 5m")
 	case p.HealthyFor >= p.Deadline:
 		return wire.Invalid("healthy_for", "healthy_for (%s) must be shorter than deadline (%s), or every hive would fail", p.HealthyFor, p.Deadline)
 	case p.OnFailure != wire.OnFailureHalt && p.OnFailure != wire.OnFailureReturn:
-		return wire.Invalid("on_failure", "on_failure must be halt or return")
+		return wire.Invalid("on_failure", `on_failure must be halt or rollback ("return" in JSON requests)`)
 	}
-	return checkSteps(p.Steps)
+	return validateSteps(p.Steps)
 }
 
-func checkChoice(s wire.RolloutStart) error {
+// validateSelection checks the fields of a request that select hives.
+func validateSelection(s wire.RolloutStart) error {
 	given := 0
-	for _, is := range []bool{s.Select != nil, s.Hives != nil, s.All} {
-		if is {
+	for _, isSet := range []bool{s.Select != nil, s.Hives != nil, s.All} {
+		if isSet {
 			given++
 		}
 	}
 	switch {
 	case given != 1:
-		return wire.Invalid("select", `say which hives with exactly one of select, hives and "all":true`)
+		return wire.Invalid("select", `choose hives with exactly one of select, hives and "all":true`)
 	case s.Select != nil && len(s.Select) == 0:
-		return wire.Invalid("select", `select names no label; for every hive say "all":true`)
+		return wire.Invalid("select", `select has no labels; use "all":true to choose every hive`)
 	case s.Hives != nil && len(s.Hives) == 0:
 		return wire.Invalid("hives", "hives is empty")
 	}
@@ -109,17 +113,19 @@ func checkChoice(s wire.RolloutStart) error {
 	return nil
 }
 
-// compact refuses what declare would refuse for every hive, and has configs as declare stores them.
-func compact(agents map[string]*wire.Agent) (map[string]*wire.Agent, error) {
+// normalizeAgents validates the change, and returns a copy with configs and patches in compact
+// JSON, which is how the declare function stores them. It rejects a change that the declare
+// function would reject for every hive.
+func normalizeAgents(agents map[string]*wire.Agent) (map[string]*wire.Agent, error) {
 	if len(agents) == 0 || len(agents) > maxAgents {
-		return nil, wire.Invalid("agents", `agents is required, with 1 to %d of them, as in {"web":{"state":"up"}}`, maxAgents)
+		return nil, wire.Invalid("agents", `agents is required, with 1 to %d entries, for example {"web":{"state":"up"}}`, maxAgents)
 	}
 	all, size := map[string]*wire.Agent{}, 0
 	for _, name := range slices.Sorted(maps.Keys(agents)) {
 		a, field := agents[name], "agents."+name
 		switch {
 		case !wire.ValidName(name):
-			return nil, wire.Invalid(field, "a member of agents is not a name: it must match %s", wire.NamePattern)
+			return nil, wire.Invalid(field, "invalid agent name in agents: it must match %s", wire.NamePattern)
 		case a == nil:
 			return nil, wire.Invalid(field, "%s must be an object", field)
 		case *a == wire.Agent{}:
@@ -130,83 +136,88 @@ func compact(agents map[string]*wire.Agent) (map[string]*wire.Agent, error) {
 			return nil, wire.Invalid(field+".patch", "give %[1]s.config or %[1]s.patch, not both", field)
 		}
 		all[name] = &wire.Agent{State: a.State}
-		config, into, key := jsontext.Value(a.Config), &all[name].Config, ".config"
+		config, dst, suffix := jsontext.Value(a.Config), &all[name].Config, ".config"
 		if a.Patch != "" {
-			config, into, key = jsontext.Value(a.Patch), &all[name].Patch, ".patch"
+			config, dst, suffix = jsontext.Value(a.Patch), &all[name].Patch, ".patch"
 		}
-		if field += key; len(config) > 0 && config.Compact() != nil {
+		if field += suffix; len(config) > 0 && config.Compact() != nil {
 			return nil, wire.Invalid(field, "%s must be an object", field)
 		}
 		if len(config) > wire.ConfigMax {
 			return nil, store.TooLarge(field, len(config), wire.ConfigMax).With("field", field)
 		}
 		size += len(config)
-		*into = wire.Config(config)
+		*dst = wire.Config(config)
 	}
 	if size > wire.ConfigsPerHive {
-		return nil, store.TooLarge("the configs of the agents together", size, wire.ConfigsPerHive)
+		return nil, store.TooLarge("the total of the agents' configs", size, wire.ConfigsPerHive)
 	}
 	return all, nil
 }
 
-func duration(field, text string) (Millis, error) {
+// parseDuration parses a duration that must not be negative. field names it in the error.
+func parseDuration(field, text string) (Millis, error) {
 	d, err := time.ParseDuration(text)
 	if err != nil || d < 0 {
-		return 0, wire.Invalid(field, "%s must be a duration, as in 30s or 5m", field)
+		return 0, wire.Invalid(field, "%s must be a duration, for example 30s or 5m", field)
 	}
 	return Millis(d.Milliseconds()), nil
 }
 
-// checkSteps compares numbers with numbers and shares with shares: which of "5" and "10%" is more depends on the fleet.
-func checkSteps(steps []string) error {
+// validateSteps checks that the steps never decrease and end at 100%. Counts are compared only with
+// counts and percentages only with percentages, because whether "5" exceeds "10%" depends on the
+// size of the fleet.
+func validateSteps(steps []string) error {
 	if len(steps) == 0 || len(steps) > maxSteps || steps[len(steps)-1] != lastStep {
-		return wire.Invalid("steps", `steps must end with "100%%", and be at most %d, as in ["1","10%%","100%%"]`, maxSteps)
+		return wire.Invalid("steps", `steps must end with "100%%" and have at most %d entries, for example ["1","10%%","100%%"]`, maxSteps)
 	}
-	before := map[bool]int{}
+	previous := map[bool]int{} // last count (false) and last percentage (true)
 	for i, step := range steps {
-		n, share := parseStep(step)
+		n, isPercent := parseStep(step)
 		field := fmt.Sprintf("steps[%d]", i)
 		if n == 0 {
-			return wire.Invalid(field, `%s must be a number of hives from "1", or a share from "1%%" to "100%%"`, field)
+			return wire.Invalid(field, `%s must be a number of hives of at least "1", or a percentage from "1%%" to "100%%"`, field)
 		}
-		if n < before[share] {
-			return wire.Invalid(field, "%s is less than an earlier one; a step counts all hives changed so far", field)
+		if n < previous[isPercent] {
+			return wire.Invalid(field, "%s is smaller than an earlier step; steps are cumulative and count all hives changed so far", field)
 		}
-		before[share] = n
+		previous[isPercent] = n
 	}
 	return nil
 }
 
-// parseStep returns 0 for what is no step.
-func parseStep(step string) (n int, share bool) {
-	digits, share := strings.CutSuffix(step, "%")
+// parseStep parses a count such as "5" or a percentage such as "10%". n is 0 if step is invalid.
+func parseStep(step string) (n int, isPercent bool) {
+	digits, isPercent := strings.CutSuffix(step, "%")
 	n, err := strconv.Atoi(digits)
-	if err != nil || n < 1 || share && n > 100 || strconv.Itoa(n) != digits {
+	if err != nil || n < 1 || isPercent && n > 100 || strconv.Itoa(n) != digits {
 		return 0, false
 	}
-	return n, share
+	return n, isPercent
 }
 
-// reach is how many of so many hives are changed at the end of a step.
-func (p *Plan) reach(step, hives int) int {
-	n, share := parseStep(p.Steps[step])
-	if share {
+// stepTarget returns how many hives, out of the given total, must be changed by the end of a step.
+// Percentages are rounded up.
+func (p *Plan) stepTarget(step, hives int) int {
+	n, isPercent := parseStep(p.Steps[step])
+	if isPercent {
 		return (n*hives + 99) / 100
 	}
 	return n
 }
 
-// names returns the plan's agents in order.
-func (p *Plan) names() []string { return slices.Sorted(maps.Keys(p.Agents)) }
+// agentNames returns the names of the plan's agents, sorted.
+func (p *Plan) agentNames() []string { return slices.Sorted(maps.Keys(p.Agents)) }
 
-// Reversible are the agents whose change can be taken back, in order.
+// Reversible returns the sorted names of the agents whose change can be rolled back. Destroying an
+// agent cannot be.
 func (p *Plan) Reversible() []string {
-	return slices.DeleteFunc(p.names(), func(name string) bool { return p.Agents[name].State == wire.Destroyed })
+	return slices.DeleteFunc(p.agentNames(), func(name string) bool { return p.Agents[name].State == wire.Destroyed })
 }
 
-// Shared is the first agent that two plans both change; "" for none.
+// Shared returns the first agent, in name order, that both plans change, or "" if there is none.
 func (p *Plan) Shared(other *Plan) string {
-	for _, name := range p.names() {
+	for _, name := range p.agentNames() {
 		if other.Agents[name] != nil {
 			return name
 		}

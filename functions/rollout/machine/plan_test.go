@@ -13,9 +13,10 @@ import (
 	"muster/wire"
 )
 
-func parse(members string) (Plan, error) {
+// parse parses a valid start request in which the given JSON fields are overridden.
+func parse(fields string) (Plan, error) {
 	s := wire.RolloutStart{All: true, Agents: map[string]*wire.Agent{"web": {State: wire.Up}}}
-	if err := json.Unmarshal([]byte("{"+members+"}"), &s); err != nil {
+	if err := json.Unmarshal([]byte("{"+fields+"}"), &s); err != nil {
 		return Plan{}, err
 	}
 	return Parse(s)
@@ -32,7 +33,8 @@ func TestParse_Defaults(t *testing.T) {
 	}
 }
 
-var mistakes = [][2]string{
+// invalidRequests pairs invalid JSON fields with the field name that the error must report.
+var invalidRequests = [][2]string{
 	{`"all":false`, "select"}, {`"hives":["h1"]`, "select"}, {`"all":false,"select":{}`, "select"},
 	{`"all":false,"select":{"a":"b c"}`, "select.a"}, {`"all":false,"hives":[]`, "hives"}, {`"all":false,"hives":["h1","*"]`, "hives[1]"},
 	{`"agents":null`, "agents"}, {`"agents":{"a":null}`, "agents.a"}, {`"agents":{"a":{}}`, "agents.a.state"},
@@ -44,22 +46,22 @@ var mistakes = [][2]string{
 }
 
 func TestParse_NamesWhatIsWrong(t *testing.T) {
-	for _, m := range mistakes {
+	for _, m := range invalidRequests {
 		if _, err := parse(m[0]); err == nil || wire.AsError(err).Details["field"] != m[1] {
-			t.Errorf("%.60s: %v; want a refusal of %s", m[0], err, m[1])
+			t.Errorf("%.60s: %v; want an error for field %s", m[0], err, m[1])
 		}
 	}
 }
 
-// A plan that is taken is read again as it was, and can be driven.
+// Every accepted plan survives encoding and decoding, and can be run.
 func FuzzParse(f *testing.F) {
 	f.Add(`"steps":["1","10%","100%"],"agents":{"a":{"state":"up","config":{"b":"\u00e9<","a":1e2}}}`)
 	f.Add(`"agents":{"a":{"patch":{"b":null}},"b":{"config":{}},"c":{"state":"paused","patch":{}}}`)
-	for _, m := range mistakes {
+	for _, m := range invalidRequests {
 		f.Add(m[0])
 	}
-	f.Fuzz(func(t *testing.T, members string) {
-		p, err := parse(members)
+	f.Fuzz(func(t *testing.T, fields string) {
+		p, err := parse(fields)
 		if err != nil {
 			return
 		}
@@ -68,9 +70,9 @@ func FuzzParse(f *testing.F) {
 		if again, err := decode(encode(&r)); err != nil || !cmp.Equal(again.Plan, p) {
 			t.Fatalf("%+v is read as %+v, %v", p, again, err)
 		}
-		s := stage{newWorld(3, p), make([]string, 3)}
-		if s.run(3 * second); s.broken != "" {
-			t.Fatal(s.broken)
+		s := simulation{newWorld(3, p), make([]string, 3)}
+		if s.run(3 * second); s.violated != "" {
+			t.Fatal(s.violated)
 		}
 	})
 }
@@ -81,7 +83,7 @@ func TestRecord_IsSmallHoweverManyHivesThereAre(t *testing.T) {
 	p, _ := parse(`"agents":{"web":{"state":"up","config":{"a":"` + strings.Repeat("x", wire.ConfigMax-8) + `"}}}`)
 	r := Begin(long, p, MaxHives, 0)
 	r.Blocks = slices.Repeat([]uint64{math.MaxUint32}, len(r.Blocks))
-	r.Tally.Worst = slices.Repeat([]wire.RolloutHive{{Hive: long, Error: strings.Repeat(`"`, maxTrouble)}}, maxWorst)
+	r.Tally.Worst = slices.Repeat([]wire.RolloutHive{{Hive: long, Error: strings.Repeat(`"`, maxErrorLen)}}, maxWorst)
 	h := Hive{
 		long, math.MaxUint32, Recalled, math.MaxUint32, Unreadable, true, true, true, true, 60 * year, year / 365, year / 365,
 		true, true, math.MaxUint64, strings.Join(agentconfig.Features(), ","), agentSet{math.MaxUint64, math.MaxUint64}, true,

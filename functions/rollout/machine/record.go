@@ -2,60 +2,74 @@ package machine
 
 import "muster/wire"
 
-// Record is a rollout without its hives. Its slices and maps are shared between copies: they are replaced, never changed.
-type Record struct {
-	ID     string   `json:"id"`     // of this use of the name
-	Digest string   `json:"digest"` // of what was asked for
-	By     string   `json:"by"`
-	Plan   Plan     `json:"plan"`
-	Hives  int      `json:"hives"`
-	Blocks []uint64 `json:"blocks"` // the version of each block of hives
+// This file defines the stored record of a rollout, the state transitions that operators can
+// request, and the rollout's clock. A replica drives a rollout in reconcile passes. A changed hive
+// (a managed host) fails once it has been unhealthy for the plan's progress deadline. The states
+// "returning" and "returned" mean rolling back and rolled back.
 
-	Started Millis `json:"started_ms,omitzero"` // by the server's clock; 0 if an older replica wrote the record
-	Fenced  bool   `json:"-"`                   // older replicas must not drive it; see [Record.BlockID]
+// Record is the stored state of a rollout, except for its per-hive progress, which is stored in
+// blocks (see [Block]). Copies of a Record share its slices and maps, so those must be replaced
+// rather than modified in place.
+type Record struct {
+	ID     string   `json:"id"`     // distinguishes rollouts that reuse a name
+	Digest string   `json:"digest"` // hash of the start request, to recognize a repeat
+	By     string   `json:"by"`     // user who started the rollout
+	Plan   Plan     `json:"plan"`
+	Hives  int      `json:"hives"`  // number of hives
+	Blocks []uint64 `json:"blocks"` // current version of each block of hives
+
+	Started Millis `json:"started_ms,omitzero"` // server time; 0 if an older replica wrote the record
+	Fenced  bool   `json:"-"`                   // replicas of older releases must not drive it; see [Record.BlockID]
 
 	State   wire.RolloutStage `json:"state"`
-	Step    int               `json:"step"` // from 0
-	Message string            `json:"message,omitzero"`
-	Renew   bool              `json:"renew,omitzero"` // the next look gives every hive a new deadline
+	Step    int               `json:"step"`             // index into Plan.Steps
+	Message string            `json:"message,omitzero"` // why the rollout failed or ended
+	Renew   bool              `json:"renew,omitzero"`   // the next pass resets every hive's progress deadline
 	Clock
-	Tally Tally `json:"tally"`
+	Tally Tally `json:"tally"` // summary of the last pass, for the status
 }
 
-// Clock is the time of a rollout.
+// Clock measures the time that counts towards progress deadlines. It stops while the rollout is
+// paused or halted, and while no replica drives it.
 type Clock struct {
-	Looked  Millis `json:"looked_ms"`          // when the last look was that is stored, by the server's clock
-	Ticking bool   `json:"ticking,omitzero"`   // it has been running or returning since then
-	Driven  Millis `json:"driven_ms"`          // for how long in all: what deadlines go by
-	Lonely  Millis `json:"lonely_ms,omitzero"` // for how long silent hives have waited for one that is healthy with the change
-	Doubt   Millis `json:"doubt_ms,omitzero"`  // for how much longer silence may be that of an outage
+	Looked  Millis `json:"looked_ms"`          // time of the last pass, by the NATS server's clock
+	Ticking bool   `json:"ticking,omitzero"`   // the rollout has been running or rolling back since that pass
+	Driven  Millis `json:"driven_ms"`          // total time counted so far; deadlines are measured against it
+	Lonely  Millis `json:"lonely_ms,omitzero"` // time spent waiting for any hive to be healthy with the change
+	Doubt   Millis `json:"doubt_ms,omitzero"`  // remaining grace period for hives to report after an outage
 }
 
-// Begin is the record of a rollout that has just been asked for.
+// Begin returns the record of a newly started rollout over the given number of hives.
 func Begin(id string, p Plan, hives int, now Millis) Record {
 	return Record{
 		ID: id, Plan: p, Hives: hives, Blocks: make([]uint64, BlocksOf(hives)), State: wire.RolloutRunning,
-		Started: now, Clock: Clock{Looked: now}, Tally: Tally{WaitingFor: firstLook},
+		Started: now, Clock: Clock{Looked: now}, Tally: Tally{WaitingFor: awaitingFirstPass},
 	}
 }
 
-const firstLook = "a replica to look at the hives"
+// awaitingFirstPass is the waiting_for text of the status until the next pass replaces it.
+const awaitingFirstPass = "a replica to check the hives"
 
-// Exists tells whether the name is that of a rollout.
+// Exists reports whether the record describes a rollout. It is false for the zero Record, which
+// stands for an absent key.
 func (r *Record) Exists() bool { return r.State != "" }
 
-// Ended tells whether nobody drives it any more, and its name is free.
+// Ended reports whether the rollout is done, rolled back, cancelled or superseded. No replica
+// drives an ended rollout. A halted rollout has not ended.
 func (r *Record) Ended() bool { return r.Exists() && !r.Active() && r.State != wire.RolloutHalted }
 
-// Moving tells whether it changes hives, and deadlines run.
+// Moving reports whether the rollout is running or rolling back. Only then are hives changed and do
+// progress deadlines run.
 func (r *Record) Moving() bool {
 	return r.State == wire.RolloutRunning || r.State == wire.RolloutReturning
 }
 
-// Active tells whether it has its agents on its hives to itself.
+// Active reports whether the rollout is running, rolling back or paused. While it is, no other
+// rollout may change the same agents on the same hives.
 func (r *Record) Active() bool { return r.Moving() || r.State == wire.RolloutPaused }
 
-// Pause has it change no more hives. Like Resume and Return it is false where the state does not allow that.
+// Pause stops a running rollout from changing more hives. It is idempotent, and returns false if
+// the rollout's state does not allow pausing.
 func (r *Record) Pause() bool {
 	if r.State == wire.RolloutRunning {
 		r.State, r.Ticking = wire.RolloutPaused, false
@@ -63,32 +77,34 @@ func (r *Record) Pause() bool {
 	return r.State == wire.RolloutPaused
 }
 
-// Resume has it go on; after a failure with new deadlines.
+// Resume continues a paused, halted or superseded rollout. The last two also get their failures
+// cleared and their progress deadlines reset. It is idempotent, and returns false if the rollout's
+// state does not allow resuming.
 func (r *Record) Resume() bool {
 	failed := r.State == wire.RolloutHalted || r.State == wire.RolloutSuperseded
 	if failed {
 		r.Renew, r.Message = true, ""
-		r.Tally.forgive()
+		r.Tally.clearFailures()
 	}
 	if failed || r.State == wire.RolloutPaused {
-		r.State, r.Tally.WaitingFor = wire.RolloutRunning, firstLook
+		r.State, r.Tally.WaitingFor = wire.RolloutRunning, awaitingFirstPass
 	}
 	return r.State == wire.RolloutRunning
 }
 
-// Return has it take back what it changed.
+// Return starts a rollback. It is idempotent and allowed in every state, so it always returns true.
 func (r *Record) Return() bool {
 	if r.State == wire.RolloutCancelled || r.State == wire.RolloutSuperseded {
 		r.Message = ""
 	}
 	if r.State != wire.RolloutReturning && r.State != wire.RolloutReturned {
-		r.State, r.Renew, r.Tally.WaitingFor = wire.RolloutReturning, true, firstLook
+		r.State, r.Renew, r.Tally.WaitingFor = wire.RolloutReturning, true, awaitingFirstPass
 	}
 	return true
 }
 
 // Cancel ends the rollout and leaves its hives as they are. It returns false if the rollout has
-// ended in another way.
+// already ended in another way.
 func (r *Record) Cancel() bool {
 	if !r.Ended() {
 		r.end(wire.RolloutCancelled, "cancelled while "+string(r.State))
@@ -96,9 +112,9 @@ func (r *Record) Cancel() bool {
 	return r.State == wire.RolloutCancelled
 }
 
-// end moves to a final state, and keeps the cause of an earlier failure in the message.
-func (r *Record) end(state wire.RolloutStage, why string) {
-	r.State, r.Message, r.Ticking, r.Tally.WaitingFor = state, joinMessages(why, r.Message), false, ""
+// end moves the rollout to a final state. The message keeps the cause of any earlier failure.
+func (r *Record) end(state wire.RolloutStage, reason string) {
+	r.State, r.Message, r.Ticking, r.Tally.WaitingFor = state, joinMessages(reason, r.Message), false, ""
 }
 
 func joinMessages(a, b string) string {
@@ -108,45 +124,55 @@ func joinMessages(a, b string) string {
 	return a + "; " + b
 }
 
-// ForthID is the request id of the change on every hive, and of what calls it off.
+// ForthID returns the request ID (idempotency key) with which the change is written to each hive.
+// The request that cancels an in-flight change uses the same ID, so only one of the two takes
+// effect.
 func (r *Record) ForthID() string { return r.ID + "-forth" }
 
-// BackID is the request id of taking it back.
+// BackID returns the request ID with which the rollback is written to each hive.
 func (r *Record) BackID() string { return r.ID + "-back" }
 
-// How a rollout keeps time. A look is stored at least every beat, so a much longer gap is time in which nobody drove.
+// A pass is saved at least once per save interval, so a much longer gap between saved passes means
+// that no replica was driving the rollout.
 const (
-	minBeat, maxBeat Millis = 1000, 5000
-	restBeat         Millis = 10_000 // while it does not move
+	minSaveInterval, maxSaveInterval Millis = 1000, 5000
+	idleSaveInterval                 Millis = 10_000 // while the rollout is paused or halted
 
-	// After so long a gap NATS may have been away, and every report be stale. Hives get as long again to be heard.
-	outage Millis = 15_000
+	// After a gap longer than outageGap, NATS may have been unavailable and every report may be
+	// stale. Hives then get a grace period of the same length to report again.
+	outageGap Millis = 15_000
 )
 
-// beat is how often a rollout that only waits is saved. Up to one and a half beats of an outage
-// count towards deadlines, so the beat is a small fraction of the deadline.
-func (r *Record) beat() Millis { return min(max(r.Plan.Deadline/60, minBeat), maxBeat) }
-
-// tick moves the clock on to a look.
-func (r *Record) tick(now Millis) (passed Millis) {
-	gap := now - r.Looked
-	if r.Ticking || r.Fenced && r.Moving() { // an older replica clears Ticking whenever it meets the fence
-		passed = min(max(gap, 0), r.beat()*3/2)
-	}
-	if r.Doubt = max(r.Doubt-max(gap, 0), 0); gap > outage {
-		r.Doubt = outage
-	}
-	r.Driven += passed
-	r.Looked = now
-	return passed
+// saveInterval returns how often a running rollout is saved when nothing changes. Up to one and a
+// half intervals of an outage count towards progress deadlines, so the interval is a small fraction
+// of the deadline.
+func (r *Record) saveInterval() Millis {
+	return min(max(r.Plan.Deadline/60, minSaveInterval), maxSaveInterval)
 }
 
-// Newsworthy tells whether a record is to be stored over the one that it was made from, even if no hive has changed.
-func (r *Record) Newsworthy(was *Record) bool {
-	every := restBeat
-	if r.Moving() {
-		every = r.beat()
+// tick advances the clock to a pass at time now, and returns the elapsed time that counts towards
+// progress deadlines.
+func (r *Record) tick(now Millis) (elapsed Millis) {
+	gap := now - r.Looked
+	if r.Ticking || r.Fenced && r.Moving() { // an older replica clears Ticking whenever it loads a fenced rollout
+		elapsed = min(max(gap, 0), r.saveInterval()*3/2)
 	}
-	return r.Looked-was.Looked >= every || was.Looked-r.Looked >= minBeat || r.State != was.State || r.Step != was.Step ||
-		r.Renew != was.Renew || r.Ticking != was.Ticking || !r.Tally.equal(was.Tally)
+	if r.Doubt = max(r.Doubt-max(gap, 0), 0); gap > outageGap {
+		r.Doubt = outageGap
+	}
+	r.Driven += elapsed
+	r.Looked = now
+	return elapsed
+}
+
+// Newsworthy reports whether r should be saved over previous, the record that it was derived from,
+// even if no hive has changed. That is the case if the save interval has passed, if the server's
+// clock was set back, or if the state or the status differs.
+func (r *Record) Newsworthy(previous *Record) bool {
+	interval := idleSaveInterval
+	if r.Moving() {
+		interval = r.saveInterval()
+	}
+	return r.Looked-previous.Looked >= interval || previous.Looked-r.Looked >= minSaveInterval || r.State != previous.State || r.Step != previous.Step ||
+		r.Renew != previous.Renew || r.Ticking != previous.Ticking || !r.Tally.equal(previous.Tally)
 }

@@ -7,15 +7,21 @@ import (
 	"muster/wire"
 )
 
-// rollBack picks the next hives to revert, and returns what the rollback then waits for.
+// rollBack is the part of a reconcile pass that selects the next hives (managed hosts) to roll
+// back, by moving them from phase Changed to Recalled. Hives that are unhealthy (Unwell) or skipped
+// (Left) are selected immediately. Healthy hives are selected only while the failure budget
+// (MaxOff, the limit on unhealthy hives) has a free slot.
+//
+// rollBack returns a description of what the rollback then waits for. If there is nothing, it ends
+// the rollout in state "returned" (rolled back) and returns "".
 func (l *Look) rollBack() (waitingFor string) {
 	free := l.Plan.MaxOff
 	for i := range l.Hives {
-		if l.Hives[i].hasPlace() {
+		if l.Hives[i].usesBudget() {
 			free--
 		}
 	}
-	var due, awaited, skipped, refused []int
+	var pending, awaited, skipped, stuck []int
 	for i := range l.Hives {
 		h := &l.Hives[i]
 		switch {
@@ -26,34 +32,34 @@ func (l *Look) rollBack() (waitingFor string) {
 			h.Phase, free = Recalled, free-1
 		}
 		switch {
-		case h.due():
-			due = append(due, i)
-		case h.hasPlace():
+		case h.writePending():
+			pending = append(pending, i)
+		case h.usesBudget():
 			awaited = append(awaited, i)
-		case h.Partial, h.Phase == Stuck && h.Left == Touched:
+		case h.Partial, h.Phase == Stuck && h.Left == Touched: // another writer changed some or all of its agents
 			skipped = append(skipped, i)
-		case h.Phase == Stuck:
-			refused = append(refused, i)
+		case h.Phase == Stuck: // the rollback was impossible for another reason
+			stuck = append(stuck, i)
 		}
 	}
-	if len(due)+len(awaited) > 0 { // otherwise no changed hive is left: the budget was free
-		return l.awaits(awaited, due)
+	if len(pending)+len(awaited) > 0 { // if both are empty the budget was free, so every changed hive was selected
+		return l.describeWait(awaited, pending)
 	}
 	l.State = wire.RolloutReturned
 	if len(skipped) > 0 {
-		l.Message = joinMessages(l.Message, "skipped agents that were changed since on "+l.names(skipped))
+		l.Message = joinMessages(l.Message, "skipped agents that were changed after the rollout on "+l.listNames(skipped))
 	}
-	if len(refused) > 0 {
-		l.Message = joinMessages(l.Message, l.names(refused)+" could not be rolled back")
+	if len(stuck) > 0 {
+		l.Message = joinMessages(l.Message, l.listNames(stuck)+" could not be rolled back")
 	}
 	return ""
 }
 
-// Revertible returns the agents to roll back on a hive: those that are [Plan.Reversible] and that no
-// later rollout has taken over.
+// Revertible returns the agents to roll back on a hive: those that the plan does not destroy and
+// that no later rollout has taken over.
 func (p *Plan) Revertible(h *Hive) []string {
 	var agents []string
-	for i, name := range p.names() {
+	for i, name := range p.agentNames() {
 		if p.Agents[name].State != wire.Destroyed && !h.Superseded.has(i) {
 			agents = append(agents, name)
 		}
@@ -61,25 +67,30 @@ func (p *Plan) Revertible(h *Hive) []string {
 	return agents
 }
 
-// Revert returns the request to declare that rolls back those of agents whose value is still the
-// one that the rollout wrote. written is the rollout's revision in the hive's history, and now is the
-// hive's declaration. skipped reports whether any agent has neither its new nor its old value.
-func Revert(agents []string, written map[string]wire.AgentChange, now map[string]wire.Agent) (request map[string]*wire.Agent, skipped bool) {
+// Revert builds the request to the declare function that rolls back the named agents on one hive.
+// It includes only agents whose current value is still the one that the rollout wrote.
+//
+// written holds the before and after values of the rollout's revision, from the hive's history.
+// current holds the agents as they are declared now. skipped reports whether any agent has neither
+// its old nor its new value.
+func Revert(agents []string, written map[string]wire.AgentChange, current map[string]wire.Agent) (request map[string]*wire.Agent, skipped bool) {
 	request = map[string]*wire.Agent{}
 	for name, change := range written {
 		if !slices.Contains(agents, name) || change.To == nil {
 			continue
 		}
-		before := wire.Agent{State: wire.Offline, Config: change.To.Config} // a rollback destroys nothing
+		// An agent that the rollout added is set offline, because a rollback never destroys.
+		before := wire.Agent{State: wire.Offline, Config: change.To.Config}
 		if change.From != nil {
 			before = *change.From
 		}
+		// An empty config in a request means "keep the current one", so clear it explicitly.
 		if before.Config == "" {
 			before.Config = wire.NoConfig
 		}
 		switch {
-		case sameValue(now[name], before):
-		case sameValue(now[name], *change.To):
+		case sameValue(current[name], before): // already has its old value
+		case sameValue(current[name], *change.To):
 			request[name] = &before
 		default:
 			skipped = true
@@ -88,6 +99,7 @@ func Revert(agents []string, written map[string]wire.AgentChange, now map[string
 	return request, skipped
 }
 
+// sameValue reports whether two agents have the same state and equivalent JSON configs.
 func sameValue(a, b wire.Agent) bool {
 	return a.State == b.State && agentconfig.Equal(a.Config, b.Config)
 }

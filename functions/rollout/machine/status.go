@@ -10,107 +10,120 @@ import (
 	"muster/wire"
 )
 
-// Tally is what the last look found. It stands in the record, so that a status reads no hives.
+// Tally is the summary of a rollout's hives (managed hosts) as of the last reconcile pass. It is
+// stored in the rollout's record, so that a status request does not have to read the hives.
 type Tally struct {
 	wire.RolloutCounts
-	Seen       bool               `json:"seen,omitzero"` // there was a look
-	Due        bool               `json:"due,omitzero"`  // some hive is to be changed
-	WaitingFor string             `json:"waiting_for,omitzero"`
-	Worst      []wire.RolloutHive `json:"worst,omitempty"`
+	Seen       bool               `json:"seen,omitzero"`        // at least one pass has been saved
+	Due        bool               `json:"due,omitzero"`         // a change or rollback of some hive is pending
+	WaitingFor string             `json:"waiting_for,omitzero"` // what the rollout waits for, in words
+	Worst      []wire.RolloutHive `json:"worst,omitempty"`      // the first few hives with a problem, failed hives first
 
-	// Said is the last error of some hives that are not healthy with the change. One that crashes again and again mostly reports none.
+	// Said maps the names of a few unhealthy hives to the last error that each reported. It is kept
+	// across passes, because a hive whose agent is in a crash loop reports no error most of the
+	// time.
 	Said map[string]string `json:"said,omitempty"`
 }
 
+// equal compares two tallies. It ignores Due, which changes only together with a hive's stored
+// progress.
 func (t *Tally) equal(o Tally) bool {
 	return t.RolloutCounts == o.RolloutCounts && t.Seen == o.Seen && t.WaitingFor == o.WaitingFor && slices.Equal(t.Worst, o.Worst) &&
 		maps.Equal(t.Said, o.Said)
 }
 
-// forgive forgets failures; how those hives are now the next look tells.
-func (t *Tally) forgive() {
+// clearFailures removes the failed hives, which come first in Worst, from the tally. The next pass
+// classifies those hives again.
+func (t *Tally) clearFailures() {
 	t.Worst, t.Failed = t.Worst[max(min(t.Failed, len(t.Worst)), 0):], 0
 }
 
-// maxWorst is how many hives a status names.
+// maxWorst is the maximum number of hives that a status lists.
 const maxWorst = 20
 
-func (l *Look) tally(waitingFor string) Tally {
-	t := Tally{Seen: true, WaitingFor: waitingFor, Said: l.said()}
-	var failed, off, silent, left []wire.RolloutHive
+// summarize computes the Tally of a pass. Each hive is in at most one of the categories skipped
+// ("left_alone"), failed, done, out of sync ("off") and silent (no recent report). Hives that were
+// fully rolled back are also counted in Back.
+func (l *Look) summarize(waitingFor string) Tally {
+	t := Tally{Seen: true, WaitingFor: waitingFor, Said: l.lastErrors()}
+	var failed, outOfSync, silent, skipped []wire.RolloutHive
 	for i := range l.Hives {
-		h, s := &l.Hives[i], l.sight(i)
-		note := func(count *int, list *[]wire.RolloutHive, why string) {
+		h, s := &l.Hives[i], l.observation(i)
+		add := func(count *int, list *[]wire.RolloutHive, category string) {
 			if *count++; len(*list) < maxWorst {
-				*list = append(*list, wire.RolloutHive{Hive: h.Name, Why: why, Error: l.trouble(h, s, t.Said[h.Name])})
+				*list = append(*list, wire.RolloutHive{Hive: h.Name, Why: category, Error: l.describeProblem(h, s, t.Said[h.Name])})
 			}
 		}
 		switch {
-		case h.Left != "" || h.Partial:
-			note(&t.LeftAlone, &left, "left_alone")
+		case h.Left != "" || h.Partial: // skipped entirely, or partly in a rollback
+			add(&t.LeftAlone, &skipped, "left_alone")
 		case h.Failed:
-			note(&t.Failed, &failed, "failed")
-		case h.proves() && s.Has:
+			add(&t.Failed, &failed, "failed")
+		case h.healthyWithChange() && s.Has: // s.Has: the declaration still contains the change
 			t.Done++
 		case s.Condition == Off:
-			note(&t.Off, &off, "off")
+			add(&t.Off, &outOfSync, "off")
 		case s.Condition == Silent:
-			note(&t.Silent, &silent, "silent")
+			add(&t.Silent, &silent, "silent")
 		}
 		if h.Phase == Back && h.Left == "" && !h.Partial {
 			t.Back++
 		}
-		t.Due = t.Due || h.due()
+		t.Due = t.Due || h.writePending()
 	}
-	t.Worst = slices.Concat(failed, off, silent, left)
+	t.Worst = slices.Concat(failed, outOfSync, silent, skipped)
 	t.Worst = t.Worst[:min(len(t.Worst), maxWorst)]
 	return t
 }
 
-func (l *Look) said() map[string]string {
-	said := map[string]string{}
-	for i := 0; i < len(l.Hives) && len(said) < maxWorst; i++ {
-		h, s := &l.Hives[i], l.sight(i)
-		switch ailing := (h.Phase == Changed || h.Inherited) && h.hasPlace(); {
-		case ailing && s.Condition == Off && s.Error != "":
-			said[h.Name] = s.trouble()
-		case (ailing || h.Failed) && l.Tally.Said[h.Name] != "":
-			said[h.Name] = l.Tally.Said[h.Name]
+// lastErrors computes [Tally.Said]. It covers hives that are unhealthy after this rollout's change
+// or an earlier rollout's (Inherited), and keeps the entries of hives that have failed.
+func (l *Look) lastErrors() map[string]string {
+	errs := map[string]string{}
+	for i := 0; i < len(l.Hives) && len(errs) < maxWorst; i++ {
+		h, s := &l.Hives[i], l.observation(i)
+		switch unhealthy := (h.Phase == Changed || h.Inherited) && h.usesBudget(); {
+		case unhealthy && s.Condition == Off && s.Error != "":
+			errs[h.Name] = s.problem()
+		case (unhealthy || h.Failed) && l.Tally.Said[h.Name] != "":
+			errs[h.Name] = l.Tally.Said[h.Name]
 		}
 	}
-	return said
+	return errs
 }
 
-// trouble is what is wrong with a hive. Why one failed stays when it has recovered, or was taken back.
-func (l *Look) trouble(h *Hive, s Sight, said string) string {
+// describeProblem returns the error text for a hive in the status. lastError is the hive's entry in
+// [Tally.Said]. The cause of a failure stays visible after the hive has recovered or been rolled
+// back.
+func (l *Look) describeProblem(h *Hive, s Sight, lastError string) string {
 	switch {
 	case h.Partial:
-		return "rolled back, except for agents that were changed since"
+		return "rolled back, except for agents that were changed after the rollout"
 	case h.Failed && s.Condition == InSync, h.Failed && h.Phase != Changed && !h.Inherited:
-		said = cmp.Or(said, "no report shows that it stayed in sync for "+l.Plan.HealthyFor.String())
+		lastError = cmp.Or(lastError, "no report shows that the hive stayed in sync for "+l.Plan.HealthyFor.String())
 	}
-	return cmp.Or(h.whyLeft(), said, s.trouble())
+	return cmp.Or(h.skipMessage(), lastError, s.problem())
 }
 
-// whyLeft explains why the hive is left alone, and returns "" if it is not.
-func (h *Hive) whyLeft() string {
+// skipMessage explains why the hive is skipped. It returns "" if the hive is not skipped.
+func (h *Hive) skipMessage() string {
 	switch {
 	case h.Left == Unsupported:
 		return "upgrade this hive: the config needs " + agentconfig.Describe(strings.Split(h.Needs, ","))
 	case h.Left == Touched && h.IsSuperseded():
 		return "a later rollout has taken over these agents"
 	}
-	return reasons[h.Left]
+	return skipMessages[h.Left]
 }
 
-// Status is the rollout as callers see it.
+// Status returns the reply to a status request for the rollout with the given name.
 func (r *Record) Status(name string) wire.RolloutStatus {
 	s := wire.RolloutStatus{
 		Rollout: name, By: r.By, State: r.State, Step: r.Step + 1, Hives: r.Hives, RolloutCounts: r.Tally.RolloutCounts,
 		WaitingFor: r.Tally.WaitingFor, Message: r.Message, Worst: append([]wire.RolloutHive{}, r.Tally.Worst...),
 	}
-	if !r.Moving() && !r.Ended() {
-		s.WaitingFor = "resume, return or cancel"
+	if !r.Moving() && !r.Ended() { // paused or halted
+		s.WaitingFor = "resume, rollback or cancel"
 	}
 	return s
 }

@@ -16,73 +16,76 @@ import (
 	"muster/wire"
 )
 
-var update = flag.Bool("update-stories", false, "write what happens into testdata/*.txt")
+var update = flag.Bool("update-stories", false, "rewrite testdata/*.txt with the actual results")
 
-// natures are how hives behave: the same throughout, or as follows.
-var natures = []string{
-	"good", "off", "silent",
-	"breaks",  // off with the change
-	"dies",    // silent from the change on
-	"mended",  // off without the change
-	"crashes", // with the change, off for a moment every five seconds
+// behaviors are the ways in which a simulated hive (a managed host) can act.
+var behaviors = []string{
+	"good", "off", "silent", // always in sync, out of sync, or without reports
+	"breaks",  // out of sync while it has the change
+	"dies",    // stops reporting when it gets the change
+	"fixed",   // out of sync until it gets the change
+	"crashes", // with the change, out of sync for a moment every five seconds
 	"killed",  // stops reporting twelve seconds after the change
 }
 
-// stage is a world whose hives follow their natures.
-type stage struct {
+// simulation is a world in which each hive acts according to its behavior.
+type simulation struct {
 	*world
-	natures []string
+	behaviors []string
 }
 
-func (s stage) run(d Millis) {
+// run simulates duration d, with four reconcile passes per second.
+func (s simulation) run(d Millis) {
 	for end := s.now + d; s.now < end; {
-		s.pass(second / 4)
+		s.advanceTime(second / 4)
 		for i, h := range s.hosts {
-			switch n := s.natures[i]; {
-			case n == "killed" && h.has() && h.condition == InSync && s.now-h.since >= 12*second:
-				if s.hosts[i].died = max(h.died, h.since+12*second); s.now-s.hosts[i].died > 30*second {
-					s.set(i, Silent)
+			switch n := s.behaviors[i]; {
+			case n == "killed" && h.hasChange() && h.condition == InSync && s.now-h.since >= 12*second:
+				if s.hosts[i].diedAt = max(h.diedAt, h.since+12*second); s.now-s.hosts[i].diedAt > 30*second {
+					s.setCondition(i, Silent)
 				}
-			case h.died != 0, n == "silent", n == "dies" && h.forth != 0:
-				s.set(i, Silent)
-			case n == "off", n == "breaks" && h.has(), n == "mended" && !h.has(), n == "crashes" && h.has() && s.now-h.since >= 5*second:
-				s.set(i, Off)
+			case h.diedAt != 0, n == "silent", n == "dies" && h.changeRev != 0:
+				s.setCondition(i, Silent)
+			case n == "off", n == "breaks" && h.hasChange(), n == "fixed" && !h.hasChange(), n == "crashes" && h.hasChange() && s.now-h.since >= 5*second:
+				s.setCondition(i, Off)
 			default:
-				s.set(i, InSync)
+				s.setCondition(i, InSync)
 			}
 		}
-		s.look(whole)
+		s.reconcile(noFault)
 	}
 }
 
-// show has a letter for each declaration: . as before, N new, b back, H by hand.
-func (s stage) show() string {
+// show formats the rollout's status. It starts with one letter for each hive's declaration: "."
+// unchanged, "N" changed, "b" rolled back, "H" edited by hand.
+func (s simulation) show() string {
 	letters := ""
 	for _, h := range s.hosts {
-		letters += string("HbN."[slices.Index([]bool{h.hand != 0, h.back != 0, h.forth != 0, true}, true)])
+		letters += string("HbN."[slices.Index([]bool{h.manualRev != 0, h.rollbackRev != 0, h.changeRev != 0, true}, true)])
 	}
-	is := s.Status("")
-	text := fmt.Sprintf("%s %s step=%d", letters, is.State, is.Step)
-	for i, n := range []int{is.Done, is.Off, is.Failed, is.Silent, is.LeftAlone} {
+	status := s.Status("")
+	text := fmt.Sprintf("%s %s step=%d", letters, status.State, status.Step)
+	for i, n := range []int{status.Done, status.Off, status.Failed, status.Silent, status.LeftAlone} {
 		if n > 0 {
 			text += fmt.Sprintf(" %s=%d", []string{"done", "off", "failed", "silent", "left_alone"}[i], n)
 		}
 	}
 	if s.Moving() {
-		return text + "; waits for " + is.WaitingFor
+		return text + "; waits for " + status.WaitingFor
 	}
-	return strings.TrimSuffix(text+"; "+is.Message, "; ")
+	return strings.TrimSuffix(text+"; "+status.Message, "; ")
 }
 
-// Stories are told in testdata/*.txt: a line is what happens, and after the arrow how things are then.
+// TestStories runs the scripts in testdata/*.txt. Each line is a command. The text after an arrow
+// is the expected state after that command; see [simulation.show].
 //
-//	start 5 {"max_off":2}  a rollout of so many hives begins, with healthy_for 2s and deadline 10s unless it says otherwise
+//	start 5 {"max_off":2}  start a rollout over 5 hives; healthy_for defaults to 2s, deadline to 10s
 //	inherited h2           an earlier rollout left this hive unhealthy
-//	untold                 reports have no since
-//	breaks h1 h2           these hives have that nature from now on
-//	run 3s                 time passes, and a driver looks four times a second
-//	down 1m                time passes, and nobody drives
-//	pause, hand h1, …      see mishaps
+//	no-since               reports omit the time of the last state change
+//	breaks h1 h2           give these hives a behavior
+//	run 3s                 let time pass, with four reconcile passes per second
+//	down 1m                let time pass, without any pass
+//	pause, edit h1, …      see disruptions
 func TestStories(t *testing.T) {
 	files, _ := filepath.Glob("testdata/*.txt")
 	if len(files) == 0 {
@@ -94,7 +97,7 @@ func TestStories(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			var s stage
+			var s simulation
 			lines := strings.Split(string(text), "\n")
 			for i, line := range lines {
 				if line == "" || line[0] == '#' {
@@ -104,52 +107,53 @@ func TestStories(t *testing.T) {
 				if line = strings.TrimSpace(line); s.play(t, line) {
 					lines[i] = fmt.Sprintf("%-9s -> %s", line, s.show())
 				}
-				if s.broken != "" {
-					t.Fatalf("line %d: not true: %s", i+1, s.broken)
+				if s.violated != "" {
+					t.Fatalf("line %d: invariant violated: %s", i+1, s.violated)
 				}
 			}
-			told := strings.Join(lines, "\n")
+			actual := strings.Join(lines, "\n")
 			if *update {
-				text, err = []byte(told), os.WriteFile(file, []byte(told), 0o644)
+				text, err = []byte(actual), os.WriteFile(file, []byte(actual), 0o644)
 			}
-			if diff := cmp.Diff(string(text), told); diff != "" || err != nil {
-				t.Errorf("the story (-), what happens (+): %v\n%s", err, diff)
+			if diff := cmp.Diff(string(text), actual); diff != "" || err != nil {
+				t.Errorf("-want +got: %v\n%s", err, diff)
 			}
 		})
 	}
 }
 
-func (s *stage) play(t *testing.T, line string) (shows bool) {
+// play executes one command, and reports whether its line has an expected state.
+func (s *simulation) play(t *testing.T, line string) (hasResult bool) {
 	switch words := strings.Fields(line); {
 	case words[0] == "start":
 		body := wire.RolloutStart{All: true, Agents: map[string]*wire.Agent{"web": {State: wire.Up}}, HealthyFor: "2s", Deadline: "10s"}
 		n, _ := strconv.Atoi(words[1])
-		unread := json.Unmarshal([]byte(words[2]), &body)
+		decodeErr := json.Unmarshal([]byte(words[2]), &body)
 		p, err := Parse(body)
-		if unread != nil || err != nil {
-			t.Fatal(line, unread, err)
+		if decodeErr != nil || err != nil {
+			t.Fatal(line, decodeErr, err)
 		}
-		*s = stage{newWorld(n, p), make([]string, n)}
+		*s = simulation{newWorld(n, p), make([]string, n)}
 	case words[0] == "inherited":
 		n, _ := strconv.Atoi(words[1][1:])
 		s.inherit(n - 1)
-	case line == "untold":
-		s.untold = true
+	case line == "no-since":
+		s.noSince = true
 	case words[0] == "run":
-		d, _ := duration("", words[1])
+		d, _ := parseDuration("", words[1])
 		s.run(d)
 		return true
 	case words[0] == "down":
-		d, _ := duration("", words[1])
-		s.pass(d)
-	case slices.Contains(natures, words[0]):
+		d, _ := parseDuration("", words[1])
+		s.advanceTime(d)
+	case slices.Contains(behaviors, words[0]):
 		for _, name := range words[1:] {
 			n, _ := strconv.Atoi(name[1:])
-			s.natures[n-1] = words[0]
+			s.behaviors[n-1] = words[0]
 		}
 	default:
-		all := mishaps(len(s.hosts))
-		all[slices.IndexFunc(all, func(m mishap) bool { return m.name == line })].do(s.world)
+		all := disruptions(len(s.hosts))
+		all[slices.IndexFunc(all, func(m event) bool { return m.name == line })].do(s.world)
 	}
 	return false
 }

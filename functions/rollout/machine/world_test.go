@@ -10,37 +10,40 @@ import (
 
 const second Millis = 1000
 
-// world is a stored rollout, declare, and the hives as they really are.
+// world simulates everything around the state machine: the stored rollout, the declare function,
+// and the true state of each hive (a managed host).
 type world struct {
 	Record
-	hives  []Hive
-	hosts  []host
-	now    Millis
-	untold bool   // reports have no since
-	broken string // the first invariant that did not hold
+	hives    []Hive // the rollout's stored progress for each hive
+	hosts    []host // the true state of each hive
+	now      Millis
+	noSince  bool   // reports omit the time of the last state change
+	violated string // the first invariant that was violated
 }
 
-// host is a hive's declaration, and the hive.
+// host is the true state of one hive and of its declaration (desired state).
 type host struct {
-	revision          uint64
-	forth, back, hand uint64 // the revisions of its change, its return, and a change by hand
-	calledOff, late   bool   // late: a request for the change is held up on its way
+	revision               uint64
+	changeRev, rollbackRev uint64 // revisions of the rollout's change and rollback; 0 for none
+	manualRev              uint64 // revision of an operator's change to the same agent; 0 for none
+	cancelled              bool   // the rollout has cancelled its change
+	delayed                bool   // a request for the change is delayed in the network
 
 	condition  Condition
-	since      Millis
+	since      Millis // when the hive entered that condition
 	healthy    bool
-	wasHealthy bool // and has not been out of sync since
-	counts     bool
+	wasHealthy bool   // was healthy, and has not been out of sync since
+	budgeted   bool   // subject to the failure budget
 	inherited  bool   // an earlier rollout left it unhealthy, and it has not been healthy since
-	died       Millis // when it made its last report, which is not stale yet; 0 while it reports
+	diedAt     Millis // time of its last report, if it has stopped reporting; otherwise 0
 }
 
-func (h *host) has() bool { return h.forth != 0 && h.back == 0 && h.hand == 0 }
+func (h *host) hasChange() bool { return h.changeRev != 0 && h.rollbackRev == 0 && h.manualRev == 0 }
 
-// hiveName pads numbers, so that the names of n hives are in order.
+// hiveName returns the name of hive i of n. Numbers are padded so that the names sort in order.
 func hiveName(i, n int) string { return fmt.Sprintf("h%0*d", len(fmt.Sprint(n)), i+1) }
 
-// newWorld has hives that have long been in sync.
+// newWorld returns a new rollout over n hives that have been in sync for a long time.
 func newWorld(n int, p Plan) *world {
 	w := &world{now: 1_000_000 * second}
 	p.Agents = map[string]*wire.Agent{"web": {State: wire.Up}}
@@ -52,9 +55,9 @@ func newWorld(n int, p Plan) *world {
 	return w
 }
 
-// inherit makes a hive one that an earlier rollout left unhealthy.
+// inherit marks hive i as left unhealthy by an earlier rollout.
 func (w *world) inherit(i int) {
-	w.set(i, Off)
+	w.setCondition(i, Off)
 	w.hosts[i].inherited = true
 	Inherit(w.hives, []string{w.hives[i].Name})
 }
@@ -65,121 +68,123 @@ func (w *world) clone() *world {
 	return &c
 }
 
-func (w *world) set(i int, c Condition) {
+func (w *world) setCondition(i int, c Condition) {
 	if h := &w.hosts[i]; h.condition != c {
-		// Without since, nobody can tell whether its agents restarted while it was silent.
-		h.healthy = c == InSync && w.untold && h.wasHealthy && h.condition == Silent
+		// If reports omit the time, a restart of the agents during the silence is undetectable.
+		h.healthy = c == InSync && w.noSince && h.wasHealthy && h.condition == Silent
 		h.condition, h.since, h.wasHealthy = c, w.now, h.wasHealthy && c != Off
-		if c == InSync && w.untold && w.Ended() { // nobody has seen that it was off, and no report will tell
+		if c == InSync && w.noSince && w.Ended() { // no pass observed the hive out of sync, and no report will show it
 			h.healthy = !w.hives[i].Unwell
 		}
 	}
 }
 
-func (w *world) pass(d Millis) {
+func (w *world) advanceTime(d Millis) {
 	w.now += d
 	for i := range w.hosts {
-		if h := &w.hosts[i]; h.condition == InSync && cmp.Or(h.died, w.now)-h.since >= w.Plan.HealthyFor {
+		if h := &w.hosts[i]; h.condition == InSync && cmp.Or(h.diedAt, w.now)-h.since >= w.Plan.HealthyFor {
 			h.healthy, h.wasHealthy, h.inherited = true, true, false
 		}
 	}
 }
 
-// declare makes a revision that the hive has yet to follow.
+// declare writes a new revision of hive i's declaration, which puts the hive out of sync.
 func (w *world) declare(i int) uint64 {
 	h := &w.hosts[i]
 	if h.healthy, h.wasHealthy = false, false; h.condition == InSync {
-		w.set(i, Off)
+		w.setCondition(i, Off)
 	}
 	h.revision++
 	return h.revision
 }
 
-func (w *world) byHand(i int) {
-	if w.hosts[i].hand == 0 {
-		w.hosts[i].hand = w.declare(i)
+func (w *world) changeManually(i int) {
+	if w.hosts[i].manualRev == 0 {
+		w.hosts[i].manualRev = w.declare(i)
 	}
 }
 
-func (w *world) sights() []Sight {
+func (w *world) observations() []Sight {
 	all := make([]Sight, len(w.hosts))
 	for i, h := range w.hosts {
-		all[i] = Sight{Revision: h.revision, Has: h.has(), Condition: h.condition, For: w.now - h.since, Follows: h.revision}
-		if h.died != 0 {
-			all[i].Age = w.now - h.died
+		all[i] = Sight{Revision: h.revision, Has: h.hasChange(), Condition: h.condition, For: w.now - h.since, Follows: h.revision}
+		if h.diedAt != 0 {
+			all[i].Age = w.now - h.diedAt
 		}
 		all[i].WasOff = h.condition == Silent && !h.wasHealthy
-		if w.untold || h.condition == Silent {
+		if w.noSince || h.condition == Silent {
 			all[i].For = Untold
 		}
 	}
 	return all
 }
 
-// fate is what becomes of a look.
-type fate int
+// passFault is a fault that is injected into a reconcile pass.
+type passFault int
 
 const (
-	whole   fate = iota
-	crashed      // its orders are carried out, and nothing is stored
-	unheard      // they are carried out, and no answer comes
-	heldUp       // they are not carried out, but changes may arrive later
+	noFault         passFault = iota
+	crashed                   // the orders are executed, but nothing is saved
+	repliesLost               // the orders are executed, but no reply arrives
+	requestsDelayed           // the orders are not executed now; changes may arrive later
 )
 
-func (w *world) look(f fate) {
+// reconcile runs one pass as the driver would, and checks the invariants.
+func (w *world) reconcile(f passFault) {
 	if w.Ended() {
 		return
 	}
-	l := Look{Record: w.Record, Hives: slices.Clone(w.hives), Sights: w.sights(), Now: w.now}
+	l := Look{Record: w.Record, Hives: slices.Clone(w.hives), Sights: w.observations(), Now: w.now}
 	var answers []Answer
 	for _, o := range l.Orders() {
 		w.checkOrder(o)
-		if f == heldUp {
-			w.hosts[o.Hive].late = w.hosts[o.Hive].late || o.Verb == Forth
-		} else if a := w.carryOut(o); f == whole {
+		if f == requestsDelayed {
+			w.hosts[o.Hive].delayed = w.hosts[o.Hive].delayed || o.Verb == Forth
+		} else if a := w.execute(o); f == noFault {
 			answers = append(answers, a)
 		}
 	}
 	if f == crashed {
 		return
 	}
-	l.Sights = w.sights()
+	l.Sights = w.observations()
 	l.Advance(answers)
-	w.checkLook(&l)
+	w.checkPass(&l)
 	if !slices.Equal(l.Hives, w.hives) || l.Newsworthy(&w.Record) {
 		w.Record, w.hives = l.Record, l.Hives
 	}
 }
 
-func (w *world) carryOut(o Order) Answer {
+// execute simulates the declare function's handling of an order.
+func (w *world) execute(o Order) Answer {
 	h, a := &w.hosts[o.Hive], Answer{Order: o}
 	switch o.Verb {
 	case Check:
 	case Forth:
-		if h.open() {
+		if h.acceptsChange() {
 			w.checkChange(o.Hive)
-			h.counts = (h.healthy || h.inherited) && w.hives[o.Hive].Counts
-			h.forth = w.declare(o.Hive)
+			h.budgeted = (h.healthy || h.inherited) && w.hives[o.Hive].Counts
+			h.changeRev = w.declare(o.Hive)
 		}
 	case CallOff:
-		h.calledOff = true
+		h.cancelled = true
 	case Undo:
-		if h.has() {
+		if h.hasChange() {
 			w.checkChange(o.Hive)
-			h.back = w.declare(o.Hive)
+			h.rollbackRev = w.declare(o.Hive)
 		}
-		if a.Refused = h.back == 0; a.Refused {
+		if a.Refused = h.rollbackRev == 0; a.Refused {
 			a.Left = Touched
 		}
 	}
 	for revision := h.revision; revision > w.hives[o.Hive].At; revision-- {
 		line := wire.HistoryLine{Revision: revision}
 		switch revision {
-		case h.forth:
+		case h.changeRev:
 			line.RequestIDs = []string{w.ForthID()}
-		case h.back:
+		case h.rollbackRev:
 			line.RequestIDs = []string{w.BackID()}
-		case h.hand:
+		case h.manualRev:
 			line.Agents = map[string]wire.AgentChange{"web": {}}
 		}
 		w.Read(&a, line)
@@ -187,38 +192,39 @@ func (w *world) carryOut(o Order) Answer {
 	return a
 }
 
-// open tells whether declare would make the change.
-func (h *host) open() bool { return h.forth == 0 && h.hand == 0 && !h.calledOff }
+// acceptsChange reports whether the declare function would write the rollout's change.
+func (h *host) acceptsChange() bool { return h.changeRev == 0 && h.manualRev == 0 && !h.cancelled }
 
-// arrive delivers what was held up.
-func (w *world) arrive() {
+// deliverDelayed delivers the change requests that were delayed.
+func (w *world) deliverDelayed() {
 	for i := range w.hosts {
 		h := &w.hosts[i]
-		if h.late && h.open() {
-			h.forth = w.declare(i)
+		if h.delayed && h.acceptsChange() {
+			h.changeRev = w.declare(i)
 		}
-		h.late = false
+		h.delayed = false
 	}
 }
 
-// mishap is something that happens only so often.
-type mishap struct {
+// event is a named action on the world.
+type event struct {
 	name string
 	do   func(*world)
 }
 
-func mishaps(hives int) []mishap {
-	all := []mishap{
+// disruptions returns the operator actions and faults that tests may inject.
+func disruptions(hives int) []event {
+	all := []event{
 		{"pause", func(w *world) { w.Pause() }},
 		{"resume", func(w *world) { w.Resume() }},
 		{"return", func(w *world) { w.Return() }},
-		{"crash", func(w *world) { w.look(crashed) }},
-		{"unheard", func(w *world) { w.look(unheard) }},
-		{"held-up", func(w *world) { w.look(heldUp) }},
-		{"arrive", (*world).arrive},
+		{"crash", func(w *world) { w.reconcile(crashed) }},
+		{"replies-lost", func(w *world) { w.reconcile(repliesLost) }},
+		{"delay", func(w *world) { w.reconcile(requestsDelayed) }},
+		{"deliver", (*world).deliverDelayed},
 	}
 	for i := range hives {
-		all = append(all, mishap{fmt.Sprint("hand h", i+1), func(w *world) { w.byHand(i) }})
+		all = append(all, event{fmt.Sprint("edit h", i+1), func(w *world) { w.changeManually(i) }})
 	}
 	return all
 }

@@ -18,29 +18,37 @@ import (
 	"muster/wire"
 )
 
-// Stored is what a key holds. Revision 0 is nothing.
+// This file converts the two stored records of a hive (a managed host) to the compact form in which
+// a replica caches them while it drives rollouts. The declaration is the hive's desired state, and
+// the report is its observed state.
+
+// Stored is the latest value of a key in a key-value bucket, with its metadata.
 type Stored[T any] struct {
 	Value      T
-	Unreadable bool
-	Revision   uint64
-	Time       time.Time // when it arrived
+	Unreadable bool      // the value could not be decoded
+	Revision   uint64    // 0 if the key is absent
+	Time       time.Time // when the NATS server stored the value
 }
 
-// Declared is a hive's declaration with hashes for configs. An agent that cannot be read has no state.
+// Declared is the cached form of a declaration. It holds hashes in place of the agents' configs. An
+// agent that cannot be decoded has an empty state.
 type Declared struct{ agents packed.Declaration }
 
-// DecodeDeclared reads a declaration. One agent that cannot be read does not hide the others.
+// DecodeDeclared decodes a stored declaration. An agent that cannot be decoded does not cause an
+// error, so that it does not hide the other agents.
 func DecodeDeclared(value []byte) (Declared, error) {
 	agents, replaces, err := decodeDeclaration(value)
 	return packDeclared(agents, replaces), err
 }
 
-// DecodeAgents is [DecodeDeclared] with whole configs.
+// DecodeAgents is like [DecodeDeclared], but returns the agents with their full configs.
 func DecodeAgents(value []byte) (map[string]wire.Agent, error) {
 	agents, _, err := decodeDeclaration(value)
 	return agents, err
 }
 
+// decodeDeclaration returns a declaration's agents and their "replaces" fields. That field is set
+// on an agent that was created in place of a destroyed agent of the same name; see [wire.Replaces].
 func decodeDeclaration(value []byte) (agents map[string]wire.Agent, replaces map[string]uint64, err error) {
 	var record *struct {
 		Agents map[string]jsontext.Value `json:"agents"`
@@ -67,6 +75,8 @@ func decodeDeclaration(value []byte) (agents map[string]wire.Agent, replaces map
 	return agents, replaces, nil
 }
 
+// packDeclared builds the cached form. It keeps two hashes of a config: that of its exact bytes,
+// which hives report, and that of its canonical form, which ignores the order of keys.
 func packDeclared(agents map[string]wire.Agent, replaces map[string]uint64) Declared {
 	var b []byte
 	for _, name := range slices.Sorted(maps.Keys(agents)) {
@@ -80,25 +90,26 @@ func packDeclared(agents map[string]wire.Agent, replaces map[string]uint64) Decl
 	return Declared{packed.Declaration(b)}
 }
 
-// Reported is what a rollout needs of a hive's report.
+// Reported is the cached form of a report.
 type Reported struct {
-	follows  uint64
-	agents   packed.Report
-	problem  string
-	features string // separated by commas
+	appliedRevision uint64 // revision of the declaration that the hive was applying
+	agents          packed.Report
+	problem         string // hive-wide error; "" for none
+	features        string // features that the hive supports, separated by commas
 }
 
-// DecodeReported reads a report.
+// DecodeReported decodes a stored report.
 func DecodeReported(value []byte) (Reported, error) {
 	var r wire.Report
 	if err := json.Unmarshal(value, &r); err != nil {
-		return Reported{follows: r.WantedRevision}, err
+		return Reported{appliedRevision: r.WantedRevision}, err
 	}
 	var b []byte
 	for _, name := range slices.Sorted(maps.Keys(r.Agents)) {
-		a, entry := r.Agents[name], packed.Reported{Name: truncate(name), StateAge: int64(Untold)}
+		a := r.Agents[name]
+		entry := packed.Reported{Name: truncate(name), StateAge: -1} // -1 is unknown
 		entry.State, entry.ConfigHash, entry.Error = truncate(a.State), truncate(a.ConfigHash), truncate(a.Error)
-		if a.Observed != nil && !r.ReportedAt.IsZero() { // only differences count: the hive's clock may be wrong
+		if a.Observed != nil && !r.ReportedAt.IsZero() { // keep only durations, because the hive's clock may be wrong
 			if a.Since != nil {
 				entry.StateAge = int64(millis(r.ReportedAt.Sub(*a.Since)))
 			}
@@ -108,9 +119,10 @@ func DecodeReported(value []byte) (Reported, error) {
 		}
 		b = entry.Append(b)
 	}
-	features := unique.Make(strings.Join(r.Features, ",")).Value() // nearly all hives share one list
+	features := unique.Make(strings.Join(r.Features, ",")).Value() // interned: nearly all hives have the same list
 	return Reported{r.WantedRevision, packed.Report(b), strings.Clone(truncate(r.Problem)), features}, nil
 }
 
-// truncate cuts s to the length that a status shows. No valid name, state or hash is that long.
-func truncate[S ~string](s S) S { return s[:min(len(s), maxTrouble)] }
+// truncate cuts s to the length that a rollout's status shows, which bounds the cache's memory use.
+// No valid name, state or hash is that long.
+func truncate[S ~string](s S) S { return s[:min(len(s), maxErrorLen)] }

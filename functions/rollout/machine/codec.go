@@ -14,7 +14,7 @@ import (
 	"muster/wire"
 )
 
-// Codec stores records.
+// Codec encodes and decodes rollout records for package store.
 var Codec = store.Codec[*Record]{
 	New:    func() *Record { return &Record{} },
 	Clone:  func(r *Record) *Record { return new(*r) },
@@ -22,23 +22,26 @@ var Codec = store.Codec[*Record]{
 	Encode: encode,
 }
 
-// Encode is a value of this package as it is stored, configs byte for byte.
+// Encode returns the deterministic JSON encoding of v. It preserves agent configs byte for byte,
+// because hives identify a config by the hash of its bytes.
 func Encode(v any) []byte {
 	b, err := json.Marshal(v, json.Deterministic(true), jsontext.PreserveRawStrings(true), jsontext.AllowInvalidUTF8(true))
 	if err != nil {
-		panic(err) // numbers, texts, and configs that were read as JSON
+		panic(err) // unreachable: callers pass only numbers, strings and configs that were parsed as JSON
 	}
 	return b
 }
 
-// storedRecord is a record in a form that older replicas, those of release a13c4cc, accept.
-// They reject unknown states and agents without a state, and drop unknown fields when they rewrite a
+// storedRecord is the stored form of a [Record]. It must remain readable by older replicas (those
+// of the format version 2 release, a13c4cc) that run in the same deployment. Older replicas reject
+// unknown rollout states and agents without a state, and drop unknown fields when they rewrite a
 // record. Therefore:
 //
-//   - A cancelled or superseded rollout is stored as returned, which they never rewrite. Actual holds
-//     the real state.
-//   - A patch is stored as a config, and a missing state as up. A [fence] appended to the digest,
-//     which they preserve, lists the agents concerned.
+//   - A cancelled or superseded rollout is stored as "returned" (rolled back), a state in which
+//     older replicas never rewrite a record. Actual holds the real state.
+//   - A patch is stored as a config, and a missing agent state as "up". The affected agents are
+//     listed in a [fence], which is appended to the Digest field because older replicas preserve
+//     that field.
 type storedRecord struct {
 	Record
 	Actual struct {
@@ -46,15 +49,16 @@ type storedRecord struct {
 	} `json:"actual,omitzero"`
 }
 
-// fence is present in the stored digest of every [Record.Fenced] record.
+// fence is appended, as a space and JSON, to the stored digest of every fenced record. A fenced
+// rollout is one that older replicas must not drive.
 type fence struct {
-	Patch     []string `json:"patch,omitempty"`
-	KeepState []string `json:"keep_state,omitempty"`
+	Patch     []string `json:"patch,omitempty"`      // agents whose stored config is really a patch
+	KeepState []string `json:"keep_state,omitempty"` // agents whose stored state "up" really means no change
 }
 
-// BlockID is the [Block.ID] of the record's blocks. For a fenced rollout it differs from the record's
-// ID. An older replica then takes the blocks for damaged: it changes neither them nor any hive, and
-// hands the rollout back to the work queue.
+// BlockID returns the ID that is stored in the blocks that hold the rollout's per-hive progress.
+// For a fenced rollout it differs from the record's ID. An older replica then treats the blocks as
+// corrupt: it changes neither the blocks nor any hive, and returns the rollout to the work queue.
 func (r *Record) BlockID() string {
 	if r.Fenced {
 		return r.ID + "/3"
@@ -62,7 +66,9 @@ func (r *Record) BlockID() string {
 	return r.ID
 }
 
-// Fence sets [Record.Fenced] if an older replica would drive the rollout wrongly.
+// Fence sets [Record.Fenced] if the rollout depends on behaviour that older replicas lack: patches,
+// agents without a state, hives that an earlier rollout left unhealthy, required hive features, or
+// hives that a later rollout has taken over.
 func (r *Record) Fence(hives []Hive) {
 	for _, a := range r.Plan.Agents {
 		r.Fenced = r.Fenced || a.Patch != "" || a.State == ""
@@ -70,6 +76,7 @@ func (r *Record) Fence(hives []Hive) {
 	r.Fenced = r.Fenced || slices.ContainsFunc(hives, func(h Hive) bool { return h.Inherited || h.Needs != "" || h.IsSuperseded() })
 }
 
+// encode converts a record to its stored form; see storedRecord.
 func encode(r *Record) []byte {
 	s := storedRecord{Record: *r}
 	if r.State == wire.RolloutCancelled || r.State == wire.RolloutSuperseded {
@@ -78,7 +85,7 @@ func encode(r *Record) []byte {
 	if r.Fenced {
 		var f fence
 		s.Plan.Agents = map[string]*wire.Agent{}
-		for _, name := range r.Plan.names() {
+		for _, name := range r.Plan.agentNames() {
 			a := r.Plan.Agents[name]
 			if a.Patch != "" {
 				f.Patch = append(f.Patch, name)
@@ -93,6 +100,7 @@ func encode(r *Record) []byte {
 	return Encode(&s)
 }
 
+// decode is the inverse of encode. It also validates the record.
 func decode(value []byte) (*Record, error) {
 	var s storedRecord
 	if err := json.Unmarshal(value, &s); err != nil {
@@ -110,14 +118,15 @@ func decode(value []byte) (*Record, error) {
 	case r.Hives < 1 || len(r.Blocks) != BlocksOf(r.Hives):
 		return nil, fmt.Errorf("%d blocks do not match %d hives", len(r.Blocks), r.Hives)
 	}
-	_, err := compact(r.Plan.Agents)
-	if err = cmp.Or(err, r.Plan.check()); err != nil {
+	_, err := normalizeAgents(r.Plan.Agents)
+	if err = cmp.Or(err, r.Plan.validate()); err != nil {
+		// Drop the error code: the stored record is invalid, not the request.
 		return nil, errors.New(wire.AsError(err).Message)
 	}
 	return r, r.decodeFence()
 }
 
-// decodeFence splits the fence off the digest and restores the plan's agents.
+// decodeFence splits the fence, if any, off the digest, and restores the agents that it lists.
 func (r *Record) decodeFence() error {
 	var text string
 	if r.Digest, text, r.Fenced = strings.Cut(r.Digest, " "); !r.Fenced {

@@ -48,7 +48,7 @@ func TestLens_FindsItsAgentsAmongOthersOfAnySize(t *testing.T) {
 	d, _ := DecodeDeclared(fmt.Appendf(nil, `{"agents":{"e":%s,"d":%[1]s,"b":%[1]s,"a":%[1]s}}`, up))
 	r, _ := DecodeReported(fmt.Appendf(nil, `{"agents":{"d":{"state":"up","error":%q},%[1]q:{"config_hash":%[1]q},"":{},"b":%s}}`, long, up))
 	s := p.Lens().See(&Stored[Declared]{Value: d, Revision: 1}, &Stored[Reported]{Value: r, Revision: 1, Time: now}, now)
-	if s.Has || s.Barred != "" || s.Condition != Off || s.trouble() != ("d: " + long)[:maxTrouble] {
+	if s.Has || s.Barred != "" || s.Condition != Off || s.problem() != ("d: " + long)[:maxErrorLen] {
 		t.Errorf("%+v", s)
 	}
 }
@@ -79,7 +79,7 @@ func TestHealth_CountsFromTheReportOfTheChange(t *testing.T) {
 
 func TestRecordFromABackup_FindsWhatWasChangedSince(t *testing.T) {
 	p, _ := parse(`"healthy_for":"1s"`)
-	s := stage{newWorld(3, p), make([]string, 3)}
+	s := simulation{newWorld(3, p), make([]string, 3)}
 	backup := s.clone()
 	s.run(3 * second)
 	s.Record, s.hives = backup.Record, backup.hives
@@ -105,7 +105,7 @@ func TestStatus_OmitsAnErrorFromBeforeTheChange(t *testing.T) {
 	p, _ := parse(``)
 	l := Look{Record: Begin("id", p, 1, 0), Hives: []Hive{{Name: "h1", At: 2, Made: 2, Phase: Changed, Counts: true}}}
 	l.Sights = []Sight{{Revision: 2, Follows: 1, Has: true, Condition: Off, Agent: "web", Error: "of the last version"}}
-	if l.Advance(nil); l.Status("").Worst[0].Error != "it has not taken up its declaration" {
+	if l.Advance(nil); l.Status("").Worst[0].Error != "the hive has not applied its latest declaration" {
 		t.Errorf("%+v", l.Status("").Worst)
 	}
 }
@@ -136,12 +136,12 @@ func TestLens_SeesWhatStatusSees(t *testing.T) {
 	now := time.Now()
 	for _, c := range []struct{ declared, report, want string }{
 		{`{"state":"up"}`, `"wanted_revision":5,"problem":"disk full"`, "web: disk full"},
-		{`{"state":"up","replaces":4}`, `"wanted_revision":3`, "it has not taken up its declaration"},
+		{`{"state":"up","replaces":4}`, `"wanted_revision":3`, "the hive has not applied its latest declaration"},
 	} {
 		d, _ := DecodeDeclared([]byte(`{"agents":{"web":` + c.declared + `}}`))
 		r, _ := DecodeReported([]byte(`{` + c.report + `,"agents":{"web":{"state":"up"}}}`))
 		s := p.Lens().See(&Stored[Declared]{Value: d, Revision: 5, Time: now}, &Stored[Reported]{Value: r, Revision: 1, Time: now}, now)
-		if s.Condition != Off || s.trouble() != c.want {
+		if s.Condition != Off || s.problem() != c.want {
 			t.Errorf("%s: %+v", c.report, s)
 		}
 	}

@@ -1,0 +1,218 @@
+package machine
+
+import (
+	"cmp"
+	"hash/fnv"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"muster/internal/agentconfig"
+	"muster/internal/insync"
+	"muster/wire"
+)
+
+// This file compares the declaration (desired state) of a hive (a managed host) with its last
+// report (observed state). Only the agents (workloads) that a rollout's plan changes are
+// considered.
+
+// Condition is the sync status of a hive with respect to the rollout's agents.
+type Condition uint8
+
+// Values of Condition.
+const (
+	Silent Condition = iota + 1 // no recent report
+	Off                         // out of sync
+	InSync
+)
+
+// Sight is the observation of one hive in one reconcile pass.
+type Sight struct {
+	Revision uint64 // revision of the declaration; 0 if the hive is not declared
+	Has      bool   // the declaration already contains the rollout's change
+	Barred   Reason // why the declaration cannot accept the change; "" if it can
+	Idle     bool   // an agent is not up and the plan keeps its state, so health does not test the change
+
+	Condition Condition
+	WasOff    bool   // the hive is silent, and was out of sync in its last report
+	For       Millis // how long the hive has been in this condition; [Untold] if unknown
+	Follows   uint64 // revision of the declaration that the report refers to
+	Age       Millis // age of the report
+	CheckAge  Millis // age of the agents' oldest passed health check when the report was created
+
+	Agent    string     // the first agent that is out of sync; "" for none
+	Reported wire.State // that agent's reported state, if it is not the declared one
+	Error    string     // the error that the hive reports for that agent, or for itself
+
+	featuresKnown bool   // the hive has a readable report
+	features      string // features that the hive supports, separated by commas
+}
+
+// supports reports whether the hive has every feature of a comma-separated list. A hive without a
+// readable report is assumed to have them all.
+func (s *Sight) supports(needs string) bool {
+	if needs == "" || !s.featuresKnown {
+		return true
+	}
+	for feature := range strings.SplitSeq(needs, ",") {
+		if !slices.Contains(strings.Split(s.features, ","), feature) {
+			return false
+		}
+	}
+	return true
+}
+
+// Untold is the value of [Sight.For] when the duration is unknown, as when the report does not
+// include the time of the agent's last state change.
+const Untold Millis = -1
+
+// forever is the value of [Sight.For] for a hive that declares none of the rollout's agents yet.
+const forever Millis = math.MaxInt64
+
+// Lens is a plan's agents, sorted by name, in the form needed to observe hives. Build it once per
+// pass with [Plan.Lens], and call [Lens.Observe] for each hive.
+type Lens []desiredAgent
+
+// desiredAgent is the value that the plan gives one agent.
+type desiredAgent struct {
+	name       string
+	configHash string     // hash of the canonical config, which ignores the order of keys
+	state      wire.State // "" keeps the declared state
+	keepConfig bool       // the plan gives no whole config, so configHash is not compared
+	patch      bool       // the plan patches the config
+}
+
+// Lens returns the Lens for the plan's agents.
+func (p *Plan) Lens() (l Lens) {
+	for _, name := range p.agentNames() {
+		a := p.Agents[name]
+		l = append(l, desiredAgent{name, agentconfig.Canonical(a.Config).Hash(), a.State, a.Config == "", a.Patch != ""})
+	}
+	return l
+}
+
+func (l Lens) hasPatch() bool {
+	return slices.ContainsFunc(l, func(w desiredAgent) bool { return w.patch })
+}
+
+// fingerprint hashes the configs that the patched agents have in a declaration. The result of a
+// patch differs from hive to hive, so each hive's expected fingerprint is stored in [Hive.Want].
+func (l Lens) fingerprint(d Declared) uint64 {
+	h := fnv.New64a()
+	for _, want := range l {
+		if current, _ := d.agents.Seek(want.name); want.patch {
+			h.Write([]byte(cmp.Or(current.CanonicalHash, current.ConfigHash) + ","))
+		}
+	}
+	return h.Sum64()
+}
+
+// Observe is like [Lens.See], but sets [Sight.Has] only if the patched agents also have the configs
+// that are expected for hive h.
+func (l Lens) Observe(h *Hive, d *Stored[Declared], r *Stored[Reported], now time.Time) Sight {
+	s := l.See(d, r, now)
+	s.Has = s.Has && (!l.hasPatch() || l.fingerprint(d.Value) == h.Want)
+	return s
+}
+
+// See compares a hive's declaration d with its report r, as of now.
+func (l Lens) See(d *Stored[Declared], r *Stored[Reported], now time.Time) Sight {
+	age := now.Sub(r.Time)
+	s := Sight{Revision: d.Revision, Has: true, For: Untold, Follows: r.Value.appliedRevision, Age: millis(age)}
+	s.featuresKnown, s.features = r.Revision != 0 && !r.Unreadable, r.Value.features
+	declaredAgents := d.Value.agents
+	for _, want := range l {
+		current, declared := declaredAgents.Seek(want.name)
+		hasConfig := want.keepConfig || cmp.Or(current.CanonicalHash, current.ConfigHash) == want.configHash
+		s.Has = s.Has && declared && current.State == cmp.Or(want.state, current.State) && hasConfig
+		s.Idle = s.Idle || want.state == "" && current.State != wire.Up
+		switch {
+		case d.Unreadable, declared && current.State == "": // an empty state means that the agent cannot be decoded
+			s.Barred = Unreadable
+		case current.State == wire.Destroyed && want.state != current.State:
+			s.Barred = cmp.Or(s.Barred, Destroyed)
+		case !declared && want.state == "":
+			s.Barred = cmp.Or(s.Barred, Undeclared)
+		}
+	}
+	if r.Unreadable {
+		s.Condition, s.Error = Off, "the hive's report cannot be read"
+	} else {
+		l.compare(&s, d, &r.Value, now)
+	}
+	if (insync.Hive{HasReport: r.Revision != 0, Age: age}).Check() == insync.Silent {
+		s.Condition, s.For, s.WasOff = Silent, Untold, r.Revision != 0 && s.Condition == Off
+	}
+	return s
+}
+
+// compare sets the condition in s and its duration. A hive has been in sync since the last of its
+// agents came into sync, and out of sync since the first of them left it. An agent that is not
+// declared yet is ignored.
+func (l Lens) compare(s *Sight, d *Stored[Declared], r *Reported, now time.Time) {
+	inSyncFor, outOfSyncFor := forever, Untold
+	// The report's age is left out here. The caller applies it, because it also needs the condition
+	// that a stale report showed.
+	hive := insync.Hive{Revision: d.Revision, HasReport: true, Follows: r.appliedRevision, Problem: r.problem}
+	declaredAgents, reportedAgents := d.Value.agents, r.agents
+	for _, want := range l {
+		current, declared := declaredAgents.Seek(want.name)
+		if !declared {
+			continue
+		}
+		got, listed := reportedAgents.Seek(want.name)
+		stateAge := Untold
+		if listed && Millis(got.StateAge) != Untold {
+			stateAge = Millis(got.StateAge) + s.Age
+		}
+		cause := hive.Agent(current.Declared, got.Reported)
+		if cause == insync.OK {
+			inSyncFor, s.CheckAge = min(inSyncFor, stateAge), max(s.CheckAge, Millis(got.CheckAge))
+			continue
+		}
+		if outOfSyncFor = max(outOfSyncFor, stateAge); s.Agent != "" {
+			continue
+		}
+		s.Agent, s.Error = want.name, got.Error
+		if state := hive.State(current.Declared, got.Reported); state != current.State {
+			s.Reported = state
+		}
+		if cause == insync.HiveProblem {
+			s.Error = r.problem
+		}
+	}
+	switch {
+	case s.Agent == "":
+		s.Condition, s.For = InSync, inSyncFor
+	case r.appliedRevision < d.Revision: // the agent's state may have been correct until the declaration changed
+		s.Condition, s.For = Off, min(outOfSyncFor, millis(now.Sub(d.Time)))
+	default:
+		s.Condition, s.For = Off, outOfSyncFor
+	}
+}
+
+// millis converts d to Millis. A negative duration becomes 0.
+func millis(d time.Duration) Millis { return Millis(max(d.Milliseconds(), 0)) }
+
+// maxErrorLen is the maximum length in bytes of a hive's error text in a rollout's status.
+const maxErrorLen = 200
+
+// problem describes for operators why the hive is not in sync. It returns "" if the hive is in
+// sync.
+func (s Sight) problem() string {
+	text := s.Error
+	switch {
+	case s.Condition == Silent:
+		return "the hive is not reporting"
+	case s.Agent != "" && s.Error != "":
+		text = s.Agent + ": " + s.Error
+	case s.Condition == Off && s.Error == "" && s.Follows < s.Revision:
+		return "the hive has not applied its latest declaration"
+	case s.Reported != "":
+		text = s.Agent + " is reported as " + string(s.Reported)
+	case s.Agent != "":
+		text = s.Agent + " does not have the declared config"
+	}
+	return strings.ToValidUTF8(wire.OneLine(truncate(text)), "")
+}

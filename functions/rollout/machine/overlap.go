@@ -1,0 +1,162 @@
+package machine
+
+import (
+	"slices"
+	"strings"
+
+	"muster/wire"
+)
+
+// This file handles successive rollouts that change the same agents on the same hives (managed
+// hosts). A rollout inherits the hives that earlier rollouts left unhealthy: it changes them first,
+// and they use its failure budget, the limit on unhealthy hives. A later rollout also supersedes an
+// earlier one on the hives that it has reached, so that resuming or rolling back the earlier one
+// does not overwrite the later change.
+//
+// In a [Hive], Made is the revision of the hive's declaration (desired state) that the rollout
+// wrote, and At is the revision up to which it has read the history. Unwell means unhealthy, and
+// Counts means subject to the failure budget. Left is the reason why the hive is skipped, where
+// Touched means that another writer changed its agents. See [Phase] for the phases. The states
+// "returning" and "returned" mean rolling back and rolled back.
+
+// findHive returns the named hive from a list that is sorted by name, or nil if it is absent.
+func findHive(hives []Hive, name string) *Hive {
+	if i, ok := slices.BinarySearchFunc(hives, name, func(h Hive, name string) int { return strings.Compare(h.Name, name) }); ok {
+		return &hives[i]
+	}
+	return nil
+}
+
+// Inherit marks the hives that earlier rollouts left unhealthy, unless this rollout has already
+// selected or changed them. The next reconcile pass clears the mark on hives that have recovered.
+func Inherit(hives []Hive, unhealthy []string) {
+	for _, name := range unhealthy {
+		if h := findHive(hives, name); h != nil && (h.Left != "" || h.Phase == Waiting || h.Phase == Already) {
+			h.Inherited = true
+		}
+	}
+}
+
+// maxListedUnhealthy limits a stored list of unhealthy hives, so that it fits into one NATS message
+// even with the longest names.
+const maxListedUnhealthy = 10_000
+
+// LeftUnhealthy returns listed, an agent's stored list of unhealthy hives, updated with the outcome
+// of a rollout that has stopped. It drops hives that are healthy or removed, and adds hives that
+// use the failure budget because of this rollout. If the list grows beyond maxListedUnhealthy, the
+// oldest entries are dropped.
+func (r *Record) LeftUnhealthy(listed []string, hives []Hive) []string {
+	isListed := map[string]bool{}
+	next := slices.DeleteFunc(slices.Clone(listed), func(name string) bool {
+		h := findHive(hives, name)
+		isListed[name] = true
+		return h != nil && r.Tally.Seen && (h.Left == Removed || h.Left == "" && !h.Unwell && !h.Inherited && !h.writePending())
+	})
+	for i := range hives {
+		if h := &hives[i]; h.Counts && h.Left == "" && (h.Unwell || h.writePending()) && !isListed[h.Name] {
+			next = append(next, h.Name)
+		}
+	}
+	return next[max(len(next)-maxListedUnhealthy, 0):]
+}
+
+// MarkSuperseded adds to [Hive.Superseded], for each of r's hives, the agents that the rollout
+// other has taken over since. theirs holds the hives of other. The result reports whether any agent
+// was marked. Declaration revisions determine which rollout came later on a hive. A rollout that
+// was rolled back supersedes nothing.
+func (r *Record) MarkSuperseded(hives []Hive, other *Record, theirs []Hive) (marked bool) {
+	if other.State == wire.RolloutReturned {
+		return false
+	}
+	names := r.Plan.agentNames()
+	for i := range theirs {
+		h := findHive(hives, theirs[i].Name)
+		if h == nil || !theirs[i].supersedes(h) {
+			continue
+		}
+		for n, name := range names {
+			if other.Plan.Agents[name] != nil {
+				h.Superseded.add(n)
+				marked = true
+			}
+		}
+	}
+	return marked
+}
+
+// supersedes reports whether h's rollout reached the hive after the rollout of earlier did. Both
+// arguments describe the same hive.
+func (h *Hive) supersedes(earlier *Hive) bool {
+	switch {
+	case h.Phase == Already: // h's rollout wrote nothing, but found its agents healthy as of revision At
+		return h.Left == "" && !h.Unwell && earlier.Made != 0 && h.At >= earlier.Made
+	case h.Phase != Changed && h.Phase != Recalled: // h's change is not in the declaration
+		return false
+	case earlier.Made != 0:
+		return h.Made > earlier.Made
+	}
+	// The earlier rollout never wrote to the hive. It may already have read h's revision in the
+	// history, and skipped the hive because of it.
+	return h.Made > earlier.At || h.Made == earlier.At && earlier.Left == Touched
+}
+
+// Supersede ends a halted rollout if later rollouts have taken over every hive that still has its
+// change. A hive on which they took over only some of the agents must also be in sync.
+//
+// marked holds the hives that [Record.MarkSuperseded] has marked, keyed by index into l.Hives. by
+// holds the names of the later rollouts.
+func (l *Look) Supersede(marked map[int]Hive, by []string) {
+	if l.State != wire.RolloutHalted || len(by) == 0 {
+		return
+	}
+	for i, h := range l.Hives {
+		m, takenOver := marked[i]
+		s := l.Sights[i]
+		// For is Untold if the duration is unknown
+		recovered := s.Condition == InSync && (s.For == Untold || s.For >= l.Plan.HealthyFor)
+		if h.Phase == Changed && (!takenOver && h.Left == "" || takenOver && !recovered && len(l.Plan.Revertible(&m)) > 0) {
+			return
+		}
+	}
+	l.end(wire.RolloutSuperseded, "superseded by "+strings.Join(by, ", "))
+}
+
+// IsSuperseded reports whether a later rollout has taken over some of the hive's agents.
+func (h *Hive) IsSuperseded() bool { return h.Superseded != agentSet{} }
+
+// Reopen restarts the rollback of a rollout that is already rolled back, for the hives that the
+// previous rollback skipped (phase Stuck) because they were superseded. It returns false if there
+// are none.
+func (r *Record) Reopen(hives []Hive) (reopened bool) {
+	for i := range hives {
+		if h := &hives[i]; h.Phase == Stuck && h.IsSuperseded() {
+			h.Phase, reopened = Changed, true
+		}
+	}
+	if reopened {
+		r.State, r.Renew, r.Message, r.Tally.WaitingFor = wire.RolloutReturning, true, "", awaitingFirstPass
+	}
+	return reopened
+}
+
+// Yield makes a rollout that is being resumed or rolled back skip its superseded hives. It returns
+// false if later rollouts have taken over everything that this rollout would change.
+func (r *Record) Yield(hives []Hive) (workLeft bool) {
+	yielded := false
+	for i := range hives {
+		h := &hives[i]
+		switch superseded := h.IsSuperseded(); {
+		case r.State != wire.RolloutReturning:
+			workLeft = workLeft || !superseded
+			if superseded && h.Left == "" {
+				h.Left = Touched
+			}
+		case h.Phase == Waiting || h.Phase == Already || h.Phase == Back || h.Phase == Stuck: // nothing to roll back
+		case superseded && h.Phase != Placed && len(r.Plan.Revertible(h)) == 0:
+			h.Phase, h.Left, yielded = Stuck, Touched, true
+		default:
+			workLeft = true
+		}
+	}
+	return workLeft || r.State == wire.RolloutReturning && !yielded
+}

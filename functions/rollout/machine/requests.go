@@ -1,0 +1,133 @@
+package machine
+
+import (
+	"cmp"
+	"slices"
+
+	"muster/wire"
+)
+
+// This file defines the requests (orders) that a reconcile pass of a rollout (a [Look]) sends to
+// the declare function, and applies their results (answers). The declare function owns each hive's
+// declaration (the desired state of a managed host) and its revision history.
+//
+// A hive's phase is Placed while its change is pending and Changed afterwards. In a rollback (state
+// "returning") it is Recalled and then Back, or Stuck if the rollback is impossible. [Hive.At] is
+// the revision up to which the hive's history has been read, and [Hive.Left] is the reason why the
+// hive is skipped.
+
+// Verb is the kind of an [Order].
+type Verb uint8
+
+// Values of Verb. Each request is safe to repeat, to deliver late, and to execute without the reply
+// being received.
+const (
+	Check   Verb = iota + 1 // read the hive's history after revision [Hive.At]
+	Forth                   // write the change, unless another writer changed these agents after [Hive.At]
+	CallOff                 // ensure that a change that has not been written never will be, then Check
+	Undo                    // roll back the change, except for agents that another writer has changed since
+)
+
+// Order is a request that the driver must execute for one hive.
+type Order struct {
+	Verb Verb
+	Hive int // index into [Look.Hives]
+}
+
+// Answer is the result of an Order. An order that fails with a transient error has no Answer, and a
+// later pass repeats it.
+type Answer struct {
+	Order
+	At      uint64 // revision up to which the hive's history has been read
+	Forth   uint64 // revision of the change, if it was written or found in the history
+	Back    uint64 // revision of the rollback, if it was written or found in the history
+	Left    Reason // why the hive must be skipped; "" if it need not be
+	Refused bool   // the request was rejected permanently; after Undo, the change stays
+	Partial bool   // the rollback skipped some agents
+}
+
+// Orders returns the requests that the driver must execute in this pass, writes first. It works on
+// a copy and modifies nothing.
+//
+// An earlier pass selected the hives to write and saved that decision. Other hives may have become
+// unhealthy since then, so Orders recomputes the free part of the failure budget (MaxOff, the limit
+// on unhealthy hives), and postpones writes to healthy hives that would exceed it.
+func (l Look) Orders() []Order {
+	l.Hives = slices.Clone(l.Hives)
+	l.refresh(nil)
+	free := l.Plan.MaxOff
+	for i := range l.Hives {
+		if h := &l.Hives[i]; h.budgeted() && !h.queued() && (h.Unwell || l.writeUnconfirmed(i)) {
+			free--
+		}
+	}
+	var changes, checks []Order
+	for i := range l.Hives {
+		h := &l.Hives[i]
+		needsBudget := h.budgeted() && !h.Unwell && !l.writeUnconfirmed(i)
+		switch {
+		case h.Phase == Placed && l.State == wire.RolloutReturning:
+			changes = append(changes, Order{CallOff, i})
+		case h.writePending() && l.Moving() && (!needsBudget || free > 0):
+			if needsBudget {
+				free--
+			}
+			verb := Forth
+			if h.Phase == Recalled {
+				verb = Undo
+			}
+			changes = append(changes, Order{verb, i})
+		case h.Left == "" && l.Sights[i].Revision != h.At:
+			checks = append(checks, Order{Check, i})
+		}
+	}
+	return append(changes, checks...)
+}
+
+// applyAnswer updates a hive's progress with the result of an order.
+func (l *Look) applyAnswer(a Answer) {
+	h := &l.Hives[a.Hive]
+	if h.Left == Unsupported && a.Left != "" { // upgrading the hive clears Unsupported, but must not clear this reason
+		h.Left = a.Left
+	}
+	h.At, h.Left = max(h.At, a.At), cmp.Or(h.Left, a.Left)
+	switch {
+	case h.Phase == Placed && a.Forth != 0:
+		h.markWritten(Changed, a.Forth, l.Driven)
+	case a.Forth != 0 && (h.Phase == Waiting || h.Phase == Already): // the rollout's record was restored from a backup
+		h.Counts = true
+		h.markWritten(Changed, a.Forth, l.Driven)
+	case h.Phase == Placed && (a.Left != "" || a.Verb == CallOff):
+		h.Phase, h.Counts = Waiting, false
+	case h.Phase == Recalled && a.Refused:
+		h.Phase, h.Left = Stuck, a.Left
+	case h.Phase == Recalled && (a.Back != 0 || a.Verb == Undo):
+		if h.Partial = a.Partial; h.Left == Touched { // another writer's change preceded the rollback, which has handled it
+			h.Left = ""
+		}
+		h.markWritten(Back, a.Back, l.Driven)
+	}
+}
+
+// Read adds one entry of a hive's history to a. It recognizes the rollout's own writes by their
+// request IDs. Any other write to one of the plan's agents makes the rollout skip the hive as
+// Touched.
+func (r *Record) Read(a *Answer, line wire.HistoryLine) {
+	a.At = max(a.At, line.Revision)
+	switch {
+	case slices.Contains(line.RequestIDs, r.ForthID()):
+		a.Forth = line.Revision
+	case slices.Contains(line.RequestIDs, r.BackID()):
+		a.Back = line.Revision
+	case line.Removed:
+		a.Left = Removed
+	case line.Error != "":
+		a.Left = Unreadable
+	default:
+		for name := range line.Agents {
+			if r.Plan.Agents[name] != nil {
+				a.Left = cmp.Or(a.Left, Touched)
+			}
+		}
+	}
+}
