@@ -14,17 +14,24 @@ import (
 	"muster/wire"
 )
 
-// block is one as it was read. It is shared, and not changed.
+// A rollout is stored under several keys of one bucket: a record, and blocks that each hold the
+// progress of up to [machine.BlockSize] hives (managed hosts). The record lists the current version
+// of every block, and changed blocks are written in one atomic batch with the record.
+
+// block is a decoded block with the position at which it was read. Blocks are cached and shared,
+// and must not be modified.
 type block struct {
 	machine.Block
-	revision, epoch uint64
+	revision uint64 // revision of the block's key
+	epoch    uint64 // the bucket's [store.Log] epoch at the time; a change invalidates the cached block
 }
 
-// is tells whether it is the one that a record has as its nth.
-func (b *block) is(r *machine.Record, n int) bool {
+// matches reports whether b is the current block number n of record r.
+func (b *block) matches(r *machine.Record, n int) bool {
 	return b.ID == r.BlockID() && b.Version == r.Blocks[n]
 }
 
+// hivesOf returns a copy of the hives of all blocks, in order.
 func hivesOf(blocks []block) []machine.Hive {
 	hives := make([]machine.Hive, 0, len(blocks)*machine.BlockSize)
 	for _, b := range blocks {
@@ -33,7 +40,8 @@ func hivesOf(blocks []block) []machine.Hive {
 	return hives
 }
 
-// indexOf finds a hive in a sorted list, and returns -1 if it is not there.
+// indexOf returns the index of the named hive in a list that is sorted by name, or -1 if it is
+// absent.
 func indexOf(hives []machine.Hive, name string) int {
 	if i, ok := slices.BinarySearchFunc(hives, name, func(h machine.Hive, name string) int { return strings.Compare(h.Name, name) }); ok {
 		return i
@@ -41,25 +49,28 @@ func indexOf(hives []machine.Hive, name string) int {
 	return -1
 }
 
-// readers is how many keys are read at once.
-const readers = 32
+// maxConcurrentReads limits how many keys are read concurrently.
+const maxConcurrentReads = 32
 
-// each calls f for 0 to n-1, so many at once, and returns the first error.
-func each(n, atOnce int, f func(i int) error) error {
+// forEach calls f for every i from 0 to n-1, with at most limit calls running concurrently. It
+// waits for all calls and returns the first error.
+func forEach(n, limit int, f func(i int) error) error {
 	var g errgroup.Group
-	g.SetLimit(atOnce)
+	g.SetLimit(limit)
 	for i := range n {
 		g.Go(func() error { return f(i) })
 	}
 	return g.Wait()
 }
 
-// readBlocks reads the blocks of a record, but for those that are known. Some may be newer than the record by then.
-func (f *function) readBlocks(ctx context.Context, name string, r *machine.Record, known []block) ([]block, error) {
+// readBlocks returns the blocks of record r. It reuses the blocks in cached that are still current
+// and reads the others. If the rollout was saved again after r was read, some blocks may be newer
+// than r; use verifyBlocks to detect that.
+func (f *function) readBlocks(ctx context.Context, name string, r *machine.Record, cached []block) ([]block, error) {
 	blocks, epoch := make([]block, len(r.Blocks)), f.Rollouts.Epoch()
-	copy(blocks, known)
-	return blocks, each(len(blocks), readers, func(n int) error {
-		if blocks[n].is(r, n) && blocks[n].epoch == epoch {
+	copy(blocks, cached)
+	return blocks, forEach(len(blocks), maxConcurrentReads, func(n int) error {
+		if blocks[n].matches(r, n) && blocks[n].epoch == epoch {
 			return nil
 		}
 		key := wire.RolloutBlockKey(name, n)
@@ -69,7 +80,7 @@ func (f *function) readBlocks(ctx context.Context, name string, r *machine.Recor
 		}
 		b, err := machine.DecodeBlock(stored.Value)
 		if err == nil && b.ID == r.BlockID() && len(b.Hives) != min(r.Hives-n*machine.BlockSize, machine.BlockSize) {
-			err = errors.New("it has another number of hives than the rollout's record says")
+			err = errors.New("the number of hives in the block does not match the rollout's record")
 		}
 		if stored.Key = key; err != nil {
 			return store.Corrupt(wire.BucketRollouts, stored, err)
@@ -79,21 +90,23 @@ func (f *function) readBlocks(ctx context.Context, name string, r *machine.Recor
 	})
 }
 
-// belong fails if some block is not the one of a record.
-func belong(name string, r *machine.Record, blocks []block) error {
+// verifyBlocks returns a CorruptRecord error unless every block has the ID and the version that r
+// lists.
+func verifyBlocks(name string, r *machine.Record, blocks []block) error {
 	for n, b := range blocks {
-		if !b.is(r, n) {
+		if !b.matches(r, n) {
 			return store.Corrupt(wire.BucketRollouts, store.Revision{Key: wire.RolloutBlockKey(name, n), Revision: b.revision},
-				errors.New("it was not written with the rollout's record"))
+				errors.New("the block's ID or version does not match the rollout's record"))
 		}
 	}
 	return nil
 }
 
-// firstBlocks are the writes of a new rollout's hives, over those of an earlier one of that name.
-func (f *function) firstBlocks(ctx context.Context, name string, r *machine.Record, hives []machine.Hive) ([]store.Entry, error) {
+// initialBlockWrites returns the writes that store the hives of a new rollout. They overwrite the
+// blocks of any earlier rollout of the same name, and delete its surplus blocks.
+func (f *function) initialBlockWrites(ctx context.Context, name string, r *machine.Record, hives []machine.Hive) ([]store.Entry, error) {
 	earlier := make([]block, len(r.Blocks))
-	err := each(len(earlier), readers, func(n int) error {
+	err := forEach(len(earlier), maxConcurrentReads, func(n int) error {
 		stored, err := store.Read(ctx, f.Rollouts, wire.RolloutBlockKey(name, n))
 		earlier[n].revision = stored.Revision
 		return err
@@ -102,44 +115,49 @@ func (f *function) firstBlocks(ctx context.Context, name string, r *machine.Reco
 		return nil, err
 	}
 	surplus, err := f.deleteBlocks(ctx, name, len(earlier))
-	return append(rewrite(name, r, earlier, hives), surplus...), err
+	return append(changedBlockWrites(name, r, earlier, hives), surplus...), err
 }
 
-// rewrite lists the writes of the blocks whose hives have changed, and notes their versions in the record.
-func rewrite(name string, r *machine.Record, stored []block, hives []machine.Hive) (writes []store.Entry) {
+// changedBlockWrites returns the writes for the blocks in which hives differs from stored, and
+// increments the versions of those blocks in r.
+func changedBlockWrites(name string, r *machine.Record, stored []block, hives []machine.Hive) (writes []store.Entry) {
 	r.Blocks = slices.Clone(r.Blocks)
-	for n, now := range slices.Collect(slices.Chunk(hives, machine.BlockSize)) {
-		if stored[n].is(r, n) && slices.Equal(now, stored[n].Hives) {
+	for n, chunk := range slices.Collect(slices.Chunk(hives, machine.BlockSize)) {
+		if stored[n].matches(r, n) && slices.Equal(chunk, stored[n].Hives) {
 			continue
 		}
 		r.Blocks[n]++
-		value := machine.Encode(machine.Block{ID: r.BlockID(), Version: r.Blocks[n], Hives: now})
+		value := machine.Encode(machine.Block{ID: r.BlockID(), Version: r.Blocks[n], Hives: chunk})
 		writes = append(writes, replacement(wire.RolloutBlockKey(name, n), stored[n].revision, value))
 	}
 	return writes
 }
 
-// replacement is a write that drops the key's earlier revisions, of which the bucket would keep 256.
-func replacement(key string, follows uint64, value []byte) store.Entry {
-	e := store.Entry{Key: key, Follows: follows, Value: value, Header: map[string][]string{}}
-	if follows != 0 {
+// replacement returns a compare-and-set write of key, which must be at expectedRevision (0 for a
+// new key). Its rollup header purges the key's earlier revisions, of which the bucket would
+// otherwise retain 256.
+func replacement(key string, expectedRevision uint64, value []byte) store.Entry {
+	e := store.Entry{Key: key, Follows: expectedRevision, Value: value, Header: map[string][]string{}}
+	if expectedRevision != 0 {
 		e.Header[wire.HeaderRollup] = []string{wire.RollupSubject}
 	}
 	return e
 }
 
-// tombstoneTTL is how long the marker of a deleted key stays.
+// tombstoneTTL is how long the delete marker of a key is retained.
 const tombstoneTTL = 10 * time.Minute
 
-// deletion is a write that deletes a key and, after tombstoneTTL, leaves nothing behind.
-func deletion(key string, follows uint64) store.Entry {
-	e := replacement(key, follows, nil)
+// deletion returns a compare-and-set write that deletes key. After tombstoneTTL nothing of the key
+// remains.
+func deletion(key string, expectedRevision uint64) store.Entry {
+	e := replacement(key, expectedRevision, nil)
 	e.Header[wire.HeaderKVOperation], e.TTL = []string{wire.KVDelete}, tombstoneTTL
 	return e
 }
 
-// deleteBlocks returns the writes that delete a rollout's blocks from number first on. It probes for
-// them, since the record may be unreadable.
+// deleteBlocks returns the writes that delete a rollout's blocks, starting at block number first.
+// It reads keys until one is absent instead of taking the count from the record, which may be
+// corrupt.
 func (f *function) deleteBlocks(ctx context.Context, name string, first int) (writes []store.Entry, err error) {
 	for n := first; n < machine.BlocksOf(machine.MaxHives); n++ {
 		key := wire.RolloutBlockKey(name, n)
@@ -152,7 +170,7 @@ func (f *function) deleteBlocks(ctx context.Context, name string, first int) (wr
 	return writes, nil
 }
 
-// readHives reads the hives of a record. If the rollout is being driven, some may be newer than the record.
+// readHives reads the hives of record r. If the rollout is in progress, some may be newer than r.
 func (f *function) readHives(ctx context.Context, name string, r *machine.Record) ([]machine.Hive, error) {
 	blocks, err := f.readBlocks(ctx, name, r, nil)
 	return hivesOf(blocks), err

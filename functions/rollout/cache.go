@@ -14,82 +14,97 @@ import (
 	"muster/wire"
 )
 
-// view is what a replica has in memory while it drives. Any changed hive may go off at any time, and asking declare for the status of
-// each would take seconds. Nothing is read before the first look.
-type view struct {
-	declared *shelf[machine.Declared]
-	reported *shelf[machine.Reported]
-	now      func() time.Time
-	blocks   sync.Map // rollout to the []block that were read last
-	troubles sync.Map // rollout to the time.Time when it was last said to be held up
-	compared sync.Map // halted rollout to its last comparison
-	used     atomic.Bool
+// driverCache is the data that a replica keeps in memory while it drives rollouts. Most of it is a
+// compact copy of the declaration (desired state) and the last report (observed state) of every
+// hive (managed host). Each reconcile pass must observe all hives of its rollout, because any of
+// them may go out of sync at any time, and a status request for each would take seconds. The
+// buckets are not read until the cache is first used.
+type driverCache struct {
+	declared      *bucketCache[machine.Declared]
+	reported      *bucketCache[machine.Reported]
+	now           func() time.Time
+	blocks        sync.Map    // by rollout name: the []block of per-hive progress that was last read
+	errorLoggedAt sync.Map    // by rollout name: the time.Time when an error was last logged
+	superseded    sync.Map    // by name of a halted rollout: its last supersededResult
+	used          atomic.Bool // set on use; cleared once a minute by evictIdleCache
 }
 
-func newView(deps Deps) *view {
-	return &view{declared: newShelf(deps.Wanted, machine.DecodeDeclared), reported: newShelf(deps.Reported, machine.DecodeReported), now: deps.Now}
+func newDriverCache(deps Deps) *driverCache {
+	return &driverCache{
+		declared: newBucketCache(deps.Wanted, machine.DecodeDeclared),
+		reported: newBucketCache(deps.Reported, machine.DecodeReported), now: deps.Now,
+	}
 }
 
-// forget gives the memory of a view back once no rollout was looked at for a minute.
-func (f *function) forget(ctx context.Context) {
+// evictIdleCache frees the cache's memory when it has not been used for a minute. It runs until ctx
+// ends.
+func (f *function) evictIdleCache(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(time.Minute):
 		}
-		f.view.Load().blocks.Clear() // else those of ended rollouts stay for as long as any other is looked at
-		f.view.Load().compared.Clear()
-		if !f.view.Load().used.Swap(false) {
-			f.view.Store(newView(f.Deps))
+		// Clear the per-rollout entries even if the cache is in use. Otherwise those of ended rollouts
+		// would stay for as long as any other rollout is driven.
+		f.cache.Load().blocks.Clear()
+		f.cache.Load().superseded.Clear()
+		if !f.cache.Load().used.Swap(false) {
+			f.cache.Store(newDriverCache(f.Deps))
 		}
 	}
 }
 
-// seeWithin is how long a look waits for the buckets. Reading goes on meanwhile.
-const seeWithin = 2 * time.Second
+// syncTimeout is how long a pass waits for the cache to catch up with the buckets. After a timeout
+// the cache keeps loading in the background.
+const syncTimeout = 2 * time.Second
 
-// see fills a look with all that was stored of its hives before the call. Reports come first, so none is of a revision that is not known.
-func (v *view) see(ctx context.Context, l *machine.Look) error {
-	v.used.Store(true)
-	ctx, cancel := context.WithTimeout(ctx, seeWithin)
+// observe sets the time of pass l, and its observation (Sight) of each hive. The observations
+// reflect every write that completed before the call. Reports are synced before declarations, so
+// that no report refers to a declaration revision that is not cached yet.
+func (c *driverCache) observe(ctx context.Context, l *machine.Look) error {
+	c.used.Store(true)
+	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
-	now, lens := v.now(), l.Plan.Lens()
-	if err := cmp.Or(v.reported.Sync(ctx), v.declared.Sync(ctx)); err != nil {
+	now, agents := c.now(), l.Plan.Lens()
+	if err := cmp.Or(c.reported.Sync(ctx), c.declared.Sync(ctx)); err != nil {
 		return err
 	}
 	l.Now, l.Sights = machine.Millis(now.UnixMilli()), slices.Grow(l.Sights[:0], len(l.Hives))
 	for i := range l.Hives {
 		name := l.Hives[i].Name
-		l.Sights = append(l.Sights, lens.Observe(&l.Hives[i], v.declared.get(name), v.reported.get(name), now))
+		l.Sights = append(l.Sights, agents.Observe(&l.Hives[i], c.declared.get(name), c.reported.get(name), now))
 	}
 	return nil
 }
 
-// shelf is a bucket with a key for each hive.
-type shelf[T any] struct {
+// bucketCache is an in-memory copy of a bucket that has one key per hive, with the values decoded
+// to T. Call Sync to bring it up to date.
+type bucketCache[T any] struct {
 	*index.Index
-	hives sync.Map // to *machine.Stored[T]
-	none  machine.Stored[T]
+	hives  sync.Map          // hive name to *machine.Stored[T]
+	absent machine.Stored[T] // zero value, returned for a hive without a key
 }
 
-func newShelf[T any](bucket store.Log, decode func([]byte) (T, error)) *shelf[T] {
-	s := &shelf[T]{}
-	s.Index = index.New(bucket, func(r wire.Revision) {
+func newBucketCache[T any](bucket store.Log, decode func([]byte) (T, error)) *bucketCache[T] {
+	b := &bucketCache[T]{}
+	b.Index = index.New(bucket, func(r wire.Revision) {
 		if r.Absent() {
-			s.hives.Delete(r.Key)
+			b.hives.Delete(r.Key)
 			return
 		}
 		stored := &machine.Stored[T]{Revision: r.Revision, Time: r.Time}
+		// Try turns a panic in decode into an error.
 		stored.Unreadable = store.Try(func() (err error) { stored.Value, err = decode(r.Value); return err }) != nil
-		s.hives.Store(r.Key, stored)
+		b.hives.Store(r.Key, stored)
 	})
-	return s
+	return b
 }
 
-func (s *shelf[T]) get(hive string) *machine.Stored[T] {
-	if stored, ok := s.hives.Load(hive); ok {
+// get returns the cached value for a hive. The caller must not modify it.
+func (b *bucketCache[T]) get(hive string) *machine.Stored[T] {
+	if stored, ok := b.hives.Load(hive); ok {
 		return stored.(*machine.Stored[T])
 	}
-	return &s.none
+	return &b.absent
 }

@@ -8,14 +8,14 @@ import (
 
 func TestForget_DropsOldBlocksOfAViewInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, v := &function{}, newView(Deps{})
-		f.view.Store(v)
+		f, v := &function{}, newDriverCache(Deps{})
+		f.cache.Store(v)
 		v.blocks.Store("ended", []block{{}})
 		v.used.Store(true)
-		go f.forget(t.Context())
+		go f.evictIdleCache(t.Context())
 		<-time.After(90 * time.Second)
-		if _, kept := v.blocks.Load("ended"); kept || f.view.Load() != v {
-			t.Errorf("blocks kept: %t, view kept: %t; want only the view", kept, f.view.Load() == v)
+		if _, kept := v.blocks.Load("ended"); kept || f.cache.Load() != v {
+			t.Errorf("blocks kept: %t, view kept: %t; want only the view", kept, f.cache.Load() == v)
 		}
 	})
 }

@@ -10,11 +10,15 @@ import (
 	"muster/wire"
 )
 
-// cancel ends a rollout. A corrupt record is never overwritten, so its cancellation is stored in
-// [wire.RolloutCancelledKey]. That names the record's revision, and lapses if the record is repaired.
+// cancel handles rollout.cancel, which ends a rollout and leaves its hives (managed hosts) as they
+// are.
+//
+// A rollout with a corrupt record can be cancelled too. A corrupt record is never overwritten, so
+// the cancellation is stored under a separate marker key, [wire.RolloutCancelledKey]. The marker
+// holds the revision of the corrupt record, and so stops applying if the record is repaired.
 func (f *function) cancel(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 	name := r.IDs[0]
-	reply, err := f.steer("cancel", (*machine.Record).Cancel)(ctx, r)
+	reply, err := f.transitionHandler("cancel", (*machine.Record).Cancel)(ctx, r)
 	if codeOf(err) != wire.CorruptRecord {
 		return reply, err
 	}
@@ -22,9 +26,9 @@ func (f *function) cancel(ctx context.Context, r *spec.Request[struct{}]) (any, 
 	if err != nil {
 		return nil, err
 	}
-	if !c.holds() {
+	if !c.isCancelled() {
 		value := strconv.AppendUint(nil, c.record.Revision, 10)
-		if err := f.write(ctx, name, replacement(wire.RolloutCancelledKey(name), c.marker.Revision, value)); err != nil {
+		if err := f.writeBatch(ctx, name, replacement(wire.RolloutCancelledKey(name), c.marker.Revision, value)); err != nil {
 			return nil, err
 		}
 		f.Log.Warn("unreadable rollout cancelled", "rollout", name, "revision", c.record.Revision, "by", r.Origin.By)
@@ -32,8 +36,10 @@ func (f *function) cancel(ctx context.Context, r *spec.Request[struct{}]) (any, 
 	return f.status(ctx, r)
 }
 
-// abandon returns the writes that go with a cancellation. Damaged blocks do not prevent it.
-func (f *function) abandon(ctx context.Context, name string, r *machine.Record) ([]store.Entry, error) {
+// cancellationWrites returns the writes to save atomically with a cancelled rollout: the updates to
+// the lists of hives that it leaves unhealthy. If the blocks that store the rollout's hives are
+// corrupt, there are no writes, and the cancellation still succeeds.
+func (f *function) cancellationWrites(ctx context.Context, name string, r *machine.Record) ([]store.Entry, error) {
 	hives, err := f.readHives(ctx, name, r)
 	switch {
 	case codeOf(err) == wire.CorruptRecord:
@@ -41,13 +47,14 @@ func (f *function) abandon(ctx context.Context, name string, r *machine.Record) 
 	case err != nil:
 		return nil, err
 	}
-	return f.recordUnhealthy(ctx, r, hives)
+	return f.unhealthyListWrites(ctx, r, hives)
 }
 
-// cancellation is a corrupt record and its [wire.RolloutCancelledKey].
+// cancellation holds the stored values of a corrupt record and of its marker key.
 type cancellation struct{ record, marker store.Revision }
 
-func (c cancellation) holds() bool {
+// isCancelled reports whether the marker refers to the record's current revision.
+func (c cancellation) isCancelled() bool {
 	return string(c.marker.Value) == strconv.FormatUint(c.record.Revision, 10)
 }
 
@@ -58,19 +65,20 @@ func (f *function) readCancellation(ctx context.Context, name string) (c cancell
 	return c, err
 }
 
-// corruptStatus returns the status of a rollout with a corrupt record if it was cancelled, and
-// otherwise the cause.
+// corruptStatus returns the status of a rollout with a corrupt record if the rollout was cancelled.
+// Otherwise it returns cause, the error from decoding the record.
 func (f *function) corruptStatus(ctx context.Context, name string, cause error) (s wire.RolloutStatus, err error) {
 	switch c, err := f.readCancellation(ctx, name); {
 	case err != nil:
 		return s, err
-	case !c.holds():
+	case !c.isCancelled():
 		return s, withCancelHint(name, cause)
 	}
 	return wire.RolloutStatus{Rollout: name, State: wire.RolloutCancelled, Message: "cancelled with an unreadable record", Worst: []wire.RolloutHive{}}, nil
 }
 
-// withCancelHint adds the rollout's name and the way out to a CorruptRecord error.
+// withCancelHint adds the rollout's name and the command that cancels it to a CorruptRecord error.
+// It returns other errors unchanged.
 func withCancelHint(name string, err error) error {
 	if codeOf(err) != wire.CorruptRecord {
 		return err
@@ -83,45 +91,48 @@ func withCancelHint(name string, err error) error {
 	return e.With("rollout", name)
 }
 
-// remove deletes an ended rollout with its blocks.
+// remove handles rollout.remove, which deletes the record and the blocks of an ended rollout.
+// Removing a rollout that does not exist succeeds.
 func (f *function) remove(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 	name := r.IDs[0]
-	done, err := f.records.UpdateAlone(ctx, name, r.Origin, func(doc *machine.Record, _ store.Position) (v store.Verdict, err error) {
+	result, err := f.records.UpdateAlone(ctx, name, r.Origin, func(doc *machine.Record, _ store.Position) (v store.Verdict, err error) {
 		switch {
 		case !doc.Exists():
 			return v, nil
 		case !doc.Ended():
-			return v, inState(name, doc, "rollout %s is %s; return or cancel it first", name, doc.State)
+			return v, stateError(name, doc, "rollout %s is %s; roll it back or cancel it first", name, doc.State)
 		}
 		blocks, err := f.deleteBlocks(ctx, name, 0)
 		return store.Verdict{Removed: true, MarkerTTL: tombstoneTTL, Header: saveWith(doc, nil).Header, With: blocks}, err
 	})
 	if codeOf(err) == wire.CorruptRecord {
-		done.Changed, err = true, f.removeCorrupt(ctx, name, err)
+		result.Changed, err = true, f.removeCorrupt(ctx, name, err)
 	}
-	return wire.RolloutRemoved{Rollout: name, Changed: done.Changed}, err
+	return wire.RolloutRemoved{Rollout: name, Changed: result.Changed}, err
 }
 
-// removeCorrupt deletes a rollout with a corrupt record, provided that it was cancelled.
+// removeCorrupt deletes a rollout with a corrupt record if the rollout was cancelled. Otherwise it
+// returns cause.
 func (f *function) removeCorrupt(ctx context.Context, name string, cause error) error {
 	c, err := f.readCancellation(ctx, name)
 	if err != nil {
 		return err
 	}
-	if !c.holds() {
+	if !c.isCancelled() {
 		return withCancelHint(name, cause)
 	}
 	blocks, err := f.deleteBlocks(ctx, name, 0)
 	if err != nil {
 		return err
 	}
-	return f.write(ctx, name, append(blocks, deletion(wire.RolloutCancelledKey(name), c.marker.Revision), deletion(name, c.record.Revision))...)
+	return f.writeBatch(ctx, name, append(blocks, deletion(wire.RolloutCancelledKey(name), c.marker.Revision), deletion(name, c.record.Revision))...)
 }
 
-// write stores entries atomically. Its callers are idempotent, so it leaves retries to the client.
-func (f *function) write(ctx context.Context, name string, entries ...store.Entry) error {
+// writeBatch stores entries atomically. It does not retry: its callers are idempotent, so the
+// client can repeat the request.
+func (f *function) writeBatch(ctx context.Context, name string, entries ...store.Entry) error {
 	_, err := f.Rollouts.Write(ctx, entries)
-	if err != nil && codeOf(err) == wire.Internal { // a conflict, or no answer
+	if err != nil && codeOf(err) == wire.Internal { // a compare-and-set conflict, or no reply from JetStream
 		return wire.Errorf(wire.DeadlineExceeded, "JetStream did not confirm the write for rollout %s; try again", name).With("outcome", wire.Unknown).Because(err)
 	}
 	return err

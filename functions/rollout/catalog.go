@@ -13,48 +13,52 @@ import (
 	"muster/wire"
 )
 
-// catalog caches a few facts about every rollout. It reads only the records that have changed, so ended
-// rollouts cost no reads.
+// catalog is an in-memory list of all rollouts, with a few fields of each. Syncing it reads only
+// the records that have changed, so ended rollouts cost no further reads.
 type catalog struct {
-	index    *index.Index
-	listings sync.Map // rollout name to listing
+	index   *index.Index // feeds changed records into entries
+	entries sync.Map     // rollout name to catalogEntry
 }
 
-// listing is a rollout in the catalog.
-type listing struct {
+// catalogEntry describes one rollout.
+type catalogEntry struct {
 	wire.RolloutLine
-	id      string
-	agents  []string
-	looked  machine.Millis
-	stopped bool   // halted or ended
-	version uint64 // increases whenever a block changes
+	id       string         // distinguishes rollouts that reuse a name
+	agents   []string       // agents (workloads) that the rollout changes
+	lastPass machine.Millis // time of the last saved reconcile pass
+	stopped  bool           // halted or ended
+	version  uint64         // increases whenever the stored progress of any of its hives (hosts) changes
 }
 
-// sameHives reports whether two listings stand for the same state of the same hives.
-func (l listing) sameHives(o listing) bool {
+// sameProgress reports whether two entries describe the same rollout, in the same state and with
+// the same per-hive progress.
+func (l catalogEntry) sameProgress(o catalogEntry) bool {
 	return l.id == o.id && l.version == o.version && l.State == o.State
 }
 
 func newCatalog(rollouts store.Log) *catalog {
 	c := &catalog{}
 	c.index = index.New(rollouts, func(stored wire.Revision) {
+		// Keys that are not valid names hold other data, such as per-hive progress.
 		if stored.Absent() || !wire.ValidName(stored.Key) {
-			c.listings.Delete(stored.Key)
+			c.entries.Delete(stored.Key)
 			return
 		}
-		c.listings.Store(stored.Key, listingOf(stored))
+		c.entries.Store(stored.Key, decodeCatalogEntry(stored))
 	})
 	return c
 }
 
-func listingOf(stored wire.Revision) listing {
+// decodeCatalogEntry builds the entry for a stored record. The entry for a corrupt record has only
+// a name and an error code.
+func decodeCatalogEntry(stored wire.Revision) catalogEntry {
 	var r *machine.Record
 	if store.Try(func() (err error) { r, err = machine.Codec.Decode(stored.Value); return err }) != nil {
-		return listing{RolloutLine: wire.RolloutLine{Rollout: stored.Key, Error: wire.CorruptRecord}}
+		return catalogEntry{RolloutLine: wire.RolloutLine{Rollout: stored.Key, Error: wire.CorruptRecord}}
 	}
-	l := listing{
+	l := catalogEntry{
 		RolloutLine: wire.RolloutLine{Rollout: stored.Key, State: r.State, Done: r.Tally.Done, Hives: r.Hives},
-		id:          r.ID, agents: slices.Collect(maps.Keys(r.Plan.Agents)), looked: r.Looked, stopped: !r.Active(),
+		id:          r.ID, agents: slices.Collect(maps.Keys(r.Plan.Agents)), lastPass: r.Looked, stopped: !r.Active(),
 	}
 	for _, version := range r.Blocks {
 		l.version += version
@@ -62,26 +66,27 @@ func listingOf(stored wire.Revision) listing {
 	return l
 }
 
-// find returns the matching rollouts in order of name, as of a moment after the call began.
-func (c *catalog) find(ctx context.Context, match func(listing) bool) ([]listing, error) {
+// find syncs the catalog and returns the matching rollouts in name order. The result reflects every
+// write that completed before the call.
+func (c *catalog) find(ctx context.Context, match func(catalogEntry) bool) ([]catalogEntry, error) {
 	if err := c.index.Sync(ctx); err != nil {
 		return nil, err
 	}
-	var found []listing
-	for _, value := range c.listings.Range {
-		if l := value.(listing); match(l) {
+	var found []catalogEntry
+	for _, value := range c.entries.Range {
+		if l := value.(catalogEntry); match(l) {
 			found = append(found, l)
 		}
 	}
-	slices.SortFunc(found, func(a, b listing) int { return strings.Compare(a.Rollout, b.Rollout) })
+	slices.SortFunc(found, func(a, b catalogEntry) int { return strings.Compare(a.Rollout, b.Rollout) })
 	return found, nil
 }
 
-// related returns the stopped rollouts that may supersede r: they share an agent with it, and had not
-// ended when it started.
-func (c *catalog) related(ctx context.Context, name string, r *machine.Record) ([]listing, error) {
-	return c.find(ctx, func(l listing) bool {
-		return l.Rollout != name && l.stopped && l.looked >= r.Started &&
+// related returns the stopped rollouts that may have overwritten the change of rollout r, which has
+// the given name. They share an agent with r, and had not yet ended when r started.
+func (c *catalog) related(ctx context.Context, name string, r *machine.Record) ([]catalogEntry, error) {
+	return c.find(ctx, func(l catalogEntry) bool {
+		return l.Rollout != name && l.stopped && l.lastPass >= r.Started &&
 			slices.ContainsFunc(l.agents, func(agent string) bool { return r.Plan.Agents[agent] != nil })
 	})
 }

@@ -11,14 +11,21 @@ import (
 	"muster/wire"
 )
 
-// updateClaiming is UpdateAlone for a change that may call claim. All claims write one key, so a
-// replica makes them one at a time instead of racing itself.
+// This file ensures that no two active rollouts (running, paused or rolling back) change the same
+// agent on the same hive (managed host). One key, [wire.KeyRolloutsActive], lists the rollouts that
+// may be active. To become active, a rollout must claim its hives: it checks the listed rollouts
+// for conflicts, and rewrites the list with a compare-and-set in the same atomic batch as its own
+// record.
+
+// updateClaiming updates a rollout's record like [store.Store.UpdateAlone], for a decide function
+// that may call claim. All claims write the same key, so a replica serializes its own claims
+// instead of letting them conflict.
 func (f *function) updateClaiming(
 	ctx context.Context, name string, from store.Origin, decide func(*machine.Record, store.Position) (store.Verdict, error),
 ) (store.Result[*machine.Record], error) {
 	select {
-	case f.claims <- struct{}{}:
-		defer func() { <-f.claims }()
+	case f.claimLock <- struct{}{}:
+		defer func() { <-f.claimLock }()
 		return f.records.UpdateAlone(ctx, name, from, decide)
 	case <-ctx.Done():
 		return store.Result[*machine.Record]{}, wire.Errorf(wire.DeadlineExceeded, "the deadline passed while other rollouts were starting; try again").
@@ -26,36 +33,38 @@ func (f *function) updateClaiming(
 	}
 }
 
-// claim refuses a rollout that shares an agent and a hive with an active one. Otherwise it returns the
-// write that must go with the record, which fails if another rollout has become active meanwhile.
+// claim returns an error if rollout r shares an agent and a hive with another active rollout.
+// Otherwise it returns the write of the updated list, which must be saved with r. That write fails
+// if another rollout has become active in the meantime.
 func (f *function) claim(ctx context.Context, name string, r *machine.Record, hives []machine.Hive) (claim store.Entry, err error) {
-	last, err := store.Read(ctx, f.Rollouts, wire.KeyRolloutsActive)
+	stored, err := store.Read(ctx, f.Rollouts, wire.KeyRolloutsActive)
 	if err != nil {
 		return claim, err
 	}
 	var others []string
-	if last.Absent() { // the first rollout, or the key was deleted by hand
+	if stored.Absent() { // this is the first rollout, or the key was deleted by hand: check every rollout
 		if others, err = f.records.Keys(ctx); err != nil {
 			return claim, err
 		}
-	} else if err := json.Unmarshal(last.Value, &others); err != nil {
-		return claim, store.Corrupt(wire.BucketRollouts, last, err)
+	} else if err := json.Unmarshal(stored.Value, &others); err != nil {
+		return claim, store.Corrupt(wire.BucketRollouts, stored, err)
 	}
 	others = slices.DeleteFunc(others, func(other string) bool { return other == name || !wire.ValidName(other) })
-	err = each(len(others), readers, func(i int) error {
-		active, err := f.checkRival(ctx, others[i], &r.Plan, hives)
+	err = forEach(len(others), maxConcurrentReads, func(i int) error {
+		active, err := f.checkConflict(ctx, others[i], &r.Plan, hives)
 		if !active {
-			others[i] = ""
+			others[i] = "" // drop it from the list
 		}
 		return err
 	})
 	active := append(slices.DeleteFunc(others, func(other string) bool { return other == "" }), name)
-	return replacement(wire.KeyRolloutsActive, last.Revision, machine.Encode(active)), err
+	return replacement(wire.KeyRolloutsActive, stored.Revision, machine.Encode(active)), err
 }
 
-// checkRival reports whether another rollout is active, and fails if it changes an agent of the plan on
-// one of the hives.
-func (f *function) checkRival(ctx context.Context, name string, plan *machine.Plan, hives []machine.Hive) (active bool, err error) {
+// checkConflict reports whether the named rollout is active. It returns an error if that rollout is
+// active and changes one of plan's agents on one of hives. A rollout with a corrupt record also
+// causes an error, unless it has been cancelled.
+func (f *function) checkConflict(ctx context.Context, name string, plan *machine.Plan, hives []machine.Hive) (active bool, err error) {
 	stored, err := f.records.View(ctx, name)
 	if codeOf(err) == wire.CorruptRecord {
 		_, err = f.corruptStatus(ctx, name, err)
@@ -64,18 +73,18 @@ func (f *function) checkRival(ctx context.Context, name string, plan *machine.Pl
 	if err != nil || !stored.Doc.Active() {
 		return false, err
 	}
-	rival := stored.Doc
-	agent := plan.Shared(&rival.Plan)
+	other := stored.Doc
+	agent := plan.Shared(&other.Plan)
 	if agent == "" {
 		return true, nil
 	}
-	theirs, err := f.readHives(ctx, name, rival)
+	theirs, err := f.readHives(ctx, name, other)
 	if err != nil {
 		return true, withCancelHint(name, err)
 	}
 	for _, h := range theirs {
 		if indexOf(hives, h.Name) >= 0 {
-			return true, inState(name, rival, "rollout %s is %s, and changes agent %s on hive %s too; it has to end first", name, rival.State, agent, h.Name)
+			return true, stateError(name, other, "rollout %s is %s and also changes agent %s on hive %s; wait for it to end, or cancel it", name, other.State, agent, h.Name)
 		}
 	}
 	return true, nil

@@ -10,60 +10,69 @@ import (
 	"muster/wire"
 )
 
+// This file defines how rollouts appear in the muster command: the help and examples of the rollout
+// subcommands, and the rollouts section of "muster status".
+
+// namedCommand describes the subcommands whose only argument is a rollout's name.
 var namedCommand = spec.Command{Examples: []string{"web-v2"}}
 
+// startCommand describes "muster rollout start". Help is keyed by the JSON field of the request.
 var startCommand = spec.Command{
 	Examples: []string{
-		`web-v2 --select zone=b --agents '{"web":{"patch":{"env":{"VERSION":"2"}}}}' --steps 1,10%,100% --max-off 2`,
+		`web-v2 --select zone=b --agents '{"web":{"patch":{"env":{"VERSION":"2"}}}}' --steps 1,10%,100% --max-unhealthy 2`,
 		`web-v3 --all --agents '{"web":{"state":"up","config":{"command":["/opt/web/v3"]}}}' --dry-run`,
 	},
 	Help: map[string]string{
 		"select":      "Change the hives that have all of these labels.",
 		"hives":       "Change these hives.",
-		"all":         "Change every hive that is declared.",
+		"all":         "Change every declared hive.",
 		"agents":      "The change: a state, a config or a patch for each agent, as in declare apply.",
 		"exclude":     "Leave these hives out of the selection.",
 		"steps":       "How many hives are changed by the end of each step; the last is 100% (default: one step).",
-		"max_off":     "How many changed hives may be not healthy at once. So many failed ones fail the rollout (default 1).",
-		"healthy_for": "How long a hive must be in sync to be healthy (default 30s).",
-		"deadline":    "How long in all a changed hive may be not healthy before it has failed (default 5m).",
-		"on_failure":  "Whether a rollout that has failed halts, or takes its changes back (default halt).",
+		"max_off":     "The failure budget: how many changed hives may be unhealthy at once. The rollout fails when this many have failed (default 1).",
+		"healthy_for": "How long a hive must stay in sync to count as healthy (default 30s).",
+		"deadline":    "The progress deadline: a changed hive fails after being unhealthy for this long in total (default 5m).",
+		"on_failure":  "What to do when the rollout fails: halt or rollback (default halt).",
 	},
 	Timeout: 30 * time.Second,
 }
 
-var glance = &spec.Glance{Title: "rollouts", More: "muster rollout list", Ops: []string{"list", "status"}, Look: summarize}
+// statusSection describes the rollouts section of "muster status".
+var statusSection = &spec.Glance{Title: "rollouts", More: "muster rollout list", Ops: []string{"list", "status"}, Look: summarize}
 
-func summarize(ctx context.Context, ask spec.AskOp) (all spec.Summary, err error) {
-	summary, err := fetchSummary(ctx, ask)
+// summarize builds that section: the number of rollouts in each state, and the progress of the
+// first few that have not ended. call sends a request to an op of the rollout function.
+func summarize(ctx context.Context, call spec.AskOp) (section spec.Summary, err error) {
+	summary, err := fetchSummary(ctx, call)
 	if err != nil {
-		return all, err
+		return section, err
 	}
 	for _, state := range stateLabels() {
 		if n := summary.Counts[state]; n > 0 {
-			all.Counts = append(all.Counts, spec.Count{State: state, N: n, Grade: gradeOf(wire.RolloutStage(state))})
+			section.Counts = append(section.Counts, spec.Count{State: state, N: n, Grade: gradeOf(wire.RolloutStage(state))})
 		}
 	}
 	for _, line := range summary.Unfinished {
-		found := spec.Finding{Name: line.Rollout, State: stateLabel(line), Grade: gradeOf(line.State), More: "muster rollout status " + line.Rollout}
+		finding := spec.Finding{Name: line.Rollout, State: stateLabel(line), Grade: gradeOf(line.State), More: "muster rollout status " + line.Rollout}
 		if line.Error == "" {
 			var s wire.RolloutStatus
-			if err := ask(ctx, "status", nil, &s, line.Rollout); err != nil {
-				return all, err
+			if err := call(ctx, "status", nil, &s, line.Rollout); err != nil {
+				return section, err
 			}
-			found.Detail = fmt.Sprintf("%d of %d done; %s", s.Done, s.Hives, cmp.Or(s.Message, "waits for "+cmp.Or(s.WaitingFor, "nothing")))
+			finding.Detail = fmt.Sprintf("%d of %d done; %s", s.Done, s.Hives, cmp.Or(s.Message, "waits for "+cmp.Or(s.WaitingFor, "nothing")))
 		}
-		all.Findings = append(all.Findings, found)
+		section.Findings = append(section.Findings, finding)
 	}
-	return all, nil
+	return section, nil
 }
 
-// fetchSummary takes one request, or all pages of the list if an older replica answers.
-func fetchSummary(ctx context.Context, ask spec.AskOp) (*wire.RolloutSummary, error) {
+// fetchSummary returns the summary from the first page of rollout.list. A replica of an older
+// release sends no summary; in that case fetchSummary reads all pages and computes it.
+func fetchSummary(ctx context.Context, call spec.AskOp) (*wire.RolloutSummary, error) {
 	var lines []wire.RolloutLine
 	for page := (wire.Page{Limit: 1}); ; page.Limit = 0 {
 		var list wire.Rollouts
-		if err := ask(ctx, "list", page, &list); err != nil || list.Summary != nil {
+		if err := call(ctx, "list", page, &list); err != nil || list.Summary != nil {
 			return list.Summary, err
 		}
 		if lines, page.After = append(lines, list.Rollouts...), list.Next; page.After == "" {
@@ -72,6 +81,9 @@ func fetchSummary(ctx context.Context, ask spec.AskOp) (*wire.RolloutSummary, er
 	}
 }
 
+// gradeOf returns the severity of a state: Well (ended), UnderWay (in progress) or Wrong (needs an
+// operator). "Returning" and "returned" mean rolling back and rolled back. The state of a corrupt
+// record, like any unknown state, is Wrong.
 func gradeOf(state wire.RolloutStage) spec.Grade {
 	switch state {
 	case wire.RolloutDone, wire.RolloutReturned, wire.RolloutCancelled, wire.RolloutSuperseded:

@@ -11,9 +11,16 @@ import (
 	"muster/wire"
 )
 
-// undriven is how old the last look may be before a status says so.
-const undriven machine.Millis = 15_000
+// This file handles the ops with which operators inspect and control an existing rollout: status,
+// pause, resume, rollback (the op "return", with the states "returning" and "returned") and cancel.
+// Apart from status, they only update the stored rollout. Its hives (managed hosts) are changed by
+// the reconcile passes that follow.
 
+// stalePassAge is the age of the last reconcile pass above which the status warns that no replica
+// is driving the rollout.
+const stalePassAge machine.Millis = 15_000
+
+// status handles rollout.status.
 func (f *function) status(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 	name := r.IDs[0]
 	stored, err := f.records.View(ctx, name)
@@ -27,100 +34,112 @@ func (f *function) status(ctx context.Context, r *spec.Request[struct{}]) (any, 
 		return nil, notFound(name)
 	}
 	s := stored.Doc.Status(name)
-	if age := f.now() - stored.Doc.Looked; age > undriven && !stored.Doc.Ended() {
-		s.WaitingFor += fmt.Sprintf("; no replica has looked at the hives for %s", age-age%1000)
+	if age := f.now() - stored.Doc.Looked; age > stalePassAge && !stored.Doc.Ended() {
+		s.WaitingFor += fmt.Sprintf("; no replica has checked the hives for %s", age-age%1000)
 	}
 	return s, nil
 }
 
-// steer makes the handler of an op that brings a rollout into another state.
-func (f *function) steer(op string, turn func(*machine.Record) bool) func(context.Context, *spec.Request[struct{}]) (any, error) {
+// transitionHandler returns the handler of an op that changes a rollout's state. transition applies
+// the op to a record, and returns false if the record's state does not allow the op.
+func (f *function) transitionHandler(op string, transition func(*machine.Record) bool) func(context.Context, *spec.Request[struct{}]) (any, error) {
 	return func(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 		name := r.IDs[0]
 		update := f.updateClaiming
-		if op == "pause" || op == "cancel" { // these must not queue behind starts
+		// Ops that can make a rollout active take the same lock as rollout.start. Pause and cancel
+		// cannot, and must not wait for that lock.
+		if op == "pause" || op == "cancel" {
 			update = f.records.UpdateAlone
 		}
-		var was machine.Record
-		done, err := update(ctx, name, r.Origin, func(doc *machine.Record, _ store.Position) (v store.Verdict, err error) {
-			was = *doc
-			next := was
-			var with []store.Entry
+		var previous machine.Record
+		result, err := update(ctx, name, r.Origin, func(doc *machine.Record, _ store.Position) (v store.Verdict, err error) {
+			previous = *doc
+			next := previous
+			var extra []store.Entry
 			switch {
-			case !was.Exists():
+			case !previous.Exists():
 				return v, notFound(name)
-			case !turn(&next):
-				return v, inState(name, doc, "rollout %s is %s, so there is nothing to %s", name, was.State, op)
-			case next.Active() && !was.Active(), was.State == wire.RolloutReturned && was.Tally.LeftAlone > 0:
-				with, err = f.reactivate(ctx, name, &was, &next)
-			case next.Ended() && !was.Ended():
-				with, err = f.abandon(ctx, name, &next)
+			case !transition(&next):
+				return v, stateError(name, doc, "rollout %s is %s, so there is nothing to %s", name, previous.State, op)
+			// The second condition is a repeated rollback, which may now reach hives that the first
+			// one skipped.
+			case next.Active() && !previous.Active(), previous.State == wire.RolloutReturned && previous.Tally.LeftAlone > 0:
+				extra, err = f.reactivate(ctx, name, &previous, &next)
+			case next.Ended() && !previous.Ended():
+				extra, err = f.cancellationWrites(ctx, name, &next)
 			}
-			if err != nil || next.State == was.State {
+			if err != nil || next.State == previous.State {
 				return v, err
 			}
 			*doc = next
-			return saveWith(doc, with), nil
+			return saveWith(doc, extra), nil
 		})
 		switch {
 		case err != nil:
 			return nil, err
-		case done.Partial:
+		case result.Partial: // a retried request whose resulting revision is no longer stored
 			return f.status(ctx, r)
-		case done.Changed:
-			f.tell(name, &was, done.Doc)
+		case result.Changed:
+			f.logTransition(name, &previous, result.Doc)
 		}
-		return done.Doc.Status(name), nil
+		return result.Doc.Status(name), nil
 	}
 }
 
-// reactivate returns the writes that go with resuming or rolling back a rollout that had stopped.
-// Other rollouts may have changed its hives meanwhile.
-func (f *function) reactivate(ctx context.Context, name string, was, next *machine.Record) ([]store.Entry, error) {
-	blocks, err := f.readBlocks(ctx, name, was, nil)
+// reactivate prepares a stopped rollout to be resumed or rolled back, and returns the writes to
+// save atomically with next, its new record. Other rollouts may have changed its hives in the
+// meantime. reactivate therefore fails if an active rollout conflicts with it, and makes it skip
+// the hives that later rollouts have taken over (superseded). If a repeated rollback has nothing to
+// do, next ends up equal to previous.
+func (f *function) reactivate(ctx context.Context, name string, previous, next *machine.Record) ([]store.Entry, error) {
+	blocks, err := f.readBlocks(ctx, name, previous, nil)
 	if err != nil {
 		return nil, err
 	}
 	hives := hivesOf(blocks)
-	if was.State == wire.RolloutReturned && !next.Reopen(hives) {
+	if previous.State == wire.RolloutReturned && !next.Reopen(hives) {
 		return nil, nil
 	}
 	claim, err := f.claim(ctx, name, next, hives)
 	if err != nil {
 		return nil, err
 	}
-	if belong(name, was, blocks) != nil { // the record has moved on and this write will lose, or the driver will report the damage
+	if verifyBlocks(name, previous, blocks) != nil {
+		// The blocks that store the hives do not match the record. Either the record is outdated and this
+		// write will fail its compare-and-set, or they are corrupt and the next pass will report that.
 		return []store.Entry{claim}, nil //nolint:nilerr // see above
 	}
 	related, err := f.catalog.related(ctx, name, next)
 	if err != nil {
 		return nil, err
 	}
-	by, err := f.markSuperseded(ctx, next, hives, related)
+	supersededBy, err := f.markSuperseded(ctx, next, hives, related)
 	if err != nil {
 		return nil, err
 	}
 	switch workLeft := next.Yield(hives); {
-	case !workLeft && was.State == wire.RolloutReturned:
-		*next = *was
+	case !workLeft && previous.State == wire.RolloutReturned:
+		*next = *previous
 		return nil, nil
 	case !workLeft:
-		return nil, inState(name, was, "rollout %s is superseded on its hives by %s; it can change them again only after those are rolled back",
-			name, strings.Join(by, ", "))
+		return nil, stateError(name, previous, "rollout %s is superseded on its hives by %s; it can change them again only after those are rolled back",
+			name, strings.Join(supersededBy, ", "))
 	case next.State == wire.RolloutRunning:
+		// Mark the hives that earlier rollouts left unhealthy.
 		if err := f.inherit(ctx, &next.Plan, hives); err != nil {
 			return nil, err
 		}
 	}
-	next.Fence(hives)
-	return append(rewrite(name, next, blocks, hives), claim), nil
+	next.Fence(hives) // keep replicas of older releases from driving a rollout that they would mishandle
+	return append(changedBlockWrites(name, next, blocks, hives), claim), nil
 }
 
 func notFound(name string) error {
-	return wire.Errorf(wire.RolloutNotFound, "there is no rollout %s; rollout.list names all", name)
+	return wire.Errorf(wire.RolloutNotFound, "rollout %s does not exist; rollout.list shows all rollouts", name)
 }
 
-// inState is a refusal because of the state of a rollout, which may be another than the one that was asked about.
-func inState(name string, r *machine.Record, format string, args ...any) error {
+// stateError returns the error for a request that is rejected because of the state of rollout r,
+// which has the given name. r may be a conflicting rollout rather than the subject of the request.
+func stateError(name string, r *machine.Record, format string, args ...any) error {
 	return wire.Errorf(wire.RolloutState, format, args...).With("rollout", name).With("state", r.State)
 }

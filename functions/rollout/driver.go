@@ -11,97 +11,122 @@ import (
 	"muster/wire"
 )
 
+// The driver advances rollouts in reconcile passes. Each revision of a rollout's record is an item
+// in a work queue that all replicas share. A pass observes the rollout's hives (managed hosts),
+// sends the pending changes to the declare function, which owns their desired state, and saves the
+// new state with a compare-and-set. Two replicas may run a pass concurrently; only one of the
+// results is saved.
+
 const (
-	lookEvery   = 100 * time.Millisecond
-	lookPerHive = 8 * time.Microsecond // about ten times what looking at one costs
-	restEvery   = time.Second          // while it is paused, halted or held up: only its status changes
-	behindLimit = 10 * time.Second     // until a record is believed that is older than what was handed out
-	handover    = 2 * time.Second      // a look that takes longer gets a rival, and one of the two is stored
-	tellHeldUp  = 30 * time.Second
+	// A rollout that is running or rolling back gets a pass every minPassInterval, or less often if it
+	// is large. passIntervalPerHive is about ten times the cost of observing one hive.
+	minPassInterval     = 100 * time.Millisecond
+	passIntervalPerHive = 8 * time.Microsecond
+
+	// idlePassInterval applies after an error, and while a rollout is paused or halted, when a pass
+	// only refreshes the status.
+	idlePassInterval = time.Second
+
+	// staleReadLimit is how long to wait for reads of a record to catch up with its work item.
+	staleReadLimit = 10 * time.Second
+
+	// redeliverAfter is how long a pass may take before another replica also gets the work item.
+	redeliverAfter = 2 * time.Second
+
+	// errorLogInterval is the minimum time between two logged errors for the same rollout.
+	errorLogInterval = 30 * time.Second
 )
 
-// later has the next look be any replica's, so that one which dies meanwhile holds nothing up.
-func later(wait time.Duration) spec.Progress { return spec.Progress{Wait: wait, Release: true} }
+// requeueAfter returns the work item to the queue, to be delivered to any replica after wait. The
+// rollout is therefore not delayed if this replica dies in the meantime.
+func requeueAfter(wait time.Duration) spec.Progress { return spec.Progress{Wait: wait, Release: true} }
 
-// step is one look at a rollout, if it is time for that.
+// step handles the work item of the named rollout, and runs a pass if one is due. The zero Progress
+// finishes the item; the next revision of the record creates a new one.
 func (f *function) step(ctx context.Context, name string, a spec.Attempt) spec.Progress {
 	base, err := f.records.View(ctx, name)
 	switch {
-	case codeOf(err) == wire.CorruptRecord: // who mends it makes a revision
-		f.Log.Error("a rollout stands still", "rollout", name, "cause", err)
+	case codeOf(err) == wire.CorruptRecord: // repairing the record will create a new work item
+		f.Log.Error("rollout cannot proceed because its record is corrupt", "rollout", name, "cause", err)
 		return spec.Progress{}
 	case err != nil:
-		return later(restEvery)
-	case base.Revision < a.Revision && a.Age < behindLimit: // what a follower has handed out its leader may not have stored yet
-		return spec.Progress{Wait: lookEvery}
+		return requeueAfter(idlePassInterval)
+	// A JetStream follower can deliver a revision before the leader has stored it.
+	case base.Revision < a.Revision && a.Age < staleReadLimit:
+		return spec.Progress{Wait: minPassInterval}
 	case base.Revision > a.Revision || !base.Doc.Exists() || base.Doc.Ended():
 		return spec.Progress{}
 	}
-	r, pace := base.Doc, restEvery
-	if r.Moving() {
-		pace = max(lookEvery, time.Duration(r.Hives)*lookPerHive)
+	r, interval := base.Doc, idlePassInterval
+	if r.Moving() { // running or rolling back
+		interval = max(minPassInterval, time.Duration(r.Hives)*passIntervalPerHive)
 	}
-	since := time.Duration(f.now()-r.Looked) * time.Millisecond
-	if since.Abs() < pace && r.Tally.Seen && !(r.Tally.Due && r.Moving()) {
-		return later(pace - since)
+	sinceLastPass := time.Duration(f.now()-r.Looked) * time.Millisecond
+	// The interval does not apply to the first pass, or when the last pass selected hives to write.
+	if sinceLastPass.Abs() < interval && r.Tally.Seen && !(r.Tally.Due && r.Moving()) {
+		return requeueAfter(interval - sinceLastPass)
 	}
-	v := f.view.Load()
-	changed, err := f.look(ctx, v, name, base)
+	cache := f.cache.Load()
+	changed, err := f.reconcile(ctx, cache, name, base)
 	if err != nil {
-		v.blocks.Delete(name)
-		f.heldUp(ctx, v, name, err)
-		return later(restEvery)
+		cache.blocks.Delete(name)
+		f.logPassError(ctx, cache, name, err)
+		return requeueAfter(idlePassInterval)
 	}
 	if changed {
 		return spec.Progress{Changed: true}
 	}
-	return later(pace)
+	return requeueAfter(interval)
 }
 
-// look carries out what a record says, and stores what is to be next.
-func (f *function) look(ctx context.Context, v *view, name string, base store.Result[*machine.Record]) (changed bool, err error) {
-	l := machine.Look{Record: *base.Doc}
-	cached, _ := v.blocks.Load(name)
-	known, _ := cached.([]block)
-	blocks, err := f.readBlocks(ctx, name, base.Doc, known)
+// reconcile runs one pass over base, the rollout's current record. changed reports whether it saved
+// a new revision.
+func (f *function) reconcile(ctx context.Context, cache *driverCache, name string, base store.Result[*machine.Record]) (changed bool, err error) {
+	l := machine.Look{Record: *base.Doc} // the working state of this pass
+	// The progress of the hives is stored in blocks, under keys of their own.
+	cached, _ := cache.blocks.Load(name)
+	cachedBlocks, _ := cached.([]block)
+	blocks, err := f.readBlocks(ctx, name, base.Doc, cachedBlocks)
 	if err == nil {
-		err = belong(name, base.Doc, blocks)
+		err = verifyBlocks(name, base.Doc, blocks)
 	}
-	if codeOf(err) == wire.CorruptRecord { // or the record has moved on, and this is not stored
-		l.Ticking, l.Tally.WaitingFor = false, "somebody to mend it: "+wire.AsError(err).Message
-		if l.Newsworthy(base.Doc) {
+	if codeOf(err) == wire.CorruptRecord {
+		// Stop the deadline clock and show the error in the status. If the blocks only mismatch
+		// because another replica has saved a newer record, the save below does nothing.
+		l.Ticking, l.Tally.WaitingFor = false, "an operator to repair the stored rollout: "+wire.AsError(err).Message
+		if l.Newsworthy(base.Doc) { // the record differs enough to be worth saving
 			return f.save(ctx, name, base, &l.Record, nil)
 		}
 	}
 	if err != nil {
 		return false, err
 	}
-	v.blocks.Store(name, blocks)
+	cache.blocks.Store(name, blocks)
 	l.Hives = hivesOf(blocks)
-	if err := v.see(ctx, &l); err != nil {
+	if err := cache.observe(ctx, &l); err != nil {
 		return false, err
 	}
 	var answers []machine.Answer
 	if orders := l.Orders(); len(orders) > 0 {
-		if answers, err = f.carryOut(ctx, name, &l, orders); err != nil {
-			f.heldUp(ctx, v, name, err)
+		if answers, err = f.executeOrders(ctx, name, &l, orders); err != nil {
+			f.logPassError(ctx, cache, name, err)
 		}
-		if err := v.see(ctx, &l); err != nil {
+		if err := cache.observe(ctx, &l); err != nil {
 			return false, err
 		}
 	}
 	l.Advance(answers)
 	if base.Doc.State == wire.RolloutHalted {
-		if err := f.supersede(ctx, v, name, &l); err != nil {
-			f.heldUp(ctx, v, name, err)
+		if err := f.endIfSuperseded(ctx, cache, name, &l); err != nil {
+			f.logPassError(ctx, cache, name, err)
 		}
 	}
-	writes := rewrite(name, &l.Record, blocks, l.Hives)
+	writes := changedBlockWrites(name, &l.Record, blocks, l.Hives)
 	if len(writes) == 0 && !l.Newsworthy(base.Doc) {
 		return false, nil
 	}
 	if !l.Active() {
-		lists, err := f.recordUnhealthy(ctx, &l.Record, l.Hives)
+		lists, err := f.unhealthyListWrites(ctx, &l.Record, l.Hives)
 		if err != nil {
 			return false, err
 		}
@@ -110,47 +135,52 @@ func (f *function) look(ctx context.Context, v *view, name string, base store.Re
 	return f.save(ctx, name, base, &l.Record, writes)
 }
 
-// save stores a look, unless the record is no longer the one that was looked at: then the next look finds what this one has done.
-func (f *function) save(ctx context.Context, name string, base store.Result[*machine.Record], next *machine.Record, with []store.Entry) (bool, error) {
+// save writes next, together with the other keys in extra, provided that the stored record is still
+// base. It reports whether it wrote. If it did not, no work is lost: the next pass finds this
+// pass's changes in the hives' histories.
+func (f *function) save(ctx context.Context, name string, base store.Result[*machine.Record], next *machine.Record, extra []store.Entry) (bool, error) {
 	attempted := false
-	done, err := f.records.UpdateAlone(ctx, name, store.Origin{}, func(doc *machine.Record, at store.Position) (store.Verdict, error) {
-		if at.Revision != base.Revision || attempted { // a second call means that a key in with has changed
+	result, err := f.records.UpdateAlone(ctx, name, store.Origin{}, func(doc *machine.Record, at store.Position) (store.Verdict, error) {
+		if at.Revision != base.Revision || attempted { // a second call means that a key in extra had a conflict
 			return store.Verdict{}, nil
 		}
 		*doc, attempted = *next, true
-		return saveWith(next, with), nil
+		return saveWith(next, extra), nil
 	})
-	if done.Changed {
-		f.tell(name, base.Doc, next)
+	if result.Changed {
+		f.logTransition(name, base.Doc, next)
 	}
-	return done.Changed, err
+	return result.Changed, err
 }
 
-// saveWith writes a record with other keys. An ended rollout keeps only its last revision.
-func saveWith(r *machine.Record, with []store.Entry) store.Verdict {
-	v := store.Verdict{Changed: true, With: with}
+// saveWith returns the store's instruction to write record r atomically with the entries in extra.
+// For an ended rollout, the write also purges the record's earlier revisions.
+func saveWith(r *machine.Record, extra []store.Entry) store.Verdict {
+	v := store.Verdict{Changed: true, With: extra}
 	if r.Ended() {
 		v.Header = map[string]string{wire.HeaderRollup: wire.RollupSubject}
 	}
 	return v
 }
 
-// tell logs a new state or step.
-func (f *function) tell(name string, was, is *machine.Record) {
-	if was.State == is.State && was.Step == is.Step {
+// logTransition logs a change of a rollout's state or step. A change with a new message, such as a
+// failure, is a warning.
+func (f *function) logTransition(name string, before, after *machine.Record) {
+	if before.State == after.State && before.Step == after.Step {
 		return
 	}
 	level := slog.LevelInfo
-	if is.Message != "" && is.Message != was.Message {
+	if after.Message != "" && after.Message != before.Message {
 		level = slog.LevelWarn
 	}
-	f.Log.Log(context.Background(), level, "rollout changed", "rollout", name, "old", was.State, "new", is.State, "step", is.Step+1,
-		"done", is.Tally.Done, "hives", is.Hives, "why", is.Message)
+	f.Log.Log(context.Background(), level, "rollout changed", "rollout", name, "old", before.State, "new", after.State, "step", after.Step+1,
+		"done", after.Tally.Done, "hives", after.Hives, "why", after.Message)
 }
 
-func (f *function) heldUp(ctx context.Context, v *view, name string, cause error) {
-	if told, ok := v.troubles.Load(name); ctx.Err() == nil && (!ok || time.Since(told.(time.Time)) > tellHeldUp) {
-		v.troubles.Store(name, time.Now())
-		f.Log.Warn("a rollout is held up here, it will be tried again", "rollout", name, "cause", cause)
+// logPassError logs an error of a pass, at most once per errorLogInterval for each rollout.
+func (f *function) logPassError(ctx context.Context, cache *driverCache, name string, cause error) {
+	if loggedAt, ok := cache.errorLoggedAt.Load(name); ctx.Err() == nil && (!ok || time.Since(loggedAt.(time.Time)) > errorLogInterval) {
+		cache.errorLoggedAt.Store(name, time.Now())
+		f.Log.Warn("rollout pass failed on this replica; will retry", "rollout", name, "cause", cause)
 	}
 }

@@ -12,23 +12,26 @@ import (
 	"muster/wire"
 )
 
-// forecast applies a plan to the declaration of each selected hive, without writing. It fills in what
-// the driver needs to know about each hive, and refuses a plan that is probably a mistake.
+// forecast predicts, before a rollout starts, the effect of its plan on the declaration (desired
+// state) of each selected hive (managed host). It writes nothing. It fills in the fields of hives
+// that the rollout needs later (see [machine.Plan.Forecast]), and rejects a plan that is probably a
+// mistake. The preview is nil unless dryRun is set.
 func (f *function) forecast(ctx context.Context, plan *machine.Plan, hives []machine.Hive, dryRun bool) (*wire.RolloutPreview, error) {
-	v := f.view.Load()
-	v.used.Store(true)
-	if err := v.reported.Sync(ctx); err != nil {
+	cache := f.cache.Load()
+	cache.used.Store(true)
+	if err := cache.reported.Sync(ctx); err != nil {
 		return nil, err
 	}
-	now, checks, preview := f.Now(), newPlanChecks(plan), newPreview(f.Rollouts.MaxValue()/2)
+	now, checks := f.Now(), planChecks{plan: plan, first: map[string]replacedAddress{}}
+	preview := newPreview(f.Rollouts.MaxValue() / 2)
 	declarations, err := f.readDeclarations(ctx, plan, hives)
 	if err != nil {
 		return nil, err
 	}
 	for i, stored := range declarations {
 		h := &hives[i]
-		h.At = max(h.At, stored.Revision)
-		forecast := plan.Forecast(h, stored.Value, v.reported.get(h.Name), now)
+		h.At = max(h.At, stored.Revision) // the rollout looks for other writers' changes after this revision
+		forecast := plan.Forecast(h, stored.Value, cache.reported.get(h.Name), now)
 		if checks.add(h.Name, forecast); dryRun {
 			preview.add(h.Name, forecast)
 		}
@@ -39,10 +42,12 @@ func (f *function) forecast(ctx context.Context, plan *machine.Plan, hives []mac
 	return &preview.RolloutPreview, nil
 }
 
-// scanFrom is the number of hives from which scanning the bucket is faster than a read for each.
-const scanFrom = 2000
+// scanThreshold is the number of hives from which one scan of the bucket is faster than one read
+// per hive.
+const scanThreshold = 2000
 
-// readDeclarations returns the declaration of each hive, reduced to the plan's agents.
+// readDeclarations returns the stored declaration of each hive, reduced to the plan's agents to
+// save memory. The value is empty if the declaration is absent or cannot be decoded.
 func (f *function) readDeclarations(ctx context.Context, plan *machine.Plan, hives []machine.Hive) ([]store.Revision, error) {
 	all := make([]store.Revision, len(hives))
 	keep := func(i int, stored store.Revision) {
@@ -52,14 +57,14 @@ func (f *function) readDeclarations(ctx context.Context, plan *machine.Plan, hiv
 			all[i].Value = machine.Encode(wire.Declaration{Agents: agents})
 		}
 	}
-	if len(hives) < scanFrom {
-		return all, each(len(hives), readers, func(i int) error {
+	if len(hives) < scanThreshold {
+		return all, forEach(len(hives), maxConcurrentReads, func(i int) error {
 			stored, err := store.Read(ctx, f.Wanted, hives[i].Name)
 			keep(i, stored)
 			return err
 		})
 	}
-	hives = slices.Clone(hives) // the scan goes on if ctx ends
+	hives = slices.Clone(hives) // the scan keeps running in the background if ctx ends
 	return all, index.New(f.Wanted, func(stored wire.Revision) {
 		if i := indexOf(hives, stored.Key); i >= 0 {
 			keep(i, stored)
@@ -67,20 +72,18 @@ func (f *function) readDeclarations(ctx context.Context, plan *machine.Plan, hiv
 	}).Sync(ctx)
 }
 
-// planChecks finds mistakes in a plan that show only across its hives.
+// planChecks detects mistakes in a plan that are visible only across all of its hives.
 type planChecks struct {
 	plan       *machine.Plan
-	undeclared int
-	first      map[string]replacedAddress // by agent
-	collision  error
+	undeclared int                        // number of hives that lack an agent for which the plan gives no state
+	first      map[string]replacedAddress // by agent: the first hive on which the plan replaces its address
+	collision  error                      // set if the plan would give different hives the same address
 }
 
+// replacedAddress is the current service.address of an agent on a hive.
 type replacedAddress struct{ hive, address string }
 
-func newPlanChecks(plan *machine.Plan) *planChecks {
-	return &planChecks{plan: plan, first: map[string]replacedAddress{}}
-}
-
+// add checks the forecast for one hive.
 func (c *planChecks) add(hive string, f machine.Forecast) {
 	if f.Skip == machine.Undeclared {
 		c.undeclared++
@@ -92,7 +95,7 @@ func (c *planChecks) add(hive string, f machine.Forecast) {
 		case !ok || c.collision != nil:
 		case !seen:
 			c.first[agent] = replacedAddress{hive, address}
-		case address != first.address || address[0] == ':': // ":8080" differs from hive to hive
+		case address != first.address || address[0] == ':': // ":8080" stands for each hive's own address, so it differs too
 			c.collision = wire.Invalid("agents."+agent,
 				`agent %s has different addresses on hives %s and %s, and this would give both the same service.address; `+
 					`use "address":":PORT" for each hive's own address, or a patch that leaves it out`, agent, first.hive, hive)
@@ -100,14 +103,11 @@ func (c *planChecks) add(hive string, f machine.Forecast) {
 	}
 }
 
-// stateless returns the agents that the plan can change only where they are declared.
-func (c *planChecks) stateless() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(c.plan.Agents)), func(name string) bool { return c.plan.Agents[name].State != "" })
-}
-
+// err returns the mistake that was found, if any. hives is the number of hives that were added.
 func (c *planChecks) err(hives int) error {
 	if c.undeclared == hives {
-		return wire.Invalid("agents", "no selected hive declares %s; check the spelling, or give a state to add an agent", strings.Join(c.stateless(), " and "))
+		stateless := slices.DeleteFunc(slices.Sorted(maps.Keys(c.plan.Agents)), func(name string) bool { return c.plan.Agents[name].State != "" })
+		return wire.Invalid("agents", "no selected hive declares %s; check the spelling, or give a state to add an agent", strings.Join(stateless, " and "))
 	}
 	return c.collision
 }

@@ -9,15 +9,17 @@ import (
 	"muster/wire"
 )
 
-// lineSize is the most that a line of a list takes in a reply, in bytes.
-const lineSize = 160
+// maxLineSize is the maximum size in bytes of one rollout's entry in a reply to rollout.list.
+const maxLineSize = 160
 
+// list handles rollout.list, which returns one page of all rollouts in name order. The first page
+// also has a summary of all of them.
 func (f *function) list(ctx context.Context, r *spec.Request[wire.Page]) (any, error) {
 	limit, err := spec.CheckPage(r.Body, 1)
 	if err != nil {
 		return nil, err
 	}
-	lines, err := f.lines(ctx)
+	lines, err := f.listAll(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -25,16 +27,18 @@ func (f *function) list(ctx context.Context, r *spec.Request[wire.Page]) (any, e
 	if r.Body.After == "" {
 		page.Summary = summaryOf(lines)
 	}
-	limit = max(min(limit, f.Rollouts.MaxValue()/lineSize-spec.FindingsMax), 1)
+	// Leave space in the NATS message for the up to FindingsMax entries of the summary.
+	limit = max(min(limit, f.Rollouts.MaxValue()/maxLineSize-spec.FindingsMax), 1)
 	if page.Rollouts = slices.DeleteFunc(lines, func(l wire.RolloutLine) bool { return l.Rollout <= r.Body.After }); len(page.Rollouts) > limit {
 		page.Rollouts, page.Next = page.Rollouts[:limit], page.Rollouts[limit-1].Rollout
 	}
 	return page, nil
 }
 
-// lines lists all rollouts in order of name. A corrupt record does not hide the others.
-func (f *function) lines(ctx context.Context) ([]wire.RolloutLine, error) {
-	all, err := f.catalog.find(ctx, func(listing) bool { return true })
+// listAll returns an entry for every rollout, in name order. A rollout with a corrupt record is
+// listed with an error and without a state, unless it has been cancelled.
+func (f *function) listAll(ctx context.Context) ([]wire.RolloutLine, error) {
+	all, err := f.catalog.find(ctx, func(catalogEntry) bool { return true })
 	if err != nil {
 		return nil, err
 	}
@@ -46,13 +50,15 @@ func (f *function) lines(ctx context.Context) ([]wire.RolloutLine, error) {
 		switch c, err := f.readCancellation(ctx, l.Rollout); {
 		case err != nil:
 			return nil, err
-		case c.holds():
+		case c.isCancelled():
 			lines[i].State = wire.RolloutCancelled
 		}
 	}
 	return lines, nil
 }
 
+// summaryOf counts rollouts by state, and lists the first few that have not ended. Those that need
+// an operator (halted or corrupt) come before those in progress.
 func summaryOf(lines []wire.RolloutLine) *wire.RolloutSummary {
 	s := &wire.RolloutSummary{Counts: map[string]int{}}
 	byGrade := map[spec.Grade][]wire.RolloutLine{}
@@ -67,9 +73,10 @@ func summaryOf(lines []wire.RolloutLine) *wire.RolloutSummary {
 	return s
 }
 
-// stateCorrupt is listed for a rollout whose record cannot be decoded.
+// stateCorrupt is the state label of a rollout whose record cannot be decoded.
 const stateCorrupt = "unreadable"
 
+// stateLabel returns the label under which a rollout is counted in the summary and in metrics.
 func stateLabel(line wire.RolloutLine) string { return cmp.Or(string(line.State), stateCorrupt) }
 
 func stateLabels() []string {
@@ -80,11 +87,12 @@ func stateLabels() []string {
 	return labels
 }
 
-func (f *function) byState() spec.Gauge {
+// stateGauge returns the metric that counts rollouts by state.
+func (f *function) stateGauge() spec.Gauge {
 	return spec.Gauge{
-		Name: "muster_rollouts", Help: "Rollouts, by state.", Label: "state", Values: stateLabels(),
+		Name: "muster_rollouts", Help: "Number of rollouts, by state.", Label: "state", Values: stateLabels(),
 		Count: func(ctx context.Context) (map[string]int, error) {
-			lines, err := f.lines(ctx)
+			lines, err := f.listAll(ctx)
 			return summaryOf(lines).Counts, err
 		},
 	}

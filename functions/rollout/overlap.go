@@ -12,8 +12,16 @@ import (
 	"muster/wire"
 )
 
-// readUnhealthy reads the hives on which rollouts left an agent unhealthy. The list is separate from
-// the rollouts, so it outlives their removal.
+// This file does the I/O for successive rollouts that change the same agent (workload) on the same
+// hives (managed hosts). Two rules connect such rollouts:
+//
+//   - A rollout inherits the hives that earlier rollouts left unhealthy. They count against its
+//     limit on unhealthy hives, so a series of bad rollouts cannot break more and more hives.
+//   - A later rollout supersedes an earlier one on the hives that it has reached. The earlier
+//     rollout no longer changes or rolls back those agents there.
+
+// readUnhealthy returns the stored list of hives on which rollouts left an agent unhealthy, and the
+// list's revision. The list has its own key, so it survives the removal of those rollouts.
 func (f *function) readUnhealthy(ctx context.Context, agent string) (hives []string, revision uint64, err error) {
 	stored, err := store.Read(ctx, f.Rollouts, wire.RolloutUnhealthyKey(agent))
 	if err != nil || stored.Absent() {
@@ -21,14 +29,15 @@ func (f *function) readUnhealthy(ctx context.Context, agent string) (hives []str
 	}
 	if err := json.Unmarshal(stored.Value, &hives); err != nil {
 		e := wire.AsError(store.Corrupt(wire.BucketRollouts, stored, err))
-		e.Message += "; to forget which hives are unhealthy, run: nats kv del " + wire.BucketRollouts + " " + wire.RolloutUnhealthyKey(agent)
+		e.Message += "; to reset the list of unhealthy hives, run: nats kv del " + wire.BucketRollouts + " " + wire.RolloutUnhealthyKey(agent)
 		return nil, 0, e
 	}
 	return hives, stored.Revision, nil
 }
 
-// inherit marks the hives on which earlier rollouts left one of the plan's agents unhealthy. It must
-// run after claim, which ensures that those rollouts have stopped.
+// inherit marks the hives on which earlier rollouts left one of the plan's agents unhealthy. It
+// must run after [function.claim], which ensures that those rollouts have stopped and their lists
+// are complete.
 func (f *function) inherit(ctx context.Context, plan *machine.Plan, hives []machine.Hive) error {
 	for agent := range plan.Agents {
 		unhealthy, _, err := f.readUnhealthy(ctx, agent)
@@ -40,12 +49,13 @@ func (f *function) inherit(ctx context.Context, plan *machine.Plan, hives []mach
 	return nil
 }
 
-// recordUnhealthy returns the writes that bring the lists of unhealthy hives up to date. They go with
-// every write of a rollout that is not active.
-func (f *function) recordUnhealthy(ctx context.Context, r *machine.Record, hives []machine.Hive) (writes []store.Entry, err error) {
+// unhealthyListWrites returns the writes that update the lists of unhealthy hives with the outcome
+// of rollout r. They are saved atomically with every write of a rollout that has halted or ended.
+func (f *function) unhealthyListWrites(ctx context.Context, r *machine.Record, hives []machine.Hive) (writes []store.Entry, err error) {
 	for _, agent := range slices.Sorted(maps.Keys(r.Plan.Agents)) {
 		listed, revision, err := f.readUnhealthy(ctx, agent)
-		if codeOf(err) == wire.CorruptRecord { // the rollout must still stop; the next start reports the key
+		// A corrupt list must not keep the rollout from stopping. The next start reports it.
+		if codeOf(err) == wire.CorruptRecord {
 			continue
 		}
 		if err != nil {
@@ -62,10 +72,11 @@ func (f *function) recordUnhealthy(ctx context.Context, r *machine.Record, hives
 	return writes, nil
 }
 
-// markSuperseded sets [machine.Hive.Superseded] from the related rollouts, and returns the names of the
-// first few that supersede r on some hive. Unreadable rollouts supersede nothing.
-func (f *function) markSuperseded(ctx context.Context, r *machine.Record, hives []machine.Hive, related []listing) (by []string, err error) {
-	const named = 3
+// markSuperseded recomputes [machine.Hive.Superseded] for the hives of r from related, the stopped
+// rollouts that share an agent with r. It returns the names of the first few that supersede r on
+// some hive. Corrupt rollouts are ignored.
+func (f *function) markSuperseded(ctx context.Context, r *machine.Record, hives []machine.Hive, related []catalogEntry) (supersededBy []string, err error) {
+	const maxNames = 3
 	for i := range hives {
 		clear(hives[i].Superseded[:])
 	}
@@ -79,34 +90,37 @@ func (f *function) markSuperseded(ctx context.Context, r *machine.Record, hives 
 		case codeOf(err) == wire.CorruptRecord:
 		case err != nil:
 			return nil, err
-		case r.MarkSuperseded(hives, stored.Doc, theirs) && len(by) < named:
-			by = append(by, other.Rollout)
+		case r.MarkSuperseded(hives, stored.Doc, theirs) && len(supersededBy) < maxNames:
+			supersededBy = append(supersededBy, other.Rollout)
 		}
 	}
-	return by, nil
+	return supersededBy, nil
 }
 
-// comparison caches which hives of a halted rollout are superseded.
-type comparison struct {
+// supersededResult caches the result of markSuperseded for a halted rollout.
+type supersededResult struct {
+	// The inputs. The result is valid while they are unchanged.
 	id      string
-	blocks  []uint64
-	related []listing
+	blocks  []uint64 // versions of the blocks that store the rollout's hives
+	related []catalogEntry
 
-	marked map[int]machine.Hive
-	by     []string
+	// The result.
+	marked map[int]machine.Hive // superseded hives, by index
+	by     []string             // names of the superseding rollouts
 }
 
-// supersede ends a halted rollout once later ones have taken over its hives. It compares their hives
-// only when one of the rollouts has changed.
-func (f *function) supersede(ctx context.Context, v *view, name string, l *machine.Look) error {
+// endIfSuperseded ends a halted rollout once later rollouts have taken over its hives. It runs in
+// every reconcile pass l of a halted rollout, but reads the other rollouts' hives only when one of
+// the rollouts has changed.
+func (f *function) endIfSuperseded(ctx context.Context, cache *driverCache, name string, l *machine.Look) error {
 	related, err := f.catalog.related(ctx, name, &l.Record)
 	if err != nil || len(related) == 0 {
 		return err
 	}
-	cached, _ := v.compared.Load(name)
-	c, _ := cached.(comparison)
-	if c.id != l.ID || !slices.Equal(c.blocks, l.Blocks) || !slices.EqualFunc(c.related, related, listing.sameHives) {
-		c = comparison{id: l.ID, blocks: l.Blocks, related: related, marked: map[int]machine.Hive{}}
+	cached, _ := cache.superseded.Load(name)
+	c, _ := cached.(supersededResult)
+	if c.id != l.ID || !slices.Equal(c.blocks, l.Blocks) || !slices.EqualFunc(c.related, related, catalogEntry.sameProgress) {
+		c = supersededResult{id: l.ID, blocks: l.Blocks, related: related, marked: map[int]machine.Hive{}}
 		hives := slices.Clone(l.Hives)
 		if c.by, err = f.markSuperseded(ctx, &l.Record, hives, related); err != nil {
 			return err
@@ -116,7 +130,7 @@ func (f *function) supersede(ctx context.Context, v *view, name string, l *machi
 				c.marked[i] = h
 			}
 		}
-		v.compared.Store(name, c)
+		cache.superseded.Store(name, c)
 	}
 	l.Supersede(c.marked, c.by)
 	return nil

@@ -13,21 +13,24 @@ import (
 )
 
 const (
-	previewGroups = 50
-	previewNames  = 5 // of each group
+	maxPreviewGroups = 50 // groups of skipped hives are exempt from this limit
+	maxNamesPerGroup = 5  // further hives of a group are only counted
 )
 
-// preview groups hives by what a dry run would do to them.
+// preview builds the reply to a dry run of a rollout. It groups hives (managed hosts) that would
+// get the same diff, or would be skipped for the same reason.
 type preview struct {
 	wire.RolloutPreview
-	groups map[string]int // encoded change to its index in Changes
-	room   int            // bytes left for changes
+	groups    map[string]int // index into Changes, by the encoded group
+	bytesLeft int            // remaining size limit for Changes
 }
 
-func newPreview(room int) *preview {
-	return &preview{wire.RolloutPreview{Changes: []wire.RolloutChange{}}, map[string]int{}, room}
+func newPreview(maxBytes int) *preview {
+	return &preview{wire.RolloutPreview{Changes: []wire.RolloutChange{}}, map[string]int{}, maxBytes}
 }
 
+// add puts a hive into the group for its forecast. If a new group would exceed the limits, the hive
+// is counted as omitted.
 func (p *preview) add(hive string, f machine.Forecast) {
 	group := wire.RolloutChange{Error: f.Why}
 	if f.Skip == "" {
@@ -37,44 +40,46 @@ func (p *preview) add(hive string, f machine.Forecast) {
 		}
 		group.Agents = map[string]wire.AgentChange{}
 		for _, name := range slices.Sorted(maps.Keys(f.Changes)) {
-			group.Agents[name] = reduce(f.Changes[name])
+			group.Agents[name] = minimalDiff(f.Changes[name])
 			if warning := lint(f.Changes[name].To.Config); warning != "" && group.Warning == "" {
 				group.Warning = "agent " + name + ": " + warning
 			}
 		}
 	}
 	key := string(machine.Encode(group))
-	i, known := p.groups[key]
-	if !known {
-		if len(key) > p.room || len(p.Changes) >= previewGroups && f.Skip == "" {
+	i, exists := p.groups[key]
+	if !exists {
+		if len(key) > p.bytesLeft || len(p.Changes) >= maxPreviewGroups && f.Skip == "" {
 			p.Omitted++
 			return
 		}
-		i, p.room = len(p.Changes), p.room-len(key)
+		i, p.bytesLeft = len(p.Changes), p.bytesLeft-len(key)
 		p.groups[key], p.Changes = i, append(p.Changes, group)
 	}
-	if p.Changes[i].Count++; p.Changes[i].Count <= previewNames {
+	if p.Changes[i].Count++; p.Changes[i].Count <= maxNamesPerGroup {
 		p.Changes[i].Hives = append(p.Changes[i].Hives, hive)
 	}
 }
 
-// lint returns what the runner would say about a config. Only a replica knows the result of a patch.
+// lint returns the error or warning that a hive's built-in process runner would report for a
+// config, or "" if there is none. The check runs here rather than in the client, because the client
+// does not have the config that results from a patch.
 func lint(config wire.Config) string {
 	spec, err := agentconfig.Parse(config)
 	if err != nil {
-		return err.Error() + "; `muster hive --run` would refuse this config"
+		return err.Error() + "; `muster hive --run` would reject this config"
 	}
 	return spec.Warning()
 }
 
-// reduce drops the fields that a change keeps, so that hives with different configs and the same
-// diff fall into one group.
-func reduce(c wire.AgentChange) wire.AgentChange {
+// minimalDiff drops the fields that a change leaves as they are, so that hives with different
+// configs and the same diff fall into one group.
+func minimalDiff(c wire.AgentChange) wire.AgentChange {
 	if c.From == nil {
 		return c
 	}
 	from, to := *c.From, *c.To
-	from.Config, to.Config = differing(agentconfig.Canonical(from.Config), agentconfig.Canonical(to.Config))
+	from.Config, to.Config = dropCommonFields(agentconfig.Canonical(from.Config), agentconfig.Canonical(to.Config))
 	if from.State == to.State {
 		from.State, to.State = "", ""
 	}
@@ -84,22 +89,24 @@ func reduce(c wire.AgentChange) wire.AgentChange {
 	return wire.AgentChange{From: &from, To: &to}
 }
 
-// differing removes the fields that two canonical JSON values have in common.
-func differing(a, b wire.Config) (onlyA, onlyB wire.Config) {
-	var as, bs map[string]jsontext.Value
-	if json.Unmarshal([]byte(a), &as) != nil || json.Unmarshal([]byte(b), &bs) != nil || as == nil || bs == nil {
+// dropCommonFields recursively removes the fields that two JSON objects have in common. It returns
+// other values unchanged. Both inputs must be in canonical form, so that equal values have equal
+// bytes.
+func dropCommonFields(a, b wire.Config) (onlyA, onlyB wire.Config) {
+	var fieldsA, fieldsB map[string]jsontext.Value
+	if json.Unmarshal([]byte(a), &fieldsA) != nil || json.Unmarshal([]byte(b), &fieldsB) != nil || fieldsA == nil || fieldsB == nil {
 		return a, b
 	}
-	for name, value := range as {
-		switch other, shared := bs[name]; {
+	for name, value := range fieldsA {
+		switch other, shared := fieldsB[name]; {
 		case !shared:
 		case string(value) == string(other):
-			delete(as, name)
-			delete(bs, name)
+			delete(fieldsA, name)
+			delete(fieldsB, name)
 		default:
-			x, y := differing(wire.Config(value), wire.Config(other))
-			as[name], bs[name] = jsontext.Value(x), jsontext.Value(y)
+			x, y := dropCommonFields(wire.Config(value), wire.Config(other))
+			fieldsA[name], fieldsB[name] = jsontext.Value(x), jsontext.Value(y)
 		}
 	}
-	return wire.Config(machine.Encode(as)), wire.Config(machine.Encode(bs))
+	return wire.Config(machine.Encode(fieldsA)), wire.Config(machine.Encode(fieldsB))
 }

@@ -12,14 +12,21 @@ import (
 	"muster/wire"
 )
 
+// This file executes the orders of a rollout's reconcile pass ([machine.Order]) as requests to the
+// declare function. That function owns the declaration (desired state) of each hive (managed host),
+// and the history of its revisions. Writes carry a request ID that is fixed for the rollout, so any
+// replica can safely repeat them.
+
 const (
-	errandsAtOnce = 128
-	errandsBegin  = 500 * time.Millisecond // after what was seen: the rest is the next look's
-	errandsEnd    = 3 * time.Second
-	forthTries    = 16 // while other agents of the hive are changed all the time
+	maxConcurrentOrders = 128
+	orderStartWindow    = 500 * time.Millisecond // later orders wait for the next pass and its fresher observations
+	orderTimeout        = 3 * time.Second        // for all orders of a pass together
+	maxWriteAttempts    = 16                     // a write conflicts whenever another agent of the hive is changed
 )
 
-func asksOfDeclare() []spec.Ask {
+// declareSubjects lists the subjects of the declare function to which this function sends requests.
+// Its NATS permissions are derived from the list.
+func declareSubjects() []spec.Ask {
 	asks := []spec.Ask{{Function: wire.Declare, Subject: wire.Subject(wire.Declare, "list")}}
 	for _, op := range []string{"apply", "history", "undo"} {
 		asks = append(asks, spec.Ask{Function: wire.Declare, Subject: wire.Subject(wire.Declare, op, "*")})
@@ -27,27 +34,31 @@ func asksOfDeclare() []spec.Ask {
 	return asks
 }
 
-// carryOut returns the answers that there are, also beside an error.
-func (f *function) carryOut(ctx context.Context, name string, l *machine.Look, orders []machine.Order) ([]machine.Answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, errandsEnd)
+// executeOrders executes orders concurrently. It returns the results of the orders that completed,
+// even if it also returns an error.
+func (f *function) executeOrders(ctx context.Context, name string, l *machine.Look, orders []machine.Order) ([]machine.Answer, error) {
+	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
 	defer cancel()
-	answers, began := make([]machine.Answer, len(orders)), time.Now()
-	err := each(len(orders), errandsAtOnce, func(i int) (err error) {
-		if time.Since(began) > errandsBegin {
+	answers, start := make([]machine.Answer, len(orders)), time.Now()
+	err := forEach(len(orders), maxConcurrentOrders, func(i int) (err error) {
+		if time.Since(start) > orderStartWindow {
 			return nil
 		}
 		o := orders[i]
-		e := errand{ask: f.Ask, wanted: f.Wanted, name: name, rollout: &l.Record, hive: l.Hives[o.Hive], seen: l.Sights[o.Hive].Revision}
+		e := execution{
+			request: f.Ask, declarations: f.Wanted, rolloutName: name, rollout: &l.Record,
+			hive: l.Hives[o.Hive], observedRevision: l.Sights[o.Hive].Revision,
+		}
 		e.Order, e.At = o, e.hive.At
 		switch o.Verb {
 		case machine.Check:
-			err = e.check(ctx)
+			err = e.readHistory(ctx)
 		case machine.Forth:
-			err = e.forth(ctx)
+			err = e.applyChange(ctx)
 		case machine.CallOff:
-			err = e.callOff(ctx)
+			err = e.cancelChange(ctx)
 		case machine.Undo:
-			err = e.undo(ctx)
+			err = e.rollBack(ctx)
 		}
 		if err == nil {
 			answers[i] = e.Answer
@@ -57,33 +68,37 @@ func (f *function) carryOut(ctx context.Context, name string, l *machine.Look, o
 	return slices.DeleteFunc(answers, func(a machine.Answer) bool { return a.Verb == 0 }), err
 }
 
-// errand is an order on its way to an answer.
-type errand struct {
+// execution is the state of one order while it is executed. Its methods fill in the embedded
+// Answer: At is the revision up to which the hive's history has been read, Forth and Back are the
+// revisions of the rollout's change and rollback, and Left is the reason to skip the hive.
+type execution struct {
 	machine.Answer
-	ask     Ask
-	wanted  store.Log
-	name    string
-	rollout *machine.Record
-	hive    machine.Hive
-	seen    uint64 // a revision that the hive has had
+	request          Ask
+	declarations     store.Log
+	rolloutName      string
+	rollout          *machine.Record
+	hive             machine.Hive // stored progress; hive.Made is the revision that the rollout last wrote
+	observedRevision uint64       // revision of the declaration as last observed
 }
 
-// refusals are what declare would answer again and again.
-var refusals = map[wire.Code]machine.Reason{
+// permanentErrors maps the errors of the declare function that a retry cannot fix to the reason for
+// skipping the hive.
+var permanentErrors = map[wire.Code]machine.Reason{
 	wire.AgentDestroyed: machine.Destroyed, wire.CorruptRecord: machine.Unreadable, wire.HiveNotDeclared: machine.Removed,
 	wire.RevisionNotFound: machine.Forgotten, wire.TooLarge: machine.Full, wire.AgentNotDeclared: machine.Undeclared,
 }
 
-// refused takes an error that is the answer, and returns any other.
-func (e *errand) refused(err error) error {
-	if why, final := refusals[codeOf(err)]; final {
-		e.Left, e.Refused = why, true
+// skipIfPermanent records a permanent error in the Answer and returns nil. It returns any other
+// error unchanged.
+func (e *execution) skipIfPermanent(err error) error {
+	if reason, permanent := permanentErrors[codeOf(err)]; permanent {
+		e.Left, e.Refused = reason, true
 		return nil
 	}
 	return err
 }
 
-// codeOf is "" for no error.
+// codeOf returns the error code of err, or "" if err is nil.
 func codeOf(err error) wire.Code {
 	if err == nil {
 		return ""
@@ -91,30 +106,35 @@ func codeOf(err error) wire.Code {
 	return wire.AsError(err).Code
 }
 
-// check reads the hive's history back to what is known. Mostly that is one revision.
-func (e *errand) check(ctx context.Context) error {
-	known := e.At
-	e.At = max(known, e.seen) // history leaves out revisions that only stand in for others
+// readHistory reads the hive's history, newest first, back to revision e.At, and adds its findings
+// to the Answer. Usually only one revision is new, so the first page is small. If the history has a
+// gap, the hive is skipped as Forgotten.
+func (e *execution) readHistory(ctx context.Context) error {
+	alreadyRead := e.At
+	e.At = max(alreadyRead, e.observedRevision) // the history omits placeholder revisions, which change nothing
 	for query := (wire.HistoryQuery{Limit: 2}); ; query.Limit = min(4*query.Limit, wire.HistoryMax) {
 		var page wire.History
-		if err := e.ask(ctx, wire.Subject(wire.Declare, "history", e.hive.Name), query, &page); err != nil {
+		if err := e.request(ctx, wire.Subject(wire.Declare, "history", e.hive.Name), query, &page); err != nil {
 			if codeOf(err) == wire.HiveNotDeclared {
 				e.Left, err = machine.Removed, nil
 			}
 			return err
 		}
 		for i, line := range page.Changes {
-			if query.Before == 0 && i == 0 && max(line.Revision, e.seen) < max(known, e.hive.Made) { // the bucket was set back
+			// If the newest revision is older than a known one, the bucket was restored from a backup.
+			if query.Before == 0 && i == 0 && max(line.Revision, e.observedRevision) < max(alreadyRead, e.hive.Made) {
 				e.Left = machine.Forgotten
 			}
-			if line.Revision <= known {
+			if line.Revision <= alreadyRead {
 				return nil
 			}
 			e.rollout.Read(&e.Answer, line)
 		}
 		if query.Before = page.Next; page.Next == 0 {
-			// The way back to what is known is gone. A hive that has the change shows by its declaration whether it still does.
-			if e.At > known && e.hive.Made == 0 || e.seen < known {
+			// The history ends before reaching alreadyRead, so another writer's change may have
+			// been missed. That does not matter for a hive that the rollout has already changed,
+			// because its declaration shows whether it still has the change.
+			if e.At > alreadyRead && e.hive.Made == 0 || e.observedRevision < alreadyRead {
 				e.Left = cmp.Or(e.Left, machine.Forgotten)
 			}
 			return nil
@@ -122,51 +142,55 @@ func (e *errand) check(ctx context.Context) error {
 	}
 }
 
-// forth makes the change over a revision up to which nobody has changed the agents.
-func (e *errand) forth(ctx context.Context) error {
-	for try := range forthTries {
-		if try > 0 || e.seen > e.At {
-			if err := e.check(ctx); err != nil || e.Forth != 0 || e.Left != "" {
+// applyChange writes the rollout's change. The write is conditional on a revision up to which the
+// history shows no other writer's change to the same agents.
+func (e *execution) applyChange(ctx context.Context) error {
+	for attempt := range maxWriteAttempts {
+		if attempt > 0 || e.observedRevision > e.At {
+			if err := e.readHistory(ctx); err != nil || e.Forth != 0 || e.Left != "" {
 				return err
 			}
 		}
-		done, err := e.change(ctx, "apply", e.rollout.ForthID(), wire.Apply{Agents: e.rollout.Plan.Agents, IfRevision: &e.At, Reply: wire.ReplyBrief})
+		reply, err := e.write(ctx, "apply", e.rollout.ForthID(), wire.Apply{Agents: e.rollout.Plan.Agents, IfRevision: &e.At, Reply: wire.ReplyBrief})
 		switch code := codeOf(err); {
-		case err == nil && done.Changed:
-			e.At, e.Forth = done.Revision, done.Revision
+		case err == nil && reply.Changed:
+			e.At, e.Forth = reply.Revision, reply.Revision
 			return nil
-		case err == nil: // it was not so when it was placed
+		case err == nil: // another writer made the same change after the hive was selected
 			e.Left = machine.Touched
 			return nil
-		case code == wire.RequestIDReused: // another driver has made it, or called it off
-			return e.check(ctx)
+		case code == wire.RequestIDReused: // another replica has written or cancelled the change
+			return e.readHistory(ctx)
 		case code != wire.RevisionMismatch:
-			return e.refused(err)
+			return e.skipIfPermanent(err)
 		}
 	}
-	return nil
+	return nil // the hive stays selected, so the next pass tries again
 }
 
-// callOff asks under the change's id that the hive stay as it is. Declare does only one of the two, and history tells which.
-func (e *errand) callOff(ctx context.Context) error {
-	_, err := e.change(ctx, "apply", e.rollout.ForthID(), wire.Apply{Agents: map[string]*wire.Agent{}, Reply: wire.ReplyBrief})
+// cancelChange ensures that a change that may be in flight is not written later. It sends an empty
+// change with the same request ID. The declare function executes only the first of the two, and the
+// history shows which that was.
+func (e *execution) cancelChange(ctx context.Context) error {
+	_, err := e.write(ctx, "apply", e.rollout.ForthID(), wire.Apply{Agents: map[string]*wire.Agent{}, Reply: wire.ReplyBrief})
 	if code := codeOf(err); err != nil && code != wire.RequestIDReused && code != wire.CorruptRecord {
 		return err
 	}
-	return e.check(ctx)
+	return e.readHistory(ctx)
 }
 
-func (e *errand) change(ctx context.Context, op, id string, body any) (done wire.Declaration, err error) {
-	header := map[string]string{wire.HeaderRequestID: id, wire.HeaderRollout: e.name}
-	err = e.ask(ctx, wire.Subject(wire.Declare, op, e.hive.Name), headed{body, header}, &done)
-	return done, err
+// write sends a write op for the hive to the declare function, attributed to the rollout.
+func (e *execution) write(ctx context.Context, op, requestID string, body any) (reply wire.Declaration, err error) {
+	header := map[string]string{wire.HeaderRequestID: requestID, wire.HeaderRollout: e.rolloutName}
+	err = e.request(ctx, wire.Subject(wire.Declare, op, e.hive.Name), bodyWithHeaders{body, header}, &reply)
+	return reply, err
 }
 
-// headed is a body with the headers that go with it.
-type headed struct {
+// bodyWithHeaders is a request body with the NATS headers to send along; see [Ask].
+type bodyWithHeaders struct {
 	body   any
 	header map[string]string
 }
 
-func (h headed) MarshalJSON() ([]byte, error) { return machine.Encode(h.body), nil }
-func (h headed) Headers() map[string]string   { return h.header }
+func (h bodyWithHeaders) MarshalJSON() ([]byte, error) { return machine.Encode(h.body), nil }
+func (h bodyWithHeaders) Headers() map[string]string   { return h.header }

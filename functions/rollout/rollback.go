@@ -8,8 +8,21 @@ import (
 	"muster/wire"
 )
 
-// undo rolls a hive back. If nobody has changed the agents since, declare.undo does it in one request.
-func (e *errand) undo(ctx context.Context) error {
+// This file rolls back one hive (a managed host) by sending requests to the declare function, which
+// owns the hive's declaration (desired state) and its revision history. e.hive.Made is the revision
+// in which the rollout wrote its change. The methods record their outcome in the [machine.Answer]
+// that e embeds:
+//
+//	Back     the revision of the rollback
+//	At       the revision up to which the hive's history is known
+//	Partial  some agents were not rolled back
+//	Refused  no agent was rolled back
+//	Left     why not; Touched means that another writer has changed the agents
+
+// rollBack rolls back the agents that the rollout changed, except those that it destroyed and those
+// that a later rollout has taken over. If no other writer has changed them since, one request to
+// declare.undo is enough. Otherwise it falls back to rollBackByValue.
+func (e *execution) rollBack(ctx context.Context) error {
 	agents := e.rollout.Plan.Revertible(&e.hive)
 	superseded := len(agents) < len(e.rollout.Plan.Reversible())
 	if len(agents) == 0 {
@@ -19,56 +32,58 @@ func (e *errand) undo(ctx context.Context) error {
 		return nil
 	}
 	e.Partial = superseded
-	done, err := e.change(ctx, "undo", e.rollout.BackID(), wire.Undo{Revision: e.hive.Made, Agents: agents, Reply: wire.ReplyBrief})
+	reply, err := e.write(ctx, "undo", e.rollout.BackID(), wire.Undo{Revision: e.hive.Made, Agents: agents, Reply: wire.ReplyBrief})
 	switch code := codeOf(err); {
 	case err == nil:
-		if e.Back = done.Revision; done.Changed {
-			e.At = done.Revision
+		if e.Back = reply.Revision; reply.Changed {
+			e.At = reply.Revision
 		}
 		return nil
-	case code == wire.Overtaken, code == wire.RequestIDReused: // the latter: an older replica has undone some of the agents
-		return e.refused(e.undoByValue(ctx, agents))
+	case code == wire.Overtaken, code == wire.RequestIDReused:
+		// Either another writer has changed the agents, or a replica of an older release has
+		// already used the request ID to roll back some of them.
+		return e.skipIfPermanent(e.rollBackByValue(ctx, agents))
 	default:
-		return e.refused(err)
+		return e.skipIfPermanent(err)
 	}
 }
 
-// undoByValue rolls back the agents that have the value that the rollout wrote, whatever happened to them
-// in between. The write is conditional on a revision up to which the history shows no earlier rollback,
-// so a hive is rolled back at most once.
-func (e *errand) undoByValue(ctx context.Context, agents []string) error {
-	written, err := e.written(ctx)
+// rollBackByValue rolls back the agents that currently have the value that the rollout wrote, even
+// if they were changed and restored in between. The write is conditional on a revision up to which
+// the history shows no earlier rollback, so a hive is rolled back at most once.
+func (e *execution) rollBackByValue(ctx context.Context, agents []string) error {
+	written, err := e.readChange(ctx)
 	if err != nil {
 		return err
 	}
-	for range forthTries {
+	for range maxWriteAttempts {
 		var stored store.Revision
-		if stored, err = store.Read(ctx, e.wanted, e.hive.Name); err != nil {
+		if stored, err = store.Read(ctx, e.declarations, e.hive.Name); err != nil {
 			return err
 		}
 		if stored.Absent() {
 			return wire.Errorf(wire.HiveNotDeclared, "hive %s is not declared", e.hive.Name)
 		}
-		now, decodeErr := machine.DecodeAgents(stored.Value)
+		current, decodeErr := machine.DecodeAgents(stored.Value)
 		if decodeErr != nil {
 			return store.Corrupt(wire.BucketWanted, stored, decodeErr)
 		}
-		e.seen = stored.Revision
-		if err := e.check(ctx); err != nil {
+		e.observedRevision = stored.Revision
+		if err := e.readHistory(ctx); err != nil {
 			return err
 		}
-		request, skipped := machine.Revert(agents, written, now)
-		if e.Back != 0 || len(request) == 0 {
+		request, skipped := machine.Revert(agents, written, current)
+		if e.Back != 0 || len(request) == 0 { // already rolled back, or nothing to write
 			e.Partial = e.Partial || skipped
 			if e.Back == 0 && skipped {
 				e.Left, e.Refused = machine.Touched, true
 			}
 			return nil
 		}
-		var done wire.Declaration
-		done, err = e.change(ctx, "apply", e.rollout.BackID(), wire.Apply{Agents: request, IfRevision: &stored.Revision, Reply: wire.ReplyBrief})
+		var reply wire.Declaration
+		reply, err = e.write(ctx, "apply", e.rollout.BackID(), wire.Apply{Agents: request, IfRevision: &stored.Revision, Reply: wire.ReplyBrief})
 		if err == nil {
-			e.At, e.Back, e.Partial = done.Revision, done.Revision, e.Partial || skipped
+			e.At, e.Back, e.Partial = reply.Revision, reply.Revision, e.Partial || skipped
 		}
 		if code := codeOf(err); code != wire.RevisionMismatch && code != wire.RequestIDReused {
 			break
@@ -77,14 +92,15 @@ func (e *errand) undoByValue(ctx context.Context, agents []string) error {
 	return err
 }
 
-// written returns what the rollout's revision changed on the hive.
-func (e *errand) written(ctx context.Context) (map[string]wire.AgentChange, error) {
+// readChange returns, from the hive's history, the old and new values of the agents that the
+// rollout changed.
+func (e *execution) readChange(ctx context.Context) (map[string]wire.AgentChange, error) {
 	var page wire.History
-	if err := e.ask(ctx, wire.Subject(wire.Declare, "history", e.hive.Name), wire.HistoryQuery{Before: e.hive.Made + 1, Limit: 1}, &page); err != nil {
+	if err := e.request(ctx, wire.Subject(wire.Declare, "history", e.hive.Name), wire.HistoryQuery{Before: e.hive.Made + 1, Limit: 1}, &page); err != nil {
 		return nil, err
 	}
 	if len(page.Changes) == 0 || page.Changes[0].Revision != e.hive.Made || page.Changes[0].Error != "" {
-		return nil, wire.Errorf(wire.RevisionNotFound, "the history of hive %s does not show revision %d", e.hive.Name, e.hive.Made)
+		return nil, wire.Errorf(wire.RevisionNotFound, "the history of hive %s does not contain revision %d", e.hive.Name, e.hive.Made)
 	}
 	return page.Changes[0].Agents, nil
 }

@@ -1,16 +1,31 @@
-// Package rollout makes one change on many hives, a few at a time, and stops or takes it back when they do not stay healthy.
+// Package rollout implements the rollout function, a NATS service that makes one change to the
+// agents (workloads) of many hives (managed hosts), a few hives at a time. If changed hives do not
+// stay healthy, the rollout halts or rolls back.
 //
-// Roles: an operator starts, pauses, resumes and returns; the rollout's record, with its blocks of hives, is all that is known; any
-// replica takes a revision of the record as a work item, looks at declarations and reports, asks declare for the changes that the
-// record has places for, and writes what came of it.
+// Start with [New] for the ops that operators call, then read driver.go. All decisions are made by
+// the deterministic state machine in package machine; this package does the I/O.
 //
-// What always holds: a place is stored before its hive is changed; a hive is changed once and taken back once; nobody else's change of
-// these agents is overwritten; of two rollouts of an agent on a hive one is under way, and the later one inherits the hives that the earlier
-// one left unhealthy. What makes progress: every wait for a hive has a
-// deadline, and a replica that dies leaves its work to the others. The gaps: a hive may go off between a look and its changes, and a
-// change is taken back from the hive's history, which keeps 256 revisions.
+// The whole state of a rollout is in a key-value bucket: one record, plus blocks that hold the
+// progress of its hives. Each revision of the record is a work item that any replica may take. The
+// replica runs one reconcile pass: it observes the hives' declarations (desired state) and reports
+// (observed state), has the declare function write the changes that the record has selected, and
+// saves the outcome.
 //
-// The decisions are pure and stand in package machine.
+// Invariants:
+//
+//   - The decision to change a hive is saved before the hive is changed.
+//   - A hive is changed at most once and rolled back at most once.
+//   - Another writer's change to the same agents is never overwritten.
+//   - At most one active rollout covers a given agent on a given hive. A later rollout inherits
+//     the hives that an earlier one left unhealthy, and counts them against its own limit on
+//     unhealthy hives (the failure budget).
+//
+// A rollout always makes progress, because every wait for a hive has a deadline, and the work of a
+// replica that dies passes to the other replicas.
+//
+// There are two known limits. A hive may go out of sync between a pass's observation and its
+// writes. A rollback reads the old values from the hive's history, which retains only 256
+// revisions.
 package rollout
 
 import (
@@ -25,45 +40,48 @@ import (
 	"muster/wire"
 )
 
-// Version is the version of the function on the bus.
+// Version is the version that the function advertises as a NATS micro service.
 const Version = "1.0.0"
 
-// Deps are what the function needs to run. A Function made of none tells what it is but cannot serve.
+// Deps holds the dependencies of the function. With the zero value, [New] returns a function that
+// describes its ops and permissions but cannot serve requests.
 type Deps struct {
-	Rollouts store.Log // bucket of record [spec.Rollouts]
-	Wanted   store.Log // bucket [spec.Wanted], only read
-	Reported store.Log // bucket [spec.Reported], only read
+	Rollouts store.Log // bucket [spec.Rollouts]: the rollouts' records and blocks
+	Wanted   store.Log // bucket [spec.Wanted]: the hives' declarations; read-only
+	Reported store.Log // bucket [spec.Reported]: the hives' reports; read-only
 	Ask      Ask
-	Now      func() time.Time // by the clock that dates reports
-	NewID    func() string    // makes UUIDs
+	Now      func() time.Time // the NATS server's clock, which also timestamps reports
+	NewID    func() string    // returns a new UUID
 	Log      *slog.Logger
 }
 
-// Ask sends declare a request and decodes its reply. A body with a method Headers has those sent with it.
+// Ask sends a request to the declare function and decodes the reply into reply. If body has a
+// method Headers() map[string]string, the request must carry those headers.
 type Ask func(ctx context.Context, subject string, body, reply any) error
 
+// function is the state of the rollout function in one replica.
 type function struct {
 	Deps
-	records *store.Store[*machine.Record]
-	view    atomic.Pointer[view]
-	catalog *catalog
-	claims  chan struct{} // holds a token while this replica activates a rollout
+	records   *store.Store[*machine.Record]
+	cache     atomic.Pointer[driverCache] // replaced by an empty cache when idle
+	catalog   *catalog                    // in-memory list of all rollouts
+	claimLock chan struct{}               // held while this replica makes a rollout active
 }
 
-// New makes the function.
+// New returns the rollout function.
 func New(deps Deps) spec.Function {
 	f := &function{Deps: deps}
 	if deps.Rollouts != nil {
 		f.records = store.New(deps.Rollouts, machine.Codec, store.Config{Now: deps.Now})
-		f.view.Store(newView(deps))
-		f.catalog, f.claims = newCatalog(deps.Rollouts), make(chan struct{}, 1)
+		f.cache.Store(newDriverCache(deps))
+		f.catalog, f.claimLock = newCatalog(deps.Rollouts), make(chan struct{}, 1)
 	}
-	name := []string{"rollout"}
-	steerCodes := []wire.Code{wire.RolloutNotFound, wire.RolloutState, wire.RequestIDReused, wire.CorruptRecord, wire.Contended}
-	steer := func(op, description string, turn func(*machine.Record) bool) spec.Op {
+	ids := []string{"rollout"}
+	transitionCodes := []wire.Code{wire.RolloutNotFound, wire.RolloutState, wire.RequestIDReused, wire.CorruptRecord, wire.Contended}
+	transitionOp := func(op, description string, transition func(*machine.Record) bool) spec.Op {
 		return spec.NewOp[struct{}, wire.RolloutStatus](spec.Op{
-			Name: op, IDs: name, Changes: true, Description: description, Command: namedCommand, Codes: steerCodes,
-		}, f.steer(op, turn))
+			Name: op, IDs: ids, Changes: true, Description: description, Command: namedCommand, Codes: transitionCodes,
+		}, f.transitionHandler(op, transition))
 	}
 	return spec.Function{
 		Name: wire.Rollout, Version: Version, Description: "makes one change on many hives, a few at a time", Added: true,
@@ -74,39 +92,40 @@ func New(deps Deps) spec.Function {
 			{Bucket: wire.BucketRollouts, Key: wire.RolloutBlockKeys, Writes: true},
 			{Bucket: wire.BucketRollouts, Key: wire.KeyRolloutsActive, Writes: true},
 		},
-		Asks:    asksOfDeclare(),
-		Tasks:   []func(context.Context){f.forget},
-		Workers: []spec.Worker{{Bucket: spec.Rollouts, Durable: wire.DurableRollout, Step: f.step, Handover: handover}},
-		Gauges:  []spec.Gauge{f.byState()},
-		Glance:  glance,
+		Asks:    declareSubjects(),
+		Tasks:   []func(context.Context){f.evictIdleCache},
+		Workers: []spec.Worker{{Bucket: spec.Rollouts, Durable: wire.DurableRollout, Step: f.step, Handover: redeliverAfter}},
+		Gauges:  []spec.Gauge{f.stateGauge()},
+		Glance:  statusSection,
 		Ops: []spec.Op{
 			spec.NewOp[wire.RolloutStart, wire.RolloutStarted](spec.Op{
-				Name: "start", IDs: name, Changes: true, Command: startCommand,
+				Name: "start", IDs: ids, Changes: true, Command: startCommand,
 				Codes:       []wire.Code{wire.HiveNotDeclared, wire.RolloutState, wire.RequestIDReused, wire.CorruptRecord, wire.Contended},
-				Description: "begins to change agents on many hives",
+				Description: "starts a rollout that changes agents on many hives",
 			}, f.start),
 			spec.NewOp[struct{}, wire.RolloutStatus](spec.Op{
-				Name: "status", IDs: name, Codes: []wire.Code{wire.RolloutNotFound, wire.CorruptRecord}, Command: namedCommand,
-				Description: "how far a rollout has come, and what it waits for",
+				Name: "status", IDs: ids, Codes: []wire.Code{wire.RolloutNotFound, wire.CorruptRecord}, Command: namedCommand,
+				Description: "shows a rollout's progress and what it is waiting for",
 			}, f.status),
-			steer("pause", "changes no more hives until it is resumed", (*machine.Record).Pause),
-			steer("resume", "goes on with a rollout that is paused or has halted", (*machine.Record).Resume),
-			steer("return", "takes back what a rollout has changed", (*machine.Record).Return),
+			transitionOp("pause", "stops changing hives until the rollout is resumed", (*machine.Record).Pause),
+			transitionOp("resume", "continues a paused or halted rollout", (*machine.Record).Resume),
+			transitionOp("return", "rolls back the changes of a rollout", (*machine.Record).Return),
 			spec.NewOp[struct{}, wire.RolloutStatus](spec.Op{
-				Name: "cancel", IDs: name, Changes: true, Added: true, Command: namedCommand, Codes: steerCodes,
+				Name: "cancel", IDs: ids, Changes: true, Added: true, Command: namedCommand, Codes: transitionCodes,
 				Description: "ends a rollout and leaves its hives as they are",
 			}, f.cancel),
 			spec.NewOp[struct{}, wire.RolloutRemoved](spec.Op{
-				Name: "remove", IDs: name, Changes: true, Added: true, Command: namedCommand,
+				Name: "remove", IDs: ids, Changes: true, Added: true, Command: namedCommand,
 				Codes:       []wire.Code{wire.RolloutState, wire.RequestIDReused, wire.CorruptRecord, wire.Contended},
 				Description: "deletes a rollout that has ended",
 			}, f.remove),
 			spec.NewOp[wire.Page, wire.Rollouts](spec.Op{
-				Name: "list", Description: "all rollouts, in pages", Command: spec.Command{Lists: "rollout", Omit: []string{"summary"}},
+				Name: "list", Description: "lists all rollouts, in pages", Command: spec.Command{Lists: "rollout", Omit: []string{"summary"}},
 			}, f.list),
 		},
 	}
 }
 
-// now is the time by the server's clock, which all drivers share.
+// now returns the time by the NATS server's clock, so that all replicas that drive a rollout agree
+// on it.
 func (f *function) now() machine.Millis { return machine.Millis(f.Now().UnixMilli()) }

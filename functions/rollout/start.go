@@ -12,6 +12,12 @@ import (
 	"muster/wire"
 )
 
+// start handles rollout.start. It validates the request, selects the hives (managed hosts) to
+// change, and stores the new rollout. It changes no hive: the stored record becomes a work item,
+// from which any replica drives the rollout.
+//
+// Repeating a start is a no-op while the rollout has not ended, and after it is done if its hives
+// have not changed since. Otherwise the name of a rollout that is done or rolled back is reused.
 func (f *function) start(ctx context.Context, r *spec.Request[wire.RolloutStart]) (any, error) {
 	name := r.IDs[0]
 	plan, err := machine.Parse(r.Body)
@@ -22,39 +28,42 @@ func (f *function) start(ctx context.Context, r *spec.Request[wire.RolloutStart]
 	if err != nil {
 		return nil, err
 	}
-	// Selecting may take seconds, so it runs before the claim's lock. Its error waits until the request
-	// is known not to be a repeat.
+	// Selecting hives may take seconds, so it runs before updateClaiming takes its lock. Any error
+	// is held back until it is clear that the request is not a repeat, which must still succeed.
 	selected, preview, selectErr := f.prepare(ctx, &plan, r.Body)
 	origin := r.Origin
 	if r.Body.DryRun {
-		origin.MemoKey = ""
+		origin.MemoKey = "" // a dry run must not store an idempotency record
 	}
-	done, err := f.updateClaiming(ctx, name, origin, func(doc *machine.Record, _ store.Position) (v store.Verdict, err error) {
-		switch taken := doc.Exists() && !doc.Ended(); {
-		case taken && doc.Digest == digest:
+	result, err := f.updateClaiming(ctx, name, origin, func(doc *machine.Record, _ store.Position) (v store.Verdict, err error) {
+		switch nameInUse := doc.Exists() && !doc.Ended(); {
+		case nameInUse && doc.Digest == digest:
 			return v, nil
-		case taken:
-			return v, inState(name, doc, "rollout %s is %s with another change; use another name, or return it first", name, doc.State)
-		case doc.State == wire.RolloutCancelled || doc.State == wire.RolloutSuperseded: // its record is the only way to roll it back
-			return v, inState(name, doc, "rollout %s is %s; use another name, or return or remove it first", name, doc.State)
+		case nameInUse:
+			return v, stateError(name, doc, "rollout %s is %s with a different change; use another name, or roll it back first", name, doc.State)
+		// Overwriting the record of such a rollout would make it impossible to roll back.
+		case doc.State == wire.RolloutCancelled || doc.State == wire.RolloutSuperseded:
+			return v, stateError(name, doc, "rollout %s is %s; use another name, or roll it back or remove it first", name, doc.State)
 		case selectErr != nil:
 			return v, selectErr
 		case doc.Digest == digest && doc.State == wire.RolloutDone:
-			if same, err := f.asLeft(ctx, name, doc, selected); same || err != nil {
+			if same, err := f.hivesUnchanged(ctx, name, doc, selected); same || err != nil {
 				return v, err
 			}
 		}
 		next, hives := machine.Begin(f.NewID(), plan, len(selected), f.now()), slices.Clone(selected)
 		next.Digest, next.By = digest, r.Origin.By
+		// Reject the rollout if an active one changes the same agents on the same hives.
 		claim, err := f.claim(ctx, name, &next, hives)
 		if err != nil || r.Body.DryRun {
 			return v, err
 		}
+		// Mark the hives that earlier rollouts left unhealthy.
 		if err := f.inherit(ctx, &next.Plan, hives); err != nil {
 			return v, err
 		}
-		next.Fence(hives)
-		blocks, err := f.firstBlocks(ctx, name, &next, hives)
+		next.Fence(hives) // keep replicas of older releases from driving a rollout that they would mishandle
+		blocks, err := f.initialBlockWrites(ctx, name, &next, hives)
 		if err != nil {
 			return v, err
 		}
@@ -66,13 +75,15 @@ func (f *function) start(ctx context.Context, r *spec.Request[wire.RolloutStart]
 		return nil, err
 	case r.Body.DryRun:
 		return wire.RolloutStarted{Rollout: name, Hives: len(selected), Preview: preview}, selectErr
-	case done.Changed:
-		f.Log.Info("rollout started", "rollout", name, "hives", done.Doc.Hives, "by", done.Doc.By)
+	case result.Changed:
+		f.Log.Info("rollout started", "rollout", name, "hives", result.Doc.Hives, "by", result.Doc.By)
 	}
-	return wire.RolloutStarted{Rollout: name, Hives: done.Doc.Hives, Changed: done.Changed}, nil
+	return wire.RolloutStarted{Rollout: name, Hives: result.Doc.Hives, Changed: result.Changed}, nil
 }
 
-// digestOf identifies what a start asks for. Without exclude it equals the digest of release a13c4cc.
+// digestOf returns the hash by which a repeated start request is recognized. Exclude is hashed only
+// if it is set, so that other requests have the same digest as on replicas of the format version 2
+// release (a13c4cc), which has no such field.
 func digestOf(plan machine.Plan, s wire.RolloutStart) (string, error) {
 	parts := []any{plan, sortedSet(s.Hives), s.Select}
 	if len(s.Exclude) > 0 {
@@ -86,7 +97,7 @@ func sortedSet(names []string) []string { return slices.Compact(slices.Sorted(sl
 // prepare selects the hives of a new rollout and checks the plan against them. The preview is nil
 // unless the request is a dry run.
 func (f *function) prepare(ctx context.Context, plan *machine.Plan, s wire.RolloutStart) ([]machine.Hive, *wire.RolloutPreview, error) {
-	hives, err := f.choose(ctx, sortedSet(s.Hives), s.Select)
+	hives, err := f.selectHives(ctx, sortedSet(s.Hives), s.Select)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -97,7 +108,8 @@ func (f *function) prepare(ctx context.Context, plan *machine.Plan, s wire.Rollo
 	return hives, preview, err
 }
 
-// exclude drops hives from a selection. A name that is not selected is probably a typo, and is refused.
+// exclude removes the named hives from a selection. A name that is not in the selection is probably
+// a typo, and is rejected.
 func exclude(hives []machine.Hive, names []string) ([]machine.Hive, error) {
 	excluded := map[string]bool{}
 	for i, name := range names {
@@ -106,39 +118,45 @@ func exclude(hives []machine.Hive, names []string) ([]machine.Hive, error) {
 		}
 	}
 	if hives = slices.DeleteFunc(hives, func(h machine.Hive) bool { return excluded[h.Name] }); len(hives) == 0 {
-		return nil, wire.Invalid("exclude", "exclude leaves no hive")
+		return nil, wire.Invalid("exclude", "exclude removes every selected hive")
 	}
 	return hives, nil
 }
 
-// asLeft tells whether a rollout that is done has left nothing for an equal one to do. That one would only take away the way back.
-func (f *function) asLeft(ctx context.Context, name string, r *machine.Record, now []machine.Hive) (bool, error) {
-	then, err := f.readHives(ctx, name, r)
-	return err == nil && slices.EqualFunc(then, now, func(a, b machine.Hive) bool {
+// hivesUnchanged reports whether the finished rollout r covered exactly the selected hives, skipped
+// none, and has seen the latest revision of each. An identical rollout would then change nothing,
+// and would overwrite the record that is needed to roll r back.
+func (f *function) hivesUnchanged(ctx context.Context, name string, r *machine.Record, selected []machine.Hive) (bool, error) {
+	previous, err := f.readHives(ctx, name, r)
+	return err == nil && slices.EqualFunc(previous, selected, func(a, b machine.Hive) bool {
 		return a.Name == b.Name && a.At == b.At && a.Left == ""
 	}), err
 }
 
-// choose lists the hives that are named, or else those that have some labels, in order and with their revisions.
-func (f *function) choose(ctx context.Context, named []string, labels map[string]string) ([]machine.Hive, error) {
+// selectHives returns the named hives or, if named is nil, the hives that have all the labels. It
+// lists them through the declare function, which owns the hives' declarations (desired state).
+// named must be sorted. The result is sorted by name, and has each declaration's current revision
+// in At.
+func (f *function) selectHives(ctx context.Context, named []string, labels map[string]string) ([]machine.Hive, error) {
 	var hives []machine.Hive
 	for query := (wire.HiveQuery{Select: labels}); ; {
 		var page wire.Hives
 		if err := f.Ask(ctx, wire.Subject(wire.Declare, "list"), query, &page); err != nil {
-			return nil, notListed(err)
+			return nil, listError(err)
 		}
 		for _, line := range page.Hives {
+			// Both lists are sorted, so the next name to find is named[len(hives)].
 			if named != nil && (len(hives) == len(named) || line.Hive != named[len(hives)]) {
 				continue
 			}
 			h := machine.Hive{Name: line.Hive, At: line.Revision}
 			if line.Error != "" {
-				h.Left = machine.Unreadable
+				h.Left = machine.Unreadable // skip this hive
 			}
 			hives = append(hives, h)
 		}
 		if len(hives) > machine.MaxHives {
-			return nil, wire.Invalid("select", "a rollout takes at most %d hives; select fewer", machine.MaxHives)
+			return nil, wire.Invalid("select", "a rollout can have at most %d hives; select fewer", machine.MaxHives)
 		}
 		if query.After = page.Next; page.Next == "" || named != nil && page.Next >= named[len(named)-1] {
 			break
@@ -149,17 +167,19 @@ func (f *function) choose(ctx context.Context, named []string, labels map[string
 		missing := named[len(hives)]
 		return nil, wire.Errorf(wire.HiveNotDeclared, "hive %s is not declared; nothing was started", missing).With("hive", missing)
 	case len(hives) == 0 && labels != nil:
-		return nil, wire.Invalid("select", "no hive that is declared has all of these labels")
+		return nil, wire.Invalid("select", "no declared hive has all of these labels")
 	case len(hives) == 0:
 		return nil, wire.Invalid("all", "no hive is declared")
 	}
 	return hives, nil
 }
 
-func notListed(err error) error {
+// listError converts the error of a request to declare.list for the client. An error from the
+// declare function is passed on. Any other error means that no valid reply arrived.
+func listError(err error) error {
 	if e := wire.AsError(err); e.Code != wire.Internal {
 		return e
 	}
-	return wire.Errorf(wire.DeadlineExceeded, "function declare did not list the hives; see that a replica serves it").
+	return wire.Errorf(wire.DeadlineExceeded, "the declare function did not reply with the list of hives; check that a replica serves it").
 		With("outcome", wire.NotApplied).Because(err)
 }
