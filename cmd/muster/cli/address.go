@@ -6,10 +6,12 @@ import (
 	"strconv"
 )
 
-// Address is where a flag says to listen, as host:port. Port 0 is any free one; "" is a flag that was not given.
+// Address is the value of a flag that gives a listen address as host:port. Port 0 selects any free
+// port. The empty string means that the flag was not given.
 type Address string
 
-// UnmarshalText reads a flag, so that what is no address is a usage error before anything has begun.
+// UnmarshalText validates the address while flags are parsed, so that an invalid address is a usage
+// error before the command starts.
 func (a *Address) UnmarshalText(text []byte) error {
 	_, port, err := net.SplitHostPort(string(text))
 	if err != nil {
@@ -22,9 +24,9 @@ func (a *Address) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Split returns host and port of an address that was read.
+// Split returns the host and port of the address.
 func (a Address) Split() (host string, port int) {
-	host, text, _ := net.SplitHostPort(string(a)) // it was read
+	host, text, _ := net.SplitHostPort(string(a)) // UnmarshalText has validated a
 	port, _ = strconv.Atoi(text)
 	return host, port
 }

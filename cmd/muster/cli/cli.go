@@ -1,7 +1,8 @@
-// Package cli is how a command of the program lives: what it reads and writes, how its line is read, and the code that it ends
-// with. Start with [Run], which runs one command of a grammar; a command returns [Exit] to end with a code of its own.
+// Package cli is the framework that every muster subcommand runs in. It parses the command line
+// with kong, sets up the standard streams and the log, and converts errors to exit codes. Start
+// with [Run]. A command returns [Exit] to choose its exit code.
 //
-// The commands are in rooms that import this one. It knows none of them.
+// The commands are in packages that import cli; cli imports none of them.
 package cli
 
 import (
@@ -22,99 +23,105 @@ import (
 	"muster/cmd/muster/internal/cmdline"
 )
 
-// Streams are what a command reads and writes.
+// Streams holds a command's standard input, output and error.
 type Streams struct {
 	In       io.Reader
 	Out, Err io.Writer
 }
 
-// Daemon is a command that others rely on for as long as it runs.
+// Daemon marks a long-running command, such as `muster serve`. A daemon keeps running when its
+// standard output fails, and never blocks on its standard error.
 type Daemon interface{ Daemon() }
 
-// Folded is the tag of a command whose subcommands are too many for the program's own help, and are listed in its own.
+// Folded is a struct tag key for a command with many subcommands. The top-level help lists only the
+// command itself, and the command's own help lists the subcommands.
 const Folded = "folded"
 
-// brokenPipes receives SIGPIPE for the rest of the process. Nothing reads it.
+// brokenPipes receives a daemon's SIGPIPE signals until the process exits. It is never read.
 var brokenPipes = make(chan os.Signal, 1)
 
-// Run runs the command of a grammar that args say, until it is done or ctx asks it to stop, and returns its exit code. The options
-// are what the grammar takes besides.
+// Run parses args, runs the selected command and returns its exit code. grammar is a pointer to the
+// struct that defines the commands for kong, and options are passed on to [kong.New]. Cancelling
+// ctx stops the command.
 func Run(ctx context.Context, grammar any, args []string, std Streams, options ...kong.Option) int {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	out := &printer{Writer: std.Out, stop: cancel}
-	std.Out, std.Err = out, veil{std.Err}
-	code := -1
-	var logs logging
+	out := &stdoutWriter{Writer: std.Out, cancel: cancel}
+	std.Out, std.Err = out, redactingWriter{std.Err}
+	helpExitCode := -1 // set when kong tries to exit after --help or --version
+	var logOptions logFlags
 	parser, err := kong.New(grammar, append([]kong.Option{
-		kong.Name("muster"), kong.Writers(std.Out, std.Err), kong.Exit(func(n int) { code = n }),
-		kong.ConfigureHelp(kong.HelpOptions{Compact: true}), kong.Help(help), kong.Embed(&logs),
+		kong.Name("muster"), kong.Writers(std.Out, std.Err), kong.Exit(func(n int) { helpExitCode = n }),
+		kong.ConfigureHelp(kong.HelpOptions{Compact: true}), kong.Help(printHelp), kong.Embed(&logOptions),
 	}, options...)...)
 	if err != nil {
-		return ended(err, std)
+		return reportError(err, std)
 	}
 	args = cmdline.Normalize(parser.Model.Node, args)
-	folded := func(cmd *kong.Node) bool { return cmd.Name == args[0] && cmd.Tag.Has(Folded) }
-	if len(args) == 0 || len(args) == 1 && slices.ContainsFunc(parser.Model.Children, folded) {
+	namesFolded := func(cmd *kong.Node) bool { return cmd.Name == args[0] && cmd.Tag.Has(Folded) }
+	if len(args) == 0 || len(args) == 1 && slices.ContainsFunc(parser.Model.Children, namesFolded) {
 		args = append(slices.Clone(args), "--help")
 	}
-	k, err := parser.Parse(args)
-	if lost := out.lost(); lost != nil { // of --help
-		return ended(lost, std)
+	parsed, err := parser.Parse(args)
+	if writeErr := out.exitError(); writeErr != nil { // printing the help or version failed
+		return reportError(writeErr, std)
 	}
-	if code >= 0 { // --help
-		return code
+	if helpExitCode >= 0 {
+		return helpExitCode
 	}
 	if err != nil {
-		fmt.Fprintf(std.Err, "muster: %s\nSee: %s --help\n", usageText(err), commandOf(err))
+		fmt.Fprintf(std.Err, "muster: %s\nSee: %s --help\n", usageText(err), commandPath(err))
 		return Usage
 	}
-	for _, p := range k.Path {
+	for _, p := range parsed.Path {
 		if f := p.Flag; f != nil && f.Target.Kind() == reflect.String && f.Target.Len() == 0 {
-			fmt.Fprintf(std.Err, "muster: --%s is empty, as of a variable that is not set; it counts as not given\n", f.Name)
+			fmt.Fprintf(std.Err, "muster: --%s is empty and is ignored; check for an unset shell variable\n", f.Name)
 		}
 	}
-	_, stays := k.Selected().Target.Interface().(Daemon)
-	if stays {
-		out.stays = true
-		// Caught, a broken pipe is an error like others. Ignored, it would be ignored by all commands that a daemon runs.
+	_, isDaemon := parsed.Selected().Target.Interface().(Daemon)
+	if isDaemon {
+		out.isDaemon = true
+		// Catching SIGPIPE turns a broken pipe into an ordinary write error. signal.Ignore would do
+		// that too, but the daemon's child processes would inherit the ignored signal.
 		signal.Notify(brokenPipes, syscall.SIGPIPE)
-		log := newLogbook(std.Err, logs)
-		defer log.end()
+		log := newAsyncLog(std.Err, logOptions)
+		defer log.close()
 		std.Err = log
 	}
-	std.Err = logged{std.Err, logs}
-	k.BindTo(ctx, (*context.Context)(nil))
-	k.Bind(std)
-	err = k.Run()
-	if lost := out.lost(); lost != nil && (!stays || err == nil) {
-		err = lost // and not what came of it
+	std.Err = logWriter{std.Err, logOptions}
+	parsed.BindTo(ctx, (*context.Context)(nil))
+	parsed.Bind(std)
+	err = parsed.Run()
+	if writeErr := out.exitError(); writeErr != nil && (!isDaemon || err == nil) {
+		err = writeErr // report the failed write, not the cancellation that it caused
 	}
-	return ended(err, std)
+	return reportError(err, std)
 }
 
-// usageText is what is wrong with the arguments. A command that was perhaps meant is not named: it may start something.
+// usageText returns the message for a parse error. It keeps kong's "did you mean" suggestion for
+// flags but drops it for commands, because a wrongly suggested command could start a daemon.
 func usageText(err error) string {
-	text, meant, _ := strings.Cut(err.Error(), ", did you mean ")
-	if flag := strings.TrimPrefix(meant, "one of "); strings.HasPrefix(flag, `"-`) {
+	text, suggestion, _ := strings.Cut(err.Error(), ", did you mean ")
+	if flag := strings.TrimPrefix(suggestion, "one of "); strings.HasPrefix(flag, `"-`) {
 		return err.Error()
 	}
 	return text
 }
 
-// help prints a command's help. One that runs alone although it has subcommands shows the flags of that, too.
-func help(o kong.HelpOptions, ctx *kong.Context) error {
+// printHelp adjusts kong's model and prints the help of the selected command. If that command has a
+// default subcommand, which runs when no subcommand is named, the help includes its flags.
+func printHelp(o kong.HelpOptions, ctx *kong.Context) error {
 	if cmd := ctx.Selected(); cmd != nil && cmd.DefaultCmd != nil {
-		alone := *cmd.DefaultCmd
-		cmd.Flags = append(slices.Clone(cmd.Flags), alone.Flags...)
-		cmd.Detail = alone.Detail
+		defaultCmd := *cmd.DefaultCmd
+		cmd.Flags = append(slices.Clone(cmd.Flags), defaultCmd.Flags...)
+		cmd.Detail = defaultCmd.Detail
 	}
 	if ctx.Selected() == nil {
 		for _, cmd := range ctx.Model.Children {
 			if cmd.Tag.Has(Folded) {
 				cmd.Children = nil
 			}
-			if cmd.DefaultCmd != nil { // only the subcommands would be listed
+			if cmd.DefaultCmd != nil { // kong would list only the named subcommands
 				cmd.DefaultCmd.Name, cmd.DefaultCmd.Help, cmd.DefaultCmd.Hidden = "", cmd.Help, false
 			}
 		}
@@ -125,20 +132,22 @@ func help(o kong.HelpOptions, ctx *kong.Context) error {
 	return kong.DefaultHelpPrinter(o, ctx)
 }
 
-// Offered tells whether a flag that a command takes is worth showing there. cmd is nil for the program itself.
+// Offered reports whether help and shell completion should show flag f for cmd, which is nil for
+// the top-level help. Every command accepts the log flags, but only daemons show them.
 func Offered(f *kong.Flag, cmd *kong.Node) bool {
 	if f.Group == nil || f.Group.Key != logGroup || cmd == nil {
 		return !f.Hidden
 	}
-	_, logs := cmp.Or(cmd.DefaultCmd, cmd).Target.Interface().(Daemon)
-	return logs
+	_, isDaemon := cmp.Or(cmd.DefaultCmd, cmd).Target.Interface().(Daemon)
+	return isDaemon
 }
 
-// commandOf is the command that a usage error belongs to.
-func commandOf(err error) string {
+// commandPath returns the full name of the command that a parse error is about, such as "muster
+// declare set".
+func commandPath(err error) string {
 	if e, ok := errors.AsType[*kong.ParseError](err); ok && e.Context != nil {
 		if cmd := e.Context.Selected(); cmd != nil {
-			if cmd.Hidden { // it is what its parent alone does
+			if cmd.Hidden { // a hidden default subcommand, which users run by its parent's name
 				cmd = cmd.Parent
 			}
 			return cmd.FullPath()

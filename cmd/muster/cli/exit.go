@@ -5,28 +5,30 @@ import (
 	"fmt"
 )
 
-// Exit codes, the same for every command.
+// Exit codes, shared by all commands. The numbers in the comments are the HTTP-style status codes
+// of error replies.
 const (
 	OK          = 0
-	Usage       = 2
-	Refused     = 3   // 4xx other than 409
+	Usage       = 2   // invalid command line
+	Refused     = 3   // the request was rejected: 4xx other than 409
 	Conflict    = 4   // 409
-	Unavailable = 5   // 503, 504, no responders, not connected
-	Fault       = 6   // 500, and anything unexpected
-	Interrupted = 130 // as shells have it
-	Unread      = 141 // whoever read the output has gone; as shells have it
+	Unavailable = 5   // 503, 504, no responders, or not connected to NATS
+	Fault       = 6   // 500, or any unexpected error
+	Interrupted = 130 // 128 + SIGINT, by shell convention
+	Unread      = 141 // 128 + SIGPIPE, by shell convention: the reader closed standard output
 )
 
-// Codes says the same to users.
-const Codes = "Exit codes: 0 success, 2 usage, 3 refused, 4 conflict, 5 unavailable or timed out, 6 server fault or anything unexpected."
+// Codes is the summary of the exit codes for help texts.
+const Codes = "Exit codes: 0 success, 2 usage, 3 rejected, 4 conflict, 5 unavailable or timed out, 6 internal or unexpected error."
 
-// Exit ends the program with a code, and says why unless that was said already.
+// Exit returns an error that makes [Run] print err and return code. Pass a nil err if the command
+// has already reported the failure.
 func Exit(code int, err error) error { return &Ended{code, err} }
 
-// Ended is an error that ends the program with a code.
+// Ended is an error that carries an exit code. [Exit] creates it.
 type Ended struct {
 	Code int
-	Err  error // nil when everything was said
+	Err  error // nil if there is nothing left to print
 }
 
 func (e *Ended) Error() string {
@@ -38,8 +40,10 @@ func (e *Ended) Error() string {
 
 func (e *Ended) Unwrap() error { return e.Err }
 
-// ended says how a command has ended, if that is not said yet, and returns its exit code.
-func ended(err error, std Streams) int {
+// reportError prints a command's error on standard error and returns the exit code. An error
+// without an exit code counts as [Fault]. With --log-format=json the error is printed as a log
+// line.
+func reportError(err error, std Streams) int {
 	if err == nil {
 		return OK
 	}
@@ -47,10 +51,10 @@ func ended(err error, std Streams) int {
 	if !ok {
 		e = &Ended{Fault, err}
 	}
-	switch l, _ := std.Err.(logged); {
+	switch l, _ := std.Err.(logWriter); {
 	case e.Err == nil:
 	case l.LogFormat.json:
-		Log(l).Error("ended", "cause", e.Err, "exit_code", e.Code)
+		Log(l).Error("command failed", "cause", e.Err, "exit_code", e.Code)
 	default:
 		fmt.Fprintln(std.Err, "muster:", e.Err)
 	}

@@ -8,14 +8,17 @@ import (
 	"muster/cmd/muster/internal/cmdline"
 )
 
-// logging are the flags that every command takes. Help shows them for daemons, since others have little to log.
-type logging struct {
-	LogLevel  logLevel  `env:"MUSTER_LOG_LEVEL" placeholder:"debug|info|warn|error" group:"Log:" help:"The least that is logged, info by default."`
-	LogFormat logFormat `env:"MUSTER_LOG_FORMAT" placeholder:"text|json" group:"Log:" help:"How a line is written, text by default."`
+// logFlags holds the log flags, which every command accepts. Help shows them only for daemons
+// (long-running commands), because other commands log very little.
+type logFlags struct {
+	LogLevel  logLevel  `env:"MUSTER_LOG_LEVEL" placeholder:"debug|info|warn|error" group:"Log:" help:"Minimum level to log (default info)."`
+	LogFormat logFormat `env:"MUSTER_LOG_FORMAT" placeholder:"text|json" group:"Log:" help:"Format of log lines (default text)."`
 }
 
+// logGroup is the help group of the log flags. It must match the group tags above.
 const logGroup = "Log:"
 
+// logLevel is the value of --log-level. The zero value is info.
 type logLevel struct{ level slog.Level }
 
 func (l *logLevel) UnmarshalText(text []byte) error {
@@ -25,6 +28,7 @@ func (l *logLevel) UnmarshalText(text []byte) error {
 	return nil
 }
 
+// logFormat is the value of --log-format. The zero value is text.
 type logFormat struct{ json bool }
 
 func (f *logFormat) UnmarshalText(text []byte) error {
@@ -34,7 +38,8 @@ func (f *logFormat) UnmarshalText(text []byte) error {
 	return nil
 }
 
-func (l logging) to(w io.Writer) *slog.Logger {
+// newLogger returns a logger that writes to w with the level and format of the flags.
+func (l logFlags) newLogger(w io.Writer) *slog.Logger {
 	options := &slog.HandlerOptions{Level: l.LogLevel.level}
 	if l.LogFormat.json {
 		return slog.New(slog.NewJSONHandler(w, options))
@@ -42,19 +47,22 @@ func (l logging) to(w io.Writer) *slog.Logger {
 	return slog.New(slog.NewTextHandler(w, options))
 }
 
-// logged is a command's standard error, which knows what its flags say of the log.
-type logged struct {
+// logWriter is a command's standard error together with its log flags. [Run] installs it as
+// Streams.Err, so that [Log] can recover the flags from the writer.
+type logWriter struct {
 	io.Writer
-	logging
+	logFlags
 }
 
-// Log is the log of a command, in lines for people and machines. On its standard error it follows --log-level and --log-format.
+// Log returns a structured logger that writes to w. If w is a command's Streams.Err, the logger
+// obeys --log-level and --log-format. Otherwise it writes text at level info.
 func Log(w io.Writer) *slog.Logger {
-	l, _ := w.(logged)
-	return l.to(w)
+	l, _ := w.(logWriter)
+	return l.newLogger(w)
 }
 
-// CommandName returns the command that args name after any shared flags, or "".
+// CommandName returns the name of the command in args, or "" if there is none. It skips the flags
+// that may precede a command, such as --context.
 func CommandName(args []string) string {
 	if _, rest := cmdline.CutShared(args); len(rest) > 0 {
 		return rest[0]

@@ -17,37 +17,40 @@ import (
 	"muster/internal/version"
 )
 
-// natsNeeded is the oldest server that Muster runs on.
-const natsNeeded = "2.12.1"
+// minNATSVersion is the oldest nats-server version that Muster supports.
+const minNATSVersion = "2.12.1"
 
-// Version is --version.
+// Version is the --version flag.
 type Version bool
 
-// BeforeReset is called by the parser when it meets the flag.
+// BeforeReset is a kong hook that runs when the flag is present. It prints the version and exits.
 func (Version) BeforeReset(k *kong.Kong) error {
-	fmt.Fprintf(k.Stdout, "%s\nneeds nats-server %s or later\n", thisRelease().text, natsNeeded)
+	fmt.Fprintf(k.Stdout, "%s\nneeds nats-server %s or later\n", currentRelease().text, minNATSVersion)
 	k.Exit(OK)
 	return nil
 }
 
-// Build tells this build of Muster from others, in the characters of SemVer's build metadata.
-func Build() string { return thisRelease().id }
+// Build returns an identifier of this build, usually the git revision. It contains only characters
+// that are valid in SemVer build metadata.
+func Build() string { return currentRelease().id }
 
-// Release returns the program's version as SemVer. --version, its services and its packages show it.
-func Release() string { return thisRelease().version }
+// Release returns the program's version as SemVer. The same version appears in --version, in the
+// NATS micro services and in the OS packages.
+func Release() string { return currentRelease().version }
 
-// release says which build of Muster this is.
+// release identifies a build of Muster.
 type release struct {
-	id      string // as Build has it
-	version string // as Release has it
-	text    string // for people
+	id      string // returned by Build
+	version string // returned by Release
+	text    string // printed by --version
 }
 
-// packaged is the version of the package that this program is built for. The linker sets it, see deploy/pack.
+// packaged is the version of the OS package that this binary was built for, or "". deploy/pack sets
+// it by name with the linker's -X flag.
 var packaged string
 
-// thisRelease is the release of this program.
-var thisRelease = sync.OnceValue(func() release {
+// currentRelease returns the release of the running binary.
+var currentRelease = sync.OnceValue(func() release {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		info = &debug.BuildInfo{}
@@ -56,34 +59,36 @@ var thisRelease = sync.OnceValue(func() release {
 	return releaseOf(info, programDigest)
 })
 
-// unfit is what SemVer has no place for in build metadata.
-var unfit = regexp.MustCompile(`[^0-9A-Za-z.-]+`)
+// invalidMetadataChars matches characters that SemVer does not allow in build metadata.
+var invalidMetadataChars = regexp.MustCompile(`[^0-9A-Za-z.-]+`)
 
-// releaseOf reads what the Go command noted in a program. Where it noted neither revision nor version, as in a build without
-// the repository, digest tells one program from another.
+// releaseOf derives a release from the build information that the go command embeds in a binary. If
+// that has neither a revision nor a version, as in a build outside the repository, the result of
+// digest identifies the build.
 func releaseOf(info *debug.BuildInfo, digest func() string) release {
-	set := map[string]string{}
+	settings := map[string]string{}
 	for _, s := range info.Settings {
-		set[s.Key] = s.Value
+		settings[s.Key] = s.Value
 	}
 	tagged := strings.TrimPrefix(info.Main.Version, "v")
-	revision, dirty := set["vcs.revision"], set["vcs.modified"] == "true"
-	if tagged == "(devel)" || revision != "" && strings.HasPrefix(tagged, "0.0.0-") { // Go's names for an untagged build
+	revision, dirty := settings["vcs.revision"], settings["vcs.modified"] == "true"
+	// Ignore Go's placeholder versions for an untagged build.
+	if tagged == "(devel)" || revision != "" && strings.HasPrefix(tagged, "0.0.0-") {
 		tagged = ""
 	}
 	r := release{id: revision[:min(len(revision), 12)], version: tagged}
 	switch {
 	case revision != "":
-		committed, _ := time.Parse(time.RFC3339, set["vcs.time"]) // Go records it with the revision
+		committed, _ := time.Parse(time.RFC3339, settings["vcs.time"]) // Go always records the time with the revision
 		r.version = cmp.Or(tagged, version.Untagged(r.id, committed, dirty))
-		r.text = fmt.Sprintf(" (revision %s of %s", revision, set["vcs.time"])
+		r.text = fmt.Sprintf(" (revision %s of %s", revision, settings["vcs.time"])
 		if dirty {
 			r.id += ".modified"
 			r.text += ", with changes"
 		}
 		r.text += ")"
 	case tagged != "":
-		r.id = unfit.ReplaceAllString(tagged, ".")
+		r.id = invalidMetadataChars.ReplaceAllString(tagged, ".")
 	default:
 		r.id = "program." + digest()
 		r.version = version.Base + "+" + r.id
@@ -92,7 +97,8 @@ func releaseOf(info *debug.BuildInfo, digest func() string) release {
 	return r
 }
 
-// programDigest is the beginning of the SHA-256 of this program's file.
+// programDigest returns the first 12 hex digits of the SHA-256 of the running executable, or
+// "unknown" if the file cannot be read.
 func programDigest() string {
 	const unknown = "unknown"
 	path, err := os.Executable()
@@ -103,7 +109,7 @@ func programDigest() string {
 	if err != nil {
 		return unknown
 	}
-	defer f.Close() //nolint:errcheck // it was read
+	defer f.Close() //nolint:errcheck // the file is only read
 	sum := sha256.New()
 	if _, err := io.Copy(sum, f); err != nil {
 		return unknown

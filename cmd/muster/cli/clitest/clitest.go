@@ -1,5 +1,6 @@
-// Package clitest runs commands in tests and keeps what they leave. Start with [Program.Run]; [Of] makes the program of a room, which has
-// that room's commands and those that its tests need beside them.
+// Package clitest runs muster commands inside a test process and captures their output. Start with
+// [Of], which builds a [Program] from the commands that a package's tests need, and then
+// [Program.Run].
 package clitest
 
 import (
@@ -16,16 +17,18 @@ import (
 	"muster/cmd/muster/cli"
 )
 
-// Result is what a command left.
+// Result is the exit code, standard output and standard error of a finished command.
 type Result struct {
 	Code     int
 	Out, Err string
 }
 
-// Program runs one command, until it is done or ctx asks it to stop, and returns its exit code.
+// Program is an in-process muster binary. It runs the command in args and returns the exit code.
+// Cancelling ctx stops the command.
 type Program func(ctx context.Context, args []string, std cli.Streams) int
 
-// Of is the program that has the commands of a grammar and no others.
+// Of returns a Program with the commands of Grammar, a struct that defines commands for the kong
+// parser.
 func Of[Grammar any](options ...kong.Option) Program {
 	return func(ctx context.Context, args []string, std cli.Streams) int {
 		var grammar Grammar
@@ -33,17 +36,17 @@ func Of[Grammar any](options ...kong.Option) Program {
 	}
 }
 
-// Run runs a command to its end.
+// Run runs a command with empty standard input and waits for it to finish.
 func (p Program) Run(args ...string) Result { return p.RunIn("", args...) }
 
-// RunIn does so with something on standard input.
+// RunIn is like Run, but supplies stdin as standard input.
 func (p Program) RunIn(stdin string, args ...string) Result {
 	var out, err Output
 	code := p(context.Background(), args, cli.Streams{In: strings.NewReader(stdin), Out: &out, Err: &err})
 	return Result{code, out.String(), err.String()}
 }
 
-// Output takes what a command writes and can be read meanwhile.
+// Output is a buffer that a test can read while a command is still writing to it.
 type Output struct {
 	mu  sync.Mutex
 	buf bytes.Buffer
@@ -61,7 +64,8 @@ func (o *Output) String() string {
 	return o.buf.String()
 }
 
-// Write writes a file that only its owner may read, and returns its name.
+// Write creates file, and any missing parent directories, with the given text and mode 0600. It
+// returns file.
 func Write(t *testing.T, file, text string) string {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
@@ -73,13 +77,14 @@ func Write(t *testing.T, file, text string) string {
 	return file
 }
 
-// Files reads all files below a folder, by their names in it. One that is not there holds none.
+// Files returns the contents of all files below dir, keyed by relative path. If dir does not exist,
+// the result is empty.
 func Files(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	files := map[string]string{}
 	err := filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
-			return nil //nolint:nilerr // a folder that is not there holds no files
+			return nil //nolint:nilerr // a missing directory counts as empty
 		}
 		b, err := os.ReadFile(path)
 		name, relErr := filepath.Rel(dir, path)

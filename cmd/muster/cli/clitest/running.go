@@ -14,21 +14,22 @@ import (
 	"muster/runtime/natstest"
 )
 
-// waitLimit bounds every wait. It is generous because the machine may be busy.
-const waitLimit = time.Minute
+// waitTimeout limits every wait in this file. It is generous because the test machine may be busy.
+const waitTimeout = time.Minute
 
-// Running is a command that runs until it is stopped.
+// Running is a command that a test has started in the background with [Program.Start].
 type Running struct {
 	Out, Err Output
-	Code     chan int
-	ask      context.CancelFunc // asks it to stop, as the first signal does
+	Code     chan int           // holds the exit code once the command has exited
+	cancel   context.CancelFunc // requests a graceful stop, like SIGTERM
 }
 
-// Start starts a command that is stopped when the test ends, if it was not before.
+// Start runs a command in the background. The command is stopped at the end of the test if it is
+// still running.
 func (p Program) Start(t *testing.T, args ...string) *Running {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
-	r := &Running{ask: cancel, Code: make(chan int, 1)}
+	r := &Running{cancel: cancel, Code: make(chan int, 1)}
 	go func() { r.Code <- p(ctx, args, cli.Streams{In: strings.NewReader(""), Out: &r.Out, Err: &r.Err}) }()
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -39,52 +40,55 @@ func (p Program) Start(t *testing.T, args ...string) *Running {
 	return r
 }
 
-// Stop asks it to stop and returns its exit code.
+// Stop stops the command gracefully and returns its exit code.
 func (r *Running) Stop(t *testing.T) int {
 	t.Helper()
-	r.ask()
-	return r.Wait(t, waitLimit)
+	r.cancel()
+	return r.Wait(t, waitTimeout)
 }
 
-// Wait returns its exit code once it has ended.
+// Wait waits for the command to exit and returns its exit code. After limit it fails the test and
+// returns -1.
 func (r *Running) Wait(t *testing.T, limit time.Duration) int {
 	t.Helper()
 	select {
 	case code := <-r.Code:
-		r.Code <- code
+		r.Code <- code // put it back for later calls
 		return code
 	case <-time.After(limit):
-		t.Errorf("it still runs after %v; standard output:\n%sstandard error:\n%s", limit, &r.Out, &r.Err)
+		t.Errorf("the command is still running after %v; standard output:\n%sstandard error:\n%s", limit, &r.Out, &r.Err)
 		return -1
 	}
 }
 
 var readyLine = regexp.MustCompile(`(?m)^ready nats=(\S+) http=(\S+)(?: \w+=\S+)*$`)
 
-// Ready waits for the line that says so and returns the addresses in it.
+// Ready waits until a daemon prints its "ready" line, and returns the NATS and HTTP addresses in
+// that line.
 func (r *Running) Ready(t *testing.T) (nats, http string) {
 	t.Helper()
 	var m []string
-	natstest.Eventually(t, waitLimit, "a line that says ready on standard output", func() bool {
+	natstest.Eventually(t, waitTimeout, "the ready line on standard output", func() bool {
 		m = readyLine.FindStringSubmatch(r.Out.String())
 		return m != nil || len(r.Code) > 0
 	})
 	if m == nil {
-		t.Fatalf("it ended with %d before it was ready; standard error:\n%s", <-r.Code, &r.Err)
+		t.Fatalf("the command exited with %d before it was ready; standard error:\n%s", <-r.Code, &r.Err)
 	}
 	return m[1], m[2]
 }
 
-// Serve starts the functions on a NATS, and returns once they answer.
+// Serve starts `muster serve` on the NATS server at url, and waits until it is ready.
 func (p Program) Serve(t *testing.T, url string) {
 	t.Helper()
 	p.Start(t, "serve", "--nats", url, "--http", "127.0.0.1:0").Ready(t)
 }
 
-// InSync waits until a hive reports what is declared.
+// InSync waits until a hive (a managed host) reports that its actual state matches its declared
+// state. flags are passed to `muster call`.
 func (p Program) InSync(t *testing.T, hive string, flags ...string) {
 	t.Helper()
-	natstest.Eventually(t, waitLimit, "hive "+hive+" in sync", func() bool {
+	natstest.Eventually(t, waitTimeout, "hive "+hive+" in sync", func() bool {
 		var status struct {
 			InSync bool `json:"in_sync"`
 		}
@@ -93,9 +97,12 @@ func (p Program) InSync(t *testing.T, hive string, flags ...string) {
 	})
 }
 
-// Main runs a package's tests, isolated from the user's variables and NATS contexts. If the test
-// binary was started in place of muster, by a test or by the bench, Main calls program instead.
-// program may be nil if no test does that.
+// Main runs a package's tests, isolated from the user's environment variables and NATS contexts.
+// Call it from TestMain.
+//
+// Some tests, and `muster bench`, execute the test binary as if it were muster. Main then calls
+// program, which should be the real main function, instead of running tests. program may be nil if
+// no test of the package does that.
 func Main(m *testing.M, program func()) {
 	if len(os.Args) > 1 && os.Args[1] == "bench" || os.Getenv("MUSTER_TEST_MAIN") != "" {
 		program()
@@ -115,12 +122,13 @@ func Main(m *testing.M, program func()) {
 	os.Exit(code)
 }
 
-// setting matches the variables that change what a command does.
-var setting = regexp.MustCompile(`^((NATS|MUSTER|OTEL)_.*|COLUMNS|NO_COLOR|TERM)$`)
+// configVariable matches the names of environment variables that affect muster commands.
+var configVariable = regexp.MustCompile(`^((NATS|MUSTER|OTEL)_.*|COLUMNS|NO_COLOR|TERM)$`)
 
+// unsetInherited removes those variables from the environment of the test process.
 func unsetInherited() (err error) {
 	for _, variable := range os.Environ() {
-		if name, _, _ := strings.Cut(variable, "="); setting.MatchString(name) {
+		if name, _, _ := strings.Cut(variable, "="); configVariable.MatchString(name) {
 			err = errors.Join(err, os.Unsetenv(name))
 		}
 	}

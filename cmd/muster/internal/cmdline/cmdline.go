@@ -1,5 +1,6 @@
-// Package cmdline lets the flags that many commands share stand before the command's name, as in
-// `muster --context prod status`. The parser accepts a flag only after the command that declares it.
+// Package cmdline lets the flags that many commands share precede the command's name, as in `muster
+// --context prod status`. The parser, kong, accepts a flag only after the command that declares it,
+// so [Normalize] reorders the arguments first.
 package cmdline
 
 import (
@@ -12,15 +13,16 @@ import (
 // shared lists the flags that may precede a command. Each takes a value.
 var shared = strings.Fields("--nats --creds --context --tlsca --inbox-prefix --timeout --output -o --log-level --log-format")
 
-// CutShared splits args after the shared flags that they begin with.
+// CutShared splits args into the leading shared flags, with their values, and the remaining
+// arguments.
 func CutShared(args []string) (flags, rest []string) {
 	n := 0
 	for n < len(args) {
-		name, _, joined := strings.Cut(args[n], "=")
-		if !slices.Contains(shared, name) || !joined && n+1 == len(args) {
+		name, _, hasInlineValue := strings.Cut(args[n], "=")
+		if !slices.Contains(shared, name) || !hasInlineValue && n+1 == len(args) {
 			break
 		}
-		if n++; !joined {
+		if n++; !hasInlineValue {
 			n++
 		}
 	}
@@ -32,8 +34,10 @@ func IsNamed(command *kong.Node, word string) bool {
 	return command.Name == word || slices.Contains(command.Aliases, word)
 }
 
-// Normalize moves shared flags from before and between the command's names to just after them. If
-// args name no runnable command, it drops those flags, so that help or the real mistake is shown.
+// Normalize moves shared flags from before and between the command's names to just after them, and
+// replaces command aliases with the commands' names. node is the root of kong's command tree. If
+// args do not name a runnable command, Normalize drops those flags, so that kong prints the help or
+// reports the unknown command instead of an unknown flag.
 func Normalize(node *kong.Node, args []string) []string {
 	var names, moved []string
 	for len(node.Children) > 0 {

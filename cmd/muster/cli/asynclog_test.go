@@ -5,31 +5,31 @@ import (
 	"testing"
 )
 
-// stuck is a log whose reader stands still, until it is let go.
-type stuck struct {
+// blockedWriter blocks every Write until wait is closed.
+type blockedWriter struct {
 	strings.Builder
 	wait chan struct{}
 }
 
-func (s *stuck) Write(b []byte) (int, error) {
+func (s *blockedWriter) Write(b []byte) (int, error) {
 	<-s.wait
 	return s.Builder.Write(b)
 }
 
 func TestLogbook_NobodyWaitsForAReaderThatStandsStill(t *testing.T) {
 	t.Parallel()
-	to := &stuck{wait: make(chan struct{})}
-	log := newLogbook(to, logging{})
+	to := &blockedWriter{wait: make(chan struct{})}
+	log := newAsyncLog(to, logFlags{})
 	line := []byte(strings.Repeat("x", 1023) + "\n")
-	for range 3 * logbookLimit / len(line) {
+	for range 3 * maxBufferedLog / len(line) {
 		if n, err := log.Write(line); n != len(line) || err != nil {
 			t.Fatal(n, err)
 		}
 	}
 	close(to.wait)
-	log.end()
-	<-log.empty
-	if got := to.String(); len(got) > 2*logbookLimit+200 || len(got) < logbookLimit || !strings.Contains(got, "lines_lost=") {
+	log.close()
+	<-log.done
+	if got := to.String(); len(got) > 2*maxBufferedLog+200 || len(got) < maxBufferedLog || !strings.Contains(got, "lines_lost=") {
 		t.Errorf("%d bytes arrived, ending in %q", len(got), got[max(0, len(got)-100):])
 	}
 }

@@ -11,30 +11,32 @@ import (
 	"golang.org/x/term"
 )
 
-// Attended tells whether a command runs at a terminal, where somebody can be asked.
-func (s Streams) Attended() bool { return s.typed() || Terminal(s.Out) != nil }
+// Attended reports whether the command is interactive, that is, whether its standard input or
+// standard output is a terminal.
+func (s Streams) Attended() bool { return s.stdinIsTerminal() || Terminal(s.Out) != nil }
 
-func (s Streams) typed() bool {
+func (s Streams) stdinIsTerminal() bool {
 	f, ok := s.In.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// Confirm asks before something is changed. It returns nil for a yes, and else how the command ends.
+// Confirm prompts the user with a yes-or-no question before a change. It returns nil if the user
+// answers yes, and otherwise an error with the exit code for the command.
 func (s Streams) Confirm(ctx context.Context, question string) error {
 	in, out := s.In, s.Err
 	if Terminal(s.Out) != nil {
 		out = s.Out
 	}
-	if !s.typed() { // standard input may have been the command's file
+	if !s.stdinIsTerminal() { // standard input may be a piped file, so read from the terminal
 		if tty, err := os.Open("/dev/tty"); err == nil {
-			defer tty.Close() //nolint:errcheck // it is only read
+			defer tty.Close() //nolint:errcheck // the file is only read
 			in = tty
 		}
 	}
 	fmt.Fprintf(out, "%s [y/N] ", question)
 	answer := make(chan string, 1)
 	go func() {
-		line, _ := bufio.NewReader(in).ReadString('\n') // no answer is a no
+		line, _ := bufio.NewReader(in).ReadString('\n') // an empty answer, as at EOF, means no
 		answer <- strings.ToLower(strings.TrimSpace(line))
 	}()
 	select {
