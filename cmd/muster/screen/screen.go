@@ -1,6 +1,7 @@
-// Package screen lays text out for people at a terminal. Start with [Of], then [Screen.Table].
+// Package screen formats text and tables for a terminal. Start with [Of], then [Screen.Table].
 //
-// Whatever passes through a Screen is made [Safe]: what users and their programs wrote stays text. Colour only stresses what words say.
+// All text that a Screen prints is escaped with [Safe], so data from users cannot inject terminal
+// control sequences. Colour is only for emphasis: the text must be complete without it.
 package screen
 
 import (
@@ -13,13 +14,15 @@ import (
 	"muster/cmd/muster/cli"
 )
 
-// Screen is what an output can show. The zero value is a pipe: lines of any length, no colour.
+// Screen describes the capabilities of an output. The zero value suits a pipe: it has no width
+// limit and no colour.
 type Screen struct {
-	Width  int // in columns; 0: no limit
+	Width  int // in columns; 0 means unlimited
 	Colour bool
 }
 
-// Of tells what a command's output can show. NO_COLOR and TERM=dumb turn colour off; COLUMNS is the width where no terminal tells one.
+// Of returns the Screen for a command's output. Colour is enabled on a terminal, unless NO_COLOR is
+// set or TERM is "dumb". The width is that of the terminal, or else the value of COLUMNS.
 func Of(out io.Writer) Screen {
 	var s Screen
 	if n, err := strconv.Atoi(os.Getenv("COLUMNS")); err == nil && n > 0 {
@@ -34,27 +37,29 @@ func Of(out io.Writer) Screen {
 	return s
 }
 
-// Tone is how a text is stressed. Of Plain, Good, Warn and Bad the greater is the worse.
+// Tone is a text style. Plain, Good, Warn and Bad are in order of increasing severity, so max
+// returns the most severe.
 type Tone int
 
-// Tones.
+// The available tones.
 const (
-	Plain Tone = iota
-	Faint
-	Strong
-	Good
-	Warn
-	Bad
+	Plain  Tone = iota
+	Faint       // dim
+	Strong      // bold
+	Good        // green
+	Warn        // yellow
+	Bad         // red
 )
 
-// codes are those of ECMA-48, so the terminal's own palette decides.
-var codes = [...]string{Faint: "2", Strong: "1", Good: "32", Warn: "33", Bad: "31"}
+// sgrCodes holds the ECMA-48 (ANSI) style code of each tone. These basic codes use the terminal's
+// own colour palette.
+var sgrCodes = [...]string{Faint: "2", Strong: "1", Good: "32", Warn: "33", Bad: "31"}
 
-// Paint is a text made safe, in its tone.
+// Paint escapes text with [Safe] and, if the screen has colour, styles it with tone.
 func (s Screen) Paint(tone Tone, text string) string {
 	text = Safe(text)
 	if !s.Colour || tone == Plain || text == "" {
 		return text
 	}
-	return "\x1b[" + codes[tone] + "m" + text + "\x1b[0m"
+	return "\x1b[" + sgrCodes[tone] + "m" + text + "\x1b[0m"
 }

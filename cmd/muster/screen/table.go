@@ -5,20 +5,21 @@ import (
 	"strings"
 )
 
-// Cell is a text in a table.
+// Cell is the text and style of one table cell.
 type Cell struct {
 	Text string
 	Tone Tone
 }
 
 const (
-	gap    = 2  // between columns
-	narrow = 20 // below that width a column of sentences is hard to read
-	word   = 48 // what is longer than an IPv6 address with its port may be broken
+	columnGap    = 2  // spaces between columns
+	minWrapWidth = 20 // wrapped text is hard to read in a narrower column
+	maxWordWidth = 48 // fits an IPv6 address with a port; longer words may be split across lines
 )
 
-// Table is rows in columns under a head, which may be nil; each line ends with a newline. No line is wider than the screen and nothing is left
-// out: long texts are wrapped, and where even that is too wide each row is a paragraph.
+// Table formats rows in aligned columns below the headers in head, which may be nil. Every line
+// ends with a newline and fits the screen, and no text is truncated. Long cells are wrapped. If the
+// table is still too wide, each row is printed as a paragraph instead.
 func (s Screen) Table(head []string, rows [][]Cell) string {
 	all := rows
 	if head != nil {
@@ -29,44 +30,46 @@ func (s Screen) Table(head []string, rows [][]Cell) string {
 		all = slices.Concat([][]Cell{titles}, rows)
 	}
 	var b strings.Builder
-	widths, fits := s.widths(all)
+	widths, fits := s.columnWidths(all)
 	if !fits {
 		for _, row := range rows {
-			s.paragraph(&b, head, row)
+			s.writeParagraph(&b, head, row)
 		}
 		return b.String()
 	}
 	for _, row := range all {
-		s.row(&b, widths, row)
+		s.writeRow(&b, widths, row)
 	}
 	return b.String()
 }
 
-// widths gives each column what it needs, and takes from the widest ones until all fit.
-func (s Screen) widths(rows [][]Cell) (widths []int, fits bool) {
-	var least []int
+// columnWidths returns the width of each column. It starts with the width of each column's widest
+// cell, and shrinks the widest columns until the table fits the screen. fits is false if that would
+// take a column below its minimum width.
+func (s Screen) columnWidths(rows [][]Cell) (widths []int, fits bool) {
+	var minWidths []int
 	for _, row := range rows {
 		for i, c := range row {
 			if i == len(widths) {
-				widths, least = append(widths, 0), append(least, narrow)
+				widths, minWidths = append(widths, 0), append(minWidths, minWrapWidth)
 			}
 			text := Safe(c.Text)
 			widths[i] = max(widths[i], Width(text))
 			for w := range strings.FieldsSeq(text) {
-				if n := Width(w); i == 0 || n <= word { // the first column has names, which are copied
-					least[i] = max(least[i], n)
+				if n := Width(w); i == 0 || n <= maxWordWidth { // never split the names in the first column, which users copy
+					minWidths[i] = max(minWidths[i], n)
 				}
 			}
 		}
 	}
-	total := -gap
+	total := -columnGap
 	for _, w := range widths {
-		total += w + gap
+		total += w + columnGap
 	}
 	for ; s.Width > 0 && total > s.Width; total-- {
 		widest := -1
 		for i, w := range widths {
-			if w > least[i] && (widest < 0 || w > widths[widest]) {
+			if w > minWidths[i] && (widest < 0 || w > widths[widest]) {
 				widest = i
 			}
 		}
@@ -78,7 +81,8 @@ func (s Screen) widths(rows [][]Cell) (widths []int, fits bool) {
 	return widths, true
 }
 
-func (s Screen) row(b *strings.Builder, widths []int, row []Cell) {
+// writeRow writes one row, which takes several lines if a cell is wrapped.
+func (s Screen) writeRow(b *strings.Builder, widths []int, row []Cell) {
 	cells, height := make([][]string, len(row)), 1
 	for i, c := range row {
 		if cells[i] = []string{Safe(c.Text)}; Width(cells[i][0]) > widths[i] {
@@ -87,27 +91,28 @@ func (s Screen) row(b *strings.Builder, widths []int, row []Cell) {
 		height = max(height, len(cells[i]))
 	}
 	for n := range height {
-		blank := 0 // written only when something follows
+		padding := 0 // written only before more text, to avoid trailing spaces
 		for i, lines := range cells {
 			if n < len(lines) && lines[n] != "" {
-				b.WriteString(strings.Repeat(" ", max(blank, 0)) + s.Paint(row[i].Tone, lines[n]))
-				blank = -Width(lines[n])
+				b.WriteString(strings.Repeat(" ", max(padding, 0)) + s.Paint(row[i].Tone, lines[n]))
+				padding = -Width(lines[n])
 			}
-			blank += widths[i] + gap
+			padding += widths[i] + columnGap
 		}
 		b.WriteByte('\n')
 	}
 }
 
-// paragraph writes a row's first cell, and indented below it the others with their titles.
-func (s Screen) paragraph(b *strings.Builder, head []string, row []Cell) {
+// writeParagraph writes a row's first cell, and below it the other cells as indented "header: text"
+// lines. Empty cells are skipped.
+func (s Screen) writeParagraph(b *strings.Builder, head []string, row []Cell) {
 	for i, c := range row {
 		if c.Text == "" {
 			continue
 		}
 		indent := ""
-		if i > 0 && s.Width > 2*gap {
-			indent = strings.Repeat(" ", gap)
+		if i > 0 && s.Width > 2*columnGap {
+			indent = strings.Repeat(" ", columnGap)
 		}
 		if i > 0 && i < len(head) {
 			c.Text = strings.ToLower(head[i]) + ": " + c.Text

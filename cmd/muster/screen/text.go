@@ -10,8 +10,9 @@ import (
 	"github.com/rivo/uniseg"
 )
 
-// Safe is a text on one line that a terminal only shows: what would move the cursor, change colours or turn the direction of writing is
-// spelled out, as \n and \x1b.
+// Safe returns text as a single line that is safe to print on a terminal. Characters that could
+// move the cursor, change colours or reverse the text direction become escapes such as \n and \x1b,
+// and invalid UTF-8 becomes U+FFFD.
 func Safe(text string) string {
 	text = strings.ToValidUTF8(text, "\uFFFD")
 	if !strings.ContainsFunc(text, Acts) {
@@ -28,12 +29,14 @@ func Safe(text string) string {
 	return b.String()
 }
 
-// Acts tells whether a terminal may do more with a character than show it.
+// Acts reports whether a terminal may interpret r instead of displaying it: r is a control
+// character, a bidirectional control, or a line or paragraph separator.
 func Acts(r rune) bool {
 	return unicode.IsControl(r) || r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
 }
 
-// Width is how many columns a safe text takes.
+// Width returns the number of terminal columns that text occupies. text must already be escaped
+// with [Safe].
 func Width(text string) int {
 	if !strings.ContainsFunc(text, func(r rune) bool { return r > unicode.MaxASCII }) {
 		return len(text)
@@ -41,20 +44,22 @@ func Width(text string) int {
 	return uniseg.StringWidth(text)
 }
 
-// Cut is a text made safe, in at most width columns; … stands for the rest. Width 0 is no limit.
+// Cut escapes text with [Safe] and truncates it to width columns, ending it with "…" if it was
+// too long. A width of 0 means unlimited.
 func Cut(text string, width int) string {
 	if text = Safe(text); width <= 0 || Width(text) <= width {
 		return text
 	}
-	return text[:fitting(text, width-1)] + "…"
+	return text[:prefixLen(text, width-1)] + "…"
 }
 
-// Wrap is a text made safe, in lines of at most width columns, broken between words where it has any. Width 0 is no limit.
+// Wrap escapes text with [Safe] and splits it into lines of at most width columns, at spaces where
+// possible. A width of 0 means unlimited.
 func Wrap(text string, width int) (lines []string) {
 	text = Safe(text)
 	for width > 0 {
-		end := fitting(text, width)
-		if end == 0 { // a character that is wider than the line
+		end := prefixLen(text, width)
+		if end == 0 { // the first character is wider than the line, so it gets a line of its own
 			first, _, _, _ := uniseg.FirstGraphemeClusterInString(text, -1)
 			end = len(first)
 		}
@@ -69,8 +74,8 @@ func Wrap(text string, width int) (lines []string) {
 	return append(lines, text)
 }
 
-// fitting is how many bytes of a text fit a width.
-func fitting(text string, width int) (end int) {
+// prefixLen returns the length in bytes of the longest prefix of text that fits in width columns.
+func prefixLen(text string, width int) (end int) {
 	for chars := uniseg.NewGraphemes(text); chars.Next(); {
 		if width -= chars.Width(); width < 0 {
 			break
@@ -80,15 +85,15 @@ func fitting(text string, width int) (end int) {
 	return end
 }
 
-// Count is a number of things: "1 hive", "2 hives".
-func Count(n int, thing string) string {
+// Count formats n with a singular or plural noun: "1 file", "2 files".
+func Count(n int, noun string) string {
 	if n == 1 {
-		return "1 " + thing
+		return "1 " + noun
 	}
-	return fmt.Sprintf("%d %ss", n, thing)
+	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-// Age is a length of time in words, rounded down: "40 s", "3 min", "5 h", "2 days".
+// Age formats a duration in a single unit, rounded down: "40 s", "3 min", "5 h", "2 days".
 func Age(d time.Duration) string {
 	switch d = max(d, 0); {
 	case d < 2*time.Minute:
@@ -101,7 +106,8 @@ func Age(d time.Duration) string {
 	return fmt.Sprintf("%d days", d/(24*time.Hour))
 }
 
-// Ago says when something was that is d old: "just now", "3 min ago"; "in 20 s" of what is yet to come.
+// Ago formats the time of an event that happened d ago: "just now" or "3 min ago". A negative d is
+// in the future: "in 20 s".
 func Ago(d time.Duration) string {
 	switch {
 	case d.Abs() < time.Second:
