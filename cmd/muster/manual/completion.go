@@ -1,6 +1,8 @@
-// Package manual tells shells and man what the program takes. Start with [Completion] and [Man].
+// Package manual provides shell completion and the man page. Start with [Completion] and [Man].
 //
-// Both read the grammar that parses the command line, so neither can lack a command. A shell's script knows none: it asks [Complete].
+// Both are generated from the command tree of kong, the command-line parser, so they always cover
+// every command. The shell scripts contain no command names: they run the hidden command [Complete]
+// each time the user presses Tab.
 package manual
 
 import (
@@ -24,15 +26,16 @@ type Completion struct {
 	Shell string `arg:"" enum:"bash,zsh,fish" help:"bash, zsh or fish."`
 }
 
-// Help is printed by muster completion --help.
+// Help returns the long description for `muster completion --help`.
 func (Completion) Help() string {
-	return `It completes commands, flags and their values, and asks the functions for the names of hives, agents, racks and services. Put the line for your shell into its start file:
+	return `The script completes commands, flags and flag values. It also queries Muster for the names of hives, agents, racks, services and rollouts. Add the line for your shell to its startup file:
 
     source <(muster completion bash)
     source <(muster completion zsh)
     muster completion fish | source`
 }
 
+// Run prints the completion script for the chosen shell.
 func (c Completion) Run(std cli.Streams) error {
 	script, err := scripts.ReadFile("muster." + c.Shell)
 	if err == nil {
@@ -41,65 +44,73 @@ func (c Completion) Run(std cli.Streams) error {
 	return err
 }
 
-// Complete is what the scripts run, with the words up to the cursor. It prints what the last one may become, a line each and a description
-// behind a tab; or the one line ":files". It never fails, since nobody asked it for an error.
+// Complete is the hidden command `muster __complete`, which the shell scripts run with the words up
+// to the cursor. It prints one candidate for the last word per line, optionally followed by a tab
+// and a description. If the word should be a file name, it prints the single line ":files" instead.
 type Complete struct {
 	Words []string `arg:"" optional:""`
 }
 
-const files = ":files"
+// completeFiles is the output that makes the shell script complete file names.
+const completeFiles = ":files"
 
+// Run prints the candidates. It never fails, because an error message would disrupt the user's
+// typing.
 func (c Complete) Run(ctx context.Context, k *kong.Context, std cli.Streams) error {
 	if len(c.Words) == 0 {
 		return nil
 	}
 	last := len(c.Words) - 1
-	for _, offer := range read(k.Model.Node, c.Words[:last]).offers(ctx, c.Words[last]) {
-		if offer == files || strings.HasPrefix(offer, c.Words[last]) {
-			fmt.Fprintln(std.Out, offer)
+	for _, candidate := range parsePartial(k.Model.Node, c.Words[:last]).candidates(ctx, c.Words[last]) {
+		if candidate == completeFiles || strings.HasPrefix(candidate, c.Words[last]) {
+			fmt.Fprintln(std.Out, candidate)
 		}
 	}
 	return nil
 }
 
-// line is a command line that is not finished.
-type line struct {
-	cmd     *kong.Node
-	args    []string
-	given   map[string]string // flags by name
-	pending *kong.Flag        // waits for its value
+// partialCommand is the parsed form of the words before the one that is being completed.
+type partialCommand struct {
+	cmd        *kong.Node        // the innermost command named so far
+	args       []string          // positional arguments
+	flagValues map[string]string // by flag name
+	pending    *kong.Flag        // the last flag, if the word being completed is its value
 }
 
-func read(root *kong.Node, words []string) *line {
-	l := &line{cmd: root, given: map[string]string{}}
+// parsePartial parses an incomplete command line, which kong itself would reject.
+func parsePartial(root *kong.Node, words []string) *partialCommand {
+	p := &partialCommand{cmd: root, flagValues: map[string]string{}}
 	for _, word := range cmdline.Normalize(root, words) {
-		name, value, joined := strings.Cut(word, "=")
-		child := slices.IndexFunc(l.cmd.Children, func(n *kong.Node) bool { return cmdline.IsNamed(n, word) })
-		switch f := l.flag(name); {
-		case l.pending != nil:
-			l.given[l.pending.Name], l.pending = word, nil
-		case f != nil && (joined || f.IsBool()):
-			l.given[f.Name] = value
+		name, value, hasInlineValue := strings.Cut(word, "=")
+		child := slices.IndexFunc(p.cmd.Children, func(n *kong.Node) bool { return cmdline.IsNamed(n, word) })
+		switch f := p.findFlag(name); {
+		case p.pending != nil:
+			p.flagValues[p.pending.Name], p.pending = word, nil
+		case f != nil && (hasInlineValue || f.IsBool()):
+			p.flagValues[f.Name] = value
 		case f != nil:
-			l.pending = f
+			p.pending = f
 		case child >= 0:
-			l.cmd = l.cmd.Children[child]
+			p.cmd = p.cmd.Children[child]
 		default:
-			l.args = append(l.args, word)
+			p.args = append(p.args, word)
 		}
 	}
-	return l
+	return p
 }
 
-func (l *line) flags() []*kong.Flag {
-	if l.cmd.DefaultCmd != nil {
-		return slices.Concat(l.cmd.DefaultCmd.AllFlags(true)...)
+// flags returns the visible flags of the command, including inherited flags and those of its
+// default subcommand.
+func (p *partialCommand) flags() []*kong.Flag {
+	if p.cmd.DefaultCmd != nil {
+		return slices.Concat(p.cmd.DefaultCmd.AllFlags(true)...)
 	}
-	return slices.Concat(l.cmd.AllFlags(true)...)
+	return slices.Concat(p.cmd.AllFlags(true)...)
 }
 
-func (l *line) flag(word string) *kong.Flag {
-	for _, f := range l.flags() {
+// findFlag returns the flag that word names, as in "--output" or "-o", or nil.
+func (p *partialCommand) findFlag(word string) *kong.Flag {
+	for _, f := range p.flags() {
 		if name, long := strings.CutPrefix(word, "--"); long && (name == f.Name || slices.Contains(f.Aliases, name)) ||
 			f.Short != 0 && word == "-"+string(f.Short) {
 			return f
@@ -108,73 +119,78 @@ func (l *line) flag(word string) *kong.Flag {
 	return nil
 }
 
-// offers are what may stand in the place of the last word, and perhaps more.
-func (l *line) offers(ctx context.Context, word string) (all []string) {
-	switch name, value, joined := strings.Cut(word, "="); {
-	case l.pending != nil:
-		return l.values(ctx, l.pending, "", word)
-	case joined && l.flag(name) != nil:
-		return l.values(ctx, l.flag(name), name+"=", value)
+// candidates returns the possible completions of word. The caller must still filter them by prefix.
+func (p *partialCommand) candidates(ctx context.Context, word string) (candidates []string) {
+	switch name, value, hasInlineValue := strings.Cut(word, "="); {
+	case p.pending != nil:
+		return p.valueCandidates(ctx, p.pending, "", word)
+	case hasInlineValue && p.findFlag(name) != nil:
+		return p.valueCandidates(ctx, p.findFlag(name), name+"=", value)
 	case strings.HasPrefix(word, "-"):
-		for _, f := range l.flags() {
-			if cli.Offered(f, l.cmd) {
-				all = append(all, "--"+f.Name+"\t"+brief(f.Help))
+		for _, f := range p.flags() {
+			if cli.Offered(f, p.cmd) {
+				candidates = append(candidates, "--"+f.Name+"\t"+firstClause(f.Help))
 			}
 		}
-		return all
+		return candidates
 	}
-	for _, cmd := range l.cmd.Children {
+	for _, cmd := range p.cmd.Children {
 		if !cmd.Hidden {
-			all = append(all, cmd.Name+"\t"+brief(cmd.Help))
+			candidates = append(candidates, cmd.Name+"\t"+firstClause(cmd.Help))
 		}
 	}
-	return append(all, l.arguments(ctx, word)...)
+	return append(candidates, p.argumentCandidates(ctx, word)...)
 }
 
-func (l *line) arguments(ctx context.Context, word string) []string {
-	wanted := l.cmd.Positional
-	if len(wanted) == 0 {
+// argumentCandidates returns the completions of word as the next positional argument.
+func (p *partialCommand) argumentCandidates(ctx context.Context, word string) []string {
+	positional := p.cmd.Positional
+	if len(positional) == 0 {
 		return nil
 	}
-	if hives := l.given["hives"]; wanted[0].Name == "hive" && hives+l.given["select"] != "" { // they stand for the first argument
+	// --hives and --select pick many hives (hosts) and replace the hive argument. Use the first of
+	// --hives as that argument, so that later arguments can be looked up for it.
+	if hives := p.flagValues["hives"]; positional[0].Name == "hive" && hives+p.flagValues["select"] != "" {
 		first, _, _ := strings.Cut(hives, ",")
-		l.args = slices.Insert(l.args, 0, first)
+		p.args = slices.Insert(p.args, 0, first)
 	}
-	switch arg := wanted[min(len(l.args), len(wanted)-1)]; {
-	case len(l.args) >= len(wanted) && !arg.IsCumulative():
+	switch arg := positional[min(len(p.args), len(positional)-1)]; {
+	case len(p.args) >= len(positional) && !arg.IsCumulative():
 		return nil
 	case arg.Enum != "":
 		return arg.EnumSlice()
 	case arg.Name == "dir":
-		return []string{files}
-	case arg.Name == "name": // muster watch rack NAME
-		return l.names(ctx, l.cmd.Name, word)
+		return []string{completeFiles}
+	case arg.Name == "name": // as in `muster watch rack NAME`, where the command is the kind of name
+		return p.lookupNames(ctx, p.cmd.Name, word)
 	default:
-		return l.names(ctx, arg.Name, word)
+		return p.lookupNames(ctx, arg.Name, word)
 	}
 }
 
-// values are those of a flag, each behind what stands before it in the word.
-func (l *line) values(ctx context.Context, f *kong.Flag, before, word string) (all []string) {
+// valueCandidates returns the completions of word as the value of flag f. Each starts with prefix,
+// which is "--flag=" if the flag and its value are one shell word.
+func (p *partialCommand) valueCandidates(ctx context.Context, f *kong.Flag, prefix, word string) (candidates []string) {
 	switch {
 	case strings.Contains(word, "@") || slices.Contains([]string{"FILE", "DIR", "PATH"}, f.PlaceHolder) || f.Name == "context":
-		return []string{files}
+		return []string{completeFiles}
 	case f.Enum != "":
-		all = f.EnumSlice()
-	case f.PlaceHolder != "" && f.PlaceHolder == strings.ToLower(f.PlaceHolder): // as table|json
-		all = strings.Split(f.PlaceHolder, "|")
-	case f.PlaceHolder != "N":
-		item := strings.LastIndexByte(word, ',') + 1
-		before, all = before+word[:item], l.names(ctx, strings.TrimSuffix(f.Name, "s"), word[item:])
+		candidates = f.EnumSlice()
+	// A lowercase placeholder lists the choices, as in table|json.
+	case f.PlaceHolder != "" && f.PlaceHolder == strings.ToLower(f.PlaceHolder):
+		candidates = strings.Split(f.PlaceHolder, "|")
+	case f.PlaceHolder != "N": // not a number, so try a comma-separated list of names, as in --hives
+		lastItem := strings.LastIndexByte(word, ',') + 1
+		prefix, candidates = prefix+word[:lastItem], p.lookupNames(ctx, strings.TrimSuffix(f.Name, "s"), word[lastItem:])
 	}
-	for i := range all {
-		all[i] = before + all[i]
+	for i := range candidates {
+		candidates[i] = prefix + candidates[i]
 	}
-	return all
+	return candidates
 }
 
-// brief is the first clause of a help text.
-func brief(help string) string {
+// firstClause shortens a help text to its first clause.
+func firstClause(help string) string {
 	for _, end := range []string{". ", "; ", ": ", " (", "\n"} {
 		help, _, _ = strings.Cut(help, end)
 	}

@@ -13,63 +13,68 @@ import (
 	"muster/cmd/muster/connection"
 )
 
-// Man is the command `muster man`.
+// Man is the command `muster man`, which generates the man page from kong's command tree.
 type Man struct{}
 
-// Help is printed by muster man --help.
+// Help returns the long description for `muster man --help`.
 func (Man) Help() string { return "To read it:\n\n    muster man | man -l -" }
 
+// Run prints the man page as roff source.
 func (Man) Run(k *kong.Context, std cli.Streams) error {
-	p := page{shared: map[string][]*kong.Flag{}}
+	p := manPage{shared: map[string][]*kong.Flag{}}
 	p.WriteString(".TH MUSTER 1 \"\" Muster \"User Commands\"\n.nh\n.ad l\n.SH NAME\nmuster \\- a control plane for a fleet, on NATS\n")
 	p.WriteString(".SH SYNOPSIS\n.B muster\n.I command\n.RI [ arguments ]\n.RI [ flags ]\n.SH DESCRIPTION\n")
-	p.text(k.Model.Help)
-	p.flags(k.Model.Flags)
+	p.writeText(k.Model.Help)
+	p.writeFlags(k.Model.Flags)
 	p.WriteString(".SH COMMANDS\n")
 	for _, cmd := range k.Model.Children {
-		p.command(cmd)
+		p.writeCommand(cmd)
 	}
 	p.WriteString(".SH SHARED FLAGS\n")
 	for _, group := range p.groups {
-		fmt.Fprintf(&p, ".SS %s\n", roff(group))
-		p.flags(p.shared[group])
+		fmt.Fprintf(&p, ".SS %s\n", escapeRoff(group))
+		p.writeFlags(p.shared[group])
 	}
 	_, err := fmt.Fprint(std.Out, p.String())
 	return err
 }
 
-// page is a manual page in the making. Groups of flags that many commands have stand once, at its end.
-type page struct {
+// manPage accumulates the roff source of the man page. Flag groups that many commands share are
+// printed once, at the end.
+type manPage struct {
 	strings.Builder
-	groups []string
-	shared map[string][]*kong.Flag
+	groups []string                // titles of the shared flag groups, in order of first use
+	shared map[string][]*kong.Flag // flags by group title
 }
 
-func (p *page) command(cmd *kong.Node) {
+// writeCommand writes a section for cmd, if it is runnable, and for each of its subcommands.
+func (p *manPage) writeCommand(cmd *kong.Node) {
 	if cmd.Hidden {
 		return
 	}
-	runs := cmd
+	runnable := cmd
 	if cmd.DefaultCmd != nil {
-		runs = cmd.DefaultCmd
+		runnable = cmd.DefaultCmd
 	}
-	if runs.Leaf() {
-		fmt.Fprintf(p, ".SS %s\n", roff(cmd.FullPath()+strings.TrimPrefix(runs.Summary(), runs.Path())))
-		p.text(cmd.Help + "\n\n" + runs.Detail)
-		for _, arg := range runs.Positional {
-			fmt.Fprintf(p, ".TP\n.I %s\n%s\n", roff(arg.Name), roff(arg.Help))
+	if runnable.Leaf() {
+		fmt.Fprintf(p, ".SS %s\n", escapeRoff(cmd.FullPath()+strings.TrimPrefix(runnable.Summary(), runnable.Path())))
+		p.writeText(cmd.Help + "\n\n" + runnable.Detail)
+		for _, arg := range runnable.Positional {
+			fmt.Fprintf(p, ".TP\n.I %s\n%s\n", escapeRoff(arg.Name), escapeRoff(arg.Help))
 		}
-		p.ownFlags(runs)
+		p.writeCommandFlags(runnable)
 	}
 	for _, child := range cmd.Children {
-		p.command(child)
+		p.writeCommand(child)
 	}
 }
 
-func (p *page) ownFlags(cmd *kong.Node) {
+// writeCommandFlags writes the flags that are specific to cmd, followed by the names of the shared
+// groups that it accepts. A shared flag is repeated here if cmd gives it a different default.
+func (p *manPage) writeCommandFlags(cmd *kong.Node) {
 	var own []*kong.Flag
 	var groups []string
-	for _, f := range slices.Concat(cmd.AllFlags(true)[1:]...) {
+	for _, f := range slices.Concat(cmd.AllFlags(true)[1:]...) { // [0] holds the top-level flags
 		group := groupOf(f)
 		if group == "" {
 			own = append(own, f)
@@ -85,13 +90,14 @@ func (p *page) ownFlags(cmd *kong.Node) {
 		}
 		groups = append(groups, group)
 	}
-	p.flags(own)
+	p.writeFlags(own)
 	if groups != nil {
-		fmt.Fprintf(p, ".PP\nShared flags: %s.\n", roff(strings.Join(slices.Compact(groups), ", ")))
+		fmt.Fprintf(p, ".PP\nShared flags: %s.\n", escapeRoff(strings.Join(slices.Compact(groups), ", ")))
 	}
 }
 
-// groupOf names the group of a flag. Those of the connection are one also where help lists them with the others.
+// groupOf returns the title of a flag's shared group, or "" if it has none. The NATS connection
+// flags always form a group, even in commands whose --help lists them ungrouped.
 func groupOf(f *kong.Flag) string {
 	if f.Group != nil {
 		return strings.TrimSuffix(f.Group.Title, ":")
@@ -104,37 +110,39 @@ func groupOf(f *kong.Flag) string {
 	return ""
 }
 
-func (p *page) flags(flags []*kong.Flag) {
+func (p *manPage) writeFlags(flags []*kong.Flag) {
 	for _, f := range flags {
-		fmt.Fprintf(p, ".TP\n.B %s\n%s\n", roff(f.String()), roff(kong.DefaultHelpValueFormatter(f.Value)))
+		fmt.Fprintf(p, ".TP\n.B %s\n%s\n", escapeRoff(f.String()), escapeRoff(kong.DefaultHelpValueFormatter(f.Value)))
 	}
 }
 
-// text writes paragraphs; those that are indented keep their lines.
-func (p *page) text(text string) {
+// writeText writes the paragraphs of a help text. Indented paragraphs are examples and keep their
+// line breaks.
+func (p *manPage) writeText(text string) {
 	for i, paragraph := range strings.Split(strings.TrimSpace(text), "\n\n") {
 		if i > 0 {
 			p.WriteString(".PP\n")
 		}
 		if strings.HasPrefix(paragraph, " ") {
-			fmt.Fprintf(p, ".nf\n%s\n.fi\n", roff(paragraph))
+			fmt.Fprintf(p, ".nf\n%s\n.fi\n", escapeRoff(paragraph))
 		} else {
-			fmt.Fprintln(p, roff(paragraph))
+			fmt.Fprintln(p, escapeRoff(paragraph))
 		}
 	}
 }
 
-var escapes = map[rune]string{'\\': `\e`, '-': `\-`, '\'': `\(aq`, '"': `\(dq`, '`': `\(ga`, '~': `\(ti`, '^': `\(ha`}
+var roffEscapes = map[rune]string{'\\': `\e`, '-': `\-`, '\'': `\(aq`, '"': `\(dq`, '`': `\(ga`, '~': `\(ti`, '^': `\(ha`}
 
-// roff is a text that is shown as it is, so that it can be copied into a shell.
-func roff(text string) string {
+// escapeRoff escapes text so that man displays it literally. Otherwise quotes and dashes could
+// become typographic characters, and examples could not be pasted into a shell.
+func escapeRoff(text string) string {
 	var b strings.Builder
 	for i, r := range text {
 		switch {
 		case r == '.' && (i == 0 || text[i-1] == '\n'):
 			b.WriteString(`\&.`)
-		case escapes[r] != "":
-			b.WriteString(escapes[r])
+		case roffEscapes[r] != "":
+			b.WriteString(roffEscapes[r])
 		case r > unicode.MaxASCII:
 			fmt.Fprintf(&b, `\[u%04X]`, r)
 		default:

@@ -16,28 +16,33 @@ import (
 	"muster/wire"
 )
 
-// patience is how long somebody who pressed Tab waits for names.
-const patience = 2 * time.Second
+// lookupTimeout limits how long shell completion waits for names from the server.
+const lookupTimeout = 2 * time.Second
 
-// names are those of a kind that begin with a prefix, and perhaps more, from the op that says it lists them. They are all or none: of a part a
-// shell would type what only these have in common.
-func (l *line) names(ctx context.Context, kind, prefix string) []string {
+// lookupNames queries Muster for the existing names of one kind of object, such as "hive" or
+// "rack", for shell completion. It calls the op (API operation) whose Command.Lists equals kind. If
+// that op's subject needs names itself, they come from the arguments typed so far.
+//
+// The result contains every name that starts with prefix, and may contain others. After an error or
+// a timeout it is nil, never partial, because the shell would insert the common prefix of the
+// partial list.
+func (p *partialCommand) lookupNames(ctx context.Context, kind, prefix string) []string {
 	for _, fn := range functions.Values() {
 		for _, op := range fn.Ops {
-			if op.Command.Lists != kind || len(l.args) < len(op.IDs) || slices.ContainsFunc(l.args[:len(op.IDs)], noName) {
+			if op.Command.Lists != kind || len(p.args) < len(op.IDs) || slices.ContainsFunc(p.args[:len(op.IDs)], isInvalidName) {
 				continue
 			}
-			ctx, cancel := context.WithTimeout(ctx, patience)
+			ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 			defer cancel()
-			subject, after := wire.Subject(fn.Name, op.Name, l.args[:len(op.IDs)]...), ""
-			if len(op.IDs) == 0 { // a list in pages
-				after = justBefore(prefix)
+			subject, after := wire.Subject(fn.Name, op.Name, p.args[:len(op.IDs)]...), ""
+			if len(op.IDs) == 0 { // ops without names in their subject return paginated lists
+				after = cursorBefore(prefix)
 			}
 			found := make(chan []string, 1)
-			go func() { found <- l.list(ctx, subject, kind, prefix, after) }()
+			go func() { found <- p.fetchNames(ctx, subject, kind, prefix, after) }()
 			select {
 			case names := <-found:
-				return slices.DeleteFunc(names, noName) // they are typed into a shell
+				return slices.DeleteFunc(names, isInvalidName) // the shell inserts them unquoted
 			case <-ctx.Done():
 				return nil
 			}
@@ -46,14 +51,19 @@ func (l *line) names(ctx context.Context, kind, prefix string) []string {
 	return nil
 }
 
-func noName(s string) bool { return !wire.ValidName(s) }
+func isInvalidName(s string) bool { return !wire.ValidName(s) }
 
-func (l *line) list(ctx context.Context, subject, kind, prefix, after string) (names []string) {
-	where := connection.Flags{
-		NATS: l.value("nats"), Creds: l.value("creds"), Context: l.value("context"), TLSCA: l.value("tlsca"), Inbox: l.value("inbox-prefix"),
+// fetchNames connects to NATS and requests subject page by page, starting at the cursor after, and
+// stops once the names sort past prefix. For the kind "hive", a reply has the field "hives", which
+// is either an object keyed by name or an array of objects with the field "hive". fetchNames
+// returns nil on any error.
+func (p *partialCommand) fetchNames(ctx context.Context, subject, kind, prefix, after string) (names []string) {
+	connFlags := connection.Flags{
+		NATS: p.expandedFlag("nats"), Creds: p.expandedFlag("creds"), Context: p.expandedFlag("context"),
+		TLSCA: p.expandedFlag("tlsca"), Inbox: p.expandedFlag("inbox-prefix"),
 	}
-	ctx, refused := connection.Refusable(ctx)
-	nc, err := where.DialToAsk(nats.Name("muster completion"), refused)
+	ctx, cancelOnDenial := connection.Refusable(ctx) // ctx ends early if NATS denies the request
+	nc, err := connFlags.DialToAsk(nats.Name("muster completion"), cancelOnDenial)
 	if err != nil {
 		return nil
 	}
@@ -71,8 +81,8 @@ func (l *line) list(ctx context.Context, subject, kind, prefix, after string) (n
 			names = slices.Sorted(maps.Keys(listed))
 		case []any:
 			for _, entry := range listed {
-				members, _ := entry.(map[string]any)
-				name, _ := members[kind].(string)
+				fields, _ := entry.(map[string]any)
+				name, _ := fields[kind].(string)
 				names = append(names, name)
 			}
 		}
@@ -82,10 +92,11 @@ func (l *line) list(ctx context.Context, subject, kind, prefix, after string) (n
 	}
 }
 
-// value is that of a flag as the shell would pass it, as far as that takes no shell. A variable that is not known stays, so that nobody else
-// is asked in the place of whom it names.
-func (l *line) value(flag string) string {
-	word := strings.Trim(l.given[flag], `"'`)
+// expandedFlag returns a flag's value with the shell's basic expansions applied: surrounding
+// quotes, ~/ and environment variables. An unset or empty variable is left unexpanded. An empty
+// value would select the default server or user, and completion would then query the wrong one.
+func (p *partialCommand) expandedFlag(flag string) string {
+	word := strings.Trim(p.flagValues[flag], `"'`)
 	if strings.HasPrefix(word, "~/") {
 		word = "$HOME" + word[1:]
 	}
@@ -97,14 +108,15 @@ func (l *line) value(flag string) string {
 	})
 }
 
-// justBefore is a name that sorts closely before all that begin with a prefix; "" for none.
-func justBefore(prefix string) string {
-	if noName(prefix) {
+// cursorBefore returns a page cursor that skips most names before prefix: a valid name that sorts
+// shortly before all names with that prefix. It returns "" to list from the beginning.
+func cursorBefore(prefix string) string {
+	if isInvalidName(prefix) {
 		return ""
 	}
 	head := prefix[:len(prefix)-1]
 	for c := prefix[len(head)] - 1; c > ' '; c-- {
-		if name := head + string(rune(c)) + "z"; !noName(name) {
+		if name := head + string(rune(c)) + "z"; !isInvalidName(name) {
 			return name
 		}
 	}
