@@ -1,8 +1,9 @@
-// Package document converts YAML and JSON files to request JSON, and remembers the line of each
-// field. Start with [YAML] or [JSON].
+// Package document converts YAML and JSON files to JSON request bodies, and records the line of
+// each field for error messages. Start with [YAML] or [JSON].
 //
-// Conversion follows the Go type that will decode the result: where that has a string, an unquoted
-// number or boolean is the text that was typed. Fields keep their order and numbers their digits.
+// The conversion is guided by the Go type that will decode the result. Where that type has a
+// string, an unquoted YAML number or boolean becomes a string with its literal text. Fields keep
+// their order, and numbers keep their exact digits.
 package document
 
 import (
@@ -17,19 +18,21 @@ import (
 	"muster/runtime/payload"
 )
 
-// Document is one document of a file.
+// Document is one document of a file, converted to JSON. A YAML file can contain several.
 type Document struct {
 	JSON []byte
 
-	lines map[string]int // by dotted path; "" is the document itself
-	steps int            // work done so far: aliases can make a short text endless
+	lines map[string]int // line number by dotted field path; "" is the document itself
+	steps int            // YAML nodes visited; limited because aliases can expand without bound
 }
 
 const (
-	// extension begins the top-level fields that are ignored. As in Compose files, they hold anchors.
-	extension = "x-"
-	// lineDepth is how many levels have their lines recorded: agents.web.config.check.timeout.
-	lineDepth = 5
+	// extensionPrefix marks top-level fields that are ignored. As in Docker Compose files, users
+	// define YAML anchors in them.
+	extensionPrefix = "x-"
+	// maxLineDepth is the number of nesting levels for which lines are recorded. It is enough for a
+	// path such as agents.web.config.check.timeout.
+	maxLineDepth = 5
 )
 
 // Line returns the line of the field at a dotted path, or of its nearest parent that is present.
@@ -42,56 +45,60 @@ func (d *Document) Line(path string) int {
 
 // IsYAML reports whether a file's name ends in .yaml or .yml.
 func IsYAML(file string) bool {
-	end := strings.ToLower(filepath.Ext(file))
-	return end == ".yaml" || end == ".yml"
+	ext := strings.ToLower(filepath.Ext(file))
+	return ext == ".yaml" || ext == ".yml"
 }
 
-// Single converts a YAML text that must hold exactly one document.
+// Single is like [YAML] for a text that must contain exactly one document.
 func Single(text []byte, into reflect.Type) (*Document, error) {
 	all, err := YAML(text, into)
 	if err != nil {
 		return nil, err
 	}
 	if len(all) != 1 {
-		return nil, fmt.Errorf("it has %d documents, and must have one", len(all))
+		return nil, fmt.Errorf("found %d documents, expected exactly one", len(all))
 	}
 	return all[0], nil
 }
 
-// JSON reads the object in a JSON text. An empty text has no document.
+// JSON returns the JSON object in text as a single document, without its top-level "x-" fields. A
+// blank text yields no document.
 func JSON(text []byte) ([]*Document, error) {
 	text, err := payload.FromText(text)
 	if err != nil || text == nil {
 		return nil, err
 	}
 	d := &Document{JSON: bytes.Clone(text), lines: map[string]int{}}
-	in := jsontext.NewDecoder(bytes.NewReader(text), jsontext.AllowDuplicateNames(true))
+	dec := jsontext.NewDecoder(bytes.NewReader(text), jsontext.AllowDuplicateNames(true))
+	// line is the line number at offset counted, and fields is the number of fields recorded so
+	// far.
 	for line, counted, fields := 1, 0, 0; ; {
-		start := int(in.InputOffset())
-		token, err := in.ReadToken()
-		if err != nil || in.StackDepth() == 0 {
+		start := int(dec.InputOffset())
+		token, err := dec.ReadToken()
+		if err != nil || dec.StackDepth() == 0 {
 			return []*Document{d}, err
 		}
-		end := int(in.InputOffset())
+		end := int(dec.InputOffset())
 		line, counted = line+bytes.Count(text[counted:end], []byte("\n")), end
-		kind, tokens := in.StackIndex(in.StackDepth())
+		kind, tokens := dec.StackIndex(dec.StackDepth())
 		switch isName := kind == '{' && tokens%2 == 1; {
 		case start == 0:
 			d.lines[""] = line
-		case !isName || in.StackDepth() > lineDepth:
-		case in.StackDepth() == 1 && strings.HasPrefix(token.String(), extension):
-			_ = in.SkipValue() // FromText has checked the syntax
-			blankOut(d.JSON[start:in.InputOffset()])
+		case !isName || dec.StackDepth() > maxLineDepth:
+		case dec.StackDepth() == 1 && strings.HasPrefix(token.String(), extensionPrefix):
+			_ = dec.SkipValue() // FromText has checked the syntax
+			blankOut(d.JSON[start:dec.InputOffset()])
 		default:
-			if fields++; fields == 1 { // remove the comma after leading extensions
+			if fields++; fields == 1 { // if extension fields preceded this one, erase the comma that they left
 				blankOut(d.JSON[start : start+bytes.IndexByte(text[start:], '"')])
 			}
-			d.lines[strings.ReplaceAll(string(in.StackPointer()[1:]), "/", ".")] = line
+			d.lines[strings.ReplaceAll(string(dec.StackPointer()[1:]), "/", ".")] = line
 		}
 	}
 }
 
-// blankOut erases text without moving what follows, so that later errors have the right line.
+// blankOut overwrites text with spaces but keeps its line breaks, so that errors in the following
+// text have the right position.
 func blankOut(text []byte) {
 	for i, c := range text {
 		if c != '\n' && c != '\r' {

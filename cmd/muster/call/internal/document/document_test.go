@@ -11,6 +11,7 @@ import (
 	"muster/wire"
 )
 
+// request is a target type with one field for each conversion rule.
 type request struct {
 	Config wire.Config       `json:"config"`
 	Patch  wire.Config       `json:"patch"`
@@ -21,6 +22,7 @@ type request struct {
 
 var requestType = reflect.TypeFor[request]()
 
+// conversions maps YAML to the JSON that it must convert to for the type request.
 var conversions = map[string]string{
 	"{steps: [1, 100%], select: {rack: 07, ssd: True}, all: yes}": `{"steps":["1","100%"],"select":{"rack":"07","ssd":"True"},"all":true}`,
 
@@ -28,7 +30,7 @@ var conversions = map[string]string{
 	"config: {env: {A: True}, command: [a], check: {command: [+1], strict: True}}": `{"config":{"env":{"A":"True"},"command":["a"],"check":{"command":["+1"],"strict":true}}}`,
 	"patch: {env: {A: FALSE, B: null}}":                                            `{"patch":{"env":{"A":"FALSE","B":null}}}`,
 
-	// Hooks read the booleans that they always did.
+	// In a config that may be for a hook, True stays a boolean.
 	"config: {image: i, command: [a], env: {A: True, B: 022}}": `{"config":{"image":"i","command":["a"],"env":{"A":true,"B":"022"}}}`,
 	"config: {env: {A: True}}":                                 `{"config":{"env":{"A":true}}}`,
 
@@ -37,7 +39,7 @@ var conversions = map[string]string{
 	"a\x00:\x00 \x001\x00":                             `{"a":1}`,
 	"a: 10\u00A0km\nb: '\u00A0'":                       "{\"a\":\"10\u00A0km\",\"b\":\"\u00A0\"}",
 
-	// Strict parsers refuse or reinterpret these, but existing files rely on them.
+	// Strict parsers reject or reinterpret these, but existing files rely on them.
 	"a: \"x\"# why\nb: [1]#why":                    `{"a":"x","b":[1]}`,
 	"a:\n  b: [\n  1,\n2\n]":                       `{"a":{"b":[1,2]}}`,
 	"a:\n  b: \"x\ny\"":                            `{"a":{"b":"x y"}}`,
@@ -63,6 +65,7 @@ func TestYAML_AnchorsSpanDocuments(t *testing.T) {
 	}
 }
 
+// aroundLine7 is a valid document with a placeholder for line 7.
 const aroundLine7 = `hive: h1
 agents:
   web:
@@ -75,6 +78,8 @@ agents:
     state: up
 `
 
+// mistakes maps a faulty line 7 to a substring of the expected error. "hush" stands for a secret,
+// which errors must not quote.
 var mistakes = map[string]string{
 	"```":                           "Markdown fence",
 	"   command: [hush]":            "wrong indentation",

@@ -16,51 +16,63 @@ import (
 	"muster/internal/textfile"
 )
 
-// failure is an error of the YAML parser. The zero value is success.
-type failure struct {
+// This file turns the YAML parser's syntax errors, which are cryptic and often give the wrong line,
+// into messages with the right line and the likely cause. The messages never quote the file's text,
+// which may contain secrets.
+
+// parseFailure is an error of the YAML parser in comparable form. The zero value means success.
+type parseFailure struct {
 	message string
-	start   int // the line where the enclosing construct begins, give or take one
+	start   int // the line where the enclosing construct begins; may be off by one
 }
 
-const openQuote = "found unexpected end of stream"
+// unclosedQuote is the parser's message for a quoted string that is never closed.
+const unclosedQuote = "found unexpected end of stream"
 
-// parserError takes an error's text apart. The library has no error codes, and its types vary by version.
+// parserError splits the parser's error text into line number and message. The library has no error
+// codes, and its error types vary by version.
 var parserError = regexp.MustCompile(`(?s)^(?:yaml: )?(?:line (\d+): )?(.*)`)
 
-func parseLines(lines []string) failure {
-	// The parser takes line 0 for "unknown", so the text must not begin there.
-	for in := yaml.NewDecoder(strings.NewReader("\n" + strings.Join(lines, ""))); ; {
-		err := in.Decode(new(yaml.Node))
+// parseLines parses all documents in lines and returns the first failure.
+func parseLines(lines []string) parseFailure {
+	// Prepend a newline, because the parser counts lines from 0 and omits line 0 from its errors.
+	for dec := yaml.NewDecoder(strings.NewReader("\n" + strings.Join(lines, ""))); ; {
+		err := dec.Decode(new(yaml.Node))
 		if errors.Is(err, io.EOF) {
-			return failure{}
+			return parseFailure{}
 		} else if err != nil {
 			parts := parserError.FindStringSubmatch(err.Error())
 			line, _ := strconv.Atoi(parts[1]) // 0 if there is none
-			return failure{parts[2], line}
+			return parseFailure{parts[2], line}
 		}
 	}
 }
 
 var lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n")
 
-// explain replaces a syntax error by one with the right line and the cause. The parser only reports
-// where the enclosing block begins, so explain searches for the shortest prefix that fails alike.
-func explain(text []byte, err error) error {
+// explainSyntaxError replaces err, the parser's error for text, with an error that has the right
+// line and the likely cause. The parser reports only where the enclosing block begins, so this
+// function finds the line by searching for the shortest prefix of text that fails in the same way.
+func explainSyntaxError(text []byte, err error) error {
 	lines := slices.Collect(strings.Lines(lineEnds.Replace(string(text))))
 	f := parseLines(lines)
-	if f == (failure{}) || len(lines) == 0 {
+	if f == (parseFailure{}) || len(lines) == 0 {
 		return err
 	}
 	lines = withoutEarlierDocuments(lines, f)
-	at := sort.Search(len(lines)-1, func(i int) bool { return parseLines(lines[:i+1]) == f })
-	if before := parseLines(lines[:at]); before.message == openQuote && !strings.Contains(f.message, "escape") {
-		f, at = before, max(min(before.start-2, at), 0) // a later quote closed the string by accident
+	// errLine and prevLine are indexes into lines; messages count from 1.
+	errLine := sort.Search(len(lines)-1, func(i int) bool { return parseLines(lines[:i+1]) == f })
+	if before := parseLines(lines[:errLine]); before.message == unclosedQuote && !strings.Contains(f.message, "escape") {
+		// The real mistake is an unclosed quote on an earlier line, which a quote on this line
+		// closed by accident. Report the line where that string begins. start counts from 1 and
+		// includes the newline that parseLines prepends, hence the 2.
+		f, errLine = before, max(min(before.start-2, errLine), 0)
 	}
-	above := at - 1
-	for above >= 0 && isBlank(lines[above]) {
-		above--
+	prevLine := errLine - 1
+	for prevLine >= 0 && isBlank(lines[prevLine]) {
+		prevLine--
 	}
-	for _, i := range []int{at, above} { // the parser often notices one line late
+	for _, i := range []int{errLine, prevLine} { // the parser often detects a mistake one line late
 		if i < 0 {
 			break
 		}
@@ -68,15 +80,15 @@ func explain(text []byte, err error) error {
 			return fmt.Errorf("line %d: %s", i+1, cause)
 		}
 	}
-	if strings.HasPrefix(f.message, "mapping values") && above >= 0 && lacksColon.MatchString(lines[above]) {
-		return fmt.Errorf("line %d: %s", above+1, causes["could not find expected ':'"])
+	if strings.HasPrefix(f.message, "mapping values") && prevLine >= 0 && lacksColon.MatchString(lines[prevLine]) {
+		return fmt.Errorf("line %d: %s", prevLine+1, causeByMessage["could not find expected ':'"])
 	}
-	return fmt.Errorf("line %d: %s", at+1, cause(lines, at, above, f))
+	return fmt.Errorf("line %d: %s", errLine+1, describeCause(lines, errLine, prevLine, f))
 }
 
-// withoutEarlierDocuments blanks the documents before a failure if it does not depend on them, so
-// that the search does not parse a large file many times.
-func withoutEarlierDocuments(lines []string, f failure) []string {
+// withoutEarlierDocuments replaces the YAML documents before failure f with empty lines, provided
+// that f still occurs without them. That keeps the search from parsing a large file many times.
+func withoutEarlierDocuments(lines []string, f parseFailure) []string {
 	for i := min(f.start-2, len(lines)-1); i > 0; i-- {
 		if strings.HasPrefix(lines[i], "---") {
 			if rest := append(slices.Repeat([]string{"\n"}, i), lines[i:]...); parseLines(rest) == f {
@@ -88,42 +100,44 @@ func withoutEarlierDocuments(lines []string, f failure) []string {
 	return lines
 }
 
+// isBlank reports whether line is empty or only a comment.
 func isBlank(line string) bool {
 	line = strings.TrimLeft(line, " \n")
 	return line == "" || line[0] == '#'
 }
 
-func isItem(line string) bool { return strings.HasPrefix(line[indent(line):], "- ") }
+func isListItem(line string) bool { return strings.HasPrefix(line[indent(line):], "- ") }
 
 func indent(line string) int { return len(line) - len(strings.TrimLeft(line, " ")) }
 
 var (
-	lacksColon = regexp.MustCompile(`^ *\w([^:]|:\S)*$`)
-	freeText   = regexp.MustCompile(`"[^"]*"|'[^']*'|\s#.*`)
-	keyOrDash  = regexp.MustCompile(`^([\w.-]+:|-)`)
+	lacksColon      = regexp.MustCompile(`^ *\w([^:]|:\S)*$`) // a line of text without "key: "
+	quotedOrComment = regexp.MustCompile(`"[^"]*"|'[^']*'|\s#.*`)
+	keyOrDash       = regexp.MustCompile(`^([\w.-]+:|-)`)
 )
 
-// badCharacter describes a character of a line that explains a failure, or returns "".
-func badCharacter(line string, f failure) string {
-	encoding := strings.Contains(f.message, "UTF-8") || strings.Contains(f.message, "control characters")
-	if !encoding {
-		if line = freeText.ReplaceAllString(line, "_"); strings.HasPrefix(strings.TrimLeft(line, " -"), "\t") {
-			return "a tab in the indentation; YAML is indented with spaces"
+// badCharacter describes a character in line that would explain failure f, such as a tab in the
+// indentation or an invisible character. It returns "" if there is none.
+func badCharacter(line string, f parseFailure) string {
+	isEncodingError := strings.Contains(f.message, "UTF-8") || strings.Contains(f.message, "control characters")
+	if !isEncodingError {
+		if line = quotedOrComment.ReplaceAllString(line, "_"); strings.HasPrefix(strings.TrimLeft(line, " -"), "\t") {
+			return "a tab in the indentation; indent YAML with spaces"
 		}
 	}
 	for i, r := range line {
-		if encoding && (r == utf8.RuneError || r < '\u00A0') || !encoding && (textfile.Invisible(r) || r == '`') {
-			if what := textfile.Suspect(line[i:]); what != "" {
-				return what
+		if isEncodingError && (r == utf8.RuneError || r < '\u00A0') || !isEncodingError && (textfile.Invisible(r) || r == '`') {
+			if description := textfile.Suspect(line[i:]); description != "" {
+				return description
 			}
 		}
 	}
 	return ""
 }
 
-// causes rewords the parser's messages that have one usual cause.
-var causes = map[string]string{
-	openQuote:                             "a quote is not closed",
+// causeByMessage rewords the parser's messages that usually have a single cause.
+var causeByMessage = map[string]string{
+	unclosedQuote:                         "a quote is not closed",
 	"found unexpected document indicator": "a quote is not closed",
 	"could not find expected ':'":         "a key needs a colon and a space after it",
 	"did not find expected ',' or ']'":    "a comma or the closing ] is missing; quote items that contain brackets or braces",
@@ -134,29 +148,31 @@ var causes = map[string]string{
 	"found character that cannot start any token": "a value that begins with @, % or ` needs quotes",
 }
 
-// cause describes a failure in lines[at]. above is the nearest line before it with content, or -1.
-func cause(lines []string, at, above int, f failure) string {
-	if known, ok := causes[f.message]; ok {
-		return known
+// describeCause returns the likely cause of failure f in lines[errLine]. prevLine is the index of
+// the nearest non-blank line before it, or -1.
+func describeCause(lines []string, errLine, prevLine int, f parseFailure) string {
+	if reworded, ok := causeByMessage[f.message]; ok {
+		return reworded
 	}
-	alone := parseLines(lines[at : at+1]).message
+	isolatedMessage := parseLines(lines[errLine : errLine+1]).message
 	switch {
 	case strings.Contains(f.message, "anchor"):
 		return "an alias (*name) has no anchor (&name) above it; quote a value that begins with *"
-	case strings.HasPrefix(alone, "mapping values"):
+	case strings.HasPrefix(isolatedMessage, "mapping values"):
 		return `a second ": " in one line; quote the value, or put the nested key on a line of its own`
-	case alone == "did not find expected key":
+	case isolatedMessage == "did not find expected key":
 		return "unexpected text after a closing quote or bracket"
-	case above >= 0 && indent(lines[at]) == indent(lines[above]) && isItem(lines[at]) != isItem(lines[above]):
+	case prevLine >= 0 && indent(lines[errLine]) == indent(lines[prevLine]) && isListItem(lines[errLine]) != isListItem(lines[prevLine]):
 		return "a list item and a key at the same level; check the indentation and the dashes"
-	case above >= 0 && alone != f.message:
-		return fmt.Sprintf("wrong indentation: this line is indented by %d, and line %d by %d", indent(lines[at]), above+1, indent(lines[above]))
+	case prevLine >= 0 && isolatedMessage != f.message:
+		return fmt.Sprintf("wrong indentation: this line is indented by %d, and line %d by %d", indent(lines[errLine]), prevLine+1, indent(lines[prevLine]))
 	}
 	return f.message
 }
 
-// checkPlain refuses an unquoted scalar with an invisible character where a space was meant. YAML
-// would make it part of the text, and so move a field to another level or change a value.
+// checkPlain rejects a plain (unquoted) scalar that has an invisible character, such as a no-break
+// space, where a space was probably intended: at its start or end, or after "key:" or "-". YAML
+// would treat the character as text, and so silently change a value or the nesting of a field.
 func checkPlain(n *yaml.Node) error {
 	if n.Style != 0 || !strings.ContainsFunc(n.Value, textfile.Invisible) {
 		return nil
@@ -165,7 +181,7 @@ func checkPlain(n *yaml.Node) error {
 	last, _ := utf8.DecodeLastRuneInString(n.Value)
 	for _, r := range []rune{first, last} {
 		if textfile.Invisible(r) {
-			return wrong(n, "%s, or quote the text", textfile.Suspect(string(r)))
+			return errorAt(n, "%s, or quote the text", textfile.Suspect(string(r)))
 		}
 	}
 	return nil

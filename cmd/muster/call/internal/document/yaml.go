@@ -16,68 +16,75 @@ import (
 	"muster/runtime/payload"
 )
 
-// version12 is a directive that the parser refuses, although it reads scalars as YAML 1.2 does.
+// version12 matches the directive "%YAML 1.2". The parser rejects that directive even though it
+// reads scalars as YAML 1.2 does, so [YAML] rewrites it to 1.1.
 var version12 = regexp.MustCompile(`(?m)^%YAML 1\.2\b`)
 
-// YAML converts the non-empty documents of a text for a Go type, which may be nil. With an error
-// it returns the documents before it.
-func YAML(text []byte, into reflect.Type) (all []*Document, err error) {
+// YAML converts each non-empty YAML document in text to JSON. into is the Go type that will decode
+// the JSON, or nil if that is unknown. On an error, YAML also returns the documents before the
+// faulty one.
+func YAML(text []byte, into reflect.Type) (docs []*Document, err error) {
 	if text, err = payload.UTF8(text); err != nil {
 		return nil, err
 	}
 	if bytes.Contains(text, []byte("%YAML")) {
 		text = version12.ReplaceAll(text, []byte("%YAML 1.1"))
 	}
-	for from := yaml.NewDecoder(bytes.NewReader(text)); ; {
+	for dec := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var root yaml.Node
-		if err := from.Decode(&root); errors.Is(err, io.EOF) {
-			return all, nil
+		if err := dec.Decode(&root); errors.Is(err, io.EOF) {
+			return docs, nil
 		} else if err != nil {
-			return all, explain(text, err)
+			return docs, explainSyntaxError(text, err)
 		}
 		if len(root.Content) == 0 || root.Content[0].ShortTag() == "!!null" {
 			continue
 		}
 		d := &Document{lines: map[string]int{"": root.Content[0].Line}}
 		if err := d.write(root.Content[0], into, "", 0); err != nil {
-			return all, err
+			return docs, err
 		}
-		all = append(all, d)
+		docs = append(docs, d)
 	}
 }
 
-const deepest = 100 // far more than people write
+// maxDepth limits nesting, and so stops recursive aliases. Real documents are far shallower.
+const maxDepth = 100
 
-func wrong(n *yaml.Node, format string, args ...any) error {
+// errorAt returns an error that starts with the line number of n.
+func errorAt(n *yaml.Node, format string, args ...any) error {
 	return fmt.Errorf("line %d: %s", n.Line, fmt.Sprintf(format, args...))
 }
 
-// enter counts a step, and follows an alias.
-func (d *Document) enter(n *yaml.Node, depth int) (*yaml.Node, error) {
-	if d.steps++; d.steps > 2*payload.Max || len(d.JSON) > payload.Max || depth > deepest {
-		return nil, wrong(n, "the document is larger than %d bytes or deeper than %d levels", payload.Max, deepest)
+// visit must be called for each node before it is converted. It enforces the limits on size and
+// depth, rejects custom tags, and returns n or, if n is an alias, the node that n refers to.
+func (d *Document) visit(n *yaml.Node, depth int) (*yaml.Node, error) {
+	if d.steps++; d.steps > 2*payload.Max || len(d.JSON) > payload.Max || depth > maxDepth {
+		return nil, errorAt(n, "the document is larger than %d bytes or deeper than %d levels", payload.Max, maxDepth)
 	}
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
 	}
 	if tag := n.ShortTag(); !strings.HasPrefix(tag, "!!") {
-		return nil, wrong(n, "the tag %s means nothing here", tag)
+		return nil, errorAt(n, "unsupported YAML tag %s", tag)
 	}
 	return n, nil
 }
 
+// write appends n to d.JSON and records the lines of its fields. t is the Go type that will decode
+// n, or nil. path is the dotted path of n.
 func (d *Document) write(n *yaml.Node, t reflect.Type, path string, depth int) error {
-	n, err := d.enter(n, depth)
+	n, err := d.visit(n, depth)
 	if err != nil {
 		return err
 	}
 	if n.Kind == yaml.ScalarNode {
-		return d.scalar(n, t)
+		return d.writeScalar(n, t)
 	}
 	brackets, content, step := "[]", n.Content, 1
 	if n.Kind == yaml.MappingNode {
 		brackets, step = "{}", 2
-		if content, err = d.pairs(n, depth); err != nil {
+		if content, err = d.mappingPairs(n, depth); err != nil {
 			return err
 		}
 		if isConfig(t) {
@@ -91,18 +98,18 @@ func (d *Document) write(n *yaml.Node, t reflect.Type, path string, depth int) e
 		if i > 0 {
 			d.JSON = append(d.JSON, ',')
 		}
-		inner := path
+		childPath := path
 		if key := content[i]; n.Kind == yaml.MappingNode {
-			if depth < lineDepth {
-				inner = strings.TrimPrefix(path+"."+key.Value, ".")
-				d.lines[inner] = key.Line
+			if depth < maxLineDepth {
+				childPath = strings.TrimPrefix(path+"."+key.Value, ".")
+				d.lines[childPath] = key.Line
 			}
-			if err := d.quote(key); err != nil {
+			if err := d.writeString(key); err != nil {
 				return err
 			}
 			d.JSON = append(d.JSON, ':')
 		}
-		if err := d.write(content[i+step-1], within(t, content[i].Value), inner, depth+1); err != nil {
+		if err := d.write(content[i+step-1], childType(t, content[i].Value), childPath, depth+1); err != nil {
 			return err
 		}
 	}
@@ -110,65 +117,70 @@ func (d *Document) write(n *yaml.Node, t reflect.Type, path string, depth int) e
 	return nil
 }
 
-// pairs are the keys and values of a mapping in turn, with what << merges into it.
-func (d *Document) pairs(n *yaml.Node, depth int) (all []*yaml.Node, err error) {
-	there := map[string]bool{}
+// mappingPairs returns the keys and values of mapping n, alternating, with merge keys (<<)
+// expanded. The mapping's own keys override merged ones, and earlier merged mappings override later
+// ones.
+func (d *Document) mappingPairs(n *yaml.Node, depth int) (pairs []*yaml.Node, err error) {
+	seen := map[string]bool{}
 	for i := 0; i < len(n.Content); i += 2 {
 		key := n.Content[i]
 		if key.Kind != yaml.ScalarNode {
-			return nil, wrong(key, "the name of a member must be a text")
+			return nil, errorAt(key, "a field name must be a string")
 		}
-		if there[key.Value] {
-			return nil, wrong(key, "member %s is there twice", payload.Printable(key.Value))
+		if seen[key.Value] {
+			return nil, errorAt(key, "field %s appears twice", payload.Printable(key.Value))
 		}
-		there[key.Value] = true
+		seen[key.Value] = true
 		d.steps++
 	}
 	for i := 0; i < len(n.Content); i += 2 {
 		key, sources := n.Content[i], n.Content[i+1:i+2]
 		if key.ShortTag() != "!!merge" {
-			all = append(all, key, sources[0])
+			pairs = append(pairs, key, sources[0])
 			continue
 		}
 		if sources[0].Kind == yaml.SequenceNode {
 			sources = sources[0].Content
 		}
 		for _, source := range sources {
-			if source, err = d.enter(source, depth); err != nil {
+			if source, err = d.visit(source, depth); err != nil {
 				return nil, err
 			}
 			if source.Kind != yaml.MappingNode {
-				return nil, wrong(key, "<< takes a mapping, or a list of them")
+				return nil, errorAt(key, "<< requires a mapping or a list of mappings")
 			}
-			merged, err := d.pairs(source, depth+1)
+			merged, err := d.mappingPairs(source, depth+1)
 			if err != nil {
 				return nil, err
 			}
 			for j := 0; j < len(merged); j += 2 {
-				if !there[merged[j].Value] {
-					there[merged[j].Value], all = true, append(all, merged[j], merged[j+1])
+				if !seen[merged[j].Value] {
+					seen[merged[j].Value], pairs = true, append(pairs, merged[j], merged[j+1])
 				}
 			}
 		}
 	}
-	return all, nil
+	return pairs, nil
 }
 
+// withoutExtensions removes the "x-" fields, which only hold anchors, from alternating keys and
+// values.
 func withoutExtensions(pairs []*yaml.Node) (kept []*yaml.Node) {
 	for pair := range slices.Chunk(pairs, 2) {
-		if !strings.HasPrefix(pair[0].Value, extension) {
+		if !strings.HasPrefix(pair[0].Value, extensionPrefix) {
 			kept = append(kept, pair...)
 		}
 	}
 	return kept
 }
 
-func (d *Document) quote(n *yaml.Node) (err error) {
+// writeString appends scalar n to d.JSON as a JSON string.
+func (d *Document) writeString(n *yaml.Node) (err error) {
 	if err := checkPlain(n); err != nil {
 		return err
 	}
 	if d.JSON, err = jsontext.AppendQuote(d.JSON, n.Value); err != nil {
-		return wrong(n, "a text is not valid UTF-8")
+		return errorAt(n, "a string is not valid UTF-8")
 	}
 	return nil
 }
