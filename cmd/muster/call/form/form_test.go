@@ -9,7 +9,8 @@ import (
 	"muster/wire"
 )
 
-func read(name string) ([]byte, error) {
+// readFakeFile is a [Files] with a fixed set of files.
+func readFakeFile(name string) ([]byte, error) {
 	text, ok := map[string]string{
 		"steps.yaml": "- 4\n- 9%", "p.yaml": "env: {A: True}",
 		"web": "\uFEFF{\"z\": 1.0,\n\"a\":null}", "list": "h1\r\n# none\n\nh2 # two\n", "empty": "", "broken": "{\n,}",
@@ -21,8 +22,9 @@ func read(name string) ([]byte, error) {
 }
 
 var cases = []struct {
-	into        any
-	typed, want string // | is between the values of a repeated flag; ! begins a part of an error
+	into  any    // a value of the target type
+	input string // the values of a repeated flag, separated by |
+	want  string // the expected JSON, or ! and a substring of the expected error
 }{
 	{"", "@a,b=c", `"@a,b=c"`},
 	{uint64(0), "18446744073709551615", "18446744073709551615"},
@@ -43,7 +45,7 @@ var cases = []struct {
 	{map[string]string{}, "a", "!NAME=VALUE"},
 	{map[string]*wire.Agent{}, "web=up,web.config=@web", `{"web":{"config":{"z":1.0,"a":null},"state":"up"}}`},
 	{map[string]*wire.Agent{}, `a.config={"x":"}\",","y":1},b=up`, `{"a":{"config":{"x":"}\",","y":1}},"b":{"state":"up"}}`},
-	{map[string]*wire.Agent{}, "web.stat=up", "!known are: state, config"},
+	{map[string]*wire.Agent{}, "web.stat=up", "!unknown field web.stat; valid fields: state, config"},
 	{wire.DNSSource{}, "_a._tcp.b,servers=[::1]:53,servers=x:53", `{"name":"_a._tcp.b","servers":["[::1]:53","x:53"]}`},
 	{wire.NoConfig, "@broken", "!broken: line 2"},
 	{wire.NoConfig, "@empty", "!empty is empty"},
@@ -51,20 +53,20 @@ var cases = []struct {
 
 func TestValue(t *testing.T) {
 	for _, c := range cases {
-		got, err := Value(reflect.TypeOf(c.into), strings.Split(c.typed, "|"), read)
+		got, err := Value(reflect.TypeOf(c.into), strings.Split(c.input, "|"), readFakeFile)
 		if says, fails := strings.CutPrefix(c.want, "!"); fails && (err == nil || !strings.Contains(err.Error(), says)) || !fails && string(got) != c.want {
-			t.Errorf("%T of %s: %s, %v; want %s", c.into, c.typed, got, err, c.want)
+			t.Errorf("%T of %s: %s, %v; want %s", c.into, c.input, got, err, c.want)
 		}
 	}
 }
 
 func FuzzValue(f *testing.F) {
 	for _, c := range cases {
-		f.Add(c.typed)
+		f.Add(c.input)
 	}
 	f.Fuzz(func(t *testing.T, typed string) {
 		for _, c := range cases {
-			if got, err := Value(reflect.TypeOf(c.into), strings.Split(typed, "|"), read); err == nil && (!got.IsValid() || got.Kind() == 'n') {
+			if got, err := Value(reflect.TypeOf(c.into), strings.Split(typed, "|"), readFakeFile); err == nil && (!got.IsValid() || got.Kind() == 'n') {
 				t.Errorf("%T: %s, which a function would not read, or take for not given", c.into, got)
 			}
 		}

@@ -14,15 +14,17 @@ import (
 	"muster/runtime/payload"
 )
 
-// Files reads the file that follows an @.
+// Files is a function that reads the file named by a flag value of the form @FILE.
 type Files func(name string) ([]byte, error)
 
-// Value is the JSON for a type that the values of a flag say together.
+// Value converts the values of a flag, one for each time it was given, to JSON for type t. Repeated
+// lists are concatenated, and repeated NAME=VALUE pairs are merged. Besides plain strings, numbers
+// and booleans, it accepts:
 //
-//	a,b                      a list; @FILE has an item a line, and # begins a comment there
-//	zone=b,web.state=up      members of an object, at any depth
-//	913-0000019:2FAKE001     the required members of an object, in their order
-//	{…}  […]  @FILE          an object or a list as JSON, which stays as it is written
+//	a,b                    a list; or @FILE with one item per line and # comments
+//	zone=b,web.state=up    fields of an object; dots select nested fields
+//	913-0000019:2FAKE001   the required fields of an object, in declaration order
+//	{…}  […]  @FILE        an object or a list as JSON, which is passed on as written
 func Value(t reflect.Type, values []string, read Files) (jsontext.Value, error) {
 	var v any
 	for _, value := range values {
@@ -35,38 +37,41 @@ func Value(t reflect.Type, values []string, read Files) (jsontext.Value, error) 
 }
 
 var (
-	errTwice = errors.New("is given twice")
-	errEmpty = errors.New("is empty; is a variable not set?")
+	// Callers put the name of the flag or field before these messages.
+	errDuplicate = errors.New("is given twice")
+	errEmpty     = errors.New("is empty; check for an unset shell variable")
 
-	jsonList = regexp.MustCompile(`^\s*\[\s*(["{\]]|[\d\s,]+\]\s*$)`) // and not an IPv6 address
-	flowList = regexp.MustCompile(`^\s*\[[^:]*\]\s*$`)                // as in [1, 100%]
+	jsonList = regexp.MustCompile(`^\s*\[\s*(["{\]]|[\d\s,]+\]\s*$)`) // the start of a JSON array, but not of [::1]:53
+	flowList = regexp.MustCompile(`^\s*\[[^:]*\]\s*$`)                // a YAML flow sequence such as [1, 100%]
 	comment  = regexp.MustCompile(`#.*`)
 )
 
-// add adds what was typed to what is there of a value: nil, a []any, a map[string]any, or something that is complete.
-func (read Files) add(have any, t reflect.Type, typed string) (any, error) {
-	switch s := shapeOf(t); {
-	case strings.TrimSpace(typed) == "":
+// add parses arg as type t, merges it into acc, and returns the result. acc is the value
+// accumulated so far: nil at first, a []any or map[string]any that can be extended, or a complete
+// value that cannot.
+func (read Files) add(acc any, t reflect.Type, arg string) (any, error) {
+	switch s := syntaxOf(t); {
+	case strings.TrimSpace(arg) == "":
 		return nil, errEmpty
-	case s == list:
-		items, _ := have.([]any)
-		return read.items(items, Within(t, ""), typed)
-	case (s == pairs || s == record) && typed[0] != '@' && strings.TrimSpace(typed)[0] != '{':
-		return read.members(have, t, typed)
-	case have != nil:
-		return nil, errTwice
-	case s == text:
-		return typed, nil
-	case s == number || s == truth:
-		if jsontext.Value(typed).Kind() == 'n' || json.Unmarshal([]byte(typed), reflect.New(t).Interface()) != nil {
-			return nil, fmt.Errorf("must be %s, not %q", map[shape]string{number: "a number in its range", truth: "true or false"}[s], typed)
+	case s == listSyntax:
+		items, _ := acc.([]any)
+		return read.addItems(items, Within(t, ""), arg)
+	case (s == mapSyntax || s == structSyntax) && arg[0] != '@' && strings.TrimSpace(arg)[0] != '{':
+		return read.addFields(acc, t, arg)
+	case acc != nil:
+		return nil, errDuplicate
+	case s == stringSyntax:
+		return arg, nil
+	case s == numberSyntax || s == boolSyntax:
+		if jsontext.Value(arg).Kind() == 'n' || json.Unmarshal([]byte(arg), reflect.New(t).Interface()) != nil {
+			return nil, fmt.Errorf("must be %s, not %q", map[syntax]string{numberSyntax: "a number within the field's range", boolSyntax: "true or false"}[s], arg)
 		}
-		return jsontext.Value(typed), nil
+		return jsontext.Value(arg), nil
 	}
-	return read.object(t, typed)
+	return read.parseObject(t, arg)
 }
 
-// load reads a file. YAML is converted to the JSON for a type.
+// load reads a file and returns its contents as UTF-8. A YAML file is converted to JSON for type t.
 func (read Files) load(file string, t reflect.Type) ([]byte, error) {
 	content, err := read(file)
 	if err != nil {
@@ -84,14 +89,14 @@ func (read Files) load(file string, t reflect.Type) ([]byte, error) {
 	return d.JSON, nil
 }
 
-// object reads JSON, from the flag or its file.
-func (read Files) object(t reflect.Type, typed string) (any, error) {
-	file, named := strings.CutPrefix(typed, "@")
-	if !named {
-		if strings.TrimSpace(typed)[0] != '{' {
-			return nil, errors.New("must be a JSON object, or @ and the name of a file with one")
+// parseObject returns the JSON object that arg contains, or that is in the file if arg is @FILE.
+func (read Files) parseObject(t reflect.Type, arg string) (any, error) {
+	file, isFile := strings.CutPrefix(arg, "@")
+	if !isFile {
+		if strings.TrimSpace(arg)[0] != '{' {
+			return nil, errors.New("must be a JSON object, or @FILE for a file that contains one")
 		}
-		body, err := payload.FromText([]byte(typed))
+		body, err := payload.FromText([]byte(arg))
 		return jsontext.Value(body), err
 	}
 	body, err := read.load(file, t)
@@ -107,95 +112,107 @@ func (read Files) object(t reflect.Type, typed string) (any, error) {
 	return jsontext.Value(body), nil
 }
 
-func (read Files) items(have []any, t reflect.Type, typed string) (any, error) {
-	parts := split(typed)
-	if file, ok := strings.CutPrefix(typed, "@"); ok {
+// addItems appends the items in arg to acc. t is the element type. arg is a comma-separated list, a
+// JSON array, a YAML flow sequence, or @FILE.
+func (read Files) addItems(acc []any, t reflect.Type, arg string) (any, error) {
+	parts := splitAtCommas(arg)
+	if file, ok := strings.CutPrefix(arg, "@"); ok {
 		content, err := read.load(file, reflect.SliceOf(t))
 		if err != nil {
 			return nil, err
 		}
-		typed = string(content)
-		if parts = strings.Fields(strings.ReplaceAll(comment.ReplaceAllString(typed, ""), ",", " ")); len(parts) == 0 {
+		arg = string(content)
+		if parts = strings.Fields(strings.ReplaceAll(comment.ReplaceAllString(arg, ""), ",", " ")); len(parts) == 0 {
 			return nil, fmt.Errorf("%s is empty", file)
 		}
 	}
-	if shapeOf(t) == text && flowList.MatchString(typed) && !jsontext.Value(typed).IsValid() {
-		d, err := document.Single([]byte(typed), reflect.SliceOf(t))
+	if syntaxOf(t) == stringSyntax && flowList.MatchString(arg) && !jsontext.Value(arg).IsValid() {
+		d, err := document.Single([]byte(arg), reflect.SliceOf(t))
 		if err != nil {
-			return nil, fmt.Errorf("is not a list: %w", err)
+			return nil, fmt.Errorf("is not a valid list: %w", err)
 		}
-		typed = string(d.JSON)
+		arg = string(d.JSON)
 	}
-	if flowList.MatchString(typed) || jsonList.MatchString(typed) {
+	if flowList.MatchString(arg) || jsonList.MatchString(arg) {
 		var items []jsontext.Value
-		if err := json.Unmarshal([]byte(typed), &items); err != nil {
-			return nil, fmt.Errorf("is no JSON array: %w", err)
+		if err := json.Unmarshal([]byte(arg), &items); err != nil {
+			return nil, fmt.Errorf("is not a valid JSON array: %w", err)
 		}
 		for _, item := range items {
-			if item.Kind() == '0' && shapeOf(t) == text {
+			if item.Kind() == '0' && syntaxOf(t) == stringSyntax { // a number in a list of strings
 				item = jsontext.Value(`"` + string(item) + `"`)
 			}
-			have = append(have, item)
+			acc = append(acc, item)
 		}
-		return have, nil
+		return acc, nil
 	}
 	for _, part := range parts {
 		item, err := read.add(nil, t, part)
 		if err != nil {
-			return nil, fmt.Errorf("item %d %w", len(have)+1, err)
+			return nil, fmt.Errorf("item %d %w", len(acc)+1, err)
 		}
-		have = append(have, item)
+		acc = append(acc, item)
 	}
-	return have, nil
+	return acc, nil
 }
 
-func (read Files) members(have any, t reflect.Type, typed string) (_ any, err error) {
-	for _, part := range split(typed) {
-		path, value, paired := strings.Cut(part, "=")
+// addFields merges the comma-separated parts of arg into acc, an object of type t. Each part is
+// PATH=VALUE or the colon-separated shorthand of a struct.
+func (read Files) addFields(acc any, t reflect.Type, arg string) (_ any, err error) {
+	for _, part := range splitAtCommas(arg) {
+		path, value, hasName := strings.Cut(part, "=")
 		paths, values := []string{path}, []string{value}
-		if !paired {
-			paths = names(short(t))
+		if !hasName {
+			paths = fieldNames(shorthandFields(t))
 			values = strings.SplitN(part, ":", len(paths))
 		}
 		if path == "" || len(paths) == 0 || len(values) < len(paths) {
 			return nil, fmt.Errorf("must be %s", Member{Type: t}.Placeholder())
 		}
 		for i, path := range paths {
-			if have, err = read.set(have, t, path, values[i]); err != nil {
+			acc, err = read.setField(acc, t, path, values[i])
+			if e, ok := errors.AsType[unknownFieldError](err); ok {
+				return nil, fmt.Errorf("unknown field %s; %s", payload.Printable(path), e.Error())
+			} else if err != nil {
 				return nil, fmt.Errorf("%s %w", payload.Printable(path), err)
 			}
 		}
 	}
-	return have, nil
+	return acc, nil
 }
 
-// set adds what was typed to a member, whose path has dots.
-func (read Files) set(have any, t reflect.Type, path, typed string) (_ any, err error) {
-	if have == nil {
-		have = map[string]any{}
+// unknownFieldError holds the valid field names of a struct that lacks the requested field.
+type unknownFieldError []string
+
+func (e unknownFieldError) Error() string { return "valid fields: " + strings.Join(e, ", ") }
+
+// setField parses arg and merges it into the field of acc at a dotted path. t is the type of acc.
+func (read Files) setField(acc any, t reflect.Type, path, arg string) (_ any, err error) {
+	if acc == nil {
+		acc = map[string]any{}
 	}
-	object, open := have.(map[string]any)
-	name, rest, deeper := strings.Cut(path, ".")
-	switch inner := Within(t, name); {
-	case !open:
-		err = errTwice
-	case inner == nil:
-		err = fmt.Errorf("is no member; known are: %s", strings.Join(names(Members(t)), ", "))
-	case !deeper:
-		object[name], err = read.add(object[name], document.FieldType(name, inner), typed)
-	case shapeOf(inner) == pairs || shapeOf(inner) == record:
-		object[name], err = read.set(object[name], inner, rest, typed)
+	object, isMap := acc.(map[string]any)
+	name, rest, isNested := strings.Cut(path, ".")
+	switch fieldType := Within(t, name); {
+	case !isMap:
+		err = errDuplicate
+	case fieldType == nil:
+		err = unknownFieldError(fieldNames(Members(t)))
+	case !isNested:
+		object[name], err = read.add(object[name], document.FieldType(name, fieldType), arg)
+	case syntaxOf(fieldType) == mapSyntax || syntaxOf(fieldType) == structSyntax:
+		object[name], err = read.setField(object[name], fieldType, rest, arg)
 	default:
-		err = fmt.Errorf("has a dot too many: give %q as a whole", name)
+		err = fmt.Errorf("is not a valid path: %q has no nested fields, so set it as a whole", name)
 	}
 	return object, err
 }
 
-// split cuts at the commas that are not within JSON.
-func split(typed string) (parts []string) {
+// splitAtCommas splits arg at the commas that are outside of quotes, braces and brackets.
+func splitAtCommas(arg string) (parts []string) {
 	depth, begin, quoted := 0, 0, false
-	for i := 0; i < len(typed); i++ {
-		switch c := typed[i]; {
+	for i := 0; i < len(arg); i++ {
+		switch c := arg[i]; {
 		case quoted && c == '\\':
 			i++
 		case c == '"':
@@ -206,8 +223,8 @@ func split(typed string) (parts []string) {
 		case c == '}' || c == ']':
 			depth--
 		case c == ',' && depth == 0:
-			parts, begin = append(parts, strings.TrimSpace(typed[begin:i])), i+1
+			parts, begin = append(parts, strings.TrimSpace(arg[begin:i])), i+1
 		}
 	}
-	return append(parts, strings.TrimSpace(typed[begin:]))
+	return append(parts, strings.TrimSpace(arg[begin:]))
 }
