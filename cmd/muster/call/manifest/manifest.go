@@ -1,6 +1,8 @@
-// Package manifest reads files that say what hives should run. Start with [Find], and give each file to [Fleet.Add].
+// Package manifest reads the input files of `muster apply`, which declare the agents (workloads)
+// that each hive (host) should run. Start with [Find], and pass each file to [Fleet.Add].
 //
-// A document is the body of declare.apply with "hive" in it. Those of one hive are put together, so that it is changed in one revision.
+// Each YAML or JSON document is the body of a declare.apply request with an added "hive" field. All
+// documents for one hive are merged into one request, so that the hive changes atomically.
 package manifest
 
 import (
@@ -20,35 +22,40 @@ import (
 	"muster/wire"
 )
 
-// MaxFile is the size of the largest file, in bytes: some 50,000 hives of a few agents.
+// MaxFile is the maximum size of a file in bytes. It allows about 50,000 hives with a few agents
+// each.
 const MaxFile = 32 << 20
 
-// Find lists the YAML and JSON files in a folder and below it, in order of their names, without what is hidden. Of a file it is that file.
+// Find returns the YAML and JSON files in and below the directory path, in name order. It follows
+// symbolic links and skips hidden entries. If path is a file, Find returns it regardless of its
+// extension.
 func Find(path string) ([]string, error) { return find(path, true, map[string]bool{}) }
 
-func find(path string, named bool, seen map[string]bool) (files []string, err error) {
+// find implements Find. explicit is true for the path that the user gave. seen holds the real paths
+// of the directories visited so far, which guards against symbolic link cycles.
+func find(path string, explicit bool, seen map[string]bool) (files []string, err error) {
 	info, err := os.Stat(path)
 	switch {
 	case err != nil:
 		return nil, err
-	case !info.IsDir() && (named || info.Mode().IsRegular() && (IsYAML(path) || isJSON(path))):
+	case !info.IsDir() && (explicit || info.Mode().IsRegular() && (IsYAML(path) || isJSON(path))):
 		return []string{path}, nil
 	case !info.IsDir():
 		return nil, nil
 	}
-	folder, err := filepath.EvalSymlinks(path)
-	if err != nil || seen[folder] {
+	realPath, err := filepath.EvalSymlinks(path)
+	if err != nil || seen[realPath] {
 		return nil, err
 	}
-	seen[folder] = true
+	seen[realPath] = true
 	entries, err := os.ReadDir(path)
 	for _, e := range entries {
 		if !strings.HasPrefix(e.Name(), ".") {
-			below, err := find(filepath.Join(path, e.Name()), false, seen)
+			nested, err := find(filepath.Join(path, e.Name()), false, seen)
 			if err != nil {
 				return nil, err
 			}
-			files = append(files, below...)
+			files = append(files, nested...)
 		}
 	}
 	return files, err
@@ -56,16 +63,17 @@ func find(path string, named bool, seen map[string]bool) (files []string, err er
 
 func isJSON(file string) bool { return strings.EqualFold(filepath.Ext(file), ".json") }
 
-// Fleet is what files say, by hive.
+// Fleet holds the merged contents of all files, by hive name.
 type Fleet map[string]*Hive
 
-// Hive is what all documents say of one hive.
+// Hive holds the merged documents of one hive.
 type Hive struct {
-	Body    wire.Apply
-	origins map[string]origin // of agents, and of the first document under ""
+	Body    wire.Apply        // the declare.apply request to send
+	origins map[string]origin // the document that declares each agent; key "" is the hive's first document
 }
 
-// Place is the file and line that an error of declare.apply is about.
+// Place returns the "file:line" that caused a declare.apply error, given the details of the error
+// reply. If the details name no agent, the location is in the hive's first document.
 func (h *Hive) Place(details map[string]any) string {
 	agent, _ := details["agent"].(string)
 	field, _ := details["field"].(string)
@@ -73,63 +81,65 @@ func (h *Hive) Place(details map[string]any) string {
 		field = "agents." + agent
 	}
 	agent, _, _ = strings.Cut(strings.TrimPrefix(field, "agents."), ".")
-	return cmp.Or(h.origins[agent], h.origins[""]).place(field)
+	return cmp.Or(h.origins[agent], h.origins[""]).location(field)
 }
 
-// Add adds the documents of a file, and returns its mistakes, each with its place.
-func (f Fleet) Add(file string, text []byte) (mistakes []error) {
-	var all []*document.Document
+// Add merges the documents in text, the contents of file, into f. It returns all errors that it
+// finds, each prefixed with the file name and, where known, the line.
+func (f Fleet) Add(file string, text []byte) (errs []error) {
+	var docs []*document.Document
 	var err error
 	switch {
 	case len(text) > MaxFile:
-		err = fmt.Errorf("it has more than %d bytes", MaxFile)
+		err = fmt.Errorf("the file is larger than %d bytes", MaxFile)
 	case isJSON(file) || !IsYAML(file) && bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")):
-		all, err = document.JSON(text)
+		docs, err = document.JSON(text)
 	default:
-		all, err = document.YAML(text, reflect.TypeFor[entry]())
+		docs, err = document.YAML(text, reflect.TypeFor[entry]())
 	}
-	for _, d := range all {
+	for _, d := range docs {
 		if e := f.add(origin{file, d}); e != nil {
 			field, _ := e.Details["field"].(string)
-			mistakes = append(mistakes, fmt.Errorf("%s: %s", origin{file, d}.place(field), e.Message))
+			errs = append(errs, fmt.Errorf("%s: %s", origin{file, d}.location(field), e.Message))
 		}
 	}
 	if err != nil {
-		mistakes = append(mistakes, fmt.Errorf("%s: %w", file, err))
+		errs = append(errs, fmt.Errorf("%s: %w", file, err))
 	}
-	return mistakes
+	return errs
 }
 
-// origin is a document in a file.
+// origin is a document together with the name of its file.
 type origin struct {
 	file string
 	*document.Document
 }
 
-// place returns "file:line" for the field at a dotted path.
-func (o origin) place(path string) string {
+// location returns "file:line" for the field at a dotted path, or "" for the zero origin.
+func (o origin) location(path string) string {
 	if o.Document == nil {
 		return ""
 	}
 	return fmt.Sprintf("%s:%d", o.file, o.Line(path))
 }
 
-// entry is a [wire.Apply] with its hive.
+// entry is the schema of a document: the fields of [wire.Apply], plus the hive's name.
 type entry struct {
 	Hive       string                 `json:"hive"`
 	Agents     map[string]*wire.Agent `json:"agents"`
 	DryRun     bool                   `json:"dry_run"`
 	Existing   bool                   `json:"existing"`
 	IfRevision *uint64                `json:"if_revision"`
-	Reply      string                 `json:"reply"` // means nothing here
+	Reply      string                 `json:"reply"` // accepted but ignored
 }
 
+// add validates one document and merges it into its hive's request.
 func (f Fleet) add(d origin) *wire.Error {
 	var e entry
 	if err := payload.Decode(d.JSON, &e); err != nil {
 		return wire.AsError(err)
 	}
-	if reflect.ValueOf(e).IsZero() { // {}, or only extensions
+	if reflect.ValueOf(e).IsZero() { // the document is empty or has only "x-" fields, which hold YAML anchors
 		return nil
 	}
 	if !wire.ValidName(e.Hive) {
@@ -145,19 +155,19 @@ func (f Fleet) add(d origin) *wire.Error {
 	}
 	h.Body.IfRevision = cmp.Or(h.Body.IfRevision, e.IfRevision)
 	if e.DryRun != h.Body.DryRun || e.Existing != h.Body.Existing || e.IfRevision != nil && *e.IfRevision != *h.Body.IfRevision {
-		return wire.Invalid("", "the documents of hive %s must agree in dry_run, existing and if_revision; the first is %s", e.Hive, h.origins[""].place(""))
+		return wire.Invalid("", "all documents of hive %s must agree in dry_run, existing and if_revision; the first is at %s", e.Hive, h.origins[""].location(""))
 	}
 	for _, name := range slices.Sorted(maps.Keys(e.Agents)) {
 		field := "agents." + name
-		switch agent, other := e.Agents[name], h.Body.Agents[name]; {
+		switch agent, existing := e.Agents[name], h.Body.Agents[name]; {
 		case !wire.ValidName(name):
-			return wire.Invalid(field, "a member of agents is not a name: it must match %s", wire.NamePattern)
+			return wire.Invalid(field, "invalid agent name in agents: it must match %s", wire.NamePattern)
 		case agent == nil || *agent == wire.Agent{} || agent.State != "" && !agent.State.Valid():
 			return wire.Invalid(field+".state", "%s.state must be one of up, offline, paused, destroyed", field)
 		case agent.Config != "" && agent.Patch != "":
-			return wire.Invalid(field+".patch", "%s has both config and patch; give one of them", field)
-		case other != nil && !sameRequest(*other, *agent):
-			return wire.Invalid(field, "agent %s of hive %s is declared differently in %s", name, e.Hive, h.origins[name].place(field))
+			return wire.Invalid(field+".patch", "%s has both config and patch; use only one", field)
+		case existing != nil && !sameRequest(*existing, *agent):
+			return wire.Invalid(field, "agent %s of hive %s is declared differently in %s", name, e.Hive, h.origins[name].location(field))
 		default:
 			h.Body.Agents[name], h.origins[name] = agent, d
 		}
@@ -165,7 +175,8 @@ func (f Fleet) add(d origin) *wire.Error {
 	return nil
 }
 
-// sameRequest reports whether a and b ask for the same. No config keeps the stored one; {} removes it.
+// sameRequest reports whether a and b request the same change. An absent config differs from {}:
+// the first keeps the stored config, and the second removes it.
 func sameRequest(a, b wire.Agent) bool {
 	return a.State == b.State && (a.Config == "") == (b.Config == "") &&
 		agentconfig.Equal(a.Config, b.Config) && agentconfig.Equal(a.Patch, b.Patch)

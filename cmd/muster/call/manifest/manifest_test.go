@@ -14,21 +14,21 @@ import (
 	"muster/wire"
 )
 
-// texts are YAML and its JSON, or behind a ! a part of the error.
-var texts = map[string]string{
+// yamlCases maps YAML to the expected JSON, or to "!" and a substring of the expected error.
+var yamlCases = map[string]string{
 	"z: 1.50\na: [no, True, ~, 2026-01-01, '1', 123456789012345678901]\n80: x": `{"z":1.50,"a":["no",true,null,"2026-01-01","1",123456789012345678901],"80":"x"}`,
 	"a: &a {x: 1, y: 2}\nb: {<<: *a, x: 3}":                                    `{"a":{"x":1,"y":2},"b":{"y":2,"x":3}}`,
 	"\uFEFF---\r\n# nothing\r\n---\r\na: b\r\n---\r\n":                         `{"a":"b"}`,
-	"a: 1\na: 2":      "!line 2: member a is there twice",
-	"a: 0755":         "!line 1: JSON has no such value",
-	"a: !secret b":    "!the tag !secret",
+	"a: 1\na: 2":      "!line 2: field a appears twice",
+	"a: 0755":         "!line 1: this value has no JSON equivalent",
+	"a: !secret b":    "!unsupported YAML tag !secret",
 	"a: &a [*a, *a]":  "!deeper than",
 	"a: &a {<<: *a}":  "!deeper than",
 	"a: 1\n---\nb: 2": "!2 documents",
 }
 
 func TestJSON(t *testing.T) {
-	for text, want := range texts {
+	for text, want := range yamlCases {
 		got, err := JSON([]byte(text))
 		if says, fails := strings.CutPrefix(want, "!"); fails && !strings.Contains(fmt.Sprint(err), says) || !fails && string(got) != want {
 			t.Errorf("%q: %s, %v; want %s", text, got, err, want)
@@ -46,7 +46,7 @@ func TestJSON(t *testing.T) {
 }
 
 func FuzzJSON(f *testing.F) {
-	for text := range texts {
+	for text := range yamlCases {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
@@ -60,7 +60,7 @@ func FuzzJSON(f *testing.F) {
 func TestAdd_Mistakes(t *testing.T) {
 	const first = "hive: h1\nagents: {web: {state: up}}\n---\n"
 	for text, want := range map[string]string{
-		"hive: h2\nagents:\n  web:\n    stat: up":  "f.yaml:7: unknown member agents.web.stat",
+		"hive: h2\nagents:\n  web:\n    stat: up":  "f.yaml:7: unknown field agents.web.stat",
 		"hive: h2\nagents:\n  web:":                "f.yaml:6: agents.web.state must be",
 		"agents: {}":                               "f.yaml:4: hive is required",
 		"hive: h2":                                 "f.yaml:4: agents is required",

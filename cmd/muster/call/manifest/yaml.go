@@ -2,10 +2,10 @@ package manifest
 
 import "muster/cmd/muster/call/internal/document"
 
-// IsYAML tells by a file's name.
+// IsYAML reports whether a file's name ends in .yaml or .yml.
 func IsYAML(file string) bool { return document.IsYAML(file) }
 
-// JSON is the one document of a YAML text as JSON.
+// JSON converts YAML text, which must contain exactly one document, to JSON.
 func JSON(text []byte) ([]byte, error) {
 	d, err := document.Single(text, nil)
 	if err != nil {
