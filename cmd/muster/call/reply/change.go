@@ -14,8 +14,9 @@ import (
 	"muster/wire"
 )
 
-// Change tells what becomes of an agent: a line for its state and for each member of its config, where they differ. Values are cut to a
-// width, unless that is 0.
+// Change describes a change to an agent (a workload) as lines of the form "old → new": one for
+// its state, if that differs, and one for each config field that differs. Config values are
+// truncated to width columns, unless width is 0.
 func Change(c wire.AgentChange, width int) (lines []string) {
 	from, to := cmp.Or(c.From, &wire.Agent{State: "(new)"}), cmp.Or(c.To, &wire.Agent{State: "(gone)"})
 	if from.State != to.State {
@@ -25,32 +26,33 @@ func Change(c wire.AgentChange, width int) (lines []string) {
 		return lines
 	}
 	for _, d := range diffObjects("config", jsontext.Value(from.Config), jsontext.Value(to.Config)) {
-		was, is := screen.Cut(cmp.Or(d.was, "(none)"), width), screen.Cut(cmp.Or(d.is, "(none)"), width)
+		before, after := screen.Cut(cmp.Or(d.before, "(none)"), width), screen.Cut(cmp.Or(d.after, "(none)"), width)
 		if c.From == nil {
-			lines = append(lines, d.path+" "+is)
+			lines = append(lines, d.path+" "+after)
 		} else {
-			lines = append(lines, fmt.Sprintf("%s %s → %s", d.path, was, is))
+			lines = append(lines, fmt.Sprintf("%s %s → %s", d.path, before, after))
 		}
 	}
 	return lines
 }
 
-// difference is a field whose JSON value changes. An absent value is "".
-type difference struct{ path, was, is string }
+// difference is a field whose JSON value changes. before or after is "" if the field is absent.
+type difference struct{ path, before, after string }
 
-// diffObjects lists the innermost fields in which two objects differ. Key order and escapes don't count.
-func diffObjects(path string, from, to jsontext.Value) (all []difference) {
-	var was, is map[string]jsontext.Value
-	_, _ = json.Unmarshal(from, &was), json.Unmarshal(to, &is) // an absent config has no fields
-	names := slices.AppendSeq(slices.Collect(maps.Keys(was)), maps.Keys(is))
+// diffObjects returns the innermost fields in which two JSON objects differ, with path prefixed to
+// their dotted paths. It ignores key order and differences in string escapes.
+func diffObjects(path string, from, to jsontext.Value) (diffs []difference) {
+	var before, after map[string]jsontext.Value
+	_, _ = json.Unmarshal(from, &before), json.Unmarshal(to, &after) // an absent config has no fields
+	names := slices.AppendSeq(slices.Collect(maps.Keys(before)), maps.Keys(after))
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		switch a, b := was[name], is[name]; {
+		switch a, b := before[name], after[name]; {
 		case a.Kind() == '{' && b.Kind() == '{':
-			all = append(all, diffObjects(path+"."+name, a, b)...)
+			diffs = append(diffs, diffObjects(path+"."+name, a, b)...)
 		case a == nil || b == nil || !agentconfig.Equal(wire.Config(a), wire.Config(b)):
-			all = append(all, difference{path + "." + name, string(a), string(b)})
+			diffs = append(diffs, difference{path + "." + name, string(a), string(b)})
 		}
 	}
-	return all
+	return diffs
 }

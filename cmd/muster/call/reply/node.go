@@ -11,56 +11,62 @@ import (
 	"muster/cmd/muster/call/form"
 )
 
-// node is a JSON value, its members in the order in which they came.
+// node is a value in the parse tree of a JSON reply. Unlike a Go map, the tree preserves the order
+// of object fields.
 type node struct {
-	name   string // in the object that holds it
-	chosen bool   // its name is a user's, as an agent's or a label's, and means nothing here
-	raw    jsontext.Value
-	inner  []node
+	name       string // key in the parent object; "" for an array element or the root
+	isMapEntry bool   // name is a user-defined map key, such as a label, and not a field of the API
+	raw        jsontext.Value
+	children   []node // fields or elements; nil for scalars and for values that were left unparsed
 }
 
-// deepest is how far a reply is taken apart. No type of ours goes further.
-const deepest = 12
+// maxDepth limits how many levels of a reply are parsed. No reply type is nested more deeply.
+const maxDepth = 12
 
-// parse takes a value apart. Its type tells maps from structs; where that is nil or lacks a member, as of a newer function, it is a struct.
+// parse fills in the children of n from n.raw, down to depth levels, and leaves out the fields
+// named in omit. A "config" field holds arbitrary user data and is not parsed.
+//
+// t is the Go type of the value, and distinguishes maps from structs. If t is nil, as for a field
+// that a newer server has added, an object is treated as a struct.
 func parse(n node, t reflect.Type, omit []string, depth int) node {
 	kind := n.raw.Kind()
-	if kind != '{' && kind != '[' || n.is("config") || depth == 0 {
+	if kind != '{' && kind != '[' || n.isField("config") || depth == 0 {
 		return n
 	}
 	d := jsontext.NewDecoder(bytes.NewBuffer(n.raw))
 	_, err := d.ReadToken()
 	for err == nil && d.PeekKind() != '}' && d.PeekKind() != ']' {
-		m := node{chosen: t != nil && t.Kind() == reflect.Map}
+		child := node{isMapEntry: t != nil && t.Kind() == reflect.Map}
 		if kind == '{' {
-			err = json.UnmarshalDecode(d, &m.name)
+			err = json.UnmarshalDecode(d, &child.name)
 		}
 		if err == nil {
-			err = json.UnmarshalDecode(d, &m.raw)
+			err = json.UnmarshalDecode(d, &child.raw)
 		}
-		if err == nil && !m.is(omit...) {
-			n.inner = append(n.inner, parse(m, form.Within(t, m.name), omit, depth-1))
+		if err == nil && !child.isField(omit...) {
+			n.children = append(n.children, parse(child, form.Within(t, child.name), omit, depth-1))
 		}
 	}
 	return n
 }
 
-// is tells whether it is a member of one of these names.
-func (n node) is(names ...string) bool { return !n.chosen && slices.Contains(names, n.name) }
+// isField reports whether n is a struct field with one of the given names. Map entries never match,
+// so a user-defined key cannot be mistaken for a field of the API.
+func (n node) isField(names ...string) bool { return !n.isMapEntry && slices.Contains(names, n.name) }
 
-// member is one of its members, or the zero node.
-func (n node) member(name string) node {
-	for _, m := range n.inner {
-		if m.is(name) {
-			return m
+// field returns the struct field of n with the given name, or the zero node.
+func (n node) field(name string) node {
+	for _, child := range n.children {
+		if child.isField(name) {
+			return child
 		}
 	}
 	return node{}
 }
 
-func (n node) has(name string) bool { return n.member(name).raw != nil }
+func (n node) has(name string) bool { return n.field(name).raw != nil }
 
-// text is a string's content, and any other value's JSON; "" of null.
+// text returns the contents of a JSON string, "" for null, and the raw JSON of any other value.
 func (n node) text() string {
 	var s string
 	if json.Unmarshal(n.raw, &s) != nil {
@@ -69,24 +75,30 @@ func (n node) text() string {
 	return s
 }
 
-// nothing tells whether it is absent, false, 0 or empty.
-func (n node) nothing() bool {
+// isZero reports whether n is absent, null, false, 0 or empty.
+func (n node) isZero() bool {
 	return slices.Contains([]string{"", "null", `""`, "false", "0", "[]", "{}"}, string(n.raw))
 }
 
-func (n node) baseboard() bool {
-	return len(n.inner) == 2 && n.has("part_number") && n.has("serial_number")
+// isBaseboard reports whether n is the hardware id of a server, which is displayed as the single
+// value "part:serial".
+func (n node) isBaseboard() bool {
+	return len(n.children) == 2 && n.has("part_number") && n.has("serial_number")
 }
 
-// record tells whether it is an object whose members are told one by one.
-func (n node) record() bool {
-	return n.raw.Kind() == '{' && len(n.inner) > 0 && !n.inner[0].chosen && !n.baseboard()
+// isStruct reports whether n is a non-empty object whose fields are displayed individually. Maps
+// and baseboards are not.
+func (n node) isStruct() bool {
+	return n.raw.Kind() == '{' && len(n.children) > 0 && !n.children[0].isMapEntry && !n.isBaseboard()
 }
 
-// table tells whether it is a list or a map of records.
-func (n node) table() bool {
-	if n.is("kept") { // a table would have no title, and rows of many hives would leave it out
+// isTable reports whether n should be displayed as a table, which holds for a non-empty list or map
+// of structs.
+func (n node) isTable() bool {
+	// "kept" lists the workloads that a prune request did not remove. It is displayed inline, because
+	// tables have no title to explain it, and [View.Rows] omits nested tables.
+	if n.isField("kept") {
 		return false
 	}
-	return len(n.inner) > 0 && !n.record() && !slices.ContainsFunc(n.inner, func(m node) bool { return !m.record() })
+	return len(n.children) > 0 && !n.isStruct() && !slices.ContainsFunc(n.children, func(child node) bool { return !child.isStruct() })
 }

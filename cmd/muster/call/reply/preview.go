@@ -11,24 +11,26 @@ import (
 	"muster/wire"
 )
 
-// preview shows a dry run on many hives as a diff: a row for each changed field of each group of
-// hives, skipped groups first. Values are not shortened, since the difference may be at their end.
+// preview renders the "preview" field in the reply to a rollout's dry run. That field groups the
+// hives (hosts) that would get the same change to their agents (workloads). The result is a table
+// with a row for each changed field of each group, skipped groups first, and then a summary line.
+// Values are not truncated, because two values may differ only at the end.
 func (v View) preview(n node) string {
 	var rows [][]screen.Cell
 	changed, skipped := 0, 0
-	for _, group := range worstFirst(n.member("changes").inner) {
-		count, _ := strconv.Atoi(group.member("count").text())
-		hives := v.cell(group.member("hives"))
-		if more := count - len(group.member("hives").inner); more > 0 {
+	for _, group := range worstFirst(n.field("changes").children) {
+		count, _ := strconv.Atoi(group.field("count").text())
+		hives := v.cell(group.field("hives"))
+		if more := count - len(group.field("hives").children); more > 0 { // the reply names only some hives of a large group
 			hives.Text += fmt.Sprintf(" and %d more", more)
 		}
-		if why := group.member("error"); !why.nothing() {
-			rows = append(rows, []screen.Cell{hives, {}, {Text: "skipped: " + why.text(), Tone: screen.Bad}})
+		if errField := group.field("error"); !errField.isZero() {
+			rows = append(rows, []screen.Cell{hives, {}, {Text: "skipped: " + errField.text(), Tone: screen.Bad}})
 			skipped += count
 			continue
 		}
 		changed += count
-		for _, agent := range group.member("agents").inner {
+		for _, agent := range group.field("agents").children {
 			var change wire.AgentChange
 			lines := []string{string(agent.raw)}
 			if json.Unmarshal(agent.raw, &change) == nil {
@@ -36,24 +38,24 @@ func (v View) preview(n node) string {
 			}
 			for _, line := range lines {
 				rows = append(rows, []screen.Cell{hives, {Text: agent.name}, {Text: line, Tone: screen.Warn}})
-				hives = screen.Cell{}
+				hives = screen.Cell{} // name the hives only in the group's first row
 			}
 		}
-		if warning := group.member("warning"); !warning.nothing() {
+		if warning := group.field("warning"); !warning.isZero() {
 			rows = append(rows, []screen.Cell{{}, {}, {Text: "warning: " + warning.text(), Tone: screen.Bad}})
 		}
 	}
-	sum := []string{screen.Count(changed, "hive") + " would change"}
+	summary := []string{screen.Count(changed, "hive") + " would change"}
 	if skipped > 0 {
-		sum = append(sum, fmt.Sprint(skipped, " skipped"))
+		summary = append(summary, fmt.Sprint(skipped, " skipped"))
 	}
-	if m := n.member("unchanged"); !m.nothing() {
-		sum = append(sum, m.text()+" unchanged")
+	if m := n.field("unchanged"); !m.isZero() {
+		summary = append(summary, m.text()+" unchanged")
 	}
-	if m := n.member("omitted"); !m.nothing() {
-		sum = append(sum, m.text()+" more not shown")
+	if m := n.field("omitted"); !m.isZero() {
+		summary = append(summary, m.text()+" more not shown")
 	}
-	text := v.lines(strings.Join(sum, ", ") + ".")
+	text := v.wrapLines(strings.Join(summary, ", ") + ".")
 	if len(rows) > 0 {
 		text = v.Screen.Table([]string{"hives", "agent", "change"}, rows) + "\n" + text
 	}

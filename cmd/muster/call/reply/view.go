@@ -1,7 +1,10 @@
-// Package reply shows people what any function has answered. Start with [View.Reply].
+// Package reply renders the JSON replies of Muster's API as text for a terminal. Start with
+// [View.Reply].
 //
-// It knows no op. Single members are lines, lists of objects are tables, and what is empty is left out. What is wrong comes first; that is told
-// by the names of members, which mean the same in all replies (words.go).
+// Rendering is generic, so a new op (API operation) needs no code here. Scalar fields become "name
+// value" lines, lists of objects become tables, and empty strings and columns are omitted. Problems
+// are listed first. They are recognized by field names, which have the same meaning in all replies;
+// see format.go.
 package reply
 
 import (
@@ -17,161 +20,174 @@ import (
 	"muster/cmd/muster/screen"
 )
 
-// View is how the replies of an op are shown.
+// View holds the settings for rendering the replies of one op.
 type View struct {
 	Screen screen.Screen
-	Now    time.Time
-	Named  func(text string) string // puts users' names for their keys
-	Type   reflect.Type             // of the reply
-	Omit   []string                 // members, at any depth
-	Next   string                   // the flag that takes a page's "next"
+	Now    time.Time                // timestamps are displayed relative to this time
+	Named  func(text string) string // replaces NATS public keys in text with user names
+	Type   reflect.Type             // Go type of the reply
+	Omit   []string                 // names of fields to leave out, at any depth
+	Next   string                   // flag that takes the "next" cursor of a paginated reply, such as "--after"
 }
 
-// Reply is one reply.
-func (v View) Reply(answer []byte) string {
-	return v.page(parse(node{raw: answer}, v.Type, v.Omit, deepest))
+// Reply renders a successful reply.
+func (v View) Reply(data []byte) string {
+	return v.render(parse(node{raw: data}, v.Type, v.Omit, maxDepth))
 }
 
-// Error is an error that was answered: its message, and below it the details.
-func (v View) Error(answer []byte) string {
-	e := parse(node{raw: answer}, nil, nil, deepest)
-	text := fmt.Sprintf("%s (%s)\n", screen.Safe(v.words(e.member("message"))), screen.Safe(e.member("error_code").text()))
-	details := e.member("details")
-	details.inner = slices.DeleteFunc(details.inner, func(m node) bool { return m.is("field") }) // the message has it
-	for _, m := range details.inner {
-		for i := range m.inner {
-			m.inner[i].chosen = m.raw.Kind() == '{' // objects in details are maps
+// Error renders an error reply: the message and error code, followed by the details.
+func (v View) Error(data []byte) string {
+	e := parse(node{raw: data}, nil, nil, maxDepth)
+	text := fmt.Sprintf("%s (%s)\n", screen.Safe(v.formatValue(e.field("message"))), screen.Safe(e.field("error_code").text()))
+	details := e.field("details")
+	// Drop details.field, because the message already names the invalid field.
+	details.children = slices.DeleteFunc(details.children, func(field node) bool { return field.isField("field") })
+	for _, field := range details.children {
+		for i := range field.children {
+			field.children[i].isMapEntry = field.raw.Kind() == '{' // objects within details are always maps
 		}
 	}
-	if e.member("status").text() == "500" { // the log has more under it
-		details.inner = append(details.inner, e.member("request_id"))
+	if e.field("status").text() == "500" { // users need the request id to search the server's log
+		details.children = append(details.children, e.field("request_id"))
 	}
-	if len(details.inner) > 0 {
-		text += v.page(details)
+	if len(details.children) > 0 {
+		text += v.render(details)
 	}
 	return text
 }
 
-// Replies are the answers for many names of a kind, one after the other.
-func (v View) Replies(kind string, names []string, answers [][]byte) string {
-	var pages []string
-	for _, n := range worstFirst(v.many(kind, names, answers)) {
-		pages = append(pages, v.page(n))
+// Replies renders several replies one after another, those with problems first. replies[i] is the
+// reply for names[i], and kind is the label for those names, such as "hive".
+func (v View) Replies(kind string, names []string, replies [][]byte) string {
+	var sections []string
+	for _, n := range worstFirst(v.parseAll(kind, names, replies)) {
+		sections = append(sections, v.render(n))
 	}
-	return strings.Join(pages, "\n")
+	return strings.Join(sections, "\n")
 }
 
-// Rows are the same in one table, without the tables that each of them holds.
-func (v View) Rows(kind string, names []string, answers [][]byte) string {
-	rows := v.many(kind, names, answers)
+// Rows is like [View.Replies], but renders a single table with one row per reply. Nested tables are
+// omitted.
+func (v View) Rows(kind string, names []string, replies [][]byte) string {
+	rows := v.parseAll(kind, names, replies)
 	for i := range rows {
-		rows[i].inner = slices.DeleteFunc(rows[i].inner, func(m node) bool { return m.table() || m.jsonOnly() })
+		rows[i].children = slices.DeleteFunc(rows[i].children, func(field node) bool { return field.isTable() || field.jsonOnly() })
 	}
-	return v.table(node{inner: rows})
+	return v.renderTable(node{children: rows})
 }
 
-// many reads answers, each with its name as the first member.
-func (v View) many(kind string, names []string, answers [][]byte) (all []node) {
-	for i, answer := range answers {
-		n := parse(node{raw: answer}, v.Type, v.Omit, deepest)
+// parseAll parses replies and inserts the field kind, with the value names[i], at the start of
+// each. An error reply is reduced to its code, outcome and message.
+func (v View) parseAll(kind string, names []string, replies [][]byte) (all []node) {
+	for i, data := range replies {
+		n := parse(node{raw: data}, v.Type, v.Omit, maxDepth)
 		if n.has("error_code") {
-			n.inner = []node{n.member("error_code"), n.member("details").member("outcome"), n.member("message")}
+			n.children = []node{n.field("error_code"), n.field("details").field("outcome"), n.field("message")}
 		}
-		n.inner = slices.DeleteFunc(n.inner, func(m node) bool { return m.is(kind, "") })
-		n.inner = slices.Insert(n.inner, 0, node{name: kind, raw: []byte(strconv.Quote(names[i]))})
+		n.children = slices.DeleteFunc(n.children, func(field node) bool { return field.isField(kind, "") })
+		n.children = slices.Insert(n.children, 0, node{name: kind, raw: []byte(strconv.Quote(names[i]))})
 		all = append(all, n)
 	}
 	return all
 }
 
-func (v View) page(n node) string {
-	if !n.record() {
-		return v.lines(string(n.raw))
+// render renders a parsed reply: its scalar fields, then its tables, then the flag that fetches the
+// next page. A value that is not a struct is printed as raw JSON.
+func (v View) render(n node) string {
+	if !n.isStruct() {
+		return v.wrapLines(string(n.raw))
 	}
-	facts, blocks := v.parts(n, "")
-	if len(facts) > 0 {
-		blocks = slices.Insert(blocks, 0, v.Screen.Table(nil, facts))
+	summary, blocks := v.renderFields(n, "")
+	if len(summary) > 0 {
+		blocks = slices.Insert(blocks, 0, v.Screen.Table(nil, summary))
 	}
-	if next := n.member("next"); v.Next != "" && !next.nothing() {
-		blocks = append(blocks, v.lines("There is more: "+v.Next+" "+next.text()))
+	if next := n.field("next"); v.Next != "" && !next.isZero() {
+		blocks = append(blocks, v.wrapLines("Next page: "+v.Next+" "+next.text()))
 	}
 	return strings.Join(blocks, "\n")
 }
 
-// parts are the lines and the tables of a record. Its first member says what it is about, and stays the first.
-func (v View) parts(n node, prefix string) (facts [][]screen.Cell, blocks []string) {
-	for _, m := range slices.Concat(n.inner[:1], worstFirst(n.inner[1:])) {
-		title := screen.Cell{Text: prefix + m.title(), Tone: screen.Faint}
+// renderFields renders the fields of struct n. summary has a name and a value for each one-line
+// field, and blocks has the multi-line parts, such as tables. Nested structs are flattened, with
+// their name added to prefix. The first field identifies the object and stays first; the others are
+// sorted by severity.
+func (v View) renderFields(n node, prefix string) (summary [][]screen.Cell, blocks []string) {
+	for _, field := range slices.Concat(n.children[:1], worstFirst(n.children[1:])) {
+		title := screen.Cell{Text: prefix + field.title(), Tone: screen.Faint}
 		switch {
-		case m.is("next") && v.Next != "", m.jsonOnly():
-		case m.is("reported_at") && m.nothing():
-			facts = append(facts, []screen.Cell{title, {Text: "never", Tone: screen.Bad}})
-		case m.is("reported_at", "observed_at") && n.has("age_ms"): // that needs no two clocks to agree
-		case m.is("preview") && m.has("changes"):
-			blocks = append(blocks, v.preview(m))
-		case m.table():
-			blocks = append(blocks, v.table(m))
-		case m.record():
-			f, b := v.parts(m, title.Text+" ")
-			facts, blocks = append(facts, f...), append(blocks, b...)
-		case m.is("config") && m.raw.Indent(jsontext.WithIndent("  ")) == nil:
-			blocks = append(blocks, v.lines(strings.Split(string(m.raw), "\n")...))
-		case string(m.raw) == "[]" || string(m.raw) == "{}":
-			facts = append(facts, []screen.Cell{title, {Text: "none"}})
-		case v.words(m) != "":
-			facts = append(facts, []screen.Cell{title, v.cell(m)})
+		case field.isField("next") && v.Next != "", field.jsonOnly(): // render prints the cursor; JSON-only fields are omitted
+		case field.isField("reported_at") && field.isZero():
+			summary = append(summary, []screen.Cell{title, {Text: "never", Tone: screen.Bad}})
+		// Omit these timestamps in favour of age_ms, which does not depend on synchronized clocks.
+		case field.isField("reported_at", "observed_at") && n.has("age_ms"):
+		case field.isField("preview") && field.has("changes"):
+			blocks = append(blocks, v.preview(field))
+		case field.isTable():
+			blocks = append(blocks, v.renderTable(field))
+		case field.isStruct():
+			f, b := v.renderFields(field, title.Text+" ")
+			summary, blocks = append(summary, f...), append(blocks, b...)
+		case field.isField("config") && field.raw.Indent(jsontext.WithIndent("  ")) == nil:
+			blocks = append(blocks, v.wrapLines(strings.Split(string(field.raw), "\n")...))
+		case string(field.raw) == "[]" || string(field.raw) == "{}":
+			summary = append(summary, []screen.Cell{title, {Text: "none"}})
+		case v.formatValue(field) != "":
+			summary = append(summary, []screen.Cell{title, v.cell(field)})
 		}
 	}
-	return facts, blocks
+	return summary, blocks
 }
 
-// table has a row for each record, and a column for each member that any of them has something in.
-func (v View) table(n node) string {
+// renderTable renders a list or map of structs with one row for each. A map's keys form the first
+// column.
+func (v View) renderTable(n node) string {
 	var columns, head []string
-	keyed := len(n.inner) > 0 && n.inner[0].chosen
-	if keyed {
+	isMap := len(n.children) > 0 && n.children[0].isMapEntry
+	if isMap {
 		head = append(head, strings.TrimSuffix(n.title(), "s"))
 	}
-	for _, m := range v.columns(n.inner) {
-		columns, head = append(columns, m.name), append(head, m.title())
+	for _, field := range v.columns(n.children) {
+		columns, head = append(columns, field.name), append(head, field.title())
 	}
-	records := n.inner
-	if !slices.Contains(columns, "time") { // a history keeps its order
-		records = worstFirst(records)
+	items := n.children
+	if !slices.Contains(columns, "time") { // entries with a time are a history and keep their order
+		items = worstFirst(items)
 	}
-	rows := make([][]screen.Cell, len(records))
-	for i, r := range records {
-		if keyed {
+	rows := make([][]screen.Cell, len(items))
+	for i, r := range items {
+		if isMap {
 			rows[i] = append(rows[i], screen.Cell{Text: r.name})
 		}
 		for _, name := range columns {
-			rows[i] = append(rows[i], v.cell(r.member(name)))
+			rows[i] = append(rows[i], v.cell(r.field(name)))
 		}
 	}
 	return v.Screen.Table(head, rows)
 }
 
-// columns has one of each member that is shown, those with sentences last.
-func (v View) columns(records []node) []node {
-	var short, long []node
-	filled, seen := map[string]bool{}, map[string]bool{}
-	for _, r := range records {
-		for _, m := range r.inner {
-			filled[m.name] = filled[m.name] || v.words(m) != ""
+// columns returns one node for each table column, that is, for each field that is non-empty in at
+// least one item. Fields that tend to hold long text come last.
+func (v View) columns(items []node) []node {
+	var first, last []node
+	hasValue, seen := map[string]bool{}, map[string]bool{}
+	for _, r := range items {
+		for _, field := range r.children {
+			hasValue[field.name] = hasValue[field.name] || v.formatValue(field) != ""
 			switch {
-			case seen[m.name]:
-			case m.is("error_code", "error", "warning", "message", "config"):
-				long = append(long, m)
+			case seen[field.name]:
+			case field.isField("error_code", "error", "warning", "message", "config"):
+				last = append(last, field)
 			default:
-				short = append(short, m)
+				first = append(first, field)
 			}
-			seen[m.name] = true
+			seen[field.name] = true
 		}
 	}
-	return slices.DeleteFunc(append(short, long...), func(m node) bool { return !filled[m.name] })
+	return slices.DeleteFunc(append(first, last...), func(field node) bool { return !hasValue[field.name] })
 }
 
-func (v View) lines(lines ...string) string {
+// wrapLines wraps each line to the screen's width and ends it with a newline.
+func (v View) wrapLines(lines ...string) string {
 	var all []string
 	for _, line := range lines {
 		all = append(all, screen.Wrap(line, v.Screen.Width)...)

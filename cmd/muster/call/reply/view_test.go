@@ -10,12 +10,14 @@ import (
 	"muster/wire"
 )
 
-func view(of any) View {
+// newView returns a View with a fixed time for replies with the type of the value of.
+func newView(of any) View {
 	now := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 	return View{Now: now, Named: strings.NewReplacer("UKEY", "alice").Replace, Type: reflect.TypeOf(of), Next: "--before"}
 }
 
-var pages = map[string]struct {
+// replyCases holds JSON replies and their expected rendering. want starts with an extra newline.
+var replyCases = map[string]struct {
 	of           any
 	answer, want string
 }{
@@ -39,7 +41,7 @@ REVISION              TIME       BY     AGENTS          ERROR CODE
 18446744073709551615  5 min ago  alice  a: up → (gone)
 9                                                       CorruptRecord
 
-There is more: --before 9
+Next page: --before 9
 `},
 	"a dry run is a diff": {wire.RolloutStarted{}, `{"rollout":"v2","preview":{"changes":[{"hives":["a","b"],"count":12,"agents":{"web":{
 		"from":{"state":"paused","config":{"env":{"A":1,"V":1},"l":[{"x":1,"y":2}]}},"to":{"state":"up","config":{"l":[{"y":2,"x":1}],"env":{"V":2,"A":1}}}}}},
@@ -66,19 +68,19 @@ change missing  p:s
 }
 
 func TestReply(t *testing.T) {
-	for name, p := range pages {
-		if got := view(p.of).Reply([]byte(p.answer)); got != p.want[1:] {
+	for name, p := range replyCases {
+		if got := newView(p.of).Reply([]byte(p.answer)); got != p.want[1:] {
 			t.Errorf("%s:\n%s", name, got)
 		}
 	}
 }
 
 func FuzzReply(f *testing.F) {
-	for _, p := range pages {
+	for _, p := range replyCases {
 		f.Add([]byte(p.answer))
 	}
 	f.Fuzz(func(t *testing.T, answer []byte) {
-		v := view(wire.HiveStatus{})
+		v := newView(wire.HiveStatus{})
 		v.Screen.Width = 40
 		all := v.Reply(answer) + v.Error(answer) + v.Rows("hive", []string{"h1"}, [][]byte{answer})
 		if strings.ContainsFunc(strings.ReplaceAll(all, "\n", ""), screen.Acts) {
