@@ -9,9 +9,10 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 )
 
-// aliases maps the wire name of an op, a request field or an enum value to the word that operators
-// use for it, such as "return" to "rollback". The command line accepts both and always sends the
-// wire name, so replicas of every release understand the request.
+// aliases maps the wire name (the name in the protocol) of an API operation, a request field or an
+// enum value to the word that operators use for it, such as "return" to "rollback". The command
+// line accepts both and always sends the wire name, so that servers of every release understand the
+// request.
 type aliases map[string]string
 
 // display returns the word that help shows for a wire name.
@@ -27,16 +28,16 @@ func (a aliases) wireName(word string) string {
 	return word
 }
 
-// resolveAliases returns the JSON object body with wire names in place of the aliases of its
-// top-level fields and their enum values. Line numbers stay the same, and invalid JSON is left for
-// the caller's decoder to report.
+// resolveAliases replaces aliases with wire names in body, a JSON object. It changes only the names
+// of top-level fields and their enum values. Line numbers stay the same, and invalid JSON is left
+// for the caller's decoder to report.
 func (c *opCommand) resolveAliases(body []byte) []byte {
 	if len(c.aliases) == 0 {
 		return body
 	}
 	var out []byte
-	var field string
-	copied := 0
+	var field string // wire name of the current top-level field
+	copied := 0      // body[:copied] has been appended to out
 	dec := jsontext.NewDecoder(bytes.NewReader(body), jsontext.AllowDuplicateNames(true))
 	for {
 		token, err := dec.ReadToken()
@@ -48,9 +49,9 @@ func (c *opCommand) resolveAliases(body []byte) []byte {
 		}
 		word, end := token.String(), int(dec.InputOffset())
 		name := c.aliases.wireName(word)
-		if _, count := dec.StackIndex(1); count%2 == 1 {
+		if _, count := dec.StackIndex(1); count%2 == 1 { // odd tokens of an object are field names
 			field = name
-		} else if !slices.ContainsFunc(c.flags, func(f flag) bool { return f.Name == field && slices.Contains(f.Choices, name) }) {
+		} else if !slices.ContainsFunc(c.flags, func(f fieldFlag) bool { return f.Name == field && slices.Contains(f.Choices, name) }) {
 			continue
 		}
 		if before, ok := bytes.CutSuffix(body[copied:end], []byte(strconv.Quote(word))); ok && name != word {

@@ -27,7 +27,7 @@ var aliased = clitest.Of[struct{}](Ops([]spec.Function{{Name: "power", Ops: []sp
 
 func TestAliases_AreSentAsWireNames(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		url := answering(t, func(m *nats.Msg) { _ = m.Respond(m.Data) }).URL()
+		url := startResponder(t, func(m *nats.Msg) { _ = m.Respond(m.Data) }).URL()
 		file := func(name, text string) string {
 			return "--file=" + clitest.Write(t, filepath.Join(t.TempDir(), name), text)
 		}

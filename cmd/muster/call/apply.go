@@ -18,147 +18,155 @@ import (
 	"muster/wire"
 )
 
-// Apply is the command `muster apply`.
+// Apply is the command `muster apply`. It reads the desired state of hives (hosts) and their agents
+// (workloads) from files, shows how that differs from the stored state, and sends one declare.apply
+// request for each hive that differs.
 type Apply struct {
-	File             typed         `short:"f" required:"" placeholder:"PATH" help:"A folder of YAML and JSON files, one file, or - for standard input; again for more."`
-	Diff             bool          `aliases:"dry-run" help:"Only show what would change; --dry-run is the same. Readers may do this."`
-	Yes              bool          `short:"y" help:"On a terminal, do not ask."`
-	Output           output        `short:"o" placeholder:"table|json" help:"By default a table on a terminal; in a pipe a line of JSON for each hive that differs."`
-	Timeout          time.Duration `default:"4s" help:"How long each request may take, at most 60s."`
+	File             rawValues     `short:"f" required:"" placeholder:"PATH" help:"A directory of YAML and JSON files, a single file, or - for standard input. Can be repeated."`
+	Diff             bool          `aliases:"dry-run" help:"Show the changes without applying them (alias: --dry-run). The reader role may use this."`
+	Yes              bool          `short:"y" help:"Do not ask for confirmation."`
+	Output           outputFormat  `short:"o" placeholder:"table|json" help:"Output format. The default is a table on a terminal, and in a pipe a line of JSON for each hive that differs."`
+	Timeout          time.Duration `default:"4s" help:"Deadline for each request, at most 60s."`
 	connection.Flags `group:"Connection:"`
 }
 
-// Help is printed by muster apply --help.
+// Help returns the long description for `muster apply --help`.
 func (Apply) Help() string {
-	return `Each document names a hive and agents of it:
+	return `Each document names a hive and some or all of its agents:
 
     hive: h1
     agents:
       web: {state: up, config: {command: [./web]}}
 
-It shows what would change, asks on a terminal, and changes each hive in one revision. A mistake in any file stops it before that. What the files do not name stays as it is. For example:
+The command shows the changes, asks for confirmation on a terminal, and updates each hive in one revision. If any file has an error, nothing is changed. Hives and agents that the files omit stay as they are. For example:
 
     muster apply -f fleet/ --diff`
 }
 
+// Run plans the changes for all hives, asks for confirmation if it is interactive, and applies
+// them.
 func (c Apply) Run(ctx context.Context, std cli.Streams) error {
-	to, err := newCaller(c.Flags, c.Timeout, nil)
+	client, err := newCaller(c.Flags, c.Timeout, nil)
 	if err != nil {
 		return err
 	}
-	defer to.close()
-	fleet, err := c.read(ctx, std.In)
+	defer client.close()
+	fleet, err := c.readFiles(ctx, std.In)
 	if err != nil {
-		return to.unsent(ctx, io.Discard, err)
+		return client.reportUnsent(ctx, io.Discard, err)
 	}
-	plans, err := drawAll(ctx, to, fleet, false)
-	if c.Diff && to.refused.Err() != nil { // a reader; a caller that NATS has refused sends nothing more
-		if to, err = newCaller(c.Flags, c.Timeout, nil); err != nil {
+	plans, err := planAll(ctx, client, fleet, false)
+	// Read-only users may not send dry-run requests, so compute their diff locally. That needs a new
+	// caller, because a caller sends nothing more once NATS has denied one of its requests.
+	if c.Diff && client.denied.Err() != nil {
+		if client, err = newCaller(c.Flags, c.Timeout, nil); err != nil {
 			return err
 		}
-		defer to.close()
-		plans, err = drawAll(ctx, to, fleet, true)
+		defer client.close()
+		plans, err = planAll(ctx, client, fleet, true)
 	}
 	if err != nil {
 		return err
 	}
 	printWarnings(std.Err, fleet, plans)
 	plans = slices.DeleteFunc(plans, func(p *plan) bool { return len(p.Agents) == 0 })
-	due := 0
+	numToApply := 0
 	for _, p := range plans {
 		if p.body.DryRun = p.body.DryRun || c.Diff; !p.body.DryRun && p.blocked == nil {
-			due++
+			numToApply++
 		}
 	}
-	table, asks, notes := c.Output.table(std.Out), due > 0 && !c.Yes && std.Attended(), std.Err
-	if table {
-		notes = std.Out
+	useTable, prompt, messages := c.Output.useTable(std.Out), numToApply > 0 && !c.Yes && std.Attended(), std.Err
+	if useTable {
+		messages = std.Out
 	}
-	if (table || asks) && len(plans) > 0 {
-		fmt.Fprintln(notes, differences(screen.Of(notes), plans))
+	if (useTable || prompt) && len(plans) > 0 {
+		fmt.Fprintln(messages, diffTable(screen.Of(messages), plans))
 	}
-	if asks {
-		if err := std.Confirm(ctx, fmt.Sprintf("Change %s?", screen.Count(due, hiveID))); err != nil {
+	if prompt {
+		if err := std.Confirm(ctx, fmt.Sprintf("Change %s?", screen.Count(numToApply, hiveID))); err != nil {
 			return err
 		}
 	}
-	errs := to.each(ctx, len(plans), func(ctx context.Context, i int) error {
+	errs := client.forEachHive(ctx, len(plans), func(ctx context.Context, i int) error {
 		if plans[i].body.DryRun || plans[i].blocked != nil {
 			return plans[i].blocked
 		}
-		return plans[i].carryOut(ctx, to, asks)
+		return plans[i].apply(ctx, client, prompt)
 	})
-	if table {
-		std.Out = io.Discard
+	if useTable {
+		std.Out = io.Discard // the table replaces the lines of JSON
 	}
-	return report(std.Out, notes, to, len(fleet), plans, errs)
+	return printResults(std.Out, messages, client, len(fleet), plans, errs)
 }
 
-// read reads all files, and tells all their mistakes at once.
-func (c Apply) read(ctx context.Context, stdin io.Reader) (_ manifest.Fleet, err error) {
+// readFiles reads all files given with -f. It reports the validation errors of all files together.
+func (c Apply) readFiles(ctx context.Context, stdin io.Reader) (_ manifest.Fleet, err error) {
 	fleet := manifest.Fleet{}
-	var mistakes []error
+	var fileErrs []error
 	for _, path := range c.File.values {
 		files := []string{path}
 		if path == "" {
-			return nil, usage("-f is empty; is a variable not set?")
+			return nil, usageErrorf("-f is empty; check for an unset shell variable")
 		} else if path != "-" {
 			if files, err = manifest.Find(path); err != nil {
-				return nil, stopped(cli.Usage, unchanged, err)
+				return nil, exitWithCauses(cli.Usage, nothingChanged, err)
 			}
 		}
 		for _, file := range files {
 			text, err := readUpTo(ctx, file, stdin, manifest.MaxFile)
 			if err != nil {
-				return nil, stopped(cli.Usage, unchanged, err)
+				return nil, exitWithCauses(cli.Usage, nothingChanged, err)
 			}
-			mistakes = append(mistakes, fleet.Add(fileName(file), text)...)
+			fileErrs = append(fileErrs, fleet.Add(displayFileName(file), text)...)
 		}
 	}
-	if mistakes != nil {
-		return nil, stopped(cli.Refused, unchanged, mistakes...)
+	if fileErrs != nil {
+		return nil, exitWithCauses(cli.Refused, nothingChanged, fileErrs...)
 	}
 	if len(fleet) == 0 {
-		return nil, usage("no document in %s; of a folder, files are read whose names end in .yaml, .yml or .json", strings.Join(c.File.values, ", "))
+		return nil, usageErrorf("no documents found in %s; in a directory, only .yaml, .yml and .json files are read", strings.Join(c.File.values, ", "))
 	}
 	return fleet, nil
 }
 
-// drawAll returns a plan for each hive, if none would be refused.
-func drawAll(ctx context.Context, to *caller, fleet manifest.Fleet, readOnly bool) (plans []*plan, err error) {
-	if err := to.connect(); err != nil {
+// planAll returns a plan for each hive in fleet. It fails if the change to any hive would be
+// rejected. With readOnly, the changes are computed locally instead of by dry-run requests.
+func planAll(ctx context.Context, client *caller, fleet manifest.Fleet, readOnly bool) (plans []*plan, err error) {
+	if err := client.connect(); err != nil {
 		return nil, err
 	}
 	for _, hive := range slices.Sorted(maps.Keys(fleet)) {
 		plans = append(plans, &plan{Hive: hive, body: fleet[hive].Body, readOnly: readOnly})
 	}
-	errs := to.each(ctx, len(plans), func(ctx context.Context, i int) error { return plans[i].draw(ctx, to) })
-	if to.refused.Err() != nil { // no file is to blame
-		return nil, stopped(cli.Refused, unchanged, context.Cause(to.refused))
+	errs := client.forEachHive(ctx, len(plans), func(ctx context.Context, i int) error { return plans[i].compute(ctx, client) })
+	if client.denied.Err() != nil { // a permissions error is not caused by a file
+		return nil, exitWithCauses(cli.Refused, nothingChanged, context.Cause(client.denied))
 	}
-	var refusals []error
+	var rejections []error
 	for i, err := range errs {
-		if code := codeOf(err); code == cli.Unavailable || code == cli.Interrupted { // no file is to blame
-			return nil, stopped(code, unchanged, err)
+		if code := exitCodeOf(err); code == cli.Unavailable || code == cli.Interrupted { // not caused by a file
+			return nil, exitWithCauses(code, nothingChanged, err)
 		} else if err != nil {
-			refusals = append(refusals, fmt.Errorf("%s: hive %s: %w", fleet[plans[i].Hive].Place(to.bodyOf(err).Details), plans[i].Hive, err))
+			rejections = append(rejections, fmt.Errorf("%s: hive %s: %w", fleet[plans[i].Hive].Place(client.errorBody(err).Details), plans[i].Hive, err))
 		}
 	}
-	if refusals != nil {
-		return nil, stopped(worst(errs), unchanged, refusals...)
+	if rejections != nil {
+		return nil, exitWithCauses(maxExitCode(errs), nothingChanged, rejections...)
 	}
 	return plans, nil
 }
 
-func differences(s screen.Screen, plans []*plan) string {
+// diffTable renders the planned changes, with a row for each changed state or config field.
+func diffTable(s screen.Screen, plans []*plan) string {
 	var rows [][]screen.Cell
 	for _, p := range plans {
 		if p.blocked != nil {
-			why := p.blocked.Error()
+			reason := p.blocked.Error()
 			if e, ok := errors.AsType[*wire.Error](p.blocked); ok {
-				why = e.Message
+				reason = e.Message
 			}
-			rows = append(rows, []screen.Cell{{Text: p.Hive}, {}, {Text: "skipped: " + why, Tone: screen.Bad}})
+			rows = append(rows, []screen.Cell{{Text: p.Hive}, {}, {Text: "skipped: " + reason, Tone: screen.Bad}})
 			continue
 		}
 		for _, name := range slices.Sorted(maps.Keys(p.Agents)) {
@@ -176,50 +184,53 @@ func differences(s screen.Screen, plans []*plan) string {
 	return s.Table([]string{hiveID, "agent", "change"}, rows)
 }
 
-// report tells what became of the plans for some of all hives: a line of JSON for each, and the sum in the notes.
-func report(lines, notes io.Writer, to *caller, all int, plans []*plan, errs []error) error {
+// printResults writes a line of JSON for each plan to jsonOut and a summary to messages. It returns
+// an error if any plan failed. errs has one entry per plan. total is the number of hives in the
+// files, including those without changes.
+func printResults(jsonOut, messages io.Writer, client *caller, total int, plans []*plan, errs []error) error {
 	var failures []error
-	changed, shown := 0, 0
+	changed, wouldChange := 0, 0
 	for i, p := range plans {
 		var line any = p
 		switch {
 		case errs[i] != nil:
-			line, failures = failure{p.Hive, to.bodyOf(errs[i])}, append(failures, fmt.Errorf("hive %s: %w", p.Hive, errs[i]))
+			line, failures = hiveError{p.Hive, client.errorBody(errs[i])}, append(failures, fmt.Errorf("hive %s: %w", p.Hive, errs[i]))
 		case p.Changed:
 			changed++
 		case p.body.DryRun:
-			shown++
+			wouldChange++
 		}
 		text, err := encode(line)
 		if err != nil {
-			return fmt.Errorf("encode the line of hive %s: %w", p.Hive, err)
+			return fmt.Errorf("encode the result for hive %s: %w", p.Hive, err)
 		}
-		printJSON(lines, text)
+		printJSON(jsonOut, text)
 	}
-	var sum []string
-	for i, n := range []int{changed, shown, all - changed - shown - len(failures), len(failures)} {
+	var summary []string
+	for i, n := range []int{changed, wouldChange, total - changed - wouldChange - len(failures), len(failures)} {
 		if n > 0 {
-			sum = append(sum, fmt.Sprint(n, []string{" changed", " would change", " unchanged", " failed"}[i]))
+			summary = append(summary, fmt.Sprint(n, []string{" changed", " would change", " unchanged", " failed"}[i]))
 		}
 	}
-	say(notes, "%s: %s.", screen.Count(all, hiveID), strings.Join(sum, ", "))
+	printWrapped(messages, "%s: %s.", screen.Count(total, hiveID), strings.Join(summary, ", "))
 	if failures != nil {
-		return stopped(worst(errs), "run it again to see what is left to do", failures...)
+		return exitWithCauses(maxExitCode(errs), "run the command again to see the remaining changes", failures...)
 	}
 	return nil
 }
 
-const unchanged = "nothing was changed"
+const nothingChanged = "nothing was changed"
 
-// stopped ends the command with a list of what stood in its way.
-func stopped(code int, upshot string, causes ...error) error {
-	const most = 50
-	lines := []string{upshot + ":"}
-	for _, cause := range causes[:min(len(causes), most)] {
+// exitWithCauses returns an error with the given exit code. Its message is headline followed by an
+// indented list of causes.
+func exitWithCauses(code int, headline string, causes ...error) error {
+	const maxShown = 50
+	lines := []string{headline + ":"}
+	for _, cause := range causes[:min(len(causes), maxShown)] {
 		lines = append(lines, screen.Safe(cause.Error()))
 	}
-	if len(causes) > most {
-		lines = append(lines, fmt.Sprintf("and %d more", len(causes)-most))
+	if len(causes) > maxShown {
+		lines = append(lines, fmt.Sprintf("and %d more", len(causes)-maxShown))
 	}
 	return cli.Exit(code, errors.New(strings.Join(lines, "\n  ")))
 }

@@ -19,47 +19,53 @@ import (
 	"muster/wire"
 )
 
-// bgpKeys is the flag for what a rack file names and does not hold.
+// This file reads a request body from the file given with -f.
+
+// bgpKeys is the --bgp-key flag. A rack file (the TOML description of a rack's servers and network)
+// refers to BGP authentication keys by id, and this flag supplies the secret for each id.
 type bgpKeys struct {
-	BGPKey typed `name:"bgp-key" placeholder:"ID=@FILE" help:"The file with a BGP key that the rack file of -f names; again for each."`
+	BGPKey rawValues `name:"bgp-key" placeholder:"ID=@FILE" help:"Read a BGP key that the rack file (-f) refers to. Repeat for each key."`
 }
 
-// read reads the keys. What has no @ is not repeated: it may be a key itself.
+// read returns the keys by id. Its errors never quote a malformed flag value, because the user may
+// have passed the secret itself instead of @FILE.
 func (k bgpKeys) read(ctx context.Context, stdin io.Reader) (map[string]string, error) {
 	keys := map[string]string{}
 	for _, value := range k.BGPKey.values {
 		id, file, ok := strings.Cut(value, "=@")
-		if _, twice := keys[id]; !ok || twice {
-			return nil, usage("--bgp-key must be ID=@FILE, once for each ID")
+		if _, duplicate := keys[id]; !ok || duplicate {
+			return nil, usageErrorf("--bgp-key must be ID=@FILE, once for each ID")
 		}
 		key, err := readUpTo(ctx, file, stdin, runtime.MaxText)
 		if err != nil {
-			return nil, usage("--bgp-key: %w", err)
+			return nil, usageErrorf("--bgp-key: %w", err)
 		}
 		keys[id] = strings.TrimRight(string(key), "\r\n")
 	}
 	return keys, nil
 }
 
-// source is where a request's body comes from: a file, or standard input for "-".
-type source struct {
-	file    *string // nil: none
-	formats map[string]spec.Format
-	ids     []string
+// bodySource describes the file that a request body is read from.
+type bodySource struct {
+	file    *string                // value of -f: nil if not given, "-" for standard input
+	formats map[string]spec.Format // converters to JSON, by file extension
+	ids     []string               // the names in the request's subject, for the converter
 	keys    bgpKeys
 }
 
-// read reads the body. What is none is refused with the place that is wrong. A file of one of the formats may have to ask for what it leaves out.
-func (s source) read(ctx context.Context, std cli.Streams, to *caller) ([]byte, error) {
+// read returns the file's contents as JSON, or nil if no file was given. Errors name the file and,
+// for invalid content, the position. A converter may send requests through client to look up values
+// that the file omits.
+func (s bodySource) read(ctx context.Context, std cli.Streams, client *caller) ([]byte, error) {
 	file := *cmp.Or(s.file, new(string))
 	format := s.formats[strings.ToLower(filepath.Ext(file))]
 	switch {
 	case s.keys.BGPKey.values != nil && (format == nil || manifest.IsYAML(file)):
-		return nil, usage("--bgp-key is for -f with a rack file, whose name ends in .toml")
+		return nil, usageErrorf("--bgp-key requires -f with a rack file, whose name ends in .toml")
 	case s.file == nil:
 		return nil, nil
 	case file == "":
-		return nil, usage("-f is empty; is a variable not set?")
+		return nil, usageErrorf("-f is empty; check for an unset shell variable")
 	}
 	text, err := readUpTo(ctx, file, std.In, runtime.MaxText)
 	if err != nil {
@@ -71,7 +77,7 @@ func (s source) read(ctx context.Context, std cli.Streams, to *caller) ([]byte, 
 	}
 	if format != nil && len(text) <= runtime.MaxText {
 		note := func(text string) { fmt.Fprintf(std.Err, "muster: %s: %s\n", file, screen.Safe(text)) }
-		text, err = format(ctx, spec.File{Text: text, IDs: s.ids, Keys: keys, Note: note, Ask: to.ask})
+		text, err = format(ctx, spec.File{Text: text, IDs: s.ids, Keys: keys, Note: note, Ask: client.request})
 	}
 	if err == nil {
 		if text, err = runtime.Body(text); err == nil {
@@ -79,59 +85,63 @@ func (s source) read(ctx context.Context, std cli.Streams, to *caller) ([]byte, 
 		}
 	}
 	code := cli.Refused
-	if asked, ok := errors.AsType[*cli.Ended](err); ok {
-		code = asked.Code
+	if requestErr, ok := errors.AsType[*cli.Ended](err); ok { // a converter's request failed
+		code = requestErr.Code
 	}
-	if e, ok := err.(*wire.Error); ok { //nolint:errorlint // what wraps one has more to say
-		return nil, cli.Exit(code, flaw{fileName(file), e})
+	if e, ok := err.(*wire.Error); ok { //nolint:errorlint // unwrapping would lose the wrapper's message
+		return nil, cli.Exit(code, fileError{displayFileName(file), e})
 	}
-	return nil, cli.Exit(code, fmt.Errorf("%s: %w", fileName(file), err))
+	return nil, cli.Exit(code, fmt.Errorf("%s: %w", displayFileName(file), err))
 }
 
-// inFileTerms rewrites the refusal of a request made from a rack file to use that file's names.
-func inFileTerms(file *string, request, answer []byte) []byte {
-	if file == nil || !strings.EqualFold(filepath.Ext(*file), ".toml") || answered(answer) == nil {
-		return answer
+// translateRackError rewrites an error reply to use the field names of the TOML rack file, if the
+// request was built from such a file. Any other reply is returned unchanged.
+func translateRackError(file *string, request, response []byte) []byte {
+	if file == nil || !strings.EqualFold(filepath.Ext(*file), ".toml") || parseErrorReply(response) == nil {
+		return response
 	}
-	return rackfile.RenameFields(request, answer)
+	return rackfile.RenameFields(request, response)
 }
 
-// flaw is what a function would say of a file.
-type flaw struct {
-	file string
-	is   *wire.Error
+// fileError is a validation error, in the form that the server would return, for the contents of a
+// file.
+type fileError struct {
+	file string // file name, optionally followed by ":line"
+	err  *wire.Error
 }
 
-func (f flaw) Error() string { return f.file + ": " + f.is.Message }
-func (f flaw) Unwrap() error { return f.is }
+func (f fileError) Error() string { return f.file + ": " + f.err.Message }
+func (f fileError) Unwrap() error { return f.err }
 
-func fileName(file string) string {
+func displayFileName(file string) string {
 	if file == "-" {
 		return "standard input"
 	}
 	return file
 }
 
-// readUpTo reads as much as a limit allows, and a byte more. Who writes it into a pipe may never end; then ctx does.
+// readUpTo reads a file, or stdin if file is "-". It reads at most limit+1 bytes, so that the
+// caller can detect an oversized file. Reading from a pipe can block forever, so readUpTo returns
+// as soon as ctx is done.
 func readUpTo(ctx context.Context, file string, stdin io.Reader, limit int64) ([]byte, error) {
-	read := make(chan struct{})
+	done := make(chan struct{})
 	var text []byte
 	var err error
 	go func() {
-		defer close(read)
-		from := stdin
+		defer close(done)
+		in := stdin
 		if file != "-" {
 			var f *os.File
 			if f, err = os.Open(file); err != nil {
 				return
 			}
-			defer f.Close() //nolint:errcheck // it is only read
-			from = f
+			defer f.Close() //nolint:errcheck // the file is only read
+			in = f
 		}
-		text, err = io.ReadAll(io.LimitReader(from, limit+1))
+		text, err = io.ReadAll(io.LimitReader(in, limit+1))
 	}()
 	select {
-	case <-read:
+	case <-done:
 		return text, err
 	case <-ctx.Done():
 		return nil, ctx.Err()

@@ -12,8 +12,8 @@ import (
 	"muster/runtime/natstest"
 )
 
-// saved writes a text into a file of its own.
-func saved(t *testing.T, text string) string {
+// writeTempFile writes text to a new temporary file and returns the file's path.
+func writeTempFile(t *testing.T, text string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "rack.json")
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
@@ -29,7 +29,7 @@ func TestCall_SaysWhatIsWrongWithAFile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		large := saved(t, "{")
+		large := writeTempFile(t, "{")
 		if err := os.Truncate(large, 1<<30); err != nil { // takes no room
 			t.Fatal(err)
 		}
@@ -39,15 +39,15 @@ func TestCall_SaysWhatIsWrongWithAFile(t *testing.T) {
 			file, says string
 			code       int
 		}{
-			"a trailing comma": {saved(t, strings.Replace(string(rack), `"bgp": []`, `"bgp": [],`, 1)),
+			"a trailing comma": {writeTempFile(t, strings.Replace(string(rack), `"bgp": []`, `"bgp": [],`, 1)),
 				"line 21, column 14: a comma with nothing behind it but the } of line 22, column 3", cli.Refused},
-			"a comment":   {saved(t, strings.Replace(string(rack), `"ports": [`, `"ports": [ // uplinks`, 1)), "line 11, column 16: a comment", cli.Refused},
+			"a comment":   {writeTempFile(t, strings.Replace(string(rack), `"ports": [`, `"ports": [ // uplinks`, 1)), "line 11, column 16: a comment", cli.Refused},
 			"a gigabyte":  {large, "more than 1048576 bytes", cli.Refused},
 			"a folder":    {t.TempDir(), "is a directory", cli.Usage},
 			"no file":     {none, "no such file", cli.Usage},
 			"no name":     {"", "-f is empty", cli.Usage},
-			"a web page":  {saved(t, "<!DOCTYPE html>"), "line 1, column 1: the body must be a JSON object; this is a web page", cli.Refused},
-			"a code page": {saved(t, "{\n\"agents\": {\"W\xe4rme\": {}}}"), "line 2, column 14: a byte that is not UTF-8", cli.Refused},
+			"a web page":  {writeTempFile(t, "<!DOCTYPE html>"), "line 1, column 1: the body must be a JSON object; this is a web page", cli.Refused},
+			"a code page": {writeTempFile(t, "{\n\"agents\": {\"W\xe4rme\": {}}}"), "line 2, column 14: a byte that is not UTF-8", cli.Refused},
 		} {
 			r := muster.Run("call", "--nats", nowhere, "join.start.r2", "-f", c.file)
 			if r.Code != c.code || strings.Contains(r.Out, `"error_code":"`) != (c.code == cli.Refused) || !strings.Contains(r.Err, c.says) || !strings.Contains(r.Err, c.file) {
@@ -76,18 +76,18 @@ func TestCall_SendsWhatAFileSaysHoweverItWasSaved(t *testing.T) {
 		}
 		go func() { _ = os.WriteFile(pipe, []byte(text), 0o600) }() // a reader that never comes fails the test
 		for what, file := range map[string]string{
-			"lines of Windows": saved(t, text), "a byte order mark": saved(t, "\uFEFF"+text), "UTF-16": saved(t, utf16), "a pipe": pipe,
+			"lines of Windows": writeTempFile(t, text), "a byte order mark": writeTempFile(t, "\uFEFF"+text), "UTF-16": writeTempFile(t, utf16), "a pipe": pipe,
 		} {
 			r := muster.Run("call", "--nats", node.URL(), "declare.apply.h1", "-f", file)
 			if r.Code != cli.OK || !strings.Contains(r.Out, `"agents":{"atlas":{"state":"up"}}`) {
 				t.Errorf("%s: %+v", what, r)
 			}
 		}
-		r := muster.Run("call", "--nats", node.URL(), "declare.apply.h1", "-f", saved(t, strings.Replace(text, `"up"`, "\"up\u00a0\"", 1)))
+		r := muster.Run("call", "--nats", node.URL(), "declare.apply.h1", "-f", writeTempFile(t, strings.Replace(text, `"up"`, "\"up\u00a0\"", 1)))
 		if r.Code != cli.Refused || !strings.Contains(r.Out, "begins or ends with a space (line 2, column 33)") {
 			t.Errorf("a space that nobody sees: %+v", r)
 		}
-		r = muster.Run("call", "--nats", node.URL(), "declare.apply.h1", "-f", saved(t, ""))
+		r = muster.Run("call", "--nats", node.URL(), "declare.apply.h1", "-f", writeTempFile(t, ""))
 		if r.Code != cli.Refused || !json.Valid([]byte(r.Out)) || !strings.Contains(r.Err, "rack.json is empty") {
 			t.Errorf("an empty file: %+v", r)
 		}

@@ -1,7 +1,11 @@
-// Package call asks functions for something. Start with [Command], which does it as a program would; [Ops] are the commands for people, one
-// for each op, and [Apply] asks for what a folder says.
+// Package call implements the commands that send requests to Muster's functions, which are NATS
+// micro services with one endpoint per op (operation). Start with [Command], which sends a raw
+// request. [Ops] generates a command with flags for every op, and [Apply] applies a directory of
+// declaration files.
 //
-// What a function answers is printed, and what never reached one is told apart from it: by the stream, and by the exit code.
+// `muster call` prints every reply on standard output, including error replies. Failures without a
+// reply, such as a lost connection, go to standard error. The exit code gives the class of the
+// error.
 package call
 
 import (
@@ -22,20 +26,20 @@ import (
 	"muster/wire"
 )
 
-// Command is the command `muster call`.
+// Command is the command `muster call`, which sends one request exactly as written.
 type Command struct {
 	connection.Flags
-	Subject string        `arg:"" help:"Function, op and names, as in declare.set.h1.atlas; the leading \"muster.\" may be left out."`
-	Body    string        `arg:"" optional:"" help:"JSON object, in single quotes for the shell; none is the same as {}."`
-	File    *string       `short:"f" placeholder:"FILE" help:"Read the body from a file, - for standard input."`
-	Timeout time.Duration `default:"4s" help:"How long the function may take, at most 60s."`
-	ID      *string       `placeholder:"ID" help:"Id of this request, sent as Muster-Request-Id. Repeated within 10 minutes with the same id, the call is done once and gives the first outcome again."`
+	Subject string        `arg:"" help:"Function, op and names, as in declare.set.h1.atlas. The \"muster.\" prefix is optional."`
+	Body    string        `arg:"" optional:"" help:"Request body: a JSON object, in single quotes for the shell. The default is {}."`
+	File    *string       `short:"f" placeholder:"FILE" help:"Read the body from a file, or from standard input with -."`
+	Timeout time.Duration `default:"4s" help:"Deadline for the request, at most 60s."`
+	ID      *string       `placeholder:"ID" help:"Idempotency key, sent as Muster-Request-Id. A repeat with the same id within 10 minutes is not applied again and gets the first reply."`
 	bgpKeys
 }
 
-// Help is printed by muster call --help.
+// Help returns the long description for `muster call --help`.
 func (Command) Help() string {
-	return `The reply, or the error in its place, is printed on standard output as JSON; what never reached a function is told on standard error.
+	return `Prints the reply, or the error reply, as JSON on standard output. Errors that occur before the request reaches a function go to standard error.
 
     muster call declare.set.h1.atlas '{"state":"up"}'
 
@@ -44,37 +48,41 @@ func (Command) Help() string {
 ` + cli.Codes
 }
 
+// Run sends the request and prints the reply.
 func (c Command) Run(ctx context.Context, std cli.Streams) error {
-	to, err := newCaller(c.Flags, c.Timeout, c.ID)
+	client, err := newCaller(c.Flags, c.Timeout, c.ID)
 	if err != nil {
 		return err
 	}
-	defer to.close()
-	to.advice = repeatIt
+	defer client.close()
+	client.timeoutHint = retryHint
 	subject := wire.CallSubject(c.Subject)
-	body, err := c.body(ctx, std, subject, to)
+	body, err := c.readBody(ctx, std, subject, client)
 	if err != nil {
-		return to.unsent(ctx, std.Out, err)
+		return client.reportUnsent(ctx, std.Out, err)
 	}
-	answer, err := to.send(ctx, subject, body)
-	if answer != nil {
-		printJSON(std.Out, inFileTerms(c.File, body, answer))
-		if codeOf(err) == cli.Refused && c.File != nil && len(body) == 0 {
+	response, err := client.send(ctx, subject, body)
+	if response != nil {
+		printJSON(std.Out, translateRackError(c.File, body, response))
+		if exitCodeOf(err) == cli.Refused && c.File != nil && len(body) == 0 {
 			return cli.Exit(cli.Refused, fmt.Errorf("%s is empty", *c.File))
 		}
 	}
 	return err
 }
 
-// outcome is the exit code of a reply.
-func outcome(reply *nats.Msg) error {
+// replyError returns nil for a successful reply. For an error reply it returns an error with the
+// matching exit code. The status comes from the error header or, if that is missing, from the body.
+func replyError(reply *nats.Msg) error {
 	status, err := strconv.Atoi(reply.Header.Get(wire.HeaderErrorCode))
 	if err != nil {
 		var body struct {
 			wire.ErrorBody
-			// An acknowledgement of JetStream has these, and no reply of a function. One that refuses names the stream, too.
-			Stream  string `json:"stream"`
-			Refused struct {
+			// Only JetStream publish acknowledgements have these fields. An acknowledgement from
+			// the triggers stream, which queues asynchronous requests, is expected. One from any
+			// other stream means that the stream's subjects overlap Muster's.
+			Stream       string `json:"stream"`
+			PublishError struct {
 				Code int `json:"code"`
 			} `json:"error"`
 		}
@@ -82,18 +90,18 @@ func outcome(reply *nats.Msg) error {
 			return nil
 		}
 		if body.Stream != "" && body.Stream != wire.StreamTriggers {
-			return cli.Exit(cli.Fault, fmt.Errorf("stream %s captures such requests and answered in the function's place; remove that from its subjects", body.Stream))
+			return cli.Exit(cli.Fault, fmt.Errorf("stream %s captured the request and replied instead of the function; remove Muster's subjects from that stream", body.Stream))
 		}
-		if body.Code == "" && body.Refused.Code == 0 {
+		if body.Code == "" && body.PublishError.Code == 0 {
 			return nil
 		}
-		status = cmp.Or(body.Refused.Code, body.Status)
+		status = cmp.Or(body.PublishError.Code, body.Status)
 	}
-	return cli.Exit(exitCode(status), nil)
+	return cli.Exit(exitCodeForStatus(status), nil)
 }
 
-// exitCode is that of an error's status.
-func exitCode(status int) int {
+// exitCodeForStatus maps the HTTP-style status of an error reply to an exit code.
+func exitCodeForStatus(status int) int {
 	switch {
 	case status == 409:
 		return cli.Conflict
@@ -105,31 +113,33 @@ func exitCode(status int) int {
 	return cli.Fault
 }
 
-// body is what is to be sent.
-func (c Command) body(ctx context.Context, std cli.Streams, subject string, to *caller) ([]byte, error) {
+// readBody returns the request body, from the argument or from the file given with -f. If subject
+// belongs to an op with its own file formats, such as TOML, the file is converted to JSON.
+func (c Command) readBody(ctx context.Context, std cli.Streams, subject string, client *caller) ([]byte, error) {
 	if c.File == nil && c.BGPKey.values == nil {
 		return []byte(c.Body), nil
 	}
 	if c.File != nil && c.Body != "" {
-		return nil, cli.Exit(cli.Usage, errors.New("give the body or -f, not both"))
+		return nil, cli.Exit(cli.Usage, errors.New("pass either a body argument or -f, not both"))
 	}
-	from := source{file: c.File, keys: c.bgpKeys}
+	src := bodySource{file: c.File, keys: c.bgpKeys}
 	for _, fn := range functions.Values() {
 		for _, op := range fn.Ops {
 			rest, ok := strings.CutPrefix(subject+".", wire.Subject(fn.Name, op.Name)+".")
 			if ids := strings.FieldsFunc(rest, func(r rune) bool { return r == '.' }); ok && len(ids) == len(op.IDs) {
-				from.formats, from.ids = op.Command.Formats, ids
+				src.formats, src.ids = op.Command.Formats, ids
 			}
 		}
 	}
-	return from.read(ctx, std, to)
+	return src.read(ctx, std, client)
 }
 
-// checkSubject refuses what cannot travel: an empty token or a name that is none is never delivered.
+// checkSubject rejects a subject with an empty token or an invalid name, because such a request
+// would never be delivered to a function.
 func checkSubject(subject string) error {
 	for i, token := range strings.Split(subject, ".") {
 		if i > 0 && !wire.ValidName(token) {
-			return fmt.Errorf("%q in the subject is not a name: it must match %s", token, wire.NamePattern)
+			return fmt.Errorf("invalid name %q in the subject: it must match %s", token, wire.NamePattern)
 		}
 	}
 	return nil

@@ -42,32 +42,32 @@ func TestOutcome(t *testing.T) {
 		full := failed(code)
 		full.Header = nats.Header{wire.HeaderErrorCode: {strconv.Itoa(status)}}
 		for how, msg := range map[string]*nats.Msg{"by body": bare, "by header": full} {
-			if got := exitOf(outcome(msg)); got != exitCode {
+			if got := exitOf(replyError(msg)); got != exitCode {
 				t.Errorf("%s %s: exit %d, want %d", code, how, got, exitCode)
 			}
 		}
 	}
 	for _, body := range []string{`{}`, `{"hive":"h1"}`, `{"error_code":""}`, `pong`, ``, `[1]`} {
-		if err := outcome(&nats.Msg{Data: []byte(body)}); err != nil {
+		if err := replyError(&nats.Msg{Data: []byte(body)}); err != nil {
 			t.Errorf("reply %q: %v, want success", body, err)
 		}
 	}
-	if err := outcome(&nats.Msg{Data: []byte(`{"stream":"MUSTER_TRIGGERS","seq":7}`)}); err != nil {
+	if err := replyError(&nats.Msg{Data: []byte(`{"stream":"MUSTER_TRIGGERS","seq":7}`)}); err != nil {
 		t.Errorf("a trigger that was taken: %v", err)
 	}
-	if err := outcome(&nats.Msg{Data: []byte(`{"stream":"THEIRS","seq":7}`)}); exitOf(err) != cli.Fault || !strings.Contains(err.Error(), "THEIRS") {
+	if err := replyError(&nats.Msg{Data: []byte(`{"stream":"THEIRS","seq":7}`)}); exitOf(err) != cli.Fault || !strings.Contains(err.Error(), "THEIRS") {
 		t.Errorf("a request that a stream took: %v", err)
 	}
 	for body, want := range map[string]int{
 		`{"error":{"code":503,"err_code":10023,"description":"insufficient resources"},"stream":"MUSTER_TRIGGERS","seq":0}`: cli.Unavailable,
 		`{"error":{"code":400,"err_code":10054,"description":"message size exceeds maximum allowed"},"seq":0}`:              cli.Refused,
 	} {
-		if got := exitOf(outcome(&nats.Msg{Data: []byte(body)})); got != want {
+		if got := exitOf(replyError(&nats.Msg{Data: []byte(body)})); got != want {
 			t.Errorf("a trigger that was not taken: exit %d, want %d: %s", got, want, body)
 		}
 	}
 	odd := &nats.Msg{Header: nats.Header{wire.HeaderErrorCode: {"302"}}}
-	if got := exitOf(outcome(odd)); got != cli.Fault {
+	if got := exitOf(replyError(odd)); got != cli.Fault {
 		t.Errorf("an error that nobody knows: exit %d, want %d", got, cli.Fault)
 	}
 }
@@ -127,7 +127,7 @@ func TestCall_NobodyThere(t *testing.T) {
 		}
 		begin := time.Now()
 		r = muster.Run("call", "--nats", node.URL(), "--timeout", "50ms", "--id", "try-1", "declare.set.h1.mute", `{"state":"up"}`)
-		if r.Code != cli.Unavailable || r.Out != "" || !strings.Contains(r.Err, "may or may not be done") {
+		if r.Code != cli.Unavailable || r.Out != "" || !strings.Contains(r.Err, "may or may not have been applied") {
 			t.Errorf("no answer: %+v, want exit %d and that nothing is known", r, cli.Unavailable)
 		}
 		if took := time.Since(begin); took != 50*time.Millisecond+time.Second { // the function has a second to report its timeout
@@ -239,7 +239,7 @@ func TestCall_BodyTooLargeForTheServer(t *testing.T) {
 	})
 }
 
-// muster has the commands of this room, and those that its tests need.
+// muster is a program with this package's call command, and serve for the tests that need a server.
 var muster = clitest.Of[struct {
 	Serve serve.Command `cmd:""`
 	Call  Command       `cmd:""`

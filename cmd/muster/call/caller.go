@@ -19,32 +19,36 @@ import (
 	"muster/wire"
 )
 
-// repeatIt is the advice for what may be a change.
-const repeatIt = "; a change may or may not be done: repeat it with the same --id"
+// retryHint is appended to the timeout error of a request that may change state.
+const retryHint = "; the change may or may not have been applied: retry with the same --id"
 
-// caller sends the requests of one command. It connects at the first, so that mistakes are told without a NATS. All its errors have their
-// exit code.
+// caller sends the NATS requests of one command. It connects on first use, so that mistakes in the
+// arguments are reported even when no server is reachable. Its errors carry an exit code; see
+// [cli.Exit].
 type caller struct {
-	timeout time.Duration
-	id      string // of requests; "" for none
-	advice  string // for when no answer comes
-	connect func() error
-	nc      *nats.Conn
-	refused context.Context // ends when the server does not permit something
+	timeout     time.Duration
+	requestID   string          // idempotency key from --id, or ""
+	timeoutHint string          // appended to the error when a request times out
+	connect     func() error    // connects on the first call; later calls return the same result
+	nc          *nats.Conn      // nil until connect succeeds
+	denied      context.Context // cancelled when the server reports a permissions violation
 }
 
-func newCaller(where connection.Flags, timeout time.Duration, id *string) (*caller, error) {
+// newCaller validates the values of --timeout and --id, and returns a caller that has not connected
+// yet. id is nil if the flag was not given.
+func newCaller(connFlags connection.Flags, timeout time.Duration, id *string) (*caller, error) {
 	if id != nil && *id == "" {
-		return nil, usage("--id is empty; is a variable not set?")
+		return nil, usageErrorf("--id is empty; check for an unset shell variable")
 	}
 	if timeout <= 0 {
-		return nil, usage("--timeout must be above 0")
+		return nil, usageErrorf("--timeout must be greater than 0")
 	}
-	refused, hear := connection.Refusable(context.Background())
-	c := &caller{timeout: timeout, id: *cmp.Or(id, new(string)), refused: refused}
+	denied, cancelOnDenial := connection.Refusable(context.Background())
+	c := &caller{timeout: timeout, requestID: *cmp.Or(id, new(string)), denied: denied}
 	c.connect = sync.OnceValue(func() (err error) {
-		// Without a buffer nothing that was given up is sent when a lost connection comes back.
-		if c.nc, err = where.DialToAsk(nats.Name("muster call"), nats.Timeout(2*time.Second), nats.ReconnectBufSize(-1), hear); err != nil {
+		// Disable the reconnect buffer, so that a request that has timed out is not sent after a
+		// reconnect.
+		if c.nc, err = connFlags.DialToAsk(nats.Name("muster call"), nats.Timeout(2*time.Second), nats.ReconnectBufSize(-1), cancelOnDenial); err != nil {
 			return connection.DialFailed(err)
 		}
 		return nil
@@ -58,49 +62,53 @@ func (c *caller) close() {
 	}
 }
 
-// send sends a request. The answer is nil when none came; one that is an error comes with its exit code.
-func (c *caller) send(ctx context.Context, subject string, body []byte) (answer []byte, err error) {
+// send sends a request and returns the body of the reply, or nil if no reply arrived. For an error
+// reply it returns both the body and an error with the exit code.
+func (c *caller) send(ctx context.Context, subject string, body []byte) (response []byte, err error) {
 	if err := checkSubject(subject); err != nil {
 		return nil, cli.Exit(cli.Refused, err)
 	}
+	// Wait one second past the request's deadline, so that the server's own timeout error can
+	// arrive.
 	ctx, cancel := context.WithTimeout(ctx, c.timeout+time.Second)
 	defer cancel()
 	if err := c.connect(); err != nil {
 		return nil, err
 	}
-	ctx, refuse := context.WithCancelCause(ctx)
-	defer refuse(nil)
-	defer context.AfterFunc(c.refused, func() { refuse(context.Cause(c.refused)) })()
+	ctx, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+	defer context.AfterFunc(c.denied, func() { abort(context.Cause(c.denied)) })()
 	msg := nats.NewMsg(subject)
 	msg.Data = body
 	msg.Header.Set(wire.HeaderTimeout, c.timeout.String())
-	if c.id != "" {
-		msg.Header.Set(wire.HeaderRequestID, c.id)
+	if c.requestID != "" {
+		msg.Header.Set(wire.HeaderRequestID, c.requestID)
 	}
 	reply, err := c.nc.RequestMsgWithContext(ctx, msg)
-	for errors.Is(err, nats.ErrReconnectBufExceeded) { // it was not sent, and another server may take it
+	for errors.Is(err, nats.ErrReconnectBufExceeded) { // disconnected, so nothing was sent; retry until reconnected
 		select {
 		case <-ctx.Done():
-			return nil, cli.Exit(cli.Unavailable, errors.New("the connection to NATS is lost; the request was not sent"))
+			return nil, cli.Exit(cli.Unavailable, errors.New("the connection to NATS was lost; the request was not sent"))
 		case <-time.After(50 * time.Millisecond):
 			reply, err = c.nc.RequestMsgWithContext(ctx, msg)
 		}
 	}
 	switch {
 	case errors.Is(err, nats.ErrNoResponders):
-		return nil, cli.Exit(cli.Unavailable, fmt.Errorf("nobody answers %s: is the function running, and is that one of its ops? See: nats micro ls", subject))
+		return nil, cli.Exit(cli.Unavailable, fmt.Errorf("no responders for %s: check that the function is running and has this op. See: nats micro ls", subject))
 	case errors.Is(err, context.DeadlineExceeded):
-		return nil, cli.Exit(cli.Unavailable, fmt.Errorf("no answer from %s within %s%s", subject, c.timeout+time.Second, c.advice))
+		return nil, cli.Exit(cli.Unavailable, fmt.Errorf("no reply from %s within %s%s", subject, c.timeout+time.Second, c.timeoutHint))
 	case errors.Is(err, nats.ErrMaxPayload):
-		return nil, cli.Exit(cli.Refused, fmt.Errorf("the body is %d bytes, more than this server takes in a message", len(body)))
+		return nil, cli.Exit(cli.Refused, fmt.Errorf("the body is %d bytes, which exceeds the NATS server's max_payload", len(body)))
 	case err != nil:
 		return nil, connection.Failed(ctx, "request "+subject, err)
 	}
-	return append([]byte{}, reply.Data...), outcome(reply)
+	return append([]byte{}, reply.Data...), replyError(reply)
 }
 
-// ask is send for a reply that the command reads itself. An error that was answered is a [*wire.Error].
-func (c *caller) ask(ctx context.Context, subject string, body, reply any) error {
+// request encodes body as JSON, sends it, and decodes the reply into reply. For an error reply, the
+// returned error wraps a [*wire.Error].
+func (c *caller) request(ctx context.Context, subject string, body, reply any) error {
 	if body == nil {
 		body = struct{}{}
 	}
@@ -108,52 +116,55 @@ func (c *caller) ask(ctx context.Context, subject string, body, reply any) error
 	if err != nil {
 		return cli.Exit(cli.Fault, fmt.Errorf("encode the request to %s: %w", subject, err))
 	}
-	answer, err := c.send(ctx, subject, data)
-	if e := answered(answer); e != nil {
-		return cli.Exit(codeOf(err), &wire.Error{Code: e.Code, Message: e.Message, Details: e.Details})
+	response, err := c.send(ctx, subject, data)
+	if e := parseErrorReply(response); e != nil {
+		return cli.Exit(exitCodeOf(err), &wire.Error{Code: e.Code, Message: e.Message, Details: e.Details})
 	}
 	if err != nil {
 		return err
 	}
-	if err := json.Unmarshal(answer, reply); err != nil {
-		return cli.Exit(cli.Fault, fmt.Errorf("read the reply of %s: %w", subject, err))
+	if err := json.Unmarshal(response, reply); err != nil {
+		return cli.Exit(cli.Fault, fmt.Errorf("decode the reply from %s: %w", subject, err))
 	}
 	return nil
 }
 
-// unsent is how a command ends that could not make its body. Programs read a refusal on out, as if the function had said so.
-func (c *caller) unsent(ctx context.Context, out io.Writer, err error) error {
+// reportUnsent handles err, a failure to build the request body, and returns the command's error.
+// If the body was rejected as invalid, it also prints an InvalidRequest reply on out, so that
+// scripts see the same JSON as for a rejection by the server.
+func (c *caller) reportUnsent(ctx context.Context, out io.Writer, err error) error {
 	if ctx.Err() != nil {
 		return cli.Exit(cli.Interrupted, errors.New("interrupted; nothing was sent"))
 	}
-	if codeOf(err) == cli.Refused {
-		refusal := wire.Invalid("", "%v", err)
+	if exitCodeOf(err) == cli.Refused {
+		rejection := wire.Invalid("", "%v", err)
 		if e, ok := errors.AsType[*wire.Error](err); ok {
-			refusal.Details = e.Details
+			rejection.Details = e.Details
 		}
-		if text, err := encode(refusal.Body(cmp.Or(c.id, nuid.Next()))); err == nil {
+		if text, err := encode(rejection.Body(cmp.Or(c.requestID, nuid.Next()))); err == nil {
 			printJSON(out, text)
 		}
 	}
 	return err
 }
 
-// answered is the error that an answer is; nil when it is none.
-func answered(answer []byte) *wire.ErrorBody {
+// parseErrorReply decodes an error reply. It returns nil if response is not one.
+func parseErrorReply(response []byte) *wire.ErrorBody {
 	var e wire.ErrorBody
-	if json.Unmarshal(answer, &e) != nil || e.Code == "" {
+	if json.Unmarshal(response, &e) != nil || e.Code == "" {
 		return nil
 	}
 	return &e
 }
 
-// encode leaves configs as they were written.
+// encode marshals v with sorted map keys. Raw JSON values, such as the configs that users write,
+// keep their string escapes.
 func encode(v any) ([]byte, error) {
 	return json.Marshal(v, json.Deterministic(true), jsontext.PreserveRawStrings(true))
 }
 
-// codeOf is the exit code that an error stands for.
-func codeOf(err error) int {
+// exitCodeOf returns the exit code for err, which may be nil.
+func exitCodeOf(err error) int {
 	if e, ok := errors.AsType[*cli.Ended](err); ok {
 		return e.Code
 	}
@@ -163,4 +174,7 @@ func codeOf(err error) int {
 	return cli.OK
 }
 
-func usage(format string, args ...any) error { return cli.Exit(cli.Usage, fmt.Errorf(format, args...)) }
+// usageErrorf returns an error with the exit code for an invalid command line.
+func usageErrorf(format string, args ...any) error {
+	return cli.Exit(cli.Usage, fmt.Errorf(format, args...))
+}

@@ -16,11 +16,13 @@ import (
 	"muster/runtime/spec"
 )
 
-// Ops adds to a grammar a command for each function, with a subcommand for each of its ops.
+// Ops returns a kong option that adds a command for each function (Muster's NATS services), with a
+// subcommand for each of its ops (operations), as in `muster declare set`. kong reads its grammar
+// from struct types and their tags, so this file builds those types at run time.
 func Ops(fns []spec.Function) kong.Option {
 	return kong.OptionFunc(func(k *kong.Kong) error {
 		for _, fn := range fns {
-			var ops fields
+			var ops structBuilder
 			var names []string
 			for _, op := range fn.Ops {
 				name := aliases(op.Command.Aliases).display(op.Name)
@@ -30,10 +32,10 @@ func Ops(fns []spec.Function) kong.Option {
 			}
 			group := ops.new()
 			for i, op := range fn.Ops {
-				group.Elem().Field(i).Addr().Interface().(*opCommand).describe(fn.Name, op)
+				group.Elem().Field(i).Addr().Interface().(*opCommand).configure(fn.Name, op)
 			}
 			help := sentence(fn.Description + ": " + strings.Join(names, ", "))
-			if err := kong.DynamicCommand(fn.Name, help, "Functions, with a command for each op:", group.Interface(), cli.Folded+`:""`).Apply(k); err != nil {
+			if err := kong.DynamicCommand(fn.Name, help, "Functions (each op is a subcommand):", group.Interface(), cli.Folded+`:""`).Apply(k); err != nil {
 				return err
 			}
 		}
@@ -41,7 +43,8 @@ func Ops(fns []spec.Function) kong.Option {
 	})
 }
 
-// nameTags returns the struct tags that name a command or flag, and keep its wire name working.
+// nameTags returns the struct tags that name a command or flag. If name is a friendlier alias of
+// wireName, the name in the protocol, then both are accepted.
 func nameTags(name, wireName string) []string {
 	if name == wireName {
 		return []string{"name", name}
@@ -49,116 +52,124 @@ func nameTags(name, wireName string) []string {
 	return []string{"name", name, "aliases", wireName}
 }
 
-// fields are those of a struct that is made for the parser, which takes its grammar from types.
-type fields []reflect.StructField
+// structBuilder collects the fields of a struct type that is built at run time for kong.
+type structBuilder []reflect.StructField
 
-// add adds a field with tags, given as names and values in turn.
-func (f *fields) add(t reflect.Type, tags ...string) {
+// add appends a field of type t. tags holds alternating tag keys and values. A "$" in a value is
+// escaped, because kong would expand it as a variable.
+func (b *structBuilder) add(t reflect.Type, tags ...string) {
 	var tag []string
 	for pair := range slices.Chunk(tags, 2) {
 		tag = append(tag, fmt.Sprintf("%s:%q", pair[0], strings.ReplaceAll(pair[1], "$", "$$")))
 	}
-	*f = append(*f, reflect.StructField{Name: fmt.Sprint("F", len(*f)), Type: t, Tag: reflect.StructTag(strings.Join(tag, " "))})
+	*b = append(*b, reflect.StructField{Name: fmt.Sprint("F", len(*b)), Type: t, Tag: reflect.StructTag(strings.Join(tag, " "))})
 }
 
-func (f fields) new() reflect.Value { return reflect.New(reflect.StructOf(f)) }
+// new returns a pointer to a new zero value of the struct.
+func (b structBuilder) new() reflect.Value { return reflect.New(reflect.StructOf(b)) }
 
-// typed is all that was typed behind a flag, each time it was given.
-type typed struct{ values []string }
+// rawValues collects the unparsed value of each occurrence of a repeatable flag. values is nil if
+// the flag was not given.
+type rawValues struct{ values []string }
 
-func (t *typed) Decode(ctx *kong.DecodeContext) error {
-	token, err := ctx.Scan.PopValue("a")
-	t.values = append(t.values, token.String())
+// Decode implements [kong.MapperValue].
+func (r *rawValues) Decode(ctx *kong.DecodeContext) error {
+	token, err := ctx.Scan.PopValue("a") // for a missing value, kong's error then reads "expected a value"
+	r.values = append(r.values, token.String())
 	return err
 }
 
-// flag is a member of the body on the command line.
-type flag struct {
+// fieldFlag is the flag for one top-level field of a request body.
+type fieldFlag struct {
 	form.Member
-	name, help string
-	unless     bool          // the member is true without the flag
-	given      reflect.Value // a *bool or a typed
+	flagName, help string
+	inverted       bool          // the field defaults to true and the flag turns it off, as --add does for "existing"
+	value          reflect.Value // where kong stores the flag: a *bool or a rawValues
 }
 
-// taken are the flags that every op's command has. A member of such a name has "body-" before its flag.
-var taken = strings.Fields("help version log-level log-format nats creds context tlsca inbox-prefix file output timeout id")
+// reservedFlags lists the flags that every op's command has. The flag for a request field with one
+// of these names gets the prefix "body-".
+var reservedFlags = strings.Fields("help version log-level log-format nats creds context tlsca inbox-prefix file output timeout id")
 
-// usual says what members mean that many ops have.
-var usual = map[string]string{
-	"after":       `Go on behind this one: the "next" of the page before.`,
-	"limit":       "At most so many.",
+// commonFieldHelp holds the help texts of request fields that several ops have. An op can override
+// them.
+var commonFieldHelp = map[string]string{
+	"after":       `Start after this entry. Pass the "next" value of the previous page.`,
+	"limit":       "Maximum number of entries to return.",
 	"select":      "Only hives that have all of these labels.",
-	"dry_run":     "Show what would come of it, and change nothing.",
-	"if_revision": "Only if this is the present revision; 0: only if there is none.",
-	"reply":       "Answer without the agents.",
-	confirm:       "The name once more, to show that it is meant.",
+	"dry_run":     "Show the result without changing anything.",
+	"if_revision": "Apply only if this is the current revision. 0 means that no revision may exist yet.",
+	"reply":       "Omit the agents from the reply.",
+	confirmField:  "Repeat the name to confirm the operation.",
 
-	"trust_quorum_peers":  "The sleds of the rack.",
-	"rack_network_config": "The network of the rack: its subnet, ports, routes and BGP.",
+	"trust_quorum_peers":  "The sleds (servers) in the rack.",
+	"rack_network_config": "The rack's network config: subnet, ports, routes and BGP.",
 }
 
-// describe gives a command the arguments and flags of its op.
-func (c *opCommand) describe(function string, op spec.Op) {
+// configure generates the command's positional arguments from the names in op's subject, and its
+// flags from the fields of op's request type.
+func (c *opCommand) configure(function string, op spec.Op) {
 	c.function, c.op, c.aliases = function, op, op.Command.Aliases
-	reserved := taken
-	var own fields
+	reserved := reservedFlags
+	var builder structBuilder
 	for _, id := range op.IDs {
 		tags := []string{"arg", "", "name", id}
 		help := "Name of the " + id + "."
-		if c.takesMany() {
+		if c.acceptsManyHives() {
 			tags = append(tags, "optional", "")
 			if id == hiveID {
-				help += " Left out with --hives and --select."
-				reserved = append([]string{"hives", "select", "yes"}, taken...)
+				help += " Omit it with --hives or --select."
+				reserved = append([]string{"hives", "select", "yes"}, reservedFlags...)
 			}
 		}
-		own.add(reflect.TypeFor[*string](), append(tags, "help", help)...)
+		builder.add(reflect.TypeFor[*string](), append(tags, "help", help)...)
 	}
-	request, _ := op.Types()
-	for _, m := range form.Members(request) {
-		if slices.Contains(op.Command.Without, m.Name) {
+	requestType, _ := op.Types()
+	for _, m := range form.Members(requestType) {
+		if slices.Contains(op.Command.Without, m.Name) { // the op rejects this field
 			continue
 		}
+		// Command.Unless gives the flag name for a field whose flag is inverted.
 		name := cmp.Or(op.Command.Unless[m.Name], m.Name)
-		f := flag{Member: m, name: strings.ReplaceAll(name, "_", "-"), unless: name != m.Name}
-		f.help = cmp.Or(op.Command.Help[name], usual[name], fmt.Sprintf("Member %q of the request.", name))
-		if slices.Contains(reserved, f.name) {
-			f.name = "body-" + f.name
+		f := fieldFlag{Member: m, flagName: strings.ReplaceAll(name, "_", "-"), inverted: name != m.Name}
+		f.help = cmp.Or(op.Command.Help[name], commonFieldHelp[name], fmt.Sprintf("Sets the request field %q.", name))
+		if slices.Contains(reserved, f.flagName) {
+			f.flagName = "body-" + f.flagName
 		}
-		t := reflect.TypeFor[typed]()
-		if m.Switch() != "" {
+		t := reflect.TypeFor[rawValues]()
+		if m.Switch() != "" { // the flag takes no argument
 			t = reflect.TypeFor[*bool]()
 		}
-		wireFlag := f.name
+		wireFlag := f.flagName
 		if alias, ok := c.aliases[m.Name]; ok {
-			f.name = strings.ReplaceAll(alias, "_", "-")
+			f.flagName = strings.ReplaceAll(alias, "_", "-")
 			f.help += " Sent as " + m.Name + "."
 		}
 		m.Choices = slices.Clone(m.Choices)
 		for i, choice := range m.Choices {
 			m.Choices[i] = c.aliases.display(choice)
 		}
-		own.add(t, append(nameTags(f.name, wireFlag), "placeholder", m.Placeholder(), "help", f.help)...)
+		builder.add(t, append(nameTags(f.flagName, wireFlag), "placeholder", m.Placeholder(), "help", f.help)...)
 		c.flags = append(c.flags, f)
 	}
-	c.own = own.new().Elem()
+	c.parsed = builder.new().Elem()
 	for i := range c.flags {
-		c.flags[i].given = c.own.Field(len(op.IDs) + i)
+		c.flags[i].value = c.parsed.Field(len(op.IDs) + i)
 	}
-	c.Plugins = kong.Plugins{c.own.Addr().Interface()}
-	if op.Command.Formats != nil {
+	c.Plugins = kong.Plugins{c.parsed.Addr().Interface()}
+	if op.Command.Formats != nil { // the op reads TOML rack files, which may need --bgp-key
 		c.Plugins = append(c.Plugins, &c.keys)
 	}
-	if c.takesMany() {
-		c.Plugins = append(c.Plugins, &c.many)
+	if c.acceptsManyHives() {
+		c.Plugins = append(c.Plugins, &c.multiHive)
 	}
 }
 
-// Help is printed by --help.
+// Help returns the long description for the op's --help, which consists of examples.
 func (c *opCommand) Help() string {
 	examples := c.op.Command.Examples
 	if examples == nil {
-		examples = []string{c.example()}
+		examples = []string{c.defaultExample()}
 	}
 	var b strings.Builder
 	b.WriteString("For example:\n\n")
@@ -166,13 +177,14 @@ func (c *opCommand) Help() string {
 		fmt.Fprintf(&b, "    %s\n", strings.TrimSpace(fmt.Sprintf("muster %s %s %s", c.function, c.aliases.display(c.op.Name), e)))
 	}
 	if formats := slices.Sorted(maps.Keys(c.op.Command.Formats)); len(formats) > 0 {
-		fmt.Fprintf(&b, "\n-f also takes a file whose name ends in %s.\n", strings.Join(formats, " or "))
+		fmt.Fprintf(&b, "\n-f also accepts a file whose name ends in %s.\n", strings.Join(formats, " or "))
 	}
 	return b.String()
 }
 
-// example makes one up, of what the op cannot do without.
-func (c *opCommand) example() string {
+// defaultExample generates example arguments for an op that provides none: its subject names and
+// its required flags.
+func (c *opCommand) defaultExample() string {
 	samples := map[string]string{hiveID: "h1", "agent": "web", "rack": "r2", "service": "web", "backend": "w1"}
 	var words []string
 	for _, id := range c.op.IDs {
@@ -181,15 +193,16 @@ func (c *opCommand) example() string {
 	for _, f := range c.flags {
 		switch {
 		case !f.Required || f.Switch() != "":
-		case f.Name == confirm && len(c.op.IDs) > 0:
-			words = append(words, "--"+f.name, words[0])
+		case f.Name == confirmField && len(c.op.IDs) > 0:
+			words = append(words, "--"+f.flagName, words[0])
 		default:
-			words = append(words, "--"+f.name, f.Sample())
+			words = append(words, "--"+f.flagName, f.Sample())
 		}
 	}
 	return strings.Join(words, " ")
 }
 
+// sentence capitalizes text and appends a period.
 func sentence(text string) string {
 	if text == "" {
 		return ""

@@ -27,231 +27,247 @@ import (
 	"muster/wire"
 )
 
-// opCommand is the command of one op, as `muster declare set`.
+// opCommand is the command for one op (operation) of a Muster function (NATS service), such as
+// `muster declare set`. Its positional arguments are the names in the op's subject, and its flags
+// are the fields of the request body. grammar.go generates both from the op's description.
 type opCommand struct {
-	kong.Plugins     // what follows from the op
-	request          `group:"Any op:"`
+	kong.Plugins     // the generated arguments and flags
+	commonFlags      `group:"Request:"`
 	connection.Flags `group:"Connection:"`
 
-	function string
-	op       spec.Op
-	aliases  aliases
-	own      reflect.Value // a struct of the op's arguments, then its flags
-	flags    []flag
-	many     many
-	keys     bgpKeys
-	yaml     *document.Document // the file of -f, if it is YAML
+	function  string // name of the function that has the op
+	op        spec.Op
+	aliases   aliases            // friendlier names for the op, its fields and their values
+	parsed    reflect.Value      // generated struct that kong fills: the op's arguments, then its flags
+	flags     []fieldFlag        // one for each field of the request body
+	multiHive multiHiveFlags     // --hives and --select, which run the op on many hives (hosts)
+	keys      bgpKeys            // --bgp-key
+	yaml      *document.Document // the file given with -f, if it is YAML
 }
 
-// request are the flags of every op.
-type request struct {
-	File    *string       `short:"f" placeholder:"FILE" help:"The whole body, as JSON or YAML; - for JSON on standard input. Flags replace its members."`
-	Output  output        `short:"o" placeholder:"table|json" help:"By default a table on a terminal, JSON in a pipe."`
-	Timeout time.Duration `default:"${timeout}" help:"How long the function may take, at most 60s."`
-	ID      *string       `placeholder:"ID" help:"Id of this request. Repeated with it within 10 minutes, a change is done once."`
+// commonFlags holds the flags that the commands of all ops have.
+type commonFlags struct {
+	File    *string       `short:"f" placeholder:"FILE" help:"Read the body from a JSON or YAML file, or as JSON from standard input with -. Flags override its fields."`
+	Output  outputFormat  `short:"o" placeholder:"table|json" help:"Output format. The default is a table on a terminal and JSON in a pipe."`
+	Timeout time.Duration `default:"${timeout}" help:"Deadline for the request, at most 60s."`
+	ID      *string       `placeholder:"ID" help:"Idempotency key. A repeat with the same id within 10 minutes is not applied again."`
 }
 
-// members are those of a body.
-type members map[string]jsontext.Value
+// requestBody holds the top-level fields of a request as raw JSON.
+type requestBody map[string]jsontext.Value
 
-func (m members) dry() bool { return string(m["dry_run"]) == "true" }
+func (b requestBody) isDryRun() bool { return string(b["dry_run"]) == "true" }
 
+// Run builds the request from the arguments and flags, sends it, and prints the reply.
 func (c *opCommand) Run(ctx context.Context, std cli.Streams) error {
-	ids, err := c.ids()
+	ids, err := c.subjectNames()
 	if err != nil {
 		return err
 	}
-	to, err := newCaller(c.Flags, c.Timeout, c.ID)
+	client, err := newCaller(c.Flags, c.Timeout, c.ID)
 	if err != nil {
 		return err
 	}
-	defer to.close()
+	defer client.close()
 	if c.op.Changes {
-		to.advice = repeatIt
+		client.timeoutHint = retryHint
 	}
-	table := c.Output.table(std.Out)
-	body, err := c.body(ctx, std, ids, to)
+	useTable := c.Output.useTable(std.Out)
+	body, err := c.buildBody(ctx, std, ids, client)
 	switch {
-	case err != nil && table:
-		return to.unsent(ctx, io.Discard, err)
+	case err != nil && useTable:
+		return client.reportUnsent(ctx, io.Discard, err)
 	case err != nil:
-		return to.unsent(ctx, std.Out, err)
-	case table:
-		warnOfConfigs(std.Err, body)
+		return client.reportUnsent(ctx, std.Out, err)
+	case useTable:
+		printConfigWarnings(std.Err, body)
 	}
-	if c.many.given() {
-		return c.runMany(ctx, std, to, ids, body)
+	if c.multiHive.isSet() {
+		return c.runOnHives(ctx, std, client, ids, body)
 	}
-	answer, err := c.send(ctx, to, ids, body)
-	switch e := answered(answer); {
-	case answer == nil:
-	case !table:
-		printJSON(std.Out, answer)
+	response, err := c.send(ctx, client, ids, body)
+	switch e := parseErrorReply(response); {
+	case response == nil: // no reply arrived; err gives the reason
+	case !useTable:
+		printJSON(std.Out, response)
 	case e != nil:
-		fmt.Fprint(std.Err, "muster: ", c.view(std.Err).Error(answer), c.hint(e, body))
+		fmt.Fprint(std.Err, "muster: ", c.view(std.Err).Error(response), c.hint(e, body))
 	default:
-		fmt.Fprint(std.Out, c.view(std.Out).Reply(answer))
-		if body.dry() {
-			say(std.Out, "This was a dry run: nothing was changed.")
+		fmt.Fprint(std.Out, c.view(std.Out).Reply(response))
+		if body.isDryRun() {
+			printWrapped(std.Out, "This was a dry run: nothing was changed.")
 		}
 	}
 	return err
 }
 
-func (c *opCommand) send(ctx context.Context, to *caller, ids []string, body members) ([]byte, error) {
+// send sends the op's request for the given subject names. Its results are those of [caller.send].
+func (c *opCommand) send(ctx context.Context, client *caller, ids []string, body requestBody) ([]byte, error) {
 	data, err := encode(body)
 	if err != nil {
 		return nil, fmt.Errorf("encode the request: %w", err)
 	}
-	answer, err := to.send(ctx, wire.Subject(c.function, c.op.Name, ids...), data)
-	return inFileTerms(c.File, data, answer), err
+	response, err := client.send(ctx, wire.Subject(c.function, c.op.Name, ids...), data)
+	return translateRackError(c.File, data, response), err
 }
 
-// ids are the names that were given: all of the subject's, or with many hives those behind the hive.
-func (c *opCommand) ids() (ids []string, err error) {
+// subjectNames validates and returns the positional arguments, which are the names in the op's
+// subject. With --hives or --select, the hive's name is not among them.
+func (c *opCommand) subjectNames() (ids []string, err error) {
 	for i := range c.op.IDs {
-		if id := c.own.Field(i).Interface().(*string); id != nil {
+		if id := c.parsed.Field(i).Interface().(*string); id != nil {
 			ids = append(ids, *id)
 		}
 	}
-	wanted := c.op.IDs
-	if c.many.given() {
-		wanted = wanted[1:]
+	expected := c.op.IDs
+	if c.multiHive.isSet() {
+		expected = expected[1:]
 	}
 	switch {
-	case len(ids) > len(wanted):
-		return nil, usage("with --hives or --select, leave the hive out of the arguments")
-	case len(ids) < len(wanted):
-		return nil, usage("expected \"<%s>\"\nSee: muster %s %s --help", strings.Join(wanted[len(ids):], "> <"), c.function, c.aliases.display(c.op.Name))
+	case len(ids) > len(expected):
+		return nil, usageErrorf("omit the hive argument when you use --hives or --select")
+	case len(ids) < len(expected):
+		return nil, usageErrorf("expected \"<%s>\"\nSee: muster %s %s --help", strings.Join(expected[len(ids):], "> <"), c.function, c.aliases.display(c.op.Name))
 	}
 	for i, id := range ids {
-		if err := checkName(wanted[i], id); err != nil {
+		if err := checkName(expected[i], id); err != nil {
 			return nil, err
 		}
 	}
 	return ids, nil
 }
 
-// checkName refuses what would make another subject.
+// checkName rejects a name that is not a valid subject token. A name with a dot, for example, would
+// address a different subject.
 func checkName(kind, name string) error {
 	if !wire.ValidName(name) {
-		return cli.Exit(cli.Refused, fmt.Errorf("%s %.80q is not a name: it must match %s", kind, name, wire.NamePattern))
+		return cli.Exit(cli.Refused, fmt.Errorf("invalid %s name %.80q: it must match %s", kind, name, wire.NamePattern))
 	}
 	return nil
 }
 
-// body is what the file says, and the flags over it.
-func (c *opCommand) body(ctx context.Context, std cli.Streams, ids []string, to *caller) (members, error) {
-	body, err := c.file(ctx, std, ids, to)
+// buildBody reads the file given with -f, if any, and overrides its fields with the flags.
+func (c *opCommand) buildBody(ctx context.Context, std cli.Streams, ids []string, client *caller) (requestBody, error) {
+	body, err := c.readFile(ctx, std, ids, client)
 	if err != nil {
 		return nil, err
 	}
 	for _, f := range c.flags {
-		switch given := f.given.Interface().(type) {
+		switch value := f.value.Interface().(type) {
 		case *bool:
-			_, said := body[f.Name]
+			_, inFile := body[f.Name]
 			switch {
-			case given == nil && (said || !f.unless):
-			case given == nil || *given != f.unless:
+			case value == nil && (inFile || !f.inverted): // no flag: keep the file's value, if any
+			case value == nil || *value != f.inverted: // the field is on, by default or by the flag
 				body[f.Name] = jsontext.Value(f.Switch())
 			default:
 				delete(body, f.Name)
 			}
-		case typed:
-			if given.values == nil || f.Blank && slices.Equal(given.values, []string{""}) {
-				continue
+		case rawValues:
+			if value.values == nil || f.Blank && slices.Equal(value.values, []string{""}) {
+				continue // not given, or empty where that selects the default, as in --after=""
 			}
-			if len(f.Choices) > 0 && len(given.values) == 1 {
-				given.values[0] = c.aliases.wireName(given.values[0])
+			if len(f.Choices) > 0 && len(value.values) == 1 {
+				value.values[0] = c.aliases.wireName(value.values[0])
 			}
-			if body[f.Name], err = form.Value(document.FieldType(f.Name, f.Type), given.values, files(ctx, std.In)); err != nil {
-				return nil, usage("--%s: %w", f.name, err)
+			if body[f.Name], err = form.Value(document.FieldType(f.Name, f.Type), value.values, fileReader(ctx, std.In)); err != nil {
+				return nil, usageErrorf("--%s: %w", f.flagName, err)
 			}
 		}
 	}
 	return body, nil
 }
 
-// file reads -f. It is judged here as the function would, since only here the lines of the file are known.
-func (c *opCommand) file(ctx context.Context, std cli.Streams, ids []string, to *caller) (members, error) {
-	body := members{}
-	request, _ := c.op.Types()
-	yaml := func(_ context.Context, f spec.File) (_ []byte, err error) {
-		if c.yaml, err = document.Single(f.Text, form.Bare(request)); err != nil {
+// readFile reads the file given with -f, and returns an empty body if there is none. It decodes the
+// file as strictly as the server would, because only the client can report errors with the file's
+// line numbers. Null fields are dropped.
+func (c *opCommand) readFile(ctx context.Context, std cli.Streams, ids []string, client *caller) (requestBody, error) {
+	body := requestBody{}
+	requestType, _ := c.op.Types()
+	convertYAML := func(_ context.Context, f spec.File) (_ []byte, err error) {
+		if c.yaml, err = document.Single(f.Text, form.Bare(requestType)); err != nil {
 			return nil, err
 		}
 		return c.yaml.JSON, nil
 	}
-	formats := map[string]spec.Format{".yaml": yaml, ".yml": yaml}
+	formats := map[string]spec.Format{".yaml": convertYAML, ".yml": convertYAML}
 	maps.Copy(formats, c.op.Command.Formats)
-	text, err := source{c.File, formats, ids, c.keys}.read(ctx, std, to)
+	text, err := bodySource{c.File, formats, ids, c.keys}.read(ctx, std, client)
 	if err != nil || text == nil {
 		return body, err
 	}
 	text = c.resolveAliases(text)
-	if err = payload.Decode(text, reflect.New(request).Interface()); err == nil {
+	if err = payload.Decode(text, reflect.New(requestType).Interface()); err == nil {
 		err = json.Unmarshal(text, &body)
 	}
 	if err != nil {
-		return nil, cli.Exit(cli.Refused, flaw{c.place(wire.AsError(err).Details), wire.AsError(err)})
+		return nil, cli.Exit(cli.Refused, fileError{c.location(wire.AsError(err).Details), wire.AsError(err)})
 	}
 	maps.DeleteFunc(body, func(_ string, v jsontext.Value) bool { return v.Kind() == 'n' })
 	return body, nil
 }
 
-// place names the file of -f, and in YAML the line of the field that an error's details name.
-func (c *opCommand) place(details map[string]any) string {
+// location returns the name of the file given with -f. For a YAML file it appends the line of the
+// field that an error's details name.
+func (c *opCommand) location(details map[string]any) string {
 	if field, ok := details["field"].(string); ok && c.yaml != nil {
 		return fmt.Sprintf("%s:%d", *c.File, c.line(field))
 	}
-	return fileName(*c.File)
+	return displayFileName(*c.File)
 }
 
-// line returns the line of a field in the YAML file, where it may be written under its alias.
+// line returns the line of a field in the YAML file, which may use the field's alias instead of its
+// name.
 func (c *opCommand) line(field string) int {
 	return max(c.yaml.Line(field), c.yaml.Line(c.aliases.display(field)))
 }
 
-// files reads what follows an @.
-func files(ctx context.Context, stdin io.Reader) form.Files {
+// fileReader returns a function that reads the file of a flag value of the form @FILE.
+func fileReader(ctx context.Context, stdin io.Reader) form.Files {
 	return func(name string) ([]byte, error) {
 		if name == "" {
-			return nil, errors.New("no file follows the @; is a variable not set?")
+			return nil, errors.New("the file name after @ is missing; check for an unset shell variable")
 		}
 		text, err := readUpTo(ctx, name, stdin, manifest.MaxFile)
 		switch {
 		case err != nil:
 			return nil, err
 		case len(text) > manifest.MaxFile:
-			return nil, fmt.Errorf("%s has more than %d bytes", name, manifest.MaxFile)
+			return nil, fmt.Errorf("%s is larger than %d bytes", name, manifest.MaxFile)
 		}
 		return text, nil
 	}
 }
 
+// view returns the settings for rendering the op's replies as tables on out.
 func (c *opCommand) view(out io.Writer) reply.View {
 	v := reply.View{Screen: screen.Of(out), Now: time.Now(), Named: c.Named(), Omit: c.op.Command.Omit}
 	_, v.Type = c.op.Types()
-	if !c.op.Changes {
+	if !c.op.Changes { // the "changed" field means nothing in the reply to a read
 		v.Omit = append([]string{"changed"}, v.Omit...)
 	}
 	for _, f := range c.flags {
-		if f.Name == "after" || f.Name == "before" {
-			v.Next = "--" + f.name
+		if f.Name == "after" || f.Name == "before" { // the cursor of a paginated op
+			v.Next = "--" + f.flagName
 		}
 	}
 	return v
 }
 
-// hint names the flag that an error is about; "" when there is none.
-func (c *opCommand) hint(e *wire.ErrorBody, body members) string {
+// hint returns a line to print after an error reply, or "". The line points to the flag, or the
+// place in the YAML file, that the user should change.
+func (c *opCommand) hint(e *wire.ErrorBody, body requestBody) string {
 	for _, f := range c.flags {
-		if f.unless && body[f.Name] != nil && e.Status == 404 || !f.unless && c.File == nil && e.Details["field"] == f.Name {
-			return fmt.Sprintf("See --%s: %s\n", f.name, f.help)
+		// An inverted flag, such as --add, turns off a field that requires the target to exist.
+		if f.inverted && body[f.Name] != nil && e.Status == 404 {
+			return fmt.Sprintf("Use --%s to declare it.\n", f.flagName)
+		}
+		if !f.inverted && c.File == nil && e.Details["field"] == f.Name {
+			return fmt.Sprintf("See --%s: %s\n", f.flagName, f.help)
 		}
 	}
 	if field, _ := e.Details["field"].(string); c.yaml != nil && c.line(field) != c.yaml.Line("") {
-		return fmt.Sprintf("See %s\n", screen.Safe(c.place(e.Details)))
+		return fmt.Sprintf("See %s\n", screen.Safe(c.location(e.Details)))
 	}
 	return ""
 }

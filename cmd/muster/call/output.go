@@ -10,22 +10,24 @@ import (
 	"muster/cmd/muster/screen"
 )
 
-// output is the flag -o.
-type output string
+// outputFormat is the value of the -o flag: "table", "json", or "" to choose by the kind of output.
+type outputFormat string
 
-func (o *output) UnmarshalText(text []byte) error {
-	if *o = output(text); *o != "table" && *o != "json" && *o != "" {
+func (o *outputFormat) UnmarshalText(text []byte) error {
+	if *o = outputFormat(text); *o != "table" && *o != "json" && *o != "" {
 		return errors.New("must be table or json")
 	}
 	return nil
 }
 
-// table tells whether what is printed is for people.
-func (o output) table(out io.Writer) bool {
+// useTable reports whether to print tables instead of JSON. By default only terminals get tables.
+func (o outputFormat) useTable(out io.Writer) bool {
 	return o == "table" || o == "" && cli.Terminal(out) != nil
 }
 
-// printJSON prints a line of JSON. A terminal gets escapes for what JSON lets stand in a string and it would act on.
+// printJSON prints text, which is JSON, followed by a newline. JSON strings may contain characters
+// that a terminal would interpret, such as bidirectional controls, so on a terminal those are
+// escaped.
 func printJSON(out io.Writer, text []byte) {
 	if cli.Terminal(out) == nil {
 		fmt.Fprintf(out, "%s\n", text)
@@ -42,16 +44,16 @@ func printJSON(out io.Writer, text []byte) {
 	fmt.Fprintln(out, b.String())
 }
 
-// say prints a sentence that fits the screen.
-func say(out io.Writer, format string, args ...any) {
+// printWrapped prints a formatted message, wrapped to the width of out.
+func printWrapped(out io.Writer, format string, args ...any) {
 	fmt.Fprintln(out, strings.Join(screen.Wrap(fmt.Sprintf(format, args...), screen.Of(out).Width), "\n"))
 }
 
-// some names the first few of many.
-func some(names []string) string {
-	const few = 8
-	if len(names) > few {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:few], ", "), len(names)-few)
+// abbreviateList joins the first few names with commas, and gives the number of the remaining ones.
+func abbreviateList(names []string) string {
+	const maxShown = 8
+	if len(names) > maxShown {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxShown], ", "), len(names)-maxShown)
 	}
 	return strings.Join(names, ", ")
 }

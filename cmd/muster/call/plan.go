@@ -11,92 +11,101 @@ import (
 	"muster/wire"
 )
 
-// plan is what `muster apply` does to one hive, and the line that it prints of that.
+// plan is the change that `muster apply` makes to one hive (host). A hive's declaration is the
+// stored desired state of its agents (workloads). The exported fields form the line of JSON that
+// the command prints for the hive.
 type plan struct {
 	Hive     string                      `json:"hive"`
-	Revision uint64                      `json:"revision"` // that it builds on; once it is carried out, the new one
-	Changed  bool                        `json:"changed"`  // it is carried out
-	Agents   map[string]wire.AgentChange `json:"agents"`   // those that differ
+	Revision uint64                      `json:"revision"` // of the declaration that was compared; after apply, the new one
+	Changed  bool                        `json:"changed"`  // apply has changed the declaration
+	Agents   map[string]wire.AgentChange `json:"agents"`   // only the agents that differ, by name
 
-	body     wire.Apply
-	readOnly bool                // the user may not send declare.apply
-	warnings map[string]*warning // by agent
-	blocked  error               // why the hive must keep its declaration
+	body     wire.Apply          // the declare.apply request, built from the files
+	readOnly bool                // the user lacks permission for declare.apply, even as a dry run
+	warnings map[string]*warning // by agent name
+	blocked  error               // if not nil, the reason why the hive must be skipped
 }
 
-// draw finds what would change.
-func (p *plan) draw(ctx context.Context, to *caller) error {
-	var now wire.Declaration
-	if err := to.ask(ctx, wire.Subject(wire.Declare, "view", p.Hive), nil, &now); err != nil && !is(err, wire.HiveNotDeclared) {
+// compute fetches the hive's declaration and sets the plan's revision, agent changes and warnings.
+// It changes nothing on the server.
+func (p *plan) compute(ctx context.Context, client *caller) error {
+	var current wire.Declaration
+	if err := client.request(ctx, wire.Subject(wire.Declare, "view", p.Hive), nil, &current); err != nil && !hasCode(err, wire.HiveNotDeclared) {
 		return err
 	}
 	for name, agent := range p.body.Agents {
-		// Older replicas and hives compare bytes, and would restart an agent whose keys were reordered.
-		if stored := now.Agents[name].Config; stored != "" && agent.Config != "" && agentconfig.Equal(stored, agent.Config) {
+		// If the configs are equal as JSON, send the stored bytes. Older servers and hives compare
+		// configs byte by byte, and would restart an agent whose config only has its keys
+		// reordered.
+		if stored := current.Agents[name].Config; stored != "" && agent.Config != "" && agentconfig.Equal(stored, agent.Config) {
 			agent.Config = stored
 		}
 	}
-	then, err := p.dryRun(ctx, to, now)
+	next, err := p.dryRun(ctx, client, current)
 	if err != nil {
 		return err
 	}
-	p.Revision, p.Agents = now.Revision, map[string]wire.AgentChange{}
+	p.Revision, p.Agents = current.Revision, map[string]wire.AgentChange{}
 	for name := range p.body.Agents {
-		if from, there := now.Agents[name]; !there {
-			p.Agents[name] = wire.AgentChange{To: new(then[name])}
-		} else if from != then[name] {
-			p.Agents[name] = wire.AgentChange{From: &from, To: new(then[name])}
+		if from, exists := current.Agents[name]; !exists {
+			p.Agents[name] = wire.AgentChange{To: new(next[name])}
+		} else if from != next[name] {
+			p.Agents[name] = wire.AgentChange{From: &from, To: new(next[name])}
 		}
 	}
-	p.preflight(ctx, to, now.Agents, then)
+	p.preflight(ctx, client, current.Agents, next)
 	return nil
 }
 
-// dryRun returns the agents as they would be afterwards.
-func (p *plan) dryRun(ctx context.Context, to *caller, now wire.Declaration) (map[string]wire.Agent, error) {
+// dryRun returns the agents as they would be after the request is applied to current.
+func (p *plan) dryRun(ctx context.Context, client *caller, current wire.Declaration) (map[string]wire.Agent, error) {
 	if p.readOnly {
-		then, refusal := predict(now, p.body)
-		if refusal != nil {
-			return nil, cli.Exit(exitCode(refusal.Code.Status()), refusal)
+		next, rejection := predict(current, p.body)
+		if rejection != nil {
+			return nil, cli.Exit(exitCodeForStatus(rejection.Code.Status()), rejection)
 		}
-		return then, nil
+		return next, nil
 	}
-	var then wire.Declaration
-	dry := p.body
-	dry.DryRun = true
-	err := to.ask(ctx, wire.Subject(wire.Declare, "apply", p.Hive), dry, &then)
-	return then.Agents, err
+	var next wire.Declaration
+	request := p.body
+	request.DryRun = true
+	err := client.request(ctx, wire.Subject(wire.Declare, "apply", p.Hive), request, &next)
+	return next.Agents, err
 }
 
-// tries is how often a plan is drawn anew because others change its hive.
-const tries = 5
+// maxApplyAttempts limits the attempts to apply a plan while other writers keep changing the hive.
+const maxApplyAttempts = 5
 
-// carryOut changes the hive. A plan that somebody has agreed to is carried out only as it was shown, however long that took.
-func (p *plan) carryOut(ctx context.Context, to *caller, agreed bool) (err error) {
-	for range tries {
+// apply sends the plan's request. confirmed means that the user has approved the displayed diff,
+// possibly long ago. The request is then conditional on the revision that the diff was based on. If
+// the revision has changed, apply recomputes the diff and retries only if the diff is still the
+// same.
+func (p *plan) apply(ctx context.Context, client *caller, confirmed bool) (err error) {
+	for range maxApplyAttempts {
 		body := p.body
 		body.Reply = wire.ReplyBrief
-		if agreed && body.IfRevision == nil {
+		if confirmed && body.IfRevision == nil {
 			body.IfRevision = &p.Revision
 		}
-		var done wire.Declaration
-		if err = to.ask(ctx, wire.Subject(wire.Declare, "apply", p.Hive), body, &done); !is(err, wire.RevisionMismatch) {
-			p.Revision, p.Changed = done.Revision, done.Changed
+		var result wire.Declaration
+		if err = client.request(ctx, wire.Subject(wire.Declare, "apply", p.Hive), body, &result); !hasCode(err, wire.RevisionMismatch) {
+			p.Revision, p.Changed = result.Revision, result.Changed
 			return err
 		}
 		shown := p.Agents
-		if err := p.draw(ctx, to); err != nil || p.blocked != nil || len(p.Agents) == 0 {
+		if err := p.compute(ctx, client); err != nil || p.blocked != nil || len(p.Agents) == 0 {
 			return cmp.Or(err, p.blocked)
 		}
 		if !reflect.DeepEqual(shown, p.Agents) {
-			e := wire.Errorf(wire.RevisionMismatch, "somebody has changed these agents since they were shown; they are left alone")
+			e := wire.Errorf(wire.RevisionMismatch, "another user changed these agents after the diff was shown, so the hive was skipped")
 			return cli.Exit(cli.Conflict, e.With("revision", p.Revision))
 		}
 	}
 	return err
 }
 
-func is(err error, code wire.Code) bool {
+// hasCode reports whether err is an error reply with the given code.
+func hasCode(err error, code wire.Code) bool {
 	e, ok := errors.AsType[*wire.Error](err)
 	return ok && e.Code == code
 }

@@ -11,41 +11,46 @@ import (
 	"muster/wire"
 )
 
-// predict computes what declare.apply would make of the agents that body names. It serves readers:
-// a dry run has the subject of a write, so NATS cannot permit one without the other. The size
-// limits of a whole hive are not checked.
-func predict(now wire.Declaration, body wire.Apply) (map[string]wire.Agent, *wire.Error) {
-	if body.IfRevision != nil && *body.IfRevision != now.Revision {
-		return nil, wire.Errorf(wire.RevisionMismatch, "the hive is at revision %d", now.Revision)
+// predict is a client-side dry run of the declare.apply request body. current is the stored desired
+// state of a hive (host). predict returns the resulting state and config of each agent (workload)
+// in body, or the error that the server would return. It does not check the size limits of a whole
+// hive.
+//
+// `muster apply --diff` uses predict for read-only users. A server-side dry run has the same
+// subject as a real write, so NATS permissions cannot allow one without the other.
+func predict(current wire.Declaration, body wire.Apply) (map[string]wire.Agent, *wire.Error) {
+	if body.IfRevision != nil && *body.IfRevision != current.Revision {
+		return nil, wire.Errorf(wire.RevisionMismatch, "the hive is at revision %d", current.Revision)
 	}
-	then := map[string]wire.Agent{}
+	next := map[string]wire.Agent{}
 	for _, name := range slices.Sorted(maps.Keys(body.Agents)) {
-		want := body.Agents[name]
-		stored, declared := now.Agents[name]
-		switch mustExist := body.Existing || want.State == ""; {
-		case mustExist && now.Revision == 0:
+		requested := body.Agents[name]
+		stored, declared := current.Agents[name]
+		switch mustExist := body.Existing || requested.State == ""; { // a new agent needs a state
+		case mustExist && current.Revision == 0:
 			return nil, wire.Errorf(wire.HiveNotDeclared, "the hive is not declared")
 		case mustExist && !declared:
 			return nil, wire.Errorf(wire.AgentNotDeclared, "agent %s is not declared", name).With("agent", name)
-		case stored.State == wire.Destroyed && want.State != wire.Destroyed:
-			return nil, wire.Errorf(wire.AgentDestroyed, "agent %s is destroyed; only create brings the name back", name).With("agent", name)
+		case stored.State == wire.Destroyed && requested.State != wire.Destroyed:
+			return nil, wire.Errorf(wire.AgentDestroyed, "agent %s is destroyed; use create to declare it again", name).With("agent", name)
 		}
-		config, err := nextConfig(stored.Config, *want)
+		config, err := nextConfig(stored.Config, *requested)
 		if err != nil {
 			return nil, wire.Invalid("agents."+name, "agent %s: %v", name, err)
 		}
 		if len(config) > wire.ConfigMax {
-			return nil, wire.Errorf(wire.TooLarge, "the config of agent %s has %d bytes, the limit is %d", name, len(config), wire.ConfigMax).With("agent", name)
+			return nil, wire.Errorf(wire.TooLarge, "the config of agent %s is %d bytes; the limit is %d", name, len(config), wire.ConfigMax).With("agent", name)
 		}
-		then[name] = wire.Agent{State: cmp.Or(want.State, stored.State), Config: config}
+		next[name] = wire.Agent{State: cmp.Or(requested.State, stored.State), Config: config}
 	}
-	return then, nil
+	return next, nil
 }
 
-// nextConfig returns the config that a request leaves stored, or "" for none.
-func nextConfig(stored wire.Config, want wire.Agent) (config wire.Config, err error) {
-	if config = cmp.Or(want.Config, stored); want.Patch != "" {
-		config, err = agentconfig.Patch(stored, want.Patch)
+// nextConfig returns an agent's config after the request, as compact JSON, or "" if it has none. A
+// request can replace the stored config, merge-patch it, or leave it unchanged.
+func nextConfig(stored wire.Config, requested wire.Agent) (config wire.Config, err error) {
+	if config = cmp.Or(requested.Config, stored); requested.Patch != "" {
+		config, err = agentconfig.Patch(stored, requested.Patch)
 	}
 	if err != nil || agentconfig.Equal(config, "") {
 		return "", err

@@ -18,119 +18,130 @@ import (
 	"muster/wire"
 )
 
-// warning is a probable mistake in a config. It is no error, because a hook may accept any config.
+// This file checks the configs of agents (workloads) before they are sent. A hive (host) passes
+// each config either to the built-in process runner, `muster hive --run`, or to a hook, which is a
+// shell command supplied by the operator. The client cannot tell which of the two a hive uses.
+
+// warning describes a probable mistake in a config. It is not an error, because a hook may accept
+// any config.
 type warning struct {
-	field   string // dotted path within the config; "" for all of it
-	text    string
-	refused bool // the runner would not start the config
+	field         string // dotted path within the config, or "" for the whole config
+	text          string
+	runnerRejects bool // the built-in runner would not start the agent
 }
 
-// lint returns the warning about a config that replaces another, or nil.
+// lint returns a warning about config, or nil. previous is the config that it replaces, or "".
 func lint(config, previous wire.Config) *warning {
-	const refusal = "; `muster hive --run` would refuse this config"
+	const rejectionNote = "; `muster hive --run` would reject this config"
 	spec, err := agentconfig.Parse(config)
 	if e, ok := errors.AsType[*agentconfig.Error](err); ok {
-		return &warning{e.Field, e.Error() + refusal, true}
+		return &warning{e.Field, e.Error() + rejectionNote, true}
 	}
 	if text := spec.Warning(); text != "" {
-		named := slices.IndexFunc(spec.Unknown, func(name string) bool { return strings.Contains(text, fmt.Sprintf("field %.64q", name)) })
-		return &warning{field: spec.Unknown[max(named, 0)], text: text}
+		// Find the unknown field that the warning names, so that its line can be reported.
+		index := slices.IndexFunc(spec.Unknown, func(name string) bool { return strings.Contains(text, fmt.Sprintf("field %.64q", name)) })
+		return &warning{field: spec.Unknown[max(index, 0)], text: text}
 	}
 	if before, _ := agentconfig.Parse(previous); before.Command != nil && spec.Command == nil && len(spec.Unknown) > 0 {
-		return &warning{text: `config has no "command", but replaces one that has` + refusal, refused: true}
+		return &warning{text: `config has no "command", but the config that it replaces has one` + rejectionNote, runnerRejects: true}
 	}
 	return nil
 }
 
-// preflight sets the plan's warnings, and blocks the plan if its hive is too old for it. It requests
-// the hive's status only if the result depends on it.
-func (p *plan) preflight(ctx context.Context, to *caller, now, then map[string]wire.Agent) {
+// preflight sets the plan's warnings, and blocks the plan if the hive's release is too old for a
+// new config. current and next are the hive's agents before and after the change. preflight
+// requests the hive's status only if the result depends on it.
+func (p *plan) preflight(ctx context.Context, client *caller, current, next map[string]wire.Agent) {
 	p.warnings, p.blocked = map[string]*warning{}, nil
-	recheck := false
+	warnsOnUnchanged := false
 	for name := range p.body.Agents {
-		_, changes := p.Agents[name]
-		if w := lint(then[name].Config, now[name].Config); w != nil && then[name].State != wire.Destroyed && (changes || w.refused) {
-			p.warnings[name], recheck = w, recheck || !changes
+		_, changed := p.Agents[name]
+		if w := lint(next[name].Config, current[name].Config); w != nil && next[name].State != wire.Destroyed && (changed || w.runnerRejects) {
+			p.warnings[name], warnsOnUnchanged = w, warnsOnUnchanged || !changed
 		}
 	}
-	needsFeatures := unsupported(p.Agents, now, wire.HiveStatus{}) != nil
-	if !needsFeatures && !recheck {
+	// An empty status has no features, so this tests whether any config needs an optional feature.
+	needsFeatures := checkFeatures(p.Agents, current, wire.HiveStatus{}) != nil
+	if !needsFeatures && !warnsOnUnchanged {
 		return
 	}
-	status, reports, err := hiveStatus(ctx, to, p.Hive)
+	status, hasReported, err := hiveStatus(ctx, client, p.Hive)
 	if err != nil && needsFeatures {
-		p.blocked = fmt.Errorf("check which config features it supports: %w", err)
-	} else if reports {
-		p.blocked = unsupported(p.Agents, now, status)
+		p.blocked = fmt.Errorf("check which config features the hive supports: %w", err)
+	} else if hasReported {
+		p.blocked = checkFeatures(p.Agents, current, status)
 	}
 	maps.DeleteFunc(p.warnings, func(name string, _ *warning) bool {
-		_, changes := p.Agents[name]
-		return !changes && status.Agents[name].InSync // the hive has accepted this config
+		_, changed := p.Agents[name]
+		return !changed && status.Agents[name].InSync // the hive already runs this config, so the warning is wrong
 	})
 }
 
-// hiveStatus returns a hive's status, and whether the hive has ever reported.
-func hiveStatus(ctx context.Context, to *caller, hive string) (status wire.HiveStatus, reports bool, err error) {
-	err = to.ask(ctx, wire.Subject(wire.Declare, "status", hive), nil, &status)
-	if !is(err, wire.HiveNotDeclared) {
+// hiveStatus returns a hive's status, and whether the hive has ever sent a status report.
+func hiveStatus(ctx context.Context, client *caller, hive string) (status wire.HiveStatus, hasReported bool, err error) {
+	err = client.request(ctx, wire.Subject(wire.Declare, "status", hive), nil, &status)
+	if !hasCode(err, wire.HiveNotDeclared) {
 		return status, status.AgeMS != nil, err
 	}
-	features, reports := to.bodyOf(err).Details["features"].([]any)
+	// A hive can report before it is declared. The error's details then contain its features.
+	features, hasReported := client.errorBody(err).Details["features"].([]any)
 	for _, f := range features {
 		status.Features = append(status.Features, fmt.Sprint(f))
 	}
-	return status, reports, nil
+	return status, hasReported, nil
 }
 
-// unsupported returns an error if a changed config needs a feature that the hive lacks.
-func unsupported(changes map[string]wire.AgentChange, now map[string]wire.Agent, status wire.HiveStatus) error {
-	for _, name := range slices.Sorted(maps.Keys(changes)) {
-		next := changes[name].To
-		if next.State == wire.Destroyed || next.Config == now[name].Config {
+// checkFeatures returns an error if a changed config needs a feature that is not in the hive's
+// status.
+func checkFeatures(changed map[string]wire.AgentChange, current map[string]wire.Agent, status wire.HiveStatus) error {
+	for _, name := range slices.Sorted(maps.Keys(changed)) {
+		next := changed[name].To
+		if next.State == wire.Destroyed || next.Config == current[name].Config {
 			continue
 		}
-		var running wire.Config
+		var running wire.Config // the config that the hive is known to run; its features count as supported
 		if a := status.Agents[name]; a.InSync && a.Wanted == wire.Up {
-			running = now[name].Config
+			running = current[name].Config
 		}
 		if missing := agentconfig.Missing(next.Config, running, status.Features); len(missing) > 0 {
-			e := wire.Invalid("agents."+name+".config", "upgrade this hive: agent %s uses %s, which it does not support", name, agentconfig.Describe(missing))
+			e := wire.Invalid("agents."+name+".config", "upgrade this hive: agent %s uses %s, which the hive does not support", name, agentconfig.Describe(missing))
 			return cli.Exit(cli.Refused, e.With("missing", missing))
 		}
 	}
 	return nil
 }
 
-// printWarnings prints each warning with its file and line, once even if many hives share an anchor.
+// printWarnings prints the warnings of all plans with their files and lines. A config that many
+// hives share through a YAML anchor is reported once.
 func printWarnings(out io.Writer, fleet manifest.Fleet, plans []*plan) {
-	const most = 20
+	const maxShown = 20
 	seen := map[string]bool{}
 	for _, p := range plans {
 		for _, name := range slices.Sorted(maps.Keys(p.warnings)) {
-			w, holder := p.warnings[name], ".config."
+			w, parent := p.warnings[name], ".config."
 			if p.body.Agents[name].Patch != "" {
-				holder = ".patch."
+				parent = ".patch."
 			}
-			place := fleet[p.Hive].Place(map[string]any{"field": "agents." + name + holder + w.field})
-			line := fmt.Sprintf("%s: agent %s: %s", place, name, w.text)
-			if !seen[line] && len(seen) < most {
+			location := fleet[p.Hive].Place(map[string]any{"field": "agents." + name + parent + w.field})
+			line := fmt.Sprintf("%s: agent %s: %s", location, name, w.text)
+			if !seen[line] && len(seen) < maxShown {
 				fmt.Fprintln(out, "muster: warning:", screen.Safe(line))
 			}
 			seen[line] = true
 		}
 	}
-	if len(seen) > most {
-		fmt.Fprintf(out, "muster: and %d more warnings\n", len(seen)-most)
+	if len(seen) > maxShown {
+		fmt.Fprintf(out, "muster: and %d more warnings\n", len(seen)-maxShown)
 	}
 }
 
-// warnOfConfigs prints warnings about the configs in the request of any op.
-func warnOfConfigs(out io.Writer, body members) {
+// printConfigWarnings prints warnings about the "config" and "agents" fields of any request body.
+func printConfigWarnings(out io.Writer, body requestBody) {
 	if w := lint(wire.Config(body["config"]), ""); w != nil {
 		fmt.Fprintln(out, "muster: warning:", screen.Safe(w.text))
 	}
 	var agents map[string]wire.Agent
-	_ = json.Unmarshal(body["agents"], &agents) // most ops have none
+	_ = json.Unmarshal(body["agents"], &agents) // most requests have no such field
 	for _, name := range slices.Sorted(maps.Keys(agents)) {
 		if w := lint(agents[name].Config, ""); w != nil {
 			fmt.Fprintln(out, "muster: warning: agent", screen.Safe(name+": "+w.text))

@@ -1,0 +1,177 @@
+package call
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/go-json-experiment/json"
+
+	"muster/cmd/muster/call/form"
+	"muster/cmd/muster/cli"
+	"muster/cmd/muster/screen"
+	"muster/wire"
+)
+
+// This file runs one op (API operation) on many hives (managed hosts), for --hives and --select.
+
+const (
+	// hiveID labels the hive's name among the names in an op's subject. An op accepts --hives and
+	// --select if that name comes first.
+	hiveID = "hive"
+	// confirmField is the request field in which the user must repeat the name of the hive or rack
+	// that a destructive op acts on.
+	confirmField = "confirm"
+)
+
+// multiHiveFlags holds the flags that replace an op's hive argument with a set of hives.
+type multiHiveFlags struct {
+	Hives  rawValues `group:"Many hives:" xor:"many" placeholder:"HIVE,...|@FILE" help:"Run on each of these hives. A file lists one name per line."`
+	Select rawValues `group:"Many hives:" xor:"many" placeholder:"NAME=VALUE,..." help:"Run on each declared hive that has all of these labels."`
+	Yes    bool      `group:"Many hives:" short:"y" help:"Do not ask for confirmation."`
+}
+
+func (m multiHiveFlags) isSet() bool { return m.Hives.values != nil || m.Select.values != nil }
+
+func (c *opCommand) acceptsManyHives() bool { return len(c.op.IDs) > 0 && c.op.IDs[0] == hiveID }
+
+// decodeInto parses the flag's values into the variable that v points to. read loads @FILE values.
+func (r rawValues) decodeInto(v any, read form.Files) error {
+	text, err := form.Value(reflect.TypeOf(v), r.values, read)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(text, v)
+}
+
+// resolveHives returns the hives that the flags select, sorted and without duplicates. It fails if
+// there are none. With --select, hives also includes every hive whose stored labels or declaration
+// the server cannot read, because such a hive might match. unreadable maps those hives to the error
+// code.
+func (m multiHiveFlags) resolveHives(ctx context.Context, client *caller, read form.Files) (hives []string, unreadable map[string]wire.Code, err error) {
+	unreadable = map[string]wire.Code{}
+	if m.Select.values != nil {
+		hives, err = m.listByLabels(ctx, client, read, unreadable)
+	} else if err = m.Hives.decodeInto(&hives, read); err != nil {
+		err = usageErrorf("--hives: %w", err)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(hives) == 0 {
+		return nil, nil, cli.Exit(cli.Refused, errors.New("no hives were selected; nothing was done"))
+	}
+	for _, hive := range hives {
+		if err := checkName(hiveID, hive); err != nil {
+			return nil, nil, err
+		}
+	}
+	slices.Sort(hives)
+	return slices.Compact(hives), unreadable, nil
+}
+
+// listByLabels returns the hives that match --select, from all pages of declare.list. It adds the
+// entries that have an error to unreadable.
+func (m multiHiveFlags) listByLabels(ctx context.Context, client *caller, read form.Files, unreadable map[string]wire.Code) (hives []string, err error) {
+	var labels map[string]string
+	if err := m.Select.decodeInto(&labels, read); err != nil {
+		return nil, usageErrorf("--select: %w", err)
+	}
+	if len(labels) == 0 {
+		return nil, usageErrorf("--select needs at least one label")
+	}
+	for after := ""; ; {
+		var page wire.Hives
+		if err := client.request(ctx, wire.Subject(wire.Declare, "list"), wire.HiveQuery{Select: labels, After: after}, &page); err != nil {
+			return nil, err
+		}
+		for _, h := range page.Hives {
+			if hives = append(hives, h.Hive); h.Error != "" {
+				unreadable[h.Hive] = h.Error
+			}
+		}
+		if after = page.Next; after == "" {
+			return hives, nil
+		}
+	}
+}
+
+// runOnHives sends the op's request to each selected hive and prints the replies. ids are the
+// subject names that follow the hive. A failure on one hive does not stop the others, and the exit
+// code is the highest of all hives.
+func (c *opCommand) runOnHives(ctx context.Context, std cli.Streams, client *caller, ids []string, body requestBody) error {
+	// If the op has a confirm field, the user confirms once for all hives, with --yes or at the
+	// prompt, and each request gets its own hive's name in that field.
+	needsConfirm := slices.ContainsFunc(c.flags, func(f fieldFlag) bool { return f.Name == confirmField })
+	if needsConfirm && (body[confirmField] != nil || !c.multiHive.Yes && !std.Attended()) {
+		return usageErrorf("--confirm applies to a single hive; for many hives, use --yes or confirm on a terminal")
+	}
+	hives, unreadable, err := c.multiHive.resolveHives(ctx, client, fileReader(ctx, std.In))
+	if err == nil {
+		err = client.connect()
+	}
+	if err == nil && c.op.Changes && !body.isDryRun() && !c.multiHive.Yes && std.Attended() {
+		action := strings.Join(append([]string{c.function, c.op.Name}, ids...), " ")
+		err = std.Confirm(ctx, fmt.Sprintf("%s on %s: %s.\nContinue?", action, screen.Count(len(hives), hiveID), abbreviateList(hives)))
+	}
+	if err != nil {
+		return err
+	}
+	responses := make([][]byte, len(hives))
+	errs := client.forEachHive(ctx, len(hives), func(ctx context.Context, i int) (err error) {
+		if code := unreadable[hives[i]]; code != "" {
+			return cli.Exit(exitCodeForStatus(code.Status()), wire.Errorf(code, "skipped: the hive's labels or declaration cannot be read"))
+		}
+		body := maps.Clone(body)
+		if needsConfirm {
+			body[confirmField] = []byte(strconv.Quote(hives[i]))
+		}
+		responses[i], err = c.send(ctx, client, append([]string{hives[i]}, ids...), body)
+		return err
+	})
+	var failed []string
+	hint := ""
+	for i, err := range errs {
+		if err == nil {
+			continue
+		}
+		e := parseErrorReply(responses[i])
+		if e == nil {
+			e = new(client.errorBody(err))
+		}
+		if responses[i], err = encode(hiveError{hives[i], *e}); err != nil {
+			return fmt.Errorf("encode the error of hive %s: %w", hives[i], err)
+		}
+		// Only one hint is printed; max prefers any hint to the empty string.
+		failed, hint = append(failed, hives[i]), max(hint, c.hint(e, body))
+	}
+	c.printReplies(std, hives, responses, body)
+	if failed != nil {
+		text := fmt.Sprintf("%d of %s failed: %s\n%s", len(failed), screen.Count(len(hives), hiveID), abbreviateList(failed), hint)
+		return cli.Exit(maxExitCode(errs), errors.New(strings.TrimSpace(text)))
+	}
+	return nil
+}
+
+// printReplies prints the replies of all hives: as lines of JSON, as one table with a row per hive
+// if the op changes state, or else as one section per hive.
+func (c *opCommand) printReplies(std cli.Streams, hives []string, responses [][]byte, body requestBody) {
+	switch {
+	case !c.Output.useTable(std.Out):
+		for _, response := range responses {
+			printJSON(std.Out, response)
+		}
+	case c.op.Changes:
+		fmt.Fprint(std.Out, c.view(std.Out).Rows(hiveID, hives, responses))
+		if body.isDryRun() {
+			printWrapped(std.Out, "This was a dry run: nothing was changed.")
+		}
+	default:
+		fmt.Fprint(std.Out, c.view(std.Out).Replies(hiveID, hives, responses))
+	}
+}
