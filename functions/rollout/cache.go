@@ -78,32 +78,33 @@ func (c *driverCache) observe(ctx context.Context, l *machine.Look) error {
 	return nil
 }
 
-// bucketCache is an in-memory copy of a bucket that has one key per hive, with the values decoded
-// to T. Call Sync to bring it up to date.
+// bucketCache is an in-memory copy of a bucket that has one key per hive or per rollout, with the
+// values decoded to T. Keys that are not valid names hold other data, and are left out. Call Sync to
+// bring the copy up to date.
 type bucketCache[T any] struct {
 	*index.Index
-	hives  sync.Map          // hive name to *machine.Stored[T]
-	absent machine.Stored[T] // zero value, returned for a hive without a key
+	values sync.Map          // name to *machine.Stored[T]
+	absent machine.Stored[T] // zero value, returned for an absent key
 }
 
 func newBucketCache[T any](bucket store.Log, decode func([]byte) (T, error)) *bucketCache[T] {
 	b := &bucketCache[T]{}
 	b.Index = index.New(bucket, func(r wire.Revision) {
-		if r.Absent() {
-			b.hives.Delete(r.Key)
+		if r.Absent() || !wire.ValidName(r.Key) {
+			b.values.Delete(r.Key)
 			return
 		}
 		stored := &machine.Stored[T]{Revision: r.Revision, Time: r.Time}
 		// Try turns a panic in decode into an error.
 		stored.Unreadable = store.Try(func() (err error) { stored.Value, err = decode(r.Value); return err }) != nil
-		b.hives.Store(r.Key, stored)
+		b.values.Store(r.Key, stored)
 	})
 	return b
 }
 
-// get returns the cached value for a hive. The caller must not modify it.
-func (b *bucketCache[T]) get(hive string) *machine.Stored[T] {
-	if stored, ok := b.hives.Load(hive); ok {
+// get returns the cached value of a key. The caller must not modify it.
+func (b *bucketCache[T]) get(key string) *machine.Stored[T] {
+	if stored, ok := b.values.Load(key); ok {
 		return stored.(*machine.Stored[T])
 	}
 	return &b.absent

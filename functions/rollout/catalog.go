@@ -5,20 +5,15 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 
 	"muster/functions/rollout/machine"
-	"muster/runtime/index"
 	"muster/runtime/store"
 	"muster/wire"
 )
 
 // catalog is an in-memory list of all rollouts, with a few fields of each. Syncing it reads only
 // the records that have changed, so ended rollouts cost no further reads.
-type catalog struct {
-	index   *index.Index // feeds changed records into entries
-	entries sync.Map     // rollout name to catalogEntry
-}
+type catalog struct{ *bucketCache[catalogEntry] }
 
 // catalogEntry describes one rollout.
 type catalogEntry struct {
@@ -37,44 +32,40 @@ func (l catalogEntry) sameProgress(o catalogEntry) bool {
 }
 
 func newCatalog(rollouts store.Log) *catalog {
-	c := &catalog{}
-	c.index = index.New(rollouts, func(stored wire.Revision) {
-		// Keys that are not valid names hold other data, such as per-hive progress.
-		if stored.Absent() || !wire.ValidName(stored.Key) {
-			c.entries.Delete(stored.Key)
-			return
-		}
-		c.entries.Store(stored.Key, decodeCatalogEntry(stored))
-	})
-	return c
+	return &catalog{newBucketCache(rollouts, decodeCatalogEntry)}
 }
 
-// decodeCatalogEntry builds the entry for a stored record. The entry for a corrupt record has only
-// a name and an error code.
-func decodeCatalogEntry(stored wire.Revision) catalogEntry {
-	var r *machine.Record
-	if store.Try(func() (err error) { r, err = machine.Codec.Decode(stored.Value); return err }) != nil {
-		return catalogEntry{RolloutLine: wire.RolloutLine{Rollout: stored.Key, Error: wire.CorruptRecord}}
+// decodeCatalogEntry builds the entry for a stored record, except for the rollout's name.
+func decodeCatalogEntry(value []byte) (catalogEntry, error) {
+	r, err := machine.Codec.Decode(value)
+	if err != nil {
+		return catalogEntry{}, err
 	}
-	l := catalogEntry{
-		RolloutLine: wire.RolloutLine{Rollout: stored.Key, State: r.State, Done: r.Tally.Done, Hives: r.Hives},
+	e := catalogEntry{
+		RolloutLine: wire.RolloutLine{State: r.State, Done: r.Tally.Done, Hives: r.Hives},
 		id:          r.ID, agents: slices.Collect(maps.Keys(r.Plan.Agents)), lastPass: r.Looked, stopped: !r.Active(),
 	}
 	for _, version := range r.Blocks {
-		l.version += version
+		e.version += version
 	}
-	return l
+	return e, nil
 }
 
 // find syncs the catalog and returns the matching rollouts in name order. The result reflects every
-// write that completed before the call.
+// write that completed before the call. The entry for a corrupt record has only a name and an error
+// code.
 func (c *catalog) find(ctx context.Context, match func(catalogEntry) bool) ([]catalogEntry, error) {
-	if err := c.index.Sync(ctx); err != nil {
+	if err := c.Sync(ctx); err != nil {
 		return nil, err
 	}
 	var found []catalogEntry
-	for _, value := range c.entries.Range {
-		if l := value.(catalogEntry); match(l) {
+	for name, value := range c.values.Range {
+		stored := value.(*machine.Stored[catalogEntry])
+		l := stored.Value
+		if l.Rollout = name.(string); stored.Unreadable {
+			l.Error = wire.CorruptRecord
+		}
+		if match(l) {
 			found = append(found, l)
 		}
 	}

@@ -24,13 +24,12 @@ const stalePassAge machine.Millis = 15_000
 func (f *function) status(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 	name := r.IDs[0]
 	stored, err := f.records.View(ctx, name)
-	if codeOf(err) == wire.CorruptRecord {
+	switch {
+	case codeOf(err) == wire.CorruptRecord:
 		return f.corruptStatus(ctx, name, err)
-	}
-	if err != nil {
+	case err != nil:
 		return nil, err
-	}
-	if !stored.Doc.Exists() {
+	case !stored.Doc.Exists():
 		return nil, notFound(name)
 	}
 	s := stored.Doc.Status(name)

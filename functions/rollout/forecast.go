@@ -23,7 +23,7 @@ func (f *function) forecast(ctx context.Context, plan *machine.Plan, hives []mac
 		return nil, err
 	}
 	now, checks := f.Now(), planChecks{plan: plan, first: map[string]replacedAddress{}}
-	preview := newPreview(f.Rollouts.MaxValue() / 2)
+	diffs := preview{wire.RolloutPreview{Changes: []wire.RolloutChange{}}, map[string]int{}, f.Rollouts.MaxValue() / 2}
 	declarations, err := f.readDeclarations(ctx, plan, hives)
 	if err != nil {
 		return nil, err
@@ -33,13 +33,13 @@ func (f *function) forecast(ctx context.Context, plan *machine.Plan, hives []mac
 		h.At = max(h.At, stored.Revision) // the rollout looks for other writers' changes after this revision
 		forecast := plan.Forecast(h, stored.Value, cache.reported.get(h.Name), now)
 		if checks.add(h.Name, forecast); dryRun {
-			preview.add(h.Name, forecast)
+			diffs.add(h.Name, forecast)
 		}
 	}
 	if err := checks.err(len(hives)); err != nil || !dryRun {
 		return nil, err
 	}
-	return &preview.RolloutPreview, nil
+	return &diffs.RolloutPreview, nil
 }
 
 // scanThreshold is the number of hives from which one scan of the bucket is faster than one read

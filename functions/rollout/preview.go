@@ -25,10 +25,6 @@ type preview struct {
 	bytesLeft int            // remaining size limit for Changes
 }
 
-func newPreview(maxBytes int) *preview {
-	return &preview{wire.RolloutPreview{Changes: []wire.RolloutChange{}}, map[string]int{}, maxBytes}
-}
-
 // add puts a hive into the group for its forecast. If a new group would exceed the limits, the hive
 // is counted as omitted.
 func (p *preview) add(hive string, f machine.Forecast) {

@@ -111,7 +111,7 @@ func codeOf(err error) wire.Code {
 // gap, the hive is skipped as Forgotten.
 func (e *execution) readHistory(ctx context.Context) error {
 	alreadyRead := e.At
-	e.At = max(alreadyRead, e.observedRevision) // the history omits placeholder revisions, which change nothing
+	e.At = max(alreadyRead, e.observedRevision) // the history may omit revisions that changed no agent
 	for query := (wire.HistoryQuery{Limit: 2}); ; query.Limit = min(4*query.Limit, wire.HistoryMax) {
 		var page wire.History
 		if err := e.request(ctx, wire.Subject(wire.Declare, "history", e.hive.Name), query, &page); err != nil {

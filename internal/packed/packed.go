@@ -74,29 +74,21 @@ func (p *Report) Next() (a Reported) {
 	return a
 }
 
-// Seek returns the named agent, or the zero value if the list has none. It removes the agents that
-// sort before name, so successive calls must pass names in ascending order.
+// Seek returns the named agent, or the zero value if the list has none. It removes all agents up to
+// and including that name, so successive calls must pass names in strictly ascending order.
 func (d *Declaration) Seek(name string) (a Declared, found bool) {
-	for rest := *d; rest != ""; *d = rest {
-		if a = rest.Next(); a.Name == name {
-			return a, true
-		} else if a.Name > name {
-			break
-		}
+	if found = (*reader)(d).skipTo(name, declaredNumbers); found {
+		a = d.Next()
 	}
-	return Declared{}, false
+	return a, found
 }
 
 // Seek is like [Declaration.Seek].
 func (p *Report) Seek(name string) (a Reported, found bool) {
-	for rest := *p; rest != ""; *p = rest {
-		if a = rest.Next(); a.Name == name {
-			return a, true
-		} else if a.Name > name {
-			break
-		}
+	if found = (*reader)(p).skipTo(name, reportedNumbers); found {
+		a = p.Next()
 	}
-	return Reported{}, false
+	return a, found
 }
 
 // appendStrings appends each string, prefixed with its length.
@@ -111,6 +103,23 @@ func appendStrings(b []byte, all ...string) []byte {
 // the Append methods produce lists.
 type reader string
 
+// An encoded agent is five strings, starting with its name, followed by one or three numbers.
+const agentStrings, declaredNumbers, reportedNumbers = 5, 1, 3
+
+// skipTo drops the agents that sort before name, which is faster than decoding them. It reports
+// whether the next agent has that name. numbers is the count of numeric fields per agent.
+func (r *reader) skipTo(name string, numbers int) bool {
+	for *r != "" && r.peek() < name {
+		for range agentStrings {
+			r.string()
+		}
+		for range numbers {
+			r.uvarint()
+		}
+	}
+	return *r != "" && r.peek() == name
+}
+
 // uvarint is [binary.Uvarint] for a string, which avoids a copy for every field.
 func (r *reader) uvarint() (n uint64) {
 	for shift := 0; ; shift += 7 {
@@ -121,6 +130,9 @@ func (r *reader) uvarint() (n uint64) {
 		}
 	}
 }
+
+// peek returns the next string without consuming it.
+func (r reader) peek() string { return r.string() }
 
 func (r *reader) string() (s string) {
 	n := r.uvarint()

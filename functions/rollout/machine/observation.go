@@ -52,15 +52,8 @@ type Sight struct {
 // supports reports whether the hive has every feature of a comma-separated list. A hive without a
 // readable report is assumed to have them all.
 func (s *Sight) supports(needs string) bool {
-	if needs == "" || !s.featuresKnown {
-		return true
-	}
-	for feature := range strings.SplitSeq(needs, ",") {
-		if !slices.Contains(strings.Split(s.features, ","), feature) {
-			return false
-		}
-	}
-	return true
+	lacks := func(feature string) bool { return !slices.Contains(strings.Split(s.features, ","), feature) }
+	return needs == "" || !s.featuresKnown || !slices.ContainsFunc(strings.Split(needs, ","), lacks)
 }
 
 // Untold is the value of [Sight.For] when the duration is unknown, as when the report does not

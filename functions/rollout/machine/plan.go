@@ -81,14 +81,9 @@ func (p *Plan) validate() error {
 
 // validateSelection checks the fields of a request that select hives.
 func validateSelection(s wire.RolloutStart) error {
-	given := 0
-	for _, isSet := range []bool{s.Select != nil, s.Hives != nil, s.All} {
-		if isSet {
-			given++
-		}
-	}
+	given := slices.DeleteFunc([]bool{s.Select != nil, s.Hives != nil, s.All}, func(isSet bool) bool { return !isSet })
 	switch {
-	case given != 1:
+	case len(given) != 1:
 		return wire.Invalid("select", `choose hives with exactly one of select, hives and "all":true`)
 	case s.Select != nil && len(s.Select) == 0:
 		return wire.Invalid("select", `select has no labels; use "all":true to choose every hive`)
@@ -211,9 +206,7 @@ func (p *Plan) agentNames() []string { return slices.Sorted(maps.Keys(p.Agents))
 
 // Reversible returns the sorted names of the agents whose change can be rolled back. Destroying an
 // agent cannot be.
-func (p *Plan) Reversible() []string {
-	return slices.DeleteFunc(p.agentNames(), func(name string) bool { return p.Agents[name].State == wire.Destroyed })
-}
+func (p *Plan) Reversible() []string { return p.Revertible(&Hive{}) }
 
 // Shared returns the first agent, in name order, that both plans change, or "" if there is none.
 func (p *Plan) Shared(other *Plan) string {

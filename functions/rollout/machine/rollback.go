@@ -47,7 +47,7 @@ func (l *Look) rollBack() (waitingFor string) {
 	}
 	l.State = wire.RolloutReturned
 	if len(skipped) > 0 {
-		l.Message = joinMessages(l.Message, "skipped agents that were changed after the rollout on "+l.listNames(skipped))
+		l.Message = joinMessages(l.Message, "skipped agents on "+l.listNames(skipped)+" because they were changed after the rollout")
 	}
 	if len(stuck) > 0 {
 		l.Message = joinMessages(l.Message, l.listNames(stuck)+" could not be rolled back")
