@@ -6,27 +6,28 @@ import (
 	"strings"
 )
 
-// Baseboard names one sled by the two numbers printed on its board. The zero
-// value names nothing and fails Check. Baseboards are comparable and serve as
-// map keys; decoding one from JSON does not check the names.
+// Baseboard identifies a sled (one server of a rack) by the part and serial number of its main
+// board. Both must match [NamePattern], so the zero value is invalid. Decoding from JSON does not
+// validate them; call [Baseboard.Check]. A Baseboard can be used as a map key.
 type Baseboard struct {
 	PartNumber   string `json:"part_number"`
 	SerialNumber string `json:"serial_number"`
 }
 
-// NameError says that a value is no name. It never repeats the value.
+// NameError reports that a field of a [Baseboard] does not match [NamePattern]. It omits the value,
+// to keep untrusted input out of replies and logs.
 type NameError struct {
-	// Field is the JSON member at fault, such as "serial_number".
+	// Field is the JSON name of the invalid field, such as "serial_number".
 	Field string
 }
 
-// Error names the field and the pattern.
+// Error returns a message with the field's name and the pattern.
 func (e *NameError) Error() string {
 	return fmt.Sprintf("%s: must match %s", e.Field, NamePattern)
 }
 
-// ParseBaseboard reads the printed form, "913-0000019:2FAKE003". The error is a
-// *NameError naming the part at fault; text without a colon has no serial number.
+// ParseBaseboard parses the form "part:serial", such as "913-0000019:2FAKE003". Any error is a
+// [*NameError]. Text without a colon is treated as having an empty serial number.
 func ParseBaseboard(text string) (Baseboard, error) {
 	part, serial, _ := strings.Cut(text, ":")
 	b := Baseboard{PartNumber: part, SerialNumber: serial}
@@ -36,7 +37,8 @@ func ParseBaseboard(text string) (Baseboard, error) {
 	return b, nil
 }
 
-// Check returns a *NameError for the first of the two numbers that is no name.
+// Check validates the part number and then the serial number. It returns a [*NameError] for the
+// first that is invalid.
 func (b Baseboard) Check() error {
 	if !ValidName(b.PartNumber) {
 		return &NameError{Field: "part_number"}
@@ -47,9 +49,9 @@ func (b Baseboard) Check() error {
 	return nil
 }
 
-// Compare orders baseboards: by part number, then by serial number, bytewise.
-// This is the order in which members are listed, coordinators are tried and
-// subnets are given out. It returns -1, 0 or 1, as slices.SortFunc wants it.
+// Compare orders baseboards by part number and then by serial number, bytewise. It returns -1, 0 or
+// 1, for use with slices.SortFunc. Muster uses this order to list a rack's sleds, to choose the
+// sled that coordinates a join, and to assign subnets.
 func (b Baseboard) Compare(other Baseboard) int {
 	return cmp.Or(
 		cmp.Compare(b.PartNumber, other.PartNumber),
@@ -57,7 +59,7 @@ func (b Baseboard) Compare(other Baseboard) int {
 	)
 }
 
-// String prints "part:serial", which ParseBaseboard reads back.
+// String returns "part:serial", the form that [ParseBaseboard] accepts.
 func (b Baseboard) String() string {
 	return b.PartNumber + ":" + b.SerialNumber
 }

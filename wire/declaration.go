@@ -6,51 +6,64 @@ import (
 	"errors"
 )
 
-// State is what an agent should do.
+// This file defines declarations and the requests that change them. A hive is a managed host, an
+// agent is a workload on a hive, and a hive's declaration is the desired state of its agents. Each
+// change to a declaration is stored as a new revision. A name such as declare.set is short for the
+// request subject muster.declare.set.<hive>.<agent>.
+
+// State is the desired or reported state of an agent (a workload on a host).
 type State string
 
-// States. Destroyed is terminal: only create brings the name back.
+// States that can be declared for an agent.
 const (
-	Up        State = "up"
-	Offline   State = "offline"
-	Paused    State = "paused"
-	Destroyed State = "destroyed"
+	Up        State = "up"        // running
+	Offline   State = "offline"   // stopped, with its data retained
+	Paused    State = "paused"    // suspended
+	Destroyed State = "destroyed" // stopped, with its data deleted; only declare.create can change this state
 )
 
-// States lists every state.
+// States returns all states that can be declared.
 func States() []State { return []State{Up, Offline, Paused, Destroyed} }
 
-// Valid tells whether s is in the list.
+// Valid reports whether s is one of [States].
 func (s State) Valid() bool {
 	switch s {
 	case Up, Offline, Paused, Destroyed:
 		return true
-	case StateUnknown:
+	case StateUnknown: // It can be reported but not declared. The case is listed for the linter.
 	}
 	return false
 }
 
-// Agent is what one agent should do.
+// Agent is the desired state and config of one agent. In a request, it describes a change to them.
 type Agent struct {
-	State  State  `json:"state,omitempty" jsonschema:"enum=up,enum=offline,enum=paused,enum=destroyed"` // in a request with Config or Patch: "" keeps the stored state
-	Config Config `json:"config,omitzero"`                                                              // in a request: "" keeps what is stored, {} removes it
-	Patch  Config `json:"patch,omitzero"`                                                               // in a request, instead of Config: a JSON Merge Patch (RFC 7396) of the stored config
+	// State may be empty in a request that has Config or Patch. The stored state is then unchanged.
+	State State `json:"state,omitempty" jsonschema:"enum=up,enum=offline,enum=paused,enum=destroyed"`
+	// Config, in a request, replaces the stored config. "" leaves the stored config unchanged, and
+	// [NoConfig] removes it.
+	Config Config `json:"config,omitzero"`
+	// Patch is a JSON Merge Patch (RFC 7396) of the stored config. It is used only in requests, as
+	// an alternative to Config.
+	Patch Config `json:"patch,omitzero"`
 }
 
-// Config is what an agent is told of itself: a JSON object, kept as it was written. "" is none.
+// Config is an agent's configuration: the text of a JSON object, such as {"command":["./web"]}. The
+// hive interprets it. The empty string means that there is no config. A config is not secret: it is
+// visible to every user who may read declarations or events.
 type Config string
 
-// Limits of configs, in bytes of what is stored.
+// Size limits of configs as stored, in bytes.
 const (
-	ConfigMax      = 8 << 10
-	ConfigsPerHive = 64 << 10 // destroyed agents do not count
+	ConfigMax      = 8 << 10  // one agent's config
+	ConfigsPerHive = 64 << 10 // all configs of a hive, except those of destroyed agents
 )
 
-// NoConfig removes a config.
+// NoConfig, sent as an agent's config in a request, removes the stored config.
 const NoConfig Config = "{}"
 
-// Hash is a short mark of a config, by which a hive says which one it follows: the first eight hexadecimal digits of the SHA-256 of the
-// bytes that stand in the record. It is "" for none. Where there is no room for more, an agent in a report has its state and this.
+// Hash returns the first eight hexadecimal digits of the SHA-256 of the config's stored bytes, or
+// "" if there is no config. A hive reports this hash to show which config an agent has; see
+// [ReportAgent.ConfigHash].
 func (c Config) Hash() string {
 	if c == "" || c == NoConfig {
 		return ""
@@ -59,7 +72,7 @@ func (c Config) Hash() string {
 	return hex.EncodeToString(sum[:4])
 }
 
-// MarshalJSON writes a config as the object that it is.
+// MarshalJSON encodes the config as a JSON object instead of a string. An empty config becomes {}.
 func (c Config) MarshalJSON() ([]byte, error) {
 	if c == "" {
 		return []byte(NoConfig), nil
@@ -67,7 +80,8 @@ func (c Config) MarshalJSON() ([]byte, error) {
 	return []byte(c), nil
 }
 
-// UnmarshalJSON takes an object as it is written.
+// UnmarshalJSON stores the text of a JSON object verbatim. It decodes null as the empty config, and
+// rejects every other JSON value.
 func (c *Config) UnmarshalJSON(b []byte) error {
 	switch {
 	case string(b) == "null":
@@ -80,66 +94,84 @@ func (c *Config) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// JSONKind tells what a member of this type must be.
+// JSONKind describes the expected JSON value, for error messages of the form "… must be an
+// object".
 func (Config) JSONKind() string { return "an object" }
 
-// Replaces is a member of an agent in a hive's record, beside "state", that no reply shows: it was created over a destroyed
-// one, in the revision after this one. What a hive has of the name from that revision or before is the former agent's, and destroyed first.
+// Replaces is the name of a JSON field of an agent in the stored declaration. Replies omit it. The
+// value N means that the agent was created in place of a destroyed agent of the same name, right
+// after revision N. Before the hive starts the new agent, it destroys any agent of that name that
+// dates from revision N or earlier.
 const Replaces = "replaces"
 
-// ReplyBrief as "reply" leaves "agents" out of the reply.
+// ReplyBrief, as the Reply field of a request, omits [Declaration.Agents] from the reply.
 const ReplyBrief = "brief"
 
-// Set is the body of declare.set and declare.create.
+// Set is the request body of declare.set, which adds or changes one agent, and of declare.create,
+// which declares an agent only if it is absent or destroyed.
 type Set struct {
-	State      State   `json:"state,omitempty" jsonschema:"enum=up,enum=offline,enum=paused,enum=destroyed"` // of set with Config or Patch: "" keeps the stored state
-	Config     Config  `json:"config,omitzero"`                                                              // "": what is stored stays; {} removes it
-	Existing   bool    `json:"existing,omitzero"`                                                            // of set: only if the agent is declared
-	IfRevision *uint64 `json:"if_revision,omitempty"`                                                        // only if the hive is at this revision; 0: only if it is not declared
-	Reply      string  `json:"reply,omitempty" jsonschema:"enum=brief"`
-	Patch      Config  `json:"patch,omitzero"` // of set, instead of Config: see [Agent.Patch]
+	// State is the desired state. In declare.set it may be empty if Config or Patch is given; the
+	// stored state is then unchanged.
+	State State `json:"state,omitempty" jsonschema:"enum=up,enum=offline,enum=paused,enum=destroyed"`
+	// Config replaces the stored config. "" leaves it unchanged, and [NoConfig] removes it.
+	Config Config `json:"config,omitzero"`
+	// Existing makes declare.set fail instead of adding the agent if it is not declared.
+	Existing bool `json:"existing,omitzero"`
+	// IfRevision, if not nil, makes the request fail with [RevisionMismatch] unless it is the
+	// declaration's current revision. 0 requires that the hive is not declared yet.
+	IfRevision *uint64 `json:"if_revision,omitempty"`
+	// Reply is "" or [ReplyBrief].
+	Reply string `json:"reply,omitempty" jsonschema:"enum=brief"`
+	// Patch is an alternative to Config, for declare.set only; see [Agent.Patch].
+	Patch Config `json:"patch,omitzero"`
 }
 
-// Apply is the body of declare.apply.
+// Apply is the request body of declare.apply, which adds or changes several agents of one hive
+// atomically. Agents that it does not name are unchanged.
 type Apply struct {
-	Agents     map[string]*Agent `json:"agents"`
-	DryRun     bool              `json:"dry_run,omitempty"`
-	Existing   bool              `json:"existing,omitzero"` // only if all of them are declared
-	IfRevision *uint64           `json:"if_revision,omitempty"`
-	Reply      string            `json:"reply,omitempty" jsonschema:"enum=brief"`
+	Agents     map[string]*Agent `json:"agents"`                // by agent name
+	DryRun     bool              `json:"dry_run,omitempty"`     // return the result, but store nothing
+	Existing   bool              `json:"existing,omitzero"`     // fail if any of the agents is not declared
+	IfRevision *uint64           `json:"if_revision,omitempty"` // see [Set.IfRevision]
+	// Reply is "" or [ReplyBrief].
+	Reply string `json:"reply,omitempty" jsonschema:"enum=brief"`
 }
 
-// Declaration is the reply of declare's set, create, apply and view: the record at that revision.
+// Declaration is the desired state of all agents of one hive (host) at one revision. It is the
+// reply to declare.set, declare.create, declare.apply and declare.view.
 type Declaration struct {
 	Hive     string           `json:"hive"`
-	Revision uint64           `json:"revision"` // opaque, only increasing; 0: not declared
-	Changed  bool             `json:"changed"`
-	Added    []string         `json:"added,omitempty"` // what was not declared before
-	Agents   map[string]Agent `json:"agents,omitempty"`
+	Revision uint64           `json:"revision"`         // increasing, but not consecutive; 0 if not declared
+	Changed  bool             `json:"changed"`          // whether the request changed the declaration
+	Added    []string         `json:"added,omitempty"`  // agents that were not declared before the request
+	Agents   map[string]Agent `json:"agents,omitempty"` // by agent name; omitted with [ReplyBrief]
 }
 
-// Page is the body of every list.
+// Page is the request body of a paginated list. The zero value requests the first page.
 type Page struct {
-	After string `json:"after,omitempty" empty:"from the beginning"` // names behind this one; "" from the beginning
-	Limit int    `json:"limit,omitempty"`                            // 1 to 1000, default 1000; a page may be shorter to fit a message
+	// After is the Next field of the previous reply, or "" for the first page.
+	After string `json:"after,omitempty" empty:"from the beginning"`
+	// Limit is the maximum number of entries, up to [PageMax]; 0 means [PageDefault]. A page may be
+	// shorter so that it fits in one NATS message.
+	Limit int `json:"limit,omitempty"`
 }
 
-// Limits of a page.
+// Default and maximum of [Page.Limit].
 const (
 	PageDefault = 1000
 	PageMax     = 1000
 )
 
-// Hives is the reply of declare.list.
+// Hives is the reply to declare.list: one page of declared hives.
 type Hives struct {
 	Hives []HiveLine `json:"hives"`
-	Next  string     `json:"next"` // the next page's "after"; "" on the last
+	Next  string     `json:"next"` // [HiveQuery.After] for the next page; "" on the last page
 }
 
-// HiveLine is one hive of a list.
+// HiveLine is one entry of [Hives].
 type HiveLine struct {
 	Hive     string `json:"hive"`
-	Revision uint64 `json:"revision"`
-	Agents   int    `json:"agents"`
-	Error    Code   `json:"error_code,omitempty"` // CorruptRecord: the record cannot be read
+	Revision uint64 `json:"revision"`             // of the hive's declaration
+	Agents   int    `json:"agents"`               // number of declared agents
+	Error    Code   `json:"error_code,omitempty"` // [CorruptRecord] if the hive's stored data is unreadable
 }

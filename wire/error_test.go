@@ -11,14 +11,15 @@ import (
 	"muster/wire"
 )
 
-// row is a line of the contract's table of codes.
+// row is one row of the tables of error codes in docs/contract.md.
 type row struct {
 	status    int
 	retryable bool
 }
 
-// What callers branch on, copied from the contract by its literal text. A row changes only when the
-// contract does. It may be ahead of us: the codes of a function come with the function.
+// contract holds the error codes as docs/contract.md spells them. Callers branch on these values,
+// so change a row only when the contract changes. The table may list codes that are not implemented
+// yet.
 var contract = map[string]row{
 	"InvalidRequest": {400, false}, "UnsupportedApiVersion": {400, false}, "AgentDestroyed": {400, false},
 	"HiveNotDeclared": {404, false}, "RackNotFound": {404, false}, "ServiceNotFound": {404, false},
@@ -34,7 +35,7 @@ var contract = map[string]row{
 	"NotResolvedYet": {503, true}, "TooStale": {503, true}, "DeadlineExceeded": {504, true},
 	"ChangeInProgress": {409, false}, "NoSubnetLeft": {409, false}, "TooFewMembers": {503, true},
 	"RolloutNotFound": {404, false}, "RolloutState": {409, false},
-	// of sleds
+	// Codes returned by sleds.
 	"NotCoordinator": {409, false}, "AlreadyStarted": {409, false}, "LastCommittedEpochMismatch": {409, false},
 	"WrongRack": {409, false}, "StaleEpoch": {409, false}, "EpochConflict": {409, false}, "NotPrepared": {409, false},
 	"NotMember": {409, false}, "ShareMismatch": {409, false}, "StaleGeneration": {409, false}, "GenerationConflict": {409, false},

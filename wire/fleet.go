@@ -2,66 +2,94 @@ package wire
 
 import "time"
 
-// HiveQuery is the body of declare.list and declare.fleet.
+// This file defines the health summary of all hives (managed hosts). A hive has a declaration,
+// which is the desired state of its agents (workloads), and periodically reports their actual
+// state. It is in sync if its report matches its declaration. The API's word for out of sync is
+// "off". The name declare.fleet is short for the request subject muster.declare.fleet.
+
+// HiveQuery is the request body of declare.list and declare.fleet. The zero value requests the
+// first page of all hives.
 type HiveQuery struct {
-	Select map[string]string `json:"select,omitempty"`                           // only hives that have all of these labels
-	After  string            `json:"after,omitempty" empty:"from the beginning"` // what "next" was
-	Limit  int               `json:"limit,omitempty"`                            // 1 to 1000; default 1000 of list, 100 of fleet
+	// Select restricts the result to the hives that have all of these labels.
+	Select map[string]string `json:"select,omitempty"`
+	// After is the Next field of the previous reply, or "" for the first page.
+	After string `json:"after,omitempty" empty:"from the beginning"`
+	// Limit is the maximum number of entries, up to [PageMax]. 0 means [PageDefault] for
+	// declare.list, and [FleetPageDefault] for declare.fleet.
+	Limit int `json:"limit,omitempty"`
 }
 
-// How a declared hive is.
+// Sync states of a declared hive.
 const (
-	HiveInSync = "in_sync"
-	HiveOff    = "off"    // it reports, and something is not as declared or cannot be told
-	HiveSilent = "silent" // no report for [ReportStale], or never one
+	HiveInSync = "in_sync" // its report matches its declaration
+	HiveOff    = "off"     // out of sync: it reports, but the report differs or is unreadable
+	HiveSilent = "silent"  // it has not reported for [ReportStale], or has never reported
 )
 
-// Why a hive that is in sync, or has no declaration, is listed in [Fleet.Notices].
+// Values of [FleetNotice.Why]. A hive gets only the first one that applies.
 const (
-	NoticeRunningUndeclared = "running_undeclared" // it runs agents that are not declared
-	NoticeWarning           = "warning"            // it is in sync, and an agent has a warning
-	NoticeUndeclared        = "undeclared"         // it reports, has no declaration and runs nothing
+	NoticeRunningUndeclared = "running_undeclared" // the hive runs agents that are not declared
+	NoticeWarning           = "warning"            // the hive is in sync, but an agent has a warning
+	NoticeUndeclared        = "undeclared"         // the hive reports, but has no declaration or agents
 )
 
-// Limits of declare.fleet.
+// Limits of a [Fleet] reply.
 const (
-	FleetPageDefault = 100
-	FleetAgentsMax   = 10
-	FleetErrorMax    = 200 // bytes
+	FleetPageDefault = 100 // default number of hives listed per page
+	FleetAgentsMax   = 10  // maximum number of agent names listed per hive
+	FleetErrorMax    = 200 // maximum length of [FleetLine.Error], in bytes
 )
 
-// Fleet is the reply of declare.fleet. The counts are of all selected hives, on every page.
+// Fleet is the reply to declare.fleet. On every page, the counts cover all selected hives.
 type Fleet struct {
-	Hives  int         `json:"hives"`
-	InSync int         `json:"in_sync"`
-	Off    int         `json:"off"`
-	Silent int         `json:"silent"`
-	AgeMS  int64       `json:"age_ms"` // it was so that long ago
-	Stale  bool        `json:"stale"`  // the replica cannot see whether it still is
-	Worst  []FleetLine `json:"worst"`  // those that are off, then the silent ones, each the longest first
-	Next   string      `json:"next"`   // the next page's "after"; "" on the last
+	Hives  int `json:"hives"` // number of declared hives: the sum of the next three fields
+	InSync int `json:"in_sync"`
+	Off    int `json:"off"`    // out of sync
+	Silent int `json:"silent"` // not reporting; see [HiveSilent]
+	// AgeMS is the age, in milliseconds, of the in-memory index from which Muster replied.
+	AgeMS int64 `json:"age_ms"`
+	// Stale is true if that index may be out of date: it is older than 3 s, or Muster cannot read
+	// the buckets.
+	Stale bool `json:"stale"`
+	// Worst lists the out-of-sync hives and then the silent ones, each group with the oldest Since
+	// first.
+	Worst []FleetLine `json:"worst"`
+	// Next is [HiveQuery.After] for the next page, or "" on the last page.
+	Next string `json:"next"`
 
-	// Hives with a notice, by kind. Those that are declared also count as InSync.
-	RunningUndeclared int           `json:"running_undeclared,omitzero"`
-	Warnings          int           `json:"warnings,omitzero"`
-	Undeclared        int           `json:"undeclared,omitzero"`
-	Notices           []FleetNotice `json:"notices,omitempty"` // they follow Worst, and share its pages
+	// The next three fields count the hives that have each kind of notice. A declared hive with a
+	// notice is also counted in InSync.
+	RunningUndeclared int `json:"running_undeclared,omitzero"`
+	Warnings          int `json:"warnings,omitzero"`
+	Undeclared        int `json:"undeclared,omitzero"`
+	// Notices is paginated together with Worst, as one list in which Worst comes first.
+	Notices []FleetNotice `json:"notices,omitempty"`
 }
 
-// FleetNotice is a hive that is neither off nor silent, but that an operator should know about.
+// FleetNotice describes a hive that is neither out of sync nor silent, but may need an operator's
+// attention.
 type FleetNotice struct {
-	Hive    string   `json:"hive"`
-	Why     string   `json:"notice" jsonschema:"enum=running_undeclared,enum=warning,enum=undeclared"`
-	Agents  []string `json:"agents"`  // that are undeclared, or have a warning
-	Warning string   `json:"warning"` // of several agents with a warning, the first one's
+	Hive string `json:"hive"`
+	// Why is one of the Notice constants.
+	Why string `json:"notice" jsonschema:"enum=running_undeclared,enum=warning,enum=undeclared"`
+	// Agents lists the agents that are undeclared, or that have a warning.
+	Agents []string `json:"agents"`
+	// Warning describes the notice. If several agents have a warning, it is the first agent's.
+	Warning string `json:"warning"`
 }
 
-// FleetLine is a hive that is not in sync.
+// FleetLine describes a hive that is out of sync or silent.
 type FleetLine struct {
-	Hive   string    `json:"hive"`
-	Why    string    `json:"why" jsonschema:"enum=off,enum=silent"`
-	Agents []string  `json:"agents"` // that are off; none of a silent hive
-	Since  time.Time `json:"since"`
-	Error  string    `json:"error"`
-	Code   Code      `json:"error_code,omitempty"` // CorruptRecord: a record of the hive cannot be read
+	Hive string `json:"hive"`
+	// Why is [HiveOff] or [HiveSilent].
+	Why string `json:"why" jsonschema:"enum=off,enum=silent"`
+	// Agents lists the agents that are out of sync. It is empty for a silent hive.
+	Agents []string `json:"agents"`
+	// Since is when the hive went out of sync, or when a silent hive last reported. If the hive's
+	// reports do not give that time, it is the time of the declaration.
+	Since time.Time `json:"since"`
+	// Error describes what is wrong, if that is known.
+	Error string `json:"error"`
+	// Code is [CorruptRecord] if some of the hive's stored data is unreadable.
+	Code Code `json:"error_code,omitempty"`
 }

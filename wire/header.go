@@ -7,107 +7,157 @@ import (
 	"unicode/utf8"
 )
 
-// Headers that a caller may send.
+// This file defines the NATS headers that Muster reads and writes, and the encoding of their
+// values.
+
+// Optional headers of a request to any of Muster's services. Their names are case-insensitive.
 const (
-	HeaderRequestID   = "Muster-Request-Id"  // makes the request exactly-once for MemoTTL
-	HeaderTimeout     = "Muster-Timeout"     // Go duration, default 4s, at most 60s
-	HeaderAPIVersion  = "Muster-Api-Version" // "1" or "2", default 2
+	// HeaderRequestID carries an idempotency key; see [ValidRequestID]. For 10 minutes, a repeat of
+	// a successful request with the same subject and id gets the first reply and is not applied
+	// again.
+	HeaderRequestID = "Muster-Request-Id"
+	// HeaderTimeout is how long the caller waits for the reply, as a Go duration. The default is 4s
+	// and the maximum 60s.
+	HeaderTimeout = "Muster-Timeout"
+	// HeaderAPIVersion selects the API version: "1" or "2". The default is 2.
+	HeaderAPIVersion = "Muster-Api-Version"
+	// HeaderTraceparent carries a W3C Trace Context.
 	HeaderTraceparent = "traceparent"
-	HeaderCommitments = "Muster-Commitments" // of a sled's prepare: what its share is checked against, beside the digest
-	HeaderEpoch       = "Muster-Epoch"       // of a sled's start and network: the epoch that it must have committed; of coordinator-status: that it coordinates
-	HeaderRackID      = "Muster-Rack-Id"     // of a sled's network: the rack that it must belong to; of coordinator-status: the one that is meant
-	HeaderAnswered    = "Muster-Answered"    // of coordinator-status: the time in the answer that was heard right before
-	HeaderAsker       = "Muster-Asker"       // of a sled's identity: see [SledAsker]
 )
 
-// HeaderRequestInfo is where a server says who sent a request, to functions that have an account of their own. NATS knows it in this
-// letter case alone, and replaces what a caller put there.
+// Optional headers of a request to a sled, which is one server of a rack. A rack's sleds each hold a
+// share of the rack's secret, and an epoch numbers one set of sleds and their shares. One sled, the
+// coordinator, distributes the shares, and each sled then commits the epoch.
+const (
+	// HeaderCommitments, on [SledPrepare], carries cryptographic commitments to the secret. The
+	// sled verifies its share against them, in addition to checking the share's digest.
+	HeaderCommitments = "Muster-Commitments"
+	// HeaderEpoch is a precondition on the sled's epoch. On [SledStart] and [SledNetwork], the sled
+	// must have committed this epoch. On [SledCoordinatorStatus], the sled must be its coordinator.
+	// On [SledReset], the sled must have no later epoch. On [SledShare], it is the epoch that the
+	// requester has committed.
+	HeaderEpoch = "Muster-Epoch"
+	// HeaderRackID is a precondition on the sled's rack. On [SledNetwork], the sled must belong to
+	// this rack. On [SledCoordinatorStatus], the sled must be its coordinator.
+	HeaderRackID = "Muster-Rack-Id"
+	// HeaderAnswered, on [SledCoordinatorStatus], repeats the field "answered_ms" of the sled's
+	// previous reply. This proves that the request is not an old, delayed message.
+	HeaderAnswered = "Muster-Answered"
+	// HeaderAsker, on [SledIdentity], identifies the caller and makes the sled include its clock in
+	// the reply; see [SledAsker].
+	HeaderAsker = "Muster-Asker"
+)
+
+// HeaderRequestInfo identifies the NATS user that sent a request. The NATS server sets it when the
+// request crosses into another account, and overwrites any value from the caller. The server does
+// so only for exactly this letter case, so no other spelling can be trusted.
 const HeaderRequestInfo = "Nats-Request-Info"
 
-// RequestIDsMax is how many ids a revision names.
+// RequestIDsMax is the maximum number of request ids in [HeaderCERequestIDs].
 const RequestIDsMax = 32
 
-// ByTrigger begins what stands for a user where a trigger asked; its source follows.
+// ByTrigger marks the author of a change that was requested by a trigger, which is an asynchronous
+// request in the form of a CloudEvent. The author is recorded as ByTrigger followed by the event's
+// source; see [HeaderCEAuthID].
 const ByTrigger = "trigger:"
 
-// Headers of a failed reply, as NATS services spell them.
+// Headers of an error reply, following the convention of NATS micro services.
 const (
-	HeaderError     = "Nats-Service-Error"      // the message
-	HeaderErrorCode = "Nats-Service-Error-Code" // the status, e.g. "404"
+	HeaderError     = "Nats-Service-Error"      // the error message
+	HeaderErrorCode = "Nats-Service-Error-Code" // the HTTP-like status, such as "404"
 )
 
-// Headers of a stored revision. A revision is an event in CloudEvents' binary mode as it lies in its bucket.
+// Headers of a revision, which is one stored value of a bucket key. They make the stored message a
+// CloudEvent in binary mode. Muster may combine several concurrent requests into one revision.
 const (
 	HeaderCESpecVersion     = "ce-specversion"
-	HeaderCEPrefix          = "ce-"   // of all attributes, in any letter case
-	HeaderCEID              = "ce-id" // one write, however often it was sent
-	HeaderCESource          = "ce-source"
-	HeaderCEType            = "ce-type"
-	HeaderCESubject         = "ce-subject"
+	HeaderCEPrefix          = "ce-"        // prefix of every attribute, in any letter case
+	HeaderCEID              = "ce-id"      // unique per write; unchanged if the write is resent
+	HeaderCESource          = "ce-source"  // see [EventSource]
+	HeaderCEType            = "ce-type"    // for example [EventHiveDeclared]
+	HeaderCESubject         = "ce-subject" // the key
 	HeaderCETime            = "ce-time"
 	HeaderCEDataContentType = "ce-datacontenttype"
-	HeaderCEPrevious        = "ce-previous"   // the revision this one follows
-	HeaderCEChanges         = "ce-changes"    // how many requests this revision carries, when more than one
-	HeaderCERequestID       = "ce-requestid"  // of the first of them
-	HeaderCERequestIDs      = "ce-requestids" // of those among several that have one, with commas between them
-	HeaderCEAuthID          = "ce-authid"     // who asked for them: a user's name or key, or ByTrigger and a source
-	HeaderCECausationID     = "ce-causationid"
-	HeaderCETraceparent     = "ce-traceparent"
-	HeaderCEInstead         = "ce-instead" // a revision up to which this one stands for others, which made no event
+	HeaderCEPrevious        = "ce-previous"   // the key's previous revision, or 0 for a new key
+	HeaderCEChanges         = "ce-changes"    // number of combined requests, if more than one
+	HeaderCERequestID       = "ce-requestid"  // request id of the first request
+	HeaderCERequestIDs      = "ce-requestids" // request ids of combined requests, comma-separated
+	// HeaderCEAuthID is the author of the change: a NATS user's name or public key, [ByTrigger]
+	// followed by a source, or [ByRollout] followed by a name.
+	HeaderCEAuthID = "ce-authid"
+	// HeaderCECausationID is the CloudEvents id of the trigger that caused the change, or
+	// [ByRollout] followed by a name.
+	HeaderCECausationID = "ce-causationid"
+	// HeaderCETraceparent is the W3C Trace Context of the request.
+	HeaderCETraceparent = "ce-traceparent"
+	// HeaderCEInstead marks a substitute event, which Muster writes when earlier revisions of the
+	// key never reached the events stream. The value is the last of those revisions.
+	HeaderCEInstead = "ce-instead"
 )
 
-// HeaderStreamSource is where a stream has a message from that it took from another: its name, the sequence there, and more.
+// HeaderStreamSource is set by JetStream on a message that a stream copied from a source stream.
+// The value begins with the source's name and the message's sequence number there.
 const HeaderStreamSource = "Nats-Stream-Source"
 
-// Headers of a dead trigger, beside those that it came with.
+// Headers that Muster adds to a trigger when it moves the trigger to the dead-letter stream.
 const (
-	HeaderDeadCode       = "Muster-Error-Code" // a [Code]
-	HeaderDeadError      = "Muster-Error"      // the message
-	HeaderDeliveries     = "Muster-Deliveries" // how often it was tried
-	HeaderStreamSequence = "Muster-Stream-Sequence"
+	HeaderDeadCode       = "Muster-Error-Code"      // the [Code] of the error
+	HeaderDeadError      = "Muster-Error"           // the error message
+	HeaderDeliveries     = "Muster-Deliveries"      // number of delivery attempts
+	HeaderStreamSequence = "Muster-Stream-Sequence" // the trigger's sequence in [StreamTriggers]
 )
 
-// HeaderContentType tells, in any letter case, the form of a CloudEvent.
+// HeaderContentType shows whether a CloudEvent is in structured, batch or binary mode. The name is
+// case-insensitive.
 const HeaderContentType = "Content-Type"
 
 // Content types of CloudEvents.
 const (
-	ContentTypeEvents     = "application/cloudevents" // what all others begin with
-	ContentTypeEvent      = "application/cloudevents+json"
-	ContentTypeEventBatch = "application/cloudevents-batch"
+	ContentTypeEvents     = "application/cloudevents"       // prefix of the structured and batch types
+	ContentTypeEvent      = "application/cloudevents+json"  // structured mode
+	ContentTypeEventBatch = "application/cloudevents-batch" // prefix of the batch types
 )
 
-// Headers by which NATS marks a key of a bucket as removed.
+// Headers, and their values, of a delete marker: the message that records the removal of a bucket
+// key.
 const (
-	HeaderKVOperation = "KV-Operation"       // DEL or PURGE
-	HeaderMarker      = "Nats-Marker-Reason" // of a marker that the server set: the key has expired, or was purged
-	HeaderHandedOver  = "Muster-Handed-Over" // beside it: by its holder, who has stopped
-	HeaderRollup      = "Nats-Rollup"        // sub: what was there before goes too
-	KVDelete          = "DEL"
-	KVPurge           = "PURGE"
-	RollupSubject     = "sub"
+	// HeaderKVOperation is [KVDelete] or [KVPurge] on a marker that a client wrote.
+	HeaderKVOperation = "KV-Operation"
+	// HeaderMarker is present on a marker that the NATS server wrote because the key expired or was
+	// purged.
+	HeaderMarker = "Nats-Marker-Reason"
+	// HeaderHandedOver is present on the marker of a leader election key if the leader stepped down
+	// and deleted the key itself. A successor then need not wait for the key's TTL.
+	HeaderHandedOver = "Muster-Handed-Over"
+	// HeaderRollup, with the value [RollupSubject], makes JetStream discard the key's earlier
+	// revisions.
+	HeaderRollup  = "Nats-Rollup"
+	KVDelete      = "DEL"
+	KVPurge       = "PURGE"
+	RollupSubject = "sub"
 )
 
-// In a consumer's heartbeat: the number of the last message it delivered, and how far it has looked through its stream.
+// Headers of the idle heartbeat of a JetStream consumer.
 const (
-	HeaderLastConsumer = "Nats-Last-Consumer"
-	HeaderLastStream   = "Nats-Last-Stream"
+	HeaderLastConsumer = "Nats-Last-Consumer" // consumer sequence of the last delivered message
+	HeaderLastStream   = "Nats-Last-Stream"   // stream sequence up to which the consumer has read
 )
 
-// ContentTypeJSON is the content type of every record.
+// ContentTypeJSON is the content type of every value that Muster stores in a bucket.
 const ContentTypeJSON = "application/json"
 
-// EncodeHeader percent-encodes the value of a CloudEvents attribute for a header, as the bindings for NATS and HTTP have
-// it: a space, a double quote, a percent sign and everything outside printable ASCII, as the bytes of UTF-8.
+// EncodeHeader percent-encodes a CloudEvents attribute for use as a header value, as the
+// CloudEvents bindings for NATS and HTTP specify. It encodes spaces, double quotes, percent signs
+// and every byte outside printable ASCII.
 func EncodeHeader(s string) string {
-	plain := true
+	unchanged := true
 	for i := range len(s) {
 		if mustEncode(s[i]) {
-			plain = false
+			unchanged = false
 			break
 		}
 	}
-	if plain {
+	if unchanged {
 		return s
 	}
 	var b strings.Builder
@@ -123,8 +173,9 @@ func EncodeHeader(s string) string {
 
 func mustEncode(c byte) bool { return c <= ' ' || c == '"' || c == '%' || c > '~' }
 
-// UnquoteHeader is the value that stands in double quotes, its backslashes resolved, as older releases of the bindings wrote it. Any
-// other value stays as it is. It comes before [DecodeHeader].
+// UnquoteHeader removes the double quotes and backslash escapes that older versions of the
+// CloudEvents bindings used in header values. If s is not one quoted string, it is returned
+// unchanged. Call UnquoteHeader before [DecodeHeader].
 func UnquoteHeader(s string) string {
 	if len(s) < 2 || s[0] != '"' {
 		return s
@@ -135,7 +186,7 @@ func UnquoteHeader(s string) string {
 		case s[i] == '"' && i == len(s)-1:
 			return string(b)
 		case s[i] == '"':
-			return s // the quotes are part of it
+			return s // An unescaped quote before the end: s is not a quoted string.
 		case s[i] == '\\' && i+1 < len(s):
 			i++
 		}
@@ -144,10 +195,11 @@ func UnquoteHeader(s string) string {
 	return s
 }
 
-// ErrNotUTF8 says that the escapes of a header are whole, and what they stand for is no text.
+// ErrNotUTF8 is returned by [DecodeHeader] if the decoded bytes are not valid UTF-8.
 var ErrNotUTF8 = errors.New("not UTF-8")
 
-// DecodeHeader undoes [EncodeHeader]. It fails on a broken escape, and with [ErrNotUTF8].
+// DecodeHeader reverses [EncodeHeader]. It returns an error for a malformed percent escape, and
+// [ErrNotUTF8] if the result is not valid UTF-8.
 func DecodeHeader(s string) (string, error) {
 	if strings.IndexByte(s, '%') < 0 && utf8.ValidString(s) {
 		return s, nil
@@ -159,7 +211,7 @@ func DecodeHeader(s string) (string, error) {
 			continue
 		}
 		if i+2 >= len(s) || unhex(s[i+1]) < 0 || unhex(s[i+2]) < 0 {
-			return "", fmt.Errorf("a percent sign that is not followed by two hexadecimal digits")
+			return "", fmt.Errorf("a percent sign must be followed by two hexadecimal digits")
 		}
 		b = append(b, byte(unhex(s[i+1])<<4|unhex(s[i+2])))
 		i += 2
@@ -170,6 +222,7 @@ func DecodeHeader(s string) (string, error) {
 	return string(b), nil
 }
 
+// unhex returns the value of a hexadecimal digit, or -1 if c is not one.
 func unhex(c byte) int {
 	switch {
 	case c >= '0' && c <= '9':
@@ -182,7 +235,8 @@ func unhex(c byte) int {
 	return -1
 }
 
-// OneLine makes a message fit for a header.
+// OneLine replaces the ASCII control characters in s with spaces, so that the result is safe to use
+// as a header value.
 func OneLine(s string) string {
 	b := []byte(s)
 	for i, c := range b {

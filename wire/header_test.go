@@ -8,7 +8,8 @@ import (
 	"muster/wire"
 )
 
-// Vectors of the bindings of CloudEvents 1.0: https://github.com/cloudevents/spec, "HTTP Header Values", and their kin.
+// headerVectors maps attribute values to their header encodings. It has the examples from "HTTP
+// Header Values" in https://github.com/cloudevents/spec (version 1.0), and similar cases.
 var headerVectors = map[string]string{
 	"":                     "",
 	"h1":                   "h1",

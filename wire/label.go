@@ -1,23 +1,27 @@
 package wire
 
-// LabelsMax is how many labels a hive may have.
+// This file defines labels: key-value pairs by which requests select hives (managed hosts). Labels
+// are stored separately from a hive's declaration, which is the desired state of its workloads.
+
+// LabelsMax is the maximum number of labels on one hive.
 const LabelsMax = 32
 
-// Label is the body of declare.label. Keys and values are names. One that names nothing asks for the labels.
+// Label is the request body of muster.declare.label.<hive>, which sets and removes a hive's labels.
+// Keys and values must match [NamePattern]. The zero value only reads the current labels.
 type Label struct {
-	Labels map[string]string `json:"labels,omitempty"` // to set; others stay
-	Remove []string          `json:"remove,omitempty"` // keys to take away
+	Labels map[string]string `json:"labels,omitempty"` // labels to set; other labels are unchanged
+	Remove []string          `json:"remove,omitempty"` // keys of the labels to remove
 }
 
-// Labelled is the reply of declare.label.
+// Labelled is the reply to a [Label] request.
 type Labelled struct {
 	Hive     string            `json:"hive"`
-	Revision uint64            `json:"revision"` // of the labels, not of the declaration; 0: there never were any
-	Changed  bool              `json:"changed"`
-	Labels   map[string]string `json:"labels"`
+	Revision uint64            `json:"revision"` // of the labels, not the declaration; 0 if never labelled
+	Changed  bool              `json:"changed"`  // whether the request changed any label
+	Labels   map[string]string `json:"labels"`   // all labels of the hive
 }
 
-// LabelRecord is what a key of [BucketLabels] holds.
+// LabelRecord is the value that [BucketLabels] stores for each hive.
 type LabelRecord struct {
 	Labels map[string]string `json:"labels"`
 }

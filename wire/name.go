@@ -1,23 +1,27 @@
 package wire
 
-// NamePattern is the one pattern of every name: rack, hive, agent, service, backend, part number, serial number.
-// Names are case-sensitive. They become tokens of subjects and keys, which is why a dot, a wildcard or a space is none
-// of them, and why they are checked before any NATS call: a key of about 4 KB closes a NATS connection for good.
+// NamePattern is the regular expression that every name in Muster must match, such as the name of a
+// host, workload or service, or a server's part and serial number. Names are case-sensitive.
+//
+// Names become tokens of NATS subjects and bucket keys, so they cannot contain dots, wildcards or
+// spaces. Validate a name before any NATS call that uses it: a key of about 4 KB makes the server
+// close the connection permanently.
 const NamePattern = `^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$`
 
-// maxName is the length of the longest name, in bytes.
-const maxName = 64
+// maxNameLen is the maximum length of a name or request id, in bytes.
+const maxNameLen = 64
 
-// ValidName tells whether s matches [NamePattern].
+// ValidName reports whether s matches [NamePattern].
 func ValidName(s string) bool {
 	return s != "" && s[0] != '_' && s[0] != '-' && validToken(s)
 }
 
-// ValidRequestID tells whether s can be a Muster-Request-Id: 1 to 64 bytes of the alphabet of names.
+// ValidRequestID reports whether s is a valid value for [HeaderRequestID]: 1 to 64 ASCII letters,
+// digits, "-" or "_".
 func ValidRequestID(s string) bool { return s != "" && validToken(s) }
 
 func validToken(s string) bool {
-	if len(s) > maxName {
+	if len(s) > maxNameLen {
 		return false
 	}
 	for i := range len(s) {
@@ -30,11 +34,12 @@ func validToken(s string) bool {
 	return true
 }
 
-// CheckName returns an InvalidRequest naming field and pattern when s is no name, and nil otherwise.
-// It never repeats s: what a stranger sent does not go into errors and logs.
+// CheckName returns nil if s is a valid name. Otherwise it returns an [*Error] with the code
+// [InvalidRequest] that names field and the pattern. The error omits s, to keep untrusted input out
+// of replies and logs.
 func CheckName(field, s string) error {
 	if ValidName(s) {
 		return nil
 	}
-	return Invalid(field, "%s is not a name: it must match %s", field, NamePattern)
+	return Invalid(field, "%s is not a valid name: it must match %s", field, NamePattern)
 }

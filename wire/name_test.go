@@ -9,8 +9,8 @@ import (
 	"muster/wire"
 )
 
-// Names that were sent once, and their kin.
-var noNames = map[string]string{
+// invalidNames holds strings that must be rejected as names, by description.
+var invalidNames = map[string]string{
 	"empty": "", "space": "a b", "two dots": "a..b", "leading dot": ".a", "trailing dot": "a.", "star": "*", "greater": ">",
 	"colon": "a:b", "letter with accent": "é", "dollar": "$KV", "underscore alone": "_", "leading underscore": "_req",
 	"leading hyphen": "-a", "slash": "a/b", "tab": "a\tb", "CR LF": "a\r\n", "trailing line feed": "a\n",
@@ -19,14 +19,14 @@ var noNames = map[string]string{
 }
 
 func TestNames(t *testing.T) {
-	for what, name := range noNames {
+	for what, name := range invalidNames {
 		err := wire.CheckName("hive", name)
 		e, ok := errors.AsType[*wire.Error](err)
 		if !ok || e.Code != wire.InvalidRequest {
 			t.Errorf("%s: %q is taken for a name: %v", what, name, err)
 			continue
 		}
-		if e.Details["field"] != "hive" || e.Message != "hive is not a name: it must match ^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$" {
+		if e.Details["field"] != "hive" || e.Message != "hive is not a valid name: it must match ^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$" {
 			t.Errorf("%s: field %v, message %q; want the field and the pattern, and nothing of the name", what, e.Details["field"], e.Message)
 		}
 	}

@@ -1,63 +1,73 @@
 package wire
 
-// RackNetworkConfig is a rack's network, with the members of the join API that it speaks. Addresses and networks are
-// strings here: whoever takes a config checks them all and names every problem at once. Members that may be left out are
-// pointers or slices; one that was given goes out again as it came, be it empty. Numbers of up to 32 bits are int64, so that one
-// out of its bounds is among those problems, too.
+// RackNetworkConfig describes how a rack (a group of servers with two switches) connects to the
+// outside network. The field names follow Oxide's API for joining racks. Muster validates the
+// config and delivers it to the rack's servers, where a hook applies it.
+//
+// The Go types are deliberately loose, so that decoding succeeds and validation can report every
+// mistake in one reply: addresses and networks are strings, and numbers of up to 32 bits are int64.
+// Optional fields are pointers or slices, so that an explicit zero or empty value survives decoding
+// and encoding.
 type RackNetworkConfig struct {
-	RackSubnet   string    `json:"rack_subnet"` // IPv6 /56
-	InfraIPFirst string    `json:"infra_ip_first"`
-	InfraIPLast  string    `json:"infra_ip_last"`
+	RackSubnet   string    `json:"rack_subnet"`    // an IPv6 /56, in CIDR notation
+	InfraIPFirst string    `json:"infra_ip_first"` // first address of the infrastructure IP range
+	InfraIPLast  string    `json:"infra_ip_last"`  // last address of that range
 	Ports        []Port    `json:"ports"`
 	BGP          []BGP     `json:"bgp,omitzero"`
 	BFD          []BFDPeer `json:"bfd,omitzero"`
 }
 
-// Port is an uplink port.
+// Port configures an uplink port of one of the rack's switches.
 type Port struct {
-	Port            string          `json:"port"`
-	Switch          string          `json:"switch"` // switch0, switch1
+	Port            string          `json:"port"`   // the port's name, such as "qsfp0"
+	Switch          string          `json:"switch"` // "switch0" or "switch1"
 	Addresses       []UplinkAddress `json:"addresses"`
 	Routes          []Route         `json:"routes"`
 	BGPPeers        []BGPPeer       `json:"bgp_peers"`
-	UplinkPortSpeed string          `json:"uplink_port_speed"` // speed0_g, speed1_g, … speed400_g
-	UplinkPortFEC   *string         `json:"uplink_port_fec,omitzero"`
-	Autoneg         bool            `json:"autoneg,omitempty"`
-	AllowDDMTraffic bool            `json:"allow_ddm_traffic,omitempty"`
-	LLDP            *LLDP           `json:"lldp,omitzero"`
-	TxEq            *TxEq           `json:"tx_eq,omitzero"`
+	UplinkPortSpeed string          `json:"uplink_port_speed"` // "speed0_g", "speed1_g", … "speed400_g"
+	// UplinkPortFEC selects forward error correction: "firecode", "none" or "rs".
+	UplinkPortFEC *string `json:"uplink_port_fec,omitzero"`
+	// Autoneg enables link autonegotiation.
+	Autoneg bool `json:"autoneg,omitempty"`
+	// AllowDDMTraffic permits DDM, the routing protocol that runs between racks, on this port.
+	AllowDDMTraffic bool  `json:"allow_ddm_traffic,omitempty"`
+	LLDP            *LLDP `json:"lldp,omitzero"`
+	TxEq            *TxEq `json:"tx_eq,omitzero"`
 }
 
-// UplinkAddress is an address of a port.
+// UplinkAddress is an IP address of a [Port], optionally on a VLAN.
 type UplinkAddress struct {
 	Address AddressSource `json:"address"`
 	VLANID  *int64        `json:"vlan_id,omitzero"`
 }
 
-// AddressSource is where an uplink's address comes from.
+// AddressSource specifies whether a port's address is fixed or configured automatically.
 type AddressSource struct {
-	Type  string `json:"type"`             // addrconf, static
-	IPNet string `json:"ip_net,omitempty"` // of a static one
+	Type  string `json:"type"`             // "static", or "addrconf" for automatic configuration
+	IPNet string `json:"ip_net,omitempty"` // address and prefix length, for "static" only
 }
 
-// Route is a static route of a port.
+// Route is a static route through a [Port].
 type Route struct {
-	Destination string `json:"destination"`
-	Nexthop     string `json:"nexthop"`
-	RIBPriority *int64 `json:"rib_priority,omitzero"`
+	Destination string `json:"destination"`           // a network in CIDR notation
+	Nexthop     string `json:"nexthop"`               // an IP address
+	RIBPriority *int64 `json:"rib_priority,omitzero"` // priority in the routing table
 	VLANID      *int64 `json:"vlan_id,omitzero"`
 }
 
-// BGP is a BGP router.
+// BGP configures one of the rack's BGP routers.
 type BGP struct {
-	ASN       int64    `json:"asn"`
-	Originate []string `json:"originate"`
-	Checker   *string  `json:"checker,omitzero"`
-	Shaper    *string  `json:"shaper,omitzero"`
-	MaxPaths  *int64   `json:"max_paths,omitzero"` // 1 to 32, default 1
+	ASN       int64    `json:"asn"`                // the router's autonomous system number
+	Originate []string `json:"originate"`          // networks to announce, in CIDR notation
+	Checker   *string  `json:"checker,omitzero"`   // import policy script; opaque to Muster
+	Shaper    *string  `json:"shaper,omitzero"`    // export policy script; opaque to Muster
+	MaxPaths  *int64   `json:"max_paths,omitzero"` // equal-cost paths to use: 1 to 32, default 1
 }
 
-// BGPPeer is a peer of a port. MD5AuthKey is a secret.
+// BGPPeer configures a BGP session on a [Port]. ASN must be that of one of the rack's [BGP]
+// routers, and Port must name the port under which the peer is listed. ConnectRetry, DelayOpen,
+// HoldTime, IdleHoldTime and Keepalive are the BGP timers of RFC 4271, in seconds. MD5AuthKey is a
+// secret, which Muster redacts in replies to users.
 type BGPPeer struct {
 	ASN                    int64        `json:"asn"`
 	Port                   string       `json:"port"`
@@ -79,33 +89,34 @@ type BGPPeer struct {
 	VLANID                 *int64       `json:"vlan_id,omitzero"`
 }
 
-// BGPPeerAddr is how a peer is reached.
+// BGPPeerAddr specifies how a BGP peer is reached: at a given address ("numbered"), or by discovery
+// on the link ("unnumbered").
 type BGPPeerAddr struct {
-	Type           string  `json:"type"`                     // unnumbered, numbered
-	RouterLifetime *int64  `json:"router_lifetime,omitzero"` // of an unnumbered one, 0 to 9000 s
-	TargetAddr     string  `json:"target_addr,omitempty"`    // of a numbered one
-	SrcAddr        *string `json:"src_addr,omitzero"`
+	Type           string  `json:"type"`                     // "numbered" or "unnumbered"
+	RouterLifetime *int64  `json:"router_lifetime,omitzero"` // "unnumbered" only: 0 to 9000 seconds
+	TargetAddr     string  `json:"target_addr,omitempty"`    // "numbered" only: the peer's address
+	SrcAddr        *string `json:"src_addr,omitzero"`        // "numbered" only: the local address
 }
 
-// RoutePolicy is what is imported from or exported to a peer.
+// RoutePolicy filters the routes that are imported from or exported to a BGP peer.
 type RoutePolicy struct {
-	Type  string   `json:"type"`           // no_filtering, allow
-	Value []string `json:"value,omitzero"` // networks, of allow
+	Type  string   `json:"type"`           // "no_filtering" or "allow"
+	Value []string `json:"value,omitzero"` // "allow" only: the permitted networks
 }
 
-// BFDPeer is a BFD session.
+// BFDPeer configures a Bidirectional Forwarding Detection session (RFC 5880).
 type BFDPeer struct {
-	Remote             string  `json:"remote"`
-	Local              *string `json:"local,omitzero"`
-	Switch             string  `json:"switch"`
-	Mode               string  `json:"mode"` // single_hop, multi_hop
-	DetectionThreshold int64   `json:"detection_threshold"`
-	RequiredRx         uint64  `json:"required_rx"`
+	Remote             string  `json:"remote"`              // the peer's address
+	Local              *string `json:"local,omitzero"`      // the local address
+	Switch             string  `json:"switch"`              // "switch0" or "switch1"
+	Mode               string  `json:"mode"`                // "single_hop" or "multi_hop"
+	DetectionThreshold int64   `json:"detection_threshold"` // missed packets that mean failure: 1 to 255
+	RequiredRx         uint64  `json:"required_rx"`         // required minimum receive interval; at least 1
 }
 
-// LLDP is a port's part in LLDP.
+// LLDP configures the Link Layer Discovery Protocol on a [Port].
 type LLDP struct {
-	Status            string   `json:"status"` // enabled, disabled, rx_only, tx_only
+	Status            string   `json:"status"` // "enabled", "disabled", "rx_only" or "tx_only"
 	ChassisID         *string  `json:"chassis_id,omitzero"`
 	ManagementAddrs   []string `json:"management_addrs,omitzero"`
 	PortDescription   *string  `json:"port_description,omitzero"`
@@ -114,7 +125,8 @@ type LLDP struct {
 	SystemName        *string  `json:"system_name,omitzero"`
 }
 
-// TxEq overrides a transceiver's equalization.
+// TxEq overrides the transmit equalization of a port's transceiver: the main tap, and the two taps
+// after and before it.
 type TxEq struct {
 	Main  *int64 `json:"main,omitzero"`
 	Post1 *int64 `json:"post1,omitzero"`
@@ -123,8 +135,9 @@ type TxEq struct {
 	Pre2  *int64 `json:"pre2,omitzero"`
 }
 
-// Problem is one thing wrong with a request, in details.problems.
+// Problem is one validation error in a request. If a request about a rack fails with
+// [InvalidRequest], [Error.Details] lists all such errors under "problems".
 type Problem struct {
-	Field   string `json:"field"` // dotted path, as in rack_network_config.ports[0].port
-	Problem string `json:"problem"`
+	Field   string `json:"field"`   // path of the field, such as "rack_network_config.ports[0].port"
+	Problem string `json:"problem"` // what is wrong with the field
 }

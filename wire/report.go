@@ -2,86 +2,126 @@ package wire
 
 import "time"
 
-// Report is what a hive writes to its key of [BucketReported].
-type Report struct {
-	WantedRevision uint64                 `json:"wanted_revision"` // the revision it follows, 0 for none seen
-	ReportedAt     time.Time              `json:"reported_at"`     // by the hive's clock
-	Agents         map[string]ReportAgent `json:"agents"`
+// This file defines how a hive (a managed host) reports the actual state of its agents (workloads),
+// and how that report is compared with the hive's declaration, which is their desired state. A
+// revision is a numbered version of the declaration.
 
-	// Before is what may be here of agents that are not as the revision above has them: the last one that they were right by. The hive's next
-	// process reads it.
+// Report is the actual state of a hive's agents. The hive writes it to its key in [BucketReported]
+// on every change, and at least once per [ReportEvery].
+type Report struct {
+	// WantedRevision is the revision of the declaration that the hive is applying, or 0 if the hive
+	// has not received any.
+	WantedRevision uint64                 `json:"wanted_revision"`
+	ReportedAt     time.Time              `json:"reported_at"` // by the hive's clock
+	Agents         map[string]ReportAgent `json:"agents"`      // by agent name
+
+	// Before and Settled are the hive's private state, which it reads back after a restart. It
+	// needs them to handle [Replaces], the field of a declaration that orders the hive to destroy
+	// an older agent of the same name.
+	//
+	// Before maps the name of an agent that may still exist on the hive to the last revision that
+	// the agent matched. An agent is omitted if it is listed in Agents and matches WantedRevision.
 	Before map[string]uint64 `json:"before,omitempty"`
 
-	// Settled holds, by agent, a [Replaces] value that must not destroy the agent's data, because it was
-	// copied from another bucket or was carried out before a restore. The hive's next process reads it.
+	// Settled maps an agent's name to a [Replaces] value that the hive must ignore, because the
+	// value was copied from another bucket or was already acted on before the bucket was restored.
 	Settled map[string]uint64 `json:"settled,omitempty"`
 
-	Process   string `json:"process,omitzero"`    // tells the process that reports from every other
-	FromStore bool   `json:"from_store,omitzero"` // it follows the last declaration that it kept, since it sees none
-	Problem   string `json:"problem,omitzero"`    // what is wrong with the hive as a whole, such as another process of its name
+	// Process uniquely identifies the `muster hive` process that wrote the report.
+	Process string `json:"process,omitzero"`
+	// FromStore is true if the hive cannot get its declaration from NATS and is applying the copy
+	// that it cached on disk.
+	FromStore bool `json:"from_store,omitzero"`
+	// Problem describes a fault of the whole hive, such as a second process that uses its name.
+	Problem string `json:"problem,omitzero"`
 
-	Features []string `json:"features,omitempty"` // the config features that the hive supports
+	// Features lists the Feature constants that the hive supports.
+	Features []string `json:"features,omitempty"`
 }
 
-// Config features that older hives lack. A hive lists those it supports in [Report.Features].
+// Features of an agent's config that older hives do not support. A hive lists those that it
+// supports in [Report.Features].
 const (
-	FeatureCheckStrict  = "check.strict"
-	FeatureCheckTimeout = "check.timeout"
-	FeatureHiveAddress  = "hive-address" // service.address without a host, as in ":8080"
-	FeatureScalars      = "scalars"      // numbers and booleans in command and env
-	FeatureServiceDrain = "service.drain"
+	FeatureCheckStrict  = "check.strict"  // the health check option "strict"
+	FeatureCheckTimeout = "check.timeout" // the health check option "timeout"
+	FeatureHiveAddress  = "hive-address"  // service.address without a host, as in ":8080"
+	FeatureScalars      = "scalars"       // numbers and booleans in "command" and "env"
+	FeatureServiceDrain = "service.drain" // the delay between deregistering an agent and stopping it
 )
 
-// ReportAgent is one agent in a report.
+// ReportAgent is the actual state of one agent in a [Report].
 type ReportAgent struct {
-	State State  `json:"state"` // what it does, "unknown" when the hive cannot tell
-	Error string `json:"error"` // why it is not what is wanted; "" for none
+	State State  `json:"state"` // [StateUnknown] if the hive cannot determine it
+	Error string `json:"error"` // why the agent is not in its desired state, or ""
 
-	ConfigHash string `json:"config_hash,omitzero"` // [Config.Hash] of the config that it has, or is being brought to
-	*Observed         // nil where there is no room, and from a hive of a release that does not look
+	// ConfigHash is the [Config.Hash] of the config that the agent has, or that the hive is
+	// applying to it.
+	ConfigHash string `json:"config_hash,omitzero"`
+	// Observed is nil if it was dropped to keep the report within the size limit, or if the hive
+	// runs an older release without health checks.
+	*Observed
 
-	Warning string `json:"warning,omitzero"` // a probable mistake that does not put the agent out of sync
+	// Warning describes a probable mistake, such as an unknown config field, that does not put the
+	// agent out of sync.
+	Warning string `json:"warning,omitzero"`
 }
 
-// Observed is what a hive knows of an agent by having looked.
+// Observed holds the results of a hive's monitoring of one agent.
 type Observed struct {
-	ObservedAt *time.Time `json:"observed_at" jsonschema:"nullable"` // null: nobody looks
-	Restarts   int        `json:"restarts"`                          // since its last change
-	Since      *time.Time `json:"since" jsonschema:"nullable"`       // it is in its present state; null: not known
+	// ObservedAt is the time of the health check that confirmed the agent's state, or nil if the
+	// agent has no health checks.
+	ObservedAt *time.Time `json:"observed_at" jsonschema:"nullable"`
+	// Restarts counts how often the hive has had to restore the agent's desired state since the
+	// agent was last changed.
+	Restarts int `json:"restarts"`
+	// Since is when the agent entered its reported state, or nil if that is unknown.
+	Since *time.Time `json:"since" jsonschema:"nullable"`
 }
 
-// StateUnknown is said of an agent of which nobody has reported anything. It can not be declared.
+// StateUnknown is the reported state of an agent whose hive has not reported it or cannot determine
+// its state, for example while a change is in progress. It cannot be declared.
 const StateUnknown State = "unknown"
 
-// Limits of reports.
+// Timing of reports.
 const (
-	ReportEvery = 10 * time.Second // a hive repeats its report that often
-	ReportStale = 30 * time.Second // and is stale when none came for that long
+	ReportEvery = 10 * time.Second // maximum interval between a hive's reports
+	ReportStale = 30 * time.Second // age at which a report is stale
 )
 
-// HiveStatus is the reply of declare.status: wanted beside reported.
+// HiveStatus is the reply to muster.declare.status.<hive>. It compares a hive's declaration with
+// its latest report.
 type HiveStatus struct {
-	Hive               string                 `json:"hive"`
-	Revision           uint64                 `json:"revision"`
-	WantedRevisionSeen *uint64                `json:"wanted_revision_seen" jsonschema:"nullable"` // null: never reported
-	ReportedAt         *time.Time             `json:"reported_at" jsonschema:"nullable"`          // null: never reported
-	AgeMS              *int64                 `json:"age_ms" jsonschema:"nullable"`               // since the report arrived; null: never reported
-	Stale              bool                   `json:"stale"`
-	InSync             bool                   `json:"in_sync"`
-	FromStore          bool                   `json:"from_store,omitzero"` // the hive sees no declaration, and follows the last one that it kept
-	Problem            string                 `json:"problem,omitzero"`    // of the hive as a whole
-	Agents             map[string]AgentStatus `json:"agents"`
-	Undeclared         []string               `json:"undeclared,omitzero"` // what runs there and is declared nowhere
-	Features           []string               `json:"features,omitempty"`  // see [Report.Features]
+	Hive string `json:"hive"`
+	// Revision is the current revision of the declaration.
+	Revision uint64 `json:"revision"`
+	// WantedRevisionSeen is [Report.WantedRevision]. It and the next two fields are nil if the hive
+	// has never reported.
+	WantedRevisionSeen *uint64 `json:"wanted_revision_seen" jsonschema:"nullable"`
+	// ReportedAt is the time of the report, by the hive's clock.
+	ReportedAt *time.Time `json:"reported_at" jsonschema:"nullable"`
+	// AgeMS is the time since the report arrived, in milliseconds.
+	AgeMS *int64 `json:"age_ms" jsonschema:"nullable"`
+	// Stale is true if the hive has not reported for [ReportStale].
+	Stale bool `json:"stale"`
+	// InSync is true if the report is for the current revision and every agent is in sync; see
+	// [AgentStatus.InSync].
+	InSync     bool                   `json:"in_sync"`
+	FromStore  bool                   `json:"from_store,omitzero"` // see [Report.FromStore]
+	Problem    string                 `json:"problem,omitzero"`    // see [Report.Problem]
+	Agents     map[string]AgentStatus `json:"agents"`              // by agent name
+	Undeclared []string               `json:"undeclared,omitzero"` // agents that run but are not declared
+	Features   []string               `json:"features,omitempty"`  // see [Report.Features]
 }
 
-// AgentStatus is one agent of a HiveStatus.
+// AgentStatus compares the desired and reported state of one agent.
 type AgentStatus struct {
-	Wanted    State  `json:"wanted"`
-	Reported  State  `json:"reported"` // "unknown" when nothing was reported
+	Wanted   State `json:"wanted"`   // the desired state
+	Reported State `json:"reported"` // [StateUnknown] if the hive has not reported the agent
+	// InSync is true if the report is not stale, has no Problem, and shows the agent's declared
+	// state and config without an error.
 	InSync    bool   `json:"in_sync"`
-	Error     string `json:"error"`
-	*Observed        // nil only where there is no room
+	Error     string `json:"error"` // why the agent is not in its desired state, or ""
+	*Observed        // nil only if dropped to keep the reply within the size limit
 
 	Warning string `json:"warning,omitzero"` // see [ReportAgent.Warning]
 }

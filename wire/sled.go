@@ -5,105 +5,141 @@ import (
 	"strconv"
 )
 
-// Sled ops, on muster.sled.<part>.<serial>.<op>.
+// This file defines the requests that a sled (one server of a rack) serves. Muster's join service
+// sends them to set up a rack, and sleds send some to each other.
+//
+// Each sled holds one share of its rack's secret. An epoch numbers one set of members and their
+// shares. One sled, the coordinator, creates and distributes the shares. The members prepare the
+// epoch by storing their shares, and then commit it. A generation numbers the rack's network
+// configs. The messages that carry shares are in package functions/join/quorum.
+
+// Operations of a sled. Their subjects are muster.sled.<part>.<serial>.<op>; see [SledSubject].
 const (
-	SledIdentity          = "identity"
-	SledReconfigure       = "reconfigure"
-	SledCoordinatorStatus = "coordinator-status"
-	SledPrepare           = "prepare"
-	SledCommit            = "commit"
-	SledShare             = "share"
-	SledStart             = "start"
-	SledNetwork           = "network"
-	SledReset             = "reset"
+	SledIdentity          = "identity"           // returns the sled's [Identity]
+	SledReconfigure       = "reconfigure"        // makes the sled the coordinator of an epoch
+	SledCoordinatorStatus = "coordinator-status" // returns the coordinator's progress
+	SledPrepare           = "prepare"            // gives the sled its share
+	SledCommit            = "commit"             // commits a prepared epoch
+	SledShare             = "share"              // returns the sled's share to another member
+	SledStart             = "start"              // see [StartSled]
+	SledNetwork           = "network"            // see [SledNetworkConfig]
+	SledReset             = "reset"              // see [SledForget]
 )
 
-// Identity is what a sled says of itself: the reply of its identity op and its announcement in [BucketSleds].
+// Identity describes a sled and its progress in joining a rack. It is the reply to [SledIdentity],
+// and the value with which the sled announces itself in [BucketSleds].
 type Identity struct {
-	Baseboard         Baseboard `json:"baseboard"`
-	ExchangeKey       string    `json:"exchange_key"` // NATS curve key, X…
-	RackID            *string   `json:"rack_id" jsonschema:"nullable"`
-	PreparedEpoch     *uint64   `json:"prepared_epoch" jsonschema:"nullable"`
-	CommittedEpoch    *uint64   `json:"committed_epoch" jsonschema:"nullable"`
-	Started           bool      `json:"started"`
-	NetworkGeneration uint64    `json:"network_generation"` // 0: none written
+	Baseboard Baseboard `json:"baseboard"`
+	// ExchangeKey is the public key with which shares are encrypted for this sled. It is a NATS
+	// curve key, which begins with "X".
+	ExchangeKey string `json:"exchange_key"`
+	// RackID is nil if the sled belongs to no rack.
+	RackID *string `json:"rack_id" jsonschema:"nullable"`
+	// PreparedEpoch and CommittedEpoch are the latest epochs that the sled has prepared and
+	// committed, or nil if there are none.
+	PreparedEpoch  *uint64 `json:"prepared_epoch" jsonschema:"nullable"`
+	CommittedEpoch *uint64 `json:"committed_epoch" jsonschema:"nullable"`
+	// Started is true once the sled has executed a [StartSled] request.
+	Started bool `json:"started"`
+	// NetworkGeneration is the generation of the stored network config, or 0 if there is none.
+	NetworkGeneration uint64 `json:"network_generation"`
 
-	Slot  *int       `json:"slot,omitzero"`  // where it sits in its rack
-	Hive  string     `json:"hive,omitzero"`  // that it is, too
-	Twin  bool       `json:"twin,omitzero"`  // another process runs as this sled
-	Clock *SledClock `json:"clock,omitzero"` // for a [SledAsker], by a sled that can go back from a trial
+	// Slot is the sled's physical position in its rack, if configured.
+	Slot *int `json:"slot,omitzero"`
+	// Hive is set if the sled's process also manages workloads. It is the name under which the sled
+	// acts as a hive (managed host).
+	Hive string `json:"hive,omitzero"`
+	// Twin is true if the sled has detected another process with the same part and serial number.
+	Twin bool `json:"twin,omitzero"`
+	// Clock is the sled's current time. It is set only in the reply to a [SledAsker], and only by
+	// sleds that support a [SledTrial].
+	Clock *SledClock `json:"clock,omitzero"`
 }
 
-// SledClock is a time by the steady clock of a sled's process.
+// SledClock is a reading of the monotonic clock of one sled process. Readings from different
+// processes are not comparable.
 type SledClock struct {
-	Process string `json:"process"`
-	MS      int64  `json:"ms"`
+	Process string `json:"process"` // identifies the process
+	MS      int64  `json:"ms"`      // milliseconds
 }
 
-// SledAsker asks for a sled's identity with its clock.
+// SledAsker is a [SledIdentity] request that also asks for [Identity.Clock]. It is sent as a
+// header, with an empty JSON body.
 type SledAsker struct {
-	Process string `json:"-"` // of a sled that asks for its own name; "" of the control plane
+	// Process is empty if the join service sends the request. A sled that queries its own subject,
+	// to detect a duplicate of itself, sets Process to its [SledClock.Process].
+	Process string `json:"-"`
 }
 
-// Headers are sent with the request.
+// Headers returns the NATS headers to send with the request.
 func (a SledAsker) Headers() map[string]string {
 	return map[string]string{HeaderAsker: cmp.Or(a.Process, Join)}
 }
 
-// SledTrial puts a network config on trial. Its end is a time by the sled's own clock, so that a message that was held up does not
-// prolong it.
+// SledTrial marks a network config as provisional: the sled rolls back unless the config is
+// confirmed in time.
 type SledTrial struct {
-	Until SledClock   `json:"until"`
-	Back  RackNetwork `json:"back" empty:"left out"` // the last confirmed config, with its secrets
+	// Until is the deadline. It is an absolute time on the sled's own clock, so that a delayed
+	// message cannot extend the trial.
+	Until SledClock `json:"until"`
+	// Back is the config to roll back to: the last confirmed one, including its secrets. Its empty
+	// tag permits empty strings inside the config, which count as omitted fields.
+	Back RackNetwork `json:"back" empty:"left out"`
 }
 
-// StartSled starts a sled's agent, with the form of the sled-agent start request it is modelled on.
+// StartSled is the request body of [SledStart], which makes the sled run its start hook to launch
+// its sled agent (its local management software). The format follows the start request of Oxide's
+// sled agent.
 type StartSled struct {
-	Generation    uint64        `json:"generation"`     // 0
-	SchemaVersion uint64        `json:"schema_version"` // 1
+	Generation    uint64        `json:"generation"`     // always 0
+	SchemaVersion uint64        `json:"schema_version"` // always 1
 	Body          StartSledBody `json:"body"`
 }
 
-// StartSledBody is what the sled is to be.
+// StartSledBody holds the settings that Muster assigns to a sled.
 type StartSledBody struct {
-	ID             string `json:"id"` // of the sled, a UUID
-	Subnet         Subnet `json:"subnet"`
-	UseTrustQuorum bool   `json:"use_trust_quorum"`
-	IsLRTQLearner  bool   `json:"is_lrtq_learner"`
+	ID             string `json:"id"`               // the sled's UUID
+	Subnet         Subnet `json:"subnet"`           // the sled's part of the rack's subnet
+	UseTrustQuorum bool   `json:"use_trust_quorum"` // always true
+	IsLRTQLearner  bool   `json:"is_lrtq_learner"`  // always false; exists only to match Oxide's format
 	RackID         string `json:"rack_id"`
 }
 
-// Subnet is an IPv6 network of a fixed prefix length.
+// Subnet is an IPv6 network.
 type Subnet struct {
-	Net string `json:"net"`
+	Net string `json:"net"` // in CIDR notation
 }
 
-// SledNetworkConfig gives a sled the rack's network config; the reply is a SledNetworkDone.
+// SledNetworkConfig is the request body of [SledNetwork], which gives a sled the rack's network
+// config. The reply is a [SledNetworkDone].
 type SledNetworkConfig struct {
 	Generation uint64             `json:"generation"`
 	Config     *RackNetworkConfig `json:"config" empty:"left out"`
-	Trial      *SledTrial         `json:"trial,omitzero"` // nil: it is confirmed
+	Trial      *SledTrial         `json:"trial,omitzero"` // nil if the config is confirmed
 
-	// RackID is the rack that the config is of, and Epoch what a sled of it has committed. They travel in headers beside the
-	// body; "" and 0 do not say.
+	// RackID and Epoch are preconditions, which are sent as headers: the sled must belong to this
+	// rack and must have committed this epoch. A zero value skips the check.
 	RackID string `json:"-"`
 	Epoch  uint64 `json:"-"`
 }
 
-// Headers are sent with the request.
+// Headers returns the NATS headers to send with the request.
 func (c SledNetworkConfig) Headers() map[string]string {
 	return SledEpoch{RackID: c.RackID, Epoch: c.Epoch}.Headers()
 }
 
-// SledEpoch is the rack and epoch that a sled is asked about, where the body does not say: of its coordinator-status and its network.
+// SledEpoch holds the rack and epoch to which a request to a sled refers, and encodes them as
+// headers. It is the request of [SledCoordinatorStatus]. Fields with a zero value are not sent.
 type SledEpoch struct {
-	RackID string `json:"-"`
-	Epoch  uint64 `json:"-"`
+	RackID string `json:"-"` // see [HeaderRackID]
+	Epoch  uint64 `json:"-"` // see [HeaderEpoch]
 
-	Answered int64 `json:"-"` // of coordinator-status: see there; 0 for nothing
+	// Answered repeats a timestamp from the coordinator's previous reply, to prove that this
+	// request is not an old, delayed message; see [HeaderAnswered].
+	Answered int64 `json:"-"`
 }
 
-// Headers are sent with the request.
+// Headers returns the NATS headers to send with the request.
 func (e SledEpoch) Headers() map[string]string {
 	headers := map[string]string{}
 	if e.RackID != "" {
@@ -118,28 +154,31 @@ func (e SledEpoch) Headers() map[string]string {
 	return headers
 }
 
-// SledNetworkDone tells which generation the sled has written.
+// SledNetworkDone is the reply to [SledNetwork].
 type SledNetworkDone struct {
-	Generation uint64 `json:"generation"`
+	Generation uint64 `json:"generation"` // of the config that the sled has stored
 }
 
-// SledForget asks a sled to forget its rack.
+// SledForget is the request body of [SledReset], which makes a sled erase its data for a rack.
 type SledForget struct {
 	RackID string `json:"rack_id"`
 
-	Epoch uint64 `json:"-"` // that left it out, in a header: a sled that has a later one stays. 0: the rack is reset
+	// Epoch, which is sent as a header, is the epoch that removed the sled from the rack. A sled
+	// that has a later epoch rejects the request. Epoch is 0 if the whole rack is being reset.
+	Epoch uint64 `json:"-"`
 }
 
-// Headers are sent with the request.
+// Headers returns the NATS headers to send with the request.
 func (f SledForget) Headers() map[string]string { return SledEpoch{Epoch: f.Epoch}.Headers() }
 
-// SledSubject is the subject of a sled's op.
+// SledSubject returns the request subject of one operation of the sled b.
 func SledSubject(b Baseboard, op string) string {
 	return root + ".sled." + b.PartNumber + "." + b.SerialNumber + "." + op
 }
 
-// SledKey is a sled's key in [BucketSleds].
+// SledKey returns the key of the sled b in [BucketSleds].
 func SledKey(b Baseboard) string { return b.PartNumber + "." + b.SerialNumber }
 
-// Sled is the name of the micro service of sleds, without "muster-".
+// Sled is the token that follows "muster." in the subjects of sleds. Their NATS micro service is
+// named "muster-sled".
 const Sled = "sled"

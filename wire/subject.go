@@ -1,86 +1,45 @@
 package wire
 
-import (
-	"slices"
-	"strings"
-)
+import "strings"
 
-// Every subject, bucket and stream of the product is spelled here and nowhere else.
+// This file builds and parses the NATS subjects of requests and replies. Muster consists of
+// functions, each of which is a NATS micro service with a set of ops (operations). A replica is a
+// `muster serve` process, which runs the functions. Other packages must use these helpers instead of
+// spelling out subjects.
 
-// Functions is the kind of user that functions are, as in their inboxes, see [Inbox].
+// Functions is the first part of the NATS user name of every replica, as in "function.all". The
+// replicas' inboxes are therefore below the prefix that [Inbox] returns for Functions.
 const Functions = "function"
 
-// Functions.
+// Names of functions, as they appear in subjects. See also [Rollout] and [Sled].
 const (
-	Declare = "declare"
-	Join    = "join"
-	Resolve = "resolve"
-	Hive    = "hive" // answers no requests; sleds see [Sled]
-)
-
-// Buckets. The key of each is named beside it.
-const (
-	BucketWanted   = "muster_wanted"   // <hive>: what the hive should run, see [Declaration]
-	BucketReported = "muster_reported" // <hive>: what the hive runs, see [Report]
-	BucketLabels   = "muster_labels"   // <hive>: a [LabelRecord]
-	BucketRacks    = "muster_racks"    // <rack>: the rack's record
-	BucketNetworks = "muster_networks" // <rack>.<generation>: a network config, which may hold secrets
-	BucketSleds    = "muster_sleds"    // <part>.<serial>: an [Identity], gone when the sled is silent
-	BucketServices = "muster_services" // <service>: its source and last answer
-	BucketBackends = "muster_backends" // <service>.<backend>: a lease, gone when it expires
-	BucketResolved = "muster_resolved" // <service>: its answer, gone when nobody resolves; and KeyResolver
-)
-
-// Streams. The subjects of each are named beside it.
-const (
-	StreamEvents   = "MUSTER_EVENTS"   // muster.event.<kind>.<key>: every revision of every record
-	StreamTriggers = "MUSTER_TRIGGERS" // muster.trigger.<function>.<op>[.<id>…]: requests without a caller
-	StreamDead     = "MUSTER_DEAD"     // muster.dead.<function>.<op>[.<id>…]: triggers that failed for good
-)
-
-// Event types of the revisions of each bucket of record.
-const (
-	EventHiveDeclared = "muster.hive.declared.v1"
-	EventRackChanged  = "muster.rack.changed.v1"
-	EventResolved     = "muster.service.resolved.v1"
-)
-
-// KeyResolver is the key in the resolved bucket that the replica which resolves holds. No service is called like that.
-const KeyResolver = "_resolver"
-
-// ConfirmedKey is the key in the resolved bucket that tells when the source of a service last gave its answer.
-func ConfirmedKey(service string) string { return "_confirmed_" + service }
-
-// KeyOpen is the key beside the leases that tells since when they can be renewed. It is two names long like theirs, so that who hears
-// them hears it, and none that a caller gives.
-const KeyOpen = "_open.since"
-
-// Durable consumers.
-const (
-	DurableJoin = "muster-join" // on the racks: the driver's work queue
+	Declare = "declare" // stores the desired state of hosts
+	Join    = "join"    // adds racks of servers to the cluster
+	Resolve = "resolve" // provides service discovery
+	Hive    = "hive"    // the program on each managed host; it serves no requests
 )
 
 const (
-	root        = "muster"
-	servicePart = "muster-"
-	kvSubjects  = "$KV."
-	kvStreams   = "KV_"
-	memoKeys    = "_req."
-	jsAPI       = "$JS.API."
-	discovery   = "$SRV."
-	eventPart   = "event"
-	triggerPart = "trigger"
-	deadPart    = "dead"
-	signs       = "_signs"
+	root            = "muster"  // first token of all of Muster's own subjects
+	namePrefix      = "muster-" // prefix of micro service and consumer names
+	discoveryPrefix = "$SRV."
+	heartbeatToken  = "_signs"
+
+	// Second tokens of the subjects that are stored in streams instead of being served as requests.
+	eventToken   = "event"
+	triggerToken = "trigger" // asynchronous requests
+	deadToken    = "dead"    // dead letters: asynchronous requests that failed permanently
 )
 
-// Subject is the subject of a request: muster.<function>.<op>[.<id>…].
+// Subject returns the subject of a request: muster.<function>.<op>[.<id>…]. The ids are the names
+// that the op acts on. Subject does not validate them; see [CheckName].
 func Subject(function, op string, ids ...string) string {
 	return strings.Join(append([]string{root, function, op}, ids...), ".")
 }
 
-// RequestSubjects is the pattern of the subjects on which an op with ids listens. It takes any number of tokens, so that
-// a name with a dot in it gets an answer that says so, and not the "no responders" of a service that is not there.
+// RequestSubjects returns the subscription subject of an op that takes the given number of ids.
+// Unless that number is 0, the subject matches any number of ids. A caller that puts a dot in a name
+// then gets a validation error instead of a misleading "no responders".
 func RequestSubjects(function, op string, ids int) string {
 	if ids == 0 {
 		return Subject(function, op)
@@ -88,24 +47,29 @@ func RequestSubjects(function, op string, ids int) string {
 	return Subject(function, op, ">")
 }
 
-// FunctionSubjects is the pattern of all request subjects of a function.
+// FunctionSubjects returns the wildcard subject that matches all requests to a function.
 func FunctionSubjects(function string) string { return root + "." + function + ".>" }
 
-// Signs is the subject on which the replicas of a function hear of each other. No op has such a name.
-func Signs(function string) string { return Subject(function, signs) }
+// SledSubjects returns the wildcard subject that matches one op on every sled (server of a rack).
+func SledSubjects(op string) string { return root + "." + Sled + ".*.*." + op }
 
-// IsSigns tells whether a subject is that of some function.
+// Signs returns the subject on which the replicas of a function exchange heartbeats. It cannot
+// collide with an op, because no op's name begins with an underscore.
+func Signs(function string) string { return Subject(function, heartbeatToken) }
+
+// IsSigns reports whether subject is the heartbeat subject of any function; see [Signs].
 func IsSigns(subject string) bool {
-	return strings.HasSuffix(subject, "."+signs) && strings.HasPrefix(subject, root+".")
+	return strings.HasSuffix(subject, "."+heartbeatToken) && strings.HasPrefix(subject, root+".")
 }
 
-// SubjectIDs appends to ids the tokens behind the op in a request subject; none when there are none.
+// SubjectIDs appends to ids the tokens that follow the op in a request subject, and returns the
+// extended slice. It assumes that subject begins with "muster.<function>.<op>".
 func SubjectIDs(ids []string, subject, function, op string) []string {
-	head := len(root) + len(function) + len(op) + 2
-	if len(subject) <= head || subject[head] != '.' {
+	prefixLen := len(root) + len(function) + len(op) + 2
+	if len(subject) <= prefixLen || subject[prefixLen] != '.' {
 		return ids
 	}
-	rest, more := subject[head+1:], true
+	rest, more := subject[prefixLen+1:], true
 	for more {
 		var id string
 		id, rest, more = strings.Cut(rest, ".")
@@ -114,7 +78,8 @@ func SubjectIDs(ids []string, subject, function, op string) []string {
 	return ids
 }
 
-// CallSubject is the subject that `muster call` means by what its user wrote: with or without the leading "muster.".
+// CallSubject adds the prefix "muster." to s unless s already has it. The command `muster call`
+// accepts subjects in both forms.
 func CallSubject(s string) string {
 	if strings.HasPrefix(s, root+".") {
 		return s
@@ -122,205 +87,53 @@ func CallSubject(s string) string {
 	return root + "." + s
 }
 
-// Service is the name of the NATS micro service of a function.
-func Service(function string) string { return servicePart + function }
+// Service returns the name of a function's NATS micro service, such as "muster-declare".
+func Service(function string) string { return namePrefix + function }
 
-// IsRequest tells whether functions answer on a subject, and nothing that is sent there is stored as it is.
+// IsRequest reports whether subject is one of Muster's request-reply subjects, as opposed to a
+// subject whose messages are stored in a stream.
 func IsRequest(subject string) bool {
-	rest, ours := strings.CutPrefix(subject, root+".")
+	rest, isMuster := strings.CutPrefix(subject, root+".")
 	kind, _, _ := strings.Cut(rest, ".")
-	return ours && kind != triggerPart && kind != deadPart && kind != eventPart
+	return isMuster && kind != triggerToken && kind != deadToken && kind != eventToken
 }
 
-// QueueGroup is the queue group of a function's replicas.
+// QueueGroup returns the queue group in which a function's replicas subscribe.
 func QueueGroup(function string) string { return function }
 
-// SchemaID names the JSON Schema of an op's request or reply, e.g. "muster.declare.set.request.v1".
+// SchemaID returns the $id of one of an op's JSON Schemas, such as "muster.declare.set.request.v1".
+// part is "request" or "reply".
 func SchemaID(function, op, part string) string { return Subject(function, op, part, "v1") }
 
-// KeySubject is the subject under which a bucket's stream keeps a key.
-func KeySubject(bucket, key string) string { return kvSubjects + bucket + "." + key }
-
-// BucketSubjects is the pattern of all keys of a bucket, its memos included.
-func BucketSubjects(bucket string) string { return kvSubjects + bucket + ".>" }
-
-// RecordSubjects is the pattern of the keys of a bucket that are so many names: its records, not its memos.
-func RecordSubjects(bucket string, names int) string {
-	return kvSubjects + bucket + strings.Repeat(".*", names)
-}
-
-// SubjectKey is the key within a bucket that a subject of its stream stands for.
-func SubjectKey(bucket, subject string) string {
-	return strings.TrimPrefix(subject, kvSubjects+bucket+".")
-}
-
-// BucketStream is the name of the stream behind a bucket.
-func BucketStream(bucket string) string { return kvStreams + bucket }
-
-// EventSource is the CloudEvents source of the revisions of a bucket.
-func EventSource(bucket string) string { return "/muster/" + bucket }
-
-// EventKind is what stands in the subjects of events of a type: "hive" for "muster.hive.declared.v1".
-func EventKind(eventType string) string {
-	kind, _, _ := strings.Cut(strings.TrimPrefix(eventType, root+"."), ".")
-	return kind
-}
-
-// EventSubject is the subject of the events of a key; with key * the pattern of those of a kind.
-func EventSubject(kind, key string) string { return Subject(eventPart, kind, key) }
-
-// EventTransform is how the subject of a revision of a bucket becomes the event's, as the server takes it. Only keys that
-// are one name have events: a memo's have more tokens.
-func EventTransform(bucket, kind string) (from, to string) {
-	return RecordSubjects(bucket, 1), EventSubject(kind, "{{wildcard(1)}}")
-}
-
-// Patterns of all subjects of the streams.
-func EventSubjects() string { return FunctionSubjects(eventPart) }
-func AllTriggers() string   { return FunctionSubjects(triggerPart) }
-func DeadSubjects() string  { return FunctionSubjects(deadPart) }
-
-// TriggerSubject is the subject of a trigger: muster.trigger.<function>.<op>[.<id>…].
-func TriggerSubject(function, op string, ids ...string) string {
-	return Subject(triggerPart, function, append([]string{op}, ids...)...)
-}
-
-// TriggersOf is the pattern of all triggers of a function.
-func TriggersOf(function string) string { return Subject(triggerPart, function, ">") }
-
-// DurableTriggers is the consumer that hands out the triggers of a function.
-func DurableTriggers(function string) string { return servicePart + function }
-
-// TriggerRequest is the subject of the request that a trigger stands for, and its op.
-func TriggerRequest(function, subject string) (request, op string) {
-	rest := strings.TrimPrefix(subject, Subject(triggerPart, function, ""))
-	op, _, _ = strings.Cut(rest, ".")
-	return Subject(function, rest), op
-}
-
-// Triggerable are the functions that take triggers, whether they run now or not. Triggers for others are buried: by replicas
-// of an older version, too, which do not know a function that is new here.
-func Triggerable() []string { return []string{Declare, Join, Resolve, Rollout} }
-
-// IsStray tells whether no function will ever take a trigger on that subject: it names none that takes any, or no op.
-func IsStray(trigger string) bool {
-	function, op, _ := strings.Cut(strings.TrimPrefix(trigger, Subject(triggerPart, "")), ".")
-	return op == "" || !slices.Contains(Triggerable(), function)
-}
-
-// DeadSubject is where a trigger on that subject goes when it failed for good; LiveSubject is the way back.
-func DeadSubject(trigger string) string {
-	return root + "." + deadPart + strings.TrimPrefix(trigger, root+"."+triggerPart)
-}
-
-// LiveSubject undoes [DeadSubject].
-func LiveSubject(dead string) string {
-	return root + "." + triggerPart + strings.TrimPrefix(dead, root+"."+deadPart)
-}
-
-// Subjects of the JetStream API that the product asks itself or is permitted to.
-func APIStreamInfo(stream string) string   { return jsAPI + "STREAM.INFO." + stream }
-func APIStreamCreate(stream string) string { return jsAPI + "STREAM.CREATE." + stream }
-func APILeaderStepDown(stream string) string {
-	return jsAPI + "STREAM.LEADER.STEPDOWN." + stream
-}
-func APIMessageGet(stream string) string    { return jsAPI + "STREAM.MSG.GET." + stream }
-func APIMessageDelete(stream string) string { return jsAPI + "STREAM.MSG.DELETE." + stream }
-func APIDirectGet(stream string) string     { return jsAPI + "DIRECT.GET." + stream }
-
-// StreamDeleted is the subject of the advisory that a stream was deleted.
-func StreamDeleted(stream string) string { return "$JS.EVENT.ADVISORY.STREAM.DELETED." + stream }
-
-// MemoKey is the key under which a bucket remembers the outcome of the request with that id on that subject:
-// _req.<op>[.<id>…].<request id>. No record's key begins with an underscore.
-func MemoKey(op string, ids []string, requestID string) string {
-	return memoKeys + strings.Join(append(append([]string{op}, ids...), requestID), ".")
-}
-
-// SubnetKey is the key beside the racks under which a subnet is claimed. Who may write memos may write it, and it makes no event.
-func SubnetKey(subnet string) string {
-	return memoKeys + "subnet." + strings.NewReplacer(":", "-", "/", "_").Replace(subnet)
-}
-
-// KeyGap is the key of revisions that are there for their numbers alone. They are no events, as memos are none.
-const KeyGap = memoKeys + "gap"
-
-// APIStreamNames asks which streams take a subject.
-const APIStreamNames = jsAPI + "STREAM.NAMES"
-
-// APIInfo asks what of JetStream the asker's account has, and uses.
-const APIInfo = jsAPI + "INFO"
-
-// APIUserInfo asks a server who the asker is and what it is permitted. Every account has it.
-const APIUserInfo = "$SYS.REQ.USER.INFO"
-
-// APIConsumerCreate is where a consumer with a name is asked for. A filter is part of the subject, and the server refuses
-// one that the body says otherwise, so that permission for one key is permission for that key only.
-func APIConsumerCreate(stream, name, filter string) string {
-	s := jsAPI + "CONSUMER.CREATE." + stream + "." + name
-	if filter != "" {
-		s += "." + filter
-	}
-	return s
-}
-
-// APIDurableCreate is where older clients ask for a durable consumer.
-func APIDurableCreate(stream, name string) string {
-	return jsAPI + "CONSUMER.DURABLE.CREATE." + stream + "." + name
-}
-
-// IsAPIConsumerCreate tells whether a consumer is asked for there.
-func IsAPIConsumerCreate(subject string) bool {
-	return strings.HasPrefix(subject, jsAPI+"CONSUMER.CREATE.")
-}
-
-// Subjects with which a durable consumer is used.
-func APIConsumerInfo(stream, name string) string {
-	return jsAPI + "CONSUMER.INFO." + stream + "." + name
-}
-func APIConsumerDelete(stream, name string) string {
-	return jsAPI + "CONSUMER.DELETE." + stream + "." + name
-}
-func APIConsumerNext(stream, name string) string {
-	return jsAPI + "CONSUMER.MSG.NEXT." + stream + "." + name
-}
-func AckSubjects(stream, name string) string { return "$JS.ACK." + stream + "." + name + ".>" }
-
-// MemoSubjects is the pattern of all memos of a bucket.
-func MemoSubjects(bucket string) string { return kvSubjects + bucket + "." + memoKeys + ">" }
-
-// TriggerSubjects is the pattern of the subjects of the triggers for an op with ids.
-func TriggerSubjects(function, op string, ids int) string {
-	return TriggerSubject(function, op) + strings.Repeat(".*", ids)
-}
-
-// SledSubjects is the pattern of the subjects of one op of every sled.
-func SledSubjects(op string) string { return root + "." + Sled + ".*.*." + op }
-
-// DiscoverySubjects are those on which a micro service tells that it is there, what it is and how it does.
+// DiscoverySubjects returns the PING, INFO and STATS subjects to which a function subscribes as a
+// NATS micro service.
 func DiscoverySubjects(function string) []string {
 	var all []string
 	for _, verb := range []string{"PING", "INFO", "STATS"} {
-		s := discovery + verb
+		s := discoveryPrefix + verb
 		all = append(all, s, s+"."+Service(function), s+"."+Service(function)+".*")
 	}
 	return all
 }
 
-// Ping is the one that all replicas of a function answer with who they are.
-func Ping(function string) string { return discovery + "PING." + Service(function) }
+// Ping returns the NATS micro subject on which every replica of a function replies with its identity.
+func Ping(function string) string { return discoveryPrefix + "PING." + Service(function) }
 
-// IsDiscovery tells whether a subject is one of those.
-func IsDiscovery(subject string) bool { return strings.HasPrefix(subject, discovery) }
+// IsDiscovery reports whether subject belongs to the discovery protocol of NATS micro services.
+func IsDiscovery(subject string) bool { return strings.HasPrefix(subject, discoveryPrefix) }
 
-// InboxDefault is the prefix of inboxes when none is chosen.
+// InboxDefault is the default inbox prefix of NATS clients.
 const InboxDefault = "_INBOX"
 
-// Inbox is the prefix of the private inboxes of a user: _INBOX.<kind>.<name>. Who may use _INBOX.> may use it, too.
+// Inbox returns the private inbox prefix of a NATS user, whose name has the form "<role>.<name>".
+// The prefix is below [InboxDefault], so a permission for "_INBOX.>" covers it.
 func Inbox(user string) string { return InboxDefault + "." + user }
 
-// IsInbox tells whether answers may go to a subject that a caller gave: not to a stream, a service or the server itself. A
-// caller's permissions say nothing about the subject that it wants its answer on, and the answer goes out under ours.
+// IsInbox reports whether it is safe to publish a reply to the given reply subject. It returns false
+// for the empty subject, for system and JetStream subjects, and for Muster's own subjects.
+//
+// NATS does not check a reply subject against the caller's permissions, and the reply is published
+// with the responder's permissions. Without this check, a caller could make Muster write to a bucket.
 func IsInbox(reply string) bool {
 	return reply != "" && reply[0] != '$' && !strings.HasPrefix(reply, root+".")
 }

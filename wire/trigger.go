@@ -3,16 +3,84 @@ package wire
 import (
 	"crypto/sha256"
 	"encoding/base64"
+	"slices"
 	"strings"
 )
 
-// TriggerID is the request id of a trigger: what its event's source and id make together, in the alphabet of request ids.
+// This file defines the streams, subjects and ids of triggers. A trigger is an asynchronous request:
+// a CloudEvent whose data is the request body, which waits in a stream and gets no reply. Its subject
+// names a function (one of Muster's NATS micro services), an op (operation) of that function, and
+// the ids (names) that the op acts on. A trigger that fails permanently becomes a dead letter.
+
+// Streams of triggers, which are asynchronous requests.
+const (
+	StreamTriggers = "MUSTER_TRIGGERS" // pending triggers: muster.trigger.<function>.<op>[.<id>…]
+	StreamDead     = "MUSTER_DEAD"     // dead letters: muster.dead.<function>.<op>[.<id>…]
+)
+
+// AllTriggers returns the wildcard subject that matches all of [StreamTriggers].
+func AllTriggers() string { return FunctionSubjects(triggerToken) }
+
+// DeadSubjects returns the wildcard subject that matches all of [StreamDead].
+func DeadSubjects() string { return FunctionSubjects(deadToken) }
+
+// TriggerSubject returns the subject on which to publish a trigger:
+// muster.trigger.<function>.<op>[.<id>…].
+func TriggerSubject(function, op string, ids ...string) string {
+	return Subject(triggerToken, function, append([]string{op}, ids...)...)
+}
+
+// TriggerSubjects returns the wildcard subject that matches all triggers for an op that takes the
+// given number of ids.
+func TriggerSubjects(function, op string, ids int) string {
+	return TriggerSubject(function, op) + strings.Repeat(".*", ids)
+}
+
+// TriggersOf returns the wildcard subject that matches all triggers for a function.
+func TriggersOf(function string) string { return Subject(triggerToken, function, ">") }
+
+// DurableTriggers returns the name of the durable consumer that delivers a function's triggers.
+func DurableTriggers(function string) string { return namePrefix + function }
+
+// TriggerRequest converts the subject of a trigger for function into the subject of the equivalent
+// request. It also returns the name of the op.
+func TriggerRequest(function, subject string) (request, op string) {
+	rest := strings.TrimPrefix(subject, Subject(triggerToken, function, ""))
+	op, _, _ = strings.Cut(rest, ".")
+	return Subject(function, rest), op
+}
+
+// Triggerable returns the functions that accept triggers, whether or not they are running. Muster
+// dead-letters triggers for any other function. A process of an older release therefore also
+// dead-letters the triggers for a function that was added to this list later.
+func Triggerable() []string { return []string{Declare, Join, Resolve, Rollout} }
+
+// IsStray reports whether a trigger with the given subject is unroutable: the subject has no op, or
+// its function is not in [Triggerable].
+func IsStray(trigger string) bool {
+	function, op, _ := strings.Cut(strings.TrimPrefix(trigger, Subject(triggerToken, "")), ".")
+	return op == "" || !slices.Contains(Triggerable(), function)
+}
+
+// DeadSubject converts the subject of a trigger into the subject of its dead letter.
+func DeadSubject(trigger string) string {
+	return root + "." + deadToken + strings.TrimPrefix(trigger, root+"."+triggerToken)
+}
+
+// LiveSubject reverses [DeadSubject]. It returns the subject on which to replay a dead letter.
+func LiveSubject(dead string) string {
+	return root + "." + triggerToken + strings.TrimPrefix(dead, root+"."+deadToken)
+}
+
+// TriggerID derives a trigger's idempotency key from the CloudEvents attributes source and id. The
+// result satisfies [ValidRequestID].
 func TriggerID(source, id string) string {
 	sum := sha256.Sum256([]byte(source + "\x00" + id))
 	return base64.RawURLEncoding.EncodeToString(sum[:])
 }
 
-// TriggerMemoKey is [MemoKey] for a trigger. No caller's id has an equals sign in it, so that the two never meet.
+// TriggerMemoKey returns the bucket key of the idempotency record that stores a trigger's outcome.
+// It cannot collide with the [MemoKey] of an ordinary request, because request ids contain no "=".
 func TriggerMemoKey(op string, ids []string, triggerID string) string {
-	return memoKeys + strings.Join(append(append([]string{op}, ids...), "="+triggerID), ".")
+	return MemoKey(op, ids, "="+triggerID)
 }

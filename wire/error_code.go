@@ -1,0 +1,235 @@
+package wire
+
+// Code identifies the kind of error in a reply; it is the JSON field "error_code". Callers should
+// branch on the code, never on the message. The constants below are the complete list. Their
+// comments refer to the keys of [Error.Details], and use names such as declare.create for the
+// request subject muster.declare.create.<hive>.<agent>.
+type Code string
+
+// General error codes, and those of the declare service. That service stores a declaration for each
+// hive (managed host): the desired state of its agents (workloads), in numbered revisions.
+const (
+	// InvalidRequest means that the request is malformed. Details["field"] names the invalid field.
+	InvalidRequest Code = "InvalidRequest"
+	// UnsupportedAPIVersion means that [HeaderAPIVersion] is neither 1 nor 2.
+	UnsupportedAPIVersion Code = "UnsupportedApiVersion"
+	// AgentDestroyed means that the agent is destroyed, so only declare.create can change it.
+	AgentDestroyed Code = "AgentDestroyed"
+	// HiveNotDeclared means that the hive has no declaration.
+	HiveNotDeclared Code = "HiveNotDeclared"
+	// AgentNotDeclared means that the agent is not declared, and the request either sets Existing
+	// or gives no state.
+	AgentNotDeclared Code = "AgentNotDeclared"
+	// RevisionMismatch means that IfRevision is not the current revision, which is in
+	// Details["revision"].
+	RevisionMismatch Code = "RevisionMismatch"
+	// RevisionNotFound means that the revision is not one of this hive's, or that it or its
+	// predecessor is no longer stored.
+	RevisionNotFound Code = "RevisionNotFound"
+	// Overtaken means that an undo was rejected because the agents have changed again since that
+	// revision.
+	Overtaken Code = "Overtaken"
+	// AgentsNotDestroyed means that declare.remove without Force found agents that are not
+	// destroyed.
+	AgentsNotDestroyed Code = "AgentsNotDestroyed"
+	// RequestIDReused means that the [HeaderRequestID] was already used on this subject with a
+	// different body.
+	RequestIDReused Code = "RequestIdReused"
+	// TooLarge means that a size limit was exceeded. Details has "size" and "limit", in bytes.
+	TooLarge Code = "TooLarge"
+	// CorruptRecord means that a stored value is unreadable. Details has its "bucket", "key" and
+	// "revision".
+	CorruptRecord Code = "CorruptRecord"
+	// Internal means an unexpected error. The server's log has the cause under
+	// [ErrorBody.RequestID].
+	Internal Code = "Internal"
+	// Busy means that Muster or JetStream is overloaded. It is retryable.
+	Busy Code = "Busy"
+	// Contended means that the write kept conflicting with other writers until the deadline. It is
+	// retryable.
+	Contended Code = "Contended"
+	// Unavailable means that Muster cannot use NATS or JetStream, or cannot reach a server that the
+	// request needs. Details["reason"] may give the cause, such as [NotConnected]. It is retryable.
+	Unavailable Code = "Unavailable"
+	// DeadlineExceeded means that the request did not finish in time. Details["outcome"] states
+	// whether the change was applied; see [NotApplied]. It is retryable.
+	DeadlineExceeded Code = "DeadlineExceeded"
+)
+
+// Error codes of the join service, which adds a rack (a group of servers called sleds) to the
+// cluster. The first rack is initialized; each later rack performs a "multirack join". A generation
+// numbers a rack's network configs.
+const (
+	// RackNotFound means that no rack has this name.
+	RackNotFound Code = "RackNotFound"
+	// MultirackJoinPendingConfigUpdate means that the join cannot complete yet, because the sleds
+	// have not stored the latest network config. It is retryable.
+	MultirackJoinPendingConfigUpdate Code = "MultirackJoinPendingConfigUpdate"
+	// MultirackJoinGenerationUnavailable means that the join is complete, but the generation of its
+	// network config was not recorded.
+	MultirackJoinGenerationUnavailable Code = "MultirackJoinGenerationUnavailable"
+	// MultirackJoinNotStarted means that join.complete was sent before join.start.
+	MultirackJoinNotStarted Code = "MultirackJoinNotStarted"
+	// MultirackJoinInProgress means that the rack is joining, completing its join or being reset.
+	MultirackJoinInProgress Code = "MultirackJoinInProgress"
+	// MultirackJoinCompleted means that the rack has already joined.
+	MultirackJoinCompleted Code = "MultirackJoinCompleted"
+	// MultirackJoinFailed means that the join has failed. Reset the rack.
+	MultirackJoinFailed Code = "MultirackJoinFailed"
+	// MembershipChangeNoLongerAllowed means that the set of sleds cannot be corrected, because they
+	// are committing to it or have done so. Use join.members once the join or the current change
+	// has ended.
+	MembershipChangeNoLongerAllowed Code = "MembershipChangeNoLongerAllowed"
+	// StillInitializing means that join.initialize is in progress for the rack.
+	StillInitializing Code = "StillInitializing"
+	// AlreadyInitialized means that the rack has already been initialized.
+	AlreadyInitialized Code = "AlreadyInitialized"
+	// InitializationFailed means that the rack's initialization has failed.
+	InitializationFailed Code = "InitializationFailed"
+	// ChangeInProgress means that join.members was sent during a change of the network config, or
+	// join.configure during a change of members.
+	ChangeInProgress Code = "ChangeInProgress"
+	// NoSubnetLeft means that too few of the rack's 255 sled subnets remain. Subnets are never
+	// reused.
+	NoSubnetLeft Code = "NoSubnetLeft"
+	// TooFewMembers means that too few sleds respond to recover the rack's secret, or that none of
+	// them would remain a member. It is retryable.
+	TooFewMembers Code = "TooFewMembers"
+)
+
+// Error codes of the resolve service, which provides service discovery.
+const (
+	// ServiceNotFound means that the service is not defined and has no registered backend.
+	ServiceNotFound Code = "ServiceNotFound"
+	// LeaseExpired means that the backend's lease has ended. If Details["taken"] is true, another
+	// process has registered the backend's name.
+	LeaseExpired Code = "LeaseExpired"
+	// NotResolvedYet means that the service is defined, but its backends are not known yet. It is
+	// retryable.
+	NotResolvedYet Code = "NotResolvedYet"
+	// TooStale means that the last known backends are older than [Lookup.MaxAge]. It is retryable.
+	TooStale Code = "TooStale"
+)
+
+// Error codes of the rollout service, which changes many hives gradually.
+const (
+	// RolloutNotFound means that no rollout has this name.
+	RolloutNotFound Code = "RolloutNotFound"
+	// RolloutState means that the rollout's state does not allow the request, or that an
+	// overlapping rollout is active. Details has "rollout" and "state".
+	RolloutState Code = "RolloutState"
+)
+
+// Error codes that sleds return to the join service and to each other. Each sled holds one share of
+// its rack's secret, and an epoch numbers one set of members and their shares.
+const (
+	// NotCoordinator means that the sled is not the one that distributes the shares for this rack
+	// and epoch.
+	NotCoordinator Code = "NotCoordinator"
+	// AlreadyStarted means that the sled was already started with different settings.
+	AlreadyStarted Code = "AlreadyStarted"
+	// LastCommittedEpochMismatch means that the request builds on an epoch other than the one that
+	// the sled last committed.
+	LastCommittedEpochMismatch Code = "LastCommittedEpochMismatch"
+	// WrongRack means that the sled belongs to another rack.
+	WrongRack Code = "WrongRack"
+	// StaleEpoch means that the sled already has a later epoch.
+	StaleEpoch Code = "StaleEpoch"
+	// EpochConflict means that the sled already has a different configuration for this epoch.
+	EpochConflict Code = "EpochConflict"
+	// NotPrepared means that the sled has no share for this epoch, or belongs to no rack.
+	NotPrepared Code = "NotPrepared"
+	// NotMember means that the sled or the requester is not a member of the rack in this epoch.
+	NotMember Code = "NotMember"
+	// ShareMismatch means that a share cannot be decrypted, or does not match the epoch's
+	// configuration.
+	ShareMismatch Code = "ShareMismatch"
+	// StaleGeneration means that the sled has a newer network config, or that the deadline to
+	// confirm this config has passed. A late join.confirm also returns this code.
+	StaleGeneration Code = "StaleGeneration"
+	// GenerationConflict means that the sled already has a different network config with this
+	// generation.
+	GenerationConflict Code = "GenerationConflict"
+)
+
+type codeInfo struct {
+	status    int  // HTTP-like
+	retryable bool // the same request may succeed later
+}
+
+// codeInfos lists every code.
+var codeInfos = map[Code]codeInfo{
+	InvalidRequest:        {400, false},
+	UnsupportedAPIVersion: {400, false},
+	AgentDestroyed:        {400, false},
+	HiveNotDeclared:       {404, false},
+	AgentNotDeclared:      {404, false},
+	RevisionMismatch:      {409, false},
+	RevisionNotFound:      {404, false},
+	Overtaken:             {409, false},
+	AgentsNotDestroyed:    {409, false},
+	RequestIDReused:       {409, false},
+	TooLarge:              {413, false},
+	CorruptRecord:         {500, false},
+	Internal:              {500, false},
+	Busy:                  {503, true},
+	Contended:             {503, true},
+	Unavailable:           {503, true},
+	DeadlineExceeded:      {504, true},
+
+	RackNotFound:                       {404, false},
+	MultirackJoinPendingConfigUpdate:   {409, true},
+	MultirackJoinGenerationUnavailable: {409, false},
+	MultirackJoinNotStarted:            {409, false},
+	MultirackJoinInProgress:            {409, false},
+	MultirackJoinCompleted:             {409, false},
+	MultirackJoinFailed:                {409, false},
+	MembershipChangeNoLongerAllowed:    {409, false},
+	StillInitializing:                  {409, false},
+	AlreadyInitialized:                 {409, false},
+	ChangeInProgress:                   {409, false},
+	NoSubnetLeft:                       {409, false},
+	TooFewMembers:                      {503, true},
+	InitializationFailed:               {409, false},
+
+	ServiceNotFound: {404, false},
+	LeaseExpired:    {410, false},
+	NotResolvedYet:  {503, true},
+	TooStale:        {503, true},
+
+	RolloutNotFound: {404, false},
+	RolloutState:    {409, false},
+
+	NotCoordinator:             {409, false},
+	AlreadyStarted:             {409, false},
+	LastCommittedEpochMismatch: {409, false},
+	WrongRack:                  {409, false},
+	StaleEpoch:                 {409, false},
+	EpochConflict:              {409, false},
+	NotPrepared:                {409, false},
+	NotMember:                  {409, false},
+	ShareMismatch:              {409, false},
+	StaleGeneration:            {409, false},
+	GenerationConflict:         {409, false},
+}
+
+// Codes returns a new map of every code to its [Code.Status].
+func Codes() map[Code]int {
+	m := make(map[Code]int, len(codeInfos))
+	for c, info := range codeInfos {
+		m[c] = info.status
+	}
+	return m
+}
+
+// Status returns the HTTP-like status of the code, or 500 for an unknown code.
+func (c Code) Status() int {
+	if info, ok := codeInfos[c]; ok {
+		return info.status
+	}
+	return 500
+}
+
+// Retryable reports whether a request that failed with this code may succeed if it is sent again
+// unchanged.
+func (c Code) Retryable() bool { return codeInfos[c].retryable }

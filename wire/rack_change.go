@@ -1,0 +1,66 @@
+package wire
+
+import "time"
+
+// This file defines changes to a rack that has already joined the cluster. A rack is a group of
+// servers called sleds. A change replaces either the rack's set of member sleds or its network
+// config. A generation numbers the rack's network configs. A name such as join.members is short for
+// the request subject muster.join.members.<rack>.
+
+// RackMembers is the request body of join.members, which adds, removes or replaces sleds.
+type RackMembers struct {
+	TrustQuorumPeers []Baseboard `json:"trust_quorum_peers"` // all desired members, in any order
+}
+
+// RackConfigure is the request body of join.configure, which starts a network trial: the sleds
+// apply the new config, and roll back to the previous one unless join.confirm follows in time.
+type RackConfigure struct {
+	// RackNetworkConfig is the new config. Its empty tag permits empty strings inside the config,
+	// which count as omitted fields.
+	RackNetworkConfig *RackNetworkConfig `json:"rack_network_config" empty:"left out"`
+	// ConfirmWithin is the length of the trial as a Go duration. The default is "5m". With "0s" the
+	// config is applied permanently, without a trial.
+	ConfirmWithin string `json:"confirm_within,omitempty"`
+}
+
+// RackConfirm is the request body of join.confirm, which ends a network trial and makes its config
+// permanent.
+type RackConfirm struct {
+	Generation uint64 `json:"generation"` // from the reply to join.configure
+}
+
+// Values of [RackChange.Kind] and [RackChanged.Kind].
+const (
+	ChangeMembers = "members" // requested with join.members
+	ChangeNetwork = "network" // requested with join.configure
+)
+
+// RackChange describes a change to a rack that is in progress.
+type RackChange struct {
+	Kind string `json:"kind"` // [ChangeMembers] or [ChangeNetwork]
+	// State is one of the values of [RackStatus.State], or "awaiting_confirmation" once every sled
+	// has applied the config of a network trial.
+	State         string        `json:"state"`
+	Generation    uint64        `json:"generation"`              // of the network config in effect
+	Members       []Baseboard   `json:"members"`                 // the members after the change
+	Missing       []Baseboard   `json:"missing"`                 // sleds that the change is waiting for
+	Problems      []SledProblem `json:"problems"`                // why sleds are blocking the change
+	ConfirmBefore *time.Time    `json:"confirm_before,omitzero"` // deadline of the network trial, if any
+}
+
+// Values of [RackChanged.Outcome].
+const (
+	OutcomeDone      = "done"       // succeeded
+	OutcomeCalledOff = "called_off" // cancelled: the rack has its previous members
+	OutcomeWentBack  = "went_back"  // rolled back: the network trial was not confirmed in time
+)
+
+// RackChanged describes a change to a rack that has ended.
+type RackChanged struct {
+	Kind       string      `json:"kind"`              // [ChangeMembers] or [ChangeNetwork]
+	Outcome    string      `json:"outcome"`           // one of the Outcome constants
+	Generation uint64      `json:"generation"`        // of the network config now in effect
+	Added      []Baseboard `json:"added,omitempty"`   // new members
+	Removed    []Baseboard `json:"removed,omitempty"` // former members
+	Time       time.Time   `json:"time"`              // when the change ended
+}

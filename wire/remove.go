@@ -1,0 +1,70 @@
+package wire
+
+// This file defines the two requests that delete data from a declaration, which is the desired
+// state of the agents (workloads) on one hive (host). declare.prune deletes tombstones: the entries
+// that destroyed agents leave in a declaration. declare.remove deletes the whole declaration. Both
+// names are short for request subjects, such as muster.declare.prune.<hive>.
+
+// Prune is the request body of declare.prune, which deletes the entries of destroyed agents from a
+// hive's declaration.
+type Prune struct {
+	DryRun bool `json:"dry_run,omitzero"` // return the result, but store nothing
+}
+
+// Pruned is the reply to declare.prune.
+type Pruned struct {
+	Hive     string      `json:"hive"`
+	Revision uint64      `json:"revision"`       // of the declaration
+	Changed  bool        `json:"changed"`        // whether Pruned is not empty
+	Pruned   []string    `json:"pruned"`         // agents whose entries were deleted
+	Kept     []KeptAgent `json:"kept,omitempty"` // up to 100 destroyed agents that remain
+}
+
+// KeptAgent is a destroyed agent whose entry cannot be pruned yet.
+type KeptAgent struct {
+	Agent string `json:"agent"`
+	// Reason is [KeptUnconfirmed] or [KeptRollout].
+	Reason string `json:"reason" jsonschema:"enum=unconfirmed,enum=rollout"`
+	// Rollout names the rollout if Reason is [KeptRollout].
+	Rollout string `json:"rollout,omitzero"`
+}
+
+// Values of [KeptAgent.Reason].
+const (
+	// KeptUnconfirmed means that the hive has not reported the agent as destroyed.
+	KeptUnconfirmed = "unconfirmed"
+	// KeptRollout means that an unfinished rollout (a gradual change to many hives) includes the
+	// agent, and would declare it again.
+	KeptRollout = "rollout"
+)
+
+// RemoveHive is the request body of declare.remove, which deletes a hive's declaration, status
+// report and labels.
+type RemoveHive struct {
+	// Confirm must repeat the hive's name, as a guard against mistakes.
+	Confirm string `json:"confirm"`
+	// Force removes the hive even if some of its agents are not destroyed. They keep running.
+	Force bool `json:"force,omitzero"`
+}
+
+// HiveRemoved is the reply to declare.remove.
+type HiveRemoved struct {
+	Hive     string `json:"hive"`
+	Revision uint64 `json:"revision"` // of the removal; pass it as [Undo.Revision] to restore the hive
+	Changed  bool   `json:"changed"`  // false if the hive had already been removed
+
+	// Unconfirmed lists up to 100 destroyed agents that may still be running, because the hive never
+	// reported their destruction. It is nil if there are none. The pointer keeps HiveRemoved
+	// comparable.
+	Unconfirmed *[]string `json:"unconfirmed,omitzero"`
+	// Warning explains to an operator how to get the unconfirmed agents destroyed.
+	Warning string `json:"warning,omitzero"`
+}
+
+// HeaderCEUnconfirmed is a header of the delete marker that declare.remove stores. It holds
+// [HiveRemoved.Unconfirmed], separated by commas.
+const HeaderCEUnconfirmed = "ce-unconfirmed"
+
+// HeaderCELabels is a header of the delete marker that declare.remove stores. It holds the revision
+// of the hive's labels at that time, so that a retried removal does not delete newer labels.
+const HeaderCELabels = "ce-labels"
