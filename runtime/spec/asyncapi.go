@@ -10,27 +10,33 @@ import (
 	"muster/wire"
 )
 
-// schemaFormat is the JSON Schema that requests and replies are described in.
+// This file generates the AsyncAPI document that `muster asyncapi` prints. A function is one of
+// Muster's NATS micro services, and an op is one of its operations. A trigger is an asynchronous
+// request in the form of a CloudEvent, and becomes a dead letter if it fails permanently.
+
+// schemaFormat identifies the JSON Schema dialect of the request and reply schemas.
 const schemaFormat = "application/schema+json;version=draft-2020-12"
 
-// object is a JSON object of a document.
+// object is a JSON object in the document.
 type object map[string]any
 
+// ref returns a JSON reference to the given path within the document.
 func ref(path ...string) object { return object{"$ref": "#/" + strings.Join(path, "/")} }
 
-// AsyncAPI makes the AsyncAPI 3 document of functions: each op as a request, each that changes state as a trigger too, the
-// events of their records, and where dead triggers go. It follows from the functions' values alone. The names of an instance
-// stand in braces, as those of "{part}" and "{serial}".
+// AsyncAPI returns the AsyncAPI 3 document for fns, as JSON. It describes every op as a request,
+// the triggers and dead letters of the ops that change state, and the events of the functions'
+// buckets. The caller must give the tokens of [Function.Instance] as placeholders, such as "{part}"
+// and "{serial}".
 func AsyncAPI(fns []Function, version string) ([]byte, error) {
 	d := &asyncDocument{channels: object{}, operations: object{}, messages: object{}, schemas: object{}}
 	for i := range fns {
-		d.function(&fns[i])
+		d.addFunction(&fns[i])
 	}
 	d.messages["error"] = object{
-		"name": "error", "title": "A request that failed", "contentType": wire.ContentTypeJSON, "payload": ref("components", "schemas", "error"),
+		"name": "error", "title": "The reply to a failed request", "contentType": wire.ContentTypeJSON, "payload": ref("components", "schemas", "error"),
 		"headers": object{"type": "object", "properties": object{
-			wire.HeaderError:     object{"type": "string", "description": "the message"},
-			wire.HeaderErrorCode: object{"type": "string", "description": "the status"},
+			wire.HeaderError:     object{"type": "string", "the error message": "the message"},
+			wire.HeaderErrorCode: object{"type": "string", "the HTTP-like status code": "the status"},
 		}},
 	}
 	d.schemas["error"] = object{
@@ -45,7 +51,7 @@ func AsyncAPI(fns []Function, version string) ([]byte, error) {
 		"asyncapi": "3.0.0",
 		"info": object{
 			"title": "Muster", "version": version,
-			"description": "Control plane of a fleet, on NATS. Subjects are addresses; what stands in braces is one token, a name that matches " + wire.NamePattern + ".",
+			"description": "A fleet control plane on NATS. Channel addresses are NATS subjects. Each parameter in braces is one subject token, which must match " + wire.NamePattern + ".",
 		},
 		"defaultContentType": wire.ContentTypeJSON,
 		"channels":           d.channels,
@@ -54,53 +60,60 @@ func AsyncAPI(fns []Function, version string) ([]byte, error) {
 	}, json.Deterministic(true), jsontext.WithIndent("  "))
 }
 
+// asyncDocument accumulates the sections of the document. Each is keyed by the names of its
+// entries.
 type asyncDocument struct{ channels, operations, messages, schemas object }
 
-func (d *asyncDocument) function(fn *Function) {
-	all := WithSchema(*fn)
-	schemas := SchemasOf(all).Ops
-	for i := range all.Ops {
-		op := &all.Ops[i]
-		d.request(fn, op, schemas[op.Name])
+// addFunction adds the requests, triggers and events of fn.
+func (d *asyncDocument) addFunction(fn *Function) {
+	withSchemaOp := WithSchema(*fn)
+	schemas := SchemasOf(withSchemaOp).Ops
+	for i := range withSchemaOp.Ops {
+		op := &withSchemaOp.Ops[i]
+		d.addRequest(fn, op, schemas[op.Name])
 		if op.Changes && len(fn.Instance) == 0 {
-			d.trigger(fn, op)
+			d.addTrigger(fn, op)
 		}
 	}
 	for _, use := range fn.Buckets {
 		if use.Eventful() {
-			d.event(use.Bucket)
+			d.addEvent(use.Bucket)
 		}
 	}
 }
 
-// channel adds a channel with one or more messages, by their names among the components.
-func (d *asyncDocument) channel(name string, address any, ids []string, title string, messages ...string) {
-	parameters, all := object{}, object{}
-	for _, id := range ids {
+// addChannel adds a channel. address is its subject, or nil if the subject is chosen at run time.
+// params are the placeholders in the address, and messages are names in d.messages.
+func (d *asyncDocument) addChannel(name string, address any, params []string, title string, messages ...string) {
+	parameters, messageRefs := object{}, object{}
+	for _, id := range params {
 		parameters[id] = object{"description": "name of the " + id}
 	}
 	for _, m := range messages {
-		all[m] = ref("components", "messages", m)
+		messageRefs[m] = ref("components", "messages", m)
 	}
-	d.channels[name] = object{"address": address, "title": title, "parameters": parameters, "messages": all}
+	d.channels[name] = object{"address": address, "title": title, "parameters": parameters, "messages": messageRefs}
 }
 
-// operation adds what is done on a channel with all of its messages.
-func (d *asyncDocument) operation(name, action, channel, summary string, messages ...string) object {
-	op := object{"action": action, "channel": ref("channels", channel), "summary": summary, "messages": inChannel(channel, messages)}
+// addOperation adds an operation that sends or receives messages on a channel. It returns the
+// operation so that the caller can add fields.
+func (d *asyncDocument) addOperation(name, action, channel, summary string, messages ...string) object {
+	op := object{"action": action, "channel": ref("channels", channel), "summary": summary, "messages": channelMessageRefs(channel, messages)}
 	d.operations[name] = op
 	return op
 }
 
-func inChannel(channel string, messages []string) []object {
-	var all []object
+// channelMessageRefs returns references to the given messages of a channel.
+func channelMessageRefs(channel string, messages []string) []object {
+	var refs []object
 	for _, m := range messages {
-		all = append(all, ref("channels", channel, "messages", m))
+		refs = append(refs, ref("channels", channel, "messages", m))
 	}
-	return all
+	return refs
 }
 
-func (d *asyncDocument) request(fn *Function, op *Op, s OpSchemas) {
+// addRequest adds the request and reply of op.
+func (d *asyncDocument) addRequest(fn *Function, op *Op, s OpSchemas) {
 	name := fn.Name + "." + op.Name
 	request, reply, replies := name+".request", name+".reply", name+".replies"
 	d.schemas[request] = object{"schemaFormat": schemaFormat, "schema": s.Request}
@@ -108,7 +121,7 @@ func (d *asyncDocument) request(fn *Function, op *Op, s OpSchemas) {
 	d.messages[request] = object{
 		"name": request, "title": op.Description, "payload": ref("components", "schemas", request),
 		"headers": object{"type": "object", "properties": object{
-			wire.HeaderRequestID:   object{"type": "string", "description": "the request is done once under it for 10 minutes"},
+			wire.HeaderRequestID:   object{"type": "string", "description": "idempotency key: for 10 minutes, a repeat of a successful request is not applied again"},
 			wire.HeaderTimeout:     object{"type": "string", "description": "a Go duration, 4s by default, 60s at most"},
 			wire.HeaderAPIVersion:  object{"type": "string", "enum": []string{"1", "2"}},
 			wire.HeaderTraceparent: object{"type": "string"},
@@ -119,17 +132,18 @@ func (d *asyncDocument) request(fn *Function, op *Op, s OpSchemas) {
 	for _, id := range fn.Instance {
 		ids = append(ids, strings.Trim(id, "{}"))
 	}
-	d.channel(name, wire.Subject(fn.Path(), op.Name, braces(op.IDs)...), append(ids, op.IDs...), op.Description, request)
-	d.channel(replies, nil, nil, "Where the caller takes answers: the request's reply subject", reply, "error")
-	d.operation(name, "receive", name, op.Description, request)["reply"] = object{
-		"channel": ref("channels", replies), "messages": inChannel(replies, []string{reply, "error"}),
+	d.addChannel(name, wire.Subject(fn.Path(), op.Name, braced(op.IDs)...), append(ids, op.IDs...), op.Description, request)
+	d.addChannel(replies, nil, nil, "The reply subject of the request", reply, "error")
+	d.addOperation(name, "receive", name, op.Description, request)["reply"] = object{
+		"channel": ref("channels", replies), "messages": channelMessageRefs(replies, []string{reply, "error"}),
 	}
 }
 
-func (d *asyncDocument) trigger(fn *Function, op *Op) {
+// addTrigger adds the trigger and the dead letter of op.
+func (d *asyncDocument) addTrigger(fn *Function, op *Op) {
 	name := fn.Name + "." + op.Name
 	trigger, dead := "trigger."+name, "dead."+name
-	subject := wire.TriggerSubject(fn.Name, op.Name, braces(op.IDs)...)
+	subject := wire.TriggerSubject(fn.Name, op.Name, braced(op.IDs)...)
 	required := []string{wire.HeaderCEID, wire.HeaderCESource, wire.HeaderCESpecVersion, wire.HeaderCEType}
 	attributes := object{}
 	for _, h := range required {
@@ -140,16 +154,17 @@ func (d *asyncDocument) trigger(fn *Function, op *Op) {
 		"headers": object{"type": "object", "required": required, "properties": attributes},
 	}
 	d.messages[dead] = object{
-		"name": dead, "title": "A trigger of " + name + " that failed for good, as it came", "payload": object{"type": "object"},
+		"name": dead, "title": "The original message of a " + name + " trigger that failed permanently", "payload": object{"type": "object"},
 		"headers": object{"type": "object", "required": []string{wire.HeaderDeadCode, wire.HeaderDeadError, wire.HeaderDeliveries, wire.HeaderStreamSequence}},
 	}
-	d.channel(trigger, subject, op.IDs, "Stream "+wire.StreamTriggers, trigger)
-	d.channel(dead, wire.DeadSubject(subject), op.IDs, "Stream "+wire.StreamDead, dead)
-	d.operation(trigger, "receive", trigger, "the request "+name+" without a caller", trigger)
-	d.operation(dead, "send", dead, "a trigger that failed for good", dead)
+	d.addChannel(trigger, subject, op.IDs, "Stream "+wire.StreamTriggers, trigger)
+	d.addChannel(dead, wire.DeadSubject(subject), op.IDs, "Stream "+wire.StreamDead, dead)
+	d.addOperation(trigger, "receive", trigger, "an asynchronous "+name+" request, which gets no reply", trigger)
+	d.addOperation(dead, "send", dead, "a trigger that failed permanently", dead)
 }
 
-func (d *asyncDocument) event(b BucketSpec) {
+// addEvent adds the event that each write to the bucket b produces.
+func (d *asyncDocument) addEvent(b BucketSpec) {
 	kind := wire.EventKind(b.EventType)
 	name := "event." + kind
 	attributes := object{}
@@ -162,15 +177,15 @@ func (d *asyncDocument) event(b BucketSpec) {
 	attributes[wire.HeaderCEType] = object{"const": b.EventType}
 	attributes[wire.HeaderCESource] = object{"const": wire.EventSource(b.Name)}
 	d.messages[name] = object{
-		"name": name, "title": "A CloudEvent whose data is the record", "payload": object{"type": "object", "description": b.Description},
+		"name": name, "title": "A CloudEvent whose data is the new value of a bucket key", "payload": object{"type": "object", "description": b.Description},
 		"headers": object{"type": "object", "required": required, "properties": attributes},
 	}
-	d.channel(name, wire.EventSubject(kind, "{"+kind+"}"), []string{kind}, "Stream "+wire.StreamEvents, name)
-	d.operation(name, "send", name, fmt.Sprintf("every revision of bucket %s, in order for each %s", b.Name, kind), name)
+	d.addChannel(name, wire.EventSubject(kind, "{"+kind+"}"), []string{kind}, "Stream "+wire.StreamEvents, name)
+	d.addOperation(name, "send", name, fmt.Sprintf("one event for each write to the bucket %s, in order for each %s", b.Name, kind), name)
 }
 
-// braces are parameters as AsyncAPI has them in addresses.
-func braces(names []string) []string {
+// braced formats parameter names as AsyncAPI placeholders, such as "{service}".
+func braced(names []string) []string {
 	out := make([]string, len(names))
 	for i, n := range names {
 		out[i] = "{" + n + "}"

@@ -2,17 +2,25 @@ package spec
 
 import "muster/wire"
 
-// BucketSpec is what a bucket is made with.
+// This file lists Muster's buckets. A hive is a managed host, and a rack is a group of servers
+// called sleds. The Description strings are part of the stream configs that are stored in NATS, so
+// they must not change.
+
+// BucketSpec describes a JetStream key-value bucket. Package kv derives the bucket's stream config
+// from it.
+//
+// A bucket with Record or Leases set is read only from the stream's leader, and allows atomic batch
+// writes. A bucket with neither keeps one value per key, and allows direct reads from followers.
 type BucketSpec struct {
 	Name        string
 	Description string
-	Names       int    // how many names a key is made of, with dots between them; 0 means 1
-	Record      bool   // of record: every revision counts. Read from the leader, written in atomic batches
-	Leases      bool   // keys expire and are gone when nobody renews them. Read and written likewise
-	EventType   string // CloudEvents type of a revision of a bucket of record
+	Names       int    // number of dot-separated tokens in a key; 0 means 1
+	Record      bool   // holds authoritative state, and retains each key's earlier values
+	Leases      bool   // holds keys that expire unless they are renewed
+	EventType   string // CloudEvents type of the event that each write produces; "" for no events
 }
 
-// Wanted, Reported and Labels are declare's buckets.
+// Buckets of the declare service: each hive's desired state, reported state and labels.
 var (
 	Wanted = BucketSpec{
 		Name: wire.BucketWanted, Record: true, EventType: wire.EventHiveDeclared,
@@ -22,7 +30,8 @@ var (
 	Labels   = BucketSpec{Name: wire.BucketLabels, Record: true, Description: "labels by which hives are selected; key: hive"}
 )
 
-// Racks, Networks and Sleds are join's buckets.
+// Buckets of the join service: each rack's progress, the numbered versions (generations) of its
+// network config, and the sleds' periodic announcements of themselves.
 var (
 	Racks = BucketSpec{
 		Name: wire.BucketRacks, Record: true, EventType: wire.EventRackChanged,
@@ -35,7 +44,9 @@ var (
 	Sleds = BucketSpec{Name: wire.BucketSleds, Names: 2, Description: "sleds that answer, gone after 30 s of silence; key: part.serial"}
 )
 
-// Services, Backends and Resolved are resolve's buckets.
+// Buckets of the resolve service, which provides service discovery: each service's definition and
+// last known backends, the leases of registered backends, and the current result ("answer") of
+// resolving each service, which one `muster serve` process keeps refreshing.
 var (
 	Services = BucketSpec{
 		Name: wire.BucketServices, Record: true, EventType: wire.EventResolved,
@@ -51,11 +62,13 @@ var (
 	}
 )
 
-// Rollouts is rollout's bucket.
+// Rollouts is the bucket of the rollout service. It holds the progress of each rollout, which is a
+// gradual change to many hives.
 var Rollouts = BucketSpec{Name: wire.BucketRollouts, Record: true, Description: "how far each rollout has come; key: rollout"}
 
-// Eventful are the buckets whose revisions are events.
+// eventful lists the buckets whose writes are published to the events stream.
 var eventful = []BucketSpec{Wanted, Racks, Services}
 
-// Records are the subjects of the keys that callers name.
+// Records returns the wildcard subject that matches the bucket's regular keys. It excludes
+// idempotency records, whose keys have more tokens.
 func (b BucketSpec) Records() string { return wire.RecordSubjects(b.Name, max(b.Names, 1)) }

@@ -5,33 +5,46 @@ import (
 	"time"
 )
 
-// Command is what is special about an op on the command line. With the zero value the op has a command all the same: its ids are the
-// arguments, the members of its body the flags, and its reply is a table. Members are named as in JSON.
+// Command customizes the CLI command that Muster generates for an op (an operation of one of its
+// services). The zero value gives the default command: the parameters of the op's subject are the
+// arguments, the fields of the request body are the flags, and the reply is shown as a table. All
+// fields are referred to by their JSON names.
 type Command struct {
-	Examples []string          // what stands behind the op's name, as "h1 web --state up"; without any, one is made up
-	Help     map[string]string // a sentence for a flag, by its member or by the name in Unless
-	Unless   map[string]string // members that are sent as true unless a flag is given, and its name
-	Without  []string          // members that have no flag, since the op refuses them
-	Omit     []string          // members of the reply, at any depth, that tables leave out
-	Lists    string            // the id whose names the reply lists, as "hive": shells complete them from here
-	Timeout  time.Duration     // of an op that takes longer than others
-	Formats  map[string]Format // files that -f takes besides JSON, by how their names end, as ".toml"
+	// Examples holds the arguments of example invocations for the help text, such as "h1 web
+	// --state up". If it is empty, an example is generated.
+	Examples []string
+	// Help gives the help text of flags, by field name or by a flag name from Unless.
+	Help map[string]string
+	// Unless maps a boolean field to the name of a flag that inverts it. The field is sent as true
+	// unless that flag is given.
+	Unless map[string]string
+	// Without lists request fields that get no flag, because the op rejects them.
+	Without []string
+	// Omit lists reply fields, at any depth, that tables do not show.
+	Omit []string
+	// Lists names the subject parameter, such as "service", whose values the op's reply lists.
+	// Shell completion calls the op to complete that parameter.
+	Lists string
+	// Timeout replaces the default timeout, for a slow op.
+	Timeout time.Duration
+	// Formats holds the file formats that -f accepts besides JSON, by extension, such as ".toml".
+	Formats map[string]Format
 
-	// Aliases gives the usual word for the op's name, a request field or an enum value, by wire
-	// name. The command line shows the alias, accepts both, and sends the wire name.
+	// Aliases maps the API name of the op, a request field or an enum value to a more familiar
+	// word. The command line shows the alias, accepts both, and sends the API name.
 	Aliases map[string]string
 }
 
-// Format makes a request's body of a file. An error of Ask is returned with its chain; any other says what is wrong with the file, without
-// naming it.
+// Format converts a file into a JSON request body. It must return an error from [File.Ask] with its
+// chain intact. Any other error describes what is wrong with the file, and omits the file's name.
 type Format func(context.Context, File) (body []byte, err error)
 
-// File is what a [Format] gets.
+// File is the input of a [Format].
 type File struct {
-	Text []byte
-	IDs  []string          // the names in the subject
-	Keys map[string]string // secrets that the file names and does not hold, from --bgp-key
-	Note func(text string) // tells whoever runs the command
-	// Ask sends a request as that user, and decodes its reply.
+	Text []byte            // the file's contents
+	IDs  []string          // values of the subject's parameters
+	Keys map[string]string // secrets from --bgp-key, by the name that the file uses for them
+	Note func(text string) // prints a notice to the user
+	// Ask sends a request with the user's credentials and decodes the reply.
 	Ask func(ctx context.Context, subject string, body, reply any) error
 }

@@ -1,6 +1,10 @@
-// Package spec is what a function is: a value that says everything about it, and what follows from that value alone. A [Function] has
-// ops, made by [NewOp] of a handler, and names the buckets, streams, workers and other functions that it touches. Decoding, schemas,
-// the AsyncAPI document and permissions are made from it here; package runtime brings it to life on the bus.
+// Package spec describes Muster's functions declaratively. A function is a NATS micro service with
+// a set of ops (operations). Its [Function] value lists those ops, and the buckets, background
+// workers and other functions that it uses.
 //
-// It holds no connection and knows no NATS client, and neither do functions that are made of it.
+// From that value alone, this package derives request decoding ([NewOp]), JSON Schemas
+// ([SchemasOf]), the AsyncAPI document ([AsyncAPI]) and NATS permissions ([PermissionsOf]). Package
+// runtime serves the value on a NATS connection. Start reading at function.go and op.go.
+//
+// This package imports no NATS client, so a function that is built on it needs none either.
 package spec

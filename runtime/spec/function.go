@@ -8,76 +8,93 @@ import (
 	"muster/wire"
 )
 
-// Function is what a function is: a value that declares everything it touches. Micro service, decoding, schemas,
-// metrics, permissions and documents are made from it.
+// Function describes one of Muster's NATS micro services: its ops (operations) and every resource
+// that it uses. The running service, its schemas, metrics, NATS permissions and documentation are
+// all derived from this value.
+//
+// There are two kinds. A control plane function, such as declare, runs in interchangeable replicas
+// (`muster serve` processes). A per-machine function runs once on each managed machine, and has an
+// Instance.
 type Function struct {
-	Name        string   // as in the subject: muster.<name>.<op>
-	Instance    []string // names between name and op, for what there is one of each: muster.sled.<part>.<serial>.<op>
-	Version     string   // strict SemVer
+	// Name is the second token of the function's subjects: muster.<name>.<op>.
+	Name string
+	// Instance holds the subject tokens that identify the machine of a per-machine function. They
+	// come between the name and the op, as in muster.sled.<part>.<serial>.<op> for a sled (a server
+	// in a rack). Instance is empty for a control plane function.
+	Instance    []string
+	Version     string // strict SemVer
 	Description string
 	Ops         []Op
-	Buckets     []Use
-	Keys        []Key // single keys, for one who is let at no more than those
-	Workers     []Worker
-	Gauges      []Gauge
-	Asks        []Ask                   // requests that it sends itself
-	Tasks       []func(context.Context) // what runs beside requests, from Serve until the service is stopped
-	Ready       func() []Check          // lines of /readyz of its own; may be nil
-	Glance      *Glance                 // its part of muster status and the board; may be nil
+	Buckets     []Use                   // buckets that the function uses as a whole
+	Keys        []Key                   // individual keys that it may read or write
+	Workers     []Worker                // background work on the keys of its buckets
+	Gauges      []Gauge                 // Prometheus gauges
+	Asks        []Ask                   // requests that it sends to other functions
+	Tasks       []func(context.Context) // goroutines that run for as long as it is served
+	Ready       func() []Check          // additional checks for /readyz; may be nil
+	Glance      *Glance                 // its section of `muster status`; may be nil
 
-	// Added says that it came after the first release, whose NATS users may not do what it takes. A process with such a user is
-	// ready without it, and /readyz tells what is missing. Parts of an older function say so for themselves.
+	// Added marks a function whose permissions older NATS users lack, because Muster's earliest
+	// releases (format version 1) did not grant them. A replica with such a user still becomes
+	// ready, without the function, and /readyz lists the missing permissions. The parts of a
+	// function ([Op], [Use], [Key] and [Ask]) have the same flag.
 	Added bool
 }
 
-// Key is a single key of a bucket that others make: one that is read, or one that is written.
+// Key declares access to a single key of a bucket. It grants no permission to create the bucket or
+// to use its other keys.
 type Key struct {
 	Bucket string
-	Key    string
-	Writes bool
-	Added  bool // see [Function.Added]
+	Key    string // may contain wildcards
+	Writes bool   // true to write the key, false to watch it
+	Added  bool   // see [Function.Added]
 }
 
-// Ask is an op of another function that a function asks for.
+// Ask declares that a function sends requests to an op of another function.
 type Ask struct {
-	Function string
-	Subject  string // or the pattern of all of them
+	Function string // name of the other function
+	Subject  string // the request subject; may contain wildcards
 	Added    bool   // see [Function.Added]
 }
 
-// ErrSilent says that nobody answered a request in time. Whether it was carried out is not known.
+// ErrSilent means that a request got no reply. The request may or may not have been executed.
 var ErrSilent = wire.ErrSilent
 
-// Path is what stands between muster and the op in the function's subjects.
+// Path returns the tokens between "muster" and the op in the function's subjects: the name,
+// followed by the instance.
 func (f *Function) Path() string { return strings.Join(append([]string{f.Name}, f.Instance...), ".") }
 
-// Use is a bucket that a function reads, and perhaps writes.
+// Use declares that a function reads a bucket. Its flags declare further kinds of access, each of
+// which needs additional NATS permissions.
 type Use struct {
 	Bucket BucketSpec
-	Writes bool
-	Views  bool // with a store's View, which a feed confirms
-	Log    bool // as a [store.Log] and not through a store, so that nothing is remembered of requests
-	Mirror bool // as a [watch.Mirror]
-	Index  bool // by an [index.Index]
-	Shown  bool // to callers, who may follow its keys
+	Writes bool // the function writes to the bucket
+	Views  bool // it calls Store.View, whose cache needs a consumer on the bucket
+	Log    bool // it writes through a raw store.Log, and so stores no idempotency records
+	Mirror bool // it keeps a continuously updated copy in memory (not a JetStream mirror)
+	Index  bool // it keeps an in-memory index, which it updates on demand
+	Shown  bool // read-only users may watch the bucket's keys
 	Added  bool // see [Function.Added]
 }
 
-// Eventful tells whether what the function writes there becomes events.
+// Eventful reports whether the function's writes to the bucket are published as events.
 func (u Use) Eventful() bool {
 	return u.Writes && slices.ContainsFunc(eventful, func(b BucketSpec) bool { return b.Name == u.Bucket.Name })
 }
 
-// Triggerable tells whether triggers can ask for anything of the function. What there is one of each, as a sled, has none.
+// Triggerable reports whether the function accepts triggers, which are asynchronous requests
+// delivered through a stream. Every control plane function with an op that changes state does.
 func (f *Function) Triggerable() bool {
 	return len(f.Instance) == 0 && slices.ContainsFunc(f.Ops, func(o Op) bool { return o.Changes })
 }
 
-// Acts tells whether an op must not be carried out once its caller has given up. Ops of what there is one of each do not say whether
-// they change anything.
+// Acts reports whether op may have side effects, and so must not run after its caller has timed
+// out. The ops of per-machine functions do not set [Op.Changes], so Acts assumes that all of them
+// have side effects.
 func (f *Function) Acts(op *Op) bool { return op.Changes || len(f.Instance) > 0 }
 
-// Streams are those that the function needs.
+// Streams returns the streams that the function needs: the events stream if it produces events, and
+// the trigger and dead-letter streams if it accepts triggers.
 func (f *Function) Streams() []StreamSpec {
 	var specs []StreamSpec
 	if slices.ContainsFunc(f.Buckets, Use.Eventful) {
@@ -89,23 +106,27 @@ func (f *Function) Streams() []StreamSpec {
 	return specs
 }
 
-// ChecksCapture tells whether a function looks for streams that take its requests. What there is one of each does not: it
-// would have to be let see the names of all streams; the function that asks it looks instead.
+// ChecksCapture reports whether the function's readiness check searches for streams that capture
+// its request subjects. Such a stream would reply to callers with its own acknowledgements.
+// Per-machine functions skip the check, which needs permission to list all streams; the control
+// plane function that calls them checks their subjects instead.
 func (f *Function) ChecksCapture() bool { return len(f.Ops) > 0 && len(f.Instance) == 0 }
 
-// Check is one line of /readyz.
+// Check is the result of one readiness check, as shown by /readyz.
 type Check struct {
 	Name   string `json:"name"`
 	OK     bool   `json:"ok"`
-	Detail string `json:"detail"` // what is wrong, for an operator; "" when nothing is
+	Detail string `json:"detail"` // describes the problem to an operator; "" if there is none
 }
 
-// Gauge counts what a function knows of, by one label of few values. It is counted when it is scraped, so that every
-// replica shows what is there now. While it cannot be counted it is absent, which is not 0.
+// Gauge describes a Prometheus gauge with one low-cardinality label, such as racks by state. Count
+// is called on every scrape, so each replica exports current numbers. If Count fails, the gauge is
+// omitted instead of being reported as 0.
 type Gauge struct {
 	Name   string
 	Help   string
-	Label  string
-	Values []string // of the label: all that there are, counted or not
-	Count  func(ctx context.Context) (map[string]int, error)
+	Label  string   // the label's name
+	Values []string // all values of the label, including those whose count is 0
+	// Count returns the count for each label value.
+	Count func(ctx context.Context) (map[string]int, error)
 }

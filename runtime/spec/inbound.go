@@ -11,43 +11,52 @@ import (
 	"muster/wire"
 )
 
-// Limits of Muster-Timeout.
+// This file parses the subject and headers of an incoming request; see [Inbound]. The body is
+// decoded later, by [Op.Handle].
+
+// Default and maximum of the Muster-Timeout header.
 const (
 	timeoutDefault = 4 * time.Second
 	timeoutMax     = 60 * time.Second
 )
 
-// Spelled has the headers that mean something to us under the names that we give them, whatever letter case they came in: NATS keeps
-// the case, and libraries that know headers from HTTP write Traceparent and muster-timeout. The name in our own case comes first,
-// then the first in order. It changes h, and takes nothing when all are right.
+// Spelled rewrites the names of Muster's headers and of traceparent to their canonical letter case.
+// It modifies h and returns it, and does not allocate if the names are already canonical. This is
+// needed because NATS preserves case, while HTTP-style libraries send names such as "Traceparent"
+// and "muster-timeout".
+//
+// If a header occurs in several spellings, the canonical one wins, or else the one that sorts
+// first.
 func Spelled(h map[string][]string) map[string][]string {
 	for name := range h {
-		if spelling(name) != name {
-			return respelled(h)
+		if canonicalHeaderName(name) != name {
+			return canonicalizeHeaders(h)
 		}
 	}
 	return h
 }
 
-func respelled(h map[string][]string) map[string][]string {
+// canonicalizeHeaders is the slow path of [Spelled].
+func canonicalizeHeaders(h map[string][]string) map[string][]string {
 	for _, name := range slices.Sorted(maps.Keys(h)) {
-		ours := spelling(name)
-		if ours == name {
+		canonical := canonicalHeaderName(name)
+		if canonical == name {
 			continue
 		}
-		if _, there := h[ours]; !there {
-			h[ours] = h[name]
+		if _, exists := h[canonical]; !exists {
+			h[canonical] = h[name]
 		}
 		delete(h, name)
 	}
 	return h
 }
 
-// headerPrefix is what our own headers begin with. All are in the canonical form of MIME.
+// headerPrefix begins the names of Muster's own headers, all of which are in canonical MIME form.
 const headerPrefix = "Muster-"
 
-// spelling is our name for a header; one that means nothing to us has its own.
-func spelling(name string) string {
+// canonicalHeaderName returns the canonical spelling of a Muster header or traceparent. It returns
+// any other name unchanged.
+func canonicalHeaderName(name string) string {
 	switch {
 	case len(name) > len(headerPrefix) && strings.EqualFold(name[:len(headerPrefix)], headerPrefix):
 		return textproto.CanonicalMIMEHeaderKey(name)
@@ -57,33 +66,37 @@ func spelling(name string) string {
 	return name
 }
 
-// Inbound is one request as it came, whatever brought it.
+// Inbound is an incoming request before its body is decoded. It comes either from a NATS request or
+// from a trigger, which is an asynchronous request in the form of a CloudEvent.
 type Inbound struct {
 	Subject string
 	Reply   string
 	Data    []byte
-	Read    bool                // data was: whatever is refused now is its handler's refusal
-	Header  map[string][]string // spelled
-	Arrived time.Time           // or was sent, where that was surely earlier
+	Read    bool                // Data was decoded, so any later validation error is the handler's
+	Header  map[string][]string // normalized by [Spelled]
+	Arrived time.Time           // when it arrived, or when it was sent if that is known to be earlier
 
-	ids       []string
-	room      [2]string // for them
-	RequestID string
-	Cause     string // CloudEvents id of the trigger
-	By        string // who asks, where headers don't tell
-	Trigger   bool   // it is one: nobody waits for an answer
-	trace     string
-	api       int
-	Timeout   time.Duration
+	ids       []string      // values of the subject's parameters; set by Parse
+	idsBuf    [2]string     // backing array of ids, to avoid an allocation
+	RequestID string        // the idempotency key, or ""
+	Cause     string        // CloudEvents id of the trigger
+	By        string        // the requester, if it is not to be taken from the headers
+	Trigger   bool          // it is a trigger, so no caller is waiting for a reply
+	trace     string        // W3C traceparent, or ""; set by Parse
+	api       int           // API version; set by Parse
+	Timeout   time.Duration // set by Parse
 }
 
-// Parse reads subject and headers. What it could read is set even when it fails.
+// Parse validates the headers, the subject and the size of the body of a request to op, and fills
+// in the fields that derive from them. function is the [Function.Path] of the op's service. If
+// Parse fails, the fields that it has already parsed remain set, so that the error reply can use
+// them.
 func (in *Inbound) Parse(function string, op *Op) error {
 	in.Timeout, in.api, in.trace = timeoutDefault, 2, TraceOf(in.Header[wire.HeaderTraceparent])
 	if v := in.First(wire.HeaderTimeout); v != "" {
 		d, err := time.ParseDuration(v)
 		if err != nil || d <= 0 {
-			return wire.Invalid(wire.HeaderTimeout, "%s must be a duration above 0, as in 4s", wire.HeaderTimeout)
+			return wire.Invalid(wire.HeaderTimeout, "%s must be a positive duration, such as 4s", wire.HeaderTimeout)
 		}
 		in.Timeout = min(d, timeoutMax)
 	}
@@ -100,10 +113,10 @@ func (in *Inbound) Parse(function string, op *Op) error {
 	default:
 		return wire.Errorf(wire.UnsupportedAPIVersion, "%s must be 1 or 2", wire.HeaderAPIVersion)
 	}
-	in.ids = wire.SubjectIDs(in.room[:0], in.Subject, function, op.Name)
+	in.ids = wire.SubjectIDs(in.idsBuf[:0], in.Subject, function, op.Name)
 	if len(in.ids) != len(op.IDs) {
 		return wire.Invalid("subject", "the subject must be %s, each name matching %s",
-			wire.Subject(function, op.Name, brackets(op.IDs)...), wire.NamePattern)
+			wire.Subject(function, op.Name, angleBracketed(op.IDs)...), wire.NamePattern)
 	}
 	for i, id := range in.ids {
 		if err := wire.CheckName(op.IDs[i], id); err != nil {
@@ -117,6 +130,7 @@ func (in *Inbound) Parse(function string, op *Op) error {
 	return nil
 }
 
+// First returns the first value of the named header, or "" if there is none.
 func (in *Inbound) First(header string) string {
 	if v := in.Header[header]; len(v) > 0 {
 		return v[0]
@@ -124,7 +138,8 @@ func (in *Inbound) First(header string) string {
 	return ""
 }
 
-func brackets(names []string) []string {
+// angleBracketed formats parameter names as placeholders, such as "<service>".
+func angleBracketed(names []string) []string {
 	out := make([]string, len(names))
 	for i, n := range names {
 		out[i] = "<" + strings.ToLower(n) + ">"

@@ -34,7 +34,8 @@ func TestHeaders_MeanTheSameInAnyLetterCase(t *testing.T) {
 	}
 }
 
-// Every header that the contract has is found under the name that it has there, so a new one is as well.
+// Every header in wire/header.go must be in canonical form, or [Spelled] would rename it. The test
+// reads the source file so that it covers new headers too.
 func TestHeaders_OfTheContractAreTheirOwnSpelling(t *testing.T) {
 	t.Parallel()
 	source, err := os.ReadFile("../../wire/header.go")
@@ -48,7 +49,7 @@ func TestHeaders_OfTheContractAreTheirOwnSpelling(t *testing.T) {
 	for _, m := range names {
 		name := string(m[1])
 		for _, sent := range []string{name, strings.ToLower(name), strings.ToUpper(name)} {
-			if got := spelling(sent); got != name {
+			if got := canonicalHeaderName(sent); got != name {
 				t.Errorf("%s is taken for %s, want %s", sent, got, name)
 			}
 		}

@@ -11,90 +11,103 @@ import (
 	"muster/wire"
 )
 
-// Op is one operation of a function. Make it with [NewOp].
+// Op is one operation of a function (one of Muster's NATS micro services). It is served on the
+// subject muster.<function>.<op>, followed by one token for each of IDs. Create an Op with [NewOp] or
+// [NewHotOp].
+//
+// An op that changes state can also be requested by a trigger, which is an asynchronous request
+// delivered through a stream. Its handler writes to buckets through package store.
 type Op struct {
 	Name        string
 	Description string
-	IDs         []string    // what the tokens behind the op in the subject name, e.g. "hive", "agent"
-	Changes     bool        // it changes state, so that a trigger may ask for it
-	Codes       []wire.Code // that it can answer, beside those that every op can
-	Added       bool        // see [Function.Added]
-	Command     Command     // what is special about it on the command line
+	IDs         []string    // names of the subject's parameters, such as "hive" and "agent"
+	Changes     bool        // the op changes state
+	Codes       []wire.Code // error codes that it can return, in addition to commonCodes
+	Added       bool        // older NATS users lack its permissions; see [Function.Added]
+	Command     Command     // customizes the op's CLI command
 	request     reflect.Type
 	reply       reflect.Type
-	hot         bool // handle does not wait
-	handle      func(ctx context.Context, in *Inbound, answer func(any, error))
+	nonBlocking bool // handle never blocks
+	handle      func(ctx context.Context, in *Inbound, respond func(any, error))
 }
 
-// Hot tells whether its handler does not wait; see [NewHotOp].
-func (o *Op) Hot() bool { return o.hot }
+// Hot reports whether the op's handler is non-blocking; see [NewHotOp].
+func (o *Op) Hot() bool { return o.nonBlocking }
 
-// Handle has the handler take a request, and its outcome told to answer once.
-func (o *Op) Handle(ctx context.Context, in *Inbound, answer func(any, error)) {
-	o.handle(ctx, in, answer)
+// Handle decodes a request and runs the op's handler. respond is called exactly once, with the
+// reply or an error. For a non-blocking op, that may happen after Handle returns.
+func (o *Op) Handle(ctx context.Context, in *Inbound, respond func(any, error)) {
+	o.handle(ctx, in, respond)
 }
 
-// Request is what a handler gets.
+// Request is a decoded request, as passed to a handler.
 type Request[In any] struct {
-	IDs    []string // the names from the subject, in the op's order, checked
+	IDs    []string // validated values of the subject's parameters, in the order of [Op.IDs]
 	Body   In
-	Origin store.Origin // for the store
-	API    int          // 1 or 2
+	Origin store.Origin // the requester and idempotency key, to pass to the store with a write
+	API    int          // the API version: 1 or 2
 	Header map[string][]string
 }
 
-// common are the codes that every op can answer.
-var common = []wire.Code{
+// commonCodes are the error codes that every op can return.
+var commonCodes = []wire.Code{
 	wire.InvalidRequest, wire.UnsupportedAPIVersion, wire.TooLarge, wire.Internal, wire.Busy, wire.Unavailable, wire.DeadlineExceeded,
 }
 
-// NewOp makes an op of a handler. Reply is what is said of the reply in schemas; a handler may return any value that
-// encodes as it. A handler knows no NATS: it gets names and a body that were checked, and a context that ends a little
-// before its caller's deadline, and returns the reply or a [*wire.Error]; any other error is Internal.
+// NewOp returns o with handle as its handler. In is the type of the request body. Reply is used
+// only for schemas and documentation, so the handler may return any value with the same JSON form.
+//
+// The handler does not deal with NATS. It receives validated names, a strictly decoded body, and a
+// context that ends shortly before the caller's deadline. It returns the reply or a [*wire.Error].
+// Any other error is reported to the caller as [wire.Internal].
 func NewOp[In, Reply any](o Op, handle func(context.Context, *Request[In]) (any, error)) Op {
 	o.request, o.reply = reflect.TypeFor[In](), reflect.TypeFor[Reply]()
-	o.handle = func(ctx context.Context, in *Inbound, answer func(any, error)) {
-		r, err := request[In](&o, in, nil)
+	o.handle = func(ctx context.Context, in *Inbound, respond func(any, error)) {
+		r, err := decodeRequest[In](&o, in, nil)
 		if err != nil {
-			answer(nil, err)
+			respond(nil, err)
 			return
 		}
-		answer(handle(ctx, r))
+		respond(handle(ctx, r))
 	}
 	return o
 }
 
-// NewHotOp makes an op of a handler that does not wait: it hands its outcome to answer, then or later, exactly once. It
-// runs on the goroutine that takes requests off the connection, so that a thousand requests under way need no goroutine
-// each; what it does itself must take microseconds. What the body points to may be another request's too, and must not be
-// changed.
-func NewHotOp[In, Reply any](o Op, handle func(ctx context.Context, r *Request[In], answer func(any, error))) Op {
-	o.request, o.reply, o.hot = reflect.TypeFor[In](), reflect.TypeFor[Reply](), true
-	known := new(Recent[In])
-	o.handle = func(ctx context.Context, in *Inbound, answer func(any, error)) {
-		r, err := request(&o, in, known)
+// NewHotOp is like [NewOp] for a non-blocking handler, which suits ops with high request rates. The
+// handler must call respond exactly once, either before it returns or later. It runs on the
+// goroutine that receives requests, so that pending requests need no goroutine each, and it must
+// return within microseconds.
+//
+// Requests with identical bodies may share one decoded value. The handler must not modify anything
+// that the body points to.
+func NewHotOp[In, Reply any](o Op, handle func(ctx context.Context, r *Request[In], respond func(any, error))) Op {
+	o.request, o.reply, o.nonBlocking = reflect.TypeFor[In](), reflect.TypeFor[Reply](), true
+	bodyCache := new(Recent[In])
+	o.handle = func(ctx context.Context, in *Inbound, respond func(any, error)) {
+		r, err := decodeRequest(&o, in, bodyCache)
 		if err != nil {
-			answer(nil, err)
+			respond(nil, err)
 			return
 		}
-		handle(ctx, r, answer)
+		handle(ctx, r, respond)
 	}
 	return o
 }
 
-// request reads what a handler gets. known has bodies that were read before, if they may be shared.
-func request[In any](o *Op, in *Inbound, known *Recent[In]) (*Request[In], error) {
+// decodeRequest converts in, which [Inbound.Parse] has accepted, into a handler's Request.
+// bodyCache holds recently decoded bodies. It is nil if requests must not share bodies.
+func decodeRequest[In any](o *Op, in *Inbound, bodyCache *Recent[In]) (*Request[In], error) {
 	r := &Request[In]{IDs: in.ids, API: in.api, Header: in.Header}
-	share, ok := known != nil && len(in.Data) <= shortBody, false
-	if share {
-		r.Body, ok = known.Get(in.Data)
+	cacheable, cached := bodyCache != nil && len(in.Data) <= maxCachedBody, false
+	if cacheable {
+		r.Body, cached = bodyCache.Get(in.Data)
 	}
-	if !ok {
+	if !cached {
 		if err := payload.Decode(in.Data, &r.Body); err != nil {
 			return nil, err
 		}
-		if share {
-			known.Put(in.Data, r.Body)
+		if cacheable {
+			bodyCache.Put(in.Data, r.Body)
 		}
 	}
 	in.Read = true
@@ -102,10 +115,14 @@ func request[In any](o *Op, in *Inbound, known *Recent[In]) (*Request[In], error
 	if o.Changes {
 		r.Origin.By = cmp.Or(in.By, ByOf(in.Header))
 		if name := in.First(wire.HeaderRollout); name != "" && r.Origin.By == "" && wire.ValidName(name) {
-			r.Origin.By, r.Origin.Cause = wire.ByRollout+name, wire.ByRollout+name // so its write carries nobody else's change
+			// The store combines only changes by the same author into one write. Naming the rollout
+			// as the author therefore keeps its changes separate from all others.
+			r.Origin.By, r.Origin.Cause = wire.ByRollout+name, wire.ByRollout+name
 		}
 	}
 	if in.RequestID != "" && o.Changes {
+		// The digest lets the store detect a request id that is reused with a different body.
+		// MemoKey is the bucket key of the request's idempotency record.
 		digest, err := payload.Digest(r.Body)
 		if err != nil {
 			return nil, err
@@ -118,15 +135,16 @@ func request[In any](o *Op, in *Inbound, known *Recent[In]) (*Request[In], error
 	return r, nil
 }
 
-// shortBody is the largest body that is likely to come again as it is, in bytes.
-const shortBody = 64
+// maxCachedBody is the size in bytes up to which decoded bodies are cached. Larger bodies are
+// unlikely to repeat.
+const maxCachedBody = 64
 
-// AllCodes lists every code the op can give, in order.
+// AllCodes returns every error code that the op can return, sorted.
 func (o *Op) AllCodes() []wire.Code {
-	codes := append(slices.Clone(common), o.Codes...)
+	codes := append(slices.Clone(commonCodes), o.Codes...)
 	slices.Sort(codes)
 	return slices.Compact(codes)
 }
 
-// Types are those of its request and its reply.
+// Types returns the Go types of the op's request body and reply.
 func (o *Op) Types() (request, reply reflect.Type) { return o.request, o.reply }

@@ -9,37 +9,46 @@ import (
 	"muster/wire"
 )
 
-// Permissions are what a NATS user must be let do to be somebody, and no more.
+// This file derives least-privilege NATS permissions for each kind of user from the descriptions of
+// Muster's functions. A function is a NATS micro service with ops (operations). It is either a
+// control plane function, which runs in replicas (`muster serve` processes), or a per-machine
+// function, which has a [Function.Instance]. A trigger is an asynchronous request that is delivered
+// through a stream. Every inbox parameter is the prefix of the user's reply subjects.
+
+// Permissions are the minimal NATS permissions for one role.
 type Permissions struct {
 	Publish   []string
-	Subscribe []string // a subject, or a subject and a queue group with a space between them
-	Answers   bool     // answer what it is asked, wherever that is to go, once and within [AnswerWithin]
+	Subscribe []string // each is "subject" or "subject queue-group"
+	Answers   bool     // allow_responses: one reply per request, to any subject, within [AnswerWithin]
 }
 
-// AnswerWithin is how long after a request its answer may be sent: the longest timeout a caller may ask for, and a little.
+// AnswerWithin is how long after a request its reply may be published: the longest timeout that a
+// caller can set, plus a margin.
 const AnswerWithin = timeoutMax + 5*time.Second
 
-// PermissionsOf are those of a process that serves functions and has its answers sent to inboxes with a prefix. They
-// follow from the functions' values alone.
+// PermissionsOf returns the permissions of a process that serves fns.
 func PermissionsOf(fns []Function, inbox string) Permissions {
 	p := newGrants()
 	p.subscribe(inbox + ".>")
 	p.publish(wire.APIUserInfo)
 	for i := range fns {
-		p.function(&fns[i])
+		p.addFunction(&fns[i])
 	}
-	if p.answers && len(fns) > 1 {
-		// What is permitted by being asked counts for the whole connection: asked all at once, who is there, one would answer
-		// for all of them.
+	if p.allowResponses && len(fns) > 1 {
+		// allow_responses permits one reply per request for the whole connection. A service
+		// discovery ping reaches every function on the connection, and without this permission only
+		// one of them could reply.
 		p.publish(wire.InboxDefault + ".>")
-		p.glances(fns) // it may show the board
+		p.addStatusSummary(fns) // The process may also serve the status dashboard.
 	}
 	return p.permissions()
 }
 
-// NeededOf are those of them that a process is not ready without: what the first release has let it do.
+// NeededOf returns the subset of [PermissionsOf] that a process must have to become ready. These
+// are the permissions that Muster's earliest releases (format version 1) granted, so that NATS
+// users created by those releases keep working.
 func NeededOf(fns []Function, inbox string) Permissions {
-	var first []Function
+	var original []Function
 	for _, fn := range fns {
 		fn.Ops = slices.DeleteFunc(slices.Clone(fn.Ops), func(o Op) bool { return o.Added })
 		fn.Buckets = slices.DeleteFunc(slices.Clone(fn.Buckets), func(u Use) bool { return u.Added })
@@ -47,43 +56,48 @@ func NeededOf(fns []Function, inbox string) Permissions {
 		fn.Asks = slices.DeleteFunc(slices.Clone(fn.Asks), func(a Ask) bool { return a.Added })
 		fn.Glance = nil
 		if !fn.Added {
-			first = append(first, fn)
+			original = append(original, fn)
 		}
 	}
-	p := PermissionsOf(first, inbox)
-	p.Publish, p.Subscribe = slices.DeleteFunc(p.Publish, addedForAll), slices.DeleteFunc(p.Subscribe, wire.IsSigns)
+	p := PermissionsOf(original, inbox)
+	p.Publish, p.Subscribe = slices.DeleteFunc(p.Publish, isOptionalPublish), slices.DeleteFunc(p.Subscribe, wire.IsSigns)
 	p.Subscribe = slices.DeleteFunc(p.Subscribe, func(s string) bool { return s == wire.ReplicaHealth("*") })
 	return p
 }
 
-// addedForAll tells whether publishing to a subject is among what every function has come to do since, and can do without.
-func addedForAll(subject string) bool {
-	function, counted := strings.CutPrefix(subject, wire.APIConsumerInfo(wire.StreamTriggers, wire.DurableTriggers("")))
-	return wire.IsSigns(subject) || // replicas that do not hear of each other are slower together
-		wire.IsDiscovery(subject) || // they do not notice older ones
-		subject == wire.APIMessageGet(wire.StreamEvents) || // they go by what the stream tells
-		subject == wire.APIInfo || // they do not see the account's storage limit
-		counted && !slices.Contains([]string{wire.Declare, wire.Join, wire.Resolve}, function) // they look through its triggers for strays
+// isOptionalPublish reports whether subject is one that every control plane function publishes to,
+// but can work without, because older NATS users lack the permission. The comments give the effect
+// of lacking each permission.
+func isOptionalPublish(subject string) bool {
+	function, isTriggerConsumerInfo := strings.CutPrefix(subject, wire.APIConsumerInfo(wire.StreamTriggers, wire.DurableTriggers("")))
+	return wire.IsSigns(subject) || // Without heartbeats, replicas compete for writes and are slower.
+		wire.IsDiscovery(subject) || // Replicas of older releases go undetected.
+		subject == wire.APIMessageGet(wire.StreamEvents) || // Replicas rely on the stream's info instead of its messages.
+		subject == wire.APIInfo || // The account's storage limit is unknown.
+		// For a function newer than these three, replicas cannot count its pending triggers, and scan
+		// them when they search for unroutable triggers.
+		isTriggerConsumerInfo && !slices.Contains([]string{wire.Declare, wire.Join, wire.Resolve}, function)
 }
 
-// CallerPermissions are those of one who has answers sent to inboxes with a prefix. With changes it asks for all ops of
-// functions and touches no bucket; without it asks for those that change nothing, follows what is shown to callers, and
-// hears events.
-func CallerPermissions(fns []Function, changes bool, inbox string) Permissions {
+// CallerPermissions returns the permissions of a user that calls fns. With allowChanges, the user
+// is an operator, who may call every op but cannot access buckets or events. Otherwise the user is
+// a reader, who may call read-only ops, watch the buckets marked [Use.Shown], and subscribe to
+// events.
+func CallerPermissions(fns []Function, allowChanges bool, inbox string) Permissions {
 	p := newGrants()
 	p.subscribe(inbox + ".>")
-	p.glances(fns)
-	if !changes {
+	p.addStatusSummary(fns)
+	if !allowChanges {
 		p.subscribe(wire.EventSubjects())
 	}
 	for _, fn := range fns {
 		for _, op := range WithSchema(fn).Ops {
-			if changes || !op.Changes {
+			if allowChanges || !op.Changes {
 				p.publish(wire.RequestSubjects(fn.Path(), op.Name, len(op.IDs)))
 			}
 		}
 		for _, use := range fn.Buckets {
-			if b := use.Bucket; use.Shown && !changes {
+			if b := use.Bucket; use.Shown && !allowChanges {
 				p.publish(wire.APIConsumerCreate(wire.BucketStream(b.Name), "*", b.Records()))
 			}
 		}
@@ -91,8 +105,8 @@ func CallerPermissions(fns []Function, changes bool, inbox string) Permissions {
 	return p.permissions()
 }
 
-// TriggerPermissions are those of one who publishes triggers for functions, and has JetStream's acknowledgements sent to
-// inboxes with a prefix.
+// TriggerPermissions returns the permissions of a user that publishes triggers for fns and receives
+// JetStream's acknowledgements.
 func TriggerPermissions(fns []Function, inbox string) Permissions {
 	p := newGrants()
 	p.subscribe(inbox + ".>")
@@ -106,7 +120,8 @@ func TriggerPermissions(fns []Function, inbox string) Permissions {
 	return p.permissions()
 }
 
-// DeadPermissions are those of one who looks at dead triggers, publishes them once more, whatever they were for, and removes them.
+// DeadPermissions returns the permissions of a user that reads, replays and deletes dead letters,
+// which are triggers that failed permanently. To replay them, the user may publish any trigger.
 func DeadPermissions(inbox string) Permissions {
 	p := newGrants()
 	p.subscribe(inbox + ".>")
@@ -115,10 +130,10 @@ func DeadPermissions(inbox string) Permissions {
 	return p.permissions()
 }
 
-// grants collects permissions.
+// grants accumulates a set of permissions.
 type grants struct {
-	pub, sub map[string]bool
-	answers  bool
+	pub, sub       map[string]bool
+	allowResponses bool // see [Permissions.Answers]
 }
 
 func newGrants() *grants { return &grants{pub: map[string]bool{}, sub: map[string]bool{}} }
@@ -137,16 +152,19 @@ func (g *grants) subscribe(subjects ...string) {
 
 func (g *grants) permissions() Permissions {
 	return Permissions{
-		Publish: slices.Sorted(maps.Keys(g.pub)), Subscribe: slices.Sorted(maps.Keys(g.sub)), Answers: g.answers,
+		Publish: slices.Sorted(maps.Keys(g.pub)), Subscribe: slices.Sorted(maps.Keys(g.sub)), Answers: g.allowResponses,
 	}
 }
 
-func (g *grants) function(fn *Function) {
+// addFunction grants everything that is needed to serve fn.
+func (g *grants) addFunction(fn *Function) {
 	if len(fn.Ops) > 0 {
-		// To be let answer is to be let publish wherever an asker says, and one can ask oneself. So that is for functions; what
-		// there is one of each answers them, and its like.
+		// allow_responses lets a user publish to any subject, because the user can send itself a
+		// request with that reply subject. Only control plane functions are trusted with it. A
+		// per-machine function may reply only to the control plane and to its peers on other
+		// machines.
 		if len(fn.Instance) == 0 {
-			g.answers = true
+			g.allowResponses = true
 		} else {
 			g.publish(wire.Inbox(wire.Functions)+".>", wire.Inbox(fn.Name)+".>")
 		}
@@ -159,16 +177,17 @@ func (g *grants) function(fn *Function) {
 		g.publish(wire.APIStreamNames)
 	}
 	for _, use := range fn.Buckets {
-		g.bucket(use)
+		g.addBucket(use)
 	}
 	for _, spec := range fn.Streams() {
-		g.stream(spec)
+		g.addStream(spec)
 	}
 	if fn.Triggerable() {
+		// Signs is the subject of the replicas' heartbeats.
 		g.publish(wire.Signs(fn.Path()), wire.Ping(fn.Name), wire.APIInfo)
 		g.subscribe(wire.Signs(fn.Path()), wire.ReplicaHealth("*"))
-		g.queue(wire.DurableTriggers(fn.Name), wire.TriggersOf(fn.Name))
-		g.strays()
+		g.addDurable(wire.StreamTriggers, wire.DurableTriggers(fn.Name), wire.TriggersOf(fn.Name))
+		g.addDeadLettering()
 	}
 	for _, key := range fn.Keys {
 		if key.Writes {
@@ -181,12 +200,12 @@ func (g *grants) function(fn *Function) {
 		g.publish(ask.Subject)
 	}
 	for _, w := range fn.Workers {
-		g.worker(w)
+		g.addWorker(w)
 	}
 }
 
-// glances is what is asked for `muster status` and the board.
-func (g *grants) glances(fns []Function) {
+// addStatusSummary grants the requests that `muster status` and the dashboard send.
+func (g *grants) addStatusSummary(fns []Function) {
 	for _, fn := range fns {
 		if fn.Glance == nil {
 			continue
@@ -200,9 +219,10 @@ func (g *grants) glances(fns []Function) {
 	}
 }
 
-// stream is what [kv.Stream] does: it looks at it and makes it, and before it the buckets that it takes its messages from. One
-// that stands still gets another leader.
-func (g *grants) stream(spec StreamSpec) {
+// addStream grants what package kv needs to maintain a stream: inspecting and creating the stream
+// and its source buckets. If the stream has sources, kv also reads its messages, and forces a
+// leader election when it stops copying from them.
+func (g *grants) addStream(spec StreamSpec) {
 	g.publish(wire.APIStreamInfo(spec.Name), wire.APIStreamCreate(spec.Name))
 	if len(spec.Sources) > 0 {
 		g.publish(wire.APILeaderStepDown(spec.Name), wire.APIMessageGet(spec.Name))
@@ -213,17 +233,18 @@ func (g *grants) stream(spec StreamSpec) {
 	}
 }
 
-// queue is what is done with the durable consumer that hands out triggers.
-func (g *grants) queue(durable, filter string) {
-	const stream = wire.StreamTriggers
+// addDurable grants creating a durable pull consumer, and consuming from it.
+func (g *grants) addDurable(stream, durable, filter string) {
 	g.publish(
 		wire.APIConsumerCreate(stream, durable, filter), wire.APIConsumerInfo(stream, durable),
 		wire.APIConsumerNext(stream, durable), wire.AckSubjects(stream, durable),
 	)
 }
 
-// strays is what is done about triggers that are for no function: any replica of any function buries them.
-func (g *grants) strays() {
+// addDeadLettering grants publishing dead letters, and finding and deleting triggers that no
+// function will consume. Every replica cleans up such unroutable triggers, whichever functions it
+// runs.
+func (g *grants) addDeadLettering() {
 	const stream = wire.StreamTriggers
 	for _, function := range wire.Triggerable() {
 		g.publish(wire.APIConsumerInfo(stream, wire.DurableTriggers(function)))
@@ -231,13 +252,14 @@ func (g *grants) strays() {
 	g.publish(wire.APIMessageGet(stream), wire.APIMessageDelete(stream), wire.DeadSubjects())
 }
 
-// bucket is what [kv.Bucket] does: it looks at its stream, makes it, reads from its leader, and writes.
-func (g *grants) bucket(use Use) {
+// addBucket grants inspecting and creating a bucket and reading from its leader, plus the access
+// that the flags of use declare.
+func (g *grants) addBucket(use Use) {
 	b := use.Bucket
 	stream := wire.BucketStream(b.Name)
 	g.publish(wire.APIStreamInfo(stream), wire.APIStreamCreate(stream), wire.APIMessageGet(stream))
 	if use.Views {
-		g.publish(wire.APIConsumerCreate(stream, "*", "")) // a feed
+		g.publish(wire.APIConsumerCreate(stream, "*", "")) // watches all keys, to validate cached values
 	}
 	if use.Index {
 		g.publish(wire.APIConsumerCreate(stream, "*", b.Records()), wire.APIConsumerNext(stream, "*"), wire.APIConsumerDelete(stream, "*"))
@@ -249,26 +271,22 @@ func (g *grants) bucket(use Use) {
 	if use.Writes {
 		g.publish(b.Records())
 		if (b.Record || b.Leases) && !use.Log {
-			g.publish(wire.MemoSubjects(b.Name))
+			g.publish(wire.MemoSubjects(b.Name)) // idempotency records
 		}
 	}
 }
 
-// worker is what is done for a [Worker].
-func (g *grants) worker(w Worker) {
-	stream := wire.BucketStream(w.Bucket.Name)
-	g.publish(
-		wire.APIConsumerCreate(stream, w.Durable, w.Bucket.Records()),
-		wire.APIConsumerInfo(stream, w.Durable),
-		wire.APIConsumerNext(stream, w.Durable),
-		wire.AckSubjects(stream, w.Durable),
-	)
+// addWorker grants consuming a worker's items and watching its Wake bucket.
+func (g *grants) addWorker(w Worker) {
+	g.addDurable(wire.BucketStream(w.Bucket.Name), w.Durable, w.Bucket.Records())
 	if w.Wake.Name != "" {
 		g.publish(wire.APIConsumerCreate(wire.BucketStream(w.Wake.Name), "*", wire.BucketSubjects(w.Wake.Name)))
 	}
 }
 
-// BackendPermissions are those of one who keeps the lease of a backend of a service, or with * of any.
+// BackendPermissions returns the permissions of a user that registers a backend with service
+// discovery, renews its lease and deregisters it. If backend is "*", they cover every backend of
+// the service.
 func BackendPermissions(service, backend, inbox string) Permissions {
 	p := newGrants()
 	p.subscribe(inbox + ".>")
@@ -278,7 +296,9 @@ func BackendPermissions(service, backend, inbox string) Permissions {
 	return p.permissions()
 }
 
-// ListenerPermissions are those of one who keeps a durable consumer of the events, in whichever way its client asks for one.
+// ListenerPermissions returns the permissions of a user that reads the events stream through the
+// named durable consumer. They cover each of the subjects that different NATS clients use to create
+// a consumer.
 func ListenerPermissions(durable, inbox string) Permissions {
 	p := newGrants()
 	p.subscribe(inbox + ".>")

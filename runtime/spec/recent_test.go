@@ -16,7 +16,7 @@ func TestRecent_KeepsTheLastOfAKeyAndNoOthers(t *testing.T) {
 	if v, ok := r.Get([]byte("a")); !ok || v != 2 {
 		t.Errorf("%d, %t, want 2", v, ok)
 	}
-	// Far more keys than slots: whatever is found is the key's own.
+	// With far more keys than slots, Get must never return another key's value.
 	for i := range 10_000 {
 		r.Put([]byte(strconv.Itoa(i)), i)
 	}

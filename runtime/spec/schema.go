@@ -15,29 +15,30 @@ import (
 	"muster/wire"
 )
 
-// Schemas is the reply of muster.<function>.schema.
+// Schemas holds the JSON Schemas of all ops (operations) of a function, which is one of Muster's
+// NATS micro services. It is the reply to muster.<function>.schema.
 type Schemas struct {
 	Function string               `json:"function"`
 	Version  string               `json:"version"`
 	Ops      map[string]OpSchemas `json:"ops"`
 }
 
-// OpSchemas are the JSON Schemas of one op.
+// OpSchemas describes one op.
 type OpSchemas struct {
-	Subject     string             `json:"subject"` // with the ids' names in angle brackets
+	Subject     string             `json:"subject"` // with placeholders such as <service>
 	Description string             `json:"description"`
-	Triggerable bool               `json:"triggerable"`
+	Triggerable bool               `json:"triggerable"` // it can also be requested asynchronously
 	Errors      []wire.Code        `json:"errors"`
 	Request     *jsonschema.Schema `json:"request"`
 	Reply       *jsonschema.Schema `json:"reply"`
 }
 
-// SchemasOf makes the schemas of all ops of a function from its value.
+// SchemasOf generates the schemas of fn's ops from their Go types.
 func SchemasOf(fn Function) *Schemas {
 	s := &Schemas{Function: fn.Name, Version: fn.Version, Ops: map[string]OpSchemas{}}
 	for _, op := range fn.Ops {
 		s.Ops[op.Name] = OpSchemas{
-			Subject:     wire.Subject(fn.Path(), op.Name, brackets(op.IDs)...),
+			Subject:     wire.Subject(fn.Path(), op.Name, angleBracketed(op.IDs)...),
 			Description: op.Description,
 			Triggerable: op.Changes,
 			Errors:      op.AllCodes(),
@@ -48,21 +49,25 @@ func SchemasOf(fn Function) *Schemas {
 	return s
 }
 
-// schemaOf reflects a type. Readers of replies must bear members that they do not know, so only requests are closed.
-func schemaOf(t reflect.Type, id string, open bool) *jsonschema.Schema {
-	r := &jsonschema.Reflector{Anonymous: true, ExpandedStruct: true, DoNotReference: true, AllowAdditionalProperties: open, Mapper: itself}
+// schemaOf generates the schema of t. Requests are decoded strictly, so a request schema forbids
+// unknown fields and most empty strings. A reply schema allows unknown fields, because later
+// releases may add some.
+func schemaOf(t reflect.Type, id string, isReply bool) *jsonschema.Schema {
+	r := &jsonschema.Reflector{Anonymous: true, ExpandedStruct: true, DoNotReference: true, AllowAdditionalProperties: isReply, Mapper: customMarshalerSchema}
 	s := r.ReflectFromType(t)
 	s.ID = jsonschema.ID(id)
-	if !open {
+	if !isReply {
 		payload.NoBlanks(s, t)
 	}
 	return s
 }
 
-// itself describes a type that encodes itself by what it writes, since its fields say nothing of that; nil for any other.
-func itself(t reflect.Type) *jsonschema.Schema {
+// customMarshalerSchema returns the schema of a type that has its own marshal method, whose Go
+// fields therefore do not describe its JSON form. For a JSON marshaler, it infers the JSON type by
+// encoding the zero value. It returns nil, which selects the default schema, for all other types.
+func customMarshalerSchema(t reflect.Type) *jsonschema.Schema {
 	switch v := reflect.Zero(t).Interface().(type) {
-	case time.Time: // known as a date-time
+	case time.Time: // The default schema, a date-time string, is correct.
 	case encoding.TextMarshaler:
 		return &jsonschema.Schema{Type: "string"}
 	case json.MarshalerTo, json.Marshaler:
@@ -78,7 +83,8 @@ func itself(t reflect.Type) *jsonschema.Schema {
 	return nil
 }
 
-// WithSchema adds the op that every function has beside its own. Its reply tells of itself, too.
+// WithSchema returns a copy of fn with the built-in op "schema" added. That op replies with the
+// [Schemas] of all ops, including itself.
 func WithSchema(fn Function) Function {
 	var schemas func() *Schemas
 	op := NewOp[struct{}, any](Op{Name: "schema", Description: "the JSON Schemas of all ops"},

@@ -6,31 +6,36 @@ import (
 	"muster/wire"
 )
 
-// StreamSpec is what one of the product's own streams is made with.
+// StreamSpec describes one of Muster's JetStream streams, other than those that back buckets.
+// Package kv derives the stream's config from it.
 type StreamSpec struct {
 	Name        string
-	Description string
+	Description string // stored in NATS as part of the config, so it must not change
 	Subjects    []string
-	Sources     []BucketSpec  // whose revisions it takes, an event each
-	Queue       bool          // what is done is gone
-	Keep        time.Duration // for how long; an operator may change it
-	Duplicates  time.Duration // how long a message's id is known again
+	Sources     []BucketSpec  // buckets from which the stream copies every write, as an event
+	Queue       bool          // work queue retention: acknowledged messages are deleted
+	Keep        time.Duration // initial maximum age of messages; an operator may change it
+	Duplicates  time.Duration // window in which JetStream deduplicates messages by id
 }
 
-// Events, Triggers and Dead are the streams.
+// Muster's streams.
 var (
-	// Events' new leader may take again what the last one took in its last moments. That must come while ids are known, and does:
-	// it takes up the buckets within half a minute.
+	// Events holds one CloudEvent for each write to its source buckets. After a leader change, the
+	// new leader may copy the last few writes again. It resumes copying within 30 s, so the
+	// duplicate window is long enough to drop them.
 	Events = StreamSpec{
 		Name: wire.StreamEvents, Description: "every revision of every record, an event each",
 		Sources: eventful, Keep: 30 * 24 * time.Hour, Duplicates: 2 * time.Minute,
 	}
-	// Triggers are kept so long where nobody serves them.
+	// Triggers holds pending triggers, which are asynchronous requests. A trigger expires after
+	// Keep if no Muster process consumes it.
 	Triggers = StreamSpec{
 		Name: wire.StreamTriggers, Description: "requests without a caller, until they are done",
 		Subjects: []string{wire.AllTriggers()}, Queue: true, Keep: 30 * 24 * time.Hour, Duplicates: 10 * time.Minute,
 	}
-	// Dead letters, and their replays, are known again for longer than what was handed out and not settled takes to come back.
+	// Dead holds dead letters: triggers that failed permanently. Its duplicate window is longer
+	// than an unacknowledged trigger takes to be redelivered, so a trigger that is dead-lettered
+	// twice is stored once. The same applies to replayed triggers.
 	Dead = StreamSpec{
 		Name: wire.StreamDead, Description: "triggers that failed for good; see muster dead --help",
 		Subjects: []string{wire.DeadSubjects()}, Keep: 90 * 24 * time.Hour, Duplicates: 24 * time.Hour,

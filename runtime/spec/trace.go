@@ -7,65 +7,71 @@ import (
 	"muster/wire"
 )
 
-// Tracer begins a span, and returns its traceparent and what ends it, with the error if there was one. It does not wait.
+// Tracer starts a span of a distributed trace. It returns the span's W3C traceparent, and a
+// function that ends the span with an error or nil. A Tracer must not block.
 type Tracer func(Span) (traceparent string, end func(*wire.Error))
 
-// Span is a piece of work in a trace.
+// Span describes the start of one unit of work in a trace.
 type Span struct {
 	Name       string
 	Kind       SpanKind
-	Parent     string // traceparent; "" begins a trace
+	Parent     string // traceparent of the parent span; "" starts a new trace
 	Start      time.Time
-	Attributes map[string]string // empty ones are left out
+	Attributes map[string]string // attributes with empty values are omitted
 }
 
-// SpanKind is what a span is of.
+// SpanKind is the kind of work that a span covers.
 type SpanKind int
 
-// The kinds of spans.
+// Kinds of spans.
 const (
-	SpanRequest SpanKind = iota + 1
-	SpanTrigger
-	SpanStep
+	SpanRequest SpanKind = iota + 1 // handling a NATS request
+	SpanTrigger                     // handling an asynchronous request from a stream
+	SpanStep                        // one step of a background [Worker]
 )
 
-// The form of traceparent in version 00 of W3C Trace Context: version, trace, parent and flags in lower-case hexadecimal.
+// Layout of a traceparent in version 00 of W3C Trace Context: version, trace id, parent id and
+// flags, in lower-case hexadecimal.
 const (
-	traceForm   = "00-00000000000000000000000000000000-0000000000000000-00"
-	traceID     = 3  // where the trace's id begins
-	traceParent = 36 // and the parent's
-	traceFlags  = 53 // and the flags
+	traceparentTemplate = "00-00000000000000000000000000000000-0000000000000000-00" // "0" stands for any digit
+	traceIDOffset       = 3
+	parentIDOffset      = 36
+	flagsOffset         = 53
 )
 
-// TraceOf is the trace that a request belongs to, as traceparent has it; "" for none. What is not valid is ignored, as W3C Trace
-// Context says: another length, an id of zeros, version ff, more than one value. A later version is read as far as 00 goes, and
-// goes on as 00.
+// TraceOf validates the values of a traceparent header. It returns the traceparent in version 00,
+// or "" if it is absent or invalid.
+//
+// As W3C Trace Context requires, it treats as invalid a wrong length, an all-zero id, version ff
+// and multiple values. From a version above 00 it reads only the fields that version 00 has.
 func TraceOf(values []string) string {
 	if len(values) != 1 {
 		return ""
 	}
 	s := strings.Trim(values[0], " \t")
-	later := !strings.HasPrefix(s, traceForm[:traceID])
+	isNewerVersion := !strings.HasPrefix(s, traceparentTemplate[:traceIDOffset])
 	switch {
-	case len(s) < len(traceForm), len(s) > len(traceForm) && (!later || s[len(traceForm)] != '-'):
+	case len(s) < len(traceparentTemplate), len(s) > len(traceparentTemplate) && (!isNewerVersion || s[len(traceparentTemplate)] != '-'):
 		return ""
 	case s[:2] == "ff":
 		return ""
 	}
-	for i := range len(traceForm) {
-		if c := s[i]; traceForm[i] == '-' && c != '-' || traceForm[i] == '0' && (c < '0' || c > '9') && (c < 'a' || c > 'f') {
+	for i := range len(traceparentTemplate) {
+		if c := s[i]; traceparentTemplate[i] == '-' && c != '-' || traceparentTemplate[i] == '0' && (c < '0' || c > '9') && (c < 'a' || c > 'f') {
 			return ""
 		}
 	}
-	if id, parent := s[traceID:traceParent], s[traceParent:traceFlags]; strings.Trim(id, "0") == "-" || strings.Trim(parent, "0") == "-" {
+	// Each slice includes the "-" after the id, so only that remains of an all-zero id.
+	if id, parent := s[traceIDOffset:parentIDOffset], s[parentIDOffset:flagsOffset]; strings.Trim(id, "0") == "-" || strings.Trim(parent, "0") == "-" {
 		return ""
 	}
-	if !later {
+	if !isNewerVersion {
 		return s
 	}
 	flags := "00"
-	if strings.IndexByte("13579bdf", s[traceFlags+1]) >= 0 { // the trace is recorded: the one flag that 00 has
+	// An odd digit means "sampled", the only flag of version 00.
+	if strings.IndexByte("13579bdf", s[flagsOffset+1]) >= 0 {
 		flags = "01"
 	}
-	return traceForm[:traceID] + s[traceID:traceFlags] + flags
+	return traceparentTemplate[:traceIDOffset] + s[traceIDOffset:flagsOffset] + flags
 }

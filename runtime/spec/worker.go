@@ -7,35 +7,59 @@ import (
 	"muster/wire"
 )
 
-// Worker is work that a function does on the records of a bucket: each revision is a work item, and the last one of a key
-// is worked on, step by step, by one replica at a time in the ordinary case. Two may meet; a step must bear that.
+// Worker describes background work that is driven by the keys of a bucket, like a Kubernetes
+// controller. A durable consumer delivers the latest revision (stored value) of each key, as a work
+// item, to one replica (`muster serve` process). That replica calls Step repeatedly until the item
+// is finished. A step that writes the key finishes the item, and the new revision becomes the next
+// item.
 //
-// A step that changes the record ends the item: the new revision is the next one. A replica that dies leaves its items
-// to the others, which get them after [queue.AckWait]; one that was stopped for that long goes on with nothing: under the context of a
-// step, a store writes nothing then and nobody is asked anything.
+// Normally only one replica works on a key at a time, but Step must tolerate two doing so. If a
+// replica dies, its items are redelivered to other replicas after the consumer's ack wait. If a
+// replica was merely suspended for that long, it abandons its items: writes and requests under the
+// step's context then fail.
 type Worker struct {
 	Bucket  BucketSpec
-	Durable string              // name of the consumer that hands out the items
-	Wake    BucketSpec          // a change in this bucket makes waiting items be looked at at once
-	Heard   func(wire.Revision) // is told of each revision there, in every replica, and must not wait; may be nil
-	Step    func(ctx context.Context, key string, a Attempt) Progress
+	Durable string     // name of the durable consumer
+	Wake    BucketSpec // optional: a change in this bucket wakes all waiting items immediately
+	// Heard, if not nil, is called on every replica with each revision in the Wake bucket. It must
+	// not block.
+	Heard func(wire.Revision)
+	// Step does one unit of work on the key.
+	Step func(ctx context.Context, key string, a Attempt) Progress
 
-	// Handover, if set, is how soon the others get an item, whether its replica has died or is slow. It is for steps that release.
+	// Handover, if set, replaces the default ack wait of 10 s. After that time an item is
+	// redelivered to another replica, whether its own replica has died or is only slow. It is meant
+	// for workers whose steps set [Progress.Release].
 	Handover time.Duration
 }
 
-// Attempt tells how often and for how long a revision was worked on before, on this replica.
+// Attempt describes the work item for which Step is called, and this replica's earlier work on it.
 type Attempt struct {
-	Revision uint64        // a newer one of the record is an item of its own, perhaps another replica's
-	N        int           // looks since it came, or since waiting items were woken
-	Age      time.Duration // since it came, without time in which this replica stood still
-	Trace    string        // traceparent of the revision, for the next one to carry on; "" while no spans are made
+	// Revision identifies the item. A newer revision of the same key is a separate item, which may
+	// go to another replica.
+	Revision uint64
+	// N counts the steps since the item was delivered or last woken.
+	N int
+	// Age is the time since the item was delivered, excluding any time for which this replica was
+	// stalled.
+	Age time.Duration
+	// Trace is the revision's W3C traceparent, for the step to copy to the next revision. It is ""
+	// if tracing is off.
+	Trace string
 }
 
-// Progress is what a step came to.
+// Progress is the result of a step. The zero value means that there is nothing to do until the key
+// changes again.
 type Progress struct {
-	Changed bool          // the record was changed, its new revision goes on
-	Did     string        // the stage that it has brought on, one of a few: the name of its span. "" makes none
-	Wait    time.Duration // look again after this; 0 and not Changed: finished until the record changes
-	Release bool          // the queue has it while it waits, so this replica may die meanwhile. [Attempt] begins anew, and nothing wakes it
+	// Changed means that the step wrote the key. Work continues with the new revision.
+	Changed bool
+	// Did names the stage that the step completed, from a small fixed set. It becomes the name of a
+	// trace span. If it is "", no span is recorded.
+	Did string
+	// Wait, if not 0, is the delay until the next step.
+	Wait time.Duration
+	// Release returns the item to JetStream for the duration of Wait, so that the item is not
+	// delayed if this replica dies. A released item cannot be woken, and its [Attempt] counters
+	// restart when it is redelivered.
+	Release bool
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// What passes between the accounts follows from what both sides may do: nothing else does, and nothing twice.
+// The imports contain exactly the subjects that the users' permissions require, without overlaps.
 func TestBorderOf(t *testing.T) {
 	functions := Permissions{
 		Publish:   []string{"$KV.muster_racks.>", "muster.sled.*.*.prepare", "muster.sled.*.*.start"},

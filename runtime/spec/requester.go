@@ -1,0 +1,74 @@
+package spec
+
+import (
+	"encoding/base64"
+	"strings"
+
+	"github.com/go-json-experiment/json"
+
+	"muster/wire"
+)
+
+// This file determines which NATS user sent a request. Muster records that user as the author of a
+// change.
+
+// maxRequesterLen is the length in bytes to which a requester's name is truncated.
+const maxRequesterLen = 256
+
+// requesterCache maps recent header values to their results. All requests from one connection have
+// the same header, so this avoids most JSON decoding.
+var requesterCache Recent[string]
+
+// ByOf returns the sender of a request, according to the header [wire.HeaderRequestInfo]: the NATS
+// user's name, or its public key if it has one. It returns "" if the header is missing or
+// malformed.
+//
+// The NATS server sets that header only on requests that cross between accounts. If Muster shares
+// an account with its callers, they can forge it.
+func ByOf(header map[string][]string) string {
+	values := header[wire.HeaderRequestInfo]
+	if len(values) == 0 {
+		return ""
+	}
+	info := []byte(values[0])
+	if requester, ok := requesterCache.Get(info); ok {
+		return requester
+	}
+	var sender struct {
+		User string `json:"user"`
+		JWT  string `json:"jwt"`
+	}
+	requester := ""
+	if json.Unmarshal(info, &sender) == nil {
+		requester = sender.User
+		if sender.JWT != "" { // With a JWT, the client chooses User freely, so it cannot be trusted.
+			requester = jwtSubject(sender.JWT)
+		}
+	}
+	requester = truncateRequester(requester)
+	requesterCache.Put(info, requester)
+	return requester
+}
+
+// jwtSubject returns the "sub" claim of a JWT, which is the user's public key, or "" if the token
+// is malformed. It does not verify the signature, because the NATS server already has.
+func jwtSubject(token string) string {
+	_, rest, _ := strings.Cut(token, ".")
+	claims, _, _ := strings.Cut(rest, ".")
+	var c struct {
+		Subject string `json:"sub"`
+	}
+	if b, err := base64.RawURLEncoding.DecodeString(claims); err != nil || json.Unmarshal(b, &c) != nil {
+		return ""
+	}
+	return c.Subject
+}
+
+// truncateRequester limits a name to maxRequesterLen bytes and removes invalid UTF-8, including a
+// character that the cut has split.
+func truncateRequester(name string) string {
+	if len(name) > maxRequesterLen {
+		name = name[:maxRequesterLen]
+	}
+	return strings.ToValidUTF8(name, "")
+}

@@ -1,0 +1,81 @@
+package spec
+
+import (
+	"context"
+	"time"
+)
+
+// Glance describes the section that a function (one of Muster's NATS micro services) contributes to
+// `muster status` and to the web dashboard. Look runs in the process that displays the status, so
+// it can get information only by sending requests to the function's ops (operations).
+type Glance struct {
+	Title string   // the items that the section counts, such as "services"
+	More  string   // the command that lists all items
+	Ops   []string // the read-only ops that Look calls; used to derive permissions
+	// Look fetches the current status.
+	Look func(ctx context.Context, call AskOp) (Summary, error)
+}
+
+// AskOp sends a request to one of the function's ops and decodes the reply. ids are the names that
+// follow the op in the subject. It is safe for concurrent use.
+type AskOp func(ctx context.Context, op string, body, reply any, ids ...string) error
+
+// Summary is the status of the items that one function manages. Its strings are untrusted, so code
+// that displays them must escape control characters and markup.
+type Summary struct {
+	// Counts has the number of items in each state. An item is in at most one count whose grade is
+	// not [Well]. Counts of 0 are not shown.
+	Counts []Count
+	// Findings lists the items whose grade is not [Well]. Up to [FindingsMax] are shown, worst
+	// grade first and otherwise in this order.
+	Findings []Finding
+	// Age is the age of the data from which the function replied.
+	Age time.Duration
+	// Stale is true if the function could not verify that this data is current.
+	Stale bool
+}
+
+// FindingsMax is the maximum number of findings shown for one summary.
+const FindingsMax = 50
+
+// Count is the number of items in one state.
+type Count struct {
+	State string `json:"state"` // displayed after the number, as in "3 in sync"
+	N     int    `json:"count"`
+	Grade Grade  `json:"grade"`
+}
+
+// Finding describes one item that may need an operator's attention.
+type Finding struct {
+	Name   string    `json:"name"`
+	State  string    `json:"state"` // the State of the [Count] that includes the item
+	Grade  Grade     `json:"grade"`
+	Since  time.Time `json:"since,omitzero"` // when it entered that state; zero if unknown
+	Detail string    `json:"detail"`         // a one-line explanation
+	More   string    `json:"more"`           // the command that shows the item's details
+}
+
+// Grade is the severity of a state.
+type Grade string
+
+// Grades, from least to most severe.
+const (
+	Well     Grade = "well"      // healthy
+	UnderWay Grade = "under_way" // in progress or informational; not a fault
+	Wrong    Grade = "wrong"     // a fault; `muster status` exits with 1
+)
+
+// Add counts the item f under its state and grade. Unless the grade is [Well], it also appends f to
+// the findings.
+func (s *Summary) Add(f Finding) {
+	if f.Grade != Well {
+		s.Findings = append(s.Findings, f)
+	}
+	for i, c := range s.Counts {
+		if c.State == f.State && c.Grade == f.Grade {
+			s.Counts[i].N++
+			return
+		}
+	}
+	s.Counts = append(s.Counts, Count{State: f.State, N: 1, Grade: f.Grade})
+}
