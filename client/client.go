@@ -1,9 +1,34 @@
-// Package client is for programs of others: it asks Muster's functions over a NATS connection of theirs, and keeps the backends of a
-// service at hand. Start with [Declare], [Join], [Resolve] and [Rollout], which have a call for each op, with [Watch], and with [Register].
+// Package client calls Muster, a fleet control plane, over a NATS connection that you provide.
+// Requests and replies are the types of package [muster/wire].
 //
-// A call sends one request and waits until ctx ends. It fails with the [*wire.Error] that was answered, whose Code says what to do, or with
-// [ErrSilent]: then it is not known whether it was carried out. A change under [WithRequestID] is done once, however often it is asked
-// for with that id within ten minutes.
+// Muster consists of four services, called functions. Each has a client with one method per
+// operation:
+//
+//   - [Declare] sets the desired state of agents (workloads) on hives (managed hosts).
+//   - [Rollout] applies one change to many hives, a few at a time.
+//   - [Resolve] provides service discovery.
+//   - [Join] adds racks of servers to the cluster.
+//
+// For example, this call declares that the agent "web" should run on the hive "h1":
+//
+//	d, err := client.Declare(nc).Set(ctx, "h1", "web", wire.Set{State: wire.Up})
+//
+// The clients are cheap to create and safe for concurrent use, and they never close the connection.
+// For service discovery there are also two long-running helpers: [Watch] keeps a current list of a
+// service's backends, and [Register] keeps your program registered as a backend.
+//
+// # Timeouts, errors and retries
+//
+// A method sends one request, waits for the reply until ctx ends, and does not retry. Always
+// give ctx a deadline, or a lost request blocks forever. The deadline is also passed on to Muster,
+// which by default works on a request for at most 4 s.
+//
+// If Muster replies with an error, the method returns a [*wire.Error]. Branch on its Code, and see
+// [wire.Code.Retryable]. If there is no reply, the error wraps [ErrSilent], and the request may or
+// may not have been executed. Use [WithRequestID] to retry such a request safely.
+//
+// Names, such as those of hives and agents, must match [wire.NamePattern]. List methods return one
+// page; pass the reply's Next as After to get the next page.
 package client
 
 import (
@@ -15,31 +40,39 @@ import (
 	"muster/wire"
 )
 
-// ErrSilent says that nobody answered in time. Whether the request was carried out is not known.
+// ErrSilent means that a request got no reply: Muster is not running, or the context ended first.
+// The request may or may not have been executed. Test for it with errors.Is.
 var ErrSilent = wire.ErrSilent
 
-type requestID struct{}
+// requestIDKey is the context key for [WithRequestID].
+type requestIDKey struct{}
 
-// WithRequestID has the calls under a context that change something carry an id, of 1 to 64 letters, digits, - and _.
+// WithRequestID returns a context whose calls carry id as their idempotency key. The id must be 1
+// to 64 letters, digits, "-" or "_".
+//
+// If a change succeeds, then for 10 minutes a call of the same method with the same names and id
+// returns the first reply and is not applied again. Use a new id for each change, and the same id
+// for its retries. Reusing an id with a different body fails with [wire.RequestIDReused].
 func WithRequestID(ctx context.Context, id string) context.Context {
-	return context.WithValue(ctx, requestID{}, id)
+	return context.WithValue(ctx, requestIDKey{}, id)
 }
 
-// function is one that is asked over a connection.
+// function addresses one of Muster's services over a NATS connection.
 type function struct {
 	nc   *nats.Conn
-	name string
+	name string // as in the subject muster.<name>.<op>
 }
 
-// call asks for an op.
+// call sends body to the operation op of f and decodes the reply. ids are the names that follow op
+// in the subject.
 func call[Reply any](ctx context.Context, f function, op string, body any, ids ...string) (*Reply, error) {
 	for _, id := range ids {
-		if err := wire.CheckName("name", id); err != nil { // else it would be another subject
+		if err := wire.CheckName("name", id); err != nil { // A dot or wildcard would change the subject.
 			return nil, err
 		}
 	}
 	var header map[string]string
-	if id, ok := ctx.Value(requestID{}).(string); ok {
+	if id, ok := ctx.Value(requestIDKey{}).(string); ok {
 		header = map[string]string{wire.HeaderRequestID: id}
 	}
 	reply := new(Reply)

@@ -8,68 +8,76 @@ import (
 	"muster/wire"
 )
 
-// DeclareCalls are the calls of function declare, which says what hives run.
+// DeclareCalls is the client of Muster's declare service. The service stores a declaration for each
+// hive (managed host), which is the desired state of the hive's agents (workloads). Each change
+// creates a new revision of the declaration. Create a DeclareCalls with [Declare].
 type DeclareCalls struct{ f function }
 
-// Declare asks function declare over a connection.
+// Declare returns a client of the declare service that uses nc.
 func Declare(nc *nats.Conn) DeclareCalls { return DeclareCalls{function{nc, wire.Declare}} }
 
-// Set sets the state of an agent.
+// Set adds an agent to a hive's declaration, or changes its desired state or config. It returns
+// once the change is stored; use [DeclareCalls.Status] to see whether the hive has applied it. Set
+// fails with [wire.AgentDestroyed] if it would change a destroyed agent.
 func (c DeclareCalls) Set(ctx context.Context, hive, agent string, body wire.Set) (*wire.Declaration, error) {
 	return call[wire.Declaration](ctx, c.f, "set", body, hive, agent)
 }
 
-// Create sets the state of an agent that may have been destroyed.
+// Create declares an agent only if it is absent or destroyed. Otherwise it succeeds and changes
+// nothing. The body must not have Patch or Existing.
 func (c DeclareCalls) Create(ctx context.Context, hive, agent string, body wire.Set) (*wire.Declaration, error) {
 	return call[wire.Declaration](ctx, c.f, "create", body, hive, agent)
 }
 
-// Apply sets several agents of a hive at once.
+// Apply sets several agents of a hive atomically, by the rules of [DeclareCalls.Set].
 func (c DeclareCalls) Apply(ctx context.Context, hive string, body wire.Apply) (*wire.Declaration, error) {
 	return call[wire.Declaration](ctx, c.f, "apply", body, hive)
 }
 
-// View tells what a hive should run.
+// View returns a hive's declaration. It fails with [wire.HiveNotDeclared] if there is none.
 func (c DeclareCalls) View(ctx context.Context, hive string) (*wire.Declaration, error) {
 	return call[wire.Declaration](ctx, c.f, "view", nil, hive)
 }
 
-// Status tells what a hive runs, beside what it should.
+// Status compares a hive's declaration with the state that the hive last reported.
 func (c DeclareCalls) Status(ctx context.Context, hive string) (*wire.HiveStatus, error) {
 	return call[wire.HiveStatus](ctx, c.f, "status", nil, hive)
 }
 
-// List lists the hives, in pages.
+// List returns one page of the declared hives.
 func (c DeclareCalls) List(ctx context.Context, body wire.HiveQuery) (*wire.Hives, error) {
 	return call[wire.Hives](ctx, c.f, "list", body)
 }
 
-// Fleet tells how many hives are in sync, off and silent, and lists the worst in pages.
+// Fleet counts the hives that are in sync with their declaration, out of sync, and silent (not
+// reporting). It also returns one page of the hives that need attention.
 func (c DeclareCalls) Fleet(ctx context.Context, body wire.HiveQuery) (*wire.Fleet, error) {
 	return call[wire.Fleet](ctx, c.f, "fleet", body)
 }
 
-// History tells who changed what of a hive, newest first.
+// History returns one page of the changes to a hive's declaration and their authors, newest first.
 func (c DeclareCalls) History(ctx context.Context, hive string, body wire.HistoryQuery) (*wire.History, error) {
 	return call[wire.History](ctx, c.f, "history", body, hive)
 }
 
-// Undo takes back what a revision changed, or brings a hive back to a revision.
+// Undo reverts the changes of one revision, or reverts the whole hive to an earlier revision.
 func (c DeclareCalls) Undo(ctx context.Context, hive string, body wire.Undo) (*wire.Undone, error) {
 	return call[wire.Undone](ctx, c.f, "undo", body, hive)
 }
 
-// Remove takes out a hive that is gone.
+// Remove deletes the declaration, last report and labels of a decommissioned hive. Unless
+// body.Force is set, all of its agents must be destroyed first.
 func (c DeclareCalls) Remove(ctx context.Context, hive string, body wire.RemoveHive) (*wire.HiveRemoved, error) {
 	return call[wire.HiveRemoved](ctx, c.f, "remove", body, hive)
 }
 
-// Prune removes the entries of agents whose destruction the hive has confirmed.
+// Prune deletes the entries of destroyed agents from a hive's declaration, once the hive has
+// confirmed their destruction.
 func (c DeclareCalls) Prune(ctx context.Context, hive string, body wire.Prune) (*wire.Pruned, error) {
 	return call[wire.Pruned](ctx, c.f, "prune", body, hive)
 }
 
-// Label sets and removes labels of a hive, and tells all that it has.
+// Label sets and removes labels of a hive, and returns all of the hive's labels.
 func (c DeclareCalls) Label(ctx context.Context, hive string, body wire.Label) (*wire.Labelled, error) {
 	return call[wire.Labelled](ctx, c.f, "label", body, hive)
 }

@@ -12,7 +12,8 @@ import (
 	"muster/client"
 )
 
-// A caller keeps the backends of a service at hand over its own connection, and never takes "cannot tell" for "none".
+// This example watches the backends of a service. It distinguishes a service that has no backends
+// from one whose backends are unknown.
 func ExampleWatch() {
 	nc, err := nats.Connect(nats.DefaultURL)
 	if err != nil {

@@ -8,68 +8,81 @@ import (
 	"muster/wire"
 )
 
-// JoinCalls are the calls of function join, which brings racks into the cluster.
+// JoinCalls is the client of Muster's join service, which adds racks to the cluster. A rack is a
+// group of servers called sleds. During a join, each sled receives a share of the rack's secret and
+// the rack's network config, whose versions are numbered by a generation.
+//
+// To join a rack, call [JoinCalls.Start], poll [JoinCalls.Status], and then call
+// [JoinCalls.Complete]. Create a JoinCalls with [Join].
 type JoinCalls struct{ f function }
 
-// Join asks function join over a connection.
+// Join returns a client of the join service that uses nc.
 func Join(nc *nats.Conn) JoinCalls { return JoinCalls{function{nc, wire.Join}} }
 
-// Start starts the join of a rack, or corrects it.
+// Start begins a rack's join, and returns once the request is stored. Calling Start again during
+// the join corrects its sleds or network config.
 func (c JoinCalls) Start(ctx context.Context, rack string, body wire.JoinRequest) (*wire.JoinStarted, error) {
 	return call[wire.JoinStarted](ctx, c.f, "start", body, rack)
 }
 
-// Status tells how far a rack has come.
+// Status returns the detailed progress of a rack's join, or of a later change to the rack.
 func (c JoinCalls) Status(ctx context.Context, rack string) (*wire.RackStatus, error) {
 	return call[wire.RackStatus](ctx, c.f, "status", nil, rack)
 }
 
-// Complete completes a join, and tells the generation of its network config.
+// Complete permanently ends corrections to a join and waits for the join to finish. It returns the
+// generation of the network config that every sled has stored. If it times out, call it again.
 func (c JoinCalls) Complete(ctx context.Context, rack string) (*wire.JoinCompleted, error) {
 	return call[wire.JoinCompleted](ctx, c.f, "complete", nil, rack)
 }
 
-// Initialize begins a cluster with a rack.
+// Initialize begins to set up the first rack of a new cluster. It runs the same stages as a join,
+// but cannot be corrected and needs no call to Complete.
 func (c JoinCalls) Initialize(ctx context.Context, rack string, body wire.JoinRequest) (*wire.RackInitializing, error) {
 	return call[wire.RackInitializing](ctx, c.f, "initialize", body, rack)
 }
 
-// Operation tells which operation a rack is in.
+// Operation returns a short status: whether the rack's join or initialization is in progress, has
+// finished or has failed.
 func (c JoinCalls) Operation(ctx context.Context, rack string) (*wire.RackOperation, error) {
 	return call[wire.RackOperation](ctx, c.f, "operation", nil, rack)
 }
 
-// Network tells the network config in force.
+// Network returns the rack's current network config, with its secrets redacted.
 func (c JoinCalls) Network(ctx context.Context, rack string) (*wire.RackNetwork, error) {
 	return call[wire.RackNetwork](ctx, c.f, "network", nil, rack)
 }
 
-// Members says which sleds a rack has that has joined.
+// Members begins to add, remove or replace sleds of a rack that has joined. The body lists all
+// sleds that the rack should have.
 func (c JoinCalls) Members(ctx context.Context, rack string, body wire.RackMembers) (*wire.JoinStarted, error) {
 	return call[wire.JoinStarted](ctx, c.f, "members", body, rack)
 }
 
-// Configure puts another network config on trial.
+// Configure gives a rack that has joined a new network config, on trial: the sleds roll back to the
+// previous config unless [JoinCalls.Confirm] is called in time.
 func (c JoinCalls) Configure(ctx context.Context, rack string, body wire.RackConfigure) (*wire.JoinStarted, error) {
 	return call[wire.JoinStarted](ctx, c.f, "configure", body, rack)
 }
 
-// Confirm keeps the network config that is on trial.
+// Confirm makes the network config from [JoinCalls.Configure] permanent. It fails with
+// [wire.StaleGeneration] if the deadline has passed.
 func (c JoinCalls) Confirm(ctx context.Context, rack string, body wire.RackConfirm) (*wire.JoinStarted, error) {
 	return call[wire.JoinStarted](ctx, c.f, "confirm", body, rack)
 }
 
-// Reset has a rack and its sleds forget each other.
+// Reset makes every sled erase its data for the rack, including its share of the secret, and then
+// deletes the rack.
 func (c JoinCalls) Reset(ctx context.Context, rack string, body wire.RackReset) (*wire.RackWasReset, error) {
 	return call[wire.RackWasReset](ctx, c.f, "reset", body, rack)
 }
 
-// Racks lists the racks, in pages.
+// Racks returns one page of the racks.
 func (c JoinCalls) Racks(ctx context.Context, body wire.Page) (*wire.Racks, error) {
 	return call[wire.Racks](ctx, c.f, "racks", body)
 }
 
-// Sleds lists the sleds that answer, in pages.
+// Sleds returns one page of the sleds that have announced themselves in the last 30 s.
 func (c JoinCalls) Sleds(ctx context.Context, body wire.Page) (*wire.Sleds, error) {
 	return call[wire.Sleds](ctx, c.f, "sleds", body)
 }

@@ -11,12 +11,19 @@ import (
 	"muster/wire"
 )
 
-// Register keeps this program registered as a backend of a service, at an address as "10.0.0.5:8080", until ctx ends. Then it takes the
-// backend out and returns. It does not drain: DNS clients may use the address for another 6 s, so keep serving that long.
+// Register keeps the calling program registered with Muster's service discovery, as the backend
+// named backend of the given service. address has the form "10.0.0.5:8080". Register blocks and
+// renews the registration until ctx ends, and then deregisters the backend and returns. It does not
+// wait for clients to drain: DNS clients may use the address for another 6 s, so keep serving for
+// that long.
 //
-// It takes the name over at the start. When another takes it later, it registers again once nobody holds it. It tries on while NATS or
-// Muster is away, and says so in the default log of [slog]. It returns early with an error only when the first registration is refused, or
-// the connection is closed.
+// At the start, Register replaces any existing registration of the backend's name. If another
+// process later takes the name over, Register waits until the name is free and then registers
+// again.
+//
+// While NATS or Muster is unavailable, Register keeps retrying and logs to [slog.Default]. It
+// returns before ctx ends only if a name is invalid, Muster rejects the first registration, or nc
+// is closed.
 func Register(ctx context.Context, nc *nats.Conn, service, backend, address string) error {
 	closed := nc.StatusChanged(nats.CLOSED)
 	defer nc.RemoveStatusListener(closed)
@@ -26,16 +33,16 @@ func Register(ctx context.Context, nc *nats.Conn, service, backend, address stri
 	if err := cmp.Or(wire.CheckName("service", service), wire.CheckName("backend", backend)); err != nil {
 		return err
 	}
-	k := lease.Register(nc, backend, lease.Options{Log: slog.Default().With("backend", backend)})
-	k.Set(lease.Backend{Service: service, Address: address}, ctx.Err() == nil)
+	renewer := lease.Register(nc, backend, lease.Options{Log: slog.Default().With("backend", backend)})
+	renewer.Set(lease.Backend{Service: service, Address: address}, ctx.Err() == nil)
 	select {
 	case <-ctx.Done():
-		return k.End()
-	case err := <-k.Rejected():
-		_ = k.End() // the refusal says more
+		return renewer.End()
+	case err := <-renewer.Rejected():
+		_ = renewer.End() // The rejection is the more useful error.
 		return err
 	case <-closed:
-		k.Leave()
+		renewer.Leave()
 		return nats.ErrConnectionClosed
 	}
 }

@@ -8,48 +8,58 @@ import (
 	"muster/wire"
 )
 
-// ResolveCalls are the calls of function resolve, which knows the backends of services.
+// ResolveCalls is the client of Muster's resolve service, which provides service discovery. It maps
+// the name of a service to the service's backends (network addresses). The backends come from DNS
+// or a fixed list, or they register themselves under a lease. Create a ResolveCalls with [Resolve].
+//
+// Long-running programs should prefer [Watch] to repeated lookups, and the function [Register] to
+// renewing a lease themselves.
 type ResolveCalls struct{ f function }
 
-// Resolve asks function resolve over a connection.
+// Resolve returns a client of the resolve service that uses nc.
 func Resolve(nc *nats.Conn) ResolveCalls { return ResolveCalls{function{nc, wire.Resolve}} }
 
-// Lookup tells which backends serve a service now.
+// Lookup returns the backends of a service. If the reply's Status is [wire.StatusStale], they are
+// the last known backends and may be out of date.
 func (c ResolveCalls) Lookup(ctx context.Context, service string, body wire.Lookup) (*wire.Answer, error) {
 	return call[wire.Answer](ctx, c.f, "lookup", body, service)
 }
 
-// Define says where the backends of a service come from.
+// Define creates a service or changes where its backends come from.
 func (c ResolveCalls) Define(ctx context.Context, service string, body wire.Source) (*wire.ServiceDefined, error) {
 	return call[wire.ServiceDefined](ctx, c.f, "define", body, service)
 }
 
-// Remove removes a service.
+// Remove deletes a service and the leases of its backends.
 func (c ResolveCalls) Remove(ctx context.Context, service string) (*wire.ServiceRemoved, error) {
 	return call[wire.ServiceRemoved](ctx, c.f, "remove", nil, service)
 }
 
-// Register registers a backend, for as long as its lease is renewed.
+// Register adds a backend to a service and returns its lease. The backend disappears unless
+// [ResolveCalls.Heartbeat] renews the lease within its TTL. The first registration creates an
+// undefined service.
 func (c ResolveCalls) Register(ctx context.Context, service, backend string, body wire.Register) (*wire.Lease, error) {
 	return call[wire.Lease](ctx, c.f, "register", body, service, backend)
 }
 
-// Heartbeat renews a lease.
+// Heartbeat renews a backend's lease for another TTL. It fails with [wire.LeaseExpired] if the
+// lease has ended.
 func (c ResolveCalls) Heartbeat(ctx context.Context, service, backend string, body wire.Heartbeat) (*wire.Lease, error) {
 	return call[wire.Lease](ctx, c.f, "heartbeat", body, service, backend)
 }
 
-// Deregister ends a lease.
+// Deregister ends a backend's lease, which removes the backend from the service.
 func (c ResolveCalls) Deregister(ctx context.Context, service, backend string, body wire.Heartbeat) (*wire.Deregistered, error) {
 	return call[wire.Deregistered](ctx, c.f, "deregister", body, service, backend)
 }
 
-// Announce begins, renews or ends the lease of an agent of a hive.
+// Announce creates, renews or ends the lease of the backend "<hive>-<agent>". A hive (managed host)
+// calls it on behalf of one of its agents (workloads).
 func (c ResolveCalls) Announce(ctx context.Context, hive, service, agent string, body wire.Announce) (*wire.Announced, error) {
 	return call[wire.Announced](ctx, c.f, "announce", body, hive, service, agent)
 }
 
-// Services lists the services, in pages.
+// Services returns one page of the services.
 func (c ResolveCalls) Services(ctx context.Context, body wire.Page) (*wire.Services, error) {
 	return call[wire.Services](ctx, c.f, "services", body)
 }

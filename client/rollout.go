@@ -8,33 +8,41 @@ import (
 	"muster/wire"
 )
 
-// RolloutCalls are the calls of function rollout, which makes one change on many hives.
+// RolloutCalls is the client of Muster's rollout service. A rollout applies one change to the
+// workloads of many hives (managed hosts), a few hives at a time. It halts or rolls back if the
+// changed hives do not stay healthy. Create a RolloutCalls with [Rollout].
+//
+// A method fails with [wire.RolloutState] if the rollout's state does not allow it, or if it would
+// activate a rollout that overlaps another active one.
 type RolloutCalls struct{ f function }
 
-// Rollout asks function rollout over a connection.
+// Rollout returns a client of the rollout service that uses nc.
 func Rollout(nc *nats.Conn) RolloutCalls { return RolloutCalls{function{nc, wire.Rollout}} }
 
-// Start begins a rollout, and returns once it is stored.
+// Start begins a rollout with the given name, and returns once the rollout is stored. Use
+// [RolloutCalls.Status] to follow its progress.
 func (c RolloutCalls) Start(ctx context.Context, rollout string, body wire.RolloutStart) (*wire.RolloutStarted, error) {
 	return call[wire.RolloutStarted](ctx, c.f, "start", body, rollout)
 }
 
-// Status tells how far it has come.
+// Status returns a rollout's state and progress.
 func (c RolloutCalls) Status(ctx context.Context, rollout string) (*wire.RolloutStatus, error) {
 	return call[wire.RolloutStatus](ctx, c.f, "status", nil, rollout)
 }
 
-// Pause has it change no more hives.
+// Pause stops a running rollout from changing more hives. Changes that were already sent are still
+// applied.
 func (c RolloutCalls) Pause(ctx context.Context, rollout string) (*wire.RolloutStatus, error) {
 	return call[wire.RolloutStatus](ctx, c.f, "pause", nil, rollout)
 }
 
-// Resume has one go on that is paused or has halted.
+// Resume continues a rollout that is paused, halted or superseded; see [wire.RolloutStage].
 func (c RolloutCalls) Resume(ctx context.Context, rollout string) (*wire.RolloutStatus, error) {
 	return call[wire.RolloutStatus](ctx, c.f, "resume", nil, rollout)
 }
 
-// Return has it begin to take back what it has changed.
+// Return rolls back a rollout. It returns once the rollback has begun; the rollback has finished
+// when the state is [wire.RolloutReturned].
 func (c RolloutCalls) Return(ctx context.Context, rollout string) (*wire.RolloutStatus, error) {
 	return call[wire.RolloutStatus](ctx, c.f, "return", nil, rollout)
 }
@@ -49,7 +57,7 @@ func (c RolloutCalls) Remove(ctx context.Context, rollout string) (*wire.Rollout
 	return call[wire.RolloutRemoved](ctx, c.f, "remove", nil, rollout)
 }
 
-// List lists the rollouts, in pages.
+// List returns one page of the rollouts.
 func (c RolloutCalls) List(ctx context.Context, body wire.Page) (*wire.Rollouts, error) {
 	return call[wire.Rollouts](ctx, c.f, "list", body)
 }
