@@ -23,14 +23,14 @@ import (
 	"muster/wire"
 )
 
-// served is the function on a real server, with its real buckets.
-type served struct {
+// testService is the declare service running against a real NATS server.
+type testService struct {
 	nc     *nats.Conn
 	wanted jetstream.KeyValue
 	reg    *prometheus.Registry
 }
 
-func serve(t *testing.T, opts ...natstest.Option) served {
+func serve(t *testing.T, opts ...natstest.Option) testService {
 	t.Helper()
 	node := natstest.Start(t, opts...)
 	bus, err := runtime.Connect(runtime.Options{
@@ -57,7 +57,7 @@ func serve(t *testing.T, opts ...natstest.Option) served {
 			t.Error(err)
 		}
 	})
-	s := served{nc: natstest.Connect(t, node.URL()), reg: reg}
+	s := testService{nc: natstest.Connect(t, node.URL()), reg: reg}
 	js, err := jetstream.New(s.nc)
 	if err != nil {
 		t.Fatal(err)
@@ -75,8 +75,9 @@ func serve(t *testing.T, opts ...natstest.Option) served {
 	return s
 }
 
-// ask sends a request and returns its reply as it came, and as an error if it is one.
-func (s served) ask(t *testing.T, subject, body string) (string, wire.ErrorBody) {
+// request sends a request and returns the raw reply and its decoded error, which is zero on
+// success.
+func (s testService) request(t *testing.T, subject, body string) (string, wire.ErrorBody) {
 	t.Helper()
 	m, err := s.nc.Request(subject, []byte(body), 10*time.Second)
 	if err != nil {
@@ -92,7 +93,7 @@ func (s served) ask(t *testing.T, subject, body string) (string, wire.ErrorBody)
 	return string(m.Data), e
 }
 
-func (s served) stored(t *testing.T, hive string) (string, uint64) {
+func (s testService) stored(t *testing.T, hive string) (string, uint64) {
 	t.Helper()
 	e, err := s.wanted.Get(context.Background(), hive)
 	if err != nil {
@@ -101,7 +102,8 @@ func (s served) stored(t *testing.T, hive string) (string, uint64) {
 	return string(e.Value()), e.Revision()
 }
 
-func (s served) panics(t *testing.T) (n float64) {
+// panics returns the number of panics that the service has recovered from.
+func (s testService) panics(t *testing.T) (n float64) {
 	t.Helper()
 	families, err := s.reg.Gather()
 	if err != nil {
@@ -138,7 +140,7 @@ func TestBus_TheWayThrough(t *testing.T) {
 			{"status.h2", ``, `{"hive":"h2","revision":4,"wanted_revision_seen":null,"reported_at":null,"age_ms":null,"stale":true,"in_sync":false,` +
 				`"agents":{"a":{"wanted":"up","reported":"unknown","in_sync":false,"error":"","observed_at":null,"restarts":0,"since":null}}}`},
 		} {
-			got, e := s.ask(t, "muster.declare."+c.subject, c.body)
+			got, e := s.request(t, "muster.declare."+c.subject, c.body)
 			if got != c.want && (e.Code == "" || string(e.Code) != c.want) {
 				t.Errorf("%s %s\n got %s\nwant %s", c.subject, c.body, got, c.want)
 			}
@@ -153,7 +155,7 @@ func TestBus_TheWayThrough(t *testing.T) {
 func TestTyposAreRefused(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := serve(t)
-		s.ask(t, "muster.declare.set.h.a", `{"state":"up"}`)
+		s.request(t, "muster.declare.set.h.a", `{"state":"up"}`)
 		before, revision := s.stored(t, "h")
 		for _, c := range []struct{ op, body, field string }{
 			{"set.h.a", `{"stat":"up"}`, "stat"},
@@ -177,7 +179,7 @@ func TestTyposAreRefused(t *testing.T) {
 			{"view.h", `{"revision":1}`, "revision"},
 			{"list", `{"Limit":1}`, "Limit"},
 		} {
-			got, e := s.ask(t, "muster.declare."+c.op, c.body)
+			got, e := s.request(t, "muster.declare."+c.op, c.body)
 			if e.Code != wire.InvalidRequest || e.Details["field"] != c.field {
 				t.Errorf("%s %s: %s, want InvalidRequest for %q", c.op, c.body, got, c.field)
 			}
@@ -202,7 +204,7 @@ func TestConfig_IsKeptAsItWasSent(t *testing.T) {
 			{"view.h3", ``},
 			{"set.h3.a", `{"state":"up","config":null}`},
 		} {
-			if got, _ := s.ask(t, "muster.declare."+c.op, c.body); !strings.Contains(got, want) {
+			if got, _ := s.request(t, "muster.declare."+c.op, c.body); !strings.Contains(got, want) {
 				t.Errorf("%s\n got %s\nwant %s", c.op, got, want)
 			}
 		}
@@ -212,7 +214,7 @@ func TestConfig_IsKeptAsItWasSent(t *testing.T) {
 			{`{"a":1,"a":2}`, "config.a"}, {`{"x":{"a":1,"\u0061":2}}`, "config.x.a"},
 			{"{\"a\":\"\xff\"}", "config.a"}, {`{"a":"\ud800"}`, "config.a"}, {`{"\udc00":1}`, "config"},
 		} {
-			if got, e := s.ask(t, "muster.declare.set.h.a", `{"state":"up","config":`+c.config+`}`); e.Code != wire.InvalidRequest || e.Details["field"] != c.field {
+			if got, e := s.request(t, "muster.declare.set.h.a", `{"state":"up","config":`+c.config+`}`); e.Code != wire.InvalidRequest || e.Details["field"] != c.field {
 				t.Errorf("%q: %s, want InvalidRequest for %q", c.config, got, c.field)
 			}
 		}
@@ -239,14 +241,14 @@ func TestUnknownMembersStayInTheBucket(t *testing.T) {
 			{"set.h1.c", `{"state":"destroyed"}`, `{"agents":{"a":{"state":"offline",` + a + b + `,"c":{"state":"destroyed"}}` + rest},
 			{"create.h1.c", `{"state":"up"}`, `{"agents":{"a":{"state":"offline",` + a + b + `,"c":{"state":"up"}}` + rest},
 		} {
-			if got, e := s.ask(t, "muster.declare."+c.op, c.body); e.Code != "" {
+			if got, e := s.request(t, "muster.declare."+c.op, c.body); e.Code != "" {
 				t.Fatalf("%s %s: %s", c.op, c.body, got)
 			}
 			if got, _ := s.stored(t, "h1"); replaces.ReplaceAllString(got, "") != c.want {
 				t.Errorf("after %s %s\n got %s\nwant %s", c.op, c.body, got, c.want)
 			}
 		}
-		s.ask(t, "muster.declare.set.h1.a", `{"state":"destroyed"}`)
+		s.request(t, "muster.declare.set.h1.a", `{"state":"destroyed"}`)
 		if got, _ := s.stored(t, "h1"); !strings.HasSuffix(replaces.ReplaceAllString(got, ""), b+`,"c":{"state":"up"}}`+rest) {
 			t.Errorf("after the destroy of a: %s", got)
 		}
@@ -267,7 +269,7 @@ func TestRecordUpToMaxPayload(t *testing.T) {
 			for i := range 20 {
 				members = append(members, fmt.Sprintf(`"a%04d%s":{"state":"up"}`, agents+i, strings.Repeat("x", 50)))
 			}
-			_, refused = s.ask(t, "muster.declare.apply.big", `{"agents":{`+strings.Join(members, ",")+`}}`)
+			_, refused = s.request(t, "muster.declare.apply.big", `{"agents":{`+strings.Join(members, ",")+`}}`)
 			agents += 20
 		}
 		agents -= 20
@@ -279,13 +281,13 @@ func TestRecordUpToMaxPayload(t *testing.T) {
 		if n := strings.Count(record, "state"); n != agents || agents < 400 {
 			t.Errorf("%d agents are stored, %d were accepted", n, agents)
 		}
-		if got, e := s.ask(t, "muster.declare.set.big.a0000"+strings.Repeat("x", 50), `{"state":"destroyed"}`); e.Code != "" {
+		if got, e := s.request(t, "muster.declare.set.big.a0000"+strings.Repeat("x", 50), `{"state":"destroyed"}`); e.Code != "" {
 			t.Errorf("change one that is there: %.200s", got)
 		}
-		if got, e := s.ask(t, "muster.declare.create.small.a", `{"state":"up"}`); e.Code != "" {
+		if got, e := s.request(t, "muster.declare.create.small.a", `{"state":"up"}`); e.Code != "" {
 			t.Errorf("a small new hive: %.200s", got)
 		}
-		if got, e := s.ask(t, "muster.declare.view.big", ``); e.Code != "" {
+		if got, e := s.request(t, "muster.declare.view.big", ``); e.Code != "" {
 			t.Errorf("view: %.200s", got)
 		}
 		if s.nc.Stats().Reconnects != 0 {
@@ -298,7 +300,7 @@ func TestRecordUpToMaxPayload(t *testing.T) {
 func TestEveryBodyToEveryEndpoint(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := serve(t)
-		s.ask(t, "muster.declare.create.h.a", `{"state":"up"}`)
+		s.request(t, "muster.declare.create.h.a", `{"state":"up"}`)
 		_, before := s.stored(t, "h")
 		ping := func() string {
 			m, err := s.nc.Request("$SRV.PING.muster-declare", nil, 10*time.Second)
@@ -333,7 +335,7 @@ func TestEveryBodyToEveryEndpoint(t *testing.T) {
 		}
 		for _, op := range slices.Sorted(maps.Keys(lawful)) {
 			for _, body := range bodies {
-				got, e := s.ask(t, "muster.declare."+op, body)
+				got, e := s.request(t, "muster.declare."+op, body)
 				if want := slices.Contains(lawful[op], body); want != (e.Code == "") || !want && e.Code != wire.InvalidRequest {
 					t.Errorf("%s %.60q: %.200s", op, body, got)
 				}

@@ -1,13 +1,20 @@
 package declare
 
 import (
+	"github.com/go-json-experiment/json/jsontext"
+
 	"muster/internal/agentconfig"
 	"muster/runtime/store"
 	"muster/wire"
 )
 
-// parseChange validates what a request asks of one agent. prefix is the path of the agent's fields
-// in the request.
+// This file validates, patches and compares agent configs. An agent is a workload on a hive (a
+// managed host), and its config is a JSON object for the program that runs it. Hives report the
+// hash of a config's stored bytes, so a config is not rewritten unless its JSON value changes.
+
+// parseChange validates the state, config and patch that a request gives for one agent. prefix is
+// the path of those fields in the request, such as "agents.web.", for error messages. The state may
+// be omitted if there is a config or a patch.
 func parseChange(name, prefix string, a wire.Agent) (c change, err error) {
 	c = change{agent: name, state: a.State}
 	if a.State != "" || a.Config == "" && a.Patch == "" {
@@ -19,22 +26,36 @@ func parseChange(name, prefix string, a wire.Agent) (c change, err error) {
 	case a.Config != "" && a.Patch != "":
 		err = wire.Invalid(prefix+"patch", "give %[1]sconfig or %[1]spatch, not both", prefix)
 	case a.Config != "":
-		c.config, err = compact(prefix+"config", a.Config)
+		c.config, err = compactConfig(prefix+"config", a.Config)
 	case a.Patch != "":
-		c.patch, err = compact(prefix+"patch", a.Patch)
+		c.patch, err = compactConfig(prefix+"patch", a.Patch)
 	}
 	return c, err
 }
 
-// patched returns the change with its patch merged into the stored config.
-func (c change) patched(stored []byte) (change, error) {
+// compactConfig returns a config or patch without whitespace, and otherwise as it was sent. field
+// is its path in the request.
+func compactConfig(field string, config wire.Config) ([]byte, error) {
+	value := jsontext.Value(config)
+	if err := value.Compact(); err != nil {
+		return nil, wire.Invalid(field, "%s must be %s", field, config.JSONKind())
+	}
+	if len(value) > wire.ConfigMax {
+		return nil, store.TooLarge(field, len(value), wire.ConfigMax).With("field", field)
+	}
+	return value, nil
+}
+
+// resolvePatch returns c with c.config set to the result of applying c.patch to the stored config.
+// It returns c unmodified if there is no patch or the patch has no effect.
+func (c change) resolvePatch(stored []byte) (change, error) {
 	if c.patch == nil {
 		return c, nil
 	}
 	merged, err := agentconfig.Patch(wire.Config(stored), wire.Config(c.patch))
 	switch {
 	case err != nil:
-		return c, wire.Errorf(wire.CorruptRecord, "cannot patch agent %s: its stored %v; replace it with config", c.agent, err).
+		return c, wire.Errorf(wire.CorruptRecord, "cannot patch agent %s: its stored %v; send a whole config to replace it", c.agent, err).
 			With("agent", c.agent)
 	case string(merged) == string(stored):
 	case len(merged) > wire.ConfigMax:
@@ -50,26 +71,29 @@ func equalJSON(a, b []byte) bool {
 	return string(a) == string(b) || agentconfig.Equal(wire.Config(a), wire.Config(b))
 }
 
-// unchanged reports whether two revisions of an agent differ at most in how their JSON is written.
-func unchanged(earlier, next *agent) bool {
-	return earlier.state == next.state && sameReplaces(earlier, next) && equalJSON(earlier.shown, next.shown)
+// equalAgents reports whether two revisions of an agent differ at most in JSON formatting, such as
+// key order and whitespace.
+func equalAgents(earlier, next *agent) bool {
+	return earlier.state == next.state && sameReplaces(earlier, next) && equalJSON(earlier.replyJSON, next.replyJSON)
 }
 
-// restored returns the agent as it was in an earlier revision. An equal config keeps its present
-// bytes, and so its hash.
-func (a agent) restored(earlier agent) (next agent, changed bool) {
-	if unchanged(&earlier, &a) {
+// restore returns the value that reverts a to an earlier revision of the agent, and reports whether
+// that value differs from a. If the two configs are equal as JSON values, the current bytes are
+// retained, so that the config's hash does not change.
+func (a agent) restore(earlier agent) (next agent, changed bool) {
+	if equalAgents(&earlier, &a) {
 		return a, false
 	}
 	if a.config != nil && string(a.config) != string(earlier.config) && equalJSON(a.config, earlier.config) {
-		return earlier.configured(a.config), true
+		return earlier.withConfig(a.config), true
 	}
 	return earlier, true
 }
 
-// quota is how many bytes the agent uses of [wire.ConfigsPerHive]. A destroyed agent uses none,
-// though it keeps its config for the hook that destroys it.
-func (a agent) quota() int {
+// quotaUsage returns how many bytes the agent counts towards [wire.ConfigsPerHive], the limit on
+// the total size of a hive's configs. A destroyed agent counts as 0, although its config stays
+// stored because the hive passes it to the command that destroys the agent.
+func (a agent) quotaUsage() int {
 	if a.state == wire.Destroyed {
 		return 0
 	}

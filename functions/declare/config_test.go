@@ -43,57 +43,57 @@ func TestConfig_StaysIsReplacedAndIsRemoved(t *testing.T) {
 			}
 			return `{"agents":{"a":` + agent + `}}`
 		}
-		got, changed, err := try(read(t, record(c.before)), roomy, c.change)
+		got, changed, err := applyToCopy(mustDecode(t, record(c.before)), largeLimit, c.change)
 		want := record(c.after)
 		if c.after == "" {
 			want = record(c.before)
 		}
-		if err != nil || changed != (c.after != "") || text(got) != want {
-			t.Errorf("%s: changed %t, %v\n got %s\nwant %s", name, changed, err, text(got), want)
+		if err != nil || changed != (c.after != "") || encodeString(got) != want {
+			t.Errorf("%s: changed %t, %v\n got %s\nwant %s", name, changed, err, encodeString(got), want)
 		}
 		checkSize(t, got)
 	}
 }
 
 func TestConfig_LimitsAreTooLarge(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	of := func(size int) wire.Config {
 		return wire.Config(`{"a":"` + strings.Repeat("x", size-len(`{"a":""}`)) + `"}`)
 	}
-	if _, err := ask(t, r.set, wire.Set{State: wire.Up, Config: of(wire.ConfigMax + 1)}, "h", "a"); err == nil || err.Code != wire.TooLarge {
+	if _, err := call(t, r.set, wire.Set{State: wire.Up, Config: of(wire.ConfigMax + 1)}, "h", "a"); err == nil || err.Code != wire.TooLarge {
 		t.Errorf("8 KiB and a byte: %v", err)
 	}
-	if _, err := ask(t, r.apply, wire.Apply{Agents: map[string]*wire.Agent{"a": {State: wire.Up, Config: of(wire.ConfigMax + 1)}}}, "h"); err == nil || err.Code != wire.TooLarge {
+	if _, err := call(t, r.apply, wire.Apply{Agents: map[string]*wire.Agent{"a": {State: wire.Up, Config: of(wire.ConfigMax + 1)}}}, "h"); err == nil || err.Code != wire.TooLarge {
 		t.Errorf("8 KiB and a byte, by apply: %v", err)
 	}
 	for i := range wire.ConfigsPerHive / wire.ConfigMax {
-		if _, err := ask(t, r.set, wire.Set{State: wire.Up, Config: " \n" + of(wire.ConfigMax) + "\t"}, "h", fmt.Sprint("a", i)); err != nil {
+		if _, err := call(t, r.set, wire.Set{State: wire.Up, Config: " \n" + of(wire.ConfigMax) + "\t"}, "h", fmt.Sprint("a", i)); err != nil {
 			t.Fatalf("8 KiB without its spaces, for the %d. time: %v", i+1, err)
 		}
 	}
 	before, _ := r.stored(t, "h")
-	_, err := ask(t, r.set, wire.Set{State: wire.Up, Config: `{"a":1}`}, "h", "more")
+	_, err := call(t, r.set, wire.Set{State: wire.Up, Config: `{"a":1}`}, "h", "more")
 	if err == nil || err.Code != wire.TooLarge || err.Details["limit"] != wire.ConfigsPerHive {
 		t.Errorf("past 64 KiB: %v", err)
 	}
 	if after, _ := r.stored(t, "h"); after != before {
 		t.Error("what is refused was stored")
 	}
-	if _, err := ask(t, r.set, wire.Set{State: wire.Paused}, "h", "a0"); err != nil {
+	if _, err := call(t, r.set, wire.Set{State: wire.Paused}, "h", "a0"); err != nil {
 		t.Errorf("a hive at its limit can be changed: %v", err)
 	}
-	if _, err := ask(t, r.set, wire.Set{State: wire.Up, Config: wire.NoConfig}, "h", "a0"); err != nil {
+	if _, err := call(t, r.set, wire.Set{State: wire.Up, Config: wire.NoConfig}, "h", "a0"); err != nil {
 		t.Errorf("a config can be removed: %v", err)
 	}
-	if _, err := ask(t, r.set, wire.Set{State: wire.Up, Config: `{"a":1}`}, "h", "more"); err != nil {
+	if _, err := call(t, r.set, wire.Set{State: wire.Up, Config: `{"a":1}`}, "h", "more"); err != nil {
 		t.Errorf("then there is room again: %v", err)
 	}
 }
 
 func TestStatus_InSyncOnlyWithTheConfigThatTheHiveReports(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	config := wire.Config(`{"n":1}`)
-	d, err := ask(t, r.set, wire.Set{State: wire.Up, Config: config}, "h", "a")
+	d, err := call(t, r.set, wire.Set{State: wire.Up, Config: config}, "h", "a")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +115,7 @@ func TestStatus_LeavesOutWhatIsObservedBeforeErrorsAreCut(t *testing.T) {
 }
 
 func TestStatus_PassesOnWhatTheHiveSays(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	r.mustSet(t, "h", "a", wire.Up)
 	r.reportedLog.Put("h", []byte(`{"wanted_revision":1,"from_store":true,"problem":"another process reports as h","agents":{`+
 		`"a":{"state":"up","error":"","observed_at":"2026-01-01T00:00:00Z","restarts":3,"since":"2026-01-01T00:00:00Z"},"b":{"state":"up"},"c":{"state":"offline"}}}`))

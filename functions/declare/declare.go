@@ -1,336 +1,140 @@
-// Package declare keeps what each hive should run. A hive's record is the map of every agent on it, in one key of one
-// bucket, so that a hive reads one consistent document.
+// Package declare implements the NATS service that stores the desired state of the fleet: which
+// agents (workloads) each hive (managed host) should run. A hive's declaration holds all of its
+// agents under one key of a JetStream key-value bucket, so that the hive always reads a consistent
+// document. Hives write their observed state, called a report, to a second bucket.
 //
-// The rules are pure and stand in wanted.go and reversal.go; the record's form in document.go; what the bus sees in this file. What
-// always holds: the stored map holds every agent that was ever declared there and not removed or pruned, whoever wrote at the same time; only
-// create moves an agent off destroyed, and it changes nothing about any other; a record that cannot be read is an error
-// and is never written over.
+// Muster calls such a service a function. Start with [New], which lists the function's ops
+// (operations). set.go handles the basic writes, change.go and undo_plan.go hold the rules as pure
+// Go functions, and document.go defines the stored format.
+//
+// The package maintains these invariants:
+//
+//   - A declared agent stays in the declaration until it is pruned or its hive is removed,
+//     regardless of concurrent writers.
+//   - Only create takes an agent out of the destroyed state, and create never modifies an agent
+//     that is in any other state.
+//   - A declaration that cannot be decoded is reported as an error and is never overwritten.
 package declare
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"slices"
-	"strings"
 	"time"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
 )
 
-// Version is the version of the function on the bus.
+// Version is the version that the NATS micro service advertises.
 const Version = "1.0.0"
 
-// Deps are what the function needs to run. A Function made of none tells what it is but cannot serve.
+// Deps holds the buckets and the clock that the service uses. With zero Deps, [New] returns a
+// description that is sufficient to generate schemas, permissions and commands, but cannot serve
+// requests.
 type Deps struct {
-	Wanted   store.Log // bucket of record [spec.Wanted]
-	Reported store.Log // bucket [spec.Reported]
+	Wanted   store.Log // declarations (desired state): bucket [spec.Wanted]
+	Reported store.Log // reports (observed state): bucket [spec.Reported]
 	Now      func() time.Time
-	Labels   store.Log // bucket [spec.Labels]; without it no hive has any
-	Rollouts store.Log // bucket [spec.Rollouts]; without it nothing can be pruned
+	Labels   store.Log // bucket [spec.Labels]; if nil, no hive has labels
+	Rollouts store.Log // bucket [spec.Rollouts], which prune reads; if nil, nothing can be pruned
 }
 
+// function implements the ops that address a single hive. A store.Store performs compare-and-set
+// updates of a bucket, and a store.Log gives direct access to a bucket's revisions.
 type function struct {
-	wanted   *store.Store[*document]
-	records  store.Log // of wanted
-	reported store.Log
-	labels   *store.Store[*labelRecord] // nil without their bucket
-	labelLog store.Log
-	rollouts store.Log // may be nil
-	now      func() time.Time
+	declarations   *store.Store[*document]
+	declarationLog store.Log // the bucket behind declarations
+	reportLog      store.Log
+	labels         *store.Store[*labelRecord] // nil if Deps.Labels is nil
+	labelLog       store.Log                  // the bucket behind labels
+	rolloutLog     store.Log                  // may be nil
+	now            func() time.Time
 }
 
-// New makes the function.
+// New returns the definition of the declare service, which package runtime serves on NATS.
 func New(deps Deps) spec.Function {
-	f := &function{records: deps.Wanted, reported: deps.Reported, rollouts: deps.Rollouts, now: deps.Now}
+	f := &function{declarationLog: deps.Wanted, reportLog: deps.Reported, rolloutLog: deps.Rollouts, now: deps.Now}
 	if deps.Wanted != nil {
-		f.wanted = store.New(deps.Wanted, codec, store.Config{EventType: spec.Wanted.EventType, Now: deps.Now})
+		f.declarations = store.New(deps.Wanted, codec, store.Config{EventType: spec.Wanted.EventType, Now: deps.Now})
 	}
 	if deps.Labels != nil {
 		f.labels, f.labelLog = store.New(deps.Labels, labelCodec, store.Config{Now: deps.Now}), deps.Labels
 	}
-	all := newOverview(deps)
+	fleet := newFleetIndex(deps)
 	hive, agent := []string{"hive"}, []string{"hive", "agent"}
-	changing := func(own ...wire.Code) []wire.Code {
-		return append(own, wire.RequestIDReused, wire.CorruptRecord, wire.Contended)
+	// writeCodes returns an op's specific error codes plus those that any write can return.
+	writeCodes := func(specific ...wire.Code) []wire.Code {
+		return append(specific, wire.RequestIDReused, wire.CorruptRecord, wire.Contended)
 	}
-	writes := changing(wire.AgentDestroyed, wire.HiveNotDeclared, wire.AgentNotDeclared, wire.RevisionMismatch)
+	writes := writeCodes(wire.AgentDestroyed, wire.HiveNotDeclared, wire.AgentNotDeclared, wire.RevisionMismatch)
 	reads := []wire.Code{wire.HiveNotDeclared, wire.CorruptRecord}
 	return spec.Function{
-		Name: wire.Declare, Version: Version, Description: "what each hive should run",
+		Name: wire.Declare, Version: Version, Description: "declares which agents each hive should run",
+		// NATS permissions are generated from this list. Added marks bucket uses and ops that were
+		// introduced after format version 1, the oldest release. A NATS user from that release lacks
+		// permission for them, and a server process with such a user still becomes ready.
 		Buckets: []spec.Use{
 			{Bucket: spec.Wanted, Writes: true, Views: true},
 			{Bucket: spec.Reported},
 			{Bucket: spec.Wanted, Index: true, Added: true},
-			{Bucket: spec.Reported, Writes: true, Index: true, Added: true}, // a report goes with its hive
+			{Bucket: spec.Reported, Writes: true, Index: true, Added: true}, // removing a hive deletes its report
 			{Bucket: spec.Labels, Writes: true, Index: true, Added: true},
-			{Bucket: spec.Rollouts, Added: true}, // prune keeps what they name
+			{Bucket: spec.Rollouts, Added: true}, // prune retains agents that unfinished rollouts change
 		},
-		Tasks:  []func(context.Context){all.run},
-		Gauges: []spec.Gauge{all.gauge(), all.noticeGauge()},
-		Glance: glance,
+		Tasks:  []func(context.Context){fleet.run},
+		Gauges: []spec.Gauge{fleet.stateGauge(), fleet.noticeGauge()},
+		Glance: statusSummary,
 		Ops: []spec.Op{
+			// A hot op has a non-blocking handler that delivers its reply through a callback.
 			spec.NewHotOp[wire.Set, wire.Declaration](spec.Op{
 				Name: "set", IDs: agent, Changes: true, Codes: writes, Command: setCommand,
-				Description: "adds or changes one agent; every other stays",
+				Description: "adds or changes one agent, leaving the others unchanged",
 			}, f.set),
 			spec.NewHotOp[wire.Set, wire.Declaration](spec.Op{
 				Name: "create", IDs: agent, Changes: true, Codes: writes, Command: createCommand,
-				Description: "declares a newly made agent; one that is there and not destroyed is left as it is",
+				Description: "declares a new agent; does nothing if the agent exists and is not destroyed",
 			}, f.create),
 			spec.NewHotOp[wire.Apply, wire.Declaration](spec.Op{
 				Name: "apply", IDs: hive, Changes: true, Codes: writes, Command: applyCommand,
-				Description: "sets many agents in one revision, or nothing at all",
+				Description: "sets several agents atomically, in one revision",
 			}, f.apply),
 			spec.NewHotOp[struct{}, wire.Declaration](spec.Op{
 				Name: "view", IDs: hive, Codes: reads, Command: viewCommand,
-				Description: "the declaration of a hive",
+				Description: "shows a hive's declaration",
 			}, f.view),
 			spec.NewOp[wire.HiveQuery, wire.Hives](spec.Op{
 				Name: "list", Command: listCommand,
-				Description: "all hives, in pages",
-			}, all.list),
+				Description: "lists all hives, in pages",
+			}, fleet.list),
 			spec.NewOp[wire.HiveQuery, wire.Fleet](spec.Op{
 				Name: "fleet", Added: true, Command: fleetCommand,
-				Description: "how many hives are in sync, off and silent, and which are worst",
-			}, all.fleet),
+				Description: "counts the hives that are in sync, out of sync and silent, and lists the worst",
+			}, fleet.fleet),
 			spec.NewOp[struct{}, wire.HiveStatus](spec.Op{
 				Name: "status", IDs: hive, Codes: reads,
-				Description: "what a hive should run beside what it says it runs",
+				Description: "compares a hive's declaration with its latest report",
 			}, f.status),
 			spec.NewOp[wire.HistoryQuery, wire.History](spec.Op{
 				Name: "history", IDs: hive, Added: true, Codes: []wire.Code{wire.HiveNotDeclared}, Command: historyCommand,
-				Description: "who changed what of a hive, newest first",
+				Description: "lists the changes to a hive and who made them, newest first",
 			}, f.history),
 			spec.NewOp[wire.Undo, wire.Undone](spec.Op{
 				Name: "undo", IDs: hive, Changes: true, Added: true, Command: undoCommand,
-				Codes:       changing(wire.RevisionNotFound, wire.Overtaken, wire.AgentDestroyed, wire.RevisionMismatch),
-				Description: "takes back what one revision changed and leaves newer changes, or brings the hive back to a revision",
+				Codes:       writeCodes(wire.RevisionNotFound, wire.Overtaken, wire.AgentDestroyed, wire.RevisionMismatch),
+				Description: "reverts one revision and keeps newer changes, or reverts the whole hive to a revision",
 			}, f.undo),
 			spec.NewOp[wire.RemoveHive, wire.HiveRemoved](spec.Op{
-				Name: "remove", IDs: hive, Changes: true, Added: true, Codes: changing(wire.HiveNotDeclared, wire.AgentsNotDestroyed), Command: removeCommand,
-				Description: "takes out a hive that is gone, with its report and its labels",
+				Name: "remove", IDs: hive, Changes: true, Added: true, Codes: writeCodes(wire.HiveNotDeclared, wire.AgentsNotDestroyed), Command: removeCommand,
+				Description: "removes a decommissioned hive, with its report and labels",
 			}, f.remove),
 			spec.NewOp[wire.Label, wire.Labelled](spec.Op{
-				Name: "label", IDs: hive, Changes: true, Added: true, Codes: changing(), Command: labelCommand,
-				Description: "sets and removes labels, by which hives are selected",
+				Name: "label", IDs: hive, Changes: true, Added: true, Codes: writeCodes(), Command: labelCommand,
+				Description: "sets and removes the labels that are used to select hives",
 			}, f.label),
 			spec.NewOp[wire.Prune, wire.Pruned](spec.Op{
-				Name: "prune", IDs: hive, Changes: true, Added: true, Codes: changing(wire.HiveNotDeclared), Command: pruneCommand,
+				Name: "prune", IDs: hive, Changes: true, Added: true, Codes: writeCodes(wire.HiveNotDeclared), Command: pruneCommand,
 				Description: "removes the entries of agents whose destruction the hive has confirmed",
 			}, f.prune),
 		},
 	}
-}
-
-func (f *function) set(ctx context.Context, r *spec.Request[wire.Set], answer func(any, error)) {
-	f.one(ctx, r, false, answer)
-}
-
-func (f *function) create(ctx context.Context, r *spec.Request[wire.Set], answer func(any, error)) {
-	f.one(ctx, r, true, answer)
-}
-
-func (f *function) one(ctx context.Context, r *spec.Request[wire.Set], fresh bool, answer func(any, error)) {
-	c, err := parseChange(r.IDs[1], "", wire.Agent{State: r.Body.State, Config: r.Body.Config, Patch: r.Body.Patch})
-	if err == nil && fresh {
-		c.fresh, err = true, checkCreate(r.Body)
-	}
-	if err = cmp.Or(err, checkReply(r.Body.Reply)); err != nil {
-		answer(nil, err)
-		return
-	}
-	f.update(ctx, r.IDs[0], r.Origin, wish{[]change{c}, r.Body.Existing, r.Body.IfRevision}, r.Body.Reply, answer)
-}
-
-func checkCreate(body wire.Set) error {
-	switch {
-	case body.Existing:
-		return wire.Invalid("existing", "existing is for set; create is for agents that are new")
-	case body.Patch != "":
-		return wire.Invalid("patch", "a new agent has no config to patch; give config, or use set")
-	}
-	return checkState("state", body.State)
-}
-
-func (f *function) apply(ctx context.Context, r *spec.Request[wire.Apply], answer func(any, error)) {
-	changes, err := applied(r.Body)
-	if err != nil {
-		answer(nil, err)
-		return
-	}
-	hive, wanted := r.IDs[0], wish{changes, r.Body.Existing, r.Body.IfRevision}
-	if !r.Body.DryRun {
-		f.update(ctx, hive, r.Origin, wanted, r.Body.Reply, answer)
-		return
-	}
-	f.try(ctx, hive, wanted, r.Body.Reply, answer)
-}
-
-// try answers what a change would make of a hive, and stores nothing.
-func (f *function) try(ctx context.Context, hive string, wanted wish, form string, answer func(any, error)) {
-	f.wanted.ViewThen(ctx, hive, func(base store.Result[*document], err error) {
-		if err != nil {
-			answer(nil, err)
-			return
-		}
-		doc := codec.Clone(base.Doc)
-		var note []byte
-		changed, err := f.changer(wanted, hive, &note)(doc, base.Revision)
-		if err != nil {
-			answer(nil, err)
-			return
-		}
-		doc.encode()
-		answer(f.reply(hive, store.Result[*document]{Revision: base.Revision, Changed: changed, Doc: doc, Note: note}, form), nil)
-	})
-}
-
-// applied checks the body of an apply, and lists what it wants in the order of the agents' names.
-func applied(body wire.Apply) ([]change, error) {
-	if body.Agents == nil {
-		return nil, wire.Invalid("agents", "agents is required")
-	}
-	if err := checkReply(body.Reply); err != nil {
-		return nil, err
-	}
-	changes := make([]change, 0, len(body.Agents))
-	for name, agent := range body.Agents {
-		if !wire.ValidName(name) {
-			return nil, wire.Invalid("agents."+name, "a member of agents is not a name: it must match %s", wire.NamePattern)
-		}
-		field := "agents." + name
-		if agent == nil {
-			return nil, wire.Invalid(field, "%s must be an object", field)
-		}
-		c, err := parseChange(name, field+".", *agent)
-		if err != nil {
-			return nil, err
-		}
-		changes = append(changes, c)
-	}
-	slices.SortFunc(changes, func(a, b change) int { return strings.Compare(a.agent, b.agent) })
-	return changes, nil
-}
-
-// wish is what a request wants of a hive.
-type wish struct {
-	changes    []change
-	existing   bool // only if all are declared
-	ifRevision *uint64
-}
-
-func (f *function) update(ctx context.Context, hive string, from store.Origin, wanted wish, form string, answer func(any, error)) {
-	from.Note = new([]byte)
-	f.wanted.UpdateThen(ctx, hive, from, f.changer(wanted, hive, from.Note), func(r store.Result[*document], err error) {
-		switch {
-		case errors.Is(err, errOvertaken):
-			f.update(ctx, hive, from, wanted, form, answer)
-		case err != nil:
-			answer(nil, err)
-		default:
-			answer(f.reply(hive, r, form), nil)
-		}
-	})
-}
-
-// errOvertaken says that a request with if_revision found its revision, but in a group whose earlier requests change it.
-// It is judged again on what becomes of them.
-var errOvertaken = errors.New("an earlier request of the same write changes the record")
-
-// changer makes the change of one request, which notes what it added.
-func (f *function) changer(wanted wish, hive string, note *[]byte) store.Change[*document] {
-	ifRevision := wanted.ifRevision
-	return func(d *document, revision uint64) (bool, error) {
-		if ifRevision != nil && *ifRevision != revision {
-			return false, mismatch(hive, revision)
-		}
-		if ifRevision != nil && d.json == nil {
-			return false, errOvertaken
-		}
-		added := missing(d, wanted.changes)
-		if len(added) > 0 {
-			if err := checkAdded(hive, d, revision, wanted); err != nil {
-				return false, err
-			}
-		}
-		changed, err := redeclare(d, revision, wanted.changes, f.wanted.MaxValue())
-		*note = noteAdded(added)
-		return changed, inRecord(err, hive, revision)
-	}
-}
-
-func mismatch(hive string, revision uint64) error {
-	return wire.Errorf(wire.RevisionMismatch, "hive %s is at revision %d", hive, revision).With("revision", revision)
-}
-
-// inRecord says where it stands, of what cannot be read.
-func inRecord(err error, hive string, revision uint64) error {
-	if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CorruptRecord {
-		return e.With("bucket", wire.BucketWanted).With("key", hive).With("revision", cmp.Or[any](e.Details["revision"], revision))
-	}
-	return err
-}
-
-func (f *function) reply(hive string, r store.Result[*document], form string) declaration {
-	d := declaration{hive: hive, revision: r.Revision, changed: r.Changed, note: r.Note}
-	if form != wire.ReplyBrief && !r.Partial {
-		d.agents = r.Doc.shown
-	}
-	if d.note != nil && len(d.agents)+len(d.note)+envelope > f.wanted.MaxValue() { // the change is stored, so the answer must get there
-		d.note = nil
-	}
-	return d
-}
-
-func (f *function) view(ctx context.Context, r *spec.Request[struct{}], answer func(any, error)) {
-	hive := r.IDs[0]
-	f.wanted.ViewThen(ctx, hive, func(doc store.Result[*document], err error) {
-		if err = known(hive, doc, err); err != nil {
-			answer(nil, err)
-			return
-		}
-		answer(f.reply(hive, doc, ""), nil)
-	})
-}
-
-// known turns a view of a hive that holds nothing into HiveNotDeclared.
-func known(hive string, r store.Result[*document], err error) error {
-	if err == nil && r.Revision == 0 {
-		return wire.Errorf(wire.HiveNotDeclared, "hive %s is not declared; create or set an agent on it", hive)
-	}
-	return err
-}
-
-func checkState(field string, s wire.State) error {
-	if s == "" {
-		return wire.Invalid(field, "%s is required: one of up, offline, paused, destroyed", field)
-	}
-	if !s.Valid() {
-		return wire.Invalid(field, "%s must be one of up, offline, paused, destroyed", field)
-	}
-	return nil
-}
-
-// compact is a config as it is stored: without its spaces, and otherwise as it was sent.
-func compact(field string, config wire.Config) ([]byte, error) {
-	value := jsontext.Value(config)
-	if err := value.Compact(); err != nil {
-		return nil, wire.Invalid(field, "%s must be %s", field, config.JSONKind())
-	}
-	if len(value) > wire.ConfigMax {
-		return nil, store.TooLarge(field, len(value), wire.ConfigMax).With("field", field)
-	}
-	return value, nil
-}
-
-func checkReply(reply string) error {
-	if reply != "" && reply != wire.ReplyBrief {
-		return wire.Invalid("reply", "reply must be brief, or be left out")
-	}
-	return nil
 }

@@ -14,8 +14,8 @@ import (
 )
 
 func TestSet_FirstDeclarationAndItsReply(t *testing.T) {
-	r := newRig()
-	a := <-begin(t, r.set, &runtime.Request[wire.Set]{IDs: []string{"h1", "atlas"}, Body: wire.Set{State: wire.Up}})
+	r := newFixture()
+	a := <-startRequest(t, r.set, &runtime.Request[wire.Set]{IDs: []string{"h1", "atlas"}, Body: wire.Set{State: wire.Up}})
 	got := string(a.reply.(runtime.Appender).AppendJSON(nil))
 	if want := `{"hive":"h1","revision":1,"changed":true,"added":["atlas"],"agents":{"atlas":{"state":"up"}}}`; got != want {
 		t.Errorf("\n got %s\nwant %s", got, want)
@@ -26,13 +26,13 @@ func TestSet_FirstDeclarationAndItsReply(t *testing.T) {
 }
 
 func TestBrief_LeavesOutTheAgents(t *testing.T) {
-	r := newRig()
-	for name, answers := range map[string]chan answer{
-		"set":    begin(t, r.set, &runtime.Request[wire.Set]{IDs: []string{"set", "a"}, Body: wire.Set{State: wire.Up, Reply: "brief"}}),
-		"create": begin(t, r.create, &runtime.Request[wire.Set]{IDs: []string{"create", "a"}, Body: wire.Set{State: wire.Up, Reply: "brief"}}),
-		"apply": begin(t, r.apply, &runtime.Request[wire.Apply]{IDs: []string{"apply"}, Body: wire.Apply{
+	r := newFixture()
+	for name, answers := range map[string]chan outcome{
+		"set":    startRequest(t, r.set, &runtime.Request[wire.Set]{IDs: []string{"set", "a"}, Body: wire.Set{State: wire.Up, Reply: "brief"}}),
+		"create": startRequest(t, r.create, &runtime.Request[wire.Set]{IDs: []string{"create", "a"}, Body: wire.Set{State: wire.Up, Reply: "brief"}}),
+		"apply": startRequest(t, r.apply, &runtime.Request[wire.Apply]{IDs: []string{"apply"}, Body: wire.Apply{
 			Agents: map[string]*wire.Agent{"a": {State: wire.Up}}, Reply: "brief"}}),
-		"dry": begin(t, r.apply, &runtime.Request[wire.Apply]{IDs: []string{"dry"}, Body: wire.Apply{
+		"dry": startRequest(t, r.apply, &runtime.Request[wire.Apply]{IDs: []string{"dry"}, Body: wire.Apply{
 			Agents: map[string]*wire.Agent{"a": {State: wire.Up}}, Reply: "brief", DryRun: true}}),
 	} {
 		a := <-answers
@@ -74,18 +74,18 @@ func TestHandlers_RefuseBeforeTheStoreIsAsked(t *testing.T) {
 		"apply of an odd length": {apply(map[string]*wire.Agent{"a" + strings.Repeat("é", 999): up}, ""), "agents.a" + strings.Repeat("é", 96) + "…", noName},
 		"apply, another reply":   {apply(map[string]*wire.Agent{"a": up}, "Brief"), "reply", "brief"},
 	} {
-		r := newRig()
+		r := newFixture()
 		r.wantedLog.Fault(func(op, key string) error { return fmt.Errorf("%s of %s: the store was asked", op, key) })
 		var errs []*wire.Error
 		switch body := c.body.(type) {
 		case wire.Set:
-			_, err1 := ask(t, r.set, body, "h", "a")
-			_, err2 := ask(t, r.create, body, "h", "a")
+			_, err1 := call(t, r.set, body, "h", "a")
+			_, err2 := call(t, r.create, body, "h", "a")
 			errs = append(errs, err1, err2)
 		case wire.Apply:
-			_, err1 := ask(t, r.apply, body, "h")
+			_, err1 := call(t, r.apply, body, "h")
 			body.DryRun = true
-			_, err2 := ask(t, r.apply, body, "h")
+			_, err2 := call(t, r.apply, body, "h")
 			errs = append(errs, err1, err2)
 		}
 		for _, err := range errs {
@@ -98,25 +98,25 @@ func TestHandlers_RefuseBeforeTheStoreIsAsked(t *testing.T) {
 
 func TestRecordThatCannotBeRead_IsAnErrorAndIsNeverWrittenOver(t *testing.T) {
 	for _, record := range []string{`[]`, `{"agents":`, ``, `{"agents":{"a":{},"a":{}}}`, `null`} {
-		r := newRig()
+		r := newFixture()
 		r.mustSet(t, "h", "a", wire.Up)
 		r.mustSet(t, "other", "a", wire.Up)
 		r.wantedLog.Put("h", []byte(record))
 		up := map[string]*wire.Agent{"b": {State: wire.Up}}
 		for op, try := range map[string]func() (wire.Declaration, *wire.Error){
-			"set": func() (wire.Declaration, *wire.Error) { return ask(t, r.set, wire.Set{State: wire.Up}, "h", "b") },
+			"set": func() (wire.Declaration, *wire.Error) { return call(t, r.set, wire.Set{State: wire.Up}, "h", "b") },
 			"destroy": func() (wire.Declaration, *wire.Error) {
-				return ask(t, r.set, wire.Set{State: wire.Destroyed}, "h", "a")
+				return call(t, r.set, wire.Set{State: wire.Destroyed}, "h", "a")
 			},
-			"create": func() (wire.Declaration, *wire.Error) { return ask(t, r.create, wire.Set{State: wire.Up}, "h", "b") },
-			"apply":  func() (wire.Declaration, *wire.Error) { return ask(t, r.apply, wire.Apply{Agents: up}, "h") },
+			"create": func() (wire.Declaration, *wire.Error) { return call(t, r.create, wire.Set{State: wire.Up}, "h", "b") },
+			"apply":  func() (wire.Declaration, *wire.Error) { return call(t, r.apply, wire.Apply{Agents: up}, "h") },
 			"dry": func() (wire.Declaration, *wire.Error) {
-				return ask(t, r.apply, wire.Apply{Agents: up, DryRun: true}, "h")
+				return call(t, r.apply, wire.Apply{Agents: up, DryRun: true}, "h")
 			},
 			"first": func() (wire.Declaration, *wire.Error) {
-				return ask(t, r.set, wire.Set{State: wire.Up, IfRevision: new(uint64)}, "h", "b")
+				return call(t, r.set, wire.Set{State: wire.Up, IfRevision: new(uint64)}, "h", "b")
 			},
-			"view": func() (wire.Declaration, *wire.Error) { return ask(t, r.view, struct{}{}, "h") },
+			"view": func() (wire.Declaration, *wire.Error) { return call(t, r.view, struct{}{}, "h") },
 			"status": func() (wire.Declaration, *wire.Error) {
 				_, err := r.status(context.Background(), &runtime.Request[struct{}]{IDs: []string{"h"}})
 				return wire.Declaration{}, wire.AsError(err)
@@ -142,16 +142,16 @@ func TestRecordThatCannotBeRead_IsAnErrorAndIsNeverWrittenOver(t *testing.T) {
 }
 
 func TestAgentThatCannotBeRead_NamesRecordAndRevision(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	r.wantedLog.Put("h", []byte(`{"agents":{"a":{"state":"banana"},"b":{"state":"up"}}}`))
 	for name, h := range map[string]handler[wire.Set]{"set": r.set, "create": r.create} {
-		_, err := ask(t, h, wire.Set{State: wire.Up}, "h", "a")
+		_, err := call(t, h, wire.Set{State: wire.Up}, "h", "a")
 		if err == nil || err.Code != wire.CorruptRecord || err.Details["bucket"] != "muster_wanted" || err.Details["key"] != "h" ||
 			err.Details["revision"] != uint64(1) || err.Details["agent"] != "a" {
 			t.Errorf("%s: %v, %v", name, err, err.Details)
 		}
 	}
-	a := <-begin(t, r.view, &runtime.Request[struct{}]{IDs: []string{"h"}})
+	a := <-startRequest(t, r.view, &runtime.Request[struct{}]{IDs: []string{"h"}})
 	if b := string(a.reply.(runtime.Appender).AppendJSON(nil)); !strings.Contains(b, `"a":{"state":"banana"}`) {
 		t.Errorf("it is not listed with its raw value: %s", b)
 	}
@@ -161,14 +161,14 @@ func TestAgentThatCannotBeRead_NamesRecordAndRevision(t *testing.T) {
 }
 
 func TestRemovedByHandIsNotDeclared(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	last := r.mustSet(t, "h", "a", wire.Up).Revision
 	for i := range 10 {
 		r.wantedLog.Delete("h", i%2 == 1)
-		if _, err := ask(t, r.view, struct{}{}, "h"); err == nil || err.Code != wire.HiveNotDeclared {
+		if _, err := call(t, r.view, struct{}{}, "h"); err == nil || err.Code != wire.HiveNotDeclared {
 			t.Fatalf("view: %v", err)
 		}
-		d, err := ask(t, r.set, wire.Set{State: wire.Paused, IfRevision: new(uint64)}, "h", "a")
+		d, err := call(t, r.set, wire.Set{State: wire.Paused, IfRevision: new(uint64)}, "h", "a")
 		if err != nil || !d.Changed || d.Revision <= last+1 || len(d.Agents) != 1 {
 			t.Fatalf("round %d: %+v, %v", i, d, err)
 		}
@@ -177,7 +177,7 @@ func TestRemovedByHandIsNotDeclared(t *testing.T) {
 }
 
 func TestIfRevision(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	first := r.mustSet(t, "h", "a", wire.Up).Revision
 	r.mustSet(t, "other", "a", wire.Up)
 	second := r.mustSet(t, "h", "a", wire.Paused).Revision
@@ -188,19 +188,19 @@ func TestIfRevision(t *testing.T) {
 	} {
 		for op, try := range map[string]func() (wire.Declaration, *wire.Error){
 			"set": func() (wire.Declaration, *wire.Error) {
-				return ask(t, r.set, wire.Set{State: wire.Offline, IfRevision: &revision}, "h", "a")
+				return call(t, r.set, wire.Set{State: wire.Offline, IfRevision: &revision}, "h", "a")
 			},
 			"no-op": func() (wire.Declaration, *wire.Error) {
-				return ask(t, r.set, wire.Set{State: wire.Up, IfRevision: &revision}, "h", "a")
+				return call(t, r.set, wire.Set{State: wire.Up, IfRevision: &revision}, "h", "a")
 			},
 			"create": func() (wire.Declaration, *wire.Error) {
-				return ask(t, r.create, wire.Set{State: wire.Up, IfRevision: &revision}, "h", "b")
+				return call(t, r.create, wire.Set{State: wire.Up, IfRevision: &revision}, "h", "b")
 			},
 			"apply": func() (wire.Declaration, *wire.Error) {
-				return ask(t, r.apply, wire.Apply{Agents: agents, IfRevision: &revision}, "h")
+				return call(t, r.apply, wire.Apply{Agents: agents, IfRevision: &revision}, "h")
 			},
 			"dry": func() (wire.Declaration, *wire.Error) {
-				return ask(t, r.apply, wire.Apply{Agents: agents, IfRevision: &revision, DryRun: true}, "h")
+				return call(t, r.apply, wire.Apply{Agents: agents, IfRevision: &revision, DryRun: true}, "h")
 			},
 		} {
 			d, err := try()
@@ -209,13 +209,13 @@ func TestIfRevision(t *testing.T) {
 			}
 		}
 	}
-	if _, err := ask(t, r.set, wire.Set{State: wire.Up, IfRevision: &now}, "nobody", "a"); err == nil || err.Details["revision"] != uint64(0) {
+	if _, err := call(t, r.set, wire.Set{State: wire.Up, IfRevision: &now}, "nobody", "a"); err == nil || err.Details["revision"] != uint64(0) {
 		t.Errorf("a hive not declared is at revision 0: %v", err)
 	}
-	if d, err := ask(t, r.set, wire.Set{State: wire.Up, IfRevision: &now}, "h", "a"); err != nil || d.Changed || d.Revision != now {
+	if d, err := call(t, r.set, wire.Set{State: wire.Up, IfRevision: &now}, "h", "a"); err != nil || d.Changed || d.Revision != now {
 		t.Errorf("right, and nothing to change: %+v, %v", d, err)
 	}
-	if d, err := ask(t, r.set, wire.Set{State: wire.Paused, IfRevision: &now}, "h", "a"); err != nil || !d.Changed {
+	if d, err := call(t, r.set, wire.Set{State: wire.Paused, IfRevision: &now}, "h", "a"); err != nil || !d.Changed {
 		t.Errorf("right: %+v, %v", d, err)
 	}
 }
@@ -223,7 +223,7 @@ func TestIfRevision(t *testing.T) {
 // Requests that wait for one write share it. But of those that name a revision only one can have come next.
 func TestIfRevision_OfManyAtOnceOneWins(t *testing.T) {
 	for _, withID := range []bool{false, true} {
-		r := newRig()
+		r := newFixture()
 		base := r.mustSet(t, "h", "a", wire.Up).Revision
 		held, hold := make(chan struct{}), make(chan struct{})
 		var once sync.Once
@@ -234,10 +234,10 @@ func TestIfRevision_OfManyAtOnceOneWins(t *testing.T) {
 			return nil
 		})
 		// The one that holds up the others is for another revision than theirs.
-		first := begin(t, r.set, &runtime.Request[wire.Set]{IDs: []string{"h", "first"}, Body: wire.Set{State: wire.Up, IfRevision: &base}})
+		first := startRequest(t, r.set, &runtime.Request[wire.Set]{IDs: []string{"h", "first"}, Body: wire.Set{State: wire.Up, IfRevision: &base}})
 		<-held
 		next := base + 1
-		var others []chan answer
+		var others []chan outcome
 		for i := range 20 {
 			body := wire.Set{State: wire.States()[i%3], IfRevision: &next}
 			if i%5 == 4 {
@@ -248,15 +248,15 @@ func TestIfRevision_OfManyAtOnceOneWins(t *testing.T) {
 				id := fmt.Sprint("r", i)
 				from = store.Origin{RequestID: id, Digest: id, MemoKey: wire.MemoKey("set", []string{"h", "a"}, id)}
 			}
-			others = append(others, begin(t, r.set, &runtime.Request[wire.Set]{IDs: []string{"h", fmt.Sprint("b", i)}, Body: body, Origin: from}))
+			others = append(others, startRequest(t, r.set, &runtime.Request[wire.Set]{IDs: []string{"h", fmt.Sprint("b", i)}, Body: body, Origin: from}))
 		}
 		close(hold)
-		if d, err := wait(t, first); err != nil || d.Revision != next {
+		if d, err := awaitReply(t, first); err != nil || d.Revision != next {
 			t.Fatalf("%+v, %v", d, err)
 		}
 		won := 0
 		for i, a := range others {
-			d, err := wait(t, a)
+			d, err := awaitReply(t, a)
 			switch {
 			case i%5 == 4 && (err != nil || !d.Changed):
 				t.Errorf("one that names no revision: %+v, %v", d, err)
@@ -276,18 +276,18 @@ func TestIfRevision_OfManyAtOnceOneWins(t *testing.T) {
 }
 
 func TestDryRun_ShowsAndStoresNothing(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	body := wire.Apply{Agents: map[string]*wire.Agent{"a": {State: wire.Paused}, "b": {State: wire.Up}}, DryRun: true}
-	d, err := ask(t, r.apply, body, "h")
+	d, err := call(t, r.apply, body, "h")
 	if err != nil || d.Revision != 0 || !d.Changed || len(d.Agents) != 2 {
 		t.Errorf("of a hive not declared: %+v, %v", d, err)
 	}
-	if _, err := ask(t, r.view, struct{}{}, "h"); err == nil || err.Code != wire.HiveNotDeclared {
+	if _, err := call(t, r.view, struct{}{}, "h"); err == nil || err.Code != wire.HiveNotDeclared {
 		t.Errorf("it was declared by a dry run: %v", err)
 	}
 	base := r.mustSet(t, "h", "a", wire.Up)
 	for range 2 {
-		d, err = ask(t, r.apply, body, "h")
+		d, err = call(t, r.apply, body, "h")
 		if err != nil || d.Revision != base.Revision || !d.Changed || d.Agents["a"].State != wire.Paused || d.Agents["b"].State != wire.Up {
 			t.Errorf("%+v, %v", d, err)
 		}
@@ -296,35 +296,35 @@ func TestDryRun_ShowsAndStoresNothing(t *testing.T) {
 		t.Errorf("stored at %d: %s", revision, value)
 	}
 	r.mustSet(t, "h", "a", wire.Destroyed)
-	if _, err := ask(t, r.apply, body, "h"); err == nil || err.Code != wire.AgentDestroyed {
+	if _, err := call(t, r.apply, body, "h"); err == nil || err.Code != wire.AgentDestroyed {
 		t.Errorf("a dry run is refused as the real one: %v", err)
 	}
-	d, err = ask(t, r.apply, wire.Apply{Agents: map[string]*wire.Agent{"a": {State: wire.Destroyed}}, DryRun: true}, "h")
+	d, err = call(t, r.apply, wire.Apply{Agents: map[string]*wire.Agent{"a": {State: wire.Destroyed}}, DryRun: true}, "h")
 	if err != nil || d.Changed {
 		t.Errorf("nothing to change: %+v, %v", d, err)
 	}
 }
 
 func TestApply_EmptyChangesNothing(t *testing.T) {
-	r := newRig()
-	d, err := ask(t, r.apply, wire.Apply{Agents: map[string]*wire.Agent{}}, "h")
+	r := newFixture()
+	d, err := call(t, r.apply, wire.Apply{Agents: map[string]*wire.Agent{}}, "h")
 	if err != nil || d.Changed || d.Revision != 0 {
 		t.Errorf("%+v, %v", d, err)
 	}
-	if _, err := ask(t, r.view, struct{}{}, "h"); err == nil || err.Code != wire.HiveNotDeclared {
+	if _, err := call(t, r.view, struct{}{}, "h"); err == nil || err.Code != wire.HiveNotDeclared {
 		t.Errorf("it made a record: %v", err)
 	}
 }
 
 func TestStoreAway_IsUnavailableAndNeverNotDeclared(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	r.mustSet(t, "h", "a", wire.Up)
 	away := wire.Errorf(wire.Unavailable, "not connected to NATS").With("reason", wire.NotConnected)
 	r.wantedLog.Fault(func(string, string) error { return away })
-	_, err1 := ask(t, r.view, struct{}{}, "nobody")
-	_, err2 := ask(t, r.set, wire.Set{State: wire.Paused}, "h", "a")
-	_, err3 := ask(t, r.apply, wire.Apply{Agents: map[string]*wire.Agent{}, DryRun: true}, "nobody")
-	_, err4 := r.overview().list(context.Background(), &runtime.Request[wire.HiveQuery]{})
+	_, err1 := call(t, r.view, struct{}{}, "nobody")
+	_, err2 := call(t, r.set, wire.Set{State: wire.Paused}, "h", "a")
+	_, err3 := call(t, r.apply, wire.Apply{Agents: map[string]*wire.Agent{}, DryRun: true}, "nobody")
+	_, err4 := r.newIndex().list(context.Background(), &runtime.Request[wire.HiveQuery]{})
 	for i, err := range []error{err1, err2, err3, err4} {
 		if e, ok := errors.AsType[*wire.Error](err); !ok || e.Code != wire.Unavailable {
 			t.Errorf("%d: %v", i, err)

@@ -15,45 +15,58 @@ import (
 	"muster/wire"
 )
 
-// document is a hive's record: {"agents":{"atlas":{"state":"up"}}}. Members that we do not know are kept as they are
-// written, numbers too. Once it is decoded or encoded it is shared and not changed any more.
+// document is the decoded declaration of a hive (a managed host), which gives the desired state of
+// each of its agents (workloads). The stored form is {"agents":{"atlas":{"state":"up"}}}. Unknown
+// fields are preserved byte for byte, including the spelling of numbers, so edits splice the raw
+// JSON instead of re-encoding it.
+//
+// After decoding or encoding, a document is shared between goroutines and must not be modified. Use
+// codec.Clone to get a modifiable copy.
 type document struct {
-	agents []agent  // by name
-	rest   []member // members of the record that we do not know
-	size   int      // of the encoded record, in bytes
-	room   int      // how many bytes it can grow by without another agent
-	config int      // the sum of [agent.quota]
-	json   []byte   // the agents as an encoded object; nil while the document is being changed
-	shown  []byte   // the same for replies
+	agents        []agent    // sorted by name
+	unknownFields []rawField // top-level fields other than "agents"
+	size          int        // upper bound on the size of the encoded document, in bytes
+	headroom      int        // bytes by which state changes alone could grow the document
+	configBytes   int        // sum of [agent.quotaUsage]
+	agentsJSON    []byte     // encoded "agents" object; nil if modified and not encoded yet
+	replyJSON     []byte     // like agentsJSON, but built from each agent's replyJSON
 }
 
-// agent is one agent as it is stored.
+// agent is one entry of a document. raw is authoritative, and the other fields are derived from it.
 type agent struct {
-	name     string
-	state    wire.State // "" when it cannot be read
-	unknown  wire.State // what stands there in its place, if that is a string
-	raw      []byte     // its encoded value
-	shown    []byte     // the same for replies
-	from, to int        // where in raw the state is; 0, 0 for a plain one
-	config   []byte     // nil for none
-	replaces uint64     // the revision that it was created after, over a destroyed one; 0 for none
-	foreign  uint64     // the replaces that [agent.withoutForeignReplaces] dropped; 0 for none
+	name         string
+	state        wire.State // "" if the stored state is missing or invalid
+	unknownState wire.State // the stored state, if it is a string but not a valid state
+	raw          []byte     // the agent's JSON value as stored
+	replyJSON    []byte     // raw without the "replaces" field, which replies do not show
+	config       []byte     // the "config" field; nil if absent or empty
+
+	// raw[stateStart:stateEnd] is the quoted state. Both are 0 if raw is one of plainEncodings or
+	// the state is invalid.
+	stateStart, stateEnd int
+
+	// replaces is nonzero if the agent was created in place of a destroyed agent of the same name.
+	// It is the last revision that held the destroyed agent, which the hive must destroy first.
+	replaces uint64
+	// droppedReplaces is the value that [agent.withoutForeignReplaces] removed, or 0.
+	droppedReplaces uint64
 }
 
-// configMember is the member of an agent that has its config.
-const configMember = "config"
+// configField is the name of the JSON field that holds an agent's config.
+const configField = "config"
 
-type member struct {
-	name []byte // encoded
+// rawField is an undecoded field of a JSON object.
+type rawField struct {
+	name []byte // including the quotes
 	raw  []byte
 }
 
-// codec stores documents.
+// codec defines how package store creates, decodes, encodes and copies documents.
 var codec = store.Codec[*document]{
 	New: func() *document {
-		return &document{size: len(`{"agents":{}}`), json: []byte(`{}`), shown: []byte(`{}`)}
+		return &document{size: len(`{"agents":{}}`), agentsJSON: []byte(`{}`), replyJSON: []byte(`{}`)}
 	},
-	Decode: decode,
+	Decode: decodeDocument,
 	Encode: (*document).encode,
 	Clone: func(d *document) *document {
 		c := *d
@@ -62,8 +75,9 @@ var codec = store.Codec[*document]{
 	},
 }
 
-// The plain encodings of an agent are shared by all.
-var plains = func() map[wire.State][]byte {
+// plainEncodings holds, for each state, the JSON of an agent that has no other fields. All such
+// agents share these slices.
+var plainEncodings = func() map[wire.State][]byte {
 	m := map[wire.State][]byte{}
 	for _, s := range wire.States() {
 		m[s] = []byte(`{"state":"` + string(s) + `"}`)
@@ -71,16 +85,15 @@ var plains = func() map[wire.State][]byte {
 	return m
 }()
 
-func plain(s wire.State) []byte { return plains[s] }
+// agentSize returns how many bytes an agent adds to an encoded document, including its comma.
+func agentSize(name string, valueLen int) int { return len(name) + len(`"":,`) + valueLen }
 
-// memberSize is what an agent takes in a record, in bytes, its comma included.
-func memberSize(name string, value int) int { return len(name) + len(`"":,`) + value }
-
+// find returns the index of the named agent and whether it exists.
 func (d *document) find(name string) (int, bool) {
 	return slices.BinarySearchFunc(d.agents, name, byName)
 }
 
-// agent is the one of that name; nil for none.
+// agent returns the named agent, or nil if there is none.
 func (d *document) agent(name string) *agent {
 	if at, found := d.find(name); found {
 		return &d.agents[at]
@@ -88,70 +101,71 @@ func (d *document) agent(name string) *agent {
 	return nil
 }
 
-// with is the agent in another state, all else as it was.
-func (a agent) with(s wire.State) agent {
-	if a.to == 0 {
-		a.state, a.raw, a.shown = s, plain(s), plain(s)
+// withState returns a copy of a with state s. All other JSON fields are preserved.
+func (a agent) withState(s wire.State) agent {
+	if a.stateEnd == 0 {
+		a.state, a.raw, a.replyJSON = s, plainEncodings[s], plainEncodings[s]
 		return a
 	}
-	raw := slices.Concat(a.raw[:a.from], []byte(`"`+string(s)+`"`), a.raw[a.to:])
+	raw := slices.Concat(a.raw[:a.stateStart], []byte(`"`+string(s)+`"`), a.raw[a.stateEnd:])
 	if a.replaces != 0 || a.config != nil {
-		return decodeAgent(a.name, raw)
+		return decodeAgent(a.name, raw) // parse again, because config and replyJSON derive from raw
 	}
-	a.state, a.raw, a.shown, a.to = s, raw, raw, a.from+len(s)+len(`""`)
+	a.state, a.raw, a.replyJSON, a.stateEnd = s, raw, raw, a.stateStart+len(s)+len(`""`)
 	return a
 }
 
-// configured is the agent with that config in place of the one that it has.
-func (a agent) configured(config []byte) agent {
-	raw := withoutMember(a.raw, configMember)
+// withConfig returns a copy of a with the given config. The config {} removes the field.
+func (a agent) withConfig(config []byte) agent {
+	raw := withoutField(a.raw, configField)
 	if string(config) == string(wire.NoConfig) {
 		return decodeAgent(a.name, raw)
 	}
-	if a.to != 0 {
-		a = decodeAgent(a.name, raw) // its state stands elsewhere now
+	if a.stateEnd != 0 {
+		a = decodeAgent(a.name, raw) // removing the field may have moved the state
 	}
-	at := a.behindState(raw)
-	return decodeAgent(a.name, slices.Concat(raw[:at], []byte(`,"`+configMember+`":`), config, raw[at:]))
+	at := a.insertOffset(raw)
+	return decodeAgent(a.name, slices.Concat(raw[:at], []byte(`,"`+configField+`":`), config, raw[at:]))
 }
 
-// behindState is where another member goes.
-func (a agent) behindState(raw []byte) int {
-	if a.to == 0 {
+// insertOffset returns the offset in raw at which to insert a new field: directly after the state.
+func (a agent) insertOffset(raw []byte) int {
+	if a.stateEnd == 0 {
 		return len(raw) - 1
 	}
-	return a.to
+	return a.stateEnd
 }
 
-// after is the agent with a note of the revision that its creation over a destroyed one follows.
-func (a agent) after(revision uint64) agent {
+// withReplaces returns a copy of a whose "replaces" field is set to revision.
+func (a agent) withReplaces(revision uint64) agent {
 	number := strconv.AppendUint(nil, revision, 10)
-	from := a.behindState(a.raw)
-	to := from
-	note := slices.Concat([]byte(`,"`+wire.Replaces+`":`), number)
-	_ = store.EachMember(a.raw, func(name string, _, value jsontext.Value) error { // it was read before
+	start := a.insertOffset(a.raw)
+	end := start
+	insert := slices.Concat([]byte(`,"`+wire.Replaces+`":`), number)
+	_ = store.EachMember(a.raw, func(name string, _, value jsontext.Value) error { // cannot fail: raw was parsed before
 		if name == wire.Replaces {
-			to = offset(a.raw, value) + len(value)
-			from, note = to-len(value), number
+			end = offsetOf(a.raw, value) + len(value)
+			start, insert = end-len(value), number
 		}
 		return nil
 	})
-	return decodeAgent(a.name, slices.Concat(a.raw[:from], note, a.raw[to:]))
+	return decodeAgent(a.name, slices.Concat(a.raw[:start], insert, a.raw[end:]))
 }
 
-// encode writes the record.
+// encode returns the stored form of the document. If the document was modified, encode also
+// recomputes agentsJSON and replyJSON.
 func (d *document) encode() []byte {
 	b := make([]byte, 0, d.size+len(`{"agents":{}}`))
 	b = append(b, `{"agents":`...)
-	from := len(b)
-	if d.json != nil {
-		b = append(b, d.json...)
+	start := len(b)
+	if d.agentsJSON != nil {
+		b = append(b, d.agentsJSON...)
 	} else {
 		b = d.appendAgents(b, func(a *agent) []byte { return a.raw })
-		d.json = b[from:len(b):len(b)]
-		d.show()
+		d.agentsJSON = b[start:len(b):len(b)]
+		d.encodeReplyJSON()
 	}
-	for _, m := range d.rest {
+	for _, m := range d.unknownFields {
 		b = append(b, ',')
 		b = append(b, m.name...)
 		b = append(b, ':')
@@ -160,14 +174,16 @@ func (d *document) encode() []byte {
 	return append(b, '}')
 }
 
-// show makes what replies show of the agents.
-func (d *document) show() {
-	d.shown = d.json
-	if slices.ContainsFunc(d.agents, func(a agent) bool { return len(a.shown) != len(a.raw) }) {
-		d.shown = d.appendAgents(make([]byte, 0, len(d.json)), func(a *agent) []byte { return a.shown })
+// encodeReplyJSON computes d.replyJSON, which shares d.agentsJSON unless an agent has a "replaces"
+// field.
+func (d *document) encodeReplyJSON() {
+	d.replyJSON = d.agentsJSON
+	if slices.ContainsFunc(d.agents, func(a agent) bool { return len(a.replyJSON) != len(a.raw) }) {
+		d.replyJSON = d.appendAgents(make([]byte, 0, len(d.agentsJSON)), func(a *agent) []byte { return a.replyJSON })
 	}
 }
 
+// appendAgents appends a JSON object that maps each agent's name to value(agent).
 func (d *document) appendAgents(b []byte, value func(*agent) []byte) []byte {
 	b = append(b, '{')
 	for i := range d.agents {
@@ -181,7 +197,8 @@ func (d *document) appendAgents(b []byte, value func(*agent) []byte) []byte {
 	return append(b, '}')
 }
 
-// appendName appends an encoded name; one that was stored by hand may need escapes.
+// appendName appends name as a JSON string. Valid names need no escaping, but a name that an
+// operator wrote directly to the bucket may.
 func appendName(b []byte, name string) []byte {
 	if wire.ValidName(name) {
 		b = append(b, '"')
@@ -190,34 +207,35 @@ func appendName(b []byte, name string) []byte {
 	}
 	b, err := jsontext.AppendQuote(b, name)
 	if err != nil {
-		panic(fmt.Sprintf("quote a name that was decoded: %v", err))
+		panic(fmt.Sprintf("cannot quote a previously decoded agent name: %v", err))
 	}
 	return b
 }
 
-// decode reads a record. It fails on what is no JSON object, or leaves open which agents there are; an agent whose own
-// value cannot be read is kept as it is.
-func decode(value []byte) (*document, error) {
-	d := &document{size: len(`{"agents":{}}`), json: []byte(`{}`)}
-	seen := false
+// decodeDocument parses a stored declaration. It fails if the value or its "agents" field is not a
+// JSON object, or if a duplicate key makes the set of agents ambiguous. An invalid agent is not an
+// error; its bytes are preserved.
+func decodeDocument(value []byte) (*document, error) {
+	d := &document{size: len(`{"agents":{}}`), agentsJSON: []byte(`{}`)}
+	sawAgents := false
 	err := store.EachMember(value, func(name string, quoted, raw jsontext.Value) error {
 		if name != "agents" {
-			d.rest = append(d.rest, member{bytes.Clone(quoted), bytes.Clone(raw)})
+			d.unknownFields = append(d.unknownFields, rawField{bytes.Clone(quoted), bytes.Clone(raw)})
 			d.size += len(quoted) + len(raw) + len(`:,`)
 			return nil
 		}
-		if seen {
-			return errors.New("agents is there twice")
+		if sawAgents {
+			return errors.New("duplicate agents field")
 		}
-		seen = true
-		d.json = bytes.Clone(raw)
+		sawAgents = true
+		d.agentsJSON = bytes.Clone(raw)
 		return store.EachMember(raw, func(name string, quoted, raw jsontext.Value) error {
 			a := decodeAgent(name, raw)
 			d.agents = append(d.agents, a)
 			d.size += len(appendName(nil, name)) + len(a.raw) + len(`:,`)
-			d.config += a.quota()
+			d.configBytes += a.quotaUsage()
 			if a.state.Valid() {
-				d.room += spare(a.state)
+				d.headroom += stateHeadroom(a.state)
 			}
 			return nil
 		})
@@ -228,41 +246,42 @@ func decode(value []byte) (*document, error) {
 	slices.SortFunc(d.agents, func(a, b agent) int { return strings.Compare(a.name, b.name) })
 	for i := 1; i < len(d.agents); i++ {
 		if d.agents[i].name == d.agents[i-1].name {
-			return nil, errors.New("an agent is there twice")
+			return nil, errors.New("duplicate agent name")
 		}
 	}
-	d.show()
+	d.encodeReplyJSON()
 	return d, nil
 }
 
-// decodeAgent reads an agent's value as far as it can be read.
+// decodeAgent parses an agent's JSON value. It never fails: if the value has no single valid state,
+// the result's state is "".
 func decodeAgent(name string, raw []byte) agent {
 	for _, s := range wire.States() {
-		if bytes.Equal(raw, plain(s)) {
-			return agent{name: name, state: s, raw: plain(s), shown: plain(s)}
+		if bytes.Equal(raw, plainEncodings[s]) {
+			return agent{name: name, state: s, raw: plainEncodings[s], replyJSON: plainEncodings[s]}
 		}
 	}
 	a := agent{name: name, raw: bytes.Clone(raw)}
-	a.shown = a.raw
+	a.replyJSON = a.raw
 	states, configs := 0, 0
-	err := store.EachMember(a.raw, func(member string, _, value jsontext.Value) error {
-		if member == wire.Replaces {
-			if json.Unmarshal(value, &a.replaces) != nil { // put there by hand
+	err := store.EachMember(a.raw, func(field string, _, value jsontext.Value) error {
+		if field == wire.Replaces {
+			if json.Unmarshal(value, &a.replaces) != nil { // not a revision number; edited manually
 				a.replaces = 0
 			}
-			a.shown = nil
+			a.replyJSON = nil // rebuilt below without this field
 		}
-		if member == configMember {
+		if field == configField {
 			if configs++; value.Kind() == '{' && string(value) != string(wire.NoConfig) {
 				a.config = value
 			}
 		}
-		if member != "state" {
+		if field != "state" {
 			return nil
 		}
 		states++
-		a.to = offset(a.raw, value) + len(value)
-		a.from = a.to - len(value)
+		a.stateEnd = offsetOf(a.raw, value) + len(value)
+		a.stateStart = a.stateEnd - len(value)
 		if s, err := jsontext.AppendUnquote(nil, value); err == nil && value.Kind() == '"' {
 			a.state = wire.State(s)
 		}
@@ -271,24 +290,25 @@ func decodeAgent(name string, raw []byte) agent {
 	if err != nil || states != 1 {
 		a.state = ""
 	}
-	if configs > 1 { // put there by hand: nobody can say which one counts
+	if configs > 1 { // edited manually; the duplicate makes the config ambiguous
 		a.config = nil
 	}
-	if a.shown == nil {
-		a.shown = withoutMember(a.raw, wire.Replaces)
+	if a.replyJSON == nil {
+		a.replyJSON = withoutField(a.raw, wire.Replaces)
 	}
 	if !a.state.Valid() {
-		a.unknown = a.state
-		a.state, a.from, a.to = "", 0, 0
+		a.unknownState = a.state
+		a.state, a.stateStart, a.stateEnd = "", 0, 0
 	}
 	return a
 }
 
-// withoutMember is an object without the members of a name.
-func withoutMember(object []byte, name string) []byte {
+// withoutField returns a copy of a JSON object without any field of the given name.
+func withoutField(object []byte, name string) []byte {
 	b := []byte{'{'}
-	_ = store.EachMember(object, func(member string, quoted, value jsontext.Value) error { // it was read before
-		if member != name {
+	// The error is ignored because object was parsed before.
+	_ = store.EachMember(object, func(field string, quoted, value jsontext.Value) error {
+		if field != name {
 			if len(b) > 1 {
 				b = append(b, ',')
 			}
@@ -299,5 +319,6 @@ func withoutMember(object []byte, name string) []byte {
 	return append(b, '}')
 }
 
-// offset is where part begins within whole, of which it is a slice.
-func offset(whole, part []byte) int { return cap(whole) - cap(part) }
+// offsetOf returns the index at which part begins in whole. part must be a subslice of whole whose
+// capacity was not reduced.
+func offsetOf(whole, part []byte) int { return cap(whole) - cap(part) }

@@ -39,8 +39,8 @@ func TestDecode_WhatIsNoRecordIsAnErrorAndNoFreshStart(t *testing.T) {
 		"trailing comma":           `{"agents":{},}`,
 		"a number that is none":    `{"agents":{},"x":01}`,
 	} {
-		if d, err := decode([]byte(record)); err == nil {
-			t.Errorf("%s: read as %s", name, agents(d))
+		if d, err := decodeDocument([]byte(record)); err == nil {
+			t.Errorf("%s: read as %s", name, agentStates(d))
 		}
 	}
 }
@@ -53,21 +53,21 @@ func TestDecode_AgentThatCannotBeRead(t *testing.T) {
 		`{"state":"banana","state":"up"}`, `{"x":{"state":"up"}}`, `{ "state" : "banana", "x" : 1e2 }`,
 	} {
 		record := `{"agents":{"a":` + value + `,"b":{"state":"up"}}}`
-		d := read(t, record)
-		if agents(d) != "a: b:up" {
-			t.Errorf("%s is read as %s", value, agents(d))
+		d := mustDecode(t, record)
+		if agentStates(d) != "a: b:up" {
+			t.Errorf("%s is read as %s", value, agentStates(d))
 		}
-		if text(d) != record {
-			t.Errorf("%s is listed as %s", record, text(d))
+		if encodeString(d) != record {
+			t.Errorf("%s is listed as %s", record, encodeString(d))
 		}
 		for _, c := range []change{setTo("a", wire.Up), setTo("a", wire.Destroyed), createAs("a", wire.Up)} {
-			if _, _, err := try(d, roomy, c); err == nil || wire.AsError(err).Code != wire.CorruptRecord {
+			if _, _, err := applyToCopy(d, largeLimit, c); err == nil || wire.AsError(err).Code != wire.CorruptRecord {
 				t.Errorf("%s is written over: %v", value, err)
 			}
 		}
-		after, changed, err := try(d, roomy, setTo("b", wire.Paused))
-		if want := `{"agents":{"a":` + value + `,"b":{"state":"paused"}}}`; err != nil || !changed || text(after) != want {
-			t.Errorf("another agent: %v, %s, want %s", err, text(after), want)
+		after, changed, err := applyToCopy(d, largeLimit, setTo("b", wire.Paused))
+		if want := `{"agents":{"a":` + value + `,"b":{"state":"paused"}}}`; err != nil || !changed || encodeString(after) != want {
+			t.Errorf("another agent: %v, %s, want %s", err, encodeString(after), want)
 		}
 	}
 }
@@ -77,12 +77,12 @@ func TestDecode_AgentThatCanBeRead(t *testing.T) {
 		`{"state":"up"}`, ` { "state" : "up" } `, `{"state":"\u0075p"}`, `{"st\u0061te":"up"}`, `{"State":"banana","state":"up"}`,
 		`{"a":{"state":"destroyed"},"state":"up","b":[{"state":7}]}`, `{"x":1,"x":2,"state":"up"}`, "{\n\t\"state\":\t\"up\"\r\n}",
 	} {
-		d := read(t, `{"agents":{"a":`+value+`}}`)
-		if agents(d) != "a:up" {
-			t.Errorf("%s is read as %s", value, agents(d))
+		d := mustDecode(t, `{"agents":{"a":`+value+`}}`)
+		if agentStates(d) != "a:up" {
+			t.Errorf("%s is read as %s", value, agentStates(d))
 			continue
 		}
-		if _, changed, err := try(d, roomy, setTo("a", wire.Up)); changed || err != nil {
+		if _, changed, err := applyToCopy(d, largeLimit, setTo("a", wire.Up)); changed || err != nil {
 			t.Errorf("%s: declaring what is declared: changed %v, %v", value, changed, err)
 		}
 	}
@@ -110,14 +110,14 @@ func TestUnknownMembersStay(t *testing.T) {
 		"both are set":             {[]change{setTo("a", wire.Paused), setTo("b", wire.Up)}, record(`"a":`+moved(inA, "paused"), `"b":`+moved(inB, "up"))},
 		"one is destroyed":         {[]change{setTo("b", wire.Destroyed)}, record(`"a":`+inA, `"b":`+moved(inB, "destroyed"))},
 	} {
-		got, changed, err := try(read(t, strewn), roomy, c.changes...)
-		if err != nil || !changed || text(got) != c.want {
-			t.Errorf("%s: changed %v, %v\n got %s\nwant %s", name, changed, err, text(got), c.want)
+		got, changed, err := applyToCopy(mustDecode(t, strewn), largeLimit, c.changes...)
+		if err != nil || !changed || encodeString(got) != c.want {
+			t.Errorf("%s: changed %v, %v\n got %s\nwant %s", name, changed, err, encodeString(got), c.want)
 		}
 	}
 
 	// And through a whole life: set, other set, destroy, create again, each stored and read again.
-	d := read(t, strewn)
+	d := mustDecode(t, strewn)
 	for _, step := range []struct {
 		change
 		state wire.State
@@ -125,16 +125,16 @@ func TestUnknownMembersStay(t *testing.T) {
 		{setTo("a", wire.Paused), wire.Paused}, {setTo("c", wire.Up), wire.Paused}, {setTo("a", wire.Destroyed), wire.Destroyed},
 		{createAs("a", wire.Up), wire.Up}, {setTo("c", wire.Destroyed), wire.Up},
 	} {
-		next, _, err := try(d, roomy, step.change)
+		next, _, err := applyToCopy(d, largeLimit, step.change)
 		if err != nil {
 			t.Fatalf("%s to %s: %v", step.agent, step.change.state, err)
 		}
-		d = read(t, text(next))
-		if !strings.HasSuffix(text(d), `},`+top+`}`) {
-			t.Errorf("after %s to %s the members at the top are others: %s", step.agent, step.change.state, text(d))
+		d = mustDecode(t, encodeString(next))
+		if !strings.HasSuffix(encodeString(d), `},`+top+`}`) {
+			t.Errorf("after %s to %s the members at the top are others: %s", step.agent, step.change.state, encodeString(d))
 		}
-		if !strings.Contains(strings.Replace(text(d), `,"replaces":7`, "", 1), `"a":`+moved(inA, string(step.state))+`,"b":`+inB) {
-			t.Errorf("after %s to %s the members of the agents are others: %s", step.agent, step.change.state, text(d))
+		if !strings.Contains(strings.Replace(encodeString(d), `,"replaces":7`, "", 1), `"a":`+moved(inA, string(step.state))+`,"b":`+inB) {
+			t.Errorf("after %s to %s the members of the agents are others: %s", step.agent, step.change.state, encodeString(d))
 		}
 	}
 }
@@ -147,12 +147,12 @@ func TestEncode_RoundTrip(t *testing.T) {
 		"what is no name":  `{"agents":{"":{"state":"up"},"a \"b\"":{"state":"up"},"é":{"state":"up"}}}`,
 		"what is no agent": `{"agents":{"a":7,"b":null}}`,
 	} {
-		d := read(t, record)
-		if text(d) != record {
-			t.Errorf("%s: %s comes back as %s", name, record, text(d))
+		d := mustDecode(t, record)
+		if encodeString(d) != record {
+			t.Errorf("%s: %s comes back as %s", name, record, encodeString(d))
 		}
-		again := read(t, text(d))
-		if agents(again) != agents(d) || again.size != d.size || again.room != d.room {
+		again := mustDecode(t, encodeString(d))
+		if agentStates(again) != agentStates(d) || again.size != d.size || again.headroom != d.headroom {
 			t.Errorf("%s: read again it is another document", name)
 		}
 	}
@@ -161,33 +161,33 @@ func TestEncode_RoundTrip(t *testing.T) {
 // A record written by hand is brought into our form by the first change: agents in order, names plain, members of others
 // as they were.
 func TestEncode_FormOfARecordWrittenByHand(t *testing.T) {
-	d := read(t, `{ "x" : 1.0 , "agents" : { "b" : {"state":"up"} , "\u0061" : { "state" : "\u0075p" } } }`)
-	got, _, err := try(d, roomy, setTo("a", wire.Paused))
+	d := mustDecode(t, `{ "x" : 1.0 , "agents" : { "b" : {"state":"up"} , "\u0061" : { "state" : "\u0075p" } } }`)
+	got, _, err := applyToCopy(d, largeLimit, setTo("a", wire.Paused))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := `{"agents":{"a":{ "state" : "paused" },"b":{"state":"up"}},"x":1.0}`; text(got) != want {
-		t.Errorf("\n got %s\nwant %s", text(got), want)
+	if want := `{"agents":{"a":{ "state" : "paused" },"b":{"state":"up"}},"x":1.0}`; encodeString(got) != want {
+		t.Errorf("\n got %s\nwant %s", encodeString(got), want)
 	}
-	if !json.Valid([]byte(text(d))) {
-		t.Errorf("unchanged it is no JSON: %s", text(d))
+	if !json.Valid([]byte(encodeString(d))) {
+		t.Errorf("unchanged it is no JSON: %s", encodeString(d))
 	}
 }
 
 // What is handed out is shared with readers: later changes may not show through it.
 func TestClone_ChangesDoNotShowThrough(t *testing.T) {
-	d := read(t, `{"agents":{"b":{"state":"up","x":1},"d":{"state":"up"}}}`)
-	before, names := text(d), agents(d)
+	d := mustDecode(t, `{"agents":{"b":{"state":"up","x":1},"d":{"state":"up"}}}`)
+	before, names := encodeString(d), agentStates(d)
 	for _, c := range []change{setTo("a", wire.Up), setTo("b", wire.Paused), setTo("c", wire.Up), setTo("d", wire.Destroyed), setTo("e", wire.Up)} {
-		first, _, err1 := try(d, roomy, c)
-		firstText := text(first)
-		second, _, err2 := try(d, roomy, setTo("zz", wire.Offline), setTo(c.agent, wire.Offline))
-		third, _, err3 := try(first, roomy, setTo("0", wire.Up), setTo("b", wire.Offline))
+		first, _, err1 := applyToCopy(d, largeLimit, c)
+		firstText := encodeString(first)
+		second, _, err2 := applyToCopy(d, largeLimit, setTo("zz", wire.Offline), setTo(c.agent, wire.Offline))
+		third, _, err3 := applyToCopy(first, largeLimit, setTo("0", wire.Up), setTo("b", wire.Offline))
 		if err1 != nil || err2 != nil || err3 != nil {
 			t.Fatal(err1, err2, err3)
 		}
-		if text(d) != before || agents(d) != names || text(first) != firstText {
-			t.Errorf("%v: %s, %s\nwere %s, %s", c, text(d), text(first), before, firstText)
+		if encodeString(d) != before || agentStates(d) != names || encodeString(first) != firstText {
+			t.Errorf("%v: %s, %s\nwere %s, %s", c, encodeString(d), encodeString(first), before, firstText)
 		}
 		if slices.Equal(second.encode(), third.encode()) {
 			t.Errorf("%v: two changes made the same document", c)
@@ -197,17 +197,17 @@ func TestClone_ChangesDoNotShowThrough(t *testing.T) {
 
 // What an agent replaces is for its hive: replies show it no other way than before.
 func TestReply_DoesNotShowWhatAnAgentReplaces(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	r.mustSet(t, "h", "a", wire.Up)
 	r.mustSet(t, "h", "b", wire.Destroyed)
 	ids := func(names ...string) []string { return append([]string{"h"}, names...) }
-	for i, ask := range []func() chan answer{
-		func() chan answer {
-			return begin(t, r.create, &runtime.Request[wire.Set]{IDs: ids("b"), Body: wire.Set{State: wire.Up}})
+	for i, ask := range []func() chan outcome{
+		func() chan outcome {
+			return startRequest(t, r.create, &runtime.Request[wire.Set]{IDs: ids("b"), Body: wire.Set{State: wire.Up}})
 		},
-		func() chan answer { return begin(t, r.view, &runtime.Request[struct{}]{IDs: ids()}) },
-		func() chan answer {
-			return begin(t, r.apply, &runtime.Request[wire.Apply]{IDs: ids(), Body: wire.Apply{Agents: map[string]*wire.Agent{}, DryRun: true}})
+		func() chan outcome { return startRequest(t, r.view, &runtime.Request[struct{}]{IDs: ids()}) },
+		func() chan outcome {
+			return startRequest(t, r.apply, &runtime.Request[wire.Apply]{IDs: ids(), Body: wire.Apply{Agents: map[string]*wire.Agent{}, DryRun: true}})
 		},
 	} {
 		got := <-ask()

@@ -18,7 +18,7 @@ import (
 
 const webUp = `{"agents":{"web":{"state":"up"}}}`
 
-func fleetOf(t *testing.T, o *overview, q wire.HiveQuery) wire.Fleet {
+func fleetOf(t *testing.T, o *fleetIndex, q wire.HiveQuery) wire.Fleet {
 	t.Helper()
 	reply, err := o.fleet(t.Context(), &spec.Request[wire.HiveQuery]{Body: q})
 	if err != nil {
@@ -27,15 +27,16 @@ func fleetOf(t *testing.T, o *overview, q wire.HiveQuery) wire.Fleet {
 	return reply.(wire.Fleet)
 }
 
-// follows has a hive report that it follows its present declaration.
-func (r *rig) follows(t testing.TB, hive, agents string) {
+// putReport stores a report for the hive's current revision. agents is the content of the report's
+// "agents" object.
+func (r *fixture) putReport(t testing.TB, hive, agents string) {
 	_, revision := r.stored(t, hive)
 	r.reportedLog.Put(hive, fmt.Appendf(nil, `{"wanted_revision":%d,"agents":{%s}}`, revision, agents))
 }
 
 func TestFleet_EachKindOfTrouble(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, began := newRig(), time.Now().UTC()
+		r, began := newFixture(), time.Now().UTC()
 		at := func(s time.Duration) time.Time { return began.Add(s * time.Second) }
 		const up = `"web":{"state":"up"}`
 		for _, hive := range []string{"well", "silent", "never", "behind", "removed", "garbled", "twin"} {
@@ -43,15 +44,15 @@ func TestFleet_EachKindOfTrouble(t *testing.T) {
 		}
 		r.wantedLog.Put("failing", []byte(`{"agents":{"a":{"state":"up"},"b":{"state":"up"},"c":{"state":"up"}}}`))
 		time.Sleep(5 * time.Second)
-		r.follows(t, "silent", `"web":{"state":"offline"}`)
+		r.putReport(t, "silent", `"web":{"state":"offline"}`)
 		r.wantedLog.Put("corrupt", []byte(`[]`))
 		time.Sleep(35 * time.Second)
-		r.follows(t, "well", up)
-		r.follows(t, "behind", up)
+		r.putReport(t, "well", up)
+		r.putReport(t, "behind", up)
 		r.wantedLog.Put("behind", []byte(`{"agents":{"web":{"state":"paused"}}}`))
 		r.wantedLog.Delete("removed", false)
-		r.follows(t, "removed", up)
-		r.follows(t, "failing", `"a":{"state":"up","since":"2000-01-01T00:00:01Z"},
+		r.putReport(t, "removed", up)
+		r.putReport(t, "failing", `"a":{"state":"up","since":"2000-01-01T00:00:01Z"},
 			"b":{"state":"offline","since":"2000-01-01T00:00:20Z"},"c":{"state":"up","error":"exit 3","since":"2000-01-01T00:00:10Z"}`)
 		r.reportedLog.Put("garbled", []byte(`{`))
 		r.reportedLog.Put("twin", []byte(`{"wanted_revision":7,"problem":"two report","agents":{`+up+`}}`))
@@ -67,13 +68,13 @@ func TestFleet_EachKindOfTrouble(t *testing.T) {
 		}, Notices: []wire.FleetNotice{
 			{Hive: "removed", Why: "running_undeclared", Agents: []string{"web"}, Warning: "the hive reports but has no declaration"},
 		}}
-		if d := cmp.Diff(want, fleetOf(t, r.overview(), wire.HiveQuery{})); d != "" {
+		if d := cmp.Diff(want, fleetOf(t, r.newIndex(), wire.HiveQuery{})); d != "" {
 			t.Fatalf("want -, got +\n%s", d)
 		}
 		for limit := 1; limit <= len(want.Worst); limit++ {
 			var got []wire.FleetLine
 			for q, more := (wire.HiveQuery{Limit: limit}), true; more; more = q.After != "" {
-				page := fleetOf(t, r.overview(), q) // each from another replica
+				page := fleetOf(t, r.newIndex(), q) // each from another replica
 				if n := len(page.Worst) + len(page.Notices); n == 0 || n > limit || page.Hives != want.Hives {
 					t.Fatalf("a page of at most %d: %+v", limit, page)
 				}
@@ -89,10 +90,10 @@ func TestFleet_EachKindOfTrouble(t *testing.T) {
 // A replica that is blind says how old its answer is, and blames no hive for it.
 func TestFleet_ReplicasOfDifferentAges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig()
+		r := newFixture()
 		r.wantedLog.Put("h1", []byte(webUp))
-		r.follows(t, "h1", `"web":{"state":"up"}`)
-		early, late := r.overview(), r.overview()
+		r.putReport(t, "h1", `"web":{"state":"up"}`)
+		early, late := r.newIndex(), r.newIndex()
 		fleetOf(t, early, wire.HiveQuery{})
 		time.Sleep(time.Minute)
 		fleetOf(t, late, wire.HiveQuery{})
@@ -104,10 +105,10 @@ func TestFleet_ReplicasOfDifferentAges(t *testing.T) {
 		if f := fleetOf(t, late, wire.HiveQuery{}); !f.Stale || f.AgeMS != 1000 || f.Silent != 1 {
 			t.Errorf("the late one: %+v", f)
 		}
-		if n, err := early.gauge().Count(t.Context()); err == nil {
+		if n, err := early.stateGauge().Count(t.Context()); err == nil {
 			t.Errorf("the gauge says %v", n)
 		}
-		if f, err := r.overview().fleet(t.Context(), &spec.Request[wire.HiveQuery]{}); wire.AsError(err).Code != wire.Unavailable {
+		if f, err := r.newIndex().fleet(t.Context(), &spec.Request[wire.HiveQuery]{}); wire.AsError(err).Code != wire.Unavailable {
 			t.Errorf("one that never saw: %+v, %v", f, err)
 		}
 		r.reportedLog.Fault(nil)
@@ -118,25 +119,25 @@ func TestFleet_ReplicasOfDifferentAges(t *testing.T) {
 }
 
 func TestFleet_FitsAMessage(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	var agents []string
 	for i := range 12 {
 		agents = append(agents, fmt.Sprintf(`"%064d":{"state":"up","error":"%s"}`, i, strings.Repeat(`\u0001ä`, 200)))
 	}
 	for i := range 30 {
 		r.wantedLog.Put(fmt.Sprintf("%064d", i), []byte(`{"agents":{`+strings.Join(agents, ",")+`}}`))
-		r.follows(t, fmt.Sprintf("%064d", i), strings.Join(agents, ","))
+		r.putReport(t, fmt.Sprintf("%064d", i), strings.Join(agents, ","))
 	}
 	const limit = 16 << 10
-	f := fleetOf(t, newOverview(Deps{Wanted: tight{r.wantedLog, limit}, Reported: r.reportedLog}), wire.HiveQuery{})
+	f := fleetOf(t, newFleetIndex(Deps{Wanted: smallValueLog{r.wantedLog, limit}, Reported: r.reportedLog}), wire.HiveQuery{})
 	if size, l := len(encoded(t, f)), f.Worst[0]; size > limit || f.Next == "" || len(l.Agents) != 10 || len(l.Error) > 200 || !utf8.ValidString(l.Error) {
 		t.Errorf("%d bytes, next %q, first %+v", size, f.Next, l)
 	}
 }
 
 func TestSelect(t *testing.T) {
-	r, labels := newRig(), store.NewMemory(wire.BucketLabels)
-	all := newOverview(Deps{Wanted: r.wantedLog, Reported: r.reportedLog, Labels: labels})
+	r, labels := newFixture(), store.NewMemory(wire.BucketLabels)
+	all := newFleetIndex(Deps{Wanted: r.wantedLog, Reported: r.reportedLog, Labels: labels})
 	for hive, l := range map[string]string{"a": `"zone":"b"`, "b": `"zone":"b","os":"x"`, "c": `"zone":"bb","ozone":"b"`, "undeclared": `"zone":"b"`} {
 		labels.Put(hive, []byte(`{"labels":{`+l+`}}`))
 	}
@@ -146,14 +147,14 @@ func TestSelect(t *testing.T) {
 	zone := map[string]string{"zone": "b"}
 	for want, selected := range map[string]map[string]string{"a b c d": {}, "a b": zone, "b": {"zone": "b", "os": "x"}, "": {"os": "b"}} {
 		q := wire.HiveQuery{Select: selected}
-		if got, f := listed(t, all, q), fleetOf(t, all, q); names(got) != want || f.Hives != len(got.Hives) {
+		if got, f := mustList(t, all, q), fleetOf(t, all, q); names(got) != want || f.Hives != len(got.Hives) {
 			t.Errorf("%v: %q and %d hives, want %q", selected, names(got), f.Hives, want)
 		}
 	}
 	labels.Delete("a", false)
 	labels.Put("d", []byte(`[]`))
 	q := wire.HiveQuery{Select: zone}
-	if got, f := listed(t, all, q), fleetOf(t, all, q); names(got) != "b d" || got.Hives[1].Error != wire.CorruptRecord || f.Worst[0].Code != wire.CorruptRecord {
+	if got, f := mustList(t, all, q), fleetOf(t, all, q); names(got) != "b d" || got.Hives[1].Error != wire.CorruptRecord || f.Worst[0].Code != wire.CorruptRecord {
 		t.Errorf("with labels that cannot be read: %+v, %+v", got, f)
 	}
 	for field, q := range map[string]wire.HiveQuery{

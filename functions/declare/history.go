@@ -14,6 +14,9 @@ import (
 	"muster/wire"
 )
 
+// history implements the history op, which lists the changes to the declaration (desired state) of
+// a hive (managed host), newest first. It walks backwards through the stored revisions and compares
+// each revision with its predecessor. r.Body.Agent restricts the list to one agent (workload).
 func (f *function) history(ctx context.Context, r *spec.Request[wire.HistoryQuery]) (any, error) {
 	hive, limit := r.IDs[0], r.Body.Limit
 	switch {
@@ -29,36 +32,36 @@ func (f *function) history(ctx context.Context, r *spec.Request[wire.HistoryQuer
 		}
 		agents = []string{r.Body.Agent}
 	}
-	last, err := store.Read(ctx, f.records, hive)
+	last, err := store.Read(ctx, f.declarationLog, hive)
 	if err != nil {
 		return nil, err
 	}
 	if last.Revision == 0 {
-		return nil, known(hive, store.Result[*document]{}, nil)
+		return nil, hiveNotDeclared(hive)
 	}
-	oldest, complete, err := f.oldest(ctx, hive)
+	oldest, complete, err := f.oldestRevision(ctx, hive)
 	if err != nil {
 		return nil, err
 	}
 	if before := r.Body.Before; before != 0 && before <= last.Revision {
-		if last, err = store.LastBefore(ctx, f.records, hive, before); err != nil {
+		if last, err = store.LastBefore(ctx, f.declarationLog, hive, before); err != nil {
 			return nil, err
 		}
 	}
-	records := f.records
-	if agents != nil || limit > store.KeptRevisions/4 { // it will go far
-		records = store.ReadAhead(ctx, records, oldest, last)
+	log := f.declarationLog
+	if agents != nil || limit > store.KeptRevisions/4 { // the walk is likely to be long, so prefetch
+		log = store.ReadAhead(ctx, log, oldest, last)
 	}
-	p := page{hive: hive, complete: complete, room: f.wanted.MaxValue() - envelope}
-	for m := momentOf(last); m.Revision.Revision != 0 && p.lines < limit; {
-		previous, kept, err := momentBefore(ctx, records, m)
+	p := historyPage{hive: hive, complete: complete, bytesLeft: f.declarations.MaxValue() - replyOverhead}
+	for current := decodeSnapshot(last); current.Revision.Revision != 0 && p.count < limit; {
+		previous, retained, err := previousSnapshot(ctx, log, current)
 		if err != nil {
 			return nil, err
 		}
-		if !kept {
+		if !retained {
 			return p, nil
 		}
-		added, err := p.add(lineOf(previous, m, agents))
+		added, err := p.add(newHistoryEntry(previous, current, agents))
 		if err != nil {
 			return nil, err
 		}
@@ -66,110 +69,120 @@ func (f *function) history(ctx context.Context, r *spec.Request[wire.HistoryQuer
 			p.next = p.last
 			return p, nil
 		}
-		m = previous
-		if more := m.Revision.Revision != 0 && (complete || m.Revision.Revision != oldest); more && p.lines == limit {
+		current = previous
+		// If older revisions were discarded, the oldest stored revision has no predecessor to
+		// compare with and is not listed.
+		if more := current.Revision.Revision != 0 && (complete || current.Revision.Revision != oldest); more && p.count == limit {
 			p.next = p.last
 		}
 	}
 	return p, nil
 }
 
-// oldest is the first revision of a hive that is stored, and tells whether there was none before it.
-func (f *function) oldest(ctx context.Context, hive string) (revision uint64, complete bool, err error) {
-	first, err := store.First(ctx, f.records, hive)
+// oldestRevision returns the oldest stored revision of a hive's declaration. complete is true if no
+// earlier revision was discarded.
+func (f *function) oldestRevision(ctx context.Context, hive string) (revision uint64, complete bool, err error) {
+	first, err := store.First(ctx, f.declarationLog, hive)
 	if err != nil {
 		return 0, false, err
 	}
-	_, complete, err = store.Before(ctx, f.records, first)
+	_, complete, err = store.Before(ctx, f.declarationLog, first)
 	return first.Revision, complete, err
 }
 
-// line is a [wire.HistoryLine] with agents as they are stored.
-type line struct {
-	Revision   uint64            `json:"revision"`
-	Time       time.Time         `json:"time"`
-	By         string            `json:"by"`
-	RequestIDs []string          `json:"request_ids"`
-	Cause      string            `json:"cause"`
-	Removed    bool              `json:"removed,omitzero"`
-	Agents     map[string]fromTo `json:"agents"`
-	Error      wire.Code         `json:"error_code,omitempty"`
+// historyEntry encodes as a [wire.HistoryLine], but holds agents as raw JSON so that unknown fields
+// are preserved.
+type historyEntry struct {
+	Revision   uint64                 `json:"revision"`
+	Time       time.Time              `json:"time"`
+	By         string                 `json:"by"` // the user who made the change
+	RequestIDs []string               `json:"request_ids"`
+	Cause      string                 `json:"cause"`            // the queued request or rollout that made the change, if any
+	Removed    bool                   `json:"removed,omitzero"` // the revision deleted the declaration
+	Agents     map[string]agentChange `json:"agents"`
+	Error      wire.Code              `json:"error_code,omitempty"`
 }
 
-type fromTo struct {
-	From jsontext.Value `json:"from"` // nil: null
+// agentChange holds an agent's value before and after a revision. nil encodes as null, and means
+// that the agent was absent.
+type agentChange struct {
+	From jsontext.Value `json:"from"`
 	To   jsontext.Value `json:"to"`
 }
 
-// lineOf tells what a revision changed of some agents, or of all; nil when that is nothing.
-func lineOf(previous, m moment, agents []string) *line {
-	l := &line{
-		Revision: m.Revision.Revision, Time: m.Time.UTC(), By: by(m.Revision), Cause: attribute(m.Revision, wire.HeaderCECausationID),
-		RequestIDs: []string{}, Removed: m.Marker, Agents: map[string]fromTo{},
+// newHistoryEntry describes what current changed relative to previous, for the given agents or, if
+// agents is empty, for all. It returns nil if the revision should not be listed.
+func newHistoryEntry(previous, current snapshot, agents []string) *historyEntry {
+	entry := &historyEntry{
+		Revision: current.Revision.Revision, Time: current.Time.UTC(), By: requester(current.Revision), Cause: eventAttribute(current.Revision, wire.HeaderCECausationID),
+		RequestIDs: []string{}, Removed: current.Marker, Agents: map[string]agentChange{},
 	}
 	for _, header := range []string{wire.HeaderCERequestIDs, wire.HeaderCERequestID} {
-		if ids := attribute(m.Revision, header); ids != "" {
-			l.RequestIDs = strings.Split(ids, ",")
+		if ids := eventAttribute(current.Revision, header); ids != "" {
+			entry.RequestIDs = strings.Split(ids, ",")
 			break
 		}
 	}
-	if m.doc == nil || previous.doc == nil {
-		l.Error = wire.CorruptRecord
-		return l
+	if current.doc == nil || previous.doc == nil {
+		entry.Error = wire.CorruptRecord
+		return entry
 	}
-	changes := only(differences(previous.doc, m.doc), agents...)
-	if len(changes) == 0 && (len(agents) > 0 || m.First(wire.HeaderCEInstead) != "") {
+	changes := filterDiffs(diffAgents(previous.doc, current.doc), agents...)
+	// The ce-instead header marks a revision that Muster rewrote only to make up for lost events.
+	if len(changes) == 0 && (len(agents) > 0 || current.First(wire.HeaderCEInstead) != "") {
 		return nil
 	}
 	for _, d := range changes {
-		var c fromTo
+		var c agentChange
 		if d.from != nil {
-			c.From = d.from.shown
+			c.From = d.from.replyJSON
 		}
 		if d.to != nil {
-			c.To = d.to.shown
+			c.To = d.to.replyJSON
 		}
-		l.Agents[d.name] = c
+		entry.Agents[d.name] = c
 	}
-	return l
+	return entry
 }
 
-// page is a [wire.History] as far as it is encoded.
-type page struct {
-	hive     string
-	changes  []byte
-	lines    int
-	last     uint64 // the last revision in it
-	room     int
-	next     uint64
-	complete bool
+// historyPage builds the JSON of a [wire.History] incrementally, within a size limit.
+type historyPage struct {
+	hive      string
+	changes   []byte // encoded entries, separated by commas
+	count     int    // number of entries
+	last      uint64 // revision of the last entry added
+	bytesLeft int    // space remaining in the reply
+	next      uint64 // cursor for the next page; 0 on the last page
+	complete  bool   // no revision of the hive has been discarded
 }
 
-// add puts a line behind the others; false when it does not fit any more.
-func (p *page) add(l *line) (bool, error) {
-	if l == nil {
+// add appends an entry, and returns false if the entry does not fit. A nil entry is skipped. If the
+// first entry alone is too large, it is added with the error code TooLarge in place of its agents,
+// so that paging can continue.
+func (p *historyPage) add(entry *historyEntry) (bool, error) {
+	if entry == nil {
 		return true, nil
 	}
-	encoded, err := json.Marshal(l, json.Deterministic(true), jsontext.AllowDuplicateNames(true))
-	if err == nil && len(encoded) > p.room && p.lines == 0 {
-		l.Agents, l.Error = map[string]fromTo{}, wire.TooLarge
-		encoded, err = json.Marshal(l)
+	encoded, err := json.Marshal(entry, json.Deterministic(true), jsontext.AllowDuplicateNames(true))
+	if err == nil && len(encoded) > p.bytesLeft && p.count == 0 {
+		entry.Agents, entry.Error = map[string]agentChange{}, wire.TooLarge
+		encoded, err = json.Marshal(entry)
 	}
-	if err != nil || len(encoded) > p.room {
+	if err != nil || len(encoded) > p.bytesLeft {
 		return false, err
 	}
-	if p.lines > 0 {
+	if p.count > 0 {
 		p.changes = append(p.changes, ',')
 	}
 	p.changes = append(p.changes, encoded...)
-	p.room -= len(encoded) + 1
-	p.lines++
-	p.last = l.Revision
+	p.bytesLeft -= len(encoded) + 1
+	p.count++
+	p.last = entry.Revision
 	return true, nil
 }
 
 // AppendJSON implements [payload.Appender].
-func (p page) AppendJSON(b []byte) []byte {
+func (p historyPage) AppendJSON(b []byte) []byte {
 	b = append(append(append(b, `{"hive":"`...), p.hive...), `","changes":[`...)
 	b = append(append(b, p.changes...), `],"next":`...)
 	b = append(strconv.AppendUint(b, p.next, 10), `,"complete":`...)

@@ -12,24 +12,25 @@ import (
 	"muster/wire"
 )
 
-// reply asks an op that waits, and reads its answer.
-func reply[Out, In any](t testing.TB, h func(context.Context, *runtime.Request[In]) (any, error), body In, ids ...string) (out Out, _ *wire.Error) {
+// callBlocking calls a handler that returns its reply, and decodes the reply as Out.
+func callBlocking[Out, In any](t testing.TB, h func(context.Context, *runtime.Request[In]) (any, error), body In, ids ...string) (out Out, _ *wire.Error) {
 	t.Helper()
-	answer, err := h(context.Background(), &runtime.Request[In]{IDs: ids, Body: body})
+	result, err := h(context.Background(), &runtime.Request[In]{IDs: ids, Body: body})
 	if err != nil {
 		return out, wire.AsError(err)
 	}
-	b := answer.(runtime.Appender).AppendJSON(nil)
+	b := result.(runtime.Appender).AppendJSON(nil)
 	if err := json.Unmarshal(b, &out); err != nil {
 		t.Fatalf("reply %s: %v", b, err)
 	}
 	return out, nil
 }
 
-// pageOf is a page in short: each revision, who, and what.
-func (r *rig) pageOf(t testing.TB, hive string, q wire.HistoryQuery) (lines []string, h wire.History) {
+// historyLines returns one page of history, with a compact line per entry: the revision, user,
+// request ids, changes and error code.
+func (r *fixture) historyLines(t testing.TB, hive string, q wire.HistoryQuery) (lines []string, h wire.History) {
 	t.Helper()
-	h, err := reply[wire.History](t, r.history, q, hive)
+	h, err := callBlocking[wire.History](t, r.history, q, hive)
 	if err != nil {
 		t.Fatalf("history of %s: %v", hive, err)
 	}
@@ -44,10 +45,10 @@ func (r *rig) pageOf(t testing.TB, hive string, q wire.HistoryQuery) (lines []st
 	return lines, h
 }
 
-// as sets an agent for somebody.
-func (r *rig) as(t testing.TB, who, hive, agent string, s wire.State) uint64 {
+// setAs sets an agent's state on behalf of user, and returns the resulting revision.
+func (r *fixture) setAs(t testing.TB, user, hive, agent string, s wire.State) uint64 {
 	t.Helper()
-	d, err := wait(t, begin(t, r.set, &runtime.Request[wire.Set]{IDs: []string{hive, agent}, Body: wire.Set{State: s}, Origin: store.Origin{By: who, RequestID: "id-" + who}}))
+	d, err := awaitReply(t, startRequest(t, r.set, &runtime.Request[wire.Set]{IDs: []string{hive, agent}, Body: wire.Set{State: s}, Origin: store.Origin{By: user, RequestID: "id-" + user}}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,11 +63,11 @@ func expectLines(t *testing.T, got []string, want ...string) {
 }
 
 func TestHistory_SaysWhoChangedWhat(t *testing.T) {
-	r := newRig()
-	r.as(t, "alice", "h", "web", wire.Up)
-	r.as(t, "alice", "other", "web", wire.Up)
-	r.as(t, "bob", "h", "db", wire.Up)
-	r.as(t, "trigger:/ci ü", "h", "web", wire.Paused)
+	r := newFixture()
+	r.setAs(t, "alice", "h", "web", wire.Up)
+	r.setAs(t, "alice", "other", "web", wire.Up)
+	r.setAs(t, "bob", "h", "db", wire.Up)
+	r.setAs(t, "trigger:/ci ü", "h", "web", wire.Paused)
 	r.wantedLog.Put("h", []byte(`{"agents":{"web":{"state":"paused","config":{"n":1.0}}}}`))
 	r.wantedLog.Put("h", []byte(`{"agents":`))
 	r.wantedLog.Put("h", []byte(`{"agents":{"web":{"state":"up"}}}`))
@@ -80,16 +81,16 @@ func TestHistory_SaysWhoChangedWhat(t *testing.T) {
 		"3 bob id-bob{db:{from:null,to:{up}}}",
 		"1 alice id-alice{web:{from:null,to:{up}}}",
 	}
-	lines, h := r.pageOf(t, "h", wire.HistoryQuery{})
+	lines, h := r.historyLines(t, "h", wire.HistoryQuery{})
 	expectLines(t, lines, all...)
 	if h.Next != 0 || !h.Complete || !h.Changes[0].Removed || h.Changes[1].Removed || h.Changes[0].Time.IsZero() {
 		t.Errorf("%+v", h)
 	}
-	lines, _ = r.pageOf(t, "h", wire.HistoryQuery{Agent: "db"})
+	lines, _ = r.historyLines(t, "h", wire.HistoryQuery{Agent: "db"})
 	expectLines(t, lines, all[1], all[2], "5 {db:{from:{up},to:null}}", all[5])
 	var pages []string
 	for q := (wire.HistoryQuery{Limit: 2}); ; {
-		lines, h := r.pageOf(t, "h", q)
+		lines, h := r.historyLines(t, "h", q)
 		pages = append(pages, lines...)
 		if q.Before = h.Next; h.Next == 0 {
 			break
@@ -97,15 +98,15 @@ func TestHistory_SaysWhoChangedWhat(t *testing.T) {
 	}
 	expectLines(t, pages, all...)
 	for _, before := range []uint64{6, 99, 1} { // whatever it is the number of
-		lines, _ = r.pageOf(t, "h", wire.HistoryQuery{Before: before})
+		lines, _ = r.historyLines(t, "h", wire.HistoryQuery{Before: before})
 		expectLines(t, lines, all[map[uint64]int{6: 3, 99: 0, 1: 7}[before]:]...)
 	}
 	for _, q := range []wire.HistoryQuery{{Limit: -1}, {Limit: 257}, {Agent: "a.b"}} {
-		if _, err := reply[wire.History](t, r.history, q, "h"); err == nil || err.Code != wire.InvalidRequest {
+		if _, err := callBlocking[wire.History](t, r.history, q, "h"); err == nil || err.Code != wire.InvalidRequest {
 			t.Errorf("%+v: %v", q, err)
 		}
 	}
-	if _, err := reply[wire.History](t, r.history, wire.HistoryQuery{}, "nowhere"); err == nil || err.Code != wire.HiveNotDeclared {
+	if _, err := callBlocking[wire.History](t, r.history, wire.HistoryQuery{}, "nowhere"); err == nil || err.Code != wire.HiveNotDeclared {
 		t.Errorf("of a hive that never was: %v", err)
 	}
 }
@@ -113,28 +114,28 @@ func TestHistory_SaysWhoChangedWhat(t *testing.T) {
 // What is no longer stored is said to be missing, and a change is not listed without what it changed.
 func TestHistory_ReachesAsFarAsTheBucket(t *testing.T) {
 	for _, byHand := range []bool{false, true} {
-		r := newRig()
+		r := newFixture()
 		for i := range 300 {
 			s := []wire.State{wire.Up, wire.Paused}[i%2]
 			if byHand {
 				r.wantedLog.Put("h", []byte(`{"agents":{"web":{"state":"`+string(s)+`"}}}`))
 			} else {
-				r.as(t, "alice", "h", "web", s)
+				r.setAs(t, "alice", "h", "web", s)
 			}
 		}
-		lines, h := r.pageOf(t, "h", wire.HistoryQuery{Limit: 255})
+		lines, h := r.historyLines(t, "h", wire.HistoryQuery{Limit: 255})
 		if len(lines) != 255 || h.Complete || h.Next != 0 || h.Changes[254].Revision != 46 || h.Changes[254].Agents["web"].From == nil {
 			t.Errorf("by hand %t: %d changes, complete %t, next %d, the last is %+v", byHand, len(lines), h.Complete, h.Next, h.Changes[len(lines)-1])
 		}
-		if lines, h = r.pageOf(t, "h", wire.HistoryQuery{}); len(lines) != wire.HistoryDefault || h.Complete || h.Next != 281 {
+		if lines, h = r.historyLines(t, "h", wire.HistoryQuery{}); len(lines) != wire.HistoryDefault || h.Complete || h.Next != 281 {
 			t.Errorf("by hand %t: the first page has %d changes, complete %t, next %d", byHand, len(lines), h.Complete, h.Next)
 		}
 	}
-	r := newRig()
-	r.as(t, "alice", "h", "web", wire.Up)
+	r := newFixture()
+	r.setAs(t, "alice", "h", "web", wire.Up)
 	r.wantedLog.Delete("h", true)
-	r.as(t, "bob", "h", "web", wire.Up)
-	lines, h := r.pageOf(t, "h", wire.HistoryQuery{})
+	r.setAs(t, "bob", "h", "web", wire.Up)
+	lines, h := r.historyLines(t, "h", wire.HistoryQuery{})
 	if expectLines(t, lines, "3 bob id-bob{web:{from:null,to:{up}}}"); h.Complete {
 		t.Error("a purge took nothing away")
 	}
@@ -142,7 +143,7 @@ func TestHistory_ReachesAsFarAsTheBucket(t *testing.T) {
 
 // A page is as long as fits a message, and a change that fits none is listed without its agents.
 func TestHistory_FitsAMessage(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	big := func(state string) []byte {
 		agents := map[string]json.RawMessage{}
 		for i := range 9000 {
@@ -156,10 +157,10 @@ func TestHistory_FitsAMessage(t *testing.T) {
 	}
 	r.wantedLog.Put("h", big("up"))
 	r.wantedLog.Put("h", big("paused"))
-	r.as(t, "bob", "h", "web", wire.Up)
+	r.setAs(t, "bob", "h", "web", wire.Up)
 	q, revisions := wire.HistoryQuery{}, ""
 	for range 5 {
-		_, h := r.pageOf(t, "h", q)
+		_, h := r.historyLines(t, "h", q)
 		for _, c := range h.Changes {
 			revisions += fmt.Sprint(c.Revision, c.Error, " ")
 		}

@@ -15,17 +15,19 @@ import (
 	"muster/wire"
 )
 
-// labelRecord is a hive's labels as they are stored. A hive may have them before it is declared.
+// labelRecord is the stored form of the labels of a hive (a managed host). Labels are key-value
+// pairs for selecting hives. They are stored separately from the hive's declaration (desired
+// state), so a hive can be labelled before it is declared.
 type labelRecord struct {
 	wire.LabelRecord
-	Rest map[string]jsontext.Value `json:",embed"` // members that we do not know
+	Rest map[string]jsontext.Value `json:",embed"` // unknown fields, preserved on rewrite
 }
 
 var labelCodec = store.Codec[*labelRecord]{
 	New: func() *labelRecord { return &labelRecord{} },
 	Decode: func(value []byte) (*labelRecord, error) {
 		if jsontext.Value(value).Kind() != '{' {
-			return nil, errors.New("it is no JSON object")
+			return nil, errors.New("labels record is not a JSON object")
 		}
 		r := &labelRecord{}
 		return r, json.Unmarshal(value, r)
@@ -33,35 +35,45 @@ var labelCodec = store.Codec[*labelRecord]{
 	Encode: func(r *labelRecord) []byte {
 		b, err := json.Marshal(r, json.Deterministic(true))
 		if err != nil {
-			panic(fmt.Sprintf("encode labels that were checked or decoded: %v", err))
+			panic(fmt.Sprintf("cannot encode labels that were already validated or decoded: %v", err))
 		}
 		return b
 	},
-	Clone: func(r *labelRecord) *labelRecord { c := *r; return &c }, // a change makes a map of its own
+	Clone: func(r *labelRecord) *labelRecord { c := *r; return &c }, // shallow: relabel never modifies the old map
 }
 
+// label implements the label op, which sets and removes labels and replies with the result.
 func (f *function) label(ctx context.Context, r *spec.Request[wire.Label]) (any, error) {
 	if err := checkLabel(r.Body); err != nil {
 		return nil, err
 	}
 	if f.labels == nil {
-		return nil, wire.Errorf(wire.Unavailable, "this replica was made without bucket %s", wire.BucketLabels).With("reason", wire.BucketMissing)
+		return nil, wire.Errorf(wire.Unavailable, "this replica is not configured with bucket %s", wire.BucketLabels).With("reason", wire.BucketMissing)
 	}
-	done, err := f.labels.Update(ctx, r.IDs[0], r.Origin, func(l *labelRecord, _ uint64) (bool, error) { return l.relabel(r.Body) })
+	result, err := f.labels.Update(ctx, r.IDs[0], r.Origin, func(l *labelRecord, _ uint64) (bool, error) { return l.relabel(r.Body) })
 	if err != nil {
 		return nil, err
 	}
-	return wire.Labelled{Hive: r.IDs[0], Revision: done.Revision, Changed: done.Changed, Labels: done.Doc.Labels}, nil
+	return wire.Labelled{Hive: r.IDs[0], Revision: result.Revision, Changed: result.Changed, Labels: result.Doc.Labels}, nil
+}
+
+// checkLabelNames checks that all keys and values of labels are valid names. field is the path of
+// labels in the request.
+func checkLabelNames(field string, labels map[string]string) error {
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		if !wire.ValidName(key) {
+			return wire.Invalid(field+"."+key, "a key of %s is not a valid name: it must match %s", field, wire.NamePattern)
+		}
+		if err := wire.CheckName(field+"."+key, labels[key]); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func checkLabel(l wire.Label) error {
-	for _, key := range slices.Sorted(maps.Keys(l.Labels)) {
-		if !wire.ValidName(key) {
-			return wire.Invalid("labels."+key, "a key of labels is not a name: it must match %s", wire.NamePattern)
-		}
-		if err := wire.CheckName("labels."+key, l.Labels[key]); err != nil {
-			return err
-		}
+	if err := checkLabelNames("labels", l.Labels); err != nil {
+		return err
 	}
 	for i, key := range l.Remove {
 		field := fmt.Sprintf("remove[%d]", i)
@@ -75,11 +87,13 @@ func checkLabel(l wire.Label) error {
 	return nil
 }
 
-func (r *labelRecord) relabel(wanted wire.Label) (changed bool, err error) {
+// relabel applies a request to the record. A record that already exceeds the limit on the number of
+// labels may be changed, but may not grow.
+func (r *labelRecord) relabel(request wire.Label) (changed bool, err error) {
 	next := map[string]string{}
 	maps.Copy(next, r.Labels)
-	maps.Copy(next, wanted.Labels)
-	for _, key := range wanted.Remove {
+	maps.Copy(next, request.Labels)
+	for _, key := range request.Remove {
 		delete(next, key)
 	}
 	if len(next) > max(wire.LabelsMax, len(r.Labels)) {
@@ -90,48 +104,53 @@ func (r *labelRecord) relabel(wanted wire.Label) (changed bool, err error) {
 	return changed, nil
 }
 
-// labelsRevision is that of a hive's labels now; 0 for none.
+// labelsRevision returns the current revision of a hive's labels, or 0 if it has none.
 func (f *function) labelsRevision(ctx context.Context, hive string) (uint64, error) {
 	if f.labels == nil {
 		return 0, nil
 	}
-	now, err := f.labels.View(ctx, hive)
-	return now.Revision, err
+	current, err := f.labels.View(ctx, hive)
+	return current.Revision, err
 }
 
-// removeLabels removes the labels that a hive had at a revision. Those that somebody has set since stay.
+// removeLabels deletes the labels that a hive had at the given revision of its labels record. It is
+// called after the hive was removed. Labels that were added or changed after that revision are
+// retained.
 func (f *function) removeLabels(ctx context.Context, hive string, revision uint64) error {
 	if revision == 0 || f.labels == nil {
 		return nil
 	}
-	_, err := f.labels.UpdateAlone(ctx, hive, store.Origin{}, func(now *labelRecord, at store.Position) (store.Verdict, error) {
+	_, err := f.labels.UpdateAlone(ctx, hive, store.Origin{}, func(current *labelRecord, at store.Position) (store.Verdict, error) {
+		// Delete the whole record if it is unchanged. A lower revision (0) means that it is already
+		// deleted.
 		if at.Revision <= revision {
 			return store.Verdict{Removed: at.Revision == revision}, nil
 		}
-		then, err := store.ReadAt(ctx, f.labelLog, revision)
+		stored, err := store.ReadAt(ctx, f.labelLog, revision)
 		if err != nil {
 			return store.Verdict{}, err
 		}
-		old := labelsIn(then)
+		oldLabels := decodeLabels(stored)
 		err = store.Between(ctx, f.labelLog, hive, revision, at.Last, func(r store.Revision) {
-			later := labelsIn(r)
-			maps.DeleteFunc(old, func(key, value string) bool { return later[key] != value })
+			later := decodeLabels(r)
+			maps.DeleteFunc(oldLabels, func(key, value string) bool { return later[key] != value })
 		})
 		if err != nil {
 			return store.Verdict{}, err
 		}
-		changed, err := now.relabel(wire.Label{Remove: slices.Collect(maps.Keys(old))})
+		changed, err := current.relabel(wire.Label{Remove: slices.Collect(maps.Keys(oldLabels))})
 		return store.Verdict{Changed: changed}, err
 	})
-	if errors.Is(err, store.ErrGone) { // labelled so often since that nobody can tell which are the old ones
+	if errors.Is(err, store.ErrGone) { // the history needed to identify the old labels was discarded
 		return nil
 	}
 	return err
 }
 
-func labelsIn(r store.Revision) map[string]string {
+// decodeLabels returns the labels in a revision, or nil if the revision is corrupt or a deletion.
+func decodeLabels(r store.Revision) map[string]string {
 	record, err := labelCodec.Decode(r.Value)
-	if err != nil { // a marker, too
+	if err != nil {
 		return nil
 	}
 	return record.Labels

@@ -17,18 +17,18 @@ import (
 	"muster/wire"
 )
 
-func (r *rig) overview() *overview {
-	return newOverview(Deps{Wanted: r.wantedLog, Reported: r.reportedLog, Now: r.now})
+func (r *fixture) newIndex() *fleetIndex {
+	return newFleetIndex(Deps{Wanted: r.wantedLog, Reported: r.reportedLog, Now: r.now})
 }
 
-func (r *rig) page(t *testing.T, p wire.HiveQuery) wire.Hives {
+func (r *fixture) listPage(t *testing.T, p wire.HiveQuery) wire.Hives {
 	t.Helper()
-	return listed(t, r.overview(), p)
+	return mustList(t, r.newIndex(), p)
 }
 
-func listed(t *testing.T, all *overview, p wire.HiveQuery) wire.Hives {
+func mustList(t *testing.T, fi *fleetIndex, p wire.HiveQuery) wire.Hives {
 	t.Helper()
-	reply, err := all.list(context.Background(), &runtime.Request[wire.HiveQuery]{Body: p})
+	reply, err := fi.list(context.Background(), &runtime.Request[wire.HiveQuery]{Body: p})
 	if err != nil {
 		t.Fatalf("list %+v: %v", p, err)
 	}
@@ -44,7 +44,7 @@ func names(h wire.Hives) string {
 }
 
 func TestList_Pages(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	for _, hive := range []string{"c", "a", "e", "B", "d"} {
 		r.mustSet(t, hive, "x", wire.Up)
 	}
@@ -65,14 +65,14 @@ func TestList_Pages(t *testing.T) {
 		"limit 1":                      {wire.HiveQuery{Limit: 1}, "B", "B"},
 		"limit 1000":                   {wire.HiveQuery{Limit: 1000}, "B a c d e", ""},
 	} {
-		if got := r.page(t, c.page); names(got) != c.hives || got.Next != c.next {
+		if got := r.listPage(t, c.page); names(got) != c.hives || got.Next != c.next {
 			t.Errorf("%s: %q, next %q; want %q, next %q", name, names(got), got.Next, c.hives, c.next)
 		}
 	}
 }
 
 func TestList_RefusesWrongPages(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	for name, c := range map[string]struct {
 		page  wire.HiveQuery
 		field string
@@ -85,7 +85,7 @@ func TestList_RefusesWrongPages(t *testing.T) {
 		"after is a memo":    {wire.HiveQuery{After: "_req"}, "after"},
 		"after is too long":  {wire.HiveQuery{After: strings.Repeat("a", 65)}, "after"},
 	} {
-		_, err := r.overview().list(context.Background(), &runtime.Request[wire.HiveQuery]{Body: c.page})
+		_, err := r.newIndex().list(context.Background(), &runtime.Request[wire.HiveQuery]{Body: c.page})
 		e, ok := errors.AsType[*wire.Error](err)
 		if !ok || e.Code != wire.InvalidRequest || e.Details["field"] != c.field {
 			t.Errorf("%s: %v", name, err)
@@ -94,14 +94,14 @@ func TestList_RefusesWrongPages(t *testing.T) {
 }
 
 func TestList_OfNothing(t *testing.T) {
-	got := newRig().page(t, wire.HiveQuery{})
+	got := newFixture().listPage(t, wire.HiveQuery{})
 	if got.Hives == nil || len(got.Hives) != 0 || got.Next != "" {
 		t.Errorf("%+v, want an empty array", got)
 	}
 }
 
 func TestList_Lines(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	r.mustSet(t, "a", "x", wire.Up)
 	r.mustSet(t, "a", "y", wire.Destroyed)
 	r.wantedLog.Put("bad", []byte(`[]`))
@@ -120,14 +120,14 @@ func TestList_Lines(t *testing.T) {
 		{Hive: "c", Revision: 4, Agents: 1},
 		{Hive: "d", Revision: 5},
 	}}
-	if d := cmp.Diff(want, r.page(t, wire.HiveQuery{})); d != "" {
+	if d := cmp.Diff(want, r.listPage(t, wire.HiveQuery{})); d != "" {
 		t.Errorf("want -, got +\n%s", d)
 	}
 }
 
 // A page may be short, even empty, when its hives are gone; following next still shows every hive once.
 func TestList_FollowingNextShowsEveryHiveOnce(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	var want []string
 	for i := range 60 {
 		hive := fmt.Sprintf("h%02d", i)
@@ -143,7 +143,7 @@ func TestList_FollowingNextShowsEveryHiveOnce(t *testing.T) {
 	for limit := 1; limit <= 7; limit++ {
 		var got []string
 		for p, pages := (wire.HiveQuery{Limit: limit}), 0; ; pages++ {
-			h := r.page(t, p)
+			h := r.listPage(t, p)
 			for _, l := range h.Hives {
 				got = append(got, l.Hive)
 			}
@@ -161,25 +161,25 @@ func TestList_FollowingNextShowsEveryHiveOnce(t *testing.T) {
 	}
 }
 
-// tight is a bucket whose messages are small.
-type tight struct {
+// smallValueLog is a bucket with a custom maximum value size.
+type smallValueLog struct {
 	*store.Memory
 	max int
 }
 
-func (t tight) MaxValue() int { return t.max }
+func (t smallValueLog) MaxValue() int { return t.max }
 
 // A page is cut to what fits a message.
 func TestPageFitsAMessage(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	const limit = 16 << 10
-	all := newOverview(Deps{Wanted: tight{r.wantedLog, limit}})
+	all := newFleetIndex(Deps{Wanted: smallValueLog{r.wantedLog, limit}})
 	for i := range 300 {
 		r.wantedLog.Put(fmt.Sprintf("%03d%s", i, strings.Repeat("h", 61)), []byte(`[]`)) // the longest lines there are
 	}
 	seen := 0
 	for p := (wire.HiveQuery{}); ; {
-		h := listed(t, all, p)
+		h := mustList(t, all, p)
 		for i := range h.Hives {
 			h.Hives[i].Revision, h.Hives[i].Agents = 1<<63, 1<<30
 		}
@@ -196,13 +196,13 @@ func TestPageFitsAMessage(t *testing.T) {
 	}
 }
 
-// endless is a bucket whose key "z" is not read until a channel is closed.
-type endless struct {
+// blockingLog is a bucket in which reads of the key "z" block until the channel is closed.
+type blockingLog struct {
 	store.Log
 	until <-chan struct{}
 }
 
-func (e endless) Last(ctx context.Context, key string) (wire.Revision, error) {
+func (e blockingLog) Last(ctx context.Context, key string) (wire.Revision, error) {
 	if key == "z" {
 		<-e.until
 	}
@@ -211,7 +211,7 @@ func (e endless) Last(ctx context.Context, key string) (wire.Revision, error) {
 
 func TestList_AnswersBeforeTheFleetIsRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig()
+		r := newFixture()
 		for _, key := range []string{"a", "b", "b=x", "d", "z"} {
 			r.wantedLog.Put(key, []byte(`{"agents":{"x":{"state":"up"}}}`))
 		}
@@ -219,9 +219,9 @@ func TestList_AnswersBeforeTheFleetIsRead(t *testing.T) {
 		q := wire.HiveQuery{After: "a", Limit: 3}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		cold := newOverview(Deps{Wanted: endless{r.wantedLog, t.Context().Done()}})
+		cold := newFleetIndex(Deps{Wanted: blockingLog{r.wantedLog, t.Context().Done()}})
 		got, err := cold.list(ctx, &runtime.Request[wire.HiveQuery]{Body: q})
-		if d := cmp.Diff(r.page(t, q), got); err != nil || d != "" || ctx.Err() != nil {
+		if d := cmp.Diff(r.listPage(t, q), got); err != nil || d != "" || ctx.Err() != nil {
 			t.Errorf("%v, %v; warm -, cold +\n%s", err, ctx.Err(), d)
 		}
 	})

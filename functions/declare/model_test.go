@@ -10,14 +10,15 @@ import (
 	"muster/wire"
 )
 
-// model is the whole of section 3 of the contract on one hive, in maps.
+// model is a simple reference implementation of set, create and apply for one hive.
 type model struct {
 	agents   map[string]wire.State
-	revision uint64 // 0: not declared
-	last     uint64 // of the bucket
+	revision uint64 // 0 if the hive is not declared
+	last     uint64 // latest revision of the bucket
 }
 
-// change is what one request wants of the model. It returns the code of its refusal.
+// change applies one request to the model. It returns the resulting agents, or the error code with
+// which the request must be rejected.
 func (m *model) change(want map[string]wire.State, create bool, ifRevision *uint64, dry bool) (next map[string]wire.State, changed bool, _ wire.Code) {
 	if ifRevision != nil && *ifRevision != m.revision {
 		return nil, false, wire.RevisionMismatch
@@ -47,7 +48,7 @@ func (m *model) change(want map[string]wire.State, create bool, ifRevision *uint
 // Random requests, one after the other, each held against the model: its answer in full, and what a view shows.
 func TestModel_Property_EveryAnswerIsTheModels(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		r := newRig()
+		r := newFixture()
 		m := &model{agents: map[string]wire.State{}}
 		for range rapid.IntRange(1, 25).Draw(rt, "requests") {
 			step(t, rt, r, m)
@@ -56,7 +57,8 @@ func TestModel_Property_EveryAnswerIsTheModels(t *testing.T) {
 	})
 }
 
-func step(t *testing.T, rt *rapid.T, r *rig, m *model) {
+// step performs one random operation on both the service and the model, and compares the results.
+func step(t *testing.T, rt *rapid.T, r *fixture, m *model) {
 	if rapid.IntRange(0, 14).Draw(rt, "by hand") == 0 {
 		r.wantedLog.Delete("h", rapid.Bool().Draw(rt, "purge"))
 		m.last++
@@ -86,14 +88,14 @@ func step(t *testing.T, rt *rapid.T, r *rig, m *model) {
 			h = r.create
 		}
 		for name, s := range want {
-			got, err = ask(t, h, wire.Set{State: s, IfRevision: ifRevision, Reply: reply}, "h", name)
+			got, err = call(t, h, wire.Set{State: s, IfRevision: ifRevision, Reply: reply}, "h", name)
 		}
 	} else {
 		body := wire.Apply{Agents: map[string]*wire.Agent{}, DryRun: op == "dry", IfRevision: ifRevision, Reply: reply}
 		for name, s := range want {
 			body.Agents[name] = &wire.Agent{State: s}
 		}
-		got, err = ask(t, r.apply, body, "h")
+		got, err = call(t, r.apply, body, "h")
 	}
 
 	what := fmt.Sprintf("%s %v, if_revision %v", op, want, ifRevision != nil)
@@ -115,9 +117,9 @@ func step(t *testing.T, rt *rapid.T, r *rig, m *model) {
 	}
 }
 
-// view compares what is stored with the model.
-func view(t *testing.T, rt *rapid.T, r *rig, m *model) {
-	got, err := ask(t, r.view, struct{}{}, "h")
+// view checks that the view op and the stored declaration match the model.
+func view(t *testing.T, rt *rapid.T, r *fixture, m *model) {
+	got, err := call(t, r.view, struct{}{}, "h")
 	if m.revision == 0 {
 		if err == nil || err.Code != wire.HiveNotDeclared {
 			rt.Fatalf("view of what is not declared: %+v, %v", got, err)
@@ -128,7 +130,7 @@ func view(t *testing.T, rt *rapid.T, r *rig, m *model) {
 		rt.Fatalf("view: %+v, %v, want revision %d", got, err, m.revision)
 	}
 	sameStates(rt, "view", got.Agents, m.agents)
-	if value, revision := r.stored(t, "h"); revision != m.revision || text(read(t, value)) != value {
+	if value, revision := r.stored(t, "h"); revision != m.revision || encodeString(mustDecode(t, value)) != value {
 		rt.Fatalf("stored at %d, want %d: %s", revision, m.revision, value)
 	}
 }

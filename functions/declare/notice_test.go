@@ -13,19 +13,19 @@ import (
 
 func TestNotices_UndeclaredHivesAgentsAndWarnings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig()
+		r := newFixture()
 		const up = `"web":{"state":"up"}`
-		r.follows(t, "retired", up)
+		r.putReport(t, "retired", up)
 		time.Sleep(time.Minute)
 		for _, hive := range []string{"extra", "typo", "well"} {
 			r.wantedLog.Put(hive, []byte(webUp))
 		}
-		r.follows(t, "extra", up+`,"old":{"state":"unknown"}`)
-		r.follows(t, "typo", `"web":{"state":"up","warning":"unknown field"}`)
-		r.follows(t, "well", up+`,"pruned":{"state":"destroyed"}`)
-		r.follows(t, "new", "")
-		r.follows(t, "wiped", up)
-		all := r.overview()
+		r.putReport(t, "extra", up+`,"old":{"state":"unknown"}`)
+		r.putReport(t, "typo", `"web":{"state":"up","warning":"unknown field"}`)
+		r.putReport(t, "well", up+`,"pruned":{"state":"destroyed"}`)
+		r.putReport(t, "new", "")
+		r.putReport(t, "wiped", up)
+		all := r.newIndex()
 		f := fleetOf(t, all, wire.HiveQuery{})
 		if f.Hives != 3 || f.InSync != 3 || len(f.Worst) != 0 || f.RunningUndeclared != 2 || f.Warnings != 1 || f.Undeclared != 1 {
 			t.Errorf("counts: %+v", f)
@@ -33,7 +33,7 @@ func TestNotices_UndeclaredHivesAgentsAndWarnings(t *testing.T) {
 		if n, err := all.noticeGauge().Count(t.Context()); err != nil || fmt.Sprint(n) != "map[running_undeclared:2 undeclared:1 warning:1]" {
 			t.Errorf("gauge: %v, %v", n, err)
 		}
-		s, err := summary(t.Context(), func(_ context.Context, _ string, _, reply any, _ ...string) error {
+		s, err := summarize(t.Context(), func(_ context.Context, _ string, _, reply any, _ ...string) error {
 			*reply.(*wire.Fleet) = f
 			return nil
 		})
@@ -55,7 +55,7 @@ func TestNotices_UndeclaredHivesAgentsAndWarnings(t *testing.T) {
 		}
 		expectLines(t, paged, "extra", "wiped", "typo", "new")
 		_, err = r.statusOf("wiped")
-		if e := wire.AsError(err); e.Code != wire.HiveNotDeclared || short(t, e.Details) != "{age_ms:0,features:[],undeclared:[web]}" {
+		if e := wire.AsError(err); e.Code != wire.HiveNotDeclared || compactString(t, e.Details) != "{age_ms:0,features:[],undeclared:[web]}" {
 			t.Errorf("status of an undeclared hive: %v, %v", e, e.Details)
 		}
 	})

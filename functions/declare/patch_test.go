@@ -27,20 +27,20 @@ func TestPatch(t *testing.T) {
 		{`put {"a":{"state":"up","config":{"n":1,"n":2}}}; apply {"a":{"patch":{"m":1}}}`, "CorruptRecord"},
 		{`set a up {"n":"` + half + `"}; apply {"a":{"patch":{"m":"` + half + `"}}}`, "TooLarge"},
 	} {
-		if got := newRig().script(t, c[0]); got != c[1] {
+		if got := newFixture().script(t, c[0]); got != c[1] {
 			t.Errorf("%.200s: got %.200s, want %s", c[0], got, c[1])
 		}
 	}
 }
 
 func TestPatch_SetTakesItAndCreateDoesNot(t *testing.T) {
-	r := newRig()
-	r.do(t, `set a paused {"n":1}`)
-	if d, err := ask(t, r.set, wire.Set{Patch: `{ "m": 2 }`}, "h", "a"); err != nil || d.Agents["a"] != (wire.Agent{State: wire.Paused, Config: `{"m":2,"n":1}`}) {
+	r := newFixture()
+	r.runCommand(t, `set a paused {"n":1}`)
+	if d, err := call(t, r.set, wire.Set{Patch: `{ "m": 2 }`}, "h", "a"); err != nil || d.Agents["a"] != (wire.Agent{State: wire.Paused, Config: `{"m":2,"n":1}`}) {
 		t.Errorf("set: %+v, %v", d, err)
 	}
 	for field, body := range map[string]wire.Set{"patch": {State: wire.Up, Patch: `{}`}, "state": {Config: `{}`}} {
-		if _, err := ask(t, r.create, body, "h", "b"); err == nil || err.Details["field"] != field {
+		if _, err := call(t, r.create, body, "h", "b"); err == nil || err.Details["field"] != field {
 			t.Errorf("create with %+v: %v", body, err)
 		}
 	}
@@ -59,13 +59,13 @@ func TestEqualConfig_IsNoChange(t *testing.T) {
 		{first + `set a up {}; set a up {"b":"x","z":1}; undo {"to_revision":1,"if_revision":3}`, "false {a:{up,config:{b:x,z:1}}}"},
 		{first + `set a paused;` + reordered + `undo {"revision":2}`, "true {a:{up,config:{b:x,z:1}}}"},
 	} {
-		if got := newRig().script(t, c[0]); got != c[1] {
+		if got := newFixture().script(t, c[0]); got != c[1] {
 			t.Errorf("%s: got %s, want %s", c[0], got, c[1])
 		}
 	}
-	r := newRig()
+	r := newFixture()
 	r.script(t, first+`set a paused;`+reordered)
-	if h, err := reply[wire.History](t, r.history, wire.HistoryQuery{Agent: "a"}, "h"); err != nil || len(h.Changes) != 2 {
+	if h, err := callBlocking[wire.History](t, r.history, wire.HistoryQuery{Agent: "a"}, "h"); err != nil || len(h.Changes) != 2 {
 		t.Errorf("history lists reordered keys as a change: %+v, %v", h, err)
 	}
 }

@@ -11,15 +11,23 @@ import (
 	"muster/wire"
 )
 
-// prune removes the tombstones of destroyed agents. A name that is created again afterwards gets no
-// [wire.Replaces], which is safe only because the hive has confirmed that nothing of it remains.
+// prune implements the prune op. A destroyed agent (workload) stays in the declaration (desired
+// state) of its hive (host) as a tombstone, and prune removes those tombstones.
+//
+// An agent that is created over a tombstone gets a [wire.Replaces] field, which makes the hive
+// destroy the old agent first. After a prune there is no tombstone and hence no such field. So a
+// tombstone is pruned only once the hive has confirmed that the old agent is gone. It is also
+// retained while an unfinished rollout changes the agent, because the rollout would declare the
+// agent again.
 func (f *function) prune(ctx context.Context, r *spec.Request[wire.Prune]) (any, error) {
-	hive, from := r.IDs[0], r.Origin
-	from.Note = new([]byte)
+	hive, origin := r.IDs[0], r.Origin
+	// Note carries the reply out of the callback. The store saves it in the request's idempotency
+	// record, so that a retry gets the same reply.
+	origin.Note = new([]byte)
 	if r.Body.DryRun {
-		from.MemoKey = ""
+		origin.MemoKey = "" // a dry run uses no idempotency record
 	}
-	done, err := f.wanted.UpdateAlone(ctx, hive, from, func(d *document, at store.Position) (store.Verdict, error) {
+	updated, err := f.declarations.UpdateAlone(ctx, hive, origin, func(d *document, at store.Position) (store.Verdict, error) {
 		if at.Revision == 0 {
 			return store.Verdict{}, wire.Errorf(wire.HiveNotDeclared, "hive %s is not declared", hive)
 		}
@@ -27,44 +35,46 @@ func (f *function) prune(ctx context.Context, r *spec.Request[wire.Prune]) (any,
 		if err != nil {
 			return store.Verdict{}, err
 		}
-		rollouts, err := f.rolloutsNaming(ctx, hive, destroys.confirmed)
+		rollouts, err := f.findRolloutsByAgent(ctx, hive, destroys.confirmed)
 		if err != nil {
 			return store.Verdict{}, err
 		}
-		d.dropForeignReplaces(at.Revision)
+		d.dropForeignReplaces(at.Revision) // every write drops "replaces" values copied from another bucket
 		result := d.prune(destroys.confirmed, rollouts)
-		*from.Note, err = json.Marshal(result)
+		*origin.Note, err = json.Marshal(result)
 		return store.Verdict{Changed: result.Changed && !r.Body.DryRun}, err
 	})
 	if err != nil {
 		return nil, err
 	}
 	var reply wire.Pruned
-	if err := json.Unmarshal(done.Note, &reply); err != nil {
+	if err := json.Unmarshal(updated.Note, &reply); err != nil {
 		return nil, err
 	}
-	reply.Hive, reply.Revision = hive, done.Revision
+	reply.Hive, reply.Revision = hive, updated.Revision
 	return reply, nil
 }
 
-// prune removes the destroyed agents that are in confirmed, which is sorted, and not in rollouts.
+// prune removes from d the destroyed agents that are in confirmed, which must be sorted, and are
+// not in rollouts, which maps agent names to unfinished rollouts. The result lists the pruned
+// agents, and the retained tombstones with the reason for each.
 func (d *document) prune(confirmed []string, rollouts map[string]string) (result wire.Pruned) {
 	remaining := d.agents[:0]
 	for _, a := range d.agents {
-		_, gone := slices.BinarySearch(confirmed, a.name)
+		_, isConfirmed := slices.BinarySearch(confirmed, a.name)
 		switch rollout := rollouts[a.name]; {
 		case !isDestroyed(&a):
-		case !gone:
+		case !isConfirmed:
 			result.Kept = append(result.Kept, wire.KeptAgent{Agent: a.name, Reason: wire.KeptUnconfirmed})
 		case rollout != "":
 			result.Kept = append(result.Kept, wire.KeptAgent{Agent: a.name, Reason: wire.KeptRollout, Rollout: rollout})
 		default:
 			result.Pruned, result.Changed = append(result.Pruned, a.name), true
-			d.size, d.json, d.shown = d.size-memberSize(a.name, len(a.raw)), nil, nil
+			d.size, d.agentsJSON, d.replyJSON = d.size-agentSize(a.name, len(a.raw)), nil, nil
 			continue
 		}
 		remaining = append(remaining, a)
 	}
-	d.agents, result.Kept = remaining, result.Kept[:min(len(result.Kept), shownAgents)]
+	d.agents, result.Kept = remaining, result.Kept[:min(len(result.Kept), maxListedAgents)]
 	return result
 }

@@ -13,14 +13,14 @@ import (
 	"muster/wire"
 )
 
-// replica is the function on another replica's store over the same bucket.
-func (r *rig) replica(log store.Log) *rig {
-	return &rig{wantedLog: r.wantedLog, reportedLog: r.reportedLog, function: &function{
-		wanted: store.New(log, codec, store.Config{EventType: runtime.Wanted.EventType}), records: log, reported: r.reportedLog, now: time.Now,
+// replica returns a second instance of the service, with its own store on top of log.
+func (r *fixture) replica(log store.Log) *fixture {
+	return &fixture{wantedLog: r.wantedLog, reportedLog: r.reportedLog, function: &function{
+		declarations: store.New(log, codec, store.Config{EventType: runtime.Wanted.EventType}), declarationLog: log, reportLog: r.reportedLog, now: time.Now,
 	}}
 }
 
-// origin is what a request with an id comes from.
+// origin returns the store.Origin of a request with an idempotency key.
 func origin(op, hive, agent, id string, s wire.State) store.Origin {
 	return store.Origin{RequestID: id, Digest: string(s), MemoKey: wire.MemoKey(op, []string{hive, agent}, id)}
 }
@@ -28,22 +28,22 @@ func origin(op, hive, agent, id string, s wire.State) store.Origin {
 // Of many who create the same agent at once, on two replicas, one creates it.
 func TestOneOfManyCreatesWins(t *testing.T) {
 	const rounds, callers = 100, 32
-	r := newRig()
-	replicas := []*rig{r, r.replica(r.wantedLog)}
+	r := newFixture()
+	replicas := []*fixture{r, r.replica(r.wantedLog)}
 	for round := range rounds {
 		r.wantedLog.Delete("h", round%2 == 1)
-		answers := make([]chan answer, callers)
+		answers := make([]chan outcome, callers)
 		states := make([]wire.State, callers)
 		for i := range callers {
 			states[i] = []wire.State{wire.Up, wire.Offline, wire.Paused}[rand.IntN(3)]
-			answers[i] = begin(t, replicas[i%2].create, &runtime.Request[wire.Set]{
+			answers[i] = startRequest(t, replicas[i%2].create, &runtime.Request[wire.Set]{
 				IDs: []string{"h", "a"}, Body: wire.Set{State: states[i]},
 				Origin: origin("create", "h", "a", fmt.Sprintf("r%d-%d", round, i), states[i]),
 			})
 		}
 		winner, made := -1, wire.State("")
 		for i, a := range answers {
-			d, err := wait(t, a)
+			d, err := awaitReply(t, a)
 			switch {
 			case err != nil:
 				t.Fatalf("round %d: %v", round, err)
@@ -53,7 +53,7 @@ func TestOneOfManyCreatesWins(t *testing.T) {
 				winner, made = i, states[i]
 			}
 		}
-		d, err := ask(t, r.view, struct{}{}, "h")
+		d, err := call(t, r.view, struct{}{}, "h")
 		if err != nil || winner < 0 || d.Agents["a"].State != made || len(d.Agents) != 1 {
 			t.Fatalf("round %d: winner %d made it %s, stored is %+v, %v", round, winner, made, d, err)
 		}
@@ -62,46 +62,46 @@ func TestOneOfManyCreatesWins(t *testing.T) {
 
 func TestWriters_OnOneHiveAllSucceedAndNoneIsLost(t *testing.T) {
 	const callers = 64
-	r := newRig()
-	replicas := []*rig{r, r.replica(r.wantedLog)}
-	var answers []chan answer
+	r := newFixture()
+	replicas := []*fixture{r, r.replica(r.wantedLog)}
+	var answers []chan outcome
 	for i := range callers {
-		answers = append(answers, begin(t, replicas[i%2].set, &runtime.Request[wire.Set]{
+		answers = append(answers, startRequest(t, replicas[i%2].set, &runtime.Request[wire.Set]{
 			IDs: []string{"h", fmt.Sprint("a", i)}, Body: wire.Set{State: wire.Up},
 		}))
 	}
 	for i, a := range answers {
-		d, err := wait(t, a)
+		d, err := awaitReply(t, a)
 		if err != nil || !d.Changed || d.Agents[fmt.Sprint("a", i)].State != wire.Up {
 			t.Fatalf("caller %d: %+v, %v", i, d, err)
 		}
 	}
-	if d, err := ask(t, r.view, struct{}{}, "h"); err != nil || len(d.Agents) != callers {
+	if d, err := call(t, r.view, struct{}{}, "h"); err != nil || len(d.Agents) != callers {
 		t.Errorf("%d of %d agents are there, %v", len(d.Agents), callers, err)
 	}
 }
 
-// gated is a bucket that a replica's writes reach only once the gate is open, as those of a stopped process do.
-type gated struct {
+// blockedWriteLog delays writes until open is closed, to simulate a suspended replica.
+type blockedWriteLog struct {
 	*store.Memory
-	arrived chan struct{} // gets one for each write that waits
+	arrived chan struct{} // receives a value for each blocked write
 	open    chan struct{}
 }
 
-func (g gated) pass() {
+func (g blockedWriteLog) waitUntilOpen() {
 	g.arrived <- struct{}{}
 	<-g.open
 }
 
-func (g gated) Write(ctx context.Context, entries []store.Entry) (uint64, error) {
-	g.pass()
+func (g blockedWriteLog) Write(ctx context.Context, entries []store.Entry) (uint64, error) {
+	g.waitUntilOpen()
 	return g.Memory.Write(context.WithoutCancel(ctx), entries)
 }
 
-func (g gated) Send(e store.Entry, then func(uint64, error)) {
+func (g blockedWriteLog) Send(e store.Entry, callback func(uint64, error)) {
 	go func() {
-		g.pass()
-		g.Memory.Send(e, then)
+		g.waitUntilOpen()
+		g.Memory.Send(e, callback)
 	}()
 }
 
@@ -109,9 +109,9 @@ func (g gated) Send(e store.Entry, then func(uint64, error)) {
 func TestAStoppedReplicaBringsNothingBack(t *testing.T) {
 	for _, ifRevision := range []bool{false, true} {
 		for _, withID := range []bool{false, true} {
-			r := newRig()
+			r := newFixture()
 			base := r.mustSet(t, "h", "a", wire.Up).Revision
-			gate := gated{r.wantedLog, make(chan struct{}, 100), make(chan struct{})}
+			gate := blockedWriteLog{r.wantedLog, make(chan struct{}, 100), make(chan struct{})}
 			stopped := r.replica(gate)
 			request := &runtime.Request[wire.Set]{IDs: []string{"h", "a"}, Body: wire.Set{State: wire.Paused}}
 			if ifRevision {
@@ -120,11 +120,11 @@ func TestAStoppedReplicaBringsNothingBack(t *testing.T) {
 			if withID {
 				request.Origin = origin("set", "h", "a", "r1", wire.Paused)
 			}
-			late := begin(t, stopped.set, request)
+			late := startRequest(t, stopped.set, request)
 			<-gate.arrived
 			r.mustSet(t, "h", "a", wire.Destroyed)
 			close(gate.open)
-			d, err := wait(t, late)
+			d, err := awaitReply(t, late)
 			want := wire.AgentDestroyed
 			if ifRevision {
 				want = wire.RevisionMismatch
@@ -142,8 +142,8 @@ func TestAStoppedReplicaBringsNothingBack(t *testing.T) {
 // After a destroy was acknowledged no redeclare succeeds, however many try.
 func TestDestroyedStaysDestroyed(t *testing.T) {
 	const callers = 16
-	r := newRig()
-	replicas := []*rig{r, r.replica(r.wantedLog)}
+	r := newFixture()
+	replicas := []*fixture{r, r.replica(r.wantedLog)}
 	for round := range 20 {
 		name := fmt.Sprint("a", round)
 		r.mustSet(t, "h", name, wire.Up)
@@ -160,14 +160,14 @@ func TestDestroyedStaysDestroyed(t *testing.T) {
 					}
 					body := wire.Set{State: []wire.State{wire.Up, wire.Paused, wire.Offline}[i%3]}
 					if i%4 == 0 {
-						d, err := ask(t, me.view, struct{}{}, "h")
+						d, err := call(t, me.view, struct{}{}, "h")
 						if err != nil {
 							t.Errorf("view: %v", err)
 							return
 						}
 						body.IfRevision = &d.Revision
 					}
-					switch d, err := ask(t, me.set, body, "h", name); {
+					switch d, err := call(t, me.set, body, "h", name); {
 					case err == nil && after > 0:
 						t.Errorf("after the destroy a redeclare succeeds: %+v", d)
 						return
@@ -178,12 +178,12 @@ func TestDestroyedStaysDestroyed(t *testing.T) {
 				}
 			})
 		}
-		if d, err := ask(t, replicas[round%2].set, wire.Set{State: wire.Destroyed}, "h", name); err != nil || !d.Changed {
+		if d, err := call(t, replicas[round%2].set, wire.Set{State: wire.Destroyed}, "h", name); err != nil || !d.Changed {
 			t.Errorf("destroy: %+v, %v", d, err)
 		}
 		close(done)
 		stop.Wait()
-		if d, err := ask(t, r.create, wire.Set{State: wire.Up}, "h", name); err != nil || !d.Changed || d.Agents[name].State != wire.Up {
+		if d, err := call(t, r.create, wire.Set{State: wire.Up}, "h", name); err != nil || !d.Changed || d.Agents[name].State != wire.Up {
 			t.Errorf("create brings it back: %+v, %v", d, err)
 		}
 	}

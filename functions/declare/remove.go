@@ -15,26 +15,36 @@ import (
 	"muster/wire"
 )
 
-// removal is what a repeated request needs to finish what the first one began.
-type removal struct {
-	Revision uint64 `json:"revision"` // of the marker, if it was there already
-	Labels   uint64 `json:"labels"`   // the revision of the labels that the hive had then; 0 for none
+// This file implements the remove op, which deletes a hive (a managed host) from three buckets:
+// first its declaration (desired state), and then its report (observed state) and labels. The
+// deletions are not atomic, so a repeated request finishes a removal that was interrupted.
 
-	Unconfirmed []string `json:"unconfirmed,omitempty"` // see [wire.HiveRemoved]
+// removal is the state that a repeated request needs to finish a removal. It is stored in the
+// request's idempotency record and in the headers of the declaration's delete marker.
+type removal struct {
+	// Revision is the revision of an existing delete marker, or 0 if this request writes the marker.
+	Revision uint64 `json:"revision"`
+	// Labels is the revision of the hive's labels at the time of removal, or 0 if it had none.
+	Labels uint64 `json:"labels"`
+	// Unconfirmed lists the agents (workloads) whose destruction the hive has not confirmed.
+	Unconfirmed []string `json:"unconfirmed,omitempty"`
 }
 
-// planRemoval reads what a removal must record before the hive's report and labels are deleted.
+// planRemoval collects the information that must be saved before the hive's report and labels are
+// deleted.
 func (f *function) planRemoval(ctx context.Context, hive string, d *document, revision uint64) (removal, error) {
 	destroys, err := f.checkDestroys(ctx, hive, d, revision)
 	if err != nil {
 		return removal{}, err
 	}
-	names := slices.DeleteFunc(destroys.unconfirmed, func(name string) bool { return !wire.ValidName(name) }) // they go into a header
+	// The names go into a comma-separated header, so drop any invalid name that was stored
+	// manually.
+	names := slices.DeleteFunc(destroys.unconfirmed, func(name string) bool { return !wire.ValidName(name) })
 	labels, err := f.labelsRevision(ctx, hive)
-	return removal{Labels: labels, Unconfirmed: names[:min(len(names), shownAgents)]}, err
+	return removal{Labels: labels, Unconfirmed: names[:min(len(names), maxListedAgents)]}, err
 }
 
-// header returns the marker's attributes, from which a repeated request reads the removal.
+// header returns the headers of the delete marker. readRemoval parses them.
 func (r removal) header() map[string]string {
 	h := map[string]string{wire.HeaderCELabels: strconv.FormatUint(r.Labels, 10)}
 	if len(r.Unconfirmed) > 0 {
@@ -43,53 +53,56 @@ func (r removal) header() map[string]string {
 	return h
 }
 
-// remove writes the marker first, which is the event. Report and labels follow, each time it is asked: a crash may have come between.
+// remove first writes the declaration's delete marker, which also publishes the removal as an
+// event. It then deletes the report and labels. It does so even if the marker already exists,
+// because an earlier attempt may have crashed between the steps.
 func (f *function) remove(ctx context.Context, r *spec.Request[wire.RemoveHive]) (any, error) {
-	hive, from := r.IDs[0], r.Origin
+	hive, origin := r.IDs[0], r.Origin
 	if r.Body.Confirm != hive {
 		return nil, wire.Invalid("confirm", "confirm must be the name of the hive, %s", hive)
 	}
-	from.Note = new([]byte)
-	done, err := f.wanted.UpdateAlone(ctx, hive, from, func(d *document, at store.Position) (v store.Verdict, err error) {
-		var gone removal
-		if at.Revision == 0 {
-			gone, err = f.removed(ctx, hive, at.Last)
-		} else if err = removable(hive, d, r.Body.Force); err == nil {
-			gone, err = f.planRemoval(ctx, hive, d, at.Revision)
-			v = store.Verdict{Removed: true, Header: gone.header()}
+	origin.Note = new([]byte) // carries the removal into the idempotency record and result.Note
+	result, err := f.declarations.UpdateAlone(ctx, hive, origin, func(d *document, at store.Position) (v store.Verdict, err error) {
+		var plan removal
+		if at.Revision == 0 { // already removed, or never declared
+			plan, err = f.readRemoval(ctx, hive, at.Last)
+		} else if err = checkRemovable(hive, d, r.Body.Force); err == nil {
+			plan, err = f.planRemoval(ctx, hive, d, at.Revision)
+			v = store.Verdict{Removed: true, Header: plan.header()}
 		}
 		if err == nil {
-			*from.Note, err = json.Marshal(gone)
+			*origin.Note, err = json.Marshal(plan)
 		}
 		return v, err
 	})
 	if err != nil {
 		return nil, err
 	}
-	var gone removal
-	if err := json.Unmarshal(done.Note, &gone); err != nil {
+	var plan removal
+	if err := json.Unmarshal(result.Note, &plan); err != nil {
 		return nil, err
 	}
-	marker := cmp.Or(gone.Revision, done.Revision)
-	if err := cmp.Or(f.removeReport(ctx, hive, marker), f.removeLabels(ctx, hive, gone.Labels)); err != nil {
+	marker := cmp.Or(plan.Revision, result.Revision)
+	if err := cmp.Or(f.removeReport(ctx, hive, marker), f.removeLabels(ctx, hive, plan.Labels)); err != nil {
 		cause := wire.AsError(err)
-		e := wire.Errorf(cause.Code, "hive %s is removed, but its report or labels are not yet; ask again: %s", hive, cause.Message).Because(err)
+		e := wire.Errorf(cause.Code, "hive %s was removed, but deleting its report or labels failed; repeat the request: %s", hive, cause.Message).Because(err)
 		for name, value := range cause.Details {
 			e = e.With(name, value)
 		}
 		return nil, e.With("outcome", wire.Recorded)
 	}
-	reply := wire.HiveRemoved{Hive: hive, Revision: marker, Changed: done.Changed}
-	if len(gone.Unconfirmed) > 0 {
-		reply.Unconfirmed = &gone.Unconfirmed
-		reply.Warning = fmt.Sprintf("the hive never confirmed these destroys, so the agents may still run; "+
+	reply := wire.HiveRemoved{Hive: hive, Revision: marker, Changed: result.Changed}
+	if len(plan.Unconfirmed) > 0 {
+		reply.Unconfirmed = &plan.Unconfirmed
+		reply.Warning = fmt.Sprintf("the hive never confirmed destroying these agents, so they may still be running; "+
 			"to have it destroy them when it reconnects: muster declare undo %s --revision %d", hive, marker)
 	}
 	return reply, nil
 }
 
-// removable refuses a hive that has agents left.
-func removable(hive string, d *document, force bool) error {
+// checkRemovable returns an error if the hive has agents that are not destroyed, unless force is
+// set.
+func checkRemovable(hive string, d *document, force bool) error {
 	var alive []string
 	for _, a := range d.agents {
 		if a.state != wire.Destroyed {
@@ -99,33 +112,36 @@ func removable(hive string, d *document, force bool) error {
 	if force || len(alive) == 0 {
 		return nil
 	}
-	return wire.Errorf(wire.AgentsNotDestroyed, "hive %s has agents that are not destroyed (%d, the first is %s); destroy them, or use force and they go on running",
-		hive, len(alive), alive[0]).With("agents", alive[:min(len(alive), shownAgents)])
+	return wire.Errorf(wire.AgentsNotDestroyed, "hive %s has agents that are not destroyed (%d, the first is %s); destroy them, or use force to leave them running",
+		hive, len(alive), alive[0]).With("agents", alive[:min(len(alive), maxListedAgents)])
 }
 
-// removed reads the removal that is a hive's last revision.
-func (f *function) removed(ctx context.Context, hive string, last uint64) (removal, error) {
-	marker, err := store.LastBefore(ctx, f.records, hive, last+1)
+// readRemoval reads an earlier removal from the delete marker at revision last. It fails with
+// HiveNotDeclared if the hive never existed or its key was deleted by other means than this op.
+func (f *function) readRemoval(ctx context.Context, hive string, last uint64) (removal, error) {
+	marker, err := store.LastBefore(ctx, f.declarationLog, hive, last+1)
 	if err != nil {
 		return removal{}, err
 	}
 	if !marker.Removal() {
 		return removal{}, wire.Errorf(wire.HiveNotDeclared, "hive %s is not declared", hive)
 	}
-	labels, _ := strconv.ParseUint(marker.First(wire.HeaderCELabels), 10, 64) // none, where somebody has copied the marker without it
-	unconfirmed := strings.FieldsFunc(attribute(marker, wire.HeaderCEUnconfirmed), func(r rune) bool { return r == ',' })
+	labels, _ := strconv.ParseUint(marker.First(wire.HeaderCELabels), 10, 64) // 0 if the header is missing
+	unconfirmed := strings.FieldsFunc(eventAttribute(marker, wire.HeaderCEUnconfirmed), func(r rune) bool { return r == ',' })
 	return removal{marker.Revision, labels, unconfirmed}, nil
 }
 
-// removeReport removes the report of a hive, unless that was declared again.
+// removeReport deletes a hive's report, unless the hive has been declared again since the delete
+// marker at revision marker.
 func (f *function) removeReport(ctx context.Context, hive string, marker uint64) error {
-	report, err := store.Read(ctx, f.reported, hive)
+	report, err := store.Read(ctx, f.reportLog, hive)
 	if err != nil || report.Absent() {
 		return err
 	}
-	if last, err := store.Read(ctx, f.records, hive); err != nil || last.Revision != marker {
+	if last, err := store.Read(ctx, f.declarationLog, hive); err != nil || last.Revision != marker {
 		return err
 	}
-	_, err = store.DeleteAt(ctx, f.reported, hive, report.Revision) // a newer one is of a hive that lives, and would write the next anyway
+	// A conflict is ignored: a newer report means that the hive is running and would report again.
+	_, err = store.DeleteAt(ctx, f.reportLog, hive, report.Revision)
 	return err
 }

@@ -11,8 +11,8 @@ import (
 	"muster/wire"
 )
 
-// relabel asks for labels of hive h, and tells the outcome in short.
-func (r *rig) relabel(t *testing.T, body string) string {
+// relabel sends a label request for hive h, and returns a summary of the reply or the error code.
+func (r *fixture) relabel(t *testing.T, body string) string {
 	t.Helper()
 	request := &runtime.Request[wire.Label]{IDs: []string{"h"}}
 	if err := json.Unmarshal([]byte(body), &request.Body); err != nil {
@@ -26,7 +26,7 @@ func (r *rig) relabel(t *testing.T, body string) string {
 }
 
 func TestLabel(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	log := r.labelLog.(*store.Memory)
 	log.Put("h", []byte(`{"labels":{"old":"x"},"note":1.50}`))
 	var many []string
@@ -55,16 +55,16 @@ func TestLabel(t *testing.T) {
 }
 
 func TestRemove_OnlyWhatIsDeclaredAndDestroyed(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	for _, c := range [][2]string{
 		{"elsewhere", "HiveNotDeclared"}, {"set a offline", "AgentsNotDestroyed"}, {"put [", "CorruptRecord"}, {`put {"a":{"state":"destroyed"}}`, ""},
 	} {
-		r.do(t, c[0])
+		r.runCommand(t, c[0])
 		if done, err := r.removeAs("", false); done.Changed != (c[1] == "") || err != nil && string(err.Code) != c[1] {
 			t.Errorf("after %s: %+v, %v", c[0], done, err)
 		}
 	}
-	if _, err := ask(t, r.view, struct{}{}, "h"); err == nil || err.Code != wire.HiveNotDeclared {
+	if _, err := call(t, r.view, struct{}{}, "h"); err == nil || err.Code != wire.HiveNotDeclared {
 		t.Errorf("a view of it: %v", err)
 	}
 }
@@ -72,8 +72,8 @@ func TestRemove_OnlyWhatIsDeclaredAndDestroyed(t *testing.T) {
 // A removal that was cut short behind its write is finished by its repetition, and no repetition takes what came later.
 func TestRemove_ReportAndLabelsFollow(t *testing.T) {
 	for _, id := range []string{"", "once"} {
-		r := newRig()
-		r.do(t, "set a up")
+		r := newFixture()
+		r.runCommand(t, "set a up")
 		r.relabel(t, `{"labels":{"zone":"b","rack":"r1"}}`)
 		r.reportedLog.Put("h", []byte(`{}`))
 		fault := func(f func(op, key string) error) { r.reportedLog.Fault(f); r.labelLog.(*store.Memory).Fault(f) }
@@ -103,10 +103,10 @@ func TestRemove_ReportAndLabelsFollow(t *testing.T) {
 		r.relabel(t, `{"labels":{"zone":"b"}}`)
 		again("map[rack:r2 zone:b]", false)
 		if id != "" {
-			r.do(t, "set b up")
+			r.runCommand(t, "set b up")
 			r.reportedLog.Put("h", []byte(`{}`))
 			again("map[rack:r2 zone:b]", true)
-			expectLines(t, []string{r.do(t, "set b up")}, "false {b:{up}}")
+			expectLines(t, []string{r.runCommand(t, "set b up")}, "false {b:{up}}")
 		}
 	}
 }
@@ -128,11 +128,11 @@ func TestRemove_NamesUnconfirmedDestroys(t *testing.T) {
 		{`set a destroyed;` + confirm + `create a up`, "null"},
 		{`set a destroyed; create a up; report "a":{"state":"up"}`, "null"},
 	} {
-		r := newRig()
+		r := newFixture()
 		r.script(t, c[0])
 		for _, id := range []string{"once", "once", ""} { // the repeats find no report
 			done, err := r.removeAs(id, true)
-			if got := short(t, done.Unconfirmed); err != nil || got != c[1] || (done.Warning == "") != (got == "null") {
+			if got := compactString(t, done.Unconfirmed); err != nil || got != c[1] || (done.Warning == "") != (got == "null") {
 				t.Errorf("%.120s, id %q: %s, %q, %v, want %s", c[0], id, got, done.Warning, err, c[1])
 			}
 		}

@@ -2,31 +2,42 @@ package declare
 
 import "muster/wire"
 
-// withoutForeignReplaces drops a [wire.Replaces] that is not below the revision of the agent's own
-// record. Such a number was copied from another bucket. Hives ignore it at first, but would destroy
-// the agent once the record's revision has passed it.
+// When an agent (a workload) is created in place of a destroyed agent of the same name, its
+// "replaces" field records the last revision of the declaration (desired state) that held the old
+// agent. The hive (host) destroys any agent of that name from that revision or earlier before it
+// starts the new one.
+//
+// A genuine value is always lower than the revision that stores it. Any other value is "foreign":
+// it was copied from another bucket, whose revision numbers are unrelated. A hive ignores a foreign
+// value at first, but would wrongly destroy the agent once the declaration's revision had passed
+// the value. Every write therefore removes foreign values.
+
+// withoutForeignReplaces returns a without its "replaces" field if the value is foreign. revision
+// is the revision at which a is stored. An agent with an invalid state is never modified.
 func (a agent) withoutForeignReplaces(revision uint64) agent {
 	if a.replaces == 0 || a.replaces < revision || !a.state.Valid() {
 		return a
 	}
-	local := decodeAgent(a.name, withoutMember(a.raw, wire.Replaces))
-	local.foreign = a.replaces
-	return local
+	cleaned := decodeAgent(a.name, withoutField(a.raw, wire.Replaces))
+	cleaned.droppedReplaces = a.replaces
+	return cleaned
 }
 
-// dropForeignReplaces applies [agent.withoutForeignReplaces] to a document stored at revision.
+// dropForeignReplaces applies [agent.withoutForeignReplaces] to every agent of a document that is
+// stored at revision.
 func (d *document) dropForeignReplaces(revision uint64) {
 	for i := range d.agents {
 		if a := &d.agents[i]; a.replaces != 0 && a.replaces >= revision {
-			local := a.withoutForeignReplaces(revision)
-			d.size += len(local.raw) - len(a.raw)
-			*a, d.json, d.shown = local, nil, nil
+			cleaned := a.withoutForeignReplaces(revision)
+			d.size += len(cleaned.raw) - len(a.raw)
+			*a, d.agentsJSON, d.replyJSON = cleaned, nil, nil // invalidate the cached encodings
 		}
 	}
 }
 
-// sameReplaces reports whether next has the [wire.Replaces] of an earlier revision of the agent.
-// An older replica carries a foreign number forward, which is no change either.
+// sameReplaces reports whether next has the same "replaces" value as an earlier revision of the
+// agent. A foreign value that was dropped from earlier also matches, because older Muster releases
+// copy foreign values into the next revision.
 func sameReplaces(earlier, next *agent) bool {
-	return next.replaces == earlier.replaces || next.replaces != 0 && next.replaces == earlier.foreign
+	return next.replaces == earlier.replaces || next.replaces != 0 && next.replaces == earlier.droppedReplaces
 }

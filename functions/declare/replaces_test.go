@@ -20,7 +20,7 @@ func TestForeignReplaces_NeverSurvivesAWrite(t *testing.T) {
 		`put {"a":{"state":"up","replaces":1}}; set a paused`:                           `{"a":{"state":"paused"}}`,
 		`put {"a":{"state":"destroyed","replaces":9}}; create a up; set a paused`:       `{"a":{"state":"paused","replaces":1}}`,
 	} {
-		r := newRig()
+		r := newFixture()
 		outcome := r.script(t, script)
 		if got, _ := r.stored(t, "h"); got != `{"agents":`+want+`}` {
 			t.Errorf("%s: %s, stored %s, want %s", script, outcome, got, want)
@@ -29,16 +29,16 @@ func TestForeignReplaces_NeverSurvivesAWrite(t *testing.T) {
 }
 
 func TestForeignReplaces_KeepsACreateOfTheSameWrite(t *testing.T) {
-	d, _, _ := try(read(t, `{"agents":{"a":{"state":"destroyed"},"b":{"state":"up","replaces":7}}}`), roomy, createAs("a", wire.Up))
-	d, _, _ = try(d, roomy, setTo("a", wire.Paused))
-	if got := text(d); got != `{"agents":{"a":{"state":"paused","replaces":7},"b":{"state":"up"}}}` {
+	d, _, _ := applyToCopy(mustDecode(t, `{"agents":{"a":{"state":"destroyed"},"b":{"state":"up","replaces":7}}}`), largeLimit, createAs("a", wire.Up))
+	d, _, _ = applyToCopy(d, largeLimit, setTo("a", wire.Paused))
+	if got := encodeString(d); got != `{"agents":{"a":{"state":"paused","replaces":7},"b":{"state":"up"}}}` {
 		t.Error(got)
 	}
 	checkSize(t, d)
 }
 
 func TestForeignReplaces_CarriedForwardIsNoChangeToUndo(t *testing.T) {
-	got := newRig().script(t, strings.Repeat(`put {"a":{"state":"up","replaces":1}};`, 2)+`undo {"revision":2}`)
+	got := newFixture().script(t, strings.Repeat(`put {"a":{"state":"up","replaces":1}};`, 2)+`undo {"revision":2}`)
 	if got != "false {a:{up}}" {
 		t.Error(got)
 	}

@@ -5,27 +5,29 @@ import (
 	"strconv"
 )
 
-// declaration is the reply of set, create, apply and view; on the wire a [wire.Declaration].
-type declaration struct {
-	hive     string
-	revision uint64
-	changed  bool
-	note     []byte // an object whose members are the reply's, too; nil for none
-	agents   []byte // encoded; nil for a brief reply
+// declarationReply is the reply of the set, create, apply, view and undo ops. It shows the desired
+// state of the agents (workloads) on one hive (host). It encodes as a [wire.Declaration], but
+// reuses the already encoded agents instead of marshalling them for each reply.
+type declarationReply struct {
+	hive        string
+	revision    uint64
+	changed     bool   // the request changed the declaration, or would have in a dry run
+	extraFields []byte // JSON object whose fields are merged into the reply; nil for none
+	agents      []byte // JSON object; nil omits the field
 }
 
-// AppendJSON implements [payload.Appender]. A hive is a name, which needs no escapes.
-func (d declaration) AppendJSON(b []byte) []byte {
-	b = slices.Grow(b, envelope+len(d.note)+len(d.agents))
+// AppendJSON implements [payload.Appender]. The hive's name is validated, so it needs no escaping.
+func (d declarationReply) AppendJSON(b []byte) []byte {
+	b = slices.Grow(b, replyOverhead+len(d.extraFields)+len(d.agents))
 	b = append(b, `{"hive":"`...)
 	b = append(b, d.hive...)
 	b = append(b, `","revision":`...)
 	b = strconv.AppendUint(b, d.revision, 10)
 	b = append(b, `,"changed":`...)
 	b = strconv.AppendBool(b, d.changed)
-	if len(d.note) > len(`{}`) {
+	if len(d.extraFields) > len(`{}`) {
 		b = append(b, ',')
-		b = append(b, d.note[1:len(d.note)-1]...)
+		b = append(b, d.extraFields[1:len(d.extraFields)-1]...)
 	}
 	if d.agents != nil {
 		b = append(b, `,"agents":`...)

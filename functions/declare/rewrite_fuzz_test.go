@@ -15,7 +15,7 @@ func FuzzRewrite(f *testing.F) {
 	f.Add([]byte(`{"agents":{"a":{"state":"up"}}}`), "a", byte(3), false)
 	f.Add([]byte(`{ "x" : 9007199254740993, "agents" : { "b" : { "state" : "\u0075p", "y":[1, 2] } } }`), "a", byte(0), true)
 	f.Fuzz(func(t *testing.T, value []byte, name string, state byte, create bool) {
-		d, err := decode(value)
+		d, err := decodeDocument(value)
 		if err != nil {
 			if d != nil {
 				t.Fatal("a document and an error")
@@ -25,58 +25,59 @@ func FuzzRewrite(f *testing.F) {
 		if !json.Valid(value) {
 			t.Fatal("what is no JSON was read")
 		}
-		before, once := unpack(t, value)
-		first := text(d)
-		same(t, "written again", first, before, once)
-		if again, err := decode([]byte(first)); err != nil || agents(again) != agents(d) {
+		before, unique := unpack(t, value)
+		first := encodeString(d)
+		checkSameRecord(t, "written again", first, before, unique)
+		if again, err := decodeDocument([]byte(first)); err != nil || agentStates(again) != agentStates(d) {
 			t.Fatalf("written again as %s: %v", first, err)
 		}
 		if !wire.ValidName(name) {
 			return // the door does not let it in
 		}
-		c := change{agent: name, state: wire.States()[int(state)%len(wire.States())], fresh: create}
-		next, changed, err := try(d, roomy, c)
-		if text(d) != first {
-			t.Fatalf("the document others read is now %s", text(d))
+		c := change{agent: name, state: wire.States()[int(state)%len(wire.States())], isCreate: create}
+		next, changed, err := applyToCopy(d, largeLimit, c)
+		if encodeString(d) != first {
+			t.Fatalf("the document others read is now %s", encodeString(d))
 		}
 		if !changed {
-			if text(next) != first {
-				t.Fatalf("not changed (%v), but now %s", err, text(next))
+			if encodeString(next) != first {
+				t.Fatalf("not changed (%v), but now %s", err, encodeString(next))
 			}
 			return
 		}
 		for _, a := range d.agents {
-			if local := a.withoutForeignReplaces(rigRevision); local.foreign != 0 {
+			if local := a.withoutForeignReplaces(baseRevision); local.droppedReplaces != 0 {
 				before.agents[a.name] = local.raw
 			}
 		}
-		stored := text(next)
+		stored := encodeString(next)
 		checkSize(t, next)
-		back, err := decode([]byte(stored))
+		back, err := decodeDocument([]byte(stored))
 		if err != nil {
 			t.Fatalf("stored as %s: %v", stored, err)
 		}
 		at, found := back.find(name)
-		if !found || back.agents[at].state != c.state || agents(back) != agents(next) {
-			t.Fatalf("%s is stored as %s", agents(next), stored)
+		if !found || back.agents[at].state != c.state || agentStates(back) != agentStates(next) {
+			t.Fatalf("%s is stored as %s", agentStates(next), stored)
 		}
-		if once {
+		if unique {
 			after, _ := unpack(t, []byte(stored))
-			own := without(t, before.agents[name])
-			if !maps.EqualFunc(own, without(t, after.agents[name]), equal) {
+			own := otherFields(t, before.agents[name])
+			if !maps.EqualFunc(own, otherFields(t, after.agents[name]), equal) {
 				t.Fatalf("the agent's own members: %s are now %s", before.agents[name], after.agents[name])
 			}
 			before.agents[name] = after.agents[name]
 		}
-		same(t, "changed", stored, before, once)
+		checkSameRecord(t, "changed", stored, before, unique)
 	})
 }
 
-// record is a stored record as the standard library reads it.
+// record is a stored declaration as decoded by encoding/json.
 type record struct{ top, agents map[string]json.RawMessage }
 
-// unpack reads a record, and tells whether every member is there once, so that maps show all of it.
-func unpack(t *testing.T, value []byte) (r record, once bool) {
+// unpack decodes a declaration. unique is false if it has duplicate keys, which the maps cannot
+// represent.
+func unpack(t *testing.T, value []byte) (r record, unique bool) {
 	t.Helper()
 	if err := json.Unmarshal(value, &r.top); err != nil {
 		t.Fatalf("%s: %v", value, err)
@@ -87,29 +88,31 @@ func unpack(t *testing.T, value []byte) (r record, once bool) {
 			t.Fatalf("agents of %s: %v", value, err)
 		}
 	}
-	d := read(t, string(value))
+	d := mustDecode(t, string(value))
 	n := len(r.top)
 	if _, ok := r.top["agents"]; ok {
 		n--
 	}
 	delete(r.top, "agents")
-	return r, n == len(d.rest) && len(r.agents) == len(d.agents)
+	return r, n == len(d.unknownFields) && len(r.agents) == len(d.agents)
 }
 
-// same checks that a value holds what a record held.
-func same(t *testing.T, what, value string, want record, once bool) {
+// checkSameRecord checks that value is valid JSON and, if unique is set, has the same content as
+// want.
+func checkSameRecord(t *testing.T, what, value string, want record, unique bool) {
 	t.Helper()
 	if !json.Valid([]byte(value)) {
 		t.Fatalf("%s: no JSON: %s", what, value)
 	}
 	got, _ := unpack(t, []byte(value))
-	if once && !(maps.EqualFunc(got.top, want.top, equal) && maps.EqualFunc(got.agents, want.agents, equal)) {
+	if unique && !(maps.EqualFunc(got.top, want.top, equal) && maps.EqualFunc(got.agents, want.agents, equal)) {
 		t.Fatalf("%s: %s\nhad %s and agents %s", what, value, want.top, want.agents)
 	}
 }
 
-// without are the members of an agent but those that a change may write; nothing for one that is new.
-func without(t *testing.T, agent json.RawMessage) map[string]json.RawMessage {
+// otherFields returns an agent's fields except state and replaces, which a change may write. The
+// result is empty for a nil agent.
+func otherFields(t *testing.T, agent json.RawMessage) map[string]json.RawMessage {
 	m := map[string]json.RawMessage{}
 	if agent != nil {
 		if err := json.Unmarshal(agent, &m); err != nil {

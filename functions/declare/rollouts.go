@@ -14,19 +14,26 @@ import (
 	"muster/wire"
 )
 
-// rolloutRecord is what prune reads of a record in [wire.BucketRollouts].
+// A rollout changes agents (workloads) on many hives (hosts) in steps. The prune op must not remove
+// the entry of a destroyed agent that an unfinished rollout will change, because the rollout would
+// then declare the agent again. This file finds such agents by reading the rollout service's
+// bucket.
+
+// rolloutRecord holds the fields that prune needs from a rollout's record in [wire.BucketRollouts].
 type rolloutRecord struct {
-	State  wire.RolloutStage `json:"state"`
+	State wire.RolloutStage `json:"state"`
+	// Actual.State, if set, takes precedence over State. It holds the states that older Muster
+	// releases would reject in State.
 	Actual struct {
-		State wire.RolloutStage `json:"state"` // overrides State with a value that older replicas reject
+		State wire.RolloutStage `json:"state"`
 	} `json:"actual"`
 	Plan struct {
-		Agents map[string]struct{} `json:"agents"`
+		Agents map[string]struct{} `json:"agents"` // the agents that the rollout changes
 	} `json:"plan"`
-	Blocks []uint64 `json:"blocks"`
+	Blocks []uint64 `json:"blocks"` // one element per rolloutBlock; only the length is used here
 }
 
-// rolloutBlock is what prune reads of a [wire.RolloutBlockKey].
+// rolloutBlock is one chunk of a rollout's list of hives, stored under [wire.RolloutBlockKey].
 type rolloutBlock struct {
 	Hives []rolloutHive `json:"hives"`
 }
@@ -35,29 +42,32 @@ type rolloutHive struct {
 	Name string `json:"hive"`
 }
 
+// unfinishedStages are the states in which a rollout may still change hives. "Returning" means
+// rolling back.
 var unfinishedStages = []wire.RolloutStage{wire.RolloutRunning, wire.RolloutPaused, wire.RolloutHalted, wire.RolloutReturning}
 
-// rolloutsNaming maps each of agents that an unfinished rollout changes on the hive to that rollout.
-// It reads all rollouts, because [wire.KeyRolloutsActive] omits halted ones, which can be resumed.
-func (f *function) rolloutsNaming(ctx context.Context, hive string, agents []string) (map[string]string, error) {
+// findRolloutsByAgent returns a map from agent name to the name of an unfinished rollout that
+// changes that agent on hive. Only the given agents are considered. It reads every rollout, because
+// the list under [wire.KeyRolloutsActive] omits halted rollouts, which can be resumed.
+func (f *function) findRolloutsByAgent(ctx context.Context, hive string, agents []string) (map[string]string, error) {
 	byAgent := map[string]string{}
 	if len(agents) == 0 {
 		return byAgent, nil
 	}
-	if f.rollouts == nil {
-		return nil, wire.Errorf(wire.Unavailable, "this replica was made without bucket %s", wire.BucketRollouts).With("reason", wire.BucketMissing)
+	if f.rolloutLog == nil {
+		return nil, wire.Errorf(wire.Unavailable, "this replica is not configured with bucket %s", wire.BucketRollouts).With("reason", wire.BucketMissing)
 	}
-	rollouts, err := f.rollouts.Keys(ctx)
+	rollouts, err := f.rolloutLog.Keys(ctx)
 	if err != nil {
 		return nil, err
 	}
 	rollouts = slices.DeleteFunc(rollouts, func(key string) bool { return !wire.ValidName(key) })
-	named := make([][]string, len(rollouts))
+	matched := make([][]string, len(rollouts))
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(listReaders)
+	g.SetLimit(maxConcurrentReads)
 	for i, rollout := range rollouts {
 		g.Go(func() (err error) {
-			named[i], err = f.namedBy(ctx, rollout, hive, agents)
+			matched[i], err = f.agentsInRollout(ctx, rollout, hive, agents)
 			return err
 		})
 	}
@@ -65,52 +75,57 @@ func (f *function) rolloutsNaming(ctx context.Context, hive string, agents []str
 		return nil, err
 	}
 	for i, rollout := range rollouts {
-		for _, agent := range named[i] {
+		for _, agent := range matched[i] {
 			byAgent[agent] = rollout
 		}
 	}
 	return byAgent, nil
 }
 
-// namedBy returns those of agents that one rollout changes on the hive, or none if it has ended.
-func (f *function) namedBy(ctx context.Context, rollout, hive string, agents []string) ([]string, error) {
-	stored, err := store.Read(ctx, f.rollouts, rollout)
+// agentsInRollout returns the subset of agents that one rollout changes on hive. The result is
+// empty if the rollout has finished. A corrupt rollout is an error until an operator cancels it.
+func (f *function) agentsInRollout(ctx context.Context, rollout, hive string, agents []string) ([]string, error) {
+	stored, err := store.Read(ctx, f.rolloutLog, rollout)
 	if err != nil || stored.Absent() {
 		return nil, err
 	}
 	var r rolloutRecord
-	corrupt := json.Unmarshal(stored.Value, &r)
-	if corrupt == nil && !slices.Contains(wire.RolloutStages(), r.State) {
-		corrupt = errors.New("unknown state")
+	decodeErr := json.Unmarshal(stored.Value, &r)
+	if decodeErr == nil && !slices.Contains(wire.RolloutStages(), r.State) {
+		decodeErr = errors.New("unknown state")
 	}
-	var named []string
+	var matched []string
 	for _, agent := range agents {
 		if _, ok := r.Plan.Agents[agent]; ok {
-			named = append(named, agent)
+			matched = append(matched, agent)
 		}
 	}
-	if corrupt == nil && (named == nil || !slices.Contains(unfinishedStages, cmp.Or(r.Actual.State, r.State))) {
+	if decodeErr == nil && (matched == nil || !slices.Contains(unfinishedStages, cmp.Or(r.Actual.State, r.State))) {
 		return nil, nil
 	}
-	cancelled, err := store.Read(ctx, f.rollouts, wire.RolloutCancelledKey(rollout))
+	// A corrupt record is never overwritten. Cancelling it stores its revision under a separate
+	// key.
+	cancelled, err := store.Read(ctx, f.rolloutLog, wire.RolloutCancelledKey(rollout))
 	if err != nil || string(cancelled.Value) == strconv.FormatUint(stored.Revision, 10) {
 		return nil, err
 	}
-	if corrupt != nil {
-		return nil, wire.Errorf(wire.CorruptRecord, "rollout %s cannot be read and may name these agents; end it with: muster rollout cancel %[1]s", rollout).
-			With("bucket", wire.BucketRollouts).With("key", rollout).With("revision", stored.Revision).Because(corrupt)
+	if decodeErr != nil {
+		return nil, wire.Errorf(wire.CorruptRecord, "rollout %s is corrupt and may include these agents; cancel it with: muster rollout cancel %[1]s", rollout).
+			With("bucket", wire.BucketRollouts).With("key", rollout).With("revision", stored.Revision).Because(decodeErr)
 	}
 	if selected, err := f.maySelect(ctx, rollout, len(r.Blocks), hive); err != nil || !selected {
 		return nil, err
 	}
-	return named, nil
+	return matched, nil
 }
 
-// maySelect reports whether a rollout's hives include hive, or cannot all be decoded.
+// maySelect reports whether hive is in a rollout's list of hives, which is stored in the given
+// number of blocks. It also returns true if a block cannot be decoded, because that block might
+// list the hive.
 func (f *function) maySelect(ctx context.Context, rollout string, blocks int, hive string) (bool, error) {
 	selected := false
 	for n := 0; n < blocks && !selected; n++ {
-		stored, err := store.Read(ctx, f.rollouts, wire.RolloutBlockKey(rollout, n))
+		stored, err := store.Read(ctx, f.rolloutLog, wire.RolloutBlockKey(rollout, n))
 		if err != nil {
 			return false, err
 		}

@@ -11,24 +11,24 @@ import (
 	"muster/wire"
 )
 
-// A document that was written by us, or was changed by us, is stored in at most d.size bytes; of what needs no escapes it
-// is exact but for the comma of the first agent.
+// checkSize checks that d.size is an upper bound on the encoded size, and that d.headroom is exact.
+// If no name needs escaping, d.size overestimates only by the first agent's comma.
 func checkSize(t interface {
 	Helper()
 	Errorf(string, ...any)
 }, d *document) {
 	t.Helper()
-	if n := len(text(d)); n > d.size {
-		t.Errorf("stored in %d bytes, said to take %d: %s", n, d.size, text(d))
+	if n := len(encodeString(d)); n > d.size {
+		t.Errorf("stored in %d bytes, said to take %d: %s", n, d.size, encodeString(d))
 	}
-	room := 0
+	headroom := 0
 	for _, a := range d.agents {
 		if a.state.Valid() {
-			room += spare(a.state)
+			headroom += stateHeadroom(a.state)
 		}
 	}
-	if room != d.room {
-		t.Errorf("agents can grow by %d bytes, said to be %d: %s", room, d.room, agents(d))
+	if headroom != d.headroom {
+		t.Errorf("agents can grow by %d bytes, said to be %d: %s", headroom, d.headroom, agentStates(d))
 	}
 }
 
@@ -37,23 +37,23 @@ func TestSize_OfPlainRecordsIsExact(t *testing.T) {
 		`{"agents":{}}`, `{"agents":{"a":{"state":"up"}}}`, `{"agents":{"a":{"state":"up"},"b":{"state":"destroyed"}},"x":1,"y":{}}`,
 		`{"agents":{"a":{ "state" : "up" , "x" : 1 }}}`, `{"agents":{"a":7}}`,
 	} {
-		d := read(t, record)
+		d := mustDecode(t, record)
 		comma := min(len(d.agents), 1)
 		if d.size != len(record)+comma {
 			t.Errorf("%s takes %d bytes, said to take %d", record, len(record), d.size-comma)
 		}
-		got, _, err := try(d, roomy, setTo("zz", wire.Up), setTo("0", wire.Destroyed))
-		if err != nil || got.size != len(text(got))+1 {
-			t.Errorf("%s takes %d bytes, said to take %d, %v", text(got), len(text(got)), got.size-1, err)
+		got, _, err := applyToCopy(d, largeLimit, setTo("zz", wire.Up), setTo("0", wire.Destroyed))
+		if err != nil || got.size != len(encodeString(got))+1 {
+			t.Errorf("%s takes %d bytes, said to take %d, %v", encodeString(got), len(encodeString(got)), got.size-1, err)
 		}
 	}
 }
 
 // Whatever a reply carries beside the agents fits into envelope.
 func TestSize_EnvelopeOfTheLongestReply(t *testing.T) {
-	d := declaration{hive: strings.Repeat("h", 64), revision: math.MaxUint64, changed: false, agents: []byte{}}
-	if n := len(d.AppendJSON(nil)); n > envelope {
-		t.Errorf("%d bytes, envelope is %d", n, envelope)
+	d := declarationReply{hive: strings.Repeat("h", 64), revision: math.MaxUint64, changed: false, agents: []byte{}}
+	if n := len(d.AppendJSON(nil)); n > replyOverhead {
+		t.Errorf("%d bytes, envelope is %d", n, replyOverhead)
 	}
 }
 
@@ -65,10 +65,10 @@ func TestRecordUpToTheLimit(t *testing.T) {
 			d := codec.New()
 			var refused *wire.Error
 			for i := 0; refused == nil; i++ {
-				next, changed, err := try(d, limit, setTo(fmt.Sprintf("agent-%05d-%s", i, strings.Repeat("x", i%40)), state))
+				next, changed, err := applyToCopy(d, limit, setTo(fmt.Sprintf("agent-%05d-%s", i, strings.Repeat("x", i%40)), state))
 				if err != nil {
 					refused = wire.AsError(err)
-					if changed || text(next) != text(d) {
+					if changed || encodeString(next) != encodeString(d) {
 						t.Fatalf("the refused agent is there")
 					}
 					break
@@ -79,7 +79,7 @@ func TestRecordUpToTheLimit(t *testing.T) {
 			if refused.Code != wire.TooLarge || refused.Details["limit"] != limit || size <= limit || size > limit+200 {
 				t.Fatalf("limit %d: %v, details %v", limit, refused, refused.Details)
 			}
-			if used := len(text(d)); used < limit*3/4-400 {
+			if used := len(encodeString(d)); used < limit*3/4-400 {
 				t.Errorf("limit %d: refused at %d bytes already", limit, used)
 			}
 			moves := []wire.State{wire.Up, wire.Offline, wire.Paused, wire.Destroyed}
@@ -88,55 +88,55 @@ func TestRecordUpToTheLimit(t *testing.T) {
 			}
 			for _, to := range moves {
 				for i, a := range d.agents { // one at a time, the record is never too large
-					next, _, err := try(d, limit, setTo(a.name, to))
+					next, _, err := applyToCopy(d, limit, setTo(a.name, to))
 					if err != nil {
 						t.Fatalf("limit %d: %d of %d agents could be made %s: %v", limit, i, len(d.agents), to, err)
 					}
 					d = next
 				}
-				fits(t, d, limit)
+				checkFits(t, d, limit)
 			}
-			if _, _, err := try(codec.New(), limit, setTo("a", wire.Up)); err != nil {
+			if _, _, err := applyToCopy(codec.New(), limit, setTo("a", wire.Up)); err != nil {
 				t.Errorf("limit %d: a small hive: %v", limit, err)
 			}
 		}
 	}
 }
 
-// fits checks that a record and the reply that shows it keep within the limit.
-func fits(t *testing.T, d *document, limit int) {
+// checkFits checks that neither the encoded document nor a reply that contains it exceeds limit.
+func checkFits(t *testing.T, d *document, limit int) {
 	t.Helper()
 	checkSize(t, d)
 	value := d.encode()
-	reply := declaration{hive: strings.Repeat("h", 64), revision: math.MaxUint64, agents: d.json}.AppendJSON(nil)
+	reply := declarationReply{hive: strings.Repeat("h", 64), revision: math.MaxUint64, agents: d.agentsJSON}.AppendJSON(nil)
 	if len(value) > limit || len(reply) > limit {
 		t.Fatalf("limit %d: the record takes %d bytes, its reply %d", limit, len(value), len(reply))
 	}
 }
 
 func TestSize_ApplyIsRefusedAsAWhole(t *testing.T) {
-	d := read(t, `{"agents":{"a":{"state":"up"}}}`)
-	got, changed, err := try(d, 250, setTo("a", wire.Paused), setTo("b", wire.Up), setTo("c", wire.Up), setTo("d", wire.Up))
-	if changed || wire.AsError(err).Code != wire.TooLarge || text(got) != text(d) {
-		t.Errorf("changed %v, %v, %s", changed, err, text(got))
+	d := mustDecode(t, `{"agents":{"a":{"state":"up"}}}`)
+	got, changed, err := applyToCopy(d, 250, setTo("a", wire.Paused), setTo("b", wire.Up), setTo("c", wire.Up), setTo("d", wire.Up))
+	if changed || wire.AsError(err).Code != wire.TooLarge || encodeString(got) != encodeString(d) {
+		t.Errorf("changed %v, %v, %s", changed, err, encodeString(got))
 	}
-	if got, changed, err := try(d, 250, setTo("a", wire.Paused), setTo("b", wire.Up)); !changed || err != nil {
-		t.Errorf("what fits: changed %v, %v, %s", changed, err, text(got))
+	if got, changed, err := applyToCopy(d, 250, setTo("a", wire.Paused), setTo("b", wire.Up)); !changed || err != nil {
+		t.Errorf("what fits: changed %v, %v, %s", changed, err, encodeString(got))
 	}
 }
 
 // One that an operator made too large by hand, or that was stored when the limit was a greater one, is no trap: a change
 // that changes nothing is still no error.
 func TestSize_NothingToDoIsNeverTooLarge(t *testing.T) {
-	d := read(t, `{"agents":{"a":{"state":"up"}}}`)
-	if _, changed, err := try(d, 10, setTo("a", wire.Up), createAs("a", wire.Paused)); changed || err != nil {
+	d := mustDecode(t, `{"agents":{"a":{"state":"up"}}}`)
+	if _, changed, err := applyToCopy(d, 10, setTo("a", wire.Up), createAs("a", wire.Paused)); changed || err != nil {
 		t.Errorf("changed %v, %v", changed, err)
 	}
 }
 
 var (
 	anyState = rapid.SampledFrom(wire.States())
-	// anyConfig is what a request says of a config: nothing, that there be none, or one.
+	// anyConfig generates the config of a change: absent, {} (remove) or an object.
 	anyConfig = rapid.Map(rapid.SampledFrom([]string{"", "", "{}", `{"x":[1.0,null]}`, `{"command":["./web","--port","8080"]}`}), func(s string) []byte {
 		if s == "" {
 			return nil
@@ -144,7 +144,7 @@ var (
 		return []byte(s)
 	})
 	anyAgent = rapid.SampledFrom([]string{"a", "b", "c", "Atlas", "x-1", "y_2", strings.Repeat("n", 64)})
-	// anyRecord is a record as some program or some hand may have written it.
+	// anyRecord generates declarations as another program or an operator might write them.
 	anyRecord = rapid.Custom(func(t *rapid.T) string {
 		space := rapid.SampledFrom([]string{"", "", " ", "\n\t"})
 		extra := rapid.SampledFrom([]string{``, ``, `"x":1.0`, `"cpu":9007199254740993`, `"t":{"state":"up","state":[]}`, `"\u00e9":null`})
@@ -173,32 +173,32 @@ var (
 func TestSize_Property_IsAnUpperBoundOfEveryRecordWeWrite(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		record := anyRecord.Draw(t, "record")
-		d, err := decode([]byte(record))
+		d, err := decodeDocument([]byte(record))
 		if err != nil {
 			t.Fatalf("%s: %v", record, err)
 		}
-		limit := rapid.SampledFrom([]int{300, 400, 600, roomy}).Draw(t, "limit")
+		limit := rapid.SampledFrom([]int{300, 400, 600, largeLimit}).Draw(t, "limit")
 		for range rapid.IntRange(1, 12).Draw(t, "steps") {
 			var changes []change
 			for _, name := range rapid.SliceOfNDistinct(anyAgent, 1, 3, rapid.ID[string]).Draw(t, "agents") {
-				changes = append(changes, change{agent: name, state: anyState.Draw(t, "to"), fresh: rapid.Bool().Draw(t, "create"), config: anyConfig.Draw(t, "config")})
+				changes = append(changes, change{agent: name, state: anyState.Draw(t, "to"), isCreate: rapid.Bool().Draw(t, "create"), config: anyConfig.Draw(t, "config")})
 			}
-			next, changed, err := try(d, limit, changes...)
+			next, changed, err := applyToCopy(d, limit, changes...)
 			if changed {
 				checkSize(t, next)
-				if n := len(text(next)); n+envelope > limit {
-					t.Fatalf("%d bytes past the limit", n+envelope-limit)
+				if n := len(encodeString(next)); n+replyOverhead > limit {
+					t.Fatalf("%d bytes past the limit", n+replyOverhead-limit)
 				}
-			} else if text(next) != text(d) {
-				t.Fatalf("changed though it says it is not (%v): %s", err, text(next))
+			} else if encodeString(next) != encodeString(d) {
+				t.Fatalf("changed though it says it is not (%v): %s", err, encodeString(next))
 			}
 			if rapid.Bool().Draw(t, "stored and read again") {
 				old := next
-				if next, err = decode([]byte(text(next))); err != nil {
-					t.Fatalf("%s: %v", text(old), err)
+				if next, err = decodeDocument([]byte(encodeString(next))); err != nil {
+					t.Fatalf("%s: %v", encodeString(old), err)
 				}
-				if agents(next) != agents(old) {
-					t.Fatalf("%s is read again as %s", agents(old), agents(next))
+				if agentStates(next) != agentStates(old) {
+					t.Fatalf("%s is read again as %s", agentStates(old), agentStates(next))
 				}
 			}
 			d = next

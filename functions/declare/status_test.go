@@ -116,7 +116,7 @@ func TestCompare(t *testing.T) {
 				want.WantedRevisionSeen, want.ReportedAt, want.AgeMS = &c.seen, &by, &c.ageMS
 			}
 			got := wire.HiveStatus{Hive: "h", Revision: 12, Stale: true, Agents: map[string]wire.AgentStatus{}}
-			compare(&got, read(t, c.record), report, now.Add(-c.age), now)
+			fillStatus(&got, mustDecode(t, c.record), report, now.Add(-c.age), now)
 			for name, a := range want.Agents {
 				a.Observed = &wire.Observed{}
 				want.Agents[name] = a
@@ -131,7 +131,7 @@ func TestCompare(t *testing.T) {
 	}
 }
 
-func (r *rig) statusOf(hive string) (wire.HiveStatus, error) {
+func (r *fixture) statusOf(hive string) (wire.HiveStatus, error) {
 	reply, err := r.status(context.Background(), &runtime.Request[struct{}]{IDs: []string{hive}})
 	if err != nil {
 		return wire.HiveStatus{}, err
@@ -141,7 +141,7 @@ func (r *rig) statusOf(hive string) (wire.HiveStatus, error) {
 }
 
 func TestStatus_NeverReported(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	r.mustSet(t, "h", "a", wire.Up)
 	s, err := r.statusOf("h")
 	if err != nil {
@@ -155,7 +155,7 @@ func TestStatus_NeverReported(t *testing.T) {
 }
 
 func TestStatus_AgeCountsFromArrival(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	r.mustSet(t, "h", "a", wire.Up)
 	r.reportedLog.Put("h", []byte(`{"wanted_revision":1,"reported_at":"2001-01-01T00:00:00Z","agents":{"a":{"state":"up","error":""}},"later":{}}`))
 	s, err := r.statusOf("h")
@@ -176,7 +176,7 @@ func TestStatus_AgeCountsFromArrival(t *testing.T) {
 
 // A report may be another program's, with its time in another zone or none.
 func TestStatus_TimeOfAReport(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	r.mustSet(t, "h", "a", wire.Up)
 	for report, want := range map[string]string{
 		`{"wanted_revision":1,"reported_at":"2026-01-01T01:30:00+02:00"}`: `"2025-12-31T23:30:00Z"`,
@@ -190,7 +190,7 @@ func TestStatus_TimeOfAReport(t *testing.T) {
 }
 
 func TestStatus_Refusals(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	r.reportedLog.Put("h", []byte(`{"agents":{}}`))
 	_, notDeclared := r.statusOf("h")
 	r.mustSet(t, "h", "a", wire.Up)
@@ -213,7 +213,7 @@ func TestStatus_Refusals(t *testing.T) {
 
 // Ten thousand agents that all fail for a long reason: each one's state is told, and how its error begins.
 func TestStatus_ShortensErrorsToFit(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	const agents = 10000
 	declared, reported := map[string]any{}, map[string]wire.ReportAgent{}
 	for i := range agents {

@@ -13,47 +13,53 @@ import (
 	"muster/wire"
 )
 
-// undo has the hive's record to itself while it reads what happened since: busy writers would else always be a revision ahead.
+// undo implements the undo op on the declaration (desired state) of a hive (managed host). It
+// reverts either the changes of one revision (Revision) or the whole declaration to a revision
+// (ToRevision). The revision named in the request is called the target.
+//
+// Undo must read every revision after the target. It uses UpdateAlone to block this process's other
+// writers of the hive while it reads; on a busy hive it would otherwise lose every compare-and-set
+// race.
 func (f *function) undo(ctx context.Context, r *spec.Request[wire.Undo]) (any, error) {
 	if err := checkUndo(r.Body); err != nil {
 		return nil, err
 	}
-	u := &undoing{function: f, hive: r.IDs[0], asked: r.Body}
-	from := r.Origin
-	from.Note = &u.note
+	u := &undoRequest{function: f, hive: r.IDs[0], body: r.Body}
+	origin := r.Origin
+	origin.Note = &u.extraFields // saved in the idempotency record, so that a retry gets the same reply
 	if r.Body.DryRun {
-		from.MemoKey = ""
+		origin.MemoKey = "" // a dry run uses no idempotency record
 	}
-	var tried *document
-	done, err := f.wanted.UpdateAlone(ctx, u.hive, from, func(d *document, at store.Position) (store.Verdict, error) {
-		changed, err := u.change(ctx, d, at)
-		if tried = nil; changed && r.Body.DryRun {
-			tried = d
+	var preview *document // result of a dry run that would change the declaration
+	result, err := f.declarations.UpdateAlone(ctx, u.hive, origin, func(d *document, at store.Position) (store.Verdict, error) {
+		changed, err := u.apply(ctx, d, at)
+		if preview = nil; changed && r.Body.DryRun {
+			preview = d
 		}
-		return store.Verdict{Changed: changed && !r.Body.DryRun}, inRecord(err, u.hive, at.Revision)
+		return store.Verdict{Changed: changed && !r.Body.DryRun}, withRecordLocation(err, u.hive, at.Revision)
 	})
 	if err != nil {
 		return nil, err
 	}
-	if tried != nil {
-		tried.encode()
-		done.Doc, done.Changed = tried, true
+	if preview != nil {
+		preview.encode() // computes the JSON that the reply needs
+		result.Doc, result.Changed = preview, true
 	}
-	return f.reply(u.hive, done, r.Body.Reply), nil
+	return f.buildReply(u.hive, result, r.Body.Reply), nil
 }
 
 func checkUndo(u wire.Undo) error {
 	switch {
 	case u.Revision == 0 && u.ToRevision == 0:
-		return wire.Invalid("revision", "revision is required, or to_revision; declare.history lists them")
+		return wire.Invalid("revision", "revision or to_revision is required; declare.history lists the revisions")
 	case u.Revision != 0 && u.ToRevision != 0:
 		return wire.Invalid("to_revision", "give revision or to_revision, not both")
 	case u.ToRevision != 0 && u.IfRevision == nil:
-		return wire.Invalid("if_revision", "to_revision takes back everybody's changes, so if_revision is required: the hive's present revision")
+		return wire.Invalid("if_revision", "to_revision reverts the changes of all users, so if_revision is required; set it to the hive's current revision")
 	case u.ToRevision != 0 && u.Agents != nil:
-		return wire.Invalid("agents", "to_revision is for the whole hive; agents goes with revision")
+		return wire.Invalid("agents", "to_revision reverts the whole hive; agents can only be used with revision")
 	case u.Agents != nil && len(u.Agents) == 0:
-		return wire.Invalid("agents", "agents is empty; leave it out to undo the changes of all")
+		return wire.Invalid("agents", "agents is empty; omit it to undo the changes to all agents")
 	}
 	for i, name := range u.Agents {
 		if err := wire.CheckName(fmt.Sprintf("agents[%d]", i), name); err != nil {
@@ -63,95 +69,108 @@ func checkUndo(u wire.Undo) error {
 	return checkReply(u.Reply)
 }
 
-// undoing is one request, with what was read for it. After a lost race only what has come since is read.
-type undoing struct {
+// undoRequest holds one undo request and the history that has been read for it. The history is
+// reused after a write conflict, so that a retry reads only the new revisions.
+type undoRequest struct {
 	*function
-	hive  string
-	asked wire.Undo
-	note  []byte
+	hive        string
+	body        wire.Undo
+	extraFields []byte // JSON object with the reply's "added" and "left" fields
 
-	previous, named moment
-	read            uint64    // since is known up to this revision; 0 before anything was read
-	readable        *document // the last one up to there
-	since           touches
+	previous, target snapshot       // the target's predecessor, and the target
+	readThrough      uint64         // newest revision read so far; 0 before the first read
+	lastReadable     *document      // newest decodable declaration up to readThrough
+	later            agentHistories // changes to agents (workloads) after the target, up to readThrough
 }
 
-func (u *undoing) change(ctx context.Context, d *document, at store.Position) (changed bool, err error) {
-	if want := u.asked.IfRevision; want != nil && *want != at.Revision && *want != at.Last { // a removed hive is at 0, and at its removal
-		return false, mismatch(u.hive, at.Revision)
+// apply modifies d, the current declaration, and reports whether it changed. The store calls apply
+// again after each write conflict.
+func (u *undoRequest) apply(ctx context.Context, d *document, at store.Position) (changed bool, err error) {
+	// For a removed hive, if_revision may be either 0 (at.Revision) or the removal's revision
+	// (at.Last).
+	if want := u.body.IfRevision; want != nil && *want != at.Revision && *want != at.Last {
+		return false, revisionMismatch(u.hive, at.Revision)
 	}
 	if err := u.readUpTo(ctx, at.Last); errors.Is(err, store.ErrGone) {
-		return false, wire.Errorf(wire.RevisionNotFound, "hive %s has no revision %d that is kept with the one before it; declare.history lists those that are",
-			u.hive, cmp.Or(u.asked.Revision, u.asked.ToRevision))
+		return false, wire.Errorf(wire.RevisionNotFound, "hive %s has no revision %d, or that revision or its predecessor is no longer stored; declare.history lists the available revisions",
+			u.hive, cmp.Or(u.body.Revision, u.body.ToRevision))
 	} else if err != nil {
 		return false, err
 	}
-	d.dropForeignReplaces(at.Revision) // as in the revisions that it is compared with
+	// Past revisions are loaded without "replaces" fields that were copied from another bucket.
+	// Normalize d in the same way before comparing.
+	d.dropForeignReplaces(at.Revision)
 	var changes []change
-	var told struct {
-		Added []string `json:"added,omitempty"`
-		Left  []string `json:"left,omitempty"`
+	var extra struct {
+		Added []string `json:"added,omitempty"` // agents that undo adds to the declaration
+		Left  []string `json:"left,omitempty"`  // agents not reverted because they were destroyed after the target
 	}
-	if u.asked.ToRevision != 0 {
-		changes, told.Left, err = rewind(u.named.doc, d, u.since)
+	if u.body.ToRevision != 0 {
+		changes, extra.Left, err = planRewind(u.target.doc, d, u.later)
 	} else {
-		changes, err = reverse(only(differences(u.previous.doc, u.named.doc), u.asked.Agents...), u.named.Marker, d, u.since)
+		changes, err = planUndo(filterDiffs(diffAgents(u.previous.doc, u.target.doc), u.body.Agents...), u.target.Marker, d, u.later)
 	}
 	if err != nil {
 		return false, err
 	}
-	told.Added = missing(d, changes)
-	if u.note, err = json.Marshal(told); err != nil {
+	extra.Added = undeclaredAgents(d, changes)
+	if u.extraFields, err = json.Marshal(extra); err != nil {
 		return false, err
 	}
-	return redeclare(d, at.Revision, changes, u.wanted.MaxValue())
+	return applyChanges(d, at.Revision, changes, u.declarations.MaxValue())
 }
 
-// readUpTo reads the revision that was named and all behind it; [store.ErrGone] when one of them is not there.
-func (u *undoing) readUpTo(ctx context.Context, last uint64) error {
-	if u.read == 0 || u.read > last {
-		if err := u.readNamed(ctx, last); err != nil {
+// readUpTo reads the target and all later revisions up to last, skipping those already read. It
+// returns [store.ErrGone] if any of them is no longer stored.
+func (u *undoRequest) readUpTo(ctx context.Context, last uint64) error {
+	// Start over if the key is at a lower revision than was already read, which can happen after
+	// the bucket has lost data or was recreated.
+	if u.readThrough == 0 || u.readThrough > last {
+		if err := u.readTarget(ctx, last); err != nil {
 			return err
 		}
 	}
-	return store.Between(ctx, u.records, u.hive, u.read, last, func(r store.Revision) {
-		if m := momentOf(r); m.doc != nil { // what an unreadable one changed counts for who mended it
-			u.since.note(differences(u.readable, m.doc), r.Revision, by(r), r.Marker)
-			u.readable = m.doc
+	return store.Between(ctx, u.declarationLog, u.hive, u.readThrough, last, func(r store.Revision) {
+		// The changes in a corrupt revision are attributed to the next decodable revision.
+		if s := decodeSnapshot(r); s.doc != nil {
+			u.later.record(diffAgents(u.lastReadable, s.doc), r.Revision, requester(r), r.Marker)
+			u.lastReadable = s.doc
 		}
-		u.read = r.Revision
+		u.readThrough = r.Revision
 	})
 }
 
-func (u *undoing) readNamed(ctx context.Context, last uint64) error {
-	number := cmp.Or(u.asked.Revision, u.asked.ToRevision)
+// readTarget reads the target revision and its predecessor, and resets the history read so far. It
+// returns [store.ErrGone] if either is no longer stored or the target does not belong to this hive.
+func (u *undoRequest) readTarget(ctx context.Context, last uint64) error {
+	number := cmp.Or(u.body.Revision, u.body.ToRevision)
 	if number > last {
 		return store.ErrGone
 	}
-	r, err := store.ReadAt(ctx, u.records, number)
+	r, err := store.ReadAt(ctx, u.declarationLog, number)
 	if err != nil {
 		return err
 	}
 	if r.Key != u.hive {
 		return store.ErrGone
 	}
-	named := momentOf(r)
-	previous, kept, err := momentBefore(ctx, u.records, named)
+	target := decodeSnapshot(r)
+	previous, retained, err := previousSnapshot(ctx, u.declarationLog, target)
 	switch {
 	case err != nil:
 		return err
-	case !kept:
+	case !retained:
 		return store.ErrGone
-	case named.doc == nil:
-		return u.unreadable(named)
-	case previous.doc == nil && u.asked.Revision != 0:
-		return u.unreadable(previous)
+	case target.doc == nil:
+		return u.corruptRevisionError(target)
+	case previous.doc == nil && u.body.Revision != 0:
+		return u.corruptRevisionError(previous)
 	}
-	u.previous, u.named, u.read, u.readable, u.since = previous, named, number, named.doc, touches{}
+	u.previous, u.target, u.readThrough, u.lastReadable, u.later = previous, target, number, target.doc, agentHistories{}
 	return nil
 }
 
-func (u *undoing) unreadable(m moment) error {
-	return wire.Errorf(wire.CorruptRecord, "revision %d of hive %s cannot be read; go back to one that can with to_revision", m.Revision.Revision, u.hive).
-		With("revision", m.Revision.Revision)
+func (u *undoRequest) corruptRevisionError(s snapshot) error {
+	return wire.Errorf(wire.CorruptRecord, "revision %d of hive %s is corrupt; use to_revision to revert to an intact revision", s.Revision.Revision, u.hive).
+		With("revision", s.Revision.Revision)
 }

@@ -15,15 +15,16 @@ import (
 	"muster/wire"
 )
 
-// do carries out one line on hive h, as "set web up", "create web up {…}", "put {…}", "remove" or "undo {…}", and tells the outcome in short.
-func (r *rig) do(t testing.TB, line string) string {
+// runCommand executes one command on hive h, such as "set web up", "create web up {…}", "put
+// {…}", "remove" or "undo {…}". It returns a summary of the reply or error.
+func (r *fixture) runCommand(t testing.TB, line string) string {
 	t.Helper()
 	var err *wire.Error
 	var done wire.Undone
 	switch w := append(strings.Fields(line), ""); w[0] {
 	case "set", "create":
 		h := map[string]handler[wire.Set]{"set": r.set, "create": r.create}[w[0]]
-		done.Declaration, err = wait(t, begin(t, h, &runtime.Request[wire.Set]{
+		done.Declaration, err = awaitReply(t, startRequest(t, h, &runtime.Request[wire.Set]{
 			IDs: []string{"h", w[1]}, Body: wire.Set{State: wire.State(w[2]), Config: wire.Config(w[3])}, Origin: store.Origin{By: "bob"},
 		}))
 	case "apply":
@@ -31,11 +32,11 @@ func (r *rig) do(t testing.TB, line string) string {
 		if err := json.Unmarshal([]byte(w[1]), &body.Agents); err != nil {
 			t.Fatal(err)
 		}
-		done.Declaration, err = ask(t, r.apply, body, "h")
+		done.Declaration, err = call(t, r.apply, body, "h")
 	case "put":
 		r.wantedLog.Put("h", []byte(`{"agents":`+w[1]+`}`))
 	case "report":
-		r.follows(t, "h", w[1])
+		r.putReport(t, "h", w[1])
 	case "prune":
 		return r.pruneAs(t, "", wire.Prune{})
 	case "elsewhere":
@@ -47,24 +48,25 @@ func (r *rig) do(t testing.TB, line string) string {
 		if err := json.Unmarshal([]byte(w[1]), &body); err != nil {
 			t.Fatal(err)
 		}
-		done, err = reply[wire.Undone](t, r.undo, body, "h")
+		done, err = callBlocking[wire.Undone](t, r.undo, body, "h")
 	}
 	if err != nil {
-		return strings.TrimSuffix(string(err.Code)+" "+short(t, err.Details["agents"]), " null")
+		return strings.TrimSuffix(string(err.Code)+" "+compactString(t, err.Details["agents"]), " null")
 	}
-	return strings.TrimSuffix(fmt.Sprint(done.Changed, " ", short(t, done.Agents), " ", done.Left), " []")
+	return strings.TrimSuffix(fmt.Sprint(done.Changed, " ", compactString(t, done.Agents), " ", done.Left), " []")
 }
 
-// script runs lines separated by semicolons, and returns the outcome of the last.
-func (r *rig) script(t testing.TB, lines string) (outcome string) {
+// script runs semicolon-separated commands with runCommand, and returns the outcome of the last.
+func (r *fixture) script(t testing.TB, lines string) (outcome string) {
 	t.Helper()
 	for line := range strings.SplitSeq(lines, ";") {
-		outcome = r.do(t, line)
+		outcome = r.runCommand(t, line)
 	}
 	return outcome
 }
 
-func short(t testing.TB, v any) string {
+// compactString returns the JSON of v without quotes and "state" keys.
+func compactString(t testing.TB, v any) string {
 	b, err := json.Marshal(v)
 	if err != nil {
 		t.Fatal(err)
@@ -104,12 +106,12 @@ func TestUndo(t *testing.T) {
 		{"of nobody", `set a up`, `{"revision":1,"agents":[]}`, "InvalidRequest"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := newRig()
+			r := newFixture()
 			for line := range strings.SplitSeq(c.before, ";") {
-				r.do(t, line)
+				r.runCommand(t, line)
 			}
 			_, before := r.stored(t, "h")
-			if got := r.do(t, "undo "+c.undo); got != c.want {
+			if got := r.runCommand(t, "undo "+c.undo); got != c.want {
 				t.Errorf("got %s, want %s", got, c.want)
 			}
 			writes := strings.HasPrefix(c.want, "true") && !strings.Contains(c.undo, "dry_run")
@@ -124,7 +126,7 @@ func TestUndo(t *testing.T) {
 // byte; undo touches no agent that somebody changed since; no undo revives a destroyed agent, and none destroys one.
 func TestUndo_Properties(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		r, past := newRig(), []*document{codec.New()} // by revision
+		r, past := newFixture(), []*document{codec.New()} // by revision
 		pick := func(of ...string) string { return rapid.SampledFrom(of).Draw(rt, "of") }
 		for range 30 {
 			last := len(past) - 1
@@ -137,19 +139,19 @@ func TestUndo_Properties(t *testing.T) {
 			case "undo":
 				line = fmt.Sprintf(`undo {"revision":%d}`, named)
 			case "prune":
-				r.follows(t, "h", `"a":{"state":"destroyed"},"b":{"state":"destroyed"}`)
+				r.putReport(t, "h", `"a":{"state":"destroyed"},"b":{"state":"destroyed"}`)
 			case "rewind":
 				line = fmt.Sprintf(`undo {"to_revision":%d,"if_revision":%d}`, named, last)
 			}
-			said := r.do(t, line)
+			said := r.runCommand(t, line)
 			record, revision := r.stored(t, "h")
-			now := read(t, record)
-			if kind == "undo" && named == last && !slices.ContainsFunc(differences(past[last-1], past[last]), func(d difference) bool {
+			now := mustDecode(t, record)
+			if kind == "undo" && named == last && !slices.ContainsFunc(diffAgents(past[last-1], past[last]), func(d agentDiff) bool {
 				return d.from == nil || d.to == nil || isDestroyed(d.from) != isDestroyed(d.to)
-			}) && text(now) != text(past[last-1]) {
-				rt.Fatalf("%s: %s; before it was %s", line, said, text(past[last-1]))
+			}) && encodeString(now) != encodeString(past[last-1]) {
+				rt.Fatalf("%s: %s; before it was %s", line, said, encodeString(past[last-1]))
 			}
-			for _, d := range differences(past[last], now) {
+			for _, d := range diffAgents(past[last], now) {
 				if !strings.HasPrefix(line, "undo") {
 					break
 				}
@@ -161,7 +163,7 @@ func TestUndo_Properties(t *testing.T) {
 					rt.Fatalf("%s revives, destroys or drops %s: %s", line, d.name, said)
 				}
 				for at := named; kind == "undo" && at < last; at++ {
-					if len(only(differences(past[at], past[at+1]), d.name)) > 0 {
+					if len(filterDiffs(diffAgents(past[at], past[at+1]), d.name)) > 0 {
 						rt.Fatalf("%s touches %s, which revision %d has changed", line, d.name, at+1)
 					}
 				}
@@ -175,17 +177,17 @@ func TestUndo_Properties(t *testing.T) {
 
 // An agent that once replaced a destroyed one, and was declared anew after its hive was removed, is not replaced again by going back.
 func TestUndo_ReplacesNoAgent(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	for _, line := range []string{"set a destroyed ", "create a up ", "remove", "set a paused ", `undo {"to_revision":2,"if_revision":4}`} {
-		r.do(t, line)
+		r.runCommand(t, line)
 	}
 	record, _ := r.stored(t, "h")
-	if got := text(read(t, record)); got != `{"agents":{"a":{"state":"up"}}}` {
+	if got := encodeString(mustDecode(t, record)); got != `{"agents":{"a":{"state":"up"}}}` {
 		t.Error(got)
 	}
 }
 
-func (r *rig) removeAs(id string, force bool) (wire.HiveRemoved, *wire.Error) {
+func (r *fixture) removeAs(id string, force bool) (wire.HiveRemoved, *wire.Error) {
 	request := &runtime.Request[wire.RemoveHive]{IDs: []string{"h"}, Body: wire.RemoveHive{Confirm: "h", Force: force}}
 	if id != "" {
 		request.Origin = store.Origin{RequestID: id, MemoKey: wire.MemoKey("remove", request.IDs, id), Digest: "0"}

@@ -10,7 +10,7 @@ import (
 func TestSummary_OneStaleAnswerIsNoBlindness(t *testing.T) {
 	for stale, want := range map[int]bool{1: false, 2: true} {
 		asked := 0
-		s, err := summary(t.Context(), func(_ context.Context, _ string, _, reply any, _ ...string) error {
+		s, err := summarize(t.Context(), func(_ context.Context, _ string, _, reply any, _ ...string) error {
 			asked++
 			reply.(*wire.Fleet).Stale = asked <= stale
 			return nil

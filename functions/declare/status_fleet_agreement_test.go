@@ -18,9 +18,9 @@ const strictConfig = `{"command":["x"],"check":{"command":["y"],"strict":true}}`
 
 func TestFleet_AgreesWithStatusAfterAnyWrites(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		r, age := newRig(), time.Duration(0)
+		r, age := newFixture(), time.Duration(0)
 		r.now = func() time.Time { return time.Now().Add(age) }
-		all := newOverview(Deps{Wanted: r.wantedLog, Reported: r.reportedLog, Now: r.now})
+		all := newFleetIndex(Deps{Wanted: r.wantedLog, Reported: r.reportedLog, Now: r.now})
 		pick := func(of ...string) string { return rapid.SampledFrom(of).Draw(rt, "pick") }
 		agents := func(more ...string) string {
 			var fields []string
@@ -47,15 +47,15 @@ func TestFleet_AgreesWithStatusAfterAnyWrites(t *testing.T) {
 			default:
 				r.reportedLog.Put("h", []byte(`[]`))
 			}
-			if got, want := byFleet(fleetOf(t, all, wire.HiveQuery{})), r.byStatus("h"); !strings.HasPrefix(got, want) {
+			if got, want := describeByFleet(fleetOf(t, all, wire.HiveQuery{})), r.describeByStatus("h"); !strings.HasPrefix(got, want) {
 				rt.Fatalf("fleet says %s, status %s", got, want)
 			}
 		}
 	})
 }
 
-// byFleet describes the only hive of a fleet.
-func byFleet(f wire.Fleet) string {
+// describeByFleet summarizes the status of the only hive in a declare.fleet reply.
+func describeByFleet(f wire.Fleet) string {
 	switch {
 	case f.Hives == 0:
 		return string(wire.HiveNotDeclared)
@@ -71,15 +71,15 @@ func byFleet(f wire.Fleet) string {
 	return fmt.Sprint(f.Worst[0].Why, f.Worst[0].Agents, f.Worst[0].Error)
 }
 
-// byStatus is how byFleet must begin, according to declare.status.
-func (r *rig) byStatus(hive string) string {
+// describeByStatus derives from declare.status the prefix that describeByFleet must return.
+func (r *fixture) describeByStatus(hive string) string {
 	s, err := r.statusOf(hive)
-	var off, warned []string
+	var outOfSync, warned []string
 	firstError := ""
 	for _, name := range slices.Sorted(maps.Keys(s.Agents)) {
 		a := s.Agents[name]
 		if !a.InSync {
-			off = append(off, name)
+			outOfSync = append(outOfSync, name)
 		}
 		if a.Warning != "" {
 			warned = append(warned, name)
@@ -102,7 +102,7 @@ func (r *rig) byStatus(hive string) string {
 	case s.Problem != "":
 		return wire.HiveOff + s.Problem
 	}
-	return fmt.Sprint(wire.HiveOff, off, firstError)
+	return fmt.Sprint(wire.HiveOff, outOfSync, firstError)
 }
 
 func TestStatus_AdvisesToUpgradeAnOldHive(t *testing.T) {
@@ -112,14 +112,14 @@ func TestStatus_AdvisesToUpgradeAnOldHive(t *testing.T) {
 		"a new hive":        {`"process":"p","features":["check.strict"]`, `"error":"exit 1"`, "exit 1"},
 		"the first release": {`"process":""`, `"error":""`, "upgrade this hive: its release does not support configs"},
 	} {
-		r := newRig()
-		r.do(t, "set a up "+strictConfig)
+		r := newFixture()
+		r.runCommand(t, "set a up "+strictConfig)
 		r.reportedLog.Put("h", []byte(`{"wanted_revision":1,`+c.hive+`,"agents":{"a":{"state":"up",`+c.agent+`}}}`))
 		s, err := r.statusOf("h")
 		if err != nil || s.Agents["a"].Error != c.want || s.InSync != (c.want == "") || (s.Features != nil) != (name == "a new hive") {
 			t.Errorf("%s: %+v, %v", name, s, err)
 		}
-		if got := byFleet(fleetOf(t, r.overview(), wire.HiveQuery{})); got != r.byStatus("h") {
+		if got := describeByFleet(fleetOf(t, r.newIndex(), wire.HiveQuery{})); got != r.describeByStatus("h") {
 			t.Errorf("%s: fleet says %s", name, got)
 		}
 	}

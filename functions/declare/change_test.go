@@ -120,9 +120,9 @@ func TestRedeclare(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d := read(t, c.before)
-			base := text(d)
-			got, changed, err := try(d, roomy, c.changes...)
+			d := mustDecode(t, c.before)
+			base := encodeString(d)
+			got, changed, err := applyToCopy(d, largeLimit, c.changes...)
 			var code wire.Code
 			if err != nil {
 				code = wire.AsError(err).Code
@@ -134,14 +134,14 @@ func TestRedeclare(t *testing.T) {
 			if want == "" {
 				want = base
 			}
-			if text(got) != want {
-				t.Errorf("record\n got %s\nwant %s", text(got), want)
+			if encodeString(got) != want {
+				t.Errorf("record\n got %s\nwant %s", encodeString(got), want)
 			}
-			if text(d) != base {
-				t.Errorf("the document others read was changed to %s", text(d))
+			if encodeString(d) != base {
+				t.Errorf("the document others read was changed to %s", encodeString(d))
 			}
-			if again, changed, err := try(got, roomy, c.changes...); err == nil && c.refused == "" && (changed || text(again) != want) {
-				t.Errorf("the same again makes it %s", text(again))
+			if again, changed, err := applyToCopy(got, largeLimit, c.changes...); err == nil && c.refused == "" && (changed || encodeString(again) != want) {
+				t.Errorf("the same again makes it %s", encodeString(again))
 			}
 		})
 	}
@@ -164,12 +164,12 @@ func TestRedeclare_EveryTransition(t *testing.T) {
 				case !fresh && from == wire.Destroyed && to != wire.Destroyed:
 					want, refused = from, true
 				}
-				got, changed, err := try(read(t, before), roomy, change{agent: "a", state: to, fresh: fresh})
+				got, changed, err := applyToCopy(mustDecode(t, before), largeLimit, change{agent: "a", state: to, isCreate: fresh})
 				if (err != nil) != refused || refused && wire.AsError(err).Code != wire.AgentDestroyed {
 					t.Errorf("create %v, %q to %s: %v", fresh, from, to, err)
 				}
-				if changed != (want != from) || agents(got) != "a:"+string(want)+" m:up" {
-					t.Errorf("create %v, %q to %s: %s, changed %v, want a:%s", fresh, from, to, agents(got), changed, want)
+				if changed != (want != from) || agentStates(got) != "a:"+string(want)+" m:up" {
+					t.Errorf("create %v, %q to %s: %s, changed %v, want a:%s", fresh, from, to, agentStates(got), changed, want)
 				}
 			}
 		}
@@ -177,12 +177,12 @@ func TestRedeclare_EveryTransition(t *testing.T) {
 }
 
 func TestRedeclare_RefusalNamesTheAgent(t *testing.T) {
-	d := read(t, `{"agents":{"gone":{"state":"destroyed"},"odd":{"state":"banana"}}}`)
+	d := mustDecode(t, `{"agents":{"gone":{"state":"destroyed"},"odd":{"state":"banana"}}}`)
 	for _, c := range []struct {
 		agent string
 		code  wire.Code
 	}{{"gone", wire.AgentDestroyed}, {"odd", wire.CorruptRecord}} {
-		_, _, err := try(d, roomy, setTo("first", wire.Up), setTo(c.agent, wire.Up))
+		_, _, err := applyToCopy(d, largeLimit, setTo("first", wire.Up), setTo(c.agent, wire.Up))
 		if e := wire.AsError(err); e.Code != c.code || e.Details["agent"] != c.agent {
 			t.Errorf("%s: %v, details %v", c.agent, e, e.Details)
 		}
@@ -191,20 +191,20 @@ func TestRedeclare_RefusalNamesTheAgent(t *testing.T) {
 
 // A refused change must leave the document as it was in every respect, since others of its group go on with it.
 func TestRedeclare_RefusedLeavesTheAccountsAlone(t *testing.T) {
-	d := codec.Clone(read(t, `{"agents":{"a":{"state":"up"},"b":{"state":"destroyed"},"c":{"state":"paused","x":1}},"y":2}`))
-	size, room, count, base := d.size, d.room, len(d.agents), text(d)
+	d := codec.Clone(mustDecode(t, `{"agents":{"a":{"state":"up"},"b":{"state":"destroyed"},"c":{"state":"paused","x":1}},"y":2}`))
+	size, room, count, base := d.size, d.headroom, len(d.agents), encodeString(d)
 	for name, changes := range map[string][]change{
 		"destroyed": {setTo("0", wire.Up), setTo("a", wire.Destroyed), setTo("b", wire.Up)},
 		"too large": {setTo("0", wire.Up), setTo("a", wire.Destroyed)},
 	} {
-		limit := roomy
+		limit := largeLimit
 		if name == "too large" {
 			limit = 10
 		}
-		if changed, err := redeclare(d, rigRevision, changes, limit); changed || err == nil {
+		if changed, err := applyChanges(d, baseRevision, changes, limit); changed || err == nil {
 			t.Fatalf("%s: changed %v, %v", name, changed, err)
 		}
-		if d.size != size || d.room != room || len(d.agents) != count || text(d) != base {
+		if d.size != size || d.headroom != room || len(d.agents) != count || encodeString(d) != base {
 			t.Errorf("%s: the document is another one", name)
 		}
 	}
@@ -212,11 +212,11 @@ func TestRedeclare_RefusedLeavesTheAccountsAlone(t *testing.T) {
 
 func TestStates_LongestIsTheEnd(t *testing.T) {
 	for _, s := range wire.States() {
-		if spare(s) < 0 || spare(s) != len(longest)-len(s) {
-			t.Errorf("an agent that is %s is said to grow by %d", s, spare(s))
+		if stateHeadroom(s) < 0 || stateHeadroom(s) != len(longestState)-len(s) {
+			t.Errorf("an agent that is %s is said to grow by %d", s, stateHeadroom(s))
 		}
 	}
-	if !slices.Contains(wire.States(), longest) || spare(wire.Destroyed) != 0 {
-		t.Errorf("the longest state is %q: the room that is kept is for destroying", longest)
+	if !slices.Contains(wire.States(), longestState) || stateHeadroom(wire.Destroyed) != 0 {
+		t.Errorf("the longest state is %q: the room that is kept is for destroying", longestState)
 	}
 }

@@ -12,19 +12,19 @@ import (
 
 // A typo in a name makes no new agent, and no new hive, for those who say that there is one.
 func TestExisting_RefusesWhatIsNotDeclared(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	r.mustSet(t, "h", "web", wire.Up)
 	r.mustSet(t, "h", "old", wire.Destroyed)
 	both := map[string]*wire.Agent{"web": {State: wire.Paused}, "wbe": {State: wire.Paused}}
 	for name, try := range map[string]func(hive string) (wire.Declaration, *wire.Error){
 		"set": func(hive string) (wire.Declaration, *wire.Error) {
-			return ask(t, r.set, wire.Set{State: wire.Up, Existing: true}, hive, "wbe")
+			return call(t, r.set, wire.Set{State: wire.Up, Existing: true}, hive, "wbe")
 		},
 		"apply": func(hive string) (wire.Declaration, *wire.Error) {
-			return ask(t, r.apply, wire.Apply{Agents: both, Existing: true}, hive)
+			return call(t, r.apply, wire.Apply{Agents: both, Existing: true}, hive)
 		},
 		"a dry run": func(hive string) (wire.Declaration, *wire.Error) {
-			return ask(t, r.apply, wire.Apply{Agents: both, Existing: true, DryRun: true}, hive)
+			return call(t, r.apply, wire.Apply{Agents: both, Existing: true, DryRun: true}, hive)
 		},
 	} {
 		before, _ := r.stored(t, "h")
@@ -39,27 +39,27 @@ func TestExisting_RefusesWhatIsNotDeclared(t *testing.T) {
 			t.Errorf("%s on a hive that is not there: %v", name, err)
 		}
 	}
-	if d, err := ask(t, r.set, wire.Set{State: wire.Paused, Existing: true}, "h", "web"); err != nil || !d.Changed || d.Added != nil {
+	if d, err := call(t, r.set, wire.Set{State: wire.Paused, Existing: true}, "h", "web"); err != nil || !d.Changed || d.Added != nil {
 		t.Errorf("what is there is set: %+v, %v", d, err)
 	}
-	if _, err := ask(t, r.set, wire.Set{State: wire.Destroyed, Existing: true}, "h", "old"); err != nil {
+	if _, err := call(t, r.set, wire.Set{State: wire.Destroyed, Existing: true}, "h", "old"); err != nil {
 		t.Errorf("a destroyed agent counts as declared: %v", err)
 	}
-	if _, err := ask(t, r.create, wire.Set{State: wire.Up, Existing: true}, "h", "web"); err == nil || err.Details["field"] != "existing" {
+	if _, err := call(t, r.create, wire.Set{State: wire.Up, Existing: true}, "h", "web"); err == nil || err.Details["field"] != "existing" {
 		t.Errorf("create: %v", err)
 	}
 }
 
 func TestExisting_NamesAHundredAgentsAtMost(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	agents := map[string]*wire.Agent{}
 	for i := range 300 {
 		agents[fmt.Sprintf("a%03d", i)] = &wire.Agent{State: wire.Up}
 	}
-	if _, err := ask(t, r.apply, wire.Apply{Agents: agents}, "h"); err != nil {
+	if _, err := call(t, r.apply, wire.Apply{Agents: agents}, "h"); err != nil {
 		t.Fatal(err)
 	}
-	_, err := ask(t, r.set, wire.Set{State: wire.Up, Existing: true}, "h", "b")
+	_, err := call(t, r.set, wire.Set{State: wire.Up, Existing: true}, "h", "b")
 	if err == nil || len(err.Details["agents"].([]string)) != 100 {
 		t.Errorf("%v", err)
 	}
@@ -67,10 +67,10 @@ func TestExisting_NamesAHundredAgentsAtMost(t *testing.T) {
 
 // A request that is sent again is told what its first attempt added, though by now it is there.
 func TestAdded_IsToldToARetryToo(t *testing.T) {
-	r := newRig()
+	r := newFixture()
 	from := store.Origin{RequestID: "r1", Digest: "d", MemoKey: wire.MemoKey("set", []string{"h", "a"}, "r1")}
 	for i := range 2 {
-		d, err := wait(t, begin(t, r.set, &runtime.Request[wire.Set]{IDs: []string{"h", "a"}, Body: wire.Set{State: wire.Up}, Origin: from}))
+		d, err := awaitReply(t, startRequest(t, r.set, &runtime.Request[wire.Set]{IDs: []string{"h", "a"}, Body: wire.Set{State: wire.Up}, Origin: from}))
 		if err != nil || !d.Changed || !slices.Equal(d.Added, []string{"a"}) {
 			t.Errorf("attempt %d: %+v, %v", i+1, d, err)
 		}

@@ -1,0 +1,190 @@
+package declare
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"muster/functions/declare/census"
+	"muster/functions/declare/internal/diagnosis"
+	"muster/runtime/index"
+	"muster/runtime/spec"
+	"muster/wire"
+)
+
+// fleetIndex serves the queries that span all hives (managed hosts), from memory. census holds a
+// compact summary of each hive's declaration (desired state), report (observed state) and labels.
+// Each index.Index reads the changes of one bucket and passes them to census.
+type fleetIndex struct {
+	deps                          Deps
+	census                        census.Census
+	declarations, reports, labels *index.Index // labels is nil if Deps.Labels is nil
+}
+
+const (
+	// fleetMaxAge is the age of the index above which a reply is marked stale.
+	fleetMaxAge = 3 * time.Second
+	// fleetSyncTimeout is how long a query waits for the index to catch up before it uses older data.
+	fleetSyncTimeout = time.Second
+	// backgroundSyncHives is the largest fleet whose periodic reports are read in the background, so
+	// that the first query has little to catch up on. At higher write rates the index treats the bucket
+	// as busy and reads it only on demand.
+	backgroundSyncHives = 20_000
+)
+
+func newFleetIndex(deps Deps) *fleetIndex {
+	if deps.Now == nil {
+		deps.Now = time.Now
+	}
+	fi := &fleetIndex{deps: deps}
+	// Consecutive hives often have identical declarations, so reuse the last decoded value.
+	var lastValue []byte
+	var lastDecoded census.Declaration
+	needs := needsCache{}
+	fi.declarations = index.New(deps.Wanted, func(r wire.Revision) {
+		if !bytes.Equal(r.Value, lastValue) {
+			lastValue, lastDecoded = r.Value, toCensusDeclaration(r.Value, needs)
+		}
+		fi.census.Declare(r, lastDecoded)
+	})
+	fi.reports = index.New(deps.Reported, fi.census.Report)
+	fi.reports.AtRest = backgroundSyncHives / uint64(wire.ReportEvery/time.Second) // writes per second
+	if deps.Labels != nil {
+		fi.labels = index.New(deps.Labels, func(r wire.Revision) {
+			if record, err := labelCodec.Decode(r.Value); err == nil {
+				fi.census.Label(r, record.Labels, true)
+			} else {
+				fi.census.Label(r, nil, false) // corrupt or deleted
+			}
+		})
+	}
+	return fi
+}
+
+// needsCache maps the config of an agent (workload) to the hive features that the config requires,
+// as returned by [diagnosis.Needs]. Configs repeat across hives and revisions, and parsing them
+// costs more than decoding the declaration.
+type needsCache map[string]string
+
+const needsCacheMax = 1024
+
+func (c needsCache) get(config []byte) string {
+	needs, cached := c[string(config)]
+	if !cached {
+		if len(c) == needsCacheMax {
+			clear(c)
+		}
+		needs = diagnosis.Needs(wire.Config(config))
+		c[string(config)] = needs
+	}
+	return needs
+}
+
+// toCensusDeclaration decodes a stored declaration and reduces it to the fields that the census
+// needs. It returns the zero value, which stands for a corrupt declaration, if decoding fails.
+func toCensusDeclaration(record []byte, needs needsCache) census.Declaration {
+	d, err := decodeDocument(record)
+	if err != nil {
+		return census.Declaration{}
+	}
+	agents := make([]census.Agent, len(d.agents))
+	for i, a := range d.agents {
+		agents[i] = census.Agent{Name: a.name, State: a.state, Config: wire.Config(a.config).Hash(), Replaces: a.replaces, Needs: needs.get(a.config)}
+	}
+	return census.DeclarationOf(agents)
+}
+
+// run updates the census in the background until ctx is done.
+func (fi *fleetIndex) run(ctx context.Context) {
+	var wg sync.WaitGroup
+	for _, idx := range fi.withLabels(true, fi.declarations, fi.reports) {
+		wg.Go(func() { idx.Run(ctx) })
+	}
+	wg.Wait()
+}
+
+// withLabels returns others, followed by the labels index if that is needed and configured.
+func (fi *fleetIndex) withLabels(needed bool, others ...*index.Index) []*index.Index {
+	if needed && fi.labels != nil {
+		return append(others, fi.labels)
+	}
+	return others
+}
+
+// fleet implements the fleet op. It counts the hives (managed hosts) that are in sync with their
+// declaration (desired state), out of sync ("off" on the wire) or silent (without a recent report),
+// and lists one page of the hives that need attention.
+func (fi *fleetIndex) fleet(ctx context.Context, r *spec.Request[wire.HiveQuery]) (any, error) {
+	q := r.Body
+	limit, limitErr := spec.CheckPage(wire.Page{Limit: cmp.Or(q.Limit, wire.FleetPageDefault)}, 1)
+	after, afterErr := census.ParseRank(q.After)
+	if err := cmp.Or(limitErr, afterErr, checkSelect(q.Select)); err != nil {
+		return nil, err
+	}
+	return fi.queryFleet(ctx, census.Page{Select: q.Select, After: after, Lines: limit, Bytes: fi.deps.Wanted.MaxValue()})
+}
+
+// queryFleet gives the in-memory index a short time to catch up with the buckets, and then queries
+// it. If the index has never been loaded, queryFleet may wait up to the deadline of ctx.
+//
+// Hives are evaluated as of the time when the index was last current. Otherwise every hive would
+// appear silent whenever this replica (server process) cannot read the buckets.
+func (fi *fleetIndex) queryFleet(ctx context.Context, p census.Page) (wire.Fleet, error) {
+	shortCtx, cancel := context.WithTimeout(ctx, deadlineShare(ctx, 2, fleetSyncTimeout))
+	defer cancel()
+	syncedAt, syncFailed := time.Now(), false
+	// Sync reports before declarations, so that no report refers to a revision that the index lacks.
+	for _, idx := range fi.withLabels(len(p.Select) > 0, fi.reports, fi.declarations) {
+		if asOf, _ := idx.AsOf(); !asOf.IsZero() {
+			_ = idx.Sync(shortCtx) // AsOf reports any failure below
+		} else if err := idx.Sync(ctx); err != nil {
+			return wire.Fleet{}, err
+		}
+		asOf, err := idx.AsOf()
+		if syncFailed = syncFailed || err != nil; asOf.Before(syncedAt) {
+			syncedAt = asOf
+		}
+	}
+	age := time.Since(syncedAt)
+	f := fi.census.Fleet(p, fi.deps.Now().Add(-age))
+	f.AgeMS, f.Stale = age.Milliseconds(), syncFailed || age > fleetMaxAge
+	return f, nil
+}
+
+// stateGauge defines the Prometheus gauge of hives by sync state.
+func (fi *fleetIndex) stateGauge() spec.Gauge {
+	return spec.Gauge{
+		Name: "muster_hives", Help: "Number of declared hives, by sync state (off means out of sync).", Label: "state",
+		Values: []string{wire.HiveInSync, wire.HiveOff, wire.HiveSilent},
+		Count: func(ctx context.Context) (map[string]int, error) {
+			f, err := fi.counts(ctx)
+			return map[string]int{wire.HiveInSync: f.InSync, wire.HiveOff: f.Off, wire.HiveSilent: f.Silent}, err
+		},
+	}
+}
+
+// noticeGauge defines the Prometheus gauge of hives with a notice, which flags something unusual
+// about a hive that is neither out of sync nor silent.
+func (fi *fleetIndex) noticeGauge() spec.Gauge {
+	return spec.Gauge{
+		Name: "muster_hive_notices", Help: "Number of hives that run undeclared agents, have warnings or have no declaration.", Label: "notice",
+		Values: []string{wire.NoticeRunningUndeclared, wire.NoticeWarning, wire.NoticeUndeclared},
+		Count: func(ctx context.Context) (map[string]int, error) {
+			f, err := fi.counts(ctx)
+			return map[string]int{wire.NoticeRunningUndeclared: f.RunningUndeclared, wire.NoticeWarning: f.Warnings, wire.NoticeUndeclared: f.Undeclared}, err
+		},
+	}
+}
+
+// counts returns the fleet's counts without listing any hives. It fails if the index is stale, so
+// that the gauges are absent rather than wrong.
+func (fi *fleetIndex) counts(ctx context.Context) (wire.Fleet, error) {
+	f, err := fi.queryFleet(ctx, census.Page{})
+	if f.Stale {
+		err = errors.New("the fleet index is stale")
+	}
+	return f, err
+}
