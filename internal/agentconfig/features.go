@@ -7,7 +7,11 @@ import (
 	"muster/wire"
 )
 
-// Features returns what a hive of this release lists in [wire.Report.Features].
+// A feature is a config option that only newer Muster releases support. Each hive (managed host)
+// lists its features in its status report, so that a config can be checked against the hive before
+// the config is applied to an agent (workload).
+
+// Features returns all features of this release, as a hive lists them in [wire.Report.Features].
 func Features() []string {
 	return []string{
 		wire.FeatureCheckStrict, wire.FeatureCheckTimeout, wire.FeatureHiveAddress,
@@ -15,25 +19,29 @@ func Features() []string {
 	}
 }
 
-// Describe lists features in words for an operator.
+// Describe formats feature names as a comma-separated list for an error message. Names that are not
+// config field paths are replaced by a description.
 func Describe(features []string) string {
 	return strings.NewReplacer(
 		wire.FeatureScalars, "unquoted numbers and booleans", wire.FeatureHiveAddress, "a service.address without a host",
 	).Replace(strings.Join(features, ", "))
 }
 
+// require adds feature to s.Features, keeping the list sorted and free of duplicates.
 func (s *Spec) require(feature string) {
 	if i, found := slices.BinarySearch(s.Features, feature); !found {
 		s.Features = slices.Insert(s.Features, i, feature)
 	}
 }
 
-// Missing returns the features that config needs and a hive does not support.
+// Missing returns the features that config requires and that are not in supported, the hive's list.
 //
-// running is the config with which the agent is up and in sync on that hive, or "". Its features
-// count as supported: an older hive with --on-change lists none, but passes any config to its hook.
+// running is the config with which the agent is currently running successfully on that hive, or "".
+// The features of running also count as supported. This matters for an older hive that delegates
+// agents to a user-supplied command (--on-change): it lists no features, but passes any config to
+// that command.
 func Missing(config, running wire.Config, supported []string) []string {
-	next, _ := Parse(config) // the hive reports an invalid config itself
+	next, _ := Parse(config) // errors are ignored here, because the hive reports an invalid config
 	current, _ := Parse(running)
 	return slices.DeleteFunc(next.Features, func(f string) bool {
 		return slices.Contains(supported, f) || slices.Contains(current.Features, f)

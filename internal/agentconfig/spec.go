@@ -1,6 +1,10 @@
-// Package agentconfig interprets agent configs. [Parse] reads the fields that `muster hive --run`
-// uses, [Missing] checks them against what a hive supports, and [Equal] and [Patch] treat a config
-// as a JSON value. Errors name fields but never values, which may be secret.
+// Package agentconfig interprets agent configs. An agent is a workload on a hive (a managed host),
+// and its config is a JSON object. The runner, which is the process supervisor that `muster hive
+// --run` enables, reads the config to start and monitor the agent.
+//
+// Start with [Parse], which reads the runner's fields. [Missing] checks those fields against the
+// features that a hive supports, and [Equal] and [Patch] treat a config as a plain JSON value.
+// Errors name fields but never include values, which may be secret.
 package agentconfig
 
 import (
@@ -19,51 +23,53 @@ import (
 	"muster/wire"
 )
 
-// Spec holds the runner's fields of a config.
+// Spec holds the config fields that the runner uses.
 type Spec struct {
-	Command []string // nil if the config runs nothing
+	Command []string // program and arguments; nil if the config has no command
 	Env     map[string]string
-	Dir     string
+	Dir     string // absolute working directory; "" for the default
 	Check   Check
 	Service Service
 
-	Unknown  []string // other top-level fields, sorted
-	Features []string // what a hive must support to run this config, sorted
+	Unknown  []string // names of the top-level fields that the runner does not use, sorted
+	Features []string // optional features that a hive must support to run this config, sorted
 }
 
 // Check is an agent's health check. At most one of HTTP and Command is set.
 type Check struct {
-	HTTP    string
-	Command []string
+	HTTP    string        // URL to probe
+	Command []string      // program and arguments to run
 	Timeout time.Duration // 0 for the default
-	Strict  bool          // a timeout or any non-zero exit code is a failure
+	Strict  bool          // a timeout or any non-zero exit code counts as failed rather than inconclusive
 }
 
-// Service is an agent's registration as a backend. The zero value registers nothing.
+// Service registers an agent as a backend in Muster's service discovery. The zero value registers
+// nothing.
 type Service struct {
 	Name    string
-	Address string        // "host:port", or ":port" for the hive's address
-	Drain   time.Duration // between deregistration and SIGTERM
+	Address string        // "host:port", or ":port" to use the hive's address
+	Drain   time.Duration // delay between deregistering the agent and sending it SIGTERM
 }
 
 const (
-	// DefaultDrain is just over the TTL of Muster's DNS answers.
+	// DefaultDrain is the default of Service.Drain. It is just over the TTL of Muster's DNS
+	// answers, so that cached answers expire before the agent stops.
 	DefaultDrain = 6 * time.Second
 
 	maxCheckTimeout = time.Minute
 	maxDrain        = 10 * time.Minute
 )
 
-// Error is an invalid field of a config.
+// Error describes an invalid field of a config.
 type Error struct {
 	Field   string // dotted path, such as "check.timeout"
-	Problem string
+	Problem string // completes the sentence that begins with the field, such as "must be an absolute path"
 }
 
 func (e *Error) Error() string { return "config." + e.Field + " " + e.Problem }
 
-// runnerFields are parsed in this order. The service is last, so that a Spec with an invalid
-// service is complete otherwise.
+// runnerFields lists the runner's fields in parsing order. "command" must be first. "service" is
+// last, so that the rest of the Spec is complete even if the service is invalid.
 var runnerFields = []struct {
 	name  string
 	parse func(*Spec, jsontext.Value) error
@@ -72,8 +78,9 @@ var runnerFields = []struct {
 	{"check", (*Spec).parseCheck}, {"service", (*Spec).parseService},
 }
 
-// Parse reads a config. A config without a command is valid and runs nothing, unless it has other
-// runner fields or a misspelling of one. With an [*Error], the Spec holds the fields read so far.
+// Parse extracts the runner's fields from a config. A config without a command is valid and starts
+// no process, unless it has another runner field or a misspelling of one. If the error is an
+// [*Error], the Spec holds the fields that were parsed before the invalid one.
 func Parse(c wire.Config) (Spec, error) {
 	var s Spec
 	fields, err := decode(c)
@@ -81,14 +88,14 @@ func Parse(c wire.Config) (Spec, error) {
 		return s, err
 	}
 	for _, f := range runnerFields {
-		if value, ok := fields[f.name]; ok && value.Kind() != 'n' {
+		if value, ok := fields[f.name]; ok && value.Kind() != 'n' { // 'n' is JSON null
 			if err := f.parse(&s, value); err != nil {
 				return s, err
 			}
 		}
 		if s.Command == nil {
 			s.Unknown = slices.Sorted(maps.Keys(fields))
-			return s, missingCommand(s.Unknown)
+			return s, checkMissingCommand(s.Unknown)
 		}
 		delete(fields, f.name)
 	}
@@ -96,32 +103,35 @@ func Parse(c wire.Config) (Spec, error) {
 	return s, nil
 }
 
-// scalar is a string, or a number or boolean taken as the text that was typed.
+// scalar is a JSON string, or a JSON number or boolean that is treated as its literal text.
 type scalar struct {
 	text     string
-	unquoted bool
+	unquoted bool // the value was a number or boolean
 }
 
 func (s *scalar) UnmarshalJSON(b []byte) error {
 	kind := jsontext.Value(b).Kind()
-	if kind == '0' || kind == 't' || kind == 'f' {
+	if kind == '0' || kind == 't' || kind == 'f' { // number, true or false
 		*s = scalar{string(b), true}
 		return nil
 	}
 	if json.Unmarshal(b, &s.text) != nil || strings.Contains(s.text, "\x00") {
-		return errors.New("not a string without NUL")
+		return errors.New("must be a string without NUL characters")
 	}
 	return nil
 }
 
-func (s *Spec) text(v scalar) string {
+// scalarText returns the text of v. If v was unquoted, it records that the config requires the
+// scalars feature.
+func (s *Spec) scalarText(v scalar) string {
 	if v.unquoted {
 		s.require(wire.FeatureScalars)
 	}
 	return v.text
 }
 
-func (s *Spec) argv(field string, value jsontext.Value) ([]string, error) {
+// parseArgv parses a program and its arguments. field is the path to use in errors.
+func (s *Spec) parseArgv(field string, value jsontext.Value) ([]string, error) {
 	var args []scalar
 	if json.Unmarshal(value, &args) != nil {
 		return nil, &Error{field, "must be an array of strings without NUL"}
@@ -131,13 +141,13 @@ func (s *Spec) argv(field string, value jsontext.Value) ([]string, error) {
 	}
 	argv := make([]string, len(args))
 	for i, arg := range args {
-		argv[i] = s.text(arg)
+		argv[i] = s.scalarText(arg)
 	}
 	return argv, nil
 }
 
 func (s *Spec) parseCommand(value jsontext.Value) (err error) {
-	s.Command, err = s.argv("command", value)
+	s.Command, err = s.parseArgv("command", value)
 	return err
 }
 
@@ -151,7 +161,7 @@ func (s *Spec) parseEnv(value jsontext.Value) error {
 		if name == "" || strings.ContainsAny(name, "=\x00") {
 			return &Error{"env", `has a variable name that is empty or contains "=" or NUL`}
 		}
-		s.Env[name] = s.text(env[name])
+		s.Env[name] = s.scalarText(env[name])
 	}
 	return nil
 }
@@ -180,7 +190,7 @@ func (s *Spec) parseCheck(value jsontext.Value) (err error) {
 		}
 	}
 	if c.Command != nil {
-		if s.Check.Command, err = s.argv("check.command", *c.Command); err != nil {
+		if s.Check.Command, err = s.parseArgv("check.command", *c.Command); err != nil {
 			return err
 		}
 	}
@@ -190,7 +200,7 @@ func (s *Spec) parseCheck(value jsontext.Value) (err error) {
 	}
 	if c.Timeout != nil {
 		s.require(wire.FeatureCheckTimeout)
-		s.Check.Timeout, err = duration("check.timeout", c.Timeout.text, time.Millisecond, maxCheckTimeout)
+		s.Check.Timeout, err = parseDuration("check.timeout", c.Timeout.text, time.Millisecond, maxCheckTimeout)
 	}
 	return err
 }
@@ -213,7 +223,7 @@ func (s *Spec) parseService(value jsontext.Value) (err error) {
 	}
 	if c.Drain != nil {
 		s.require(wire.FeatureServiceDrain)
-		if service.Drain, err = duration("service.drain", c.Drain.text, 0, maxDrain); err != nil {
+		if service.Drain, err = parseDuration("service.drain", c.Drain.text, 0, maxDrain); err != nil {
 			return err
 		}
 	}
@@ -221,10 +231,11 @@ func (s *Spec) parseService(value jsontext.Value) (err error) {
 	return nil
 }
 
-func duration(field, text string, least, most time.Duration) (time.Duration, error) {
+// parseDuration parses a duration in the inclusive range from lower to upper.
+func parseDuration(field, text string, lower, upper time.Duration) (time.Duration, error) {
 	d, err := time.ParseDuration(text)
-	if err != nil || d < least || d > most {
-		return 0, &Error{field, fmt.Sprintf(`must be a duration such as "2s", from %s to %s`, least, most)}
+	if err != nil || d < lower || d > upper {
+		return 0, &Error{field, fmt.Sprintf(`must be a duration such as "2s", from %s to %s`, lower, upper)}
 	}
 	return d, nil
 }

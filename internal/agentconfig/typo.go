@@ -5,14 +5,18 @@ import (
 	"strings"
 )
 
-// synonyms maps the names that other tools use to the runner's fields.
+// This file detects probable misspellings of the top-level fields of a workload's JSON config. The
+// valid names are in runnerFields; the runner is Muster's process supervisor.
+
+// synonyms maps field names that other tools use to the equivalent runner field.
 var synonyms = map[string]string{
 	"cmd": "command", "args": "command", "argv": "command", "exec": "command", "entrypoint": "command",
 	"environment": "env", "cwd": "dir", "workdir": "dir", "healthcheck": "check", "health_check": "check",
 }
 
-// intended returns the runner field that name probably means, or "".
-func intended(name string) string {
+// suggestField returns the runner field that name matches or was probably meant to be, or "" if
+// there is none.
+func suggestField(name string) string {
 	name = strings.ToLower(strings.TrimSpace(name))
 	for _, f := range runnerFields {
 		if withinOneEdit(name, f.name) {
@@ -22,8 +26,8 @@ func intended(name string) string {
 	return synonyms[name]
 }
 
-// withinOneEdit reports whether a and b differ by at most one inserted or replaced byte, or by one
-// swap of neighbours.
+// withinOneEdit reports whether a and b differ by at most one inserted, deleted or replaced byte,
+// or by one swap of adjacent bytes.
 func withinOneEdit(a, b string) bool {
 	for a != "" && b != "" && a[0] == b[0] {
 		a, b = a[1:], b[1:]
@@ -34,11 +38,11 @@ func withinOneEdit(a, b string) bool {
 	return len(a) <= 1 && len(b) <= 1 || len(a) == 2 && len(b) == 2 && a[0] == b[1] && a[1] == b[0]
 }
 
-// missingCommand returns an error if the fields of a config without a command suggest that it was
-// meant to have one.
-func missingCommand(fields []string) (err error) {
+// checkMissingCommand takes the field names of a config that has no command, and returns an error
+// if they suggest that the config was meant to have one.
+func checkMissingCommand(fields []string) (err error) {
 	for _, name := range fields {
-		switch field := intended(name); {
+		switch field := suggestField(name); {
 		case name == "command":
 			return &Error{name, "must be an array of strings, not null"}
 		case field == "command":
@@ -50,8 +54,9 @@ func missingCommand(fields []string) (err error) {
 	return err
 }
 
-// Warning describes the unknown fields beside a command, or returns "" if there are none. A
-// probable misspelling is named in preference to other fields.
+// Warning returns a message about the unknown fields of a config that has a command. It returns ""
+// if there is no command or no unknown field. The message names one field, preferably a probable
+// misspelling, and counts the rest.
 func (s Spec) Warning() string {
 	if s.Command == nil || len(s.Unknown) == 0 {
 		return ""
@@ -61,7 +66,7 @@ func (s Spec) Warning() string {
 		more = fmt.Sprintf(" and %d more", len(s.Unknown)-1)
 	}
 	for _, name := range s.Unknown {
-		if field := intended(name); field != "" {
+		if field := suggestField(name); field != "" {
 			return fmt.Sprintf("unknown config field %.64q (did you mean %q?)%s", name, field, more)
 		}
 	}

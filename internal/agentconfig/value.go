@@ -10,6 +10,10 @@ import (
 	"muster/wire"
 )
 
+// This file compares and patches workload configs as plain JSON objects, without interpreting their
+// fields. The empty string stands for an absent config, and is equivalent to [wire.NoConfig], which
+// is {}.
+
 var errNotObject = errors.New("config is not a valid JSON object")
 
 // object is a JSON object with undecoded values.
@@ -24,8 +28,8 @@ func decode(c wire.Config) (object, error) {
 }
 
 // Canonical returns c with sorted keys, no whitespace and minimal escapes. Numbers keep their
-// spelling, because 1.10 and 1.1 are different values of an environment variable. Invalid JSON is
-// returned unchanged.
+// spelling, because 1.10 and 1.1 differ when used as the value of an environment variable. Invalid
+// JSON is returned unchanged.
 func Canonical(c wire.Config) wire.Config {
 	value := jsontext.Value(cmp.Or(c, wire.NoConfig))
 	if value.Canonicalize(jsontext.CanonicalizeRawInts(false), jsontext.CanonicalizeRawFloats(false)) != nil {
@@ -34,11 +38,12 @@ func Canonical(c wire.Config) wire.Config {
 	return wire.Config(value)
 }
 
-// Equal reports whether two configs are the same JSON value. No config equals {}.
+// Equal reports whether two configs are the same JSON value. An absent config equals {}.
 func Equal(a, b wire.Config) bool { return a == b || Canonical(a) == Canonical(b) }
 
-// Patch applies a JSON Merge Patch (RFC 7396). It returns c byte for byte if the patch changes
-// nothing, so that the config's hash stays the same. An emptied config is [wire.NoConfig].
+// Patch applies a JSON Merge Patch (RFC 7396) to c. If the patch changes nothing, Patch returns c
+// byte for byte, so that the config's hash stays the same. If the patch removes every field, the
+// result is [wire.NoConfig].
 func Patch(c, patch wire.Config) (wire.Config, error) {
 	target, err := decode(c)
 	if err != nil {
@@ -51,6 +56,7 @@ func Patch(c, patch wire.Config) (wire.Config, error) {
 	return wire.Config(merged), nil
 }
 
+// merge applies patch to target recursively, modifying target, and returns the encoded result.
 func merge(target object, patch jsontext.Value) (jsontext.Value, error) {
 	changes, err := decode(wire.Config(patch))
 	if err != nil {
@@ -67,7 +73,7 @@ func merge(target object, patch jsontext.Value) (jsontext.Value, error) {
 			}
 		}
 		target[name] = change
-		if change.Kind() == 'n' {
+		if change.Kind() == 'n' { // null deletes the field
 			delete(target, name)
 		}
 	}

@@ -1,17 +1,19 @@
-// Package fixedseed makes property tests repeatable, so that they cannot fail by chance. The tests of
-// each package that uses rapid import it for its side effect.
+// Package fixedseed fixes the random seed of property tests, so that they are repeatable and cannot
+// fail by chance. The tests of each package that uses pgregory.net/rapid import it for its side
+// effect.
 //
-// RAPID_SEED or -rapid.seed chooses another seed, and the value 0 a random one.
+// To use another seed, set the RAPID_SEED environment variable or the -rapid.seed flag. The value 0
+// selects a random seed.
 package fixedseed
 
 import (
 	"flag"
 	"os"
 
-	_ "pgregory.net/rapid" // defines the flag
+	_ "pgregory.net/rapid" // registers the -rapid.seed flag
 )
 
-// seed is used unless another one is chosen.
+// seed is the default seed. Its value is arbitrary.
 const seed = "20261217"
 
 func init() {

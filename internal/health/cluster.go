@@ -5,37 +5,44 @@ import (
 	"slices"
 )
 
-// maxLag is how many Raft entries a copy may be behind. Under load the slowest follower always
-// trails by the writes in flight.
+// This file derives the health of a NATS cluster from the state of its JetStream streams, as
+// observed by one or more Muster processes. Start with Assess. A "copy" is one server's JetStream
+// replica of a stream.
+
+// maxLag is the number of Raft entries by which a copy may trail the leader and still count as
+// current. It is not 0, because under load the slowest follower always trails by the writes in
+// flight.
 const maxLag = 1000
 
 // ServerState is the state of one NATS server.
 type ServerState string
 
-// States of a server.
+// Values of ServerState.
 const (
 	Up      ServerState = "up"
-	Lagging ServerState = "lagging" // alive, but one of its copies is behind or silent
-	Missing ServerState = "missing" // no stream has heard from it
+	Lagging ServerState = "lagging" // alive, but one of its copies is behind or out of contact with its leader
+	Missing ServerState = "missing" // not recently active in any stream's Raft group
 )
 
-// Server is a NATS server that holds a copy of some stream.
+// Server is a NATS server that holds a copy of at least one stream.
 type Server struct {
 	Name   string
 	State  ServerState
-	Behind string // a stream on which it lags
+	Behind string // name of a stream whose copy on this server lags; "" if none does
 }
 
 // Cluster is the state of the NATS servers. All lists are sorted by name.
 type Cluster struct {
 	Servers      []Server
-	MayFail      int      // how many more servers may fail before some stream loses its quorum
+	MayFail      int      // number of further server failures that every stream's quorum can tolerate
 	NoQuorum     []string // streams with half or more of their servers missing
-	Unavailable  []string // other streams that have no leader or did not answer
-	Unreplicated []string // streams with a single copy, although there is a cluster
+	Unavailable  []string // other streams that have no leader, or whose info request failed
+	Unreplicated []string // streams that have a single copy although NATS is clustered
 }
 
-// Assess combines observations of streams. A stream may be listed once for each observer.
+// Assess derives the state of the cluster from observations of streams. A stream may appear once
+// per observer, in which case the most reliable observation is used. A server counts as alive if
+// any observation shows it as recently active.
 func Assess(observed []Stream) Cluster {
 	alive := map[string]bool{}
 	streams := map[string]Stream{}
@@ -43,31 +50,31 @@ func Assess(observed []Stream) Cluster {
 		for _, p := range s.copies() {
 			alive[p.Name] = alive[p.Name] || p.Heard
 		}
-		if best, ok := streams[s.Name]; !ok || s.evidence() > best.evidence() {
+		if best, ok := streams[s.Name]; !ok || s.reliability() > best.reliability() {
 			streams[s.Name] = s
 		}
 	}
 	var c Cluster
-	var spare []int
+	var tolerances []int // per stream, the number of current copies beyond a majority
 	behind := map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(streams)) {
 		s := streams[name]
 		copies := s.copies()
-		majority, living, current := len(copies)/2+1, 0, 0
+		majority, reachable, current := len(copies)/2+1, 0, 0
 		for _, p := range copies {
 			if !alive[p.Name] {
 				continue
 			}
-			living++
+			reachable++
 			if p.Heard && p.Lag <= maxLag {
 				current++
-			} else if s.Leader != "" { // only a leader hears from its peers regularly
+			} else if s.Leader != "" { // only a leader has regular contact with its peers
 				behind[p.Name] = name
 			}
 		}
-		spare = append(spare, max(current-majority, 0))
+		tolerances = append(tolerances, max(current-majority, 0))
 		switch {
-		case len(copies) > 0 && living < majority:
+		case len(copies) > 0 && reachable < majority:
 			c.NoQuorum = append(c.NoQuorum, name)
 		case s.Leader == "":
 			c.Unavailable = append(c.Unavailable, name)
@@ -75,8 +82,8 @@ func Assess(observed []Stream) Cluster {
 			c.Unreplicated = append(c.Unreplicated, name)
 		}
 	}
-	if len(spare) > 0 {
-		c.MayFail = slices.Min(spare)
+	if len(tolerances) > 0 {
+		c.MayFail = slices.Min(tolerances)
 	}
 	for _, name := range slices.Sorted(maps.Keys(alive)) {
 		server := Server{Name: name, State: Up, Behind: behind[name]}
@@ -90,9 +97,10 @@ func Assess(observed []Stream) Cluster {
 	return c
 }
 
-// evidence ranks observations of one stream: no answer, an answer without a leader, and then a
-// leader's answer by how many peers it hears. So a deposed leader loses to the current one.
-func (s Stream) evidence() int {
+// reliability ranks observations of the same stream. A failed request ranks lowest, followed by a
+// reply without a leader. Replies with a leader rank by their number of recently active copies, so
+// that the current leader's reply outranks that of a deposed leader.
+func (s Stream) reliability() int {
 	if s.Error != "" {
 		return 0
 	}

@@ -1,6 +1,9 @@
-// Package health describes what the functions depend on: their replicas, the NATS servers and
-// JetStream storage. Start with [Report], which a replica produces for `muster status` and for its
-// own metrics, and [Assess], which derives the state of the servers from it. It does no I/O.
+// Package health describes the health of Muster's infrastructure: its replicas (`muster serve`
+// processes), the NATS servers and JetStream storage. Start with [Report], which each replica
+// produces for `muster status` and for its own metrics, and [Assess], which derives the state of
+// the NATS servers from reports. The package does no I/O.
+//
+// To avoid confusion with Muster replicas, a JetStream replica of a stream is called a copy.
 package health
 
 import (
@@ -9,41 +12,44 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// ReplicaKey is the key of a replica's id in the metadata of its micro services.
+// ReplicaKey is the NATS micro service metadata key that holds a replica's id.
 const ReplicaKey = "replica"
 
-// Report is one replica's observation. It is sent between releases, so fields are only added.
+// Report holds one replica's health observations. Different Muster releases exchange it as JSON, so
+// fields may be added but never changed or removed.
 type Report struct {
-	Host    string   `json:"host"`
+	Host    string   `json:"host"`    // name of the machine that runs the replica
 	Failing []string `json:"failing"` // the /readyz checks that fail, with their details
 	Streams []Stream `json:"streams"`
 	Quotas  []Quota  `json:"quotas"` // empty if usage could not be measured
 }
 
-// Stream is the state of one stream or bucket.
+// Stream is the state of one JetStream stream, which may back a key-value bucket.
 type Stream struct {
 	Name      string `json:"name"`
-	Error     string `json:"error,omitzero"` // why JetStream did not describe it; then only Name is set
-	Leader    string `json:"leader"`         // "" if it has none
+	Error     string `json:"error,omitzero"` // why the stream info request failed; if set, only Name is valid
+	Leader    string `json:"leader"`         // name of the leading server; "" if there is no leader
 	Peers     []Peer `json:"peers"`          // the copies other than the leader's
 	Clustered bool   `json:"clustered"`
 	Bytes     int64  `json:"bytes"`
 	MaxBytes  int64  `json:"max_bytes"` // 0 for no limit
-	Evicts    bool   `json:"evicts"`    // at MaxBytes it discards old messages instead of refusing new ones
+	Evicts    bool   `json:"evicts"`    // at MaxBytes, the stream discards old messages instead of rejecting new ones
 }
 
-// Peer is one server's copy of a stream, as seen by the server that answered.
+// Peer is one server's copy of a stream, as seen by the server that replied to the stream info
+// request.
 type Peer struct {
-	Name  string `json:"name"`
-	Heard bool   `json:"heard"` // within maxSilence
-	Lag   uint64 `json:"lag"`   // in Raft entries
+	Name  string `json:"name"`  // server name
+	Heard bool   `json:"heard"` // the server was active within maxSilence
+	Lag   uint64 `json:"lag"`   // number of Raft entries by which the copy trails the leader
 }
 
-// maxSilence allows for three missed Raft heartbeats. NATS itself calls a killed server current
-// for 10 s, and may take minutes to call it offline.
+// maxSilence is how long a peer may be inactive and still count as alive. It allows for three
+// missed Raft heartbeats. NATS's own flags react too slowly: NATS reports a killed server as
+// current for 10 s, and may take minutes to report it as offline.
 const maxSilence = 3500 * time.Millisecond
 
-// StreamOf summarizes JetStream's stream info.
+// StreamOf converts JetStream's stream info to a Stream.
 func StreamOf(info *jetstream.StreamInfo) Stream {
 	s := Stream{
 		Name: info.Config.Name, Bytes: int64(info.State.Bytes), MaxBytes: max(info.Config.MaxBytes, 0),
@@ -55,7 +61,7 @@ func StreamOf(info *jetstream.StreamInfo) Stream {
 	}
 	s.Leader, s.Clustered = info.Cluster.Leader, info.Cluster.Name != ""
 	for _, p := range info.Cluster.Replicas {
-		self := s.Leader == "" && p.Current // without a leader, the answering server lists itself
+		self := s.Leader == "" && p.Current // without a leader, the replying server lists itself as current
 		recent := !p.Offline && p.Active > 0 && p.Active < maxSilence
 		s.Peers = append(s.Peers, Peer{Name: p.Name, Heard: self || recent, Lag: p.Lag})
 	}

@@ -8,23 +8,25 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Scopes of a quota. Any other scope is the name of a stream with a limit of its own.
+// Values of Quota.Scope. Any other value is the name of a stream that has its own size limit.
 const (
-	ScopeServer  = "server"  // max_file_store
-	ScopeAccount = "account" // a tiered account has "account-R3" and so on
+	ScopeServer  = "server"  // a NATS server's max_file_store
+	ScopeAccount = "account" // the NATS account's limit; tiered limits have scopes such as "account-R3"
 )
 
-// warnAt is the share of a quota from which it needs attention. The alert rules use the same.
-const warnAt = 0.8
+// warnFraction is the used fraction of a quota at which operators are warned. The Prometheus alert
+// rules use the same threshold.
+const warnFraction = 0.8
 
-// Quota is a storage limit at which JetStream refuses writes, in bytes.
+// Quota is a storage limit at which JetStream rejects writes, with its current usage. Both are in
+// bytes.
 type Quota struct {
 	Scope string `json:"scope"`
 	Used  int64  `json:"used"`
 	Limit int64  `json:"limit"` // 0 if unknown
 }
 
-// Share is the used fraction of the limit, or 0 if the limit is unknown.
+// Share returns the used fraction of the limit, or 0 if the limit is unknown.
 func (q Quota) Share() float64 {
 	if q.Limit <= 0 {
 		return 0
@@ -32,18 +34,21 @@ func (q Quota) Share() float64 {
 	return float64(q.Used) / float64(q.Limit)
 }
 
-// NearlyFull reports whether an operator should make room.
-func (q Quota) NearlyFull() bool { return q.Share() >= warnAt }
+// NearlyFull reports whether usage is high enough that an operator should free space or raise the
+// limit.
+func (q Quota) NearlyFull() bool { return q.Share() >= warnFraction }
 
-// Quotas lists the limits that apply to the streams. account is nil if this user may not read it,
-// and maxFileStore is 0 if unknown. It returns nothing unless every stream answered, because a
-// partial sum would understate the usage.
+// Quotas returns the stream, account and server limits that apply to streams. The server quota
+// shows the usage of the fullest server. account is nil if the NATS user may not read the account
+// info, and maxFileStore is 0 if unknown. Quotas returns nil if the state of any stream is unknown,
+// because a partial sum would understate the usage.
 func Quotas(streams []Stream, account *jetstream.AccountInfo, maxFileStore int64) []Quota {
 	if len(streams) == 0 || slices.ContainsFunc(streams, func(s Stream) bool { return len(s.copies()) == 0 }) {
 		return nil
 	}
 	var quotas []Quota
 	var total int64
+	// byServer sums the bytes on each server. tiers is the set of replication factors in use.
 	byServer, tiers := map[string]int64{}, map[int]bool{}
 	for _, s := range streams {
 		for _, p := range s.copies() {
@@ -55,23 +60,24 @@ func Quotas(streams []Stream, account *jetstream.AccountInfo, maxFileStore int64
 			quotas = append(quotas, Quota{s.Name, s.Bytes, s.MaxBytes})
 		}
 	}
-	fullest := slices.Max(slices.Collect(maps.Values(byServer)))
+	maxServerBytes := slices.Max(slices.Collect(maps.Values(byServer)))
 	if account != nil {
-		// The account's other streams are assumed to be spread evenly.
-		fullest += max(int64(account.Store)-total, 0) / int64(len(byServer))
+		// Add the account's other streams, assuming that they are spread evenly across the servers.
+		maxServerBytes += max(int64(account.Store)-total, 0) / int64(len(byServer))
 		for _, copies := range slices.Sorted(maps.Keys(tiers)) {
 			if q := AccountQuota(account, copies); q.Limit > 0 && !slices.Contains(quotas, q) {
 				quotas = append(quotas, q)
 			}
 		}
 	}
-	return append(quotas, Quota{ScopeServer, fullest, maxFileStore})
+	return append(quotas, Quota{ScopeServer, maxServerBytes, maxFileStore})
 }
 
-// AccountQuota is the account's limit for streams with that many copies. Every copy counts.
+// AccountQuota returns the account's quota for streams with the given number of copies (JetStream
+// replicas). Usage and limit both count the bytes of every copy.
 func AccountQuota(account *jetstream.AccountInfo, copies int) Quota {
 	name := fmt.Sprint("R", copies)
-	if tier, ok := account.Tiers[name]; ok { // a tier's limit is for one copy
+	if tier, ok := account.Tiers[name]; ok { // NATS states a tier's limit per copy
 		return Quota{ScopeAccount + "-" + name, int64(tier.Store), max(tier.Limits.MaxStore, 0) * int64(copies)}
 	}
 	return Quota{ScopeAccount, int64(account.Store), max(account.Limits.MaxStore, 0)}

@@ -1,10 +1,11 @@
-// Package memnet is an in-memory replacement for TCP and UDP in tests.
+// Package memnet is an in-memory replacement for TCP and UDP in tests. Start with [Network].
 //
-// A goroutine that waits on a socket keeps the clock of a [testing/synctest] bubble from advancing.
-// One that waits on a memnet connection does not. Unlike [net.Pipe], a write never blocks, so a
-// client may write while it holds a lock, as the NATS client and server both do.
+// A goroutine that is blocked on a real socket keeps the fake clock of a [testing/synctest] bubble
+// from advancing, whereas a goroutine blocked on a memnet connection does not. Unlike with
+// [net.Pipe], writes never block, so a caller may write while it holds a lock, as the NATS client
+// and server both do.
 //
-// The network has one host, 127.0.0.1. Only the port of an address counts.
+// The network has a single host, 127.0.0.1. The host part of an address is ignored.
 package memnet
 
 import (
@@ -17,9 +18,9 @@ import (
 // Network maps ports to sockets. The zero value is an empty network.
 type Network struct {
 	mu        sync.Mutex
-	listeners map[int]*listener
-	sockets   map[int]*packetConn
-	assigned  int // how many ephemeral ports were handed out
+	listeners map[int]*listener   // TCP
+	sockets   map[int]*packetConn // UDP
+	assigned  int                 // number of ephemeral ports assigned so far
 }
 
 const (
@@ -29,7 +30,8 @@ const (
 
 var localhost = net.IPv4(127, 0, 0, 1)
 
-// port returns the port of an address, or a new ephemeral one for port 0. n.mu is held.
+// port returns the port of an address, or a new ephemeral port if that is 0. The caller must hold
+// n.mu.
 func (n *Network) port(address string) (int, error) {
 	_, text, err := net.SplitHostPort(address)
 	if err != nil {
@@ -43,7 +45,8 @@ func (n *Network) port(address string) (int, error) {
 	return port, err
 }
 
-// Listen fails with [syscall.EADDRINUSE] if the port already has a listener.
+// Listen listens on a TCP port. It fails with [syscall.EADDRINUSE] if the port already has a
+// listener.
 func (n *Network) Listen(address string) (net.Listener, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -62,8 +65,8 @@ func (n *Network) Listen(address string) (net.Listener, error) {
 	return l, nil
 }
 
-// Dial connects over "tcp" or "udp". Over TCP it fails with [syscall.ECONNREFUSED] if the port has no
-// listener.
+// Dial connects to address. network is "tcp" or "udp". A TCP dial fails with [syscall.ECONNREFUSED]
+// if the port has no listener or the listener's backlog is full.
 func (n *Network) Dial(network, address string) (net.Conn, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -78,15 +81,15 @@ func (n *Network) Dial(network, address string) (net.Conn, error) {
 	if l == nil || len(l.pending) == backlog {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Addr: addr, Err: syscall.ECONNREFUSED}
 	}
-	up, down := newQueue(), newQueue()
-	l.pending <- &conn{queue: up, out: down, addr: addr}
-	return &conn{queue: down, out: up, addr: addr}, nil
+	toServer, toClient := newQueue(), newQueue()
+	l.pending <- &conn{queue: toServer, out: toClient, addr: addr}
+	return &conn{queue: toClient, out: toServer, addr: addr}, nil
 }
 
 type listener struct {
 	network *Network
 	addr    *net.TCPAddr
-	pending chan net.Conn // closed with the listener
+	pending chan net.Conn // connections waiting for Accept; closed by Close
 }
 
 func (l *listener) Accept() (net.Conn, error) {
@@ -97,7 +100,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	return c, nil
 }
 
-// Close also closes the connections that were not accepted yet.
+// Close frees the port and closes the connections that have not been accepted yet.
 func (l *listener) Close() error {
 	l.network.mu.Lock()
 	defer l.network.mu.Unlock()

@@ -5,21 +5,22 @@ import (
 	"syscall"
 )
 
-// packetConn is a UDP socket.
+// packetConn is an in-memory UDP socket. It implements both [net.PacketConn] and [net.Conn].
 type packetConn struct {
-	*queue
+	*queue        // incoming datagrams
 	network       *Network
 	local, remote *net.UDPAddr // remote is nil for a listening socket
 }
 
-// ListenPacket fails with [syscall.EADDRINUSE] if the port already has a socket.
+// ListenPacket listens on a UDP port. It fails with [syscall.EADDRINUSE] if the port is in use.
 func (n *Network) ListenPacket(address string) (net.PacketConn, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.bind(address, nil)
 }
 
-// bind opens a UDP socket. n.mu is held.
+// bind opens a UDP socket, which is connected to remote unless remote is nil. The caller must hold
+// n.mu.
 func (n *Network) bind(address string, remote *net.UDPAddr) (*packetConn, error) {
 	port, err := n.port(address)
 	if err != nil {
@@ -41,7 +42,8 @@ func (c *packetConn) Write(p []byte) (int, error)              { return c.WriteT
 func (c *packetConn) LocalAddr() net.Addr                      { return c.local }
 func (c *packetConn) RemoteAddr() net.Addr                     { return c.remote }
 
-// WriteTo drops a datagram for a closed port. Only a connected socket gets an error for it.
+// WriteTo sends one datagram. If no socket is bound to the destination port, the datagram is
+// dropped. As with real UDP, only a connected socket gets an error in that case.
 func (c *packetConn) WriteTo(p []byte, to net.Addr) (int, error) {
 	c.network.mu.Lock()
 	defer c.network.mu.Unlock()

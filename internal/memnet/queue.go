@@ -10,12 +10,12 @@ import (
 	"time"
 )
 
-// queue holds what a socket has received and not read yet. It has no size limit.
+// queue is the unbounded receive buffer of an in-memory TCP or UDP socket.
 type queue struct {
 	mu           sync.Mutex
 	changed      sync.Cond
 	chunks       []chunk
-	deadline     time.Time // of reads; zero for none
+	deadline     time.Time // read deadline; zero for none
 	readerClosed bool
 	writerClosed bool
 }
@@ -23,7 +23,7 @@ type queue struct {
 // chunk is the data of one write.
 type chunk struct {
 	data []byte
-	from net.Addr // set for a datagram
+	from net.Addr // sender of a UDP datagram; nil for TCP data
 }
 
 func newQueue() *queue {
@@ -40,6 +40,7 @@ func (q *queue) update(change func()) {
 	q.changed.Broadcast()
 }
 
+// push appends a copy of p without blocking. from is the sender of a datagram, or nil for TCP data.
 func (q *queue) push(p []byte, from net.Addr) (n int, err error) {
 	q.update(func() {
 		switch {
@@ -54,7 +55,8 @@ func (q *queue) push(p []byte, from net.Addr) (n int, err error) {
 	return n, err
 }
 
-// pop waits for data. It returns one datagram, or as much of a stream as fits.
+// pop blocks until data is available and copies it to p. For TCP it returns as much data as fits.
+// For UDP it returns one datagram, and discards any part that does not fit.
 func (q *queue) pop(p []byte) (n int, from net.Addr, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -72,7 +74,8 @@ func (q *queue) pop(p []byte) (n int, from net.Addr, err error) {
 	return n, from, nil
 }
 
-// wait returns nil once there is something to read. q.mu is held.
+// wait blocks until data is available, and then returns nil. It returns an error if the read
+// deadline passes or the queue is closed first. The caller must hold q.mu.
 func (q *queue) wait() error {
 	for {
 		switch {
@@ -96,7 +99,7 @@ func (q *queue) wait() error {
 
 func (q *queue) closeReader() { q.update(func() { q.readerClosed = true }) }
 
-// The following methods are those that both kinds of socket share.
+// The TCP and UDP sockets both get the following [net.Conn] methods by embedding queue.
 
 func (q *queue) Read(p []byte) (int, error) {
 	n, _, err := q.pop(p)

@@ -1,8 +1,8 @@
-// Package network opens the sockets of Muster's functions and commands.
+// Package network opens the sockets that Muster's services and commands use.
 //
-// It exists so that a test can replace them all with an in-memory network, and so run whole
-// commands in fake time; see natstest.FakeTime. In production each function is a plain call of
-// package net.
+// It lets a test substitute an in-memory network with [Replace], so that whole commands can run
+// under the fake clock of testing/synctest; see natstest.FakeTime. In production, each function
+// calls package net or the NATS client directly.
 package network
 
 import (
@@ -20,6 +20,7 @@ type Stack interface {
 	ListenPacket(address string) (net.PacketConn, error)
 }
 
+// replacement is the Stack installed by Replace, or nil to use the operating system's network.
 var replacement atomic.Pointer[Stack]
 
 // Replace makes the whole process use stack until restore is called. Only tests call it.
@@ -31,7 +32,7 @@ func Replace(stack Stack) (restore func()) {
 // Replaced reports whether a test has replaced the network.
 func Replaced() bool { return replacement.Load() != nil }
 
-// Dial connects over "tcp" or "udp".
+// Dial connects to address. network is "tcp" or "udp".
 func Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	if stack := replacement.Load(); stack != nil {
 		return (*stack).Dial(network, address)
@@ -55,7 +56,7 @@ func ListenPacket(address string) (net.PacketConn, error) {
 	return net.ListenPacket("udp", address)
 }
 
-// ConnectNATS is [nats.Connect].
+// ConnectNATS calls [nats.Connect], dialing through the replacement network if there is one.
 func ConnectNATS(url string, options ...nats.Option) (*nats.Conn, error) {
 	if stack := replacement.Load(); stack != nil {
 		options = append([]nats.Option{nats.SetCustomDialer(*stack), nats.SkipHostLookup()}, options...)

@@ -1,4 +1,6 @@
-// Package release identifies the release of a replica by the metadata of its NATS micro service.
+// Package release detects replicas (`muster serve` processes) that run an older Muster release,
+// from the metadata of their NATS micro services. Older replicas reject or drop newer fields, so
+// operators are warned while releases are mixed. Start with [Older].
 package release
 
 import (
@@ -9,22 +11,27 @@ import (
 )
 
 const (
-	// Key is the metadata key of the release number. The first release does not set it.
+	// Key is the metadata key that holds the format version, which numbers the formats of requests
+	// and stored records. Releases with format version 1 do not set the key.
 	Key = "release"
-	// Current is this release's number. When requests or records gain fields that released
-	// replicas refuse or drop, increase it and add the previous number to older.
+	// Current is this release's format version. When requests or records gain fields that released
+	// replicas reject or drop, increase Current and add the previous value to older.
 	Current = "3"
 )
 
+// older maps the Key values of format versions 1 and 2 to display names, which include the git
+// commit of each release.
 var older = map[string]string{
 	"":  "the first release (81a68dc)",
 	"2": "the second release (a13c4cc)",
 }
 
-// Older names the release of a replica that is older than this program, and returns "" otherwise.
+// Older returns the display name of the release that a replica's metadata indicates, if that
+// release is older than this program. Otherwise it returns "".
 func Older(metadata map[string]string) string { return older[metadata[Key]] }
 
-// Warning tells an operator about older replicas, which are counted by the names that Older returns.
+// Warning returns a message that warns an operator about older replicas. replicas maps each display
+// name returned by [Older] to the number of replicas that run that release.
 func Warning(replicas map[string]int) string {
 	var counts []string
 	for _, name := range slices.Sorted(maps.Keys(replicas)) {

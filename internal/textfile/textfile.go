@@ -1,5 +1,6 @@
-// Package textfile names the characters that break a YAML or TOML file and are hard to see in an
-// editor. It never repeats the file's text, which may be secret.
+// Package textfile explains syntax errors in YAML and TOML files that are caused by characters
+// which are hard to see in an editor or were pasted by accident. Start with [Suspect]. Its messages
+// never quote the file's text, which may be secret.
 package textfile
 
 import (
@@ -9,12 +10,14 @@ import (
 	"unicode/utf8"
 )
 
-// Invisible reports whether r looks like a space, or like nothing, but is not ASCII whitespace.
+// Invisible reports whether r is a non-ASCII space or a zero-width character (zero-width space,
+// word joiner or byte order mark).
 func Invisible(r rune) bool {
 	return r > unicode.MaxASCII && (unicode.IsSpace(r) || r == '\u200B' || r == '\u2060' || r == '\uFEFF')
 }
 
-// Suspect describes the character that text begins with, or returns "" for an ordinary one.
+// Suspect describes the problematic character or Markdown code fence at the start of text, and how
+// to fix it. It returns "" if text starts with an ordinary character.
 func Suspect(text string) string {
 	switch r, size := utf8.DecodeRuneInString(text); {
 	case r == utf8.RuneError && size == 1:

@@ -1,4 +1,5 @@
-// Package version names builds that have no git tag, so that the program and its packages agree.
+// Package version formats the version of builds that have no git tag, so that the muster binary and
+// its operating system packages show the same version.
 package version
 
 import "time"
@@ -6,7 +7,9 @@ import "time"
 // Base is the version of an untagged build, without build metadata.
 const Base = "1.0.0"
 
-// Untagged returns the version of a commit that follows no tag. dpkg sorts these by commit time.
+// Untagged returns the version of a build from an untagged commit, such as
+// "1.0.0+20260102150405.gabc1234". The timestamp makes dpkg sort these versions by commit time.
+// dirty indicates that the working tree had uncommitted changes.
 func Untagged(commit string, committed time.Time, dirty bool) string {
 	v := Base + "+" + committed.UTC().Format("20060102150405") + ".g" + commit
 	if dirty {
