@@ -59,11 +59,11 @@ func TestFleet_EachKindOfTrouble(t *testing.T) {
 		none := []string{}
 		want := wire.Fleet{Hives: 8, InSync: 1, Off: 5, Silent: 2, RunningUndeclared: 1, Worst: []wire.FleetLine{
 			{Hive: "twin", Why: "off", Agents: none, Since: at(0), Error: "two report"},
-			{Hive: "corrupt", Why: "off", Agents: none, Since: at(5), Error: "its record in muster_wanted cannot be read", Code: wire.CorruptRecord},
+			{Hive: "corrupt", Why: "off", Agents: none, Since: at(5), Error: "the hive's record in muster_wanted cannot be read", Code: wire.CorruptRecord},
 			{Hive: "failing", Why: "off", Agents: []string{"b", "c"}, Since: at(10), Error: "exit 3"},
-			{Hive: "behind", Why: "off", Agents: []string{"web"}, Since: at(40), Error: "it follows revision 4, not 10"},
-			{Hive: "garbled", Why: "off", Agents: none, Since: at(40), Error: "its record in muster_reported cannot be read", Code: wire.CorruptRecord},
-			{Hive: "never", Why: "silent", Agents: none, Since: at(0), Error: "it has never reported"},
+			{Hive: "behind", Why: "off", Agents: []string{"web"}, Since: at(40), Error: "the hive last reported on revision 4; its declaration is at revision 10"},
+			{Hive: "garbled", Why: "off", Agents: none, Since: at(40), Error: "the hive's record in muster_reported cannot be read", Code: wire.CorruptRecord},
+			{Hive: "never", Why: "silent", Agents: none, Since: at(0), Error: "the hive has never reported"},
 			{Hive: "silent", Why: "silent", Agents: none, Since: at(5)},
 		}, Notices: []wire.FleetNotice{
 			{Hive: "removed", Why: "running_undeclared", Agents: []string{"web"}, Warning: "the hive reports but has no declaration"},
