@@ -1,7 +1,9 @@
-// Package connection finds out where NATS is and who we are there, from flags, the environment and NATS contexts, as the nats tool
-// does. Commands embed [Flags] and start with [Flags.Dial].
+// Package connection works out which NATS servers to connect to and how to authenticate. Like the
+// nats CLI, it reads flags, environment variables and NATS contexts (the nats CLI's JSON connection
+// profiles). Commands embed [Flags]; start reading at [Flags.Dial].
 //
-// Any setting may be a secret, or hold one by mistake. So what is wrong with one is told by who says it, and never repeats it.
+// Any setting may contain a secret, even by mistake. Errors therefore name the flag, variable or
+// context field that a setting came from, and do not print its value.
 package connection
 
 import (
@@ -23,17 +25,17 @@ import (
 	"muster/internal/network"
 )
 
-// Flags say where NATS is and who we are there.
+// Flags are the connection flags shared by all commands that use NATS.
 type Flags struct {
-	NATS    string `name:"nats" placeholder:"URL" help:"NATS servers, with commas between them; else $$NATS_URL, else those of the NATS context, else localhost."`
-	Creds   string `placeholder:"FILE" help:"NATS credentials file; else $$NATS_CREDS, else what the NATS context says."`
-	Context string `placeholder:"NAME" help:"NATS context, as nats context ls has it, or the file of one; else $$NATS_CONTEXT, else the selected one unless servers are given."`
-	TLSCA   string `name:"tlsca" placeholder:"FILE" help:"Certificate authority that the servers' certificates are of; else $$NATS_CA, else what the NATS context says, else the system's."`
-	Inbox   string `name:"inbox-prefix" placeholder:"PREFIX" help:"What the subjects of private inboxes begin with; else $$MUSTER_INBOX_PREFIX, else what the NATS context says, else that of the user if muster perms made it, else _INBOX."`
+	NATS    string `name:"nats" placeholder:"URL" help:"Comma-separated NATS server URLs. Defaults to $$NATS_URL, then the NATS context, then localhost."`
+	Creds   string `placeholder:"FILE" help:"NATS credentials file. Defaults to $$NATS_CREDS, then the NATS context."`
+	Context string `placeholder:"NAME" help:"NATS context: a name from nats context ls, or a file. Defaults to $$NATS_CONTEXT, then, if no servers are given, the selected context."`
+	TLSCA   string `name:"tlsca" placeholder:"FILE" help:"CA certificate for verifying the servers. Defaults to $$NATS_CA, then the NATS context, then the system's CAs."`
+	Inbox   string `name:"inbox-prefix" placeholder:"PREFIX" help:"Prefix of reply inbox subjects. Defaults to $$MUSTER_INBOX_PREFIX, then the NATS context, then the prefix that muster perms assigned to the user, then _INBOX."`
 }
 
-// WithEnv fills in from the environment what no flag says. A context that was given by a flag is not bent by NATS_URL or
-// NATS_CREDS: whoever asks for a context must not end up elsewhere.
+// WithEnv returns c with unset flags filled in from the environment. If --context is set, the
+// environment is ignored, so that a leftover NATS_URL or NATS_CREDS cannot override the context.
 func (c Flags) WithEnv() Flags {
 	if c.Context != "" {
 		return c
@@ -47,12 +49,13 @@ func (c Flags) WithEnv() Flags {
 	}
 }
 
-// Dial connects. An address or credentials that are given win over those of a context. What can not be used at all, a
-// context or a file that is not there, is a usage error.
+// Dial connects to NATS. Servers and credentials from flags or the environment override those of a
+// context. An invalid setting, such as a missing context or file, is a usage error. So is a context
+// that sets a JetStream domain or API prefix, which Muster does not support.
 func (c Flags) Dial(options ...nats.Option) (*nats.Conn, error) {
 	s, err := c.settings()
 	if err == nil {
-		err = s.withJetStream()
+		err = s.rejectJetStreamOverrides()
 	}
 	if err != nil {
 		return nil, err
@@ -60,7 +63,8 @@ func (c Flags) Dial(options ...nats.Option) (*nats.Conn, error) {
 	return c.connect(s, options...)
 }
 
-// DialToAsk is Dial for one who asks functions only: where JetStream is does not matter there.
+// DialToAsk is like Dial, for commands that only send requests to Muster's services and never use
+// JetStream directly. It ignores a context's JetStream settings instead of rejecting them.
 func (c Flags) DialToAsk(options ...nats.Option) (*nats.Conn, error) {
 	s, err := c.settings()
 	if err != nil {
@@ -70,7 +74,7 @@ func (c Flags) DialToAsk(options ...nats.Option) (*nats.Conn, error) {
 }
 
 func (c Flags) connect(s settings, options ...nats.Option) (*nats.Conn, error) {
-	own, err := s.options()
+	base, err := s.options()
 	if err != nil {
 		return nil, err
 	}
@@ -78,91 +82,99 @@ func (c Flags) connect(s settings, options ...nats.Option) (*nats.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return network.ConnectNATS(strings.Join(servers, ","), append(append(own, c.WithEnv().privateInbox), options...)...)
+	return network.ConnectNATS(strings.Join(servers, ","), append(append(base, c.WithEnv().setInboxPrefix), options...)...)
 }
 
-// servers are the addresses that a setting lists.
+// servers splits the setting into server URLs and validates each. An unset setting yields the
+// default URL.
 func (s setting) servers() ([]string, error) {
-	all := strings.FieldsFunc(s.value, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
-	for _, server := range all {
-		if err := s.server(server); err != nil {
+	urls := strings.FieldsFunc(s.value, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+	for _, server := range urls {
+		if err := s.validateServerURL(server); err != nil {
 			return nil, err
 		}
 	}
-	if len(all) == 0 {
+	if len(urls) == 0 {
 		if s.value != "" {
-			return nil, s.wrong("names no server")
+			return nil, s.errorf("contains no server URL")
 		}
 		return []string{nats.DefaultURL}, nil
 	}
-	return all, nil
+	return urls, nil
 }
 
-// notHost is what no host has in its name.
-var notHost = regexp.MustCompile(`[^0-9A-Za-z._:%\[\]-]`)
+// invalidHostChar matches a character that cannot occur in host:port.
+var invalidHostChar = regexp.MustCompile(`[^0-9A-Za-z._:%\[\]-]`)
 
-// keyNotHost is a private key of NATS, or a good part of one, where a host should be. No host's old name is as long.
-var keyNotHost = regexp.MustCompile(`^S[A-Z][A-Z2-7]{16,}$`)
+// seedLikeHost matches a whole or truncated NATS private key (seed) that was given as a host name.
+// No real host name is expected to look like this.
+var seedLikeHost = regexp.MustCompile(`^S[A-Z][A-Z2-7]{16,}$`)
 
-// server refuses an address that can not be one, before anybody repeats it: the errors of others do, and would look for a host
-// named as half a password.
-func (s setting) server(server string) error {
+// validateServerURL rejects a malformed URL before the NATS client sees it. The client's errors
+// would print the URL with its password, and it might send part of the password to DNS as a host
+// name.
+func (s setting) validateServerURL(server string) error {
 	if !strings.Contains(server, "://") {
 		server = "nats://" + server
 	}
 	u, err := url.Parse(server)
-	plain := err == nil && u.Host != "" && !notHost.MatchString(u.Host) && (u.Path == "" || u.Path == "/" || strings.HasPrefix(u.Scheme, "ws"))
+	wellFormed := err == nil && u.Host != "" && !invalidHostChar.MatchString(u.Host) && (u.Path == "" || u.Path == "/" || strings.HasPrefix(u.Scheme, "ws"))
 	switch {
-	case !plain && strings.Contains(server, "$"):
-		return s.wrong("has a $ in the URL of a server, as of a variable that nobody has filled in")
+	case !wellFormed && strings.Contains(server, "$"):
+		return s.errorf("has a $ in a server URL; check for an unexpanded variable")
 	case strings.ContainsAny(server, `"'`) && (err != nil || u.User == nil):
-		return s.wrong("has a quote in it that is part of the value: write it without")
+		return s.errorf("has a quote character in a server URL; remove it")
 	case err != nil || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@"):
-		return s.wrong("has the URL of a server that can not be read: in its user and password all but letters and digits must be percent-encoded, / as %%2F")
+		return s.errorf("has a server URL that cannot be parsed; special characters in the user name and password must be percent-encoded, for example / as %%2F")
 	case !slices.Contains([]string{"nats", "tls", "ws", "wss", "tcp"}, u.Scheme):
-		return s.wrong("has the URL of a server that begins neither with nats:// nor with tls://, ws:// or wss://")
-	case !plain:
-		return s.wrong("has a server whose host is none: it must be as in nats://127.0.0.1:4222, with commas between several")
+		return s.errorf("has a server URL with an unsupported scheme; use nats://, tls://, ws:// or wss://")
+	case !wellFormed:
+		return s.errorf("has a server URL with an invalid host; use the form nats://127.0.0.1:4222, and separate servers with commas")
 	}
-	if keyNotHost.MatchString(u.Hostname()) {
-		return s.wrong("has a secret key where the host of a server must be")
+	if seedLikeHost.MatchString(u.Hostname()) {
+		return s.errorf("has a private key in place of a server's host name")
 	}
 	return nil
 }
 
-// Refusable has ctx end, with that as its cause, once the server does not permit something to whom dials with the option: an
-// answer will not come.
+// Refusable returns a context and a dial option. If the server reports a permission violation on
+// the connection dialed with that option, the context is canceled with the violation as its cause.
+// A command can then fail immediately instead of waiting for a reply that will never arrive.
 func Refusable(ctx context.Context) (context.Context, nats.Option) {
-	ctx, refuse := context.WithCancelCause(ctx)
+	ctx, cancel := context.WithCancelCause(ctx)
 	return ctx, nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
 		if errors.Is(err, nats.ErrPermissionViolation) {
-			refuse(err)
+			cancel(err)
 		}
 	})
 }
 
-// Failed gives what could not be done within ctx its exit code.
-func Failed(ctx context.Context, doing string, err error) error {
+// Failed wraps the error of an operation that ran under ctx, and attaches an exit code: Refused
+// after a permission violation (see [Refusable]), Interrupted after any other cancellation, and
+// Unavailable otherwise. The operation's description becomes the message prefix.
+func Failed(ctx context.Context, operation string, err error) error {
 	switch cause := context.Cause(ctx); {
 	case errors.Is(cause, nats.ErrPermissionViolation):
-		return cli.Exit(cli.Refused, fmt.Errorf("%s: %w", doing, cause))
+		return cli.Exit(cli.Refused, fmt.Errorf("%s: %w", operation, cause))
 	case errors.Is(cause, context.Canceled):
-		return cli.Exit(cli.Interrupted, fmt.Errorf("%s: interrupted; it may be done all the same", doing))
+		return cli.Exit(cli.Interrupted, fmt.Errorf("%s: interrupted; the operation may still take effect", operation))
 	}
-	return cli.Exit(cli.Unavailable, fmt.Errorf("%s: %w", doing, err))
+	return cli.Exit(cli.Unavailable, fmt.Errorf("%s: %w", operation, err))
 }
 
-// DialFailed gives a failure to connect its exit code.
+// DialFailed attaches the exit code Unavailable and a hint to an error from Dial. An error that
+// already has an exit code, such as a usage error, is returned unchanged.
 func DialFailed(err error) error {
 	if e, ok := errors.AsType[*cli.Ended](err); ok {
 		return e
 	}
-	return cli.Exit(cli.Unavailable, fmt.Errorf("connect to NATS: %w; is it running there? Say where it is, and who you are, with --context, or with --nats, --creds and --tlsca", err))
+	return cli.Exit(cli.Unavailable, fmt.Errorf("connect to NATS: %w; check that the server is running, and set its address and your credentials with --context, or with --nats, --creds and --tlsca", err))
 }
 
-// privateInbox takes the inboxes of the user that we are, if it is one that muster perms made: it may use no others. Those
-// that a context names are for the context's own user.
-func (c Flags) privateInbox(o *nats.Options) error {
+// setInboxPrefix is a [nats.Option] that selects the inbox prefix of a user created by muster
+// perms, because such a user may not subscribe to any other inbox. A prefix from --inbox-prefix is
+// left alone. So is a context's prefix, unless other credentials have replaced the context's user.
+func (c Flags) setInboxPrefix(o *nats.Options) error {
 	if c.Inbox != "" || o.InboxPrefix != "" && c.Creds == "" {
 		return nil
 	}
@@ -170,7 +182,7 @@ func (c Flags) privateInbox(o *nats.Options) error {
 	if o.UserJWT != nil {
 		token, err := o.UserJWT()
 		if err != nil {
-			return nil //nolint:nilerr // whoever connects says what is wrong with the credentials
+			return nil //nolint:nilerr // the connection attempt reports invalid credentials
 		}
 		user = perms.User(token)
 	}

@@ -26,30 +26,31 @@ import (
 	"muster/runtime/natstest"
 )
 
-// door lets everybody in and remembers who muster call said it was.
-type door struct{ last atomic.Pointer[visitor] }
+// authRecorder is a server authenticator that accepts every client, and records the credentials
+// that `muster call` last presented.
+type authRecorder struct{ last atomic.Pointer[presentedAuth] }
 
-type visitor struct {
+type presentedAuth struct {
 	user  string
-	sig   []byte // over nonce, by the key of a credentials file
+	sig   []byte // signature of nonce by the user's key
 	nonce []byte
-	token string
+	token string // token or password
 	jwt   string
 }
 
-func (d *door) Check(c server.ClientAuthentication) bool {
+func (d *authRecorder) Check(c server.ClientAuthentication) bool {
 	if o := c.GetOpts(); o.Name == "muster call" {
 		sig, err := base64.RawURLEncoding.DecodeString(o.Sig)
-		d.last.Store(&visitor{o.Username, sig, c.GetNonce(), o.Token + o.Password, o.JWT})
+		d.last.Store(&presentedAuth{o.Username, sig, c.GetNonce(), o.Token + o.Password, o.JWT})
 		return err == nil
 	}
 	return true
 }
 
-// named starts a server that answers muster.who.are.you with its name.
-func named(t *testing.T, name string) (url string, d *door) {
+// startNamedServer starts a server that replies to muster.who.are.you with name.
+func startNamedServer(t *testing.T, name string) (url string, d *authRecorder) {
 	t.Helper()
-	d = &door{}
+	d = &authRecorder{}
 	node := natstest.Start(t, natstest.WithoutJetStream(), natstest.With(func(o *server.Options) {
 		o.CustomClientAuthentication, o.AlwaysEnableNonce = d, true
 	}))
@@ -67,8 +68,8 @@ func named(t *testing.T, name string) (url string, d *door) {
 	return node.URL(), d
 }
 
-// credentials writes a creds file and a seed file of one user, as a context can name them.
-func credentials(t *testing.T, dir, name string) (creds, seed string, pair nkeys.KeyPair) {
+// writeCredentials creates a user, and writes its credentials file and its seed file to dir.
+func writeCredentials(t *testing.T, dir, name string) (creds, seed string, pair nkeys.KeyPair) {
 	t.Helper()
 	pair, err := nkeys.CreateUser()
 	if err != nil {
@@ -83,7 +84,7 @@ func credentials(t *testing.T, dir, name string) (creds, seed string, pair nkeys
 	return creds, clitest.Write(t, filepath.Join(dir, name+".nk"), string(key)+"\n"), pair
 }
 
-// runWithEnv runs one command with additional variables.
+// runWithEnv runs one command with additional environment variables.
 func runWithEnv(t *testing.T, env map[string]string, args ...string) clitest.Result {
 	t.Helper()
 	for name, value := range env {
@@ -95,13 +96,13 @@ func runWithEnv(t *testing.T, env map[string]string, args ...string) clitest.Res
 
 func TestConnection_FlagsThenEnvironmentThenSelectedContext(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		a, doorA := named(t, "A")
-		b, doorB := named(t, "B")
+		a, doorA := startNamedServer(t, "A")
+		b, doorB := startNamedServer(t, "B")
 		away := natstest.Reserve(t).URL()
 		home := t.TempDir()
 		t.Setenv("XDG_CONFIG_HOME", home)
-		creds, _, given := credentials(t, home, "given")
-		contextCreds, seed, ofContext := credentials(t, home, "of-context")
+		creds, _, given := writeCredentials(t, home, "given")
+		contextCreds, seed, ofContext := writeCredentials(t, home, "of-context")
 		context := func(name string, settings map[string]string) string {
 			text, err := json.Marshal(settings)
 			if err != nil {
@@ -119,7 +120,7 @@ func TestConnection_FlagsThenEnvironmentThenSelectedContext(t *testing.T) {
 			selected string
 			flags    []string
 			server   string
-			user     string // or
+			user     string
 			creds    nkeys.KeyPair
 		}{
 			"selected context":                           {selected: "a", server: "A", user: "anna"},
@@ -151,7 +152,7 @@ func TestConnection_FlagsThenEnvironmentThenSelectedContext(t *testing.T) {
 			if r.Code != cli.OK || r.Out != test.server+"\n" {
 				t.Fatalf("%s: got %q, exit %d, want to be at %s; standard error: %s", name, r.Out, r.Code, test.server, r.Err)
 			}
-			was := map[string]*door{"A": doorA, "B": doorB}[test.server].last.Load()
+			was := map[string]*authRecorder{"A": doorA, "B": doorB}[test.server].last.Load()
 			if was.user != test.user {
 				t.Errorf("%s: was user %q, want %q", name, was.user, test.user)
 			}
@@ -164,7 +165,7 @@ func TestConnection_FlagsThenEnvironmentThenSelectedContext(t *testing.T) {
 
 func TestConnection_ContextFileBesideUs(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		url, _ := named(t, "A")
+		url, _ := startNamedServer(t, "A")
 		t.Chdir(t.TempDir())
 		clitest.Write(t, "operator.json", `{"url":"`+url+`"}`)
 		if r := muster.Run("call", "--context", "operator.json", "who.are.you"); r.Out != "A\n" {
@@ -173,7 +174,7 @@ func TestConnection_ContextFileBesideUs(t *testing.T) {
 	})
 }
 
-// A password that breaks the URL is repeated by none of the errors on the way.
+// No error may print a password that makes the URL unparsable.
 func TestConnection_NoWordOfAPasswordThatBreaksTheURL(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		t.Setenv("XDG_CONFIG_HOME", t.TempDir())
@@ -195,7 +196,7 @@ func TestConnection_NoWordOfAPasswordThatBreaksTheURL(t *testing.T) {
 	})
 }
 
-// TestConnection_PrivateInboxes: who muster perms made takes its own inboxes, whatever brings it.
+// A user created by muster perms gets its own inbox prefix, however its credentials are supplied.
 func TestConnection_PrivateInboxes(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "users")
@@ -234,7 +235,7 @@ func TestConnection_PrivateInboxes(t *testing.T) {
 	})
 }
 
-// muster has the commands of this room, and those that its tests need.
+// muster runs a program that has only the commands these tests need.
 var muster = clitest.Of[struct {
 	Serve serve.Command `cmd:""`
 	Call  call.Command  `cmd:""`

@@ -10,31 +10,36 @@ import (
 	"strings"
 )
 
-// path is the file that a setting names; "" when it refers to something else.
+// This file resolves settings whose value refers to data stored elsewhere. It accepts the same
+// forms as the nats CLI: a file path, file://PATH, env://VARIABLE, data:;base64,DATA, and
+// nsc://OPERATOR/ACCOUNT/USER for credentials managed by the nsc tool.
+
+// path returns the file that the setting names, or "" if the value is another kind of reference.
 func (s setting) path() string {
 	scheme, rest, found := strings.Cut(s.value, "://")
 	switch {
 	case found && scheme == "file":
-		return expand(rest)
+		return expandPath(rest)
 	case found, strings.HasPrefix(s.value, "data:"):
 		return ""
 	}
-	return expand(s.value)
+	return expandPath(s.value)
 }
 
-// expand puts variables and the home into a path, as the nats tool does.
-func expand(path string) string {
+// expandPath expands environment variables and a leading ~, as the nats CLI does.
+func expandPath(path string) string {
 	path = os.ExpandEnv(path)
 	if rest, ok := strings.CutPrefix(path, "~"); ok {
-		if home := homeOf(); home != "" {
+		if home := homeDir(); home != "" {
 			return home + rest
 		}
 	}
 	return path
 }
 
-// homeOf is the home of this process's user, as the nats tool finds it: whatever HOME says. "" for none.
-func homeOf() string {
+// homeDir returns the current user's home directory, or "" if it is unknown. Like the nats CLI, it
+// uses the user's account entry rather than $HOME.
+func homeDir() string {
 	u, err := user.Current()
 	if err != nil {
 		return ""
@@ -42,8 +47,10 @@ func homeOf() string {
 	return u.HomeDir
 }
 
-// refers tells whether a setting that may be a value itself says where that is.
-func (s setting) refers() bool {
+// isReference reports whether the value is a reference rather than a literal, for settings such as
+// passwords that may be either. The 1Password scheme op:// counts as a reference, so that read
+// rejects it instead of the client sending it as a password.
+func (s setting) isReference() bool {
 	for _, scheme := range []string{"data:", "env://", "file://", "nsc://", "op://"} {
 		if strings.HasPrefix(s.value, scheme) {
 			return true
@@ -52,7 +59,7 @@ func (s setting) refers() bool {
 	return false
 }
 
-// read returns what a setting refers to.
+// read returns the data that the setting refers to.
 func (s setting) read() ([]byte, error) {
 	if path := s.path(); path != "" {
 		return s.readFile(path)
@@ -63,58 +70,60 @@ func (s setting) read() ([]byte, error) {
 	case "data":
 		kind, text, found := strings.Cut(rest, ",")
 		if !found || !strings.HasSuffix(strings.TrimSpace(kind), ";base64") {
-			return nil, s.wrong("must be data:;base64, and the data behind it")
+			return nil, s.errorf("must have the form data:;base64,DATA")
 		}
 		data, err := base64.StdEncoding.DecodeString(strings.TrimSpace(text))
 		if err != nil {
-			return nil, s.wrong("holds data that is not base64: %w", err)
+			return nil, s.errorf("contains invalid base64: %w", err)
 		}
 		return data, nil
 	case "env":
 		if value := os.Getenv(rest); value != "" {
 			return []byte(value), nil
 		}
-		return nil, s.wrong("refers to a variable of the environment that is not set, or empty")
+		return nil, s.errorf("refers to an environment variable that is unset or empty")
 	case "nsc":
-		profile, err := s.nsc()
+		profile, err := s.loadNSCProfile()
 		if err != nil {
 			return nil, err
 		}
 		return s.readFile(profile.Creds)
 	}
-	return nil, s.wrong("refers to what is not supported: there are files, file://, env://, nsc:// and data:;base64,")
+	return nil, s.errorf("has an unsupported scheme; use a file path, file://, env://, nsc:// or data:;base64,DATA")
 }
 
+// readFile reads the file at path. The "path" may be a secret that was pasted by mistake, so the
+// error includes it only if it is absolute and its parent directory exists and is not the root.
 func (s setting) readFile(path string) ([]byte, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		if dir := filepath.Dir(path); len(dir) > 1 && filepath.IsAbs(dir) {
-			if _, e := os.Stat(dir); e == nil { // it is a path, and no secret in its place
-				return nil, s.wrong("names a file that can not be read: %s: %w", path, bare(err))
+			if _, e := os.Stat(dir); e == nil {
+				return nil, s.errorf("names a file that cannot be read: %s: %w", path, withoutPath(err))
 			}
 		}
-		return nil, s.wrong("names a file that can not be read: %w", bare(err))
+		return nil, s.errorf("names a file that cannot be read: %w", withoutPath(err))
 	}
 	return data, nil
 }
 
-// profile is what nsc tells of a user.
-type profile struct {
-	Creds    string `json:"user_creds"`
+// nscProfile is the output of `nsc generate profile`.
+type nscProfile struct {
+	Creds    string `json:"user_creds"` // path of the credentials file
 	Operator struct {
-		Service []string `json:"service"`
+		Service []string `json:"service"` // server URLs
 	} `json:"operator"`
 }
 
-// nsc asks nsc for the user that a setting refers to.
-func (s setting) nsc() (profile, error) {
-	var p profile
-	out, err := exec.Command("nsc", "generate", "profile", "nsc://"+strings.TrimPrefix(s.value, "nsc://")).Output() //nolint:gosec // no shell
+// loadNSCProfile runs nsc to look up the user that the setting refers to.
+func (s setting) loadNSCProfile() (nscProfile, error) {
+	var p nscProfile
+	out, err := exec.Command("nsc", "generate", "profile", "nsc://"+strings.TrimPrefix(s.value, "nsc://")).Output() //nolint:gosec // the value is one argument, and no shell is involved
 	if err != nil {
-		return p, s.wrong("is asked of nsc, and `nsc generate profile` with it fails: %w", bare(err))
+		return p, s.errorf("refers to an nsc user, but `nsc generate profile` failed: %w", withoutPath(err))
 	}
 	if json.Unmarshal(out, &p) != nil || p.Creds == "" {
-		return p, s.wrong("is asked of nsc, whose profile names no user_creds")
+		return p, s.errorf("refers to an nsc user whose profile has no user_creds")
 	}
 	return p, nil
 }

@@ -20,14 +20,16 @@ import (
 	"muster/runtime/natstest"
 )
 
-// mark is in every secret below. No host has a name like it, so nobody is asked for one.
+// mark is the marker text in the test secrets. It is not a valid host name, so it never causes a
+// DNS lookup.
 const mark = "hush+hush"
 
-// marked are secrets as they stand in settings: right, cut, quoted, in the wrong place, and where somebody else has them.
-func marked(t *testing.T, address string) (all, urls []string) {
+// markedSecrets returns secrets in many forms: valid, truncated, quoted, encoded, and behind
+// references. It separately returns URLs for address that contain a secret.
+func markedSecrets(t *testing.T, address string) (all, urls []string) {
 	t.Helper()
 	dir := t.TempDir()
-	creds, seed, pair := credentials(t, dir, mark)
+	creds, seed, pair := writeCredentials(t, dir, mark)
 	whole, err := os.ReadFile(creds)
 	if err != nil {
 		t.Fatal(err)
@@ -55,7 +57,8 @@ func marked(t *testing.T, address string) (all, urls []string) {
 	return all, urls
 }
 
-func hidden(t *testing.T, where, text string) {
+// checkNoSecret fails the test if text contains a secret, in plain or base64 form.
+func checkNoSecret(t *testing.T, where, text string) {
 	t.Helper()
 	if i := strings.Index(strings.ToLower(text), "hush"); i >= 0 {
 		t.Errorf("%s: a secret shows in %q", where, text[max(0, i-60):min(len(text), i+60)])
@@ -66,13 +69,14 @@ func hidden(t *testing.T, where, text string) {
 	}
 }
 
-// onlyCall is a program with a small grammar. Building the grammar is most of the cost of a run.
+// onlyCall is a program with only the call command, because building the command-line parser is
+// most of the cost of a run.
 var onlyCall = clitest.Of[struct {
 	Call call.Command `cmd:""`
 }](kong.Vars(functions.Vars()))
 
-// TestSecrets_AreShownNowhere puts marked secrets into every member of a NATS context, every variable and every flag, and
-// looks for them in all that is said then.
+// TestSecrets_AreShownNowhere puts marked secrets into every NATS context field, variable and flag,
+// and checks that none appears in the output or logs.
 func TestSecrets_AreShownNowhere(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t, natstest.WithoutJetStream(), natstest.With(func(o *server.Options) { o.Username, o.Password = "somebody", "else" }))
@@ -87,7 +91,7 @@ func TestSecrets_AreShownNowhere(t *testing.T) {
 		said, logs := map[string]bool{}, map[string]int{}
 		try := func(where string, args ...string) {
 			r := onlyCall.Run(append([]string{"call", "declare.list", "--timeout", "1s"}, args...)...)
-			hidden(t, where, r.Out+r.Err)
+			checkNoSecret(t, where, r.Out+r.Err)
 			if r.Code != cli.Usage && r.Code != cli.Unavailable {
 				t.Errorf("%s: exit %d, %s", where, r.Code, r.Err)
 			}
@@ -99,11 +103,11 @@ func TestSecrets_AreShownNowhere(t *testing.T) {
 			d := muster.Start(t, append([]string{"hive", "--name", "h1"}, args...)...)
 			natstest.Eventually(t, 10*time.Second, "it says that it can not connect", func() bool { return d.Err.String() != "" || len(d.Code) > 0 })
 			d.Stop(t)
-			hidden(t, where+", log", d.Out.String()+d.Err.String())
+			checkNoSecret(t, where+", log", d.Out.String()+d.Err.String())
 		}
-		all, urls := marked(t, address)
+		all, urls := markedSecrets(t, address)
 		for i, secret := range append(all, urls...) {
-			fits := func(place string) bool { // URLs are for a few places
+			fits := func(place string) bool { // URLs are tried in only a few settings
 				return i < len(all) || slices.Contains([]string{"url", "socks_proxy", "creds", "token", "NATS_URL", "NATS_SOCKS_PROXY", "--nats"}, place)
 			}
 			for _, member := range []string{

@@ -13,122 +13,135 @@ import (
 	"muster/cmd/muster/cli"
 )
 
-// setting is something that NATS is to be used with, and who says so. It may be a secret, or somebody may have put a secret in
-// its place: whatever is wrong with it, errors name who says it, and never repeat it.
-type setting struct{ value, from string }
+// This file merges connection settings from flags, environment variables and a NATS context (one of
+// the nats CLI's JSON connection profiles).
 
-// wrong is a usage error about a setting.
-func (s setting) wrong(format string, args ...any) error {
-	return cli.Exit(cli.Usage, fmt.Errorf("%s "+format, append([]any{s.from}, args...)...))
+// setting is one connection setting. Its value may be a secret, even where none is expected, so
+// errors name the source and do not print the value.
+type setting struct {
+	value  string
+	source string // flag, variable or context field; begins each error message
 }
 
-// settings are those of a connection, by the names that members of a NATS context have.
+// errorf returns a usage error whose message begins with the setting's source.
+func (s setting) errorf(format string, args ...any) error {
+	return cli.Exit(cli.Usage, fmt.Errorf("%s "+format, append([]any{s.source}, args...)...))
+}
+
+// settings holds a connection's settings, keyed by the JSON field names of a NATS context.
 type settings map[string]setting
 
-// users are the settings that say who we are. A context has one kind of them; more specific ones replace them all.
-var users = []string{"creds", "nsc", "user", "password", "token", "nkey", "user_jwt", "user_seed"}
+// authFields are the settings that authenticate a user. If a flag or variable sets any of them, all
+// of them are dropped from the context, so that two identities are never mixed.
+var authFields = []string{"creds", "nsc", "user", "password", "token", "nkey", "user_jwt", "user_seed"}
 
-// variables are those that the nats tool takes from the environment.
-var variables = []struct{ name, member string }{
+// envFields maps the nats CLI's environment variables that have no flag in Muster to context
+// fields.
+var envFields = []struct{ name, field string }{
 	{"NATS_USER", "user"}, {"NATS_PASSWORD", "password"}, {"NATS_TOKEN", "token"}, {"NATS_NKEY", "nkey"}, {"NATS_JWT", "user_jwt"},
 	{"NATS_SEED", "user_seed"}, {"NATS_CERT", "cert"}, {"NATS_KEY", "key"}, {"NATS_SOCKS_PROXY", "socks_proxy"},
 }
 
-// settings collects what the context says, then the environment, then flags, each over what was there.
+// settings merges the NATS context, the environment and the flags, in increasing order of
+// precedence. The environment is ignored if --context is set. The context chosen with `nats context
+// select` is used only if neither servers nor another context are given.
 func (c Flags) settings() (settings, error) {
-	given, s := c, settings{}
+	flags, s := c, settings{}
 	c = c.WithEnv()
-	from := func(flag, flagged, variable string) string {
-		if flagged != "" {
+	sourceOf := func(flag, flagValue, variable string) string {
+		if flagValue != "" {
 			return flag
 		}
 		return variable
 	}
-	own := settings{}
-	for member, o := range map[string]setting{
-		"url":          {c.NATS, from("--nats", given.NATS, "NATS_URL")},
-		"creds":        {c.Creds, from("--creds", given.Creds, "NATS_CREDS")},
-		"ca":           {c.TLSCA, from("--tlsca", given.TLSCA, "NATS_CA")},
-		"inbox_prefix": {c.Inbox, from("--inbox-prefix", given.Inbox, "MUSTER_INBOX_PREFIX")},
-		"context":      {c.Context, from("--context", given.Context, "NATS_CONTEXT")},
+	overrides := settings{}
+	for field, override := range map[string]setting{
+		"url":          {c.NATS, sourceOf("--nats", flags.NATS, "NATS_URL")},
+		"creds":        {c.Creds, sourceOf("--creds", flags.Creds, "NATS_CREDS")},
+		"ca":           {c.TLSCA, sourceOf("--tlsca", flags.TLSCA, "NATS_CA")},
+		"inbox_prefix": {c.Inbox, sourceOf("--inbox-prefix", flags.Inbox, "MUSTER_INBOX_PREFIX")},
+		"context":      {c.Context, sourceOf("--context", flags.Context, "NATS_CONTEXT")},
 	} {
-		if o.value != "" {
-			own[member] = o
+		if override.value != "" {
+			overrides[field] = override
 		}
 	}
-	if given.Context == "" {
-		for _, v := range variables {
-			if value := os.Getenv(v.name); value != "" && own["creds"].value == "" {
-				own[v.member] = setting{value, v.name}
+	if flags.Context == "" {
+		for _, v := range envFields {
+			if value := os.Getenv(v.name); value != "" && overrides["creds"].value == "" {
+				overrides[v.field] = setting{value, v.name}
 			}
 		}
 	}
-	for member, o := range own {
-		if err := o.tidy(); err != nil {
+	for field, override := range overrides {
+		if err := override.trim(); err != nil {
 			return nil, err
 		}
-		own[member] = o
+		overrides[field] = override
 	}
-	if own["url"].value == "" || own["context"].value != "" {
-		if err := s.load(own["context"]); err != nil {
+	if overrides["url"].value == "" || overrides["context"].value != "" {
+		if err := s.loadContext(overrides["context"]); err != nil {
 			return nil, err
 		}
 	}
-	delete(own, "context")
-	for _, u := range users {
-		if _, ok := own[u]; ok {
-			for _, other := range users {
+	delete(overrides, "context")
+	for _, authField := range authFields {
+		if _, ok := overrides[authField]; ok {
+			for _, other := range authFields {
 				delete(s, other)
 			}
 		}
 	}
-	for member, o := range own {
-		s[member] = o
+	for field, override := range overrides {
+		s[field] = override
 	}
-	return s, s.supported()
+	return s, s.rejectUnsupported()
 }
 
-// tidy takes off what came with a value from a file or a template and is no part of it. Quotes are refused, since they may be.
-func (s *setting) tidy() error {
+// trim removes surrounding white space, such as a newline left by a file or template. It rejects a
+// quoted value instead of unquoting it, because the quotes could be part of a secret.
+func (s *setting) trim() error {
 	s.value = strings.TrimSpace(s.value)
 	if s.value == "" {
-		return s.wrong("is blank")
+		return s.errorf("is blank")
 	}
 	if q := s.value[0]; len(s.value) > 1 && (q == '"' || q == '\'') && s.value[len(s.value)-1] == q {
-		return s.wrong("has quotes around it that are part of the value, as when a file of variables is not read by a shell: write it without them")
+		return s.errorf("is wrapped in literal quotes; remove them (only a shell strips quotes from an environment file)")
 	}
 	return nil
 }
 
-// supported refuses what would be passed over.
-func (s settings) supported() error {
-	if o, ok := s["windows_cert_store"]; ok {
-		return o.wrong("is not supported: take it out, and name the files of the certificate")
+// rejectUnsupported returns an error for a setting that would otherwise be silently ignored.
+func (s settings) rejectUnsupported() error {
+	if entry, ok := s["windows_cert_store"]; ok {
+		return entry.errorf("is not supported; remove it, and set cert and key to the certificate's files")
 	}
 	return nil
 }
 
-// withJetStream refuses what would have JetStream be elsewhere.
-func (s settings) withJetStream() error {
-	for _, member := range []string{"jetstream_domain", "jetstream_api_prefix", "jetstream_event_prefix"} {
-		if o, ok := s[member]; ok {
-			return o.wrong("is not supported: take it out, and connect where Muster's JetStream is")
+// rejectJetStreamOverrides returns an error if the context selects another JetStream domain or
+// prefix.
+func (s settings) rejectJetStreamOverrides() error {
+	for _, field := range []string{"jetstream_domain", "jetstream_api_prefix", "jetstream_event_prefix"} {
+		if entry, ok := s[field]; ok {
+			return entry.errorf("is not supported; remove it, and connect directly to the servers that host Muster's JetStream")
 		}
 	}
 	return nil
 }
 
-// load reads a NATS context: one by name, the file of one, or the selected one if nothing is said.
-func (s settings) load(context setting) error {
+// loadContext adds the fields of a NATS context to s. The value of context is a context name or a
+// file path. If it is empty, the nats CLI's selected context is loaded, if there is one.
+func (s settings) loadContext(context setting) error {
 	file := context.value
 	if strings.ContainsRune(file, filepath.Separator) || strings.HasSuffix(file, ".json") {
-		context.from += " names a NATS context that"
+		context.source += " names a NATS context that"
 	} else {
 		config := os.Getenv("XDG_CONFIG_HOME")
 		if config == "" {
-			home := homeOf()
+			home := homeDir()
 			if home == "" && file == "" {
-				return nil // nothing is selected by somebody who has no home, as services have none
+				return nil // no home directory, as for a system service, so no selected context
 			}
 			config = filepath.Join(home, ".config")
 		}
@@ -136,54 +149,54 @@ func (s settings) load(context setting) error {
 		if file == "" {
 			selected, err := os.ReadFile(filepath.Join(config, "context.txt"))
 			if file = strings.TrimSpace(string(selected)); err != nil || file == "" {
-				return nil //nolint:nilerr // none is selected
+				return nil //nolint:nilerr // no context is selected
 			}
-			context.from = "nats context select"
+			context.source = "nats context select"
 		}
 		if strings.Contains(file, "..") {
-			return context.wrong("gives no name of a NATS context; nats context ls has them")
+			return context.errorf("is not a valid NATS context name; list contexts with nats context ls")
 		}
 		file = filepath.Join(config, "context", file+".json")
-		context.from += " names a NATS context that"
+		context.source += " names a NATS context that"
 	}
 	text, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
-		return context.wrong("is not there; nats context ls has those that are")
+		return context.errorf("does not exist; list contexts with nats context ls")
 	}
 	if err != nil {
-		return context.wrong("can not be read: %w", bare(err))
+		return context.errorf("cannot be read: %w", withoutPath(err))
 	}
-	var members map[string]any
-	if err := json.Unmarshal(text, &members); err != nil {
+	var fields map[string]any
+	if err := json.Unmarshal(text, &fields); err != nil {
 		at := ""
 		if e, ok := errors.AsType[*json.SyntaxError](err); ok {
 			at = fmt.Sprintf(", at byte %d", e.Offset)
 		}
-		return context.wrong("is not valid JSON%s", at)
+		return context.errorf("is not valid JSON%s", at)
 	}
-	for member, value := range members {
-		o := setting{from: fmt.Sprintf("member %s of the NATS context %s", member, strings.TrimSuffix(filepath.Base(file), ".json"))}
+	for field, value := range fields {
+		entry := setting{source: fmt.Sprintf("field %s of the NATS context %s", field, strings.TrimSuffix(filepath.Base(file), ".json"))}
 		switch v := value.(type) {
 		case string:
-			o.value = v
+			entry.value = v
 		case bool:
 			if v {
-				o.value = "true"
+				entry.value = "true"
 			}
-		case float64: // as a token of digits without its quotes
-			if slices.Contains(users, member) {
-				return o.wrong("must be in quotes")
+		case float64: // for example, a numeric token without quotes
+			if slices.Contains(authFields, field) {
+				return entry.errorf("must be a JSON string; put it in quotes")
 			}
 		}
-		if o.value != "" {
-			s[member] = o
+		if entry.value != "" {
+			s[field] = entry
 		}
 	}
 	return nil
 }
 
-// bare is an error without the path that it is about.
-func bare(err error) error {
+// withoutPath strips the path from a file error, because the path may be a misplaced secret.
+func withoutPath(err error) error {
 	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		return e.Err
 	}

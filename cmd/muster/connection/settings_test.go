@@ -13,12 +13,12 @@ import (
 	"muster/runtime/natstest"
 )
 
-// TestSettings_AsTheNATSToolHasThem: who we are may stand in a context, in a file, in the environment, or with nsc.
+// Credentials may come from a context, a file, the environment or nsc, as with the nats CLI.
 func TestSettings_AsTheNATSToolHasThem(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		url, door := named(t, "A")
+		url, door := startNamedServer(t, "A")
 		dir := t.TempDir()
-		creds, seed, pair := credentials(t, dir, "of-a-user")
+		creds, seed, pair := writeCredentials(t, dir, "of-a-user")
 		read := func(file string) string {
 			text, err := os.ReadFile(file)
 			if err != nil {
@@ -100,7 +100,7 @@ func TestSettings_TellTheCause(t *testing.T) {
 			{"NATS_URL", `'nats://127.0.0.1:4222'`, "quotes"},
 			{"NATS_URL", `nats://127.0.0.1:1,"nats://127.0.0.1:2"`, "a quote"},
 			{"NATS_URL", " \n", "is blank"},
-			{"NATS_URL", "${SERVERS}", "a variable that nobody has filled in"},
+			{"NATS_URL", "${SERVERS}", "unexpanded variable"},
 			{"NATS_URL", "http://127.0.0.1:1", "nats://"},
 			{"NATS_URL", "nats:/127.0.0.1:1", "host"},
 			{"NATS_URL", "nats://127.0.0.1:1;nats://127.0.0.1:2", "commas"},
@@ -122,10 +122,11 @@ func TestSettings_TellTheCause(t *testing.T) {
 		}
 		for _, member := range []string{"jetstream_domain", "jetstream_api_prefix", "jetstream_event_prefix", "windows_cert_store"} {
 			file := clitest.Write(t, filepath.Join(dir, "prod.json"), `{"url":"nats://127.0.0.1:1","`+member+`":"hub"}`)
-			if r := muster.Run("serve", "--context", file); r.Code != cli.Usage || !strings.Contains(r.Err, "member "+member+" of the NATS context prod") {
+			if r := muster.Run("serve", "--context", file); r.Code != cli.Usage || !strings.Contains(r.Err, "field "+member+" of the NATS context prod") {
 				t.Errorf("%s: %+v", member, r)
 			}
-			// Who only asks functions gets through, here to nobody.
+			// A command that only sends requests ignores JetStream settings, and fails later, on
+			// connecting.
 			if r := muster.Run("call", "declare.list", "--context", file); member != "windows_cert_store" && r.Code != cli.Unavailable {
 				t.Errorf("call with %s: %+v", member, r)
 			}
@@ -133,7 +134,8 @@ func TestSettings_TellTheCause(t *testing.T) {
 	})
 }
 
-// TestSettings_EmptyFlagsCountAsNotGiven, as in scripts that pass on variables which may not be set. The cause is told, should that not be meant.
+// An empty flag counts as unset, because scripts pass on variables that may be unset. The output
+// mentions the empty flag in case it was a mistake.
 func TestSettings_EmptyFlagsCountAsNotGiven(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		t.Setenv("NATS_URL", "tcp://"+strings.TrimPrefix(natstest.Start(t).URL(), "nats://"))
