@@ -18,46 +18,47 @@ import (
 	"muster/cmd/muster/cli"
 )
 
-// Certs is the command `muster certs`.
+// Certs implements `muster certs`, which issues a TLS certificate for NATS servers from a private
+// certificate authority (CA).
 type Certs struct {
-	Dir  string        `arg:"" help:"Where to write ca.crt, ca.key, server.crt and server.key."`
-	Host []string      `placeholder:"HOST" help:"Name or address by which clients and other servers reach the server, again for each. None is those of the certificate that is there; at first this machine alone: localhost, 127.0.0.1 and ::1."`
-	Name string        `default:"server" placeholder:"NAME" help:"Name of the files of the server certificate (default ${default})."`
-	For  time.Duration `default:"8760h" placeholder:"DURATION" help:"How long the server certificate is good (default ${default}, a year)."`
+	Dir  string        `arg:"" help:"Directory for ca.crt, ca.key, server.crt and server.key."`
+	Host []string      `placeholder:"HOST" help:"Host name or IP address of the server; repeatable. Defaults to the hosts of the existing certificate, or localhost, 127.0.0.1 and ::1."`
+	Name string        `default:"server" placeholder:"NAME" help:"Base name of the server's certificate and key files (default ${default})."`
+	For  time.Duration `default:"8760h" placeholder:"DURATION" help:"Validity period of the server certificate (default ${default}, a year)."`
 }
 
 // Help is printed by muster certs --help.
 func (Certs) Help() string {
-	return `The authority in DIR is made if there is none, and is good for ten years; a server certificate is made anew each time. Keep ca.key away from the servers. An authority of your own does as well: servers need certificates for both server and client use, since they meet each other as both.`
+	return `If DIR has no certificate authority (CA), one is created that is valid for ten years. Every run issues a new server certificate. Do not copy ca.key to the servers. You can use your own CA instead: server certificates must then allow both server and client authentication, because the servers connect to each other.`
 }
 
-// caFor is how long the authority is good.
-const caFor = 10 * 365 * 24 * time.Hour
+const caValidity = 10 * 365 * 24 * time.Hour
 
+// Run issues a new server certificate and key. It creates the CA first if necessary.
 func (c Certs) Run() error {
 	if c.For <= 0 {
-		return cli.Exit(cli.Usage, errors.New("--for must be above 0"))
+		return cli.Exit(cli.Usage, errors.New("--for must be greater than 0"))
 	}
 	if filepath.Base(c.Name) != c.Name || c.Name == "ca" || c.Name == "." || c.Name == ".." {
 		return cli.Exit(cli.Usage, errors.New("--name must be a plain file name other than ca"))
 	}
 	if len(c.Host) == 0 {
-		hosts, err := c.hostsBefore()
+		hosts, err := c.defaultHosts()
 		if err != nil {
 			return err
 		}
 		c.Host = hosts
 	}
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
-		return fmt.Errorf("make the folder of certificates: %w", err)
+		return fmt.Errorf("create the certificate directory: %w", err)
 	}
-	ca, caKey, err := c.authority(time.Now())
+	ca, caKey, err := c.loadOrCreateCA(time.Now())
 	if err != nil {
 		return err
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return fmt.Errorf("make key: %w", err)
+		return fmt.Errorf("generate key: %w", err)
 	}
 	cert := &x509.Certificate{
 		Subject:     pkix.Name{CommonName: c.Host[0]},
@@ -72,29 +73,30 @@ func (c Certs) Run() error {
 			cert.DNSNames = append(cert.DNSNames, host)
 		}
 	}
-	return c.write(c.Name, cert, ca, key, caKey)
+	return c.issue(c.Name, cert, ca, key, caKey)
 }
 
-// hostsBefore are those of the certificate that is to be renewed, or this machine's own when there is none.
-func (c Certs) hostsBefore() ([]string, error) {
+// defaultHosts returns the hosts of the certificate being renewed, or the loopback hosts if there
+// is no certificate yet.
+func (c Certs) defaultHosts() ([]string, error) {
 	file := filepath.Join(c.Dir, c.Name+".crt")
 	certPEM, err := os.ReadFile(file)
 	if errors.Is(err, os.ErrNotExist) {
 		return []string{"localhost", "127.0.0.1", "::1"}, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the names of the certificate before: %w", err)
+		return nil, fmt.Errorf("read the existing certificate: %w", err)
 	}
 	cert, err := parseCert(certPEM)
 	if err != nil {
-		return nil, fmt.Errorf("read the names of %s, or say them with --host: %w", file, err)
+		return nil, fmt.Errorf("cannot read the hosts of %s; set them with --host: %w", file, err)
 	}
 	hosts := cert.DNSNames
 	for _, ip := range cert.IPAddresses {
 		hosts = append(hosts, ip.String())
 	}
 	if len(hosts) == 0 {
-		return nil, cli.Exit(cli.Usage, fmt.Errorf("%s is for no host: say them with --host", file))
+		return nil, cli.Exit(cli.Usage, fmt.Errorf("%s lists no hosts; set them with --host", file))
 	}
 	return hosts, nil
 }
@@ -102,62 +104,63 @@ func (c Certs) hostsBefore() ([]string, error) {
 func parseCert(certPEM []byte) (*x509.Certificate, error) {
 	block, _ := pem.Decode(certPEM)
 	if block == nil {
-		return nil, errors.New("it holds no PEM block")
+		return nil, errors.New("no PEM block found")
 	}
 	return x509.ParseCertificate(block.Bytes)
 }
 
-// authority reads the authority, or makes it.
-func (c Certs) authority(now time.Time) (*x509.Certificate, *ecdsa.PrivateKey, error) {
+// loadOrCreateCA returns the CA's certificate and key from c.Dir, and creates them if neither
+// exists.
+func (c Certs) loadOrCreateCA(now time.Time) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	certPEM, err := os.ReadFile(filepath.Join(c.Dir, "ca.crt"))
 	if errors.Is(err, os.ErrNotExist) {
-		if there(filepath.Join(c.Dir, "ca.key")) { // everybody trusts the certificate that went with it
-			return nil, nil, cli.Exit(cli.Usage, fmt.Errorf("%s has ca.key without ca.crt: copy that back from a server or a client; or move ca.key away, for a new authority that nobody trusts yet", c.Dir))
+		if exists(filepath.Join(c.Dir, "ca.key")) { // clients and servers still trust this key's certificate
+			return nil, nil, cli.Exit(cli.Usage, fmt.Errorf("%s has ca.key but no ca.crt; restore ca.crt from a server or client, or move ca.key away to create a new CA, which existing servers and clients will not trust", c.Dir))
 		}
 		key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 		if err != nil {
-			return nil, nil, fmt.Errorf("make key: %w", err)
+			return nil, nil, fmt.Errorf("generate key: %w", err)
 		}
 		ca := &x509.Certificate{
-			Subject: pkix.Name{CommonName: "Muster NATS authority"}, NotAfter: now.Add(caFor),
+			Subject: pkix.Name{CommonName: "Muster NATS authority"}, NotAfter: now.Add(caValidity),
 			KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign, IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
 		}
-		return ca, key, c.write("ca", ca, ca, key, key)
+		return ca, key, c.issue("ca", ca, ca, key, key)
 	}
 	if err != nil {
-		return nil, nil, fmt.Errorf("read authority: %w", err)
+		return nil, nil, fmt.Errorf("read the CA certificate: %w", err)
 	}
 	keyPEM, err := os.ReadFile(filepath.Join(c.Dir, "ca.key"))
 	if err != nil {
-		return nil, nil, fmt.Errorf("read the authority's key: %w", err)
+		return nil, nil, fmt.Errorf("read the CA key: %w", err)
 	}
 	ca, err := parseCert(certPEM)
 	if err != nil {
-		return nil, nil, fmt.Errorf("read authority: %w", err)
+		return nil, nil, fmt.Errorf("parse the CA certificate: %w", err)
 	}
 	keyBlock, _ := pem.Decode(keyPEM)
 	if keyBlock == nil {
-		return nil, nil, errors.New("ca.key holds no PEM block")
+		return nil, nil, errors.New("ca.key contains no PEM block")
 	}
 	private, err := x509.ParsePKCS8PrivateKey(keyBlock.Bytes)
 	if err != nil {
-		return nil, nil, fmt.Errorf("read the authority's key: %w", err)
+		return nil, nil, fmt.Errorf("parse the CA key: %w", err)
 	}
 	key, ok := private.(*ecdsa.PrivateKey)
 	if !ok {
-		return nil, nil, errors.New("ca.key is no ECDSA key")
+		return nil, nil, errors.New("ca.key is not an ECDSA key")
 	}
 	return ca, key, nil
 }
 
-// write signs a certificate and writes it beside its key.
-func (c Certs) write(name string, cert, ca *x509.Certificate, key, caKey *ecdsa.PrivateKey) error {
+// issue signs cert for key with the CA, and writes NAME.crt and NAME.key to c.Dir.
+func (c Certs) issue(name string, cert, ca *x509.Certificate, key, caKey *ecdsa.PrivateKey) error {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
-		return fmt.Errorf("make serial number: %w", err)
+		return fmt.Errorf("generate serial number: %w", err)
 	}
 	cert.SerialNumber = serial
-	cert.NotBefore = time.Now().Add(-time.Hour) // for clocks that differ
+	cert.NotBefore = time.Now().Add(-time.Hour) // allow for clock skew
 	der, err := x509.CreateCertificate(rand.Reader, cert, ca, key.Public(), caKey)
 	if err != nil {
 		return fmt.Errorf("sign certificate: %w", err)
@@ -166,11 +169,11 @@ func (c Certs) write(name string, cert, ca *x509.Certificate, key, caKey *ecdsa.
 	if err != nil {
 		return fmt.Errorf("encode key: %w", err)
 	}
-	if err := keepFile(filepath.Join(c.Dir, name+".key"), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})); err != nil {
+	if err := writePrivateFile(filepath.Join(c.Dir, name+".key"), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})); err != nil {
 		return err
 	}
 	file := filepath.Join(c.Dir, name+".crt")
-	if err := os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o644); err != nil { //nolint:gosec // no secret
+	if err := os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o644); err != nil { //nolint:gosec // certificates are public
 		return fmt.Errorf("write certificate: %w", err)
 	}
 	return nil

@@ -9,7 +9,7 @@ import (
 	"muster/cmd/muster/cli/clitest"
 )
 
-// TestCerts_RenewedForTheSameHosts: who renews a certificate need not say once more by which names its server is reached.
+// A renewed certificate keeps its hosts without --host.
 func TestCerts_RenewedForTheSameHosts(t *testing.T) {
 	dir := t.TempDir()
 	certs := func(args ...string) {
@@ -46,7 +46,7 @@ func TestCerts_RenewedForTheSameHosts(t *testing.T) {
 	good("server", "n2.example.org")
 }
 
-// TestCerts_AuthorityStays: half of an authority is not taken for none.
+// If only one of the CA's two files exists, the command fails instead of creating a new CA.
 func TestCerts_AuthorityStays(t *testing.T) {
 	for _, lost := range []string{"ca.crt", "ca.key"} {
 		dir := t.TempDir()

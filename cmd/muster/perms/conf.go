@@ -20,57 +20,65 @@ import (
 	"muster/wire"
 )
 
-// confUser is a user of a server's configuration. Without a key it has a password.
+// This file implements the "conf" format of muster perms: an accounts.conf that lists every user
+// with its permissions. Muster's services (functions) are in accountInside. Other users are in
+// accountOutside, which imports the subjects that they need.
+
+// confUser is a user in accounts.conf.
 type confUser struct {
 	role
-	nkey string
+	nkey string // public key; "" if the user authenticates with a password
 }
 
-// madeBy begins all accounts, and one of the lines follows it: that of a configuration, or that of an operator.
+// Markers in accounts.conf. Later runs parse them, so they must match what older releases wrote.
 const (
-	madeBy       = "# Made by muster perms "
-	accountsLine = "accounts {"
-	operatorLine = "operator: "
+	generatedMarker = "# Made by muster perms " // begins every generated file
+	confMarker      = "accounts {"              // begins a line in the conf format
+	jwtMarker       = "operator: "              // begins a line in the jwt format
 )
 
-// accountsConf is the part of a server's configuration that lets users in. All that is put in was checked: subjects are
-// made of names, and names hold neither quotes nor braces nor dollars.
+// header is the first line of accounts.conf in both formats.
+const header = generatedMarker + "from the definitions of Muster's functions; do not edit.\n"
+
+// accountsConf returns the contents of accounts.conf. No escaping is needed: user input reaches the
+// file only as validated names, which contain no quotes, braces or dollar signs.
 func accountsConf(users []confUser) []byte {
 	var b bytes.Buffer
-	border := border()
-	fmt.Fprintf(&b, madeBy+"from what the functions declare that they touch; do not edit.\n")
-	fmt.Fprintf(&b, accountsLine+"\n  # Functions trust each other.\n  %s {\n    jetstream: enabled\n", accountInside)
-	confExports(&b)
-	confUsers(&b, accountInside, users)
-	fmt.Fprintf(&b, "  }\n  # Everybody else is here, where an answer that is sent astray is not stored.\n  %s {\n", accountOutside)
+	boundary := accountBoundary() // Asked lists the service imports, and Heard the stream imports
+	b.WriteString(header)
+	fmt.Fprintf(&b, confMarker+"\n  # Functions trust each other.\n  %s {\n    jetstream: enabled\n", accountInside)
+	writeExports(&b)
+	writeUsers(&b, accountInside, users)
+	fmt.Fprintf(&b, "  }\n  # All other users. This account has no JetStream, so a misdirected reply is never stored.\n  %s {\n", accountOutside)
 	fmt.Fprintf(&b, "    imports: [\n")
-	confImports(&b, "service", unstreamed(border.Asked))
-	for _, c := range streamed {
+	writeImports(&b, "service", singleReplySubjects(boundary.Asked))
+	for _, c := range multiReplyExports {
 		fmt.Fprintf(&b, "      { service: { account: %s, subject: %q }, to: %q }\n", accountInside, c.alias, c.subject)
 	}
-	confImports(&b, "stream", border.Heard)
+	writeImports(&b, "stream", boundary.Heard)
 	fmt.Fprintf(&b, "    ]\n")
-	confUsers(&b, accountOutside, users)
+	writeUsers(&b, accountOutside, users)
 	fmt.Fprintf(&b, "  }\n}\n")
 	return b.Bytes()
 }
 
-// confExports are what the functions' account lets the other one import.
-func confExports(b *bytes.Buffer) {
-	fmt.Fprintf(b, "    exports: [\n      { service: %q, accounts: [%s] }\n      { stream: \">\", accounts: [%[2]s] }\n", answeredOnce, accountOutside)
-	for _, c := range streamed {
+// writeExports writes the exports and subject mappings of accountInside.
+func writeExports(b *bytes.Buffer) {
+	fmt.Fprintf(b, "    exports: [\n      { service: %q, accounts: [%s] }\n      { stream: \">\", accounts: [%[2]s] }\n", singleReplyExport, accountOutside)
+	for _, c := range multiReplyExports {
 		fmt.Fprintf(b, "      { service: %q, accounts: [%s], response_type: stream }\n", c.alias, accountOutside)
 	}
 	fmt.Fprintf(b, "    ]\n    mappings {\n")
-	for _, c := range streamed {
-		fmt.Fprintf(b, "      %q: %q\n", c.alias, c.mapped())
+	for _, c := range multiReplyExports {
+		fmt.Fprintf(b, "      %q: %q\n", c.alias, c.mappingTarget())
 	}
 	fmt.Fprintf(b, "    }\n")
 }
 
-// confImports are what passes from the functions' account. With share the server says in a request who sent it. It would say so in what
-// is stored, too, address and token included, so that has none.
-func confImports(b *bytes.Buffer, kind string, subjects []string) {
+// writeImports writes imports from accountInside; kind is "service" or "stream". Requests to
+// functions get "share: true", so that the server adds a header that identifies the sender.
+// Messages that JetStream stores do not, because that header includes the sender's address and JWT.
+func writeImports(b *bytes.Buffer, kind string, subjects []string) {
 	for _, s := range subjects {
 		share := ""
 		if kind == "service" && wire.IsRequest(s) {
@@ -80,8 +88,9 @@ func confImports(b *bytes.Buffer, kind string, subjects []string) {
 	}
 }
 
-// confUsers are the users that are in an account.
-func confUsers(b *bytes.Buffer, account string, users []confUser) {
+// writeUsers writes the users that belong to account. The comment after each key holds the user
+// name, which parseUsers reads back.
+func writeUsers(b *bytes.Buffer, account string, users []confUser) {
 	fmt.Fprintf(b, "    users: [\n")
 	for _, u := range users {
 		if u.account() != account {
@@ -95,9 +104,9 @@ func confUsers(b *bytes.Buffer, account string, users []confUser) {
 			fmt.Fprintf(b, "        user: %q, password: $%s\n", u.user(), passwordVariable(u.role))
 		}
 		fmt.Fprintf(b, "        permissions {\n")
-		confList(b, "publish", p.Publish)
-		confList(b, "subscribe", p.Subscribe)
-		if p.Answers {
+		writeAllowList(b, "publish", p.Publish)
+		writeAllowList(b, "subscribe", p.Subscribe)
+		if p.Answers { // may reply to the requests that it receives
 			fmt.Fprintf(b, "          allow_responses { max: 1, expires: %q }\n", runtime.AnswerWithin)
 		}
 		fmt.Fprintf(b, "        }\n      }\n")
@@ -105,7 +114,7 @@ func confUsers(b *bytes.Buffer, account string, users []confUser) {
 	fmt.Fprintf(b, "    ]\n")
 }
 
-func confList(b *bytes.Buffer, name string, subjects []string) {
+func writeAllowList(b *bytes.Buffer, name string, subjects []string) {
 	fmt.Fprintf(b, "          %s { allow: [\n", name)
 	for _, s := range subjects {
 		fmt.Fprintf(b, "            %q\n", s)
@@ -113,64 +122,70 @@ func confList(b *bytes.Buffer, name string, subjects []string) {
 	fmt.Fprintf(b, "          ] }\n")
 }
 
-// passwordVariable is where a server takes a user's password, or its bcrypt hash, from.
+// passwordVariable returns the environment variable from which the server reads the user's password
+// or bcrypt hash.
 func passwordVariable(r role) string {
 	return "MUSTER_PASSWORD_" + strings.NewReplacer(".", "_", "-", "_").Replace(r.user())
 }
 
-// userLine is where accounts say who a user is; one that muster perms made a key for is a keyLine.
+// userLine matches every line of accounts.conf that declares a user. keyLine matches only the
+// declarations that writeUsers generates for users with keys.
 var (
 	userLine = regexp.MustCompile(`(?m)^[\s{]*((?:nkey|user):.*)$`)
 	keyLine  = regexp.MustCompile(`^nkey: "(U[A-Z2-7]{55})" # (\S+)$`)
 )
 
-// usersOf are those whom accounts let in. Most of their keys are elsewhere, with their owners alone.
-func usersOf(conf string) (map[string]confUser, error) {
+// parseUsers returns the users in an existing accounts.conf, by name. That file is the only
+// complete list, because private keys are usually moved to their owners' machines. parseUsers fails
+// on a user that it cannot regenerate, such as one added by hand.
+func parseUsers(conf string) (map[string]confUser, error) {
 	users := map[string]confUser{}
 	for _, line := range userLine.FindAllStringSubmatch(conf, -1) {
 		if m := keyLine.FindStringSubmatch(line[1]); m != nil {
-			if r, err := userRole(m[2]); err == nil {
+			if r, err := parseUserName(m[2]); err == nil {
 				users[r.user()] = confUser{r, m[1]}
 				continue
 			}
 		}
-		who, _, _ := strings.Cut(line[1], ",") // without a password
-		return nil, cli.Exit(cli.Usage, fmt.Errorf("accounts.conf in --out lets in %s, which would be locked out: it is no key of a role that there is; take another folder, or delete that line", who))
+		declaration, _, _ := strings.Cut(line[1], ",") // omit any password
+		return nil, cli.Exit(cli.Usage, fmt.Errorf("accounts.conf in --out has a user (%s) that is not an nkey with a known role, and would be locked out; delete that line, or use another directory", declaration))
 	}
 	return users, nil
 }
 
-// writeConf makes a key for each role and the accounts that let them in, beside those who are let in already.
+// writeConf writes accounts.conf with the existing users, the given roles, and every role that has
+// a key file in --out. It creates a key for each new user, and writes a NATS context for each user
+// whose key is in --out.
 func (c Command) writeConf(roles []role, out io.Writer) error {
-	conf, err := c.accounts()
+	conf, err := c.readAccountsConf()
 	if err != nil {
 		return err
 	}
-	users, err := usersOf(conf)
+	users, err := parseUsers(conf)
 	if err != nil {
 		return err
 	}
 	if err := os.MkdirAll(c.Out, 0o700); err != nil {
-		return fmt.Errorf("make the folder of --out: %w", err)
+		return fmt.Errorf("create the --out directory: %w", err)
 	}
 	keys, err := filepath.Glob(filepath.Join(c.Out, "*"+seedSuffix))
 	if err != nil {
-		return fmt.Errorf("look for users in --out: %w", err)
+		return fmt.Errorf("list keys in --out: %w", err)
 	}
 	for _, file := range keys {
-		r, err := userRole(strings.TrimSuffix(filepath.Base(file), seedSuffix))
+		r, err := parseUserName(strings.TrimSuffix(filepath.Base(file), seedSuffix))
 		if err == nil && !slices.ContainsFunc(roles, func(o role) bool { return o.user() == r.user() }) {
 			roles = append(roles, r)
 		}
 	}
-	var elsewhere []string
+	var keyMoved []string
 	for _, r := range roles {
 		file := filepath.Join(c.Out, r.user()+seedSuffix)
-		if _, known := users[r.user()]; known && !there(file) {
-			elsewhere = append(elsewhere, r.user())
+		if _, listed := users[r.user()]; listed && !exists(file) {
+			keyMoved = append(keyMoved, r.user())
 			continue
 		}
-		key, err := keepKey(file, nkeys.CreateUser)
+		key, err := loadOrCreateKey(file, nkeys.CreateUser)
 		if err != nil {
 			return err
 		}
@@ -185,12 +200,12 @@ func (c Command) writeConf(roles []role, out io.Writer) error {
 	}
 	file := filepath.Join(c.Out, "accounts.conf")
 	sorted := slices.SortedFunc(maps.Values(users), func(a, b confUser) int { return cmp.Compare(a.user(), b.user()) })
-	if err := keepFile(file, accountsConf(sorted)); err != nil {
+	if err := writePrivateFile(file, accountsConf(sorted)); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "%d users in %s\n", len(users), file)
-	for _, user := range elsewhere {
-		fmt.Fprintf(out, "%s was there already, its key is not: it stays with whoever has it\n", user)
+	for _, user := range keyMoved {
+		fmt.Fprintf(out, "%s already exists, but its key is not in this directory; the existing key remains valid", user)
 	}
 	return nil
 }

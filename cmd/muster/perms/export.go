@@ -9,36 +9,45 @@ import (
 	"muster/wire"
 )
 
-// answeredOnce is the export of all that is asked across the border and answered once; each such subject has three tokens or more.
-const answeredOnce = "*.*.>"
+// This file defines what the NATS account of Muster's services (accountInside) exports to the
+// account of all other users (accountOutside).
 
-// streamed are requests with many answers. A server remembers each for minutes, so they have exports of their own. An account's token
-// takes no export that lies within another: so they cross under an alias of two tokens, which the functions' account maps back.
-var streamed = []crossing{
+// singleReplyExport is the service export for all requests that get one reply. The subjects of
+// those requests all have at least three tokens.
+const singleReplyExport = "*.*.>"
+
+// multiReplyExports are the requests that get many replies: pulls from a consumer of the events
+// stream, and service discovery pings. They have separate exports because the server tracks each
+// request of a multi-reply export for minutes. An account JWT does not allow an export that is a
+// subset of another, so each is exported under a two-token alias, which singleReplyExport does not
+// match. accountInside maps the alias back to the real subject.
+var multiReplyExports = []aliasedExport{
 	{subject: wire.APIConsumerNext(wire.StreamEvents, "*"), alias: "_PULL.*"},
 	{subject: strings.Replace(wire.Ping(""), wire.Service(""), "*", 1), alias: "_PING.*"},
 }
 
-type crossing struct{ subject, alias string }
+// aliasedExport is a subject that is exported under an alias. Both contain one wildcard.
+type aliasedExport struct{ subject, alias string }
 
-// mapped is what the alias is mapped to.
-func (c crossing) mapped() string { return strings.Replace(c.subject, "*", "$1", 1) }
+// mappingTarget returns the destination of the subject mapping from the alias to the real subject.
+func (c aliasedExport) mappingTarget() string { return strings.Replace(c.subject, "*", "$1", 1) }
 
-// unstreamed are those of the subjects that are answered once.
-func unstreamed(subjects []string) []string {
+// singleReplySubjects removes the subjects covered by multiReplyExports. It modifies the slice.
+func singleReplySubjects(subjects []string) []string {
 	return slices.DeleteFunc(subjects, func(s string) bool {
-		return slices.ContainsFunc(streamed, func(c crossing) bool { return wire.Within(s, c.subject) })
+		return slices.ContainsFunc(multiReplyExports, func(c aliasedExport) bool { return wire.Within(s, c.subject) })
 	})
 }
 
-// export has the functions' account export all services and streams to those whom it gives a token for them.
-func export(c *jwt.AccountClaims) {
+// addExports adds the exports and mappings to the JWT claims of accountInside. An importing account
+// needs an activation token.
+func addExports(c *jwt.AccountClaims) {
 	c.Exports.Add(
-		&jwt.Export{Name: "everything", Subject: answeredOnce, Type: jwt.Service, TokenReq: true},
+		&jwt.Export{Name: "everything", Subject: singleReplyExport, Type: jwt.Service, TokenReq: true},
 		&jwt.Export{Name: "everything", Subject: ">", Type: jwt.Stream, TokenReq: true},
 	)
-	for _, s := range streamed {
+	for _, s := range multiReplyExports {
 		c.Exports.Add(&jwt.Export{Name: s.subject, Subject: jwt.Subject(s.alias), Type: jwt.Service, TokenReq: true, ResponseType: jwt.ResponseTypeStream})
-		c.AddMapping(jwt.Subject(s.alias), jwt.WeightedMapping{Subject: jwt.Subject(s.mapped())})
+		c.AddMapping(jwt.Subject(s.alias), jwt.WeightedMapping{Subject: jwt.Subject(s.mappingTarget())})
 	}
 }

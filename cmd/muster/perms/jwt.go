@@ -21,40 +21,45 @@ import (
 	"muster/wire"
 )
 
-// roleTag begins the tag by which a user's credentials say what kind of role they are for.
+// roleTag is the prefix of the tag in a user JWT that holds the kind of the user's role.
 const roleTag = "muster-role:"
 
-// scope is what the users that one signing key makes are permitted. Its holder can make such users and no others.
+// scope is the permission template of a NATS scoped signing key. Every user that the key signs gets
+// exactly these permissions, so the key's holder can create users of one kind of role only.
 type scope struct {
-	name    string // also of the key's file: the kind, for functions with the function's name
-	account string // whose users they are
+	name    string // role kind, "function.NAME" or "backend.one"; also names the key file
+	account string // NATS account of the users
 	runtime.Permissions
 }
 
-// scope is that of a role. The names of hives, sleds and callers are left to the server, which puts each user's name in.
+// scope returns the scope that signs r's user. Each function (Muster service) has its own scope.
+// For other roles, all users of a kind share a template into which the server substitutes the
+// user's name.
 func (r role) scope() scope {
 	if r.kind == roleFunction {
 		return scope{r.user(), r.account(), r.permissions()}
 	}
-	if r.kind == roleBackend && len(r.names) == 2 { // service and backend are one name with a dot in it
-		s := role{roleBackend, []string{"$1", "$2"}}.opened()
+	if r.kind == roleBackend && len(r.names) == 2 { // one service backend; its JWT is named SERVICE.BACKEND
+		s := role{roleBackend, []string{"$1", "$2"}}.templateScope()
 		s.name += ".one"
 		return s
 	}
-	open := role{kind: r.kind, names: []string{"$1"}}
+	placeholder := role{kind: r.kind, names: []string{"$1"}}
 	if r.kind == roleSled {
-		open.names = []string{"$1", "$2"} // part and serial number are one name with a dot in it
+		placeholder.names = []string{"$1", "$2"} // a sled (rack server); its JWT is named PART.SERIAL
 	}
-	return open.opened()
+	return placeholder.templateScope()
 }
 
-// opened is the scope of a role whose names are $1 and so on.
-func (r role) opened() scope {
+// templateScope returns the scope for a role whose names are the placeholders $1, $2. In each
+// subject, it replaces the placeholders with {{name()}}, which the server expands to the name in
+// the user's JWT.
+func (r role) templateScope() scope {
 	p := r.permissions()
 	for _, list := range [][]string{p.Publish, p.Subscribe} {
 		for i, s := range list {
 			if strings.Contains(s, "$1") {
-				s, _, _ = strings.Cut(s, " ") // a template takes no queue group
+				s, _, _ = strings.Cut(s, " ") // templates do not support queue groups
 			}
 			list[i] = strings.ReplaceAll(s, strings.Join(r.names, "."), "{{name()}}")
 		}
@@ -62,10 +67,10 @@ func (r role) opened() scope {
 	return scope{r.kind, r.account(), p}
 }
 
-// scopes are all there are, by name.
-func scopes() map[string]scope {
-	one := role{roleBackend, []string{"*", "*"}}.scope()
-	all := map[string]scope{one.name: one}
+// allScopes returns every scope, by name.
+func allScopes() map[string]scope {
+	singleBackend := role{roleBackend, []string{"*", "*"}}.scope()
+	all := map[string]scope{singleBackend.name: singleBackend}
 	for _, fn := range append(functions.Names(), allFunctions) {
 		s := role{roleFunction, []string{fn}}.scope()
 		all[s.name] = s
@@ -78,91 +83,97 @@ func scopes() map[string]scope {
 	return all
 }
 
-// template is the scope as the account says it.
-func (s scope) template(key string) *jwt.UserScope {
+// userScope returns s in the form that an account JWT stores, for the given public signing key.
+func (s scope) userScope(key string) *jwt.UserScope {
 	t := jwt.NewUserScope()
 	t.Key, t.Role = key, s.name
 	t.Template.Pub.Allow, t.Template.Sub.Allow = s.Publish, s.Subscribe
-	if s.Answers {
+	if s.Answers { // may reply to the requests that it receives
 		t.Template.Resp = &jwt.ResponsePermission{MaxMsgs: 1, Expires: runtime.AnswerWithin}
 	}
 	return t
 }
 
-// authority is the folder of the keys that make users. One that holds signing keys and knows whose they are, but has no
-// operator, makes users and nothing else.
+// authority holds the keys in the "keys" subdirectory of --out. With the NATS operator key, it can
+// generate the server configuration. Without that key it can only create users, for which it needs
+// a signing key and the public key of that key's account.
 type authority struct {
-	operator, system nkeys.KeyPair     // nil without an operator
-	token            string            // the operator's: a server that runs takes no other when it is told to reload
-	public           map[string]string // public keys of the accounts and of what signs, by name of the account or scope
-	accounts         map[string]nkeys.KeyPair
-	signing          map[string]nkeys.KeyPair // by scope; not those that are elsewhere
+	operator, system nkeys.KeyPair            // keys of the operator and system account; nil without operator.nk
+	operatorJWT      string                   // reused, because a running server rejects a reload that changes it
+	public           map[string]string        // public keys, by account or scope name
+	accounts         map[string]nkeys.KeyPair // private account keys that are present, by account name
+	signing          map[string]nkeys.KeyPair // private signing keys that are present, by scope name
 }
 
-// accountFiles are the names of the accounts' key files. One with the ending publicSuffix holds the public key, for those
-// who have no more than a signing key, and for us when the key itself was taken to where it is needed.
+// accountFiles maps each account to the base name of its key files.
 var accountFiles = map[string]string{accountInside: "account", accountOutside: "outside"}
 
+// publicSuffix is the extension of a file that holds a public key. Such files identify an account
+// on a machine that has only a signing key, and identify a key whose private half was moved
+// elsewhere.
 const publicSuffix = ".pub"
 
-// hasAuthority tells whether a folder has an operator, or knows whose users it makes.
+// hasAuthority reports whether dir contains the operator key or any public key.
 func hasAuthority(dir string) bool {
 	public, _ := filepath.Glob(filepath.Join(dir, "*"+publicSuffix))
-	return len(public) > 0 || there(filepath.Join(dir, "operator"+seedSuffix))
+	return len(public) > 0 || exists(filepath.Join(dir, "operator"+seedSuffix))
 }
 
-// openAuthority reads the keys, and makes those that are not there.
+// openAuthority loads the keys in dir and generates any that are missing. If dir has public keys
+// but no operator key, it generates nothing, and returns an authority that can only create users.
 func openAuthority(dir string) (a authority, err error) {
-	if hasAuthority(dir) && !there(filepath.Join(dir, "operator"+seedSuffix)) {
-		return signers(dir)
+	if hasAuthority(dir) && !exists(filepath.Join(dir, "operator"+seedSuffix)) {
+		return openSigningKeys(dir)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return a, fmt.Errorf("make the folder of the signing keys: %w", err)
+		return a, fmt.Errorf("create the keys directory: %w", err)
 	}
-	key := func(name string, create func() (nkeys.KeyPair, error)) nkeys.KeyPair {
-		k, kErr := keepKey(filepath.Join(dir, name+seedSuffix), create)
+	loadKey := func(name string, create func() (nkeys.KeyPair, error)) nkeys.KeyPair {
+		k, kErr := loadOrCreateKey(filepath.Join(dir, name+seedSuffix), create)
 		err = errors.Join(err, kErr)
 		return k
 	}
-	a.operator, a.system = key("operator", nkeys.CreateOperator), key("system", nkeys.CreateAccount)
+	a.operator, a.system = loadKey("operator", nkeys.CreateOperator), loadKey("system", nkeys.CreateAccount)
 	a.public, a.accounts, a.signing = map[string]string{}, map[string]nkeys.KeyPair{}, map[string]nkeys.KeyPair{}
-	both := func(pairs map[string]nkeys.KeyPair, name, file string) {
-		pair, public, kErr := keepBoth(filepath.Join(dir, file))
+	loadPair := func(pairs map[string]nkeys.KeyPair, name, file string) {
+		pair, public, kErr := loadOrCreateAccountKey(filepath.Join(dir, file))
 		err = errors.Join(err, kErr)
 		if a.public[name] = public; pair != nil {
 			pairs[name] = pair
 		}
 	}
 	for account, file := range accountFiles {
-		both(a.accounts, account, file)
+		loadPair(a.accounts, account, file)
 	}
-	for name := range scopes() {
-		both(a.signing, name, "signs."+name)
+	for name := range allScopes() {
+		loadPair(a.signing, name, "signs."+name)
 	}
 	if err != nil {
 		return a, err
 	}
-	a.token, err = a.keepOperator(filepath.Join(dir, "operator.jwt"))
+	a.operatorJWT, err = a.loadOrCreateOperatorJWT(filepath.Join(dir, "operator.jwt"))
 	return a, err
 }
 
-// keepBoth reads an account's key and writes its public half beside it, or makes both. Where only that half is left the key is
-// elsewhere, and stays the one that it was: users hang on it.
-func keepBoth(file string) (pair nkeys.KeyPair, public string, err error) {
-	if half, err := os.ReadFile(file + publicSuffix); err == nil && !there(file+seedSuffix) {
-		return nil, string(bytes.TrimSpace(half)), nil
+// loadOrCreateAccountKey loads or generates an account or signing key, and writes its public key
+// next to it; file has no extension. If only the public key exists, the private key was moved
+// elsewhere and pair is nil. The key is not replaced, because existing users depend on it.
+func loadOrCreateAccountKey(file string) (pair nkeys.KeyPair, public string, err error) {
+	if data, err := os.ReadFile(file + publicSuffix); err == nil && !exists(file+seedSuffix) {
+		return nil, string(bytes.TrimSpace(data)), nil
 	}
-	if pair, err = keepKey(file+seedSuffix, nkeys.CreateAccount); err != nil {
+	if pair, err = loadOrCreateKey(file+seedSuffix, nkeys.CreateAccount); err != nil {
 		return nil, "", err
 	}
 	if public, err = pair.PublicKey(); err != nil {
 		return nil, "", fmt.Errorf("read key %s: %w", file, err)
 	}
-	return pair, public, keepFile(file+publicSuffix, []byte(public+"\n"))
+	return pair, public, writePrivateFile(file+publicSuffix, []byte(public+"\n"))
 }
 
-// keepOperator reads the operator's token from a file, or signs it.
-func (a authority) keepOperator(file string) (string, error) {
+// loadOrCreateOperatorJWT reads the operator's JWT from file, or signs a new one and saves it
+// there.
+func (a authority) loadOrCreateOperatorJWT(file string) (string, error) {
 	if token, err := os.ReadFile(file); err == nil {
 		return string(bytes.TrimSpace(token)), nil
 	}
@@ -177,25 +188,26 @@ func (a authority) keepOperator(file string) (string, error) {
 	}
 	token, err := c.Encode(a.operator)
 	if err != nil {
-		return "", fmt.Errorf("sign the operator: %w", err)
+		return "", fmt.Errorf("sign the operator JWT: %w", err)
 	}
-	return token, keepFile(file, []byte(token+"\n"))
+	return token, writePrivateFile(file, []byte(token+"\n"))
 }
 
-// signers is an authority of the signing keys that are there, for the accounts whose public keys are.
-func signers(dir string) (authority, error) {
+// openSigningKeys returns an authority without an operator. It loads each signing key in dir whose
+// account's public key is also there.
+func openSigningKeys(dir string) (authority, error) {
 	a := authority{public: map[string]string{}, signing: map[string]nkeys.KeyPair{}}
 	for account, file := range accountFiles {
 		if public, err := os.ReadFile(filepath.Join(dir, file+publicSuffix)); err == nil {
 			a.public[account] = string(bytes.TrimSpace(public))
 		}
 	}
-	for name, s := range scopes() {
+	for name, s := range allScopes() {
 		file := filepath.Join(dir, "signs."+name+seedSuffix)
-		if !there(file) || a.public[s.account] == "" {
+		if !exists(file) || a.public[s.account] == "" {
 			continue
 		}
-		key, err := keepKey(file, nkeys.CreateAccount)
+		key, err := loadOrCreateKey(file, nkeys.CreateAccount)
 		if err != nil {
 			return a, err
 		}
@@ -204,7 +216,8 @@ func signers(dir string) (authority, error) {
 	return a, nil
 }
 
-// accountClaims are an account's, with its scopes and what passes between it and the other one.
+// accountClaims returns the validated JWT claims of an account: its exports or imports, and its
+// scoped signing keys.
 func (a authority) accountClaims(account string) (*jwt.AccountClaims, error) {
 	c := jwt.NewAccountClaims(a.public[account])
 	c.Name = account
@@ -212,41 +225,45 @@ func (a authority) accountClaims(account string) (*jwt.AccountClaims, error) {
 		c.Limits.JetStreamLimits = jwt.JetStreamLimits{
 			MemoryStorage: jwt.NoLimit, DiskStorage: jwt.NoLimit, Streams: jwt.NoLimit, Consumer: jwt.NoLimit,
 		}
-		export(c)
+		addExports(c)
 	} else {
-		border := border()
-		if err := errors.Join(a.imports(c, jwt.Service, unstreamed(border.Asked)), a.imports(c, jwt.Stream, border.Heard)); err != nil {
+		// Asked lists the service imports, and Heard the stream imports.
+		boundary := accountBoundary()
+		if err := errors.Join(a.addImports(c, jwt.Service, singleReplySubjects(boundary.Asked)), a.addImports(c, jwt.Stream, boundary.Heard)); err != nil {
 			return nil, err
 		}
 	}
-	all := scopes()
+	all := allScopes()
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if all[name].account != account {
 			continue
 		}
-		c.SigningKeys.AddScopedSigner(all[name].template(a.public[name]))
+		c.SigningKeys.AddScopedSigner(all[name].userScope(a.public[name]))
 	}
 	results := jwt.CreateValidationResults()
 	c.Validate(results)
 	return c, errors.Join(results.Errors()...)
 }
 
-// imports adds subjects of the functions' account, with its token. As in [confImports], requests say who sent them.
-func (a authority) imports(c *jwt.AccountClaims, kind jwt.ExportType, subjects []string) error {
+// addImports adds imports from accountInside to c, with an activation token signed by that account.
+// Requests to functions are imported with Share, so that the server adds a header that identifies
+// the sender. Messages that JetStream stores are not, because that header includes the sender's
+// address and JWT.
+func (a authority) addImports(c *jwt.AccountClaims, kind jwt.ExportType, subjects []string) error {
 	signer := a.accounts[accountInside]
 	if signer == nil {
-		return cli.Exit(cli.Usage, errors.New("the folder keys of --out has operator.nk without account.nk: put that back to make accounts, or take both away to make users alone"))
+		return cli.Exit(cli.Usage, errors.New("the keys directory in --out has operator.nk but no account.nk; restore account.nk to update the accounts, or move operator.nk away too if you only want to create users"))
 	}
-	allowed := jwt.NewActivationClaims(c.Subject)
-	allowed.ImportSubject, allowed.ImportType = ">", kind
-	token, err := allowed.Encode(signer)
+	activation := jwt.NewActivationClaims(c.Subject)
+	activation.ImportSubject, activation.ImportType = ">", kind
+	token, err := activation.Encode(signer)
 	if err != nil {
-		return fmt.Errorf("sign what account %s may import: %w", c.Name, err)
+		return fmt.Errorf("sign the activation token for account %s: %w", c.Name, err)
 	}
 	for _, s := range subjects {
 		c.Imports.Add(&jwt.Import{Name: s, Subject: jwt.Subject(s), Account: a.public[accountInside], Token: token, Type: kind, Share: kind == jwt.Service && wire.IsRequest(s)})
 	}
-	for _, s := range streamed {
+	for _, s := range multiReplyExports {
 		if kind == jwt.Service {
 			c.Imports.Add(&jwt.Import{
 				Name: s.subject, Subject: jwt.Subject(s.alias), LocalSubject: jwt.RenamingSubject(s.subject), Account: a.public[accountInside], Token: token, Type: kind,
@@ -256,16 +273,21 @@ func (a authority) imports(c *jwt.AccountClaims, kind jwt.ExportType, subjects [
 	return nil
 }
 
-// loadAtStart has a server load an account before it takes clients: it does so with the system's, and with those that this imports from.
-// Else the first client has it loaded. When several come at once, as a fleet does after a restart, nats-server 2.15.2 lets them in while it
-// still adds the imports, and some of their subscriptions never hear anything. Nothing is sent on the subject.
+// loadAtStart makes the server load account before it accepts clients. At startup, the server loads
+// only the system account and the accounts that it imports from, so this adds a dummy import on
+// which nothing is published.
+//
+// Otherwise the account is loaded when its first client connects. If many clients connect together,
+// as after a server restart, nats-server 2.15.2 admits them while it is still adding the imports,
+// and some of their subscriptions never receive messages.
 func loadAtStart(system, account *jwt.AccountClaims) {
 	const subject = "_loaded"
 	account.Exports.Add(&jwt.Export{Name: subject, Subject: subject, Type: jwt.Stream})
 	system.Imports.Add(&jwt.Import{Name: subject, Subject: subject, Account: account.Subject, Type: jwt.Stream})
 }
 
-// serverConf is the part of a server's configuration that trusts the operator and knows the accounts.
+// serverConf returns the contents of accounts.conf, which holds the operator JWT and the account
+// JWTs.
 func (a authority) serverConf() ([]byte, error) {
 	system, err := a.system.PublicKey()
 	if err != nil {
@@ -275,41 +297,41 @@ func (a authority) serverConf() ([]byte, error) {
 	systemClaims.Name = "SYS"
 	inside, err := a.accountClaims(accountInside)
 	if err != nil {
-		return nil, fmt.Errorf("make account %s: %w", accountInside, err)
+		return nil, fmt.Errorf("build account %s: %w", accountInside, err)
 	}
 	outside, err := a.accountClaims(accountOutside)
 	if err != nil {
-		return nil, fmt.Errorf("make account %s: %w", accountOutside, err)
+		return nil, fmt.Errorf("build account %s: %w", accountOutside, err)
 	}
 	loadAtStart(systemClaims, outside)
 	var encoded []string
 	for _, c := range []jwt.Claims{inside, outside, systemClaims} {
 		token, err := c.Encode(a.operator)
 		if err != nil {
-			return nil, fmt.Errorf("sign: %w", err)
+			return nil, fmt.Errorf("sign account JWT: %w", err)
 		}
 		encoded = append(encoded, token)
 	}
 	var b bytes.Buffer
-	fmt.Fprintf(&b, madeBy+"from what the functions declare that they touch; do not edit.\n")
-	fmt.Fprintf(&b, operatorLine+"%q\nsystem_account: %q\nresolver: MEMORY\nresolver_preload {\n  %s: %q\n  %s: %q\n  %s: %q\n}\n",
-		a.token, system, inside.Subject, encoded[0], outside.Subject, encoded[1], system, encoded[2])
+	b.WriteString(header)
+	fmt.Fprintf(&b, jwtMarker+"%q\nsystem_account: %q\nresolver: MEMORY\nresolver_preload {\n  %s: %q\n  %s: %q\n  %s: %q\n}\n",
+		a.operatorJWT, system, inside.Subject, encoded[0], outside.Subject, encoded[1], system, encoded[2])
 	return b.Bytes(), nil
 }
 
-// credentials makes a user for a role.
-func (a authority) credentials(r role) ([]byte, error) {
+// newCredentials creates a user for r, and returns the contents of its .creds file.
+func (a authority) newCredentials(r role) ([]byte, error) {
 	signer := a.signing[r.scope().name]
 	if signer == nil {
-		return nil, cli.Exit(cli.Usage, fmt.Errorf("the signing key for %s is not in the folder keys of --out", r.scope().name))
+		return nil, cli.Exit(cli.Usage, fmt.Errorf("the signing key for %s is missing from the keys directory in --out", r.scope().name))
 	}
 	user, err := nkeys.CreateUser()
 	if err != nil {
-		return nil, fmt.Errorf("make user key: %w", err)
+		return nil, fmt.Errorf("generate user key: %w", err)
 	}
 	public, err := user.PublicKey()
 	if err != nil {
-		return nil, fmt.Errorf("make user key: %w", err)
+		return nil, fmt.Errorf("generate user key: %w", err)
 	}
 	c := jwt.NewUserClaims(public)
 	c.Name = strings.Join(r.names, ".")
@@ -322,16 +344,17 @@ func (a authority) credentials(r role) ([]byte, error) {
 	}
 	seed, err := user.Seed()
 	if err != nil {
-		return nil, fmt.Errorf("make user key: %w", err)
+		return nil, fmt.Errorf("generate user key: %w", err)
 	}
 	return jwt.FormatUserConfig(token, seed)
 }
 
-// writeJWT makes the operator, the accounts and credentials for each role. Those that are there stay.
+// writeJWT implements the "jwt" format. It writes accounts.conf if the operator key is present, and
+// credentials and a NATS context for each role. Existing keys and credentials are reused.
 func (c Command) writeJWT(roles []role, out io.Writer) error {
 	keys := filepath.Join(c.Out, "keys")
-	if c.hasUsers() && !hasAuthority(keys) {
-		return cli.Exit(cli.Usage, errors.New("--out has accounts.conf without its folder keys, and new keys would lock out all users; put it back, or take another folder"))
+	if c.hasAccountsConf() && !hasAuthority(keys) {
+		return cli.Exit(cli.Usage, errors.New("--out has accounts.conf but no keys directory, and new keys would lock out all users; restore the keys directory, or use another --out"))
 	}
 	a, err := openAuthority(keys)
 	if err != nil {
@@ -342,18 +365,18 @@ func (c Command) writeJWT(roles []role, out io.Writer) error {
 		if err != nil {
 			return err
 		}
-		if err := keepFile(filepath.Join(c.Out, "accounts.conf"), conf); err != nil {
+		if err := writePrivateFile(filepath.Join(c.Out, "accounts.conf"), conf); err != nil {
 			return err
 		}
 	}
 	for _, r := range roles {
 		creds := filepath.Join(c.Out, r.user()+".creds")
-		if !there(creds) {
-			data, err := a.credentials(r)
+		if !exists(creds) {
+			data, err := a.newCredentials(r)
 			if err != nil {
 				return err
 			}
-			if err := keepFile(creds, data); err != nil {
+			if err := writePrivateFile(creds, data); err != nil {
 				return err
 			}
 		}
@@ -365,7 +388,8 @@ func (c Command) writeJWT(roles []role, out io.Writer) error {
 	return nil
 }
 
-// User is the name of the user whom a token was made for, as [Inbox] takes it; "" when it is for none of ours.
+// User returns the NATS user name for a user JWT created by muster perms, in the form that [Inbox]
+// takes. It returns "" for any other token.
 func User(token string) string {
 	c, err := jwt.DecodeUserClaims(token)
 	if err != nil {

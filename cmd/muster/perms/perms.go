@@ -1,8 +1,10 @@
-// Package perms makes what a NATS server needs to know whom it lets in. Start with [Command], which makes users: each has a role, and
-// what the role is permitted follows from the functions that it serves or calls. [Certs] makes the certificates of servers.
+// Package perms generates the users, permissions and TLS certificates for Muster's NATS servers.
+// Start with [Command], which creates users. Each user has a role, and the role's permissions are
+// derived from the definitions of the functions (Muster's NATS services) that it serves or calls.
+// [Certs] creates server certificates.
 //
-// What was made stays good: whoever is let in is let in after another call, wherever the key is by then. The accounts that servers
-// read hold no secret.
+// Running the command again never locks out an existing user, even if the user's private key has
+// been moved to another machine. The accounts.conf file that servers read contains no secrets.
 package perms
 
 import (
@@ -21,26 +23,30 @@ import (
 	"muster/cmd/muster/cli"
 )
 
-// Command is the command `muster perms`.
+// Command implements `muster perms`. It supports two formats: "conf" lists every user in the server
+// configuration, and "jwt" uses NATS operator mode, in which the servers accept any user signed by
+// a trusted key.
 type Command struct {
-	Role   []string `placeholder:"ROLE" sep:"none" help:"Who is to be let in, again for each: function:NAME (function:all for muster serve with all of them), operator, trigger, reader, dead, admin (operator:alice for more than one), backend:SERVICE (backend:SERVICE:NAME for one backend), listener:NAME, hive:NAME, sled:PART:SERIAL. None is those that accounts.conf in --out lets in; at first function:all, operator, trigger and reader."`
-	Format string   `enum:"auto,conf,jwt" default:"auto" help:"conf: accounts for a server's configuration; jwt: an operator, accounts and credentials, so that users are added without touching a server; auto: the format that --out already has, else conf (default ${default})."`
-	Out    string   `placeholder:"DIR" help:"Where to write keys and who may use them, for their owner alone. Who is let in stays, wherever the key is by now: another call adds users. Without it conf prints the accounts, which then take passwords from the server's environment."`
-	URL    string   `name:"url" placeholder:"URL" help:"Servers, for the NATS contexts that are written beside the keys (default those that contexts in --out name, with their authority; at first nats://127.0.0.1:4222)."`
-	TLSCA  string   `name:"tlsca" placeholder:"FILE" help:"Certificate authority of the servers, for the same contexts."`
+	Role   []string `placeholder:"ROLE" sep:"none" help:"Role of a user to create; repeatable. One of function:NAME (function:all to serve all functions), operator, trigger, reader, dead, admin (add a name for more users, as in operator:alice), backend:SERVICE (backend:SERVICE:NAME for a single backend), listener:NAME, hive:NAME, sled:PART:SERIAL. Defaults to the existing users in --out, or on the first run to function:all, operator, trigger and reader."`
+	Format string   `enum:"auto,conf,jwt" default:"auto" help:"conf lists the users in the server configuration. jwt uses NATS operator mode, so users can be added without reloading the servers. auto keeps the format of --out, or uses conf (default ${default})."`
+	Out    string   `placeholder:"DIR" help:"Directory for keys, NATS contexts and accounts.conf, readable only by its owner. Later runs add users and keep existing ones, even if their keys were moved away. Without --out, the conf format prints accounts that read passwords from the server's environment."`
+	URL    string   `name:"url" placeholder:"URL" help:"Server URLs for the generated NATS contexts. Defaults to the servers and CA of the existing contexts in --out, or nats://127.0.0.1:4222."`
+	TLSCA  string   `name:"tlsca" placeholder:"FILE" help:"CA certificate of the servers, for the generated NATS contexts."`
 }
 
 // Help is printed by muster perms --help.
 func (Command) Help() string {
-	return `Permissions follow from what the functions themselves declare that they touch. With --out there is a NATS context for each user, to be used as in:
+	return `Permissions are derived from the subjects and buckets that the functions use. With --out, each user gets a NATS context, which you can use like this:
 
     muster serve --context DIR/function.all.json
 
-To take a user out, delete the line of DIR/accounts.conf that ends in its name, and its files in DIR, and run the command again without --role.`
+To remove a user, delete the line of DIR/accounts.conf that ends in the user's name, delete the user's files in DIR, and run the command again without --role.`
 }
 
+// Run writes the users' files to --out. Without --out, it prints a configuration that uses
+// passwords.
 func (c Command) Run(std cli.Streams) error {
-	if len(c.Role) == 0 && !c.hasUsers() {
+	if len(c.Role) == 0 && !c.hasAccountsConf() {
 		c.Role = []string{roleFunction + ":" + allFunctions, roleOperator, roleTrigger, roleReader}
 	}
 	var roles []role
@@ -56,7 +62,7 @@ func (c Command) Run(std cli.Streams) error {
 	if c.Format == "auto" {
 		c.Format = c.existingFormat()
 	}
-	if err := c.oneFormat(); err != nil {
+	if err := c.checkFormat(); err != nil {
 		return err
 	}
 	switch {
@@ -65,7 +71,7 @@ func (c Command) Run(std cli.Streams) error {
 	case c.Out != "":
 		return c.writeConf(roles, std.Out)
 	case c.Format == "jwt":
-		return cli.Exit(cli.Usage, errors.New("--format jwt makes keys: say where with --out"))
+		return cli.Exit(cli.Usage, errors.New("--format jwt writes keys; choose a directory with --out"))
 	}
 	var users []confUser
 	for _, r := range roles {
@@ -75,63 +81,66 @@ func (c Command) Run(std cli.Streams) error {
 	return err
 }
 
-// hasUsers tells whether --out was filled before.
-func (c Command) hasUsers() bool {
-	there, _ := filepath.Glob(filepath.Join(c.Out, "accounts.conf"))
-	return c.Out != "" && len(there) > 0
+// hasAccountsConf reports whether --out contains an accounts.conf from an earlier run.
+func (c Command) hasAccountsConf() bool {
+	matches, _ := filepath.Glob(filepath.Join(c.Out, "accounts.conf"))
+	return c.Out != "" && len(matches) > 0
 }
 
-// existingFormat is the format of the files in --out, or conf if there are none.
+// existingFormat returns the format of the files in --out, or "conf" if there are none.
 func (c Command) existingFormat() string {
-	conf, _ := c.accounts() // oneFormat reports the error
-	if c.Out == "" || strings.Contains(conf, "\n"+accountsLine) {
+	conf, _ := c.readAccountsConf() // checkFormat reports the error
+	if c.Out == "" || strings.Contains(conf, "\n"+confMarker) {
 		return "conf"
 	}
 	// A machine that only adds users has signing keys, but no accounts.conf.
 	signers, _ := filepath.Glob(filepath.Join(c.Out, "keys", "signs.*"))
 	creds, _ := filepath.Glob(filepath.Join(c.Out, "*.creds"))
-	if len(signers)+len(creds) > 0 || strings.Contains(conf, "\n"+operatorLine) {
+	if len(signers)+len(creds) > 0 || strings.Contains(conf, "\n"+jwtMarker) {
 		return "jwt"
 	}
 	return "conf"
 }
 
-// oneFormat refuses a folder that was filled in the other way, or by somebody else: its users would lose their server.
-func (c Command) oneFormat() error {
+// checkFormat rejects an --out directory that uses the other format, or whose accounts.conf was not
+// generated by this command. Overwriting that file would lock out its users.
+func (c Command) checkFormat() error {
 	if c.Out == "" {
 		return nil
 	}
-	conf, err := c.accounts()
+	conf, err := c.readAccountsConf()
 	if err != nil {
 		return err
 	}
-	if conf != "" && !strings.HasPrefix(conf, madeBy) {
-		return cli.Exit(cli.Usage, errors.New("muster perms did not make the accounts.conf in --out; take another folder"))
+	if conf != "" && !strings.HasPrefix(conf, generatedMarker) {
+		return cli.Exit(cli.Usage, errors.New("the accounts.conf in --out was not generated by muster perms; use another directory"))
 	}
-	other, opens := "*.creds", operatorLine
+	otherFiles, otherMarker := "*.creds", jwtMarker
 	if c.Format == "jwt" {
-		other, opens = "*"+seedSuffix, accountsLine
+		otherFiles, otherMarker = "*"+seedSuffix, confMarker
 	}
-	if there, _ := filepath.Glob(filepath.Join(c.Out, other)); len(there) > 0 || strings.Contains(conf, "\n"+opens) {
-		return cli.Exit(cli.Usage, errors.New("--out holds users of the other --format; omit --format, or take another folder"))
+	if matches, _ := filepath.Glob(filepath.Join(c.Out, otherFiles)); len(matches) > 0 || strings.Contains(conf, "\n"+otherMarker) {
+		return cli.Exit(cli.Usage, errors.New("--out contains users in the other format; omit --format, or use another directory"))
 	}
 	return nil
 }
 
-// accounts is the text of the accounts that --out holds, "" when there are none.
-func (c Command) accounts() (string, error) {
+// readAccountsConf returns the contents of accounts.conf in --out, or "" if the file does not
+// exist.
+func (c Command) readAccountsConf() (string, error) {
 	conf, err := os.ReadFile(filepath.Join(c.Out, "accounts.conf"))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return "", fmt.Errorf("read the accounts of --out: %w", err)
+		return "", fmt.Errorf("read accounts.conf in --out: %w", err)
 	}
 	return string(conf), nil
 }
 
-// writeContext writes a NATS context for a role: where the servers are, who it is, and its private inboxes.
+// writeContext writes the NATS context (connection profile) for r's user. s names the user's key or
+// credentials file; writeContext adds the servers, the CA and the user's inbox prefix.
 func (c Command) writeContext(r role, s natscontext.Settings) error {
-	context := filepath.Join(c.Out, r.user()+".json")
+	contextFile := filepath.Join(c.Out, r.user()+".json")
 	if c.URL == "" {
-		c = c.asBefore(context)
+		c = c.withExistingServers(contextFile)
 	}
 	for _, file := range []*string{&s.NKey, &s.Creds, &c.TLSCA} {
 		if *file == "" {
@@ -139,7 +148,7 @@ func (c Command) writeContext(r role, s natscontext.Settings) error {
 		}
 		abs, err := filepath.Abs(*file)
 		if err != nil {
-			return fmt.Errorf("find %s: %w", *file, err)
+			return fmt.Errorf("resolve path %s: %w", *file, err)
 		}
 		*file = abs
 	}
@@ -148,17 +157,18 @@ func (c Command) writeContext(r role, s natscontext.Settings) error {
 	if err != nil {
 		return fmt.Errorf("encode NATS context: %w", err)
 	}
-	return keepFile(context, append(b, '\n'))
+	return writePrivateFile(contextFile, append(b, '\n'))
 }
 
-// asBefore takes the servers from what a context said so far, or from another one beside it: who adds a user, or runs the
-// command again after an upgrade, need not say them once more.
-func (c Command) asBefore(context string) Command {
-	beside, _ := filepath.Glob(filepath.Join(c.Out, "*.json"))
-	for _, file := range append([]string{context}, beside...) {
-		var before natscontext.Settings
-		if b, err := os.ReadFile(file); err == nil && json.Unmarshal(b, &before) == nil && before.URL != "" {
-			c.URL, c.TLSCA = before.URL, cmp.Or(c.TLSCA, before.CA)
+// withExistingServers returns c with the servers, and the CA if unset, taken from contextFile or
+// else from another context in --out. Later runs therefore need not repeat --url and --tlsca. If
+// there is no context, it uses the default URL.
+func (c Command) withExistingServers(contextFile string) Command {
+	siblings, _ := filepath.Glob(filepath.Join(c.Out, "*.json"))
+	for _, file := range append([]string{contextFile}, siblings...) {
+		var existing natscontext.Settings
+		if b, err := os.ReadFile(file); err == nil && json.Unmarshal(b, &existing) == nil && existing.URL != "" {
+			c.URL, c.TLSCA = existing.URL, cmp.Or(c.TLSCA, existing.CA)
 			return c
 		}
 	}

@@ -20,7 +20,8 @@ import (
 	"muster/runtime/natstest"
 )
 
-// TestPerms_NamesThatBreakOut: what is put into a configuration and into subjects is a name, or it is refused.
+// Invalid roles are rejected, including names that could inject text into a configuration file or
+// subject.
 func TestPerms_NamesThatBreakOut(t *testing.T) {
 	for _, role := range []string{
 		"", "nobody", "hive", "hive:", "hive:h1:h2", "hive:*", "hive:>", "hive:h1.h2", `hive:h"1`, "hive:h1\n", "hive:h1 x", "hive:{{name()}}", "hive:$PATH",
@@ -39,7 +40,7 @@ func TestPerms_NamesThatBreakOut(t *testing.T) {
 	}
 }
 
-// TestPerms_ServersAreSaidOnce: who adds a user, or runs the command again, leaves the contexts that are there as they are.
+// Later runs reuse the servers and CA of the existing contexts, unless --url is given.
 func TestPerms_ServersAreSaidOnce(t *testing.T) {
 	for _, format := range []string{"conf", "jwt"} {
 		dir := filepath.Join(t.TempDir(), "users")
@@ -68,7 +69,8 @@ func TestPerms_ServersAreSaidOnce(t *testing.T) {
 	}
 }
 
-// TestPerms_FilesAreTheOwnersAlone, hold no secret where the server reads, and stay when users are added.
+// Generated files are readable only by their owner, and are unchanged when users are added.
+// accounts.conf contains no private key.
 func TestPerms_FilesAreTheOwnersAlone(t *testing.T) {
 	for _, format := range []string{"conf", "jwt"} {
 		dir := filepath.Join(t.TempDir(), "users")
@@ -94,7 +96,7 @@ func TestPerms_FilesAreTheOwnersAlone(t *testing.T) {
 		if token := strings.TrimSpace(after["keys/operator.jwt"]); !strings.Contains(after["accounts.conf"], token) || format == "jwt" && token == "" {
 			t.Errorf("%s: a server that runs would not reload: it is another operator's", format)
 		}
-		perms() // after an upgrade: nobody comes in
+		perms() // as after an upgrade; adds no users
 		if again := clitest.Files(t, dir); len(again) != len(after) {
 			t.Errorf("%s: %d files after another call without roles, %d before", format, len(again), len(after))
 		}
@@ -132,7 +134,7 @@ func TestPerms_FilesAreTheOwnersAlone(t *testing.T) {
 	}
 }
 
-// TestPerms_PrintedConfIsTaken by a server, with passwords, and with bcrypt hashes of them, from its environment.
+// A server accepts the printed configuration, with passwords or bcrypt hashes from its environment.
 func TestPerms_PrintedConfIsTaken(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := muster.Run("perms", "--role", "hive:h-1", "--role", "operator")
@@ -160,7 +162,7 @@ func TestPerms_PrintedConfIsTaken(t *testing.T) {
 	})
 }
 
-// TestPerms_SigningKeysAreScoped: the holder of the key for hives makes hives, and cannot give them more than hives have.
+// The holder of the hive signing key can create hive users, but cannot give them more permissions.
 func TestPerms_SigningKeysAreScoped(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "users")
@@ -173,12 +175,13 @@ func TestPerms_SigningKeysAreScoped(t *testing.T) {
 		}
 		conf := clitest.Write(t, filepath.Join(dir, "server.conf"), "jetstream: {}\ninclude accounts.conf\n")
 		node := natstest.StartConfig(t, conf)
-		creds, err := a.credentials(role{roleHive, []string{"h9"}})
+		creds, err := a.newCredentials(role{roleHive, []string{"h9"}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		nc := natstest.Connect(t, node.URL(), nats.UserCredentials(clitest.Write(t, filepath.Join(dir, "h9.creds"), string(creds))))
-		m, err := nc.Request("$SYS.REQ.USER.INFO", nil, 100*time.Millisecond) // a hive's inboxes are its own: the answer comes another way
+		// the hive may not subscribe to the default inbox
+		m, err := nc.Request("$SYS.REQ.USER.INFO", nil, 100*time.Millisecond)
 		if err == nil {
 			t.Fatalf("a hive took another's inbox: %s", m.Data)
 		}
@@ -190,7 +193,7 @@ func TestPerms_SigningKeysAreScoped(t *testing.T) {
 		if want := `$KV.muster_reported.h9`; !strings.Contains(permissions, want) || strings.Contains(permissions, "{{") {
 			t.Errorf("a hive added without touching the server has %s", permissions)
 		}
-		// Who has that key alone makes hives with it, and nobody else.
+		// A directory with only that signing key can create hive users and no others.
 		enrol := filepath.Join(t.TempDir(), "enrol")
 		for _, name := range []string{"outside.pub", "signs.hive.nk"} {
 			key, err := os.ReadFile(filepath.Join(dir, "keys", name))
@@ -209,7 +212,8 @@ func TestPerms_SigningKeysAreScoped(t *testing.T) {
 		if files := clitest.Files(t, enrol); files["accounts.conf"] != "" || len(files) != 4 {
 			t.Errorf("%d files where hives are enrolled", len(files))
 		}
-		// One who gives itself everything is not let in: the key's scope is all there is.
+		// The server rejects a user whose JWT sets its own permissions instead of using the key's
+		// scope.
 		token, err := jwt.ParseDecoratedJWT(creds)
 		if err != nil {
 			t.Fatal(err)
@@ -240,7 +244,7 @@ func TestPerms_SigningKeysAreScoped(t *testing.T) {
 			nc.Close()
 			t.Error("a hive's key gave more than a hive has")
 		}
-		for name, s := range scopes() {
+		for name, s := range allScopes() {
 			for _, list := range [][]string{s.Publish, s.Subscribe} {
 				for _, subject := range list {
 					if strings.Contains(subject, "$1") || strings.Contains(subject, "$2") || strings.Contains(subject, "..") {
@@ -252,7 +256,7 @@ func TestPerms_SigningKeysAreScoped(t *testing.T) {
 	})
 }
 
-// muster has the commands of this room.
+// muster runs a program that has only this package's commands.
 var muster = clitest.Of[struct {
 	Perms Command `cmd:""`
 	Certs Certs   `cmd:""`

@@ -14,84 +14,89 @@ import (
 	"muster/wire"
 )
 
-// role is somebody whom a NATS server lets in: what is permitted, and who it is.
+// role identifies one NATS user and determines its permissions. On the command line it is written
+// as the kind followed by the names, separated by colons, as in "hive:h1".
 type role struct {
-	kind  string
-	names []string // function, hive, part and serial number, or a person's or program's own name
+	kind  string   // one of roleKinds
+	names []string // identify the user within its kind; see roleSyntax
 }
 
-// Kinds of roles.
+// Role kinds. A function is one of Muster's NATS services, and a trigger is an asynchronous request
+// that is queued in a stream.
 const (
-	roleFunction = wire.Functions // serves one function, or all
-	roleOperator = "operator"     // asks for everything
+	roleFunction = wire.Functions // serves one function, or all of them
+	roleOperator = "operator"     // sends any request
 	roleTrigger  = "trigger"      // publishes triggers
-	roleReader   = "reader"       // asks for what changes nothing, and hears events
-	roleDead     = "dead"         // looks at dead triggers and replays them
-	roleAdmin    = "admin"        // repairs by hand: may do everything where the buckets are
-	roleBackend  = "backend"      // keeps leases of one service, or of one backend
-	roleListener = "listener"     // keeps one durable consumer of the events
-	roleHive     = wire.Hive
-	roleSled     = wire.Sled
+	roleReader   = "reader"       // sends read-only requests and subscribes to events
+	roleDead     = "dead"         // inspects and replays dead-lettered triggers
+	roleAdmin    = "admin"        // has full access to the functions' account, for manual repairs
+	roleBackend  = "backend"      // registers and renews service discovery entries
+	roleListener = "listener"     // reads the events stream through one durable consumer
+	roleHive     = wire.Hive      // a managed host
+	roleSled     = wire.Sled      // a server in a rack, named by part and serial number
 )
 
 var roleKinds = []string{roleFunction, roleOperator, roleTrigger, roleReader, roleDead, roleAdmin, roleHive, roleSled, roleBackend, roleListener}
 
-// allFunctions is the name of the role that serves every function in one process.
+// allFunctions is the name in function:all, the role of a process that serves every function.
 const allFunctions = "all"
 
-// roleForms is what a role may look like, for help and errors.
-const roleForms = "function:NAME (or function:all), operator, trigger, reader, dead, admin (each perhaps with :NAME), backend:SERVICE[:NAME], listener:NAME, hive:NAME, sled:PART:SERIAL[:HIVE]"
+// roleSyntax lists the valid roles for error messages.
+const roleSyntax = "function:NAME (or function:all), operator, trigger, reader, dead, admin (each with an optional :NAME), backend:SERVICE[:NAME], listener:NAME, hive:NAME, sled:PART:SERIAL[:HIVE]"
 
-// parseRole reads a role as the command line has it. Names that would break out of a subject or of a configuration file
-// are refused.
-func parseRole(s string) (role, error) { return roleOf(strings.Split(s, ":")) }
+// parseRole parses a role in command-line form, such as "hive:h1".
+func parseRole(s string) (role, error) { return newRole(strings.Split(s, ":")) }
 
-// userRole reads the name of a NATS user that was made for a role.
-func userRole(user string) (role, error) { return roleOf(strings.Split(user, ".")) }
+// parseUserName parses the NATS user name of a role, such as "hive.h1".
+func parseUserName(user string) (role, error) { return newRole(strings.Split(user, ".")) }
 
-func roleOf(parts []string) (role, error) {
+// newRole builds a role from a kind followed by names. It rejects names with characters that are
+// special in a subject or a server configuration file.
+func newRole(parts []string) (role, error) {
 	r := role{kind: parts[0], names: parts[1:]}
 	if !slices.Contains(roleKinds, r.kind) {
-		return r, errors.New("no such role; there are " + roleForms)
+		return r, errors.New("unknown role; valid roles are " + roleSyntax)
 	}
-	want := 1
+	wantNames := 1
 	switch r.kind {
 	case roleSled:
-		want = min(max(len(r.names), 2), 3)
+		wantNames = min(max(len(r.names), 2), 3)
 	case roleBackend:
-		want = min(max(len(r.names), 1), 2)
+		wantNames = min(max(len(r.names), 1), 2)
 	case roleOperator, roleTrigger, roleReader, roleDead, roleAdmin:
 		if len(r.names) == 0 {
 			r.names = []string{r.kind}
 		}
 	}
-	if len(r.names) != want {
-		return r, fmt.Errorf("%d names where role %s has %d; there are %s", len(r.names), r.kind, want, roleForms)
+	if len(r.names) != wantNames {
+		return r, fmt.Errorf("got %d names, but role %s takes %d; valid roles are %s", len(r.names), r.kind, wantNames, roleSyntax)
 	}
 	for _, name := range r.names {
 		if !wire.ValidName(name) {
-			return r, fmt.Errorf("%q is not a name: it must match %s", name, wire.NamePattern)
+			return r, fmt.Errorf("%q is not a valid name: it must match %s", name, wire.NamePattern)
 		}
 	}
 	if r.kind == roleFunction && r.names[0] != allFunctions && !slices.Contains(functions.Names(), r.names[0]) {
-		return r, errors.New("no such function; there are " + strings.Join(functions.Names(), ", ") + ", " + allFunctions)
+		return r, errors.New("unknown function; valid functions are " + strings.Join(functions.Names(), ", ") + ", " + allFunctions)
 	}
 	return r, nil
 }
 
-// user is the name of the NATS user: the kind and the names with dots between them.
+// user returns the NATS user name: the kind and the names, joined by dots.
 func (r role) user() string { return r.kind + "." + strings.Join(r.names, ".") }
 
-// Inbox is the prefix of the private inboxes of a NATS user that was made for a role, "" of any other.
+// Inbox returns the prefix of the reply inboxes that muster perms assigns to the named NATS user.
+// It returns "" if the name is not that of a role.
 func Inbox(user string) string {
-	r, err := userRole(user)
+	r, err := parseUserName(user)
 	if err != nil {
 		return ""
 	}
 	return r.inbox()
 }
 
-// inbox is the prefix of the user's private inboxes. An admin's are among those of functions: sleds may answer no others.
+// inbox returns the prefix of the user's reply inboxes. An admin's prefix is nested under that of
+// the functions, because sleds may reply only to the functions' inboxes.
 func (r role) inbox() string {
 	if r.kind == roleAdmin {
 		return wire.Inbox(wire.Functions + "." + r.user())
@@ -99,13 +104,14 @@ func (r role) inbox() string {
 	return wire.Inbox(r.user())
 }
 
-// Accounts of the NATS server: functions trust each other, everybody else is in another account.
+// The two NATS accounts. Functions, which trust each other, and admins are in accountInside, which
+// has JetStream. All other users are in accountOutside.
 const (
 	accountInside  = "MUSTER"
 	accountOutside = "MUSTER_OUTSIDE"
 )
 
-// account is the one that the user is in.
+// account returns the NATS account of the role's user.
 func (r role) account() string {
 	if r.kind == roleFunction || r.kind == roleAdmin {
 		return accountInside
@@ -113,23 +119,25 @@ func (r role) account() string {
 	return accountOutside
 }
 
-// border is what the one account imports from the other, whoever is in them.
-func border() runtime.Border {
+// accountBoundary returns the subjects that accountOutside imports from accountInside. It uses
+// wildcards for names, so the result does not depend on which users exist.
+func accountBoundary() runtime.Border {
 	inside := []runtime.Permissions{role{roleFunction, []string{allFunctions}}.permissions()}
 	var outside []runtime.Permissions
 	for _, kind := range roleKinds {
-		anybody := role{kind, []string{"*"}}
+		wildcard := role{kind, []string{"*"}}
 		if kind == roleSled {
-			anybody.names = []string{"*", "*"}
+			wildcard.names = []string{"*", "*"}
 		}
-		if anybody.account() == accountOutside {
-			outside = append(outside, anybody.permissions())
+		if wildcard.account() == accountOutside {
+			outside = append(outside, wildcard.permissions())
 		}
 	}
 	return runtime.BorderOf(inside, outside)
 }
 
-// functions are those that a process in this role serves.
+// functions returns the NATS services that a process in this role serves. Hives and sleds each
+// serve a service of their own.
 func (r role) functions() []runtime.Function {
 	switch r.kind {
 	case roleFunction:
@@ -144,7 +152,8 @@ func (r role) functions() []runtime.Function {
 	return nil
 }
 
-// permissions are what the role must be let do, and no more.
+// permissions returns the least permissions that the role needs. The bool passed to
+// CallerPermissions allows requests that change state.
 func (r role) permissions() runtime.Permissions {
 	switch r.kind {
 	case roleOperator:
@@ -166,7 +175,7 @@ func (r role) permissions() runtime.Permissions {
 		return runtime.Permissions{Publish: []string{">"}, Subscribe: []string{">"}}
 	}
 	p := runtime.PermissionsOf(r.functions(), r.inbox())
-	if r.kind == roleSled && len(r.names) == 3 { // it connects once more, as the hive
+	if r.kind == roleSled && len(r.names) == 3 { // this sled also connects as the hive names[2]
 		h := role{roleHive, r.names[2:]}.permissions()
 		p.Publish = slices.Compact(slices.Sorted(slices.Values(append(p.Publish, h.Publish...))))
 		p.Subscribe = append(p.Subscribe, h.Subscribe...)

@@ -15,7 +15,7 @@ import (
 	"muster/cmd/muster/cli/clitest"
 )
 
-// remove deletes what patterns match, as somebody does who takes files to where they are needed.
+// remove deletes the files that match patterns, as if an operator had moved them to other machines.
 func remove(t *testing.T, dir string, patterns ...string) {
 	t.Helper()
 	for _, p := range patterns {
@@ -31,7 +31,7 @@ func remove(t *testing.T, dir string, patterns ...string) {
 	}
 }
 
-// TestPerms_UsersStayWithoutTheirKeys: a user's key goes to the user's machine and nowhere else. Servers let it in all the same.
+// A user remains in accounts.conf after its key has been moved to the user's machine.
 func TestPerms_UsersStayWithoutTheirKeys(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "cluster")
 	perms := func(args ...string) (users map[string]string, out string) {
@@ -60,14 +60,14 @@ func TestPerms_UsersStayWithoutTheirKeys(t *testing.T) {
 		t.Errorf("a hive that is there already: %v are let in, before %v; it says %s", again, after, out)
 	}
 
-	takeOut := regexp.MustCompile(`(?m)^    (sed .*)\n    \./muster perms --out cluster$`).FindStringSubmatch(clitest.Files(t, "../../../deploy/nats")["README.md"])
-	if takeOut == nil {
-		t.Fatal("the README does not say how a user is taken out")
+	recipe := regexp.MustCompile(`(?m)^    (sed .*)\n    \./muster perms --out cluster$`).FindStringSubmatch(clitest.Files(t, "../../../docs")["security.md"])
+	if recipe == nil {
+		t.Fatal("docs/security.md has no recipe for removing a user")
 	}
-	cmd := exec.Command("sh", "-c", takeOut[1])
+	cmd := exec.Command("sh", "-c", recipe[1])
 	cmd.Dir = filepath.Dir(dir)
 	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%s: %v, %s", takeOut[1], err, out)
+		t.Fatalf("%s: %v, %s", recipe[1], err, out)
 	}
 	if after, _ = perms(); after["hive.h1"] != "" || len(after) != 3 {
 		t.Errorf("without h1 %v are let in", after)
@@ -77,7 +77,8 @@ func TestPerms_UsersStayWithoutTheirKeys(t *testing.T) {
 	}
 }
 
-// TestPerms_SigningKeysStayWithoutTheirFiles: the key for hives goes to whoever enrols them, and hives hang on it.
+// A signing key remains trusted after it has been moved to the machine that enrolls hives, because
+// existing hives depend on it.
 func TestPerms_SigningKeysStayWithoutTheirFiles(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "users")
 	perms := func(role string, want int) (signs map[string]string) {
@@ -88,7 +89,7 @@ func TestPerms_SigningKeysStayWithoutTheirFiles(t *testing.T) {
 		signs = map[string]string{}
 		for _, token := range regexp.MustCompile(`"ey[^"]+"`).FindAllString(clitest.Files(t, dir)["accounts.conf"], -1) {
 			c, err := jwt.DecodeAccountClaims(strings.Trim(token, `"`))
-			if err != nil { // the operator's
+			if err != nil { // the operator JWT
 				continue
 			}
 			for key, s := range c.SigningKeys {
@@ -99,10 +100,10 @@ func TestPerms_SigningKeysStayWithoutTheirFiles(t *testing.T) {
 	}
 	before := perms("hive:h1", cli.OK)
 	remove(t, dir, "keys/signs.hive.nk", "keys/outside.nk")
-	if after := perms("operator", cli.OK); !maps.Equal(after, before) || len(before) != len(scopes()) {
+	if after := perms("operator", cli.OK); !maps.Equal(after, before) || len(before) != len(allScopes()) {
 		t.Errorf("keys %v, before %v", after, before)
 	}
-	perms("hive:h2", cli.Usage) // that is for whoever has the key
+	perms("hive:h2", cli.Usage) // needs the signing key
 	remove(t, dir, "keys/signs.hive.*")
 	if after := perms("hive:h2", cli.OK); after["hive"] == before["hive"] || after["sled"] != before["sled"] {
 		t.Errorf("with a new key for hives: %v, before %v", after, before)
@@ -111,7 +112,7 @@ func TestPerms_SigningKeysStayWithoutTheirFiles(t *testing.T) {
 	perms("hive:h3", cli.Usage)
 }
 
-// TestPerms_OthersAccountsStay: accounts are not replaced by ones that let fewer in.
+// The command refuses to overwrite an accounts.conf if that would lock out users.
 func TestPerms_OthersAccountsStay(t *testing.T) {
 	made := func(format string) string {
 		t.Helper()
@@ -143,8 +144,8 @@ func TestPerms_OthersAccountsStay(t *testing.T) {
 	}
 }
 
-// TestPerms_OldFoldersLearnWhoAsks: accounts that an older muster made say nothing of who sent a request. Running it again brings them along,
-// with the same users.
+// An accounts.conf from an older release does not pass the sender's identity on with requests.
+// Running the command again upgrades the file and keeps its users.
 func TestPerms_OldFoldersLearnWhoAsks(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "cluster")
 	perms := func(args ...string) string {
@@ -163,7 +164,7 @@ func TestPerms_OldFoldersLearnWhoAsks(t *testing.T) {
 	if again := perms(); again != now {
 		t.Errorf("an older folder becomes %s", again)
 	}
-	for line := range strings.Lines(now) { // what is stored as it comes would keep addresses and tokens
+	for line := range strings.Lines(now) { // stored messages must not carry the sender's address and JWT
 		if shares, stored := strings.Contains(line, "share"), strings.Contains(line, "muster.trigger.") || strings.Contains(line, `"$KV`); shares && stored {
 			t.Errorf("who sends this would be stored with it: %s", line)
 		}

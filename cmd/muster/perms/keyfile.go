@@ -10,10 +10,12 @@ import (
 	"github.com/nats-io/nkeys"
 )
 
+// seedSuffix is the extension of a file that holds a private NATS key (an nkey seed).
 const seedSuffix = ".nk"
 
-// keepKey reads a key from a file, or makes it.
-func keepKey(file string, create func() (nkeys.KeyPair, error)) (nkeys.KeyPair, error) {
+// loadOrCreateKey reads the key in file. If the file does not exist, it generates a key with create
+// and saves it there.
+func loadOrCreateKey(file string, create func() (nkeys.KeyPair, error)) (nkeys.KeyPair, error) {
 	seed, err := os.ReadFile(file)
 	if err == nil {
 		key, err := nkeys.FromSeed(bytes.TrimSpace(seed))
@@ -27,16 +29,16 @@ func keepKey(file string, create func() (nkeys.KeyPair, error)) (nkeys.KeyPair, 
 	}
 	key, err := create()
 	if err != nil {
-		return nil, fmt.Errorf("make key %s: %w", file, err)
+		return nil, fmt.Errorf("generate key %s: %w", file, err)
 	}
 	if seed, err = key.Seed(); err != nil {
-		return nil, fmt.Errorf("make key %s: %w", file, err)
+		return nil, fmt.Errorf("generate key %s: %w", file, err)
 	}
-	return key, keepFile(file, append(seed, '\n'))
+	return key, writePrivateFile(file, append(seed, '\n'))
 }
 
-// keepFile writes a file that only its owner may read, whole or not at all.
-func keepFile(file string, data []byte) (err error) {
+// writePrivateFile atomically replaces file with data, readable only by its owner.
+func writePrivateFile(file string, data []byte) (err error) {
 	f, err := os.CreateTemp(filepath.Dir(file), "."+filepath.Base(file)+"-") // with mode 0600
 	if err != nil {
 		return fmt.Errorf("write %s: %w", file, err)
@@ -51,7 +53,7 @@ func keepFile(file string, data []byte) (err error) {
 	return nil
 }
 
-func there(file string) bool {
+func exists(file string) bool {
 	_, err := os.Stat(file)
 	return err == nil
 }
