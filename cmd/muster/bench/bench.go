@@ -1,7 +1,10 @@
-// Package bench measures what NATS itself does and what the functions do, in one run, on whatever NATS it is pointed at. Start with
-// [Command]: its ratios are the result, the rates belong to the machine.
+// Package bench implements `muster bench`, which measures Muster's functions (its NATS services)
+// and the raw NATS operations that they are built on, in one run against the same servers. The
+// ratios between the two are the useful result; absolute rates depend on the machine. Start with
+// [Command.Run].
 //
-// It loads both as hard as it can, and removes what it made, also when it is interrupted.
+// The benchmark applies as much load as it can. It removes the data that it created, even if it is
+// interrupted.
 package bench
 
 import (
@@ -23,39 +26,42 @@ import (
 	"muster/wire"
 )
 
-// Command is the command `muster bench`. All callers are in one process.
+// Command implements `muster bench`. Each caller is a goroutine of this process that sends one
+// request at a time. A hive is a managed host, an agent is a process on a hive, and a sled is a
+// server in a rack.
 type Command struct {
 	connection.Flags
-	Callers int           `default:"64" placeholder:"N" help:"How many requests are under way at once (default ${default})."`
-	Time    time.Duration `default:"3s" placeholder:"DURATION" help:"How long each line is measured (default ${default})."`
-	Agents  int           `default:"5000" placeholder:"N" help:"How many agents the large hive has (default ${default})."`
-	Sleds   int           `default:"32" placeholder:"N" help:"How many sleds the large rack has that joins, 3 to 32 (default ${default})."`
-	Racks   int           `default:"20" placeholder:"N" help:"How many racks of 8 sleds join at once (default ${default})."`
-	Only    string        `placeholder:"TEXT" help:"Measure only the lines whose name contains this, and compare nothing."`
-	Echo    bool          `hidden:"" help:"Serve the echo that the others are compared with; bench starts itself with this."`
+	Callers int           `default:"64" placeholder:"N" help:"Number of concurrent requests (default ${default})."`
+	Time    time.Duration `default:"3s" placeholder:"DURATION" help:"Measuring time for each line of the table (default ${default})."`
+	Agents  int           `default:"5000" placeholder:"N" help:"Number of agents on the large hive (default ${default})."`
+	Sleds   int           `default:"32" placeholder:"N" help:"Number of sleds in the single-rack join, 3 to 32 (default ${default})."`
+	Racks   int           `default:"20" placeholder:"N" help:"Number of 8-sled racks that join concurrently (default ${default})."`
+	Only    string        `placeholder:"TEXT" help:"Measure only the lines whose name contains TEXT, and print no ratios."`
+	Echo    bool          `hidden:"" help:"Run only the baseline echo service. bench starts a child process with this flag."`
 }
 
 // Help is printed by muster bench --help.
 func (Command) Help() string {
-	return `It needs the functions running on that NATS, and loads both as hard as it can. The sleds that join are run by the bench itself, each on a connection of its own; a join is measured from its start until it awaits completion, and "revisions" is the most that a rack's record had. What it stores, hives, racks, sleds and a service named bench-…, the buckets ` + ownBucket + ` and ` + followedBucket + ` and the stream ` + followingStream + `, it removes at the end.`
+	return `Requires muster serve on the same NATS servers, and puts both under full load. The benchmark runs its own sleds, each with its own connection. A join is timed from its start until the rack is ready for join complete; "revisions" is the highest number of writes to one rack's record. At the end, the benchmark removes what it created: the hives, racks, sleds and service named bench-…, the buckets ` + plainBucket + ` and ` + sourcedBucket + `, and the stream ` + sourcingStream + `.`
 }
 
-// minTime is the least --time. Tests lower it.
+// minTime is the lowest allowed --time. Tests lower it.
 var minTime = 100 * time.Millisecond
 
-// clients is how many connections the callers share.
-const clients = 4
+// numConns is the number of NATS connections that the callers share.
+const numConns = 4
 
-// What follows is the bench's own; it removes what it made.
+// Subjects, buckets and streams that only the benchmark uses.
 const (
-	echoSubject       = "bench.echo"
-	sizedSubject      = "bench.sized" // answered with as many bytes as a lookup of three backends is
-	ownBucket         = "muster_bench"
-	followedBucket    = "muster_bench_followed"
-	followingStream   = "MUSTER_BENCH_EVENTS"
-	followingSubjects = "bench.event.>"
+	echoSubject      = "bench.echo"
+	sizedSubject     = "bench.sized"           // replies with as many bytes as a lookup of three backends
+	plainBucket      = "muster_bench"          // for raw KV updates
+	sourcedBucket    = "muster_bench_followed" // for the "followed" KV updates, which sourcingStream copies
+	sourcingStream   = "MUSTER_BENCH_EVENTS"   // stands in for Muster's events stream
+	sourcingSubjects = "bench.event.>"
 )
 
+// Run runs the benchmark and prints its tables. With --echo it serves the echo endpoints instead.
 func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	if c.Callers < 1 || c.Callers > 10000 || c.Time < minTime || c.Agents < 1 || c.Sleds < 3 || c.Sleds > 32 || c.Racks < 1 || c.Racks > 1000 {
 		return cli.Exit(cli.Usage, errors.New("--callers must be 1 to 10000, --time at least 100ms, --agents at least 1, --sleds 3 to 32, --racks 1 to 1000"))
@@ -63,8 +69,8 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	if c.Echo {
 		return c.serveEcho(ctx, std)
 	}
-	b := &run{Command: c, name: "bench-" + nuid.Next()[16:], std: std, samples: map[string]*sample{}}
-	for range clients {
+	b := &benchmark{Command: c, prefix: "bench-" + nuid.Next()[16:], std: std, samples: map[string]*sample{}}
+	for range numConns {
 		nc, err := c.Dial(nats.Name("muster bench"))
 		if err != nil {
 			return connection.DialFailed(err)
@@ -79,69 +85,75 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	defer stopEcho()
 	err = b.run(ctx)
 	if ctx.Err() != nil {
-		return cli.Exit(cli.Interrupted, errors.New("interrupted before the end; nothing is compared"))
+		return cli.Exit(cli.Interrupted, errors.New("interrupted; the results are incomplete"))
 	}
 	return err
 }
 
-// rounds is how often the lines take turns: a machine's speed drifts, and what is compared must drift together.
+// rounds is the number of slices into which each workload's time is divided. The workloads take
+// turns, so that drift in the machine's speed affects all of them equally.
 const rounds = 8
 
-// run is one run: what was measured so far, and where.
-type run struct {
+// benchmark is the state of one run.
+type benchmark struct {
 	Command
-	name    string // of everything it makes
+	prefix  string // unique to this run; begins the name of every hive, rack and service
 	std     cli.Streams
 	conns   []*nats.Conn
-	samples map[string]*sample
+	samples map[string]*sample // by workload name
 }
 
-func (b *run) run(ctx context.Context) (err error) {
+func (b *benchmark) run(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, b.removeService(), b.cleanUp(context.WithoutCancel(ctx))) }()
-	lines, err := b.lines(ctx)
+	workloads, err := b.workloads(ctx)
 	if err != nil {
 		return err
 	}
-	lines = slices.DeleteFunc(lines, func(l line) bool { return !strings.Contains(l.name, b.Only) })
-	joins := slices.DeleteFunc(b.joins(), func(l joinLine) bool { return !strings.Contains(l.name, b.Only) })
-	if len(lines)+len(joins) == 0 {
+	workloads = slices.DeleteFunc(workloads, func(w workload) bool { return !strings.Contains(w.name, b.Only) })
+	joinWorkloads := slices.DeleteFunc(b.joins(), func(w joinWorkload) bool { return !strings.Contains(w.name, b.Only) })
+	if len(workloads)+len(joinWorkloads) == 0 {
 		return cli.Exit(cli.Usage, fmt.Errorf("no line has %q in its name", b.Only))
 	}
 	fmt.Fprintf(b.std.Out, "%s, %d cores, %s; NATS server %s; %d callers on %d connections, %v a line in %d rounds\n",
-		runtime.GOARCH, runtime.NumCPU(), runtime.Version(), b.conns[0].ConnectedServerVersion(), b.Callers, clients, b.Time, rounds)
+		runtime.GOARCH, runtime.NumCPU(), runtime.Version(), b.conns[0].ConnectedServerVersion(), b.Callers, numConns, b.Time, rounds)
 	for range rounds {
-		for _, l := range lines {
-			if err := b.measure(ctx, l, b.Time/rounds); err != nil {
+		for _, w := range workloads {
+			if err := b.measure(ctx, w, b.Time/rounds); err != nil {
 				return err
 			}
 		}
 	}
-	if err := b.report(lines); err != nil {
+	if err := b.report(workloads); err != nil {
 		return err
 	}
-	return b.measureJoins(ctx, joins)
+	return b.measureJoins(ctx, joinWorkloads)
 }
 
-// lines are what is measured, in order.
-func (b *run) lines(ctx context.Context) ([]line, error) {
+// workloads creates the benchmark's buckets and stream, and returns the rows of the first table in
+// order. "declare.set" writes the desired state of one agent to a hive's record, and "declare.view"
+// reads that record. In the "own hives" rows each caller uses a different hive; in the "one hive"
+// rows all callers use the same one. In the closures, i is the caller's index and n counts its
+// requests.
+func (b *benchmark) workloads(ctx context.Context) ([]workload, error) {
 	js, err := jetstream.New(b.conns[0])
 	if err != nil {
 		return nil, err
 	}
-	raw, err := b.rawUpdates(ctx, js, ownBucket)
+	raw, err := b.newRawUpdater(ctx, js, plainBucket)
 	if err != nil {
 		return nil, err
 	}
-	followed, err := b.rawUpdates(ctx, js, followedBucket)
+	sourced, err := b.newRawUpdater(ctx, js, sourcedBucket)
 	if err != nil {
 		return nil, err
 	}
-	if err := b.follow(ctx, js); err != nil {
+	if err := b.createSourcingStream(ctx, js); err != nil {
 		return nil, err
 	}
-	hive := func(i int) string { return b.name + "-" + strconv.Itoa(i) }
+	hive := func(i int) string { return b.prefix + "-" + strconv.Itoa(i) }
 	agent := func(i int) string { return "agent" + strconv.Itoa(i) }
 	set := func(hive, agent func(i int) string) func(i, n int) (*nats.Msg, error) {
+		// Alternate between two states, so that requests change the record.
 		states := [][]byte{[]byte(`{"state":"up","reply":"brief"}`), []byte(`{"state":"paused","reply":"brief"}`)}
 		return func(i, n int) (*nats.Msg, error) {
 			return b.request(i, wire.Subject(wire.Declare, "set", hive(i), agent(i)), states[n%2])
@@ -152,14 +164,15 @@ func (b *run) lines(ctx context.Context) ([]line, error) {
 			return b.request(i, wire.Subject(wire.Declare, "view", hive(i)), nil)
 		}
 	}
-	hot := func(int) string { return b.name + "-hot" }
-	large := func(int) string { return b.name + "-large" }
+	sharedHive := func(int) string { return b.prefix + "-hot" }
+	largeHive := func(int) string { return b.prefix + "-large" }
 	echo := func(i, _ int) (*nats.Msg, error) {
 		return b.request(i, echoSubject, []byte(`{"state":"up","reply":"brief"}`))
 	}
 	sized := func(i, _ int) (*nats.Msg, error) { return b.request(i, sizedSubject, nil) }
-	one := func(int) string { return "one" }
-	once := func(do func(i, n int) (*nats.Msg, error)) func() error {
+	fixedAgent := func(int) string { return "one" }
+	// oncePerCaller turns a request into a setup step that sends it once for each caller.
+	oncePerCaller := func(do func(i, n int) (*nats.Msg, error)) func() error {
 		return func() error {
 			for i := range b.Callers {
 				if _, err := do(i, 0); err != nil {
@@ -169,53 +182,55 @@ func (b *run) lines(ctx context.Context) ([]line, error) {
 			return nil
 		}
 	}
-	rate := func(line string) float64 { return b.samples[line].rate() }
-	p50 := func(line string) float64 { return float64(b.samples[line].quantile(0.5)) }
-	series := func(line string) func() string {
+	rate := func(name string) float64 { return b.samples[name].rate() }
+	p50 := func(name string) float64 { return float64(b.samples[name].quantile(0.5)) }
+	// toSeries compares a rate with the upper bound for a request that makes one write, which is
+	// 1 / (1/echo + 1/update).
+	toSeries := func(name string) func() string {
 		return func() string {
-			of := func(update string) float64 { return rate(line) * (1/rate("echo") + 1/rate(update)) }
-			return fmt.Sprintf("%.2f of echo and update in series, %.2f followed", of("KV update, own keys"), of("KV update, followed"))
+			ratio := func(update string) float64 { return rate(name) * (1/rate("echo") + 1/rate(update)) }
+			return fmt.Sprintf("%.2f of echo and update in series, %.2f followed", ratio("KV update, own keys"), ratio("KV update, followed"))
 		}
 	}
-	toEcho := func(line string) func() string {
-		return func() string { return fmt.Sprintf("%.2f of echo", rate(line)/rate("echo")) }
+	toEcho := func(name string) func() string {
+		return func() string { return fmt.Sprintf("%.2f of echo", rate(name)/rate("echo")) }
 	}
-	events := b.newEvents(js)
-	viaTrigger := func() string {
+	events := b.newEventWaiter(js)
+	compareTrigger := func() string {
 		return fmt.Sprintf("%.2f of declare.set", rate("trigger, own hives")/rate("declare.set, own hives"))
 	}
-	latency := func() string {
-		of := func(update string) float64 {
+	compareLatency := func() string {
+		ratio := func(update string) float64 {
 			return p50("declare.set, one caller") / (p50("echo, one caller") + p50(update))
 		}
-		return fmt.Sprintf("p50 %.2f of echo plus update, %.2f followed", of("KV update, one caller"), of("KV update followed, one caller"))
+		return fmt.Sprintf("p50 %.2f of echo plus update, %.2f followed", ratio("KV update, one caller"), ratio("KV update followed, one caller"))
 	}
-	return []line{
+	return []workload{
 		{name: "echo", callers: b.Callers, do: echo},
 		{name: "KV update, own keys", callers: b.Callers, do: raw},
-		{name: "KV update, followed", callers: b.Callers, do: followed},
-		{name: "declare.set, own hives", callers: b.Callers, do: set(hive, one), compare: series("declare.set, own hives")},
-		{name: "declare.set, one hive", callers: b.Callers, do: set(hot, agent), compare: toEcho("declare.set, one hive")},
-		{name: "declare.view, one hive", callers: b.Callers, do: view(func(int) string { return hive(0) }), compare: toEcho("declare.view, one hive"), prepare: once(set(hive, one))},
-		{name: "declare.view, own hives", callers: b.Callers, do: view(hive), compare: toEcho("declare.view, own hives"), prepare: once(set(hive, one))},
+		{name: "KV update, followed", callers: b.Callers, do: sourced},
+		{name: "declare.set, own hives", callers: b.Callers, do: set(hive, fixedAgent), compare: toSeries("declare.set, own hives")},
+		{name: "declare.set, one hive", callers: b.Callers, do: set(sharedHive, agent), compare: toEcho("declare.set, one hive")},
+		{name: "declare.view, one hive", callers: b.Callers, do: view(func(int) string { return hive(0) }), compare: toEcho("declare.view, one hive"), prepare: oncePerCaller(set(hive, fixedAgent))},
+		{name: "declare.view, own hives", callers: b.Callers, do: view(hive), compare: toEcho("declare.view, own hives"), prepare: oncePerCaller(set(hive, fixedAgent))},
 		{name: "answer of 490 bytes", callers: b.Callers, do: sized},
-		b.lookups(func(line string) func() string {
+		b.lookupWorkload(func(name string) func() string {
 			return func() string {
-				return fmt.Sprintf("%s, %.2f of an answer of its size", toEcho(line)(), rate(line)/rate("answer of 490 bytes"))
+				return fmt.Sprintf("%s, %.2f of an answer of its size", toEcho(name)(), rate(name)/rate("answer of 490 bytes"))
 			}
 		}),
 		{name: "echo, one caller", callers: 1, do: echo},
 		{name: "KV update, one caller", callers: 1, do: raw},
-		{name: "KV update followed, one caller", callers: 1, do: followed},
-		{name: "declare.set, one caller", callers: 1, do: set(hive, one), compare: latency},
-		{name: "trigger, own hives", callers: triggerCallers * b.Callers, begin: events.listen, do: events.trigger, compare: viaTrigger},
+		{name: "KV update followed, one caller", callers: 1, do: sourced},
+		{name: "declare.set, one caller", callers: 1, do: set(hive, fixedAgent), compare: compareLatency},
+		{name: "trigger, own hives", callers: triggerCallers * b.Callers, begin: events.subscribe, do: events.trigger, compare: compareTrigger},
 		{name: "event at 5,000/s", callers: b.Callers, pace: time.Duration(b.Callers) * time.Second / 5000, begin: events.consume, do: events.set},
-		{name: "declare.set, large hive", callers: 1, do: set(large, agent), prepare: func() error { return b.fill(large(0), b.Agents) }},
+		{name: "declare.set, large hive", callers: 1, do: set(largeHive, agent), prepare: func() error { return b.declareAgents(largeHive(0), b.Agents) }},
 	}, nil
 }
 
-// fill declares many agents on one hive.
-func (b *run) fill(hive string, agents int) error {
+// declareAgents declares the given number of agents on hive, in batches of 1,000.
+func (b *benchmark) declareAgents(hive string, agents int) error {
 	for from := 0; from < agents; from += 1000 {
 		body := []byte(`{"reply":"brief","agents":{`)
 		for i := from; i < min(from+1000, agents); i++ {
@@ -225,7 +240,7 @@ func (b *run) fill(hive string, agents int) error {
 			body = fmt.Appendf(body, `"agent%d":{"state":"up"}`, i)
 		}
 		if _, err := b.request(0, wire.Subject(wire.Declare, "apply", hive), append(body, "}}"...)); err != nil {
-			return fmt.Errorf("fill hive %s: %w", hive, err)
+			return fmt.Errorf("declare agents on hive %s: %w", hive, err)
 		}
 	}
 	return nil

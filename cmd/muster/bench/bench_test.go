@@ -25,11 +25,12 @@ import (
 	"muster/wire"
 )
 
-// leftBehind lists what is stored beside the hives that were there.
+// leftBehind lists the streams, events and keys that the benchmark has not removed. The hive "mine"
+// belongs to the test.
 func leftBehind(t *testing.T, js jetstream.JetStream) (left []string) {
 	t.Helper()
 	for s := range js.ListStreams(t.Context()).Info() {
-		if name := s.Config.Name; name == wire.BucketStream(ownBucket) || !strings.HasPrefix(name, "KV_muster_") && !strings.HasPrefix(name, "MUSTER_") {
+		if name := s.Config.Name; name == wire.BucketStream(plainBucket) || !strings.HasPrefix(name, "KV_muster_") && !strings.HasPrefix(name, "MUSTER_") {
 			left = append(left, "stream "+name)
 		}
 	}
@@ -37,11 +38,11 @@ func leftBehind(t *testing.T, js jetstream.JetStream) (left []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	heard, err := events.Info(t.Context(), jetstream.WithSubjectFilter(wire.EventSubject("hive", "*")))
+	eventsInfo, err := events.Info(t.Context(), jetstream.WithSubjectFilter(wire.EventSubject("hive", "*")))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for subject := range heard.State.Subjects {
+	for subject := range eventsInfo.State.Subjects {
 		if subject != wire.EventSubject("hive", "mine") {
 			left = append(left, "event "+subject)
 		}
@@ -69,9 +70,10 @@ func leftBehind(t *testing.T, js jetstream.JetStream) (left []string) {
 // waitLimit bounds every wait. It is generous because the machine may be busy.
 const waitLimit = time.Minute
 
-// benched starts the functions and declares the hive "mine". It returns the flag with which a command
-// connects. The server requires a password, so the bench must pass its context on to its echo.
-func benched(t *testing.T) (connect string, js jetstream.JetStream) {
+// startMuster starts NATS and muster serve, and declares the hive "mine". It returns the flag with
+// which a command connects. The server requires a password, so the benchmark must pass its context
+// on to the echo process.
+func startMuster(t *testing.T) (connect string, js jetstream.JetStream) {
 	t.Helper()
 	url := natstest.Start(t, natstest.With(func(o *server.Options) { o.Username, o.Password = "anna", "secret" })).URL()
 	connect = "--context=" + clitest.Write(t, filepath.Join(t.TempDir(), "fleet.json"), `{"url":"`+url+`","user":"anna","password":"secret"}`)
@@ -101,18 +103,19 @@ func mustCall(t *testing.T, args ...string) (reply string) {
 // overloaded matches the line in which the bench reports a failure that a busy machine explains.
 var overloaded = regexp.MustCompile(`(?m)^(.*): first failure: .*"error_code":"(?:Busy|DeadlineExceeded)"`)
 
-// benchFlaws is what is wrong with the outcome of a bench.
-func benchFlaws(r clitest.Result) (flaws error) {
-	wrong := func(format string, args ...any) { flaws = errors.Join(flaws, fmt.Errorf(format, args...)) }
+// checkOutput returns an error that lists everything wrong with the benchmark's exit code and
+// output.
+func checkOutput(r clitest.Result) (problems error) {
+	addProblem := func(format string, args ...any) { problems = errors.Join(problems, fmt.Errorf(format, args...)) }
 	excused := map[string]bool{}
 	for _, m := range overloaded.FindAllStringSubmatch(r.Err, -1) {
 		excused[m[1]] = true
 	}
 	if r.Code != cli.OK {
-		wrong("exit %d", r.Code)
+		addProblem("exit %d", r.Code)
 	}
 	if !regexp.MustCompile(`^\w+, \d+ cores, go\S+; NATS server \S+; 4 callers on 4 connections, 16ms a line in 8 rounds\n\nline +callers +requests/s +p50 +p99 +failed +compared\n`).MatchString(r.Out) {
-		wrong("the head is not as expected:\n%s", r.Out)
+		addProblem("the head is not as expected:\n%s", r.Out)
 	}
 	for name, compared := range map[string]string{
 		"echo": "", "KV update, own keys": "", "KV update, followed": "", "KV update followed, one caller": "", "echo, one caller": "", "KV update, one caller": "", "declare.set, large hive": "",
@@ -126,27 +129,27 @@ func benchFlaws(r clitest.Result) (flaws error) {
 	} {
 		line := regexp.MustCompile(`(?m)^` + regexp.QuoteMeta(name) + `  +(?:1|4|32)  +[1-9]\d*  +\S+s  +\S+s  +0` + compared + ` *$`)
 		if !line.MatchString(r.Out) && !excused[name] {
-			wrong("no line of %q with figures and no failure", name)
+			addProblem("no line of %q with figures and no failure", name)
 		}
 	}
 	for _, name := range []string{"join, 4 sleds", "join, 2 racks of 8 at once"} {
 		if !regexp.MustCompile(`(?m)^`+name+` +[1-9]\d*  +\d\S*s  +\d\S*s  +([5-9]|[1-9]\d+)  +0$`).MatchString(r.Out) && !excused[name] {
-			wrong("no line of %q with figures, at least 5 revisions and no failure", name)
+			addProblem("no line of %q with figures, at least 5 revisions and no failure", name)
 		}
 	}
-	if flaws != nil {
-		wrong("it printed:\n%s%s", r.Out, r.Err)
+	if problems != nil {
+		addProblem("it printed:\n%s%s", r.Out, r.Err)
 	}
-	return flaws
+	return problems
 }
 
 func TestBench(t *testing.T) {
 	t.Parallel()
-	connect, js := benched(t)
+	connect, js := startMuster(t)
 	if r := muster.Run("bench", connect, "--only", "frob", "--callers", "1"); r.Code != cli.Usage || r.Err != "muster: no line has \"frob\" in its name\n" {
 		t.Errorf("an unknown line: %+v", r)
 	}
-	if err := benchFlaws(muster.Run("bench", connect, "--time", "16ms", "--callers", "4", "--agents", "1500", "--sleds", "4", "--racks", "2")); err != nil {
+	if err := checkOutput(muster.Run("bench", connect, "--time", "16ms", "--callers", "4", "--agents", "1500", "--sleds", "4", "--racks", "2")); err != nil {
 		t.Error(err)
 	}
 	if left := leftBehind(t, js); len(left) > 0 {
@@ -162,7 +165,7 @@ func TestBench_Interrupted(t *testing.T) {
 	for _, line := range []string{"declare.set, own hives", "join, 3 sleds"} {
 		t.Run(line, func(t *testing.T) {
 			t.Parallel()
-			connect, js := benched(t)
+			connect, js := startMuster(t)
 			r := muster.Start(t, "bench", connect, "--time", "1m", "--callers", "4", "--sleds", "3", "--only", line)
 			natstest.Eventually(t, waitLimit, "something of the bench", func() bool { return len(leftBehind(t, js)) > 4 })
 			if code := r.Stop(t); code == cli.OK {
@@ -179,7 +182,7 @@ func TestBench_NobodyServes(t *testing.T) {
 	t.Parallel()
 	node := natstest.Start(t)
 	r := muster.Run("bench", "--nats", node.URL(), "--time", "100ms")
-	if r.Code != cli.Unavailable || !strings.Contains(r.Err, "is muster serving here?") {
+	if r.Code != cli.Unavailable || !strings.Contains(r.Err, "is muster serve running?") {
 		t.Errorf("got %+v, want exit %d and why", r, cli.Unavailable)
 	}
 	js, err := jetstream.New(natstest.Connect(t, node.URL()))
@@ -191,14 +194,15 @@ func TestBench_NobodyServes(t *testing.T) {
 	}
 }
 
-// muster has the commands of this room, and those that its tests need.
+// muster runs a program that has only the commands these tests need.
 var muster = clitest.Of[struct {
 	Serve serve.Command `cmd:""`
 	Call  call.Command  `cmd:""`
 	Bench Command       `cmd:""`
 }](kong.Vars(functions.Vars()))
 
-// The bench starts itself for its echo.
+// TestMain lets the test binary act as muster, because the benchmark re-executes itself for the
+// echo service.
 func TestMain(m *testing.M) {
 	minTime = time.Millisecond
 	clitest.Main(m, func() {

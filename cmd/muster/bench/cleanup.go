@@ -12,47 +12,52 @@ import (
 	"muster/wire"
 )
 
-// cleanUp removes what the bench stored.
-func (b *run) cleanUp(ctx context.Context) error {
+// cleanUp removes the benchmark's own buckets and stream. From Muster's buckets and events stream,
+// it purges the records of the hives (hosts) and racks that the benchmark created, the idempotency
+// records of its requests, and its hives' events.
+func (b *benchmark) cleanUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	js, err := jetstream.New(b.conns[0])
 	if err != nil {
 		return err
 	}
-	for _, own := range []string{followingStream, wire.BucketStream(followedBucket), wire.BucketStream(ownBucket)} {
-		if err := js.DeleteStream(ctx, own); err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
-			return fmt.Errorf("delete stream %s: %w", own, err)
+	for _, name := range []string{sourcingStream, wire.BucketStream(sourcedBucket), wire.BucketStream(plainBucket)} {
+		if err := js.DeleteStream(ctx, name); err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
+			return fmt.Errorf("delete stream %s: %w", name, err)
 		}
 	}
-	s, err := js.Stream(ctx, wire.BucketStream(wire.BucketWanted))
+	declarations, err := js.Stream(ctx, wire.BucketStream(wire.BucketWanted))
 	if err != nil {
-		return fmt.Errorf("remove the bench's hives: %w", err)
+		return fmt.Errorf("remove the benchmark's hives: %w", err)
 	}
 	events, err := js.Stream(ctx, wire.StreamEvents)
 	if err != nil {
-		return fmt.Errorf("remove the bench's events: %w", err)
+		return fmt.Errorf("remove the benchmark's events: %w", err)
 	}
-	hives := []string{b.name + "-hot", b.name + "-large"}
+	// These names must match those in benchmark.workloads and eventWaiter.trigger.
+	hives := []string{b.prefix + "-hot", b.prefix + "-large"}
 	for i := range b.Callers {
-		hives = append(hives, b.name+"-"+strconv.Itoa(i))
+		hives = append(hives, b.prefix+"-"+strconv.Itoa(i))
 	}
 	for i := range triggerCallers * b.Callers {
-		hives = append(hives, b.name+"-t"+strconv.Itoa(i))
+		hives = append(hives, b.prefix+"-t"+strconv.Itoa(i))
 	}
-	awaitLastEvent(ctx, s, events, hives)
+	// The events stream copies BucketWanted, which holds each hive's declaration (desired state) and,
+	// under MemoKey, the idempotency records.
+	awaitLastEvent(ctx, declarations, events, hives)
 	for _, hive := range hives {
 		if err := errors.Join(
-			s.Purge(ctx, jetstream.WithPurgeSubject(wire.KeySubject(wire.BucketWanted, hive))),
-			s.Purge(ctx, jetstream.WithPurgeSubject(wire.KeySubject(wire.BucketWanted, wire.MemoKey("set", []string{hive}, ">")))),
+			declarations.Purge(ctx, jetstream.WithPurgeSubject(wire.KeySubject(wire.BucketWanted, hive))),
+			declarations.Purge(ctx, jetstream.WithPurgeSubject(wire.KeySubject(wire.BucketWanted, wire.MemoKey("set", []string{hive}, ">")))),
 		); err != nil {
-			return fmt.Errorf("remove the bench's hives: %w", err)
+			return fmt.Errorf("remove the benchmark's hives: %w", err)
 		}
 	}
 	time.Sleep(eventsLag)
 	for _, hive := range hives {
 		if err := events.Purge(ctx, jetstream.WithPurgeSubject(eventSubject(hive))); err != nil {
-			return fmt.Errorf("remove the bench's events: %w", err)
+			return fmt.Errorf("remove the benchmark's events: %w", err)
 		}
 	}
 	return b.removeRacks(ctx, js)
@@ -61,20 +66,22 @@ func (b *run) cleanUp(ctx context.Context) error {
 // eventsLag is the time allowed for messages still in flight, which awaitLastEvent cannot see.
 const eventsLag = 200 * time.Millisecond
 
+// eventSubject returns the subject of the events for changes to hive's declaration.
 func eventSubject(hive string) string {
 	return wire.EventSubject(wire.EventKind(wire.EventHiveDeclared), hive)
 }
 
-// awaitLastEvent waits until the newest change of the hives has reached the event stream. The server
-// copies changes in order, so no event of theirs can arrive after the purge. It gives up after 10 s,
-// or if the streams cannot be read, because the cleanup must go on.
-func awaitLastEvent(ctx context.Context, wanted, events jetstream.Stream, hives []string) {
+// awaitLastEvent waits until the latest change to any of the hives has been copied from the
+// declarations stream to the events stream. The server copies changes in order, so none of their
+// events can arrive after the purge. It returns after 10 s at most, or if the streams cannot be
+// read, because the cleanup must continue.
+func awaitLastEvent(ctx context.Context, declarations, events jetstream.Stream, hives []string) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	var newest uint64
 	var subject string
 	for _, hive := range hives {
-		m, err := wanted.GetLastMsgForSubject(ctx, wire.KeySubject(wire.BucketWanted, hive))
+		m, err := declarations.GetLastMsgForSubject(ctx, wire.KeySubject(wire.BucketWanted, hive))
 		if err == nil && m.Sequence > newest {
 			newest, subject = m.Sequence, eventSubject(hive)
 		}
@@ -87,6 +94,7 @@ func awaitLastEvent(ctx context.Context, wanted, events jetstream.Stream, hives 
 		if err != nil {
 			return
 		}
+		// The source header holds the name of the source stream and the message's sequence there.
 		var stream string
 		var revision uint64
 		if _, err := fmt.Sscan(m.Header.Get(wire.HeaderStreamSource), &stream, &revision); err != nil || revision >= newest {

@@ -14,10 +14,16 @@ import (
 	"muster/cmd/muster/cli"
 )
 
-// sizedAnswer is about what an answer of the service that is looked up has, in bytes.
-const sizedAnswer = 490
+// This file implements the benchmark's baseline: a NATS micro service that replies without doing
+// any work.
 
-// serveEcho answers echoSubject and sizedSubject until its standard input ends.
+// sizedReplyBytes is the approximate size of a resolve.lookup (service discovery) reply with three
+// backends.
+const sizedReplyBytes = 490
+
+// serveEcho serves echoSubject, which returns the request body, and sizedSubject, which returns
+// sizedReplyBytes bytes. It prints "ready" once subscribed, and runs until standard input is
+// closed.
 func (c Command) serveEcho(ctx context.Context, std cli.Streams) error {
 	nc, err := c.Dial(nats.Name("muster bench echo"))
 	if err != nil {
@@ -32,8 +38,8 @@ func (c Command) serveEcho(ctx context.Context, std cli.Streams) error {
 	if err := svc.AddEndpoint("echo", echo, micro.WithEndpointSubject(echoSubject)); err != nil {
 		return err
 	}
-	answer := []byte(strings.Repeat("x", sizedAnswer))
-	sized := micro.HandlerFunc(func(r micro.Request) { r.Respond(answer) }) //nolint:errcheck // likewise
+	reply := []byte(strings.Repeat("x", sizedReplyBytes))
+	sized := micro.HandlerFunc(func(r micro.Request) { r.Respond(reply) }) //nolint:errcheck // the caller times out
 	if err := svc.AddEndpoint("sized", sized, micro.WithEndpointSubject(sizedSubject)); err != nil {
 		return err
 	}
@@ -45,7 +51,8 @@ func (c Command) serveEcho(ctx context.Context, std cli.Streams) error {
 	return err
 }
 
-// startEcho runs the echo in a process of its own, as the functions have theirs.
+// startEcho runs serveEcho in a child process and waits until it is ready. Muster's services also
+// run in a separate process, so the comparison is fair.
 func (c Command) startEcho(ctx context.Context) (stop func(), err error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -69,5 +76,5 @@ func (c Command) startEcho(ctx context.Context) (stop func(), err error) {
 	if _, err := io.ReadFull(out, make([]byte, len("ready\n"))); err != nil {
 		return nil, fmt.Errorf("start echo: %w", err)
 	}
-	return func() { in.Close(); cmd.Wait() }, nil //nolint:errcheck // it ends with its input
+	return func() { in.Close(); cmd.Wait() }, nil //nolint:errcheck // the child exits when its input is closed
 }

@@ -16,121 +16,132 @@ import (
 	"muster/wire"
 )
 
-// triggerCallers is how many more triggers than requests are under way: nobody waits for them.
+// This file implements the workloads that change the desired state of a hive (host) and then wait
+// for the resulting event. Each caller changes its own hive.
+
+// triggerCallers multiplies the number of callers for the trigger workload. Triggers are
+// asynchronous requests queued in a stream; real senders do not wait for the result, so more are in
+// flight.
 const triggerCallers = 8
 
-// events hears the events of the bench's hives, each for the caller whose hive it is.
-type events struct {
-	b    *run
-	js   jetstream.JetStream
-	mu   sync.Mutex
-	by   map[string]chan struct{}
-	sent map[int]int // triggers, by caller
+// eventWaiter receives hive events and wakes the caller that is waiting for each.
+type eventWaiter struct {
+	b       *benchmark
+	js      jetstream.JetStream
+	mu      sync.Mutex
+	signals map[string]chan struct{} // by hive name; signaled when an event arrives
+	sent    map[int]int              // number of triggers sent, by caller
 }
 
-func (b *run) newEvents(js jetstream.JetStream) *events {
-	return &events{b: b, js: js, by: map[string]chan struct{}{}, sent: map[int]int{}}
+func (b *benchmark) newEventWaiter(js jetstream.JetStream) *eventWaiter {
+	return &eventWaiter{b: b, js: js, signals: map[string]chan struct{}{}, sent: map[int]int{}}
 }
 
-// consume takes events off the stream as any service would, while a line runs.
-func (e *events) consume(ctx context.Context) (end func(), err error) {
+// consume receives events through a JetStream consumer until stop is called.
+func (e *eventWaiter) consume(ctx context.Context) (stop func(), err error) {
 	c, err := e.js.OrderedConsumer(ctx, wire.StreamEvents, jetstream.OrderedConsumerConfig{
 		FilterSubjects: []string{wire.EventSubject(wire.EventKind(wire.EventHiveDeclared), "*")},
 		DeliverPolicy:  jetstream.DeliverNewPolicy,
 	})
 	if err != nil {
-		return nil, cli.Exit(cli.Unavailable, fmt.Errorf("listen to %s (is muster serving here?): %w", wire.StreamEvents, err))
+		return nil, cli.Exit(cli.Unavailable, fmt.Errorf("consume stream %s (is muster serve running?): %w", wire.StreamEvents, err))
 	}
-	run, err := c.Consume(func(m jetstream.Msg) { e.heard(m.Subject()) })
+	consumer, err := c.Consume(func(m jetstream.Msg) { e.notify(m.Subject()) })
 	if err != nil {
 		return nil, err
 	}
-	return run.Stop, nil
+	return consumer.Stop, nil
 }
 
-// listen hears events as nats sub does, while a line runs.
-func (e *events) listen(context.Context) (end func(), err error) {
-	sub, err := e.b.conns[0].Subscribe(wire.EventSubject(wire.EventKind(wire.EventHiveDeclared), "*"), func(m *nats.Msg) { e.heard(m.Subject) })
+// subscribe receives events through a core NATS subscription until stop is called.
+func (e *eventWaiter) subscribe(context.Context) (stop func(), err error) {
+	sub, err := e.b.conns[0].Subscribe(wire.EventSubject(wire.EventKind(wire.EventHiveDeclared), "*"), func(m *nats.Msg) { e.notify(m.Subject) })
 	if err != nil {
 		return nil, err
 	}
-	return func() { sub.Unsubscribe() }, e.b.conns[0].Flush() //nolint:errcheck // it goes with its connection
+	return func() { sub.Unsubscribe() }, e.b.conns[0].Flush() //nolint:errcheck // closing the connection also unsubscribes
 }
 
-// heard tells the caller whose hive an event is of.
-func (e *events) heard(subject string) {
+// notify signals the caller of the hive that is named by the subject's last token.
+func (e *eventWaiter) notify(subject string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if heard := e.by[subject[strings.LastIndexByte(subject, '.')+1:]]; heard != nil {
+	if signal := e.signals[subject[strings.LastIndexByte(subject, '.')+1:]]; signal != nil {
 		select {
-		case heard <- struct{}{}:
+		case signal <- struct{}{}:
 		default:
 		}
 	}
 }
 
-// expect is where the next event of a hive is told.
-func (e *events) expect(hive string) chan struct{} {
+// expect returns the channel that signals hive's next event. It discards any earlier signal.
+func (e *eventWaiter) expect(hive string) chan struct{} {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	heard := e.by[hive]
-	if heard == nil {
-		heard = make(chan struct{}, 1)
-		e.by[hive] = heard
+	signal := e.signals[hive]
+	if signal == nil {
+		signal = make(chan struct{}, 1)
+		e.signals[hive] = signal
 	}
 	select {
-	case <-heard:
+	case <-signal:
 	default:
 	}
-	return heard
+	return signal
 }
 
-// next counts what a caller has sent, over all rounds: a trigger that changes nothing has no event.
-func (e *events) next(caller int) int {
+// nextTrigger increments and returns the caller's trigger count. The count continues across
+// measuring rounds, so that the state always alternates: a trigger that changes nothing has no
+// event.
+func (e *eventWaiter) nextTrigger(caller int) int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.sent[caller]++
 	return e.sent[caller]
 }
 
-func await(heard chan struct{}) error {
+func awaitEvent(signal chan struct{}) error {
 	select {
-	case <-heard:
+	case <-signal:
 		return nil
 	case <-time.After(10 * time.Second):
-		return fmt.Errorf("no event came")
+		return fmt.Errorf("no event arrived within 10s")
 	}
 }
 
-func state(n int) string {
+// setBody returns the body of the n-th declare.set request, which alternates an agent between up
+// and paused.
+func setBody(n int) string {
 	return `{"state":"` + []string{"up", "paused"}[n%2] + `","reply":"brief"}`
 }
 
-// trigger has the caller's hive changed by a trigger, and waits for the event.
-func (e *events) trigger(i, _ int) (*nats.Msg, error) {
-	n := e.next(i)
-	hive := e.b.name + "-t" + strconv.Itoa(i)
-	heard := e.expect(hive)
-	msg := &nats.Msg{Subject: wire.TriggerSubject(wire.Declare, "set", hive, "one"), Data: []byte(state(n)), Header: nats.Header{
+// trigger changes caller i's hive with a trigger, and waits for the event.
+func (e *eventWaiter) trigger(i, _ int) (*nats.Msg, error) {
+	n := e.nextTrigger(i)
+	hive := e.b.prefix + "-t" + strconv.Itoa(i)
+	signal := e.expect(hive)
+	msg := &nats.Msg{Subject: wire.TriggerSubject(wire.Declare, "set", hive, "one"), Data: []byte(setBody(n)), Header: nats.Header{
 		wire.HeaderCESpecVersion: {"1.0"}, wire.HeaderCEID: {nuid.Next()}, wire.HeaderCESource: {"/muster/bench"}, wire.HeaderCEType: {"muster.bench"},
 	}}
-	reply, err := e.b.conns[i%clients].RequestMsg(msg, 10*time.Second)
+	reply, err := e.b.conns[i%numConns].RequestMsg(msg, 10*time.Second)
 	if err != nil {
 		return nil, err
 	}
-	return reply, await(heard)
+	return reply, awaitEvent(signal)
 }
 
-// set has the caller's hive changed by a request, and waits for the event: a little longer than from stored to delivered.
-func (e *events) set(i, n int) (*nats.Msg, error) {
-	hive := e.b.name + "-" + strconv.Itoa(i)
-	heard := e.expect(hive)
-	reply, err := e.b.request(i, wire.Subject(wire.Declare, "set", hive, "one"), []byte(state(n)))
+// set changes caller i's hive with a request, and waits for the event if the request changed
+// anything. The measured time includes the request, so it slightly overstates the delay from write
+// to event.
+func (e *eventWaiter) set(i, n int) (*nats.Msg, error) {
+	hive := e.b.prefix + "-" + strconv.Itoa(i)
+	signal := e.expect(hive)
+	reply, err := e.b.request(i, wire.Subject(wire.Declare, "set", hive, "one"), []byte(setBody(n)))
 	if err != nil {
 		return nil, err
 	}
 	if strings.Contains(string(reply.Data), `"changed":false`) {
 		return reply, nil
 	}
-	return reply, await(heard)
+	return reply, awaitEvent(signal)
 }

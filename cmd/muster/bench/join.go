@@ -28,46 +28,50 @@ import (
 	"muster/wire"
 )
 
-// joinLine is one line of the joins: racks that are started at once, with sleds of this process, each on a connection and
-// a store of its own.
-type joinLine struct {
+// This file measures rack joins. In a join, the sleds (servers) of a rack each receive a share
+// of the rack's secret and a copy of the network config. The rack then waits for an operator to
+// complete the join. The sleds run in this process, each with its own NATS connection and state
+// directory.
+
+// joinWorkload is one row of the join table: a number of racks that join concurrently.
+type joinWorkload struct {
 	name         string
-	racks, sleds int // sleds of each rack
+	racks, sleds int // sleds is per rack
 }
 
-// smallRack is how many sleds each rack has of those that join at once.
-const smallRack = 8
+// smallRackSleds is the number of sleds per rack in the workload with many racks.
+const smallRackSleds = 8
 
-// joinLimit is how long a join may take, and joinRuns how often it is measured at most.
 const (
-	joinLimit = 30 * time.Second
-	joinRuns  = 20
+	joinTimeout = 30 * time.Second // limits one join, and the wait for the sleds to start
+	maxJoinRuns = 20               // per workload
 )
 
-func (b *run) joins() []joinLine {
-	return []joinLine{
+func (b *benchmark) joins() []joinWorkload {
+	return []joinWorkload{
 		{fmt.Sprintf("join, %d sleds", b.Sleds), 1, b.Sleds},
-		{fmt.Sprintf("join, %d racks of %d at once", b.Racks, smallRack), b.Racks, smallRack},
+		{fmt.Sprintf("join, %d racks of %d at once", b.Racks, smallRackSleds), b.Racks, smallRackSleds},
 	}
 }
 
-// joined is what was measured of a line.
-type joined struct {
-	took      []time.Duration // of each run, from the first start to the last rack that awaits its completion
-	revisions int             // the most that a rack's record had
-	failed    int
+// joinResult accumulates the measurements of a joinWorkload.
+type joinResult struct {
+	durations []time.Duration // per successful run, until the last rack awaits completion
+	revisions int             // highest number of writes to one rack's record
+	failed    int             // number of failed runs
 }
 
-// measureJoins runs sleds, has them join over and over, and prints a table.
-func (b *run) measureJoins(ctx context.Context, lines []joinLine) error {
-	if len(lines) == 0 {
+// measureJoins starts the sleds, runs each workload, and prints the join table. A workload runs at
+// least once, and repeats until --time has passed or it has run maxJoinRuns times.
+func (b *benchmark) measureJoins(ctx context.Context, workloads []joinWorkload) error {
+	if len(workloads) == 0 {
 		return nil
 	}
-	most := 0
-	for _, l := range lines {
-		most = max(most, l.racks*l.sleds)
+	maxSleds := 0
+	for _, w := range workloads {
+		maxSleds = max(maxSleds, w.racks*w.sleds)
 	}
-	stop, err := b.runSleds(ctx, most)
+	stop, err := b.startSleds(ctx, maxSleds)
 	if err != nil {
 		return err
 	}
@@ -75,43 +79,44 @@ func (b *run) measureJoins(ctx context.Context, lines []joinLine) error {
 	fmt.Fprintln(b.std.Out)
 	table := tabwriter.NewWriter(b.std.Out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "line\truns\tp50\tslowest\trevisions\tfailed")
-	for _, l := range lines {
-		var got joined
-		for end := time.Now().Add(b.Time); len(got.took)+got.failed < joinRuns && (len(got.took)+got.failed == 0 || time.Now().Before(end)); {
-			if err := b.joinOnce(ctx, l, &got); err != nil {
+	for _, w := range workloads {
+		var result joinResult
+		for end := time.Now().Add(b.Time); len(result.durations)+result.failed < maxJoinRuns && (len(result.durations)+result.failed == 0 || time.Now().Before(end)); {
+			if err := b.joinOnce(ctx, w, &result); err != nil {
 				if ctx.Err() != nil {
 					return ctx.Err()
 				}
-				if got.failed++; got.failed == 1 {
-					fmt.Fprintf(b.std.Err, "%s: first failure: %v\n", l.name, err)
+				if result.failed++; result.failed == 1 {
+					fmt.Fprintf(b.std.Err, "%s: first failure: %v\n", w.name, err)
 				}
 			}
 		}
-		slices.Sort(got.took)
-		s := sample{took: got.took}
-		fmt.Fprintf(table, "%s\t%d\t%v\t%v\t%d\t%d\n", l.name, len(got.took)+got.failed,
-			s.quantile(0.5).Round(time.Millisecond), s.quantile(1).Round(time.Millisecond), got.revisions, got.failed)
+		slices.Sort(result.durations)
+		s := sample{latencies: result.durations}
+		fmt.Fprintf(table, "%s\t%d\t%v\t%v\t%d\t%d\n", w.name, len(result.durations)+result.failed,
+			s.quantile(0.5).Round(time.Millisecond), s.quantile(1).Round(time.Millisecond), result.revisions, result.failed)
 	}
 	return table.Flush()
 }
 
-// board is the i-th sled of the bench.
-func (b *run) board(i int) wire.Baseboard {
-	return wire.Baseboard{PartNumber: b.name, SerialNumber: strconv.Itoa(i)}
+// baseboard returns the identity of the benchmark's i-th sled.
+func (b *benchmark) baseboard(i int) wire.Baseboard {
+	return wire.Baseboard{PartNumber: b.prefix, SerialNumber: strconv.Itoa(i)}
 }
 
-// runSleds runs sleds and returns once they have announced themselves.
-func (b *run) runSleds(ctx context.Context, n int) (_ func(), err error) {
+// startSleds starts n sleds and waits until each has announced itself in the sleds bucket. The
+// returned function stops them.
+func (b *benchmark) startSleds(ctx context.Context, n int) (_ func(), err error) {
 	dir, err := os.MkdirTemp("", "muster-bench-")
 	if err != nil {
-		return nil, fmt.Errorf("make a folder for sleds: %w", err)
+		return nil, fmt.Errorf("create a directory for the sleds: %w", err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	stop := sync.OnceFunc(func() {
 		cancel()
 		running.Wait()
-		os.RemoveAll(dir) //nolint:errcheck // it lies in the system's temporary directory
+		os.RemoveAll(dir) //nolint:errcheck // best effort; the directory is temporary
 	})
 	defer func() {
 		if err != nil {
@@ -125,11 +130,11 @@ func (b *run) runSleds(ctx context.Context, n int) (_ func(), err error) {
 			return nil, connection.DialFailed(err)
 		}
 		running.Go(func() {
-			c := sled.Config{Baseboard: b.board(i), Dir: filepath.Join(dir, strconv.Itoa(i)), Bus: bus, Log: log, Output: io.Discard}
+			c := sled.Config{Baseboard: b.baseboard(i), Dir: filepath.Join(dir, strconv.Itoa(i)), Bus: bus, Log: log, Output: io.Discard}
 			err := sled.Run(ctx, c)
-			end, done := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
-			defer done()
-			if err = errors.Join(err, bus.Close(end)); err != nil && ctx.Err() == nil {
+			closeCtx, cancelClose := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
+			defer cancelClose()
+			if err = errors.Join(err, bus.Close(closeCtx)); err != nil && ctx.Err() == nil {
 				fmt.Fprintf(b.std.Err, "sled %v: %v\n", c.Baseboard, err)
 			}
 		})
@@ -138,57 +143,60 @@ func (b *run) runSleds(ctx context.Context, n int) (_ func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	there := map[string]bool{}
-	return stop, b.watchKeys(ctx, js, wire.BucketSleds, []string{b.name + ".*"}, func() {}, func(e jetstream.KeyValueEntry) bool {
-		there[e.Key()] = true
-		return len(there) == n
+	announced := map[string]bool{}
+	return stop, b.watchKeys(ctx, js, wire.BucketSleds, []string{b.prefix + ".*"}, func() {}, func(e jetstream.KeyValueEntry) bool {
+		announced[e.Key()] = true
+		return len(announced) == n
 	})
 }
 
-// watchKeys calls begin once it hears some keys, and take with each of their revisions, until it says that it has seen enough.
-func (b *run) watchKeys(ctx context.Context, js jetstream.JetStream, bucket string, keys []string, begin func(), take func(jetstream.KeyValueEntry) (done bool)) error {
+// watchKeys watches keys in bucket. It calls onStart once the watch is established, and then
+// onEntry for each current value and each update. It returns when onEntry returns true, or fails
+// after joinTimeout.
+func (b *benchmark) watchKeys(ctx context.Context, js jetstream.JetStream, bucket string, keys []string, onStart func(), onEntry func(jetstream.KeyValueEntry) (done bool)) error {
 	kv, err := js.KeyValue(ctx, bucket)
 	if err != nil {
-		return cli.Exit(cli.Unavailable, fmt.Errorf("look at bucket %s (is muster serving here?): %w", bucket, err))
+		return cli.Exit(cli.Unavailable, fmt.Errorf("open bucket %s (is muster serve running?): %w", bucket, err))
 	}
-	w, err := kv.WatchFiltered(ctx, slices.Clone(keys)) // it writes into them
+	w, err := kv.WatchFiltered(ctx, slices.Clone(keys)) // WatchFiltered modifies the slice
 	if err != nil {
 		return fmt.Errorf("watch bucket %s: %w", bucket, err)
 	}
-	defer w.Stop() //nolint:errcheck // nothing more is wanted of it
-	begin()
-	limit := time.After(joinLimit)
+	defer w.Stop() //nolint:errcheck // the watcher is no longer needed
+	onStart()
+	timeout := time.After(joinTimeout)
 	for {
 		select {
 		case e, ok := <-w.Updates():
 			if !ok {
-				return fmt.Errorf("watch bucket %s: it ended", bucket)
+				return fmt.Errorf("watch bucket %s: the watcher closed unexpectedly", bucket)
 			}
-			if e != nil && take(e) { // nil: what was there before has been told
+			if e != nil && onEntry(e) { // nil marks the end of the initial values
 				return nil
 			}
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-limit:
-			return fmt.Errorf("bucket %s: not all are where they should be after %v", bucket, joinLimit)
+		case <-timeout:
+			return fmt.Errorf("bucket %s: not all keys reached the expected state within %v", bucket, joinTimeout)
 		}
 	}
 }
 
-// joinOnce starts racks, waits until all await their completion, and resets them.
-func (b *run) joinOnce(ctx context.Context, l joinLine, got *joined) (err error) {
+// joinOnce starts a join for each rack, waits until all of them await completion, and adds the
+// measurements to result. It always resets the racks afterwards, so that the sleds can join again.
+func (b *benchmark) joinOnce(ctx context.Context, w joinWorkload, result *joinResult) (err error) {
 	js, err := jetstream.New(b.conns[0])
 	if err != nil {
 		return err
 	}
-	racks := make([]string, l.racks)
+	racks := make([]string, w.racks)
 	for i := range racks {
 		racks[i] = b.rack(i)
 	}
 	defer func() { err = errors.Join(err, b.resetAll(racks)) }()
 	start := func() error {
-		return b.all(racks, func(i int) error {
-			body, err := b.joinRequest(b.subnet(i), i*l.sleds, l.sleds)
+		return b.forEachRack(racks, func(i int) error {
+			body, err := b.joinRequest(b.subnet(i), i*w.sleds, w.sleds)
 			if err == nil {
 				_, err = b.request(i, wire.Subject(wire.Join, "start", racks[i]), body)
 			}
@@ -202,7 +210,7 @@ func (b *run) joinOnce(ctx context.Context, l joinLine, got *joined) (err error)
 		starts.Go(start)
 	}
 	revisions, awaiting := map[string]int{}, map[string]bool{}
-	seen := b.watchKeys(ctx, js, wire.BucketRacks, racks, begin, func(e jetstream.KeyValueEntry) bool {
+	watchErr := b.watchKeys(ctx, js, wire.BucketRacks, racks, begin, func(e jetstream.KeyValueEntry) bool {
 		var r struct {
 			State join.State `json:"state"`
 		}
@@ -216,27 +224,28 @@ func (b *run) joinOnce(ctx context.Context, l joinLine, got *joined) (err error)
 		return len(awaiting) == len(racks)
 	})
 	took := time.Since(began)
-	if err := errors.Join(starts.Wait(), seen); err != nil {
+	if err := errors.Join(starts.Wait(), watchErr); err != nil {
 		return err
 	}
-	got.took = append(got.took, took)
+	result.durations = append(result.durations, took)
 	for _, n := range revisions {
-		got.revisions = max(got.revisions, n)
+		result.revisions = max(result.revisions, n)
 	}
 	return nil
 }
 
-func (b *run) rack(i int) string { return b.name + "-rack" + strconv.Itoa(i) }
+func (b *benchmark) rack(i int) string { return b.prefix + "-rack" + strconv.Itoa(i) }
 
-// subnet is the i-th rack's: a unique local one that follows from its name, which is this run's alone.
-func (b *run) subnet(i int) string {
+// subnet returns the i-th rack's subnet, an IPv6 unique local /56. It is a hash of the rack's name,
+// which is unique to this run, so it is very unlikely to collide with another rack's.
+func (b *benchmark) subnet(i int) string {
 	sum := sha256.Sum256([]byte(b.rack(i)))
 	sum[0] = 0xfd
 	return netip.PrefixFrom(netip.AddrFrom16([16]byte(sum[:])), 56).Masked().String()
 }
 
-// all does something for each rack at once.
-func (b *run) all(racks []string, do func(i int) error) error {
+// forEachRack calls do concurrently with the index of each rack, and joins the errors.
+func (b *benchmark) forEachRack(racks []string, do func(i int) error) error {
 	errs := make([]error, len(racks))
 	var wg sync.WaitGroup
 	for i := range racks {
@@ -246,46 +255,47 @@ func (b *run) all(racks []string, do func(i int) error) error {
 	return errors.Join(errs...)
 }
 
-func (b *run) resetAll(racks []string) error {
-	return b.all(racks, func(i int) error {
+func (b *benchmark) resetAll(racks []string) error {
+	return b.forEachRack(racks, func(i int) error {
 		_, err := b.request(i, wire.Subject(wire.Join, "reset", racks[i]), []byte(`{"confirm":"`+racks[i]+`"}`))
 		return err
 	})
 }
 
-// joinRequest asks that sleds join, those from one on.
-func (b *run) joinRequest(subnet string, from, n int) ([]byte, error) {
+// joinRequest returns the body of a request to join a rack of n sleds, numbered from first.
+func (b *benchmark) joinRequest(subnet string, first, n int) ([]byte, error) {
 	r := wire.JoinRequest{}
 	config := `{"rack_subnet":"` + subnet + `","infra_ip_first":"192.0.2.1","infra_ip_last":"192.0.2.9","ports":[{"port":"qsfp0",
 		"switch":"switch0","addresses":[],"routes":[],"bgp_peers":[],"uplink_port_speed":"speed100_g"}]}`
 	if err := json.Unmarshal([]byte(config), &r.RackNetworkConfig); err != nil {
-		return nil, fmt.Errorf("read the bench's network config: %w", err)
+		return nil, fmt.Errorf("parse the benchmark's network config: %w", err)
 	}
 	for i := range n {
-		r.TrustQuorumPeers = append(r.TrustQuorumPeers, b.board(from+i))
+		r.TrustQuorumPeers = append(r.TrustQuorumPeers, b.baseboard(first+i))
 	}
 	return json.Marshal(r)
 }
 
-// removeRacks removes what is left of the bench's racks and sleds, also of a join that was broken off.
-func (b *run) removeRacks(ctx context.Context, js jetstream.JetStream) error {
-	keys := map[string][]string{wire.BucketSleds: {b.name + ".*"}}
+// removeRacks purges the benchmark's racks, sleds and network configs, including those left by an
+// interrupted join.
+func (b *benchmark) removeRacks(ctx context.Context, js jetstream.JetStream) error {
+	keys := map[string][]string{wire.BucketSleds: {b.prefix + ".*"}}
 	for i := range b.Racks {
 		keys[wire.BucketRacks] = append(keys[wire.BucketRacks], b.rack(i), wire.SubnetKey(b.subnet(i)))
 		keys[wire.BucketNetworks] = append(keys[wire.BucketNetworks], b.rack(i)+".*")
 	}
-	for bucket, of := range keys {
+	for bucket, bucketKeys := range keys {
 		s, err := js.Stream(ctx, wire.BucketStream(bucket))
 		if errors.Is(err, jetstream.ErrStreamNotFound) {
-			continue // join is not served here
+			continue // the join service is not deployed
 		}
-		for _, key := range of {
+		for _, key := range bucketKeys {
 			if err == nil {
 				err = s.Purge(ctx, jetstream.WithPurgeSubject(wire.KeySubject(bucket, key)))
 			}
 		}
 		if err != nil {
-			return fmt.Errorf("remove the bench's racks: %w", err)
+			return fmt.Errorf("remove the benchmark's racks: %w", err)
 		}
 	}
 	return nil

@@ -12,58 +12,62 @@ import (
 	"muster/wire"
 )
 
-// follow makes a stream that takes what is written to followedBucket as MUSTER_EVENTS takes the records' revisions, so that
-// the functions can be compared with what NATS itself does when every change is an event as well.
-func (b *run) follow(ctx context.Context, js jetstream.JetStream) error {
+// This file implements the baseline workloads that write directly to a NATS KV bucket, without
+// Muster.
+
+// createSourcingStream creates a stream that copies every write to sourcedBucket, with the same
+// configuration as the stream MUSTER_EVENTS, which copies Muster's buckets. Updates to
+// sourcedBucket then show what a raw write costs when every change is also stored as an event.
+func (b *benchmark) createSourcingStream(ctx context.Context, js jetstream.JetStream) error {
 	s, err := js.Stream(ctx, wire.StreamEvents)
 	if err != nil {
-		return cli.Exit(cli.Unavailable, fmt.Errorf("look at stream %s (is muster serving here?): %w", wire.StreamEvents, err))
+		return cli.Exit(cli.Unavailable, fmt.Errorf("open stream %s (is muster serve running?): %w", wire.StreamEvents, err))
 	}
 	cfg := s.CachedInfo().Config
-	cfg.Name, cfg.Description = followingStream, "muster bench; may be deleted"
+	cfg.Name, cfg.Description = sourcingStream, "muster bench; may be deleted"
 	cfg.Sources = []*jetstream.StreamSource{{
-		Name: wire.BucketStream(followedBucket),
+		Name: wire.BucketStream(sourcedBucket),
 		SubjectTransforms: []jetstream.SubjectTransformConfig{{
-			Source: wire.BucketSubjects(followedBucket), Destination: followingSubjects,
+			Source: wire.BucketSubjects(sourcedBucket), Destination: sourcingSubjects,
 		}},
 	}}
 	if cfg.RePublish != nil {
-		cfg.RePublish = &jetstream.RePublish{Source: followingSubjects, Destination: followingSubjects}
+		cfg.RePublish = &jetstream.RePublish{Source: sourcingSubjects, Destination: sourcingSubjects}
 	}
 	if _, err := js.CreateOrUpdateStream(ctx, cfg); err != nil {
-		return fmt.Errorf("make stream %s: %w", followingStream, err)
+		return fmt.Errorf("create stream %s: %w", sourcingStream, err)
 	}
 	return nil
 }
 
-// rawUpdates makes a bucket with the settings of a bucket of record, and writes each caller's own key over its last
-// revision, as fast as a client can.
-func (b *run) rawUpdates(ctx context.Context, js jetstream.JetStream, bucket string) (func(i, n int) (*nats.Msg, error), error) {
+// newRawUpdater creates a bucket with the same configuration as Muster's bucket of desired state.
+// It returns a workload function that makes one compare-and-set update of caller i's own key.
+func (b *benchmark) newRawUpdater(ctx context.Context, js jetstream.JetStream, bucket string) (func(i, n int) (*nats.Msg, error), error) {
 	s, err := js.Stream(ctx, wire.BucketStream(wire.BucketWanted))
 	if err != nil {
-		return nil, cli.Exit(cli.Unavailable, fmt.Errorf("look at bucket %s (is muster serving here?): %w", wire.BucketWanted, err))
+		return nil, cli.Exit(cli.Unavailable, fmt.Errorf("open bucket %s (is muster serve running?): %w", wire.BucketWanted, err))
 	}
 	cfg := s.CachedInfo().Config
 	cfg.Name, cfg.Subjects, cfg.Description = wire.BucketStream(bucket), []string{wire.BucketSubjects(bucket)}, "muster bench; may be deleted"
 	if _, err := js.CreateOrUpdateStream(ctx, cfg); err != nil {
-		return nil, fmt.Errorf("make bucket %s: %w", bucket, err)
+		return nil, fmt.Errorf("create bucket %s: %w", bucket, err)
 	}
-	kvs := make([]jetstream.KeyValue, clients)
+	kvs := make([]jetstream.KeyValue, numConns)
 	for i, nc := range b.conns {
-		own, err := jetstream.New(nc)
+		connJS, err := jetstream.New(nc)
 		if err != nil {
 			return nil, err
 		}
-		if kvs[i], err = own.KeyValue(ctx, bucket); err != nil {
+		if kvs[i], err = connJS.KeyValue(ctx, bucket); err != nil {
 			return nil, err
 		}
 	}
 	revisions := make([]uint64, b.Callers)
 	value := []byte(`{"agents":{"one":{"state":"paused"}}}`)
 	return func(i, _ int) (*nats.Msg, error) {
-		kv, key := kvs[i%clients], b.name+"-"+strconv.Itoa(i)
+		kv, key := kvs[i%numConns], b.prefix+"-"+strconv.Itoa(i)
 		rev, err := kv.Update(ctx, key, value, revisions[i])
-		for range rawTries { // on several servers the last update may still count as under way
+		for range rawRetries { // a cluster may reject an update while the previous one is still in flight
 			if err == nil {
 				break
 			}
@@ -78,5 +82,5 @@ func (b *run) rawUpdates(ctx context.Context, js jetstream.JetStream, bucket str
 	}, nil
 }
 
-// rawTries is how often an update that was refused is tried again with what is stored.
-const rawTries = 3
+// rawRetries is how many times a failed update is retried with the key's current revision.
+const rawRetries = 3

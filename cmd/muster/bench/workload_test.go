@@ -13,7 +13,8 @@ import (
 	"muster/cmd/muster/cli"
 )
 
-// A line has figures however short its rounds are beside a request, and ends when every request fails.
+// A workload produces figures even if one request takes longer than a round, and ends if every
+// request fails.
 func TestBench_LineHasFigures(t *testing.T) {
 	for name, c := range map[string]struct {
 		takes    time.Duration
@@ -21,14 +22,15 @@ func TestBench_LineHasFigures(t *testing.T) {
 		counted  bool
 		measured time.Duration
 	}{
-		"quick":    {takes: 5 * time.Millisecond, counted: true, measured: 100 * time.Millisecond},
-		"slow":     {takes: time.Second, counted: true, measured: 1900 * time.Millisecond}, // one begun before, one while it counts
+		"quick": {takes: 5 * time.Millisecond, counted: true, measured: 100 * time.Millisecond},
+		// one request in the warm-up, and one that counts
+		"slow":     {takes: time.Second, counted: true, measured: 1900 * time.Millisecond},
 		"no reply": {takes: time.Second, fails: errors.New("no reply"), measured: 1900 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := &run{samples: map[string]*sample{}, std: cli.Streams{Err: io.Discard}}
-				l := line{name: name, callers: 3, do: func(int, int) (*nats.Msg, error) {
+				b := &benchmark{samples: map[string]*sample{}, std: cli.Streams{Err: io.Discard}}
+				l := workload{name: name, callers: 3, do: func(int, int) (*nats.Msg, error) {
 					time.Sleep(c.takes)
 					return nil, c.fails
 				}}
@@ -36,8 +38,8 @@ func TestBench_LineHasFigures(t *testing.T) {
 					t.Fatal(err)
 				}
 				s := b.samples[name]
-				if counted := len(s.took) > 0; counted != c.counted || s.measured != c.measured {
-					t.Errorf("%d requests counted, measured for %v; want %v and %v", len(s.took), s.measured, c.counted, c.measured)
+				if counted := len(s.latencies) > 0; counted != c.counted || s.measured != c.measured {
+					t.Errorf("%d requests counted, measured for %v; want %v and %v", len(s.latencies), s.measured, c.counted, c.measured)
 				}
 				if (s.failed > 0) != (c.fails != nil) {
 					t.Errorf("%d failed", s.failed)
