@@ -9,14 +9,16 @@ import (
 	"strings"
 )
 
-// files are contents by their paths. That of a folder ends in a slash.
+// files maps slash-separated paths to file contents, for building archives in memory. A directory's
+// path ends in a slash.
 type files map[string][]byte
 
 func (f files) names() []string { return slices.Sorted(maps.Keys(f)) }
 
 func (f files) add(more files) { maps.Copy(f, more) }
 
-func (f files) under(prefix string) files {
+// withPrefix returns a copy of f with prefix added to every path.
+func (f files) withPrefix(prefix string) files {
 	moved := files{}
 	for name, content := range f {
 		moved[prefix+name] = content
@@ -24,8 +26,10 @@ func (f files) under(prefix string) files {
 	return moved
 }
 
-// withFolders adds the folders that the files are in. A tar.gz has none, so that unpacking it leaves those of /usr/local as they are.
-func (f files) withFolders() files {
+// withDirs adds an entry for every parent directory to f, and returns f. The tar.gz package omits
+// these entries, so that unpacking it does not change the modes of existing directories in
+// /usr/local.
+func (f files) withDirs() files {
 	for _, name := range f.names() {
 		for i, c := range name {
 			if c == '/' {
@@ -36,6 +40,9 @@ func (f files) withFolders() files {
 	return f
 }
 
+// tar returns a reproducible tar archive of f: entries are sorted and carry the release's commit
+// time. Directories, the muster binary and scripts are executable. The container image's temporary
+// and home directories get their own mode and owner.
 func (r release) tar(f files) []byte {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
@@ -46,28 +53,28 @@ func (r release) tar(f files) []byte {
 			h.Mode = 0o1777
 		case name == imageHome:
 			h.Mode, h.Uid, h.Gid = 0o755, imageUser, imageUser
-		case strings.HasSuffix(name, "/"), strings.HasSuffix(name, program), bytes.HasPrefix(f[name], []byte("#!")):
+		case strings.HasSuffix(name, "/"), strings.HasSuffix(name, binaryPath), bytes.HasPrefix(f[name], []byte("#!")):
 			h.Mode = 0o755
 		}
-		sure(w.WriteHeader(h))
+		must(w.WriteHeader(h))
 		_, err := w.Write(f[name])
-		sure(err)
+		must(err)
 	}
-	sure(w.Close())
+	must(w.Close())
 	return b.Bytes()
 }
 
-func zipped(content []byte) []byte {
+func gzipped(content []byte) []byte {
 	var b bytes.Buffer
 	w := gzip.NewWriter(&b)
 	_, err := w.Write(content)
-	sure(err)
-	sure(w.Close())
+	must(err)
+	must(w.Close())
 	return b.Bytes()
 }
 
-// sure takes the error of encoding into memory, which only a mistake in this program can cause.
-func sure(err error) {
+// must panics on an error from encoding into memory, which only a bug in this program can cause.
+func must(err error) {
 	if err != nil {
 		panic(err)
 	}

@@ -10,56 +10,59 @@ import (
 	"strings"
 )
 
-// Places below a prefix such as /usr/local.
+// Paths of the packaged files, relative to an installation prefix such as /usr/local.
 const (
-	program   = "bin/muster"
-	units     = "lib/systemd/system/"
-	sysusers  = "lib/sysusers.d/muster.conf"
-	documents = "share/doc/muster/"
-	copyright = documents + "copyright"
-	manual    = "share/man/man1/muster.1.gz"
-	zsh       = "share/zsh/site-functions/_muster"
+	binaryPath        = "bin/muster"
+	unitDir           = "lib/systemd/system/"
+	sysusersPath      = "lib/sysusers.d/muster.conf"
+	docDir            = "share/doc/muster/"
+	copyrightPath     = docDir + "copyright"
+	manPagePath       = "share/man/man1/muster.1.gz"
+	zshCompletionPath = "share/zsh/site-functions/_muster"
 )
 
-// contents are all files of a package but the program. own is a program that runs on this machine.
-func contents(own string) (files, error) {
+// commonFiles returns the files that are the same for all architectures, which is everything except
+// the muster binary. It runs nativeBinary, a muster built for this machine, to generate the shell
+// completions and the man page.
+func commonFiles(nativeBinary string) (files, error) {
 	all := files{}
 	for name, args := range map[string][]string{
-		"share/bash-completion/completions/muster":    {own, "completion", "bash"},
-		"share/fish/vendor_completions.d/muster.fish": {own, "completion", "fish"},
-		zsh:    {own, "completion", "zsh"},
-		manual: {own, "man"},
+		"share/bash-completion/completions/muster":    {nativeBinary, "completion", "bash"},
+		"share/fish/vendor_completions.d/muster.fish": {nativeBinary, "completion", "fish"},
+		zshCompletionPath: {nativeBinary, "completion", "zsh"},
+		manPagePath:       {nativeBinary, "man"},
 	} {
-		text, err := output(nil, args...)
+		text, err := runCommand(nil, args...)
 		if err != nil {
 			return nil, err
 		}
 		all[name] = []byte(text)
 	}
-	all[manual] = zipped(all[manual])
-	// Only what git knows: somebody's keys may lie in these folders.
-	known, err := output(nil, "git", "ls-files", ":(glob)*.md", "LICENSE", "docs", "deploy", ":!*.go", ":!*/testdata/*", ":!*_test.yml")
+	all[manPagePath] = gzipped(all[manPagePath])
+	// Package only files tracked by git, because these directories may also contain private keys.
+	tracked, err := runCommand(nil, "git", "ls-files", ":(glob)*.md", "LICENSE", "docs", "deploy", ":!*.go", ":!*/testdata/*", ":!*_test.yml")
 	if err != nil {
 		return nil, err
 	}
-	for name := range strings.SplitSeq(strings.TrimSpace(known), "\n") {
-		if all[documents+name], err = os.ReadFile(name); err != nil {
+	for name := range strings.SplitSeq(strings.TrimSpace(tracked), "\n") {
+		if all[docDir+name], err = os.ReadFile(name); err != nil {
 			return nil, err
 		}
-		if strings.HasPrefix(name, "deploy/systemd/muster") { // the unit of NATS belongs to its own package
-			all[units+path.Base(name)] = all[documents+name]
+		if strings.HasPrefix(name, "deploy/systemd/muster") { // skips the NATS unit, which belongs in a NATS package
+			all[unitDir+path.Base(name)] = all[docDir+name]
 		}
 	}
-	all[sysusers] = all[documents+"deploy/systemd/sysusers.conf"]
-	all[copyright], err = licences()
+	all[sysusersPath] = all[docDir+"deploy/systemd/sysusers.conf"]
+	all[copyrightPath], err = collectLicences()
 	return all, err
 }
 
 var licenceFile = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice)`)
 
-// licences are those of Muster and of all that is linked into it.
-func licences() (text []byte, err error) {
-	modules, err := output([]string{"CGO_ENABLED=0", "GOOS=linux"},
+// collectLicences concatenates the licence files of Muster, Go and every module linked into the
+// binary. It fails if a module has none.
+func collectLicences() (text []byte, err error) {
+	modules, err := runCommand([]string{"CGO_ENABLED=0", "GOOS=linux"},
 		"go", "list", "-deps", "-f", "{{with .Module}}{{.Path}} {{.Dir}}{{else}}Go {{context.GOROOT}}{{end}}", "./cmd/muster")
 	if err != nil {
 		return nil, err
@@ -82,7 +85,7 @@ func licences() (text []byte, err error) {
 			}
 		}
 		if len(text) == before {
-			return nil, fmt.Errorf("the packages must hold the licence of %s, and there is none in %s", module, dir)
+			return nil, fmt.Errorf("no licence file for module %s in %s; the packages must include one", module, dir)
 		}
 	}
 	return text, nil

@@ -1,5 +1,7 @@
-// Command pack makes Muster's packages: a tar.gz and a deb for each architecture, and one container image for all. Run it from the
-// repository's root. It needs Go and git, and makes the same bytes of a clean checkout of the same commit.
+// Command pack builds Muster's release packages: a tar.gz and a deb for each architecture, and one
+// multi-architecture container image. Run it from the repository root. It needs only Go and git.
+// The output is reproducible: clean checkouts of the same commit produce identical bytes. Start
+// reading at the function pack.
 package main
 
 import (
@@ -15,9 +17,9 @@ import (
 )
 
 func main() {
-	out := flag.String("out", "dist", "where to write")
-	archs := flag.String("arch", "amd64,arm64", "architectures")
-	maintainer := flag.String("maintainer", "Muster <root@localhost>", "whom the deb names as its maintainer")
+	out := flag.String("out", "dist", "output directory")
+	archs := flag.String("arch", "amd64,arm64", "comma-separated architectures")
+	maintainer := flag.String("maintainer", "Muster <root@localhost>", "Maintainer field of the deb packages")
 	flag.Parse()
 	if err := pack(*out, strings.Split(*archs, ","), *maintainer); err != nil {
 		fmt.Fprintln(os.Stderr, "pack:", err)
@@ -25,13 +27,14 @@ func main() {
 	}
 }
 
+// pack builds all packages for the checked-out commit and writes them to the directory out.
 func pack(out string, archs []string, maintainer string) error {
 	for _, arch := range archs {
-		if arch != "amd64" && arch != "arm64" { // others have different names in Go and in Debian
-			return fmt.Errorf("--arch takes amd64 and arm64, not %q", arch)
+		if arch != "amd64" && arch != "arm64" { // others may have different names in Go and Debian
+			return fmt.Errorf("unsupported --arch %q; use amd64 or arm64", arch)
 		}
 	}
-	r, err := checkedOut()
+	r, err := currentRelease()
 	if err != nil {
 		return err
 	}
@@ -39,49 +42,49 @@ func pack(out string, archs []string, maintainer string) error {
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(work) //nolint:errcheck // it is temporary
-	own, err := r.build(work, runtime.GOOS, runtime.GOARCH)
+	defer os.RemoveAll(work) //nolint:errcheck // best effort; the directory is temporary
+	nativeBinary, err := r.build(work, runtime.GOOS, runtime.GOARCH)
 	if err != nil {
 		return err
 	}
-	common, err := contents(own)
+	common, err := commonFiles(nativeBinary)
 	if err != nil {
 		return err
 	}
-	made, img := files{}, image{release: r, layout: files{}}
+	artifacts, img := files{}, image{release: r, layout: files{}}
 	for _, arch := range archs {
 		path, err := r.build(work, "linux", arch)
 		if err != nil {
 			return err
 		}
-		if common[program], err = os.ReadFile(path); err != nil {
+		if common[binaryPath], err = os.ReadFile(path); err != nil {
 			return err
 		}
 		name := fmt.Sprintf("muster_%s_linux_%s", r.version, arch)
-		made[name+".tar.gz"] = zipped(r.tar(common.under(name + "/")))
-		made[fmt.Sprintf("muster_%s_%s.deb", r.debian(), arch)] = r.deb(common, arch, maintainer)
+		artifacts[name+".tar.gz"] = gzipped(r.tar(common.withPrefix(name + "/")))
+		artifacts[fmt.Sprintf("muster_%s_%s.deb", r.debianVersion(), arch)] = r.deb(common, arch, maintainer)
 		img.add(common, arch)
 	}
 	layout := fmt.Sprintf("muster_%s_oci/", r.version)
-	made.add(img.finish().under(layout))
+	artifacts.add(img.finish().withPrefix(layout))
 	if err := os.RemoveAll(filepath.Join(out, layout)); err != nil {
 		return err
 	}
 	fmt.Fprintf(os.Stderr, "writing version %s to %s\n", r.version, out)
-	return made.write(out)
+	return artifacts.write(out)
 }
 
-// build builds the static program, and returns where it is.
-func (r release) build(dir, system, arch string) (string, error) {
-	fmt.Fprintf(os.Stderr, "building for %s/%s\n", system, arch)
-	path := filepath.Join(dir, system+"-"+arch)
-	_, err := output([]string{"CGO_ENABLED=0", "GOOS=" + system, "GOARCH=" + arch, "GOAMD64=v1", "GOARM64=v8.0"},
+// build compiles a static muster binary into dir and returns its path.
+func (r release) build(dir, goos, arch string) (string, error) {
+	fmt.Fprintf(os.Stderr, "building for %s/%s\n", goos, arch)
+	path := filepath.Join(dir, goos+"-"+arch)
+	_, err := runCommand([]string{"CGO_ENABLED=0", "GOOS=" + goos, "GOARCH=" + arch, "GOAMD64=v1", "GOARM64=v8.0"},
 		"go", "build", "-trimpath", "-ldflags=-s -w -X muster/cmd/muster/cli.packaged="+r.version, "-o", path, "./cmd/muster")
 	return path, err
 }
 
-// output is what a command prints.
-func output(env []string, command ...string) (string, error) {
+// runCommand runs a command with additional environment variables and returns its standard output.
+func runCommand(env []string, command ...string) (string, error) {
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Env, cmd.Stderr = append(os.Environ(), env...), os.Stderr
 	out, err := cmd.Output()
@@ -91,7 +94,7 @@ func output(env []string, command ...string) (string, error) {
 	return string(out), nil
 }
 
-// write writes files, and their sums as sha256sum reads them.
+// write writes the files to dir, with a SHA256SUMS file that `sha256sum -c` can verify.
 func (f files) write(dir string) error {
 	var sums []byte
 	for _, name := range f.names() {

@@ -16,9 +16,9 @@ import (
 	"time"
 )
 
-var archs = flag.String("arch", runtime.GOARCH, "architectures to pack; those of other machines are run by qemu-user-static")
+var archs = flag.String("arch", runtime.GOARCH, "architectures to pack; foreign ones run under qemu-user-static")
 
-// sh runs a script in a folder, and returns what it printed.
+// sh runs a shell script in dir and returns its combined output.
 func sh(t *testing.T, dir, script string, args ...string) string {
 	t.Helper()
 	cmd := exec.Command("sh", append([]string{"-ec", script, "sh"}, args...)...)
@@ -30,7 +30,7 @@ func sh(t *testing.T, dir, script string, args ...string) string {
 	return string(out)
 }
 
-// clone is a checkout, from a git URL, of the files as they are now, with a tag.
+// clone commits the working tree to a temporary repository, tags it, and returns the path of a clone.
 func clone(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -52,17 +52,17 @@ func TestPackages(t *testing.T) {
 		t.Run("tar.gz "+arch, func(t *testing.T) {
 			root := t.TempDir()
 			sh(t, dist, `mkdir -p "$1/usr/local"; tar -xzf muster_2.3.4-rc.1_linux_$2.tar.gz -C "$1/usr/local" --strip-components=1`, root, arch)
-			installed(t, root, "/usr/local", arch)
+			checkInstalled(t, root, "/usr/local", arch)
 		})
 		t.Run("deb "+arch, func(t *testing.T) {
 			root := t.TempDir()
 			sh(t, dist, `mkdir -p "$1/var/lib/dpkg"; PATH=$PATH:/sbin
 				dpkg --root="$1" --log=/dev/null --force-not-root,script-chrootless,architecture -i muster_2.3.4~rc.1_$2.deb`, root, arch)
-			installed(t, root, "/usr", arch)
+			checkInstalled(t, root, "/usr", arch)
 		})
 		t.Run("image "+arch, func(t *testing.T) {
 			root := t.TempDir()
-			runsIn(t, root, unpack(t, filepath.Join(dist, "muster_2.3.4-rc.1_oci"), "index.json", arch, root), arch)
+			checkRunsInRoot(t, root, unpack(t, filepath.Join(dist, "muster_2.3.4-rc.1_oci"), "index.json", arch, root), arch)
 		})
 	}
 }
@@ -70,10 +70,11 @@ func TestPackages(t *testing.T) {
 func TestGoInstall(t *testing.T) {
 	bin := t.TempDir()
 	sh(t, clone(t), `GOBIN=$1 go install ./cmd/muster; rm -rf "$PWD"`, bin)
-	mainJob(t, t.TempDir(), nil, filepath.Join(bin, "muster"), true)
+	smokeTest(t, t.TempDir(), nil, filepath.Join(bin, "muster"), true)
 }
 
-func installed(t *testing.T, root, prefix, arch string) {
+// checkInstalled checks the files installed under root+prefix, and runs the binary.
+func checkInstalled(t *testing.T, root, prefix, arch string) {
 	t.Helper()
 	sh(t, root+prefix, `for unit in muster muster-hive muster-hive-run muster-sled; do grep -q "^ExecStart=$1/bin/muster " lib/systemd/system/$unit.service; done
 		for script in share/bash-completion/completions/muster share/zsh/*/_muster share/fish/*/muster.fish; do grep -q __complete $script; done
@@ -81,10 +82,11 @@ func installed(t *testing.T, root, prefix, arch string) {
 		test -z "$(find . -name testdata -o -name '*_test.*')"
 		zgrep -q 'muster declare set' share/man/man1/muster.1.gz
 		grep -q nats-server share/doc/muster/copyright`, prefix)
-	runsIn(t, root, prefix+"/bin/muster", arch)
+	checkRunsInRoot(t, root, prefix+"/bin/muster", arch)
 }
 
-// unpack follows a document of an image down to the layers of an architecture, and returns its entry point.
+// unpack walks an OCI layout from the index or manifest in file, extracts the layers for arch into
+// root, and returns the image's entry point.
 func unpack(t *testing.T, layout, file, arch, root string) (entry string) {
 	t.Helper()
 	type part struct {
@@ -115,8 +117,9 @@ func unpack(t *testing.T, layout, file, arch, root string) (entry string) {
 	return strings.Join(doc.Config.Entrypoint, " ")
 }
 
-// runsIn does the main job as process 1 of a root that has nothing else but /proc and /dev/null.
-func runsIn(t *testing.T, root, program, arch string) {
+// checkRunsInRoot runs the smoke test as PID 1 in a chroot, adding only /proc and /dev/null to root.
+// If namespaces are unavailable, it runs the test without a chroot.
+func checkRunsInRoot(t *testing.T, root, program, arch string) {
 	t.Helper()
 	sh(t, root, "mkdir proc dev; touch dev/null")
 	const mounts = "mount --bind /dev/null dev/null; mount -t proc proc proc; "
@@ -125,14 +128,14 @@ func runsIn(t *testing.T, root, program, arch string) {
 		enter = append(enter, "--map-root-user")
 	}
 	if refusal := sh(t, root, `"$@" || echo refused`, append(enter, "sh", "-ec", mounts)...); refusal != "" {
-		t.Logf("!!! RUN WITHOUT A ROOT OF ITS OWN: %s", refusal)
+		t.Logf("!!! RUNNING WITHOUT A CHROOT: %s", refusal)
 		enter, program = nil, root+program
 	} else {
 		enter = append(enter, "sh", "-ec", mounts+`exec /usr/sbin/chroot . "$@"`, "sh")
 	}
 	if arch != runtime.GOARCH {
 		sh(t, root, `cp "$(command -v qemu-$1-static)" qemu`, map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[arch])
-		if enter != nil { // process 1 would start itself anew, without the emulator
+		if enter != nil { // as PID 1, muster would re-execute itself without the emulator
 			enter[len(enter)-2] = mounts + `trap : TERM; /usr/sbin/chroot . "$@"; exit`
 		}
 		enter = append(enter, "./qemu")
@@ -140,11 +143,13 @@ func runsIn(t *testing.T, root, program, arch string) {
 	if got := sh(t, root, `"$@" --version`, append(enter, program)...); !strings.HasPrefix(got, "muster 2.3.4-rc.1") {
 		t.Errorf("not the version of the tag: %s", got)
 	}
-	mainJob(t, root, enter, program, arch == runtime.GOARCH)
+	smokeTest(t, root, enter, program, arch == runtime.GOARCH)
 }
 
-// mainJob starts muster up and types what it says to try. Only a native program can start itself as an agent.
-func mainJob(t *testing.T, dir string, enter []string, program string, native bool) {
+// smokeTest starts `muster up` and runs the example commands that it prints. enter is the command
+// prefix that enters the chroot. The demo agent is checked only for a native binary, because muster
+// starts that agent by re-executing itself.
+func smokeTest(t *testing.T, dir string, enter []string, program string, native bool) {
 	t.Helper()
 	args := append(enter, program, "up", "--listen=127.0.0.1:0", "--http=127.0.0.1:0", "--log-level=error")
 	up := exec.Command(args[0], args[1:]...)
@@ -170,13 +175,13 @@ func mainJob(t *testing.T, dir string, enter []string, program string, native bo
 	if native {
 		wanted = append(wanted, `"reported":"up"`)
 	}
-	said, limit := "", time.Now().Add(time.Minute)
+	output, limit := "", time.Now().Add(time.Minute)
 	for _, want := range wanted {
-		for !strings.Contains(said, want) {
+		for !strings.Contains(output, want) {
 			if script == "" || time.Now().After(limit) {
-				t.Fatalf("no %s from\n%s%s", want, script, said)
+				t.Fatalf("no %s from\n%s%s", want, script, output)
 			}
-			said = sh(t, dir, script, enter...)
+			output = sh(t, dir, script, enter...)
 		}
 	}
 }

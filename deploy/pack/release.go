@@ -9,18 +9,19 @@ import (
 	"muster/internal/version"
 )
 
-// release is what is packed.
+// release identifies the commit being packaged.
 type release struct {
 	version string    // SemVer
-	time    time.Time // of the commit, and so of all files
+	time    time.Time // commit time, used as the timestamp of every packaged file
 }
 
-func checkedOut() (r release, err error) {
-	described, err := output(nil, "git", "describe", "--tags", "--match=v[0-9]*", "--long", "--always", "--dirty", "--abbrev=12")
+// currentRelease returns the release for the checked-out commit.
+func currentRelease() (r release, err error) {
+	described, err := runCommand(nil, "git", "describe", "--tags", "--match=v[0-9]*", "--long", "--always", "--dirty", "--abbrev=12")
 	if err != nil {
 		return r, err
 	}
-	committed, err := output(nil, "git", "log", "-1", "--no-show-signature", "--format=%cI")
+	committed, err := runCommand(nil, "git", "log", "-1", "--no-show-signature", "--format=%cI")
 	if err != nil {
 		return r, err
 	}
@@ -31,13 +32,17 @@ func checkedOut() (r release, err error) {
 	return r, err
 }
 
-var description = regexp.MustCompile(`^(?:v(\d+\.\d+\.\d+(?:-[0-9A-Za-z.-]+)?)-(\d+)-g)?([0-9a-f]+)(-dirty)?$`)
+// describePattern matches the output of git describe. It captures the tag's version, the number of
+// commits since the tag, the commit hash and the "-dirty" suffix.
+var describePattern = regexp.MustCompile(`^(?:v(\d+\.\d+\.\d+(?:-[0-9A-Za-z.-]+)?)-(\d+)-g)?([0-9a-f]+)(-dirty)?$`)
 
-// versionOf reads what git describes. Only a clean checkout of a tag has that tag's version; later ones sort behind it for dpkg.
+// versionOf converts the output of git describe into a version. Only a clean checkout of a tagged
+// commit gets the tag's version. Later commits and dirty checkouts get a suffix, which dpkg sorts
+// after the tag.
 func versionOf(described string, committed time.Time) (string, error) {
-	m := description.FindStringSubmatch(described)
+	m := describePattern.FindStringSubmatch(described)
 	if m == nil {
-		return "", fmt.Errorf("git describes this commit as %s; its tag must be as v1.2.3 or v1.2.3-rc.1", described)
+		return "", fmt.Errorf("cannot derive a version from git describe output %s; tags must look like v1.2.3 or v1.2.3-rc.1", described)
 	}
 	tag, since, commit, dirty := m[1], m[2], m[3], m[4]
 	if since == "0" && dirty == "" {
@@ -49,5 +54,5 @@ func versionOf(described string, committed time.Time) (string, error) {
 	return tag + "+" + since + ".g" + commit + strings.Replace(dirty, "-", ".", 1), nil
 }
 
-// debian is the version for dpkg, where ~ sorts before the release.
-func (r release) debian() string { return strings.ReplaceAll(r.version, "-", "~") }
+// debianVersion returns the version in dpkg's syntax, in which ~ marks a pre-release.
+func (r release) debianVersion() string { return strings.ReplaceAll(r.version, "-", "~") }
