@@ -1,8 +1,10 @@
-// Command peers has Muster, etcd and the plain read-change-write loop over NATS KV do the same work in turn on this machine, and prints
-// their figures as Markdown. It is a module of its own, so that nobody who builds Muster takes its dependencies.
+// Command peers runs the same workloads against Muster, etcd and a plain read-modify-write loop on
+// NATS KV, and prints the results as Markdown tables. It is a separate module so that building
+// Muster does not pull in etcd. Start reading at bench.run.
 //
-// Each system works alone, on a store of its own that is empty at first. A record holds agents and what each should do; a change sets
-// one agent of it. A change that was acknowledged and is gone later makes the figure a failure.
+// The systems run one at a time on this machine, each with a new, empty store. A record maps agent
+// (process) names to their desired states, and a change sets the state of one agent. If an
+// acknowledged change is later missing, the measurement is reported as failed.
 package main
 
 import (
@@ -23,28 +25,28 @@ import (
 )
 
 func main() {
-	if job := os.Getenv(crewJob); job != "" {
-		exit(serveCrew(job))
+	if config := os.Getenv(clientEnv); config != "" {
+		exit(serveClient(config))
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	b := bench{kinds: []kind{kindMuster, kindEtcd, kindTuned, kindLoop}, places: places(), settle: 2 * time.Second, err: os.Stderr}
-	flag.IntVar(&b.rounds, "rounds", 3, "how often each system has its turn; the table shows medians")
-	flag.DurationVar(&b.time, "time", time.Second, "how long each figure is measured in a round")
-	flag.Func("muster", "the `path` of a muster program to measure instead of this checkout's; several are compared when it is given several times", func(path string) error {
+	b := bench{kinds: []kind{kindMuster, kindEtcd, kindTunedEtcd, kindLoop}, storages: availableStorages(), warmUp: 2 * time.Second, stderr: os.Stderr}
+	flag.IntVar(&b.rounds, "rounds", 3, "number of times each system is measured; the table shows medians")
+	flag.DurationVar(&b.time, "time", time.Second, "duration of each measurement in a round")
+	flag.Func("muster", "`path` of a muster binary to measure instead of this checkout; repeat to compare several", func(path string) error {
 		path, err := filepath.Abs(path)
 		b.musters = append(b.musters, path)
-		return errors.Join(err, isProgram(path))
+		return errors.Join(err, checkExecutable(path))
 	})
-	flag.Func("store", "the `place` of the stores, memory or disk, for one table instead of both", func(name string) error {
-		if b.places = slices.DeleteFunc(places(), func(p place) bool { return !strings.HasSuffix(p.name, " "+name) }); len(b.places) == 0 {
-			return errors.New("it is disk, or memory where /dev/shm is a tmpfs")
+	flag.Func("store", "storage `medium`, memory or disk (default: one table for each)", func(name string) error {
+		if b.storages = slices.DeleteFunc(availableStorages(), func(p storage) bool { return !strings.HasSuffix(p.name, " "+name) }); len(b.storages) == 0 {
+			return errors.New("must be disk or memory; memory requires a tmpfs at /dev/shm")
 		}
 		return nil
 	})
 	flag.Parse()
 	if flag.NArg() > 0 || b.rounds < 1 || b.time <= 0 {
-		fmt.Fprintln(os.Stderr, "there are no arguments beside flags, and --rounds and --time must be above 0")
+		fmt.Fprintln(os.Stderr, "positional arguments are not accepted, and --rounds and --time must be greater than 0")
 		os.Exit(2)
 	}
 	exit(b.run(ctx, os.Stdout))
@@ -58,54 +60,55 @@ func exit(err error) {
 	os.Exit(0)
 }
 
-func isProgram(path string) error {
+func checkExecutable(path string) error {
 	_, err := exec.LookPath(path)
 	return err
 }
 
-// bench is what is measured, and for how long.
+// bench is the configuration of a benchmark run.
 type bench struct {
-	kinds   []kind
-	places  []place
-	rounds  int
-	time    time.Duration // of each figure in a round
-	settle  time.Duration // for which a system works before it is measured
-	musters []string      // programs; none: the one of this checkout
-	err     io.Writer     // takes the reasons of failures
+	kinds    []kind    // the systems to measure
+	storages []storage // each gets its own table
+	rounds   int
+	time     time.Duration // duration of each measurement in a round
+	warmUp   time.Duration // how long a system is under load before it is measured
+	musters  []string      // paths of muster binaries; if empty, this checkout is built
+	stderr   io.Writer     // receives build output and the causes of failures
 }
 
-var errFailed = errors.New("some figures are failures; their reasons stand above")
+var errFailed = errors.New("some measurements failed; see the errors above")
 
+// run builds the servers, measures every system, and prints one table per storage medium.
 func (b bench) run(ctx context.Context, out io.Writer) error {
-	programs, err := os.MkdirTemp("", "muster-peers-")
+	binDir, err := os.MkdirTemp("", "muster-peers-")
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(programs) //nolint:errcheck // it lies in the system's temporary directory
-	// They are tools of this module, so go.mod says which versions they are.
+	defer os.RemoveAll(binDir) //nolint:errcheck // best effort; the directory is temporary
+	// The servers are tool dependencies of this module, so go.mod pins their versions.
 	tools := []string{"github.com/nats-io/nats-server/v2"}
 	if len(b.musters) == 0 {
 		tools = append(tools, "muster/cmd/muster")
-		b.musters = []string{filepath.Join(programs, "muster")}
+		b.musters = []string{filepath.Join(binDir, "muster")}
 	}
 	if slices.Contains(b.kinds, kindEtcd) {
 		tools = append(tools, "go.etcd.io/etcd/server/v3")
 	}
-	build := exec.CommandContext(ctx, "go", append([]string{"build", "-o", programs}, tools...)...)
-	build.Stderr = b.err
+	build := exec.CommandContext(ctx, "go", append([]string{"build", "-o", binDir}, tools...)...)
+	build.Stderr = b.stderr
 	if err := build.Run(); err != nil {
 		return fmt.Errorf("build the servers (run this with go -C bench/peers run .): %w", err)
 	}
-	all := slices.DeleteFunc(systems(programs, b.musters), func(s system) bool { return !slices.Contains(b.kinds, s.kind) })
+	all := slices.DeleteFunc(systems(binDir, b.musters), func(s system) bool { return !slices.Contains(b.kinds, s.kind) })
 	fmt.Fprintf(out, "%s, %d cores, %s; NATS server %s, etcd %s; %d callers on %d connections, %v a figure in each of %d rounds\n", runtime.GOARCH, runtime.NumCPU(), runtime.Version(),
-		version(ctx, programs, natsProgram), version(ctx, programs, etcdProgram), callers, connections, b.time, b.rounds)
+		serverVersion(ctx, binDir, natsProgram), serverVersion(ctx, binDir, etcdProgram), callers, connections, b.time, b.rounds)
 	failed := false
-	for _, place := range b.places {
-		t := table{title: place.name, systems: all, results: map[cell]*result{}}
+	for _, storage := range b.storages {
+		t := table{title: storage.name, systems: all, results: map[cell]*result{}}
 		for range b.rounds {
 			for _, s := range t.systems {
-				if err := b.measure(ctx, s, place, &t); ctx.Err() != nil {
-					return errors.New("interrupted before the end")
+				if err := b.measure(ctx, s, storage, &t); ctx.Err() != nil {
+					return errors.New("interrupted; the results are incomplete")
 				} else if err != nil {
 					return fmt.Errorf("%s: %w", s.name, err)
 				}
@@ -120,19 +123,20 @@ func (b bench) run(ctx context.Context, out io.Writer) error {
 	return nil
 }
 
-// version is the last word of the first line that a server prints of its version.
-func version(ctx context.Context, programs, name string) string {
-	said, err := exec.CommandContext(ctx, filepath.Join(programs, name), "--version").Output()
-	first, _, _ := strings.Cut(string(said), "\n")
+// serverVersion returns the last word on the first line of a server's --version output, or "left
+// out" if the server was not built.
+func serverVersion(ctx context.Context, binDir, name string) string {
+	out, err := exec.CommandContext(ctx, filepath.Join(binDir, name), "--version").Output()
+	first, _, _ := strings.Cut(string(out), "\n")
 	if words := strings.Fields(first); err == nil && len(words) > 0 {
 		return strings.TrimPrefix(words[len(words)-1], "v")
 	}
 	return "left out"
 }
 
-// measure gives one system its turn.
-func (b bench) measure(ctx context.Context, s system, place place, t *table) error {
-	servers, err := newServers(place)
+// measure starts system s with a new store, runs each workload once, and adds the results to t.
+func (b bench) measure(ctx context.Context, s system, storage storage, t *table) error {
+	servers, err := newServers(storage)
 	if err != nil {
 		return err
 	}
@@ -141,26 +145,26 @@ func (b bench) measure(ctx context.Context, s system, place place, t *table) err
 	if err != nil {
 		return err
 	}
-	crews, dismiss, err := hire(ctx, s, url)
+	clients, stopClients, err := startClients(ctx, s, url)
 	if err != nil {
 		return err
 	}
-	defer dismiss()
-	if _, err := crews.work(0, b.settle); err != nil {
-		fmt.Fprintf(b.err, "%s, before it was measured: %v\n", s.name, err)
+	defer stopClients()
+	if _, err := clients.run(0, b.warmUp); err != nil {
+		fmt.Fprintf(b.stderr, "%s, during warm-up: %v\n", s.name, err)
 	}
-	for i, l := range lines {
-		if l.callers < len(crews) {
+	for i, w := range workloads {
+		if w.callers < len(clients) {
 			continue // fewer callers than processes
 		}
-		figure, err := crews.work(i, b.time)
+		value, err := clients.run(i, b.time)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		if err != nil {
-			fmt.Fprintf(b.err, "%s, %s, %s: %v\n", place.name, s.name, l.name, err)
+			fmt.Fprintf(b.stderr, "%s, %s, %s: %v\n", storage.name, s.name, w.name, err)
 		}
-		t.add(cell{s.name, l.name}, figure, err)
+		t.add(cell{s.name, w.name}, value, err)
 	}
 	return nil
 }

@@ -14,10 +14,10 @@ import (
 	"muster/wire"
 )
 
-// TestMain has the test's program be a client process, too.
+// TestMain lets the test binary also run as a client process.
 func TestMain(m *testing.M) {
-	if job := os.Getenv(crewJob); job != "" {
-		exit(serveCrew(job))
+	if config := os.Getenv(clientEnv); config != "" {
+		exit(serveClient(config))
 	}
 	os.Exit(m.Run())
 }
@@ -45,16 +45,16 @@ func TestTable_ShowsMediansRatiosAndFailures(t *testing.T) {
 	}
 }
 
-// forgetful acknowledges changes and keeps none.
-type forgetful struct{}
+// lossyStore acknowledges changes but stores nothing.
+type lossyStore struct{}
 
-func (forgetful) change(_ context.Context, _, _ string, state wire.State) (bool, error) {
+func (lossyStore) change(_ context.Context, _, _ string, state wire.State) (bool, error) {
 	return state == wire.Up, nil
 }
-func (forgetful) read(context.Context, string) (map[string]wire.Agent, error) { return nil, nil }
+func (lossyStore) read(context.Context, string) (map[string]wire.Agent, error) { return nil, nil }
 
 func TestCaller_NoticesThatAnAcknowledgedChangeIsGone(t *testing.T) {
-	c := &caller{store: forgetful{}, agents: map[agent]wire.State{}}
+	c := &caller{store: lossyStore{}, acked: map[agent]wire.State{}}
 	if err := c.changeShared(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -66,19 +66,20 @@ func TestCaller_NoticesThatAnAcknowledgedChangeIsGone(t *testing.T) {
 	}
 }
 
-// TestBench_EverySystemDoesEveryLine runs all there is on real servers, with -short all but etcd: to build that takes a minute of two cores.
+// TestBench_EverySystemDoesEveryLine runs every workload against real servers. With -short it skips
+// etcd, which takes a minute to build on two cores.
 func TestBench_EverySystemDoesEveryLine(t *testing.T) {
 	kinds := []kind{kindMuster, kindLoop, kindEtcd}
 	if testing.Short() {
 		kinds = kinds[:2]
 	}
 	var out, failures bytes.Buffer
-	b := bench{kinds: kinds, places: places(), rounds: 1, time: 20 * time.Millisecond, settle: 20 * time.Millisecond, err: &failures}
+	b := bench{kinds: kinds, storages: availableStorages(), rounds: 1, time: 20 * time.Millisecond, warmUp: 20 * time.Millisecond, stderr: &failures}
 	if err := b.run(t.Context(), &out); err != nil {
 		t.Fatalf("%v\n%s%s", err, &failures, &out)
 	}
 	figures := regexp.MustCompile(`(?m)^\| (Muster|etcd|plain loop), [124] .* \| [1-9][0-9,]*( \([0-9.]+\))? \|`).FindAllString(out.String(), -1)
-	if want := 3 * len(kinds) * len(places()); len(figures) != want {
+	if want := 3 * len(kinds) * len(availableStorages()); len(figures) != want {
 		t.Errorf("%d rows with figures, want %d:\n%s", len(figures), want, &out)
 	}
 }

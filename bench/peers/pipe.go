@@ -5,7 +5,8 @@ import (
 	"io"
 )
 
-// pipe is a connection made of two one-way ones.
+// pipe combines a reader and a writer, such as a child process's standard output and input, into
+// the io.ReadWriteCloser that net/rpc needs.
 type pipe struct {
 	io.ReadCloser
 	out io.WriteCloser

@@ -14,59 +14,63 @@ import (
 	"time"
 )
 
-// What go build calls the servers.
+// This file starts and stops the servers under test (NATS, etcd and Muster) as child processes.
+
+// Names that go build gives the server binaries.
 const (
 	natsProgram = "nats-server"
 	etcdProgram = "server"
 )
 
-// place is where stores lie.
-type place struct {
-	name   string
+// storage is the medium on which the servers store their data.
+type storage struct {
+	name   string // title of the results table
 	dir    string
 	synced bool // every write reaches the disk before it is acknowledged
 }
 
-// places are those that this machine has.
-func places() []place {
-	disk := place{"every write synced to disk", "/var/tmp", true}
+// availableStorages returns memory, if /dev/shm is a tmpfs, and disk.
+func availableStorages() []storage {
+	disk := storage{"every write synced to disk", "/var/tmp", true}
 	if _, err := os.Stat(disk.dir); err != nil {
 		disk.dir = os.TempDir()
 	}
 	const memory = "/dev/shm"
 	if mounts, err := os.ReadFile("/proc/mounts"); err != nil || !strings.Contains(string(mounts), " "+memory+" tmpfs ") {
-		return []place{disk}
+		return []storage{disk}
 	}
-	return []place{{"store in memory", memory, false}, disk}
+	return []storage{{"store in memory", memory, false}, disk}
 }
 
-// servers are processes on loopback and what they store.
+// servers is a group of server processes that listen on loopback and share a temporary directory.
 type servers struct {
-	place
-	stops []func()
+	storage
+	stops []func() // each kills one process and waits for it to exit
 }
 
-func newServers(p place) (*servers, error) {
+// newServers returns an empty group with a new temporary directory on the given storage.
+func newServers(p storage) (*servers, error) {
 	dir, err := os.MkdirTemp(p.dir, "muster-peers-")
 	p.dir = dir
-	return &servers{place: p}, err
+	return &servers{storage: p}, err
 }
 
-// stop kills them and removes what they stored.
+// stop kills the servers and removes their data.
 func (s *servers) stop() {
 	for _, stop := range s.stops {
 		stop()
 	}
-	os.RemoveAll(s.dir) //nolint:errcheck // what is left lies in a temporary directory
+	os.RemoveAll(s.dir) //nolint:errcheck // best effort; the directory is temporary
 }
 
-// run starts a server and returns when it says over HTTP that it is well.
-func (s *servers) run(ctx context.Context, health, program string, args ...string) error {
+// start starts a server and waits until healthURL returns 200. If the server exits first or 30 s
+// pass, the error includes the server's log.
+func (s *servers) start(ctx context.Context, healthURL, program string, args ...string) error {
 	log, err := os.Create(filepath.Join(s.dir, "log"+strconv.Itoa(len(s.stops))))
 	if err != nil {
 		return err
 	}
-	defer log.Close() //nolint:errcheck // the server writes it
+	defer log.Close() //nolint:errcheck // only the child process writes to the file
 	ctx, kill := context.WithCancel(ctx)
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Stdout, cmd.Stderr = log, log
@@ -74,35 +78,35 @@ func (s *servers) run(ctx context.Context, health, program string, args ...strin
 		kill()
 		return err
 	}
-	ended := make(chan struct{})
+	exited := make(chan struct{})
 	go func() {
-		defer close(ended)
-		cmd.Wait() //nolint:errcheck // it is killed
+		defer close(exited)
+		cmd.Wait() //nolint:errcheck // an early exit is reported below
 	}()
-	s.stops = append(s.stops, func() { kill(); <-ended })
-	limit := time.After(30 * time.Second)
+	s.stops = append(s.stops, func() { kill(); <-exited })
+	timeout := time.After(30 * time.Second)
 	for {
-		if answer, err := http.Get(health); err == nil {
-			answer.Body.Close()
-			if answer.StatusCode == http.StatusOK {
+		if resp, err := http.Get(healthURL); err == nil {
+			resp.Body.Close()
+			if resp.StatusCode == http.StatusOK {
 				return nil
 			}
 		}
 		select {
 		case <-time.After(10 * time.Millisecond):
 			continue
-		case <-ended:
-		case <-limit:
+		case <-exited:
+		case <-timeout:
 		}
-		said, _ := os.ReadFile(log.Name())
-		return fmt.Errorf("%s does not start:\n%s", program, said)
+		output, _ := os.ReadFile(log.Name())
+		return fmt.Errorf("%s failed to start:\n%s", program, output)
 	}
 }
 
-// nats starts a NATS server with JetStream.
-func (s *servers) nats(ctx context.Context, program string) (url string, err error) {
-	address, http := freeAddress(), freeAddress()
-	config := fmt.Sprintf("listen: %q\nhttp: %q\njetstream {\n store_dir: %q\n", address, http, s.dir)
+// startNATS starts a NATS server with JetStream.
+func (s *servers) startNATS(ctx context.Context, program string) (url string, err error) {
+	address, httpAddress := freeAddress(), freeAddress()
+	config := fmt.Sprintf("listen: %q\nhttp: %q\njetstream {\n store_dir: %q\n", address, httpAddress, s.dir)
 	if s.synced {
 		config += " sync_interval: always\n"
 	}
@@ -110,34 +114,35 @@ func (s *servers) nats(ctx context.Context, program string) (url string, err err
 	if err := os.WriteFile(file, []byte(config+"}\n"), 0o600); err != nil {
 		return "", err
 	}
-	return "nats://" + address, s.run(ctx, "http://"+http+"/healthz", program, "-c", file)
+	return "nats://" + address, s.start(ctx, "http://"+httpAddress+"/healthz", program, "-c", file)
 }
 
-// etcd starts an etcd server as it is by default: it syncs every write.
-func (s *servers) etcd(ctx context.Context, program string) (url string, err error) {
+// startEtcd starts an etcd server with its default settings, which sync every write.
+func (s *servers) startEtcd(ctx context.Context, program string) (url string, err error) {
 	url = "http://" + freeAddress()
 	peers := "http://" + freeAddress()
-	return url, s.run(ctx, url+"/health", program, "--data-dir", filepath.Join(s.dir, "etcd"), "--listen-client-urls", url, "--advertise-client-urls", url,
+	return url, s.start(ctx, url+"/health", program, "--data-dir", filepath.Join(s.dir, "etcd"), "--listen-client-urls", url, "--advertise-client-urls", url,
 		"--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, "--initial-cluster", "default="+peers)
 }
 
-// muster starts a replica of the functions.
-func (s *servers) muster(ctx context.Context, program, url string) error {
-	http := freeAddress()
-	return s.run(ctx, "http://"+http+"/readyz", program, "serve", "--nats", url, "--http", http)
+// startMuster starts one `muster serve` replica that connects to the NATS server at url.
+func (s *servers) startMuster(ctx context.Context, program, url string) error {
+	httpAddress := freeAddress()
+	return s.start(ctx, "http://"+httpAddress+"/readyz", program, "serve", "--nats", url, "--http", httpAddress)
 }
 
-// given holds the addresses that were handed out: the kernel may name one again before its server listens.
-var given sync.Map
+// usedAddresses holds the addresses that freeAddress has returned. The kernel may offer a port
+// again before its server has started listening.
+var usedAddresses sync.Map
 
-// freeAddress is one on loopback that nobody listens on.
+// freeAddress returns an unused loopback address.
 func freeAddress() string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
-		return "127.0.0.1:0" // the server that is started there will say what is wrong
+		return "127.0.0.1:0" // the failure surfaces when the server is started
 	}
 	defer l.Close()
-	if _, taken := given.LoadOrStore(l.Addr().String(), true); taken {
+	if _, taken := usedAddresses.LoadOrStore(l.Addr().String(), true); taken {
 		return freeAddress()
 	}
 	return l.Addr().String()

@@ -17,19 +17,21 @@ import (
 	"muster/wire"
 )
 
-// store is a system as a caller sees it.
+// store is the client interface to one of the benchmarked systems: Muster, etcd or plain NATS KV.
+// Each stores records, which map agent (process) names to their desired states.
 type store interface {
-	// change sets an agent of a record, and tells whether that changed it.
+	// change sets the state of an agent in a record, and reports whether the state was different
+	// before.
 	change(ctx context.Context, record, agent string, state wire.State) (changed bool, err error)
 	// read returns the agents of a record.
 	read(ctx context.Context, record string) (map[string]wire.Agent, error)
 }
 
-// dial opens a connection to a system.
-func dial(ctx context.Context, k kind, url string, seen *sync.Map) (store, error) {
-	if k == kindEtcd || k == kindTuned {
+// dial opens a connection to a system. cache is shared by all etcd connections of the process.
+func dial(ctx context.Context, k kind, url string, cache *sync.Map) (store, error) {
+	if k == kindEtcd || k == kindTunedEtcd {
 		c, err := clientv3.New(clientv3.Config{Endpoints: []string{url}})
-		return etcdStore{c, k == kindTuned, seen}, err
+		return etcdStore{c, k == kindTunedEtcd, cache}, err
 	}
 	nc, err := nats.Connect(url)
 	if err != nil || k == kindMuster {
@@ -45,8 +47,9 @@ func dial(ctx context.Context, k kind, url string, seen *sync.Map) (store, error
 
 const loopBucket = "hives"
 
-// makeLoopBucket is done before there are callers: of several who make and update a bucket at once, one may get no answer.
-func makeLoopBucket(ctx context.Context, url string) error {
+// createLoopBucket creates the bucket for loopStore. It runs once, before the callers start,
+// because concurrent requests to create or update a bucket may go unanswered.
+func createLoopBucket(ctx context.Context, url string) error {
 	nc, err := nats.Connect(url)
 	if err != nil {
 		return err
@@ -60,6 +63,7 @@ func makeLoopBucket(ctx context.Context, url string) error {
 	return err
 }
 
+// musterStore sends requests to Muster's declare service, which does the read-modify-write.
 type musterStore struct{ declare client.DeclareCalls }
 
 func (s musterStore) change(ctx context.Context, record, agent string, state wire.State) (bool, error) {
@@ -75,7 +79,8 @@ func (s musterStore) read(ctx context.Context, record string) (map[string]wire.A
 	return d.Agents, nil
 }
 
-// loopStore is what one would write first: read, change, write, and again if somebody else was faster.
+// loopStore is the naive approach on NATS KV: read, modify, write with compare-and-set, and retry
+// after a conflict.
 type loopStore struct{ kv jetstream.KeyValue }
 
 func (s loopStore) change(ctx context.Context, record, agent string, state wire.State) (bool, error) {
@@ -88,7 +93,7 @@ func (s loopStore) change(ctx context.Context, record, agent string, state wire.
 		} else if !errors.Is(err, jetstream.ErrKeyNotFound) {
 			return false, err
 		}
-		next, changed, err := set(value, agent, state)
+		next, changed, err := setAgent(value, agent, state)
 		if err != nil || !changed {
 			return false, err
 		}
@@ -104,91 +109,95 @@ func (s loopStore) read(ctx context.Context, record string) (map[string]wire.Age
 	if err != nil {
 		return nil, err
 	}
-	return agents(e.Value())
+	return decodeAgents(e.Value())
 }
 
-// etcdStore reads a record and writes it in a transaction that compares its revision. Tuned, it begins with what its process saw last of the
-// record, so a change that nobody races for takes the transaction alone. And after one that was refused it waits for a random time, which on a
-// record that all change brings several times as many through.
+// etcdStore reads a record, then writes it in a transaction that compares its revision.
+//
+// If tuned is set, it starts from the value that this process last wrote, so an uncontended change
+// needs only the transaction. It also backs off for a random time after a conflict, which raises
+// the throughput on a contended record several times over.
 type etcdStore struct {
 	c     *clientv3.Client
 	tuned bool
-	seen  *sync.Map // the last known seenValue of a record
+	cache *sync.Map // record name to the versionedValue that this process last wrote
 }
 
-type seenValue struct {
+type versionedValue struct {
 	value    []byte
 	revision int64
 }
 
-// How long a caller waits at most after the first refusal. That doubles with each, up to the second.
+// The upper bound of the random backoff starts at initialBackoff and doubles with each conflict, up
+// to maxBackoff.
 const (
-	firstWait = 8 * time.Millisecond
-	lastWait  = 128 * time.Millisecond
+	initialBackoff = 8 * time.Millisecond
+	maxBackoff     = 128 * time.Millisecond
 )
 
 func (s etcdStore) change(ctx context.Context, record, agent string, state wire.State) (bool, error) {
-	last, _ := s.seen.Load(record)
-	seen, _ := last.(seenValue)
-	current := false // seen was read for this change
+	cached, _ := s.cache.Load(record)
+	base, _ := cached.(versionedValue)
+	isFresh := false // base was read from etcd during this call, not from the cache
 	if !s.tuned {
 		var err error
-		if seen, err = s.get(ctx, record); err != nil {
+		if base, err = s.get(ctx, record); err != nil {
 			return false, err
 		}
-		current = true
+		isFresh = true
 	}
-	for wait := firstWait; ; wait = min(2*wait, lastWait) {
-		next, changed, err := set(seen.value, agent, state)
-		if err != nil || !changed && current {
+	for wait := initialBackoff; ; wait = min(2*wait, maxBackoff) {
+		next, changed, err := setAgent(base.value, agent, state)
+		if err != nil || !changed && isFresh {
 			return false, err
 		}
 		if changed {
 			reply, err := s.c.Txn(ctx).
-				If(clientv3.Compare(clientv3.ModRevision(record), "=", seen.revision)).
+				If(clientv3.Compare(clientv3.ModRevision(record), "=", base.revision)).
 				Then(clientv3.OpPut(record, string(next))).Commit()
 			if err != nil {
 				return false, err
 			}
 			if reply.Succeeded {
-				s.seen.Store(record, seenValue{next, reply.Header.Revision})
+				s.cache.Store(record, versionedValue{next, reply.Header.Revision})
 				return true, nil
 			}
 			if s.tuned {
 				time.Sleep(rand.N(wait))
 			}
 		}
-		if seen, err = s.get(ctx, record); err != nil {
+		if base, err = s.get(ctx, record); err != nil {
 			return false, err
 		}
-		current = true
+		isFresh = true
 	}
 }
 
-func (s etcdStore) get(ctx context.Context, record string) (seen seenValue, err error) {
+func (s etcdStore) get(ctx context.Context, record string) (stored versionedValue, err error) {
 	reply, err := s.c.Get(ctx, record)
 	if err != nil {
-		return seen, err
+		return stored, err
 	}
 	for _, kv := range reply.Kvs {
-		seen = seenValue{kv.Value, kv.ModRevision}
+		stored = versionedValue{kv.Value, kv.ModRevision}
 	}
-	return seen, nil
+	return stored, nil
 }
 
 func (s etcdStore) read(ctx context.Context, record string) (map[string]wire.Agent, error) {
-	seen, err := s.get(ctx, record)
+	stored, err := s.get(ctx, record)
 	if err != nil {
 		return nil, err
 	}
-	return agents(seen.value)
+	return decodeAgents(stored.value)
 }
 
-// set sets an agent in a record as the plain loop and etcd store it. An empty value is a record that is not there yet.
-func set(value []byte, agent string, state wire.State) (next []byte, changed bool, err error) {
+// setAgent sets an agent's state in a JSON-encoded record, as loopStore and etcdStore store it. An
+// empty value stands for a record that does not exist yet.
+func setAgent(value []byte, agent string, state wire.State) (next []byte, changed bool, err error) {
 	all := map[string]wire.Agent{}
 	if len(value) > 0 {
-		if all, err = agents(value); err != nil {
+		if all, err = decodeAgents(value); err != nil {
 			return nil, false, err
 		}
 	}
@@ -200,9 +209,9 @@ func set(value []byte, agent string, state wire.State) (next []byte, changed boo
 	return next, true, err
 }
 
-func agents(value []byte) (all map[string]wire.Agent, err error) {
+func decodeAgents(value []byte) (all map[string]wire.Agent, err error) {
 	if err := json.Unmarshal(value, &all); err != nil {
-		return nil, fmt.Errorf("read a record: %w", err)
+		return nil, fmt.Errorf("decode record: %w", err)
 	}
 	return all, nil
 }

@@ -6,42 +6,46 @@ import (
 	"path/filepath"
 )
 
-// system is a row of the table: who keeps the records, and in how many processes that work is done which one adds more of.
+// system is a row of the results table: one of the compared stores, run with a number of processes.
 type system struct {
 	name      string
 	kind      kind
-	server    string // the store's program
-	muster    string // the program of the functions; only Muster has one
-	processes int
+	server    string // path of the NATS or etcd binary
+	muster    string // path of the muster binary; only for kindMuster
+	processes int    // Muster replicas for kindMuster, otherwise client processes
 }
 
-// kind says how a caller speaks to a system.
+// kind selects the servers to start and the client code that callers use.
 type kind string
 
 const (
-	kindMuster kind = "muster"
-	kindEtcd   kind = "etcd"
-	kindTuned  kind = "etcd, tuned"
-	kindLoop   kind = "loop"
+	kindMuster    kind = "muster"      // requests to Muster over NATS
+	kindEtcd      kind = "etcd"        // a read, then a transaction
+	kindTunedEtcd kind = "etcd, tuned" // etcd with cached revisions and backoff
+	kindLoop      kind = "loop"        // a read-modify-write loop on NATS KV
 )
 
-// crews is how many processes the callers are spread over. Muster's work is done in its replicas, that of the others in the callers.
-func (s system) crews() int {
+// clientProcesses returns the number of processes over which the callers are spread. Each system is
+// scaled where its read-modify-write logic runs: in the replicas for Muster, and in the clients for
+// the others.
+func (s system) clientProcesses() int {
 	if s.kind == kindMuster {
 		return 1
 	}
 	return s.processes
 }
 
-// systems are the rows of the table. The first is what the others are compared with.
-func systems(programs string, musters []string) (all []system) {
-	nats, etcd := filepath.Join(programs, natsProgram), filepath.Join(programs, etcdProgram)
-	add := func(s system, process, more string) {
+// systems returns the rows of the table, given the directory of the server binaries and the paths
+// of the muster binaries. The first row is the baseline for ratios.
+func systems(binDir string, musters []string) (all []system) {
+	nats, etcd := filepath.Join(binDir, natsProgram), filepath.Join(binDir, etcdProgram)
+	// addScaled adds rows for s with 1, 2 and 4 processes.
+	addScaled := func(s system, noun, pluralSuffix string) {
 		for _, n := range []int{1, 2, 4} {
 			row := s
 			row.processes = n
-			if row.name += fmt.Sprintf(", %d %s", n, process); n > 1 {
-				row.name += more
+			if row.name += fmt.Sprintf(", %d %s", n, noun); n > 1 {
+				row.name += pluralSuffix
 			}
 			all = append(all, row)
 		}
@@ -51,28 +55,28 @@ func systems(programs string, musters []string) (all []system) {
 		if len(musters) > 1 {
 			name = filepath.Base(program)
 		}
-		add(system{name: name, kind: kindMuster, server: nats, muster: program}, "replica", "s")
+		addScaled(system{name: name, kind: kindMuster, server: nats, muster: program}, "replica", "s")
 	}
-	add(system{name: "etcd", kind: kindEtcd, server: etcd}, "client process", "es")
-	all = append(all, system{name: "etcd, cached revisions and backoff", kind: kindTuned, server: etcd, processes: 1})
-	add(system{name: "plain loop", kind: kindLoop, server: nats}, "client process", "es")
+	addScaled(system{name: "etcd", kind: kindEtcd, server: etcd}, "client process", "es")
+	all = append(all, system{name: "etcd, cached revisions and backoff", kind: kindTunedEtcd, server: etcd, processes: 1})
+	addScaled(system{name: "plain loop", kind: kindLoop, server: nats}, "client process", "es")
 	return all
 }
 
-// start starts the servers of a system and returns the address that callers use.
-func (s system) start(ctx context.Context, on *servers) (url string, err error) {
-	if s.kind == kindEtcd || s.kind == kindTuned {
-		return on.etcd(ctx, s.server)
+// start starts the system's servers in group, and returns the URL that callers connect to.
+func (s system) start(ctx context.Context, group *servers) (url string, err error) {
+	if s.kind == kindEtcd || s.kind == kindTunedEtcd {
+		return group.startEtcd(ctx, s.server)
 	}
-	url, err = on.nats(ctx, s.server)
+	url, err = group.startNATS(ctx, s.server)
 	if err != nil {
 		return "", err
 	}
 	if s.kind == kindLoop {
-		return url, makeLoopBucket(ctx, url)
+		return url, createLoopBucket(ctx, url)
 	}
 	for range s.processes {
-		if err := on.muster(ctx, s.muster, url); err != nil {
+		if err := group.startMuster(ctx, s.muster, url); err != nil {
 			return "", err
 		}
 	}

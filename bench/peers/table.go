@@ -8,31 +8,33 @@ import (
 	"time"
 )
 
-// table holds what was measured with the stores in one place.
+// table holds the benchmark results for one storage medium. It has a row for each system and a
+// column for each workload.
 type table struct {
 	title   string
 	systems []system
 	results map[cell]*result
 }
 
-type cell struct{ system, line string }
+type cell struct{ system, workload string }
 
-// result is a figure of each round.
+// result holds a cell's measurements.
 type result struct {
-	figures []float64
-	failed  bool // in any of them
+	values []float64 // one per round
+	failed bool      // true if any round failed
 }
 
-func (t *table) add(c cell, figure float64, err error) {
+func (t *table) add(c cell, value float64, err error) {
 	r := t.results[c]
 	if r == nil {
 		r = &result{}
 		t.results[c] = r
 	}
-	r.figures = append(r.figures, figure)
+	r.values = append(r.values, value)
 	r.failed = r.failed || err != nil
 }
 
+// failed reports whether any measurement failed.
 func (t *table) failed() bool {
 	for _, r := range t.results {
 		if r.failed {
@@ -42,45 +44,47 @@ func (t *table) failed() bool {
 	return false
 }
 
-// markdown shows the figures of each system, and behind them how they compare with the first one's.
+// markdown renders the table. The first system is the baseline for ratios.
 func (t *table) markdown() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| %s |", t.title)
-	for _, l := range lines {
-		fmt.Fprintf(&b, " %s |", l.name)
+	for _, w := range workloads {
+		fmt.Fprintf(&b, " %s |", w.name)
 	}
-	fmt.Fprintf(&b, "\n| --- |%s\n", strings.Repeat(" ---: |", len(lines)))
+	fmt.Fprintf(&b, "\n| --- |%s\n", strings.Repeat(" ---: |", len(workloads)))
 	for _, s := range t.systems {
 		fmt.Fprintf(&b, "| %s |", s.name)
-		for _, l := range lines {
-			fmt.Fprintf(&b, " %s |", t.figure(cell{s.name, l.name}, cell{t.systems[0].name, l.name}))
+		for _, w := range workloads {
+			fmt.Fprintf(&b, " %s |", t.formatCell(cell{s.name, w.name}, cell{t.systems[0].name, w.name}))
 		}
 		b.WriteByte('\n')
 	}
 	return b.String()
 }
 
-func (t *table) figure(c, base cell) string {
-	r, first := t.results[c], t.results[base]
+// formatCell returns the median of c, followed by its ratio to the median of base if that is
+// available. A cell that was not measured shows a dash.
+func (t *table) formatCell(c, base cell) string {
+	r, baseline := t.results[c], t.results[base]
 	switch {
 	case r == nil:
 		return "–"
 	case r.failed:
 		return "failed"
-	case c == base || first == nil || first.failed || median(first.figures) == 0:
-		return thousands(median(r.figures))
+	case c == base || baseline == nil || baseline.failed || median(baseline.values) == 0:
+		return formatThousands(median(r.values))
 	}
-	return fmt.Sprintf("%s (%.2f)", thousands(median(r.figures)), median(r.figures)/median(first.figures))
+	return fmt.Sprintf("%s (%.2f)", formatThousands(median(r.values)), median(r.values)/median(baseline.values))
 }
 
-func median[N float64 | time.Duration](of []N) N {
-	sorted := slices.Sorted(slices.Values(of))
+func median[N float64 | time.Duration](values []N) N {
+	sorted := slices.Sorted(slices.Values(values))
 	n := len(sorted)
 	return (sorted[(n-1)/2] + sorted[n/2]) / 2
 }
 
-// thousands writes a number with commas, as in 12,345.
-func thousands(x float64) string {
+// formatThousands rounds x and formats it with commas, as in 12,345.
+func formatThousands(x float64) string {
 	s := strconv.FormatFloat(x, 'f', 0, 64)
 	for i := len(s) - 3; i > 0; i -= 3 {
 		s = s[:i] + "," + s[i:]
