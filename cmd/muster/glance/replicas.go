@@ -20,38 +20,43 @@ import (
 	"muster/wire"
 )
 
-// stragglers is how long others are waited for after one replica has answered: nobody knows how many there are.
-const stragglers = 120 * time.Millisecond
+// pingQuietPeriod is how long to wait for a further ping reply after each one. The number of
+// replicas is not known in advance, so only a timeout can end the wait.
+const pingQuietPeriod = 120 * time.Millisecond
 
-// served is how many replicas a function has of each version.
-type served struct {
+// functionReplicas describes the replicas (`muster serve` processes) of one function (a NATS micro
+// service) that replied to a ping. It is the input of the status summary's "replicas" section.
+type functionReplicas struct {
 	function string
-	versions map[string]int
-	older    map[string]int  // replicas of older releases, by the release's name
-	ids      map[string]bool // of the replicas that offer a health report
+	versions map[string]int  // number of replicas by version
+	older    map[string]int  // number of replicas of older releases, by release name
+	ids      map[string]bool // IDs of the replicas that serve a health report
 }
 
 const (
-	replicasTitle = "replicas"
-	replicaList   = "nats micro ls"
+	replicasTitle      = "replicas"
+	replicaListCommand = "nats micro ls"
 )
 
-// unresponsive is the only trace of a frozen replica: it answers no ping, but still gets requests.
-var unresponsive = spec.Finding{
-	Name: "some replica", State: "unresponsive", Grade: spec.Wrong, More: replicaList,
+// unresponsiveFinding is reported when a request timed out and its retry succeeded. That is the
+// only evidence of a frozen replica, which does not reply to pings but still receives its share of
+// requests.
+var unresponsiveFinding = spec.Finding{
+	Name: "some replica", State: "unresponsive", Grade: spec.Wrong, More: replicaListCommand,
 	Detail: "requests timed out and succeeded on a retry: a replica is frozen, overloaded or cut off",
 }
 
-// replicas summarizes the replicas. Answering a ping is not enough: each must report that it is ready.
+// replicas builds the "replicas" section. A reply to a ping does not make a replica healthy: its
+// health report must also show no failing readiness checks.
 func (s *survey) replicas() (spec.Summary, error) {
-	sum := replicasOf(s.served)
+	sum := summarizeVersions(s.functions)
 	for _, r := range s.reports {
-		f := spec.Finding{Name: cmp.Or(r.Host, r.id), Grade: spec.Wrong, More: replicaList}
+		f := spec.Finding{Name: cmp.Or(r.Host, r.id), Grade: spec.Wrong, More: replicaListCommand}
 		switch {
-		case errors.Is(r.err, errNoReports):
+		case errors.Is(r.err, errReportUnsupported):
 			f.Name, f.State, f.Grade, f.Detail = "readiness", stateUnchecked, spec.UnderWay, r.err.Error()
 		case r.err != nil:
-			f.State, f.Detail = unresponsive.State, "it answers pings, but sent no health report"
+			f.State, f.Detail = unresponsiveFinding.State, "it responds to pings but sent no health report"
 		case len(r.Failing) == 1:
 			f.State, f.Detail = "not ready", r.Failing[0]
 		case len(r.Failing) > 1:
@@ -66,24 +71,25 @@ func (s *survey) replicas() (spec.Summary, error) {
 	return sum, s.pingErr
 }
 
-// ping counts the replicas that answer.
-func (e *Eye) ping(ctx context.Context, s served) error {
+// ping pings all replicas of replicas.function and records their replies in the maps of replicas.
+// It is not an error if none replies.
+func (e *Eye) ping(ctx context.Context, replicas functionReplicas) error {
 	sub, err := e.nc.SubscribeSync(e.nc.NewInbox())
 	if err == nil {
-		defer sub.Unsubscribe() //nolint:errcheck // the connection is gone then, and the subscription with it
-		err = e.nc.PublishRequest(wire.Ping(s.function), sub.Subject, nil)
+		defer sub.Unsubscribe() //nolint:errcheck // fails only if the connection, and so the subscription, is closed
+		err = e.nc.PublishRequest(wire.Ping(replicas.function), sub.Subject, nil)
 	}
-	for wait := answerLimit; err == nil; wait = stragglers {
-		next, cancel := context.WithTimeout(ctx, wait)
+	for wait := requestTimeout; err == nil; wait = pingQuietPeriod {
+		waitCtx, cancel := context.WithTimeout(ctx, wait)
 		var m *nats.Msg
 		var replica micro.Ping
-		if m, err = sub.NextMsgWithContext(next); err == nil && json.Unmarshal(m.Data, &replica) == nil {
-			s.versions[replica.Version]++
+		if m, err = sub.NextMsgWithContext(waitCtx); err == nil && json.Unmarshal(m.Data, &replica) == nil {
+			replicas.versions[replica.Version]++
 			if name := release.Older(replica.Metadata); name != "" {
-				s.older[name]++
+				replicas.older[name]++
 			}
 			if id := replica.Metadata[health.ReplicaKey]; wire.ValidName(id) {
-				s.ids[id] = true
+				replicas.ids[id] = true
 			}
 		}
 		cancel()
@@ -91,41 +97,43 @@ func (e *Eye) ping(ctx context.Context, s served) error {
 	if errors.Is(err, nats.ErrNoResponders) || errors.Is(err, context.DeadlineExceeded) {
 		return nil
 	}
-	return fmt.Errorf("ask the replicas of %s: %w", s.function, err)
+	return fmt.Errorf("ping the replicas of %s: %w", replicas.function, err)
 }
 
-// replicasOf names functions together that have as many replicas of a version: mostly they are the same processes.
-func replicasOf(all []served) (s spec.Summary) {
-	type kind struct {
+// summarizeVersions counts replicas by version. It adds a finding for each function that has no
+// replica, replicas of an older release, or mixed versions. Functions with the same number of
+// replicas of a version share one count, because the same processes usually serve them.
+func summarizeVersions(all []functionReplicas) (s spec.Summary) {
+	type group struct {
 		n       int
 		version string
 	}
-	var kinds []kind
-	functions := map[kind][]string{}
+	var groups []group
+	functions := map[group][]string{}
 	for _, fn := range all {
 		versions := slices.Sorted(maps.Keys(fn.versions))
 		for _, version := range versions {
-			k := kind{fn.versions[version], version}
+			k := group{fn.versions[version], version}
 			if functions[k] = append(functions[k], fn.function); len(functions[k]) == 1 {
-				kinds = append(kinds, k)
+				groups = append(groups, k)
 			}
 		}
-		switch more := "nats micro ls " + wire.Service(fn.function); {
+		switch command := "nats micro ls " + wire.Service(fn.function); {
 		case len(versions) == 0:
 			s.Add(spec.Finding{
-				Name: fn.function, State: "not served", Grade: spec.Wrong, More: more, Detail: "no replica answers; start one: muster serve " + fn.function,
+				Name: fn.function, State: "not served", Grade: spec.Wrong, More: command, Detail: "no replica responds; start one: muster serve " + fn.function,
 			})
 		case len(fn.older) > 0:
 			s.Findings = append(s.Findings, spec.Finding{
-				Name: fn.function, State: stateOutdated, Grade: spec.UnderWay, More: more, Detail: release.Warning(fn.older),
+				Name: fn.function, State: stateOutdated, Grade: spec.UnderWay, More: command, Detail: release.Warning(fn.older),
 			})
 		case len(versions) > 1:
 			s.Findings = append(s.Findings, spec.Finding{
-				Name: fn.function, State: "mixed", Grade: spec.UnderWay, More: more, Detail: fmt.Sprintf("%d versions serve side by side", len(versions)),
+				Name: fn.function, State: "mixed", Grade: spec.UnderWay, More: command, Detail: fmt.Sprintf("%d different versions are running", len(versions)),
 			})
 		}
 	}
-	for _, k := range kinds {
+	for _, k := range groups {
 		s.Counts = append(s.Counts, spec.Count{N: k.n, Grade: spec.Well, State: fmt.Sprintf("of %s (%s)", k.version, strings.Join(functions[k], ", "))})
 	}
 	return s

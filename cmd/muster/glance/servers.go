@@ -10,44 +10,48 @@ import (
 	"muster/wire"
 )
 
+// This file builds the "NATS servers" section of the status summary. The state of each server is
+// inferred from the Raft state of the JetStream streams that it replicates.
+
 const (
-	serversTitle = "NATS servers"
-	streamReport = "nats stream report"
+	serversTitle        = "NATS servers"
+	streamReportCommand = "nats stream report"
 )
 
 // States of findings that affect the headline.
 const (
 	stateNoQuorum    = "no quorum"
 	stateUnavailable = "unavailable"
-	stateOutdated    = "outdated"    // such a replica does not report its readiness
-	stateUnchecked   = "not checked" // for lack of an upgrade step or a setting, and not through a fault
+	stateOutdated    = "outdated"    // a Muster process runs an older release, which does not report readiness
+	stateUnchecked   = "not checked" // a check was skipped because an upgrade step or setting is missing; not a fault
 )
 
-// servers summarizes the NATS servers that hold Muster's streams.
+// servers builds the section from the survey, the data that one poll collected. It covers only the
+// servers that hold a copy of one of Muster's streams.
 func (s *survey) servers() (sum spec.Summary, err error) {
 	streams := s.streams()
 	if len(streams) == 0 && errors.Is(s.deadErr, errNotPermitted) {
 		return sum, s.deadErr
 	}
 	if len(streams) == 0 {
-		return sum, fmt.Errorf("no replica reports, and JetStream does not tell: %w", s.deadErr)
+		return sum, fmt.Errorf("no replica sent a health report, and JetStream returned no stream info: %w", s.deadErr)
 	}
 	c := health.Assess(streams)
-	note := func(names []string, state string, grade spec.Grade, detail string) {
+	addStreamFinding := func(names []string, state string, grade spec.Grade, detail string) {
 		if len(names) > 0 {
-			sum.Findings = append(sum.Findings, spec.Finding{Name: nameOrCount(names), State: state, Grade: grade, Detail: detail, More: streamReport})
+			sum.Findings = append(sum.Findings, spec.Finding{Name: nameOrCount(names), State: state, Grade: grade, Detail: detail, More: streamReportCommand})
 		}
 	}
-	note(c.NoQuorum, stateNoQuorum, spec.Wrong, "changes fail until a majority of the servers is back")
-	up := "up"
+	addStreamFinding(c.NoQuorum, stateNoQuorum, spec.Wrong, "writes fail until a majority of the servers is available again")
+	upState := "up"
 	if len(c.NoQuorum) == 0 {
-		up += " (" + tolerance(c) + ")"
+		upState += " (" + describeTolerance(c) + ")"
 	}
 	for _, server := range c.Servers {
-		f := spec.Finding{Name: server.Name, State: string(server.State), Grade: spec.Wrong, More: streamReport}
+		f := spec.Finding{Name: server.Name, State: string(server.State), Grade: spec.Wrong, More: streamReportCommand}
 		switch server.State {
 		case health.Up:
-			f.State, f.Grade = up, spec.Well
+			f.State, f.Grade = upState, spec.Well
 		case health.Lagging:
 			f.Detail = "its copy of " + server.Behind + " is behind"
 		case health.Missing:
@@ -55,16 +59,16 @@ func (s *survey) servers() (sum spec.Summary, err error) {
 		}
 		sum.Add(f)
 	}
-	note(c.Unavailable, stateUnavailable, spec.Wrong, "no leader answers: JetStream is off, is electing one, or has lost its quorum")
-	note(c.Unreplicated, "one copy", spec.UnderWay, "not replicated; use nats stream edit --replicas 3, and muster serve --replicas 3")
+	addStreamFinding(c.Unavailable, stateUnavailable, spec.Wrong, "no leader responds: JetStream is disabled, is electing a leader, or has lost its quorum")
+	addStreamFinding(c.Unreplicated, "one copy", spec.UnderWay, "not replicated; use nats stream edit --replicas 3, and muster serve --replicas 3")
 	if s.pendingUpgrade() != "" && streams[0].Clustered {
-		note([]string{"other streams"}, stateUnchecked, spec.UnderWay, "without reports from replicas, only the copies of "+wire.StreamDead+" are seen")
+		addStreamFinding([]string{"other streams"}, stateUnchecked, spec.UnderWay, "without health reports from replicas, only the copies of "+wire.StreamDead+" are checked")
 	}
 	return sum, nil
 }
 
-// tolerance says how many servers may fail.
-func tolerance(c health.Cluster) string {
+// describeTolerance describes how many servers may fail before a stream loses its quorum.
+func describeTolerance(c health.Cluster) string {
 	degraded := slices.ContainsFunc(c.Servers, func(s health.Server) bool { return s.State != health.Up })
 	switch {
 	case degraded && c.MayFail == 0:
@@ -84,20 +88,22 @@ func nameOrCount(streams []string) string {
 	return fmt.Sprintf("%d streams", len(streams))
 }
 
-// outage is the headline for a JetStream failure that explains all other trouble, or "".
-func (s Section) outage() string {
+// outageHeadline returns the headline for a JetStream failure that explains the problems in all
+// other sections, or "" if s shows no such failure.
+func (s Section) outageHeadline() string {
 	switch {
 	case s.Title != serversTitle:
 		return ""
-	case s.has(stateNoQuorum):
+	case s.hasFinding(stateNoQuorum):
 		return "NATS has lost its quorum"
-	case s.has(stateUnavailable) && len(s.Counts) == 0:
-		return "JetStream does not answer"
+	case s.hasFinding(stateUnavailable) && len(s.Counts) == 0:
+		return "JetStream is not responding"
 	}
 	return ""
 }
 
-// has reports whether the section has a current finding in that state.
-func (s Section) has(state string) bool {
+// hasFinding reports whether the section's last refresh succeeded and it has a finding in the given
+// state.
+func (s Section) hasFinding(state string) bool {
 	return s.Blind == nil && slices.ContainsFunc(s.Findings, func(f spec.Finding) bool { return f.State == state })
 }

@@ -14,44 +14,47 @@ import (
 
 const storageTitle = "storage"
 
-// storage summarizes JetStream's storage limits. It shows whole percentages and no byte counts, so
-// that --watch and the board do not see a change with every write.
+// storage builds the "storage" section of the status summary, which compares JetStream's usage with
+// its limits (quotas). The figures come from the health reports of the replicas (`muster serve`
+// processes). The section shows usage in whole percentages instead of bytes, so that the live views
+// (`muster status --watch` and the web dashboard) do not change with every write.
 func (s *survey) storage() (sum spec.Summary, err error) {
 	if step := s.pendingUpgrade(); step != "" {
-		sum.Add(spec.Finding{Name: "JetStream", State: stateUnchecked, Grade: spec.UnderWay, Detail: step, More: streamReport})
+		sum.Add(spec.Finding{Name: "JetStream", State: stateUnchecked, Grade: spec.UnderWay, Detail: step, More: streamReportCommand})
 		return sum, nil
 	}
 	quotas := s.quotas()
 	if len(quotas) == 0 {
-		return sum, cmp.Or(s.pingErr, errors.New("no replica could measure it"))
+		return sum, cmp.Or(s.pingErr, errors.New("no replica could measure the storage usage"))
 	}
 	for _, q := range quotas {
-		f := spec.Finding{Name: q.Scope, Grade: spec.Well, More: streamReport}
-		usage := fmt.Sprintf("%d%% of %s", int(100*q.Share()), byteCount(q.Limit))
+		f := spec.Finding{Name: q.Scope, Grade: spec.Well, More: streamReportCommand}
+		usage := fmt.Sprintf("%d%% of %s", int(100*q.Share()), formatBytes(q.Limit))
 		switch {
 		case q.NearlyFull():
 			f.State, f.Grade = "nearly full", spec.Wrong
-			f.Detail = usage + " used, and changes fail at the limit; " + remedy(q)
+			f.Detail = usage + " used, and writes fail at the limit; " + remedy(q)
 		case q.Limit > 0:
 			f.State = q.Scope + " limit (" + usage + " used)"
-		case slices.ContainsFunc(quotas, isAccount):
-			continue // whoever set the account's limit has sized the servers for it
+		case slices.ContainsFunc(quotas, isAccountQuota):
+			continue // the server's limit is unknown; assume that the servers can hold the account's limit
 		default:
 			f.State, f.Grade = stateUnchecked, spec.UnderWay
-			f.Detail = "NATS does not tell its max_file_store; pass it to muster serve --max-file-store"
+			f.Detail = "NATS does not report its max_file_store; pass it to muster serve --max-file-store"
 		}
 		sum.Add(f)
 	}
 	if slices.ContainsFunc(s.streams(), func(st health.Stream) bool { return st.Name == wire.StreamEvents && st.Error == "" && st.MaxBytes == 0 }) {
 		sum.Findings = append(sum.Findings, spec.Finding{
 			Name: wire.StreamEvents, State: "unlimited", Grade: spec.UnderWay, More: "nats stream info " + wire.StreamEvents,
-			Detail: "events can crowd out records; set a limit: nats stream edit " + wire.StreamEvents + " --max-bytes SIZE",
+			Detail: "events can use up the storage that records need; set a limit: nats stream edit " + wire.StreamEvents + " --max-bytes SIZE",
 		})
 	}
 	return sum, nil
 }
 
-// quotas lists the fullest observation of each quota, by scope.
+// quotas returns one quota per scope (the server, the account or a stream), sorted by scope. If
+// several replicas reported a scope, it picks the report with the highest fraction used.
 func (s *survey) quotas() (all []health.Quota) {
 	for _, r := range s.reports {
 		all = append(all, r.Quotas...)
@@ -62,19 +65,20 @@ func (s *survey) quotas() (all []health.Quota) {
 	return slices.CompactFunc(all, func(a, b health.Quota) bool { return a.Scope == b.Scope })
 }
 
-func isAccount(q health.Quota) bool { return strings.HasPrefix(q.Scope, health.ScopeAccount) }
+func isAccountQuota(q health.Quota) bool { return strings.HasPrefix(q.Scope, health.ScopeAccount) }
 
+// remedy returns the advice for a quota that is nearly full.
 func remedy(q health.Quota) string {
 	switch {
 	case q.Scope == health.ScopeServer:
 		return "raise max_file_store"
-	case isAccount(q):
+	case isAccountQuota(q):
 		return "raise the account's JetStream limit"
 	}
 	return "raise its max_bytes"
 }
 
-func byteCount(bytes int64) string {
+func formatBytes(bytes int64) string {
 	n, units := float64(bytes), []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}
 	for n >= 1000 {
 		n, units = n/1024, units[1:]

@@ -18,6 +18,8 @@ import (
 	"muster/wire"
 )
 
+// healthySurvey returns a survey of three healthy NATS servers and one replica, with storage usage
+// just below the warning threshold.
 func healthySurvey() *survey {
 	dead := &jetstream.StreamInfo{
 		Config: jetstream.StreamConfig{Name: wire.StreamDead},
@@ -26,15 +28,15 @@ func healthySurvey() *survey {
 		}},
 	}
 	return &survey{
-		dead: dead, served: []served{{function: "declare", versions: map[string]int{"1": 1}}},
+		deadInfo: dead, functions: []functionReplicas{{function: "declare", versions: map[string]int{"1": 1}}},
 		reports: []replicaReport{{Report: health.Report{Host: "host", Quotas: []health.Quota{{Scope: health.ScopeServer, Used: 79, Limit: 100}}}}},
 	}
 }
 
 func TestSurvey_AllIsWellNeedsEvidence(t *testing.T) {
 	const partly = "All is well, as far as it could be checked"
-	kill := func(s *survey, peer int) { s.dead.Cluster.Replicas[peer].Active = time.Minute }
-	olderUser := func(s *survey) { s.reports[0] = replicaReport{err: errNoReports} }
+	kill := func(s *survey, peer int) { s.deadInfo.Cluster.Replicas[peer].Active = time.Minute }
+	olderUser := func(s *survey) { s.reports[0] = replicaReport{err: errReportUnsupported} }
 	for _, c := range []struct {
 		change          func(*survey)
 		headline, shows string
@@ -42,30 +44,30 @@ func TestSurvey_AllIsWellNeedsEvidence(t *testing.T) {
 		{func(*survey) {}, "All is well", "up (1 may fail)"},
 		{func(s *survey) { kill(s, 0) }, "NATS servers need attention", "no more may fail"},
 		{func(s *survey) { kill(s, 0); olderUser(s) }, "NATS servers need attention", "n2 missing"},
-		{func(s *survey) { s.dead.Cluster.Replicas[1].Lag = 1e6 }, "NATS servers need attention", "n3 lagging"},
-		{func(s *survey) { kill(s, 0); kill(s, 1); s.served[0].versions = nil }, "NATS has lost its quorum", "n3 missing"},
+		{func(s *survey) { s.deadInfo.Cluster.Replicas[1].Lag = 1e6 }, "NATS servers need attention", "n3 lagging"},
+		{func(s *survey) { kill(s, 0); kill(s, 1); s.functions[0].versions = nil }, "NATS has lost its quorum", "n3 missing"},
 		{func(s *survey) {
 			s.deadErr, s.reports[0].Streams = wire.ErrSilent, []health.Stream{{Name: "S", Error: "timeout"}}
-		}, "JetStream does not answer", "S unavailable"},
+		}, "JetStream is not responding", "S unavailable"},
 		{func(s *survey) { s.reports[0].Failing = []string{"events: stalled"} }, "Replicas need attention", "events: stalled"},
 		{func(s *survey) { s.reports[0] = replicaReport{err: wire.ErrSilent} }, "Replicas need attention", "no health report"},
 		{func(s *survey) { s.reports[0].Quotas[0].Used = 80 }, "Storage needs attention", "80% of 100 B"},
-		{func(s *survey) { s.reports[0].Quotas = nil }, "Cannot see storage", ""},
+		{func(s *survey) { s.reports[0].Quotas = nil }, "Cannot check storage", ""},
 		{func(s *survey) { s.reports[0].Quotas[0].Limit = 0 }, partly, "--max-file-store"},
 		{func(s *survey) { s.reports[0].Streams = []health.Stream{{Name: wire.StreamEvents, Leader: "n1"}} }, "All is well", "--max-bytes"},
 		{olderUser, partly, "muster perms"},
-		{func(s *survey) { s.reports, s.served[0].older = nil, map[string]int{"a13c4cc": 1} }, partly, "1 of a13c4cc"},
+		{func(s *survey) { s.reports, s.functions[0].older = nil, map[string]int{"a13c4cc": 1} }, partly, "1 of a13c4cc"},
 	} {
 		s := healthySurvey()
 		c.change(s)
 		section := func(title string, summarize func() (spec.Summary, error)) Section {
 			sum, err := summarize()
 			if err != nil {
-				return Section{Title: title}.unseen(Blind{})
+				return Section{Title: title}.withFailure(Blind{})
 			}
-			return Section{Title: title}.seen(sum, time.Now())
+			return Section{Title: title}.withSummary(sum, time.Now())
 		}
-		p := pictureOf([]Section{section(serversTitle, s.servers), section(replicasTitle, s.replicas), section(storageTitle, s.storage)}, nil, time.Now())
+		p := newPicture([]Section{section(serversTitle, s.servers), section(replicasTitle, s.replicas), section(storageTitle, s.storage)}, nil, time.Now())
 		if p.Headline() != c.headline || p.Fine() != strings.HasPrefix(c.headline, "All is well") || !strings.Contains(fmt.Sprint(p), c.shows) {
 			t.Errorf("want %q with %q, got %q: %v", c.headline, c.shows, p.Headline(), p)
 		}
@@ -94,7 +96,7 @@ func TestLook_ARetryDoesNotHideAFrozenReplica(t *testing.T) {
 			t.Fatal(err)
 		}
 		natstest.Eventually(t, time.Minute, "the timeout to be reported", func() bool {
-			return strings.Contains(fmt.Sprint(eye.Look(t.Context())), unresponsive.Detail)
+			return strings.Contains(fmt.Sprint(eye.Look(t.Context())), unresponsiveFinding.Detail)
 		})
 	})
 }

@@ -14,20 +14,20 @@ func TestSection_AnswersOfDifferentAges(t *testing.T) {
 	answer := func(grade spec.Grade, age time.Duration) spec.Summary {
 		return spec.Summary{Counts: []spec.Count{{N: 0, Grade: spec.Wrong}, {N: 1, Grade: grade}}, Age: age * time.Second, Stale: age > 3}
 	}
-	s := Section{Title: "hives"}.seen(answer(spec.Wrong, 1), at(101)).seen(answer(spec.Well, 60), at(103)).unseen(Blind{at(105), "away"})
-	if s.Grade != Unknown || s.lastGrade() != spec.Wrong || s.AsOf != at(100) || s.Blind.Since != at(100) {
+	s := Section{Title: "hives"}.withSummary(answer(spec.Wrong, 1), at(101)).withSummary(answer(spec.Well, 60), at(103)).withFailure(Blind{at(105), "away"})
+	if s.Grade != Unknown || s.lastKnownGrade() != spec.Wrong || s.AsOf != at(100) || s.Blind.Since != at(100) {
 		t.Errorf("after an older answer, and none: %+v", s)
 	}
-	if p := pictureOf([]Section{{Grade: spec.Well}, s}, nil, at(105)); p.Fine() || p.Headline() != "Cannot see hives" {
+	if p := newPicture([]Section{{Grade: spec.Well}, s}, nil, at(105)); p.Fine() || p.Headline() != "Cannot check hives" {
 		t.Errorf("it says %q", p.Headline())
 	}
-	if s = s.seen(answer(spec.Well, 0), at(107)); s.Grade != spec.Well || s.Blind != nil {
+	if s = s.withSummary(answer(spec.Well, 0), at(107)); s.Grade != spec.Well || s.Blind != nil {
 		t.Errorf("after a fresh one: %+v", s)
 	}
 }
 
 func TestReplicas_DuringAnUpgrade(t *testing.T) {
-	s := replicasOf([]served{{function: "declare", versions: map[string]int{"old": 2, "new": 1}}, {function: "join", versions: map[string]int{"old": 2}}, {function: "resolve"}})
+	s := summarizeVersions([]functionReplicas{{function: "declare", versions: map[string]int{"old": 2, "new": 1}}, {function: "join", versions: map[string]int{"old": 2}}, {function: "resolve"}})
 	want := []spec.Count{
 		{N: 1, State: "not served", Grade: spec.Wrong}, {N: 1, State: "of new (declare)", Grade: spec.Well}, {N: 2, State: "of old (declare, join)", Grade: spec.Well},
 	}

@@ -1,0 +1,30 @@
+package glance
+
+import (
+	"fmt"
+
+	"muster/runtime/spec"
+)
+
+const deadListCommand = "muster dead list"
+
+// deadTriggers builds the "dead triggers" section of the status summary. A trigger is an
+// asynchronous request; one that fails permanently is moved to a dead-letter stream. The section
+// uses only that stream's message count and oldest message, because reading the messages requires
+// the NATS role "dead".
+func (s *survey) deadTriggers() (sum spec.Summary, err error) {
+	if s.deadErr != nil {
+		return sum, s.deadErr
+	}
+	if c := s.deadInfo.Cluster; c != nil && c.Leader == "" { // the stream replica that responded may be out of date
+		return sum, fmt.Errorf("stream %s has no leader", s.deadInfo.Config.Name)
+	}
+	if state := s.deadInfo.State; state.Msgs > 0 {
+		sum.Add(spec.Finding{
+			Name: fmt.Sprint("#", state.FirstSeq), State: "failed", Grade: spec.Wrong, Since: state.FirstTime,
+			Detail: "it failed permanently and is waiting to be replayed", More: deadListCommand,
+		})
+		sum.Counts[0].N = int(state.Msgs) // Add counted only the oldest message
+	}
+	return sum, nil
+}
