@@ -1,4 +1,5 @@
-// Package status is the command `muster status`: what package glance sees, on one screen.
+// Package status implements `muster status`, which prints the status summary from package glance as
+// text or JSON. Start with [Command.Run].
 package status
 
 import (
@@ -18,45 +19,47 @@ import (
 	"muster/cmd/muster/screen"
 )
 
-// off is the exit code when something is wrong, or cannot be seen.
-const off = 1
+// exitUnhealthy is the exit code when something needs attention or its state is unknown.
+const exitUnhealthy = 1
 
 // Command is the command `muster status`.
 type Command struct {
 	connection.Flags
-	Watch  bool   `short:"w" help:"Keep it up to date until interrupted. In a pipe it is printed again when something has changed."`
-	Output string `short:"o" enum:"table,json" default:"table" help:"table, or json: one object on a line."`
+	Watch  bool   `short:"w" help:"Refresh until interrupted. In a pipe, print the status again whenever it changes."`
+	Output string `short:"o" enum:"table,json" default:"table" help:"Output format: table, or json (one object per line)."`
 }
 
 // Help is printed by muster status --help.
 func (Command) Help() string {
-	return `The worst comes first, with the command that shows more. Exit codes: 0 all is well, 1 something is wrong or cannot be seen, 5 NATS does not answer.`
+	return `The worst problems are listed first, with a command that shows details. Exit codes: 0 all is well, 1 something needs attention or its state is unknown, 5 NATS is unreachable.`
 }
 
+// Run polls once and prints the summary, or polls until ctx ends if --watch is set.
 func (c Command) Run(ctx context.Context, std cli.Streams) error {
-	eye, err := glance.Open(c.DialToAsk, "muster status", functions.Values(), c.Watch)
+	poller, err := glance.Open(c.DialToAsk, "muster status", functions.Values(), c.Watch)
 	if err != nil {
 		return connection.DialFailed(err)
 	}
-	defer eye.Close()
+	defer poller.Close()
 	if c.Watch {
-		return c.watch(ctx, eye, std.Out)
+		return c.watch(ctx, poller, std.Out)
 	}
-	p := eye.Look(ctx)
+	p := poller.Look(ctx)
 	if ctx.Err() != nil {
 		return cli.Exit(cli.Interrupted, nil)
 	}
 	switch err := c.print(std.Out, p); {
-	case err != nil || p.Fine():
+	case err != nil || p.Fine(): // Fine: every section is current and none needs attention
 		return err
-	case p.Blind != nil:
+	case p.Blind != nil: // NATS is unreachable
 		return cli.Exit(cli.Unavailable, nil)
 	}
-	return cli.Exit(off, nil)
+	return cli.Exit(exitUnhealthy, nil)
 }
 
+// print writes the summary p in the selected output format.
 func (c Command) print(out io.Writer, p glance.Picture) error {
-	text := fit(p, screen.Of(out), height(out))
+	text := renderToFit(p, screen.Of(out), terminalRows(out))
 	if c.Output == "json" {
 		b, err := json.Marshal(p)
 		if err != nil {
@@ -70,16 +73,18 @@ func (c Command) print(out io.Writer, p glance.Picture) error {
 	return err
 }
 
-func (c Command) watch(ctx context.Context, eye *glance.Eye, out io.Writer) (err error) {
-	var shown glance.Picture
+// watch polls until ctx ends. It redraws a table on a terminal after every poll, and otherwise
+// prints only summaries that differ from the previous one.
+func (c Command) watch(ctx context.Context, poller *glance.Eye, out io.Writer) (err error) {
+	var printed glance.Picture
 	for err == nil {
-		switch p := eye.Look(ctx); {
+		switch p := poller.Look(ctx); {
 		case ctx.Err() != nil:
 			return nil
-		case c.Output != "json" && height(out) > 0:
+		case c.Output != "json" && terminalRows(out) > 0:
 			err = redraw(out, p)
-		case !p.Same(shown):
-			shown, err = p, c.print(out, p)
+		case !p.Same(printed):
+			printed, err = p, c.print(out, p)
 		}
 		select {
 		case <-ctx.Done():
@@ -89,17 +94,18 @@ func (c Command) watch(ctx context.Context, eye *glance.Eye, out io.Writer) (err
 	return err
 }
 
-// redraw writes over what the terminal shows, line by line, so that nothing flickers.
+// redraw overwrites the terminal's contents line by line. Clearing the screen first would flicker.
 func redraw(out io.Writer, p glance.Picture) error {
 	const home, clearLine, clearBelow = "\x1b[H", "\x1b[K", "\x1b[J"
-	s, rows := screen.Of(out), height(out)
-	lines := strings.SplitAfter(s.Paint(screen.Faint, glance.Clock(p.At))+"\n"+fit(p, s, rows-1), "\n")
+	s, rows := screen.Of(out), terminalRows(out)
+	lines := strings.SplitAfter(s.Paint(screen.Faint, glance.Clock(p.At))+"\n"+renderToFit(p, s, rows-1), "\n")
 	_, err := io.WriteString(out, home+clearLine+strings.Join(lines[:min(len(lines), rows)], clearLine)+clearBelow)
 	return err
 }
 
-// height is how many lines a terminal shows above the cursor; 0 of anything else.
-func height(out io.Writer) int {
+// terminalRows returns the height of the terminal, less one row for the cursor. It returns 0 if out
+// is not a terminal.
+func terminalRows(out io.Writer) int {
 	if f := cli.Terminal(out); f != nil {
 		if _, rows, err := term.GetSize(int(f.Fd())); err == nil {
 			return max(rows-1, 0)

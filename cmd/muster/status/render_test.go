@@ -1,6 +1,7 @@
 package status
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -11,7 +12,9 @@ import (
 	"muster/runtime/spec"
 )
 
-func thousandOff() glance.Picture {
+// thousandOutOfSync returns a summary of 1,000 out-of-sync hives, whose details contain an escape
+// sequence, wide characters and newlines.
+func thousandOutOfSync() glance.Picture {
 	now := time.Date(2026, 1, 1, 3, 0, 0, 0, time.UTC)
 	hives := glance.Section{Title: "hives", Grade: spec.Wrong, AsOf: now, More: "list", Counts: []spec.Count{{State: "off", N: 1000, Grade: spec.Wrong}}}
 	for i := range spec.FindingsMax {
@@ -24,8 +27,8 @@ func thousandOff() glance.Picture {
 
 func TestFit_AThousandOnOneScreen(t *testing.T) {
 	for _, width := range []int{0, 24, 40, 80, 200} {
-		got := fit(thousandOff(), screen.Screen{Width: width}, 24)
-		left := fmt.Sprintf("and %d more: list", 1000-strings.Count(got, "off 60 min"))
+		got := renderToFit(thousandOutOfSync(), screen.Screen{Width: width}, 24)
+		left := fmt.Sprintf("and %d more: list", 1000-strings.Count(got, "out of sync 60 min"))
 		if strings.Count(got, "\n") > 24 || strings.Contains(got, "\x1b") || !strings.Contains(got, left) || !strings.Contains(got, "racks") {
 			t.Errorf("%d columns:\n%s", width, got)
 		}
@@ -39,15 +42,28 @@ func TestFit_AThousandOnOneScreen(t *testing.T) {
 
 func TestText_BlindIsNeitherRedNorGreen(t *testing.T) {
 	const anyColour = "\x1b[3"
-	p, s := thousandOff(), screen.Screen{Colour: true}
-	if got := text(p, s, 1); !strings.Contains(got, anyColour) {
+	p, s := thousandOutOfSync(), screen.Screen{Colour: true}
+	if got := render(p, s, 1); !strings.Contains(got, anyColour) {
 		t.Errorf("while it sees: %q", got)
 	}
 	p.Blind, p.Grade, p.At = &glance.Blind{Since: p.At, Why: "away"}, glance.Unknown, p.At.Add(5*time.Minute)
 	for i := range p.Sections {
 		p.Sections[i].Blind, p.Sections[i].Grade = p.Blind, p.Grade
 	}
-	if got := text(p, s, 1); strings.Contains(got, anyColour) || !strings.HasPrefix(got, "Blind since 03:00:00 UTC") || !strings.Contains(got, "1000 off (5 min ago)") {
+	if got := render(p, s, 1); strings.Contains(got, anyColour) || !strings.HasPrefix(got, "Status unknown since 03:00:00 UTC") || !strings.Contains(got, "1000 out of sync (5 min ago)") {
 		t.Errorf("blind: %q", got)
+	}
+}
+
+func TestPrint_TranslatesOffOnlyInTables(t *testing.T) {
+	var table, object strings.Builder
+	if err := errors.Join(Command{}.print(&table, thousandOutOfSync()), Command{Output: "json"}.print(&object, thousandOutOfSync())); err != nil {
+		t.Fatal(err)
+	}
+	if got := table.String(); strings.Count(got, "out of sync") != 1+maxFindings || strings.Contains(got, "off") {
+		t.Errorf("table:\n%s", got)
+	}
+	if got := object.String(); strings.Count(got, `"state":"off"`) != 1+spec.FindingsMax || strings.Contains(got, "out of sync") {
+		t.Errorf("JSON: %s", got)
 	}
 }

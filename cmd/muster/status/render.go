@@ -1,0 +1,116 @@
+package status
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"muster/cmd/muster/glance"
+	"muster/cmd/muster/screen"
+	"muster/runtime/spec"
+)
+
+// This file renders the status summary (a glance.Picture) as text: a headline, then for each
+// section a line of counts by state and a table of findings (individual objects worth reporting).
+// The field Blind of a summary or section is set if it could not be refreshed. The field More holds
+// a shell command that shows details.
+
+// maxFindings is the most findings that are printed per section.
+const maxFindings = 10
+
+// toneByGrade maps severities (healthy, informational, needs attention) to colours. The grade
+// glance.Unknown gets no colour.
+var toneByGrade = map[spec.Grade]screen.Tone{spec.Well: screen.Good, spec.UnderWay: screen.Warn, spec.Wrong: screen.Bad}
+
+// renderToFit renders p with as many findings per section as fit in height lines, but never limits
+// a section to fewer than one. A height of 0 means no limit.
+func renderToFit(p glance.Picture, s screen.Screen, height int) string {
+	for n := maxFindings; ; n-- {
+		if t := render(p, s, n); height <= 0 || n == 1 || strings.Count(t, "\n") <= height {
+			return t
+		}
+	}
+}
+
+// page accumulates the rendered text.
+type page struct {
+	strings.Builder
+	screen screen.Screen
+	now    time.Time // time of the poll, from which ages are computed
+}
+
+// render renders p with at most findingsLimit findings per section.
+func render(p glance.Picture, s screen.Screen, findingsLimit int) string {
+	out := &page{screen: s, now: p.At}
+	headline := screen.Cell{Text: p.Headline() + ".", Tone: toneByGrade[p.Grade]}
+	if p.Blind != nil {
+		headline.Text = fmt.Sprintf("%s (%s): %s.", p.Headline(), screen.Ago(p.At.Sub(p.Blind.Since)), p.Blind.Why)
+	} else if p.Fine() {
+		headline.Tone = screen.Good
+	}
+	out.writeTable("", []screen.Cell{headline})
+	out.WriteByte('\n')
+	for _, section := range p.Sections {
+		out.writeCounts(section)
+		if b := section.Blind; b != nil && p.Blind == nil {
+			out.writeTable(indent, []screen.Cell{{Text: "unknown since " + glance.Clock(b.Since) + ": " + b.Why, Tone: screen.Warn}})
+		}
+		out.writeFindings(section, min(findingsLimit, len(section.Findings)))
+	}
+	return out.String()
+}
+
+const indent = "  "
+
+// writeTable writes rows as aligned columns, with indent before every line.
+func (p *page) writeTable(indent string, rows ...[]screen.Cell) {
+	s := p.screen
+	if s.Width > len(indent) {
+		s.Width -= len(indent)
+	}
+	for line := range strings.Lines(s.Table(nil, rows)) {
+		p.WriteString(indent + line)
+	}
+}
+
+// writeCounts writes a section's title and counts, and their age if they are out of date.
+func (p *page) writeCounts(s glance.Section) {
+	var counts []string
+	for _, c := range s.Counts {
+		counts = append(counts, fmt.Sprintf("%d %s", c.N, glance.StateLabel(c.State)))
+	}
+	text, tone := strings.Join(counts, ", "), toneByGrade[s.Grade]
+	if text == "" {
+		text, tone = "none", screen.Plain
+	}
+	if s.AsOf.IsZero() {
+		text = "not known"
+	} else if s.Blind != nil {
+		text += " (" + screen.Ago(p.now.Sub(s.AsOf)) + ")"
+	}
+	p.writeTable("", []screen.Cell{{Text: fmt.Sprintf("%-13s", s.Title), Tone: screen.Strong}, {Text: text, Tone: tone}})
+}
+
+// writeFindings writes the first n findings of s, followed by the command that shows details of the
+// first one and the command that lists the omitted ones. A command is not printed twice.
+func (p *page) writeFindings(s glance.Section, n int) {
+	if n == 0 {
+		return
+	}
+	var rows [][]screen.Cell
+	for _, f := range s.Findings[:n] {
+		state := glance.StateLabel(f.State)
+		if !f.Since.IsZero() {
+			state += " " + screen.Age(s.AsOf.Sub(f.Since))
+		}
+		rows = append(rows, []screen.Cell{{Text: f.Name}, {Text: state, Tone: toneByGrade[s.Shown(f.Grade)]}, {Text: f.Detail}})
+	}
+	p.writeTable(indent, rows...)
+	omitted := s.Left(n)
+	if command := s.Findings[0].More; omitted == 0 || command != s.More {
+		p.writeTable(indent, []screen.Cell{{Text: "see: " + command, Tone: screen.Faint}})
+	}
+	if omitted > 0 {
+		p.writeTable(indent, []screen.Cell{{Text: fmt.Sprintf("and %d more: %s", omitted, s.More), Tone: screen.Faint}})
+	}
+}
