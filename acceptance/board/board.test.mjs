@@ -1,4 +1,6 @@
-// The board in a real browser, while a real fleet breaks. .ci/board runs it from the repository's root. Each test goes on from the one before.
+// End-to-end tests of the board (Muster's web dashboard) in Chromium, against real muster processes that the
+// tests kill or make fail. A hive is a managed host, and an agent is a workload declared for it. .ci/board runs
+// this file from the repository's root. The tests run in order, and each depends on the state left by the last.
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -8,7 +10,7 @@ import axe from "axe-core";
 import { chromium } from "playwright-core";
 
 const { MUSTER, CHROMIUM, SCREENSHOTS, PATH } = process.env;
-const env = { PATH, HOME: dirname(MUSTER) }; // no NATS context of whoever runs this
+const env = { PATH, HOME: dirname(MUSTER) }; // a private HOME hides the user's NATS contexts
 const anyPort = "127.0.0.1:0";
 const running = [];
 const killAll = () => running.forEach((p) => p.kill("SIGKILL"));
@@ -19,7 +21,7 @@ function start(...args) {
   return running.at(-1);
 }
 
-// Resolves to the process, with the addresses that it printed.
+// Waits for the process's "ready" line. Resolves to the process, with its board and NATS URLs as properties.
 function ready(p) {
   return new Promise((resolve, reject) => {
     let out = "";
@@ -42,16 +44,18 @@ const replica = await serve(anyPort);
 const browser = await chromium.launch({ executablePath: CHROMIUM, args: ["--disable-gpu", "--disable-quic"] });
 after(() => browser.close().finally(killAll));
 const page = await browser.newPage();
-const faults = [];
-page.on("pageerror", (e) => faults.push(e.message));
-page.on("console", (m) => m.text().includes("Content Security Policy") && faults.push(m.text()));
+const pageErrors = [];
+page.on("pageerror", (e) => pageErrors.push(e.message));
+page.on("console", (m) => m.text().includes("Content Security Policy") && pageErrors.push(m.text()));
 await page.goto(replica.board);
-page.on("load", () => faults.push("the page was loaded again"));
+page.on("load", () => pageErrors.push("the page was loaded again"));
 
-const shows = (where, hasText, timeout = 30000) => page.locator(where, { hasText }).first().waitFor({ timeout });
-const graded = () => page.locator(".well, .wrong").count();
+const waitForText = (selector, hasText, timeout = 30000) => page.locator(selector, { hasText }).first().waitFor({ timeout });
+const countColoured = () => page.locator(".well, .wrong").count();
 
-async function legible(name) {
+// Checks accessibility (with axe), horizontal overflow and the colour scheme, at phone and desktop widths.
+// name is the prefix of the screenshot files.
+async function checkAppearance(name) {
   await page.evaluate(axe.source);
   for (const [width, colorScheme] of [[360, "dark"], [1280, "light"]]) {
     await page.setViewportSize({ width, height: 800 });
@@ -59,7 +63,7 @@ async function legible(name) {
     if (SCREENSHOTS) await page.screenshot({ path: join(SCREENSHOTS, `${name}-${width}.png`), fullPage: true, caret: "initial" });
     const { violations } = await page.evaluate(() => axe.run());
     assert.deepEqual(violations.map((v) => `${v.id}: ${v.nodes[0].html}`), []);
-    assert.ok((await page.evaluate(() => document.documentElement.scrollWidth)) <= width, "it scrolls sideways");
+    assert.ok((await page.evaluate(() => document.documentElement.scrollWidth)) <= width, "the page scrolls horizontally");
     const [red] = await page.evaluate(() => getComputedStyle(document.body).backgroundColor.match(/\d+/));
     assert.equal(red < 128, colorScheme === "dark");
   }
@@ -68,10 +72,10 @@ async function legible(name) {
 test("a stopped hive is at the top within 35 s", async () => {
   const hives = ["web-01", "web-02", "web-03"].map((name) => declare(name) && hive(name));
   call("resolve.define.api", { static: { a: "127.0.0.1:80" } });
-  await shows("#hives", "3 in sync");
-  await shows("h1", "All is well");
+  await waitForText("#hives", "3 in sync");
+  await waitForText("h1", "All is well");
   hives[1].kill("SIGKILL");
-  await Promise.all([shows("section:first-of-type ol li:first-child", /web-02\s+silent/, 35000), legible("well")]);
+  await Promise.all([waitForText("section:first-of-type ol li:first-child", /web-02\s+silent/, 35000), checkAppearance("well")]);
 });
 
 test("an error with a script in it stays text", async () => {
@@ -83,46 +87,47 @@ test("an error with a script in it stays text", async () => {
   for (const name of ["1", "2", "x".repeat(59), "4", "5", "6"]) declare(`edge-${name}`);
   call("join.start.r2", JSON.parse(readFileSync("docs/rack.json")));
   call("resolve.define.search", { leases: {} });
-  await shows("#hives li", error);
+  await waitForText("#hives li", error);
+  await waitForText("#hives mark", "out of sync");
   assert.equal(await page.locator("main script, main img").count(), 0);
   assert.equal(await page.evaluate(() => window.ran), undefined);
 });
 
-test("it is whole without scripts", async () => {
+test("the page is complete without JavaScript", async () => {
   const plain = await browser.newPage({ javaScriptEnabled: false });
   await plain.goto(replica.board);
-  assert.match(await plain.innerText("#hives"), /seen \d+ s ago.*<script>.*web-02/s);
+  assert.match(await plain.innerText("#hives"), /updated \d+ s ago.*<script>.*web-02/s);
   await plain.close();
 });
 
 test("the keyboard reaches everything, and keeps its place while the page changes", async () => {
-  await shows("summary", "The next 3");
-  for (const key of ["Tab", "Enter", "Tab", "Enter"]) await page.keyboard.press(key); // to the hives, and unfold them
+  await waitForText("summary", "The next 3");
+  for (const key of ["Tab", "Enter", "Tab", "Enter"]) await page.keyboard.press(key); // follow the link to the hives, then expand their list
   declare("edge-7");
-  await shows("details li", "edge-7");
+  await waitForText("details li", "edge-7");
   assert.equal(await page.innerText(":focus"), "The next 4");
   await page.keyboard.press("Enter");
 });
 
-test("a broken fleet passes axe, at 360 px and in the dark", () => legible("broken"));
+test("a broken fleet passes axe, also at 360 px and in dark mode", () => checkAppearance("broken"));
 
-test("while NATS is away it says since when, and nothing is green or red", async () => {
+test("during a NATS outage the page shows its start, and nothing is green or red", async () => {
   const stopped = Date.now();
   server.kill("SIGKILL");
-  await shows("h1", /Blind since \d\d:\d\d:\d\d UTC/);
-  assert.ok(Math.abs(Date.parse(await page.getAttribute("#verdict time", "datetime")) - stopped) < 5000);
-  assert.equal(await graded(), 0);
-  await shows("#hives li", "web-02");
-  await legible("blind");
+  await waitForText("h1", /Status unknown since \d\d:\d\d:\d\d UTC/);
+  assert.ok(Math.abs(Date.parse(await page.getAttribute("#banner time", "datetime")) - stopped) < 5000);
+  assert.equal(await countColoured(), 0);
+  await waitForText("#hives li", "web-02");
+  await checkAppearance("outage");
   await up(new URL(server.nats).host);
-  await shows("#hives.wrong", "web-02");
+  await waitForText("#hives.wrong", "web-02");
 });
 
-test("so it does while the board itself is away", async () => {
+test("the same holds while the board's own server is down", async () => {
   replica.kill("SIGKILL");
-  await shows("#verdict", /Blind since.*cannot reach the board/s);
-  assert.equal(await graded(), 0);
+  await waitForText("#banner", /Status unknown since.*cannot reach the board/s);
+  assert.equal(await countColoured(), 0);
   await serve(new URL(replica.board).host);
-  await shows("h1", "need attention");
-  assert.deepEqual(faults, []);
+  await waitForText("h1", "need attention");
+  assert.deepEqual(pageErrors, []);
 });

@@ -1,7 +1,9 @@
-// Package board serves what package glance sees as one live page. Start with [Listen].
+// Package board serves the board, a read-only web dashboard that shows the status summary from
+// package glance. Start with [Listen].
 //
-// The page is whole without scripts. With them it hears server-sent events: its content again when that has changed, otherwise only how
-// old its figures are. All viewers share one look, and without any the board hardly looks.
+// The page is rendered on the server and works without JavaScript. With JavaScript it receives
+// server-sent events: new content when the summary has changed, and otherwise only new timestamps.
+// All viewers share one cached summary, which is rarely refreshed while there are no viewers.
 package board
 
 import (
@@ -20,29 +22,34 @@ import (
 var assets embed.FS
 
 const (
-	idleEvery  = 30 * time.Second // between looks while nobody watches, so that there is something to show once it is blind
-	maxViewers = 100              // each takes a megabyte to compress
-	writeLimit = 15 * time.Second // a look and its sending
+	// idlePollInterval is the poll interval without viewers. Polling continues so that a viewer
+	// who arrives during an outage gets a recent last known state.
+	idlePollInterval = 30 * time.Second
+
+	maxViewers   = 100              // each event stream needs about 1 MB for its gzip state
+	writeTimeout = 15 * time.Second // covers one poll and sending its result
 )
 
-// policy lets the page run and load nothing but our files, whatever text got into it.
-const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'"
+// contentSecurityPolicy restricts the page to the board's own scripts and assets, as a second
+// defence against markup in the text that it displays.
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'"
 
-// Board is a page that is served.
+// Board is a running dashboard server.
 type Board struct {
 	URL string
 
 	server  *http.Server
-	stop    func()
-	viewers chan struct{}
+	stop    func()        // cancels polling
+	viewers chan struct{} // semaphore with one slot per open event stream
 
-	mu   sync.Mutex
-	look func() glance.Picture
-	last glance.Picture
+	mu     sync.Mutex // serializes poll and guards cached
+	poll   func() glance.Picture
+	cached glance.Picture
 }
 
-// Listen binds addr and serves until Close. It calls look from one goroutine at a time.
-func Listen(addr string, look func(context.Context) glance.Picture) (*Board, error) {
+// Listen binds addr and serves the board until Close. poll must return the current status summary.
+// It is never called concurrently.
+func Listen(addr string, poll func(context.Context) glance.Picture) (*Board, error) {
 	l, err := network.Listen(addr)
 	if err != nil {
 		return nil, fmt.Errorf("listen for the board: %w", err)
@@ -50,47 +57,47 @@ func Listen(addr string, look func(context.Context) glance.Picture) (*Board, err
 	ctx, stop := context.WithCancel(context.Background())
 	b := &Board{
 		URL: "http://" + l.Addr().String(), stop: stop, viewers: make(chan struct{}, maxViewers),
-		look: func() glance.Picture { return look(ctx) },
+		poll: func() glance.Picture { return poll(ctx) },
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /{$}", b.page)
-	mux.HandleFunc("GET /events", b.events)
+	mux.HandleFunc("GET /{$}", b.servePage)
+	mux.HandleFunc("GET /events", b.serveEvents)
 	mux.Handle("GET /assets/{file}", http.FileServerFS(assets))
 	b.server = &http.Server{
-		ReadHeaderTimeout: 5 * time.Second, WriteTimeout: writeLimit, IdleTimeout: time.Minute,
+		ReadHeaderTimeout: 5 * time.Second, WriteTimeout: writeTimeout, IdleTimeout: time.Minute,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			w.Header().Set("Content-Security-Policy", policy)
+			w.Header().Set("Content-Security-Policy", contentSecurityPolicy)
 			w.Header().Set("X-Content-Type-Options", "nosniff")
 			w.Header().Set("Cache-Control", "no-store")
 			mux.ServeHTTP(w, r)
 		}),
 	}
-	go b.server.Serve(l) //nolint:errcheck // returns http.ErrServerClosed when closed, and nothing else can be done
+	go b.server.Serve(l) //nolint:errcheck // returns http.ErrServerClosed after Close; other errors cannot be handled here
 	go func() {
-		for wait := glance.Every; sleep(ctx, wait); wait = idleEvery {
-			b.picture(idleEvery / 2)
+		for wait := glance.Every; sleep(ctx, wait); wait = idlePollInterval {
+			b.summary(idlePollInterval / 2)
 		}
 	}()
 	return b, nil
 }
 
-// Close ends it at once. Pages that are open say so.
+// Close stops the server immediately. Open pages then display that the board is unreachable.
 func (b *Board) Close() error {
 	b.stop()
 	return b.server.Close()
 }
 
-// picture is one that is younger than an age.
-func (b *Board) picture(age time.Duration) glance.Picture {
+// summary returns the cached status summary, after refreshing it if it is maxAge old or older.
+func (b *Board) summary(maxAge time.Duration) glance.Picture {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if time.Since(b.last.At) >= age {
-		b.last = b.look()
+	if time.Since(b.cached.At) >= maxAge {
+		b.cached = b.poll()
 	}
-	return b.last
+	return b.cached
 }
 
-// sleep is false when ctx has ended.
+// sleep waits for d. It returns false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():

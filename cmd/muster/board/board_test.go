@@ -14,7 +14,8 @@ import (
 	"muster/runtime/spec"
 )
 
-func saying(text string) glance.Picture {
+// summaryWithText returns a summary with one count and one finding, all of whose strings are text.
+func summaryWithText(text string) glance.Picture {
 	return glance.Picture{At: time.Now(), Grade: spec.Wrong, Sections: []glance.Section{{
 		Title: "hives", Grade: spec.Wrong, AsOf: time.Now(), Counts: []spec.Count{{State: text, N: 1, Grade: spec.Wrong}},
 		Findings: []spec.Finding{{Name: text, State: text, Grade: spec.Wrong, Detail: text, More: text}},
@@ -24,25 +25,39 @@ func saying(text string) glance.Picture {
 func TestTell(t *testing.T) {
 	const text = "<script>\r\n\nevent: ages\n"
 	var changed, same strings.Builder
-	if err := tell(&changed, saying("other"), saying(text)); err != nil {
+	if err := writeEvents(&changed, summaryWithText("other"), summaryWithText(text)); err != nil {
 		t.Fatal(err)
 	}
 	if got := changed.String(); strings.Count(got, "\n") != 6 || strings.Contains(got, "<script") || !strings.Contains(got, "&lt;script&gt;") {
 		t.Errorf("two events, in which text stays text:\n%s", got)
 	}
-	if err := tell(&same, saying(text), saying(text)); err != nil || !strings.HasPrefix(same.String(), "event: ages") || same.Len() > 150 {
+	if err := writeEvents(&same, summaryWithText(text), summaryWithText(text)); err != nil || !strings.HasPrefix(same.String(), "event: ages") || same.Len() > 150 {
 		t.Errorf("when only time has passed: %s, %v", &same, err)
+	}
+}
+
+func TestContent_ShowsOffAsOutOfSync(t *testing.T) {
+	p := summaryWithText("h1")
+	p.Sections[0].Counts[0].State, p.Sections[0].Findings[0].State = "off", "off"
+	var out strings.Builder
+	if err := writeEvents(&out, glance.Picture{}, p); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"hives: <b>1 out of sync</b>", "<b>1</b> out of sync", "<mark>out of sync</mark>"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("%q is not in:\n%s", want, &out)
+		}
 	}
 }
 
 func TestViewers_ShareLooksUpToALimit(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		var looks atomic.Int64
+		var polls atomic.Int64
 		client := http.Client{Transport: &http.Transport{
 			DisableKeepAlives: true,
 			DialContext:       network.Dial,
 		}}
-		b, err := Listen("127.0.0.1:0", func(context.Context) glance.Picture { looks.Add(1); return saying("off") })
+		b, err := Listen("127.0.0.1:0", func(context.Context) glance.Picture { polls.Add(1); return summaryWithText("off") })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -59,7 +74,7 @@ func TestViewers_ShareLooksUpToALimit(t *testing.T) {
 		}
 		const periods = 3
 		time.Sleep(periods*glance.Every + time.Millisecond)
-		if n := looks.Load(); n != 1+periods {
+		if n := polls.Load(); n != 1+periods {
 			t.Errorf("%d polls in %d periods, want one at the start and one per period", n, periods)
 		}
 	})

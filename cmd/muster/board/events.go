@@ -15,48 +15,54 @@ import (
 	"muster/cmd/muster/glance"
 )
 
-// events keeps one page up to date.
-func (b *Board) events(w http.ResponseWriter, r *http.Request) {
+// serveEvents handles the stream of server-sent events that keeps one browser's dashboard page up
+// to date. It sends the status summary once per poll interval (glance.Every) until the browser
+// disconnects.
+func (b *Board) serveEvents(w http.ResponseWriter, r *http.Request) {
 	select {
 	case b.viewers <- struct{}{}:
 		defer func() { <-b.viewers }()
 	default:
-		http.Error(w, fmt.Sprintf("this board has %d viewers already", maxViewers), http.StatusServiceUnavailable)
+		http.Error(w, fmt.Sprintf("this board has reached its limit of %d viewers; try again later", maxViewers), http.StatusServiceUnavailable)
 		return
 	}
 	w.Header().Set("Content-Type", "text/event-stream")
-	w.Header().Set("X-Accel-Buffering", "no") // nginx would keep events back
-	control := http.NewResponseController(w)
-	out, flush := io.Writer(w), control.Flush
-	if strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") { // then content that is much like the last one takes a few hundred bytes
+	w.Header().Set("X-Accel-Buffering", "no") // nginx would otherwise buffer the events
+	controller := http.NewResponseController(w)
+	out, flush := io.Writer(w), controller.Flush
+	// One gzip stream spans all events, so content similar to the last takes a few hundred bytes.
+	if strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
 		w.Header().Set("Content-Encoding", "gzip")
 		z := gzip.NewWriter(w)
-		out, flush = z, func() error { return errors.Join(z.Flush(), control.Flush()) }
+		out, flush = z, func() error { return errors.Join(z.Flush(), controller.Flush()) }
 	}
-	var shown glance.Picture
-	for r.Method != http.MethodHead && control.SetWriteDeadline(time.Now().Add(writeLimit)) == nil {
-		p := b.picture(glance.Every)
-		if tell(out, shown, p) != nil || flush() != nil || !sleep(r.Context(), glance.Every-time.Since(p.At)) {
+	var sent glance.Picture
+	for r.Method != http.MethodHead && controller.SetWriteDeadline(time.Now().Add(writeTimeout)) == nil {
+		p := b.summary(glance.Every)
+		if writeEvents(out, sent, p) != nil || flush() != nil || !sleep(r.Context(), glance.Every-time.Since(p.At)) {
 			return
 		}
-		shown = p
+		sent = p
 	}
 }
 
-// tell writes the events that make one picture of another.
-func tell(out io.Writer, shown, p glance.Picture) error {
-	if !p.Same(shown) {
+// writeEvents writes the events that update a page from the summary previous to current. A
+// "content" event with the new HTML is sent only if more than the timestamps changed. An "ages"
+// event is always sent, with the server's time and the time at which each section was observed.
+func writeEvents(out io.Writer, previous, current glance.Picture) error {
+	if !current.Same(previous) {
 		var content bytes.Buffer
-		if err := templates().ExecuteTemplate(&content, "content", p); err != nil {
+		if err := templates().ExecuteTemplate(&content, "content", current); err != nil {
 			return err
 		}
+		// Collapse whitespace, because a line break would end the event's data field.
 		fmt.Fprintf(out, "event: content\ndata: %s\n\n", bytes.Join(bytes.Fields(content.Bytes()), []byte(" ")))
 	}
 	asOf := map[string]string{}
-	for _, s := range p.Sections {
-		asOf[idOf(s.Title)] = stamp(s.AsOf)
+	for _, s := range current.Sections {
+		asOf[sectionID(s.Title)] = timestamp(s.AsOf)
 	}
-	ages, err := json.Marshal(map[string]any{"now": stamp(time.Now()), "as_of": asOf}, json.Deterministic(true))
+	ages, err := json.Marshal(map[string]any{"now": timestamp(time.Now()), "as_of": asOf}, json.Deterministic(true))
 	if err == nil {
 		_, err = fmt.Fprintf(out, "event: ages\ndata: %s\n\n", ages)
 	}

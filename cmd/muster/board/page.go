@@ -13,35 +13,46 @@ import (
 	"muster/runtime/spec"
 )
 
-// unfolded is how many findings of a section are shown before the viewer asks for the others.
-const unfolded = 6
+// This file renders the dashboard page from the status summary, using the template page.html.
+
+// visibleFindings is the number of findings (objects worth reporting) that a section shows
+// initially. The rest are in a collapsed <details> element.
+const visibleFindings = 6
 
 //go:embed page.html
-var source string
+var pageTemplate string
 
 var templates = sync.OnceValue(func() *template.Template {
 	return template.Must(template.New("page").Funcs(template.FuncMap{
-		"id":    idOf,
-		"safe":  screen.Safe,
-		"clock": glance.Clock,
-		"stamp": stamp,
-		"age":   func(now, then time.Time) string { return screen.Age(now.Sub(then)) },
-		"first": func(s glance.Section) rows { return rows{s, s.Findings[:min(len(s.Findings), unfolded)]} },
-		"rest":  func(s glance.Section) rows { return rows{s, s.Findings[min(len(s.Findings), unfolded):]} },
-	}).Parse(source))
+		"id":        sectionID,
+		"safe":      screen.Safe, // replaces control characters with escapes; HTML escaping still applies
+		"label":     glance.StateLabel,
+		"clock":     glance.Clock,
+		"timestamp": timestamp,
+		"age":       func(now, then time.Time) string { return screen.Age(now.Sub(then)) },
+		"first": func(s glance.Section) findingRows {
+			return findingRows{s, s.Findings[:min(len(s.Findings), visibleFindings)]}
+		},
+		"rest": func(s glance.Section) findingRows {
+			return findingRows{s, s.Findings[min(len(s.Findings), visibleFindings):]}
+		},
+	}).Parse(pageTemplate))
 })
 
-// rows are some findings of a section.
-type rows struct {
+// findingRows is the data of the "rows" template: a section and a subset of its findings.
+type findingRows struct {
 	glance.Section
 	Rows []spec.Finding
 }
 
-func idOf(title string) string { return strings.ReplaceAll(title, " ", "-") }
+// sectionID returns the HTML id of the section with the given title.
+func sectionID(title string) string { return strings.ReplaceAll(title, " ", "-") }
 
-func stamp(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
+// timestamp formats t for a datetime attribute and for JavaScript's Date.parse.
+func timestamp(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
 
-func (b *Board) page(w http.ResponseWriter, _ *http.Request) {
+// servePage serves the whole page, from a summary that is at most a quarter of a poll interval old.
+func (b *Board) servePage(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	_ = templates().Execute(w, b.picture(glance.Every/4)) // it fails when the viewer has gone
+	_ = templates().Execute(w, b.summary(glance.Every/4)) // fails if the browser has disconnected
 }

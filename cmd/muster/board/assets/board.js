@@ -1,17 +1,21 @@
-// Keeps the page up to date. The server makes all content; here it is put in place, and ages go on between events.
+// Keeps the status dashboard (page.html) up to date. The server renders all HTML and sends it as
+// server-sent events. This script merges it into the page, and advances the displayed ages between events.
 "use strict";
 
-const silence = 12000; // ms without an event: more than the slowest look takes
+// The connection counts as lost after this long without an event. The server's slowest poll is shorter.
+const eventTimeoutMs = 12000;
 const main = document.querySelector("main");
-const header = document.getElementById("now");
-let source;
-let opened;
-let heard = Date.now(); // when the server told the time in the header; this device's clock may be wrong
+const serverClock = document.getElementById("now");
+let source; // the current EventSource
+let connectedAt; // local time at which source was created
+// The local time at which serverClock was last set. Ages are computed from the server's time plus the
+// time elapsed since then, because this device's clock may be wrong.
+let clockSyncedAt = Date.now();
 
 const timeOf = (element) => Date.parse(element.dateTime);
 
-// As screen.Age words it.
-function age(ms) {
+// Formats a duration in the same way as the Go function screen.Age.
+function formatAge(ms) {
   const s = Math.max(ms, 0) / 1000;
   if (s < 120) return `${Math.floor(s)} s`;
   if (s < 7200) return `${Math.floor(s / 60)} min`;
@@ -19,50 +23,54 @@ function age(ms) {
   return `${Math.floor(s / 86400)} days`;
 }
 
-// Text that stays is not touched: it would be read aloud again, and lose its selection.
-function say(element, text) {
+// Skips unchanged text. Rewriting it would clear the user's selection and make screen readers repeat it.
+function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
-function showAges() {
-  const now = timeOf(header) + Date.now() - heard;
-  for (const t of main.querySelectorAll(".age")) say(t, age(now - timeOf(t)));
-  // That something lasts is known only until it was last seen.
-  for (const t of main.querySelectorAll(".lasts")) say(t, age(timeOf(t.closest("section").querySelector(".age")) - timeOf(t)));
+// Refreshes the relative times and the page's title.
+function updateAges() {
+  const now = timeOf(serverClock) + Date.now() - clockSyncedAt;
+  for (const t of main.querySelectorAll(".age")) setText(t, formatAge(now - timeOf(t)));
+  // A problem's duration is measured up to the last observation of its section, not up to now.
+  for (const t of main.querySelectorAll(".duration")) setText(t, formatAge(timeOf(t.closest("section").querySelector(".age")) - timeOf(t)));
   document.title = `${main.querySelector("h1").textContent} · Muster`;
 }
 
-function lost() {
+// Closes the stream and greys out everything that has a severity class. The timer below reconnects.
+function onConnectionLost() {
   source.close();
   for (const graded of main.querySelectorAll(".well, .under_way, .wrong")) graded.className = "unknown";
   const headline = main.querySelector("h1");
-  if (!headline.textContent.startsWith("Blind")) say(headline, `Blind since ${header.textContent}`);
-  say(main.querySelector("#verdict p"), "This page cannot reach the board, and keeps trying. Below is what was last seen.");
+  if (!headline.textContent.startsWith("Status unknown")) setText(headline, `Status unknown since ${serverClock.textContent}`);
+  setText(main.querySelector("#banner p"), "This page cannot reach the board and is retrying. The last known state is shown below.");
 }
 
-function listen() {
-  opened = Date.now();
+// Opens the event stream. A "content" event carries new HTML for <main>. An "ages" event carries the
+// server's time and the time at which each section was last observed.
+function connect() {
+  connectedAt = Date.now();
   source = new EventSource("events");
-  source.addEventListener("error", lost);
+  source.addEventListener("error", onConnectionLost);
   source.addEventListener("content", (event) => {
     Idiomorph.morph(main, event.data, {
       morphStyle: "innerHTML",
-      callbacks: { beforeAttributeUpdated: (name) => name !== "open" }, // what the viewer unfolded stays so
+      callbacks: { beforeAttributeUpdated: (name) => name !== "open" }, // keep expanded <details> open
     });
   });
   source.addEventListener("ages", (event) => {
     const ages = JSON.parse(event.data);
-    heard = Date.now();
-    header.dateTime = ages.now;
-    say(header, `${ages.now.slice(11, 19)} UTC`);
-    for (const t of main.querySelectorAll(".seen .age")) t.dateTime = ages.as_of[t.closest("section").id];
-    showAges();
+    clockSyncedAt = Date.now();
+    serverClock.dateTime = ages.now;
+    setText(serverClock, `${ages.now.slice(11, 19)} UTC`);
+    for (const t of main.querySelectorAll(".updated .age")) t.dateTime = ages.as_of[t.closest("section").id];
+    updateAges();
   });
 }
 
-listen();
+connect();
 setInterval(() => {
-  if (Date.now() - Math.max(heard, opened) > silence) lost();
-  if (source.readyState === EventSource.CLOSED) listen();
-  showAges();
+  if (Date.now() - Math.max(clockSyncedAt, connectedAt) > eventTimeoutMs) onConnectionLost();
+  if (source.readyState === EventSource.CLOSED) connect();
+  updateAges();
 }, 1000);
