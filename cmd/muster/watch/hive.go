@@ -2,7 +2,6 @@ package watch
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -14,41 +13,46 @@ import (
 	"muster/wire"
 )
 
+// hive is the command `muster watch hive`. For each agent (workload) of a hive (a managed host), it
+// prints the desired state and the state that the hive reports, whenever either changes.
 type hive struct {
 	connection.Flags
-	causes
+	causesFlag
 	Name string `arg:"" help:"Name of the hive."`
 }
 
+// Run prints key=value lines until ctx ends. The first line gives the revision of the hive's
+// declaration (its desired state, stored in wire.BucketWanted), whether its report is stale, and
+// whether the two match.
 func (c hive) Run(ctx context.Context, std cli.Streams) error {
-	if !wire.ValidName(c.Name) {
-		return cli.Exit(cli.Usage, errors.New("the hive's name must match "+wire.NamePattern))
+	if err := validateName("hive", c.Name); err != nil {
+		return err
 	}
-	std, stop, err := c.beside(ctx, c.Flags, std, wire.BucketWanted, c.Name)
+	std, stop, err := c.startCauses(ctx, c.Flags, std, wire.BucketWanted, c.Name)
 	if err != nil {
 		return err
 	}
 	defer stop()
-	last := map[string]string{}
-	return follow(ctx, c.Flags, std, wire.BucketReported, c.Name, func(ctx context.Context, bus *runtime.Bus) (bool, error) {
+	lastLine := map[string]string{} // by agent name; "" for the hive's own line
+	return pollOnChange(ctx, c.Flags, std, wire.BucketReported, c.Name, func(ctx context.Context, bus *runtime.Bus) (bool, error) {
 		var s wire.HiveStatus
 		if err := bus.Ask(ctx, wire.Subject(wire.Declare, "status", c.Name), nil, &s); err != nil {
 			return false, err
 		}
-		say := func(what, line string) {
-			if last[what] != line {
-				last[what] = line
+		printIfChanged := func(agent, line string) {
+			if lastLine[agent] != line {
+				lastLine[agent] = line
 				fmt.Fprintln(std.Out, screen.Safe(line))
 			}
 		}
-		say("", fmt.Sprintf("%s revision %d stale=%t in_sync=%t", s.Hive, s.Revision, s.Stale, s.InSync))
+		printIfChanged("", fmt.Sprintf("%s revision %d stale=%t in_sync=%t", s.Hive, s.Revision, s.Stale, s.InSync))
 		for _, name := range slices.Sorted(maps.Keys(s.Agents)) {
 			a := s.Agents[name]
 			line := fmt.Sprintf("%s %s wanted=%s reported=%s", s.Hive, name, a.Wanted, a.Reported)
 			if a.Error != "" {
 				line += " error=" + a.Error
 			}
-			say(name, line)
+			printIfChanged(name, line)
 		}
 		return false, nil
 	})

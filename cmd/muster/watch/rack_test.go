@@ -10,7 +10,8 @@ import (
 	"muster/functions/join"
 )
 
-func statusOf(t *testing.T, text string) (s join.Status) {
+// parseStatus decodes a rack status from JSON.
+func parseStatus(t *testing.T, text string) (s join.Status) {
 	t.Helper()
 	if err := json.Unmarshal([]byte(text), &s); err != nil {
 		t.Fatal(err)
@@ -18,6 +19,7 @@ func statusOf(t *testing.T, text string) (s join.Status) {
 	return s
 }
 
+// missing returns the JSON field "missing" with n sleds.
 func missing(n int) string {
 	var all []string
 	for i := range n {
@@ -40,16 +42,16 @@ func TestWatchRack_InAPipe(t *testing.T) {
 		`{"state":"awaiting_completion","rack":"r2"}`,
 		`{"state":"failed","rack":"r2","message":"too few"}`,
 	} {
-		p.paint(progressOf(statusOf(t, text)))
+		p.paint(progressOf(parseStatus(t, text)))
 	}
 	want := `r2 uninitialized
 r2 starting prepares=0/3 commits=0/3 starts=0/3 network=0/3
-  waits for p:s0 p:s1 p:s2
+  waiting for p:s0 p:s1 p:s2
 r2 trust_quorum_committing prepares=4/4 commits=3/4 starts=0/4 network=0/4
-  waits for p:s0
+  waiting for p:s0
   p:s0: NotPrepared: no
 r2 configuring_network prepares=5/5 commits=5/5 starts=5/5 network=0/5
-  waits for p:s0 p:s1 p:s2 and 2 more
+  waiting for p:s0 p:s1 p:s2 and 2 more
 r2 awaiting_completion
   to complete it: muster call join.complete.r2
 r2 failed: too few
@@ -63,7 +65,7 @@ r2 failed: too few
 func TestWatchRack_OnATerminal(t *testing.T) {
 	out := &strings.Builder{}
 	p := &painter{out: out, width: func() int { return 40 }}
-	p.paint(progressOf(statusOf(t, `{"state":"starting","rack":"r2",`+missing(32)+`}`)))
+	p.paint(progressOf(parseStatus(t, `{"state":"starting","rack":"r2",`+missing(32)+`}`)))
 	first := out.String()
 	out.Reset()
 	p.paint(progress{title: "done", notes: []string{"a\x1b[31mb"}})

@@ -12,18 +12,22 @@ import (
 	"muster/wire"
 )
 
+// rollout is the command `muster watch rollout`. It shows the progress of a rollout, which applies
+// one change to many hives (managed hosts) in steps. The API calls a rollback "return": the states
+// RolloutReturning and RolloutReturned mean rolling back and rolled back.
 type rollout struct {
 	connection.Flags
 	Name string `arg:"" help:"Name of the rollout."`
 }
 
+// Run displays progress until the rollout ends or halts. It returns nil only if the rollout is done.
 func (c rollout) Run(ctx context.Context, std cli.Streams) error {
-	if !wire.ValidName(c.Name) {
-		return cli.Exit(cli.Usage, errors.New("the rollout's name must match "+wire.NamePattern))
+	if err := validateName("rollout", c.Name); err != nil {
+		return err
 	}
-	show, silent := newPainter(std.Out), 0
+	display, failedPolls := newPainter(std.Out), 0
 	var last wire.RolloutStatus
-	err := follow(ctx, c.Flags, std, wire.BucketRollouts, c.Name, func(ctx context.Context, bus *runtime.Bus) (bool, error) {
+	err := pollOnChange(ctx, c.Flags, std, wire.BucketRollouts, c.Name, func(ctx context.Context, bus *runtime.Bus) (bool, error) {
 		var s wire.RolloutStatus
 		if err := bus.Ask(ctx, wire.Subject(wire.Rollout, "status", c.Name), nil, &s); err != nil {
 			switch e := wire.AsError(err); {
@@ -31,21 +35,25 @@ func (c rollout) Run(ctx context.Context, std cli.Streams) error {
 				return true, cli.Exit(cli.Refused, errors.New(e.Message))
 			case e.Code == wire.CorruptRecord:
 				return true, cli.Exit(cli.Fault, errors.New(e.Message))
-			case last.State != "": // a rollout outlives its replicas, and so does who waits for it
-				p := rolloutProgress(last)
-				p.notes = []string{"no answer, it is asked again: " + err.Error()}
-				show.paint(p)
-			case silent+1 >= patience:
-				return true, cli.Exit(cli.Unavailable, fmt.Errorf("ask for the rollout's status: %w", err))
+			case last.State != "": // the rollout exists and will continue after an outage, so retry indefinitely
+				p := rolloutProgress(last, display.isTerminal())
+				p.notes = []string{"request failed, retrying: " + err.Error()}
+				display.paint(p)
+			case failedPolls+1 >= maxFailedPolls:
+				return true, cli.Exit(cli.Unavailable, fmt.Errorf("request the rollout's status: %w", err))
 			}
-			silent++
+			failedPolls++
 			return false, nil
 		}
 		last = s
-		show.paint(rolloutProgress(s))
+		display.paint(rolloutProgress(s, display.isTerminal()))
 		switch s.State {
 		case wire.RolloutHalted, wire.RolloutReturned:
-			return true, cli.Exit(cli.Conflict, errors.New(strings.TrimSuffix(fmt.Sprintf("rollout %s has %s: %s", c.Name, s.State, s.Message), ": ")))
+			outcome := "has halted"
+			if s.State == wire.RolloutReturned {
+				outcome = "was rolled back"
+			}
+			return true, cli.Exit(cli.Conflict, errors.New(strings.TrimSuffix(fmt.Sprintf("rollout %s %s: %s", c.Name, outcome, s.Message), ": ")))
 		case wire.RolloutCancelled, wire.RolloutSuperseded: // the message begins with the state
 			return true, cli.Exit(cli.Conflict, fmt.Errorf("rollout %s was %s", c.Name, s.Message))
 		case wire.RolloutRunning, wire.RolloutPaused, wire.RolloutReturning, wire.RolloutDone:
@@ -58,22 +66,35 @@ func (c rollout) Run(ctx context.Context, std cli.Streams) error {
 	return err
 }
 
-func rolloutProgress(s wire.RolloutStatus) progress {
+// terminalLabels maps the names of hive counts and problems to the words shown on a terminal. Output
+// to a pipe uses the names themselves, because scripts parse it.
+var terminalLabels = map[string]string{"back": "rolled back", "off": "out of sync", "left": "skipped", "left_alone": "skipped"}
+
+// rolloutProgress returns the progress of a rollout: a bar for the hives that are healthy with the
+// change, a bar for each other nonzero count, and notes on the hives with the worst problems. A hive
+// is "silent" if it has stopped reporting.
+func rolloutProgress(s wire.RolloutStatus, onTerminal bool) progress {
+	label := func(name string) string {
+		if text, ok := terminalLabels[name]; ok && onTerminal {
+			return text
+		}
+		return name
+	}
 	p := progress{title: fmt.Sprintf("%s %s step=%d", s.Rollout, s.State, s.Step), bars: []bar{{"done", s.Done, s.Hives}}}
 	for _, b := range []bar{{"back", s.Back, 0}, {"failed", s.Failed, 0}, {"off", s.Off, 0}, {"silent", s.Silent, 0}, {"left", s.LeftAlone, 0}} {
-		if b.all = s.Hives; b.done > 0 {
-			p.bars = append(p.bars, b)
+		if b.done > 0 {
+			p.bars = append(p.bars, bar{label(b.name), b.done, s.Hives})
 		}
 	}
-	for _, h := range s.Worst[:min(len(s.Worst), notesShown)] {
-		p.notes = append(p.notes, fmt.Sprintf("%s %s: %q", h.Hive, h.Why, h.Error)) // a hive wrote it
+	for _, h := range s.Worst[:min(len(s.Worst), maxListed)] {
+		p.notes = append(p.notes, fmt.Sprintf("%s %s: %q", h.Hive, label(h.Why), h.Error)) // quoted because the hive supplies the text
 	}
 	switch {
 	case s.State == wire.RolloutHalted || s.State == wire.RolloutPaused:
-		p.notes = append(p.notes, "to go on: muster rollout resume "+s.Rollout, "to roll it back: muster rollout return "+s.Rollout,
-			"to end it as it is: muster rollout cancel "+s.Rollout)
+		p.notes = append(p.notes, "to continue: muster rollout resume "+s.Rollout, "to roll it back: muster rollout rollback "+s.Rollout,
+			"to end it without a rollback: muster rollout cancel "+s.Rollout)
 	case s.WaitingFor != "":
-		p.notes = append(p.notes, "waits for "+s.WaitingFor)
+		p.notes = append(p.notes, "waiting for "+s.WaitingFor)
 	}
 	return p
 }

@@ -15,24 +15,25 @@ import (
 	"muster/wire"
 )
 
-// service is the command `muster watch service`.
+// service is the command `muster watch service`. It prints the backends (named network addresses)
+// of a service in Muster's service discovery whenever they change.
 type service struct {
 	connection.Flags
-	causes
+	causesFlag
 	Name string `arg:"" help:"Name of the service."`
 }
 
 func (c service) Run(ctx context.Context, std cli.Streams) error {
-	if !wire.ValidName(c.Name) {
-		return cli.Exit(cli.Usage, errors.New("the service's name must match "+wire.NamePattern))
+	if err := validateName("service", c.Name); err != nil {
+		return err
 	}
-	std, stop, err := c.beside(ctx, c.Flags, std, wire.BucketServices, c.Name)
+	std, stop, err := c.startCauses(ctx, c.Flags, std, wire.BucketServices, c.Name)
 	if err != nil {
 		return err
 	}
 	defer stop()
-	ctx, refused := connection.Refusable(ctx)
-	nc, err := c.Dial(nats.Name("muster watch"), nats.RetryOnFailedConnect(true), nats.MaxReconnects(-1), refused)
+	ctx, cancelOnDenial := connection.Refusable(ctx) // a NATS permission violation cancels ctx
+	nc, err := c.Dial(nats.Name("muster watch"), nats.RetryOnFailedConnect(true), nats.MaxReconnects(-1), cancelOnDenial)
 	if err != nil {
 		return connection.DialFailed(err)
 	}
@@ -43,38 +44,41 @@ func (c service) Run(ctx context.Context, std cli.Streams) error {
 	}
 	defer w.Close()
 	last := ""
-	say := func() {
+	printIfChanged := func() {
 		if line := serviceLine(c.Name, w); line != last {
 			last = line
 			fmt.Fprintf(std.Out, "%s %s\n", time.Now().UTC().Format(time.RFC3339), line)
 		}
 	}
-	select { // most often the first answer is there at once, and "not resolved yet" would only confuse
+	// The first result usually arrives immediately. Wait for it briefly, to avoid printing a
+	// misleading "not resolved yet".
+	select {
 	case <-w.Changes():
 	case <-time.After(time.Second):
 	case <-ctx.Done():
 	}
 	for open := true; open && ctx.Err() == nil; {
-		say()
+		printIfChanged()
 		select {
 		case <-ctx.Done():
 		case _, open = <-w.Changes():
 		}
 	}
-	if errors.Is(context.Cause(ctx), context.Canceled) { // interrupted, as every watch is in the end
+	if errors.Is(context.Cause(ctx), context.Canceled) { // an interrupt is the normal way to end this command
 		return nil
 	}
-	return connection.Failed(ctx, "follow the service", nc.LastError())
+	return connection.Failed(ctx, "watch the service", nc.LastError())
 }
 
-// serviceLine says in a line what is known of a service: "mgs ok mgs0=[fd00::1]:80" or "mgs stale since …: why, last mgs0=…".
+// serviceLine formats the service's state, such as "web ok w1=10.0.0.5:80". If the backends are out
+// of date, it gives the error and the last known ones: "web stale since …: …, last w1=10.0.0.5:80".
 func serviceLine(name string, w *resolve.Watcher) string {
 	backends, err := w.Backends()
-	var all []string
+	var entries []string
 	for _, b := range backends {
-		all = append(all, b.Name+"="+b.Address)
+		entries = append(entries, b.Name+"="+b.Address)
 	}
-	list := strings.Join(all, " ")
+	list := strings.Join(entries, " ")
 	switch {
 	case err == nil && list == "":
 		return name + " ok, no backends"

@@ -1,6 +1,8 @@
-// Package watch shows what becomes of racks, hives, services and rollouts, as it happens. Start with [Command].
+// Package watch implements `muster watch`, which shows changes to a rack, a hive (a managed host),
+// a service or a rollout as they happen. Start with [Command].
 //
-// Each watch looks anew whenever it hears of a change, and every two seconds besides, since who hears nothing may be deaf.
+// The rack, hive and rollout commands request the status whenever the object's key in a NATS KV
+// bucket changes. They also poll, because a KV watch can stop delivering updates without an error.
 package watch
 
 import (
@@ -12,61 +14,86 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
 	"muster/runtime"
+	"muster/wire"
 )
 
-// Command are the commands under `muster watch`.
+// Command holds the subcommands of `muster watch`.
 type Command struct {
-	Rack    rack    `cmd:"" help:"Show how far a rack has come, until it has joined or failed. Exit code: 0 joined, 4 failed, 5 nobody answers, 130 interrupted."`
-	Hive    hive    `cmd:"" help:"Show what a hive should run beside what it says it runs, as it changes, until interrupted."`
-	Service service `cmd:"" help:"Show the backends of a service, or why they are not known, as they change, until interrupted."`
-	Rollout rollout `cmd:"" help:"Show how far a rollout has come, until it ends or halts. Exit code: 0 done, 4 halted or returned, 3 no such rollout, 5 nobody answers, 130 interrupted."`
+	Rack    rack    `cmd:"" help:"Show a rack's progress until it has joined or failed. Exit codes: 0 joined, 4 failed, 5 no reply, 130 interrupted."`
+	Hive    hive    `cmd:"" help:"Show the declared and reported state of a hive's agents as they change, until interrupted."`
+	Service service `cmd:"" help:"Show a service's backends, or why they are unknown, as they change, until interrupted."`
+	Rollout rollout `cmd:"" help:"Show a rollout's progress until it ends or halts. Exit codes: 0 done, 4 halted, rolled back, cancelled or superseded, 3 no such rollout, 5 no reply, 130 interrupted."`
 }
 
-// every is how often is looked when nothing is heard: a watch may fall silent, and a report ages.
-const every = 2 * time.Second
+// pollInterval is the time between status requests while the key does not change. Polling covers a
+// broken KV watch, and statuses that change with time alone, as when a hive stops reporting.
+const pollInterval = 2 * time.Second
 
-// follow calls look at once, at every change of a key, and from time to time, until it is done or ctx ends.
-func follow(ctx context.Context, c connection.Flags, std cli.Streams, bucket, key string, look func(context.Context, *runtime.Bus) (done bool, err error)) error {
-	bus, err := runtime.Connect(runtime.Options{Name: "muster watch", Dial: c.Dial, Log: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		return connection.DialFailed(err)
+// validateName returns a usage error if name is invalid. kind is the type of object, such as "rack".
+func validateName(kind, name string) error {
+	if wire.ValidName(name) {
+		return nil
 	}
-	defer func() {
-		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-		defer cancel()
-		bus.Close(end) //nolint:errcheck // nothing was published
-	}()
-	following, stop := context.WithCancel(ctx)
-	changed, ended := make(chan struct{}, 1), make(chan struct{})
+	return cli.Exit(cli.Usage, fmt.Errorf("the %s's name must match %s", kind, wire.NamePattern))
+}
+
+// watchKey connects to NATS and watches a key in the background. It calls onUpdate with the key's
+// current revision, after each change, and when the key becomes unreadable. stop ends the watch,
+// waits for onUpdate to return and closes the connection.
+func watchKey(ctx context.Context, c connection.Flags, bucket, key string, onUpdate func(runtime.Sight)) (bus *runtime.Bus, stop func(), err error) {
+	bus, err = runtime.Connect(runtime.Options{Name: "muster watch", Dial: c.Dial, Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return nil, nil, connection.DialFailed(err)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	stopped := make(chan struct{})
 	go func() {
-		defer close(ended)
-		bus.Follow(following, bucket, key, func(runtime.Sight) {
-			select {
-			case changed <- struct{}{}:
-			default:
-			}
-		})
+		defer close(stopped)
+		bus.Follow(ctx, bucket, key, onUpdate)
 	}()
-	defer func() { stop(); <-ended }()
-	said := ""
+	return bus, func() {
+		cancel()
+		<-stopped
+		closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		defer cancel()
+		bus.Close(closeCtx) //nolint:errcheck // no writes are pending
+	}, nil
+}
+
+// pollOnChange calls poll immediately, after each change of the key, and every pollInterval, until
+// poll reports done or ctx ends. If poll reports done, pollOnChange returns its error. An error
+// without done is printed to standard error, and polling continues.
+func pollOnChange(ctx context.Context, c connection.Flags, std cli.Streams, bucket, key string, poll func(context.Context, *runtime.Bus) (done bool, err error)) error {
+	changed := make(chan struct{}, 1)
+	bus, stop, err := watchKey(ctx, c, bucket, key, func(runtime.Sight) {
+		select {
+		case changed <- struct{}{}:
+		default:
+		}
+	})
+	if err != nil {
+		return err
+	}
+	defer stop()
+	lastError := ""
 	for {
-		asked, cancel := context.WithTimeout(ctx, 5*time.Second)
-		done, err := look(asked, bus)
+		pollCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
+		done, err := poll(pollCtx, bus)
 		cancel()
 		if done || ctx.Err() != nil {
 			return err
 		}
 		if err == nil {
-			said = ""
-		} else if said != err.Error() { // once, however often it is looked
-			said = err.Error()
-			fmt.Fprintln(std.Err, "muster:", said)
+			lastError = ""
+		} else if lastError != err.Error() { // print a repeated error only once
+			lastError = err.Error()
+			fmt.Fprintln(std.Err, "muster:", lastError)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-		case <-time.After(every):
+		case <-time.After(pollInterval):
 		}
 	}
 }

@@ -75,7 +75,7 @@ func TestWatchHive_Causes(t *testing.T) {
 	})
 }
 
-// muster has the commands of this room, and those that its tests need.
+// muster runs a command line with this package's commands and the others that the tests need.
 var muster = clitest.Of[struct {
 	Serve serve.Command `cmd:""`
 	Call  call.Command  `cmd:""`
