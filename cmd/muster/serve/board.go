@@ -12,24 +12,25 @@ import (
 	"muster/cmd/muster/glance"
 )
 
-// showBoard serves the board until stop is called, and prints where; without an address there is none. It asks over the bus, as
-// `muster status` does, so it shows functions of other processes too.
-func showBoard(addr cli.Address, dial func(...nats.Option) (*nats.Conn, error), out io.Writer) (stop func(), err error) {
+// startBoard serves the board (the web dashboard) at addr until stop is called, and prints its URL
+// to out. It does nothing if addr is empty. Like `muster status`, the board gets its data over
+// NATS, so it also covers other `muster serve` processes.
+func startBoard(addr cli.Address, dial func(...nats.Option) (*nats.Conn, error), out io.Writer) (stop func(), err error) {
 	if addr == "" {
 		return func() {}, nil
 	}
-	eye, err := glance.Open(dial, "muster board", functions.Values(), true)
+	poller, err := glance.Open(dial, "muster board", functions.Values(), true)
 	if err != nil {
 		return nil, err
 	}
-	b, err := board.Listen(string(addr), eye.Look)
+	b, err := board.Listen(string(addr), poller.Look)
 	if err != nil {
-		eye.Close()
+		poller.Close()
 		return nil, err
 	}
 	fmt.Fprintf(out, "board=%s\n", b.URL)
 	return func() {
-		_ = b.Close() // nobody's change hangs on a page
-		eye.Close()
+		_ = b.Close() // the board is read-only, so a failed close loses nothing
+		poller.Close()
 	}, nil
 }

@@ -16,16 +16,18 @@ import (
 	"muster/wire"
 )
 
-// demo is the fleet that `muster up` brings along, each of it on a connection of its own.
-type demo struct {
-	url     string
+// demoFleet runs the demo machines of `muster up` as goroutines: hives (hosts that run workloads)
+// and sleds (servers of a rack). Each has its own NATS connection.
+type demoFleet struct {
+	url     string // of the NATS server
 	log     *slog.Logger
 	running sync.WaitGroup
 	cancels []context.CancelFunc
 }
 
-// run runs one of the fleet until the demo stops.
-func (d *demo) run(ctx context.Context, name string, f func(context.Context, *runtime.Bus, *slog.Logger) error) error {
+// start connects to NATS and calls run in a new goroutine, with a context that stop cancels. name
+// identifies the machine in logs and in the connection's name.
+func (d *demoFleet) start(ctx context.Context, name string, run func(context.Context, *runtime.Bus, *slog.Logger) error) error {
 	log := d.log.With("demo", name)
 	bus, err := runtime.Connect(runtime.Options{Name: "muster " + name, Version: cli.Release(), Dial: runtime.URL(d.url), Log: log})
 	if err != nil {
@@ -34,31 +36,34 @@ func (d *demo) run(ctx context.Context, name string, f func(context.Context, *ru
 	ctx, cancel := context.WithCancel(ctx)
 	d.cancels = append(d.cancels, cancel)
 	d.running.Go(func() {
-		if err := f(ctx, bus, log); err != nil {
-			log.Error("demo ended", "cause", err)
+		if err := run(ctx, bus, log); err != nil {
+			log.Error("demo machine failed", "cause", err)
 		}
-		end, done := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
-		defer done()
-		if err := bus.Close(end); err != nil {
-			log.Warn("close connection", "cause", err)
+		closeCtx, cancelClose := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
+		defer cancelClose()
+		if err := bus.Close(closeCtx); err != nil {
+			log.Warn("failed to close the connection", "cause", err)
 		}
 	})
 	return nil
 }
 
-// stop ends all and waits for it.
-func (d *demo) stop() {
+// stop cancels all machines and waits for them to exit.
+func (d *demoFleet) stop() {
 	for _, cancel := range d.cancels {
 		cancel()
 	}
 	d.running.Wait()
 }
 
-func (d *demo) hives(ctx context.Context, n int, dir string, run bool) error {
+// startHives starts n hives named h1, h2 and so on, with their state under dir. If runCommands is
+// true, they execute the commands in their workloads' configs. Otherwise they run only a
+// placeholder program.
+func (d *demoFleet) startHives(ctx context.Context, n int, dir string, runCommands bool) error {
 	for i := range n {
 		name := "h" + strconv.Itoa(i+1)
-		err := d.run(ctx, "hive "+name, func(ctx context.Context, bus *runtime.Bus, log *slog.Logger) error {
-			h, err := hive.Open(hive.Config{Name: name, Store: filepath.Join(dir, name), Demo: true, Run: run, Bus: bus, Log: log})
+		err := d.start(ctx, "hive "+name, func(ctx context.Context, bus *runtime.Bus, log *slog.Logger) error {
+			h, err := hive.Open(hive.Config{Name: name, Store: filepath.Join(dir, name), Demo: true, Run: runCommands, Bus: bus, Log: log})
 			if err != nil {
 				return err
 			}
@@ -72,11 +77,13 @@ func (d *demo) hives(ctx context.Context, n int, dir string, run bool) error {
 	return nil
 }
 
-func (d *demo) sleds(ctx context.Context, n int, dir string) error {
+// startSleds starts n sleds with made-up serial numbers in slots 1 to n, with their state under
+// dir.
+func (d *demoFleet) startSleds(ctx context.Context, n int, dir string) error {
 	for i := range n {
-		board := wire.Baseboard{PartNumber: "913-0000019", SerialNumber: fmt.Sprintf("2FAKE%03d", i+1)}
-		err := d.run(ctx, "sled "+board.String(), func(ctx context.Context, bus *runtime.Bus, log *slog.Logger) error {
-			return sled.Run(ctx, sled.Config{Baseboard: board, Slot: new(i + 1), Dir: filepath.Join(dir, board.SerialNumber), Bus: bus, Log: log})
+		baseboard := wire.Baseboard{PartNumber: "913-0000019", SerialNumber: fmt.Sprintf("2FAKE%03d", i+1)}
+		err := d.start(ctx, "sled "+baseboard.String(), func(ctx context.Context, bus *runtime.Bus, log *slog.Logger) error {
+			return sled.Run(ctx, sled.Config{Baseboard: baseboard, Slot: new(i + 1), Dir: filepath.Join(dir, baseboard.SerialNumber), Bus: bus, Log: log})
 		})
 		if err != nil {
 			return err

@@ -9,19 +9,22 @@ import (
 	"muster/wire"
 )
 
-// listenDNS takes the port of --dns for a process with functions; nil without an address.
+// listenDNS binds the DNS server for service discovery (the --dns flag) to addr, for the zone
+// origin. It returns nil if addr is empty. functions names the NATS services that this process
+// serves; empty means all. They must include "resolve", which supplies the DNS records.
 func listenDNS(addr cli.Address, origin zone.Origin, functions []string) (*zone.Server, error) {
 	if addr == "" {
 		return nil, nil
 	}
 	if len(functions) > 0 && !slices.Contains(functions, wire.Resolve) {
-		return nil, cli.Exit(cli.Usage, errors.New("--dns answers from function resolve: name it, too"))
+		return nil, cli.Exit(cli.Usage, errors.New("--dns requires the function resolve: add it to the functions to run"))
 	}
 	return zone.Listen(string(addr), origin)
 }
 
-// dnsWord is what the ready line says of DNS.
-func dnsWord(s *zone.Server) string {
+// dnsReadyField returns the " dns=ADDR" field of the "ready" line that the process prints at
+// startup, or "" if s is nil.
+func dnsReadyField(s *zone.Server) string {
 	if s == nil {
 		return ""
 	}

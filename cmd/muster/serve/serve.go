@@ -1,7 +1,9 @@
-// Package serve runs functions in this process. Start with [Command], which serves them on a NATS that is there; [Up] brings a NATS
-// along, and a fleet for demonstration.
+// Package serve implements the commands that serve Muster's functions (its NATS services). Start
+// with [Command], which is `muster serve` and uses an existing NATS server. [Up] is `muster up`,
+// which also runs an embedded NATS server and a demo fleet.
 //
-// A process that is told to stop finishes what it has taken, in reverse order: no request is lost.
+// Shutdown is graceful: a process finishes the requests that it has accepted and stops its
+// components in the reverse order of their start, so that no request is lost.
 package serve
 
 import (
@@ -25,47 +27,49 @@ import (
 	"muster/runtime/otlp"
 )
 
-// StopWithin is how long a process may take to finish what it has after SIGTERM.
+// StopWithin is the time limit for a graceful shutdown after SIGTERM.
 const StopWithin = 25 * time.Second
 
-// ShareCores has this process use half of the cores, since the NATS server that it talks with is usually beside it, unless
-// the environment says how many. What a replica does is passing messages on: with two cores of two a tenth to a fifth fewer,
-// most of it lost on waking each other.
+// ShareCores limits this process to half of the cores, unless GOMAXPROCS is set, because the NATS
+// server usually runs on the same machine. The process mostly relays messages. On a two-core
+// machine, using both cores lowers its throughput by 10 to 20%, mainly because threads spend time
+// waking each other.
 func ShareCores() {
 	if os.Getenv("GOMAXPROCS") == "" {
 		goruntime.GOMAXPROCS(max(goruntime.GOMAXPROCS(0)/2, 1))
 	}
 }
 
-// HTTPDefault is where health and metrics are served when nothing is said.
+// HTTPDefault is the default address of the health and metrics endpoints.
 const HTTPDefault = "127.0.0.1:9464"
 
-// process is a process that serves functions.
+// process holds the running components of a process that serves functions.
 type process struct {
-	bus      *runtime.Bus
-	fns      []runtime.Function
-	services []*runtime.Service
-	http     *runtime.HTTP
-	flush    func() // sends the last spans
-	log      *slog.Logger
+	bus        *runtime.Bus
+	fns        []runtime.Function
+	services   []*runtime.Service
+	http       *runtime.HTTP
+	flushSpans func() // exports the trace spans that are still buffered
+	log        *slog.Logger
 }
 
-// start connects and serves. An empty httpAddr means the default, or another port when that is taken.
-func start(ctx context.Context, options runtime.Options, names []string, httpAddr cli.Address, dns *zone.Server, log *slog.Logger) (*process, error) {
-	paceCollector()
-	tracer, flush, err := otlp.FromEnv(ctx, cli.Release(), log)
-	if err != nil { // the variables may be meant for other programs of the host
-		log.Error("no spans are sent", "cause", err)
+// startProcess connects to NATS, starts the HTTP endpoints and serves the named functions, or all
+// functions if names is empty. dns may be nil. It does not wait for readiness.
+func startProcess(ctx context.Context, options runtime.Options, names []string, httpAddr cli.Address, dns *zone.Server, log *slog.Logger) (*process, error) {
+	startGCTuning()
+	tracer, flushSpans, err := otlp.FromEnv(ctx, cli.Release(), log)
+	if err != nil { // not fatal: the OTEL_* variables may be intended for other programs on the host
+		log.Error("tracing is disabled", "cause", err)
 	}
 	options.Name, options.Version, options.Log, options.Tracer = "muster serve", cli.Release(), log, tracer
 	bus, err := runtime.Connect(options)
 	if err != nil {
-		flush()
+		flushSpans()
 		return nil, err
 	}
-	p := &process{bus: bus, flush: flush, log: log}
+	p := &process{bus: bus, flushSpans: flushSpans, log: log}
 	reg := prometheus.NewRegistry()
-	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), deadTriggers{bus.Conn()})
+	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), deadTriggersCollector{bus.Conn()})
 	if dns != nil {
 		reg.MustRegister(dns)
 		log.Info("dns", "address", dns.Addr())
@@ -84,21 +88,24 @@ func start(ctx context.Context, options runtime.Options, names []string, httpAdd
 	return p, nil
 }
 
+// checks runs the readiness checks.
 func (p *process) checks(ctx context.Context) []runtime.Check { return p.bus.Checks(ctx, p.fns) }
 
+// listenHTTP serves the health and metrics endpoints at addr. If addr is empty it uses HTTPDefault,
+// or a free port if that one is in use.
 func listenHTTP(addr cli.Address, reg *prometheus.Registry, checks func(context.Context) []runtime.Check, log *slog.Logger) (*runtime.HTTP, error) {
 	if addr != "" {
 		return runtime.ListenHTTP(string(addr), reg, checks)
 	}
 	h, err := runtime.ListenHTTP(HTTPDefault, reg, checks)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		log.Warn("the default HTTP port is taken; using another", "default", HTTPDefault)
+		log.Warn("the default HTTP port is taken; using a free port", "default", HTTPDefault)
 		return runtime.ListenHTTP("127.0.0.1:0", reg, checks)
 	}
 	return h, err
 }
 
-// waitReady returns once every check is fine, or ctx ends.
+// waitReady blocks until every readiness check passes or ctx ends.
 func (p *process) waitReady(ctx context.Context) error {
 	for {
 		ok := true
@@ -116,9 +123,9 @@ func (p *process) waitReady(ctx context.Context) error {
 	}
 }
 
-// stop finishes what was taken, in reverse order, and closes the connection.
+// stop drains the functions, then closes the NATS connection and the HTTP server.
 func (p *process) stop() error {
-	defer p.flush()
+	defer p.flushSpans()
 	ctx, cancel := context.WithTimeout(context.Background(), StopWithin-time.Second)
 	defer cancel()
 	errs := []error{p.bus.Stop(ctx, p.services...), p.bus.Close(ctx)}
@@ -131,24 +138,25 @@ func (p *process) stop() error {
 // Command is the command `muster serve`.
 type Command struct {
 	connection.Flags
-	Functions []string    `arg:"" optional:"" enum:"${functions}" help:"Functions to run: ${named_functions}. All when none is named."`
-	HTTP      cli.Address `name:"http" placeholder:"ADDR" help:"Where to serve /livez, /readyz and /metrics (default 127.0.0.1:9464, or a free port when that is taken); port 0 takes a free one."`
-	Board     cli.Address `placeholder:"ADDR" help:"Where to serve the board: muster status as a live page, without a login. Port 0 takes a free one."`
-	DNS       cli.Address `name:"dns" placeholder:"ADDR" help:"Where to answer DNS queries for services, over UDP and TCP (default: nowhere)."`
-	Zone      zone.Origin `default:"muster." placeholder:"ZONE" help:"The zone that --dns answers for (default ${default})."`
-	Replicas  int         `default:"1" placeholder:"N" help:"On how many servers of a cluster a bucket that is made here is kept, 1 to 5 (default ${default}). One that is there with fewer stays as it is, and /readyz says so."`
+	Functions []string    `arg:"" optional:"" enum:"${functions}" help:"Functions to run: ${named_functions}. The default is all of them."`
+	HTTP      cli.Address `name:"http" placeholder:"ADDR" help:"Address for /livez, /readyz and /metrics (default 127.0.0.1:9464, or a free port if that is in use). Port 0 picks a free port."`
+	Board     cli.Address `placeholder:"ADDR" help:"Address for the board, a live web page of muster status. It has no login. Port 0 picks a free port."`
+	DNS       cli.Address `name:"dns" placeholder:"ADDR" help:"Address at which to answer DNS queries for services, over UDP and TCP (default: disabled)."`
+	Zone      zone.Origin `default:"muster." placeholder:"ZONE" help:"DNS zone that --dns serves (default ${default})."`
+	Replicas  int         `default:"1" placeholder:"N" help:"Number of JetStream replicas for the buckets that this process creates, 1 to 5 (default ${default}). An existing bucket with fewer replicas is not changed, and /readyz reports it."`
 
-	MaxFileStore byteSize `placeholder:"SIZE" help:"The max_file_store of the NATS servers, such as 10GB. A cluster does not tell its clients, so set it there to be warned before storage is full."`
+	MaxFileStore byteSize `placeholder:"SIZE" help:"The max_file_store of the NATS servers, such as 10GB. A cluster does not report this limit to clients, so pass it to get a warning before storage is full."`
 }
 
-// Daemon says that others rely on it.
+// Daemon marks the command as a long-running service. See [cli.Daemon].
 func (Command) Daemon() {}
 
 // Help is printed by muster serve --help.
 func (Command) Help() string {
-	return `Start it on as many machines as you like: the processes share the requests, and each may be stopped at any time. It may start before NATS does. It prints a line "ready nats=… http=…" once it can answer. SIGTERM stops it within 25 seconds, with no request lost; a second signal ends it at once.`
+	return `Run it on any number of machines. The processes share the requests, and each can be stopped at any time. It can start before NATS does, and prints the line "ready nats=… http=…" once it can serve requests. SIGTERM stops it within 25 seconds without losing a request. A second signal stops it immediately.`
 }
 
+// Run serves until ctx ends, and then shuts down gracefully.
 func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	if c.Replicas < 1 || c.Replicas > 5 {
 		return cli.Exit(cli.Usage, errors.New("--replicas must be 1 to 5"))
@@ -159,23 +167,23 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	defer dns.Close()
-	stopBoard, err := showBoard(c.Board, c.Dial, std.Out)
+	stopBoard, err := startBoard(c.Board, c.Dial, std.Out)
 	if err != nil {
 		return err
 	}
 	defer stopBoard()
 	options := runtime.Options{Dial: c.Dial, Replicas: c.Replicas, MaxFileStore: int64(c.MaxFileStore)}
-	p, err := start(ctx, options, c.Functions, c.HTTP, dns, log)
+	p, err := startProcess(ctx, options, c.Functions, c.HTTP, dns, log)
 	switch {
-	case err != nil && ctx.Err() != nil: // told to stop before it had begun
-		log.Info("stopped at the start", "cause", err)
+	case err != nil && ctx.Err() != nil: // a signal arrived during startup
+		log.Info("stopped during startup", "cause", err)
 		return nil
 	case err != nil:
 		return err
 	}
 	log.Info("http", "address", p.http.Addr)
 	if p.waitReady(ctx) == nil {
-		fmt.Fprintf(std.Out, "ready nats=%s http=http://%s%s\n", p.bus.Conn().ConnectedUrlRedacted(), p.http.Addr, dnsWord(dns))
+		fmt.Fprintf(std.Out, "ready nats=%s http=http://%s%s\n", p.bus.Conn().ConnectedUrlRedacted(), p.http.Addr, dnsReadyField(dns))
 	}
 	<-ctx.Done()
 	log.Info("stopping", "within", StopWithin)

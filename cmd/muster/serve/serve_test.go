@@ -97,7 +97,7 @@ func TestHTTP_DefaultGivesWayAnAddressThatWasGivenDoesNot(t *testing.T) {
 	})
 }
 
-// muster has the commands of this room, and those that its tests need.
+// muster runs a command line with this package's commands and the others that the tests need.
 var muster = clitest.Of[struct {
 	Serve Command      `cmd:""`
 	Up    Up           `cmd:""`

@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// byteSize is a number of bytes, written as in a nats-server configuration.
+// byteSize is the value of the --max-file-store flag: a number of bytes, with the unit suffixes of
+// a nats-server configuration file.
 type byteSize int64
 
 var sizeUnits = map[string]int64{
@@ -18,18 +19,19 @@ var sizeUnits = map[string]int64{
 	"t": 1e12, "tb": 1 << 40, "ti": 1 << 40, "tib": 1 << 40,
 }
 
-// minStore catches a forgotten unit, which would leave the events stream with a few bytes.
-const minStore = 1e6
+// minSize is the smallest accepted size. It catches a forgotten unit: the limit of Muster's events
+// stream is derived from this flag, and would be only a few bytes.
+const minSize = 1e6
 
-// UnmarshalText implements [encoding.TextUnmarshaler]. An empty text means that no size is given.
+// UnmarshalText implements [encoding.TextUnmarshaler]. Empty text leaves s unchanged.
 func (s *byteSize) UnmarshalText(text []byte) error {
 	if len(text) == 0 {
 		return nil
 	}
 	suffix := strings.TrimLeft(string(text), "0123456789")
 	n, err := strconv.ParseInt(strings.TrimSuffix(string(text), suffix), 10, 64)
-	unit, known := sizeUnits[strings.ToLower(suffix)]
-	if err != nil || !known || n > math.MaxInt64/unit || n*unit < minStore {
+	unit, isUnit := sizeUnits[strings.ToLower(suffix)]
+	if err != nil || !isUnit || n > math.MaxInt64/unit || n*unit < minSize {
 		return fmt.Errorf("invalid size %q: use a whole number and a unit, such as 10GB, and at least 1MB", text)
 	}
 	*s = byteSize(n * unit)

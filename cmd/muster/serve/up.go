@@ -15,26 +15,29 @@ import (
 	"muster/runtime/disk"
 )
 
-// Up is the command `muster up`.
+// Up is the command `muster up`. It runs a complete demo in one process: an embedded NATS server,
+// all of Muster's functions (its NATS services), the board (the web dashboard), and simulated hives
+// (hosts that run workloads, called agents) and sleds (servers of a rack).
 type Up struct {
-	Listen cli.Address `default:"127.0.0.1:4222" placeholder:"ADDR" help:"Where the NATS server listens, host:port (default ${default}); port 0 takes a free one."`
-	Store  string      `default:".muster" placeholder:"DIR" help:"Where the NATS server keeps its streams (default ${default}). They are there again at the next start; remove the folder to begin anew."`
-	HTTP   cli.Address `name:"http" placeholder:"ADDR" help:"Where to serve /livez, /readyz and /metrics (default 127.0.0.1:9464, or a free port when that is taken); port 0 takes a free one."`
-	Board  cli.Address `default:"127.0.0.1:0" placeholder:"ADDR" help:"Where to serve the board: muster status as a live page (default: a free port of 127.0.0.1)."`
-	DNS    cli.Address `name:"dns" default:"127.0.0.1:0" placeholder:"ADDR" help:"Where to answer DNS queries for SERVICE.muster (default: a free port of 127.0.0.1)."`
-	Sleds  int         `default:"5" placeholder:"N" help:"How many demo sleds to run: 913-0000019:2FAKE001 and so on (default ${default})."`
-	Hives  int         `default:"2" placeholder:"N" help:"How many demo hives to run: h1, h2 and so on (default ${default})."`
-	Runs   bool        `name:"run" help:"Have the demo hives run what agents' configs say, not only a demo program. Anybody who can connect can then run any command as you."`
+	Listen cli.Address `default:"127.0.0.1:4222" placeholder:"ADDR" help:"Listen address of the NATS server, as host:port (default ${default}). Port 0 picks a free port."`
+	Store  string      `default:".muster" placeholder:"DIR" help:"Directory for the NATS server's streams (default ${default}). The data persists across restarts; delete the directory to start over."`
+	HTTP   cli.Address `name:"http" placeholder:"ADDR" help:"Address for /livez, /readyz and /metrics (default 127.0.0.1:9464, or a free port if that is in use). Port 0 picks a free port."`
+	Board  cli.Address `default:"127.0.0.1:0" placeholder:"ADDR" help:"Address for the board, a live web page of muster status (default: a free port on 127.0.0.1)."`
+	DNS    cli.Address `name:"dns" default:"127.0.0.1:0" placeholder:"ADDR" help:"Address at which to answer DNS queries for SERVICE.muster (default: a free port on 127.0.0.1)."`
+	Sleds  int         `default:"5" placeholder:"N" help:"Number of demo sleds, named 913-0000019:2FAKE001 and so on (default ${default})."`
+	Hives  int         `default:"2" placeholder:"N" help:"Number of demo hives, named h1, h2 and so on (default ${default})."`
+	Runs   bool        `name:"run" help:"Let the demo hives run the commands in agents' configs, instead of only a placeholder program. Anyone who can connect to NATS can then run any command as your user."`
 }
 
-// Daemon says that others rely on it.
+// Daemon marks the command as a long-running service. See [cli.Daemon].
 func (Up) Daemon() {}
 
 // Help is printed by muster up --help.
 func (Up) Help() string {
-	return `For trying it out and for development: one process, no users, nothing to install. It prints what to try, then a line "ready nats=… http=… dns=…" once requests are answered, and runs until it is interrupted.`
+	return `For evaluation and development: a single process, without authentication and with nothing else to install. It prints commands to try, then the line "ready nats=… http=… dns=…" once it serves requests, and runs until interrupted.`
 }
 
+// Run starts all components, waits until ctx ends, and then shuts them down.
 func (c Up) Run(ctx context.Context, std cli.Streams) error {
 	if c.Hives < 0 || c.Hives > 1000 {
 		return cli.Exit(cli.Usage, errors.New("--hives must be 0 to 1000"))
@@ -44,7 +47,7 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 	}
 	host, port := c.Listen.Split()
 	if port == 0 {
-		port = server.RANDOM_PORT // what the server takes for any free one
+		port = server.RANDOM_PORT // nats-server would treat 0 as its default port
 	}
 	unlock, err := lockStore(c.Store)
 	if err != nil {
@@ -52,7 +55,7 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 	}
 	defer unlock()
 	log := cli.Log(std.Err)
-	srv, err := embedded(host, port, c.Store, log)
+	srv, err := startEmbeddedServer(host, port, c.Store, log)
 	if err != nil {
 		return err
 	}
@@ -66,37 +69,38 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	defer dns.Close()
-	p, err := start(ctx, runtime.Options{Dial: runtime.URL(url), Replicas: 1}, nil, c.HTTP, dns, log)
+	p, err := startProcess(ctx, runtime.Options{Dial: runtime.URL(url), Replicas: 1}, nil, c.HTTP, dns, log)
 	if err != nil {
 		return err
 	}
 	if err := p.waitReady(ctx); err != nil {
 		return errors.Join(err, p.stop())
 	}
-	stopBoard, err := showBoard(c.Board, runtime.URL(url), std.Out)
+	stopBoard, err := startBoard(c.Board, runtime.URL(url), std.Out)
 	if err != nil {
 		return errors.Join(err, p.stop())
 	}
 	defer stopBoard()
-	demo := &demo{url: url, log: log}
-	if err := errors.Join(demo.hives(ctx, c.Hives, filepath.Join(c.Store, "hives"), c.Runs), demo.sleds(ctx, c.Sleds, filepath.Join(c.Store, "sleds"))); err != nil {
+	demo := &demoFleet{url: url, log: log}
+	if err := errors.Join(demo.startHives(ctx, c.Hives, filepath.Join(c.Store, "hives"), c.Runs), demo.startSleds(ctx, c.Sleds, filepath.Join(c.Store, "sleds"))); err != nil {
 		demo.stop()
 		return errors.Join(err, p.stop())
 	}
-	fmt.Fprint(std.Out, c.toTry(url))
-	fmt.Fprintf(std.Out, "ready nats=%s http=http://%s%s\n", url, p.http.Addr, dnsWord(dns))
+	fmt.Fprint(std.Out, c.suggestions(url))
+	fmt.Fprintf(std.Out, "ready nats=%s http=http://%s%s\n", url, p.http.Addr, dnsReadyField(dns))
 	<-ctx.Done()
 	log.Info("stopping", "within", StopWithin)
 	demo.stop()
 	return p.stop()
 }
 
-// lockStore keeps the store to one process. The server itself would open it a second time, even when it then finds its
-// port taken, and two servers overwrite each other's files. The lock ends with the process, however it ends.
+// lockStore takes an exclusive lock on the store directory. nats-server has no such lock: a second
+// server would open the store even if its port then turned out to be in use, and the two would
+// overwrite each other's files. The operating system releases the lock when the process exits.
 func lockStore(dir string) (unlock func(), err error) {
 	f, err := disk.Lock(dir)
 	if errors.Is(err, disk.ErrLocked) {
-		err = errors.New("another muster up uses it; stop that one, or choose another folder")
+		err = errors.New("another muster up is using it; stop that process or choose another directory")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("lock --store %s: %w", dir, err)
@@ -104,52 +108,53 @@ func lockStore(dir string) (unlock func(), err error) {
 	return func() { f.Close() }, nil //nolint:errcheck // nothing was written
 }
 
-// embedded starts a NATS server with JetStream in this process. What it acknowledges is on disk.
-func embedded(host string, port int, store string, log *slog.Logger) (*server.Server, error) {
+// startEmbeddedServer starts a NATS server with JetStream in this process. The server syncs every
+// write to disk before acknowledging it.
+func startEmbeddedServer(host string, port int, store string, log *slog.Logger) (*server.Server, error) {
 	srv, err := server.NewServer(&server.Options{
 		ServerName: "muster-up", Host: host, Port: port, JetStream: true, StoreDir: store, SyncAlways: true,
 		NoSigs: true, NoLog: true,
 	})
 	if err != nil {
-		return nil, fmt.Errorf("make NATS server: %w", err)
+		return nil, fmt.Errorf("create NATS server: %w", err)
 	}
-	said := serverLog{log: log, fatal: make(chan string, 1)}
-	srv.SetLogger(said, false, false)
+	logger := serverLogger{log: log, fatal: make(chan string, 1)}
+	srv.SetLogger(logger, false, false)
 	srv.Start()
 	select {
-	case why := <-said.fatal: // where the program nats-server would have ended
-		err = fmt.Errorf("start NATS server: %s (see --listen and --store)", why)
+	case message := <-logger.fatal: // a standalone nats-server would have exited here
+		err = fmt.Errorf("start NATS server: %s (see --listen and --store)", message)
 	default:
 		if srv.ReadyForConnections(10 * time.Second) {
 			return srv, nil
 		}
-		err = errors.New("start NATS server: it does not listen after 10s")
+		err = errors.New("start NATS server: not accepting connections after 10s")
 	}
 	srv.Shutdown()
 	srv.WaitForShutdown()
 	return nil, err
 }
 
-// serverLog passes on what an operator should see of the embedded server's log.
-type serverLog struct {
+// serverLogger forwards the embedded server's warnings and errors to log, and drops the rest.
+type serverLogger struct {
 	log   *slog.Logger
-	fatal chan string // takes the first fatal message
+	fatal chan string // receives the first fatal message
 }
 
-func (l serverLog) Noticef(string, ...any) {}
-func (l serverLog) Debugf(string, ...any)  {}
-func (l serverLog) Tracef(string, ...any)  {}
-func (l serverLog) Warnf(f string, v ...any) {
+func (l serverLogger) Noticef(string, ...any) {}
+func (l serverLogger) Debugf(string, ...any)  {}
+func (l serverLogger) Tracef(string, ...any)  {}
+func (l serverLogger) Warnf(f string, v ...any) {
 	l.log.Warn("nats server", "message", fmt.Sprintf(f, v...))
 }
-func (l serverLog) Errorf(f string, v ...any) {
+func (l serverLogger) Errorf(f string, v ...any) {
 	l.log.Error("nats server", "message", fmt.Sprintf(f, v...))
 }
-func (l serverLog) Fatalf(f string, v ...any) {
-	why := fmt.Sprintf(f, v...)
-	l.log.Error("nats server", "message", why)
+func (l serverLogger) Fatalf(f string, v ...any) {
+	message := fmt.Sprintf(f, v...)
+	l.log.Error("nats server", "message", message)
 	select {
-	case l.fatal <- why:
+	case l.fatal <- message:
 	default:
 	}
 }

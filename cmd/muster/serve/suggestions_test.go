@@ -16,7 +16,7 @@ func TestStartedAs(t *testing.T) {
 		"muster": "muster", "./muster": shellPath(here), "/it's here/muster": `'/it'\''s here/muster'`,
 		"/tmp/go-build12/b001/exe/muster": "go run ./cmd/muster", "/cache/ab/" + strings.Repeat("ab", 32) + "-d/muster": "go run ./cmd/muster",
 	} {
-		if got := startedAs(name); got != want {
+		if got := invocation(name); got != want {
 			t.Errorf("%s: %s, want %s", name, got, want)
 		}
 	}
