@@ -1,4 +1,5 @@
-// Package edge runs what runs on the machines that are managed. Start with [Hive] and [Sled].
+// Package edge implements the commands that run on managed machines. Start with [Hive], for a host
+// that runs workloads, and [Sled], for a server in a rack.
 package edge
 
 import (
@@ -21,46 +22,49 @@ import (
 	"muster/wire"
 )
 
-// Hive is the command `muster hive`.
+// Hive is the command `muster hive`. A hive is a managed host. It watches its declaration (the
+// desired state of its workloads, which are called agents), reconciles the agents with it, and
+// reports their actual state.
 type Hive struct {
 	connection.Flags
 	Name  string `required:"" placeholder:"HIVE" help:"Name of this hive, as in its declaration."`
-	Store string `placeholder:"DIR" help:"Where the hive keeps its last declaration, and with --run its agents' folders and logs. One hive at a time can use it."`
+	Store string `placeholder:"DIR" help:"Directory for the hive's cached declaration and, with --run, its agents' directories and logs. Only one hive can use it at a time."`
 	hiveFlags
-	HTTP cli.Address `name:"http" placeholder:"ADDR" help:"Where to serve /livez, /readyz and /metrics (default: nowhere)."`
+	HTTP cli.Address `name:"http" placeholder:"ADDR" help:"Address for /livez, /readyz and /metrics (default: disabled)."`
 }
 
-// hiveFlags say how a hive treats its agents, alone or in a sled.
+// hiveFlags configure how a hive manages its agents. `muster hive` and `muster sled --hive` share
+// them.
 type hiveFlags struct {
-	Runs         bool           `name:"run" help:"Run each agent as a process of this host, as its config says: command, env, dir, check, service. Needs --store. Whoever may declare for this hive can then run any command here."`
-	OnChange     string         `placeholder:"CMD" help:"Shell command that brings one agent to its declared state. It gets MUSTER_HIVE, MUSTER_AGENT and MUSTER_STATE in its environment, and the config on standard input. It is run for each agent when the hive starts, then for each that changes; while it fails it is tried again, with growing pauses up to 30s. Without it or --run nothing is run, and an agent with a command reports an error."`
-	Check        string         `placeholder:"CMD" help:"Shell command that tells whether an agent is in its state, with the environment and input of --on-change. Exit code 0: yes. 1: no; after two the agent is brought there again. Anything else, or 10s of silence: cannot tell."`
+	Runs         bool           `name:"run" help:"Run each agent as a process on this host, according to its config: command, env, dir, check, service. Requires --store. Anyone who may change this hive's declaration can then run any command on this host."`
+	OnChange     string         `placeholder:"CMD" help:"Shell command that reconciles one agent with its declared state. It gets MUSTER_HIVE, MUSTER_AGENT and MUSTER_STATE in its environment, and the config on standard input. It runs for every agent when the hive starts, and then for each agent that changes. A failed command is retried with a backoff of up to 30s. Without this flag or --run, nothing is run, and an agent whose config has a command reports an error."`
+	Check        string         `placeholder:"CMD" help:"Shell command that checks whether an agent is in its declared state, with the same environment and input as --on-change. Exit code 0 means passed and 1 means failed; after two failures the agent is reconciled again. Any other code, or a timeout after 10s, is inconclusive."`
 	LookEvery    *time.Duration `name:"check-every" aliases:"look-every" placeholder:"DURATION" help:"Interval between health checks of an agent, with --run or --check (default 5s)."`
-	Address      string         `placeholder:"HOST" help:"IP address or host name at which others reach this hive. It completes a service address such as :8080, and agents get it as MUSTER_ADDRESS (default: the local address towards NATS)."`
-	OfflineStart bool           `help:"When no declaration can be seen 3s after the start, carry out the last one kept in --store. What was destroyed or moved meanwhile then runs again, until the true one is seen."`
+	Address      string         `placeholder:"HOST" help:"IP address or host name at which clients reach this hive. It completes a service address such as :8080, and agents get it as MUSTER_ADDRESS (default: the local address of the NATS connection)."`
+	OfflineStart bool           `help:"If the declaration cannot be read within 3s of startup, apply the copy cached in --store. Agents that have since been destroyed or moved then run again, until the current declaration can be read."`
 }
 
-// given tells whether any of the flags was.
-func (f hiveFlags) given() bool { return f != hiveFlags{} }
+// anySet reports whether any of the flags was given.
+func (f hiveFlags) anySet() bool { return f != hiveFlags{} }
 
-// usable refuses flags that do not go together.
-func (f hiveFlags) usable(store string) error {
-	var wrong string
+// validate returns a usage error for invalid or conflicting flags. store is the value of --store.
+func (f hiveFlags) validate(store string) error {
+	var problem string
 	switch {
 	case f.Runs && (f.OnChange != "" || f.Check != ""):
-		wrong = "--run takes neither --on-change nor --check: it reads command and check from each agent's config"
+		problem = "--run cannot be combined with --on-change or --check: it reads command and check from each agent's config"
 	case f.Runs && store == "":
-		wrong = "--run needs --store DIR, for the agents' folders and logs"
+		problem = "--run needs --store DIR for the agents' directories and logs"
 	case f.OfflineStart && store == "":
-		wrong = "--offline-start needs --store DIR, to keep the declaration in"
+		problem = "--offline-start needs --store DIR to cache the declaration"
 	case f.LookEvery != nil && (*f.LookEvery < 10*time.Millisecond || *f.LookEvery > 24*time.Hour):
-		wrong = "--check-every must be 10ms to 24h"
+		problem = "--check-every must be 10ms to 24h"
 	case f.Address != "" && !validHost(f.Address):
-		wrong = fmt.Sprintf("invalid --address %q: give an IP address or host name that others can reach, without port or brackets", f.Address)
+		problem = fmt.Sprintf("invalid --address %q: give an IP address or host name that clients can reach, without port or brackets", f.Address)
 	default:
 		return nil
 	}
-	return cli.Exit(cli.Usage, errors.New(wrong))
+	return cli.Exit(cli.Usage, errors.New(problem))
 }
 
 // hostName matches DNS names. The last label starts with a letter, which rules out mistyped IP addresses.
@@ -73,9 +77,10 @@ func validHost(host string) bool {
 	return len(host) <= 253 && hostName.MatchString(host)
 }
 
-// open opens a hive, which is then to be run and closed.
-func (f hiveFlags) open(name, store string, bus *runtime.Bus, log *slog.Logger, out io.Writer) (*hive.Hive, error) {
-	if err := f.usable(store); err != nil {
+// openHive validates the flags and opens a hive, which the caller must run and close. out receives
+// the output of the shell commands that the hive runs.
+func (f hiveFlags) openHive(name, store string, bus *runtime.Bus, log *slog.Logger, out io.Writer) (*hive.Hive, error) {
+	if err := f.validate(store); err != nil {
 		return nil, err
 	}
 	c := hive.Config{
@@ -88,14 +93,15 @@ func (f hiveFlags) open(name, store string, bus *runtime.Bus, log *slog.Logger, 
 	return hive.Open(c)
 }
 
-// Daemon says that others rely on it.
+// Daemon marks the command as a long-running service. See [cli.Daemon].
 func (Hive) Daemon() {}
 
+// Run runs the hive until ctx ends.
 func (c Hive) Run(ctx context.Context, std cli.Streams) error {
 	if !wire.ValidName(c.Name) {
 		return cli.Exit(cli.Usage, errors.New("--name must match "+wire.NamePattern))
 	}
-	if err := c.usable(c.Store); err != nil {
+	if err := c.validate(c.Store); err != nil {
 		return err
 	}
 	log := cli.Log(std.Err).With("hive", c.Name)
@@ -103,24 +109,37 @@ func (c Hive) Run(ctx context.Context, std cli.Streams) error {
 	if err != nil {
 		return err
 	}
-	host, err := c.open(c.Name, c.Store, bus, log, std.Err)
+	host, err := c.openHive(c.Name, c.Store, bus, log, std.Err)
 	if err != nil {
 		return errors.Join(err, bus.Close(ctx))
 	}
-	defer host.Close() //nolint:errcheck // the process ends
+	defer host.Close() //nolint:errcheck // the process is exiting
 	if c.HTTP != "" {
-		reg := prometheus.NewRegistry()
-		reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-		fns := []runtime.Function{hive.Function(c.Name)}
-		h, err := runtime.ListenHTTP(string(c.HTTP), reg, func(ctx context.Context) []runtime.Check { return bus.Checks(ctx, fns) })
+		fns := []runtime.Function{hive.Function(c.Name)} // lists the buckets that the readiness checks cover
+		h, err := listenHTTP(c.HTTP, prometheus.NewRegistry(), std.Out, func(ctx context.Context) []runtime.Check { return bus.Checks(ctx, fns) })
 		if err != nil {
 			return errors.Join(err, bus.Close(ctx))
 		}
-		defer h.Close() //nolint:errcheck // the process ends
-		fmt.Fprintf(std.Out, "http=http://%s\n", h.Addr)
+		defer h.Close() //nolint:errcheck // the process is exiting
 	}
 	host.Run(ctx)
-	end, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	return closeBus(ctx, bus, 5*time.Second)
+}
+
+// listenHTTP serves the readiness checks and the metrics in reg at addr, and prints the URL to out.
+// It adds the Go runtime and process metrics to reg.
+func listenHTTP(addr cli.Address, reg *prometheus.Registry, out io.Writer, checks func(context.Context) []runtime.Check) (*runtime.HTTP, error) {
+	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	h, err := runtime.ListenHTTP(string(addr), reg, checks)
+	if err == nil {
+		fmt.Fprintf(out, "http=http://%s\n", h.Addr)
+	}
+	return h, err
+}
+
+// closeBus closes the NATS connection, allowing it up to timeout even if ctx has already ended.
+func closeBus(ctx context.Context, bus *runtime.Bus, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
-	return bus.Close(end)
+	return bus.Close(ctx)
 }

@@ -7,7 +7,7 @@ func TestHiveFlags_Address(t *testing.T) {
 		"10.0.0.5": true, "fd00::1": true, "h1": true, "h1.rack.example.": true,
 		"10.0.0.5:80": false, "[fd00::1]": false, "0.0.0.0": false, "10.0.0.256": false, "http://h1": false, "-h1": false,
 	} {
-		if err := (hiveFlags{Address: address}).usable(""); (err == nil) != valid {
+		if err := (hiveFlags{Address: address}).validate(""); (err == nil) != valid {
 			t.Errorf("%q: %v", address, err)
 		}
 	}

@@ -14,7 +14,6 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
@@ -24,20 +23,24 @@ import (
 	"muster/wire"
 )
 
-// Sled are the commands `muster sled` and `muster sled unlock`.
+// Sled holds the commands `muster sled` and `muster sled unlock`. A sled is a server in a rack. The
+// rack's sleds form a trust quorum: each stores one share of the rack's secret, and a threshold
+// number of shares recovers it.
 type Sled struct {
-	Run    run    `cmd:"" default:"withargs" hidden:"" help:"Run on a sled: keep its key share, take its start and its network (what muster sled alone does)."`
-	Unlock unlock `cmd:"" help:"Prove that the sleds can recover the rack's secret: ask a threshold of them for their shares. Prints its fingerprint, never the secret."`
+	Run    sledRun    `cmd:"" default:"withargs" hidden:"" help:"Run on a sled: store its share of the rack's secret, start its agent and apply its network config (the default for muster sled)."`
+	Unlock sledUnlock `cmd:"" help:"Prove that the sleds can recover the rack's secret, by collecting a threshold of their shares. Prints the secret's fingerprint, never the secret."`
 }
 
-// whichSled says which sled it is and where it keeps what it knows.
-type whichSled struct {
+// sledFlags identify a sled and its state directory.
+type sledFlags struct {
 	Part   string `required:"" placeholder:"P" help:"Part number of this sled's baseboard."`
 	Serial string `required:"" placeholder:"S" help:"Serial number of this sled's baseboard."`
-	Store  string `required:"" placeholder:"DIR" help:"Where the sled keeps its key, its shares and its network config. They are secrets; the folder is made for its owner alone."`
+	Store  string `required:"" placeholder:"DIR" help:"Directory for the sled's key, shares and network config. These are secrets, so the directory is created with access for its owner only."`
 }
 
-func (c whichSled) baseboard() (wire.Baseboard, error) {
+// baseboard validates and returns the sled's identity, the part and serial number of its main
+// board.
+func (c sledFlags) baseboard() (wire.Baseboard, error) {
 	b := wire.Baseboard{PartNumber: c.Part, SerialNumber: c.Serial}
 	switch {
 	case !wire.ValidName(c.Part):
@@ -48,88 +51,93 @@ func (c whichSled) baseboard() (wire.Baseboard, error) {
 	return b, nil
 }
 
-type run struct {
+// sledRun is the command `muster sled`, the daemon that runs on each sled. When the rack starts the
+// sled, the daemon launches the sled's agent (its management software) with --on-start. It then
+// applies each generation (version) of the rack's network config with --on-network.
+type sledRun struct {
 	connection.Flags
-	whichSled
-	OnStart   string  `placeholder:"CMD" help:"Shell command that starts the sled's agent. It gets MUSTER_SLED_ID, MUSTER_SUBNET and MUSTER_RACK_ID in its environment. It is run when the sled is told to start, and again whenever this program starts; while it fails the start fails, and is tried again."`
-	OnNetwork string  `placeholder:"CMD" help:"Shell command that takes a network config: JSON on standard input, the generation in MUSTER_GENERATION, and what --on-start gets. It is run for each generation, and to go back from a trial; while it fails the config counts as not written, and it is tried again."`
-	OnLeave   string  `placeholder:"CMD" help:"Shell command for when the sled has forgotten its rack, because it was removed or the rack was reset. It gets what --on-start got. While it fails it is tried again, and the sled starts in no other rack."`
-	Slot      *int    `placeholder:"N" help:"Where this sled sits in its rack, for rack files that name slots."`
-	Hive      *string `placeholder:"HIVE" help:"Be this hive, too, with its store in DIR/hive and the flags of muster hive. Once the sled is started the hive has the labels rack, part and serial."`
+	sledFlags
+	OnStart   string  `placeholder:"CMD" help:"Shell command that starts the sled's agent. It gets MUSTER_SLED_ID, MUSTER_SUBNET and MUSTER_RACK_ID in its environment. It runs when the rack starts the sled, and again each time this program starts. If it fails, the start fails and is retried."`
+	OnNetwork string  `placeholder:"CMD" help:"Shell command that applies a network config. It gets the JSON on standard input, the generation in MUSTER_GENERATION, and the variables of --on-start. It runs for each generation, and to roll back an unconfirmed trial config. If it fails, the config counts as not written and the command is retried."`
+	OnLeave   string  `placeholder:"CMD" help:"Shell command to run when the sled has left its rack, because it was removed or the rack was reset. It gets the variables that --on-start got. If it fails it is retried, and the sled cannot start in another rack until it succeeds."`
+	Slot      *int    `placeholder:"N" help:"Position of this sled in its rack, for rack files that select sleds by slot."`
+	Hive      *string `placeholder:"HIVE" help:"Also run the hive with this name, with its store in DIR/hive and the flags of muster hive. Once the sled has started, the hive has the labels rack, part and serial."`
 	hiveFlags
-	HTTP cli.Address `name:"http" placeholder:"ADDR" help:"Where to serve /livez, /readyz and /metrics (default: nowhere)."`
+	HTTP cli.Address `name:"http" placeholder:"ADDR" help:"Address for /livez, /readyz and /metrics (default: disabled)."`
 }
 
-// Daemon says that others rely on it.
-func (run) Daemon() {}
+// Daemon marks the command as a long-running service. See [cli.Daemon].
+func (sledRun) Daemon() {}
 
 // Help is printed by muster sled --help.
-func (run) Help() string {
-	return `One process for each sled of a rack. It may start before NATS does, and be stopped and killed at any time: it goes on with what it keeps in --store. SIGTERM stops it.`
+func (sledRun) Help() string {
+	return `Run one process on each sled of a rack. It can start before NATS does, and can be stopped or killed at any time: it resumes from the state in --store. SIGTERM stops it.`
 }
 
-func (c run) Run(ctx context.Context, std cli.Streams) (err error) {
-	board, err := c.baseboard()
+func (c sledRun) Run(ctx context.Context, std cli.Streams) (err error) {
+	baseboard, err := c.baseboard()
 	if err != nil {
 		return err
 	}
-	if err := c.check(); err != nil {
+	if err := c.validateFlags(); err != nil {
 		return err
 	}
 	log := cli.Log(std.Err)
-	bus, err := runtime.Connect(runtime.Options{Name: "muster sled " + board.String(), Version: cli.Release(), Dial: c.Dial, Log: log})
+	bus, err := runtime.Connect(runtime.Options{Name: "muster sled " + baseboard.String(), Version: cli.Release(), Dial: c.Dial, Log: log})
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, hangUp(ctx, bus)) }()
+	defer func() { err = errors.Join(err, closeBus(ctx, bus, sledCloseTimeout)) }()
 	reg := prometheus.NewRegistry()
 	s, err := sled.New(sled.Config{
-		Baseboard: board, Dir: c.Store, OnStart: c.OnStart, OnNetwork: c.OnNetwork, OnLeave: c.OnLeave,
+		Baseboard: baseboard, Dir: c.Store, OnStart: c.OnStart, OnNetwork: c.OnNetwork, OnLeave: c.OnLeave,
 		Slot: c.Slot, Hive: *cmp.Or(c.Hive, new(string)), Bus: bus, Log: log, Metrics: reg, Output: std.Err,
 	})
 	if err != nil {
 		return err
 	}
-	hiveChecks, stopHive, err := c.runHive(ctx, log, std)
+	hiveChecks, stopHive, err := c.startHive(ctx, log, std)
 	if err != nil {
 		return errors.Join(err, s.Close())
 	}
 	defer stopHive()
 	if c.HTTP != "" {
-		reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 		fns := []runtime.Function{s.Function()}
-		h, err := runtime.ListenHTTP(string(c.HTTP), reg, func(ctx context.Context) []runtime.Check {
+		h, err := listenHTTP(c.HTTP, reg, std.Out, func(ctx context.Context) []runtime.Check {
 			return append(bus.Checks(ctx, fns), hiveChecks(ctx)...)
 		})
 		if err != nil {
 			return errors.Join(err, s.Close())
 		}
-		defer h.Close() //nolint:errcheck // the process ends
-		fmt.Fprintf(std.Out, "http=http://%s\n", h.Addr)
+		defer h.Close() //nolint:errcheck // the process is exiting
 	}
 	return s.Run(ctx)
 }
 
-func (c run) check() error {
+func (c sledRun) validateFlags() error {
 	switch {
 	case c.Slot != nil && *c.Slot < 0:
 		return cli.Exit(cli.Usage, errors.New("--slot must be 0 or more"))
 	case c.Hive != nil && !wire.ValidName(*c.Hive):
 		return cli.Exit(cli.Usage, errors.New("--hive must match "+wire.NamePattern))
-	case c.Hive == nil && c.given():
-		return cli.Exit(cli.Usage, errors.New("the flags of a hive need --hive NAME"))
+	case c.Hive == nil && c.anySet():
+		return cli.Exit(cli.Usage, errors.New("hive flags such as --run need --hive NAME"))
 	}
-	return c.usable(c.Store)
+	return c.validate(c.Store)
 }
 
-// runHive runs the sled's hive, if it has one. That has a connection of its own, with a hive's inboxes: into a sled's any other sled may
-// write, and must not pass that for a declaration.
-func (c run) runHive(ctx context.Context, log *slog.Logger, std cli.Streams) (checks func(context.Context) []runtime.Check, stop func(), err error) {
+// startHive starts the hive (the daemon that runs workloads on a host) if --hive is set. It returns
+// a func for the hive's readiness checks, and one that stops the hive and waits for it.
+//
+// The hive gets its own NATS connection, with a hive's inbox prefix. Other sleds may publish to
+// this sled's inboxes, so on the sled's connection they could forge a reply that contains the
+// hive's declaration (its desired state).
+func (c sledRun) startHive(ctx context.Context, log *slog.Logger, std cli.Streams) (checks func(context.Context) []runtime.Check, stop func(), err error) {
 	if c.Hive == nil {
 		return func(context.Context) []runtime.Check { return nil }, func() {}, nil
 	}
 	name := *c.Hive
-	inbox := func(o *nats.Options) error {
+	useHiveInbox := func(o *nats.Options) error {
 		if strings.HasPrefix(o.InboxPrefix, wire.Inbox(wire.Sled+".")) {
 			o.InboxPrefix = wire.Inbox(wire.Hive + "." + name)
 		}
@@ -137,12 +145,12 @@ func (c run) runHive(ctx context.Context, log *slog.Logger, std cli.Streams) (ch
 	}
 	log = log.With("hive", name)
 	bus, err := runtime.Connect(runtime.Options{
-		Name: "muster hive " + name, Log: log, Dial: func(options ...nats.Option) (*nats.Conn, error) { return c.Dial(append(options, inbox)...) },
+		Name: "muster hive " + name, Log: log, Dial: func(options ...nats.Option) (*nats.Conn, error) { return c.Dial(append(options, useHiveInbox)...) },
 	})
 	if err != nil {
 		return nil, nil, err
 	}
-	host, err := c.open(name, filepath.Join(c.Store, "hive"), bus, log, std.Err)
+	host, err := c.openHive(name, filepath.Join(c.Store, "hive"), bus, log, std.Err)
 	if err != nil {
 		return nil, nil, errors.Join(err, bus.Close(ctx))
 	}
@@ -150,8 +158,8 @@ func (c run) runHive(ctx context.Context, log *slog.Logger, std cli.Streams) (ch
 	var running sync.WaitGroup
 	running.Go(func() {
 		host.Run(ctx)
-		if err := errors.Join(hangUp(ctx, bus), host.Close()); err != nil {
-			log.Warn("the hive did not end cleanly", "cause", err)
+		if err := errors.Join(closeBus(ctx, bus, sledCloseTimeout), host.Close()); err != nil {
+			log.Warn("the hive did not shut down cleanly", "cause", err)
 		}
 	})
 	return func(ctx context.Context) []runtime.Check {
@@ -163,41 +171,40 @@ func (c run) runHive(ctx context.Context, log *slog.Logger, std cli.Streams) (ch
 	}, func() { cancel(); running.Wait() }, nil
 }
 
-// hangUp closes a connection, also when ctx has ended.
-func hangUp(ctx context.Context, bus *runtime.Bus) error {
-	end, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
-	defer cancel()
-	return bus.Close(end)
-}
+// sledCloseTimeout limits how long the sled commands wait for a NATS connection to close.
+const sledCloseTimeout = 2 * time.Second
 
-type unlock struct {
+// sledUnlock is the command `muster sled unlock`. It recovers the rack's secret as a test. It
+// prints the fingerprints of the secrets of the current epoch (membership version) and of earlier
+// ones.
+type sledUnlock struct {
 	connection.Flags
-	whichSled
+	sledFlags
 	Timeout time.Duration `default:"10s" help:"How long to wait for enough sleds (default ${default})."`
 }
 
-func (c unlock) Run(ctx context.Context, std cli.Streams) (err error) {
-	board, err := c.baseboard()
+func (c sledUnlock) Run(ctx context.Context, std cli.Streams) (err error) {
+	baseboard, err := c.baseboard()
 	if err != nil {
 		return err
 	}
 	if c.Timeout <= 0 {
 		return cli.Exit(cli.Usage, errors.New("--timeout must be above 0"))
 	}
-	bus, err := runtime.Connect(runtime.Options{Name: "muster sled unlock " + board.String(), Dial: c.Dial, Log: cli.Log(std.Err)})
+	bus, err := runtime.Connect(runtime.Options{Name: "muster sled unlock " + baseboard.String(), Dial: c.Dial, Log: cli.Log(std.Err)})
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, hangUp(ctx, bus)) }()
-	asked, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer func() { err = errors.Join(err, closeBus(ctx, bus, sledCloseTimeout)) }()
+	unlockCtx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	u, err := sled.Unlock(asked, c.Store, board, bus)
+	u, err := sled.Unlock(unlockCtx, c.Store, baseboard, bus)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return cli.Exit(cli.Usage, fmt.Errorf("no sled was ever run with this --store: %w", err))
+		return cli.Exit(cli.Usage, fmt.Errorf("--store contains no sled state; pass the directory that muster sled uses: %w", err))
 	case errors.Is(err, sled.ErrNotCommitted):
 		return cli.Exit(cli.Conflict, err)
-	case err != nil && asked.Err() != nil:
+	case err != nil && unlockCtx.Err() != nil:
 		return cli.Exit(cli.Unavailable, err)
 	case err != nil:
 		return err
