@@ -1,8 +1,11 @@
-// Package functions is the table of all functions that Muster has. Start with [Serving], which makes those that a process is to
-// serve; [Values] are the same for whoever only asks what they say of themselves.
+// Package functions is the registry of Muster's functions. A function is a NATS service, defined by
+// a [runtime.Function] value that lists its operations and the buckets that it uses. Start with
+// [Serving], which builds functions that can handle requests. [Values] returns only their
+// definitions.
 //
-// What lists functions follows from here: serving them, their permissions, their buckets and streams, the documents, and what
-// the command line takes. So a function is added to the product by its row in the table.
+// Everything that enumerates functions is derived from this registry: serving, NATS permissions,
+// buckets and streams, API documents, and the command line. To add a function to the product, add
+// an entry to the registry.
 package functions
 
 import (
@@ -24,22 +27,31 @@ import (
 	"muster/wire"
 )
 
-// Process is what a process has for the functions that it serves.
+// Process holds the resources of a serving process, from which each function's dependencies are
+// built.
 type Process struct {
-	Bus *runtime.Bus
-	Log *slog.Logger // names the function
-	DNS *zone.Server // nil: it answers no DNS
+	Bus *runtime.Bus // the NATS connection
+	Log *slog.Logger // Serving adds the function's name as an attribute
+	DNS *zone.Server // nil if the process does not serve DNS
 }
 
-// table has a row for each function, in the order in which all lists have them: how its value is made, and what that takes of the process.
-var table = []row{
-	function(declare.New, func(p Process) declare.Deps {
+// registry has one entry per function, in the order in which functions are listed everywhere:
+//
+//   - declare stores the desired state of hives (managed hosts) in the bucket Wanted, and compares
+//     it with their reports
+//   - join assembles sleds (servers) into racks
+//   - resolve provides service discovery
+//   - rollout applies a change to many hives in steps
+//
+// The dependencies named Ask send a NATS request and decode the reply.
+var registry = []entry{
+	newEntry(declare.New, func(p Process) declare.Deps {
 		return declare.Deps{
 			Wanted: p.Bus.Bucket(runtime.Wanted), Reported: p.Bus.Bucket(runtime.Reported), Now: p.Bus.Bucket(runtime.Reported).Now,
 			Labels: p.Bus.Bucket(spec.Labels), Rollouts: p.Bus.Bucket(spec.Rollouts),
 		}
 	}),
-	function(join.New, func(p Process) join.Deps {
+	newEntry(join.New, func(p Process) join.Deps {
 		return join.Deps{
 			Racks: p.Bus.Bucket(runtime.Racks), Networks: p.Bus.Bucket(runtime.Networks), Sleds: p.Bus.Bucket(runtime.Sleds),
 			Ask: func(ctx context.Context, to wire.Baseboard, op string, body, reply any) error {
@@ -51,10 +63,10 @@ var table = []row{
 			NewID: uuid.NewString, Now: time.Now, Log: p.Log,
 		}
 	}),
-	function(resolve.New, func(p Process) resolve.Deps {
+	newEntry(resolve.New, func(p Process) resolve.Deps {
 		return resolve.Deps{Bus: p.Bus, NewID: uuid.NewString, Log: p.Log, DNS: p.DNS}
 	}),
-	function(rollout.New, func(p Process) rollout.Deps {
+	newEntry(rollout.New, func(p Process) rollout.Deps {
 		reported := p.Bus.Bucket(spec.Reported)
 		return rollout.Deps{
 			Rollouts: p.Bus.Bucket(spec.Rollouts), Wanted: p.Bus.Bucket(spec.Wanted), Reported: reported,
@@ -63,54 +75,57 @@ var table = []row{
 	}),
 }
 
-// row is a function.
-type row struct {
-	name  string
-	value func() runtime.Function // tells what the function is, and cannot serve
-	serve func(Process) runtime.Function
+// entry is one function in the registry.
+type entry struct {
+	name     string
+	describe func() runtime.Function        // returns the definition without dependencies, so it cannot serve
+	build    func(Process) runtime.Function // returns the function with its dependencies
 }
 
-// function makes a row of how a value is made from its dependencies, and how a process provides them. Its name the value tells.
-func function[Deps any](value func(Deps) runtime.Function, deps func(Process) Deps) row {
-	var none Deps
-	return row{
-		name:  value(none).Name,
-		value: func() runtime.Function { return value(none) },
-		serve: func(p Process) runtime.Function { return value(deps(p)) },
+// newEntry returns the entry for a function. construct is the function's constructor, and must
+// accept the zero Deps. deps builds the real dependencies from a process's resources.
+func newEntry[Deps any](construct func(Deps) runtime.Function, deps func(Process) Deps) entry {
+	var zero Deps
+	return entry{
+		name:     construct(zero).Name,
+		describe: func() runtime.Function { return construct(zero) },
+		build:    func(p Process) runtime.Function { return construct(deps(p)) },
 	}
 }
 
-// Serving makes the functions named, each once; all when none is.
+// Serving builds the named functions for p, or all functions if names is empty. Duplicate names are
+// ignored.
 func Serving(p Process, names []string) []runtime.Function {
 	var fns []runtime.Function
-	for _, f := range table {
+	for _, f := range registry {
 		if len(names) == 0 || slices.Contains(names, f.name) {
-			fns = append(fns, f.serve(Process{p.Bus, p.Log.With("function", f.name), p.DNS}))
+			fns = append(fns, f.build(Process{p.Bus, p.Log.With("function", f.name), p.DNS}))
 		}
 	}
 	return fns
 }
 
-// Values are all functions, for what they tell of themselves; they cannot serve.
+// Values returns the definitions of all functions. They have no dependencies and cannot serve
+// requests.
 func Values() []runtime.Function {
 	var fns []runtime.Function
-	for _, f := range table {
-		fns = append(fns, f.value())
+	for _, f := range registry {
+		fns = append(fns, f.describe())
 	}
 	return fns
 }
 
-// Names are those of all functions.
+// Names returns the names of all functions.
 func Names() []string {
 	var names []string
-	for _, f := range table {
+	for _, f := range registry {
 		names = append(names, f.name)
 	}
 	return names
 }
 
-// Vars are the names as the command line's grammar takes them: ${functions} where it lists what is allowed, ${named_functions}
-// in a text.
+// Vars returns the function names as variables for the struct tags of the kong command-line parser:
+// ${functions} for enum tags, and ${named_functions} for help text.
 func Vars() map[string]string {
 	return map[string]string{"functions": strings.Join(Names(), ","), "named_functions": strings.Join(Names(), ", ")}
 }
