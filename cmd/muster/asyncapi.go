@@ -10,22 +10,24 @@ import (
 	"muster/wire"
 )
 
-// asyncapi is the command `muster asyncapi`.
+// asyncapi is the command `muster asyncapi`, which prints a description of Muster's NATS API.
 type asyncapi struct{}
 
 // Help is printed by muster asyncapi --help.
 func (asyncapi) Help() string {
-	return `The document is JSON, in AsyncAPI 3. It is made from what the functions declare and needs no NATS.`
+	return `The document is AsyncAPI 3 in JSON. It is generated from the definitions of Muster's functions and needs no NATS connection.`
 }
 
-// surfaceVersion is the version of the subjects and bodies as a whole.
-const surfaceVersion = "1.0.0"
+// apiVersion is the version of the API as a whole: all subjects and message bodies.
+const apiVersion = "1.0.0"
 
 func (asyncapi) Run(std cli.Streams) error {
+	// Each sled (a server in a rack) serves its own subjects. Describe them once, with
+	// placeholders.
 	anySled := sled.Function(wire.Baseboard{PartNumber: "{part}", SerialNumber: "{serial}"})
-	doc, err := runtime.AsyncAPI(append(functions.Values(), anySled), surfaceVersion)
+	doc, err := runtime.AsyncAPI(append(functions.Values(), anySled), apiVersion)
 	if err != nil {
-		return fmt.Errorf("make the document: %w", err)
+		return fmt.Errorf("generate the AsyncAPI document: %w", err)
 	}
 	_, err = fmt.Fprintf(std.Out, "%s\n", doc)
 	return err

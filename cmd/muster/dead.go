@@ -19,25 +19,28 @@ import (
 	"muster/wire"
 )
 
-// dead are the commands `muster dead list`, `show` and `replay`.
+// dead holds the subcommands of `muster dead`, which manage dead letters. A trigger is an
+// asynchronous request, queued in a JetStream stream. A trigger that fails permanently is moved to
+// the dead-letter stream, and the command line calls it a dead trigger.
 type dead struct {
-	List   deadList   `cmd:"" help:"Print a line for each dead trigger: its number, when it died, its subject, the error code, how often it was tried."`
-	Show   deadShow   `cmd:"" help:"Print one dead trigger: the headers that it came with, why it is dead, and its data."`
-	Replay deadReplay `cmd:"" help:"Publish dead triggers once more, and take them off the list."`
+	List   deadList   `cmd:"" help:"Print a line for each dead trigger: its number, the time of failure, its subject, the error code and the number of deliveries."`
+	Show   deadShow   `cmd:"" help:"Print one dead trigger: its original headers, the reason for its failure, and its data."`
+	Replay deadReplay `cmd:"" help:"Publish dead triggers again and remove them from the list."`
 }
 
 // Help is printed by muster dead --help.
 func (dead) Help() string {
-	return `A trigger that can never succeed, or did not in 20 deliveries, is kept in stream ` + wire.StreamDead + `. Its number is its sequence there.`
+	return `A trigger that fails permanently, or has not succeeded after 20 deliveries, is stored in the stream ` + wire.StreamDead + `. Its number is its sequence in that stream.`
 }
 
-// deadCall is how long one call to the stream may take.
-const deadCall = 5 * time.Second
+// deadRequestTimeout limits the time to read or to replay one dead letter.
+const deadRequestTimeout = 5 * time.Second
 
-// letters opens the stream for what is to be done with it.
-func letters(ctx context.Context, c connection.Flags, do func(context.Context, jetstream.JetStream, jetstream.Stream) error) error {
-	ctx, refused := connection.Refusable(ctx)
-	nc, err := c.Dial(nats.Name("muster dead"), refused)
+// withDeadStream connects to NATS and calls do with the dead-letter stream. A NATS permission
+// violation cancels the context that do receives.
+func withDeadStream(ctx context.Context, c connection.Flags, do func(context.Context, jetstream.JetStream, jetstream.Stream) error) error {
+	ctx, cancelOnDenial := connection.Refusable(ctx)
+	nc, err := c.Dial(nats.Name("muster dead"), cancelOnDenial)
 	if err != nil {
 		return connection.DialFailed(err)
 	}
@@ -48,16 +51,16 @@ func letters(ctx context.Context, c connection.Flags, do func(context.Context, j
 	}
 	s, err := js.Stream(ctx, wire.StreamDead)
 	if err != nil {
-		return connection.Failed(ctx, "look at stream "+wire.StreamDead, fmt.Errorf("%w; is muster serving here?", err))
+		return connection.Failed(ctx, "open stream "+wire.StreamDead, fmt.Errorf("%w; is muster serving here?", err))
 	}
 	return do(ctx, js, s)
 }
 
-// each calls f with every dead letter in order.
-func each(ctx context.Context, s jetstream.Stream, f func(*jetstream.RawStreamMsg) error) error {
+// forEachDeadLetter calls f, in order, for each dead letter that existed when s was opened.
+func forEachDeadLetter(ctx context.Context, s jetstream.Stream, f func(*jetstream.RawStreamMsg) error) error {
 	state := s.CachedInfo().State
 	for seq := state.FirstSeq; seq > 0 && seq <= state.LastSeq; seq++ {
-		m, err := letter(ctx, s, seq, jetstream.WithGetMsgSubject(wire.DeadSubjects()))
+		m, err := getDeadLetter(ctx, s, seq, jetstream.WithGetMsgSubject(wire.DeadSubjects()))
 		if errors.Is(err, jetstream.ErrMsgNotFound) {
 			return nil
 		}
@@ -65,7 +68,7 @@ func each(ctx context.Context, s jetstream.Stream, f func(*jetstream.RawStreamMs
 			return err
 		}
 		if m.Sequence > state.LastSeq {
-			return nil // came while we went through
+			return nil // added after the iteration began, possibly by a replay that failed again
 		}
 		if err := f(m); err != nil {
 			return err
@@ -75,12 +78,13 @@ func each(ctx context.Context, s jetstream.Stream, f func(*jetstream.RawStreamMs
 	return nil
 }
 
-// letter reads a dead letter; with a subject the first one from seq on.
-func letter(ctx context.Context, s jetstream.Stream, seq uint64, opts ...jetstream.GetMsgOpt) (*jetstream.RawStreamMsg, error) {
-	if seq == 0 { // asks for nothing
+// getDeadLetter reads the dead letter at seq. With the option WithGetMsgSubject, it reads the first
+// matching one at or after seq.
+func getDeadLetter(ctx context.Context, s jetstream.Stream, seq uint64, opts ...jetstream.GetMsgOpt) (*jetstream.RawStreamMsg, error) {
+	if seq == 0 { // sequences start at 1, and the server would reject the request
 		return nil, jetstream.ErrMsgNotFound
 	}
-	ctx, cancel := context.WithTimeout(ctx, deadCall)
+	ctx, cancel := context.WithTimeout(ctx, deadRequestTimeout)
 	defer cancel()
 	m, err := s.GetMsg(ctx, seq, opts...)
 	if err != nil && !errors.Is(err, jetstream.ErrMsgNotFound) {
@@ -92,8 +96,8 @@ func letter(ctx context.Context, s jetstream.Stream, seq uint64, opts ...jetstre
 type deadList struct{ connection.Flags }
 
 func (c deadList) Run(ctx context.Context, std cli.Streams) error {
-	return letters(ctx, c.Flags, func(ctx context.Context, _ jetstream.JetStream, s jetstream.Stream) error {
-		return each(ctx, s, func(m *jetstream.RawStreamMsg) error {
+	return withDeadStream(ctx, c.Flags, func(ctx context.Context, _ jetstream.JetStream, s jetstream.Stream) error {
+		return forEachDeadLetter(ctx, s, func(m *jetstream.RawStreamMsg) error {
 			_, err := fmt.Fprintf(std.Out, "%d %s %s %s %s\n", m.Sequence, m.Time.UTC().Format(time.RFC3339), m.Subject,
 				m.Header.Get(wire.HeaderDeadCode), m.Header.Get(wire.HeaderDeliveries))
 			return err
@@ -107,11 +111,11 @@ type deadShow struct {
 }
 
 func (c deadShow) Run(ctx context.Context, std cli.Streams) error {
-	return letters(ctx, c.Flags, func(ctx context.Context, _ jetstream.JetStream, s jetstream.Stream) error { return c.show(ctx, s, std) })
+	return withDeadStream(ctx, c.Flags, func(ctx context.Context, _ jetstream.JetStream, s jetstream.Stream) error { return c.show(ctx, s, std) })
 }
 
 func (c deadShow) show(ctx context.Context, s jetstream.Stream, std cli.Streams) error {
-	m, err := letter(ctx, s, c.N)
+	m, err := getDeadLetter(ctx, s, c.N)
 	if errors.Is(err, jetstream.ErrMsgNotFound) {
 		return cli.Exit(cli.Refused, fmt.Errorf("there is no dead trigger %d", c.N))
 	}
@@ -120,7 +124,7 @@ func (c deadShow) show(ctx context.Context, s jetstream.Stream, std cli.Streams)
 	}
 	fmt.Fprintf(std.Out, "%s\n%s\n", m.Subject, m.Time.UTC().Format(time.RFC3339))
 	for _, name := range slices.Sorted(maps.Keys(m.Header)) {
-		if strings.HasPrefix(name, "Nats-") { // the stream's own
+		if strings.HasPrefix(name, "Nats-") { // added by JetStream
 			continue
 		}
 		for _, value := range m.Header[name] {
@@ -134,19 +138,19 @@ func (c deadShow) show(ctx context.Context, s jetstream.Stream, std cli.Streams)
 type deadReplay struct {
 	connection.Flags
 	N   []uint64 `arg:"" optional:"" help:"Numbers of the dead triggers."`
-	All bool     `help:"Replay all that are there now."`
+	All bool     `help:"Replay all current dead triggers."`
 }
 
 // Help is printed by muster dead replay --help.
 func (deadReplay) Help() string {
-	return `A trigger that is replayed has its source and id still, so that one which was applied after all is not applied again within 10 minutes. Running this twice is safe: what was replayed is off the list, and one that a broken connection left on it is known again by the stream of triggers. One that dies again gets a new number.`
+	return `A replayed trigger keeps its source and ID. If the original did take effect, a replay within 10 minutes of it is not applied again. Running this command twice is safe: replayed triggers leave the list, and if a broken connection leaves one behind, the trigger stream discards its second replay as a duplicate. A trigger that fails again gets a new number.`
 }
 
 func (c deadReplay) Run(ctx context.Context, std cli.Streams) error {
 	if c.All == (len(c.N) > 0) {
-		return cli.Exit(cli.Usage, errors.New("give numbers, or --all"))
+		return cli.Exit(cli.Usage, errors.New("give either the numbers of dead triggers or --all"))
 	}
-	return letters(ctx, c.Flags, func(ctx context.Context, js jetstream.JetStream, s jetstream.Stream) error {
+	return withDeadStream(ctx, c.Flags, func(ctx context.Context, js jetstream.JetStream, s jetstream.Stream) error {
 		return c.replay(ctx, js, s, std)
 	})
 }
@@ -160,13 +164,13 @@ func (c deadReplay) replay(ctx context.Context, js jetstream.JetStream, s jetstr
 		return err
 	}
 	if c.All {
-		return each(ctx, s, replay)
+		return forEachDeadLetter(ctx, s, replay)
 	}
 	for _, n := range c.N {
-		m, err := letter(ctx, s, n)
+		m, err := getDeadLetter(ctx, s, n)
 		switch {
 		case errors.Is(err, jetstream.ErrMsgNotFound) && n > 0 && n <= s.CachedInfo().State.LastSeq:
-			fmt.Fprintf(std.Err, "muster: %d is not there any more; it was replayed or removed\n", n)
+			fmt.Fprintf(std.Err, "muster: dead trigger %d no longer exists; it was replayed or removed\n", n)
 		case errors.Is(err, jetstream.ErrMsgNotFound):
 			return cli.Exit(cli.Refused, fmt.Errorf("there is no dead trigger %d", n))
 		case err != nil:
@@ -180,10 +184,12 @@ func (c deadReplay) replay(ctx context.Context, js jetstream.JetStream, s jetstr
 	return nil
 }
 
-// replayed publishes a dead letter as the trigger it was and then removes it. Published before removed: whoever is
-// interrupted in between replays it once more under the same message id, and the stream of triggers takes it once.
+// replayed republishes the dead letter m as the original trigger (runtime.Revived) and then deletes
+// it from s. If the command is interrupted between the two steps, the next replay uses the same
+// message ID, so the trigger stream deduplicates it. The ID includes the creation time of s,
+// because sequences restart when a stream is recreated.
 func replayed(ctx context.Context, js jetstream.JetStream, s jetstream.Stream, m *jetstream.RawStreamMsg) error {
-	ctx, cancel := context.WithTimeout(ctx, deadCall)
+	ctx, cancel := context.WithTimeout(ctx, deadRequestTimeout)
 	defer cancel()
 	id := "dead-" + strconv.FormatInt(s.CachedInfo().Created.UnixNano(), 36) + "-" + strconv.FormatUint(m.Sequence, 10)
 	if _, err := js.PublishMsg(ctx, runtime.Revived(m.Subject, m.Header, m.Data), jetstream.WithMsgID(id)); err != nil {
