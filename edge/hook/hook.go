@@ -17,6 +17,8 @@ import (
 	"os/exec"
 	"syscall"
 	"time"
+
+	"muster/edge/internal/process"
 )
 
 // Command is one run of an operator's command.
@@ -45,7 +47,8 @@ func Run(ctx context.Context, c Command) error {
 	if cmd.Dir = c.Dir; !c.Alone {
 		cmd.Env = os.Environ()
 	}
-	cmd.Env = append(append(cmd.Env, c.Env...), markName+"="+newMark(c.Owner))
+	self, _ := process.Self()
+	cmd.Env = append(append(cmd.Env, c.Env...), fmt.Sprintf("%s=%s %d %d", markName, c.Owner, self.PID, self.Started))
 	if c.Stdin != nil {
 		cmd.Stdin = bytes.NewReader(c.Stdin)
 	}
@@ -72,7 +75,7 @@ func Run(ctx context.Context, c Command) error {
 		err = nil
 	case !told.IsZero():
 		limit = told.Add(grace)
-		endGroup(cmd.Process.Pid, limit)
+		process.WaitOrKillGroup(cmd.Process.Pid, limit)
 	case err != nil:
 		limit = time.Now().Add(grace)
 	}
@@ -80,17 +83,4 @@ func Run(ctx context.Context, c Command) error {
 		return fmt.Errorf("%w: %s", err, last)
 	}
 	return err
-}
-
-// endGroup waits until a process group that got SIGTERM is gone, and kills what is left of it at the limit: that would go on
-// beside the next run. The shell often ends at once, long before what it started. Who has ended counts until somebody has
-// buried it, which only costs time.
-func endGroup(group int, limit time.Time) {
-	for syscall.Kill(-group, 0) == nil {
-		if !time.Now().Before(limit) {
-			_ = syscall.Kill(-group, syscall.SIGKILL)
-			return
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"os/exec"
 	"sync"
 	"syscall"
 )
@@ -75,18 +76,14 @@ func startKeeper() (line *os.File, pid int, err error) {
 	}
 	ours, its := os.NewFile(uintptr(pair[0]), "keeper"), os.NewFile(uintptr(pair[1]), "keeper")
 	defer its.Close() //nolint:errcheck // it has its own
-	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
-	if err != nil {
+	cmd := exec.Cmd{
+		Path: program, Args: []string{keeperName}, Dir: "/", Env: []string{"GOMAXPROCS=1"},
+		ExtraFiles: []*os.File{its}, SysProcAttr: &syscall.SysProcAttr{Setsid: true},
+	}
+	if err := cmd.Start(); err != nil {
 		return nil, 0, errors.Join(err, ours.Close())
 	}
-	defer null.Close() //nolint:errcheck // nothing was written
-	p, err := os.StartProcess(program, []string{keeperName}, &os.ProcAttr{
-		Dir: "/", Env: []string{"GOMAXPROCS=1"}, Files: []*os.File{null, null, null, its}, Sys: &syscall.SysProcAttr{Setsid: true},
-	})
-	if err != nil {
-		return nil, 0, errors.Join(err, ours.Close())
-	}
-	return ours, p.Pid, p.Release()
+	return ours, cmd.Process.Pid, cmd.Process.Release()
 }
 
 // give sends files over a line.
@@ -101,15 +98,7 @@ func give(line *os.File, files []*os.File) error {
 			return err
 		}
 	}
-	c, err := line.SyscallConn()
-	if err != nil {
-		return err
-	}
-	var sent error
-	err = c.Control(func(fd uintptr) {
-		sent = syscall.Sendmsg(int(fd), []byte{0}, syscall.UnixRights(fds...), nil, syscall.MSG_DONTWAIT)
-	})
-	return errors.Join(err, sent)
+	return syscall.Sendmsg(int(line.Fd()), []byte{0}, syscall.UnixRights(fds...), nil, syscall.MSG_DONTWAIT)
 }
 
 // keepAll is the keeper.
@@ -125,17 +114,18 @@ func keepAll(line int) {
 			continue
 		}
 		work.Go(func() {
-			io.Copy(io.Discard, files[0]) //nolint:errcheck // it ends, that is all it says
-			files[0].Close()              //nolint:errcheck // it was only read
+			discard(files[0])
 			for _, f := range files[1:] {
-				work.Go(func() {
-					io.Copy(io.Discard, f) //nolint:errcheck // it ends when nobody is left who writes
-					f.Close()              //nolint:errcheck // it was only read
-				})
+				work.Go(func() { discard(f) })
 			}
 		})
 	}
 	work.Wait()
+}
+
+func discard(f *os.File) {
+	_, _ = io.Copy(io.Discard, f)
+	_ = f.Close()
 }
 
 // take receives files from a line.
@@ -150,16 +140,10 @@ func take(line int) ([]*os.File, error) {
 	case n == 0:
 		return nil, io.EOF
 	}
-	messages, err := syscall.ParseSocketControlMessage(space[:space0])
-	if err != nil {
-		return nil, nil //nolint:nilerr // what did not come cannot be kept
-	}
+	messages, _ := syscall.ParseSocketControlMessage(space[:space0])
 	var files []*os.File
 	for _, m := range messages {
-		fds, err := syscall.ParseUnixRights(&m)
-		if err != nil {
-			continue
-		}
+		fds, _ := syscall.ParseUnixRights(&m)
 		for _, fd := range fds {
 			files = append(files, os.NewFile(uintptr(fd), "output"))
 		}

@@ -1,33 +1,34 @@
 package hook
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 
+	"muster/edge/internal/process"
 	"muster/runtime/natstest"
 )
 
 // begin starts a process with a mark, as the first of its group, and returns who it is and how to tell that it has ended.
-func begin(t *testing.T, mark string) (process, chan struct{}) {
+func begin(t *testing.T, mark string) (process.ID, chan struct{}) {
 	t.Helper()
 	cmd := exec.Command("sleep", "600")
 	cmd.Env = append(os.Environ(), markName+"="+mark, "MUSTER_AGENT=a")
 	return beginAs(t, cmd)
 }
 
-func beginAs(t *testing.T, cmd *exec.Cmd) (process, chan struct{}) {
+func beginAs(t *testing.T, cmd *exec.Cmd) (process.ID, chan struct{}) {
 	t.Helper()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	p, ok := processOf(strconv.Itoa(cmd.Process.Pid))
-	if !ok {
-		t.Fatal("it is not there")
+	p, err := process.ReadStat(cmd.Process.Pid)
+	if err != nil {
+		t.Fatal(err)
 	}
 	ended := make(chan struct{})
 	go func() {
@@ -38,7 +39,7 @@ func beginAs(t *testing.T, cmd *exec.Cmd) (process, chan struct{}) {
 		_ = cmd.Process.Kill()
 		<-ended
 	})
-	return p, ended
+	return p.ID, ended
 }
 
 // TestOrphans_AreThoseUnderWayOfADeadProcess, and of the same owner. A process that was left on purpose, or that got the number of one that
@@ -46,9 +47,9 @@ func beginAs(t *testing.T, cmd *exec.Cmd) (process, chan struct{}) {
 func TestOrphans_AreThoseUnderWayOfADeadProcess(t *testing.T) {
 	t.Parallel()
 	owner := Owner("hive", t.Name(), t.TempDir()) // other runs of this test share /proc
-	self, _ := processOf("self")
-	dead := self.id + " 1"
-	alive := self.id + " " + self.started
+	self, _ := process.Self()
+	dead := fmt.Sprint(self.PID, 1)
+	alive := fmt.Sprint(self.PID, self.Started)
 	marked := func(mark string) *exec.Cmd { // as commands are
 		cmd := exec.Command("sh", "-c", markedScript, "exec sleep 600")
 		cmd.Env = append(os.Environ(), markName+"="+mark, "MUSTER_AGENT=a")
@@ -57,20 +58,20 @@ func TestOrphans_AreThoseUnderWayOfADeadProcess(t *testing.T) {
 	under, ended := beginAs(t, marked(owner+" "+dead))
 	beginAs(t, marked(owner+" "+alive))
 	beginAs(t, marked(owner+"x "+dead))
-	begin(t, owner+" "+dead+" 1 1")                 // somebody else was first: it was left running
-	begin(t, owner+" "+dead+" "+under.id+" 1")      // or had the same number
-	begin(t, "")                                    // it has nothing to do with us
-	begin(t, "what somebody else may mean by that") // nor has this
+	begin(t, owner+" "+dead+" 1 1")                       // somebody else was first: it was left running
+	begin(t, owner+" "+dead+" "+fmt.Sprint(under.PID, 1)) // or had the same number
+	begin(t, "")                                          // it has nothing to do with us
+	begin(t, "what somebody else may mean by that")       // nor has this
 	var found []Orphan
 	natstest.Eventually(t, waitLimit, "the command is found, alone", func() bool {
 		found = Orphans(owner)
 		return len(found) == 1
 	})
-	if o := found[0]; o.first != under || o.Getenv("MUSTER_AGENT") != "a" || o.Getenv("MUSTER") != "" {
-		t.Errorf("found %v, want %v", o.first, under)
+	if o := found[0]; o.leader.ID != under || o.Getenv("MUSTER_AGENT") != "a" || o.Getenv("MUSTER") != "" {
+		t.Errorf("found %v, want %v", o.leader.ID, under)
 	}
 	stranger := found[0]
-	stranger.first.started = "1"
+	stranger.leader.Started = 1
 	stranger.End()
 	select {
 	case <-ended:
@@ -91,9 +92,9 @@ func TestRun_MarksItsCommandBeforeItBegins(t *testing.T) {
 	if err := Run(t.Context(), Command{Line: `echo "$MUSTER_RUN $$ $0 $#"`, Owner: "hive/h1", Out: out}); err != nil {
 		t.Fatal(err)
 	}
-	self, _ := processOf("self")
+	self, _ := process.Self()
 	f := strings.Fields(out.String())
-	if len(f) != 8 || f[0] != "hive/h1" || f[1] != self.id || f[2] != self.started || f[3] != f[5] || f[6] != "sh" || f[7] != "0" {
+	if len(f) != 8 || f[0] != "hive/h1" || f[1] != fmt.Sprint(self.PID) || f[2] != fmt.Sprint(self.Started) || f[3] != f[5] || f[6] != "sh" || f[7] != "0" {
 		t.Errorf("it saw %q; want hive/h1, this process, its own number and start time, its number again, and sh 0", f)
 	}
 }

@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"os/exec"
 	"syscall"
 	"time"
 
+	"muster/internal/httpcheck"
 	"muster/runtime/backoff"
 )
 
@@ -58,24 +58,13 @@ func (c Command) check(ctx context.Context) (err error) {
 	return err
 }
 
-// direct asks the backend itself, as a new client would: no proxy, no redirect, no connection that is open already.
-var direct = &http.Client{
-	Transport:     &http.Transport{DisableKeepAlives: true},
-	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-}
-
 func get(ctx context.Context, url string) error {
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	status, err := httpcheck.Status(ctx, url)
 	if err != nil {
-		return err
+		return fmt.Errorf("get: %w", err)
 	}
-	reply, err := direct.Do(r)
-	if err != nil {
-		return fmt.Errorf("get: %w", errors.Unwrap(err)) // without the URL, which may hold a secret
-	}
-	defer reply.Body.Close()
-	if reply.StatusCode/100 != 2 {
-		return fmt.Errorf("status %d", reply.StatusCode)
+	if status/100 != 2 {
+		return fmt.Errorf("status %d", status)
 	}
 	return nil
 }

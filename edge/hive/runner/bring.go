@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"muster/edge/internal/process"
 	"muster/wire"
 )
 
@@ -37,15 +38,15 @@ func (r *Runner) Bring(ctx context.Context, o Order) error {
 		return unreadable
 	}
 	a.program.Store(&p)
-	if s := a.session.Load(); s != nil && !s.stopping.Load() && !s.first.gone() {
+	if s := a.session.Load(); s != nil && !s.stopping.Load() && !s.Leader.Gone() {
 		same := unreadable == nil && r.recognize(a, p)
 		switch {
 		case o.State == wire.Paused && (p.Command != nil || unreadable != nil):
 			r.renote(a, o.Revision)
-			return s.freeze(ctx)
+			return s.Freeze(ctx)
 		case o.State == wire.Up && same:
 			r.renote(a, o.Revision)
-			if woken, err := s.wake(); err != nil || woken || !o.Unwell {
+			if woken, err := s.Resume(); err != nil || woken || !o.Unwell {
 				return err
 			}
 		}
@@ -92,11 +93,13 @@ func (r *Runner) start(a *agent, p program, revision uint64) error {
 		return err
 	}
 	defer out.Close() //nolint:errcheck // the agent has its own
-	var group cgroup
-	err = spawn(out, p.standIn, func(first process) (launch, error) {
-		group = r.contain(a.name, first)
+	var group process.Cgroup
+	err = spawn(out, p.standIn, func(first process.ID) (_ launch, err error) {
+		if group, err = r.cgroup.CreateChild(a.name, first); err != nil {
+			r.Log.Warn("cannot create a cgroup; tracking the agent by ancestry and mark", "agent", a.name, "cause", err)
+		}
 		dir, env := r.place(a.name, p)
-		env = append(env, mark{r.id, a.name, p.hash, first}.String())
+		env = append(env, process.AgentMarkVar+"="+process.Mark{Owner: r.id, Detail: [2]string{a.name, p.hash}, Leader: first}.String())
 		l := launch{Program: p.Command[0], Args: p.Command, Dir: dir, Env: []byte(strings.Join(env, "\x00"))}
 		if p.standIn {
 			l.Program = self
@@ -105,23 +108,23 @@ func (r *Runner) start(a *agent, p program, revision uint64) error {
 		return l, a.note.write(r.noteFile(a.name))
 	})
 	if err != nil {
-		group.remove()
+		group.Remove()
 		return err
 	}
 	r.Log.Info("agent started", "agent", a.name, "pid", a.note.First.PID)
-	r.watch(a, &session{first: a.note.First, began: a.note.Began, child: true, cgroup: group})
+	r.watch(a, &session{Tree: process.NewTree(a.note.First, true, group, nil, &r.sessions), began: a.note.Began})
 	return nil
 }
 
 // watch makes a session the agent's. When it ends by itself that is told, and what it left is stopped.
 func (r *Runner) watch(a *agent, s *session) {
-	s.ended, s.peers = make(chan struct{}), &r.sessions
-	a.output.attach(s.first)
+	s.ended = make(chan struct{})
+	a.output.attach(s.Leader)
 	a.hash.Store(new(cmp.Or(a.note.Value, a.note.Program)))
 	a.session.Store(s)
 	r.trimming.Do(func() { r.beside(r.trimLogs) })
 	r.beside(func(ctx context.Context) {
-		why := s.wait(ctx)
+		why := s.WaitLeader(ctx)
 		if why == "" || s.stopping.Load() {
 			close(s.ended)
 			return
@@ -164,16 +167,21 @@ func (r *Runner) stop(ctx context.Context, a *agent) error {
 		r.renote(a, a.note.Revision)
 	}
 	if !a.note.Told {
-		if _, err := s.wake(syscall.SIGTERM); err != nil {
+		if _, err := s.Resume(syscall.SIGTERM); err != nil {
 			return err
 		}
 		a.note.Told = true
 		r.renote(a, a.note.Revision)
 	}
-	if err := s.drain(ctx, a.note.KillAt); err != nil {
+	if err := s.WaitOrKill(ctx, a.note.KillAt); err != nil {
 		return err
 	}
-	s.cgroup.remove()
+	select {
+	case <-s.ended:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	s.Cgroup.Remove()
 	a.output.trim()
 	a.output.detach()
 	a.note = note{Revision: a.note.Revision}

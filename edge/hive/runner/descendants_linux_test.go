@@ -5,7 +5,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -13,21 +12,31 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"muster/edge/internal/process"
 	"muster/wire"
 )
 
 // worker writes its pid to the file "child" and sleeps.
 const worker = `sh -c 'echo $$ >child; exec sleep 600'`
 
+// markedAgent returns the agent name in the mark of a process, or "" if it has no mark.
+func markedAgent(pid int) string { return process.ReadEnv(pid).Mark(process.AgentMarkVar).Detail[0] }
+
+// exited reports whether the process has exited, even if it has not been reaped yet.
+func exited(pid int) bool {
+	s, err := process.ReadStat(pid)
+	return s.Exited || errors.Is(err, process.ErrGone)
+}
+
 // untag removes the tag, as pam_limits does.
-func (r *rig) untag(p process) {
+func (r *rig) untag(p process.ID) {
 	r.must(unix.Prlimit(p.PID, unix.RLIMIT_LOCKS, &unix.Rlimit{Cur: 1000, Max: 1000}, nil))
 }
 
 // cycle takes the agent through paused, up and offline, and expects child to follow.
-func (r *rig) cycle(config string, child process) {
+func (r *rig) cycle(config string, child process.ID) {
 	r.t.Helper()
-	defer child.signal(syscall.SIGKILL)
+	defer child.Signal(syscall.SIGKILL)
 	r.bring(wire.Paused, config)
 	r.soon("the descendant is frozen", func() bool { return frozen(child)() && r.look(wire.Paused) == "yes" })
 	r.must(syscall.Kill(child.PID, syscall.SIGCONT))
@@ -38,7 +47,7 @@ func (r *rig) cycle(config string, child process) {
 	if r.bring(wire.Up, config); frozen(child)() {
 		r.t.Error("the descendant was not resumed")
 	}
-	if r.bring(wire.Offline, config); !child.gone() {
+	if r.bring(wire.Offline, config); !child.Gone() {
 		r.t.Error("the descendant survived offline")
 	}
 }
@@ -57,13 +66,13 @@ func TestDescendants_FollowTheAgentOutsideItsSession(t *testing.T) {
 			neighbour.bring(wire.Up, config)
 			child, stranger := r.child(), neighbour.child()
 			r.soon("the descendant has finished exec", func() bool {
-				args, _ := os.ReadFile(procFile(child.PID, "cmdline"))
-				return strings.HasPrefix(string(args), "sleep") && (evidence != "mark" || markOf(child.PID).agent == "a")
+				args, _ := os.ReadFile(process.File(child.PID, "cmdline"))
+				return strings.HasPrefix(string(args), "sleep") && (evidence != "mark" || markedAgent(child.PID) == "a")
 			})
 			if r.wrote("ready"); evidence != "tag" {
 				r.untag(child)
 			}
-			if r.cycle(config, child); stranger.gone() {
+			if r.cycle(config, child); stranger.Gone() {
 				t.Error("the daemon of another hive was stopped")
 			}
 		})
@@ -79,16 +88,16 @@ func TestDescendants_OfADaemonizingCommandAreStopped(t *testing.T) {
 	if why := r.why(); !strings.Contains(why, "must stay in the foreground") {
 		t.Error(why)
 	}
-	r.soon("the daemon is stopped", child.gone)
+	r.soon("the daemon is stopped", child.Gone)
 }
 
 func TestDescendants_LeftByAnOlderHiveAreStopped(t *testing.T) {
 	t.Parallel()
 	r, daemon := newRig(t), exec.Command("sleep", "600")
-	daemon.Env, daemon.SysProcAttr = []string{mark{r.id, "a", "hash", process{1<<22 + 1, 1}}.String()}, ownSession(false)
+	daemon.Env, daemon.SysProcAttr = []string{"MUSTER_MARK=" + r.id + " a hash 4194305 1"}, process.NewSession(false)
 	r.must(daemon.Start())
 	defer func() { _, _ = daemon.Process.Kill(), daemon.Wait() }()
-	r.soon("the mark is readable", func() bool { return markOf(daemon.Process.Pid).agent == "a" })
+	r.soon("the mark is readable", func() bool { return markedAgent(daemon.Process.Pid) == "a" })
 	r.Close()
 	r.open(r.Dir)
 	if r.bring(wire.Offline, ""); !exited(daemon.Process.Pid) {
@@ -96,31 +105,22 @@ func TestDescendants_LeftByAnOlderHiveAreStopped(t *testing.T) {
 	}
 }
 
-// An operator who runs a command with an agent's environment must not lose their shell.
-func TestDescendants_ACopiedMarkDoesNotClaimItsSession(t *testing.T) {
-	shell := member{stat: stat{process: process{PID: 20}, parent: 1, group: 20, session: 20}}
-	marked := member{stat: stat{process: process{PID: 21}, parent: 20, group: 20, session: 20}, proven: true}
-	if got := descendants([]member{shell, marked}, 10); !slices.Equal(got, []member{marked}) {
-		t.Errorf("%+v", got)
-	}
-}
-
 func TestCgroup_HoldsADescendantWithoutOtherEvidence(t *testing.T) {
 	t.Parallel()
-	own := cgroupOf(os.Getpid())
-	if own == "" || unix.Access(own.file("cgroup.procs"), unix.W_OK) != nil {
+	own := process.CgroupOf(os.Getpid())
+	if own == "" || unix.Access(string(own)+"/cgroup.procs", unix.W_OK) != nil {
 		t.Skip("needs a writable cgroup v2")
 	}
 	dir, err := os.MkdirTemp(string(own), "muster-test-")
 	if err != nil {
 		t.Skip("cannot create a cgroup: ", err)
 	}
-	parent := cgroup(dir)
-	t.Cleanup(parent.remove)
-	if parent.delegated() {
+	parent := process.Cgroup(dir)
+	t.Cleanup(parent.Remove)
+	if parent.Delegated() {
 		t.Error("a merely writable cgroup counts as delegated")
 	}
-	if unix.Setxattr(dir, "user.delegate", []byte("1"), 0) == nil && !parent.delegated() {
+	if unix.Setxattr(dir, "user.delegate", []byte("1"), 0) == nil && !parent.Delegated() {
 		t.Error("systemd's delegation is not recognized")
 	}
 	r, config := newRig(t), script("(env -i setsid "+worker+" &); echo >ready; "+sleeps)
@@ -133,11 +133,11 @@ func TestCgroup_HoldsADescendantWithoutOtherEvidence(t *testing.T) {
 	r.untag(r.child())
 	r.Close()
 	r.open(r.Dir)
-	r.agent("a").session.Load().cgroup.freeze()
+	r.must(os.WriteFile(string(r.agent("a").session.Load().Cgroup)+"/cgroup.freeze", []byte("1"), 0o600))
 	r.soon("a frozen cgroup fails the check", func() bool { return r.look(wire.Up) == "no" })
 	r.bring(wire.Up, config)
 	r.cycle(config, r.child())
-	if left := parent.subtree(); len(left) != 1 {
+	if left, _ := filepath.Glob(dir + "/*/cgroup.procs"); len(left) != 0 {
 		t.Errorf("cgroups left: %v", left)
 	}
 }
@@ -145,8 +145,8 @@ func TestCgroup_HoldsADescendantWithoutOtherEvidence(t *testing.T) {
 // fakeProc returns a switch that hides all processes, as hidepid=2 hides privileged ones.
 func fakeProc(t *testing.T) (hide func(bool)) {
 	link, empty := filepath.Join(t.TempDir(), "proc"), t.TempDir()
-	procDir = link
-	t.Cleanup(func() { procDir = "/proc" })
+	process.Root = link
+	t.Cleanup(func() { process.Root = "/proc" })
 	hide = func(hidden bool) {
 		target := map[bool]string{false: "/proc", true: empty}[hidden]
 		if err := errors.Join(os.Symlink(target, link+".new"), os.Rename(link+".new", link)); err != nil {
@@ -174,7 +174,7 @@ func TestHidden_AgentIsNeitherLostNorDoubled(t *testing.T) {
 		}
 		r.bring(wire.Offline, config)
 		hide(false)
-		r.soon("the hidden processes are stopped", func() bool { return first.gone() && child.gone() })
+		r.soon("the hidden processes are stopped", func() bool { return first.Gone() && child.Gone() })
 	}
 }
 
@@ -189,7 +189,7 @@ func TestHidden_UnidentifiedProcessIsLeftAlone(t *testing.T) {
 	defer hide(false)
 	r.open(r.Dir)
 	for _, state := range []wire.State{wire.Up, wire.Offline} {
-		if err := r.try(state, script(sleeps)); !errors.Is(err, errHidden) || exited(first.PID) {
+		if err := r.try(state, script(sleeps)); !errors.Is(err, process.ErrHidden) || exited(first.PID) {
 			t.Errorf("%s: %v", state, err)
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"muster/edge/internal/process"
 )
 
 // addressName is the variable that holds the hive's address.
@@ -30,7 +32,7 @@ func (p program) environment(own []string, added ...string) []string {
 		}
 	}
 	maps.Copy(all, p.Env)
-	delete(all, markName)
+	delete(all, process.AgentMarkVar)
 	env := make([]string, 0, len(all)+1)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		env = append(env, name+"="+all[name])

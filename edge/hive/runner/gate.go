@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/go-json-experiment/json"
+
+	"muster/edge/internal/process"
 )
 
 // An agent's process is noted before its program begins, or a hive that dies in between would leave one that nobody knows. So it begins
@@ -78,7 +80,7 @@ func become() error {
 }
 
 // spawn starts a process that prints to out. note is given it first, and says what it is to become. After an error nothing runs.
-func spawn(out *os.File, bound bool, note func(process) (launch, error)) error {
+func spawn(out *os.File, bound bool, note func(process.ID) (launch, error)) error {
 	var files []*os.File
 	defer func() {
 		for _, f := range files {
@@ -93,7 +95,7 @@ func spawn(out *os.File, bound bool, note func(process) (launch, error)) error {
 		return err
 	}
 	pid, err := syscall.ForkExec(self, []string{gateName}, &syscall.ProcAttr{
-		Env: []string{"GOMAXPROCS=1", "PATH=/usr/local/bin:/usr/bin:/bin"}, Sys: ownSession(bound),
+		Env: []string{"GOMAXPROCS=1", "PATH=/usr/local/bin:/usr/bin:/bin"}, Sys: process.NewSession(bound),
 		Files: []uintptr{null.Fd(), out.Fd(), out.Fd(), itsOrders.Fd(), itsAnswers.Fd()},
 	})
 	if err != nil {
@@ -102,22 +104,22 @@ func spawn(out *os.File, bound bool, note func(process) (launch, error)) error {
 	_, _ = itsOrders.Close(), itsAnswers.Close()
 	if err = pass(pid, orders, answers, note); err != nil {
 		_ = syscall.Kill(pid, syscall.SIGKILL)
-		bury(pid)
+		process.Reap(pid)
 	}
 	return err
 }
 
 // pass lets a process through its gate. When the answers end without a word, the program has begun.
-func pass(pid int, orders, answers *os.File, note func(process) (launch, error)) error {
-	gate, err := statOf(pid)
+func pass(pid int, orders, answers *os.File, note func(process.ID) (launch, error)) error {
+	gate, err := process.ReadStat(pid)
 	if err != nil {
 		return err
 	}
-	if gate.hidden {
+	if gate.Hidden {
 		return errors.New("/proc hides the hive's own program (hidepid); remove its setuid bit or file capabilities")
 	}
-	gate.setTag()
-	l, err := note(gate.process)
+	gate.SetTag()
+	l, err := note(gate.ID)
 	if err != nil {
 		return err
 	}

@@ -1,15 +1,11 @@
 package runner
 
 import (
-	"bufio"
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -17,6 +13,8 @@ import (
 	"time"
 
 	"muster/edge/hook"
+	"muster/edge/internal/process"
+	"muster/internal/httpcheck"
 	"muster/wire"
 )
 
@@ -25,22 +23,22 @@ import (
 func (r *Runner) Look(ctx context.Context, name string, state wire.State) error {
 	a := r.find(name)
 	s, p := a.session.Load(), a.program.Load()
-	first, err := stat{}, errGone
+	first, err := process.Stat{}, process.ErrGone
 	if s != nil {
-		first, err = s.leader()
+		first, err = s.LeaderStat()
 	}
-	switch gone := errors.Is(err, errGone); {
+	switch gone := errors.Is(err, process.ErrGone); {
 	case gone && state == wire.Up:
 		return hook.No("its process has ended")
 	case gone:
 		return nil
 	case err != nil:
 		return err
-	case state == wire.Paused && s.frozen():
+	case state == wire.Paused && s.Frozen():
 		return nil
 	case state != wire.Up:
 		return hook.No("its process runs")
-	case first.frozen || s.cgroup.frozen():
+	case first.Stopped || s.Cgroup.Frozen():
 		return hook.No("its process is frozen")
 	case p != nil && (p.Check.HTTP != "" || p.Check.Command != nil):
 		return r.check(ctx, name, *p)
@@ -105,7 +103,7 @@ func shellLine(command []string) string {
 }
 
 func get(ctx context.Context, address string) error {
-	status, err := statusOf(ctx, address)
+	status, err := httpcheck.Status(ctx, address)
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		err = errno // without our port, which would be news each time
 	}
@@ -121,45 +119,3 @@ func get(ctx context.Context, address string) error {
 	}
 	return nil
 }
-
-// statusOf asks the agent itself: no proxy, no redirect, and a new connection each time, since an old one says nothing of who comes next.
-// An [http.Client] would spend three goroutines on that.
-func statusOf(ctx context.Context, address string) (int, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
-	if err != nil {
-		return 0, err
-	}
-	to, dialer := request.URL, net.Dialer{KeepAlive: -1}
-	if request.Close = true; to.User != nil {
-		password, _ := to.User.Password()
-		request.SetBasicAuth(to.User.Username(), password)
-	}
-	line, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(to.Hostname(), cmp.Or(to.Port(), to.Scheme)))
-	if err != nil {
-		return 0, err
-	}
-	defer line.Close()
-	defer context.AfterFunc(ctx, func() { line.Close() })()
-	conn := line
-	if to.Scheme == "https" {
-		conn = tls.Client(line, &tls.Config{ServerName: to.Hostname()})
-	}
-	if err := request.Write(conn); err != nil {
-		return 0, err
-	}
-	for replies := bufio.NewReader(io.LimitReader(conn, replyMax)); ; {
-		reply, err := http.ReadResponse(replies, request)
-		if err != nil {
-			return 0, err
-		}
-		if reply.StatusCode >= http.StatusOK {
-			_ = line.SetDeadline(time.Now().Add(100 * time.Millisecond)) // servers complain of a caller who leaves before the body
-			_, _ = io.Copy(io.Discard, reply.Body)
-			reply.Body.Close()
-			return reply.StatusCode, nil
-		}
-	}
-}
-
-// replyMax is how much of a reply is read, in bytes.
-const replyMax = 64 << 10

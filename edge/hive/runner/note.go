@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-json-experiment/json"
 
+	"muster/edge/internal/process"
 	"muster/wire"
 )
 
@@ -18,14 +19,14 @@ import (
 type note struct {
 	Revision uint64 `json:"revision"` // of a declaration that had this agent, and no former one of its name
 
-	Boot    string    `json:"boot,omitzero"` // this and the rest are zero while nothing runs
-	First   process   `json:"first,omitzero"`
-	Program string    `json:"program,omitzero"` // program.textHash, or the hash in the mark
-	Value   string    `json:"value,omitzero"`   // program.hash; older hives leave it out
-	Began   time.Time `json:"began,omitzero"`
-	Output  int64     `json:"output,omitzero"`  // where in the log this run begins
-	KillAt  time.Time `json:"kill_at,omitzero"` // a stop has begun
-	Told    bool      `json:"told,omitzero"`    // SIGTERM was sent: many programs take a second one amiss
+	Boot    string     `json:"boot,omitzero"` // this and the rest are zero while nothing runs
+	First   process.ID `json:"first,omitzero"`
+	Program string     `json:"program,omitzero"` // program.textHash, or the hash in the mark
+	Value   string     `json:"value,omitzero"`   // program.hash; older hives leave it out
+	Began   time.Time  `json:"began,omitzero"`
+	Output  int64      `json:"output,omitzero"`  // where in the log this run begins
+	KillAt  time.Time  `json:"kill_at,omitzero"` // a stop has begun
+	Told    bool       `json:"told,omitzero"`    // SIGTERM was sent: many programs take a second one amiss
 }
 
 // noteSize is the size of every note. One write in place is whole whenever the hive is killed, and needs no room on a full disk. It is
@@ -69,7 +70,7 @@ func readNote(file string) (n note, err error) {
 // notes reads what earlier processes left, by agent. Where a note is lost or wrong, the marks of what runs take its place.
 // It also returns each agent's marked processes, which include daemons that an older hive left
 // behind from earlier runs.
-func (r *Runner) notes() (map[string]note, map[string][]member, error) {
+func (r *Runner) notes() (map[string]note, map[string][]process.ID, error) {
 	files, err := os.ReadDir(filepath.Join(r.Dir, notesDir))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, nil, err
@@ -89,22 +90,18 @@ func (r *Runner) notes() (map[string]note, map[string][]member, error) {
 		}
 		notes[name] = n
 	}
-	marked := map[string][]member{}
-	all, err := pids()
-	for _, pid := range all {
-		m := markOf(pid)
-		if m.store != r.id || !wire.ValidName(m.agent) || m.first.PID <= 1 || pid == os.Getpid() {
+	marked := map[string][]process.ID{}
+	found, err := process.FindMarked(process.AgentMarkVar, r.id)
+	for _, p := range found {
+		name, hash, leader := p.Mark.Detail[0], p.Mark.Detail[1], p.Mark.Leader
+		if !wire.ValidName(name) || leader.PID <= 1 || p.PID == os.Getpid() {
 			continue
 		}
-		s, err := statOf(pid)
-		if err != nil {
-			continue
-		}
-		marked[m.agent] = append(marked[m.agent], member{stat: s})
+		marked[name] = append(marked[name], p.ID)
 		// Only a process in its session may name a live first process; any process can copy a mark.
-		n := notes[m.agent]
-		if n.First != m.first && n.First.gone() && (s.session == m.first.PID || n.First.PID == 0 && m.first.gone()) {
-			notes[m.agent] = note{Revision: n.Revision, Boot: r.boot, First: m.first, Program: m.program, Began: time.Now()}
+		n := notes[name]
+		if n.First != leader && n.First.Gone() && (p.Session == leader.PID || n.First.PID == 0 && leader.Gone()) {
+			notes[name] = note{Revision: n.Revision, Boot: r.boot, First: leader, Program: hash, Began: time.Now()}
 		}
 	}
 	return notes, marked, err

@@ -7,16 +7,18 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"muster/edge/internal/process"
 )
 
 // attach opens the file that a run prints to, so that it stays within reach if the log is deleted
 // or renamed. For an adopted process that may have happened already.
-func (o *output) attach(first process) {
+func (o *output) attach(first process.ID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	path := o.file
-	for _, fd := range []string{procFile(first.PID, "fd/2"), procFile(first.PID, "fd/1")} {
-		if target, _ := os.Readlink(fd); target != o.file && strings.HasPrefix(target, o.file) && !first.gone() {
+	for _, fd := range []string{process.File(first.PID, "fd/2"), process.File(first.PID, "fd/1")} {
+		if target, _ := os.Readlink(fd); target != o.file && strings.HasPrefix(target, o.file) && !first.Gone() {
 			path = fd
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/edge/internal/process"
 	"muster/wire"
 )
 
@@ -21,7 +22,7 @@ func TestOutput_ReturnsAfterTheLogIsRemoved(t *testing.T) {
 			r := newRig(t)
 			first := r.bring(wire.Up, script(sleeps))
 			log := r.agent("a").output.file
-			stdout, err := os.OpenFile(procFile(first.PID, "fd/1"), os.O_RDWR|os.O_APPEND, 0)
+			stdout, err := os.OpenFile(process.File(first.PID, "fd/1"), os.O_RDWR|os.O_APPEND, 0)
 			r.must(err)
 			defer stdout.Close()
 			remove(r, log)

@@ -9,6 +9,7 @@
 package runner
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +23,7 @@ import (
 	"time"
 
 	"muster/edge/hook"
+	"muster/edge/internal/process"
 	"muster/wire"
 )
 
@@ -53,8 +55,8 @@ type Runner struct {
 	id, boot string // of the store, as in marks; of the host
 	grace    time.Duration
 	ends     chan string
-	cgroup   cgroup   // delegated to the hive, or none
-	sessions sync.Map // by pid of their live first process
+	cgroup   process.Cgroup // delegated to the hive, or none
+	sessions sync.Map       // by pid of their live first process
 	trimming sync.Once
 	beside   func(func(context.Context)) // runs something until the runner is closed
 	close    func()
@@ -80,6 +82,14 @@ type agent struct {
 	note note
 }
 
+// session is one run.
+type session struct {
+	*process.Tree
+	began    time.Time
+	stopping atomic.Bool
+	ended    chan struct{}
+}
+
 // Found is an agent that an earlier process left.
 type Found struct {
 	Agent    string
@@ -94,12 +104,16 @@ type End struct {
 	Ran time.Duration
 }
 
+// ErrUnsupported says.
+var ErrUnsupported = errors.New("running agents needs Linux, with the /proc of its own processes")
+
 // Open takes over the agents of a store.
 func Open(o Options) (r *Runner, found []Found, err error) {
-	r = &Runner{Options: o, grace: stopGrace, ends: make(chan string), agents: map[string]*agent{}, standIns: map[string]bool{}}
-	if r.boot, err = bootID(); err != nil {
-		return nil, nil, err
+	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	if _, usable := process.Self(); err != nil || !usable {
+		return nil, nil, ErrUnsupported
 	}
+	r = &Runner{Options: o, boot: string(bytes.TrimSpace(boot)), grace: stopGrace, ends: make(chan string), agents: map[string]*agent{}, standIns: map[string]bool{}}
 	if r.Dir, err = filepath.Abs(r.Dir); err == nil {
 		r.Dir, err = filepath.EvalSymlinks(r.Dir)
 	}
@@ -107,7 +121,7 @@ func Open(o Options) (r *Runner, found []Found, err error) {
 		return nil, nil, fmt.Errorf("find the store: %w", err)
 	}
 	r.id = hook.Owner("runner", r.Hive, r.Dir)
-	if own := cgroupOf(os.Getpid()); own.delegated() {
+	if own := process.CgroupOf(os.Getpid()); own.Delegated() {
 		r.cgroup = own
 		r.Log.Info("each agent gets a cgroup", "parent", own)
 	}
@@ -128,14 +142,14 @@ func Open(o Options) (r *Runner, found []Found, err error) {
 	return r, found, nil
 }
 
-func (r *Runner) adopt(name string, n note, marked []member) Found {
+func (r *Runner) adopt(name string, n note, marked []process.ID) Found {
 	a := r.agent(name)
 	a.note, a.output.from = n, n.Output
 	found := Found{Agent: name, Revision: n.Revision, Stopping: !n.KillAt.IsZero()}
 	if n.First.PID != 0 {
-		s := &session{first: n.First, began: n.Began, known: marked, cgroup: r.findCgroup(name, n.First)}
+		s := &session{Tree: process.NewTree(n.First, false, r.cgroup.FindChild(name, n.First), marked, &r.sessions), began: n.Began}
 		s.stopping.Store(found.Stopping)
-		if r.watch(a, s); n.First.gone() {
+		if r.watch(a, s); n.First.Gone() {
 			<-s.ended
 		} else {
 			found.Began = n.Began

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/goleak"
 
 	"muster/edge/hook"
+	"muster/edge/internal/process"
 	"muster/wire"
 )
 
@@ -59,19 +60,21 @@ func (r *rig) try(state wire.State, config string) error {
 }
 
 // bring returns the first process afterwards, zero for none.
-func (r *rig) bring(state wire.State, config string) process {
+func (r *rig) bring(state wire.State, config string) process.ID {
 	r.t.Helper()
 	r.must(r.try(state, config))
 	if s := r.agent("a").session.Load(); s != nil {
-		return s.first
+		return s.Leader
 	}
-	return process{}
+	return process.ID{}
 }
 
 func (r *rig) soon(what string, so func() bool) {
 	r.t.Helper()
-	if !until(r.t.Context(), time.Now().Add(30*time.Second), so) {
-		r.t.Fatal("never: " + what)
+	for deadline := time.Now().Add(30 * time.Second); !so(); time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			r.t.Fatal("timed out waiting until " + what)
+		}
 	}
 }
 
@@ -86,11 +89,11 @@ func (r *rig) wrote(file string) string {
 	return strings.TrimSpace(string(text))
 }
 
-func (r *rig) child() process {
+func (r *rig) child() process.ID {
 	pid, _ := strconv.Atoi(r.wrote("child"))
-	s, err := statOf(pid)
+	s, err := process.ReadStat(pid)
 	r.must(err)
-	return s.process
+	return s.ID
 }
 
 func (r *rig) why() string {
@@ -114,8 +117,8 @@ func script(text string, members ...string) string {
 	return fmt.Sprintf(`{%s"command":["sh","-c",%q]}`, strings.Join(append(members, ""), ","), text)
 }
 
-func frozen(p process) func() bool {
-	return func() bool { s, _ := p.now(); return s.frozen }
+func frozen(p process.ID) func() bool {
+	return func() bool { s, _ := p.Stat(); return s.Stopped }
 }
 
 const (
@@ -138,12 +141,12 @@ func TestBring_TakesTheWholeSessionThroughItsStates(t *testing.T) {
 		t.Error("half frozen passes for a state")
 	}
 	r.must(r.Bring(t.Context(), Order{Agent: "a", State: wire.Up, Config: config, Unwell: true}))
-	if first.gone() || r.look(wire.Up) != "yes" {
+	if first.Gone() || r.look(wire.Up) != "yes" {
 		t.Error("it was not woken as it was")
 	}
 	r.bring(wire.Paused, config)
 	r.bring(wire.Offline, config)
-	if r.wrote("told"); !first.gone() || !child.gone() || r.Ended("a") != nil {
+	if r.wrote("told"); !first.Gone() || !child.Gone() || r.Ended("a") != nil {
 		t.Error("offline leaves something, or counts as an end")
 	}
 	named := t.TempDir()
@@ -162,14 +165,14 @@ func TestBring_ReplacesTheProcessOnlyWhereItMust(t *testing.T) {
 	if r.bring(wire.Up, script(sleeps, `"check":{"command":["true"]}`, `"service":{}`)) != first {
 		t.Error("check and service restart it")
 	}
-	if r.try(wire.Up, `{"command":"sleep"}`) == nil || first.gone() {
+	if r.try(wire.Up, `{"command":"sleep"}`) == nil || first.Gone() {
 		t.Error("a config that cannot be read is carried out")
 	}
 	second := r.bring(wire.Up, script(sleeps, `"version":2`))
-	if !first.gone() || second.gone() {
+	if !first.Gone() || second.Gone() {
 		t.Error("another config does not restart it")
 	}
-	if r.bring(wire.Up, `{"version":2}`); !second.gone() || r.Looks("a") || r.Runs("a") {
+	if r.bring(wire.Up, `{"version":2}`); !second.Gone() || r.Looks("a") || r.Runs("a") {
 		t.Error("something runs without a command")
 	}
 }
@@ -211,12 +214,12 @@ func TestBring_SaysWhatCannotBeRun(t *testing.T) {
 func TestEnd_IsToldAndWhatIsLeftIsStopped(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	first, child := r.bring(wire.Up, script(`printf 'one\n\033two\377\n\n'; env -u `+markName+` `+family)), r.child()
+	first, child := r.bring(wire.Up, script(`printf 'one\n\033two\377\n\n'; env -u `+process.AgentMarkVar+` `+family)), r.child()
 	r.must(syscall.Kill(first.PID, syscall.SIGKILL))
 	if name, why := <-r.Ends(), r.why(); name != "a" || why != "signal: killed (SIGKILL): two" {
 		t.Errorf("%s: %q", name, why)
 	}
-	r.soon("what is left ends, though it has no mark", child.gone)
+	r.soon("what is left ends, though it has no mark", child.Gone)
 }
 
 func TestOpen_FindsAgentsAgain(t *testing.T) {
@@ -235,11 +238,11 @@ func TestOpen_FindsAgentsAgain(t *testing.T) {
 	}
 	r.Close()
 	r.must(syscall.Kill(first.PID, syscall.SIGKILL))
-	bury(first.PID)
+	process.Reap(first.PID)
 	if found := r.open(r.Dir); found[0] != (Found{Agent: "a", Revision: 7}) || r.why() != "ended: hello" {
 		t.Errorf("it ended meanwhile: %+v", found)
 	}
-	r.soon("what is left is found by its mark", child.gone)
+	r.soon("what is left is found by its mark", child.Gone)
 
 	first = r.bring(wire.Up, script(sleeps))
 	r.Close()
@@ -253,18 +256,18 @@ func TestOpen_FindsAgentsAgain(t *testing.T) {
 func TestOpen_NeverTouchesAStranger(t *testing.T) {
 	t.Parallel()
 	r, stranger := newRig(t), exec.Command("sleep", "600")
-	stranger.SysProcAttr = ownSession(false)
+	stranger.SysProcAttr = process.NewSession(false)
 	r.must(stranger.Start())
 	defer func() { _, _ = stranger.Process.Kill(), stranger.Wait() }()
-	s, err := statOf(stranger.Process.Pid)
+	s, err := process.ReadStat(stranger.Process.Pid)
 	r.must(err)
-	for _, n := range []note{{Boot: r.boot, First: process{s.PID, s.Started - 1}}, {Boot: "before", First: s.process}} {
+	for _, n := range []note{{Boot: r.boot, First: process.ID{PID: s.PID, Started: s.Started - 1}}, {Boot: "before", First: s.ID}} {
 		r.Close()
 		r.must(n.write(r.noteFile("a")))
 		found := r.open(r.Dir)
 		r.bring(wire.Paused, script(sleeps))
 		r.bring(wire.Destroyed, script(sleeps))
-		if !found[0].Began.IsZero() || s.gone() || frozen(s.process)() {
+		if !found[0].Began.IsZero() || s.Gone() || frozen(s.ID)() {
 			t.Fatalf("%+v is taken for the stranger", n)
 		}
 	}
@@ -284,8 +287,8 @@ func TestStop_GoesOnUnderTheNextProcess(t *testing.T) {
 	r.Close()
 	found := r.open(r.Dir)
 	r.grace = 50 * time.Millisecond
-	if second := r.bring(wire.Up, config); !found[0].Stopping || !first.gone() || second.gone() || r.wrote("told") != "term" {
-		t.Errorf("found %+v, told %q, first is gone: %t", found, r.wrote("told"), first.gone())
+	if second := r.bring(wire.Up, config); !found[0].Stopping || !first.Gone() || second.Gone() || r.wrote("told") != "term" {
+		t.Errorf("found %+v, told %q, first is gone: %t", found, r.wrote("told"), first.Gone())
 	}
 }
 
@@ -294,7 +297,7 @@ func TestFullDisk_HindersNoStopAndStartsNothingUnnoted(t *testing.T) {
 	r := newRig(t)
 	first := r.bring(wire.Up, script(sleeps))
 	r.must(errors.Join(os.Remove(r.noteFile("a")), os.Symlink("/dev/full", r.noteFile("a"))))
-	if r.bring(wire.Offline, ""); !first.gone() {
+	if r.bring(wire.Offline, ""); !first.Gone() {
 		t.Error("it is not stopped")
 	}
 	err := r.try(wire.Up, script("echo >began"))
@@ -357,9 +360,7 @@ func TestLook_AsksTheCheck(t *testing.T) {
 
 func FuzzParse(f *testing.F) {
 	f.Add(script(sleeps, `"env":{"A":"b"}`, `"dir":"/"`, `"check":{"http":"http://a"}`))
-	f.Add("1 (a) b) Z 0 1 1 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 55")
 	f.Fuzz(func(t *testing.T, text string) {
-		_, _ = parseStat(1, []byte(text))
 		p, err := parse(text)
 		if err == nil && (!SameProcess(text, text) || p.Command != nil && p.Command[0] == "" || strings.Contains(strings.Join(p.environment(nil), ""), "\x00")) {
 			t.Errorf("%+v is taken", p)
