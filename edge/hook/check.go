@@ -7,17 +7,19 @@ import (
 	"os/exec"
 )
 
-// No is the answer of a check that could tell, and found it wrong. It says why.
+// No is the error for a health check that ran and failed, as opposed to one that was inconclusive.
+// Its value is the reason for the failure.
 type No string
 
 func (n No) Error() string { return string(n) }
 
-// Check runs a command that tells whether something is so. It returns nil for exit code 0, a [No] for 1, and another error when the command
-// cannot tell. What it prints is not kept, but for the line in the error.
+// Check runs a command as a health check. It returns nil if the check passed (exit code 0), a [No]
+// if it failed (exit code 1), and any other error if it was inconclusive. The command's output is
+// discarded, except that the error includes the last line of standard error.
 func Check(ctx context.Context, c Command) error {
 	c.Out = io.Discard
 	err := Run(ctx, c)
-	if ctx.Err() != nil { // what it says to a signal is no answer
+	if ctx.Err() != nil { // the command was signalled, so its exit code is meaningless
 		return ctx.Err()
 	}
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 1 {

@@ -1,9 +1,14 @@
-// Package hook runs an operator's command where something changed: an agent of a hive, a sled's start, its network.
+// Package hook runs the shell commands that operators configure for Muster's host daemons, such as
+// the command that starts an agent or applies a network config. Start with [Run]; [Check] runs a
+// command as a health check.
 //
-// A command must bear being run again for what it has done already: whoever runs it does so until it succeeds, and a crash
-// between its end and the note of it runs it once more. It is under way while its first process lives. What runs on without that one was
-// left on purpose, and nothing that becomes of us ends it: not even its output breaks (keeper.go). A command that was under way when
-// the process that ran it died is found again and ended (orphan.go), so that it has not the last word.
+// Commands must be idempotent. Callers retry a command until it succeeds, and run it again if they
+// crash before recording its success.
+//
+// A command counts as running while its main process is alive. Background processes that outlive
+// the main process are assumed to be intentional. They survive the caller's exit and can keep
+// writing output (see drainer.go). If the caller dies while a command is running, its successor
+// finds and stops the command (see [Orphans]), so that it cannot undo the work of a newer one.
 package hook
 
 import (
@@ -21,16 +26,16 @@ import (
 	"muster/edge/internal/process"
 )
 
-// Command is one run of an operator's command.
+// Command describes one execution of an operator's shell command.
 type Command struct {
-	Line  string    // for sh -c
-	Env   []string  // NAME=value, beside this process's own
-	Stdin []byte    // what it reads; nil for nothing
-	Hide  []string  // secrets it is given: they are shown nowhere, should it print them
-	Owner string    // whose command it is, from [Owner]; who begins anew as that finds it
-	Out   io.Writer // takes what it prints, on either stream; for a while also what it left running does, after Run
-	Dir   string    // where it runs; "" for where this process does
-	Alone bool      // Env is all of its environment
+	Line  string    // the command line, passed to sh -c
+	Env   []string  // NAME=value entries, added to the caller's environment
+	Stdin []byte    // standard input; nil for none
+	Hide  []string  // secrets to redact from the output and from errors
+	Owner string    // the result of [Owner]; a restarted caller passes it to [Orphans]
+	Out   io.Writer // receives stdout and stderr; background processes may write after Run returns
+	Dir   string    // working directory; "" for the caller's
+	Alone bool      // do not inherit the caller's environment
 
 	grace time.Duration // 0 for defaultGrace; only tests set it
 }
@@ -39,23 +44,25 @@ type Command struct {
 // background processes is still logged.
 const defaultGrace = 5 * time.Second
 
-// Run runs the command until it ends, or ctx does: then it and what it started get SIGTERM, and after a grace SIGKILL. The error's text says how it
-// failed and the last line it printed on standard error.
+// Run executes the command and waits for its main process to exit. If ctx is done first, the
+// command's process group receives SIGTERM, and SIGKILL after a grace period. The error includes
+// the exit status and the last line that the command wrote to standard error.
 func Run(ctx context.Context, c Command) error {
 	grace := cmp.Or(c.grace, defaultGrace)
-	cmd := exec.CommandContext(ctx, "sh", "-c", markedScript, c.Line)
+	cmd := exec.CommandContext(ctx, "sh", "-c", markScript, c.Line)
 	if cmd.Dir = c.Dir; !c.Alone {
 		cmd.Env = os.Environ()
 	}
 	self, _ := process.Self()
-	cmd.Env = append(append(cmd.Env, c.Env...), fmt.Sprintf("%s=%s %d %d", markName, c.Owner, self.PID, self.Started))
+	// markScript completes this marker with the pid and start time of the command.
+	cmd.Env = append(append(cmd.Env, c.Env...), fmt.Sprintf("%s=%s %d %d", markVar, c.Owner, self.PID, self.Started))
 	if c.Stdin != nil {
 		cmd.Stdin = bytes.NewReader(c.Stdin)
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	var told time.Time // to end; one that ended before that leaves behind what it likes
+	var terminatedAt time.Time // when SIGTERM was sent; zero if the command exited before ctx was done
 	cmd.Cancel = func() error {
-		told = time.Now()
+		terminatedAt = time.Now()
 		return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM)
 	}
 	cmd.WaitDelay = grace
@@ -63,24 +70,25 @@ func Run(ctx context.Context, c Command) error {
 	if err != nil {
 		return err
 	}
-	cmd.Stdout, cmd.Stderr = out.stdout.in, out.stderr.in
+	cmd.Stdout, cmd.Stderr = out.stdout.writeEnd, out.stderr.writeEnd
 	err = cmd.Start()
-	out.begin()
+	out.startCopying()
 	if err == nil {
 		err = cmd.Wait()
 	}
-	var limit time.Time // until when somebody else may say why it failed
+	// After a failure, the command's children may still print the reason until this deadline.
+	var outputDeadline time.Time
 	switch {
-	case errors.Is(err, exec.ErrWaitDelay): // it succeeded, and left something running that reads no input
+	case errors.Is(err, exec.ErrWaitDelay): // success, but a background process holds unread input
 		err = nil
-	case !told.IsZero():
-		limit = told.Add(grace)
-		process.WaitOrKillGroup(cmd.Process.Pid, limit)
+	case !terminatedAt.IsZero():
+		outputDeadline = terminatedAt.Add(grace)
+		process.WaitOrKillGroup(cmd.Process.Pid, outputDeadline)
 	case err != nil:
-		limit = time.Now().Add(grace)
+		outputDeadline = time.Now().Add(grace)
 	}
-	if last := out.end(limit, grace); err != nil && last != "" {
-		return fmt.Errorf("%w: %s", err, last)
+	if lastLine := out.finish(outputDeadline, grace); err != nil && lastLine != "" {
+		return fmt.Errorf("%w: %s", err, lastLine)
 	}
 	return err
 }

@@ -21,7 +21,7 @@ const (
 	shortGrace = 50 * time.Millisecond // for tests that wait for the grace period to end
 )
 
-// run runs a command and returns what it printed and how it failed, "" for not at all.
+// run runs a command and returns its output and its error text, which is "" on success.
 func run(t *testing.T, c Command) (printed, problem string) {
 	t.Helper()
 	var out bytes.Buffer
@@ -133,11 +133,12 @@ func TestRun_WhatItStartedMayEndInOrder(t *testing.T) {
 	}
 }
 
-// left runs a command that leaves a background process, which must append to the file "beats".
-// lives waits for more beats, and returns how many bytes of output were passed on meanwhile.
-func left(t *testing.T, ctx context.Context, grace time.Duration, process string) (lives func(when string) int) {
+// leaveInBackground runs a command that leaves a background process, which must keep appending to
+// the file "beats". checkAlive waits for that file to grow, and returns how many bytes of output
+// were forwarded during the wait.
+func leaveInBackground(t *testing.T, ctx context.Context, grace time.Duration, process string) (checkAlive func(when string) int) {
 	t.Helper()
-	dir, out := t.TempDir(), &locked{}
+	dir, out := t.TempDir(), &syncBuffer{}
 	line := "cd " + dir + "; sh -c '" + process + "' & echo $! >pid"
 	done := make(chan error, 1)
 	go func() { done <- Run(ctx, Command{Line: line, Out: out, grace: grace}) }()
@@ -149,9 +150,10 @@ func left(t *testing.T, ctx context.Context, grace time.Duration, process string
 	case <-time.After(waitLimit):
 		t.Error("Run waits for the background process")
 	}
-	early := len(out.String()) // until the command is seen to have ended, all is passed on
+	early := len(out.String()) // all output is forwarded until the command's exit is noticed
 
-	written, err := os.ReadFile(filepath.Join(dir, "pid")) // what it printed would stand among what the process does
+	// on stdout, the pid would be mixed with the process's output
+	written, err := os.ReadFile(filepath.Join(dir, "pid"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -182,19 +184,19 @@ func left(t *testing.T, ctx context.Context, grace time.Duration, process string
 	}
 }
 
-// locked is a buffer that may be read while it is written.
-type locked struct {
+// syncBuffer is a buffer that may be read while it is written.
+type syncBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
 }
 
-func (l *locked) Write(b []byte) (int, error) {
+func (l *syncBuffer) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.Write(b)
 }
 
-func (l *locked) String() string {
+func (l *syncBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.String()
@@ -205,7 +207,7 @@ func (l *locked) String() string {
 func TestRun_LeavesAloneWhatIsLeftOnPurpose(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
-	lives := left(t, ctx, shortGrace, "while echo alive; do echo x >>beats; sleep 0.01; done")
+	lives := leaveInBackground(t, ctx, shortGrace, "while echo alive; do echo x >>beats; sleep 0.01; done")
 	cancel()
 	lives("when the context ends")
 	natstest.Eventually(t, waitLimit, "its output is discarded", func() bool {
@@ -217,7 +219,7 @@ func TestRun_LeavesAloneWhatIsLeftOnPurpose(t *testing.T) {
 // full pipe. Run does not wait for it, however long the grace period is.
 func TestRun_WhatIsLeftMayPrintWithoutEnd(t *testing.T) {
 	t.Parallel()
-	left(t, t.Context(), time.Hour, "while yes $(printf %0999d 0) | head -c 1000000; do echo x >>beats; done")("whatever it prints")
+	leaveInBackground(t, t.Context(), time.Hour, "while yes $(printf %0999d 0) | head -c 1000000; do echo x >>beats; done")("whatever it prints")
 }
 
 func exists(dir, name string) bool {

@@ -10,93 +10,97 @@ import (
 	"github.com/go-json-experiment/json"
 )
 
-// lineMax is the longest line that is passed on, in bytes; it has room for any document a command is given. Of a longer
-// one only its existence is told: a part of it might show a part of a secret.
-const lineMax = 1 << 20
+// This file splits a command's output into lines and redacts secrets from them.
 
-// lastMax is how much of a failing command's last line is reported, in bytes.
-const lastMax = 200
+// maxLineBytes is the length of the longest line that is forwarded. It is large enough for any
+// document that a command receives as input and might echo. A longer line is replaced as a whole,
+// because truncating it could cut a secret in two and defeat the redaction.
+const maxLineBytes = 1 << 20
 
-// hidden stands for a secret, and tooLong for a line.
+// maxLastLineBytes limits how much of a failed command's last line is included in the error.
+const maxLastLineBytes = 200
+
+// Placeholders for a redacted secret and for an overlong line.
 const (
-	hidden  = "[hidden]"
-	tooLong = "[line too long]"
+	redactedText = "[hidden]"
+	tooLongText  = "[line too long]"
 )
 
-// newHider makes what removes secrets from a line, as they are and as they look within JSON.
-func newHider(secrets []string) *strings.Replacer {
+// newRedactor returns a replacer that redacts the secrets, both verbatim and JSON-escaped.
+func newRedactor(secrets []string) *strings.Replacer {
 	var pairs []string
 	secrets = slices.Clone(secrets)
-	// The longer first, so that one that begins with another is removed whole.
+	// Sort longer secrets first, so that a secret that starts with another is redacted completely.
 	slices.SortFunc(secrets, func(a, b string) int { return len(b) - len(a) })
 	for _, s := range secrets {
 		if s == "" {
 			continue
 		}
-		pairs = append(pairs, s, hidden)
+		pairs = append(pairs, s, redactedText)
 		if quoted, err := json.Marshal(s); err == nil {
 			if inner := string(quoted[1 : len(quoted)-1]); inner != s {
-				pairs = append(pairs, inner, hidden)
+				pairs = append(pairs, inner, redactedText)
 			}
 		}
 	}
 	return strings.NewReplacer(pairs...)
 }
 
-// shared lets two streams write to one place, whole lines at a time.
-type shared struct {
+// syncWriter lets stdout and stderr share one writer without interleaving within a line.
+type syncWriter struct {
 	mu sync.Mutex
-	to io.Writer
+	w  io.Writer
 }
 
-func (s *shared) line(text string) {
+func (s *syncWriter) writeLine(text string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	io.WriteString(s.to, text+"\n") //nolint:errcheck // output that nobody takes must not stop the command
+	io.WriteString(s.w, text+"\n") //nolint:errcheck // a failing log must not stop the command
 }
 
-// lines passes on what is written to it line by line, without secrets, and keeps the last line that says something.
-type lines struct {
-	to    *shared
-	hide  *strings.Replacer
-	begun []byte // of a line, without its end yet
-	over  bool   // it is too long
-	last  string
+// lineWriter is an io.Writer that forwards complete lines with secrets redacted.
+type lineWriter struct {
+	dest     *syncWriter
+	redactor *strings.Replacer
+	partial  []byte // the current line, whose newline has not arrived yet
+	tooLong  bool   // the current line exceeds maxLineBytes
+	lastLine string // the last non-blank line, shortened to maxLastLineBytes
 }
 
-func (l *lines) Write(b []byte) (int, error) {
+func (l *lineWriter) Write(b []byte) (int, error) {
 	n := len(b)
 	for {
-		text, rest, whole := bytes.Cut(b, []byte("\n"))
-		if len(l.begun)+len(text) > lineMax {
-			l.over, l.begun = true, nil
+		text, rest, complete := bytes.Cut(b, []byte("\n"))
+		if len(l.partial)+len(text) > maxLineBytes {
+			l.tooLong, l.partial = true, nil
 		}
-		if !l.over {
-			l.begun = append(l.begun, text...)
+		if !l.tooLong {
+			l.partial = append(l.partial, text...)
 		}
-		if !whole {
+		if !complete {
 			return n, nil
 		}
-		l.pass()
+		l.emitLine()
 		b = rest
 	}
 }
 
-// end passes on a last line that has no end.
-func (l *lines) end() {
-	if len(l.begun) > 0 || l.over {
-		l.pass()
+// flush forwards a final line that has no newline.
+func (l *lineWriter) flush() {
+	if len(l.partial) > 0 || l.tooLong {
+		l.emitLine()
 	}
 }
 
-func (l *lines) pass() {
-	text := l.hide.Replace(string(l.begun))
-	if l.over {
-		text = tooLong
+// emitLine forwards the current line and starts a new one.
+func (l *lineWriter) emitLine() {
+	text := l.redactor.Replace(string(l.partial))
+	if l.tooLong {
+		text = tooLongText
 	}
-	l.begun, l.over = l.begun[:0], false
-	l.to.line(text)
+	l.partial, l.tooLong = l.partial[:0], false
+	l.dest.writeLine(text)
 	if text = strings.TrimSpace(text); text != "" {
-		l.last = strings.ToValidUTF8(text[:min(len(text), lastMax)], "")
+		l.lastLine = strings.ToValidUTF8(text[:min(len(text), maxLastLineBytes)], "")
 	}
 }

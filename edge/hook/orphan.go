@@ -9,35 +9,42 @@ import (
 	"muster/edge/internal/process"
 )
 
-// Each command has a mark in its environment, so that it is found without a file, which a host may have no room for: whose it is,
-// which process ran it, and which one is its first. What it starts inherits the mark, and is told from it by that.
-const markName = "MUSTER_RUN"
+// markVar is the environment variable that lets a restarted Muster daemon find the commands of its
+// predecessor. A file would not do, because the disk may be full. The value is a [process.Mark]:
+// the owner, the pid and start time of the daemon that ran the command, and the pid and start time
+// of the command's main process. Children inherit the variable, but their own ID differs from the
+// one in the mark.
+const markVar = "MUSTER_RUN"
 
-// markedScript is the script that adds the first process to the mark, by its id and start time, and becomes the operator's command, its first
-// argument. So the mark is whole before that begins. Where /proc is missing there is none, and nobody looks for one.
-const markedScript = `{ read -r s </proc/self/stat; } 2>/dev/null && set -- ${s%% *} ${s##*) } && ` +
-	markName + `="$` + markName + ` $1 ${21}" || unset ` + markName + `; unset s; exec sh -c "$0"`
+// markScript appends the shell's own pid and start time to the mark, then executes the operator's
+// command, which is passed as $0. The mark is therefore complete before the command starts. If
+// /proc is missing, the script removes the mark, which could not be searched for anyway.
+const markScript = `{ read -r s </proc/self/stat; } 2>/dev/null && set -- ${s%% *} ${s##*) } && ` +
+	markVar + `="$` + markVar + ` $1 ${21}" || unset ` + markVar + `; unset s; exec sh -c "$0"`
 
-// Owner names whose commands they are: what it is, its name, and what tells it from one of the same name that works for somebody else on
-// this host.
-func Owner(kind, name, place string) string {
+// Owner returns a string that identifies a Muster daemon across restarts. kind is the type of
+// daemon, such as "hive", and name is its name. scope distinguishes daemons of the same kind and
+// name on one host; it may be any string, such as a data directory.
+func Owner(kind, name, scope string) string {
 	h := fnv.New64a()
-	h.Write([]byte(place))
+	h.Write([]byte(scope))
 	return fmt.Sprintf("%s/%s/%x", kind, name, h.Sum64())
 }
 
-// Orphan is.
+// Orphan is a command that is still running although the daemon that started it has died.
 type Orphan struct{ leader process.Marked }
 
-// Orphans finds.
+// Orphans returns the running commands of an owner (see [Owner]) whose daemon has died. It omits
+// background processes that finished commands left behind, and returns nil without a usable /proc.
 func Orphans(owner string) (found []Orphan) {
 	if _, usable := process.Self(); !usable {
 		return nil
 	}
-	marked, _ := process.FindMarked(markName, owner)
+	marked, _ := process.FindMarked(markVar, owner)
 	for _, p := range marked {
 		var parent process.ID
 		_, _ = fmt.Sscan(p.Mark.Detail[0]+" "+p.Mark.Detail[1], &parent.PID, &parent.Started)
+		// The mark has no leader while markScript is still running.
 		isLeader := p.Mark.Leader == p.ID || p.Mark.Leader == process.ID{}
 		if isLeader && isRunning(p.ID) && !isRunning(parent) {
 			found = append(found, Orphan{p})
@@ -46,15 +53,17 @@ func Orphans(owner string) (found []Orphan) {
 	return found
 }
 
+// isRunning reports whether the process is visible in /proc and its main thread has not exited.
 func isRunning(id process.ID) bool {
 	s, err := process.ReadStat(id.PID)
 	return err == nil && s.ID == id && !s.Zombie && !s.Hidden
 }
 
-// Getenv returns.
+// Getenv returns a variable from the command's environment, or "" if it is not set.
 func (o Orphan) Getenv(name string) string { return o.leader.Env.Get(name) }
 
-// End ends.
+// End stops the command. It sends SIGTERM to the command's process group and waits for the group to
+// exit, sending SIGKILL if that takes longer than the grace period.
 func (o Orphan) End() {
 	if isRunning(o.leader.ID) && syscall.Kill(-o.leader.PID, syscall.SIGTERM) == nil {
 		process.WaitOrKillGroup(o.leader.PID, time.Now().Add(defaultGrace))

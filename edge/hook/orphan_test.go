@@ -12,15 +12,16 @@ import (
 	"muster/runtime/natstest"
 )
 
-// begin starts a process with a mark, as the first of its group, and returns who it is and how to tell that it has ended.
-func begin(t *testing.T, mark string) (process.ID, chan struct{}) {
+// startMarked starts a process with the given mark, as the leader of a process group. It returns
+// the ID of the process and a channel that is closed when it has exited.
+func startMarked(t *testing.T, mark string) (process.ID, chan struct{}) {
 	t.Helper()
 	cmd := exec.Command("sleep", "600")
-	cmd.Env = append(os.Environ(), markName+"="+mark, "MUSTER_AGENT=a")
-	return beginAs(t, cmd)
+	cmd.Env = append(os.Environ(), markVar+"="+mark, "MUSTER_AGENT=a")
+	return startInGroup(t, cmd)
 }
 
-func beginAs(t *testing.T, cmd *exec.Cmd) (process.ID, chan struct{}) {
+func startInGroup(t *testing.T, cmd *exec.Cmd) (process.ID, chan struct{}) {
 	t.Helper()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
@@ -51,17 +52,17 @@ func TestOrphans_AreThoseUnderWayOfADeadProcess(t *testing.T) {
 	dead := fmt.Sprint(self.PID, 1)
 	alive := fmt.Sprint(self.PID, self.Started)
 	marked := func(mark string) *exec.Cmd { // as commands are
-		cmd := exec.Command("sh", "-c", markedScript, "exec sleep 600")
-		cmd.Env = append(os.Environ(), markName+"="+mark, "MUSTER_AGENT=a")
+		cmd := exec.Command("sh", "-c", markScript, "exec sleep 600")
+		cmd.Env = append(os.Environ(), markVar+"="+mark, "MUSTER_AGENT=a")
 		return cmd
 	}
-	under, ended := beginAs(t, marked(owner+" "+dead))
-	beginAs(t, marked(owner+" "+alive))
-	beginAs(t, marked(owner+"x "+dead))
-	begin(t, owner+" "+dead+" 1 1")                       // somebody else was first: it was left running
-	begin(t, owner+" "+dead+" "+fmt.Sprint(under.PID, 1)) // or had the same number
-	begin(t, "")                                          // it has nothing to do with us
-	begin(t, "what somebody else may mean by that")       // nor has this
+	under, ended := startInGroup(t, marked(owner+" "+dead))
+	startInGroup(t, marked(owner+" "+alive))
+	startInGroup(t, marked(owner+"x "+dead))
+	startMarked(t, owner+" "+dead+" 1 1")                       // somebody else was first: it was left running
+	startMarked(t, owner+" "+dead+" "+fmt.Sprint(under.PID, 1)) // or had the same number
+	startMarked(t, "")                                          // it has nothing to do with us
+	startMarked(t, "what somebody else may mean by that")       // nor has this
 	var found []Orphan
 	natstest.Eventually(t, waitLimit, "the command is found, alone", func() bool {
 		found = Orphans(owner)
@@ -88,7 +89,7 @@ func TestOrphans_AreThoseUnderWayOfADeadProcess(t *testing.T) {
 // TestRun_MarksItsCommandBeforeItBegins, whatever that does first.
 func TestRun_MarksItsCommandBeforeItBegins(t *testing.T) {
 	t.Parallel()
-	out := &locked{}
+	out := &syncBuffer{}
 	if err := Run(t.Context(), Command{Line: `echo "$MUSTER_RUN $$ $0 $#"`, Owner: "hive/h1", Out: out}); err != nil {
 		t.Fatal(err)
 	}

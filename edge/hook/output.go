@@ -10,137 +10,147 @@ import (
 	"time"
 )
 
-// pipeSize is how much a pipe holds that nobody reads, and how much is heard of what a command left running, in bytes.
+// pipeSize is the capacity of a Linux pipe, in bytes. It also limits how much output of background
+// processes is logged after a command has exited.
 const pipeSize = 64 << 10
 
-// output is what a command prints. It is read until nobody is left who could write to it, which may be for longer than we live.
+// output captures a command's stdout and stderr and forwards them line by line. Background
+// processes of the command inherit the pipes, so the pipes are read until the last writer closes
+// them. If this process exits first, a helper process takes over (see drainer.go).
 type output struct {
 	stdout, stderr *stream
-	held           io.Closer // what the keeper has of it; closed once we are through with it
+	release        io.Closer // closing it hands the pipes over to the helper process
 }
 
-// stream is one of the two.
+// stream is the pipe for either stdout or stderr.
 type stream struct {
-	in    *os.File // the command's end
-	from  *os.File
-	to    *lines
-	heard chan struct{} // closed when nobody reads it
-	ended bool          // nobody can write to it any more
+	writeEnd *os.File // given to the command
+	readEnd  *os.File
+	lines    *lineWriter
+	copyDone chan struct{} // closed when the goroutine of startCopying has returned
+	eof      bool          // all writers have closed the pipe
 }
 
 func newOutput(c Command) (*output, error) {
-	hide, to := newHider(c.Hide), &shared{to: c.Out}
+	redactor, dest := newRedactor(c.Hide), &syncWriter{w: c.Out}
 	o := &output{}
 	for _, s := range []**stream{&o.stdout, &o.stderr} {
-		from, in, err := os.Pipe()
+		readEnd, writeEnd, err := os.Pipe()
 		if err != nil {
 			if o.stdout != nil {
-				err = errors.Join(err, o.stdout.in.Close(), o.stdout.from.Close())
+				err = errors.Join(err, o.stdout.writeEnd.Close(), o.stdout.readEnd.Close())
 			}
-			return nil, fmt.Errorf("make a pipe for what the command prints: %w", err)
+			return nil, fmt.Errorf("create a pipe for the command's output: %w", err)
 		}
-		*s = &stream{in: in, from: from, to: &lines{to: to, hide: hide}, heard: make(chan struct{})}
+		*s = &stream{writeEnd: writeEnd, readEnd: readEnd, lines: &lineWriter{dest: dest, redactor: redactor}, copyDone: make(chan struct{})}
 	}
-	o.held = keep(o.stdout.from, o.stderr.from)
+	o.release = shareWithDrainer(o.stdout.readEnd, o.stderr.readEnd)
 	return o, nil
 }
 
 func (o *output) streams() []*stream { return []*stream{o.stdout, o.stderr} }
 
-// begin listens, once the command has its ends or has failed to start.
-func (o *output) begin() {
+// startCopying forwards both streams in the background. Call it after trying to start the command,
+// even if that failed.
+func (o *output) startCopying() {
 	for _, s := range o.streams() {
-		s.in.Close() //nolint:errcheck // nothing was written
+		s.writeEnd.Close() //nolint:errcheck // nothing was written
 		go func() {
-			defer close(s.heard)
-			s.follow(-1, time.Time{})
+			defer close(s.copyDone)
+			s.forward(-1, time.Time{})
 		}()
 	}
 }
 
-// end is called when the command has ended. It returns the last line on standard error, all that the command printed being passed on;
-// until limit, zero for none, it waits for what others may still say of it. What is left running is heard for a while, and not stopped.
-func (o *output) end(limit time.Time, grace time.Duration) (last string) {
+// finish forwards the remaining output of a command that has exited, and returns the last non-blank
+// line of stderr. If deadline is not zero, finish waits until then for output from the command's
+// children. Background processes that still hold the pipes afterwards are logged for the grace
+// period, without blocking finish; their later output is discarded.
+func (o *output) finish(deadline time.Time, grace time.Duration) (lastLine string) {
 	for _, s := range o.streams() {
-		s.from.SetReadDeadline(time.Unix(1, 0)) //nolint:errcheck // a pipe has deadlines
-		<-s.heard
-		s.rest()
+		// Interrupt the goroutine of startCopying with a deadline in the past.
+		s.readEnd.SetReadDeadline(time.Unix(1, 0)) //nolint:errcheck // pipes support deadlines
+		<-s.copyDone
+		s.forwardBuffered()
 	}
-	o.each(func(s *stream) {
-		if !limit.IsZero() {
-			s.follow(pipeSize, limit)
+	o.forBoth(func(s *stream) {
+		if !deadline.IsZero() {
+			s.forward(pipeSize, deadline)
 		}
-		if s.ended || !limit.IsZero() {
-			s.to.end()
+		if s.eof || !deadline.IsZero() {
+			s.lines.flush()
 		}
 	})
-	last = o.stderr.to.last
-	if o.stdout.ended && o.stderr.ended {
+	lastLine = o.stderr.lines.lastLine
+	if o.stdout.eof && o.stderr.eof {
 		o.close()
-		return last
+		return lastLine
 	}
-	heard := time.Now().Add(grace)
+	logUntil := time.Now().Add(grace)
 	go func() {
 		defer o.close()
-		o.each(func(s *stream) {
-			s.follow(pipeSize, heard)
-			s.to.end()
-			s.from.SetReadDeadline(time.Time{}) //nolint:errcheck // a pipe has deadlines
-			io.Copy(io.Discard, s.from)         //nolint:errcheck // it ends when nobody is left who writes
+		o.forBoth(func(s *stream) {
+			s.forward(pipeSize, logUntil)
+			s.lines.flush()
+			s.readEnd.SetReadDeadline(time.Time{}) //nolint:errcheck // pipes support deadlines
+			io.Copy(io.Discard, s.readEnd)         //nolint:errcheck // the output is discarded anyway
 		})
 	}()
-	return last
+	return lastLine
 }
 
-func (o *output) each(do func(*stream)) {
-	var both sync.WaitGroup
+// forBoth calls do for both streams concurrently and waits for the calls to return.
+func (o *output) forBoth(do func(*stream)) {
+	var wg sync.WaitGroup
 	for _, s := range o.streams() {
-		both.Go(func() { do(s) })
+		wg.Go(func() { do(s) })
 	}
-	both.Wait()
+	wg.Wait()
 }
 
 func (o *output) close() {
 	for _, s := range o.streams() {
-		s.to.end()
-		s.from.Close() //nolint:errcheck // it was only read
+		s.lines.flush()
+		s.readEnd.Close() //nolint:errcheck // read-only file
 	}
-	o.held.Close() //nolint:errcheck // nothing was written
+	o.release.Close() //nolint:errcheck // nothing was written
 }
 
-// follow passes on what is written, until nobody can write any more, or until most bytes or the limit; below 0 and zero are none.
-func (s *stream) follow(most int64, limit time.Time) {
-	if s.ended {
+// forward copies from the pipe to s.lines until EOF or a read error. If maxBytes is not negative,
+// it also stops after that many bytes or at the deadline.
+func (s *stream) forward(maxBytes int64, deadline time.Time) {
+	if s.eof {
 		return
 	}
-	from := io.Reader(s.from)
-	if most >= 0 {
-		s.from.SetReadDeadline(limit) //nolint:errcheck // a pipe has deadlines
-		from = io.LimitReader(from, most)
+	reader := io.Reader(s.readEnd)
+	if maxBytes >= 0 {
+		s.readEnd.SetReadDeadline(deadline) //nolint:errcheck // pipes support deadlines
+		reader = io.LimitReader(reader, maxBytes)
 	}
-	n, err := io.Copy(s.to, from)
-	s.ended = err == nil && (most < 0 || n < most)
+	n, err := io.Copy(s.lines, reader)
+	s.eof = err == nil && (maxBytes < 0 || n < maxBytes)
 }
 
-// rest passes on what the command had written when it ended, and sees whether anybody else is left who could write.
-func (s *stream) rest() {
-	pipe, err := s.from.SyscallConn()
-	if err != nil || s.ended {
+// forwardBuffered copies the data that is already in the pipe, without blocking, and sets s.eof if
+// no writer remains.
+func (s *stream) forwardBuffered() {
+	pipe, err := s.readEnd.SyscallConn()
+	if err != nil || s.eof {
 		return
 	}
-	s.from.SetReadDeadline(time.Time{}) //nolint:errcheck // a pipe has deadlines
+	s.readEnd.SetReadDeadline(time.Time{}) //nolint:errcheck // pipes support deadlines
 	b := make([]byte, pipeSize)
-	pipe.Read(func(fd uintptr) bool { //nolint:errcheck // what cannot be read is found out by who reads next
-		for left := len(b); left > 0; {
-			n, err := syscall.Read(int(fd), b[:left])
+	pipe.Read(func(fd uintptr) bool { //nolint:errcheck // the next read returns the same error
+		for remaining := len(b); remaining > 0; {
+			n, err := syscall.Read(int(fd), b[:remaining])
 			if errors.Is(err, syscall.EINTR) {
 				continue
 			}
-			if s.ended = n == 0 && err == nil; n <= 0 {
+			if s.eof = n == 0 && err == nil; n <= 0 {
 				break
 			}
-			s.to.Write(b[:n]) //nolint:errcheck // it never fails
-			left -= n
+			s.lines.Write(b[:n]) //nolint:errcheck // lineWriter never fails
+			remaining -= n
 		}
 		return true
 	})
