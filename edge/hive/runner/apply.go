@@ -16,37 +16,39 @@ import (
 	"muster/wire"
 )
 
-// Order says what an agent is to be.
+// Order is a request to put an agent (a supervised program) into a desired state.
 type Order struct {
 	Agent    string
 	State    wire.State
-	Config   string // "" for none
-	Revision uint64 // is noted for the next process
-	Unwell   bool   // looking found it wrong: a process that runs is no good, unless it is only frozen
+	Config   string // the agent's JSON config; "" for none
+	Revision uint64 // revision of the hive's declaration; saved and returned in Found.Revision
+	Unwell   bool   // health checks failed: restart the process, unless it was only frozen
 }
 
-// Bring brings an agent to a state; what is so already stays. When ctx ends during a stop, the next call goes on with that, in any process.
-// A config that cannot be read starts and replaces nothing, and hinders no stop.
+// Bring reconciles an agent with the desired state: it starts, pauses, resumes, restarts, stops or
+// destroys the agent as needed. It is idempotent. If ctx is done during a stop, the next call
+// continues that stop, even in a later hive process. An invalid config never starts or replaces a
+// process, and never prevents a stop.
 func (r *Runner) Bring(ctx context.Context, o Order) error {
-	if !wire.ValidName(o.Agent) { // written by hand, and about to be a file's
-		return errName
+	if !wire.ValidName(o.Agent) { // the name becomes part of file paths
+		return errInvalidName
 	}
 	a := r.lock(o.Agent)
-	defer a.work.Unlock()
-	p, unreadable := r.programOf(o)
-	if unreadable != nil && o.State == wire.Up {
-		return unreadable
+	defer a.opMu.Unlock()
+	p, configErr := r.programFor(o)
+	if configErr != nil && o.State == wire.Up {
+		return configErr
 	}
 	a.program.Store(&p)
-	if s := a.session.Load(); s != nil && !s.stopping.Load() && !s.Leader.Gone() {
-		same := unreadable == nil && r.recognize(a, p)
+	if current := a.current.Load(); current != nil && !current.stopping.Load() && !current.Leader.Gone() {
+		sameConfig := configErr == nil && r.recognize(a, p)
 		switch {
-		case o.State == wire.Paused && (p.Command != nil || unreadable != nil):
-			r.renote(a, o.Revision)
-			return s.Freeze(ctx)
-		case o.State == wire.Up && same:
-			r.renote(a, o.Revision)
-			if woken, err := s.Resume(); err != nil || woken || !o.Unwell {
+		case o.State == wire.Paused && (p.Command != nil || configErr != nil):
+			r.saveState(a, o.Revision)
+			return current.Freeze(ctx)
+		case o.State == wire.Up && sameConfig:
+			r.saveState(a, o.Revision)
+			if wasFrozen, err := current.Resume(); err != nil || wasFrozen || !o.Unwell {
 				return err
 			}
 		}
@@ -54,10 +56,10 @@ func (r *Runner) Bring(ctx context.Context, o Order) error {
 	if err := r.stop(ctx, a); err != nil {
 		return err
 	}
-	a.end.Store(nil)
+	a.exit.Store(nil)
 	switch {
 	case o.State == wire.Destroyed:
-		return r.remove(a)
+		return r.destroy(a)
 	case o.State == wire.Up && p.Command != nil:
 		if err := r.start(a, p, o.Revision); err != nil {
 			return fmt.Errorf("cannot start: %w", err)
@@ -66,147 +68,156 @@ func (r *Runner) Bring(ctx context.Context, o Order) error {
 	return nil
 }
 
-// renote writes the note of what goes on whether it can be written or not.
-func (r *Runner) renote(a *agent, revision uint64) {
-	a.note.Revision = revision
-	if err := a.note.write(r.noteFile(a.name)); err != nil {
-		r.Log.Warn("cannot write the note of an agent", "agent", a.name, "cause", err)
+// saveState writes the agent's state file with the given revision. A failure is only logged,
+// because a full disk must not prevent pausing or stopping an agent.
+func (r *Runner) saveState(a *agent, revision uint64) {
+	a.saved.Revision = revision
+	if err := a.saved.write(r.stateFile(a.name)); err != nil {
+		r.Log.Warn("cannot write the agent's state file", "agent", a.name, "cause", err)
 	}
 }
 
-// place is where an agent's commands run, and with which environment.
-func (r *Runner) place(name string, p program) (dir string, env []string) {
-	dir = cmp.Or(p.Dir, r.folder(name))
-	added := []string{"PWD=" + dir, "MUSTER_HIVE=" + r.Hive, "MUSTER_AGENT=" + name}
+// dirAndEnv returns the working directory and environment of an agent and its check command.
+func (r *Runner) dirAndEnv(name string, p program) (dir string, env []string) {
+	dir = cmp.Or(p.Dir, r.workDir(name))
+	extra := []string{"PWD=" + dir, "MUSTER_HIVE=" + r.Hive, "MUSTER_AGENT=" + name}
 	if host := r.address(); host != "" {
-		added = append(added, addressName+"="+host)
+		extra = append(extra, addressVar+"="+host)
 	}
-	return dir, p.environment(os.Environ(), added...)
+	return dir, p.environment(os.Environ(), extra...)
 }
 
+// start starts a new run of the agent. The program is executed only after the state file has been
+// written, so that a later hive process can always find it.
 func (r *Runner) start(a *agent, p program, revision uint64) error {
-	if err := os.MkdirAll(r.folder(a.name), 0o700); err != nil {
+	if err := os.MkdirAll(r.workDir(a.name), 0o700); err != nil {
 		return err
 	}
-	out, from, err := a.output.open()
+	out, logOffset, err := a.output.open()
 	if err != nil {
 		return err
 	}
-	defer out.Close() //nolint:errcheck // the agent has its own
-	var group process.Cgroup
-	err = spawn(out, p.standIn, func(first process.ID) (_ launch, err error) {
-		if group, err = r.cgroup.CreateChild(a.name, first); err != nil {
+	defer out.Close() //nolint:errcheck // the agent has its own copy
+	var cgroup process.Cgroup
+	err = spawn(out, p.isDemo, func(leader process.ID) (_ launchSpec, err error) {
+		if cgroup, err = r.cgroup.CreateChild(a.name, leader); err != nil {
 			r.Log.Warn("cannot create a cgroup; tracking the agent by ancestry and mark", "agent", a.name, "cause", err)
 		}
-		dir, env := r.place(a.name, p)
-		env = append(env, process.AgentMarkVar+"="+process.Mark{Owner: r.id, Detail: [2]string{a.name, p.hash}, Leader: first}.String())
-		l := launch{Program: p.Command[0], Args: p.Command, Dir: dir, Env: []byte(strings.Join(env, "\x00"))}
-		if p.standIn {
-			l.Program = self
+		dir, env := r.dirAndEnv(a.name, p)
+		// The mark identifies the agent's processes if the state file is lost.
+		env = append(env, process.AgentMarkVar+"="+process.Mark{Owner: r.owner, Detail: [2]string{a.name, p.hash}, Leader: leader}.String())
+		spec := launchSpec{Program: p.Command[0], Args: p.Command, Dir: dir, Env: []byte(strings.Join(env, "\x00"))}
+		if p.isDemo {
+			spec.Program = selfExe
 		}
-		a.note = note{Revision: revision, Boot: r.boot, First: first, Program: p.textHash, Value: p.hash, Began: time.Now(), Output: from}
-		return l, a.note.write(r.noteFile(a.name))
+		a.saved = savedState{Revision: revision, BootID: r.bootID, Leader: leader, TextHash: p.textHash, Hash: p.hash, Began: time.Now(), LogOffset: logOffset}
+		return spec, a.saved.write(r.stateFile(a.name))
 	})
 	if err != nil {
-		group.Remove()
+		cgroup.Remove()
 		return err
 	}
-	r.Log.Info("agent started", "agent", a.name, "pid", a.note.First.PID)
-	r.watch(a, &session{Tree: process.NewTree(a.note.First, true, group, nil, &r.sessions), began: a.note.Began})
+	r.Log.Info("agent started", "agent", a.name, "pid", a.saved.Leader.PID)
+	r.supervise(a, &run{Tree: process.NewTree(a.saved.Leader, true, cgroup, nil, &r.trees), startedAt: a.saved.Began})
 	return nil
 }
 
-// watch makes a session the agent's. When it ends by itself that is told, and what it left is stopped.
-func (r *Runner) watch(a *agent, s *session) {
-	s.ended = make(chan struct{})
-	a.output.attach(s.Leader)
-	a.hash.Store(new(cmp.Or(a.note.Value, a.note.Program)))
-	a.session.Store(s)
-	r.trimming.Do(func() { r.beside(r.trimLogs) })
-	r.beside(func(ctx context.Context) {
-		why := s.WaitLeader(ctx)
-		if why == "" || s.stopping.Load() {
-			close(s.ended)
+// supervise sets the agent's current run and waits in the background for its main process to exit.
+// An unexpected exit is recorded and sent on r.exits, and any remaining processes are stopped.
+func (r *Runner) supervise(a *agent, current *run) {
+	current.exitHandled = make(chan struct{})
+	a.output.attach(current.Leader)
+	a.hash.Store(new(cmp.Or(a.saved.Hash, a.saved.TextHash)))
+	a.current.Store(current)
+	r.rotateOnce.Do(func() { r.goBackground(r.rotateLogs) })
+	r.goBackground(func(ctx context.Context) {
+		reason := current.WaitLeader(ctx)
+		if reason == "" || current.stopping.Load() { // the runner is closing, or the exit was requested
+			close(current.exitHandled)
 			return
 		}
-		if line := a.output.last(s.began); line != "" {
-			why += ": " + line
+		if line := a.output.lastLine(current.startedAt); line != "" {
+			reason += ": " + line
 		}
-		a.end.Store(&End{Why: why, Ran: time.Since(s.began)})
-		close(s.ended)
-		r.beside(func(ctx context.Context) { r.clear(ctx, a, s) })
+		a.exit.Store(&End{Why: reason, Ran: time.Since(current.startedAt)})
+		close(current.exitHandled)
+		r.goBackground(func(ctx context.Context) { r.stopIfCurrent(ctx, a, current) })
 		select {
-		case r.ends <- a.name:
+		case r.exits <- a.name:
 		case <-ctx.Done():
 		}
 	})
 }
 
-// clear stops a session, unless somebody has.
-func (r *Runner) clear(ctx context.Context, a *agent, s *session) {
-	a.work.Lock()
-	defer a.work.Unlock()
-	if a.session.Load() != s {
+// stopIfCurrent stops a run, unless it has already been stopped or replaced.
+func (r *Runner) stopIfCurrent(ctx context.Context, a *agent, current *run) {
+	a.opMu.Lock()
+	defer a.opMu.Unlock()
+	if a.current.Load() != current {
 		return
 	}
 	if err := r.stop(ctx, a); err != nil && ctx.Err() == nil {
-		r.Log.Warn("cannot stop what is left of an agent", "agent", a.name, "cause", err)
+		r.Log.Warn("cannot stop the agent's remaining processes", "agent", a.name, "cause", err)
 	}
 	r.prune(a)
 }
 
-// stop ends all that runs of an agent, or goes on with that.
+// stop sends SIGTERM to the agent's processes, and SIGKILL after the grace period. It records its
+// progress in the state file, so that an interrupted stop resumes with the original deadline and
+// without a second SIGTERM. The caller holds a.opMu.
 func (r *Runner) stop(ctx context.Context, a *agent) error {
-	s := a.session.Load()
-	if s == nil {
+	current := a.current.Load()
+	if current == nil {
 		return nil
 	}
-	s.stopping.Store(true)
-	if limit := time.Now().Add(r.grace); !a.note.Told || a.note.KillAt.After(limit) { // the clock may have been set back
-		a.note.KillAt = limit
-		r.renote(a, a.note.Revision)
+	current.stopping.Store(true)
+	// A saved deadline beyond a full grace period means that the clock was set back.
+	if killAt := time.Now().Add(r.grace); !a.saved.TermSent || a.saved.KillAt.After(killAt) {
+		a.saved.KillAt = killAt
+		r.saveState(a, a.saved.Revision)
 	}
-	if !a.note.Told {
-		if _, err := s.Resume(syscall.SIGTERM); err != nil {
+	if !a.saved.TermSent {
+		if _, err := current.Resume(syscall.SIGTERM); err != nil {
 			return err
 		}
-		a.note.Told = true
-		r.renote(a, a.note.Revision)
+		a.saved.TermSent = true
+		r.saveState(a, a.saved.Revision)
 	}
-	if err := s.WaitOrKill(ctx, a.note.KillAt); err != nil {
+	if err := current.WaitOrKill(ctx, a.saved.KillAt); err != nil {
 		return err
 	}
 	select {
-	case <-s.ended:
+	case <-current.exitHandled:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	s.Cgroup.Remove()
-	a.output.trim()
+	current.Cgroup.Remove()
+	a.output.rotate()
 	a.output.detach()
-	a.note = note{Revision: a.note.Revision}
-	r.renote(a, a.note.Revision)
-	a.session.Store(nil)
+	a.saved = savedState{Revision: a.saved.Revision}
+	r.saveState(a, a.saved.Revision)
+	a.current.Store(nil)
 	return nil
 }
 
-// remove removes an agent's files, the note last: it says whose they are.
-func (r *Runner) remove(a *agent) error {
-	folder := r.folder(a.name)
-	err := os.RemoveAll(folder)
-	if errors.Is(err, fs.ErrPermission) { // it has made folders that cannot be written, as caches do
-		_ = filepath.WalkDir(folder, func(path string, d fs.DirEntry, err error) error {
+// destroy deletes an agent's working directory, logs and state file. The state file goes last,
+// because its revision identifies which agent of this name the other files belong to.
+func (r *Runner) destroy(a *agent) error {
+	dir := r.workDir(a.name)
+	err := os.RemoveAll(dir)
+	if errors.Is(err, fs.ErrPermission) { // the agent created read-only directories, as caches do
+		_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 			if err == nil && d.IsDir() {
 				_ = os.Chmod(path, 0o700)
 			}
 			return nil
 		})
-		err = os.RemoveAll(folder)
+		err = os.RemoveAll(dir)
 	}
 	if err = errors.Join(err, a.output.remove()); err != nil {
 		return err
 	}
-	a.note = note{}
+	a.saved = savedState{}
 	defer r.Forget(a.name)
-	return os.RemoveAll(r.noteFile(a.name))
+	return os.RemoveAll(r.stateFile(a.name))
 }

@@ -16,8 +16,8 @@ import (
 func TestBring_PassesScalarsAsTyped(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	r.bring(wire.Up, `{"command":["sh","-c","echo $0 $V $ON",900],"env":{"V":1.10,"ON":true}}`)
-	if got := r.why(); got != "exit status 0: 900 1.10 true" {
+	r.apply(wire.Up, `{"command":["sh","-c","echo $0 $V $ON",900],"env":{"V":1.10,"ON":true}}`)
+	if got := r.waitForExit(); got != "exit status 0: 900 1.10 true" {
 		t.Error(got)
 	}
 }
@@ -27,8 +27,8 @@ func TestBring_DropsTheVariablesOfTheHivesUnit(t *testing.T) {
 		t.Setenv(name, "/hive")
 	}
 	r := newRig(t)
-	r.bring(wire.Up, script("echo $CREDENTIALS_DIRECTORY$NOTIFY_SOCKET$STATE_DIRECTORY", `"env":{"STATE_DIRECTORY":"/own"}`))
-	if got := r.why(); got != "exit status 0: /own" {
+	r.apply(wire.Up, script("echo $CREDENTIALS_DIRECTORY$NOTIFY_SOCKET$STATE_DIRECTORY", `"env":{"STATE_DIRECTORY":"/own"}`))
+	if got := r.waitForExit(); got != "exit status 0: /own" {
 		t.Error(got)
 	}
 }
@@ -41,22 +41,22 @@ func TestBring_KeepsTheProcessWhenKeysAreReordered(t *testing.T) {
 		olderHash = "a19a6d57a98c3b1d556d88cf" // what an older hive notes for unsorted
 	)
 	r := newRig(t)
-	first := r.bring(wire.Up, unsorted)
-	if r.bring(wire.Up, reordered) != first || !SameProcess(unsorted, reordered) {
+	first := r.apply(wire.Up, unsorted)
+	if r.apply(wire.Up, reordered) != first || !SameProcess(unsorted, reordered) {
 		t.Fatal("reordering keys restarted the agent")
 	}
 	for name, upgrade := range map[string]func(){
-		"up":                 func() { r.bring(wire.Up, unsorted) },
-		"paused":             func() { r.bring(wire.Paused, unsorted) },
+		"up":                 func() { r.apply(wire.Up, unsorted) },
+		"paused":             func() { r.apply(wire.Paused, unsorted) },
 		"cached declaration": func() { r.Recognize("a", unsorted) },
 	} {
 		r.Close()
-		r.must(note{Boot: r.boot, First: first, Program: olderHash}.write(r.noteFile("a")))
+		r.must(savedState{BootID: r.bootID, Leader: first, TextHash: olderHash}.write(r.stateFile("a")))
 		r.open(r.Dir)
 		upgrade()
 		r.Close()
 		r.open(r.Dir)
-		if r.Recognize("a", script(sleeps)) || !r.Keeps("a", reordered) || r.bring(wire.Up, reordered) != first {
+		if r.Recognize("a", script(sleeps)) || !r.Keeps("a", reordered) || r.apply(wire.Up, reordered) != first {
 			t.Fatalf("%s: the process of an older hive was not recognized", name)
 		}
 	}
@@ -70,9 +70,9 @@ func TestCheck_TimeoutAndStrict(t *testing.T) {
 	for _, check := range []string{
 		`"timeout":"50ms","http":"` + server.URL + `"`, `"timeout":"50ms","command":["sleep",5]`, `"command":["sh","-c","exit 7"]`,
 	} {
-		for strict, want := range map[bool]string{false: "cannot tell", true: "no"} {
-			r.bring(wire.Up, script(sleeps, fmt.Sprintf(`"check":{%s,"strict":%t}`, check, strict)))
-			if got := r.look(wire.Up); got != want {
+		for strict, want := range map[bool]string{false: "inconclusive", true: "failed"} {
+			r.apply(wire.Up, script(sleeps, fmt.Sprintf(`"check":{%s,"strict":%t}`, check, strict)))
+			if got := r.checkHealth(wire.Up); got != want {
 				t.Errorf("%s, strict %t: %s, want %s", check, strict, got, want)
 			}
 			ctx, cancel := context.WithCancel(t.Context())
@@ -94,8 +94,8 @@ func TestAddress_ReachesAgentsAndChecks(t *testing.T) {
 	defer server.Close()
 	r.SetAddress("127.0.0.2")
 	check := fmt.Sprintf(`"check":{"http":"http://:%d/"}`, listener.Addr().(*net.TCPAddr).Port)
-	r.bring(wire.Up, script("echo $MUSTER_ADDRESS >address; "+sleeps, check, `"service":{"name":"web","address":":80"}`))
-	if address, result := r.wrote("address"), r.look(wire.Up); address != "127.0.0.2" || result != "yes" {
+	r.apply(wire.Up, script("echo $MUSTER_ADDRESS >address; "+sleeps, check, `"service":{"name":"web","address":":80"}`))
+	if address, result := r.waitForFile("address"), r.checkHealth(wire.Up); address != "127.0.0.2" || result != "passed" {
 		t.Errorf("address %q, check %s", address, result)
 	}
 	for address, want := range map[string]string{":80": "http://[::1]:80/a?b", "web:80": "http://:80/a?b", "": "http://:80/a?b"} {
@@ -110,15 +110,15 @@ func TestAddress_ReachesAgentsAndChecks(t *testing.T) {
 func TestAgents_AreFreedWhenDestroyedOrForgotten(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	r.bring(wire.Up, script(sleeps))
-	r.must(r.try(wire.Destroyed, script(sleeps)))
-	if r.Runs("a") || r.Looks("a") || r.Ended("a") != nil || r.look(wire.Destroyed) != "yes" || len(r.all()) != 0 {
+	r.apply(wire.Up, script(sleeps))
+	r.must(r.tryApply(wire.Destroyed, script(sleeps)))
+	if r.Runs("a") || r.Looks("a") || r.Ended("a") != nil || r.checkHealth(wire.Destroyed) != "passed" || len(r.all()) != 0 {
 		t.Error("a destroyed agent is still tracked")
 	}
-	first := r.bring(wire.Up, script(sleeps))
+	first := r.apply(wire.Up, script(sleeps))
 	if r.Forget("a"); !r.Runs("a") {
 		t.Error("a running agent was dropped")
 	}
 	r.must(syscall.Kill(first.PID, syscall.SIGKILL))
-	r.soon("the forgotten agent is dropped", func() bool { return len(r.all()) == 0 })
+	r.eventually("the forgotten agent is dropped", func() bool { return len(r.all()) == 0 })
 }

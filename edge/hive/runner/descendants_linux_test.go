@@ -37,17 +37,17 @@ func (r *rig) untag(p process.ID) {
 func (r *rig) cycle(config string, child process.ID) {
 	r.t.Helper()
 	defer child.Signal(syscall.SIGKILL)
-	r.bring(wire.Paused, config)
-	r.soon("the descendant is frozen", func() bool { return frozen(child)() && r.look(wire.Paused) == "yes" })
+	r.apply(wire.Paused, config)
+	r.eventually("the descendant is frozen", func() bool { return frozen(child)() && r.checkHealth(wire.Paused) == "passed" })
 	r.must(syscall.Kill(child.PID, syscall.SIGCONT))
-	if r.look(wire.Paused) != "no" {
+	if r.checkHealth(wire.Paused) != "failed" {
 		r.t.Error("paused, although a descendant runs")
 	}
-	r.bring(wire.Paused, config)
-	if r.bring(wire.Up, config); frozen(child)() {
+	r.apply(wire.Paused, config)
+	if r.apply(wire.Up, config); frozen(child)() {
 		r.t.Error("the descendant was not resumed")
 	}
-	if r.bring(wire.Offline, config); !child.Gone() {
+	if r.apply(wire.Offline, config); !child.Gone() {
 		r.t.Error("the descendant survived offline")
 	}
 }
@@ -62,14 +62,14 @@ func TestDescendants_FollowTheAgentOutsideItsSession(t *testing.T) {
 		t.Run(evidence, func(t *testing.T) {
 			t.Parallel()
 			r, neighbour, config := newRig(t), newRig(t), script(line)
-			r.bring(wire.Up, config)
-			neighbour.bring(wire.Up, config)
+			r.apply(wire.Up, config)
+			neighbour.apply(wire.Up, config)
 			child, stranger := r.child(), neighbour.child()
-			r.soon("the descendant has finished exec", func() bool {
+			r.eventually("the descendant has finished exec", func() bool {
 				args, _ := os.ReadFile(process.File(child.PID, "cmdline"))
 				return strings.HasPrefix(string(args), "sleep") && (evidence != "mark" || markedAgent(child.PID) == "a")
 			})
-			if r.wrote("ready"); evidence != "tag" {
+			if r.waitForFile("ready"); evidence != "tag" {
 				r.untag(child)
 			}
 			if r.cycle(config, child); stranger.Gone() {
@@ -82,25 +82,25 @@ func TestDescendants_FollowTheAgentOutsideItsSession(t *testing.T) {
 func TestDescendants_OfADaemonizingCommandAreStopped(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	r.bring(wire.Up, script("(env -i setsid "+worker+" &); until test -e exit; do sleep 0.01; done"))
+	r.apply(wire.Up, script("(env -i setsid "+worker+" &); until test -e exit; do sleep 0.01; done"))
 	child := r.child()
-	r.must(os.WriteFile(r.folder("a")+"/exit", nil, 0o600))
-	if why := r.why(); !strings.Contains(why, "must stay in the foreground") {
+	r.must(os.WriteFile(r.workDir("a")+"/exit", nil, 0o600))
+	if why := r.waitForExit(); !strings.Contains(why, "must stay in the foreground") {
 		t.Error(why)
 	}
-	r.soon("the daemon is stopped", child.Gone)
+	r.eventually("the daemon is stopped", child.Gone)
 }
 
 func TestDescendants_LeftByAnOlderHiveAreStopped(t *testing.T) {
 	t.Parallel()
 	r, daemon := newRig(t), exec.Command("sleep", "600")
-	daemon.Env, daemon.SysProcAttr = []string{"MUSTER_MARK=" + r.id + " a hash 4194305 1"}, process.NewSession(false)
+	daemon.Env, daemon.SysProcAttr = []string{"MUSTER_MARK=" + r.owner + " a hash 4194305 1"}, process.NewSession(false)
 	r.must(daemon.Start())
 	defer func() { _, _ = daemon.Process.Kill(), daemon.Wait() }()
-	r.soon("the mark is readable", func() bool { return markedAgent(daemon.Process.Pid) == "a" })
+	r.eventually("the mark is readable", func() bool { return markedAgent(daemon.Process.Pid) == "a" })
 	r.Close()
 	r.open(r.Dir)
-	if r.bring(wire.Offline, ""); !exited(daemon.Process.Pid) {
+	if r.apply(wire.Offline, ""); !exited(daemon.Process.Pid) {
 		t.Error("the daemon survived offline")
 	}
 }
@@ -125,17 +125,17 @@ func TestCgroup_HoldsADescendantWithoutOtherEvidence(t *testing.T) {
 	}
 	r, config := newRig(t), script("(env -i setsid "+worker+" &); echo >ready; "+sleeps)
 	r.cgroup = parent
-	if r.try(wire.Up, `{"command":["./missing"]}`) == nil {
+	if r.tryApply(wire.Up, `{"command":["./missing"]}`) == nil {
 		t.Error("a missing program started")
 	}
-	r.bring(wire.Up, config)
-	r.wrote("ready")
+	r.apply(wire.Up, config)
+	r.waitForFile("ready")
 	r.untag(r.child())
 	r.Close()
 	r.open(r.Dir)
-	r.must(os.WriteFile(string(r.agent("a").session.Load().Cgroup)+"/cgroup.freeze", []byte("1"), 0o600))
-	r.soon("a frozen cgroup fails the check", func() bool { return r.look(wire.Up) == "no" })
-	r.bring(wire.Up, config)
+	r.must(os.WriteFile(string(r.agent("a").current.Load().Cgroup)+"/cgroup.freeze", []byte("1"), 0o600))
+	r.eventually("a frozen cgroup fails the check", func() bool { return r.checkHealth(wire.Up) == "failed" })
+	r.apply(wire.Up, config)
 	r.cycle(config, r.child())
 	if left, _ := filepath.Glob(dir + "/*/cgroup.procs"); len(left) != 0 {
 		t.Errorf("cgroups left: %v", left)
@@ -161,20 +161,20 @@ func TestHidden_AgentIsNeitherLostNorDoubled(t *testing.T) {
 	hide := fakeProc(t)
 	for _, adopted := range []bool{false, true} {
 		r, config := newRig(t), script("(trap '' TERM; exec "+worker+") & wait")
-		first, child := r.bring(wire.Up, config), r.child()
+		first, child := r.apply(wire.Up, config), r.child()
 		if hide(true); adopted {
 			r.Close()
 			r.open(r.Dir)
 		}
 		r.grace = 50 * time.Millisecond
 		for _, state := range []wire.State{wire.Up, wire.Paused, wire.Up} {
-			if r.bring(state, config) != first || r.look(state) != "yes" {
+			if r.apply(state, config) != first || r.checkHealth(state) != "passed" {
 				t.Fatalf("adopted %t: the hidden process is not %s", adopted, state)
 			}
 		}
-		r.bring(wire.Offline, config)
+		r.apply(wire.Offline, config)
 		hide(false)
-		r.soon("the hidden processes are stopped", func() bool { return first.Gone() && child.Gone() })
+		r.eventually("the hidden processes are stopped", func() bool { return first.Gone() && child.Gone() })
 	}
 }
 
@@ -182,14 +182,14 @@ func TestHidden_UnidentifiedProcessIsLeftAlone(t *testing.T) {
 	hide := fakeProc(t)
 	r := newRig(t)
 	r.cgroup = ""
-	first := r.bring(wire.Up, script(sleeps))
+	first := r.apply(wire.Up, script(sleeps))
 	r.untag(first)
 	r.Close()
 	hide(true)
 	defer hide(false)
 	r.open(r.Dir)
 	for _, state := range []wire.State{wire.Up, wire.Offline} {
-		if err := r.try(state, script(sleeps)); !errors.Is(err, process.ErrHidden) || exited(first.PID) {
+		if err := r.tryApply(state, script(sleeps)); !errors.Is(err, process.ErrHidden) || exited(first.PID) {
 			t.Errorf("%s: %v", state, err)
 		}
 	}

@@ -8,11 +8,12 @@ import (
 	"muster/edge/internal/process"
 )
 
-// addressName is the variable that holds the hive's address.
-const addressName = "MUSTER_ADDRESS"
+// addressVar is the environment variable that gives agents (the supervised programs) the address of
+// their host. The hive, which is the daemon that runs them, sets the value with SetAddress.
+const addressVar = "MUSTER_ADDRESS"
 
 // unitVariables are set by systemd for the hive's own unit (see systemd.exec(5)). An agent that
-// inherited them would use the hive's credentials, folders and sockets as its own.
+// inherited them would use the hive's credentials, directories and sockets as its own.
 var unitVariables = []string{
 	"CREDENTIALS_DIRECTORY", "ENCRYPTED_CREDENTIALS_DIRECTORY",
 	"RUNTIME_DIRECTORY", "STATE_DIRECTORY", "CACHE_DIRECTORY", "LOGS_DIRECTORY", "CONFIGURATION_DIRECTORY",
@@ -22,11 +23,12 @@ var unitVariables = []string{
 	"INVOCATION_ID", "JOURNAL_STREAM", "LOG_NAMESPACE", "MEMORY_PRESSURE_WATCH", "MEMORY_PRESSURE_WRITE",
 }
 
-// environment returns an agent's variables: the hive's own without those for NATS and systemd,
-// overridden by added, overridden by the config.
-func (p program) environment(own []string, added ...string) []string {
+// environment returns an agent's environment, sorted by name. It starts with inherited, minus the
+// NATS and systemd variables. Entries in added override those, and the config's "env" overrides
+// both. The variable that identifies the agent's processes is removed; only the runner may set it.
+func (p program) environment(inherited []string, added ...string) []string {
 	all := map[string]string{}
-	for _, v := range slices.Concat(own, added) {
+	for _, v := range slices.Concat(inherited, added) {
 		if name, value, _ := strings.Cut(v, "="); !strings.HasPrefix(name, "NATS_") && !slices.Contains(unitVariables, name) {
 			all[name] = value
 		}
@@ -40,8 +42,9 @@ func (p program) environment(own []string, added ...string) []string {
 	return env
 }
 
-// SetAddress sets the hive's host name or IP address, without brackets or port. Agents started from
-// now on get it as MUSTER_ADDRESS, and HTTP checks of a service at ":port" default to it.
+// SetAddress sets the hive's host name or IP address, without brackets or port. Agents started
+// afterwards receive it as MUSTER_ADDRESS. It is also the default host of an HTTP health check if
+// the agent's service address has the form ":port".
 func (r *Runner) SetAddress(host string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -18,30 +18,32 @@ import (
 	"muster/wire"
 )
 
-// Look tells whether an agent is in the state that it was brought to, as [hook.Check] does.
-// It applies the check's timeout itself.
+// Look runs a health check: it verifies that an agent's processes are in the given state and, if
+// that state is up, runs the HTTP or command check from the agent's config with that check's
+// timeout. It returns nil if the check passed, a [hook.No] if it failed, and any other error if it
+// was inconclusive.
 func (r *Runner) Look(ctx context.Context, name string, state wire.State) error {
 	a := r.find(name)
-	s, p := a.session.Load(), a.program.Load()
-	first, err := process.Stat{}, process.ErrGone
-	if s != nil {
-		first, err = s.LeaderStat()
+	current, p := a.current.Load(), a.program.Load()
+	leader, err := process.Stat{}, process.ErrGone
+	if current != nil {
+		leader, err = current.LeaderStat()
 	}
 	switch gone := errors.Is(err, process.ErrGone); {
 	case gone && state == wire.Up:
-		return hook.No("its process has ended")
+		return hook.No("the process has exited")
 	case gone:
 		return nil
 	case err != nil:
 		return err
-	case state == wire.Paused && s.Frozen():
+	case state == wire.Paused && current.Frozen():
 		return nil
 	case state != wire.Up:
-		return hook.No("its process runs")
-	case first.Stopped || s.Cgroup.Frozen():
-		return hook.No("its process is frozen")
+		return hook.No("the process is running")
+	case leader.Stopped || current.Cgroup.Frozen():
+		return hook.No("the process is frozen")
 	case p != nil && (p.Check.HTTP != "" || p.Check.Command != nil):
-		return r.check(ctx, name, *p)
+		return r.runConfiguredCheck(ctx, name, *p)
 	}
 	return nil
 }
@@ -49,25 +51,25 @@ func (r *Runner) Look(ctx context.Context, name string, state wire.State) error 
 // defaultCheckTimeout applies to a config without check.timeout.
 const defaultCheckTimeout = 10 * time.Second
 
-// check runs the config's health check. It returns nil if the check passed, a [hook.No] if it
-// failed, and any other error if it was inconclusive.
-func (r *Runner) check(ctx context.Context, name string, p program) (err error) {
+// runConfiguredCheck runs the health check from the config. Its results are those of [Runner.Look].
+// In strict mode, inconclusive results such as timeouts count as failures.
+func (r *Runner) runConfiguredCheck(ctx context.Context, name string, p program) (err error) {
 	timeout := cmp.Or(p.Check.Timeout, defaultCheckTimeout)
-	limited, cancel := context.WithTimeout(ctx, timeout)
+	checkCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if p.Check.HTTP != "" {
-		err = get(limited, p.checkURL(r.address()))
+		err = checkHTTP(checkCtx, p.checkURL(r.address()))
 	} else {
-		dir, env := r.place(name, p)
-		err = hook.Check(limited, hook.Command{Line: shellLine(p.Check.Command), Dir: dir, Env: env, Alone: true, Owner: r.id})
+		dir, env := r.dirAndEnv(name, p)
+		err = hook.Check(checkCtx, hook.Command{Line: shellLine(p.Check.Command), Dir: dir, Env: env, Alone: true, Owner: r.owner})
 	}
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case limited.Err() != nil:
-		err = fmt.Errorf("no answer within %v", timeout)
+	case checkCtx.Err() != nil:
+		err = fmt.Errorf("timed out after %v", timeout)
 	}
 	if p.Check.Strict && !outOfResources(err) {
 		return hook.No(err.Error())
@@ -75,25 +77,26 @@ func (r *Runner) check(ctx context.Context, name string, p program) (err error) 
 	return err
 }
 
-// outOfResources reports whether the hive could not run a check at all. Even in strict mode that is
-// no reason to restart agents.
+// outOfResources reports whether the runner itself lacked the resources to run a check. Even in
+// strict mode, that is no reason to restart agents.
 func outOfResources(err error) bool {
 	errno, _ := errors.AsType[syscall.Errno](err)
 	return slices.Contains([]syscall.Errno{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS, syscall.EAGAIN}, errno)
 }
 
-// checkURL returns the URL of the HTTP check. One without a host, such as http://:8080/, refers to
-// the hive's address if the service's address does, and otherwise to localhost.
-func (p program) checkURL(hive string) string {
+// checkURL returns the URL of the HTTP check. If the URL has no host, as in http://:8080/, it uses
+// hiveAddress (this host's advertised address) when the agent's service address has no host either,
+// and localhost otherwise.
+func (p program) checkURL(hiveAddress string) string {
 	u, err := url.Parse(p.Check.HTTP)
 	if err != nil || u.Hostname() != "" || !strings.HasPrefix(p.Service.Address, ":") {
 		return p.Check.HTTP
 	}
-	u.Host = net.JoinHostPort(hive, u.Port())
+	u.Host = net.JoinHostPort(hiveAddress, u.Port())
 	return u.String()
 }
 
-// shellLine is the line that has sh become a command, whatever is in its words.
+// shellLine quotes a command and its arguments as a shell line that executes them unchanged.
 func shellLine(command []string) string {
 	line := "exec"
 	for _, word := range command {
@@ -102,10 +105,12 @@ func shellLine(command []string) string {
 	return line
 }
 
-func get(ctx context.Context, address string) error {
-	status, err := httpcheck.Status(ctx, address)
+// checkHTTP passes on a 2xx status, and fails on any other status or a refused connection. Other
+// errors are inconclusive.
+func checkHTTP(ctx context.Context, target string) error {
+	status, err := httpcheck.Status(ctx, target)
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
-		err = errno // without our port, which would be news each time
+		err = errno // drop the local port, which would make each error look like a new one
 	}
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		return hook.No(err.Error())

@@ -17,126 +17,137 @@ import (
 	"muster/edge/internal/process"
 )
 
-// An agent's process is noted before its program begins, or a hive that dies in between would leave one that nobody knows. So it begins
-// as a gate: this very program, which waits to be told what to become, and ends if it is not.
+// This file starts the process of an agent (a supervised program) in two steps. The pid must be
+// saved before the agent's program runs, or a crash in between would leave an untracked process. So
+// the runner first starts a launcher, which is a second instance of the current executable. The
+// launcher reads a launchSpec from a pipe and executes the program under the same pid. If the pipe
+// closes without a spec, the launcher exits.
 
 const (
-	self        = "/proc/self/exe" // also when another version has taken its place
-	gateName    = "muster-starts-an-agent"
-	standInName = "muster-demo-agent"
+	selfExe = "/proc/self/exe" // works even if an upgrade has replaced the file
 
-	gateOrders, gateAnswers = 3, 4 // its files
+	// These values of argv[0] select a helper mode in init.
+	launcherName  = "muster-starts-an-agent"
+	demoAgentName = "muster-demo-agent"
+
+	specFD, errorFD = 3, 4 // the launcher's pipes: it reads its spec and writes an error message
 )
 
-// Neither gets to the program's main.
+// init runs the launcher or the demo agent if this process was started as one. Neither reaches
+// main.
 func init() {
 	switch {
-	case len(os.Args) == 1 && os.Args[0] == gateName:
-		fmt.Fprint(os.NewFile(gateAnswers, "answers"), become())
+	case len(os.Args) == 1 && os.Args[0] == launcherName:
+		fmt.Fprint(os.NewFile(errorFD, "error"), runLauncher())
 		os.Exit(127)
-	case len(os.Args) == 3 && os.Args[0] == standInName:
-		standIn(os.Args[1], os.Args[2])
+	case len(os.Args) == 3 && os.Args[0] == demoAgentName:
+		runDemoAgent(os.Args[1], os.Args[2])
 	}
 }
 
-// launch is what a gate is told.
-type launch struct {
+// launchSpec describes the program that a launcher executes.
+type launchSpec struct {
 	Program string
 	Args    []string
-	Env     []byte // with NUL between the variables; not all are text
+	Env     []byte // NUL-separated; bytes, because values need not be valid UTF-8
 	Dir     string
 }
 
-// become is the gate. It returns only when the program cannot be started.
-func become() error {
-	open, err := os.ReadDir("/proc/self/fd")
+// runLauncher is the launcher's main function. It returns only if the program cannot be executed.
+func runLauncher() error {
+	fds, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
 		return err
 	}
-	for _, f := range open { // also what the hive has inherited, such as a lock: the agent would hold it beyond the hive's end
-		if fd, _ := strconv.Atoi(f.Name()); fd >= gateOrders {
+	// Close all extra descriptors on exec. They may include some that the runner's process
+	// inherited, such as a lock, which the agent would otherwise keep holding after that process
+	// has exited.
+	for _, f := range fds {
+		if fd, _ := strconv.Atoi(f.Name()); fd >= specFD {
 			syscall.CloseOnExec(fd)
 		}
 	}
-	var l launch
-	if err := json.UnmarshalRead(os.NewFile(gateOrders, "orders"), &l); err != nil {
+	var spec launchSpec
+	if err := json.UnmarshalRead(os.NewFile(specFD, "spec"), &spec); err != nil {
 		return err
 	}
-	if err := os.Chdir(l.Dir); err != nil {
+	if err := os.Chdir(spec.Dir); err != nil {
 		return err
 	}
-	env := strings.Split(string(l.Env), "\x00")
-	for _, v := range env {
+	env := strings.Split(string(spec.Env), "\x00")
+	for _, v := range env { // look the program up in the agent's PATH
 		if path, ok := strings.CutPrefix(v, "PATH="); ok {
 			_ = os.Setenv("PATH", path)
 		}
 	}
-	file, err := exec.LookPath(l.Program)
+	file, err := exec.LookPath(spec.Program)
 	if err != nil && !errors.Is(err, exec.ErrDot) {
 		return err
 	}
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGINT) // else it would ignore what the hive does, as under nohup
-	return fmt.Errorf("exec %q: %w", l.Program, syscall.Exec(file, l.Args, env))
+	// Ignored signals stay ignored across exec, for example under nohup, whereas handled signals
+	// are reset to their default action.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGINT)
+	return fmt.Errorf("exec %q: %w", spec.Program, syscall.Exec(file, spec.Args, env))
 }
 
-// spawn starts a process that prints to out. note is given it first, and says what it is to become. After an error nothing runs.
-func spawn(out *os.File, bound bool, note func(process.ID) (launch, error)) error {
-	var files []*os.File
-	defer func() {
-		for _, f := range files {
-			_ = f.Close() // some are closed already
-		}
-	}()
+// spawn starts a process in a new session, with stdout and stderr redirected to out. It calls
+// prepare with the ID of the process before executing the program that prepare returns. If spawn
+// returns an error, no process is left running.
+func spawn(out *os.File, dieWithParent bool, prepare func(process.ID) (launchSpec, error)) error {
 	null, err1 := os.Open(os.DevNull)
-	itsOrders, orders, err2 := os.Pipe()
-	answers, itsAnswers, err3 := os.Pipe()
-	files = append(files, null, itsOrders, orders, answers, itsAnswers)
+	specRead, specWrite, err2 := os.Pipe()
+	errorRead, errorWrite, err3 := os.Pipe()
+	for _, f := range []*os.File{null, specRead, specWrite, errorRead, errorWrite} {
+		defer f.Close() //nolint:errcheck // it may be nil or already closed
+	}
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
-	pid, err := syscall.ForkExec(self, []string{gateName}, &syscall.ProcAttr{
-		Env: []string{"GOMAXPROCS=1", "PATH=/usr/local/bin:/usr/bin:/bin"}, Sys: process.NewSession(bound),
-		Files: []uintptr{null.Fd(), out.Fd(), out.Fd(), itsOrders.Fd(), itsAnswers.Fd()},
+	pid, err := syscall.ForkExec(selfExe, []string{launcherName}, &syscall.ProcAttr{
+		Env: []string{"GOMAXPROCS=1", "PATH=/usr/local/bin:/usr/bin:/bin"}, Sys: process.NewSession(dieWithParent),
+		Files: []uintptr{null.Fd(), out.Fd(), out.Fd(), specRead.Fd(), errorWrite.Fd()},
 	})
 	if err != nil {
 		return err
 	}
-	_, _ = itsOrders.Close(), itsAnswers.Close()
-	if err = pass(pid, orders, answers, note); err != nil {
+	_, _ = specRead.Close(), errorWrite.Close()
+	if err = instructLauncher(pid, specWrite, errorRead, prepare); err != nil {
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 		process.Reap(pid)
 	}
 	return err
 }
 
-// pass lets a process through its gate. When the answers end without a word, the program has begun.
-func pass(pid int, orders, answers *os.File, note func(process.ID) (launch, error)) error {
-	gate, err := process.ReadStat(pid)
+// instructLauncher tags the launcher process, sends it its spec and waits for the result. A
+// successful exec closes the error pipe without a message.
+func instructLauncher(pid int, specWrite, errorRead *os.File, prepare func(process.ID) (launchSpec, error)) error {
+	launcher, err := process.ReadStat(pid)
 	if err != nil {
 		return err
 	}
-	if gate.Hidden {
+	if launcher.Hidden {
 		return errors.New("/proc hides the hive's own program (hidepid); remove its setuid bit or file capabilities")
 	}
-	gate.SetTag()
-	l, err := note(gate.ID)
+	launcher.SetTag()
+	spec, err := prepare(launcher.ID)
 	if err != nil {
 		return err
 	}
-	limit := time.Now().Add(20 * time.Second) // for a program on a mount that hangs
-	if err := errors.Join(orders.SetDeadline(limit), answers.SetDeadline(limit), json.MarshalWrite(orders, l), orders.Close()); err != nil {
+	deadline := time.Now().Add(20 * time.Second) // the program may be on a hung mount
+	if err := errors.Join(specWrite.SetDeadline(deadline), errorRead.SetDeadline(deadline), json.MarshalWrite(specWrite, spec), specWrite.Close()); err != nil {
 		return err
 	}
-	why, err := io.ReadAll(answers)
-	if len(why) > 0 {
-		return errors.New(oneLine(why))
+	message, err := io.ReadAll(errorRead)
+	if len(message) > 0 {
+		return errors.New(oneLine(message))
 	}
 	return err
 }
 
-// standIn is the agent of a demo: something to look at and to kill.
-func standIn(hive, agent string) {
-	_ = os.WriteFile("/proc/self/comm", []byte("demo-agent"), 0) // only for people
+// runDemoAgent is the main function of the placeholder that runs as an agent in demo mode. It only
+// sleeps, so that users have a process to inspect and kill.
+func runDemoAgent(hive, agent string) {
+	_ = os.WriteFile("/proc/self/comm", []byte("demo-agent"), 0) // the name that ps shows
 	if err := os.WriteFile("pid", fmt.Appendln(nil, os.Getpid()), 0o600); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 	}

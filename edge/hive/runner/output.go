@@ -13,54 +13,58 @@ import (
 	"unicode"
 )
 
-// Sizes in bytes. A log and its older part have 8 MiB; the rest of an agent's 16 is for what it prints between two looks at the size.
+// Sizes in bytes. A log and its rotated part take up to 8 MiB together. The documented limit is 16
+// MiB per agent, which leaves 8 MiB for output written between two size checks.
 const (
-	logMax  = 4 << 20
-	tailMax = 16 << 10 // is searched for the last line
-	lineMax = 200
+	maxLogBytes  = 4 << 20  // a larger log is rotated
+	maxTailBytes = 16 << 10 // how much of the log is searched for the last line
+	maxLineBytes = 200      // length of a line quoted in an error
 )
 
-// older is added to a log's name for what was cut from it.
-const older = ".1"
+// rotatedSuffix is appended to a log's name to name its rotated part.
+const rotatedSuffix = ".1"
 
-// output is what an agent prints. It appends to a file itself: a pipe would end or block it while no hive reads.
+// output manages the log file of one agent (a supervised process), across all of its runs. The
+// agent appends to the file directly, because a pipe would kill or block it whenever Muster is not
+// running to read the pipe. See rotate.go for rotation.
 type output struct {
 	file string
 
-	mu   sync.Mutex
-	from int64 // where the present run begins
-	cut  bool  // since it began
+	mu       sync.Mutex
+	runStart int64 // offset at which the current run's output starts
+	rotated  bool  // the log was rotated during the current run
 
-	sink      *os.File // the file that the present run prints to, or nil
-	forwarded int64    // how much of the sink has been in the log
+	sink      *os.File // the file that the current run writes to, even if renamed or deleted; or nil
+	forwarded int64    // offset up to which the contents of sink have reached the log
 }
 
-// open opens the log for a new run, and tells where that begins.
+// open opens the log for a new run, and returns the offset at which the run's output will start.
 func (o *output) open() (*os.File, int64, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	f, err := create(o.file, os.O_APPEND)
-	if err == nil && !o.beginsLine(o.size()) {
-		_, _ = f.WriteString("\n") // a full disk hinders no start
+	f, err := openForWriting(o.file, os.O_APPEND)
+	if err == nil && !o.startsLine(o.size()) {
+		_, _ = f.WriteString("\n") // a full disk must not prevent the start
 	}
-	o.from, o.cut = o.size(), false
-	return f, o.from, err
+	o.runStart, o.rotated = o.size(), false
+	return f, o.runStart, err
 }
 
-// beginsLine tells whether a line begins at a place in the log.
-func (o *output) beginsLine(at int64) bool {
+// startsLine reports whether offset is at the start of a line in the log.
+func (o *output) startsLine(offset int64) bool {
 	before := []byte{'\n'}
 	if f, err := os.Open(o.file); err == nil {
-		_, _ = f.ReadAt(before, at-1) // there is none before the first
+		_, _ = f.ReadAt(before, offset-1) // fails at offset 0, which leaves the newline
 		_ = f.Close()
 	}
 	return before[0] == '\n'
 }
 
-// emptied tells whether the run that began at a time has emptied the log itself, as "echo >/dev/stderr" does.
-func (o *output) emptied(began time.Time) bool {
+// truncatedByAgent reports whether the run that started at startedAt has truncated the log and
+// written to it again, as "echo >/dev/stderr" does.
+func (o *output) truncatedByAgent(startedAt time.Time) bool {
 	info, err := os.Stat(o.file)
-	return err == nil && (info.Size() == o.from && info.ModTime().After(began) || info.Size() > o.from && !o.beginsLine(o.from))
+	return err == nil && (info.Size() == o.runStart && info.ModTime().After(startedAt) || info.Size() > o.runStart && !o.startsLine(o.runStart))
 }
 
 func (o *output) size() int64 {
@@ -71,17 +75,17 @@ func (o *output) size() int64 {
 	return info.Size()
 }
 
-// last is the last line of the present run that says something.
-func (o *output) last(began time.Time) string {
+// lastLine returns the last non-blank line of the current run, which started at startedAt.
+func (o *output) lastLine(startedAt time.Time) string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.forward()
-	if o.emptied(began) {
-		o.from = 0
+	if o.truncatedByAgent(startedAt) {
+		o.runStart = 0
 	}
-	text, _ := tail(o.file, o.from, tailMax)
-	if o.cut {
-		before, _ := tail(o.file+older, 0, tailMax)
+	text, _ := tail(o.file, o.runStart, maxTailBytes)
+	if o.rotated {
+		before, _ := tail(o.file+rotatedSuffix, 0, maxTailBytes)
 		text = append(before, text...)
 	}
 	text = bytes.TrimSpace(text)
@@ -91,49 +95,51 @@ func (o *output) last(began time.Time) string {
 func (o *output) remove() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return errors.Join(os.RemoveAll(o.file), os.RemoveAll(o.file+older))
+	return errors.Join(os.RemoveAll(o.file), os.RemoveAll(o.file+rotatedSuffix))
 }
 
-// tail reads the end of a file, nothing before from unless the file was cut since. What cannot be read is left out.
-func tail(file string, from, most int64) (text []byte, size int64) {
+// tail returns up to maxBytes from the end of a file, and the file's size. It ignores data before
+// offset from, unless the file has shrunk below that offset. Read errors shorten the result.
+func tail(file string, from, maxBytes int64) (text []byte, size int64) {
 	f, err := os.Open(file)
 	if err != nil {
 		return nil, 0
 	}
-	defer f.Close() //nolint:errcheck // it was only read
-	return readData(f, from, most)
+	defer f.Close() //nolint:errcheck // read-only file
+	return readData(f, from, maxBytes)
 }
 
-// oneLine makes a short line of plain text of anything.
+// oneLine converts arbitrary bytes to a short line of valid UTF-8 without control characters.
 func oneLine(text []byte) string {
 	return strings.TrimSpace(strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
 			return ' '
 		}
 		return r
-	}, strings.ToValidUTF8(string(text[:min(len(text), lineMax)]), "")))
+	}, strings.ToValidUTF8(string(text[:min(len(text), maxLineBytes)]), "")))
 }
 
-// trimLogs keeps logs short until ctx ends. It looks at 500 a second, at each at most ten times; at those that were too long in the last
-// second, a hundred times.
-func (r *Runner) trimLogs(ctx context.Context) {
-	loud := map[*agent]time.Time{}
-	var round time.Time
+// rotateLogs rotates oversized logs until ctx is done. It checks each running agent's log every 100
+// ms, or less often if that would exceed 500 checks per second. Logs that were rotated within the
+// last second are checked every 10 ms.
+func (r *Runner) rotateLogs(ctx context.Context) {
+	noisy := map[*agent]time.Time{} // time of the last rotation
+	var nextSweep time.Time
 	for {
 		now := time.Now()
-		turn := slices.Collect(maps.Keys(loud))
-		if !now.Before(round) {
-			turn = slices.DeleteFunc(r.all(), func(a *agent) bool { return a.session.Load() == nil })
-			round = now.Add(max(100*time.Millisecond, time.Duration(len(turn))*2*time.Millisecond))
+		batch := slices.Collect(maps.Keys(noisy))
+		if !now.Before(nextSweep) {
+			batch = slices.DeleteFunc(r.all(), func(a *agent) bool { return a.current.Load() == nil })
+			nextSweep = now.Add(max(100*time.Millisecond, time.Duration(len(batch))*2*time.Millisecond))
 		}
-		for _, a := range turn {
-			if a.output.trim() {
-				loud[a] = now
+		for _, a := range batch {
+			if a.output.rotate() {
+				noisy[a] = now
 			}
 		}
-		maps.DeleteFunc(loud, func(_ *agent, at time.Time) bool { return now.Sub(at) > time.Second })
-		pause := round.Sub(now)
-		if len(loud) > 0 {
+		maps.DeleteFunc(noisy, func(_ *agent, last time.Time) bool { return now.Sub(last) > time.Second })
+		pause := nextSweep.Sub(now)
+		if len(noisy) > 0 {
 			pause = 10 * time.Millisecond
 		}
 		select {

@@ -16,16 +16,17 @@ import (
 	"muster/wire"
 )
 
-// program is a parsed config.
+// program is the parsed config of an agent (a supervised process). Its hashes determine whether a
+// running process can be kept when the config changes.
 type program struct {
 	agentconfig.Spec
-	hash     string // of the config as a JSON value; a different hash needs a new process
-	textHash string // of the config as it was spelled, which is what older hives compare
-	standIn  bool
+	hash     string // hash of the canonical JSON; a different hash requires a restart
+	textHash string // hash of the JSON as written, which older releases compare instead
+	isDemo   bool   // the command is the placeholder of demo mode
 }
 
-// parse reads a config, "" for none. An invalid service is no error here: the hive reports it, and
-// the agent runs unregistered.
+// parse parses a config; "" means no config. An invalid "service" field is not an error here: the
+// caller of the runner reports it, and the agent runs without being registered as a backend.
 func parse(config string) (program, error) {
 	c := wire.Config(config)
 	spec, err := agentconfig.Parse(c)
@@ -35,8 +36,9 @@ func parse(config string) (program, error) {
 	return program{Spec: spec, hash: processHash(agentconfig.Canonical(c)), textHash: processHash(c)}, err
 }
 
-// processHash hashes every field except check and service. Notes and marks store the result, so
-// changing the formula would restart all agents on upgrade.
+// processHash hashes every field except "check" and "service", which can change without a restart.
+// The result is stored in state files and in the environment of running agents, so changing the
+// formula would restart all agents on upgrade.
 func processHash(c wire.Config) string {
 	var fields map[string]jsontext.Value
 	_ = json.Unmarshal([]byte(c), &fields) // agentconfig.Parse reports invalid JSON
@@ -49,49 +51,49 @@ func processHash(c wire.Config) string {
 	return hex.EncodeToString(sum.Sum(nil)[:12])
 }
 
-// SameProcess tells whether the process of one config will do for another.
+// SameProcess reports whether both configs are valid and switching between them needs no restart.
 func SameProcess(config, other string) bool {
 	p, err := parse(config)
 	q, err2 := parse(other)
 	return err == nil && err2 == nil && p.hash == q.hash
 }
 
-// Keeps reports whether the agent has a live process that bringing it up with config would keep.
-// It never blocks.
+// Keeps reports whether the agent has a live process that [Runner.Bring] would keep if called with
+// state up and config. It never waits for a start or stop.
 func (r *Runner) Keeps(name, config string) bool {
 	p, err := parse(config)
-	return err == nil && r.find(name).runs(p)
+	return err == nil && r.find(name).runsProgram(p)
 }
 
-// runs reports whether the agent has a live process that was started from p.
-func (a *agent) runs(p program) bool {
-	s, hash := a.session.Load(), a.hash.Load()
-	return s != nil && !s.stopping.Load() && a.end.Load() == nil && (*hash == p.hash || *hash == p.textHash)
+// runsProgram reports whether the agent has a live process that was started from p.
+func (a *agent) runsProgram(p program) bool {
+	current, hash := a.current.Load(), a.hash.Load()
+	return current != nil && !current.stopping.Load() && a.exit.Load() == nil && (*hash == p.hash || *hash == p.textHash)
 }
 
 // Recognize reports whether the agent's process was started from config. Call it after [Open] with
-// the cached declaration: an older hive noted only a hash of the config's text, and the keys may
-// have been reordered since.
+// the config that the caller has cached on disk. Older releases saved only textHash, which would
+// not match a newer copy of the config whose keys have been reordered; Recognize saves hash too.
 func (r *Runner) Recognize(name, config string) bool {
 	a := r.find(name)
 	p, err := parse(config)
-	if err != nil || !a.work.TryLock() { // held only while the process is being stopped
+	if err != nil || !a.opMu.TryLock() { // if locked, the process is being stopped
 		return false
 	}
-	defer a.work.Unlock()
+	defer a.opMu.Unlock()
 	return r.recognize(a, p)
 }
 
-// recognize reports whether the agent's process runs p, and if so brings both hashes in its note up
-// to date. The caller holds a.work.
+// recognize reports whether the agent's process runs p, and if so updates both hashes in its state
+// file. The caller holds a.opMu.
 func (r *Runner) recognize(a *agent, p program) bool {
-	if !a.runs(p) {
+	if !a.runsProgram(p) {
 		return false
 	}
 	a.hash.Store(&p.hash)
-	if n := &a.note; n.Value != p.hash || n.Program != p.textHash {
-		n.Value, n.Program = p.hash, p.textHash
-		r.renote(a, n.Revision)
+	if saved := &a.saved; saved.Hash != p.hash || saved.TextHash != p.textHash {
+		saved.Hash, saved.TextHash = p.hash, p.textHash
+		r.saveState(a, saved.Revision)
 	}
 	return true
 }

@@ -11,14 +11,19 @@ import (
 	"muster/edge/internal/process"
 )
 
-// attach opens the file that a run prints to, so that it stays within reach if the log is deleted
-// or renamed. For an adopted process that may have happened already.
-func (o *output) attach(first process.ID) {
+// This file rotates the log of an agent (a supervised process) by copying and truncating it,
+// because the agent holds the file open and cannot be made to reopen it. The open file is called
+// the sink. It is normally the log itself; if an operator deletes or renames the log, the agent
+// keeps writing to the sink, and new output is copied from there to a new log.
+
+// attach opens the sink of the agent's main process, so that it stays accessible if the log is
+// deleted or renamed. If that has already happened, attach opens the sink through /proc.
+func (o *output) attach(leader process.ID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	path := o.file
-	for _, fd := range []string{process.File(first.PID, "fd/2"), process.File(first.PID, "fd/1")} {
-		if target, _ := os.Readlink(fd); target != o.file && strings.HasPrefix(target, o.file) && !first.Gone() {
+	for _, fd := range []string{process.File(leader.PID, "fd/2"), process.File(leader.PID, "fd/1")} {
+		if target, _ := os.Readlink(fd); target != o.file && strings.HasPrefix(target, o.file) && !leader.Gone() {
 			path = fd
 		}
 	}
@@ -38,8 +43,8 @@ func (o *output) detach() {
 
 func unlinked(info os.FileInfo) bool { return info.Sys().(*syscall.Stat_t).Nlink == 0 }
 
-// forward copies new output to the log if the agent prints to a file that no longer has the log's
-// name, and keeps that file within the limit. It reports whether the limit was reached.
+// forward copies new output from the sink to the log if the two are different files, and truncates
+// the sink if it exceeds maxLogBytes. full reports whether the sink was truncated.
 func (o *output) forward() (full bool) {
 	sink, err := o.sink.Stat()
 	if err != nil {
@@ -50,19 +55,19 @@ func (o *output) forward() (full bool) {
 		o.forwarded = sink.Size()
 		return false
 	}
-	if err != nil || log.Size() < o.from {
-		o.from = 0
+	if err != nil || log.Size() < o.runStart {
+		o.runStart = 0
 	}
-	text, end := readData(o.sink, o.forwarded, logMax)
+	text, end := readData(o.sink, o.forwarded, maxLogBytes)
 	if unlinked(sink) {
 		punchHole(o.sink, end) // unlike truncating, this loses no concurrent write
 	}
 	if o.forwarded = end; overLimit(o.sink) {
-		rest, _ := cutData(o.sink, end)
+		rest, _ := readAndTruncate(o.sink, end)
 		text, o.forwarded, full = append(text, rest...), 0, true
 	}
 	if text = bytes.TrimLeft(text, "\x00"); len(text) > 0 {
-		if f, err := create(o.file, os.O_APPEND); err == nil {
+		if f, err := openForWriting(o.file, os.O_APPEND); err == nil {
 			_, _ = f.Write(text) // a full disk drops output, as it does for the agent
 			_ = f.Close()
 		}
@@ -70,12 +75,13 @@ func (o *output) forward() (full bool) {
 	return full
 }
 
-// trim rotates the log if it is over the limit, and reports whether it was.
-func (o *output) trim() bool {
+// rotate moves the end of the log to the rotated file if the log exceeds maxLogBytes. It reports
+// whether the log or the sink was over the limit.
+func (o *output) rotate() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	full := o.forward()
-	if o.size() <= logMax {
+	if o.size() <= maxLogBytes {
 		return full
 	}
 	f, err := os.OpenFile(o.file, os.O_RDWR, 0)
@@ -86,35 +92,36 @@ func (o *output) trim() bool {
 	if !overLimit(f) {
 		return full
 	}
-	text, err := cutData(f, 0)
+	text, err := readAndTruncate(f, 0)
 	if err != nil {
 		return full
 	}
-	o.from, o.cut = 0, true
-	_ = os.Remove(o.file + older)               // the sink may have been renamed to this
-	_ = os.WriteFile(o.file+older, text, 0o600) // on a full disk it is better gone
+	o.runStart, o.rotated = 0, true
+	_ = os.Remove(o.file + rotatedSuffix)               // the sink may have been renamed to this
+	_ = os.WriteFile(o.file+rotatedSuffix, text, 0o600) // on a full disk, dropping the data is preferable
 	return true
 }
 
-// cutData empties a file and returns at most the last logMax bytes after from. A write between the
-// last read and the truncation is lost.
-func cutData(f *os.File, from int64) ([]byte, error) {
-	text, end := readData(f, from, logMax)
+// readAndTruncate empties a file and returns up to maxLogBytes from the end of its data after
+// offset from. Output written between the last read and the truncation is lost.
+func readAndTruncate(f *os.File, from int64) ([]byte, error) {
+	text, end := readData(f, from, maxLogBytes)
 	parts := [][]byte{text}
 	for len(text) > 0 && len(parts) < 4 { // catch up with the writer
-		text, end = readData(f, end, logMax)
+		text, end = readData(f, end, maxLogBytes)
 		parts = append(parts, text)
 	}
 	err := f.Truncate(0)
 	text = bytes.Join(parts, nil)
-	return text[max(len(text)-logMax, 0):], err
+	return text[max(len(text)-maxLogBytes, 0):], err
 }
 
 // extent is a range of a file that holds data.
 type extent struct{ start, end int64 }
 
-// extents lists the data after from, or all data if the file has shrunk below from. A writer without
-// O_APPEND keeps its offset when the log is rotated, which leaves a hole before its next line.
+// extents returns the ranges of data after offset from, or all of them if the file has shrunk below
+// from. Logs can be sparse: a writer without O_APPEND keeps its offset when the log is truncated,
+// which leaves a hole before its next line.
 func extents(f *os.File, from int64) (data []extent, size int64) {
 	info, err := f.Stat()
 	if err != nil {
@@ -137,21 +144,22 @@ func extents(f *os.File, from int64) (data []extent, size int64) {
 	return data, size
 }
 
+// overLimit reports whether f contains more than maxLogBytes of data, not counting holes.
 func overLimit(f *os.File) bool {
 	data, _ := extents(f, 0)
 	var total int64
 	for _, e := range data {
 		total += e.end - e.start
 	}
-	return total > logMax
+	return total > maxLogBytes
 }
 
-// readData returns up to most bytes from the end of the data after from, and the file's size. It
-// leaves out holes, and the NULs that pad the blocks next to them.
-func readData(f *os.File, from, most int64) (text []byte, size int64) {
+// readData returns up to maxBytes from the end of the data after offset from, and the file's size.
+// It omits holes, and the NUL bytes that pad the blocks next to them.
+func readData(f *os.File, from, maxBytes int64) (text []byte, size int64) {
 	data, size := extents(f, from)
 	for _, e := range slices.Backward(data) {
-		part := make([]byte, min(e.end-e.start, most-int64(len(text))))
+		part := make([]byte, min(e.end-e.start, maxBytes-int64(len(text))))
 		n, _ := f.ReadAt(part, e.end-int64(len(part)))
 		if part = part[:n]; e.start != from {
 			part = bytes.TrimLeft(part, "\x00")

@@ -20,18 +20,18 @@ func TestOutput_ReturnsAfterTheLogIsRemoved(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := newRig(t)
-			first := r.bring(wire.Up, script(sleeps))
+			first := r.apply(wire.Up, script(sleeps))
 			log := r.agent("a").output.file
 			stdout, err := os.OpenFile(process.File(first.PID, "fd/1"), os.O_RDWR|os.O_APPEND, 0)
 			r.must(err)
 			defer stdout.Close()
 			remove(r, log)
 			o := &r.agent("a").output
-			for _, text := range []string{"one\n", strings.Repeat("two\n", logMax/2), "three\n"} {
+			for _, text := range []string{"one\n", strings.Repeat("two\n", maxLogBytes/2), "three\n"} {
 				_, err = stdout.WriteString(text)
 				r.must(err)
-				o.trim()
-				if last := o.last(time.Now()); last != strings.Fields(text[:min(6, len(text))])[0] || overLimit(stdout) || o.size() > logMax {
+				o.rotate()
+				if last := o.lastLine(time.Now()); last != strings.Fields(text[:min(6, len(text))])[0] || overLimit(stdout) || o.size() > maxLogBytes {
 					t.Errorf("last line %q, log of %d bytes, sink over the limit: %t", last, o.size(), overLimit(stdout))
 				}
 			}
@@ -51,17 +51,17 @@ func TestOutput_KeepsLinesWrittenWithoutAppend(t *testing.T) {
 	write := func(f *os.File, text string, rotates bool) {
 		t.Helper()
 		_, err := f.WriteString(text)
-		if r.must(err); o.trim() != rotates {
+		if r.must(err); o.rotate() != rotates {
 			t.Fatalf("after %d bytes: rotated is %t", len(text), !rotates)
 		}
 	}
-	flood := strings.Repeat("x\n", logMax+1)
+	flood := strings.Repeat("x\n", maxLogBytes+1)
 	for range 2 {
 		write(positioned, flood, true)
 		write(appending, "one\n", false)
 		write(positioned, "two\n", false)
-		log, _ := tail(o.file, 0, logMax)
-		if kept, _ := os.ReadFile(o.file + older); string(log) != "one\ntwo\n" || string(kept) != flood[:logMax] {
+		log, _ := tail(o.file, 0, maxLogBytes)
+		if kept, _ := os.ReadFile(o.file + rotatedSuffix); string(log) != "one\ntwo\n" || string(kept) != flood[:maxLogBytes] {
 			t.Errorf("log %.20q, older part %.20q", log, kept)
 		}
 	}

@@ -1,11 +1,15 @@
-// Package runner runs a hive's agents as processes of this host. It does what it is told and tells what it sees; when to start one
-// again is the hive's decision. Begin with [Open].
+// Package runner runs agents as local processes. An agent is a long-running program, and a hive is
+// the Muster daemon that manages the agents of one host. The runner only executes requests and
+// reports what it observes; the hive decides when to restart an agent. Start with [Open], then
+// [Runner.Bring] (apply a state) and [Runner.Look] (health check).
 //
-// An agent is a session of its own and needs nothing of the hive: it outlives it, and the next one finds it again. A process is noted
-// before its program begins, and a stop before its signal. No signal goes to a process that is not certainly an agent's.
+// Each agent runs in its own session and does not depend on the hive process. It survives a restart
+// of the hive, and the next hive process adopts it. To make that crash-safe, the runner writes a
+// state file before it starts a program and before it sends SIGTERM. It never signals a process
+// that it cannot prove to be the agent's.
 //
-// All descendants belong to the agent, even if they leave its session. They are found by cgroup
-// where one is delegated to the hive, and by ancestry and inherited marks (descendants.go).
+// An agent includes all descendants of its main process, even those that leave its session; see
+// [process.Tree].
 package runner
 
 import (
@@ -27,170 +31,182 @@ import (
 	"muster/wire"
 )
 
-// The folders in a store, each with something for each agent.
+// Subdirectories of Options.Dir. Each has entries named after agents.
 const (
-	agentsDir = "agents"
-	logsDir   = "logs"
-	notesDir  = "notes"
+	agentsDir = "agents" // default working directories
+	logsDir   = "logs"   // captured output
+	stateDir  = "notes"  // state files; see savedState
 )
 
-// stopGrace is how long an agent may take to end after SIGTERM.
+// stopGrace is how long an agent may take to exit after SIGTERM before it is killed.
 const stopGrace = 10 * time.Second
 
-// standInsMax is how many stand-ins one hive runs: who tries thousands of agents on a demo wants no thousands of processes.
-const standInsMax = 64
+// maxDemoAgents limits the number of placeholder processes in demo mode, so that a demo with
+// thousands of agents does not start thousands of processes.
+const maxDemoAgents = 64
 
-// Options are what a runner is made of.
+// Options configures a [Runner].
 type Options struct {
-	Hive    string
-	Dir     string // the store; the caller has it locked
-	Configs bool   // run what configs say
-	Demo    bool   // run a stand-in for each agent that runs nothing else, and stop all at the end
+	Hive    string // name of the hive
+	Dir     string // the hive's data directory (its "store"); the caller must hold its lock
+	Configs bool   // run the commands in agents' configs; if false, they are ignored
+	Demo    bool   // run a placeholder for each agent without a command, and stop all agents on Close
 	Log     *slog.Logger
 }
 
 // Runner runs the agents of one hive.
 type Runner struct {
 	Options
-	id, boot string // of the store, as in marks; of the host
-	grace    time.Duration
-	ends     chan string
-	cgroup   process.Cgroup // delegated to the hive, or none
-	sessions sync.Map       // by pid of their live first process
-	trimming sync.Once
-	beside   func(func(context.Context)) // runs something until the runner is closed
-	close    func()
+	owner      string         // identifies this hive and Dir in the environment of agents and checks
+	bootID     string         // the kernel's boot id; pids saved under another id are meaningless
+	grace      time.Duration  // stopGrace, except in tests
+	exits      chan string    // see Ends
+	cgroup     process.Cgroup // the cgroup delegated to the hive, or ""
+	trees      sync.Map       // shared by all process trees; see process.NewTree
+	rotateOnce sync.Once      // starts log rotation when the first agent runs
 
-	mu       sync.Mutex
-	agents   map[string]*agent
-	standIns map[string]bool
-	host     string // see SetAddress
+	goBackground   func(func(context.Context)) // runs a task in a goroutine that Close cancels
+	stopBackground func()                      // cancels those tasks and waits for them
+
+	mu         sync.Mutex
+	agents     map[string]*agent
+	demoAgents map[string]bool // agents that count towards maxDemoAgents
+	host       string          // see SetAddress
 }
 
-// agent is what there is of one agent.
+// agent is the runner's state for one agent.
 type agent struct {
 	name    string
 	output  output
-	program atomic.Pointer[program] // that it was last brought to a state with
-	session atomic.Pointer[session] // nil while nothing runs
-	end     atomic.Pointer[End]     // that nobody has asked for yet
+	program atomic.Pointer[program] // from the most recent call of Bring
+	current atomic.Pointer[run]     // nil if the agent has no processes
+	exit    atomic.Pointer[End]     // an unexpected exit that Ended has not returned yet
 
-	hash      atomic.Pointer[string] // of the session's config; the text hash until an adopted process is recognized
-	forgotten atomic.Bool            // leaves Runner.agents once nothing of it runs
+	// hash identifies the config of the current run. It is program.hash, or program.textHash for a
+	// process adopted from an older release that has not been recognized yet (see Recognize).
+	hash      atomic.Pointer[string]
+	forgotten atomic.Bool // remove the agent from Runner.agents once it has no processes
 
-	work sync.Mutex // held by who starts, stops or notes
-	note note
+	opMu  sync.Mutex // held while starting or stopping the agent; guards saved
+	saved savedState // the contents of the agent's state file
 }
 
-// session is one run.
-type session struct {
+// run is one execution of an agent, from its start until all of its processes have exited.
+type run struct {
 	*process.Tree
-	began    time.Time
-	stopping atomic.Bool
-	ended    chan struct{}
+	startedAt   time.Time
+	stopping    atomic.Bool   // a stop was requested, so an exit is expected
+	exitHandled chan struct{} // closed after the main process has exited and agent.exit is up to date
 }
 
-// Found is an agent that an earlier process left.
+// Found describes an agent that [Open] found, left by an earlier hive process.
 type Found struct {
 	Agent    string
-	Revision uint64    // as it was last given to Bring; 0: not known
-	Began    time.Time // zero where nothing runs
-	Stopping bool      // bring it offline, to end that
+	Revision uint64    // the last Order.Revision; 0 if unknown
+	Began    time.Time // when its process started; zero if it is not running
+	Stopping bool      // a stop was interrupted; call Bring with wire.Offline to finish it
 }
 
-// End is the end of a first process that nobody stopped.
+// End describes an unexpected exit of an agent's main process.
 type End struct {
-	Why string // how it ended, and its last line
-	Ran time.Duration
+	Why string        // the exit status and the last line of output
+	Ran time.Duration // how long the process ran
 }
 
-// ErrUnsupported says.
-var ErrUnsupported = errors.New("running agents needs Linux, with the /proc of its own processes")
+// ErrUnsupported is returned by [Open] if the host offers no reliable way to identify processes.
+var ErrUnsupported = errors.New("running agents needs Linux, with /proc mounted for the hive's pid namespace")
 
-// Open takes over the agents of a store.
+// Open returns a runner that has adopted the agents left in o.Dir by an earlier hive process. It
+// also stops any health-check commands that the earlier process left running.
 func Open(o Options) (r *Runner, found []Found, err error) {
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if _, usable := process.Self(); err != nil || !usable {
 		return nil, nil, ErrUnsupported
 	}
-	r = &Runner{Options: o, boot: string(bytes.TrimSpace(boot)), grace: stopGrace, ends: make(chan string), agents: map[string]*agent{}, standIns: map[string]bool{}}
+	r = &Runner{Options: o, bootID: string(bytes.TrimSpace(boot)), grace: stopGrace, exits: make(chan string), agents: map[string]*agent{}, demoAgents: map[string]bool{}}
 	if r.Dir, err = filepath.Abs(r.Dir); err == nil {
 		r.Dir, err = filepath.EvalSymlinks(r.Dir)
 	}
 	if err != nil {
-		return nil, nil, fmt.Errorf("find the store: %w", err)
+		return nil, nil, fmt.Errorf("resolve the path of the store: %w", err)
 	}
-	r.id = hook.Owner("runner", r.Hive, r.Dir)
+	r.owner = hook.Owner("runner", r.Hive, r.Dir)
 	if own := process.CgroupOf(os.Getpid()); own.Delegated() {
 		r.cgroup = own
 		r.Log.Info("each agent gets a cgroup", "parent", own)
 	}
-	notes, marked, err := r.notes()
+	states, marked, err := r.loadStates()
 	if err != nil {
-		return nil, nil, fmt.Errorf("find the agents of the store: %w", err)
+		return nil, nil, fmt.Errorf("find the agents in the store: %w", err)
 	}
 	var tasks sync.WaitGroup
 	ctx, cancel := context.WithCancel(context.Background())
-	r.beside = func(task func(context.Context)) { tasks.Go(func() { task(ctx) }) }
-	r.close = func() { cancel(); tasks.Wait() }
-	for _, check := range hook.Orphans(r.id) {
+	r.goBackground = func(task func(context.Context)) { tasks.Go(func() { task(ctx) }) }
+	r.stopBackground = func() { cancel(); tasks.Wait() }
+	for _, check := range hook.Orphans(r.owner) {
 		tasks.Go(check.End)
 	}
-	for name, n := range notes {
-		found = append(found, r.adopt(name, n, marked[name]))
+	for name, saved := range states {
+		found = append(found, r.adopt(name, saved, marked[name]))
 	}
 	return r, found, nil
 }
 
-func (r *Runner) adopt(name string, n note, marked []process.ID) Found {
+// adopt takes over an agent from its saved state. marked lists the processes whose environment
+// identifies them as the agent's.
+func (r *Runner) adopt(name string, saved savedState, marked []process.ID) Found {
 	a := r.agent(name)
-	a.note, a.output.from = n, n.Output
-	found := Found{Agent: name, Revision: n.Revision, Stopping: !n.KillAt.IsZero()}
-	if n.First.PID != 0 {
-		s := &session{Tree: process.NewTree(n.First, false, r.cgroup.FindChild(name, n.First), marked, &r.sessions), began: n.Began}
-		s.stopping.Store(found.Stopping)
-		if r.watch(a, s); n.First.Gone() {
-			<-s.ended
+	a.saved, a.output.runStart = saved, saved.LogOffset
+	found := Found{Agent: name, Revision: saved.Revision, Stopping: !saved.KillAt.IsZero()}
+	if saved.Leader.PID != 0 {
+		current := &run{Tree: process.NewTree(saved.Leader, false, r.cgroup.FindChild(name, saved.Leader), marked, &r.trees), startedAt: saved.Began}
+		current.stopping.Store(found.Stopping)
+		if r.supervise(a, current); saved.Leader.Gone() {
+			<-current.exitHandled
 		} else {
-			found.Began = n.Began
+			found.Began = saved.Began
 		}
 	}
 	return found
 }
 
-// Close lets go of the agents, which go on; those of a demo are stopped. No other call may be under way.
+// Close releases the runner. Agents keep running, except in demo mode, where they are stopped.
+// Close must not be called concurrently with other methods.
 func (r *Runner) Close() {
 	if r.Demo {
 		var stops sync.WaitGroup
 		for _, a := range r.all() {
-			stops.Go(func() { r.clear(context.Background(), a, a.session.Load()) })
+			stops.Go(func() { r.stopIfCurrent(context.Background(), a, a.current.Load()) })
 		}
 		stops.Wait()
 	}
-	r.close()
+	r.stopBackground()
 	for _, a := range r.all() {
 		a.output.detach()
 	}
 }
 
-// Ends names agents whose first process has ended. [Runner.Ended] tells whether that still matters.
-func (r *Runner) Ends() <-chan string { return r.ends }
+// Ends returns a channel that receives the name of each agent whose main process exits
+// unexpectedly. Call [Runner.Ended] for the details.
+func (r *Runner) Ends() <-chan string { return r.exits }
 
-// Ended tells once how an agent ended, unless it was started or stopped since.
-func (r *Runner) Ended(name string) *End { return r.find(name).end.Swap(nil) }
+// Ended returns and clears the record of an agent's unexpected exit. It returns nil if there was
+// none, or if the agent has been started or stopped since.
+func (r *Runner) Ended(name string) *End { return r.find(name).exit.Swap(nil) }
 
-// Runs tells whether there is a process of the agent, as far as was noticed.
+// Runs reports whether the agent has a process whose exit has not been noticed yet.
 func (r *Runner) Runs(name string) bool {
 	a := r.find(name)
-	return a.session.Load() != nil && a.end.Load() == nil
+	return a.current.Load() != nil && a.exit.Load() == nil
 }
 
-// Looks tells whether the agent has anything to look at.
+// Looks reports whether the agent has a command, so that health checks ([Runner.Look]) apply to it.
 func (r *Runner) Looks(name string) bool {
 	p := r.find(name).program.Load()
 	return p != nil && p.Command != nil
 }
 
+// agent returns the named agent, adding it if necessary, and cancels a pending Forget.
 func (r *Runner) agent(name string) *agent {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -211,32 +227,33 @@ func (r *Runner) find(name string) *agent {
 	return &agent{name: name}
 }
 
-// lock returns the named agent with its work mutex held.
+// lock returns the named agent with its opMu held.
 func (r *Runner) lock(name string) *agent {
 	for {
 		a := r.agent(name)
-		a.work.Lock()
+		a.opMu.Lock()
 		if r.agent(name) == a {
 			return a
 		}
-		a.work.Unlock() // it was pruned meanwhile
+		a.opMu.Unlock() // the agent was pruned while waiting for the lock
 	}
 }
 
-// Forget frees the memory held for an agent as soon as none of its processes run. Its files stay.
-// Destroying an agent forgets it too. No [Runner.Bring] of the agent may be under way.
+// Forget frees the memory held for an agent as soon as it has no processes. Its files are retained.
+// Destroying an agent also forgets it. Forget must not overlap a [Runner.Bring] of the same agent.
 func (r *Runner) Forget(name string) {
 	a := r.find(name)
 	a.forgotten.Store(true)
 	r.prune(a)
 }
 
+// prune removes the agent from the runner if it has been forgotten and has no processes.
 func (r *Runner) prune(a *agent) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.agents[a.name] == a && a.forgotten.Load() && a.session.Load() == nil {
+	if r.agents[a.name] == a && a.forgotten.Load() && a.current.Load() == nil {
 		delete(r.agents, a.name)
-		delete(r.standIns, a.name)
+		delete(r.demoAgents, a.name)
 	}
 }
 
@@ -246,11 +263,12 @@ func (r *Runner) all() []*agent {
 	return slices.Collect(maps.Values(r.agents))
 }
 
-func (r *Runner) folder(name string) string   { return filepath.Join(r.Dir, agentsDir, name) }
-func (r *Runner) noteFile(name string) string { return filepath.Join(r.Dir, notesDir, name+".json") }
+func (r *Runner) workDir(name string) string   { return filepath.Join(r.Dir, agentsDir, name) }
+func (r *Runner) stateFile(name string) string { return filepath.Join(r.Dir, stateDir, name+".json") }
 
-// programOf is what is run for an order.
-func (r *Runner) programOf(o Order) (program, error) {
+// programFor returns the program to run for an order. In demo mode, it substitutes the placeholder
+// for a missing command, up to maxDemoAgents times.
+func (r *Runner) programFor(o Order) (program, error) {
 	p, err := parse(o.Config)
 	if !r.Configs {
 		p, err = program{hash: p.hash, textHash: p.textHash}, nil
@@ -262,15 +280,15 @@ func (r *Runner) programOf(o Order) (program, error) {
 	defer r.mu.Unlock()
 	switch {
 	case o.State == wire.Offline || o.State == wire.Destroyed:
-		delete(r.standIns, o.Agent)
-	case r.standIns[o.Agent] || len(r.standIns) < standInsMax:
-		r.standIns[o.Agent] = true
+		delete(r.demoAgents, o.Agent)
+	case r.demoAgents[o.Agent] || len(r.demoAgents) < maxDemoAgents:
+		r.demoAgents[o.Agent] = true
 	default:
 		return p, nil
 	}
-	p.Command, p.standIn = []string{standInName, r.Hive, o.Agent}, true
+	p.Command, p.isDemo = []string{demoAgentName, r.Hive, o.Agent}, true
 	p.hash, p.textHash = "demo"+p.hash, "demo"+p.textHash
 	return p, nil
 }
 
-var errName = errors.New("the agent's name must match " + wire.NamePattern)
+var errInvalidName = errors.New("the agent's name must match " + wire.NamePattern)

@@ -25,7 +25,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// rig is a runner with one agent, "a".
+// rig is a test fixture: a runner with one agent, named "a".
 type rig struct {
 	*Runner
 	t *testing.T
@@ -35,7 +35,7 @@ func newRig(t *testing.T) *rig {
 	r := &rig{t: t}
 	r.open(t.TempDir())
 	t.Cleanup(func() {
-		r.Demo = true // so that all is stopped
+		r.Demo = true // makes Close stop the agent
 		r.Close()
 	})
 	return r
@@ -55,66 +55,73 @@ func (r *rig) open(dir string) (found []Found) {
 	return found
 }
 
-func (r *rig) try(state wire.State, config string) error {
+// tryApply applies a state and config to the agent and returns the error.
+func (r *rig) tryApply(state wire.State, config string) error {
 	return r.Bring(r.t.Context(), Order{Agent: "a", State: state, Config: config, Revision: 7})
 }
 
-// bring returns the first process afterwards, zero for none.
-func (r *rig) bring(state wire.State, config string) process.ID {
+// apply applies a state and config, and returns the agent's main process, or zero if it has none.
+func (r *rig) apply(state wire.State, config string) process.ID {
 	r.t.Helper()
-	r.must(r.try(state, config))
-	if s := r.agent("a").session.Load(); s != nil {
+	r.must(r.tryApply(state, config))
+	if s := r.agent("a").current.Load(); s != nil {
 		return s.Leader
 	}
 	return process.ID{}
 }
 
-func (r *rig) soon(what string, so func() bool) {
+// eventually fails the test unless cond becomes true within 30 seconds.
+func (r *rig) eventually(description string, cond func() bool) {
 	r.t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !so(); time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); !cond(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			r.t.Fatal("timed out waiting until " + what)
+			r.t.Fatal("timed out waiting until " + description)
 		}
 	}
 }
 
-// wrote waits for a line in a file of the agent's folder.
-func (r *rig) wrote(file string) string {
+// waitForFile waits for a complete line in a file in the agent's directory, and returns the
+// contents.
+func (r *rig) waitForFile(file string) string {
 	r.t.Helper()
 	var text []byte
-	r.soon("the agent writes "+file, func() bool {
-		text, _ = os.ReadFile(filepath.Join(r.folder("a"), file))
+	r.eventually("the agent writes "+file, func() bool {
+		text, _ = os.ReadFile(filepath.Join(r.workDir("a"), file))
 		return strings.HasSuffix(string(text), "\n")
 	})
 	return strings.TrimSpace(string(text))
 }
 
+// child returns the process whose pid the agent writes to the file "child".
 func (r *rig) child() process.ID {
-	pid, _ := strconv.Atoi(r.wrote("child"))
+	pid, _ := strconv.Atoi(r.waitForFile("child"))
 	s, err := process.ReadStat(pid)
 	r.must(err)
 	return s.ID
 }
 
-func (r *rig) why() string {
+// waitForExit waits for the agent to exit and returns the reason.
+func (r *rig) waitForExit() string {
 	r.t.Helper()
 	var end *End
-	r.soon("the end is told", func() bool { end = r.Ended("a"); return end != nil })
+	r.eventually("the exit is reported", func() bool { end = r.Ended("a"); return end != nil })
 	return end.Why
 }
 
-func (r *rig) look(state wire.State) string {
+// checkHealth runs a health check and returns "passed", "failed" or "inconclusive".
+func (r *rig) checkHealth(state wire.State) string {
 	err := r.Look(r.t.Context(), "a", state)
-	if _, no := errors.AsType[hook.No](err); no {
-		return "no"
+	if _, failed := errors.AsType[hook.No](err); failed {
+		return "failed"
 	} else if err != nil {
-		return "cannot tell"
+		return "inconclusive"
 	}
-	return "yes"
+	return "passed"
 }
 
-func script(text string, members ...string) string {
-	return fmt.Sprintf(`{%s"command":["sh","-c",%q]}`, strings.Join(append(members, ""), ","), text)
+// script returns a config that runs a shell script and has the given additional JSON fields.
+func script(text string, fields ...string) string {
+	return fmt.Sprintf(`{%s"command":["sh","-c",%q]}`, strings.Join(append(fields, ""), ","), text)
 }
 
 func frozen(p process.ID) func() bool {
@@ -123,34 +130,34 @@ func frozen(p process.ID) func() bool {
 
 const (
 	sleeps = "exec sleep 600"
-	// family has a child in a process group of its own, which timeout makes.
+	// family is a script whose child is in its own process group, which timeout creates.
 	family = `timeout 600 sh -c 'echo $$ >child; exec sleep 600' & wait`
 )
 
 func TestBring_TakesTheWholeSessionThroughItsStates(t *testing.T) {
 	t.Parallel()
 	r, config := newRig(t), script(`trap 'echo >told; exit' TERM; `+family)
-	if r.bring(wire.Paused, config).PID != 0 || r.look(wire.Paused) != "yes" {
+	if r.apply(wire.Paused, config).PID != 0 || r.checkHealth(wire.Paused) != "passed" {
 		t.Fatal("paused starts something, or is not reached")
 	}
-	first, child := r.bring(wire.Up, config), r.child()
-	r.bring(wire.Paused, config)
-	r.soon("all is frozen", func() bool { return frozen(first)() && frozen(child)() && r.look(wire.Paused) == "yes" })
+	first, child := r.apply(wire.Up, config), r.child()
+	r.apply(wire.Paused, config)
+	r.eventually("all is frozen", func() bool { return frozen(first)() && frozen(child)() && r.checkHealth(wire.Paused) == "passed" })
 	r.must(syscall.Kill(child.PID, syscall.SIGCONT))
-	if r.look(wire.Paused) != "no" || r.look(wire.Up) != "no" {
+	if r.checkHealth(wire.Paused) != "failed" || r.checkHealth(wire.Up) != "failed" {
 		t.Error("half frozen passes for a state")
 	}
 	r.must(r.Bring(t.Context(), Order{Agent: "a", State: wire.Up, Config: config, Unwell: true}))
-	if first.Gone() || r.look(wire.Up) != "yes" {
+	if first.Gone() || r.checkHealth(wire.Up) != "passed" {
 		t.Error("it was not woken as it was")
 	}
-	r.bring(wire.Paused, config)
-	r.bring(wire.Offline, config)
-	if r.wrote("told"); !first.Gone() || !child.Gone() || r.Ended("a") != nil {
+	r.apply(wire.Paused, config)
+	r.apply(wire.Offline, config)
+	if r.waitForFile("told"); !first.Gone() || !child.Gone() || r.Ended("a") != nil {
 		t.Error("offline leaves something, or counts as an end")
 	}
 	named := t.TempDir()
-	r.bring(wire.Destroyed, script(sleeps, `"dir":"`+named+`"`))
+	r.apply(wire.Destroyed, script(sleeps, `"dir":"`+named+`"`))
 	if left, _ := filepath.Glob(r.Dir + "/*/*"); len(left) > 0 {
 		t.Errorf("destroyed leaves %v", left)
 	}
@@ -161,18 +168,18 @@ func TestBring_TakesTheWholeSessionThroughItsStates(t *testing.T) {
 func TestBring_ReplacesTheProcessOnlyWhereItMust(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	first := r.bring(wire.Up, script(sleeps))
-	if r.bring(wire.Up, script(sleeps, `"check":{"command":["true"]}`, `"service":{}`)) != first {
+	first := r.apply(wire.Up, script(sleeps))
+	if r.apply(wire.Up, script(sleeps, `"check":{"command":["true"]}`, `"service":{}`)) != first {
 		t.Error("check and service restart it")
 	}
-	if r.try(wire.Up, `{"command":"sleep"}`) == nil || first.Gone() {
+	if r.tryApply(wire.Up, `{"command":"sleep"}`) == nil || first.Gone() {
 		t.Error("a config that cannot be read is carried out")
 	}
-	second := r.bring(wire.Up, script(sleeps, `"version":2`))
+	second := r.apply(wire.Up, script(sleeps, `"version":2`))
 	if !first.Gone() || second.Gone() {
 		t.Error("another config does not restart it")
 	}
-	if r.bring(wire.Up, `{"version":2}`); !second.Gone() || r.Looks("a") || r.Runs("a") {
+	if r.apply(wire.Up, `{"version":2}`); !second.Gone() || r.Looks("a") || r.Runs("a") {
 		t.Error("something runs without a command")
 	}
 }
@@ -182,14 +189,14 @@ func TestBring_GivesFolderAndEnvironment(t *testing.T) {
 	t.Setenv("KEPT", "kept")
 	r, dir := newRig(t), t.TempDir()
 	r.must(os.Symlink("/bin/sh", dir+"/mine"))
-	r.bring(wire.Up, `{"command":["./mine","-c","echo \"$(pwd) $KEPT $NATS_PASSWORD$A $MUSTER_AGENT\"; exit 3"],"env":{"A":"$b"},"dir":"`+dir+`"}`)
-	if got, want := r.why(), "exit status 3: "+dir+" kept $b a"; got != want {
+	r.apply(wire.Up, `{"command":["./mine","-c","echo \"$(pwd) $KEPT $NATS_PASSWORD$A $MUSTER_AGENT\"; exit 3"],"env":{"A":"$b"},"dir":"`+dir+`"}`)
+	if got, want := r.waitForExit(), "exit status 3: "+dir+" kept $b a"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
-	if r.bring(wire.Up, script("exit 0")); r.why() != "exit status 0" {
+	if r.apply(wire.Up, script("exit 0")); r.waitForExit() != "exit status 0" {
 		t.Error("it is given the line of the run before")
 	}
-	if r.bring(wire.Up, script(sleeps, `"check":{"command":["sh","-c","test \"$NATS_PASSWORD$KEPT\" = 'kept'"]}`)); r.look(wire.Up) != "yes" {
+	if r.apply(wire.Up, script(sleeps, `"check":{"command":["sh","-c","test \"$NATS_PASSWORD$KEPT\" = 'kept'"]}`)); r.checkHealth(wire.Up) != "passed" {
 		t.Error("its check has another environment")
 	}
 }
@@ -202,11 +209,11 @@ func TestBring_SaysWhatCannotBeRun(t *testing.T) {
 		script(sleeps, `"dir":"/no/where"`): "/no/where", script(sleeps, `"dir":"here"`): "absolute", script(sleeps, `"env":{"A":[]}`): "config.env",
 		script(sleeps, `"env":{"A=":""}`): "config.env", script(sleeps, `"check":{"htp":""}`): "config.check", script(sleeps, `"check":{"http":":80"}`): "config.check",
 	} {
-		if err := r.try(wire.Up, config); err == nil || !strings.Contains(err.Error(), want) || r.Runs("a") {
+		if err := r.tryApply(wire.Up, config); err == nil || !strings.Contains(err.Error(), want) || r.Runs("a") {
 			t.Errorf("%s: %v, want %q", config, err, want)
 		}
 	}
-	if err := r.Bring(t.Context(), Order{Agent: "..", State: wire.Destroyed}); !errors.Is(err, errName) {
+	if err := r.Bring(t.Context(), Order{Agent: "..", State: wire.Destroyed}); !errors.Is(err, errInvalidName) {
 		t.Errorf("a name that leads out of its folder: %v", err)
 	}
 }
@@ -214,41 +221,41 @@ func TestBring_SaysWhatCannotBeRun(t *testing.T) {
 func TestEnd_IsToldAndWhatIsLeftIsStopped(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	first, child := r.bring(wire.Up, script(`printf 'one\n\033two\377\n\n'; env -u `+process.AgentMarkVar+` `+family)), r.child()
+	first, child := r.apply(wire.Up, script(`printf 'one\n\033two\377\n\n'; env -u `+process.AgentMarkVar+` `+family)), r.child()
 	r.must(syscall.Kill(first.PID, syscall.SIGKILL))
-	if name, why := <-r.Ends(), r.why(); name != "a" || why != "signal: killed (SIGKILL): two" {
+	if name, why := <-r.Ends(), r.waitForExit(); name != "a" || why != "signal: killed (SIGKILL): two" {
 		t.Errorf("%s: %q", name, why)
 	}
-	r.soon("what is left ends, though it has no mark", child.Gone)
+	r.eventually("what is left ends, though it has no mark", child.Gone)
 }
 
 func TestOpen_FindsAgentsAgain(t *testing.T) {
 	t.Parallel()
 	r, config := newRig(t), script("echo hello; "+family)
-	first, child := r.bring(wire.Up, config), r.child()
+	first, child := r.apply(wire.Up, config), r.child()
 	for name, harm := range map[string]func(string) error{
 		"whole": func(string) error { return nil }, "lost": os.Remove,
 		"damaged": func(file string) error { return os.WriteFile(file, []byte(`{"rev`), 0o600) },
 	} {
 		r.Close()
-		r.must(harm(r.noteFile("a")))
-		if found := r.open(r.Dir); len(found) != 1 || found[0].Began.IsZero() || r.bring(wire.Up, config) != first {
+		r.must(harm(r.stateFile("a")))
+		if found := r.open(r.Dir); len(found) != 1 || found[0].Began.IsZero() || r.apply(wire.Up, config) != first {
 			t.Fatalf("its note is %s: found %+v, or started anew", name, found)
 		}
 	}
 	r.Close()
 	r.must(syscall.Kill(first.PID, syscall.SIGKILL))
 	process.Reap(first.PID)
-	if found := r.open(r.Dir); found[0] != (Found{Agent: "a", Revision: 7}) || r.why() != "ended: hello" {
+	if found := r.open(r.Dir); found[0] != (Found{Agent: "a", Revision: 7}) || r.waitForExit() != "ended: hello" {
 		t.Errorf("it ended meanwhile: %+v", found)
 	}
-	r.soon("what is left is found by its mark", child.Gone)
+	r.eventually("what is left is found by its mark", child.Gone)
 
-	first = r.bring(wire.Up, script(sleeps))
+	first = r.apply(wire.Up, script(sleeps))
 	r.Close()
 	r.open(r.Dir)
 	r.must(syscall.Kill(first.PID, syscall.SIGKILL))
-	if why := r.why(); why != "ended" { // and nobody has buried it
+	if why := r.waitForExit(); why != "ended" { // and nobody has buried it
 		t.Errorf("a zombie: %q", why)
 	}
 }
@@ -261,12 +268,12 @@ func TestOpen_NeverTouchesAStranger(t *testing.T) {
 	defer func() { _, _ = stranger.Process.Kill(), stranger.Wait() }()
 	s, err := process.ReadStat(stranger.Process.Pid)
 	r.must(err)
-	for _, n := range []note{{Boot: r.boot, First: process.ID{PID: s.PID, Started: s.Started - 1}}, {Boot: "before", First: s.ID}} {
+	for _, n := range []savedState{{BootID: r.bootID, Leader: process.ID{PID: s.PID, Started: s.Started - 1}}, {BootID: "before", Leader: s.ID}} {
 		r.Close()
-		r.must(n.write(r.noteFile("a")))
+		r.must(n.write(r.stateFile("a")))
 		found := r.open(r.Dir)
-		r.bring(wire.Paused, script(sleeps))
-		r.bring(wire.Destroyed, script(sleeps))
+		r.apply(wire.Paused, script(sleeps))
+		r.apply(wire.Destroyed, script(sleeps))
 		if !found[0].Began.IsZero() || s.Gone() || frozen(s.ID)() {
 			t.Fatalf("%+v is taken for the stranger", n)
 		}
@@ -276,32 +283,32 @@ func TestOpen_NeverTouchesAStranger(t *testing.T) {
 func TestStop_GoesOnUnderTheNextProcess(t *testing.T) {
 	t.Parallel()
 	r, config := newRig(t), script(`trap 'echo term >>told' TERM; echo >ready; while :; do sleep 0.05; done`)
-	first := r.bring(wire.Up, config)
-	r.wrote("ready")
+	first := r.apply(wire.Up, config)
+	r.waitForFile("ready")
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if r.Bring(ended, Order{Agent: "a", State: wire.Offline}) == nil {
 		t.Fatal("a stop that broke off counts as done")
 	}
-	r.wrote("told")
+	r.waitForFile("told")
 	r.Close()
 	found := r.open(r.Dir)
 	r.grace = 50 * time.Millisecond
-	if second := r.bring(wire.Up, config); !found[0].Stopping || !first.Gone() || second.Gone() || r.wrote("told") != "term" {
-		t.Errorf("found %+v, told %q, first is gone: %t", found, r.wrote("told"), first.Gone())
+	if second := r.apply(wire.Up, config); !found[0].Stopping || !first.Gone() || second.Gone() || r.waitForFile("told") != "term" {
+		t.Errorf("found %+v, told %q, first is gone: %t", found, r.waitForFile("told"), first.Gone())
 	}
 }
 
 func TestFullDisk_HindersNoStopAndStartsNothingUnnoted(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	first := r.bring(wire.Up, script(sleeps))
-	r.must(errors.Join(os.Remove(r.noteFile("a")), os.Symlink("/dev/full", r.noteFile("a"))))
-	if r.bring(wire.Offline, ""); !first.Gone() {
+	first := r.apply(wire.Up, script(sleeps))
+	r.must(errors.Join(os.Remove(r.stateFile("a")), os.Symlink("/dev/full", r.stateFile("a"))))
+	if r.apply(wire.Offline, ""); !first.Gone() {
 		t.Error("it is not stopped")
 	}
-	err := r.try(wire.Up, script("echo >began"))
-	if _, absent := os.Stat(r.folder("a") + "/began"); !errors.Is(err, syscall.ENOSPC) || absent == nil || r.Runs("a") {
+	err := r.tryApply(wire.Up, script("echo >began"))
+	if _, absent := os.Stat(r.workDir("a") + "/began"); !errors.Is(err, syscall.ENOSPC) || absent == nil || r.Runs("a") {
 		t.Errorf("%v, %v", err, absent)
 	}
 }
@@ -309,12 +316,12 @@ func TestFullDisk_HindersNoStopAndStartsNothingUnnoted(t *testing.T) {
 func TestOutput_StaysShort(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	first := r.bring(wire.Up, script("yes x | head -c 20000000; echo >done; "+sleeps))
-	r.wrote("done")
+	first := r.apply(wire.Up, script("yes x | head -c 20000000; echo >done; "+sleeps))
+	r.waitForFile("done")
 	o := &r.agent("a").output
-	r.soon("the log is cut", func() bool { return o.size() <= logMax })
+	r.eventually("the log is cut", func() bool { return o.size() <= maxLogBytes })
 	r.must(syscall.Kill(first.PID, syscall.SIGTERM))
-	if why, kept := r.why(), (&output{file: o.file + older}).size(); !strings.HasSuffix(why, ": x") || kept != logMax {
+	if why, kept := r.waitForExit(), (&output{file: o.file + rotatedSuffix}).size(); !strings.HasSuffix(why, ": x") || kept != maxLogBytes {
 		t.Errorf("%q, %d bytes in the older part", why, kept)
 	}
 }
@@ -339,16 +346,16 @@ func TestLook_AsksTheCheck(t *testing.T) {
 	r.must(err)
 	at := func(path string) string { return `{"http":"` + server.URL + path + `"}` }
 	for check, want := range map[string]string{
-		at("/204"): "yes", at("/103"): "yes", strings.Replace(at("/200"), "http:", "https:", 1): "cannot tell",
-		at("/503"): "no", at("/302"): "no", fmt.Sprintf(`{"http":"http://127.0.0.1:%d"}`, deaf.(*syscall.SockaddrInet4).Port): "no",
-		script("test -d ../a"): "yes", script("exit 1"): "no", script("exit 2"): "cannot tell", `{"command":["true; true"]}`: "cannot tell",
+		at("/204"): "passed", at("/103"): "passed", strings.Replace(at("/200"), "http:", "https:", 1): "inconclusive",
+		at("/503"): "failed", at("/302"): "failed", fmt.Sprintf(`{"http":"http://127.0.0.1:%d"}`, deaf.(*syscall.SockaddrInet4).Port): "failed",
+		script("test -d ../a"): "passed", script("exit 1"): "failed", script("exit 2"): "inconclusive", `{"command":["true; true"]}`: "inconclusive",
 	} {
-		if r.bring(wire.Up, script(sleeps, `"check":`+check)); r.look(wire.Up) != want {
-			t.Errorf("%s: %s, want %s", check, r.look(wire.Up), want)
+		if r.apply(wire.Up, script(sleeps, `"check":`+check)); r.checkHealth(wire.Up) != want {
+			t.Errorf("%s: %s, want %s", check, r.checkHealth(wire.Up), want)
 		}
 	}
 	for _, check := range []string{at("/hangs"), script(sleeps)} {
-		r.bring(wire.Up, script(sleeps, `"check":`+check))
+		r.apply(wire.Up, script(sleeps, `"check":`+check))
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		err := r.Look(ctx, "a", wire.Up)
 		if _, no := errors.AsType[hook.No](err); no || err == nil {

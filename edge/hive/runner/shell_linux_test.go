@@ -10,11 +10,11 @@ import (
 func TestPaused_IsReachedWhileAProgramIsStarted(t *testing.T) {
 	t.Parallel()
 	r, config := newRig(t), script("echo >ready; while :; do sleep 0; done")
-	r.bring(wire.Up, config)
-	r.wrote("ready")
+	r.apply(wire.Up, config)
+	r.waitForFile("ready")
 	for range 20 {
-		r.soon("it is seen to be paused", func() bool { r.bring(wire.Paused, config); return r.look(wire.Paused) == "yes" })
-		r.bring(wire.Up, config)
+		r.eventually("it is seen to be paused", func() bool { r.apply(wire.Paused, config); return r.checkHealth(wire.Paused) == "passed" })
+		r.apply(wire.Up, config)
 	}
 }
 
@@ -27,8 +27,8 @@ func TestEnd_HasTheLineOfWhoOpensItsOutputAnew(t *testing.T) {
 		{"echo no database, and no disk >/dev/stderr", ": no database, and no disk"},
 		{"printf half", ": half"}, {"true", ""}, {"echo whole", ": whole"},
 	} {
-		r.bring(wire.Up, script(run[0]))
-		if why := r.why(); why != "exit status 0"+run[1] {
+		r.apply(wire.Up, script(run[0]))
+		if why := r.waitForExit(); why != "exit status 0"+run[1] {
 			t.Errorf("%s: %q", run[0], why)
 		}
 	}

@@ -15,94 +15,103 @@ import (
 	"muster/wire"
 )
 
-// note is what the next hive process must know of an agent. It is there as long as the agent's folder is.
-type note struct {
-	Revision uint64 `json:"revision"` // of a declaration that had this agent, and no former one of its name
+// savedState is the contents of an agent's state file, from which a restarted hive (the daemon that
+// supervises agents) adopts the agent. The file exists as long as the agent's directory does.
+type savedState struct {
+	// Revision is a revision of the hive's declaration (its desired state) that contained this agent,
+	// as opposed to an earlier agent of the same name.
+	Revision uint64 `json:"revision"`
 
-	Boot    string     `json:"boot,omitzero"` // this and the rest are zero while nothing runs
-	First   process.ID `json:"first,omitzero"`
-	Program string     `json:"program,omitzero"` // program.textHash, or the hash in the mark
-	Value   string     `json:"value,omitzero"`   // program.hash; older hives leave it out
-	Began   time.Time  `json:"began,omitzero"`
-	Output  int64      `json:"output,omitzero"`  // where in the log this run begins
-	KillAt  time.Time  `json:"kill_at,omitzero"` // a stop has begun
-	Told    bool       `json:"told,omitzero"`    // SIGTERM was sent: many programs take a second one amiss
+	// The remaining fields describe the current run, and are zero if the agent has no processes.
+	BootID    string     `json:"boot,omitzero"`    // the kernel's boot id
+	Leader    process.ID `json:"first,omitzero"`   // the main process
+	TextHash  string     `json:"program,omitzero"` // program.textHash, or the hash in the process's mark
+	Hash      string     `json:"value,omitzero"`   // program.hash; older releases omit it
+	Began     time.Time  `json:"began,omitzero"`
+	LogOffset int64      `json:"output,omitzero"`  // where this run's output starts in the log
+	KillAt    time.Time  `json:"kill_at,omitzero"` // when to send SIGKILL; set once a stop has begun
+	TermSent  bool       `json:"told,omitzero"`    // SIGTERM was sent; many programs abort on a second one
 }
 
-// noteSize is the size of every note. One write in place is whole whenever the hive is killed, and needs no room on a full disk. It is
-// not synced: what takes it back takes the processes, too.
-const noteSize = 512
+// stateFileSize is the size to which every state file is padded. The file is overwritten in place
+// with a single write, which killing the hive cannot tear and which needs no new space on a full
+// disk. The file is not synced: a host crash that loses the write also ends the agent's processes.
+const stateFileSize = 512
 
-func (n note) write(file string) error {
-	text, err := json.Marshal(n)
+func (state savedState) write(file string) error {
+	text, err := json.Marshal(state)
 	if err != nil {
 		return err
 	}
-	f, err := create(file, 0)
+	f, err := openForWriting(file, 0)
 	if err != nil {
 		return err
 	}
-	if _, err = fmt.Fprintf(f, "%-*s\n", noteSize-1, text); err == nil {
-		err = f.Truncate(noteSize)
+	if _, err = fmt.Fprintf(f, "%-*s\n", stateFileSize-1, text); err == nil {
+		err = f.Truncate(stateFileSize)
 	}
 	return errors.Join(err, f.Close())
 }
 
-// create opens a file for writing, and makes it and its folder if need be.
-func create(file string, flags int) (*os.File, error) {
+// openForWriting opens a file for writing, creating it and its directory if necessary.
+func openForWriting(file string, flags int) (*os.File, error) {
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return nil, err
 	}
 	return os.OpenFile(file, os.O_CREATE|os.O_WRONLY|flags, 0o600)
 }
 
-func readNote(file string) (n note, err error) {
+func readStateFile(file string) (state savedState, err error) {
 	text, err := os.ReadFile(file)
 	if err == nil {
-		err = json.Unmarshal(bytes.TrimSpace(text), &n)
+		err = json.Unmarshal(bytes.TrimSpace(text), &state)
 	}
 	if err != nil {
-		return note{}, err
+		return savedState{}, err
 	}
-	return n, nil
+	return state, nil
 }
 
-// notes reads what earlier processes left, by agent. Where a note is lost or wrong, the marks of what runs take its place.
-// It also returns each agent's marked processes, which include daemons that an older hive left
-// behind from earlier runs.
-func (r *Runner) notes() (map[string]note, map[string][]process.ID, error) {
-	files, err := os.ReadDir(filepath.Join(r.Dir, notesDir))
+// loadStates returns the saved state of each agent, by name. If a state file is missing or
+// outdated, the state is rebuilt from the mark (a [process.Mark]) in the environment of running
+// processes.
+//
+// The second result lists each agent's marked processes. They include daemons from earlier runs of
+// the agent, which older releases did not stop.
+func (r *Runner) loadStates() (map[string]savedState, map[string][]process.ID, error) {
+	files, err := os.ReadDir(filepath.Join(r.Dir, stateDir))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, nil, err
 	}
-	notes := map[string]note{}
+	states := map[string]savedState{}
 	for _, f := range files {
 		name, ok := strings.CutSuffix(f.Name(), ".json")
 		if !ok || !wire.ValidName(name) {
 			continue
 		}
-		n, err := readNote(r.noteFile(name))
+		state, err := readStateFile(r.stateFile(name))
 		if err != nil {
-			r.Log.Warn("the note of an agent is damaged; what runs of it is found by its mark", "agent", name, "cause", err)
+			r.Log.Warn("the agent's state file is damaged; finding its processes by MUSTER_MARK", "agent", name, "cause", err)
 		}
-		if n.Boot != r.boot || n.First.PID <= 1 {
-			n = note{Revision: n.Revision}
+		if state.BootID != r.bootID || state.Leader.PID <= 1 {
+			state = savedState{Revision: state.Revision}
 		}
-		notes[name] = n
+		states[name] = state
 	}
 	marked := map[string][]process.ID{}
-	found, err := process.FindMarked(process.AgentMarkVar, r.id)
+	found, err := process.FindMarked(process.AgentMarkVar, r.owner)
 	for _, p := range found {
 		name, hash, leader := p.Mark.Detail[0], p.Mark.Detail[1], p.Mark.Leader
 		if !wire.ValidName(name) || leader.PID <= 1 || p.PID == os.Getpid() {
 			continue
 		}
 		marked[name] = append(marked[name], p.ID)
-		// Only a process in its session may name a live first process; any process can copy a mark.
-		n := notes[name]
-		if n.First != leader && n.First.Gone() && (p.Session == leader.PID || n.First.PID == 0 && leader.Gone()) {
-			notes[name] = note{Revision: n.Revision, Boot: r.boot, First: leader, Program: hash, Began: time.Now()}
+		// Any process can copy a mark. Trust a mark that names a live main process only if the
+		// marked process is in that process's session.
+		state := states[name]
+		if state.Leader != leader && state.Leader.Gone() && (p.Session == leader.PID || state.Leader.PID == 0 && leader.Gone()) {
+			states[name] = savedState{Revision: state.Revision, BootID: r.bootID, Leader: leader, TextHash: hash, Began: time.Now()}
 		}
 	}
-	return notes, marked, err
+	return states, marked, err
 }
