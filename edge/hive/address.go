@@ -6,6 +6,10 @@ import (
 	"strings"
 )
 
+// This file determines the hive's address: the host name or IP address at which clients reach the
+// agents (programs) that the hive runs. Agents receive it as MUSTER_ADDRESS, and it completes the
+// addresses that they register in service discovery.
+
 // localAddress returns the local IP address of the connection to NATS, or "" while there is none.
 func (c Config) localAddress() string {
 	local, err := netip.ParseAddrPort(c.Bus.Conn().LocalAddr())
@@ -15,27 +19,28 @@ func (c Config) localAddress() string {
 	return local.Addr().Unmap().String()
 }
 
-// learnAddress makes the first local address of this process the hive's address, unless one was
-// configured. Reconnects don't change it, because agents may be listening on it.
+// learnAddress uses the local address of the first NATS connection as the hive's address, unless
+// one was configured. Reconnects do not change it, because agents may be listening on it.
 func (h *Hive) learnAddress(local string) {
 	if h.Address != "" || h.addressLearned || local == "" {
 		return
 	}
 	h.addressLearned = true
-	h.Log.Info("using the local address towards NATS as the hive's address; --address overrides it", "address", local)
+	h.Log.Info("using the local address of the NATS connection as the hive's address; --address overrides it", "address", local)
 	h.setAddress(local)
 }
 
+// setAddress sets the hive's address, and queues an update of all service registrations.
 func (h *Hive) setAddress(host string) {
 	h.address = host
-	if h.folder != nil {
-		h.folder.Address = host
+	if h.store != nil {
+		h.store.Address = host
 	}
 	if h.runner != nil {
 		h.runner.SetAddress(host)
 	}
 	for name := range h.leases {
-		h.plan.touched = append(h.plan.touched, h.plan.agents[name])
+		h.plan.leaseUpdates = append(h.plan.leaseUpdates, h.plan.agents[name])
 	}
 }
 

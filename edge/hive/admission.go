@@ -14,20 +14,21 @@ var (
 	errDemoOnly   = errors.New("this demo hive does not run commands: use muster up --run, or muster hive with --run or --on-change")
 )
 
-// admission separates an agent's declared config from the one in force. They differ while the
-// declared one is rejected: the agent then keeps its process, checks, registration and restarts.
+// admission separates the config declared for an agent (a program that the hive manages) from the
+// config that the hive has accepted. They differ while the declared config is rejected: the agent
+// then keeps the process, health checks, registration and restart behaviour of the accepted one.
 type admission struct {
-	desired  string           // the declared config, "" for none
-	config   string           // the config in force, "" for none
-	spec     agentconfig.Spec // of config; zero unless the hive runs configs
-	rejected string           // why desired cannot be run
-	warning  string
+	desiredConfig string           // the declared config, as JSON; "" for none
+	config        string           // the accepted config; "" for none
+	spec          agentconfig.Spec // config, parsed; zero unless the hive runs configs (--run)
+	rejected      string           // why desiredConfig cannot be run
+	warning       string           // a problem with desiredConfig that does not affect the desired state
 
 	unidentified bool // the hive adopted a process whose config it does not know
 }
 
-// parseConfig returns a Spec that has a command only if the runner can start it. An invalid service
-// is an error, but does not prevent a start.
+// parseConfig returns a Spec that has a command only if that command can be started. An invalid
+// "service" field is returned as an error, but does not prevent a start.
 func parseConfig(config string) (agentconfig.Spec, error) {
 	spec, err := agentconfig.Parse(wire.Config(config))
 	if invalid, ok := errors.AsType[*agentconfig.Error](err); ok && !strings.HasPrefix(invalid.Field, "service") {
@@ -36,6 +37,7 @@ func parseConfig(config string) (agentconfig.Spec, error) {
 	return spec, err
 }
 
+// hasCommand reports whether a config has a "command" field, valid or not.
 func hasCommand(config string) bool {
 	spec, err := agentconfig.Parse(wire.Config(config))
 	invalid, ok := errors.AsType[*agentconfig.Error](err)
@@ -44,56 +46,59 @@ func hasCommand(config string) bool {
 
 func equalConfigs(a, b string) bool { return agentconfig.Equal(wire.Config(a), wire.Config(b)) }
 
-// accept puts a config in force. Another spelling of the same JSON value is no change.
+// accept makes config the agent's accepted config. If it is the same JSON value as the accepted or
+// applied config, the existing text is reused, so that reformatting causes no change.
 func (p *plan) accept(a *agent, config string) {
 	switch {
 	case equalConfigs(config, a.config):
-	case equalConfigs(config, a.has):
-		a.config = a.has
+	case equalConfigs(config, a.appliedConfig):
+		a.config = a.appliedConfig
 	default:
 		a.config = config
 	}
-	if a.unidentified = false; p.backends {
+	if a.unidentified = false; p.runsConfigs {
 		a.spec, _ = parseConfig(a.config) // admit reports the error
 	}
 }
 
-// admit decides which config is in force after the agent's declaration has changed.
+// admit accepts or rejects the agent's declared config after its declaration has changed.
 func (p *plan) admit(a *agent) {
 	a.rejected, a.warning = "", ""
 	switch {
-	case a.wanted == "":
-	case a.former || a.unverified: // a predecessor is destroyed with its own config
-	case p.backends && a.wanted == wire.Destroyed:
+	case a.desiredState == "":
+	case a.destroyFirst || a.unverified: // an earlier agent of this name is destroyed with its own config
+	case p.runsConfigs && a.desiredState == wire.Destroyed:
 		p.accept(a, "")
-	case p.backends:
+	case p.runsConfigs:
 		p.admitToRunner(a)
 	default:
-		p.accept(a, a.desired)
-		if p.cannotRun != nil && a.wanted == wire.Up && hasCommand(a.desired) {
+		p.accept(a, a.desiredConfig)
+		if p.cannotRun != nil && a.desiredState == wire.Up && hasCommand(a.desiredConfig) {
 			a.rejected = p.cannotRun.Error()
 		}
 	}
 }
 
+// admitToRunner is admit for a hive that runs configs itself. An agent is protected if it has, or
+// may have, a working command: an invalid or command-less config must not replace that command.
 func (p *plan) admitToRunner(a *agent) {
-	spec, err := parseConfig(a.desired)
+	spec, err := parseConfig(a.desiredConfig)
 	protected := a.spec.Command != nil || a.unidentified
-	if err == nil && spec.Command == nil && protected && a.wanted != wire.Offline && !equalConfigs(a.desired, "") {
+	if err == nil && spec.Command == nil && protected && a.desiredState != wire.Offline && !equalConfigs(a.desiredConfig, "") {
 		err = errNoCommand
 	}
 	problem := textOf(err)
 	switch {
-	case err == nil, spec.Command != nil && (!protected || equalConfigs(a.desired, a.config)):
-		p.accept(a, a.desired)
-	case a.unidentified && a.wanted == wire.Paused: // with an invalid config the runner freezes whatever runs
-		a.config = a.desired
+	case err == nil, spec.Command != nil && (!protected || equalConfigs(a.desiredConfig, a.config)):
+		p.accept(a, a.desiredConfig)
+	case a.unidentified && a.desiredState == wire.Paused: // given an invalid config, the runner freezes the existing process
+		a.config = a.desiredConfig
 	case a.spec.Command != nil:
-		problem += "; the last accepted config stays in force"
+		problem += "; the last accepted config stays in effect"
 	}
-	if a.warning = spec.Warning(); a.wanted == wire.Up {
+	if a.warning = spec.Warning(); a.desiredState == wire.Up {
 		a.rejected = problem
-	} else if err != nil { // an invalid config never hinders a stop
+	} else if err != nil { // an invalid config never prevents a stop
 		a.warning = problem
 	}
 }

@@ -15,29 +15,29 @@ func recordOf(state wire.State, config string) []byte {
 	return fmt.Appendf(nil, `{"agents":{"a":{"state":%q,"config":%s}}}`, state, config)
 }
 
-func (s *story) set(t *testing.T, state wire.State, config string) {
+func (s *scenario) set(t *testing.T, state wire.State, config string) {
 	t.Helper()
-	if err := s.declare(s.revision+1, recordOf(state, config)); err != nil {
+	if err := s.setDeclaration(s.revision+1, recordOf(state, config)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// serving returns a story whose agent runs webConfig and is registered.
-func serving(t *testing.T) *story {
-	s := &story{runnerPlan(), start}
+// serving returns a scenario whose agent runs webConfig and is registered.
+func serving(t *testing.T) *scenario {
+	s := &scenario{runnerPlan(), start}
 	s.set(t, wire.Up, webConfig)
-	s.bring()
-	s.see("y")
+	s.applyDue()
+	s.runChecks("y")
 	return s
 }
 
 // restart replaces the plan by that of a new hive process, which adopts the agent.
-func (s *story) restart(k kept) {
+func (s *scenario) restart(k savedState) {
 	s.plan = runnerPlan()
 	s.restore(k)
-	s.found("a", 1, start)
+	s.adopt("a", 1, start)
 	if a := s.agents["a"]; a.config == webConfig {
-		a.has = webConfig
+		a.appliedConfig = webConfig
 	}
 }
 
@@ -48,36 +48,36 @@ func TestAdmission_RejectedConfigLeavesTheLastOneInForce(t *testing.T) {
 		s := serving(t)
 		inForce := func(when string) {
 			t.Helper()
-			s.see("y")
-			if l := s.line(); l.State != wire.Up || !strings.Contains(l.Error, "stays in force") ||
-				l.ConfigHash != wire.Config(webConfig).Hash() || !s.agents["a"].serves {
+			s.runChecks("y")
+			if l := s.entry(); l.State != wire.Up || !strings.Contains(l.Error, "stays in effect") ||
+				l.ConfigHash != wire.Config(webConfig).Hash() || !s.agents["a"].wantRegistered {
 				t.Errorf("%s, %s: %+v", bad, when, l)
 			}
 		}
-		if s.set(t, wire.Up, bad); s.bring() != "" {
+		if s.set(t, wire.Up, bad); s.applyDue() != "" {
 			t.Errorf("%s changes the agent", bad)
 		}
 		inForce("at first")
 
-		s.end("a", "killed", 0, s.now)
-		s.now = s.next(s.now)
-		s.bring()
+		s.processExited("a", "killed", 0, s.now)
+		s.now = s.nextWakeup(s.now)
+		s.applyDue()
 		inForce("after a crash")
 
-		s.restart(kept{Agents: s.checkpoints()})
-		if err := s.assume(2, recordOf(wire.Up, bad)); err != nil {
+		s.restart(savedState{Agents: s.checkpoints()})
+		if err := s.setCachedDeclaration(2, recordOf(wire.Up, bad)); err != nil {
 			t.Fatal(err)
 		}
-		s.bring()
+		s.applyDue()
 		inForce("after an offline start")
 
-		s.restart(kept{Revision: 1, Record: string(recordOf(wire.Up, webConfig))})
+		s.restart(savedState{Revision: 1, Record: string(recordOf(wire.Up, webConfig))})
 		s.set(t, wire.Up, bad)
-		s.bring()
+		s.applyDue()
 		inForce("after an upgrade")
 
-		if s.set(t, wire.Up, webConfig); s.bring() != "" || s.line().Error != "" {
-			t.Errorf("%s, rolled back: %+v", bad, s.line())
+		if s.set(t, wire.Up, webConfig); s.applyDue() != "" || s.entry().Error != "" {
+			t.Errorf("%s, rolled back: %+v", bad, s.entry())
 		}
 	}
 }
@@ -96,12 +96,12 @@ func TestAdmission_ConfigInForce(t *testing.T) {
 		`up {"command":["web"],"evn":{}}`:                   `{"command":["web"],"evn":{}} warning`,
 		`up {"command":["web"],"service":1}`:                `{"command":["web"],"service":1} error`,
 	} {
-		s := &story{runnerPlan(), start}
+		s := &scenario{runnerPlan(), start}
 		for words := strings.Fields(steps); len(words) > 0; words = words[2:] {
 			s.set(t, wire.State(words[0]), words[1])
-			s.bring()
+			s.applyDue()
 		}
-		got, line := s.agents["a"].has, s.line()
+		got, line := s.agents["a"].appliedConfig, s.entry()
 		if line.Error != "" {
 			got += " error"
 		}
@@ -116,21 +116,21 @@ func TestAdmission_ConfigInForce(t *testing.T) {
 
 func TestAdmission_SparesAProcessWhoseConfigIsLost(t *testing.T) {
 	s := serving(t)
-	s.restart(kept{})
-	if s.set(t, wire.Up, `{"version":2}`); s.bring() != "" || s.line().Error == "" {
-		t.Errorf("the process is stopped, or there is no error: %+v", s.line())
+	s.restart(savedState{})
+	if s.set(t, wire.Up, `{"version":2}`); s.applyDue() != "" || s.entry().Error == "" {
+		t.Errorf("the process is stopped, or there is no error: %+v", s.entry())
 	}
 }
 
 func TestAdmission_EqualValueOnlyChangesTheHash(t *testing.T) {
 	const reordered = `{"service":{"drain":"3s","name":"web","address":":80"},"env":{"A":"2","B":"1"},"command":["web"]}`
-	hook := &story{newPlan(), start}
+	hook := &scenario{newPlan(), start}
 	hook.set(t, wire.Up, webConfig)
-	hook.done(hook.start(start)[0], "", start)
-	for _, s := range []*story{serving(t), hook} {
+	hook.finishChange(hook.startChanges(start)[0], "", start)
+	for _, s := range []*scenario{serving(t), hook} {
 		s.set(t, wire.Up, reordered)
-		if did, l := s.bring(), s.line(); did != "" || l.State != wire.Up || l.ConfigHash != wire.Config(reordered).Hash() {
-			t.Errorf("runner %t: does %q, reports %+v", s.runner, did, l)
+		if did, l := s.applyDue(), s.entry(); did != "" || l.State != wire.Up || l.ConfigHash != wire.Config(reordered).Hash() {
+			t.Errorf("runner %t: does %q, reports %+v", s.hasRunner, did, l)
 		}
 	}
 }
@@ -141,10 +141,10 @@ func TestAdmission_HiveThatRunsNothing(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := &story{h.plan, start}
+		s := &scenario{h.plan, start}
 		s.set(t, wire.Up, config)
-		s.done(s.start(start)[0], "", start)
-		if got, e := reports(s.plan), s.line().Error; got != want || e != "" && !strings.Contains(e, "--run or --on-change") {
+		s.finishChange(s.startChanges(start)[0], "", start)
+		if got, e := reports(s.plan), s.entry().Error; got != want || e != "" && !strings.Contains(e, "--run or --on-change") {
 			t.Errorf("%s: %s %q, want %s", config, got, e, want)
 		}
 	}
@@ -152,45 +152,45 @@ func TestAdmission_HiveThatRunsNothing(t *testing.T) {
 
 // A hook that got the successor's config would delete the successor's volume.
 func TestAdmission_PredecessorIsDestroyedWithItsOwnConfig(t *testing.T) {
-	p := settled(t, "a:up:1")
-	if err := p.declare(3, []byte(`{"agents":{"a":{"state":"up","replaces":2,"config":{"n":2}}}}`)); err != nil {
+	p := reconciled(t, "a:up:1")
+	if err := p.setDeclaration(3, []byte(`{"agents":{"a":{"state":"up","replaces":2,"config":{"n":2}}}}`)); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{`destroyed {"n":1}`, `up {"n":2}`} {
-		do := p.start(start)[0]
+		do := p.startChanges(start)[0]
 		if got := fmt.Sprint(do.state, " ", p.agents["a"].change.config); got != want {
 			t.Errorf("%s, want %s", got, want)
 		}
-		p.done(do, "", start)
+		p.finishChange(do, "", start)
 	}
 }
 
 func TestPrune_ForgetsDestroyedAgents(t *testing.T) {
 	for _, p := range []*plan{newPlan(), runnerPlan()} {
-		s := &story{p, start}
+		s := &scenario{p, start}
 		for i := range 20 {
 			for _, state := range []string{"up", "destroyed"} {
-				must(t, p, p.revision+1, fmt.Sprintf("a%d:%s", i, state))
-				s.bring()
+				mustDeclare(t, p, p.revision+1, fmt.Sprintf("a%d:%s", i, state))
+				s.applyDue()
 				p.prune()
 			}
 		}
-		must(t, p, p.revision+1, "")
+		mustDeclare(t, p, p.revision+1, "")
 		if r := p.report(start); len(r.Agents)+len(r.Before) > 0 {
-			t.Errorf("runner %t: reports %+v", p.runner, r)
+			t.Errorf("runner %t: reports %+v", p.hasRunner, r)
 		}
-		if p.prune(); len(p.agents)+len(p.order)+len(p.queue)+len(p.checkpoints()) > 0 {
-			t.Errorf("runner %t: keeps %v", p.runner, p.agents)
+		if p.prune(); len(p.agents)+len(p.sorted)+len(p.checkQueue)+len(p.checkpoints()) > 0 {
+			t.Errorf("runner %t: keeps %v", p.hasRunner, p.agents)
 		}
 	}
 }
 
 func TestPrune_RemembersUndeclaredData(t *testing.T) {
 	p := runnerPlan()
-	p.found("a", 1, time.Time{})
-	must(t, p, 2, "")
+	p.adopt("a", 1, time.Time{})
+	mustDeclare(t, p, 2, "")
 	p.prune()
-	if err := p.declare(4, replacing(3)); err != nil || todo(p, start) != "a:destroyed" {
+	if err := p.setDeclaration(4, replacing(3)); err != nil || startDue(p, start) != "a:destroyed" {
 		t.Errorf("a successor inherits the data: %v", err)
 	}
 }

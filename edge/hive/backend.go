@@ -9,82 +9,89 @@ import (
 	"muster/wire"
 )
 
-// doubtsMax is how many inconclusive checks in a row an agent survives as a backend.
-const doubtsMax = 3
+// maxInconclusiveChecks is how many health checks of a registered agent may be inconclusive,
+// without a pass in between, before the agent is deregistered.
+const maxInconclusiveChecks = 3
 
-// backend is an agent's registration with its service.
+// backend is the state of an agent's registration as a backend of a service. An agent is a program
+// that the hive manages; the registration is a lease held with "resolve", Muster's service
+// discovery. This file only makes decisions, and queues them in plan.leaseUpdates for the event
+// loop.
 //
-// An agent is registered while it passes its checks, and is reported up only once the registration
-// is confirmed. A planned stop deregisters it, waits for the confirmation and then for the drain,
-// and only then signals the process. An agent that failed is deregistered without a drain.
+// An agent is registered while it passes its health checks, and is reported as up only once the
+// registration is confirmed. A planned stop deregisters it, waits for the confirmation and then for
+// the drain period, and only then signals the process. A failed agent is deregistered without a
+// drain.
 type backend struct {
-	service    agentconfig.Service // of the latest registration
-	serves     bool                // the hive wants it registered
-	registered bool                // resolve has confirmed that
-	listed     bool                // clients may find it: registered, about to be, or left so by an earlier process
-	refused    string              // why resolve refuses the registration
-	unanswered string              // why the registration is not confirmed yet
+	service        agentconfig.Service // the service of the latest registration
+	wantRegistered bool                // the agent should be registered
+	registered     bool                // resolve has confirmed the registration
+	discoverable   bool                // clients may find it: registered, pending, or left by an earlier hive process
+	leaseRejected  string              // why resolve rejects the registration
+	leasePending   string              // why the registration is not confirmed yet
 
 	draining   bool
-	drainUntil time.Time // zero until the drain is timed
+	drainUntil time.Time // zero until updateDrains sets a deadline
 }
 
-// keepsProcess reports whether the agent has a process that reaching its goal will not signal.
+// keepsProcess reports whether the agent has a process that applying its goal will not signal.
 func (a *agent) keepsProcess() bool {
 	goal := a.goal()
 	if goal != wire.Up {
-		return a.runs && goal == ""
+		return a.running && goal == ""
 	}
-	return a.runs && a.spec.Command != nil && (a.has == a.config || runner.SameProcess(a.has, a.config))
+	return a.running && a.spec.Command != nil && (a.appliedConfig == a.config || runner.SameProcess(a.appliedConfig, a.config))
 }
 
-// shouldServe reports whether the agent runs its config in force, and that config has a service.
+// shouldServe reports whether the agent is running its accepted config, and that config has a
+// service.
 func (a *agent) shouldServe() bool {
-	return a.spec.Service.Name != "" && a.state == wire.Up && a.has == a.config && a.keepsProcess()
+	return a.spec.Service.Name != "" && a.state == wire.Up && a.appliedConfig == a.config && a.keepsProcess()
 }
 
-// updateBackend brings the registration in line with the agent's goal, config and health. A change
-// that keeps the process leaves the registration alone until the next check.
+// updateBackend reconciles the registration with the agent's goal, config and health. A change that
+// keeps the process leaves the registration alone until the next health check.
 func (p *plan) updateBackend(a *agent) {
 	switch {
-	case !a.runs:
+	case !a.running:
 		a.draining = false
 		p.deregister(a)
-	case a.listed || a.serves:
+	case a.discoverable || a.wantRegistered:
 		if !a.keepsProcess() || a.goal() == wire.Up && a.spec.Service.Name == "" {
-			a.draining, a.drainUntil = a.listed, time.Time{}
+			a.draining, a.drainUntil = a.discoverable, time.Time{}
 			p.deregister(a)
 		}
 	}
-	if a.shouldServe() && !a.yes.IsZero() && (!a.serves || a.service != a.spec.Service) {
-		p.unkept = p.unkept || a.serves // the checkpoint has the previous service
-		a.backend = backend{service: a.spec.Service, serves: true, listed: true, refused: a.refused}
-		p.touched = append(p.touched, a)
+	if a.shouldServe() && !a.passedAt.IsZero() && (!a.wantRegistered || a.service != a.spec.Service) {
+		p.saveNow = p.saveNow || a.wantRegistered // the state on disk names the previous service
+		a.backend = backend{service: a.spec.Service, wantRegistered: true, discoverable: true, leaseRejected: a.leaseRejected}
+		p.leaseUpdates = append(p.leaseUpdates, a)
 	}
 }
 
 func (p *plan) deregister(a *agent) {
-	if a.serves || a.listed {
-		a.serves, a.registered, a.listed, a.refused, a.unanswered = false, false, false, "", ""
-		p.touched = append(p.touched, a)
+	if a.wantRegistered || a.discoverable {
+		a.wantRegistered, a.registered, a.discoverable, a.leaseRejected, a.leasePending = false, false, false, "", ""
+		p.leaseUpdates = append(p.leaseUpdates, a)
 	}
 }
 
-// timeDrains ends the drains that are over, and sets a deadline for new ones in case the
-// deregistration is never confirmed. By then the lease has expired.
-func (p *plan) timeDrains(now time.Time) {
-	for _, a := range p.order {
+// updateDrains ends the drains that are over. It gives new drains a deadline in case their
+// deregistration is never confirmed; by that deadline the lease has expired and the drain has
+// passed.
+func (p *plan) updateDrains(now time.Time) {
+	for _, a := range p.sorted {
 		switch {
 		case !a.draining:
 		case a.drainUntil.IsZero():
 			a.drainUntil = now.Add(lease.DefaultTTL + a.service.Drain)
 		case !now.Before(a.drainUntil):
-			a.draining, p.unkept = false, true
+			a.draining, p.saveNow = false, true
 		}
 	}
 }
 
-// readyAt returns the earliest time for the agent's next change; zero means at once.
+// readyAt returns the earliest time for the agent's next change; zero means immediately.
 func (a *agent) readyAt() time.Time {
 	if a.draining && a.drainUntil.After(a.retryAt) && !a.keepsProcess() {
 		return a.drainUntil
@@ -95,32 +102,32 @@ func (a *agent) readyAt() time.Time {
 // leaseConfirmed records that resolve has registered or deregistered the agent.
 func (p *plan) leaseConfirmed(a *agent, registered bool, now time.Time) {
 	switch {
-	case registered != a.serves: // it confirms an outdated request
+	case registered != a.wantRegistered: // confirmation of an outdated request
 	case registered:
-		if a.refused != "" { // the agent was up, but is healthy only from now on
-			a.shown = wire.StateUnknown
+		if a.leaseRejected != "" { // restart the "since" time: the agent is healthy only from now on
+			a.reportedState = wire.StateUnknown
 		}
-		a.registered, a.listed, a.refused, a.unanswered = true, true, "", ""
-		p.show(a, now)
+		a.registered, a.discoverable, a.leaseRejected, a.leasePending = true, true, "", ""
+		p.updateStatus(a, now)
 	case a.draining:
-		a.drainUntil = earlier(a.drainUntil, now.Add(a.service.Drain))
+		a.drainUntil = earliest(a.drainUntil, now.Add(a.service.Drain))
 	}
 }
 
 // leaseFailed records why a registration or renewal failed. An outage does not affect a confirmed
-// registration, because resolve does not end leases that could not be renewed.
-func (p *plan) leaseFailed(a *agent, why error, now time.Time) {
+// registration, because resolve does not expire leases while renewals are impossible.
+func (p *plan) leaseFailed(a *agent, err error, now time.Time) {
 	switch {
-	case !a.serves:
+	case !a.wantRegistered:
 		return
-	case lease.Taken(why) || lease.Refused(why):
-		a.refused, a.unanswered = "it is no backend of "+a.service.Name+": "+textOf(why), ""
+	case lease.Taken(err) || lease.Refused(err):
+		a.leaseRejected, a.leasePending = "cannot register as a backend of "+a.service.Name+": "+textOf(err), ""
 	case a.registered:
 		return
 	default:
-		a.unanswered = "not yet registered as a backend of " + a.service.Name + ": " + textOf(why)
+		a.leasePending = "not yet registered as a backend of " + a.service.Name + ": " + textOf(err)
 	}
-	a.registered, a.listed = false, false
-	p.show(a, now)
-	p.tell(now)
+	a.registered, a.discoverable = false, false
+	p.updateStatus(a, now)
+	p.scheduleReport(now)
 }

@@ -19,20 +19,20 @@ func TestDrain_PrecedesEveryPlannedStop(t *testing.T) {
 	} {
 		for _, restarts := range []bool{false, true} {
 			s := serving(t)
-			err := s.declare(3, record)
+			err := s.setDeclaration(3, record)
 			if restarts {
-				s.restart(kept{Agents: s.checkpoints()})
-				err = s.declare(3, record)
+				s.restart(savedState{Agents: s.checkpoints()})
+				err = s.setDeclaration(3, record)
 			}
 			a := s.agents["a"]
-			if err != nil || s.bring() != "" || a.serves || s.next(s.now).Sub(s.now) != lease.DefaultTTL+webDrain {
+			if err != nil || s.applyDue() != "" || a.wantRegistered || s.nextWakeup(s.now).Sub(s.now) != lease.DefaultTTL+webDrain {
 				t.Fatalf("%s, restarts %t: does not wait for the deregistration: %v", record, restarts, err)
 			}
 			s.now = s.now.Add(time.Second)
-			if s.leaseConfirmed(a, false, s.now); s.bring() != "" || s.next(s.now).Sub(s.now) != webDrain {
-				t.Errorf("%s, restarts %t: drains for %v", record, restarts, s.next(s.now).Sub(s.now))
+			if s.leaseConfirmed(a, false, s.now); s.applyDue() != "" || s.nextWakeup(s.now).Sub(s.now) != webDrain {
+				t.Errorf("%s, restarts %t: drains for %v", record, restarts, s.nextWakeup(s.now).Sub(s.now))
 			}
-			if s.now = s.now.Add(webDrain); s.bring() == "" {
+			if s.now = s.now.Add(webDrain); s.applyDue() == "" {
 				t.Errorf("%s, restarts %t: nothing follows the drain", record, restarts)
 			}
 		}
@@ -40,19 +40,19 @@ func TestDrain_PrecedesEveryPlannedStop(t *testing.T) {
 }
 
 func TestDrain_OnlyForABackend(t *testing.T) {
-	for name, event := range map[string]func(*story){
-		"failed check": func(s *story) { s.see("n") },
-		"exited":       func(s *story) { s.end("a", "killed", 0, s.now) },
-		"refused":      func(s *story) { s.leaseFailed(s.agents["a"], wire.Invalid("address", "no"), s.now) },
-		"exited while draining": func(s *story) {
+	for name, event := range map[string]func(*scenario){
+		"failed check": func(s *scenario) { s.runChecks("n") },
+		"exited":       func(s *scenario) { s.processExited("a", "killed", 0, s.now) },
+		"refused":      func(s *scenario) { s.leaseFailed(s.agents["a"], wire.Invalid("address", "no"), s.now) },
+		"exited while draining": func(s *scenario) {
 			s.set(t, wire.Offline, webConfig)
-			s.bring()
-			s.end("a", "killed", 0, s.now)
+			s.applyDue()
+			s.processExited("a", "killed", 0, s.now)
 		},
 	} {
 		s := serving(t)
 		event(s)
-		if s.set(t, wire.Offline, webConfig); s.bring() != "a:offline" {
+		if s.set(t, wire.Offline, webConfig); s.applyDue() != "a:offline" {
 			t.Errorf("%s: the stop waits", name)
 		}
 	}
@@ -61,51 +61,51 @@ func TestDrain_OnlyForABackend(t *testing.T) {
 func TestDrain_RollbackKeepsTheProcess(t *testing.T) {
 	s := serving(t)
 	s.set(t, wire.Up, `{"command":["new"]}`)
-	s.bring()
-	if s.see("y"); s.agents["a"].serves || !strings.Contains(s.line().Warning, "draining") {
-		t.Errorf("a passed check ends the drain: %+v", s.line())
+	s.applyDue()
+	if s.runChecks("y"); s.agents["a"].wantRegistered || !strings.Contains(s.entry().Warning, "draining") {
+		t.Errorf("a passed check ends the drain: %+v", s.entry())
 	}
 	s.set(t, wire.Up, webConfig)
-	if s.now = s.now.Add(time.Minute); s.bring() != "" || !s.agents["a"].serves {
+	if s.now = s.now.Add(time.Minute); s.applyDue() != "" || !s.agents["a"].wantRegistered {
 		t.Error("the agent is restarted, or not registered again")
 	}
 }
 
 func TestBackend_IsUpOnlyOnceRegistered(t *testing.T) {
-	s := newStory(t)
+	s := newScenario(t)
 	a, outage := s.agents["a"], errors.New("no responders")
-	s.now = a.due
-	s.looks(s.now)
-	if s.saw("a", nil, s.now); s.line().State != wire.StateUnknown {
-		t.Errorf("before the answer: %+v", s.line())
+	s.now = a.checkDue
+	s.dueChecks(s.now)
+	if s.finishCheck("a", nil, s.now); s.entry().State != wire.StateUnknown {
+		t.Errorf("before the answer: %+v", s.entry())
 	}
-	if s.leaseFailed(a, outage, s.now); !strings.Contains(s.line().Error, "not yet registered") {
-		t.Errorf("during an outage: %+v", s.line())
+	if s.leaseFailed(a, outage, s.now); !strings.Contains(s.entry().Error, "not yet registered") {
+		t.Errorf("during an outage: %+v", s.entry())
 	}
 	s.now = s.now.Add(time.Second)
 	s.leaseConfirmed(a, true, s.now)
 	s.leaseFailed(a, outage, s.now)
-	if l := s.line(); l.State != wire.Up || l.Error != "" || !l.Since.Equal(s.now) {
+	if l := s.entry(); l.State != wire.Up || l.Error != "" || !l.Since.Equal(s.now) {
 		t.Errorf("once registered: %+v", l)
 	}
 }
 
 func TestBackend_UnknownAgentIsDeregistered(t *testing.T) {
 	s := serving(t)
-	s.now = s.now.Add(3*LookEvery + lookLimit + time.Second)
-	if l := s.line(); l.State != wire.StateUnknown || s.agents["a"].serves {
-		t.Errorf("without a recent check it is %s, and serves: %t", l.State, s.agents["a"].serves)
+	s.now = s.now.Add(3*LookEvery + checkTimeout + time.Second)
+	if l := s.entry(); l.State != wire.StateUnknown || s.agents["a"].wantRegistered {
+		t.Errorf("without a recent check it is %s, and serves: %t", l.State, s.agents["a"].wantRegistered)
 	}
 }
 
 func TestBackend_SuccessorIsRegistered(t *testing.T) {
-	s := newStory(t)
-	if err := s.declare(3, []byte(`{"agents":{"a":{"state":"up","replaces":2,"config":`+webConfig+`}}}`)); err != nil {
+	s := newScenario(t)
+	if err := s.setDeclaration(3, []byte(`{"agents":{"a":{"state":"up","replaces":2,"config":`+webConfig+`}}}`)); err != nil {
 		t.Fatal(err)
 	}
-	did := s.bring() + " " + s.bring()
-	if s.see("y"); did != "a:destroyed a:up" || !s.agents["a"].serves {
-		t.Errorf("does %q, serves: %t", did, s.agents["a"].serves)
+	did := s.applyDue() + " " + s.applyDue()
+	if s.runChecks("y"); did != "a:destroyed a:up" || !s.agents["a"].wantRegistered {
+		t.Errorf("does %q, serves: %t", did, s.agents["a"].wantRegistered)
 	}
 }
 

@@ -10,39 +10,42 @@ import (
 	"muster/wire"
 )
 
-// wish is what a declaration says of an agent.
-type wish struct {
-	state    wire.State // "" when it cannot be read
-	config   string     // a JSON object as it is written, "" for none
-	replaces uint64     // the revision that it followed, 0 for none: see [wire.Replaces]
+// declaredAgent is one agent's entry in a declaration, the JSON record that holds the desired state
+// of all agents (managed programs) of a hive.
+type declaredAgent struct {
+	state    wire.State // "" if the entry is invalid
+	config   string     // a JSON object, verbatim; "" for none
+	replaces uint64     // see [wire.Replaces]; 0 unless the agent was created over a destroyed one
 }
 
-// read reads a declaration. It takes and refuses what the function
-// declare does, so that what one shows the other carries out; members that we do not know are nobody's matter.
-func read(record []byte) (map[string]wish, error) {
-	var agents map[string]wish
+// parseDeclaration returns the agents of a declaration, by name. It ignores unknown fields. It
+// accepts and rejects the same records as the declare service, which writes them, so that the hive
+// applies exactly the state that the service shows to operators.
+func parseDeclaration(record []byte) (map[string]declaredAgent, error) {
+	var agents map[string]declaredAgent
 	err := store.EachMember(record, func(name string, _, value jsontext.Value) error {
 		if name != "agents" {
 			return nil
 		}
 		if agents != nil {
-			return errors.New("agents is there twice")
+			return errors.New("duplicate field \"agents\"")
 		}
-		agents = map[string]wish{}
+		agents = map[string]declaredAgent{}
 		return store.EachMember(value, func(name string, _, value jsontext.Value) error {
-			if _, twice := agents[name]; twice {
-				return errors.New("an agent is there twice")
+			if _, duplicate := agents[name]; duplicate {
+				return errors.New("duplicate agent name")
 			}
-			agents[name] = agentOf(value)
+			agents[name] = parseAgent(value)
 			return nil
 		})
 	})
 	return agents, err
 }
 
-// agentOf reads an agent.
-func agentOf(agent []byte) wish {
-	var d wish
+// parseAgent parses one agent's entry. It returns the zero value unless there is exactly one valid
+// "state" field. Other malformed fields, which only manual edits produce, are ignored.
+func parseAgent(agent []byte) declaredAgent {
+	var d declaredAgent
 	states, configs := 0, 0
 	err := store.EachMember(agent, func(name string, _, value jsontext.Value) error {
 		switch name {
@@ -51,20 +54,20 @@ func agentOf(agent []byte) wish {
 			return json.Unmarshal(value, &d.state)
 		case "config":
 			configs++
-			if d.config = string(value); value.Kind() != '{' || d.config == "{}" { // put there by hand, or none
+			if d.config = string(value); value.Kind() != '{' || d.config == "{}" { // not an object, or empty
 				d.config = ""
 			}
 		case wire.Replaces:
-			if json.Unmarshal(value, &d.replaces) != nil { // put there by hand: the state counts
+			if json.Unmarshal(value, &d.replaces) != nil {
 				d.replaces = 0
 			}
 		}
 		return nil
 	})
 	if err != nil || states != 1 || !d.state.Valid() {
-		return wish{}
+		return declaredAgent{}
 	}
-	if configs > 1 { // put there by hand: nobody can say which one counts
+	if configs > 1 { // it is ambiguous which one applies
 		d.config = ""
 	}
 	return d

@@ -7,56 +7,62 @@ import (
 	"muster/wire"
 )
 
-// twin tells from the reports under the hive's key whether another process writes there. What was stored before our first one is of
-// the process before us.
-type twin struct {
-	own   string    // our name in reports
-	began time.Time // this process, by our clock
-	first time.Time // when a report of ours was first seen stored, by the server's
-	late  bool      // a report has come that may be the last of the process before us
+// duplicateDetector detects a second process that runs under this hive's name. Each hive regularly
+// writes a status report to a key named after it, so the detector watches that key for reports by
+// other processes. Reports stored before this process's first one come from its predecessor.
+type duplicateDetector struct {
+	self        string    // this process's identifier in reports
+	startedAt   time.Time // when this process started, by the local clock
+	firstStored time.Time // when this process's first report was stored, by the server's clock
+	excusedLate bool      // one delayed report has already been attributed to the predecessor
 
-	other string
-	seen  time.Time // zero: there is none
+	other    string    // the duplicate's identifier; "" if it is an older release
+	lastSeen time.Time // when the duplicate last reported; zero if there is no duplicate
 }
 
-// signature is what it takes of a report to tell whose it is.
-type signature struct {
+// reportOrigin holds the fields of a report that the detector needs.
+type reportOrigin struct {
 	Process    string    `json:"process"`
 	ReportedAt time.Time `json:"reported_at"`
 	Problem    string    `json:"problem"`
 }
 
-// saw takes a report that was stored, and tells whether to report at once: so that the other one learns of us, and the status of both.
-func (t *twin) saw(r signature, stored, now time.Time) (news bool) {
+// observe processes a report that the server stored at storedAt. reportNow is true if this hive
+// should report immediately, because the duplicate is new or has not noticed the conflict yet. Both
+// processes then show the problem in their reports.
+func (d *duplicateDetector) observe(r reportOrigin, storedAt, now time.Time) (reportNow bool) {
 	switch {
-	case r.Process == t.own:
-		t.first = earlier(t.first, stored)
-	case t.first.IsZero() || !stored.After(t.first):
-	case !t.late && r.ReportedAt.Before(t.began):
-		t.late = true
+	case r.Process == d.self:
+		d.firstStored = earliest(d.firstStored, storedAt)
+	case d.firstStored.IsZero() || !storedAt.After(d.firstStored):
+	case !d.excusedLate && r.ReportedAt.Before(d.startedAt):
+		d.excusedLate = true
 	default:
-		news = t.seen.IsZero() || r.Problem == ""
-		t.other, t.seen = r.Process, now
+		reportNow = d.lastSeen.IsZero() || r.Problem == ""
+		d.other, d.lastSeen = r.Process, now
 	}
-	return news
+	return reportNow
 }
 
-// gone tells, once, that the other one has been silent for as long as makes a hive stale.
-func (t *twin) gone(now time.Time) bool {
-	if t.seen.IsZero() || now.Sub(t.seen) < wire.ReportStale {
+// expire forgets a duplicate that has not reported for wire.ReportStale, and reports whether it
+// did.
+func (d *duplicateDetector) expire(now time.Time) bool {
+	if d.lastSeen.IsZero() || now.Sub(d.lastSeen) < wire.ReportStale {
 		return false
 	}
-	t.seen = time.Time{}
+	d.lastSeen = time.Time{}
 	return true
 }
 
-func (t *twin) problem() string {
-	if t.seen.IsZero() {
+// problem describes the conflict, or returns "" if there is none. Both processes produce the same
+// text.
+func (d *duplicateDetector) problem() string {
+	if d.lastSeen.IsZero() {
 		return ""
 	}
-	own, other := fmt.Sprintf("%q", t.own), fmt.Sprintf("%.100q", t.other)
-	if t.other == "" {
-		other = "one of an older release"
+	own, other := fmt.Sprintf("%q", d.self), fmt.Sprintf("%.100q", d.other)
+	if d.other == "" {
+		other = "a process of an older release"
 	}
-	return fmt.Sprintf("twins: two processes report as this hive, %s and %s (host/pid/id); stop one, or give it another name", min(own, other), max(own, other))
+	return fmt.Sprintf("duplicate hive: two processes report under this name, %s and %s (host/pid/id); stop or rename one of them", min(own, other), max(own, other))
 }

@@ -24,17 +24,17 @@ func TestTwin_IsWhoReportsAfterUs(t *testing.T) {
 		"an older release":        {[]report{{"we", 1, 1}, {"", 2, 2}}, true},
 		"its clock is behind":     {[]report{{"we", 1, 1}, {"other", -99, 2}, {"other", -89, 12}}, true},
 	} {
-		w := twin{own: "we", began: start}
+		w := duplicateDetector{self: "we", startedAt: start}
 		for _, r := range c.reports {
-			w.saw(signature{Process: r.process, ReportedAt: at(r.made)}, at(r.stored), start)
+			w.observe(reportOrigin{Process: r.process, ReportedAt: at(r.made)}, at(r.stored), start)
 		}
-		if w.gone(start.Add(wire.ReportStale-1)) || (w.problem() != "") != c.twin {
+		if w.expire(start.Add(wire.ReportStale-1)) || (w.problem() != "") != c.twin {
 			t.Errorf("%s: %q", name, w.problem())
 		}
-		if c.twin && w.saw(signature{Process: "other", ReportedAt: at(20), Problem: "twins"}, at(20), start) {
+		if c.twin && w.observe(reportOrigin{Process: "other", ReportedAt: at(20), Problem: "twins"}, at(20), start) {
 			t.Errorf("%s: the two answer each other for ever", name)
 		}
-		if w.gone(start.Add(wire.ReportStale)) != c.twin || w.problem() != "" {
+		if w.expire(start.Add(wire.ReportStale)) != c.twin || w.problem() != "" {
 			t.Errorf("%s: long after it is %q", name, w.problem())
 		}
 	}

@@ -19,27 +19,29 @@ import (
 func TestPlan_ChangesThatHangHoldUpNobodyElse(t *testing.T) {
 	p := newPlan()
 	var agents []string
-	for i := range 2*parallel + 1 {
+	for i := range 2*maxConcurrentChanges + 1 {
 		agents = append(agents, fmt.Sprintf("a%02d:up", i))
 	}
-	must(t, p, 1, strings.Join(agents, " "))
-	for now := start; len(agents) > 0; now = now.Add(slow) {
-		n := min(parallel, len(agents))
-		if got, want := todo(p, now), strings.Join(agents[:n], " "); got != want {
+	mustDeclare(t, p, 1, strings.Join(agents, " "))
+	for now := start; len(agents) > 0; now = now.Add(slowChange) {
+		n := min(maxConcurrentChanges, len(agents))
+		if got, want := startDue(p, now), strings.Join(agents[:n], " "); got != want {
 			t.Errorf("after %v it does %q, want %q", now.Sub(start), got, want)
 		}
 		agents = agents[n:]
-		if early := todo(p, now.Add(slow-1)); early != "" {
+		if early := startDue(p, now.Add(slowChange-1)); early != "" {
 			t.Errorf("does %s although others have just begun", early)
 		}
-		if at := p.next(now); len(agents) > 0 && !at.Equal(now.Add(slow)) {
-			t.Errorf("after %v the next ones are due in %v, want %v", now.Sub(start), at.Sub(now), slow)
+		if at := p.nextWakeup(now); len(agents) > 0 && !at.Equal(now.Add(slowChange)) {
+			t.Errorf("after %v the next ones are due in %v, want %v", now.Sub(start), at.Sub(now), slowChange)
 		}
 	}
 }
 
-// stops lists what is stopped.
-func stops(p *plan, now time.Time) string { return strings.Trim(fmt.Sprint(p.stop(now)), "[]") }
+// cancelled lists the changes that the plan cancels at now.
+func cancelled(p *plan, now time.Time) string {
+	return strings.Trim(fmt.Sprint(p.cancelStaleChanges(now)), "[]")
+}
 
 func TestPlan_ChangeIsStoppedSomeTimeAfterAnotherStateIsWanted(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -47,45 +49,45 @@ func TestPlan_ChangeIsStoppedSomeTimeAfterAnotherStateIsWanted(t *testing.T) {
 		stops  time.Duration
 	}{
 		"the same":                   {[]string{"a:up"}, 0},
-		"another one":                {[]string{"a:destroyed"}, patience},
-		"one after another":          {[]string{"a:paused", "a:destroyed"}, patience},
+		"another one":                {[]string{"a:destroyed"}, staleChangeGrace},
+		"one after another":          {[]string{"a:paused", "a:destroyed"}, staleChangeGrace},
 		"away and back":              {[]string{"a:paused", "a:up"}, 0},
-		"away and back and away":     {[]string{"a:paused", "a:up", "a:paused"}, 2*slow + patience},
+		"away and back and away":     {[]string{"a:paused", "a:up", "a:paused"}, 2*slowChange + staleChangeGrace},
 		"one that cannot be read":    {[]string{"a:banana"}, 0},
 		"nothing of it":              {[]string{""}, 0},
 		"away, and nothing readable": {[]string{"a:paused", "a:banana"}, 0},
 		"away, and it is left out":   {[]string{"a:paused", ""}, 0},
 	} {
 		p := newPlan()
-		must(t, p, 1, "a:up")
-		todo(p, start)
+		mustDeclare(t, p, 1, "a:up")
+		startDue(p, start)
 		now := start.Add(time.Hour)
 		first := now
 		for i, wish := range c.wishes {
-			must(t, p, uint64(i+2), wish)
-			if got := stops(p, now); got != "" {
+			mustDeclare(t, p, uint64(i+2), wish)
+			if got := cancelled(p, now); got != "" {
 				t.Errorf("%s: stops %s at once", name, got)
 			}
-			now = now.Add(slow)
+			now = now.Add(slowChange)
 		}
 		if c.stops == 0 {
-			if got := stops(p, first.Add(time.Hour)); got != "" {
+			if got := cancelled(p, first.Add(time.Hour)); got != "" {
 				t.Errorf("%s: stops %s", name, got)
 			}
 			continue
 		}
 		due := first.Add(c.stops)
-		if at := p.next(now); !at.Equal(due) {
+		if at := p.nextWakeup(now); !at.Equal(due) {
 			t.Errorf("%s: the next is due after %v, want %v", name, at.Sub(first), c.stops)
 		}
-		if early, got, again := stops(p, due.Add(-1)), stops(p, due), stops(p, due.Add(time.Hour)); early != "" || got != "{a up}" || again != "" {
+		if early, got, again := cancelled(p, due.Add(-1)), cancelled(p, due), cancelled(p, due.Add(time.Hour)); early != "" || got != "{a up}" || again != "" {
 			t.Errorf("%s: stops %q, %q and %q", name, early, got, again)
 		}
-		if at := p.next(due); !at.IsZero() {
+		if at := p.nextWakeup(due); !at.IsZero() {
 			t.Errorf("%s: once it is stopped, the next is due after %v", name, at.Sub(first))
 		}
-		p.done(action{"a", wire.Up}, "signal: terminated", due)
-		if got, want := todo(p, due), "a:"+string(p.agents["a"].wanted); got != want || reports(p) != "a:unknown" {
+		p.finishChange(action{"a", wire.Up}, "signal: terminated", due)
+		if got, want := startDue(p, due), "a:"+string(p.agents["a"].desiredState); got != want || reports(p) != "a:unknown" {
 			t.Errorf("%s: then it does %q and reports %s, want %s", name, got, reports(p), want)
 		}
 	}
@@ -93,10 +95,10 @@ func TestPlan_ChangeIsStoppedSomeTimeAfterAnotherStateIsWanted(t *testing.T) {
 
 func TestPlan_ReportsSinceWhenAChangeHangs(t *testing.T) {
 	p := newPlan()
-	must(t, p, 1, "a:up b:up")
-	todo(p, start)
-	p.done(action{"b", wire.Up}, "exit status 1", start)
-	todo(p, start.Add(time.Second))
+	mustDeclare(t, p, 1, "a:up b:up")
+	startDue(p, start)
+	p.finishChange(action{"b", wire.Up}, "exit status 1", start)
+	startDue(p, start.Add(time.Second))
 	says := func(after time.Duration, a, b string) {
 		t.Helper()
 		r := p.report(start.Add(after)).Agents
@@ -105,11 +107,11 @@ func TestPlan_ReportsSinceWhenAChangeHangs(t *testing.T) {
 		}
 	}
 	const since = "the command for up has been running since 2026-01-02T03:04:0"
-	says(unusual-1, "", "exit status 1")
-	says(unusual, since+"5Z", "exit status 1")
+	says(longChange-1, "", "exit status 1")
+	says(longChange, since+"5Z", "exit status 1")
 	says(time.Hour, since+"5Z", "exit status 1; "+since+"6Z")
-	p.done(action{"a", wire.Up}, "", start.Add(time.Hour))
-	p.done(action{"b", wire.Up}, "", start.Add(time.Hour))
+	p.finishChange(action{"a", wire.Up}, "", start.Add(time.Hour))
+	p.finishChange(action{"b", wire.Up}, "", start.Add(time.Hour))
 	says(time.Hour, "", "")
 }
 
@@ -118,7 +120,7 @@ func TestPlan_ReportsSinceWhenAChangeHangs(t *testing.T) {
 func TestHive_GoesOnThoughCommandsHang(t *testing.T) {
 	t.Parallel()
 	node := natstest.Start(t)
-	b := open(t, node.URL())
+	b := openBuckets(t, node.URL())
 	dir := t.TempDir()
 	log := slog.New(slog.DiscardHandler)
 	bus, err := runtime.Connect(runtime.Options{Name: t.Name(), Dial: runtime.URL(node.URL()), Log: log})
@@ -130,7 +132,7 @@ func TestHive_GoesOnThoughCommandsHang(t *testing.T) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		Run(ctx, Config{Name: "h1", Bus: bus, Log: log, ahead: func() time.Duration { return time.Duration(ahead.Load()) }, OnChange: fmt.Sprintf(
+		Run(ctx, Config{Name: "h1", Bus: bus, Log: log, clockOffset: func() time.Duration { return time.Duration(ahead.Load()) }, OnChange: fmt.Sprintf(
 			`cd %q; : >"$MUSTER_AGENT.$MUSTER_STATE"; [ "$MUSTER_STATE" != up ] || exec sleep 600`, dir)})
 	}()
 	defer func() {
@@ -150,11 +152,11 @@ func TestHive_GoesOnThoughCommandsHang(t *testing.T) {
 	b.declare("h1", declared(hanging))
 	natstest.Eventually(t, limit, "the last one hangs", ran("a8.up"))
 	const left = 200 * time.Millisecond // of each time, for the hive to wait itself
-	ahead.Add(int64(slow - left))
+	ahead.Add(int64(slowChange - left))
 	wanted := strings.Replace(hanging, "a1:up", "a1:destroyed", 1) + " z:paused"
 	b.declare("h1", declared(wanted))
 	natstest.Eventually(t, limit, "the one behind them is served", ran("z.paused"))
-	ahead.Add(int64(patience - left))
+	ahead.Add(int64(staleChangeGrace - left))
 	b.declare("h1", declared(wanted+" y:paused"))
 	natstest.Eventually(t, limit, "the newer state of one that hangs is reached", ran("a1.destroyed"))
 }

@@ -6,189 +6,204 @@ import (
 	"sort"
 	"time"
 
-	command "muster/edge/hook"
+	"muster/edge/hook"
 	"muster/runtime/backoff"
 	"muster/wire"
 )
 
-// LookEvery is the usual pause between two looks at an agent.
+// This file decides when to health-check each agent (a program that the hive manages), and what the
+// results mean. A check passes, fails or is inconclusive. An agent is reported in its state only
+// after a check has passed, and two failures without a pass between them make the hive apply the
+// state again. The code performs no I/O; the event loop runs the checks.
+
+// LookEvery is the default interval between health checks of an agent (--check-every).
 const LookEvery = 5 * time.Second
 
-// looksAtOnce looks are under way at most, without those that have taken longer than lookSlow. After lookLimit one cannot tell.
 const (
-	looksAtOnce = 8
-	lookSlow    = time.Second
-	lookLimit   = 10 * time.Second
+	maxConcurrentChecks = 8
+	slowCheck           = time.Second      // a slower check stops counting towards that limit
+	checkTimeout        = 10 * time.Second // a check that takes longer is inconclusive
 )
 
-// For how long a "no" does not count before the first "yes": at first, and at most.
+// After a change, failed checks cause no restart until a check has passed or a grace period has
+// ended. The period doubles with each restart by failed checks, so that slow starters come up.
 const (
-	graceFirst = 30 * time.Second
-	graceMax   = 24 * time.Hour
+	minStartupGrace = 30 * time.Second
+	maxStartupGrace = 24 * time.Hour
 )
 
-// How long a new process must have run before it is looked at, and how long after one that ended: a program that ends at once is never up.
+// Delay before the first check of a new process, so that a program that exits immediately is never
+// reported as up. The longer delay applies if the previous process exited unexpectedly.
 const (
-	proof      = 100 * time.Millisecond
-	proofAgain = 500 * time.Millisecond
+	firstCheckDelay          = 100 * time.Millisecond
+	firstCheckDelayAfterExit = 500 * time.Millisecond
 )
 
-// rounds is whose turn it is to be looked at. No look goes through all agents: there may be a thousand a second.
-type rounds struct {
-	every   time.Duration
-	queue   []*agent      // by due
-	looking []*agent      // those with a look under way
-	moot    []string      // agents whose look has lost its meaning
-	cost    time.Duration // of one look at each agent
-	beat    time.Time     // the last due that was given out
+// checkScheduler is the part of the plan that orders health checks. There may be a thousand checks
+// a second, so handling one must not iterate over all agents.
+type checkScheduler struct {
+	interval       time.Duration
+	checkQueue     []*agent      // agents waiting for a check, sorted by checkDue
+	checking       []*agent      // agents with a check in progress
+	checksToCancel []string      // names of agents whose running check is outdated
+	totalCost      time.Duration // sum of all agents' checkCost
+	batchAt        time.Time     // the due time that regular checks currently share; see nextCheck
 }
 
-// sight is what looking has shown of an agent since it was last brought to its state.
-type sight struct {
-	looked   bool      // somebody looks at it
-	due      time.Time // of the next look; zero for none
-	began    time.Time // of the look under way; zero for none
-	outdated bool      // that began before the last change
-	cost     time.Duration
+// health holds an agent's health-check state.
+type health struct {
+	checked       bool          // health checks apply to the agent
+	checkDue      time.Time     // time of the next check; zero for none
+	checkStarted  time.Time     // start of the check in progress; zero for none
+	checkOutdated bool          // that check started before the latest change, so its result is ignored
+	checkCost     time.Duration // duration of the last check, capped at slowCheck
 
 	changedAt time.Time // when the agent was last changed or became healthy
 
-	asked, yes time.Time // when the last look ended, and the last that said yes
-	noes       int       // since the last yes
-	doubts     int       // looks in a row that could not tell
-	doubt      string    // what the last look said, if not yes
-	grace      time.Time
-	healings   int  // how often looking had it brought to its state since the last yes
-	unwell     bool // and that is yet to be done
+	checkedAt, passedAt time.Time // end of the last check, and of the last passed check that still counts
+	failedChecks        int       // failures since the last pass, not counting the grace period
+	inconclusiveChecks  int       // inconclusive checks since the last pass
+	checkError          string    // why the last check did not pass
+	graceUntil          time.Time // end of the startup grace period
+	recoveries          int       // restarts caused by failed checks since the last pass
+	unhealthy           bool      // such a restart is pending
 }
 
-// lasts returns how long a passed check of the agent counts.
-func (r *rounds) lasts(a *agent) time.Duration {
-	return max(3*r.every+max(lookLimit, a.spec.Check.Timeout), 3*r.cost/looksAtOnce)
+// passTTL returns how long a passed check remains valid: three intervals plus the timeout, or three
+// rounds over all agents if that takes longer.
+func (s *checkScheduler) passTTL(a *agent) time.Duration {
+	return max(3*s.interval+max(checkTimeout, a.spec.Check.Timeout), 3*s.totalCost/maxConcurrentChecks)
 }
 
-func (r *rounds) enqueue(a *agent) {
-	at := sort.Search(len(r.queue), func(i int) bool { return r.queue[i].due.After(a.due) })
-	r.queue = slices.Insert(r.queue, at, a)
+func (s *checkScheduler) enqueue(a *agent) {
+	pos := sort.Search(len(s.checkQueue), func(i int) bool { return s.checkQueue[i].checkDue.After(a.checkDue) })
+	s.checkQueue = slices.Insert(s.checkQueue, pos, a)
 }
 
-// lookAway forgets what was seen of an agent, since it changes.
-func (r *rounds) lookAway(a *agent) {
-	if !a.due.IsZero() {
-		r.queue = slices.DeleteFunc(r.queue, func(b *agent) bool { return a == b })
+// stopChecks unschedules an agent's checks and discards their results, because its state is
+// changing.
+func (s *checkScheduler) stopChecks(a *agent) {
+	if !a.checkDue.IsZero() {
+		s.checkQueue = slices.DeleteFunc(s.checkQueue, func(b *agent) bool { return a == b })
 	}
-	if !a.began.IsZero() && !a.outdated {
-		a.outdated, r.moot = true, append(r.moot, a.name)
+	if !a.checkStarted.IsZero() && !a.checkOutdated {
+		a.checkOutdated, s.checksToCancel = true, append(s.checksToCancel, a.name)
 	}
-	if !a.unwell {
-		a.doubt = ""
+	if !a.unhealthy {
+		a.checkError = ""
 	}
-	r.cost -= a.cost
-	a.due, a.yes, a.noes, a.cost = time.Time{}, time.Time{}, 0, 0
+	s.totalCost -= a.checkCost
+	a.checkDue, a.passedAt, a.failedChecks, a.checkCost = time.Time{}, time.Time{}, 0, 0
 }
 
-// lookAfter begins to look at an agent whose change has ended.
-func (p *plan) lookAfter(a *agent, now time.Time) {
+// startChecks schedules the first check of an agent whose change has finished. If the change failed
+// or the agent has no checks, it removes the agent from service discovery instead.
+func (p *plan) startChecks(a *agent, now time.Time) {
 	p.updateBackend(a)
-	if a.looked = a.looked || p.checks; !a.looked || a.state == wire.StateUnknown {
+	if a.checked = a.checked || p.hasCheckCommand; !a.checked || a.state == wire.StateUnknown {
 		p.deregister(a)
 		return
 	}
 	a.changedAt = now
-	a.due, a.grace = now, now.Add(backoff.After(a.healings, graceFirst, graceMax))
+	a.checkDue, a.graceUntil = now, now.Add(backoff.After(a.recoveries, minStartupGrace, maxStartupGrace))
 	switch {
-	case !p.runner || a.state != wire.Up || a.earlier != nil && !a.adopted.IsZero():
-	case a.ended != "":
-		a.due = now.Add(proofAgain)
+	case !p.hasRunner || a.state != wire.Up || a.previous != nil && !a.adoptedStart.IsZero(): // no new process, so no delay
+	case a.lastExit != "":
+		a.checkDue = now.Add(firstCheckDelayAfterExit)
 	default:
-		a.due = now.Add(proof)
+		a.checkDue = now.Add(firstCheckDelay)
 	}
-	if a.began.IsZero() {
+	if a.checkStarted.IsZero() { // otherwise finishCheck enqueues the agent
 		p.enqueue(a)
 	}
 }
 
-// looks takes the agents to look at now, and tells when to ask again, zero for when something happens. saw must be told of each.
-func (r *rounds) looks(now time.Time) (turn []*agent, next time.Time) {
-	free, freed := looksAtOnce, now.Add(lookSlow)
-	for _, a := range r.looking {
-		if end := a.began.Add(lookSlow); now.Before(end) {
-			free, freed = free-1, earlier(freed, end)
+// dueChecks returns the agents to check now, and when to call it again; zero means after the next
+// event. The caller must call finishCheck for each returned agent.
+func (s *checkScheduler) dueChecks(now time.Time) (due []*agent, next time.Time) {
+	free, nextFree := maxConcurrentChecks, now.Add(slowCheck)
+	for _, a := range s.checking {
+		if end := a.checkStarted.Add(slowCheck); now.Before(end) {
+			free, nextFree = free-1, earliest(nextFree, end)
 		}
 	}
-	for ; len(r.queue) > 0; free-- {
-		a := r.queue[0]
-		if now.Before(a.due) {
-			return turn, a.due
+	for ; len(s.checkQueue) > 0; free-- {
+		a := s.checkQueue[0]
+		if now.Before(a.checkDue) {
+			return due, a.checkDue
 		}
 		if free <= 0 {
-			return turn, freed
+			return due, nextFree
 		}
-		a.due, a.began = time.Time{}, now
-		r.queue, r.looking, turn = r.queue[1:], append(r.looking, a), append(turn, a)
+		a.checkDue, a.checkStarted = time.Time{}, now
+		s.checkQueue, s.checking, due = s.checkQueue[1:], append(s.checking, a), append(due, a)
 	}
-	return turn, time.Time{}
+	return due, time.Time{}
 }
 
-// saw takes the end of a look: nil for yes, a [command.No], or why it cannot tell. It tells whether the agent is now taken to be wrong.
-func (p *plan) saw(name string, answer error, now time.Time) (wrong bool) {
+// finishCheck records the result of a check: nil if it passed, a [hook.No] if it failed, and any
+// other error if it was inconclusive. reapply is true if the agent's state must be applied again.
+func (p *plan) finishCheck(name string, result error, now time.Time) (reapply bool) {
 	a := p.agents[name]
-	cost, outdated := min(now.Sub(a.began), lookSlow), a.outdated
-	a.began, a.outdated = time.Time{}, false
-	p.looking = slices.DeleteFunc(p.looking, func(b *agent) bool { return a == b })
+	cost, outdated := min(now.Sub(a.checkStarted), slowCheck), a.checkOutdated
+	a.checkStarted, a.checkOutdated = time.Time{}, false
+	p.checking = slices.DeleteFunc(p.checking, func(b *agent) bool { return a == b })
 	if !outdated {
-		p.cost, a.cost = p.cost+cost-a.cost, cost
-		wrong = p.judge(a, answer, now)
-		if p.show(a, now); !wrong {
-			a.due = p.nextCheck(a, now)
+		p.totalCost, a.checkCost = p.totalCost+cost-a.checkCost, cost
+		reapply = p.evaluateCheck(a, result, now)
+		if p.updateStatus(a, now); !reapply {
+			a.checkDue = p.nextCheck(a, now)
 		}
 	}
-	if !a.due.IsZero() {
+	if !a.checkDue.IsZero() {
 		p.enqueue(a)
 	}
-	return wrong
+	return reapply
 }
 
-// markUnhealthy discards the agent's last passed check. Until the next one it is unknown and not a backend.
+// markUnhealthy discards the agent's last passed check. Until another check passes, the agent is
+// reported as unknown and removed from service discovery.
 func (p *plan) markUnhealthy(a *agent) {
-	a.yes = time.Time{}
+	a.passedAt = time.Time{}
 	p.deregister(a)
 }
 
-func (p *plan) judge(a *agent, answer error, now time.Time) (wrong bool) {
-	if answer != nil && a.doubt == "" && a.shown == wire.StateUnknown {
-		p.tell(now)
+// evaluateCheck updates the agent's health from a check result; see finishCheck.
+func (p *plan) evaluateCheck(a *agent, result error, now time.Time) (reapply bool) {
+	// The reported state stays unknown, but the report gains an error text.
+	if result != nil && a.checkError == "" && a.reportedState == wire.StateUnknown {
+		p.scheduleReport(now)
 	}
-	a.asked = now
-	_, no := errors.AsType[command.No](answer)
+	a.checkedAt = now
+	_, failed := errors.AsType[hook.No](result)
 	switch {
-	case answer == nil:
-		a.yes, a.noes, a.doubts, a.doubt, a.grace, a.healings, a.ended = now, 0, 0, "", time.Time{}, 0, ""
+	case result == nil:
+		a.passedAt, a.failedChecks, a.inconclusiveChecks, a.checkError, a.graceUntil, a.recoveries, a.lastExit = now, 0, 0, "", time.Time{}, 0, ""
 		p.updateBackend(a)
 		p.reportPassed(a, now)
 		return false
-	case !no:
-		a.doubt = "the check cannot tell: " + textOf(answer)
-		if a.doubts++; a.yes.IsZero() || a.serves && a.doubts > doubtsMax {
+	case !failed:
+		a.checkError = "health check inconclusive: " + textOf(result)
+		if a.inconclusiveChecks++; a.passedAt.IsZero() || a.wantRegistered && a.inconclusiveChecks > maxInconclusiveChecks {
 			p.markUnhealthy(a)
 		}
 		return false
 	}
-	a.doubt = "the check says no: " + textOf(answer)
+	a.checkError = "health check failed: " + textOf(result)
 	p.markUnhealthy(a)
-	if now.Before(a.grace) {
+	if now.Before(a.graceUntil) {
 		return false
 	}
-	if a.noes++; a.noes < 2 {
+	if a.failedChecks++; a.failedChecks < 2 {
 		return false
 	}
-	if a.goal() == "" && a.runs { // nobody wants anything of it, and it may get well by itself
+	if a.goal() == "" && a.running { // no state to apply, and the process may recover by itself
 		return false
 	}
-	if a.is(a.goal(), a.state, a.has) {
-		a.fell, a.unwell, a.healings = true, true, a.healings+1
+	if a.matches(a.goal(), a.state, a.appliedConfig) {
+		a.restarting, a.unhealthy, a.recoveries = true, true, a.recoveries+1
 	}
-	a.state, a.adopted = wire.StateUnknown, time.Time{}
-	p.lookAway(a)
+	a.state, a.adoptedStart = wire.StateUnknown, time.Time{}
+	p.stopChecks(a)
 	return true
 }

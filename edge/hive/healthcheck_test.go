@@ -10,64 +10,67 @@ import (
 
 	"pgregory.net/rapid"
 
-	command "muster/edge/hook"
+	"muster/edge/hook"
 	_ "muster/internal/fixedseed"
 	"muster/wire"
 )
 
-var answers = map[rune]error{'y': nil, 'n': command.No("ill"), '?': errors.New("silence")}
+// checkResults maps a letter to a check result: y for passed, n for failed, ? for inconclusive.
+var checkResults = map[rune]error{'y': nil, 'n': hook.No("ill"), '?': errors.New("silence")}
 
-// story is a runner's plan with one agent, a backend, and its time.
-type story struct {
+// scenario is a plan that uses the runner and has one agent, "a", together with a fake clock.
+type scenario struct {
 	*plan
 	now time.Time
 }
 
 func runnerPlan() *plan {
 	p := newPlan()
-	p.runner, p.backends, p.every = true, true, LookEvery
-	p.owe(nil)
+	p.hasRunner, p.runsConfigs, p.interval = true, true, LookEvery
+	p.restoreOffline(nil)
 	return p
 }
 
-func newStory(t *testing.T) *story {
-	s := &story{runnerPlan(), start}
-	s.want(t, "up", `"n":1`)
-	s.bring()
+func newScenario(t *testing.T) *scenario {
+	s := &scenario{runnerPlan(), start}
+	s.declareWeb(t, "up", `"n":1`)
+	s.applyDue()
 	return s
 }
 
-func (s *story) want(t *testing.T, state, member string) {
-	record := `{"agents":{"a":{"state":"` + state + `","config":{"command":["web"],"service":{"name":"web","address":"w:80"},` + member + `}}}}`
-	if err := s.declare(s.revision+1, []byte(record)); err != nil {
+// declareWeb declares the agent as a backend of the service "web", with an additional JSON field.
+func (s *scenario) declareWeb(t *testing.T, state, field string) {
+	record := `{"agents":{"a":{"state":"` + state + `","config":{"command":["web"],"service":{"name":"web","address":"w:80"},` + field + `}}}}`
+	if err := s.setDeclaration(s.revision+1, []byte(record)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// bring carries out what is due, and lists it.
-func (s *story) bring() (did string) {
-	for _, a := range s.start(s.now) {
-		s.holds(a.agent, a.state == wire.Up, true)
-		s.done(a, "", s.now)
-		did += " " + a.agent + ":" + string(a.state)
+// applyDue completes the changes that are due, and lists them as "agent:state".
+func (s *scenario) applyDue() (applied string) {
+	for _, a := range s.startChanges(s.now) {
+		s.setProcessInfo(a.agent, a.state == wire.Up, true)
+		s.finishChange(a, "", s.now)
+		applied += " " + a.agent + ":" + string(a.state)
 	}
-	return strings.TrimSpace(did)
+	return strings.TrimSpace(applied)
 }
 
-// see answers the next looks, at the usual interval.
-func (s *story) see(letters string) (wrong bool) {
+// runChecks completes one health check per letter (see checkResults), at the regular interval.
+func (s *scenario) runChecks(letters string) (reapply bool) {
 	for _, letter := range letters {
-		a := s.queue[0]
-		s.now = slices.MaxFunc([]time.Time{a.due, a.asked.Add(LookEvery + LookEvery/20)}, time.Time.Compare)
-		s.looks(s.now)
-		if wrong = s.saw("a", answers[letter], s.now); a.serves {
+		a := s.checkQueue[0]
+		s.now = slices.MaxFunc([]time.Time{a.checkDue, a.checkedAt.Add(LookEvery + LookEvery/20)}, time.Time.Compare)
+		s.dueChecks(s.now)
+		if reapply = s.finishCheck("a", checkResults[letter], s.now); a.wantRegistered {
 			s.leaseConfirmed(a, true, s.now)
 		}
 	}
-	return wrong
+	return reapply
 }
 
-func (s *story) line() wire.ReportAgent { return s.report(s.now).Agents["a"] }
+// entry returns the agent's entry in the report.
+func (s *scenario) entry() wire.ReportAgent { return s.report(s.now).Agents["a"] }
 
 func TestLook_WhatAnswersMakeOfAnAgent(t *testing.T) {
 	for letters, want := range map[string]string{
@@ -75,14 +78,14 @@ func TestLook_WhatAnswersMakeOfAnAgent(t *testing.T) {
 		"yn": "unknown", "ynynyn": "unknown", "yny": "up serves", "yn?": "unknown", "ynn": "unknown again", "yn?n": "unknown again",
 		"y???": "up serves", "y????": "unknown", "y?????": "unknown", "y?????????y": "up serves",
 	} {
-		s := newStory(t)
-		s.see(letters)
-		line := s.line()
+		s := newScenario(t)
+		s.runChecks(letters)
+		line := s.entry()
 		got := string(line.State)
-		if s.agents["a"].serves {
+		if s.agents["a"].wantRegistered {
 			got += " serves"
 		}
-		if s.bring() != "" && s.line().Restarts == 1 {
+		if s.applyDue() != "" && s.entry().Restarts == 1 {
 			got += " again"
 		}
 		if got != want || letters != "" && (line.ObservedAt == nil || (line.Error == "") != (line.State == wire.Up)) {
@@ -92,79 +95,79 @@ func TestLook_WhatAnswersMakeOfAnAgent(t *testing.T) {
 }
 
 func TestLook_SlowStartersGetTwiceAsLongEachTime(t *testing.T) {
-	s := newStory(t)
+	s := newScenario(t)
 	for _, grace := range []time.Duration{30 * time.Second, time.Minute, 2 * time.Minute} {
 		began := s.now
-		for !s.see("n") {
+		for !s.runChecks("n") {
 		}
 		if took := s.now.Sub(began); took < grace+LookEvery || took > grace+3*LookEvery {
 			t.Errorf("given up after %v, want two looks after %v", took, grace)
 		}
-		s.bring()
+		s.applyDue()
 	}
 }
 
 func TestLook_AYesLastsThreeRoundsWhereThoseAreLong(t *testing.T) {
-	s := &story{runnerPlan(), start}
-	if err := s.declare(1, numbered(5000)); err != nil {
+	s := &scenario{runnerPlan(), start}
+	if err := s.setDeclaration(1, numbered(5000)); err != nil {
 		t.Fatal(err)
 	}
-	for s.bring() != "" {
+	for s.applyDue() != "" {
 	}
-	for range 2 * 5000 / looksAtOnce {
-		turn, _ := s.looks(s.now)
-		s.now = s.now.Add(lookSlow / 2)
+	for range 2 * 5000 / maxConcurrentChecks {
+		turn, _ := s.dueChecks(s.now)
+		s.now = s.now.Add(slowCheck / 2)
 		for _, a := range turn {
-			s.saw(a.name, nil, s.now)
+			s.finishCheck(a.name, nil, s.now)
 		}
 	}
 	r := s.report(s.now)
-	if body, err := encode(r, 1<<20); err != nil || strings.Count(string(body), `"up"`) != 5000 || strings.Count(string(body), `"since":"`) != 5000 {
+	if body, err := encodeReport(r, 1<<20); err != nil || strings.Count(string(body), `"up"`) != 5000 || strings.Count(string(body), `"since":"`) != 5000 {
 		t.Errorf("%v, %.300s", err, body)
 	}
 	r.Agents["a0000"] = wire.ReportAgent{State: wire.Up, Error: "whole", ConfigHash: "hash"}
-	if body, err := encode(r, 200_000); err != nil || len(body) > 200_000 || !strings.Contains(string(body), `"error":"whole","config_hash":"hash"`) {
+	if body, err := encodeReport(r, 200_000); err != nil || len(body) > 200_000 || !strings.Contains(string(body), `"error":"whole","config_hash":"hash"`) {
 		t.Errorf("with little room: %v, %.300s", err, body)
 	}
 }
 
 func TestEnd_PausesGrowUntilItRunsForAMinute(t *testing.T) {
-	s := newStory(t)
+	s := newScenario(t)
 	for i, pause := range []time.Duration{1, 2, 4, 8, 16, 30, 30, 1, 2} {
-		ran := steady - 1
+		ran := stableUptime - 1
 		if i == 7 {
-			ran = steady
+			ran = stableUptime
 		}
-		s.end("a", "exit status 3: no port", ran, s.now)
-		if got := s.next(s.now).Sub(s.now); got != pause*time.Second {
+		s.processExited("a", "exit status 3: no port", ran, s.now)
+		if got := s.nextWakeup(s.now).Sub(s.now); got != pause*time.Second {
 			t.Fatalf("end %d: it waits %v, want %d s", i+1, got, pause)
 		}
-		s.now = s.next(s.now)
-		s.bring()
-		if l := s.line(); l.State != wire.StateUnknown || l.Error != "exit status 3: no port" || l.Restarts != i+1 || !l.Since.Equal(start) {
+		s.now = s.nextWakeup(s.now)
+		s.applyDue()
+		if l := s.entry(); l.State != wire.StateUnknown || l.Error != "exit status 3: no port" || l.Restarts != i+1 || !l.Since.Equal(start) {
 			t.Fatalf("end %d: %+v %+v", i+1, l, l.Observed)
 		}
 	}
-	s.end("a", "again", 0, s.now)
-	if s.want(t, "up", `"n":2`); s.bring() != "a:up" || s.line().Restarts != 0 || s.line().Error != "" {
-		t.Errorf("a new wish waits for the pause, or has the old one's past: %+v", s.line())
+	s.processExited("a", "again", 0, s.now)
+	if s.declareWeb(t, "up", `"n":2`); s.applyDue() != "a:up" || s.entry().Restarts != 0 || s.entry().Error != "" {
+		t.Errorf("a new wish waits for the pause, or has the old one's past: %+v", s.entry())
 	}
 }
 
 func TestBackend_GoesWithItsProcessAtOnce(t *testing.T) {
 	for wish, serves := range map[[2]string]bool{{"paused", `"n":1`}: false, {"up", `"n":2`}: false, {"up", `"n":1,"check":{}`}: true} {
-		s := newStory(t)
-		s.see("y")
-		if s.want(t, wish[0], wish[1]); s.agents["a"].serves != serves {
+		s := newScenario(t)
+		s.runChecks("y")
+		if s.declareWeb(t, wish[0], wish[1]); s.agents["a"].wantRegistered != serves {
 			t.Errorf("%v: serves is %t", wish, !serves)
 		}
 	}
 }
 
 func TestSince_OfAHiveThatDoesNotLook(t *testing.T) {
-	p, later := settled(t, "a:up:1 b:up"), start.Add(time.Hour)
-	must(t, p, 2, "a:up:2 b:up")
-	p.done(p.start(later)[0], "", later)
+	p, later := reconciled(t, "a:up:1 b:up"), start.Add(time.Hour)
+	mustDeclare(t, p, 2, "a:up:2 b:up")
+	p.finishChange(p.startChanges(later)[0], "", later)
 	if r := p.report(later.Add(time.Hour)).Agents; !r["a"].Since.Equal(later) || !r["b"].Since.Equal(start) || r["a"].ObservedAt != nil {
 		t.Errorf("%+v, %+v", r["a"].Observed, r["b"].Observed)
 	}
@@ -180,43 +183,43 @@ func TestLook_Property(t *testing.T) {
 		began, counts, yes := map[string]time.Time{}, map[string]bool{}, map[string]time.Time{}
 		forget := func(name string) { delete(counts, name); delete(yes, name) }
 		confirm := func() {
-			for _, a := range p.touched {
-				p.leaseConfirmed(a, a.serves, now)
+			for _, a := range p.leaseUpdates {
+				p.leaseConfirmed(a, a.wantRegistered, now)
 			}
-			p.touched = nil
+			p.leaseUpdates = nil
 		}
 		step := func() {
 			confirm()
-			for _, a := range p.start(now) {
+			for _, a := range p.startChanges(now) {
 				changes = append(changes, a)
 				forget(a.agent)
 			}
-			turn, _ := p.looks(now)
+			turn, _ := p.dueChecks(now)
 			for _, a := range turn {
 				if slices.Contains(looks, a.name) || a.change != nil {
 					t.Fatalf("%s is looked at twice, or while it changes", a.name)
 				}
 				looks, began[a.name], counts[a.name] = append(looks, a.name), now, true
 			}
-			if quick := slices.DeleteFunc(slices.Clone(looks), func(n string) bool { return now.Sub(began[n]) >= lookSlow }); len(quick) > looksAtOnce {
+			if quick := slices.DeleteFunc(slices.Clone(looks), func(n string) bool { return now.Sub(began[n]) >= slowCheck }); len(quick) > maxConcurrentChecks {
 				t.Fatalf("at once: %v", quick)
 			}
 			for name, line := range p.report(now).Agents {
-				if line.State != wire.StateUnknown && now.Sub(yes[name]) > 3*LookEvery+lookLimit {
+				if line.State != wire.StateUnknown && now.Sub(yes[name]) > 3*LookEvery+checkTimeout {
 					t.Fatalf("%s is %s by a yes of %v at %v", name, line.State, yes[name], now)
 				}
-				if a := p.agents[name]; a.serves && (!a.runs || a.wanted != "" && a.wanted != wire.Up) {
+				if a := p.agents[name]; a.wantRegistered && (!a.running || a.desiredState != "" && a.desiredState != wire.Up) {
 					t.Fatalf("%s serves: %+v", name, a)
 				}
 			}
 		}
 		done := func(i int, problem string) {
-			p.holds(changes[i].agent, problem == "" && changes[i].state == wire.Up, true)
-			p.done(changes[i], problem, now)
+			p.setProcessInfo(changes[i].agent, problem == "" && changes[i].state == wire.Up, true)
+			p.finishChange(changes[i], problem, now)
 			changes = slices.Delete(changes, i, i+1)
 		}
 		saw := func(i int, letter rune) {
-			if p.saw(looks[i], answers[letter], now); letter == 'y' && counts[looks[i]] {
+			if p.finishCheck(looks[i], checkResults[letter], now); letter == 'y' && counts[looks[i]] {
 				yes[looks[i]] = now
 			}
 			looks = slices.Delete(looks, i, i+1)
@@ -230,14 +233,14 @@ func TestLook_Property(t *testing.T) {
 				for n, w := range wishes {
 					agents += fmt.Sprintf(`a%d:%s,"command":["web"],"service":{"name":"web","address":"w:80"} `, n, w)
 				}
-				must(t, p, p.revision+1, agents)
+				mustDeclare(t, p, p.revision+1, agents)
 			case event <= 2 && len(changes) > 0:
 				done(i%len(changes), rapid.SampledFrom([]string{"", "", "no"}).Draw(t, "problem"))
 			case event <= 5 && len(looks) > 0:
 				saw(i%len(looks), rapid.SampledFrom([]rune("yn?")).Draw(t, "answer"))
-			case event == 6 && i < len(p.order) && p.order[i].runs && p.order[i].change == nil:
-				p.end(p.order[i].name, "ended", 0, now)
-				forget(p.order[i].name)
+			case event == 6 && i < len(p.sorted) && p.sorted[i].running && p.sorted[i].change == nil:
+				p.processExited(p.sorted[i].name, "ended", 0, now)
+				forget(p.sorted[i].name)
 			default:
 				now = now.Add(time.Duration(i*i) * 200 * time.Millisecond)
 			}
@@ -254,7 +257,7 @@ func TestLook_Property(t *testing.T) {
 		}
 		confirm()
 		for name, line := range p.report(now).Agents {
-			if a := p.agents[name]; a.wanted != "" && (line.State != a.wanted || line.Error != "" || a.serves != (a.wanted == wire.Up)) {
+			if a := p.agents[name]; a.desiredState != "" && (line.State != a.desiredState || line.Error != "" || a.wantRegistered != (a.desiredState == wire.Up)) {
 				t.Fatalf("in the end %s is %+v: %+v", name, line, a)
 			}
 		}

@@ -15,30 +15,37 @@ import (
 	"muster/wire"
 )
 
+// This file verifies "replaces" values against the history of the hive's declaration (the desired
+// state of its agents, a key in a NATS bucket). When an agent is destroyed and created again under
+// the same name, its "replaces" field holds the last revision that contained its predecessor, and
+// the hive deletes the predecessor's data. A record copied from another bucket has meaningless
+// revision numbers, which must not delete anything.
+
 // historyTimeout limits one attempt to read an old revision of the declaration.
 const historyTimeout = 5 * time.Second
 
 // pastRevision is an entry in the history of the hive's declaration.
 type pastRevision struct {
-	revision uint64
-	record   []byte
-	later    uint64 // number of entries after it
+	revision     uint64
+	record       []byte
+	newerEntries uint64 // number of entries that follow it
 }
 
-// confirms reports whether an agent's replaces value was written by a create in this bucket. r is
-// the first entry at or after that revision. A create names the revision that it overwrites, so
-// that revision belongs to this hive and holds the predecessor. If the history is full and starts
-// later, there is nothing to check against and the value is trusted.
+// confirms reports whether an agent's "replaces" value was written by a create request in this
+// bucket. r is the first entry at or after that revision. A create request names the revision that
+// it overwrites, so that revision must exist for this hive and contain the predecessor. If the
+// history is full and starts later, there is nothing to check against and the value is trusted.
 func (r pastRevision) confirms(agent string, replaces uint64) bool {
 	if r.revision != replaces {
-		return r.later+1 >= store.KeptRevisions
+		return r.newerEntries+1 >= store.KeptRevisions
 	}
-	agents, err := read(r.record)
+	agents, err := parseDeclaration(r.record)
 	predecessor, found := agents[agent]
 	return err == nil && found && predecessor.replaces != replaces
 }
 
-// verifyReplacements starts the history lookups that the plan is waiting for.
+// verifyReplacements starts the next history lookup that the plan is waiting for. One lookup runs
+// at a time, and a failed one is repeated after a delay.
 func (h *Hive) verifyReplacements(ctx context.Context) {
 	if h.verifying {
 		return
@@ -51,10 +58,10 @@ func (h *Hive) verifyReplacements(ctx context.Context) {
 	h.tasks.Go(func() {
 		past, err := h.readHistory(ctx, replaces)
 		if err != nil && ctx.Err() == nil {
-			h.Log.Warn("cannot read the declaration's history; recreated agents wait", "revision", replaces, "cause", err)
+			h.Log.Warn("cannot read the declaration's history; recreated agents wait until it is readable", "revision", replaces, "cause", err)
 			select {
 			case <-ctx.Done():
-			case <-time.After(retryFirst):
+			case <-time.After(minRetryDelay):
 			}
 		}
 		h.post(ctx, func() {
@@ -64,13 +71,13 @@ func (h *Hive) verifyReplacements(ctx context.Context) {
 			for _, name := range h.plan.verify(replaces, past) {
 				h.Log.Warn(`ignoring "replaces": it was not written by a create in this bucket`, "agent", name, "replaces", replaces)
 			}
-			h.plan.tell(h.now())
+			h.plan.scheduleReport(h.now())
 		})
 	})
 }
 
 // readHistory returns the first revision of the hive's declaration at or after from. It needs the
-// same permissions as following the declaration.
+// same permissions as watching the declaration.
 func (h *Hive) readHistory(ctx context.Context, from uint64) (past pastRevision, err error) {
 	l, err := link.Over(h.Bus.Conn())
 	if err != nil {
@@ -78,7 +85,7 @@ func (h *Hive) readHistory(ctx context.Context, from uint64) (past pastRevision,
 	}
 	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
 	defer cancel()
-	errFound := errors.New("found")
+	errFound := errors.New("found") // stops the reader after the first entry
 	reader := watch.Hearing{
 		Kind: "watch", Stream: wire.BucketStream(wire.BucketWanted), Filter: wire.KeySubject(wire.BucketWanted, h.Name),
 		Policy: jetstream.DeliverByStartSequencePolicy, From: from, Silence: historyTimeout,

@@ -24,10 +24,10 @@ func TestReplaces_NeverDestroysALiveAgent(t *testing.T) {
 		"old backup restored, then a new one":    {{21, 20}, {10, 5}},
 	} {
 		for _, evidence := range []string{"memory", "report", "store"} {
-			s := &story{runnerPlan(), start}
+			s := &scenario{runnerPlan(), start}
 			follow := func(d declaration) {
-				err := s.declare(d.revision, replacing(d.replaces))
-				if did := s.bring(); err != nil || strings.Contains(did, "destroyed") {
+				err := s.setDeclaration(d.revision, replacing(d.replaces))
+				if did := s.applyDue(); err != nil || strings.Contains(did, "destroyed") {
 					t.Errorf("%s, by %s: revision %d does %q, %v", name, evidence, d.revision, did, err)
 				}
 			}
@@ -36,14 +36,14 @@ func TestReplaces_NeverDestroysALiveAgent(t *testing.T) {
 			}
 			if old := s.plan; evidence != "memory" {
 				if s.plan = runnerPlan(); evidence == "store" {
-					s.restore(kept{Agents: old.checkpoints()})
+					s.restore(savedState{Agents: old.checkpoints()})
 				}
-				if s.found("a", 1, start); evidence == "report" {
-					s.recall(old.report(start))
+				if s.adopt("a", 1, start); evidence == "report" {
+					s.loadLastReport(old.report(start))
 				}
 			}
 			follow(declaration{30, 20})
-			if err := s.declare(32, replacing(31)); err != nil || s.bring() != "a:destroyed" {
+			if err := s.setDeclaration(32, replacing(31)); err != nil || s.applyDue() != "a:destroyed" {
 				t.Errorf("%s, by %s: a real predecessor is not destroyed, %v", name, evidence, err)
 			}
 		}
@@ -52,14 +52,14 @@ func TestReplaces_NeverDestroysALiveAgent(t *testing.T) {
 
 func TestReplaces_StoreOfAnOlderRelease(t *testing.T) {
 	for revision, offline := range map[uint64]string{3: "a:up", 25: ""} {
-		s := &story{runnerPlan(), start}
-		s.restore(kept{Revision: revision, Record: string(replacing(20))})
-		s.found("a", 3, start)
-		if err := s.assume(revision, replacing(20)); err != nil || s.bring() != offline {
+		s := &scenario{runnerPlan(), start}
+		s.restore(savedState{Revision: revision, Record: string(replacing(20))})
+		s.adopt("a", 3, start)
+		if err := s.setCachedDeclaration(revision, replacing(20)); err != nil || s.applyDue() != offline {
 			t.Errorf("cached at %d: an offline start does not do %q, %v", revision, offline, err)
 		}
-		s.recall(wire.Report{WantedRevision: revision, Agents: map[string]wire.ReportAgent{"a": {State: wire.Up}}})
-		if err := s.declare(30, replacing(20)); err != nil || s.agents["a"].goal() != wire.Up {
+		s.loadLastReport(wire.Report{WantedRevision: revision, Agents: map[string]wire.ReportAgent{"a": {State: wire.Up}}})
+		if err := s.setDeclaration(30, replacing(20)); err != nil || s.agents["a"].goal() != wire.Up {
 			t.Errorf("cached at %d: the goal is %q, %v", revision, s.agents["a"].goal(), err)
 		}
 	}
@@ -77,15 +77,15 @@ func TestReplaces_IsCheckedAgainstTheHistory(t *testing.T) {
 		"already there at that revision":   {pastRevision{20, replacing(20), 1}, ""},
 		"no such agent at that revision":   {pastRevision{20, declared("b:up"), 1}, ""},
 	} {
-		p := settled(t, "a:up")
-		p.verifies = true
+		p := reconciled(t, "a:up")
+		p.verifiesHistory = true
 		for _, revision := range []uint64{300, 301} {
-			if err := p.declare(revision, replacing(20)); err != nil || todo(p, start) != "" || reports(p) != "a:unknown" {
+			if err := p.setDeclaration(revision, replacing(20)); err != nil || startDue(p, start) != "" || reports(p) != "a:unknown" {
 				t.Errorf("%s: the agent does not wait: %s, %v", name, reports(p), err)
 			}
 		}
 		p.verify(p.nextUnverified(), c.past)
-		if got := todo(p, start); got != c.want {
+		if got := startDue(p, start); got != c.want {
 			t.Errorf("%s: does %q, want %q", name, got, c.want)
 		}
 	}
@@ -95,18 +95,18 @@ func TestReplaces_IsCheckedAgainstTheHistory(t *testing.T) {
 func TestHive_IgnoresACopiedReplaces(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
-		b, h := open(t, node.URL()), run(t, node.URL())
+		b, h := openBuckets(t, node.URL()), run(t, node.URL())
 		last := b.declare("h1", declared("a:up"))
-		b.reports(last, "a:up")
+		b.waitForReport(last, "a:up")
 		h.stop()
 		for copied := last + 3; last <= copied; {
 			last = b.declare("h1", replacing(copied))
 		}
 		h = run(t, node.URL())
-		b.reports(last, "a:up")
-		h.did("a up")
+		b.waitForReport(last, "a:up")
+		h.expectCalls("a up")
 
-		b.reports(b.declare("h1", replacing(b.declare("h2", declared("b:up")))), "a:up")
-		h.did("")
+		b.waitForReport(b.declare("h1", replacing(b.declare("h2", declared("b:up")))), "a:up")
+		h.expectCalls("")
 	})
 }

@@ -1,14 +1,19 @@
-// Package hive is what runs on a hive, a host of agents: it follows the hive's declaration, carries out what changed, and
-// reports.
+// Package hive implements the hive, the daemon that manages the agents (long-running programs) of
+// one host. It watches the hive's declaration, which is the desired state of those agents in a NATS
+// key-value bucket, reconciles the agents with it, and writes a status report to another bucket.
 //
-// It never acts on silence. When the declaration is missing, unreadable or out of sight, everything stays as it is. A
-// dead watch is noticed: the declaration is read again at every reconnect and on a slow poll. A change that fails is
-// tried again with growing pauses, and said in the report. One that hangs holds up no other agent, and its own only for a
-// while. Where somebody looks, it reports what was seen, and brings an agent that is found wrong to its state again.
+// The hive never acts on missing information: while the declaration is absent, unreadable or
+// unreachable, agents are left unchanged. To survive a dead watch, it rereads the declaration on
+// every reconnect and on a slow poll. A failed change is reported and retried with backoff. A
+// change that hangs never blocks other agents for long, and blocks a newer change of its own agent
+// only for a limited time. If an agent has a health check, the hive reports the result and
+// reapplies the desired state when the check keeps failing.
 //
-// The decisions are the plan's, which does nothing itself: plan.go changes agents, look.go looks at them, told.go reports them. loop.go
-// does what the plan says, with the operator's commands or with package runner. admission.go decides
-// which config is in force, backend.go registers and drains, and former.go guards agents' data.
+// Start with [Open] and [Hive.Run]. All decisions are made by the type plan, which performs no I/O:
+// plan.go reconciles agents, healthcheck.go schedules and evaluates checks, status.go builds
+// reports, admission.go validates configs, backend.go registers and drains agents, and
+// predecessor.go protects their data. loop.go executes those decisions, either with the operator's
+// shell commands or with package runner.
 package hive
 
 import (
@@ -29,77 +34,81 @@ import (
 	"muster/wire"
 )
 
-// Config is what a hive is made of.
+// Config configures a hive.
 type Config struct {
-	Name     string // of the hive
-	OnChange string // shell command for a changed agent; "" reports agents without a command as being in their states
+	Name     string // name of the hive, and its key in the buckets
+	OnChange string // shell command that applies an agent's state; if "", changes succeed without effect
 	Bus      *runtime.Bus
 	Log      *slog.Logger
-	Output   io.Writer // takes what commands print; nil for standard error. While it takes nothing, no command ends
+	Output   io.Writer // receives the output of OnChange; nil for stderr. If it blocks, commands block too
 
-	Check        string        // shell command that tells whether an agent is in its state; "" for none
-	LookEvery    time.Duration // 0 for [LookEvery]
-	Store        string        // the hive's own folder, which the three below need; "" for none
-	Run          bool          // agents are the processes that their configs name, and there are no commands
-	Demo         bool          // agents that run nothing else are stand-ins, where the host can run any, and all end with the hive
-	OfflineStart bool          // carry out the declaration that was kept when none is seen at the start
-	Address      string        // IP address or host name at which others reach the agents; "" for the local address towards NATS
+	Check        string        // shell command that health-checks an agent; "" for none
+	LookEvery    time.Duration // interval between health checks (--check-every); 0 for [LookEvery]
+	Store        string        // the hive's data directory; required by Run, Demo and OfflineStart
+	Run          bool          // run the commands in agents' configs as processes, instead of OnChange and Check
+	Demo         bool          // run placeholders for agents without a command (Linux only); stop all agents on Close
+	OfflineStart bool          // use the declaration cached in Store if the live one is unavailable at startup
+	// IP address or host name at which clients reach the agents; "" for the local address of the
+	// NATS connection
+	Address string
 
-	ahead func() time.Duration // of the machine's clock; nil for not at all
+	clockOffset func() time.Duration // added to the system clock; only tests set it
 }
 
-// Function is a hive's process as a function that answers nothing: it tells which keys it touches.
+// Function describes the keys and subjects that the named hive uses, from which its NATS
+// permissions are derived. A hive serves no requests, so the function has no ops.
 func Function(name string) runtime.Function {
 	return runtime.Function{
-		Name: wire.Hive, Instance: []string{name}, Version: "1.0.0", Description: "a hive: follows its declaration, and reports",
+		Name: wire.Hive, Instance: []string{name}, Version: "1.0.0", Description: "a hive: applies its declaration and reports its status",
 		Keys: []runtime.Key{
 			{Bucket: wire.BucketWanted, Key: name},
 			{Bucket: wire.BucketReported, Key: name, Writes: true},
-			{Bucket: wire.BucketReported, Key: name, Added: true}, // what its last process had here, and what a twin says
+			{Bucket: wire.BucketReported, Key: name, Added: true}, // to read its previous report and detect a duplicate hive
 		},
 		Asks: []runtime.Ask{{Function: wire.Resolve, Subject: wire.AnnounceSubject(name, "*", "*"), Added: true}},
 	}
 }
 
 func (c Config) now() time.Time {
-	if c.ahead == nil {
+	if c.clockOffset == nil {
 		return time.Now()
 	}
-	return time.Now().Add(c.ahead())
+	return time.Now().Add(c.clockOffset())
 }
 
-// Hive is a hive that has its store. All of it belongs to the goroutine of [Hive.Run].
+// Hive is an opened hive. Its fields are accessed only by the goroutine that calls [Hive.Run].
 type Hive struct {
 	Config
-	plan    *plan
-	folder  *folder        // nil without a store
-	runner  *runner.Runner // nil where commands do the work
-	found   []runner.Found
-	twin    twin
-	reports reporting
+	plan      *plan
+	store     *localStore    // nil without Config.Store
+	runner    *runner.Runner // nil unless the hive runs agents as its own processes
+	found     []runner.Found // agents left by an earlier hive process
+	duplicate duplicateDetector
+	reports   reportState
 
-	address        string // Config.Address, or else the learned or cached one
-	addressLearned bool
-	verifying      bool // a history lookup is under way
+	address        string // Config.Address, or else the address learned from NATS or cached in the store
+	addressLearned bool   // address was taken from this process's NATS connection
+	verifying      bool   // a read of the declaration's history is in progress
 
-	tasks        sync.WaitGroup
-	events       chan func()
-	answers      chan answer
-	stops, looks map[string]context.CancelFunc // of what is under way, by agent
-	leases       map[string]*lease.Keeper
+	tasks                     sync.WaitGroup
+	events                    chan func() // callbacks to run on the event loop; see post
+	checkResults              chan checkResult
+	cancelChange, cancelCheck map[string]context.CancelFunc // for work in progress, by agent name
+	leases                    map[string]*lease.Keeper      // renew the agents' service registrations, by agent name
 }
 
-// Open locks the hive's store and finds the agents that run from it.
+// Open creates a hive. If it has a store, Open locks it and finds the agents that are still
+// running.
 func Open(c Config) (*Hive, error) {
 	h := &Hive{
-		Config: c, plan: newPlan(), reports: reporting{last: heard}, events: make(chan func(), 64), answers: make(chan answer, looksAtOnce),
-		stops: map[string]context.CancelFunc{}, looks: map[string]context.CancelFunc{}, leases: map[string]*lease.Keeper{},
+		Config: c, plan: newPlan(), reports: reportState{lastOutcome: storedInFull}, events: make(chan func(), 64), checkResults: make(chan checkResult, maxConcurrentChecks),
+		cancelChange: map[string]context.CancelFunc{}, cancelCheck: map[string]context.CancelFunc{}, leases: map[string]*lease.Keeper{},
 	}
 	host, _ := os.Hostname()
-	h.twin = twin{own: fmt.Sprintf("%s/%d/%.6s", host, os.Getpid(), rand.Text()), began: c.now()}
+	h.duplicate = duplicateDetector{self: fmt.Sprintf("%s/%d/%.6s", host, os.Getpid(), rand.Text()), startedAt: c.now()}
 	var err error
 	if c.Store != "" || c.Run || c.Demo || c.OfflineStart {
-		if h.folder, err = openFolder(c.Store, c.Name, c.Log); err != nil {
+		if h.store, err = openStore(c.Store, c.Name, c.Log); err != nil {
 			return nil, err
 		}
 	}
@@ -109,8 +118,8 @@ func Open(c Config) (*Hive, error) {
 			return nil, errors.Join(err, h.Close())
 		}
 	}
-	h.plan.runner, h.plan.checks, h.plan.every = h.runner != nil, c.Check != "", cmp.Or(c.LookEvery, LookEvery)
-	h.plan.backends, h.plan.verifies = c.Run, true
+	h.plan.hasRunner, h.plan.hasCheckCommand, h.plan.interval = h.runner != nil, c.Check != "", cmp.Or(c.LookEvery, LookEvery)
+	h.plan.runsConfigs, h.plan.verifiesHistory = c.Run, true
 	switch {
 	case c.Run || c.OnChange != "":
 	case c.Demo:
@@ -118,26 +127,27 @@ func Open(c Config) (*Hive, error) {
 	default:
 		h.plan.cannotRun = errNoExecutor
 	}
-	if h.folder != nil {
-		h.plan.restore(h.folder.kept)
-		h.address = h.folder.Address
+	if h.store != nil {
+		h.plan.restore(h.store.savedState)
+		h.address = h.store.Address
 	}
 	h.setAddress(cmp.Or(c.Address, h.address))
 	return h, nil
 }
 
-// Close gives the store to the next process. Agents go on, but for those of a demo.
+// Close unlocks the store. Agents keep running, except in demo mode.
 func (h *Hive) Close() error {
 	if h.runner != nil {
 		h.runner.Close()
 	}
-	if h.folder == nil {
+	if h.store == nil {
 		return nil
 	}
-	return h.folder.lock.Close()
+	return h.store.lock.Close()
 }
 
-// Run opens a hive, runs it until ctx ends, and closes it. What is wrong with its store is only logged.
+// Run opens a hive, runs it until ctx is done, and closes it. Errors from opening or closing it are
+// logged.
 func Run(ctx context.Context, c Config) {
 	h, err := Open(c)
 	if err == nil {

@@ -30,7 +30,7 @@ import (
 // runs. Tests of commands that hang or get signals need real time.
 const limit = 30 * time.Second
 
-// host is a hive that runs, and what its commands have done.
+// host is a running hive, with a directory in which its commands record their calls.
 type host struct {
 	t     *testing.T
 	dir   string
@@ -73,8 +73,8 @@ func run(t *testing.T, url string) *host {
 	return h
 }
 
-// done lists what the commands have done, in the order of the agents' names.
-func (h *host) done() string {
+// calls lists the recorded commands, sorted by agent name.
+func (h *host) calls() string {
 	b, err := os.ReadFile(filepath.Join(h.dir, "done"))
 	if err != nil && !os.IsNotExist(err) {
 		h.t.Fatal(err)
@@ -84,16 +84,17 @@ func (h *host) done() string {
 	return strings.ReplaceAll(strings.Join(lines, ", "), "h1 ", "")
 }
 
-// did waits until the commands have done exactly this since they were asked last.
-func (h *host) did(want string) {
+// expectCalls waits until exactly these commands have been recorded, and clears the record.
+func (h *host) expectCalls(want string) {
 	h.t.Helper()
-	natstest.Eventually(h.t, limit, "commands do "+want, func() bool { return h.done() == want })
+	natstest.Eventually(h.t, limit, "commands do "+want, func() bool { return h.calls() == want })
 	if err := os.Remove(filepath.Join(h.dir, "done")); err != nil && !os.IsNotExist(err) {
 		h.t.Fatal(err)
 	}
 }
 
-func (h *host) breakDown(broken bool) {
+// setBroken makes the hive's command fail or succeed.
+func (h *host) setBroken(broken bool) {
 	h.t.Helper()
 	file := filepath.Join(h.dir, "broken")
 	err := os.Remove(file)
@@ -105,14 +106,14 @@ func (h *host) breakDown(broken bool) {
 	}
 }
 
-// buckets are what operators and declare see.
+// buckets gives a test direct access to the buckets of declarations and reports.
 type buckets struct {
 	t                *testing.T
 	wanted, reported jetstream.KeyValue
 }
 
-// open makes the buckets as the functions do, on a server that runs.
-func open(t *testing.T, url string) buckets {
+// openBuckets creates the buckets on a running server, with their production settings.
+func openBuckets(t *testing.T, url string) buckets {
 	t.Helper()
 	bus, err := runtime.Connect(runtime.Options{Name: "maker", Dial: runtime.URL(url), Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -152,7 +153,8 @@ func (b buckets) declare(hive string, record []byte) (revision uint64) {
 	return revision
 }
 
-// report reads the last report, as "a:up b:unknown(exit status 1)", and at which revision it lies.
+// report returns the declaration revision of the last report, its agents in the form "a:up
+// b:unknown(exit status 1)", and the report's own revision.
 func (b buckets) report() (seen uint64, agents string, revision uint64) {
 	e, err := b.reported.Get(context.Background(), "h1")
 	if err != nil {
@@ -177,8 +179,8 @@ func (b buckets) report() (seen uint64, agents string, revision uint64) {
 	return r.WantedRevision, strings.Join(out, " "), e.Revision()
 }
 
-// reports waits for a report.
-func (b buckets) reports(seen uint64, agents string) {
+// waitForReport waits for a report with this declaration revision and these agents.
+func (b buckets) waitForReport(seen uint64, agents string) {
 	b.t.Helper()
 	natstest.Eventually(b.t, limit, fmt.Sprintf("revision %d, %s is reported", seen, agents), func() bool {
 		s, a, _ := b.report()
@@ -191,16 +193,16 @@ func TestHive_FollowsItsDeclaration(t *testing.T) {
 		node := natstest.Reserve(t)
 		h := run(t, node.URL()) // before there is a server
 		node.Up()
-		b := open(t, node.URL())
-		b.reports(0, "") // nothing is declared: it is there, and does nothing
+		b := openBuckets(t, node.URL())
+		b.waitForReport(0, "") // nothing is declared: it is there, and does nothing
 
 		one := b.declare("h1", []byte(`{"agents":{"a":{"state":"up","cpu":2},"b":{"state":"paused"}},"note":1}`))
-		h.did("a up, b paused")
-		b.reports(one, "a:up b:paused")
+		h.expectCalls("a up, b paused")
+		b.waitForReport(one, "a:up b:paused")
 
 		two := b.declare("h1", declared("a:up b:up"))
-		b.reports(two, "a:up b:up")
-		h.did("b up") // the one that changed, and no other
+		b.waitForReport(two, "a:up b:up")
+		h.expectCalls("b up") // the one that changed, and no other
 
 		b.declare("h2", declared("a:destroyed b:destroyed")) // another hive
 		b.declare("h1", []byte(`{"agents":{"a":{"state":"destr`))
@@ -211,39 +213,39 @@ func TestHive_FollowsItsDeclaration(t *testing.T) {
 			t.Fatal(err)
 		}
 		three := b.declare("h1", declared("a:up b:up c:up"))
-		b.reports(three, "a:up b:up c:up")
-		h.did("c up") // nothing came of all that lay between
+		b.waitForReport(three, "a:up b:up c:up")
+		h.expectCalls("c up") // nothing came of all that lay between
 
 		node.Restart()
 		four := b.declare("h1", declared("a:paused b:up c:up"))
-		b.reports(four, "a:paused b:up c:up")
-		h.did("a paused")
+		b.waitForReport(four, "a:paused b:up c:up")
+		h.expectCalls("a paused")
 
 		if err := b.wanted.Delete(context.Background(), "h1"); err != nil {
 			t.Fatal(err)
 		}
 		h.stop()
-		b.reports(four, "a:paused b:up c:up") // the last word stays
-		h.did("")
+		b.waitForReport(four, "a:paused b:up c:up") // the last word stays
+		h.expectCalls("")
 
 		again := run(t, node.URL()) // nothing is declared any more
 		five := b.declare("h1", declared("b:up"))
-		b.reports(five, "b:up")
-		again.did("b up") // a new process does once more what is declared
+		b.waitForReport(five, "b:up")
+		again.expectCalls("b up") // a new process does once more what is declared
 	})
 }
 
 func TestHive_FailingCommandIsReportedAndTriedAgain(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
-		b := open(t, node.URL())
+		b := openBuckets(t, node.URL())
 		h := run(t, node.URL())
-		h.breakDown(true)
+		h.setBroken(true)
 		one := b.declare("h1", declared("a:up"))
-		b.reports(one, "a:unknown(exit status 3: no disk)")
-		h.breakDown(false)
-		b.reports(one, "a:up")
-		h.did("a up")
+		b.waitForReport(one, "a:unknown(exit status 3: no disk)")
+		h.setBroken(false)
+		b.waitForReport(one, "a:up")
+		h.expectCalls("a up")
 	})
 }
 
@@ -252,18 +254,18 @@ func TestHive_RemembersThoughJetStreamIsAway(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		var away atomic.Bool
 		node := natstest.StartOne(t, natstest.With(func(o *server.Options) { o.JetStream = !away.Load() })) // a cluster has no JetStream to take away at once
-		b := open(t, node.URL())
+		b := openBuckets(t, node.URL())
 		h := run(t, node.URL())
 		one := b.declare("h1", declared("a:up"))
-		b.reports(one, "a:up")
+		b.waitForReport(one, "a:up")
 		h.stop()
 		two := b.declare("h1", declared("a:destroyed"))
 		b.declare("h1", fmt.Appendf(nil, `{"agents":{"a":{"state":"up","replaces":%d}}}`, two))
 
 		away.Store(true)
 		node.Restart()
-		said, did := &logged{}, filepath.Join(t.TempDir(), "did")
-		begin(t, node.URL(), `echo "$MUSTER_STATE" >>`+did, said)
+		said, did := &logBuffer{}, filepath.Join(t.TempDir(), "did")
+		startHive(t, node.URL(), `echo "$MUSTER_STATE" >>`+did, said)
 		natstest.Eventually(t, limit, "it says what it cannot see", func() bool { return strings.Contains(said.String(), "last report") })
 		away.Store(false)
 		node.Restart()
@@ -277,10 +279,10 @@ func TestHive_RemembersThoughJetStreamIsAway(t *testing.T) {
 func TestHive_RepeatsItsReport(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
-		b := open(t, node.URL())
+		b := openBuckets(t, node.URL())
 		h := run(t, node.URL())
 		one := b.declare("h1", declared("a:up"))
-		b.reports(one, "a:up")
+		b.waitForReport(one, "a:up")
 		time.Sleep(time.Minute) // reports are more frequent just after a change
 		for range 3 {
 			before := b.last().ReportedAt
@@ -292,8 +294,8 @@ func TestHive_RepeatsItsReport(t *testing.T) {
 		if got := b.last().Features; !slices.Equal(got, agentconfig.Features()) {
 			t.Errorf("it lists the features %v", got)
 		}
-		b.reports(one, "a:up")
-		h.did("a up")
+		b.waitForReport(one, "a:up")
+		h.expectCalls("a up")
 	})
 }
 
@@ -320,7 +322,7 @@ func TestHive_SaysOnceThatItIsNotHeard(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		said := &logged{}
+		said := &logBuffer{}
 		bus, err := runtime.Connect(runtime.Options{Name: t.Name(), Dial: runtime.URL(node.URL()), Log: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
@@ -343,19 +345,19 @@ func TestHive_SaysOnceThatItIsNotHeard(t *testing.T) {
 	})
 }
 
-// logged is a log that can be read while it is written.
-type logged struct {
+// logBuffer is a log that can be read while it is written.
+type logBuffer struct {
 	mu   sync.Mutex
 	text strings.Builder
 }
 
-func (l *logged) Write(b []byte) (int, error) {
+func (l *logBuffer) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.Write(b)
 }
 
-func (l *logged) String() string {
+func (l *logBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.String()
@@ -363,9 +365,9 @@ func (l *logged) String() string {
 
 func TestHive_WithoutACommandReportsWhatIsDeclared(t *testing.T) {
 	p := newPlan()
-	must(t, p, 1, "a:up b:destroyed")
-	for _, a := range p.start(start) {
-		p.done(a, Config{Name: "h1"}.carryOut(context.Background(), a, ""), start)
+	mustDeclare(t, p, 1, "a:up b:destroyed")
+	for _, a := range p.startChanges(start) {
+		p.finishChange(a, Config{Name: "h1"}.runOnChange(context.Background(), a, ""), start)
 	}
 	if got := reports(p); got != "a:up b:destroyed" {
 		t.Errorf("reports %s", got)

@@ -11,29 +11,35 @@ import (
 	"strconv"
 	"strings"
 
-	command "muster/edge/hook"
+	"muster/edge/hook"
 )
 
-// owner is whose commands a hive's are.
-func owner(hive, line string) string { return command.Owner("hive", hive, line) }
+// This file runs the operator's shell commands for an agent (a program that the hive manages):
+// --on-change, which applies a state to the agent, and --check, its health check.
 
-// hook runs the operator's command for one changed agent and returns what went wrong, "" for nothing. The command gets
-// MUSTER_HIVE, MUSTER_AGENT and MUSTER_STATE, and reads the agent's config, {} for none. What it prints goes to out.
-func hook(ctx context.Context, out io.Writer, line, hive string, a action, config string, env ...string) string {
+// owner identifies the executions of one command line by one hive, so that a restarted hive finds
+// them.
+func owner(hive, line string) string { return hook.Owner("hive", hive, line) }
+
+// runHook runs a command for a change and returns its error text, or "" on success. The command's
+// output goes to out.
+func runHook(ctx context.Context, out io.Writer, line, hive string, a action, config string, env ...string) string {
 	c := commandFor(line, hive, a, config, env...)
 	c.Out = out
-	return textOf(command.Run(ctx, c))
+	return textOf(hook.Run(ctx, c))
 }
 
-func commandFor(line, hive string, a action, config string, env ...string) command.Command {
-	return command.Command{
+// commandFor builds the command for an action. The command receives MUSTER_HIVE, MUSTER_AGENT and
+// MUSTER_STATE in addition to env, and the agent's config on standard input ({} if it has none).
+func commandFor(line, hive string, a action, config string, env ...string) hook.Command {
+	return hook.Command{
 		Line:  line,
 		Env:   append(env, "MUSTER_HIVE="+hive, "MUSTER_AGENT="+a.agent, "MUSTER_STATE="+string(a.state)),
 		Stdin: []byte(cmp.Or(config, "{}")), Owner: owner(hive, line),
 	}
 }
 
-// textOf is an error as a report can hold it, "" for none.
+// textOf returns the text of an error as valid UTF-8, as JSON requires, or "" for nil.
 func textOf(err error) string {
 	if err == nil {
 		return ""
@@ -41,53 +47,57 @@ func textOf(err error) string {
 	return strings.ToValidUTF8(err.Error(), "")
 }
 
-func (c Config) carryOut(ctx context.Context, a action, config string, env ...string) string {
+// runOnChange runs the --on-change command, if there is one, and returns its error text.
+func (c Config) runOnChange(ctx context.Context, a action, config string, env ...string) string {
 	if c.OnChange == "" {
 		return ""
 	}
-	return hook(ctx, cmp.Or[io.Writer](c.Output, os.Stderr), c.OnChange, c.Name, a, config, env...)
+	return runHook(ctx, cmp.Or[io.Writer](c.Output, os.Stderr), c.OnChange, c.Name, a, config, env...)
 }
 
-// revisionName is the variable that tells the next process which agent of its name a command was for.
-const revisionName = "MUSTER_REVISION"
+// revisionVar is the environment variable that holds the agent's dataRevision. If the hive dies
+// during a command, the next hive process reads the variable to determine whether the command
+// worked on the current agent or on an earlier one with the same name.
+const revisionVar = "MUSTER_REVISION"
 
 // hookEnv returns the variables that a hook gets in addition to those set by commandFor.
 func (h *Hive) hookEnv(a *agent) []string {
-	return []string{revisionName + "=" + strconv.FormatUint(a.had, 10), "MUSTER_ADDRESS=" + h.address}
+	return []string{revisionVar + "=" + strconv.FormatUint(a.dataRevision, 10), "MUSTER_ADDRESS=" + h.address}
 }
 
 // runCheck runs the --check command. A timeout is inconclusive.
-func runCheck(ctx context.Context, c command.Command) error {
-	ctx, cancel := context.WithTimeout(ctx, lookLimit)
+func runCheck(ctx context.Context, c hook.Command) error {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	err := command.Check(ctx, c)
+	err := hook.Check(ctx, c)
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return fmt.Errorf("no answer within %v", lookLimit)
+		return fmt.Errorf("timed out after %v", checkTimeout)
 	}
 	return err
 }
 
-// endOrphans ends the commands that an earlier process left under way. Their agents wait for that, but not for checks.
-func (h *Hive) endOrphans(ctx context.Context) {
+// stopOrphans stops the commands that were still running when an earlier hive process died. An
+// agent's next change waits until its --on-change commands have exited, but not for its checks.
+func (h *Hive) stopOrphans(ctx context.Context) {
 	if h.Check != "" && h.Check != h.OnChange {
-		for _, o := range command.Orphans(owner(h.Name, h.Check)) {
+		for _, o := range hook.Orphans(owner(h.Name, h.Check)) {
 			h.tasks.Go(o.End)
 		}
 	}
-	orphans := map[string][]command.Orphan{} // by agent: two hives of the name may have died
-	for _, o := range command.Orphans(owner(h.Name, h.OnChange)) {
+	orphans := map[string][]hook.Orphan{} // by agent; several earlier processes may each have left one
+	for _, o := range hook.Orphans(owner(h.Name, h.OnChange)) {
 		agent := o.Getenv("MUSTER_AGENT")
 		orphans[agent] = append(orphans[agent], o)
 	}
-	for agent, left := range orphans {
-		had := uint64(math.MaxUint64) // the oldest counts
-		for _, o := range left {
-			h.Log.Warn("ending a command that an earlier process of this hive left under way", "agent", agent, "state", o.Getenv("MUSTER_STATE"))
-			revision, _ := strconv.ParseUint(o.Getenv(revisionName), 10, 64)
-			had = min(had, revision)
+	for agent, commands := range orphans {
+		oldestRevision := uint64(math.MaxUint64)
+		for _, o := range commands {
+			h.Log.Warn("stopping a command that an earlier process of this hive left running", "agent", agent, "state", o.Getenv("MUSTER_STATE"))
+			revision, _ := strconv.ParseUint(o.Getenv(revisionVar), 10, 64)
+			oldestRevision = min(oldestRevision, revision)
 		}
-		h.change(ctx, h.plan.inherit(agent, had, h.now()), func(context.Context) string {
-			for _, o := range left {
+		h.runChange(ctx, h.plan.inheritChange(agent, oldestRevision, h.now()), func(context.Context) string {
+			for _, o := range commands {
 				o.End()
 			}
 			return ""

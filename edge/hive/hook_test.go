@@ -24,7 +24,7 @@ func TestHook_TellsTheCommandWhatToDo(t *testing.T) {
 	t.Setenv("FROM_OUTSIDE", "kept")
 	t.Setenv("OUT", out)
 	t.Setenv("MUSTER_STATE", "of somebody else")
-	problem := hook(context.Background(), io.Discard, `echo "$MUSTER_HIVE $MUSTER_AGENT $MUSTER_STATE $FROM_OUTSIDE" > "$OUT"`, "h1", action{"atlas", wire.Paused}, "")
+	problem := runHook(context.Background(), io.Discard, `echo "$MUSTER_HIVE $MUSTER_AGENT $MUSTER_STATE $FROM_OUTSIDE" > "$OUT"`, "h1", action{"atlas", wire.Paused}, "")
 	got, err := os.ReadFile(out)
 	if problem != "" || err != nil || string(got) != "h1 atlas paused kept\n" {
 		t.Errorf("problem %q, the command saw %q, %v", problem, got, err)
@@ -34,7 +34,7 @@ func TestHook_TellsTheCommandWhatToDo(t *testing.T) {
 func TestHook_GivesTheConfigToRead(t *testing.T) {
 	for config, want := range map[string]string{"": "{}", `{"port":8080}`: `{"port":8080}`} {
 		var out bytes.Buffer
-		if problem := hook(context.Background(), &out, "cat", "h1", action{"a", wire.Up}, config); problem != "" || out.String() != want+"\n" {
+		if problem := runHook(context.Background(), &out, "cat", "h1", action{"a", wire.Up}, config); problem != "" || out.String() != want+"\n" {
 			t.Errorf("config %q: problem %q, the command read %q", config, problem, out.String())
 		}
 	}
@@ -55,7 +55,7 @@ func TestHook_SaysWhatWentWrong(t *testing.T) {
 		"a long story before it":          {"i=0; while [ $i -lt 300 ]; do echo a line of some length >&2; i=$((i+1)); done; echo end >&2; exit 1", "exit status 1: end"},
 		"bytes that are no text":          {"printf 'a\\377b' >&2; exit 1", "exit status 1: ab"},
 	} {
-		if got := hook(context.Background(), io.Discard, c.command, "h1", action{"a", wire.Up}, ""); got != c.want {
+		if got := runHook(context.Background(), io.Discard, c.command, "h1", action{"a", wire.Up}, ""); got != c.want {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}
 	}
@@ -65,7 +65,7 @@ func TestHook_SaysWhatWentWrong(t *testing.T) {
 func TestHook_CutsBetweenCharacters(t *testing.T) {
 	for shift := range 3 {
 		command := "printf '" + strings.Repeat("x", shift) + strings.Repeat("€", 100) + "' >&2; exit 1"
-		got := hook(context.Background(), io.Discard, command, "h1", action{"a", wire.Up}, "")
+		got := runHook(context.Background(), io.Discard, command, "h1", action{"a", wire.Up}, "")
 		if !utf8.ValidString(got) || len(got) > len("exit status 1: ")+200 || !strings.HasSuffix(got, "€") {
 			t.Errorf("shift %d: %q", shift, got)
 		}
@@ -73,7 +73,7 @@ func TestHook_CutsBetweenCharacters(t *testing.T) {
 }
 
 func TestHook_NameThatNoEnvironmentHoldsIsAProblemAndNoPanic(t *testing.T) {
-	if got := hook(context.Background(), io.Discard, "true", "h1", action{"a\x00b", wire.Up}, ""); got == "" {
+	if got := runHook(context.Background(), io.Discard, "true", "h1", action{"a\x00b", wire.Up}, ""); got == "" {
 		t.Error("no problem")
 	}
 }
@@ -88,7 +88,7 @@ func TestHook_StopsWithTheHive(t *testing.T) {
 	defer cancel()
 	ended := make(chan string, 1)
 	go func() {
-		ended <- hook(ctx, io.Discard, line, "h1", action{"a", wire.Up}, "", "PIDS="+file)
+		ended <- runHook(ctx, io.Discard, line, "h1", action{"a", wire.Up}, "", "PIDS="+file)
 	}()
 	var pids []string
 	natstest.Eventually(t, limit, "the command runs", func() bool {
@@ -143,16 +143,16 @@ func TestHive_EndsAllThatWasUnderWayForAnAgent(t *testing.T) {
 			<-ended
 		})
 	}
-	b := open(t, node.URL())
+	b := openBuckets(t, node.URL())
 	one := b.declare("h1", declared("a:up"))
-	begin(t, node.URL(), line, io.Discard)
-	b.reports(one, "a:up")
+	startHive(t, node.URL(), line, io.Discard)
+	b.waitForReport(one, "a:up")
 	if text, err := os.ReadFile(did); err != nil || string(text) != "ended\nup\n" {
 		t.Errorf("%v, in this order: %q", err, text)
 	}
 }
 
-// gone tells whether a process has ended; one that nobody has buried yet has.
+// gone reports whether a process has exited, even if it has not been reaped yet.
 func gone(pid int) bool {
 	if errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
 		return true

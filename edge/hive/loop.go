@@ -12,99 +12,110 @@ import (
 	"muster/wire"
 )
 
-// answer is the end of a look.
-type answer struct {
+// This file is the event loop of the hive, the daemon that manages the agents (long-running
+// programs) of one host. The loop feeds events to the plan, a state machine without I/O, and
+// executes its decisions in goroutines. The hive's desired state is its declaration, a record in a
+// NATS bucket; its report is the status that it writes to another bucket.
+
+// checkResult is the result of one health check: nil if it passed.
+type checkResult struct {
 	agent string
 	err   error
 }
 
-// Run follows the declaration until ctx ends; then it stops what its commands are at, and returns.
+// Run reconciles the agents with the declaration until ctx is done. It then cancels the commands in
+// progress, waits for them and returns.
 func (h *Hive) Run(ctx context.Context) {
-	defer h.leave()
-	var ends <-chan string
+	defer h.shutdown()
+	var exits <-chan string
 	if h.runner != nil {
-		ends = h.runner.Ends()
-		h.adopt(ctx)
+		exits = h.runner.Ends()
+		h.adoptAgents(ctx)
 	} else {
-		h.endOrphans(ctx)
+		h.stopOrphans(ctx)
 	}
-	h.tasks.Go(func() { h.follow(ctx) })
+	h.tasks.Go(func() { h.watchBuckets(ctx) })
 	var offline <-chan time.Time
 	if h.OfflineStart {
 		offline = time.After(offlineAfter)
 	}
-	second, due := time.Tick(time.Second), time.NewTimer(0)
+	everySecond, wakeup := time.Tick(time.Second), time.NewTimer(0)
 	var changeAt time.Time
-	for stirred := true; ctx.Err() == nil; {
+	for replan := true; ctx.Err() == nil; {
 		now := h.now()
-		h.announce(ctx)
-		if stirred || !changeAt.IsZero() && !now.Before(changeAt) { // this goes through all agents, which most looks can do without
-			changeAt = h.changes(ctx, now)
+		h.updateLeases(ctx)
+		// reconcile iterates over all agents, so skip it after timers and routine check results.
+		if replan || !changeAt.IsZero() && !now.Before(changeAt) {
+			changeAt = h.reconcile(ctx, now)
 		}
-		if next := earlier(changeAt, earlier(h.look(ctx, now), h.report(ctx, now))); !next.IsZero() {
-			due.Reset(next.Sub(h.now()))
+		if next := earliest(changeAt, earliest(h.runChecks(ctx, now), h.sendReportIfDue(ctx, now))); !next.IsZero() {
+			wakeup.Reset(next.Sub(h.now()))
 		}
-		stirred = true
+		replan = true
 		select {
 		case <-ctx.Done():
-		case do := <-h.events:
-			do()
+		case event := <-h.events:
+			event()
 			for range len(h.events) {
 				(<-h.events)()
 			}
-		case name := <-ends:
-			h.ended(name)
-		case a := <-h.answers:
-			delete(h.looks, a.agent)
-			if stirred = h.plan.saw(a.agent, a.err, h.now()); stirred {
-				h.Log.Warn("agent is not in its state", "agent", a.agent, "cause", a.err)
+		case name := <-exits:
+			h.handleExit(name)
+		case result := <-h.checkResults:
+			delete(h.cancelCheck, result.agent)
+			if replan = h.plan.finishCheck(result.agent, result.err, h.now()); replan {
+				h.Log.Warn("agent failed its health check", "agent", result.agent, "cause", result.err)
 			}
 		case <-offline:
 			h.startOffline()
-		case <-second:
-			h.age()
-		case <-due.C:
-			stirred = false
+		case <-everySecond:
+			h.tick()
+		case <-wakeup.C:
+			replan = false
 		}
 	}
 }
 
-// post has the loop do something, unless that is ending.
-func (h *Hive) post(ctx context.Context, do func()) {
+// post schedules a callback on the event loop. The callback is dropped if ctx is done.
+func (h *Hive) post(ctx context.Context, event func()) {
 	if ctx.Err() != nil {
 		return
 	}
 	select {
-	case h.events <- do:
+	case h.events <- event:
 	case <-ctx.Done():
 	}
 }
 
-// leave waits for what is under way. Leases are left to the next process, as their agents are.
-func (h *Hive) leave() {
-	for name, k := range h.leases {
-		if h.plan.agents[name].serves && !h.Demo {
-			k.Leave()
+// shutdown waits for all background tasks. Agents outlive the hive, so the leases of registered
+// agents are left for the next hive process to renew. All other leases are ended.
+func (h *Hive) shutdown() {
+	for name, renewer := range h.leases {
+		if h.plan.agents[name].wantRegistered && !h.Demo {
+			renewer.Leave()
 		} else {
-			h.tasks.Go(func() { _ = k.End() }) // else it runs out
+			h.tasks.Go(func() { _ = renewer.End() }) // on failure the lease expires
 		}
 	}
 	h.tasks.Wait()
 }
 
-// follow hears what the last process reported, then what is declared and who else reports.
-func (h *Hive) follow(ctx context.Context) {
-	last, permitted := h.recall(ctx)
+// watchBuckets loads the previous hive process's last report. It then watches the declaration and,
+// if permitted, the hive's own report key, where writes by others reveal a duplicate hive.
+func (h *Hive) watchBuckets(ctx context.Context) {
+	last, permitted := h.readLastReport(ctx)
 	h.post(ctx, func() {
-		h.plan.recall(last)
-		h.reports.at = h.now().Add(settleMost / 4) // the last report is better than one that has not seen the declaration
+		h.plan.loadLastReport(last)
+		// Delay the first report briefly, so that it can include the declaration. Until then, the
+		// previous report is more useful.
+		h.reports.nextAt = h.now().Add(maxReportDelay / 4)
 	})
 	if permitted {
 		h.tasks.Go(func() {
 			h.Bus.Follow(ctx, wire.BucketReported, h.Name, func(s runtime.Sight) {
-				var r signature
+				var r reportOrigin
 				if json.Unmarshal(s.Revision.Value, &r) == nil {
-					h.post(ctx, func() { h.overhear(r, s.Revision.Time) })
+					h.post(ctx, func() { h.checkForDuplicate(r, s.Revision.Time) })
 				}
 			})
 		})
@@ -114,177 +125,187 @@ func (h *Hive) follow(ctx context.Context) {
 		h.post(ctx, func() {
 			h.learnAddress(local)
 			before := h.plan.revision
-			if h.take(h.plan, s) {
-				h.folder.take(h.plan.revision, s.Revision.Value, h.now())
+			if h.applyUpdate(h.plan, s) {
+				h.store.setDeclaration(h.plan.revision, s.Revision.Value, h.now())
 			}
 			if h.plan.revision != before {
 				h.plan.changedAt = h.now()
 			}
-			h.plan.tell(h.now())
+			h.plan.scheduleReport(h.now())
 		})
 	})
 }
 
-// take tells whether what is seen is the plan's now.
-func (c Config) take(p *plan, s runtime.Sight) bool {
+// applyUpdate passes an update from the watch on the declaration to the plan. It reports whether
+// the plan accepted a declaration or its removal.
+func (c Config) applyUpdate(p *plan, update runtime.Sight) bool {
 	switch {
-	case s.Blind != nil:
-		c.Log.Warn("cannot see the declaration; everything stays as it is", "cause", s.Blind)
-	case s.Revision.Removal():
-		c.Log.Info("the declaration was removed; what runs goes on, and is not started again")
-		p.forget()
+	case update.Blind != nil: // the watch is disconnected
+		c.Log.Warn("cannot read the declaration; leaving agents unchanged", "cause", update.Blind)
+	case update.Revision.Removal():
+		c.Log.Info("the declaration was removed; agents keep running but will not be restarted")
+		p.removeDeclaration()
 		return true
-	case s.Revision.Absent():
-		c.Log.Info("nothing is declared; everything stays as it is")
+	case update.Revision.Absent():
+		c.Log.Info("this hive has no declaration; leaving agents unchanged")
 	default:
-		if err := p.declare(s.Revision.Revision, s.Revision.Value); err != nil {
-			c.Log.Error("the declaration cannot be read; everything stays as it is", "cause", err)
+		if err := p.setDeclaration(update.Revision.Revision, update.Revision.Value); err != nil {
+			c.Log.Error("the declaration is invalid; leaving agents unchanged", "cause", err)
 			return false
 		}
-		c.Log.Info("following declaration", "revision", s.Revision.Revision)
+		c.Log.Info("applying declaration", "revision", update.Revision.Revision)
 		return true
 	}
 	return false
 }
 
-func (h *Hive) overhear(r signature, stored time.Time) {
-	alone := h.twin.problem() == ""
-	if !h.twin.saw(r, stored, h.now()) {
+// checkForDuplicate handles a report that was stored under this hive's key, and raises the alarm if
+// another running process wrote it.
+func (h *Hive) checkForDuplicate(r reportOrigin, storedAt time.Time) {
+	firstDetection := h.duplicate.problem() == ""
+	if !h.duplicate.observe(r, storedAt, h.now()) {
 		return
 	}
-	if h.plan.tell(h.now()); alone {
-		h.Log.Error("another process reports as this hive", "problem", h.twin.problem())
+	if h.plan.scheduleReport(h.now()); firstDetection {
+		h.Log.Error("duplicate hive: another process reports under this name", "problem", h.duplicate.problem())
 	}
 }
 
+// startOffline applies the declaration cached on disk, unless the live one has been received.
 func (h *Hive) startOffline() {
-	switch k := h.folder.kept; {
-	case h.plan.seen:
-	case k.Revision == 0 || h.plan.assume(k.Revision, []byte(k.Record)) != nil:
-		h.Log.Warn("no declaration can be seen, and none is kept; everything stays as it is")
+	switch cached := h.store.savedState; {
+	case h.plan.seenLive:
+	case cached.Revision == 0 || h.plan.setCachedDeclaration(cached.Revision, []byte(cached.Record)) != nil:
+		h.Log.Warn("the declaration is unavailable and the store has no copy; leaving agents unchanged")
 	default:
-		h.Log.Warn("no declaration can be seen; carrying out the last one kept in the store",
-			"from_store", true, "revision", k.Revision, "age", h.now().Sub(k.SeenAt).Round(time.Second).String())
-		h.plan.tell(h.now())
+		h.Log.Warn("the declaration is unavailable; applying the copy cached in the store",
+			"from_store", true, "revision", cached.Revision, "age", h.now().Sub(cached.SeenAt).Round(time.Second).String())
+		h.plan.scheduleReport(h.now())
 	}
 }
 
-func (h *Hive) age() {
+// tick runs once a second. It expires old check results and duplicate-hive warnings, and requests
+// saves that were deferred or have failed.
+func (h *Hive) tick() {
 	now := h.now()
-	h.plan.age(now)
+	h.plan.updateAllStatuses(now)
 	if h.plan.saveSoon {
-		h.plan.saveSoon, h.plan.unkept = false, true
+		h.plan.saveSoon, h.plan.saveNow = false, true
 	}
-	if h.twin.gone(now) {
-		h.Log.Info("no other process reports as this hive any more")
-		h.plan.tell(now)
+	if h.duplicate.expire(now) {
+		h.Log.Info("the duplicate hive has stopped reporting")
+		h.plan.scheduleReport(now)
 	}
-	if h.folder.problem() != "" {
-		h.folder.unsaved = true
+	if h.store.problem() != "" {
+		h.store.dirty = true
 	}
 }
 
-// adopt takes the agents of the store, and goes on with stops that have begun.
-func (h *Hive) adopt(ctx context.Context) {
+// adoptAgents adds the agents that the runner found on disk to the plan, and resumes interrupted
+// stops.
+func (h *Hive) adoptAgents(ctx context.Context) {
 	for _, f := range h.found {
-		h.plan.found(f.Agent, f.Revision, f.Began)
+		h.plan.adopt(f.Agent, f.Revision, f.Began)
 		if a := h.plan.agents[f.Agent]; h.runner.Recognize(a.name, a.config) {
-			a.has = a.config
+			a.appliedConfig = a.config
 		}
 		if f.Stopping {
-			h.Log.Info("going on with a stop that an earlier process of this hive has begun", "agent", f.Agent)
-			h.change(ctx, h.plan.inherit(f.Agent, f.Revision, h.now()), func(ctx context.Context) string {
+			h.Log.Info("resuming a stop that an earlier process of this hive began", "agent", f.Agent)
+			h.runChange(ctx, h.plan.inheritChange(f.Agent, f.Revision, h.now()), func(ctx context.Context) string {
 				return textOf(h.runner.Bring(ctx, runner.Order{Agent: f.Agent, State: wire.Offline}))
 			})
 		}
-		h.ended(f.Agent)
+		h.handleExit(f.Agent)
 	}
 }
 
-// changes stops and begins what the plan says, and tells when to ask it again. What is declared is kept before it is carried out.
-func (h *Hive) changes(ctx context.Context, now time.Time) time.Time {
+// reconcile cancels and starts changes as the plan directs, and returns when to call it again (zero
+// for never). It saves the hive's state to disk before it starts any change.
+func (h *Hive) reconcile(ctx context.Context, now time.Time) time.Time {
 	p := h.plan
-	for _, a := range p.stop(now) {
-		h.Log.Warn("stopping a command that still runs, another state is wanted", "agent", a.agent, "state", a.state)
-		h.stops[a.agent]()
+	for _, a := range p.cancelStaleChanges(now) {
+		h.Log.Warn("cancelling a running command because the desired state has changed", "agent", a.agent, "state", a.state)
+		h.cancelChange[a.agent]()
 	}
 	h.prune()
 	h.verifyReplacements(ctx)
-	begun := p.start(now)
-	if f := h.folder; f != nil && (f.unsaved || p.unkept) {
-		if f.Borrowed, f.Agents, p.unkept = p.borrowed, p.checkpoints(), false; f.save() {
-			p.tell(now)
+	started := p.startChanges(now)
+	if s := h.store; s != nil && (s.dirty || p.saveNow) {
+		if s.StartedOffline, s.Agents, p.saveNow = p.startedOffline, p.checkpoints(), false; s.save() {
+			p.scheduleReport(now)
 		}
 	}
-	for _, do := range begun {
-		h.Log.Info("changing agent", "agent", do.agent, "state", do.state)
-		a := p.agents[do.agent]
-		order, env := runner.Order{Agent: a.name, State: do.state, Config: a.change.config, Revision: a.had, Unwell: a.unwell}, h.hookEnv(a)
-		h.change(ctx, do, func(ctx context.Context) string {
+	for _, act := range started {
+		h.Log.Info("changing agent", "agent", act.agent, "state", act.state)
+		a := p.agents[act.agent]
+		order, env := runner.Order{Agent: a.name, State: act.state, Config: a.change.config, Revision: a.dataRevision, Unwell: a.unhealthy}, h.hookEnv(a)
+		h.runChange(ctx, act, func(ctx context.Context) string {
 			if h.runner != nil {
 				return textOf(h.runner.Bring(ctx, order))
 			}
-			return h.carryOut(ctx, do, order.Config, env...)
+			return h.runOnChange(ctx, act, order.Config, env...)
 		})
 	}
-	return p.next(now)
+	return p.nextWakeup(now)
 }
 
-// change does the work of an action beside the loop.
-func (h *Hive) change(ctx context.Context, a action, work func(context.Context) (problem string)) {
-	its, stop := context.WithCancel(ctx)
-	h.stops[a.agent] = stop
+// runChange runs work in a goroutine and passes its result (an error text, or "") to the plan.
+func (h *Hive) runChange(ctx context.Context, a action, work func(context.Context) (problem string)) {
+	workCtx, stop := context.WithCancel(ctx)
+	h.cancelChange[a.agent] = stop
 	h.tasks.Go(func() {
 		defer stop()
-		problem := work(its)
+		problem := work(workCtx)
 		h.post(ctx, func() {
-			delete(h.stops, a.agent)
+			delete(h.cancelChange, a.agent)
 			if problem != "" {
-				h.Log.Warn("change failed, the agent will be tried again", "agent", a.agent, "state", a.state, "cause", problem)
+				h.Log.Warn("change failed; will retry", "agent", a.agent, "state", a.state, "cause", problem)
 			}
 			if h.runner != nil {
-				h.plan.holds(a.agent, h.runner.Runs(a.agent), h.runner.Looks(a.agent))
-				defer h.ended(a.agent)
+				h.plan.setProcessInfo(a.agent, h.runner.Runs(a.agent), h.runner.Looks(a.agent))
+				defer h.handleExit(a.agent)
 			}
-			if h.plan.done(a, problem, h.now()) {
-				h.plan.tell(h.now())
+			if h.plan.finishChange(a, problem, h.now()) {
+				h.plan.scheduleReport(h.now())
 			}
 		})
 	})
 }
 
-// ended tells the plan if an agent's process has ended. During a change that waits: the change may replace the process.
-func (h *Hive) ended(name string) {
+// handleExit passes an unexpected exit of the agent's process, if there was one, to the plan. It
+// does nothing during a change, which may replace the process; runChange calls it again afterwards.
+func (h *Hive) handleExit(name string) {
 	if a := h.plan.agents[name]; a == nil || a.change != nil {
 		return
 	}
 	if end := h.runner.Ended(name); end != nil {
-		h.Log.Warn("agent ended", "agent", name, "cause", end.Why)
-		h.plan.end(name, end.Why, end.Ran, h.now())
+		h.Log.Warn("agent exited", "agent", name, "cause", end.Why)
+		h.plan.processExited(name, end.Why, end.Ran, h.now())
 	}
 }
 
-// look stops and begins the looks that the plan says, and tells when to ask it again.
-func (h *Hive) look(ctx context.Context, now time.Time) time.Time {
-	for _, name := range h.plan.moot {
-		h.looks[name]()
+// runChecks cancels and starts health checks as the plan directs, and returns when to call it again
+// (zero for never).
+func (h *Hive) runChecks(ctx context.Context, now time.Time) time.Time {
+	for _, name := range h.plan.checksToCancel {
+		h.cancelCheck[name]()
 	}
-	h.plan.moot = nil
-	turn, next := h.plan.looks(now)
-	for _, a := range turn {
-		at, config, env := action{a.name, a.state}, a.has, h.hookEnv(a)
-		its, stop := context.WithCancel(ctx)
-		h.looks[a.name] = stop
+	h.plan.checksToCancel = nil
+	due, next := h.plan.dueChecks(now)
+	for _, a := range due {
+		expected, config, env := action{a.name, a.state}, a.appliedConfig, h.hookEnv(a)
+		workCtx, stop := context.WithCancel(ctx)
+		h.cancelCheck[a.name] = stop
 		h.tasks.Go(func() {
 			defer stop()
 			var err error
 			if h.runner != nil {
-				err = h.runner.Look(its, at.agent, at.state)
+				err = h.runner.Look(workCtx, expected.agent, expected.state)
 			} else {
-				err = runCheck(its, commandFor(h.Check, h.Name, at, config, env...))
+				err = runCheck(workCtx, commandFor(h.Check, h.Name, expected, config, env...))
 			}
 			select {
-			case h.answers <- answer{at.agent, err}:
+			case h.checkResults <- checkResult{expected.agent, err}:
 			case <-ctx.Done():
 			}
 		})
@@ -292,13 +313,14 @@ func (h *Hive) look(ctx context.Context, now time.Time) time.Time {
 	return next
 }
 
-// announce tells those who keep the agents' leases what the plan knows now.
-func (h *Hive) announce(ctx context.Context) {
-	for _, a := range h.plan.touched {
+// updateLeases passes changed service registrations to the agents' lease renewers, creating a
+// renewer on first use.
+func (h *Hive) updateLeases(ctx context.Context) {
+	for _, a := range h.plan.leaseUpdates {
 		if h.leases[a.name] == nil {
 			h.leases[a.name] = lease.Announce(h.Bus.Conn(), h.Name, a.name, lease.Options{
 				Log: h.Log.With("agent", a.name),
-				Told: func(problem error) {
+				Told: func(problem error) { // called when the registration fails or recovers
 					if problem != nil {
 						h.post(ctx, func() { h.plan.leaseFailed(a, problem, h.now()) })
 					}
@@ -308,7 +330,7 @@ func (h *Hive) announce(ctx context.Context) {
 				},
 			})
 		}
-		h.leases[a.name].Set(lease.Backend{Service: a.service.Name, Address: expandAddress(a.service.Address, h.address)}, a.serves)
+		h.leases[a.name].Set(lease.Backend{Service: a.service.Name, Address: expandAddress(a.service.Address, h.address)}, a.wantRegistered)
 	}
-	h.plan.touched = nil
+	h.plan.leaseUpdates = nil
 }

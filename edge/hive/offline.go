@@ -7,63 +7,73 @@ import (
 	"muster/wire"
 )
 
-// offlineAfter is how long a hive that may start without a network waits to see its declaration.
+// offlineAfter is how long a hive with --offline-start waits for its live declaration (the desired
+// state of its agents, stored in NATS) before it uses the copy cached on disk.
 const offlineAfter = 3 * time.Second
 
-// loan is what was started on the word of a declaration that was kept. The true one takes it over by naming it; the rest is stopped.
-type loan struct {
-	seen      bool // the true declaration, or its removal
-	fromStore bool
-	borrowed  map[string]string // configs by agent. Kept before it is acted on, so that the next process knows
-	unkept    bool              // it has changed
+// offlineStart tracks the agents that were started from the cached declaration. When the live
+// declaration arrives, it takes over the agents that it lists, and the others are stopped.
+type offlineStart struct {
+	seenLive  bool // the live declaration, or its removal, has been received
+	fromStore bool // the current declaration is the cached one
+
+	// startedOffline holds the configs of those agents, by name. It is saved to disk before they are
+	// started, so that the next hive process can stop them too.
+	startedOffline map[string]string
+	saveNow        bool // the state on disk is outdated, and must be saved before the next change
 }
 
-// owe takes what an earlier process has borrowed.
-func (p *plan) owe(borrowed map[string]string) {
-	p.borrowed = map[string]string{}
-	maps.Copy(p.borrowed, borrowed)
-	for name, config := range borrowed {
+// restoreOffline loads the startedOffline map that an earlier hive process saved.
+func (p *plan) restoreOffline(saved map[string]string) {
+	p.startedOffline = map[string]string{}
+	maps.Copy(p.startedOffline, saved)
+	for name, config := range saved {
 		p.accept(p.agent(name), config)
 	}
 }
 
-// assume takes a declaration that was kept. Nothing is destroyed on its word: a newer one, which could not be kept, may have created the
-// agent again. An agent whose predecessor may still be here waits for the live declaration.
-func (p *plan) assume(revision uint64, record []byte) error {
-	declared, err := read(record)
+// setCachedDeclaration applies the declaration cached on disk. A hive never destroys an agent based
+// on that copy: a newer revision, which could not be saved, may have recreated the agent. If the
+// host may still have data of an earlier agent with the same name, the agent waits for the live
+// declaration.
+func (p *plan) setCachedDeclaration(revision uint64, record []byte) error {
+	declared, err := parseDeclaration(record)
 	if err != nil {
 		return err
 	}
-	maps.DeleteFunc(declared, func(name string, d wish) bool {
+	maps.DeleteFunc(declared, func(name string, d declaredAgent) bool {
 		return d.state == wire.Destroyed || p.agent(name).replacedBy(d.replaces, revision)
 	})
 	p.fromStore = true
-	p.wish(revision, declared)
-	for _, a := range p.order { // at once, so that it is kept in one write
-		p.borrow(a)
+	p.setDesired(revision, declared)
+	for _, a := range p.sorted { // all together, so that a single write saves them
+		p.trackOfflineStart(a)
 	}
 	return nil
 }
 
-// borrow takes that an agent is about to be brought to its state.
-func (p *plan) borrow(a *agent) {
-	starts := a.wanted == wire.Up && !a.runs || a.wanted == wire.Paused && !p.runner
-	if _, borrowed := p.borrowed[a.name]; p.fromStore && starts && !borrowed {
-		p.borrowed[a.name], p.unkept = a.config, true
+// trackOfflineStart adds the agent to startedOffline if applying the cached declaration may start
+// it. The runner (the hive's own supervisor) starts nothing for "paused"; a shell command might.
+func (p *plan) trackOfflineStart(a *agent) {
+	starts := a.desiredState == wire.Up && !a.running || a.desiredState == wire.Paused && !p.hasRunner
+	if _, tracked := p.startedOffline[a.name]; p.fromStore && starts && !tracked {
+		p.startedOffline[a.name], p.saveNow = a.config, true
 	}
 }
 
-// repay has a borrowed agent stopped that the true declaration does not name, and forgets one that is named or stopped.
-func (p *plan) repay(a *agent) {
-	if _, borrowed := p.borrowed[a.name]; !borrowed || !p.seen {
+// resolveOfflineStart handles an agent in startedOffline once the live declaration is known. If the
+// agent is not declared, its desired state becomes offline. The agent is removed from the map when
+// it is declared or has stopped.
+func (p *plan) resolveOfflineStart(a *agent) {
+	if _, tracked := p.startedOffline[a.name]; !tracked || !p.seenLive {
 		return
 	}
 	if !a.declared {
-		if a.wanted = wire.Offline; a.state != wire.Offline {
+		if a.desiredState = wire.Offline; a.state != wire.Offline {
 			return
 		}
-		a.wanted = ""
+		a.desiredState = ""
 	}
-	delete(p.borrowed, a.name)
-	p.unkept = true
+	delete(p.startedOffline, a.name)
+	p.saveNow = true
 }

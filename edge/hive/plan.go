@@ -11,86 +11,98 @@ import (
 	"muster/wire"
 )
 
-// How long the hive waits after a failed change: 1 s at first, doubled each time, at most 30 s.
+// Backoff after a failed change or an unexpected exit: it starts at minRetryDelay and doubles up to
+// maxRetryDelay.
 const (
-	retryFirst = time.Second
-	retryMax   = 30 * time.Second
+	minRetryDelay = time.Second
+	maxRetryDelay = 30 * time.Second
 )
 
-// steady is how long a process must have run for its end to count as a first one.
-const steady = time.Minute
+// stableUptime is how long a process must run for its restart backoff to be reset.
+const stableUptime = time.Minute
 
-// parallel is how many changes run at once, without those that have taken longer than slow: they may never end, and the
-// other agents do not wait for that.
+// At most maxConcurrentChanges changes run at a time. A change that takes longer than slowChange
+// gives up its slot, because it may never finish.
 const (
-	parallel = 8
-	slow     = 10 * time.Second
+	maxConcurrentChanges = 8
+	slowChange           = 10 * time.Second
 )
 
-// patience is how long a change may go on when another state is wanted; one that takes longer than unusual is reported.
 const (
-	patience = 30 * time.Second
-	unusual  = time.Minute
+	// staleChangeGrace is how long a change may continue after the agent's goal has changed.
+	staleChangeGrace = 30 * time.Second
+	// longChange is the duration after which a running change is reported as an error.
+	longChange = time.Minute
 )
 
-// plan is what the hive knows: what it should run, what it runs, what it is at. It is changed by its methods
-// only, which take the time and do nothing else.
+// plan is the state machine of a hive, the daemon that manages the agents (long-running programs)
+// of one host. It holds the desired and actual state of every agent, and the work in progress. Its
+// methods perform no I/O and take the current time as an argument; the event loop in loop.go feeds
+// it events and executes its decisions.
+//
+// The desired state comes from the hive's declaration, a JSON record in a NATS bucket. The hive
+// applies it either with the operator's shell commands or with the runner, which supervises agents
+// as the hive's own processes.
 type plan struct {
-	revision uint64 // of the declaration it follows, 0 for none seen
-	agents   map[string]*agent
-	order    []*agent  // the same by name: they are gone through at every end of a change, and may be thousands
-	changing []*agent  // those with a change under way
-	news     time.Time // since when there is something to report, zero for nothing
-	tellAt   time.Time // when to report that
+	revision        uint64 // revision of the current declaration; 0 if there is none
+	agents          map[string]*agent
+	sorted          []*agent  // the same agents, sorted by name; cached because there may be thousands
+	changing        []*agent  // agents with a change in progress
+	unreportedSince time.Time // time of the oldest event that has not been reported; zero for none
+	reportDue       time.Time // when to send a report of those events
 
 	changedAt  time.Time // when the declaration last changed or an agent reached its state
-	reportedAt time.Time
-	saveSoon   bool // a checkpoint is outdated, but saving it can wait for the next tick
+	reportedAt time.Time // when the last report was built
+	saveSoon   bool      // the state on disk is outdated, but saving can wait for the next tick
 
-	runner    bool  // agents are processes of the hive's own
-	checks    bool  // a command looks at them
-	backends  bool  // the runner runs their configs, which may make them backends
-	cannotRun error // why the hive ignores the commands in configs; nil if it does not
-	verifies  bool  // a predecessor is destroyed only after [plan.verify]
-	rounds
-	loan
-	touched []*agent // those whose backend may have changed
+	hasRunner       bool  // the runner applies changes
+	hasCheckCommand bool  // the operator's --check command health-checks every agent
+	runsConfigs     bool  // the runner executes agents' configs, including their service registrations
+	cannotRun       error // why the hive cannot execute the commands in configs; nil if it can
+	verifiesHistory bool  // consult the declaration's history before destroying data; see [plan.verify]
+	checkScheduler
+	offlineStart
+	leaseUpdates []*agent // agents whose service registration the event loop must update
 }
 
-// agent is one agent of the hive. Its state is unknown until a change succeeded in this process, what ran before a restart being set
-// once more; and from the beginning of a change to its end.
+// agent is the plan's state for one agent. The hive works towards the agent's goal (see
+// [agent.goal]), which is normally its desired state. The embedded structs hold the agent's configs
+// (admission), the ownership of its data (lineage), its health checks (health), its reported values
+// (status) and its service registration (backend).
 type agent struct {
-	name     string
-	declared bool       // by the last readable declaration
-	wanted   wire.State // "" for nothing: it is not declared, or its state cannot be read
-	state    wire.State
-	has      string // the config that it was brought to its state with
+	name         string
+	declared     bool       // the last readable declaration lists the agent
+	desiredState wire.State // "" if the agent is not declared or its declared state is unreadable
+	// state is the last state that was applied successfully. It is unknown during a change, and
+	// after a restart of the hive, which therefore applies every desired state once more.
+	state         wire.State
+	appliedConfig string // the config of the last finished change
 	admission
-	life
-	sight
-	telling
+	lineage
+	health
+	status
 	backend
-	wished   bool   // something was wanted of it in this process
-	runs     bool   // the runner has a process of it
-	ends     int    // of its process, since one ran steadily
-	ended    string // how the last one did, until the next is seen to be well
-	fell     bool   // it is brought to its state again, and that is a restart
-	problem  string
-	failures int
-	retryAt  time.Time
-	change   *change // under way, nil for none
+	hadGoal     bool      // the agent has had a goal since this hive process started
+	running     bool      // the runner has a process for the agent
+	exits       int       // unexpected exits since a process last ran for stableUptime
+	lastExit    string    // describes the last unexpected exit, until a health check passes
+	restarting  bool      // the next successful change counts as a restart
+	changeError string    // why the last change failed, or why none can start
+	failures    int       // consecutive failed changes
+	retryAt     time.Time // earliest time for the next change; zero for no delay
+	change      *change   // the change in progress, or nil
 }
 
-// change is what an agent is being brought to.
+// change is an attempt, still in progress, to apply a state and config to an agent.
 type change struct {
-	state   wire.State
-	config  string
-	began   time.Time
-	until   time.Time // when it is stopped; zero while nothing else is wanted
-	stopped bool
+	state     wire.State
+	config    string
+	startedAt time.Time
+	cancelAt  time.Time // when to cancel the change; zero while it matches the agent's goal
+	cancelled bool
 }
 
-// action is a change to carry out.
+// action tells the event loop to apply a state to an agent, or identifies such a change.
 type action struct {
 	agent string
 	state wire.State
@@ -98,155 +110,167 @@ type action struct {
 
 func newPlan() *plan { return &plan{agents: map[string]*agent{}} }
 
-// agent is the agent of a name, a new one if need be.
+// agent returns the named agent, adding it if necessary.
 func (p *plan) agent(name string) *agent {
 	a := p.agents[name]
 	if a == nil {
 		a = &agent{name: name, state: wire.StateUnknown}
 		p.agents[name] = a
-		at, _ := slices.BinarySearchFunc(p.order, name, func(a *agent, name string) int { return strings.Compare(a.name, name) })
-		p.order = slices.Insert(p.order, at, a)
+		i, _ := slices.BinarySearchFunc(p.sorted, name, func(a *agent, name string) int { return strings.Compare(a.name, name) })
+		p.sorted = slices.Insert(p.sorted, i, a)
 	}
 	return a
 }
 
-// declare takes a declaration. One that cannot be read changes nothing: the hive goes on with what it has. An agent
-// that is not declared, or whose state cannot be read, is left as it is: nothing is ever undone because it is missing, and nothing begun.
-func (p *plan) declare(revision uint64, record []byte) error {
-	declared, err := read(record)
+// setDeclaration applies a revision of the live declaration. An unreadable record changes nothing.
+// An agent that is missing from the record, or whose state is unreadable, is left alone: it is
+// neither started nor stopped.
+func (p *plan) setDeclaration(revision uint64, record []byte) error {
+	declared, err := parseDeclaration(record)
 	if err != nil {
 		return fmt.Errorf("read declaration of revision %d: %w", revision, err)
 	}
-	p.seen, p.fromStore = true, false
-	p.wish(revision, declared)
+	p.seenLive, p.fromStore = true, false
+	p.setDesired(revision, declared)
 	return nil
 }
 
-// forget takes the removal of the declaration.
-func (p *plan) forget() {
-	p.seen, p.fromStore = true, false
-	p.wish(0, nil)
+// removeDeclaration records that the declaration was deleted. Agents keep running.
+func (p *plan) removeDeclaration() {
+	p.seenLive, p.fromStore = true, false
+	p.setDesired(0, nil)
 }
 
-func (p *plan) wish(revision uint64, declared map[string]wish) {
+// setDesired updates the desired state of all agents from a parsed declaration.
+func (p *plan) setDesired(revision uint64, declared map[string]declaredAgent) {
 	p.revision = revision
 	for _, name := range slices.Sorted(maps.Keys(declared)) {
 		p.agent(name)
 	}
-	for _, a := range p.order {
-		goal, config := a.goal(), a.config
-		wanted, desired, unverified := a.wanted, a.desired, a.unverified
+	for _, a := range p.sorted {
+		oldGoal, oldConfig := a.goal(), a.config
+		oldState, oldDesiredConfig, wasUnverified := a.desiredState, a.desiredConfig, a.unverified
 		d, ok := declared[a.name]
-		if a.declared, a.wanted = ok, d.state; d.state != "" {
-			a.desired, a.destroyed = d.config, a.destroyed && d.state == wire.Destroyed
-			if !p.fromStore || a.noted && a.had <= revision { // else what is here may be newer than what was kept
-				p.follow(a, d.replaces)
+		if a.declared, a.desiredState = ok, d.state; d.state != "" {
+			a.desiredConfig, a.reportedDestroyed = d.config, a.reportedDestroyed && d.state == wire.Destroyed
+			// A declaration cached on disk may be older than the agent's data. Apply its "replaces"
+			// value only if the saved revision of that data rules this out.
+			if !p.fromStore || a.revisionOnDisk && a.dataRevision <= revision {
+				p.applyReplaces(a, d.replaces)
 			}
 		}
-		if a.wanted != wanted || a.desired != desired || a.unverified != unverified {
+		if a.desiredState != oldState || a.desiredConfig != oldDesiredConfig || a.unverified != wasUnverified {
 			p.admit(a)
 		}
-		p.repay(a)
-		if a.goal() != goal || a.config != config {
-			p.anew(a)
+		p.resolveOfflineStart(a)
+		if a.goal() != oldGoal || a.config != oldConfig {
+			p.resetForNewGoal(a)
 		}
 		if ok && d.state == "" {
-			a.problem = "the declared state cannot be read"
+			a.changeError = "the declared state is invalid"
 		}
 	}
 }
 
-// anew takes that something else is wanted of an agent. What went wrong before does not hold that up.
-func (p *plan) anew(a *agent) {
-	a.failures, a.retryAt, a.problem = 0, time.Time{}, ""
-	if !a.wished {
-		a.resume(p.revision)
+// resetForNewGoal clears the errors, backoff and counters of an agent whose goal or config has
+// changed. For the first goal after the hive starts, it keeps the restart count of the previous
+// hive process and, if the goal is up, any exit that has already been observed.
+func (p *plan) resetForNewGoal(a *agent) {
+	a.failures, a.retryAt, a.changeError = 0, time.Time{}, ""
+	if !a.hadGoal {
+		a.restoreRestarts(p.revision)
 	}
-	if a.wished || a.goal() != wire.Up {
-		a.ends, a.ended, a.fell, a.unwell, a.healings = 0, "", false, false, 0
+	if a.hadGoal || a.goal() != wire.Up {
+		a.exits, a.lastExit, a.restarting, a.unhealthy, a.recoveries = 0, "", false, false, 0
 	}
-	if a.wished {
-		a.restarts, a.earlier = 0, nil
+	if a.hadGoal {
+		a.restarts, a.previous = 0, nil
 	}
-	a.wished = true
+	a.hadGoal = true
 	p.updateBackend(a)
 }
 
-// found takes an agent of the runner's store, as it was at a revision. Its process began at a time, zero for none.
-func (p *plan) found(name string, revision uint64, began time.Time) {
+// adopt adds an agent that the runner found on disk. revision is the declaration revision in its
+// state file, or 0. startedAt is when its process started, or zero if it is not running.
+func (p *plan) adopt(name string, revision uint64, startedAt time.Time) {
 	a := p.agent(name)
-	a.had, a.noted, a.runs, a.adopted = max(a.had, revision), a.noted || revision != 0, !began.IsZero(), began
-	a.unidentified = p.backends && a.runs && a.spec.Command == nil
+	a.dataRevision, a.revisionOnDisk, a.running, a.adoptedStart = max(a.dataRevision, revision), a.revisionOnDisk || revision != 0, !startedAt.IsZero(), startedAt
+	a.unidentified = p.runsConfigs && a.running && a.spec.Command == nil
 }
 
-// holds takes what the runner has of an agent whose change is about to be done: a process, and anything to look at.
-func (p *plan) holds(name string, runs, looks bool) {
+// setProcessInfo records, just before finishChange, whether the runner has a process for the agent
+// and whether health checks apply to it.
+func (p *plan) setProcessInfo(name string, running, checked bool) {
 	a := p.agents[name]
-	a.runs, a.looked, a.noted = runs, looks, a.noted || runs
+	a.running, a.checked, a.revisionOnDisk = running, checked, a.revisionOnDisk || running
 }
 
-// end takes the end of an agent's process, which had run for some time. No change is under way.
-func (p *plan) end(name, why string, ran time.Duration, now time.Time) {
+// processExited records the unexpected exit of an agent's process and schedules a restart with
+// backoff. The agent must have no change in progress.
+func (p *plan) processExited(name, reason string, uptime time.Duration, now time.Time) {
 	a := p.agents[name]
-	a.runs, a.adopted = false, time.Time{}
-	if ran >= steady {
-		a.ends = 0
+	a.running, a.adoptedStart = false, time.Time{}
+	if uptime >= stableUptime {
+		a.exits = 0
 	}
-	if !a.wished || a.goal() == wire.Up && a.is(wire.Up, a.state, a.has) {
-		a.ended, a.fell, a.retryAt = why, true, now.Add(backoff.After(a.ends, retryFirst, retryMax))
-		a.ends++
+	if !a.hadGoal || a.goal() == wire.Up && a.matches(wire.Up, a.state, a.appliedConfig) {
+		a.lastExit, a.restarting, a.retryAt = reason, true, now.Add(backoff.After(a.exits, minRetryDelay, maxRetryDelay))
+		a.exits++
 	}
 	if a.state == wire.Up {
-		a.state, a.doubt = wire.StateUnknown, ""
-		p.lookAway(a)
+		a.state, a.checkError = wire.StateUnknown, ""
+		p.stopChecks(a)
 	}
 	p.updateBackend(a)
-	p.show(a, now)
-	p.tell(now)
+	p.updateStatus(a, now)
+	p.scheduleReport(now)
 }
 
-// inherit takes a command that an earlier process left under way, and that is being ended, for an agent as it was at a revision.
-func (p *plan) inherit(name string, revision uint64, now time.Time) action {
+// inheritChange registers a change that an earlier hive process left unfinished, and that the
+// caller is now terminating. No other change starts for the agent until the caller passes the
+// result to finishChange. revision is the agent's dataRevision at the time of the original change.
+func (p *plan) inheritChange(name string, revision uint64, now time.Time) action {
 	a := p.agent(name)
-	a.had, a.adopted = max(a.had, revision), time.Time{}
+	a.dataRevision, a.adoptedStart = max(a.dataRevision, revision), time.Time{}
 	p.deregister(a)
-	a.change = &change{state: wire.StateUnknown, began: now, stopped: true}
+	a.change = &change{state: wire.StateUnknown, startedAt: now, cancelled: true}
 	p.changing = append(p.changing, a)
 	return action{name, wire.StateUnknown}
 }
 
-// start takes what is to be done now; done must be told how each ended.
-func (p *plan) start(now time.Time) []action {
+// startChanges returns the changes to start now. The caller must pass each of them to finishChange
+// when it has finished.
+func (p *plan) startChanges(now time.Time) []action {
 	var actions []action
-	p.timeDrains(now)
-	free, _ := p.free(now)
+	p.updateDrains(now)
+	free, _ := p.freeSlots(now)
 	for range free {
-		a := p.first(now)
+		a := p.nextDue(now)
 		if a == nil {
 			break
 		}
-		p.borrow(a)
-		p.lookAway(a)
-		if a.state = wire.StateUnknown; a.had == 0 {
+		p.trackOfflineStart(a)
+		p.stopChecks(a)
+		if a.state = wire.StateUnknown; a.dataRevision == 0 { // the host has no data for the agent yet
 			p.settle(a, false)
 		}
-		a.change = &change{state: a.goal(), config: a.config, began: now}
-		if a.former && a.config == "" { // the predecessor's config is not known
-			a.change.config = a.desired
+		a.change = &change{state: a.goal(), config: a.config, startedAt: now}
+		if a.destroyFirst && a.config == "" { // destroying an earlier agent of this name, whose config is unknown
+			a.change.config = a.desiredConfig
 		}
 		p.changing = append(p.changing, a)
-		p.show(a, now)
+		p.updateStatus(a, now)
 		actions = append(actions, action{a.name, a.change.state})
 	}
 	return actions
 }
 
-// first is the agent that has been due for longest, nil for none. One that was not tried yet comes before those that failed:
-// however many do, they hold up no other.
-func (p *plan) first(now time.Time) *agent {
+// nextDue returns the agent that has waited longest for a change, or nil. Agents that have not been
+// tried come before agents that failed, so that failing agents cannot starve the others.
+func (p *plan) nextDue(now time.Time) *agent {
 	var first *agent
-	for _, a := range p.order {
-		if !p.due(a) || now.Before(a.readyAt()) || first != nil && !a.retryAt.Before(first.retryAt) {
+	for _, a := range p.sorted {
+		if !p.needsChange(a) || now.Before(a.readyAt()) || first != nil && !a.retryAt.Before(first.retryAt) {
 			continue
 		}
 		if first = a; a.retryAt.IsZero() {
@@ -256,109 +280,117 @@ func (p *plan) first(now time.Time) *agent {
 	return first
 }
 
-func (p *plan) due(a *agent) bool {
+// needsChange reports whether the agent differs from its goal and may be changed, ignoring delays.
+func (p *plan) needsChange(a *agent) bool {
 	goal := a.goal()
-	return a.change == nil && goal != "" && !a.is(goal, a.state, a.has) && !a.waits(p.revision)
+	return a.change == nil && goal != "" && !a.matches(goal, a.state, a.appliedConfig) && !a.awaitsReport(p.revision)
 }
 
-// is tells whether a state with a config is what is wanted. One that is destroyed has no use for another config.
-func (a *agent) is(goal, state wire.State, config string) bool {
+// matches reports whether a state and config equal the goal and the agent's accepted config. The
+// config is irrelevant for a destroyed agent.
+func (a *agent) matches(goal, state wire.State, config string) bool {
 	return state == goal && (config == a.config || goal == wire.Destroyed)
 }
 
-// free is how many changes may begin, and when the next one may if that is none.
-func (p *plan) free(now time.Time) (n int, at time.Time) {
-	n, counts := parallel, slow
-	if p.runner { // what takes longer only waits for a process to end, and one that was killed should not wait with it
-		counts = time.Second
+// freeSlots returns how many more changes may start now, and when an occupied slot is next released
+// because its change has become slow.
+func (p *plan) freeSlots(now time.Time) (n int, i time.Time) {
+	n, slotTime := maxConcurrentChanges, slowChange
+	// With the runner, a longer change is only waiting for a process to exit, which must not delay
+	// the restart of an agent that crashed.
+	if p.hasRunner {
+		slotTime = time.Second
 	}
 	for _, a := range p.changing {
-		if end := a.change.began.Add(counts); now.Before(end) {
-			n, at = n-1, earlier(at, end)
+		if end := a.change.startedAt.Add(slotTime); now.Before(end) {
+			n, i = n-1, earliest(i, end)
 		}
 	}
-	return n, at
+	return n, i
 }
 
-// stop takes the changes that are to be stopped now, since another state has been wanted for long enough. They end like
-// others. It is called whenever anything has happened, so it sees when a wish changes.
-func (p *plan) stop(now time.Time) []action {
+// cancelStaleChanges returns the changes to cancel now, because they have not matched their agent's
+// goal for staleChangeGrace. The caller still passes them to finishChange. It must be called after
+// every event, because it also starts that grace period.
+func (p *plan) cancelStaleChanges(now time.Time) []action {
 	var actions []action
 	for _, a := range p.changing {
 		switch c := a.change; {
-		case a.goal() == "" || a.is(a.goal(), c.state, c.config):
-			c.until = time.Time{}
-		case c.until.IsZero():
-			c.until = now.Add(patience)
-		case !c.stopped && !now.Before(c.until):
-			c.stopped = true
+		case a.goal() == "" || a.matches(a.goal(), c.state, c.config):
+			c.cancelAt = time.Time{}
+		case c.cancelAt.IsZero():
+			c.cancelAt = now.Add(staleChangeGrace)
+		case !c.cancelled && !now.Before(c.cancelAt):
+			c.cancelled = true
 			actions = append(actions, action{a.name, c.state})
 		}
 	}
 	return actions
 }
 
-// next is when start or stop has something to do although nothing happens before; zero for never.
-func (p *plan) next(now time.Time) time.Time {
+// nextWakeup returns when startChanges or cancelStaleChanges will next have work if no other event
+// occurs, or zero for never.
+func (p *plan) nextWakeup(now time.Time) time.Time {
 	var next time.Time
 	for _, a := range p.changing {
-		if !a.change.stopped {
-			next = earlier(next, a.change.until)
+		if !a.change.cancelled {
+			next = earliest(next, a.change.cancelAt)
 		}
 	}
-	if free, at := p.free(now); free == 0 {
-		return earlier(next, at)
+	if free, i := p.freeSlots(now); free == 0 {
+		return earliest(next, i)
 	}
-	for _, a := range p.order {
+	for _, a := range p.sorted {
 		switch {
-		case !p.due(a):
+		case !p.needsChange(a):
 		case !now.Before(a.readyAt()):
 			return now
 		default:
-			next = earlier(next, a.readyAt())
+			next = earliest(next, a.readyAt())
 		}
 	}
 	return next
 }
 
-// earlier is the first of two times; zero is never.
-func earlier(a, b time.Time) time.Time {
+// earliest returns the earlier of two times, where the zero time means never.
+func earliest(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
 	}
 	return a
 }
 
-// done takes the end of an action, and tells whether there is news in it to report: a change that fails again for the same
-// reason has none. A failed change leaves the agent in a state that nobody knows.
-func (p *plan) done(did action, problem string, now time.Time) (news bool) {
-	a := p.agents[did.agent]
-	said, before, same := p.said(a), a.report(now), a.is(a.goal(), did.state, a.change.config)
-	a.has, a.change = a.change.config, nil
+// finishChange records the result of a change; problem is its error text, or "" on success. A
+// failed change leaves the agent's state unknown. The result is true if a new report is needed.
+// Without the runner, a change that fails again for the same reason needs none.
+func (p *plan) finishChange(finished action, problem string, now time.Time) (needsReport bool) {
+	a := p.agents[finished.agent]
+	wasReported, before, matchesGoal := p.isReported(a), a.report(now), a.matches(a.goal(), finished.state, a.change.config)
+	a.appliedConfig, a.change = a.change.config, nil
 	p.changing = slices.DeleteFunc(p.changing, func(b *agent) bool { return b == a })
 	switch {
-	case !same: // the wish has changed meanwhile, and what is said of it stays
+	case !matchesGoal: // the result is irrelevant to the new goal's errors and backoff
 	case problem == "":
-		a.problem, a.failures, a.retryAt = "", 0, time.Time{}
-		if a.fell {
+		a.changeError, a.failures, a.retryAt = "", 0, time.Time{}
+		if a.restarting {
 			a.restarts++
 		}
-		a.fell, a.unwell = false, false
+		a.restarting, a.unhealthy = false, false
 	default:
-		if a.problem = problem; a.former {
-			a.problem = "the agent that had this name before is not destroyed yet: " + problem
+		if a.changeError = problem; a.destroyFirst {
+			a.changeError = "the previous agent with this name has not been destroyed yet: " + problem
 		}
-		a.retryAt = now.Add(backoff.After(a.failures, retryFirst, retryMax))
+		a.retryAt = now.Add(backoff.After(a.failures, minRetryDelay, maxRetryDelay))
 		a.failures++
 	}
-	if a.state = did.state; problem != "" {
+	if a.state = finished.state; problem != "" {
 		a.state = wire.StateUnknown
 	}
 	if a.state == wire.Destroyed {
-		p.clearLife(a)
+		p.dataDestroyed(a)
 	}
-	p.repay(a)
-	p.lookAfter(a, now)
-	p.show(a, now)
-	return p.runner || p.said(a) != said || said && a.report(now) != before
+	p.resolveOfflineStart(a)
+	p.startChecks(a, now)
+	p.updateStatus(a, now)
+	return p.hasRunner || p.isReported(a) != wasReported || wasReported && a.report(now) != before
 }

@@ -31,12 +31,12 @@ func TestPlan_Property(t *testing.T) {
 					another[a.agent] = now
 				}
 			}
-			for _, a := range p.stop(now) {
-				if at := another[a.agent]; !slices.Contains(under, a) || at.IsZero() || now.Sub(at) < patience {
+			for _, a := range p.cancelStaleChanges(now) {
+				if at := another[a.agent]; !slices.Contains(under, a) || at.IsZero() || now.Sub(at) < staleChangeGrace {
 					t.Fatalf("%v is stopped at %v, another state is wanted since %v", a, now, at)
 				}
 			}
-			for _, a := range p.start(now) {
+			for _, a := range p.startChanges(now) {
 				if slices.ContainsFunc(under, func(b action) bool { return a.agent == b.agent }) {
 					t.Fatalf("two changes of %s at once", a.agent)
 				}
@@ -47,7 +47,7 @@ func TestPlan_Property(t *testing.T) {
 			}
 			fast := 0
 			for _, a := range under {
-				if now.Sub(since[a.agent]) < slow {
+				if now.Sub(since[a.agent]) < slowChange {
 					fast++
 				}
 			}
@@ -56,13 +56,13 @@ func TestPlan_Property(t *testing.T) {
 					t.Fatalf("%s is reported to be %s while it is being changed", n, a.State)
 				}
 			}
-			if fast > parallel || len(under) != len(p.changing) {
+			if fast > maxConcurrentChanges || len(under) != len(p.changing) {
 				t.Fatalf("%d changes at once, %d of them slow, the plan says %d", len(under), len(under)-fast, len(p.changing))
 			}
 		}
 		end := func(i int, problem string) {
 			before := p.report(now).Agents
-			if news := p.done(under[i], problem, now); news == cmp.Equal(before, p.report(now).Agents) {
+			if news := p.finishChange(under[i], problem, now); news == cmp.Equal(before, p.report(now).Agents) {
 				t.Fatalf("news is %t, reported was %v, is %v", news, before, p.report(now).Agents)
 			}
 			delete(another, under[i].agent)
@@ -79,7 +79,7 @@ func TestPlan_Property(t *testing.T) {
 						delete(wanted, n)
 					}
 				}
-				must(t, p, revision+1, strings.Join(agents, " "))
+				mustDeclare(t, p, revision+1, strings.Join(agents, " "))
 			case 2:
 				if len(under) > 0 {
 					end(rapid.IntRange(0, len(under)-1).Draw(t, "which"), rapid.SampledFrom([]string{"", "no"}).Draw(t, "problem"))
@@ -93,7 +93,7 @@ func TestPlan_Property(t *testing.T) {
 			for len(under) > 0 {
 				end(0, "")
 			}
-			if next := p.next(now); next.After(now) {
+			if next := p.nextWakeup(now); next.After(now) {
 				now = next
 			}
 			begin()
@@ -102,8 +102,8 @@ func TestPlan_Property(t *testing.T) {
 			}
 		}
 		for n, s := range wanted {
-			if p.agents[n].state != s || p.agents[n].problem != "" {
-				t.Fatalf("in the end %s is %s (%s), wanted is %s", n, p.agents[n].state, p.agents[n].problem, s)
+			if p.agents[n].state != s || p.agents[n].changeError != "" {
+				t.Fatalf("in the end %s is %s (%s), wanted is %s", n, p.agents[n].state, p.agents[n].changeError, s)
 			}
 		}
 	})

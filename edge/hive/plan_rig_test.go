@@ -10,43 +10,46 @@ import (
 
 var start = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
-// declared makes the record of agents given as "a:up b:paused", and as "a:up:7" with a config {"n":7}.
+// declared builds a declaration from a list such as "a:up b:paused". "a:up:7" adds the config
+// {"n":7}.
 func declared(agents string) []byte {
-	var members []string
+	var fields []string
 	for _, a := range strings.Fields(agents) {
 		name, state, _ := strings.Cut(a, ":")
-		state, config, with := strings.Cut(state, ":")
-		if with {
+		state, config, hasConfig := strings.Cut(state, ":")
+		if hasConfig {
 			config = `,"config":{"n":` + config + `}`
 		}
-		members = append(members, fmt.Sprintf(`%q:{"state":%q%s}`, name, state, config))
+		fields = append(fields, fmt.Sprintf(`%q:{"state":%q%s}`, name, state, config))
 	}
-	return []byte(`{"agents":{` + strings.Join(members, ",") + `}}`)
+	return []byte(`{"agents":{` + strings.Join(fields, ",") + `}}`)
 }
 
-// failer is what both [testing.T] and [rapid.T] are.
+// failer is implemented by both [testing.T] and [rapid.T].
 type failer interface {
 	Helper()
 	Fatal(...any)
 }
 
-func must(t failer, p *plan, revision uint64, agents string) {
+// mustDeclare applies a declaration in the syntax of declared.
+func mustDeclare(t failer, p *plan, revision uint64, agents string) {
 	t.Helper()
-	if err := p.declare(revision, declared(agents)); err != nil {
+	if err := p.setDeclaration(revision, declared(agents)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// todo starts what is due and lists it.
-func todo(p *plan, now time.Time) string {
+// startDue starts the changes that are due, and lists them as "agent:state".
+func startDue(p *plan, now time.Time) string {
 	var out []string
-	for _, a := range p.start(now) {
+	for _, a := range p.startChanges(now) {
 		out = append(out, a.agent+":"+string(a.state))
 	}
 	return strings.Join(out, " ")
 }
 
-// reports lists what is reported, with an exclamation mark for an error.
+// reports lists the agents in the plan's report as "agent:state", followed by "!" if there is an
+// error.
 func reports(p *plan) string {
 	r := p.report(start)
 	var out []string
@@ -60,13 +63,13 @@ func reports(p *plan) string {
 	return strings.Join(out, " ")
 }
 
-// settled makes a plan that has carried out a declaration.
-func settled(t failer, agents string) *plan {
+// reconciled returns a plan that has fully applied a declaration.
+func reconciled(t failer, agents string) *plan {
 	p := newPlan()
-	must(t, p, 1, agents)
-	for actions := p.start(start); len(actions) > 0; actions = p.start(start) {
+	mustDeclare(t, p, 1, agents)
+	for actions := p.startChanges(start); len(actions) > 0; actions = p.startChanges(start) {
 		for _, a := range actions {
-			p.done(a, "", start)
+			p.finishChange(a, "", start)
 		}
 	}
 	return p

@@ -17,8 +17,8 @@ import (
 
 func TestPlan_NothingIsKnownSoNothingIsDone(t *testing.T) {
 	p := newPlan()
-	if got := todo(p, start); got != "" || !p.next(start).IsZero() {
-		t.Errorf("a plan that has seen nothing does %q, next at %v", got, p.next(start))
+	if got := startDue(p, start); got != "" || !p.nextWakeup(start).IsZero() {
+		t.Errorf("a plan that has seen nothing does %q, next at %v", got, p.nextWakeup(start))
 	}
 	want := wire.Report{WantedRevision: 0, ReportedAt: start, Agents: map[string]wire.ReportAgent{}}
 	if d := cmp.Diff(want, p.report(start.In(time.FixedZone("far", 3600)))); d != "" {
@@ -28,31 +28,31 @@ func TestPlan_NothingIsKnownSoNothingIsDone(t *testing.T) {
 
 func TestPlan_CarriesOutADeclaration(t *testing.T) {
 	p := newPlan()
-	must(t, p, 7, "b:paused a:up c:destroyed")
+	mustDeclare(t, p, 7, "b:paused a:up c:destroyed")
 	if got := reports(p); got != "a:unknown b:unknown c:unknown" {
 		t.Errorf("before anything is done it reports %s", got)
 	}
-	if got := todo(p, start); got != "a:up b:paused c:destroyed" {
+	if got := startDue(p, start); got != "a:up b:paused c:destroyed" {
 		t.Errorf("does %s", got)
 	}
-	if got := todo(p, start); got != "" {
+	if got := startDue(p, start); got != "" {
 		t.Errorf("does %s a second time", got)
 	}
 	for _, a := range []action{{"a", wire.Up}, {"b", wire.Paused}, {"c", wire.Destroyed}} {
-		p.done(a, "", start)
+		p.finishChange(a, "", start)
 	}
 	if got := reports(p); got != "a:up b:paused c:destroyed" || p.report(start).WantedRevision != 7 {
 		t.Errorf("reports %s of revision %d", got, p.report(start).WantedRevision)
 	}
-	if got := todo(p, start.Add(time.Hour)); got != "" || !p.next(start.Add(time.Hour)).IsZero() {
+	if got := startDue(p, start.Add(time.Hour)); got != "" || !p.nextWakeup(start.Add(time.Hour)).IsZero() {
 		t.Errorf("an hour later it does %q", got)
 	}
 }
 
 func TestPlan_DoesOnlyWhatChanged(t *testing.T) {
-	p := settled(t, "a:up b:up c:up")
-	must(t, p, 2, "a:up b:paused c:up d:offline")
-	if got := todo(p, start); got != "b:paused d:offline" {
+	p := reconciled(t, "a:up b:up c:up")
+	mustDeclare(t, p, 2, "a:up b:paused c:up d:offline")
+	if got := startDue(p, start); got != "b:paused d:offline" {
 		t.Errorf("does %s", got)
 	}
 }
@@ -69,12 +69,12 @@ func TestPlan_NeverActsOnSilence(t *testing.T) {
 	for _, first := range []bool{true, false} {
 		p, want := newPlan(), ""
 		if !first {
-			p, want = settled(t, "a:up b:paused"), "a:up b:paused"
+			p, want = reconciled(t, "a:up b:paused"), "a:up b:paused"
 		}
 		config := Config{Name: "h", Log: slog.New(slog.DiscardHandler)}
 		check := func(what string) {
 			t.Helper()
-			if got := todo(p, start.Add(time.Hour)); got != "" {
+			if got := startDue(p, start.Add(time.Hour)); got != "" {
 				t.Errorf("%s makes it do %s", what, got)
 			}
 			if got := reports(p); got != want || p.revision > 1 {
@@ -82,28 +82,28 @@ func TestPlan_NeverActsOnSilence(t *testing.T) {
 			}
 		}
 		for name, record := range unreadable {
-			if err := p.declare(9, []byte(record)); err == nil {
+			if err := p.setDeclaration(9, []byte(record)); err == nil {
 				t.Errorf("%s: no error", name)
 			}
-			config.take(p, runtime.Sight{Revision: store.Revision{Key: "h", Revision: 9, Value: []byte(record)}})
+			config.applyUpdate(p, runtime.Sight{Revision: store.Revision{Key: "h", Revision: 9, Value: []byte(record)}})
 			check(name)
 		}
-		config.take(p, runtime.Sight{Blind: errors.New("not connected")})
+		config.applyUpdate(p, runtime.Sight{Blind: errors.New("not connected")})
 		check("a blind watch")
-		config.take(p, runtime.Sight{Revision: store.Revision{Key: "h"}})
+		config.applyUpdate(p, runtime.Sight{Revision: store.Revision{Key: "h"}})
 		check("no declaration")
-		config.take(p, runtime.Sight{Revision: store.Revision{Key: "h", Revision: 9, Marker: true}})
+		config.applyUpdate(p, runtime.Sight{Revision: store.Revision{Key: "h", Revision: 9, Marker: true}})
 		check("a deleted declaration")
 	}
 }
 
 func TestPlan_WhatIsLeftOutStays(t *testing.T) {
 	for _, record := range []string{`{}`, `{"agents":{}}`, `{"agents":{"b":{"state":"paused"}}}`} {
-		p := settled(t, "a:up b:paused")
-		if err := p.declare(2, []byte(record)); err != nil {
+		p := reconciled(t, "a:up b:paused")
+		if err := p.setDeclaration(2, []byte(record)); err != nil {
 			t.Fatal(err)
 		}
-		if got := todo(p, start); got != "" || reports(p) != "a:up b:paused" {
+		if got := startDue(p, start); got != "" || reports(p) != "a:up b:paused" {
 			t.Errorf("%s makes it do %q and report %s", record, got, reports(p))
 		}
 	}
@@ -111,29 +111,29 @@ func TestPlan_WhatIsLeftOutStays(t *testing.T) {
 
 // Members that others keep in the record are theirs, even if they are there twice. So it is for the function declare.
 func TestPlan_UnknownMembersAreNobodysMatter(t *testing.T) {
-	p := settled(t, "a:up")
-	if err := p.declare(2, []byte(`{"x":1,"x":2,"agents":{"a":{"y":{"z":1,"z":2},"y":3,"state":"paused"}},"x":{"a":1,"a":2}}`)); err != nil {
+	p := reconciled(t, "a:up")
+	if err := p.setDeclaration(2, []byte(`{"x":1,"x":2,"agents":{"a":{"y":{"z":1,"z":2},"y":3,"state":"paused"}},"x":{"a":1,"a":2}}`)); err != nil {
 		t.Fatal(err)
 	}
-	if got := todo(p, start); got != "a:paused" {
+	if got := startDue(p, start); got != "a:paused" {
 		t.Errorf("does %q", got)
 	}
 }
 
 func TestPlan_AgentWithAnUnreadableStateIsLeftAlone(t *testing.T) {
 	for _, value := range []string{`{"state":"banana"}`, `{}`, `7`, `null`, `{"state":7}`, `{"State":"paused"}`, `{"state":"unknown"}`, `{"state":"paused","state":"paused"}`} {
-		p := settled(t, "a:up b:up")
-		if err := p.declare(2, []byte(`{"agents":{"a":`+value+`,"b":{"state":"paused"},"c":`+value+`}}`)); err != nil {
+		p := reconciled(t, "a:up b:up")
+		if err := p.setDeclaration(2, []byte(`{"agents":{"a":`+value+`,"b":{"state":"paused"},"c":`+value+`}}`)); err != nil {
 			t.Fatal(err)
 		}
-		if got := todo(p, start); got != "b:paused" {
+		if got := startDue(p, start); got != "b:paused" {
 			t.Errorf("%s: does %s", value, got)
 		}
 		if got := reports(p); got != "a:up! b:unknown c:unknown!" {
 			t.Errorf("%s: reports %s", value, got)
 		}
-		must(t, p, 3, "a:up b:paused c:up")
-		if got := todo(p, start); got != "c:up" || reports(p) != "a:up b:unknown c:unknown" {
+		mustDeclare(t, p, 3, "a:up b:paused c:up")
+		if got := startDue(p, start); got != "c:up" || reports(p) != "a:up b:unknown c:unknown" {
 			t.Errorf("%s: once it is mended it does %s and reports %s", value, got, reports(p))
 		}
 	}
@@ -142,12 +142,12 @@ func TestPlan_AgentWithAnUnreadableStateIsLeftAlone(t *testing.T) {
 func TestPlan_UnreadableStateDuringAChange(t *testing.T) {
 	for _, problem := range []string{"", "exit status 1"} {
 		p := newPlan()
-		must(t, p, 1, "a:up")
-		todo(p, start)
-		if err := p.declare(2, []byte(`{"agents":{"a":{"state":"banana"}}}`)); err != nil {
+		mustDeclare(t, p, 1, "a:up")
+		startDue(p, start)
+		if err := p.setDeclaration(2, []byte(`{"agents":{"a":{"state":"banana"}}}`)); err != nil {
 			t.Fatal(err)
 		}
-		p.done(action{"a", wire.Up}, problem, start)
+		p.finishChange(action{"a", wire.Up}, problem, start)
 		want := "a:up!"
 		if problem != "" {
 			want = "a:unknown!"
@@ -155,7 +155,7 @@ func TestPlan_UnreadableStateDuringAChange(t *testing.T) {
 		if got := reports(p); got != want {
 			t.Errorf("problem %q: reports %s, want %s", problem, got, want)
 		}
-		if got := todo(p, start.Add(time.Hour)); got != "" {
+		if got := startDue(p, start.Add(time.Hour)); got != "" {
 			t.Errorf("problem %q: does %s", problem, got)
 		}
 	}
@@ -163,34 +163,34 @@ func TestPlan_UnreadableStateDuringAChange(t *testing.T) {
 
 func TestPlan_FailedChangeIsTriedAgainAfterGrowingPauses(t *testing.T) {
 	p := newPlan()
-	must(t, p, 1, "a:up")
+	mustDeclare(t, p, 1, "a:up")
 	now := start
 	for i, pause := range []time.Duration{1, 2, 4, 8, 16, 30, 30, 30} {
 		pause *= time.Second
-		if got := todo(p, now); got != "a:up" {
+		if got := startDue(p, now); got != "a:up" {
 			t.Fatalf("try %d: does %q", i+1, got)
 		}
-		p.done(action{"a", wire.Up}, fmt.Sprint("problem ", i), now)
+		p.finishChange(action{"a", wire.Up}, fmt.Sprint("problem ", i), now)
 		if r := p.report(now).Agents["a"]; r.State != wire.StateUnknown || r.Error != fmt.Sprint("problem ", i) {
 			t.Errorf("after try %d it reports %+v", i+1, r)
 		}
-		if at := p.next(now); !at.Equal(now.Add(pause)) {
+		if at := p.nextWakeup(now); !at.Equal(now.Add(pause)) {
 			t.Fatalf("after try %d it waits %v, want %v", i+1, at.Sub(now), pause)
 		}
-		if got := todo(p, now.Add(pause-1)); got != "" {
+		if got := startDue(p, now.Add(pause-1)); got != "" {
 			t.Errorf("try %d comes too early", i+2)
 		}
 		now = now.Add(pause)
 	}
-	todo(p, now)
-	p.done(action{"a", wire.Up}, "", now)
+	startDue(p, now)
+	p.finishChange(action{"a", wire.Up}, "", now)
 	if got := reports(p); got != "a:up" {
 		t.Errorf("once it went well it reports %s", got)
 	}
-	must(t, p, 2, "a:paused")
-	todo(p, now)
-	p.done(action{"a", wire.Paused}, "no", now)
-	if at := p.next(now); !at.Equal(now.Add(time.Second)) {
+	mustDeclare(t, p, 2, "a:paused")
+	startDue(p, now)
+	p.finishChange(action{"a", wire.Paused}, "no", now)
+	if at := p.nextWakeup(now); !at.Equal(now.Add(time.Second)) {
 		t.Errorf("the next failure is not a first one: it waits %v", at.Sub(now))
 	}
 }
@@ -198,14 +198,14 @@ func TestPlan_FailedChangeIsTriedAgainAfterGrowingPauses(t *testing.T) {
 // Thousands of agents that go on failing would else have the hive report all the time.
 func TestPlan_SameFailureAgainIsNoNews(t *testing.T) {
 	p := newPlan()
-	must(t, p, 1, "a:up")
+	mustDeclare(t, p, 1, "a:up")
 	for i, c := range []struct {
 		problem string
 		news    bool
 	}{{"no disk", true}, {"no disk", false}, {"no memory", true}, {"no memory", false}, {"", true}} {
-		now := start.Add(time.Duration(i) * retryMax)
-		todo(p, now)
-		if news := p.done(action{"a", wire.Up}, c.problem, now); news != c.news {
+		now := start.Add(time.Duration(i) * maxRetryDelay)
+		startDue(p, now)
+		if news := p.finishChange(action{"a", wire.Up}, c.problem, now); news != c.news {
 			t.Errorf("try %d, %q: news %t", i+1, c.problem, news)
 		}
 	}
@@ -214,25 +214,25 @@ func TestPlan_SameFailureAgainIsNoNews(t *testing.T) {
 // For ever is long: the pause neither grows past its limit nor wraps around.
 func TestPlan_PauseStaysAtItsLimit(t *testing.T) {
 	p := newPlan()
-	must(t, p, 1, "a:up")
+	mustDeclare(t, p, 1, "a:up")
 	now := start
 	for range 200 {
-		todo(p, now)
-		p.done(action{"a", wire.Up}, "no", now)
-		if pause := p.next(now).Sub(now); pause < time.Second || pause > 30*time.Second {
+		startDue(p, now)
+		p.finishChange(action{"a", wire.Up}, "no", now)
+		if pause := p.nextWakeup(now).Sub(now); pause < time.Second || pause > 30*time.Second {
 			t.Fatalf("it waits %v", pause)
 		}
-		now = p.next(now)
+		now = p.nextWakeup(now)
 	}
 }
 
 func TestPlan_SameDeclarationAgainDoesNotHurryARetry(t *testing.T) {
 	p := newPlan()
-	must(t, p, 1, "a:up")
-	todo(p, start)
-	p.done(action{"a", wire.Up}, "no", start)
-	must(t, p, 2, "a:up b:up")
-	if got := todo(p, start); got != "b:up" {
+	mustDeclare(t, p, 1, "a:up")
+	startDue(p, start)
+	p.finishChange(action{"a", wire.Up}, "no", start)
+	mustDeclare(t, p, 2, "a:up b:up")
+	if got := startDue(p, start); got != "b:up" {
 		t.Errorf("does %s", got)
 	}
 }
@@ -252,19 +252,19 @@ func TestPlan_ChangedWishDuringAChange(t *testing.T) {
 		"the same":                           {[]string{"a:up", "a:up"}, "", "", "a:up"},
 	} {
 		p := newPlan()
-		must(t, p, 1, "a:up")
-		todo(p, start)
+		mustDeclare(t, p, 1, "a:up")
+		startDue(p, start)
 		for i, wish := range c.wishes {
-			must(t, p, uint64(i+2), wish)
-			if got := todo(p, start.Add(time.Hour)); got != "" {
+			mustDeclare(t, p, uint64(i+2), wish)
+			if got := startDue(p, start.Add(time.Hour)); got != "" {
 				t.Errorf("%s: does %s while the first change is under way", name, got)
 			}
 		}
-		p.done(action{"a", wire.Up}, c.problem, start)
+		p.finishChange(action{"a", wire.Up}, c.problem, start)
 		if got := reports(p); got != c.reports {
 			t.Errorf("%s: reports %s, want %s", name, got, c.reports)
 		}
-		if got := todo(p, start); got != c.next {
+		if got := startDue(p, start); got != c.next {
 			t.Errorf("%s: does %q, want %q", name, got, c.next)
 		}
 	}
@@ -273,22 +273,22 @@ func TestPlan_ChangedWishDuringAChange(t *testing.T) {
 // A new wish is not made to wait for what went wrong with the old one.
 func TestPlan_ChangedWishEndsThePause(t *testing.T) {
 	p := newPlan()
-	must(t, p, 1, "a:up")
+	mustDeclare(t, p, 1, "a:up")
 	for range 6 {
-		todo(p, start.Add(time.Hour))
-		p.done(action{"a", wire.Up}, "no", start)
+		startDue(p, start.Add(time.Hour))
+		p.finishChange(action{"a", wire.Up}, "no", start)
 	}
-	must(t, p, 2, "a:paused")
-	if got := todo(p, start); got != "a:paused" || reports(p) != "a:unknown" {
+	mustDeclare(t, p, 2, "a:paused")
+	if got := startDue(p, start); got != "a:paused" || reports(p) != "a:unknown" {
 		t.Errorf("does %q and reports %s", got, reports(p))
 	}
 }
 
 func TestPlan_RestartDoesEverythingOnceMore(t *testing.T) {
-	settled(t, "a:up b:paused c:destroyed") // the process before
+	reconciled(t, "a:up b:paused c:destroyed") // the process before
 	p := newPlan()
-	must(t, p, 1, "a:up b:paused c:destroyed")
-	if got := todo(p, start); got != "a:up b:paused c:destroyed" {
+	mustDeclare(t, p, 1, "a:up b:paused c:destroyed")
+	if got := startDue(p, start); got != "a:up b:paused c:destroyed" {
 		t.Errorf("does %s", got)
 	}
 }
@@ -296,18 +296,18 @@ func TestPlan_RestartDoesEverythingOnceMore(t *testing.T) {
 func TestPlan_ChangesRunInParallelUpToABound(t *testing.T) {
 	p := newPlan()
 	var agents []string
-	for i := range 3*parallel + 1 {
+	for i := range 3*maxConcurrentChanges + 1 {
 		agents = append(agents, fmt.Sprintf("a%02d:up", i))
 	}
-	must(t, p, 1, strings.Join(agents, " "))
-	under := p.start(start)
-	if len(under) != parallel || todo(p, start) != "" {
-		t.Fatalf("%d run at once, want %d", len(under), parallel)
+	mustDeclare(t, p, 1, strings.Join(agents, " "))
+	under := p.startChanges(start)
+	if len(under) != maxConcurrentChanges || startDue(p, start) != "" {
+		t.Fatalf("%d run at once, want %d", len(under), maxConcurrentChanges)
 	}
 	for ended := 0; len(under) > 0; ended++ {
-		p.done(under[0], "", start)
-		under = append(under[1:], p.start(start)...)
-		if len(under) > parallel || len(under) < min(parallel, len(agents)-ended-1) {
+		p.finishChange(under[0], "", start)
+		under = append(under[1:], p.startChanges(start)...)
+		if len(under) > maxConcurrentChanges || len(under) < min(maxConcurrentChanges, len(agents)-ended-1) {
 			t.Fatalf("%d run at once after %d ended", len(under), ended+1)
 		}
 	}
@@ -320,20 +320,20 @@ func TestPlan_ChangesRunInParallelUpToABound(t *testing.T) {
 func TestPlan_FailingAgentsHoldUpNobody(t *testing.T) {
 	p := newPlan()
 	var agents []string
-	for i := range 3 * parallel {
+	for i := range 3 * maxConcurrentChanges {
 		agents = append(agents, fmt.Sprintf("a%02d:up", i))
 	}
-	must(t, p, 1, strings.Join(agents, " "))
+	mustDeclare(t, p, 1, strings.Join(agents, " "))
 	for round := range 6 {
-		now := start.Add(time.Duration(round) * retryMax)
-		turn := p.start(now)
+		now := start.Add(time.Duration(round) * maxRetryDelay)
+		turn := p.startChanges(now)
 		var names []string
 		for _, a := range turn {
 			names = append(names, a.agent+":up")
-			p.done(a, "no", now)
+			p.finishChange(a, "no", now)
 		}
-		from := round % 3 * parallel
-		if got, want := strings.Join(names, " "), strings.Join(agents[from:from+parallel], " "); got != want {
+		from := round % 3 * maxConcurrentChanges
+		if got, want := strings.Join(names, " "), strings.Join(agents[from:from+maxConcurrentChanges], " "); got != want {
 			t.Errorf("round %d: does %s, want %s", round, got, want)
 		}
 	}
@@ -343,9 +343,9 @@ func TestPlan_ReportsWhileThereIsAlwaysMoreToSay(t *testing.T) {
 	p := newPlan()
 	for range 2 { // the second round begins behind a report
 		first := start
-		for now := first; now.Before(first.Add(2 * settleMost)); now = now.Add(settle / 4) {
-			at := p.tell(now)
-			if at.After(now.Add(settle)) || at.After(first.Add(settleMost)) || now.Equal(first) && !at.Equal(first.Add(settle)) {
+		for now := first; now.Before(first.Add(2 * maxReportDelay)); now = now.Add(reportDelay / 4) {
+			at := p.scheduleReport(now)
+			if at.After(now.Add(reportDelay)) || at.After(first.Add(maxReportDelay)) || now.Equal(first) && !at.Equal(first.Add(reportDelay)) {
 				t.Fatalf("%v after the first news, the report is due %v after it", now.Sub(first), at.Sub(first))
 			}
 		}
@@ -355,36 +355,36 @@ func TestPlan_ReportsWhileThereIsAlwaysMoreToSay(t *testing.T) {
 
 // A declaration is put back to an earlier one while agents wait for their turn, and one for its next try.
 func TestPlan_BeginsNothingForWhatIsNotDeclaredAnyMore(t *testing.T) {
-	p := settled(t, "a:up")
-	must(t, p, 2, "a:up b:up")
-	todo(p, start)
-	p.done(action{"b", wire.Up}, "no", start)
-	must(t, p, 3, "a:up b:up c:paused")
-	must(t, p, 4, "a:up")
-	if got := todo(p, start.Add(time.Hour)); got != "" || !p.next(start.Add(time.Hour)).IsZero() || reports(p) != "a:up" {
+	p := reconciled(t, "a:up")
+	mustDeclare(t, p, 2, "a:up b:up")
+	startDue(p, start)
+	p.finishChange(action{"b", wire.Up}, "no", start)
+	mustDeclare(t, p, 3, "a:up b:up c:paused")
+	mustDeclare(t, p, 4, "a:up")
+	if got := startDue(p, start.Add(time.Hour)); got != "" || !p.nextWakeup(start.Add(time.Hour)).IsZero() || reports(p) != "a:up" {
 		t.Errorf("it does %q and reports %s", got, reports(p))
 	}
-	must(t, p, 5, "a:up b:up")
-	if got := todo(p, start.Add(time.Hour)); got != "b:up" {
+	mustDeclare(t, p, 5, "a:up b:up")
+	if got := startDue(p, start.Add(time.Hour)); got != "b:up" {
 		t.Errorf("declared again, it does %q", got)
 	}
 }
 
 func TestPlan_AnotherConfigIsAChange(t *testing.T) {
-	p := settled(t, "a:up:1 b:up:1 c:destroyed:1")
-	must(t, p, 2, "a:up:2 b:up:1 c:destroyed:2")
-	if got := todo(p, start); got != "a:up" || reports(p) != "a:unknown b:up c:destroyed" {
+	p := reconciled(t, "a:up:1 b:up:1 c:destroyed:1")
+	mustDeclare(t, p, 2, "a:up:2 b:up:1 c:destroyed:2")
+	if got := startDue(p, start); got != "a:up" || reports(p) != "a:unknown b:up c:destroyed" {
 		t.Errorf("does %s and reports %s", got, reports(p))
 	}
-	must(t, p, 3, "a:up:3 b:up:1 c:destroyed:2")
-	if p.done(action{"a", wire.Up}, "", start); todo(p, start) != "a:up" {
+	mustDeclare(t, p, 3, "a:up:3 b:up:1 c:destroyed:2")
+	if p.finishChange(action{"a", wire.Up}, "", start); startDue(p, start) != "a:up" {
 		t.Error("a config that came while the one before was carried out is forgotten")
 	}
-	if p.done(action{"a", wire.Up}, "", start); todo(p, start) != "" || reports(p) != "a:up b:up c:destroyed" {
+	if p.finishChange(action{"a", wire.Up}, "", start); startDue(p, start) != "" || reports(p) != "a:up b:up c:destroyed" {
 		t.Errorf("in the end it reports %s", reports(p))
 	}
-	must(t, p, 4, "a:up b:up:1 c:destroyed:2")
-	if got := todo(p, start); got != "a:up" {
+	mustDeclare(t, p, 4, "a:up b:up:1 c:destroyed:2")
+	if got := startDue(p, start); got != "a:up" {
 		t.Errorf("without its config a is not changed: %s", got)
 	}
 }
@@ -392,26 +392,26 @@ func TestPlan_AnotherConfigIsAChange(t *testing.T) {
 // A change that hangs is stopped for another config as for another state.
 func TestPlan_StopsAChangeWithAnOldConfig(t *testing.T) {
 	p := newPlan()
-	must(t, p, 1, "a:up:1")
-	todo(p, start)
-	must(t, p, 2, "a:up:2")
-	if p.stop(start); len(p.stop(start.Add(patience))) != 1 {
+	mustDeclare(t, p, 1, "a:up:1")
+	startDue(p, start)
+	mustDeclare(t, p, 2, "a:up:2")
+	if p.cancelStaleChanges(start); len(p.cancelStaleChanges(start.Add(staleChangeGrace))) != 1 {
 		t.Error("the change goes on")
 	}
 }
 
 func TestPlan_ReportsWhichConfigAnAgentHas(t *testing.T) {
-	p := settled(t, "a:up:1 b:up c:destroyed:1")
-	must(t, p, 2, "a:up:2 b:up c:destroyed:2")
+	p := reconciled(t, "a:up:1 b:up c:destroyed:1")
+	mustDeclare(t, p, 2, "a:up:2 b:up c:destroyed:2")
 	told := func(agent string) string { return p.report(start).Agents[agent].ConfigHash }
-	first, second := p.agents["a"].has, p.agents["a"].config
+	first, second := p.agents["a"].appliedConfig, p.agents["a"].config
 	if first == "" || first == second || told("a") != wire.Config(first).Hash() || told("b") != "" || told("c") != wire.Config(second).Hash() {
 		t.Errorf("before it is carried out: %q, %q, %q", told("a"), told("b"), told("c"))
 	}
-	if todo(p, start); told("a") == wire.Config(second).Hash() {
+	if startDue(p, start); told("a") == wire.Config(second).Hash() {
 		t.Error("it is said before it is done")
 	}
-	if p.done(action{"a", wire.Up}, "", start); told("a") != wire.Config(second).Hash() {
+	if p.finishChange(action{"a", wire.Up}, "", start); told("a") != wire.Config(second).Hash() {
 		t.Errorf("in the end: %q", told("a"))
 	}
 }

@@ -2,151 +2,164 @@ package hive
 
 import "muster/wire"
 
-// life tells one agent from the next of its name. An agent that was created over a destroyed one says which revision of the declaration it
-// followed. What is here from that revision, or from one before it, is the former agent's: it is destroyed before anything else is done,
-// also when nobody here ever saw that it was to be.
+// lineage tracks whether an agent's data on this host belongs to the currently declared agent or to
+// a predecessor: an earlier agent of the same name that was destroyed in the declaration (the
+// hive's desired state, a record with numbered revisions).
 //
-// What is here outlives the hive's process, so the next one goes by the last report. Nothing is begun of a new agent before a
-// report says that the former one is gone: else a crash would have the new one destroyed in its place.
+// An agent that is created over a destroyed one has a "replaces" field, which holds the last
+// revision before its creation. Data from that revision or an earlier one belongs to the
+// predecessor. The hive destroys such data before it starts the new agent, even if it never saw the
+// revision that declared the predecessor destroyed.
 //
-// Destroying data needs all evidence to agree. The report, the store and the runner's note may each
-// be outdated, so the highest revision counts. And replaces is checked against the declaration's
-// history, because a record copied from another bucket carries that bucket's numbers.
-type life struct {
-	replaces uint64 // as it is declared, 0 for none
-	had      uint64 // the last revision that what is here was right by, or may have been; 0: nothing is here
-	former   bool   // what is here is to be destroyed first
-	stored   uint64 // what the next process would take had for
-	noted    bool   // had is saved in the store
+// The data outlives the hive process, so the next process reads its revision from the last report
+// (the status that the hive stores in NATS). The new agent therefore starts only after a stored
+// report shows that the predecessor is gone. Otherwise a crash could make the next process destroy
+// the new agent's data.
+//
+// Data is destroyed only if all evidence agrees. The report, the hive's store on disk and the
+// runner's state file may each be outdated, so the highest revision among them counts. "replaces"
+// is also checked against the declaration's history, because a record copied from another bucket
+// carries that bucket's revision numbers.
+type lineage struct {
+	replaces         uint64 // the declared "replaces" value; 0 for none
+	dataRevision     uint64 // latest revision that the data is, or may be, valid for; 0 if there is no data
+	destroyFirst     bool   // the data belongs to a predecessor and must be destroyed first
+	reportedRevision uint64 // the dataRevision that a restarted hive would read from the report
+	revisionOnDisk   bool   // dataRevision is also saved on the host's disk
 
-	settled    uint64 // the highest replaces under which the agent's data was kept; it never destroys that data
-	unverified bool   // replaces would destroy the data, and has not been checked against the history yet
-	destroyed  bool   // an earlier process reported it destroyed, and it is still declared so
+	settled           uint64 // the highest "replaces" under which the data was retained; that value never destroys it
+	unverified        bool   // "replaces" would destroy the data, but has not been checked against the history yet
+	reportedDestroyed bool   // an earlier hive process reported the agent destroyed, and it is still declared so
 }
 
-// replacedBy reports whether a replaces value in a declaration says that the data on this host
-// belongs to a predecessor. A value that is not below the revision was copied from another bucket.
+// replacedBy reports whether a "replaces" value in the given revision marks the data on this host
+// as a predecessor's. A value that is not below the revision was copied from another bucket.
 func (a *agent) replacedBy(replaces, revision uint64) bool {
-	return a.had != 0 && a.had <= replaces && replaces < revision && replaces != a.settled
+	return a.dataRevision != 0 && a.dataRevision <= replaces && replaces < revision && replaces != a.settled
 }
 
-// follow applies an agent's replaces value from the current declaration.
-func (p *plan) follow(a *agent, replaces uint64) {
+// applyReplaces applies an agent's "replaces" value from the current declaration.
+func (p *plan) applyReplaces(a *agent, replaces uint64) {
 	replaced := a.replacedBy(replaces, p.revision) && (replaces != a.replaces || a.unverified)
 	a.replaces, a.unverified = replaces, false
 	switch {
-	case a.state == wire.Destroyed || a.former:
+	case a.state == wire.Destroyed || a.destroyFirst:
 		a.settled = 0
-	case replaced && p.verifies:
+	case replaced && p.verifiesHistory:
 		a.unverified = true
 	default:
 		p.settle(a, replaced)
 	}
 }
 
-// settle decides whether the data on this host belongs to a predecessor or to the declared agent.
+// settle records whose data is on this host: a predecessor's if replaced is true, and otherwise the
+// declared agent's.
 func (p *plan) settle(a *agent, replaced bool) {
 	if replaced {
-		a.former, a.state = true, wire.StateUnknown
+		a.destroyFirst, a.state = true, wire.StateUnknown
 		return
 	}
-	a.had, a.settled, p.unkept = p.revision, max(a.settled, a.replaces), true
+	a.dataRevision, a.settled, p.saveNow = p.revision, max(a.settled, a.replaces), true
 }
 
-// clearLife records that the agent's data is gone. A successor inherits nothing, not even a config
-// to fall back on.
-func (p *plan) clearLife(a *agent) {
-	a.had, a.settled, a.former, a.unverified, p.saveSoon = 0, 0, false, false, true
+// dataDestroyed records that the agent's data is gone. A successor inherits nothing, not even a
+// config to fall back on.
+func (p *plan) dataDestroyed(a *agent) {
+	a.dataRevision, a.settled, a.destroyFirst, a.unverified, p.saveSoon = 0, 0, false, false, true
 	p.accept(a, "")
 	p.admit(a)
 }
 
-// nextUnverified returns a replaces value that is waiting for [plan.verify], or 0.
+// nextUnverified returns a "replaces" value that is waiting for [plan.verify], or 0.
 func (p *plan) nextUnverified() uint64 {
-	for _, a := range p.order {
-		if a.unverified && a.wanted != "" {
+	for _, a := range p.sorted {
+		if a.unverified && a.desiredState != "" {
 			return a.replaces
 		}
 	}
 	return 0
 }
 
-// verify settles the agents that are waiting for a replaces value to be checked against the
-// declaration's history. It returns the agents whose value turned out to be copied.
+// verify settles the agents that are waiting for the given "replaces" value to be checked against
+// past, an entry in the declaration's history. It returns the agents whose value turned out to be
+// copied from another bucket; their data is retained.
 func (p *plan) verify(replaces uint64, past pastRevision) (copied []string) {
-	for _, a := range p.order {
-		if !a.unverified || a.wanted == "" || a.replaces != replaces {
+	for _, a := range p.sorted {
+		if !a.unverified || a.desiredState == "" || a.replaces != replaces {
 			continue
 		}
 		a.unverified = false
-		if p.settle(a, past.confirms(a.name, replaces)); !a.former {
+		if p.settle(a, past.confirms(a.name, replaces)); !a.destroyFirst {
 			copied = append(copied, a.name)
 		}
 		p.admit(a)
-		p.anew(a)
+		p.resetForNewGoal(a)
 	}
 	return copied
 }
 
-// goal is what the agent is brought to next, "" for nothing.
+// goal returns the state to apply to the agent next, or "" to leave it alone. It is the desired
+// state, except that a predecessor is destroyed first. An agent is also left alone until "replaces"
+// is verified, and if its process has an unknown config and the declared config is rejected.
 func (a *agent) goal() wire.State {
 	switch {
-	case a.unverified, a.unidentified && a.rejected != "" && !a.former:
+	case a.unverified, a.unidentified && a.rejected != "" && !a.destroyFirst:
 		return ""
-	case a.former && a.wanted != "":
+	case a.destroyFirst && a.desiredState != "":
 		return wire.Destroyed
 	}
-	return a.wanted
+	return a.desiredState
 }
 
-// waits tells whether the next process, should it begin now, would destroy what is about to be begun.
-func (a *agent) waits(revision uint64) bool {
-	return a.goal() != wire.Destroyed && a.stored != 0 && a.replaces >= a.stored && a.replaces < revision
+// awaitsReport reports whether the agent's next change must wait for a new report to be stored,
+// because a hive restarted with the old report would destroy the data that the change creates.
+func (a *agent) awaitsReport(revision uint64) bool {
+	return a.goal() != wire.Destroyed && a.reportedRevision != 0 && a.replaces >= a.reportedRevision && a.replaces < revision
 }
 
-// remains is what a report says of what is here: by which revision it was right, by agent.
-func remains(r wire.Report) map[string]uint64 {
-	had := map[string]uint64{}
+// dataRevisions returns the dataRevision of each agent that has data according to a report.
+func dataRevisions(r wire.Report) map[string]uint64 {
+	revisions := map[string]uint64{}
 	for name, a := range r.Agents {
 		if a.State != wire.Destroyed && r.WantedRevision != 0 {
-			had[name] = r.WantedRevision
+			revisions[name] = r.WantedRevision
 		}
 	}
 	for name, revision := range r.Before {
-		had[name] = revision
+		revisions[name] = revision
 	}
-	return had
+	return revisions
 }
 
-// recall takes the last report of an earlier process.
-func (p *plan) recall(r wire.Report) {
-	for name, revision := range remains(r) {
+// loadLastReport restores state from the last report of the previous hive process.
+func (p *plan) loadLastReport(r wire.Report) {
+	for name, revision := range dataRevisions(r) {
 		a := p.agent(name)
-		a.stored, a.had, a.settled = revision, max(a.had, revision), max(a.settled, r.Settled[name])
+		a.reportedRevision, a.dataRevision, a.settled = revision, max(a.dataRevision, revision), max(a.settled, r.Settled[name])
 	}
-	for name, line := range r.Agents {
-		if line.State == wire.Destroyed {
-			p.agent(name).destroyed = true
+	for name, entry := range r.Agents {
+		if entry.State == wire.Destroyed {
+			p.agent(name).reportedDestroyed = true
 		}
-		if a := p.agents[name]; a != nil && !a.wished && line.Observed != nil {
-			a.earlier = &recalled{line, r.WantedRevision}
-		}
-	}
-}
-
-// sent takes a report that may be stored from now on.
-func (p *plan) sent(r wire.Report) {
-	for name, revision := range remains(r) {
-		if a := p.agents[name]; a.stored == 0 {
-			a.stored = revision
+		if a := p.agents[name]; a != nil && !a.hadGoal && entry.Observed != nil {
+			a.previous = &previousStatus{entry, r.WantedRevision}
 		}
 	}
 }
 
-// told takes a report that was stored.
-func (p *plan) told(r wire.Report) {
-	had := remains(r)
-	for _, a := range p.order {
-		a.stored = had[a.name]
+// reportSent records that a report is being written, and so may be stored at any time from now on.
+func (p *plan) reportSent(r wire.Report) {
+	for name, revision := range dataRevisions(r) {
+		if a := p.agents[name]; a.reportedRevision == 0 {
+			a.reportedRevision = revision
+		}
+	}
+}
+
+// reportStored records that the write of a report was acknowledged.
+func (p *plan) reportStored(r wire.Report) {
+	revisions := dataRevisions(r)
+	for _, a := range p.sorted {
+		a.reportedRevision = revisions[a.name]
 	}
 }

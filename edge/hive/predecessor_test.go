@@ -8,22 +8,22 @@ import (
 	"muster/wire"
 )
 
-// world is one agent's name on one hive: what is declared, what is there, and what the hive knows of it. Each agent that is created over a
-// destroyed one has a number of its own, and so has the data that it leaves.
+// world models one agent name on one hive: the declaration, the data on the host and the hive's
+// plan. Each agent that is created under the name gets a new number, which also labels its data.
 type world struct {
 	revision uint64
-	state    wire.State // declared, "" for nothing
+	state    wire.State // the declared state; "" for none
 	replaces uint64
-	number   int // of the agent that is declared
+	number   int // number of the declared agent
 
-	data int // whose it is, 0 for none
+	data int // number of the agent that owns the data on the host; 0 for no data
 
-	p      *plan
-	seen   int // number of the agent in the declaration that the hive follows
-	under  *action
-	had    uint64      // as that command was told
-	report wire.Report // the last that was stored
-	lost   bool        // the hive died before any report told of what it had begun
+	p               *plan
+	seen            int         // number of the agent in the last declaration that the hive received
+	running         *action     // the command in progress, or nil
+	commandRevision uint64      // the MUSTER_REVISION of that command
+	report          wire.Report // the last stored report
+	lost            bool        // the hive died after creating data that no report mentions
 }
 
 func (w *world) declare(s wire.State) {
@@ -31,7 +31,7 @@ func (w *world) declare(s wire.State) {
 	w.state = s
 }
 
-// events are all that can happen, by a letter each; one that is not possible now returns false.
+// events maps a letter to each possible event. An event returns false if it cannot occur now.
 var events = map[byte]func(*world) bool{
 	'u': func(w *world) bool { // set up, or create over nothing
 		if w.state == wire.Up || w.state == wire.Destroyed {
@@ -56,59 +56,59 @@ var events = map[byte]func(*world) bool{
 		w.declare(wire.Up)
 		return true
 	},
-	's': func(w *world) bool { // the hive sees the declaration
+	's': func(w *world) bool { // the hive receives the declaration
 		if w.state == "" || w.p.revision == w.revision {
 			return false
 		}
-		if err := w.p.declare(w.revision, fmt.Appendf(nil, `{"agents":{"a":{"state":%q,"replaces":%d}}}`, w.state, w.replaces)); err != nil {
+		if err := w.p.setDeclaration(w.revision, fmt.Appendf(nil, `{"agents":{"a":{"state":%q,"replaces":%d}}}`, w.state, w.replaces)); err != nil {
 			panic(err)
 		}
 		w.seen = w.number
 		return true
 	},
-	'e': func(w *world) bool { // its command ends
-		if w.under == nil {
+	'e': func(w *world) bool { // the command succeeds
+		if w.running == nil {
 			return false
 		}
-		if w.under.state == wire.Destroyed {
+		if w.running.state == wire.Destroyed {
 			w.data = 0
 		}
-		w.p.done(*w.under, "", start)
-		w.under = nil
+		w.p.finishChange(*w.running, "", start)
+		w.running = nil
 		return true
 	},
-	'f': func(w *world) bool { // its command fails
-		if w.under == nil {
+	'f': func(w *world) bool { // the command fails
+		if w.running == nil {
 			return false
 		}
-		w.p.done(*w.under, "no", start)
-		w.under = nil
+		w.p.finishChange(*w.running, "no", start)
+		w.running = nil
 		return true
 	},
-	'r': func(w *world) bool { // its report is stored
+	'r': func(w *world) bool { // a report is stored
 		w.report = w.p.report(start)
-		w.p.told(w.report)
+		w.p.reportStored(w.report)
 		return true
 	},
-	'x': func(w *world) bool { // it is killed and started again
+	'x': func(w *world) bool { // the hive is killed and restarted
 		w.p = newPlan()
-		if w.under != nil {
-			w.p.done(w.p.inherit("a", w.had, start), "", start)
-		} else if _, told := remains(w.report)["a"]; w.data != 0 && !told {
+		if w.running != nil {
+			w.p.finishChange(w.p.inheritChange("a", w.commandRevision, start), "", start)
+		} else if _, reported := dataRevisions(w.report)["a"]; w.data != 0 && !reported {
 			w.lost = true
 		}
-		w.under = nil
-		w.p.recall(w.report)
+		w.running = nil
+		w.p.loadLastReport(w.report)
 		return true
 	},
 }
 
-// begin begins what the hive is to do now, and tells what is wrong with that.
-func (w *world) begin() string {
-	for _, a := range w.p.start(start.Add(retryMax)) {
-		w.under, w.had = &a, w.p.agents["a"].had
+// startChanges starts the changes that are due, and describes any violated invariant.
+func (w *world) startChanges() string {
+	for _, a := range w.p.startChanges(start.Add(maxRetryDelay)) {
+		w.running, w.commandRevision = &a, w.p.agents["a"].dataRevision
 		switch {
-		case a.state == wire.Destroyed && w.data == w.seen && w.p.agents["a"].wanted != wire.Destroyed:
+		case a.state == wire.Destroyed && w.data == w.seen && w.p.agents["a"].desiredState != wire.Destroyed:
 			return "it destroys the very agent that is declared"
 		case a.state != wire.Destroyed && w.data == 0:
 			w.data = w.seen
@@ -119,7 +119,7 @@ func (w *world) begin() string {
 	return ""
 }
 
-// inSync tells whether the status says so.
+// inSync reports whether the stored report shows the agent as in sync.
 func (w *world) inSync() bool {
 	return w.report.WantedRevision == w.revision && w.report.Agents["a"].State == w.state
 }
@@ -136,7 +136,7 @@ func TestPlan_FormerAgentIsDestroyedFirst(t *testing.T) {
 			if !events[story[i]](w) {
 				return
 			}
-			if wrong := w.begin(); wrong != "" {
+			if wrong := w.startChanges(); wrong != "" {
 				t.Fatalf("%s: %s", story, wrong)
 			}
 			if w.inSync() && w.state == wire.Up && w.data != w.number && !w.lost {
@@ -155,7 +155,7 @@ func TestPlan_FormerAgentIsDestroyedFirst(t *testing.T) {
 		for range 4 {
 			for _, e := range "ser" {
 				events[byte(e)](w)
-				if wrong := w.begin(); wrong != "" {
+				if wrong := w.startChanges(); wrong != "" {
 					t.Fatalf("%s, and then its end: %s", story, wrong)
 				}
 			}

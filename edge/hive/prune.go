@@ -2,43 +2,44 @@ package hive
 
 import "slices"
 
-// prune forgets the agents that are not declared and have nothing left on this host, and returns
-// their names. An undeclared agent that may still have data is kept, so that a successor does not
-// inherit it.
+// prune removes from the plan the agents that are no longer in the hive's declaration (its desired
+// state) and have no process or data left on this host, and returns their names. An undeclared
+// agent that may still have data is retained, so that a new agent of the same name cannot inherit
+// that data.
 func (p *plan) prune() (names []string) {
-	if !p.seen {
+	if !p.seenLive {
 		return nil
 	}
-	p.order = slices.DeleteFunc(p.order, func(a *agent) bool {
-		if a.declared || a.wanted != "" || a.runs || a.change != nil {
+	p.sorted = slices.DeleteFunc(p.sorted, func(a *agent) bool {
+		if a.declared || a.desiredState != "" || a.running || a.change != nil {
 			return false
 		}
 		if a.spec.Command != nil || a.unidentified { // a later declaration must not fall back on this config
 			p.accept(a, "")
 		}
-		if a.had != 0 && !a.destroyed {
+		if a.dataRevision != 0 && !a.reportedDestroyed {
 			return false
 		}
-		if p.lookAway(a); !a.began.IsZero() { // its check has to end first
+		if p.stopChecks(a); !a.checkStarted.IsZero() { // wait for its running health check to return
 			return false
 		}
 		delete(p.agents, a.name)
-		names, p.unkept = append(names, a.name), true
+		names, p.saveNow = append(names, a.name), true
 		return true
 	})
-	p.touched = slices.DeleteFunc(p.touched, func(a *agent) bool { return p.agents[a.name] != a })
+	p.leaseUpdates = slices.DeleteFunc(p.leaseUpdates, func(a *agent) bool { return p.agents[a.name] != a })
 	return names
 }
 
-// prune releases what the hive holds for agents that the plan forgets.
+// prune prunes the plan, and releases the runner state and service lease of each removed agent.
 func (h *Hive) prune() {
 	for _, name := range h.plan.prune() {
 		if h.runner != nil {
 			h.runner.Forget(name)
 		}
-		if keeper := h.leases[name]; keeper != nil {
+		if renewer := h.leases[name]; renewer != nil {
 			delete(h.leases, name)
-			h.tasks.Go(func() { _ = keeper.End() }) // on failure the lease expires
+			h.tasks.Go(func() { _ = renewer.End() }) // on failure the lease expires
 		}
 	}
 }

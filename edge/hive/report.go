@@ -14,128 +14,141 @@ import (
 	"muster/wire"
 )
 
-// outcome is what became of a report.
-type outcome int
+// This file writes the hive's report (the status of its agents) to the hive's key in a NATS bucket,
+// and reads the report that the previous hive process left there. status.go builds the contents.
+
+// reportOutcome is the result of an attempt to store a report.
+type reportOutcome int
 
 const (
-	heard   outcome = iota + 1
-	crowded         // stored without the agents, for which there was no room
-	unheard         // not stored
+	storedInFull        reportOutcome = iota + 1
+	storedWithoutAgents               // the list of agents exceeded the size limit
+	notStored
 )
 
-// reporting is how far the hive is with its reports. One is under way at a time, and nothing waits for it.
-type reporting struct {
-	at   time.Time // of the next one, without news; zero while none may be sent
-	last outcome
+// reportState tracks the sending of reports. At most one is in flight, and the event loop never
+// blocks on it.
+type reportState struct {
+	nextAt      time.Time // time of the next periodic report; zero during startup and while one is in flight
+	lastOutcome reportOutcome
 }
 
-// report begins a report if one is due, and else tells when one is.
-func (h *Hive) report(ctx context.Context, now time.Time) time.Time {
-	if h.reports.at.IsZero() {
+// sendReportIfDue starts to write a report if one is due. It returns when to call it again, or zero
+// to wait for the next event.
+func (h *Hive) sendReportIfDue(ctx context.Context, now time.Time) time.Time {
+	if h.reports.nextAt.IsZero() {
 		return time.Time{}
 	}
-	if at := earlier(h.reports.at, h.plan.tellAt); now.Before(at) {
-		return at
+	if due := earliest(h.reports.nextAt, h.plan.reportDue); now.Before(due) {
+		return due
 	}
-	h.reports.at = time.Time{}
+	h.reports.nextAt = time.Time{}
 	r := h.plan.report(now)
-	r.Process, r.Problem = h.twin.own, both(h.twin.problem(), h.folder.problem())
+	r.Process, r.Problem = h.duplicate.self, joinProblems(h.duplicate.problem(), h.store.problem())
 	r.Features = agentconfig.Features()
-	h.plan.sent(r)
+	h.plan.reportSent(r)
 	h.tasks.Go(func() {
-		became, err := h.put(ctx, &r)
-		h.post(ctx, func() { h.reported(r, became, err) })
+		outcome, err := h.putReport(ctx, &r)
+		h.post(ctx, func() { h.finishReport(r, outcome, err) })
 	})
 	return time.Time{}
 }
 
-func (h *Hive) reported(r wire.Report, became outcome, err error) {
-	if h.reports.at = h.now().Add(time.Second); became != unheard {
-		h.reports.at = h.plan.nextReport(h.now())
-		h.plan.told(r)
+// finishReport records the outcome of a write, schedules the next report, and logs the outcome if
+// it differs from the previous one.
+func (h *Hive) finishReport(r wire.Report, outcome reportOutcome, err error) {
+	if h.reports.nextAt = h.now().Add(time.Second); outcome != notStored {
+		h.reports.nextAt = h.plan.nextReport(h.now())
+		h.plan.reportStored(r)
 	}
-	switch last := h.reports.last; {
-	case last == became:
-	case became == unheard:
-		h.Log.Warn("report not stored, it will be tried again until it is", "cause", err)
-	case became == crowded:
-		h.Log.Error("the agents have no room in a report, it goes without them; raise the servers' max_payload", "cause", err)
+	switch last := h.reports.lastOutcome; {
+	case last == outcome:
+	case outcome == notStored:
+		h.Log.Warn("report not stored; will retry", "cause", err)
+	case outcome == storedWithoutAgents:
+		h.Log.Error("the report is too large and was stored without its agents; raise the servers' max_payload", "cause", err)
 	default:
 		h.Log.Info("reports are stored again")
 	}
-	h.reports.last = became
+	h.reports.lastOutcome = outcome
 }
 
-// put stores a report, and takes from it what has no room; unless it is heard, the error says why.
-func (c Config) put(ctx context.Context, r *wire.Report) (outcome, error) {
+// putReport stores a report, removing from r any parts that do not fit. The error is nil only if
+// the outcome is storedInFull.
+func (c Config) putReport(ctx context.Context, r *wire.Report) (reportOutcome, error) {
 	limit := c.Bus.MaxValue()
-	body, err := encode(*r, limit)
+	body, err := encodeReport(*r, limit)
 	if err != nil {
-		return unheard, fmt.Errorf("encode report: %w", err)
+		return notStored, fmt.Errorf("encode report: %w", err)
 	}
-	became := heard
-	if size := len(body); size > limit { // a hive that says nothing would look dead
+	outcome := storedInFull
+	if size := len(body); size > limit { // without any report, the hive would appear to be down
 		r.Agents = nil
-		if body, err = json.Marshal(r, brief); err != nil {
-			return unheard, fmt.Errorf("encode report: %w", err)
+		if body, err = json.Marshal(r, omitZero); err != nil {
+			return notStored, fmt.Errorf("encode report: %w", err)
 		}
-		became, err = crowded, store.TooLarge("the report", size, limit)
+		outcome, err = storedWithoutAgents, store.TooLarge("the report", size, limit)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	if err := c.Bus.Put(ctx, wire.BucketReported, c.Name, body, 0); err != nil {
-		return unheard, err
+		return notStored, err
 	}
-	return became, err
+	return outcome, err
 }
 
-// recallTries is how often the last report is asked for by a hive that can read its declaration.
+// Retry limits for reading the previous report. Only attempts during which the declaration (the
+// hive's desired state) is readable count towards the maximum.
 const (
-	recallTries = 10
-	recallPause = 500 * time.Millisecond
+	maxLastReportAttempts = 10
+	lastReportRetryDelay  = 500 * time.Millisecond
 )
 
-// recall reads the last report of an earlier process, which the first one of this process will replace. While the declaration cannot be read
-// either, it waits: there is nothing to do, and what is forgotten would never be destroyed.
-func (c Config) recall(ctx context.Context) (_ wire.Report, permitted bool) {
-	waits := false
-	for tries := 0; ; {
+// readLastReport reads the last report of the previous hive process, before this process overwrites
+// it. That report shows which data on the host belongs to destroyed agents; without it, such data
+// would never be removed. While the declaration is unreadable too, the hive has nothing to do, so
+// readLastReport keeps retrying. permitted is false if the NATS user may not read reports, or if
+// ctx is done.
+func (c Config) readLastReport(ctx context.Context) (_ wire.Report, permitted bool) {
+	warned := false
+	for attempts := 0; ; {
 		last, err := c.Bus.Last(ctx, wire.BucketReported, c.Name)
 		var r wire.Report
 		if err == nil && !last.Absent() {
 			err = json.Unmarshal(last.Value, &r)
-			tries = recallTries // it stays as it is
+			attempts = maxLastReportAttempts // retrying cannot fix a report that does not decode
 		}
 		if err == nil {
 			return r, true
 		}
 		if errors.Is(err, runtime.ErrNotPermitted) {
-			tries = recallTries
-		} else if _, blind := c.Bus.Last(ctx, wire.BucketWanted, c.Name); blind == nil {
-			tries++
-		} else if !waits && ctx.Err() == nil {
-			waits = true
-			c.Log.Warn("cannot see what is declared, nor what this hive last reported; everything stays as it is", "cause", err)
+			attempts = maxLastReportAttempts
+		} else if _, declarationErr := c.Bus.Last(ctx, wire.BucketWanted, c.Name); declarationErr == nil {
+			attempts++
+		} else if !warned && ctx.Err() == nil {
+			warned = true
+			c.Log.Warn("cannot read the declaration or this hive's last report; leaving agents unchanged", "cause", err)
 		}
-		if tries >= recallTries {
-			c.Log.Warn("the last report of this hive cannot be read: should an agent have been destroyed and created again since, its old data stays; "+
-				"a user that muster perms makes may read it, and so notices twins", "cause", err)
+		if attempts >= maxLastReportAttempts {
+			c.Log.Warn("cannot read this hive's last report, so an agent that was destroyed and recreated since then may keep its old data; "+
+				"a user created by muster perms may read the report, and can also detect a duplicate hive", "cause", err)
 			return wire.Report{}, !errors.Is(err, runtime.ErrNotPermitted)
 		}
 		select {
 		case <-ctx.Done():
 			return wire.Report{}, false
-		case <-time.After(recallPause):
+		case <-time.After(lastReportRetryDelay):
 		}
 	}
 }
 
-// brief leaves out what a reader takes for empty when it is missing.
-var brief = json.JoinOptions(json.Deterministic(true), json.OmitZeroStructFields(true))
+// omitZero omits zero-valued fields, which readers treat the same as missing ones.
+var omitZero = json.JoinOptions(json.Deterministic(true), json.OmitZeroStructFields(true))
 
-// encode encodes a report so that it fits limit bytes if it can: first observations and warnings are left out, then errors are shortened, and where there is no room for
-// any, not even empty ones are written. A record that declares so many agents fits too, so the states should.
-func encode(r wire.Report, limit int) ([]byte, error) {
+// encodeReport encodes a report, shrinking it to limit bytes if possible. It first drops
+// observations and warnings, then shortens errors, and finally omits empty fields. The agents'
+// states alone should fit, because the declaration that lists those agents has the same limit.
+func encodeReport(r wire.Report, limit int) ([]byte, error) {
 	body, err := json.Marshal(r, json.Deterministic(true))
 	if err != nil || len(body) <= limit {
 		return body, err
@@ -148,7 +161,7 @@ func encode(r wire.Report, limit int) ([]byte, error) {
 		return body, err
 	}
 	if runtime.Shorten(r.Agents, func(a *wire.ReportAgent) *string { return &a.Error }, len(body)-limit) > 0 {
-		return json.Marshal(r, brief)
+		return json.Marshal(r, omitZero)
 	}
 	return json.Marshal(r, json.Deterministic(true))
 }

@@ -25,13 +25,13 @@ func TestEncode_FitsItsLimit(t *testing.T) {
 			"c": {State: wire.StateUnknown, Error: "exit status 3"},
 		}}
 	}
-	whole, err := encode(report(), 1<<20)
+	whole, err := encodeReport(report(), 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
 	least := len(`{"wanted_revision":7,"reported_at":"2026-01-02T03:04:05Z","agents":{"a":{"state":"up"},"b":{"state":"unknown"},"c":{"state":"unknown"}}}`)
 	for limit := least - 1; limit <= len(whole); limit++ {
-		body, err := encode(report(), limit)
+		body, err := encodeReport(report(), limit)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -57,8 +57,8 @@ func TestEncode_FitsItsLimit(t *testing.T) {
 	}
 }
 
-// begin starts hive h1 on a bus of its own, until the test ends.
-func begin(t *testing.T, url, command string, log io.Writer) {
+// startHive starts hive h1 with its own connection, and stops it at the end of the test.
+func startHive(t *testing.T, url, command string, log io.Writer) {
 	t.Helper()
 	bus, err := runtime.Connect(runtime.Options{Name: t.Name(), Dial: runtime.URL(url), Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -79,7 +79,7 @@ func begin(t *testing.T, url, command string, log io.Writer) {
 	})
 }
 
-// numbered is a declaration of so many agents.
+// numbered returns a declaration with the given number of agents.
 func numbered(agents int) []byte {
 	var names strings.Builder
 	for i := range agents {
@@ -88,7 +88,7 @@ func numbered(agents int) []byte {
 	return declared(names.String())
 }
 
-// last is the last report, an empty one for none.
+// last returns the last stored report, or an empty report if there is none.
 func (b buckets) last() (r wire.Report) {
 	e, err := b.reported.Get(context.Background(), "h1")
 	if err != nil {
@@ -104,10 +104,10 @@ func (b buckets) last() (r wire.Report) {
 func TestHive_SaysThatEverythingFails(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t, natstest.MaxPayload(64<<10))
-		b := open(t, node.URL())
+		b := openBuckets(t, node.URL())
 		const agents = 300
 		revision := b.declare("h1", numbered(agents))
-		begin(t, node.URL(), "printf '%0300d' 0 >&2; exit 1", io.Discard)
+		startHive(t, node.URL(), "printf '%0300d' 0 >&2; exit 1", io.Discard)
 		natstest.Eventually(t, limit, "every agent's failure is reported", func() bool {
 			r := b.last()
 			maps.DeleteFunc(r.Agents, func(_ string, a wire.ReportAgent) bool {
@@ -122,13 +122,13 @@ func TestHive_SaysThatEverythingFails(t *testing.T) {
 func TestHive_IsHeardThoughItsAgentsHaveNoRoom(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t, natstest.MaxPayload(64<<10))
-		b := open(t, node.URL())
+		b := openBuckets(t, node.URL())
 		revision := b.declare("h1", numbered(2500))
-		said := &logged{}
-		begin(t, node.URL(), "", said)
+		said := &logBuffer{}
+		startHive(t, node.URL(), "", said)
 		natstest.Eventually(t, limit, "it reports without its agents, and says so", func() bool {
 			r := b.last()
-			return r.WantedRevision == revision && len(r.Agents) == 0 && strings.Contains(said.String(), "the agents have no room")
+			return r.WantedRevision == revision && len(r.Agents) == 0 && strings.Contains(said.String(), "stored without its agents")
 		})
 		if strings.Contains(said.String(), "not stored") {
 			t.Errorf("it says %s", said)

@@ -8,20 +8,20 @@ import (
 )
 
 func TestSchedule_ChecksDecayToTheUsualInterval(t *testing.T) {
-	s := newStory(t)
-	s.see("y")
+	s := newScenario(t)
+	s.runChecks("y")
 	healthy, checks := s.now, 0
 	for age := time.Duration(0); age < time.Minute; age = s.now.Sub(healthy) {
 		s.report(s.now)
-		wait := s.queue[0].due.Sub(s.now)
+		wait := s.checkQueue[0].checkDue.Sub(s.now)
 		if want := min(max(age/2, minInterval), LookEvery); wait < want || wait > want+want/20 {
 			t.Fatalf("after %v the next check is in %v, want %v", age, wait, want)
 		}
 		s.now = s.now.Add(wait)
-		s.looks(s.now)
-		s.saw("a", nil, s.now)
-		if recent := age+wait < 2*wire.ReportEvery; s.tellAt.IsZero() == recent {
-			t.Errorf("the check after %v schedules a report at %v", age+wait, s.tellAt)
+		s.dueChecks(s.now)
+		s.finishCheck("a", nil, s.now)
+		if recent := age+wait < 2*wire.ReportEvery; s.reportDue.IsZero() == recent {
+			t.Errorf("the check after %v schedules a report at %v", age+wait, s.reportDue)
 		}
 		checks++
 	}
@@ -31,7 +31,7 @@ func TestSchedule_ChecksDecayToTheUsualInterval(t *testing.T) {
 }
 
 func TestSchedule_ReportsDecayToTheUsualInterval(t *testing.T) {
-	p := settled(t, "a:up")
+	p := reconciled(t, "a:up")
 	for age, want := range map[time.Duration]time.Duration{0: minInterval, 2 * time.Second: time.Second, time.Hour: wire.ReportEvery} {
 		if now := start.Add(age); p.nextReport(now).Sub(now) != want {
 			t.Errorf("after %v the next report is in %v, want %v", age, p.nextReport(now).Sub(now), want)
@@ -40,9 +40,9 @@ func TestSchedule_ReportsDecayToTheUsualInterval(t *testing.T) {
 }
 
 func TestSchedule_DoesNotHastenARestart(t *testing.T) {
-	s := newStory(t)
-	s.see("yn")
-	if wait := s.queue[0].due.Sub(s.now); wait < LookEvery {
+	s := newScenario(t)
+	s.runChecks("yn")
+	if wait := s.checkQueue[0].checkDue.Sub(s.now); wait < LookEvery {
 		t.Errorf("the deciding check is in %v", wait)
 	}
 }

@@ -8,96 +8,104 @@ import (
 	"muster/wire"
 )
 
-// How long a report waits for more to say, and at most while there always is more.
+// This file builds the report, the status document that a hive publishes about its agents (the
+// programs that it manages on its host), and decides when a new report is due. report.go sends it.
+
+// A report is sent reportDelay after the latest event, so that it covers a burst of events, but no
+// later than maxReportDelay after the first one.
 const (
-	settle     = 20 * time.Millisecond
-	settleMost = time.Second
+	reportDelay    = 20 * time.Millisecond
+	maxReportDelay = time.Second
 )
 
-// telling is what reports say of an agent.
-type telling struct {
-	shown    wire.State // its state, where that is borne out
-	since    time.Time
-	restarts int
-	adopted  time.Time // when its process began, if an earlier hive started that
-	earlier  *recalled // nil once it has served
+// status holds the values that are reported for an agent.
+type status struct {
+	reportedState wire.State // the applied state once it is confirmed, and unknown otherwise
+	since         time.Time  // when reportedState last changed
+	restarts      int
+	adoptedStart  time.Time       // start time of a process adopted from an earlier hive process; else zero
+	previous      *previousStatus // nil once it has been used or has become irrelevant
 }
 
-// recalled is an agent in the last report of an earlier process.
-type recalled struct {
+// previousStatus is an agent's entry in the last report of the previous hive process.
+type previousStatus struct {
 	wire.ReportAgent
-	revision uint64
+	revision uint64 // revision of the declaration (the hive's desired state) in that report
 }
 
-// resume goes on counting where an earlier process left off, if the same is wanted still.
-func (a *agent) resume(revision uint64) {
-	e := a.earlier
-	if e == nil || a.former || e.revision != revision && (e.State != a.wanted || e.ConfigHash != wire.Config(a.desired).Hash()) {
-		a.earlier = nil
+// restoreRestarts continues the restart count from the previous hive process, if the agent's
+// desired state and config are unchanged. revision is that of the current declaration.
+func (a *agent) restoreRestarts(revision uint64) {
+	prev := a.previous
+	if prev == nil || a.destroyFirst || prev.revision != revision && (prev.State != a.desiredState || prev.ConfigHash != wire.Config(a.desiredConfig).Hash()) {
+		a.previous = nil
 		return
 	}
-	a.restarts = e.Restarts
+	a.restarts = prev.Restarts
 }
 
-// show settles which state is reported of an agent, and since when.
-func (p *plan) show(a *agent, now time.Time) {
-	if !a.yes.IsZero() && now.Sub(a.yes) > p.lasts(a) {
+// updateStatus recomputes the agent's reported state, and schedules a report if it has changed. The
+// state is unknown while the agent awaits a passed health check, its service registration or the
+// verification of its data, and if it has no runnable config.
+func (p *plan) updateStatus(a *agent, now time.Time) {
+	if !a.passedAt.IsZero() && now.Sub(a.passedAt) > p.passTTL(a) {
 		p.markUnhealthy(a)
 	}
 	state := a.state
-	registering := a.serves && !a.registered && a.refused == ""
-	if a.unverified || a.cannotStart() || registering || a.looked && a.yes.IsZero() {
+	registering := a.wantRegistered && !a.registered && a.leaseRejected == ""
+	if a.unverified || a.cannotStart() || registering || a.checked && a.passedAt.IsZero() {
 		state = wire.StateUnknown
 	}
-	if state == a.shown {
+	if state == a.reportedState {
 		return
 	}
-	if a.shown, a.since = state, now; state != wire.StateUnknown {
+	if a.reportedState, a.since = state, now; state != wire.StateUnknown {
 		a.changedAt, p.changedAt = now, now
 	}
-	p.tell(now)
-	if e := a.earlier; e != nil && state != wire.StateUnknown {
-		if a.earlier = nil; e.State == state && e.Since != nil && !a.adopted.IsZero() && a.adopted.Before(*e.Since) && e.Since.Before(now) {
-			a.since = *e.Since // it is the very process that was seen then
+	p.scheduleReport(now)
+	if prev := a.previous; prev != nil && state != wire.StateUnknown {
+		if a.previous = nil; prev.State == state && prev.Since != nil && !a.adoptedStart.IsZero() && a.adoptedStart.Before(*prev.Since) && prev.Since.Before(now) {
+			a.since = *prev.Since // the previous report described this same process
 		}
 	}
 }
 
-// age lets time pass for what was seen.
-func (p *plan) age(now time.Time) {
-	for _, a := range p.order {
-		p.show(a, now)
+// updateAllStatuses calls updateStatus for every agent, which expires old health-check results.
+func (p *plan) updateAllStatuses(now time.Time) {
+	for _, a := range p.sorted {
+		p.updateStatus(a, now)
 	}
 }
 
-// tell notes that there is something to report, and returns when to do it.
-func (p *plan) tell(now time.Time) time.Time {
-	if p.news.IsZero() {
-		p.news = now
+// scheduleReport records that there is something new to report, and returns when the report is due.
+func (p *plan) scheduleReport(now time.Time) time.Time {
+	if p.unreportedSince.IsZero() {
+		p.unreportedSince = now
 	}
-	p.tellAt = earlier(now.Add(settle), p.news.Add(settleMost))
-	return p.tellAt
+	p.reportDue = earliest(now.Add(reportDelay), p.unreportedSince.Add(maxReportDelay))
+	return p.reportDue
 }
 
-// report is what the hive says of itself; all news is told with it.
+// report builds the hive's report and clears the pending-report state. Before and Settled are for
+// the next hive process, which needs them to recognize each agent's data (see lineage).
 func (p *plan) report(now time.Time) wire.Report {
-	p.age(now)
-	p.news, p.tellAt, p.reportedAt = time.Time{}, time.Time{}, now
+	p.updateAllStatuses(now)
+	p.unreportedSince, p.reportDue, p.reportedAt = time.Time{}, time.Time{}, now
 	r := wire.Report{WantedRevision: p.revision, ReportedAt: now.UTC(), FromStore: p.fromStore, Agents: map[string]wire.ReportAgent{}}
-	for _, a := range p.order {
-		said := p.said(a)
-		if said {
-			line := a.report(now)
-			line.Observed = a.observed()
-			r.Agents[a.name] = line
+	for _, a := range p.sorted {
+		reported := p.isReported(a)
+		if reported {
+			entry := a.report(now)
+			entry.Observed = a.observed()
+			r.Agents[a.name] = entry
 		}
-		if a.had != 0 && (!said || a.had != p.revision) {
+		if a.dataRevision != 0 && (!reported || a.dataRevision != p.revision) {
 			if r.Before == nil {
 				r.Before = map[string]uint64{}
 			}
-			r.Before[a.name] = a.had
+			r.Before[a.name] = a.dataRevision
 		}
-		if a.had != 0 && a.settled >= a.had {
+		if a.dataRevision != 0 && a.settled >= a.dataRevision {
 			if r.Settled == nil {
 				r.Settled = map[string]uint64{}
 			}
@@ -107,18 +115,19 @@ func (p *plan) report(now time.Time) wire.Report {
 	return r
 }
 
-// said tells whether a report lists the agent: it is declared, or something is known to be there.
-func (p *plan) said(a *agent) bool {
-	return a.declared || a.wanted != "" || a.runs || !p.runner && a.state != wire.StateUnknown && a.state != wire.Destroyed
+// isReported reports whether the agent is listed in reports: it is declared, or is known to exist
+// on the host.
+func (p *plan) isReported(a *agent) bool {
+	return a.declared || a.desiredState != "" || a.running || !p.hasRunner && a.state != wire.StateUnknown && a.state != wire.Destroyed
 }
 
-// report is an agent's line, without what was observed.
+// report returns the agent's entry in the report, without its Observed field.
 func (a *agent) report(now time.Time) wire.ReportAgent {
-	config := a.has
-	if a.is(a.goal(), a.state, a.has) && a.rejected == "" {
-		config = a.desired
+	config := a.appliedConfig
+	if a.matches(a.goal(), a.state, a.appliedConfig) && a.rejected == "" {
+		config = a.desiredConfig // the same JSON value, but hashed as it was declared
 	}
-	return wire.ReportAgent{State: a.shown, Error: both(a.rejected, a.trouble(now)), Warning: a.warningText(), ConfigHash: wire.Config(config).Hash()}
+	return wire.ReportAgent{State: a.reportedState, Error: joinProblems(a.rejected, a.errorText(now)), Warning: a.warningText(), ConfigHash: wire.Config(config).Hash()}
 }
 
 // warningText explains a drain in progress, or else returns the config's warning.
@@ -129,40 +138,42 @@ func (a *agent) warningText() string {
 	return a.warning
 }
 
+// observed returns the agent's restart count and timestamps.
 func (a *agent) observed() *wire.Observed {
-	o := &wire.Observed{Restarts: a.restarts, Since: stamp(a.since)}
+	o := &wire.Observed{Restarts: a.restarts, Since: timestamp(a.since)}
 	switch {
-	case !a.looked:
-	case a.shown == wire.StateUnknown:
-		o.ObservedAt = stamp(a.asked)
-	default: // a look that could not tell vouches for nothing
-		o.ObservedAt = stamp(a.yes)
+	case !a.checked:
+	case a.reportedState == wire.StateUnknown:
+		o.ObservedAt = timestamp(a.checkedAt)
+	default: // an inconclusive check does not confirm the state
+		o.ObservedAt = timestamp(a.passedAt)
 	}
 	return o
 }
 
-func stamp(t time.Time) *time.Time {
+// timestamp converts a time for a report; it returns nil for the zero time.
+func timestamp(t time.Time) *time.Time {
 	if t.IsZero() {
 		return nil
 	}
 	return new(t.UTC().Truncate(time.Millisecond))
 }
 
-// trouble is what is wrong with an agent. Of a change that takes long it tells since when, which stays the same from one
-// report to the next.
-func (a *agent) trouble(now time.Time) string {
-	trouble := a.problem
-	if trouble == "" && a.shown == wire.StateUnknown {
-		trouble = both(a.ended, a.doubt)
+// errorText describes the agent's current problem, or returns "". For a long-running change it
+// gives the start time instead of the duration, so that the text is the same in successive reports.
+func (a *agent) errorText(now time.Time) string {
+	text := a.changeError
+	if text == "" && a.reportedState == wire.StateUnknown {
+		text = joinProblems(a.lastExit, a.checkError)
 	}
-	if a.change == nil || now.Sub(a.change.began) < unusual {
-		return cmp.Or(trouble, a.refused, a.unanswered)
+	if a.change == nil || now.Sub(a.change.startedAt) < longChange {
+		return cmp.Or(text, a.leaseRejected, a.leasePending)
 	}
-	return both(trouble, fmt.Sprintf("the command for %s has been running since %s", a.change.state, a.change.began.UTC().Format(time.RFC3339)))
+	return joinProblems(text, fmt.Sprintf("the command for %s has been running since %s", a.change.state, a.change.startedAt.UTC().Format(time.RFC3339)))
 }
 
-// both joins two things that may be wrong.
-func both(a, b string) string {
+// joinProblems joins two error texts, either of which may be empty.
+func joinProblems(a, b string) string {
 	if a == "" || b == "" {
 		return a + b
 	}

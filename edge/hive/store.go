@@ -16,100 +16,109 @@ import (
 	"muster/runtime/disk"
 )
 
-const keptFile = "declaration.json"
+// cacheFile is the name of the file in the store that holds savedState.
+const cacheFile = "declaration.json"
 
-// folder is the hive's store, but for what the runner has there.
-type folder struct {
-	kept
+// localStore manages the store, a hive's data directory. It locks the directory and caches the
+// hive's declaration (the desired state of its agents) there, so that the hive can start without
+// NATS. Package runner manages the other files in the directory.
+type localStore struct {
+	savedState
 	file    string
 	lock    io.Closer
 	log     *slog.Logger
-	unsaved bool
-	failed  error // the last save
+	dirty   bool  // savedState must be written
+	saveErr error // result of the last save
 }
 
-// kept is the last declaration that was seen.
-type kept struct {
-	Hive     string            `json:"hive"`
-	Revision uint64            `json:"revision"` // 0: none
-	SeenAt   time.Time         `json:"seen_at"`
-	Record   string            `json:"record"`
-	Borrowed map[string]string `json:"started_from_store,omitempty"`
+// savedState is the last declaration that the hive received, and the hive's own state.
+type savedState struct {
+	Hive     string    `json:"hive"`
+	Revision uint64    `json:"revision"` // 0 if there is no declaration
+	SeenAt   time.Time `json:"seen_at"`
+	Record   string    `json:"record"` // the declaration, as JSON
+	// StartedOffline holds the configs of the agents that were started from this copy, by name.
+	StartedOffline map[string]string `json:"started_from_store,omitempty"`
 
-	Address string                `json:"address,omitzero"` // the hive's, for an offline start
-	Agents  map[string]checkpoint `json:"agents"`           // nil in the store of an older release
+	Address string                `json:"address,omitzero"` // the hive's address, for a start without NATS
+	Agents  map[string]checkpoint `json:"agents"`           // nil if an older release wrote the file
 }
 
-// sealed is the file: damage that leaves it JSON must not be run either.
-type sealed struct {
-	Sum  string         `json:"sha256"`
-	Kept jsontext.Value `json:"kept"`
+// envelope is the format of the file. The checksum detects corruption that leaves valid JSON.
+type envelope struct {
+	Sum      string         `json:"sha256"`
+	Contents jsontext.Value `json:"kept"`
 }
 
-func sumOf(text []byte) string { return fmt.Sprintf("%x", sha256.Sum256(text)) }
+func checksum(text []byte) string { return fmt.Sprintf("%x", sha256.Sum256(text)) }
 
-func openFolder(dir, hive string, log *slog.Logger) (*folder, error) {
+// openStore locks dir and loads its cache file. A damaged file is ignored; a file of a different
+// hive is an error.
+func openStore(dir, hive string, log *slog.Logger) (*localStore, error) {
 	lock, err := disk.Lock(dir)
 	if errors.Is(err, disk.ErrLocked) {
-		return nil, fmt.Errorf("store %s is locked: another hive uses it; stop that one, or choose another folder", dir)
+		return nil, fmt.Errorf("store %s is locked by another hive; stop that hive or choose another directory", dir)
 	} else if err != nil {
 		return nil, fmt.Errorf("lock store %s: %w", dir, err)
 	}
-	f := &folder{kept: kept{Hive: hive}, file: filepath.Join(dir, keptFile), lock: lock, log: log}
-	switch k, err := load(f.file); {
+	s := &localStore{savedState: savedState{Hive: hive}, file: filepath.Join(dir, cacheFile), lock: lock, log: log}
+	switch state, err := readCacheFile(s.file); {
 	case errors.Is(err, os.ErrNotExist):
 	case err != nil:
-		log.Error("the kept declaration is damaged and counts as none", "file", f.file, "cause", err)
-	case k.Hive != hive:
-		return nil, errors.Join(fmt.Errorf("store %s is that of hive %s, not of %s; choose another folder, or remove %s to take its agents over",
-			dir, k.Hive, hive, f.file), lock.Close())
+		log.Error("ignoring the cached declaration because its file is damaged", "file", s.file, "cause", err)
+	case state.Hive != hive:
+		return nil, errors.Join(fmt.Errorf("store %s belongs to hive %s, not %s; choose another directory, or remove %s to take over its agents",
+			dir, state.Hive, hive, s.file), lock.Close())
 	default:
-		f.kept = k
+		s.savedState = state
 	}
-	return f, nil
+	return s, nil
 }
 
-func load(file string) (k kept, err error) {
+func readCacheFile(file string) (state savedState, err error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
-		return k, err
+		return state, err
 	}
-	var s sealed
-	if json.Unmarshal(text, &s) != nil || s.Sum != sumOf(s.Kept) {
-		return k, errors.New("it is not as it was written")
+	var s envelope
+	if json.Unmarshal(text, &s) != nil || s.Sum != checksum(s.Contents) {
+		return state, errors.New("invalid JSON or checksum mismatch")
 	}
-	err = json.Unmarshal(s.Kept, &k)
-	return k, err
+	err = json.Unmarshal(s.Contents, &state)
+	return state, err
 }
 
-// take takes a declaration to keep, revision 0 for its removal.
-func (f *folder) take(revision uint64, record []byte, now time.Time) {
-	if f != nil {
-		f.Revision, f.Record, f.SeenAt, f.unsaved = revision, string(record), now.UTC(), true
+// setDeclaration updates the declaration to save; revision 0 means that it was removed. It does
+// nothing on a nil store.
+func (s *localStore) setDeclaration(revision uint64, record []byte, now time.Time) {
+	if s != nil {
+		s.Revision, s.Record, s.SeenAt, s.dirty = revision, string(record), now.UTC(), true
 	}
 }
 
-// save writes what is to be kept, and tells whether that begins or ends a problem. The hive goes on either way.
-func (f *folder) save() (news bool) {
-	text, err := json.Marshal(f.kept)
+// save writes the cache file. A failure does not stop the hive. changed is true if this save failed
+// and the previous one succeeded, or the other way round.
+func (s *localStore) save() (changed bool) {
+	text, err := json.Marshal(s.savedState)
 	if err == nil {
-		err = disk.Replace(f.file, fmt.Appendf(nil, "{\"sha256\":%q,\"kept\":%s}\n", sumOf(text), text))
+		err = disk.Replace(s.file, fmt.Appendf(nil, "{\"sha256\":%q,\"kept\":%s}\n", checksum(text), text))
 	}
-	if err != nil && f.Revision == 0 { // to forget takes no room
-		_ = os.Remove(f.file)
+	if err != nil && s.Revision == 0 { // even on a full disk, a removed declaration must not stay cached
+		_ = os.Remove(s.file)
 	}
-	if news = (err == nil) != (f.failed == nil); news && err != nil {
-		f.log.Error("cannot keep the declaration; it will be tried again", "cause", err)
-	} else if news {
-		f.log.Info("the declaration is kept again")
+	if changed = (err == nil) != (s.saveErr == nil); changed && err != nil {
+		s.log.Error("cannot save the declaration to the store; will retry", "cause", err)
+	} else if changed {
+		s.log.Info("the declaration was saved to the store again")
 	}
-	f.unsaved, f.failed = false, err
-	return news
+	s.dirty, s.saveErr = false, err
+	return changed
 }
 
-func (f *folder) problem() string {
-	if f == nil || f.failed == nil {
+// problem describes a failed save for the hive's status report, or returns "".
+func (s *localStore) problem() string {
+	if s == nil || s.saveErr == nil {
 		return ""
 	}
-	return "cannot keep the declaration: " + textOf(f.failed)
+	return "cannot save the declaration to the store: " + textOf(s.saveErr)
 }
