@@ -14,81 +14,86 @@ import (
 	"muster/runtime/backoff"
 )
 
-// slack is how much longer than its interval a check may take. One that hangs has so failed within two intervals and a second.
-const slack = 400 * time.Millisecond
+// timeoutSlack is added to the check interval to get the timeout of a health check. A backend that
+// hangs is therefore detected within two intervals and a second.
+const timeoutSlack = 400 * time.Millisecond
 
-// watch tells after each check whether it holds, until ctx ends. It checks more often at first, when the program is about to serve.
-func (c Command) watch(ctx context.Context, log *slog.Logger, tell func(holds bool)) {
-	held, ever := true, false
+// checkLoop runs the health check until ctx is done and passes each result to report. Until the
+// first check passes, it checks more often, because the program is probably still starting.
+func (c Command) checkLoop(ctx context.Context, log *slog.Logger, report func(healthy bool)) {
+	wasHealthy, everPassed := true, false
 	for n := 0; ; n++ {
-		begun := time.Now()
+		started := time.Now()
 		err := c.check(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		if err != nil && held {
-			log.Warn("the check fails; it is no backend until it holds", "cause", err)
+		if err != nil && wasHealthy {
+			log.Warn("health check failed; the backend is not registered until a check passes", "cause", err)
 		}
-		held, ever = err == nil, ever || err == nil
-		tell(held)
+		wasHealthy, everPassed = err == nil, everPassed || err == nil
+		report(wasHealthy)
 		wait := c.CheckEvery
-		if !ever {
-			wait = backoff.After(n, leastEvery, wait)
+		if !everPassed {
+			wait = backoff.After(n, minCheckInterval, wait)
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(wait - time.Since(begun)):
+		case <-time.After(wait - time.Since(started)):
 		}
 	}
 }
 
+// check runs the configured health check once. It passes if no check is configured.
 func (c Command) check(ctx context.Context) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, c.CheckEvery+slack)
+	ctx, cancel := context.WithTimeout(ctx, c.CheckEvery+timeoutSlack)
 	defer cancel()
 	switch {
 	case c.CheckHTTP != "":
-		err = get(ctx, c.CheckHTTP)
+		err = checkHTTP(ctx, c.CheckHTTP)
 	case c.Check != "":
-		err = shell(ctx, c.Check)
+		err = checkShell(ctx, c.Check)
 	}
 	if err != nil && ctx.Err() != nil {
-		return fmt.Errorf("no answer within %v", c.CheckEvery+slack)
+		return fmt.Errorf("timed out after %v", c.CheckEvery+timeoutSlack)
 	}
 	return err
 }
 
-func get(ctx context.Context, url string) error {
+// checkHTTP passes if a GET of url returns a 2xx status.
+func checkHTTP(ctx context.Context, url string) error {
 	status, err := httpcheck.Status(ctx, url)
 	if err != nil {
-		return fmt.Errorf("get: %w", err)
+		return fmt.Errorf("HTTP request failed: %w", err)
 	}
 	if status/100 != 2 {
-		return fmt.Errorf("status %d", status)
+		return fmt.Errorf("HTTP status %d", status)
 	}
 	return nil
 }
 
-func shell(ctx context.Context, line string) error {
-	var said tail
+// checkShell passes if the shell command exits with 0. The error includes its last line of output.
+func checkShell(ctx context.Context, line string) error {
+	var output tailBuffer
 	cmd := exec.CommandContext(ctx, "sh", "-c", line)
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &said, &said, leastEvery
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &output, &output, minCheckInterval
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	err := cmd.Run()
-	if err == nil || errors.Is(err, exec.ErrWaitDelay) {
+	if err == nil || errors.Is(err, exec.ErrWaitDelay) { // a background process may keep the output open
 		return nil
 	}
-	if text := bytes.TrimSpace(said); len(text) > 0 {
+	if text := bytes.TrimSpace(output); len(text) > 0 {
 		return fmt.Errorf("%w: %s", err, text[bytes.LastIndexByte(text, '\n')+1:])
 	}
 	return err
 }
 
-// tail keeps the end of what is written.
-type tail []byte
+// tailBuffer is an io.Writer that keeps only the last 200 bytes.
+type tailBuffer []byte
 
-func (t *tail) Write(b []byte) (int, error) {
+func (t *tailBuffer) Write(b []byte) (int, error) {
 	*t = append(*t, b...)
 	*t = (*t)[max(len(*t)-200, 0):]
 	return len(b), nil

@@ -13,36 +13,43 @@ import (
 	"muster/cmd/muster/cli"
 )
 
-// Exit codes as shells have them.
+// Exit codes, following the conventions of shells.
 const (
-	notStartable = 127
-	bySignal     = 128
+	exitCannotStart = 127
+	exitSignalBase  = 128 // plus the number of the signal that killed the program
 )
 
-// run runs a program to its end, and ends with its code. serve is called once it has started.
-func run(ctx context.Context, args []string, serve func() (takeOut func() time.Duration)) error {
+// runChild runs a program, forwards signals to it, and returns its exit code as a [cli.Exit] error.
+//
+// register is called once the program has started, to add it to service discovery. Its result,
+// deregister, is called on a termination signal and when the program exits, and returns how long to
+// delay the first SIGTERM so that clients can move to other backends.
+func runChild(ctx context.Context, args []string, register func() (deregister func() time.Duration)) error {
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
 	if !signal.Ignored(syscall.SIGHUP) {
 		signal.Notify(signals, syscall.SIGHUP)
 	}
 	defer signal.Stop(signals)
-	if ctx.Err() != nil { // from here on signals count, not ctx: it also ends at a SIGHUP that asks the program to reload
+	// From here on, only signals matter. ctx is also cancelled by SIGHUP, which should merely make
+	// the program reload.
+	if ctx.Err() != nil {
 		return cli.Exit(cli.Interrupted, nil)
 	}
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
-	// In a session of its own a terminal's Ctrl-C reaches it only through us, and it can still read there.
-	cmd.SysProcAttr = endsWithUs(&syscall.SysProcAttr{Setsid: true})
-	runtime.LockOSThread() // "us" is the thread that starts it
+	// In its own session, the program receives a terminal's Ctrl-C only through this process, but
+	// can still read from the terminal.
+	cmd.SysProcAttr = withParentDeathSignal(&syscall.SysProcAttr{Setsid: true})
+	runtime.LockOSThread() // the parent-death signal fires when the starting thread exits
 	defer runtime.UnlockOSThread()
 	if err := cmd.Start(); err != nil {
-		return cli.Exit(notStartable, fmt.Errorf("start the command: %w", err))
+		return cli.Exit(exitCannotStart, fmt.Errorf("start the command: %w", err))
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	takeOut := serve()
-	defer takeOut()
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
+	deregister := register()
+	defer deregister()
 	var drained <-chan time.Time
 	for stopping := false; ; {
 		select {
@@ -50,25 +57,25 @@ func run(ctx context.Context, args []string, serve func() (takeOut func() time.D
 			_ = cmd.Process.Signal(syscall.SIGTERM) // it may have exited
 		case s := <-signals:
 			if s == syscall.SIGTERM || s == syscall.SIGINT || s == syscall.SIGQUIT {
-				drain, first := takeOut(), !stopping
+				drain, isFirst := deregister(), !stopping
 				stopping, drained = true, nil
-				if first && s == syscall.SIGTERM { // clients may still have the address cached
+				if isFirst && s == syscall.SIGTERM { // clients may still have the address cached
 					drained = time.After(drain)
 					continue
 				}
 			}
-			if s == syscall.SIGINT { // as a terminal does: a shell waits for its child to have it, too
+			if s == syscall.SIGINT { // signal the whole group, as a terminal does; shells rely on that
 				_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGINT)
 			} else {
-				_ = cmd.Process.Signal(s) // it may have ended
+				_ = cmd.Process.Signal(s) // it may have exited
 			}
-		case err := <-ended:
-			_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) // what a script has left would keep the port
+		case err := <-exited:
+			_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) // leftover children would hold the port
 			if cmd.ProcessState == nil {
 				return fmt.Errorf("wait for the command: %w", err)
 			}
 			if status := cmd.ProcessState.Sys().(syscall.WaitStatus); status.Signaled() {
-				return cli.Exit(bySignal+int(status.Signal()), nil)
+				return cli.Exit(exitSignalBase+int(status.Signal()), nil)
 			}
 			return cli.Exit(cmd.ProcessState.ExitCode(), nil)
 		}

@@ -2,8 +2,9 @@ package register
 
 import "syscall"
 
-// endsWithUs has a program get SIGTERM when we are killed: nobody would find it, and it would keep its port from the next one.
-func endsWithUs(a *syscall.SysProcAttr) *syscall.SysProcAttr {
+// withParentDeathSignal makes a child process receive SIGTERM if this process is killed. Otherwise
+// the child would run unsupervised and keep its replacement from binding the same port.
+func withParentDeathSignal(a *syscall.SysProcAttr) *syscall.SysProcAttr {
 	a.Pdeathsig = syscall.SIGTERM
 	return a
 }

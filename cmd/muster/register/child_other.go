@@ -4,5 +4,6 @@ package register
 
 import "syscall"
 
-// endsWithUs does nothing here: a program outlives our being killed.
-func endsWithUs(a *syscall.SysProcAttr) *syscall.SysProcAttr { return a }
+// withParentDeathSignal returns a unchanged. Only Linux can signal a child process when its parent
+// dies, so on this system the child keeps running if the parent is killed.
+func withParentDeathSignal(a *syscall.SysProcAttr) *syscall.SysProcAttr { return a }

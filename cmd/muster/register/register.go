@@ -1,4 +1,6 @@
-// Package register has any program be found. Start with [Command].
+// Package register implements `muster register`, which adds any program to Muster's service
+// discovery. It registers an address as a backend of a service for as long as a health check
+// passes, and can run the program as its child. Start with [Command].
 package register
 
 import (
@@ -18,37 +20,40 @@ import (
 	"muster/wire"
 )
 
-// A lease lasts three intervals of the check, within these bounds.
 const (
-	leastEvery = 100 * time.Millisecond
-	leastTTL   = 3 * time.Second
-	mostTTL    = 30 * time.Second
+	// minCheckInterval is the lowest value of --check-every.
+	minCheckInterval = 100 * time.Millisecond
+
+	// The registration is a lease that expires unless renewed. Its TTL is three check intervals,
+	// clamped to these bounds.
+	minTTL = 3 * time.Second
+	maxTTL = 30 * time.Second
 )
 
-// Command is the command `muster register`.
+// Command holds the arguments and flags of `muster register`.
 type Command struct {
 	connection.Flags
 	Service    string        `arg:"" help:"Name of the service."`
-	Backend    string        `arg:"" help:"Name of this backend, one of its own."`
-	Command    []string      `arg:"" name:"cmd" optional:"" help:"After --, the program that serves and its arguments."`
-	Address    string        `required:"" placeholder:"ADDR" help:"Where clients reach the backend, as host:port."`
-	CheckHTTP  string        `name:"check-http" xor:"check" placeholder:"URL" help:"It is a backend while this answers with a status of 2xx."`
-	Check      string        `xor:"check" placeholder:"CMD" help:"It is a backend while this shell command succeeds."`
-	CheckEvery time.Duration `default:"5s" placeholder:"DURATION" help:"How often to check, and about how long a check may take (default ${default})."`
+	Backend    string        `arg:"" help:"Name of this backend, unique within the service."`
+	Command    []string      `arg:"" name:"cmd" optional:"" help:"The program to run and its arguments, after --."`
+	Address    string        `required:"" placeholder:"ADDR" help:"Address at which clients reach the backend, as host:port."`
+	CheckHTTP  string        `name:"check-http" xor:"check" placeholder:"URL" help:"Health check: stay registered while a GET of this URL returns a 2xx status."`
+	Check      string        `xor:"check" placeholder:"CMD" help:"Health check: stay registered while this shell command succeeds."`
+	CheckEvery time.Duration `default:"5s" placeholder:"DURATION" help:"Interval between health checks, and roughly their timeout (default ${default})."`
 	Drain      time.Duration `default:"6s" placeholder:"DURATION" help:"On SIGTERM, how long the command keeps serving after it is deregistered (default ${default}, just over the DNS TTL)."`
 }
 
-// Daemon says that others rely on it.
+// Daemon implements [cli.Daemon], which marks a long-running command that others depend on.
 func (Command) Daemon() {}
 
 // Help is printed by muster register --help.
 func (Command) Help() string {
-	return `The command starts even without NATS. On SIGTERM the backend is deregistered, and the signal is passed on after --drain; a second one is passed on at once. The exit code is the command's: 128+n after a signal, 127 if it cannot be started. Without a command it runs until it is stopped.
+	return `The command starts even if NATS is unavailable. On SIGTERM the backend is deregistered, and the signal is passed on after --drain; a second one is passed on at once. muster register exits with the command's exit code: 128+n after a signal, 127 if it cannot be started. Without a command, muster register runs until it is stopped.
 
     muster register web w1 --address 10.0.0.5:8080 -- ./server --port 8080`
 }
 
-func (c Command) usable() error {
+func (c Command) validate() error {
 	if err := cmp.Or(wire.CheckName("service", c.Service), wire.CheckName("backend", c.Backend), machine.CheckAddress("--address", c.Address)); err != nil {
 		return errors.New(wire.AsError(err).Message)
 	}
@@ -56,9 +61,9 @@ func (c Command) usable() error {
 		return errors.New(wire.AsError(err).Message)
 	}
 	if u, err := url.Parse(c.CheckHTTP); c.CheckHTTP != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https") {
-		return errors.New("--check-http must be a URL, as http://127.0.0.1:8080/healthz")
+		return errors.New("--check-http must be a URL such as http://127.0.0.1:8080/healthz")
 	}
-	if c.CheckEvery < leastEvery || c.CheckEvery > time.Hour {
+	if c.CheckEvery < minCheckInterval || c.CheckEvery > time.Hour {
 		return errors.New("--check-every must be 100ms to 1h")
 	}
 	if c.Drain < 0 || c.Drain > 10*time.Minute {
@@ -67,8 +72,10 @@ func (c Command) usable() error {
 	return nil
 }
 
+// Run keeps the backend registered until the child program exits or, if there is none, until ctx is
+// done or the registration is rejected.
 func (c Command) Run(ctx context.Context, std cli.Streams) error {
-	if err := c.usable(); err != nil {
+	if err := c.validate(); err != nil {
 		return cli.Exit(cli.Usage, err)
 	}
 	log := cli.Log(std.Err).With("backend", c.Backend)
@@ -77,42 +84,43 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	defer func() {
-		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
-		_ = bus.Close(end) // nothing is left to send
+		_ = bus.Close(closeCtx) // no messages are pending
 	}()
-	k := lease.Register(bus.Conn(), c.Backend, lease.Options{TTL: min(max(3*c.CheckEvery, leastTTL), mostTTL), Log: log})
-	defer k.Leave()
+	renewer := lease.Register(bus.Conn(), c.Backend, lease.Options{TTL: min(max(3*c.CheckEvery, minTTL), maxTTL), Log: log})
+	defer renewer.Leave() // stops renewing, without deregistering
 	if len(c.Command) > 0 {
-		return run(ctx, c.Command, func() func() time.Duration { return c.serve(k, log) })
+		return runChild(ctx, c.Command, func() func() time.Duration { return c.startChecking(renewer, log) })
 	}
-	defer c.serve(k, log)()
+	defer c.startChecking(renewer, log)()
 	select {
 	case <-ctx.Done():
 		return nil
-	case err := <-k.Rejected():
+	case err := <-renewer.Rejected():
 		return cli.Exit(cli.Refused, err)
 	}
 }
 
-// serve has it be a backend while the check holds, until it is taken out. takeOut returns how
-// long to drain, which is 0 if the check never passed.
-func (c Command) serve(k *lease.Keeper, log *slog.Logger) (takeOut func() time.Duration) {
+// startChecking runs health checks in the background, and keeps the backend registered while they
+// pass. The returned function stops the checks, deregisters the backend and returns how long to
+// drain it, which is 0 if no check ever passed. That function may be called repeatedly.
+func (c Command) startChecking(renewer *lease.Keeper, log *slog.Logger) (deregister func() time.Duration) {
 	ctx, stop := context.WithCancel(context.Background())
 	var drain time.Duration
 	var checking sync.WaitGroup
 	checking.Go(func() {
-		c.watch(ctx, log, func(holds bool) {
-			if holds {
+		c.checkLoop(ctx, log, func(healthy bool) {
+			if healthy {
 				drain = c.Drain
 			}
-			k.Set(lease.Backend{Service: c.Service, Address: c.Address}, holds)
+			renewer.Set(lease.Backend{Service: c.Service, Address: c.Address}, healthy)
 		})
 	})
 	return sync.OnceValue(func() time.Duration {
 		stop()
-		if err := k.End(); err != nil {
-			log.Warn("the backend was not taken out", "cause", err)
+		if err := renewer.End(); err != nil {
+			log.Warn("cannot deregister the backend; its lease will expire", "cause", err)
 		}
 		checking.Wait()
 		return drain
