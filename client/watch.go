@@ -17,17 +17,19 @@ import (
 	"muster/wire"
 )
 
-// What Backends returns beside backends when these are not known to be right.
+// Errors that [Watcher.Backends] returns when its result may be wrong.
 var (
-	// ErrClosed: the Watcher was closed, or its context has ended.
+	// ErrClosed means that the Watcher or its connection was closed, or that its context is done.
 	ErrClosed = errors.New("closed")
-	// ErrNobody: no replica resolves the service; it may not be defined, or all replicas are gone.
+	// ErrNobody means that no replica of Muster's resolve function is resolving the service. Either
+	// the service is not defined, or no replica is running.
 	ErrNobody = errors.New("nobody is resolving")
-	// ErrNotYet: nothing was heard of the service so far, or its source has not answered yet.
+	// ErrNotYet means that the Watcher has not received a result yet, or that the service's source
+	// of backends, such as DNS, has not replied yet.
 	ErrNotYet = errors.New("not resolved yet")
 )
 
-// StaleError says since when backends may be wrong, and why.
+// StaleError reports since when and why the backends may be out of date.
 type StaleError struct {
 	Since  time.Time
 	Reason string
@@ -37,30 +39,35 @@ func (e *StaleError) Error() string {
 	return fmt.Sprintf("stale since %s: %s", e.Since.UTC().Format(time.RFC3339), e.Reason)
 }
 
-// Watcher knows the backends of one service at any time, or why it does not. Make it with [Watch].
+// Watcher keeps the current backends of one service in memory. Create one with [Watch].
+//
+// Muster's resolve function stores the result for each service in a KV bucket and rewrites it every
+// [wire.CopyRefresh]. A Watcher watches that key.
 type Watcher struct {
-	service string
-	nc      *nats.Conn
-	ctx     context.Context //nolint:containedctx // its end closes the Watcher, whenever it is asked
-	cancel  context.CancelFunc
-	changes chan struct{}
-	ended   chan struct{}
-	heard   atomic.Pointer[heardOf]
-	cut     atomic.Pointer[time.Time] // when the link went away; nil while it is there
+	service        string
+	nc             *nats.Conn
+	ctx            context.Context //nolint:containedctx // Backends must report ErrClosed as soon as it is done
+	cancel         context.CancelFunc
+	changes        chan struct{}
+	done           chan struct{} // closed when run has returned
+	state          atomic.Pointer[watchState]
+	disconnectedAt atomic.Pointer[time.Time] // nil while connected, once the key has been read again
 }
 
-// heardOf is the last that a Watcher heard. A new one takes its place as a whole.
-type heardOf struct {
-	copied *wire.Copy[wire.Backend] // last answer; nil for none so far
-	ttl    time.Duration            // of it: how long it is fresh
-	at     time.Time                // when it came
-	stored time.Time                // when it was stored, by our clock
-	err    error                    // set: that is no longer, or not yet, an answer
+// watchState is what a Watcher last received. It is immutable and replaced as a whole.
+type watchState struct {
+	resolved   *wire.Copy[wire.Backend] // the last valid result; nil if there was none
+	ttl        time.Duration            // how long the result stays fresh after its source was queried
+	receivedAt time.Time                // when the key was last read
+	stored     time.Time                // when the result was written, on the local clock
+	err        error                    // why there is no current result; nil if there is one
 }
 
-// Watch follows the backends of a service over a connection, until ctx ends or the Watcher is closed. It returns at once;
-// until the first answer is there, Backends says [ErrNotYet]. The connection stays the caller's, who needs no more
-// permissions than to read the key <service> of bucket muster_resolved.
+// Watch watches the backends of a service until ctx is done or the Watcher is closed. It returns
+// immediately; [Watcher.Backends] returns [ErrNotYet] until the first result arrives.
+//
+// The Watcher never closes nc. The NATS user only needs permission to read the key <service> of the
+// bucket muster_resolved.
 func Watch(ctx context.Context, nc *nats.Conn, service string) (*Watcher, error) {
 	if err := wire.CheckName("service", service); err != nil {
 		return nil, err
@@ -69,89 +76,91 @@ func Watch(ctx context.Context, nc *nats.Conn, service string) (*Watcher, error)
 	if err != nil {
 		return nil, err
 	}
-	w := &Watcher{service: service, nc: nc, changes: make(chan struct{}, 1), ended: make(chan struct{})}
+	w := &Watcher{service: service, nc: nc, changes: make(chan struct{}, 1), done: make(chan struct{})}
 	w.ctx, w.cancel = context.WithCancel(ctx)
-	w.heard.Store(&heardOf{err: ErrNotYet})
+	w.state.Store(&watchState{err: ErrNotYet})
 	go w.run(l)
 	return w, nil
 }
 
-// Backends returns the backends that serve the service now, in the order of their names. With an error they are the last
-// that were known, perhaps none, and may be wrong: [ErrNobody], [ErrNotYet], a [*StaleError], or [ErrClosed], with which
-// none come. No backends and no error means that the service has none.
+// Backends returns the current backends of the service, sorted by name. An empty result without an
+// error means that the service has no backends.
+//
+// With [ErrNobody], [ErrNotYet] or a [*StaleError], it returns the last known backends, if any,
+// which may be out of date. With [ErrClosed] it returns no backends.
 func (w *Watcher) Backends() ([]wire.Backend, error) {
 	if w.ctx.Err() != nil || w.nc.IsClosed() {
 		return nil, ErrClosed
 	}
-	now, h := time.Now(), w.heard.Load()
-	if h.copied == nil {
-		return nil, h.err
+	now, state := time.Now(), w.state.Load()
+	if state.resolved == nil {
+		return nil, state.err
 	}
-	return slices.Clone(h.copied.Backends), w.judge(h, now)
+	return slices.Clone(state.resolved.Backends), w.checkFresh(state, now)
 }
 
-// judge tells what stands against the last answer.
-func (w *Watcher) judge(h *heardOf, now time.Time) error {
-	observed := h.stored.Add(-time.Duration(h.copied.AgeMS) * time.Millisecond)
-	cut := w.cut.Load()
+// checkFresh returns why the last result may be out of date, or nil if it is fresh.
+func (w *Watcher) checkFresh(state *watchState, now time.Time) error {
+	observed := state.stored.Add(-time.Duration(state.resolved.AgeMS) * time.Millisecond) // when the source was queried
+	disconnectedAt := w.disconnectedAt.Load()
 	switch {
-	case cut != nil:
-		return &StaleError{*cut, "the link to NATS is down"}
-	case h.err != nil:
-		return h.err
-	case h.copied.Status == wire.StatusUnresolved:
-		return fmt.Errorf("%w: %s", ErrNotYet, h.copied.Reason)
-	case now.Sub(h.stored) > wire.CopyTTL: // the server would have told; but it is not known what the server does
+	case disconnectedAt != nil:
+		return &StaleError{*disconnectedAt, "the link to NATS is down"}
+	case state.err != nil:
+		return state.err
+	case state.resolved.Status == wire.StatusUnresolved:
+		return fmt.Errorf("%w: %s", ErrNotYet, state.resolved.Reason)
+	case now.Sub(state.stored) > wire.CopyTTL: // the key must have expired, even if the server has not reported that
 		return ErrNobody
-	case h.copied.Status == wire.StatusStale:
-		return &StaleError{observed.Add(h.ttl), h.copied.Reason}
-	case h.copied.Source == wire.SourceDNS && now.Sub(observed) > h.ttl+wire.FreshFor:
-		return &StaleError{observed.Add(h.ttl), "no newer answer came"}
-	case now.Sub(h.stored) > 2*wire.CopyRefresh: // perhaps another takes over; until then nobody would tell of a change
-		return &StaleError{h.stored, "nothing is heard of who resolves"}
+	case state.resolved.Status == wire.StatusStale:
+		return &StaleError{observed.Add(state.ttl), state.resolved.Reason}
+	case state.resolved.Source == wire.SourceDNS && now.Sub(observed) > state.ttl+wire.FreshFor:
+		return &StaleError{observed.Add(state.ttl), "no newer answer came"}
+	case now.Sub(state.stored) > 2*wire.CopyRefresh: // until another replica takes over, changes go unreported
+		return &StaleError{state.stored, "nothing is heard of who resolves"}
 	}
 	return nil
 }
 
-// Changes has a signal whenever Backends may return something else than before, and is closed with the Watcher.
+// Changes returns a channel that receives a signal whenever the result of Backends may have
+// changed. The channel is closed when the Watcher is closed.
 func (w *Watcher) Changes() <-chan struct{} { return w.changes }
 
-// Close ends it. Backends returns [ErrClosed] from then on. It may be called more than once.
+// Close stops the Watcher, after which Backends returns [ErrClosed]. Close is idempotent.
 func (w *Watcher) Close() {
 	w.cancel()
-	<-w.ended
+	<-w.done
 }
 
-// watchEvery is how often is looked whether time alone has changed the answer.
-const watchEvery = 250 * time.Millisecond
+// recheckInterval is how often run checks whether the result has gone stale with age.
+const recheckInterval = 250 * time.Millisecond
 
+// run starts watchKey, and signals the changes that are caused by time or by the connection's
+// status. It returns when the Watcher is closed.
 func (w *Watcher) run(l *link.Link) {
-	defer close(w.ended)
-	links := w.nc.StatusChanged(nats.CONNECTED, nats.RECONNECTING, nats.DISCONNECTED, nats.CLOSED)
-	defer w.nc.RemoveStatusListener(links)
-	followed := make(chan struct{})
+	defer close(w.done)
+	statuses := w.nc.StatusChanged(nats.CONNECTED, nats.RECONNECTING, nats.DISCONNECTED, nats.CLOSED)
+	defer w.nc.RemoveStatusListener(statuses)
+	watchDone := make(chan struct{})
 	go func() {
-		defer close(followed)
-		w.follow(l)
+		defer close(watchDone)
+		w.watchKey(l)
 	}()
-	defer func() { <-followed; close(w.changes) }()
-	tick := time.NewTicker(watchEvery)
+	defer func() { <-watchDone; close(w.changes) }()
+	tick := time.NewTicker(recheckInterval)
 	defer tick.Stop()
-	last := w.said()
+	last := w.fingerprint()
 	for {
 		select {
 		case <-w.ctx.Done():
 			return
-		case <-links:
+		case <-statuses:
 		case <-tick.C:
 		}
-		w.look()
-		if said := w.said(); said != last {
-			last = said
-			select {
-			case w.changes <- struct{}{}:
-			default:
-			}
+		w.checkConnection()
+		if current := w.fingerprint(); current != last {
+			last = current
+			w.signal()
 		}
 		if w.nc.IsClosed() {
 			w.cancel()
@@ -160,40 +169,44 @@ func (w *Watcher) run(l *link.Link) {
 	}
 }
 
-// copyLate is how long after the last copy a Watcher follows anew. The bucket may be another one, of which the old watch says
-// nothing; a service without a copy needs no such look, the server tells of the first.
-const copyLate = wire.CopyRefresh + wire.CopyRefresh/4
+// refreshTimeout is how long watchKey waits for the next rewrite of the key before it restarts the
+// watch. The bucket may have been recreated, which an existing watch does not notice. The timeout
+// does not apply while the key is absent, because no rewrite is due then.
+const refreshTimeout = wire.CopyRefresh + wire.CopyRefresh/4
 
-func (w *Watcher) follow(l *link.Link) {
+// watchKey watches the service's key until the Watcher is closed.
+func (w *Watcher) watchKey(l *link.Link) {
 	for w.ctx.Err() == nil {
-		ctx, anew := context.WithCancel(w.ctx)
-		late := time.AfterFunc(copyLate, anew)
+		ctx, restart := context.WithCancel(w.ctx)
+		overdue := time.AfterFunc(refreshTimeout, restart)
 		watch.Follow(ctx, l, wire.BucketResolved, w.service, func(s watch.Sight) {
 			if s.Revision.Absent() {
-				late.Stop()
+				overdue.Stop()
 			} else {
-				late.Reset(copyLate)
+				overdue.Reset(refreshTimeout)
 			}
-			w.see(s)
+			w.update(s)
 		})
-		late.Stop()
-		anew()
+		overdue.Stop()
+		restart()
 	}
 }
 
-// look notes whether the link is there. After it was away an answer counts again once it was heard anew.
-func (w *Watcher) look() {
-	now, cut := time.Now(), w.cut.Load() // now is before what is heard once the link is back
+// checkConnection records a disconnect. It clears the record once the connection is back and the
+// key has been read again.
+func (w *Watcher) checkConnection() {
+	now, disconnectedAt := time.Now(), w.disconnectedAt.Load() // take the time first, so that it precedes any read after a reconnect
 	switch {
-	case w.nc.IsConnected() && cut != nil && w.heard.Load().at.After(*cut):
-		w.cut.Store(nil)
-	case !w.nc.IsConnected() && cut == nil:
-		w.cut.Store(&now)
+	case w.nc.IsConnected() && disconnectedAt != nil && w.state.Load().receivedAt.After(*disconnectedAt):
+		w.disconnectedAt.Store(nil)
+	case !w.nc.IsConnected() && disconnectedAt == nil:
+		w.disconnectedAt.Store(&now)
 	}
 }
 
-// said is what Backends says, for comparison.
-func (w *Watcher) said() string {
+// fingerprint returns the result of Backends in a comparable form. It omits lease expiry times,
+// which change with every renewal.
+func (w *Watcher) fingerprint() string {
 	backends, err := w.Backends()
 	for i := range backends {
 		backends[i].ExpiresAt = nil
@@ -201,40 +214,46 @@ func (w *Watcher) said() string {
 	return fmt.Sprint(backends, err)
 }
 
-// see takes what the follower sees.
-func (w *Watcher) see(s watch.Sight) {
-	now, last := time.Now(), w.heard.Load()
-	next := &heardOf{copied: last.copied, ttl: last.ttl, at: now, stored: last.stored}
+// update records a new revision of the key, or the error that prevents reading it. The last valid
+// result is retained in either case.
+func (w *Watcher) update(s watch.Sight) {
+	now, last := time.Now(), w.state.Load()
+	next := &watchState{resolved: last.resolved, ttl: last.ttl, receivedAt: now, stored: last.stored}
 	switch {
 	case s.Blind != nil:
-		next.at = last.at
+		next.receivedAt = last.receivedAt
 		next.err = &StaleError{now, s.Blind.Error()}
-		if last.err != nil && last.copied != nil {
+		if last.err != nil && last.resolved != nil {
 			next.err = last.err
 		}
-		if last.copied == nil {
+		if last.resolved == nil {
 			next.err = fmt.Errorf("%w: %w", ErrNotYet, s.Blind)
 		}
 	case s.Revision.Absent():
 		next.err = ErrNobody
 	default:
-		c, ttl, err := readCopy(s.Revision.Value)
+		c, ttl, err := decodeResolved(s.Revision.Value)
 		if err != nil {
 			next.err = &StaleError{now, "the answer that is stored cannot be read"}
 			break
 		}
-		next.copied, next.ttl, next.stored, next.err = c, ttl, s.Stored, nil
+		next.resolved, next.ttl, next.stored, next.err = c, ttl, s.Stored, nil
 	}
-	w.heard.Store(next)
-	w.look()
+	w.state.Store(next)
+	w.checkConnection()
+	w.signal()
+}
+
+// signal wakes the reader of Changes without blocking.
+func (w *Watcher) signal() {
 	select {
 	case w.changes <- struct{}{}:
 	default:
 	}
 }
 
-// readCopy reads an answer, with its backends in the order of their names.
-func readCopy(value []byte) (c *wire.Copy[wire.Backend], ttl time.Duration, err error) {
+// decodeResolved decodes a stored result and its TTL, and sorts the backends by name.
+func decodeResolved(value []byte) (c *wire.Copy[wire.Backend], ttl time.Duration, err error) {
 	c = &wire.Copy[wire.Backend]{}
 	if err = json.Unmarshal(value, c); err == nil {
 		ttl, err = c.Lasts()

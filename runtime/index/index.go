@@ -1,8 +1,10 @@
-// Package index keeps somebody's memory of a large bucket up to date. Start with [New] and [Index.Sync].
+// Package index keeps a caller's in-memory view of a large KV bucket up to date. Start with [New]
+// and [Index.Sync].
 //
-// A mirror hears every revision, so each write costs a delivery to each replica. An index hears nothing. It catches up in passes:
-// when it is asked to, and by itself while the bucket is calm. A pass reads what was written since the last one, or the last revision of
-// each key where those are fewer.
+// A watch costs the server one delivery per write and per watching process. An Index has no
+// standing consumer, so it adds no cost to writes. Instead it catches up in passes: on demand, and
+// in the background, where passes are rare while the bucket is busy. A pass reads the revisions
+// written since the previous pass, or the last revision of every key if that is less work.
 package index
 
 import (
@@ -14,62 +16,71 @@ import (
 	"muster/wire"
 )
 
-// Source is a bucket that can be read in order. Of a [store.Log] that is none, every pass reads every key.
+// Source is a bucket that can be read in sequence order. It is an optional extension of
+// [store.Log]: without it, every pass reads every key.
 type Source interface {
-	// Extent asks the leader where the bucket ends. Counting its keys takes the server time for each.
+	// Extent requests the bucket's current state from the stream leader. If count is true it also
+	// fills in [Extent.Keys], which costs the server time for every key.
 	Extent(ctx context.Context, count bool) (Extent, error)
-	// LastExtent tells Era, Last and Asked as they were last seen, and asks nobody.
+	// LastExtent returns Era, Last and Asked from the most recent poll, without sending a request.
 	LastExtent() (Extent, error)
-	// Next reads from the leader the first revision of any key behind one; Revision 0 when there is none.
+	// Next reads from the leader the first revision of any key with a sequence above after. The
+	// result has Revision 0 if there is none.
 	Next(ctx context.Context, after uint64) (wire.Revision, error)
-	// Scan reads in order what is behind a revision; behind 0, the last revision of each key. It may be served by a follower, and so
-	// end before the extent does.
-	Scan(ctx context.Context, after uint64, of Extent, take func([]wire.Revision)) error
+	// Scan passes the revisions with a sequence above after to handle, in order and in batches. If
+	// after is 0, it reads only the last revision of each key. extent sizes the batches and
+	// timeouts. A lagging follower may serve the scan, so it can end before extent.Last.
+	Scan(ctx context.Context, after uint64, extent Extent, handle func([]wire.Revision)) error
 }
 
-// Extent is how far a bucket reaches.
+// Extent is the position and size of a bucket's stream.
 type Extent struct {
 	Era      Era
-	Last     uint64 // revision
+	Last     uint64 // last sequence
 	Messages uint64
 	Bytes    uint64
-	Subjects int // keys and memos
-	Keys     int // markers included; only when they were counted
-	Asked    time.Time
+	Subjects int       // keys, plus internal entries such as idempotency records
+	Keys     int       // keys, including those with a delete marker; set only if counting was requested
+	Asked    time.Time // when the request was sent
 }
 
-// Era is another one whenever the bucket may have lost its end or was made anew, so that revisions may mean something else.
+// Era identifies one continuous history of a bucket. It changes whenever the bucket may have been
+// recreated or lost its newest revisions. Revision numbers from different eras are not comparable.
 type Era struct {
-	Made        int64
-	Links, Past uint64
+	Made        int64  // creation time of the stream, in Unix nanoseconds
+	Links, Past uint64 // counts of connection changes, and of detected recreations or truncations
 }
 
-// Index is what is known of one bucket.
+// Index reports the changes of one bucket to a callback.
 type Index struct {
-	// AtRest is how many writes a second the bucket may get while nothing happens. They do not make it busy. Set it before Run.
+	// AtRest is the bucket's expected background write rate, in writes per second. Writes up to
+	// this rate do not count towards the bucket being busy. Set it before calling Run.
 	AtRest uint64
 
-	reader reader // of the pass under way
+	syncer syncer // used by one pass at a time
 
 	mu      sync.Mutex
-	running bool
-	next    *pass  // that has not begun; nil when nobody waits for one
-	reached Extent // by the last pass that succeeded
-	failed  error  // of the last pass
+	running bool   // the runPasses goroutine is active
+	next    *pass  // the pass that has been requested but has not started; nil if there is none
+	synced  Extent // the position that the last successful pass reached
+	lastErr error  // the result of the last pass
 }
 
+// pass is the outcome of one catch-up. err is valid once done is closed.
 type pass struct {
 	done chan struct{}
 	err  error
 }
 
-// New makes an index that tells take of each key that has changed, one call at a time. What is gone is [wire.Revision.Absent].
-func New(log store.Log, take func(wire.Revision)) *Index {
+// New returns an index that calls onChange for each changed key. Calls are never concurrent. For a
+// removed key, the revision is [wire.Revision.Absent].
+func New(log store.Log, onChange func(wire.Revision)) *Index {
 	source, _ := log.(Source)
-	return &Index{reader: reader{log: log, source: source, take: take, keys: map[string]entry{}}}
+	return &Index{syncer: syncer{log: log, source: source, onChange: onChange, keys: map[string]entry{}}}
 }
 
-// Sync returns once all was taken that was stored before the call. Those who call together share a pass, which goes on when ctx ends.
+// Sync returns once every change stored before the call has been passed to the callback. Concurrent
+// callers share a pass. If ctx is done first, Sync returns an error and the pass continues.
 func (x *Index) Sync(ctx context.Context) error {
 	x.mu.Lock()
 	if x.next == nil {
@@ -78,74 +89,77 @@ func (x *Index) Sync(ctx context.Context) error {
 	p := x.next
 	if !x.running {
 		x.running = true
-		go x.run()
+		go x.runPasses()
 	}
 	x.mu.Unlock()
 	select {
 	case <-p.done:
 		return p.err
 	case <-ctx.Done():
-		return wire.Errorf(wire.DeadlineExceeded, "this replica is still reading bucket %s; ask again", x.reader.log.Bucket()).
+		return wire.Errorf(wire.DeadlineExceeded, "this replica is still reading bucket %s; ask again", x.syncer.log.Bucket()).
 			With("outcome", wire.NotApplied)
 	}
 }
 
-// run makes passes until nobody waits for one.
-func (x *Index) run() {
+// runPasses runs passes until no more are requested.
+func (x *Index) runPasses() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for x.next != nil {
-		p, began := x.next, time.Now()
+		p, start := x.next, time.Now()
 		x.next = nil
 		x.mu.Unlock()
-		reached, err := x.reader.pass(context.Background()) // each of its calls has a limit
+		extent, err := x.syncer.sync(context.Background()) // each request has its own timeout
 		x.mu.Lock()
-		if x.failed = err; err == nil {
-			x.reached = reached
-		} else if x.next != nil && time.Since(began) > time.Second { // they would wait as long again to hear the same
-			x.next.end(err)
+		if x.lastErr = err; err == nil {
+			x.synced = extent
+			// fail queued callers too, rather than repeat a slow failure
+		} else if x.next != nil && time.Since(start) > time.Second {
+			x.next.finish(err)
 			x.next = nil
 		}
-		p.end(err)
+		p.finish(err)
 	}
 	x.running = false
 }
 
-func (p *pass) end(err error) {
+func (p *pass) finish(err error) {
 	p.err = err
 	close(p.done)
 }
 
-// AsOf tells until when all is known, zero before the first pass has ended, and why the last pass failed.
+// AsOf returns the time up to which all changes have been reported, and the error of the last pass.
+// The time is zero until a pass has succeeded.
 func (x *Index) AsOf() (time.Time, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return x.reached.Asked, x.failed
+	return x.synced.Asked, x.lastErr
 }
 
-// How an index keeps up while nobody asks.
+// Timing of background passes.
 const (
-	lookEvery = 500 * time.Millisecond
-	calmEvery = 3 * time.Second  // between passes
-	busyEvery = 30 * time.Second // and while writers would notice them
-	busyFrom  = 250              // revisions from one look to the next
+	checkInterval     = 500 * time.Millisecond // how often Run checks whether a pass is due
+	quietPassInterval = 3 * time.Second        // time between passes while the bucket is not busy
+	busyPassInterval  = 30 * time.Second       // time between passes while it is busy, when they would slow down writers
+	busyThreshold     = 250                    // a bucket is busy above this many revisions per checkInterval
 )
 
-// Run keeps the next Sync short, until ctx ends. While nothing is written it sends nothing.
+// Run catches up in the background until ctx is done, so that Sync has little left to read. It
+// sends no requests while the bucket is unchanged.
 func (x *Index) Run(ctx context.Context) {
-	source := x.reader.source
+	source := x.syncer.source
 	if source == nil {
 		return
 	}
-	tick := time.NewTicker(lookEvery)
+	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
-	var before Extent
+	var previous Extent
 	for {
-		if now, err := source.LastExtent(); err == nil && now.Asked.After(before.Asked) {
-			if x.due(before, now) {
-				_ = x.Sync(ctx) // AsOf tells
+		if current, err := source.LastExtent(); err == nil && current.Asked.After(previous.Asked) {
+			if x.passDue(previous, current) {
+				_ = x.Sync(ctx) // AsOf reports the error
 			}
-			before = now
+			previous = current
 		}
 		select {
 		case <-ctx.Done():
@@ -155,23 +169,26 @@ func (x *Index) Run(ctx context.Context) {
 	}
 }
 
-// due tells by two looks at the bucket whether it is time for a pass.
-func (x *Index) due(before, now Extent) bool {
+// passDue reports whether a background pass should start, given two consecutive polls of the
+// bucket. If nothing was written since the last pass, it advances the time that AsOf returns
+// instead.
+func (x *Index) passDue(previous, current Extent) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	age := now.Asked.Sub(x.reached.Asked)
-	busy := uint64(busyFrom)
-	if !x.reader.crawls.Load() {
-		busy += x.AtRest / uint64(time.Second/lookEvery)
+	age := current.Asked.Sub(x.synced.Asked)
+	threshold := uint64(busyThreshold)
+	// Without scans each revision costs a request, so even the background rate counts as busy.
+	if !x.syncer.scanFailed.Load() {
+		threshold += x.AtRest / uint64(time.Second/checkInterval)
 	}
 	switch {
-	case now.Era != x.reached.Era || x.failed != nil:
+	case current.Era != x.synced.Era || x.lastErr != nil:
 		return true
-	case now.Last == x.reached.Last && age > 0:
-		x.reached.Asked = now.Asked
+	case current.Last == x.synced.Last && age > 0:
+		x.synced.Asked = current.Asked
 		return false
-	case now.Last-before.Last > busy:
-		return age >= busyEvery
+	case current.Last-previous.Last > threshold:
+		return age >= busyPassInterval
 	}
-	return age >= calmEvery
+	return age >= quietPassInterval
 }

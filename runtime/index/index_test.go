@@ -29,102 +29,104 @@ const limit = 30 * time.Second
 
 type bucket = runtime.Bucket
 
-// counted is a real bucket whose reads are counted, and whose scans may go wrong.
-type counted struct {
+// countingBucket wraps a real bucket. It counts reads and can inject faults into scans.
+type countingBucket struct {
 	*bucket
-	asked, scanned atomic.Int64
-	spoil          func(batch []wire.Revision) (kept []wire.Revision, err error) // of a scan's first batch, which is then its last
+	singleReads, scanned atomic.Int64
+	// if set, rewrites a scan's first batch and ends the scan
+	corruptScan func(batch []wire.Revision) (kept []wire.Revision, err error)
 }
 
-func (c *counted) Last(ctx context.Context, key string) (wire.Revision, error) {
-	c.asked.Add(1)
+func (c *countingBucket) Last(ctx context.Context, key string) (wire.Revision, error) {
+	c.singleReads.Add(1)
 	return c.bucket.Last(ctx, key)
 }
 
-func (c *counted) Next(ctx context.Context, after uint64) (wire.Revision, error) {
-	c.asked.Add(1)
+func (c *countingBucket) Next(ctx context.Context, after uint64) (wire.Revision, error) {
+	c.singleReads.Add(1)
 	return c.bucket.Next(ctx, after)
 }
 
-func (c *counted) Scan(ctx context.Context, after uint64, of index.Extent, take func([]wire.Revision)) (spoilt error) {
-	over := false
-	err := c.bucket.Scan(ctx, after, of, func(batch []wire.Revision) {
-		if over {
+func (c *countingBucket) Scan(ctx context.Context, after uint64, extent index.Extent, handle func([]wire.Revision)) (injected error) {
+	done := false
+	err := c.bucket.Scan(ctx, after, extent, func(batch []wire.Revision) {
+		if done {
 			return
 		}
-		if over = c.spoil != nil; over {
-			batch, spoilt = c.spoil(batch)
+		if done = c.corruptScan != nil; done {
+			batch, injected = c.corruptScan(batch)
 		}
 		c.scanned.Add(int64(len(batch)))
-		take(batch)
+		handle(batch)
 	})
-	return errors.Join(err, spoilt)
+	return errors.Join(err, injected)
 }
 
-// rig is an index beside what it should know.
-type rig struct {
+// fixture holds an index, the values that it has reported, and the values that it should report.
+type fixture struct {
 	*testing.T
-	node         *natstest.Node
-	js           jetstream.JetStream
-	bucket       *counted
-	index        *index.Index
-	known, truth map[string]string
-	writes       int
+	node          *natstest.Node
+	js            jetstream.JetStream
+	bucket        *countingBucket
+	index         *index.Index
+	indexed, want map[string]string
+	writes        int
 }
 
-func newRig(t *testing.T, node *natstest.Node, of spec.BucketSpec) *rig {
-	r := &rig{T: t, node: node, known: map[string]string{}, truth: map[string]string{}}
+func newFixture(t *testing.T, node *natstest.Node, bucketSpec spec.BucketSpec) *fixture {
+	r := &fixture{T: t, node: node, indexed: map[string]string{}, want: map[string]string{}}
 	bus, err := runtime.Connect(runtime.Options{Dial: runtime.URL(node.URL()), Replicas: natstest.Copies(node.URL(), 1), Log: slog.New(slog.DiscardHandler)})
 	r.must(err)
 	t.Cleanup(func() { bus.Close(context.Background()) })
 	r.connect()
-	r.bucket = &counted{bucket: bus.Bucket(of)}
+	r.bucket = &countingBucket{bucket: bus.Bucket(bucketSpec)}
 	r.index = index.New(r.bucket, func(rev wire.Revision) {
-		if r.known[rev.Key] = string(rev.Value); rev.Absent() {
-			delete(r.known, rev.Key)
+		if r.indexed[rev.Key] = string(rev.Value); rev.Absent() {
+			delete(r.indexed, rev.Key)
 		}
 	})
 	r.check("the start")
 	return r
 }
 
-func (r *rig) connect() {
+func (r *fixture) connect() {
 	js, err := jetstream.New(natstest.Connect(r, r.node.URL()))
 	r.must(err)
 	r.js = js
 }
 
-func (r *rig) must(err error) {
+func (r *fixture) must(err error) {
 	if r.Helper(); err != nil {
 		r.Fatal(err)
 	}
 }
 
-func (r *rig) subject(key string) string { return wire.KeySubject(r.bucket.Bucket(), key) }
+func (r *fixture) subject(key string) string { return wire.KeySubject(r.bucket.Bucket(), key) }
 
-func (r *rig) send(key, value string, header nats.Header) {
+func (r *fixture) send(key, value string, header nats.Header) {
 	_, err := r.js.PublishMsgAsync(&nats.Msg{Subject: r.subject(key), Data: []byte(value), Header: header})
 	r.must(err)
 }
 
-func (r *rig) put(n int, key func(i int) int) {
+// put writes n values. key maps the number of each write to the number of its key.
+func (r *fixture) put(n int, key func(i int) int) {
 	for i := range n {
 		r.writes++
 		key := fmt.Sprint("k", key(i))
-		r.truth[key] = fmt.Sprint(r.writes)
-		r.send(key, r.truth[key], nil)
+		r.want[key] = fmt.Sprint(r.writes)
+		r.send(key, r.want[key], nil)
 	}
 	<-r.js.PublishAsyncComplete()
 }
 
-func each(i int) int { return i }
+func distinctKeys(i int) int { return i }
 
-// check wants the first Sync that succeeds to know everything.
-func (r *rig) check(after string) {
+// check requires that the first successful Sync reports every stored value.
+func (r *fixture) check(after string) {
 	r.Helper()
 	<-r.js.PublishAsyncComplete()
 	natstest.Eventually(r, limit, "a pass succeeds", func() bool { return r.index.Sync(r.Context()) == nil })
-	if d := cmp.Diff(r.truth, r.known); d != "" {
+	if d := cmp.Diff(r.want, r.indexed); d != "" {
 		r.Fatalf("after %s: stored (-), known (+):\n%s", after, d)
 	}
 }
@@ -141,8 +143,8 @@ func TestSync_KnowsWhatIsStored(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
-				r, dice := newRig(t, natstest.Start(t), c.bucket), rand.New(rand.NewPCG(1, 2))
-				r.bucket.spoil = c.spoil
+				r, dice := newFixture(t, natstest.Start(t), c.bucket), rand.New(rand.NewPCG(1, 2))
+				r.bucket.corruptScan = c.spoil
 				stream, err := r.js.Stream(t.Context(), wire.BucketStream(c.bucket.Name))
 				r.must(err)
 				for step := range 150 {
@@ -154,10 +156,10 @@ func TestSync_KnowsWhatIsStored(t *testing.T) {
 						r.put(n, func(int) int { return dice.IntN(80) })
 					case 3, 4:
 						r.send(key, "", nats.Header{wire.HeaderKVOperation: {wire.KVDelete}})
-						delete(r.truth, key)
+						delete(r.want, key)
 					case 5, 6: // leaves no marker
 						r.must(stream.Purge(t.Context(), jetstream.WithPurgeSubject(r.subject(key))))
-						delete(r.truth, key)
+						delete(r.want, key)
 					case 7:
 						r.send(wire.MemoKey("set", nil, key), "no record", nil)
 					default:
@@ -168,7 +170,7 @@ func TestSync_KnowsWhatIsStored(t *testing.T) {
 					}
 				}
 				r.must(stream.Purge(t.Context()))
-				clear(r.truth)
+				clear(r.want)
 				r.check("a purge of everything")
 			})
 		})
@@ -177,22 +179,22 @@ func TestSync_KnowsWhatIsStored(t *testing.T) {
 
 func TestSync_CostsTheFewerOfChangesAndKeys(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newRig(t, natstest.StartOne(t), spec.Labels) // a follower's lag would be counted
+		r := newFixture(t, natstest.StartOne(t), spec.Labels) // a follower's lag would be counted
 		for _, c := range []struct {
 			what           string
 			writes         int
 			key            func(int) int
 			scanned, asked int64
 		}{
-			{"many keys", 600, each, 600, 0},
-			{"nothing", 0, each, 0, 0},
-			{"a few changes", 3, each, 0, 4},
-			{"some changes", 100, each, 100, 0},
+			{"many keys", 600, distinctKeys, 600, 0},
+			{"nothing", 0, distinctKeys, 0, 0},
+			{"a few changes", 3, distinctKeys, 0, 4},
+			{"some changes", 100, distinctKeys, 100, 0},
 			{"hot keys", 2000, func(i int) int { return i % 10 }, 600, 0},
 		} {
 			r.put(c.writes, c.key)
 			r.check(c.what)
-			if scanned, asked := r.bucket.scanned.Swap(0), r.bucket.asked.Swap(0); scanned != c.scanned || asked != c.asked {
+			if scanned, asked := r.bucket.scanned.Swap(0), r.bucket.singleReads.Swap(0); scanned != c.scanned || asked != c.asked {
 				t.Errorf("%s: %d revisions scanned and %d asked for, want %d and %d", c.what, scanned, asked, c.scanned, c.asked)
 			}
 		}
@@ -202,16 +204,16 @@ func TestSync_CostsTheFewerOfChangesAndKeys(t *testing.T) {
 	})
 }
 
-// The same revisions then stand for other writes.
+// After the loss, the same revision numbers belong to different writes.
 func TestSync_AfterTheServerLostItsEnd(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newRig(t, natstest.StartOne(t), spec.Labels) // three would not lose it
-		r.put(50, each)
-		kept, back := maps.Clone(r.truth), r.node.Keep()
+		r := newFixture(t, natstest.StartOne(t), spec.Labels) // three would not lose it
+		r.put(50, distinctKeys)
+		kept, back := maps.Clone(r.want), r.node.Keep()
 		r.put(20, func(i int) int { return 40 + i })
 		r.check("what will be lost")
 		back(func() {})
-		r.truth = kept
+		r.want = kept
 		r.connect()
 		r.put(25, func(i int) int { return i })
 		r.check("other writes")
@@ -220,16 +222,16 @@ func TestSync_AfterTheServerLostItsEnd(t *testing.T) {
 
 func TestRun_CatchesUpUnasked(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newRig(t, natstest.Start(t), spec.Reported)
+		r := newFixture(t, natstest.Start(t), spec.Reported)
 		go r.index.Run(t.Context())
-		r.put(3, each)
+		r.put(3, distinctKeys)
 		written := time.Now()
 		natstest.Eventually(t, limit, "it knows of now", func() bool {
 			asOf, _ := r.index.AsOf()
 			return asOf.After(written)
 		})
-		if !maps.Equal(r.known, r.truth) {
-			t.Errorf("it knows %v", r.known)
+		if !maps.Equal(r.indexed, r.want) {
+			t.Errorf("it knows %v", r.indexed)
 		}
 	})
 }
@@ -237,12 +239,12 @@ func TestRun_CatchesUpUnasked(t *testing.T) {
 func TestSync_TakesUpAScanThatBrokeOff(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		const keys = 600
-		r := newRig(t, natstest.Start(t), spec.Reported)
-		r.put(keys, each)
+		r := newFixture(t, natstest.Start(t), spec.Reported)
+		r.put(keys, distinctKeys)
 		r.check("the first writes")
-		r.put(keys, each)
-		r.bucket.spoil = func([]wire.Revision) ([]wire.Revision, error) {
-			r.bucket.spoil = nil
+		r.put(keys, distinctKeys)
+		r.bucket.corruptScan = func([]wire.Revision) ([]wire.Revision, error) {
+			r.bucket.corruptScan = nil
 			return nil, errors.New("cut")
 		}
 		r.bucket.scanned.Store(0)

@@ -7,34 +7,40 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"golang.org/x/sync/semaphore"
+
+	"muster/runtime/internal/events"
 	"muster/runtime/link"
 	"muster/runtime/spec"
 	"muster/wire"
 )
 
-// Account is what this process uses of its JetStream account.
+// Account holds the buckets and streams that this process uses in its JetStream account. Each one
+// is polled by its own goroutine until the connection closes.
 type Account struct {
-	link     *link.Link
-	replicas int         // of what is made here
-	copied   atomic.Bool // the events stream has several copies, so that its leader may change
-	capacity capacity
+	link             *link.Link
+	replicas         int         // JetStream replicas of the streams that this process creates
+	eventsReplicated atomic.Bool // the events stream has more than one replica, so its leader can change
+	capacity         capacity
 
 	mu      sync.Mutex
 	buckets map[string]*Bucket
 	streams map[string]*Stream
 }
 
+// NewAccount returns an Account on the NATS connection l. Streams that it creates have the given
+// number of JetStream replicas.
 func NewAccount(l *link.Link, replicas int) *Account {
 	return &Account{
 		link: l, replicas: replicas, buckets: map[string]*Bucket{}, streams: map[string]*Stream{},
-		capacity: capacity{mu: make(requestLock, 1)},
+		capacity: capacity{lock: semaphore.NewWeighted(1)},
 	}
 }
 
-// Link is the connection to it.
+// Link returns the account's NATS connection.
 func (a *Account) Link() *link.Link { return a.link }
 
-// Look makes every bucket and stream be looked at now.
+// Look triggers an immediate poll of every bucket and stream. It does not wait for the results.
 func (a *Account) Look() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -46,14 +52,19 @@ func (a *Account) Look() {
 	}
 }
 
-// known is a bucket that this process uses; nil for another.
-func (a *Account) known(bucket string) *Bucket {
+// eventSource returns the state of a bucket as a source of the events stream, or nil if this process
+// does not use the bucket.
+func (a *Account) eventSource(name string) *events.Source {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.buckets[bucket]
+	if bucket := a.buckets[name]; bucket != nil {
+		return bucket.events
+	}
+	return nil
 }
 
-// Bucket follows a bucket and makes it if it is absent and may be made. The same bucket is returned every time.
+// Bucket returns the Bucket for spec. The first call starts polling the bucket, which creates it if
+// it is missing and the NATS user has permission. Later calls return the same value.
 func (a *Account) Bucket(spec spec.BucketSpec) *Bucket {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -62,11 +73,12 @@ func (a *Account) Bucket(spec spec.BucketSpec) *Bucket {
 	}
 	bucket := newBucket(a, spec)
 	a.buckets[spec.Name] = bucket
-	a.link.Work.Go(bucket.follow)
+	a.link.Work.Go(bucket.monitor)
 	return bucket
 }
 
-// Stream follows a stream and makes it if it is absent and may be made. The same one is returned every time.
+// Stream returns the Stream for spec. The first call starts polling the stream, which creates it if
+// it is missing and the NATS user has permission. Later calls return the same value.
 func (a *Account) Stream(spec spec.StreamSpec) *Stream {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -75,57 +87,59 @@ func (a *Account) Stream(spec spec.StreamSpec) *Stream {
 	}
 	s := newStream(a, spec)
 	a.streams[spec.Name] = s
-	a.link.Work.Go(s.follow)
+	a.link.Work.Go(s.monitor)
 	return s
 }
 
-// Use follows a bucket for a function, and returns once it was looked at.
+// Use records how a function (a Muster service) uses a bucket, and waits until the bucket has been
+// polled once. A nil result does not mean that the bucket is usable.
 func (a *Account) Use(ctx context.Context, use spec.Use) error {
 	k := a.Bucket(use.Bucket)
 	if use.Views {
-		k.viewed.Store(true)
+		k.declaredViews.Store(true)
 	}
-	k.used.Store(true)
+	k.declared.Store(true)
 	if use.Eventful() {
-		k.lineup.written.Store(true)
+		k.events.EnableRepair()
 	}
 	select {
-	case <-k.first:
+	case <-k.polled:
 		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("look at bucket %s: %w", use.Bucket.Name, ctx.Err())
 	}
 }
 
-// found is how a look has found something that is made here if it is absent.
-type found struct {
-	err     *wire.Error // why it cannot be used
-	differs []string    // settings that are not ours
+// condition is the part of a poll result that buckets and streams have in common.
+type condition struct {
+	err        *wire.Error // why the bucket or stream is unusable; nil if it is usable
+	mismatches []string    // how its settings differ from the expected ones
 }
 
-// report logs what has changed since the last look.
-func (a *Account) report(kind, name string, old, now found) {
+// logChange logs the difference between two consecutive polls. kind is "bucket" or "stream".
+func (a *Account) logChange(kind, name string, old, current condition) {
 	switch {
-	case a.link.Closing.Err() != nil: // the look was cut short, which says nothing
+	case a.link.Closing.Err() != nil: // the poll was interrupted by shutdown, so its result is meaningless
 		return
-	case a.link.TellsOutdated(now.err):
-	case now.err != nil && (old.err == nil || old.err.Details["reason"] != now.err.Details["reason"]):
-		a.link.Log.Warn(kind+" unusable", kind, name, "reason", now.err.Details["reason"], "cause", now.err) //nolint:sloglint // a bucket, or a stream
-	case now.err == nil && old.err != nil:
-		a.link.Log.Info(kind+" usable", kind, name) //nolint:sloglint // likewise
+	case a.link.TellsOutdated(current.err): // the server is too old, which the link logs once for all streams
+	case current.err != nil && (old.err == nil || old.err.Details["reason"] != current.err.Details["reason"]):
+		a.link.Log.Warn(kind+" unusable", kind, name, "reason", current.err.Details["reason"], "cause", current.err) //nolint:sloglint // kind is one of two constants
+	case current.err == nil && old.err != nil:
+		a.link.Log.Info(kind+" usable", kind, name) //nolint:sloglint // kind is one of two constants
 	}
-	if all := strings.Join(now.differs, "; "); all != "" && all != strings.Join(old.differs, "; ") {
-		a.link.Log.Warn(kind+" has other settings than ours; left as it is", kind, name, "differences", all) //nolint:sloglint // likewise
+	if all := strings.Join(current.mismatches, "; "); all != "" && all != strings.Join(old.mismatches, "; ") {
+		a.link.Log.Warn(kind+" has other settings than ours; left as it is", kind, name, "differences", all) //nolint:sloglint // kind is one of two constants
 	}
 }
 
-// ours is the check of something that is made here if it is absent: why it cannot be used, or how it differs.
-func ours(name string, err *wire.Error, differs []string) spec.Check {
+// readinessCheck returns the /readyz entry of a bucket or stream. The check fails if err is set or
+// any setting differs.
+func readinessCheck(name string, err *wire.Error, mismatches []string) spec.Check {
 	switch {
 	case err != nil:
 		return spec.Check{Name: name, Detail: fmt.Sprintf("%s: %s", err.Details["reason"], err.Message)}
-	case len(differs) > 0:
-		return spec.Check{Name: name, Detail: "exists with other settings, left as they are: " + strings.Join(differs, "; ")}
+	case len(mismatches) > 0:
+		return spec.Check{Name: name, Detail: "exists with other settings, left as they are: " + strings.Join(mismatches, "; ")}
 	}
 	return spec.Check{Name: name, OK: true}
 }

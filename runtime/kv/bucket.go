@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/runtime/internal/events"
 	"muster/runtime/link"
 	"muster/runtime/server"
 	"muster/runtime/spec"
@@ -19,152 +20,160 @@ import (
 	"muster/wire"
 )
 
-// How often a bucket is looked at: quickly while something is wrong, since the contract wants Unavailable, and its end,
-// within 2 s.
+// Intervals between polls of a bucket's stream info. They are short because Muster's API promises
+// that requests fail with Unavailable within 2 s of an outage, and succeed within 2 s of its end.
 const (
-	lookEvery   = 500 * time.Millisecond
-	lookTrouble = 250 * time.Millisecond
-	lookBarred  = 2 * time.Second // the server logs each refusal
+	pollInterval        = 500 * time.Millisecond
+	pollIntervalFailing = 250 * time.Millisecond
+	pollIntervalDenied  = 2 * time.Second // while permission is denied; the server logs every violation
 )
 
-// Bucket is a JetStream KV bucket as this process sees it, and the [store.Log] of its records.
+// Bucket is this process's handle on a JetStream KV bucket. It polls the bucket's stream, creates
+// the stream if it is missing, and never changes the settings of an existing one. It implements
+// [store.Log], the storage interface behind Muster's compare-and-set store.
 type Bucket struct {
-	account  *Account
-	spec     spec.BucketSpec
-	stream   string
-	state    *link.Tended[bucketState]
-	epochs   atomic.Uint64        // counts how often what was read before counts no more
-	feed     atomic.Pointer[feed] // nil while there is none
-	feeding  atomic.Bool          // one is there, or being started
-	feedOwed atomic.Int64         // how often one must be wanted before it is started
-	used     atomic.Bool          // by a function
-	viewed   atomic.Bool          // by one that declares that it does
-	taken    taken                // by the events stream
-	lineup   lineup               // with what was taken
-	fullTold atomic.Int64         // when it was last said that there is no room, in Unix time, ns
-	first    chan struct{}        // closed after the first look
+	account *Account
+	spec    spec.BucketSpec
+	stream  string                    // name of the bucket's stream
+	state   *link.Tended[bucketState] // result of the latest poll
+	polled  chan struct{}             // closed after the first poll
+	events  *events.Source            // ensures that each revision reaches the events stream
 
-	scanRefused atomic.Int64 // when the server last refused this user a scan, in Unix time, ns
+	invalidations atomic.Uint64 // incremented to invalidate all cached reads; part of Epoch
+	fullLoggedAt  atomic.Int64  // when a full store was last logged, in Unix nanoseconds
+	scanDeniedAt  atomic.Int64  // when a scan was last denied permission, in Unix nanoseconds
+
+	// State of the change feed, which validates cached reads (see Confirm).
+	feed          atomic.Pointer[feed] // nil while no feed is running
+	feedRunning   atomic.Bool          // a feed is running or starting
+	feedSkips     atomic.Int64         // how many requests for a feed must arrive before one is started
+	declared      atomic.Bool          // Account.Use was called for this bucket
+	declaredViews atomic.Bool          // at least one such call declared cached reads (spec.Use.Views)
 }
 
+// bucketState is the result of one poll. It is immutable once published.
 type bucketState struct {
-	err        *wire.Error   // why it can not be used; nil: it can
-	barred     bool          // that is since this user may not use it, or not make it
-	differs    []string      // settings that are not ours
-	server.Tip               // of the stream, when a look last found the bucket in order; zero while none was seen
-	past       uint64        // counts how often what it holds was no longer what it held before and more
-	largest    int32         // message that the stream takes, in bytes; -1 for the server's limit
-	copies     int           // of the stream
-	batches    bool          // the stream takes atomic batches
-	ahead      time.Duration // of the server's clock before ours
-	late       bool          // the last look got no answer in time, or none to believe; a second one in a row counts
-	sole       time.Time     // until then it is surely the only leader; zero: for ever
+	err           *wire.Error   // why the bucket is unusable; nil if it is usable
+	denied        bool          // err is a lack of permission to use or create the bucket
+	mismatches    []string      // how the stream's settings differ from the expected ones
+	server.Tip                  // the end of the stream at the last successful poll; zero before that
+	resets        uint64        // how often the bucket was recreated or lost its newest revisions
+	maxMsgSize    int32         // in bytes; -1 for the server's limit
+	replicas      int           // JetStream replicas of the stream
+	atomicPublish bool          // the stream accepts atomic batches
+	clockOffset   time.Duration // the server's clock minus the local clock
+	inconclusive  bool          // the poll timed out or could not confirm the leader, and that was tolerated
+	leaderUntil   time.Time     // no other leader can be elected before this time; zero if the stream has one replica
 }
 
-func newBucket(b *Account, spec spec.BucketSpec) *Bucket {
+func newBucket(a *Account, spec spec.BucketSpec) *Bucket {
 	k := &Bucket{
-		account: b, spec: spec, stream: wire.BucketStream(spec.Name),
-		state: link.NewTended(&bucketState{err: server.NotConnected()}), first: make(chan struct{}),
+		account: a, spec: spec, stream: wire.BucketStream(spec.Name),
+		state: link.NewTended(&bucketState{err: server.NotConnected()}), polled: make(chan struct{}),
 	}
-	k.taken.free()
+	ops := events.Bucket{Get: k.get, Last: k.Last, After: k.After, Write: k.write, Publish: k.publish, CheckLeader: k.checkLeader}
+	k.events = events.NewSource(a.link, spec, ops, a.eventsTracker)
 	return k
 }
 
-// Look has it looked at now.
+// Look triggers an immediate poll of the bucket. It does not wait for the result.
 func (k *Bucket) Look() { k.state.Look() }
 
-// follow keeps state true until the link closes.
-func (k *Bucket) follow() {
-	seen := false
-	k.state.Tend(k.account.link.Closing, k.inspect, func(old, now *bucketState) time.Duration {
-		if !seen {
-			seen = true
-			close(k.first)
+// monitor polls the bucket until the connection closes.
+func (k *Bucket) monitor() {
+	polled := false
+	k.state.Tend(k.account.link.Closing, k.poll, func(old, current *bucketState) time.Duration {
+		if !polled {
+			polled = true
+			close(k.polled)
 		}
-		k.account.report("bucket", k.spec.Name, found{old.err, old.differs}, found{now.err, now.differs})
-		k.compare(old, now)
-		if now.barred && now.Created.IsZero() {
-			return lookBarred
+		k.account.logChange("bucket", k.spec.Name, condition{old.err, old.mismatches}, condition{current.err, current.mismatches})
+		if current.err == nil && !current.inconclusive {
+			k.events.AfterPoll(old.Tip, current.Tip)
 		}
-		if now.err != nil || now.late {
-			return lookTrouble
+		if current.denied && current.Created.IsZero() {
+			return pollIntervalDenied
 		}
-		return lookEvery
+		if current.err != nil || current.inconclusive {
+			return pollIntervalFailing
+		}
+		return pollInterval
 	})
 }
 
-// inspect looks at the stream behind the bucket, and makes it if there never was one.
-func (k *Bucket) inspect(open context.Context, old *bucketState) *bucketState {
-	ctx, cancel := context.WithTimeout(open, k.account.link.Timeout())
+// poll requests the stream's info and returns the bucket's new state. It creates a missing stream,
+// unless this process has seen the bucket before. Lease buckets are always recreated, because their
+// keys are rewritten regularly.
+func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
+	ctx, cancel := context.WithTimeout(parent, k.account.link.Timeout())
 	defer cancel()
-	state := &bucketState{
-		Tip: old.Tip, past: old.past, differs: old.differs, largest: old.largest, copies: old.copies, batches: old.batches,
-		ahead: old.ahead, sole: old.sole,
-	}
+	state := new(*old)
+	state.err, state.denied, state.inconclusive = nil, false, false
 	if !k.account.link.NC.IsConnected() {
 		state.err = server.NotConnected()
 		return state
 	}
-	began := time.Now()
+	start := time.Now()
 	want := bucketConfig(k.spec, k.account.replicas)
 	info, err := k.info(ctx)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		// No change may begin on what it held, and be written once another is there.
-		k.epochs.Add(1)
-		if !old.Created.IsZero() && !k.spec.Leases { // an empty bucket in its place would say "there is nothing", which nobody knows
-			state.err = k.missing("it was there before; make it again with its contents, or start this process anew to begin with an empty one")
+		// Invalidate cached reads, so that no write based on the old bucket goes to a new one.
+		k.invalidations.Add(1)
+		if !old.Created.IsZero() && !k.spec.Leases { // an empty replacement would wrongly report every record as absent
+			state.err = k.errMissing("it was there before; make it again with its contents, or start this process anew to begin with an empty one")
 			return state
 		}
 		if !old.Created.IsZero() {
 			k.account.link.AwaitRemoval()
-			ctx, cancel = context.WithTimeout(open, k.account.link.Timeout())
+			ctx, cancel = context.WithTimeout(parent, k.account.link.Timeout())
 			defer cancel()
-			began = time.Now()
+			start = time.Now()
 		}
-		var made jetstream.Stream
-		if made, err = k.account.link.MakeStream(ctx, want); err == nil {
-			info = made.CachedInfo()
-		} else if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // made by another replica at the same time
+		var created jetstream.Stream
+		if created, err = k.account.link.MakeStream(ctx, want); err == nil {
+			info = created.CachedInfo()
+		} else if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another process created it concurrently
 			info, err = k.info(ctx)
 		}
-		if err != nil && k.account.link.Refused(wire.APIStreamCreate(k.stream), began) {
-			state.err = k.missing("and this process may not make it: no permission to publish to " + wire.APIStreamCreate(k.stream))
-			state.barred = true
+		if err != nil && k.account.link.Refused(wire.APIStreamCreate(k.stream), start) {
+			state.err = k.errMissing("and this process may not make it: no permission to publish to " + wire.APIStreamCreate(k.stream))
+			state.denied = true
 			return state
 		}
 	}
-	// One late answer proves no outage, and under overload several do not. Requests find out themselves.
-	tolerated := old.err == nil && (!old.late || k.Delay() > 0)
+	// A single timeout does not prove an outage, and under overload neither do several. Requests
+	// are still attempted and detect an outage themselves.
+	tolerated := old.err == nil && (!old.inconclusive || k.Delay() > 0)
 	if errors.Is(err, context.DeadlineExceeded) && tolerated {
-		state.late = true
+		state.inconclusive = true
 		return state
 	}
 	if err != nil {
-		state.err = k.unavailable(err, wire.APIStreamInfo(k.stream), began)
-		state.barred = state.err.Details["reason"] == wire.PermissionDenied
+		state.err = k.errUnavailable(err, wire.APIStreamInfo(k.stream), start)
+		state.denied = state.err.Details["reason"] == wire.PermissionDenied
 		return state
 	}
-	if state.sole = server.SoleUntil(info.Cluster, began); !state.sole.IsZero() && time.Now().After(state.sole) {
-		if tolerated { // the leader may have been elected just now
-			state.late = true
+	if state.leaderUntil = server.SoleUntil(info.Cluster, start); !state.leaderUntil.IsZero() && time.Now().After(state.leaderUntil) {
+		if tolerated { // a newly elected leader may not have contacted its followers yet
+			state.inconclusive = true
 			return state
 		}
 		state.err = wire.Errorf(wire.Unavailable, "the leader of bucket %s does not hear from a majority", k.spec.Name).With("reason", wire.JetStreamUnavailable)
 		return state
 	}
-	if state.Tip = server.TipOf(info, began); !state.Continues(old.Tip) {
-		state.past++
+	if state.Tip = server.TipOf(info, start); !state.Continues(old.Tip) {
+		state.resets++
 	}
-	state.ahead = server.Ahead(began, time.Now(), info.TimeStamp)
-	state.largest, state.copies = info.Config.MaxMsgSize, info.Config.Replicas
-	state.batches = info.Config.AllowAtomicPublish
+	state.clockOffset = server.Ahead(start, time.Now(), info.TimeStamp)
+	state.maxMsgSize, state.replicas = info.Config.MaxMsgSize, info.Config.Replicas
+	state.atomicPublish = info.Config.AllowAtomicPublish
 	if state.err = server.ServedBy(info.Config); state.err == nil {
-		state.differs = told(k.stream, differences(want, info.Config))
+		state.mismatches = describeDifferences(k.stream, differences(want, info.Config))
 	}
 	return state
 }
 
-// info requests the stream's info. It goes through the requester, whose round trips measure the delay.
+// info requests the stream's info. It uses link.Requests, whose round trips feed [Bucket.Delay].
 func (k *Bucket) info(ctx context.Context) (*jetstream.StreamInfo, error) {
 	msg, err := k.account.link.Requests.Request(ctx, &nats.Msg{Subject: wire.APIStreamInfo(k.stream)})
 	if err != nil {
@@ -174,7 +183,7 @@ func (k *Bucket) info(ctx context.Context) (*jetstream.StreamInfo, error) {
 		jetstream.StreamInfo
 		Error *jetstream.APIError `json:"error"`
 	}
-	switch err := json.Unmarshal(msg.Data, &reply); { // with encoding/json, for which the client's types are written
+	switch err := json.Unmarshal(msg.Data, &reply); { // nats.go's types are written for encoding/json
 	case err != nil:
 		return nil, fmt.Errorf("decode stream info: %w", err)
 	case reply.Error == nil:
@@ -185,65 +194,71 @@ func (k *Bucket) info(ctx context.Context) (*jetstream.StreamInfo, error) {
 	return nil, reply.Error
 }
 
-// Delay is how late the server's answers currently are; see [link.Link.Delay].
+// Delay returns how much the server's replies are currently delayed by overload; see
+// [link.Link.Delay].
 func (k *Bucket) Delay() time.Duration { return k.account.link.Delay() }
 
-// Now is the time by the clock of the server that has the bucket, as of the last look: what the times of revisions are to be
-// held against. A replica's own clock may be wrong.
-func (k *Bucket) Now() time.Time { return time.Now().Add(k.state.Load().ahead) }
+// Now returns the current time on the clock of the bucket's stream leader, using the offset from
+// the last poll. Compare revision timestamps with it rather than with the local clock, which may be
+// wrong.
+func (k *Bucket) Now() time.Time { return time.Now().Add(k.state.Load().clockOffset) }
 
-func (k *Bucket) missing(why string) *wire.Error {
-	return wire.Errorf(wire.Unavailable, "bucket %s is missing: %s", k.spec.Name, why).With("reason", wire.BucketMissing)
+func (k *Bucket) errMissing(detail string) *wire.Error {
+	return wire.Errorf(wire.Unavailable, "bucket %s is missing: %s", k.spec.Name, detail).With("reason", wire.BucketMissing)
 }
 
-// unavailable says why a call that began at a time and failed with err could not be served.
-func (k *Bucket) unavailable(err error, subject string, began time.Time) *wire.Error {
-	old, isOld := errors.AsType[*wire.Error](err)
+// errUnavailable converts the failure of a request on subject, sent at start, into an API error
+// that names the cause.
+func (k *Bucket) errUnavailable(err error, subject string, start time.Time) *wire.Error {
+	wireErr, isWireErr := errors.AsType[*wire.Error](err)
 	switch {
 	case !k.account.link.NC.IsConnected():
 		return server.NotConnected().Because(err)
-	case isOld:
-		return old
-	case k.account.link.Refused(subject, began):
+	case isWireErr:
+		return wireErr
+	case k.account.link.Refused(subject, start):
 		return wire.Errorf(wire.Unavailable, "this process is not permitted to use bucket %s", k.spec.Name).
 			With("reason", wire.PermissionDenied).Because(fmt.Errorf("publish to %s refused: %w", subject, err))
 	}
 	return server.Refuses("bucket "+k.spec.Name, err)
 }
 
-// gaveUp is the error for a request that has stopped retrying: Busy under overload, otherwise Unavailable.
-func (k *Bucket) gaveUp(err error, subject string, began time.Time) *wire.Error {
+// errExhausted is the error for a request that has stopped retrying: Busy under overload, otherwise
+// Unavailable.
+func (k *Bucket) errExhausted(err error, subject string, start time.Time) *wire.Error {
 	if delay := k.Delay(); delay > 0 && errors.Is(err, context.DeadlineExceeded) && k.account.link.NC.IsConnected() {
 		return wire.Errorf(wire.Busy, "answers from JetStream take %v; try again", delay.Round(time.Millisecond)).Because(err)
 	}
-	return k.unavailable(err, subject, began)
+	return k.errUnavailable(err, subject, start)
 }
 
-// Bucket implements [store.Log].
+// Bucket returns the bucket's name. It implements [store.Log].
 func (k *Bucket) Bucket() string { return k.spec.Name }
 
-// Epoch implements [store.Log]. Part of it is in the state, so that nobody finds a new bucket usable under the epoch of the old one.
+// Epoch returns a number that changes whenever cached reads may have become invalid. It implements
+// [store.Log]. The reset count is part of the polled state, so a recreated bucket never appears
+// usable under the old bucket's epoch.
 func (k *Bucket) Epoch() uint64 {
-	return k.account.link.Changes.Load()<<32 + k.epochs.Load() + k.state.Load().past
+	return k.account.link.Changes.Load()<<32 + k.invalidations.Load() + k.state.Load().resets
 }
 
-// MaxValue implements [store.Log].
+// MaxValue returns the largest value that can be stored, in bytes. It implements [store.Log].
 func (k *Bucket) MaxValue() int { return k.account.link.MaxValue() }
 
-// Told implements [watch.Leader].
+// Told returns the result of the latest poll. It implements [watch.Leader].
 func (k *Bucket) Told() watch.Told {
-	b := k.state.Load()
-	t := watch.Told{Tip: b.Tip, Past: b.past}
-	if b.err != nil {
-		t.Err = b.err
+	state := k.state.Load()
+	t := watch.Told{Tip: state.Tip, Past: state.resets}
+	if state.err != nil {
+		t.Err = state.err
 	}
 	return t
 }
 
-// Made is when the bucket was, as far as is known.
+// Made returns the creation time of the bucket, or zero if it has not been polled successfully.
 func (k *Bucket) Made() time.Time { return k.state.Load().Created }
 
-// Usable returns why the bucket cannot be used now, nil if it can.
+// Usable returns nil if the bucket can be used, and otherwise the reason why it cannot.
 func (k *Bucket) Usable() error {
 	if !k.account.link.NC.IsConnected() {
 		return server.NotConnected()
@@ -254,26 +269,29 @@ func (k *Bucket) Usable() error {
 	return nil
 }
 
-// failed sorts the failure of a call: final errors as [*wire.Error], others to be tried again.
-func (k *Bucket) failed(err error, subject string, began time.Time) error {
+// requestError classifies the failure of a request on subject, sent at start, and triggers a poll.
+// A [*wire.Error] result is final; any other error may be retried.
+func (k *Bucket) requestError(err error, subject string, start time.Time) error {
 	k.Look()
 	switch {
 	case errors.Is(err, nats.ErrMaxPayload):
 		return store.TooLarge("the message", 0, k.MaxValue()).Because(err)
-	case !k.account.link.NC.IsConnected(), k.account.link.Refused(subject, began):
-		return k.unavailable(err, subject, began)
+	case !k.account.link.NC.IsConnected(), k.account.link.Refused(subject, start):
+		return k.errUnavailable(err, subject, start)
 	}
 	return fmt.Errorf("ask %s: %w", subject, err)
 }
 
-// Store makes the store of a bucket of record.
+// Store returns a compare-and-set store for the records in a bucket. The bucket's spec should have
+// Record set.
 func Store[D any](k *Bucket, codec store.Codec[D]) *store.Store[D] {
 	return store.New(store.Log(k), codec, store.Config{EventType: k.spec.EventType})
 }
 
-// led tells whether what the stream's leader has just answered is surely so.
-func (k *Bucket) led() error {
-	until := k.state.Load().sole
+// checkLeader returns an error unless the stream leader was recently in contact with a majority.
+// Call it after receiving a reply: a partitioned leader keeps replying with outdated data.
+func (k *Bucket) checkLeader() error {
+	until := k.state.Load().leaderUntil
 	if until.IsZero() || time.Now().Before(until) {
 		return nil
 	}
@@ -281,11 +299,11 @@ func (k *Bucket) led() error {
 	return fmt.Errorf("the leader of bucket %s may be cut off from the others", k.spec.Name)
 }
 
-// Barred tells whether this user may not use it, or not make it.
-func (k *Bucket) Barred() bool { return k.state.Load().barred }
+// Barred reports whether the NATS user lacks permission to use or create the bucket.
+func (k *Bucket) Barred() bool { return k.state.Load().denied }
 
-// Check is its line of /readyz.
+// Check returns the bucket's entry for the /readyz endpoint.
 func (k *Bucket) Check() spec.Check {
 	state := k.state.Load()
-	return ours("bucket "+k.spec.Name, state.err, state.differs)
+	return readinessCheck("bucket "+k.spec.Name, state.err, state.mismatches)
 }

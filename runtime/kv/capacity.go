@@ -8,69 +8,77 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+	"golang.org/x/sync/semaphore"
 
 	"muster/internal/health"
 	"muster/runtime/server"
 	"muster/wire"
 )
 
+// This file determines how much storage JetStream has, in order to size the events stream and to
+// report quotas.
+//
 // NATS reports max_file_store only to the system account. But a standalone server checks whether it
 // can reserve a new stream's max_bytes before it validates the rest of the config, so creating an
-// invalid stream is a dry run of the reservation. A cluster validates first; there the operator
-// has to state the limit.
+// invalid stream is a dry run of the reservation. A cluster validates first; there the operator has
+// to state the limit.
 
 // The byte limit of a new events stream.
 const (
-	eventsShare    = 4       // it takes at most 1/eventsShare of the storage
-	eventsMaxBytes = 2 << 30 // JetStream reserves the limit, also where a backup is restored
+	eventsShare    = 4       // the stream gets at most 1/eventsShare of the storage
+	eventsMaxBytes = 2 << 30 // JetStream reserves the whole limit, also on a server that restores a backup
 
 	// eventsDefaultBytes applies when the storage size is unknown. It is well away from the usual
 	// values of max_file_store: a stream that reserves everything blocks all new streams.
 	eventsDefaultBytes = 600 << 20
 
-	// eventsShrink divides a limit that JetStream refuses. Small steps would end just below the
-	// storage size, and leave nothing for records.
+	// eventsShrink is the divisor applied to a limit that JetStream rejects. Small steps would end
+	// just below the storage size, and leave nothing for the KV buckets.
 	eventsShrink = 100
 )
 
+// JetStream API error codes.
 const (
-	codeNoPeers        jetstream.ErrorCode = 10005 // also when no server of a cluster has room
+	codeNoPeers        jetstream.ErrorCode = 10005 // also returned when no server of a cluster has enough storage
 	codeNoStorage      jetstream.ErrorCode = 10047
-	codeStreamTooLarge jetstream.ErrorCode = 10122 // for the account's limit on one stream
+	codeStreamTooLarge jetstream.ErrorCode = 10122 // max_bytes exceeds the account's limit per stream
 )
 
 // capacityTTL is how long a measured max_file_store is used. It can change when a server reloads.
 const capacityTTL = 30 * time.Second
 
-// capacity is what is known about the server's max_file_store.
+// capacity holds the configured or measured max_file_store of the server.
 type capacity struct {
-	configured int64 // by the operator; 0 to measure it
+	configured int64 // set by the operator; 0 to measure it
 
-	mu         requestLock
+	// lock guards the fields below. It is held during requests, so it is not a sync.Mutex: a waiter
+	// must honor its own deadline, and must not stop the fake clock of testing/synctest.
+	lock       *semaphore.Weighted
 	reservable int64 // result of the last dry runs
-	reserved   int64 // by streams, as read before those dry runs
-	at         time.Time
+	reserved   int64 // bytes reserved by existing streams, read before those dry runs
+	measuredAt time.Time
 }
 
-// SetMaxFileStore states the servers' max_file_store in bytes. Call it before using the account.
+// SetMaxFileStore sets the servers' max_file_store in bytes, instead of measuring it. Call it
+// before using the account.
 func (a *Account) SetMaxFileStore(bytes int64) { a.capacity.configured = bytes }
 
-// measureMaxFileStore returns the max_file_store of a standalone server on which streams have
-// reserved so many bytes, or 0 if it cannot be measured.
+// measureMaxFileStore returns the max_file_store of a standalone server, or 0 if it cannot be
+// measured. reserved is the number of bytes that existing streams have reserved.
 func (a *Account) measureMaxFileStore(ctx context.Context, reserved int64) (int64, error) {
 	c := &a.capacity
-	if err := c.mu.lock(ctx); err != nil {
+	if err := c.lock.Acquire(ctx, 1); err != nil {
 		return 0, fmt.Errorf("measure storage: %w", err)
 	}
-	defer c.mu.unlock()
+	defer c.lock.Release(1)
 	// A stream created between reading reserved and the dry runs makes their sum too small, so the
 	// result is used again only while reserved stays the same.
-	if time.Since(c.at) >= capacityTTL || reserved != c.reserved {
+	if time.Since(c.measuredAt) >= capacityTTL || reserved != c.reserved {
 		reservable, err := a.reservable(ctx, c.reservable)
 		if err != nil {
 			return 0, err
 		}
-		c.reservable, c.reserved, c.at = reservable, reserved, time.Now()
+		c.reservable, c.reserved, c.measuredAt = reservable, reserved, time.Now()
 	}
 	if c.reservable == 0 {
 		return 0, nil
@@ -78,8 +86,9 @@ func (a *Account) measureMaxFileStore(ctx context.Context, reserved int64) (int6
 	return c.reservable + c.reserved, nil
 }
 
-// reservable finds how many bytes a new stream could reserve, to within 0.1 %, or 0 if the server
-// does not tell. If the previous result still holds, that takes two requests.
+// reservable finds by binary search how many bytes a new stream could reserve, to within 0.1 %. It
+// returns 0 if the server does not reveal that. If the previous result still holds, two requests
+// suffice.
 func (a *Account) reservable(ctx context.Context, previous int64) (int64, error) {
 	var failure error
 	fits := func(bytes int64) bool {
@@ -116,55 +125,56 @@ func (a *Account) reservable(ctx context.Context, previous int64) (int64, error)
 	return low, failure
 }
 
-// createStream creates one of the product's streams, fitting its byte limit, if it has one, to the
-// available storage.
+// createStream creates a stream. If config has a byte limit, the limit is fitted to the available
+// storage.
 func (a *Account) createStream(ctx context.Context, config jetstream.StreamConfig) (jetstream.Stream, error) {
 	if config.MaxBytes <= 0 {
 		return a.link.MakeStream(ctx, config)
 	}
-	room, err := a.roomPerCopy(ctx, config.Replicas)
+	available, err := a.storagePerReplica(ctx, config.Replicas)
 	if err != nil {
 		return nil, err
 	}
-	if room > 0 {
-		config.MaxBytes = min(max(room/eventsShare, 1), eventsMaxBytes)
+	if available > 0 {
+		config.MaxBytes = min(max(available/eventsShare, 1), eventsMaxBytes)
 	}
 	for {
 		stream, err := a.link.MakeStream(ctx, config)
 		if err == nil {
 			a.link.Log.Info("stream created", "stream", config.Name, "max_bytes", config.MaxBytes)
 		}
-		if config.MaxBytes /= eventsShrink; !refusesReservation(err) || config.MaxBytes == 0 {
+		if config.MaxBytes /= eventsShrink; !reservationRejected(err) || config.MaxBytes == 0 {
 			return stream, err
 		}
 	}
 }
 
-// roomPerCopy is the smallest known storage limit for one copy of a new stream, or 0 if none is known.
-func (a *Account) roomPerCopy(ctx context.Context, copies int) (int64, error) {
-	room, err := a.reservable(ctx, 0) // includes the account's limit
+// storagePerReplica returns the smallest known storage limit for one replica of a new stream, or 0
+// if none is known.
+func (a *Account) storagePerReplica(ctx context.Context, replicas int) (int64, error) {
+	available, err := a.reservable(ctx, 0) // includes the account's limit
 	if err != nil {
 		return 0, err
 	}
-	if room == 0 && a.permissions(ctx).Covers(wire.APIInfo) {
+	if available == 0 && a.permissions(ctx).Covers(wire.APIInfo) {
 		if info, err := a.accountInfo(ctx); err == nil {
-			room = health.AccountQuota(info, copies).Limit / int64(copies)
+			available = health.AccountQuota(info, replicas).Limit / int64(replicas)
 		}
 	}
-	if configured := a.capacity.configured; configured > 0 && (room == 0 || configured < room) {
-		room = configured
+	if configured := a.capacity.configured; configured > 0 && (available == 0 || configured < available) {
+		available = configured
 	}
-	return room, nil
+	return available, nil
 }
 
-// refusesReservation reports whether creating a stream failed because of its max_bytes.
-func refusesReservation(err error) bool {
+// reservationRejected reports whether creating a stream failed because of its max_bytes.
+func reservationRejected(err error) bool {
 	api := server.APIError(err)
 	if api == nil {
 		return false
 	}
-	// Placement failures share one code. Shrinking while a cluster merely starts up would leave a
-	// tiny limit for good, so the text has to decide.
-	noRoom := api.ErrorCode == codeNoPeers && strings.Contains(api.Description, "insufficient storage")
-	return noRoom || api.ErrorCode == codeNoStorage || api.ErrorCode == codeStreamTooLarge
+	// All placement failures share one code, so the description has to be checked. Shrinking while
+	// a cluster is merely starting up would leave the stream with a tiny limit permanently.
+	noSpace := api.ErrorCode == codeNoPeers && strings.Contains(api.Description, "insufficient storage")
+	return noSpace || api.ErrorCode == codeNoStorage || api.ErrorCode == codeStreamTooLarge
 }

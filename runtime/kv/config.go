@@ -13,16 +13,18 @@ import (
 	"muster/wire"
 )
 
-// history is how many revisions of a key a bucket of record keeps: enough that the events stream, which reads them from
-// the bucket, is not overtaken by a hot key while it starts or changes its leader. More would not bind as a KV bucket.
-const history = store.KeptRevisions
+// recordHistory is how many revisions per key a record bucket retains. The events stream copies
+// revisions from the bucket, so the history must cover the writes to a hot key while that stream
+// starts or changes its leader. With unlimited history, clients could not open the stream as a KV
+// bucket.
+const recordHistory = store.KeptRevisions
 
-// bucketDuplicates is how long a bucket remembers the message ids of what becomes an event, which are for the events stream:
-// the shortest that the server takes, since an id remembered costs it some 200 bytes. A write that is sent again is told
-// by the revision that it follows.
+// bucketDuplicates is the duplicate window of a bucket whose revisions become events. It is the
+// server's minimum, because each remembered message ID costs about 200 bytes and only the events
+// stream needs the IDs. In the bucket, the expected revision already rejects a repeated write.
 const bucketDuplicates = 100 * time.Millisecond
 
-// bucketConfig is what the stream behind a bucket is made with.
+// bucketConfig returns the configuration of the stream behind a KV bucket.
 func bucketConfig(b spec.BucketSpec, replicas int) jetstream.StreamConfig {
 	c := jetstream.StreamConfig{
 		Name:              wire.BucketStream(b.Name),
@@ -38,25 +40,26 @@ func bucketConfig(b spec.BucketSpec, replicas int) jetstream.StreamConfig {
 		Replicas:          max(replicas, 1),
 		Duplicates:        2 * time.Minute,
 		DenyDelete:        true,
-		AllowRollup:       b.Record || b.Leases, // what hives and sleds write: one that may write its key could have all keys go
+		AllowRollup:       b.Record || b.Leases, // hosts write the other buckets, and a rollup header could erase every key
 		AllowMsgTTL:       true,
 		AllowDirect:       !b.Record && !b.Leases,
 	}
 	if b.Record {
-		c.MaxMsgsPerSubject = history
+		c.MaxMsgsPerSubject = recordHistory
 		c.AllowAtomicPublish = true
 	}
 	if b.EventType != "" {
 		c.Duplicates = bucketDuplicates
 	}
-	if b.Leases { // history 1: an older revision would come back when the last one expires
+	if b.Leases { // history stays 1, or an older revision would reappear when the last one expires
 		c.AllowAtomicPublish = true
-		c.SubjectDeleteMarkerTTL = time.Second // tells watchers; more would lengthen shorter leases
+		// notifies watchers of expiry; a longer marker TTL would extend shorter leases
+		c.SubjectDeleteMarkerTTL = time.Second
 	}
 	return c
 }
 
-// streamConfig is what one of the product's own streams is made with.
+// streamConfig returns the configuration of a stream that is not a KV bucket.
 func streamConfig(s spec.StreamSpec, replicas int) jetstream.StreamConfig {
 	c := jetstream.StreamConfig{
 		Name:              s.Name,
@@ -74,7 +77,8 @@ func streamConfig(s spec.StreamSpec, replicas int) jetstream.StreamConfig {
 		AllowDirect:       true,
 	}
 	if s.Queue {
-		c.Retention = jetstream.WorkQueuePolicy // what is done is gone: a consumer that is made anew repeats nothing
+		// acknowledged messages are removed, so a recreated consumer repeats nothing
+		c.Retention = jetstream.WorkQueuePolicy
 		c.Discard = jetstream.DiscardNew
 	}
 	for _, b := range s.Sources {
@@ -86,12 +90,14 @@ func streamConfig(s spec.StreamSpec, replicas int) jetstream.StreamConfig {
 	}
 	if len(s.Sources) > 0 {
 		c.MaxBytes = eventsDefaultBytes
-		c.RePublish = &jetstream.RePublish{Source: wire.EventSubjects(), Destination: wire.EventSubjects()} // for a plain `nats sub`; it costs a tenth of the write rate
+		// lets a plain `nats sub` receive events; costs a tenth of the write rate
+		c.RePublish = &jetstream.RePublish{Source: wire.EventSubjects(), Destination: wire.EventSubjects()}
 	}
 	return c
 }
 
-// Topology lists the streams that functions keep what they know in, as they make them, by name.
+// Topology returns the configurations of all buckets and streams that the given functions (Muster
+// services) create, sorted by stream name.
 func Topology(fns []spec.Function, replicas int) []jetstream.StreamConfig {
 	all := map[string]jetstream.StreamConfig{}
 	for _, fn := range fns {

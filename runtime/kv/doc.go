@@ -1,5 +1,14 @@
-// Package kv is what functions keep in JetStream. A [Bucket] is the log of a store's records: made if it is absent, never changed if it
-// differs, believed only while its leader is one. A [Stream] is one of the product's own. An [Account] has all that a process uses of
-// them, and sees to it that every revision becomes an event: writers never overtake the events stream, and none writes to a bucket
-// that has gone back behind it.
+// Package kv gives Muster's services access to their JetStream KV buckets and streams. Start with
+// [NewAccount], which hands out the other two types:
+//
+//   - A [Bucket] reads from its stream's leader and writes with compare-and-set. It implements the
+//     storage interfaces of packages store and index.
+//   - A [Stream] is a stream that is not a bucket: the events stream or a trigger queue.
+//
+// Both are polled in the background and created if they are missing. Unexpected settings are
+// reported, never changed.
+//
+// The events stream copies the revisions of some buckets through JetStream sourcing. Package
+// muster/runtime/internal/events ensures that it misses none; Bucket and Stream call that package
+// on each poll, read and write.
 package kv

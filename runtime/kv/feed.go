@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -11,276 +12,236 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/runtime/internal/reader"
 	"muster/runtime/server"
-	"muster/runtime/store"
-	"muster/runtime/watch"
 	"muster/wire"
 )
 
-// How a feed lives. It is started by the first who asks and ends when nobody has for a while.
-const (
-	feedHeartbeat = time.Second
-	feedSilence   = 2500 * time.Millisecond
-	feedIdle      = 2 * time.Second
-	feedWait      = 50 * time.Millisecond // how long an asker waits for what the leader has and the feed has not yet
-	feedKeys      = 100_000               // changed keys a feed remembers before it begins anew
-)
-
-// A feed costs the server a delivery for each write and each replica, and saves it a read for each view. Where views are few beside writes it
-// ends, until it is missed.
-const (
-	feedCredit  = 256 // revisions that it hears for nobody
-	feedPerView = 4   // and so many more for each view, which is what a read costs
-	feedAgain   = 8   // times that it is missed before it begins again; all who wait together count once
-)
-
-var errFeedUnearned = errors.New("it hears much, and few ask")
-
-// feed hears which keys of a bucket change: a consumer delivers the headers of every revision behind where it began.
-// With it a document that was read once is confirmed for all readers at once: the leader tells its last sequence, and
-// when the feed has heard everything up to there, what it has not heard of has not changed. It keeps no values.
+// feed is a change feed of a KV bucket, which validates cached reads in bulk. A headers-only consumer
+// delivers every new revision, and the feed remembers the latest revision of each key that changed.
+// To validate, [Bucket.Confirm] requests the leader's last sequence and waits for the feed to reach
+// it. Any key for which the feed has no newer revision is then unchanged.
 //
-// What is removed without a message, by a purge of the stream or an expiry, is not heard. The leader tells how many messages
-// it holds; when it has lost others than those that full histories push out, everything known is read again.
+// A stream purge or an expiry removes a key without a message. The feed detects that from the
+// leader's message count (see removals) and invalidates all cached reads.
 //
-// A feed that misses a message, falls silent, or has heard of revisions that the stream no longer has, ends; nobody is answered
-// from it any more.
+// A feed is started on demand. It ends when it is unused, misses a message or a heartbeat, or is
+// ahead of a stream that has lost its newest revisions. A feed that has ended validates nothing.
 type feed struct {
 	bucket *Bucket
 
-	mu      sync.Mutex
-	removed *removals
-	heard   server.Tip        // every revision up to here was heard
-	changed map[string]uint64 // last revision heard of each key
-	waiting []feedWaiter
-	asked   time.Time
-	dead    bool
-	spent   int // of its credit
+	mu       sync.Mutex
+	removals *removals
+	position server.Tip        // every revision up to position.Last was received
+	changed  map[string]uint64 // the latest revision of each key written since the feed started
+	waiters  []feedWaiter
+	lastUsed time.Time
+	ended    bool
+	cost     int // revisions received, minus feedCreditPerRead for each validation; never negative
 }
 
+// feedWaiter is a call of Confirm that waits for the feed to reach a sequence.
 type feedWaiter struct {
-	until uint64
+	seq   uint64
 	since time.Time
-	then  func(ok bool)
+	done  func(reached bool)
 }
 
-// Confirm implements [store.Log].
-func (k *Bucket) Confirm(then func(unchanged func(key string, rev uint64) bool)) {
+const (
+	feedHeartbeat   = time.Second
+	feedIdleTimeout = 2500 * time.Millisecond // the feed fails after this long without a message or heartbeat
+	feedMaxUnused   = 2 * time.Second         // it ends after this long without a call of Confirm
+	feedMaxWait     = 50 * time.Millisecond   // how long Confirm waits for the feed to reach the leader's sequence
+	feedMaxKeys     = 100_000                 // it ends when it has recorded more changed keys than this
+)
+
+// A feed costs the server one delivery per write, and saves one read per validation. It is stopped
+// when writes far outnumber validations.
+const (
+	feedMaxCost       = 256 // the feed ends when its cost exceeds this
+	feedCreditPerRead = 4   // one read costs as much as this many deliveries
+	feedRestartAfter  = 8   // calls of Confirm that it takes to restart a feed that was too costly
+)
+
+var errFeedTooCostly = errors.New("too many writes for too few reads")
+
+// Confirm validates cached reads. It calls done once, with a function that reports whether rev is
+// still the last revision of key, or with nil if the caller must read from the leader instead.
+// It implements [store.Log].
+func (k *Bucket) Confirm(done func(unchanged func(key string, rev uint64) bool)) {
 	f := k.feed.Load()
 	if f == nil || k.Usable() != nil {
-		k.wantFeed()
-		then(nil)
+		k.startFeed()
+		done(nil)
 		return
 	}
-	answer := func(ok bool) {
-		if !ok {
-			then(nil)
-			return
-		}
-		then(f.unchanged)
-	}
-	msg, heard := &nats.Msg{Subject: wire.APIStreamInfo(k.stream)}, f.tip()
-	k.account.link.Requests.Send(msg, func(reply *nats.Msg, err error) {
-		var now server.Position
+	f.mu.Lock()
+	position := f.position
+	f.mu.Unlock()
+	k.requestPosition(nil, func(leader server.Position, ok bool) {
 		switch {
-		case err != nil || k.led() != nil || json.Unmarshal(reply.Data, &now) != nil || now.Error != nil:
-			answer(false)
-		case !now.Tip().Continues(heard):
-			k.Look() // it may be a leader that is a moment behind a follower; else this ends the feed
-			answer(false)
+		case !ok || k.checkLeader() != nil:
+			done(nil)
+		case !leader.Tip().Continues(position):
+			// Either the leader briefly trails the follower that serves the feed, or the bucket has lost
+			// revisions. In the second case the poll ends the feed.
+			k.Look()
+			done(nil)
 		default:
-			f.wait(now.State.LastSeq, func(heard bool) { answer(heard && f.explains(now)) })
+			f.wait(leader.State.LastSeq, func(reached bool) {
+				if reached && f.checkRemovals(leader) {
+					done(f.unchanged)
+				} else {
+					done(nil)
+				}
+			})
 		}
 	})
 }
 
-// tip is up to where the feed has heard.
-func (f *feed) tip() server.Tip {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.heard
+// requestPosition sends a stream info request with an optional body. It calls done with the reply,
+// or with ok set to false if the request failed.
+func (k *Bucket) requestPosition(body []byte, done func(p server.Position, ok bool)) {
+	k.account.link.Requests.Send(&nats.Msg{Subject: wire.APIStreamInfo(k.stream), Data: body}, func(reply *nats.Msg, err error) {
+		var p server.Position
+		ok := err == nil && json.Unmarshal(reply.Data, &p) == nil && p.Error == nil
+		done(p, ok)
+	})
 }
 
-// explains tells whether nothing was lost that was not heard of. If something was, everything known is read again.
-func (f *feed) explains(now server.Position) bool {
+// checkRemovals reports whether the history limit explains every message that the stream has removed.
+// If not, it invalidates all cached reads and finds out which keys have a full history.
+func (f *feed) checkRemovals(leader server.Position) bool {
 	f.mu.Lock()
-	ok, unsure := f.removed.explain(now.State.Messages, now.State.LastSeq)
+	ok, candidates := f.removals.explain(leader.State.Messages, leader.State.LastSeq)
 	f.mu.Unlock()
+	k := f.bucket
 	if !ok {
-		f.bucket.epochs.Add(1)
+		k.invalidations.Add(1)
 	}
-	for _, key := range unsure {
-		f.askFull(key)
+	for _, key := range candidates {
+		subject := wire.KeySubject(k.spec.Name, key)
+		body, err := json.Marshal(map[string]string{"subjects_filter": subject})
+		if err != nil {
+			continue
+		}
+		k.requestPosition(body, func(p server.Position, ok bool) {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			if ok && p.State.Subjects[subject] >= recordHistory && f.removals.markFull(key, p.State.Messages, p.State.LastSeq) {
+				k.invalidations.Add(1)
+			}
+		})
 	}
 	return ok
 }
 
-// askFull asks the leader whether a key has as many revisions as the bucket keeps.
-func (f *feed) askFull(key string) {
-	k := f.bucket
-	subject := wire.KeySubject(k.spec.Name, key)
-	body, err := json.Marshal(map[string]string{"subjects_filter": subject})
-	if err != nil {
-		return
-	}
-	k.account.link.Requests.Send(&nats.Msg{Subject: wire.APIStreamInfo(k.stream), Data: body}, func(reply *nats.Msg, err error) {
-		var now server.Position
-		if err != nil || json.Unmarshal(reply.Data, &now) != nil || now.Error != nil || now.State.Subjects[subject] < history {
-			return
-		}
-		f.mu.Lock()
-		again := f.removed.isFull(key, now.State.Messages, now.State.LastSeq)
-		f.mu.Unlock()
-		if again {
-			k.epochs.Add(1)
-		}
-	})
-}
-
+// unchanged reports whether the feed is still running and has no revision of key newer than rev.
 func (f *feed) unchanged(key string, rev uint64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.spent = max(f.spent-feedPerView, 0)
-	return !f.dead && f.changed[key] <= rev
+	f.cost = max(f.cost-feedCreditPerRead, 0)
+	return !f.ended && f.changed[key] <= rev
 }
 
-// wait calls then once everything up to a sequence was heard, or with false when that takes too long.
-func (f *feed) wait(until uint64, then func(bool)) {
+// wait calls done(true) once the feed has reached seq, or done(false) if the feed ends or feedMaxWait
+// passes first.
+func (f *feed) wait(seq uint64, done func(reached bool)) {
 	f.mu.Lock()
-	now := time.Now()
-	f.asked = now
-	if f.dead || f.heard.Last >= until {
-		ok := !f.dead
+	f.lastUsed = time.Now()
+	if ended := f.ended; ended || f.position.Last >= seq {
 		f.mu.Unlock()
-		then(ok)
+		done(!ended)
 		return
 	}
-	f.waiting = append(f.waiting, feedWaiter{until, now, then})
+	f.waiters = append(f.waiters, feedWaiter{seq, f.lastUsed, done})
 	f.mu.Unlock()
 }
 
-// wantFeed starts a feed unless one is there or being started, or the functions that use the bucket declare no views of it: they
-// may not make one. Then every reader asks the leader for himself.
-func (k *Bucket) wantFeed() {
-	if !k.spec.Record || k.used.Load() && !k.viewed.Load() || k.feedOwed.Add(-1) > 0 || !k.feeding.CompareAndSwap(false, true) {
+// unlockAndRelease removes the waiters that match, unlocks f.mu, and then calls their done functions
+// with reached.
+func (f *feed) unlockAndRelease(reached bool, match func(feedWaiter) bool) {
+	var released []feedWaiter
+	f.waiters = slices.DeleteFunc(f.waiters, func(w feedWaiter) bool {
+		matches := match(w)
+		if matches {
+			released = append(released, w)
+		}
+		return matches
+	})
+	f.mu.Unlock()
+	for _, w := range released {
+		w.done(reached)
+	}
+}
+
+// startFeed starts a feed in the background unless one is running. It does nothing if the bucket's
+// users declared no cached reads, because the NATS user then lacks permission to create the consumer.
+func (k *Bucket) startFeed() {
+	if !k.spec.Record || k.declared.Load() && !k.declaredViews.Load() || k.feedSkips.Add(-1) > 0 || !k.feedRunning.CompareAndSwap(false, true) {
 		return
 	}
-	begun := k.account.link.Hear(func(ctx context.Context) {
-		defer k.feeding.Store(false)
-		if err := k.runFeed(ctx); errors.Is(err, errFeedUnearned) {
-			k.feedOwed.Store(feedAgain)
+	started := k.account.link.Hear(func(ctx context.Context) { // a goroutine that is stopped at shutdown
+		defer k.feedRunning.Store(false)
+		if err := k.runFeed(ctx); errors.Is(err, errFeedTooCostly) {
+			k.feedSkips.Store(feedRestartAfter)
 		} else if err != nil && ctx.Err() == nil {
 			k.account.link.Log.Debug("feed ended", "bucket", k.spec.Name, "cause", err)
-			select { // not at once again: until then every reader asks the leader for itself
+			select { // delay the next feed; until then, callers read from the leader
 			case <-time.After(time.Second):
 			case <-ctx.Done():
 			}
 		}
 	})
-	if !begun {
-		k.feeding.Store(false)
+	if !started {
+		k.feedRunning.Store(false)
 	}
 }
 
-// runFeed runs a feed until it ends.
+// runFeed runs one feed and returns why it ended.
 func (k *Bucket) runFeed(ctx context.Context) error {
-	asked, done := context.WithTimeout(ctx, 2*time.Second)
-	defer done()
-	s, err := k.account.link.JS.Stream(asked, k.stream)
-	if err != nil {
-		return fmt.Errorf("look at stream: %w", err)
-	}
-	info, past, links := s.CachedInfo(), k.state.Load().past, k.account.link.Changes.Load()
-	f := &feed{
-		bucket: k, removed: newRemovals(info.State.Msgs, info.State.LastSeq),
-		heard: server.TipOf(info, time.Now()), changed: map[string]uint64{}, asked: time.Now(),
-	}
-	defer f.end()
-	h := watch.Hearing{
-		Kind: "feed", Stream: k.stream, Policy: jetstream.DeliverByStartSequencePolicy, From: info.State.LastSeq + 1, Headers: true,
-		Heartbeat: feedHeartbeat, Silence: feedSilence, Every: feedWait / 2,
-		Began: func(*jetstream.ConsumerInfo) error {
-			k.epochs.Add(1) // what is known from before the feed began is not confirmed by it
+	l, f := k.account.link, &feed{bucket: k, changed: map[string]uint64{}}
+	defer func() {
+		k.feed.Store(nil)
+		f.mu.Lock()
+		f.ended = true
+		f.unlockAndRelease(false, func(feedWaiter) bool { return true })
+	}()
+	return reader.Reader{
+		Link: l, Name: "feed", Stream: k.stream, Policy: jetstream.DeliverNewPolicy, HeadersOnly: true,
+		Heartbeat: feedHeartbeat, IdleTimeout: feedIdleTimeout, OnMessage: f.record, OnTick: f.tick, TickInterval: feedMaxWait / 2,
+		// The feed ends when the connection changes, or the bucket is recreated or loses revisions.
+		Epoch: func() uint64 { return l.Changes.Load()<<32 + k.state.Load().resets },
+		OnStart: func(s reader.Start) error {
+			f.removals, f.position, f.lastUsed = newRemovals(s.Messages, s.Leader.Last), s.Leader, s.Time
+			k.invalidations.Add(1) // the feed cannot validate reads from before its start
 			k.feed.Store(f)
 			return nil
 		},
-		Take: f.take,
-		Look: func(now time.Time) error {
-			if k.account.link.Changes.Load() != links {
-				return server.NotConnected()
-			}
-			if k.state.Load().past != past {
-				return errors.New("the bucket is not what it was")
-			}
-			return f.look(now)
-		},
-	}
-	defer k.feed.Store(nil)
-	return h.Run(ctx, k.account.link, nil)
+	}.Run(ctx, nil)
 }
 
-// look fails those who waited too long, and the feed when nobody needs it.
-func (f *feed) look(now time.Time) error {
+// tick fails the waiters that have exceeded feedMaxWait, and returns an error if the feed should end.
+func (f *feed) tick(now time.Time) error {
 	f.mu.Lock()
-	var late []feedWaiter
-	keep := f.waiting[:0]
-	for _, w := range f.waiting {
-		if now.Sub(w.since) > feedWait {
-			late = append(late, w)
-		} else {
-			keep = append(keep, w)
-		}
+	unused, full, tooCostly := now.Sub(f.lastUsed) > feedMaxUnused, len(f.changed) > feedMaxKeys, f.cost > feedMaxCost
+	f.unlockAndRelease(false, func(w feedWaiter) bool { return now.Sub(w.since) > feedMaxWait })
+	if tooCostly {
+		return errFeedTooCostly
 	}
-	f.waiting = keep
-	idle, full, unearned := now.Sub(f.asked) > feedIdle, len(f.changed) > feedKeys, f.spent > feedCredit
-	f.mu.Unlock()
-	for _, w := range late {
-		w.then(false)
-	}
-	if unearned {
-		return errFeedUnearned
-	}
-	if idle || full {
-		return fmt.Errorf("no longer needed (idle %t, full %t)", idle, full)
+	if unused || full {
+		return fmt.Errorf("no longer needed (idle %t, full %t)", unused, full)
 	}
 	return nil
 }
 
-// take hears of a revision.
-func (f *feed) take(m *nats.Msg, d *nats.MsgMetadata) error {
+// record notes a new revision and releases the waiters whose sequence has been reached.
+func (f *feed) record(msg *nats.Msg, meta *nats.MsgMetadata) error {
+	key, seq := wire.SubjectKey(f.bucket.spec.Name, msg.Subject), meta.Sequence.Stream
 	f.mu.Lock()
-	f.heard.Last, f.heard.Stored = d.Sequence.Stream, d.Timestamp
-	key := wire.SubjectKey(f.bucket.spec.Name, m.Subject)
-	f.changed[key] = d.Sequence.Stream
-	f.spent++
-	f.removed.hear(key, d.Sequence.Stream, m.Header.Get(jetstream.MsgRollup) != "")
-	var ready []feedWaiter
-	keep := f.waiting[:0]
-	for _, w := range f.waiting {
-		if w.until <= f.heard.Last {
-			ready = append(ready, w)
-		} else {
-			keep = append(keep, w)
-		}
-	}
-	f.waiting = keep
-	f.mu.Unlock()
-	for _, w := range ready {
-		w.then(true)
-	}
+	f.position.Last, f.position.Stored, f.changed[key] = seq, meta.Timestamp, seq
+	f.cost++
+	f.removals.record(key, seq, msg.Header.Get(jetstream.MsgRollup) != "")
+	f.unlockAndRelease(true, func(w feedWaiter) bool { return w.seq <= seq })
 	return nil
 }
-
-// end makes sure that nobody is answered from this feed any more.
-func (f *feed) end() {
-	f.mu.Lock()
-	f.dead = true
-	waiting := f.waiting
-	f.waiting = nil
-	f.mu.Unlock()
-	for _, w := range waiting {
-		w.then(false)
-	}
-}
-
-var _ store.Log = (*Bucket)(nil)

@@ -14,14 +14,15 @@ import (
 	"muster/wire"
 )
 
-// Observe reads the state of the streams and buckets that this process uses, and their storage
-// quotas. It leaves out those that do not exist or are not permitted, which /readyz reports.
+// Observe returns the state of the streams and buckets that this process uses, and their storage
+// quotas. It omits streams that do not exist or that the NATS user may not inspect; the /readyz
+// endpoint reports those.
 func (a *Account) Observe(ctx context.Context) ([]health.Stream, []health.Quota) {
 	if !a.link.NC.IsConnected() {
 		return nil, nil
 	}
-	may := a.permissions(ctx)
-	names := slices.DeleteFunc(a.streamNames(), func(name string) bool { return !may.Covers(wire.APIStreamInfo(name)) })
+	allowed := a.permissions(ctx)
+	names := slices.DeleteFunc(a.streamNames(), func(name string) bool { return !allowed.Covers(wire.APIStreamInfo(name)) })
 	streams := make([]health.Stream, len(names))
 	var requests sync.WaitGroup
 	for i, name := range names {
@@ -35,17 +36,17 @@ func (a *Account) Observe(ctx context.Context) ([]health.Stream, []health.Quota)
 	}
 	var account *jetstream.AccountInfo
 	var err error
-	if may.Covers(wire.APIInfo) {
+	if allowed.Covers(wire.APIInfo) {
 		account, err = a.accountInfo(ctx)
 	}
 	requests.Wait()
 	streams = slices.DeleteFunc(streams, func(s health.Stream) bool { return s.Name == "" })
 	maxFileStore := a.capacity.configured
-	if err == nil && maxFileStore == 0 && may.Covers(wire.APIStreamCreate(wire.StreamEvents)) {
+	if err == nil && maxFileStore == 0 && allowed.Covers(wire.APIStreamCreate(wire.StreamEvents)) {
 		maxFileStore, err = a.measureMaxFileStore(ctx, reservedBytes(streams, account))
 		if account != nil {
 			if limit := health.AccountQuota(account, 1).Limit; limit > 0 && maxFileStore >= limit-limit/100 {
-				maxFileStore = 0 // the dry runs met the account's limit, not the server's
+				maxFileStore = 0 // the measurement found the account's limit, not the server's
 			}
 		}
 	}
@@ -55,7 +56,8 @@ func (a *Account) Observe(ctx context.Context) ([]health.Stream, []health.Quota)
 	return streams, health.Quotas(streams, account, maxFileStore)
 }
 
-// reservedBytes adds up the max_bytes of the account's streams, or of ours if account is nil.
+// reservedBytes returns the sum of max_bytes over the account's streams, or over the given streams
+// if account is nil.
 func reservedBytes(streams []health.Stream, account *jetstream.AccountInfo) (sum int64) {
 	if account != nil {
 		return int64(account.ReservedStore)
@@ -66,6 +68,8 @@ func reservedBytes(streams []health.Stream, account *jetstream.AccountInfo) (sum
 	return sum
 }
 
+// streamNames returns the sorted names of all streams that this process uses, including those of
+// buckets.
 func (a *Account) streamNames() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -77,7 +81,8 @@ func (a *Account) streamNames() []string {
 	return names
 }
 
-// permissions returns where this user may publish, or everywhere if the server does not say.
+// permissions returns the subjects on which the NATS user may publish. If the server does not
+// report any, the result allows every subject.
 func (a *Account) permissions(ctx context.Context) server.Subjects {
 	var user server.User
 	if a.link.Ask(ctx, wire.APIUserInfo, nil, &user) != nil || user.Data.Permissions == nil {

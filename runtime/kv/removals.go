@@ -1,82 +1,92 @@
 package kv
 
-// removals explains why a stream lost messages. A key that has as many revisions as the bucket keeps loses its oldest with
-// each new one: everyday, and no reason to read anything again. Everything else that is lost went without a message that a
-// feed could hear, and may have been the last of its key: by a purge of the stream, by expiry, by hand.
+// removals accounts for the messages that a KV bucket's stream has removed, so that a cache of the
+// bucket can tell harmless removals from others.
 //
-// Which keys are full is learnt: when messages are lost, explain names keys that got revisions for the leader to be asked
-// about. A key that is not full any more has lost revisions first, so no loss can hide behind it.
+// A key whose history is full evicts its oldest revision with each write, which is harmless. Any
+// other removal (a stream purge, expiry, a manual deletion) produces no message and may have
+// removed a key's last revision, so the cache must be invalidated.
+//
+// Full keys are discovered on demand: after an unexplained removal, explain names recently written
+// keys, the caller queries their history length, and calls markFull. A key can only stop being full
+// through an unexplained removal, which clears the set of full keys, so a stale entry cannot hide a
+// removal.
 type removals struct {
-	last    uint64              // what was lost up to this sequence is accounted for
-	removed uint64              // messages lost by then
-	full    map[string]uint64   // keys whose history is full, and since which sequence
-	pushed  []uint64            // sequences behind last of messages that pushed out another, in order
-	fresh   map[string]struct{} // keys heard since
+	baseSeq     uint64              // removals up to this stream sequence are accounted for
+	baseRemoved uint64              // total messages removed at baseSeq
+	full        map[string]uint64   // keys whose history is full, and the sequence since which it is
+	evictions   []uint64            // ascending sequences above baseSeq of writes that evicted a revision
+	written     map[string]struct{} // keys written since the last call of explain
 }
 
-// unsureKeys is how many keys are asked about for one loss.
-const unsureKeys = 4
+// maxCandidates limits how many keys explain names for one unexplained removal.
+const maxCandidates = 4
 
+// newRemovals starts the accounting for a stream with the given message count and last sequence.
 func newRemovals(messages, last uint64) *removals {
 	return &removals{
-		last: last, removed: lost(messages, last), full: map[string]uint64{}, fresh: map[string]struct{}{},
+		baseSeq: last, baseRemoved: totalRemoved(messages, last), full: map[string]uint64{}, written: map[string]struct{}{},
 	}
 }
 
-// lost is how many messages a stream has ever lost.
-func lost(messages, last uint64) uint64 { return last - min(messages, last) }
+// totalRemoved returns how many messages a stream has removed since it was created.
+func totalRemoved(messages, last uint64) uint64 { return last - min(messages, last) }
 
-// hear takes a revision; alone says that the server removes all others of its key with it.
-func (r *removals) hear(key string, seq uint64, alone bool) {
-	if alone {
+// record notes a write. rollup means that the write removes all earlier revisions of its key.
+func (r *removals) record(key string, seq uint64, rollup bool) {
+	if rollup {
 		delete(r.full, key)
 		return
 	}
 	if since, ok := r.full[key]; ok && seq > since {
-		r.pushed = append(r.pushed, seq)
+		r.evictions = append(r.evictions, seq)
 	}
-	r.fresh[key] = struct{}{}
+	r.written[key] = struct{}{}
 }
 
-// isFull notes that a key's history was full when the stream was at last, and begins to account there. It tells whether
-// it did: what went before is not explained then.
-func (r *removals) isFull(key string, messages, last uint64) bool {
-	if last < r.last {
+// markFull notes that a key's history was full when the stream had the given message count and last
+// sequence, and restarts the accounting there. Earlier removals then stay unexplained, so the
+// caller must invalidate its cache if the result is true. An outdated report is ignored and returns
+// false.
+func (r *removals) markFull(key string, messages, last uint64) bool {
+	if last < r.baseSeq {
 		return false
 	}
 	r.full[key] = last
-	r.begin(messages, last)
+	r.rebase(messages, last)
 	return true
 }
 
-func (r *removals) begin(messages, last uint64) {
+// rebase restarts the accounting at the given message count and last sequence.
+func (r *removals) rebase(messages, last uint64) {
 	n := 0
-	for n < len(r.pushed) && r.pushed[n] <= last {
+	for n < len(r.evictions) && r.evictions[n] <= last {
 		n++
 	}
-	r.last, r.removed, r.pushed = last, lost(messages, last), append(r.pushed[:0], r.pushed[n:]...)
+	r.baseSeq, r.baseRemoved, r.evictions = last, totalRemoved(messages, last), append(r.evictions[:0], r.evictions[n:]...)
 }
 
-// explain tells whether what a stream has lost at its sequence last is what its full keys pushed out. All revisions up
-// to last were heard before. When it is not, unsure are keys that may be full.
-func (r *removals) explain(messages, last uint64) (ok bool, unsure []string) {
-	gone := lost(messages, last)
-	if last < r.last { // an answer that was overtaken
-		return gone <= r.removed, nil
+// explain reports whether evictions from full keys account for every removal, given the stream's
+// message count and last sequence. Every write up to last must have been recorded. If ok is false,
+// candidates lists keys whose history may be full.
+func (r *removals) explain(messages, last uint64) (ok bool, candidates []string) {
+	removed := totalRemoved(messages, last)
+	if last < r.baseSeq { // a newer reply was already processed
+		return removed <= r.baseRemoved, nil
 	}
-	due := 0
-	for due < len(r.pushed) && r.pushed[due] <= last {
-		due++
+	expected := 0
+	for expected < len(r.evictions) && r.evictions[expected] <= last {
+		expected++
 	}
-	if ok = gone == r.removed+uint64(due); !ok {
+	if ok = removed == r.baseRemoved+uint64(expected); !ok {
 		clear(r.full) // any of them may have been purged
-		for key := range r.fresh {
-			if unsure = append(unsure, key); len(unsure) == unsureKeys {
+		for key := range r.written {
+			if candidates = append(candidates, key); len(candidates) == maxCandidates {
 				break
 			}
 		}
 	}
-	r.begin(messages, last)
-	clear(r.fresh)
-	return ok, unsure
+	r.rebase(messages, last)
+	clear(r.written)
+	return ok, candidates
 }

@@ -20,36 +20,37 @@ func TestRemovals(t *testing.T) {
 		}
 	}
 	explain(300, 300, true, 0)
-	r.hear("k", 301, false)
+	r.record("k", 301, false)
 	explain(301, 301, true, 0)
-	r.hear("k", 302, false)
+	r.record("k", 302, false)
 	explain(301, 302, false, 1) // one was lost: k may be full
-	if r.isFull("k", 301, 301) {
+	if r.markFull("k", 301, 301) {
 		t.Fatal("an overtaken answer counts")
 	}
-	r.hear("k", 303, false)
-	if !r.isFull("k", 301, 303) {
+	r.record("k", 303, false)
+	if !r.markFull("k", 301, 303) {
 		t.Fatal("an answer does not count")
 	}
 	explain(301, 303, true, 0) // begun there
-	r.hear("k", 304, false)
+	r.record("k", 304, false)
 	explain(301, 304, true, 0)
 	explain(301, 303, true, 0) // overtaken
-	r.hear("k", 305, false)
-	r.hear("other", 306, false)
+	r.record("k", 305, false)
+	r.record("other", 306, false)
 	explain(302, 306, true, 0)  // two came, one was pushed out
 	explain(301, 306, false, 0) // a purge: of k perhaps, so it is not known any more
-	r.hear("k", 307, false)
+	r.record("k", 307, false)
 	explain(302, 307, true, 0)
-	r.hear("k", 308, false)
+	r.record("k", 308, false)
 	explain(302, 308, false, 1)
-	r.isFull("k", 302, 308)
-	r.hear("k", 309, true) // k's purge removes its others
-	r.hear("k", 310, false)
+	r.markFull("k", 302, 308)
+	r.record("k", 309, true) // k's purge removes its others
+	r.record("k", 310, false)
 	explain(304, 310, true, 0)
 }
 
-// Whatever happens to a stream: what went without a message never counts as explained.
+// For any sequence of operations, a removal that produced no message is never reported as
+// explained.
 func TestRemovals_NothingIsOverlooked(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const depth = 3
@@ -68,7 +69,7 @@ func TestRemovals_NothingIsOverlooked(t *testing.T) {
 			default:
 				last++
 				held[k] = min(held[k]+1, depth)
-				r.hear(k, last, false)
+				r.record(k, last, false)
 				delete(hidden, k)
 			case 0:
 				if held[k] > 0 {
@@ -83,7 +84,7 @@ func TestRemovals_NothingIsOverlooked(t *testing.T) {
 				}
 				clear(hidden)
 				for _, k := range unsure {
-					if held[k] == depth && r.isFull(k, messages(), last) {
+					if held[k] == depth && r.markFull(k, messages(), last) {
 						clear(hidden)
 					}
 				}

@@ -5,69 +5,73 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"runtime"
 	"strings"
 	"time"
 
 	"github.com/go-json-experiment/json"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
-	"github.com/nats-io/nuid"
 
 	"muster/runtime/index"
+	"muster/runtime/internal/reader"
 	"muster/runtime/server"
 	"muster/wire"
 )
 
+// This file implements index.Source on a Bucket: the ordered reads with which an index catches up on
+// a KV bucket's changes without keeping a watch open.
+
 var _ index.Source = (*Bucket)(nil)
 
 const (
-	scanPatience = 1400 * time.Millisecond // for one answer; the contract wants Unavailable within 2 s
-	scanSlow     = 5 * time.Second         // for what takes the server time for each key
-	scanBatch    = 500                     // revisions that are on their way at once,
-	scanBytes    = 2 << 20                 // and about how large they are together
-	scanBarred   = time.Minute             // until a scan that was refused is tried again
+	scanTimeout     = 1400 * time.Millisecond // for one request with its retries; the API must report an outage within 2 s
+	scanSlowTimeout = 5 * time.Second         // for a request whose cost grows with the number of keys
+	scanBatchSize   = 500                     // maximum revisions per pull request
+	scanBatchBytes  = 2 << 20                 // approximate maximum bytes per pull request
+	scanDeniedPause = time.Minute             // how long Scan fails immediately after permission was denied
 )
 
-// insist asks until there is an answer, or one that is final, or time is up.
-func (k *Bucket) insist(ctx context.Context, limit time.Duration, subject string, ask func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, limit+4*k.Delay())
+// retry calls request until it succeeds, returns a final error (a [*wire.Error]), or timeout has
+// passed. The timeout is extended under overload. subject is the API subject that request uses.
+func (k *Bucket) retry(ctx context.Context, timeout time.Duration, subject string, request func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout+4*k.Delay())
 	defer cancel()
-	for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
+	for start := time.Now(); ; time.Sleep(20 * time.Millisecond) {
 		if err := k.Usable(); err != nil {
 			return err
 		}
-		attempt, cancel := context.WithTimeout(ctx, limit/2+2*k.Delay())
-		err := ask(attempt)
+		attempt, cancel := context.WithTimeout(ctx, timeout/2+2*k.Delay())
+		err := request(attempt)
 		cancel()
 		if _, final := errors.AsType[*wire.Error](err); err == nil || final {
 			return err
 		}
 		if ctx.Err() != nil {
-			return k.gaveUp(err, subject, began)
+			return k.errExhausted(err, subject, start)
 		}
 	}
 }
 
-// Extent implements [index.Source].
+// Extent requests the position and size of the bucket from its stream leader. If count is true, it
+// also counts the keys. It implements [index.Source].
 func (k *Bucket) Extent(ctx context.Context, count bool) (e index.Extent, err error) {
-	subject, limit := wire.APIStreamInfo(k.stream), scanPatience
+	subject, timeout := wire.APIStreamInfo(k.stream), scanTimeout
 	var body []byte
-	if count { // a page behind the last has no names, and says how many there are
-		body, limit = fmt.Appendf(nil, `{"subjects_filter":%q,"offset":%d}`, k.spec.Records(), math.MaxInt32), scanSlow
+	if count { // with an offset past the last subject, the reply has the total but no names
+		body, timeout = fmt.Appendf(nil, `{"subjects_filter":%q,"offset":%d}`, k.spec.Records(), math.MaxInt32), scanSlowTimeout
 	}
-	err = k.insist(ctx, limit, subject, func(ctx context.Context) error {
+	err = k.retry(ctx, timeout, subject, func(ctx context.Context) error {
 		e.Era, e.Asked = k.era(k.state.Load()), time.Now()
 		msg, err := k.account.link.NC.RequestWithContext(ctx, subject, body)
 		if err != nil {
-			return k.failed(err, subject, e.Asked)
+			return k.requestError(err, subject, e.Asked)
 		}
 		var info struct {
 			Error   *jetstream.APIError   `json:"error"`
 			Created time.Time             `json:"created"`
 			State   jetstream.StreamState `json:"state"`
 			Total   int                   `json:"total"`
-			Cluster *struct {
+			Cluster struct {
 				Leader string `json:"leader"`
 			} `json:"cluster"`
 		}
@@ -75,139 +79,79 @@ func (k *Bucket) Extent(ctx context.Context, count bool) (e index.Extent, err er
 		case err != nil:
 			return fmt.Errorf("decode stream info: %w", err)
 		case info.Error != nil:
-			return k.failed(info.Error, subject, e.Asked)
-		case k.state.Load().copies > 1 && (info.Cluster == nil || info.Cluster.Leader == ""): // then any copy answers
+			return k.requestError(info.Error, subject, e.Asked)
+		case k.state.Load().replicas > 1 && info.Cluster.Leader == "": // without a leader, any replica may reply
 			return fmt.Errorf("bucket %s has no leader", k.spec.Name)
 		}
 		s := info.State
 		e.Era.Made, e.Last, e.Messages, e.Bytes, e.Subjects, e.Keys = info.Created.UnixNano(), s.LastSeq, s.Msgs, s.Bytes, int(s.NumSubjects), info.Total
-		return k.led()
+		return k.checkLeader()
 	})
 	return e, err
 }
 
-// LastExtent implements [index.Source].
+// LastExtent returns the bucket's position at the latest poll, without sending a request. It
+// implements [index.Source].
 func (k *Bucket) LastExtent() (index.Extent, error) {
 	s := k.state.Load()
 	return index.Extent{Era: k.era(s), Last: s.Last, Asked: s.Asked}, k.Usable()
 }
 
+// era returns a value that changes whenever the bucket may have been recreated or lost revisions.
 func (k *Bucket) era(s *bucketState) index.Era {
-	return index.Era{Made: s.Created.UnixNano(), Links: k.account.link.Changes.Load(), Past: s.past}
+	return index.Era{Made: s.Created.UnixNano(), Links: k.account.link.Changes.Load(), Past: s.resets}
 }
 
-// Next implements [index.Source].
+// Next reads from the leader the first revision of any record with a sequence above after. It
+// implements [index.Source].
 func (k *Bucket) Next(ctx context.Context, after uint64) (r wire.Revision, err error) {
-	err = k.insist(ctx, scanPatience, wire.APIMessageGet(k.stream), func(ctx context.Context) (err error) {
+	err = k.retry(ctx, scanTimeout, wire.APIMessageGet(k.stream), func(ctx context.Context) (err error) {
 		r, err = k.get(ctx, server.Get{NextFor: k.spec.Records(), Seq: after + 1})
 		return err
 	})
 	return r, err
 }
 
-// Scan implements [index.Source], by a consumer that is there for this once.
-func (k *Bucket) Scan(ctx context.Context, after uint64, of index.Extent, take func([]wire.Revision)) error {
-	if time.Since(time.Unix(0, k.scanRefused.Load())) < scanBarred {
-		return errors.New("this user may not scan")
+// Scan passes the revisions with a sequence above after to handle, in batches, through a temporary
+// pull consumer. If after is 0, it reads the last revision of each key. extent is a recent result of
+// Extent. The batch slice is reused between calls. Scan implements [index.Source].
+func (k *Bucket) Scan(ctx context.Context, after uint64, extent index.Extent, handle func([]wire.Revision)) error {
+	if time.Since(time.Unix(0, k.scanDeniedAt.Load())) < scanDeniedPause {
+		return reader.ErrNotPermitted
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	l, ended := k.account.link, make(chan error)
-	defer l.Tries(k.spec.Records(), func() {
-		k.scanRefused.Store(time.Now().UnixNano())
-		cancel()
-	})()
-	begun := l.Hear(func(feeding context.Context) {
-		defer context.AfterFunc(feeding, cancel)()
-		ended <- k.scan(ctx, after, of, take)
-	})
-	if !begun {
-		return errors.New("this process is stopping")
-	}
-	return <-ended
-}
-
-func (k *Bucket) scan(ctx context.Context, after uint64, of index.Extent, take func([]wire.Revision)) error {
-	l := k.account.link
-	config := jetstream.ConsumerConfig{
-		Name: "scan-" + nuid.Next(), FilterSubject: k.spec.Records(), DeliverPolicy: jetstream.DeliverLastPerSubjectPolicy,
-		AckPolicy: jetstream.AckNonePolicy, InactiveThreshold: 2 * scanSlow, MemoryStorage: true, Replicas: 1,
+	batch := make([]wire.Revision, 0, min(1+scanBatchBytes*extent.Messages/(extent.Bytes+1), scanBatchSize))
+	r := reader.Reader{
+		Link: k.account.link, Name: "scan", Stream: k.stream, Filter: k.spec.Records(), Policy: jetstream.DeliverLastPerSubjectPolicy,
+		Optional: true, // NATS users created by older releases may not scan
+		OnMessage: func(msg *nats.Msg, meta *nats.MsgMetadata) error {
+			rev := server.Revision(k.spec.Name, msg, meta)
+			rev.Key = strings.Clone(rev.Key) // the index retains the key, which must not pin the whole subject
+			batch = append(batch, rev)
+			return nil
+		},
 	}
 	if after > 0 {
-		config.DeliverPolicy, config.OptStartSeq = jetstream.DeliverByStartSequencePolicy, after+1
+		r.Policy, r.StartSeq = jetstream.DeliverByStartSequencePolicy, after+1
 	}
-	sub, err := l.NC.SubscribeSync(l.NC.NewInbox())
-	if err != nil {
-		return fmt.Errorf("scan %s: %w", k.stream, err)
-	}
-	defer sub.Unsubscribe() //nolint:errcheck // the connection is gone then, and the subscription with it
-	// A cluster may give the consumer to a server that is down. A small bucket is read without it sooner than that is waited for.
-	limit := min(scanPatience/2+time.Duration(of.Subjects)*50*time.Microsecond, scanSlow)
-	making, cancel := context.WithTimeout(ctx, limit)
+	// A cluster may place the consumer on a server that is down. The timeout grows with the bucket,
+	// because for a small bucket the index's fallback, reading key by key, is faster than waiting.
+	timeout := min(scanTimeout/2+time.Duration(extent.Subjects)*50*time.Microsecond, scanSlowTimeout)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if _, err := l.JS.CreateConsumer(making, k.stream, config); err != nil {
-		return fmt.Errorf("scan %s: %w", k.stream, err)
+	result := make(chan error)
+	started := k.account.link.Hear(func(running context.Context) { // a goroutine that shutdown cancels and waits for
+		defer context.AfterFunc(running, cancel)()
+		result <- r.CatchUp(ctx, extent.Last, cap(batch), timeout, func() {
+			handle(batch)
+			batch = batch[:0]
+		})
+	})
+	if !started {
+		return errors.New("this process is stopping")
 	}
-	defer l.Requests.Send(&nats.Msg{Subject: wire.APIConsumerDelete(k.stream, config.Name)}, func(*nats.Msg, error) {}) // else it expires
-	// The batch is not limited by bytes: of the last revisions, nats-server skips one that did not fit.
-	p := puller{
-		bucket: k, sub: sub, subject: wire.APIConsumerNext(k.stream, config.Name), last: of.Last, limit: limit,
-		batch: make([]wire.Revision, 0, min(1+scanBytes*of.Messages/(of.Bytes+1), scanBatch)),
-	}
-	err = p.ask()
-	for more := true; more && err == nil; {
-		if more, err = p.pull(ctx); more {
-			err = p.ask() // the server reads the next batch while this one is taken
-		}
-		take(p.batch)
+	err := <-result
+	if errors.Is(err, reader.ErrNotPermitted) {
+		k.scanDeniedAt.Store(time.Now().UnixNano())
 	}
 	return err
-}
-
-// puller takes batches from the consumer of a scan.
-type puller struct {
-	bucket    *Bucket
-	sub       *nats.Subscription
-	subject   string
-	limit     time.Duration // for a batch
-	last      uint64        // revision of the bucket when the scan began
-	delivered uint64
-	batch     []wire.Revision
-}
-
-func (p *puller) ask() error {
-	body := fmt.Appendf(nil, `{"batch":%d,"no_wait":true}`, cap(p.batch))
-	if err := p.bucket.account.link.NC.PublishRequest(p.subject, p.sub.Subject, body); err != nil {
-		return fmt.Errorf("ask %s: %w", p.subject, err)
-	}
-	runtime.Gosched() // on one core the request would not leave until this goroutine waits
-	return nil
-}
-
-// pull fills the batch that was asked for, and tells whether there may be more.
-func (p *puller) pull(ctx context.Context) (more bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, p.limit)
-	defer cancel()
-	p.batch = p.batch[:0]
-	for len(p.batch) < cap(p.batch) {
-		m, err := p.sub.NextMsgWithContext(ctx)
-		if err != nil {
-			return false, fmt.Errorf("ask %s: %w", p.subject, err)
-		}
-		switch status := server.StatusOf(m); status {
-		case "":
-		case "404", "408": // no more for now
-			return len(p.batch) > 0 && p.batch[len(p.batch)-1].Revision < p.last, nil
-		default:
-			return false, fmt.Errorf("ask %s: status %s", p.subject, status)
-		}
-		d, err := m.Metadata()
-		if p.delivered++; err != nil || d.Sequence.Consumer != p.delivered {
-			return false, fmt.Errorf("ask %s: a revision was lost on its way", p.subject)
-		}
-		r := server.Revision(p.bucket.spec.Name, m, d)
-		r.Key = strings.Clone(r.Key) // it is kept, and the subject is not
-		p.batch = append(p.batch, r)
-	}
-	return true, nil
 }

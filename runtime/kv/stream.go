@@ -3,76 +3,58 @@ package kv
 import (
 	"context"
 	"errors"
-	"fmt"
-	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/go-json-experiment/json"
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/runtime/internal/events"
 	"muster/runtime/link"
 	"muster/runtime/server"
 	"muster/runtime/spec"
 	"muster/wire"
 )
 
-// Stream is one of the product's own streams as this process sees it: made if it is absent, never changed if it differs.
-// One that vanished is made again: a queue that is empty says nothing wrong, and the events fill up from the buckets.
+// Stream is this process's handle on one of Muster's streams other than KV buckets: the events
+// stream and the trigger queues. It polls the stream and never changes the settings of an existing
+// one.
+//
+// A missing stream is created, even if it existed before. Unlike an empty bucket, an empty queue
+// does not misrepresent any state, and the events stream refills from its source buckets.
 type Stream struct {
 	account *Account
 	spec    spec.StreamSpec
-	state   *link.Tended[streamState]
-
-	mu     sync.Mutex // of looking how far the events are
-	asking bool
-	asked  time.Time     // when the last answer came
-	urgent bool          // somebody waits for the next look
-	wanted chan struct{} // closed when the next look is done; nil when nobody asked for one
-
-	blocked   atomic.Bool // by rollups: the server is too old to take them from a bucket
-	mayRead   atomic.Bool // what is in the stream
-	readMu    requestLock
-	mayReadOn uint64 // the link on which the server was asked whether
+	state   *link.Tended[streamState] // result of the latest poll
+	tracker *events.Tracker           // watches the stream's source buckets; idle if it has none
 }
 
+// streamState is the result of one poll. It is immutable once published.
 type streamState struct {
-	err      *wire.Error
-	differs  []string
-	created  time.Time // zero while none was seen
-	sources  map[string]jetstream.StreamSourceInfo
-	seen     time.Time // when it was last looked at with success
-	late     bool
-	messages uint64
+	err          *wire.Error         // why the stream is unusable; nil if it is usable
+	mismatches   []string            // how its settings differ from the expected ones
+	created      time.Time           // zero until the stream has been found
+	sources      events.SourceStatus // as of the last successful poll
+	inconclusive bool                // the poll timed out, and that was tolerated
+	messages     uint64
 
-	clustered bool // another server may lead it
+	clustered bool // the stream has other replicas that could become its leader
 }
 
-// streamCalm is how often a stream is looked at while nothing is wrong.
-const streamCalm = time.Second
-
-// sourceSilence is how long a source may show no sign of life. It has a heartbeat a second.
-const sourceSilence = 5 * time.Second
-
-// lookPause is between two looks at how far the events are, lookUrgent when somebody's write waits for one. A key that is
-// written as fast as it goes, three times a millisecond, must not be held up by the pause.
-const (
-	lookPause  = 20 * time.Millisecond
-	lookUrgent = 2 * time.Millisecond
-)
+// streamPollInterval is the time between polls of a healthy stream.
+const streamPollInterval = time.Second
 
 func newStream(a *Account, spec spec.StreamSpec) *Stream {
-	return &Stream{account: a, spec: spec, readMu: make(requestLock, 1), state: link.NewTended(&streamState{err: server.NotConnected()})}
+	s := &Stream{account: a, spec: spec, state: link.NewTended(&streamState{err: server.NotConnected()})}
+	s.tracker = events.NewTracker(a.link, spec, a.eventSource, s.Look)
+	return s
 }
 
-// Made is when the stream was, as far as is known.
+// Made returns the creation time of the stream, or zero if it has not been polled successfully.
 func (s *Stream) Made() time.Time { return s.state.Load().created }
 
-// Look has it looked at now.
+// Look triggers an immediate poll of the stream. It does not wait for the result.
 func (s *Stream) Look() { s.state.Look() }
 
-// Usable returns why it cannot be used now, nil if it can.
+// Usable returns nil if the stream can be used, and otherwise the reason why it cannot.
 func (s *Stream) Usable() error {
 	if err := s.state.Load().err; err != nil {
 		return err
@@ -80,58 +62,58 @@ func (s *Stream) Usable() error {
 	return nil
 }
 
-// Messages is how many it has.
+// Messages returns the number of messages in the stream at the latest poll, or 0 if that poll
+// failed.
 func (s *Stream) Messages() uint64 { return s.state.Load().messages }
 
-// follow keeps state true until the link closes.
-func (s *Stream) follow() {
-	var still stall
-	s.state.Tend(s.account.link.Closing, s.inspect, func(old, now *streamState) time.Duration {
-		s.account.report("stream", s.spec.Name, found{old.err, old.differs}, found{now.err, now.differs})
-		if still.due(now.err != nil || !now.clustered || s.running(now), time.Now()) {
-			s.restart(now)
-		}
+// monitor polls the stream until the connection closes.
+func (s *Stream) monitor() {
+	s.state.Tend(s.account.link.Closing, s.poll, func(old, current *streamState) time.Duration {
+		s.account.logChange("stream", s.spec.Name, condition{old.err, old.mismatches}, condition{current.err, current.mismatches})
+		sourcesRunning := s.tracker.Supervise(current.sources, current.err == nil && current.clustered)
 		switch {
-		case now.err != nil && now.err.Details["reason"] == wire.PermissionDenied:
+		case current.err != nil && current.err.Details["reason"] == wire.PermissionDenied:
 			return 5 * time.Second
-		case now.err != nil || !s.running(now):
-			return lookTrouble
+		case current.err != nil || !sourcesRunning:
+			return pollIntervalFailing
 		}
-		return streamCalm
+		return streamPollInterval
 	})
 }
 
-// inspect looks at the stream, and makes it if there is none.
-func (s *Stream) inspect(ctx context.Context, old *streamState) *streamState {
+// poll requests the stream's info and returns the stream's new state. It creates a missing stream.
+func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 	ctx, cancel := context.WithTimeout(ctx, 4*s.account.link.Timeout())
 	defer cancel()
-	state := &streamState{created: old.created, differs: old.differs, sources: old.sources, seen: old.seen}
+	state := &streamState{created: old.created, mismatches: old.mismatches, sources: old.sources}
 	if !s.account.link.NC.IsConnected() {
 		state.err = server.NotConnected()
 		return state
 	}
-	began := time.Now()
+	start := time.Now()
 	want := streamConfig(s.spec, s.account.replicas)
 	got, err := s.account.link.JS.Stream(ctx, s.spec.Name)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		again := !old.created.IsZero()
-		if again {
+		recreating := !old.created.IsZero()
+		if recreating {
 			s.account.link.AwaitRemoval()
 		}
-		s.taken(nil, began) // not sooner: writers would overwrite meanwhile what the new stream is to take
-		if bucket := s.prepareSources(ctx, !again); bucket != "" {
+		// Reset stops throttling writers. Any earlier, and they could overwrite revisions during the
+		// wait above, before the new stream has copied them.
+		s.tracker.Reset()
+		if bucket := s.ensureSources(ctx, !recreating); bucket != "" {
 			state.err = wire.Errorf(wire.Unavailable, "stream %s is gone, and so is bucket %s that it takes; it is made again once the bucket is there",
 				s.spec.Name, bucket).With("reason", wire.BucketMissing)
 			return state
 		}
-		if again {
+		if recreating {
 			s.account.link.Log.Warn("stream is gone; making it again", "stream", s.spec.Name)
 		}
 		got, err = s.account.createStream(ctx, want)
-		if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // made by another replica at the same time
+		if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another process created it concurrently
 			got, err = s.account.link.JS.Stream(ctx, s.spec.Name)
 		}
-		if err != nil && s.account.link.Refused(wire.APIStreamCreate(s.spec.Name), began) {
+		if err != nil && s.account.link.Refused(wire.APIStreamCreate(s.spec.Name), start) {
 			state.err = wire.Errorf(wire.Unavailable, "stream %s is missing, and this process may not make it", s.spec.Name).
 				With("reason", wire.PermissionDenied).Because(err)
 			return state
@@ -139,175 +121,93 @@ func (s *Stream) inspect(ctx context.Context, old *streamState) *streamState {
 	}
 	switch {
 	case err == nil:
-	case errors.Is(err, context.DeadlineExceeded) && old.err == nil && (!old.late || s.account.link.Delay() > 0):
-		state.late = true
+	// A single timeout does not prove an outage, and under overload neither do several.
+	case errors.Is(err, context.DeadlineExceeded) && old.err == nil && (!old.inconclusive || s.account.link.Delay() > 0):
+		state.inconclusive = true
 		return state
 	case !s.account.link.NC.IsConnected():
 		state.err = server.NotConnected().Because(err)
 		return state
-	case s.account.link.Refused(wire.APIStreamInfo(s.spec.Name), began):
+	case s.account.link.Refused(wire.APIStreamInfo(s.spec.Name), start):
 		state.err = wire.Errorf(wire.Unavailable, "this process is not permitted to look at stream %s", s.spec.Name).
 			With("reason", wire.PermissionDenied).Because(err)
 		return state
 	default:
-		if old, ok := errors.AsType[*wire.Error](err); ok {
-			state.err = old
+		if wireErr, ok := errors.AsType[*wire.Error](err); ok {
+			state.err = wireErr
 			return state
 		}
 		state.err = server.Refuses("stream "+s.spec.Name, err)
 		if api := server.APIError(err); api != nil && api.ErrorCode == server.CodeOverlap {
-			if taken, err := s.account.link.Captures(ctx, want.Subjects); err == nil && taken != "" {
-				state.err.Message = taken
+			if overlap, err := s.account.link.Captures(ctx, want.Subjects); err == nil && overlap != "" {
+				state.err.Message = overlap
 			}
 		}
 		return state
 	}
 	info := got.CachedInfo()
 	if state.err = server.ServedBy(info.Config); state.err == nil {
-		state.differs = told(s.spec.Name, streamDifferences(want, info.Config))
+		state.mismatches = describeDifferences(s.spec.Name, streamDifferences(want, info.Config))
 	}
-	state.created, state.seen, state.messages = info.Created, time.Now(), info.State.Msgs
+	state.created, state.messages = info.Created, info.State.Msgs
 	state.clustered = info.Cluster != nil && len(info.Cluster.Replicas) > 0
 	if s.spec.Name == wire.StreamEvents {
-		s.account.copied.Store(info.Config.Replicas > 1)
+		s.account.eventsReplicated.Store(info.Config.Replicas > 1)
 	}
-	state.sources = map[string]jetstream.StreamSourceInfo{}
-	for _, source := range info.Sources {
-		state.sources[source.Name] = *source
-	}
-	if len(s.spec.Sources) > 0 {
-		s.askMayRead(ctx)
-		<-s.lookTaken(false)
-		s.unblock(ctx)
-	}
+	state.sources = s.tracker.AfterPoll(ctx, info)
 	return state
 }
 
-// prepareSources sees to it that the buckets are there that the stream takes its messages from, those of functions that run
-// elsewhere or not yet too: a source of a stream that is not there is tried again at growing intervals of up to two minutes.
-// When the stream was there before, its buckets were, too, and are not put back empty: the first that is missing is named.
-func (s *Stream) prepareSources(ctx context.Context, create bool) (missing string) {
-	for _, spec := range s.spec.Sources {
-		err := s.lookForSource(ctx, spec)
+// ensureSources checks that the stream's source buckets exist before the stream is created, because
+// NATS retries a missing source at growing intervals of up to two minutes. That includes the
+// buckets of services that run in other processes or have not started yet.
+//
+// If create is true, missing buckets are created. Otherwise the stream existed before, and so did
+// its buckets, which must not be replaced by empty ones: the name of the first missing bucket is
+// returned.
+func (s *Stream) ensureSources(ctx context.Context, create bool) (missing string) {
+	timeout := func() (context.Context, context.CancelFunc) { // short: a request without permission gets no reply
+		return context.WithTimeout(ctx, s.account.link.Timeout()/2)
+	}
+	for _, bucket := range s.spec.Sources {
+		infoCtx, cancel := timeout()
+		_, err := s.account.link.JS.Stream(infoCtx, wire.BucketStream(bucket.Name))
+		cancel()
 		switch {
 		case err == nil:
-		case create: // also when no answer came: to make what is there changes nothing
-			s.makeSource(ctx, spec)
+		case create: // also after a timeout: creating an existing stream changes nothing
+			createCtx, cancel := timeout()
+			if _, err := s.account.link.MakeStream(createCtx, bucketConfig(bucket, s.account.replicas)); err != nil {
+				s.account.link.Log.Debug("bucket for the events not made", "bucket", bucket.Name, "cause", err)
+			}
+			cancel()
 		case errors.Is(err, jetstream.ErrStreamNotFound):
-			return spec.Name
+			return bucket.Name
 		}
 	}
 	return ""
 }
 
-func (s *Stream) lookForSource(ctx context.Context, spec spec.BucketSpec) error {
-	ctx, cancel := context.WithTimeout(ctx, s.account.link.Timeout()/2) // one that may not be asked for gets no answer
-	defer cancel()
-	_, err := s.account.link.JS.Stream(ctx, wire.BucketStream(spec.Name))
-	return err
-}
-
-func (s *Stream) makeSource(ctx context.Context, spec spec.BucketSpec) {
-	ctx, cancel := context.WithTimeout(ctx, s.account.link.Timeout()/2)
-	defer cancel()
-	if _, err := s.account.link.MakeStream(ctx, bucketConfig(spec, s.account.replicas)); err != nil {
-		s.account.link.Log.Debug("bucket for the events not made", "bucket", spec.Name, "cause", err)
-	}
-}
-
-// running tells whether every source of the stream runs.
-func (s *Stream) running(state *streamState) bool {
-	for _, spec := range s.spec.Sources {
-		if sourceProblem(state, spec) != "" {
-			return false
-		}
-	}
-	return true
-}
-
-// sourceProblem tells why the stream does not take the revisions of a bucket; "" when it does.
-func sourceProblem(state *streamState, spec spec.BucketSpec) string {
-	source, ok := state.sources[wire.BucketStream(spec.Name)]
-	switch {
-	case state.seen.IsZero():
-		return "not seen yet"
-	case !ok:
-		return "it is none of its sources"
-	case source.Error != nil:
-		return "its source is not running: " + source.Error.Description
-	case source.Active < 0:
-		return "its source is not running yet"
-	case source.Active > sourceSilence:
-		return fmt.Sprintf("its source has been silent for %v", source.Active.Round(time.Second))
-	}
-	return ""
-}
-
+// Check returns the stream's entry for the /readyz endpoint.
 func (s *Stream) Check() spec.Check {
 	state := s.state.Load()
-	return ours("stream "+s.spec.Name, state.err, state.differs)
+	return readinessCheck("stream "+s.spec.Name, state.err, state.mismatches)
 }
 
-// Followed checks that the events follow a bucket.
+// Followed returns the /readyz entry that reports whether the stream is sourcing a bucket's revisions.
 func (s *Stream) Followed(b spec.BucketSpec) spec.Check {
-	c := spec.Check{Name: "events of " + b.Name, Detail: sourceProblem(s.state.Load(), b)}
-	if k := s.account.known(b.Name); k != nil && c.Detail == "" {
-		c.Detail = k.outOfLine()
-	}
-	c.OK = c.Detail == ""
-	return c
+	problem := s.tracker.Problem(s.state.Load().sources, b.Name)
+	return spec.Check{Name: "events of " + b.Name, Detail: problem, OK: problem == ""}
 }
 
-// lookTaken brings up to date how far the events are, by a look that begins behind the call. One is under way at a time.
-func (s *Stream) lookTaken(urgent bool) <-chan struct{} {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.wanted == nil {
-		s.wanted = make(chan struct{})
-	}
-	done := s.wanted
-	s.urgent = s.urgent || urgent
-	s.askSoon()
-	return done
-}
+// Taken returns the sequence up to which the events stream has copied the bucket's revisions, and an
+// era that changes whenever that sequence is reset. It implements [store.Followed], through which
+// the store delays writes that would overwrite a revision before it has been copied.
+func (k *Bucket) Taken() (revision, era uint64) { return k.events.Progress() }
 
-// askSoon asks how far the events are when it is time, if anybody wants to know. s.mu is held.
-func (s *Stream) askSoon() {
-	if s.asking || s.wanted == nil {
-		return
-	}
-	pause := lookPause
-	if s.urgent {
-		pause = lookUrgent
-	}
-	if wait := time.Until(s.asked.Add(pause)); wait > 0 {
-		time.AfterFunc(wait, func() {
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			s.askSoon()
-		})
-		return
-	}
-	done := s.wanted
-	s.asking, s.urgent, s.wanted = true, false, nil
-	answered := func() {
-		close(done)
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.asking, s.asked = false, time.Now()
-		s.askSoon()
-	}
-	asked := s.mark()
-	go s.account.link.Requests.Send(&nats.Msg{Subject: wire.APIStreamInfo(s.spec.Name)}, func(reply *nats.Msg, err error) {
-		var p eventsPosition
-		switch {
-		case err != nil || json.Unmarshal(reply.Data, &p) != nil:
-		case p.Error == nil:
-			s.heard(&p, asked, answered)
-			return
-		case p.Error.ErrorCode == server.CodeStreamNotFound:
-			s.Look()
-		}
-		answered()
-	})
-}
+// LookTaken starts a refresh of the result of [Bucket.Taken] and returns a channel that is closed when
+// the refresh has ended. urgent means that a write is waiting. It implements [store.Followed].
+func (k *Bucket) LookTaken(urgent bool) <-chan struct{} { return k.events.RefreshProgress(urgent) }
+
+// eventsTracker returns the tracker of the events stream. The first call starts polling that stream.
+func (a *Account) eventsTracker() *events.Tracker { return a.Stream(spec.Events).tracker }

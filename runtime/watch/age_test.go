@@ -7,8 +7,8 @@ import (
 	"muster/wire"
 )
 
-// What was heard as it was stored stays as old as it is when another leader, with a clock of its own, sends it again. Of what was not, the
-// earliest time that is known counts.
+// An item that was received live keeps its Stored time when a leader with a different clock
+// redelivers it. Any other item takes the earliest estimate.
 func TestMirrorAgain_MakesNothingOlderThatWasHeardLive(t *testing.T) {
 	t.Parallel()
 	heard := time.Now()
@@ -16,7 +16,7 @@ func TestMirrorAgain_MakesNothingOlderThatWasHeardLive(t *testing.T) {
 		m := &Mirror[string]{}
 		m.groups.Store("key", []Item[string]{{Key: "key", Revision: 1, Stored: heard, live: live}})
 		for _, stored := range []time.Time{heard.Add(-time.Hour), heard.Add(time.Hour)} {
-			if !m.again("key", wire.Revision{Key: "key", Revision: 1}, 2, stored) {
+			if !m.refresh("key", wire.Revision{Key: "key", Revision: 1}, 2, stored) {
 				t.Fatal("it is taken for news")
 			}
 		}
@@ -26,7 +26,8 @@ func TestMirrorAgain_MakesNothingOlderThatWasHeardLive(t *testing.T) {
 	}
 }
 
-// What is stored after something that was heard is younger than that by what their server says, whatever another one's clock shows.
+// A revision's local time is derived from the previous revision and the difference between their
+// server timestamps, regardless of the clock of the consumer's server.
 func TestSightDates_WhatCameAfter(t *testing.T) {
 	t.Parallel()
 	now, server := time.Now(), time.Unix(1000, 0)
@@ -44,11 +45,11 @@ func TestSightDates_WhatCameAfter(t *testing.T) {
 		"3 s later":          {last, at(8, 3*time.Second), last.Stored.Add(3 * time.Second)},
 		"of a bucket before": {last, at(8, -time.Second), wrong},
 	} {
-		if got := c.last.dates(c.r, wrong); !got.Equal(c.want) {
+		if got := c.last.estimateStored(c.r, wrong); !got.Equal(c.want) {
 			t.Errorf("%s: stored %v ago, want %v", what, now.Sub(got), now.Sub(c.want))
 		}
 	}
-	if got := last.dates(at(8, time.Hour), wrong); got.Before(now) || got.After(time.Now()) {
+	if got := last.estimateStored(at(8, time.Hour), wrong); got.Before(now) || got.After(time.Now()) {
 		t.Errorf("stored in %v", got.Sub(now))
 	}
 }

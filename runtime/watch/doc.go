@@ -1,7 +1,14 @@
-// Package watch shows what a bucket holds, over a connection and with no more permissions than to read. [Follow] shows one key as it
-// changes, [All] every revision, [Last] one; a [Mirror] keeps a whole bucket in memory and tells how sure it is of it. All of them, and
-// whoever else hears a stream, do it by a [Hearing].
+// Package watch reads KV buckets for callers that do not write to them. Start with the entry point
+// that fits:
 //
-// A watch may fall silent without a sign: for about 20 s after a server has restarted, for ever when its bucket is made anew. So each has
-// heartbeats and a count, and is replaced now and then whatever it says.
+//   - [Last] reads one key once.
+//   - [Follow] watches the current value of one key.
+//   - [All] watches every new revision in a bucket.
+//   - [Mirror] keeps an in-memory copy of a bucket and reports when the copy may be stale.
+//   - [Hearing] reads any stream through a single consumer.
+//
+// A plain NATS watcher can stop delivering without an error: for about 20 s after a server restart,
+// and permanently when its bucket is recreated. The watches here detect that through heartbeats and
+// delivery sequences, and also replace their consumer periodically. They are all built on package
+// muster/runtime/internal/reader.
 package watch

@@ -2,189 +2,165 @@ package watch
 
 import (
 	"context"
-	"errors"
 	"math"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/runtime/internal/reader"
 	"muster/runtime/link"
 	"muster/runtime/server"
 	"muster/wire"
 )
 
-// How a key is followed. A watch may fall silent without a sign: for about 20 s after a broker restart, for ever when its
-// bucket is made anew. So it has heartbeats, and is replaced at every reconnect and every followPoll whatever it says.
+// Timing of the KV watches [Follow] and [All]. A consumer can stop delivering without an error, for
+// example when its bucket is recreated. It is therefore replaced when its heartbeats stop, after
+// every reconnect, and in any case after consumerLifetime.
 const (
-	followPoll      = 20 * time.Second
-	followHeartbeat = 2 * time.Second
-	followSilence   = 3 * followHeartbeat
-	followRetry     = time.Second
-	followRestored  = 2 * followPoll // an older revision that stays so long was restored
+	consumerLifetime = 20 * time.Second
+	watchHeartbeat   = 2 * time.Second
+	watchIdleTimeout = 3 * watchHeartbeat
+	watchRetryDelay  = time.Second
+
+	// restoreDelay is how long a key must keep showing an older revision before Follow concludes that
+	// the bucket was restored from a backup, rather than read from a lagging server.
+	restoreDelay = 2 * consumerLifetime
 )
 
-// Sight is what a follower sees of a key.
-type Sight struct {
-	Revision wire.Revision // the last one; Absent when the key holds nothing
-	Stored   time.Time     // when, by this process's clock, whatever that shows
-	Blind    error         // set: nothing can be seen now, Revision is zero and means nothing
+// newReader returns a reader, without callbacks, of the subjects of a bucket that match filter.
+func newReader(l *link.Link, bucket, filter string, policy jetstream.DeliverPolicy) reader.Reader {
+	return reader.Reader{
+		Link: l, Name: "watch", Stream: wire.BucketStream(bucket), Filter: filter, Policy: policy,
+		Heartbeat: watchHeartbeat, IdleTimeout: watchIdleTimeout, Lifetime: consumerLifetime, RetryDelay: watchRetryDelay,
+	}
 }
 
-// Follow calls see with the present revision of a key, and again whenever there is another one, or when the key cannot be
-// seen, until ctx ends; and once more when the link was made anew. Every call is the whole truth at that time; revisions in between
-// may be left out. It needs no more permission than to read that key.
-func Follow(ctx context.Context, l *link.Link, bucket, key string, see func(Sight)) {
-	var last Sight
-	shown, blind, reconnects := false, false, uint64(0)
-	var order inOrder
-	show := func(r wire.Revision, stored time.Time, live bool, upTo uint64) { // a bucket made anew begins with the same numbers, at another time
-		if !order.admit(r, upTo, time.Now()) {
+// All calls notify with every new revision in a bucket until ctx is done. Revisions that are written
+// while the connection is down or the consumer is being replaced may be skipped.
+func All(ctx context.Context, l *link.Link, bucket string, notify func(wire.Revision)) {
+	r := newReader(l, bucket, wire.BucketSubjects(bucket), jetstream.DeliverNewPolicy)
+	r.OnMessage = func(msg *nats.Msg, meta *nats.MsgMetadata) error {
+		notify(server.Revision(bucket, msg, meta))
+		return nil
+	}
+	r.Loop(ctx)
+}
+
+// Sight is one observation of a watched key: its current revision, or the reason why it cannot be read.
+type Sight struct {
+	Revision wire.Revision // the current revision; Absent if the key has no value
+	Stored   time.Time     // when the revision was written, on the local clock
+	Blind    error         // why the key cannot be read; if set, the other fields are zero
+}
+
+// Follow watches one key until ctx is done. It calls notify with the current revision at the start,
+// after each change and after each reconnect, and once with [Sight.Blind] set whenever the key
+// becomes unreadable. Intermediate revisions may be skipped. The NATS user only needs permission to
+// read that key.
+func Follow(ctx context.Context, l *link.Link, bucket, key string, notify func(Sight)) {
+	var (
+		order      revisionOrder
+		last       Sight // the last revision that was passed to notify
+		notified   bool  // last is still valid: there was no error or reconnect since
+		unreadable bool  // the last call of notify reported an error
+		start      reader.Start
+
+		// State of the current consumer.
+		serverSeq uint64 // the consumer's server is known to have the stream up to this sequence
+		caughtUp  bool   // the stored revision was delivered, so further messages are live updates
+		recheck   func() // passes the consumer's latest revision to report again
+	)
+	report := func(rev wire.Revision, stored time.Time, live bool) {
+		if !order.admit(rev, serverSeq, time.Now()) {
 			return
 		}
 		if !live {
-			stored = last.dates(r, stored)
+			stored = last.estimateStored(rev, stored)
 		}
-		if !shown || blind || r.Revision != last.Revision.Revision || !r.Time.Equal(last.Revision.Time) {
-			last, shown, blind = Sight{Revision: r, Stored: stored}, true, false
-			see(last)
-		}
-	}
-	again(ctx, l, func(ends <-chan error) error {
-		if now := l.NC.Stats().Reconnects; now != reconnects { // who was told that the link was away is to hear that all is as it was
-			reconnects, shown = now, false
-		}
-		return keyOf(bucket, key, show).Run(ctx, l, ends)
-	}, func(err error) {
-		if !blind {
-			blind = true
-			see(Sight{Blind: err})
-		}
-	})
-}
-
-// again watches over and over until ctx ends: at once when the link is made anew, a watch was long enough or has missed something, and
-// after a while when it could not see, of which blind is told.
-func again(ctx context.Context, l *link.Link, watch func(ends <-chan error) error, blind func(error)) {
-	links := l.NC.StatusChanged(nats.CONNECTED)
-	defer l.NC.RemoveStatusListener(links)
-	ends := make(chan error)
-	go func() {
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-links:
-			}
-			select {
-			case <-ctx.Done():
-				return
-			case ends <- nil:
-			}
-		}
-	}()
-	for ctx.Err() == nil {
-		err := error(server.NotConnected())
-		if l.NC.IsConnected() {
-			err = watch(ends)
-		}
-		if err == nil || errors.Is(err, errMissed) || ctx.Err() != nil {
-			continue
-		}
-		blind(err)
-		select {
-		case <-ctx.Done():
-		case <-ends: //nolint:errcheck // whatever it was, it is looked at again
-		case <-time.After(followRetry):
+		// Timestamps are compared too, because a recreated bucket reuses revision numbers.
+		if !notified || rev.Revision != last.Revision.Revision || !rev.Time.Equal(last.Revision.Time) {
+			last, notified, unreadable = Sight{Revision: rev, Stored: stored}, true, false
+			notify(last)
 		}
 	}
-}
-
-// keyOf hears a key. It is shown as it is, again with each heartbeat, and when it holds nothing; live tells that it came as it was stored,
-// upTo how far the stream goes at least on the server that shows it.
-func keyOf(bucket, key string, show func(r wire.Revision, stored time.Time, live bool, upTo uint64)) *Hearing {
-	var begun, there time.Time // the same moment by our clock and the server's
-	upTo, live := uint64(0), false
-	last := func() { show(wire.Revision{Key: key}, time.Now(), true, upTo) } // unless something comes
-	return &Hearing{
-		Kind: "watch", Stream: wire.BucketStream(bucket), Filter: wire.KeySubject(bucket, key), Policy: jetstream.DeliverLastPerSubjectPolicy,
-		Heartbeat: followHeartbeat, Silence: followSilence, Life: followPoll,
-		Began: func(c *jetstream.ConsumerInfo) error {
-			begun, there = time.Now(), c.TimeStamp
-			if c.Cluster == nil || c.Cluster.Name == "" { // the only server: nobody has more
-				upTo = math.MaxUint64
-			}
-			return nil
-		},
-		// There is nothing to deliver. What a consumer tells when it is made is no such sign: on three servers it may begin behind
-		// the leader.
-		Idle: func(now uint64) error {
-			upTo, live = max(upTo, now), true
-			last()
-			return nil
-		},
-		Take: func(m *nats.Msg, d *nats.MsgMetadata) error {
-			r := server.Revision(bucket, m, d)
-			stored, came := time.Now(), live
-			if !came && r.Time.Before(there) { // it was there before we looked
-				stored = earlier(stored, begun.Add(r.Time.Sub(there)))
-			}
-			last = func() { show(r, stored, came, upTo) }
-			last()
-			live = live || d.NumPending == 0 // what comes now
-			return nil
-		},
+	r := newReader(l, bucket, wire.KeySubject(bucket, key), jetstream.DeliverLastPerSubjectPolicy)
+	r.OnStart = func(s reader.Start) error {
+		// A caller that noticed a disconnect needs confirmation even if the key is unchanged.
+		notified = notified && s.Reconnects == start.Reconnects
+		start, serverSeq, caughtUp = s, 0, false
+		if c := s.Consumer.Cluster; c == nil || c.Name == "" { // a standalone server cannot lag
+			serverSeq = math.MaxUint64
+		}
+		recheck = func() { report(wire.Revision{Key: key}, time.Now(), true) } // absent until a message arrives
+		return nil
 	}
-}
-
-// dates tells when a revision was stored that is this one or came after it. One server dates them all, but stored was told by the
-// clock of another, the consumer's.
-func (s Sight) dates(r wire.Revision, stored time.Time) time.Time {
-	if s.Revision.Revision == 0 || r.Time.Before(s.Revision.Time) {
-		return stored
+	r.OnMessage = func(msg *nats.Msg, meta *nats.MsgMetadata) error {
+		rev, stored, live := server.Revision(bucket, msg, meta), time.Now(), caughtUp
+		if age := start.Consumer.TimeStamp.Sub(rev.Time); !live && age > 0 { // written before the consumer was created
+			stored = earlier(stored, start.Time.Add(-age))
+		}
+		recheck = func() { report(rev, stored, live) }
+		recheck()
+		caughtUp = caughtUp || meta.NumPending == 0
+		return nil
 	}
-	return earlier(time.Now(), s.Stored.Add(r.Time.Sub(s.Revision.Time)))
+	// Only a heartbeat shows that a key is absent. The pending count of a new consumer does not,
+	// because in a cluster the consumer may start on a server that lags behind the leader.
+	r.OnHeartbeat = func(seq uint64) error {
+		serverSeq, caughtUp = max(serverSeq, seq), true
+		recheck()
+		return nil
+	}
+	r.OnError = func(err error) {
+		if !unreadable {
+			notified, unreadable = false, true
+			notify(Sight{Blind: err})
+		}
+	}
+	r.Loop(ctx)
 }
 
-// inOrder keeps a key's revisions in order: a server that lags behind has older ones. What has lower numbers at later times is
-// of a bucket made anew.
-type inOrder struct {
-	newest wire.Revision
-	since  time.Time // when an older one was first seen in place of it
+// estimateStored returns the local time at which rev was written. If rev is not older than the
+// revision in s, the result is derived from the difference between their timestamps, which both
+// come from the stream leader. Otherwise the result is fallback, which is less reliable because it
+// also depends on the clock of the consumer's server.
+func (s Sight) estimateStored(rev wire.Revision, fallback time.Time) time.Time {
+	if s.Revision.Revision == 0 || rev.Time.Before(s.Revision.Time) {
+		return fallback
+	}
+	return earlier(time.Now(), s.Stored.Add(rev.Time.Sub(s.Revision.Time)))
 }
 
-// admit tells whether a revision is what the key holds now, on a server whose stream goes up to a revision at least. An older one
-// than was seen is, when that server has come as far: the newer one was lost. So is one that stays. That the key holds nothing is older
-// than anything that it was seen to hold.
-func (o *inOrder) admit(r wire.Revision, upTo uint64, now time.Time) bool {
-	older := r.Revision < o.newest.Revision && !r.Time.After(o.newest.Time)
+// revisionOrder filters out the outdated revisions of a key that a lagging server delivers.
+type revisionOrder struct {
+	newest     wire.Revision // the last admitted revision
+	olderSince time.Time     // when an older revision was first seen instead of newest; zero if none was
+}
+
+// admit reports whether rev should be treated as the key's current revision. Revision 0 means that
+// the key is absent. The delivering server has the stream at least up to serverSeq.
+//
+// A revision is older than the newest if its number is lower and its timestamp is not later; a lower
+// number with a later timestamp comes from a recreated bucket. An older revision is admitted only if
+// the server has reached the newest revision's sequence, which proves that the newest was lost, or
+// if older revisions persist for restoreDelay.
+func (o *revisionOrder) admit(rev wire.Revision, serverSeq uint64, now time.Time) bool {
+	older := rev.Revision < o.newest.Revision && !rev.Time.After(o.newest.Time)
 	switch {
-	case older && r.Revision == 0 && upTo >= o.newest.Revision: // it was removed; who lags behind still has what was there
-		o.since = time.Time{}
+	case older && rev.Revision == 0 && serverSeq >= o.newest.Revision:
+		// The key was removed. Keep newest, because a lagging server may still deliver older revisions.
+		o.olderSince = time.Time{}
 		return true
-	case !older, upTo >= o.newest.Revision:
-	case o.since.IsZero():
-		o.since = now
+	case !older, serverSeq >= o.newest.Revision:
+	case o.olderSince.IsZero():
+		o.olderSince = now
 		return false
-	case now.Sub(o.since) < followRestored:
+	case now.Sub(o.olderSince) < restoreDelay:
 		return false
 	}
-	o.newest, o.since = r, time.Time{}
+	o.newest, o.olderSince = rev, time.Time{}
 	return true
-}
-
-// All calls see with every revision that is stored in a bucket from now on, until ctx ends. Some may be left out while
-// the link is away.
-func All(ctx context.Context, l *link.Link, bucket string, see func(wire.Revision)) {
-	h := &Hearing{
-		Kind: "watch", Stream: wire.BucketStream(bucket), Filter: wire.BucketSubjects(bucket), Policy: jetstream.DeliverNewPolicy,
-		Heartbeat: followHeartbeat, Silence: followSilence, Life: followPoll,
-		Take: func(m *nats.Msg, d *nats.MsgMetadata) error {
-			see(server.Revision(bucket, m, d))
-			return nil
-		},
-	}
-	again(ctx, l, func(ends <-chan error) error { return h.Run(ctx, l, ends) }, func(error) {})
 }
 
 func earlier(a, b time.Time) time.Time {

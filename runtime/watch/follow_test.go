@@ -16,7 +16,7 @@ import (
 
 const limit = 30 * time.Second
 
-// What was lost on its way is read again at once. That is no time in which a follower was blind.
+// After a lost message Follow rereads the key immediately, without reporting an outage.
 func TestFollow_LooksAgainAfterALossAndTellsNobody(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := link.New(slog.New(slog.DiscardHandler), func(bool) {})

@@ -1,57 +1,47 @@
 package watch
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/runtime/internal/reader"
 	"muster/runtime/link"
 	"muster/runtime/server"
 	"muster/wire"
 )
 
-// ErrNotPermitted says that the server does not let this user read something.
-var ErrNotPermitted = errors.New("this user may not read it")
+// ErrNotPermitted means that the NATS user lacks permission to read a key.
+var ErrNotPermitted = reader.ErrNotPermitted
 
-// errRead ends a hearing that is for one revision.
-var errRead = errors.New("it was read")
+// errDone stops the reader of Last once the result is known.
+var errDone = errors.New("read complete")
 
-// Last reads what a key holds, once. It needs the permission that [Follow] does; who can do without what it reads may try:
-// [ErrNotPermitted] is told to nobody but the caller.
+// Last reads the current revision of a key in a KV bucket. The result is Absent if the key has no
+// value. Last reads through a temporary consumer, so it needs the same permission as [Follow].
+// Without that permission it returns [ErrNotPermitted] and logs nothing, so callers can use it for
+// optional data.
 func Last(ctx context.Context, l *link.Link, bucket, key string) (wire.Revision, error) {
-	r := wire.Revision{Key: key}
 	if !l.NC.IsConnected() {
 		return wire.Revision{}, server.NotConnected()
 	}
-	filter := wire.KeySubject(bucket, key)
-	trying, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	defer l.Tries(filter, func() { cancel(ErrNotPermitted) })()
-	h := &Hearing{
-		Kind: "watch", Stream: wire.BucketStream(bucket), Filter: filter, Policy: jetstream.DeliverLastPerSubjectPolicy,
-		Heartbeat: followHeartbeat, Silence: followSilence,
-		Began: func(c *jetstream.ConsumerInfo) error {
-			if c.NumPending == 0 && c.Delivered.Consumer == 0 {
-				return errRead
-			}
-			return nil
-		},
-		Take: func(m *nats.Msg, d *nats.MsgMetadata) error {
-			r = server.Revision(bucket, m, d)
-			return errRead
-		},
+	rev, r := wire.Revision{Key: key}, newReader(l, bucket, wire.KeySubject(bucket, key), jetstream.DeliverLastPerSubjectPolicy)
+	r.Optional, r.Lifetime = true, 0
+	r.OnStart = func(s reader.Start) error {
+		if s.Consumer.NumPending == 0 && s.Consumer.Delivered.Consumer == 0 { // the key does not exist
+			return errDone
+		}
+		return nil
 	}
-	err := h.Run(trying, l, nil)
-	switch {
-	case errors.Is(err, errRead):
-		return r, nil
-	case errors.Is(context.Cause(trying), ErrNotPermitted):
-		return wire.Revision{}, fmt.Errorf("read %s: %w", filter, ErrNotPermitted)
-	case err == nil:
-		err = ctx.Err()
+	r.OnMessage = func(msg *nats.Msg, meta *nats.MsgMetadata) error {
+		rev = server.Revision(bucket, msg, meta)
+		return errDone
 	}
-	return wire.Revision{}, err
+	if err := r.Run(ctx, nil); !errors.Is(err, errDone) {
+		return wire.Revision{}, cmp.Or(err, ctx.Err())
+	}
+	return rev, nil
 }

@@ -2,8 +2,6 @@ package watch
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -12,83 +10,98 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/runtime/internal/reader"
 	"muster/runtime/link"
 	"muster/runtime/server"
 	"muster/wire"
 )
 
-// How a mirror hears. Unlike a follower it is asked how sure it is, so its watch gives signs of life more often.
+// Timing and limits of a Mirror. Heartbeats are more frequent than in [Follow], because a Mirror
+// must report promptly that it may be stale.
 const (
-	mirrorHeartbeat = 300 * time.Millisecond
-	mirrorSilence   = 1500 * time.Millisecond // without a sign it is not sure of anything
-	mirrorRetry     = 250 * time.Millisecond
-	mirrorGrace     = 4 * time.Second // what a bucket that was made anew does not hold is doubtful that long
-	mirrorPending   = 256 << 20       // bytes that were sent and not taken yet
-	mirrorBehind    = 2 * time.Second // what the leader had so long ago must have been heard; a follower hears within 1 s
+	mirrorHeartbeat   = 300 * time.Millisecond
+	mirrorIdleTimeout = 1500 * time.Millisecond // the mirror is stale after this long without a message or heartbeat
+	mirrorRetryDelay  = 250 * time.Millisecond
+	mirrorGrace       = 4 * time.Second // how long keys missing from a recreated bucket are kept
+	mirrorMaxPending  = 256 << 20       // bytes that may be received but not yet processed
+	mirrorMaxLag      = 2 * time.Second // allowed lag behind the stream leader; a healthy follower needs under 1 s
 )
 
-// Mirror is what a bucket holds, as this process sees it: kept in memory, parsed, and read without waiting. Keys are
-// grouped by their first name. It tells how sure it is; see [Mirror.Doubt]. What is read is the last that was heard, never
-// less: while the bucket cannot be seen, all stays as it was.
+// Mirror is an in-memory copy of a KV bucket with parsed values. It is not a JetStream mirror.
+// Reads never wait for the network: while the bucket is unreachable they return the last known
+// contents, and [Mirror.Doubt] reports that these may be stale. Keys are grouped by their first
+// dot-separated token.
+//
+// The mirror reads the bucket in numbered rounds. Each round uses a new consumer, which delivers a
+// snapshot (the last revision of every key) and then live updates.
 type Mirror[T any] struct {
-	link   *link.Link
-	bucket string
-	names  string // the subjects of keys that callers name
-	leader Leader
-	parse  func([]byte) (T, error)
-	heard  func(group string)      // called when something about a group has changed; it must not wait
-	keep   func(group string) bool // whether keys that are gone stay, marked so; nil: none do
-	own    func(r wire.Revision, stored time.Time)
+	link        *link.Link
+	bucket      string
+	filter      string // subject filter of the keys to copy
+	leader      Leader
+	parse       func([]byte) (T, error)
+	onChange    func(group string)                      // see NewMirror
+	keepDeleted func(group string) bool                 // see NewMirror
+	onInternal  func(r wire.Revision, stored time.Time) // see Mirror.Own
 
-	groups sync.Map // name to []Item[T], never changed once stored
+	groups sync.Map // group name to []Item[T], sorted by key; stored slices are immutable
 
-	told atomic.Pointer[verdict] // the last verdict, for a moment
+	cached atomic.Pointer[staleness] // the last result of Doubt
 
-	mu       sync.Mutex
-	covers   coverage
-	aside    map[string]map[string]Item[T] // by group and key: news of large groups that nobody has read yet
-	anyAside atomic.Bool
+	mu          sync.Mutex
+	state       syncState
+	unmerged    map[string]map[string]Item[T] // pending updates of large groups, by group and key
+	hasUnmerged atomic.Bool                   // unmerged is not empty; read without mu
 
-	arriving map[string]Item[T] // what a round that is not whole has heard, by key; only the watch uses it and the next
-	owned    []func()           // calls of own that wait for the same
+	// Revisions of a snapshot that is still loading. Only the reader's callbacks use these fields.
+	staged         map[string]Item[T] // by key
+	stagedInternal []func()           // deferred calls of onInternal
 }
 
-// Item is one key as a mirror knows it.
+// Item is one key in a [Mirror].
 type Item[T any] struct {
 	Key      string
 	Value    T
-	Err      error // Value could not be parsed
+	Err      error // set if the value could not be parsed
 	Revision uint64
-	Stored   time.Time // when, by this process's clock: a time that survives steps of any clock
-	Gone     bool      // the key is there no more; Value is what it was
+	Stored   time.Time // when the revision was written, on the local monotonic clock
+	Gone     bool      // the key was deleted or has expired; Value is its last value
 
-	round   uint64
-	live    bool      // it was heard as it was stored; else Stored is what the server's clock says
-	arrived time.Time // by the server's clock: what tells revisions of a bucket made anew from those before
+	round      uint64    // the last round that delivered this revision
+	live       bool      // received as a live update; otherwise Stored is estimated from serverTime
+	serverTime time.Time // the server's timestamp; tells equal revision numbers of a recreated bucket apart
 }
 
-// Leader is what the leader of a bucket's stream has told last. Somebody else asks it.
+// Leader provides the result of the latest poll of a bucket's stream leader. The implementation,
+// normally a kv.Bucket, does the polling; Told must not block.
 type Leader interface{ Told() Told }
 
-// Told is where the stream ended then.
+// Told is the result of polling a bucket's stream leader.
 type Told struct {
-	server.Tip
-	Past uint64 // counts how often what the bucket held was no longer what it had held before and more
-	Err  error  // why it cannot be used
+	server.Tip        // the end of the stream at the last successful poll
+	Past       uint64 // incremented whenever the bucket is recreated or loses its newest revisions
+	Err        error  // why the bucket is unusable; nil if it is usable
 }
 
-// NewMirror makes a mirror of a bucket, or of what it has under some subjects. It sees nothing before it runs.
-func NewMirror[T any](l *link.Link, bucket, names string, leader Leader, parse func([]byte) (T, error), heard func(group string), keep func(group string) bool) *Mirror[T] {
-	return &Mirror[T]{link: l, bucket: bucket, names: names, leader: leader, parse: parse, heard: heard, keep: keep}
+// NewMirror returns a mirror of the keys of a bucket whose subjects match filter. The mirror is
+// empty until [Mirror.Run] is called.
+//
+// onChange is called after a group has changed and must not block. keepDeleted reports whether the
+// deleted keys of a group are retained, marked [Item.Gone]. Both may be nil.
+func NewMirror[T any](l *link.Link, bucket, filter string, leader Leader, parse func([]byte) (T, error), onChange func(group string), keepDeleted func(group string) bool) *Mirror[T] {
+	return &Mirror[T]{link: l, bucket: bucket, filter: filter, leader: leader, parse: parse, onChange: onChange, keepDeleted: keepDeleted}
 }
 
-// Own has hear called with each revision of keys that are none of callers' names, and when it was stored by this process's clock. The
-// mirror keeps nothing of them. It is set before the mirror runs, and hear must not wait.
-func (m *Mirror[T]) Own(hear func(r wire.Revision, stored time.Time)) { m.own = hear }
+// Own sets a callback for internal keys: keys with a token that is not a valid name (see
+// [wire.ValidName]). The mirror does not store such keys. The callback receives each revision and
+// the local time at which it was written, and must not block. Call Own before Run.
+func (m *Mirror[T]) Own(onInternal func(r wire.Revision, stored time.Time)) {
+	m.onInternal = onInternal
+}
 
-// Group returns the keys of a group in order. The slice is shared and must not be changed.
+// Group returns the items of a group, sorted by key. The slice is shared and must not be modified.
 func (m *Mirror[T]) Group(name string) []Item[T] {
-	if m.anyAside.Load() {
+	if m.hasUnmerged.Load() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.merge(name)
@@ -96,13 +109,14 @@ func (m *Mirror[T]) Group(name string) []Item[T] {
 	return m.merged(name)
 }
 
-// Get returns one key, at a cost that does not grow with its group.
+// Get returns the item for one key and whether it exists. Unlike Group, it never copies the group.
 func (m *Mirror[T]) Get(key string) (Item[T], bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.item(groupOf(key), key)
+	return m.lookup(groupOf(key), key)
 }
 
+// merged returns a group's items without its unmerged updates.
 func (m *Mirror[T]) merged(name string) []Item[T] {
 	if g, ok := m.groups.Load(name); ok {
 		return g.([]Item[T])
@@ -110,7 +124,7 @@ func (m *Mirror[T]) merged(name string) []Item[T] {
 	return nil
 }
 
-// Groups lists the names of all groups, in order.
+// Groups returns the sorted names of all groups.
 func (m *Mirror[T]) Groups() []string {
 	var names []string
 	m.groups.Range(func(name, _ any) bool { names = append(names, name.(string)); return true })
@@ -118,170 +132,87 @@ func (m *Mirror[T]) Groups() []string {
 	return names
 }
 
-// Run keeps the mirror until ctx ends.
+// Run keeps the mirror up to date until ctx is done.
 func (m *Mirror[T]) Run(ctx context.Context) {
-	links := m.link.NC.StatusChanged(nats.CONNECTED, nats.RECONNECTING, nats.DISCONNECTED)
-	defer m.link.NC.RemoveStatusListener(links)
-	deleted := make(chan *nats.Msg, 4)
-	advised, err := m.link.NC.ChanSubscribe(wire.StreamDeleted(wire.BucketStream(m.bucket)), deleted)
-	if err == nil { // without it a deleted bucket is noticed a little later, when it gives no sign of life
-		defer advised.Unsubscribe() //nolint:errcheck // the connection is gone then, and the subscription with it
-	}
-	ends := make(chan error)
-	go func() {
-		for {
-			var err error
-			select {
-			case <-ctx.Done():
-				return
-			case status := <-links:
-				err = fmt.Errorf("the link to NATS changed: %s", status)
-			case <-deleted:
-				err = errStreamDeleted
-			}
-			select {
-			case <-ctx.Done():
-				return
-			case ends <- err:
-			}
-		}
-	}()
-	for ctx.Err() == nil {
-		err := m.watch(ctx, ends)
-		if err == nil {
-			continue
-		}
-		m.lost(err)
-		select {
-		case <-ctx.Done():
-		case <-ends: //nolint:errcheck // whatever it was, it is looked at again
-		case <-time.After(mirrorRetry):
-		}
-	}
-}
-
-// lost makes the mirror doubtful: what it is to hear it may not have heard.
-func (m *Mirror[T]) lost(why error) {
-	m.mu.Lock()
-	m.covers.lose(why)
-	m.mu.Unlock()
-}
-
-var errStreamDeleted = errors.New("the bucket was deleted")
-
-// watch reads the bucket and then hears it until followPoll is over, which is no error, or it cannot.
-func (m *Mirror[T]) watch(ctx context.Context, ends <-chan error) (failure error) {
-	if !m.link.NC.IsConnected() {
-		return server.NotConnected()
-	}
-	reconnects, stream := m.link.NC.Stats().Reconnects, wire.BucketStream(m.bucket)
-	asked, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	before := time.Now()
-	s, err := m.link.JS.Stream(asked, stream)
-	if err != nil {
-		return fmt.Errorf("look at bucket %s: %w", m.bucket, err)
-	}
-	ahead := server.Ahead(before, time.Now(), s.CachedInfo().TimeStamp) // the leader's, which dates revisions; a consumer may be anywhere
-	var begun time.Time
-	var past, round uint64
-	consumer := ""
-	defer func() {
-		if failure != nil { // before anything is asked of NATS
-			m.lost(failure)
-		}
-		m.drop(stream, consumer)
-	}()
-	same := func() error {
-		if m.leader.Told().Past != past {
-			return fmt.Errorf("bucket %s is not what it was: it is read again", m.bucket)
-		}
-		return nil
-	}
-	h := &Hearing{
-		Kind: "mirror", Stream: stream, Filter: m.names, Policy: jetstream.DeliverLastPerSubjectPolicy,
-		Heartbeat: mirrorHeartbeat, Silence: mirrorSilence, Pending: mirrorPending, Life: followPoll,
-		Began: func(c *jetstream.ConsumerInfo) error {
-			consumer, begun, past = c.Name, time.Now(), m.leader.Told().Past
-			m.arriving, m.owned = map[string]Item[T]{}, nil
+	var start reader.Start // of the current round
+	var round uint64
+	r := reader.Reader{
+		Link: m.link, Name: "mirror", Stream: wire.BucketStream(m.bucket), Filter: m.filter, Policy: jetstream.DeliverLastPerSubjectPolicy,
+		Heartbeat: mirrorHeartbeat, IdleTimeout: mirrorIdleTimeout, MaxPendingBytes: mirrorMaxPending,
+		Lifetime: consumerLifetime, Strict: true, RetryDelay: mirrorRetryDelay,
+		Epoch: func() uint64 { return m.leader.Told().Past },
+		OnStart: func(s reader.Start) error {
+			start, m.staged, m.stagedInternal = s, map[string]Item[T]{}, nil
 			m.mu.Lock()
 			defer m.mu.Unlock()
-			round = m.covers.begin(server.TipOf(s.CachedInfo(), before), reconnects, begun)
+			round = m.state.startRound(s.Leader, s.Reconnects, s.Time)
 			return nil
 		},
-		Idle: func(upTo uint64) error {
-			if err := same(); err != nil {
-				return err
+		OnMessage: func(msg *nats.Msg, meta *nats.MsgMetadata) error {
+			stored, live := time.Now(), m.loaded()
+			if !live { // a snapshot revision may be old: convert its timestamp to the local monotonic clock
+				stored = earlier(stored, start.Time.Add(meta.Timestamp.Sub(start.Time)-start.ClockOffset))
 			}
-			return m.sign(round, upTo, true)
+			m.apply(server.Revision(m.bucket, msg, meta), round, stored, live)
+			return m.advance(round, meta.Sequence.Stream, meta.NumPending == 0)
 		},
-		Take: func(msg *nats.Msg, d *nats.MsgMetadata) error {
-			if err := same(); err != nil {
-				return err
-			}
-			stored, live := time.Now(), m.whole()
-			if !live { // it may be old
-				stored = earlier(stored, begun.Add(d.Timestamp.Sub(begun)-ahead))
-			}
-			m.take(server.Revision(m.bucket, msg, d), round, stored, live)
-			return m.sign(round, d.Sequence.Stream, d.NumPending == 0)
+		OnHeartbeat: func(seq uint64) error { return m.advance(round, seq, true) },
+		OnError: func(err error) {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			m.state.markUnsynced(err)
 		},
 	}
-	return h.Run(ctx, m.link, ends)
+	r.Loop(ctx)
 }
 
-// drop deletes a consumer that is no longer needed; if that fails the server does it a little later.
-func (m *Mirror[T]) drop(stream, name string) {
-	if name == "" || !m.link.NC.IsConnected() {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
-	defer cancel()
-	_ = m.link.JS.DeleteConsumer(ctx, stream, name)
-}
-
-// whole tells whether everything was heard in this round that was there when it began.
-func (m *Mirror[T]) whole() bool {
+// loaded reports whether the current round's snapshot is complete.
+func (m *Mirror[T]) loaded() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.covers.whole
+	return m.state.loaded
 }
 
-// sign takes a sign of life in a round, by which everything up to a revision was heard, and perhaps all there is. What was
-// not heard when the round becomes complete is gone. What a bucket that was made anew does not hold goes when that is certain.
-func (m *Mirror[T]) sign(round, upTo uint64, all bool) error {
-	told := m.leader.Told()
+// advance records that every revision up to seq was received. drained means that the consumer has
+// nothing more to deliver. If that completes the snapshot, advance commits it and removes the keys
+// that it lacks, after a grace period if the bucket was recreated. It returns an error, which ends
+// the round, if the consumer's server lags too far behind the stream leader.
+func (m *Mirror[T]) advance(round, seq uint64, drained bool) error {
+	leader := m.leader.Told()
 	now := time.Now()
 	m.mu.Lock()
-	completed := m.covers.hear(upTo, all, told.Tip, now)
-	doubtful := m.covers.doubtful(now)
-	behind := all && m.covers.behind(now) // else more is on its way
-	if behind {
-		m.covers.sign = m.covers.caught // the last that was sure
-		m.covers.lose(m.errBehind())
+	justLoaded := m.state.advance(seq, drained, leader.Tip, now)
+	graceLeft := m.state.graceLeft(now)
+	lagging := drained && m.state.lagging(now) // unless drained, the missing revisions may be in transit
+	if lagging {
+		m.state.confirmedAt = m.state.caughtUpAt // later heartbeats came from a lagging server
+		m.state.markUnsynced(m.errLagging())
 	}
 	m.mu.Unlock()
-	if completed {
-		m.arrive()
+	if justLoaded {
+		m.commitStaged()
 	}
 	switch {
-	case behind:
-		return m.errBehind()
-	case completed && doubtful > 0:
-		time.AfterFunc(doubtful, func() { m.sweep(round) })
-	case completed:
-		m.sweep(round)
+	case lagging:
+		return m.errLagging()
+	case justLoaded && graceLeft > 0:
+		time.AfterFunc(graceLeft, func() { m.removeMissing(round) })
+	case justLoaded:
+		m.removeMissing(round)
 	}
 	return nil
 }
 
-func (m *Mirror[T]) keeps(group string) bool { return m.keep != nil && m.keep(group) }
+func (m *Mirror[T]) keepsDeleted(group string) bool {
+	return m.keepDeleted != nil && m.keepDeleted(group)
+}
 
-// sweep removes what was last heard before a round. Only then is the mirror sure of what it holds.
-func (m *Mirror[T]) sweep(round uint64) {
+// removeMissing removes, or marks as Gone, the items that the given round did not deliver, and then
+// marks the mirror as synced.
+func (m *Mirror[T]) removeMissing(round uint64) {
 	for _, group := range m.Groups() {
-		keep := m.keeps(group)
-		m.change(group, func(items []Item[T]) []Item[T] {
+		keep := m.keepsDeleted(group)
+		m.update(group, func(items []Item[T]) []Item[T] {
 			if !slices.ContainsFunc(items, func(i Item[T]) bool { return i.round < round && !(keep && i.Gone) }) {
 				return nil
 			}
@@ -296,6 +227,6 @@ func (m *Mirror[T]) sweep(round uint64) {
 		})
 	}
 	m.mu.Lock()
-	m.covers.settle(round, time.Now())
+	m.state.markSynced(round, time.Now())
 	m.mu.Unlock()
 }

@@ -7,10 +7,11 @@ import (
 	"muster/runtime/link"
 )
 
-// A revision that was just stored is not old, whatever this process's clock says.
+// Now follows the server's clock, so a new revision does not look old when the local clock is
+// wrong.
 func TestBucketNow_IsTheServers(t *testing.T) {
 	t.Parallel()
-	k := &Bucket{state: link.NewTended(&bucketState{ahead: time.Hour})}
+	k := &Bucket{state: link.NewTended(&bucketState{clockOffset: time.Hour})}
 	if d := time.Until(k.Now()); d < 59*time.Minute || d > time.Hour {
 		t.Errorf("the server's clock is an hour before ours, Now is %v before", d)
 	}

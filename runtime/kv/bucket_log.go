@@ -19,28 +19,33 @@ import (
 	"muster/wire"
 )
 
-// tellFull is how often it is said that there is no room: every write would say it.
-const tellFull = 10 * time.Second
+// This file implements store.Log on a Bucket: reads from the stream leader, and compare-and-set
+// writes. For buckets whose revisions become events, each write is coordinated with k.events, which
+// ensures that the events stream will copy the new revision.
 
-// Last implements [store.Log].
+// fullLogInterval limits how often a full JetStream store is logged, since every write fails then.
+const fullLogInterval = 10 * time.Second
+
+// Last reads the last revision of a key from the stream leader. It implements [store.Log].
 func (k *Bucket) Last(ctx context.Context, key string) (store.Revision, error) {
-	ask := server.Get{LastFor: wire.KeySubject(k.spec.Name, key)}
-	r, err := k.get(ctx, ask)
-	if err == nil && k.blocks(r) && k.unblock(ctx, r, 1) == nil {
-		r, err = k.get(ctx, ask)
+	req := server.Get{LastFor: wire.KeySubject(k.spec.Name, key)}
+	r, err := k.get(ctx, req)
+	if err == nil && k.events.ReplaceRollup(ctx, r) { // r was a purge that blocked the events stream
+		r, err = k.get(ctx, req)
 	}
 	if err == nil {
-		k.found(key, r.Revision)
+		k.events.AfterRead(key, r.Revision)
 	}
 	return r, err
 }
 
-// After implements [store.Log].
+// After reads the first stored revision of a key with a sequence above rev. It implements
+// [store.Log].
 func (k *Bucket) After(ctx context.Context, key string, rev uint64) (store.Revision, error) {
 	return k.get(ctx, server.Get{NextFor: wire.KeySubject(k.spec.Name, key), Seq: rev + 1})
 }
 
-// At implements [store.Log].
+// At reads a revision by its sequence, or returns [store.ErrGone]. It implements [store.Log].
 func (k *Bucket) At(ctx context.Context, rev uint64) (store.Revision, error) {
 	r, err := k.get(ctx, server.Get{Seq: rev})
 	if err == nil && r.Revision == 0 {
@@ -49,21 +54,21 @@ func (k *Bucket) At(ctx context.Context, rev uint64) (store.Revision, error) {
 	return r, err
 }
 
-// get asks the stream's leader for a message.
-func (k *Bucket) get(ctx context.Context, ask server.Get) (store.Revision, error) {
+// get requests one message from the stream leader. The result has Revision 0 if none matches.
+func (k *Bucket) get(ctx context.Context, req server.Get) (store.Revision, error) {
 	if err := k.Usable(); err != nil {
 		return store.Revision{}, err
 	}
-	body, err := json.Marshal(ask)
+	body, err := json.Marshal(req)
 	if err != nil {
 		return store.Revision{}, fmt.Errorf("encode message get: %w", err)
 	}
-	subject, began := wire.APIMessageGet(k.stream), time.Now()
+	subject, start := wire.APIMessageGet(k.stream), time.Now()
 	msg, err := k.account.link.Requests.Request(ctx, &nats.Msg{Subject: subject, Data: body})
 	if err != nil {
-		return store.Revision{}, k.failed(err, subject, began)
+		return store.Revision{}, k.requestError(err, subject, start)
 	}
-	if err := k.led(); err != nil {
+	if err := k.checkLeader(); err != nil {
 		return store.Revision{}, err
 	}
 	var reply server.Got
@@ -75,7 +80,7 @@ func (k *Bucket) get(ctx context.Context, ask server.Get) (store.Revision, error
 	case e.ErrorCode == server.CodeNoMessage:
 		return store.Revision{}, nil
 	default:
-		return store.Revision{}, k.failed(e, subject, began)
+		return store.Revision{}, k.requestError(e, subject, start)
 	}
 	m := reply.Message
 	r := store.Revision{Key: wire.SubjectKey(k.spec.Name, m.Subject), Revision: m.Seq, Value: m.Data, Time: m.Time}
@@ -90,49 +95,53 @@ func (k *Bucket) get(ctx context.Context, ask server.Get) (store.Revision, error
 	return r, nil
 }
 
-// Write implements [store.Log].
+// Write stores all entries atomically and returns the revision of the last one. It implements
+// [store.Log].
 func (k *Bucket) Write(ctx context.Context, entries []store.Entry) (uint64, error) {
-	if err := k.Usable(); err != nil { // at once
+	if err := k.Usable(); err != nil { // fail before waiting
 		return 0, err
 	}
-	if err := k.awaitLine(ctx); err != nil {
+	if err := k.events.AwaitAligned(ctx); err != nil {
 		return 0, err
 	}
 	return k.write(ctx, entries)
 }
 
+// write is Write without waiting for the bucket's sequence to be aligned with the events stream.
 func (k *Bucket) write(ctx context.Context, entries []store.Entry) (revision uint64, err error) {
 	if err := k.Usable(); err != nil {
 		return 0, err
 	}
-	known, record := k.taken.last.Load(), &entries[len(entries)-1]
-	defer func() { k.wrote(record.Key, record.Follows, known, revision, err) }()
+	lastSeq, record := k.events.LastSeq(), &entries[len(entries)-1]
+	defer func() { k.events.AfterWrite(record.Key, record.Follows, lastSeq, revision, err) }()
 	msgs := make([]*nats.Msg, len(entries))
 	for i, e := range entries {
 		msgs[i] = k.message(e)
 	}
-	began := time.Now()
+	start := time.Now()
 	last, size := msgs[len(msgs)-1], 0
 	for _, m := range msgs {
 		size = max(size, len(m.Data))
 	}
-	if len(msgs) == 1 && !(record.Beside && k.state.Load().batches) { // a batch is stored only beside what it replaces
+	// Beside demands free space for the new value in addition to the old one. A full bucket accepts
+	// a single write that is no larger than the value it replaces, but never an atomic batch.
+	if len(msgs) == 1 && !(record.Beside && k.state.Load().atomicPublish) {
 		reply, err := k.account.link.Requests.Request(ctx, last)
-		return k.acknowledged(reply, err, last.Subject, size, began)
+		return k.parseAck(reply, err, last.Subject, size, start)
 	}
 	if revision, err = k.publish(ctx, msgs); err != nil {
-		return 0, k.notWritten(err, last.Subject, size, began)
+		return 0, k.writeError(err, last.Subject, size, start)
 	}
 	return revision, nil
 }
 
-// publish stores messages as one, and returns the last one's revision.
+// publish stores messages as an atomic batch and returns the revision of the last one.
 func (k *Bucket) publish(ctx context.Context, msgs []*nats.Msg) (uint64, error) {
 	if err := k.Usable(); err != nil {
 		return 0, err
 	}
-	if !k.state.Load().batches { // nor may its next leader be one that knows none, and would store the messages one by one
-		return 0, k.unfit("atomic publish is disabled").Because(&jetstream.APIError{Code: 400, ErrorCode: server.CodeNoBatches})
+	if !k.state.Load().atomicPublish { // a server without batch support would store the messages one by one
+		return 0, k.errUnsupported("atomic publish is disabled").Because(&jetstream.APIError{Code: 400, ErrorCode: server.CodeNoBatches})
 	}
 	ack, err := jetstreamext.PublishMsgBatch(ctx, k.account.link.JS, msgs, jetstreamext.BatchFlowControl{AckTimeout: k.account.link.Timeout()})
 	if err != nil {
@@ -141,62 +150,65 @@ func (k *Bucket) publish(ctx context.Context, msgs []*nats.Msg) (uint64, error) 
 	return ack.Sequence, nil
 }
 
-// Send implements [store.Log].
-func (k *Bucket) Send(entry store.Entry, then func(uint64, error)) {
+// Send writes one entry asynchronously and calls done once with the result. It implements
+// [store.Log].
+func (k *Bucket) Send(entry store.Entry, done func(uint64, error)) {
 	err := k.Usable()
 	if err == nil {
-		err = k.inLine()
+		err = k.events.CheckAligned()
 	}
 	if err != nil {
-		then(0, err)
+		done(0, err)
 		return
 	}
-	msg, began, known := k.message(entry), time.Now(), k.taken.last.Load()
+	msg, start, lastSeq := k.message(entry), time.Now(), k.events.LastSeq()
 	subject, size, key, follows := msg.Subject, len(msg.Data), entry.Key, entry.Follows
 	k.account.link.Requests.Send(msg, func(reply *nats.Msg, err error) {
-		revision, err := k.acknowledged(reply, err, subject, size, began)
-		k.wrote(key, follows, known, revision, err)
-		then(revision, err)
+		revision, err := k.parseAck(reply, err, subject, size, start)
+		k.events.AfterWrite(key, follows, lastSeq, revision, err)
+		done(revision, err)
 	})
 }
 
-// acknowledged reads the answer to one write.
-func (k *Bucket) acknowledged(reply *nats.Msg, err error, subject string, size int, began time.Time) (uint64, error) {
+// parseAck returns the revision from the reply to a single write, or the write's error.
+func (k *Bucket) parseAck(reply *nats.Msg, err error, subject string, size int, start time.Time) (uint64, error) {
 	if err != nil {
-		return 0, k.notWritten(err, subject, size, began)
+		return 0, k.writeError(err, subject, size, start)
 	}
 	var ack server.Ack
 	if err := json.Unmarshal(reply.Data, &ack); err != nil {
 		return 0, fmt.Errorf("%w: decode ack: %w", store.ErrUnsure, err)
 	}
 	if ack.Error != nil {
-		return 0, k.notWritten(ack.Error, subject, size, began)
+		return 0, k.writeError(ack.Error, subject, size, start)
 	}
 	return ack.Seq, nil
 }
 
+// message builds the compare-and-set message for an entry. It modifies e.Header.
 func (k *Bucket) message(e store.Entry) *nats.Msg {
-	h := nats.Header(e.Header) // made for this write, and the same each time it is sent
+	h := nats.Header(e.Header) // owned by this write, and reused for its retries
 	if h == nil {
 		h = nats.Header{}
 	}
 	h[jetstream.ExpectedLastSubjSeqHeader] = []string{strconv.FormatUint(e.Follows, 10)}
-	if k.spec.EventType != "" && (k.state.Load().copies > 1 || k.account.copied.Load()) {
-		identify(h)
+	if k.spec.EventType != "" && (k.state.Load().replicas > 1 || k.account.eventsReplicated.Load()) {
+		setMsgID(h)
 	}
 	switch marker, _ := wire.Marked(h); {
 	case e.TTL > 0:
 		h[jetstream.MsgTTLHeader] = []string{server.TTL(e.TTL)}
-	case marker && k.spec.Leases: // names come and go there, their markers are not to stay
+	case marker && k.spec.Leases: // lease keys are short-lived, so their delete markers must not accumulate
 		h[jetstream.MsgTTLHeader] = []string{time.Second.String()}
 	}
 	return &nats.Msg{Subject: wire.KeySubject(k.spec.Name, e.Key), Header: h, Data: e.Value}
 }
 
-// identify gives what becomes an event a message id. The bucket needs none, but the events stream stores no id twice, so
-// that a leader that takes again what the last one had taken repeats nothing. A single server has no such leaders, and the
-// id would cost it a tenth of its writes.
-func identify(h nats.Header) {
+// setMsgID sets Nats-Msg-Id on a revision that becomes an event. The bucket does not need the ID,
+// but the events stream uses it to drop the revisions that it copies a second time after a leader
+// change. Unreplicated streams have no leader changes, so message omits the ID there, where it
+// would cost a tenth of the write rate.
+func setMsgID(h nats.Header) {
 	if id := h[wire.HeaderCEID]; id != nil {
 		h[jetstream.MsgIDHeader] = id
 	} else if marker, _ := wire.Marked(h); marker && h[jetstream.MsgIDHeader] == nil {
@@ -204,30 +216,32 @@ func identify(h nats.Header) {
 	}
 }
 
-// notWritten sorts the failure of a write: was it refused, did nobody take it, or is that not known?
-func (k *Bucket) notWritten(err error, subject string, size int, began time.Time) error {
+// writeError classifies a failed write of size bytes. It returns a [*store.Conflict], a final
+// [*wire.Error], an error that wraps [store.ErrUnsure] if the write may have been stored, or any
+// other error if nothing was stored and the write can be retried.
+func (k *Bucket) writeError(err error, subject string, size int, start time.Time) error {
 	if final, ok := errors.AsType[*wire.Error](err); ok { // nothing was sent
 		return final
 	}
-	// Not errors.AsType[jetstream.JetStreamError]: a write's plain API errors have no such wrapper.
+	// errors.AsType[jetstream.JetStreamError] would miss the unwrapped API error of a write.
 	if api := server.APIError(err); api != nil {
 		switch server.RejectionOf(api) {
 		case server.Conflict:
 			return &store.Conflict{Found: server.SequenceIn(api.Description)}
-		case server.Passing:
+		case server.Passing: // a transient rejection
 			if api.Code == tooManyRequests {
 				return overloadError{err}
 			}
-			return k.failed(err, subject, began) // not stored, tried again
+			return k.requestError(err, subject, start) // not stored; the store retries
 		case server.Unfit:
-			return k.unfit(api.Description).Because(err)
+			return k.errUnsupported(api.Description).Because(err)
 		case server.Outdated:
 			return wire.Errorf(wire.Unavailable, "the NATS server is too old, Muster needs %s or newer: %s", server.Needed, api.Description).
 				With("reason", wire.ServerTooOld).With("needed_version", server.Needed).Because(err)
-		case server.Oversized: // the operator has set a limit of his own
-			return store.TooLarge("the record", size, int(k.state.Load().largest)).Because(err)
+		case server.Oversized: // the operator has set max_msg_size on the stream
+			return store.TooLarge("the record", size, int(k.state.Load().maxMsgSize)).Because(err)
 		case server.NoRoom:
-			if told := k.fullTold.Load(); time.Since(time.Unix(0, told)) >= tellFull && k.fullTold.CompareAndSwap(told, time.Now().UnixNano()) {
+			if logged := k.fullLoggedAt.Load(); time.Since(time.Unix(0, logged)) >= fullLogInterval && k.fullLoggedAt.CompareAndSwap(logged, time.Now().UnixNano()) {
 				k.account.link.Log.Error("jetstream has no room", "bucket", k.spec.Name, "cause", err)
 			}
 			return wire.Errorf(wire.Unavailable, "JetStream has no room for the change: %s", api.Description).
@@ -238,8 +252,8 @@ func (k *Bucket) notWritten(err error, subject string, size int, began time.Time
 	}
 	switch {
 	case errors.Is(err, nats.ErrNoResponders), errors.Is(err, nats.ErrMaxPayload), errors.Is(err, nats.ErrConnectionClosed),
-		errors.Is(err, nats.ErrConnectionReconnecting), errors.Is(err, nats.ErrReconnectBufExceeded), k.account.link.Refused(subject, began):
-		return k.failed(err, subject, began)
+		errors.Is(err, nats.ErrConnectionReconnecting), errors.Is(err, nats.ErrReconnectBufExceeded), k.account.link.Refused(subject, start):
+		return k.requestError(err, subject, start)
 	}
 	k.Look()
 	return fmt.Errorf("%w: %w", store.ErrUnsure, err)
@@ -248,25 +262,26 @@ func (k *Bucket) notWritten(err error, subject string, size int, began time.Time
 // tooManyRequests is JetStream's status for a full inbound queue and for too many open batches.
 const tooManyRequests = 429
 
-// overloadError marks such a rejection, so that the store retries and then answers Busy.
+// overloadError marks such a rejection, so that the store retries and finally replies Busy.
 type overloadError struct{ error }
 
 func (overloadError) Overloaded() {}
 
 func (e overloadError) Unwrap() error { return e.error }
 
-// unfit is the error of a write that takes what the stream behind the bucket does not have.
-func (k *Bucket) unfit(lacks string) *wire.Error {
-	return wire.Errorf(wire.Unavailable, "bucket %s lacks what this takes: %s; /readyz says what to do", k.spec.Name, lacks).
+// errUnsupported is the error for a write that needs a setting which the bucket's stream lacks.
+func (k *Bucket) errUnsupported(detail string) *wire.Error {
+	return wire.Errorf(wire.Unavailable, "bucket %s lacks what this takes: %s; /readyz says what to do", k.spec.Name, detail).
 		With("reason", wire.BucketMissing)
 }
 
-// Keys implements [store.Log].
+// Keys returns the bucket's record keys in sorted order, including keys with a delete marker. It
+// implements [store.Log].
 func (k *Bucket) Keys(ctx context.Context) ([]string, error) {
 	if err := k.Usable(); err != nil {
 		return nil, err
 	}
-	began := time.Now()
+	start := time.Now()
 	var subjects map[string]uint64
 	s, err := k.account.link.JS.Stream(ctx, k.stream)
 	if err == nil {
@@ -276,14 +291,15 @@ func (k *Bucket) Keys(ctx context.Context) ([]string, error) {
 		}
 	}
 	if err == nil {
-		err = k.led()
+		err = k.checkLeader()
 	}
-	if err != nil && ctx.Err() != nil && time.Since(began) < k.account.link.Timeout() { // too soon to blame JetStream
+	// the caller's deadline was too short to indicate an outage
+	if err != nil && ctx.Err() != nil && time.Since(start) < k.account.link.Timeout() {
 		return nil, wire.Errorf(wire.DeadlineExceeded, "the deadline passed while listing bucket %s", k.spec.Name).
 			With("outcome", wire.NotApplied).Because(err)
 	}
 	if err != nil {
-		return nil, k.gaveUp(err, wire.APIStreamInfo(k.stream), began)
+		return nil, k.errExhausted(err, wire.APIStreamInfo(k.stream), start)
 	}
 	keys := make([]string, 0, len(subjects))
 	for subject := range subjects {
@@ -292,3 +308,5 @@ func (k *Bucket) Keys(ctx context.Context) ([]string, error) {
 	slices.Sort(keys)
 	return keys, nil
 }
+
+var _ store.Log = (*Bucket)(nil)

@@ -9,45 +9,47 @@ import (
 	"muster/wire"
 )
 
+// second returns a fixed time plus n seconds.
 func second(n float64) time.Time {
 	return time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC).Add(time.Duration(n * float64(time.Second)))
 }
 
-// What is heard counts once it is as much as the leader had; a consumer on a server that lags behind does not make it so.
+// A mirror is synced only once it has reached the leader's position. A consumer on a lagging server
+// does not get it there.
 func TestCoverage(t *testing.T) {
-	var s coverage
+	var s syncState
 	leader := server.Tip{Created: second(-100), Last: 10, Asked: second(0)}
-	first := s.begin(leader, 1, second(0))
-	if s.hear(7, true, leader, second(0.3)); s.whole || s.synced || !s.sign.IsZero() {
+	first := s.startRound(leader, 1, second(0))
+	if s.advance(7, true, leader, second(0.3)); s.loaded || s.synced || !s.confirmedAt.IsZero() {
 		t.Error("whole without what the leader has")
 	}
-	if s.behind(second(1.9)) || !s.behind(second(2.1)) {
+	if s.lagging(second(1.9)) || !s.lagging(second(2.1)) {
 		t.Error("behind after another time than 2 s")
 	}
-	if !s.hear(10, true, leader, second(2.2)) || s.synced {
+	if !s.advance(10, true, leader, second(2.2)) || s.synced {
 		t.Errorf("synced before what was not heard is gone: %+v", s)
 	}
-	if s.settle(first, second(2.2)); !s.synced || !s.sign.Equal(second(2.2)) || !s.caught.Equal(second(0)) || s.behind(second(9)) {
+	if s.markSynced(first, second(2.2)); !s.synced || !s.confirmedAt.Equal(second(2.2)) || !s.caughtUpAt.Equal(second(0)) || s.lagging(second(9)) {
 		t.Errorf("not whole with all that the leader has: %+v", s)
 	}
 
 	more := server.Tip{Created: leader.Created, Last: 12, Asked: second(3)}
-	if s.hear(10, true, more, second(3.1)); s.behind(second(4.9)) || !s.behind(second(5.1)) {
+	if s.advance(10, true, more, second(3.1)); s.lagging(second(4.9)) || !s.lagging(second(5.1)) {
 		t.Errorf("what the leader has since is not owed: %+v", s)
 	}
-	if s.hear(12, true, more, second(5.2)); s.behind(second(99)) || !s.caught.Equal(second(3)) {
+	if s.advance(12, true, more, second(5.2)); s.lagging(second(99)) || !s.caughtUpAt.Equal(second(3)) {
 		t.Errorf("owed although it was heard: %+v", s)
 	}
-	if s.hear(12, true, server.Tip{Created: second(-50), Last: 99, Asked: second(6)}, second(6)); s.owed.Last != 12 {
+	if s.advance(12, true, server.Tip{Created: second(-50), Last: 99, Asked: second(6)}, second(6)); s.target.Last != 12 {
 		t.Error("owes what another stream has")
 	}
 
-	s.begin(server.Tip{Created: leader.Created, Last: 12, Asked: second(7)}, 1, second(7))
-	if s.whole || !s.synced {
+	s.startRound(server.Tip{Created: leader.Created, Last: 12, Asked: second(7)}, 1, second(7))
+	if s.loaded || !s.synced {
 		t.Errorf("a new round of the same stream: %+v", s)
 	}
 	less := server.Tip{Created: leader.Created, Last: 9, Asked: second(7.5)}
-	if s.begin(less, 1, second(7.5)); s.hear(9, true, less, second(7.6)) {
+	if s.startRound(less, 1, second(7.5)); s.advance(9, true, less, second(7.6)) {
 		t.Error("whole with less than was heard, from a leader that may be a moment behind")
 	}
 	alone := less
@@ -58,29 +60,29 @@ func TestCoverage(t *testing.T) {
 		if !leader.Alone {
 			now = second(9.7)
 		}
-		if s.begin(leader, 1, now); !s.hear(9, true, leader, now) {
+		if s.startRound(leader, 1, now); !s.advance(9, true, leader, now) {
 			t.Errorf("%s: what the leader has is not all there is", name)
 		}
 	}
 	anew := server.Tip{Created: second(9), Last: 1, Asked: second(9)}
-	round := s.begin(anew, 1, second(9))
-	if s.synced || !s.anew.Equal(second(9)) || s.heard != 0 {
+	round := s.startRound(anew, 1, second(9))
+	if s.synced || !s.recreatedAt.Equal(second(9)) || s.highest != 0 {
 		t.Errorf("a stream made anew: %+v", s)
 	}
-	s.hear(1, true, anew, second(9.3))
-	if s.settle(round, second(12.9)); s.synced || !s.sign.Equal(second(6)) {
+	s.advance(1, true, anew, second(9.3))
+	if s.markSynced(round, second(12.9)); s.synced || !s.confirmedAt.Equal(second(6)) {
 		t.Errorf("sure too early of what a stream made anew does not hold: %+v", s)
 	}
-	if s.settle(round-1, second(13.1)); s.synced {
+	if s.markSynced(round-1, second(13.1)); s.synced {
 		t.Error("sure by a round that is over")
 	}
-	if s.settle(round, second(13.1)); !s.synced || !s.anew.IsZero() {
+	if s.markSynced(round, second(13.1)); !s.synced || !s.recreatedAt.IsZero() {
 		t.Errorf("not sure although all was let go: %+v", s)
 	}
 }
 
 func TestRevisionsInOrder(t *testing.T) {
-	var o inOrder
+	var o revisionOrder
 	for i, c := range []struct {
 		revision     uint64
 		stored, seen float64
@@ -113,19 +115,20 @@ func TestRevisionsInOrder(t *testing.T) {
 	}
 }
 
-// Since when leases are open is such a key. One who believed a server that lags behind would take leases for over that are not.
+// The time since which leases can be renewed is such an internal key. An outdated value from a
+// lagging server would make valid leases look expired.
 func TestMirror_OwnKeysCountOnceARoundIsWhole(t *testing.T) {
 	var heard []uint64
 	m := &Mirror[string]{bucket: wire.BucketBackends}
 	m.Own(func(r wire.Revision, _ time.Time) { heard = append(heard, r.Revision) })
 	take := func(revision uint64, live bool) {
-		m.take(wire.Revision{Key: wire.KeyOpen, Revision: revision}, 1, second(1), live)
+		m.apply(wire.Revision{Key: wire.KeyOpen, Revision: revision}, 1, second(1), live)
 	}
 	take(7, true)
 	if take(5, false); !slices.Equal(heard, []uint64{7}) {
 		t.Errorf("heard %d, before it is known that the server does not lag behind", heard)
 	}
-	if m.arrive(); !slices.Equal(heard, []uint64{7, 5}) {
+	if m.commitStaged(); !slices.Equal(heard, []uint64{7, 5}) {
 		t.Errorf("heard %d", heard)
 	}
 }

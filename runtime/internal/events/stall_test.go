@@ -1,4 +1,4 @@
-package kv
+package events
 
 import (
 	"testing"
@@ -6,7 +6,7 @@ import (
 )
 
 func TestStall(t *testing.T) {
-	var s stall
+	var s stallTimer
 	now, asked := time.Unix(0, 0), []time.Duration(nil)
 	for d := time.Duration(0); d < 10*time.Minute; d += time.Second {
 		if s.due(false, now.Add(d)) {
@@ -17,10 +17,10 @@ func TestStall(t *testing.T) {
 		t.Errorf("asked for another leader after %v", asked)
 	}
 	for i, d := range asked {
-		least, most := stallPatience, 2*stallPatience
+		least, most := minStallDelay, 2*minStallDelay
 		if i > 0 {
 			d -= asked[i-1]
-			least = min(stallPatience<<i, stallMost)
+			least = min(minStallDelay<<i, maxStallDelay)
 			most = 2 * least
 		}
 		if d < least || d > most+time.Second {
@@ -28,7 +28,7 @@ func TestStall(t *testing.T) {
 		}
 	}
 	now = now.Add(time.Hour)
-	if s.due(true, now) || s.due(false, now) || s.due(false, now.Add(stallPatience-1)) || !s.due(false, now.Add(2*stallPatience)) {
+	if s.due(true, now) || s.due(false, now) || s.due(false, now.Add(minStallDelay-1)) || !s.due(false, now.Add(2*minStallDelay)) {
 		t.Error("what runs again and stands still again is not looked at anew")
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"muster/wire"
 )
 
-// A revision has a message id wherever the events stream may get another leader, and where the bucket may.
+// A revision has a message ID if either the bucket or the events stream can change its leader.
 func TestMessage_HasAnIdWhereAnotherLeaderMayRepeatIt(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -27,8 +27,8 @@ func TestMessage_HasAnIdWhereAnotherLeaderMayRepeatIt(t *testing.T) {
 		"what becomes no event":  {spec.Backends, 3, true, ""},
 		"nor do network configs": {spec.Networks, 3, true, ""},
 	} {
-		k := &Bucket{account: &Account{link: &link.Link{}}, spec: c.spec, state: link.NewTended(&bucketState{copies: c.copies})}
-		k.account.copied.Store(c.copied)
+		k := &Bucket{account: &Account{link: &link.Link{}}, spec: c.spec, state: link.NewTended(&bucketState{replicas: c.copies})}
+		k.account.eventsReplicated.Store(c.copied)
 		m := k.message(store.Entry{Key: "h1", Header: map[string][]string{wire.HeaderCEID: {"w1"}}})
 		if got := m.Header.Get(jetstream.MsgIDHeader); got != c.id {
 			t.Errorf("%s: id %q, want %q", name, got, c.id)

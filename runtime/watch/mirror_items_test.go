@@ -13,7 +13,8 @@ import (
 	"muster/wire"
 )
 
-// Around the size at which news are put aside, what is read is all that was heard, and what was read before stays as it was.
+// Around the largeGroup threshold, reads return every update, and slices returned earlier never
+// change.
 func TestMirror_ReadsAllThatWasHeard(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -21,7 +22,7 @@ func TestMirror_ReadsAllThatWasHeard(t *testing.T) {
 		model, revision := map[string]uint64{}, uint64(0)
 		hear := func(key string, gone bool) {
 			revision++
-			m.take(wire.Revision{Key: key, Revision: revision, Marker: gone}, 1, time.Time{}, true)
+			m.apply(wire.Revision{Key: key, Revision: revision, Marker: gone}, 1, time.Time{}, true)
 			if model[key] = revision; gone {
 				delete(model, key)
 			}

@@ -1,0 +1,269 @@
+package events
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/runtime/server"
+	"muster/wire"
+)
+
+// The events stream copies a KV bucket by sequence: it always waits for the sequence after the last
+// one that it copied. A bucket that was restored, was recreated or lost its newest revisions reuses
+// sequences that count as copied, so writes with those sequences would never become events.
+//
+// A bucket is aligned if its next write gets a sequence that has not been copied. A writer verifies
+// this after each reconnect and whenever the bucket appears to have gone backwards. If necessary it
+// pads the bucket with filler messages, and rewrites the keys that were changed in the meantime.
+
+// alignment records whether a bucket is known to be aligned. Each reason to verify it again starts
+// a new generation (see Source.generation).
+type alignment struct {
+	invalidations atomic.Uint64 // how often the bucket appeared to have gone backwards
+	verified      atomic.Uint64 // the last generation in which the bucket was found to be aligned
+
+	mu           sync.Mutex
+	done         chan struct{} // closed when verifyLoop ends; nil while it is not running
+	pending      uint64        // the generation that is being verified
+	pendingSince time.Time     // when that generation was first noticed
+	problem      string        // for operators: why the bucket is misaligned; empty unless it is being padded
+}
+
+const (
+	// maxVerifyWait is how long writes wait for a verification that has found no problem so far. After
+	// that they proceed, and are rewritten later if they turn out to have produced no event.
+	maxVerifyWait = time.Second
+
+	verifyRetryDelay = 50 * time.Millisecond
+
+	// recheckDelay is the pause before a bucket that appears to have gone backwards is queried a second
+	// time. A newly elected leader may briefly be behind.
+	recheckDelay = 100 * time.Millisecond
+
+	padBatchSize = 500 // filler messages per atomic batch
+)
+
+var errUnverified = errors.New("it is not known yet whether the bucket is the one that the events were taken from")
+
+// invalidateAlignment starts a new generation and its verification.
+func (s *Source) invalidateAlignment() {
+	s.align.invalidations.Add(1)
+	_ = s.CheckAligned()
+}
+
+// generation returns a number that changes with each connect, disconnect and invalidation.
+func (s *Source) generation() uint64 {
+	return s.link.Changes.Load()<<32 | s.align.invalidations.Load()&(1<<32-1)
+}
+
+// CheckAligned returns nil if a write may proceed. Otherwise it starts a verification in the
+// background, if none is running, and returns a retryable error, or a final [*wire.Error] if the
+// bucket is still being padded after maxVerifyWait. It does not block.
+func (s *Source) CheckAligned() error {
+	a := &s.align
+	if s.spec.EventType == "" || a.verified.Load() == s.generation() {
+		return nil
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if generation := s.generation(); a.pending != generation || a.pendingSince.IsZero() {
+		a.pending, a.pendingSince = generation, time.Now()
+	}
+	if a.done == nil {
+		a.done = make(chan struct{})
+		go s.verifyLoop()
+	}
+	switch {
+	case time.Since(a.pendingSince) <= maxVerifyWait:
+		return errUnverified
+	case a.problem != "":
+		return wire.Errorf(wire.Unavailable, "bucket %s cannot be written to yet: %s", s.spec.Name, a.problem).With("reason", wire.JetStreamUnavailable)
+	}
+	return nil
+}
+
+// AwaitAligned is the blocking form of CheckAligned. It waits until the result is nil or final, or
+// until ctx is done.
+func (s *Source) AwaitAligned(ctx context.Context) error {
+	for {
+		err := s.CheckAligned()
+		if !errors.Is(err, errUnverified) {
+			return err
+		}
+		s.align.mu.Lock()
+		done := s.align.done
+		s.align.mu.Unlock()
+		if done == nil {
+			continue
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-done:
+		case <-time.After(maxVerifyWait):
+		}
+	}
+}
+
+// verifyLoop calls ensureAligned until it has succeeded for the current generation, or until the
+// connection closes.
+func (s *Source) verifyLoop() {
+	a, closing := &s.align, s.link.Closing
+	for {
+		generation := s.generation()
+		err := s.ensureAligned(closing)
+		a.mu.Lock()
+		if err == nil {
+			a.verified.Store(generation)
+			a.problem = ""
+		}
+		if err == nil && generation == s.generation() || closing.Err() != nil {
+			close(a.done)
+			a.done = nil
+			a.mu.Unlock()
+			return
+		}
+		a.mu.Unlock()
+		if err != nil {
+			s.link.Log.Debug("cannot tell yet whether events follow on", "bucket", s.spec.Name, "cause", err)
+			select {
+			case <-closing.Done():
+			case <-time.After(verifyRetryDelay):
+			}
+		}
+	}
+}
+
+// alignmentProblem describes for an operator why the bucket's writes do not become events at the
+// moment. It returns "" if no problem is known.
+func (s *Source) alignmentProblem() string {
+	if s.progress.awaitingRestart() {
+		return "another bucket has taken the place of the one that events were taken from; the server takes its revisions, from the first on, within 20 s"
+	}
+	s.align.mu.Lock()
+	defer s.align.mu.Unlock()
+	return s.align.problem
+}
+
+// ensureAligned compares the bucket's last sequence with the last one that was copied, and repairs
+// the bucket if it is behind.
+func (s *Source) ensureAligned(ctx context.Context) error {
+	copied, err := s.readCopyState(ctx)
+	if err != nil || !copied.sourced {
+		return err
+	}
+	for firstTry := true; ; firstTry = false {
+		target := max(copied.revision, s.LastSeq())
+		position, err := s.readPosition(ctx)
+		if err != nil {
+			return err
+		}
+		last := position.State.LastSeq
+		if copied.serverRestarts && copied.revision > 0 && position.Created.After(copied.stored) {
+			s.progress.bucketRecreated(copied.revision, last)
+			s.link.Log.Warn("bucket is another than the one that events were taken from; the server will take its revisions from the first on",
+				"bucket", s.spec.Name, "last", last, "read", copied.revision)
+			return nil
+		}
+		if last >= target {
+			break
+		}
+		if firstTry {
+			time.Sleep(recheckDelay)
+			continue
+		}
+		s.link.Log.Warn("bucket has gone back behind what events were taken of; bringing it forward",
+			"bucket", s.spec.Name, "last", last, "read", target)
+		err = s.pad(ctx, last, target)
+		if api := server.APIError(err); api != nil && (api.ErrorCode == server.CodeNoTTL || api.ErrorCode == server.CodeNoBatches) {
+			s.link.Log.Error("bucket cannot be brought forward; up to there changes are no events", "bucket", s.spec.Name, "to", target, "cause", err)
+			return nil // the bucket was created by hand; /readyz lists the settings that it lacks
+		}
+		if err != nil {
+			return err
+		}
+		s.link.Log.Info("bucket brought forward", "bucket", s.spec.Name, "to", target)
+		break
+	}
+	if !copied.exact {
+		return nil
+	}
+	return s.replaySkipped(ctx, copied.lastEvent)
+}
+
+// copyState describes how far the events stream has copied a bucket.
+type copyState struct {
+	lastEvent
+	sourced        bool // the events stream exists and has the bucket as a source
+	exact          bool // lastEvent was read from the stream; otherwise it is estimated from stream info
+	serverRestarts bool // the server detects a recreated bucket itself and copies it from the start
+}
+
+// readCopyState queries the events stream. It reads the bucket's last event if the NATS user has
+// permission, and otherwise relies on the stream's info.
+func (s *Source) readCopyState(ctx context.Context) (c copyState, err error) {
+	var info streamInfo
+	if err := s.link.Ask(ctx, wire.APIStreamInfo(wire.StreamEvents), nil, &info); err != nil {
+		return c, err
+	}
+	if info.Error != nil && info.Error.ErrorCode != server.CodeStreamNotFound {
+		return c, info.Error
+	}
+	if info.Error != nil || findSource(info.Config.Sources, s.stream) == nil {
+		return c, nil
+	}
+	t := s.tracker()
+	if !t.checkReadPermission(ctx) {
+		return c, errors.New("the server has not said whether events may be read")
+	}
+	if t.canRead.Load() {
+		ctx, cancel := context.WithTimeout(ctx, s.link.Timeout())
+		defer cancel()
+		if c.lastEvent, err = s.readLastEvent(ctx); err != nil {
+			return c, err
+		}
+	}
+	c.sourced, c.exact, c.serverRestarts = true, c.revision > 0, info.level() >= levelSourceSeq
+	if source := findSource(info.Sources, s.stream); source != nil && !c.exact {
+		c.revision, c.stored = source.Seq, info.State.LastTime // an upper bound for the event's time
+	}
+	return c, nil
+}
+
+// readPosition requests the end of the bucket's stream from its leader.
+func (s *Source) readPosition(ctx context.Context) (p server.Position, err error) {
+	if err := s.link.Ask(ctx, wire.APIStreamInfo(s.stream), nil, &p); err != nil {
+		return p, err
+	}
+	if p.Error != nil {
+		return p, p.Error
+	}
+	return p, s.bucket.CheckLeader()
+}
+
+// pad advances the bucket's last sequence from last to at least target. It publishes empty filler
+// messages, which expire after a second and do not become events.
+func (s *Source) pad(ctx context.Context, last, target uint64) (err error) {
+	subject := wire.KeySubject(s.spec.Name, wire.KeyGap)
+	for last < target {
+		s.align.mu.Lock()
+		s.align.problem = fmt.Sprintf("it is at revision %d, and events were taken up to %d; it is being brought there, or what is written would be no event", last, target)
+		s.align.mu.Unlock()
+		msgs := make([]*nats.Msg, min(target-last, padBatchSize))
+		for i := range msgs {
+			msgs[i] = &nats.Msg{Subject: subject, Header: nats.Header{jetstream.MsgTTLHeader: {time.Second.String()}}}
+		}
+		if last, err = s.bucket.Publish(ctx, msgs); err != nil {
+			return fmt.Errorf("bring bucket forward: %w", err)
+		}
+		s.progress.observe(last)
+	}
+	return nil
+}

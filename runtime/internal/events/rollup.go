@@ -1,0 +1,112 @@
+package events
+
+import (
+	"context"
+	"maps"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+	"github.com/nats-io/nuid"
+
+	"muster/runtime/server"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+// The events stream copies KV buckets through JetStream sourcing. Before version 2.14, nats-server
+// cannot copy a message that has a rollup header, such as the marker that `nats kv purge` writes.
+// It retries that message forever, and no later revision of the bucket becomes an event.
+//
+// This file replaces such a message with a copy that lacks the header. Only another rollup can remove
+// the original, so the replacement is a batch of two messages: a rollup that expires after a second,
+// followed by the plain copy.
+
+const (
+	levelRollups = 4           // the JetStream API level from which a server can copy rollups
+	rollupTTL    = time.Second // lifetime of the temporary rollup
+)
+
+// ReplaceRollup replaces last, the last revision of a key, if it is a rollup that blocks the events
+// stream. It returns true if last has been superseded, so that the caller should read the key again.
+func (s *Source) ReplaceRollup(ctx context.Context, last store.Revision) bool {
+	return s.blocksStream(last) && s.replace(ctx, last, 1) == nil
+}
+
+// blocksStream reports whether r is a rollup that this process should replace. The temporary rollup
+// of an earlier replacement does not count, because it expires.
+func (s *Source) blocksStream(r store.Revision) bool {
+	return r.Header[wire.HeaderRollup] != nil && r.First(jetstream.MsgTTLHeader) != rollupTTL.String() &&
+		s.spec.EventType != "" && s.repairs.Load() && s.tracker().rollupsBlock.Load()
+}
+
+// replace removes all revisions of a key and writes its last revision again without a rollup header.
+// changes is the number of revisions that the resulting event stands for.
+func (s *Source) replace(ctx context.Context, last store.Revision, changes int) error {
+	header := nats.Header{jetstream.MsgIDHeader: {nuid.Next()}}
+	for name, value := range last.Header {
+		if !strings.HasPrefix(name, "Nats-") { // the server has already acted on those headers
+			header[name] = value
+		}
+	}
+	if last.Purge {
+		header[wire.HeaderKVOperation] = []string{wire.KVPurge}
+	}
+	if changes > 1 {
+		header[wire.HeaderCEChanges] = []string{strconv.Itoa(changes)}
+	}
+	rollup := maps.Clone(header)
+	rollup[jetstream.MsgIDHeader] = []string{nuid.Next()}
+	rollup[wire.HeaderRollup] = []string{wire.RollupSubject}
+	rollup[jetstream.MsgTTLHeader] = []string{rollupTTL.String()}
+	rollup[jetstream.ExpectedLastSubjSeqHeader] = []string{strconv.FormatUint(last.Revision, 10)}
+	subject := wire.KeySubject(s.spec.Name, last.Key)
+	revision, err := s.bucket.Publish(ctx, []*nats.Msg{{Subject: subject, Header: rollup, Data: last.Value}, {Subject: subject, Header: header, Data: last.Value}})
+	if api := server.APIError(err); api != nil && server.RejectionOf(api) == server.Conflict {
+		return nil // another process replaced it first, or the key has a newer revision
+	}
+	if err != nil {
+		s.link.Log.Warn("events stand still at a purge, which cannot be replaced", "bucket", s.spec.Name, "key", last.Key, "revision", last.Revision, "cause", err)
+		return err
+	}
+	s.progress.observe(revision)
+	s.link.Log.Info("purge replaced, for the events to go on", "bucket", s.spec.Name, "key", last.Key, "revision", revision, "old_revision", last.Revision)
+	return nil
+}
+
+// replaceBlockingRollups calls replaceNextRollup for each source bucket that this process writes to.
+func (t *Tracker) replaceBlockingRollups(ctx context.Context) {
+	for _, s := range t.sources() {
+		if !t.rollupsBlock.Load() || !t.canRead.Load() || !s.repairs.Load() {
+			continue
+		}
+		if err := s.replaceNextRollup(ctx); err != nil {
+			t.link.Log.Debug("cannot tell whether the events stand still", "bucket", s.spec.Name, "cause", err)
+		}
+	}
+}
+
+// replaceNextRollup checks whether the next revision to be copied is a blocking rollup. If so, it
+// replaces that revision and all later ones of the same key with the key's last value.
+func (s *Source) replaceNextRollup(ctx context.Context) error {
+	readCtx, cancel := context.WithTimeout(ctx, s.link.Timeout())
+	defer cancel()
+	event, err := s.readLastEvent(readCtx)
+	if err != nil {
+		return err
+	}
+	next, err := s.firstRecordFrom(readCtx, event.revision+1)
+	if err != nil || !s.blocksStream(next) {
+		return err
+	}
+	last, changes := next, 0
+	for r := next; r.Revision != 0; changes++ {
+		last = r
+		if r, err = s.bucket.After(readCtx, r.Key, r.Revision); err != nil {
+			return err
+		}
+	}
+	return s.replace(ctx, last, changes)
+}

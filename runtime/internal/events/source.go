@@ -1,0 +1,137 @@
+package events
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"github.com/nats-io/nats.go"
+
+	"muster/runtime/link"
+	"muster/runtime/server"
+	"muster/runtime/spec"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+// Source is this process's state for one KV bucket whose revisions the events stream copies. The
+// bucket's owner reports polls, reads and writes through the After methods.
+//
+// The events stream always copies the sequence after the last one that it copied. A bucket is
+// aligned if its next write gets such a new sequence. Source watches for evidence that the bucket's
+// sequence has gone backwards, and then verifies the alignment before the next write.
+//
+// For a bucket without an event type, a Source never delays or changes anything.
+type Source struct {
+	link    *link.Link
+	spec    spec.BucketSpec
+	stream  string // name of the bucket's stream
+	bucket  Bucket
+	tracker func() *Tracker
+
+	progress progress
+	align    alignment
+
+	repairs      atomic.Bool              // see EnableRepair
+	lastConflict atomic.Pointer[conflict] // the last rejected write, until its key is read again
+	copiedAtPoll uint64                   // progress.copied after the previous poll; used only by AfterPoll
+}
+
+// Bucket holds the operations on a KV bucket that a [Source] needs. Reads go to the stream leader
+// and return Revision 0 if nothing matches. Writes return the revision of their last message, and
+// must not wait for [Source.AwaitAligned].
+type Bucket struct {
+	// Get reads one message.
+	Get func(ctx context.Context, req server.Get) (store.Revision, error)
+	// Last reads the last revision of a key.
+	Last func(ctx context.Context, key string) (store.Revision, error)
+	// After reads the first revision of a key with a sequence above seq.
+	After func(ctx context.Context, key string, seq uint64) (store.Revision, error)
+	// Write stores entries with compare-and-set.
+	Write func(ctx context.Context, entries []store.Entry) (uint64, error)
+	// Publish stores raw messages as an atomic batch.
+	Publish func(ctx context.Context, msgs []*nats.Msg) (uint64, error)
+	// CheckLeader returns an error if a reply that just arrived may be from a partitioned leader.
+	CheckLeader func() error
+}
+
+// conflict is a compare-and-set write that failed because the key was not at the expected revision.
+type conflict struct {
+	key      string
+	expected uint64
+}
+
+// NewSource returns the Source for a bucket. tracker returns the events stream's Tracker; it is
+// called only when needed, because the first call may start polling that stream.
+func NewSource(l *link.Link, spec spec.BucketSpec, bucket Bucket, tracker func() *Tracker) *Source {
+	s := &Source{link: l, spec: spec, stream: wire.BucketStream(spec.Name), bucket: bucket, tracker: tracker}
+	s.progress.setUnsourced()
+	return s
+}
+
+// EnableRepair declares that this process writes to the bucket. Only then do polls and reads trigger
+// repairs, which need write permission.
+func (s *Source) EnableRepair() { s.repairs.Store(true) }
+
+// LastSeq returns the highest sequence that this process has seen in the bucket.
+func (s *Source) LastSeq() uint64 { return s.progress.lastSeq.Load() }
+
+// AfterPoll reports the end of the bucket's stream at the previous and the current successful poll.
+// It must not be called concurrently.
+func (s *Source) AfterPoll(previous, current server.Tip) {
+	if !s.repairs.Load() {
+		return
+	}
+	if !current.Created.Equal(previous.Created) || current.Last < previous.Last || current.Last < s.copiedAtPoll {
+		s.invalidateAlignment()
+	}
+	s.progress.observe(current.Last)
+	if s.copiedAtPoll = s.progress.copied.Load(); s.copiedAtPoll == unsourced {
+		s.copiedAtPoll = 0
+	}
+}
+
+// AfterWrite reports the result of a write to key: its new revision, or err. expected is the revision
+// that the write required the key to have, and lastSeq is the result of LastSeq before the write.
+func (s *Source) AfterWrite(key string, expected, lastSeq, revision uint64, err error) {
+	switch {
+	case s.spec.EventType == "":
+	case err != nil:
+		if _, ok := errors.AsType[*store.Conflict](err); ok {
+			s.lastConflict.Store(&conflict{key, expected})
+		}
+	case revision <= lastSeq: // the bucket has reused a sequence
+		s.invalidateAlignment()
+	default:
+		s.progress.observe(revision)
+	}
+}
+
+// AfterRead reports the last revision of a key. If that is lower than the revision which a rejected
+// write expected, the bucket has gone backwards.
+func (s *Source) AfterRead(key string, revision uint64) {
+	if c := s.lastConflict.Load(); c != nil && c.key == key && s.lastConflict.CompareAndSwap(c, nil) && revision < c.expected {
+		s.invalidateAlignment()
+	}
+}
+
+// Progress returns the sequence up to which the bucket has been copied, or math.MaxUint64 if no
+// stream copies it. era changes whenever the sequence is reset.
+func (s *Source) Progress() (seq, era uint64) { return s.progress.copied.Load(), s.progress.era.Load() }
+
+// RefreshProgress starts a refresh of Progress and returns a channel that is closed when the refresh
+// has ended. urgent means that a write is waiting for it.
+func (s *Source) RefreshProgress(urgent bool) <-chan struct{} {
+	if s.progress.copied.Load() == unsourced {
+		return closedChan
+	}
+	return s.tracker().refresh(urgent)
+}
+
+var closedChan = func() chan struct{} { c := make(chan struct{}); close(c); return c }()
+
+// firstRecordFrom reads the first revision of any record with a sequence of at least seq. It skips
+// internal keys, which do not become events.
+func (s *Source) firstRecordFrom(ctx context.Context, seq uint64) (store.Revision, error) {
+	return s.bucket.Get(ctx, server.Get{NextFor: wire.RecordSubjects(s.spec.Name, 1), Seq: seq})
+}

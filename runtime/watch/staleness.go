@@ -1,0 +1,73 @@
+package watch
+
+import (
+	"fmt"
+	"time"
+
+	"muster/runtime/server"
+)
+
+// staleness is a cached result of [Mirror.Doubt], the check of whether a Mirror (an in-memory copy
+// of a KV bucket) may be out of date.
+type staleness struct {
+	checkedAt time.Time
+	since     time.Time // when the mirror was last known to be up to date
+	err       error     // why the mirror may be stale; nil if it is up to date
+}
+
+// stalenessCacheTTL is how long a result is reused. The cache matters because one service lookup
+// checks several mirrors, and each check takes the NATS connection's lock, which all traffic on the
+// connection needs.
+const stalenessCacheTTL = time.Millisecond
+
+// Doubt is the mirror's staleness check. It returns a nil error if the mirror was up to date a
+// moment ago, and otherwise the reason why it may be stale. since is when the mirror was last known
+// to be up to date, or zero if the bucket was never read completely.
+func (m *Mirror[T]) Doubt(now time.Time) (since time.Time, err error) {
+	if cached := m.cached.Load(); cached != nil && now.Sub(cached.checkedAt).Abs() < stalenessCacheTTL {
+		return cached.since, cached.err
+	}
+	since, err = m.checkStale(now)
+	m.cached.Store(&staleness{now, since, err})
+	return since, err
+}
+
+// checkStale is Doubt without the cache.
+func (m *Mirror[T]) checkStale(now time.Time) (since time.Time, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := &m.state
+	switch {
+	case !m.link.NC.IsConnected():
+		return s.confirmedAt, server.NotConnected()
+	case s.reconnects != m.link.NC.Stats().Reconnects:
+		return s.confirmedAt, fmt.Errorf("bucket %s was not read again since the link to NATS was lost", m.bucket)
+	case !s.synced && s.err != nil:
+		return s.confirmedAt, s.err
+	case !s.synced && !s.recreatedAt.IsZero():
+		return s.confirmedAt, fmt.Errorf("bucket %s was made anew", m.bucket)
+	case !s.synced:
+		return s.confirmedAt, fmt.Errorf("bucket %s was not read yet", m.bucket)
+	case now.Sub(s.confirmedAt) > mirrorIdleTimeout:
+		return s.confirmedAt, fmt.Errorf("nothing is heard of bucket %s", m.bucket)
+	case s.lagging(now):
+		return s.caughtUpAt, m.errLagging()
+	}
+	// A server that is partitioned from its cluster keeps sending heartbeats for its own outdated
+	// copy, so the latest poll of the stream leader must have succeeded too.
+	if leader := m.leader.Told(); leader.Err != nil {
+		return earlier(leader.Asked, s.confirmedAt), leader.Err
+	}
+	return s.confirmedAt, nil
+}
+
+func (m *Mirror[T]) errLagging() error {
+	return fmt.Errorf("what is heard of bucket %s lags behind its leader", m.bucket)
+}
+
+// Synced reports whether the mirror has read the whole bucket at least once.
+func (m *Mirror[T]) Synced() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return !m.state.confirmedAt.IsZero()
+}
