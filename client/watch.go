@@ -23,7 +23,7 @@ var (
 	ErrClosed = errors.New("closed")
 	// ErrNobody means that no replica of Muster's resolve function is resolving the service. Either
 	// the service is not defined, or no replica is running.
-	ErrNobody = errors.New("nobody is resolving")
+	ErrNobody = errors.New("no replica is resolving the service")
 	// ErrNotYet means that the Watcher has not received a result yet, or that the service's source
 	// of backends, such as DNS, has not replied yet.
 	ErrNotYet = errors.New("not resolved yet")
@@ -105,7 +105,7 @@ func (w *Watcher) checkFresh(state *watchState, now time.Time) error {
 	disconnectedAt := w.disconnectedAt.Load()
 	switch {
 	case disconnectedAt != nil:
-		return &StaleError{*disconnectedAt, "the link to NATS is down"}
+		return &StaleError{*disconnectedAt, "the NATS connection is down"}
 	case state.err != nil:
 		return state.err
 	case state.resolved.Status == wire.StatusUnresolved:
@@ -115,9 +115,9 @@ func (w *Watcher) checkFresh(state *watchState, now time.Time) error {
 	case state.resolved.Status == wire.StatusStale:
 		return &StaleError{observed.Add(state.ttl), state.resolved.Reason}
 	case state.resolved.Source == wire.SourceDNS && now.Sub(observed) > state.ttl+wire.FreshFor:
-		return &StaleError{observed.Add(state.ttl), "no newer answer came"}
+		return &StaleError{observed.Add(state.ttl), "no newer DNS answer was received"}
 	case now.Sub(state.stored) > 2*wire.CopyRefresh: // until another replica takes over, changes go unreported
-		return &StaleError{state.stored, "nothing is heard of who resolves"}
+		return &StaleError{state.stored, "no update from the resolving replica"}
 	}
 	return nil
 }
@@ -234,7 +234,7 @@ func (w *Watcher) update(s watch.Sight) {
 	default:
 		c, ttl, err := decodeResolved(s.Revision.Value)
 		if err != nil {
-			next.err = &StaleError{now, "the answer that is stored cannot be read"}
+			next.err = &StaleError{now, "the stored result cannot be decoded"}
 			break
 		}
 		next.resolved, next.ttl, next.stored, next.err = c, ttl, s.Stored, nil
@@ -259,7 +259,7 @@ func decodeResolved(value []byte) (c *wire.Copy[wire.Backend], ttl time.Duration
 		ttl, err = c.Lasts()
 	}
 	if err != nil {
-		return nil, 0, fmt.Errorf("decode resolved answer: %w", err)
+		return nil, 0, fmt.Errorf("decode stored result: %w", err)
 	}
 	slices.SortFunc(c.Backends, func(a, b wire.Backend) int { return strings.Compare(a.Name, b.Name) })
 	return c, ttl, nil

@@ -96,7 +96,7 @@ func (x *Index) Sync(ctx context.Context) error {
 	case <-p.done:
 		return p.err
 	case <-ctx.Done():
-		return wire.Errorf(wire.DeadlineExceeded, "this replica is still reading bucket %s; ask again", x.syncer.log.Bucket()).
+		return wire.Errorf(wire.DeadlineExceeded, "this replica is still reading bucket %s; try again", x.syncer.log.Bucket()).
 			With("outcome", wire.NotApplied)
 	}
 }

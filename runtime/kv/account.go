@@ -106,7 +106,7 @@ func (a *Account) Use(ctx context.Context, use spec.Use) error {
 	case <-k.polled:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("look at bucket %s: %w", use.Bucket.Name, ctx.Err())
+		return fmt.Errorf("wait for the first poll of bucket %s: %w", use.Bucket.Name, ctx.Err())
 	}
 }
 
@@ -128,7 +128,7 @@ func (a *Account) logChange(kind, name string, old, current condition) {
 		a.link.Log.Info(kind+" usable", kind, name) //nolint:sloglint // kind is one of two constants
 	}
 	if all := strings.Join(current.mismatches, "; "); all != "" && all != strings.Join(old.mismatches, "; ") {
-		a.link.Log.Warn(kind+" has other settings than ours; left as it is", kind, name, "differences", all) //nolint:sloglint // kind is one of two constants
+		a.link.Log.Warn(kind+" has unexpected settings; leaving them unchanged", kind, name, "differences", all) //nolint:sloglint // kind is one of two constants
 	}
 }
 
@@ -139,7 +139,7 @@ func readinessCheck(name string, err *wire.Error, mismatches []string) spec.Chec
 	case err != nil:
 		return spec.Check{Name: name, Detail: fmt.Sprintf("%s: %s", err.Details["reason"], err.Message)}
 	case len(mismatches) > 0:
-		return spec.Check{Name: name, Detail: "exists with other settings, left as they are: " + strings.Join(mismatches, "; ")}
+		return spec.Check{Name: name, Detail: "exists with unexpected settings, which were left unchanged: " + strings.Join(mismatches, "; ")}
 	}
 	return spec.Check{Name: name, OK: true}
 }

@@ -120,7 +120,7 @@ func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 		// Invalidate cached reads, so that no write based on the old bucket goes to a new one.
 		k.invalidations.Add(1)
 		if !old.Created.IsZero() && !k.spec.Leases { // an empty replacement would wrongly report every record as absent
-			state.err = k.errMissing("it was there before; make it again with its contents, or start this process anew to begin with an empty one")
+			state.err = k.errMissing("it existed before; restore it with its contents, or restart this process to create an empty one")
 			return state
 		}
 		if !old.Created.IsZero() {
@@ -136,7 +136,7 @@ func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 			info, err = k.info(ctx)
 		}
 		if err != nil && k.account.link.Refused(wire.APIStreamCreate(k.stream), start) {
-			state.err = k.errMissing("and this process may not make it: no permission to publish to " + wire.APIStreamCreate(k.stream))
+			state.err = k.errMissing("this process cannot create it: no permission to publish to " + wire.APIStreamCreate(k.stream))
 			state.denied = true
 			return state
 		}
@@ -158,7 +158,7 @@ func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 			state.inconclusive = true
 			return state
 		}
-		state.err = wire.Errorf(wire.Unavailable, "the leader of bucket %s does not hear from a majority", k.spec.Name).With("reason", wire.JetStreamUnavailable)
+		state.err = wire.Errorf(wire.Unavailable, "the leader of bucket %s has lost contact with a majority of its replicas", k.spec.Name).With("reason", wire.JetStreamUnavailable)
 		return state
 	}
 	if state.Tip = server.TipOf(info, start); !state.Continues(old.Tip) {
@@ -218,7 +218,7 @@ func (k *Bucket) errUnavailable(err error, subject string, start time.Time) *wir
 		return wireErr
 	case k.account.link.Refused(subject, start):
 		return wire.Errorf(wire.Unavailable, "this process is not permitted to use bucket %s", k.spec.Name).
-			With("reason", wire.PermissionDenied).Because(fmt.Errorf("publish to %s refused: %w", subject, err))
+			With("reason", wire.PermissionDenied).Because(fmt.Errorf("publish to %s denied: %w", subject, err))
 	}
 	return server.Refuses("bucket "+k.spec.Name, err)
 }
@@ -227,7 +227,7 @@ func (k *Bucket) errUnavailable(err error, subject string, start time.Time) *wir
 // Unavailable.
 func (k *Bucket) errExhausted(err error, subject string, start time.Time) *wire.Error {
 	if delay := k.Delay(); delay > 0 && errors.Is(err, context.DeadlineExceeded) && k.account.link.NC.IsConnected() {
-		return wire.Errorf(wire.Busy, "answers from JetStream take %v; try again", delay.Round(time.Millisecond)).Because(err)
+		return wire.Errorf(wire.Busy, "JetStream replies are taking %v; try again", delay.Round(time.Millisecond)).Because(err)
 	}
 	return k.errUnavailable(err, subject, start)
 }
@@ -279,7 +279,7 @@ func (k *Bucket) requestError(err error, subject string, start time.Time) error 
 	case !k.account.link.NC.IsConnected(), k.account.link.Refused(subject, start):
 		return k.errUnavailable(err, subject, start)
 	}
-	return fmt.Errorf("ask %s: %w", subject, err)
+	return fmt.Errorf("request %s: %w", subject, err)
 }
 
 // Store returns a compare-and-set store for the records in a bucket. The bucket's spec should have
@@ -296,7 +296,7 @@ func (k *Bucket) checkLeader() error {
 		return nil
 	}
 	k.Look()
-	return fmt.Errorf("the leader of bucket %s may be cut off from the others", k.spec.Name)
+	return fmt.Errorf("the leader of bucket %s may be partitioned from its cluster", k.spec.Name)
 }
 
 // Barred reports whether the NATS user lacks permission to use or create the bucket.

@@ -242,9 +242,9 @@ func (k *Bucket) writeError(err error, subject string, size int, start time.Time
 			return store.TooLarge("the record", size, int(k.state.Load().maxMsgSize)).Because(err)
 		case server.NoRoom:
 			if logged := k.fullLoggedAt.Load(); time.Since(time.Unix(0, logged)) >= fullLogInterval && k.fullLoggedAt.CompareAndSwap(logged, time.Now().UnixNano()) {
-				k.account.link.Log.Error("jetstream has no room", "bucket", k.spec.Name, "cause", err)
+				k.account.link.Log.Error("jetstream storage is full", "bucket", k.spec.Name, "cause", err)
 			}
-			return wire.Errorf(wire.Unavailable, "JetStream has no room for the change: %s", api.Description).
+			return wire.Errorf(wire.Unavailable, "JetStream has no storage left for the change: %s", api.Description).
 				With("reason", wire.JetStreamUnavailable).Because(err)
 		case server.Unlisted:
 		}
@@ -271,7 +271,7 @@ func (e overloadError) Unwrap() error { return e.error }
 
 // errUnsupported is the error for a write that needs a setting which the bucket's stream lacks.
 func (k *Bucket) errUnsupported(detail string) *wire.Error {
-	return wire.Errorf(wire.Unavailable, "bucket %s lacks what this takes: %s; /readyz says what to do", k.spec.Name, detail).
+	return wire.Errorf(wire.Unavailable, "bucket %s lacks a setting that this write needs: %s; see /readyz for the fix", k.spec.Name, detail).
 		With("reason", wire.BucketMissing)
 }
 

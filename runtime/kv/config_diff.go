@@ -17,13 +17,13 @@ func streamDifferences(want, have jetstream.StreamConfig) []difference {
 	d := differences(want, have)
 	if len(want.Sources) > 0 && have.Duplicates < want.Duplicates {
 		d = append(d, difference{
-			fmt.Sprintf("duplicate_window is %v, not %v: events may come twice", have.Duplicates, want.Duplicates),
+			fmt.Sprintf("duplicate_window is %v, not %v: events may be duplicated", have.Duplicates, want.Duplicates),
 			fmt.Sprintf("--dupe-window=%v", want.Duplicates),
 		})
 	}
 	for _, w := range want.Sources {
 		if !hasSource(have.Sources, w) {
-			d = append(d, difference{text: fmt.Sprintf("it does not take %s as %s", w.SubjectTransforms[0].Source, w.SubjectTransforms[0].Destination)})
+			d = append(d, difference{text: fmt.Sprintf("it has no source that maps %s to %s", w.SubjectTransforms[0].Source, w.SubjectTransforms[0].Destination)})
 		}
 	}
 	if len(have.Sources) > len(want.Sources) {
@@ -89,7 +89,7 @@ func differences(want, have jetstream.StreamConfig) []difference {
 	compare("no_ack", want.NoAck, have.NoAck, "--ack")
 	compare("discard_new_per_subject", want.DiscardNewPerSubject, have.DiscardNewPerSubject, "--no-discard-per-subject")
 	if have.SubjectTransform != nil {
-		d = append(d, difference{"subject_transform is set, so that what is written lies elsewhere", "--no-transform"})
+		d = append(d, difference{"subject_transform is set, so messages are stored under different subjects", "--no-transform"})
 	}
 	compare("discard", want.Discard, have.Discard, "--discard="+strings.ToLower(strings.TrimPrefix(want.Discard.String(), "Discard")))
 	compare("max_age", want.MaxAge, have.MaxAge, fmt.Sprintf("--max-age=%v", want.MaxAge))
@@ -128,9 +128,9 @@ func describeDifferences(stream string, all []difference) []string {
 	switch {
 	case len(all) == 0:
 	case len(editFlags) < len(all):
-		texts = append(texts, "not all of this can be edited; to mend it, make "+stream+` anew with what it holds, see "Settings that cannot be edited" in docs/operations.md`)
+		texts = append(texts, "some of these settings cannot be edited; to fix this, recreate "+stream+` with its contents, see "Settings that cannot be edited" in docs/operations.md`)
 	default:
-		texts = append(texts, "to mend it, in a terminal: nats stream edit "+stream+" "+strings.Join(editFlags, " "))
+		texts = append(texts, "to fix this, run in a terminal: nats stream edit "+stream+" "+strings.Join(editFlags, " "))
 	}
 	return texts
 }

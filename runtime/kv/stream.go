@@ -102,19 +102,19 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 		// wait above, before the new stream has copied them.
 		s.tracker.Reset()
 		if bucket := s.ensureSources(ctx, !recreating); bucket != "" {
-			state.err = wire.Errorf(wire.Unavailable, "stream %s is gone, and so is bucket %s that it takes; it is made again once the bucket is there",
+			state.err = wire.Errorf(wire.Unavailable, "stream %s and its source bucket %s are both missing; the stream will be recreated once the bucket exists",
 				s.spec.Name, bucket).With("reason", wire.BucketMissing)
 			return state
 		}
 		if recreating {
-			s.account.link.Log.Warn("stream is gone; making it again", "stream", s.spec.Name)
+			s.account.link.Log.Warn("stream is missing; recreating it", "stream", s.spec.Name)
 		}
 		got, err = s.account.createStream(ctx, want)
 		if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another process created it concurrently
 			got, err = s.account.link.JS.Stream(ctx, s.spec.Name)
 		}
 		if err != nil && s.account.link.Refused(wire.APIStreamCreate(s.spec.Name), start) {
-			state.err = wire.Errorf(wire.Unavailable, "stream %s is missing, and this process may not make it", s.spec.Name).
+			state.err = wire.Errorf(wire.Unavailable, "stream %s is missing, and this process is not permitted to create it", s.spec.Name).
 				With("reason", wire.PermissionDenied).Because(err)
 			return state
 		}
@@ -129,7 +129,7 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 		state.err = server.NotConnected().Because(err)
 		return state
 	case s.account.link.Refused(wire.APIStreamInfo(s.spec.Name), start):
-		state.err = wire.Errorf(wire.Unavailable, "this process is not permitted to look at stream %s", s.spec.Name).
+		state.err = wire.Errorf(wire.Unavailable, "this process is not permitted to get the info of stream %s", s.spec.Name).
 			With("reason", wire.PermissionDenied).Because(err)
 		return state
 	default:
@@ -178,7 +178,7 @@ func (s *Stream) ensureSources(ctx context.Context, create bool) (missing string
 		case create: // also after a timeout: creating an existing stream changes nothing
 			createCtx, cancel := timeout()
 			if _, err := s.account.link.MakeStream(createCtx, bucketConfig(bucket, s.account.replicas)); err != nil {
-				s.account.link.Log.Debug("bucket for the events not made", "bucket", bucket.Name, "cause", err)
+				s.account.link.Log.Debug("cannot create source bucket of the events stream", "bucket", bucket.Name, "cause", err)
 			}
 			cancel()
 		case errors.Is(err, jetstream.ErrStreamNotFound):

@@ -41,15 +41,15 @@ func (m *Mirror[T]) checkStale(now time.Time) (since time.Time, err error) {
 	case !m.link.NC.IsConnected():
 		return s.confirmedAt, server.NotConnected()
 	case s.reconnects != m.link.NC.Stats().Reconnects:
-		return s.confirmedAt, fmt.Errorf("bucket %s was not read again since the link to NATS was lost", m.bucket)
+		return s.confirmedAt, fmt.Errorf("bucket %s has not been reread since the NATS connection was lost", m.bucket)
 	case !s.synced && s.err != nil:
 		return s.confirmedAt, s.err
 	case !s.synced && !s.recreatedAt.IsZero():
-		return s.confirmedAt, fmt.Errorf("bucket %s was made anew", m.bucket)
+		return s.confirmedAt, fmt.Errorf("bucket %s was recreated", m.bucket)
 	case !s.synced:
-		return s.confirmedAt, fmt.Errorf("bucket %s was not read yet", m.bucket)
+		return s.confirmedAt, fmt.Errorf("bucket %s has not been read yet", m.bucket)
 	case now.Sub(s.confirmedAt) > mirrorIdleTimeout:
-		return s.confirmedAt, fmt.Errorf("nothing is heard of bucket %s", m.bucket)
+		return s.confirmedAt, fmt.Errorf("no update or heartbeat from bucket %s", m.bucket)
 	case s.lagging(now):
 		return s.caughtUpAt, m.errLagging()
 	}
@@ -62,7 +62,7 @@ func (m *Mirror[T]) checkStale(now time.Time) (since time.Time, err error) {
 }
 
 func (m *Mirror[T]) errLagging() error {
-	return fmt.Errorf("what is heard of bucket %s lags behind its leader", m.bucket)
+	return fmt.Errorf("the in-memory copy of bucket %s lags behind the stream leader", m.bucket)
 }
 
 // Synced reports whether the mirror has read the whole bucket at least once.

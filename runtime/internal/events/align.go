@@ -50,7 +50,7 @@ const (
 	padBatchSize = 500 // filler messages per atomic batch
 )
 
-var errUnverified = errors.New("it is not known yet whether the bucket is the one that the events were taken from")
+var errUnverified = errors.New("the bucket's sequence has not been verified against the events stream yet")
 
 // invalidateAlignment starts a new generation and its verification.
 func (s *Source) invalidateAlignment() {
@@ -132,7 +132,7 @@ func (s *Source) verifyLoop() {
 		}
 		a.mu.Unlock()
 		if err != nil {
-			s.link.Log.Debug("cannot tell yet whether events follow on", "bucket", s.spec.Name, "cause", err)
+			s.link.Log.Debug("cannot verify bucket sequence against the events stream; retrying", "bucket", s.spec.Name, "cause", err)
 			select {
 			case <-closing.Done():
 			case <-time.After(verifyRetryDelay):
@@ -145,7 +145,7 @@ func (s *Source) verifyLoop() {
 // moment. It returns "" if no problem is known.
 func (s *Source) alignmentProblem() string {
 	if s.progress.awaitingRestart() {
-		return "another bucket has taken the place of the one that events were taken from; the server takes its revisions, from the first on, within 20 s"
+		return "the bucket was recreated; the server will copy it to the events stream from its first revision in about 20 s"
 	}
 	s.align.mu.Lock()
 	defer s.align.mu.Unlock()
@@ -168,7 +168,7 @@ func (s *Source) ensureAligned(ctx context.Context) error {
 		last := position.State.LastSeq
 		if copied.serverRestarts && copied.revision > 0 && position.Created.After(copied.stored) {
 			s.progress.bucketRecreated(copied.revision, last)
-			s.link.Log.Warn("bucket is another than the one that events were taken from; the server will take its revisions from the first on",
+			s.link.Log.Warn("bucket was recreated; the server will copy it to the events stream from its first revision",
 				"bucket", s.spec.Name, "last", last, "read", copied.revision)
 			return nil
 		}
@@ -179,17 +179,17 @@ func (s *Source) ensureAligned(ctx context.Context) error {
 			time.Sleep(recheckDelay)
 			continue
 		}
-		s.link.Log.Warn("bucket has gone back behind what events were taken of; bringing it forward",
+		s.link.Log.Warn("bucket sequence is behind the events stream; advancing it",
 			"bucket", s.spec.Name, "last", last, "read", target)
 		err = s.pad(ctx, last, target)
 		if api := server.APIError(err); api != nil && (api.ErrorCode == server.CodeNoTTL || api.ErrorCode == server.CodeNoBatches) {
-			s.link.Log.Error("bucket cannot be brought forward; up to there changes are no events", "bucket", s.spec.Name, "to", target, "cause", err)
+			s.link.Log.Error("cannot advance bucket sequence; changes produce no events until it catches up", "bucket", s.spec.Name, "to", target, "cause", err)
 			return nil // the bucket was created by hand; /readyz lists the settings that it lacks
 		}
 		if err != nil {
 			return err
 		}
-		s.link.Log.Info("bucket brought forward", "bucket", s.spec.Name, "to", target)
+		s.link.Log.Info("bucket sequence advanced", "bucket", s.spec.Name, "to", target)
 		break
 	}
 	if !copied.exact {
@@ -221,7 +221,7 @@ func (s *Source) readCopyState(ctx context.Context) (c copyState, err error) {
 	}
 	t := s.tracker()
 	if !t.checkReadPermission(ctx) {
-		return c, errors.New("the server has not said whether events may be read")
+		return c, errors.New("check permission to read events: no reply from the server")
 	}
 	if t.canRead.Load() {
 		ctx, cancel := context.WithTimeout(ctx, s.link.Timeout())
@@ -254,14 +254,14 @@ func (s *Source) pad(ctx context.Context, last, target uint64) (err error) {
 	subject := wire.KeySubject(s.spec.Name, wire.KeyGap)
 	for last < target {
 		s.align.mu.Lock()
-		s.align.problem = fmt.Sprintf("it is at revision %d, and events were taken up to %d; it is being brought there, or what is written would be no event", last, target)
+		s.align.problem = fmt.Sprintf("the bucket is at revision %d, but the events stream has copied up to %d; its sequence is being advanced so that new writes produce events", last, target)
 		s.align.mu.Unlock()
 		msgs := make([]*nats.Msg, min(target-last, padBatchSize))
 		for i := range msgs {
 			msgs[i] = &nats.Msg{Subject: subject, Header: nats.Header{jetstream.MsgTTLHeader: {time.Second.String()}}}
 		}
 		if last, err = s.bucket.Publish(ctx, msgs); err != nil {
-			return fmt.Errorf("bring bucket forward: %w", err)
+			return fmt.Errorf("advance bucket sequence: %w", err)
 		}
 		s.progress.observe(last)
 	}

@@ -43,7 +43,7 @@ func (s *Source) replaySkipped(ctx context.Context, event lastEvent) error {
 		}
 	}
 	if len(skipped) > 0 {
-		s.link.Log.Warn("records written again, since their last changes were no events", "bucket", s.spec.Name, "records", len(skipped))
+		s.link.Log.Warn("rewrote records whose latest changes produced no events", "bucket", s.spec.Name, "records", len(skipped))
 	}
 	return nil
 }

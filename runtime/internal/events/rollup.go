@@ -68,11 +68,11 @@ func (s *Source) replace(ctx context.Context, last store.Revision, changes int) 
 		return nil // another process replaced it first, or the key has a newer revision
 	}
 	if err != nil {
-		s.link.Log.Warn("events stand still at a purge, which cannot be replaced", "bucket", s.spec.Name, "key", last.Key, "revision", last.Revision, "cause", err)
+		s.link.Log.Warn("events stream is blocked by a purge marker that cannot be replaced", "bucket", s.spec.Name, "key", last.Key, "revision", last.Revision, "cause", err)
 		return err
 	}
 	s.progress.observe(revision)
-	s.link.Log.Info("purge replaced, for the events to go on", "bucket", s.spec.Name, "key", last.Key, "revision", revision, "old_revision", last.Revision)
+	s.link.Log.Info("replaced a purge marker that blocked the events stream", "bucket", s.spec.Name, "key", last.Key, "revision", revision, "old_revision", last.Revision)
 	return nil
 }
 
@@ -83,7 +83,7 @@ func (t *Tracker) replaceBlockingRollups(ctx context.Context) {
 			continue
 		}
 		if err := s.replaceNextRollup(ctx); err != nil {
-			t.link.Log.Debug("cannot tell whether the events stand still", "bucket", s.spec.Name, "cause", err)
+			t.link.Log.Debug("cannot check whether a purge marker blocks the events stream", "bucket", s.spec.Name, "cause", err)
 		}
 	}
 }

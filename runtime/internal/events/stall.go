@@ -37,15 +37,15 @@ type SourceStatus map[string]*jetstream.StreamSourceInfo
 func (s SourceStatus) problem(bucket string) string {
 	switch source := s[wire.BucketStream(bucket)]; {
 	case s == nil:
-		return "not seen yet"
+		return "the events stream has not been found yet"
 	case source == nil:
-		return "it is none of its sources"
+		return "the bucket is not a source of the events stream"
 	case source.Error != nil:
-		return "its source is not running: " + source.Error.Description
+		return "the events stream's source is not running: " + source.Error.Description
 	case source.Active < 0:
-		return "its source is not running yet"
+		return "the events stream's source is not running yet"
 	case source.Active > sourceIdleTimeout:
-		return fmt.Sprintf("its source has been silent for %v", source.Active.Round(time.Second))
+		return fmt.Sprintf("the events stream's source has been inactive for %v", source.Active.Round(time.Second))
 	}
 	return ""
 }
@@ -83,7 +83,7 @@ func (t *Tracker) stepDown(stalled []spec.BucketSpec) {
 		}
 	}
 	_, err := t.link.NC.RequestWithContext(ctx, wire.APILeaderStepDown(t.spec.Name), nil)
-	t.link.Log.Info("stream stands still; asked for another leader", "stream", t.spec.Name, "error", err)
+	t.link.Log.Info("stream sourcing stalled; requested a leader election", "stream", t.spec.Name, "error", err)
 }
 
 // stallTimer spaces out the elections during a stall, with exponential backoff.

@@ -84,7 +84,7 @@ func (s *Source) readLastEvent(ctx context.Context) (lastEvent, error) {
 	req := s.lastEventRequest()
 	event, ok := parseLastEvent(s.link.NC.RequestWithContext(ctx, req.Subject, req.Data))
 	if !ok {
-		return event, errors.New("the last event cannot be read")
+		return event, errors.New("cannot read the bucket's last event")
 	}
 	return event, nil
 }

@@ -127,7 +127,7 @@ func (p *pushRun) start(ctx context.Context, inbox string) (err error) {
 		sent := time.Now()
 		stream, err := p.Link.JS.Stream(infoCtx, p.Stream)
 		if err != nil {
-			return fmt.Errorf("look at bucket %s: %w", p.Stream, err)
+			return fmt.Errorf("get info of stream %s: %w", p.Stream, err)
 		}
 		info := stream.CachedInfo()
 		start.Leader, start.Messages, start.ClockOffset = server.TipOf(info, sent), info.State.Msgs, server.Ahead(sent, time.Now(), info.TimeStamp)
@@ -168,7 +168,7 @@ func (p *pushRun) wait(ctx context.Context, failed <-chan error) error {
 			if !p.Strict {
 				return nil
 			}
-			return fmt.Errorf("the link to NATS changed: %s", status)
+			return fmt.Errorf("NATS connection status changed to %s", status)
 		case now := <-tick:
 			if err := p.checkEpoch(); err != nil {
 				return err
@@ -181,7 +181,7 @@ func (p *pushRun) wait(ctx context.Context, failed <-chan error) error {
 			if p.mu.TryLock() {
 				left = p.IdleTimeout - time.Since(p.lastActive)
 				if p.mu.Unlock(); left <= 0 {
-					return fmt.Errorf("nothing is heard of %s", p.Stream)
+					return fmt.Errorf("no message or heartbeat from stream %s", p.Stream)
 				}
 			}
 			idle = time.After(left)
@@ -214,7 +214,7 @@ func (p *pushRun) handle(msg *nats.Msg) error {
 // checkEpoch returns an error if [Reader.Epoch] has changed since the start of the run.
 func (p *pushRun) checkEpoch() error {
 	if p.Epoch != nil && p.Epoch() != p.epoch {
-		return fmt.Errorf("bucket %s is not what it was: it is read again", p.Stream)
+		return fmt.Errorf("stream %s may have been recreated or truncated and must be read again", p.Stream)
 	}
 	return nil
 }

@@ -87,9 +87,9 @@ type Start struct {
 }
 
 // ErrNotPermitted means that the NATS user may not create the consumer of an Optional reader.
-var ErrNotPermitted = errors.New("this user may not read it")
+var ErrNotPermitted = errors.New("the NATS user lacks read permission")
 
-var errGap = errors.New("a revision was lost on its way")
+var errGap = errors.New("a message was lost between server and client")
 
 // consumer is the client-side state of one ephemeral consumer. It has its own copy of the Reader.
 type consumer struct {
@@ -122,7 +122,7 @@ func (c *consumer) create(ctx context.Context, inbox string, timeout time.Durati
 		return nil, tooOld
 	}
 	if err != nil {
-		return nil, fmt.Errorf("hear %s: %w", c.Stream, err)
+		return nil, fmt.Errorf("create consumer on stream %s: %w", c.Stream, err)
 	}
 	c.name = created.CachedInfo().Name
 	return created.CachedInfo(), nil
@@ -140,5 +140,5 @@ func (c *consumer) deliver(msg *nats.Msg) error {
 
 // statusError converts an unexpected status message from the server into an error.
 func statusError(msg *nats.Msg) error {
-	return fmt.Errorf("the server ends it: %s %s", server.StatusOf(msg), msg.Header.Get("Description"))
+	return fmt.Errorf("the server stopped the consumer: %s %s", server.StatusOf(msg), msg.Header.Get("Description"))
 }
