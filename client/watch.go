@@ -51,7 +51,7 @@ type Watcher struct {
 	changes        chan struct{}
 	done           chan struct{} // closed when run has returned
 	state          atomic.Pointer[watchState]
-	disconnectedAt atomic.Pointer[time.Time] // nil while connected, once the key has been read again
+	disconnectedAt atomic.Pointer[time.Time] // set at a disconnect; nil once the key has been read again
 }
 
 // watchState is what a Watcher last received. It is immutable and replaced as a whole.
@@ -220,7 +220,7 @@ func (w *Watcher) update(s watch.Sight) {
 	now, last := time.Now(), w.state.Load()
 	next := &watchState{resolved: last.resolved, ttl: last.ttl, receivedAt: now, stored: last.stored}
 	switch {
-	case s.Blind != nil:
+	case s.Blind != nil: // the key cannot be read
 		next.receivedAt = last.receivedAt
 		next.err = &StaleError{now, s.Blind.Error()}
 		if last.err != nil && last.resolved != nil {

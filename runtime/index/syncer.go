@@ -43,7 +43,7 @@ type syncer struct {
 	eraRound   uint32      // the first round of this era; revision numbers from earlier rounds are not comparable
 	removed    uint64      // total messages removed from the stream when the key count last matched
 	countedAt  time.Time   // when the keys were last counted
-	scanFailed atomic.Bool // the last scanChanges failed, as it always does for a NATS user that may not scan
+	scanFailed atomic.Bool // the last scanChanges failed, as it always does for a NATS user without permission
 }
 
 // entry identifies the last reported revision of a key.
@@ -90,7 +90,8 @@ func (s *syncer) sync(ctx context.Context) (Extent, error) {
 func (s *syncer) readAll(ctx context.Context, e Extent) error {
 	s.round++
 	s.position = 0
-	// NATS users created by older releases may not scan
+	// Read key by key if there are few keys, or if the scan fails. NATS users created by older
+	// releases lack permission to scan.
 	if e.Subjects <= scanThreshold || s.source.Scan(ctx, 0, e, s.applyBatch) != nil {
 		s.round++ // a partial scan may have come from a lagging follower, so reread its keys too
 		s.position = e.Last

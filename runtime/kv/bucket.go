@@ -79,7 +79,8 @@ func newBucket(a *Account, spec spec.BucketSpec) *Bucket {
 // Look triggers an immediate poll of the bucket. It does not wait for the result.
 func (k *Bucket) Look() { k.state.Look() }
 
-// monitor polls the bucket until the connection closes.
+// monitor polls the bucket until the connection closes. Tend calls poll in a loop and publishes each
+// result; its callback returns the pause before the next poll.
 func (k *Bucket) monitor() {
 	polled := false
 	k.state.Tend(k.account.link.Closing, k.poll, func(old, current *bucketState) time.Duration {
@@ -124,7 +125,7 @@ func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 			return state
 		}
 		if !old.Created.IsZero() {
-			k.account.link.AwaitRemoval()
+			k.account.link.AwaitRemoval() // the server may still be deleting the old stream's files
 			ctx, cancel = context.WithTimeout(parent, k.account.link.Timeout())
 			defer cancel()
 			start = time.Now()
@@ -167,7 +168,7 @@ func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 	state.clockOffset = server.Ahead(start, time.Now(), info.TimeStamp)
 	state.maxMsgSize, state.replicas = info.Config.MaxMsgSize, info.Config.Replicas
 	state.atomicPublish = info.Config.AllowAtomicPublish
-	if state.err = server.ServedBy(info.Config); state.err == nil {
+	if state.err = server.ServedBy(info.Config); state.err == nil { // an error if the server is too old
 		state.mismatches = describeDifferences(k.stream, differences(want, info.Config))
 	}
 	return state

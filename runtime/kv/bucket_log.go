@@ -123,8 +123,9 @@ func (k *Bucket) write(ctx context.Context, entries []store.Entry) (revision uin
 	for _, m := range msgs {
 		size = max(size, len(m.Data))
 	}
-	// Beside demands free space for the new value in addition to the old one. A full bucket accepts
-	// a single write that is no larger than the value it replaces, but never an atomic batch.
+	// An entry with Beside set must fail unless there is space for both the old and the new value.
+	// A full bucket accepts a plain write that is no larger than the value it replaces, but rejects
+	// an atomic batch, so such an entry is sent as a batch.
 	if len(msgs) == 1 && !(record.Beside && k.state.Load().atomicPublish) {
 		reply, err := k.account.link.Requests.Request(ctx, last)
 		return k.parseAck(reply, err, last.Subject, size, start)

@@ -24,7 +24,10 @@ const recordHistory = store.KeptRevisions
 // stream needs the IDs. In the bucket, the expected revision already rejects a repeated write.
 const bucketDuplicates = 100 * time.Millisecond
 
-// bucketConfig returns the configuration of the stream behind a KV bucket.
+// bucketConfig returns the configuration of the stream behind a KV bucket. A record bucket keeps a
+// history of each key, and the keys of a lease bucket expire unless they are renewed. Both kinds are
+// read only from the leader and written in atomic batches. If EventType is set, the events stream
+// copies every revision of the bucket.
 func bucketConfig(b spec.BucketSpec, replicas int) jetstream.StreamConfig {
 	c := jetstream.StreamConfig{
 		Name:              wire.BucketStream(b.Name),
@@ -40,7 +43,7 @@ func bucketConfig(b spec.BucketSpec, replicas int) jetstream.StreamConfig {
 		Replicas:          max(replicas, 1),
 		Duplicates:        2 * time.Minute,
 		DenyDelete:        true,
-		AllowRollup:       b.Record || b.Leases, // hosts write the other buckets, and a rollup header could erase every key
+		AllowRollup:       b.Record || b.Leases, // managed hosts write to the other buckets, and one rollup could erase every key
 		AllowMsgTTL:       true,
 		AllowDirect:       !b.Record && !b.Leases,
 	}
@@ -59,7 +62,8 @@ func bucketConfig(b spec.BucketSpec, replicas int) jetstream.StreamConfig {
 	return c
 }
 
-// streamConfig returns the configuration of a stream that is not a KV bucket.
+// streamConfig returns the configuration of a stream that is not a KV bucket. The stream that has
+// sources is the events stream, which copies the revisions of those buckets.
 func streamConfig(s spec.StreamSpec, replicas int) jetstream.StreamConfig {
 	c := jetstream.StreamConfig{
 		Name:              s.Name,

@@ -122,7 +122,7 @@ func (k *Bucket) Scan(ctx context.Context, after uint64, extent index.Extent, ha
 	batch := make([]wire.Revision, 0, min(1+scanBatchBytes*extent.Messages/(extent.Bytes+1), scanBatchSize))
 	r := reader.Reader{
 		Link: k.account.link, Name: "scan", Stream: k.stream, Filter: k.spec.Records(), Policy: jetstream.DeliverLastPerSubjectPolicy,
-		Optional: true, // NATS users created by older releases may not scan
+		Optional: true, // NATS users created by older releases lack permission to scan
 		OnMessage: func(msg *nats.Msg, meta *nats.MsgMetadata) error {
 			rev := server.Revision(k.spec.Name, msg, meta)
 			rev.Key = strings.Clone(rev.Key) // the index retains the key, which must not pin the whole subject

@@ -66,7 +66,8 @@ func (s *Stream) Usable() error {
 // failed.
 func (s *Stream) Messages() uint64 { return s.state.Load().messages }
 
-// monitor polls the stream until the connection closes.
+// monitor polls the stream until the connection closes. Tend calls poll in a loop and publishes each
+// result; its callback returns the pause before the next poll.
 func (s *Stream) monitor() {
 	s.state.Tend(s.account.link.Closing, s.poll, func(old, current *streamState) time.Duration {
 		s.account.logChange("stream", s.spec.Name, condition{old.err, old.mismatches}, condition{current.err, current.mismatches})
@@ -96,7 +97,7 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		recreating := !old.created.IsZero()
 		if recreating {
-			s.account.link.AwaitRemoval()
+			s.account.link.AwaitRemoval() // the server may still be deleting the old stream's files
 		}
 		// Reset stops throttling writers. Any earlier, and they could overwrite revisions during the
 		// wait above, before the new stream has copied them.
@@ -138,7 +139,7 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 			return state
 		}
 		state.err = server.Refuses("stream "+s.spec.Name, err)
-		if api := server.APIError(err); api != nil && api.ErrorCode == server.CodeOverlap {
+		if api := server.APIError(err); api != nil && api.ErrorCode == server.CodeOverlap { // name the stream that has the subjects
 			if overlap, err := s.account.link.Captures(ctx, want.Subjects); err == nil && overlap != "" {
 				state.err.Message = overlap
 			}
@@ -146,7 +147,7 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 		return state
 	}
 	info := got.CachedInfo()
-	if state.err = server.ServedBy(info.Config); state.err == nil {
+	if state.err = server.ServedBy(info.Config); state.err == nil { // an error if the server is too old
 		state.mismatches = describeDifferences(s.spec.Name, streamDifferences(want, info.Config))
 	}
 	state.created, state.messages = info.Created, info.State.Msgs

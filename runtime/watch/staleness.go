@@ -32,7 +32,8 @@ func (m *Mirror[T]) Doubt(now time.Time) (since time.Time, err error) {
 	return since, err
 }
 
-// checkStale is Doubt without the cache.
+// checkStale is Doubt without the cache. The mirror is up to date if it has read the whole bucket on
+// the current connection, has had a recent message or heartbeat, and keeps up with the stream leader.
 func (m *Mirror[T]) checkStale(now time.Time) (since time.Time, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -56,7 +57,7 @@ func (m *Mirror[T]) checkStale(now time.Time) (since time.Time, err error) {
 	// A server that is partitioned from its cluster keeps sending heartbeats for its own outdated
 	// copy, so the latest poll of the stream leader must have succeeded too.
 	if leader := m.leader.Told(); leader.Err != nil {
-		return earlier(leader.Asked, s.confirmedAt), leader.Err
+		return earlier(leader.Asked, s.confirmedAt), leader.Err // Asked is the time of the last successful poll
 	}
 	return s.confirmedAt, nil
 }

@@ -11,7 +11,8 @@ import (
 // The mirror reads the bucket in rounds. Each round uses a new consumer, which delivers the last
 // revision of every key (the snapshot) and then live updates. The consumer may run on a server that
 // lags behind the stream leader, and its heartbeats cover only that server's copy. Progress is
-// therefore compared with the last sequence that the leader reported, a [server.Tip].
+// therefore compared with the last sequence that the leader reported, a [server.Tip]
+// whose Asked field is the time of the request.
 type syncState struct {
 	synced        bool      // a snapshot was loaded, and keys missing from it were removed
 	err           error     // why synced is false; nil if no round has failed since the last snapshot
