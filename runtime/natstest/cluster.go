@@ -13,38 +13,38 @@ import (
 	"muster/internal/network"
 )
 
-// clusterLimit is how long a cluster may take to agree on something. A vote that
-// has to be repeated costs up to 9 s, and may be split again.
-const clusterLimit = 60 * time.Second
+// clusterTimeout bounds each wait for a cluster to become ready or to elect a leader. A split Raft
+// vote is retried after up to 9 s, and the retry may split again.
+const clusterTimeout = 60 * time.Second
 
-// Cluster is several servers in this process with routes between them.
+// Cluster is a NATS cluster whose servers, called members, run inside the test process.
 type Cluster struct {
-	t     testing.TB
-	nodes []*Node
-	asked atomic.Uint32 // how often for an address, where it is given as one
+	t        testing.TB
+	nodes    []*Node
+	urlCalls atomic.Uint32 // counts Node.URL calls, to hand out the members round-robin
 }
 
-// StartCluster starts size servers, at least two, and returns when they have a
-// meta leader and all of them follow it.
+// StartCluster starts a cluster of size servers and waits until all of them follow the same
+// JetStream meta leader. size must be at least 2. A cluster cannot run in [FakeTime].
 //
-// That is a third of a second as a rule. Once in 72 starts it was 8 s: a vote that
-// is split is repeated after 4 to 9 s. The first leader of a replicated stream is
-// voted for in the same way, so give the call that makes one more than the 5 s a
-// JetStream client allows by default.
+// Startup usually takes a third of a second, but a split Raft vote is retried only after 4 to 9 s
+// (measured: one of 72 starts took 8 s). A new replicated stream elects its first leader in the
+// same way, so create such a stream with a longer timeout than the JetStream client's default of 5
+// s.
 //
-// Members tell clients about each other. A client that is to stay with one of
-// them, or behind a [Proxy], needs nats.IgnoreDiscoveredServers.
+// Members advertise each other's addresses to clients. A client that must stay connected to one
+// member, or behind a [Proxy], needs nats.IgnoreDiscoveredServers.
 func StartCluster(t testing.TB, size int, opts ...Option) *Cluster {
 	t.Helper()
 	if size < 2 {
-		t.Fatalf("natstest: a cluster of %d is none, use Start", size)
+		t.Fatalf("natstest: a cluster needs at least 2 servers, got %d; use Start for a single server", size)
 	}
 	c := reserveCluster(t, size, opts)
-	c.up()
+	c.start()
 	return c
 }
 
-// reserveCluster is a cluster whose members are down.
+// reserveCluster allocates the ports and store directories of a cluster without starting it.
 func reserveCluster(t testing.TB, size int, opts []Option) *Cluster {
 	t.Helper()
 	if network.Replaced() {
@@ -53,12 +53,12 @@ func reserveCluster(t testing.TB, size int, opts []Option) *Cluster {
 	ports := make([]int, size)
 	routes := make([]*url.URL, size)
 	for i := range ports {
-		ports[i] = freePort(t)
+		ports[i] = reservePort(t)
 		routes[i] = &url.URL{Scheme: "nats-route", Host: address(ports[i])}
 	}
 	t.Cleanup(func() {
 		for _, port := range ports {
-			givePortBack(port)
+			releasePort(port)
 		}
 	})
 	c := &Cluster{t: t}
@@ -71,13 +71,13 @@ func reserveCluster(t testing.TB, size int, opts []Option) *Cluster {
 	portsMu.Lock()
 	defer portsMu.Unlock()
 	for _, member := range c.nodes {
-		portsGiven[member.port].copies = size
+		reservedPorts[member.port].clusterSize = size
 	}
 	return c
 }
 
-// up starts all members and waits until they are one cluster.
-func (c *Cluster) up() {
+// start starts all members and waits until the cluster is ready.
+func (c *Cluster) start() {
 	c.t.Helper()
 	for _, n := range c.nodes {
 		n.Up()
@@ -85,8 +85,8 @@ func (c *Cluster) up() {
 	c.WaitReady()
 }
 
-// memberOptions are those of one node plus its place in the cluster. Options may
-// change how the cluster works (NoAdvertise, pool size), not where it is.
+// memberOptions returns the server options of the member whose route listener is on port. opts may
+// tune the cluster (NoAdvertise, pool size), but cannot change its name, address or routes.
 func memberOptions(name string, port int, routes []*url.URL, opts []Option) *server.Options {
 	o := baseOptions(name, opts)
 	o.Cluster.Name, o.Cluster.Host, o.Cluster.Port = "natstest", loopback, port
@@ -94,10 +94,10 @@ func memberOptions(name string, port int, routes []*url.URL, opts []Option) *ser
 	return o
 }
 
-// Node returns member i, from 0.
+// Node returns the member with index i, counting from 0.
 func (c *Cluster) Node(i int) *Node { return c.nodes[i] }
 
-// URLs are the addresses of all members, up or down.
+// URLs returns the client URLs of all members, including stopped members.
 func (c *Cluster) URLs() []string {
 	urls := make([]string, len(c.nodes))
 	for i, n := range c.nodes {
@@ -106,19 +106,21 @@ func (c *Cluster) URLs() []string {
 	return urls
 }
 
-// URL is all addresses in the form nats.Connect takes, joined by commas.
+// URL returns the client URLs of all members, joined by commas as nats.Connect expects.
 func (c *Cluster) URL() string { return strings.Join(c.URLs(), ",") }
 
-// WaitReady returns when the members that are up are joined, follow one meta
-// leader, and have caught up with all their streams and consumers. Call it after
-// [Node.Up] if the test needs the cluster whole again.
+// WaitReady waits until the running members have routes to each other, follow the same meta leader,
+// and have caught up on all their streams and consumers. Call it after [Node.Up] if the test needs
+// the restarted member to have rejoined.
 func (c *Cluster) WaitReady() {
 	c.t.Helper()
-	Eventually(c.t, clusterLimit, "the cluster is joined, led and current", c.ready)
+	Eventually(c.t, clusterTimeout, "the cluster is connected, has a meta leader and has caught up", c.isReady)
 }
 
-func (c *Cluster) ready() bool {
-	up := c.running()
+// isReady reports whether the condition of [Cluster.WaitReady] holds. Members without JetStream
+// only need their routes.
+func (c *Cluster) isReady() bool {
+	up := c.runningServers()
 	var leader *server.Server
 	for _, srv := range up {
 		if srv.NumRemotes() < len(up)-1 {
@@ -143,8 +145,7 @@ func (c *Cluster) ready() bool {
 	return withJetStream == 0 || leader != nil && len(leader.JetStreamClusterPeers()) == withJetStream
 }
 
-// running are the servers that are up now.
-func (c *Cluster) running() []*server.Server {
+func (c *Cluster) runningServers() []*server.Server {
 	var up []*server.Server
 	for _, n := range c.nodes {
 		if srv := n.Server(); srv != nil {
@@ -154,20 +155,21 @@ func (c *Cluster) running() []*server.Server {
 	return up
 }
 
-// StreamLeader is the member that leads the stream, in whatever account it is. It
-// waits for the stream to have one.
+// StreamLeader waits until the stream has a leader and returns that member. It searches all
+// accounts for the stream.
 func (c *Cluster) StreamLeader(stream string) *Node {
 	c.t.Helper()
 	var leader *Node
-	Eventually(c.t, clusterLimit, "stream "+stream+" has a leader", func() bool {
-		leader, _ = c.leader(stream)
+	Eventually(c.t, clusterTimeout, "stream "+stream+" has a leader", func() bool {
+		leader, _ = c.findStreamLeader(stream)
 		return leader != nil
 	})
 	return leader
 }
 
-// leader is the member that leads the stream now and the account it was found in.
-func (c *Cluster) leader(stream string) (*Node, string) {
+// findStreamLeader returns the stream's current leader and the name of the stream's account. The
+// node is nil if the stream has no leader.
+func (c *Cluster) findStreamLeader(stream string) (*Node, string) {
 	for _, n := range c.nodes {
 		srv := n.Server()
 		if srv == nil {
@@ -175,7 +177,7 @@ func (c *Cluster) leader(stream string) (*Node, string) {
 		}
 		list, err := srv.Accountz(nil)
 		if err != nil {
-			continue // it is going down
+			continue // the server is shutting down
 		}
 		for _, account := range list.Accounts {
 			if srv.JetStreamIsStreamLeader(account, stream) {
@@ -186,20 +188,20 @@ func (c *Cluster) leader(stream string) (*Node, string) {
 	return nil, ""
 }
 
-// StepDown makes another member lead the stream and returns when it does. The
-// stream needs replicas.
+// StepDown makes the stream's leader step down and waits until another member has become leader.
+// The stream must have more than one replica.
 func (c *Cluster) StepDown(stream string) {
 	c.t.Helper()
 	old := c.StreamLeader(stream)
-	var asked time.Time
-	Eventually(c.t, clusterLimit, "stream "+stream+" is led by another member than "+old.name, func() bool {
-		now, account := c.leader(stream)
-		if now != old {
-			return now != nil
+	var lastRequest time.Time
+	Eventually(c.t, clusterTimeout, "stream "+stream+" has a leader other than "+old.name, func() bool {
+		current, account := c.findStreamLeader(stream)
+		if current != old {
+			return current != nil
 		}
-		// Not at each look, but again if it was elected again.
-		if srv := old.Server(); srv != nil && time.Since(asked) > time.Second {
-			asked = time.Now()
+		// The old leader may be re-elected, so repeat the request, at most once per second.
+		if srv := old.Server(); srv != nil && time.Since(lastRequest) > time.Second {
+			lastRequest = time.Now()
 			if err := srv.JetStreamStepdownStream(account, stream); err != nil {
 				c.t.Logf("natstest: step down from stream %s: %v", stream, err)
 			}

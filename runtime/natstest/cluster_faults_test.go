@@ -24,17 +24,17 @@ func TestCluster(t *testing.T) {
 	if nc.MaxPayload() != 8192 {
 		t.Errorf("max payload is %d", nc.MaxPayload())
 	}
-	kv := bucket(t, nc, "b", 3)
+	kv := ensureBucket(t, nc, "b", 3)
 	eventuallyPut(t, kv, "k", "v")
 
 	t.Run("routes", func(t *testing.T) {
-		echo(t, Connect(t, c.Node(0).URL()), "echo")
+		serveEcho(t, Connect(t, c.Node(0).URL()), "echo")
 		far := Connect(t, c.Node(2).URL())
-		Eventually(t, limit, "the subscription is known on the other side", func() bool {
-			_, err := far.Request("echo", nil, limit)
+		Eventually(t, waitTimeout, "the subscription is known on the other side", func() bool {
+			_, err := far.Request("echo", nil, waitTimeout)
 			return !errors.Is(err, nats.ErrNoResponders)
 		})
-		mustAnswer(t, far, "echo")
+		expectEcho(t, far, "echo")
 	})
 
 	t.Run("step down", func(t *testing.T) {
@@ -70,11 +70,11 @@ func TestCluster(t *testing.T) {
 	})
 }
 
-// clusterWithBucket is three servers, and a bucket that all of them keep.
+// clusterWithBucket starts three servers and creates a bucket that is replicated on all of them.
 func clusterWithBucket(t *testing.T) (*Cluster, jetstream.KeyValue) {
 	t.Helper()
 	c := StartCluster(t, 3)
-	return c, bucket(t, Connect(t, c.URL()), "b", 3)
+	return c, ensureBucket(t, Connect(t, c.URL()), "b", 3)
 }
 
 func TestCluster_stopsWithoutAMajority(t *testing.T) {
@@ -88,7 +88,7 @@ func TestCluster_stopsWithoutAMajority(t *testing.T) {
 			n.Stop()
 		}
 	}
-	ctx, cancel := contextWithin(t, 500*time.Millisecond)
+	ctx, cancel := contextWithTimeout(t, 500*time.Millisecond)
 	defer cancel()
 	if _, err := kv.PutString(ctx, "k", "minority"); err == nil {
 		t.Error("one of three took a write")
@@ -131,7 +131,7 @@ func TestCluster_jetStreamGoesFromOneNodeAndComesBack(t *testing.T) {
 	}
 	c.WaitReady() // the two that have it
 	t.Logf("ready without it after %v", since())
-	if got := failureOf(t, func(tb testing.TB) { leader.t = tb; leader.EnableJetStream() }); !strings.Contains(got, "use Restart") {
+	if got := captureFatal(t, func(tb testing.TB) { leader.t = tb; leader.EnableJetStream() }); !strings.Contains(got, "use Restart") {
 		t.Errorf("enable JetStream in a cluster: %q", got)
 	}
 	leader.t = t
@@ -140,11 +140,11 @@ func TestCluster_jetStreamGoesFromOneNodeAndComesBack(t *testing.T) {
 	eventuallyHas(t, kv, "k", "without it")
 }
 
-// eventuallyPut writes again until it works: a leader may be missing just now.
+// eventuallyPut retries the write until it succeeds, because the bucket may briefly have no leader.
 func eventuallyPut(t *testing.T, kv jetstream.KeyValue, key, value string) {
 	t.Helper()
-	Eventually(t, limit, "key "+key+" is written", func() bool {
-		ctx, cancel := contextWithin(t, time.Second)
+	Eventually(t, waitTimeout, "key "+key+" is written", func() bool {
+		ctx, cancel := contextWithTimeout(t, time.Second)
 		defer cancel()
 		_, err := kv.PutString(ctx, key, value)
 		return err == nil

@@ -9,23 +9,23 @@ import (
 	"muster/internal/network"
 )
 
-// connectLimit is how long a handshake may take. It is generous because the machine may be busy.
-const connectLimit = 30 * time.Second
+// connectTimeout bounds the connection handshake. It is generous because the machine may be busy.
+const connectTimeout = 30 * time.Second
 
-// Connect returns a connected client that is closed when the test ends. It
-// reconnects for ever and quickly, and keeps asynchronous errors to itself; opts
-// come after these defaults and so win over them.
+// Connect returns a NATS client that is connected to url and is closed when the test ends. By
+// default, the client reconnects every 20 ms without limit and discards asynchronous errors; opts
+// override these defaults. Connect also works on the in-memory network of [FakeTime].
 func Connect(t testing.TB, url string, opts ...nats.Option) *nats.Conn {
 	t.Helper()
-	all := append([]nats.Option{
+	options := append([]nats.Option{
 		nats.Name(t.Name()),
-		nats.Timeout(connectLimit),
+		nats.Timeout(connectTimeout),
 		nats.MaxReconnects(-1),
 		nats.ReconnectWait(20 * time.Millisecond),
 		nats.ReconnectJitter(0, 0),
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}),
 	}, opts...)
-	nc, err := network.ConnectNATS(url, all...)
+	nc, err := network.ConnectNATS(url, options...)
 	if err != nil {
 		t.Fatalf("natstest: connect to %s: %v", url, err)
 	}

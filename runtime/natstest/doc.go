@@ -1,23 +1,36 @@
-// Package natstest gives tests a real NATS to break.
+// Package natstest runs real NATS servers for tests and injects faults into them.
 //
-// Start with [Start]: one server inside the test process, with JetStream on a
-// temporary directory. [StartCluster] gives several with routes between them,
-// [StartConfig] one that obeys a real configuration file, [Reserve] an address
-// where a server will be later. [StartProxy] puts a breakable line in front of
-// any of them, [Connect] makes a client, [Eventually] waits for a condition.
+// Begin with [Start], which runs one server inside the test process, with JetStream storing its
+// data in a temporary directory. The other entry points are:
 //
-// Wrap a test with one server in [FakeTime], which makes it fast and independent of the machine's load.
+//   - [Connect] returns a client connection.
+//   - [Eventually] polls until a condition holds.
+//   - [FakeTime] runs a single-server test on a fake clock and an in-memory network, which makes the
+//     test fast and independent of the machine's load.
+//   - [Reserve] allocates an address for a server that the test starts later.
+//   - [StartConfig] runs a server from a nats-server configuration file.
+//   - [StartCluster] runs several servers that are connected by routes.
+//   - [StartRelease] runs another release of nats-server as a child process.
+//   - [StartProxy] puts a proxy in front of a server, to cut connections or to delay or drop
+//     messages.
 //
-// Everything listens on 127.0.0.1 only, lives on ports nobody else was given,
-// and is gone when the test ends. A failed precondition fails the test, so no
-// helper returns an error. The helpers may be called from any goroutine, but a
-// failure met outside the test's own goroutine ends only the goroutine it was
-// met in (the test is marked as failed all the same).
+// Servers and proxies listen only on 127.0.0.1, use ports that no other test holds, and are shut
+// down when the test ends. Helpers fail the test instead of returning errors. They may be called
+// from any goroutine. A helper that fails outside the test's goroutine marks the test as failed,
+// but stops only the goroutine that called it.
 //
-// All of these run the server that is compiled in; with NATSTEST_RELEASE=2.14 in the
-// environment, single ones are of that release. [StartRelease] says more.
+// # Environment variables
 //
-// The gap: the servers that are compiled in are not processes. [Node.Stop] closes files properly
-// and hands Raft leadership on before it goes, where a killed process would do
-// neither, and nothing here loses writes that were acknowledged but not synced.
+// By default, [Start] runs a single server of the nats-server version that is compiled into the
+// test binary. Two variables run the same tests against other setups:
+//
+//   - NATSTEST_SERVERS=3 makes [Start] and [Reserve] return a cluster of three servers.
+//   - NATSTEST_RELEASE=2.14 makes [Start], [StartOne] and [Reserve] use that release for single
+//     servers. See [StartRelease].
+//
+// # Limitations
+//
+// An in-process server cannot crash. [Node.Stop] closes files cleanly and transfers Raft
+// leadership, and a killed process does neither. Stopping a server also never loses writes that
+// were acknowledged but not yet synced to disk; use [Node.Keep] to simulate that loss.
 package natstest

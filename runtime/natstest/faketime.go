@@ -18,75 +18,82 @@ import (
 	"muster/internal/network"
 )
 
-// FakeTime runs test in a [synctest] bubble. The servers, clients and commands that it starts are the
-// real ones, connected by an in-memory network. The clock starts at the current date and advances only
-// while every goroutine is blocked. A timeout therefore costs no real time, and the load on the
-// machine cannot change the outcome.
+// FakeTime runs test in a [synctest] bubble, which has a fake clock. The NATS servers, clients and
+// muster commands that the test starts run their real code, connected by an in-memory network. The
+// clock starts at the current time and advances only while every goroutine is blocked. A timeout
+// therefore costs no real time, and the load on the machine cannot change the outcome.
 //
 // Inside the bubble:
 //
-//   - Connect with [Connect] or through Muster's own code, not with nats.Connect or package net.
-//     Real sockets and clusters do not work. The clock stands still while a child process is awaited.
-//   - Work takes no time. A loop that runs until some time has passed must also sleep.
+//   - Connect with [Connect] or with code that dials through muster/internal/network, not with
+//     nats.Connect or package net. Real sockets and clusters do not work.
+//   - The clock does not advance while a goroutine waits for a child process.
+//   - Computation takes no fake time. A loop that runs until some time has passed must also sleep.
 //   - Do not call t.Run or t.Parallel. Call FakeTime in each subtest instead.
-//   - A goroutine that waits for a mutex stops the clock. If the holder of that mutex waits for a
-//     timer, the test hangs, and FakeTime prints all stacks and ends the process.
+//   - The clock does not advance while a goroutine waits for a mutex. If the goroutine that holds the
+//     mutex waits for a timer, the test hangs. After three minutes of real time, FakeTime prints all
+//     stacks and exits the process.
 //
-// The test must not be parallel: nats.go pools its timers globally, and a timer must not leave its
-// bubble. With NATSTEST_SERVERS or NATSTEST_RELEASE set, the servers need real sockets, so test runs
-// in real time, and in parallel.
+// The calling test must not be parallel: nats.go pools its timers globally, and a timer must not be
+// used outside the bubble that created it.
+//
+// If NATSTEST_SERVERS selects a cluster or NATSTEST_RELEASE selects an external nats-server binary,
+// the servers need real sockets. FakeTime then calls t.Parallel and runs test in real time.
 func FakeTime(t *testing.T, test func(t *testing.T)) {
 	t.Helper()
-	if several > 1 || release != "" {
+	if serverCount > 1 || defaultRelease != "" {
 		t.Parallel()
 		test(t)
 		return
 	}
-	t.Setenv("NATSTEST_FAKE_TIME", "1") // panics in a parallel test
-	startGlobals()
+	t.Setenv("NATSTEST_FAKE_TIME", "1") // t.Setenv panics in a parallel test, which enforces the rule above
+	startGlobalGoroutines()
 	emptyPools()
 	defer emptyPools()
 	defer network.Replace(&memnet.Network{})()
-	defer time.AfterFunc(hangLimit, func() { reportHang(t.Name()) }).Stop()
+	defer time.AfterFunc(hangTimeout, func() { reportHang(t.Name()) }).Stop()
 	defer tolerateServerLeaks(t)
 
 	now := time.Now().Round(0)
 	synctest.Test(t, func(t *testing.T) {
-		time.Sleep(time.Until(now))
-		t.Cleanup(func() { time.Sleep(windDown) })
+		time.Sleep(time.Until(now)) // a bubble's clock starts in the year 2000
+		t.Cleanup(func() { time.Sleep(exitGracePeriod) })
 		test(t)
 	})
 }
 
 const (
-	// hangLimit is the real time after which a bubble counts as hung.
-	hangLimit = 3 * time.Minute
-	// windDown is the fake time in which goroutines may finish after a test's cleanup.
-	windDown = 3 * time.Minute
+	// hangTimeout is the real time after which a bubble is considered hung.
+	hangTimeout = 3 * time.Minute
+	// exitGracePeriod is the fake time that goroutines get to exit after the test's cleanup.
+	exitGracePeriod = 3 * time.Minute
 )
 
-// startGlobals starts the goroutines that last as long as the process, so that no bubble owns them:
-// the server's access-time clock and the signal handler.
-var startGlobals = sync.OnceFunc(func() {
+// startGlobalGoroutines starts the goroutines that live as long as the process, so that they do not
+// belong to any bubble: nats-server's access-time clock (package ats) and the os/signal loop.
+var startGlobalGoroutines = sync.OnceFunc(func() {
 	ats.Register()
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGPIPE)
 	signal.Stop(signals)
 })
 
-// emptyPools empties every sync.Pool, which takes two garbage collections.
+// emptyPools empties every sync.Pool, so that no pooled timer enters or leaves a bubble. Emptying a
+// pool takes two garbage collections.
 func emptyPools() {
 	runtime.GC()
 	runtime.GC()
 }
 
+// reportHang prints the stacks of all goroutines and exits the process.
 func reportHang(test string) {
-	fmt.Fprintf(os.Stderr, "natstest: %s hangs in fake time; look for a goroutine that is not durably blocked:\n\n%s\n", test, stacks())
+	fmt.Fprintf(os.Stderr, "natstest: %s hangs in fake time; look for a goroutine that is not durably blocked:\n\n%s\n", test, allStacks())
 	os.Exit(1)
 }
 
-// tolerateServerLeaks recovers from the panic of a bubble in which goroutines stay blocked. A server
-// that is shut down sometimes leaves one behind. A goroutine of Muster's fails the test.
+// tolerateServerLeaks recovers from the panic that synctest raises when goroutines are still
+// blocked at the end of a bubble. It must be deferred. nats-server sometimes leaks a goroutine at
+// shutdown, which is ignored. A leaked goroutine with Muster code on its stack fails the test.
 func tolerateServerLeaks(t *testing.T) {
 	cause := recover()
 	if cause == nil {
@@ -95,7 +102,7 @@ func tolerateServerLeaks(t *testing.T) {
 	if !strings.Contains(fmt.Sprint(cause), "main bubble goroutine has exited") {
 		panic(cause)
 	}
-	for stack := range strings.SplitSeq(stacks(), "\n\n") {
+	for stack := range strings.SplitSeq(allStacks(), "\n\n") {
 		header, calls, _ := strings.Cut(stack, "\n")
 		id, _, _ := strings.Cut(header, "[")
 		if strings.Contains(header, "synctest bubble") && strings.Contains("\n"+calls, "\nmuster/") && !reportedLeaks[id] {
@@ -105,10 +112,11 @@ func tolerateServerLeaks(t *testing.T) {
 	}
 }
 
-// reportedLeaks keeps a leaked goroutine from failing later tests too.
+// reportedLeaks holds the IDs of leaked goroutines that have already failed a test, so that they do
+// not fail later tests too.
 var reportedLeaks = map[string]bool{}
 
-func stacks() string {
+func allStacks() string {
 	buf := make([]byte, 16<<20)
 	return string(buf[:runtime.Stack(buf, true)])
 }

@@ -7,99 +7,108 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// settled is how long after its start all goroutines of a server run, on two busy cores.
-const settled = 300 * time.Millisecond
+// This file turns JetStream off and on in a running test server, to simulate a JetStream outage
+// during which clients stay connected.
 
-// DisableJetStream takes JetStream away from the running server, as a failed disk
-// would; connections and core NATS stay, and so does what is stored on disk. On a
-// single server API requests then go unanswered until they time out, and publishing
-// into a stream finds no responders. A member of a cluster keeps its place among
-// the peers; if it is the meta leader, the call takes the two seconds the server
-// waits for another.
+// workerStartupTime is how long a server needs until all of its goroutines are running, on a busy
+// machine with two cores.
+const workerStartupTime = 300 * time.Millisecond
+
+// DisableJetStream turns JetStream off in the running server, as a disk failure would. Connections,
+// core NATS and the data on disk are unaffected. The test fails unless the node is a running
+// in-process server with JetStream enabled.
+//
+// On a single server, JetStream API requests then time out, and publishing to a stream fails with
+// "no responders". A cluster member stays in the JetStream peer set. If the member is the meta
+// leader, the call blocks for the two seconds that the server waits for a successor. If n
+// represents a whole cluster (see [Start]), JetStream is turned off on every member.
 func (n *Node) DisableJetStream() {
 	n.t.Helper()
-	if n.whole != nil {
-		var all sync.WaitGroup
-		for _, member := range n.whole.nodes {
-			all.Go(member.DisableJetStream)
+	if n.cluster != nil {
+		var wg sync.WaitGroup
+		for _, member := range n.cluster.nodes {
+			wg.Go(member.DisableJetStream)
 		}
-		all.Wait()
+		wg.Wait()
 		return
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.srv == nil || !n.srv.JetStreamEnabled() {
-		n.t.Fatalf("natstest: disable JetStream: server %s does not have it", n.name)
+		n.t.Fatalf("natstest: disable JetStream: server %s is not running in-process with JetStream enabled", n.name)
 	}
-	// A worker of the server that begins to run only now would find no JetStream, keep that, and crash at the first request
-	// behind EnableJetStream (nats-server 2.15.2).
-	<-time.After(time.Until(n.since.Add(settled)))
-	taken := n.srv.JetStreamConfig()
+	// Wait for the server's JetStream workers to start. In nats-server 2.15.2, a worker that starts
+	// while JetStream is disabled caches that state and crashes on the first request after
+	// EnableJetStream.
+	<-time.After(time.Until(n.startedAt.Add(workerStartupTime)))
+	config := n.srv.JetStreamConfig()
 	disable := n.srv.DisableJetStream
 	if n.srv.JetStreamIsClustered() {
-		disable = n.srv.ShutdownJetStream // the other would take its seat in the cluster too
+		disable = n.srv.ShutdownJetStream // DisableJetStream would also leave the peer set
 	}
 	if err := disable(); err != nil {
 		n.t.Fatalf("natstest: disable JetStream on server %s: %v", n.name, err)
 	}
-	n.taken = taken
+	n.savedJSConfig = config
 }
 
-// EnableJetStream gives back what [Node.DisableJetStream] took, with all data and
-// without a break in the connections. For about 20 ms before that, API requests
-// find no responders (users with restricted permissions are told of a violation).
+// EnableJetStream reverses [Node.DisableJetStream]. Stored data is retained and clients stay
+// connected. For about 20 ms during the call, JetStream API requests fail with "no responders", or
+// with a permissions violation for users with restricted permissions.
 //
-// Afterwards the server handles each API request once more than before and drops
-// the second answer, because it keeps its old subscription (nats-server 2.15.2,
-// a reload of the configuration does the same). Don't count API requests then.
+// In nats-server 2.15.2, the old API subscription survives, as it does after a configuration
+// reload. After each call, the server therefore handles every API request one additional time and
+// drops the extra reply. Do not count API requests after calling EnableJetStream.
 //
-// It is for single servers. A member of a cluster gets JetStream back by
-// [Node.Restart], as it would in earnest; several that [Start] gave as one are restarted here.
+// The test fails if the node is a cluster member: use [Node.Restart], as an operator would have to.
+// If n represents a whole cluster (see [Start]), EnableJetStream restarts all members, which
+// disconnects their clients.
 func (n *Node) EnableJetStream() {
 	n.t.Helper()
-	if n.whole != nil {
+	if n.cluster != nil {
 		n.Restart()
 		return
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.srv == nil || n.taken == nil {
-		n.t.Fatalf("natstest: enable JetStream: it was not taken from server %s", n.name)
+	if n.srv == nil || n.savedJSConfig == nil {
+		n.t.Fatalf("natstest: enable JetStream: server %s is stopped, or DisableJetStream was not called on it", n.name)
 	}
 	if n.srv.ClusterAddr() != nil {
 		n.t.Fatalf("natstest: enable JetStream: server %s is in a cluster, use Restart", n.name)
 	}
 	resume := pauseAPI(n.srv)
 	defer resume()
-	config := *n.taken
-	config.StoreDir = n.dir // the server adds its own "jetstream" to it once more
+	config := *n.savedJSConfig
+	config.StoreDir = n.dir // the saved path ends in "jetstream", which the server appends again
 	if err := n.srv.EnableJetStream(&config); err != nil {
 		n.t.Fatalf("natstest: enable JetStream on server %s: %v", n.name, err)
 	}
-	n.taken, n.since = nil, time.Now() // its workers begin anew
+	n.savedJSConfig, n.startedAt = nil, time.Now() // JetStream starts new workers
 }
 
-// pauseAPI keeps API requests away from the server's JetStream until resume is
-// called. The server (2.15.2) replaces the queue for them when JetStream is
-// enabled, without regard to connections that read that field at the same time;
-// the race detector would blame each test that had ever sent a request.
+// pauseAPI redirects JetStream API requests to subjects without subscribers until resume is called.
+// This avoids a data race in nats-server 2.15.2: enabling JetStream replaces the API request queue
+// while client connections may be reading that field. The race detector would otherwise fail every
+// test that had sent an API request.
 func pauseAPI(srv *server.Server) (resume func()) {
-	const api, nowhere = "$JS.API.>", "_NATSTEST.PAUSED.>"
+	const apiSubjects, unusedSubjects = "$JS.API.>", "_NATSTEST.PAUSED.>"
 	var paused []*server.Account
 	if list, err := srv.Accountz(nil); err == nil {
 		for _, name := range list.Accounts {
-			if acc, err := srv.LookupAccount(name); err == nil && acc.AddMapping(api, nowhere) == nil {
+			if acc, err := srv.LookupAccount(name); err == nil && acc.AddMapping(apiSubjects, unusedSubjects) == nil {
 				paused = append(paused, acc)
 			}
 		}
 	}
-	// What got past before takes microseconds to be queued. Nothing tells when it
-	// is; then to look at the queue's length orders us after it.
+	// A request that arrived before the redirection is queued within microseconds, but there is no
+	// event to wait for, so sleep. Reading the queue lengths then takes the queues' locks, which
+	// gives the race detector a happens-before edge from those requests to this goroutine.
 	time.Sleep(20 * time.Millisecond)
 	srv.Ipqueuesz(&server.IpqueueszOptions{All: true})
 	return func() {
 		for _, acc := range paused {
-			acc.RemoveMapping(api)
+			acc.RemoveMapping(apiSubjects)
 		}
 	}
 }

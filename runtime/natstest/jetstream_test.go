@@ -17,8 +17,8 @@ func TestJetStream_goesAndComes(t *testing.T) {
 		n := Start(t)
 		var disconnects atomic.Int32
 		nc := Connect(t, n.URL(), nats.DisconnectErrHandler(func(*nats.Conn, error) { disconnects.Add(1) }))
-		echo(t, Connect(t, n.URL()), "echo")
-		kv := bucket(t, nc, "b", 1)
+		serveEcho(t, Connect(t, n.URL()), "echo")
+		kv := ensureBucket(t, nc, "b", 1)
 		js, err := jetstream.New(nc)
 		if err != nil {
 			t.Fatal(err)
@@ -27,13 +27,13 @@ func TestJetStream_goesAndComes(t *testing.T) {
 			put(t, kv, "k", "v")
 
 			n.DisableJetStream()
-			if _, err := nc.Request("$JS.API.INFO", nil, short); !errors.Is(err, nats.ErrTimeout) {
+			if _, err := nc.Request("$JS.API.INFO", nil, silenceTimeout); !errors.Is(err, nats.ErrTimeout) {
 				t.Errorf("an API request without JetStream: %v", err)
 			}
 			if _, err := js.Publish(t.Context(), "$KV.b.k", nil, jetstream.WithRetryAttempts(0)); !errors.Is(err, jetstream.ErrNoStreamResponse) {
 				t.Errorf("publishing without JetStream: %v", err)
 			}
-			mustAnswer(t, nc, "echo")
+			expectEcho(t, nc, "echo")
 
 			n.EnableJetStream()
 			eventuallyHas(t, kv, "k", "v")
@@ -44,16 +44,17 @@ func TestJetStream_goesAndComes(t *testing.T) {
 
 		n.DisableJetStream()
 		n.Restart()
-		Eventually(t, limit, "the client is back", nc.IsConnected)
+		Eventually(t, waitTimeout, "the client is back", nc.IsConnected)
 		eventuallyHas(t, kv, "k", "v")
 	})
 }
 
-// The race detector is the judge of this one.
+// This test is meant for the race detector: toggling JetStream under load must not cause a data
+// race.
 func TestJetStream_goesAndComesUnderLoad(t *testing.T) {
 	t.Parallel()
 	n := Start(t)
-	kv := bucket(t, Connect(t, n.URL()), "b", 1)
+	kv := ensureBucket(t, Connect(t, n.URL()), "b", 1)
 	var load sync.WaitGroup
 	done := make(chan struct{})
 	for range 4 {
@@ -84,7 +85,7 @@ func TestJetStream_failures(t *testing.T) {
 	FakeTime(t, func(t *testing.T) {
 		n := Start(t, WithoutJetStream())
 		for name, call := range map[string]func(){"disable": n.DisableJetStream, "enable": n.EnableJetStream} {
-			if got := failureOf(t, func(tb testing.TB) { n.t = tb; call() }); !strings.Contains(got, name+" JetStream") {
+			if got := captureFatal(t, func(tb testing.TB) { n.t = tb; call() }); !strings.Contains(got, name+" JetStream") {
 				t.Errorf("%s on a server without JetStream: %q", name, got)
 			}
 		}

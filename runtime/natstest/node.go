@@ -15,33 +15,42 @@ import (
 	"muster/internal/network"
 )
 
-// readyLimit is how long a server may take to listen. It takes milliseconds, but
-// under the race detector on two busy cores now and then a second.
-const readyLimit = 30 * time.Second
+// startTimeout bounds the wait for a server to accept connections. Startup usually takes
+// milliseconds, but can take a second under the race detector on a busy machine.
+const startTimeout = 30 * time.Second
 
-// Node is one NATS server with a fixed address and a fixed store directory. It is
-// down or up, and can go from one to the other any number of times.
+// Node is a NATS server for tests, with a fixed address and a fixed store directory. It can be
+// stopped and started any number of times. The server runs inside the test process, or as a child
+// process if another release of nats-server is selected (see [StartRelease]). A Node can also
+// represent a whole cluster; see [Start].
 type Node struct {
-	t       testing.TB
-	name    string
-	port    int
-	options func() (*server.Options, error) // made anew for each start
-	dir     string
-	journal journal
-	whole   *Cluster // for which this stands, where several are given as one; all else is unused then
+	t          testing.TB
+	name       string
+	port       int
+	newOptions func() (*server.Options, error) // builds fresh options for each start
+	dir        string                          // the JetStream store directory
+	log        serverLog
 
-	mu         sync.Mutex
-	release    string                  // "": the server that is compiled in
-	process    *process                // of another release, nil while down
-	srv        *server.Server          // nil while down
-	disconnect func()                  // in fake time, cuts srv off from the network
-	taken      *server.JetStreamConfig // what DisableJetStream took from srv
-	since      time.Time               // when srv, or its JetStream, was started
+	// cluster is non-nil if this Node represents a whole cluster. Methods then delegate to the
+	// members, and all other fields except t and name are unused.
+	cluster *Cluster
+
+	mu            sync.Mutex
+	release       string                  // nats-server release to run; "" is the compiled-in server
+	process       *serverProcess          // the child process if release is set; nil while stopped
+	srv           *server.Server          // the in-process server; nil while stopped
+	disconnect    func()                  // detaches srv from FakeTime's in-memory network
+	savedJSConfig *server.JetStreamConfig // saved by DisableJetStream for EnableJetStream
+	startedAt     time.Time               // when srv was started or its JetStream was re-enabled
 }
 
-// Start starts a server with JetStream and returns when it takes connections. With NATSTEST_SERVERS=3 in the environment
-// it is three that are used like one: they stop and start together. What is made there is kept on as many as [Copies] says.
-// A test that is about a single server asks for [StartOne].
+// Start starts a server with JetStream and waits until it accepts connections. The server is
+// stopped when the test ends.
+//
+// With NATSTEST_SERVERS=3 in the environment, the returned Node represents a cluster of three
+// servers that stop and start together. Use [Copies] to choose the replica count of streams and
+// buckets, so that the test works in both setups. A test that needs exactly one server calls
+// [StartOne].
 func Start(t testing.TB, opts ...Option) *Node {
 	t.Helper()
 	n := Reserve(t, opts...)
@@ -49,7 +58,8 @@ func Start(t testing.TB, opts ...Option) *Node {
 	return n
 }
 
-// StartOne is [Start] for what a cluster does not do, or does otherwise: it gives one server, whatever the environment says.
+// StartOne is like [Start], but always starts a single server, regardless of NATSTEST_SERVERS. Use
+// it to test behavior that differs in a cluster.
 func StartOne(t testing.TB, opts ...Option) *Node {
 	t.Helper()
 	n := reserveOne(t, opts)
@@ -57,30 +67,30 @@ func StartOne(t testing.TB, opts ...Option) *Node {
 	return n
 }
 
-// Reserve gives an address at which no server listens yet, for things that must
-// cope with starting before their server. [Node.Up] starts it.
+// Reserve is like [Start], but only allocates the address; [Node.Up] starts the server. Use it to
+// test clients that start before their server.
 func Reserve(t testing.TB, opts ...Option) *Node {
 	t.Helper()
-	if several > 1 {
-		return reserveSeveral(t, several, opts)
+	if serverCount > 1 {
+		return reserveClusterAsNode(t, serverCount, opts)
 	}
 	return reserveOne(t, opts)
 }
 
+// reserveOne returns a stopped single server of the release that NATSTEST_RELEASE selects.
 func reserveOne(t testing.TB, opts []Option) *Node {
 	t.Helper()
 	n := newNode(t, "natstest", func() (*server.Options, error) {
 		return baseOptions("natstest", opts), nil
 	})
-	n.release = release
+	n.release = defaultRelease
 	return n
 }
 
-// StartConfig starts one server from a nats-server configuration file. Accounts,
-// users, permissions and limits are those of the file, JetStream runs if the file
-// says so. Not from the file: addresses, the store directory, logs and pid files,
-// and links to other servers, which are left out. The file is read again at each
-// start.
+// StartConfig starts a single in-process server from a nats-server configuration file. The file
+// determines the accounts, users, permissions and limits, and whether JetStream is enabled. Its
+// listen addresses and store directory are overridden. Its log files, PID file and connections to
+// other servers are ignored. The file is reread at each start.
 func StartConfig(t testing.TB, file string) *Node {
 	t.Helper()
 	file, err := filepath.Abs(file)
@@ -92,52 +102,56 @@ func StartConfig(t testing.TB, file string) *Node {
 	return n
 }
 
-// newNode makes a node that is down.
-func newNode(t testing.TB, name string, options func() (*server.Options, error)) *Node {
+// newNode returns a stopped node. When the test ends, the node is stopped, and its recent errors
+// are logged if the test has failed.
+func newNode(t testing.TB, name string, newOptions func() (*server.Options, error)) *Node {
 	t.Helper()
-	n := &Node{t: t, name: name, port: freePort(t), options: options, dir: storeDir(t)}
+	n := &Node{t: t, name: name, port: reservePort(t), newOptions: newOptions, dir: storeDir(t)}
 	t.Cleanup(func() {
 		n.Stop()
-		givePortBack(n.port)
-		if text := n.journal.text(); t.Failed() && text != "" {
+		releasePort(n.port)
+		if text := n.log.recentErrors(); t.Failed() && text != "" {
 			t.Logf("errors logged by server %s:\n%s", n.name, text)
 		}
 	})
 	return n
 }
 
-// URL is the node's address for clients, the same whether it is up or down. Of several that [Start] gave as one it is each
-// member's in turn, so that those who talk to each other sit at different servers.
+// URL returns the node's client URL, which is the same whether the server is running or stopped. If
+// n represents a cluster, successive calls return the members' URLs round-robin, so that the
+// clients of a test connect to different servers.
 func (n *Node) URL() string {
-	if n.whole != nil {
-		return n.whole.nodes[n.whole.asked.Add(1)%uint32(len(n.whole.nodes))].address()
+	if n.cluster != nil {
+		return n.cluster.nodes[n.cluster.urlCalls.Add(1)%uint32(len(n.cluster.nodes))].ownURL()
 	}
-	return n.address()
+	return n.ownURL()
 }
 
-func (n *Node) address() string { return "nats://" + address(n.port) }
+// ownURL returns the client URL of a single server or cluster member.
+func (n *Node) ownURL() string { return "nats://" + address(n.port) }
 
-// Store is the folder in which a single server keeps everything, for those who put another in its place while it is down.
+// Store returns the store directory of a single server. A test may replace the directory while the
+// server is stopped.
 func (n *Node) Store() string { return n.dir }
 
-// Server is the running server, nil while the node is down. After a restart it is
-// another one.
+// Server returns the running in-process server, or nil if there is none. Each restart creates a new
+// server. If n represents a cluster, Server returns the first member's server.
 func (n *Node) Server() *server.Server {
-	if n.whole != nil {
-		return n.whole.nodes[0].Server()
+	if n.cluster != nil {
+		return n.cluster.nodes[0].Server()
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.srv
 }
 
-// Up starts the server on the node's address with what it stored before, and
-// returns when it takes connections. Nothing happens if it is up. A member of a
-// cluster may then still be catching up, see [Cluster.WaitReady].
+// Up starts the server on the node's address with its previously stored data, and waits until it
+// accepts connections. Up does nothing if the server is running. A cluster member may still be
+// catching up when Up returns; see [Cluster.WaitReady].
 func (n *Node) Up() {
 	n.t.Helper()
-	if n.whole != nil {
-		n.whole.up()
+	if n.cluster != nil {
+		n.cluster.start()
 		return
 	}
 	n.mu.Lock()
@@ -145,8 +159,10 @@ func (n *Node) Up() {
 	if n.srv != nil || n.process != nil {
 		return
 	}
-	err := n.up()
-	for end := time.Now().Add(forkLimit); err != nil && errors.Is(err, syscall.EADDRINUSE) && time.Now().Before(end); err = n.up() {
+	// Retry while the port is in use: a child process that is starting may briefly hold a copy of
+	// the previous listener.
+	err := n.startLocked()
+	for deadline := time.Now().Add(rebindTimeout); err != nil && errors.Is(err, syscall.EADDRINUSE) && time.Now().Before(deadline); err = n.startLocked() {
 		time.Sleep(time.Millisecond)
 	}
 	if err != nil {
@@ -154,51 +170,56 @@ func (n *Node) Up() {
 	}
 }
 
-// up starts the server; n.mu is held and the node is down.
-func (n *Node) up() error {
-	o, err := n.options()
+// startLocked makes one attempt to start the server. n.mu must be held and the node must be
+// stopped.
+func (n *Node) startLocked() error {
+	o, err := n.newOptions()
 	if err != nil {
 		return err
 	}
 	o.Host, o.Port, o.ClientAdvertise = loopback, n.port, ""
 	o.StoreDir = n.dir
 	o.NoLog, o.NoSigs, o.Debug, o.Trace = true, true, false, false
-	if err := keepFolders(n.dir, o.Accounts); err != nil {
+	if err := pinStreamDirs(n.dir, o.Accounts); err != nil {
 		return err
 	}
-	n.journal.start()
+	n.log.clearFatal()
 	if n.release != "" {
-		n.process, err = startProcess(n.release, o, &n.journal)
+		n.process, err = startProcess(n.release, o, &n.log)
 		return err
 	}
+	// FakeTime runs a test on a fake clock and replaces the network. Clients then reach the server
+	// in memory instead of through a socket.
 	if o.DontListen = network.Replaced(); o.DontListen {
-		o.HTTPPort, o.HTTPSPort, o.ProfPort = 0, 0, 0 // a real socket would stop the clock
+		o.HTTPPort, o.HTTPSPort, o.ProfPort = 0, 0, 0 // a real socket would block the fake clock
 	}
 	srv, err := server.NewServer(o)
 	if err != nil {
 		return err
 	}
-	srv.SetLogger(&n.journal, false, false)
+	srv.SetLogger(&n.log, false, false)
 	srv.Start()
-	failure := n.journal.failure()
-	if failure == nil && !srv.ReadyForConnections(readyLimit) {
-		failure = fmt.Errorf("not ready after %v", readyLimit)
+	startErr := n.log.fatalErr()
+	if startErr == nil && !srv.ReadyForConnections(startTimeout) {
+		startErr = fmt.Errorf("not ready after %v", startTimeout)
 	}
-	if failure == nil && o.DontListen {
-		n.disconnect, failure = serveInMemory(address(n.port), srv)
+	if startErr == nil && o.DontListen {
+		n.disconnect, startErr = serveInMemory(address(n.port), srv)
 	}
-	if failure != nil {
+	if startErr != nil {
 		srv.Shutdown()
 		srv.WaitForShutdown()
-		return failure
+		return startErr
 	}
-	n.srv, n.taken, n.since = srv, nil, time.Now()
+	n.srv, n.savedJSConfig, n.startedAt = srv, nil, time.Now()
 	return nil
 }
 
-// keepFolders leaves something in each account's folder of streams. A server removes an empty one after it has answered the deletion of
-// the last stream, and a stream that is made in that moment fails with "error creating store". Replicas try again; tests need not.
-func keepFolders(store string, accounts []*server.Account) error {
+// pinStreamDirs creates a placeholder in each account's streams directory, so that the directory is
+// never empty. nats-server removes an empty streams directory after it has replied to the deletion
+// of the last stream, and creating a stream at that moment fails with "error creating store".
+// Muster's services retry after that error; the placeholder saves tests from having to.
+func pinStreamDirs(store string, accounts []*server.Account) error {
 	for _, account := range append([]*server.Account{{Name: server.DEFAULT_GLOBAL_ACCOUNT}}, accounts...) {
 		if err := os.MkdirAll(filepath.Join(store, server.JetStreamStoreDir, account.Name, "streams", "natstest"), 0o700); err != nil {
 			return err
@@ -207,13 +228,14 @@ func keepFolders(store string, accounts []*server.Account) error {
 	return nil
 }
 
-// Stop shuts the server down and waits until it is gone: clients lose their
-// connections without a word, requests under way get no answer. It is as hard a
-// stop as a server in the same process allows; the package comment names what a
-// killed one does that this one does not. Nothing happens if the node is down.
+// Stop shuts the server down and waits until it has exited. Clients are disconnected without
+// notice, and in-flight requests get no reply. Stop does nothing if the server is stopped.
+//
+// This is the most abrupt stop that an in-process server allows, but unlike a crash it closes files
+// cleanly and transfers Raft leadership. A child process receives SIGTERM; see also [Node.Kill].
 func (n *Node) Stop() {
-	if n.whole != nil {
-		for _, member := range n.whole.nodes {
+	if n.cluster != nil {
+		for _, member := range n.cluster.nodes {
 			member.Stop()
 		}
 		return
@@ -221,7 +243,7 @@ func (n *Node) Stop() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.process != nil {
-		n.process.end(syscall.SIGTERM)
+		n.process.stop(syscall.SIGTERM)
 		n.process = nil
 	}
 	if n.srv == nil {
@@ -230,8 +252,9 @@ func (n *Node) Stop() {
 	if n.disconnect != nil {
 		n.disconnect()
 		n.disconnect = nil
-		// With pull requests pending, Shutdown sleeps while it holds JetStream's lock, and a goroutine
-		// that waits for that lock would stop the clock. So JetStream stops first.
+		// Stop JetStream first. With pull requests pending, Shutdown sleeps while it holds
+		// JetStream's lock, and a goroutine that waits for that lock would keep the fake clock from
+		// advancing.
 		if err := n.srv.ShutdownJetStream(); err != nil {
 			n.t.Errorf("natstest: stop JetStream on server %s: %v", n.name, err)
 		}
@@ -241,75 +264,79 @@ func (n *Node) Stop() {
 	n.srv = nil
 }
 
-// Kill ends a server that is a process of its own, see [StartRelease], without a chance to tidy up.
+// Kill sends SIGKILL to a server that runs as a child process (see [StartRelease]) and waits until
+// it has exited. The test fails if the server is stopped or runs in-process.
 func (n *Node) Kill() {
 	n.t.Helper()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.process == nil {
-		n.t.Fatalf("natstest: kill server %s: it is no process of its own, or down", n.name)
+		n.t.Fatalf("natstest: kill server %s: it is stopped or was not started with StartRelease", n.name)
 	}
-	n.process.end(syscall.SIGKILL)
+	n.process.stop(syscall.SIGKILL)
 	n.process = nil
 }
 
-// Restart is [Node.Stop] and [Node.Up].
+// Restart calls [Node.Stop] and then [Node.Up].
 func (n *Node) Restart() {
 	n.t.Helper()
 	n.Stop()
 	n.Up()
 }
 
-// Keep copies what the server has stored by now. What it returns has the server lose everything since: it stops it, puts the
-// copy in place, does what else is wanted then, and starts it. So do a crash that loses what was not synced, and an operator with a
-// snapshot. Everything is taken back at once where several servers are given as one.
-func (n *Node) Keep() (back func(meanwhile func())) {
+// Keep takes a snapshot of the server's store directory and returns a function that restores it.
+// restore stops the server, replaces the store with the snapshot, calls whileStopped unless it is
+// nil, and starts the server again. All writes since the snapshot are lost, as after a crash that
+// loses unsynced data or a restore from backup. If n represents a cluster, all members are restored
+// together.
+func (n *Node) Keep() (restore func(whileStopped func())) {
 	n.t.Helper()
 	members := []*Node{n}
-	if n.whole != nil {
-		members = n.whole.nodes
+	if n.cluster != nil {
+		members = n.cluster.nodes
 	}
-	copies := make([]string, len(members))
+	snapshots := make([]string, len(members))
 	for i, member := range members {
-		copies[i] = filepath.Join(n.t.TempDir(), "kept")
-		if err := copyStored(copies[i], member.dir); err != nil {
+		snapshots[i] = filepath.Join(n.t.TempDir(), "snapshot")
+		if err := copyStore(snapshots[i], member.dir); err != nil {
 			n.t.Fatalf("natstest: copy the store of %s: %v", member.name, err)
 		}
 	}
-	return func(meanwhile func()) {
+	return func(whileStopped func()) {
 		n.t.Helper()
 		n.Stop()
 		for i, member := range members {
 			if err := os.RemoveAll(member.dir); err != nil {
-				n.t.Fatalf("natstest: take the store of %s away: %v", member.name, err)
+				n.t.Fatalf("natstest: remove the store of %s: %v", member.name, err)
 			}
-			if err := copyStored(member.dir, copies[i]); err != nil {
-				n.t.Fatalf("natstest: put the store of %s back: %v", member.name, err)
+			if err := copyStore(member.dir, snapshots[i]); err != nil {
+				n.t.Fatalf("natstest: restore the store of %s: %v", member.name, err)
 			}
 		}
-		if meanwhile != nil {
-			meanwhile()
+		if whileStopped != nil {
+			whileStopped()
 		}
 		n.Up()
 	}
 }
 
-// copyStored copies a directory while a server may write to it: files come and go.
-func copyStored(to, from string) error {
-	entries, err := os.ReadDir(from)
+// copyStore copies the directory src to dst recursively. A running server may be writing to src, so
+// files and directories that disappear during the copy are skipped.
+func copyStore(dst, src string) error {
+	entries, err := os.ReadDir(src)
 	if os.IsNotExist(err) {
 		return nil
 	}
 	if err == nil {
-		err = os.MkdirAll(to, 0o700)
+		err = os.MkdirAll(dst, 0o700)
 	}
 	for _, e := range entries {
 		if err != nil {
 			break
 		}
-		source, target := filepath.Join(from, e.Name()), filepath.Join(to, e.Name())
+		source, target := filepath.Join(src, e.Name()), filepath.Join(dst, e.Name())
 		if e.IsDir() {
-			err = copyStored(target, source)
+			err = copyStore(target, source)
 			continue
 		}
 		data, readErr := os.ReadFile(source)

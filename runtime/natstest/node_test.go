@@ -28,7 +28,7 @@ func TestStart(t *testing.T) {
 	if !n.Server().JetStreamEnabled() {
 		t.Error("no JetStream")
 	}
-	kv := bucket(t, Connect(t, n.URL()), "b", 1)
+	kv := ensureBucket(t, Connect(t, n.URL()), "b", 1)
 	put(t, kv, "k", "v")
 	eventuallyHas(t, kv, "k", "v")
 }
@@ -66,9 +66,9 @@ func TestNodesAtOnce(t *testing.T) {
 		if a.URL() == b.URL() {
 			t.Fatalf("both at %s", a.URL())
 		}
-		put(t, bucket(t, Connect(t, a.URL()), "b", 1), "k", "a")
-		put(t, bucket(t, Connect(t, b.URL()), "b", 1), "k", "b")
-		eventuallyHas(t, bucket(t, Connect(t, a.URL()), "b", 1), "k", "a")
+		put(t, ensureBucket(t, Connect(t, a.URL()), "b", 1), "k", "a")
+		put(t, ensureBucket(t, Connect(t, b.URL()), "b", 1), "k", "b")
+		eventuallyHas(t, ensureBucket(t, Connect(t, a.URL()), "b", 1), "k", "a")
 	})
 }
 
@@ -85,7 +85,7 @@ func TestReserve(t *testing.T) {
 		early := Connect(t, n.URL(), nats.RetryOnFailedConnect(true))
 		n.Up()
 		n.Up() // again is nothing
-		Eventually(t, limit, "the early client is connected", early.IsConnected)
+		Eventually(t, waitTimeout, "the early client is connected", early.IsConnected)
 	})
 }
 
@@ -93,7 +93,7 @@ func TestNode_keepsDataAndAddress(t *testing.T) {
 	t.Parallel()
 	n := Start(t)
 	nc := Connect(t, n.URL())
-	kv := bucket(t, nc, "b", 1)
+	kv := ensureBucket(t, nc, "b", 1)
 	url, srv := n.URL(), n.Server()
 	for _, value := range []string{"one", "two", "three"} {
 		put(t, kv, "k", value)
@@ -103,7 +103,7 @@ func TestNode_keepsDataAndAddress(t *testing.T) {
 		if n.Server() != nil {
 			t.Fatal("a stopped node has a server")
 		}
-		Eventually(t, limit, "the client sees the server go", func() bool { return !nc.IsConnected() })
+		Eventually(t, waitTimeout, "the client sees the server go", func() bool { return !nc.IsConnected() })
 		if c, err := net.Dial("tcp", strings.TrimPrefix(url, "nats://")); err == nil {
 			c.Close()
 			t.Fatal("somebody listens on a stopped node's port")
@@ -113,12 +113,12 @@ func TestNode_keepsDataAndAddress(t *testing.T) {
 		if n.URL() != url || n.Server() == srv {
 			t.Fatalf("address %s and then %s, same server: %v", url, n.URL(), n.Server() == srv)
 		}
-		Eventually(t, limit, "the client is back", nc.IsConnected)
+		Eventually(t, waitTimeout, "the client is back", nc.IsConnected)
 		eventuallyHas(t, kv, "k", value)
 	}
 
 	n.Restart()
-	Eventually(t, limit, "the client is back", nc.IsConnected)
+	Eventually(t, waitTimeout, "the client is back", nc.IsConnected)
 	eventuallyHas(t, kv, "k", "three")
 }
 
@@ -136,7 +136,7 @@ func TestStartConfig(t *testing.T) {
 	}
 
 	nc := Connect(t, n.URL(), nats.UserInfo("app", "secret"))
-	kv := bucket(t, nc, "b", 1)
+	kv := ensureBucket(t, nc, "b", 1)
 	put(t, kv, "k", "v")
 	denied := make(chan error, 1)
 	guest := Connect(t, n.URL(), nats.UserInfo("guest", "secret"),
@@ -146,12 +146,12 @@ func TestStartConfig(t *testing.T) {
 	if err := <-denied; !errors.Is(err, nats.ErrPermissionViolation) {
 		t.Errorf("permissions of the file: %v", err)
 	}
-	if _, err := nats.Connect(n.URL(), nats.Timeout(limit)); !errors.Is(err, nats.ErrAuthorization) {
+	if _, err := nats.Connect(n.URL(), nats.Timeout(waitTimeout)); !errors.Is(err, nats.ErrAuthorization) {
 		t.Errorf("without a user: %v", err)
 	}
 
 	n.Restart()
-	Eventually(t, limit, "the client is back", nc.IsConnected)
+	Eventually(t, waitTimeout, "the client is back", nc.IsConnected)
 	eventuallyHas(t, kv, "k", "v")
 
 	n.DisableJetStream()
@@ -165,7 +165,7 @@ func TestStart_failures(t *testing.T) {
 	if err := os.WriteFile(wrong, []byte("jetstream { stor_dir: x }"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := failureOf(t, func(t testing.TB) { StartConfig(t, wrong) }); !strings.Contains(got, "stor_dir") {
+	if got := captureFatal(t, func(t testing.TB) { StartConfig(t, wrong) }); !strings.Contains(got, "stor_dir") {
 		t.Errorf("wrong configuration: %q", got)
 	}
 
@@ -175,7 +175,7 @@ func TestStart_failures(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	if got := failureOf(t, func(t testing.TB) { n.t = t; n.Up() }); !strings.Contains(got, "address already in use") {
+	if got := captureFatal(t, func(t testing.TB) { n.t = t; n.Up() }); !strings.Contains(got, "address already in use") {
 		t.Errorf("port taken: %q", got)
 	}
 	n.t = t
@@ -183,10 +183,10 @@ func TestStart_failures(t *testing.T) {
 	n.Up() // a failed start is not the end of the node
 	Connect(t, n.URL())
 
-	if got := failureOf(t, func(t testing.TB) { StartCluster(t, 1) }); got == "" {
+	if got := captureFatal(t, func(t testing.TB) { StartCluster(t, 1) }); got == "" {
 		t.Error("a cluster of one was started")
 	}
-	if got := failureOf(t, func(t testing.TB) { StartProxy(t, "http://127.0.0.1") }); got == "" {
+	if got := captureFatal(t, func(t testing.TB) { StartProxy(t, "http://127.0.0.1") }); got == "" {
 		t.Error("a proxy to http was started")
 	}
 }

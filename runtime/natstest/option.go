@@ -2,51 +2,53 @@ package natstest
 
 import "github.com/nats-io/nats-server/v2/server"
 
-// Option changes the options of a server before it starts. It is applied anew at
-// each start of each node, because a server keeps and changes what it was given:
-// make pointers (accounts, users, TLS) inside the function, not around it.
+// Option modifies the options of a test server before it starts. It is applied again at every start
+// of every server, because nats-server retains and mutates its options. Allocate pointer values
+// (accounts, users, TLS configuration) inside the function, so that starts do not share them.
 //
-// The address, the store directory, the server's name and a cluster's name and
-// routes stay as the helper chose them, whatever an option says.
+// An Option cannot override the server's address, store directory or name, or a cluster's name and
+// routes.
 type Option func(*server.Options)
 
-// With is any change of the server's options.
+// With returns an Option that applies an arbitrary change to the server's options.
 func With(change func(*server.Options)) Option { return change }
 
-// MaxPayload is the largest message in bytes, headers included, that the server
-// takes. The server's own default is 1 MiB.
+// MaxPayload sets the size in bytes, including headers, of the largest message that the server
+// accepts. The server's default is 1 MiB.
 func MaxPayload(n int32) Option {
 	return func(o *server.Options) { o.MaxPayload = n }
 }
 
-// WithoutJetStream starts a server that has never had JetStream. For one that
-// loses it while running see [Node.DisableJetStream].
+// WithoutJetStream starts the server with JetStream disabled. To disable JetStream in a running
+// server, use [Node.DisableJetStream].
 func WithoutJetStream() Option {
 	return func(o *server.Options) { o.JetStream = false }
 }
 
-// Users are those of every server that its options let anybody into. Who gives no name is the first of them. A package's
-// tests that want them set it before the first server starts.
+// Users, if not nil, returns the default users of every server whose options configure no
+// authentication. It does not apply to [StartConfig]. A client that connects without credentials is
+// logged in as the first user. Set Users before the first server starts, typically in TestMain.
 var Users func() []*server.User
 
-// baseOptions are those of a single node with JetStream, its options applied.
+// baseOptions returns the options of a single server with JetStream, after applying opts.
 func baseOptions(name string, opts []Option) *server.Options {
 	o := &server.Options{ServerName: name, JetStream: true}
 	for _, opt := range opts {
 		opt(o)
 	}
 	o.ServerName = name
-	open := len(o.Users)+len(o.Nkeys)+len(o.Accounts)+len(o.TrustedOperators) == 0 && o.Username == "" && o.CustomClientAuthentication == nil
-	if Users != nil && open {
+	hasNoAuth := len(o.Users)+len(o.Nkeys)+len(o.Accounts)+len(o.TrustedOperators) == 0 && o.Username == "" && o.CustomClientAuthentication == nil
+	if Users != nil && hasNoAuth {
 		o.Users = Users()
 		o.NoAuthUser = o.Users[0].Username
 	}
 	return o
 }
 
-// configOptions are those of a configuration file, cut down to one quiet node
-// that meets nobody: no log, no pid file, no cluster, gateway or leaf links, and
-// whatever else it listens on moved to a random loopback port.
+// configOptions loads a configuration file and isolates the server that it describes. It removes
+// log and PID files and outgoing cluster, gateway and leaf node connections. It moves the
+// monitoring, profiling, leaf node, WebSocket and MQTT listeners to random ports, and sets their
+// hosts to loopback.
 func configOptions(file string) (*server.Options, error) {
 	o, err := server.ProcessConfigFile(file)
 	if err != nil {
@@ -59,7 +61,7 @@ func configOptions(file string) (*server.Options, error) {
 	o.LeafNode.Remotes = nil
 	o.HTTPHost = loopback
 	for _, port := range []*int{&o.HTTPPort, &o.HTTPSPort, &o.ProfPort} {
-		toRandomPort(port)
+		randomizePort(port)
 	}
 	for host, port := range map[*string]*int{
 		&o.LeafNode.Host:  &o.LeafNode.Port,
@@ -67,13 +69,13 @@ func configOptions(file string) (*server.Options, error) {
 		&o.MQTT.Host:      &o.MQTT.Port,
 	} {
 		*host = loopback
-		toRandomPort(port)
+		randomizePort(port)
 	}
 	return o, nil
 }
 
-// toRandomPort asks the server to choose, if it was to listen at all.
-func toRandomPort(port *int) {
+// randomizePort makes the server choose a free port, unless *port is 0 (listener disabled).
+func randomizePort(port *int) {
 	if *port != 0 {
 		*port = server.RANDOM_PORT
 	}

@@ -11,77 +11,89 @@ import (
 	"time"
 )
 
+// This file reserves loopback ports for tests. A reservation also holds against other test
+// processes on the machine, and lasts while the server on the port is stopped.
+
 const loopback = "127.0.0.1"
 
-// Ports are drawn from below the range the kernel uses for outgoing connections
-// and for "port 0" (Linux from 32768, others from 49152). A stopped server keeps
-// its port free for its return that way, and a client that redials an absent
-// server can't be given the very port it dials and so connect to itself.
+// Ports are chosen from [firstPort, endPort), below the ephemeral range that the kernel uses for
+// outgoing connections and for port 0 (from 32768 on Linux, from 49152 elsewhere). The kernel
+// therefore never assigns a stopped server's port to another socket. In particular, a client that
+// redials a stopped server cannot get that port as its source port and connect to itself.
 const firstPort, endPort = 20000, 32000
 
-// forkLimit is how long who listens again puts up with a port that is in use. A process that this one starts holds a
-// copy of every socket until it runs its own program, of a listener closed meanwhile, too.
-const forkLimit = 2 * time.Second
+// rebindTimeout is how long a restarted server or proxy retries when its port is still in use.
+// Between fork and exec, a child process holds a copy of every socket of this process, including a
+// listener that this process has closed since the fork.
+const rebindTimeout = 2 * time.Second
 
-// givenPort is a port that a test has.
-type givenPort struct {
-	// token is a UDP socket at the port's number: it keeps other processes from drawing the port, whether anybody
-	// listens there or not, and is gone with this process.
-	token  net.PacketConn
-	copies int // how many servers a cluster there has, 0 for none
+// portReservation records that a test holds a port.
+type portReservation struct {
+	// lock is a UDP socket bound to the same port number. It prevents other test processes from
+	// reserving the port, even while no TCP listener is open. The kernel releases it if this
+	// process exits.
+	lock        net.PacketConn
+	clusterSize int // size of the NATS cluster behind the port, or 0 if there is no cluster
 }
 
 var (
-	portsMu    sync.Mutex
-	portsGiven = map[int]*givenPort{}
+	portsMu       sync.Mutex
+	reservedPorts = map[int]*portReservation{}
 )
 
-// freePort returns a loopback port that nobody listens on and that no test of this or another process has.
-func freePort(t testing.TB) int {
+// reservePort reserves a loopback port that has no listener and that no other test holds, in this
+// process or another. The caller must call releasePort.
+func reservePort(t testing.TB) int {
 	t.Helper()
-	return drawPorts(t, 1, func() int { return firstPort + rand.IntN(endPort-firstPort) })
+	return reservePortRange(t, 1, func() int { return firstPort + rand.IntN(endPort-firstPort) })
 }
 
-// Ports gives the test n loopback ports in a row on which nobody listens, at most nine. The first, which is returned, ends
-// in 1.
+// Ports reserves n consecutive unused ports on 127.0.0.1 until the test ends, and returns the
+// first. n must be at most 9. The last decimal digit of the first port is 1, so the ports differ
+// only in their last digit.
 func Ports(t testing.TB, n int) int {
 	t.Helper()
-	first := drawPorts(t, n, func() int { return firstPort + 10*rand.IntN((endPort-firstPort)/10) + 1 })
+	first := reservePortRange(t, n, func() int { return firstPort + 10*rand.IntN((endPort-firstPort)/10) + 1 })
 	t.Cleanup(func() {
 		for i := range n {
-			givePortBack(first + i)
+			releasePort(first + i)
 		}
 	})
 	return first
 }
 
-func drawPorts(t testing.TB, n int, draw func() int) int {
+// reservePortRange reserves n consecutive ports and returns the first. It tries ranges that begin
+// at pickFirst(), and fails the test if it finds no free range.
+func reservePortRange(t testing.TB, n int, pickFirst func() int) int {
 	t.Helper()
 	portsMu.Lock()
 	defer portsMu.Unlock()
 	for range 1000 {
-		first, got := draw(), 0
-		for got < n && takePort(first+got) {
-			got++
+		first, reserved := pickFirst(), 0
+		for reserved < n && tryReserveLocked(first+reserved) {
+			reserved++
 		}
-		if got == n {
+		if reserved == n {
 			return first
 		}
-		for i := range got {
-			dropPort(first + i)
+		for i := range reserved {
+			releasePortLocked(first + i)
 		}
 	}
 	t.Fatalf("natstest: no free port found between %d and %d", firstPort, endPort)
 	return 0
 }
 
-// takePort says whether the port is now this test's. It asks for a listener by calling it: one of its own to try the port
-// could be copied into a process that is just being started, and so be in the way of the test. portsMu is held.
-func takePort(port int) bool {
-	if portsGiven[port] != nil {
+// tryReserveLocked reserves port if it is free, and reports whether it did. portsMu must be held.
+//
+// It detects an existing TCP listener by dialing the port, not by listening on it. A trial listener
+// could be inherited by a child process that is starting, and would then block the test's own
+// listener.
+func tryReserveLocked(port int) bool {
+	if reservedPorts[port] != nil {
 		return false
 	}
-	token, err := net.ListenPacket("udp", address(port))
+	lock, err := net.ListenPacket("udp", address(port))
 	if err != nil {
 		return false
 	}
@@ -89,26 +101,26 @@ func takePort(port int) bool {
 		if err == nil {
 			_ = conn.Close()
 		}
-		_ = token.Close()
+		_ = lock.Close()
 		return false
 	}
-	portsGiven[port] = &givenPort{token: token}
+	reservedPorts[port] = &portReservation{lock: lock}
 	return true
 }
 
-// dropPort needs portsMu held.
-func dropPort(port int) {
-	if given := portsGiven[port]; given != nil {
-		_ = given.token.Close()
-		delete(portsGiven, port)
+// releasePortLocked is releasePort for callers that hold portsMu.
+func releasePortLocked(port int) {
+	if reservation := reservedPorts[port]; reservation != nil {
+		_ = reservation.lock.Close()
+		delete(reservedPorts, port)
 	}
 }
 
-// givePortBack lets a later test have the port.
-func givePortBack(port int) {
+// releasePort ends the reservation of port, so that another test can use it.
+func releasePort(port int) {
 	portsMu.Lock()
 	defer portsMu.Unlock()
-	dropPort(port)
+	releasePortLocked(port)
 }
 
 func address(port int) string { return fmt.Sprintf("%s:%d", loopback, port) }

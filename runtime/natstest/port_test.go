@@ -50,7 +50,7 @@ func TestPorts(t *testing.T) {
 	takes := func(port int) bool {
 		portsMu.Lock()
 		defer portsMu.Unlock()
-		return takePort(port)
+		return tryReserveLocked(port)
 	}
 	first := Ports(t, 3)
 	if first%10 != 1 {

@@ -18,58 +18,62 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// stopLimit is how long a server's process may take to end by itself.
-const stopLimit = 20 * time.Second
+// This file runs nats-server as a child process, for tests that need a release other than the one
+// compiled into the test binary.
 
-// process is a nats-server outside the test's process.
-type process struct {
+// stopTimeout is how long a server process may take to exit after a signal before it is killed.
+const stopTimeout = 20 * time.Second
+
+// serverProcess is a nats-server that runs as a child process of the test.
+type serverProcess struct {
 	cmd    *exec.Cmd
-	exited chan struct{}
+	exited chan struct{} // closed when the process has exited
 }
 
-// startProcess starts a server of a release with options and returns when it takes connections.
-func startProcess(release string, o *server.Options, log *journal) (*process, error) {
-	binary, err := build(release)
+// startProcess builds the given nats-server release, starts it with the options o, and waits until
+// it accepts connections. The server's errors are recorded in log.
+func startProcess(release string, o *server.Options, log *serverLog) (*serverProcess, error) {
+	binary, err := buildServer(release)
 	if err != nil {
 		return nil, err
 	}
-	conf, err := configuration(o)
+	conf, err := marshalConfig(o)
 	if err != nil {
 		return nil, err
 	}
 	file := filepath.Join(o.StoreDir, "server.conf")
 	if err := os.WriteFile(file, conf, 0o600); err != nil {
-		return nil, fmt.Errorf("write its configuration: %w", err)
+		return nil, fmt.Errorf("write the server configuration: %w", err)
 	}
-	p := &process{cmd: exec.Command(binary, "-c", file), exited: make(chan struct{})}
-	lines := &logLines{to: log}
-	p.cmd.Stderr = lines
+	p := &serverProcess{cmd: exec.Command(binary, "-c", file), exited: make(chan struct{})}
+	stderr := &logWriter{log: log}
+	p.cmd.Stderr = stderr
 	if err := p.cmd.Start(); err != nil {
-		return nil, fmt.Errorf("start its process: %w", err)
+		return nil, fmt.Errorf("start the server process: %w", err)
 	}
 	go func() {
-		_ = p.cmd.Wait() // the journal says why it ended
+		_ = p.cmd.Wait() // the log and ProcessState record why it exited
 		close(p.exited)
 	}()
-	for end := time.Now().Add(readyLimit); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(startTimeout); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
 		select {
 		case <-p.exited:
-			if log.failure() == nil {
-				log.Fatalf("its process ended: %s", p.cmd.ProcessState)
+			if log.fatalErr() == nil {
+				log.Fatalf("the server process exited: %s", p.cmd.ProcessState)
 			}
-			return nil, log.failure()
+			return nil, log.fatalErr()
 		default:
 		}
-		if greets(address(o.Port)) {
+		if acceptsConnections(address(o.Port)) {
 			return p, nil
 		}
 	}
-	p.end(syscall.SIGKILL)
-	return nil, fmt.Errorf("not ready after %v", readyLimit)
+	p.stop(syscall.SIGKILL)
+	return nil, fmt.Errorf("not ready after %v", startTimeout)
 }
 
-// greets tells whether a server takes connections at an address.
-func greets(address string) bool {
+// acceptsConnections reports whether a NATS server at address sends its INFO greeting.
+func acceptsConnections(address string) bool {
 	conn, err := net.DialTimeout("tcp", address, time.Second)
 	if err != nil {
 		return false
@@ -82,57 +86,60 @@ func greets(address string) bool {
 	return err == nil && strings.HasPrefix(line, "INFO ")
 }
 
-// end signals the process and waits until it is gone.
-func (p *process) end(s syscall.Signal) {
-	_ = p.cmd.Process.Signal(s) // it may be gone already
+// stop sends sig and waits until the process has exited, killing it after stopTimeout.
+func (p *serverProcess) stop(sig syscall.Signal) {
+	_ = p.cmd.Process.Signal(sig) // the process may have exited already
 	select {
 	case <-p.exited:
-	case <-time.After(stopLimit):
+	case <-time.After(stopTimeout):
 		_ = p.cmd.Process.Kill()
 		<-p.exited
 	}
 }
 
-// configuration is the file for a server with options. One that it cannot say is an error, lest a test believe in it.
-func configuration(o *server.Options) ([]byte, error) {
-	rest := *o
+// marshalConfig converts o to a nats-server configuration file in JSON syntax. It supports only
+// some options, and returns an error for any other, so that a test never relies on an option that
+// was silently ignored.
+func marshalConfig(o *server.Options) ([]byte, error) {
+	unhandled := *o // each handled field is zeroed; any field left over is unsupported
 	conf := map[string]any{
 		"server_name": o.ServerName, "listen": address(o.Port), "logtime": false,
 	}
-	rest.ServerName, rest.Host, rest.Port, rest.StoreDir, rest.ClientAdvertise = "", "", 0, "", ""
-	rest.NoLog, rest.NoSigs, rest.Debug, rest.Trace = false, false, false, false
+	unhandled.ServerName, unhandled.Host, unhandled.Port, unhandled.StoreDir, unhandled.ClientAdvertise = "", "", 0, "", ""
+	unhandled.NoLog, unhandled.NoSigs, unhandled.Debug, unhandled.Trace = false, false, false, false
 	if o.JetStream {
 		js := map[string]any{"store_dir": o.StoreDir}
 		if o.JetStreamMaxStore > 0 {
 			js["max_file_store"] = o.JetStreamMaxStore
 		}
 		conf["jetstream"] = js
-		rest.JetStream, rest.JetStreamMaxStore = false, 0
+		unhandled.JetStream, unhandled.JetStreamMaxStore = false, 0
 	}
 	if o.MaxPayload > 0 {
-		conf["max_payload"], rest.MaxPayload = o.MaxPayload, 0
+		conf["max_payload"], unhandled.MaxPayload = o.MaxPayload, 0
 	}
 	if len(o.Users) > 0 {
 		var users []map[string]any
 		for _, u := range o.Users {
 			if !reflect.DeepEqual(*u, server.User{Username: u.Username, Password: u.Password, Permissions: u.Permissions}) {
-				return nil, fmt.Errorf("user %s has what this cannot write into a file", u.Username)
+				return nil, fmt.Errorf("user %s: only Username, Password and Permissions are supported for a server process", u.Username)
 			}
-			users = append(users, map[string]any{"user": u.Username, "password": u.Password, "permissions": permissions(u.Permissions)})
+			users = append(users, map[string]any{"user": u.Username, "password": u.Password, "permissions": permissionsConfig(u.Permissions)})
 		}
-		conf["authorization"], rest.Users = map[string]any{"users": users}, nil
+		conf["authorization"], unhandled.Users = map[string]any{"users": users}, nil
 	}
 	if o.NoAuthUser != "" {
-		conf["no_auth_user"], rest.NoAuthUser = o.NoAuthUser, ""
+		conf["no_auth_user"], unhandled.NoAuthUser = o.NoAuthUser, ""
 	}
-	if !reflect.DeepEqual(rest, server.Options{}) {
-		return nil, errors.New("an option of this test is not known to natstest/process.go, which writes them into a file")
+	if !reflect.DeepEqual(unhandled, server.Options{}) {
+		return nil, errors.New("a server option is not supported for a server process; add it to marshalConfig in natstest/process.go")
 	}
 	return json.Marshal(conf)
 }
 
-// permissions are a user's, as a configuration file has them. None are all.
-func permissions(p *server.Permissions) map[string]any {
+// permissionsConfig converts a user's permissions to their configuration file form. A nil p yields
+// an empty map, which allows everything.
+func permissionsConfig(p *server.Permissions) map[string]any {
 	out := map[string]any{}
 	if p == nil {
 		return out
@@ -156,32 +163,33 @@ func permissions(p *server.Permissions) map[string]any {
 	return out
 }
 
-// logLines sorts what a process logs into a journal.
-type logLines struct {
-	to   *journal
-	mu   sync.Mutex
-	part string
+// logWriter receives the standard error of a server process. It records errors and fatal errors in
+// log and discards all other lines.
+type logWriter struct {
+	log         *serverLog
+	mu          sync.Mutex
+	partialLine string // output after the last newline
 }
 
-func (l *logLines) Write(b []byte) (int, error) {
+func (l *logWriter) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.part += string(b)
+	l.partialLine += string(b)
 	for {
-		line, rest, whole := strings.Cut(l.part, "\n")
-		if !whole {
+		line, rest, complete := strings.Cut(l.partialLine, "\n")
+		if !complete {
 			return len(b), nil
 		}
-		l.part = rest
+		l.partialLine = rest
 		switch {
 		case strings.Contains(line, "[FTL]"), strings.HasPrefix(line, "nats-server: "):
 			var cause error
 			if strings.Contains(line, syscall.EADDRINUSE.Error()) {
-				cause = syscall.EADDRINUSE // waited for, as in this process
+				cause = syscall.EADDRINUSE // lets Node.Up retry, as it does for an in-process server
 			}
-			l.to.Fatalf("%s (%v)", line, cause)
+			l.log.Fatalf("%s (%v)", line, cause)
 		case strings.Contains(line, "[ERR]"):
-			l.to.Errorf("%s", line)
+			l.log.Errorf("%s", line)
 		}
 	}
 }

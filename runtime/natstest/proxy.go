@@ -13,34 +13,34 @@ import (
 	"muster/internal/network"
 )
 
-// Proxy is a line to a server that a test can cut, hold and make lossy. It passes
-// on whole protocol messages, so that no half of one is ever lost. TLS does not
-// go through it.
+// Proxy is a TCP proxy in front of a NATS server that lets a test inject network faults: it can cut
+// connections, delay messages and drop messages. It forwards whole NATS protocol messages, so it
+// never drops part of a message. It does not support TLS.
 //
-// A client behind a proxy in front of a cluster learns of the members' own
-// addresses and goes there when the line is cut, unless it is given
-// nats.IgnoreDiscoveredServers.
+// If the server is a cluster member, clients discover the members' direct addresses and bypass the
+// proxy after [Proxy.Cut], unless they use nats.IgnoreDiscoveredServers.
 type Proxy struct {
 	t      testing.TB
-	target string
-	addr   string
+	target string // the server's host:port
+	addr   string // the proxy's host:port
 	url    string
 
-	hold toggle
-	drop toggle
-	keep atomic.Pointer[func([]byte) bool] // nil keeps nothing
+	blackhole    toggle
+	dropToClient toggle
+	holdFilter   atomic.Pointer[func([]byte) bool] // set by HoldToClient; nil holds nothing
 
-	mu       sync.Mutex
-	listener net.Listener // nil while cut
-	links    map[*link]bool
-	ended    bool
-	watch    func([]byte)
+	mu         sync.Mutex
+	listener   net.Listener // nil between Cut and Heal
+	conns      map[*proxyConn]bool
+	isShutDown bool         // the test has ended, so Heal does nothing
+	clientHook func([]byte) // set by OnClientBytes
 
-	watching sync.Mutex     // one call of watch at a time
-	running  sync.WaitGroup // the accepting loop and the links
+	hookCallMu sync.Mutex     // serializes calls of clientHook
+	running    sync.WaitGroup // the accept loop and one goroutine per connection
 }
 
-// StartProxy starts a proxy in front of one nats URL.
+// StartProxy starts a proxy in front of the server at targetURL, which must be a single
+// nats://host:port URL; the scheme may be omitted. The proxy is shut down when the test ends.
 func StartProxy(t testing.TB, targetURL string) *Proxy {
 	t.Helper()
 	if !strings.Contains(targetURL, "://") {
@@ -48,26 +48,27 @@ func StartProxy(t testing.TB, targetURL string) *Proxy {
 	}
 	u, err := url.Parse(targetURL)
 	if err != nil || u.Scheme != "nats" || u.Port() == "" {
-		t.Fatalf("natstest: a proxy needs one nats://host:port, not %q", targetURL)
+		t.Fatalf("natstest: the proxy target must be a single nats://host:port URL, got %q", targetURL)
 	}
-	port := freePort(t)
-	sameCopies(port, targetURL)
-	p := &Proxy{t: t, target: u.Host, addr: address(port), links: map[*link]bool{}}
+	port := reservePort(t)
+	inheritClusterSize(port, targetURL)
+	p := &Proxy{t: t, target: u.Host, addr: address(port), conns: map[*proxyConn]bool{}}
 	u.Host = p.addr
 	p.url = u.String()
 	t.Cleanup(func() {
-		p.end()
-		givePortBack(port)
+		p.shutdown()
+		releasePort(port)
 	})
 	p.Heal()
 	return p
 }
 
-// URL is the target's URL, credentials included, with the proxy's address.
+// URL returns the URL at which clients reach the proxy. It includes the target URL's credentials.
 func (p *Proxy) URL() string { return p.url }
 
-// Cut closes all connections and refuses new ones, as if the server were gone.
-// What the server was sent before stays sent; what the proxy still held is lost.
+// Cut closes all connections and rejects new ones until [Proxy.Heal], as if the server were down.
+// Messages already forwarded to the server are unaffected. Messages that the proxy is still holding
+// are lost.
 func (p *Proxy) Cut() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -75,120 +76,132 @@ func (p *Proxy) Cut() {
 		p.listener.Close()
 		p.listener = nil
 	}
-	for l := range p.links {
-		l.close()
+	for conn := range p.conns {
+		conn.close()
 	}
 }
 
-// Heal takes connections again after [Proxy.Cut].
+// Heal makes the proxy accept connections again after [Proxy.Cut].
 func (p *Proxy) Heal() {
 	p.t.Helper()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.listener != nil || p.ended {
+	if p.listener != nil || p.isShutDown {
 		return
 	}
 	listener, err := listen(p.addr)
 	if err != nil {
-		p.t.Errorf("natstest: proxy listens: %v", err)
+		p.t.Errorf("natstest: open the proxy's listener: %v", err)
 		return
 	}
 	p.listener = listener
 	p.running.Add(1)
-	go p.accept(listener)
+	go p.acceptLoop(listener)
 }
 
-// Blackhole holds everything back in both directions while on: connections stay
-// open, new ones are taken, nothing arrives, nobody is told. Switched off, all of
-// it arrives, in order, late; also what a client sent that has given up since. A
-// message that is passing at the moment of the call may still arrive. In fake time, new
-// connections are closed at once; the same goes for [Proxy.DropToClient].
-func (p *Proxy) Blackhole(on bool) { p.hold.set(on) }
-
-// DropToClient loses what the server sends while on; the client's own messages
-// still arrive there. The client isn't told if the server hangs up. Switched off,
-// the connections work again with those messages missing. What the server sends
-// after the call is lost; a message that is passing at that moment may arrive.
-func (p *Proxy) DropToClient(on bool) { p.drop.set(on) }
-
-// OnClientBytes sets what is called with each protocol message from a client
-// (such as "PUB subject size\r\npayload\r\n") after it went on to the server, nil
-// for nothing. The slice may be kept. Calls come one at a time.
+// Blackhole(true) pauses forwarding in both directions. Connections stay open and new connections
+// are accepted, but neither side receives messages or errors. A message that is being forwarded
+// during the call may still arrive.
 //
-// While f runs nothing the server answers reaches that client. So a f that calls
-// [Proxy.DropToClient], [Proxy.Blackhole] or [Proxy.Cut] is certain to act after
-// the server was sent the message and before the client gets the answer. (To stop
-// the server in f does not take back an answer it gave meanwhile: drop that first.)
-// f may call any method of p, but must not wait for a client behind p.
+// Blackhole(false) delivers all delayed messages in order, including those from clients that have
+// since timed out or disconnected.
+//
+// Inside [FakeTime], the proxy closes new connections immediately while Blackhole or
+// [Proxy.DropToClient] is on.
+func (p *Proxy) Blackhole(on bool) { p.blackhole.set(on) }
+
+// DropToClient(true) discards the messages that the server sends from then on, while client
+// messages still reach the server. A message that is being forwarded during the call may still
+// arrive. If the server closes a connection, the client does not notice until dropping is turned
+// off.
+//
+// After DropToClient(false), the connections work again. The discarded messages stay lost, except
+// for PONGs, which are resent.
+func (p *Proxy) DropToClient(on bool) { p.dropToClient.set(on) }
+
+// OnClientBytes sets a hook that is called with each client protocol message, such as "PUB subject
+// size\r\npayload\r\n", after the message has been forwarded to the server. A nil f removes the
+// hook. Calls are serialized, and f may retain the slice.
+//
+// While f runs, no server message is forwarded to that client. If f calls [Proxy.DropToClient],
+// [Proxy.Blackhole] or [Proxy.Cut], the fault is therefore guaranteed to begin after the request
+// was sent to the server and before the client receives the reply. Stopping the server in f does
+// not discard a reply that the server has already sent; call DropToClient first.
+//
+// f may call any method of p, but must not wait for a client that is connected through p.
 func (p *Proxy) OnClientBytes(f func(b []byte)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.watch = f
+	p.clientHook = f
 }
 
-// HoldToClient keeps back what match says of what the server sends, each protocol message (such as
-// "MSG subject sid reply size\r\npayload\r\n"); the rest passes it by. Called again, what was kept arrives, late, unless
-// the new match keeps it, too; nil keeps nothing. What is kept when the line is cut is lost. Calls of match may come
-// several at a time.
+// HoldToClient withholds each server protocol message, such as "MSG subject sid reply
+// size\r\npayload\r\n", for which match returns true. Other messages are forwarded and overtake the
+// withheld messages. match may be called concurrently.
+//
+// Calling HoldToClient again replaces the filter and delivers the withheld messages that the new
+// filter does not match. A nil match delivers all of them. [Proxy.Cut] discards withheld messages.
 func (p *Proxy) HoldToClient(match func(b []byte) bool) {
 	if match == nil {
 		match = func([]byte) bool { return false }
 	}
-	p.keep.Store(&match)
+	p.holdFilter.Store(&match)
 	p.mu.Lock()
-	links := slices.Collect(maps.Keys(p.links))
+	conns := slices.Collect(maps.Keys(p.conns))
 	p.mu.Unlock()
-	for _, l := range links {
-		l.release(match)
+	for _, conn := range conns {
+		conn.releaseHeld(match)
 	}
 }
 
-func (p *Proxy) watcher() func([]byte) {
+func (p *Proxy) currentHook() func([]byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.watch
+	return p.clientHook
 }
 
-func (p *Proxy) accept(listener net.Listener) {
+func (p *Proxy) acceptLoop(listener net.Listener) {
 	defer p.running.Done()
 	for {
 		client, err := listener.Accept()
 		if err != nil {
-			return // cut
+			return // Cut has closed the listener
 		}
-		p.add(listener, client)
+		p.addConn(listener, client)
 	}
 }
 
-// add starts a link, unless the proxy was cut since the client was accepted.
-func (p *Proxy) add(listener net.Listener, client net.Conn) {
+// addConn starts forwarding for a new client, unless Cut has closed the listener that accepted it.
+func (p *Proxy) addConn(listener net.Listener, client net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// nats.go holds its lock during a handshake, so one that gets no answer would stop a fake clock.
-	silent := network.Replaced() && (p.hold.isOn() || p.drop.isOn())
-	if p.listener != listener || silent {
+	// With the network replaced by FakeTime, reject a client whose handshake would get no reply.
+	// nats.go holds a mutex during the handshake, and a goroutine that waits for a mutex keeps the
+	// fake clock from advancing.
+	wouldBlockClock := network.Replaced() && (p.blackhole.isOn() || p.dropToClient.isOn())
+	if p.listener != listener || wouldBlockClock {
 		client.Close()
 		return
 	}
-	l := &link{p: p, client: client, closed: make(chan struct{})}
-	p.links[l] = true
+	conn := &proxyConn{proxy: p, client: client, closed: make(chan struct{})}
+	p.conns[conn] = true
 	p.running.Go(func() {
-		defer p.remove(l)
-		l.run()
+		defer p.removeConn(conn)
+		conn.run()
 	})
 }
 
-func (p *Proxy) remove(l *link) {
+func (p *Proxy) removeConn(conn *proxyConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.links, l)
-	l.close()
+	delete(p.conns, conn)
+	conn.close()
 }
 
-// end cuts for ever and waits for all goroutines.
-func (p *Proxy) end() {
+// shutdown cuts the proxy permanently and waits for its goroutines to exit.
+func (p *Proxy) shutdown() {
 	p.mu.Lock()
-	p.ended = true
+	p.isShutDown = true
 	p.mu.Unlock()
 	p.Cut()
 	p.running.Wait()

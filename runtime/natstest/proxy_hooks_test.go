@@ -15,7 +15,7 @@ func TestProxy_onClientBytes(t *testing.T) {
 		n := Start(t)
 		p := StartProxy(t, n.URL())
 		nc := Connect(t, p.URL())
-		kv := bucket(t, nc, "muster_wanted", 1)
+		kv := ensureBucket(t, nc, "muster_wanted", 1)
 
 		var mu sync.Mutex
 		var seen [][]byte
@@ -48,14 +48,15 @@ func TestProxy_onClientBytes(t *testing.T) {
 	})
 }
 
-// This runs in real time. In fake time Stop sleeps, which hangs while the hook holds the link's mutex.
+// This test runs in real time. In fake time, Stop sleeps, and the clock cannot advance while the
+// hook holds a mutex that the proxy connection is waiting for.
 func TestProxy_onClientBytesMayStopTheServer(t *testing.T) {
 	t.Parallel()
 	n := Start(t)
 	p := StartProxy(t, n.URL())
 	nc := Connect(t, p.URL())
-	kv := bucket(t, nc, "b", 1)
-	ctx, cancel := contextWithin(t, limit)
+	kv := ensureBucket(t, nc, "b", 1)
+	ctx, cancel := contextWithTimeout(t, waitTimeout)
 	defer cancel()
 	p.OnClientBytes(func(b []byte) {
 		if bytes.HasPrefix(b, []byte("PUB $KV.b.k ")) {
@@ -70,12 +71,12 @@ func TestProxy_onClientBytesMayStopTheServer(t *testing.T) {
 	}
 	n.Up()
 	p.DropToClient(false)
-	Eventually(t, limit, "the client is back", func() bool { return nc.FlushTimeout(limit) == nil })
+	Eventually(t, waitTimeout, "the client is back", func() bool { return nc.FlushTimeout(waitTimeout) == nil })
 	put(t, kv, "k", "again")
 }
 
-// The write is done, its answer is lost: each way of losing it, many times over,
-// because what is to be shown is that there is no race to win.
+// The server applies a write, but the reply is lost. Each kind of fault is repeated many times, to
+// show that the hook never races with the reply.
 func TestProxy_onClientBytesActsBeforeTheAnswer(t *testing.T) {
 	ways := map[string]func(*Proxy){
 		"drop":      func(p *Proxy) { p.DropToClient(true) },
@@ -87,12 +88,12 @@ func TestProxy_onClientBytesActsBeforeTheAnswer(t *testing.T) {
 			FakeTime(t, func(t *testing.T) {
 				n := Start(t)
 				p := StartProxy(t, n.URL())
-				direct := bucket(t, Connect(t, n.URL()), "b", 1)
+				direct := ensureBucket(t, Connect(t, n.URL()), "b", 1)
 				nc := Connect(t, p.URL())
-				through := bucket(t, nc, "b", 1)
+				through := ensureBucket(t, nc, "b", 1)
 				for i := range 30 {
 					value := strings.Repeat("x", i+1)
-					ctx, cancel := contextWithin(t, limit)
+					ctx, cancel := contextWithTimeout(t, waitTimeout)
 					p.OnClientBytes(func(b []byte) {
 						if bytes.HasPrefix(b, []byte("PUB $KV.b.k ")) {
 							p.OnClientBytes(nil)
@@ -108,7 +109,7 @@ func TestProxy_onClientBytesActsBeforeTheAnswer(t *testing.T) {
 					p.Blackhole(false)
 					p.DropToClient(false)
 					p.Heal()
-					Eventually(t, limit, "the client is back", func() bool { return nc.FlushTimeout(limit) == nil })
+					Eventually(t, waitTimeout, "the client is back", func() bool { return nc.FlushTimeout(waitTimeout) == nil })
 				}
 			})
 		})
@@ -137,7 +138,7 @@ func TestProxy_holdToClient(t *testing.T) {
 					if g != w {
 						t.Errorf("got %s, want %s", g, w)
 					}
-				case <-time.After(limit):
+				case <-time.After(waitTimeout):
 					t.Fatalf("%s does not arrive", w)
 				}
 			}

@@ -15,8 +15,8 @@ import (
 	"muster/internal/network"
 )
 
-// short is how long a test waits for what must not come.
-const short = 200 * time.Millisecond
+// silenceTimeout is how long a test waits to confirm that a message does not arrive.
+const silenceTimeout = 200 * time.Millisecond
 
 func TestProxy_passesOn(t *testing.T) {
 	t.Parallel()
@@ -26,34 +26,34 @@ func TestProxy_passesOn(t *testing.T) {
 	if got := nc.ConnectedUrl(); got != p.URL() || got == n.URL() {
 		t.Errorf("connected to %s", got)
 	}
-	echo(t, Connect(t, n.URL()), "echo")
-	mustAnswer(t, nc, "echo")
+	serveEcho(t, Connect(t, n.URL()), "echo")
+	expectEcho(t, nc, "echo")
 
 	big := bytes.Repeat([]byte("\r\nPUB x 3\r\n"), 90_000) // payloads are not looked into
-	m, err := nc.Request("echo", big, limit)
+	m, err := nc.Request("echo", big, waitTimeout)
 	if err != nil || !bytes.Equal(m.Data, big) {
 		t.Errorf("a big message: %v", err)
 	}
 	withHeader := nats.NewMsg("echo")
 	withHeader.Header.Set("A", "b")
 	withHeader.Data = []byte("x")
-	if _, err := nc.RequestMsg(withHeader, limit); err != nil {
+	if _, err := nc.RequestMsg(withHeader, waitTimeout); err != nil {
 		t.Errorf("a message with headers: %v", err)
 	}
 
-	kv := bucket(t, nc, "b", 1)
+	kv := ensureBucket(t, nc, "b", 1)
 	put(t, kv, "k", "v")
 	eventuallyHas(t, kv, "k", "v")
 
 	nc.Close()
-	Eventually(t, limit, "the proxy forgets a closed connection", func() bool { return p.open() == 0 })
-	Eventually(t, limit, "the server does too", func() bool { return n.Server().NumClients() == 1 })
+	Eventually(t, waitTimeout, "the proxy forgets a closed connection", func() bool { return p.connCount() == 0 })
+	Eventually(t, waitTimeout, "the server does too", func() bool { return n.Server().NumClients() == 1 })
 }
 
-func (p *Proxy) open() int {
+func (p *Proxy) connCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.links)
+	return len(p.conns)
 }
 
 func TestProxy_URL(t *testing.T) {
@@ -74,9 +74,9 @@ func TestProxy_serverRestarts(t *testing.T) {
 		p := StartProxy(t, n.URL())
 		nc := Connect(t, p.URL())
 		n.Stop()
-		Eventually(t, limit, "the client sees the server go", func() bool { return !nc.IsConnected() })
+		Eventually(t, waitTimeout, "the client sees the server go", func() bool { return !nc.IsConnected() })
 		n.Up()
-		Eventually(t, limit, "the client is back", nc.IsConnected)
+		Eventually(t, waitTimeout, "the client is back", nc.IsConnected)
 	})
 }
 
@@ -84,7 +84,7 @@ func TestProxy_cut(t *testing.T) {
 	t.Parallel()
 	n := Start(t)
 	p := StartProxy(t, n.URL())
-	echo(t, Connect(t, n.URL()), "echo")
+	serveEcho(t, Connect(t, n.URL()), "echo")
 	var lost, back atomic.Int32
 	nc := Connect(t, p.URL(),
 		nats.DisconnectErrHandler(func(*nats.Conn, error) { lost.Add(1) }),
@@ -92,8 +92,8 @@ func TestProxy_cut(t *testing.T) {
 	for i := range int32(3) {
 		p.Cut()
 		p.Cut() // again is nothing
-		Eventually(t, limit, "the client sees the cut", func() bool { return lost.Load() == i+1 && !nc.IsConnected() })
-		Eventually(t, limit, "a cut proxy takes no connections", func() bool { // a process that starts holds its listener for a moment
+		Eventually(t, waitTimeout, "the client sees the cut", func() bool { return lost.Load() == i+1 && !nc.IsConnected() })
+		Eventually(t, waitTimeout, "a cut proxy takes no connections", func() bool { // a process that starts holds its listener for a moment
 			c, err := net.Dial("tcp", p.addr)
 			if err == nil {
 				c.Close()
@@ -102,8 +102,8 @@ func TestProxy_cut(t *testing.T) {
 		})
 		p.Heal()
 		p.Heal()
-		Eventually(t, limit, "the client is back", func() bool { return back.Load() == i+1 && nc.IsConnected() })
-		mustAnswer(t, nc, "echo")
+		Eventually(t, waitTimeout, "the client is back", func() bool { return back.Load() == i+1 && nc.IsConnected() })
+		expectEcho(t, nc, "echo")
 	}
 }
 
@@ -131,16 +131,16 @@ func TestProxy_blackhole(t *testing.T) {
 			publish(t, direct, "down", data)
 		}
 		flush(t, direct)
-		if err := nc.FlushTimeout(short); !errors.Is(err, nats.ErrTimeout) {
+		if err := nc.FlushTimeout(silenceTimeout); !errors.Is(err, nats.ErrTimeout) {
 			t.Errorf("a ping into the hole: %v", err)
 		}
-		if m, err := atServer.NextMsg(short); err == nil {
+		if m, err := atServer.NextMsg(silenceTimeout); err == nil {
 			t.Errorf("%q reached the server", m.Data)
 		}
-		if m, err := atClient.NextMsg(short); err == nil {
+		if m, err := atClient.NextMsg(silenceTimeout); err == nil {
 			t.Errorf("%q reached the client", m.Data)
 		}
-		if _, err := network.ConnectNATS(p.URL(), nats.Timeout(short)); err == nil {
+		if _, err := network.ConnectNATS(p.URL(), nats.Timeout(silenceTimeout)); err == nil {
 			t.Error("connected through the hole")
 		}
 		if !nc.IsConnected() {
@@ -150,7 +150,7 @@ func TestProxy_blackhole(t *testing.T) {
 		p.Blackhole(false)
 		for _, want := range []string{"1", "2", "3"} {
 			for _, sub := range []*nats.Subscription{atServer, atClient} {
-				if m, err := sub.NextMsg(limit); err != nil || string(m.Data) != want {
+				if m, err := sub.NextMsg(waitTimeout); err != nil || string(m.Data) != want {
 					t.Fatalf("on %s want %s: %v, %v", sub.Subject, want, m, err)
 				}
 			}
@@ -159,12 +159,12 @@ func TestProxy_blackhole(t *testing.T) {
 		// What a client sent that gave up meanwhile arrives, late.
 		p.Blackhole(true)
 		publish(t, nc, "up", "last words")
-		if err := nc.FlushTimeout(short); err == nil {
+		if err := nc.FlushTimeout(silenceTimeout); err == nil {
 			t.Error("a ping through the hole")
 		}
 		nc.Close()
 		p.Blackhole(false)
-		if m, err := atServer.NextMsg(limit); err != nil || string(m.Data) != "last words" {
+		if m, err := atServer.NextMsg(waitTimeout); err != nil || string(m.Data) != "last words" {
 			t.Errorf("from a closed client: %v, %v", m, err)
 		}
 
@@ -173,8 +173,8 @@ func TestProxy_blackhole(t *testing.T) {
 		p.Blackhole(true)
 		publish(t, held, "up", "")
 		p.Cut()
-		Eventually(t, limit, "the client sees the cut", func() bool { return !held.IsConnected() })
-		Eventually(t, limit, "all links are gone", func() bool { return p.open() == 0 })
+		Eventually(t, waitTimeout, "the client sees the cut", func() bool { return !held.IsConnected() })
+		Eventually(t, waitTimeout, "all links are gone", func() bool { return p.connCount() == 0 })
 	})
 }
 
@@ -183,7 +183,7 @@ func TestProxy_dropToClient(t *testing.T) {
 		n := Start(t)
 		p := StartProxy(t, n.URL())
 		direct := Connect(t, n.URL())
-		echo(t, direct, "echo")
+		serveEcho(t, direct, "echo")
 		nc := Connect(t, p.URL())
 		inbox, err := nc.SubscribeSync("down")
 		if err != nil {
@@ -194,31 +194,31 @@ func TestProxy_dropToClient(t *testing.T) {
 		p.DropToClient(true)
 		publish(t, direct, "down", "lost")
 		flush(t, direct)
-		if _, err := nc.Request("echo", []byte("lost"), short); err == nil {
+		if _, err := nc.Request("echo", []byte("lost"), silenceTimeout); err == nil {
 			t.Error("an answer arrived")
 		}
 		p.DropToClient(false)
 		publish(t, direct, "down", "kept")
-		m, err := inbox.NextMsg(limit)
+		m, err := inbox.NextMsg(waitTimeout)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if string(m.Data) != "kept" {
 			t.Errorf("after the loss: %q", m.Data)
 		}
-		mustAnswer(t, nc, "echo")
+		expectEcho(t, nc, "echo")
 
 		// If the loss lasts long enough, the client's own pings detect it.
 		var reconnects atomic.Int32
 		nc = Connect(t, p.URL(),
-			nats.PingInterval(short), nats.MaxPingsOutstanding(2), nats.Timeout(short), nats.RetryOnFailedConnect(true),
+			nats.PingInterval(silenceTimeout), nats.MaxPingsOutstanding(2), nats.Timeout(silenceTimeout), nats.RetryOnFailedConnect(true),
 			nats.ReconnectHandler(func(*nats.Conn) { reconnects.Add(1) }))
-		Eventually(t, limit, "the client is there", nc.IsConnected)
+		Eventually(t, waitTimeout, "the client is there", nc.IsConnected)
 		p.DropToClient(true)
-		Eventually(t, limit, "the client finds the line dead", func() bool { return !nc.IsConnected() })
+		Eventually(t, waitTimeout, "the client finds the line dead", func() bool { return !nc.IsConnected() })
 		p.DropToClient(false)
-		Eventually(t, limit, "the client is back", func() bool { return nc.IsConnected() && reconnects.Load() > 0 })
-		Eventually(t, limit, "it is answered", func() bool {
+		Eventually(t, waitTimeout, "the client is back", func() bool { return nc.IsConnected() && reconnects.Load() > 0 })
+		Eventually(t, waitTimeout, "it is answered", func() bool {
 			m, err := nc.Request("echo", []byte("hello"), time.Second)
 			return err == nil && string(m.Data) == "hello"
 		})
@@ -237,9 +237,9 @@ func TestProxy_dropHidesThatTheServerIsGone(t *testing.T) {
 		select {
 		case <-gone:
 			t.Error("the client was told")
-		case <-time.After(short):
+		case <-time.After(silenceTimeout):
 		}
 		p.DropToClient(false)
-		Eventually(t, limit, "the client sees the server go", func() bool { return !nc.IsConnected() })
+		Eventually(t, waitTimeout, "the client sees the server go", func() bool { return !nc.IsConnected() })
 	})
 }

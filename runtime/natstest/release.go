@@ -12,29 +12,37 @@ import (
 	"testing"
 )
 
-// Releases of nats-server that the product promises to work with, the oldest first.
+// Releases lists the nats-server releases that Muster supports, oldest first. Each entry is a valid
+// argument for [StartRelease].
 var Releases = []string{"2.12.1", "2.14", "2.15"}
 
-// newest is the version that stands for a release: the newest there was when it was last looked for.
-var newest = map[string]string{
-	"2.11": "2.11.17", // too old
+// latestPatch maps a minor release to the patch version that tests run for it. The map is updated
+// manually. The script .ci/servers searches this file for quoted versions in order to prebuild
+// them.
+var latestPatch = map[string]string{
+	"2.11": "2.11.17", // unsupported; for tests of a server that is too old
 	"2.12": "2.12.15",
 	"2.14": "2.14.10",
 	"2.15": "2.15.3",
 }
 
-// StartRelease starts one nats-server of another release, with JetStream, as a process of its own, and returns when it takes
-// connections. release is "2.12", "2.14" or "2.15" for the newest of those, or a whole version such as "2.12.1". The node
-// stops, starts and keeps its address like any other; [Node.Kill] ends it with SIGKILL. What reaches into a server in this
-// process ([Node.Server], [Node.DisableJetStream]) it does not have.
+// StartRelease starts a single server of the given nats-server release as a child process, with
+// JetStream, and waits until it accepts connections. release is either a minor release ("2.12",
+// "2.14" or "2.15"), which selects a pinned recent patch version, or a full version such as
+// "2.12.1".
 //
-// Go builds the server from its module proxy and keeps the binary in its own cache: the first use of a version takes about
-// half a minute of processor time, later ones a second. That is too much for go test ./..., so
+// The node can be stopped and restarted on the same address like any other, and also supports
+// [Node.Kill]. Methods that need an in-process server ([Node.Server], [Node.DisableJetStream]) do
+// not work on it.
 //
-//   - a test that holds on any release asks for [Start] and says nothing of releases. .ci/servers runs it on each, by
-//     NATSTEST_RELEASE=2.14 in the environment; add it to the list there;
-//   - a test that is about releases asks for StartRelease, in a file with the line "//go:build releases" on top. .ci/servers
-//     runs all of these: go test -tags releases -run TestX ./runtime
+// The go command fetches the server from the module proxy, builds it and caches the binary. The
+// first use of a version takes about 30 s of CPU time, and later uses take a second. That is too
+// slow for "go test ./...", so the script .ci/servers runs these tests separately:
+//
+//   - A test that must pass on every release calls [Start]. Add it to the list in .ci/servers, which
+//     runs it once per release by setting NATSTEST_RELEASE.
+//   - A test of a specific release, or of an upgrade, calls StartRelease from a file with the
+//     "releases" build tag. To run such a test directly, use "go test -tags releases".
 func StartRelease(t testing.TB, release string, opts ...Option) *Node {
 	t.Helper()
 	n := reserveOne(t, opts)
@@ -43,10 +51,12 @@ func StartRelease(t testing.TB, release string, opts ...Option) *Node {
 	return n
 }
 
-// release is of which [Start] and its like give a server, "" for the one that is compiled in.
-var release = os.Getenv("NATSTEST_RELEASE")
+// defaultRelease is the release that [Start], [StartOne] and [Reserve] use for a single server. If
+// it is empty, they use the server that is compiled into the test binary.
+var defaultRelease = os.Getenv("NATSTEST_RELEASE")
 
-// Become has the node be of another release from its next start on, with what it stored before.
+// Become sets the nats-server release that the node runs from its next start on. The stored data is
+// retained, so Become followed by [Node.Restart] simulates an upgrade or downgrade.
 func (n *Node) Become(release string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -54,39 +64,42 @@ func (n *Node) Become(release string) {
 }
 
 var (
-	builtMu sync.Mutex
-	built   = map[string]string{}
+	binariesMu sync.Mutex
+	binaries   = map[string]string{} // path of the built binary, by full version
 )
 
-// moduleFlags apply to this module only, and make the build of another one fail.
+// moduleFlags matches the -mod and -modfile flags in GOFLAGS. They apply only to this module and
+// would break the build of nats-server.
 var moduleFlags = regexp.MustCompile(`-mod(file)?=\S*`)
 
-// build returns the binary of a release.
-func build(release string) (string, error) {
-	version, known := newest[release]
-	if !known {
+// buildServer builds the given nats-server release if necessary and returns the path of its binary.
+func buildServer(release string) (string, error) {
+	version, ok := latestPatch[release]
+	if !ok {
 		version = release
 	}
-	builtMu.Lock()
-	defer builtMu.Unlock()
-	if file := built[version]; file != "" {
+	binariesMu.Lock()
+	defer binariesMu.Unlock()
+	if file := binaries[version]; file != "" {
 		return file, nil
 	}
-	// What "go run" runs lies in Go's cache from the second time on; the first time it is gone when "go run" ends.
+	// "go run -exec echo" prints the path of the binary instead of running it. The first run prints
+	// a temporary path, which is deleted when the command exits. Later runs print a path in the
+	// build cache, so repeat until the file exists.
 	for range 3 {
-		var failure bytes.Buffer
+		var stderr bytes.Buffer
 		cmd := exec.Command("go", "run", "-exec", "echo", "github.com/nats-io/nats-server/v2@v"+version)
 		flags := moduleFlags.ReplaceAllString(os.Getenv("GOFLAGS"), "")
-		cmd.Dir, cmd.Env, cmd.Stderr = os.TempDir(), append(os.Environ(), "GOFLAGS="+flags), &failure
+		cmd.Dir, cmd.Env, cmd.Stderr = os.TempDir(), append(os.Environ(), "GOFLAGS="+flags), &stderr
 		out, err := cmd.Output()
 		if err != nil {
-			return "", fmt.Errorf("build nats-server %s: %w\n%s", version, err, failure.Bytes())
+			return "", fmt.Errorf("build nats-server %s: %w\n%s", version, err, stderr.Bytes())
 		}
 		file := strings.TrimSpace(string(out))
 		if _, err := os.Stat(file); err == nil {
-			built[version] = file
+			binaries[version] = file
 			return file, nil
 		}
 	}
-	return "", errors.New("build nats-server " + version + ": Go's cache does not keep it")
+	return "", errors.New("build nats-server " + version + ": the Go build cache does not retain the binary")
 }

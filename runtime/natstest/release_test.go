@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// A server of another release is used like the one that is compiled in.
+// A server of another release supports the same operations as the compiled-in server.
 func TestStartRelease(t *testing.T) {
 	t.Parallel()
 	for _, release := range append([]string{"2.11"}, Releases...) {
@@ -28,7 +28,7 @@ func TestStartRelease(t *testing.T) {
 			if nc.MaxPayload() != 8192 {
 				t.Errorf("max payload is %d", nc.MaxPayload())
 			}
-			kv := bucket(t, nc, "b", 1)
+			kv := ensureBucket(t, nc, "b", 1)
 			put(t, kv, "k", "v")
 			n.Restart()
 			eventuallyHas(t, kv, "k", "v")

@@ -7,19 +7,20 @@ import (
 )
 
 const (
-	sharedMemory = "/dev/shm"
-	leastFree    = 8 << 30 // JetStream derives its storage limit from the free space
+	tmpfsDir     = "/dev/shm"
+	minFreeBytes = 8 << 30 // JetStream derives its storage limit from the free space
 )
 
-// storeDir returns a directory that is removed when the test ends. It is in memory if there is room
-// and TMPDIR does not say otherwise, because a server syncs many small files.
+// storeDir returns a JetStream store directory that is removed when the test ends. It prefers the
+// in-memory file system at tmpfsDir, because a server syncs many small files. It falls back to
+// t.TempDir in benchmarks, if TMPDIR is set, or if tmpfsDir has less than minFreeBytes free.
 func storeDir(t testing.TB) string {
 	var fs syscall.Statfs_t
 	if _, isBenchmark := t.(*testing.B); isBenchmark || os.Getenv("TMPDIR") != "" ||
-		syscall.Statfs(sharedMemory, &fs) != nil || fs.Bavail*uint64(fs.Bsize) < leastFree {
+		syscall.Statfs(tmpfsDir, &fs) != nil || fs.Bavail*uint64(fs.Bsize) < minFreeBytes {
 		return t.TempDir()
 	}
-	dir, err := os.MkdirTemp(sharedMemory, "natstest-")
+	dir, err := os.MkdirTemp(tmpfsDir, "natstest-")
 	if err != nil {
 		return t.TempDir()
 	}

@@ -5,36 +5,38 @@ import (
 	"time"
 )
 
-// Eventually returns as soon as cond holds and fails the test if it still does
-// not after limit. what completes the sentence "not within 5s: ...". cond runs in
-// the caller's goroutine, at once and then every few milliseconds; the limit
-// costs nothing when cond holds, so be generous with it. Time in which the machine
-// stood still, and with it all that is waited for, does not count.
-func Eventually(t testing.TB, limit time.Duration, what string, cond func() bool) {
+// Eventually polls cond until it returns true, and fails the test if that does not happen within
+// timeout. description states the expected condition, such as "the client is connected", and
+// appears in the failure message.
+//
+// cond runs in the caller's goroutine, first immediately and then at intervals that grow from 2 ms
+// to 50 ms. A generous timeout does not slow down a passing test. If the whole machine stalls, for
+// example because a VM is paused, the deadline is extended by the length of the stall.
+func Eventually(t testing.TB, timeout time.Duration, description string, cond func() bool) {
 	t.Helper()
-	const shortest, longest = 2 * time.Millisecond, 50 * time.Millisecond
-	const halt = 250 * time.Millisecond // nobody waits longer for a turn on two busy cores
-	end := time.Now().Add(limit)
-	for pause := shortest; ; pause = min(2*pause, longest) {
+	const minPause, maxPause = 2 * time.Millisecond, 50 * time.Millisecond
+	const stallThreshold = 250 * time.Millisecond // exceeds normal scheduling delay on two busy cores
+	deadline := time.Now().Add(timeout)
+	for pause := minPause; ; pause = min(2*pause, maxPause) {
 		if cond() {
 			return
 		}
-		left := time.Until(end)
-		if left <= 0 {
-			t.Fatalf("not within %v: %s", limit, what)
+		remaining := time.Until(deadline)
+		if remaining <= 0 {
+			t.Fatalf("not within %v: %s", timeout, description)
 			return
 		}
-		woken := time.Now().Add(min(pause, left))
-		<-time.After(min(pause, left))
-		if stood := time.Since(woken); stood > halt {
-			end = end.Add(stood)
+		expectedWake := time.Now().Add(min(pause, remaining))
+		<-time.After(min(pause, remaining))
+		if overslept := time.Since(expectedWake); overslept > stallThreshold {
+			deadline = deadline.Add(overslept)
 		}
 	}
 }
 
-// OnTime calls try once, and fails the test with its error.
+// OnTime calls try once and fails the test if try returns an error.
 //
-// Deprecated: Assert timing rules in [FakeTime]. OnTime remains only because it was released.
+// Deprecated: Assert timing rules in [FakeTime]. OnTime remains only for compatibility.
 func OnTime(t testing.TB, try func() error) {
 	t.Helper()
 	if err := try(); err != nil {

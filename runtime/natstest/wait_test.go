@@ -21,7 +21,7 @@ func TestEventually(t *testing.T) {
 		}
 
 		looks := 0
-		got := failureOf(t, func(t testing.TB) {
+		got := captureFatal(t, func(t testing.TB) {
 			began := time.Now()
 			Eventually(t, time.Second, "it rains", func() bool {
 				looks++

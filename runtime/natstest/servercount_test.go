@@ -9,14 +9,15 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// What Reserve and Start give where three servers are wanted is used like one server.
+// With serverCount set to 3, the Node that Reserve returns is a cluster that behaves like one
+// server.
 func TestSeveral(t *testing.T) {
-	several = 3 // before others run beside this one
+	serverCount = 3 // before others run beside this one
 	n := Reserve(t)
-	several = 1
+	serverCount = 1
 	t.Parallel()
 	n.Up()
-	if peers := n.whole.nodes; len(peers) != 3 {
+	if peers := n.cluster.nodes; len(peers) != 3 {
 		t.Fatalf("%d servers", len(peers))
 	}
 	p := StartProxy(t, n.URL())
@@ -32,10 +33,10 @@ func TestSeveral(t *testing.T) {
 	if others := nc.DiscoveredServers(); len(others) != 0 {
 		t.Errorf("a client is told of %q", others)
 	}
-	kv := bucket(t, nc, "b", Copies(p.URL(), 1))
+	kv := ensureBucket(t, nc, "b", Copies(p.URL(), 1))
 	eventuallyPut(t, kv, "k", "v")
 	n.DisableJetStream()
-	for _, member := range n.whole.nodes {
+	for _, member := range n.cluster.nodes {
 		if member.Server().JetStreamEnabled() {
 			t.Errorf("%s has JetStream", member.name)
 		}
@@ -43,8 +44,8 @@ func TestSeveral(t *testing.T) {
 	n.EnableJetStream() // restarts them
 	eventuallyHas(t, kv, "k", "v")
 	n.Stop()
-	Eventually(t, limit, "the client sees them go", func() bool { return !nc.IsConnected() })
-	for _, member := range n.whole.nodes {
+	Eventually(t, waitTimeout, "the client sees them go", func() bool { return !nc.IsConnected() })
+	for _, member := range n.cluster.nodes {
 		if member.Server() != nil {
 			t.Errorf("%s is up", member.name)
 		}
