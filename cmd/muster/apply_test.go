@@ -14,7 +14,8 @@ import (
 	"muster/wire"
 )
 
-// expectOutput checks a command's exit code, and that it printed each part on either stream.
+// expectOutput fails the test unless the command exited with code and printed each of parts on
+// standard output or standard error.
 func expectOutput(t *testing.T, r clitest.Result, code int, parts ...string) {
 	t.Helper()
 	for _, part := range append(parts, "") {
@@ -24,7 +25,8 @@ func expectOutput(t *testing.T, r clitest.Result, code int, parts ...string) {
 	}
 }
 
-// runWith runs commands with flags before their name, as a shell alias does.
+// runWith returns a function that runs a muster command with flags placed before the command name,
+// as a shell alias would place them. command is split at spaces; args are passed unchanged.
 func runWith(flags ...string) func(stdin, command string, args ...string) clitest.Result {
 	return func(stdin, command string, args ...string) clitest.Result {
 		return muster.RunIn(stdin, slices.Concat(flags, []string{"--timeout=30s"}, strings.Fields(command), args)...)

@@ -14,126 +14,130 @@ import (
 	"muster/cmd/muster/cli"
 )
 
-// asyncValid holds a document to the rules of AsyncAPI 3.0.0 for what it uses of them; written from the specification.
-func asyncValid(doc map[string]any) (wrong []string) {
-	say := func(format string, args ...any) { wrong = append(wrong, fmt.Sprintf(format, args...)) }
-	only := func(where string, o map[string]any, required, optional string) {
+// validateAsyncAPI checks doc against the parts of the AsyncAPI 3.0.0 specification that Muster's
+// document uses, and returns one message per violation.
+func validateAsyncAPI(doc map[string]any) (problems []string) {
+	report := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
+	// In these helpers, where names the part of the document for error messages. required and
+	// optional are space-separated field names.
+	checkFields := func(where string, o map[string]any, required, optional string) {
 		for _, name := range strings.Fields(required) {
 			if _, ok := o[name]; !ok {
-				say("%s lacks %s", where, name)
+				report("%s lacks %s", where, name)
 			}
 		}
 		for name := range o {
 			if !slices.Contains(strings.Fields(required+" "+optional), name) && !strings.HasPrefix(name, "x-") {
-				say("%s has %s, which is no member of it", where, name)
+				report("%s has unknown field %s", where, name)
 			}
 		}
 	}
-	of := func(where string, v any) map[string]any {
+	asObject := func(where string, v any) map[string]any {
 		o, ok := v.(map[string]any)
 		if !ok {
-			say("%s is no object", where)
+			report("%s is not an object", where)
 		}
 		return o
 	}
+	// resolve returns the path and the target of the $ref object v.
 	resolve := func(where string, v any) (string, map[string]any) {
-		o := of(where, v)
-		only(where, o, "$ref", "")
+		o := asObject(where, v)
+		checkFields(where, o, "$ref", "")
 		path, _ := o["$ref"].(string)
-		at := any(doc)
+		target := any(doc)
 		for token := range strings.SplitSeq(strings.TrimPrefix(path, "#/"), "/") {
-			at = of(path, at)[token]
+			target = asObject(path, target)[token]
 		}
-		return path, of(where+" → "+path, at)
+		return path, asObject(where+" → "+path, target)
 	}
-	payload := func(where string, v any) {
-		o := of(where, v)
+	checkPayload := func(where string, v any) {
+		o := asObject(where, v)
 		if _, isRef := o["$ref"]; isRef {
 			_, o = resolve(where, v)
 		}
-		if _, other := o["schemaFormat"]; other {
-			only(where, o, "schemaFormat schema", "")
-			o = of(where, o["schema"])
+		if _, hasFormat := o["schemaFormat"]; hasFormat {
+			checkFields(where, o, "schemaFormat schema", "")
+			o = asObject(where, o["schema"])
 		}
 		if len(o) == 0 {
-			say("%s says nothing", where)
+			report("%s has an empty schema", where)
 		}
 	}
-	message := func(where string, m map[string]any) {
-		only(where, m, "payload", "name title summary description contentType headers correlationId tags externalDocs bindings examples traits")
-		payload(where+".payload", m["payload"])
-		if h, ok := m["headers"]; ok && of(where, h)["type"] != "object" {
-			say("%s.headers must be of type object", where)
+	checkMessage := func(where string, m map[string]any) {
+		checkFields(where, m, "payload", "name title summary description contentType headers correlationId tags externalDocs bindings examples traits")
+		checkPayload(where+".payload", m["payload"])
+		if h, ok := m["headers"]; ok && asObject(where, h)["type"] != "object" {
+			report("%s.headers must be of type object", where)
 		}
 	}
-	key := regexp.MustCompile(`^[\w\d.\-_]+$`)
-	keys := func(where string, o map[string]any) {
+	validKey := regexp.MustCompile(`^[\w\d.\-_]+$`)
+	checkKeys := func(where string, o map[string]any) {
 		for k := range o {
-			if !key.MatchString(k) {
-				say("%s: the name %q is not allowed", where, k)
+			if !validKey.MatchString(k) {
+				report("%s: the name %q is not allowed", where, k)
 			}
 		}
 	}
 
-	only("the document", doc, "asyncapi info", "id servers defaultContentType channels operations components")
+	checkFields("the document", doc, "asyncapi info", "id servers defaultContentType channels operations components")
 	if doc["asyncapi"] != "3.0.0" {
-		say("asyncapi is %v", doc["asyncapi"])
+		report("asyncapi is %v", doc["asyncapi"])
 	}
-	only("info", of("info", doc["info"]), "title version", "description termsOfService contact license tags externalDocs")
-	components := of("components", doc["components"])
-	only("components", components, "", "schemas servers channels operations messages securitySchemes serverVariables parameters correlationIds replies replyAddresses externalDocs tags operationTraits messageTraits")
+	checkFields("info", asObject("info", doc["info"]), "title version", "description termsOfService contact license tags externalDocs")
+	components := asObject("components", doc["components"])
+	checkFields("components", components, "", "schemas servers channels operations messages securitySchemes serverVariables parameters correlationIds replies replyAddresses externalDocs tags operationTraits messageTraits")
 	for _, kind := range []string{"messages", "schemas"} {
-		keys(kind, of(kind, components[kind]))
+		checkKeys(kind, asObject(kind, components[kind]))
 	}
-	for name, m := range of("messages", components["messages"]) {
-		message("message "+name, of(name, m))
+	for name, m := range asObject("messages", components["messages"]) {
+		checkMessage("message "+name, asObject(name, m))
 	}
-	for name, v := range of("channels", doc["channels"]) {
-		where, c := "channel "+name, of(name, v)
-		only(where, c, "", "address messages title summary description servers parameters tags externalDocs bindings")
+	for name, v := range asObject("channels", doc["channels"]) {
+		where, c := "channel "+name, asObject(name, v)
+		checkFields(where, c, "", "address messages title summary description servers parameters tags externalDocs bindings")
 		address, _ := c["address"].(string)
-		var named []string
+		var placeholders []string
 		for _, m := range regexp.MustCompile(`\{([^}]*)\}`).FindAllStringSubmatch(address, -1) {
-			named = append(named, m[1])
+			placeholders = append(placeholders, m[1])
 		}
-		parameters := of(where, c["parameters"])
-		if len(named) != len(parameters) {
-			say("%s: parameters of the address are %v, described %v", where, named, parameters)
+		parameters := asObject(where, c["parameters"])
+		if len(placeholders) != len(parameters) {
+			report("%s: the address has parameters %v, but the channel describes %v", where, placeholders, parameters)
 		}
-		for _, p := range named {
-			only(where+" "+p, of(where+" "+p, parameters[p]), "", "enum default description examples location")
+		for _, p := range placeholders {
+			checkFields(where+" "+p, asObject(where+" "+p, parameters[p]), "", "enum default description examples location")
 		}
-		keys(where, of(where, c["messages"]))
-		for m, v := range of(where, c["messages"]) {
+		checkKeys(where, asObject(where, c["messages"]))
+		for m, v := range asObject(where, c["messages"]) {
 			_, target := resolve(where+" "+m, v)
-			message(where+" "+m, target)
+			checkMessage(where+" "+m, target)
 		}
 	}
-	for name, v := range of("operations", doc["operations"]) {
-		where, o := "operation "+name, of(name, v)
-		only(where, o, "action channel", "title summary description security tags externalDocs bindings traits messages reply")
+	for name, v := range asObject("operations", doc["operations"]) {
+		where, o := "operation "+name, asObject(name, v)
+		checkFields(where, o, "action channel", "title summary description security tags externalDocs bindings traits messages reply")
 		if o["action"] != "send" && o["action"] != "receive" {
-			say("%s: action %v", where, o["action"])
+			report("%s: invalid action %v", where, o["action"])
 		}
-		within := func(where string, o map[string]any) {
+		checkChannelRefs := func(where string, o map[string]any) {
 			channel, _ := resolve(where, o["channel"])
 			if !strings.HasPrefix(channel, "#/channels/") {
-				say("%s: its channel is %s", where, channel)
+				report("%s: channel reference %s is not under #/channels/", where, channel)
 			}
 			messages, _ := o["messages"].([]any)
 			for _, m := range messages {
 				if path, _ := resolve(where, m); !strings.HasPrefix(path, channel+"/messages/") {
-					say("%s: its message %s is not of its channel", where, path)
+					report("%s: message %s does not belong to the operation's channel", where, path)
 				}
 			}
 		}
-		within(where, o)
+		checkChannelRefs(where, o)
 		if r, ok := o["reply"]; ok {
-			only(where+" reply", of(where, r), "", "address channel messages")
-			within(where+" reply", of(where, r))
+			checkFields(where+" reply", asObject(where, r), "", "address channel messages")
+			checkChannelRefs(where+" reply", asObject(where, r))
 		}
 	}
-	return wrong
+	return problems
 }
 
 func TestAsyncAPI(t *testing.T) {
@@ -149,8 +153,8 @@ func TestAsyncAPI(t *testing.T) {
 		return doc
 	}
 	doc := read()
-	if wrong := asyncValid(doc); len(wrong) > 0 {
-		t.Errorf("not AsyncAPI 3.0.0:\n%s", strings.Join(wrong, "\n"))
+	if problems := validateAsyncAPI(doc); len(problems) > 0 {
+		t.Errorf("not AsyncAPI 3.0.0:\n%s", strings.Join(problems, "\n"))
 	}
 	if path := os.Getenv("ASYNCAPI_SCHEMA"); path != "" { // the published one, which .ci/asyncapi fetches
 		schema, err := jsonschema.NewCompiler().Compile(path)
@@ -183,7 +187,7 @@ func TestAsyncAPI(t *testing.T) {
 	if _, ok := addresses["trigger.declare.view"]; ok {
 		t.Error("what changes nothing has a trigger")
 	}
-	for what, spoil := range map[string]func(map[string]any){ // the check can fail
+	for what, corrupt := range map[string]func(map[string]any){ // the check can fail
 		"version": func(d map[string]any) { d["asyncapi"] = "2.6.0" },
 		"a reference into nothing": func(d map[string]any) {
 			d["operations"].(map[string]any)["declare.set"].(map[string]any)["channel"] = map[string]any{"$ref": "#/channels/none"}
@@ -197,8 +201,8 @@ func TestAsyncAPI(t *testing.T) {
 		},
 	} {
 		d := read()
-		spoil(d)
-		if len(asyncValid(d)) == 0 {
+		corrupt(d)
+		if len(validateAsyncAPI(d)) == 0 {
 			t.Errorf("%s: not seen", what)
 		}
 	}

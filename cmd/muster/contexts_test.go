@@ -11,7 +11,7 @@ import (
 	"muster/runtime/natstest"
 )
 
-// The bench needs real time; its own tests connect with a context.
+// The bench command is left out because it needs real time. Its own tests cover --context.
 func TestConnection_EveryCommandTakesContexts(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t, natstest.With(func(o *server.Options) { o.Username, o.Password = "anna", "secret" }))

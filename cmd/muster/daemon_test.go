@@ -46,7 +46,8 @@ func TestDaemon_StopsInOrderWhenItsTerminalCloses(t *testing.T) {
 	}
 }
 
-// TestDaemon_CommandsOfAHiveEndThoughNobodyReadsItsLog, whatever they print.
+// A hive's --on-change command must finish even if it prints a lot and the hive's log is never
+// read.
 func TestDaemon_CommandsOfAHiveEndThoughNobodyReadsItsLog(t *testing.T) {
 	t.Parallel()
 	node := natstest.Start(t)
@@ -54,7 +55,7 @@ func TestDaemon_CommandsOfAHiveEndThoughNobodyReadsItsLog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	for _, bucket := range []string{wire.BucketReported, wire.BucketWanted} {
 		kv, err := js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: bucket})
@@ -67,7 +68,7 @@ func TestDaemon_CommandsOfAHiveEndThoughNobodyReadsItsLog(t *testing.T) {
 	}
 	did := filepath.Join(t.TempDir(), "did")
 	startProcess(t, "hive", "--name", "h1", "--nats", node.URL(), "--on-change", "yes | head -c 300000; : >"+did)
-	natstest.Eventually(t, waitLimit, "its command ends", func() bool {
+	natstest.Eventually(t, waitTimeout, "its command ends", func() bool {
 		_, err := os.Stat(did)
 		return err == nil
 	})

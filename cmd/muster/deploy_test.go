@@ -21,8 +21,12 @@ import (
 	"muster/cmd/muster/serve"
 )
 
-// takes tells whether the program takes a command line, without running it.
-func takes(t *testing.T, args []string) {
+// This file checks the systemd units and Kubernetes manifests under deploy/ against the flags,
+// environment variables and shutdown time of the muster program.
+
+// expectValidArgs fails the test unless args parse as a muster command line. It does not run the
+// command.
+func expectValidArgs(t *testing.T, args []string) {
 	t.Helper()
 	var c commands
 	parser, err := kong.New(&c, kong.Name("muster"), kong.Vars(functions.Vars()), kong.Exit(func(int) { t.Errorf("muster %q asks for help", args) }))
@@ -34,8 +38,9 @@ func takes(t *testing.T, args []string) {
 	}
 }
 
-// reads tells whether the program takes a variable from its environment.
-func reads(t *testing.T, variable string) {
+// expectEnvVarRead fails the test unless the environment variable sets one of muster's NATS
+// connection flags.
+func expectEnvVarRead(t *testing.T, variable string) {
 	t.Helper()
 	t.Setenv(variable, "something")
 	if (connection.Flags{}).WithEnv() == (connection.Flags{}) {
@@ -46,7 +51,8 @@ func reads(t *testing.T, variable string) {
 	}
 }
 
-// unitKeys are the settings of systemd that our units use; any other is a typing error or new here.
+// unitKeys lists, by section, the systemd settings that the units use. Any other setting is either
+// a typo or must be added here.
 var unitKeys = map[string][]string{
 	"Unit": {"Description", "Documentation", "After", "Wants", "Conflicts", "StartLimitIntervalSec"},
 	"Service": {
@@ -58,7 +64,8 @@ var unitKeys = map[string][]string{
 	"Install": {"WantedBy"},
 }
 
-// TestDeploy_Units: systemd's units are well formed, and start the program with flags and variables that it has.
+// The systemd units are well formed and use only flags and environment variables that muster
+// supports.
 func TestDeploy_Units(t *testing.T) {
 	units, err := filepath.Glob("../../deploy/systemd/*.service")
 	if err != nil || len(units) != 5 {
@@ -88,7 +95,8 @@ func TestDeploy_Units(t *testing.T) {
 				t.Errorf("%s: %d times %s", file, len(unit[key]), key)
 			}
 		}
-		// systemd takes SIGHUP, SIGINT, SIGTERM and SIGPIPE for a clean end, and gives up after five starts in ten seconds.
+		// systemd treats SIGHUP, SIGINT, SIGTERM and SIGPIPE as a clean exit, and by default stops
+		// restarting a unit after five starts in ten seconds.
 		if !slices.Equal(unit["Restart"], []string{"always"}) || !slices.Equal(unit["StartLimitIntervalSec"], []string{"0"}) {
 			t.Errorf("%s: it may end for good", file)
 		}
@@ -96,7 +104,7 @@ func TestDeploy_Units(t *testing.T) {
 		if filepath.Base(start[0]) != "muster" {
 			continue
 		}
-		takes(t, start[1:])
+		expectValidArgs(t, start[1:])
 		if d, err := time.ParseDuration(unit["TimeoutStopSec"][0] + "s"); err != nil || d <= serve.StopWithin {
 			t.Errorf("%s: killed after %v, it may take %v", file, d, serve.StopWithin)
 		}
@@ -113,7 +121,7 @@ func TestDeploy_Units(t *testing.T) {
 		for _, variables := range unit["Environment"] {
 			for _, v := range strings.Fields(variables) {
 				name, value, _ := strings.Cut(v, "=")
-				reads(t, name)
+				expectEnvVarRead(t, name)
 				credential, ok := strings.CutPrefix(value, "%d/")
 				if !ok || !slices.ContainsFunc(unit["LoadCredential"], func(s string) bool { return strings.HasPrefix(s, credential+":") }) {
 					t.Errorf("%s: %s is no credential that is loaded", file, v)
@@ -121,12 +129,13 @@ func TestDeploy_Units(t *testing.T) {
 			}
 		}
 		for _, m := range regexp.MustCompile(`(?m)^#.*?(NATS_\w+|MUSTER_\w+)=`).FindAllStringSubmatch(string(text), -1) {
-			reads(t, m[1])
+			expectEnvVarRead(t, m[1])
 		}
 	}
 }
 
-// These are what our manifests use of Kubernetes' API, by its names; a member that is not here is refused.
+// These types model the subset of the Kubernetes API that the manifests use. Decoding rejects any
+// field that is not listed here.
 type (
 	labels   map[string]string
 	metadata struct {
@@ -223,7 +232,8 @@ type (
 		MinAvailable int `yaml:"minAvailable"`
 		Selector     selector
 	}
-	// nackStream has the members of NACK's v1beta2 resource that we use.
+	// nackStream holds the fields that the manifests use from the v1beta2 Stream resource of NACK,
+	// the NATS controller for Kubernetes.
 	nackStream struct {
 		Name, Description, Retention, Storage, Discard string
 		Subjects                                       []string
@@ -255,8 +265,8 @@ type (
 	}
 )
 
-// manifests reads a file of them.
-func manifests(t *testing.T, file string) (all []manifest) {
+// readManifests decodes every YAML document in file.
+func readManifests(t *testing.T, file string) (all []manifest) {
 	t.Helper()
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -276,8 +286,8 @@ func manifests(t *testing.T, file string) (all []manifest) {
 	}
 }
 
-// strictly decodes a part of a manifest and refuses members that are not known.
-func strictly(t *testing.T, n yaml.Node, v any) {
+// decodeStrict decodes n into v and fails the test on unknown fields.
+func decodeStrict(t *testing.T, n yaml.Node, v any) {
 	t.Helper()
 	text, err := yaml.Marshal(&n)
 	if err != nil {
@@ -292,7 +302,7 @@ func strictly(t *testing.T, n yaml.Node, v any) {
 
 func TestDeploy_Kubernetes(t *testing.T) {
 	byKind := map[string]manifest{}
-	for _, m := range manifests(t, "../../deploy/kubernetes/muster.yaml") {
+	for _, m := range readManifests(t, "../../deploy/kubernetes/muster.yaml") {
 		byKind[m.APIVersion+" "+m.Kind] = m
 	}
 	want := []string{"apps/v1 Deployment", "policy/v1 PodDisruptionBudget", "v1 ServiceAccount"}
@@ -301,8 +311,8 @@ func TestDeploy_Kubernetes(t *testing.T) {
 	}
 	var d deployment
 	var pdb disruptionBudget
-	strictly(t, byKind[want[0]].Spec, &d)
-	strictly(t, byKind[want[1]].Spec, &pdb)
+	decodeStrict(t, byKind[want[0]].Spec, &d)
+	decodeStrict(t, byKind[want[1]].Spec, &pdb)
 	pod := d.Template.Spec
 	for what, l := range map[string]labels{"budget": pdb.Selector.MatchLabels, "pods": d.Template.Metadata.Labels, "spread": pod.Spread[0].LabelSelector.MatchLabels} {
 		if len(l) == 0 || !maps.Equal(l, d.Selector.MatchLabels) {
@@ -319,7 +329,7 @@ func TestDeploy_Kubernetes(t *testing.T) {
 		t.Errorf("killed after %d s, it may take %v", pod.Grace, serve.StopWithin)
 	}
 	c := pod.Containers[0]
-	takes(t, c.Args)
+	expectValidArgs(t, c.Args)
 	port := "0.0.0.0:9464"
 	if !slices.Contains(c.Args, port) || c.Ports[0].ContainerPort != 9464 || d.Template.Metadata.Annotations["prometheus.io/port"] != "9464" {
 		t.Errorf("args %q, ports %+v: HTTP must be reached from outside the pod", c.Args, c.Ports)
@@ -330,7 +340,7 @@ func TestDeploy_Kubernetes(t *testing.T) {
 		}
 	}
 	for _, e := range c.Env {
-		reads(t, e.Name)
+		expectEnvVarRead(t, e.Name)
 		if strings.HasPrefix(e.Value, "/") && filepath.Dir(e.Value) != c.VolumeMounts[0].MountPath {
 			t.Errorf("%s is %s, mounted is %s", e.Name, e.Value, c.VolumeMounts[0].MountPath)
 		}
@@ -345,9 +355,9 @@ func TestDeploy_Kubernetes(t *testing.T) {
 
 func TestDeploy_KubernetesStreams(t *testing.T) {
 	names := map[string]bool{}
-	for _, m := range manifests(t, "../../deploy/kubernetes/streams.yaml") {
+	for _, m := range readManifests(t, "../../deploy/kubernetes/streams.yaml") {
 		var s nackStream
-		strictly(t, m.Spec, &s)
+		decodeStrict(t, m.Spec, &s)
 		if m.APIVersion != "jetstream.nats.io/v1beta2" || m.Kind != "Stream" || !regexp.MustCompile(`^[a-z0-9]([a-z0-9-]*[a-z0-9])?$`).MatchString(m.Metadata.Name) {
 			t.Errorf("%s %s %q", m.APIVersion, m.Kind, m.Metadata.Name)
 		}

@@ -18,12 +18,12 @@ func TestHelp(t *testing.T) {
 	if bare := muster.Run(); bare != top {
 		t.Errorf("muster alone prints something else than muster --help: %+v", bare)
 	}
-	says(t, top, "muster up", "Exit codes: 0 success, 2 usage, 3 refused, 4 conflict, 5 unavailable")
-	says(t, top, "sled Run on a sled", "sled unlock Prove")
+	expectHelpContains(t, top, "muster up", "Exit codes: 0 success, 2 usage, 3 refused, 4 conflict, 5 unavailable")
+	expectHelpContains(t, top, "sled Run on a sled", "sled unlock Prove")
 	fields := reflect.VisibleFields(reflect.TypeFor[commands]())
 	for _, f := range fields {
 		name := strings.ToLower(f.Name)
-		says(t, top, "\n  "+name)
+		expectHelpContains(t, top, "\n  "+name)
 		page := muster.Run(name, "--help")
 		if page.Code != cli.OK || page.Err != "" || !strings.HasPrefix(page.Out, "Usage: muster "+name) {
 			t.Errorf("muster %s --help: %+v", name, page)
@@ -34,20 +34,21 @@ func TestHelp(t *testing.T) {
 			}
 		}
 		if _, ok := f.Type.FieldByName("Flags"); ok {
-			says(t, page, "--nats=URL", "$NATS_URL", "--creds=FILE", "$NATS_CREDS", "--context=NAME", "$NATS_CONTEXT")
+			expectHelpContains(t, page, "--nats=URL", "$NATS_URL", "--creds=FILE", "$NATS_CREDS", "--context=NAME", "$NATS_CONTEXT")
 		}
 	}
-	says(t, muster.Run("call", "--help"), "Exit codes: 0 success, 2 usage, 3 refused, 4 conflict, 5 unavailable", "Muster-Request-Id")
-	says(t, muster.Run("up", "--help"), "127.0.0.1:4222", ".muster", serve.HTTPDefault)
-	says(t, muster.Run("serve", "--help"), serve.HTTPDefault, "SIGTERM")
-	says(t, muster.Run("hive", "--help"), "MUSTER_HIVE, MUSTER_AGENT and MUSTER_STATE")
-	says(t, muster.Run("sled", "--help"), "--part=P", "--serial=S", "--store=DIR", "--on-start=CMD", "--on-network=CMD", "--http=ADDR", "sled unlock", "MUSTER_SUBNET")
-	says(t, muster.Run("sled", "unlock", "--help"), "--part=P", "--timeout=10s", "never the secret")
-	says(t, muster.Run("bench", "--help"), "muster_bench", "(default 3s)")
+	expectHelpContains(t, muster.Run("call", "--help"), "Exit codes: 0 success, 2 usage, 3 refused, 4 conflict, 5 unavailable", "Muster-Request-Id")
+	expectHelpContains(t, muster.Run("up", "--help"), "127.0.0.1:4222", ".muster", serve.HTTPDefault)
+	expectHelpContains(t, muster.Run("serve", "--help"), serve.HTTPDefault, "SIGTERM")
+	expectHelpContains(t, muster.Run("hive", "--help"), "MUSTER_HIVE, MUSTER_AGENT and MUSTER_STATE")
+	expectHelpContains(t, muster.Run("sled", "--help"), "--part=P", "--serial=S", "--store=DIR", "--on-start=CMD", "--on-network=CMD", "--http=ADDR", "sled unlock", "MUSTER_SUBNET")
+	expectHelpContains(t, muster.Run("sled", "unlock", "--help"), "--part=P", "--timeout=10s", "never the secret")
+	expectHelpContains(t, muster.Run("bench", "--help"), "muster_bench", "(default 3s)")
 }
 
-// says checks a help page for texts, however its lines are broken.
-func says(t *testing.T, page clitest.Result, texts ...string) {
+// expectHelpContains fails the test unless the help page contains each of texts, ignoring line
+// wrapping.
+func expectHelpContains(t *testing.T, page clitest.Result, texts ...string) {
 	t.Helper()
 	flat := strings.Join(strings.Fields(page.Out), " ")
 	for _, text := range texts {

@@ -11,44 +11,46 @@ import (
 	"muster/cmd/muster/cli/clitest"
 )
 
-// muster is the whole program.
+// muster runs the complete muster command line inside the test process.
 var muster = clitest.Program(command)
 
 func TestMain(m *testing.M) { clitest.Main(m, main) }
 
-// waitLimit bounds the waits in real time.
-const waitLimit = time.Minute
+// waitTimeout bounds each wait in tests that run in real time.
+const waitTimeout = time.Minute
 
-// process is the program as a child process. Both of its outputs go to one pipe.
+// process is muster running as a child process. Its standard output and standard error share one
+// pipe.
 type process struct {
-	cmd *exec.Cmd
-	log *os.File // the reading end of the pipe
-	end chan error
+	cmd    *exec.Cmd
+	log    *os.File   // the reading end of the pipe
+	exited chan error // receives the result of cmd.Wait
 }
 
-// startProcess starts a process that is killed when the test ends.
+// startProcess runs muster with args in a child process that is killed when the test ends. The
+// child is this test binary: MUSTER_TEST_MAIN=1 makes TestMain call main instead of running tests.
 func startProcess(t *testing.T, args ...string) *process {
 	t.Helper()
 	read, write, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &process{cmd: exec.Command(os.Args[0], args...), log: read, end: make(chan error, 1)}
+	p := &process{cmd: exec.Command(os.Args[0], args...), log: read, exited: make(chan error, 1)}
 	p.cmd.Env = append(os.Environ(), "MUSTER_TEST_MAIN=1")
 	p.cmd.Stdout, p.cmd.Stderr = write, write
 	if err := p.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
 	write.Close()
-	go func() { p.end <- p.cmd.Wait() }()
-	t.Cleanup(func() { p.cmd.Process.Kill(); read.Close() }) //nolint:errcheck // it has ended
+	go func() { p.exited <- p.cmd.Wait() }()
+	t.Cleanup(func() { p.cmd.Process.Kill(); read.Close() }) //nolint:errcheck // the process may have exited already
 	return p
 }
 
 // readUntil reads the process's output up to the line that contains text.
 func (p *process) readUntil(t *testing.T, text string) {
 	t.Helper()
-	if err := p.log.SetReadDeadline(time.Now().Add(waitLimit)); err != nil {
+	if err := p.log.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	output := ""
@@ -56,7 +58,7 @@ func (p *process) readUntil(t *testing.T, text string) {
 		line, err := in.ReadString('\n')
 		output += line
 		if err != nil {
-			t.Fatalf("%v before it printed %q; output:\n%s", err, text, output)
+			t.Fatalf("read output while waiting for %q: %v; output so far:\n%s", text, err, output)
 		}
 	}
 }
@@ -68,11 +70,11 @@ func (p *process) stopWith(t *testing.T, s os.Signal) {
 		t.Fatal(err)
 	}
 	select {
-	case err := <-p.end:
+	case err := <-p.exited:
 		if err != nil {
 			t.Errorf("muster %s after %v: %v", p.cmd.Args[1], s, err)
 		}
-	case <-time.After(waitLimit):
+	case <-time.After(waitTimeout):
 		t.Errorf("muster %s still runs after %v", p.cmd.Args[1], s)
 	}
 }

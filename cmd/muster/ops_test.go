@@ -15,7 +15,8 @@ import (
 	"muster/runtime/natstest"
 )
 
-// TestOps_Examples runs the examples in the help of every op while NATS is away: each comes as far as its files or the connection.
+// TestOps_Examples runs the examples in every operation's help page while NATS is unavailable. Each
+// example must pass argument parsing, and fail only on a missing file or on the connection.
 func TestOps_Examples(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		away, man := natstest.Reserve(t).URL(), strings.ReplaceAll(muster.Run("man").Out, `\-`, "-")
@@ -27,7 +28,7 @@ func TestOps_Examples(t *testing.T) {
 					t.Errorf("%s has no example, or is not in the manual page", name)
 				}
 				for _, example := range examples {
-					words, _ := shellWords(t, example)
+					words, _ := splitCommandLine(t, example)
 					r := muster.Run(append(words[1:], "--nats", away)...)
 					if unconnected := r.Code == cli.Unavailable && strings.Contains(r.Err, "connect to NATS"); !unconnected && !strings.Contains(r.Err, "no such file") {
 						t.Errorf("%s: %+v", example, r)

@@ -18,8 +18,8 @@ import (
 	"muster/wire"
 )
 
-// TestPerms_DiscoveryShowsWhatIsThere: `nats micro ls` asks once, and all that serve answer into one inbox, several of them
-// over one connection.
+// `nats micro ls` sends one request, and every service instance replies to the same inbox. All
+// replies must be permitted, even when several services share a connection.
 func TestPerms_DiscoveryShowsWhatIsThere(t *testing.T) {
 	for _, format := range []string{"conf", "jwt"} {
 		t.Run(format, func(t *testing.T) {
@@ -77,7 +77,8 @@ func TestPerms_DiscoveryShowsWhatIsThere(t *testing.T) {
 	}
 }
 
-// TestPerms_AdminMayRepair whatever there is, as the documents say it is done with the nats tool.
+// The admin role is permitted to make the repairs that the documentation describes for the nats
+// CLI.
 func TestPerms_AdminMayRepair(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		for _, format := range []string{"conf", "jwt"} {

@@ -13,20 +13,22 @@ import (
 	"muster/runtime/natstest"
 )
 
-// printingTo runs the program in a process of its own that prints to a file.
-func printingTo(t *testing.T, to *os.File, args ...string) (code int, said string) {
+// runWithStdout runs muster in a child process with the given standard output, and returns its exit
+// code and standard error.
+func runWithStdout(t *testing.T, stdout *os.File, args ...string) (code int, stderr string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, os.Args[0], args...)
 	cmd.Env = append(os.Environ(), "MUSTER_TEST_MAIN=1")
-	var err clitest.Output
-	cmd.Stdout, cmd.Stderr = to, &err
-	_ = cmd.Run() // its state tells more
-	return cmd.ProcessState.ExitCode(), err.String()
+	var errOutput clitest.Output
+	cmd.Stdout, cmd.Stderr = stdout, &errOutput
+	_ = cmd.Run() // the exit code is read from ProcessState
+	return cmd.ProcessState.ExitCode(), errOutput.String()
 }
 
-// What a command prints may be all that there is of it: the id of a lease, a dead trigger, a user's permissions.
+// A command's output may be the only copy of a lease ID, a dead-lettered trigger or a user's
+// permissions, so a failure to write the output must be reported.
 func TestPrinter_AnswerThatIsLostIsAFaultWithItsReason(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
@@ -69,12 +71,12 @@ func TestPrinter_WhoReadsNoFurtherHearsNothing(t *testing.T) {
 	}
 	defer write.Close()
 	read.Close()
-	natstest.Eventually(t, waitLimit, "nobody reads", func() bool { // a process that is just being started holds a copy of that end
+	natstest.Eventually(t, waitTimeout, "nobody reads", func() bool { // a process that is just being started holds a copy of that end
 		_, err := write.WriteString("\n")
 		return err != nil
 	})
 	for _, command := range []string{"asyncapi", "perms", "--help"} {
-		if code, said := printingTo(t, write, command); code == cli.OK || said != "" { // it died of SIGPIPE, as cat does
+		if code, said := runWithStdout(t, write, command); code == cli.OK || said != "" { // it died of SIGPIPE, as cat does
 			t.Errorf("muster %s: exit %d and %q", command, code, said)
 		}
 	}

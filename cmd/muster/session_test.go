@@ -19,11 +19,12 @@ import (
 	"muster/wire"
 )
 
-var update = flag.Bool("update", false, "rewrite the sessions in testdata with what the program says now")
+var update = flag.Bool("update", false, "rewrite the golden files (testdata/*.session and generated files under deploy/) from the current output")
 
-// TestSessions runs testdata/*.session, each on a NATS of its own where the functions run. In a session a line that
-// begins with "$ " is run; below it stands what it printed, what went to standard error with "! " in front, and the exit
-// code if it is not 0. "* " is a comment.
+// TestSessions replays the golden transcripts in testdata/*.session, each against its own NATS
+// server with `muster serve` running. In a transcript, a line that begins with "$ " is a command.
+// It is followed by the command's standard output, its standard error with each line prefixed by "!
+// ", and its exit code if that is not 0. A line that begins with "* " is a comment.
 func TestSessions(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.session")
 	if err != nil || len(files) == 0 {
@@ -47,21 +48,22 @@ func TestSessions(t *testing.T) {
 				if err := os.WriteFile("body.json", []byte("{\n  \"state\": \"offline\"\n}\n"), 0o600); err != nil {
 					t.Fatal(err)
 				}
-				got := replay(t, string(want))
+				got := replaySession(t, string(want))
 				if *update {
 					if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
 						t.Fatal(err)
 					}
 				}
 				if diff := cmp.Diff(strings.Split(string(want), "\n"), strings.Split(got, "\n")); diff != "" {
-					t.Errorf("go test ./cmd/muster -run TestSessions -update takes this over (-want +got):\n%s", diff)
+					t.Errorf("output differs from the transcript; to accept it, run go test ./cmd/muster -run TestSessions -update (-want +got):\n%s", diff)
 				}
 			})
 		})
 	}
 }
 
-// TestREADME_NATS runs the session in the README of deploy/nats on its server.conf.
+// TestREADME_NATS replays the commands in deploy/nats/README.md against a server that is started
+// from deploy/nats/server.conf.
 func TestREADME_NATS(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		const dir = "../../deploy/nats/"
@@ -86,29 +88,30 @@ func TestREADME_NATS(t *testing.T) {
 		node := natstest.StartConfig(t, clitest.Write(t, filepath.Join(t.TempDir(), "server.conf"), conf))
 		muster.Serve(t, node.URL())
 		t.Setenv("NATS_URL", node.URL())
-		if diff := cmp.Diff(want.String(), replay(t, want.String())); diff != "" {
+		if diff := cmp.Diff(want.String(), replaySession(t, want.String())); diff != "" {
 			t.Errorf("the README shows something else (-README +got):\n%s", diff)
 		}
-		bucketsAsIn(t, string(readme), natstest.Connect(t, node.URL()))
+		expectStreamsMatchREADME(t, string(readme), natstest.Connect(t, node.URL()))
 	})
 }
 
-// bucketsAsIn compares the table in a README with the buckets that are there.
-func bucketsAsIn(t *testing.T, readme string, nc *nats.Conn) {
+// expectStreamsMatchREADME fails the test unless the README's tables list exactly the buckets and
+// streams on the server, with their actual settings.
+func expectStreamsMatchREADME(t *testing.T, readme string, nc *nats.Conn) {
 	t.Helper()
 	js, err := jetstream.New(nc)
 	if err != nil {
 		t.Fatal(err)
 	}
 	onOff := map[bool]string{true: "on", false: "off"}
-	there := map[string]string{}
+	actual := map[string]string{}
 	for s := range js.ListStreams(t.Context()).Info() {
 		c := s.Config
 		if !strings.HasPrefix(c.Name, wire.BucketStream("")) {
-			there[c.Name] = fmt.Sprintf("%s | %.0fh", strings.ToLower(c.Retention.String()), c.MaxAge.Hours())
+			actual[c.Name] = fmt.Sprintf("%s | %.0fh", strings.ToLower(c.Retention.String()), c.MaxAge.Hours())
 			continue
 		}
-		there[c.Name] = fmt.Sprintf("%d | %s | %s | %s", c.MaxMsgsPerSubject, onOff[c.AllowDirect], onOff[c.AllowAtomicPublish], onOff[c.AllowMsgTTL])
+		actual[c.Name] = fmt.Sprintf("%d | %s | %s | %s", c.MaxMsgsPerSubject, onOff[c.AllowDirect], onOff[c.AllowAtomicPublish], onOff[c.AllowMsgTTL])
 	}
 	name := regexp.MustCompile("`(\\w+)`")
 	for _, row := range regexp.MustCompile("(?m)^\\| ((?:`(?:muster|MUSTER)_\\w+`(?:, )?)+) \\| (.+) \\|$").FindAllStringSubmatch(readme, -1) {
@@ -117,45 +120,48 @@ func bucketsAsIn(t *testing.T, readme string, nc *nats.Conn) {
 			if strings.HasPrefix(stream, "muster_") {
 				stream = wire.BucketStream(stream)
 			}
-			if there[stream] != row[2] {
-				t.Errorf("%s: the README says %q, it is %q (history, direct get, atomic batches, TTL)", stream, row[2], there[stream])
+			if actual[stream] != row[2] {
+				t.Errorf("%s: the README has %q, the server has %q (history, direct get, atomic batches, TTL)", stream, row[2], actual[stream])
 			}
-			delete(there, stream)
+			delete(actual, stream)
 		}
 	}
-	if len(there) > 0 {
-		t.Errorf("not in the README: %v", there)
+	if len(actual) > 0 {
+		t.Errorf("not in the README: %v", actual)
 	}
 }
 
-// changing is what is different each time.
-var changing = regexp.MustCompile(`"request_id":"[A-Za-z0-9]{22}"`)
+// requestIDPattern matches a generated request ID, which differs on every run.
+var requestIDPattern = regexp.MustCompile(`"request_id":"[A-Za-z0-9]{22}"`)
 
-// shown is a text as a session has it: without what changes each time, and with one word for the names of all functions.
-func shown(text string) string {
+// normalizeOutput converts command output to the form stored in transcripts. It replaces generated
+// request IDs with "…", and the list of all Muster functions (services) with FUNCTIONS.
+func normalizeOutput(text string) string {
 	text = strings.ReplaceAll(text, `"`+strings.Join(functions.Names(), `","`)+`"`, "FUNCTIONS")
-	return changing.ReplaceAllString(text, `"request_id":"…"`)
+	return requestIDPattern.ReplaceAllString(text, `"request_id":"…"`)
 }
 
-// replay runs the commands of a session and returns it as it went.
-func replay(t *testing.T, session string) string {
+// replaySession runs the commands of a transcript and returns a new transcript with their actual
+// output.
+func replaySession(t *testing.T, session string) string {
 	t.Helper()
 	var b strings.Builder
 	for line := range strings.Lines(session) {
 		session = session[len(line):]
 		text, isCommand := strings.CutPrefix(line, "$ ")
 		if !isCommand {
-			if strings.HasPrefix(line, "* ") || line == "\n" && strings.HasPrefix(session, "* ") { // other empty lines were printed
+			// other blank lines are output
+			if strings.HasPrefix(line, "* ") || line == "\n" && strings.HasPrefix(session, "* ") {
 				b.WriteString(line)
 			}
 			continue
 		}
 		b.WriteString(line)
-		words, stdin := shellWords(t, text)
+		words, stdin := splitCommandLine(t, text)
 		r := muster.RunIn(stdin, words[1:]...)
-		b.WriteString(shown(r.Out))
+		b.WriteString(normalizeOutput(r.Out))
 		for line := range strings.Lines(r.Err) {
-			b.WriteString("! " + shown(line))
+			b.WriteString("! " + normalizeOutput(line))
 		}
 		if r.Code != 0 {
 			fmt.Fprintf(&b, "exit %d\n", r.Code)
@@ -164,8 +170,9 @@ func replay(t *testing.T, session string) string {
 	return b.String()
 }
 
-// shellWords splits a command line that has at most single quotes and an echo in front of a pipe.
-func shellWords(t *testing.T, line string) (words []string, stdin string) {
+// splitCommandLine splits a muster command line into words. The only shell syntax that it supports
+// is single quotes and a leading "echo TEXT |", whose text is returned as stdin.
+func splitCommandLine(t *testing.T, line string) (words []string, stdin string) {
 	t.Helper()
 	for i, part := range strings.Split(strings.TrimSpace(line), "'") {
 		if i%2 == 1 { // quoted
@@ -186,7 +193,7 @@ func shellWords(t *testing.T, line string) (words []string, stdin string) {
 		stdin, words = words[1]+"\n", words[3:]
 	}
 	if strings.TrimPrefix(words[0], "./") != "muster" {
-		t.Fatalf("not a command of ours: %s", line)
+		t.Fatalf("not a muster command: %s", line)
 	}
 	return words, stdin
 }

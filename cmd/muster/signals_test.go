@@ -27,14 +27,14 @@ func TestSignals_TheSecondEndsAtOnce(t *testing.T) {
 	p := startProcess(t, args...)
 	p.readUntil(t, "\n")
 	signals := 0
-	natstest.Eventually(t, waitLimit, "a further SIGTERM ends it", func() bool {
+	natstest.Eventually(t, waitTimeout, "a further SIGTERM ends it", func() bool {
 		if p.cmd.Process.Signal(syscall.SIGTERM) == nil {
 			signals++
 		}
-		return len(p.end) > 0
+		return len(p.exited) > 0
 	})
 	var ended *exec.ExitError
-	if err := <-p.end; !errors.As(err, &ended) || ended.Sys().(syscall.WaitStatus).Signal() != syscall.SIGTERM || signals < 2 {
+	if err := <-p.exited; !errors.As(err, &ended) || ended.Sys().(syscall.WaitStatus).Signal() != syscall.SIGTERM || signals < 2 {
 		t.Errorf("ended with %v after %d signals, want death by the second SIGTERM or a later one", err, signals)
 	}
 }

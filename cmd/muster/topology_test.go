@@ -19,8 +19,9 @@ import (
 
 const deployNATS = "../../deploy/nats"
 
-// generated are the files under deploy that the program makes, and the commands that make them.
-func generated() map[string][]string {
+// generatedFiles maps the path of each file under deploy/ that holds muster's output to the
+// arguments that print it.
+func generatedFiles() map[string][]string {
 	perms := []string{"perms", "--role", "function:all"}
 	for _, name := range functions.Names() {
 		perms = append(perms, "--role", "function:"+name)
@@ -34,7 +35,8 @@ func generated() map[string][]string {
 	}
 }
 
-// TestDeploy_FilesAreWhatTheProgramMakes. go test ./cmd/muster -run TestDeploy -update makes them anew.
+// The generated files under deploy/ match muster's current output. To regenerate them, run: go test
+// ./cmd/muster -run TestDeploy -update
 func TestDeploy_FilesAreWhatTheProgramMakes(t *testing.T) {
 	if *update {
 		for _, kind := range []string{"buckets", "streams"} {
@@ -46,7 +48,7 @@ func TestDeploy_FilesAreWhatTheProgramMakes(t *testing.T) {
 			t.Fatal(r.Err)
 		}
 	}
-	for file, command := range generated() {
+	for file, command := range generatedFiles() {
 		want := muster.Run(command...)
 		if *update {
 			if err := os.WriteFile(file, []byte(want.Out), 0o644); err != nil { //nolint:gosec // a file of the repository
@@ -79,8 +81,8 @@ func TestDeploy_FilesAreWhatTheProgramMakes(t *testing.T) {
 	}
 }
 
-// TestTopology_IsTakenByAServer adds each configuration to a server as it is, and Muster then finds no difference and makes
-// nothing more.
+// A server accepts, unmodified, each stream configuration that `muster topology` writes. `muster
+// serve` then finds no configuration drift and creates no additional streams.
 func TestTopology_IsTakenByAServer(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)

@@ -1,4 +1,6 @@
-// Package nats_test holds deploy/nats to its word: the configuration starts a real server, and declare runs on it.
+// Package nats_test checks the NATS configuration files in deploy/nats: they have the documented
+// settings, and Muster's declare function, the service that stores desired state, runs on a real
+// server started from server.conf.
 package nats_test
 
 import (
@@ -32,8 +34,8 @@ import (
 	"muster/wire"
 )
 
-// waitLimit bounds every wait. It is generous because the machine may be busy.
-const waitLimit = time.Minute
+// waitTimeout bounds every wait. It is generous because the machine may be busy.
+const waitTimeout = time.Minute
 
 func TestServerConf_Settings(t *testing.T) {
 	o, err := server.ProcessConfigFile("server.conf")
@@ -68,11 +70,12 @@ func TestServerConf_Settings(t *testing.T) {
 	}
 }
 
-// TestServerConf_EveryLineSaysWhy: a setting that is not explained gets copied and never changed.
+// Every group of settings needs a comment, because operators copy an unexplained setting without
+// adapting it.
 func TestServerConf_EveryLineSaysWhy(t *testing.T) {
 	for _, file := range []string{"server.conf", "cluster.conf"} {
 		previous := ""
-		for _, line := range strings.Split(read(t, file), "\n") {
+		for _, line := range strings.Split(readFile(t, file), "\n") {
 			line = strings.TrimSpace(line)
 			block := line == "" || line == "}" || strings.HasSuffix(line, "{")
 			if !block && !strings.HasPrefix(line, "#") && previous == "" {
@@ -88,7 +91,7 @@ func TestServerConf_EveryLineSaysWhy(t *testing.T) {
 
 func TestClusterConf_Settings(t *testing.T) {
 	dir := t.TempDir()
-	for name, text := range map[string]string{"cluster.conf": read(t, "cluster.conf"), "accounts.conf": "accounts { MUSTER { jetstream: enabled, users: [ {user: a, password: b} ] } }"} {
+	for name, text := range map[string]string{"cluster.conf": readFile(t, "cluster.conf"), "accounts.conf": "accounts { MUSTER { jetstream: enabled, users: [ {user: a, password: b} ] } }"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -97,7 +100,7 @@ func TestClusterConf_Settings(t *testing.T) {
 	if err := os.Mkdir("tls", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	certificate(t, "tls/server.crt", "tls/server.key")
+	writeSelfSignedCert(t, "tls/server.crt", "tls/server.key")
 	if err := os.Link("tls/server.crt", "tls/ca.crt"); err != nil {
 		t.Fatal(err)
 	}
@@ -131,30 +134,30 @@ func TestServerConf_DeclareRunsOnIt(t *testing.T) {
 		if c := node.Server().JetStreamConfig(); c == nil || !c.SyncAlways {
 			t.Fatalf("the running server does not sync always: %+v", c)
 		}
-		serve(t, node.URL())
+		serveDeclare(t, node.URL())
 		nc := natstest.Connect(t, node.URL())
-		declareOn(t, nc)
+		exerciseDeclare(t, nc)
 
 		node.Restart()
 		// The first request may be lost with the old connection, and then takes all of waitLimit.
-		natstest.Eventually(t, 2*waitLimit, "the declaration, after a restart of the server", func() bool {
-			d, err := ask(nc, nil, `{}`, "view", "h1")
+		natstest.Eventually(t, 2*waitTimeout, "the declaration, after a restart of the server", func() bool {
+			d, err := requestDeclare(nc, nil, `{}`, "view", "h1")
 			return err == nil && d.Revision == 3 && len(d.Agents) == 2
 		})
 	})
 }
 
-// TestServerConf_WithTLSAndUsers fills in what is commented out, as the README says. It runs in real
-// time, because the server does not require TLS of an in-memory connection.
+// TestServerConf_WithTLSAndUsers uncomments the TLS and user settings, as the README instructs. It
+// runs in real time, because the server does not require TLS on an in-memory connection.
 func TestServerConf_WithTLSAndUsers(t *testing.T) {
-	conf := read(t, "server.conf")
+	conf := readFile(t, "server.conf")
 	head, tail, found := strings.Cut(conf, "# tls {\n")
 	if !found {
 		t.Fatal("tls is not in server.conf")
 	}
 	dir := t.TempDir()
 	cert := filepath.Join(dir, "server.crt")
-	certificate(t, cert, filepath.Join(dir, "server.key"))
+	writeSelfSignedCert(t, cert, filepath.Join(dir, "server.key"))
 	tail = regexp.MustCompile(`(?m)^# ?`).ReplaceAllString("# tls {\n"+tail, "")
 	file := filepath.Join(dir, "server.conf")
 	if err := os.WriteFile(file, []byte(head+strings.ReplaceAll(tail, "/etc/nats", dir)), 0o600); err != nil {
@@ -163,8 +166,8 @@ func TestServerConf_WithTLSAndUsers(t *testing.T) {
 	t.Setenv("MUSTER_PASSWORD", "not-in-the-file")
 	node := natstest.StartConfig(t, file)
 	options := []nats.Option{nats.RootCAs(cert), nats.UserInfo("muster", "not-in-the-file")}
-	serve(t, node.URL(), options...)
-	declareOn(t, natstest.Connect(t, node.URL(), options...))
+	serveDeclare(t, node.URL(), options...)
+	exerciseDeclare(t, natstest.Connect(t, node.URL(), options...))
 	for who, options := range map[string][]nats.Option{
 		"a stranger":                    options[:1],
 		"one who takes any certificate": {nats.UserInfo("muster", "not-in-the-file")},
@@ -176,7 +179,7 @@ func TestServerConf_WithTLSAndUsers(t *testing.T) {
 	}
 }
 
-func read(t *testing.T, file string) string {
+func readFile(t *testing.T, file string) string {
 	t.Helper()
 	b, err := os.ReadFile(file)
 	if err != nil {
@@ -185,8 +188,9 @@ func read(t *testing.T, file string) string {
 	return string(b)
 }
 
-// serve runs declare as muster serve does, until the test ends.
-func serve(t *testing.T, url string, options ...nats.Option) {
+// serveDeclare runs the declare function as `muster serve` does, until the test ends. It returns
+// once all readiness checks pass.
+func serveDeclare(t *testing.T, url string, options ...nats.Option) {
 	t.Helper()
 	bus, err := runtime.Connect(runtime.Options{
 		Name: "muster serve", Log: slog.New(slog.DiscardHandler),
@@ -201,7 +205,7 @@ func serve(t *testing.T, url string, options ...nats.Option) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
+		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		defer cancel()
 		if err := bus.Stop(ctx, svc); err != nil {
 			t.Error(err)
@@ -210,7 +214,7 @@ func serve(t *testing.T, url string, options ...nats.Option) {
 			t.Error(err)
 		}
 	})
-	natstest.Eventually(t, waitLimit, "ready", func() bool {
+	natstest.Eventually(t, waitTimeout, "ready", func() bool {
 		for _, c := range bus.Checks(t.Context(), []runtime.Function{fn}) {
 			if !c.OK {
 				return false
@@ -220,13 +224,15 @@ func serve(t *testing.T, url string, options ...nats.Option) {
 	})
 }
 
-// ask sends one request to declare.
-func ask(nc *nats.Conn, header nats.Header, body, op string, ids ...string) (d wire.Declaration, err error) {
+// requestDeclare calls the operation op of the declare function and decodes the reply. ids are the
+// trailing subject tokens: the hive (a managed host) and, optionally, the agent (a workload on it).
+// An error reply is returned as a *wire.Error.
+func requestDeclare(nc *nats.Conn, header nats.Header, body, op string, ids ...string) (d wire.Declaration, err error) {
 	msg := nats.NewMsg(wire.Subject(wire.Declare, op, ids...))
 	maps.Copy(msg.Header, header)
 	msg.Header.Set(wire.HeaderTimeout, "30s")
 	msg.Data = []byte(body)
-	reply, err := nc.RequestMsg(msg, waitLimit)
+	reply, err := nc.RequestMsg(msg, waitTimeout)
 	if err != nil {
 		return d, err
 	}
@@ -237,25 +243,28 @@ func ask(nc *nats.Conn, header nats.Header, body, op string, ids ...string) (d w
 	return d, json.Unmarshal(reply.Data, &d)
 }
 
-// declareOn creates, sets and views on hive h1, which must not be declared yet; afterwards it is at revision 3.
-func declareOn(t *testing.T, nc *nats.Conn) {
+// exerciseDeclare runs the create, set and view operations on hive h1 and checks the replies. h1
+// must not be declared yet. Afterwards, its declaration is at revision 3.
+func exerciseDeclare(t *testing.T, nc *nats.Conn) {
 	t.Helper()
-	if d, err := ask(nc, nil, `{"state":"up"}`, "create", "h1", "atlas"); err != nil || d.Revision != 1 || !d.Changed {
+	if d, err := requestDeclare(nc, nil, `{"state":"up"}`, "create", "h1", "atlas"); err != nil || d.Revision != 1 || !d.Changed {
 		t.Fatalf("create: %+v, %v", d, err)
 	}
-	for range 2 { // the second is a retry: one atomic batch of outcome and record, found again
+	// A request with an ID writes the declaration and an idempotency record in one atomic batch,
+	// which uses two revisions. The second iteration is a retry and must get the same reply.
+	for range 2 {
 		id := nats.Header{wire.HeaderRequestID: {"try-1"}}
-		if d, err := ask(nc, id, `{"state":"paused"}`, "set", "h1", "iris"); err != nil || d.Revision != 3 || !d.Changed {
+		if d, err := requestDeclare(nc, id, `{"state":"paused"}`, "set", "h1", "iris"); err != nil || d.Revision != 3 || !d.Changed {
 			t.Fatalf("set with an id: %+v, %v", d, err)
 		}
 	}
-	if d, err := ask(nc, nil, `{}`, "view", "h1"); err != nil || d.Revision != 3 || d.Agents["atlas"].State != wire.Up || d.Agents["iris"].State != wire.Paused {
+	if d, err := requestDeclare(nc, nil, `{}`, "view", "h1"); err != nil || d.Revision != 3 || d.Agents["atlas"].State != wire.Up || d.Agents["iris"].State != wire.Paused {
 		t.Fatalf("view: %+v, %v", d, err)
 	}
 }
 
-// certificate makes a server certificate for 127.0.0.1 that signs itself.
-func certificate(t *testing.T, certFile, keyFile string) {
+// writeSelfSignedCert writes a self-signed server certificate for 127.0.0.1 and its private key.
+func writeSelfSignedCert(t *testing.T, certFile, keyFile string) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
