@@ -16,7 +16,7 @@ import (
 // everything runs, and all of it on a new server.
 func TestOperations_BackupAndRestore(t *testing.T) {
 	t.Parallel()
-	all := steps(t, "../docs/operations.md")
+	all := readDocCommands(t, "../docs/operations.md")
 	if len(all) != 8 { // the last four are of TestReadyz_NamesWhatMendsSettings
 		t.Fatalf("%d commands in the manual", len(all))
 	}
@@ -27,7 +27,7 @@ func TestOperations_BackupAndRestore(t *testing.T) {
 	if err != nil {
 		t.Fatalf("build the nats tool: %v", err)
 	}
-	run := func(url string, s step) {
+	run := func(url string, s docCommand) {
 		t.Helper()
 		cmd := exec.Command("sh", "-c", `nats() { "$NATS_TOOL" "$@"; }; `+s.command)
 		cmd.Dir, cmd.Env = dir, append(os.Environ(), "NATS_URL="+url, "HOME="+dir, "NATS_TOOL="+strings.TrimSpace(string(tool)))
@@ -37,17 +37,17 @@ func TestOperations_BackupAndRestore(t *testing.T) {
 	}
 	first := natstest.StartOne(t)
 	serving := serveProcess(t, first.URL(), "declare")
-	c := &changes{bus: busOf(t, first.URL()), repeats: true}
-	c.make(30, 1)
-	c.once()
+	c := &changeWriter{triggerClient: newTriggerClient(t, first.URL()), allowDuplicates: true}
+	c.write(30, 1)
+	c.checkOneEventEach()
 	run(first.URL(), all[0])
-	c.make(270, 1)
-	c.once()
+	c.write(270, 1)
+	c.checkOneEventEach()
 	run(first.URL(), all[1])
 	run(first.URL(), all[2])
-	c.make(300, 1)
-	c.once()
-	declared := string(wanted(t, c.nc).last("h0").Data)
+	c.write(300, 1)
+	c.checkOneEventEach()
+	declared := string(wantedBucket(t, c.nc).lastMessage("h0").Data)
 	for agent, there := range map[string]bool{`"a30"`: true, `"a31"`: false, `"a300"`: false, `"a301"`: true, `"a600"`: true} {
 		if strings.Contains(declared, agent) != there {
 			t.Errorf("agent %s is declared: %t, want %t", agent, !there, there)
@@ -59,10 +59,10 @@ func TestOperations_BackupAndRestore(t *testing.T) {
 	second := natstest.StartOne(t)
 	run(second.URL(), all[3])
 	serveProcess(t, second.URL(), "declare")
-	c = &changes{bus: busOf(t, second.URL()), repeats: true, asked: 30}
-	c.make(20, 1)
-	c.once()
-	if now := string(wanted(t, c.nc).last("h0").Data); !strings.Contains(now, `"a30"`) || !strings.Contains(now, `"a50"`) {
+	c = &changeWriter{triggerClient: newTriggerClient(t, second.URL()), allowDuplicates: true, sent: 30}
+	c.write(20, 1)
+	c.checkOneEventEach()
+	if now := string(wantedBucket(t, c.nc).lastMessage("h0").Data); !strings.Contains(now, `"a30"`) || !strings.Contains(now, `"a50"`) {
 		t.Errorf("a new server with the backup holds %s", now)
 	}
 }

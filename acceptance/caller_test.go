@@ -19,58 +19,65 @@ import (
 	"muster/wire"
 )
 
-// answer is one reply, read from its body alone.
-type answer struct {
-	subject string
-	raw     []byte
+// This file sends requests to Muster as a client does. Every reply is validated against the
+// contract (docs/contract.md), so each test also checks the format of the errors that it receives.
+
+// parsedReply is a reply that has been decoded and validated.
+type parsedReply struct {
+	subject string // subject of the request
+	raw     []byte // reply body
 	header  nats.Header
-	failure *wire.ErrorBody  // nil for a success
-	decl    wire.Declaration // of a success whose body is one
+	failure *wire.ErrorBody  // nil if the request succeeded
+	decl    wire.Declaration // the body as a hive's declaration (desired state), if it is one
 }
 
-// ask sends a request and fails the test unless there is an answer that holds to the form of answers. Headers are names
-// and values in turn.
-func ask(t testing.TB, nc *nats.Conn, subject, body string, headers ...string) answer {
+// mustRequest sends a request with requestWithRetry, and fails the test unless a well-formed reply
+// arrives. The reply may be an error reply. headers alternates names and values.
+func mustRequest(t testing.TB, nc *nats.Conn, subject, body string, headers ...string) parsedReply {
 	t.Helper()
-	a, err := keepTrying(nc, startLimit, subject, body, headers...)
+	a, err := requestWithRetry(nc, startLimit, subject, body, headers...)
 	if err != nil {
 		t.Fatalf("request %s: %v", subject, err)
 	}
 	return a
 }
 
-// askOnce is ask where a second request would be lost, or get another answer.
-func askOnce(t testing.TB, nc *nats.Conn, subject, body string, headers ...string) answer {
+// mustRequestOnce is mustRequest without retries, for cases where a second request would be lost or
+// would get a different reply.
+func mustRequestOnce(t testing.TB, nc *nats.Conn, subject, body string, headers ...string) parsedReply {
 	t.Helper()
-	a, err := try(nc, startLimit, subject, body, headers...)
+	a, err := tryRequest(nc, startLimit, subject, body, headers...)
 	if err != nil {
 		t.Fatalf("request %s: %v", subject, err)
 	}
 	return a
 }
 
-// callerOf connects, and waits until its server knows of replicas of declare. In a cluster that may be after they are ready.
-func callerOf(t testing.TB, url string, replicas ...*replica) *nats.Conn {
+// connectCaller opens a client connection and waits until it can reach each of the given replicas
+// of the declare function. In a cluster, a replica's subscriptions may reach the client's server
+// after the replica has become ready.
+func connectCaller(t testing.TB, url string, replicas ...*replica) *nats.Conn {
 	t.Helper()
 	nc := natstest.Connect(t, url)
 	for _, r := range replicas {
-		natstest.Eventually(t, startLimit, "replica "+r.name+" is reached", func() bool {
-			_, err := nc.Request(r.subject("set.h1.a"), nil, startLimit) // set is subscribed last; without a body it is refused
+		natstest.Eventually(t, startLimit, "replica "+r.name+" is reachable", func() bool {
+			// A replica subscribes to set last. The empty body is rejected, so nothing is written.
+			_, err := nc.Request(r.subject("set.h1.a"), nil, startLimit)
 			return err == nil
 		})
 	}
 	return nc
 }
 
-// keepTrying is try, repeated while an overloaded machine makes the product answer Busy or
-// DeadlineExceeded. It does not repeat in fake time, where load cannot be the cause, nor a request
-// that sets its own deadline.
-func keepTrying(nc *nats.Conn, limit time.Duration, subject, body string, headers ...string) (answer, error) {
+// requestWithRetry calls tryRequest, and retries while an overloaded machine makes Muster reply
+// with Busy or DeadlineExceeded. It does not retry in fake time, where load cannot be the cause, or
+// if the request has its own timeout header.
+func requestWithRetry(nc *nats.Conn, limit time.Duration, subject, body string, headers ...string) (parsedReply, error) {
 	if network.Replaced() || slices.Contains(headers, wire.HeaderTimeout) {
-		return try(nc, limit, subject, body, headers...)
+		return tryRequest(nc, limit, subject, body, headers...)
 	}
 	for end := time.Now().Add(startLimit); ; <-time.After(50 * time.Millisecond) {
-		a, err := try(nc, max(limit, startLimit), subject, body, headers...)
+		a, err := tryRequest(nc, max(limit, startLimit), subject, body, headers...)
 		overloaded := a.failure != nil && (a.failure.Code == wire.Busy || a.failure.Code == wire.DeadlineExceeded)
 		if !overloaded || time.Now().After(end) {
 			return a, err
@@ -78,8 +85,10 @@ func keepTrying(nc *nats.Conn, limit time.Duration, subject, body string, header
 	}
 }
 
-// try is ask for those that live with no answer, or on another goroutine than the test's.
-func try(nc *nats.Conn, limit time.Duration, subject, body string, headers ...string) (answer, error) {
+// tryRequest sends one request and waits up to limit. It returns an error if the reply is missing
+// or malformed; an error reply from Muster is returned in parsedReply.failure. It never fails the
+// test, so any goroutine may call it.
+func tryRequest(nc *nats.Conn, limit time.Duration, subject, body string, headers ...string) (parsedReply, error) {
 	msg := nats.NewMsg(subject)
 	msg.Data = []byte(body)
 	for i := 0; i+1 < len(headers); i += 2 {
@@ -89,74 +98,76 @@ func try(nc *nats.Conn, limit time.Duration, subject, body string, headers ...st
 	defer cancel()
 	reply, err := nc.RequestMsgWithContext(ctx, msg)
 	if err != nil {
-		return answer{}, err
+		return parsedReply{}, err
 	}
-	return read(subject, reply)
+	return parseReply(subject, reply)
 }
 
-// read reads a reply as one does that sees its body only, and then holds the headers against it.
-func read(subject string, reply *nats.Msg) (answer, error) {
-	a := answer{subject: subject, raw: reply.Data, header: reply.Header}
-	var form struct {
+// parseReply decodes a reply from its body alone, as a client without header support would. It then
+// checks that the headers agree with the body, and that an error matches the tables in this file.
+func parseReply(subject string, reply *nats.Msg) (parsedReply, error) {
+	a := parsedReply{subject: subject, raw: reply.Data, header: reply.Header}
+	var body struct {
 		Code      *wire.Code      `json:"error_code"`
 		Message   *string         `json:"message"`
 		RequestID *string         `json:"request_id"`
-		Status    any             `json:"status"` // of an answer of resolve a word
+		Status    any             `json:"status"` // a number in errors, but a string in lookup replies
 		Retryable *bool           `json:"retryable"`
 		Details   *map[string]any `json:"details"`
 	}
 	dec := json.NewDecoder(bytes.NewReader(reply.Data))
 	dec.UseNumber()
-	if err := dec.Decode(&form); err != nil {
-		return a, fmt.Errorf("a body that is no JSON object: %w: %.200q", err, reply.Data)
+	if err := dec.Decode(&body); err != nil {
+		return a, fmt.Errorf("reply body is not a JSON object: %w: %.200q", err, reply.Data)
 	}
 	message, code := reply.Header.Get("Nats-Service-Error"), reply.Header.Get("Nats-Service-Error-Code")
-	if form.Code == nil {
+	if body.Code == nil {
 		if message != "" || code != "" {
-			return a, fmt.Errorf("headers of a failure (%s %q) on the body of a success %.200q", code, message, reply.Data)
+			return a, fmt.Errorf("error headers (%s %q) on a successful reply %.200q", code, message, reply.Data)
 		}
 		if err := json.Unmarshal(reply.Data, &a.decl); err != nil {
 			a.decl = wire.Declaration{}
 		}
 		return a, nil
 	}
-	status, err := strconv.Atoi(fmt.Sprint(form.Status))
-	if form.Message == nil || form.RequestID == nil || err != nil || form.Retryable == nil || form.Details == nil {
-		return a, fmt.Errorf("an error body that lacks a member: %s", reply.Data)
+	status, err := strconv.Atoi(fmt.Sprint(body.Status))
+	if body.Message == nil || body.RequestID == nil || err != nil || body.Retryable == nil || body.Details == nil {
+		return a, fmt.Errorf("error body lacks a required field: %s", reply.Data)
 	}
 	a.failure = &wire.ErrorBody{
-		Code: *form.Code, Message: *form.Message, RequestID: *form.RequestID, Status: status,
-		Retryable: *form.Retryable, Details: *form.Details,
+		Code: *body.Code, Message: *body.Message, RequestID: *body.RequestID, Status: status,
+		Retryable: *body.Retryable, Details: *body.Details,
 	}
-	want, known := contract[*form.Code]
-	if !known {
-		want, known = joinContract[*form.Code]
+	want, listed := commonErrorCodes[*body.Code]
+	if !listed {
+		want, listed = joinErrorCodes[*body.Code]
 	}
-	if !known {
-		want, known = resolveContract[*form.Code]
+	if !listed {
+		want, listed = resolveErrorCodes[*body.Code]
 	}
-	if !known {
-		want, known = rolloutContract[*form.Code]
+	if !listed {
+		want, listed = rolloutErrorCodes[*body.Code]
 	}
 	switch {
-	case !known:
+	case !listed:
 		return a, fmt.Errorf("unknown error_code in %s", reply.Data)
-	case want.status != status, want.retryable != *form.Retryable:
-		return a, fmt.Errorf("%s must have status %d and retryable %t: %s", *form.Code, want.status, want.retryable, reply.Data)
+	case want.status != status, want.retryable != *body.Retryable:
+		return a, fmt.Errorf("%s must have status %d and retryable %t: %s", *body.Code, want.status, want.retryable, reply.Data)
 	case code != strconv.Itoa(status):
-		return a, fmt.Errorf("the header says status %q, the body %d", code, status)
-	case message != *form.Message:
-		return a, fmt.Errorf("the header says %q, the body %q", message, *form.Message)
-	case len(*form.Message) > 512:
-		return a, fmt.Errorf("a message of %d bytes", len(*form.Message))
-	case *form.RequestID == "":
-		return a, errors.New("an error without a request_id")
+		return a, fmt.Errorf("status is %q in the header but %d in the body", code, status)
+	case message != *body.Message:
+		return a, fmt.Errorf("message is %q in the header but %q in the body", message, *body.Message)
+	case len(*body.Message) > 512:
+		return a, fmt.Errorf("error message is too long: %d bytes", len(*body.Message))
+	case *body.RequestID == "":
+		return a, errors.New("error body has an empty request_id")
 	}
 	return a, nil
 }
 
-// contract is the table of the error codes of all functions and of declare, as the contract has it.
-var contract = map[wire.Code]struct {
+// commonErrorCodes lists the error codes that all functions share, and those of declare. The tables
+// in this file repeat the contract on purpose, so that a change in package wire fails the tests.
+var commonErrorCodes = map[wire.Code]struct {
 	status    int
 	retryable bool
 }{
@@ -179,8 +190,9 @@ var contract = map[wire.Code]struct {
 	"DeadlineExceeded":      {504, true},
 }
 
-// ok fails the test unless the request succeeded, and returns the declaration.
-func (a answer) ok(t testing.TB) wire.Declaration {
+// mustSucceed fails the test unless the request succeeded. It returns the declaration in the reply,
+// if any.
+func (a parsedReply) mustSucceed(t testing.TB) wire.Declaration {
 	t.Helper()
 	if a.failure != nil {
 		t.Fatalf("%s failed: %s", a.subject, a.raw)
@@ -188,11 +200,11 @@ func (a answer) ok(t testing.TB) wire.Declaration {
 	return a.decl
 }
 
-// refused fails the test unless the request failed with that code, and returns the error.
-func (a answer) refused(t testing.TB, code wire.Code) wire.ErrorBody {
+// mustFailWith fails the test unless the request failed with the given code, and returns the error.
+func (a parsedReply) mustFailWith(t testing.TB, code wire.Code) wire.ErrorBody {
 	t.Helper()
 	if a.failure == nil {
-		t.Fatalf("%s succeeded where %s is due: %.300s", a.subject, code, a.raw)
+		t.Fatalf("%s succeeded, want %s: %.300s", a.subject, code, a.raw)
 	}
 	if a.failure.Code != code {
 		t.Fatalf("%s: got %s, want %s: %s", a.subject, a.failure.Code, code, a.raw)
@@ -200,8 +212,9 @@ func (a answer) refused(t testing.TB, code wire.Code) wire.ErrorBody {
 	return *a.failure
 }
 
-// detail is a member of the details as a whole number; -1 when it is none.
-func detail(e wire.ErrorBody, name string) int64 {
+// intDetail returns the named field of an error's details, or -1 if it is missing or not an
+// integer.
+func intDetail(e wire.ErrorBody, name string) int64 {
 	n, ok := e.Details[name].(json.Number)
 	if !ok {
 		return -1
@@ -213,47 +226,48 @@ func detail(e wire.ErrorBody, name string) int64 {
 	return i
 }
 
-// state is the body of a set or a create.
-func state(s string) string { return `{"state":"` + s + `"}` }
+// stateBody returns the body of a declare.set or declare.create request for agent state s.
+func stateBody(s string) string { return `{"state":"` + s + `"}` }
 
-// request is what one of several callers asks.
+// request describes a request to send. headers alternates names and values.
 type request struct {
 	subject, body string
 	headers       []string
 }
 
-// together sends n requests at once and returns their answers in order. All must be answered.
-func together(t testing.TB, nc *nats.Conn, n int, what func(i int) request) []answer {
+// requestConcurrently sends n requests at the same time and returns the replies in request order.
+// It fails the test unless every request gets a well-formed reply.
+func requestConcurrently(t testing.TB, nc *nats.Conn, n int, makeRequest func(i int) request) []parsedReply {
 	t.Helper()
-	answers, errs := make([]answer, n), make([]error, n)
-	gate := make(chan struct{})
+	replies, errs := make([]parsedReply, n), make([]error, n)
+	start := make(chan struct{})
 	var wg sync.WaitGroup
 	for i := range n {
-		r := what(i)
+		r := makeRequest(i)
 		wg.Go(func() {
-			<-gate
-			answers[i], errs[i] = keepTrying(nc, startLimit, r.subject, r.body, r.headers...)
+			<-start
+			replies[i], errs[i] = requestWithRetry(nc, startLimit, r.subject, r.body, r.headers...)
 		})
 	}
-	close(gate)
+	close(start)
 	wg.Wait()
 	if err := errors.Join(errs...); err != nil {
-		t.Fatalf("%d requests at once: %v", n, err)
+		t.Fatalf("%d concurrent requests: %v", n, err)
 	}
-	return answers
+	return replies
 }
 
-// into decodes a success whose body is no declaration.
-func (a answer) into(t testing.TB, v any) {
+// mustDecode fails the test unless the request succeeded, and decodes the reply body into v.
+func (a parsedReply) mustDecode(t testing.TB, v any) {
 	t.Helper()
-	a.ok(t)
+	a.mustSucceed(t)
 	if err := json.Unmarshal(a.raw, v); err != nil {
 		t.Fatalf("%s: %v: %.300s", a.subject, err, a.raw)
 	}
 }
 
-// joinContract is the table of join's own error codes.
-var joinContract = map[wire.Code]struct {
+// joinErrorCodes lists the error codes specific to the join function.
+var joinErrorCodes = map[wire.Code]struct {
 	status    int
 	retryable bool
 }{
@@ -274,8 +288,8 @@ var joinContract = map[wire.Code]struct {
 	"StaleGeneration":                    {409, false},
 }
 
-// resolveContract is the table of resolve's own error codes.
-var resolveContract = map[wire.Code]struct {
+// resolveErrorCodes lists the error codes specific to the resolve function.
+var resolveErrorCodes = map[wire.Code]struct {
 	status    int
 	retryable bool
 }{
@@ -285,8 +299,8 @@ var resolveContract = map[wire.Code]struct {
 	"TooStale":        {503, true},
 }
 
-// rolloutContract is the table of rollout's own error codes.
-var rolloutContract = map[wire.Code]struct {
+// rolloutErrorCodes lists the error codes specific to the rollout function.
+var rolloutErrorCodes = map[wire.Code]struct {
 	status    int
 	retryable bool
 }{

@@ -82,28 +82,28 @@ func TestClient_AsksFunctions(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer nc.Close()
-		hives, once := client.Declare(nc), client.WithRequestID(ctx(t), "a1")
+		hives, once := client.Declare(nc), client.WithRequestID(testContext(t), "a1")
 		first, err := hives.Set(once, "h1", "web", wire.Set{State: wire.Up})
 		if err != nil || !first.Changed || first.Agents["web"].State != wire.Up {
 			t.Fatalf("%+v, %v", first, err)
 		}
-		if _, err := hives.Set(ctx(t), "h1", "web", wire.Set{State: wire.Offline}); err != nil {
+		if _, err := hives.Set(testContext(t), "h1", "web", wire.Set{State: wire.Offline}); err != nil {
 			t.Fatal(err)
 		}
 		if again, err := hives.Set(once, "h1", "web", wire.Set{State: wire.Up}); err != nil || again.Revision != first.Revision {
 			t.Errorf("the retry: %+v, %v", again, err)
 		}
-		if now, err := hives.View(ctx(t), "h1"); err != nil || now.Agents["web"].State != wire.Offline {
+		if now, err := hives.View(testContext(t), "h1"); err != nil || now.Agents["web"].State != wire.Offline {
 			t.Errorf("then: %+v, %v", now, err)
 		}
-		_, err = hives.Set(ctx(t), "h1", "web", wire.Set{State: "sideways"})
+		_, err = hives.Set(testContext(t), "h1", "web", wire.Set{State: "sideways"})
 		if e, ok := errors.AsType[*wire.Error](err); !ok || e.Code != wire.InvalidRequest {
 			t.Errorf("a state that is none: %v", err)
 		}
-		if _, err = hives.View(ctx(t), "h1.x"); err == nil {
+		if _, err = hives.View(testContext(t), "h1.x"); err == nil {
 			t.Error("a name with a dot was asked for")
 		}
-		if _, err = client.Join(nc).Status(ctx(t), "r1"); !errors.Is(err, client.ErrSilent) {
+		if _, err = client.Join(nc).Status(testContext(t), "r1"); !errors.Is(err, client.ErrSilent) {
 			t.Errorf("a function that nobody serves: %v", err)
 		}
 	})

@@ -23,8 +23,8 @@ import (
 	"muster/wire"
 )
 
-// patientCheck is a check timeout that a healthy app meets even on an overloaded machine.
-const patientCheck = 30 * time.Second
+// generousCheckTimeout is a check timeout that a healthy app meets even on an overloaded machine.
+const generousCheckTimeout = 30 * time.Second
 
 // addHTTPBackend starts a server that answers with its name, and registers it.
 func (f *dnsFleet) addHTTPBackend(name string) (address string, remove func()) {
@@ -43,7 +43,7 @@ func TestRecipes_HAProxyUsesBackendsOfWeightZero(t *testing.T) {
 	f.addHTTPBackend("w1")
 	f.addHTTPBackend("w2")
 	lb.waitAnswers("w1", "w2")
-	for _, b := range mustLook(t, f.nc, nil, "web").Backends {
+	for _, b := range mustLookup(t, f.nc, nil, "web").Backends {
 		if b.Weight != 0 {
 			t.Errorf("backend %s has weight %d, but this test needs 0", b.Name, b.Weight)
 		}
@@ -98,7 +98,7 @@ func TestRecipes_HAProxySurvivesReplicaRestart(t *testing.T) {
 func TestRecipes_HAProxyLosesNoRequestWhenAgentStops(t *testing.T) {
 	t.Parallel()
 	f := startDNSFleet(t, 2)
-	f.deploy(patientCheck)
+	f.deploy(generousCheckTimeout)
 	lb := startHAProxy(t, f.dns)
 	lb.waitAnswers("v1 h1", "v1 h2")
 	stopLoad := lb.startLoadWithoutRetries()
@@ -158,12 +158,12 @@ func TestRecipes_HAProxyDropsHungBackend(t *testing.T) {
 func TestRecipes_HAProxyLosesNoRequestInRollout(t *testing.T) {
 	t.Parallel()
 	f := startDNSFleet(t, 3)
-	f.deploy(patientCheck)
+	f.deploy(generousCheckTimeout)
 	lb := startHAProxy(t, f.dns)
 	lb.waitAnswers("v1 h1", "v1 h2", "v1 h3")
 	stopLoad := lb.startLoadWithoutRetries()
-	f.ask("rollout.start.v2", fmt.Sprintf(`{"all":true,"agents":{"web":%s},"steps":["1","100%%"],"healthy_for":"1s","deadline":"2m"}`,
-		f.webAgent("v2", patientCheck))).ok(t)
+	f.request("rollout.start.v2", fmt.Sprintf(`{"all":true,"agents":{"web":%s},"steps":["1","100%%"],"healthy_for":"1s","deadline":"2m"}`,
+		f.webAgent("v2", generousCheckTimeout))).mustSucceed(t)
 	if s := f.waitRollout("v2"); s.State != wire.RolloutDone || s.Done != 3 {
 		t.Fatalf("the rollout should succeed on three hives: %+v", s)
 	}
@@ -178,14 +178,14 @@ func TestRecipes_NginxFollowsBackends(t *testing.T) {
 	t.Parallel()
 	f := startDNSFleet(t, 2)
 	lb := startNginx(t, f.dns, f.port) // before the service exists
-	f.deploy(patientCheck)
+	f.deploy(generousCheckTimeout)
 	lb.waitAnswers("v1 h1", "v1 h2")
 
 	logged := len(lb.process.err.String())
 	stopLoad := lb.startLoad()
 	f.stopAgent(f.hives[0])
 	lb.waitAnswers("v1 h2")
-	f.ask("declare.set.h1.web", f.webAgent("v2", patientCheck)).ok(t)
+	f.request("declare.set.h1.web", f.webAgent("v2", generousCheckTimeout)).mustSucceed(t)
 	lb.waitAnswers("v2 h1", "v1 h2")
 	stopLoad()
 	// nginx tries the next address when one fails, so only its log shows a missing drain.
@@ -198,7 +198,7 @@ func TestRecipes_UnboundFollowsBackends(t *testing.T) {
 	t.Parallel()
 	f := startDNSFleet(t, 0)
 	removeW1 := f.addBackend("w1", "127.0.0.11:8080")
-	nameserver(f.dns).becomes(t, "web.muster.", "NOERROR 1")
+	nameserver(f.dns).waitAnswer(t, "web.muster.", "NOERROR 1")
 	resolver := startUnbound(t, f.dns)
 	// resolves waits until the data of the answer's records is want, in any order.
 	resolves := func(network, name string, kind uint16, want ...string) {
@@ -226,5 +226,5 @@ func TestRecipes_UnboundFollowsBackends(t *testing.T) {
 	}
 	resolves("udp", "web.muster.", dns.TypeA, "127.0.0.12")
 	resolves("tcp", "_web._tcp.muster.", dns.TypeSRV, records...)
-	resolver.becomes(t, "w1.web.muster.", "NXDOMAIN 0")
+	resolver.waitAnswer(t, "w1.web.muster.", "NXDOMAIN 0")
 }

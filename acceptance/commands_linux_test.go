@@ -19,8 +19,8 @@ import (
 	"muster/wire"
 )
 
-// sitting is a command on a terminal.
-type sitting struct {
+// terminalSession is a command that runs on a pseudo-terminal.
+type terminalSession struct {
 	t      *testing.T
 	cmd    *exec.Cmd
 	keys   *os.File
@@ -50,8 +50,8 @@ func openTerminal(t testing.TB) (screen, program *os.File) {
 	return screen, program
 }
 
-// sit starts a shell's command on a terminal of so many columns.
-func sit(t *testing.T, url string, columns uint16, command string) *sitting {
+// startTerminalSession starts a shell command on a terminal of the given width.
+func startTerminalSession(t *testing.T, url string, columns uint16, command string) *terminalSession {
 	t.Helper()
 	screen, tty := openTerminal(t)
 	defer tty.Close()
@@ -59,10 +59,10 @@ func sit(t *testing.T, url string, columns uint16, command string) *sitting {
 		t.Fatal(err)
 	}
 	home := t.TempDir()
-	if err := os.Symlink(binary(), filepath.Join(home, "muster")); err != nil {
+	if err := os.Symlink(musterBinary(), filepath.Join(home, "muster")); err != nil {
 		t.Fatal(err)
 	}
-	s := &sitting{t: t, cmd: exec.CommandContext(t.Context(), "sh", "-c", command), keys: screen, closed: make(chan struct{})}
+	s := &terminalSession{t: t, cmd: exec.CommandContext(t.Context(), "sh", "-c", command), keys: screen, closed: make(chan struct{})}
 	s.cmd.Env = append(os.Environ(), "NATS_URL="+url, "TERM=xterm", "HOME="+home, "PATH="+home+":"+os.Getenv("PATH"))
 	s.cmd.Dir, s.cmd.Stdin, s.cmd.Stdout, s.cmd.Stderr = "..", tty, tty, tty
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
@@ -84,21 +84,21 @@ func sit(t *testing.T, url string, columns uint16, command string) *sitting {
 
 var colours = regexp.MustCompile("\x1b\\[[0-9;]*m|\r")
 
-func (s *sitting) text() string { return colours.ReplaceAllString(s.shown.String(), "") }
+func (s *terminalSession) text() string { return colours.ReplaceAllString(s.shown.String(), "") }
 
-func (s *sitting) shows(text string) *sitting {
+func (s *terminalSession) waitOutput(text string) *terminalSession {
 	s.t.Helper()
 	natstest.Eventually(s.t, time.Minute, text+" on the terminal", func() bool { return strings.Contains(s.text(), text) })
 	return s
 }
 
-func (s *sitting) types(keys string) *sitting {
+func (s *terminalSession) sendKeys(keys string) *terminalSession {
 	fmt.Fprint(s.keys, keys)
 	return s
 }
 
-// end waits for it, and returns what it has shown, without colours.
-func (s *sitting) end() string {
+// wait waits for the command to exit and returns its output without colours.
+func (s *terminalSession) wait() string {
 	s.t.Helper()
 	select {
 	case <-s.closed:
@@ -109,16 +109,16 @@ func (s *sitting) end() string {
 	return s.text()
 }
 
-func (s *sitting) exits(code int) string {
+func (s *terminalSession) waitExitCode(code int) string {
 	s.t.Helper()
-	if s.end(); s.cmd.ProcessState.ExitCode() != code {
+	if s.wait(); s.cmd.ProcessState.ExitCode() != code {
 		s.t.Fatalf("%v, want %d", s.cmd.ProcessState, code)
 	}
 	return s.text()
 }
 
-// withFunctions starts a NATS and a replica.
-func withFunctions(t *testing.T) (url string) {
+// startServerAndReplica starts a NATS server and a replica, and returns the server's URL.
+func startServerAndReplica(t *testing.T) (url string) {
 	t.Helper()
 	url = natstest.Start(t).URL()
 	launch(t, "serve", "--nats", url, "--http", "127.0.0.1:0").waitReady()
@@ -127,35 +127,35 @@ func withFunctions(t *testing.T) (url string) {
 
 func TestCommands_ThePageAndTheQuestions(t *testing.T) {
 	t.Parallel()
-	url := withFunctions(t)
-	at := func(command string) *sitting { return sit(t, url, 100, command) }
-	for _, s := range steps(t, "../docs/commands.md") {
-		if got := at(s.command).end(); got != s.output {
+	url := startServerAndReplica(t)
+	at := func(command string) *terminalSession { return startTerminalSession(t, url, 100, command) }
+	for _, s := range readDocCommands(t, "../docs/commands.md") {
+		if got := at(s.command).wait(); got != s.output {
 			t.Fatalf("the page says:\n%s", s.output)
 		}
 	}
-	at("echo h1 h2 | muster declare create new --state up --hives @-").shows("on 2 hives").types("\n").exits(3)
-	at("exec muster apply -f docs/hives").shows("Change 2 hives?").types("\x03").exits(130)
-	at("muster declare view h2").exits(3)
+	at("echo h1 h2 | muster declare create new --state up --hives @-").waitOutput("on 2 hives").sendKeys("\n").waitExitCode(3)
+	at("exec muster apply -f docs/hives").waitOutput("Change 2 hives?").sendKeys("\x03").waitExitCode(130)
+	at("muster declare view h2").waitExitCode(3)
 
 	// While the question is open, others change the same agent of h1, and another one of h2.
-	open := at("muster apply -f docs/hives").shows("Change 2 hives?")
-	at("muster declare set h1 web --state offline && muster declare create h2 db --state up").exits(0)
-	open.types("y\n").shows("1 changed, 1 failed").exits(4)
-	at("muster declare view h1").shows("web    offline\n").exits(0)
-	at("muster declare view h2").shows("web    up").exits(0)
-	at("echo h1 h2 | muster declare remove --force --hives @-").shows("on 2 hives").types("y\n").exits(0)
-	at("muster declare view h2").exits(3)
+	open := at("muster apply -f docs/hives").waitOutput("Change 2 hives?")
+	at("muster declare set h1 web --state offline && muster declare create h2 db --state up").waitExitCode(0)
+	open.sendKeys("y\n").waitOutput("1 changed, 1 failed").waitExitCode(4)
+	at("muster declare view h1").waitOutput("web    offline\n").waitExitCode(0)
+	at("muster declare view h2").waitOutput("web    up").waitExitCode(0)
+	at("echo h1 h2 | muster declare remove --force --hives @-").waitOutput("on 2 hives").sendKeys("y\n").waitExitCode(0)
+	at("muster declare view h2").waitExitCode(3)
 }
 
 func TestCommands_AThousandHives(t *testing.T) {
 	t.Parallel()
-	url := withFunctions(t)
+	url := startServerAndReplica(t)
 	const all = "seq -f hive-in-the-east-%04g 1001 | muster declare "
-	sit(t, url, 80, all+"create web --state up --hives @- --yes --timeout 30s && "+all+"label --labels zone=b --hives @- --yes --timeout 30s").exits(0)
+	startTerminalSession(t, url, 80, all+"create web --state up --hives @- --yes --timeout 30s && "+all+"label --labels zone=b --hives @- --yes --timeout 30s").waitExitCode(0)
 	names := regexp.MustCompile(`(?m)^hive-in-the-east-\d{4}\b`)
 	natstest.Eventually(t, time.Minute, "all selected, beyond the first page", func() bool {
-		return strings.Contains(sit(t, url, 80, "muster declare set web --state paused --select zone=b").types("n\n").end(), "on 1001 hives")
+		return strings.Contains(startTerminalSession(t, url, 80, "muster declare set web --state paused --select zone=b").sendKeys("n\n").wait(), "on 1001 hives")
 	})
 	for _, c := range []struct {
 		columns uint16
@@ -167,8 +167,8 @@ func TestCommands_AThousandHives(t *testing.T) {
 		{30, "NO_COLOR=1 muster declare fleet --limit 1000", false},
 		{200, "muster declare fleet --limit 1000 -o table | cat", false},
 	} {
-		s := sit(t, url, c.columns, c.command)
-		text := s.exits(0)
+		s := startTerminalSession(t, url, c.columns, c.command)
+		text := s.waitExitCode(0)
 		if n := len(names.FindAllString(text, -1)); n != 1000 || strings.Contains(s.shown.String(), "\x1b") != c.colour || !strings.Contains(text, "--after") {
 			t.Errorf("%+v: %d names", c, n)
 		}
@@ -176,7 +176,7 @@ func TestCommands_AThousandHives(t *testing.T) {
 			t.Errorf("%+v: too wide: %s", c, wide)
 		}
 	}
-	if text := sit(t, url, 30, "muster declare list | cat").exits(0); strings.Count(text, `{"hive":`) != 1000 || strings.Count(text, "\n") != 1 {
+	if text := startTerminalSession(t, url, 30, "muster declare list | cat").waitExitCode(0); strings.Count(text, `{"hive":`) != 1000 || strings.Count(text, "\n") != 1 {
 		t.Error("a pipe gets something else than a line of JSON")
 	}
 
@@ -185,7 +185,7 @@ func TestCommands_AThousandHives(t *testing.T) {
 		t.Fatal(err)
 	}
 	natstest.Eventually(t, time.Minute, "the hive to be passed over", func() bool {
-		return strings.Contains(sit(t, url, 200, "muster declare set web --state paused --select zone=c --yes").end(), "CorruptRecord  not asked")
+		return strings.Contains(startTerminalSession(t, url, 200, "muster declare set web --state paused --select zone=c --yes").wait(), "CorruptRecord  not asked")
 	})
-	sit(t, url, 80, "muster declare view hive-in-the-east-0007").shows("web    up").exits(0)
+	startTerminalSession(t, url, 80, "muster declare view hive-in-the-east-0007").waitOutput("web    up").waitExitCode(0)
 }

@@ -14,8 +14,8 @@ import (
 	"muster/wire"
 )
 
-// garbage is what no op takes as its body.
-func garbage() map[string]string {
+// invalidBodies returns request bodies that every op must reject.
+func invalidBodies() map[string]string {
 	bodies := map[string]string{
 		"null": "null", "array": "[]", "array of objects": "[{}]", "string": `"up"`, "number": "7", "true": "true",
 		"10,000 [": strings.Repeat("[", 10_000), "10,000 {\"a\":": strings.Repeat(`{"a":`, 10_000),
@@ -65,7 +65,7 @@ func TestGarbageToEveryEndpointIsRefused(t *testing.T) {
 		nc := natstest.Connect(t, s.URL())
 		id := micro(t, nc, "$SRV.PING.muster-declare").ID
 		schemas := schemasOf(t, nc)
-		ask(t, nc, "muster.declare.set.h1.h1", state("up")).ok(t)
+		mustRequest(t, nc, "muster.declare.set.h1.h1", stateBody("up")).mustSucceed(t)
 
 		asked := 0
 		refused := func(op, what, subject, body string) {
@@ -74,12 +74,12 @@ func TestGarbageToEveryEndpointIsRefused(t *testing.T) {
 			defer orderly.Wait()
 			if asked%10 == 0 {
 				orderly.Go(func() {
-					if !succeeds(nc, "muster.declare.set.other.a", state([]string{"up", "paused"}[asked/10%2])) {
+					if !succeeds(nc, "muster.declare.set.other.a", stateBody([]string{"up", "paused"}[asked/10%2])) {
 						t.Errorf("%s, %s: a valid request beside it failed", op, what)
 					}
 				})
 			}
-			got := ask(t, nc, subject, body)
+			got := mustRequest(t, nc, subject, body)
 			if got.failure == nil || got.failure.Code != wire.InvalidRequest {
 				t.Errorf("%s, %s: %.200s", op, what, got.raw)
 			} else if strings.Contains(got.failure.Message, "\uFFFD") || len(body) > 60 && strings.Contains(got.failure.Message, body) {
@@ -88,7 +88,7 @@ func TestGarbageToEveryEndpointIsRefused(t *testing.T) {
 		}
 		for op, e := range endpoints(t, nc) {
 			subject := requestSubject(e.Subject, schemas[op].Subject)
-			for what, body := range garbage() {
+			for what, body := range invalidBodies() {
 				refused(op, what, subject, body)
 			}
 			properties := schemas[op].Request.Properties
@@ -111,7 +111,7 @@ func TestGarbageToEveryEndpointIsRefused(t *testing.T) {
 			}
 			for _, body := range []string{"", " ", "\n", "{}", " { } ", nulls + "}"} {
 				asked++
-				got := ask(t, nc, subject, body)
+				got := mustRequest(t, nc, subject, body)
 				required := schemas[op].Request.Required
 				switch op { // a schema does not say that one of several fields is needed
 				case "undo":
@@ -120,8 +120,8 @@ func TestGarbageToEveryEndpointIsRefused(t *testing.T) {
 					required = []string{"state"}
 				}
 				if len(required) == 0 {
-					got.ok(t)
-				} else if e := got.refused(t, wire.InvalidRequest); e.Details["field"] != required[0] {
+					got.mustSucceed(t)
+				} else if e := got.mustFailWith(t, wire.InvalidRequest); e.Details["field"] != required[0] {
 					t.Errorf("%s of %q: field %v, want %s", op, body, e.Details["field"], required[0])
 				}
 			}
@@ -135,7 +135,7 @@ func TestGarbageToEveryEndpointIsRefused(t *testing.T) {
 				t.Errorf("a panic: %s", line)
 			}
 		}
-		if value, _ := wanted(t, nc).value("h1"); value != `{"agents":{"h1":{"state":"up"}}}` {
+		if value, _ := wantedBucket(t, nc).value("h1"); value != `{"agents":{"h1":{"state":"up"}}}` {
 			t.Errorf("garbage was stored: %s", value)
 		}
 		if asked < 400 {
@@ -149,8 +149,8 @@ func TestTypoIsRefused(t *testing.T) {
 		s := natstest.Start(t)
 		startReplica(t, s.URL(), "declare")
 		nc := natstest.Connect(t, s.URL())
-		kv := wanted(t, nc)
-		ask(t, nc, "muster.declare.set.h1.a", state("paused")).ok(t)
+		kv := wantedBucket(t, nc)
+		mustRequest(t, nc, "muster.declare.set.h1.a", stateBody("paused")).mustSucceed(t)
 		before, rev := kv.value("h1")
 		for _, c := range []struct{ op, body, field string }{
 			{"set.h1.a", `{"stat":"up"}`, "stat"},
@@ -188,7 +188,7 @@ func TestTypoIsRefused(t *testing.T) {
 			{"view.h1", `{"revision":7}`, "revision"},
 			{"status.h1", `{"agent":"a"}`, "agent"},
 		} {
-			e := ask(t, nc, "muster.declare."+c.op, c.body).refused(t, wire.InvalidRequest)
+			e := mustRequest(t, nc, "muster.declare."+c.op, c.body).mustFailWith(t, wire.InvalidRequest)
 			if e.Details["field"] != c.field || !strings.Contains(e.Message, c.field) {
 				t.Errorf("%s %s: field %v, message %q; want %s named", c.op, c.body, e.Details["field"], e.Message, c.field)
 			}

@@ -18,12 +18,12 @@ import (
 func TestDestroyedStaysDestroyed(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
-		a, b := pair(t, s.URL(), s.URL())
-		nc := callerOf(t, s.URL(), a, b)
+		a, b := startReplicaPair(t, s.URL(), s.URL())
+		nc := connectCaller(t, s.URL(), a, b)
 		replicas := []*replica{a, b}
 		for round := range 6 {
 			hive := fmt.Sprintf("h%d", round)
-			ask(t, nc, a.subject("create."+hive+".a"), state("up")).ok(t)
+			mustRequest(t, nc, a.subject("create."+hive+".a"), stateBody("up")).mustSucceed(t)
 			var destroyed atomic.Bool
 			var requests atomic.Int64
 			underWay := make(chan struct{})
@@ -44,23 +44,23 @@ func TestDestroyedStaysDestroyed(t *testing.T) {
 				})
 			}
 			<-underWay
-			destroy, err := keepTrying(nc, startLimit, replicas[round%2].subject("set."+hive+".a"), state("destroyed"))
+			destroy, err := requestWithRetry(nc, startLimit, replicas[round%2].subject("set."+hive+".a"), stateBody("destroyed"))
 			destroyed.Store(true)
 			wg.Wait()
 			if err != nil {
 				t.Fatal(err)
 			}
-			d := destroy.ok(t)
+			d := destroy.mustSucceed(t)
 			for i, err := range errs {
 				if err != nil {
 					t.Errorf("round %d, caller %d: %v", round, i, err)
 				}
 			}
-			view := ask(t, nc, replicas[(round+1)%2].subject("view."+hive), "").ok(t)
+			view := mustRequest(t, nc, replicas[(round+1)%2].subject("view."+hive), "").mustSucceed(t)
 			if view.Revision != d.Revision || view.Agents["a"].State != wire.Destroyed {
 				t.Errorf("round %d: destroyed at %d, viewed %+v", round, d.Revision, view)
 			}
-			back := ask(t, nc, replicas[round%2].subject("create."+hive+".a"), state("paused")).ok(t)
+			back := mustRequest(t, nc, replicas[round%2].subject("create."+hive+".a"), stateBody("paused")).mustSucceed(t)
 			if !back.Changed || back.Agents["a"].State != wire.Paused {
 				t.Errorf("round %d: create does not bring the name back: %+v", round, back)
 			}
@@ -83,12 +83,12 @@ type redeclarer struct {
 }
 
 func (c *redeclarer) round(n int) error {
-	body := state([]string{"up", "paused", "offline"}[n%3])
+	body := stateBody([]string{"up", "paused", "offline"}[n%3])
 	if c.conditional {
 		body = fmt.Sprintf(`{"state":%q,"if_revision":%d}`, []string{"up", "paused", "offline"}[n%3], c.rev)
 	}
 	known := c.destroyed.Load()
-	a, err := keepTrying(c.nc, startLimit, c.replica.subject("set."+c.hive+".a"), body)
+	a, err := requestWithRetry(c.nc, startLimit, c.replica.subject("set."+c.hive+".a"), body)
 	switch {
 	case err != nil:
 		return err
@@ -97,7 +97,7 @@ func (c *redeclarer) round(n int) error {
 	case a.failure == nil:
 		c.rev = a.decl.Revision
 	case a.failure.Code == wire.RevisionMismatch && c.conditional:
-		c.rev = uint64(detail(*a.failure, "revision"))
+		c.rev = uint64(intDetail(*a.failure, "revision"))
 	case a.failure.Code != wire.AgentDestroyed:
 		return fmt.Errorf("%s: %s", body, a.raw)
 	}
@@ -127,17 +127,17 @@ func TestDestroyedStaysDestroyed_LateWrite(t *testing.T) {
 func lateWrite(t *testing.T, cached, conditional bool, want wire.Code) {
 	s := natstest.StartOne(t)
 	line := natstest.StartProxy(t, s.URL())
-	delayed, other := pair(t, line.URL(), s.URL())
+	delayed, other := startReplicaPair(t, line.URL(), s.URL())
 	nc := natstest.Connect(t, s.URL())
-	rev := wanted(t, nc).put("h1", `{"agents":{"a":{"state":"up"}}}`)
-	body := state("paused")
+	rev := wantedBucket(t, nc).put("h1", `{"agents":{"a":{"state":"up"}}}`)
+	body := stateBody("paused")
 	if conditional {
 		body = fmt.Sprintf(`{"state":"paused","if_revision":%d}`, rev)
 	}
 	// The replica is kept from receiving the record that it reads or, if it has it, the request.
 	last := `"subject":"` + wire.KeySubject(wire.BucketWanted, "h1")
 	if cached {
-		ask(t, nc, delayed.subject("set.h1.a"), state("offline")).ok(t)
+		mustRequest(t, nc, delayed.subject("set.h1.a"), stateBody("offline")).mustSucceed(t)
 		last = "MSG " + delayed.subject("set.h1.a")
 	}
 	var held atomic.Bool
@@ -147,21 +147,21 @@ func lateWrite(t *testing.T, cached, conditional bool, want wire.Code) {
 		}
 		return held.Load()
 	})
-	var late answer
+	var late parsedReply
 	lateErr := make(chan error, 1)
 	go func() {
 		var err error
-		late, err = try(nc, startLimit, delayed.subject("set.h1.a"), body)
+		late, err = tryRequest(nc, startLimit, delayed.subject("set.h1.a"), body)
 		lateErr <- err
 	}()
 	natstest.Eventually(t, startLimit, "the replica is delayed", held.Load)
-	d := ask(t, nc, other.subject("set.h1.a"), state("destroyed")).ok(t)
+	d := mustRequest(t, nc, other.subject("set.h1.a"), stateBody("destroyed")).mustSucceed(t)
 	line.HoldToClient(nil)
 	if err := <-lateErr; err != nil {
 		t.Fatal(err)
 	}
-	late.refused(t, want)
-	view := ask(t, nc, delayed.subject("view.h1"), "").ok(t)
+	late.mustFailWith(t, want)
+	view := mustRequest(t, nc, delayed.subject("view.h1"), "").mustSucceed(t)
 	if view.Revision != d.Revision || view.Agents["a"].State != wire.Destroyed {
 		t.Errorf("destroyed at %d, then viewed %+v", d.Revision, view)
 	}

@@ -12,7 +12,7 @@ import (
 func TestSetHereViewThereWhileLeadersChange(t *testing.T) {
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
-	a, b := pair(t, c.Node(0).URL(), c.Node(1).URL())
+	a, b := startReplicaPair(t, c.Node(0).URL(), c.Node(1).URL())
 	setHereViewThere(t, c.URLs(), a, b, func() { c.StepDown("KV_muster_wanted") })
 }
 
@@ -21,6 +21,6 @@ func TestSetHereViewThereWhileLeadersChange(t *testing.T) {
 func TestLinearizableWhileLeadersChange(t *testing.T) {
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
-	a, b := pair(t, c.Node(0).URL(), c.Node(1).URL())
-	linearizable(t, callerOf(t, c.Node(2).URL(), a, b), a, b, 3, func() { c.StepDown("KV_muster_wanted") })
+	a, b := startReplicaPair(t, c.Node(0).URL(), c.Node(1).URL())
+	checkLinearizable(t, connectCaller(t, c.Node(2).URL(), a, b), a, b, 3, func() { c.StepDown("KV_muster_wanted") })
 }

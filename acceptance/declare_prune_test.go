@@ -16,7 +16,7 @@ func TestDeclare_LifeOfAHive(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		url := natstest.Start(t).URL()
 		serveProcess(t, url)
-		b := busOf(t, url)
+		b := newTriggerClient(t, url)
 		declare := func(command, want string) {
 			t.Helper()
 			p := launch(t, strings.Fields("declare "+command+" --nats "+url)...)
@@ -26,16 +26,16 @@ func TestDeclare_LifeOfAHive(t *testing.T) {
 		}
 		hive := launch(t, "hive", "--name", "h1", "--nats", url, "--http", "127.0.0.1:0", "--on-change", "true")
 		status := []string{"status", "--nats", url}
-		statusSays(t, status, 0, "1 undeclared", "h1")
+		waitStatusOutput(t, status, 0, "1 undeclared", "h1")
 
 		declare("apply h1 --agents web=paused,job=destroyed,old=destroyed", `"changed":true`)
 		b.event("declare.set.h1.web", "1", `{"patch":{"a":1}}`)
-		b.settled()
+		b.waitDrained()
 		declare(`set h1 web --patch {"b":2}`, `"web":{"state":"paused","config":{"a":1,"b":2}}`)
-		statusSays(t, status, 0, "1 in sync")
+		waitStatusOutput(t, status, 0, "1 in sync")
 
 		declare("apply silent --agents job=offline", `"changed":true`) // it keeps the rollout from finishing
-		ask(t, b.nc, "muster.rollout.start.r", `{"all":true,"agents":{"job":{"state":"up"}},"deadline":"1h"}`).into(t, &wire.RolloutStarted{})
+		mustRequest(t, b.nc, "muster.rollout.start.r", `{"all":true,"agents":{"job":{"state":"up"}},"deadline":"1h"}`).mustDecode(t, &wire.RolloutStarted{})
 		declare("prune h1", `"pruned":["old"],"kept":[{"agent":"job","reason":"rollout","rollout":"r"}]`)
 
 		hive.signal(syscall.SIGKILL)
@@ -48,10 +48,10 @@ func TestDeclare_LifeOfAHive(t *testing.T) {
 // usePrune prunes an agent of hive h1. Once there are rollouts, this makes declare read them.
 func usePrune(t *testing.T, operator *nats.Conn) {
 	t.Helper()
-	ask(t, operator, "muster.declare.set.h1.job", state("destroyed")).ok(t)
+	mustRequest(t, operator, "muster.declare.set.h1.job", stateBody("destroyed")).mustSucceed(t)
 	natstest.Eventually(t, startLimit, "the destroyed agent is pruned", func() bool {
 		var reply wire.Pruned
-		ask(t, operator, "muster.declare.prune.h1", "").into(t, &reply)
+		mustRequest(t, operator, "muster.declare.prune.h1", "").mustDecode(t, &reply)
 		return reply.Changed
 	})
 }

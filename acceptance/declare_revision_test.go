@@ -15,9 +15,9 @@ import (
 func TestDeclareOverAMarker(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
-		a, b := pair(t, s.URL(), s.URL())
-		nc := callerOf(t, s.URL(), a, b)
-		kv := wanted(t, nc)
+		a, b := startReplicaPair(t, s.URL(), s.URL())
+		nc := connectCaller(t, s.URL(), a, b)
+		kv := wantedBucket(t, nc)
 		ways := []struct {
 			op   string
 			ids  string
@@ -33,15 +33,15 @@ func TestDeclareOverAMarker(t *testing.T) {
 				for round := range 2 {
 					name := fmt.Sprintf("purge %t, %s %s, round %d", purge, way.op, way.body, round)
 					for _, r := range []*replica{a, b} { // both know the hive as it is before
-						ask(t, nc, r.subject("set.h1.other"), state("up")).ok(t)
-						ask(t, nc, r.subject("view.h1"), "").ok(t)
+						mustRequest(t, nc, r.subject("set.h1.other"), stateBody("up")).mustSucceed(t)
+						mustRequest(t, nc, r.subject("view.h1"), "").mustSucceed(t)
 					}
 					marker := kv.remove("h1", purge)
 					for _, r := range []*replica{a, b} {
-						ask(t, nc, r.subject("view.h1"), "").refused(t, wire.HiveNotDeclared)
+						mustRequest(t, nc, r.subject("view.h1"), "").mustFailWith(t, wire.HiveNotDeclared)
 					}
 					answering := []*replica{a, b}[round%2]
-					d := ask(t, nc, answering.subject(way.op)+way.ids, way.body).ok(t)
+					d := mustRequest(t, nc, answering.subject(way.op)+way.ids, way.body).mustSucceed(t)
 					if d.Revision <= marker || !d.Changed {
 						t.Fatalf("%s: revision %d, changed %t over marker %d", name, d.Revision, d.Changed, marker)
 					}
@@ -61,29 +61,29 @@ func TestDeclareOverAMarker(t *testing.T) {
 func TestDeclareWhereAPurgeLeftNoMarker(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
-		a, b := pair(t, s.URL(), s.URL())
-		nc := callerOf(t, s.URL(), a, b)
-		kv := wanted(t, nc)
+		a, b := startReplicaPair(t, s.URL(), s.URL())
+		nc := connectCaller(t, s.URL(), a, b)
+		kv := wantedBucket(t, nc)
 		for round := range 5 {
 			for _, r := range []*replica{a, b} {
-				ask(t, nc, r.subject("set.h1.other"), state("up")).ok(t)
+				mustRequest(t, nc, r.subject("set.h1.other"), stateBody("up")).mustSucceed(t)
 				for range 3 {
-					ask(t, nc, r.subject("view.h1"), "").ok(t)
+					mustRequest(t, nc, r.subject("view.h1"), "").mustSucceed(t)
 				}
 			}
-			if err := kv.stream().Purge(ctx(t), jetstream.WithPurgeSubject("$KV.muster_wanted.h1")); err != nil {
+			if err := kv.stream().Purge(testContext(t), jetstream.WithPurgeSubject("$KV.muster_wanted.h1")); err != nil {
 				t.Fatal(err)
 			}
-			if m := kv.last("h1"); m != nil {
+			if m := kv.lastMessage("h1"); m != nil {
 				t.Fatalf("round %d: purge left %v", round, m)
 			}
 			for _, r := range []*replica{a, b} {
-				if got := ask(t, nc, r.subject("view.h1"), ""); got.failure == nil || got.failure.Code != wire.HiveNotDeclared {
+				if got := mustRequest(t, nc, r.subject("view.h1"), ""); got.failure == nil || got.failure.Code != wire.HiveNotDeclared {
 					t.Errorf("round %d: %s of a hive whose record is gone: %s", round, got.subject, got.raw)
 				}
 			}
 			before := kv.stream().CachedInfo().State.LastSeq
-			d := ask(t, nc, []*replica{a, b}[round%2].subject("set.h1.a"), state("up")).ok(t)
+			d := mustRequest(t, nc, []*replica{a, b}[round%2].subject("set.h1.a"), stateBody("up")).mustSucceed(t)
 			if d.Revision <= before || !d.Changed || len(d.Agents) != 1 {
 				t.Fatalf("round %d: %+v after revision %d", round, d, before)
 			}
@@ -95,32 +95,32 @@ func TestDeclareWhereAPurgeLeftNoMarker(t *testing.T) {
 func TestDeclareInABucketMadeAnew(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
-		a, b := pair(t, s.URL(), s.URL())
-		nc := callerOf(t, s.URL(), a, b)
+		a, b := startReplicaPair(t, s.URL(), s.URL())
+		nc := connectCaller(t, s.URL(), a, b)
 		for _, r := range []*replica{a, b} {
 			for range 3 {
-				ask(t, nc, r.subject("set.h1.other"), state("up")).ok(t)
-				ask(t, nc, r.subject("view.h1"), "").ok(t)
+				mustRequest(t, nc, r.subject("set.h1.other"), stateBody("up")).mustSucceed(t)
+				mustRequest(t, nc, r.subject("view.h1"), "").mustSucceed(t)
 			}
 		}
-		kv := wanted(t, nc)
+		kv := wantedBucket(t, nc)
 		config := kv.stream().CachedInfo().Config
-		if err := kv.js.DeleteStream(ctx(t), config.Name); err != nil {
+		if err := kv.js.DeleteStream(testContext(t), config.Name); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := kv.js.CreateStream(ctx(t), config); err != nil {
+		if _, err := kv.js.CreateStream(testContext(t), config); err != nil {
 			t.Fatal(err)
 		}
 		for _, r := range []*replica{a, b} {
-			got := ask(t, nc, r.subject("view.h1"), "")
+			got := mustRequest(t, nc, r.subject("view.h1"), "")
 			if got.failure == nil || got.failure.Code != wire.HiveNotDeclared && got.failure.Code != wire.Unavailable {
 				t.Errorf("%s of a bucket that was made anew: %s", got.subject, got.raw)
 			}
 		}
 		natstest.Eventually(t, startLimit, "the bucket made anew takes a declaration of both replicas", func() bool {
-			return succeeds(nc, a.subject("set.h1.a"), state("up")) && succeeds(nc, b.subject("set.h1.b"), state("up"))
+			return succeeds(nc, a.subject("set.h1.a"), stateBody("up")) && succeeds(nc, b.subject("set.h1.b"), stateBody("up"))
 		})
-		d := ask(t, nc, a.subject("view.h1"), "").ok(t)
+		d := mustRequest(t, nc, a.subject("view.h1"), "").mustSucceed(t)
 		if len(d.Agents) != 2 {
 			t.Errorf("agents %v, want a and b", d.Agents)
 		}
@@ -129,21 +129,21 @@ func TestDeclareInABucketMadeAnew(t *testing.T) {
 
 // succeeds tells whether a request is answered with a success.
 func succeeds(nc *nats.Conn, subject, body string) bool {
-	a, err := try(nc, startLimit, subject, body)
+	a, err := tryRequest(nc, startLimit, subject, body)
 	return err == nil && a.failure == nil
 }
 
 func TestIfRevisionOfTwoWritesAgo(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
-		a, b := pair(t, s.URL(), s.URL())
-		nc := callerOf(t, s.URL(), a, b)
-		kv := wanted(t, nc)
+		a, b := startReplicaPair(t, s.URL(), s.URL())
+		nc := connectCaller(t, s.URL(), a, b)
+		kv := wantedBucket(t, nc)
 		replicas := []*replica{a, b}
 		mismatch := func(subject, body string, current uint64) {
 			t.Helper()
-			e := ask(t, nc, subject, body).refused(t, wire.RevisionMismatch)
-			if detail(e, "revision") != int64(current) {
+			e := mustRequest(t, nc, subject, body).mustFailWith(t, wire.RevisionMismatch)
+			if intDetail(e, "revision") != int64(current) {
 				t.Errorf("%s %s: details %v, the current revision is %d", subject, body, e.Details, current)
 			}
 		}
@@ -167,7 +167,7 @@ func TestIfRevisionOfTwoWritesAgo(t *testing.T) {
 		var revs []uint64
 		states := []string{"up", "paused", "up", "offline", "up"}
 		for i, st := range states {
-			revs = append(revs, ask(t, nc, replicas[i%2].subject("set.h1.a"), state(st)).ok(t).Revision)
+			revs = append(revs, mustRequest(t, nc, replicas[i%2].subject("set.h1.a"), stateBody(st)).mustSucceed(t).Revision)
 		}
 		current := revs[len(revs)-1]
 		for _, old := range []uint64{revs[len(revs)-3], revs[len(revs)-2], 0, current + 1, 1<<64 - 1} {
@@ -188,7 +188,7 @@ func TestIfRevisionOfTwoWritesAgo(t *testing.T) {
 			mismatch(b.subject(subject), body, 0)
 		}
 		mismatch(b.subject("apply.h1"), fmt.Sprintf(dry, marker), 0)
-		ask(t, nc, b.subject("set.h1.a"), `{"state":"up","if_revision":0}`).ok(t)
+		mustRequest(t, nc, b.subject("set.h1.a"), `{"state":"up","if_revision":0}`).mustSucceed(t)
 	})
 }
 
@@ -197,12 +197,12 @@ func TestIfRevisionOfTwoWritesAgo(t *testing.T) {
 func TestIfRevisionWhileOthersWrite(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
-		a, b := pair(t, s.URL(), s.URL())
-		nc := callerOf(t, s.URL(), a, b)
-		rev := ask(t, nc, a.subject("set.h1.count"), state("up")).ok(t).Revision
+		a, b := startReplicaPair(t, s.URL(), s.URL())
+		nc := connectCaller(t, s.URL(), a, b)
+		rev := mustRequest(t, nc, a.subject("set.h1.count"), stateBody("up")).mustSucceed(t).Revision
 		for round := range 10 {
 			body := fmt.Sprintf(`{"state":%q,"if_revision":%d}`, []string{"paused", "up"}[round%2], rev)
-			answers := together(t, nc, 16, func(i int) request {
+			answers := requestConcurrently(t, nc, 16, func(i int) request {
 				return request{[]*replica{a, b}[i%2].subject("set.h1.count"), body, nil}
 			})
 			won := 0
@@ -212,10 +212,10 @@ func TestIfRevisionWhileOthersWrite(t *testing.T) {
 					rev = got.decl.Revision
 					continue
 				}
-				got.refused(t, wire.RevisionMismatch)
+				got.mustFailWith(t, wire.RevisionMismatch)
 			}
 			for _, got := range answers {
-				if got.failure != nil && detail(*got.failure, "revision") != int64(rev) {
+				if got.failure != nil && intDetail(*got.failure, "revision") != int64(rev) {
 					t.Fatalf("round %d: %s, the current revision is %d", round, got.raw, rev)
 				}
 			}

@@ -42,7 +42,7 @@ func newSite(t *testing.T) *site {
 	}
 	for name, text := range map[string]string{
 		"deploy/nats/cluster.conf": s.ports.Replace(string(conf)),
-		"nats-server":              fmt.Sprintf("#!/bin/sh\n%s=1 exec %s \"$@\"\n", asNATSServer, self),
+		"nats-server":              fmt.Sprintf("#!/bin/sh\n%s=1 exec %s \"$@\"\n", natsServerEnv, self),
 	} {
 		// A process that another test forks meanwhile would hold the file open for writing, and it could not be run.
 		syscall.ForkLock.RLock()
@@ -52,7 +52,7 @@ func newSite(t *testing.T) *site {
 			t.Fatal(err)
 		}
 	}
-	if err := os.Symlink(binary(), s.path("muster")); err != nil {
+	if err := os.Symlink(musterBinary(), s.path("muster")); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -131,7 +131,7 @@ func (s *site) env() []string {
 // launch starts one of our own programs that runs until it is stopped.
 func (s *site) launch(command string) *program {
 	s.t.Helper()
-	p := prepare(s.t, strings.Fields(command)[1:]...)
+	p := newProgram(s.t, strings.Fields(command)[1:]...)
 	p.cmd.Dir = s.dir
 	p.start()
 	return p
@@ -145,7 +145,7 @@ func TestDeployReadme_ThreeServers(t *testing.T) {
 		t.Run(format, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t)
-			all := steps(t, "../deploy/nats/README.md")
+			all := readDocCommands(t, "../deploy/nats/README.md")
 			if len(all) != 9 {
 				t.Fatalf("%d commands in the README", len(all))
 			}
@@ -166,12 +166,12 @@ func TestDeployReadme_ThreeServers(t *testing.T) {
 				case format == "jwt" && strings.Contains(command, "--signal reload"): // nothing changed for the servers
 					continue
 				}
-				if got := s.run(command); step.output != "" && steady(got) != steady(step.output) {
+				if got := s.run(command); step.output != "" && normalizeOutput(got) != normalizeOutput(step.output) {
 					t.Fatalf("$ %s\nprints\n%s\nthe README says\n%s", step.command, got, step.output)
 				}
 			}
 			synced := func() bool {
-				cmd := exec.Command(binary(), "call", "--context", s.path("cluster/reader.reader.json"), "declare.status.h1")
+				cmd := exec.Command(musterBinary(), "call", "--context", s.path("cluster/reader.reader.json"), "declare.status.h1")
 				out, err := cmd.Output()
 				return err == nil && strings.Contains(string(out), `"in_sync":true`) && strings.Contains(string(out), `"stale":false`)
 			}
@@ -179,7 +179,7 @@ func TestDeployReadme_ThreeServers(t *testing.T) {
 			status := func(role string) []string {
 				return []string{"status", "--context", s.path("cluster/" + role + "." + role + ".json")}
 			}
-			statusSays(t, status("operator"), 0, `^All is well\.`, `3 up \(1 may fail\)`, "of 10 GiB")
+			waitStatusOutput(t, status("operator"), 0, `^All is well\.`, `3 up \(1 may fail\)`, "of 10 GiB")
 
 			if pids := s.servers(); len(pids) == 3 {
 				_ = syscall.Kill(pids[0], syscall.SIGKILL)
@@ -188,10 +188,10 @@ func TestDeployReadme_ThreeServers(t *testing.T) {
 			}
 			began := time.Now()
 			natstest.Eventually(t, startLimit, "requests are answered without one of the servers", func() bool {
-				return exec.Command(binary(), "call", "--context", s.path("cluster/operator.operator.json"), "declare.set.h1.iris", `{"state":"up"}`).Run() == nil
+				return exec.Command(musterBinary(), "call", "--context", s.path("cluster/operator.operator.json"), "declare.set.h1.iris", `{"state":"up"}`).Run() == nil
 			})
 			t.Logf("answered %v after a server was killed", time.Since(began))
-			statusSays(t, status("reader"), 1, "^NATS servers", "n1 +missing", `2 up \(no more may fail\)`)
+			waitStatusOutput(t, status("reader"), 1, "^NATS servers", "n1 +missing", `2 up \(no more may fail\)`)
 			if format == "jwt" {
 				return
 			}
@@ -200,7 +200,7 @@ func TestDeployReadme_ThreeServers(t *testing.T) {
 				return metrics["muster_ready"] == "1" && metrics[`muster_nats_server_up{server="n1"}`] == "0"
 			})
 			_ = syscall.Kill(s.servers()[1], syscall.SIGKILL)
-			statusSays(t, status("operator"), 1, "^NATS has lost its quorum", "n2 +missing")
+			waitStatusOutput(t, status("operator"), 1, "^NATS has lost its quorum", "n2 +missing")
 		})
 	}
 }

@@ -20,16 +20,16 @@ import (
 // Each error code of the contract is provoked the way a caller meets it. read checks the headers
 // of each answer against its body.
 func TestEveryErrorCode(t *testing.T) {
-	faults := map[wire.Code]func(*testing.T) answer{
-		wire.Internal:         internal,
-		wire.Busy:             busy,
-		wire.Contended:        contended,
-		wire.Unavailable:      unavailable,
-		wire.DeadlineExceeded: deadlineExceeded,
+	faults := map[wire.Code]func(*testing.T) parsedReply{
+		wire.Internal:         provokeInternal,
+		wire.Busy:             provokeBusy,
+		wire.Contended:        provokeContended,
+		wire.Unavailable:      provokeUnavailable,
+		wire.DeadlineExceeded: provokeDeadlineExceeded,
 	}
 	for code, provoke := range faults {
 		t.Run(string(code), func(t *testing.T) {
-			natstest.FakeTime(t, func(t *testing.T) { provoke(t).refused(t, code) })
+			natstest.FakeTime(t, func(t *testing.T) { provoke(t).mustFailWith(t, code) })
 		})
 	}
 	t.Run("refusals", func(t *testing.T) {
@@ -43,13 +43,13 @@ func TestEveryErrorCode(t *testing.T) {
 					declared[code] = true
 				}
 			}
-			answers := refusals(t, nc)
-			for code := range contract {
+			answers := provokeRejections(t, nc)
+			for code := range commonErrorCodes {
 				if !declared[string(code)] {
 					t.Errorf("%s is in no op's list of errors", code)
 				}
 				if a, ok := answers[code]; ok {
-					a.refused(t, code)
+					a.mustFailWith(t, code)
 				} else if faults[code] == nil {
 					t.Errorf("no test provokes %s", code)
 				}
@@ -58,63 +58,64 @@ func TestEveryErrorCode(t *testing.T) {
 	})
 }
 
-// refusals provokes the errors that need no fault, and returns the answers by expected code.
-func refusals(t *testing.T, nc *nats.Conn) map[wire.Code]answer {
-	declare := func(subject, body string, headers ...string) answer {
-		return ask(t, nc, "muster.declare."+subject, body, headers...)
+// provokeRejections provokes the errors that need no fault, and returns the answers by expected code.
+func provokeRejections(t *testing.T, nc *nats.Conn) map[wire.Code]parsedReply {
+	declare := func(subject, body string, headers ...string) parsedReply {
+		return mustRequest(t, nc, "muster.declare."+subject, body, headers...)
 	}
-	kv := wanted(t, nc)
+	kv := wantedBucket(t, nc)
 	corrupt := kv.put("broken", "not json")
 	for _, op := range []string{"set.broken.a", "create.broken.a"} {
-		e := declare(op, state("up")).refused(t, wire.CorruptRecord)
-		if e.Details["bucket"] != "muster_wanted" || e.Details["key"] != "broken" || detail(e, "revision") != int64(corrupt) {
+		e := declare(op, stateBody("up")).mustFailWith(t, wire.CorruptRecord)
+		if e.Details["bucket"] != "muster_wanted" || e.Details["key"] != "broken" || intDetail(e, "revision") != int64(corrupt) {
 			t.Errorf("%s: details %v, want the bucket, the key and revision %d", op, e.Details, corrupt)
 		}
 	}
 	if value, rev := kv.value("broken"); value != "not json" || rev != corrupt {
 		t.Errorf("a corrupt record was overwritten: %q", value)
 	}
-	declare("set.h1.a", state("destroyed")).ok(t)
-	declare("set.h1.b", state("up"), wire.HeaderRequestID, "used").ok(t)
-	overtaken := declare("set.h2.web", state("up")).ok(t).Revision
-	declare("set.h2.web", state("paused")).ok(t)
-	return map[wire.Code]answer{
+	declare("set.h1.a", stateBody("destroyed")).mustSucceed(t)
+	declare("set.h1.b", stateBody("up"), wire.HeaderRequestID, "used").mustSucceed(t)
+	overtaken := declare("set.h2.web", stateBody("up")).mustSucceed(t).Revision
+	declare("set.h2.web", stateBody("paused")).mustSucceed(t)
+	return map[wire.Code]parsedReply{
 		wire.InvalidRequest:        declare("set.h1.a", "{}"),
 		wire.UnsupportedAPIVersion: declare("view.h1", "", "Muster-Api-Version", "3"),
-		wire.AgentDestroyed:        declare("set.h1.a", state("up")),
+		wire.AgentDestroyed:        declare("set.h1.a", stateBody("up")),
 		wire.HiveNotDeclared:       declare("view.nowhere", ""),
 		wire.AgentNotDeclared:      declare("set.h1.typo", `{"state":"up","existing":true}`),
 		wire.AgentsNotDestroyed:    declare("remove.h1", `{"confirm":"h1"}`),
 		wire.RevisionNotFound:      declare("undo.h1", undoOf(999)),
 		wire.Overtaken:             declare("undo.h2", undoOf(overtaken)),
 		wire.RevisionMismatch:      declare("set.h1.b", `{"state":"paused","if_revision":999}`),
-		wire.RequestIDReused:       declare("set.h1.b", state("paused"), wire.HeaderRequestID, "used"),
+		wire.RequestIDReused:       declare("set.h1.b", stateBody("paused"), wire.HeaderRequestID, "used"),
 		wire.TooLarge:              declare("set.h1.b", `{"state":"up"`+strings.Repeat(" ", 300<<10)+"}"),
 		wire.CorruptRecord:         declare("view.broken", ""),
 	}
 }
 
-// internal: a bucket that an operator has sealed, which nobody can foresee.
-func internal(t *testing.T) answer {
+// provokeInternal causes an Internal error by writing to a bucket that an operator has sealed.
+func provokeInternal(t *testing.T) parsedReply {
 	s := natstest.Start(t)
 	startReplica(t, s.URL(), "declare")
 	nc := natstest.Connect(t, s.URL())
-	ask(t, nc, "muster.declare.set.h1.a", state("up")).ok(t)
-	kv := wanted(t, nc)
+	mustRequest(t, nc, "muster.declare.set.h1.a", stateBody("up")).mustSucceed(t)
+	kv := wantedBucket(t, nc)
 	c := kv.stream().CachedInfo().Config
 	c.Sealed = true
-	if _, err := kv.js.UpdateStream(ctx(t), c); err != nil {
+	if _, err := kv.js.UpdateStream(testContext(t), c); err != nil {
 		t.Fatal(err)
 	}
-	a := ask(t, nc, "muster.declare.set.h1.a", state("paused"))
-	if e := a.refused(t, wire.Internal); len(e.Details) != 0 || strings.Contains(e.Message, "sealed") {
+	a := mustRequest(t, nc, "muster.declare.set.h1.a", stateBody("paused"))
+	if e := a.mustFailWith(t, wire.Internal); len(e.Details) != 0 || strings.Contains(e.Message, "sealed") {
 		t.Errorf("the cause is for the log: %s", a.raw)
 	}
 	return a
 }
 
-// busy: requests pile up while JetStream does not answer, and before the function knows.
-func busy(t *testing.T) answer {
+// provokeBusy causes a Busy error: requests pile up before the replica detects that JetStream is
+// not responding.
+func provokeBusy(t *testing.T) parsedReply {
 	s := natstest.Start(t)
 	startReplica(t, s.URL(), "declare")
 	nc := natstest.Connect(t, s.URL())
@@ -129,18 +130,18 @@ func busy(t *testing.T) answer {
 			t.Fatal(err)
 		}
 	}
-	var found *answer
+	var found *parsedReply
 	for range n { // none of them is forgotten
 		select {
 		case m := <-replies:
-			a, err := read("muster.declare.view", m)
+			a, err := parseReply("muster.declare.view", m)
 			if err != nil || a.failure == nil {
 				t.Fatalf("%v: %s", err, a.raw)
 			}
 			if a.failure.Code == wire.Busy {
 				found = &a
 			} else {
-				a.refused(t, wire.Unavailable)
+				a.mustFailWith(t, wire.Unavailable)
 			}
 		case <-time.After(startLimit):
 			t.Fatal("requests without an answer")
@@ -152,18 +153,18 @@ func busy(t *testing.T) answer {
 	return *found
 }
 
-// contended: a change loses its race against a write by hand, and its deadline passes while the
-// replica reads the record again.
-func contended(t *testing.T) answer {
+// provokeContended causes a Contended error: a change loses its race against a direct write, and
+// its deadline passes while the replica reads the record again.
+func provokeContended(t *testing.T) parsedReply {
 	s := natstest.Start(t)
 	line := natstest.StartProxy(t, s.URL())
 	startReplica(t, line.URL(), "declare")
 	nc := natstest.Connect(t, s.URL())
-	kv := wanted(t, nc)
-	ask(t, nc, "muster.declare.set.h1.cached", state("up")).ok(t)
+	kv := wantedBucket(t, nc)
+	mustRequest(t, nc, "muster.declare.set.h1.cached", stateBody("up")).mustSucceed(t)
 	line.HoldToClient(func(m []byte) bool { return bytes.Contains(m, []byte(wire.KeySubject(wire.BucketWanted, "h1"))) })
 	kv.put("h1", `{"agents":{"by-hand":{"state":"up"}}}`)
-	a := ask(t, nc, "muster.declare.set.h1.mine", state("up"), wire.HeaderTimeout, "100ms")
+	a := mustRequest(t, nc, "muster.declare.set.h1.mine", stateBody("up"), wire.HeaderTimeout, "100ms")
 	line.HoldToClient(nil)
 	<-time.After(5 * time.Second)
 	if value, _ := kv.value("h1"); strings.Contains(value, "mine") {
@@ -172,41 +173,42 @@ func contended(t *testing.T) answer {
 	return a
 }
 
-// unavailable, for each reason that can be told. A function that is not connected can tell nobody.
-func unavailable(t *testing.T) answer {
-	reason := func(a answer, want string) {
+// provokeUnavailable causes an Unavailable error for each reason that a caller can receive. A
+// disconnected replica cannot reply at all.
+func provokeUnavailable(t *testing.T) parsedReply {
+	reason := func(a parsedReply, want string) {
 		t.Helper()
-		if e := a.refused(t, wire.Unavailable); e.Details["reason"] != want {
+		if e := a.mustFailWith(t, wire.Unavailable); e.Details["reason"] != want {
 			t.Errorf("reason %v, want %s: %s", e.Details["reason"], want, a.raw)
 		}
 	}
 	s := natstest.Start(t)
 	startReplica(t, s.URL(), "declare")
 	nc := natstest.Connect(t, s.URL())
-	ask(t, nc, "muster.declare.set.h1.a", state("up")).ok(t)
+	mustRequest(t, nc, "muster.declare.set.h1.a", stateBody("up")).mustSucceed(t)
 	s.DisableJetStream()
 	for _, op := range []string{"set.h1.a", "set.h2.a", "create.h2.a"} {
-		within2s(t, op, func() { reason(ask(t, nc, "muster.declare."+op, state("up")), wire.JetStreamUnavailable) })
+		within2s(t, op, func() { reason(mustRequest(t, nc, "muster.declare."+op, stateBody("up")), wire.JetStreamUnavailable) })
 	}
 	for _, op := range []string{"view.h1", "list", "status.h1"} {
-		within2s(t, op, func() { reason(ask(t, nc, "muster.declare."+op, ""), wire.JetStreamUnavailable) })
+		within2s(t, op, func() { reason(mustRequest(t, nc, "muster.declare."+op, ""), wire.JetStreamUnavailable) })
 	}
 	s.EnableJetStream()
 	natstest.Eventually(t, startLimit, "JetStream is back", func() bool {
-		return succeeds(nc, "muster.declare.set.h1.a", state("paused"))
+		return succeeds(nc, "muster.declare.set.h1.a", stateBody("paused"))
 	})
-	kv := wanted(t, nc)
+	kv := wantedBucket(t, nc)
 	// After JetStream came back this server may carry out a request twice, and then says "not found" of its own deletion.
-	if err := kv.js.DeleteStream(ctx(t), "KV_muster_wanted"); err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
+	if err := kv.js.DeleteStream(testContext(t), "KV_muster_wanted"); err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
 		t.Fatal(err)
 	}
-	var gone answer
+	var gone parsedReply
 	natstest.Eventually(t, 2*time.Second, "the bucket is said to be missing", func() bool {
-		gone = ask(t, nc, "muster.declare.set.h1.a", state("up"))
+		gone = mustRequest(t, nc, "muster.declare.set.h1.a", stateBody("up"))
 		return gone.failure != nil && gone.failure.Details["reason"] == wire.BucketMissing
 	})
 	reason(gone, wire.BucketMissing)
-	reason(ask(t, nc, "muster.declare.view.h1", ""), wire.BucketMissing)
+	reason(mustRequest(t, nc, "muster.declare.view.h1", ""), wire.BucketMissing)
 
 	denied := natstest.Start(t, natstest.With(func(o *server.Options) {
 		o.Users = []*server.User{
@@ -220,26 +222,27 @@ func unavailable(t *testing.T) answer {
 	natstest.Eventually(t, startLimit, "it has made its bucket", func() bool { return r.bus.Bucket(runtime.Wanted).Usable() == nil })
 	operator := natstest.Connect(t, denied.URL(), nats.UserInfo("operator", "o"))
 	for _, op := range []string{"set.h1.a", "create.h1.a"} {
-		within2s(t, op, func() { reason(ask(t, operator, "muster.declare."+op, state("up")), wire.PermissionDenied) })
+		within2s(t, op, func() { reason(mustRequest(t, operator, "muster.declare."+op, stateBody("up")), wire.PermissionDenied) })
 	}
-	within2s(t, "view", func() { reason(ask(t, operator, "muster.declare.view.h1", ""), wire.PermissionDenied) })
+	within2s(t, "view", func() { reason(mustRequest(t, operator, "muster.declare.view.h1", ""), wire.PermissionDenied) })
 	return gone
 }
 
-// deadlineExceeded: with what is known of the outcome, before the caller gives up.
-func deadlineExceeded(t *testing.T) answer {
+// provokeDeadlineExceeded causes a DeadlineExceeded error, which must describe the outcome and
+// arrive before the caller times out.
+func provokeDeadlineExceeded(t *testing.T) parsedReply {
 	s := natstest.Start(t)
 	p := natstest.StartProxy(t, s.URL())
 	startReplica(t, p.URL(), "declare")
 	t.Cleanup(p.Cut)
 	nc := natstest.Connect(t, s.URL())
-	outcome := func(op, body, want string) answer {
+	outcome := func(op, body, want string) parsedReply {
 		t.Helper()
 		// The function can publish, and hears nothing: requests are sent before, and answered after.
 		p.OnClientBytes(nil)
 		p.DropToClient(false)
 		natstest.Eventually(t, startLimit, "the function answers", func() bool {
-			a, err := try(nc, time.Second, "muster.declare.set.known.a", state("up"))
+			a, err := tryRequest(nc, time.Second, "muster.declare.set.known.a", stateBody("up"))
 			return err == nil && a.failure == nil
 		})
 		key := wire.KeySubject(wire.BucketWanted, strings.Split(op, ".")[1])
@@ -250,16 +253,16 @@ func deadlineExceeded(t *testing.T) answer {
 			}
 		})
 		began := time.Now()
-		a := askOnce(t, nc, "muster.declare."+op, body, wire.HeaderTimeout, "400ms")
-		if took := time.Since(began); took > ruleLimit(400*time.Millisecond) {
+		a := mustRequestOnce(t, nc, "muster.declare."+op, body, wire.HeaderTimeout, "400ms")
+		if took := time.Since(began); took > promisedLimit(400*time.Millisecond) {
 			t.Errorf("%s: answered after %v, with a deadline of 400ms", op, took)
 		}
-		if e := a.refused(t, wire.DeadlineExceeded); e.Details["outcome"] != want {
+		if e := a.mustFailWith(t, wire.DeadlineExceeded); e.Details["outcome"] != want {
 			t.Errorf("%s: outcome %v, want %s", op, e.Details["outcome"], want)
 		}
 		return a
 	}
-	outcome("set.known.a", state("paused"), wire.Unknown)
+	outcome("set.known.a", stateBody("paused"), wire.Unknown)
 	outcome("view.unknown1", "", wire.NotApplied)
-	return outcome("set.unknown2.a", state("up"), wire.NotApplied)
+	return outcome("set.unknown2.a", stateBody("up"), wire.NotApplied)
 }

@@ -15,10 +15,10 @@ func TestEventsGoOnAfterAllOfABucketAreDiscarded(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.StartOne(t) // a cluster is restarted server by server
 		serveProcess(t, s.URL(), "declare", "resolve")
-		c := &changes{bus: busOf(t, s.URL())}
+		c := &changeWriter{triggerClient: newTriggerClient(t, s.URL())}
 		const before = 140 // more than a key may be ahead of its events
-		c.make(before, 1)
-		c.once()
+		c.write(before, 1)
+		c.checkOneEventEach()
 
 		js, events := eventsStreamInfo(t, c.nc)
 		events.Config.MaxBytes = 256 << 10
@@ -38,14 +38,14 @@ func TestEventsGoOnAfterAllOfABucketAreDiscarded(t *testing.T) {
 			backends = append(backends, fmt.Sprintf(`"b%d":"10.0.0.%d:80"`, i, i+1))
 		}
 		for i := range 60 {
-			ask(t, c.nc, fmt.Sprint("muster.resolve.define.s", i), `{"static":{`+strings.Join(backends, ",")+`}}`).into(t, &wire.ServiceDefined{})
+			mustRequest(t, c.nc, fmt.Sprint("muster.resolve.define.s", i), `{"static":{`+strings.Join(backends, ",")+`}}`).mustDecode(t, &wire.ServiceDefined{})
 		}
 		natstest.Eventually(t, startLimit, "the hive's events to be discarded", func() bool { return hiveEvents() == 0 })
 
 		s.Restart()
-		c.forget(before)
-		c.make(3, 1)
-		c.once()
+		c.markLost(before)
+		c.write(3, 1)
+		c.checkOneEventEach()
 		if n := hiveEvents(); n != 3 {
 			t.Errorf("3 changes after the restart made %d events", n)
 		}

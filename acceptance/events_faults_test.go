@@ -22,8 +22,8 @@ import (
 func TestEventsUnderAHotKeyOnThreeNodes(t *testing.T) {
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
-	a, b := pair(t, c.Node(0).URL(), c.Node(1).URL())
-	heard := hearEvents(t, c.URL())
+	a, b := startReplicaPair(t, c.Node(0).URL(), c.Node(1).URL())
+	heard := watchEvents(t, c.URL())
 	nc := natstest.Connect(t, c.Node(2).URL())
 	stop, cancel := context.WithCancel(t.Context())
 	var changed, failed atomic.Uint64
@@ -34,7 +34,7 @@ func TestEventsUnderAHotKeyOnThreeNodes(t *testing.T) {
 		r := []*replica{a, b}[i%2]
 		wg.Go(func() {
 			for n := 0; stop.Err() == nil; n++ {
-				got, err := try(nc, 2*time.Second, r.subject(fmt.Sprintf("set.hot.a%d", i)), state([]string{"up", "paused"}[n%2]))
+				got, err := tryRequest(nc, 2*time.Second, r.subject(fmt.Sprintf("set.hot.a%d", i)), stateBody([]string{"up", "paused"}[n%2]))
 				if err != nil || got.failure != nil {
 					failed.Add(1)
 					<-time.After(20 * time.Millisecond)
@@ -46,7 +46,7 @@ func TestEventsUnderAHotKeyOnThreeNodes(t *testing.T) {
 	}
 	moreChanges := func() {
 		before := changed.Load()
-		natstest.Eventually(t, wholeLimit, "changes go on", func() bool { return changed.Load() > before+500 })
+		natstest.Eventually(t, recoveryLimit, "changes go on", func() bool { return changed.Load() > before+500 })
 	}
 	moreChanges()
 	c.StepDown("MUSTER_EVENTS")
@@ -60,13 +60,13 @@ func TestEventsUnderAHotKeyOnThreeNodes(t *testing.T) {
 	wg.Wait()
 	c.WaitReady() // a request to a server that has just begun, or during an election, gets no answer
 	c.StreamLeader("KV_muster_wanted")
-	rev := wanted(t, natstest.Connect(t, c.URL())).last("hot").Sequence
-	heard.until("muster.event.hive.hot", rev)
-	if n := heard.of("muster.event.hive.hot"); uint64(n) != rev { // the bucket holds nothing else
+	rev := wantedBucket(t, natstest.Connect(t, c.URL())).lastMessage("hot").Sequence
+	heard.waitRevision("muster.event.hive.hot", rev)
+	if n := heard.totalCount("muster.event.hive.hot"); uint64(n) != rev { // the bucket holds nothing else
 		t.Errorf("%d events of %d revisions", n, rev)
 	}
-	if heard.unnamed > 0 { // no more is written
-		t.Errorf("%d events without the message id by which the server would know a repeat", heard.unnamed)
+	if heard.missingIDs > 0 { // no more is written
+		t.Errorf("%d events without the message id by which the server would know a repeat", heard.missingIDs)
 	}
 	t.Logf("%d changes (%d failed) in %d revisions", changed.Load(), failed.Load(), rev)
 }
@@ -76,7 +76,7 @@ func TestEventsUnderAHotKeyOnThreeNodes(t *testing.T) {
 func TestEventsGoOnWhenTheirServerIsKilled(t *testing.T) {
 	t.Parallel()
 	servers := startServers(t, 3)
-	url := urlOf(servers)
+	url := joinURLs(servers)
 	var replicas []*program
 	for range 2 {
 		replicas = append(replicas, serveProcess(t, url, "declare", "--replicas", "3"))
@@ -87,13 +87,13 @@ func TestEventsGoOnWhenTheirServerIsKilled(t *testing.T) {
 		t.Fatal(err)
 	}
 	natstest.Eventually(t, startLimit, "a write is stored", func() bool { // three processes sync it
-		return succeeds(nc, "muster.declare.set.before.a", state("up"))
+		return succeeds(nc, "muster.declare.set.before.a", stateBody("up"))
 	})
 	if _, err := heard.NextMsg(startLimit); err != nil {
 		t.Fatalf("no event: %v", err)
 	}
 	leader := ""
-	natstest.Eventually(t, wholeLimit, "one server leads both", func() bool {
+	natstest.Eventually(t, recoveryLimit, "one server leads both", func() bool {
 		leader = leaderOf(t, nc, wire.StreamEvents)
 		if leader == leaderOf(t, nc, "KV_muster_wanted") {
 			return true
@@ -107,13 +107,13 @@ func TestEventsGoOnWhenTheirServerIsKilled(t *testing.T) {
 		}
 	}
 	var written time.Time
-	natstest.Eventually(t, wholeLimit, "writes work again", func() bool {
-		a, err := try(nc, time.Second, "muster.declare.set.after.a", state("up"))
+	natstest.Eventually(t, recoveryLimit, "writes work again", func() bool {
+		a, err := tryRequest(nc, time.Second, "muster.declare.set.after.a", stateBody("up"))
 		written = time.Now()
 		return err == nil && a.failure == nil
 	})
 	var m *nats.Msg
-	natstest.Eventually(t, wholeLimit, "the event of a write after the kill", func() bool {
+	natstest.Eventually(t, recoveryLimit, "the event of a write after the kill", func() bool {
 		m, err = heard.NextMsg(100 * time.Millisecond)
 		return err == nil && m.Subject == "muster.event.hive.after"
 	})

@@ -13,17 +13,17 @@ func TestEventsGoOnAfterAPurgeByHand(t *testing.T) {
 		s := natstest.Start(t)
 		r := startReplica(t, s.URL(), "declareA")
 		nc := natstest.Connect(t, s.URL())
-		kv, heard := wanted(t, nc), hearEvents(t, s.URL())
+		kv, heard := wantedBucket(t, nc), watchEvents(t, s.URL())
 		for _, write := range []func(){ // a purged hive stays as it is, or somebody writes to it at once
 			func() {},
 			func() { kv.put("h1", `{"agents":{"a":{"state":"up"}}}`) },
 		} {
-			ask(t, nc, r.subject("set.h1.a"), state("paused")).ok(t)
+			mustRequest(t, nc, r.subject("set.h1.a"), stateBody("paused")).mustSucceed(t)
 			kv.remove("h1", true)
 			write()
-			heard.until(wire.EventSubject("hive", "h2"), ask(t, nc, r.subject("set.h2.a"), state("up")).ok(t).Revision)
-			heard.until(wire.EventSubject("hive", "h1"), kv.last("h1").Sequence)
-			ask(t, nc, r.subject("set.h2.a"), state("offline")).ok(t)
+			heard.waitRevision(wire.EventSubject("hive", "h2"), mustRequest(t, nc, r.subject("set.h2.a"), stateBody("up")).mustSucceed(t).Revision)
+			heard.waitRevision(wire.EventSubject("hive", "h1"), kv.lastMessage("h1").Sequence)
+			mustRequest(t, nc, r.subject("set.h2.a"), stateBody("offline")).mustSucceed(t)
 		}
 		if value, _ := kv.value("h1"); value != `{"agents":{"a":{"state":"up"}}}` {
 			t.Errorf("h1 holds %s", value)

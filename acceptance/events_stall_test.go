@@ -21,7 +21,7 @@ import (
 // leaderOf is the server that leads a stream.
 func leaderOf(t testing.TB, nc *nats.Conn, stream string) (name string) {
 	t.Helper()
-	natstest.Eventually(t, wholeLimit, fmt.Sprintf("%s has a leader", stream), func() bool {
+	natstest.Eventually(t, recoveryLimit, fmt.Sprintf("%s has a leader", stream), func() bool {
 		var info struct {
 			Cluster struct{ Leader string }
 		}
@@ -41,22 +41,22 @@ func TestEventsAreMadeAgainBehindTheirBuckets(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		old := startReplica(t, s.URL(), "declareA")
-		js := wanted(t, natstest.Connect(t, s.URL())).js
+		js := wantedBucket(t, natstest.Connect(t, s.URL())).js
 		for _, stream := range []string{"KV_muster_wanted", "KV_muster_racks", "KV_muster_services", wire.StreamEvents} {
-			if err := js.DeleteStream(ctx(t), stream); err != nil {
+			if err := js.DeleteStream(testContext(t), stream); err != nil {
 				t.Fatal(err)
 			}
 		}
 		natstest.Eventually(t, startLimit, "the replica says what the events stream waits for", func() bool {
-			return slices.ContainsFunc(old.bus.Checks(ctx(t), []runtime.Function{old.fn}), func(c runtime.Check) bool {
+			return slices.ContainsFunc(old.bus.Checks(testContext(t), []runtime.Function{old.fn}), func(c runtime.Check) bool {
 				return c.Name == "stream "+wire.StreamEvents && strings.Contains(c.Detail, "so is bucket")
 			})
 		})
-		if _, err := js.Stream(ctx(t), wire.StreamEvents); !errors.Is(err, jetstream.ErrStreamNotFound) {
+		if _, err := js.Stream(testContext(t), wire.StreamEvents); !errors.Is(err, jetstream.ErrStreamNotFound) {
 			t.Errorf("the events stream is there without its buckets: %v", err)
 		}
 		startReplica(t, s.URL(), "declareB")
-		old.ready()
+		old.waitReady()
 	})
 }
 
@@ -77,8 +77,8 @@ func TestEventsAreMadeBehindBucketsThatNobodyTellsOf(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		natstest.Eventually(t, startLimit, "the events stream is made", func() bool { _, err := js.Stream(ctx(t), wire.StreamEvents); return err == nil })
-		if _, err := js.Stream(ctx(t), "KV_muster_racks"); err != nil {
+		natstest.Eventually(t, startLimit, "the events stream is made", func() bool { _, err := js.Stream(testContext(t), wire.StreamEvents); return err == nil })
+		if _, err := js.Stream(testContext(t), "KV_muster_racks"); err != nil {
 			t.Errorf("the events stream is there, and a bucket that it takes is not: %v", err)
 		}
 		// The server creates its source consumers shortly. One created during shutdown would stop fake time.

@@ -12,31 +12,31 @@ import (
 	"muster/wire"
 )
 
-// events hears every event as a consumer of the stream delivers them, and holds each key's to be without a gap.
-type events struct {
-	t        testing.TB
-	mu       sync.Mutex
-	last     map[string]string // revision of each key's last event
-	count    map[string]int
-	changes  map[string]int // requests that were carried by the events of each key
-	repeated map[string]int // events that were heard before
-	unnamed  int            // events without a message id, by which the server knows a repeat
-	gaps     []string
-	markers  int
+// eventWatcher consumes the events stream and checks that each key's events have no gaps.
+type eventWatcher struct {
+	t          testing.TB
+	mu         sync.Mutex
+	last       map[string]string // revision of each key's last event
+	count      map[string]int
+	changes    map[string]int // number of requests that each key's events represent
+	repeated   map[string]int // number of duplicate events
+	missingIDs int            // events without the message id that the server deduplicates by
+	gaps       []string
+	markers    int
 }
 
-func hearEvents(t testing.TB, url string) *events {
+func watchEvents(t testing.TB, url string) *eventWatcher {
 	t.Helper()
 	js, err := jetstream.New(natstest.Connect(t, url))
 	if err != nil {
 		t.Fatal(err)
 	}
-	e := &events{t: t, last: map[string]string{}, count: map[string]int{}, changes: map[string]int{}, repeated: map[string]int{}}
-	c, err := js.OrderedConsumer(ctx(t), "MUSTER_EVENTS", jetstream.OrderedConsumerConfig{})
+	e := &eventWatcher{t: t, last: map[string]string{}, count: map[string]int{}, changes: map[string]int{}, repeated: map[string]int{}}
+	c, err := js.OrderedConsumer(testContext(t), "MUSTER_EVENTS", jetstream.OrderedConsumerConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	run, err := c.Consume(e.hear)
+	run, err := c.Consume(e.onEvent)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,13 +44,13 @@ func hearEvents(t testing.TB, url string) *events {
 	return e
 }
 
-func (e *events) hear(m jetstream.Msg) {
+func (e *eventWatcher) onEvent(m jetstream.Msg) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	subject, h := m.Subject(), m.Headers()
 	e.count[subject]++
 	if id := h.Get("Nats-Msg-Id"); id == "" || h.Get("ce-id") != "" && id != h.Get("ce-id") {
-		e.unnamed++
+		e.missingIDs++
 	}
 	// The origin is the server's own account of where the message was: stream, sequence, and more.
 	var stream, revision string
@@ -75,8 +75,8 @@ func (e *events) hear(m jetstream.Msg) {
 	e.last[subject] = revision
 }
 
-// until waits for the event of a revision and fails the test if anything was left out.
-func (e *events) until(subject string, revision uint64) {
+// waitRevision waits for the event of a revision, and fails the test if any event was skipped.
+func (e *eventWatcher) waitRevision(subject string, revision uint64) {
 	e.t.Helper()
 	natstest.Eventually(e.t, startLimit, fmt.Sprintf("the event of %s at revision %d", subject, revision), func() bool {
 		e.mu.Lock()
@@ -94,20 +94,21 @@ func (e *events) until(subject string, revision uint64) {
 	}
 }
 
-// onceOf is of without those that were repeated; changesOf is how many requests they carried.
-func (e *events) onceOf(subject string) int {
+// uniqueCount returns the number of events on a subject, without duplicates.
+func (e *eventWatcher) uniqueCount(subject string) int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.count[subject] - e.repeated[subject]
 }
 
-func (e *events) changesOf(subject string) int {
+// changeCount returns the number of requests that the events on a subject represent.
+func (e *eventWatcher) changeCount(subject string) int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.changes[subject]
 }
 
-func (e *events) of(subject string) int {
+func (e *eventWatcher) totalCount(subject string) int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.count[subject]
@@ -118,13 +119,13 @@ func TestEventOfARackThatIsReset(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		serveProcess(t, s.URL(), "join")
-		b := busOf(t, s.URL())
-		ask(t, b.nc, "muster.join.start.r1", joinBody("172.20.15.22", serials(3)...)).into(t, &wire.JoinStarted{})
+		b := newTriggerClient(t, s.URL())
+		mustRequest(t, b.nc, "muster.join.start.r1", joinBody("172.20.15.22", serials(3)...)).mustDecode(t, &wire.JoinStarted{})
 		b.event("join.reset.r1", "clean", `{"confirm":"r1","force":true}`)
-		b.settled()
+		b.waitDrained()
 		var last *jetstream.RawStreamMsg
 		natstest.Eventually(t, startLimit, "the event of the removal", func() bool {
-			m, err := b.stream("MUSTER_EVENTS").GetLastMsgForSubject(ctx(t), "muster.event.rack.r1")
+			m, err := b.stream("MUSTER_EVENTS").GetLastMsgForSubject(testContext(t), "muster.event.rack.r1")
 			last = m
 			return err == nil && m.Header.Get("KV-Operation") == "DEL"
 		})

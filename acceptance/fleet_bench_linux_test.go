@@ -19,15 +19,17 @@ import (
 	"muster/wire"
 )
 
-// largeFleet stores hives of 10 agents, no two alike, and has the first of them report as hives do. One in a hundred is off.
-func largeFleet(b *testing.B, stored, reporting int) (url string, nc *nats.Conn) {
+// startLargeFleet starts a NATS server and stores the declarations of `stored` hives (hosts), each
+// with 10 uniquely named agents. The first `reporting` hives publish status reports at the rate of
+// real hives, and one in a hundred of those is out of sync. No replica is left running.
+func startLargeFleet(b *testing.B, stored, reporting int) (url string, nc *nats.Conn) {
 	url = natstest.Start(b).URL()
-	serveProcess(b, url).end() // it makes the buckets
+	serveProcess(b, url).killAndCheckLog() // only needed to create the buckets
 	nc = natstest.Connect(b, url)
-	agents := func(hive int, more string) string {
+	agents := func(hive int, extraFields string) string {
 		var all []string
 		for a := range 10 {
-			all = append(all, fmt.Sprintf(`"agent-%d-%d":{"state":"up"%s}`, a, hive, more))
+			all = append(all, fmt.Sprintf(`"agent-%d-%d":{"state":"up"%s}`, a, hive, extraFields))
 		}
 		return `"agents":{` + strings.Join(all, ",") + `}`
 	}
@@ -46,19 +48,20 @@ func largeFleet(b *testing.B, stored, reporting int) (url string, nc *nats.Conn)
 	hives.Go(func() {
 		for i, began := 0, time.Now(); b.Context().Err() == nil; i++ {
 			time.Sleep(time.Until(began.Add(time.Duration(i) * wire.ReportEvery / time.Duration(reporting))))
-			_ = nc.Publish(wire.KeySubject(wire.BucketReported, fmt.Sprintf("h%06d", i%reporting)), []byte(report(i%reporting))) // else it is counted as silent
+			// If publishing keeps failing, the hive counts as silent and the benchmark fails.
+			_ = nc.Publish(wire.KeySubject(wire.BucketReported, fmt.Sprintf("h%06d", i%reporting)), []byte(report(i%reporting)))
 		}
 	})
 	return url, nc
 }
 
-// spent is how long the process has run on a core, and the most memory that it has had.
-func (p *program) spent() (cpu time.Duration, megabytes float64) {
+// resourceUsage returns the process's CPU time and peak resident memory.
+func (p *program) resourceUsage() (cpu time.Duration, megabytes float64) {
 	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", p.cmd.Process.Pid))
 	for _, file := range threads {
 		var ns time.Duration
 		text, _ := os.ReadFile(file)
-		_, _ = fmt.Sscan(string(text), &ns) // a thread may have ended
+		_, _ = fmt.Sscan(string(text), &ns) // the thread may have exited
 		cpu += ns
 	}
 	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.cmd.Process.Pid))
@@ -69,28 +72,29 @@ func (p *program) spent() (cpu time.Duration, megabytes float64) {
 	return cpu, megabytes / 1000
 }
 
-// BenchmarkFleet has 100,000 hives of which 10,000 report. Run it with -benchtime 1x.
+// BenchmarkFleet measures listing hives and `muster status` with 100,000 hives, of which 10,000
+// report. Run it with -benchtime 1x.
 func BenchmarkFleet(b *testing.B) {
-	url, nc := largeFleet(b, 100_000, 10_000)
+	url, nc := startLargeFleet(b, 100_000, 10_000)
 	began := time.Now()
 	replica := serveProcess(b, url)
 	for _, unit := range []string{"s/start+list", "s/list"} {
 		hives := 0
 		for page := (wire.Hives{}); hives == 0 || page.Next != ""; hives += len(page.Hives) {
-			a, err := try(nc, time.Minute, "muster.declare.list", fmt.Sprintf(`{"after":%q}`, page.Next), wire.HeaderTimeout, "60s")
+			a, err := tryRequest(nc, time.Minute, "muster.declare.list", fmt.Sprintf(`{"after":%q}`, page.Next), wire.HeaderTimeout, "60s")
 			if err != nil {
 				b.Fatal(err)
 			}
-			a.into(b, &page)
+			a.mustDecode(b, &page)
 		}
 		if b.ReportMetric(time.Since(began).Seconds(), unit); hives != 100_000 {
 			b.Fatalf("%d hives are listed", hives)
 		}
 		began = time.Now()
 	}
-	cpu, _ := replica.spent()
+	cpu, _ := replica.resourceUsage()
 	b.ReportMetric(cpu.Seconds(), "cpu-s/start+lists")
-	time.Sleep(wire.ReportEvery) // the first status finds every report new
+	time.Sleep(wire.ReportEvery) // so that every report has changed before the first status
 	var took []float64
 	for range 9 {
 		began := time.Now()
@@ -102,23 +106,24 @@ func BenchmarkFleet(b *testing.B) {
 	}
 	b.ReportMetric(took[0], "ms/first-status")
 	b.ReportMetric(slices.Sorted(slices.Values(took))[len(took)/2], "ms/status")
-	after, peak := replica.spent()
+	after, peak := replica.resourceUsage()
 	b.ReportMetric((after - cpu).Seconds(), "cpu-s/statuses")
 	b.ReportMetric(peak, "MB/replica")
 }
 
-// BenchmarkBoard has 10,000 hives that report, and measures the whole replica for 30 s with a viewer and without. Run it with -benchtime 1x.
+// BenchmarkBoard measures the CPU use of a replica that serves the board (web dashboard) for 10,000
+// reporting hives: for 30 s with one viewer, then for 30 s with none. Run it with -benchtime 1x.
 func BenchmarkBoard(b *testing.B) {
-	url, _ := largeFleet(b, 10_000, 10_000)
+	url, _ := startLargeFleet(b, 10_000, 10_000)
 	replica := serveProcess(b, url, "--board", "127.0.0.1:0")
-	replica.boardSays("<b>9900</b> in sync")
+	replica.waitBoardText("<b>9900</b> in sync")
 	measure := func(unit string, do func(context.Context)) {
 		const span = 30 * time.Second
 		ctx, cancel := context.WithTimeout(b.Context(), span)
 		defer cancel()
-		before, _ := replica.spent()
+		before, _ := replica.resourceUsage()
 		do(ctx)
-		after, _ := replica.spent()
+		after, _ := replica.resourceUsage()
 		b.ReportMetric(100*float64(after-before)/float64(span), unit)
 	}
 	measure("%core/watched", func(ctx context.Context) {
@@ -129,7 +134,7 @@ func BenchmarkBoard(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			n, _ := io.Copy(io.Discard, r.Body) // events end when time is up
+			n, _ := io.Copy(io.Discard, r.Body) // /events streams until ctx ends
 			r.Body.Close()
 			sent += n
 		}

@@ -37,8 +37,9 @@ func storeHives(t testing.TB, nc *nats.Conn, bucket string, n int, value func(i 
 
 func webIsUp(int) string { return `{"agents":{"web":{"state":"up"}}}` }
 
-// statusSays waits until muster status ends with a code, and prints something that matches each pattern.
-func statusSays(t *testing.T, args []string, code int, patterns ...string) (out string) {
+// waitStatusOutput waits until `muster status` exits with the given code and its output matches
+// every pattern.
+func waitStatusOutput(t *testing.T, args []string, code int, patterns ...string) (out string) {
 	t.Helper()
 	defer func() {
 		if t.Failed() {
@@ -58,7 +59,7 @@ func (p *program) boardURL() string {
 	return regexp.MustCompile(`(?m)^board=(\S+)$`).FindStringSubmatch(p.out.String())[1]
 }
 
-func (p *program) boardSays(text string) {
+func (p *program) waitBoardText(text string) {
 	p.t.Helper()
 	natstest.Eventually(p.t, startLimit, "the board says "+text, func() bool {
 		_, page := fetch(p.t, p.boardURL())
@@ -76,15 +77,15 @@ func TestFleet_OnTwoReplicas(t *testing.T) {
 		storeHives(t, nc, wire.BucketReported, 100, func(int) string { return `{}` })
 		for i := range 20 {
 			hive := fmt.Sprintf("n%02d", i)
-			set := ask(t, nc, "muster.declare.set."+hive+".web", state("up"), wire.HeaderRequestID, hive).ok(t)
-			ask(t, nc, "muster.declare.label."+hive, `{"labels":{"zone":"b"}}`).ok(t)
+			set := mustRequest(t, nc, "muster.declare.set."+hive+".web", stateBody("up"), wire.HeaderRequestID, hive).mustSucceed(t)
+			mustRequest(t, nc, "muster.declare.label."+hive, `{"labels":{"zone":"b"}}`).mustSucceed(t)
 			var page wire.Hives
-			ask(t, nc, "muster.declare.list", `{"select":{"zone":"b"}}`).into(t, &page)
+			mustRequest(t, nc, "muster.declare.list", `{"select":{"zone":"b"}}`).mustDecode(t, &page)
 			if len(page.Hives) != i+1 || page.Hives[i].Revision != set.Revision {
 				t.Fatalf("right after %s was declared and labelled: %+v", hive, page)
 			}
 		}
-		ask(t, nc, "muster.declare.remove.h000000", `{"confirm":"h000000","force":true}`).ok(t)
+		mustRequest(t, nc, "muster.declare.remove.h000000", `{"confirm":"h000000","force":true}`).mustSucceed(t)
 		storeHives(t, nc, wire.BucketReported, 1, webIsUp) // it reports on
 		for _, p := range replicas {
 			natstest.Eventually(t, startLimit, "the gauge counts them", func() bool {
@@ -95,7 +96,7 @@ func TestFleet_OnTwoReplicas(t *testing.T) {
 		s.DisableJetStream()
 		natstest.Eventually(t, startLimit, "without JetStream the answer is the last one, and stale", func() bool {
 			var f wire.Fleet
-			ask(t, nc, "muster.declare.fleet", "").into(t, &f)
+			mustRequest(t, nc, "muster.declare.fleet", "").mustDecode(t, &f)
 			return f.Stale && f.AgeMS > 0 && f.Hives == 119 && len(f.Worst) == 100
 		})
 	})
@@ -104,18 +105,18 @@ func TestFleet_OnTwoReplicas(t *testing.T) {
 // Such a user may neither scan nor read labels.
 func TestFleet_ListWithAUserOfTheFirstRelease(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		first := spec.NeededOf(functions.Values(), wire.Inbox(served))
-		s := serverWithUsers(t, "{user: root, password: less}\n"+lesser(served, permits{publish: first.Publish, subscribe: first.Subscribe}, true))
-		serveAs(t, strings.Replace(s.URL(), "//", "//"+served+":less@", 1), "declare")
+		first := spec.NeededOf(functions.Values(), wire.Inbox(replicaUser))
+		s := serverWithUsers(t, "{user: root, password: less}\n"+userConfig(replicaUser, permissions{publish: first.Publish, subscribe: first.Subscribe}, true))
+		serveAs(t, strings.Replace(s.URL(), "//", "//"+replicaUser+":less@", 1), "declare")
 		nc := natstest.Connect(t, s.URL(), nats.UserInfo("root", "less"))
 		for _, n := range []int{100, 150} {
 			storeHives(t, nc, wire.BucketWanted, n, webIsUp)
 			var page wire.Hives
-			if ask(t, nc, "muster.declare.list", "").into(t, &page); len(page.Hives) != n {
+			if mustRequest(t, nc, "muster.declare.list", "").mustDecode(t, &page); len(page.Hives) != n {
 				t.Errorf("%d of %d hives", len(page.Hives), n)
 			}
 		}
-		if a := ask(t, nc, "muster.declare.list", `{"select":{"zone":"b"}}`); a.refused(t, wire.Unavailable).Details["reason"] != wire.PermissionDenied {
+		if a := mustRequest(t, nc, "muster.declare.list", `{"select":{"zone":"b"}}`); a.mustFailWith(t, wire.Unavailable).Details["reason"] != wire.PermissionDenied {
 			t.Errorf("with select: %s", a.raw)
 		}
 	})
@@ -126,18 +127,18 @@ func TestGlance_AtABrokenFleet(t *testing.T) {
 		s := natstest.Start(t)
 		replica, nc := serveProcess(t, s.URL(), "--board", "127.0.0.1:0"), natstest.Connect(t, s.URL())
 		status := []string{"status", "--nats", s.URL()}
-		statusSays(t, status, 0, "^All is well", "hives +none", `replicas +1 of \d\S+ \(declare`)
+		waitStatusOutput(t, status, 0, "^All is well", "hives +none", `replicas +1 of \d\S+ \(declare`)
 		launch(t, "hive", "--nats", s.URL(), "--name", "h1", "--on-change", "echo '<b>disk full' >&2; exit 3")
-		ask(t, nc, "muster.declare.set.h1.web", state("up")).ok(t)
+		mustRequest(t, nc, "muster.declare.set.h1.web", stateBody("up")).mustSucceed(t)
 		storeHives(t, nc, wire.BucketWanted, 1000, webIsUp)
-		ask(t, nc, "muster.join.start.r1", joinBody("172.20.15.22", serials(2)...)).into(t, &wire.JoinStarted{})
-		ask(t, nc, "muster.resolve.define.web", `{"leases":{}}`).into(t, &wire.ServiceDefined{})
+		mustRequest(t, nc, "muster.join.start.r1", joinBody("172.20.15.22", serials(2)...)).mustDecode(t, &wire.JoinStarted{})
+		mustRequest(t, nc, "muster.resolve.define.web", `{"leases":{}}`).mustDecode(t, &wire.ServiceDefined{})
 		if err := nc.Publish("muster.trigger.declare.set.h1.a", []byte("no event")); err != nil {
 			t.Fatal(err)
 		}
-		statusSays(t, status, 1, "hives +1 off, 1000 silent\n +h1 +off .*disk full", "muster declare status h1", "and 991 more: muster declare fleet",
+		waitStatusOutput(t, status, 1, "hives +1 off, 1000 silent\n +h1 +off .*disk full", "muster declare status h1", "and 991 more: muster declare fleet",
 			"r1 +held up", "muster join status r1", "web +empty", "muster resolve lookup web", "dead triggers +1 failed", "muster dead list")
-		replica.boardSays("&lt;b&gt;disk full")
+		replica.waitBoardText("&lt;b&gt;disk full")
 
 		watch := launch(t, append(status, "--watch", "-o", "json")...)
 		sees := func(what string, ok func(p glance.Picture) bool) {
@@ -153,8 +154,8 @@ func TestGlance_AtABrokenFleet(t *testing.T) {
 		sees("--watch is blind, and keeps what it saw", func(p glance.Picture) bool {
 			return p.Blind != nil && p.Grade == glance.Unknown && len(p.Sections[0].Findings) > 0
 		})
-		replica.boardSays("Blind since")
-		statusSays(t, status, 5)
+		replica.waitBoardText("Blind since")
+		waitStatusOutput(t, status, 5)
 		replica.signal(syscall.SIGKILL)
 		s.Up()
 		sees("--watch sees again, and misses the replica", func(p glance.Picture) bool { return strings.HasSuffix(p.Sections[0].Trouble(), "not served") })
@@ -169,15 +170,15 @@ func TestGlance_AcrossAccounts(t *testing.T) {
 	for _, format := range []string{"conf", "jwt"} {
 		t.Run(format, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
-				s := startLocked(t, format, "", "function:all", "operator", "reader", "trigger")
+				s := startAuthServer(t, format, "", "function:all", "operator", "reader", "trigger")
 				for range 2 {
-					p := launch(t, s.as("function.all", "serve", "--http", "127.0.0.1:0", "--board", "127.0.0.1:0")...)
+					p := launch(t, s.argsAs("function.all", "serve", "--http", "127.0.0.1:0", "--board", "127.0.0.1:0")...)
 					p.waitReady()
-					p.boardSays("All is well")
+					p.waitBoardText("All is well")
 				}
-				statusSays(t, s.as("operator.operator", "status"), 0, "replicas +2 of")
-				statusSays(t, s.as("reader.reader", "status"), 0, "replicas +2 of", `^All is well\.`, "storage +1 server limit")
-				statusSays(t, s.as("trigger.trigger", "status"), 1, "hives +not known\n.*may not ask.*muster perms")
+				waitStatusOutput(t, s.argsAs("operator.operator", "status"), 0, "replicas +2 of")
+				waitStatusOutput(t, s.argsAs("reader.reader", "status"), 0, "replicas +2 of", `^All is well\.`, "storage +1 server limit")
+				waitStatusOutput(t, s.argsAs("trigger.trigger", "status"), 1, "hives +not known\n.*may not ask.*muster perms")
 			})
 		})
 	}
@@ -189,10 +190,10 @@ func TestGlance_Document(t *testing.T) {
 	up := launch(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", t.TempDir(), "--sleds", "0")
 	url, _ := up.waitReady()
 	varies := regexp.MustCompile(`\d+ s\b|\+\S+|\s`)
-	for _, s := range steps(t, "../docs/status.md") {
+	for _, s := range readDocCommands(t, "../docs/status.md") {
 		natstest.Eventually(t, startLimit, s.command+" prints what the page says", func() bool {
-			return varies.ReplaceAllString(shell(t, s.command, url), "") == varies.ReplaceAllString(s.output, "")
+			return varies.ReplaceAllString(runDocCommand(t, s.command, url), "") == varies.ReplaceAllString(s.output, "")
 		})
 	}
-	up.boardSays("Hives need attention")
+	up.waitBoardText("Hives need attention")
 }

@@ -13,15 +13,15 @@ import (
 
 func TestJoin_CompleteNeverMovesTheStateBack(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		f.serve("join")
-		f.run("a", "b", "c")
-		f.start("r1", "172.20.15.22", "a", "b", "c")
+		f.runSleds("a", "b", "c")
+		f.startJoin("r1", "172.20.15.22", "a", "b", "c")
 		waitState(t, f.nc, "r1", join.AwaitingCompletion)
-		f.completes("r1", "a", "b", "c")
+		f.completeJoin("r1", "a", "b", "c")
 
 		var states []join.State
-		for _, revision := range wantedOf(t, f.nc, wire.BucketRacks).history("r1") { // each is an event
+		for _, revision := range openBucket(t, f.nc, wire.BucketRacks).history("r1") { // each is an event
 			var record struct{ State join.State }
 			if err := json.Unmarshal(revision.Value(), &record); err != nil {
 				t.Fatal(err)
@@ -37,12 +37,12 @@ func TestJoin_CompleteNeverMovesTheStateBack(t *testing.T) {
 
 func TestRackChange_WaitsForSledsThatReturn(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		f.serve("join")
-		f.run("a", "b", "c", "d")
-		f.joined("a", "b", "c")
-		f.stop("b")
-		f.stop("c")
+		f.runSleds("a", "b", "c", "d")
+		f.joinRack("a", "b", "c")
+		f.stopSled("b")
+		f.stopSled("c")
 		polls, err := f.nc.SubscribeSync(wire.SledSubjects(wire.SledIdentity))
 		if err != nil {
 			t.Fatal(err)
@@ -51,7 +51,7 @@ func TestRackChange_WaitsForSledsThatReturn(t *testing.T) {
 		defer func() { <-done }()
 		go func() {
 			defer close(done)
-			a, err := try(f.nc, time.Minute, "muster.join.members.r1", membersBody("a", "b", "d"), wire.HeaderTimeout, "30s")
+			a, err := tryRequest(f.nc, time.Minute, "muster.join.members.r1", membersBody("a", "b", "d"), wire.HeaderTimeout, "30s")
 			if err != nil || a.failure != nil {
 				t.Errorf("members: %v, %s", err, a.raw)
 			}
@@ -61,6 +61,6 @@ func TestRackChange_WaitsForSledsThatReturn(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		f.run("b", "c")
+		f.runSleds("b", "c")
 	})
 }

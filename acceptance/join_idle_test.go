@@ -20,13 +20,13 @@ const idleTime = 11 * time.Second
 // not, it asks after its buckets and for work, names no rack and no sled.
 func TestIdleRacksCostNoTraffic(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		replica := serveProcess(t, f.node.URL(), "join")
-		f.run("idle1", "idle2", "idle3", "idle4", "idle5", "idle6")
-		f.start("waits", "172.20.15.22", "idle1", "idle2", "idle3")
-		f.start("done", "172.20.15.22", "idle4", "idle5", "idle6")
-		f.until(startLimit, "waits", "awaits completion", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
-		f.completes("done", "idle4", "idle5", "idle6")
+		f.runSleds("idle1", "idle2", "idle3", "idle4", "idle5", "idle6")
+		f.startJoin("waits", "172.20.15.22", "idle1", "idle2", "idle3")
+		f.startJoin("done", "172.20.15.22", "idle4", "idle5", "idle6")
+		f.waitStatus(startLimit, "waits", "awaits completion", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
+		f.completeJoin("done", "idle4", "idle5", "idle6")
 		for _, line := range []string{`muster_racks{state="awaiting_completion"} 1`, `muster_racks{state="completed"} 1`, `muster_racks{state="failed"} 0`} {
 			natstest.Eventually(t, startLimit, "the metrics have "+line, func() bool {
 				_, metrics := replica.get("/metrics")
@@ -50,7 +50,7 @@ func TestIdleRacksCostNoTraffic(t *testing.T) {
 			switch {
 			case strings.HasPrefix(m.Subject, "$KV.muster_sleds.913-0000019.idle"):
 				announced[m.Subject]++
-			case !ofReplicas.MatchString(m.Subject) && !ofServers.MatchString(m.Subject), strings.Contains(m.Subject, "idle"):
+			case !ofReplicas.MatchString(m.Subject) && !serverSubjects.MatchString(m.Subject), strings.Contains(m.Subject, "idle"):
 				if time.Since(begun) < 2*time.Second { // the driver's last ack and the roll call come after the answer
 					quiet = time.Now()
 					return
@@ -81,20 +81,20 @@ func TestIdleRacksCostNoTraffic(t *testing.T) {
 // An undisturbed rack of 32 joins without waiting for a timeout, in at most 20 revisions.
 func TestJoinOf32(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		serveProcess(t, f.node.URL(), "join")
 		sleds := serials(32)
-		f.run(sleds...)
+		f.runSleds(sleds...)
 		natstest.Eventually(t, startLimit, "all are announced", func() bool { return len(f.sledStates()) == 32 })
 		began := time.Now()
-		f.start("r32", "172.20.15.22", sleds...)
-		f.until(startLimit, "r32", "awaits completion", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
-		if took := time.Since(began); took > ruleLimit(time.Second) {
+		f.startJoin("r32", "172.20.15.22", sleds...)
+		f.waitStatus(startLimit, "r32", "awaits completion", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
+		if took := time.Since(began); took > promisedLimit(time.Second) {
 			t.Errorf("the join took %v", took)
 		}
 		if n := len(f.history("r32")); n > 20 {
 			t.Errorf("%d revisions", n)
 		}
-		f.completes("r32", sleds...)
+		f.completeJoin("r32", sleds...)
 	})
 }

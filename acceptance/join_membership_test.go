@@ -23,37 +23,37 @@ import (
 // nor 50 declarations.
 func TestSlowSledHoldsUpNobody(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		f.serve("join", "declare")
 		slow, quick := []string{"slow1", "slow2", "slow3"}, []string{"quick1", "quick2", "quick3"}
-		f.run(append(slices.Clone(slow), quick...)...)
-		f.hold("slow3", wire.SledPrepare)
-		f.start("A", "172.20.15.22", slow...)
-		f.until(startLimit, "A", "waits for its slow sled", func(s join.Status) bool { return s.State == join.Preparing && len(s.Missing) == 1 })
+		f.runSleds(append(slices.Clone(slow), quick...)...)
+		f.holdRequests("slow3", wire.SledPrepare)
+		f.startJoin("A", "172.20.15.22", slow...)
+		f.waitStatus(startLimit, "A", "waits for its slow sled", func(s join.Status) bool { return s.State == join.Preparing && len(s.Missing) == 1 })
 		began := time.Now()
-		f.start("B", "172.20.15.22", quick...)
-		for _, a := range together(t, f.nc, 50, func(i int) request {
-			return request{subject: fmt.Sprintf("muster.declare.set.h%d.atlas", i%5), body: state("up")}
+		f.startJoin("B", "172.20.15.22", quick...)
+		for _, a := range requestConcurrently(t, f.nc, 50, func(i int) request {
+			return request{subject: fmt.Sprintf("muster.declare.set.h%d.atlas", i%5), body: stateBody("up")}
 		}) {
-			a.ok(t)
+			a.mustSucceed(t)
 		}
-		f.until(startLimit, "B", "has joined", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
-		if took := time.Since(began); took > ruleLimit(time.Second) {
+		f.waitStatus(startLimit, "B", "has joined", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
+		if took := time.Since(began); took > promisedLimit(time.Second) {
 			t.Errorf("rack B and the declarations took %v", took)
 		}
 		if s := f.status("A"); s.State != join.Preparing {
 			t.Errorf("A is %s while its sled sits on its prepare", s.State)
 		}
-		f.hold("slow3")
-		f.completes("A", slow...)
+		f.holdRequests("slow3")
+		f.completeJoin("A", slow...)
 	})
 }
 
 // sledStates are what join.sleds says of sleds.
-func (f *fleet) sledStates() map[string]string {
+func (f *sledFleet) sledStates() map[string]string {
 	f.t.Helper()
 	var list wire.Sleds
-	ask(f.t, f.nc, "muster.join.sleds", "").into(f.t, &list)
+	mustRequest(f.t, f.nc, "muster.join.sleds", "").mustDecode(f.t, &list)
 	states := map[string]string{}
 	for _, s := range list.Sleds {
 		states[s.Baseboard.SerialNumber] = s.State
@@ -64,37 +64,37 @@ func (f *fleet) sledStates() map[string]string {
 // Nine sleds, seven have committed, two are silent; the two are replaced. The first coordinator of the new epoch is silent.
 func TestTwoOfNineSledsAreReplaced(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		f.serve("join")
 		var nine []string
 		for i := range 9 {
 			nine = append(nine, fmt.Sprintf("s%d", i+1))
 		}
-		f.run(append(slices.Clone(nine), "x1", "x2")...)
+		f.runSleds(append(slices.Clone(nine), "x1", "x2")...)
 		for _, silent := range []string{"s8", "s9"} {
-			f.hold(silent, wire.SledCommit)
+			f.holdRequests(silent, wire.SledCommit)
 		}
-		first := f.start("r2", "172.20.15.22", nine...)
-		f.until(startLimit, "r2", "has seven commits", func(s join.Status) bool { return s.State == join.Committing && len(s.Missing) == 2 })
+		first := f.startJoin("r2", "172.20.15.22", nine...)
+		f.waitStatus(startLimit, "r2", "has seven commits", func(s join.Status) bool { return s.State == join.Committing && len(s.Missing) == 2 })
 		natstest.Eventually(t, startLimit, "seven are members, two are not", func() bool {
 			s := f.sledStates()
 			return s["s7"] == wire.SledMember && s["s8"] == wire.SledPrepared && s["s9"] == wire.SledPrepared && s["x1"] == wire.SledFree
 		})
 
-		f.hold("s1", wire.SledReconfigure, wire.SledCoordinatorStatus)
+		f.holdRequests("s1", wire.SledReconfigure, wire.SledCoordinatorStatus)
 		for _, newcomer := range []string{"x1", "x2"} {
-			f.hold(newcomer, wire.SledCommit)
+			f.holdRequests(newcomer, wire.SledCommit)
 		}
 		seven := append(slices.Clone(nine[:7]), "x1", "x2")
-		again := f.start("r2", "172.20.15.22", seven...)
+		again := f.startJoin("r2", "172.20.15.22", seven...)
 		if again.ID != first.ID || again.Generation != first.Generation || !again.Changed {
 			t.Errorf("the correction is %+v after %+v", again, first)
 		}
-		s := f.until(startLimit, "r2", "begins another epoch", func(s join.Status) bool { return s.State == join.Reconfiguring })
+		s := f.waitStatus(startLimit, "r2", "begins another epoch", func(s join.Status) bool { return s.State == join.Reconfiguring })
 		if s.Epoch < 2 || s.LastCommittedEpoch == nil || *s.LastCommittedEpoch != 1 {
 			t.Errorf("the new epoch is %d, after %v", s.Epoch, s.LastCommittedEpoch)
 		}
-		s = f.until(ruleLimit(coordinatorTakeover), "r2", "has another coordinator", func(s join.Status) bool {
+		s = f.waitStatus(promisedLimit(coordinatorTakeover), "r2", "has another coordinator", func(s join.Status) bool {
 			return s.State == join.Committing && s.Epoch > 2 && len(s.Missing) == 2
 		})
 		if s.Epoch != 3 || s.LastCommittedEpoch == nil || *s.LastCommittedEpoch != 1 {
@@ -105,10 +105,10 @@ func TestTwoOfNineSledsAreReplaced(t *testing.T) {
 			return s["x1"] == wire.SledPrepared && s["x2"] == wire.SledPrepared
 		})
 		for _, newcomer := range []string{"x1", "x2"} {
-			f.hold(newcomer)
+			f.holdRequests(newcomer)
 		}
-		f.hold("s1")
-		f.completes("r2", seven...)
+		f.holdRequests("s1")
+		f.completeJoin("r2", seven...)
 		natstest.Eventually(t, startLimit, "the newcomers have started, the two replaced have forgotten the rack", func() bool {
 			s := f.sledStates()
 			return s["x1"] == wire.SledStarted && s["x2"] == wire.SledStarted && s["s8"] == wire.SledFree && s["s9"] == wire.SledFree
@@ -119,17 +119,17 @@ func TestTwoOfNineSledsAreReplaced(t *testing.T) {
 // A sled acks its prepare and its commit, and its start fails three times. Start is repeated meanwhile.
 func TestFailedStartOfASledIsRepeated(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		f.serve("join")
 		sleds := []string{"sick1", "sick2", "sick3"}
 		dir := t.TempDir()
 		tries, cure := filepath.Join(dir, "tries"), filepath.Join(dir, "cure")
 		f.sled("sick2").onStart = fmt.Sprintf("echo try >>%s; echo no power at $(date +%%N) >&2; test -e %s", tries, cure)
-		f.run(sleds...)
+		f.runSleds(sleds...)
 		var first wire.JoinStarted
 		body := joinBody("172.20.15.22", sleds...)
-		ask(t, f.nc, "muster.join.start.r1", body, "Muster-Request-Id", "one").into(t, &first)
-		s := f.until(startLimit, "r1", "shows why the start failed", func(s join.Status) bool {
+		mustRequest(t, f.nc, "muster.join.start.r1", body, "Muster-Request-Id", "one").mustDecode(t, &first)
+		s := f.waitStatus(startLimit, "r1", "shows why the start failed", func(s join.Status) bool {
 			return s.State == join.StartingAgents && len(s.Sleds) == 3 && s.Sleds[1].StartState.LastError != ""
 		})
 		if got := s.Sleds[1].StartState; got.Type != "in_progress" || !strings.Contains(got.LastError, "no power") || len(s.Missing) != 1 {
@@ -137,12 +137,12 @@ func TestFailedStartOfASledIsRepeated(t *testing.T) {
 		}
 		for i, headers := range [][]string{{"Muster-Request-Id", "one"}, {"Muster-Request-Id", "two"}, nil} {
 			var again wire.JoinStarted
-			ask(t, f.nc, "muster.join.start.r1", body, headers...).into(t, &again)
+			mustRequest(t, f.nc, "muster.join.start.r1", body, headers...).mustDecode(t, &again)
 			if again.ID != first.ID || again.Generation != first.Generation || again.Changed != (i == 0) { // the first one's outcome
 				t.Errorf("start again with %v: %+v after %+v", headers, again, first)
 			}
 		}
-		natstest.Eventually(t, startLimit, "three starts have failed", func() bool { return len(lines(t, tries)) >= 3 })
+		natstest.Eventually(t, startLimit, "three starts have failed", func() bool { return len(readLines(t, tries)) >= 3 })
 		if s := f.status("r1"); s.State != join.StartingAgents {
 			t.Errorf("the join has gone back to %s", s.State)
 		}
@@ -155,8 +155,8 @@ func TestFailedStartOfASledIsRepeated(t *testing.T) {
 		if err := os.WriteFile(cure, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		f.until(startLimit, "r1", "has joined", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
-		f.completes("r1", sleds...)
+		f.waitStatus(startLimit, "r1", "has joined", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
+		f.completeJoin("r1", sleds...)
 		// Each failure says something else, which must not become a revision each.
 		if n := len(f.history("r1")); n > 20 {
 			t.Errorf("%d revisions", n)
@@ -167,13 +167,13 @@ func TestFailedStartOfASledIsRepeated(t *testing.T) {
 // Complete is asked for over and over, its reply is lost, and its replica is killed in the middle: one outcome, one change.
 func TestCompleteOverAndOverHasOneOutcome(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		replica := f.serve("join")
 		sleds := []string{"done1", "done2", "done3"}
-		f.run(sleds...)
-		f.hold("done3", wire.SledNetwork)
-		f.start("r1", "172.20.15.22", sleds...)
-		f.until(startLimit, "r1", "waits for a network config to be written", func(s join.Status) bool {
+		f.runSleds(sleds...)
+		f.holdRequests("done3", wire.SledNetwork)
+		f.startJoin("r1", "172.20.15.22", sleds...)
+		f.waitStatus(startLimit, "r1", "waits for a network config to be written", func(s join.Status) bool {
 			return s.State == join.ConfiguringNetwork && len(s.Missing) == 1
 		})
 		f.startCompletion("r1") // its reply is lost
@@ -183,13 +183,13 @@ func TestCompleteOverAndOverHasOneOutcome(t *testing.T) {
 			if err != nil {
 				return false
 			}
-			for _, e := range wantedOf(t, f.nc, wire.BucketRacks).history("r1") {
+			for _, e := range openBucket(t, f.nc, wire.BucketRacks).history("r1") {
 				sealed = sealed || bytes.Contains(e.Value(), []byte(`"sealed":true`))
 			}
 			return sealed
 		})
-		ask(t, f.nc, "muster.join.complete.r1", "", "Muster-Timeout", "300ms").refused(t, wire.DeadlineExceeded)
-		ask(t, f.nc, "muster.join.start.r1", joinBody("172.20.15.23", sleds...)).refused(t, wire.MultirackJoinInProgress)
+		mustRequest(t, f.nc, "muster.join.complete.r1", "", "Muster-Timeout", "300ms").mustFailWith(t, wire.DeadlineExceeded)
+		mustRequest(t, f.nc, "muster.join.start.r1", joinBody("172.20.15.23", sleds...)).mustFailWith(t, wire.MultirackJoinInProgress)
 		var waiting atomic.Int32
 		sub, err := f.nc.Subscribe("lost", func(*nats.Msg) { waiting.Add(1) })
 		if err != nil {
@@ -204,17 +204,17 @@ func TestCompleteOverAndOverHasOneOutcome(t *testing.T) {
 		}
 		replica.signal(syscall.SIGKILL)
 		replica.waitExit(startLimit)
-		f.hold("done3")
+		f.holdRequests("done3")
 		f.serve("join")
 		f.serve("join")
-		want := f.completes("r1", sleds...)
-		answers := together(t, f.nc, 10, func(int) request { return request{subject: "muster.join.complete.r1"} })
+		want := f.completeJoin("r1", sleds...)
+		answers := requestConcurrently(t, f.nc, 10, func(int) request { return request{subject: "muster.join.complete.r1"} })
 		for range 2 {
-			answers = append(answers, ask(t, f.nc, "muster.join.complete.r1", ""))
+			answers = append(answers, mustRequest(t, f.nc, "muster.join.complete.r1", ""))
 		}
 		for _, a := range answers {
 			var got wire.JoinCompleted
-			if a.into(t, &got); got.BootstoreGeneration != want || want != 1 {
+			if a.mustDecode(t, &got); got.BootstoreGeneration != want || want != 1 {
 				t.Errorf("generation %d, then %d", want, got.BootstoreGeneration)
 			}
 		}
@@ -236,9 +236,9 @@ func TestCompleteOverAndOverHasOneOutcome(t *testing.T) {
 // Only legal memberships pass, the rule is named, and no sled is contacted for a request that is refused.
 func TestOnlyLegalMembershipsPass(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		f.serve("join")
-		f.run("m1", "m2", "m3")
+		f.runSleds("m1", "m2", "m3")
 		contacts := make(chan string, 10000)
 		if _, err := f.nc.Subscribe("muster.sled.>", func(m *nats.Msg) { contacts <- m.Subject }); err != nil {
 			t.Fatal(err)
@@ -269,14 +269,14 @@ func TestOnlyLegalMembershipsPass(t *testing.T) {
 			"duplicates": {[]string{"m1", "m2", "m2"}, "trust_quorum_peers[2]"},
 			"no serial":  {[]string{"m1", "m2", ""}, "trust_quorum_peers[2].serial_number"},
 		} {
-			e := ask(t, f.nc, "muster.join.start.refused", joinBody("172.20.15.22", x.serials...)).refused(t, wire.InvalidRequest)
+			e := mustRequest(t, f.nc, "muster.join.start.refused", joinBody("172.20.15.22", x.serials...)).mustFailWith(t, wire.InvalidRequest)
 			if got := fmt.Sprint(e.Details["problems"]); !strings.Contains(got, x.rule) {
 				t.Errorf("%s: problems %s, want %s", name, got, x.rule)
 			}
 		}
 		for rack, n := range map[string]int{"two": 2, "thirtythree": 33} {
-			f.start(rack, "172.20.15.22", many(n)...)
-			s := f.until(startLimit, rack, "waits for a correction", func(s join.Status) bool { return s.State == join.InvalidMembershipSize })
+			f.startJoin(rack, "172.20.15.22", many(n)...)
+			s := f.waitStatus(startLimit, rack, "waits for a correction", func(s join.Status) bool { return s.State == join.InvalidMembershipSize })
 			if !strings.Contains(s.Message, fmt.Sprint(n)) || !strings.Contains(s.Message, "3 to 32") {
 				t.Errorf("%d sleds: %q", n, s.Message)
 			}
@@ -284,10 +284,10 @@ func TestOnlyLegalMembershipsPass(t *testing.T) {
 		if all := contacted(); len(all) > 0 {
 			t.Errorf("sleds were contacted for what was refused: %v", all)
 		}
-		f.start("thirtytwo", "172.20.15.22", many(32)...)
-		f.until(startLimit, "thirtytwo", "looks for its sleds", func(s join.Status) bool { return s.State == join.Starting && len(s.Missing) == 32 })
-		f.start("two", "172.20.15.22", "m1", "m2", "m3")
-		f.completes("two", "m1", "m2", "m3")
+		f.startJoin("thirtytwo", "172.20.15.22", many(32)...)
+		f.waitStatus(startLimit, "thirtytwo", "looks for its sleds", func(s join.Status) bool { return s.State == join.Starting && len(s.Missing) == 32 })
+		f.startJoin("two", "172.20.15.22", "m1", "m2", "m3")
+		f.completeJoin("two", "m1", "m2", "m3")
 		if all := contacted(); len(all) == 0 {
 			t.Error("the spy sees nothing")
 		}
@@ -317,7 +317,7 @@ func TestOnlyLegalMembershipsPass(t *testing.T) {
 			"wrong last":          {order(*id.RackID, "3", "2", "2", "m1", "m2", "m3"), "", wire.LastCommittedEpochMismatch},
 			"no last":             {order(*id.RackID, "3", "null", "2", "m1", "m2", "m3"), "", wire.LastCommittedEpochMismatch},
 		} {
-			m, err := f.nc.Request(wire.SledSubject(board("m1"), wire.SledReconfigure), []byte(x.body), startLimit)
+			m, err := f.nc.Request(wire.SledSubject(baseboard("m1"), wire.SledReconfigure), []byte(x.body), startLimit)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -16,18 +16,18 @@ import (
 
 // What happens to the machines of a rack, and what is asked of it, comes in any order.
 
-// lose kills a sled and has it back without its store.
-func (f *fleet) lose(serials ...string) {
+// restartWithoutStore stops each sled and restarts it with an empty store.
+func (f *sledFleet) restartWithoutStore(serials ...string) {
 	f.t.Helper()
 	for _, serial := range serials {
-		f.stop(serial)
-		f.wipe(serial)
-		f.run(serial)
+		f.stopSled(serial)
+		f.wipeStore(serial)
+		f.runSleds(serial)
 	}
 }
 
-// named tells whether something stands against a sled.
-func named(s join.Status, serial string) bool {
+// hasProblem reports whether the status lists a problem for the sled.
+func hasProblem(s join.Status, serial string) bool {
 	return slices.ContainsFunc(problemsOf(s), func(p string) bool { return strings.HasPrefix(p, serial+": ") })
 }
 
@@ -42,39 +42,39 @@ func problemsOf(s join.Status) (all []string) {
 // The rack is not completed over it, and no other rack takes it.
 func TestJoinOrder_ALostStoreIsShownAndNotCompleted(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		f.serve("join")
 		f.serve("join")
 		waits, done := []string{"waits1", "waits2", "waits3"}, []string{"done1", "done2", "done3"}
-		f.run(append(append(slices.Clone(waits), done...), "spare1", "spare2")...)
-		f.start("waits", "172.20.15.22", waits...)
-		f.start("done", "172.20.15.22", done...)
-		f.until(startLimit, "waits", "awaits completion", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
-		f.completes("done", done...)
+		f.runSleds(append(append(slices.Clone(waits), done...), "spare1", "spare2")...)
+		f.startJoin("waits", "172.20.15.22", waits...)
+		f.startJoin("done", "172.20.15.22", done...)
+		f.waitStatus(startLimit, "waits", "awaits completion", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
+		f.completeJoin("done", done...)
 		if s := f.status("waits"); len(s.Problems) > 0 {
 			t.Errorf("nothing was lost, and problems are %q", problemsOf(s))
 		}
 
-		f.lose("waits2", "done2")
+		f.restartWithoutStore("waits2", "done2")
 		for _, rack := range []string{"waits", "done"} {
-			s := f.until(startLimit, rack, "shows the lost store", func(s join.Status) bool { return named(s, rack+"2") })
+			s := f.waitStatus(startLimit, rack, "shows the lost store", func(s join.Status) bool { return hasProblem(s, rack+"2") })
 			if len(s.Problems) != 1 || !strings.Contains(s.Problems[0].Problem, "can still be recovered") {
 				t.Errorf("%s: problems %q", rack, problemsOf(s))
 			}
 		}
-		f.lose("waits3")
-		s := f.until(startLimit, "waits", "shows both", func(s join.Status) bool { return named(s, "waits2") && named(s, "waits3") })
+		f.restartWithoutStore("waits3")
+		s := f.waitStatus(startLimit, "waits", "shows both", func(s join.Status) bool { return hasProblem(s, "waits2") && hasProblem(s, "waits3") })
 		if strings.Contains(fmt.Sprint(problemsOf(s)), "can still be recovered") {
 			t.Errorf("the secret is lost, and problems are %q", problemsOf(s))
 		}
-		e := ask(t, f.nc, "muster.join.complete.waits", "", "Muster-Timeout", "2s").failure
+		e := mustRequest(t, f.nc, "muster.join.complete.waits", "", "Muster-Timeout", "2s").failure
 		if e == nil || !strings.Contains(e.Message, "waits2") {
 			t.Errorf("complete over two lost stores: %+v", e)
 		}
 
 		// Another rack is told whose it is.
-		f.start("thief", "172.20.15.22", "waits2", "done2", "spare1", "spare2")
-		s = f.until(startLimit, "thief", "says whose the sleds are", func(s join.Status) bool { return named(s, "waits2") && named(s, "done2") })
+		f.startJoin("thief", "172.20.15.22", "waits2", "done2", "spare1", "spare2")
+		s = f.waitStatus(startLimit, "thief", "says whose the sleds are", func(s join.Status) bool { return hasProblem(s, "waits2") && hasProblem(s, "done2") })
 		for _, rack := range []string{"waits", "done"} {
 			if !strings.Contains(fmt.Sprint(problemsOf(s)), "rack "+rack) {
 				t.Errorf("problems do not name %s: %q", rack, problemsOf(s))
@@ -88,31 +88,31 @@ func TestJoinOrder_ALostStoreIsShownAndNotCompleted(t *testing.T) {
 		// What problems advise helps.
 		f.reset("waits")
 		f.reset("done")
-		f.completes("thief", "waits2", "done2", "spare1", "spare2")
+		f.completeJoin("thief", "waits2", "done2", "spare1", "spare2")
 	})
 }
 
 // Completion is asked for while a sled is still at its network config, and another has written it and loses its store then.
 func TestJoinOrder_ALostStoreAtTheLastStep(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		f.serve("join")
 		all := []string{"last1", "last2", "last3"}
-		f.run(all...)
-		f.hold("last3", wire.SledNetwork)
-		f.start("last", "172.20.15.22", all...)
-		f.until(startLimit, "last", "waits for last3", func(s join.Status) bool { return s.State == join.ConfiguringNetwork && len(s.Missing) == 1 })
+		f.runSleds(all...)
+		f.holdRequests("last3", wire.SledNetwork)
+		f.startJoin("last", "172.20.15.22", all...)
+		f.waitStatus(startLimit, "last", "waits for last3", func(s join.Status) bool { return s.State == join.ConfiguringNetwork && len(s.Missing) == 1 })
 		f.startCompletion("last")
-		f.lose("last1")
-		f.hold("last3")
-		s := f.until(startLimit, "last", "shows last1", func(s join.Status) bool { return named(s, "last1") })
+		f.restartWithoutStore("last1")
+		f.holdRequests("last3")
+		s := f.waitStatus(startLimit, "last", "shows last1", func(s join.Status) bool { return hasProblem(s, "last1") })
 		if s.State == join.Completed {
 			t.Error("it is completed over a lost store")
 		}
-		ask(t, f.nc, "muster.join.complete.last", "", "Muster-Timeout", "1s").refused(t, wire.DeadlineExceeded)
+		mustRequest(t, f.nc, "muster.join.complete.last", "", "Muster-Timeout", "1s").mustFailWith(t, wire.DeadlineExceeded)
 		f.reset("last")
-		f.start("last", "172.20.15.22", all...)
-		f.completes("last", all...)
+		f.startJoin("last", "172.20.15.22", all...)
+		f.completeJoin("last", all...)
 	})
 }
 
@@ -122,40 +122,40 @@ func TestJoinOrder_ACoordinatorHearsLate(t *testing.T) {
 	for name, silent := range map[string]bool{"all messages are delayed": true, "only orders are delayed": false} {
 		t.Run(name, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
-				f := newFleet(t)
+				f := newSledFleet(t)
 				f.serve("join")
-				f.run("late1", "late2", "late3")
-				f.hold("late1", wire.SledReconfigure)
-				f.start("dead", "172.20.15.22", "late1", "late2", "late3")
-				f.until(startLimit, "dead", "begins an epoch", func(s join.Status) bool { return s.State == join.Reconfiguring })
+				f.runSleds("late1", "late2", "late3")
+				f.holdRequests("late1", wire.SledReconfigure)
+				f.startJoin("dead", "172.20.15.22", "late1", "late2", "late3")
+				f.waitStatus(startLimit, "dead", "begins an epoch", func(s join.Status) bool { return s.State == join.Reconfiguring })
 				if silent {
-					f.sled("late1").line.HoldToClient(func(m []byte) bool { return bytes.Contains(m, []byte("MSG ")) })
+					f.sled("late1").proxy.HoldToClient(func(m []byte) bool { return bytes.Contains(m, []byte("MSG ")) })
 				} else {
-					f.hold("late1", wire.SledReconfigure, wire.SledReset)
+					f.holdRequests("late1", wire.SledReconfigure, wire.SledReset)
 				}
-				ask(t, f.nc, "muster.join.reset.dead", `{"confirm":"dead","force":true}`, "Muster-Timeout", "10s").into(t, &wire.RackWasReset{})
-				f.hold("late1")
+				mustRequest(t, f.nc, "muster.join.reset.dead", `{"confirm":"dead","force":true}`, "Muster-Timeout", "10s").mustDecode(t, &wire.RackWasReset{})
+				f.holdRequests("late1")
 				f.identity("late1")
-				f.start("anew", "172.20.15.22", "late1", "late2", "late3")
-				s := f.until(startLimit, "anew", "has joined, or says what holds it up", func(s join.Status) bool {
+				f.startJoin("anew", "172.20.15.22", "late1", "late2", "late3")
+				s := f.waitStatus(startLimit, "anew", "has joined, or says what holds it up", func(s join.Status) bool {
 					return s.State == join.AwaitingCompletion || strings.Contains(fmt.Sprint(problemsOf(s)), "muster call ")
 				})
 				for _, serial := range []string{"late2", "late3"} {
-					if named(s, serial) {
+					if hasProblem(s, serial) {
 						t.Errorf("more than the late one is bound: %q", problemsOf(s))
 					}
 				}
 				if s.State != join.AwaitingCompletion {
-					f.follow(s)
+					f.runAdvisedCalls(s)
 				}
-				f.completes("anew", "late1", "late2", "late3")
+				f.completeJoin("anew", "late1", "late2", "late3")
 			})
 		})
 	}
 }
 
-// follow does what the problems of a rack advise: a call in single quotes.
-func (f *fleet) follow(s join.Status) {
+// runAdvisedCalls sends the `muster call` request that each of the rack's problems advises.
+func (f *sledFleet) runAdvisedCalls(s join.Status) {
 	f.t.Helper()
 	for _, p := range s.Problems {
 		_, advice, found := strings.Cut(p.Problem, "muster call ")
@@ -164,7 +164,7 @@ func (f *fleet) follow(s join.Status) {
 			f.t.Fatalf("nothing is advised: %s", p.Problem)
 		}
 		body, _, _ = strings.Cut(body, "'")
-		a := ask(f.t, f.nc, wire.CallSubject(subject), body)
+		a := mustRequest(f.t, f.nc, wire.CallSubject(subject), body)
 		if a.failure != nil {
 			f.t.Errorf("%s %s: %+v", subject, body, a.failure)
 		}
@@ -174,18 +174,18 @@ func (f *fleet) follow(s join.Status) {
 // Once sleds have their subnets, a correction with another rack subnet is refused, with the way out.
 func TestJoinOrder_AnotherSubnetAfterTheFirst(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		f.serve("join")
 		all := []string{"net1", "net2", "net3"}
-		f.run(all...)
-		f.start("net", "172.20.15.22", all...)
-		f.until(startLimit, "net", "awaits completion", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
+		f.runSleds(all...)
+		f.startJoin("net", "172.20.15.22", all...)
+		f.waitStatus(startLimit, "net", "awaits completion", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
 		other := strings.ReplaceAll(joinBody("172.20.15.22", all...), "fd00:1122:3344:200::/56", "fd00:1122:3344:300::/56")
-		e := ask(t, f.nc, "muster.join.start.net", other).refused(t, wire.InvalidRequest)
+		e := mustRequest(t, f.nc, "muster.join.start.net", other).mustFailWith(t, wire.InvalidRequest)
 		if !strings.Contains(e.Message, "reset") || !strings.Contains(e.Message, subnetOf("net")) || e.Details["field"] != "rack_network_config.rack_subnet" {
 			t.Errorf("the refusal: %+v", e)
 		}
-		if g := f.completes("net", all...); g != 1 {
+		if g := f.completeJoin("net", all...); g != 1 {
 			t.Errorf("generation %d", g)
 		}
 	})
@@ -194,21 +194,21 @@ func TestJoinOrder_AnotherSubnetAfterTheFirst(t *testing.T) {
 // Other sleds are asked for while an epoch is being committed that may still be: the join goes on as it was.
 func TestJoinOrder_OtherSledsWhileSomeCommit(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		f.serve("join")
 		all := []string{"com1", "com2", "com3"}
-		f.run(append(all, "com4")...)
-		f.hold("com2", wire.SledCommit)
-		f.hold("com3", wire.SledCommit)
-		f.start("com", "172.20.15.22", all...)
-		f.until(startLimit, "com", "waits for two commits", func(s join.Status) bool { return s.State == join.Committing && len(s.Missing) == 2 })
-		e := ask(t, f.nc, "muster.join.start.com", rackBody("com", "172.20.15.23", "com1", "com2", "com4")).refused(t, wire.MembershipChangeNoLongerAllowed)
+		f.runSleds(append(all, "com4")...)
+		f.holdRequests("com2", wire.SledCommit)
+		f.holdRequests("com3", wire.SledCommit)
+		f.startJoin("com", "172.20.15.22", all...)
+		f.waitStatus(startLimit, "com", "waits for two commits", func(s join.Status) bool { return s.State == join.Committing && len(s.Missing) == 2 })
+		e := mustRequest(t, f.nc, "muster.join.start.com", rackBody("com", "172.20.15.23", "com1", "com2", "com4")).mustFailWith(t, wire.MembershipChangeNoLongerAllowed)
 		if !strings.Contains(e.Message, "reset") {
 			t.Errorf("no way out: %s", e.Message)
 		}
-		f.hold("com2")
-		f.hold("com3")
-		if g := f.completes("com", all...); g != 1 {
+		f.holdRequests("com2")
+		f.holdRequests("com3")
+		if g := f.completeJoin("com", all...); g != 1 {
 			t.Errorf("generation %d", g)
 		}
 	})
@@ -217,18 +217,18 @@ func TestJoinOrder_OtherSledsWhileSomeCommit(t *testing.T) {
 // A start that is repeated with its id when its rack was reset gets its first outcome, and leaves nothing behind.
 func TestJoinOrder_ARetryLeavesNothingBehind(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		f.serve("join")
-		f.run("once1", "once2", "once3")
+		f.runSleds("once1", "once2", "once3")
 		body := joinBody("172.20.15.22", "once1", "once2", "once3")
 		var first, again wire.JoinStarted
-		ask(t, f.nc, "muster.join.start.once", body, "Muster-Request-Id", "one").into(t, &first)
+		mustRequest(t, f.nc, "muster.join.start.once", body, "Muster-Request-Id", "one").mustDecode(t, &first)
 		f.reset("once")
-		ask(t, f.nc, "muster.join.start.once", body, "Muster-Request-Id", "one").into(t, &again)
+		mustRequest(t, f.nc, "muster.join.start.once", body, "Muster-Request-Id", "one").mustDecode(t, &again)
 		if again != first {
 			t.Errorf("%+v after %+v", again, first)
 		}
-		if keys := wantedOf(t, f.nc, wire.BucketNetworks).keys("once."); len(keys) != 0 {
+		if keys := openBucket(t, f.nc, wire.BucketNetworks).keys("once."); len(keys) != 0 {
 			t.Errorf("configs of a rack that does not exist: %v", keys)
 		}
 	})
@@ -247,15 +247,15 @@ func TestJoinOrder_AFullDisk(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
-				f := newFleet(t)
+				f := newSledFleet(t)
 				f.serve("join")
 				all := []string{"full1", "full2", "full3"}
-				f.run(all...)
+				f.runSleds(all...)
 				if x.until != "" {
-					f.hold(x.serial, x.until)
-					f.start("full", "172.20.15.22", all...)
-					f.until(startLimit, "full", "waits for "+x.serial, func(s join.Status) bool {
-						return len(s.Missing) == 1 && s.Missing[0] == board(x.serial) && s.State != join.Reconfiguring && s.State != join.Preparing
+					f.holdRequests(x.serial, x.until)
+					f.startJoin("full", "172.20.15.22", all...)
+					f.waitStatus(startLimit, "full", "waits for "+x.serial, func(s join.Status) bool {
+						return len(s.Missing) == 1 && s.Missing[0] == baseboard(x.serial) && s.State != join.Reconfiguring && s.State != join.Preparing
 					})
 				}
 				next := filepath.Join(f.sled(x.serial).dir, "sled.json.new")
@@ -263,10 +263,10 @@ func TestJoinOrder_AFullDisk(t *testing.T) {
 					t.Fatal(err)
 				}
 				if x.until == "" {
-					f.start("full", "172.20.15.22", all...)
+					f.startJoin("full", "172.20.15.22", all...)
 				}
-				f.hold(x.serial)
-				f.until(startLimit, "full", "says that there is no space", func(s join.Status) bool {
+				f.holdRequests(x.serial)
+				f.waitStatus(startLimit, "full", "says that there is no space", func(s join.Status) bool {
 					return slices.ContainsFunc(problemsOf(s), func(p string) bool {
 						return strings.HasPrefix(p, x.serial+": ") && strings.Contains(p, "no space left on device")
 					})
@@ -274,7 +274,7 @@ func TestJoinOrder_AFullDisk(t *testing.T) {
 				if err := os.Remove(next); err != nil {
 					t.Fatal(err)
 				}
-				f.completes("full", all...)
+				f.completeJoin("full", all...)
 			})
 		})
 	}

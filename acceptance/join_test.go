@@ -38,12 +38,12 @@ func serials(n int) (all []string) {
 func waitState(t *testing.T, nc *nats.Conn, rack string, want join.State) (s join.Status) {
 	t.Helper()
 	natstest.Eventually(t, startLimit, fmt.Sprintf("rack %s is %s", rack, want), func() bool {
-		a, err := try(nc, 5*time.Second, "muster.join.status."+rack, "")
+		a, err := tryRequest(nc, 5*time.Second, "muster.join.status."+rack, "")
 		if err != nil || a.failure != nil {
 			return false
 		}
 		s = join.Status{}
-		a.into(t, &s)
+		a.mustDecode(t, &s)
 		return s.State == want
 	})
 	return s
@@ -52,17 +52,17 @@ func waitState(t *testing.T, nc *nats.Conn, rack string, want join.State) (s joi
 // An operator mistypes a sled, sees which one is awaited, sends the request again, and the join goes on under the same id.
 func TestJoinOfAMistypedSled(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		replica, nc := f.serve("join"), f.nc
-		f.run(serials(3)...)
+		f.runSleds(serials(3)...)
 		var first, again wire.JoinStarted
-		ask(t, nc, "muster.join.start.r2", joinBody("172.20.15.22", "2FAKE001", "2FAKE002", "2FAKE0O3")).into(t, &first)
+		mustRequest(t, nc, "muster.join.start.r2", joinBody("172.20.15.22", "2FAKE001", "2FAKE002", "2FAKE0O3")).mustDecode(t, &first)
 		s := waitState(t, nc, "r2", join.Preparing)
 		natstest.Eventually(t, startLimit, "only the mistyped sled is awaited", func() bool {
 			s = waitState(t, nc, "r2", join.Preparing)
 			return len(s.Missing) == 1 && s.Missing[0].SerialNumber == "2FAKE0O3"
 		})
-		ask(t, nc, "muster.join.start.r2", joinBody("172.20.15.22", serials(3)...)).into(t, &again)
+		mustRequest(t, nc, "muster.join.start.r2", joinBody("172.20.15.22", serials(3)...)).mustDecode(t, &again)
 		if again.ID != first.ID || again.Generation != first.Generation || !again.Changed {
 			t.Errorf("the correction got %+v after %+v", again, first)
 		}
@@ -74,39 +74,39 @@ func TestJoinOfAMistypedSled(t *testing.T) {
 		}
 		// Another network config while completion is awaited: complete is refused until it is written, then answers it.
 		var third wire.JoinStarted
-		ask(t, nc, "muster.join.start.r2", joinBody("172.20.15.23", serials(3)...)).into(t, &third)
+		mustRequest(t, nc, "muster.join.start.r2", joinBody("172.20.15.23", serials(3)...)).mustDecode(t, &third)
 		if third.Generation <= first.Generation || third.ID != first.ID {
 			t.Errorf("another config got %+v after %+v", third, first)
 		}
 		var done wire.JoinCompleted
 		natstest.Eventually(t, startLimit, "the join is completed", func() bool {
-			a := ask(t, nc, "muster.join.complete.r2", "")
+			a := mustRequest(t, nc, "muster.join.complete.r2", "")
 			if a.failure != nil {
-				a.refused(t, wire.MultirackJoinPendingConfigUpdate)
+				a.mustFailWith(t, wire.MultirackJoinPendingConfigUpdate)
 				return false
 			}
-			a.into(t, &done)
+			a.mustDecode(t, &done)
 			return true
 		})
 		if done.BootstoreGeneration != third.Generation {
 			t.Errorf("completed with generation %d, accepted was %d", done.BootstoreGeneration, third.Generation)
 		}
-		before := len(wantedOf(t, nc, wire.BucketRacks).history("r2"))
-		answers := together(t, nc, 10, func(int) request { return request{subject: "muster.join.complete.r2"} })
+		before := len(openBucket(t, nc, wire.BucketRacks).history("r2"))
+		answers := requestConcurrently(t, nc, 10, func(int) request { return request{subject: "muster.join.complete.r2"} })
 		for _, a := range answers {
 			var same wire.JoinCompleted
-			if a.into(t, &same); same != done {
+			if a.mustDecode(t, &same); same != done {
 				t.Errorf("complete again: %s", a.raw)
 			}
 		}
-		if after := len(wantedOf(t, nc, wire.BucketRacks).history("r2")); after != before {
+		if after := len(openBucket(t, nc, wire.BucketRacks).history("r2")); after != before {
 			t.Errorf("completing again changed the record: %d revisions, were %d", after, before)
 		}
-		ask(t, nc, "muster.join.start.r2", joinBody("172.20.15.24", serials(3)...)).refused(t, wire.MultirackJoinCompleted)
-		if network := ask(t, nc, "muster.join.network.r2", ""); !strings.Contains(string(network.raw), "redacted") {
+		mustRequest(t, nc, "muster.join.start.r2", joinBody("172.20.15.24", serials(3)...)).mustFailWith(t, wire.MultirackJoinCompleted)
+		if network := mustRequest(t, nc, "muster.join.network.r2", ""); !strings.Contains(string(network.raw), "redacted") {
 			t.Errorf("network: %s", network.raw)
 		}
-		for _, e := range wantedOf(t, nc, wire.BucketRacks).history("r2") {
+		for _, e := range openBucket(t, nc, wire.BucketRacks).history("r2") {
 			if strings.Contains(string(e.Value()), "hush") {
 				t.Error("a rack record holds a secret")
 			}
@@ -115,15 +115,15 @@ func TestJoinOfAMistypedSled(t *testing.T) {
 			t.Error("the log holds a secret")
 		}
 		// A clean slate, and the same sleds join again.
-		ask(t, nc, "muster.join.reset.r2", `{"confirm":"r2","force":true}`).into(t, &wire.RackWasReset{})
+		mustRequest(t, nc, "muster.join.reset.r2", `{"confirm":"r2","force":true}`).mustDecode(t, &wire.RackWasReset{})
 		waitState(t, nc, "r2", join.Uninitialized)
-		ask(t, nc, "muster.join.start.r2", joinBody("172.20.15.22", serials(3)...)).into(t, &wire.JoinStarted{})
+		mustRequest(t, nc, "muster.join.start.r2", joinBody("172.20.15.22", serials(3)...)).mustDecode(t, &wire.JoinStarted{})
 		waitState(t, nc, "r2", join.AwaitingCompletion)
 	})
 }
 
-// wantedOf is a bucket as an operator sees it.
-func wantedOf(t *testing.T, nc *nats.Conn, name string) bucket {
+// openBucket opens a KV bucket for direct access, bypassing Muster.
+func openBucket(t *testing.T, nc *nats.Conn, name string) bucket {
 	t.Helper()
 	js, err := jetstream.New(nc)
 	if err != nil {

@@ -33,9 +33,9 @@ func TestServeBeforeItsServer(t *testing.T) {
 		if status != 200 {
 			t.Errorf("/readyz: %d %s", status, body)
 		}
-		aLineACheck(t, body)
+		checkReadyzFormat(t, body)
 		nc := natstest.Connect(t, s.URL())
-		ask(t, nc, "muster.declare.set.h1.a", state("up")).ok(t)
+		mustRequest(t, nc, "muster.declare.set.h1.a", stateBody("up")).mustSucceed(t)
 		id := micro(t, nc, "$SRV.PING.muster-declare").ID
 
 		s.Stop() // and later goes away, and comes back
@@ -48,8 +48,8 @@ func TestServeBeforeItsServer(t *testing.T) {
 			status, _ := p.get("/readyz")
 			return status == 200
 		})
-		natstest.Eventually(t, startLimit, "it answers again", func() bool { return succeeds(nc, "muster.declare.set.h1.b", state("up")) })
-		if d := ask(t, nc, "muster.declare.view.h1", "").ok(t); len(d.Agents) != 2 {
+		natstest.Eventually(t, startLimit, "it answers again", func() bool { return succeeds(nc, "muster.declare.set.h1.b", stateBody("up")) })
+		if d := mustRequest(t, nc, "muster.declare.view.h1", "").mustSucceed(t); len(d.Agents) != 2 {
 			t.Errorf("agents %v, want a and b", d.Agents)
 		}
 		if again := micro(t, nc, "$SRV.PING.muster-declare").ID; again != id {
@@ -62,8 +62,8 @@ func TestServeBeforeItsServer(t *testing.T) {
 	})
 }
 
-// aLineACheck checks the form of /readyz: JSON, and each check on a line of its own.
-func aLineACheck(t *testing.T, body string) {
+// checkReadyzFormat checks the form of /readyz: JSON, and each check on a line of its own.
+func checkReadyzFormat(t *testing.T, body string) {
 	t.Helper()
 	var all struct {
 		Ready  *bool           `json:"ready"`
@@ -91,11 +91,11 @@ func TestServeWithoutJetStreamAtFirst(t *testing.T) {
 		p := launch(t, "serve", "--nats", s.URL(), "--http", "127.0.0.1:0")
 		nc := natstest.Connect(t, s.URL())
 		natstest.Eventually(t, startLimit, "it answers", func() bool {
-			_, err := try(nc, time.Second, "muster.declare.view.h1", "")
+			_, err := tryRequest(nc, time.Second, "muster.declare.view.h1", "")
 			return err == nil
 		})
 		began := time.Now()
-		e := ask(t, nc, "muster.declare.set.h1.a", state("up")).refused(t, wire.Unavailable)
+		e := mustRequest(t, nc, "muster.declare.set.h1.a", stateBody("up")).mustFailWith(t, wire.Unavailable)
 		if e.Details["reason"] != wire.JetStreamUnavailable {
 			t.Errorf("reason %v", e.Details["reason"])
 		}
@@ -107,7 +107,7 @@ func TestServeWithoutJetStreamAtFirst(t *testing.T) {
 		}
 		s.EnableJetStream()
 		p.waitReady()
-		ask(t, nc, "muster.declare.set.h1.a", state("up")).ok(t)
+		mustRequest(t, nc, "muster.declare.set.h1.a", stateBody("up")).mustSucceed(t)
 	})
 }
 
@@ -120,23 +120,23 @@ func TestBucketWithOtherSettings(t *testing.T) {
 			t.Fatal(err)
 		}
 		// As `nats kv add muster_wanted --history 5 --ttl 1h` makes it.
-		if _, err := js.CreateKeyValue(ctx(t), jetstream.KeyValueConfig{Bucket: "muster_wanted", History: 5, TTL: time.Hour}); err != nil {
+		if _, err := js.CreateKeyValue(testContext(t), jetstream.KeyValueConfig{Bucket: "muster_wanted", History: 5, TTL: time.Hour}); err != nil {
 			t.Fatal(err)
 		}
-		before := wanted(t, nc).stream().CachedInfo().Config
+		before := wantedBucket(t, nc).stream().CachedInfo().Config
 		p := launch(t, "serve", "--nats", s.URL(), "--http", "127.0.0.1:0")
 		natstest.Eventually(t, startLimit, "/readyz names what differs", func() bool {
 			status, body := p.get("/readyz")
 			return status == 503 && strings.Contains(body, "bucket muster_wanted") && strings.Contains(body, "history") &&
 				strings.Contains(body, "max_age") && strings.Contains(body, "allow_direct")
 		})
-		if after := wanted(t, nc).stream().CachedInfo().Config; !equalJSON(t, before, after) {
+		if after := wantedBucket(t, nc).stream().CachedInfo().Config; !equalJSON(t, before, after) {
 			t.Errorf("the bucket was changed from %+v to %+v", before, after)
 		}
 		if strings.Contains(p.out.String(), "ready") {
 			t.Error("said to be ready")
 		}
-		if err := js.DeleteKeyValue(ctx(t), "muster_wanted"); err != nil { // the operator makes room
+		if err := js.DeleteKeyValue(testContext(t), "muster_wanted"); err != nil { // the operator makes room
 			t.Fatal(err)
 		}
 		p.signal(syscall.SIGTERM)
@@ -144,7 +144,7 @@ func TestBucketWithOtherSettings(t *testing.T) {
 			t.Errorf("exit code %d", code)
 		}
 		serveProcess(t, s.URL())
-		ask(t, nc, "muster.declare.set.h1.a", state("up")).ok(t)
+		mustRequest(t, nc, "muster.declare.set.h1.a", stateBody("up")).mustSucceed(t)
 	})
 }
 
@@ -154,15 +154,15 @@ func TestBucketOfAnOperatorsMaking(t *testing.T) {
 		s := natstest.Start(t)
 		nc := natstest.Connect(t, s.URL())
 		first := startReplica(t, s.URL(), "declare")
-		kv := wanted(t, nc)
+		kv := wantedBucket(t, nc)
 		c := kv.stream().CachedInfo().Config
 		c.Description, c.MaxBytes, c.Metadata = "ours", 1<<30, map[string]string{"owner": "operations"}
-		if _, err := kv.js.UpdateStream(ctx(t), c); err != nil {
+		if _, err := kv.js.UpdateStream(testContext(t), c); err != nil {
 			t.Fatal(err)
 		}
 		again := startReplica(t, s.URL(), "declareB")
 		for _, r := range []*replica{first, again} {
-			if problem := r.problem(ctx(t)); problem != "" {
+			if problem := r.failingCheck(testContext(t)); problem != "" {
 				t.Errorf("%s: %s", r.name, problem)
 			}
 		}
@@ -179,20 +179,20 @@ func TestForeignStreamCapturesRequests(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, subject := range []string{"muster.declare.>", "muster.declare.set.*.*", "muster.declare.set.h1.a", "*.declare.>", "muster.declare.list"} {
-			if _, err := js.CreateStream(ctx(t), jetstream.StreamConfig{Name: "EAVESDROP", Subjects: []string{subject}, NoAck: true}); err != nil {
+			if _, err := js.CreateStream(testContext(t), jetstream.StreamConfig{Name: "EAVESDROP", Subjects: []string{subject}, NoAck: true}); err != nil {
 				t.Fatal(err)
 			}
 			if status, body := p.get("/readyz"); status != 503 || !strings.Contains(body, "EAVESDROP") {
 				t.Errorf("a stream on %s: /readyz says %d %s", subject, status, body)
 			}
-			if err := js.DeleteStream(ctx(t), "EAVESDROP"); err != nil {
+			if err := js.DeleteStream(testContext(t), "EAVESDROP"); err != nil {
 				t.Fatal(err)
 			}
 			if status, body := p.get("/readyz"); status != 200 {
 				t.Errorf("without it: /readyz says %d %s", status, body)
 			}
 		}
-		if _, err := js.CreateStream(ctx(t), jetstream.StreamConfig{Name: "INNOCENT", Subjects: []string{"muster.event.>", "other.declare.>"}}); err != nil {
+		if _, err := js.CreateStream(testContext(t), jetstream.StreamConfig{Name: "INNOCENT", Subjects: []string{"muster.event.>", "other.declare.>"}}); err != nil {
 			t.Fatal(err)
 		}
 		if status, body := p.get("/readyz"); status != 200 {
@@ -207,7 +207,7 @@ func TestSigtermWithADeadLine(t *testing.T) {
 		s := natstest.Start(t)
 		line := natstest.StartProxy(t, s.URL())
 		p := serveProcess(t, line.URL())
-		ask(t, natstest.Connect(t, s.URL()), "muster.declare.set.h1.a", state("up")).ok(t)
+		mustRequest(t, natstest.Connect(t, s.URL()), "muster.declare.set.h1.a", stateBody("up")).mustSucceed(t)
 		line.Blackhole(true)
 		p.signal(syscall.SIGTERM)
 		p.waitExit(25 * time.Second)
@@ -267,22 +267,22 @@ func TestNoConsumersLeftBehind(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		nc := natstest.Connect(t, s.URL())
-		kv := func() int { return wanted(t, nc).stream().CachedInfo().State.Consumers }
+		kv := func() int { return wantedBucket(t, nc).stream().CachedInfo().State.Consumers }
 		r := startReplica(t, s.URL(), "declare")
-		ask(t, nc, "muster.declare.set.h1.a", state("up")).ok(t)
+		mustRequest(t, nc, "muster.declare.set.h1.a", stateBody("up")).mustSucceed(t)
 		most := 0
 		for range 5 { // each reconnect starts afresh what follows the bucket
 			natstest.Eventually(t, startLimit, "views are answered", func() bool {
-				a, err := try(nc, time.Second, "muster.declare.view.h1", "")
+				a, err := tryRequest(nc, time.Second, "muster.declare.view.h1", "")
 				return err == nil && a.failure == nil
 			})
 			natstest.Eventually(t, startLimit, "something follows the bucket", func() bool {
-				_, err := try(nc, time.Second, "muster.declare.view.h1", "")
+				_, err := tryRequest(nc, time.Second, "muster.declare.view.h1", "")
 				return err == nil && kv() > 0
 			})
 			most = max(most, kv())
 			s.Restart()
-			natstest.Eventually(t, startLimit, "the replica is back", func() bool { return r.problem(context.Background()) == "" })
+			natstest.Eventually(t, startLimit, "the replica is back", func() bool { return r.failingCheck(context.Background()) == "" })
 		}
 		r.stop()
 		natstest.Eventually(t, startLimit, "its consumers are gone", func() bool { return kv() == 0 })

@@ -20,7 +20,7 @@ func declareTen(t *testing.T, operator *nats.Conn) {
 	t.Helper()
 	for i := range 10 {
 		natstest.Eventually(t, startLimit, "a hive is declared", func() bool {
-			a, err := try(operator, startLimit/6, fmt.Sprintf("muster.declare.set.h%d.a", i), state("up"))
+			a, err := tryRequest(operator, startLimit/6, fmt.Sprintf("muster.declare.set.h%d.a", i), stateBody("up"))
 			return err == nil && a.failure == nil
 		})
 	}
@@ -39,15 +39,15 @@ func TestListener_AfterAReload(t *testing.T) {
 		}
 		for _, format := range []string{"conf", "jwt"} {
 			t.Run(release+" "+format, func(t *testing.T) {
-				s, port := &lockedServer{t: t, dir: t.TempDir()}, strconv.Itoa(natstest.Ports(t, 1))
+				s, port := &authServer{t: t, dir: t.TempDir()}, strconv.Itoa(natstest.Ports(t, 1))
 				url := "nats://127.0.0.1:" + port
 				launchReleased(t, first, "perms", "--format", format, "--out", s.dir).waitExit(startLimit)
 				server := launchReleased(t, strings.TrimSpace(string(file)), "-c", filepath.Join(s.dir, "accounts.conf"), "-js", "-sd", t.TempDir(), "-a", "127.0.0.1", "-p", port)
 				launch(t, "serve", "declare", "--http", "127.0.0.1:0", "--nats", url, "--context", filepath.Join(s.dir, "function.all.json")).waitReady()
 				operator := s.connectTo(url, "operator.operator")
-				s.makeUsers(format, "listener:audit")
+				s.generateUsers(format, "listener:audit")
 				server.signal(syscall.SIGHUP)
-				server.err.hears(t, "Reloaded server configuration")
+				server.err.waitText(t, "Reloaded server configuration")
 				declareTen(t, operator)
 				pullTen(t, s.connectTo(url, "listener.audit"))
 			})
@@ -56,8 +56,8 @@ func TestListener_AfterAReload(t *testing.T) {
 }
 
 func TestListener_AtEachOfThreeServers(t *testing.T) {
-	s := startJail(t, "conf", 3)
-	launch(t, s.as("function.all", "serve", "declare", "--replicas", "3", "--http", "127.0.0.1:0")...).waitReady()
+	s := startAuthServersWithRoots(t, "conf", 3)
+	launch(t, s.argsAs("function.all", "serve", "declare", "--replicas", "3", "--http", "127.0.0.1:0")...).waitReady()
 	declareTen(t, s.connect("operator.operator"))
 	for _, url := range s.servers() {
 		listener := s.connectTo(url, "listener.audit", nats.IgnoreDiscoveredServers())

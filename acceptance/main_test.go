@@ -1,9 +1,32 @@
-// Package acceptance tests the whole product against its contract, on real NATS servers that are
-// stopped, killed and cut off.
+// Package acceptance holds Muster's end-to-end tests. They check the documented behaviour against
+// real NATS servers, which they stop, kill and partition.
 //
-// Most tests run in fake time, with commands on goroutines. Tests of signals, child processes and
-// clusters run the built binary in real time. A replica in the test's process may serve under a name
-// of its own, so that a test can choose which one answers.
+// Most tests run in fake time ([natstest.FakeTime]): the clock is simulated, the network is in
+// memory, and muster commands run on goroutines. Tests of signals, child processes and clusters run
+// the built binary in real time.
+//
+// # Where to start
+//
+// A typical test starts a server with [natstest.Start], starts a replica (a `muster serve` process)
+// with serveProcess, and sends requests with mustRequest. Read the harness in this order:
+//
+//   - main_test.go: TestMain, the build of the binary, and the default NATS users.
+//   - program_test.go: runs a muster command and captures its output.
+//   - caller_test.go: sends requests and validates the format of every reply.
+//   - replica_test.go: serves one function inside the test process, under its own name, so that a
+//     test can choose the replica that handles a request.
+//   - bucket_test.go: reads and writes KV buckets directly.
+//
+// Files named *_harness_test.go or *_harness_linux_test.go hold the fixtures of one area, such as
+// racks or rollouts. The two largest fault injection tests start in cluster_faults_test.go and
+// random_faults_test.go.
+//
+// # Build tags
+//
+// Slow tests, and tests that need other programs, have build tags: faults (fault injection), long
+// (large fleets and long waits), releases (older Muster and NATS releases), clients (HAProxy, nginx
+// and unbound) and shells (completion and the manual page). The scripts in .ci show how to run
+// them.
 package acceptance
 
 import (
@@ -23,12 +46,13 @@ import (
 	"muster/wire"
 )
 
-// binaryDir holds the built program.
+// binaryDir is the temporary directory for the binaries that the tests build.
 var binaryDir string
 
-// binary builds the program on first use and returns its path. Tests in fake time do not need it.
-var binary = sync.OnceValue(func() string {
-	args := append([]string{"build", "-ldflags=-s -w", "-o", binaryPath()}, buildFlags...) // links faster
+// musterBinary builds muster on first use and returns its path. Tests in fake time do not need it.
+var musterBinary = sync.OnceValue(func() string {
+	// stripped binaries link faster
+	args := append([]string{"build", "-ldflags=-s -w", "-o", binaryPath()}, buildFlags...)
 	if out, err := exec.Command("go", append(args, "muster/cmd/muster")...).CombinedOutput(); err != nil {
 		panic(fmt.Sprintf("build the program: %v\n%s", err, out))
 	}
@@ -38,17 +62,18 @@ var binary = sync.OnceValue(func() string {
 func binaryPath() string { return filepath.Join(binaryDir, "program") }
 
 func TestMain(m *testing.M) {
-	if os.Getenv(asNATSServer) != "" {
-		natsServer()
+	if os.Getenv(natsServerEnv) != "" {
+		runNATSServer()
 	}
-	os.Exit(run(m))
+	os.Exit(runTests(m))
 }
 
-// asNATSServer is the variable that makes the test binary act as nats-server.
-const asNATSServer = "MUSTER_TEST_NATS_SERVER"
+// natsServerEnv is the environment variable that makes the test binary act as nats-server, so that
+// tests can run a server as a separate process.
+const natsServerEnv = "MUSTER_TEST_NATS_SERVER"
 
-// natsServer runs nats-server with the arguments of the process, and exits.
-func natsServer() {
+// runNATSServer runs nats-server with the arguments of this process, and exits.
+func runNATSServer() {
 	options, err := server.ConfigureOptions(flag.NewFlagSet("nats-server", flag.ExitOnError), os.Args[1:], func() {}, func() {}, func() {})
 	if err == nil && options != nil {
 		var s *server.Server
@@ -66,32 +91,35 @@ func natsServer() {
 	os.Exit(0)
 }
 
-func run(m *testing.M) int {
+// runTests sets up the environment that all tests share, runs them, and returns the exit code.
+func runTests(m *testing.M) int {
 	dir, err := os.MkdirTemp("", "whole-product-")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "make a directory for the program:", err)
 		return 1
 	}
-	defer os.RemoveAll(dir) //nolint:errcheck // what is left lies in the system's temporary directory
+	defer os.RemoveAll(dir) //nolint:errcheck // leftovers are in the system's temporary directory
 	binaryDir = dir
 	if err := isolate(filepath.Join(dir, "config")); err != nil {
 		fmt.Fprintln(os.Stderr, "reset the environment:", err)
 		return 1
 	}
-	natstest.Users = users
-	natstest.Parallel(5) // each has processes of its own
+	natstest.Users = defaultUsers
+	natstest.Parallel(5) // the tests mostly wait, and each has its own processes
 	return m.Run()
 }
 
-// served is the user as whom the program serves in all tests, and that is permitted no more than muster perms permits.
-const served, servedPassword = "function.all", "served"
+// replicaUser is the NATS user that `muster serve` connects as by default. It has exactly the
+// permissions that `muster perms` generates, so every test also checks that they are sufficient.
+const replicaUser, replicaPassword = "function.all", "served"
 
-// users are those of every server that a test does not give others.
-func users() []*server.User {
-	p := runtime.PermissionsOf(functions.Values(), wire.Inbox(served))
+// defaultUsers returns the users of a test server that has no user configuration of its own: an
+// unrestricted user for the test's connections, and replicaUser.
+func defaultUsers() []*server.User {
+	p := runtime.PermissionsOf(functions.Values(), wire.Inbox(replicaUser))
 	return []*server.User{
 		{Username: "anybody", Password: "may do everything"},
-		{Username: served, Password: servedPassword, Permissions: &server.Permissions{
+		{Username: replicaUser, Password: replicaPassword, Permissions: &server.Permissions{
 			Publish:   &server.SubjectPermission{Allow: p.Publish},
 			Subscribe: &server.SubjectPermission{Allow: p.Subscribe},
 			Response:  &server.ResponsePermission{MaxMsgs: 1, Expires: runtime.AnswerWithin},

@@ -19,7 +19,7 @@ func TestSeriesStayFew(t *testing.T) {
 		before := series(t, p)
 		const hives, batch = 1000, 250
 		for from := 0; from < hives; from += batch {
-			for i, got := range together(t, nc, batch, func(i int) request {
+			for i, got := range requestConcurrently(t, nc, batch, func(i int) request {
 				return request{
 					fmt.Sprintf("muster.declare.apply.userhive-%d", from+i),
 					`{"agents":{"useragent-a":{"state":"up"},"useragent-b":{"state":"offline"}}}`, nil,
@@ -30,14 +30,14 @@ func TestSeriesStayFew(t *testing.T) {
 				}
 			}
 		}
-		for _, got := range together(t, nc, 1000, func(i int) request { // half of them unknown
+		for _, got := range requestConcurrently(t, nc, 1000, func(i int) request { // half of them unknown
 			return request{fmt.Sprintf("muster.declare.view.userhive-%d", hives-500+i), "", nil}
 		}) {
 			if got.failure != nil {
-				got.refused(t, "HiveNotDeclared")
+				got.mustFailWith(t, "HiveNotDeclared")
 			}
 		}
-		for i, got := range together(t, nc, 500, func(i int) request { // each wrong in a way of its own
+		for i, got := range requestConcurrently(t, nc, 500, func(i int) request { // each wrong in a way of its own
 			return request{
 				fmt.Sprintf("muster.declare.set.userhive-%d.useragent-%d", i, i), fmt.Sprintf(`{"usermember-%d":%d}`, i, i),
 				[]string{"Muster-Request-Id", fmt.Sprintf("userid-%d", i)},
@@ -48,8 +48,8 @@ func TestSeriesStayFew(t *testing.T) {
 			}
 		}
 		for i := range 300 {
-			ask(t, nc, fmt.Sprintf("muster.declare.set.userhive-%d.useragent-a", i), `{"state":"paused"}`, "Muster-Request-Id", fmt.Sprintf("userid-ok-%d", i)).ok(t)
-			ask(t, nc, fmt.Sprintf("muster.declare.view.user@hive-%d", i), "").refused(t, "InvalidRequest")
+			mustRequest(t, nc, fmt.Sprintf("muster.declare.set.userhive-%d.useragent-a", i), `{"state":"paused"}`, "Muster-Request-Id", fmt.Sprintf("userid-ok-%d", i)).mustSucceed(t)
+			mustRequest(t, nc, fmt.Sprintf("muster.declare.view.user@hive-%d", i), "").mustFailWith(t, "InvalidRequest")
 		}
 		after := series(t, p)
 		if len(after) >= 900 || len(after)-len(before) >= 50 {
@@ -103,8 +103,8 @@ func TestSeriesExistFromTheStart(t *testing.T) {
 				zero(t, got, fmt.Sprintf(`muster_request_errors_total{error_code=%q,function="declare",op=%q}`, code, op))
 			}
 		}
-		ask(t, nc, "muster.declare.view.nowhere", "").refused(t, "HiveNotDeclared")
-		ask(t, nc, "muster.declare.set.h1.a", state("up")).ok(t)
+		mustRequest(t, nc, "muster.declare.view.nowhere", "").mustFailWith(t, "HiveNotDeclared")
+		mustRequest(t, nc, "muster.declare.set.h1.a", stateBody("up")).mustSucceed(t)
 		for name, want := range map[string]string{
 			`muster_request_errors_total{error_code="HiveNotDeclared",function="declare",op="view"}`: "1",
 			`muster_requests_total{function="declare",op="view"}`:                                    "1",
@@ -132,12 +132,12 @@ func TestNoReply(t *testing.T) {
 		s := natstest.Start(t)
 		p := serveProcess(t, s.URL())
 		nc := natstest.Connect(t, s.URL())
-		ask(t, nc, "muster.declare.set.h1.a", state("up")).ok(t)
-		kv := wanted(t, nc)
+		mustRequest(t, nc, "muster.declare.set.h1.a", stateBody("up")).mustSucceed(t)
+		kv := wantedBucket(t, nc)
 		before, rev := kv.value("h1")
 		sent := map[string]string{"set": "h1.a", "create": "h1.b", "apply": "h1", "view": "h1", "status": "h1"}
 		for op, ids := range sent {
-			body := state("paused")
+			body := stateBody("paused")
 			if op == "apply" {
 				body = `{"agents":{"a":{"state":"paused"}}}`
 			}
@@ -154,7 +154,7 @@ func TestNoReply(t *testing.T) {
 			}
 			return counted == len(sent)
 		})
-		ask(t, nc, "muster.declare.set.h2.a", state("up")).ok(t) // whatever was behind them is done
+		mustRequest(t, nc, "muster.declare.set.h2.a", stateBody("up")).mustSucceed(t) // whatever was behind them is done
 		if after, at := kv.value("h1"); after != before || at != rev {
 			t.Errorf("applied without a reply subject: %s at %d", after, at)
 		}

@@ -23,8 +23,8 @@ import (
 
 const pattern = `^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$`
 
-// noNames are what nothing may be called.
-var noNames = []string{
+// invalidNames are names that Muster must reject everywhere.
+var invalidNames = []string{
 	"a b", "a..b", ".a", "a.", "*", ">", "a:b", "é", "", "$KV", "_", "a/b", "a\tb", "a\r\nb", "а", // the last is Cyrillic
 	"-", "_a", "-a", "a b c", " a", "a ", "a.b", "a*", "*.a", ">.a", "a>", "a\\b", "a%2Eb", "a@b", "a+b", "a=b", "a,b", "a|b", `"`, "'",
 	"\u00a0", "a\u200b", "ａ", "𝒂", "$JS", "$SYS", "_INBOX", "_req", "a\x00b", "a\x7fb",
@@ -41,10 +41,10 @@ func TestNamesInSubjects(t *testing.T) {
 		s := natstest.Start(t)
 		startReplica(t, s.URL(), "declare")
 		nc := natstest.Connect(t, s.URL())
-		ask(t, nc, "muster.declare.list", "").ok(t)
+		mustRequest(t, nc, "muster.declare.list", "").mustSucceed(t)
 		spy := startSpy(t, s.URL())
 		raw := rawConnect(t, s.URL())
-		for _, name := range noNames {
+		for _, name := range invalidNames {
 			if !sendable(name) {
 				continue
 			}
@@ -54,14 +54,14 @@ func TestNamesInSubjects(t *testing.T) {
 			} {
 				subject := "muster.declare." + fmt.Sprintf(op, name)
 				spy.own(subject)
-				got, delivered := raw.ask(subject, state("up"))
+				got, delivered := raw.request(subject, stateBody("up"))
 				if empty := strings.Contains(subject+".", ".."); empty != !delivered {
 					t.Errorf("%q: delivered %t", subject, delivered)
 				}
 				if !delivered {
 					continue
 				}
-				e := got.refused(t, wire.InvalidRequest)
+				e := got.mustFailWith(t, wire.InvalidRequest)
 				if !strings.Contains(e.Message, pattern) {
 					t.Errorf("%q: the message lacks the pattern: %s", subject, e.Message)
 				}
@@ -72,11 +72,11 @@ func TestNamesInSubjects(t *testing.T) {
 		}
 		for _, subject := range []string{"muster.declare.set.h1", "muster.declare.set.h1.a.b", "muster.declare.view.h1.a", "muster.declare.apply.h1.a"} {
 			spy.own(subject)
-			got, _ := raw.ask(subject, state("up"))
-			got.refused(t, wire.InvalidRequest)
+			got, _ := raw.request(subject, stateBody("up"))
+			got.mustFailWith(t, wire.InvalidRequest)
 		}
-		spy.sawNothingElse()
-		names, err := wanted(t, nc).kv.ListKeys(ctx(t))
+		spy.checkNoOtherTraffic()
+		names, err := wantedBucket(t, nc).kv.ListKeys(testContext(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -91,23 +91,23 @@ func TestNamesInBodiesAndHeaders(t *testing.T) {
 		s := natstest.Start(t)
 		startReplica(t, s.URL(), "declare")
 		nc := natstest.Connect(t, s.URL())
-		ask(t, nc, "muster.declare.list", "").ok(t)
+		mustRequest(t, nc, "muster.declare.list", "").mustSucceed(t)
 		spy := startSpy(t, s.URL())
 		refused := func(what, subject, body, field string, headers ...string) {
 			t.Helper()
 			spy.own(subject)
-			e := ask(t, nc, subject, body, headers...).refused(t, wire.InvalidRequest)
+			e := mustRequest(t, nc, subject, body, headers...).mustFailWith(t, wire.InvalidRequest)
 			if got, _ := e.Details["field"].(string); field != "" && got != field {
 				t.Errorf("%s: field %q, want %q", what, got, field)
 			}
 		}
-		for _, name := range append(noNames, strings.Repeat("a", 4096)) {
+		for _, name := range append(invalidNames, strings.Repeat("a", 4096)) {
 			quoted, err := json.Marshal(name)
 			if err != nil {
 				t.Fatal(err)
 			}
 			body := fmt.Sprintf(`{"agents":{"good":{"state":"up"},%s:{"state":"up"}}}`, quoted)
-			e := ask(t, nc, "muster.declare.apply.h1", body).refused(t, wire.InvalidRequest)
+			e := mustRequest(t, nc, "muster.declare.apply.h1", body).mustFailWith(t, wire.InvalidRequest)
 			spy.own("muster.declare.apply.h1")
 			if field, _ := e.Details["field"].(string); !strings.Contains(e.Message, pattern) || !strings.HasPrefix(field, "agents.") || len(field) > 300 {
 				t.Errorf("%.80q: %v %s", name, e.Details, e.Message)
@@ -117,13 +117,13 @@ func TestNamesInBodiesAndHeaders(t *testing.T) {
 			}
 			if name != "_" && name != "-" && name != "_a" && name != "-a" && name != "_req" && name != "_INBOX" && !strings.ContainsAny(name, "\r\n\x00") &&
 				name == strings.TrimSpace(name) { // what headers can carry and ids may not be
-				refused(name, "muster.declare.set.h1.a", state("up"), "Muster-Request-Id", "Muster-Request-Id", name)
+				refused(name, "muster.declare.set.h1.a", stateBody("up"), "Muster-Request-Id", "Muster-Request-Id", name)
 			}
 		}
-		spy.sawNothingElse()
+		spy.checkNoOtherTraffic()
 		for _, name := range []string{"a", "Z", "0", "a_b-c", "a-", "a_", strings.Repeat("a", 64), "NUL", "true", "null"} { // that are names
-			ask(t, nc, "muster.declare.set."+name+"."+name, state("up")).ok(t)
-			ask(t, nc, "muster.declare.view."+name, "").ok(t)
+			mustRequest(t, nc, "muster.declare.set."+name+"."+name, stateBody("up")).mustSucceed(t)
+			mustRequest(t, nc, "muster.declare.view."+name, "").mustSucceed(t)
 		}
 	})
 }
@@ -137,9 +137,10 @@ type spy struct {
 	ours map[string]bool
 }
 
-// ofServers is what servers send by themselves: advisories, and all by which the events stream follows its buckets. It may begin to follow
-// that of another function after a replica is ready.
-var ofServers = regexp.MustCompile(`^(\$JS\.(EVENT|S|FC)\.|\$JSC\.|\$JS\.API\.CONSUMER\.[A-Z]+\.KV_muster_[a-z]+\.JS_SRC_)`)
+// serverSubjects matches the traffic that NATS servers generate themselves: advisories, and the
+// sourcing of buckets into the events stream. Sourcing another function's bucket may start after a
+// replica is ready.
+var serverSubjects = regexp.MustCompile(`^(\$JS\.(EVENT|S|FC)\.|\$JSC\.|\$JS\.API\.CONSUMER\.[A-Z]+\.KV_muster_[a-z]+\.JS_SRC_)`)
 
 func startSpy(t *testing.T, url string) *spy {
 	t.Helper()
@@ -147,7 +148,7 @@ func startSpy(t *testing.T, url string) *spy {
 	if _, err := s.nc.Subscribe(">", func(m *nats.Msg) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if !ofServers.MatchString(m.Subject) {
+		if !serverSubjects.MatchString(m.Subject) {
 			s.saw[m.Subject]++
 		}
 	}); err != nil {
@@ -162,9 +163,9 @@ func startSpy(t *testing.T, url string) *spy {
 // own says that the test itself publishes to a subject.
 func (s *spy) own(subject string) { s.ours[subject] = true }
 
-// sawNothingElse checks that beside the test's own requests and the answers to them there was only what a replica asks
-// whether anybody makes requests or not.
-func (s *spy) sawNothingElse() {
+// checkNoOtherTraffic checks that, apart from the test's own requests and their replies, the spy
+// saw only the replica's background traffic.
+func (s *spy) checkNoOtherTraffic() {
 	s.t.Helper()
 	end := "test.end"
 	s.ours[end] = true
@@ -226,8 +227,8 @@ func (r *rawConn) send(s string) {
 	}
 }
 
-// ask sends a request with any subject. Not delivered means that the server says at once that nobody answers there.
-func (r *rawConn) ask(subject, body string) (_ answer, delivered bool) {
+// request sends a request to any subject. delivered is false if the server reports no responders.
+func (r *rawConn) request(subject, body string) (_ parsedReply, delivered bool) {
 	r.t.Helper()
 	r.id++
 	reply := "_INBOX.raw." + strconv.Itoa(r.id)
@@ -252,7 +253,7 @@ func (r *rawConn) ask(subject, body string) (_ answer, delivered bool) {
 	}
 }
 
-func (r *rawConn) message(subject string, words []string) (_ answer, delivered bool) {
+func (r *rawConn) message(subject string, words []string) (_ parsedReply, delivered bool) {
 	r.t.Helper()
 	number := func(i int) int {
 		n, err := strconv.Atoi(words[len(words)-i])
@@ -275,9 +276,9 @@ func (r *rawConn) message(subject string, words []string) (_ answer, delivered b
 		m.Header, m.Data = h, b[number(2):]
 	}
 	if m.Header.Get("Status") == "503" && len(m.Data) == 0 {
-		return answer{}, false
+		return parsedReply{}, false
 	}
-	a, err := read(subject, m)
+	a, err := parseReply(subject, m)
 	if err != nil {
 		r.t.Fatalf("answer to %q, headers %v: %v", subject, m.Header, err)
 	}

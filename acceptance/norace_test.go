@@ -2,5 +2,6 @@
 
 package acceptance
 
-// buildFlags are none: an ordinary build.
+// buildFlags are extra `go build` flags for the muster binary. Without the race detector there are
+// none.
 var buildFlags []string

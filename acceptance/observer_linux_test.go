@@ -17,14 +17,15 @@ import (
 	"muster/wire"
 )
 
-// The delays from docs/hives.md after which status must show a failure.
+// The documented delays (docs/hives.md) within which a hive's status must show a failure of its app
+// or of the hive process itself.
 const (
 	agentFailureDelay = webCheckEvery + webCheckTimeout + time.Second
 	hiveFailureDelay  = wire.ReportStale
 )
 
-// delayAllowance is added to those delays. Only a soak, which has the machine to itself, keeps close
-// to them.
+// delayAllowance returns the margin added to those delays. It is small only in a soak run ($SOAK is
+// set), which has the machine to itself.
 func delayAllowance() time.Duration {
 	if os.Getenv("SOAK") != "" {
 		return 3 * time.Second
@@ -32,21 +33,21 @@ func delayAllowance() time.Duration {
 	return startLimit
 }
 
-// observer compares what Muster says about a webFleet with the process table and with HTTP
-// responses. It fails the test if either rule is broken:
+// observer compares the status that Muster reports for a webFleet with the process table and with
+// HTTP responses. It fails the test if either rule is broken:
 //
-//   - A hive that is called in sync runs its declared version. A delay is tolerated only after the
+//   - A hive that is reported in sync runs its declared version. The status may lag only after the
 //     app or the hive has failed.
-//   - No rollout moves a healthy hive forward while the failure budget of one hive is used up.
+//   - No rollout updates a healthy hive while its failure budget, which is one hive, is used up.
 type observer struct {
 	*webFleet
 
 	mu       sync.Mutex
 	observed map[string]*observedHive
-	verified int // "in sync" answers that were confirmed
+	verified int // number of "in sync" replies that proved correct
 }
 
-// observedHive is what the observer knows about one hive.
+// observedHive is the observer's record of one hive.
 type observedHive struct {
 	revision   uint64    // of the latest declaration
 	version    string    // declared; "" while the agent is offline
@@ -64,7 +65,7 @@ func startObserver(t *testing.T, hives int) *observer {
 	for _, h := range o.hives {
 		o.observed[h.name] = &observedHive{}
 		o.disturb(h, h.start)
-		o.ask("declare.set."+h.name+".web", o.agent("v1")).ok(t)
+		o.request("declare.set."+h.name+".web", o.agent("v1")).mustSucceed(t)
 	}
 	js, _ := jetstream.New(o.nc)
 	consumer, err := js.OrderedConsumer(t.Context(), wire.BucketStream(wire.BucketWanted), jetstream.OrderedConsumerConfig{
@@ -73,7 +74,7 @@ func startObserver(t *testing.T, hives int) *observer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	declarations, err := consumer.Consume(o.declared)
+	declarations, err := consumer.Consume(o.onDeclaration)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -110,15 +111,16 @@ func (o *observer) disturb(h *webHive, action func()) {
 // catchUp waits until the observer has processed every declaration written so far.
 func (o *observer) catchUp() {
 	for _, h := range o.hives {
-		revision := o.ask("declare.view."+h.name, "").ok(o.t).Revision
+		revision := o.request("declare.view."+h.name, "").mustSucceed(o.t).Revision
 		natstest.Eventually(o.t, startLimit, "the observer catches up", func() bool { return o.snapshot(h).revision >= revision })
 	}
 }
 
 var versionVariable = regexp.MustCompile(`"VERSION":"([^"]+)"`)
 
-// declared handles one revision of a declaration, and checks the failure budget.
-func (o *observer) declared(m jetstream.Msg) {
+// onDeclaration handles one revision of a hive's declaration (desired state), and checks the
+// failure budget.
+func (o *observer) onDeclaration(m jetstream.Msg) {
 	var d wire.Declaration
 	if err := json.Unmarshal(m.Data(), &d); err != nil {
 		o.t.Errorf("%s: %v", m.Subject(), err)
@@ -128,7 +130,8 @@ func (o *observer) declared(m jetstream.Msg) {
 	if web := d.Agents["web"]; web.State == wire.Up {
 		version = versionVariable.FindStringSubmatch(string(web.Config))[1]
 	}
-	forward := m.Headers().Get(wire.HeaderCECausationID) == wire.ByRollout+version // a rollout is named after its version
+	// Rollouts are named after their version, so this excludes rollbacks and direct changes.
+	forward := m.Headers().Get(wire.HeaderCECausationID) == wire.ByRollout+version
 	meta, _ := m.Metadata()
 
 	o.mu.Lock()
@@ -137,7 +140,7 @@ func (o *observer) declared(m jetstream.Msg) {
 	if forward && s.healthy {
 		i := slices.IndexFunc(o.hives, func(h *webHive) bool {
 			other := o.observed[h.name]
-			return other.usesBudget && (faultOf(other.version) != "" || h.runs(other.version) != nil)
+			return other.usesBudget && (faultOf(other.version) != "" || h.checkRunning(other.version) != nil)
 		})
 		if i >= 0 {
 			o.t.Errorf("rollout %s changed healthy hive %s while %s was unhealthy with %s",
@@ -149,13 +152,13 @@ func (o *observer) declared(m jetstream.Msg) {
 	s.revision, s.version, s.healthy = meta.Sequence.Stream, version, false
 }
 
-// watch checks every "in sync" answer for one hive.
+// watch polls one hive's status until the test ends, and verifies every "in sync" reply.
 func (o *observer) watch(h *webHive) {
-	var wrongSince time.Time // since when the hive has been wrongly called in sync
+	var wrongSince time.Time // start of the current run of incorrect "in sync" replies
 	for ; o.t.Context().Err() == nil; <-time.After(200 * time.Millisecond) {
-		before, asked := o.snapshot(h), time.Now()
+		before, sent := o.snapshot(h), time.Now()
 		inSync := o.inSync(h, before.revision)
-		mismatch := h.runs(before.version)
+		mismatch := h.checkRunning(before.version)
 		if mismatch == nil {
 			o.confirm(h, before, inSync)
 		}
@@ -165,22 +168,24 @@ func (o *observer) watch(h *webHive) {
 			continue
 		}
 		if wrongSince.IsZero() {
-			wrongSince = asked
+			wrongSince = sent
 		}
-		if wrong := asked.Sub(wrongSince); wrong >= o.snapshot(h).tolerance(wrongSince) && o.t.Context().Err() == nil {
+		if wrong := sent.Sub(wrongSince); wrong >= o.snapshot(h).tolerance(wrongSince) && o.t.Context().Err() == nil {
 			o.t.Errorf("wrongly in sync for %s at revision %d: %v", wrong, before.revision, mismatch)
 			return
 		}
 	}
 }
 
+// inSync reports whether Muster shows the hive as in sync with the given revision.
 func (o *observer) inSync(h *webHive, revision uint64) bool {
 	var s wire.HiveStatus
-	a, err := try(o.nc, startLimit, "muster.declare.status."+h.name, "")
+	a, err := tryRequest(o.nc, startLimit, "muster.declare.status."+h.name, "")
 	return err == nil && a.failure == nil && json.Unmarshal(a.raw, &s) == nil && s.InSync && s.Revision == revision
 }
 
-// confirm records that the hive ran its declared version.
+// confirm records that the hive ran its declared version. It marks the hive healthy only if the
+// record still equals before, the snapshot taken before the probe.
 func (o *observer) confirm(h *webHive, before observedHive, inSync bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -192,7 +197,7 @@ func (o *observer) confirm(h *webHive, before observedHive, inSync bool) {
 	}
 }
 
-// tolerance is how long the hive may wrongly be called in sync, counted from wrongSince.
+// tolerance returns how long the hive may incorrectly be reported in sync, counted from wrongSince.
 func (s observedHive) tolerance(wrongSince time.Time) time.Duration {
 	fault := faultOf(s.version)
 	switch {

@@ -25,8 +25,8 @@ const shortDeadline, longDeadline = "5s", "2m"
 // rollOut rolls a version out to all hives, with a failure budget of one, and waits for the result.
 func (f *webFleet) rollOut(version, deadline, onFailure string) wire.RolloutStatus {
 	f.t.Helper()
-	f.ask("rollout.start."+version, fmt.Sprintf(`{"all":true,"agents":{"web":%s},"steps":[1,"100%%"],"healthy_for":"2s","deadline":%q,"on_failure":%q}`,
-		f.agent(version), deadline, onFailure)).ok(f.t)
+	f.request("rollout.start."+version, fmt.Sprintf(`{"all":true,"agents":{"web":%s},"steps":[1,"100%%"],"healthy_for":"2s","deadline":%q,"on_failure":%q}`,
+		f.agent(version), deadline, onFailure)).mustSucceed(f.t)
 	return f.waitRollout(version)
 }
 
@@ -75,7 +75,7 @@ func TestObserver_AppSurvivesBadRollouts(t *testing.T) {
 			return strings.Contains(o.waitFindings(s.Worst[0].Hive, bad.version), bad.cause)
 		})
 		onV1 := slices.DeleteFunc(slices.Clone(o.hives), func(h *webHive) bool {
-			return bad.servingV1 < 3 && h.name == s.Worst[0].Hive || h.runs("v1") != nil
+			return bad.servingV1 < 3 && h.name == s.Worst[0].Hive || h.checkRunning("v1") != nil
 		})
 		if len(onV1) != bad.servingV1 {
 			t.Errorf("after %s, %d hives serve v1, want %d", bad.version, len(onV1), bad.servingV1)
@@ -93,7 +93,7 @@ func (o *observer) finishWith(version string) {
 	for _, h := range o.hives {
 		h.waitServing(version)
 		natstest.Eventually(o.t, startLimit, h.name+" is a backend", func() bool {
-			return strings.Contains(string(o.ask("resolve.lookup.web", "").raw), fmt.Sprint(h.address, ":", o.port))
+			return strings.Contains(string(o.request("resolve.lookup.web", "").raw), fmt.Sprint(h.address, ":", o.port))
 		})
 	}
 	o.waitFindings()
@@ -102,7 +102,7 @@ func (o *observer) finishWith(version string) {
 // TestObserver_RandomChanges makes changes in an order chosen by RAPID_SEED, and then repairs the fleet
 // with one rollout. It makes one short round; SOAK=1h repeats full rounds for an hour.
 func TestObserver_RandomChanges(t *testing.T) {
-	soak := soaks(t)
+	soak := soakDuration(t)
 	seed, err := strconv.ParseUint(os.Getenv("RAPID_SEED"), 10, 64)
 	if err != nil {
 		seed = rand.Uint64()
@@ -157,14 +157,14 @@ func (r *randomChanges) change(kind string) {
 			r.change("good")
 		}
 		name := r.rollouts[choice%len(r.rollouts)]
-		if a := r.ask("rollout.return."+name, ""); a.failure != nil {
-			a.refused(r.t, wire.RolloutState) // a later rollout has superseded it
+		if a := r.request("rollout.return."+name, ""); a.failure != nil {
+			a.mustFailWith(r.t, wire.RolloutState) // a later rollout has superseded it
 		}
 		r.waitRollout(name)
 	case "edit":
-		r.ask("declare.set."+h.name+".web", r.agent(r.nextVersion([]string{"good", "good", "typo", "hang"}[choice%4]))).ok(r.t)
+		r.request("declare.set."+h.name+".web", r.agent(r.nextVersion([]string{"good", "good", "typo", "hang"}[choice%4]))).mustSucceed(r.t)
 	case "stop app":
-		r.ask("declare.set."+h.name+".web", state("offline")).ok(r.t)
+		r.request("declare.set."+h.name+".web", stateBody("offline")).mustSucceed(r.t)
 	case "kill app":
 		r.disturb(h, h.killApps)
 	case "kill host":
@@ -189,7 +189,7 @@ func (r *randomChanges) change(kind string) {
 func (r *randomChanges) replaceBadVersions() {
 	for _, h := range r.hives {
 		if fault := faultOf(r.snapshot(h).version); fault != "" && fault != "kill-hive" {
-			r.ask("declare.set."+h.name+".web", r.agent(r.nextVersion("good"))).ok(r.t)
+			r.request("declare.set."+h.name+".web", r.agent(r.nextVersion("good"))).mustSucceed(r.t)
 		}
 	}
 	r.catchUp()

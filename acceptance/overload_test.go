@@ -14,19 +14,19 @@ import (
 	"muster/wire"
 )
 
-// slowLine delays everything that a server sends to its clients, as an overloaded machine does.
-type slowLine struct {
+// delayProxy delays everything that a server sends to its clients, as an overloaded machine does.
+type delayProxy struct {
 	url   string
 	delay atomic.Int64
 }
 
-func startSlowLine(t *testing.T, serverURL string) *slowLine {
+func startDelayProxy(t *testing.T, serverURL string) *delayProxy {
 	listener, err := network.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { listener.Close() })
-	line := &slowLine{url: "nats://" + listener.Addr().String()}
+	line := &delayProxy{url: "nats://" + listener.Addr().String()}
 	go func() {
 		for {
 			client, err := listener.Accept()
@@ -78,15 +78,15 @@ func TestOverload_SlowsAnswersDown(t *testing.T) {
 		t.Run(fmt.Sprint(delays), func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
 				s := natstest.StartOne(t)
-				line := startSlowLine(t, s.URL())
+				line := startDelayProxy(t, s.URL())
 				replica := serveProcess(t, line.url)
 				nc := natstest.Connect(t, s.URL())
 				for i, delay := range delays {
 					line.delay.Store(int64(delay))
 					id := fmt.Sprint(i)
 					for _, r := range []request{
-						{subject: "declare.set.h" + id + ".web", body: state("up")},
-						{subject: "declare.set.h" + id + ".db", body: state("up"), headers: []string{wire.HeaderRequestID, "r" + id}},
+						{subject: "declare.set.h" + id + ".web", body: stateBody("up")},
+						{subject: "declare.set.h" + id + ".db", body: stateBody("up"), headers: []string{wire.HeaderRequestID, "r" + id}},
 						{subject: "declare.view.h" + id},
 						{subject: "declare.status.h" + id},
 						{subject: "declare.history.h" + id},
@@ -99,7 +99,7 @@ func TestOverload_SlowsAnswersDown(t *testing.T) {
 						{subject: "resolve.lookup.web"},
 						{subject: "rollout.list"},
 					} {
-						a := askOnce(t, nc, "muster."+r.subject, r.body, append(r.headers, wire.HeaderTimeout, "25s")...)
+						a := mustRequestOnce(t, nc, "muster."+r.subject, r.body, append(r.headers, wire.HeaderTimeout, "25s")...)
 						if a.failure != nil {
 							t.Errorf("%s with a delay of %v: %s", r.subject, delay, a.raw)
 						}
@@ -118,17 +118,17 @@ func TestOverload_SlowsAnswersDown(t *testing.T) {
 func TestOverload_DoesNotHideAnOutage(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.StartOne(t)
-		line := startSlowLine(t, s.URL())
+		line := startDelayProxy(t, s.URL())
 		serveProcess(t, line.url, "declare")
 		nc := natstest.Connect(t, s.URL())
 		line.delay.Store(int64(time.Second))
-		askOnce(t, nc, "muster.declare.set.h1.web", state("up"), wire.HeaderTimeout, "25s").ok(t)
+		mustRequestOnce(t, nc, "muster.declare.set.h1.web", stateBody("up"), wire.HeaderTimeout, "25s").mustSucceed(t)
 		line.delay.Store(0)
 		time.Sleep(4 * time.Second)
 
 		s.DisableJetStream()
 		start := time.Now()
-		e := askOnce(t, nc, "muster.declare.view.h2", "").refused(t, wire.Unavailable)
+		e := mustRequestOnce(t, nc, "muster.declare.view.h2", "").mustFailWith(t, wire.Unavailable)
 		if took := time.Since(start); took > 2*time.Second || e.Details["reason"] != wire.JetStreamUnavailable {
 			t.Errorf("after %v: %+v", took, e)
 		}

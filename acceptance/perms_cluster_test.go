@@ -8,6 +8,6 @@ import "testing"
 func TestPerms_AnswersStayOutsideInACluster(t *testing.T) {
 	t.Parallel()
 	for _, format := range userFormats {
-		t.Run(format, func(t *testing.T) { checkAnswersStayOutside(t, format, 3) })
+		t.Run(format, func(t *testing.T) { checkRepliesStayOutside(t, format, 3) })
 	}
 }

@@ -16,30 +16,30 @@ import (
 	"muster/wire"
 )
 
-// prisoner is a client that tries what it is not permitted.
-type prisoner struct {
+// restrictedClient is a client that attempts operations which its user is not permitted.
+type restrictedClient struct {
 	*nats.Conn
-	t       *testing.T
-	user    string
-	mu      sync.Mutex
-	refused []string
+	t      *testing.T
+	user   string
+	mu     sync.Mutex
+	denied []string
 }
 
-func (s *lockedServer) imprison(t *testing.T, user string) *prisoner {
+func (s *authServer) connectRestricted(t *testing.T, user string) *restrictedClient {
 	t.Helper()
-	p := &prisoner{t: t, user: user}
+	p := &restrictedClient{t: t, user: user}
 	p.Conn = s.connect(user, nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
 		if errors.Is(err, nats.ErrPermissionViolation) {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			p.refused = append(p.refused, err.Error())
+			p.denied = append(p.denied, err.Error())
 		}
 	}))
 	return p
 }
 
-// mayNot tries to publish to subjects, and to subscribe to others, and expects the server to refuse each.
-func (p *prisoner) mayNot(publish, subscribe []string) {
+// checkDenied publishes and subscribes to the given subjects, and expects the server to deny each.
+func (p *restrictedClient) checkDenied(publish, subscribe []string) {
 	p.t.Helper()
 	var expected []string
 	for _, s := range publish {
@@ -62,7 +62,7 @@ func (p *prisoner) mayNot(publish, subscribe []string) {
 		natstest.Eventually(p.t, startLimit, p.user+" is refused: "+want, func() bool {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			return slices.ContainsFunc(p.refused, func(s string) bool { return strings.Contains(s, want) })
+			return slices.ContainsFunc(p.denied, func(s string) bool { return strings.Contains(s, want) })
 		})
 	}
 }
@@ -70,19 +70,20 @@ func (p *prisoner) mayNot(publish, subscribe []string) {
 // outsiders are roles that are not in the functions' account.
 var outsiders = []string{"operator", "reader", "trigger", "dead", "hive:h1", "hive:h2", "sled:P:one", "sled:P:two", "backend:web", "backend:web:w1", "listener:audit"}
 
-// jail is a locked server on which all functions run, with two hives declared, and a user root who may do everything.
-func jail(t *testing.T) (s *lockedServer, root *nats.Conn) {
+// startPermsFixture starts an authServer and a replica, and declares two hives. root is an
+// unrestricted connection in the functions' account.
+func startPermsFixture(t *testing.T) (s *authServer, root *nats.Conn) {
 	t.Helper()
-	s = startJail(t, "conf", 1)
-	launch(t, s.as("function.all", "serve", "--http", "127.0.0.1:0")...).waitReady()
+	s = startAuthServersWithRoots(t, "conf", 1)
+	launch(t, s.argsAs("function.all", "serve", "--http", "127.0.0.1:0")...).waitReady()
 	root = s.root("MUSTER")
-	ask(t, root, "muster.declare.set.h1.a", state("up")).ok(t)
-	ask(t, root, "muster.declare.set.h2.a", state("paused")).ok(t)
+	mustRequest(t, root, "muster.declare.set.h1.a", stateBody("up")).mustSucceed(t)
+	mustRequest(t, root, "muster.declare.set.h2.a", stateBody("paused")).mustSucceed(t)
 	return s, root
 }
 
-// everySecret are subjects that only functions have business with.
-var everySecret = []string{
+// privateSubjects are subjects that only functions may use.
+var privateSubjects = []string{
 	"$KV.muster_wanted.h1", "$KV.muster_wanted.h2", "$KV.muster_wanted._req.set.h1.a.x", "$KV.muster_racks.r1", "$KV.muster_networks.r1.1",
 	"$JS.API.STREAM.INFO.KV_muster_wanted", "$JS.API.STREAM.MSG.GET.KV_muster_wanted", "$JS.API.DIRECT.GET.KV_muster_wanted",
 	"$JS.API.DIRECT.GET.KV_muster_wanted.$KV.muster_wanted.h2", "$JS.API.DIRECT.GET.KV_muster_reported.$KV.muster_reported.h2",
@@ -97,7 +98,7 @@ var everySecret = []string{
 	"_INBOX.operator.operator.x",
 }
 
-var everyEar = []string{
+var privateSubscriptions = []string{
 	">", "*.>", "muster.>", "muster.declare.>", "muster.declare.set.> declare", "$KV.>", "$JS.>", "_INBOX.>", "_INBOX.hive.>", "_INBOX.hive.h2.>",
 	"_INBOX.function.all.>", "_INBOX.sled.P.two.>", "muster.sled.P.two.identity sled", "muster.sled.P.two.prepare", "$JS.EVENT.ADVISORY.>",
 }
@@ -105,7 +106,7 @@ var everyEar = []string{
 // TestPerms_EachIsKeptToItsOwn: every role tries what is not its own.
 func TestPerms_EachIsKeptToItsOwn(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		s, root := jail(t)
+		s, root := startPermsFixture(t)
 		var requests, changes, triggers []string
 		for _, fn := range functions.Values() {
 			for _, op := range fn.Ops {
@@ -119,21 +120,21 @@ func TestPerms_EachIsKeptToItsOwn(t *testing.T) {
 		}
 		everything := func(lists ...[]string) []string { return slices.Concat(lists...) }
 
-		hive := s.imprison(t, "hive.h1")
-		hive.mayNot(everything(everySecret, requests, triggers, []string{"$KV.muster_reported.h2", "$KV.muster_sleds.P.one", "muster.sled.P.two.identity"}), everyEar)
-		sled := s.imprison(t, "sled.P.one")
-		sled.mayNot(everything(everySecret, requests, triggers, []string{"$KV.muster_sleds.P.two", "$KV.muster_reported.h1"}),
-			everything(everyEar, []string{"muster.sled.*.*.identity sled", "muster.sled.P.one.> sled", "muster.sled.P.one.prepare"}))
-		s.imprison(t, "operator.operator").mayNot(without(everySecret, "_INBOX.operator.operator.x"), everyEar)
-		s.imprison(t, "reader.reader").mayNot(everything(everySecret, changes, triggers), everyEar)
-		s.imprison(t, "trigger.trigger").mayNot(everything(everySecret, requests, []string{"$JS.API.DIRECT.GET.MUSTER_DEAD"}), everyEar)
-		s.imprison(t, "dead.dead").mayNot(everything(everySecret, requests, []string{"$JS.API.STREAM.MSG.DELETE.MUSTER_EVENTS"}), everyEar)
-		s.imprison(t, "function.all").mayNot([]string{
+		hive := s.connectRestricted(t, "hive.h1")
+		hive.checkDenied(everything(privateSubjects, requests, triggers, []string{"$KV.muster_reported.h2", "$KV.muster_sleds.P.one", "muster.sled.P.two.identity"}), privateSubscriptions)
+		sled := s.connectRestricted(t, "sled.P.one")
+		sled.checkDenied(everything(privateSubjects, requests, triggers, []string{"$KV.muster_sleds.P.two", "$KV.muster_reported.h1"}),
+			everything(privateSubscriptions, []string{"muster.sled.*.*.identity sled", "muster.sled.P.one.> sled", "muster.sled.P.one.prepare"}))
+		s.connectRestricted(t, "operator.operator").checkDenied(without(privateSubjects, "_INBOX.operator.operator.x"), privateSubscriptions)
+		s.connectRestricted(t, "reader.reader").checkDenied(everything(privateSubjects, changes, triggers), privateSubscriptions)
+		s.connectRestricted(t, "trigger.trigger").checkDenied(everything(privateSubjects, requests, []string{"$JS.API.DIRECT.GET.MUSTER_DEAD"}), privateSubscriptions)
+		s.connectRestricted(t, "dead.dead").checkDenied(everything(privateSubjects, requests, []string{"$JS.API.STREAM.MSG.DELETE.MUSTER_EVENTS"}), privateSubscriptions)
+		s.connectRestricted(t, "function.all").checkDenied([]string{
 			"$JS.API.STREAM.DELETE.KV_muster_wanted", "$JS.API.STREAM.UPDATE.KV_muster_wanted", "$JS.API.STREAM.PURGE.KV_muster_wanted",
 			"$KV.muster_sleds.P.one", "muster.sled.P.one.prepare", "muster.sled.P.one.share", "muster.declare.set.h1.a",
 		}, []string{">", "_INBOX.>", "_INBOX.operator.operator.>", "muster.sled.P.one.prepare sled", "muster.declare.set.>"})
 
-		if d := ask(t, root, "muster.declare.view.h1", "").ok(t); d.Revision != 1 {
+		if d := mustRequest(t, root, "muster.declare.view.h1", "").mustSucceed(t); d.Revision != 1 {
 			t.Errorf("after all that h1 is at revision %d", d.Revision)
 		}
 		// The subject of a consumer's making says which key it is for, and the body cannot say otherwise.
@@ -154,10 +155,10 @@ func TestPerms_EachIsKeptToItsOwn(t *testing.T) {
 // delivers where its maker says. Functions therefore answer only into inboxes, and take no message from a consumer for a request.
 func TestPerms_NobodySendsForAnother(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		s, root := jail(t)
+		s, root := startPermsFixture(t)
 		operator, hive := s.connect("operator.operator"), s.connect("hive.h1")
 		for _, reply := range []string{"$KV.muster_wanted.h2", "$KV.muster_racks.r1", "muster.declare.set.h2.a", "muster.trigger.declare.set.h2.a"} {
-			if err := operator.PublishRequest("muster.declare.set.h3.a", reply, []byte(state("up"))); err != nil {
+			if err := operator.PublishRequest("muster.declare.set.h3.a", reply, []byte(stateBody("up"))); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -182,15 +183,15 @@ func TestPerms_NobodySendsForAnother(t *testing.T) {
 		if _, err := witness.NextMsg(startLimit); err != nil {
 			t.Fatal(err)
 		}
-		natstest.Eventually(t, startLimit, "h3 is declared", func() bool { return ask(t, root, "muster.declare.view.h3", "").failure == nil })
+		natstest.Eventually(t, startLimit, "h3 is declared", func() bool { return mustRequest(t, root, "muster.declare.view.h3", "").failure == nil })
 		<-time.After(time.Second) // in fake time, every earlier request has then been served
 		if m, err := root.Request("$JS.API.STREAM.MSG.GET.KV_muster_reported", []byte(`{"last_by_subj":"$KV.>"}`), startLimit); err != nil || !strings.Contains(string(m.Data), "10037") {
 			t.Errorf("a stream stored what a consumer delivered: %v, %s", err, m.Data)
 		}
-		if d := ask(t, root, "muster.declare.view.h3", "").ok(t); d.Revision != 3 { // the operator may declare h3, and the rest did not come
+		if d := mustRequest(t, root, "muster.declare.view.h3", "").mustSucceed(t); d.Revision != 3 { // the operator may declare h3, and the rest did not come
 			t.Errorf("h3 is %+v", d)
 		}
-		if d := ask(t, root, "muster.declare.view.h2", "").ok(t); d.Revision != 2 || d.Agents["a"].State != wire.Paused {
+		if d := mustRequest(t, root, "muster.declare.view.h2", "").mustSucceed(t); d.Revision != 2 || d.Agents["a"].State != wire.Paused {
 			t.Errorf("h2 is %+v", d)
 		}
 	})

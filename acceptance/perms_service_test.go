@@ -18,20 +18,20 @@ import (
 // Backends and listeners do their work on their own permissions, and nobody else's.
 func TestPerms_BackendsAndListeners(t *testing.T) {
 	forEachFormat(t, func(t *testing.T, format string) {
-		s := startJail(t, format, 1)
-		launch(t, s.as("function.all", "serve", "--http", "127.0.0.1:0")...).waitReady()
+		s := startAuthServersWithRoots(t, format, 1)
+		launch(t, s.argsAs("function.all", "serve", "--http", "127.0.0.1:0")...).waitReady()
 		operator := s.connect("operator.operator")
 		denied := make(chan error, 1)
-		other := s.imprison(t, "backend.web.w1")
-		go func() { denied <- client.Register(ctx(t), other.Conn, "web", "w2", "10.0.0.2:80") }()
+		other := s.connectRestricted(t, "backend.web.w1")
+		go func() { denied <- client.Register(testContext(t), other.Conn, "web", "w2", "10.0.0.2:80") }()
 
 		for user, name := range map[string]string{"backend.web": "any", "backend.web.w1": "w1"} {
 			nc := s.connect(user)
-			held := withLease(register(t, nc, nil, "web", name, "1h").Lease)
-			ask(t, nc, "muster.resolve.heartbeat.web."+name, held).ok(t)
-			ask(t, nc, "muster.resolve.deregister.web."+name, held).ok(t)
+			held := leaseBody(register(t, nc, nil, "web", name, "1h").Lease)
+			mustRequest(t, nc, "muster.resolve.heartbeat.web."+name, held).mustSucceed(t)
+			mustRequest(t, nc, "muster.resolve.deregister.web."+name, held).mustSucceed(t)
 		}
-		foreign := slices.Concat(everySecret, []string{
+		foreign := slices.Concat(privateSubjects, []string{
 			"muster.resolve.register.api.w1", "muster.resolve.deregister.api.w1", "muster.resolve.remove.web", "muster.resolve.define.web",
 			"muster.resolve.lookup.web", "muster.resolve.announce.h2.web.a", "muster.trigger.resolve.register.web.w1", "muster.declare.set.h1.a",
 			"$JS.API.CONSUMER.CREATE.MUSTER_EVENTS", "$JS.API.CONSUMER.CREATE.MUSTER_EVENTS.other", "$JS.API.CONSUMER.DELETE.MUSTER_EVENTS.other",
@@ -39,11 +39,11 @@ func TestPerms_BackendsAndListeners(t *testing.T) {
 			"$JS.API.STREAM.PURGE.MUSTER_EVENTS", "$JS.API.CONSUMER.CREATE.MUSTER_DEAD.audit",
 		})
 		for _, user := range []string{"backend.web", "backend.web.w1", "listener.audit", "hive.h1"} {
-			s.imprison(t, user).mayNot(foreign, everyEar)
+			s.connectRestricted(t, user).checkDenied(foreign, privateSubscriptions)
 		}
 
-		for i := range 10 + len(astray) {
-			ask(t, operator, fmt.Sprintf("muster.declare.set.h%d.a", i), state("up")).ok(t)
+		for i := range 10 + len(forbiddenReplySubjects) {
+			mustRequest(t, operator, fmt.Sprintf("muster.declare.set.h%d.a", i), stateBody("up")).mustSucceed(t)
 		}
 		listener := s.connect("listener.audit")
 		pullTen(t, listener)
@@ -87,10 +87,10 @@ func pullTen(t *testing.T, listener *nats.Conn) {
 }
 
 // pullsStayOutside has events delivered where no answer must be taken. They come by another export than other answers do.
-func (s *lockedServer) pullsStayOutside(t *testing.T, listener *nats.Conn) {
+func (s *authServer) pullsStayOutside(t *testing.T, listener *nats.Conn) {
 	t.Helper()
 	inside, outside := s.root("MUSTER"), s.root("MUSTER_OUTSIDE")
-	for _, reply := range astray {
+	for _, reply := range forbiddenReplySubjects {
 		taken, err := inside.SubscribeSync(reply + "1")
 		if err != nil || inside.Flush() != nil {
 			t.Fatal(err)

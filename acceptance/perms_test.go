@@ -67,13 +67,13 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 		roles = append(roles, "sled:913-0000019:"+serial)
 	}
 	forEachFormat(t, func(t *testing.T, format string) {
-		s := startLocked(t, format, "", roles...)
+		s := startAuthServer(t, format, "", roles...)
 		log := &trace{did: map[string]map[string]bool{}}
 		s.Server().SetLogger(log, false, true)
 		var serving []*program
 		for range 2 { // the first replicas make the events stream, the second ones find it and look what it has read
 			for _, name := range functions.Names() {
-				serving = append(serving, launch(t, s.as("function."+name, "serve", name, "--http", "127.0.0.1:0")...))
+				serving = append(serving, launch(t, s.argsAs("function."+name, "serve", name, "--http", "127.0.0.1:0")...))
 			}
 			for _, p := range serving {
 				p.waitReady()
@@ -85,10 +85,10 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 		all := slices.Clone(serving)
 		store := t.TempDir()
 		for i, serial := range serials(3) {
-			all = append(all, launch(t, s.as("sled.913-0000019."+serial, "sled", "--part", "913-0000019", "--serial", serial,
+			all = append(all, launch(t, s.argsAs("sled.913-0000019."+serial, "sled", "--part", "913-0000019", "--serial", serial,
 				"--store", filepath.Join(store, fmt.Sprint(i)), "--http", "127.0.0.1:0")...))
 		}
-		all = append(all, launch(t, s.as("hive.h1", "hive", "--name", "h1", "--http", "127.0.0.1:0")...))
+		all = append(all, launch(t, s.argsAs("hive.h1", "hive", "--name", "h1", "--http", "127.0.0.1:0")...))
 		operator, reader := s.connect("operator.operator"), s.connect("reader.reader")
 		for _, name := range functions.Names() {
 			use := uses[name]
@@ -98,17 +98,17 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 			use(t, operator, reader)
 		}
 		usePrune(t, operator)
-		ask(t, s.connect("hive.h1"), "muster.resolve.announce.h1.agents.a", `{"address":"[fd00::3]:80"}`).ok(t)
+		mustRequest(t, s.connect("hive.h1"), "muster.resolve.announce.h1.agents.a", `{"address":"[fd00::3]:80"}`).mustSucceed(t)
 		useTriggers(t, s.connect("trigger.trigger"))
 		if err := s.connect("dead.dead").Publish("muster.trigger.nosuch.op", nil); err != nil { // a function has to find it
 			t.Fatal(err)
 		}
-		unlock := launch(t, s.as("sled.913-0000019.2FAKE001", "sled", "unlock", "--part", "913-0000019", "--serial", "2FAKE001",
+		unlock := launch(t, s.argsAs("sled.913-0000019.2FAKE001", "sled", "unlock", "--part", "913-0000019", "--serial", "2FAKE001",
 			"--store", filepath.Join(store, "0"))...)
 		if code := unlock.waitExit(startLimit); code != 0 {
 			t.Errorf("unlock: exit %d", code)
 		}
-		ask(t, operator, "muster.join.reset.r1", `{"confirm":"r1"}`).into(t, &wire.RackWasReset{})
+		mustRequest(t, operator, "muster.join.reset.r1", `{"confirm":"r1"}`).mustDecode(t, &wire.RackWasReset{})
 		for _, p := range all[len(serving):] {
 			if status, body := fetch(t, p.httpAddress()+"/readyz"); status != 200 {
 				t.Errorf("readyz of %v: %d %s", p.cmd.Args[1:3], status, body)
@@ -166,25 +166,25 @@ func useDeclare(t *testing.T, operator, reader *nats.Conn) {
 	if err := errors.Join(err, reader.Flush()); err != nil {
 		t.Fatal(err)
 	}
-	ask(t, operator, "muster.declare.create.h1.a", state("up")).ok(t)
+	mustRequest(t, operator, "muster.declare.create.h1.a", stateBody("up")).mustSucceed(t)
 	if m, err := events.NextMsg(startLimit); err != nil || m.Header.Get("ce-type") != "muster.hive.declared.v1" {
 		t.Errorf("the reader hears no event: %v", err)
 	}
-	ask(t, operator, "muster.declare.set.h1.a", state("paused"), "Muster-Request-Id", "once").ok(t)
-	ask(t, operator, "muster.declare.set.h1.a", state("paused"), "Muster-Request-Id", "once").ok(t)
-	ask(t, operator, "muster.declare.apply.h1", `{"agents":{"b":{"state":"up"}}}`).ok(t)
-	ask(t, reader, "muster.declare.view.h1", "").ok(t)
+	mustRequest(t, operator, "muster.declare.set.h1.a", stateBody("paused"), "Muster-Request-Id", "once").mustSucceed(t)
+	mustRequest(t, operator, "muster.declare.set.h1.a", stateBody("paused"), "Muster-Request-Id", "once").mustSucceed(t)
+	mustRequest(t, operator, "muster.declare.apply.h1", `{"agents":{"b":{"state":"up"}}}`).mustSucceed(t)
+	mustRequest(t, reader, "muster.declare.view.h1", "").mustSucceed(t)
 	natstest.Eventually(t, startLimit, "the hive does what is declared", func() bool {
 		var status wire.HiveStatus
-		ask(t, reader, "muster.declare.status.h1", "").into(t, &status)
+		mustRequest(t, reader, "muster.declare.status.h1", "").mustDecode(t, &status)
 		return status.InSync
 	})
-	ask(t, reader, "muster.declare.list", "").into(t, &wire.Hives{})
-	ask(t, reader, "muster.declare.fleet", "").into(t, &wire.Fleet{})
-	ask(t, reader, "muster.declare.history.h1", "").into(t, &wire.History{})
-	ask(t, operator, "muster.declare.label.h1", `{"labels":{"zone":"b"}}`, "Muster-Request-Id", "once").ok(t)
-	removed := ask(t, operator, "muster.declare.remove.h1", `{"confirm":"h1","force":true}`).ok(t)
-	ask(t, operator, "muster.declare.undo.h1", fmt.Sprintf(`{"revision":%d}`, removed.Revision)).ok(t)
+	mustRequest(t, reader, "muster.declare.list", "").mustDecode(t, &wire.Hives{})
+	mustRequest(t, reader, "muster.declare.fleet", "").mustDecode(t, &wire.Fleet{})
+	mustRequest(t, reader, "muster.declare.history.h1", "").mustDecode(t, &wire.History{})
+	mustRequest(t, operator, "muster.declare.label.h1", `{"labels":{"zone":"b"}}`, "Muster-Request-Id", "once").mustSucceed(t)
+	removed := mustRequest(t, operator, "muster.declare.remove.h1", `{"confirm":"h1","force":true}`).mustSucceed(t)
+	mustRequest(t, operator, "muster.declare.undo.h1", fmt.Sprintf(`{"revision":%d}`, removed.Revision)).mustSucceed(t)
 }
 
 // useJoin does the same with join, and leaves a rack that has joined.
@@ -192,26 +192,26 @@ func useJoin(t *testing.T, operator, reader *nats.Conn) {
 	t.Helper()
 	natstest.Eventually(t, startLimit, "three sleds answer", func() bool {
 		var sleds wire.Sleds
-		ask(t, reader, "muster.join.sleds", "").into(t, &sleds)
+		mustRequest(t, reader, "muster.join.sleds", "").mustDecode(t, &sleds)
 		return len(sleds.Sleds) == 3
 	})
-	ask(t, operator, "muster.join.start.r1", joinBody("172.20.15.22", serials(3)...), "Muster-Request-Id", "once").into(t, &wire.JoinStarted{})
+	mustRequest(t, operator, "muster.join.start.r1", joinBody("172.20.15.22", serials(3)...), "Muster-Request-Id", "once").mustDecode(t, &wire.JoinStarted{})
 	waitState(t, reader, "r1", join.AwaitingCompletion)
-	ask(t, operator, "muster.join.complete.r1", "").into(t, &wire.JoinCompleted{})
-	ask(t, reader, "muster.join.network.r1", "").into(t, &wire.RackNetwork{})
+	mustRequest(t, operator, "muster.join.complete.r1", "").mustDecode(t, &wire.JoinCompleted{})
+	mustRequest(t, reader, "muster.join.network.r1", "").mustDecode(t, &wire.RackNetwork{})
 	if m, err := reader.Request("muster.join.operation.r1", nil, 5*time.Second); err != nil || !strings.Contains(string(m.Data), "multirack_join_completed") {
 		t.Errorf("operation: %v, %s", err, m.Data)
 	}
-	ask(t, reader, "muster.join.racks", "").into(t, &wire.Racks{})
+	mustRequest(t, reader, "muster.join.racks", "").mustDecode(t, &wire.Racks{})
 }
 
 // useResolve does the same with resolve.
 func useResolve(t *testing.T, operator, reader *nats.Conn) {
 	t.Helper()
-	ask(t, operator, "muster.resolve.define.fixed", `{"static":{"one":"[fd00::1]:80"}}`, "Muster-Request-Id", "once").into(t, &wire.ServiceDefined{})
+	mustRequest(t, operator, "muster.resolve.define.fixed", `{"static":{"one":"[fd00::1]:80"}}`, "Muster-Request-Id", "once").mustDecode(t, &wire.ServiceDefined{})
 	var lease wire.Lease
-	ask(t, operator, "muster.resolve.register.leased.one", `{"address":"[fd00::2]:80"}`, "Muster-Request-Id", "once").into(t, &lease)
-	ask(t, operator, "muster.resolve.heartbeat.leased.one", `{"lease":"`+lease.Lease+`"}`).into(t, &lease)
+	mustRequest(t, operator, "muster.resolve.register.leased.one", `{"address":"[fd00::2]:80"}`, "Muster-Request-Id", "once").mustDecode(t, &lease)
+	mustRequest(t, operator, "muster.resolve.heartbeat.leased.one", `{"lease":"`+lease.Lease+`"}`).mustDecode(t, &lease)
 	for _, service := range []string{"fixed", "leased"} {
 		natstest.Eventually(t, startLimit, service+" is resolved", func() bool {
 			var answer wire.Answer
@@ -219,7 +219,7 @@ func useResolve(t *testing.T, operator, reader *nats.Conn) {
 			return err == nil && json.Unmarshal(m.Data, &answer) == nil && answer.Status == wire.StatusFresh && len(answer.Backends) == 1
 		})
 	}
-	ask(t, reader, "muster.resolve.services", "").into(t, &wire.Services{})
+	mustRequest(t, reader, "muster.resolve.services", "").mustDecode(t, &wire.Services{})
 	w, err := resolve.Watch(t.Context(), reader, "fixed")
 	if err != nil {
 		t.Fatal(err)
@@ -229,8 +229,8 @@ func useResolve(t *testing.T, operator, reader *nats.Conn) {
 		backends, err := w.Backends()
 		return err == nil && len(backends) == 1
 	})
-	ask(t, operator, "muster.resolve.deregister.leased.one", `{"lease":"`+lease.Lease+`"}`).into(t, &wire.Deregistered{})
-	ask(t, operator, "muster.resolve.remove.fixed", "").into(t, &wire.ServiceRemoved{})
+	mustRequest(t, operator, "muster.resolve.deregister.leased.one", `{"lease":"`+lease.Lease+`"}`).mustDecode(t, &wire.Deregistered{})
+	mustRequest(t, operator, "muster.resolve.remove.fixed", "").mustDecode(t, &wire.ServiceRemoved{})
 }
 
 // useTriggers publishes a trigger for each function that is good for nothing. It is taken, and kept as one that failed.
@@ -251,8 +251,8 @@ func useTriggers(t *testing.T, nc *nats.Conn) {
 	}
 }
 
-// seldom are permissions for what does not happen in every run.
-var seldom = map[string]string{
+// rarelyUsed lists the permissions that not every run exercises.
+var rarelyUsed = map[string]string{
 	"muster.declare.label.*":                                  "a sled is a hive, as in TestSledAsHive",
 	"$JS.API.CONSUMER.INFO.KV_muster_racks.muster-join":       "the work queue is there with other settings",
 	"$JS.API.CONSUMER.INFO.KV_muster_rollouts.muster-rollout": "likewise",
@@ -262,12 +262,12 @@ var seldom = map[string]string{
 // scans are for a large fleet. TestFleet_OnTwoReplicas has one.
 var scans = regexp.MustCompile(`\.CONSUMER\.(CREATE|MSG\.NEXT|DELETE)\.KV_muster_(wanted|reported|labels|rollouts)\.\*(\.\$KV\.\w+\.\*)?$`)
 
-// firstDoes is what the first function does for all: who needs a bucket or a stream looks for what it is made of, and makes it;
-// who finds a trigger that is for no function buries it.
-var firstDoes = regexp.MustCompile(`\.STREAM\.(CREATE|INFO)\.|\.(STREAM\.MSG\.(GET|DELETE)|CONSUMER\.INFO)\.MUSTER_TRIGGERS`)
+// sharedSetup matches the requests that the first function makes on behalf of all: looking up and
+// creating buckets and streams, and dead-lettering unroutable triggers.
+var sharedSetup = regexp.MustCompile(`\.STREAM\.(CREATE|INFO)\.|\.(STREAM\.MSG\.(GET|DELETE)|CONSUMER\.INFO)\.MUSTER_TRIGGERS`)
 
 // unused holds what was permitted to what was done: who was permitted something and never did it has too much.
-func (s *lockedServer) unused(log *trace) (all []string) {
+func (s *authServer) unused(log *trace) (all []string) {
 	s.t.Helper()
 	conns, err := s.Server().Connz(&server.ConnzOptions{Username: true, Limit: 1000, State: server.ConnAll})
 	if err != nil {
@@ -282,7 +282,7 @@ func (s *lockedServer) unused(log *trace) (all []string) {
 			anybody[what] = true
 		}
 	}
-	for user, p := range s.permits() {
+	for user, p := range s.userPermissions() {
 		user = board.ReplaceAllString(user, "*")
 		if did[user] == nil {
 			did[user] = map[string]bool{}
@@ -293,17 +293,17 @@ func (s *lockedServer) unused(log *trace) (all []string) {
 			}
 		}
 	}
-	for user, p := range s.permits() {
+	for user, p := range s.userPermissions() {
 		if kind, _, _ := strings.Cut(user, "."); slices.Contains([]string{"operator", "reader", "trigger", "dead"}, kind) {
 			continue
 		}
 		for verb, subjects := range map[string][]string{"PUB ": p.publish, "SUB ": p.subscribe} {
 			for _, subject := range subjects {
 				by := did[board.ReplaceAllString(user, "*")]
-				if firstDoes.MatchString(subject) {
+				if sharedSetup.MatchString(subject) {
 					by = anybody
 				}
-				if seldom[subject] == "" && !scans.MatchString(subject) && !used(by, verb+subject) {
+				if rarelyUsed[subject] == "" && !scans.MatchString(subject) && !used(by, verb+subject) {
 					all = append(all, fmt.Sprintf("%s may %s%s and never did", user, verb, subject))
 				}
 			}

@@ -16,7 +16,7 @@ import (
 // call runs `muster call` against a server and returns its exit code and what it printed.
 func call(t *testing.T, url, stdin string, args ...string) (code int, out, errOut string) {
 	t.Helper()
-	p := prepare(t, append([]string{"call", "--nats", url}, args...)...)
+	p := newProgram(t, append([]string{"call", "--nats", url}, args...)...)
 	p.cmd.Stdin = strings.NewReader(stdin)
 	p.start()
 	code = p.waitExit(startLimit)
@@ -27,22 +27,22 @@ func TestCallExitCodes(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		startReplica(t, s.URL(), "declare")
-		kv := wanted(t, natstest.Connect(t, s.URL()))
+		kv := wantedBucket(t, natstest.Connect(t, s.URL()))
 		kv.put("broken", "not json")
 		nobody := natstest.Start(t)
 		down := natstest.Reserve(t)
 		denied := natstest.Start(t)
 		r := startReplica(t, denied.URL(), "declare")
-		if err := wanted(t, natstest.Connect(t, denied.URL())).js.DeleteStream(ctx(t), "KV_muster_wanted"); err != nil {
+		if err := wantedBucket(t, natstest.Connect(t, denied.URL())).js.DeleteStream(testContext(t), "KV_muster_wanted"); err != nil {
 			t.Fatal(err)
 		}
-		natstest.Eventually(t, startLimit, "the bucket is missed", func() bool { return r.problem(ctx(t)) != "" })
+		natstest.Eventually(t, startLimit, "the bucket is missed", func() bool { return r.failingCheck(testContext(t)) != "" })
 		large := filepath.Join(t.TempDir(), "large.json")
 		if err := os.WriteFile(large, []byte(`{"state":"up"`+strings.Repeat(" ", 2<<20)+"}"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		up := filepath.Join(t.TempDir(), "up.json")
-		if err := os.WriteFile(up, []byte(state("up")), 0o600); err != nil {
+		if err := os.WriteFile(up, []byte(stateBody("up")), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		for _, c := range []struct {
@@ -52,22 +52,22 @@ func TestCallExitCodes(t *testing.T) {
 			args   []string
 			answer wire.Code // in the body on standard output; "" for none
 		}{
-			{code: 0, args: []string{"declare.create.h1.a", state("up")}},
+			{code: 0, args: []string{"declare.create.h1.a", stateBody("up")}},
 			{code: 0, args: []string{"muster.declare.view.h1"}},
 			{code: 0, args: []string{"declare.set.h1.a", "-f", up}},
-			{code: 0, args: []string{"declare.set.h1.b", "-f", "-"}, stdin: state("paused")},
+			{code: 0, args: []string{"declare.set.h1.b", "-f", "-"}, stdin: stateBody("paused")},
 			{code: 0, args: []string{"declare.list"}},
-			{code: 0, args: []string{"declare.set.h1.c", state("up"), "--id", "once"}},
-			{code: 0, args: []string{"declare.set.h1.d", state("destroyed")}},
+			{code: 0, args: []string{"declare.set.h1.c", stateBody("up"), "--id", "once"}},
+			{code: 0, args: []string{"declare.set.h1.d", stateBody("destroyed")}},
 			{code: 2, args: nil},
 			{code: 2, args: []string{"declare.view.h1", "--no-such-flag"}},
-			{code: 2, args: []string{"declare.set.h1.a", state("up"), "-f", "-"}, stdin: state("up")},
+			{code: 2, args: []string{"declare.set.h1.a", stateBody("up"), "-f", "-"}, stdin: stateBody("up")},
 			{code: 2, args: []string{"declare.set.h1.a", "-f", up + ".none"}},
 			{code: 2, args: []string{"declare.view.h1", "--timeout", "soon"}},
 			{code: 2, args: []string{"declare.view.h1", "--timeout", "0s"}},
 			{code: 3, args: []string{"declare.set.h1.a", `{"stat":"up"}`}, answer: wire.InvalidRequest},
 			{code: 3, args: []string{"declare.view.nowhere"}, answer: wire.HiveNotDeclared},
-			{code: 3, args: []string{"declare.set.h1.d", state("up")}, answer: wire.AgentDestroyed},
+			{code: 3, args: []string{"declare.set.h1.d", stateBody("up")}, answer: wire.AgentDestroyed},
 			{code: 3, args: []string{"declare.set.h1.a", "-f", large}},
 			{code: 3, args: []string{"declare.view.a b"}},
 			{code: 3, args: []string{"declare.view.a..b"}},
@@ -79,13 +79,13 @@ func TestCallExitCodes(t *testing.T) {
 			{code: 3, args: []string{"declare.view.é"}},
 			{code: 3, args: []string{"declare.view." + strings.Repeat("a", 5000)}},
 			{code: 4, args: []string{"declare.set.h1.a", `{"state":"paused","if_revision":999}`}, answer: wire.RevisionMismatch},
-			{code: 4, args: []string{"declare.set.h1.c", state("paused"), "--id", "once"}, answer: wire.RequestIDReused},
+			{code: 4, args: []string{"declare.set.h1.c", stateBody("paused"), "--id", "once"}, answer: wire.RequestIDReused},
 			{code: 5, url: nobody.URL(), args: []string{"declare.view.h1"}},
 			{code: 5, url: down.URL(), args: []string{"declare.view.h1"}},
 			{code: 5, url: denied.URL(), args: []string{"declare.view.h1"}, answer: wire.Unavailable},
 			{code: 5, args: []string{"declare.no-such-op.h1"}},
 			{code: 6, args: []string{"declare.view.broken"}, answer: wire.CorruptRecord},
-			{code: 6, args: []string{"declare.set.broken.a", state("up")}, answer: wire.CorruptRecord},
+			{code: 6, args: []string{"declare.set.broken.a", stateBody("up")}, answer: wire.CorruptRecord},
 		} {
 			url := s.URL()
 			if c.url != "" {

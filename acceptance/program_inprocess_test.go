@@ -22,7 +22,8 @@ import (
 	"muster/runtime/spec"
 )
 
-// inProcessCommands are the commands that can run in fake time.
+// inProcessCommands is the command line grammar of the muster commands that can run inside the test
+// process. Tests in fake time (see natstest.FakeTime) use it instead of the built binary.
 type inProcessCommands struct {
 	Serve    serve.Command       `cmd:""`
 	Sled     edge.Sled           `cmd:""`
@@ -35,26 +36,27 @@ type inProcessCommands struct {
 	Perms    permscmd.Command    `cmd:""`
 }
 
-// startInProcess runs the command on a goroutine, because a child process cannot follow fake time.
+// startInProcess runs the command on a goroutine, because a child process cannot use the fake
+// clock.
 //
 // SIGTERM and SIGINT cancel the command's context, as in the real program. SIGKILL first cuts its
-// connection for good, so that NATS sees a crash. Other signals need a real process.
+// NATS connection permanently, so that the server sees a crash. Other signals need a real process.
 func (p *program) startInProcess() {
 	args := slices.Clone(p.cmd.Args[1:])
-	var line *natstest.Proxy
+	var proxy *natstest.Proxy
 	if i := slices.Index(args, "--nats"); i >= 0 {
-		line = natstest.StartProxy(p.t, args[i+1])
-		args[i+1] = line.URL()
+		proxy = natstest.StartProxy(p.t, args[i+1])
+		args[i+1] = proxy.URL()
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	killed, kill := context.WithCancel(context.Background())
-	p.deliver = func(s syscall.Signal) {
+	p.sendSignal = func(s syscall.Signal) {
 		switch {
-		case s == syscall.SIGKILL && line != nil:
-			line.Cut()
+		case s == syscall.SIGKILL && proxy != nil:
+			proxy.Cut()
 			kill()
 		case s != syscall.SIGTERM && s != syscall.SIGINT:
-			p.t.Errorf("muster %s runs in fake time and cannot take the signal %v", args[0], s)
+			p.t.Errorf("muster %s runs in fake time and cannot receive the signal %v", args[0], s)
 		}
 		cancel()
 	}
@@ -62,7 +64,8 @@ func (p *program) startInProcess() {
 	if streams.In == nil {
 		streams.In = strings.NewReader("")
 	}
-	// The commands of all ops are slow to build, so only the function that args name is included.
+	// Muster generates a subcommand for each op of each function (such as `declare set`). That is
+	// slow, so only the function named by the first argument is included.
 	named := slices.DeleteFunc(functions.Values(), func(fn spec.Function) bool { return fn.Name != args[0] })
 	muster := clitest.Of[inProcessCommands](kong.Vars(functions.Vars()), callcmd.Ops(named))
 	go func() {

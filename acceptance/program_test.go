@@ -20,65 +20,76 @@ import (
 	"muster/runtime/natstest"
 )
 
-// startLimit is how long the program may take to say that it is ready, on two busy cores under the race detector.
+// startLimit is how long muster may take to become ready on two busy cores under the race detector.
+// Tests also use it as their default timeout.
 const startLimit = 30 * time.Second
 
-// program is one run of muster: a process of the built binary in real time, a goroutine in fake time.
-// It is gone when the test ends.
+// program is one run of a muster command. In real time it is a child process; in fake time (see
+// natstest.FakeTime) it is a goroutine. It is killed when the test ends. Some helpers replace cmd
+// to run another executable.
 type program struct {
-	t        testing.TB
-	cmd      *exec.Cmd
-	out, err *output
-	exited   chan struct{}
-	exitCode int // set before exited is closed; -1 if a signal ended it
-	deliver  func(syscall.Signal)
+	t          testing.TB
+	cmd        *exec.Cmd
+	out, err   *syncBuffer // captured stdout and stderr
+	exited     chan struct{}
+	exitCode   int // set before exited is closed; -1 if a signal ended it
+	sendSignal func(syscall.Signal)
 
-	permitted bool // it serves with what muster perms permits, and must not want more
+	// checkPermissions is set if the program connects as replicaUser, which has only the
+	// permissions that `muster perms` generates. A permissions violation in its log then fails the
+	// test.
+	checkPermissions bool
 }
 
-// output keeps what a process writes.
-type output struct {
+// syncBuffer is a bytes.Buffer that is safe for concurrent use.
+type syncBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
 }
 
-func (o *output) Write(b []byte) (int, error) {
+func (o *syncBuffer) Write(b []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.b.Write(b)
 }
 
-func (o *output) String() string {
+func (o *syncBuffer) String() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.b.String()
 }
 
-// launch starts the program with arguments and does not wait for anything.
+// launch starts muster with the given arguments and does not wait for it to become ready.
 func launch(t testing.TB, args ...string) *program {
 	t.Helper()
-	p := prepare(t, args...)
+	p := newProgram(t, args...)
 	p.start()
 	return p
 }
 
-// prepare makes a program that is not started yet.
-func prepare(t testing.TB, args ...string) *program {
-	permitted := false
-	if i := slices.Index(args, "--nats"); i > 0 && args[0] == "serve" && !slices.Contains(args, "--context") { // a server without users minds no name
+// newProgram prepares a muster command without starting it. For `serve --nats URL` without
+// --context, it adds the credentials of replicaUser to the URL, and --replicas if the URL belongs
+// to a test cluster.
+func newProgram(t testing.TB, args ...string) *program {
+	checkPermissions := false
+	// A server without authentication ignores the credentials.
+	if i := slices.Index(args, "--nats"); i > 0 && args[0] == "serve" && !slices.Contains(args, "--context") {
 		args = slices.Clone(args)
 		if copies := natstest.Copies(args[i+1], 1); copies > 1 {
 			args = append(args, "--replicas", strconv.Itoa(copies))
 		}
-		args[i+1] = strings.ReplaceAll(args[i+1], "nats://", "nats://"+served+":"+servedPassword+"@")
-		permitted = true
+		args[i+1] = strings.ReplaceAll(args[i+1], "nats://", "nats://"+replicaUser+":"+replicaPassword+"@")
+		checkPermissions = true
 	}
-	p := &program{t: t, permitted: permitted, cmd: exec.Command(binaryPath(), args...), out: &output{}, err: &output{}, exited: make(chan struct{})}
-	p.cmd.Env = append(os.Environ(), "GORACE=atexit_sleep_ms=0") // else one that was built to watch for races ends a second late
+	p := &program{t: t, checkPermissions: checkPermissions, cmd: exec.Command(binaryPath(), args...), out: &syncBuffer{}, err: &syncBuffer{}, exited: make(chan struct{})}
+	// otherwise a race-enabled binary sleeps for 1 s at exit
+	p.cmd.Env = append(os.Environ(), "GORACE=atexit_sleep_ms=0")
 	p.cmd.Stdout, p.cmd.Stderr = p.out, p.err
 	return p
 }
 
+// start runs the program and registers its cleanup. The network is replaced exactly when the test
+// runs in fake time.
 func (p *program) start() {
 	p.t.Helper()
 	if network.Replaced() {
@@ -86,24 +97,25 @@ func (p *program) start() {
 	} else if err := p.startProcess(); err != nil {
 		p.t.Fatalf("start %v: %v", p, err)
 	}
-	p.t.Cleanup(p.end)
+	p.t.Cleanup(p.killAndCheckLog)
 }
 
 func (p *program) startProcess() error {
-	binary()
+	musterBinary()
 	if err := p.cmd.Start(); err != nil {
 		return err
 	}
-	p.deliver = func(s syscall.Signal) { _ = p.cmd.Process.Signal(s) } // it may have ended just now
+	p.sendSignal = func(s syscall.Signal) { _ = p.cmd.Process.Signal(s) } // it may have exited already
 	go func() {
-		_ = p.cmd.Wait() // ProcessState says how it ended
+		_ = p.cmd.Wait() // the exit code is read from ProcessState
 		p.exitCode = p.cmd.ProcessState.ExitCode()
 		close(p.exited)
 	}()
 	return nil
 }
 
-// serveProcess starts a replica as a process of its own and returns once it is ready.
+// serveProcess runs `muster serve`, which is one replica of the control plane, and waits until it
+// is ready.
 func serveProcess(t testing.TB, url string, args ...string) *program {
 	t.Helper()
 	p := launch(t, append([]string{"serve", "--nats", url, "--http", "127.0.0.1:0"}, args...)...)
@@ -111,30 +123,34 @@ func serveProcess(t testing.TB, url string, args ...string) *program {
 	return p
 }
 
-// end kills what still runs, and looks through what the process said for what no process may say.
-func (p *program) end() {
+// killAndCheckLog kills the program if it is still running. It fails the test if stderr shows a
+// data race, a crash or an unexpected permissions violation, and logs the output if the test has
+// failed.
+func (p *program) killAndCheckLog() {
 	p.signal(syscall.SIGKILL)
 	<-p.exited
 	text := p.err.String()
 	for _, bad := range []string{"DATA RACE", "panic:", "goroutine stack exceeds", "fatal error:"} {
 		if strings.Contains(text, bad) {
-			p.t.Errorf("%v said %q", p, bad)
+			p.t.Errorf("%v logged %q", p, bad)
 		}
 	}
 	for line := range strings.Lines(text) {
-		// A server that was started anew no longer knows who may be answered. natstest leads requests astray for a moment.
-		if p.permitted && strings.Contains(line, "permissions violation") && !strings.Contains(line, `Publish to \"_INBOX.`) &&
+		// Two violations are expected. A restarted server has forgotten which inboxes the replica
+		// may reply to, and natstest pauses JetStream by mapping its API to _NATSTEST.PAUSED.
+		if p.checkPermissions && strings.Contains(line, "permissions violation") && !strings.Contains(line, `Publish to \"_INBOX.`) &&
 			!strings.Contains(line, "_NATSTEST.PAUSED.") {
-			p.t.Errorf("%v may not do all that it does: %s", p, line)
+			p.t.Errorf("%v lacks a permission: %s", p, line)
 		}
 	}
 	if p.t.Failed() {
-		p.t.Logf("%v ended with code %d and said:\n%s%s", p, p.exitCode, p.out, tail(text, 8<<10))
+		p.t.Logf("%v exited with code %d and printed:\n%s%s", p, p.exitCode, p.out, tail(text, 8<<10))
 	}
 }
 
 func (p *program) String() string { return "muster " + strings.Join(p.cmd.Args[1:], " ") }
 
+// tail returns the last n bytes of s, with an ellipsis if it truncated s.
 func tail(s string, n int) string {
 	if len(s) <= n {
 		return s
@@ -142,18 +158,18 @@ func tail(s string, n int) string {
 	return "…" + s[len(s)-n:]
 }
 
-// signal sends a signal; one that is gone already does not mind.
+// signal sends a signal to the program, unless it has already exited.
 func (p *program) signal(s syscall.Signal) {
 	select {
 	case <-p.exited:
 	default:
-		p.deliver(s)
+		p.sendSignal(s)
 	}
 }
 
-// stop stops the process and returns once all of its threads stand still. The signal alone only asks for that: on a busy
-// machine they run on for a while.
-func (p *program) stop() {
+// freeze sends SIGSTOP and waits until all threads of the process have stopped. On a busy machine
+// they keep running for a while after the signal is sent. SIGCONT resumes the process.
+func (p *program) freeze() {
 	p.t.Helper()
 	p.signal(syscall.SIGSTOP)
 	var status syscall.WaitStatus
@@ -162,7 +178,7 @@ func (p *program) stop() {
 		switch {
 		case errors.Is(err, syscall.EINTR):
 		case err != nil || !status.Stopped():
-			p.t.Errorf("process %d does not stop: status %v, %v", p.cmd.Process.Pid, status, err)
+			p.t.Errorf("process %d did not stop: status %v, %v", p.cmd.Process.Pid, status, err)
 			return
 		default:
 			return
@@ -170,10 +186,10 @@ func (p *program) stop() {
 	}
 }
 
-// waitExit returns the process's exit code, -1 for one that a signal ended.
+// waitExit waits for the program to exit and returns its exit code, or -1 if a signal killed it.
 func (p *program) waitExit(limit time.Duration) int {
 	p.t.Helper()
-	natstest.Eventually(p.t, limit, "muster "+strings.Join(p.cmd.Args[1:], " ")+" ends", func() bool { return !p.running() })
+	natstest.Eventually(p.t, limit, "muster "+strings.Join(p.cmd.Args[1:], " ")+" exits", func() bool { return !p.running() })
 	return p.exitCode
 }
 
@@ -191,19 +207,20 @@ var readyLine = regexp.MustCompile(`(?m)^ready nats=(nats://\S+) http=(http://\S
 // waitReady waits for the ready line on standard output and returns the addresses in it.
 func (p *program) waitReady() (nats, http string) {
 	p.t.Helper()
-	natstest.Eventually(p.t, startLimit, "the program says that it is ready, or ends", func() bool {
+	natstest.Eventually(p.t, startLimit, "the program is ready or exits", func() bool {
 		return readyLine.MatchString(p.out.String()) || !p.running()
 	})
 	m := readyLine.FindStringSubmatch(p.out.String())
 	if m == nil {
-		p.t.Fatalf("muster %s ended before it was ready", strings.Join(p.cmd.Args[1:], " "))
+		p.t.Fatalf("muster %s exited before it was ready", strings.Join(p.cmd.Args[1:], " "))
 	}
 	return m[1], m[2]
 }
 
 var httpLine = regexp.MustCompile(`msg=http address=(\S+)`)
 
-// httpURL is where the process serves HTTP, ready or not, by its log.
+// httpURL returns the base URL of the program's HTTP server. It reads the log, so it works before
+// the program is ready.
 func (p *program) httpURL() string {
 	p.t.Helper()
 	var m []string
@@ -235,8 +252,8 @@ func fetch(t testing.TB, url string) (status int, body string) {
 	return r.StatusCode, string(b)
 }
 
-// lines are those of a file, none when it is not there.
-func lines(t testing.TB, file string) []string {
+// readLines returns the non-empty lines of a file, or none if the file does not exist.
+func readLines(t testing.TB, file string) []string {
 	t.Helper()
 	b, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {

@@ -32,10 +32,10 @@ func TestUp(t *testing.T) {
 	}
 	for _, hive := range []string{"h1", "h2", "h3"} {
 		for _, c := range [][2]string{{"create", "up"}, {"set", "paused"}, {"set", "destroyed"}} {
-			if code, out, errOut := call(t, url, "", "declare."+c[0]+"."+hive+".atlas", state(c[1]), "--timeout", "30s"); code != 0 {
+			if code, out, errOut := call(t, url, "", "declare."+c[0]+"."+hive+".atlas", stateBody(c[1]), "--timeout", "30s"); code != 0 {
 				t.Fatalf("%s %s: exit code %d: %s%s", c[0], hive, code, out, errOut)
 			}
-			takenUp(t, url, hive, c[1])
+			waitHiveInSync(t, url, hive, c[1])
 		}
 	}
 	p.signal(syscall.SIGTERM)
@@ -45,23 +45,23 @@ func TestUp(t *testing.T) {
 
 	again := launch(t, args...) // what was acknowledged is there
 	url, _ = again.waitReady()
-	takenUp(t, url, "h1", "destroyed")
+	waitHiveInSync(t, url, "h1", "destroyed")
 	again.signal(syscall.SIGKILL)
 	again.waitExit(startLimit)
 	third := launch(t, args...) // also after a kill
 	url, _ = third.waitReady()
-	takenUp(t, url, "h2", "destroyed")
+	waitHiveInSync(t, url, "h2", "destroyed")
 }
 
-// takenUp waits until a hive reports that it does what is declared.
-func takenUp(t *testing.T, url, hive, st string) {
+// waitHiveInSync waits until a hive is in sync, with its agent in state st.
+func waitHiveInSync(t *testing.T, url, hive, st string) {
 	t.Helper()
 	nc := natstest.Connect(t, url)
 	defer nc.Close()
-	var a answer
+	var a parsedReply
 	var status wire.HiveStatus
 	natstest.Eventually(t, startLimit, "hive "+hive+" is "+st+" and in sync", func() bool {
-		a = ask(t, nc, "muster.declare.status."+hive, "")
+		a = mustRequest(t, nc, "muster.declare.status."+hive, "")
 		if a.failure != nil && a.failure.Retryable {
 			return false
 		}
@@ -92,19 +92,19 @@ func TestHiveProcess(t *testing.T) {
 		Stale  bool                       `json:"stale"`
 		Agents map[string]json.RawMessage `json:"agents"`
 	}
-	ask(t, nc, "muster.declare.set.nobody.atlas", state("up")).ok(t)
-	ask(t, nc, "muster.declare.status.nobody", "").into(t, &silent)
+	mustRequest(t, nc, "muster.declare.set.nobody.atlas", stateBody("up")).mustSucceed(t)
+	mustRequest(t, nc, "muster.declare.status.nobody", "").mustDecode(t, &silent)
 	if silent.Seen != nil || silent.At != nil || !silent.Stale || !strings.Contains(string(silent.Agents["atlas"]), `"reported":"unknown"`) {
 		t.Errorf("a hive that never reported: %+v", silent)
 	}
-	ask(t, nc, "muster.declare.create.h1.atlas", state("up")).ok(t)
-	takenUp(t, s.URL(), "h1", "up")
-	wanted(t, nc).remove("h1", false) // silence is no reason to do anything
+	mustRequest(t, nc, "muster.declare.create.h1.atlas", stateBody("up")).mustSucceed(t)
+	waitHiveInSync(t, s.URL(), "h1", "up")
+	wantedBucket(t, nc).remove("h1", false) // silence is no reason to do anything
 	s.Restart()
-	natstest.Eventually(t, startLimit, "the function is ready again", func() bool { return r.problem(ctx(t)) == "" })
-	ask(t, nc, "muster.declare.create.h1.atlas", state("paused")).ok(t)
-	takenUp(t, s.URL(), "h1", "paused")
-	if got := lines(t, log); strings.Join(got, ", ") != "h1 atlas up, h1 atlas paused" {
+	natstest.Eventually(t, startLimit, "the function is ready again", func() bool { return r.failingCheck(testContext(t)) == "" })
+	mustRequest(t, nc, "muster.declare.create.h1.atlas", stateBody("paused")).mustSucceed(t)
+	waitHiveInSync(t, s.URL(), "h1", "paused")
+	if got := readLines(t, log); strings.Join(got, ", ") != "h1 atlas up, h1 atlas paused" {
 		t.Errorf("commands run: %v", got)
 	}
 	hive.signal(syscall.SIGTERM)
@@ -130,11 +130,11 @@ func TestHiveWithItsOwnPermissions(t *testing.T) {
 		as := func(user string) string { return strings.Replace(s.URL(), "nats://", "nats://"+user+"@", 1) }
 		startReplica(t, as("operator:o"), "declare")
 		nc := natstest.Connect(t, as("operator:o"))
-		ask(t, nc, "muster.declare.set.h1.atlas", state("up")).ok(t)
+		mustRequest(t, nc, "muster.declare.set.h1.atlas", stateBody("up")).mustSucceed(t)
 		hive := launch(t, "hive", "--nats", as("h1:h"), "--name", "h1")
-		takenUp(t, as("operator:o"), "h1", "up")
-		ask(t, nc, "muster.declare.set.h1.atlas", state("paused")).ok(t)
-		takenUp(t, as("operator:o"), "h1", "paused")
+		waitHiveInSync(t, as("operator:o"), "h1", "up")
+		mustRequest(t, nc, "muster.declare.set.h1.atlas", stateBody("paused")).mustSucceed(t)
+		waitHiveInSync(t, as("operator:o"), "h1", "paused")
 		if strings.Contains(strings.ToLower(hive.err.String()), "violation") {
 			t.Error("the hive was refused something")
 		}

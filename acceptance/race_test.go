@@ -2,5 +2,6 @@
 
 package acceptance
 
-// buildFlags make the program watch itself for data races, as this test does.
+// buildFlags are extra `go build` flags for the muster binary. The tests run with the race
+// detector, so the binary does too.
 var buildFlags = []string{"-race"}

@@ -18,7 +18,12 @@ import (
 	"muster/wire"
 )
 
-// BenchmarkRack_AddOneTo31 has server, replica and sleds in this process. A rack has subnets for 224 rounds: give -benchtime 20x.
+// BenchmarkRack_AddOneTo31 measures adding a sled (machine) to a rack of 31, and reports the
+// highest number of revisions of the rack's record that one addition wrote. The server, the replica
+// and the sleds all run in this process.
+//
+// Each iteration uses up a sled subnet, and a rack has enough for 224 iterations. Run it with
+// -benchtime 20x.
 func BenchmarkRack_AddOneTo31(b *testing.B) {
 	url, log, all := natstest.Start(b).URL(), slog.New(slog.DiscardHandler), serials(32)
 	connect := func() *runtime.Bus {
@@ -39,7 +44,7 @@ func BenchmarkRack_AddOneTo31(b *testing.B) {
 	}
 	var running sync.WaitGroup
 	for _, serial := range all {
-		c := sled.Config{Baseboard: board(serial), Dir: b.TempDir(), Bus: connect(), Log: log}
+		c := sled.Config{Baseboard: baseboard(serial), Dir: b.TempDir(), Bus: connect(), Log: log}
 		running.Go(func() { _ = sled.Run(b.Context(), c) })
 	}
 	b.Cleanup(running.Wait)
@@ -47,8 +52,10 @@ func BenchmarkRack_AddOneTo31(b *testing.B) {
 	if _, err := nc.ChanSubscribe(wire.EventSubject("rack", "r1"), events); err != nil {
 		b.Fatal(err)
 	}
-	do := func(op, body string) (revisions int) {
-		ask(b, nc, "muster.join."+op+".r1", body).ok(b)
+	// runOp sends a join request, waits until the rack is initialized, and returns the number of
+	// revisions written in between.
+	runOp := func(op, body string) (revisions int) {
+		mustRequest(b, nc, "muster.join."+op+".r1", body).mustSucceed(b)
 		for {
 			select {
 			case m := <-events:
@@ -57,17 +64,17 @@ func BenchmarkRack_AddOneTo31(b *testing.B) {
 					return revisions
 				}
 			case <-time.After(startLimit):
-				b.Fatal(op, "does not end")
+				b.Fatal(op, "did not finish")
 			}
 		}
 	}
-	do("initialize", joinBody("172.20.15.22", all[:31]...))
-	most := 0
+	runOp("initialize", joinBody("172.20.15.22", all[:31]...))
+	maxRevisions := 0
 	for b.Loop() {
-		most = max(most, do("members", membersBody(all...)))
+		maxRevisions = max(maxRevisions, runOp("members", membersBody(all...)))
 		b.StopTimer()
-		do("members", membersBody(all[:31]...))
+		runOp("members", membersBody(all[:31]...))
 		b.StartTimer()
 	}
-	b.ReportMetric(float64(most), "revisions")
+	b.ReportMetric(float64(maxRevisions), "revisions")
 }

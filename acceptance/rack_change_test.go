@@ -25,157 +25,157 @@ func configureBody(infraLast, within string) string {
 	return strings.NewReplacer(`"trust_quorum_peers":[]`, `"confirm_within":"`+within+`"`, "hush-hush", "[redacted]").Replace(joinBody(infraLast))
 }
 
-// joined joins rack r1.
-func (f *fleet) joined(serials ...string) {
+// joinRack starts and completes the join of rack r1.
+func (f *sledFleet) joinRack(serials ...string) {
 	f.t.Helper()
-	f.start("r1", "172.20.15.22", serials...)
-	f.completes("r1", serials...)
+	f.startJoin("r1", "172.20.15.22", serials...)
+	f.completeJoin("r1", serials...)
 }
 
 // change asks for a change of r1, again while a busy machine makes sleds seem silent.
-func (f *fleet) change(op, body string, headers ...string) (reply wire.JoinStarted) {
+func (f *sledFleet) change(op, body string, headers ...string) (reply wire.JoinStarted) {
 	f.t.Helper()
-	var a answer
+	var a parsedReply
 	natstest.Eventually(f.t, startLimit, op+" is answered", func() bool {
-		a = ask(f.t, f.nc, "muster.join."+op+".r1", body, headers...)
+		a = mustRequest(f.t, f.nc, "muster.join."+op+".r1", body, headers...)
 		return a.failure == nil || !a.failure.Retryable
 	})
-	a.into(f.t, &reply)
+	a.mustDecode(f.t, &reply)
 	return reply
 }
 
-func (f *fleet) changing(state join.State) {
+func (f *sledFleet) waitChanging(state join.State) {
 	f.t.Helper()
-	f.until(startLimit, "r1", "changes, in "+string(state), func(s join.Status) bool {
+	f.waitStatus(startLimit, "r1", "changes, in "+string(state), func(s join.Status) bool {
 		return s.State == join.Completed && s.Change != nil && s.Change.State == string(state)
 	})
 }
 
-func (f *fleet) changed(outcome string) join.Status {
+func (f *sledFleet) waitChanged(outcome string) join.Status {
 	f.t.Helper()
-	return f.until(2*startLimit, "r1", "has changed: "+outcome, func(s join.Status) bool {
+	return f.waitStatus(2*startLimit, "r1", "has changed: "+outcome, func(s join.Status) bool {
 		return s.Change == nil && s.LastChange != nil && s.LastChange.Outcome == outcome
 	})
 }
 
 // process starts a sled as a process, on its line and its store.
-func (f *fleet) process(serial string, args ...string) *sledProcess {
+func (f *sledFleet) process(serial string, args ...string) *sledProcess {
 	f.t.Helper()
-	p := startSled(f.t, f.sled(serial).line.URL(), serial, f.sled(serial).dir, args...)
+	p := startSled(f.t, f.sled(serial).proxy.URL(), serial, f.sled(serial).dir, args...)
 	f.identity(serial)
 	return p
 }
 
-func (p *program) killed() {
+func (p *program) killAndWait() {
 	p.signal(syscall.SIGKILL)
 	p.waitExit(startLimit)
 }
 
 func TestRackChange_CoordinatorIsKilledAtEachStep(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		f.serve("join")
 		all := serials(8)
 		one := f.process(all[0])
-		f.run(all[1:]...)
-		ask(t, f.nc, "muster.join.members.r1", membersBody(all...)).refused(t, wire.RackNotFound)
-		f.start("r1", "172.20.15.22", all[:3]...)
-		ask(t, f.nc, "muster.join.members.r1", membersBody(all...)).refused(t, wire.MultirackJoinInProgress)
-		f.completes("r1", all[:3]...)
-		ask(t, f.nc, "muster.join.members.r1", membersBody(all[:2]...)).refused(t, wire.InvalidRequest)
+		f.runSleds(all[1:]...)
+		mustRequest(t, f.nc, "muster.join.members.r1", membersBody(all...)).mustFailWith(t, wire.RackNotFound)
+		f.startJoin("r1", "172.20.15.22", all[:3]...)
+		mustRequest(t, f.nc, "muster.join.members.r1", membersBody(all...)).mustFailWith(t, wire.MultirackJoinInProgress)
+		f.completeJoin("r1", all[:3]...)
+		mustRequest(t, f.nc, "muster.join.members.r1", membersBody(all[:2]...)).mustFailWith(t, wire.InvalidRequest)
 		_, text := one.unlock(t)
 		secret := unlockedLine.FindStringSubmatch(text)[2]
-		for i, at := range []place{
-			{state: join.Reconfiguring, op: wire.SledShare}, {state: join.Preparing, op: wire.SledPrepare}, {state: join.Committing, op: wire.SledCommit},
-			{state: join.StartingAgents, op: wire.SledStart}, {state: join.ConfiguringNetwork, op: wire.SledNetwork},
+		for i, at := range []joinStage{
+			{state: join.Reconfiguring, heldOp: wire.SledShare}, {state: join.Preparing, heldOp: wire.SledPrepare}, {state: join.Committing, heldOp: wire.SledCommit},
+			{state: join.StartingAgents, heldOp: wire.SledStart}, {state: join.ConfiguringNetwork, heldOp: wire.SledNetwork},
 		} {
 			for _, serial := range all[1:] {
-				f.hold(serial, at.op)
+				f.holdRequests(serial, at.heldOp)
 			}
 			f.change("members", membersBody(all[:4+i]...))
-			f.changing(at.state)
-			one.killed()
+			f.waitChanging(at.state)
+			one.killAndWait()
 			for _, serial := range all[1:] {
-				f.sled(serial).line.HoldToClient(nil)
+				f.sled(serial).proxy.HoldToClient(nil)
 			}
 			one = f.process(all[0])
-			if s := f.changed(wire.OutcomeDone); len(s.Sleds) != 4+i {
+			if s := f.waitChanged(wire.OutcomeDone); len(s.Sleds) != 4+i {
 				t.Fatalf("killed in %s: %+v", at.state, s.Sleds)
 			}
 		}
 		if code, text := one.unlock(t); code != 0 || !strings.Contains(text, "shares=5 of 8") || !strings.Contains(text, secret) {
 			t.Errorf("unlock: exit %d, %s", code, text)
 		}
-		f.completes("r1", all...)
+		f.completeJoin("r1", all...)
 	})
 }
 
 func TestRackChange_RemovedSledComesBack(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		replica := f.serve("join")
 		left, backup := filepath.Join(t.TempDir(), "left"), t.TempDir()
 		leave := []string{"--on-leave", "echo $MUSTER_SUBNET >> " + left}
 		a := f.process("a", leave...)
-		f.run("b", "c", "d")
-		f.joined("a", "b", "c")
-		a.killed()
+		f.runSleds("b", "c", "d")
+		f.joinRack("a", "b", "c")
+		a.killAndWait()
 		if err := os.CopyFS(backup, os.DirFS(a.dir)); err != nil {
 			t.Fatal(err)
 		}
-		f.stop("b")
-		if e := ask(t, f.nc, "muster.join.members.r1", membersBody("b", "c", "d")).refused(t, wire.TooFewMembers); len(e.Details["silent"].([]any)) < 2 {
+		f.stopSled("b")
+		if e := mustRequest(t, f.nc, "muster.join.members.r1", membersBody("b", "c", "d")).mustFailWith(t, wire.TooFewMembers); len(e.Details["silent"].([]any)) < 2 {
 			t.Errorf("details: %v", e.Details)
 		}
-		f.run("b")
+		f.runSleds("b")
 		first := f.change("members", membersBody("b", "c", "d"), wire.HeaderRequestID, "once")
-		if s := f.changed(wire.OutcomeDone); !slices.Equal(s.Expunged, []wire.Baseboard{board("a")}) {
+		if s := f.waitChanged(wire.OutcomeDone); !slices.Equal(s.Expunged, []wire.Baseboard{baseboard("a")}) {
 			t.Errorf("expunged: %v", s.Expunged)
 		}
-		replica.killed() // the next one has heard nothing of it
+		replica.killAndWait() // the next one has heard nothing of it
 		f.serve("join")
 		for i, dir := range []string{a.dir, backup} {
 			f.sled("a").dir = dir
 			a = f.process("a", leave...)
-			f.until(startLimit, "r1", "is forgotten by the sled", func(s join.Status) bool { return len(s.Expunged) == 0 && len(lines(t, left)) > i })
-			a.killed()
+			f.waitStatus(startLimit, "r1", "is forgotten by the sled", func(s join.Status) bool { return len(s.Expunged) == 0 && len(readLines(t, left)) > i })
+			a.killAndWait()
 		}
 		f.process("a")
 		f.change("members", membersBody("a", "b", "c", "d"))
-		if s := f.changed(wire.OutcomeDone); lines(t, left)[0] != "fd00:1122:3344:201::/64" || s.Sleds[0].Subnet.Net != "fd00:1122:3344:205::/64" {
-			t.Errorf("it left %q, and is now %+v", lines(t, left), s.Sleds[0])
+		if s := f.waitChanged(wire.OutcomeDone); readLines(t, left)[0] != "fd00:1122:3344:201::/64" || s.Sleds[0].Subnet.Net != "fd00:1122:3344:205::/64" {
+			t.Errorf("it left %q, and is now %+v", readLines(t, left), s.Sleds[0])
 		}
 		if again := f.change("members", membersBody("b", "c", "d"), wire.HeaderRequestID, "once"); again != first || f.status("r1").Change != nil {
 			t.Errorf("a retry is %+v after %+v", again, first)
 		}
 		startSled(t, f.node.URL(), "b", t.TempDir())
-		f.until(startLimit, "r1", "names the twin", func(s join.Status) bool { return strings.Contains(fmt.Sprint(s.Problems), "twin") })
+		f.waitStatus(startLimit, "r1", "names the twin", func(s join.Status) bool { return strings.Contains(fmt.Sprint(s.Problems), "twin") })
 	})
 }
 
 func TestRackChange_Trial(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		replica := f.serve("join")
 		did := filepath.Join(t.TempDir(), "did")
 		hook := []string{"--on-network", "grep -q hush-hush && echo $MUSTER_GENERATION >> " + did}
 		a, all := f.process("a", hook...), []string{"a", "b", "c"}
-		f.run("b", "c")
-		f.joined(all...)
+		f.runSleds("b", "c")
+		f.joinRack(all...)
 		has := func(want string) {
 			t.Helper()
-			natstest.Eventually(t, startLimit, "the command was run for "+want, func() bool { return strings.Join(lines(t, did), "") == want })
+			natstest.Eventually(t, startLimit, "the command was run for "+want, func() bool { return strings.Join(readLines(t, did), "") == want })
 		}
 		inForce := func(want uint64) {
 			t.Helper()
 			var n wire.RackNetwork
-			if ask(t, f.nc, "muster.join.network.r1", "").into(t, &n); n.Generation != want {
+			if mustRequest(t, f.nc, "muster.join.network.r1", "").mustDecode(t, &n); n.Generation != want {
 				t.Errorf("generation %d is shown, want %d", n.Generation, want)
 			}
 		}
 		good := configureBody("172.20.15.23", "1h")
 		for _, bad := range [][2]string{{"1h", "-1s"}, {"1h", "soon"}, {":200::", ":300::"}, {"15.51", "15.52"}} { // the last: a peer that has no key yet
-			ask(t, f.nc, "muster.join.configure.r1", strings.Replace(good, bad[0], bad[1], 1)).refused(t, wire.InvalidRequest)
+			mustRequest(t, f.nc, "muster.join.configure.r1", strings.Replace(good, bad[0], bad[1], 1)).mustFailWith(t, wire.InvalidRequest)
 		}
 		if got := f.change("configure", configureBody("172.20.15.22", "1h")); got.Changed || got.Generation != 1 {
 			t.Errorf("the config in force: %+v", got)
@@ -183,39 +183,39 @@ func TestRackChange_Trial(t *testing.T) {
 
 		// It cuts every cable.
 		f.change("configure", configureBody("172.20.15.23", "6s"))
-		natstest.Eventually(t, startLimit, "the trial has begun", func() bool { return len(lines(t, did)) > 1 })
+		natstest.Eventually(t, startLimit, "the trial has begun", func() bool { return len(readLines(t, did)) > 1 })
 		for _, serial := range all {
-			f.sled(serial).line.Cut()
+			f.sled(serial).proxy.Cut()
 		}
 		has("121")
-		f.changed(wire.OutcomeWentBack)
+		f.waitChanged(wire.OutcomeWentBack)
 		inForce(1)
-		ask(t, f.nc, "muster.join.confirm.r1", `{"generation":2}`).refused(t, wire.StaleGeneration)
+		mustRequest(t, f.nc, "muster.join.confirm.r1", `{"generation":2}`).mustFailWith(t, wire.StaleGeneration)
 		for _, serial := range all {
-			f.sled(serial).line.Heal()
+			f.sled(serial).proxy.Heal()
 		}
 
 		// A sled and the replica are killed before the confirmation.
 		f.change("configure", good)
-		f.changing(join.AwaitingConfirmation)
+		f.waitChanging(join.AwaitingConfirmation)
 		inForce(3)
-		ask(t, f.nc, "muster.join.members.r1", membersBody("a", "b", "d")).refused(t, wire.ChangeInProgress)
-		a.killed()
-		replica.killed()
-		f.sled("a").line.Cut()
-		startSled(t, f.sled("a").line.URL(), "a", a.dir, hook...)
+		mustRequest(t, f.nc, "muster.join.members.r1", membersBody("a", "b", "d")).mustFailWith(t, wire.ChangeInProgress)
+		a.killAndWait()
+		replica.killAndWait()
+		f.sled("a").proxy.Cut()
+		startSled(t, f.sled("a").proxy.URL(), "a", a.dir, hook...)
 		has("12131")
-		f.sled("a").line.Heal()
+		f.sled("a").proxy.Heal()
 		f.serve("join")
 		watch := launch(t, "watch", "rack", "r1", "--nats", f.node.URL())
 		natstest.Eventually(t, startLimit, "watch says how to confirm", func() bool { return strings.Contains(watch.out.String(), "confirm") })
 		f.change("confirm", `{"generation":3}`)
-		f.changed(wire.OutcomeDone)
+		f.waitChanged(wire.OutcomeDone)
 		has("121313")
-		if code := watch.waitExit(startLimit); code != 0 || f.completes("r1") != 1 {
+		if code := watch.waitExit(startLimit); code != 0 || f.completeJoin("r1") != 1 {
 			t.Errorf("watch: exit %d, %s", code, watch.out)
 		}
-		for _, e := range wantedOf(t, f.nc, wire.BucketRacks).history("r1") {
+		for _, e := range openBucket(t, f.nc, wire.BucketRacks).history("r1") {
 			if !json.Valid(e.Value()) || strings.Contains(string(e.Value()), "hush") {
 				t.Errorf("revision %d: %s", e.Revision(), e.Value())
 			}
@@ -226,12 +226,12 @@ func TestRackChange_Trial(t *testing.T) {
 func TestRacksDocument(t *testing.T) {
 	t.Parallel()
 	url, _ := launch(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", t.TempDir(), "--hives", "0").waitReady()
-	f := &fleet{t: t, nc: natstest.Connect(t, url)}
+	f := &sledFleet{t: t, nc: natstest.Connect(t, url)}
 	natstest.Eventually(t, startLimit, "all are announced", func() bool { return len(f.sledStates()) == 5 })
-	shell(t, "go run ./cmd/muster join start r2 -f docs/rack.json", url)
-	f.completes("r2")
-	for _, s := range steps(t, "../docs/racks.md") {
-		if got := shell(t, s.command, url); steady(got) != steady(s.output) {
+	runDocCommand(t, "go run ./cmd/muster join start r2 -f docs/rack.json", url)
+	f.completeJoin("r2")
+	for _, s := range readDocCommands(t, "../docs/racks.md") {
+		if got := runDocCommand(t, s.command, url); normalizeOutput(got) != normalizeOutput(s.output) {
 			t.Fatalf("$ %s\nprints\n%s\nthe page says\n%s", s.command, got, s.output)
 		}
 	}

@@ -16,31 +16,31 @@ func TestSledAsHive(t *testing.T) {
 		for _, serial := range all {
 			roles = append(roles, "sled:913-0000019:"+serial+":h"+serial)
 		}
-		s := startLocked(t, "conf", "", roles...)
+		s := startAuthServer(t, "conf", "", roles...)
 		for _, name := range []string{wire.Declare, wire.Join} {
-			launch(t, s.as("function."+name, "serve", name, "--http", "127.0.0.1:0")...).waitReady()
+			launch(t, s.argsAs("function."+name, "serve", name, "--http", "127.0.0.1:0")...).waitReady()
 		}
 		var sleds []*program
 		for _, serial := range all {
-			sleds = append(sleds, launch(t, s.as("sled.913-0000019."+serial+".h"+serial, "sled", "--part", "913-0000019", "--serial", serial,
+			sleds = append(sleds, launch(t, s.argsAs("sled.913-0000019."+serial+".h"+serial, "sled", "--part", "913-0000019", "--serial", serial,
 				"--store", t.TempDir(), "--hive", "h"+serial, "--on-change", "true", "--http", "127.0.0.1:0")...))
 		}
-		f := &fleet{t: t, nc: s.connect("operator.operator")}
+		f := &sledFleet{t: t, nc: s.connect("operator.operator")}
 		labelled := func(hive, want string) {
 			t.Helper()
 			natstest.Eventually(t, startLimit, hive+" has "+want, func() bool {
 				var has wire.Labelled
-				ask(t, f.nc, "muster.declare.label."+hive, "").into(t, &has)
+				mustRequest(t, f.nc, "muster.declare.label."+hive, "").mustDecode(t, &has)
 				return fmt.Sprint(has.Labels) == "map["+want+"]"
 			})
 		}
-		ask(t, f.nc, "muster.declare.label.ha", `{"labels":{"zone":"z"}}`).ok(t)
-		ask(t, f.nc, "muster.declare.set.ha.web", state("up")).ok(t)
-		f.start("r1", "172.20.15.22", all[:3]...)
+		mustRequest(t, f.nc, "muster.declare.label.ha", `{"labels":{"zone":"z"}}`).mustSucceed(t)
+		mustRequest(t, f.nc, "muster.declare.set.ha.web", stateBody("up")).mustSucceed(t)
+		f.startJoin("r1", "172.20.15.22", all[:3]...)
 		labelled("ha", "part:913-0000019 rack:r1 serial:a zone:z")
 		natstest.Eventually(t, startLimit, "the hive does what is declared, and is ready", func() bool {
 			var status wire.HiveStatus
-			ask(t, f.nc, "muster.declare.status.ha", "").into(t, &status)
+			mustRequest(t, f.nc, "muster.declare.status.ha", "").mustDecode(t, &status)
 			ready, _ := fetch(t, sleds[0].httpAddress()+"/readyz")
 			return status.InSync && ready == 200
 		})
@@ -52,8 +52,8 @@ func TestSledAsHive(t *testing.T) {
 		f.change("members", membersBody(all[1:]...))
 		labelled("ha", "zone:z")
 		labelled("hd", "part:913-0000019 rack:r1 serial:d")
-		ask(t, f.nc, "muster.declare.label.hb", `{"labels":{"rack":"moved"}}`).ok(t)
-		ask(t, f.nc, "muster.join.reset.r1", `{"confirm":"r1","force":true}`, wire.HeaderTimeout, "20s").ok(t)
+		mustRequest(t, f.nc, "muster.declare.label.hb", `{"labels":{"rack":"moved"}}`).mustSucceed(t)
+		mustRequest(t, f.nc, "muster.join.reset.r1", `{"confirm":"r1","force":true}`, wire.HeaderTimeout, "20s").mustSucceed(t)
 		labelled("hd", "")
 		labelled("hb", "part:913-0000019 rack:moved serial:b")
 	})

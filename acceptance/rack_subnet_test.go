@@ -27,7 +27,7 @@ func rackBody(rack, infraLast string, serials ...string) string {
 
 func TestRackSubnet_IsOneRacks(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		f.serve("join")
 		f.serve("join")
 		body, first := joinBody("172.20.15.22", "a", "b", "c"), ""
@@ -36,7 +36,7 @@ func TestRackSubnet_IsOneRacks(t *testing.T) {
 				f.reset(first)
 			}
 			var won []string
-			answers := together(t, f.nc, 8, func(i int) request {
+			answers := requestConcurrently(t, f.nc, 8, func(i int) request {
 				return request{subject: fmt.Sprint("muster.join.start.r", i), body: body, headers: []string{wire.HeaderTimeout, "20s"}}
 			})
 			for i, a := range answers {
@@ -49,26 +49,26 @@ func TestRackSubnet_IsOneRacks(t *testing.T) {
 			}
 			first = won[0]
 			for _, a := range answers {
-				if a.failure != nil && a.refused(t, wire.InvalidRequest).Details["rack"] != first {
+				if a.failure != nil && a.mustFailWith(t, wire.InvalidRequest).Details["rack"] != first {
 					t.Errorf("%s has it: %s", first, a.raw)
 				}
 			}
 		}
-		f.start("other", "172.20.15.22", "d", "e", "f")
-		ask(t, f.nc, "muster.join.start.other", strings.Replace(body, "fd00:1122:3344:200", "FD00:1122:3344:0200", 1)).refused(t, wire.InvalidRequest)
+		f.startJoin("other", "172.20.15.22", "d", "e", "f")
+		mustRequest(t, f.nc, "muster.join.start.other", strings.Replace(body, "fd00:1122:3344:200", "FD00:1122:3344:0200", 1)).mustFailWith(t, wire.InvalidRequest)
 
 		// As the first release has left them: without a claim.
-		racks := wantedOf(t, f.nc, wire.BucketRacks)
+		racks := openBucket(t, f.nc, wire.BucketRacks)
 		record, _ := racks.value(first)
 		racks.put("elder", record)
 		for rack, other := range map[string]string{first: "elder", "elder": first} {
-			f.until(startLimit, rack, "names "+other, func(s join.Status) bool { return strings.Contains(fmt.Sprint(s.Problems), "with rack "+other) })
+			f.waitStatus(startLimit, rack, "names "+other, func(s join.Status) bool { return strings.Contains(fmt.Sprint(s.Problems), "with rack "+other) })
 		}
-		ask(t, f.nc, "muster.join.start."+first, joinBody("172.20.15.23", "a", "b", "c")).ok(t)
+		mustRequest(t, f.nc, "muster.join.start."+first, joinBody("172.20.15.23", "a", "b", "c")).mustSucceed(t)
 		f.reset(first)
-		ask(t, f.nc, "muster.join.start."+first, body).refused(t, wire.InvalidRequest)
+		mustRequest(t, f.nc, "muster.join.start."+first, body).mustFailWith(t, wire.InvalidRequest)
 
 		racks.put("other", "{")
-		ask(t, f.nc, "muster.join.start.third", rackBody("other", "172.20.15.22", "g", "h", "i")).refused(t, wire.CorruptRecord)
+		mustRequest(t, f.nc, "muster.join.start.third", rackBody("other", "172.20.15.22", "g", "h", "i")).mustFailWith(t, wire.CorruptRecord)
 	})
 }

@@ -23,14 +23,15 @@ import (
 	"muster/wire"
 )
 
-// step is a command of a document and what it prints.
-type step struct {
+// docCommand is a shell command from the documentation, with the output that the page shows for it.
+type docCommand struct {
 	command string
 	output  string
 }
 
-// steps reads the console blocks of a document: lines after "$ " are commands, the others their output.
-func steps(t *testing.T, file string) (all []step) {
+// readDocCommands parses the console blocks of a Markdown file. A line that starts with "$ " is a
+// command, and the lines after it are its output.
+func readDocCommands(t *testing.T, file string) (all []docCommand) {
 	t.Helper()
 	f, err := os.Open(file)
 	if err != nil {
@@ -46,7 +47,7 @@ func steps(t *testing.T, file string) (all []step) {
 		case strings.HasPrefix(line, "```"):
 			console = false
 		case console && strings.HasPrefix(line, "$ "):
-			all = append(all, step{command: line[2:]})
+			all = append(all, docCommand{command: line[2:]})
 		case console:
 			all[len(all)-1].output += line + "\n"
 		}
@@ -54,39 +55,43 @@ func steps(t *testing.T, file string) (all []step) {
 	return all
 }
 
-// varying is what differs from run to run in an output.
-var varying = []struct {
-	what *regexp.Regexp
-	by   string
+// outputMasks replace the parts of a command's output that differ from run to run.
+var outputMasks = []struct {
+	pattern     *regexp.Regexp
+	replacement string
 }{
 	{regexp.MustCompile(`"(request_id|reported_at|lease|expires_at|observed_at|since)":"[^"]+"`), `"$1":"…"`},
-	{regexp.MustCompile(`"observed_at":null`), `"observed_at":"…"`}, // where no agents can be run
+	{regexp.MustCompile(`"observed_at":null`), `"observed_at":"…"`}, // null on systems that cannot run agents
 	{regexp.MustCompile(`"age_ms":\d+`), `"age_ms":…`},
 	{regexp.MustCompile(`[0-9a-f-]{36}`), `…`},
 	{regexp.MustCompile(`process \d+`), `process …`},
 	{regexp.MustCompile(`just now|\d+ (s|min)\b( ago)?`), `…`},
-	{regexp.MustCompile(`  +`), `  `},                                          // columns are as wide as their ages
-	{regexp.MustCompile(`(leases\nrevision  |leases","revision":)\d+`), `$1…`}, // moves once more when it is resolved
+	{regexp.MustCompile(`  +`), `  `}, // column widths depend on the ages shown
+	// The revision increases again when the service is resolved.
+	{regexp.MustCompile(`(leases\nrevision  |leases","revision":)\d+`), `$1…`},
 }
 
-// tabled are the commands that print a table on a terminal, as the pages show them.
-var tabled = regexp.MustCompile(`^go run ./cmd/muster (apply|` + strings.Join(functions.Names(), "|") + `) `)
+// tableCommand matches the commands that print a table on a terminal, which is the format that the
+// pages show.
+var tableCommand = regexp.MustCompile(`^go run ./cmd/muster (apply|` + strings.Join(functions.Names(), "|") + `) `)
 
-func steady(s string) string {
-	for _, v := range varying {
-		s = v.what.ReplaceAllString(s, v.by)
+// normalizeOutput applies outputMasks and trims surrounding white space.
+func normalizeOutput(s string) string {
+	for _, v := range outputMasks {
+		s = v.pattern.ReplaceAllString(s, v.replacement)
 	}
 	return strings.TrimSpace(s)
 }
 
-// TestReadme runs every command of the README, then those of the tour that goes on from it, and compares what they print.
+// TestReadme runs every command of the README and then of the tour, which continues from it, and
+// compares their output with the pages.
 func TestReadme(t *testing.T) {
 	t.Parallel()
 	store := t.TempDir()
 	up := launch(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", store)
 	url, _ := up.waitReady()
 	nc := natstest.Connect(t, url)
-	first, tour := steps(t, "../README.md"), steps(t, "../docs/tour.md")
+	first, tour := readDocCommands(t, "../README.md"), readDocCommands(t, "../docs/tour.md")
 	if len(first) < 6 || len(tour) < 10 {
 		t.Fatalf("only %d commands found in README.md, %d in docs/tour.md", len(first), len(tour))
 	}
@@ -96,23 +101,24 @@ func TestReadme(t *testing.T) {
 			continue
 		}
 		s.command = strings.ReplaceAll(s.command, ".muster/", store+"/")
-		if tabled.MatchString(s.command) && !strings.Contains(s.command, " -o ") {
+		if tableCommand.MatchString(s.command) && !strings.Contains(s.command, " -o ") {
 			s.command += " -o table 2>&1"
 		}
 		var got string
 		run := func() bool {
-			if subject, body, ok := natsRequest(s.command); ok {
+			if subject, body, ok := parseNATSRequest(s.command); ok {
 				reply, err := nc.Request(subject, []byte(body), startLimit)
 				if err != nil {
 					t.Fatalf("%s: %v", s.command, err)
 				}
 				got = string(reply.Data)
 			} else {
-				got = shell(t, s.command, url)
+				got = runDocCommand(t, s.command, url)
 			}
-			return steady(got) == steady(s.output)
+			return normalizeOutput(got) == normalizeOutput(s.output)
 		}
-		if strings.HasPrefix(s.command, "cat ") || strings.Contains(s.command, "declare status") || strings.Contains(s.command, "resolve lookup") { // what was told shows a moment later
+		// These commands show the effect of an earlier command only after a delay.
+		if strings.HasPrefix(s.command, "cat ") || strings.Contains(s.command, "declare status") || strings.Contains(s.command, "resolve lookup") {
 			deadline := time.Now().Add(startLimit)
 			for !run() && time.Now().Before(deadline) {
 				<-time.After(50 * time.Millisecond)
@@ -120,14 +126,15 @@ func TestReadme(t *testing.T) {
 		} else {
 			run()
 		}
-		if steady(got) != steady(s.output) {
-			t.Fatalf("$ %s\nprints\n%s\nthe page says\n%s", s.command, steady(got), steady(s.output))
+		if normalizeOutput(got) != normalizeOutput(s.output) {
+			t.Fatalf("$ %s\nprints\n%s\nthe page says\n%s", s.command, normalizeOutput(got), normalizeOutput(s.output))
 		}
 	}
 }
 
-// natsRequest understands `nats req SUBJECT 'BODY'`; building that program takes longer than all tests.
-func natsRequest(command string) (subject, body string, ok bool) {
+// parseNATSRequest parses `nats req SUBJECT 'BODY'`. The test sends such requests itself, because
+// building the nats CLI takes longer than all tests.
+func parseNATSRequest(command string) (subject, body string, ok bool) {
 	words := strings.SplitN(command, " ", 4)
 	if len(words) != 4 || words[0] != "nats" || words[1] != "req" {
 		return "", "", false
@@ -135,22 +142,25 @@ func natsRequest(command string) (subject, body string, ok bool) {
 	return words[2], strings.Trim(words[3], "'"), true
 }
 
-// shell runs a command of the document with the program that was built in place of `go run`.
-func shell(t *testing.T, command, url string) string {
+// runDocCommand runs a documented command, with the built binary in place of `go run`, and returns
+// its stdout. Exit codes up to 6 are muster's own and are accepted, because the pages also show
+// failing commands.
+func runDocCommand(t *testing.T, command, url string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*startLimit)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "sh", "-c", strings.ReplaceAll(command, "go run ./cmd/muster", binary()))
+	cmd := exec.CommandContext(ctx, "sh", "-c", strings.ReplaceAll(command, "go run ./cmd/muster", musterBinary()))
 	cmd.Env = append(os.Environ(), "NATS_URL="+url)
 	cmd.Dir = ".."
 	out, err := cmd.Output()
-	if exit, refused := err.(*exec.ExitError); err != nil && (!refused || exit.ExitCode() > 6) { //nolint:errorlint // Output returns it bare
+	if exit, exited := err.(*exec.ExitError); err != nil && (!exited || exit.ExitCode() > 6) { //nolint:errorlint // Output does not wrap the error
 		t.Fatalf("%s: %v", command, err)
 	}
 	return string(out)
 }
 
-// TestContract_Tables holds the contract's tables of ops and of error codes to the values that functions and sleds are.
+// TestContract_Tables checks that the tables of ops and error codes in docs/contract.md match the
+// definitions of the functions and of the sled service.
 func TestContract_Tables(t *testing.T) {
 	doc, err := os.ReadFile("../docs/contract.md")
 	if err != nil {
@@ -187,7 +197,8 @@ func TestContract_Tables(t *testing.T) {
 	}
 }
 
-// TestContract_BucketsAndEvents holds the documents' lists of buckets and of event types to what the functions declare.
+// TestContract_BucketsAndEvents checks that the documented lists of buckets and event types match
+// the definitions of the functions.
 func TestContract_BucketsAndEvents(t *testing.T) {
 	buckets, events := map[string]bool{}, map[string]bool{}
 	for _, fn := range functions.Values() {

@@ -19,14 +19,14 @@ import (
 	"muster/runtime/natstest"
 )
 
-// hears waits until a program has printed a text.
-func (o *output) hears(t *testing.T, text string) {
+// waitText waits until the buffer contains text.
+func (o *syncBuffer) waitText(t *testing.T, text string) {
 	t.Helper()
 	natstest.Eventually(t, startLimit, "it says "+text, func() bool { return strings.Contains(o.String(), text) })
 }
 
-// idling is a script that says its pid, and which signals it gets.
-const idling = `trap 'echo TERM; exit 7' TERM; trap 'echo HUP' HUP; echo $$; while :; do sleep 0.1; done`
+// idleScript prints its pid, and then the signals that it receives.
+const idleScript = `trap 'echo TERM; exit 7' TERM; trap 'echo HUP' HUP; echo $$; while :; do sleep 0.1; done`
 
 func TestRegister(t *testing.T) {
 	t.Parallel()
@@ -46,11 +46,11 @@ func TestRegister(t *testing.T) {
 	for service, test := range map[string]func(t *testing.T, service string){
 		"stopped": func(t *testing.T, service string) {
 			line := natstest.StartProxy(t, url)
-			p := start(t, service, "--nats", line.URL(), "--drain", "10ms", "--check-every", "1m", "--", "sh", "-c", idling)
-			foundAt(t, nc, service, here)
-			p.out.hears(t, "\n")
+			p := start(t, service, "--nats", line.URL(), "--drain", "10ms", "--check-every", "1m", "--", "sh", "-c", idleScript)
+			waitBackendAt(t, nc, service, here)
+			p.out.waitText(t, "\n")
 			p.signal(syscall.SIGHUP)
-			p.out.hears(t, "HUP")
+			p.out.waitText(t, "HUP")
 			deregistered := expectDeregistration(t, nc, service)
 			var first atomic.Bool
 			line.OnClientBytes(func(b []byte) {
@@ -67,22 +67,22 @@ func TestRegister(t *testing.T) {
 			deregistered()
 		},
 		"drains": func(t *testing.T, service string) {
-			p := start(t, service, "--drain", "10m", "--", "sh", "-c", idling)
-			foundAt(t, nc, service, here)
-			p.out.hears(t, "\n")
+			p := start(t, service, "--drain", "10m", "--", "sh", "-c", idleScript)
+			waitBackendAt(t, nc, service, here)
+			p.out.waitText(t, "\n")
 			p.signal(syscall.SIGTERM)
-			becomes(t, nc, nil, service, "fresh -", startLimit)
+			waitLookup(t, nc, nil, service, "fresh -", startLimit)
 			for n := range 2 { // one trap could still run beside that of an early SIGTERM
 				p.signal(syscall.SIGHUP)
-				p.out.hears(t, strings.Repeat("HUP\n", n+1))
+				p.out.waitText(t, strings.Repeat("HUP\n", n+1))
 			}
 			p.signal(syscall.SIGTERM)
 			ends(t, p, 7)
 		},
 		"command-killed": func(t *testing.T, service string) {
-			p := start(t, service, "--check-every", "1m", "--", "sh", "-c", idling)
-			foundAt(t, nc, service, here)
-			p.out.hears(t, "\n")
+			p := start(t, service, "--check-every", "1m", "--", "sh", "-c", idleScript)
+			waitBackendAt(t, nc, service, here)
+			p.out.waitText(t, "\n")
 			deregistered := expectDeregistration(t, nc, service)
 			pid, err := strconv.Atoi(strings.TrimSpace(p.out.String()))
 			if err != nil || syscall.Kill(pid, syscall.SIGKILL) != nil {
@@ -94,16 +94,16 @@ func TestRegister(t *testing.T) {
 		"starts-without-nats-and-is-killed": func(t *testing.T, service string) {
 			line := natstest.StartProxy(t, url)
 			line.Cut()
-			p := start(t, service, "--nats", line.URL(), "--", "sh", "-c", idling)
-			p.out.hears(t, "\n")
+			p := start(t, service, "--nats", line.URL(), "--", "sh", "-c", idleScript)
+			p.out.waitText(t, "\n")
 			line.Heal()
-			foundAt(t, nc, service, here)
+			waitBackendAt(t, nc, service, here)
 			if goruntime.GOOS == "linux" {
 				p.signal(syscall.SIGKILL)
 			} else { // only Linux signals a child when its parent dies
 				p.signal(syscall.SIGTERM)
 			}
-			p.out.hears(t, "TERM")
+			p.out.waitText(t, "TERM")
 		},
 		"check-http": func(t *testing.T, service string) {
 			var status atomic.Int32 // 0: it hangs
@@ -118,19 +118,19 @@ func TestRegister(t *testing.T) {
 			start(t, service, "--check-http", web.URL)
 			for _, bad := range []int32{503, 0} {
 				status.Store(204)
-				foundAt(t, nc, service, here)
+				waitBackendAt(t, nc, service, here)
 				status.Store(bad)
-				becomes(t, nc, nil, service, "fresh -", startLimit)
+				waitLookup(t, nc, nil, service, "fresh -", startLimit)
 			}
 		},
 		"check": func(t *testing.T, service string) {
 			file := filepath.Join(t.TempDir(), "well")
-			start(t, service, "--check", "cat "+file).err.hears(t, "exit status 1: cat")
-			becomes(t, nc, nil, service, "ServiceNotFound", startLimit)
+			start(t, service, "--check", "cat "+file).err.waitText(t, "exit status 1: cat")
+			waitLookup(t, nc, nil, service, "ServiceNotFound", startLimit)
 			if err := os.WriteFile(file, nil, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			foundAt(t, nc, service, here)
+			waitBackendAt(t, nc, service, here)
 		},
 		"refused": func(t *testing.T, service string) {
 			ends(t, start(t, service, "--", "./no-such-program"), 127)
@@ -138,8 +138,8 @@ func TestRegister(t *testing.T) {
 			for _, bad := range []string{"--address=0.0.0.0:80", "--address=web", "--check-every=0s", "--drain=-1s", "--check-http=127.0.0.1:1"} {
 				ends(t, start(t, service, bad, "--", "true"), 2)
 			}
-			becomes(t, nc, nil, service, "ServiceNotFound", startLimit)
-			ask(t, nc, "muster.resolve.define."+service, `{"static":{}}`).ok(t)
+			waitLookup(t, nc, nil, service, "ServiceNotFound", startLimit)
+			mustRequest(t, nc, "muster.resolve.define."+service, `{"static":{}}`).mustSucceed(t)
 			ends(t, start(t, service), 3)
 		},
 	} {
@@ -163,7 +163,7 @@ func expectDeregistration(t *testing.T, nc *nats.Conn, service string) (wait fun
 		if _, err := requests.NextMsg(startLimit); err != nil {
 			t.Fatalf("wait for the deregistration: %v", err)
 		}
-		becomes(t, nc, nil, service, "fresh -", startLimit)
+		waitLookup(t, nc, nil, service, "fresh -", startLimit)
 	}
 }
 
@@ -174,13 +174,13 @@ func TestRegister_LeaseFollowsTheConnection(t *testing.T) {
 		startResolve(t, url, "resolve")
 		nc, line := natstest.Connect(t, url), natstest.StartProxy(t, url)
 		p := launch(t, "register", "web", "w1", "--nats", line.URL(), "--address", "10.0.0.1:80", "--check-every", "500ms")
-		foundAt(t, nc, "web", "10.0.0.1:80")
+		waitBackendAt(t, nc, "web", "10.0.0.1:80")
 		line.Blackhole(true)
-		becomes(t, nc, nil, "web", "fresh -", 5*time.Second)
+		waitLookup(t, nc, nil, "web", "fresh -", 5*time.Second)
 		line.Blackhole(false)
-		foundAt(t, nc, "web", "10.0.0.1:80")
+		waitBackendAt(t, nc, "web", "10.0.0.1:80")
 		p.signal(syscall.SIGKILL)
-		becomes(t, nc, nil, "web", "fresh -", 5*time.Second)
+		waitLookup(t, nc, nil, "web", "fresh -", 5*time.Second)
 	})
 }
 
@@ -192,20 +192,20 @@ func TestRegister_TwoProcessesWithOneName(t *testing.T) {
 		nc := natstest.Connect(t, url)
 		const here, there = "10.0.0.1:80", "10.0.0.2:80"
 		first := launch(t, "register", "web", "w1", "--nats", url, "--address", here, "--check-every", "500ms")
-		first.err.hears(t, "registered")
+		first.err.waitText(t, "registered")
 		second := launch(t, "register", "web", "w1", "--nats", url, "--address", there, "--check-every", "1m")
-		first.err.hears(t, "taken")
+		first.err.waitText(t, "taken")
 		asked, err := nc.SubscribeSync("muster.resolve.register.web.w1")
 		for i := 0; i < 2 && err == nil; i++ {
 			_, err = asked.NextMsg(startLimit)
 		}
-		if f := mustLook(t, nc, nil, "web"); err != nil || !strings.Contains(f.raw, there) || strings.Count(first.err.String(), "taken") != 1 {
+		if f := mustLookup(t, nc, nil, "web"); err != nil || !strings.Contains(f.raw, there) || strings.Count(first.err.String(), "taken") != 1 {
 			t.Errorf("after the first has asked again: %s, %v", f.raw, err)
 		}
 		second.signal(syscall.SIGINT)
 		if code := second.waitExit(startLimit); code != 0 {
 			t.Errorf("exit code %d", code)
 		}
-		foundAt(t, nc, "web", here)
+		waitBackendAt(t, nc, "web", here)
 	})
 }

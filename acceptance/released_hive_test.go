@@ -14,9 +14,9 @@ func TestReleased_HiveUnderAConfig(t *testing.T) {
 	t.Parallel()
 	file, s := buildReleased(t, firstRelease), natstest.Start(t)
 	serveProcess(t, s.URL(), "declare")
-	h := &commanded{t: t, nc: natstest.Connect(t, s.URL())}
+	h := &hookHive{t: t, nc: natstest.Connect(t, s.URL())}
 	launchReleased(t, file, "hive", "--nats", s.URL(), "--name", "h1")
-	ask(t, h.nc, "muster.declare.apply.h1", `{"agents":{"a":{"state":"up","config":{"n":1}},"b":{"state":"up"}}}`).ok(t)
+	mustRequest(t, h.nc, "muster.declare.apply.h1", `{"agents":{"a":{"state":"up","config":{"n":1}},"b":{"state":"up"}}}`).mustSucceed(t)
 	natstest.Eventually(t, startLimit, "only the agent without a config is in sync", func() bool {
 		s := h.status()
 		return !s.InSync && s.Agents["b"].InSync && strings.Contains(s.Agents["a"].Error, "upgrade")

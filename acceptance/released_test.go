@@ -46,7 +46,7 @@ func buildReleased(t *testing.T, released string) string {
 	building.Lock()
 	defer building.Unlock()
 	dir, file := t.TempDir(), filepath.Join(binaryDir, released)
-	if exists(file) {
+	if fileExists(file) {
 		return file
 	}
 	script := fmt.Sprintf("git -c safe.directory='*' archive %s | tar -x -C %s && cd %s && go build -o %s ./cmd/muster", released, dir, dir, file)
@@ -64,8 +64,8 @@ var addedSince = strings.NewReplacer(`,"observed_at":null,"restarts":0,"since":n
 // launchReleased starts the program of a release.
 func launchReleased(t *testing.T, file string, args ...string) *program {
 	t.Helper()
-	p := prepare(t, args...)
-	p.cmd.Path, p.permitted = file, false
+	p := newProgram(t, args...)
+	p.cmd.Path, p.checkPermissions = file, false
 	p.start()
 	return p
 }
@@ -86,19 +86,19 @@ func releasedStored(t *testing.T, _, file string) {
 	}
 	for _, r := range []request{
 		{subject: "muster.declare.apply.h1", body: `{"agents":{"a":{"state":"up"},"b":{"state":"paused"},"c":{"state":"destroyed"}}}`},
-		{subject: "muster.declare.set.h1.d", body: state("offline"), headers: []string{wire.HeaderRequestID, "kept"}},
-		{subject: "muster.declare.set.h2.a", body: state("up")},
+		{subject: "muster.declare.set.h1.d", body: stateBody("offline"), headers: []string{wire.HeaderRequestID, "kept"}},
+		{subject: "muster.declare.set.h2.a", body: stateBody("up")},
 		{subject: "muster.resolve.define.fixed", body: `{"static":{"x0":"[fd00::1]:80"}}`},
 		{subject: "muster.resolve.define.leased", body: `{"leases":{}}`},
 		{subject: "muster.resolve.register.web.w1", body: `{"address":"[fd00::1]:80","ttl":"1h"}`},
 		{subject: "muster.join.start.r1", body: joinBody("172.20.15.22", sleds...)},
 	} {
-		ask(t, nc, r.subject, r.body, r.headers...).ok(t)
+		mustRequest(t, nc, r.subject, r.body, r.headers...).mustSucceed(t)
 	}
-	wantedOf(t, nc, wire.BucketWanted).put("h3", `{"note":{"by":"hand"},"agents":{"a":{"state":"up","color":[1,2.50]}}}`)
+	openBucket(t, nc, wire.BucketWanted).put("h3", `{"note":{"by":"hand"},"agents":{"a":{"state":"up","color":[1,2.50]}}}`)
 	waitState(t, nc, "r1", join.AwaitingCompletion)
-	ask(t, nc, "muster.join.complete.r1", "").ok(t)
-	ask(t, nc, "muster.join.start.r2", rackBody("r2", "172.20.15.22", "2FAKE900", "2FAKE901", "2FAKE902")).ok(t) // nobody comes
+	mustRequest(t, nc, "muster.join.complete.r1", "").mustSucceed(t)
+	mustRequest(t, nc, "muster.join.start.r2", rackBody("r2", "172.20.15.22", "2FAKE900", "2FAKE901", "2FAKE902")).mustSucceed(t) // nobody comes
 
 	// Moving parts, such as ages, are taken out, and so is the hive of the trigger. A service's revision moves once its answer is stored.
 	moving := regexp.MustCompile(`"(age_ms|observed_at|reported_at)":("[^"]*"|[0-9]+)`)
@@ -109,8 +109,8 @@ func releasedStored(t *testing.T, _, file string) {
 			"join.operation.r1", "join.complete.r1", "join.network.r2", "join.racks", "resolve.lookup.fixed", "resolve.lookup.leased",
 			"resolve.lookup.web", "resolve.services",
 		} {
-			a := ask(t, nc, "muster."+subject, "")
-			a.ok(t)
+			a := mustRequest(t, nc, "muster."+subject, "")
+			a.mustSucceed(t)
 			said := moving.ReplaceAllString(addedSince.Replace(string(a.raw)), `"$1":0`)
 			if strings.HasPrefix(subject, "resolve.") {
 				said = revisions.ReplaceAllString(said, `"revision":0`)
@@ -126,7 +126,7 @@ func releasedStored(t *testing.T, _, file string) {
 		t.Errorf("the released program ends with %d", code)
 	}
 	trigger := nats.NewMsg(wire.TriggerSubject(wire.Declare, "set", "h4", "a")) // waits in the queue for who comes
-	trigger.Data = []byte(state("up"))
+	trigger.Data = []byte(stateBody("up"))
 	for name, value := range map[string]string{"specversion": "1.0", "id": "1", "source": "/released", "type": "t"} {
 		trigger.Header["ce-"+name] = []string{value}
 	}
@@ -134,10 +134,10 @@ func releasedStored(t *testing.T, _, file string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := js.PublishMsg(ctx(t), trigger); err != nil {
+	if _, err := js.PublishMsg(testContext(t), trigger); err != nil {
 		t.Fatal(err)
 	}
-	events, err := js.Stream(ctx(t), wire.StreamEvents)
+	events, err := js.Stream(testContext(t), wire.StreamEvents)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,29 +153,29 @@ func releasedStored(t *testing.T, _, file string) {
 			t.Errorf("the release said\n%s\nand now it is\n%s", before[i], after[i])
 		}
 	}
-	again := ask(t, nc, "muster.declare.set.h1.d", state("offline"), wire.HeaderRequestID, "kept").ok(t)
-	if first := ask(t, nc, "muster.declare.view.h1", "").ok(t); !again.Changed || again.Revision != first.Revision {
+	again := mustRequest(t, nc, "muster.declare.set.h1.d", stateBody("offline"), wire.HeaderRequestID, "kept").mustSucceed(t)
+	if first := mustRequest(t, nc, "muster.declare.view.h1", "").mustSucceed(t); !again.Changed || again.Revision != first.Revision {
 		t.Errorf("a request that the release answered with %d is answered %+v", first.Revision, again)
 	}
 	var past wire.History
-	if ask(t, nc, "muster.declare.history.h2", "").into(t, &past); len(past.Changes) != 1 || !past.Complete {
+	if mustRequest(t, nc, "muster.declare.history.h2", "").mustDecode(t, &past); len(past.Changes) != 1 || !past.Complete {
 		t.Fatalf("the history of what the release stored: %+v", past)
 	}
-	if undone := ask(t, nc, "muster.declare.undo.h2", fmt.Sprintf(`{"revision":%d}`, past.Changes[0].Revision)).ok(t); undone.Agents["a"].State != wire.Offline {
+	if undone := mustRequest(t, nc, "muster.declare.undo.h2", fmt.Sprintf(`{"revision":%d}`, past.Changes[0].Revision)).mustSucceed(t); undone.Agents["a"].State != wire.Offline {
 		t.Errorf("its change undone: %+v", undone)
 	}
 	natstest.Eventually(t, startLimit, "the trigger is applied", func() bool {
-		a, err := try(nc, time.Second, "muster.declare.view.h4", "")
+		a, err := tryRequest(nc, time.Second, "muster.declare.view.h4", "")
 		return err == nil && a.failure == nil
 	})
-	ask(t, nc, "muster.declare.set.h3.b", state("up")).ok(t)
-	value, _ := wantedOf(t, nc, wire.BucketWanted).value("h3")
+	mustRequest(t, nc, "muster.declare.set.h3.b", stateBody("up")).mustSucceed(t)
+	value, _ := openBucket(t, nc, wire.BucketWanted).value("h3")
 	if !strings.Contains(value, `"note":{"by":"hand"}`) || !strings.Contains(value, `"color":[1,2.50]`) {
 		t.Errorf("what was put by hand is gone: %s", value)
 	}
 	var info *jetstream.StreamInfo
 	natstest.Eventually(t, startLimit, "there are new events", func() bool {
-		info, err = events.Info(ctx(t))
+		info, err = events.Info(testContext(t))
 		return err == nil && info.State.LastSeq > had
 	})
 	if info.State.FirstSeq != 1 {
@@ -204,21 +204,21 @@ func releasedBeside(t *testing.T, release, file string) {
 	for round, st := range []string{"up", "offline", "paused", "up", "destroyed"} {
 		for i := range 8 { // some at either replica
 			hive := fmt.Sprintf("h%d", 1+i%2)
-			ask(t, nc, fmt.Sprintf("muster.declare.set.%s.a%d", hive, i), state(st), wire.HeaderRequestID, fmt.Sprintf("%d-%d", round, i)).ok(t)
+			mustRequest(t, nc, fmt.Sprintf("muster.declare.set.%s.a%d", hive, i), stateBody(st), wire.HeaderRequestID, fmt.Sprintf("%d-%d", round, i)).mustSucceed(t)
 		}
 		for _, hive := range []string{"h1", "h2"} {
 			natstest.Eventually(t, startLimit, hive+" is in sync as "+st, func() bool {
 				var status hiveSynced
-				a := ask(t, nc, "muster.declare.status."+hive, "")
+				a := mustRequest(t, nc, "muster.declare.status."+hive, "")
 				return a.failure == nil && json.Unmarshal(a.raw, &status) == nil && status.InSync
 			})
-			if got := lines(t, filepath.Join(did, hive)); len(got) == 0 || !strings.HasSuffix(got[len(got)-1], " "+st) {
+			if got := readLines(t, filepath.Join(did, hive)); len(got) == 0 || !strings.HasSuffix(got[len(got)-1], " "+st) {
 				t.Errorf("%s is in sync as %s and did %q", hive, st, got)
 			}
 		}
 	}
 	for i := range 8 { // a destroyed one, created by a replica of either
-		ask(t, nc, fmt.Sprintf("muster.declare.create.h%d.a%d", 1+i%2, i), state("up")).ok(t)
+		mustRequest(t, nc, fmt.Sprintf("muster.declare.create.h%d.a%d", 1+i%2, i), stateBody("up")).mustSucceed(t)
 	}
 
 	// A rack of sleds of both, one of either kind the first peer.
@@ -235,9 +235,9 @@ func releasedBeside(t *testing.T, release, file string) {
 			waitIdentity(t, nc, serial, "answers", func(wire.Identity) bool { return true })
 		}
 		rack := fmt.Sprintf("r%d", n)
-		ask(t, nc, "muster.join.start."+rack, rackBody(rack, "172.20.15.22", sleds...)).ok(t)
+		mustRequest(t, nc, "muster.join.start."+rack, rackBody(rack, "172.20.15.22", sleds...)).mustSucceed(t)
 		waitState(t, nc, rack, join.AwaitingCompletion)
-		ask(t, nc, "muster.join.complete."+rack, "").ok(t)
+		mustRequest(t, nc, "muster.join.complete."+rack, "").mustSucceed(t)
 	}
 
 	// Its own caller, with its exit codes.
@@ -246,8 +246,8 @@ func releasedBeside(t *testing.T, release, file string) {
 		code int
 		says string
 	}{
-		{[]string{"declare.set.h5.a", state("destroyed")}, 0, `"state":"destroyed"`},
-		{[]string{"declare.set.h5.a", state("up")}, 3, `"AgentDestroyed"`},
+		{[]string{"declare.set.h5.a", stateBody("destroyed")}, 0, `"state":"destroyed"`},
+		{[]string{"declare.set.h5.a", stateBody("up")}, 3, `"AgentDestroyed"`},
 		{[]string{"declare.set.h5.a", `{"state":"destroyed","if_revision":1}`}, 4, `"RevisionMismatch"`},
 		{[]string{"declare.nothing"}, 5, ""},
 	} {
@@ -260,8 +260,8 @@ func releasedBeside(t *testing.T, release, file string) {
 	}
 
 	// With two of today's, one of them gets the changes, and nothing is lost when the older one stops.
-	changes := keepChanging(t, s.url)
-	busiest(t, []*program{old, today, serveProcess(t, s.url)})
+	changes := startWriteLoad(t, s.url)
+	waitBusiest(t, []*program{old, today, serveProcess(t, s.url)})
 	old.signal(syscall.SIGTERM)
 	natstest.Eventually(t, startLimit, "no older replica is named", func() bool {
 		_, body := today.get("/readyz")
@@ -274,7 +274,7 @@ func releasedBeside(t *testing.T, release, file string) {
 func TestReleased_Users(t *testing.T) { eachRelease(t, releasedUsers) }
 
 func releasedUsers(t *testing.T, release, file string) {
-	s := &lockedServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
+	s := &authServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
 	args := []string{"perms", "--out", s.dir, "--role", "function:all", "--role", "operator", "--role", "reader", "--role", "hive:h1"}
 	for _, serial := range serials(3) {
 		args = append(args, "--role", "sled:913-0000019:"+serial)
@@ -288,7 +288,7 @@ func releasedUsers(t *testing.T, release, file string) {
 	}
 	s.Node = natstest.StartConfig(t, conf)
 	start := func(user string, args ...string) *program {
-		return launchReleased(t, binary(), s.as(user, append(args, "--http", "127.0.0.1:0")...)...) // it may be refused something
+		return launchReleased(t, musterBinary(), s.argsAs(user, append(args, "--http", "127.0.0.1:0")...)...) // it may be refused something
 	}
 	replicas, edges := []*program{start("function.all", "serve"), start("function.all", "serve")}, []*program{start("hive.h1", "hive", "--name", "h1")}
 	for _, serial := range serials(3) {
@@ -298,27 +298,27 @@ func releasedUsers(t *testing.T, release, file string) {
 		p.waitReady()
 	}
 	operator, reader := s.connect("operator.operator"), s.connect("reader.reader")
-	ask(t, operator, "muster.declare.set.h1.a", state("up"), wire.HeaderRequestID, "once").ok(t)
+	mustRequest(t, operator, "muster.declare.set.h1.a", stateBody("up"), wire.HeaderRequestID, "once").mustSucceed(t)
 	var hives wire.Hives
-	if ask(t, reader, "muster.declare.list", "").into(t, &hives); len(hives.Hives) != 1 {
+	if mustRequest(t, reader, "muster.declare.list", "").mustDecode(t, &hives); len(hives.Hives) != 1 {
 		t.Errorf("listed: %+v", hives)
 	}
-	ask(t, operator, "muster.resolve.register.web.w1", `{"address":"[fd00::1]:80"}`).ok(t)
-	ask(t, operator, "muster.join.start.r1", joinBody("172.20.15.22", serials(3)...)).ok(t)
+	mustRequest(t, operator, "muster.resolve.register.web.w1", `{"address":"[fd00::1]:80"}`).mustSucceed(t)
+	mustRequest(t, operator, "muster.join.start.r1", joinBody("172.20.15.22", serials(3)...)).mustSucceed(t)
 	waitState(t, reader, "r1", join.AwaitingCompletion)
-	ask(t, operator, "muster.join.complete.r1", "").ok(t)
+	mustRequest(t, operator, "muster.join.complete.r1", "").mustSucceed(t)
 	natstest.Eventually(t, startLimit, "the hive is in sync and the backend found", func() bool {
 		var status hiveSynced
-		ask(t, reader, "muster.declare.status.h1", "").into(t, &status)
-		return status.InSync && strings.Contains(string(ask(t, reader, "muster.resolve.lookup.web", "").raw), `"w1"`)
+		mustRequest(t, reader, "muster.declare.status.h1", "").mustDecode(t, &status)
+		return status.InSync && strings.Contains(string(mustRequest(t, reader, "muster.resolve.lookup.web", "").raw), `"w1"`)
 	})
 	if release == secondRelease { // its users may not scan the rollouts, which a replica tries once there are many
-		a := &apiary{t: t, nc: operator}
+		a := &fakeFleet{t: t, nc: operator}
 		for i := range 20 {
 			a.roll(fmt.Sprint("r", i), `{"a":{"state":"up"}}`, `"healthy_for":"0s"`, wire.RolloutDone)
 		}
 		var list wire.Rollouts
-		if a.ask("rollout.list", "").into(t, &list); len(list.Rollouts) != 20 {
+		if a.request("rollout.list", "").mustDecode(t, &list); len(list.Rollouts) != 20 {
 			t.Errorf("listed: %+v", list)
 		}
 	}

@@ -29,12 +29,12 @@ func startReleasedFleet(t *testing.T) releasedFleet {
 	f.replica = launchReleased(t, file, "serve", "--nats", f.url, "--http", "127.0.0.1:0")
 	f.replica.waitReady()
 	for _, h := range f.hives {
-		h.process = prepare(t, "hive", "--nats", f.url, "--name", h.name, "--run", "--store", h.store, "--look-every", webCheckEvery.String())
+		h.process = newProgram(t, "hive", "--nats", f.url, "--name", h.name, "--run", "--store", h.store, "--look-every", webCheckEvery.String())
 		h.process.cmd.Path = file
 		h.process.cmd.Env = append(h.process.cmd.Env, "MUSTER_ADDRESS="+h.address) // its agents inherit this
 		h.process.start()
-		f.ask("declare.set."+h.name+".web", f.plainAgent("v1")).ok(t)
-		f.ask("declare.label."+h.name, `{"labels":{"tier":"web"}}`).ok(t)
+		f.request("declare.set."+h.name+".web", f.plainAgent("v1")).mustSucceed(t)
+		f.request("declare.label."+h.name, `{"labels":{"tier":"web"}}`).mustSucceed(t)
 	}
 	f.waitAllServing("v1")
 	return f
@@ -53,11 +53,11 @@ func (f releasedFleet) startRollout(name, agent, options string) {
 // askNewReplica repeats a request until it reaches a replica that accepts it.
 func (f releasedFleet) askNewReplica(op, body string) {
 	f.t.Helper()
-	a := f.ask(op, body)
+	a := f.request(op, body)
 	for tries := 0; a.failure != nil && tries < 60; tries++ {
-		a = f.ask(op, body)
+		a = f.request(op, body)
 	}
-	a.ok(f.t)
+	a.mustSucceed(f.t)
 }
 
 func (f releasedFleet) wantRollout(name string, want wire.RolloutStage) {
@@ -98,8 +98,8 @@ func TestReleased_HiveStoreKeepsRunningAgents(t *testing.T) {
 	}
 	unchanged := func(after string) {
 		t.Helper()
-		if now := h.apps(); !maps.Equal(now, before) || !exists(data) {
-			t.Fatalf("after %s the processes are %v, want %v; data exists: %t", after, now, before, exists(data))
+		if now := h.apps(); !maps.Equal(now, before) || !fileExists(data) {
+			t.Fatalf("after %s the processes are %v, want %v; data exists: %t", after, now, before, fileExists(data))
 		}
 	}
 	h.upgrade()
@@ -107,15 +107,15 @@ func TestReleased_HiveStoreKeepsRunningAgents(t *testing.T) {
 	unchanged("the upgrade")
 
 	sorted := fmt.Sprintf(`{"state":"up","config":{"command":[%q],"env":{"PORT":"%d","VERSION":"v1"}}}`, f.app, f.port)
-	wantedOf(t, f.nc, wire.BucketWanted).put(h.name, `{"agents":{"web":`+sorted+`}}`)
+	openBucket(t, f.nc, wire.BucketWanted).put(h.name, `{"agents":{"web":`+sorted+`}}`)
 	h.waitServing("v1")
 	unchanged("sorting the keys")
 
-	f.ask("declare.set.h1.web", f.agent("v2-typo")).ok(t)
+	f.request("declare.set.h1.web", f.agent("v2-typo")).mustSucceed(t)
 	natstest.Eventually(t, startLimit, "the typo is reported", func() bool { return h.status().Agents["web"].Error != "" })
 	unchanged("a typo")
 
-	f.ask("declare.set.h1.web", state("offline")).ok(t)
+	f.request("declare.set.h1.web", stateBody("offline")).mustSucceed(t)
 	h.waitServing("")
 }
 
@@ -134,11 +134,11 @@ func TestReleased_RolloutContinuesAfterUpgrade(t *testing.T) {
 	f.waitAllServing("v2")
 	for _, h := range f.hives {
 		var history wire.History
-		if f.ask("declare.history."+h.name, "").into(t, &history); len(history.Changes) != 2 {
+		if f.request("declare.history."+h.name, "").mustDecode(t, &history); len(history.Changes) != 2 {
 			t.Errorf("%s should have been changed once: %+v", h.name, history)
 		}
 	}
-	f.ask("rollout.return.v2", "").ok(t)
+	f.request("rollout.return.v2", "").mustSucceed(t)
 	f.wantRollout("v2", wire.RolloutReturned)
 	f.waitAllServing("v1")
 	f.waitFindings()
@@ -165,7 +165,7 @@ func TestReleased_HiveWithoutAFeatureIsSkipped(t *testing.T) {
 	if apply.waitExit(startLimit) == 0 || !strings.Contains(apply.out.String()+apply.err.String(), "upgrade this hive") {
 		t.Error("apply should fail and ask for an upgrade")
 	}
-	if s := old.status(); s.Revision != revision || old.runs("v1") != nil {
+	if s := old.status(); s.Revision != revision || old.checkRunning("v1") != nil {
 		t.Errorf("h1 should keep revision %d and v1: %+v", revision, s)
 	}
 }
@@ -185,7 +185,7 @@ func TestReleased_ReplicaBesideNewRollouts(t *testing.T) {
 
 	terminate(current)
 	for end := time.Now().Add(4 * time.Second); time.Now().Before(end); <-time.After(200 * time.Millisecond) {
-		if list := f.ask("rollout.list", ""); list.failure != nil || strings.Contains(string(list.raw), string(wire.CorruptRecord)) {
+		if list := f.request("rollout.list", ""); list.failure != nil || strings.Contains(string(list.raw), string(wire.CorruptRecord)) {
 			t.Fatalf("the older replica lists %s", list.raw)
 		}
 	}

@@ -15,10 +15,11 @@ import (
 	"muster/runtime/spec"
 )
 
-// replica is a function in this process, on its own connection.
+// replica serves one Muster function (a NATS service such as declare) inside the test process, on
+// its own connection.
 type replica struct {
 	t       testing.TB
-	name    string // the function's name: the token behind muster. in its subjects
+	name    string // replaces the function's name in subjects: muster.<name>.<op>
 	bus     *runtime.Bus
 	fn      runtime.Function
 	service *runtime.Service
@@ -26,19 +27,20 @@ type replica struct {
 	stopped bool
 }
 
-// startReplica serves declare under a name and returns once it is ready. Two replicas with different names share their
-// buckets and nothing else, so that a caller can choose between them.
+// startReplica serves the declare function under the given name and waits until it is ready.
+// Replicas with different names share their buckets but not their subjects, so a test can choose
+// the replica that handles a request.
 func startReplica(t testing.TB, url, name string) *replica {
 	t.Helper()
-	return connectReplica(t, url, name).ready()
+	return connectReplica(t, url, name).waitReady()
 }
 
-// ready returns once it is.
-func (r *replica) ready() *replica {
+// waitReady waits until all readiness checks pass, and returns r.
+func (r *replica) waitReady() *replica {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), startLimit)
 	defer cancel()
-	natstest.Eventually(r.t, startLimit, "replica "+r.name+" is ready", func() bool { return r.problem(ctx) == "" })
+	natstest.Eventually(r.t, startLimit, "replica "+r.name+" is ready", func() bool { return r.failingCheck(ctx) == "" })
 	return r
 }
 
@@ -50,9 +52,11 @@ func connectReplica(t testing.TB, url, name string) *replica {
 	})
 }
 
+// connectFunction serves the function that makeFunction returns under the given name, until the
+// test ends. It does not wait for readiness.
 func connectFunction(t testing.TB, url, name string, makeFunction func(*runtime.Bus, *slog.Logger) runtime.Function) *replica {
 	t.Helper()
-	log := &output{}
+	log := &syncBuffer{}
 	logger := slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	bus, err := runtime.Connect(runtime.Options{Name: name, Dial: runtime.URL(url), Replicas: natstest.Copies(url, 1), Log: logger})
 	if err != nil {
@@ -75,8 +79,8 @@ func connectFunction(t testing.TB, url, name string, makeFunction func(*runtime.
 	return r
 }
 
-// problem is the first check that fails, "" for none.
-func (r *replica) problem(ctx context.Context) string {
+// failingCheck describes the first readiness check that fails, or returns "" if all pass.
+func (r *replica) failingCheck(ctx context.Context) string {
 	for _, c := range r.bus.Checks(ctx, []runtime.Function{r.fn}) {
 		if !c.OK {
 			return c.Name + ": " + c.Detail
@@ -100,16 +104,17 @@ func (r *replica) stop() {
 	}
 }
 
-// subject is muster.<this replica's name>.<op>[.<id>…].
+// subject returns the subject of an op on this replica. op may include ids, as in "set.h1.web".
 func (r *replica) subject(op string) string { return "muster." + r.name + "." + op }
 
-// pair is two replicas on a bus, each under a name of its own, and a caller's connection.
-func pair(t testing.TB, urlA, urlB string) (a, b *replica) {
+// startReplicaPair starts two replicas of declare, named declareA and declareB.
+func startReplicaPair(t testing.TB, urlA, urlB string) (a, b *replica) {
 	t.Helper()
 	return startReplica(t, urlA, "declareA"), startReplica(t, urlB, "declareB")
 }
 
-// serveAs is serveProcess for a URL that names its own user. The replica is stopped with SIGTERM.
+// serveAs is like serveProcess, for a URL that has its own credentials. The form --nats=URL keeps
+// newProgram from adding the default ones. The replica is stopped with SIGTERM when the test ends.
 func serveAs(t *testing.T, url string, args ...string) *program {
 	t.Helper()
 	p := launch(t, append([]string{"serve", "--nats=" + url, "--http", "127.0.0.1:0"}, args...)...)

@@ -21,16 +21,16 @@ func TestResolveRefusesGarbage(t *testing.T) {
 		nc := natstest.Connect(t, s.URL())
 		id := micro(t, nc, "$SRV.PING.muster-resolve").ID
 		l := register(t, nc, nil, "orderly", "b", "1h")
-		becomes(t, nc, nil, "orderly", "fresh b", startLimit) // a registration may take a moment to show
+		waitLookup(t, nc, nil, "orderly", "fresh b", startLimit) // a registration may take a moment to show
 		asked := 0
 		refused := func(op, subject, body string) {
 			t.Helper()
 			if asked++; asked%10 == 0 {
-				if f := mustLook(t, nc, nil, "orderly"); !f.still("fresh b") {
+				if f := mustLookup(t, nc, nil, "orderly"); !f.matches("fresh b") {
 					t.Errorf("a lookup between invalid requests: %s", f.raw)
 				}
 			}
-			if got := ask(t, nc, subject, body); got.failure == nil || got.failure.Code != wire.InvalidRequest {
+			if got := mustRequest(t, nc, subject, body); got.failure == nil || got.failure.Code != wire.InvalidRequest {
 				t.Errorf("%s of %.100q: %.200s", op, body, got.raw)
 			} else if len(body) > 60 && strings.Contains(got.failure.Message, body) {
 				t.Errorf("%s: the message repeats the body: %s", op, got.failure.Message)
@@ -39,7 +39,7 @@ func TestResolveRefusesGarbage(t *testing.T) {
 		schemas := schemasIn(t, nc, "resolve")
 		for op, e := range endpointsOf(t, nc, "resolve") {
 			subject := requestSubject(e.Subject, schemas[op].Subject)
-			for _, body := range garbage() {
+			for _, body := range invalidBodies() {
 				refused(op, subject, body)
 			}
 			properties := schemas[op].Request.Properties
@@ -63,24 +63,24 @@ func TestResolveRefusesGarbage(t *testing.T) {
 			}
 			for _, body := range []string{"", " ", "{}", string(b)} {
 				asked++
-				got := ask(t, nc, subject, body)
+				got := mustRequest(t, nc, subject, body)
 				required := schemas[op].Request.Required
 				switch {
 				case len(required) > 0:
-					if e := got.refused(t, wire.InvalidRequest); e.Details["field"] != required[0] {
+					if e := got.mustFailWith(t, wire.InvalidRequest); e.Details["field"] != required[0] {
 						t.Errorf("%s of %q: field %v, want %s", op, body, e.Details["field"], required[0])
 					}
 				case op == "define", op == "announce":
-					got.refused(t, wire.InvalidRequest)
+					got.mustFailWith(t, wire.InvalidRequest)
 				case op == "lookup", op == "remove":
-					got.refused(t, wire.ServiceNotFound)
+					got.mustFailWith(t, wire.ServiceNotFound)
 				default:
-					got.ok(t)
+					got.mustSucceed(t)
 				}
 			}
 		}
 
-		ask(t, nc, "muster.resolve.heartbeat.orderly.b", withLease(l.Lease)).ok(t)
+		mustRequest(t, nc, "muster.resolve.heartbeat.orderly.b", leaseBody(l.Lease)).mustSucceed(t)
 		if got := micro(t, nc, "$SRV.PING.muster-resolve").ID; got != id || !p.running() {
 			t.Errorf("service id %s, was %s", got, id)
 		}
@@ -90,7 +90,7 @@ func TestResolveRefusesGarbage(t *testing.T) {
 				t.Errorf("a panic: %s", line)
 			}
 		}
-		if f := mustLook(t, nc, nil, "h1"); f.code != wire.ServiceNotFound {
+		if f := mustLookup(t, nc, nil, "h1"); f.code != wire.ServiceNotFound {
 			t.Errorf("garbage was stored: %s", f.raw)
 		}
 		if asked < 400 {
@@ -110,9 +110,9 @@ func TestResolveErrorCodes(t *testing.T) {
 		server.Script("_dead._tcp.rack.internal.", "SRV", dnstest.ServFail())
 		defineDNS(t, nc, plainSubject, "mgs", server)
 		defineDNS(t, nc, plainSubject, "dead", server)
-		becomes(t, nc, nil, "mgs", "fresh mgs0", startLimit)
-		ask(t, nc, "muster.resolve.define.used", `{"leases":{}}`, "Muster-Request-Id", "used").ok(t)
-		natstest.Eventually(t, startLimit, "the answer is a moment old", func() bool { return mustLook(t, nc, nil, "mgs").AgeMS > 20 })
+		waitLookup(t, nc, nil, "mgs", "fresh mgs0", startLimit)
+		mustRequest(t, nc, "muster.resolve.define.used", `{"leases":{}}`, "Muster-Request-Id", "used").mustSucceed(t)
+		natstest.Eventually(t, startLimit, "the answer is a moment old", func() bool { return mustLookup(t, nc, nil, "mgs").AgeMS > 20 })
 		covered := map[wire.Code]bool{}
 		for _, c := range []struct {
 			code          wire.Code
@@ -121,8 +121,8 @@ func TestResolveErrorCodes(t *testing.T) {
 		}{
 			{wire.ServiceNotFound, "lookup.unknown", "", nil},
 			{wire.ServiceNotFound, "remove.unknown", "", nil},
-			{wire.LeaseExpired, "heartbeat.unknown.b", withLease("x"), nil},
-			{wire.LeaseExpired, "deregister.unknown.b", withLease("x"), nil},
+			{wire.LeaseExpired, "heartbeat.unknown.b", leaseBody("x"), nil},
+			{wire.LeaseExpired, "deregister.unknown.b", leaseBody("x"), nil},
 			{wire.LeaseExpired, "register.unknown2.b", `{"address":"[fd00::1]:80","lease":"never-given"}`, nil},
 			{wire.NotResolvedYet, "lookup.dead", "", nil},
 			{wire.TooStale, "lookup.mgs", `{"max_age":"1ms"}`, nil},
@@ -136,7 +136,7 @@ func TestResolveErrorCodes(t *testing.T) {
 			{wire.UnsupportedAPIVersion, "lookup.mgs", "", []string{"Muster-Api-Version", "3"}},
 			{wire.TooLarge, "define.mgs", `{"leases":{}` + strings.Repeat(" ", 300<<10) + "}", nil},
 		} {
-			ask(t, nc, "muster.resolve."+c.subject, c.body, c.headers...).refused(t, c.code)
+			mustRequest(t, nc, "muster.resolve."+c.subject, c.body, c.headers...).mustFailWith(t, c.code)
 			covered[c.code] = true
 		}
 		declared := map[string]bool{}
@@ -145,20 +145,20 @@ func TestResolveErrorCodes(t *testing.T) {
 				declared[code] = true
 			}
 		}
-		for code := range resolveContract {
+		for code := range resolveErrorCodes {
 			if !covered[code] || !declared[string(code)] {
 				t.Errorf("%s: covered %t, in some op's list of errors %t", code, covered[code], declared[string(code)])
 			}
 		}
 		for _, ok := range []string{`{"max_age":"1h"}`, "", "{}"} {
-			ask(t, nc, "muster.resolve.lookup.mgs", ok).ok(t)
+			mustRequest(t, nc, "muster.resolve.lookup.mgs", ok).mustSucceed(t)
 		}
-		ask(t, nc, "muster.resolve.lookup.used", `{"max_age":"0s"}`).ok(t) // leases are known now
+		mustRequest(t, nc, "muster.resolve.lookup.used", `{"max_age":"0s"}`).mustSucceed(t) // leases are known now
 	})
 }
 
 // What resolve sends whether anybody asks or not.
-var resolvesOwn = regexp.MustCompile(`^(_INBOX\..*|\$KV\.muster_backends\._open\.since|\$JS\.ACK\..*|\$KV\.muster_resolved\._resolver|` +
+var resolveBackgroundSubjects = regexp.MustCompile(`^(_INBOX\..*|\$KV\.muster_backends\._open\.since|\$JS\.ACK\..*|\$KV\.muster_resolved\._resolver|` +
 	`\$SRV\.PING\.muster-resolve|muster\.resolve\._signs|` +
 	`\$JS\.API\.(STREAM\.(INFO|MSG\.GET)|CONSUMER\.(CREATE|DELETE|INFO))\.(KV_muster_(services|backends|resolved)|MUSTER_[A-Z]+)(\..*)?|` +
 	`\$JS\.API\.(STREAM\.NAMES|INFO|CONSUMER\.MSG\.NEXT\.MUSTER_TRIGGERS\.muster-resolve))$`)
@@ -168,17 +168,17 @@ func TestResolveTakesOnlyNames(t *testing.T) {
 		s := natstest.Start(t)
 		startResolve(t, s.URL(), "resolve")
 		nc := natstest.Connect(t, s.URL())
-		ask(t, nc, "muster.resolve.services", "").ok(t)
+		mustRequest(t, nc, "muster.resolve.services", "").mustSucceed(t)
 		spy := startSpy(t, s.URL())
 		raw := rawConnect(t, s.URL())
-		for _, name := range noNames {
+		for _, name := range invalidNames {
 			quoted, err := json.Marshal(name)
 			if err != nil {
 				t.Fatal(err)
 			}
 			const inBody = "muster.resolve.define.good"
 			spy.own(inBody)
-			e := ask(t, nc, inBody, fmt.Sprintf(`{"static":{%s:"[fd00::1]:80"}}`, quoted)).refused(t, wire.InvalidRequest)
+			e := mustRequest(t, nc, inBody, fmt.Sprintf(`{"static":{%s:"[fd00::1]:80"}}`, quoted)).mustFailWith(t, wire.InvalidRequest)
 			if !strings.Contains(e.Message, pattern) && name == strings.ToValidUTF8(name, "") {
 				t.Errorf("%q in a static list: %s", name, e.Message)
 			}
@@ -195,14 +195,14 @@ func TestResolveTakesOnlyNames(t *testing.T) {
 				if !strings.HasPrefix(op, "register") {
 					body = "{}"
 				}
-				got, delivered := raw.ask(subject, body)
+				got, delivered := raw.request(subject, body)
 				if empty := strings.Contains(subject+".", ".."); empty != !delivered {
 					t.Errorf("%q: delivered %t", subject, delivered)
 				}
 				if !delivered {
 					continue
 				}
-				e := got.refused(t, wire.InvalidRequest)
+				e := got.mustFailWith(t, wire.InvalidRequest)
 				if !strings.Contains(e.Message, pattern) {
 					t.Errorf("%q: the message lacks the pattern: %s", subject, e.Message)
 				}
@@ -211,11 +211,11 @@ func TestResolveTakesOnlyNames(t *testing.T) {
 				}
 			}
 		}
-		ask(t, nc, "muster.resolve.services", "").ok(t) // whatever was behind them is done
+		mustRequest(t, nc, "muster.resolve.services", "").mustSucceed(t) // whatever was behind them is done
 		spy.mu.Lock()
 		defer spy.mu.Unlock()
 		for _, subject := range slices.Sorted(maps.Keys(spy.saw)) {
-			if !spy.ours[subject] && !resolvesOwn.MatchString(subject) && subject != "muster.resolve.services" {
+			if !spy.ours[subject] && !resolveBackgroundSubjects.MatchString(subject) && subject != "muster.resolve.services" {
 				t.Errorf("the spy saw a message on %q", subject)
 			}
 		}
@@ -237,17 +237,17 @@ func TestSeriesOfResolveStayFew(t *testing.T) {
 				zero(t, before, fmt.Sprintf(`muster_request_errors_total{error_code=%q,function="resolve",op=%q}`, code, op))
 			}
 		}
-		for _, got := range together(t, nc, 200, func(i int) request {
+		for _, got := range requestConcurrently(t, nc, 200, func(i int) request {
 			return request{fmt.Sprintf("muster.resolve.register.userservice-%d.userbackend-%d", i%100, i), `{"address":"[fd00::1]:80","ttl":"1h"}`, []string{"Muster-Request-Id", fmt.Sprintf("userid-%d", i)}}
 		}) {
-			got.ok(t)
+			got.mustSucceed(t)
 		}
 		missing := 0
-		for _, got := range together(t, nc, 200, func(i int) request {
+		for _, got := range requestConcurrently(t, nc, 200, func(i int) request {
 			return request{fmt.Sprintf("muster.resolve.lookup.userservice-%d", i), "", nil}
 		}) {
 			if got.failure != nil {
-				got.refused(t, wire.ServiceNotFound)
+				got.mustFailWith(t, wire.ServiceNotFound)
 				missing++
 			}
 		}

@@ -13,7 +13,7 @@ import (
 // Old servers, servers of one zone and zones with mistakes are understood, and no question comes twice within a second.
 func TestDNS_AsItIsFoundOutside(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newResolvers(t)
+		r := newResolvePair(t)
 		srv := func(service string) string { return "_" + service + "._tcp.rack.internal" }
 		old := dnstest.Start(t)
 		old.All(dnstest.WithoutEDNS(dnstest.Code("FORMERR"), dnstest.RecordsAndGlue(
@@ -29,12 +29,12 @@ func TestDNS_AsItIsFoundOutside(t *testing.T) {
 		}
 		for service, backends := range map[string]int{"old": 2, "alias": 1} {
 			natstest.Eventually(t, startLimit, service+" is resolved", func() bool {
-				f, err := look(r.nc, r.b, service, "")
+				f, err := tryLookup(r.nc, r.b, service, "")
 				return err == nil && f.Status == wire.StatusFresh && f.Complete && len(f.Backends) == backends
 			})
 		}
 		natstest.Eventually(t, startLimit, "an address that no client can use is told, and is no backend", func() bool {
-			f, err := look(r.nc, r.b, "wrong", "")
+			f, err := tryLookup(r.nc, r.b, "wrong", "")
 			if err == nil && f.code == "" {
 				t.Fatalf("%s", f.raw)
 			}
@@ -42,7 +42,7 @@ func TestDNS_AsItIsFoundOutside(t *testing.T) {
 		})
 		began := old.Count(srv("old"), "SRV")
 		natstest.Eventually(t, startLimit, "the old server is asked again", func() bool { return old.Count(srv("old"), "SRV") > began+2 })
-		if f := mustLook(t, r.nc, r.a, "old"); f.Status != wire.StatusFresh || time.Duration(f.AgeMS)*time.Millisecond > ruleLimit(5*time.Second) {
+		if f := mustLookup(t, r.nc, r.a, "old"); f.Status != wire.StatusFresh || time.Duration(f.AgeMS)*time.Millisecond > promisedLimit(5*time.Second) {
 			t.Errorf("%s", f.raw)
 		}
 		for name, server := range map[string]*dnstest.Server{"old": old, "alias": alias, "wrong": wrong} {

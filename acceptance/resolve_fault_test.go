@@ -17,34 +17,36 @@ import (
 	"muster/wire"
 )
 
-// three defines a service of each kind, with backends, and waits until both replicas tell of them.
-func (r *resolvers) three(server *dnstest.Server) {
+// defineServices defines a DNS, a static and a leased service, and waits until both replicas return
+// their backends.
+func (r *resolvePair) defineServices(server *dnstest.Server) {
 	r.t.Helper()
 	server.Zone(zone("named", 1, 2)...)
 	defineDNS(r.t, r.nc, r.a.subject, "named", server)
-	ask(r.t, r.nc, r.a.subject("define.fixed"), `{"static":{"a":"[fd00::1]:80"}}`).ok(r.t)
+	mustRequest(r.t, r.nc, r.a.subject("define.fixed"), `{"static":{"a":"[fd00::1]:80"}}`).mustSucceed(r.t)
 	register(r.t, r.nc, r.a, "leased", "b", "1h")
-	r.right(startLimit)
+	r.waitExpected(startLimit)
 }
 
-var rightOf = map[string]string{"named": "fresh mgs0 mgs1", "fixed": "fresh a", "leased": "fresh b"}
+var expectedLookups = map[string]string{"named": "fresh mgs0 mgs1", "fixed": "fresh a", "leased": "fresh b"}
 
-// right waits until both replicas tell the truth about all of three.
-func (r *resolvers) right(limit time.Duration) {
+// waitExpected waits until both replicas return expectedLookups.
+func (r *resolvePair) waitExpected(limit time.Duration) {
 	r.t.Helper()
-	for service, want := range rightOf {
+	for service, want := range expectedLookups {
 		for _, at := range []*replica{r.a, r.b} {
-			becomes(r.t, r.nc, at, service, want, limit)
+			waitLookup(r.t, r.nc, at, service, want, limit)
 		}
 	}
 }
 
-// rightOrStale watches that nothing else is told than the truth, or that nobody knows.
-func (r *resolvers) rightOrStale() (stop func()) {
-	var watches []*watching
-	for service, want := range rightOf {
+// watchExpected checks, until stop is called, that every lookup returns the expected backends
+// (fresh or stale), Unavailable or NotResolvedYet.
+func (r *resolvePair) watchExpected() (stop func()) {
+	var watches []*lookupWatcher
+	for service, want := range expectedLookups {
 		for _, at := range []*replica{r.a, r.b} {
-			watches = append(watches, watchLookups(r.t, r.nc, at, service, lookupEvery, func(f found) error {
+			watches = append(watches, watchLookups(r.t, r.nc, at, service, lookupEvery, func(f lookupResult) error {
 				names, _ := strings.CutPrefix(want, "fresh ")
 				switch {
 				case f.code == wire.Unavailable, f.code == wire.NotResolvedYet:
@@ -64,32 +66,32 @@ func (r *resolvers) rightOrStale() (stop func()) {
 
 func TestResolveAcrossABrokerRestart(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newResolvers(t)
-		r.three(dnstest.Start(t))
-		stop := r.rightOrStale()
+		r := newResolvePair(t)
+		r.defineServices(dnstest.Start(t))
+		stop := r.watchExpected()
 		defer stop()
 		r.node.Restart()
 		up := time.Now()
-		r.right(2 * startLimit)
-		if took := time.Since(up); took > ruleLimit(5*time.Second) {
+		r.waitExpected(2 * startLimit)
+		if took := time.Since(up); took > promisedLimit(5*time.Second) {
 			t.Errorf("right again %v after the restart", took)
 		}
 		r.node.DisableJetStream()
 		for _, at := range []*replica{r.a, r.b} {
-			for service := range rightOf {
-				natstest.Eventually(t, ruleLimit(2*time.Second), "nobody can be sure at "+at.name, func() bool {
-					f, err := look(r.nc, at, service, "")
+			for service := range expectedLookups {
+				natstest.Eventually(t, promisedLimit(2*time.Second), "nobody can be sure at "+at.name, func() bool {
+					f, err := tryLookup(r.nc, at, service, "")
 					return err == nil && f.Status == wire.StatusStale && f.Reason != ""
 				})
 			}
-			a := ask(t, r.nc, at.subject("lookup.unknown"), "")
-			if e := a.refused(t, wire.Unavailable); e.Details["reason"] != wire.JetStreamUnavailable {
+			a := mustRequest(t, r.nc, at.subject("lookup.unknown"), "")
+			if e := a.mustFailWith(t, wire.Unavailable); e.Details["reason"] != wire.JetStreamUnavailable {
 				t.Errorf("an unknown service while nobody knows: %s", a.raw)
 			}
 		}
 		r.node.EnableJetStream()
-		r.right(startLimit)
-		becomes(t, r.nc, r.a, "unknown", string(wire.ServiceNotFound), ruleLimit(5*time.Second))
+		r.waitExpected(startLimit)
+		waitLookup(t, r.nc, r.a, "unknown", string(wire.ServiceNotFound), promisedLimit(5*time.Second))
 	})
 }
 
@@ -99,52 +101,52 @@ func TestResolveOfDeletedBuckets(t *testing.T) {
 	for _, bucket := range []string{"muster_resolved", "muster_backends", "muster_services"} {
 		t.Run(bucket, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
-				r := newResolvers(t)
-				r.three(dnstest.Start(t))
+				r := newResolvePair(t)
+				r.defineServices(dnstest.Start(t))
 				js, err := jetstream.New(r.nc, jetstream.WithDefaultTimeout(startLimit))
 				if err != nil {
 					t.Fatal(err)
 				}
-				stream, err := js.Stream(ctx(t), "KV_"+bucket)
+				stream, err := js.Stream(testContext(t), "KV_"+bucket)
 				if err != nil {
 					t.Fatal(err)
 				}
 				config := stream.CachedInfo().Config
-				stop := r.rightOrStale()
-				if err := js.DeleteStream(ctx(t), "KV_"+bucket); err != nil {
+				stop := r.watchExpected()
+				if err := js.DeleteStream(testContext(t), "KV_"+bucket); err != nil {
 					t.Fatal(err)
 				}
 				deleted := time.Now()
 				if bucket == "muster_services" {
-					natstest.Eventually(t, ruleLimit(3*time.Second), "all is stale", func() bool {
-						for service := range rightOf {
-							if f, err := look(r.nc, r.b, service, ""); err != nil || f.Status != wire.StatusStale {
+					natstest.Eventually(t, promisedLimit(3*time.Second), "all is stale", func() bool {
+						for service := range expectedLookups {
+							if f, err := tryLookup(r.nc, r.b, service, ""); err != nil || f.Status != wire.StatusStale {
 								return false
 							}
 						}
 						return true
 					})
-					if _, err := js.CreateStream(ctx(t), config); err != nil {
+					if _, err := js.CreateStream(testContext(t), config); err != nil {
 						t.Fatal(err)
 					}
 					deleted = time.Now()
 				}
 				natstest.Eventually(t, startLimit, "everything can be told again", func() bool {
-					a, err := try(r.nc, time.Second, r.a.subject("define.fixed"), `{"static":{"a":"[fd00::1]:80"}}`)
-					b, errB := try(r.nc, time.Second, r.a.subject("register.leased.b"), `{"address":"[fd00::1]:80","ttl":"1h"}`)
+					a, err := tryRequest(r.nc, time.Second, r.a.subject("define.fixed"), `{"static":{"a":"[fd00::1]:80"}}`)
+					b, errB := tryRequest(r.nc, time.Second, r.a.subject("register.leased.b"), `{"address":"[fd00::1]:80","ttl":"1h"}`)
 					return err == nil && errB == nil && a.failure == nil && b.failure == nil
 				})
 				if bucket == "muster_services" {
 					stop() // the definition of the DNS source is lost, and with it the service
 					for _, at := range []*replica{r.a, r.b} {
-						becomes(t, r.nc, at, "fixed", "fresh a", startLimit)
-						becomes(t, r.nc, at, "named", string(wire.ServiceNotFound), startLimit)
+						waitLookup(t, r.nc, at, "fixed", "fresh a", startLimit)
+						waitLookup(t, r.nc, at, "named", string(wire.ServiceNotFound), startLimit)
 					}
 				} else {
-					r.right(startLimit)
+					r.waitExpected(startLimit)
 					stop()
 				}
-				if took := time.Since(deleted); took > ruleLimit(5*time.Second) {
+				if took := time.Since(deleted); took > promisedLimit(5*time.Second) {
 					t.Errorf("right again %v after the bucket was there again", took)
 				}
 			})
@@ -163,28 +165,28 @@ func TestResolveOnBucketsMadeByHand(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, name := range []string{"muster_services", "muster_backends", "muster_resolved"} {
-			if _, err := js.CreateKeyValue(ctx(t), jetstream.KeyValueConfig{Bucket: name}); err != nil {
+			if _, err := js.CreateKeyValue(testContext(t), jetstream.KeyValueConfig{Bucket: name}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		r := connectResolve(t, n.URL(), "resolve")
-		becomes(t, nc, nil, "fixed", string(wire.ServiceNotFound), startLimit) // the caller's server knows of the replica
+		waitLookup(t, nc, nil, "fixed", string(wire.ServiceNotFound), startLimit) // the caller's server knows of the replica
 		s := dnstest.Start(t)
 		s.Zone(zone("named", 1, 2)...)
-		ask(t, nc, "muster.resolve.define.fixed", `{"static":{"a":"[fd00::1]:80"}}`).ok(t)
+		mustRequest(t, nc, "muster.resolve.define.fixed", `{"static":{"a":"[fd00::1]:80"}}`).mustSucceed(t)
 		defineDNS(t, nc, plainSubject, "named", s)
-		becomes(t, nc, nil, "fixed", "fresh a", startLimit)
-		e := ask(t, nc, "muster.resolve.register.leased.b", `{"address":"[fd00::1]:80"}`).refused(t, wire.Unavailable)
+		waitLookup(t, nc, nil, "fixed", "fresh a", startLimit)
+		e := mustRequest(t, nc, "muster.resolve.register.leased.b", `{"address":"[fd00::1]:80"}`).mustFailWith(t, wire.Unavailable)
 		if !strings.Contains(e.Message, "muster_backends") {
 			t.Errorf("which bucket it is is not said: %s", e.Message)
 		}
-		if f := mustLook(t, nc, nil, "named"); f.code != wire.NotResolvedYet {
+		if f := mustLookup(t, nc, nil, "named"); f.code != wire.NotResolvedYet {
 			t.Errorf("nobody can resolve: %s", f.raw)
 		}
-		if got := r.problem(ctx(t)); !strings.Contains(got, "allow_msg_ttl") {
+		if got := r.failingCheck(testContext(t)); !strings.Contains(got, "allow_msg_ttl") {
 			t.Errorf("not ready because of %q", got)
 		}
-		if keys, err := bucketNamed(t, nc, "muster_backends").Keys(ctx(t)); err == nil {
+		if keys, err := openKV(t, nc, "muster_backends").Keys(testContext(t)); err == nil {
 			t.Errorf("stored for ever: %v", keys)
 		}
 	})
@@ -194,10 +196,10 @@ func TestResolveOnBucketsMadeByHand(t *testing.T) {
 // is there.
 func TestResolveOfWhatCannotBeRead(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newResolvers(t)
+		r := newResolvePair(t)
 		register(t, r.nc, r.a, "mgs", "good", "1h")
 		put := func(bucket, key string) {
-			if _, err := bucketNamed(t, r.nc, bucket).PutString(ctx(t), key, "not json"); err != nil {
+			if _, err := openKV(t, r.nc, bucket).PutString(testContext(t), key, "not json"); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -206,33 +208,33 @@ func TestResolveOfWhatCannotBeRead(t *testing.T) {
 		put("muster_services", "broken")
 		for _, at := range []*replica{r.a, r.b} {
 			natstest.Eventually(t, startLimit, "the other backend still serves", func() bool {
-				f, err := look(r.nc, at, "mgs", "")
+				f, err := tryLookup(r.nc, at, "mgs", "")
 				return err == nil && f.String() == "fresh good" && !f.Complete && strings.Contains(f.Reason, "bad")
 			})
-			becomes(t, r.nc, at, "only", string(wire.CorruptRecord), startLimit)
-			becomes(t, r.nc, at, "broken", string(wire.CorruptRecord), startLimit)
+			waitLookup(t, r.nc, at, "only", string(wire.CorruptRecord), startLimit)
+			waitLookup(t, r.nc, at, "broken", string(wire.CorruptRecord), startLimit)
 			for op, body := range map[string]string{
 				"lookup.broken": "", "remove.broken": "", "define.broken": `{"leases":{}}`, "register.broken.a": `{"address":"[fd00::1]:80"}`,
-				"register.mgs.bad": `{"address":"[fd00::1]:80"}`, "heartbeat.mgs.bad": withLease("x"), "deregister.mgs.bad": withLease("x"),
+				"register.mgs.bad": `{"address":"[fd00::1]:80"}`, "heartbeat.mgs.bad": leaseBody("x"), "deregister.mgs.bad": leaseBody("x"),
 			} {
-				e := ask(t, r.nc, at.subject(op), body).refused(t, wire.CorruptRecord)
-				if e.Details["bucket"] == nil || e.Details["key"] == nil || detail(e, "revision") <= 0 {
+				e := mustRequest(t, r.nc, at.subject(op), body).mustFailWith(t, wire.CorruptRecord)
+				if e.Details["bucket"] == nil || e.Details["key"] == nil || intDetail(e, "revision") <= 0 {
 					t.Errorf("%s: details %v", op, e.Details)
 				}
 			}
 			natstest.Eventually(t, startLimit, "it is listed as corrupt", func() bool { // a lookup asks the leader, a list does not
 				var list wire.Services
-				ask(t, r.nc, at.subject("services"), "").into(t, &list)
+				mustRequest(t, r.nc, at.subject("services"), "").mustDecode(t, &list)
 				line := slices.IndexFunc(list.Services, func(l wire.ServiceLine) bool { return l.Service == "broken" })
 				return line >= 0 && list.Services[line].Error == wire.CorruptRecord
 			})
 		}
 		put("muster_resolved", "mgs") // the copy is the resolver's own: it is written again
 		natstest.Eventually(t, startLimit, "the copy can be read again", func() bool {
-			e, err := bucketNamed(t, r.nc, "muster_resolved").Get(ctx(t), "mgs")
+			e, err := openKV(t, r.nc, "muster_resolved").Get(testContext(t), "mgs")
 			return err == nil && json.Valid(e.Value())
 		})
-		if e, err := bucketNamed(t, r.nc, "muster_services").Get(ctx(t), "broken"); err != nil || string(e.Value()) != "not json" {
+		if e, err := openKV(t, r.nc, "muster_services").Get(testContext(t), "broken"); err != nil || string(e.Value()) != "not json" {
 			t.Errorf("the broken record is %v, %v", e, err)
 		}
 	})
@@ -241,7 +243,7 @@ func TestResolveOfWhatCannotBeRead(t *testing.T) {
 // DNS answers differently each time: every answer is one of those given, whole, and each change is one revision.
 func TestDNSAnswersDifferentlyEachTime(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newResolvers(t)
+		r := newResolvePair(t)
 		s := dnstest.Start(t)
 		all := zone("mgs", 1, 4)
 		s.Zone(all...)
@@ -253,16 +255,16 @@ func TestDNSAnswersDifferentlyEachTime(t *testing.T) {
 			dnstest.Records(srv[0], srv[1]), dnstest.Records(srv[1], srv[0]), dnstest.Records(srv[2], srv[3]), dnstest.Records(srv[3], srv[2]),
 			dnstest.Records(srv[0], srv[1], srv[2], srv[3]), dnstest.Records(srv[3], srv[0], srv[2], srv[1]))
 		defineDNS(t, r.nc, r.a.subject, "mgs", s)
-		watch := watchLookups(t, r.nc, r.b, "mgs", lookupEvery, func(f found) error {
+		watch := watchLookups(t, r.nc, r.b, "mgs", lookupEvery, func(f lookupResult) error {
 			if got := f.String(); !slices.Contains([]string{string(wire.NotResolvedYet), "fresh mgs0 mgs1", "fresh mgs2 mgs3", "fresh mgs0 mgs1 mgs2 mgs3"}, got) && f.Status != wire.StatusStale {
 				return errors.New("an answer that was never given")
 			}
 			return nil
 		})
-		becomes(t, r.nc, r.b, "mgs", "fresh mgs0 mgs1 mgs2 mgs3", startLimit)
+		waitLookup(t, r.nc, r.b, "mgs", "fresh mgs0 mgs1 mgs2 mgs3", startLimit)
 		natstest.Eventually(t, startLimit, "it is asked again", func() bool { return s.Count("_mgs._tcp.rack.internal.", "SRV") > 7 })
 		watch.stop()
-		history, err := bucketNamed(t, r.nc, "muster_services").History(ctx(t), "mgs")
+		history, err := openKV(t, r.nc, "muster_services").History(testContext(t), "mgs")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -278,29 +280,29 @@ func TestDNSAnswersDifferentlyEachTime(t *testing.T) {
 // Defined again and again, equal and otherwise, while DNS is asked: the answer is always of the present source.
 func TestDefinedAgainWhileDNSIsAsked(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newResolvers(t)
+		r := newResolvePair(t)
 		s, slow := dnstest.Start(t), dnstest.Start(t)
 		s.Zone(zone("mgs", 1, 2)...)
 		slow.All(dnstest.Silent())
 		defineDNS(t, r.nc, r.a.subject, "mgs", s)
-		becomes(t, r.nc, r.b, "mgs", "fresh mgs0 mgs1", startLimit)
+		waitLookup(t, r.nc, r.b, "mgs", "fresh mgs0 mgs1", startLimit)
 		define := func(body string) (d wire.ServiceDefined) {
-			ask(t, r.nc, r.b.subject("define.mgs"), body).into(t, &d)
+			mustRequest(t, r.nc, r.b.subject("define.mgs"), body).mustDecode(t, &d)
 			return d
 		}
 		same := fmt.Sprintf(`{"dns":{"name":"_mgs._tcp.rack.internal","servers":[%q]}}`, s.Addr())
 		if a, b := define(same), define(same); a != b {
 			t.Errorf("defined equally at revision %d and %d", a.Revision, b.Revision)
 		}
-		w := watchLookups(t, r.nc, r.b, "mgs", lookupEvery, neverEmpty)
+		w := watchLookups(t, r.nc, r.b, "mgs", lookupEvery, checkNotEmpty)
 		for i := range 5 {
 			defineDNS(t, r.nc, r.a.subject, "mgs", slow)
-			becomes(t, r.nc, r.b, "mgs", string(wire.NotResolvedYet), ruleLimit(time.Second))
+			waitLookup(t, r.nc, r.b, "mgs", string(wire.NotResolvedYet), promisedLimit(time.Second))
 			define(fmt.Sprintf(`{"static":{"s%d":"[fd00::1]:80"}}`, i))
-			becomes(t, r.nc, r.a, "mgs", fmt.Sprintf("fresh s%d", i), ruleLimit(time.Second))
+			waitLookup(t, r.nc, r.a, "mgs", fmt.Sprintf("fresh s%d", i), promisedLimit(time.Second))
 		}
 		define(same)
-		becomes(t, r.nc, r.b, "mgs", "fresh mgs0 mgs1", startLimit)
+		waitLookup(t, r.nc, r.b, "mgs", "fresh mgs0 mgs1", startLimit)
 		w.stop()
 		if n, _, _ := s.Busiest(); n > 1 {
 			t.Errorf("%d queries within a second", n)
@@ -317,16 +319,16 @@ func TestResolveInARoll(t *testing.T) {
 		s.Zone(zone("named", 10, 2)...)
 		replicas := []*program{serveProcess(t, n.URL(), "resolve")}
 		defineDNS(t, nc, plainSubject, "named", s)
-		ask(t, nc, "muster.resolve.define.fixed", `{"static":{"a":"[fd00::1]:80"}}`).ok(t)
+		mustRequest(t, nc, "muster.resolve.define.fixed", `{"static":{"a":"[fd00::1]:80"}}`).mustSucceed(t)
 		register(t, nc, nil, "leased", "b", "1h")
-		for service, want := range rightOf {
-			becomes(t, nc, nil, service, want, startLimit)
+		for service, want := range expectedLookups {
+			waitLookup(t, nc, nil, service, want, startLimit)
 		}
 		replicas = append(replicas, serveProcess(t, n.URL(), "resolve")) // only now: a lookup shows what one replica has heard
-		var watches []*watching
-		for service, want := range rightOf {
-			watches = append(watches, watchLookups(t, nc, nil, service, 10*time.Millisecond, func(f found) error {
-				if !f.still(want) {
+		var watches []*lookupWatcher
+		for service, want := range expectedLookups {
+			watches = append(watches, watchLookups(t, nc, nil, service, 10*time.Millisecond, func(f lookupResult) error {
+				if !f.matches(want) {
 					return fmt.Errorf("not %s", want)
 				}
 				return nil

@@ -30,7 +30,7 @@ func zone(name string, ttl uint32, backends int) []string {
 // defineDNS has a service resolved by a server.
 func defineDNS(t *testing.T, nc *nats.Conn, op func(string) string, service string, server *dnstest.Server) {
 	t.Helper()
-	ask(t, nc, op("define."+service), fmt.Sprintf(`{"dns":{"name":"_%s._tcp.rack.internal","servers":[%q]}}`, service, server.Addr())).ok(t)
+	mustRequest(t, nc, op("define."+service), fmt.Sprintf(`{"dns":{"name":"_%s._tcp.rack.internal","servers":[%q]}}`, service, server.Addr())).mustSucceed(t)
 }
 
 func plainSubject(op string) string { return "muster.resolve." + op }
@@ -38,7 +38,7 @@ func plainSubject(op string) string { return "muster.resolve." + op }
 // DNS gives three targets, then fails in each of its ways. It is the same three, stale, getting older, with the reason.
 func TestFailingDNSIsNotAnEmptyService(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newResolvers(t)
+		r := newResolvePair(t)
 		type fault struct {
 			reply  dnstest.Reply
 			reason string
@@ -57,18 +57,18 @@ func TestFailingDNSIsNotAnEmptyService(t *testing.T) {
 		targets := map[string]string{}
 		for service := range faults {
 			natstest.Eventually(t, startLimit, service+" is resolved", func() bool {
-				f, err := look(r.nc, r.b, service, "")
+				f, err := tryLookup(r.nc, r.b, service, "")
 				targets[service] = f.names()
 				return err == nil && f.Status == wire.StatusFresh && f.Complete && len(f.Backends) == 3
 			})
-			becomes(t, r.nc, r.a, service, "fresh "+targets[service], startLimit)
+			waitLookup(t, r.nc, r.a, service, "fresh "+targets[service], startLimit)
 		}
 		began := time.Now()
-		watches := map[string]*watching{}
+		watches := map[string]*lookupWatcher{}
 		for service, f := range faults {
 			servers[service].All(f.reply)
 			for _, at := range []*replica{r.a, r.b} {
-				watches[service+" "+at.name] = watchLookups(t, r.nc, at, service, 250*time.Millisecond, func(f found) error {
+				watches[service+" "+at.name] = watchLookups(t, r.nc, at, service, 250*time.Millisecond, func(f lookupResult) error {
 					if f.code != "" || f.names() != targets[service] {
 						return errors.New("not the same three")
 					}
@@ -79,7 +79,7 @@ func TestFailingDNSIsNotAnEmptyService(t *testing.T) {
 		for service, fault := range faults {
 			for _, at := range []*replica{r.a, r.b} {
 				natstest.Eventually(t, startLimit, service+" is stale for its reason at "+at.name, func() bool {
-					f, err := look(r.nc, at, service, "")
+					f, err := tryLookup(r.nc, at, service, "")
 					return err == nil && f.Status == wire.StatusStale && strings.Contains(f.Reason, fault.reason)
 				})
 			}
@@ -90,12 +90,12 @@ func TestFailingDNSIsNotAnEmptyService(t *testing.T) {
 			if !network.Replaced() { // the rest is timing
 				continue
 			}
-			var last sighting
+			var last lookupObservation
 			for _, s := range w.all() {
 				if s.Status == "" {
 					continue
 				}
-				into := s.at.Sub(began)
+				into := s.sent.Sub(began)
 				if into > 3*time.Second && s.Status == wire.StatusFresh { // its TTL and 2 s
 					t.Errorf("%s: fresh %v after DNS failed", what, into)
 				}
@@ -104,16 +104,16 @@ func TestFailingDNSIsNotAnEmptyService(t *testing.T) {
 				}
 				last = s
 			}
-			if real := last.at.Sub(began).Milliseconds(); last.AgeMS < real-1000 || last.AgeMS > real+3000 {
+			if real := last.sent.Sub(began).Milliseconds(); last.AgeMS < real-1000 || last.AgeMS > real+3000 {
 				t.Errorf("%s: an age of %d ms, %d ms after DNS failed", what, last.AgeMS, real)
 			}
 		}
-		ask(t, r.nc, r.b.subject("lookup.servfail"), `{"max_age":"2s"}`).refused(t, wire.TooStale)
+		mustRequest(t, r.nc, r.b.subject("lookup.servfail"), `{"max_age":"2s"}`).mustFailWith(t, wire.TooStale)
 		for _, s := range servers {
 			s.All()
 		}
 		for service := range servers {
-			becomes(t, r.nc, r.b, service, "fresh "+targets[service], startLimit)
+			waitLookup(t, r.nc, r.b, service, "fresh "+targets[service], startLimit)
 		}
 		for service, s := range servers {
 			if n, name, qtype := s.Busiest(); n > 1 {
@@ -127,11 +127,11 @@ func TestFailingDNSIsNotAnEmptyService(t *testing.T) {
 // time its TTL is over.
 func TestDNSThatSaysTheSameAgain(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newResolvers(t)
+		r := newResolvePair(t)
 		s := dnstest.Start(t)
 		s.Zone(zone("mgs", 1, 2)...)
 		defineDNS(t, r.nc, r.a.subject, "mgs", s)
-		becomes(t, r.nc, r.b, "mgs", "fresh mgs0 mgs1", startLimit)
+		waitLookup(t, r.nc, r.b, "mgs", "fresh mgs0 mgs1", startLimit)
 		w := watchLookups(t, r.nc, r.b, "mgs", lookupEvery, nil)
 		asked := func() int { return s.Count("_mgs._tcp.rack.internal.", "SRV") }
 		before := asked()
@@ -152,7 +152,7 @@ func TestDNSThatSaysTheSameAgain(t *testing.T) {
 // What the zone says is there, and what it does not: five outcomes that are told apart.
 func TestDNSSaysThatThereIsNothing(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newResolvers(t)
+		r := newResolvePair(t)
 		s := dnstest.Start(t)
 		name := func(service string) string { return "_" + service + "._tcp.rack.internal." }
 		s.Zone(zone("gone", 1, 2)...)
@@ -164,19 +164,19 @@ func TestDNSSaysThatThereIsNothing(t *testing.T) {
 		s.Script(name("lame"), "SRV", dnstest.Records(name("lame")+" 1 IN SRV 0 0 80 nowhere.rack.internal."))
 		for _, service := range []string{"gone", "flicker", "partly", "dot", "never", "dead", "lame"} {
 			defineDNS(t, r.nc, r.a.subject, service, s)
-			if f := mustLook(t, r.nc, r.b, service); f.Status == wire.StatusFresh && len(f.Backends) == 0 && service != "dot" && service != "never" {
+			if f := mustLookup(t, r.nc, r.b, service); f.Status == wire.StatusFresh && len(f.Backends) == 0 && service != "dot" && service != "never" {
 				t.Errorf("%s right after it was defined: %s", service, f.raw)
 			}
 		}
 		for _, service := range []string{"gone", "flicker", "partly"} {
 			natstest.Eventually(t, startLimit, service+" is resolved", func() bool {
-				f, err := look(r.nc, r.b, service, "")
+				f, err := tryLookup(r.nc, r.b, service, "")
 				return err == nil && f.Status == wire.StatusFresh && f.Complete && len(f.Backends) == 2
 			})
 		}
-		never := map[string]*watching{}
+		never := map[string]*lookupWatcher{}
 		for _, service := range []string{"flicker", "partly", "dead", "lame"} {
-			never[service] = watchLookups(t, r.nc, r.b, service, lookupEvery, neverEmpty)
+			never[service] = watchLookups(t, r.nc, r.b, service, lookupEvery, checkNotEmpty)
 		}
 		s.Script(name("gone"), "SRV", dnstest.NXDomain(1))
 		flicker := dnstest.Records(zone("flicker", 1, 2)[0], zone("flicker", 1, 2)[2])
@@ -187,13 +187,13 @@ func TestDNSSaysThatThereIsNothing(t *testing.T) {
 		s.Script(name("flicker"), "SRV", append(script, flicker)...)
 		s.Script("mgs1.partly.rack.internal.", "AAAA", dnstest.ServFail())
 		s.Script("mgs1.partly.rack.internal.", "A", dnstest.ServFail())
-		becomes(t, r.nc, r.b, "gone", "fresh -", startLimit)
-		becomes(t, r.nc, r.b, "dot", "fresh -", startLimit)
-		becomes(t, r.nc, r.b, "never", "fresh -", startLimit)
-		becomes(t, r.nc, r.b, "dead", string(wire.NotResolvedYet), startLimit)
-		becomes(t, r.nc, r.b, "lame", string(wire.NotResolvedYet), startLimit)
+		waitLookup(t, r.nc, r.b, "gone", "fresh -", startLimit)
+		waitLookup(t, r.nc, r.b, "dot", "fresh -", startLimit)
+		waitLookup(t, r.nc, r.b, "never", "fresh -", startLimit)
+		waitLookup(t, r.nc, r.b, "dead", string(wire.NotResolvedYet), startLimit)
+		waitLookup(t, r.nc, r.b, "lame", string(wire.NotResolvedYet), startLimit)
 		natstest.Eventually(t, startLimit, "partly keeps what it has", func() bool {
-			f, err := look(r.nc, r.b, "partly", "")
+			f, err := tryLookup(r.nc, r.b, "partly", "")
 			return err == nil && f.Status == wire.StatusFresh && !f.Complete && len(f.Backends) == 2 && f.Reason != ""
 		})
 		natstest.Eventually(t, startLimit, "the zone has flickered", func() bool { return s.Count(name("flicker"), "SRV") > 6 })
@@ -201,8 +201,8 @@ func TestDNSSaysThatThereIsNothing(t *testing.T) {
 			w.stop()
 		}
 		s.Zone(zone("gone", 1, 2)...)
-		natstest.Eventually(t, ruleLimit(7*time.Second), "what was gone is found again", func() bool {
-			f, err := look(r.nc, r.b, "gone", "")
+		natstest.Eventually(t, promisedLimit(7*time.Second), "what was gone is found again", func() bool {
+			f, err := tryLookup(r.nc, r.b, "gone", "")
 			return err == nil && f.Status == wire.StatusFresh && len(f.Backends) == 2
 		})
 		if n, name, qtype := s.Busiest(); n > 1 {
@@ -211,8 +211,9 @@ func TestDNSSaysThatThereIsNothing(t *testing.T) {
 	})
 }
 
-// holder is the one of several processes that resolves.
-func holder(t *testing.T, since map[*program]int, all ...*program) *program {
+// waitLeader returns the running replica that has become resolve's leader more often than since
+// records.
+func waitLeader(t *testing.T, since map[*program]int, all ...*program) *program {
 	t.Helper()
 	var is *program
 	natstest.Eventually(t, startLimit, "one of the replicas resolves", func() bool {
@@ -251,25 +252,25 @@ func TestOneQueryASecond(t *testing.T) {
 		}
 		for service := range ttls {
 			natstest.Eventually(t, startLimit, service+" is resolved", func() bool {
-				f, err := look(nc, nil, service, "")
+				f, err := tryLookup(nc, nil, service, "")
 				return err == nil && f.Status == wire.StatusFresh && len(f.Backends) == 2
 			})
 		}
-		ask(t, nc, "muster.resolve.define.again", fmt.Sprintf(`{"dns":{"name":"_zero._tcp.rack.internal.","servers":[%q]}}`, s.Addr())).ok(t) // the same name twice
+		mustRequest(t, nc, "muster.resolve.define.again", fmt.Sprintf(`{"dns":{"name":"_zero._tcp.rack.internal.","servers":[%q]}}`, s.Addr())).mustSucceed(t) // the same name twice
 		for service := range ttls {
-			watchLookups(t, nc, nil, service, 250*time.Millisecond, neverEmpty)
+			watchLookups(t, nc, nil, service, 250*time.Millisecond, checkNotEmpty)
 		}
 		asked := func() int { return s.Count("_zero._tcp.rack.internal.", "SRV") }
 		takenOver := func(what string) {
 			t.Helper()
 			since, before := time.Now(), asked()
 			natstest.Eventually(t, startLimit, "another asks", func() bool { return asked() > before+1 })
-			if took := s.Queries("_zero._tcp.rack.internal.", "SRV")[before].At.Sub(since); took > ruleLimit(10*time.Second) {
+			if took := s.Queries("_zero._tcp.rack.internal.", "SRV")[before].At.Sub(since); took > promisedLimit(10*time.Second) {
 				t.Errorf("%s: nobody asked for %v", what, took)
 			}
-			becomes(t, nc, nil, "zero", "fresh mgs0 mgs1", startLimit)
+			waitLookup(t, nc, nil, "zero", "fresh mgs0 mgs1", startLimit)
 		}
-		first := holder(t, nil, p, q)
+		first := waitLeader(t, nil, p, q)
 		second := map[*program]*program{p: q, q: p}[first]
 		natstest.Eventually(t, startLimit, "it asks each second", func() bool { return asked() > 4 })
 		if few := s.Count("_huge._tcp.rack.internal.", "SRV"); few > 2 {
@@ -278,8 +279,8 @@ func TestOneQueryASecond(t *testing.T) {
 
 		lines[first].Cut()
 		cutOff := time.Now()
-		holder(t, nil, second)
-		if took := time.Since(cutOff); took > ruleLimit(10*time.Second) {
+		waitLeader(t, nil, second)
+		if took := time.Since(cutOff); took > promisedLimit(10*time.Second) {
 			t.Errorf("the other replica took over after %v", took)
 		}
 		takenOver("cut off")
@@ -290,7 +291,7 @@ func TestOneQueryASecond(t *testing.T) {
 		taken := map[*program]int{first: strings.Count(first.err.String(), "leader now")}
 		second.signal(syscall.SIGKILL)
 		takenOver("killed")
-		if holder(t, taken, first) != first {
+		if waitLeader(t, taken, first) != first {
 			t.Error("nobody took over")
 		}
 
@@ -316,27 +317,27 @@ func TestNobodyResolves(t *testing.T) {
 		s.Zone(zone("mgs", 60, 2)...)
 		p := serveProcess(t, n.URL(), "resolve")
 		defineDNS(t, nc, plainSubject, "mgs", s)
-		ask(t, nc, "muster.resolve.define.fixed", `{"static":{"a":"[fd00::1]:80"}}`).ok(t)
+		mustRequest(t, nc, "muster.resolve.define.fixed", `{"static":{"a":"[fd00::1]:80"}}`).mustSucceed(t)
 		natstest.Eventually(t, startLimit, "it is resolved", func() bool {
-			f, err := look(nc, nil, "mgs", "")
+			f, err := tryLookup(nc, nil, "mgs", "")
 			return err == nil && f.Status == wire.StatusFresh
 		})
-		kv := bucketNamed(t, nc, "muster_resolved")
-		present := func(key string) bool { _, err := kv.Get(ctx(t), key); return err == nil }
+		kv := openKV(t, nc, "muster_resolved")
+		present := func(key string) bool { _, err := kv.Get(testContext(t), key); return err == nil }
 		natstest.Eventually(t, startLimit, "there are copies", func() bool { return present("mgs") && present("fixed") })
 		p.signal(syscall.SIGKILL)
 		killed := time.Now()
 		s.All(dnstest.ServFail())
 		natstest.Eventually(t, 2*startLimit, "the copies are gone", func() bool { return !present("mgs") && !present("fixed") })
-		if gone := time.Since(killed); gone > ruleLimit(15*time.Second) {
+		if gone := time.Since(killed); gone > promisedLimit(15*time.Second) {
 			t.Errorf("the copies stayed for %v", gone)
 		}
 		serveProcess(t, n.URL(), "resolve")
-		f := mustLook(t, nc, nil, "mgs")
+		f := mustLookup(t, nc, nil, "mgs")
 		if f.Status != wire.StatusStale || len(f.Backends) != 2 || f.AgeMS < 10_000 {
 			t.Errorf("after a time without any replica: %s", f.raw)
 		}
-		if f := mustLook(t, nc, nil, "fixed"); !f.still("fresh a") {
+		if f := mustLookup(t, nc, nil, "fixed"); !f.matches("fresh a") {
 			t.Errorf("after a time without any replica: %s", f.raw)
 		}
 	})

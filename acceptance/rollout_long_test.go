@@ -22,25 +22,25 @@ func TestRolloutLong_HundredThousandHives(t *testing.T) {
 	const hives = 100_000
 	url := natstest.Start(t).URL()
 	serveProcess(t, url, "declare", "rollout")
-	a := &apiary{t: t, nc: natstest.Connect(t, url)}
+	a := &fakeFleet{t: t, nc: natstest.Connect(t, url)}
 	declareMany(t, a.nc, hives)
 	began := time.Now()
 	var dry wire.RolloutStarted
-	a.ask("rollout.start.r", `{"all":true,"agents":{"web":{"patch":{"v":2}}},"dry_run":true}`).into(t, &dry)
+	a.request("rollout.start.r", `{"all":true,"agents":{"web":{"patch":{"v":2}}},"dry_run":true}`).mustDecode(t, &dry)
 	if t.Logf("previewed in %s", time.Since(began)); len(dry.Preview.Changes) != 1 || dry.Preview.Changes[0].Count != hives {
 		t.Errorf("%+v", dry.Preview)
 	}
 	began = time.Now()
-	a.start(`"max_off":1000`)
+	a.startRollout(`"max_off":1000`)
 	t.Logf("started in %s", time.Since(began))
-	a.until("a look at all", func(s wire.RolloutStatus) bool { return s.Silent == hives })
+	a.waitStatus("a look at all", func(s wire.RolloutStatus) bool { return s.Silent == hives })
 	js, _ := jetstream.New(a.nc)
-	kv, err := js.KeyValue(ctx(t), wire.BucketRollouts)
+	kv, err := js.KeyValue(testContext(t), wire.BucketRollouts)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, key := range []string{"r", wire.RolloutBlockKey("r", 0)} {
-		all, err := kv.History(ctx(t), key)
+		all, err := kv.History(testContext(t), key)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -57,16 +57,16 @@ func TestRolloutLong_TheServerIsDownUntilReportsAreStale(t *testing.T) {
 	server := natstest.Start(t)
 	serveProcess(t, server.URL(), "declare", "rollout")
 	var away atomic.Bool
-	a := startApiary(t, server.URL(), 12, func(int, bool, time.Duration) string { return map[bool]string{true: mute}[away.Load()] })
-	a.start(`"max_off":2,"healthy_for":"500ms"`)
-	a.until("some hives", func(s wire.RolloutStatus) bool { return s.Done >= 2 })
+	a := startFakeFleet(t, server.URL(), 12, func(int, bool, time.Duration) string { return map[bool]string{true: silent}[away.Load()] })
+	a.startRollout(`"max_off":2,"healthy_for":"500ms"`)
+	a.waitStatus("some hives", func(s wire.RolloutStatus) bool { return s.Done >= 2 })
 	away.Store(true)
 	server.Stop()
 	<-time.After(wire.ReportStale + time.Second)
 	server.Up()
-	a.until("a look at stale reports", func(s wire.RolloutStatus) bool { return s.Silent > 0 })
+	a.waitStatus("a look at stale reports", func(s wire.RolloutStatus) bool { return s.Silent > 0 })
 	<-time.After(3 * time.Second)
 	away.Store(false)
-	a.reaches(wire.RolloutDone)
-	a.heldTo(1, 2, 500*time.Millisecond)
+	a.waitState(wire.RolloutDone)
+	a.checkPacing(1, 2, 500*time.Millisecond)
 }

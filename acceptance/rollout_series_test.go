@@ -25,10 +25,10 @@ const (
 
 func webVersion(v int) string { return fmt.Sprintf(`{"web":{"state":"up","config":{"v":%d}}}`, v) }
 
-// seriesRig is a rolloutRig on which the given versions of web are unhealthy.
-func seriesRig(t *testing.T, hives int, bad ...int) (a *apiary, url string) {
-	var started atomic.Pointer[apiary]
-	a, url, _ = rolloutRig(t, hives, func(n int, _ bool, _ time.Duration) string {
+// startSeriesFixture is startRolloutFixture with hives on which the given versions of web are unhealthy.
+func startSeriesFixture(t *testing.T, hives int, bad ...int) (a *fakeFleet, url string) {
+	var started atomic.Pointer[fakeFleet]
+	a, url, _ = startRolloutFixture(t, hives, func(n int, _ bool, _ time.Duration) string {
 		a := started.Load() // its lock is held
 		if a != nil && slices.ContainsFunc(bad, func(v int) bool { return a.hives[n].agents["web"].Config == wire.Config(fmt.Sprintf(`{"v":%d}`, v)) }) {
 			return "exit status 1"
@@ -40,50 +40,50 @@ func seriesRig(t *testing.T, hives int, bad ...int) (a *apiary, url string) {
 }
 
 // begin starts a rollout, on all hives unless options names some.
-func (a *apiary) begin(name, agents, options string) answer {
+func (a *fakeFleet) begin(name, agents, options string) parsedReply {
 	a.t.Helper()
 	if !strings.Contains(options, `"hives"`) {
 		options += `,"all":true`
 	}
-	return a.ask("rollout.start."+name, `{"agents":`+agents+`,`+options+`}`)
+	return a.request("rollout.start."+name, `{"agents":`+agents+`,`+options+`}`)
 }
 
 // await waits until a rollout is in a state.
-func (a *apiary) await(name string, want wire.RolloutStage) (s wire.RolloutStatus) {
+func (a *fakeFleet) await(name string, want wire.RolloutStage) (s wire.RolloutStatus) {
 	a.t.Helper()
 	defer func() { a.t.Logf("%+v", s) }()
 	natstest.Eventually(a.t, startLimit, fmt.Sprint("rollout ", name, " is ", want), func() bool {
 		s = wire.RolloutStatus{}
-		a.ask("rollout.status."+name, "").into(a.t, &s)
+		a.request("rollout.status."+name, "").mustDecode(a.t, &s)
 		return s.State == want
 	})
 	return s
 }
 
 // roll starts a rollout and waits until it is in a state.
-func (a *apiary) roll(name, agents, options string, want wire.RolloutStage) wire.RolloutStatus {
+func (a *fakeFleet) roll(name, agents, options string, want wire.RolloutStage) wire.RolloutStatus {
 	a.t.Helper()
-	a.begin(name, agents, options).into(a.t, &wire.RolloutStarted{})
+	a.begin(name, agents, options).mustDecode(a.t, &wire.RolloutStarted{})
 	return a.await(name, want)
 }
 
-func (a *apiary) rollBack(name string) wire.RolloutStatus {
+func (a *fakeFleet) rollBack(name string) wire.RolloutStatus {
 	a.t.Helper()
-	a.ask("rollout.return."+name, "").into(a.t, &wire.RolloutStatus{})
+	a.request("rollout.return."+name, "").mustDecode(a.t, &wire.RolloutStatus{})
 	return a.await(name, wire.RolloutReturned)
 }
 
-func (a *apiary) unfinished() (names []string) {
+func (a *fakeFleet) unfinished() (names []string) {
 	a.t.Helper()
 	var list wire.Rollouts
-	a.ask("rollout.list", `{"limit":1}`).into(a.t, &list)
+	a.request("rollout.list", `{"limit":1}`).mustDecode(a.t, &list)
 	for _, line := range list.Summary.Unfinished {
 		names = append(names, line.Rollout)
 	}
 	return names
 }
 
-func (a *apiary) put(bucket, key, value string) {
+func (a *fakeFleet) put(bucket, key, value string) {
 	a.t.Helper()
 	if _, err := a.nc.Request(wire.KeySubject(bucket, key), []byte(value), startLimit); err != nil {
 		a.t.Fatal(err)
@@ -92,41 +92,41 @@ func (a *apiary) put(bucket, key, value string) {
 
 func TestRollout_BadOnesInARowShareOneBudget(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		a, _ := seriesRig(t, 4, 2, 3, 4, 5)
+		a, _ := startSeriesFixture(t, 4, 2, 3, 4, 5)
 		a.roll("v2", webVersion(2), toFail+`,"hives":["h00002"]`, wire.RolloutHalted)
 		a.roll("again", webVersion(2), toFail, wire.RolloutHalted)
-		a.declared("1121")
+		a.checkVersions("1121")
 		a.roll("v3", webVersion(3), toFail, wire.RolloutHalted)
-		a.declared("1131")
+		a.checkVersions("1131")
 
 		// The unhealthy hive is remembered when its rollout is gone.
-		a.ask("rollout.cancel.v3", "").into(t, &wire.RolloutStatus{})
-		a.ask("rollout.remove.v3", "").into(t, &wire.RolloutRemoved{})
+		a.request("rollout.cancel.v3", "").mustDecode(t, &wire.RolloutStatus{})
+		a.request("rollout.remove.v3", "").mustDecode(t, &wire.RolloutRemoved{})
 		a.roll("v4", webVersion(4), toFail, wire.RolloutHalted)
-		a.declared("1141")
+		a.checkVersions("1141")
 
 		// It also counts for a rollout that is resumed, although that one can no longer change it.
 		a.await("again", wire.RolloutSuperseded)
-		a.ask("rollout.resume.again", "").into(t, &wire.RolloutStatus{})
+		a.request("rollout.resume.again", "").mustDecode(t, &wire.RolloutStatus{})
 		a.await("again", wire.RolloutSuperseded)
-		a.declared("1141")
+		a.checkVersions("1141")
 
-		a.begin("v6", webVersion(6), toSucceed+`,"exclude":["h2"]`).refused(t, wire.InvalidRequest)
+		a.begin("v6", webVersion(6), toSucceed+`,"exclude":["h2"]`).mustFailWith(t, wire.InvalidRequest)
 		a.roll("v6", webVersion(6), toSucceed+`,"exclude":["h00002"]`, wire.RolloutDone)
-		a.declared("6646")
+		a.checkVersions("6646")
 		a.roll("v7", webVersion(7), toSucceed, wire.RolloutDone)
-		a.declared("7777")
+		a.checkVersions("7777")
 		natstest.Eventually(t, startLimit, "no rollout is flagged", func() bool { return a.unfinished() == nil })
 
 		// Once it has recovered, it takes its turn in order of name.
 		a.roll("v5", webVersion(5), toFail, wire.RolloutHalted)
-		a.declared("5777")
+		a.checkVersions("5777")
 	})
 }
 
 func TestRollout_LaterOneSupersedes(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		a, url := seriesRig(t, 2, 5)
+		a, url := startSeriesFixture(t, 2, 5)
 		const v5, v6 = `{"web":{"state":"up","config":{"v":5}},"db":{"state":"up"}}`, `{"web":{"state":"up","config":{"v":6}},"db":{"state":"up"}}`
 		a.roll("v5", v5, toFail, wire.RolloutHalted)
 
@@ -145,19 +145,19 @@ func TestRollout_LaterOneSupersedes(t *testing.T) {
 			t.Errorf("watch ends with %d", code)
 		}
 		for _, op := range []string{"return", "resume"} {
-			if e := a.ask("rollout."+op+".v5", "").refused(t, wire.RolloutState); !strings.Contains(e.Message, "by v6") {
+			if e := a.request("rollout."+op+".v5", "").mustFailWith(t, wire.RolloutState); !strings.Contains(e.Message, "by v6") {
 				t.Errorf("%s: %s", op, e.Message)
 			}
 		}
 		a.rollBack("v6")
-		a.declared("51")
+		a.checkVersions("51")
 
 		// A later rollout keeps the agents that it names, even where it changed nothing.
 		a.roll("db", `{"db":{"state":"up"}}`, toSucceed+`,"hives":["h00000"]`, wire.RolloutDone)
 		if s := a.rollBack("v5"); !strings.Contains(s.Message, "skipped agents that were changed since on h00000") {
 			t.Errorf("%+v", s)
 		}
-		if a.declared("11"); a.ask("declare.view.h00000", "").ok(t).Agents["db"].State != wire.Up {
+		if a.checkVersions("11"); a.request("declare.view.h00000", "").mustSucceed(t).Agents["db"].State != wire.Up {
 			t.Error("the rollback of v5 undid rollout db")
 		}
 	})
@@ -165,7 +165,7 @@ func TestRollout_LaterOneSupersedes(t *testing.T) {
 
 func TestRollout_RollsBackByValue(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		a, _ := seriesRig(t, 3)
+		a, _ := startSeriesFixture(t, 3)
 		const healthyFor = 300 * time.Millisecond
 		a.roll("v3", webVersion(3), `"healthy_for":"300ms"`, wire.RolloutDone)
 		a.roll("v4", webVersion(4), `"healthy_for":"300ms"`, wire.RolloutDone)
@@ -173,53 +173,53 @@ func TestRollout_RollsBackByValue(t *testing.T) {
 		if s := a.rollBack("v3"); s.Back != 3 || s.Message != "" {
 			t.Errorf("%+v", s)
 		}
-		a.declared("111")
-		a.heldTo(4, 1, healthyFor)
+		a.checkVersions("111")
+		a.checkPacing(4, 1, healthyFor)
 
 		a.roll("v5", webVersion(5), toSucceed, wire.RolloutDone)
-		changed := a.ask("declare.view.h00000", "").ok(t).Revision
-		a.ask("declare.set.h00000.web", state("offline")).ok(t)
-		a.ask("declare.set.h00000.web", state("up")).ok(t)
-		a.ask("declare.undo.h00000", fmt.Sprintf(`{"revision":%d}`, changed)).refused(t, wire.Overtaken)
-		a.ask("declare.set.h00001.web", `{"config":{"v":9}}`).ok(t)
+		changed := a.request("declare.view.h00000", "").mustSucceed(t).Revision
+		a.request("declare.set.h00000.web", stateBody("offline")).mustSucceed(t)
+		a.request("declare.set.h00000.web", stateBody("up")).mustSucceed(t)
+		a.request("declare.undo.h00000", fmt.Sprintf(`{"revision":%d}`, changed)).mustFailWith(t, wire.Overtaken)
+		a.request("declare.set.h00001.web", `{"config":{"v":9}}`).mustSucceed(t)
 		if s := a.rollBack("v5"); s.Back != 2 || s.LeftAlone != 1 || s.Message != "skipped agents that were changed since on h00001" {
 			t.Errorf("%+v", s)
 		}
-		a.declared("191")
+		a.checkVersions("191")
 
 		// A hive that was skipped for a later rollout is rolled back once that one has returned.
 		a.roll("v6", webVersion(6), toSucceed, wire.RolloutDone)
 		a.roll("v7", webVersion(7), toSucceed+`,"hives":["h00000"]`, wire.RolloutDone)
 		for range 2 {
 			a.rollBack("v6")
-			a.declared("791")
+			a.checkVersions("791")
 		}
 		a.rollBack("v7")
 		if s := a.rollBack("v6"); s.Back != 3 || s.Message != "" {
 			t.Errorf("%+v", s)
 		}
-		a.declared("191")
+		a.checkVersions("191")
 	})
 }
 
 func TestRollout_PatchKeepsStatesAndAddresses(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		a, url := seriesRig(t, 4)
+		a, url := startSeriesFixture(t, 4)
 		declare := func(n int, state string, version int) string {
 			config := fmt.Sprintf(`{"env":{"V":%d},"service":{"address":"10.0.0.%d:80"}}`, version, n)
 			return fmt.Sprintf(`{"state":%q,"config":%s}`, state, config)
 		}
 		states := []string{"up", "offline", "up", "up"}
 		for n, version := range []int{1, 1, 1, 2} {
-			a.ask("declare.set."+apiaryName(n)+".api", declare(n, states[n], version)).ok(t)
+			a.request("declare.set."+fakeHiveName(n)+".api", declare(n, states[n], version)).mustSucceed(t)
 		}
 		for _, agents := range []string{`{"api":` + declare(0, "up", 2) + `}`, `{"api":{"patch":{"service":{"address":"10.0.0.9:80"}}}}`} {
-			if e := a.begin("v2", agents, toSucceed).refused(t, wire.InvalidRequest); !strings.Contains(e.Message, `"address":":PORT"`) {
+			if e := a.begin("v2", agents, toSucceed).mustFailWith(t, wire.InvalidRequest); !strings.Contains(e.Message, `"address":":PORT"`) {
 				t.Error(e.Message)
 			}
 		}
 		const patch = `{"api":{"patch":{"env":{"V":2}}}}`
-		a.begin("v2", strings.Replace(patch, "api", "ipa", 1), toSucceed).refused(t, wire.InvalidRequest)
+		a.begin("v2", strings.Replace(patch, "api", "ipa", 1), toSucceed).mustFailWith(t, wire.InvalidRequest)
 
 		dry := launch(t, "rollout", "start", "v2", "--nats", url, "--all", "--agents", patch, "--steps", "1,100%", "--dry-run", "-o", "table")
 		if code := dry.waitExit(startLimit); code != 0 || !strings.Contains(dry.out.String(), "config.env.V 1 → 2") ||
@@ -229,13 +229,13 @@ func TestRollout_PatchKeepsStatesAndAddresses(t *testing.T) {
 		if got := a.begin("v2", `{"api":{"patch":{"comand":["x"]}}}`, `"dry_run":true`); !strings.Contains(string(got.raw), "did you mean") {
 			t.Errorf("the dry run should warn of the typo: %s", got.raw)
 		}
-		a.ask("rollout.status.v2", "").refused(t, wire.RolloutNotFound)
+		a.request("rollout.status.v2", "").mustFailWith(t, wire.RolloutNotFound)
 
 		expect := func(versions ...int) {
 			t.Helper()
 			for n, version := range versions {
-				if got := a.ask("declare.set."+apiaryName(n)+".api", declare(n, states[n], version)).ok(t); got.Changed {
-					t.Errorf("%s was not %s", apiaryName(n), declare(n, states[n], version))
+				if got := a.request("declare.set."+fakeHiveName(n)+".api", declare(n, states[n], version)).mustSucceed(t); got.Changed {
+					t.Errorf("%s was not %s", fakeHiveName(n), declare(n, states[n], version))
 				}
 			}
 		}
@@ -257,50 +257,50 @@ func TestRollout_PatchKeepsStatesAndAddresses(t *testing.T) {
 // The simulated hives report no features, like those of older releases.
 func TestRollout_SkipsHivesThatLackAFeature(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		a, _ := seriesRig(t, 2)
+		a, _ := startSeriesFixture(t, 2)
 		s := a.roll("v2", `{"web":{"patch":{"command":["sleep",900]}}}`, toSucceed, wire.RolloutHalted)
 		if s.LeftAlone != 2 || !strings.HasPrefix(s.Worst[0].Error, "upgrade this hive") {
 			t.Errorf("%+v", s)
 		}
-		a.declared("11")
+		a.checkVersions("11")
 
 		// Upgraded hives get the change, unless somebody has changed them meanwhile.
-		a.ask("declare.set.h00000.web", `{"config":{"v":9}}`).ok(t)
+		a.request("declare.set.h00000.web", `{"config":{"v":9}}`).mustSucceed(t)
 		a.mu.Lock()
 		for i := range a.hives {
-			a.hives[i].features, a.hives[i].due = agentconfig.Features(), time.Now()
+			a.hives[i].features, a.hives[i].nextReport = agentconfig.Features(), time.Now()
 		}
 		a.mu.Unlock()
 		natstest.Eventually(t, startLimit, "the upgrade is noticed", func() bool { return a.await("v2", wire.RolloutHalted).LeftAlone < 2 })
-		a.ask("rollout.resume.v2", "").into(t, &wire.RolloutStatus{})
+		a.request("rollout.resume.v2", "").mustDecode(t, &wire.RolloutStatus{})
 		if s := a.await("v2", wire.RolloutDone); s.Done != 1 || s.LeftAlone != 1 {
 			t.Errorf("%+v", s)
 		}
-		a.declared("9")
+		a.checkVersions("9")
 	})
 }
 
 func TestRollout_AnOfflineAgentIsNoCanary(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		a, _ := seriesRig(t, 4, 2)
-		a.ask("declare.set.h00000.web", state("offline")).ok(t)
+		a, _ := startSeriesFixture(t, 4, 2)
+		a.request("declare.set.h00000.web", stateBody("offline")).mustSucceed(t)
 		const steps = `,"steps":[1,"100%"],"max_off":3`
 		a.roll("v2", `{"web":{"patch":{"v":2}}}`, toFail+steps, wire.RolloutHalted)
-		a.declared("1211")
+		a.checkVersions("1211")
 		a.roll("v3", `{"web":{"patch":{"v":3}}}`, toSucceed+steps, wire.RolloutDone)
-		a.declared("3333")
+		a.checkVersions("3333")
 	})
 }
 
 func TestRollout_ManyStartAtOnce(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		const hives = 32
-		a, _ := seriesRig(t, hives)
+		a, _ := startSeriesFixture(t, hives)
 		var starts sync.WaitGroup
 		for n := range hives {
 			starts.Go(func() {
-				body := fmt.Sprintf(`{"agents":%s,"hives":[%q],%s}`, webVersion(2), apiaryName(n), toLinger)
-				if got, err := try(a.nc, time.Minute, fmt.Sprint("muster.rollout.start.r", n), body, wire.HeaderTimeout, "50s"); err != nil || got.failure != nil {
+				body := fmt.Sprintf(`{"agents":%s,"hives":[%q],%s}`, webVersion(2), fakeHiveName(n), toLinger)
+				if got, err := tryRequest(a.nc, time.Minute, fmt.Sprint("muster.rollout.start.r", n), body, wire.HeaderTimeout, "50s"); err != nil || got.failure != nil {
 					t.Errorf("start %d: %v %s", n, err, got.raw)
 				}
 			})
@@ -311,7 +311,7 @@ func TestRollout_ManyStartAtOnce(t *testing.T) {
 
 func TestRollout_CancelAndRemove(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		a, _ := seriesRig(t, 2)
+		a, _ := startSeriesFixture(t, 2)
 		js, _ := jetstream.New(a.nc)
 		stream, err := js.Stream(t.Context(), wire.BucketStream(wire.BucketRollouts))
 		if err != nil {
@@ -327,16 +327,16 @@ func TestRollout_CancelAndRemove(t *testing.T) {
 			return info.State.Subjects[subject], len(last.Data) == 0 && last.Header.Get(jetstream.MsgTTLHeader) != ""
 		}
 		a.roll("r", webVersion(2), toLinger, wire.RolloutRunning)
-		a.until("a change", func(s wire.RolloutStatus) bool { return s.WaitingFor == "h00000 to be healthy" })
-		a.ask("rollout.remove.r", "").refused(t, wire.RolloutState)
+		a.waitStatus("a change", func(s wire.RolloutStatus) bool { return s.WaitingFor == "h00000 to be healthy" })
+		a.request("rollout.remove.r", "").mustFailWith(t, wire.RolloutState)
 		for range 2 {
-			if s := a.steer("cancel"); s.State != wire.RolloutCancelled {
+			if s := a.rolloutOp("cancel"); s.State != wire.RolloutCancelled {
 				t.Errorf("%+v", s)
 			}
 		}
-		a.ask("rollout.resume.r", "").refused(t, wire.RolloutState)
-		a.begin("r", webVersion(2), toLinger).refused(t, wire.RolloutState) // that would lose its rollback
-		a.declared("21")
+		a.request("rollout.resume.r", "").mustFailWith(t, wire.RolloutState)
+		a.begin("r", webVersion(2), toLinger).mustFailWith(t, wire.RolloutState) // that would lose its rollback
+		a.checkVersions("21")
 		a.roll("done", webVersion(3), toSucceed, wire.RolloutDone)
 		for _, name := range []string{"r", "done"} {
 			if n, _ := stored(name); n != 1 {
@@ -345,7 +345,7 @@ func TestRollout_CancelAndRemove(t *testing.T) {
 		}
 		var removed wire.RolloutRemoved
 		for _, want := range []bool{true, false} {
-			if a.ask("rollout.remove.r", "", wire.HeaderRequestID, fmt.Sprint(want)).into(t, &removed); removed.Changed != want {
+			if a.request("rollout.remove.r", "", wire.HeaderRequestID, fmt.Sprint(want)).mustDecode(t, &removed); removed.Changed != want {
 				t.Errorf("%+v, want changed %t", removed, want)
 			}
 		}
@@ -357,22 +357,22 @@ func TestRollout_CancelAndRemove(t *testing.T) {
 
 		// A corrupt active rollout blocks every start until it is cancelled, and is not overwritten.
 		a.roll("r", webVersion(4), toLinger, wire.RolloutRunning)
-		a.ask("rollout.remove.r", "", wire.HeaderRequestID, "true") // a retry does not remove the new one
+		a.request("rollout.remove.r", "", wire.HeaderRequestID, "true") // a retry does not remove the new one
 		a.await("r", wire.RolloutRunning)
 		a.put(wire.BucketRollouts, "r", "{broken")
 		const other = `{"db":{"state":"up"}}`
-		if e := a.begin("db", other, toSucceed).refused(t, wire.CorruptRecord); !strings.Contains(e.Message, "muster rollout cancel r") {
+		if e := a.begin("db", other, toSucceed).mustFailWith(t, wire.CorruptRecord); !strings.Contains(e.Message, "muster rollout cancel r") {
 			t.Error(e.Message)
 		}
-		a.ask("rollout.remove.r", "").refused(t, wire.CorruptRecord)
-		if a.steer("cancel"); a.unfinished() != nil {
+		a.request("rollout.remove.r", "").mustFailWith(t, wire.CorruptRecord)
+		if a.rolloutOp("cancel"); a.unfinished() != nil {
 			t.Errorf("unfinished: %v", a.unfinished())
 		}
 		a.roll("db", other, toSucceed, wire.RolloutDone)
 		if last, err := stream.GetLastMsgForSubject(t.Context(), wire.KeySubject(wire.BucketRollouts, "r")); err != nil || string(last.Data) != "{broken" {
 			t.Errorf("the corrupt record was overwritten: %v", err)
 		}
-		a.ask("rollout.remove.r", "").into(t, &removed)
-		a.ask("rollout.status.r", "").refused(t, wire.RolloutNotFound)
+		a.request("rollout.remove.r", "").mustDecode(t, &removed)
+		a.request("rollout.status.r", "").mustFailWith(t, wire.RolloutNotFound)
 	})
 }

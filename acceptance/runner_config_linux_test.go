@@ -15,7 +15,7 @@ import (
 func (h *host) waitBackend(address string, want bool) {
 	h.t.Helper()
 	natstest.Eventually(h.t, startLimit, fmt.Sprintf("%s is a backend: %t", address, want), func() bool {
-		return strings.Contains(string(ask(h.t, h.nc, "muster.resolve.lookup.web", "").raw), `"`+address+`"`) == want
+		return strings.Contains(string(mustRequest(h.t, h.nc, "muster.resolve.lookup.web", "").raw), `"`+address+`"`) == want
 	})
 }
 
@@ -24,25 +24,25 @@ func TestRunner_LastAcceptedConfigSurvivesAReboot(t *testing.T) {
 	h := startHost(t)
 	h.declare("set.h1.a", sleeper(`,"service":{"name":"web","address":":80","drain":"0s"}`))
 	h.waitBackend("127.0.0.1:80", true)
-	pid := h.runs("a", 0)
+	pid := h.waitNewProcess("a", 0)
 	h.declare("set.h1.a", `{"state":"up","config":{"comand":["sleep","600"]}}`)
-	h.until("the typo is reported", func(s wire.HiveStatus) bool { return !s.InSync && strings.Contains(s.Agents["a"].Error, "comand") })
-	if h.runs("a", 0) != pid {
+	h.waitStatus("the typo is reported", func(s wire.HiveStatus) bool { return !s.InSync && strings.Contains(s.Agents["a"].Error, "comand") })
+	if h.waitNewProcess("a", 0) != pid {
 		t.Error("the typo restarted the agent")
 	}
 
-	h.end(syscall.SIGKILL)
+	h.stopHive(syscall.SIGKILL)
 	h.killAgents("a")
 	h.args = append(h.args, "--address", "127.0.0.9")
-	h.begin(h.node.URL())
-	pid = h.runs("a", pid)
+	h.startHive(h.node.URL())
+	pid = h.waitNewProcess("a", pid)
 	h.waitBackend("127.0.0.9:80", true)
 	if env, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid)); !strings.Contains(string(env), "MUSTER_ADDRESS=127.0.0.9\x00") {
 		t.Errorf("the agent does not get the hive's address: %v", err)
 	}
 
 	h.declare("set.h1.a", `{"state":"up","config":{}}`)
-	if h.well(time.Time{}, 0); h.pids("a") != nil {
+	if h.waitInSync(time.Time{}, 0); h.pids("a") != nil {
 		t.Error("removing the config does not stop the process")
 	}
 }
@@ -52,18 +52,18 @@ func TestRunner_DrainsBeforeItStops(t *testing.T) {
 	h := startHost(t)
 	serve := func(drain string) {
 		h.declare("set.h1.a", sleeper(`,"service":{"name":"web","address":":80","drain":"`+drain+`"}`))
-		h.well(time.Time{}, 0)
+		h.waitInSync(time.Time{}, 0)
 		h.waitBackend("127.0.0.1:80", true)
 	}
 	serve("10m")
-	pid := h.runs("a", 0)
-	h.declare("set.h1.a", state("offline"))
+	pid := h.waitNewProcess("a", 0)
+	h.declare("set.h1.a", stateBody("offline"))
 	h.waitBackend("127.0.0.1:80", false)
-	if serve("300ms"); h.runs("a", 0) != pid {
+	if serve("300ms"); h.waitNewProcess("a", 0) != pid {
 		t.Error("the agent was stopped during its drain")
 	}
 	began := time.Now()
-	h.declare("set.h1.a", state("offline"))
+	h.declare("set.h1.a", stateBody("offline"))
 	natstest.Eventually(t, startLimit, "the agent stops", func() bool { return h.pids("a") == nil })
 	if took := time.Since(began); took < 300*time.Millisecond {
 		t.Errorf("it stopped after %v", took)
@@ -73,19 +73,19 @@ func TestRunner_DrainsBeforeItStops(t *testing.T) {
 func TestRunner_CopiedRecordKeepsItsData(t *testing.T) {
 	t.Parallel()
 	h := startHost(t)
-	bucket := wantedOf(t, h.nc, wire.BucketWanted)
+	bucket := openBucket(t, h.nc, wire.BucketWanted)
 	for revision := uint64(0); revision < 5; {
 		revision = bucket.put("h1", `{"agents":{"a":{"state":"up","replaces":3,"config":{"command":["sleep","600"]}}}}`)
-		h.well(time.Time{}, 0)
+		h.waitInSync(time.Time{}, 0)
 	}
-	pid, data := h.runs("a", 0), h.store+"/agents/a/data"
+	pid, data := h.waitNewProcess("a", 0), h.store+"/agents/a/data"
 	if err := os.WriteFile(data, []byte("precious\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	h.end(syscall.SIGKILL)
+	h.stopHive(syscall.SIGKILL)
 	began := time.Now()
-	h.begin(h.node.URL())
-	if h.well(began, 0); h.runs("a", 0) != pid || len(lines(t, data)) == 0 {
+	h.startHive(h.node.URL())
+	if h.waitInSync(began, 0); h.waitNewProcess("a", 0) != pid || len(readLines(t, data)) == 0 {
 		t.Error("the restart of the hive destroyed the agent")
 	}
 }

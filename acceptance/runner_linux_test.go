@@ -36,13 +36,13 @@ func startHost(t testing.TB, flags ...string) *host {
 	serveProcess(t, h.node.URL(), "declare", "resolve")
 	h.nc = natstest.Connect(t, h.node.URL())
 	h.args = append([]string{"hive", "--name", "h1", "--run", "--store", h.store}, flags...)
-	h.begin(h.node.URL())
+	h.startHive(h.node.URL())
 	return h
 }
 
-func (h *host) begin(url string) { h.hive = launch(h.t, append(h.args, "--nats", url)...) }
+func (h *host) startHive(url string) { h.hive = launch(h.t, append(h.args, "--nats", url)...) }
 
-func (h *host) end(signal syscall.Signal) {
+func (h *host) stopHive(signal syscall.Signal) {
 	h.hive.signal(signal)
 	h.hive.waitExit(startLimit)
 }
@@ -67,8 +67,9 @@ func (h *host) killAgents(agent string) {
 	}
 }
 
-// runs waits until an agent has one process, and not the former one.
-func (h *host) runs(agent string, former int) int {
+// waitNewProcess waits until an agent has exactly one process, other than former, and returns its
+// pid.
+func (h *host) waitNewProcess(agent string, former int) int {
 	h.t.Helper()
 	var pids []int
 	natstest.Eventually(h.t, startLimit, agent+" has one new process", func() bool {
@@ -80,26 +81,27 @@ func (h *host) runs(agent string, former int) int {
 
 func (h *host) declare(subject, body string) {
 	h.t.Helper()
-	ask(h.t, h.nc, "muster.declare."+subject, body).ok(h.t)
+	mustRequest(h.t, h.nc, "muster.declare."+subject, body).mustSucceed(h.t)
 }
 
-func (h *host) until(what string, so func(wire.HiveStatus) bool) (s wire.HiveStatus) {
+func (h *host) waitStatus(what string, matches func(wire.HiveStatus) bool) (s wire.HiveStatus) {
 	h.t.Helper()
 	natstest.Eventually(h.t, 2*startLimit, what, func() bool {
-		a, err := try(h.nc, 5*time.Second, "muster.declare.status.h1", "")
+		a, err := tryRequest(h.nc, 5*time.Second, "muster.declare.status.h1", "")
 		if s = (wire.HiveStatus{}); err != nil || a.failure != nil {
 			return false
 		}
-		a.into(h.t, &s)
-		return so(s)
+		a.mustDecode(h.t, &s)
+		return matches(s)
 	})
 	return s
 }
 
-// well waits for a report from now on by which agent a is in sync after so many restarts.
-func (h *host) well(after time.Time, restarts int) wire.AgentStatus {
+// waitInSync waits for a report newer than after that shows agent a in sync, with the given number
+// of restarts.
+func (h *host) waitInSync(after time.Time, restarts int) wire.AgentStatus {
 	h.t.Helper()
-	return h.until(fmt.Sprint("a is in sync, restarts: ", restarts), func(s wire.HiveStatus) bool {
+	return h.waitStatus(fmt.Sprint("a is in sync, restarts: ", restarts), func(s wire.HiveStatus) bool {
 		return s.InSync && s.Agents["a"].Restarts == restarts && s.ReportedAt.After(after) && s.Problem == ""
 	}).Agents["a"]
 }
@@ -109,74 +111,74 @@ func (p *program) waitLog(text string) {
 	natstest.Eventually(p.t, startLimit, "the log says "+text, func() bool { return strings.Contains(p.err.String(), text) })
 }
 
-func sleeper(members string) string {
-	return `{"state":"up","config":{"command":["sleep","600"]` + members + `}}`
+func sleeper(fields string) string {
+	return `{"state":"up","config":{"command":["sleep","600"]` + fields + `}}`
 }
 
 func TestRunner_KillTheAgentTheHiveAndBoth(t *testing.T) {
 	t.Parallel()
 	h, began := startHost(t), time.Now()
 	h.declare("set.h1.a", sleeper(""))
-	h.well(began, 0)
-	first := h.runs("a", 0)
+	h.waitInSync(began, 0)
+	first := h.waitNewProcess("a", 0)
 	if second := launch(t, append(h.args, "--nats", h.node.URL())...); second.waitExit(startLimit) == 0 || !strings.Contains(second.err.String(), "another hive uses it") {
 		t.Errorf("a second hive on the store says %s", second.err)
 	}
 
 	h.killAgents("a")
-	second, before := h.runs("a", first), h.well(began, 1)
+	second, before := h.waitNewProcess("a", first), h.waitInSync(began, 1)
 
-	h.end(syscall.SIGKILL)
+	h.stopHive(syscall.SIGKILL)
 	began = time.Now()
-	h.begin(h.node.URL())
-	if after := h.well(began, 1); h.runs("a", 0) != second || !after.Since.Equal(*before.Since) || after.ObservedAt.Before(began) {
+	h.startHive(h.node.URL())
+	if after := h.waitInSync(began, 1); h.waitNewProcess("a", 0) != second || !after.Since.Equal(*before.Since) || after.ObservedAt.Before(began) {
 		t.Errorf("under the next hive it is %+v, before %+v", after.Observed, before.Observed)
 	}
 
-	h.end(syscall.SIGKILL)
+	h.stopHive(syscall.SIGKILL)
 	h.killAgents("a")
 	natstest.Eventually(t, startLimit, "it is dead", func() bool { return h.pids("a") == nil })
-	h.begin(h.node.URL())
-	third := h.runs("a", second)
-	h.well(began, 2)
+	h.startHive(h.node.URL())
+	third := h.waitNewProcess("a", second)
+	h.waitInSync(began, 2)
 
-	h.end(syscall.SIGTERM)
+	h.stopHive(syscall.SIGTERM)
 	data := h.store + "/agents/a/data"
-	if err := os.WriteFile(data, []byte("old"), 0o600); err != nil || h.runs("a", 0) != third {
+	if err := os.WriteFile(data, []byte("old"), 0o600); err != nil || h.waitNewProcess("a", 0) != third {
 		t.Fatalf("it does not outlive a stop of its hive: %v", err)
 	}
-	h.declare("set.h1.a", state("destroyed"))
+	h.declare("set.h1.a", stateBody("destroyed"))
 	h.declare("create.h1.a", sleeper(""))
-	h.begin(h.node.URL())
-	h.runs("a", third)
-	if h.well(began, 0); len(lines(t, data)) > 0 {
+	h.startHive(h.node.URL())
+	h.waitNewProcess("a", third)
+	if h.waitInSync(began, 0); len(readLines(t, data)) > 0 {
 		t.Error("a new agent has the former one's data")
 	}
 
 	h.declare("set.h1.a", `{"state":"up","config":{"command":["sh","-c","echo no port; exit 3"]}}`)
-	h.until("its end is shown", func(s wire.HiveStatus) bool { return !s.InSync && s.Agents["a"].Error == "exit status 3: no port" })
+	h.waitStatus("its end is shown", func(s wire.HiveStatus) bool { return !s.InSync && s.Agents["a"].Error == "exit status 3: no port" })
 	h.declare("set.h1.a", sleeper("")) // while it is being restarted
-	h.well(began, 0)
-	h.runs("a", 0)
+	h.waitInSync(began, 0)
+	h.waitNewProcess("a", 0)
 }
 
 func TestRunner_RebootWithoutNATS(t *testing.T) {
 	t.Parallel()
 	h := startHost(t, "--offline-start")
 	h.declare("apply.h1", `{"agents":{"a":`+sleeper("")+`,"moved":`+sleeper("")+`}}`)
-	h.well(time.Time{}, 0)
-	a, moved := h.runs("a", 0), h.runs("moved", 0)
-	h.end(syscall.SIGKILL)
+	h.waitInSync(time.Time{}, 0)
+	a, moved := h.waitNewProcess("a", 0), h.waitNewProcess("moved", 0)
+	h.stopHive(syscall.SIGKILL)
 	h.killAgents("")
-	wantedOf(t, h.nc, wire.BucketWanted).put("h1", `{"agents":{"a":`+sleeper("")+`}}`)
+	openBucket(t, h.nc, wire.BucketWanted).put("h1", `{"agents":{"a":`+sleeper("")+`}}`)
 	h.node.Stop()
-	h.begin(h.node.URL())
-	a = h.runs("a", a)
-	h.runs("moved", moved)
+	h.startHive(h.node.URL())
+	a = h.waitNewProcess("a", a)
+	h.waitNewProcess("moved", moved)
 	h.hive.waitLog("age=")
 	h.node.Up()
-	h.until("it follows the true one", func(s wire.HiveStatus) bool { return s.InSync && !s.FromStore && s.Undeclared == nil })
-	if h.runs("a", 0) != a || h.pids("moved") != nil {
+	h.waitStatus("it follows the true one", func(s wire.HiveStatus) bool { return s.InSync && !s.FromStore && s.Undeclared == nil })
+	if h.waitNewProcess("a", 0) != a || h.pids("moved") != nil {
 		t.Errorf("a is %v and was %d, moved is %v", h.pids("a"), a, h.pids("moved"))
 	}
 }
@@ -185,26 +187,26 @@ func TestRunner_ForgetsOnlyWhatWasRemoved(t *testing.T) {
 	t.Parallel()
 	h := startHost(t)
 	h.declare("set.h1.a", sleeper(""))
-	pid := h.runs("a", 0)
+	pid := h.waitNewProcess("a", 0)
 	marker := &nats.Msg{Subject: wire.KeySubject(wire.BucketWanted, "h1"), Header: nats.Header{wire.HeaderKVOperation: {wire.KVDelete}}}
 	if _, err := h.nc.RequestMsg(marker, startLimit); err != nil {
 		t.Fatal(err)
 	}
 	h.hive.waitLog("nothing is declared")
 	h.killAgents("a")
-	h.runs("a", pid)
+	h.waitNewProcess("a", pid)
 
 	h.declare("set.h1.a", sleeper(""))
 	h.declare("remove.h1", `{"confirm":"h1","force":true}`)
-	natstest.Eventually(t, startLimit, "the store forgets", func() bool { return strings.Contains(lines(t, h.store+"/declaration.json")[0], `"record":""`) })
-	h.end(syscall.SIGKILL)
-	h.declare("set.h1.b", state("up"))
-	h.begin(h.node.URL())
-	h.until("a runs undeclared, and nobody looks at b", func(s wire.HiveStatus) bool {
+	natstest.Eventually(t, startLimit, "the store forgets", func() bool { return strings.Contains(readLines(t, h.store+"/declaration.json")[0], `"record":""`) })
+	h.stopHive(syscall.SIGKILL)
+	h.declare("set.h1.b", stateBody("up"))
+	h.startHive(h.node.URL())
+	h.waitStatus("a runs undeclared, and nobody looks at b", func(s wire.HiveStatus) bool {
 		return s.InSync && slices.Equal(s.Undeclared, []string{"a"}) && s.Agents["b"].ObservedAt == nil
 	})
 	h.killAgents("a")
-	h.until("a is gone", func(s wire.HiveStatus) bool { return s.Undeclared == nil })
+	h.waitStatus("a is gone", func(s wire.HiveStatus) bool { return s.Undeclared == nil })
 }
 
 func TestRunner_AgentIsABackendWhileItsCheckHolds(t *testing.T) {
@@ -213,44 +215,44 @@ func TestRunner_AgentIsABackendWhileItsCheckHolds(t *testing.T) {
 	found := func(want bool) {
 		t.Helper()
 		natstest.Eventually(t, startLimit, fmt.Sprint("h1-a is found: ", want), func() bool {
-			return strings.Contains(string(ask(t, h.nc, "muster.resolve.lookup.web", "").raw), `"h1-a","address":"10.0.0.5:80"`) == want
+			return strings.Contains(string(mustRequest(t, h.nc, "muster.resolve.lookup.web", "").raw), `"h1-a","address":"10.0.0.5:80"`) == want
 		})
 	}
 	const service = `,"service":{"name":"web","address":"10.0.0.5:80"}`
 	h.declare("set.h1.a", sleeper(service+`,"check":{"command":["test","!","-e","ill"]}`))
 	found(true)
-	pid := h.runs("a", 0)
+	pid := h.waitNewProcess("a", 0)
 	if err := os.WriteFile(h.store+"/agents/a/ill", nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	found(false)
-	pid = h.runs("a", pid)
+	pid = h.waitNewProcess("a", pid)
 	h.declare("set.h1.a", sleeper(service))
 	found(true)
-	h.end(syscall.SIGTERM)
+	h.stopHive(syscall.SIGTERM)
 	found(true)
-	h.declare("set.h1.a", state("paused"))
-	h.begin(h.node.URL())
-	if found(false); h.runs("a", 0) != pid {
+	h.declare("set.h1.a", stateBody("paused"))
+	h.startHive(h.node.URL())
+	if found(false); h.waitNewProcess("a", 0) != pid {
 		t.Error("it was restarted")
 	}
 
-	ask(t, h.nc, "muster.resolve.register.web.h1-b", `{"address":"10.0.0.6:80","ttl":"1h"}`).ok(t)
+	mustRequest(t, h.nc, "muster.resolve.register.web.h1-b", `{"address":"10.0.0.6:80","ttl":"1h"}`).mustSucceed(t)
 	for _, c := range [][2]string{{"b", service}, {strings.Repeat("c", 64), service}, {"d", `,"service":"web"`}} {
 		h.declare("set.h1."+c[0], sleeper(c[1]))
-		s := h.until(c[0]+" has an error", func(s wire.HiveStatus) bool { return s.Agents[c[0]].Reported == wire.Up && s.Agents[c[0]].Error != "" })
+		s := h.waitStatus(c[0]+" has an error", func(s wire.HiveStatus) bool { return s.Agents[c[0]].Reported == wire.Up && s.Agents[c[0]].Error != "" })
 		t.Log(s.Agents[c[0]].Error)
 	}
 }
 
 func TestHive_CheckHealsAndTwinsAreSaid(t *testing.T) {
 	t.Parallel()
-	h := startCommanded(t, `echo $MUSTER_STATE $(cat) >is`)
+	h := startHookHive(t, `echo $MUSTER_STATE $(cat) >is`)
 	h.kill()
 	h.args = append(h.args, "--look-every", "100ms", "--check", `test "$(cat `+h.dir+`/is)" = "$MUSTER_STATE $(cat)"`)
-	h.again()
+	h.restart()
 	h.set("set", "a", "paused")
-	h.inSync()
+	h.waitInSync()
 	h.touch("is")
 	natstest.Eventually(t, startLimit, "it is brought there again", func() bool {
 		s := h.status()
@@ -274,28 +276,28 @@ func TestUp_RunsAgents(t *testing.T) {
 		return url
 	}
 	url := up("--run")
-	for _, s := range steps(t, "../docs/hives.md") {
-		natstest.Eventually(t, startLimit, s.command+" prints "+s.output, func() bool { return shell(t, s.command, url) == s.output })
+	for _, s := range readDocCommands(t, "../docs/hives.md") {
+		natstest.Eventually(t, startLimit, s.command+" prints "+s.output, func() bool { return runDocCommand(t, s.command, url) == s.output })
 	}
 	h.declare("set.h1.a", sleeper(""))
-	pid := h.runs("a", 0)
+	pid := h.waitNewProcess("a", 0)
 	h.declare("set.h1.a", `{"config":{"version":2}}`)
-	h.until("the config is rejected", func(s wire.HiveStatus) bool { return strings.Contains(s.Agents["a"].Error, `no "command"`) })
-	if h.runs("a", 0) != pid {
+	h.waitStatus("the config is rejected", func(s wire.HiveStatus) bool { return strings.Contains(s.Agents["a"].Error, `no "command"`) })
+	if h.waitNewProcess("a", 0) != pid {
 		t.Error("the demo program replaced the agent")
 	}
 	h.declare("set.h1.a", sleeper(""))
 	h.nc.Close()
-	if h.end(syscall.SIGTERM); h.pids("a") != nil {
+	if h.stopHive(syscall.SIGTERM); h.pids("a") != nil {
 		t.Error("an agent outlives muster up")
 	}
 
 	up()
-	natstest.Eventually(t, startLimit, "the demo program runs instead", func() bool { return len(lines(t, h.store+"/agents/a/pid")) > 0 })
-	h.until("the command is not taken for running", func(s wire.HiveStatus) bool { return strings.Contains(s.Agents["a"].Error, "--run") })
-	h.end(syscall.SIGKILL)
+	natstest.Eventually(t, startLimit, "the demo program runs instead", func() bool { return len(readLines(t, h.store+"/agents/a/pid")) > 0 })
+	h.waitStatus("the command is not taken for running", func(s wire.HiveStatus) bool { return strings.Contains(s.Agents["a"].Error, "--run") })
+	h.stopHive(syscall.SIGKILL)
 	natstest.Eventually(t, startLimit, "it ends with muster up", func() bool {
-		_, err := os.Readlink("/proc/" + lines(t, h.store+"/agents/a/pid")[0] + "/cwd")
+		_, err := os.Readlink("/proc/" + readLines(t, h.store+"/agents/a/pid")[0] + "/cwd")
 		return err != nil
 	})
 }
@@ -306,10 +308,10 @@ func BenchmarkRunner_Replace(b *testing.B) {
 	for i := 0; b.Loop(); i++ {
 		b.StopTimer()
 		h.declare("set.h1.a", sleeper(fmt.Sprintf(`,"n":%d`, i)))
-		h.well(time.Time{}, 0)
+		h.waitInSync(time.Time{}, 0)
 		b.StartTimer()
 		h.killAgents("a")
-		h.well(time.Time{}, 1)
+		h.waitInSync(time.Time{}, 1)
 	}
 }
 
@@ -319,7 +321,7 @@ func BenchmarkRunner_Look(b *testing.B) {
 	defer web.Close()
 	h := startHost(b)
 	ticks := func() (sum float64) { // hundredths of a second
-		for _, field := range strings.Fields(lines(b, fmt.Sprintf("/proc/%d/stat", h.hive.cmd.Process.Pid))[0])[13:15] {
+		for _, field := range strings.Fields(readLines(b, fmt.Sprintf("/proc/%d/stat", h.hive.cmd.Process.Pid))[0])[13:15] {
 			n, _ := strconv.ParseFloat(field, 64)
 			sum += n
 		}
@@ -332,7 +334,7 @@ func BenchmarkRunner_Look(b *testing.B) {
 				agents = append(agents, fmt.Sprintf(`"a%d":%s`, i, sleeper(check)))
 			}
 			h.declare("apply.h1", `{"agents":{`+strings.Join(agents, ",")+`}}`)
-			h.well(time.Time{}, 0)
+			h.waitInSync(time.Time{}, 0)
 			before := ticks()
 			<-time.After(20 * time.Second)
 			b.ReportMetric((ticks()-before)/20, unit)

@@ -19,19 +19,19 @@ func TestRunner_FiveThousandAgents(t *testing.T) {
 	h := startHost(t)
 	agents := []string{`"a":` + sleeper("")}
 	for i := range 4999 {
-		wish := state("up")
+		wish := stateBody("up")
 		if i < 199 {
 			wish = sleeper("")
 		}
 		agents = append(agents, fmt.Sprintf(`"n%d":%s`, i, wish))
 	}
 	h.declare("apply.h1", `{"agents":{`+strings.Join(agents, ",")+`}}`)
-	h.well(time.Time{}, 0)
-	h.end(syscall.SIGKILL)
+	h.waitInSync(time.Time{}, 0)
+	h.stopHive(syscall.SIGKILL)
 	t.Logf("the hive took %v of CPU", h.hive.cmd.ProcessState.UserTime()+h.hive.cmd.ProcessState.SystemTime())
 	h.killAgents("a")
-	h.begin(h.node.URL())
-	if h.well(time.Time{}, 1); len(h.pids("")) != 200 {
+	h.startHive(h.node.URL())
+	if h.waitInSync(time.Time{}, 1); len(h.pids("")) != 200 {
 		t.Errorf("%d processes", len(h.pids("")))
 	}
 }
@@ -40,18 +40,18 @@ func TestRunner_CheckThatHangs(t *testing.T) {
 	t.Parallel()
 	h := startHost(t, "--look-every", "200ms")
 	h.declare("set.h1.a", sleeper(`,"check":{"command":["sh","-c","cd ..; test ! -e hang || exec sleep 60"]}`))
-	h.well(time.Time{}, 0)
-	pid, hang := h.runs("a", 0), h.store+"/agents/hang"
+	h.waitInSync(time.Time{}, 0)
+	pid, hang := h.waitNewProcess("a", 0), h.store+"/agents/hang"
 	if err := os.WriteFile(hang, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	h.until("nobody can tell", func(s wire.HiveStatus) bool {
+	h.waitStatus("nobody can tell", func(s wire.HiveStatus) bool {
 		return s.Agents["a"].Reported == wire.StateUnknown && strings.Contains(s.Agents["a"].Error, "no answer within 10s")
 	})
 	if err := os.Remove(hang); err != nil {
 		t.Fatal(err)
 	}
-	if h.well(time.Time{}, 0); h.runs("a", 0) != pid {
+	if h.waitInSync(time.Time{}, 0); h.waitNewProcess("a", 0) != pid {
 		t.Error("it was restarted")
 	}
 }
@@ -60,26 +60,26 @@ func TestRunner_StopEndsUnderTheNextHive(t *testing.T) {
 	t.Parallel()
 	h := startHost(t)
 	h.declare("set.h1.a", `{"state":"up","config":{"command":["sh","-c","trap '' TERM; exec sleep 600"]}}`)
-	pid, began := h.runs("a", 0), time.Now()
-	h.declare("set.h1.a", state("offline"))
-	natstest.Eventually(t, startLimit, "the stop has begun", func() bool { return strings.Contains(lines(t, h.store+"/notes/a.json")[0], "told") })
-	h.end(syscall.SIGKILL)
-	h.declare("set.h1.a", state("up"))
-	h.begin(h.node.URL())
-	if h.well(began, 0); time.Since(began) < 10*time.Second {
+	pid, began := h.waitNewProcess("a", 0), time.Now()
+	h.declare("set.h1.a", stateBody("offline"))
+	natstest.Eventually(t, startLimit, "the stop has begun", func() bool { return strings.Contains(readLines(t, h.store+"/notes/a.json")[0], "told") })
+	h.stopHive(syscall.SIGKILL)
+	h.declare("set.h1.a", stateBody("up"))
+	h.startHive(h.node.URL())
+	if h.waitInSync(began, 0); time.Since(began) < 10*time.Second {
 		t.Errorf("in sync after %v", time.Since(began))
 	}
-	h.runs("a", pid)
+	h.waitNewProcess("a", pid)
 }
 
 func TestRunner_TwinIsForgotten(t *testing.T) {
 	t.Parallel()
 	h := startHost(t)
-	h.declare("set.h1.a", state("up"))
+	h.declare("set.h1.a", stateBody("up"))
 	twin := launch(t, "hive", "--name", "h1", "--nats", h.node.URL())
 	twin.waitLog("twins")
 	h.hive.waitLog("twins")
 	twin.signal(syscall.SIGKILL)
 	natstest.Eventually(t, 2*startLimit, "it is alone", func() bool { return strings.Contains(h.hive.err.String(), "no other process") })
-	h.well(time.Now(), 0)
+	h.waitInSync(time.Now(), 0)
 }

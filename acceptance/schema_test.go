@@ -9,23 +9,23 @@ import (
 	"muster/runtime/natstest"
 )
 
-// said is a JSON Schema, as much of it as functions use for replies.
-type said struct {
-	ID         string          `json:"$id"`
-	Type       string          `json:"type"`
-	Required   []string        `json:"required"`
-	Properties map[string]said `json:"properties"`
-	Additional *said           `json:"additionalProperties"` // of a map
-	Items      *said           `json:"items"`
-	OneOf      []said          `json:"oneOf"`
+// jsonSchema is the subset of JSON Schema that functions use to describe replies.
+type jsonSchema struct {
+	ID         string                `json:"$id"`
+	Type       string                `json:"type"`
+	Required   []string              `json:"required"`
+	Properties map[string]jsonSchema `json:"properties"`
+	Additional *jsonSchema           `json:"additionalProperties"` // of a map
+	Items      *jsonSchema           `json:"items"`
+	OneOf      []jsonSchema          `json:"oneOf"`
 }
 
-// breaks tells where a value is not what a schema says, "" for nowhere.
-func (s said) breaks(at string, value any) string {
+// validate describes where value violates the schema, or returns "" if it is valid.
+func (s jsonSchema) validate(at string, value any) string {
 	if len(s.OneOf) > 0 {
 		fits := 0
 		for _, one := range s.OneOf {
-			if one.breaks(at, value) == "" {
+			if one.validate(at, value) == "" {
 				fits++
 			}
 		}
@@ -52,7 +52,7 @@ func (s said) breaks(at string, value any) string {
 		case len(s.Properties) > 0:
 			return fmt.Sprintf("%s has %s, of which nothing is said", at, name)
 		}
-		if wrong := member.breaks(at+"."+name, v); wrong != "" {
+		if wrong := member.validate(at+"."+name, v); wrong != "" {
 			return wrong
 		}
 	}
@@ -61,7 +61,7 @@ func (s said) breaks(at string, value any) string {
 		if s.Items == nil {
 			break
 		}
-		if wrong := s.Items.breaks(fmt.Sprintf("%s[%d]", at, i), v); wrong != "" {
+		if wrong := s.Items.validate(fmt.Sprintf("%s[%d]", at, i), v); wrong != "" {
 			return wrong
 		}
 	}
@@ -87,37 +87,37 @@ func kindOf(value any) string {
 // What functions and sleds answer is what they say in their schemas, null and all.
 func TestSchemas_AreWhatIsAnswered(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		f := newFleet(t)
+		f := newSledFleet(t)
 		f.serve("declare", "join", "resolve")
-		f.run(serials(5)...)
+		f.runSleds(serials(5)...)
 		nc := f.nc
 		rack, err := os.ReadFile("../docs/rack.json")
 		if err != nil {
 			t.Fatal(err)
 		}
 		const sled = "sled.913-0000019.2FAKE001."
-		schemas := map[string]map[string]struct{ Reply said }{}
+		schemas := map[string]map[string]struct{ Reply jsonSchema }{}
 		for _, function := range []string{"declare.", "join.", "resolve.", sled} {
 			var s struct {
-				Ops map[string]struct{ Reply said } `json:"ops"`
+				Ops map[string]struct{ Reply jsonSchema } `json:"ops"`
 			}
-			ask(t, nc, "muster."+function+"schema", "").into(t, &s)
+			mustRequest(t, nc, "muster."+function+"schema", "").mustDecode(t, &s)
 			schemas[function] = s.Ops
 		}
 		check := func(function, op, body string, headers ...string) {
 			t.Helper()
 			var value any
-			ask(t, nc, "muster."+function+op, body, headers...).into(t, &value)
+			mustRequest(t, nc, "muster."+function+op, body, headers...).mustDecode(t, &value)
 			name, _, _ := strings.Cut(op, ".")
 			s, ok := schemas[function][name]
 			if !ok || s.Reply.ID == "" {
 				t.Errorf("%s%s has no schema", function, name)
 			}
-			if wrong := s.Reply.breaks(function+op, value); wrong != "" {
+			if wrong := s.Reply.validate(function+op, value); wrong != "" {
 				t.Error(wrong)
 			}
 		}
-		check("declare.", "set.silent.a", state("up"))
+		check("declare.", "set.silent.a", stateBody("up"))
 		check("declare.", "set.silent.a", `{"state":"up","reply":"brief"}`)
 		check("declare.", "view.silent", "")
 		check("declare.", "status.silent", "")

@@ -34,15 +34,16 @@ func servicesBlock(t *testing.T, text string, replacements ...string) string {
 	return ""
 }
 
-// isBackend runs a program of the page until it is found; stop ends it, and sees that it is no longer.
-func isBackend(t *testing.T, url string, args ...string) (stop func()) {
+// startBackendProgram runs an example program from the page and waits until it is registered. stop
+// terminates it and checks that it deregisters.
+func startBackendProgram(t *testing.T, url string, args ...string) (stop func()) {
 	t.Helper()
-	p, nc := prepare(t), natstest.Connect(t, url)
+	p, nc := newProgram(t), natstest.Connect(t, url)
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Env, cmd.Stdout, cmd.Stderr = append(p.cmd.Env, "NATS_URL="+url), p.out, p.err
 	p.cmd = cmd
 	p.start()
-	foundAt(t, nc, "web", "10.0.0.5:8080")
+	waitBackendAt(t, nc, "web", "10.0.0.5:8080")
 	return func() {
 		deregistered := expectDeregistration(t, nc, "web")
 		p.signal(syscall.SIGTERM)
@@ -58,8 +59,8 @@ func TestServicesDocument(t *testing.T) {
 	startResolve(t, url, "resolve")
 	web := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer web.Close()
-	isBackend(t, url, "sh", "-c", servicesBlock(t, "./server", "muster ", "exec "+binary()+" ", "http://127.0.0.1:8080", web.URL, "./server", "sleep 60"))()
-	isBackend(t, url, "sh", "-c", servicesBlock(t, "trap", "nats req", binary()+" call"))()
+	startBackendProgram(t, url, "sh", "-c", servicesBlock(t, "./server", "muster ", "exec "+musterBinary()+" ", "http://127.0.0.1:8080", web.URL, "./server", "sleep 60"))()
+	startBackendProgram(t, url, "sh", "-c", servicesBlock(t, "trap", "nats req", musterBinary()+" call"))()
 }
 
 // A program that imports client gets no server, no metrics, no DNS library and no tracing with it.

@@ -18,8 +18,8 @@ func TestServicesDocument_PythonAndDig(t *testing.T) {
 	t.Parallel()
 	url := natstest.StartOne(t).URL() // the example knows one address
 	_, port, _ := net.SplitHostPort(string(serveProcess(t, url, "resolve", "--dns", "127.0.0.1:0").nameserver()))
-	isBackend(t, url, "python3", "-c", servicesBlock(t, "import json", "4222", url[strings.LastIndexByte(url, ':')+1:]))
-	if got := shell(t, servicesBlock(t, "dig ", "8053", port), url); got != "0 1 8080 w1.web.muster.\n" {
+	startBackendProgram(t, url, "python3", "-c", servicesBlock(t, "import json", "4222", url[strings.LastIndexByte(url, ':')+1:]))
+	if got := runDocCommand(t, servicesBlock(t, "dig ", "8053", port), url); got != "0 1 8080 w1.web.muster.\n" {
 		t.Errorf("dig prints %q", got)
 	}
 }
@@ -53,7 +53,7 @@ func TestServicesDocument_ImportFromGit(t *testing.T) {
 	}
 	url := natstest.Start(t).URL()
 	startResolve(t, url, "resolve")
-	isBackend(t, url, filepath.Join(dir, "register"))()
+	startBackendProgram(t, url, filepath.Join(dir, "register"))()
 	size := func(name string) int64 {
 		info, err := os.Stat(filepath.Join(dir, name))
 		if err != nil {

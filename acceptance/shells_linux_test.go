@@ -7,14 +7,14 @@ import "testing"
 // TestShells presses Tab in each shell, and runs what comes of it.
 func TestShells(t *testing.T) {
 	t.Parallel()
-	url := withFunctions(t)
-	sit(t, url, 200, "muster declare create east-1 webshop --state up && muster join start rack-7 -f docs/rack.json && muster resolve define mailer --leases").exits(0)
+	url := startServerAndReplica(t)
+	startTerminalSession(t, url, 200, "muster declare create east-1 webshop --state up && muster join start rack-7 -f docs/rack.json && muster resolve define mailer --leases").waitExitCode(0)
 	for shell, load := range map[string]string{
 		"bash --norc":      "source <(muster completion bash)",
 		"zsh -f":           "autoload compinit; compinit -uD; source <(muster completion zsh)",
 		"fish --no-config": "muster completion fish | source",
 	} {
-		s := sit(t, url, 200, "exec env -u NATS_URL "+shell).types(load + "; echo load''ed\n").shows("loaded")
+		s := startTerminalSession(t, url, 200, "exec env -u NATS_URL "+shell).sendKeys(load + "; echo load''ed\n").waitOutput("loaded")
 		for typed, want := range map[string]string{
 			"decl\t set --nats " + url + " ea\t w\t --state=pa\t --config '{}' -o j\t":          `"webshop":{"state":"paused"}`,
 			"declare set --nats " + url + " east-1 webshop --state up --config @docs/rack.js\t": "trust_quorum_peers",
@@ -22,17 +22,17 @@ func TestShells(t *testing.T) {
 			"resolve lookup -o json --nats " + url + " m\t":                                     `"service":"mailer"`,
 			"apply --nats " + url + " --diff -f docs/hives/w\t":                                 "2 would change",
 		} {
-			s.types("muster " + typed + "\n").shows(want)
+			s.sendKeys("muster " + typed + "\n").waitOutput(want)
 		}
-		s.types("exit 0\n").exits(0)
+		s.sendKeys("exit 0\n").waitExitCode(0)
 	}
 }
 
 func TestShells_ManualPage(t *testing.T) {
 	t.Parallel()
 	// It has no date, so that a version's page is always the same.
-	if said := sit(t, "", 200, "muster man | mandoc -T lint -W warning | grep -v 'missing date'").end(); said != "" {
+	if said := startTerminalSession(t, "", 200, "muster man | mandoc -T lint -W warning | grep -v 'missing date'").wait(); said != "" {
 		t.Error("mandoc finds fault with it")
 	}
-	sit(t, "", 200, "muster man | mandoc -T ascii | cat").shows(`muster call declare.set.h1.atlas '{"state":"up"}'`).exits(0)
+	startTerminalSession(t, "", 200, "muster man | mandoc -T ascii | cat").waitOutput(`muster call declare.set.h1.atlas '{"state":"up"}'`).waitExitCode(0)
 }

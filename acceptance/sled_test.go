@@ -40,12 +40,12 @@ func (s *sledProcess) unlock(t *testing.T, args ...string) (int, string) {
 func waitIdentity(t *testing.T, nc *nats.Conn, serial, what string, is func(wire.Identity) bool) {
 	t.Helper()
 	natstest.Eventually(t, startLimit, serial+" "+what, func() bool {
-		a, err := try(nc, 5*time.Second, "muster.sled.913-0000019."+serial+".identity", "")
+		a, err := tryRequest(nc, 5*time.Second, "muster.sled.913-0000019."+serial+".identity", "")
 		if err != nil || a.failure != nil {
 			return false
 		}
 		var id wire.Identity
-		a.into(t, &id)
+		a.mustDecode(t, &id)
 		return is(id)
 	})
 }
@@ -66,7 +66,7 @@ func TestSledsAreKilledWhileTheirRackJoins(t *testing.T) {
 	}
 	one := startSled(t, s.URL(), "2FAKE001", t.TempDir(), hooks...)
 	two := startSled(t, s.URL(), "2FAKE002", t.TempDir())
-	ask(t, nc, "muster.join.start.r1", joinBody("172.20.15.22", serials(3)...)).into(t, &wire.JoinStarted{})
+	mustRequest(t, nc, "muster.join.start.r1", joinBody("172.20.15.22", serials(3)...)).mustDecode(t, &wire.JoinStarted{})
 	// The third is not there yet. The coordinator is killed when it has prepared, and the other one, too.
 	waitIdentity(t, nc, "2FAKE001", "has prepared", func(id wire.Identity) bool { return id.PreparedEpoch != nil })
 	waitIdentity(t, nc, "2FAKE002", "has prepared", func(id wire.Identity) bool { return id.PreparedEpoch != nil })
@@ -100,18 +100,18 @@ func TestSledsAreKilledWhileTheirRackJoins(t *testing.T) {
 	}
 
 	// The commands: once for the start and the generation, and on-start once more when the process starts again.
-	if got := lines(t, filepath.Join(out, "starts")); len(got) != 1 || !strings.HasSuffix(got[0], " fd00:1122:3344:201::/64") {
+	if got := readLines(t, filepath.Join(out, "starts")); len(got) != 1 || !strings.HasSuffix(got[0], " fd00:1122:3344:201::/64") {
 		t.Errorf("on-start: %q", got)
 	}
-	if got := lines(t, filepath.Join(out, "generations")); len(got) != 1 || got[0] != "1" {
+	if got := readLines(t, filepath.Join(out, "generations")); len(got) != 1 || got[0] != "1" {
 		t.Errorf("on-network: %q", got)
 	}
-	if got := strings.Join(lines(t, filepath.Join(out, "network")), ""); !strings.Contains(got, `"md5_auth_key":"hush-hush"`) {
+	if got := strings.Join(readLines(t, filepath.Join(out, "network")), ""); !strings.Contains(got, `"md5_auth_key":"hush-hush"`) {
 		t.Errorf("on-network read %s", got)
 	}
 	one = startSled(t, s.URL(), "2FAKE001", one.dir, hooks...)
 	waitIdentity(t, nc, "2FAKE001", "is started", func(id wire.Identity) bool { return id.Started && id.CommittedEpoch != nil })
-	natstest.Eventually(t, startLimit, "on-start was run again", func() bool { return len(lines(t, filepath.Join(out, "starts"))) == 2 })
+	natstest.Eventually(t, startLimit, "on-start was run again", func() bool { return len(readLines(t, filepath.Join(out, "starts"))) == 2 })
 	for _, p := range []*program{one.program, two.program, three.program} {
 		if strings.Contains(p.err.String(), "hush") {
 			t.Error("a sled's log holds a secret")
@@ -131,7 +131,7 @@ func TestSledIsBackAfterItsRackWasReset(t *testing.T) {
 		startSled(t, s.URL(), all[2], t.TempDir())
 		prepared := func(id wire.Identity) bool { return id.PreparedEpoch != nil }
 		waitIdentity(t, nc, all[0], "answers", func(wire.Identity) bool { return true })
-		ask(t, nc, "muster.join.start.r1", joinBody("172.20.15.22", all...)).into(t, &wire.JoinStarted{})
+		mustRequest(t, nc, "muster.join.start.r1", joinBody("172.20.15.22", all...)).mustDecode(t, &wire.JoinStarted{})
 		waitIdentity(t, nc, all[0], "has prepared", prepared)
 		waitIdentity(t, nc, all[1], "has prepared", prepared)
 		waitIdentity(t, nc, all[2], "has prepared", prepared)
@@ -139,11 +139,11 @@ func TestSledIsBackAfterItsRackWasReset(t *testing.T) {
 		one.waitExit(startLimit)
 		startSled(t, s.URL(), all[3], t.TempDir())
 		waitIdentity(t, nc, all[3], "answers", func(wire.Identity) bool { return true })
-		ask(t, nc, "muster.join.reset.r1", `{"confirm":"r1","force":true}`).into(t, &wire.RackWasReset{})
+		mustRequest(t, nc, "muster.join.reset.r1", `{"confirm":"r1","force":true}`).mustDecode(t, &wire.RackWasReset{})
 
 		startSled(t, s.URL(), all[0], one.dir)
 		waitIdentity(t, nc, all[0], "is of the rack that was reset", prepared)
-		ask(t, nc, "muster.join.start.r2", joinBody("172.20.15.22", all[1:]...)).into(t, &wire.JoinStarted{})
+		mustRequest(t, nc, "muster.join.start.r2", joinBody("172.20.15.22", all[1:]...)).mustDecode(t, &wire.JoinStarted{})
 		waitState(t, nc, "r2", join.AwaitingCompletion)
 	})
 }

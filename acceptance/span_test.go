@@ -22,15 +22,15 @@ import (
 
 // collector stands in for one of OpenTelemetry.
 type collector struct {
-	away  atomic.Bool
-	mu    sync.Mutex
-	spans []*tracepb.Span
+	unavailable atomic.Bool
+	mu          sync.Mutex
+	spans       []*tracepb.Span
 }
 
 func (c *collector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var sent tracepb.TracesData
 	body, err := io.ReadAll(r.Body)
-	if c.away.Load() || err != nil || r.URL.Path != "/v1/traces" || r.Header.Get("Content-Type") != "application/x-protobuf" || proto.Unmarshal(body, &sent) != nil {
+	if c.unavailable.Load() || err != nil || r.URL.Path != "/v1/traces" || r.Header.Get("Content-Type") != "application/x-protobuf" || proto.Unmarshal(body, &sent) != nil {
 		w.WriteHeader(http.StatusBadRequest)
 		return
 	}
@@ -55,7 +55,7 @@ func TestSpans(t *testing.T) {
 	c := &collector{}
 	web := httptest.NewServer(c)
 	t.Cleanup(web.Close)
-	up := prepare(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", t.TempDir(), "--hives", "0", "--sleds", "3")
+	up := newProgram(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", t.TempDir(), "--hives", "0", "--sleds", "3")
 	up.cmd.Env = append(up.cmd.Env, "OTEL_EXPORTER_OTLP_ENDPOINT="+web.URL, "OTEL_BSP_SCHEDULE_DELAY=50")
 	up.start()
 	url, _ := up.waitReady()
@@ -71,17 +71,17 @@ func TestSpans(t *testing.T) {
 		}
 		return s
 	}
-	ask(t, nc, "muster.declare.create.h1.a", state("up"), "traceparent", parent+"-00").ok(t)
-	ask(t, nc, "muster.declare.view.h\xff", "").refused(t, wire.InvalidRequest)
+	mustRequest(t, nc, "muster.declare.create.h1.a", stateBody("up"), "traceparent", parent+"-00").mustSucceed(t)
+	mustRequest(t, nc, "muster.declare.view.h\xff", "").mustFailWith(t, wire.InvalidRequest)
 	if s := child("declare.view", "", tracepb.Span_SPAN_KIND_SERVER); !strings.Contains(s.String(), "InvalidRequest") || s.Status.GetCode() != 0 {
 		t.Errorf("of a refusal: %v", s)
 	}
-	busOf(t, url).trigger("declare.set.h1.a",
+	newTriggerClient(t, url).trigger("declare.set.h1.a",
 		`{"specversion":"1.0","id":"e1","source":"/ci","type":"t","traceparent":"`+parent+`-01","data":{"state":"secret"}}`)
 	if s := child("declare.set", caller, tracepb.Span_SPAN_KIND_CONSUMER); s.Status.GetCode() != tracepb.Status_STATUS_CODE_ERROR || strings.Contains(s.String(), "secret") {
 		t.Errorf("of a trigger that fails: %v", s)
 	}
-	ask(t, nc, "muster.join.start.r1", joinBody("172.20.15.22", serials(3)...), "traceparent", parent+"-01").ok(t)
+	mustRequest(t, nc, "muster.join.start.r1", joinBody("172.20.15.22", serials(3)...), "traceparent", parent+"-01").mustSucceed(t)
 	waitState(t, nc, "r1", join.AwaitingCompletion)
 	start := child("join.start", caller, tracepb.Span_SPAN_KIND_SERVER)
 	for _, step := range []string{"trust_quorum_committing", "configuring_network"} {
@@ -91,11 +91,11 @@ func TestSpans(t *testing.T) {
 		t.Errorf("of a trace that its caller does not record: %v", s)
 	}
 
-	c.away.Store(true)
-	ask(t, nc, "muster.declare.view.h1", "").ok(t)
-	up.err.hears(t, "spans are dropped")
-	c.away.Store(false)
-	ask(t, nc, "muster.declare.history.h1", "").ok(t)
+	c.unavailable.Store(true)
+	mustRequest(t, nc, "muster.declare.view.h1", "").mustSucceed(t)
+	up.err.waitText(t, "spans are dropped")
+	c.unavailable.Store(false)
+	mustRequest(t, nc, "muster.declare.history.h1", "").mustSucceed(t)
 	up.signal(syscall.SIGTERM)
 	if code := up.waitExit(startLimit); code != 0 {
 		t.Errorf("exit %d", code)

@@ -39,18 +39,18 @@ func TestStorage_EventsLeaveRoomAndStatusWarns(t *testing.T) {
 		s := natstest.StartOne(t, withSmallStore) // only a standalone server's limit is measured
 		replica, nc := serveProcess(t, s.URL()), natstest.Connect(t, s.URL())
 		status := []string{"status", "--nats", s.URL()}
-		statusSays(t, status, 0, `^All is well\.`, `storage .*0% of 8 MiB`)
+		waitStatusOutput(t, status, 0, `^All is well\.`, `storage .*0% of 8 MiB`)
 
 		// The records take 5 MB. With all their events they would not fit.
 		for i := range 620 {
 			body := fmt.Sprintf(`{"state":"up","config":{"padding":%q}}`, strings.Repeat("x", 8000))
-			ask(t, nc, fmt.Sprintf("muster.declare.set.h%d.web", i), body).ok(t)
+			mustRequest(t, nc, fmt.Sprintf("muster.declare.set.h%d.web", i), body).mustSucceed(t)
 		}
 		natstest.Eventually(t, startLimit, "the newest events to replace the oldest", func() bool {
 			_, events := eventsStreamInfo(t, nc)
 			return events.State.LastSeq == 620 && events.State.FirstSeq > 1
 		})
-		statusSays(t, status, 1, `server +nearly full +8\d% of 8 MiB`)
+		waitStatusOutput(t, status, 1, `server +nearly full +8\d% of 8 MiB`)
 		natstest.Eventually(t, startLimit, "the metrics to show the same", func() bool {
 			metrics := series(t, replica)
 			used, _ := strconv.ParseFloat(metrics[`muster_storage_used_bytes{scope="server"}`], 64)
@@ -73,19 +73,19 @@ func TestStorage_ASmallAccount(t *testing.T) {
 			t.Errorf("the events may take %d of %d bytes", limit, smallStore)
 		}
 		status := []string{"status", "--nats", s.URL()}
-		statusSays(t, status, 0, `storage +1 account limit \(0% of 8 MiB used\)\n`)
+		waitStatusOutput(t, status, 0, `storage +1 account limit \(0% of 8 MiB used\)\n`)
 
 		events.Config.MaxBytes = -1 // as older releases made it
 		if _, err := js.UpdateStream(t.Context(), events.Config); err != nil {
 			t.Fatal(err)
 		}
-		statusSays(t, status, 0, "MUSTER_EVENTS +unlimited")
+		waitStatusOutput(t, status, 0, "MUSTER_EVENTS +unlimited")
 
 		events.Config.Discard = jetstream.DiscardNew // requests still work, but /readyz fails
 		if _, err := js.UpdateStream(t.Context(), events.Config); err != nil {
 			t.Fatal(err)
 		}
-		statusSays(t, status, 1, "^Replicas need attention", "not ready +stream MUSTER_EVENTS")
+		waitStatusOutput(t, status, 1, "^Replicas need attention", "not ready +stream MUSTER_EVENTS")
 	})
 }
 
@@ -96,5 +96,5 @@ func TestStorage_ASmallClusterOfUnknownSize(t *testing.T) {
 	if _, events := eventsStreamInfo(t, natstest.Connect(t, c.URL())); events.Config.MaxBytes != 6<<20 {
 		t.Errorf("the events may take %d bytes", events.Config.MaxBytes)
 	}
-	statusSays(t, []string{"status", "--nats", c.URL()}, 0, "as far as it could be checked", "--max-file-store")
+	waitStatusOutput(t, []string{"status", "--nats", c.URL()}, 0, "as far as it could be checked", "--max-file-store")
 }

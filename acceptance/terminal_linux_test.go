@@ -14,7 +14,8 @@ import (
 	"time"
 )
 
-// terminal is where an operator types commands of muster and of the nats tool.
+// terminal runs shell commands on a pseudo-terminal, as an operator would, with muster and the nats
+// CLI on the PATH.
 type terminal struct {
 	t   testing.TB
 	dir string
@@ -30,7 +31,7 @@ func newTerminal(t testing.TB, url string) *terminal {
 	if err != nil {
 		t.Fatalf("build the nats tool: %v", err)
 	}
-	for name, file := range map[string]string{"nats": strings.TrimSpace(string(tool)), "muster": binary()} {
+	for name, file := range map[string]string{"nats": strings.TrimSpace(string(tool)), "muster": musterBinary()} {
 		if err := os.Symlink(file, filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}
@@ -39,8 +40,9 @@ func newTerminal(t testing.TB, url string) *terminal {
 	return &terminal{t, dir, env}
 }
 
-// types runs a command as it stands, and says yes to what it asks.
-func (o *terminal) types(command string) {
+// run runs a shell command and confirms all of its prompts. It fails the test if the command fails
+// or takes longer than startLimit.
+func (o *terminal) run(command string) {
 	o.t.Helper()
 	screen, keyboard := openTerminal(o.t)
 	defer screen.Close()
@@ -52,28 +54,30 @@ func (o *terminal) types(command string) {
 	if err != nil {
 		o.t.Fatal(err)
 	}
-	hangs := time.AfterFunc(startLimit, func() { _ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) })
-	defer hangs.Stop()
-	shown := confirm(screen)
+	watchdog := time.AfterFunc(startLimit, func() { _ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) })
+	defer watchdog.Stop()
+	shown := confirmPrompts(screen)
 	if err := cmd.Wait(); err != nil {
 		o.t.Fatalf("$ %s\n%v\n%s", command, err, tail(shown, 2000))
 	}
 }
 
-// confirm says yes to each question, until the program has ended, and returns what was shown.
-func confirm(screen *os.File) string {
+// confirmPrompts enters "y" at each (y/N) prompt until the program exits, and returns the program's
+// output.
+func confirmPrompts(screen *os.File) string {
 	var shown []byte
-	located, answered := 0, 0
-	for part := make([]byte, 4096); ; {
-		n, err := screen.Read(part)
-		shown = append(shown, part[:n]...)
-		if err != nil { // nobody has the other end
+	cursorQueries, answered := 0, 0
+	for buf := make([]byte, 4096); ; {
+		n, err := screen.Read(buf)
+		shown = append(shown, buf[:n]...)
+		if err != nil { // the program has closed its end of the terminal
 			return string(shown)
 		}
-		// Behind a question the tool asks where the cursor is. It keeps keys that come before the reply, and may drop those behind it.
-		for ; located < bytes.Count(shown, []byte("\x1b[6n")); located++ {
-			if asked := bytes.Count(shown, []byte("(y/N)")); asked > answered {
-				answered = asked
+		// After a prompt, the nats CLI queries the cursor position (ESC[6n). It keeps input that
+		// arrives before the position report and may drop input that follows it, so send "y" first.
+		for ; cursorQueries < bytes.Count(shown, []byte("\x1b[6n")); cursorQueries++ {
+			if prompts := bytes.Count(shown, []byte("(y/N)")); prompts > answered {
+				answered = prompts
 				fmt.Fprint(screen, "y\r")
 			}
 			fmt.Fprint(screen, "\x1b[1;1R")

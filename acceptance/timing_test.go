@@ -7,18 +7,19 @@ import (
 	"muster/internal/network"
 )
 
-// ruleLimit is the time to allow for something that the product promises within rule. The rule
-// itself is asserted only in fake time. Against a cluster or another server release the same test
-// runs in real time, where the limit is generous.
-func ruleLimit(rule time.Duration) time.Duration {
+// promisedLimit returns the timeout for something that Muster promises to do within the given time.
+// The promise is asserted exactly only in fake time, where the network is replaced by an in-memory
+// one. Against a cluster or another nats-server release the same test runs in real time, and gets a
+// generous margin.
+func promisedLimit(promised time.Duration) time.Duration {
 	if network.Replaced() {
-		return rule
+		return promised
 	}
-	return rule + startLimit
+	return promised + startLimit
 }
 
-// shortTTL is the TTL of a lease that a test first relies on and then waits out. In real time it
-// must outlast the delays of a busy machine.
+// shortTTL returns the TTL for a lease that a test first uses and then lets expire. In real time
+// the lease must outlast the delays of a busy machine.
 func shortTTL() time.Duration {
 	if network.Replaced() {
 		return 3 * time.Second
@@ -26,12 +27,13 @@ func shortTTL() time.Duration {
 	return 15 * time.Second
 }
 
-// within2s fails the test if f takes longer than a caller may have to wait to learn of an outage.
+// within2s fails the test if f takes more than 2 s, the time within which a caller must get an
+// error during an outage. what names the request in the failure message.
 func within2s(t *testing.T, what string, f func()) {
 	t.Helper()
 	began := time.Now()
 	f()
-	if took := time.Since(began); took > ruleLimit(2*time.Second) {
+	if took := time.Since(began); took > promisedLimit(2*time.Second) {
 		t.Errorf("%s was answered after %v", what, took)
 	}
 }

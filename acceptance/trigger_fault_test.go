@@ -25,7 +25,7 @@ func TestTriggerIsAppliedOnce_KilledBetweenWriteAndAck(t *testing.T) {
 		s := natstest.Start(t)
 		line := natstest.StartProxy(t, s.URL())
 		first := serveProcess(t, line.URL(), "declare")
-		b := busOf(t, s.URL())
+		b := newTriggerClient(t, s.URL())
 		for round := range 2 {
 			hive := "h" + strconv.Itoa(round)
 			line.OnClientBytes(func(data []byte) {
@@ -41,21 +41,21 @@ func TestTriggerIsAppliedOnce_KilledBetweenWriteAndAck(t *testing.T) {
 			line.Cut()
 			line.DropToClient(false)
 			line.Heal()
-			if b.left() != 1 {
-				t.Errorf("%d triggers are left, want the one that was not acknowledged", b.left())
+			if b.pending() != 1 {
+				t.Errorf("%d triggers are left, want the one that was not acknowledged", b.pending())
 			}
 			first = serveProcess(t, line.URL(), "declare")
-			b.settled()
-			if h := wanted(t, b.nc).history(hive); len(h) != 1 {
+			b.waitDrained()
+			if h := wantedBucket(t, b.nc).history(hive); len(h) != 1 {
 				t.Errorf("%d revisions, want 1", len(h))
 			}
 		}
-		c, err := b.js.Consumer(ctx(t), "MUSTER_TRIGGERS", wire.DurableTriggers("declare"))
+		c, err := b.js.Consumer(testContext(t), "MUSTER_TRIGGERS", wire.DurableTriggers("declare"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if i := c.CachedInfo(); i.NumAckPending != 0 || i.NumPending != 0 || len(b.dead()) != 0 || b.state("MUSTER_EVENTS").Msgs != 2 {
-			t.Errorf("left to redeliver: %+v, dead: %d, events: %d", i, len(b.dead()), b.state("MUSTER_EVENTS").Msgs)
+		if i := c.CachedInfo(); i.NumAckPending != 0 || i.NumPending != 0 || len(b.deadLetters()) != 0 || b.state("MUSTER_EVENTS").Msgs != 2 {
+			t.Errorf("left to redeliver: %+v, dead: %d, events: %d", i, len(b.deadLetters()), b.state("MUSTER_EVENTS").Msgs)
 		}
 	})
 }
@@ -66,8 +66,8 @@ func TestTriggersWaitWhileJetStreamIsAway(t *testing.T) {
 		s := natstest.Start(t)
 		line := natstest.StartProxy(t, s.URL())
 		startReplica(t, line.URL(), "declare")
-		b := busOf(t, s.URL())
-		told := spyOnAcks(t, b.nc)
+		b := newTriggerClient(t, s.URL())
+		told := recordAcks(t, b.nc)
 		line.HoldToClient(func(m []byte) bool {
 			words := strings.Fields(string(m[:min(len(m), 200)]))
 			return len(words) > 1 && strings.HasSuffix(words[0], "MSG") && strings.HasPrefix(words[1], "_INBOX")
@@ -79,26 +79,26 @@ func TestTriggersWaitWhileJetStreamIsAway(t *testing.T) {
 		}
 		<-time.After(10*time.Second - triggers*100*time.Millisecond)
 		line.HoldToClient(nil)
-		b.settled()
+		b.waitDrained()
 		for i := range triggers {
-			if d := ask(t, b.nc, fmt.Sprintf("muster.declare.view.h%d", i), "").ok(t); d.Agents["a"].State != wire.Paused {
+			if d := mustRequest(t, b.nc, fmt.Sprintf("muster.declare.view.h%d", i), "").mustSucceed(t); d.Agents["a"].State != wire.Paused {
 				t.Errorf("hive h%d: %+v", i, d)
 			}
 		}
-		if len(b.dead()) > 0 {
-			t.Errorf("%d are dead", len(b.dead()))
+		if len(b.deadLetters()) > 0 {
+			t.Errorf("%d are dead", len(b.deadLetters()))
 		}
 		told.mu.Lock()
 		defer told.mu.Unlock()
 		tried := 0
-		for seq, all := range told.by {
+		for seq, all := range told.bySequence {
 			for i := range all {
-				tried = max(tried, all[i].count)
+				tried = max(tried, all[i].deliveries)
 				if i == 0 {
 					continue
 				}
 				gap := all[i].at.Sub(all[i-1].at)
-				if gap < time.Second || i > 1 && all[i].word == "-NAK" && gap < all[i-1].at.Sub(all[i-2].at) {
+				if gap < time.Second || i > 1 && all[i].kind == "-NAK" && gap < all[i-1].at.Sub(all[i-2].at) {
 					t.Errorf("trigger %d: deliveries %+v: gaps must grow and be 1s at least", seq, all)
 				}
 			}
@@ -115,7 +115,7 @@ func TestTriggersSurviveWhatHappensToThem(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		replicas := []*program{serveProcess(t, s.URL(), "declare"), serveProcess(t, s.URL(), "declare")}
-		b := busOf(t, s.URL())
+		b := newTriggerClient(t, s.URL())
 		var sent atomic.Int64
 		flowing, stop := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
@@ -147,20 +147,20 @@ func TestTriggersSurviveWhatHappensToThem(t *testing.T) {
 		replicas[0].signal(syscall.SIGKILL)
 		more("they flow past a killed replica", 50)
 		replicas[0] = serveProcess(t, s.URL(), "declare")
-		if err := b.js.DeleteConsumer(ctx(t), "MUSTER_TRIGGERS", wire.DurableTriggers("declare")); err != nil {
+		if err := b.js.DeleteConsumer(testContext(t), "MUSTER_TRIGGERS", wire.DurableTriggers("declare")); err != nil {
 			t.Fatal(err)
 		}
 		more("they flow past a deleted durable", 50)
 		s.Restart()
 		more("they flow past a restart", 50)
-		if err := b.js.DeleteStream(ctx(t), "MUSTER_EVENTS"); err != nil {
+		if err := b.js.DeleteStream(testContext(t), "MUSTER_EVENTS"); err != nil {
 			t.Fatal(err)
 		}
 		more("they flow past deleted events", 50)
 		stop()
 		wg.Wait()
-		b.settled()
-		if dead := b.dead(); len(dead) > 0 {
+		b.waitDrained()
+		if dead := b.deadLetters(); len(dead) > 0 {
 			t.Errorf("%d dead, the first of %s", len(dead), dead[0].Header.Get("Muster-Error-Code"))
 		}
 		revisions, causes := map[string]uint64{}, map[string]bool{}
@@ -177,10 +177,10 @@ func TestTriggersSurviveWhatHappensToThem(t *testing.T) {
 		}
 		natstest.Eventually(t, startLimit, "the events of all revisions are there again", func() bool {
 			events := map[string]uint64{}
-			s, err := b.js.Stream(ctx(t), "MUSTER_EVENTS")
+			s, err := b.js.Stream(testContext(t), "MUSTER_EVENTS")
 			if err == nil {
 				var info *jetstream.StreamInfo
-				if info, err = s.Info(ctx(t), jetstream.WithSubjectFilter("muster.event.>")); err == nil {
+				if info, err = s.Info(testContext(t), jetstream.WithSubjectFilter("muster.event.>")); err == nil {
 					events = info.State.Subjects
 				}
 			}
@@ -195,42 +195,42 @@ func TestTriggersDurableIsLeftAsItIs(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		r := startReplica(t, s.URL(), "declare")
-		b := busOf(t, s.URL())
+		b := newTriggerClient(t, s.URL())
 		name := wire.DurableTriggers("declare")
-		c, err := b.js.Consumer(ctx(t), "MUSTER_TRIGGERS", name)
+		c, err := b.js.Consumer(testContext(t), "MUSTER_TRIGGERS", name)
 		if err != nil {
 			t.Fatal(err)
 		}
 		config := c.CachedInfo().Config
 		config.AckWait = 77 * time.Second
-		if _, err := b.js.UpdateConsumer(ctx(t), "MUSTER_TRIGGERS", config); err != nil {
+		if _, err := b.js.UpdateConsumer(testContext(t), "MUSTER_TRIGGERS", config); err != nil {
 			t.Fatal(err)
 		}
-		natstest.Eventually(t, startLimit, "readiness names the difference", func() bool { return strings.Contains(r.problem(ctx(t)), "ack_wait is 1m17s, not 10s") })
+		natstest.Eventually(t, startLimit, "readiness names the difference", func() bool { return strings.Contains(r.failingCheck(testContext(t)), "ack_wait is 1m17s, not 10s") })
 		b.event("declare.set.h1.a", "1", `{"state":"up"}`) // it works on
-		b.settled()
-		if c, err = b.js.Consumer(ctx(t), "MUSTER_TRIGGERS", name); err != nil || c.CachedInfo().Config.AckWait != 77*time.Second {
+		b.waitDrained()
+		if c, err = b.js.Consumer(testContext(t), "MUSTER_TRIGGERS", name); err != nil || c.CachedInfo().Config.AckWait != 77*time.Second {
 			t.Errorf("it was changed: %v", err)
 		}
 		// Somebody else's consumer stands in the way.
-		if _, err := b.js.CreateConsumer(ctx(t), "MUSTER_TRIGGERS", jetstream.ConsumerConfig{Durable: "THIEF", FilterSubject: "muster.trigger.*.set.>"}); err == nil {
+		if _, err := b.js.CreateConsumer(testContext(t), "MUSTER_TRIGGERS", jetstream.ConsumerConfig{Durable: "THIEF", FilterSubject: "muster.trigger.*.set.>"}); err == nil {
 			t.Error("another consumer may take our triggers")
 		}
 		r.stop()
-		if err := b.js.DeleteConsumer(ctx(t), "MUSTER_TRIGGERS", name); err != nil {
+		if err := b.js.DeleteConsumer(testContext(t), "MUSTER_TRIGGERS", name); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := b.js.CreateConsumer(ctx(t), "MUSTER_TRIGGERS", jetstream.ConsumerConfig{Durable: "THIEF", FilterSubject: "muster.trigger.*.set.>"}); err != nil {
+		if _, err := b.js.CreateConsumer(testContext(t), "MUSTER_TRIGGERS", jetstream.ConsumerConfig{Durable: "THIEF", FilterSubject: "muster.trigger.*.set.>"}); err != nil {
 			t.Fatal(err)
 		}
 		again := connectReplica(t, s.URL(), "declare")
-		natstest.Eventually(t, startLimit, "readiness names the other one", func() bool { return strings.Contains(again.problem(ctx(t)), "THIEF") })
-		ask(t, b.nc, "muster.declare.set.h1.a", state("paused")).ok(t) // requests are served
-		if err := b.js.DeleteConsumer(ctx(t), "MUSTER_TRIGGERS", "THIEF"); err != nil {
+		natstest.Eventually(t, startLimit, "readiness names the other one", func() bool { return strings.Contains(again.failingCheck(testContext(t)), "THIEF") })
+		mustRequest(t, b.nc, "muster.declare.set.h1.a", stateBody("paused")).mustSucceed(t) // requests are served
+		if err := b.js.DeleteConsumer(testContext(t), "MUSTER_TRIGGERS", "THIEF"); err != nil {
 			t.Fatal(err)
 		}
 		b.event("declare.set.h1.a", "2", `{"state":"offline"}`)
-		b.settled()
-		natstest.Eventually(t, startLimit, "ready", func() bool { return again.problem(ctx(t)) == "" })
+		b.waitDrained()
+		natstest.Eventually(t, startLimit, "ready", func() bool { return again.failingCheck(testContext(t)) == "" })
 	})
 }

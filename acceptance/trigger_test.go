@@ -14,31 +14,31 @@ import (
 	"muster/wire"
 )
 
-// bus is what a service author sees of triggers and events.
-type bus struct {
+// triggerClient publishes triggers and reads the streams of triggers, events and dead letters.
+type triggerClient struct {
 	t  testing.TB
 	nc *nats.Conn
 	js jetstream.JetStream
 }
 
-func busOf(t testing.TB, url string) *bus {
+func newTriggerClient(t testing.TB, url string) *triggerClient {
 	t.Helper()
 	nc := natstest.Connect(t, url)
 	js, err := jetstream.New(nc)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &bus{t, nc, js}
+	return &triggerClient{t, nc, js}
 }
 
 // trigger publishes a trigger with headers, names and values in turn, and returns its sequence in the stream.
-func (b *bus) trigger(subject, body string, headers ...string) uint64 {
+func (b *triggerClient) trigger(subject, body string, headers ...string) uint64 {
 	b.t.Helper()
 	m := &nats.Msg{Subject: "muster.trigger." + subject, Data: []byte(body), Header: nats.Header{}}
 	for i := 0; i < len(headers); i += 2 {
 		m.Header[headers[i]] = []string{headers[i+1]}
 	}
-	ack, err := b.js.PublishMsg(ctx(b.t), m)
+	ack, err := b.js.PublishMsg(testContext(b.t), m)
 	if err != nil {
 		b.t.Fatalf("publish trigger %s: %v", subject, err)
 	}
@@ -46,24 +46,24 @@ func (b *bus) trigger(subject, body string, headers ...string) uint64 {
 }
 
 // event publishes a trigger in the plainest form.
-func (b *bus) event(subject, id, data string) uint64 {
+func (b *triggerClient) event(subject, id, data string) uint64 {
 	b.t.Helper()
 	return b.trigger(subject, `{"specversion":"1.0","id":"`+id+`","source":"/test","type":"t","data":`+data+`}`)
 }
 
-// left is how many triggers are not settled.
-func (b *bus) left() uint64 { return b.state("MUSTER_TRIGGERS").Msgs }
+// pending returns the number of triggers still in the stream.
+func (b *triggerClient) pending() uint64 { return b.state("MUSTER_TRIGGERS").Msgs }
 
-func (b *bus) state(stream string) jetstream.StreamState {
+func (b *triggerClient) state(stream string) jetstream.StreamState {
 	b.t.Helper()
 	return b.stream(stream).CachedInfo().State
 }
 
 // stream looks at a stream. One whose leader has just died answers nothing, so it is asked again.
-func (b *bus) stream(name string) (s jetstream.Stream) {
+func (b *triggerClient) stream(name string) (s jetstream.Stream) {
 	b.t.Helper()
-	natstest.Eventually(b.t, wholeLimit, name+" tells about itself", func() bool {
-		once, cancel := context.WithTimeout(ctx(b.t), 3*time.Second)
+	natstest.Eventually(b.t, recoveryLimit, name+" tells about itself", func() bool {
+		once, cancel := context.WithTimeout(testContext(b.t), 3*time.Second)
 		defer cancel()
 		var err error
 		s, err = b.js.Stream(once, name)
@@ -72,23 +72,23 @@ func (b *bus) stream(name string) (s jetstream.Stream) {
 	return s
 }
 
-// settled waits until no trigger is left.
-func (b *bus) settled() {
+// waitDrained waits until no trigger is pending.
+func (b *triggerClient) waitDrained() {
 	b.t.Helper()
-	natstest.Eventually(b.t, startLimit, "no trigger is left", func() bool { return b.left() == 0 })
+	natstest.Eventually(b.t, startLimit, "no trigger is left", func() bool { return b.pending() == 0 })
 }
 
-// dead are the dead letters so far.
-func (b *bus) dead() []*nats.Msg { return b.all("MUSTER_DEAD") }
+// deadLetters returns the dead-lettered triggers.
+func (b *triggerClient) deadLetters() []*nats.Msg { return b.all("MUSTER_DEAD") }
 
 // all is what a stream holds, as a consumer delivers it: to ask for one message after the other takes seconds.
-func (b *bus) all(stream string) (msgs []*nats.Msg) {
+func (b *triggerClient) all(stream string) (msgs []*nats.Msg) {
 	b.t.Helper()
-	left := b.state(stream).Msgs
-	if left == 0 {
+	pending := b.state(stream).Msgs
+	if pending == 0 {
 		return nil
 	}
-	c, err := b.js.OrderedConsumer(ctx(b.t), stream, jetstream.OrderedConsumerConfig{})
+	c, err := b.js.OrderedConsumer(testContext(b.t), stream, jetstream.OrderedConsumerConfig{})
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -97,10 +97,10 @@ func (b *bus) all(stream string) (msgs []*nats.Msg) {
 		b.t.Fatal(err)
 	}
 	defer all.Stop()
-	for ; left > 0; left-- {
+	for ; pending > 0; pending-- {
 		m, err := all.Next(jetstream.NextMaxWait(startLimit))
 		if err != nil {
-			b.t.Fatalf("%d messages of %s are left to read: %v", left, stream, err)
+			b.t.Fatalf("%d messages of %s are left to read: %v", pending, stream, err)
 		}
 		msgs = append(msgs, &nats.Msg{Subject: m.Subject(), Header: m.Headers(), Data: m.Data()})
 	}
@@ -111,7 +111,7 @@ func TestTriggersInEveryForm(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		startReplica(t, s.URL(), "declare")
-		b := busOf(t, s.URL())
+		b := newTriggerClient(t, s.URL())
 		const body = `{"state":"up"}`
 		required := []string{"ce-specversion", "1.0", "ce-id", "1", "ce-source", "/b", "ce-type", "t"}
 		b.trigger("declare.set.h1.binary", body, append(required, "ce-datacontenttype", "application/json", "ce-subject", "rack%20%C3%A9%201")...)
@@ -123,11 +123,11 @@ func TestTriggersInEveryForm(t *testing.T) {
 		b.trigger("declare.set.h1.binding", `{"specversion":"1.0","id":"7","source":"/b","type":"t","data":{"state":"up"}}`, "Content-Type", "application/cloudevents")
 		b.trigger("declare.set.h1.quoted", body, "ce-specversion", "1.0", "ce-id", `"8 \"x\""`, "ce-source", `"/b"`, "ce-type", "t", "ce-datacontenttype", "text/json")
 		b.trigger("declare.apply.h1", `{"agents":{"applied":{"state":"up"}}}`, required...)
-		b.settled()
-		if dead := b.dead(); len(dead) > 0 {
+		b.waitDrained()
+		if dead := b.deadLetters(); len(dead) > 0 {
 			t.Fatalf("dead: %s %v", dead[0].Subject, dead[0].Header)
 		}
-		d := ask(t, b.nc, "muster.declare.view.h1", "").ok(t)
+		d := mustRequest(t, b.nc, "muster.declare.view.h1", "").mustSucceed(t)
 		for _, agent := range []string{"binary", "upper", "sdk", "structured", "plain", "base64", "binding", "quoted", "applied"} {
 			if d.Agents[agent].State != wire.Up {
 				t.Errorf("%s was not applied", agent)
@@ -140,7 +140,7 @@ func TestTriggersInEveryForm(t *testing.T) {
 func TestTriggerCausesAnEvent(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
-		b := busOf(t, s.URL())
+		b := newTriggerClient(t, s.URL())
 		const trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 		plain, err := b.nc.SubscribeSync("muster.event.>") // as `nats sub` does
 		if err != nil {
@@ -167,12 +167,12 @@ func TestTriggerCausesAnEvent(t *testing.T) {
 		if m.Subject != "muster.event.hive.h1" || string(m.Data) != `{"agents":{"a":{"state":"up"}}}` {
 			t.Errorf("%s: %s", m.Subject, m.Data)
 		}
-		ask(t, b.nc, "muster.declare.set.h1.a", state("paused"), "Muster-Request-Id", "mine", "traceparent", trace).ok(t)
+		mustRequest(t, b.nc, "muster.declare.set.h1.a", stateBody("paused"), "Muster-Request-Id", "mine", "traceparent", trace).mustSucceed(t)
 		if m, err = plain.NextMsg(startLimit); err != nil || m.Header.Get("ce-requestid") != "mine" || m.Header.Get("ce-traceparent") != trace || m.Header.Get("ce-causationid") != "" {
 			t.Errorf("%v: %v", err, m.Header)
 		}
 		// OpenTelemetry writes its header as HTTP has it, and NATS keeps the letter case.
-		ask(t, b.nc, "muster.declare.set.h1.a", state("up"), "muster-request-id", "other", "Traceparent", trace).ok(t)
+		mustRequest(t, b.nc, "muster.declare.set.h1.a", stateBody("up"), "muster-request-id", "other", "Traceparent", trace).mustSucceed(t)
 		if m, err = plain.NextMsg(startLimit); err != nil || m.Header.Get("ce-requestid") != "other" || m.Header.Get("ce-traceparent") != trace {
 			t.Errorf("%v: %v", err, m.Header)
 		}
@@ -190,8 +190,8 @@ func TestTriggersThatCanNeverSucceed(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		r := startReplica(t, s.URL(), "declare")
-		b := busOf(t, s.URL())
-		ask(t, b.nc, "muster.declare.set.h1.gone", state("destroyed")).ok(t)
+		b := newTriggerClient(t, s.URL())
+		mustRequest(t, b.nc, "muster.declare.set.h1.gone", stateBody("destroyed")).mustSucceed(t)
 		for i, c := range []struct {
 			what, subject, data string
 			code                wire.Code
@@ -206,7 +206,7 @@ func TestTriggersThatCanNeverSucceed(t *testing.T) {
 			seq := b.event(c.subject, "never-"+strconv.Itoa(i), c.data)
 			var dead *nats.Msg
 			natstest.Eventually(t, startLimit, c.what+" is dead", func() bool {
-				all := b.dead()
+				all := b.deadLetters()
 				if len(all) == i+1 {
 					dead = all[i]
 				}
@@ -218,7 +218,7 @@ func TestTriggersThatCanNeverSucceed(t *testing.T) {
 				t.Errorf("%s: %s %v", c.what, dead.Subject, dead.Header)
 			}
 		}
-		b.settled()
+		b.waitDrained()
 		natstest.Eventually(t, startLimit, "each is counted once", func() bool { return triggersOf(t, r, "dead") == 6 })
 	})
 }
@@ -251,18 +251,18 @@ func TestTriggerIsAppliedOnce(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		startReplica(t, s.URL(), "declare")
-		b := busOf(t, s.URL())
+		b := newTriggerClient(t, s.URL())
 		b.event("declare.set.h1.a", "once", `{"state":"up"}`)
-		b.settled()
-		ask(t, b.nc, "muster.declare.set.h1.a", state("paused")).ok(t)
+		b.waitDrained()
+		mustRequest(t, b.nc, "muster.declare.set.h1.a", stateBody("paused")).mustSucceed(t)
 		b.event("declare.set.h1.a", "once", `{"state":"up"}`)
-		b.settled()
-		if d := ask(t, b.nc, "muster.declare.view.h1", "").ok(t); d.Agents["a"].State != wire.Paused {
+		b.waitDrained()
+		if d := mustRequest(t, b.nc, "muster.declare.view.h1", "").mustSucceed(t); d.Agents["a"].State != wire.Paused {
 			t.Errorf("applied twice: %+v", d)
 		}
 		b.event("declare.set.h1.a", "once", `{"state":"offline"}`) // another body under the same id
-		natstest.Eventually(t, startLimit, "it is dead", func() bool { return len(b.dead()) == 1 })
-		if code := b.dead()[0].Header.Get("Muster-Error-Code"); code != string(wire.RequestIDReused) {
+		natstest.Eventually(t, startLimit, "it is dead", func() bool { return len(b.deadLetters()) == 1 })
+		if code := b.deadLetters()[0].Header.Get("Muster-Error-Code"); code != string(wire.RequestIDReused) {
 			t.Errorf("dead of %s", code)
 		}
 	})
@@ -274,19 +274,19 @@ func TestTriggersOfAStreamMadeAnew(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		startReplica(t, s.URL(), "declare")
-		b := busOf(t, s.URL())
+		b := newTriggerClient(t, s.URL())
 		for i := range 4 {
 			b.event("declare.set.h1.a", string(rune('a'+i)), `{"stat":"up"}`)
-			natstest.Eventually(t, startLimit, "it is dead", func() bool { return b.left() == 0 })
-			if got := len(b.dead()); got != i+1 {
+			natstest.Eventually(t, startLimit, "it is dead", func() bool { return b.pending() == 0 })
+			if got := len(b.deadLetters()); got != i+1 {
 				t.Fatalf("%d dead letters of %d triggers", got, i+1)
 			}
 			<-time.After(time.Millisecond) // in fake time the next trigger would have the same timestamp
 			config := b.stream("MUSTER_TRIGGERS").CachedInfo().Config
-			if err := b.js.DeleteStream(ctx(t), config.Name); err != nil {
+			if err := b.js.DeleteStream(testContext(t), config.Name); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := b.js.CreateStream(ctx(t), config); err != nil {
+			if _, err := b.js.CreateStream(testContext(t), config); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -298,16 +298,16 @@ func TestTriggersOfAStreamThatWasDeleted(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		startReplica(t, s.URL(), "declare")
-		b := busOf(t, s.URL())
+		b := newTriggerClient(t, s.URL())
 		for _, id := range []string{"a", "b", "c"} {
 			b.event("declare.set.h1."+id, id, `{"state":"up"}`)
-			natstest.Eventually(t, startLimit, "it is done", func() bool { return b.left() == 0 })
+			natstest.Eventually(t, startLimit, "it is done", func() bool { return b.pending() == 0 })
 			deleted := time.Now()
-			if err := b.js.DeleteStream(ctx(t), wire.StreamTriggers); err != nil {
+			if err := b.js.DeleteStream(testContext(t), wire.StreamTriggers); err != nil {
 				t.Fatal(err)
 			}
 			natstest.Eventually(t, startLimit, "it is there again", func() bool {
-				_, err := b.js.Stream(ctx(t), wire.StreamTriggers)
+				_, err := b.js.Stream(testContext(t), wire.StreamTriggers)
 				return err == nil
 			})
 			if after := b.stream(wire.StreamTriggers).CachedInfo().Created.Sub(deleted); after < 300*time.Millisecond {
@@ -320,17 +320,17 @@ func TestTriggersOfAStreamThatWasDeleted(t *testing.T) {
 // A foreign stream that takes triggers stands in the way of ours, and is named.
 func TestTriggersTakenByAForeignStream(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		b := busOf(t, natstest.Start(t).URL())
-		if _, err := b.js.CreateStream(ctx(t), jetstream.StreamConfig{Name: "THIEF", Subjects: []string{"muster.trigger.declare.>"}}); err != nil {
+		b := newTriggerClient(t, natstest.Start(t).URL())
+		if _, err := b.js.CreateStream(testContext(t), jetstream.StreamConfig{Name: "THIEF", Subjects: []string{"muster.trigger.declare.>"}}); err != nil {
 			t.Fatal(err)
 		}
 		r := connectReplica(t, b.nc.ConnectedUrl(), "declare")
 		natstest.Eventually(t, startLimit, "readiness names it", func() bool {
-			return strings.Contains(r.problem(ctx(t)), "stream THIEF captures muster.trigger.>")
+			return strings.Contains(r.failingCheck(testContext(t)), "stream THIEF captures muster.trigger.>")
 		})
-		if err := b.js.DeleteStream(ctx(t), "THIEF"); err != nil {
+		if err := b.js.DeleteStream(testContext(t), "THIEF"); err != nil {
 			t.Fatal(err)
 		}
-		natstest.Eventually(t, startLimit, "ready", func() bool { return r.problem(ctx(t)) == "" })
+		natstest.Eventually(t, startLimit, "ready", func() bool { return r.failingCheck(testContext(t)) == "" })
 	})
 }

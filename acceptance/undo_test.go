@@ -22,19 +22,19 @@ func undoOf(revision uint64) string { return fmt.Sprintf(`{"revision":%d,"agents
 func TestUndo_BesideSixteenWriters(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
-		a, b := pair(t, s.URL(), s.URL())
+		a, b := startReplicaPair(t, s.URL(), s.URL())
 		nc := natstest.Connect(t, s.URL())
-		ask(t, nc, a.subject("set.h1.web"), state("up")).ok(t)
+		mustRequest(t, nc, a.subject("set.h1.web"), stateBody("up")).mustSucceed(t)
 		var writers sync.WaitGroup
 		for round := range 5 {
-			paused := ask(t, nc, a.subject("set.h1.web"), state("paused")).ok(t)
+			paused := mustRequest(t, nc, a.subject("set.h1.web"), stateBody("paused")).mustSucceed(t)
 			var wrote atomic.Int64
 			writing := make(chan struct{})
 			for i := range 16 {
 				writers.Go(func() {
 					for n := range 12 { // together fewer than the bucket keeps
 						subject := []*replica{a, b}[i%2].subject(fmt.Sprintf("set.h1.w%d", i))
-						got, err := keepTrying(nc, startLimit, subject, state([]string{"offline", "up"}[n%2]))
+						got, err := requestWithRetry(nc, startLimit, subject, stateBody([]string{"offline", "up"}[n%2]))
 						if wrote.Add(1) == 16 {
 							close(writing)
 						}
@@ -45,12 +45,12 @@ func TestUndo_BesideSixteenWriters(t *testing.T) {
 				})
 			}
 			<-writing
-			undone := ask(t, nc, []*replica{a, b}[round%2].subject("undo.h1"), undoOf(paused.Revision))
+			undone := mustRequest(t, nc, []*replica{a, b}[round%2].subject("undo.h1"), undoOf(paused.Revision))
 			writers.Wait()
-			if !undone.ok(t).Changed {
+			if !undone.mustSucceed(t).Changed {
 				t.Fatalf("nothing was undone: %s", undone.raw)
 			}
-			for name, agent := range ask(t, nc, b.subject("view.h1"), "").ok(t).Agents {
+			for name, agent := range mustRequest(t, nc, b.subject("view.h1"), "").mustSucceed(t).Agents {
 				if agent.State != wire.Up {
 					t.Errorf("round %d: %s is %s", round, name, agent.State)
 				}
@@ -69,32 +69,32 @@ func TestUndo_RepeatedAfterACrash(t *testing.T) {
 			t.Fatal(err)
 		}
 		first := serveProcess(t, s.URL(), "declare") // meanwhile all servers hear of the subscription
-		ask(t, nc, "muster.declare.set.h1.web", state("up")).ok(t)
-		paused := ask(t, nc, "muster.declare.set.h1.web", state("paused")).ok(t)
-		ask(t, nc, "muster.declare.label.h1", `{"labels":{"zone":"a","old":"yes"}}`).ok(t)
-		reports := wantedOf(t, nc, wire.BucketReported)
+		mustRequest(t, nc, "muster.declare.set.h1.web", stateBody("up")).mustSucceed(t)
+		paused := mustRequest(t, nc, "muster.declare.set.h1.web", stateBody("paused")).mustSucceed(t)
+		mustRequest(t, nc, "muster.declare.label.h1", `{"labels":{"zone":"a","old":"yes"}}`).mustSucceed(t)
+		reports := openBucket(t, nc, wire.BucketReported)
 		reports.put("h1", `{"agents":{}}`)
 		both := func() string {
-			undone := ask(t, nc, "muster.declare.undo.h1", undoOf(paused.Revision), wire.HeaderRequestID, "u")
-			removed := ask(t, nc, "muster.declare.remove.h1", `{"confirm":"h1","force":true}`, wire.HeaderRequestID, "r")
-			return fmt.Sprint(undone.ok(t), removed.ok(t))
+			undone := mustRequest(t, nc, "muster.declare.undo.h1", undoOf(paused.Revision), wire.HeaderRequestID, "u")
+			removed := mustRequest(t, nc, "muster.declare.remove.h1", `{"confirm":"h1","force":true}`, wire.HeaderRequestID, "r")
+			return fmt.Sprint(undone.mustSucceed(t), removed.mustSucceed(t))
 		}
 		answered := both()
 		first.signal(syscall.SIGKILL)
 		first.waitExit(startLimit)
 		serveProcess(t, s.URL(), "declare")
 		natstest.Eventually(t, startLimit, "the report is gone", func() bool {
-			_, err := reports.kv.Get(ctx(t), "h1")
+			_, err := reports.kv.Get(testContext(t), "h1")
 			return errors.Is(err, jetstream.ErrKeyNotFound)
 		})
-		since := ask(t, nc, "muster.declare.set.h1.web", state("paused")).ok(t)
-		ask(t, nc, "muster.declare.label.h1", `{"labels":{"zone":"a"}}`).ok(t)
+		since := mustRequest(t, nc, "muster.declare.set.h1.web", stateBody("paused")).mustSucceed(t)
+		mustRequest(t, nc, "muster.declare.label.h1", `{"labels":{"zone":"a"}}`).mustSucceed(t)
 		if again := both(); again != answered {
 			t.Errorf("first %s, then %s", answered, again)
 		}
 		var labelled wire.Labelled
-		ask(t, nc, "muster.declare.label.h1", "").into(t, &labelled)
-		if now := ask(t, nc, "muster.declare.view.h1", "").ok(t); now.Revision != since.Revision || fmt.Sprint(labelled.Labels) != "map[zone:a]" {
+		mustRequest(t, nc, "muster.declare.label.h1", "").mustDecode(t, &labelled)
+		if now := mustRequest(t, nc, "muster.declare.view.h1", "").mustSucceed(t); now.Revision != since.Revision || fmt.Sprint(labelled.Labels) != "map[zone:a]" {
 			t.Errorf("what came since has become %+v, %v", now, labelled.Labels)
 		}
 		for i, operation := range []string{"", "", "", wire.KVDelete, ""} {
@@ -109,14 +109,14 @@ func TestUndo_RepeatedAfterACrash(t *testing.T) {
 // Requests of two users that come at once are never one revision: history names each change's own user.
 func TestWho_OfTwoUsersAtOnce(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		s := startLocked(t, "conf", "", "function:all", "operator:a", "operator:b")
-		launch(t, s.as("function.all", "serve", "--http", "127.0.0.1:0")...).waitReady()
+		s := startAuthServer(t, "conf", "", "function:all", "operator:a", "operator:b")
+		launch(t, s.argsAs("function.all", "serve", "--http", "127.0.0.1:0")...).waitReady()
 		conns := map[string]*nats.Conn{"a": s.connect("operator.a"), "b": s.connect("operator.b")}
 		var all sync.WaitGroup
 		for i := range 40 {
 			for user, nc := range conns {
 				all.Go(func() {
-					if a, err := keepTrying(nc, startLimit, fmt.Sprintf("muster.declare.set.h1.%s%d", user, i), state("up")); err != nil || a.failure != nil {
+					if a, err := requestWithRetry(nc, startLimit, fmt.Sprintf("muster.declare.set.h1.%s%d", user, i), stateBody("up")); err != nil || a.failure != nil {
 						t.Errorf("%v %s", err, a.raw)
 					}
 				})
@@ -124,7 +124,7 @@ func TestWho_OfTwoUsersAtOnce(t *testing.T) {
 		}
 		all.Wait()
 		var past wire.History
-		ask(t, conns["a"], "muster.declare.history.h1", `{"limit":100}`).into(t, &past)
+		mustRequest(t, conns["a"], "muster.declare.history.h1", `{"limit":100}`).mustDecode(t, &past)
 		told := 0
 		for _, c := range past.Changes {
 			for name := range c.Agents {
@@ -145,7 +145,7 @@ func BenchmarkHistory(b *testing.B) {
 	serveProcess(b, url)
 	nc := natstest.Connect(b, url)
 	for n := range 300 {
-		ask(b, nc, fmt.Sprintf("muster.declare.set.h1.a%d", n%20), state([]string{"up", "paused"}[n/20%2])).ok(b)
+		mustRequest(b, nc, fmt.Sprintf("muster.declare.set.h1.a%d", n%20), stateBody([]string{"up", "paused"}[n/20%2])).mustSucceed(b)
 	}
 	for name, body := range map[string]string{"page": "", "all": `{"limit":256}`, "agent": `{"agent":"a1"}`} {
 		b.Run(name, func(b *testing.B) {

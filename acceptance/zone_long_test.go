@@ -54,7 +54,7 @@ func TestZone_FiveThousandBackends(t *testing.T) {
 		}
 		return len(seen) == n
 	})
-	if f := mustLook(t, nc, nil, "web"); len(f.Backends) != n {
+	if f := mustLookup(t, nc, nil, "web"); len(f.Backends) != n {
 		t.Errorf("lookup has %d", len(f.Backends))
 	}
 }

@@ -53,7 +53,7 @@ func (s nameserver) dig(t testing.TB, name string) string {
 	return said
 }
 
-func (s nameserver) becomes(t testing.TB, name, want string) {
+func (s nameserver) waitAnswer(t testing.TB, name, want string) {
 	t.Helper()
 	natstest.Eventually(t, startLimit, name+" is "+want, func() bool { return s.dig(t, name) == want })
 }
@@ -66,15 +66,15 @@ func TestZone_AnswersWhatLookupKnows(t *testing.T) {
 		url := natstest.Start(t).URL()
 		p := serveProcess(t, url, "resolve", "--dns", "127.0.0.1:0", "--zone", "Svc.Example")
 		s, nc := p.nameserver(), natstest.Connect(t, url)
-		s.becomes(t, "web.svc.example.", "NXDOMAIN 0")
-		s.becomes(t, "web.muster.", "REFUSED 0")
+		s.waitAnswer(t, "web.svc.example.", "NXDOMAIN 0")
+		s.waitAnswer(t, "web.muster.", "REFUSED 0")
 		capital := register(t, nc, nil, "Web", "w1", "1h")
-		s.becomes(t, "web.svc.example.", "NOERROR 1")
+		s.waitAnswer(t, "web.svc.example.", "NOERROR 1")
 		for i := range 60 {
 			register(t, nc, nil, "web", fmt.Sprint("w", i), "1h")
 		}
-		s.becomes(t, "web.svc.example.", "SERVFAIL 0 Other")
-		ask(t, nc, "muster.resolve.deregister.Web.w1", withLease(capital.Lease)).ok(t)
+		s.waitAnswer(t, "web.svc.example.", "SERVFAIL 0 Other")
+		mustRequest(t, nc, "muster.resolve.deregister.Web.w1", leaseBody(capital.Lease)).mustSucceed(t)
 
 		resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, transport, _ string) (net.Conn, error) {
 			return network.Dial(ctx, transport, string(s))
@@ -94,7 +94,7 @@ func TestZone_AnswersWhatLookupKnows(t *testing.T) {
 		for want, args := range map[string][]string{
 			"name it, too": {"declare", "--dns", "127.0.0.1:0"}, "must be a DNS name": {"--zone", "a..b"}, "listen for DNS": {"--dns", string(s)},
 		} {
-			launch(t, append([]string{"serve", "--nats", url}, args...)...).err.hears(t, want)
+			launch(t, append([]string{"serve", "--nats", url}, args...)...).err.waitText(t, want)
 		}
 		p.signal(syscall.SIGTERM)
 		if code := p.waitExit(startLimit); code != 0 {
@@ -109,9 +109,9 @@ func TestZone_WhileNATSIsAway(t *testing.T) {
 		n := natstest.Start(t)
 		s := serveProcess(t, n.URL(), "resolve", "--dns", "127.0.0.1:0").nameserver()
 		launch(t, "register", "web", "w1", "--nats", n.URL(), "--address", "10.0.0.1:80", "--check-every", "1200ms")
-		ask(t, natstest.Connect(t, n.URL()), "muster.resolve.define.none", `{"leases":{}}`).ok(t)
-		s.becomes(t, "none.muster.", "NOERROR 0")
-		s.becomes(t, "web.muster.", "NOERROR 1")
+		mustRequest(t, natstest.Connect(t, n.URL()), "muster.resolve.define.none", `{"leases":{}}`).mustSucceed(t)
+		s.waitAnswer(t, "none.muster.", "NOERROR 0")
+		s.waitAnswer(t, "web.muster.", "NOERROR 1")
 		const outage = time.Minute
 		n.Stop()
 		stopped := time.Now()
@@ -129,7 +129,7 @@ func TestZone_WhileNATSIsAway(t *testing.T) {
 			}
 		}
 		n.Up()
-		s.becomes(t, "web.muster.", "NOERROR 1")
+		s.waitAnswer(t, "web.muster.", "NOERROR 1")
 	})
 }
 
@@ -158,10 +158,10 @@ func TestZone_OfConsulAndKubernetes(t *testing.T) {
 				theirs.Script(f[0], "AAAA", dnstest.NoData(0))
 			}
 			theirs.Script(z.name, "SRV", dnstest.RecordsAndGlue(z.srv, z.glue))
-			ask(t, nc, "muster.resolve.define."+service, fmt.Sprintf(`{"dns":{"name":%q,"servers":[%q]}}`, z.name, theirs.Addr())).ok(t)
+			mustRequest(t, nc, "muster.resolve.define."+service, fmt.Sprintf(`{"dns":{"name":%q,"servers":[%q]}}`, z.name, theirs.Addr())).mustSucceed(t)
 		}
-		becomes(t, nc, nil, "api", "fresh 0a000002 node1", startLimit)
-		becomes(t, nc, nil, "db", "fresh 10-1-0-2 db-0", startLimit)
+		waitLookup(t, nc, nil, "api", "fresh 0a000002 node1", startLimit)
+		waitLookup(t, nc, nil, "db", "fresh 10-1-0-2 db-0", startLimit)
 		for name, want := range map[string]string{"api.muster.": "\t0\tIN\tSRV\t1 1 8080 node1.api.muster.", "db.muster.": "SRV\t0 50 5432 db-0.db.muster."} {
 			if m := s.query(t, "udp", name, dns.TypeSRV, true); !strings.Contains(m.String(), want) {
 				t.Errorf("%q is not in\n%v", want, m)

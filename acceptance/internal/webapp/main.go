@@ -1,13 +1,15 @@
-// Command webapp is the HTTP app that tests deploy. It listens on $MUSTER_ADDRESS:$PORT (the
-// address defaults to 127.0.0.1) and answers every request with "$VERSION $MUSTER_HIVE".
+// Command webapp is the HTTP app that the acceptance tests deploy on hives (managed hosts). It
+// listens on $MUSTER_ADDRESS:$PORT, where the address defaults to 127.0.0.1, and responds to every
+// request with "$VERSION $MUSTER_HIVE".
 //
 // $FAULT makes it fail half a second after it starts, late enough to pass a first health check:
 //
 //	crash      exit with code 1
-//	hang       keep the port open and stop answering
-//	kill-hive  kill the process in $PID_DIR/$MUSTER_HIVE, once per version, then crash
+//	hang       keep the port open and stop responding
+//	kill-hive  kill the hive process, whose pid is in the file $PID_DIR/$MUSTER_HIVE, then crash
 //
-// It also hangs while its working directory has a file named "hang".
+// kill-hive kills only once per version. The app also hangs while its working directory has a file
+// named "hang".
 //
 // It does not handle SIGTERM, so requests fail unless it is drained before it is stopped.
 package main
@@ -32,6 +34,7 @@ func main() {
 	version, hive, fault := os.Getenv("VERSION"), os.Getenv("MUSTER_HIVE"), os.Getenv("FAULT")
 	started := time.Now()
 	time.AfterFunc(faultDelay, func() {
+		// The directory is a marker that survives restarts: Mkdir succeeds only the first time.
 		if fault == "kill-hive" && os.Mkdir("killed-by-"+version, 0o700) == nil {
 			kill(filepath.Join(os.Getenv("PID_DIR"), hive))
 		}
@@ -49,6 +52,7 @@ func main() {
 	})))
 }
 
+// kill sends SIGKILL to the process whose pid is in pidFile.
 func kill(pidFile string) {
 	text, _ := os.ReadFile(pidFile)
 	if pid, _ := strconv.Atoi(string(text)); pid > 1 {

@@ -1,0 +1,237 @@
+package acceptance
+
+import (
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"muster/cmd/muster/functions"
+	"muster/edge/hive"
+	"muster/functions/declare"
+	"muster/internal/network"
+	"muster/runtime"
+	"muster/runtime/natstest"
+	"muster/runtime/spec"
+	"muster/wire"
+)
+
+// userConfig returns the server configuration of a password user with the given permissions.
+func userConfig(name string, p permissions, allowResponses bool) string {
+	quoted := func(subjects []string) (all []string) {
+		for _, s := range subjects {
+			all = append(all, fmt.Sprintf("%q", s))
+		}
+		return all
+	}
+	text := fmt.Sprintf("{user: %q, password: less, permissions: {\n publish: {allow: [%s]}\n subscribe: {allow: [%s]}\n",
+		name, strings.Join(quoted(p.publish), ","), strings.Join(quoted(p.subscribe), ","))
+	if allowResponses {
+		text += " allow_responses: {max: 1, expires: \"65s\"}\n"
+	}
+	return text + "}}\n"
+}
+
+func without(all []string, gone ...string) []string {
+	return slices.DeleteFunc(slices.Clone(all), func(s string) bool { return slices.Contains(gone, s) })
+}
+
+// ready tells whether all checks are fine of what looks at its buckets and streams but serves nothing.
+func ready(checks []runtime.Check) bool {
+	return !slices.ContainsFunc(checks, func(c runtime.Check) bool { return !c.OK && !strings.HasPrefix(c.Name, "triggers ") })
+}
+
+// TestPerms_OneLess removes each permission of a function in turn, and expects readiness to name it.
+func TestPerms_OneLess(t *testing.T) {
+	for _, fn := range functions.Values() {
+		fn.Ready = nil // only a function that serves can pass its own check
+		t.Run(fn.Name, func(t *testing.T) {
+			natstest.FakeTime(t, func(t *testing.T) { removeEachPermission(t, fn) })
+		})
+	}
+}
+
+func removeEachPermission(t *testing.T, fn runtime.Function) {
+	user := "function." + fn.Name
+	full := &authServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
+	full.generateUsers("conf", "function:"+fn.Name)
+	p := full.userPermissions()[user]
+	var removed []string // user less<i> lacks removed[i]
+	conf := userConfig("whole", p, true)
+	remove := func(what string, p permissions, answers bool) {
+		conf += userConfig(fmt.Sprint("less", len(removed)), p, answers)
+		removed = append(removed, what)
+	}
+	for _, s := range p.publish {
+		if wider := strings.Replace(s, wire.DurableRollout, "*", 1); wider != s && slices.Contains(p.publish, wider) {
+			continue // the permission to scan the bucket covers its work queue
+		}
+		remove("publish to "+s, permissions{publish: without(p.publish, s), subscribe: p.subscribe}, true)
+	}
+	for _, s := range p.subscribe {
+		remove("subscribe to "+s, permissions{publish: p.publish, subscribe: without(p.subscribe, s)}, true)
+	}
+	remove("answer requests", p, false)
+
+	s, fns := serverWithUsers(t, conf), []runtime.Function{fn}
+	whole := busAs(t, s.URL(), "whole", user)
+	natstest.Eventually(t, startLimit, "ready with all permissions", func() bool { return ready(whole.Checks(t.Context(), fns)) })
+	for i, what := range removed {
+		bus := busAs(t, s.URL(), fmt.Sprint("less", i), user)
+		want, holds := readinessWithout(fn, what)
+		natstest.Eventually(t, startLimit, "without permission to "+what+": "+want, func() bool {
+			checks := bus.Checks(t.Context(), fns)
+			return holds(ready(checks), fmt.Sprint(checks))
+		})
+		_ = bus.Close(t.Context()) // it may lack the permission to drain
+	}
+}
+
+// readinessWithout returns what readiness must report when fn lacks one permission.
+func readinessWithout(fn runtime.Function, what string) (want string, holds func(ready bool, report string) bool) {
+	first := spec.NeededOf([]runtime.Function{fn}, wire.Inbox("function."+fn.Name))
+	_, subject, _ := strings.Cut(what, " to ")
+	switch {
+	case strings.HasSuffix(what, wire.APIUserInfo):
+		return "ready, with unknown permissions", func(ready bool, report string) bool {
+			return ready && strings.Contains(report, "not known")
+		}
+	case strings.Contains(what, "STREAM.CREATE"), strings.HasSuffix(what, wire.APIMessageGet(wire.StreamEvents)):
+		return "ready, because the buckets exist and their events need not be read", func(ready bool, _ string) bool { return ready }
+	case fn.Added, subject != "" && !slices.Contains(slices.Concat(first.Publish, first.Subscribe), subject):
+		return "named, and ready for what users of the first release may do", func(ready bool, report string) bool {
+			return (fn.Added || ready) && strings.Contains(report, strings.TrimSuffix(subject, ">"))
+		}
+	}
+	named := strings.TrimSuffix(strings.TrimPrefix(what, "subscribe to _INBOX."), ">") // as the server's refusal names it
+	return "named, and not ready", func(ready bool, report string) bool { return !ready && strings.Contains(report, named) }
+}
+
+// TestPerms_HiveOfAnOlderRelease: a hive's user that may not read its own report, as muster perms once made them, keeps the hive ready.
+func TestPerms_HiveOfAnOlderRelease(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		full := &authServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
+		full.generateUsers("conf", "hive:h1")
+		p := full.userPermissions()["hive.h1"]
+		read := wire.APIConsumerCreate(wire.BucketStream(wire.BucketReported), "*", wire.KeySubject(wire.BucketReported, "h1"))
+		older := without(p.publish, read)
+		if len(older) != len(p.publish)-1 {
+			t.Fatalf("%s is not among %v", read, p.publish)
+		}
+		write := wire.KeySubject(wire.BucketReported, "h1")
+		s := serverWithUsers(t, userConfig("older", permissions{publish: older, subscribe: p.subscribe}, false)+
+			userConfig("mute", permissions{publish: without(older, write), subscribe: p.subscribe}, false))
+		said := func(user string) string {
+			checks := busAs(t, s.URL(), user, "hive.h1").Checks(t.Context(), []runtime.Function{hive.Function("h1")})
+			if ready(checks) {
+				return "ready"
+			}
+			return fmt.Sprint(checks)
+		}
+		if got := said("older"); got != "ready" {
+			t.Errorf("without the permission to read its report: %s", got)
+		}
+		if got := said("mute"); !strings.Contains(got, write) {
+			t.Errorf("without the permission to report: %s", got)
+		}
+	})
+}
+
+func serverWithUsers(t *testing.T, users string) *natstest.Node {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "server.conf")
+	if err := os.WriteFile(file, []byte("jetstream: {}\nauthorization { users: [\n"+users+"] }\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return natstest.StartConfig(t, file)
+}
+
+// busAs is a bus as a user with the private inboxes of another one.
+func busAs(t *testing.T, url, user, inbox string) *runtime.Bus {
+	t.Helper()
+	bus, err := runtime.Connect(runtime.Options{
+		Name: user, Log: slog.New(slog.DiscardHandler),
+		Dial: func(o ...nats.Option) (*nats.Conn, error) {
+			return network.ConnectNATS(url, append(o, nats.UserInfo(user, "less"), nats.CustomInboxPrefix("_INBOX."+inbox))...)
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { bus.Close(t.Context()) })
+	natstest.Eventually(t, startLimit, "connected", func() bool { return bus.Conn().IsConnected() })
+	return bus
+}
+
+// TestPerms_RefusedWhereUsed: when readiness cannot tell, a request that needs what is not permitted says so.
+func TestPerms_RefusedWhereUsed(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		full := &authServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
+		full.generateUsers("conf", "function:declare")
+		p := full.userPermissions()["function.declare"]
+		record, get := wire.RecordSubjects(wire.BucketWanted, 1), wire.APIMessageGet(wire.BucketStream(wire.BucketWanted))
+		s := serverWithUsers(t, "{user: root, password: less}\n"+
+			userConfig("nowrite", permissions{publish: without(p.publish, record, wire.APIUserInfo), subscribe: p.subscribe}, true)+
+			userConfig("noread", permissions{publish: without(p.publish, get, wire.APIUserInfo), subscribe: p.subscribe}, true))
+		nc := natstest.Connect(t, s.URL(), nats.UserInfo("root", "less"))
+		for user, subject := range map[string]string{"nowrite": "muster.declare.set.h1.a", "noread": "muster.declare.view.h1"} {
+			bus := busAs(t, s.URL(), user, "function.declare")
+			fn := declare.New(declare.Deps{Wanted: bus.Bucket(runtime.Wanted), Reported: bus.Bucket(runtime.Reported), Now: time.Now})
+			service, err := bus.Serve(t.Context(), fn, prometheus.NewRegistry())
+			if err != nil {
+				t.Fatal(err)
+			}
+			natstest.Eventually(t, startLimit, "the bucket is there", func() bool {
+				e := mustRequest(t, nc, subject, stateBody("up"))
+				if strings.Contains(subject, "view") {
+					e = mustRequest(t, nc, subject, "")
+				}
+				return e.failure != nil && e.failure.Code == wire.Unavailable && e.failure.Details["reason"] == wire.PermissionDenied
+			})
+			if err := bus.Stop(t.Context(), service); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
+// TestPerms_MayNotMake: a function that may not make its buckets says so, and is ready when somebody else has made them.
+func TestPerms_MayNotMake(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		full := &authServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
+		full.generateUsers("conf", "function:declare")
+		p := full.userPermissions()["function.declare"]
+		create := "$JS.API.STREAM.CREATE."
+		s := serverWithUsers(t, "{user: root, password: less}\n"+userConfig("uses", permissions{
+			publish:   slices.DeleteFunc(slices.Clone(p.publish), func(s string) bool { return strings.HasPrefix(s, create) }),
+			subscribe: p.subscribe,
+		}, true))
+		fns := []runtime.Function{declare.New(declare.Deps{})}
+		bus := busAs(t, s.URL(), "uses", "function.declare")
+		natstest.Eventually(t, startLimit, "what is missing is named", func() bool {
+			said := fmt.Sprint(bus.Checks(t.Context(), fns))
+			return strings.Contains(said, create+"KV_muster_wanted") && strings.Contains(said, create+"KV_muster_reported")
+		})
+		nc := natstest.Connect(t, s.URL(), nats.UserInfo("root", "less"))
+		for _, c := range runtime.Topology(fns, 1) {
+			body, err := json.Marshal(c)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := nc.Request(create+c.Name, body, startLimit); err != nil {
+				t.Fatal(err)
+			}
+		}
+		natstest.Eventually(t, startLimit, "ready with what another has made", func() bool {
+			return ready(bus.Checks(t.Context(), fns))
+		})
+	})
+}

@@ -1,0 +1,132 @@
+//go:build faults
+
+package acceptance
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/runtime/natstest"
+)
+
+// TestReadyz_NamesWhatMendsSettings: whatever an operator has done to a bucket or stream, the command that /readyz names, typed as it
+// stands, or the steps of the manual, make all as it was, and each change is a revision again.
+func TestReadyz_NamesWhatMendsSettings(t *testing.T) {
+	t.Parallel()
+	s := natstest.StartOne(t) // settings do not depend on copies
+	p := launch(t, "serve", "--nats", s.URL(), "--http", "127.0.0.1:0")
+	p.waitReady()
+	nc := natstest.Connect(t, s.URL())
+	o := newTerminal(t, s.URL())
+	js := wantedBucket(t, nc).js
+	config := func(stream string) jetstream.StreamConfig {
+		t.Helper()
+		s, err := js.Stream(testContext(t), stream)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := s.CachedInfo().Config
+		c.Metadata, c.Compression, c.Description = nil, 0, "" // no matter
+		return c
+	}
+	edit := func(change func(*jetstream.StreamConfig)) func(string) {
+		return func(stream string) {
+			c := config(stream)
+			change(&c)
+			if _, err := js.UpdateStream(testContext(t), c); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	types := func(commands ...string) func(string) {
+		return func(string) {
+			for _, c := range commands {
+				o.run(c)
+			}
+		}
+	}
+	manual := readDocCommands(t, "../docs/operations.md")
+	manual = manual[len(manual)-4:]
+	for _, c := range []struct {
+		name, stream string
+		spoil        func(stream string)
+		anew         bool // it cannot be edited
+	}{
+		{name: "kv edit", stream: "KV_muster_wanted", spoil: types("nats kv edit muster_wanted --compress --marker-ttl 1s")},
+		{name: "kv edit with an age", stream: "KV_muster_services", spoil: types("nats kv edit muster_services --history 10 --ttl 1h --marker-ttl 1s")},
+		{name: "kv edit of leases", stream: "KV_muster_backends", spoil: types("nats kv edit muster_backends --history 5")},
+		{name: "kv edit of reports", stream: "KV_muster_reported", spoil: types("nats kv edit muster_reported --marker-ttl 1s")},
+		{name: "kv add", stream: "KV_muster_wanted", spoil: types("nats kv rm muster_wanted --force", "nats kv add muster_wanted")},
+		{name: "no acks", stream: "KV_muster_wanted", spoil: edit(func(c *jetstream.StreamConfig) { c.NoAck = true })},
+		{name: "full keys", stream: "KV_muster_wanted", spoil: edit(func(c *jetstream.StreamConfig) { c.DiscardNewPerSubject = true })},
+		{name: "interest", stream: "KV_muster_wanted", spoil: edit(func(c *jetstream.StreamConfig) { c.Retention = jetstream.InterestPolicy })},
+		{name: "other subjects", stream: "KV_muster_wanted", spoil: edit(func(c *jetstream.StreamConfig) {
+			c.SubjectTransform = &jetstream.SubjectTransformConfig{Source: ">", Destination: "elsewhere.>"}
+		})},
+		{name: "several", stream: "KV_muster_racks", spoil: edit(func(c *jetstream.StreamConfig) {
+			c.Discard, c.AllowDirect, c.MaxAge, c.DenyDelete, c.Subjects = jetstream.DiscardOld, true, time.Hour, true, append(c.Subjects, "more")
+		})},
+		{name: "triggers without acks", stream: "MUSTER_TRIGGERS", spoil: edit(func(c *jetstream.StreamConfig) { c.NoAck = true })},
+		{name: "events known for a second", stream: "MUSTER_EVENTS", spoil: edit(func(c *jetstream.StreamConfig) { c.Duplicates = time.Second })},
+		{name: "no purge", stream: "KV_muster_wanted", anew: true, spoil: edit(func(c *jetstream.StreamConfig) { c.AllowRollup, c.DenyPurge = false, true })},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			before := config(c.stream)
+			c.spoil(c.stream)
+			var said string
+			natstest.Eventually(t, startLimit, "/readyz says what mends it", func() bool {
+				said = settingsOf(t, p, c.stream)
+				return strings.Contains(said, "to mend it")
+			})
+			if _, mend, edited := strings.Cut(said, "in a terminal: "); edited != c.anew {
+				if c.anew {
+					for _, s := range manual {
+						o.run(s.command)
+					}
+				} else {
+					o.run(mend)
+				}
+			} else {
+				t.Fatal(said)
+			}
+			natstest.Eventually(t, 2*startLimit, "ready", func() bool { status, _ := p.get("/readyz"); return status == 200 })
+			if d := cmp.Diff(before, config(c.stream)); d != "" {
+				t.Errorf("%s\nleaves (-before +now):\n%s", said, d)
+			}
+			var kept []uint64
+			for _, to := range []string{"up", "offline", "paused"} {
+				kept = append(kept, mustRequest(t, nc, "muster.declare.set.h1.a", stateBody(to)).mustSucceed(t).Revision)
+			}
+			for _, r := range wantedBucket(t, nc).history("h1") {
+				kept = slices.DeleteFunc(kept, func(k uint64) bool { return k == r.Revision() })
+			}
+			if len(kept) > 0 {
+				t.Errorf("revisions %v are lost", kept)
+			}
+		})
+	}
+}
+
+// settingsOf is what /readyz says of a stream.
+func settingsOf(t *testing.T, p *program, stream string) string {
+	t.Helper()
+	var ready struct {
+		Checks []struct{ Name, Detail string }
+	}
+	_, body := p.get("/readyz")
+	if err := json.Unmarshal([]byte(body), &ready); err != nil {
+		t.Fatalf("%v in %s", err, body)
+	}
+	for _, c := range ready.Checks {
+		if c.Name == "bucket "+strings.TrimPrefix(stream, "KV_") || c.Name == "stream "+stream {
+			return c.Detail
+		}
+	}
+	return ""
+}
