@@ -13,8 +13,12 @@ import (
 // This file defines how rollouts appear in the muster command: the help and examples of the rollout
 // subcommands, and the rollouts section of "muster status".
 
+// aliases gives the words that operators use for two wire names. "return" is both an op and a value
+// of on_failure.
+var aliases = map[string]string{wire.OnFailureReturn: "rollback", "max_off": "max_unhealthy"}
+
 // namedCommand describes the subcommands whose only argument is a rollout's name.
-var namedCommand = spec.Command{Examples: []string{"web-v2"}}
+var namedCommand = spec.Command{Examples: []string{"web-v2"}, Aliases: aliases}
 
 // startCommand describes "muster rollout start". Help is keyed by the JSON field of the request.
 var startCommand = spec.Command{
@@ -35,6 +39,7 @@ var startCommand = spec.Command{
 		"on_failure":  "What to do when the rollout fails: halt or rollback (default halt).",
 	},
 	Timeout: 30 * time.Second,
+	Aliases: aliases,
 }
 
 // statusSection describes the rollouts section of "muster status".

@@ -68,13 +68,13 @@ func Parse(s wire.RolloutStart) (p Plan, err error) {
 func (p *Plan) validate() error {
 	switch {
 	case p.MaxOff < 1:
-		return wire.Invalid("max_off", "max_unhealthy (max_off in JSON requests) must be at least 1")
+		return wire.Invalid("max_off", "max_unhealthy (max_off in the NATS API) must be at least 1")
 	case p.Deadline <= 0:
 		return wire.Invalid("deadline", "deadline must be greater than 0, for example 5m")
 	case p.HealthyFor >= p.Deadline:
 		return wire.Invalid("healthy_for", "healthy_for (%s) must be shorter than deadline (%s), or every hive would fail", p.HealthyFor, p.Deadline)
 	case p.OnFailure != wire.OnFailureHalt && p.OnFailure != wire.OnFailureReturn:
-		return wire.Invalid("on_failure", `on_failure must be halt or rollback ("return" in JSON requests)`)
+		return wire.Invalid("on_failure", `on_failure must be halt or rollback ("return" in the NATS API)`)
 	}
 	return validateSteps(p.Steps)
 }
