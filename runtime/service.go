@@ -207,7 +207,7 @@ func (s *Service) receive(op *Op, m *opMetrics, subject, reply string, data []by
 	}}
 	x.startSpan()
 	size := int64(len(x.in.Data))
-	if s.inFlight.Add(1) > maxInFlight || s.inFlightBytes.Add(size) > maxInFlightBytes {
+	if count, bytes := s.inFlight.Add(1), s.inFlightBytes.Add(size); count > maxInFlight || bytes > maxInFlightBytes {
 		if s.extraSubs != nil {
 			s.extraSubs.overloads.Add(1)
 		}

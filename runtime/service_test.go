@@ -90,8 +90,12 @@ func TestErrors_HaveTheCallersID(t *testing.T) {
 		}
 		service.inFlight.Add(maxInFlight)
 		defer service.inFlight.Add(-maxInFlight)
-		if e, err := askOwn(nc, "read", "", wire.HeaderRequestID, "mine"); err != nil || e.Code != wire.Busy || e.RequestID != "mine" {
+		if e, err := askOwn(nc, "read", "{}", wire.HeaderRequestID, "mine"); err != nil || e.Code != wire.Busy || e.RequestID != "mine" {
 			t.Errorf("at the limit: %+v, %v", e, err)
+		}
+		time.Sleep(time.Millisecond) // capacity is released after the reply is sent
+		if n := service.inFlightBytes.Load(); n != 0 {
+			t.Errorf("%d bytes in flight after a rejected request, want 0", n)
 		}
 	})
 }
