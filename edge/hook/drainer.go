@@ -88,7 +88,8 @@ func startDrainer() (socket *os.File, pid int, err error) {
 	if err := cmd.Start(); err != nil {
 		return nil, 0, errors.Join(err, ours.Close())
 	}
-	return ours, cmd.Process.Pid, cmd.Process.Release()
+	pid = cmd.Process.Pid // Release resets it to -1
+	return ours, pid, cmd.Process.Release()
 }
 
 // sendFiles passes file descriptors over a Unix socket without blocking.
