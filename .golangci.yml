@@ -36,13 +36,13 @@ linters:
     - unused
 
   settings:
-    # Who may import whom. ARCHITECTURE.md, "Who may import whom", in a form that a machine checks.
+    # The import rules of ARCHITECTURE.md.
     #
     # Two traps of depguard, and how the rules below avoid them:
     #   - It looks up only the nearest entry of a sorted list. So within one list no entry may be a prefix of another,
     #     except "x$" beside "x/". Where a longer prefix must be refused inside an allowed one, that is a rule of its own.
-    #   - A rule with only an allow list prints no reason. So a room denies "muster/" with its reason and allows,
-    #     with longer entries, what it may have ("lax": the longer entry wins).
+    #   - A rule with only an allow list prints no reason. So each rule denies "muster/" with its reason and allows,
+    #     with longer entries, the permitted imports ("lax": the longer entry wins).
     depguard:
       rules:
         everywhere:
@@ -66,21 +66,21 @@ linters:
           # strict already refuses all that is not listed above; these entries only carry the reason.
           deny:
             - pkg: muster/
-              desc: "wire is the bottom: what two processes agree on depends on none of our rooms"
+              desc: "wire is the lowest layer and imports no other Muster package"
             - pkg: github.com/
-              desc: "wire imports the standard library only, so that any caller can take the vocabulary without our dependencies"
+              desc: "wire imports the standard library only, so that callers can use it without Muster's dependencies"
             - pkg: golang.org/
-              desc: "wire imports the standard library only, so that any caller can take the vocabulary without our dependencies"
+              desc: "wire imports the standard library only, so that callers can use it without Muster's dependencies"
             - pkg: go.uber.org/
-              desc: "wire imports the standard library only, so that any caller can take the vocabulary without our dependencies"
+              desc: "wire imports the standard library only, so that callers can use it without Muster's dependencies"
             - pkg: go.yaml.in/
-              desc: "wire imports the standard library only, so that any caller can take the vocabulary without our dependencies"
+              desc: "wire imports the standard library only, so that callers can use it without Muster's dependencies"
             - pkg: google.golang.org/
-              desc: "wire imports the standard library only, so that any caller can take the vocabulary without our dependencies"
+              desc: "wire imports the standard library only, so that callers can use it without Muster's dependencies"
             - pkg: gopkg.in/
-              desc: "wire imports the standard library only, so that any caller can take the vocabulary without our dependencies"
+              desc: "wire imports the standard library only, so that callers can use it without Muster's dependencies"
             - pkg: pgregory.net/
-              desc: "wire imports the standard library only, so that any caller can take the vocabulary without our dependencies"
+              desc: "wire imports the standard library only, so that callers can use it without Muster's dependencies"
         wire-tests:
           list-mode: lax
           files:
@@ -90,9 +90,9 @@ linters:
             - muster/runtime/natstest$
           deny:
             - pkg: muster/
-              desc: "wire is the bottom: its tests, too, need none of our rooms but natstest"
+              desc: "tests of wire may import no Muster package except natstest"
 
-        # runtime: of ours only wire and its own packages.
+        # runtime imports only wire, internal and its own packages.
         runtime:
           list-mode: lax
           files:
@@ -105,7 +105,7 @@ linters:
             - muster/runtime/
           deny:
             - pkg: muster/
-              desc: "runtime carries every function and so knows none: of ours it may import only wire and its own packages"
+              desc: "runtime serves every function, so it may import only wire, internal and its own packages"
         natstest-for-tests:
           list-mode: lax
           files:
@@ -118,8 +118,8 @@ linters:
             - pkg: muster/runtime/natstest
               desc: "natstest starts servers for tests; only test files, cmd and acceptance may import it"
 
-        # functions: runtime, wire and their own packages. A function that is not named below may have no packages of
-        # its own until it gets a rule like functions-join.
+        # A function imports only runtime, wire, internal and its own packages. To have subpackages,
+        # it needs its own rule, like functions-join.
         functions:
           list-mode: lax
           files:
@@ -136,7 +136,7 @@ linters:
             - muster/runtime/
           deny:
             - pkg: muster/
-              desc: "functions never import each other: they meet on the bus, so that each can be run, replaced and tested alone (a new function adds a rule like functions-join to .golangci.yml)"
+              desc: "functions never import each other: they interact over NATS, so that each can be run, replaced and tested alone (a new function adds a rule like functions-join to .golangci.yml)"
         functions-declare:
           list-mode: lax
           files:
@@ -151,7 +151,7 @@ linters:
             - muster/functions/declare/
           deny:
             - pkg: muster/
-              desc: "functions never import each other: they meet on the bus, so that each can be run, replaced and tested alone"
+              desc: "functions never import each other: they interact over NATS, so that each can be run, replaced and tested alone"
         functions-join:
           list-mode: lax
           files:
@@ -166,7 +166,7 @@ linters:
             - muster/functions/join/
           deny:
             - pkg: muster/
-              desc: "functions never import each other: they meet on the bus, so that each can be run, replaced and tested alone"
+              desc: "functions never import each other: they interact over NATS, so that each can be run, replaced and tested alone"
         functions-resolve:
           list-mode: lax
           files:
@@ -179,10 +179,10 @@ linters:
             - muster/runtime/
             - muster/functions/resolve$
             - muster/functions/resolve/
-            - muster/client$ # resolve.Watch is its Watch
+            - muster/client$ # resolve.Watch forwards to client.Watch
           deny:
             - pkg: muster/
-              desc: "functions never import each other: they meet on the bus, so that each can be run, replaced and tested alone"
+              desc: "functions never import each other: they interact over NATS, so that each can be run, replaced and tested alone"
         functions-rollout:
           list-mode: lax
           files:
@@ -197,24 +197,24 @@ linters:
             - muster/functions/rollout/
           deny:
             - pkg: muster/
-              desc: "functions never import each other: they meet on the bus, so that each can be run, replaced and tested alone"
+              desc: "functions never import each other: they interact over NATS, so that each can be run, replaced and tested alone"
         functions-know-no-nats:
           list-mode: lax
           files:
             - "${config-path}/functions/**"
             - "!$test"
-            - "!${config-path}/functions/resolve/watch.go" # what callers use, over a connection of theirs
+            - "!${config-path}/functions/resolve/watch.go" # a client function that uses the caller's connection
           deny:
             - pkg: github.com/nats-io/nats # nats.go, nats-server, natscli
-              desc: "a function knows no NATS: runtime gives it requests, a store and a clock (nkeys, for sealing, is allowed)"
+              desc: "a function must not use NATS directly: runtime gives it requests, a store and a clock (nkeys, for sealing, is allowed)"
             - pkg: github.com/nats-io/jsm.go
-              desc: "a function knows no NATS: runtime gives it requests, a store and a clock"
+              desc: "a function must not use NATS directly: runtime gives it requests, a store and a clock"
             - pkg: github.com/synadia-io/
-              desc: "a function knows no NATS: runtime gives it requests, a store and a clock"
+              desc: "a function must not use NATS directly: runtime gives it requests, a store and a clock"
             - pkg: github.com/cloudevents/sdk-go/protocol/
-              desc: "a function knows no NATS: runtime gives it requests, a store and a clock"
+              desc: "a function must not use NATS directly: runtime gives it requests, a store and a clock"
 
-        # What a function is, and the functions that are no more than that.
+        # Packages that must build without a NATS client.
         values-hold-no-connection:
           list-mode: lax
           files:
@@ -227,25 +227,27 @@ linters:
             - "!$test"
           deny:
             - pkg: github.com/nats-io/nats
-              desc: "a function is a value: it holds no connection and builds without a NATS client; package runtime brings it to life"
+              desc: "this package must build without a NATS client; package runtime serves it"
             - pkg: muster/runtime$
-              desc: "a function is a value: it holds no connection and builds without a NATS client; package runtime brings it to life"
+              desc: "this package must build without a NATS client; package runtime serves it"
             - pkg: muster/runtime/ask
-              desc: "a function is a value: it holds no connection and builds without a NATS client; package runtime brings it to life"
+              desc: "this package must build without a NATS client; package runtime serves it"
+            - pkg: muster/runtime/internal/
+              desc: "this package must build without a NATS client; package runtime serves it"
             - pkg: muster/runtime/kv
-              desc: "a function is a value: it holds no connection and builds without a NATS client; package runtime brings it to life"
+              desc: "this package must build without a NATS client; package runtime serves it"
             - pkg: muster/runtime/link
-              desc: "a function is a value: it holds no connection and builds without a NATS client; package runtime brings it to life"
+              desc: "this package must build without a NATS client; package runtime serves it"
             - pkg: muster/runtime/queue
-              desc: "a function is a value: it holds no connection and builds without a NATS client; package runtime brings it to life"
+              desc: "this package must build without a NATS client; package runtime serves it"
             - pkg: muster/runtime/server
-              desc: "a function is a value: it holds no connection and builds without a NATS client; package runtime brings it to life"
+              desc: "this package must build without a NATS client; package runtime serves it"
             - pkg: muster/runtime/trigger
-              desc: "a function is a value: it holds no connection and builds without a NATS client; package runtime brings it to life"
+              desc: "this package must build without a NATS client; package runtime serves it"
             - pkg: muster/runtime/watch
-              desc: "a function is a value: it holds no connection and builds without a NATS client; package runtime brings it to life"
+              desc: "this package must build without a NATS client; package runtime serves it"
 
-        # client: what goes over the wire, and the one loop that follows a bucket.
+        # client imports only the protocol and a few small runtime packages.
         client:
           list-mode: lax
           files:
@@ -259,7 +261,21 @@ linters:
             - muster/runtime/watch$
           deny:
             - pkg: muster/
-              desc: "programs of others take this package: no server, no metrics, no functions come with it"
+              desc: "users import client, so it must not link the server, metrics or functions"
+
+        # client depends on the bucket reader, so the reader has the same restriction.
+        reader:
+          list-mode: lax
+          files:
+            - "${config-path}/runtime/internal/reader/**"
+            - "!$test"
+          allow:
+            - muster/wire$
+            - muster/runtime/link$
+            - muster/runtime/server$
+          deny:
+            - pkg: muster/
+              desc: "client links the reader, so it may import only wire, runtime/link and runtime/server"
 
         # Pure files: every decision is a function of its arguments.
         pure-files:
@@ -268,13 +284,13 @@ linters:
             - "${config-path}/functions/*/machine/**"
             - "${config-path}/functions/*/quorum/**"
             - "${config-path}/functions/join/rackconfig/**"
-            - "${config-path}/functions/declare/wanted.go"
-            - "${config-path}/functions/declare/reversal.go"
+            - "${config-path}/functions/declare/change.go"
+            - "${config-path}/functions/declare/undo_plan.go"
             - "${config-path}/edge/sled/state.go"
-            - "${config-path}/edge/sled/request.go"
-            - "${config-path}/edge/sled/rules.go"
-            - "${config-path}/edge/sled/agent.go"
-            - "${config-path}/edge/sled/spread.go"
+            - "${config-path}/edge/sled/validate.go"
+            - "${config-path}/edge/sled/epochs.go"
+            - "${config-path}/edge/sled/lifecycle.go"
+            - "${config-path}/edge/sled/distribution.go"
             - "${config-path}/edge/sled/trial.go"
             - "!$test"
           deny:
@@ -283,8 +299,8 @@ linters:
             - pkg: crypto/rand
               desc: "pure files take randomness as an argument (an io.Reader), so that a test can replay any decision"
 
-        # Rooms that judge what they are given, and can ask nobody.
-        rooms-without-a-bus:
+        # Pure packages that must not import runtime.
+        pure-packages:
           list-mode: lax
           files:
             - "${config-path}/functions/*/quorum/**"
@@ -292,7 +308,7 @@ linters:
             - "${config-path}/functions/resolve/machine/**"
           deny:
             - pkg: muster/runtime
-              desc: "what is judged here needs no store and no bus: who asks for it brings what there is to know"
+              desc: "this package is pure: callers pass in all the data that it needs"
 
         # edge: runtime, wire, join's quorum and its own package.
         edge:
@@ -308,9 +324,10 @@ linters:
             - muster/runtime$
             - muster/runtime/
             - muster/functions/join/quorum$
+            - muster/edge/internal/
           deny:
             - pkg: muster/
-              desc: "edge programs run on other machines and speak only the wire: of ours runtime, wire and functions/join/quorum (a new edge program adds a rule like edge-sled to .golangci.yml)"
+              desc: "edge programs depend only on the protocol: they may import runtime, wire, internal and functions/join/quorum (a new edge program adds a rule like edge-sled to .golangci.yml)"
         edge-hive:
           list-mode: lax
           files:
@@ -323,11 +340,12 @@ linters:
             - muster/runtime/
             - muster/functions/join/quorum$
             - muster/edge/hook$
+            - muster/edge/internal/
             - muster/edge/hive$
             - muster/edge/hive/
           deny:
             - pkg: muster/
-              desc: "edge programs run on other machines and speak only the wire: of ours runtime, wire and functions/join/quorum"
+              desc: "edge programs depend only on the protocol: they may import runtime, wire, internal and functions/join/quorum"
         edge-sled:
           list-mode: lax
           files:
@@ -340,13 +358,14 @@ linters:
             - muster/runtime/
             - muster/functions/join/quorum$
             - muster/edge/hook$
+            - muster/edge/internal/
             - muster/edge/sled$
             - muster/edge/sled/
           deny:
             - pkg: muster/
-              desc: "edge programs run on other machines and speak only the wire: of ours runtime, wire and functions/join/quorum"
+              desc: "edge programs depend only on the protocol: they may import runtime, wire, internal and functions/join/quorum"
 
-        # cmd: a command is a room that imports what commands share, and no other command. cmd/muster puts them together.
+        # A command imports shared packages, but never another command. cmd/muster assembles them.
         cmd-cli:
           list-mode: lax
           files:
@@ -357,14 +376,14 @@ linters:
             - muster/internal/version$
           deny:
             - pkg: muster/
-              desc: "cmd/muster/cli is how any command lives: it knows neither commands nor what they do"
+              desc: "cli is the framework for all commands, so it imports none of them"
         cmd-functions:
           list-mode: lax
           files:
             - "${config-path}/cmd/muster/functions/**"
           deny:
             - pkg: muster/cmd/
-              desc: "the table of functions is what commands follow: it imports functions and none of cmd"
+              desc: "commands import the table of functions, so it imports nothing from cmd"
         cmd-perms:
           list-mode: lax
           files:
@@ -375,7 +394,7 @@ linters:
             - muster/cmd/muster/functions$
           deny:
             - pkg: muster/cmd/
-              desc: "users follow from the table of functions; of cmd perms may import cli and functions"
+              desc: "within cmd, perms may import only cli and functions"
         cmd-connection:
           list-mode: lax
           files:
@@ -386,7 +405,7 @@ linters:
             - muster/cmd/muster/perms$
           deny:
             - pkg: muster/cmd/
-              desc: "a connection knows the users that muster perms makes, and no command; of cmd it may import cli and perms"
+              desc: "within cmd, connection may import only cli and perms"
         cmd-commands:
           list-mode: lax
           files:
@@ -401,13 +420,13 @@ linters:
             - muster/cmd/muster/connection$
             - muster/cmd/muster/call/
             - muster/cmd/muster/internal/cmdline$
-            - muster/cmd/muster/glance$ # what status and the board show
+            - muster/cmd/muster/glance$ # the summary for status and the board
             - muster/cmd/muster/board$
             - muster/cmd/muster/screen$
             - muster/cmd/muster/functions$
           deny:
             - pkg: muster/cmd/
-              desc: "a command imports no other: of cmd it may have cli, connection, functions, screen and the readers and writers below call; cmd/muster puts commands together"
+              desc: "a command never imports another command, only the shared packages listed here"
         clitest-for-tests:
           list-mode: lax
           files:
@@ -427,7 +446,7 @@ linters:
             - muster/wire$
           deny:
             - pkg: muster/
-              desc: "what is compared with others is what callers get: client and wire"
+              desc: "benchmarks measure what users get, so they import only client and wire"
 
         internal:
           list-mode: lax
@@ -438,7 +457,7 @@ linters:
             - muster/wire$
           deny:
             - pkg: muster/
-              desc: "internal holds what functions, hives and commands share; it imports only wire"
+              desc: "every layer imports internal, so it imports only wire"
 
         pack:
           list-mode: lax
@@ -451,8 +470,9 @@ linters:
             - pkg: muster/
               desc: "pack builds the program, and shares only its version with it"
 
-        # cmd/muster, acceptance and the tests of deploy may import everything. A folder that is no room yet may import nothing of ours.
-        no-room-yet:
+        # cmd/muster, acceptance and the tests of deploy may import everything. A new top-level
+        # directory may import no Muster package until it has a rule.
+        unlisted:
           list-mode: lax
           files:
             - $all
@@ -469,31 +489,32 @@ linters:
             - "!${config-path}/acceptance/**"
           deny:
             - pkg: muster/
-              desc: "this folder is no room yet: write down in ARCHITECTURE.md and .golangci.yml what it may import"
+              desc: "this directory has no import rule: add one to ARCHITECTURE.md and .golangci.yml"
 
     errcheck:
       exclude-functions:
-        # Printing, and closing what was read to its end or given up: nobody could act on the error.
+        # No caller could act on an error from printing, or from closing a finished connection or
+        # body.
         - fmt.Fprint
         - fmt.Fprintf
         - fmt.Fprintln
         - (io.ReadCloser).Close
         - (net.Conn).Close
         - (net.Listener).Close
-        # Adds a detail to an error; what it returns is that same error.
+        # With returns its receiver, which is an error.
         - (*muster/wire.Error).With
 
     exhaustive:
       # States are closed lists. A default case does not excuse a state that somebody forgot.
       default-signifies-exhaustive: false
-      # Only our own lists: those that others keep may grow with an upgrade, and a default case is right for them.
+      # Check only Muster's enums. Other modules' enums may grow, so a default case is right for them.
       only-types:
         - ^muster/
 
     forbidigo:
       analyze-types: true
       forbid:
-        # The word in brackets is what the exclusions below look for.
+        # The exclusions below match the word in brackets.
         - pattern: ^fmt\.Print(f|ln)?$
           msg: "[stdout] only cmd prints: hand a *slog.Logger or an io.Writer in"
         - pattern: ^print(ln)?$
@@ -541,8 +562,8 @@ linters:
         path: _test\.go$
       - linters: [forbidigo]
         text: '\[pure\]'
-        path-except: ^functions/([^/]+/machine/.+\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(wanted|reversal)\.go)$|^edge/hive/(plan|former|look|told|offline|backend|twin)\.go$|^edge/sled/(state|request|rules|agent|spread|trial)\.go$
-      # The tables of the machine bring a rack into a state; what matters is the state.
+        path-except: ^functions/([^/]+/machine/.+\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(change|undo_plan)\.go)$|^edge/hive/(plan|predecessor|healthcheck|status|offline|backend|duplicate)\.go$|^edge/sled/(state|validate|epochs|lifecycle|distribution|trial)\.go$
+      # These tables call the state machine only to reach a state.
       - linters: [errcheck]
         path: ^functions/join/machine/machine_test\.go$
       # A test that cannot close what it opened fails in other ways.

@@ -42,7 +42,7 @@ tasks:
       - .ci/clients {{.CLI_ARGS}}
 
   soak:
-    desc: "Break three servers and two replicas over and over for SOAK, an hour if it is not said, as in: task soak SOAK=10m"
+    desc: "Inject faults into three servers and two replicas for SOAK (default 1h), as in: task soak SOAK=10m"
     vars:
       SOAK: '{{.SOAK | default "1h"}}'
     env:
@@ -51,7 +51,7 @@ tasks:
       - go test -tags faults -count=1 -timeout 0 -v -run '^TestWhole$' {{.CLI_ARGS}} ./acceptance
 
   soak:order:
-    desc: "Let everything happen to the whole product, in any order, for SOAK, an hour if it is not said; RAPID_SEED says which order"
+    desc: "Inject faults into the whole product in random order for SOAK (default 1h); RAPID_SEED sets the order"
     vars:
       SOAK: '{{.SOAK | default "1h"}}'
     env:
@@ -69,7 +69,7 @@ tasks:
       - go test -tags faults -count=1 -timeout 0 -v -run '^TestObserver_RandomChanges$' {{.CLI_ARGS}} ./acceptance
 
   lint:
-    desc: "Check format, imports between rooms and all other rules of .golangci.yml"
+    desc: "Check formatting, imports and the other rules of .golangci.yml"
     cmds:
       - .ci/lint
 
@@ -98,16 +98,16 @@ tasks:
         done
 
   package:
-    desc: "Make tar.gz, deb and a container image in dist/; flags after --, as in: task package -- --arch amd64"
+    desc: "Build tar.gz, deb and a container image in dist/; flags after --, as in: task package -- --arch amd64"
     cmds:
       - go run ./deploy/pack {{.CLI_ARGS}}
 
   ci:
-    desc: "Do what continuous integration does"
+    desc: "Run every CI check"
     cmds:
       - .ci/run
 
   vuln:
-    desc: "Look for known vulnerabilities in what the code calls (needs the Go vulnerability database)"
+    desc: "Check for calls to functions with known vulnerabilities (needs the Go vulnerability database)"
     cmds:
       - .ci/vuln

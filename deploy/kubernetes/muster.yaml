@@ -4,14 +4,14 @@
 #   kubectl -n muster create secret generic muster-nats --from-file=user.creds=cluster/function.all.creds --from-file=ca.crt=cluster/tls/ca.crt
 #   kubectl -n muster apply -f deploy/kubernetes/muster.yaml
 #
-# streams.yaml beside this file makes the buckets with NATS' controller (NACK); without it Muster makes them itself.
-# task package makes the image; docs/install.md says how to copy it to your registry.
+# streams.yaml creates the buckets through the NATS controller (NACK). Without it, Muster creates them.
+# docs/install.md shows how to build the image and copy it to your registry.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: muster
   labels: {app.kubernetes.io/name: muster}
-automountServiceAccountToken: false # it never speaks to Kubernetes
+automountServiceAccountToken: false # muster does not use the Kubernetes API
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -32,7 +32,7 @@ spec:
     spec:
       serviceAccountName: muster
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 30 # it ends within 25 s of SIGTERM, with no request lost
+      terminationGracePeriodSeconds: 30 # muster finishes its requests and exits within 25 s
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -43,7 +43,7 @@ spec:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
-        fsGroup: 65532 # may read the secret
+        fsGroup: 65532 # grants read access to the secret
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: muster
@@ -56,13 +56,13 @@ spec:
             - {name: NATS_CA, value: /etc/muster/ca.crt}
           ports:
             - {name: http, containerPort: 9464}
-          # Alive as long as the process answers: no NATS is no reason to kill it.
+          # Liveness ignores NATS, because restarting the pod would not fix a NATS outage.
           livenessProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 10
             timeoutSeconds: 3
             failureThreshold: 3
-          # Ready when it can serve. A pod that is not takes no part in a rolling update until it is.
+          # A rolling update waits until the new pod can serve requests.
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 3

@@ -1,6 +1,6 @@
-# Alert rules for Muster; docs/monitoring.md says how to use them.
-# Every replica counts the whole fleet, so counts are put together by max, never by sum. If your replicas differ in more labels than
-# instance and pod, add those to each "without".
+# Alert rules for Muster; see docs/monitoring.md.
+# Every replica counts the whole fleet, so the rules aggregate replicas with max, never with sum. If
+# your replicas differ in labels other than instance and pod, add those labels to each "without".
 groups:
   - name: muster
     rules:
@@ -9,16 +9,16 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Hives that are not as declared: {{ $value }}"
-          description: muster declare fleet lists them, and muster declare status HIVE says why.
+          summary: "Hives out of sync: {{ $value }}"
+          description: muster declare fleet lists them, and muster declare status HIVE gives the reason.
 
       - alert: MusterHivesSilent
         expr: max without (instance, pod) (muster_hives{state="silent"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Hives that do not report: {{ $value }}"
-          description: muster declare fleet lists them. Their agents may well run; look at muster hive there.
+          summary: "Silent hives: {{ $value }}"
+          description: muster declare fleet lists them. Their agents may still be running. Check the muster hive process on each.
 
       - alert: MusterUndeclaredAgents
         expr: max without (instance, pod) (muster_hive_notices{notice="running_undeclared"}) > 0
@@ -26,15 +26,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Hives that run undeclared agents: {{ $value }}"
-          description: muster status lists them. Declare those agents, as destroyed if they should go.
+          description: muster status lists them. Declare those agents. To remove one, declare it destroyed.
 
       - alert: MusterRacksWaiting
         expr: sum without (state) (max without (instance, pod) (muster_racks{state!~"completed|initialized|failed|unreadable"})) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Racks that wait: {{ $value }}"
-          description: muster join racks lists them, and muster join status RACK says for what.
+          summary: "Racks with an unfinished join: {{ $value }}"
+          description: muster join racks lists them, and muster join status RACK shows what each is waiting for.
 
       - alert: MusterRacksFailed
         expr: max without (instance, pod) (muster_racks{state=~"failed|unreadable"}) > 0
@@ -42,7 +42,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Racks that are {{ $labels.state }}: {{ $value }}"
-          description: muster join racks lists them, and muster join status RACK says why.
+          description: muster join racks lists them, and muster join status RACK gives the reason.
 
       - alert: MusterRolloutsHalted
         expr: max without (instance, pod) (muster_rollouts{state=~"halted|unreadable"}) > 0
@@ -50,14 +50,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Rollouts that are {{ $labels.state }}: {{ $value }}"
-          description: muster rollout list has them. Resume, return or cancel each.
+          description: muster rollout list shows them. Resume, roll back or cancel each.
 
       - alert: MusterDeadTriggers
         expr: max without (instance, pod) (muster_dead_triggers) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Triggers that failed for good: {{ $value }}"
+          summary: "Dead-lettered triggers: {{ $value }}"
           description: muster dead list shows them, and muster dead replay sends them again.
 
       - alert: MusterReplicaNotReady
@@ -74,7 +74,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot be scraped"
-          description: Look at the process, and at its --http.
+          description: Check that the process is running and that its --http address is reachable.
 
       # min, because a replica that is connected to a cut-off server still sees that server as up.
       - alert: MusterNATSServerMissing
@@ -119,4 +119,4 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No replica can count the hives"
-          description: NATS or all replicas are away, so the other alerts say nothing. Try muster status.
+          description: NATS or all replicas are down, so the fleet alerts cannot fire. Run muster status.

@@ -27,8 +27,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, state: "off"}
             exp_annotations:
-              summary: "Hives that are not as declared: 7"
-              description: muster declare fleet lists them, and muster declare status HIVE says why.
+              summary: "Hives out of sync: 7"
+              description: muster declare fleet lists them, and muster declare status HIVE gives the reason.
     promql_expr_test:
       - expr: &firing count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 5m
