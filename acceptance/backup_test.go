@@ -16,7 +16,7 @@ import (
 // everything runs, and all of it on a new server.
 func TestOperations_BackupAndRestore(t *testing.T) {
 	t.Parallel()
-	all := readDocCommands(t, "../docs/operations.md")
+	all := readDocCommands(t, "../docs/backup.md")
 	if len(all) != 8 { // the last four are of TestReadyz_NamesWhatMendsSettings
 		t.Fatalf("%d commands in the manual", len(all))
 	}

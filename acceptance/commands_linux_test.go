@@ -185,7 +185,7 @@ func TestCommands_AThousandHives(t *testing.T) {
 		t.Fatal(err)
 	}
 	natstest.Eventually(t, time.Minute, "the hive to be passed over", func() bool {
-		return strings.Contains(startTerminalSession(t, url, 200, "muster declare set web --state paused --select zone=c --yes").wait(), "CorruptRecord  not asked")
+		return strings.Contains(startTerminalSession(t, url, 200, "muster declare set web --state paused --select zone=c --yes").wait(), "CorruptRecord  skipped")
 	})
 	startTerminalSession(t, url, 80, "muster declare view hive-in-the-east-0007").waitOutput("web    up").waitExitCode(0)
 }

@@ -92,7 +92,7 @@ func (s *site) run(command string) string {
 		if err == nil {
 			return text
 		}
-		if !strings.Contains(problem, "nobody answers") || time.Since(began) > startLimit {
+		if !strings.Contains(problem, "no responders") || time.Since(began) > startLimit {
 			s.t.Fatalf("$ %s\n%v\n%s", command, err, problem)
 		}
 	}

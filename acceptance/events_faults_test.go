@@ -117,8 +117,8 @@ func TestEventsGoOnWhenTheirServerIsKilled(t *testing.T) {
 		m, err = heard.NextMsg(100 * time.Millisecond)
 		return err == nil && m.Subject == "muster.event.hive.after"
 	})
-	intervened := slices.ContainsFunc(replicas, func(p *program) bool { return strings.Contains(p.err.String(), "asked for another leader") })
+	intervened := slices.ContainsFunc(replicas, func(p *program) bool { return strings.Contains(p.err.String(), "requested a leader election") })
 	if waited := time.Since(written); waited > 25*time.Second && !intervened {
-		t.Errorf("the events stalled for %v, and no replica asked for another leader", waited)
+		t.Errorf("the events stalled for %v, and no replica requested a leader election", waited)
 	}
 }

@@ -49,7 +49,7 @@ func TestEventsAreMadeAgainBehindTheirBuckets(t *testing.T) {
 		}
 		natstest.Eventually(t, startLimit, "the replica says what the events stream waits for", func() bool {
 			return slices.ContainsFunc(old.bus.Checks(testContext(t), []runtime.Function{old.fn}), func(c runtime.Check) bool {
-				return c.Name == "stream "+wire.StreamEvents && strings.Contains(c.Detail, "so is bucket")
+				return c.Name == "stream "+wire.StreamEvents && strings.Contains(c.Detail, "are both missing")
 			})
 		})
 		if _, err := js.Stream(testContext(t), wire.StreamEvents); !errors.Is(err, jetstream.ErrStreamNotFound) {

@@ -136,7 +136,7 @@ func TestGlance_AtABrokenFleet(t *testing.T) {
 		if err := nc.Publish("muster.trigger.declare.set.h1.a", []byte("no event")); err != nil {
 			t.Fatal(err)
 		}
-		waitStatusOutput(t, status, 1, "hives +1 off, 1000 silent\n +h1 +off .*disk full", "muster declare status h1", "and 991 more: muster declare fleet",
+		waitStatusOutput(t, status, 1, "hives +1 out of sync, 1000 silent\n +h1 +out of sync .*disk full", "muster declare status h1", "and 991 more: muster declare fleet",
 			"r1 +held up", "muster join status r1", "web +empty", "muster resolve lookup web", "dead triggers +1 failed", "muster dead list")
 		replica.waitBoardText("&lt;b&gt;disk full")
 
@@ -149,12 +149,12 @@ func TestGlance_AtABrokenFleet(t *testing.T) {
 				return len(all) > 0 && json.Unmarshal([]byte(all[len(all)-1]), &p) == nil && ok(p)
 			})
 		}
-		sees("--watch has the hives first", func(p glance.Picture) bool { return p.Sections[0].Trouble() == "1 off, 1000 silent" })
+		sees("--watch has the hives first", func(p glance.Picture) bool { return p.Sections[0].Trouble() == "1 out of sync, 1000 silent" })
 		s.Stop()
 		sees("--watch is blind, and keeps what it saw", func(p glance.Picture) bool {
 			return p.Blind != nil && p.Grade == glance.Unknown && len(p.Sections[0].Findings) > 0
 		})
-		replica.waitBoardText("Blind since")
+		replica.waitBoardText("Status unknown since")
 		waitStatusOutput(t, status, 5)
 		replica.signal(syscall.SIGKILL)
 		s.Up()
@@ -178,7 +178,7 @@ func TestGlance_AcrossAccounts(t *testing.T) {
 				}
 				waitStatusOutput(t, s.argsAs("operator.operator", "status"), 0, "replicas +2 of")
 				waitStatusOutput(t, s.argsAs("reader.reader", "status"), 0, "replicas +2 of", `^All is well\.`, "storage +1 server limit")
-				waitStatusOutput(t, s.argsAs("trigger.trigger", "status"), 1, "hives +not known\n.*may not ask.*muster perms")
+				waitStatusOutput(t, s.argsAs("trigger.trigger", "status"), 1, "hives +not known\n.*permission denied.*muster perms")
 			})
 		})
 	}

@@ -103,7 +103,7 @@ func TestHive_WhatItsCommandLeftRunningOutlivesIt(t *testing.T) {
 	h.waitHeartbeats("after its hive was killed")
 	h.restart()
 	natstest.Eventually(t, startLimit, "the next hive runs", func() bool { // the killed one's report is in sync, too
-		return strings.Contains(h.hive.err.String(), "following declaration")
+		return strings.Contains(h.hive.err.String(), "applying declaration")
 	})
 	h.waitInSync()
 	h.waitHeartbeats("under the next hive")

@@ -79,7 +79,7 @@ func removeEachPermission(t *testing.T, fn runtime.Function) {
 	for _, s := range p.subscribe {
 		remove("subscribe to "+s, permissions{publish: p.publish, subscribe: without(p.subscribe, s)}, true)
 	}
-	remove("answer requests", p, false)
+	remove("reply to requests", p, false)
 
 	s, fns := serverWithUsers(t, conf), []runtime.Function{fn}
 	whole := busAs(t, s.URL(), "whole", user)
@@ -102,11 +102,11 @@ func readinessWithout(fn runtime.Function, what string) (want string, holds func
 	switch {
 	case strings.HasSuffix(what, wire.APIUserInfo):
 		return "ready, with unknown permissions", func(ready bool, report string) bool {
-			return ready && strings.Contains(report, "not known")
+			return ready && strings.Contains(report, "unknown: no reply")
 		}
 	case strings.Contains(what, "STREAM.CREATE"), strings.HasSuffix(what, wire.APIMessageGet(wire.StreamEvents)):
 		return "ready, because the buckets exist and their events need not be read", func(ready bool, _ string) bool { return ready }
-	case fn.Added, subject != "" && !slices.Contains(slices.Concat(first.Publish, first.Subscribe), subject):
+	case fn.Added, subject != "requests" && !slices.Contains(slices.Concat(first.Publish, first.Subscribe), subject):
 		return "named, and ready for what users of the first release may do", func(ready bool, report string) bool {
 			return (fn.Added || ready) && strings.Contains(report, strings.TrimSuffix(subject, ">"))
 		}

@@ -215,7 +215,7 @@ func TestReplicas_CutOffAndBack(t *testing.T) {
 	})
 }
 
-// Replicas whose users were made by an older release may not hear of each other. They are ready, serve as before, and say it.
+// Replicas whose users were made by an older release not permitted to exchange heartbeats. They are ready, serve as before, and say it.
 func TestReplicas_WithUsersOfAnOlderRelease(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		full := &authServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
@@ -239,7 +239,7 @@ func TestReplicas_WithUsersOfAnOlderRelease(t *testing.T) {
 		for _, r := range replicas {
 			natstest.Eventually(t, startLimit, "ready, and said once", func() bool {
 				status, _ := r.get("/readyz")
-				return status == 200 && strings.Count(r.err.String(), "may not hear of each other") == 1
+				return status == 200 && strings.Count(r.err.String(), "not permitted to exchange heartbeats") == 1
 			})
 			if text := r.err.String(); strings.Contains(text, "ermissions violation") {
 				t.Errorf("the refusal itself is logged, too: %s", text)

@@ -149,7 +149,7 @@ func TestRackChange_RemovedSledComesBack(t *testing.T) {
 			t.Errorf("a retry is %+v after %+v", again, first)
 		}
 		startSled(t, f.node.URL(), "b", t.TempDir())
-		f.waitStatus(startLimit, "r1", "names the twin", func(s join.Status) bool { return strings.Contains(fmt.Sprint(s.Problems), "twin") })
+		f.waitStatus(startLimit, "r1", "names the duplicate", func(s join.Status) bool { return strings.Contains(fmt.Sprint(s.Problems), "duplicate") })
 	})
 }
 

@@ -51,7 +51,7 @@ func TestReadyz_NamesWhatMendsSettings(t *testing.T) {
 			}
 		}
 	}
-	manual := readDocCommands(t, "../docs/operations.md")
+	manual := readDocCommands(t, "../docs/backup.md")
 	manual = manual[len(manual)-4:]
 	for _, c := range []struct {
 		name, stream string
@@ -82,7 +82,7 @@ func TestReadyz_NamesWhatMendsSettings(t *testing.T) {
 			var said string
 			natstest.Eventually(t, startLimit, "/readyz says what mends it", func() bool {
 				said = settingsOf(t, p, c.stream)
-				return strings.Contains(said, "to mend it")
+				return strings.Contains(said, "to fix this")
 			})
 			if _, mend, edited := strings.Cut(said, "in a terminal: "); edited != c.anew {
 				if c.anew {

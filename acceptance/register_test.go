@@ -194,12 +194,12 @@ func TestRegister_TwoProcessesWithOneName(t *testing.T) {
 		first := launch(t, "register", "web", "w1", "--nats", url, "--address", here, "--check-every", "500ms")
 		first.err.waitText(t, "registered")
 		second := launch(t, "register", "web", "w1", "--nats", url, "--address", there, "--check-every", "1m")
-		first.err.waitText(t, "taken")
+		first.err.waitText(t, "another backend holds the name")
 		asked, err := nc.SubscribeSync("muster.resolve.register.web.w1")
 		for i := 0; i < 2 && err == nil; i++ {
 			_, err = asked.NextMsg(startLimit)
 		}
-		if f := mustLookup(t, nc, nil, "web"); err != nil || !strings.Contains(f.raw, there) || strings.Count(first.err.String(), "taken") != 1 {
+		if f := mustLookup(t, nc, nil, "web"); err != nil || !strings.Contains(f.raw, there) || strings.Count(first.err.String(), "another backend holds the name") != 1 {
 			t.Errorf("after the first has asked again: %s, %v", f.raw, err)
 		}
 		second.signal(syscall.SIGINT)

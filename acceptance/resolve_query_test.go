@@ -218,7 +218,7 @@ func waitLeader(t *testing.T, since map[*program]int, all ...*program) *program 
 	var is *program
 	natstest.Eventually(t, startLimit, "one of the replicas resolves", func() bool {
 		for _, p := range all {
-			if strings.Count(p.err.String(), "leader now") > since[p] && p.running() {
+			if strings.Count(p.err.String(), "acquired leadership") > since[p] && p.running() {
 				is = p
 			}
 		}
@@ -288,7 +288,7 @@ func TestOneQueryASecond(t *testing.T) {
 		mark := asked()
 		natstest.Eventually(t, startLimit, "both go on", func() bool { return asked() > mark+3 })
 
-		taken := map[*program]int{first: strings.Count(first.err.String(), "leader now")}
+		taken := map[*program]int{first: strings.Count(first.err.String(), "acquired leadership")}
 		second.signal(syscall.SIGKILL)
 		takenOver("killed")
 		if waitLeader(t, taken, first) != first {

@@ -154,7 +154,7 @@ func TestRollout_LaterOneSupersedes(t *testing.T) {
 
 		// A later rollout keeps the agents that it names, even where it changed nothing.
 		a.roll("db", `{"db":{"state":"up"}}`, toSucceed+`,"hives":["h00000"]`, wire.RolloutDone)
-		if s := a.rollBack("v5"); !strings.Contains(s.Message, "skipped agents that were changed since on h00000") {
+		if s := a.rollBack("v5"); !strings.Contains(s.Message, "skipped agents on h00000 because they were changed") {
 			t.Errorf("%+v", s)
 		}
 		if a.checkVersions("11"); a.request("declare.view.h00000", "").mustSucceed(t).Agents["db"].State != wire.Up {
@@ -182,7 +182,7 @@ func TestRollout_RollsBackByValue(t *testing.T) {
 		a.request("declare.set.h00000.web", stateBody("up")).mustSucceed(t)
 		a.request("declare.undo.h00000", fmt.Sprintf(`{"revision":%d}`, changed)).mustFailWith(t, wire.Overtaken)
 		a.request("declare.set.h00001.web", `{"config":{"v":9}}`).mustSucceed(t)
-		if s := a.rollBack("v5"); s.Back != 2 || s.LeftAlone != 1 || s.Message != "skipped agents that were changed since on h00001" {
+		if s := a.rollBack("v5"); s.Back != 2 || s.LeftAlone != 1 || s.Message != "skipped agents on h00001 because they were changed after the rollout" {
 			t.Errorf("%+v", s)
 		}
 		a.checkVersions("191")

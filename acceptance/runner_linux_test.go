@@ -121,7 +121,7 @@ func TestRunner_KillTheAgentTheHiveAndBoth(t *testing.T) {
 	h.declare("set.h1.a", sleeper(""))
 	h.waitInSync(began, 0)
 	first := h.waitNewProcess("a", 0)
-	if second := launch(t, append(h.args, "--nats", h.node.URL())...); second.waitExit(startLimit) == 0 || !strings.Contains(second.err.String(), "another hive uses it") {
+	if second := launch(t, append(h.args, "--nats", h.node.URL())...); second.waitExit(startLimit) == 0 || !strings.Contains(second.err.String(), "locked by another hive") {
 		t.Errorf("a second hive on the store says %s", second.err)
 	}
 
@@ -192,7 +192,7 @@ func TestRunner_ForgetsOnlyWhatWasRemoved(t *testing.T) {
 	if _, err := h.nc.RequestMsg(marker, startLimit); err != nil {
 		t.Fatal(err)
 	}
-	h.hive.waitLog("nothing is declared")
+	h.hive.waitLog("has no declaration")
 	h.killAgents("a")
 	h.waitNewProcess("a", pid)
 
@@ -258,9 +258,9 @@ func TestHive_CheckHealsAndTwinsAreSaid(t *testing.T) {
 		s := h.status()
 		return s.InSync && s.Agents["a"].Restarts == 1 && s.Agents["a"].ObservedAt != nil && s.Problem == ""
 	})
-	launch(t, h.args...).waitLog("twins")
-	h.hive.waitLog("twins")
-	natstest.Eventually(t, startLimit, "the status says so", func() bool { return strings.Contains(h.status().Problem, "twins") })
+	launch(t, h.args...).waitLog("duplicate hive")
+	h.hive.waitLog("duplicate hive")
+	natstest.Eventually(t, startLimit, "the status says so", func() bool { return strings.Contains(h.status().Problem, "duplicate hive") })
 }
 
 // muster up runs configs only when told to, as docs/hives.md shows it, and leaves nothing running.

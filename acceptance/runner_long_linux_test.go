@@ -38,7 +38,7 @@ func TestRunner_FiveThousandAgents(t *testing.T) {
 
 func TestRunner_CheckThatHangs(t *testing.T) {
 	t.Parallel()
-	h := startHost(t, "--look-every", "200ms")
+	h := startHost(t, "--check-every", "200ms")
 	h.declare("set.h1.a", sleeper(`,"check":{"command":["sh","-c","cd ..; test ! -e hang || exec sleep 60"]}`))
 	h.waitInSync(time.Time{}, 0)
 	pid, hang := h.waitNewProcess("a", 0), h.store+"/agents/hang"
@@ -46,7 +46,7 @@ func TestRunner_CheckThatHangs(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.waitStatus("nobody can tell", func(s wire.HiveStatus) bool {
-		return s.Agents["a"].Reported == wire.StateUnknown && strings.Contains(s.Agents["a"].Error, "no answer within 10s")
+		return s.Agents["a"].Reported == wire.StateUnknown && strings.Contains(s.Agents["a"].Error, "timed out after 10s")
 	})
 	if err := os.Remove(hang); err != nil {
 		t.Fatal(err)
@@ -77,9 +77,9 @@ func TestRunner_TwinIsForgotten(t *testing.T) {
 	h := startHost(t)
 	h.declare("set.h1.a", stateBody("up"))
 	twin := launch(t, "hive", "--name", "h1", "--nats", h.node.URL())
-	twin.waitLog("twins")
-	h.hive.waitLog("twins")
+	twin.waitLog("duplicate hive")
+	h.hive.waitLog("duplicate hive")
 	twin.signal(syscall.SIGKILL)
-	natstest.Eventually(t, 2*startLimit, "it is alone", func() bool { return strings.Contains(h.hive.err.String(), "no other process") })
+	natstest.Eventually(t, 2*startLimit, "it is alone", func() bool { return strings.Contains(h.hive.err.String(), "has stopped reporting") })
 	h.waitInSync(time.Now(), 0)
 }

@@ -93,7 +93,7 @@ func TestSpans(t *testing.T) {
 
 	c.unavailable.Store(true)
 	mustRequest(t, nc, "muster.declare.view.h1", "").mustSucceed(t)
-	up.err.waitText(t, "spans are dropped")
+	up.err.waitText(t, "dropping spans")
 	c.unavailable.Store(false)
 	mustRequest(t, nc, "muster.declare.history.h1", "").mustSucceed(t)
 	up.signal(syscall.SIGTERM)

@@ -102,7 +102,7 @@ func (f *webFleet) waitRollout(name string) (s wire.RolloutStatus) {
 func (h *webHive) start() {
 	f := h.fleet
 	h.process = launch(f.t, "hive", "--nats", f.url, "--name", h.name, "--run", "--store", h.store,
-		"--address", h.address, "--look-every", webCheckEvery.String())
+		"--address", h.address, "--check-every", webCheckEvery.String())
 	h.writePID()
 }
 

@@ -92,7 +92,7 @@ func TestZone_AnswersWhatLookupKnows(t *testing.T) {
 			t.Error("the refusal is not counted")
 		}
 		for want, args := range map[string][]string{
-			"name it, too": {"declare", "--dns", "127.0.0.1:0"}, "must be a DNS name": {"--zone", "a..b"}, "listen for DNS": {"--dns", string(s)},
+			"requires the function resolve": {"declare", "--dns", "127.0.0.1:0"}, "must be a DNS name": {"--zone", "a..b"}, "listen for DNS": {"--dns", string(s)},
 		} {
 			launch(t, append([]string{"serve", "--nats", url}, args...)...).err.waitText(t, want)
 		}

@@ -157,7 +157,7 @@ func (c deadReplay) Run(ctx context.Context, std cli.Streams) error {
 
 func (c deadReplay) replay(ctx context.Context, js jetstream.JetStream, s jetstream.Stream, std cli.Streams) error {
 	replay := func(m *jetstream.RawStreamMsg) error {
-		if err := replayed(ctx, js, s, m); err != nil {
+		if err := republishAndDelete(ctx, js, s, m); err != nil {
 			return connection.Failed(ctx, fmt.Sprintf("replay dead trigger %d", m.Sequence), err)
 		}
 		_, err := fmt.Fprintf(std.Out, "%d %s\n", m.Sequence, wire.LiveSubject(m.Subject))
@@ -184,11 +184,11 @@ func (c deadReplay) replay(ctx context.Context, js jetstream.JetStream, s jetstr
 	return nil
 }
 
-// replayed republishes the dead letter m as the original trigger (runtime.Revived) and then deletes
+// republishAndDelete republishes the dead letter m as the original trigger (runtime.Revived) and then deletes
 // it from s. If the command is interrupted between the two steps, the next replay uses the same
 // message ID, so the trigger stream deduplicates it. The ID includes the creation time of s,
 // because sequences restart when a stream is recreated.
-func replayed(ctx context.Context, js jetstream.JetStream, s jetstream.Stream, m *jetstream.RawStreamMsg) error {
+func republishAndDelete(ctx context.Context, js jetstream.JetStream, s jetstream.Stream, m *jetstream.RawStreamMsg) error {
 	ctx, cancel := context.WithTimeout(ctx, deadRequestTimeout)
 	defer cancel()
 	id := "dead-" + strconv.FormatInt(s.CachedInfo().Created.UnixNano(), 36) + "-" + strconv.FormatUint(m.Sequence, 10)

@@ -102,7 +102,7 @@ func TestDead(t *testing.T) {
 		}
 		m := &jetstream.RawStreamMsg{Subject: "muster.dead.declare.set.h1.a", Sequence: 7, Data: []byte(`{"specversion":"1.0","id":"broken","source":"/s","type":"t","data":{"state":"up"}}`)}
 		for range 2 {
-			if err := replayed(t.Context(), js, s, m); err != nil {
+			if err := republishAndDelete(t.Context(), js, s, m); err != nil {
 				t.Fatal(err)
 			}
 		}

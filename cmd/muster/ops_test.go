@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"os"
 	"path/filepath"
@@ -22,7 +23,7 @@ func TestOps_Examples(t *testing.T) {
 		away, man := natstest.Reserve(t).URL(), strings.ReplaceAll(muster.Run("man").Out, `\-`, "-")
 		for _, fn := range functions.Values() {
 			for _, op := range fn.Ops {
-				name := "muster " + fn.Name + " " + op.Name
+				name := "muster " + fn.Name + " " + cmp.Or(op.Command.Aliases[op.Name], op.Name)
 				examples := regexp.MustCompile(`(?m)^    `+name+`.*`).FindAllString(muster.Run(fn.Name, op.Name, "--help").Out, -1)
 				if examples == nil || !strings.Contains(man, "\n.SS "+name+" ") {
 					t.Errorf("%s has no example, or is not in the manual page", name)

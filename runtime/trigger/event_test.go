@@ -135,7 +135,7 @@ func TestDecodeEvent_SaysWhereItIsNoJSON(t *testing.T) {
 	for _, c := range []struct{ body, message string }{
 		{"{\"specversion\": \"1.0\",\n  \"id\": \"1\"\n  \"source\": \"/s\"}", "line 3, column 3"},
 		{"{\"specversion\": \"1.0\",\n  \"data\": {\"state\": \"up\",}}", "line 2, column 25"},
-		{"{\"specversion\": \"1.0\",\n  \"id\": \"1\",\n  \"id\": \"2\"}", "member id is there twice (line 3, column 3)"},
+		{"{\"specversion\": \"1.0\",\n  \"id\": \"1\",\n  \"id\": \"2\"}", "field id appears twice (line 3, column 3)"},
 		{`{"specversion":1.0.0}`, "byte 18"},
 		{"specversion: 1.0", "YAML"},
 	} {

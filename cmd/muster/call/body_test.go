@@ -40,14 +40,14 @@ func TestCall_SaysWhatIsWrongWithAFile(t *testing.T) {
 			code       int
 		}{
 			"a trailing comma": {writeTempFile(t, strings.Replace(string(rack), `"bgp": []`, `"bgp": [],`, 1)),
-				"line 21, column 14: a comma with nothing behind it but the } of line 22, column 3", cli.Refused},
+				"line 21, column 14: a trailing comma before the } at line 22, column 3", cli.Refused},
 			"a comment":   {writeTempFile(t, strings.Replace(string(rack), `"ports": [`, `"ports": [ // uplinks`, 1)), "line 11, column 16: a comment", cli.Refused},
-			"a gigabyte":  {large, "more than 1048576 bytes", cli.Refused},
+			"a gigabyte":  {large, "larger than 1048576 bytes", cli.Refused},
 			"a folder":    {t.TempDir(), "is a directory", cli.Usage},
 			"no file":     {none, "no such file", cli.Usage},
 			"no name":     {"", "-f is empty", cli.Usage},
 			"a web page":  {writeTempFile(t, "<!DOCTYPE html>"), "line 1, column 1: the body must be a JSON object; this is a web page", cli.Refused},
-			"a code page": {writeTempFile(t, "{\n\"agents\": {\"W\xe4rme\": {}}}"), "line 2, column 14: a byte that is not UTF-8", cli.Refused},
+			"a code page": {writeTempFile(t, "{\n\"agents\": {\"W\xe4rme\": {}}}"), "line 2, column 14: invalid UTF-8", cli.Refused},
 		} {
 			r := muster.Run("call", "--nats", nowhere, "join.start.r2", "-f", c.file)
 			if r.Code != c.code || strings.Contains(r.Out, `"error_code":"`) != (c.code == cli.Refused) || !strings.Contains(r.Err, c.says) || !strings.Contains(r.Err, c.file) {
@@ -84,7 +84,7 @@ func TestCall_SendsWhatAFileSaysHoweverItWasSaved(t *testing.T) {
 			}
 		}
 		r := muster.Run("call", "--nats", node.URL(), "declare.apply.h1", "-f", writeTempFile(t, strings.Replace(text, `"up"`, "\"up\u00a0\"", 1)))
-		if r.Code != cli.Refused || !strings.Contains(r.Out, "begins or ends with a space (line 2, column 33)") {
+		if r.Code != cli.Refused || !strings.Contains(r.Out, "begins or ends with whitespace (line 2, column 33)") {
 			t.Errorf("a space that nobody sees: %+v", r)
 		}
 		r = muster.Run("call", "--nats", node.URL(), "declare.apply.h1", "-f", writeTempFile(t, ""))

@@ -140,11 +140,11 @@ func TestSettings_EmptyFlagsCountAsNotGiven(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		t.Setenv("NATS_URL", "tcp://"+strings.TrimPrefix(natstest.Start(t).URL(), "nats://"))
 		for args, code := range map[string]int{
-			"call declare.list --nats=": cli.Unavailable, "call declare.list --creds= --context= --tlsca=": cli.Unavailable, // nobody answers there
+			"call declare.list --nats=": cli.Unavailable, "call declare.list --creds= --context= --tlsca=": cli.Unavailable, // no responders there
 			"call declare.list --id=": cli.Usage, "hive --on-change= --name=": cli.Usage,
 		} {
 			r := muster.Run(strings.Fields(args)...)
-			if r.Code != code || !strings.Contains(r.Err, " is empty") || code == cli.Unavailable && !strings.Contains(r.Err, "nobody answers") {
+			if r.Code != code || !strings.Contains(r.Err, " is empty") || code == cli.Unavailable && !strings.Contains(r.Err, "no responders") {
 				t.Errorf("muster %s: %+v", args, r)
 			}
 		}
