@@ -54,7 +54,7 @@ func (l *trace) Tracef(format string, v ...any) {
 	l.did[m[1]][what] = true
 }
 
-// uses has for each function what has it do all that it is permitted.
+// uses maps each function to a scenario that exercises all of its permissions.
 var uses = map[string]func(t *testing.T, operator, reader *nats.Conn){wire.Declare: useDeclare, wire.Join: useJoin, wire.Resolve: useResolve, wire.Rollout: useRollout}
 
 // TestPerms_EverythingRunsOnThem runs functions, sleds, a hive and an operator, each with its own generated permissions.

@@ -18,7 +18,7 @@ func TestHelp(t *testing.T) {
 	if bare := muster.Run(); bare != top {
 		t.Errorf("muster alone prints something else than muster --help: %+v", bare)
 	}
-	expectHelpContains(t, top, "muster up", "Exit codes: 0 success, 2 usage, 3 rejected, 4 conflict, 5 unavailable")
+	expectHelpContains(t, top, "muster up", "Exit codes: 0 success, 2 usage, 3 refused, 4 conflict, 5 unavailable")
 	expectHelpContains(t, top, "sled Run on a sled", "sled unlock Prove")
 	fields := reflect.VisibleFields(reflect.TypeFor[commands]())
 	for _, f := range fields {
@@ -37,7 +37,7 @@ func TestHelp(t *testing.T) {
 			expectHelpContains(t, page, "--nats=URL", "$NATS_URL", "--creds=FILE", "$NATS_CREDS", "--context=NAME", "$NATS_CONTEXT")
 		}
 	}
-	expectHelpContains(t, muster.Run("call", "--help"), "Exit codes: 0 success, 2 usage, 3 rejected, 4 conflict, 5 unavailable", "Muster-Request-Id")
+	expectHelpContains(t, muster.Run("call", "--help"), "Exit codes: 0 success, 2 usage, 3 refused, 4 conflict, 5 unavailable", "Muster-Request-Id")
 	expectHelpContains(t, muster.Run("up", "--help"), "127.0.0.1:4222", ".muster", serve.HTTPDefault)
 	expectHelpContains(t, muster.Run("serve", "--help"), serve.HTTPDefault, "SIGTERM")
 	expectHelpContains(t, muster.Run("hive", "--help"), "MUSTER_HIVE, MUSTER_AGENT and MUSTER_STATE")

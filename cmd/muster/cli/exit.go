@@ -19,7 +19,7 @@ const (
 )
 
 // Codes is the summary of the exit codes for help texts.
-const Codes = "Exit codes: 0 success, 2 usage, 3 rejected, 4 conflict, 5 unavailable or timed out, 6 internal or unexpected error."
+const Codes = "Exit codes: 0 success, 2 usage, 3 refused, 4 conflict, 5 unavailable or timed out, 6 server fault or anything unexpected."
 
 // Exit returns an error that makes [Run] print err and return code. Pass a nil err if the command
 // has already reported the failure.
