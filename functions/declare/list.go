@@ -6,9 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"muster/functions/declare/census"
+	"muster/internal/parallel"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
@@ -21,8 +20,6 @@ const (
 	maxListEntrySize = 200
 	// listFallbackDelay is how long list waits for the index before it also reads the page directly.
 	listFallbackDelay = time.Second
-	// maxConcurrentReads limits the number of keys that one request reads in parallel.
-	maxConcurrentReads = 32
 )
 
 // list implements the list op, which returns one page of the declared hives, optionally selected by
@@ -69,18 +66,14 @@ func (fi *fleetIndex) readPage(ctx context.Context, after string, limit int) (wi
 	}
 	keys, next := spec.CutPage(slices.DeleteFunc(keys, func(key string) bool { return !wire.ValidName(key) }), after, limit)
 	var pageCensus census.Census
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(maxConcurrentReads)
-	for _, hive := range keys {
-		g.Go(func() error {
-			r, err := store.Read(ctx, fi.deps.Wanted, hive)
-			if err == nil {
-				pageCensus.Declare(r, toCensusDeclaration(r.Value, needsCache{}))
-			}
-			return err
-		})
-	}
-	if err := g.Wait(); err != nil {
+	_, err = parallel.Map(ctx, keys, func(ctx context.Context, hive string) (struct{}, error) {
+		r, err := store.Read(ctx, fi.deps.Wanted, hive)
+		if err == nil {
+			pageCensus.Declare(r, toCensusDeclaration(r.Value, needsCache{}))
+		}
+		return struct{}{}, err
+	})
+	if err != nil {
 		return wire.Hives{}, err
 	}
 	return wire.Hives{Hives: pageCensus.List(nil, "", limit).Hives, Next: next}, nil

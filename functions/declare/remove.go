@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -86,9 +87,7 @@ func (f *function) remove(ctx context.Context, r *spec.Request[wire.RemoveHive])
 	if err := cmp.Or(f.removeReport(ctx, hive, marker), f.removeLabels(ctx, hive, plan.Labels)); err != nil {
 		cause := wire.AsError(err)
 		e := wire.Errorf(cause.Code, "hive %s was removed, but deleting its report or labels failed; repeat the request: %s", hive, cause.Message).Because(err)
-		for name, value := range cause.Details {
-			e = e.With(name, value)
-		}
+		e.Details = maps.Clone(cause.Details)
 		return nil, e.With("outcome", wire.Recorded)
 	}
 	reply := wire.HiveRemoved{Hive: hive, Revision: marker, Changed: result.Changed}

@@ -8,8 +8,8 @@ import (
 	"strconv"
 
 	"github.com/go-json-experiment/json"
-	"golang.org/x/sync/errgroup"
 
+	"muster/internal/parallel"
 	"muster/runtime/store"
 	"muster/wire"
 )
@@ -62,16 +62,10 @@ func (f *function) findRolloutsByAgent(ctx context.Context, hive string, agents 
 		return nil, err
 	}
 	rollouts = slices.DeleteFunc(rollouts, func(key string) bool { return !wire.ValidName(key) })
-	matched := make([][]string, len(rollouts))
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(maxConcurrentReads)
-	for i, rollout := range rollouts {
-		g.Go(func() (err error) {
-			matched[i], err = f.agentsInRollout(ctx, rollout, hive, agents)
-			return err
-		})
-	}
-	if err := g.Wait(); err != nil {
+	matched, err := parallel.Map(ctx, rollouts, func(ctx context.Context, rollout string) ([]string, error) {
+		return f.agentsInRollout(ctx, rollout, hive, agents)
+	})
+	if err != nil {
 		return nil, err
 	}
 	for i, rollout := range rollouts {

@@ -72,9 +72,8 @@ func planUndo(diffs []agentDiff, isRemoval bool, current *document, later agentH
 			changes = append(changes, change{agent: d.name, state: want.state, restoreTo: &want})
 		case present != nil && equalJSON(present.replyJSON, want.replyJSON): // already reverted
 		case len(conflicts) < maxListedAgents:
-			if conflicts[d.name] = history; first == "" {
-				first = d.name
-			}
+			conflicts[d.name] = history
+			first = cmp.Or(first, d.name)
 		}
 	}
 	if len(conflicts) > 0 {

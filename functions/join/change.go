@@ -13,6 +13,7 @@ import (
 	"muster/functions/join/machine"
 	"muster/functions/join/quorum"
 	"muster/functions/join/rackconfig"
+	"muster/internal/ctxtime"
 	"muster/runtime/payload"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -83,9 +84,7 @@ func (f *function) members(ctx context.Context, r *spec.Request[wire.RackMembers
 		}
 		// A dry run shows that the decision needs the sleds' identities.
 		if _, err := request(base.Clone(), f.Now()); errors.Is(err, machine.ErrMoved) {
-			if answers, err = f.pollMembers(ctx, rack, base, peers); err != nil {
-				return rackResult{}, err
-			}
+			answers = f.pollMembers(ctx, base, peers)
 		}
 		return f.applyChange(ctx, rack, r.Origin, request)
 	})
@@ -98,26 +97,23 @@ const (
 
 // pollMembers requests the identities of the rack's sleds. While only unresponsive sleds prevent
 // the change to peers, it polls again until shortly before the deadline.
-func (f *function) pollMembers(ctx context.Context, rack string, base *machine.Record, peers []wire.Baseboard) ([]machine.Answer, error) {
+func (f *function) pollMembers(ctx context.Context, base *machine.Record, peers []wire.Baseboard) []machine.Answer {
 	asks := machine.Each(base.Concerned(), wire.SledIdentity, nil)
-	answers, err := f.sendAll(ctx, rack, asks)
+	answers := f.sendAll(ctx, asks)
 	deadline, ok := ctx.Deadline()
-	if err != nil || !ok {
-		return answers, err
+	if !ok {
+		return answers
 	}
 	ctx, cancel := context.WithDeadline(ctx, deadline.Add(-pollMargin))
 	defer cancel()
-	for base.NeedsSilent(peers, answers) && sleep(ctx, pollPause) {
-		next, err := f.sendAll(ctx, rack, asks)
-		if err != nil {
-			return nil, err
-		}
+	for base.NeedsSilent(peers, answers) && ctxtime.Sleep(ctx, pollPause) {
+		next := f.sendAll(ctx, asks)
 		if ctx.Err() != nil && base.NeedsSilent(peers, next) {
 			break // a poll that was cut short may list healthy sleds as unresponsive
 		}
 		answers = next
 	}
-	return answers, nil
+	return answers
 }
 
 // The default and maximum duration of a network trial. A trial blocks membership changes.
@@ -200,8 +196,7 @@ func (f *function) checkTrialPossible(ctx context.Context, rack string, base *ma
 	if limit := min(payload.Max, f.Networks.MaxValue()) - trialOverhead; len(encoded) > limit {
 		return store.TooLarge("the trial config together with the rollback config", len(encoded), limit)
 	}
-	answers, err := f.sendAll(ctx, rack, machine.Each(base.Peers, wire.SledIdentity, wire.SledAsker{}))
-	return cmp.Or(err, machine.Untriable(answers))
+	return machine.Untriable(f.sendAll(ctx, machine.Each(base.Peers, wire.SledIdentity, wire.SledAsker{})))
 }
 
 // confirm handles join.confirm, which makes the config on trial permanent.

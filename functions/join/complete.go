@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"muster/functions/join/machine"
+	"muster/internal/ctxtime"
 	"muster/runtime/backoff"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -52,7 +53,7 @@ func (f *function) complete(ctx context.Context, r *spec.Request[struct{}]) (any
 	}
 	f.ensureCompletion(rack, result.Doc)
 	for attempt := 0; ; attempt++ {
-		if !sleep(ctx, backoff.After(attempt, completePollInitial, completePollMax)) {
+		if !ctxtime.Sleep(ctx, backoff.After(attempt, completePollInitial, completePollMax)) {
 			return nil, result.Doc.Unfinished()
 		}
 		doc, err := f.racks.View(ctx, rack)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"muster/functions/join/machine"
+	"muster/internal/ctxtime"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 )
@@ -62,7 +63,7 @@ func (f *function) watchCompletions(ctx context.Context) {
 // driveCompletion calls step for as long as the rack is completing.
 func (f *function) driveCompletion(ctx context.Context, rack string) {
 	var attempt spec.Attempt
-	for wait := time.Duration(0); sleep(ctx, wait); {
+	for wait := time.Duration(0); ctxtime.Sleep(ctx, wait); {
 		view, err := f.racks.View(ctx, rack)
 		switch {
 		case err != nil:
@@ -81,15 +82,5 @@ func (f *function) driveCompletion(ctx context.Context, rack string) {
 			attempt.Age += min(f.Now().Sub(started), sledTimeout)
 			attempt.N++
 		}
-	}
-}
-
-// sleep waits for d, and returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
 	}
 }

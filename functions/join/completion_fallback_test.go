@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"muster/functions/join/machine"
+	"muster/internal/ctxtime"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
@@ -25,7 +26,7 @@ func frozenRack(t *testing.T, state machine.State, frozen map[string]time.Durati
 	record := recordIn(t, state)
 	record.Config, record.Written, record.LastCommitted = nil, 1, new(uint64(1))
 	f.Ask = func(ctx context.Context, to wire.Baseboard, _ string, _, reply any) error {
-		if !sleep(ctx, frozen[to.SerialNumber]-time.Since(started)) {
+		if !ctxtime.Sleep(ctx, frozen[to.SerialNumber]-time.Since(started)) {
 			return spec.ErrSilent
 		}
 		switch reply := reply.(type) {

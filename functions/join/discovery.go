@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"muster/functions/join/machine"
+	"muster/internal/parallel"
 	"muster/runtime/store"
 	"muster/wire"
 )
@@ -141,7 +142,7 @@ func (d *sledDiscovery) reconcile(ctx context.Context, now time.Time) (runAgain 
 		return true
 	}
 	var all errgroup.Group
-	all.SetLimit(maxConcurrentReads)
+	all.SetLimit(parallel.MaxReads)
 	for id, rack := range d.racks {
 		if rack.name != "" && (rack.dirty || len(d.announcing(rack.expunged)) > 0) {
 			runAgain = true
@@ -224,10 +225,7 @@ func (f *function) dismiss(ctx context.Context, rack string, base *machine.Recor
 	if len(removed) == 0 {
 		return nil
 	}
-	answers, err := f.sendAll(ctx, rack, base.Dismiss(removed))
-	if err != nil {
-		return err
-	}
+	answers := f.sendAll(ctx, base.Dismiss(removed))
 	for _, a := range answers {
 		if a.Err == nil {
 			f.log.Info("a removed sled erased its rack state", "rack", rack, "sled", a.From)

@@ -71,7 +71,7 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 		roundCtx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
-	answers, err := f.sendAll(roundCtx, rack, asks)
+	answers, err := f.sendRound(roundCtx, rack, asks)
 	if err != nil {
 		retryLater(err) // only log, and continue so that the record shows the error too
 	}
@@ -108,25 +108,34 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 	return spec.Progress{Wait: r.Doc.AtMost(machine.Pace(r.Doc, answers, a.N, age), now)}
 }
 
-// sendAll sends the requests concurrently and returns one Answer for each, even if the sled did not
-// reply. asks must not be empty. If a network config cannot be loaded, sendAll sends nothing and
-// returns the error, which it also sets in every Answer.
-func (f *function) sendAll(ctx context.Context, rack string, asks []machine.Ask) ([]machine.Answer, error) {
-	answers := make([]machine.Answer, len(asks))
+// sendRound is like sendAll, but first fills in the stored configs that network requests refer to.
+// asks must not be empty. If a config cannot be loaded, sendRound sends nothing and returns the
+// error, which it also sets in every Answer.
+func (f *function) sendRound(ctx context.Context, rack string, asks []machine.Ask) ([]machine.Answer, error) {
 	network, err := f.loadConfigs(ctx, rack, asks[0].Body)
 	if err != nil {
+		answers := make([]machine.Answer, len(asks))
 		for i, a := range asks {
 			answers[i] = machine.Answer{From: a.To, Op: a.Op, Err: wire.AsError(err)}
 		}
 		return answers, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, sledTimeout)
-	defer cancel()
-	var wg sync.WaitGroup
 	for i, a := range asks {
 		if a.Op == wire.SledNetwork {
-			a.Body = network
+			asks[i].Body = network
 		}
+	}
+	return f.sendAll(ctx, asks), nil
+}
+
+// sendAll sends the requests concurrently and returns one Answer for each, even if the sled did not
+// reply.
+func (f *function) sendAll(ctx context.Context, asks []machine.Ask) []machine.Answer {
+	ctx, cancel := context.WithTimeout(ctx, sledTimeout)
+	defer cancel()
+	answers := make([]machine.Answer, len(asks))
+	var wg sync.WaitGroup
+	for i, a := range asks {
 		wg.Go(func() {
 			select {
 			case f.requestSlots <- struct{}{}:
@@ -138,7 +147,7 @@ func (f *function) sendAll(ctx context.Context, rack string, asks []machine.Ask)
 		})
 	}
 	wg.Wait()
-	return answers, nil
+	return answers
 }
 
 // loadConfigs returns the body of a network request with the stored configs that it refers to

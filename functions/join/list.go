@@ -7,18 +7,16 @@ import (
 	"strings"
 
 	"github.com/go-json-experiment/json"
-	"golang.org/x/sync/errgroup"
 
 	"muster/functions/join/machine"
+	"muster/internal/parallel"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
 )
 
-const (
-	maxConcurrentReads = 32  // parallel reads when scanning a bucket
-	maxLineBytes       = 420 // upper bound on the encoded size of one list entry
-)
+// maxLineBytes is an upper bound on the encoded size of one list entry.
+const maxLineBytes = 420
 
 // listRacks handles join.racks, which returns one page of the list of racks.
 func (f *function) listRacks(ctx context.Context, r *spec.Request[wire.Page]) (any, error) {
@@ -99,14 +97,6 @@ func readPage[L any](ctx context.Context, log store.Log, keyParts int, page wire
 		return nil, "", err
 	}
 	keys, next := spec.CutPage(keys, page.After, min(limit, log.MaxValue()/maxLineBytes))
-	out := make([]L, len(keys))
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(maxConcurrentReads)
-	for i, key := range keys {
-		g.Go(func() (err error) {
-			out[i], err = readLine(ctx, key)
-			return err
-		})
-	}
-	return out, next, g.Wait()
+	lines, err := parallel.Map(ctx, keys, readLine)
+	return lines, next, err
 }

@@ -6,9 +6,8 @@ import (
 	"errors"
 	"log/slog"
 
-	"golang.org/x/sync/errgroup"
-
 	"muster/functions/join/machine"
+	"muster/internal/parallel"
 	"muster/runtime/spec"
 	"muster/wire"
 )
@@ -62,23 +61,17 @@ func (f *function) countByState(ctx context.Context) (map[string]int, error) {
 	if err != nil {
 		return nil, err
 	}
-	states := make([]string, len(keys))
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(maxConcurrentReads)
-	for i, rack := range keys {
-		g.Go(func() error {
-			doc, err := f.racks.View(ctx, rack)
-			state := stateUnreadable
-			if e, ok := errors.AsType[*wire.Error](err); err != nil && (!ok || e.Code != wire.CorruptRecord) {
-				return err
-			} else if err == nil {
-				state = string(doc.Doc.Shown()) // "" if the rack was deleted after the keys were listed
-			}
-			states[i] = state
-			return nil
-		})
-	}
-	if err := g.Wait(); err != nil {
+	states, err := parallel.Map(ctx, keys, func(ctx context.Context, rack string) (string, error) {
+		doc, err := f.racks.View(ctx, rack)
+		if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CorruptRecord {
+			return stateUnreadable, nil
+		}
+		if err != nil {
+			return "", err
+		}
+		return string(doc.Doc.Shown()), nil // "" if the rack was deleted after the keys were listed
+	})
+	if err != nil {
 		return nil, err
 	}
 	n := map[string]int{}

@@ -5,9 +5,8 @@ import (
 	"errors"
 	"slices"
 
-	"golang.org/x/sync/errgroup"
-
 	"muster/functions/join/machine"
+	"muster/internal/parallel"
 	"muster/wire"
 )
 
@@ -33,24 +32,16 @@ func (f *function) readRacks(ctx context.Context, except string) ([]machine.Riva
 	if err != nil {
 		return nil, err
 	}
-	all := make([]machine.Rival, len(keys))
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(maxConcurrentReads)
-	for i, key := range keys {
-		if key == except {
-			continue
+	keys = slices.DeleteFunc(keys, func(key string) bool { return key == except })
+	all, err := parallel.Map(ctx, keys, func(ctx context.Context, key string) (machine.Rival, error) {
+		doc, err := f.racks.View(ctx, key)
+		if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CorruptRecord {
+			return machine.Rival{}, nil
 		}
-		g.Go(func() error {
-			doc, err := f.racks.View(ctx, key)
-			if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CorruptRecord {
-				return nil
-			}
-			if err == nil && doc.Doc.Exists() {
-				all[i] = machine.Rival{Name: key, Record: doc.Doc, Revision: doc.Revision}
-			}
-			return err
-		})
-	}
-	err = g.Wait()
+		if err != nil || !doc.Doc.Exists() {
+			return machine.Rival{}, err
+		}
+		return machine.Rival{Name: key, Record: doc.Doc, Revision: doc.Revision}, nil
+	})
 	return slices.DeleteFunc(all, func(n machine.Rival) bool { return n.Record == nil }), err
 }

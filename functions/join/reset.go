@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"muster/functions/join/machine"
+	"muster/internal/ctxtime"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
@@ -48,10 +49,7 @@ func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (
 	if !doc.Resetting {
 		return wire.RackWasReset{Rack: rack}, nil
 	}
-	unreachable, err := f.eraseSleds(ctx, rack, doc)
-	if err != nil {
-		return nil, err
-	}
+	unreachable := f.eraseSleds(ctx, doc)
 	if len(unreachable) > 0 && !r.Body.Force {
 		return nil, wire.Errorf(wire.Unavailable, "%d sleds did not respond; repeat the reset when they are back, or use force to skip them", len(unreachable)).
 			With("reason", wire.NotConnected).With("unreachable", unreachable)
@@ -107,35 +105,31 @@ const (
 // eraseSleds orders every sled in doc.Known to erase its state of the rack, and returns the sleds
 // that did not confirm. Each sled must confirm twice, because a key share that another sled sent
 // just before its own reset can arrive after the first request.
-func (f *function) eraseSleds(ctx context.Context, rack string, doc *machine.Record) ([]wire.Baseboard, error) {
+func (f *function) eraseSleds(ctx context.Context, doc *machine.Record) []wire.Baseboard {
 	unreachable, erasedOnce := []wire.Baseboard{}, map[wire.Baseboard]bool{}
-	asks := machine.Each(doc.Known, wire.SledReset, wire.SledForget{RackID: doc.RackID})
-	for round := 1; len(asks) > 0; round++ {
-		answers, err := f.sendAll(ctx, rack, asks)
-		if err != nil {
-			return nil, err
-		}
-		asks = nil
+	pending := doc.Known
+	for round := 1; len(pending) > 0; round++ {
+		answers := f.sendAll(ctx, machine.Each(pending, wire.SledReset, wire.SledForget{RackID: doc.RackID}))
+		pending = nil
 		needsDelay := false
 		for _, a := range answers {
-			repeat := machine.Ask{To: a.From, Op: wire.SledReset, Body: wire.SledForget{RackID: doc.RackID}}
 			switch {
 			case a.Err == nil && !erasedOnce[a.From]:
 				erasedOnce[a.From] = true
-				asks = append(asks, repeat)
+				pending = append(pending, a.From)
 			// Done: second confirmation, or the sled now belongs to another rack.
 			case a.Err == nil, a.Err.Code == wire.WrongRack:
 			case !a.Silent && a.Err.Code.Retryable() && round < eraseRounds:
 				needsDelay = true
-				asks = append(asks, repeat)
+				pending = append(pending, a.From)
 			default:
 				unreachable = append(unreachable, a.From)
 			}
 		}
 		if needsDelay {
-			sleep(ctx, eraseRetryDelay)
+			ctxtime.Sleep(ctx, eraseRetryDelay)
 		}
 	}
 	slices.SortFunc(unreachable, wire.Baseboard.Compare)
-	return unreachable, nil
+	return unreachable
 }

@@ -170,9 +170,9 @@ func TestReset_AsksAgainWhoCannotNow(t *testing.T) {
 				}
 				return nil
 			}}}
-			got, err := f.eraseSleds(t.Context(), "r1", &machine.Record{Known: []wire.Baseboard{board}})
-			if err != nil || len(got) != left || left == 0 && asked != busy+2 {
-				t.Errorf("busy %d times: left %v after %d requests, %v", busy, got, asked, err)
+			got := f.eraseSleds(t.Context(), &machine.Record{Known: []wire.Baseboard{board}})
+			if len(got) != left || left == 0 && asked != busy+2 {
+				t.Errorf("busy %d times: left %v after %d requests", busy, got, asked)
 			}
 		}
 	})

@@ -1,6 +1,7 @@
 package join
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -66,9 +67,7 @@ func (f *function) beginJoin(ctx context.Context, r *spec.Request[wire.JoinReque
 			return v, err
 		})
 		accepted, settleErr := f.settleConfig(ctx, rack, config, result, err)
-		if err == nil {
-			err = settleErr
-		}
+		err = cmp.Or(err, settleErr)
 		if errors.Is(err, machine.ErrMoved) {
 			continue
 		}

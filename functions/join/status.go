@@ -30,7 +30,7 @@ func (f *function) status(ctx context.Context, r *spec.Request[struct{}]) (any, 
 	ctx, cancel := context.WithTimeout(ctx, statusProbeTimeout)
 	defer cancel()
 	announced := f.readAnnouncements(ctx, record.Concerned())
-	lost, notRolledBack := f.probeSleds(ctx, rack, record, announced)
+	lost, notRolledBack := f.probeSleds(ctx, record, announced)
 	s.Lose(record, lost)
 	s.Say(notRolledBack, "has not rolled back to the confirmed network config yet; if this persists, check the sled's log")
 	s.Say(slices.DeleteFunc(record.Concerned(), func(b wire.Baseboard) bool { return announced[b] == nil || !announced[b].Twin }),
@@ -87,7 +87,7 @@ const statusProbeTimeout = time.Second
 // sleds that still use the config of an expired trial. The driver sends no requests to a finished
 // rack, so such sleds show up only in their announcements. An announcement may be stale, so
 // probeSleds confirms each suspect with a direct request.
-func (f *function) probeSleds(ctx context.Context, rack string, r *machine.Record, announced map[wire.Baseboard]*wire.Identity) (lost, notRolledBack []wire.Baseboard) {
+func (f *function) probeSleds(ctx context.Context, r *machine.Record, announced map[wire.Baseboard]*wire.Identity) (lost, notRolledBack []wire.Baseboard) {
 	if len(r.Sleds) == 0 || r.LastCommitted == nil || r.Resetting {
 		return nil, nil
 	}
@@ -97,14 +97,7 @@ func (f *function) probeSleds(ctx context.Context, rack string, r *machine.Recor
 			asks = append(asks, machine.Ask{To: b, Op: wire.SledIdentity})
 		}
 	}
-	if len(asks) == 0 {
-		return nil, nil
-	}
-	answers, err := f.sendAll(ctx, rack, asks)
-	if err != nil {
-		return nil, nil
-	}
-	for _, a := range answers {
+	for _, a := range f.sendAll(ctx, asks) {
 		switch {
 		case a.Identity == nil:
 		case !r.Whole(a.Identity):

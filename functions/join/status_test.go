@@ -51,11 +51,11 @@ func TestLosses_AreWhatSledsSayThemselves(t *testing.T) {
 	f := withSleds(t, map[string]*wire.Identity{
 		"a": has("r", 2), "b": {}, "c": {}, "d": has("r", 1), "e": has("another", 2), // f is away
 	}, map[string]*wire.Identity{"a": {}, "b": {}, "c": has("r", 2), "e": has("another", 2)})
-	if got, _ := f.probeSleds(t.Context(), "r1", r, f.readAnnouncements(t.Context(), r.Peers)); !slices.Equal(got, []wire.Baseboard{sledOf("b"), sledOf("e")}) {
+	if got, _ := f.probeSleds(t.Context(), r, f.readAnnouncements(t.Context(), r.Peers)); !slices.Equal(got, []wire.Baseboard{sledOf("b"), sledOf("e")}) {
 		t.Errorf("lost: %v", got)
 	}
 	r.Resetting = true
-	if got, _ := f.probeSleds(t.Context(), "r1", r, f.readAnnouncements(t.Context(), r.Peers)); got != nil {
+	if got, _ := f.probeSleds(t.Context(), r, f.readAnnouncements(t.Context(), r.Peers)); got != nil {
 		t.Errorf("while it is reset: %v", got)
 	}
 }

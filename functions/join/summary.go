@@ -5,8 +5,7 @@ import (
 	"context"
 	"fmt"
 
-	"golang.org/x/sync/errgroup"
-
+	"muster/internal/parallel"
 	"muster/runtime/spec"
 	"muster/wire"
 )
@@ -23,15 +22,13 @@ func summarizeRacks(ctx context.Context, call spec.AskOp) (s spec.Summary, err e
 			return s, err
 		}
 		// Get the status of every rack, because a joined rack can have problems too.
-		statuses := make([]wire.RackStatus, len(page.Racks))
-		g, ctx := errgroup.WithContext(ctx)
-		g.SetLimit(maxConcurrentReads)
-		for i, l := range page.Racks {
+		statuses, err := parallel.Map(ctx, page.Racks, func(ctx context.Context, l wire.RackLine) (status wire.RackStatus, err error) {
 			if l.Error == "" {
-				g.Go(func() error { return call(ctx, "status", nil, &statuses[i], l.Rack) })
+				err = call(ctx, "status", nil, &status, l.Rack)
 			}
-		}
-		if err := g.Wait(); err != nil {
+			return status, err
+		})
+		if err != nil {
 			return s, err
 		}
 		for i, l := range page.Racks {

@@ -4,10 +4,11 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"sync"
 	"time"
 
 	"muster/functions/resolve/machine"
+	"muster/internal/ctxtime"
+	"muster/internal/parallel"
 	"muster/runtime"
 	"muster/runtime/store"
 	"muster/wire"
@@ -56,10 +57,8 @@ func (f *function) runLeaseExpiry(ctx context.Context) {
 		if chores.Tell { // A probe is due.
 			k, wait = f.writeProbe(ctx, k, now)
 		}
-		select {
-		case <-ctx.Done():
+		if !ctxtime.Sleep(ctx, wait) {
 			return
-		case <-time.After(wait):
 		}
 	}
 }
@@ -122,17 +121,12 @@ func (f *function) endLeases(ctx context.Context, expired []machine.End) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, expiryWriteTimeout)
 	defer cancel()
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, maxConcurrentEnds)
-	for _, l := range expired {
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
-			_, err := f.leaseLog.Write(ctx, []store.Entry{{Key: l.Key, Value: l.Value, Follows: l.Follows, TTL: machine.EndedTTL}})
-			if _, conflict := errors.AsType[*store.Conflict](err); err != nil && !conflict {
-				f.Log.Debug("failed to end an expired lease; will retry", "key", l.Key, "cause", err)
-			}
-		})
-	}
-	wg.Wait()
+	_ = parallel.ForEach(len(expired), maxConcurrentEnds, func(i int) error { // Each failure is handled below.
+		l := expired[i]
+		_, err := f.leaseLog.Write(ctx, []store.Entry{{Key: l.Key, Value: l.Value, Follows: l.Follows, TTL: machine.EndedTTL}})
+		if _, conflict := errors.AsType[*store.Conflict](err); err != nil && !conflict {
+			f.Log.Debug("failed to end an expired lease; will retry", "key", l.Key, "cause", err)
+		}
+		return nil
+	})
 }

@@ -9,6 +9,7 @@ import (
 
 	"muster/functions/resolve/dns"
 	"muster/functions/resolve/machine"
+	"muster/internal/ctxtime"
 	"muster/runtime"
 	"muster/runtime/store"
 	"muster/wire"
@@ -265,10 +266,8 @@ func (r *resolver) deletePublished(ctx context.Context, service string, revision
 // continue from its predecessor's state.
 func (f *function) campaign(ctx context.Context) {
 	for !f.isSynced() {
-		select {
-		case <-ctx.Done():
+		if !ctxtime.Sleep(ctx, 20*time.Millisecond) {
 			return
-		case <-time.After(20 * time.Millisecond):
 		}
 	}
 	// runtime.Chair is a leader election on one key. Hold calls runResolver once for each term.

@@ -84,12 +84,10 @@ func (v view) identical(o view) bool {
 func (v view) snapshot() machine.Seen {
 	s := machine.Seen{Service: v.service, Leases: toMachineItems(v.leases), Confirmed: v.confirmed}
 	if v.record != nil {
-		r := toMachineItem(*v.record)
-		s.Record = &r
+		s.Record = new(toMachineItem(*v.record))
 	}
 	if v.published != nil {
-		c := toMachineItem(*v.published)
-		s.Copied = &c
+		s.Copied = new(toMachineItem(*v.published))
 	}
 	return s
 }

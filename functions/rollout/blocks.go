@@ -7,9 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"muster/functions/rollout/machine"
+	"muster/internal/parallel"
 	"muster/runtime/store"
 	"muster/wire"
 )
@@ -49,27 +48,13 @@ func indexOf(hives []machine.Hive, name string) int {
 	return -1
 }
 
-// maxConcurrentReads limits how many keys are read concurrently.
-const maxConcurrentReads = 32
-
-// forEach calls f for every i from 0 to n-1, with at most limit calls running concurrently. It
-// waits for all calls and returns the first error.
-func forEach(n, limit int, f func(i int) error) error {
-	var g errgroup.Group
-	g.SetLimit(limit)
-	for i := range n {
-		g.Go(func() error { return f(i) })
-	}
-	return g.Wait()
-}
-
 // readBlocks returns the blocks of record r. It reuses the blocks in cached that are still current
 // and reads the others. If the rollout was saved again after r was read, some blocks may be newer
 // than r; use verifyBlocks to detect that.
 func (f *function) readBlocks(ctx context.Context, name string, r *machine.Record, cached []block) ([]block, error) {
 	blocks, epoch := make([]block, len(r.Blocks)), f.Rollouts.Epoch()
 	copy(blocks, cached)
-	return blocks, forEach(len(blocks), maxConcurrentReads, func(n int) error {
+	return blocks, parallel.ForEach(len(blocks), parallel.MaxReads, func(n int) error {
 		if blocks[n].matches(r, n) && blocks[n].epoch == epoch {
 			return nil
 		}
@@ -106,7 +91,7 @@ func verifyBlocks(name string, r *machine.Record, blocks []block) error {
 // blocks of any earlier rollout of the same name, and delete its surplus blocks.
 func (f *function) initialBlockWrites(ctx context.Context, name string, r *machine.Record, hives []machine.Hive) ([]store.Entry, error) {
 	earlier := make([]block, len(r.Blocks))
-	err := forEach(len(earlier), maxConcurrentReads, func(n int) error {
+	err := parallel.ForEach(len(earlier), parallel.MaxReads, func(n int) error {
 		stored, err := store.Read(ctx, f.Rollouts, wire.RolloutBlockKey(name, n))
 		earlier[n].revision = stored.Revision
 		return err

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"muster/functions/rollout/machine"
+	"muster/internal/ctxtime"
 	"muster/runtime/index"
 	"muster/runtime/store"
 	"muster/wire"
@@ -39,12 +40,7 @@ func newDriverCache(deps Deps) *driverCache {
 // evictIdleCache frees the cache's memory when it has not been used for a minute. It runs until ctx
 // ends.
 func (f *function) evictIdleCache(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(time.Minute):
-		}
+	for ctxtime.Sleep(ctx, time.Minute) {
 		// Clear the per-rollout entries even if the cache is in use. Otherwise those of ended rollouts
 		// would stay for as long as any other rollout is driven.
 		f.cache.Load().blocks.Clear()

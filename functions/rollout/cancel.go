@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"context"
+	"maps"
 	"strconv"
 
 	"muster/functions/rollout/machine"
@@ -85,9 +86,7 @@ func withCancelHint(name string, err error) error {
 	}
 	cause := wire.AsError(err)
 	e := wire.Errorf(wire.CorruptRecord, "rollout %s cannot be read; end it with: muster rollout cancel %[1]s (%s)", name, cause.Message)
-	for key, value := range cause.Details {
-		e = e.With(key, value)
-	}
+	e.Details = maps.Clone(cause.Details)
 	return e.With("rollout", name)
 }
 

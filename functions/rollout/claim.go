@@ -7,6 +7,7 @@ import (
 	"github.com/go-json-experiment/json"
 
 	"muster/functions/rollout/machine"
+	"muster/internal/parallel"
 	"muster/runtime/store"
 	"muster/wire"
 )
@@ -50,7 +51,7 @@ func (f *function) claim(ctx context.Context, name string, r *machine.Record, hi
 		return claim, store.Corrupt(wire.BucketRollouts, stored, err)
 	}
 	others = slices.DeleteFunc(others, func(other string) bool { return other == name || !wire.ValidName(other) })
-	err = forEach(len(others), maxConcurrentReads, func(i int) error {
+	err = parallel.ForEach(len(others), parallel.MaxReads, func(i int) error {
 		active, err := f.checkConflict(ctx, others[i], &r.Plan, hives)
 		if !active {
 			others[i] = "" // drop it from the list

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"muster/functions/rollout/machine"
+	"muster/internal/parallel"
 	"muster/runtime/index"
 	"muster/runtime/store"
 	"muster/wire"
@@ -58,7 +59,7 @@ func (f *function) readDeclarations(ctx context.Context, plan *machine.Plan, hiv
 		}
 	}
 	if len(hives) < scanThreshold {
-		return all, forEach(len(hives), maxConcurrentReads, func(i int) error {
+		return all, parallel.ForEach(len(hives), parallel.MaxReads, func(i int) error {
 			stored, err := store.Read(ctx, f.Wanted, hives[i].Name)
 			keep(i, stored)
 			return err

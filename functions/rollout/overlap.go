@@ -28,7 +28,7 @@ func (f *function) readUnhealthy(ctx context.Context, agent string) (hives []str
 		return nil, stored.Revision, err
 	}
 	if err := json.Unmarshal(stored.Value, &hives); err != nil {
-		e := wire.AsError(store.Corrupt(wire.BucketRollouts, stored, err))
+		e := store.Corrupt(wire.BucketRollouts, stored, err)
 		e.Message += "; to reset the list of unhealthy hives, run: nats kv del " + wire.BucketRollouts + " " + wire.RolloutUnhealthyKey(agent)
 		return nil, 0, e
 	}

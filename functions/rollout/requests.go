@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"muster/functions/rollout/machine"
+	"muster/internal/parallel"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
@@ -40,7 +41,7 @@ func (f *function) executeOrders(ctx context.Context, name string, l *machine.Lo
 	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
 	defer cancel()
 	answers, start := make([]machine.Answer, len(orders)), time.Now()
-	err := forEach(len(orders), maxConcurrentOrders, func(i int) (err error) {
+	err := parallel.ForEach(len(orders), maxConcurrentOrders, func(i int) (err error) {
 		if time.Since(start) > orderStartWindow {
 			return nil
 		}

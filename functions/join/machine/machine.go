@@ -120,22 +120,19 @@ func Refusal(r *Record, kind, subnet string, matchesRecord bool) error {
 // correctPeers replaces the peers of a join in progress, unless too much is already committed.
 func (r *Record) correctPeers(peers []wire.Baseboard) error {
 	switch r.State {
-	case Requested, Starting, Reconfiguring, Preparing, InvalidMembershipSize:
-		r.setPeers(peers)
-		r.restartQuorum()
-		return nil
+	case Requested, Starting, Reconfiguring, Preparing, InvalidMembershipSize: // nothing is committed yet
 	case Committing:
 		if !r.canSupersedeEpoch() {
 			return wire.Errorf(wire.MembershipChangeNoLongerAllowed, "epoch %d is being committed: the membership can change once %d sleds "+
 				"have committed, %d have; wait for them, or reset the rack and start over with other sleds", r.Epoch, r.commitsToSupersede(), len(r.Committed))
 		}
 		r.LastCommitted = new(r.Epoch)
-		r.setPeers(peers)
-		r.restartQuorum()
-		return nil
 	case StartingAgents, ConfiguringNetwork, AwaitingCompletion, AwaitingConfirmation, Completed, Initialized, Failed, Uninitialized:
+		return wire.Errorf(wire.MembershipChangeNoLongerAllowed, "all sleds have committed; the membership of this join can no longer change")
 	}
-	return wire.Errorf(wire.MembershipChangeNoLongerAllowed, "all sleds have committed; the membership of this join can no longer change")
+	r.setPeers(peers)
+	r.restartQuorum()
+	return nil
 }
 
 // setPeers replaces the peers. Adding a sled resets Since, so the rack loses its precedence over

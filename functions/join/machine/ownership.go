@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"slices"
 
 	"muster/wire"
@@ -75,12 +76,7 @@ func (n Rival) commitStarted() bool {
 }
 
 // peersRevision returns the revision at which the rack last added a peer.
-func (n Rival) peersRevision() uint64 {
-	if n.Since == 0 {
-		return n.Revision
-	}
-	return n.Since
-}
+func (n Rival) peersRevision() uint64 { return cmp.Or(n.Since, n.Revision) }
 
 // Dated runs change on r, which is stored at the given revision, and returns the results of change.
 // Every update must go through Dated. A zero r.Since means "the current revision", so Dated

@@ -80,16 +80,15 @@ func Describe(rack string, r *Record) Status {
 		setQuorumFields()
 		s.Missing = []wire.Baseboard{*r.Coordinator}
 	case Preparing:
-		acked := nonNil(r.Acked)
-		s.Config, s.AckedPrepares, s.Missing = r.Config, &acked, subtract(r.Peers, r.Acked)
+		s.Config, s.AckedPrepares, s.Missing = r.Config, new(nonNil(r.Acked)), subtract(r.Peers, r.Acked)
 	case Committing:
 		setQuorumFields()
-		acked, tolerance := nonNil(r.Committed), quorum.Tolerance(len(r.Peers))
-		transient, fatal := map[string]string{}, map[string]string{}
+		s.Acked, s.CommitCrashTolerance = new(nonNil(r.Committed)), new(quorum.Tolerance(len(r.Peers)))
+		transient := map[string]string{}
 		for _, p := range r.Problems {
 			transient[p.Baseboard.String()] = p.Problem
 		}
-		s.Acked, s.CommitCrashTolerance, s.TransientErrors, s.FatalErrors = &acked, &tolerance, &transient, &fatal
+		s.TransientErrors, s.FatalErrors = &transient, &map[string]string{}
 		s.Missing = subtract(r.Peers, r.Committed)
 	case ConfiguringNetwork, AwaitingConfirmation:
 		s.Missing = subtract(r.Peers, r.Network)

@@ -133,13 +133,7 @@ func Redacted(c *wire.RackNetworkConfig) *wire.RackNetworkConfig {
 	if c == nil {
 		return nil
 	}
-	for i := range c.Ports {
-		for j := range c.Ports[i].BGPPeers {
-			if p := &c.Ports[i].BGPPeers[j]; p.MD5AuthKey != nil {
-				*p.MD5AuthKey = redactedKey
-			}
-		}
-	}
+	forEachKey(c, func(_ peerLocation, key *string) { *key = redactedKey })
 	return c
 }
 
@@ -212,26 +206,30 @@ func clone[T any](p *T) *T {
 // Unredacted returns a copy of c in which each redacted key is replaced by the key of the same BGP
 // peer in current. A key without such a match remains redacted, which Check rejects.
 func Unredacted(c, current *wire.RackNetworkConfig) *wire.RackNetworkConfig {
-	type peer struct {
-		switchName, port, addr string
-		vlan                   int64
-	}
-	forEachKey := func(c *wire.RackNetworkConfig, visit func(peer, *string)) {
-		for _, port := range c.Ports {
-			for _, p := range port.BGPPeers {
-				if p.MD5AuthKey != nil {
-					visit(peer{port.Switch, port.Port, canonicalAddr(p.Addr.TargetAddr), vlanOf(p.VLANID)}, p.MD5AuthKey)
-				}
-			}
-		}
-	}
-	keys := map[peer]string{}
-	forEachKey(current, func(p peer, key *string) { keys[p] = *key })
+	keys := map[peerLocation]string{}
+	forEachKey(current, func(p peerLocation, key *string) { keys[p] = *key })
 	c = cloneConfig(c)
-	forEachKey(c, func(p peer, key *string) {
+	forEachKey(c, func(p peerLocation, key *string) {
 		if *key == redactedKey {
 			*key = cmp.Or(keys[p], redactedKey)
 		}
 	})
 	return c
+}
+
+// peerLocation identifies a BGP peer across two versions of a config.
+type peerLocation struct {
+	switchName, port, addr string
+	vlan                   int64
+}
+
+// forEachKey calls visit for each BGP peer in c that has a key. visit may overwrite the key.
+func forEachKey(c *wire.RackNetworkConfig, visit func(peer peerLocation, key *string)) {
+	for _, port := range c.Ports {
+		for _, p := range port.BGPPeers {
+			if p.MD5AuthKey != nil {
+				visit(peerLocation{port.Switch, port.Port, canonicalAddr(p.Addr.TargetAddr), vlanOf(p.VLANID)}, p.MD5AuthKey)
+			}
+		}
+	}
 }

@@ -108,11 +108,9 @@ func (n *networkValidator) checkPortName(field, s string) bool {
 // overlap.
 func (n *networkValidator) checkSubnets(path string, c *wire.RackNetworkConfig) {
 	n.rackField = path + ".rack_subnet"
-	rack, err := parseRackSubnet(c.RackSubnet)
-	if err != nil {
+	var err error
+	if n.rack, err = parseRackSubnet(c.RackSubnet); err != nil {
 		n.add(n.rackField, "%v", err)
-	} else {
-		n.rack = rack
 	}
 	from, to := path+".infra_ip_first", path+".infra_ip_last"
 	a, ok1 := n.checkHost(from, c.InfraIPFirst)

@@ -59,12 +59,7 @@ func (l *problems) checkOneOf(field, value string, choices ...string) bool {
 
 // isPrintable reports whether s consists of 1 to limit bytes of printable ASCII.
 func isPrintable(s string, limit int) bool {
-	for i := range len(s) {
-		if s[i] < ' ' || s[i] > '~' {
-			return false
-		}
-	}
-	return s != "" && len(s) <= limit
+	return s != "" && len(s) <= limit && !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' })
 }
 
 // checkRange adds a problem if n is set and outside the inclusive range from low to high.

@@ -51,19 +51,18 @@ func resolveSlots(ctx context.Context, file table, f spec.File) ([]wire.Baseboar
 // sledsBySlot queries join.sleds and groups the sleds by slot. Slot numbers repeat across racks, so
 // it includes only free sleds and sleds of the rack that the request is for (f.IDs).
 func sledsBySlot(ctx context.Context, f spec.File) (map[int64][]wire.Baseboard, error) {
-	var sleds []wire.SledLine
+	bySlot := map[int64][]wire.Baseboard{}
 	for after, more := "", true; more; {
 		var page wire.Sleds
 		if err := f.Ask(ctx, wire.Subject(wire.Join, "sleds"), wire.Page{After: after}, &page); err != nil {
 			return nil, fmt.Errorf("look up the slots: %w", err)
 		}
-		sleds, after, more = append(sleds, page.Sleds...), page.Next, page.Next != ""
-	}
-	bySlot := map[int64][]wire.Baseboard{}
-	for _, l := range sleds {
-		if l.Slot != nil && (l.RackID == nil || slices.Contains(f.IDs, l.Rack)) {
-			bySlot[int64(*l.Slot)] = append(bySlot[int64(*l.Slot)], l.Baseboard)
+		for _, l := range page.Sleds {
+			if l.Slot != nil && (l.RackID == nil || slices.Contains(f.IDs, l.Rack)) {
+				bySlot[int64(*l.Slot)] = append(bySlot[int64(*l.Slot)], l.Baseboard)
+			}
 		}
+		after, more = page.Next, page.Next != ""
 	}
 	return bySlot, nil
 }

@@ -19,6 +19,7 @@
 package dns
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -40,19 +41,10 @@ const (
 )
 
 func (o Outcome) String() string {
-	switch o {
-	case Answer:
-		return "answer"
-	case Partial:
-		return "partial"
-	case Empty:
-		return "empty"
-	case Absent:
-		return "absent"
-	case Failure:
-		return "failure"
+	if o < Answer || o > Failure {
+		return "unknown"
 	}
-	return "unknown"
+	return [...]string{Answer: "answer", Partial: "partial", Empty: "empty", Absent: "absent", Failure: "failure"}[o]
 }
 
 // Target is one backend: one address of one SRV target.
@@ -143,9 +135,7 @@ func New(cfg Config) *Client {
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = DefaultTimeout
 	}
-	if cfg.ResolvConf == "" {
-		cfg.ResolvConf = "/etc/resolv.conf"
-	}
+	cfg.ResolvConf = cmp.Or(cfg.ResolvConf, "/etc/resolv.conf")
 	return &Client{
 		timeout: cfg.Timeout, resolvConf: cfg.ResolvConf, exchange: socketTransport, maySend: cfg.May, slots: make(chan struct{}, maxSockets),
 		questions: map[key]*question{}, preferred: map[string]string{},
@@ -200,27 +190,23 @@ func (c *Client) resolveAddresses(ctx context.Context, srv reply, hosts []string
 	// is just long enough for one server to time out and a second one to answer.
 	ctx, cancel := context.WithTimeout(ctx, queryInterval+c.timeout/2)
 	defer cancel()
-	var (
-		mu      sync.Mutex
-		wg      sync.WaitGroup
-		replies = map[key]reply{}
-	)
+	var mu sync.Mutex
+	replies := map[key]reply{}
+	setReply := func(k key, r reply) {
+		mu.Lock()
+		defer mu.Unlock()
+		replies[k] = r
+	}
+	var wg sync.WaitGroup
 	for _, host := range hosts {
 		for _, qtype := range addressTypes {
 			k := key{host, qtype}
 			if glue, ok := srv.glue[k]; ok {
 				glue.at = srv.at
-				mu.Lock()
-				replies[k] = glue
-				mu.Unlock()
-				continue
+				setReply(k, glue)
+			} else {
+				wg.Go(func() { setReply(k, c.resolve(ctx, k, servers)) })
 			}
-			wg.Go(func() {
-				r := c.resolve(ctx, k, servers)
-				mu.Lock()
-				replies[k] = r
-				mu.Unlock()
-			})
 		}
 	}
 	wg.Wait()

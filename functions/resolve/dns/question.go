@@ -7,6 +7,8 @@ import (
 	"time"
 
 	mdns "github.com/miekg/dns"
+
+	"muster/internal/ctxtime"
 )
 
 // This file resolves a single question, that is, one name and record type. It implements the
@@ -18,10 +20,8 @@ import (
 const queryInterval = 1100 * time.Millisecond
 
 // rateLimitDelay returns how long to wait at time now if the last query was sent at time sent.
+// The zero time, which stands for no earlier query, is so far in the past that the delay is 0.
 func rateLimitDelay(sent, now time.Time) time.Duration {
-	if sent.IsZero() {
-		return 0
-	}
 	return min(queryInterval, max(0, queryInterval-now.Sub(sent)))
 }
 
@@ -221,7 +221,7 @@ func (c *Client) queryServer(ctx context.Context, q *question, k key, server str
 
 // send waits for the rate limit and a free socket, sends one query and parses the reply.
 func (c *Client) send(ctx context.Context, q *question, query *mdns.Msg, network, server string) reply {
-	if !sleep(ctx, rateLimitDelay(q.lastSent, time.Now())) {
+	if !ctxtime.Sleep(ctx, rateLimitDelay(q.lastSent, time.Now())) {
 		return abortedReply()
 	}
 	select {
@@ -262,19 +262,4 @@ func (c *Client) send(ctx context.Context, q *question, query *mdns.Msg, network
 		got.reason += " from " + server
 	}
 	return got
-}
-
-// sleep waits for d. It returns false if ctx is canceled first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	if d <= 0 {
-		return ctx.Err() == nil
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -1,8 +1,8 @@
 package machine
 
 import (
+	"cmp"
 	"errors"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -226,15 +226,11 @@ func (a *Answer) fillFromPublished(s Seen, d Doubt, now time.Time) error {
 // service record. The result is always stale.
 func (a *Answer) fillFromRecord(s Seen, d Doubt, now time.Time) error {
 	r := s.Record.Value
-	cause := errNoResolver
-	if d.Why != nil {
-		cause = d.Why
-	}
 	if r.Answer == nil && d.Why == nil && s.Copied == nil && now.Sub(s.Record.Stored) < firstAnswerGrace {
 		return notResolvedError(s.Service, "waiting for the first DNS answer")
 	}
 	if r.Answer == nil {
-		return notResolvedError(s.Service, cause.Error())
+		return notResolvedError(s.Service, cmp.Or(d.Why, errNoResolver).Error())
 	}
 	a.Backends, a.complete = r.Answer.Backends, r.Answer.Complete
 	a.observed = s.Confirmed.lastObserved(r.sourceID, r.Answer.ObservedAt)
@@ -333,10 +329,7 @@ func appendBackend(b []byte, backend *Backend) []byte {
 func appendQuoted(b []byte, s string) []byte {
 	out, err := jsontext.AppendQuote(b, s)
 	if err != nil {
-		out, err = jsontext.AppendQuote(b, strings.ToValidUTF8(s, "\uFFFD"))
-		if err != nil {
-			panic(fmt.Sprintf("quote: %v", err))
-		}
+		out, _ = jsontext.AppendQuote(b, strings.ToValidUTF8(s, "\uFFFD")) // Only invalid UTF-8 causes an error.
 	}
 	return out
 }

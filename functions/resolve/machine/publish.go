@@ -65,9 +65,6 @@ func (s Service) publish(a Answer, in Sight) (Service, *Write) {
 		Service: in.Service, Status: a.Status, Complete: a.complete, Backends: a.Backends, Source: a.source,
 		ObservedAt: set.ObservedAt, Reason: a.reason, Of: s.sourceID,
 	}}}
-	if w.published.Backends == nil {
-		w.published.Backends = []Backend{}
-	}
 	if a.source == wire.SourceDNS && s.dnsState.ttl > 0 {
 		w.published.TTL = s.dnsState.ttl.String()
 	}

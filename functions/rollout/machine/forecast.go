@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -85,9 +86,7 @@ func (p *Plan) Forecast(h *Hive, declaration []byte, r *Stored[Reported], now ti
 // applyChange returns agent a as the declare function would store it after the change. If the
 // change cannot be applied, it also returns the reason to skip the hive.
 func applyChange(a, change wire.Agent) (wire.Agent, Reason) {
-	if change.State != "" {
-		a.State = change.State
-	}
+	a.State = cmp.Or(change.State, a.State)
 	var err error
 	switch {
 	case change.Config != "":

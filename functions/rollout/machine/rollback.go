@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"slices"
 
 	"muster/internal/agentconfig"
@@ -85,9 +86,7 @@ func Revert(agents []string, written map[string]wire.AgentChange, current map[st
 			before = *change.From
 		}
 		// An empty config in a request means "keep the current one", so clear it explicitly.
-		if before.Config == "" {
-			before.Config = wire.NoConfig
-		}
+		before.Config = cmp.Or(before.Config, wire.NoConfig)
 		switch {
 		case sameValue(current[name], before): // already has its old value
 		case sameValue(current[name], *change.To):
