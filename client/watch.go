@@ -115,7 +115,7 @@ func (w *Watcher) checkFresh(state *watchState, now time.Time) error {
 	case state.resolved.Status == wire.StatusStale:
 		return &StaleError{observed.Add(state.ttl), state.resolved.Reason}
 	case state.resolved.Source == wire.SourceDNS && now.Sub(observed) > state.ttl+wire.FreshFor:
-		return &StaleError{observed.Add(state.ttl), "no newer DNS answer was received"}
+		return &StaleError{observed.Add(state.ttl), "the DNS answer expired and was not refreshed"}
 	case now.Sub(state.stored) > 2*wire.CopyRefresh: // until another replica takes over, changes go unreported
 		return &StaleError{state.stored, "no update from the resolving replica"}
 	}

@@ -128,7 +128,7 @@ func describeDifferences(stream string, all []difference) []string {
 	switch {
 	case len(all) == 0:
 	case len(editFlags) < len(all):
-		texts = append(texts, "some of these settings cannot be edited; to fix this, recreate "+stream+` with its contents, see "Settings that cannot be edited" in docs/operations.md`)
+		texts = append(texts, "some of these settings cannot be edited; to fix this, recreate "+stream+` with its contents, see "Settings that cannot be edited" in docs/backup.md`)
 	default:
 		texts = append(texts, "to fix this, run in a terminal: nats stream edit "+stream+" "+strings.Join(editFlags, " "))
 	}

@@ -35,8 +35,8 @@ func AsyncAPI(fns []Function, version string) ([]byte, error) {
 	d.messages["error"] = object{
 		"name": "error", "title": "The reply to a failed request", "contentType": wire.ContentTypeJSON, "payload": ref("components", "schemas", "error"),
 		"headers": object{"type": "object", "properties": object{
-			wire.HeaderError:     object{"type": "string", "the error message": "the message"},
-			wire.HeaderErrorCode: object{"type": "string", "the HTTP-like status code": "the status"},
+			wire.HeaderError:     object{"type": "string", "description": "the error message"},
+			wire.HeaderErrorCode: object{"type": "string", "description": "the HTTP-like status code"},
 		}},
 	}
 	d.schemas["error"] = object{
