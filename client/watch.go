@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -141,12 +142,10 @@ func (w *Watcher) run(l *link.Link) {
 	defer close(w.done)
 	statuses := w.nc.StatusChanged(nats.CONNECTED, nats.RECONNECTING, nats.DISCONNECTED, nats.CLOSED)
 	defer w.nc.RemoveStatusListener(statuses)
-	watchDone := make(chan struct{})
-	go func() {
-		defer close(watchDone)
-		w.watchKey(l)
-	}()
-	defer func() { <-watchDone; close(w.changes) }()
+	defer close(w.changes)
+	var watching sync.WaitGroup
+	watching.Go(func() { w.watchKey(l) })
+	defer watching.Wait()
 	tick := time.NewTicker(recheckInterval)
 	defer tick.Stop()
 	last := w.fingerprint()
@@ -255,12 +254,10 @@ func (w *Watcher) signal() {
 // decodeResolved decodes a stored result and its TTL, and sorts the backends by name.
 func decodeResolved(value []byte) (c *wire.Copy[wire.Backend], ttl time.Duration, err error) {
 	c = &wire.Copy[wire.Backend]{}
-	if err = json.Unmarshal(value, c); err == nil {
-		ttl, err = c.Lasts()
-	}
-	if err != nil {
-		return nil, 0, fmt.Errorf("decode stored result: %w", err)
+	if err := json.Unmarshal(value, c); err != nil {
+		return nil, 0, err
 	}
 	slices.SortFunc(c.Backends, func(a, b wire.Backend) int { return strings.Compare(a.Name, b.Name) })
-	return c, ttl, nil
+	ttl, err = c.Lasts()
+	return c, ttl, err
 }

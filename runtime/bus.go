@@ -45,11 +45,11 @@ type Bus struct {
 	tracer   spec.Tracer
 	deferred deferredReplies // replies waiting for a reconnect
 
-	servedMu       sync.Mutex          // guards served and refreshers
-	served         map[string]*Service // by function name; only functions that accept triggers (queued requests)
-	refreshers     []func()            // each makes one worker recheck its JetStream consumer
-	unroutableOnce sync.Once           // picks the one function that scans for unroutable triggers
-	reportsOnce    sync.Once           // starts the replica's health reports with its first function
+	servedMu     sync.Mutex          // guards served and refreshers
+	served       map[string]*Service // by function name; only functions that accept triggers (queued requests)
+	refreshers   []func()            // each makes one worker recheck its JetStream consumer
+	scanAssigned atomic.Bool         // one function has been picked to scan for unroutable triggers
+	reportsOnce  sync.Once           // starts the replica's health reports with its first function
 }
 
 // Connect returns a Bus that connects in the background. It does not wait for a server, and fails

@@ -12,6 +12,8 @@ import (
 	"github.com/nats-io/nuid"
 
 	"muster/runtime/holder"
+	"muster/runtime/internal/reader"
+	"muster/runtime/internal/syncx"
 	"muster/runtime/pulse"
 	"muster/wire"
 )
@@ -39,7 +41,6 @@ const (
 	extraQueueSize   = 32 << 10
 	adjustStep       = 25                   // subscriptions added or removed per op in one step
 	adjustInterval   = 5 * time.Millisecond // pause between two steps
-	drainTimeout     = 2 * time.Second      // longest wait for subscriptions to drain
 	deniedRetryDelay = 30 * time.Second     // pause after the server denies the heartbeat subject
 )
 
@@ -60,12 +61,7 @@ func newExtraSubscriptions(s *Service) *extraSubscriptions {
 func (e *extraSubscriptions) run(ctx context.Context) {
 	l, subject := e.service.bus.link, wire.Signs(e.service.path)
 	// Signal e.denied if the server denies permission for the heartbeat subject.
-	defer l.Tries(subject, func() {
-		select {
-		case e.denied <- struct{}{}:
-		default:
-		}
-	})()
+	defer l.Tries(subject, func() { syncx.Signal(e.denied) })()
 	warned := false
 	for ctx.Err() == nil {
 		heartbeats := make(chan *nats.Msg, 1024)
@@ -82,7 +78,7 @@ func (e *extraSubscriptions) run(ctx context.Context) {
 		case <-dispatched:
 		case <-l.Closing.Done():
 		}
-		drain(sub)
+		reader.Drain(sub)
 		if !denied {
 			return
 		}
@@ -90,10 +86,7 @@ func (e *extraSubscriptions) run(ctx context.Context) {
 			e.service.log.Warn("replicas are not permitted to exchange heartbeats, so writes slow down as replicas are added; regenerate their NATS users with muster perms", "subject", subject)
 			warned = true
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(deniedRetryDelay):
-		}
+		syncx.Sleep(ctx, deniedRetryDelay)
 	}
 }
 
@@ -179,7 +172,7 @@ func (e *extraSubscriptions) adjust(n int) (reached bool) {
 		removed = append(removed, subs[keep:]...)
 		e.subs[subject] = slices.Delete(subs, keep, len(subs))
 	}
-	drain(removed...)
+	reader.Drain(removed...)
 	for subject := range e.ops {
 		for len(e.subs[subject]) < e.countFor(subject) {
 			sub, err := e.service.bus.link.NC.ChanQueueSubscribe(subject, wire.QueueGroup(e.service.fn.Name), e.queue)
@@ -204,7 +197,7 @@ func (e *extraSubscriptions) countFor(subject string) int {
 // drainAll drains all extra subscriptions step by step. If the server is too slow, it drains the
 // remainder in one step.
 func (e *extraSubscriptions) drainAll() {
-	for end := time.Now().Add(2 * drainTimeout); !e.adjust(0); {
+	for end := time.Now().Add(2 * reader.DrainTimeout); !e.adjust(0); {
 		if !e.service.bus.link.NC.IsConnected() {
 			e.dropAll()
 		} else if time.Now().After(end) {
@@ -252,20 +245,5 @@ func (e *extraSubscriptions) barrier(f func()) {
 	select {
 	case e.queue <- m:
 	case <-e.service.bus.link.Closing.Done():
-	}
-}
-
-// drain unsubscribes and waits up to drainTimeout for the messages that the server has already
-// sent.
-func drain(subs ...*nats.Subscription) {
-	for _, s := range subs {
-		_ = s.Drain() // fails only if the connection is closed
-	}
-	for end := time.Now().Add(drainTimeout); len(subs) > 0 && time.Now().Before(end); {
-		if !subs[0].IsValid() {
-			subs = subs[1:]
-			continue
-		}
-		time.Sleep(time.Millisecond)
 	}
 }

@@ -73,8 +73,7 @@ func (requestResponder) succeed(x *exchange, reply any) {
 		*buffer = data
 	}
 	if limit := x.service.bus.link.MaxValue(); len(data) > limit {
-		x.fail(wire.Errorf(wire.TooLarge, "the reply would be %d bytes, the limit is %d", len(data), limit).
-			With("size", len(data)).With("limit", limit))
+		x.fail(store.TooLarge("the reply", len(data), limit))
 		return
 	}
 	if x.send(data, nil) {

@@ -18,6 +18,7 @@ import (
 
 	"muster/internal/health"
 	"muster/internal/release"
+	"muster/runtime/internal/syncx"
 	"muster/runtime/spec"
 	"muster/runtime/trigger"
 	"muster/wire"
@@ -54,7 +55,6 @@ type Service struct {
 	inFlight      atomic.Int64   // admitted requests
 	inFlightBytes atomic.Int64   // total body size of the admitted requests
 	deadlines     *deadlineTracker
-	subs          int // number of subscriptions that the micro service holds
 }
 
 // microSubscriptions is the number of subscriptions that a micro service holds in addition to its
@@ -121,7 +121,6 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 			return nil, err
 		}
 	}
-	s.subs = microSubscriptions + len(fn.Ops)
 	if b.link.NC.IsConnected() {
 		flush, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
@@ -134,8 +133,7 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	if fn.Triggerable() {
 		s.triggers = trigger.New(&s.fn, b.account, s.log, newTriggerCounts(reg, fn.Name), s.serveTrigger)
 		b.register(s)
-		scanUnroutable := false // true for only one function in each process
-		b.unroutableOnce.Do(func() { scanUnroutable = true })
+		scanUnroutable := !b.scanAssigned.Swap(true) // true for only one function in each process
 		s.workers.Go(func() { s.triggers.Run(b.link.Feeding, scanUnroutable) })
 		s.extraSubs = newExtraSubscriptions(s)
 		b.link.Pulse.Awaits(s.extraSubs.barrier) // after a stall, this queue may hold old requests too
@@ -156,10 +154,8 @@ func (b *Bus) awaitReady(ctx context.Context, fn Function) {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for fn.Ready != nil && b.link.NC.IsConnected() && slices.ContainsFunc(fn.Ready(), func(c Check) bool { return !c.OK }) {
-		select {
-		case <-ctx.Done():
+		if !syncx.Sleep(ctx, 5*time.Millisecond) {
 			return
-		case <-time.After(5 * time.Millisecond):
 		}
 	}
 }
@@ -254,26 +250,19 @@ func (b *Bus) Stop(ctx context.Context, services ...*Service) error {
 	// subscription count until they are gone.
 	otherSubs := b.link.NC.NumSubscriptions()
 	for _, s := range services {
-		otherSubs -= s.subs
+		otherSubs -= microSubscriptions + len(s.fn.Ops)
 		if err := s.micro.Stop(); err != nil {
 			return fmt.Errorf("stop service %s: %w", s.fn.Name, err)
 		}
 	}
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
 	for b.link.NC.IsConnected() && b.link.NC.NumSubscriptions() > max(otherSubs, 0) {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if !syncx.Sleep(ctx, 5*time.Millisecond) {
 			return fmt.Errorf("drain subscriptions: %w", ctx.Err())
 		}
 	}
 	// A subscription counts as drained when its last message is dequeued, which is slightly before
 	// receive has added that message to s.handlers.
-	select {
-	case <-time.After(25 * time.Millisecond):
-	case <-ctx.Done():
-	}
+	syncx.Sleep(ctx, 25*time.Millisecond)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/micro"
 
 	"muster/internal/release"
+	"muster/runtime/internal/syncx"
 	"muster/wire"
 )
 
@@ -47,10 +48,8 @@ func (s *Service) watchOlder(ctx context.Context) {
 			s.logOlder(previous, current)
 			previous = current
 		}
-		select {
-		case <-ctx.Done():
+		if !syncx.Sleep(ctx, olderPollInterval) {
 			return
-		case <-time.After(olderPollInterval):
 		}
 	}
 }

@@ -113,8 +113,8 @@ func (x *Index) runPasses() {
 		x.mu.Lock()
 		if x.lastErr = err; err == nil {
 			x.synced = extent
-			// fail queued callers too, rather than repeat a slow failure
 		} else if x.next != nil && time.Since(start) > time.Second {
+			// Fail the queued callers too, rather than repeat a slow failure.
 			x.next.finish(err)
 			x.next = nil
 		}

@@ -66,29 +66,27 @@ func (a *Account) eventSource(name string) *events.Source {
 // Bucket returns the Bucket for spec. The first call starts polling the bucket, which creates it if
 // it is missing and the NATS user has permission. Later calls return the same value.
 func (a *Account) Bucket(spec spec.BucketSpec) *Bucket {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if bucket := a.buckets[spec.Name]; bucket != nil {
-		return bucket
-	}
-	bucket := newBucket(a, spec)
-	a.buckets[spec.Name] = bucket
-	a.link.Work.Go(bucket.monitor)
-	return bucket
+	return getOrStart(a, a.buckets, spec.Name, func() *Bucket { return newBucket(a, spec) })
 }
 
 // Stream returns the Stream for spec. The first call starts polling the stream, which creates it if
 // it is missing and the NATS user has permission. Later calls return the same value.
 func (a *Account) Stream(spec spec.StreamSpec) *Stream {
+	return getOrStart(a, a.streams, spec.Name, func() *Stream { return newStream(a, spec) })
+}
+
+// getOrStart returns the named entry of handles, which is a.buckets or a.streams. If there is none,
+// it creates the entry and starts its polling goroutine.
+func getOrStart[H interface{ monitor() }](a *Account, handles map[string]H, name string, create func() H) H {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if s := a.streams[spec.Name]; s != nil {
-		return s
+	h, ok := handles[name]
+	if !ok {
+		h = create()
+		handles[name] = h
+		a.link.Work.Go(h.monitor)
 	}
-	s := newStream(a, spec)
-	a.streams[spec.Name] = s
-	a.link.Work.Go(s.monitor)
-	return s
+	return h
 }
 
 // Use records how a function (a Muster service) uses a bucket, and waits until the bucket has been
@@ -132,14 +130,14 @@ func (a *Account) logChange(kind, name string, old, current condition) {
 	}
 }
 
-// readinessCheck returns the /readyz entry of a bucket or stream. The check fails if err is set or
-// any setting differs.
-func readinessCheck(name string, err *wire.Error, mismatches []string) spec.Check {
+// check returns the /readyz entry of the bucket or stream. The check fails if c.err is set or any
+// setting differs.
+func (c condition) check(name string) spec.Check {
 	switch {
-	case err != nil:
-		return spec.Check{Name: name, Detail: fmt.Sprintf("%s: %s", err.Details["reason"], err.Message)}
-	case len(mismatches) > 0:
-		return spec.Check{Name: name, Detail: "exists with unexpected settings, which were left unchanged: " + strings.Join(mismatches, "; ")}
+	case c.err != nil:
+		return spec.Check{Name: name, Detail: fmt.Sprintf("%s: %s", c.err.Details["reason"], c.err.Message)}
+	case len(c.mismatches) > 0:
+		return spec.Check{Name: name, Detail: "exists with unexpected settings, which were left unchanged: " + strings.Join(c.mismatches, "; ")}
 	}
 	return spec.Check{Name: name, OK: true}
 }

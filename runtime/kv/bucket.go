@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -53,9 +54,8 @@ type Bucket struct {
 
 // bucketState is the result of one poll. It is immutable once published.
 type bucketState struct {
-	err           *wire.Error   // why the bucket is unusable; nil if it is usable
+	condition                   // err, which is nil if the bucket is usable, and any unexpected settings
 	denied        bool          // err is a lack of permission to use or create the bucket
-	mismatches    []string      // how the stream's settings differ from the expected ones
 	server.Tip                  // the end of the stream at the last successful poll; zero before that
 	resets        uint64        // how often the bucket was recreated or lost its newest revisions
 	maxMsgSize    int32         // in bytes; -1 for the server's limit
@@ -69,7 +69,7 @@ type bucketState struct {
 func newBucket(a *Account, spec spec.BucketSpec) *Bucket {
 	k := &Bucket{
 		account: a, spec: spec, stream: wire.BucketStream(spec.Name),
-		state: link.NewTended(&bucketState{err: server.NotConnected()}), polled: make(chan struct{}),
+		state: link.NewTended(&bucketState{condition: condition{err: server.NotConnected()}}), polled: make(chan struct{}),
 	}
 	ops := events.Bucket{Get: k.get, Last: k.Last, After: k.After, Write: k.write, Publish: k.publish, CheckLeader: k.checkLeader}
 	k.events = events.NewSource(a.link, spec, ops, a.eventsTracker)
@@ -82,13 +82,10 @@ func (k *Bucket) Look() { k.state.Look() }
 // monitor polls the bucket until the connection closes. Tend calls poll in a loop and publishes each
 // result; its callback returns the pause before the next poll.
 func (k *Bucket) monitor() {
-	polled := false
+	markPolled := sync.OnceFunc(func() { close(k.polled) })
 	k.state.Tend(k.account.link.Closing, k.poll, func(old, current *bucketState) time.Duration {
-		if !polled {
-			polled = true
-			close(k.polled)
-		}
-		k.account.logChange("bucket", k.spec.Name, condition{old.err, old.mismatches}, condition{current.err, current.mismatches})
+		markPolled()
+		k.account.logChange("bucket", k.spec.Name, old.condition, current.condition)
 		if current.err == nil && !current.inconclusive {
 			k.events.AfterPoll(old.Tip, current.Tip)
 		}
@@ -228,7 +225,7 @@ func (k *Bucket) errUnavailable(err error, subject string, start time.Time) *wir
 // Unavailable.
 func (k *Bucket) errExhausted(err error, subject string, start time.Time) *wire.Error {
 	if delay := k.Delay(); delay > 0 && errors.Is(err, context.DeadlineExceeded) && k.account.link.NC.IsConnected() {
-		return wire.Errorf(wire.Busy, "JetStream replies are taking %v; try again", delay.Round(time.Millisecond)).Because(err)
+		return store.SlowReplies(delay, err)
 	}
 	return k.errUnavailable(err, subject, start)
 }
@@ -304,7 +301,4 @@ func (k *Bucket) checkLeader() error {
 func (k *Bucket) Barred() bool { return k.state.Load().denied }
 
 // Check returns the bucket's entry for the /readyz endpoint.
-func (k *Bucket) Check() spec.Check {
-	state := k.state.Load()
-	return readinessCheck("bucket "+k.spec.Name, state.err, state.mismatches)
-}
+func (k *Bucket) Check() spec.Check { return k.state.Load().check("bucket " + k.spec.Name) }

@@ -283,18 +283,15 @@ func (k *Bucket) Keys(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	start := time.Now()
-	var subjects map[string]uint64
+	var info *jetstream.StreamInfo
 	s, err := k.account.link.JS.Stream(ctx, k.stream)
 	if err == nil {
-		var info *jetstream.StreamInfo
-		if info, err = s.Info(ctx, jetstream.WithSubjectFilter(k.spec.Records())); err == nil {
-			subjects = info.State.Subjects
-		}
+		info, err = s.Info(ctx, jetstream.WithSubjectFilter(k.spec.Records()))
 	}
 	if err == nil {
 		err = k.checkLeader()
 	}
-	// the caller's deadline was too short to indicate an outage
+	// A deadline that was shorter than the usual timeout is no evidence of an outage.
 	if err != nil && ctx.Err() != nil && time.Since(start) < k.account.link.Timeout() {
 		return nil, wire.Errorf(wire.DeadlineExceeded, "the deadline passed while listing bucket %s", k.spec.Name).
 			With("outcome", wire.NotApplied).Because(err)
@@ -302,8 +299,8 @@ func (k *Bucket) Keys(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, k.errExhausted(err, wire.APIStreamInfo(k.stream), start)
 	}
-	keys := make([]string, 0, len(subjects))
-	for subject := range subjects {
+	keys := make([]string, 0, len(info.State.Subjects))
+	for subject := range info.State.Subjects {
 		keys = append(keys, wire.SubjectKey(k.spec.Name, subject))
 	}
 	slices.Sort(keys)

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/runtime/internal/reader"
+	"muster/runtime/internal/syncx"
 	"muster/runtime/server"
 	"muster/wire"
 )
@@ -187,10 +188,7 @@ func (k *Bucket) startFeed() {
 			k.feedSkips.Store(feedRestartAfter)
 		} else if err != nil && ctx.Err() == nil {
 			k.account.link.Log.Debug("feed ended", "bucket", k.spec.Name, "cause", err)
-			select { // delay the next feed; until then, callers read from the leader
-			case <-time.After(time.Second):
-			case <-ctx.Done():
-			}
+			syncx.Sleep(ctx, time.Second) // delay the next feed; until then, callers read from the leader
 		}
 	})
 	if !started {

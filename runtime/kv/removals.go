@@ -1,5 +1,7 @@
 package kv
 
+import "slices"
+
 // removals accounts for the messages that a KV bucket's stream has removed, so that a cache of the
 // bucket can tell harmless removals from others.
 //
@@ -59,11 +61,14 @@ func (r *removals) markFull(key string, messages, last uint64) bool {
 
 // rebase restarts the accounting at the given message count and last sequence.
 func (r *removals) rebase(messages, last uint64) {
-	n := 0
-	for n < len(r.evictions) && r.evictions[n] <= last {
-		n++
-	}
-	r.baseSeq, r.baseRemoved, r.evictions = last, totalRemoved(messages, last), append(r.evictions[:0], r.evictions[n:]...)
+	r.baseSeq, r.baseRemoved = last, totalRemoved(messages, last)
+	r.evictions = slices.Delete(r.evictions, 0, r.evictionsUpTo(last))
+}
+
+// evictionsUpTo counts the recorded evictions with a sequence of at most last.
+func (r *removals) evictionsUpTo(last uint64) int {
+	n, _ := slices.BinarySearch(r.evictions, last+1)
+	return n
 }
 
 // explain reports whether evictions from full keys account for every removal, given the stream's
@@ -74,11 +79,7 @@ func (r *removals) explain(messages, last uint64) (ok bool, candidates []string)
 	if last < r.baseSeq { // a newer reply was already processed
 		return removed <= r.baseRemoved, nil
 	}
-	expected := 0
-	for expected < len(r.evictions) && r.evictions[expected] <= last {
-		expected++
-	}
-	if ok = removed == r.baseRemoved+uint64(expected); !ok {
+	if ok = removed == r.baseRemoved+uint64(r.evictionsUpTo(last)); !ok {
 		clear(r.full) // any of them may have been purged
 		for key := range r.written {
 			if candidates = append(candidates, key); len(candidates) == maxCandidates {

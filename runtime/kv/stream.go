@@ -29,8 +29,7 @@ type Stream struct {
 
 // streamState is the result of one poll. It is immutable once published.
 type streamState struct {
-	err          *wire.Error         // why the stream is unusable; nil if it is usable
-	mismatches   []string            // how its settings differ from the expected ones
+	condition                        // err, which is nil if the stream is usable, and any unexpected settings
 	created      time.Time           // zero until the stream has been found
 	sources      events.SourceStatus // as of the last successful poll
 	inconclusive bool                // the poll timed out, and that was tolerated
@@ -43,7 +42,7 @@ type streamState struct {
 const streamPollInterval = time.Second
 
 func newStream(a *Account, spec spec.StreamSpec) *Stream {
-	s := &Stream{account: a, spec: spec, state: link.NewTended(&streamState{err: server.NotConnected()})}
+	s := &Stream{account: a, spec: spec, state: link.NewTended(&streamState{condition: condition{err: server.NotConnected()}})}
 	s.tracker = events.NewTracker(a.link, spec, a.eventSource, s.Look)
 	return s
 }
@@ -70,7 +69,7 @@ func (s *Stream) Messages() uint64 { return s.state.Load().messages }
 // result; its callback returns the pause before the next poll.
 func (s *Stream) monitor() {
 	s.state.Tend(s.account.link.Closing, s.poll, func(old, current *streamState) time.Duration {
-		s.account.logChange("stream", s.spec.Name, condition{old.err, old.mismatches}, condition{current.err, current.mismatches})
+		s.account.logChange("stream", s.spec.Name, old.condition, current.condition)
 		sourcesRunning := s.tracker.Supervise(current.sources, current.err == nil && current.clustered)
 		switch {
 		case current.err != nil && current.err.Details["reason"] == wire.PermissionDenied:
@@ -86,7 +85,7 @@ func (s *Stream) monitor() {
 func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 	ctx, cancel := context.WithTimeout(ctx, 4*s.account.link.Timeout())
 	defer cancel()
-	state := &streamState{created: old.created, mismatches: old.mismatches, sources: old.sources}
+	state := &streamState{condition: condition{mismatches: old.mismatches}, created: old.created, sources: old.sources}
 	if !s.account.link.NC.IsConnected() {
 		state.err = server.NotConnected()
 		return state
@@ -190,10 +189,7 @@ func (s *Stream) ensureSources(ctx context.Context, create bool) (missing string
 }
 
 // Check returns the stream's entry for the /readyz endpoint.
-func (s *Stream) Check() spec.Check {
-	state := s.state.Load()
-	return readinessCheck("stream "+s.spec.Name, state.err, state.mismatches)
-}
+func (s *Stream) Check() spec.Check { return s.state.Load().check("stream " + s.spec.Name) }
 
 // Followed returns the /readyz entry that reports whether the stream is sourcing a bucket's revisions.
 func (s *Stream) Followed(b spec.BucketSpec) spec.Check {

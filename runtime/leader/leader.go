@@ -12,6 +12,7 @@ import (
 
 	"github.com/nats-io/nuid"
 
+	"muster/runtime/internal/syncx"
 	"muster/runtime/pulse"
 	"muster/runtime/store"
 	"muster/wire"
@@ -76,10 +77,7 @@ func (e Election) Hold(ctx context.Context, work func(ctx context.Context, held 
 		case rev.Revision != seen:
 			seen, seenAt = rev.Revision, time.Now()
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pollInterval):
-		}
+		syncx.Sleep(ctx, pollInterval)
 	}
 }
 

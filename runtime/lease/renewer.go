@@ -19,6 +19,8 @@ import (
 	"log/slog"
 	"sync"
 	"time"
+
+	"muster/runtime/internal/syncx"
 )
 
 // DefaultTTL is the default lifetime of a lease, and so the time for which a killed backend is
@@ -112,10 +114,7 @@ func (k *Keeper) update(f func(*desiredState)) {
 	k.mu.Lock()
 	f(&k.desired)
 	k.mu.Unlock()
-	select {
-	case k.wake <- struct{}{}:
-	default:
-	}
+	syncx.Signal(k.wake)
 }
 
 // run is the Keeper's reconcile loop. It sends the requests that the state machine selects.

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"muster/runtime/internal/syncx"
 	"muster/runtime/pulse"
 )
 
@@ -29,12 +30,7 @@ func (t *Tended[S]) Load() *S { return t.state.Load() }
 func (t *Tended[S]) Store(s *S) { t.state.Store(s) }
 
 // Look requests an immediate poll. It does not block.
-func (t *Tended[S]) Look() {
-	select {
-	case t.wake <- struct{}{}:
-	default:
-	}
-}
+func (t *Tended[S]) Look() { syncx.Signal(t.wake) }
 
 // minAlignedPause is the shortest pause that is rounded down to a common tick, so that an idle
 // process wakes up less often. Shorter pauses are retry delays after an error and must not be

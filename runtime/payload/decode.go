@@ -59,7 +59,7 @@ func Decode(body []byte, into any) error {
 // field names, but no values. skipped is the number of leading whitespace bytes of text that the
 // decoder was not given, and bodyType is the type that text was decoded into.
 func Explain(err error, text []byte, skipped int, bodyType reflect.Type) *wire.Error {
-	if e := asSyntacticError(err); e != nil {
+	if e, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
 		field := dottedPath(e.JSONPointer, bodyType)
 		if errors.Is(e, jsontext.ErrDuplicateName) {
 			return wire.Invalid(field, "field %s appears twice%s", Printable(field), positionSuffix(text, skipped+int(e.ByteOffset)))
@@ -101,9 +101,7 @@ func allowedFields(p jsontext.Pointer, bodyType reflect.Type) string {
 // t.
 func typeAt(p jsontext.Pointer, t reflect.Type) reflect.Type {
 	for token := range p.Tokens() {
-		if t = childType(t, token); t == nil {
-			return nil
-		}
+		t = childType(t, token)
 	}
 	return deref(t)
 }

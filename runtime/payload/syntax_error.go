@@ -2,7 +2,6 @@ package payload
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -81,18 +80,13 @@ func (s *syntaxError) entryStart() expectation {
 	return expectValue
 }
 
-// lineAndColumn converts a byte offset in text to a line and column, both starting at 1. Columns
+// formatPosition formats a byte offset in text as a line and column, both starting at 1. Columns
 // count characters, as editors do.
-func lineAndColumn(text []byte, offset int) (line, column int) {
-	before := text[:offset]
-	begin := bytes.LastIndexAny(before, "\r\n") + 1
-	line = 1 + bytes.Count(before, []byte("\n")) + bytes.Count(before, []byte("\r")) - bytes.Count(before, []byte("\r\n"))
-	return line, 1 + utf8.RuneCount(before[begin:])
-}
-
-// formatPosition formats a byte offset in text as a line and column.
 func formatPosition(text []byte, offset int) string {
-	line, column := lineAndColumn(text, offset)
+	before := text[:offset]
+	lineStart := bytes.LastIndexAny(before, "\r\n") + 1
+	line := 1 + bytes.Count(before, []byte("\n")) + bytes.Count(before, []byte("\r")) - bytes.Count(before, []byte("\r\n"))
+	column := 1 + utf8.RuneCount(before[lineStart:])
 	return fmt.Sprintf("line %d, column %d", line, column)
 }
 
@@ -229,18 +223,9 @@ func (s syntaxError) describeClosingBracket(r rune) string {
 // describeBareWord describes unquoted text where a value is expected.
 func (s syntaxError) describeBareWord() string {
 	rest := s.text[s.offset:]
-	end := bytes.IndexFunc(rest, func(r rune) bool { return !unicode.IsLetter(r) })
-	if end < 0 {
-		end = len(rest)
-	}
-	if slices.Contains([]string{"true", "false", "null"}, strings.ToLower(string(rest[:end]))) {
+	word := bytes.TrimSuffix(rest, bytes.TrimLeftFunc(rest, unicode.IsLetter))
+	if slices.Contains([]string{"true", "false", "null"}, strings.ToLower(string(word))) {
 		return "true, false or null with capital letters; JSON requires lowercase"
 	}
 	return "a string without double quotes, or an invalid number"
-}
-
-// asSyntacticError returns the JSON syntax error in err's chain, or nil if there is none.
-func asSyntacticError(err error) *jsontext.SyntacticError {
-	e, _ := errors.AsType[*jsontext.SyntacticError](err)
-	return e
 }

@@ -2,6 +2,7 @@ package payload
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -34,7 +35,8 @@ func FromText(text []byte) ([]byte, error) {
 		return nil, fmt.Errorf("%s: %s", formatPosition(body, begin), notObjectMessage(body[begin:]))
 	}
 	var whole jsontext.Value
-	if e := asSyntacticError(json.Unmarshal(body, &whole, jsontext.AllowDuplicateNames(true))); e != nil {
+	err = json.Unmarshal(body, &whole, jsontext.AllowDuplicateNames(true))
+	if e, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
 		syntaxErr := newSyntaxError(body, e, 0)
 		return nil, fmt.Errorf("%s: %v", formatPosition(body, syntaxErr.offset), syntaxErr)
 	}

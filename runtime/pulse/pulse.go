@@ -29,12 +29,14 @@ import (
 //
 // Pulse cannot detect a delay in the caller or in another NATS server.
 type Pulse struct {
-	nc       *nats.Conn
-	log      *slog.Logger
-	once     sync.Once
-	oldest   atomic.Int64 // [Uptime] at which unhandled messages may have been sent; 0 if not running
-	awake    awakeClock
-	barriers atomic.Pointer[[]func(done func())] // registered by Awaits
+	nc     *nats.Conn
+	log    *slog.Logger
+	once   sync.Once
+	oldest atomic.Int64 // [Uptime] at which unhandled messages may have been sent; 0 if not running
+	awake  awakeClock
+
+	mu       sync.Mutex          // guards barriers
+	barriers []func(done func()) // registered by Awaits
 }
 
 const (
@@ -70,16 +72,9 @@ func (p *Pulse) Start(ctx context.Context, nc *nats.Conn, log *slog.Logger, work
 // subscription queues of the connection. barrier must call done once all messages that are in the
 // queue at the time of the call have been handled.
 func (p *Pulse) Awaits(barrier func(done func())) {
-	for {
-		old := p.barriers.Load()
-		all := []func(func()){barrier}
-		if old != nil {
-			all = append(all, *old...)
-		}
-		if p.barriers.CompareAndSwap(old, &all) {
-			return
-		}
-	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.barriers = append(p.barriers, barrier)
 }
 
 // Beat records, for the [Pulse.Awake] clock, that the process is running. now is an [Uptime].
@@ -136,12 +131,12 @@ func (p *Pulse) ping(ctx context.Context, drain bool) bool {
 	if p.nc.Barrier(handled.Done) != nil {
 		return false
 	}
-	if barriers := p.barriers.Load(); barriers != nil {
-		handled.Add(len(*barriers))
-		for _, barrier := range *barriers {
-			go barrier(handled.Done)
-		}
+	p.mu.Lock()
+	for _, barrier := range p.barriers {
+		handled.Add(1)
+		go barrier(handled.Done)
 	}
+	p.mu.Unlock()
 	drained := make(chan struct{})
 	go func() { handled.Wait(); close(drained) }()
 	select {

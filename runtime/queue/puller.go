@@ -2,12 +2,14 @@ package queue
 
 import (
 	"context"
-	"strconv"
+	"fmt"
 	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
+	"muster/runtime/internal/reader"
+	"muster/runtime/internal/syncx"
 	"muster/runtime/link"
 	"muster/runtime/server"
 	"muster/wire"
@@ -62,7 +64,7 @@ func (p *Puller) Run(ctx context.Context) {
 		case <-tick.C:
 		}
 	}
-	drain(p.inbox)
+	reader.Drain(p.inbox)
 }
 
 // ensureInbox subscribes to a new inbox on the first call and after each reconnect. A server may
@@ -74,7 +76,7 @@ func (p *Puller) ensureInbox() error {
 		if connection == p.connection {
 			return nil
 		}
-		drain(p.inbox)
+		reader.Drain(p.inbox)
 	}
 	inbox, err := p.link.NC.Subscribe(p.link.NC.NewInbox(), p.receive)
 	if err != nil {
@@ -84,16 +86,6 @@ func (p *Puller) ensureInbox() error {
 	defer p.mu.Unlock()
 	p.inbox, p.connection, p.requested = inbox, connection, 0
 	return nil
-}
-
-// drain unsubscribes and waits up to two seconds for the messages in transit to be handled.
-func drain(sub *nats.Subscription) {
-	if err := sub.Drain(); err != nil {
-		return // the connection is closed
-	}
-	for end := time.Now().Add(2 * time.Second); sub.IsValid() && time.Now().Before(end); {
-		time.Sleep(time.Millisecond)
-	}
 }
 
 // pull sends a pull request for all free slots, unless a request is outstanding.
@@ -110,10 +102,9 @@ func (p *Puller) pull() {
 	if p.requested > 0 || p.free <= 0 {
 		return
 	}
-	body := `{"batch":` + strconv.Itoa(p.free) + `,"expires":` + strconv.FormatInt(int64(pullExpires), 10) +
-		`,"idle_heartbeat":` + strconv.FormatInt(int64(pullHeartbeat), 10) + `}`
+	body := fmt.Appendf(nil, `{"batch":%d,"expires":%d,"idle_heartbeat":%d}`, p.free, pullExpires, pullHeartbeat)
 	subject := wire.APIConsumerNext(p.durable.stream, p.durable.desired.Durable)
-	if err := p.link.NC.PublishMsg(&nats.Msg{Subject: subject, Reply: p.inbox.Subject, Data: []byte(body)}); err != nil {
+	if err := p.link.NC.PublishRequest(subject, p.inbox.Subject, body); err != nil {
 		return
 	}
 	p.requested, p.lastActivity = p.free, time.Now()
@@ -176,9 +167,4 @@ func (p *Puller) Release() {
 	}
 }
 
-func (p *Puller) signal() {
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
-}
+func (p *Puller) signal() { syncx.Signal(p.wake) }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/runtime/internal/syncx"
 	"muster/runtime/link"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -102,26 +103,23 @@ func (w *Worker) dispatch(ctx context.Context, m *Message) {
 	defer w.mu.Unlock()
 	switch it := w.items[key]; {
 	case it == nil:
+		it = &item{key: key, latest: incoming, wake: make(chan struct{}, 1)}
+		w.items[key] = it
+		w.goroutines.Go(func() { w.process(ctx, it) })
 	case it.latest.sameRevision(incoming):
 		// Redelivered because heartbeats were late. Keep the new delivery, but do not ack the old one:
 		// an ack of either delivery would settle both.
 		it.latest.Message = m
-		return
 	case incoming.Seq < it.latest.Seq && incoming.Stored.Before(it.latest.Stored):
 		// An older revision. Both sequence and time are compared, because clocks can go back and a
 		// recreated bucket restarts its sequence. Requeue the revision and do not ack it: if the
 		// server has lost its most recent writes, this may be the newest revision that is left.
 		m.Again(staleRetryDelay)
-		return
 	default:
 		it.latest.Done()
 		it.latest = incoming
-		it.signal()
-		return
+		syncx.Signal(it.wake)
 	}
-	it := &item{key: key, latest: incoming, wake: make(chan struct{}, 1)}
-	w.items[key] = it
-	w.goroutines.Go(func() { w.process(ctx, it) })
 }
 
 // current returns the newest revision of an item.
@@ -149,13 +147,6 @@ func (w *Worker) abandonIfLost(it *item) bool {
 	}
 	delete(w.items, it.key)
 	return true
-}
-
-func (it *item) signal() {
-	select {
-	case it.wake <- struct{}{}:
-	default:
-	}
 }
 
 // process runs steps for a key until its newest revision is finished, the item is returned to the
@@ -269,7 +260,7 @@ func (w *Worker) watchWake(ctx context.Context) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		for _, it := range w.items {
-			it.signal()
+			syncx.Signal(it.wake)
 		}
 	})
 }

@@ -61,16 +61,9 @@ var commonCodes = []wire.Code{
 // context that ends shortly before the caller's deadline. It returns the reply or a [*wire.Error].
 // Any other error is reported to the caller as [wire.Internal].
 func NewOp[In, Reply any](o Op, handle func(context.Context, *Request[In]) (any, error)) Op {
-	o.request, o.reply = reflect.TypeFor[In](), reflect.TypeFor[Reply]()
-	o.handle = func(ctx context.Context, in *Inbound, respond func(any, error)) {
-		r, err := decodeRequest[In](&o, in, nil)
-		if err != nil {
-			respond(nil, err)
-			return
-		}
+	return withHandler[In, Reply](o, nil, func(ctx context.Context, r *Request[In], respond func(any, error)) {
 		respond(handle(ctx, r))
-	}
-	return o
+	})
 }
 
 // NewHotOp is like [NewOp] for a non-blocking handler, which suits ops with high request rates. The
@@ -81,8 +74,14 @@ func NewOp[In, Reply any](o Op, handle func(context.Context, *Request[In]) (any,
 // Requests with identical bodies may share one decoded value. The handler must not modify anything
 // that the body points to.
 func NewHotOp[In, Reply any](o Op, handle func(ctx context.Context, r *Request[In], respond func(any, error))) Op {
-	o.request, o.reply, o.nonBlocking = reflect.TypeFor[In](), reflect.TypeFor[Reply](), true
-	bodyCache := new(Recent[In])
+	o.nonBlocking = true
+	return withHandler[In, Reply](o, new(Recent[In]), handle)
+}
+
+// withHandler returns o with a handler that decodes each request and passes it to handle. bodyCache
+// is described at decodeRequest.
+func withHandler[In, Reply any](o Op, bodyCache *Recent[In], handle func(context.Context, *Request[In], func(any, error))) Op {
+	o.request, o.reply = reflect.TypeFor[In](), reflect.TypeFor[Reply]()
 	o.handle = func(ctx context.Context, in *Inbound, respond func(any, error)) {
 		r, err := decodeRequest(&o, in, bodyCache)
 		if err != nil {

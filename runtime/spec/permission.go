@@ -1,7 +1,6 @@
 package spec
 
 import (
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -28,8 +27,7 @@ const AnswerWithin = timeoutMax + 5*time.Second
 
 // PermissionsOf returns the permissions of a process that serves fns.
 func PermissionsOf(fns []Function, inbox string) Permissions {
-	p := newGrants()
-	p.subscribe(inbox + ".>")
+	p := newGrants(inbox)
 	p.publish(wire.APIUserInfo)
 	for i := range fns {
 		p.addFunction(&fns[i])
@@ -84,8 +82,7 @@ func isOptionalPublish(subject string) bool {
 // a reader, who may call read-only ops, watch the buckets marked [Use.Shown], and subscribe to
 // events.
 func CallerPermissions(fns []Function, allowChanges bool, inbox string) Permissions {
-	p := newGrants()
-	p.subscribe(inbox + ".>")
+	p := newGrants(inbox)
 	p.addStatusSummary(fns)
 	if !allowChanges {
 		p.subscribe(wire.EventSubjects())
@@ -108,8 +105,7 @@ func CallerPermissions(fns []Function, allowChanges bool, inbox string) Permissi
 // TriggerPermissions returns the permissions of a user that publishes triggers for fns and receives
 // JetStream's acknowledgements.
 func TriggerPermissions(fns []Function, inbox string) Permissions {
-	p := newGrants()
-	p.subscribe(inbox + ".>")
+	p := newGrants(inbox)
 	for _, fn := range fns {
 		for _, op := range fn.Ops {
 			if op.Changes {
@@ -123,37 +119,29 @@ func TriggerPermissions(fns []Function, inbox string) Permissions {
 // DeadPermissions returns the permissions of a user that reads, replays and deletes dead letters,
 // which are triggers that failed permanently. To replay them, the user may publish any trigger.
 func DeadPermissions(inbox string) Permissions {
-	p := newGrants()
-	p.subscribe(inbox + ".>")
+	p := newGrants(inbox)
 	const stream = wire.StreamDead
 	p.publish(wire.APIStreamInfo(stream), wire.APIMessageGet(stream), wire.APIDirectGet(stream), wire.APIMessageDelete(stream), wire.AllTriggers())
 	return p.permissions()
 }
 
-// grants accumulates a set of permissions.
+// grants accumulates permissions. Its lists may contain duplicates.
 type grants struct {
-	pub, sub       map[string]bool
+	pub, sub       []string
 	allowResponses bool // see [Permissions.Answers]
 }
 
-func newGrants() *grants { return &grants{pub: map[string]bool{}, sub: map[string]bool{}} }
+// newGrants returns the permission that every user needs: receiving replies at its inbox.
+func newGrants(inbox string) *grants { return &grants{sub: []string{inbox + ".>"}} }
 
-func (g *grants) publish(subjects ...string) {
-	for _, s := range subjects {
-		g.pub[s] = true
-	}
-}
+func (g *grants) publish(subjects ...string)   { g.pub = append(g.pub, subjects...) }
+func (g *grants) subscribe(subjects ...string) { g.sub = append(g.sub, subjects...) }
 
-func (g *grants) subscribe(subjects ...string) {
-	for _, s := range subjects {
-		g.sub[s] = true
-	}
-}
-
+// permissions returns the accumulated permissions, sorted and without duplicates.
 func (g *grants) permissions() Permissions {
-	return Permissions{
-		Publish: slices.Sorted(maps.Keys(g.pub)), Subscribe: slices.Sorted(maps.Keys(g.sub)), Answers: g.allowResponses,
-	}
+	slices.Sort(g.pub)
+	slices.Sort(g.sub)
+	return Permissions{Publish: slices.Compact(g.pub), Subscribe: slices.Compact(g.sub), Answers: g.allowResponses}
 }
 
 // addFunction grants everything that is needed to serve fn.
@@ -288,8 +276,7 @@ func (g *grants) addWorker(w Worker) {
 // discovery, renews its lease and deregisters it. If backend is "*", they cover every backend of
 // the service.
 func BackendPermissions(service, backend, inbox string) Permissions {
-	p := newGrants()
-	p.subscribe(inbox + ".>")
+	p := newGrants(inbox)
 	for _, op := range []string{"register", "heartbeat", "deregister"} {
 		p.publish(wire.Subject(wire.Resolve, op, service, backend))
 	}
@@ -300,8 +287,7 @@ func BackendPermissions(service, backend, inbox string) Permissions {
 // named durable consumer. They cover each of the subjects that different NATS clients use to create
 // a consumer.
 func ListenerPermissions(durable, inbox string) Permissions {
-	p := newGrants()
-	p.subscribe(inbox + ".>")
+	p := newGrants(inbox)
 	const stream = wire.StreamEvents
 	p.publish(
 		wire.APIStreamInfo(stream), wire.APIConsumerCreate(stream, durable, ""), wire.APIConsumerCreate(stream, durable, ">"),

@@ -45,7 +45,8 @@ func ByOf(header map[string][]string) string {
 			requester = jwtSubject(sender.JWT)
 		}
 	}
-	requester = truncateRequester(requester)
+	// Truncating may split a character, so remove invalid UTF-8 afterwards.
+	requester = strings.ToValidUTF8(requester[:min(len(requester), maxRequesterLen)], "")
 	requesterCache.Put(info, requester)
 	return requester
 }
@@ -62,13 +63,4 @@ func jwtSubject(token string) string {
 		return ""
 	}
 	return c.Subject
-}
-
-// truncateRequester limits a name to maxRequesterLen bytes and removes invalid UTF-8, including a
-// character that the cut has split.
-func truncateRequester(name string) string {
-	if len(name) > maxRequesterLen {
-		name = name[:maxRequesterLen]
-	}
-	return strings.ToValidUTF8(name, "")
 }

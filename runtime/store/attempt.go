@@ -116,8 +116,7 @@ func markUnknownIf(err error, maybeStored bool) error {
 		return err
 	}
 	e := *wire.AsError(err)
-	e.Details = map[string]any{}
-	maps.Copy(e.Details, wire.AsError(err).Details)
+	e.Details = maps.Clone(e.Details)
 	return e.With("outcome", wire.Unknown)
 }
 
@@ -138,10 +137,8 @@ const (
 // copy of this write can ever be stored.
 func (s *Store[D]) statusAfterConflict(a *attempt[D], deadline time.Time) (uint64, writeStatus, error) {
 	for _, entry := range a.entries[:len(a.entries)-1] {
-		var rev Revision
-		err := withRetriesUntil(context.Background(), s.log, deadline, func(ctx context.Context) (err error) {
-			rev, err = s.log.Last(ctx, entry.Key)
-			return err
+		rev, err := withRetriesUntil(context.Background(), s.log, deadline, func(ctx context.Context) (Revision, error) {
+			return s.log.Last(ctx, entry.Key)
 		})
 		if err != nil {
 			return 0, writeUnknown, err
@@ -163,10 +160,8 @@ func (s *Store[D]) statusAfterConflict(a *attempt[D], deadline time.Time) (uint6
 // readStatus reads the revision that follows the attempt's base, retrying until deadline. It
 // returns that revision's number and the status of the attempt.
 func (s *Store[D]) readStatus(a *attempt[D], deadline time.Time) (uint64, writeStatus, error) {
-	var rev Revision
-	err := withRetriesUntil(context.Background(), s.log, deadline, func(ctx context.Context) (err error) {
-		rev, err = s.log.After(ctx, a.key, a.base.last)
-		return err
+	rev, err := withRetriesUntil(context.Background(), s.log, deadline, func(ctx context.Context) (Revision, error) {
+		return s.log.After(ctx, a.key, a.base.last)
 	})
 	switch {
 	case err != nil:

@@ -39,15 +39,7 @@ func (b *batcher) write(entries []Entry) (uint64, error) {
 	if len(entries) == 1 {
 		return b.send(entries)
 	}
-	var last uint64
-	var failure error
-	done := make(chan struct{})
-	b.submit(entries, func(revision uint64, err error) {
-		last, failure = revision, err
-		close(done)
-	})
-	<-done
-	return last, failure
+	return wait(func(callback func(uint64, error)) { b.submit(entries, callback) })
 }
 
 // submit is the asynchronous form of write. It returns immediately and passes the outcome to

@@ -95,12 +95,10 @@ func (s *Store[D]) loadBase(key string) (base *cachedDoc[D], fresh bool, err err
 
 // read fetches the current document from the leader and caches it.
 func (s *Store[D]) read(key string) (*cachedDoc[D], error) {
-	var rev Revision
 	var epoch uint64
-	err := withRetries(context.Background(), s.log, func(ctx context.Context) (err error) {
+	rev, err := withRetries(context.Background(), s.log, func(ctx context.Context) (Revision, error) {
 		epoch = s.log.Epoch()
-		rev, err = s.log.Last(ctx, key)
-		return err
+		return s.log.Last(ctx, key)
 	})
 	if err != nil {
 		return nil, err
@@ -142,8 +140,7 @@ func (s *Store[D]) finishUnchanged(p pendingWrite[D]) []*waiter[D] {
 		case w.rejection != nil:
 			s.finishRejected(w)
 		case w.origin.MemoKey != "":
-			r, err := s.storeUnchangedOutcome(w, unchanged, encoded)
-			w.finish(r, err)
+			w.finish(s.storeUnchangedOutcome(w, unchanged, encoded))
 		default:
 			r := unchanged
 			r.Note = w.origin.note()
@@ -261,10 +258,8 @@ func (s *Store[D]) handleConflict(key string, p pendingWrite[D], found uint64) (
 			if !needsLookup(w) {
 				return
 			}
-			if r, err := s.lookUpOutcome(w.origin); err != nil {
-				w.finish(Result[D]{}, err)
-			} else if r != nil {
-				w.finish(*r, nil)
+			if first, found, err := s.Recall(w.origin); found || err != nil {
+				w.finish(first, err)
 			}
 		})
 	}

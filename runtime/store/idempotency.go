@@ -101,33 +101,27 @@ func (s *Store[D]) storeUnchangedOutcome(w *waiter[D], unchanged Result[D], enco
 		rec.Record = encoded
 	}
 	entry := s.idempotencyEntry(w.origin.MemoKey, rec)
-	err := withRetries(context.Background(), s.log, func(context.Context) error {
-		_, err := s.batcher.write([]Entry{entry})
-		return err
+	_, err := withRetries(context.Background(), s.log, func(context.Context) (uint64, error) {
+		return s.batcher.write([]Entry{entry})
 	})
 	if _, conflict := errors.AsType[*Conflict](err); !conflict {
 		return unchanged, err
 	}
-	r, err := s.lookUpOutcome(w.origin) // written by an earlier attempt, or by an unacknowledged copy of this write
-	if err != nil || r == nil {
+	first, found, err := s.Recall(w.origin) // written by an earlier attempt, or by an unacknowledged copy of this write
+	if !found {
 		return unchanged, err
 	}
-	return *r, nil
+	return first, nil
 }
 
 // finishRejected finishes a waiter whose change was rejected. If an earlier attempt of the same
 // request succeeded, the waiter receives that outcome instead of the rejection.
 func (s *Store[D]) finishRejected(w *waiter[D]) {
-	if w.origin.MemoKey != "" {
-		if r, err := s.lookUpOutcome(w.origin); r != nil {
-			w.finish(*r, nil)
-			return
-		} else if err != nil {
-			w.finish(Result[D]{}, err)
-			return
-		}
+	first, found, err := s.Recall(w.origin)
+	if !found && err == nil {
+		err = w.rejection
 	}
-	w.finish(Result[D]{}, w.rejection)
+	w.finish(first, err)
 }
 
 // Recall returns the recorded outcome of an earlier attempt of the request. found is false if there
@@ -138,60 +132,49 @@ func (s *Store[D]) Recall(origin Origin) (first Result[D], found bool, err error
 	if origin.MemoKey == "" {
 		return first, false, nil
 	}
-	r, err := s.lookUpOutcome(origin)
-	if err != nil || r == nil {
-		return first, false, err
-	}
-	return *r, true, nil
-}
-
-// lookUpOutcome reads the request's idempotency record. It returns nil if there is none.
-func (s *Store[D]) lookUpOutcome(origin Origin) (*Result[D], error) {
 	rev, err := Read(context.Background(), s.log, origin.MemoKey)
 	if err != nil || rev.Absent() {
-		return nil, err
+		return first, false, err
 	}
 	var rec idempotencyRecord
 	// The embedded document may have duplicate field names if an operator edited it.
 	if err := json.Unmarshal(rev.Value, &rec, jsontext.AllowDuplicateNames(true)); err != nil {
-		return nil, wire.Errorf(wire.CorruptRecord, "the idempotency record of this request cannot be decoded").Because(err).
+		return first, false, wire.Errorf(wire.CorruptRecord, "the idempotency record of this request cannot be decoded").Because(err).
 			With("bucket", s.log.Bucket()).With("key", origin.MemoKey).With("revision", rev.Revision)
 	}
 	if rec.Digest != origin.Digest {
-		return nil, errRequestIDReused()
+		return first, false, errRequestIDReused()
 	}
-	r := &Result[D]{Revision: rec.Revision, Changed: rec.Changed, Time: rev.Time, Note: rec.Note}
+	r := Result[D]{Revision: rec.Revision, Changed: rec.Changed, Time: rev.Time, Note: rec.Note}
 	if rec.Ahead > 0 {
 		r.Revision = rev.Revision + rec.Ahead
 	}
-	return s.attachDocument(r, rec.Record)
+	if err := s.attachDocument(&r, rec.Record); err != nil {
+		return first, false, err
+	}
+	return r, true, nil
 }
 
 // attachDocument sets r.Doc from encoded, the inline copy of the document. If encoded is nil, it
 // reads revision r.Revision instead, and sets r.Partial if that is no longer stored.
-func (s *Store[D]) attachDocument(r *Result[D], encoded []byte) (*Result[D], error) {
+func (s *Store[D]) attachDocument(r *Result[D], encoded []byte) (err error) {
 	r.Doc = s.codec.New()
 	if r.Revision == 0 {
-		return r, nil
+		return nil
 	}
 	if encoded == nil {
 		rev, err := ReadAt(context.Background(), s.log, r.Revision)
 		if errors.Is(err, ErrGone) {
 			r.Partial = true
-			return r, nil
+			return nil
 		}
-		if err != nil {
-			return nil, err
-		}
-		if rev.Marker {
-			return r, nil
+		if err != nil || rev.Marker { // a tombstone has no document
+			return err
 		}
 		encoded = rev.Value
 	}
-	doc, err := s.codec.Decode(encoded)
-	if err != nil {
-		return nil, fmt.Errorf("decode the document of an earlier attempt: %w", err)
+	if r.Doc, err = s.codec.Decode(encoded); err != nil {
+		return fmt.Errorf("decode the document of an earlier attempt: %w", err)
 	}
-	r.Doc = doc
-	return r, nil
+	return nil
 }

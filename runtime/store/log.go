@@ -85,11 +85,7 @@ var (
 // Read reads the latest revision of key from the leader, for data that no [Store] manages. It
 // retries transient failures until the retry budget is used up.
 func Read(ctx context.Context, log Log, key string) (rev Revision, err error) {
-	err = withRetries(ctx, log, func(ctx context.Context) (err error) {
-		rev, err = log.Last(ctx, key)
-		return err
-	})
-	return rev, err
+	return withRetries(ctx, log, func(ctx context.Context) (Revision, error) { return log.Last(ctx, key) })
 }
 
 // KeptRevisions is the number of revisions per key that a bucket of records retains.
@@ -155,20 +151,12 @@ func LastBefore(ctx context.Context, log Log, key string, before uint64) (found 
 // ReadAt reads a revision by number, retrying like [Read]. It returns [ErrGone] if the revision is
 // no longer stored.
 func ReadAt(ctx context.Context, log Log, revision uint64) (r Revision, err error) {
-	err = withRetries(ctx, log, func(ctx context.Context) (err error) {
-		r, err = log.At(ctx, revision)
-		return err
-	})
-	return r, err
+	return withRetries(ctx, log, func(ctx context.Context) (Revision, error) { return log.At(ctx, revision) })
 }
 
 // readAfter is [Log.After] with retries.
 func readAfter(ctx context.Context, log Log, key string, revision uint64) (r Revision, err error) {
-	err = withRetries(ctx, log, func(ctx context.Context) (err error) {
-		r, err = log.After(ctx, key, revision)
-		return err
-	})
-	return r, err
+	return withRetries(ctx, log, func(ctx context.Context) (Revision, error) { return log.After(ctx, key, revision) })
 }
 
 // First reads the oldest stored revision of key. Its Revision is 0 if there is none.

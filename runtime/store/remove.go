@@ -41,10 +41,10 @@ func PurgeAt(ctx context.Context, log Log, key string, revision uint64) (removed
 // writeMarker writes a delete or purge tombstone and reports whether the key is absent afterwards.
 func writeMarker(ctx context.Context, log Log, marker Entry) (removed bool, err error) {
 	maybeStored := false
-	err = withRetries(ctx, log, func(ctx context.Context) error {
-		_, err := log.Write(ctx, []Entry{marker})
+	_, err = withRetries(ctx, log, func(ctx context.Context) (uint64, error) {
+		revision, err := log.Write(ctx, []Entry{marker})
 		maybeStored = maybeStored || errors.Is(err, ErrUnsure)
-		return err
+		return revision, err
 	})
 	if err == nil {
 		markStored(ctx)
@@ -77,11 +77,10 @@ func Create(ctx context.Context, log Log, key string, value []byte) (revision ui
 		case !rev.Absent():
 			return 0, nil
 		}
-		err = withRetries(ctx, log, func(ctx context.Context) (err error) {
-			revision, err = log.Write(ctx, []Entry{{
+		revision, err = withRetries(ctx, log, func(ctx context.Context) (uint64, error) {
+			return log.Write(ctx, []Entry{{
 				Key: key, Value: value, Follows: rev.Revision, Header: map[string][]string{wire.HeaderCEID: {id}},
 			}})
-			return err
 		})
 		if err == nil {
 			return revision, nil

@@ -43,33 +43,30 @@ func overdue(log Log, deadline time.Time) bool {
 
 // withRetries calls call until it succeeds, fails with an error that retrying cannot fix, or uses
 // up retryBudget. It also stops when the request behind ctx has no waiting caller.
-func withRetries(ctx context.Context, log Log, call func(context.Context) error) error {
+func withRetries[T any](ctx context.Context, log Log, call func(context.Context) (T, error)) (T, error) {
 	return withRetriesUntil(ctx, log, time.Now().Add(retryBudget), call)
 }
 
 // withRetriesUntil is like withRetries, with an explicit deadline.
-func withRetriesUntil(ctx context.Context, log Log, deadline time.Time, call func(context.Context) error) error {
+func withRetriesUntil[T any](ctx context.Context, log Log, deadline time.Time, call func(context.Context) (T, error)) (result T, err error) {
 	if !Awaited(ctx) {
-		return errExpired()
+		return result, errExpired()
 	}
 	for first := true; ; first = false {
 		attempt, cancel := context.WithTimeout(ctx, max(min(attemptTimeout, time.Until(deadline)), retryInterval)+2*delayOf(log))
-		err := call(attempt)
+		result, err = call(attempt)
 		cancel()
-		if err == nil {
-			return nil
-		}
-		if _, conflict := errors.AsType[*Conflict](err); conflict || isFinal(err) || errors.Is(err, ErrGone) {
-			return err
+		if _, conflict := errors.AsType[*Conflict](err); err == nil || conflict || isFinal(err) || errors.Is(err, ErrGone) {
+			return result, err
 		}
 		if first && ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 			// The caller's deadline passed before the first attempt timed out, perhaps because
 			// earlier conflicts used up the time. That is no evidence of a JetStream outage.
 			timeout := wire.Errorf(wire.DeadlineExceeded, "the deadline passed while waiting for the store").Because(err)
-			return markUnknownIf(timeout.With("outcome", wire.NotApplied), errors.Is(err, ErrUnsure))
+			return result, markUnknownIf(timeout.With("outcome", wire.NotApplied), errors.Is(err, ErrUnsure))
 		}
 		if overdue(log, deadline) || !Awaited(ctx) {
-			return unavailableError(log, err)
+			return result, unavailableError(log, err)
 		}
 		time.Sleep(retryInterval)
 	}
@@ -94,7 +91,13 @@ func unavailableError(log Log, cause error) *wire.Error {
 		return wire.Errorf(wire.Busy, "JetStream has too many writes in flight; try again").Because(cause)
 	}
 	if delay := delayOf(log); delay > 0 {
-		return wire.Errorf(wire.Busy, "JetStream is taking %v to reply; try again", delay.Round(time.Millisecond)).Because(cause)
+		return SlowReplies(delay, cause)
 	}
 	return wire.Errorf(wire.Unavailable, "JetStream does not answer").With("reason", wire.JetStreamUnavailable).Because(cause)
+}
+
+// SlowReplies returns the Busy error for a call that failed with cause while the server's replies
+// were late by delay.
+func SlowReplies(delay time.Duration, cause error) *wire.Error {
+	return wire.Errorf(wire.Busy, "JetStream is taking %v to reply; try again", delay.Round(time.Millisecond)).Because(cause)
 }

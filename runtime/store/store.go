@@ -30,6 +30,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"sync"
@@ -109,9 +110,7 @@ type Config struct {
 const MemoTTL = 10 * time.Minute
 
 func (c Config) withDefaults() Config {
-	if c.MemoTTL == 0 {
-		c.MemoTTL = MemoTTL
-	}
+	c.MemoTTL = cmp.Or(c.MemoTTL, MemoTTL)
 	if c.Now == nil {
 		c.Now = time.Now
 	}
@@ -134,10 +133,10 @@ type Store[D any] struct {
 	followed Followed // log, if its revisions feed the events stream; otherwise nil
 
 	mu         sync.Mutex
-	queues     map[string]*keyQueue[D]  // queued updates, by key
-	readQueues map[string]*readQueue[D] // reads that wait for a fetch from the leader, by key
-	viewers    []*viewer[D]             // reads that wait for the leader to confirm a cached document
-	confirmers []*confirmer             // running loops that serve viewers
+	queues     map[string]*keyQueue[D] // queued updates, by key
+	readQueues map[string][]*viewer[D] // reads that wait for the next fetch from the leader, by key
+	viewers    []*viewer[D]            // reads that wait for the leader to confirm a cached document
+	confirmers []*confirmer            // running loops that serve viewers
 }
 
 // New returns a store for the bucket behind log. A panic in codec.Decode is treated as a decoding
@@ -155,7 +154,7 @@ func New[D any](log Log, codec Codec[D], cfg Config) *Store[D] {
 		batcher:    &batcher{log: log},
 		followed:   followed,
 		queues:     map[string]*keyQueue[D]{},
-		readQueues: map[string]*readQueue[D]{},
+		readQueues: map[string][]*viewer[D]{},
 	}
 }
 
@@ -208,7 +207,6 @@ func (s *Store[D]) UpdateAlone(ctx context.Context, key string, origin Origin, d
 // submit queues w and arranges for it to be abandoned when its context ends.
 func (s *Store[D]) submit(key string, w *waiter[D]) {
 	if !Awaited(w.ctx) {
-		w.stop = func() bool { return true }
 		w.abandon()
 		return
 	}
@@ -217,13 +215,13 @@ func (s *Store[D]) submit(key string, w *waiter[D]) {
 }
 
 // wait calls the asynchronous function f and blocks until f invokes its callback.
-func wait[D any](f func(callback func(Result[D], error))) (Result[D], error) {
+func wait[R any](f func(callback func(R, error))) (R, error) {
 	type outcome struct {
-		r   Result[D]
+		r   R
 		err error
 	}
 	done := make(chan outcome, 1)
-	f(func(r Result[D], err error) { done <- outcome{r, err} })
+	f(func(r R, err error) { done <- outcome{r, err} })
 	o := <-done
 	return o.r, o.err
 }

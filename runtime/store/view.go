@@ -14,12 +14,6 @@ import (
 // all keys. Any other document is fetched from the leader, with one fetch for all waiting readers
 // of its key.
 
-// readQueue holds the readers that wait for one key to be fetched. Each reader is served by a fetch
-// that starts after the reader arrived.
-type readQueue[D any] struct {
-	waiting []*viewer[D] // readers that the next fetch will serve
-}
-
 // viewer is a pending call of [Store.ViewThen].
 type viewer[D any] struct {
 	key      string
@@ -123,27 +117,24 @@ func (s *Store[D]) startBackupConfirmer() {
 	}
 }
 
-// enqueueRead queues v for a fetch of its key from the leader.
+// enqueueRead queues v for a fetch of its key from the leader. That fetch starts after this call. A
+// key has an entry in s.readQueues, possibly empty, for as long as serveReads runs for the key.
 func (s *Store[D]) enqueueRead(v *viewer[D]) {
 	s.mu.Lock()
-	q, running := s.readQueues[v.key]
-	if !running {
-		q = &readQueue[D]{}
-		s.readQueues[v.key] = q
-	}
-	q.waiting = append(q.waiting, v)
+	waiting, running := s.readQueues[v.key]
+	s.readQueues[v.key] = append(waiting, v)
 	s.mu.Unlock()
 	if !running {
-		go s.serveReads(v.key, q)
+		go s.serveReads(v.key)
 	}
 }
 
-// serveReads fetches key repeatedly until q is empty.
-func (s *Store[D]) serveReads(key string, q *readQueue[D]) {
+// serveReads fetches key repeatedly until no viewer is waiting for it.
+func (s *Store[D]) serveReads(key string) {
 	for {
 		s.mu.Lock()
-		viewers := q.waiting
-		q.waiting = nil
+		viewers := s.readQueues[key]
+		s.readQueues[key] = nil
 		if viewers == nil {
 			delete(s.readQueues, key)
 			s.mu.Unlock()

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/runtime/internal/syncx"
 	"muster/runtime/server"
 	"muster/wire"
 )
@@ -32,12 +33,7 @@ const (
 // watchUnroutable scans for unroutable triggers until ctx is done. They belong to no function, so
 // they appear in the logs and metrics of t's function.
 func (t *Triggers) watchUnroutable(ctx context.Context) {
-	for wait := scanInterval; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(wait):
-		}
+	for wait := scanInterval; syncx.Sleep(ctx, wait); {
 		wait = scanInterval
 		if t.stream.Messages() == 0 {
 			continue

@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"sync"
+
+	"muster/runtime/internal/syncx"
 )
 
 // News is a set of changed names with a wake-up channel. Producers call Add, which never blocks. A
@@ -23,10 +25,7 @@ func (n *News) Add(name string) {
 	n.mu.Lock()
 	n.names[name] = struct{}{}
 	n.mu.Unlock()
-	select {
-	case n.C <- struct{}{}:
-	default:
-	}
+	syncx.Signal(n.C)
 }
 
 // Take empties the set and returns its names in no particular order.

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/runtime/internal/syncx"
 	"muster/runtime/server"
 	"muster/wire"
 )
@@ -133,10 +134,7 @@ func (s *Source) verifyLoop() {
 		a.mu.Unlock()
 		if err != nil {
 			s.link.Log.Debug("cannot verify bucket sequence against the events stream; retrying", "bucket", s.spec.Name, "cause", err)
-			select {
-			case <-closing.Done():
-			case <-time.After(verifyRetryDelay):
-			}
+			syncx.Sleep(closing, verifyRetryDelay)
 		}
 	}
 }
