@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nuid"
 
+	"muster/internal/ctxtime"
 	"muster/runtime/holder"
 	"muster/runtime/internal/reader"
 	"muster/runtime/internal/syncx"
@@ -86,7 +87,7 @@ func (e *extraSubscriptions) run(ctx context.Context) {
 			e.service.log.Warn("replicas are not permitted to exchange heartbeats, so writes slow down as replicas are added; regenerate their NATS users with muster perms", "subject", subject)
 			warned = true
 		}
-		syncx.Sleep(ctx, deniedRetryDelay)
+		ctxtime.Sleep(ctx, deniedRetryDelay)
 	}
 }
 

@@ -16,9 +16,9 @@ import (
 	"github.com/nats-io/nats.go/micro"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"muster/internal/ctxtime"
 	"muster/internal/health"
 	"muster/internal/release"
-	"muster/runtime/internal/syncx"
 	"muster/runtime/spec"
 	"muster/runtime/trigger"
 	"muster/wire"
@@ -154,7 +154,7 @@ func (b *Bus) awaitReady(ctx context.Context, fn Function) {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for fn.Ready != nil && b.link.NC.IsConnected() && slices.ContainsFunc(fn.Ready(), func(c Check) bool { return !c.OK }) {
-		if !syncx.Sleep(ctx, 5*time.Millisecond) {
+		if !ctxtime.Sleep(ctx, 5*time.Millisecond) {
 			return
 		}
 	}
@@ -256,13 +256,13 @@ func (b *Bus) Stop(ctx context.Context, services ...*Service) error {
 		}
 	}
 	for b.link.NC.IsConnected() && b.link.NC.NumSubscriptions() > max(otherSubs, 0) {
-		if !syncx.Sleep(ctx, 5*time.Millisecond) {
+		if !ctxtime.Sleep(ctx, 5*time.Millisecond) {
 			return fmt.Errorf("drain subscriptions: %w", ctx.Err())
 		}
 	}
 	// A subscription counts as drained when its last message is dequeued, which is slightly before
 	// receive has added that message to s.handlers.
-	syncx.Sleep(ctx, 25*time.Millisecond)
+	ctxtime.Sleep(ctx, 25*time.Millisecond)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

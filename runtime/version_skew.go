@@ -10,8 +10,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/micro"
 
+	"muster/internal/ctxtime"
 	"muster/internal/release"
-	"muster/runtime/internal/syncx"
 	"muster/wire"
 )
 
@@ -48,7 +48,7 @@ func (s *Service) watchOlder(ctx context.Context) {
 			s.logOlder(previous, current)
 			previous = current
 		}
-		if !syncx.Sleep(ctx, olderPollInterval) {
+		if !ctxtime.Sleep(ctx, olderPollInterval) {
 			return
 		}
 	}

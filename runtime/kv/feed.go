@@ -12,8 +12,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/ctxtime"
 	"muster/runtime/internal/reader"
-	"muster/runtime/internal/syncx"
 	"muster/runtime/server"
 	"muster/wire"
 )
@@ -188,7 +188,7 @@ func (k *Bucket) startFeed() {
 			k.feedSkips.Store(feedRestartAfter)
 		} else if err != nil && ctx.Err() == nil {
 			k.account.link.Log.Debug("feed ended", "bucket", k.spec.Name, "cause", err)
-			syncx.Sleep(ctx, time.Second) // delay the next feed; until then, callers read from the leader
+			ctxtime.Sleep(ctx, time.Second) // delay the next feed; until then, callers read from the leader
 		}
 	})
 	if !started {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/nats-io/nuid"
 
-	"muster/runtime/internal/syncx"
+	"muster/internal/ctxtime"
 	"muster/runtime/pulse"
 	"muster/runtime/store"
 	"muster/wire"
@@ -77,7 +77,7 @@ func (e Election) Hold(ctx context.Context, work func(ctx context.Context, held 
 		case rev.Revision != seen:
 			seen, seenAt = rev.Revision, time.Now()
 		}
-		syncx.Sleep(ctx, pollInterval)
+		ctxtime.Sleep(ctx, pollInterval)
 	}
 }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/ctxtime"
 	"muster/internal/network"
-	"muster/runtime/internal/syncx"
 	"muster/runtime/pulse"
 	"muster/runtime/server"
 	"muster/wire"
@@ -188,7 +188,7 @@ const removalWait = 400 * time.Millisecond
 // server reports "not found" before it has removed the old files. A resource created under the same
 // name in that window loses its files too: it appears healthy but stores nothing until the server
 // restarts.
-func (l *Link) AwaitRemoval() { syncx.Sleep(l.Closing, removalWait) }
+func (l *Link) AwaitRemoval() { ctxtime.Sleep(l.Closing, removalWait) }
 
 // MakeStream creates a stream. It fails if the server is too old, because an old server silently
 // ignores settings that it does not support.

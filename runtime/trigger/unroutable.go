@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"muster/runtime/internal/syncx"
+	"muster/internal/ctxtime"
 	"muster/runtime/server"
 	"muster/wire"
 )
@@ -33,7 +33,7 @@ const (
 // watchUnroutable scans for unroutable triggers until ctx is done. They belong to no function, so
 // they appear in the logs and metrics of t's function.
 func (t *Triggers) watchUnroutable(ctx context.Context) {
-	for wait := scanInterval; syncx.Sleep(ctx, wait); {
+	for wait := scanInterval; ctxtime.Sleep(ctx, wait); {
 		wait = scanInterval
 		if t.stream.Messages() == 0 {
 			continue

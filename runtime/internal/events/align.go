@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"muster/runtime/internal/syncx"
+	"muster/internal/ctxtime"
 	"muster/runtime/server"
 	"muster/wire"
 )
@@ -134,7 +134,7 @@ func (s *Source) verifyLoop() {
 		a.mu.Unlock()
 		if err != nil {
 			s.link.Log.Debug("cannot verify bucket sequence against the events stream; retrying", "bucket", s.spec.Name, "cause", err)
-			syncx.Sleep(closing, verifyRetryDelay)
+			ctxtime.Sleep(closing, verifyRetryDelay)
 		}
 	}
 }
