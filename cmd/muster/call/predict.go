@@ -32,7 +32,7 @@ func predict(current wire.Declaration, body wire.Apply) (map[string]wire.Agent, 
 		case mustExist && !declared:
 			return nil, wire.Errorf(wire.AgentNotDeclared, "agent %s is not declared", name).With("agent", name)
 		case stored.State == wire.Destroyed && requested.State != wire.Destroyed:
-			return nil, wire.Errorf(wire.AgentDestroyed, "agent %s is destroyed; use create to declare it again", name).With("agent", name)
+			return nil, wire.Errorf(wire.AgentDestroyed, "agent %s is destroyed; use create to reuse the name", name).With("agent", name)
 		}
 		config, err := nextConfig(stored.Config, *requested)
 		if err != nil {
