@@ -8,6 +8,7 @@ import (
 	"golang.org/x/term"
 
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/screen"
 )
 
 // progress is the state of a long-running operation, as `muster watch rack` and
@@ -30,7 +31,7 @@ const (
 )
 
 // painter displays successive progress values. On a terminal it redraws them in place. Otherwise it
-// prints a line for each change.
+// prints a line for each change. It escapes all text, because sleds and hives supply some of it.
 type painter struct {
 	out        io.Writer
 	width      func() int      // returns the terminal's width; nil if out is not a terminal
@@ -80,24 +81,10 @@ func (p *painter) paint(current progress) {
 	text.WriteString("\x1b[J") // erase from the cursor down
 	width := p.width() - 1     // a wrapped line would make drawnLines wrong
 	for _, line := range lines {
-		text.WriteString(truncate(line, width) + "\n")
+		text.WriteString(screen.Cut(line, width) + "\n")
 	}
 	fmt.Fprint(p.out, text.String())
 	p.drawnLines = len(lines)
-}
-
-// truncate removes ASCII control characters from line and shortens it to at most width runes.
-func truncate(line string, width int) string {
-	chars := []rune{}
-	for _, c := range line {
-		if c >= ' ' && c != 0x7f {
-			chars = append(chars, c)
-		}
-	}
-	if len(chars) <= width {
-		return string(chars)
-	}
-	return string(chars[:width-1]) + "…"
 }
 
 // printChanges formats current as a title line, with the bars as name=done/total pairs, and one
@@ -116,7 +103,7 @@ func (p *painter) printChanges(current progress) {
 			text = "  " + text
 		}
 		if !p.lastLines[text] && text != "" {
-			fmt.Fprintln(p.out, text)
+			fmt.Fprintln(p.out, screen.Safe(text))
 		}
 		lines[text] = true
 	}

@@ -77,7 +77,22 @@ func TestWatchRack_OnATerminal(t *testing.T) {
 	if n := strings.Count(first, "\n"); n != 6 || !strings.HasPrefix(out.String(), "\x1b[6A\r\x1b[J") {
 		t.Errorf("%d lines, painted over by %q", n, out)
 	}
-	if !strings.HasSuffix(out.String(), "done\na[31mb\n") {
+	if !strings.HasSuffix(out.String(), "done\na\\x1b[31mb\n") {
 		t.Errorf("got %q", out)
+	}
+}
+
+// Sleds supply the text of their problems. It must be escaped in both display modes, because
+// --causes selects the line mode even on a terminal.
+func TestWatchRack_EscapesSledText(t *testing.T) {
+	status := parseStatus(t, `{"state":"starting","rack":"r2","problems":[
+		{"baseboard":{"part_number":"p","serial_number":"s0"},"problem":"a\u001b[31mb\u009bc\u202ed\ne"}]}`)
+	for mode, width := range map[string]func() int{"lines": nil, "bars": func() int { return 80 }} {
+		out := &strings.Builder{}
+		p := &painter{out: out, width: width}
+		p.paint(progressOf(status))
+		if want := `p:s0: a\x1b[31mb\u009bc\u202ed\ne` + "\n"; !strings.HasSuffix(out.String(), want) {
+			t.Errorf("%s: got %q, want the suffix %q", mode, out, want)
+		}
 	}
 }
