@@ -60,7 +60,7 @@ func (c Command) startEcho(ctx context.Context) (stop func(), err error) {
 	}
 	c.Flags = c.WithEnv()
 	cmd := exec.CommandContext(ctx, self, "bench", "--echo")
-	cmd.Env = append(os.Environ(), "NATS_URL="+c.NATS, "NATS_CREDS="+c.Creds, "NATS_CONTEXT="+c.Context)
+	cmd.Env = append(os.Environ(), "NATS_URL="+c.NATS, "NATS_CREDS="+c.Creds, "NATS_CONTEXT="+c.Context, "NATS_CA="+c.TLSCA, "MUSTER_INBOX_PREFIX="+c.Inbox)
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {
