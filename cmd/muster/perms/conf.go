@@ -168,15 +168,8 @@ func (c Command) writeConf(roles []role, out io.Writer) error {
 	if err := os.MkdirAll(c.Out, 0o700); err != nil {
 		return fmt.Errorf("create the --out directory: %w", err)
 	}
-	keys, err := filepath.Glob(filepath.Join(c.Out, "*"+seedSuffix))
-	if err != nil {
-		return fmt.Errorf("list keys in --out: %w", err)
-	}
-	for _, file := range keys {
-		r, err := parseUserName(strings.TrimSuffix(filepath.Base(file), seedSuffix))
-		if err == nil && !slices.ContainsFunc(roles, func(o role) bool { return o.user() == r.user() }) {
-			roles = append(roles, r)
-		}
+	if roles, err = c.withExistingRoles(roles, seedSuffix); err != nil {
+		return err
 	}
 	var keyMoved []string
 	for _, r := range roles {

@@ -350,7 +350,8 @@ func (a authority) newCredentials(r role) ([]byte, error) {
 }
 
 // writeJWT implements the "jwt" format. It writes accounts.conf if the operator key is present, and
-// credentials and a NATS context for each role. Existing keys and credentials are reused.
+// credentials and a NATS context for each role. If roles is empty, it uses the users that have
+// credentials in --out. Existing keys and credentials are reused.
 func (c Command) writeJWT(roles []role, out io.Writer) error {
 	keys := filepath.Join(c.Out, "keys")
 	if c.hasAccountsConf() && !hasAuthority(keys) {
@@ -369,6 +370,13 @@ func (c Command) writeJWT(roles []role, out io.Writer) error {
 			return err
 		}
 	}
+	all, err := c.withExistingRoles(roles, ".creds")
+	if err != nil {
+		return err
+	}
+	if len(roles) == 0 {
+		roles = all
+	}
 	for _, r := range roles {
 		creds := filepath.Join(c.Out, r.user()+".creds")
 		if !exists(creds) {
@@ -384,7 +392,7 @@ func (c Command) writeJWT(roles []role, out io.Writer) error {
 			return err
 		}
 	}
-	fmt.Fprintf(out, "%d users in %s\n", len(roles), c.Out)
+	fmt.Fprintf(out, "%d users in %s\n", len(all), c.Out)
 	return nil
 }
 

@@ -55,9 +55,7 @@ func (c Command) Run(std cli.Streams) error {
 		if err != nil {
 			return cli.Exit(cli.Usage, fmt.Errorf("--role: %w", err))
 		}
-		if !slices.ContainsFunc(roles, func(o role) bool { return o.user() == r.user() }) {
-			roles = append(roles, r)
-		}
+		roles = addRole(roles, r)
 	}
 	if c.Format == "auto" {
 		c.Format = c.existingFormat()
@@ -79,6 +77,29 @@ func (c Command) Run(std cli.Streams) error {
 	}
 	_, err := std.Out.Write(accountsConf(users))
 	return err
+}
+
+// addRole appends r to roles, unless its user is already there.
+func addRole(roles []role, r role) []role {
+	if slices.ContainsFunc(roles, func(o role) bool { return o.user() == r.user() }) {
+		return roles
+	}
+	return append(roles, r)
+}
+
+// withExistingRoles adds to roles every user that has a key or credentials file in --out. suffix is
+// the extension of those files.
+func (c Command) withExistingRoles(roles []role, suffix string) ([]role, error) {
+	files, err := filepath.Glob(filepath.Join(c.Out, "*"+suffix))
+	if err != nil {
+		return nil, fmt.Errorf("list keys in --out: %w", err)
+	}
+	for _, file := range files {
+		if r, err := parseUserName(strings.TrimSuffix(filepath.Base(file), suffix)); err == nil {
+			roles = addRole(roles, r)
+		}
+	}
+	return roles, nil
 }
 
 // hasAccountsConf reports whether --out contains an accounts.conf from an earlier run.

@@ -170,3 +170,27 @@ func TestPerms_OldFoldersLearnWhoAsks(t *testing.T) {
 		}
 	}
 }
+
+// In the jwt format, the existing users are those with credentials in --out. They are always
+// counted, and a run without --role updates their NATS contexts but not their credentials.
+func TestPerms_JWTRerunFindsExistingUsers(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "users")
+	perms := func(wantUsers string, args ...string) map[string]string {
+		t.Helper()
+		r := muster.Run(append([]string{"perms", "--format", "jwt", "--out", dir}, args...)...)
+		if want := wantUsers + " users in " + dir + "\n"; r.Code != cli.OK || r.Out != want {
+			t.Errorf("%v: got %+v, want %q", args, r, want)
+		}
+		return clitest.Files(t, dir)
+	}
+	before := perms("2", "--role", "operator", "--role", "hive:h1")
+	const url = "nats://127.0.0.1:4333"
+	after := perms("2", "--url", url)
+	if after["hive.h1.creds"] != before["hive.h1.creds"] {
+		t.Error("the rerun replaced the credentials")
+	}
+	if !strings.Contains(after["hive.h1.json"], url) {
+		t.Errorf("the context lacks the new URL: %s", after["hive.h1.json"])
+	}
+	perms("3", "--role", "hive:h1", "--role", "hive:h2")
+}
