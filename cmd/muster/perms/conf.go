@@ -198,7 +198,7 @@ func (c Command) writeConf(roles []role, out io.Writer) error {
 	}
 	fmt.Fprintf(out, "%d users in %s\n", len(users), file)
 	for _, user := range keyMoved {
-		fmt.Fprintf(out, "%s already exists, but its key is not in this directory; the existing key remains valid", user)
+		fmt.Fprintf(out, "%s already exists, but its key is not in this directory; the existing key remains valid\n", user)
 	}
 	return nil
 }

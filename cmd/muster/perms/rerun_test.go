@@ -56,7 +56,7 @@ func TestPerms_UsersStayWithoutTheirKeys(t *testing.T) {
 		t.Errorf("with another hive %v are let in, before %v", after, before)
 	}
 	again, out := perms("--role", "hive:h1")
-	if !maps.Equal(again, after) || !strings.Contains(out, "hive.h1") {
+	if !maps.Equal(again, after) || !strings.Contains(out, "hive.h1") || !strings.HasSuffix(out, "\n") {
 		t.Errorf("a hive that is there already: %v are let in, before %v; it says %s", again, after, out)
 	}
 
