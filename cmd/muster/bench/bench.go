@@ -78,6 +78,10 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 		defer nc.Close()
 		b.conns = append(b.conns, nc)
 	}
+	var err error
+	if b.js, err = jetstream.New(b.conns[0]); err != nil {
+		return err
+	}
 	stopEcho, err := c.startEcho(ctx)
 	if err != nil {
 		return err
@@ -100,7 +104,8 @@ type benchmark struct {
 	prefix  string // unique to this run; begins the name of every hive, rack and service
 	std     cli.Streams
 	conns   []*nats.Conn
-	samples map[string]*sample // by workload name
+	js      jetstream.JetStream // on conns[0]
+	samples map[string]*sample  // by workload name
 }
 
 func (b *benchmark) run(ctx context.Context) (err error) {
@@ -135,19 +140,15 @@ func (b *benchmark) run(ctx context.Context) (err error) {
 // rows all callers use the same one. In the closures, i is the caller's index and n counts its
 // requests.
 func (b *benchmark) workloads(ctx context.Context) ([]workload, error) {
-	js, err := jetstream.New(b.conns[0])
+	raw, err := b.newRawUpdater(ctx, plainBucket)
 	if err != nil {
 		return nil, err
 	}
-	raw, err := b.newRawUpdater(ctx, js, plainBucket)
+	sourced, err := b.newRawUpdater(ctx, sourcedBucket)
 	if err != nil {
 		return nil, err
 	}
-	sourced, err := b.newRawUpdater(ctx, js, sourcedBucket)
-	if err != nil {
-		return nil, err
-	}
-	if err := b.createSourcingStream(ctx, js); err != nil {
+	if err := b.createSourcingStream(ctx); err != nil {
 		return nil, err
 	}
 	hive := func(i int) string { return b.prefix + "-" + strconv.Itoa(i) }
@@ -170,6 +171,8 @@ func (b *benchmark) workloads(ctx context.Context) ([]workload, error) {
 		return b.request(i, echoSubject, []byte(`{"state":"up","reply":"brief"}`))
 	}
 	sized := func(i, _ int) (*nats.Msg, error) { return b.request(i, sizedSubject, nil) }
+	lookupSubject := wire.Subject(wire.Resolve, "lookup", b.prefix)
+	lookup := func(i, _ int) (*nats.Msg, error) { return b.request(i, lookupSubject, nil) }
 	fixedAgent := func(int) string { return "one" }
 	// oncePerCaller turns a request into a setup step that sends it once for each caller.
 	oncePerCaller := func(do func(i, n int) (*nats.Msg, error)) func() error {
@@ -195,9 +198,12 @@ func (b *benchmark) workloads(ctx context.Context) ([]workload, error) {
 	toEcho := func(name string) func() string {
 		return func() string { return fmt.Sprintf("%.2f of echo", rate(name)/rate("echo")) }
 	}
-	events := b.newEventWaiter(js)
+	events := &eventWaiter{b: b, signals: map[string]chan struct{}{}, sent: map[int]int{}}
 	compareTrigger := func() string {
 		return fmt.Sprintf("%.2f of declare.set", rate("trigger, own hives")/rate("declare.set, own hives"))
+	}
+	compareLookup := func() string {
+		return fmt.Sprintf("%s, %.2f of an answer of its size", toEcho(lookupWorkload)(), rate(lookupWorkload)/rate("answer of 490 bytes"))
 	}
 	compareLatency := func() string {
 		ratio := func(update string) float64 {
@@ -214,11 +220,7 @@ func (b *benchmark) workloads(ctx context.Context) ([]workload, error) {
 		{name: "declare.view, one hive", callers: b.Callers, do: view(func(int) string { return hive(0) }), compare: toEcho("declare.view, one hive"), prepare: oncePerCaller(set(hive, fixedAgent))},
 		{name: "declare.view, own hives", callers: b.Callers, do: view(hive), compare: toEcho("declare.view, own hives"), prepare: oncePerCaller(set(hive, fixedAgent))},
 		{name: "answer of 490 bytes", callers: b.Callers, do: sized},
-		b.lookupWorkload(func(name string) func() string {
-			return func() string {
-				return fmt.Sprintf("%s, %.2f of an answer of its size", toEcho(name)(), rate(name)/rate("answer of 490 bytes"))
-			}
-		}),
+		{name: lookupWorkload, callers: b.Callers, do: lookup, compare: compareLookup, prepare: b.registerService},
 		{name: "echo, one caller", callers: 1, do: echo},
 		{name: "KV update, one caller", callers: 1, do: raw},
 		{name: "KV update followed, one caller", callers: 1, do: sourced},

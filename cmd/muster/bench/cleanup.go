@@ -18,20 +18,16 @@ import (
 func (b *benchmark) cleanUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	js, err := jetstream.New(b.conns[0])
-	if err != nil {
-		return err
-	}
 	for _, name := range []string{sourcingStream, wire.BucketStream(sourcedBucket), wire.BucketStream(plainBucket)} {
-		if err := js.DeleteStream(ctx, name); err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
+		if err := b.js.DeleteStream(ctx, name); err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
 			return fmt.Errorf("delete stream %s: %w", name, err)
 		}
 	}
-	declarations, err := js.Stream(ctx, wire.BucketStream(wire.BucketWanted))
+	declarations, err := b.js.Stream(ctx, wire.BucketStream(wire.BucketWanted))
 	if err != nil {
 		return fmt.Errorf("remove the benchmark's hives: %w", err)
 	}
-	events, err := js.Stream(ctx, wire.StreamEvents)
+	events, err := b.js.Stream(ctx, wire.StreamEvents)
 	if err != nil {
 		return fmt.Errorf("remove the benchmark's events: %w", err)
 	}
@@ -60,7 +56,7 @@ func (b *benchmark) cleanUp(ctx context.Context) error {
 			return fmt.Errorf("remove the benchmark's events: %w", err)
 		}
 	}
-	return b.removeRacks(ctx, js)
+	return b.removeRacks(ctx)
 }
 
 // eventsLag is the time allowed for messages still in flight, which awaitLastEvent cannot see.

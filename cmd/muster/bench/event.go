@@ -27,19 +27,14 @@ const triggerCallers = 8
 // eventWaiter receives hive events and wakes the caller that is waiting for each.
 type eventWaiter struct {
 	b       *benchmark
-	js      jetstream.JetStream
 	mu      sync.Mutex
 	signals map[string]chan struct{} // by hive name; signaled when an event arrives
 	sent    map[int]int              // number of triggers sent, by caller
 }
 
-func (b *benchmark) newEventWaiter(js jetstream.JetStream) *eventWaiter {
-	return &eventWaiter{b: b, js: js, signals: map[string]chan struct{}{}, sent: map[int]int{}}
-}
-
 // consume receives events through a JetStream consumer until stop is called.
 func (e *eventWaiter) consume(ctx context.Context) (stop func(), err error) {
-	c, err := e.js.OrderedConsumer(ctx, wire.StreamEvents, jetstream.OrderedConsumerConfig{
+	c, err := e.b.js.OrderedConsumer(ctx, wire.StreamEvents, jetstream.OrderedConsumerConfig{
 		FilterSubjects: []string{wire.EventSubject(wire.EventKind(wire.EventHiveDeclared), "*")},
 		DeliverPolicy:  jetstream.DeliverNewPolicy,
 	})

@@ -132,19 +132,13 @@ func (b *benchmark) startSleds(ctx context.Context, n int) (_ func(), err error)
 		running.Go(func() {
 			c := sled.Config{Baseboard: b.baseboard(i), Dir: filepath.Join(dir, strconv.Itoa(i)), Bus: bus, Log: log, Output: io.Discard}
 			err := sled.Run(ctx, c)
-			closeCtx, cancelClose := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
-			defer cancelClose()
-			if err = errors.Join(err, bus.Close(closeCtx)); err != nil && ctx.Err() == nil {
+			if err = errors.Join(err, connection.CloseBus(bus, 2*time.Second)); err != nil && ctx.Err() == nil {
 				fmt.Fprintf(b.std.Err, "sled %v: %v\n", c.Baseboard, err)
 			}
 		})
 	}
-	js, err := jetstream.New(b.conns[0])
-	if err != nil {
-		return nil, err
-	}
 	announced := map[string]bool{}
-	return stop, b.watchKeys(ctx, js, wire.BucketSleds, []string{b.prefix + ".*"}, func() {}, func(e jetstream.KeyValueEntry) bool {
+	return stop, b.watchKeys(ctx, wire.BucketSleds, []string{b.prefix + ".*"}, func() {}, func(e jetstream.KeyValueEntry) bool {
 		announced[e.Key()] = true
 		return len(announced) == n
 	})
@@ -153,8 +147,8 @@ func (b *benchmark) startSleds(ctx context.Context, n int) (_ func(), err error)
 // watchKeys watches keys in bucket. It calls onStart once the watch is established, and then
 // onEntry for each current value and each update. It returns when onEntry returns true, or fails
 // after joinTimeout.
-func (b *benchmark) watchKeys(ctx context.Context, js jetstream.JetStream, bucket string, keys []string, onStart func(), onEntry func(jetstream.KeyValueEntry) (done bool)) error {
-	kv, err := js.KeyValue(ctx, bucket)
+func (b *benchmark) watchKeys(ctx context.Context, bucket string, keys []string, onStart func(), onEntry func(jetstream.KeyValueEntry) (done bool)) error {
+	kv, err := b.js.KeyValue(ctx, bucket)
 	if err != nil {
 		return cli.Exit(cli.Unavailable, fmt.Errorf("open bucket %s (is muster serve running?): %w", bucket, err))
 	}
@@ -185,10 +179,6 @@ func (b *benchmark) watchKeys(ctx context.Context, js jetstream.JetStream, bucke
 // joinOnce starts a join for each rack, waits until all of them await completion, and adds the
 // measurements to result. It always resets the racks afterwards, so that the sleds can join again.
 func (b *benchmark) joinOnce(ctx context.Context, w joinWorkload, result *joinResult) (err error) {
-	js, err := jetstream.New(b.conns[0])
-	if err != nil {
-		return err
-	}
 	racks := make([]string, w.racks)
 	for i := range racks {
 		racks[i] = b.rack(i)
@@ -210,7 +200,7 @@ func (b *benchmark) joinOnce(ctx context.Context, w joinWorkload, result *joinRe
 		starts.Go(start)
 	}
 	revisions, awaiting := map[string]int{}, map[string]bool{}
-	watchErr := b.watchKeys(ctx, js, wire.BucketRacks, racks, begin, func(e jetstream.KeyValueEntry) bool {
+	watchErr := b.watchKeys(ctx, wire.BucketRacks, racks, begin, func(e jetstream.KeyValueEntry) bool {
 		var r struct {
 			State join.State `json:"state"`
 		}
@@ -278,14 +268,14 @@ func (b *benchmark) joinRequest(subnet string, first, n int) ([]byte, error) {
 
 // removeRacks purges the benchmark's racks, sleds and network configs, including those left by an
 // interrupted join.
-func (b *benchmark) removeRacks(ctx context.Context, js jetstream.JetStream) error {
+func (b *benchmark) removeRacks(ctx context.Context) error {
 	keys := map[string][]string{wire.BucketSleds: {b.prefix + ".*"}}
 	for i := range b.Racks {
 		keys[wire.BucketRacks] = append(keys[wire.BucketRacks], b.rack(i), wire.SubnetKey(b.subnet(i)))
 		keys[wire.BucketNetworks] = append(keys[wire.BucketNetworks], b.rack(i)+".*")
 	}
 	for bucket, bucketKeys := range keys {
-		s, err := js.Stream(ctx, wire.BucketStream(bucket))
+		s, err := b.js.Stream(ctx, wire.BucketStream(bucket))
 		if errors.Is(err, jetstream.ErrStreamNotFound) {
 			continue // the join service is not deployed
 		}

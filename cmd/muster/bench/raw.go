@@ -18,8 +18,8 @@ import (
 // createSourcingStream creates a stream that copies every write to sourcedBucket, with the same
 // configuration as the stream MUSTER_EVENTS, which copies Muster's buckets. Updates to
 // sourcedBucket then show what a raw write costs when every change is also stored as an event.
-func (b *benchmark) createSourcingStream(ctx context.Context, js jetstream.JetStream) error {
-	s, err := js.Stream(ctx, wire.StreamEvents)
+func (b *benchmark) createSourcingStream(ctx context.Context) error {
+	s, err := b.js.Stream(ctx, wire.StreamEvents)
 	if err != nil {
 		return cli.Exit(cli.Unavailable, fmt.Errorf("open stream %s (is muster serve running?): %w", wire.StreamEvents, err))
 	}
@@ -34,7 +34,7 @@ func (b *benchmark) createSourcingStream(ctx context.Context, js jetstream.JetSt
 	if cfg.RePublish != nil {
 		cfg.RePublish = &jetstream.RePublish{Source: sourcingSubjects, Destination: sourcingSubjects}
 	}
-	if _, err := js.CreateOrUpdateStream(ctx, cfg); err != nil {
+	if _, err := b.js.CreateOrUpdateStream(ctx, cfg); err != nil {
 		return fmt.Errorf("create stream %s: %w", sourcingStream, err)
 	}
 	return nil
@@ -42,14 +42,14 @@ func (b *benchmark) createSourcingStream(ctx context.Context, js jetstream.JetSt
 
 // newRawUpdater creates a bucket with the same configuration as Muster's bucket of desired state.
 // It returns a workload function that makes one compare-and-set update of caller i's own key.
-func (b *benchmark) newRawUpdater(ctx context.Context, js jetstream.JetStream, bucket string) (func(i, n int) (*nats.Msg, error), error) {
-	s, err := js.Stream(ctx, wire.BucketStream(wire.BucketWanted))
+func (b *benchmark) newRawUpdater(ctx context.Context, bucket string) (func(i, n int) (*nats.Msg, error), error) {
+	s, err := b.js.Stream(ctx, wire.BucketStream(wire.BucketWanted))
 	if err != nil {
 		return nil, cli.Exit(cli.Unavailable, fmt.Errorf("open bucket %s (is muster serve running?): %w", wire.BucketWanted, err))
 	}
 	cfg := s.CachedInfo().Config
 	cfg.Name, cfg.Subjects, cfg.Description = wire.BucketStream(bucket), []string{wire.BucketSubjects(bucket)}, "muster bench; may be deleted"
-	if _, err := js.CreateOrUpdateStream(ctx, cfg); err != nil {
+	if _, err := b.js.CreateOrUpdateStream(ctx, cfg); err != nil {
 		return nil, fmt.Errorf("create bucket %s: %w", bucket, err)
 	}
 	kvs := make([]jetstream.KeyValue, numConns)

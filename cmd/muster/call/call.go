@@ -11,7 +11,6 @@ package call
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -120,7 +119,7 @@ func (c Command) readBody(ctx context.Context, std cli.Streams, subject string, 
 		return []byte(c.Body), nil
 	}
 	if c.File != nil && c.Body != "" {
-		return nil, cli.Exit(cli.Usage, errors.New("pass either a body argument or -f, not both"))
+		return nil, usageErrorf("pass either a body argument or -f, not both")
 	}
 	src := bodySource{file: c.File, keys: c.bgpKeys}
 	for _, fn := range functions.Values() {

@@ -229,13 +229,10 @@ func fileReader(ctx context.Context, stdin io.Reader) form.Files {
 			return nil, errors.New("the file name after @ is missing; check for an unset shell variable")
 		}
 		text, err := readUpTo(ctx, name, stdin, manifest.MaxFile)
-		switch {
-		case err != nil:
-			return nil, err
-		case len(text) > manifest.MaxFile:
+		if err == nil && len(text) > manifest.MaxFile {
 			return nil, fmt.Errorf("%s is larger than %d bytes", name, manifest.MaxFile)
 		}
-		return text, nil
+		return text, err
 	}
 }
 

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -26,9 +27,7 @@ func (w *stdoutWriter) Write(b []byte) (int, error) {
 	n, err := w.Writer.Write(b)
 	if err != nil {
 		w.mu.Lock()
-		if w.firstErr == nil {
-			w.firstErr = err
-		}
+		w.firstErr = cmp.Or(w.firstErr, err)
 		w.mu.Unlock()
 		if !w.isDaemon {
 			w.cancel()

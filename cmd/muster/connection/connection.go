@@ -16,6 +16,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/nats-io/nats.go"
@@ -23,6 +24,7 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/perms"
 	"muster/internal/network"
+	"muster/runtime"
 )
 
 // Flags are the connection flags shared by all commands that use NATS.
@@ -55,7 +57,7 @@ func (c Flags) WithEnv() Flags {
 func (c Flags) Dial(options ...nats.Option) (*nats.Conn, error) {
 	s, err := c.settings()
 	if err == nil {
-		err = s.rejectJetStreamOverrides()
+		err = s.reject("connect directly to the servers that host Muster's JetStream", "jetstream_domain", "jetstream_api_prefix", "jetstream_event_prefix")
 	}
 	if err != nil {
 		return nil, err
@@ -130,8 +132,7 @@ func (s setting) validateServerURL(server string) error {
 		return s.errorf("has a server URL with an unsupported scheme; use nats://, tls://, ws:// or wss://")
 	case !wellFormed:
 		return s.errorf("has a server URL with an invalid host; use the form nats://127.0.0.1:4222, and separate servers with commas")
-	}
-	if seedLikeHost.MatchString(u.Hostname()) {
+	case seedLikeHost.MatchString(u.Hostname()):
 		return s.errorf("has a private key in place of a server's host name")
 	}
 	return nil
@@ -169,6 +170,14 @@ func DialFailed(err error) error {
 		return e
 	}
 	return cli.Exit(cli.Unavailable, fmt.Errorf("connect to NATS: %w; check that the server is running, and set its address and your credentials with --context, or with --nats, --creds and --tlsca", err))
+}
+
+// CloseBus closes bus, a NATS connection, and waits at most timeout for its pending messages. It
+// takes no context, because a command's context has usually ended by then.
+func CloseBus(bus *runtime.Bus, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	return bus.Close(ctx)
 }
 
 // setInboxPrefix is a [nats.Option] that selects the inbox prefix of a user created by muster

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"os/user"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -51,12 +52,8 @@ func homeDir() string {
 // passwords that may be either. The 1Password scheme op:// counts as a reference, so that read
 // rejects it instead of the client sending it as a password.
 func (s setting) isReference() bool {
-	for _, scheme := range []string{"data:", "env://", "file://", "nsc://", "op://"} {
-		if strings.HasPrefix(s.value, scheme) {
-			return true
-		}
-	}
-	return false
+	schemes := []string{"data:", "env://", "file://", "nsc://", "op://"}
+	return slices.ContainsFunc(schemes, func(scheme string) bool { return strings.HasPrefix(s.value, scheme) })
 }
 
 // read returns the data that the setting refers to.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -92,10 +93,8 @@ func (c Flags) settings() (settings, error) {
 			}
 		}
 	}
-	for field, override := range overrides {
-		s[field] = override
-	}
-	return s, s.rejectUnsupported()
+	maps.Copy(s, overrides)
+	return s, s.reject("set cert and key to the certificate's files", "windows_cert_store")
 }
 
 // trim removes surrounding white space, such as a newline left by a file or template. It rejects a
@@ -111,20 +110,12 @@ func (s *setting) trim() error {
 	return nil
 }
 
-// rejectUnsupported returns an error for a setting that would otherwise be silently ignored.
-func (s settings) rejectUnsupported() error {
-	if entry, ok := s["windows_cert_store"]; ok {
-		return entry.errorf("is not supported; remove it, and set cert and key to the certificate's files")
-	}
-	return nil
-}
-
-// rejectJetStreamOverrides returns an error if the context selects another JetStream domain or
-// prefix.
-func (s settings) rejectJetStreamOverrides() error {
-	for _, field := range []string{"jetstream_domain", "jetstream_api_prefix", "jetstream_event_prefix"} {
+// reject returns an error if s has one of the given fields, which Muster does not support and would
+// otherwise silently ignore. advice tells the user what to do instead.
+func (s settings) reject(advice string, fields ...string) error {
+	for _, field := range fields {
 		if entry, ok := s[field]; ok {
-			return entry.errorf("is not supported; remove it, and connect directly to the servers that host Muster's JetStream")
+			return entry.errorf("is not supported; remove it, and %s", advice)
 		}
 	}
 	return nil
@@ -134,9 +125,7 @@ func (s settings) rejectJetStreamOverrides() error {
 // file path. If it is empty, the nats CLI's selected context is loaded, if there is one.
 func (s settings) loadContext(context setting) error {
 	file := context.value
-	if strings.ContainsRune(file, filepath.Separator) || strings.HasSuffix(file, ".json") {
-		context.source += " names a NATS context that"
-	} else {
+	if !strings.ContainsRune(file, filepath.Separator) && !strings.HasSuffix(file, ".json") {
 		config := os.Getenv("XDG_CONFIG_HOME")
 		if config == "" {
 			home := homeDir()
@@ -157,8 +146,8 @@ func (s settings) loadContext(context setting) error {
 			return context.errorf("is not a valid NATS context name; list contexts with nats context ls")
 		}
 		file = filepath.Join(config, "context", file+".json")
-		context.source += " names a NATS context that"
 	}
+	context.source += " names a NATS context that"
 	text, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return context.errorf("does not exist; list contexts with nats context ls")

@@ -77,12 +77,9 @@ func validHost(host string) bool {
 	return len(host) <= 253 && hostName.MatchString(host)
 }
 
-// openHive validates the flags and opens a hive, which the caller must run and close. out receives
+// openHive opens a hive, which the caller must run and close. The flags must be valid. out receives
 // the output of the shell commands that the hive runs.
 func (f hiveFlags) openHive(name, store string, bus *runtime.Bus, log *slog.Logger, out io.Writer) (*hive.Hive, error) {
-	if err := f.validate(store); err != nil {
-		return nil, err
-	}
 	c := hive.Config{
 		Name: name, OnChange: f.OnChange, Check: f.Check, Store: store, Run: f.Runs, OfflineStart: f.OfflineStart,
 		Address: f.Address, Bus: bus, Log: log, Output: out,
@@ -123,7 +120,7 @@ func (c Hive) Run(ctx context.Context, std cli.Streams) error {
 		defer h.Close() //nolint:errcheck // the process is exiting
 	}
 	host.Run(ctx)
-	return closeBus(ctx, bus, 5*time.Second)
+	return connection.CloseBus(bus, 5*time.Second)
 }
 
 // listenHTTP serves the readiness checks and the metrics in reg at addr, and prints the URL to out.
@@ -135,11 +132,4 @@ func listenHTTP(addr cli.Address, reg *prometheus.Registry, out io.Writer, check
 		fmt.Fprintf(out, "http=http://%s\n", h.Addr)
 	}
 	return h, err
-}
-
-// closeBus closes the NATS connection, allowing it up to timeout even if ctx has already ended.
-func closeBus(ctx context.Context, bus *runtime.Bus, timeout time.Duration) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
-	defer cancel()
-	return bus.Close(ctx)
 }

@@ -87,7 +87,7 @@ func (c sledRun) Run(ctx context.Context, std cli.Streams) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, closeBus(ctx, bus, sledCloseTimeout)) }()
+	defer func() { err = errors.Join(err, connection.CloseBus(bus, sledCloseTimeout)) }()
 	reg := prometheus.NewRegistry()
 	s, err := sled.New(sled.Config{
 		Baseboard: baseboard, Dir: c.Store, OnStart: c.OnStart, OnNetwork: c.OnNetwork, OnLeave: c.OnLeave,
@@ -158,7 +158,7 @@ func (c sledRun) startHive(ctx context.Context, log *slog.Logger, std cli.Stream
 	var running sync.WaitGroup
 	running.Go(func() {
 		host.Run(ctx)
-		if err := errors.Join(closeBus(ctx, bus, sledCloseTimeout), host.Close()); err != nil {
+		if err := errors.Join(connection.CloseBus(bus, sledCloseTimeout), host.Close()); err != nil {
 			log.Warn("the hive did not shut down cleanly", "cause", err)
 		}
 	})
@@ -195,7 +195,7 @@ func (c sledUnlock) Run(ctx context.Context, std cli.Streams) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, closeBus(ctx, bus, sledCloseTimeout)) }()
+	defer func() { err = errors.Join(err, connection.CloseBus(bus, sledCloseTimeout)) }()
 	unlockCtx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	u, err := sled.Unlock(unlockCtx, c.Store, baseboard, bus)

@@ -6,6 +6,7 @@
 package manual
 
 import (
+	"cmp"
 	"context"
 	"embed"
 	"fmt"
@@ -102,10 +103,7 @@ func parsePartial(root *kong.Node, words []string) *partialCommand {
 // flags returns the visible flags of the command, including inherited flags and those of its
 // default subcommand.
 func (p *partialCommand) flags() []*kong.Flag {
-	if p.cmd.DefaultCmd != nil {
-		return slices.Concat(p.cmd.DefaultCmd.AllFlags(true)...)
-	}
-	return slices.Concat(p.cmd.AllFlags(true)...)
+	return slices.Concat(cmp.Or(p.cmd.DefaultCmd, p.cmd).AllFlags(true)...)
 }
 
 // findFlag returns the flag that word names, as in "--output" or "-o", or nil.

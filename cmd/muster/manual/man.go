@@ -1,6 +1,7 @@
 package manual
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -52,11 +53,7 @@ func (p *manPage) writeCommand(cmd *kong.Node) {
 	if cmd.Hidden {
 		return
 	}
-	runnable := cmd
-	if cmd.DefaultCmd != nil {
-		runnable = cmd.DefaultCmd
-	}
-	if runnable.Leaf() {
+	if runnable := cmp.Or(cmd.DefaultCmd, cmd); runnable.Leaf() {
 		fmt.Fprintf(p, ".SS %s\n", escapeRoff(cmd.FullPath()+strings.TrimPrefix(runnable.Summary(), runnable.Path())))
 		p.writeText(cmd.Help + "\n\n" + runnable.Detail)
 		for _, arg := range runnable.Positional {

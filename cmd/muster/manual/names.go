@@ -1,6 +1,7 @@
 package manual
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"os"
@@ -100,12 +101,7 @@ func (p *partialCommand) expandedFlag(flag string) string {
 	if strings.HasPrefix(word, "~/") {
 		word = "$HOME" + word[1:]
 	}
-	return os.Expand(word, func(name string) string {
-		if value := os.Getenv(name); value != "" {
-			return value
-		}
-		return "$" + name
-	})
+	return os.Expand(word, func(name string) string { return cmp.Or(os.Getenv(name), "$"+name) })
 }
 
 // cursorBefore returns a page cursor that skips most names before prefix: a valid name that sorts

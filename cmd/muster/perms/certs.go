@@ -9,7 +9,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"math/big"
 	"net"
 	"os"
 	"path/filepath"
@@ -153,13 +152,9 @@ func (c Certs) loadOrCreateCA(now time.Time) (*x509.Certificate, *ecdsa.PrivateK
 	return ca, key, nil
 }
 
-// issue signs cert for key with the CA, and writes NAME.crt and NAME.key to c.Dir.
+// issue signs cert for key with the CA, and writes NAME.crt and NAME.key to c.Dir. Package x509
+// chooses a random serial number.
 func (c Certs) issue(name string, cert, ca *x509.Certificate, key, caKey *ecdsa.PrivateKey) error {
-	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
-	if err != nil {
-		return fmt.Errorf("generate serial number: %w", err)
-	}
-	cert.SerialNumber = serial
 	cert.NotBefore = time.Now().Add(-time.Hour) // allow for clock skew
 	der, err := x509.CreateCertificate(rand.Reader, cert, ca, key.Public(), caKey)
 	if err != nil {

@@ -182,11 +182,7 @@ func (c Command) writeConf(roles []role, out io.Writer) error {
 		if err != nil {
 			return err
 		}
-		public, err := key.PublicKey()
-		if err != nil {
-			return fmt.Errorf("read key %s: %w", file, err)
-		}
-		users[r.user()] = confUser{r, public}
+		users[r.user()] = confUser{r, key.public}
 		if err := c.writeContext(r, natscontext.Settings{NKey: file}); err != nil {
 			return err
 		}

@@ -98,11 +98,10 @@ func (s scope) userScope(key string) *jwt.UserScope {
 // generate the server configuration. Without that key it can only create users, for which it needs
 // a signing key and the public key of that key's account.
 type authority struct {
-	operator, system nkeys.KeyPair            // keys of the operator and system account; nil without operator.nk
-	operatorJWT      string                   // reused, because a running server rejects a reload that changes it
-	public           map[string]string        // public keys, by account or scope name
-	accounts         map[string]nkeys.KeyPair // private account keys that are present, by account name
-	signing          map[string]nkeys.KeyPair // private signing keys that are present, by scope name
+	operator, system keyPair            // keys of the operator and system account; zero without operator.nk
+	operatorJWT      string             // reused, because a running server rejects a reload that changes it
+	accounts         map[string]keyPair // by account name
+	signing          map[string]keyPair // by scope name
 }
 
 // accountFiles maps each account to the base name of its key files.
@@ -128,25 +127,18 @@ func openAuthority(dir string) (a authority, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return a, fmt.Errorf("create the keys directory: %w", err)
 	}
-	loadKey := func(name string, create func() (nkeys.KeyPair, error)) nkeys.KeyPair {
-		k, kErr := loadOrCreateKey(filepath.Join(dir, name+seedSuffix), create)
-		err = errors.Join(err, kErr)
-		return k
+	collectErr := func(key keyPair, keyErr error) keyPair {
+		err = errors.Join(err, keyErr)
+		return key
 	}
-	a.operator, a.system = loadKey("operator", nkeys.CreateOperator), loadKey("system", nkeys.CreateAccount)
-	a.public, a.accounts, a.signing = map[string]string{}, map[string]nkeys.KeyPair{}, map[string]nkeys.KeyPair{}
-	loadPair := func(pairs map[string]nkeys.KeyPair, name, file string) {
-		pair, public, kErr := loadOrCreateAccountKey(filepath.Join(dir, file))
-		err = errors.Join(err, kErr)
-		if a.public[name] = public; pair != nil {
-			pairs[name] = pair
-		}
-	}
+	a.operator = collectErr(loadOrCreateKey(filepath.Join(dir, "operator"+seedSuffix), nkeys.CreateOperator))
+	a.system = collectErr(loadOrCreateKey(filepath.Join(dir, "system"+seedSuffix), nkeys.CreateAccount))
+	a.accounts, a.signing = map[string]keyPair{}, map[string]keyPair{}
 	for account, file := range accountFiles {
-		loadPair(a.accounts, account, file)
+		a.accounts[account] = collectErr(loadOrCreateAccountKey(filepath.Join(dir, file)))
 	}
 	for name := range allScopes() {
-		loadPair(a.signing, name, "signs."+name)
+		a.signing[name] = collectErr(loadOrCreateAccountKey(filepath.Join(dir, "signs."+name)))
 	}
 	if err != nil {
 		return a, err
@@ -157,18 +149,16 @@ func openAuthority(dir string) (a authority, err error) {
 
 // loadOrCreateAccountKey loads or generates an account or signing key, and writes its public key
 // next to it; file has no extension. If only the public key exists, the private key was moved
-// elsewhere and pair is nil. The key is not replaced, because existing users depend on it.
-func loadOrCreateAccountKey(file string) (pair nkeys.KeyPair, public string, err error) {
+// elsewhere and the result lacks it. The key is not replaced, because existing users depend on it.
+func loadOrCreateAccountKey(file string) (keyPair, error) {
 	if data, err := os.ReadFile(file + publicSuffix); err == nil && !exists(file+seedSuffix) {
-		return nil, string(bytes.TrimSpace(data)), nil
+		return keyPair{public: string(bytes.TrimSpace(data))}, nil
 	}
-	if pair, err = loadOrCreateKey(file+seedSuffix, nkeys.CreateAccount); err != nil {
-		return nil, "", err
+	key, err := loadOrCreateKey(file+seedSuffix, nkeys.CreateAccount)
+	if err != nil {
+		return key, err
 	}
-	if public, err = pair.PublicKey(); err != nil {
-		return nil, "", fmt.Errorf("read key %s: %w", file, err)
-	}
-	return pair, public, writePrivateFile(file+publicSuffix, []byte(public+"\n"))
+	return key, writePrivateFile(file+publicSuffix, []byte(key.public+"\n"))
 }
 
 // loadOrCreateOperatorJWT reads the operator's JWT from file, or signs a new one and saves it
@@ -177,15 +167,8 @@ func (a authority) loadOrCreateOperatorJWT(file string) (string, error) {
 	if token, err := os.ReadFile(file); err == nil {
 		return string(bytes.TrimSpace(token)), nil
 	}
-	public, err := a.operator.PublicKey()
-	if err != nil {
-		return "", fmt.Errorf("read the operator's key: %w", err)
-	}
-	c := jwt.NewOperatorClaims(public)
-	c.Name = "muster"
-	if c.SystemAccount, err = a.system.PublicKey(); err != nil {
-		return "", fmt.Errorf("read the system account's key: %w", err)
-	}
+	c := jwt.NewOperatorClaims(a.operator.public)
+	c.Name, c.SystemAccount = "muster", a.system.public
 	token, err := c.Encode(a.operator)
 	if err != nil {
 		return "", fmt.Errorf("sign the operator JWT: %w", err)
@@ -196,15 +179,15 @@ func (a authority) loadOrCreateOperatorJWT(file string) (string, error) {
 // openSigningKeys returns an authority without an operator. It loads each signing key in dir whose
 // account's public key is also there.
 func openSigningKeys(dir string) (authority, error) {
-	a := authority{public: map[string]string{}, signing: map[string]nkeys.KeyPair{}}
+	a := authority{accounts: map[string]keyPair{}, signing: map[string]keyPair{}}
 	for account, file := range accountFiles {
 		if public, err := os.ReadFile(filepath.Join(dir, file+publicSuffix)); err == nil {
-			a.public[account] = string(bytes.TrimSpace(public))
+			a.accounts[account] = keyPair{public: string(bytes.TrimSpace(public))}
 		}
 	}
 	for name, s := range allScopes() {
 		file := filepath.Join(dir, "signs."+name+seedSuffix)
-		if !exists(file) || a.public[s.account] == "" {
+		if !exists(file) || a.accounts[s.account].public == "" {
 			continue
 		}
 		key, err := loadOrCreateKey(file, nkeys.CreateAccount)
@@ -219,7 +202,7 @@ func openSigningKeys(dir string) (authority, error) {
 // accountClaims returns the validated JWT claims of an account: its exports or imports, and its
 // scoped signing keys.
 func (a authority) accountClaims(account string) (*jwt.AccountClaims, error) {
-	c := jwt.NewAccountClaims(a.public[account])
+	c := jwt.NewAccountClaims(a.accounts[account].public)
 	c.Name = account
 	if account == accountInside {
 		c.Limits.JetStreamLimits = jwt.JetStreamLimits{
@@ -235,10 +218,9 @@ func (a authority) accountClaims(account string) (*jwt.AccountClaims, error) {
 	}
 	all := allScopes()
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if all[name].account != account {
-			continue
+		if all[name].account == account {
+			c.SigningKeys.AddScopedSigner(all[name].userScope(a.signing[name].public))
 		}
-		c.SigningKeys.AddScopedSigner(all[name].userScope(a.public[name]))
 	}
 	results := jwt.CreateValidationResults()
 	c.Validate(results)
@@ -251,7 +233,7 @@ func (a authority) accountClaims(account string) (*jwt.AccountClaims, error) {
 // address and JWT.
 func (a authority) addImports(c *jwt.AccountClaims, kind jwt.ExportType, subjects []string) error {
 	signer := a.accounts[accountInside]
-	if signer == nil {
+	if signer.KeyPair == nil {
 		return cli.Exit(cli.Usage, errors.New("the keys directory in --out has operator.nk but no account.nk; restore account.nk to update the accounts, or move operator.nk away too if you only want to create users"))
 	}
 	activation := jwt.NewActivationClaims(c.Subject)
@@ -261,12 +243,12 @@ func (a authority) addImports(c *jwt.AccountClaims, kind jwt.ExportType, subject
 		return fmt.Errorf("sign the activation token for account %s: %w", c.Name, err)
 	}
 	for _, s := range subjects {
-		c.Imports.Add(&jwt.Import{Name: s, Subject: jwt.Subject(s), Account: a.public[accountInside], Token: token, Type: kind, Share: kind == jwt.Service && wire.IsRequest(s)})
+		c.Imports.Add(&jwt.Import{Name: s, Subject: jwt.Subject(s), Account: signer.public, Token: token, Type: kind, Share: kind == jwt.Service && wire.IsRequest(s)})
 	}
 	for _, s := range multiReplyExports {
 		if kind == jwt.Service {
 			c.Imports.Add(&jwt.Import{
-				Name: s.subject, Subject: jwt.Subject(s.alias), LocalSubject: jwt.RenamingSubject(s.subject), Account: a.public[accountInside], Token: token, Type: kind,
+				Name: s.subject, Subject: jwt.Subject(s.alias), LocalSubject: jwt.RenamingSubject(s.subject), Account: signer.public, Token: token, Type: kind,
 			})
 		}
 	}
@@ -289,11 +271,7 @@ func loadAtStart(system, account *jwt.AccountClaims) {
 // serverConf returns the contents of accounts.conf, which holds the operator JWT and the account
 // JWTs.
 func (a authority) serverConf() ([]byte, error) {
-	system, err := a.system.PublicKey()
-	if err != nil {
-		return nil, fmt.Errorf("read the system account's key: %w", err)
-	}
-	systemClaims := jwt.NewAccountClaims(system)
+	systemClaims := jwt.NewAccountClaims(a.system.public)
 	systemClaims.Name = "SYS"
 	inside, err := a.accountClaims(accountInside)
 	if err != nil {
@@ -315,14 +293,14 @@ func (a authority) serverConf() ([]byte, error) {
 	var b bytes.Buffer
 	b.WriteString(header)
 	fmt.Fprintf(&b, jwtMarker+"%q\nsystem_account: %q\nresolver: MEMORY\nresolver_preload {\n  %s: %q\n  %s: %q\n  %s: %q\n}\n",
-		a.operatorJWT, system, inside.Subject, encoded[0], outside.Subject, encoded[1], system, encoded[2])
+		a.operatorJWT, a.system.public, inside.Subject, encoded[0], outside.Subject, encoded[1], a.system.public, encoded[2])
 	return b.Bytes(), nil
 }
 
 // newCredentials creates a user for r, and returns the contents of its .creds file.
 func (a authority) newCredentials(r role) ([]byte, error) {
 	signer := a.signing[r.scope().name]
-	if signer == nil {
+	if signer.KeyPair == nil {
 		return nil, cli.Exit(cli.Usage, fmt.Errorf("the signing key for %s is missing from the keys directory in --out", r.scope().name))
 	}
 	user, err := nkeys.CreateUser()
@@ -337,7 +315,7 @@ func (a authority) newCredentials(r role) ([]byte, error) {
 	c.Name = strings.Join(r.names, ".")
 	c.Tags.Add(roleTag + r.kind)
 	c.SetScoped(true)
-	c.IssuerAccount = a.public[r.account()]
+	c.IssuerAccount = a.accounts[r.account()].public
 	token, err := c.Encode(signer)
 	if err != nil {
 		return nil, fmt.Errorf("sign user %s: %w", r.user(), err)
@@ -361,7 +339,7 @@ func (c Command) writeJWT(roles []role, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if a.operator != nil {
+	if a.operator.KeyPair != nil {
 		conf, err := a.serverConf()
 		if err != nil {
 			return err

@@ -13,28 +13,42 @@ import (
 // seedSuffix is the extension of a file that holds a private NATS key (an nkey seed).
 const seedSuffix = ".nk"
 
-// loadOrCreateKey reads the key in file. If the file does not exist, it generates a key with create
-// and saves it there.
-func loadOrCreateKey(file string, create func() (nkeys.KeyPair, error)) (nkeys.KeyPair, error) {
+// keyPair is a private key together with its public key.
+type keyPair struct {
+	nkeys.KeyPair // nil if only the public key is available
+	public        string
+}
+
+// loadOrCreateKey reads the key in file. If the file does not exist, it first generates a key with
+// create and saves it there.
+func loadOrCreateKey(file string, create func() (nkeys.KeyPair, error)) (key keyPair, err error) {
 	seed, err := os.ReadFile(file)
-	if err == nil {
-		key, err := nkeys.FromSeed(bytes.TrimSpace(seed))
-		if err != nil {
-			return nil, fmt.Errorf("read key %s: %w", file, err)
+	if errors.Is(err, os.ErrNotExist) {
+		if seed, err = createKeyFile(file, create); err != nil {
+			return key, err
 		}
-		return key, nil
+	} else if err != nil {
+		return key, fmt.Errorf("read key: %w", err)
 	}
-	if !errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("read key: %w", err)
+	if key.KeyPair, err = nkeys.FromSeed(bytes.TrimSpace(seed)); err == nil {
+		key.public, err = key.PublicKey()
 	}
+	if err != nil {
+		return keyPair{}, fmt.Errorf("read key %s: %w", file, err)
+	}
+	return key, nil
+}
+
+// createKeyFile generates a key with create, saves it in file and returns its seed.
+func createKeyFile(file string, create func() (nkeys.KeyPair, error)) (seed []byte, err error) {
 	key, err := create()
+	if err == nil {
+		seed, err = key.Seed()
+	}
 	if err != nil {
 		return nil, fmt.Errorf("generate key %s: %w", file, err)
 	}
-	if seed, err = key.Seed(); err != nil {
-		return nil, fmt.Errorf("generate key %s: %w", file, err)
-	}
-	return key, writePrivateFile(file, append(seed, '\n'))
+	return seed, writePrivateFile(file, append(seed, '\n'))
 }
 
 // writePrivateFile atomically replaces file with data, readable only by its owner.

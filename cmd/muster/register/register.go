@@ -83,11 +83,7 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	if err != nil {
 		return err
 	}
-	defer func() {
-		closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-		defer cancel()
-		_ = bus.Close(closeCtx) // no messages are pending
-	}()
+	defer connection.CloseBus(bus, time.Second) //nolint:errcheck // no messages are pending
 	renewer := lease.Register(bus.Conn(), c.Backend, lease.Options{TTL: min(max(3*c.CheckEvery, minTTL), maxTTL), Log: log})
 	defer renewer.Leave() // stops renewing, without deregistering
 	if len(c.Command) > 0 {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/connection"
 	"muster/edge/hive"
 	"muster/edge/sled"
 	"muster/runtime"
@@ -22,10 +23,9 @@ type demoFleet struct {
 	url     string // of the NATS server
 	log     *slog.Logger
 	running sync.WaitGroup
-	cancels []context.CancelFunc
 }
 
-// start connects to NATS and calls run in a new goroutine, with a context that stop cancels. name
+// start connects to NATS and calls run in a new goroutine, which ends when ctx does. name
 // identifies the machine in logs and in the connection's name.
 func (d *demoFleet) start(ctx context.Context, name string, run func(context.Context, *runtime.Bus, *slog.Logger) error) error {
 	log := d.log.With("demo", name)
@@ -33,27 +33,15 @@ func (d *demoFleet) start(ctx context.Context, name string, run func(context.Con
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	d.cancels = append(d.cancels, cancel)
 	d.running.Go(func() {
 		if err := run(ctx, bus, log); err != nil {
 			log.Error("demo machine failed", "cause", err)
 		}
-		closeCtx, cancelClose := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
-		defer cancelClose()
-		if err := bus.Close(closeCtx); err != nil {
+		if err := connection.CloseBus(bus, 2*time.Second); err != nil {
 			log.Warn("failed to close the connection", "cause", err)
 		}
 	})
 	return nil
-}
-
-// stop cancels all machines and waits for them to exit.
-func (d *demoFleet) stop() {
-	for _, cancel := range d.cancels {
-		cancel()
-	}
-	d.running.Wait()
 }
 
 // startHives starts n hives named h1, h2 and so on, with their state under dir. If runCommands is

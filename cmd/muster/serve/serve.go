@@ -128,11 +128,7 @@ func (p *process) stop() error {
 	defer p.flushSpans()
 	ctx, cancel := context.WithTimeout(context.Background(), StopWithin-time.Second)
 	defer cancel()
-	errs := []error{p.bus.Stop(ctx, p.services...), p.bus.Close(ctx)}
-	if p.http != nil {
-		errs = append(errs, p.http.Close())
-	}
-	return errors.Join(errs...)
+	return errors.Join(p.bus.Stop(ctx, p.services...), p.bus.Close(ctx), p.http.Close())
 }
 
 // Command is the command `muster serve`.

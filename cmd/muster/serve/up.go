@@ -82,15 +82,18 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 	}
 	defer stopBoard()
 	demo := &demoFleet{url: url, log: log}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	if err := errors.Join(demo.startHives(ctx, c.Hives, filepath.Join(c.Store, "hives"), c.Runs), demo.startSleds(ctx, c.Sleds, filepath.Join(c.Store, "sleds"))); err != nil {
-		demo.stop()
+		cancel()
+		demo.running.Wait()
 		return errors.Join(err, p.stop())
 	}
 	fmt.Fprint(std.Out, c.suggestions(url))
 	fmt.Fprintf(std.Out, "ready nats=%s http=http://%s%s\n", url, p.http.Addr, dnsReadyField(dns))
 	<-ctx.Done()
 	log.Info("stopping", "within", StopWithin)
-	demo.stop()
+	demo.running.Wait()
 	return p.stop()
 }
 

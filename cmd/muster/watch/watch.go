@@ -9,6 +9,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"sync"
 	"time"
 
 	"muster/cmd/muster/cli"
@@ -46,17 +47,12 @@ func watchKey(ctx context.Context, c connection.Flags, bucket, key string, onUpd
 		return nil, nil, connection.DialFailed(err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	stopped := make(chan struct{})
-	go func() {
-		defer close(stopped)
-		bus.Follow(ctx, bucket, key, onUpdate)
-	}()
+	var watching sync.WaitGroup
+	watching.Go(func() { bus.Follow(ctx, bucket, key, onUpdate) })
 	return bus, func() {
 		cancel()
-		<-stopped
-		closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-		defer cancel()
-		bus.Close(closeCtx) //nolint:errcheck // no writes are pending
+		watching.Wait()
+		connection.CloseBus(bus, time.Second) //nolint:errcheck // no writes are pending
 	}, nil
 }
 
