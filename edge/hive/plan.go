@@ -294,7 +294,7 @@ func (a *agent) matches(goal, state wire.State, config string) bool {
 
 // freeSlots returns how many more changes may start now, and when an occupied slot is next released
 // because its change has become slow.
-func (p *plan) freeSlots(now time.Time) (n int, i time.Time) {
+func (p *plan) freeSlots(now time.Time) (n int, nextFree time.Time) {
 	n, slotTime := maxConcurrentChanges, slowChange
 	// With the runner, a longer change is only waiting for a process to exit, which must not delay
 	// the restart of an agent that crashed.
@@ -303,10 +303,10 @@ func (p *plan) freeSlots(now time.Time) (n int, i time.Time) {
 	}
 	for _, a := range p.changing {
 		if end := a.change.startedAt.Add(slotTime); now.Before(end) {
-			n, i = n-1, earliest(i, end)
+			n, nextFree = n-1, earliest(nextFree, end)
 		}
 	}
-	return n, i
+	return n, nextFree
 }
 
 // cancelStaleChanges returns the changes to cancel now, because they have not matched their agent's
@@ -337,8 +337,8 @@ func (p *plan) nextWakeup(now time.Time) time.Time {
 			next = earliest(next, a.change.cancelAt)
 		}
 	}
-	if free, i := p.freeSlots(now); free == 0 {
-		return earliest(next, i)
+	if free, nextFree := p.freeSlots(now); free == 0 {
+		return earliest(next, nextFree)
 	}
 	for _, a := range p.sorted {
 		switch {

@@ -1,6 +1,10 @@
 package hive
 
-import "muster/wire"
+import (
+	"maps"
+
+	"muster/wire"
+)
 
 // lineage tracks whether an agent's data on this host belongs to the currently declared agent or to
 // a predecessor: an earlier agent of the same name that was destroyed in the declaration (the
@@ -125,9 +129,7 @@ func dataRevisions(r wire.Report) map[string]uint64 {
 			revisions[name] = r.WantedRevision
 		}
 	}
-	for name, revision := range r.Before {
-		revisions[name] = revision
-	}
+	maps.Copy(revisions, r.Before)
 	return revisions
 }
 

@@ -2,10 +2,9 @@ package hook
 
 import (
 	"bytes"
-	"io"
+	"log"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/go-json-experiment/json"
 )
@@ -46,21 +45,9 @@ func newRedactor(secrets []string) *strings.Replacer {
 	return strings.NewReplacer(pairs...)
 }
 
-// syncWriter lets stdout and stderr share one writer without interleaving within a line.
-type syncWriter struct {
-	mu sync.Mutex
-	w  io.Writer
-}
-
-func (s *syncWriter) writeLine(text string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	io.WriteString(s.w, text+"\n") //nolint:errcheck // a failing log must not stop the command
-}
-
 // lineWriter is an io.Writer that forwards complete lines with secrets redacted.
 type lineWriter struct {
-	dest     *syncWriter
+	dest     *log.Logger // shared by stdout and stderr; writes whole lines and ignores errors
 	redactor *strings.Replacer
 	partial  []byte // the current line, whose newline has not arrived yet
 	tooLong  bool   // the current line exceeds maxLineBytes
@@ -99,7 +86,7 @@ func (l *lineWriter) emitLine() {
 		text = tooLongText
 	}
 	l.partial, l.tooLong = l.partial[:0], false
-	l.dest.writeLine(text)
+	l.dest.Println(text)
 	if text = strings.TrimSpace(text); text != "" {
 		l.lastLine = strings.ToValidUTF8(text[:min(len(text), maxLastLineBytes)], "")
 	}

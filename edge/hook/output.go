@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log"
 	"os"
 	"sync"
 	"syscall"
@@ -32,7 +33,7 @@ type stream struct {
 }
 
 func newOutput(c Command) (*output, error) {
-	redactor, dest := newRedactor(c.Hide), &syncWriter{w: c.Out}
+	redactor, dest := newRedactor(c.Hide), log.New(c.Out, "", 0)
 	o := &output{}
 	for _, s := range []**stream{&o.stdout, &o.stderr} {
 		readEnd, writeEnd, err := os.Pipe()

@@ -47,8 +47,8 @@ func newFleet(t *testing.T, n int) *fleet {
 			work.Go(f.stops[b])
 		}
 		work.Wait()
-		for _, dir := range f.dirs {
-			s, err := loadState(dir)
+		for b, dir := range f.dirs {
+			s, err := loadState(dir, b)
 			if err != nil {
 				continue // never run
 			}

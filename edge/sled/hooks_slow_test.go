@@ -65,7 +65,7 @@ func TestHooks_EndWithTheSled(t *testing.T) {
 	t.Parallel()
 	f, _ := startSlowly(t, `exec sleep 120`) // if the sled waited, this would succeed
 	f.down(board(1))
-	s, err := loadState(f.dirs[board(1)])
+	s, err := loadState(f.dirs[board(1)], board(1))
 	if err != nil || s.identity().Started {
 		t.Errorf("%+v, %v", s.identity(), err)
 	}

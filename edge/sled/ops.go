@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"muster/functions/join/quorum"
 	"muster/runtime"
 	"muster/wire"
@@ -81,7 +83,7 @@ type emptyReply = struct{}
 // second process that runs as this sled.
 func (s *Sled) identity(_ context.Context, r *runtime.Request[struct{}]) (any, error) {
 	id := s.currentIdentity()
-	if caller := headerValue(r.Header, wire.HeaderAsker); caller != "" {
+	if caller := nats.Header(r.Header).Get(wire.HeaderAsker); caller != "" {
 		id.Clock = new(s.clock())
 		if caller != wire.Join && caller != s.processID {
 			wake(s.duplicateSeen)
@@ -138,7 +140,7 @@ func (s *Sled) coordinatorStatus(_ context.Context, r *runtime.Request[struct{}]
 	if err != nil {
 		return nil, err
 	}
-	cur, rack := s.state.Load(), headerValue(r.Header, wire.HeaderRackID)
+	cur, rack := s.state.Load(), nats.Header(r.Header).Get(wire.HeaderRackID)
 	if err := cur.checkCoordinating(rack, epoch); err != nil {
 		return nil, err
 	}
@@ -161,22 +163,14 @@ func (s *Sled) coordinatorStatus(_ context.Context, r *runtime.Request[struct{}]
 	return status, nil
 }
 
-// headerValue returns the first value of a header, or "" if it is absent.
-func headerValue(header map[string][]string, name string) string {
-	if v := header[name]; len(v) > 0 {
-		return v[0]
-	}
-	return ""
-}
-
 // epochHeader returns the value of the epoch header, or 0 if it is absent.
-func epochHeader(header map[string][]string) (uint64, error) {
+func epochHeader(header nats.Header) (uint64, error) {
 	return uintHeader(header, wire.HeaderEpoch)
 }
 
 // uintHeader parses a header as an unsigned integer. It returns 0 if the header is absent.
-func uintHeader(header map[string][]string, name string) (uint64, error) {
-	v := headerValue(header, name)
+func uintHeader(header nats.Header, name string) (uint64, error) {
+	v := header.Get(name)
 	if v == "" {
 		return 0, nil
 	}
@@ -188,7 +182,7 @@ func uintHeader(header map[string][]string, name string) (uint64, error) {
 }
 
 func (s *Sled) prepare(ctx context.Context, r *runtime.Request[quorum.Prepare]) (any, error) {
-	r.Body.Commitments = headerValue(r.Header, wire.HeaderCommitments)
+	r.Body.Commitments = nats.Header(r.Header).Get(wire.HeaderCommitments)
 	return emptyReply{}, s.applyPrepare(ctx, r.Body)
 }
 
@@ -255,7 +249,7 @@ func (s *Sled) start(ctx context.Context, r *runtime.Request[wire.StartSled]) (a
 // configure saves a network config and runs the on-network hook, unless it has already succeeded
 // for that config.
 func (s *Sled) configure(ctx context.Context, r *runtime.Request[wire.SledNetworkConfig]) (any, error) {
-	r.Body.RackID = headerValue(r.Header, wire.HeaderRackID)
+	r.Body.RackID = nats.Header(r.Header).Get(wire.HeaderRackID)
 	var err error
 	if r.Body.Epoch, err = epochHeader(r.Header); err != nil {
 		return nil, err

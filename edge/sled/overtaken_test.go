@@ -30,7 +30,7 @@ func (w *simRack) identity(b wire.Baseboard) (id wire.Identity) {
 
 // storesOtherShares reports whether a sled's state file holds the shares of other members.
 func (w *simRack) storesOtherShares(b wire.Baseboard) bool {
-	s, err := loadState(w.dirs[b])
+	s, err := loadState(w.dirs[b], b)
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -222,7 +222,7 @@ func (w *simRack) commit(epoch uint64, sleds ...wire.Baseboard) {
 
 // unlock recovers the rack secret from the state file of b and the other members' shares.
 func (w *simRack) unlock(b wire.Baseboard) (Unlocked, error) {
-	s, err := loadState(w.dirs[b])
+	s, err := loadState(w.dirs[b], b)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -245,8 +245,8 @@ func runScenario(t *testing.T, n int, scenario func(t *testing.T, w *simRack)) {
 		}
 		w.mu.Unlock()
 		w.stop()
-		for _, dir := range w.dirs {
-			s, err := loadState(dir)
+		for b, dir := range w.dirs {
+			s, err := loadState(dir, b)
 			if err != nil {
 				t.Fatal(err)
 			}

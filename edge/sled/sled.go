@@ -44,6 +44,7 @@
 package sled
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -119,9 +120,7 @@ func New(c Config) (*Sled, error) {
 	if err := c.Baseboard.Check(); err != nil {
 		return nil, fmt.Errorf("baseboard: %w", err)
 	}
-	if c.Output == nil {
-		c.Output = os.Stderr
-	}
+	c.Output = cmp.Or[io.Writer](c.Output, os.Stderr)
 	if c.Metrics == nil {
 		c.Metrics = prometheus.NewRegistry()
 	}

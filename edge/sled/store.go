@@ -52,27 +52,20 @@ func (st *store) loadOrCreate(board wire.Baseboard, random io.Reader) (*state, e
 	if err := os.Remove(filepath.Join(st.dir, stateFile+tempSuffix)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("remove leftover temporary state file: %w", err)
 	}
-	s, err := loadState(st.dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		key, err := quorum.NewExchangeKey(random)
-		if err != nil {
-			return nil, err
-		}
-		s = newState(board, key)
-		return s, st.save(s)
+	if s, err := loadState(st.dir, board); !errors.Is(err, fs.ErrNotExist) {
+		return s, err
 	}
+	key, err := quorum.NewExchangeKey(random)
 	if err != nil {
 		return nil, err
 	}
-	if s.baseboard != board {
-		return nil, fmt.Errorf("store %s belongs to sled %v, not %v", st.dir, s.baseboard, board)
-	}
-	return s, nil
+	s := newState(board, key)
+	return s, st.save(s)
 }
 
-// loadState reads the state file in dir. It needs no lock and is safe while the sled is running,
-// because the file is replaced atomically.
-func loadState(dir string) (*state, error) {
+// loadState reads the state file in dir, which must belong to the sled identified by board. It needs
+// no lock and is safe while the sled is running, because the file is replaced atomically.
+func loadState(dir string, board wire.Baseboard) (*state, error) {
 	path := filepath.Join(dir, stateFile)
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -81,6 +74,9 @@ func loadState(dir string) (*state, error) {
 	s, err := decodeState(data)
 	if err != nil {
 		return nil, fmt.Errorf("read sled state %s: %w; the file was not modified: restore it from a backup, or reset the rack and delete the file", path, err)
+	}
+	if s.baseboard != board {
+		return nil, fmt.Errorf("store %s belongs to sled %v, not %v", dir, s.baseboard, board)
 	}
 	return s, nil
 }

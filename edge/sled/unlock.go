@@ -40,12 +40,9 @@ type PriorSecret struct {
 // earlier epochs. board must identify the sled that owns dir. Unlock only reads dir, so the sled
 // may be running. It retries failed share requests until ctx is done.
 func Unlock(ctx context.Context, dir string, board wire.Baseboard, bus *runtime.Bus) (Unlocked, error) {
-	s, err := loadState(dir)
+	s, err := loadState(dir, board)
 	if err != nil {
 		return Unlocked{}, err
-	}
-	if s.baseboard != board {
-		return Unlocked{}, fmt.Errorf("store %s belongs to sled %v, not %v", dir, s.baseboard, board)
 	}
 	return s.unlock(ctx, busRequester(bus))
 }
