@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/ctxtime"
 	"muster/runtime/link"
 	"muster/runtime/store"
 	"muster/runtime/watch"
@@ -59,10 +60,7 @@ func (h *Hive) verifyReplacements(ctx context.Context) {
 		past, err := h.readHistory(ctx, replaces)
 		if err != nil && ctx.Err() == nil {
 			h.Log.Warn("cannot read the declaration's history; recreated agents wait until it is readable", "revision", replaces, "cause", err)
-			select {
-			case <-ctx.Done():
-			case <-time.After(minRetryDelay):
-			}
+			ctxtime.Sleep(ctx, minRetryDelay)
 		}
 		h.post(ctx, func() {
 			if h.verifying = false; err != nil {

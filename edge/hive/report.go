@@ -9,6 +9,7 @@ import (
 	"github.com/go-json-experiment/json"
 
 	"muster/internal/agentconfig"
+	"muster/internal/ctxtime"
 	"muster/runtime"
 	"muster/runtime/store"
 	"muster/wire"
@@ -134,10 +135,8 @@ func (c Config) readLastReport(ctx context.Context) (_ wire.Report, permitted bo
 				"a user created by muster perms may read the report, and can also detect a duplicate hive", "cause", err)
 			return wire.Report{}, !errors.Is(err, runtime.ErrNotPermitted)
 		}
-		select {
-		case <-ctx.Done():
+		if !ctxtime.Sleep(ctx, lastReportRetryDelay) {
 			return wire.Report{}, false
-		case <-time.After(lastReportRetryDelay):
 		}
 	}
 }

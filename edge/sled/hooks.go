@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"muster/edge/hook"
+	"muster/internal/ctxtime"
 	"muster/wire"
 )
 
@@ -297,9 +298,7 @@ func (s *Sled) rerunOnStart(ctx context.Context) {
 			return
 		}
 		s.log.Warn("the on-start command failed; will retry", "cause", err)
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !ctxtime.Sleep(ctx, pause) {
 			return
 		}
 		if cur := s.state.Load().agent; cur == nil || cur.request != a.request {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"muster/functions/join/quorum"
+	"muster/internal/ctxtime"
 	"muster/runtime"
 	"muster/runtime/backoff"
 	"muster/wire"
@@ -71,10 +72,7 @@ func (s *state) recoverSecret(ctx context.Context, epoch uint64, request request
 				if err == nil {
 					return
 				}
-				select {
-				case <-time.After(backoff.After(failures, retryMin, retryMax)):
-				case <-ctx.Done():
-				}
+				ctxtime.Sleep(ctx, backoff.After(failures, retryMin, retryMax))
 			}
 		}()
 	}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"muster/cmd/muster/glance"
+	"muster/internal/ctxtime"
 	"muster/internal/network"
 )
 
@@ -74,7 +75,7 @@ func Listen(addr string, poll func(context.Context) glance.Picture) (*Board, err
 	}
 	go b.server.Serve(l) //nolint:errcheck // returns http.ErrServerClosed after Close; other errors cannot be handled here
 	go func() {
-		for wait := glance.Every; sleep(ctx, wait); wait = idlePollInterval {
+		for wait := glance.Every; ctxtime.Sleep(ctx, wait); wait = idlePollInterval {
 			b.summary(idlePollInterval / 2)
 		}
 	}()
@@ -95,14 +96,4 @@ func (b *Board) summary(maxAge time.Duration) glance.Picture {
 		b.cached = b.poll()
 	}
 	return b.cached
-}
-
-// sleep waits for d. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

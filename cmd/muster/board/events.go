@@ -13,6 +13,7 @@ import (
 	"github.com/go-json-experiment/json"
 
 	"muster/cmd/muster/glance"
+	"muster/internal/ctxtime"
 )
 
 // serveEvents handles the stream of server-sent events that keeps one browser's dashboard page up
@@ -39,7 +40,7 @@ func (b *Board) serveEvents(w http.ResponseWriter, r *http.Request) {
 	var sent glance.Picture
 	for r.Method != http.MethodHead && controller.SetWriteDeadline(time.Now().Add(writeTimeout)) == nil {
 		p := b.summary(glance.Every)
-		if writeEvents(out, sent, p) != nil || flush() != nil || !sleep(r.Context(), glance.Every-time.Since(p.At)) {
+		if writeEvents(out, sent, p) != nil || flush() != nil || !ctxtime.Sleep(r.Context(), glance.Every-time.Since(p.At)) {
 			return
 		}
 		sent = p

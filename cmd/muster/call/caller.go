@@ -16,6 +16,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
+	"muster/internal/ctxtime"
 	"muster/wire"
 )
 
@@ -86,12 +87,10 @@ func (c *caller) send(ctx context.Context, subject string, body []byte) (respons
 	}
 	reply, err := c.nc.RequestMsgWithContext(ctx, msg)
 	for errors.Is(err, nats.ErrReconnectBufExceeded) { // disconnected, so nothing was sent; retry until reconnected
-		select {
-		case <-ctx.Done():
+		if !ctxtime.Sleep(ctx, 50*time.Millisecond) {
 			return nil, cli.Exit(cli.Unavailable, errors.New("the connection to NATS was lost; the request was not sent"))
-		case <-time.After(50 * time.Millisecond):
-			reply, err = c.nc.RequestMsgWithContext(ctx, msg)
 		}
+		reply, err = c.nc.RequestMsgWithContext(ctx, msg)
 	}
 	switch {
 	case errors.Is(err, nats.ErrNoResponders):

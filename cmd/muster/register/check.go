@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"muster/internal/ctxtime"
 	"muster/internal/httpcheck"
 	"muster/runtime/backoff"
 )
@@ -37,10 +38,8 @@ func (c Command) checkLoop(ctx context.Context, log *slog.Logger, report func(he
 		if !everPassed {
 			wait = backoff.After(n, minCheckInterval, wait)
 		}
-		select {
-		case <-ctx.Done():
+		if !ctxtime.Sleep(ctx, wait-time.Since(started)) {
 			return
-		case <-time.After(wait - time.Since(started)):
 		}
 	}
 }

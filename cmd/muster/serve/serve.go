@@ -13,6 +13,7 @@ import (
 	"log/slog"
 	"os"
 	goruntime "runtime"
+	"slices"
 	"syscall"
 	"time"
 
@@ -23,6 +24,7 @@ import (
 	"muster/cmd/muster/connection"
 	"muster/cmd/muster/functions"
 	"muster/functions/resolve/zone"
+	"muster/internal/ctxtime"
 	"muster/runtime"
 	"muster/runtime/otlp"
 )
@@ -107,20 +109,12 @@ func listenHTTP(addr cli.Address, reg *prometheus.Registry, checks func(context.
 
 // waitReady blocks until every readiness check passes or ctx ends.
 func (p *process) waitReady(ctx context.Context) error {
-	for {
-		ok := true
-		for _, c := range p.checks(ctx) {
-			ok = ok && c.OK
-		}
-		if ok {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
+	for slices.ContainsFunc(p.checks(ctx), func(c runtime.Check) bool { return !c.OK }) {
+		if !ctxtime.Sleep(ctx, 50*time.Millisecond) {
 			return ctx.Err()
-		case <-time.After(50 * time.Millisecond):
 		}
 	}
+	return nil
 }
 
 // stop drains the functions, then closes the NATS connection and the HTTP server.

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"time"
 
 	"github.com/go-json-experiment/json"
 	"golang.org/x/term"
@@ -17,6 +16,7 @@ import (
 	"muster/cmd/muster/functions"
 	"muster/cmd/muster/glance"
 	"muster/cmd/muster/screen"
+	"muster/internal/ctxtime"
 )
 
 // exitUnhealthy is the exit code when something needs attention or its state is unknown.
@@ -86,10 +86,7 @@ func (c Command) watch(ctx context.Context, poller *glance.Eye, out io.Writer) (
 		case !p.Same(printed):
 			printed, err = p, c.print(out, p)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(glance.Every):
-		}
+		ctxtime.Sleep(ctx, glance.Every)
 	}
 	return err
 }

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 	"unicode"
+
+	"muster/internal/ctxtime"
 )
 
 // Sizes in bytes. A log and its rotated part take up to 8 MiB together. The documented limit is 16
@@ -142,10 +144,8 @@ func (r *Runner) rotateLogs(ctx context.Context) {
 		if len(noisy) > 0 {
 			pause = 10 * time.Millisecond
 		}
-		select {
-		case <-ctx.Done():
+		if !ctxtime.Sleep(ctx, pause) {
 			return
-		case <-time.After(pause):
 		}
 	}
 }

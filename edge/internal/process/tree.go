@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"muster/internal/ctxtime"
 	"muster/runtime/backoff"
 )
 
@@ -154,10 +155,8 @@ func poll(ctx context.Context, deadline time.Time, maxInterval time.Duration, do
 		if !deadline.IsZero() && !time.Now().Before(deadline) {
 			return false
 		}
-		select {
-		case <-ctx.Done():
+		if !ctxtime.Sleep(ctx, backoff.After(attempt, time.Millisecond, maxInterval)) {
 			return false
-		case <-time.After(backoff.After(attempt, time.Millisecond, maxInterval)):
 		}
 	}
 	return true
