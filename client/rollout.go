@@ -14,7 +14,7 @@ import (
 //
 // A method fails with [wire.RolloutState] if the rollout's state does not allow it, or if it would
 // activate a rollout that overlaps another active one.
-type RolloutCalls struct{ f function }
+type RolloutCalls struct{ f function } // f sends the requests to the service
 
 // Rollout returns a client of the rollout service that uses nc.
 func Rollout(nc *nats.Conn) RolloutCalls { return RolloutCalls{function{nc, wire.Rollout}} }
@@ -36,7 +36,8 @@ func (c RolloutCalls) Pause(ctx context.Context, rollout string) (*wire.RolloutS
 	return call[wire.RolloutStatus](ctx, c.f, "pause", nil, rollout)
 }
 
-// Resume continues a rollout that is paused, halted or superseded; see [wire.RolloutStage].
+// Resume continues a rollout that is paused, halted (it failed) or superseded (it halted, and later
+// rollouts took over its hives).
 func (c RolloutCalls) Resume(ctx context.Context, rollout string) (*wire.RolloutStatus, error) {
 	return call[wire.RolloutStatus](ctx, c.f, "resume", nil, rollout)
 }
@@ -52,7 +53,8 @@ func (c RolloutCalls) Cancel(ctx context.Context, rollout string) (*wire.Rollout
 	return call[wire.RolloutStatus](ctx, c.f, "cancel", nil, rollout)
 }
 
-// Remove deletes a rollout that has ended. It can then no longer be rolled back.
+// Remove deletes a rollout that is done, rolled back, cancelled or superseded. A deleted rollout
+// can no longer be rolled back.
 func (c RolloutCalls) Remove(ctx context.Context, rollout string) (*wire.RolloutRemoved, error) {
 	return call[wire.RolloutRemoved](ctx, c.f, "remove", nil, rollout)
 }

@@ -35,11 +35,11 @@ type requestContext struct {
 	done       atomic.Pointer[chan struct{}] // allocated by the first call to Done
 	ended      atomic.Bool
 	aborted    atomic.Bool            // ended early because the process is shutting down
-	stored     atomic.Bool            // a store has written a change for this request
+	stored     atomic.Bool            // a change was written to a KV bucket for this request
 	afterFunc  atomic.Pointer[func()] // called when the context ends
 	owner      interface {
 		timeOut()    // replies with a timeout error
-		owned() bool // reports whether this replica is still responsible for the request
+		owned() bool // false if a queued request may have been redelivered to another process
 	}
 	prev, next *requestContext
 }
@@ -66,7 +66,7 @@ func (d *deadlineTracker) add(c *requestContext) {
 		c.next.prev = c
 	}
 	d.head = c
-	d.sweeper.Begin()
+	d.sweeper.Begin() // starts the periodic sweep unless it is running
 	d.mu.Unlock()
 }
 
@@ -181,13 +181,14 @@ func (c *requestContext) expired(now time.Time) bool {
 	return now.Add(pulse.Slept(now) - c.suspended).After(c.soft)
 }
 
-// Awaited reports whether the request's result is still needed from this replica. Stores call it
-// through [store.Awaited] before each write.
+// Awaited reports whether the request's result is still needed from this process. Package store
+// calls it through [store.Awaited] before each write to a KV bucket, to avoid late writes.
 func (c *requestContext) Awaited() bool {
 	return !c.ended.Load() && !c.expired(time.Now()) && c.owner.owned()
 }
 
-// MarkStored is called by a store that has written a change under this context.
+// MarkStored is called by package store after it has written a change under this context. A later
+// failure of the request is then not reported as "not applied".
 func (c *requestContext) MarkStored() { c.stored.Store(true) }
 
 // Value returns c for [store.AwaitedKey] and nil for any other key.

@@ -44,7 +44,7 @@ func RolloutCancelledKey(rollout string) string { return rolloutHivesPrefix + ro
 // unhealthy.
 func RolloutUnhealthyKey(agent string) string { return rolloutHivesPrefix + "_unhealthy." + agent }
 
-// Attribution of a change to the rollout that made it.
+// Attribution of a hive's change to the rollout that made it, for the hive's history.
 const (
 	// HeaderRollout is the request header in which a rollout sends its name when it changes a hive.
 	// Muster ignores it if the NATS server identifies the requesting user. In the recommended
@@ -98,8 +98,8 @@ const (
 type RolloutStart struct {
 	Select map[string]string `json:"select,omitzero"` // the hives that have all of these labels
 	Hives  []string          `json:"hives,omitzero"`  // the hives with these names
-	All    bool              `json:"all,omitzero"`    // every declared hive
-	// Agents is the change to make on each hive, as in [Apply.Agents].
+	All    bool              `json:"all,omitzero"`    // every hive that has a desired state
+	// Agents is the change to make on each hive, by agent name, as in [Apply.Agents].
 	Agents map[string]*Agent `json:"agents"`
 	// Steps gives the total number of hives to have changed by the end of each step, as a count or
 	// a percentage, such as "1", "10%", "100%". The last step must be "100%", and the default is
@@ -174,7 +174,7 @@ type RolloutStatus struct {
 type RolloutCounts struct {
 	Done      int `json:"done"`          // healthy with the change
 	Off       int `json:"off"`           // out of sync, whether changed or not
-	Failed    int `json:"failed"`        // exceeded the deadline, even if recovered since
+	Failed    int `json:"failed"`        // unhealthy for longer than the deadline, even if recovered since
 	Silent    int `json:"silent"`        // not reporting, whether changed or not
 	LeftAlone int `json:"left_alone"`    // skipped, for example because another writer changed the agent
 	Back      int `json:"back,omitzero"` // rolled back, regardless of their current condition

@@ -27,7 +27,8 @@ type store interface {
 	read(ctx context.Context, record string) (map[string]wire.Agent, error)
 }
 
-// dial opens a connection to a system. cache is shared by all etcd connections of the process.
+// dial opens a connection to the system k at url. cache is shared by all etcd connections of the
+// process; see etcdStore.
 func dial(ctx context.Context, k kind, url string, cache *sync.Map) (store, error) {
 	if k == kindEtcd || k == kindTunedEtcd {
 		c, err := clientv3.New(clientv3.Config{Endpoints: []string{url}})

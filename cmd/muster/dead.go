@@ -56,7 +56,8 @@ func withDeadStream(ctx context.Context, c connection.Flags, do func(context.Con
 	return do(ctx, js, s)
 }
 
-// forEachDeadLetter calls f, in order, for each dead letter that existed when s was opened.
+// forEachDeadLetter calls f, in order, for each dead letter that existed when the stream handle s
+// was opened.
 func forEachDeadLetter(ctx context.Context, s jetstream.Stream, f func(*jetstream.RawStreamMsg) error) error {
 	state := s.CachedInfo().State
 	for seq := state.FirstSeq; seq > 0 && seq <= state.LastSeq; seq++ {
@@ -160,6 +161,7 @@ func (c deadReplay) replay(ctx context.Context, js jetstream.JetStream, s jetstr
 		if err := republishAndDelete(ctx, js, s, m); err != nil {
 			return connection.Failed(ctx, fmt.Sprintf("replay dead trigger %d", m.Sequence), err)
 		}
+		// LiveSubject returns the trigger's original subject.
 		_, err := fmt.Fprintf(std.Out, "%d %s\n", m.Sequence, wire.LiveSubject(m.Subject))
 		return err
 	}

@@ -44,14 +44,14 @@ func versionOf(described string, committed time.Time) (string, error) {
 	if m == nil {
 		return "", fmt.Errorf("cannot derive a version from git describe output %s; tags must look like v1.2.3 or v1.2.3-rc.1", described)
 	}
-	tag, since, commit, dirty := m[1], m[2], m[3], m[4]
-	if since == "0" && dirty == "" {
+	tag, commitsSinceTag, commit, dirty := m[1], m[2], m[3], m[4]
+	if commitsSinceTag == "0" && dirty == "" {
 		return tag, nil
 	}
 	if tag == "" {
-		return version.Untagged(commit, committed, dirty != ""), nil
+		return version.Untagged(commit, committed, dirty != ""), nil // a version with the commit's time and hash
 	}
-	return tag + "+" + since + ".g" + commit + strings.Replace(dirty, "-", ".", 1), nil
+	return tag + "+" + commitsSinceTag + ".g" + commit + strings.Replace(dirty, "-", ".", 1), nil
 }
 
 // debianVersion returns the version in dpkg's syntax, in which ~ marks a pre-release.

@@ -16,11 +16,12 @@ import (
 	"muster/wire"
 )
 
-// This file verifies "replaces" values against the history of the hive's declaration (the desired
-// state of its agents, a key in a NATS bucket). When an agent is destroyed and created again under
-// the same name, its "replaces" field holds the last revision that contained its predecessor, and
-// the hive deletes the predecessor's data. A record copied from another bucket has meaningless
-// revision numbers, which must not delete anything.
+// This file verifies "replaces" values against the history of the hive's declaration. The hive is
+// the daemon that runs a host's agents (workloads), and its declaration is their desired state,
+// stored as one key in a NATS bucket. When an agent is destroyed and created again under the same
+// name, its "replaces" field holds the last revision that contained its predecessor, and the hive
+// deletes the predecessor's data. A declaration copied from another bucket has meaningless revision
+// numbers, which must not delete anything.
 
 // historyTimeout limits one attempt to read an old revision of the declaration.
 const historyTimeout = 5 * time.Second
@@ -28,25 +29,27 @@ const historyTimeout = 5 * time.Second
 // pastRevision is an entry in the history of the hive's declaration.
 type pastRevision struct {
 	revision     uint64
-	record       []byte
+	record       []byte // the encoded declaration
 	newerEntries uint64 // number of entries that follow it
 }
 
 // confirms reports whether an agent's "replaces" value was written by a create request in this
-// bucket. r is the first entry at or after that revision. A create request names the revision that
-// it overwrites, so that revision must exist for this hive and contain the predecessor. If the
-// history is full and starts later, there is nothing to check against and the value is trusted.
+// bucket. r is the first entry at or after revision replaces. A create request names the revision
+// that it overwrites, so that revision must exist for this hive and contain the predecessor. If the
+// bucket retains its maximum of revisions for the key and all are newer, there is nothing to check
+// against and the value is trusted.
 func (r pastRevision) confirms(agent string, replaces uint64) bool {
 	if r.revision != replaces {
 		return r.newerEntries+1 >= store.KeptRevisions
 	}
 	agents, err := parseDeclaration(r.record)
 	predecessor, found := agents[agent]
+	// An agent with the same replaces value is the agent itself, not its predecessor.
 	return err == nil && found && predecessor.replaces != replaces
 }
 
-// verifyReplacements starts the next history lookup that the plan is waiting for. One lookup runs
-// at a time, and a failed one is repeated after a delay.
+// verifyReplacements starts the next history lookup that h.plan, the hive's state machine, is
+// waiting for. One lookup runs at a time, and a failed one is repeated after a delay.
 func (h *Hive) verifyReplacements(ctx context.Context) {
 	if h.verifying {
 		return
@@ -62,7 +65,7 @@ func (h *Hive) verifyReplacements(ctx context.Context) {
 			h.Log.Warn("cannot read the declaration's history; recreated agents wait until it is readable", "revision", replaces, "cause", err)
 			ctxtime.Sleep(ctx, minRetryDelay)
 		}
-		h.post(ctx, func() {
+		h.post(ctx, func() { // runs on the event loop
 			if h.verifying = false; err != nil {
 				return
 			}
@@ -77,13 +80,15 @@ func (h *Hive) verifyReplacements(ctx context.Context) {
 // readHistory returns the first revision of the hive's declaration at or after from. It needs the
 // same permissions as watching the declaration.
 func (h *Hive) readHistory(ctx context.Context, from uint64) (past pastRevision, err error) {
-	l, err := link.Over(h.Bus.Conn())
+	l, err := link.Over(h.Bus.Conn()) // wraps the NATS connection
 	if err != nil {
 		return past, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
 	defer cancel()
 	errFound := errors.New("found") // stops the reader after the first entry
+	// A Hearing is an ephemeral consumer. It passes each message to Take, and fails if the server
+	// sends nothing for the duration of Silence. BucketWanted holds the declarations.
 	reader := watch.Hearing{
 		Kind: "watch", Stream: wire.BucketStream(wire.BucketWanted), Filter: wire.KeySubject(wire.BucketWanted, h.Name),
 		Policy: jetstream.DeliverByStartSequencePolicy, From: from, Silence: historyTimeout,

@@ -15,8 +15,10 @@ import (
 	"muster/wire"
 )
 
-// This file writes the hive's report (the status of its agents) to the hive's key in a NATS bucket,
-// and reads the report that the previous hive process left there. status.go builds the contents.
+// This file writes the report of a hive, the daemon that runs a host's agents (workloads). The
+// report is the status of those agents, stored under the hive's name in the bucket BucketReported.
+// The file also reads the report that the previous hive process left there. h.plan, the hive's
+// state machine, builds the contents; see status.go.
 
 // reportOutcome is the result of an attempt to store a report.
 type reportOutcome int
@@ -34,8 +36,9 @@ type reportState struct {
 	lastOutcome reportOutcome
 }
 
-// sendReportIfDue starts to write a report if one is due. It returns when to call it again, or zero
-// to wait for the next event.
+// sendReportIfDue starts to write a report if the periodic one is due, or if an event needs to be
+// reported (h.plan.reportDue). It returns when to call it again, or zero to wait for the next
+// event.
 func (h *Hive) sendReportIfDue(ctx context.Context, now time.Time) time.Time {
 	if h.reports.nextAt.IsZero() {
 		return time.Time{}
@@ -45,12 +48,14 @@ func (h *Hive) sendReportIfDue(ctx context.Context, now time.Time) time.Time {
 	}
 	h.reports.nextAt = time.Time{}
 	r := h.plan.report(now)
+	// Add this process's identifier and the hive-wide problems: a second hive process with the same
+	// name, or a failure to save state to the local disk.
 	r.Process, r.Problem = h.duplicate.self, joinProblems(h.duplicate.problem(), h.store.problem())
-	r.Features = agentconfig.Features()
+	r.Features = agentconfig.Features() // the config features that this release supports
 	h.plan.reportSent(r)
 	h.tasks.Go(func() {
 		outcome, err := h.putReport(ctx, &r)
-		h.post(ctx, func() { h.finishReport(r, outcome, err) })
+		h.post(ctx, func() { h.finishReport(r, outcome, err) }) // runs on the event loop
 	})
 	return time.Time{}
 }
@@ -92,14 +97,14 @@ func (c Config) putReport(ctx context.Context, r *wire.Report) (reportOutcome, e
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	if err := c.Bus.Put(ctx, wire.BucketReported, c.Name, body, 0); err != nil {
+	if err := c.Bus.Put(ctx, wire.BucketReported, c.Name, body, 0); err != nil { // 0 means no TTL
 		return notStored, err
 	}
 	return outcome, err
 }
 
 // Retry limits for reading the previous report. Only attempts during which the declaration (the
-// hive's desired state) is readable count towards the maximum.
+// hive's desired state, in BucketWanted) is readable count towards the maximum.
 const (
 	maxLastReportAttempts = 10
 	lastReportRetryDelay  = 500 * time.Millisecond
@@ -144,9 +149,10 @@ func (c Config) readLastReport(ctx context.Context) (_ wire.Report, permitted bo
 // omitZero omits zero-valued fields, which readers treat the same as missing ones.
 var omitZero = json.JoinOptions(json.Deterministic(true), json.OmitZeroStructFields(true))
 
-// encodeReport encodes a report, shrinking it to limit bytes if possible. It first drops
-// observations and warnings, then shortens errors, and finally omits empty fields. The agents'
-// states alone should fit, because the declaration that lists those agents has the same limit.
+// encodeReport encodes a report, shrinking it to limit bytes if possible. It first drops each
+// agent's Observed and Warning fields, then shortens errors, and finally omits empty fields. The
+// agents' states alone should fit, because the declaration that lists those agents has the same
+// limit.
 func encodeReport(r wire.Report, limit int) ([]byte, error) {
 	body, err := json.Marshal(r, json.Deterministic(true))
 	if err != nil || len(body) <= limit {
@@ -159,6 +165,7 @@ func encodeReport(r wire.Report, limit int) ([]byte, error) {
 	if body, err = json.Marshal(r, json.Deterministic(true)); err != nil || len(body) <= limit {
 		return body, err
 	}
+	// Shorten returns the number of excess bytes that it could not remove.
 	if runtime.Shorten(r.Agents, func(a *wire.ReportAgent) *string { return &a.Error }, len(body)-limit) > 0 {
 		return json.Marshal(r, omitZero)
 	}

@@ -9,11 +9,12 @@ import (
 	"syscall"
 )
 
-// The drainer is a helper process that holds a copy of the read end of every command's output
-// pipes. Without it, a background process left by a command would die of SIGPIPE once the calling
-// process exits. When the caller releases a command's pipes, or dies, the drainer starts to read
-// and discard their contents, so the output uses neither disk nor memory. The drainer exits when
-// the caller has exited and no process can write to any of the pipes.
+// The drainer is a helper process that holds a copy of the read end of the output pipes of every
+// shell command that this package runs. Without it, a background process left by a command would
+// die of SIGPIPE once the caller (the Muster process that ran the command) exits. When the caller
+// releases a command's pipes, or dies, the drainer starts to read and discard their contents, so
+// the output uses neither disk nor memory. The drainer exits when the caller has exited and no
+// process can write to any of the pipes.
 
 // drainerName is the drainer's argv[0]. It does not contain "muster", so that an operator who kills
 // Muster by name does not kill the drainer too.
@@ -139,7 +140,7 @@ func discard(f *os.File) {
 // receiveFiles receives one message from sendFiles. It returns no files and no error if the call
 // was interrupted or the message was malformed, and io.EOF once the sender has exited.
 func receiveFiles(socket int) ([]*os.File, error) {
-	oob := make([]byte, syscall.CmsgSpace(3*4)) // three descriptors of four bytes each
+	oob := make([]byte, syscall.CmsgSpace(3*4)) // release pipe, stdout and stderr; four bytes each
 	n, oobLen, _, _, err := syscall.Recvmsg(socket, make([]byte, 1), oob, 0)
 	switch {
 	case errors.Is(err, syscall.EINTR):

@@ -10,9 +10,14 @@ import (
 )
 
 // This file decides which requests a coordinator sends to distribute the shares of a new rack
-// secret (a new epoch) to the member sleds. There are two kinds. A probe is an identity request;
-// its reply has the member's public exchange key and its prepared and committed epochs. A prepare
-// delivers the member's share, encrypted to that key, along with the other members' keys.
+// secret. The secret is split among the sleds (servers) of a rack, the members, which are
+// identified by their baseboards. The coordinator is the sled that splits it, and each such split
+// is an epoch. A member has prepared an epoch once it has stored its share, and later commits the
+// epoch when the control plane requests that.
+//
+// There are two kinds of request. A probe fetches the member's public exchange key (for encrypting
+// shares) and its prepared and committed epochs. A prepare delivers the member's share, encrypted
+// to that key, along with the other members' keys.
 
 // Retry delays. A failed request is retried after retryMin. A request without a reply is resent
 // after resendAfter; a reply to any of the attempts counts, however late. Both delays double with
@@ -49,7 +54,7 @@ type distribution struct {
 	keys        map[wire.Baseboard]string // the exchange keys known so far
 	keysVersion int                       // starts at 1 and increases whenever keys changes
 	peers       map[wire.Baseboard]*peer
-	polled      bool // the control plane is still polling this epoch; if false, only probes are sent
+	polled      bool // the control plane is still polling for this epoch's progress; if false, only probes are sent
 	superseded  bool // a member has seen a higher epoch
 	committed   bool // a member has committed this epoch
 }

@@ -9,16 +9,18 @@ import (
 )
 
 // state is the persistent state of a sled, one machine of a rack. It covers the sled's part in the
-// trust quorum (the sleds that hold shares of the rack secret, versioned by epoch), its agent and
-// its network config. Hooks are shell commands that the operator configures to start the agent,
-// apply a network config, and clean up after a reset removes the sled from its rack.
+// trust quorum, its agent and its network config. The trust quorum is the set of sleds that each
+// hold a share of the rack's secret. Each distribution of shares is an epoch, which a sled first
+// prepares (stores its share) and then commits. Hooks are shell commands that the operator
+// configures to start the agent, apply a network config, and clean up after a reset removes the
+// sled from its rack.
 //
 // A state is immutable. A transition returns a modified copy, or the same pointer if nothing
 // changes.
 type state struct {
 	baseboard         wire.Baseboard         // part and serial number, which identify the sled
 	key               quorum.ExchangeKey     // key pair that encrypts shares in transit
-	rackID            string                 // "" if in no rack; set by the first reconfigure, prepare or start
+	rackID            string                 // "" if in no rack; set by the first reconfigure, prepare or start request
 	epochs            map[uint64]*epochState // epochs for which this sled holds a share
 	coordination      *coordination          // nil unless this sled is a coordinator
 	agent             *agentState            // nil until the sled accepts a start request
@@ -26,7 +28,10 @@ type state struct {
 	appliedGeneration uint64                 // generation (version) of the applied network config; 0 if none
 	trial             *trial                 // non-nil while the network config awaits the operator's confirmation
 	rolledBack        rolledBackTrial        // the last unconfirmed network config that was rolled back
-	pendingLeave      *wire.StartSledBody    // IDs in the former rack, from a reset until the on-leave hook succeeds
+
+	// pendingLeave holds the sled's IDs in its former rack. It is set from a reset until the
+	// on-leave hook succeeds.
+	pendingLeave *wire.StartSledBody
 }
 
 // epochState is an epoch for which this sled holds a share. An epoch that is superseded before this
@@ -43,11 +48,11 @@ type epochState struct {
 // and distributes. The work ends when this sled commits the epoch, a higher epoch supersedes it, or
 // the sled is reset.
 type coordination struct {
-	request quorum.Reconfigure              // Members is sorted
+	request quorum.Reconfigure              // the request to coordinate; Members is sorted
 	config  *quorum.Configuration           // nil until the shares have been generated
 	shares  map[wire.Baseboard]quorum.Share // every member's share; set together with config, cleared when the work ends
 
-	commitments []byte // quorum.Commitments in text form; set and cleared together with shares
+	commitments []byte // public values for verifying the shares, as text; set and cleared together with shares
 }
 
 // active reports whether the coordinator still has to generate or distribute the shares. c may be

@@ -22,28 +22,31 @@ type destroyStatus struct {
 	unconfirmed []string // includes recreated agents whose destroyed predecessor may still exist
 }
 
-// checkDestroys compares d, a hive's declaration at the given revision, with the hive's latest
-// report. The report may be of any age, because destruction is permanent. A missing or corrupt
-// report confirms nothing.
+// checkDestroys compares d, a hive's declaration at the given revision of its KV bucket, with the
+// hive's latest report. The report may be of any age, because destruction is permanent. A missing
+// or corrupt report confirms nothing.
 func (f *function) checkDestroys(ctx context.Context, hive string, d *document, revision uint64) (destroyStatus, error) {
 	report, _, err := f.readReport(ctx, hive)
 	if err != nil && wire.AsError(err).Code != wire.CorruptRecord {
 		return destroyStatus{}, err
 	}
-	// A report for a revision that does not exist yet refers to a different bucket, such as one
-	// that has since been recreated.
+	// WantedRevision is the revision that the hive was applying when it reported. If that revision
+	// does not exist yet, the report refers to a different bucket, such as one that has since been
+	// recreated.
 	if report == nil || report.WantedRevision > revision {
 		report = &wire.Report{}
 	}
 	var result destroyStatus
-	h := hiveSyncInput(revision, report, 0)
+	h := hiveSyncInput(revision, report, 0) // age 0, so that the report never counts as stale
 	for _, a := range d.agents {
 		// report.Before lists the agents of which an older version may still exist on the hive.
+		// h.Agent returns OK if the reported state matches the declared one.
 		if _, remains := report.Before[a.name]; isDestroyed(&a) && !remains && h.Agent(a.toDeclared(), toReported(report.Agents[a.name])) == insync.OK {
 			result.confirmed = append(result.confirmed, a.name)
 		}
 	}
-	// h.Follows is the revision that the hive was applying when it reported.
+	// h.Follows is report.WantedRevision. If the report is for an older revision, check the
+	// revisions since.
 	if len(result.confirmed) > 0 && h.Follows != revision {
 		if result.confirmed, err = f.destroyedThroughout(ctx, hive, result.confirmed, h.Follows, revision); err != nil {
 			return destroyStatus{}, err
@@ -90,7 +93,7 @@ func (f *function) destroyedThroughout(ctx context.Context, hive string, agents 
 	if err == nil && len(agents) > 0 {
 		err = store.Between(ctx, f.declarationLog, hive, first, last, filter)
 	}
-	if errors.Is(err, store.ErrGone) {
+	if errors.Is(err, store.ErrGone) { // a revision is no longer stored
 		return nil, nil
 	}
 	return agents, err

@@ -21,7 +21,8 @@ import (
 // deletions are not atomic, so a repeated request finishes a removal that was interrupted.
 
 // removal is the state that a repeated request needs to finish a removal. It is stored in the
-// request's idempotency record and in the headers of the declaration's delete marker.
+// request's idempotency record (the saved outcome that a retry with the same request id receives)
+// and in the headers of the declaration's delete marker.
 type removal struct {
 	// Revision is the revision of an existing delete marker, or 0 if this request writes the marker.
 	Revision uint64 `json:"revision"`
@@ -32,7 +33,7 @@ type removal struct {
 }
 
 // planRemoval collects the information that must be saved before the hive's report and labels are
-// deleted.
+// deleted. d is the hive's declaration at the given revision.
 func (f *function) planRemoval(ctx context.Context, hive string, d *document, revision uint64) (removal, error) {
 	destroys, err := f.checkDestroys(ctx, hive, d, revision)
 	if err != nil {
@@ -55,14 +56,15 @@ func (r removal) header() map[string]string {
 }
 
 // remove first writes the declaration's delete marker, which also publishes the removal as an
-// event. It then deletes the report and labels. It does so even if the marker already exists,
+// event. It then deletes the report and labels. It deletes them even if the marker already exists,
 // because an earlier attempt may have crashed between the steps.
 func (f *function) remove(ctx context.Context, r *spec.Request[wire.RemoveHive]) (any, error) {
-	hive, origin := r.IDs[0], r.Origin
+	hive, origin := r.IDs[0], r.Origin // IDs holds the names in the request's subject
 	if r.Body.Confirm != hive {
 		return nil, wire.Invalid("confirm", "confirm must be the name of the hive, %s", hive)
 	}
 	origin.Note = new([]byte) // carries the removal into the idempotency record and result.Note
+	// UpdateAlone is a compare-and-set loop. The callback's Verdict is the write to make, if any.
 	result, err := f.declarations.UpdateAlone(ctx, hive, origin, func(d *document, at store.Position) (v store.Verdict, err error) {
 		var plan removal
 		if at.Revision == 0 { // already removed, or never declared
@@ -88,7 +90,7 @@ func (f *function) remove(ctx context.Context, r *spec.Request[wire.RemoveHive])
 		cause := wire.AsError(err)
 		e := wire.Errorf(cause.Code, "hive %s was removed, but deleting its report or labels failed; repeat the request: %s", hive, cause.Message).Because(err)
 		e.Details = maps.Clone(cause.Details)
-		return nil, e.With("outcome", wire.Recorded)
+		return nil, e.With("outcome", wire.Recorded) // Recorded: stored, but not finished
 	}
 	reply := wire.HiveRemoved{Hive: hive, Revision: marker, Changed: result.Changed}
 	if len(plan.Unconfirmed) > 0 {
@@ -115,8 +117,9 @@ func checkRemovable(hive string, d *document, force bool) error {
 		hive, len(alive), alive[0]).With("agents", alive[:min(len(alive), maxListedAgents)])
 }
 
-// readRemoval reads an earlier removal from the delete marker at revision last. It fails with
-// HiveNotDeclared if the hive never existed or its key was deleted by other means than this op.
+// readRemoval reads an earlier removal from the delete marker at revision last, the latest revision
+// of the hive's key. It fails with HiveNotDeclared if the hive never existed or its key was deleted
+// by other means than this op.
 func (f *function) readRemoval(ctx context.Context, hive string, last uint64) (removal, error) {
 	marker, err := store.LastBefore(ctx, f.declarationLog, hive, last+1)
 	if err != nil {

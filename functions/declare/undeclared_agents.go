@@ -7,7 +7,8 @@ import (
 )
 
 // This file handles requests that name agents (workloads) which are not yet in the declaration
-// (desired state) of their hive (host).
+// (desired state) of their hive (host). d is that declaration, and revision is its KV revision, or
+// 0 if it is not stored.
 
 // maxListedAgents is the maximum number of agent names listed in an error or a diagnostic field.
 const maxListedAgents = 100

@@ -1,13 +1,15 @@
-// Package join implements the ops that bring a rack of sleds (servers) into a cluster. The sleds
-// form a trust quorum, in which each holds a share of a rack secret. They then start their agents
-// and write the rack's network config, and the control plane completes the join. A joined rack
-// accepts one change at a time to its members or its network config.
+// Package join implements the ops (NATS requests) that bring a rack of sleds (servers) into a
+// cluster. The sleds form a trust quorum, in which each holds a share of a rack secret. They then
+// start their agents (one workload per sled) and write the rack's network config, and the control
+// plane completes the join. A joined rack accepts one change at a time to its members or its
+// network config.
 //
 // Each rack has one record in a key-value bucket. Operator requests only update that record
 // (start.go, complete.go, change.go). The driver (driver.go) receives each revision as a work item,
 // sends the requests that the record calls for, and stores the replies. One sled, the coordinator,
 // generates the secret and distributes the shares; the control plane never sees the secret. Each
-// distribution is an epoch, and each version of the network config is a generation.
+// distribution is an epoch, which the sleds commit once all have stored their share. Each version
+// of the network config is a generation.
 //
 // Start reading at [New]. Package machine holds the state machine, package rackconfig validates
 // requests, and package rackfile converts TOML files to requests.
@@ -17,9 +19,10 @@
 //   - A rack has one quorum configuration per epoch. Epochs and generations only increase.
 //   - A sled is a member only after it has committed an epoch.
 //   - Sled IDs and subnets are stored before the first agent is started.
-//   - Once complete is accepted, the join accepts no other config and its generation is fixed.
-//   - An ack no longer counts once the sled reports having lost its state. A join finishes only
-//     after all sleds have acked in the same round.
+//   - Once a complete request is accepted, the join accepts no other config and its generation is
+//     fixed.
+//   - A sled's ack no longer counts once the sled reports having lost its state. A join finishes
+//     only after all sleds have acked in the same round of requests.
 //   - If two racks list the same sled, only one of them gets it.
 //
 // # Failure handling
@@ -48,8 +51,9 @@ import (
 // Version is the version of the join function's NATS micro service.
 const Version = "1.0.0"
 
-// Deps holds the dependencies of the function. With the zero Deps, New returns a function that
-// describes its ops but cannot serve them.
+// Deps holds the dependencies of the join function, a NATS micro service. A store.Log is a handle
+// to a key-value bucket. With the zero Deps, New returns a function that describes its ops but
+// cannot serve them.
 type Deps struct {
 	Racks    store.Log // bucket [spec.Racks]: one record per rack
 	Networks store.Log // bucket [spec.Networks]: network configs
@@ -65,7 +69,8 @@ type Deps struct {
 	Log   *slog.Logger // nil disables logging
 }
 
-// function is the state that the handlers and the driver share within one replica.
+// function is the state that the handlers and the driver share within one replica (`muster serve`
+// process).
 type function struct {
 	Deps
 	log          *slog.Logger
@@ -105,17 +110,24 @@ func New(deps Deps) spec.Function {
 	readCodes := []wire.Code{wire.CorruptRecord}
 	return spec.Function{
 		Name: wire.Join, Version: Version, Description: "brings racks of sleds into a cluster",
+		// The flags determine NATS permissions: Views means cached reads, and Log means raw writes.
 		Buckets: []spec.Use{
 			{Bucket: spec.Racks, Writes: true, Views: true}, {Bucket: spec.Networks, Writes: true, Log: true}, {Bucket: spec.Sleds},
 		},
+		// Asks lists the requests that the function sends. Added, here and in the ops, marks a
+		// permission that the NATS users of older releases lack.
 		Asks:   append(sledOps(), spec.Ask{Function: wire.Declare, Subject: wire.Subject(wire.Declare, "label", "*"), Added: true}),
-		Glance: statusSection,
+		Glance: statusSection, // the function's section of `muster status`
 		Gauges: []spec.Gauge{f.racksByState()},
 		Workers: []spec.Worker{{
+			// Step runs for each revision of a rack. A sled's announcement (Wake) wakes the racks
+			// that are waiting, and is passed to Heard.
 			Bucket: spec.Racks, Durable: wire.DurableJoin, Wake: spec.Sleds, Step: f.step, Heard: discovery.enqueue,
 		}},
 		Tasks: []func(context.Context){discovery.run, f.watchCompletions},
 		Ops: []spec.Op{
+			// IDs names the parameters in an op's subject, Changes marks an op that writes, and
+			// Codes lists its error codes. Command customizes its CLI command.
 			spec.NewOp[wire.JoinRequest, wire.JoinStarted](spec.Op{
 				Name: "start", IDs: rack, Changes: true, Codes: append(joinCodes, wire.MembershipChangeNoLongerAllowed),
 				Description: "starts a join, or corrects a join in progress",

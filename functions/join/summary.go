@@ -10,11 +10,12 @@ import (
 	"muster/wire"
 )
 
-// statusSection defines the "racks" section of the muster status command and of the dashboard.
+// statusSection defines the "racks" section of the muster status command and of the dashboard. Look
+// fetches its contents by calling Ops, and More is a command that shows details.
 var statusSection = &spec.Glance{Title: "racks", More: "muster join racks", Ops: []string{"racks", "status"}, Look: summarizeRacks}
 
 // summarizeRacks lists all racks, requests the status of each, and returns the counts and findings.
-// It runs in the client, and uses call to invoke the join ops.
+// It runs in the client, and uses call to send requests to the join service.
 func summarizeRacks(ctx context.Context, call spec.AskOp) (s spec.Summary, err error) {
 	for after, more := "", true; more; {
 		var page wire.Racks
@@ -42,7 +43,8 @@ func summarizeRacks(ctx context.Context, call spec.AskOp) (s spec.Summary, err e
 }
 
 // classifyRack converts a rack's list entry and status into a finding. A rack is graded spec.Wrong
-// (needs an operator) unless it is healthy or progressing normally.
+// (needs an operator) unless it is healthy (Well) or progressing normally (UnderWay). s.Change is a
+// change to the members or the network config of a rack that has already joined.
 func classifyRack(l wire.RackLine, s *wire.RackStatus) spec.Finding {
 	f := spec.Finding{Name: l.Rack, Grade: spec.Wrong, More: "muster join status " + l.Rack}
 	state, problem := State(s.State), cmp.Or(s.Message, firstProblem(s))
@@ -56,14 +58,14 @@ func classifyRack(l wire.RackLine, s *wire.RackStatus) spec.Finding {
 		f.State, f.Detail = "in trouble", problem
 	case problem != "" || state == InvalidMembershipSize:
 		f.State, f.Detail = "held up", "in "+s.State+": "+problem
-	case s.Change != nil && s.Change.ConfirmBefore != nil:
+	case s.Change != nil && s.Change.ConfirmBefore != nil: // the change rolls back unless confirmed in time
 		f.State, f.Grade = "changing", spec.UnderWay
 		f.Detail = fmt.Sprintf("a network config is on trial; to keep it: muster join confirm %s --generation %d", l.Rack, s.Generation)
 	case s.Change != nil:
 		f.State, f.Grade, f.Detail = "changing", spec.UnderWay, s.Change.Kind+" change, in "+s.Change.State
 	case joined:
 		f.State, f.Grade = "joined", spec.Well
-	case state == AwaitingCompletion && len(s.Missing) > 0:
+	case state == AwaitingCompletion && len(s.Missing) > 0: // Missing lists the sleds that the join waits for
 		f.State, f.Grade, f.Detail = "joining", spec.UnderWay, "verifying its sleds before completion"
 	case state == AwaitingCompletion:
 		f.State, f.Grade, f.Detail = "joining", spec.UnderWay, "waiting for: muster join complete "+l.Rack
@@ -73,8 +75,9 @@ func classifyRack(l wire.RackLine, s *wire.RackStatus) spec.Finding {
 	return f
 }
 
-// firstProblem describes the first problem of any sled (server) in the rack and counts the rest. It
-// falls back to errors from starting the sleds' agents, and returns "" if there are none.
+// firstProblem describes the first problem of any sled (server) in the rack and counts the rest. If
+// there is none, it falls back to errors from starting the sleds' agents (workloads), and then to
+// "".
 func firstProblem(s *wire.RackStatus) string {
 	problems := s.Problems
 	if s.Change != nil {

@@ -3,10 +3,11 @@
 // operations. The decision logic is in package machine; this package does the I/O.
 //
 // A service's record names the source of its backends: a static list, DNS SRV records, or leases
-// that backends register and renew. One elected replica, the resolver, queries DNS for the whole
-// deployment and watches the leases. It saves a service's answer in the record whenever the answer
-// changes, and periodically rewrites it to an expiring key, the published answer, which clients can
-// watch. Every replica serves lookups from in-memory copies of the key-value buckets.
+// that backends register and renew. One elected replica (`muster serve` process), the resolver,
+// queries DNS for the whole deployment and watches the leases. It saves a service's answer (its
+// list of backends) in the record whenever the answer changes. It also periodically writes the
+// answer to an expiring key, the published answer, which clients can watch. Every replica serves
+// lookups from in-memory copies of the key-value buckets.
 //
 // Guarantees:
 //
@@ -40,8 +41,9 @@ import (
 // Version is the version that the function advertises as a NATS micro service.
 const Version = "1.0.0"
 
-// Deps holds the dependencies of the function. With the zero value, [New] returns a function that
-// can describe itself (for schemas, permissions and commands) but cannot serve requests.
+// Deps holds the dependencies of the function (NATS micro service). With the zero value, [New]
+// returns a function that can describe itself (for schemas, permissions and commands) but cannot
+// serve requests.
 type Deps struct {
 	Bus   *runtime.Bus
 	NewID func() string // generates lease tokens
@@ -61,7 +63,7 @@ type function struct {
 	// In-memory copies of the buckets, kept current by watches. They are not JetStream mirrors.
 	services  *runtime.Mirror[*machine.Record]
 	backends  *runtime.Mirror[*machine.Lease]
-	published *runtime.Mirror[*machine.Copied]
+	published *runtime.Mirror[*machine.Copied] // published answers, from the bucket runtime.Resolved
 
 	records      *store.Store[*machine.Record] // compare-and-set updates of service records
 	leaseStore   *store.Store[*machine.Lease]  // compare-and-set updates of leases
@@ -75,8 +77,8 @@ type function struct {
 	// It is nil if none was observed.
 	latestProbe atomic.Pointer[machine.Told]
 
-	answerCache runtime.Recent[*cachedAnswer]
-	caseIndex   caseIndex
+	answerCache runtime.Recent[*cachedAnswer] // recently computed answers
+	caseIndex   caseIndex                     // finds services regardless of letter case, for DNS
 }
 
 // New returns the resolve function: its operations, buckets and background tasks.
@@ -84,7 +86,8 @@ func New(deps Deps) runtime.Function {
 	f := &function{Deps: deps, started: time.Now()}
 	if deps.Bus != nil {
 		// NewMirror takes a decoder, a change callback, and a filter that selects which deleted
-		// keys to retain. Own sets the receiver of a bucket's internal keys.
+		// keys to retain. Own sets the callback for a bucket's internal keys, here the test writes
+		// and the DNS confirmations.
 		f.services = runtime.NewMirror(deps.Bus, runtime.Services, machine.DecodeRecord, f.onChange, nil)
 		f.backends = runtime.NewMirror(deps.Bus, runtime.Backends, machine.DecodeLease, f.onChange, nil)
 		f.backends.Own(f.onProbe)
@@ -105,8 +108,12 @@ func New(deps Deps) runtime.Function {
 			{Bucket: runtime.Resolved, Writes: true, Mirror: true, Log: true, Shown: true},
 		},
 		Tasks: []func(context.Context){f.services.Run, f.backends.Run, f.published.Run, f.campaign, f.runLeaseExpiry, f.serveDNS},
+		// Glance is the function's section of `muster status`.
 		Ready: f.ready, Glance: statusSummary,
 		Ops: []runtime.Op{
+			// IDs names the parameters in an operation's subject, Changes marks an operation that
+			// writes, and Codes lists its error codes. The handler of a "hot" operation never
+			// blocks.
 			runtime.NewHotOp[wire.Lookup, wire.Answer](runtime.Op{
 				Name: "lookup", IDs: service, Codes: []wire.Code{wire.ServiceNotFound, wire.NotResolvedYet, wire.TooStale, wire.CorruptRecord},
 				Description: "returns the backends of a service, and whether that list is fresh or stale",
@@ -183,7 +190,7 @@ func (f *function) staleness(kind string, now time.Time) (d machine.Doubt) {
 		if cause == nil || d.Why != nil && !since.Before(d.Since) {
 			return
 		}
-		d = machine.Doubt{Why: cause, Since: since, Never: since.IsZero()}
+		d = machine.Doubt{Why: cause, Since: since, Never: since.IsZero()} // Since: when last current; Never: not read yet
 	}
 	consider(f.services.Doubt(now))
 	switch kind {
@@ -238,7 +245,7 @@ func (f *function) lookup(ctx context.Context, r *runtime.Request[wire.Lookup], 
 func (f *function) reply(s view, d machine.Doubt, now time.Time, maxAge time.Duration, respond func(any, error)) {
 	a, err := f.answerFor(s, d, now)
 	if err == nil && maxAge >= 0 {
-		err = a.Within(maxAge)
+		err = a.Within(maxAge) // fails if the answer is older than maxAge
 	}
 	if err != nil {
 		respond(nil, err)
@@ -255,14 +262,14 @@ func (f *function) lookupUncached(ctx context.Context, s view, d machine.Doubt, 
 		case err != nil:
 			respond(nil, err)
 			return
-		case d.Why != nil && doc.Doc.Source == nil:
+		case d.Why != nil && doc.Doc.Source == nil: // a nil Source means that the service is not defined
 			respond(nil, wire.Errorf(wire.Unavailable, "service %s is not defined, and its leases cannot be read at the moment", s.service).
 				With("reason", unavailableReason(d.Why)).Because(d.Why))
 			return
 		case doc.Revision != 0:
 			s.record = &runtime.Item[*machine.Record]{Key: s.service, Value: doc.Doc, Revision: doc.Revision}
 		}
-		s.leases = f.backends.Group(s.service)
+		s.leases = f.backends.Group(s.service) // the leases of this service
 		f.reply(s, d, now, maxAge, respond)
 	})
 }

@@ -11,11 +11,11 @@ import (
 	"muster/wire"
 )
 
-// The driver advances rollouts in reconcile passes. Each revision of a rollout's record is an item
-// in a work queue that all replicas share. A pass observes the rollout's hives (managed hosts),
-// sends the pending changes to the declare function, which owns their desired state, and saves the
-// new state with a compare-and-set. Two replicas may run a pass concurrently; only one of the
-// results is saved.
+// The driver advances rollouts, which apply one change to many hives (managed hosts), in reconcile
+// passes. Each revision of a rollout's record is an item in a work queue that all replicas (`muster
+// serve` processes) share. A pass observes the rollout's hives, sends the pending changes to the
+// declare service, which owns their desired state, and saves the new state with a compare-and-set.
+// Two replicas may run a pass concurrently; only one of the results is saved.
 
 const (
 	// A rollout that is running or rolling back gets a pass every minPassInterval, or less often if it
@@ -23,8 +23,8 @@ const (
 	minPassInterval     = 100 * time.Millisecond
 	passIntervalPerHive = 8 * time.Microsecond
 
-	// idlePassInterval applies after an error, and while a rollout is paused or halted, when a pass
-	// only refreshes the status.
+	// idlePassInterval applies after an error, and while a rollout is paused or halted (failed),
+	// when a pass only refreshes the status.
 	idlePassInterval = time.Second
 
 	// staleReadLimit is how long to wait for reads of a record to catch up with its work item.
@@ -41,8 +41,9 @@ const (
 // rollout is therefore not delayed if this replica dies in the meantime.
 func requeueAfter(wait time.Duration) spec.Progress { return spec.Progress{Wait: wait, Release: true} }
 
-// step handles the work item of the named rollout, and runs a pass if one is due. The zero Progress
-// finishes the item; the next revision of the record creates a new one.
+// step handles the work item of the named rollout, and runs a pass if one is due. a holds the
+// item's revision and the time since its delivery (Age). The zero Progress finishes the item; the
+// next revision of the record creates a new one.
 func (f *function) step(ctx context.Context, name string, a spec.Attempt) spec.Progress {
 	base, err := f.records.View(ctx, name)
 	switch {
@@ -61,8 +62,9 @@ func (f *function) step(ctx context.Context, name string, a spec.Attempt) spec.P
 	if r.Moving() { // running or rolling back
 		interval = max(minPassInterval, time.Duration(r.Hives)*passIntervalPerHive)
 	}
-	sinceLastPass := time.Duration(f.now()-r.Looked) * time.Millisecond
-	// The interval does not apply to the first pass, or when the last pass selected hives to write.
+	sinceLastPass := time.Duration(f.now()-r.Looked) * time.Millisecond // Looked is the time of the last pass
+	// The interval does not apply to the first pass (Tally.Seen is false), or when the last pass
+	// selected hives to write (Tally.Due).
 	if sinceLastPass.Abs() < interval && r.Tally.Seen && !(r.Tally.Due && r.Moving()) {
 		return requeueAfter(interval - sinceLastPass)
 	}
@@ -91,8 +93,9 @@ func (f *function) reconcile(ctx context.Context, cache *driverCache, name strin
 		err = verifyBlocks(name, base.Doc, blocks)
 	}
 	if codeOf(err) == wire.CorruptRecord {
-		// Stop the deadline clock and show the error in the status. If the blocks only mismatch
-		// because another replica has saved a newer record, the save below does nothing.
+		// Stop the clock for the hives' deadlines (Ticking) and show the error in the status. If
+		// the blocks only mismatch because another replica has saved a newer record, the save below
+		// does nothing.
 		l.Ticking, l.Tally.WaitingFor = false, "an operator to repair the stored rollout: "+wire.AsError(err).Message
 		if l.Newsworthy(base.Doc) { // the record differs enough to be worth saving
 			return f.save(ctx, name, base, &l.Record, nil)
@@ -107,7 +110,7 @@ func (f *function) reconcile(ctx context.Context, cache *driverCache, name strin
 		return false, err
 	}
 	var answers []machine.Answer
-	if orders := l.Orders(); len(orders) > 0 {
+	if orders := l.Orders(); len(orders) > 0 { // the requests to send in this pass
 		if answers, err = f.executeOrders(ctx, name, &l, orders); err != nil {
 			f.logPassError(ctx, cache, name, err)
 		}
@@ -115,7 +118,7 @@ func (f *function) reconcile(ctx context.Context, cache *driverCache, name strin
 			return false, err
 		}
 	}
-	l.Advance(answers)
+	l.Advance(answers) // updates the state and selects the next hives
 	if base.Doc.State == wire.RolloutHalted {
 		if err := f.endIfSuperseded(ctx, cache, name, &l); err != nil {
 			f.logPassError(ctx, cache, name, err)
@@ -125,7 +128,7 @@ func (f *function) reconcile(ctx context.Context, cache *driverCache, name strin
 	if len(writes) == 0 && !l.Newsworthy(base.Doc) {
 		return false, nil
 	}
-	if !l.Active() {
+	if !l.Active() { // halted or ended
 		lists, err := f.unhealthyListWrites(ctx, &l.Record, l.Hives)
 		if err != nil {
 			return false, err
@@ -137,12 +140,12 @@ func (f *function) reconcile(ctx context.Context, cache *driverCache, name strin
 
 // save writes next, together with the other keys in extra, provided that the stored record is still
 // base. It reports whether it wrote. If it did not, no work is lost: the next pass finds this
-// pass's changes in the hives' histories.
+// pass's changes in the history of each hive's desired state.
 func (f *function) save(ctx context.Context, name string, base store.Result[*machine.Record], next *machine.Record, extra []store.Entry) (bool, error) {
 	attempted := false
 	result, err := f.records.UpdateAlone(ctx, name, store.Origin{}, func(doc *machine.Record, at store.Position) (store.Verdict, error) {
 		if at.Revision != base.Revision || attempted { // a second call means that a key in extra had a conflict
-			return store.Verdict{}, nil
+			return store.Verdict{}, nil // write nothing
 		}
 		*doc, attempted = *next, true
 		return saveWith(next, extra), nil

@@ -36,8 +36,8 @@ func (f *function) readUnhealthy(ctx context.Context, agent string) (hives []str
 }
 
 // inherit marks the hives on which earlier rollouts left one of the plan's agents unhealthy. It
-// must run after [function.claim], which ensures that those rollouts have stopped and their lists
-// are complete.
+// must run after [function.claim], which rejects a rollout that overlaps an active one. The earlier
+// rollouts have then stopped, so their lists are complete.
 func (f *function) inherit(ctx context.Context, plan *machine.Plan, hives []machine.Hive) error {
 	for agent := range plan.Agents {
 		unhealthy, _, err := f.readUnhealthy(ctx, agent)
@@ -50,11 +50,13 @@ func (f *function) inherit(ctx context.Context, plan *machine.Plan, hives []mach
 }
 
 // unhealthyListWrites returns the writes that update the lists of unhealthy hives with the outcome
-// of rollout r. They are saved atomically with every write of a rollout that has halted or ended.
+// of rollout r. They are saved atomically with every write of a rollout that has halted (failed) or
+// ended.
 func (f *function) unhealthyListWrites(ctx context.Context, r *machine.Record, hives []machine.Hive) (writes []store.Entry, err error) {
 	for _, agent := range slices.Sorted(maps.Keys(r.Plan.Agents)) {
 		listed, revision, err := f.readUnhealthy(ctx, agent)
-		// A corrupt list must not keep the rollout from stopping. The next start reports it.
+		// A corrupt list must not keep the rollout from stopping. Starting the next rollout of this
+		// agent reports the corruption.
 		if codeOf(err) == wire.CorruptRecord {
 			continue
 		}
@@ -100,7 +102,7 @@ func (f *function) markSuperseded(ctx context.Context, r *machine.Record, hives 
 // supersededResult caches the result of markSuperseded for a halted rollout.
 type supersededResult struct {
 	// The inputs. The result is valid while they are unchanged.
-	id      string
+	id      string   // unique id of the halted rollout
 	blocks  []uint64 // versions of the blocks that store the rollout's hives
 	related []catalogEntry
 
@@ -109,9 +111,9 @@ type supersededResult struct {
 	by     []string             // names of the superseding rollouts
 }
 
-// endIfSuperseded ends a halted rollout once later rollouts have taken over its hives. It runs in
-// every reconcile pass l of a halted rollout, but reads the other rollouts' hives only when one of
-// the rollouts has changed.
+// endIfSuperseded ends a halted rollout once later rollouts have taken over its hives. l is the
+// working state of a reconcile pass. endIfSuperseded runs in every pass of a halted rollout, but
+// reads the other rollouts' hives only when this rollout or a related one has changed.
 func (f *function) endIfSuperseded(ctx context.Context, cache *driverCache, name string, l *machine.Look) error {
 	related, err := f.catalog.related(ctx, name, &l.Record)
 	if err != nil || len(related) == 0 {
@@ -132,6 +134,6 @@ func (f *function) endIfSuperseded(ctx context.Context, cache *driverCache, name
 		}
 		cache.superseded.Store(name, c)
 	}
-	l.Supersede(c.marked, c.by)
+	l.Supersede(c.marked, c.by) // ends the rollout if the marked hives cover all that still have its change
 	return nil
 }

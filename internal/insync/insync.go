@@ -93,7 +93,7 @@ func (h Hive) Agent(want Declared, got Reported) Cause {
 // agent, or if the report is so old that it describes a destroyed predecessor of the same name.
 func (h Hive) State(want Declared, got Reported) wire.State {
 	// A Replaces value at or above the current revision cannot come from this declaration's history
-	// (the record may have been copied), and is ignored.
+	// (the declaration may have been copied from another KV bucket), and is ignored.
 	predecessor := want.Replaces != 0 && h.Follows <= want.Replaces && want.Replaces < h.Revision
 	if predecessor || got.State == "" {
 		return wire.StateUnknown

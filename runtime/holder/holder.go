@@ -5,9 +5,11 @@ import (
 	"time"
 )
 
-// This file elects the holder: the replica that makes many extra subscriptions ("shares") to its
-// NATS queue group, so that it receives nearly all writes. Replicas exchange heartbeats. If there
-// is no holder, the live replica with the lowest id takes over.
+// This file elects the holder, the preferred writer among the replicas (`muster serve` processes).
+// The holder makes many extra subscriptions ("shares") to the NATS queue group of each operation
+// (request subject), so that it receives nearly all writes and replicas rarely conflict over a key.
+// Replicas exchange heartbeats. If there is no holder, the live replica with the lowest id takes
+// over.
 
 // Heartbeat intervals and timeouts. All times in this package come from a clock that pauses while
 // the process is stalled, so that a replica does not mistake its own stall for the silence of its
@@ -128,7 +130,7 @@ func (r Replica) Linked(now time.Duration) Replica {
 }
 
 // Look expires silent peers and runs the election. It returns the updated state and the actions to
-// take. A replica that knows of no other replica does not become the holder.
+// take. A replica that has no live peer and no lost holder to replace does not become the holder.
 func (r Replica) Look(now time.Duration) (Replica, Do) {
 	for id, lost := range r.lostHolders {
 		if now-lost.seen >= orphanTimeout {

@@ -21,7 +21,7 @@ type Account struct {
 	link             *link.Link
 	replicas         int         // JetStream replicas of the streams that this process creates
 	eventsReplicated atomic.Bool // the events stream has more than one replica, so its leader can change
-	capacity         capacity
+	capacity         capacity    // the server's storage limit
 
 	mu      sync.Mutex
 	buckets map[string]*Bucket
@@ -52,8 +52,8 @@ func (a *Account) Look() {
 	}
 }
 
-// eventSource returns the state of a bucket as a source of the events stream, or nil if this process
-// does not use the bucket.
+// eventSource returns the state of a bucket as a source of the events stream, which copies the
+// bucket's writes. It returns nil if this process does not use the bucket.
 func (a *Account) eventSource(name string) *events.Source {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -94,11 +94,11 @@ func getOrStart[H interface{ monitor() }](a *Account, handles map[string]H, name
 func (a *Account) Use(ctx context.Context, use spec.Use) error {
 	k := a.Bucket(use.Bucket)
 	if use.Views {
-		k.declaredViews.Store(true)
+		k.declaredViews.Store(true) // the function needs cached reads
 	}
-	k.declared.Store(true)
-	if use.Eventful() {
-		k.events.EnableRepair()
+	k.declared.Store(true) // from now on, reads are cached only if declaredViews is set
+	if use.Eventful() {    // the function's writes are copied to the events stream
+		k.events.EnableRepair() // let this process repair the copying, which needs write permission
 	}
 	select {
 	case <-k.polled:

@@ -48,8 +48,8 @@ func (r *removals) record(key string, seq uint64, rollup bool) {
 
 // markFull notes that a key's history was full when the stream had the given message count and last
 // sequence, and restarts the accounting there. Earlier removals then stay unexplained, so the
-// caller must invalidate its cache if the result is true. An outdated report is ignored and returns
-// false.
+// caller must invalidate its cache if the result is true. If last is older than baseSeq, markFull
+// does nothing and returns false.
 func (r *removals) markFull(key string, messages, last uint64) bool {
 	if last < r.baseSeq {
 		return false
@@ -76,7 +76,7 @@ func (r *removals) evictionsUpTo(last uint64) int {
 // candidates lists keys whose history may be full.
 func (r *removals) explain(messages, last uint64) (ok bool, candidates []string) {
 	removed := totalRemoved(messages, last)
-	if last < r.baseSeq { // a newer reply was already processed
+	if last < r.baseSeq { // newer stream info was already processed
 		return removed <= r.baseRemoved, nil
 	}
 	if ok = removed == r.baseRemoved+uint64(r.evictionsUpTo(last)); !ok {

@@ -7,7 +7,7 @@ import "time"
 // this process is slow. Every timeout therefore grows with the most recently observed delay.
 
 const (
-	minDelay   = LookTimeout / 2 // shorter delays are normal and are ignored
+	minDelay   = LookTimeout / 2 // shorter delays are normal and ignored; LookTimeout is the base timeout
 	maxDelay   = 4 * time.Second // longer delays are capped to this
 	delayGrace = time.Second     // extra lifetime of an observation, to last until the next periodic request
 )
@@ -38,9 +38,9 @@ func (d *delay) at(now time.Time) time.Duration {
 }
 
 // Delay returns the current reply delay. It is zero when replies are prompt and also when no
-// replies arrive at all, so it is positive only under overload.
+// replies arrive at all, so it is positive only under overload or after a stall of this process.
 func (l *Link) Delay() time.Duration {
-	if l.Requests == nil {
+	if l.Requests == nil { // a link that wraps another owner's connection measures nothing
 		return 0
 	}
 	l.Requests.mu.Lock()

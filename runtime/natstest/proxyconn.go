@@ -169,13 +169,13 @@ func (c *proxyConn) writeOrHold(msg []byte) bool {
 	return err == nil
 }
 
-// releaseHeld writes to the client the withheld messages for which match returns false.
-func (c *proxyConn) releaseHeld(match func([]byte) bool) {
+// releaseHeld writes to the client the withheld messages for which keepHolding returns false.
+func (c *proxyConn) releaseHeld(keepHolding func([]byte) bool) {
 	c.writeMu.Lock()
 	defer c.writeMu.Unlock()
 	var stillHeld [][]byte
 	for _, msg := range c.heldMsgs {
-		if match(msg) {
+		if keepHolding(msg) {
 			stillHeld = append(stillHeld, msg)
 		} else if _, err := c.client.Write(msg); err != nil {
 			return // the client has disconnected

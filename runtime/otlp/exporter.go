@@ -67,9 +67,9 @@ func (e *exporter) ExportSpans(ctx context.Context, spans []sdk.ReadOnlySpan) er
 }
 
 // transport sends otlptracehttp's requests to the full endpoint URL; otlptracehttp itself is given
-// only the scheme and host. Otherwise it would drop the URL's credentials and query, and its errors
-// would quote the path, which may hold a token. For the same reason, transport replaces the body of
-// an error response with the status line.
+// only the scheme and host. Given the full URL, otlptracehttp would drop its credentials and query,
+// and would quote its path, which may hold a token, in errors. Because a response may echo that
+// path, transport also replaces the body of an error response with the status line.
 type transport struct {
 	endpoint *url.URL
 	client   *http.Client

@@ -64,7 +64,8 @@ type Position struct {
 	Error *jetstream.APIError `json:"error"`
 }
 
-// Tip returns the end of the stream. The fields Asked and Alone are not set.
+// Tip returns the end of the stream. It leaves unset the fields that p has no data for: Asked (when
+// the info was requested) and Alone (the stream is not replicated).
 func (p Position) Tip() Tip {
 	return Tip{Created: p.Created, Last: p.State.LastSeq, Stored: p.State.LastTime}
 }

@@ -47,6 +47,7 @@ func parseVersion(version string) []int {
 	return parts
 }
 
-// ServedBy returns an error if the stream's current leader is too old, and nil otherwise. In a
-// cluster with mixed versions, the result can change when the leader changes.
+// ServedBy returns an error if the stream's current leader is too old, and nil otherwise. c must
+// come from a stream info reply, whose metadata has the leader's version. In a cluster with mixed
+// versions, the result can change when the leader changes.
 func ServedBy(c jetstream.StreamConfig) *wire.Error { return TooOld(c.Metadata[metaVersion]) }

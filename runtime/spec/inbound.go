@@ -72,7 +72,7 @@ type Inbound struct {
 	Subject string
 	Reply   string
 	Data    []byte
-	Read    bool                // Data was decoded, so any later validation error is the handler's
+	Read    bool                // Data has been decoded, so any later validation error comes from the handler
 	Header  map[string][]string // normalized by [Spelled]
 	Arrived time.Time           // when it arrived, or when it was sent if that is known to be earlier
 
@@ -80,7 +80,7 @@ type Inbound struct {
 	idsBuf    [2]string     // backing array of ids, to avoid an allocation
 	RequestID string        // the idempotency key, or ""
 	Cause     string        // CloudEvents id of the trigger
-	By        string        // the requester, if it is not to be taken from the headers
+	By        string        // the requester's identity; if "", it is taken from the headers
 	Trigger   bool          // it is a trigger, so no caller is waiting for a reply
 	trace     string        // W3C traceparent, or ""; set by Parse
 	api       int           // API version; set by Parse
@@ -88,9 +88,9 @@ type Inbound struct {
 }
 
 // Parse validates the headers, the subject and the size of the body of a request to op, and fills
-// in the fields that derive from them. function is the [Function.Path] of the op's service. If
-// Parse fails, the fields that it has already parsed remain set, so that the error reply can use
-// them.
+// in the fields that derive from them. function is the part of the subject that names the op's
+// service ([Function.Path]), and op.IDs names the subject's parameters. If Parse fails, the fields
+// that it has already parsed remain set, so that the error reply can use them.
 func (in *Inbound) Parse(function string, op *Op) error {
 	in.Timeout, in.api, in.trace = timeoutDefault, 2, TraceOf(in.Header[wire.HeaderTraceparent])
 	if v := in.First(wire.HeaderTimeout); v != "" {

@@ -20,9 +20,9 @@ type StreamSpec struct {
 
 // Muster's streams.
 var (
-	// Events holds one CloudEvent for each write to its source buckets. After a leader change, the
-	// new leader may copy the last few writes again. It resumes copying within 30 s, so the
-	// duplicate window is long enough to drop them.
+	// Events holds one CloudEvent for each write to its source buckets, which eventful lists. After
+	// a leader change, the new leader may copy the last few writes again. It resumes copying within
+	// 30 s, so the duplicate window is long enough to drop the repeats.
 	Events = StreamSpec{
 		Name: wire.StreamEvents, Description: "every revision of every record, an event each",
 		Sources: eventful, Keep: 30 * 24 * time.Hour, Duplicates: 2 * time.Minute,
@@ -35,7 +35,8 @@ var (
 	}
 	// Dead holds dead letters: triggers that failed permanently. Its duplicate window is longer
 	// than an unacknowledged trigger takes to be redelivered, so a trigger that is dead-lettered
-	// twice is stored once. The same applies to replayed triggers.
+	// twice is stored once. That also holds for a trigger that an operator replayed and that fails
+	// again.
 	Dead = StreamSpec{
 		Name: wire.StreamDead, Description: "triggers that failed for good; see muster dead --help",
 		Subjects: []string{wire.DeadSubjects()}, Keep: 90 * 24 * time.Hour, Duplicates: 24 * time.Hour,

@@ -14,8 +14,8 @@ import (
 
 // idempotencyRecord holds the outcome of a request that has an id, so that a retry receives the
 // same outcome. It is stored under its own key (Origin.MemoKey) in the same atomic batch as the
-// document, ahead of the document. The write requires that key to be absent, so a retry causes a
-// conflict instead of applying the change twice.
+// document (the KV value that the request changes), ahead of the document. The write requires that
+// key to be absent, so a retry causes a conflict instead of applying the change twice.
 type idempotencyRecord struct {
 	Digest   string         `json:"digest"`            // hash of the request body
 	Changed  bool           `json:"changed"`           // whether the request changed the document
@@ -33,9 +33,9 @@ func errRequestIDReused() *wire.Error {
 	return wire.Errorf(wire.RequestIDReused, "this Muster-Request-Id was already used on this subject with a different body; use a new id")
 }
 
-// idempotencyEntries returns the idempotency records for a group of changes that are written
-// together. encoded is the document, whose entry must directly follow the returned entries
-// in the batch.
+// idempotencyEntries returns the idempotency records for a group of queued changes (waiters) that
+// are written together. encoded is the document, whose entry must directly follow the returned
+// entries in the batch.
 func (s *Store[D]) idempotencyEntries(group []*waiter[D], encoded []byte) []Entry {
 	n := 0
 	for _, w := range group {
@@ -93,7 +93,8 @@ func (rec idempotencyRecord) encode() []byte {
 }
 
 // storeUnchangedOutcome stores the idempotency record of a request that did not change the
-// document. It returns unchanged, or the recorded outcome if the request already has a record.
+// document. unchanged is the request's result, and encoded is the document. It returns unchanged,
+// or the recorded outcome if the request already has a record.
 func (s *Store[D]) storeUnchangedOutcome(w *waiter[D], unchanged Result[D], encoded []byte) (Result[D], error) {
 	unchanged.Note = w.origin.note()
 	rec := idempotencyRecord{Digest: w.origin.Digest, Revision: unchanged.Revision, Note: unchanged.Note}
@@ -132,7 +133,7 @@ func (s *Store[D]) Recall(origin Origin) (first Result[D], found bool, err error
 	if origin.MemoKey == "" {
 		return first, false, nil
 	}
-	rev, err := Read(context.Background(), s.log, origin.MemoKey)
+	rev, err := Read(context.Background(), s.log, origin.MemoKey) // s.log is the KV bucket
 	if err != nil || rev.Absent() {
 		return first, false, err
 	}

@@ -9,12 +9,14 @@ import (
 	"muster/wire"
 )
 
-// This file has the conditional deletes and the conditional create, which write directly to the
-// bucket and bypass the store's per-key queues.
+// This file has the conditional deletes and the conditional create, which write directly to the KV
+// bucket (a Log) and bypass the store's per-key queues. Each write is a compare-and-set:
+// Entry.Follows is the revision that the key must be at.
 
 // RemoveAt deletes the document under key if it is at the given revision. removed is true if the
 // key is absent afterwards, and false if the key holds a different revision, which is left in
-// place. Like any other change, the deletion is published as an event; the event has no data.
+// place. Like any other change, the deletion is published as a CloudEvent, which has no data.
+// origin describes the request, for the event's headers.
 func (s *Store[D]) RemoveAt(ctx context.Context, key string, revision uint64, origin Origin) (removed bool, err error) {
 	header := s.eventHeaders(key, s.cfg.NewID(), revision, []*waiter[D]{{origin: origin, changed: true}})
 	markDeleted(header)
@@ -43,15 +45,15 @@ func writeMarker(ctx context.Context, log Log, marker Entry) (removed bool, err 
 	maybeStored := false
 	_, err = withRetries(ctx, log, func(ctx context.Context) (uint64, error) {
 		revision, err := log.Write(ctx, []Entry{marker})
-		maybeStored = maybeStored || errors.Is(err, ErrUnsure)
+		maybeStored = maybeStored || errors.Is(err, ErrUnsure) // ErrUnsure: not acknowledged
 		return revision, err
 	})
 	if err == nil {
-		markStored(ctx)
+		markStored(ctx) // a later failure of the request must not be reported as "not applied"
 		return true, nil
 	}
 	if _, conflict := errors.AsType[*Conflict](err); !conflict {
-		return false, markUnknownIf(err, maybeStored)
+		return false, markUnknownIf(err, maybeStored) // marks the outcome as unknown if maybeStored
 	}
 	rev, err := Read(ctx, log, marker.Key) // the conflict may be with an unacknowledged copy of this write
 	if err != nil {

@@ -151,6 +151,7 @@ func decodeStructured(text []byte) (event.Event, error) {
 	}
 	var fields map[string]jsontext.Value
 	if err := json.Unmarshal(text, &fields); err != nil {
+		// Explain rewords the decoder's error for the sender.
 		return e, payload.Explain(err, text, 0, reflect.TypeFor[map[string]any]())
 	}
 	maps.DeleteFunc(fields, func(_ string, value jsontext.Value) bool { return value.Kind() == 'n' })
@@ -287,9 +288,9 @@ func displayName(name string) string {
 	return payload.Printable(name)
 }
 
-// eventBody returns the event's data, which is the request body. The data content type must be
-// absent or JSON. As in the CloudEvents JSON format, that means a subtype of "json" or one that
-// ends in "+json".
+// eventBody returns the event's data. For a trigger (a request sent as an event), that is the
+// request body. The data content type must be absent or JSON. As in the CloudEvents JSON format,
+// that means a subtype of "json" or one that ends in "+json".
 func eventBody(e event.Event) ([]byte, error) {
 	media := mediaType(e.DataContentType())
 	if media != "" && !strings.HasSuffix(media, "/json") && !strings.HasSuffix(media, "+json") {
@@ -298,9 +299,9 @@ func eventBody(e event.Event) ([]byte, error) {
 	return e.Data(), nil
 }
 
-// padToPosition prefixes inner, a multi-line request body, with whitespace in place of the text
-// that precedes it in the enclosing event. The lines and columns in validation errors then match
-// the file that the user wrote. A single-line body is returned unchanged.
+// padToPosition prefixes inner, a multi-line request body, with whitespace in place of the bytes
+// that precede it in text, the enclosing event. The lines and columns in validation errors then
+// match the file that the user wrote. A single-line body is returned unchanged.
 func padToPosition(text, inner []byte) []byte {
 	at := bytes.Index(text, inner) // JSON strings have no raw line breaks, so this is not inside one
 	if at <= 0 || !payload.HasLines(inner) || at+len(inner) > payload.Max {

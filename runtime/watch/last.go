@@ -20,16 +20,16 @@ var ErrNotPermitted = reader.ErrNotPermitted
 // errDone stops the reader of Last once the result is known.
 var errDone = errors.New("read complete")
 
-// Last reads the current revision of a key in a KV bucket. The result is Absent if the key has no
-// value. Last reads through a temporary consumer, so it needs the same permission as [Follow].
-// Without that permission it returns [ErrNotPermitted] and logs nothing, so callers can use it for
-// optional data.
+// Last reads the current revision of a key in a KV bucket. The result's Absent method reports
+// whether the key has no value. Last reads through a temporary consumer, so it needs the same
+// permission as watching the key with [Follow]. Without that permission it returns
+// [ErrNotPermitted] and logs nothing, so callers can use it for optional data.
 func Last(ctx context.Context, l *link.Link, bucket, key string) (wire.Revision, error) {
 	if !l.NC.IsConnected() {
 		return wire.Revision{}, server.NotConnected()
 	}
 	rev, r := wire.Revision{Key: key}, newReader(l, bucket, wire.KeySubject(bucket, key), jetstream.DeliverLastPerSubjectPolicy)
-	r.Optional, r.Lifetime = true, 0
+	r.Optional, r.Lifetime = true, 0 // fail at once without permission; no time limit besides ctx
 	r.OnStart = func(s reader.Start) error {
 		if s.Consumer.NumPending == 0 && s.Consumer.Delivered.Consumer == 0 { // the key does not exist
 			return errDone

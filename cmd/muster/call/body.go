@@ -80,12 +80,13 @@ func (s bodySource) read(ctx context.Context, std cli.Streams, client *caller) (
 		text, err = format(ctx, spec.File{Text: text, IDs: s.ids, Keys: keys, Note: note, Ask: client.request})
 	}
 	if err == nil {
+		// runtime.Body turns JSON text into a request body, and rejects oversized text.
 		if text, err = runtime.Body(text); err == nil {
 			return text, nil
 		}
 	}
-	code := cli.Refused
-	if requestErr, ok := errors.AsType[*cli.Ended](err); ok { // a converter's request failed
+	code := cli.Refused                                       // the exit code for a rejected request
+	if requestErr, ok := errors.AsType[*cli.Ended](err); ok { // a converter's request failed; keep its exit code
 		code = requestErr.Code
 	}
 	if e, ok := err.(*wire.Error); ok { //nolint:errorlint // unwrapping would lose the wrapper's message

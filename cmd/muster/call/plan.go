@@ -16,7 +16,7 @@ import (
 // the command prints for the hive.
 type plan struct {
 	Hive     string                      `json:"hive"`
-	Revision uint64                      `json:"revision"` // of the declaration that was compared; after apply, the new one
+	Revision uint64                      `json:"revision"` // the declaration's revision when compared, or after apply
 	Changed  bool                        `json:"changed"`  // apply has changed the declaration
 	Agents   map[string]wire.AgentChange `json:"agents"`   // only the agents that differ, by name
 
@@ -53,11 +53,12 @@ func (p *plan) compute(ctx context.Context, client *caller) error {
 			p.Agents[name] = wire.AgentChange{From: &from, To: new(next[name])}
 		}
 	}
-	p.preflight(ctx, client, current.Agents, next)
+	p.preflight(ctx, client, current.Agents, next) // sets p.warnings and p.blocked
 	return nil
 }
 
-// dryRun returns the agents as they would be after the request is applied to current.
+// dryRun returns the agents as they would be after p.body is applied to current. For a read-only
+// user, it computes the result locally instead of sending a dry run to the server.
 func (p *plan) dryRun(ctx context.Context, client *caller, current wire.Declaration) (map[string]wire.Agent, error) {
 	if p.readOnly {
 		next, rejection := predict(current, p.body)
@@ -83,7 +84,7 @@ const maxApplyAttempts = 5
 func (p *plan) apply(ctx context.Context, client *caller, confirmed bool) (err error) {
 	for range maxApplyAttempts {
 		body := p.body
-		body.Reply = wire.ReplyBrief
+		body.Reply = wire.ReplyBrief // omit the agents from the reply
 		if confirmed && body.IfRevision == nil {
 			body.IfRevision = &p.Revision
 		}

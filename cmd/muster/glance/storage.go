@@ -15,21 +15,25 @@ import (
 const storageTitle = "storage"
 
 // storage builds the "storage" section of the status summary, which compares JetStream's usage with
-// its limits (quotas). The figures come from the health reports of the replicas (`muster serve`
-// processes). The section shows usage in whole percentages instead of bytes, so that the live views
-// (`muster status --watch` and the web dashboard) do not change with every write.
+// its limits (quotas). The figures come from s.reports, the health reports of the replicas (`muster
+// serve` processes). The section shows usage in whole percentages instead of bytes, so that the
+// live views (`muster status --watch` and the web dashboard) do not change with every write.
+//
+// Each finding is graded Well (healthy), UnderWay (informational) or Wrong (a fault). Its More
+// field is a command that shows details.
 func (s *survey) storage() (sum spec.Summary, err error) {
-	if step := s.pendingUpgrade(); step != "" {
-		sum.Add(spec.Finding{Name: "JetStream", State: stateUnchecked, Grade: spec.UnderWay, Detail: step, More: streamReportCommand})
+	if advice := s.pendingUpgrade(); advice != "" { // an unfinished upgrade prevents all health reports
+		sum.Add(spec.Finding{Name: "JetStream", State: stateUnchecked, Grade: spec.UnderWay, Detail: advice, More: streamReportCommand})
 		return sum, nil
 	}
 	quotas := s.quotas()
 	if len(quotas) == 0 {
+		// pingErr is set if discovering the replicas failed.
 		return sum, cmp.Or(s.pingErr, errors.New("no replica could measure the storage usage"))
 	}
 	for _, q := range quotas {
 		f := spec.Finding{Name: q.Scope, Grade: spec.Well, More: streamReportCommand}
-		usage := fmt.Sprintf("%d%% of %s", int(100*q.Share()), formatBytes(q.Limit))
+		usage := fmt.Sprintf("%d%% of %s", int(100*q.Share()), formatBytes(q.Limit)) // Share is the fraction used
 		switch {
 		case q.NearlyFull():
 			f.State, f.Grade = "nearly full", spec.Wrong
@@ -44,6 +48,7 @@ func (s *survey) storage() (sum spec.Summary, err error) {
 		}
 		sum.Add(f)
 	}
+	// Point out if the events stream, which retains a copy of every change, has no size limit.
 	if slices.ContainsFunc(s.streams(), func(st health.Stream) bool { return st.Name == wire.StreamEvents && st.Error == "" && st.MaxBytes == 0 }) {
 		sum.Findings = append(sum.Findings, spec.Finding{
 			Name: wire.StreamEvents, State: "unlimited", Grade: spec.UnderWay, More: "nats stream info " + wire.StreamEvents,

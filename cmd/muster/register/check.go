@@ -15,12 +15,13 @@ import (
 	"muster/runtime/backoff"
 )
 
-// timeoutSlack is added to the check interval to get the timeout of a health check. A backend that
-// hangs is therefore detected within two intervals and a second.
+// timeoutSlack is added to the check interval to get the timeout of a health check. If the backend
+// (the program that `muster register` registers for service discovery) hangs, that is therefore
+// detected within two intervals and a second.
 const timeoutSlack = 400 * time.Millisecond
 
 // checkLoop runs the health check until ctx is done and passes each result to report. Until the
-// first check passes, it checks more often, because the program is probably still starting.
+// first check passes, it checks more often, because the backend is probably still starting.
 func (c Command) checkLoop(ctx context.Context, log *slog.Logger, report func(healthy bool)) {
 	wasHealthy, everPassed := true, false
 	for n := 0; ; n++ {
@@ -36,7 +37,7 @@ func (c Command) checkLoop(ctx context.Context, log *slog.Logger, report func(he
 		report(wasHealthy)
 		wait := c.CheckEvery
 		if !everPassed {
-			wait = backoff.After(n, minCheckInterval, wait)
+			wait = backoff.After(n, minCheckInterval, wait) // doubles from minCheckInterval up to wait
 		}
 		if !ctxtime.Sleep(ctx, wait-time.Since(started)) {
 			return

@@ -19,11 +19,12 @@ func startBoard(addr cli.Address, dial func(...nats.Option) (*nats.Conn, error),
 	if addr == "" {
 		return func() {}, nil
 	}
-	poller, err := glance.Open(dial, "muster board", functions.Values(), true)
+	const retryConnect = true // start even if NATS is unreachable
+	poller, err := glance.Open(dial, "muster board", functions.Values(), retryConnect)
 	if err != nil {
 		return nil, err
 	}
-	b, err := board.Listen(string(addr), poller.Look)
+	b, err := board.Listen(string(addr), poller.Look) // Look fetches the current status summary
 	if err != nil {
 		poller.Close()
 		return nil, err

@@ -64,11 +64,12 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 		srv.WaitForShutdown()
 	}()
 	url := srv.ClientURL()
-	dns, err := listenDNS(c.DNS, "muster.", nil)
+	dns, err := listenDNS(c.DNS, "muster.", nil) // nil here and below selects all functions
 	if err != nil {
 		return err
 	}
 	defer dns.Close()
+	// Replicas is the streams' replication factor.
 	p, err := startProcess(ctx, runtime.Options{Dial: runtime.URL(url), Replicas: 1}, nil, c.HTTP, dns, log)
 	if err != nil {
 		return err
@@ -122,7 +123,7 @@ func startEmbeddedServer(host string, port int, store string, log *slog.Logger) 
 		return nil, fmt.Errorf("create NATS server: %w", err)
 	}
 	logger := serverLogger{log: log, fatal: make(chan string, 1)}
-	srv.SetLogger(logger, false, false)
+	srv.SetLogger(logger, false, false) // no debug or trace output
 	srv.Start()
 	select {
 	case message := <-logger.fatal: // a standalone nats-server would have exited here

@@ -20,14 +20,16 @@ type rollout struct {
 	Name string `arg:"" help:"Name of the rollout."`
 }
 
-// Run displays progress until the rollout ends or halts. It returns nil only if the rollout is done.
+// Run displays progress until the rollout ends or halts (fails). It returns nil only if the rollout
+// has completed its last step.
 func (c rollout) Run(ctx context.Context, std cli.Streams) error {
 	if err := validateName("rollout", c.Name); err != nil {
 		return err
 	}
 	display, failedPolls := newPainter(std.Out), 0
-	var last wire.RolloutStatus
-	err := pollOnChange(ctx, c.Flags, std, wire.BucketRollouts, c.Name, func(ctx context.Context, bus *runtime.Bus) (bool, error) {
+	var last wire.RolloutStatus // the last status received
+	// The callback runs periodically and whenever the stored rollout changes, until it returns done.
+	err := pollOnChange(ctx, c.Flags, std, wire.BucketRollouts, c.Name, func(ctx context.Context, bus *runtime.Bus) (done bool, _ error) {
 		var s wire.RolloutStatus
 		if err := bus.Ask(ctx, wire.Subject(wire.Rollout, "status", c.Name), nil, &s); err != nil {
 			switch e := wire.AsError(err); {
@@ -54,7 +56,7 @@ func (c rollout) Run(ctx context.Context, std cli.Streams) error {
 				outcome = "was rolled back"
 			}
 			return true, cli.Exit(cli.Conflict, errors.New(strings.TrimSuffix(fmt.Sprintf("rollout %s %s: %s", c.Name, outcome, s.Message), ": ")))
-		case wire.RolloutCancelled, wire.RolloutSuperseded: // the message begins with the state
+		case wire.RolloutCancelled, wire.RolloutSuperseded: // s.Message begins with the state's name
 			return true, cli.Exit(cli.Conflict, fmt.Errorf("rollout %s was %s", c.Name, s.Message))
 		case wire.RolloutRunning, wire.RolloutPaused, wire.RolloutReturning, wire.RolloutDone:
 		}
@@ -81,6 +83,7 @@ func rolloutProgress(s wire.RolloutStatus, onTerminal bool) progress {
 		return name
 	}
 	p := progress{title: fmt.Sprintf("%s %s step=%d", s.Rollout, s.State, s.Step), bars: []bar{{"done", s.Done, s.Hives}}}
+	// A bar is {name, done, total}.
 	for _, b := range []bar{{"back", s.Back, 0}, {"failed", s.Failed, 0}, {"off", s.Off, 0}, {"silent", s.Silent, 0}, {"left", s.LeftAlone, 0}} {
 		if b.done > 0 {
 			p.bars = append(p.bars, bar{label(b.name), b.done, s.Hives})

@@ -71,19 +71,20 @@ type Runner struct {
 	mu         sync.Mutex
 	agents     map[string]*agent
 	demoAgents map[string]bool // agents that count towards maxDemoAgents
-	host       string          // see SetAddress
+	host       string          // the host's address; see SetAddress
 }
 
 // agent is the runner's state for one agent.
 type agent struct {
 	name    string
 	output  output
-	program atomic.Pointer[program] // from the most recent call of Bring
+	program atomic.Pointer[program] // the parsed config from the most recent call of Bring
 	current atomic.Pointer[run]     // nil if the agent has no processes
 	exit    atomic.Pointer[End]     // an unexpected exit that Ended has not returned yet
 
-	// hash identifies the config of the current run. It is program.hash, or program.textHash for a
-	// process adopted from an older release that has not been recognized yet (see Recognize).
+	// hash identifies the config of the current run. It is program.hash, the hash of the canonical
+	// JSON. For a process adopted from an older release it is program.textHash, the hash of the
+	// JSON as written, until Recognize has matched the process to a config.
 	hash      atomic.Pointer[string]
 	forgotten atomic.Bool // remove the agent from Runner.agents once it has no processes
 
@@ -102,7 +103,7 @@ type run struct {
 // Found describes an agent that [Open] found, left by an earlier hive process.
 type Found struct {
 	Agent    string
-	Revision uint64    // the last Order.Revision; 0 if unknown
+	Revision uint64    // revision of the hive's desired state that was last passed to Bring; 0 if unknown
 	Began    time.Time // when its process started; zero if it is not running
 	Stopping bool      // a stop was interrupted; call Bring with wire.Offline to finish it
 }
@@ -131,7 +132,7 @@ func Open(o Options) (r *Runner, found []Found, err error) {
 		return nil, nil, fmt.Errorf("resolve the path of the store: %w", err)
 	}
 	r.owner = hook.Owner("runner", r.Hive, r.Dir)
-	if own := process.CgroupOf(os.Getpid()); own.Delegated() {
+	if own := process.CgroupOf(os.Getpid()); own.Delegated() { // this process may create child cgroups
 		r.cgroup = own
 		r.Log.Info("each agent gets a cgroup", "parent", own)
 	}
@@ -144,7 +145,7 @@ func Open(o Options) (r *Runner, found []Found, err error) {
 	r.goBackground = func(task func(context.Context)) { tasks.Go(func() { task(ctx) }) }
 	r.stopBackground = func() { cancel(); tasks.Wait() }
 	for _, check := range hook.Orphans(r.owner) {
-		tasks.Go(check.End)
+		tasks.Go(check.End) // stops the leftover command
 	}
 	for name, saved := range states {
 		found = append(found, r.adopt(name, saved, marked[name]))
@@ -159,6 +160,7 @@ func (r *Runner) adopt(name string, saved savedState, marked []process.ID) Found
 	a.saved, a.output.runStart = saved, saved.LogOffset
 	found := Found{Agent: name, Revision: saved.Revision, Stopping: !saved.KillAt.IsZero()}
 	if saved.Leader.PID != 0 {
+		// Leader is the agent's main process. false means that it is not a child of this process.
 		current := &run{Tree: process.NewTree(saved.Leader, false, r.cgroup.FindChild(name, saved.Leader), marked, &r.trees), startedAt: saved.Began}
 		current.stopping.Store(found.Stopping)
 		if r.supervise(a, current); saved.Leader.Gone() {
@@ -266,12 +268,12 @@ func (r *Runner) all() []*agent {
 func (r *Runner) workDir(name string) string   { return filepath.Join(r.Dir, agentsDir, name) }
 func (r *Runner) stateFile(name string) string { return filepath.Join(r.Dir, stateDir, name+".json") }
 
-// programFor returns the program to run for an order. In demo mode, it substitutes the placeholder
-// for a missing command, up to maxDemoAgents times.
+// programFor returns the program to run for o, the argument of Bring. In demo mode, it substitutes
+// the placeholder for a missing command, for up to maxDemoAgents agents.
 func (r *Runner) programFor(o Order) (program, error) {
 	p, err := parse(o.Config)
 	if !r.Configs {
-		p, err = program{hash: p.hash, textHash: p.textHash}, nil
+		p, err = program{hash: p.hash, textHash: p.textHash}, nil // ignore the config, but keep its hashes
 	}
 	if !r.Demo || err != nil || p.Command != nil {
 		return p, err

@@ -11,10 +11,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file finds and signals the members of a Tree: the leader (the main process of an agent) and
-// all of its descendants. A process is a member if it is in the tree's cgroup, was a member in the
-// previous scan, has inherited the leader's mark (an environment variable) or tag (a resource
-// limit), or is related to a member as described at selectMembers.
+// This file finds and signals the members of a Tree: the leader (the main process of a supervised
+// program, called an agent) and all of its descendants. A process is a member if it is in the
+// tree's cgroup, was a member in the previous scan (Tree.known), has inherited the leader's mark or
+// tag, or is related to a member as described at selectMembers. The mark is an environment variable
+// and the tag is the value of an unenforced resource limit; both identify the leader.
+//
+// If /proc is mounted with hidepid, it hides processes that have changed their user or gained
+// capabilities. Such a process is Hidden: its parent, start time and environment are unreadable.
 
 // scanRounds limits how often one scan lists /proc. Listing again finds the child of a process that
 // forked and exited during the previous round, as a daemon does.
@@ -63,7 +67,7 @@ func (t *Tree) scan() ([]member, error) {
 	hidepid := hidepidActive()
 	if leader, err := t.LeaderStat(); err == nil {
 		candidates, seen[leader.PID] = append(candidates, member{Stat: leader, proven: true}), true
-		t.hiddenGroup = hidepid || leader.Hidden
+		t.hiddenGroup = hidepid || leader.Hidden // the leader's process group may have hidden members
 	} else if !errors.Is(err, ErrGone) {
 		return nil, err
 	}
@@ -112,7 +116,7 @@ func (t *Tree) scan() ([]member, error) {
 // zero member, at the cost of a single system call.
 func (t *Tree) inspect(pid int, proven bool) (member, error) {
 	if session, err := unix.Getsid(pid); err == nil && !proven && session != t.Leader.PID {
-		if _, otherTree := t.peers.Load(session); otherTree || session == 0 {
+		if _, otherTree := t.peers.Load(session); otherTree || session == 0 { // peers is keyed by each tree's leader pid
 			return member{}, nil
 		}
 	}
@@ -155,6 +159,8 @@ func (t *Tree) signal(signals ...syscall.Signal) ([]member, error) {
 		}
 		signalledGroups := map[int]bool{}
 		for _, m := range order {
+			// Signal only the process if its group may have outsiders, is this process's group, or has
+			// an id that kill(2) would treat specially.
 			if !m.wholeGroup || m.Group <= 1 || m.Group == syscall.Getpgrp() {
 				m.Signal(signal)
 			} else if !signalledGroups[m.Group] {

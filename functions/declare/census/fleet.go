@@ -13,16 +13,17 @@ import (
 	"muster/wire"
 )
 
-// This file builds the reply to declare.fleet: counts over all hives (managed hosts), and one page
-// of the hives that need attention. Those are, in order: hives that are out of sync ("off" on the
-// wire), hives that are silent (no recent report), and hives with a notice (a finding that does not
-// make a hive out of sync, such as a warning).
+// This file builds the reply to the declare.fleet request from the Census, the in-memory index of
+// all hives (managed hosts). The reply has counts over the hives, and one page of the hives that
+// need attention. Those are, in order: hives whose reported state differs from their declared state
+// (out of sync, or "off" on the wire), hives that are silent (no recent report), and hives with a
+// notice (a finding that does not make a hive out of sync, such as a warning).
 
 // Rank is the sort key of a hive that needs attention, and serves as the page cursor. The zero
 // value sorts before all hives.
 type Rank struct {
 	status string // wire.HiveOff or wire.HiveSilent; "off" sorts before "silent"
-	since  int64  // when the hive entered that status, in Unix ns; notices use reserved high values
+	since  int64  // when the hive entered that status, in Unix ns; a notice ranks as silent since the far future
 	name   string // name of the hive
 }
 
@@ -59,8 +60,8 @@ type Page struct {
 // replyOverhead is the maximum size in bytes of an encoded reply without its listed hives.
 const replyOverhead = 440
 
-// Fleet returns the status of the selected hives as of time at, which must come from the clock that
-// timestamps revisions (the NATS server's).
+// Fleet returns the status of the selected hives as of time at. at must come from the NATS server's
+// clock, because it is compared with the timestamps of stored reports.
 func (c *Census) Fleet(p Page, at time.Time) wire.Fleet {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -104,7 +105,7 @@ func (c *Census) Fleet(p Page, at time.Time) wire.Fleet {
 // count adds the hive to the counts in f. If the hive needs attention, count returns its rank and
 // true. now is in Unix ns, and corruptLabels means that the hive's labels cannot be decoded.
 func (h *hive) count(f *wire.Fleet, now int64, corruptLabels bool) (r Rank, listed bool) {
-	if h.revision != 0 {
+	if h.revision != 0 { // the hive is declared
 		f.Hives++
 		switch v := h.evaluate(now, corruptLabels); v.status {
 		case wire.HiveOff:

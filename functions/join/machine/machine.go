@@ -33,23 +33,28 @@ type Fresh struct {
 var ErrMoved = errors.New("the record changed concurrently")
 
 // Request is an operator's start or initialize request, evaluated against a snapshot of the record.
-// Sending start again with other peers or another config corrects a join in progress.
+// start joins the rack to a cluster, and initialize sets it up on its own. Sending start again with
+// other peers (member sleds) or another network config corrects a join in progress.
 type Request struct {
 	Base   *Record           // the snapshot
 	Kind   string            // ByJoin or ByInitialize
 	Join   *wire.JoinRequest // normalized by rackconfig.Normal
 	Config uint64            // generation assigned to the request's config; 0 if it equals the accepted config
-	Stored bool              // the config was stored; false if the snapshot showed that the request would be rejected
-	IDs    Fresh             // used only if the request creates the record
+	// Stored means that the config was saved under its own key. It is false if the snapshot showed
+	// that the request would be rejected.
+	Stored bool
+	IDs    Fresh // used only if the request creates the record
 }
 
 // Begin applies the request to r. It returns ErrMoved if r differs from the snapshot in a way that
-// requires the request to be evaluated again.
+// requires the request to be evaluated again. r.Accepted is the generation of the desired config.
 func (q *Request) Begin(r *Record) (changed bool, err error) {
 	if base := q.Base; r.Exists() != base.Exists() || r.Accepted != base.Accepted || r.ID != base.ID {
 		return false, ErrMoved
 	}
-	if q.Config != 0 && !q.Stored && Refusal(r, q.Kind, q.Join.RackNetworkConfig.RackSubnet, false) == nil {
+	// The config was not saved because a rejection was expected, but r would accept the request.
+	const matchesRecord = false
+	if q.Config != 0 && !q.Stored && Refusal(r, q.Kind, q.Join.RackNetworkConfig.RackSubnet, matchesRecord) == nil {
 		return false, ErrMoved
 	}
 	return startOrCorrect(r, q.Kind, q.Join, q.Config, q.IDs)
@@ -78,7 +83,8 @@ func startOrCorrect(r *Record, kind string, req *wire.JoinRequest, generation ui
 		}
 	}
 	if generation != 0 {
-		// Accept the new config and discard the sleds' acks of the previous one.
+		// Accept the new config. Discard the sleds' acks of the previous one (Network), and end any
+		// round that verifies those acks (Again).
 		r.Accepted, r.Network, r.Again, r.RackSubnet = generation, nil, false, req.RackNetworkConfig.RackSubnet
 		if r.State == AwaitingCompletion {
 			r.State = ConfiguringNetwork
@@ -100,6 +106,7 @@ func Refusal(r *Record, kind, subnet string, matchesRecord bool) error {
 		return wire.Errorf(wire.MultirackJoinFailed, "the join failed, reset the rack to start over: %s", r.Message)
 	case r.Kind == ByInitialize && kind == ByInitialize && matchesRecord:
 		return nil
+	// Shown returns the state that users see. It stays final while a joined rack is being changed.
 	case r.Kind == ByInitialize && r.Shown() == Initialized:
 		return wire.Errorf(wire.AlreadyInitialized, "the rack is initialized")
 	case r.Kind == ByInitialize:
@@ -108,16 +115,17 @@ func Refusal(r *Record, kind, subnet string, matchesRecord bool) error {
 		return wire.Errorf(wire.MultirackJoinCompleted, "the rack has joined")
 	case kind == ByInitialize:
 		return wire.Errorf(wire.MultirackJoinInProgress, "the rack is joining a cluster")
-	case r.Sealed && !matchesRecord:
+	case r.Sealed && !matchesRecord: // Sealed: a complete request was accepted
 		return wire.Errorf(wire.MultirackJoinInProgress, "the join is being completed and can no longer be changed")
-	case len(r.Sleds) > 0 && !matchesRecord && subnet != r.RackSubnet:
+	case len(r.Sleds) > 0 && !matchesRecord && subnet != r.RackSubnet: // Sleds is filled when the subnets are allocated
 		return wire.Invalid("rack_network_config.rack_subnet", "sled subnets are already allocated from %s: keep that rack_subnet, "+
 			"or reset the rack and start over with another", r.RackSubnet)
 	}
 	return nil
 }
 
-// correctPeers replaces the peers of a join in progress, unless too much is already committed.
+// correctPeers replaces the peers of a join in progress. It fails once all sleds have committed,
+// and during the commit until canSupersedeEpoch holds.
 func (r *Record) correctPeers(peers []wire.Baseboard) error {
 	switch r.State {
 	case Requested, Starting, Reconfiguring, Preparing, InvalidMembershipSize: // nothing is committed yet
@@ -126,7 +134,7 @@ func (r *Record) correctPeers(peers []wire.Baseboard) error {
 			return wire.Errorf(wire.MembershipChangeNoLongerAllowed, "epoch %d is being committed: the membership can change once %d sleds "+
 				"have committed, %d have; wait for them, or reset the rack and start over with other sleds", r.Epoch, r.commitsToSupersede(), len(r.Committed))
 		}
-		r.LastCommitted = new(r.Epoch)
+		r.LastCommitted = new(r.Epoch) // the next epoch must preserve this epoch's secret
 	case StartingAgents, ConfiguringNetwork, AwaitingCompletion, AwaitingConfirmation, Completed, Initialized, Failed, Uninitialized:
 		return wire.Errorf(wire.MembershipChangeNoLongerAllowed, "all sleds have committed; the membership of this join can no longer change")
 	}
@@ -135,8 +143,9 @@ func (r *Record) correctPeers(peers []wire.Baseboard) error {
 	return nil
 }
 
-// setPeers replaces the peers. Adding a sled resets Since, so the rack loses its precedence over
-// other racks that list the same sleds.
+// setPeers replaces the peers. If two racks list the same sled, the rack with the older Since (the
+// revision that last added a peer) has precedence. Adding a sled therefore resets Since to 0, which
+// stands for the current revision.
 func (r *Record) setPeers(peers []wire.Baseboard) {
 	if len(subtract(peers, r.Peers)) > 0 {
 		r.Since = 0
@@ -148,7 +157,8 @@ func (r *Record) setPeers(peers []wire.Baseboard) {
 // may have committed already, so enough commits must be confirmed to keep the secret recoverable.
 func (r *Record) canSupersedeEpoch() bool { return len(r.Committed) >= r.commitsToSupersede() }
 
-// commitsToSupersede returns the number of commits that canSupersedeEpoch requires.
+// commitsToSupersede returns the number of commits that canSupersedeEpoch requires: the number of
+// shares that recover the secret, plus the number of sleds that may be lost.
 func (r *Record) commitsToSupersede() int {
 	return r.Config.Threshold + quorum.Tolerance(len(r.Config.Members))
 }
@@ -156,6 +166,8 @@ func (r *Record) commitsToSupersede() int {
 // restartQuorum discards the progress of the current epoch and starts over with the current peers.
 // It leaves r.Epoch unchanged, so that the next epoch is higher than all earlier ones.
 func (r *Record) restartQuorum() {
+	// Told means that the coordinator accepted its role, and SilentSince is when it stopped
+	// replying.
 	r.Coordinator, r.Told, r.SilentSince, r.Config = nil, false, nil, nil
 	r.Acked, r.Committed, r.Problems, r.Failures, r.Message = nil, nil, nil, nil, ""
 	r.State = Requested
@@ -196,7 +208,7 @@ func Complete(r *Record) (changed, done bool, generation uint64, err error) {
 		return false, true, *r.Completed, nil
 	case r.Resetting:
 		return false, false, 0, wire.Errorf(wire.MultirackJoinInProgress, "the rack is being reset")
-	case r.Written != 0 && r.Accepted > r.Written:
+	case r.Written != 0 && r.Accepted > r.Written: // Written is the last generation that every sled wrote
 		return false, false, 0, wire.Errorf(wire.MultirackJoinPendingConfigUpdate,
 			"network config %d is accepted but not yet written by all sleds; retry complete once it is", r.Accepted)
 	case r.State == AwaitingCompletion: // the acks may be old, so verify every sled again
@@ -230,7 +242,7 @@ func (r *Record) markNetworkWritten() {
 // tried to accept it. NotTaken returns false if err leaves the outcome of that update unknown.
 func NotTaken(doc *Record, generation uint64, err error) bool {
 	if err == nil {
-		return doc.InForce() != generation
+		return doc.InForce() != generation // InForce is the generation that the sleds should have
 	}
 	e, ok := errors.AsType[*wire.Error](err)
 	return errors.Is(err, ErrMoved) || ok && (e.Code.Status() < 500 || e.Code == wire.Contended || e.Code == wire.CorruptRecord ||

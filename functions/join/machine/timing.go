@@ -8,10 +8,12 @@ import (
 )
 
 // This file computes the waits and timeouts of the driver, the loop in package join that sends
-// requests to a rack's sleds (servers) and stores their replies. In the states Reconfiguring and
-// Preparing, the driver polls the coordinator, the sled that distributes key shares to the others.
+// rounds of requests (asks) to a rack's sleds (servers) and stores their replies (answers) in the
+// rack's Record. In the states Reconfiguring and Preparing, the driver polls the coordinator, the
+// sled that distributes shares of the rack's secret to the other members. A coordinator is suspect
+// once it has stopped giving usable replies.
 //
-// The parameter age is how long this replica has worked on the current revision of the record.
+// The parameter age is how long this process has worked on the current revision of the record.
 
 // coordinatorTimeout is how long a coordinator may give no usable reply before it is replaced.
 const coordinatorTimeout = 5 * time.Second
@@ -66,9 +68,9 @@ func Pace(r *Record, answers []Answer, attempt int, age time.Duration) time.Dura
 		return min(backoff.After(attempt, retryInitial, blockedPollMax), max(coordinatorTimeout-age, pollInitial))
 	}
 	for _, a := range answers {
-		// An error means that progress is blocked, except for Busy during a membership change,
-		// when the coordinator is collecting the old shares. An identity request is sent only
-		// to members that are late.
+		// An error means that progress is blocked, except for Busy during a membership change
+		// (r.Change), when the coordinator is collecting the old shares. An identity request also
+		// indicates a delay, because it is sent only to members that are late.
 		if a.Err != nil && (r.Change == nil || a.Err.Code != wire.Busy) || a.Op == wire.SledIdentity {
 			return backoff.After(attempt, retryInitial, blockedPollMax)
 		}

@@ -7,9 +7,10 @@ import (
 	"muster/wire"
 )
 
-// This file defines the request and reply bodies of the trust quorum protocol. The control plane
-// and the sleds (the machines of a rack) send them on the NATS subjects
-// muster.sled.<part>.<serial>.<op>.
+// This file defines the request and reply bodies of the trust quorum protocol, which splits a
+// rack's secret into one share for each member sled (a machine of the rack). The control plane and
+// the sleds send them on the NATS subjects muster.sled.<part>.<serial>.<op>. The part and serial
+// number, a wire.Baseboard, identify the sled.
 //
 // The protocol is a two-phase commit. For each epoch (a version of the rack secret and of the
 // membership), the control plane sends Reconfigure to one sled, the coordinator. The coordinator
@@ -55,8 +56,9 @@ type Prepare struct {
 	SenderKey string        `json:"sender_key"` // the coordinator's public exchange key
 	Keys      []MemberKey   `json:"keys"`       // members' public keys, used later to exchange shares
 
-	// Commitments is the output of [Commitments.MarshalText], or "" if the coordinator sent none.
-	// It is sent in a header, because the fields of the body are fixed by the wire format.
+	// Commitments holds the public values with which a member verifies its share, encoded by
+	// [Commitments.MarshalText], or "" if the coordinator sent none. It is sent in a header,
+	// because the fields of the body are fixed by the wire format.
 	Commitments string `json:"-"`
 }
 
@@ -111,7 +113,8 @@ type ShareRequest struct {
 	Committed bool `json:"-"` // whether the requester has committed Epoch; sent in a header
 }
 
-// Headers returns the NATS headers to send with the request.
+// Headers returns the NATS headers to send with the request. They carry the epoch only if the
+// requester has committed it.
 func (r ShareRequest) Headers() map[string]string {
 	if !r.Committed {
 		return nil

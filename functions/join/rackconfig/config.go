@@ -204,7 +204,8 @@ func clone[T any](p *T) *T {
 }
 
 // Unredacted returns a copy of c in which each redacted key is replaced by the key of the same BGP
-// peer in current. A key without such a match remains redacted, which Check rejects.
+// peer in current, the rack's existing config. A key without such a match remains redacted, so that
+// validation ([Check]) rejects it.
 func Unredacted(c, current *wire.RackNetworkConfig) *wire.RackNetworkConfig {
 	keys := map[peerLocation]string{}
 	forEachKey(current, func(p peerLocation, key *string) { keys[p] = *key })

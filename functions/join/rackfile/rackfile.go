@@ -2,7 +2,7 @@
 // file in which operators describe a rack: its sleds (servers), by slot number, and its network.
 // Start with [Join]; [Members] and [Configure] each convert one part of the same file.
 //
-// The package only translates. The join function validates the result like any other request.
+// The package only translates. The join service validates the result like any other request.
 package rackfile
 
 import (
@@ -28,20 +28,25 @@ const (
 type table = map[string]any
 
 // Join returns the request body for join.start and join.initialize: the sleds and the network.
-func Join(ctx context.Context, f spec.File) ([]byte, error) { return buildRequest(ctx, f, true, true) }
+func Join(ctx context.Context, f spec.File) ([]byte, error) {
+	const withPeers, withNetwork = true, true
+	return buildRequest(ctx, f, withPeers, withNetwork)
+}
 
 // Members returns the request body for join.members: only the sleds.
 func Members(ctx context.Context, f spec.File) ([]byte, error) {
-	return buildRequest(ctx, f, true, false)
+	const withPeers, withNetwork = true, false
+	return buildRequest(ctx, f, withPeers, withNetwork)
 }
 
 // Configure returns the request body for join.configure: only the network.
 func Configure(ctx context.Context, f spec.File) ([]byte, error) {
-	return buildRequest(ctx, f, false, true)
+	const withPeers, withNetwork = false, true
+	return buildRequest(ctx, f, withPeers, withNetwork)
 }
 
-// buildRequest parses the file and encodes the selected parts. Unknown top-level keys are reported
-// to the user through f.Note and otherwise ignored.
+// buildRequest parses the file and encodes the selected parts: the sleds (peers) and the network.
+// Unknown top-level keys are reported to the user through f.Note and otherwise ignored.
 func buildRequest(ctx context.Context, f spec.File, withPeers, withNetwork bool) ([]byte, error) {
 	file, err := parse(f.Text)
 	if err != nil {
@@ -57,10 +62,10 @@ func buildRequest(ctx context.Context, f spec.File, withPeers, withNetwork bool)
 		Config *wire.RackNetworkConfig `json:"rack_network_config,omitzero"`
 	}
 	if withNetwork {
-		request.Config, err = convertNetwork(file, f.Keys)
+		request.Config, err = convertNetwork(file, f.Keys) // f.Keys holds the BGP secrets that the file refers to
 	}
 	if withPeers && err == nil {
-		request.Peers, err = resolveSlots(ctx, file, f)
+		request.Peers, err = resolveSlots(ctx, file, f) // looks up the sled in each slot
 	}
 	if err != nil {
 		return nil, err

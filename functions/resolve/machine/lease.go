@@ -17,23 +17,24 @@ const (
 	defaultTTL = 30 * time.Second
 )
 
-// Lease is the stored registration of one backend of a service. Unless the backend renews the lease
-// within its TTL, a replica marks the lease as ended. The zero value means "not registered".
+// Lease is the stored registration of one backend of a service, a key in a NATS bucket. Unless the
+// backend renews the lease within its TTL, a replica (`muster serve` process) marks the lease as
+// ended. The zero value means "not registered".
 type Lease struct {
 	Address   string         `json:"address"`
 	Lease     string         `json:"lease"`          // the token that identifies the lease holder
 	TTL       string         `json:"ttl"`            // a Go duration
 	ExpiresAt time.Time      `json:"expires_at"`     // informational; expiry counts from the time of the write
 	Ended     bool           `json:"ended,omitzero"` // deregistered or expired; the key is removed after EndedTTL
-	Under     uint64         `json:"under,omitzero"` // service record's revision at the holder's last registration
+	Under     uint64         `json:"under,omitzero"` // revision of the service's record at the holder's last registration
 	Rest      jsontext.Value `json:",embed"`         // unknown JSON fields, preserved when rewriting
 
 	ttl time.Duration // TTL, parsed
 }
 
 // leaseRetention is how long NATS retains a lease's key beyond the lease's TTL. Replicas end
-// expired leases themselves, and an outage does not count towards expiry, so the key must outlast
-// any outage.
+// expired leases themselves, and time during a NATS outage does not count towards expiry, so the
+// key must outlast any outage.
 const leaseRetention = 30 * 24 * time.Hour
 
 // EndedTTL is the key TTL of an ended lease. It is the shortest TTL that NATS supports.
@@ -72,7 +73,8 @@ func SameLease(a, b []byte) bool {
 }
 
 // RegisteredAfter reports whether the holder of an encoded lease registered after the given
-// revision of the service's record. Heartbeats do not count as registrations.
+// revision of the service's record (its stored definition). Removing a service spares such leases.
+// Renewals do not count as registrations.
 func RegisteredAfter(value []byte, revision uint64) bool {
 	l, err := DecodeLease(value)
 	return err == nil && l.Under > revision
@@ -137,7 +139,7 @@ func TTLOf(s wire.LeaseTTL) (time.Duration, error) {
 	}
 	d, err := time.ParseDuration(string(s))
 	if err != nil || d < minTTL || d > MaxTTL {
-		return 0, wire.Invalid("ttl", "ttl must be %s", s.JSONKind())
+		return 0, wire.Invalid("ttl", "ttl must be %s", s.JSONKind()) // JSONKind describes the valid values
 	}
 	return d, nil
 }

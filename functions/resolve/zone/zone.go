@@ -69,7 +69,7 @@ func servfail(format string, args ...any) decision {
 // service is the result of looking up a service name, from which replies of all types are derived.
 type service struct {
 	decision         // response code, staleness and validity; has no targets
-	*table           // the backends as DNS records; nil unless rcode is NOERROR
+	*table           // the backends as DNS records (srv, v4, v6, and hosts by name); nil unless rcode is NOERROR
 	complete    bool // no backend is missing or has an outdated address
 	cachedUntil time.Time
 }
@@ -135,8 +135,9 @@ func (z *zone) find(name string, now time.Time) *service {
 }
 
 // choose selects one of the services whose names differ only in letter case, and derives the
-// response code, staleness and validity from its answer. Services that certainly have no backends
-// yield to the others. If more than one service may have backends, the result is SERVFAIL.
+// response code, staleness and validity from its answer. A service that certainly has no backends
+// is chosen only if all are like that. If more than one service may have backends, the result is
+// SERVFAIL.
 func choose(all []Found, now time.Time) (chosen Found, d decision) {
 	d.validUntil = now.Add(maxTTL)
 	if len(all) == 0 {
@@ -163,6 +164,7 @@ func choose(all []Found, now time.Time) (chosen Found, d decision) {
 	}
 	d.reason = a.Reason()
 	for i := range a.Backends {
+		// The TTL must not outlast a registered backend's lease.
 		if end := a.Backends[i].ExpiresAt; end != nil && end.Before(d.validUntil) {
 			d.validUntil = *end
 		}
@@ -170,6 +172,7 @@ func choose(all []Found, now time.Time) (chosen Found, d decision) {
 	return chosen, d
 }
 
+// certainlyEmpty reports whether the answer is up to date, omits no backend, and lists none.
 func (f Found) certainlyEmpty() bool {
 	return f.Err == nil && len(f.Answer.Backends) == 0 && f.Answer.Status == wire.StatusFresh && f.Answer.Complete()
 }

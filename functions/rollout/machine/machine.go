@@ -20,8 +20,11 @@
 //	Unwell           not healthy; a hive is healthy once it has been in sync for HealthyFor
 //	Counts           the hive is subject to the failure budget
 //	Inherited        an earlier rollout left the hive unhealthy (Carried, once this one changes it)
-//	Placed           selected to be changed
+//	Placed           selected to be changed; this is the hive's "turn"
+//	Already          had the change before its turn
 //	Has              the hive's declaration contains the change
+//	Idle             an agent (workload) to be changed is not up, and the change keeps its state
+//	Sight.For        how long the hive has been in its current condition
 //	Left             why a hive is skipped ("left alone")
 //	Return, Back     rollback; rolled back
 //	Looked           the time of the last pass
@@ -77,7 +80,8 @@ func (l *Look) refresh(answers []Answer) (elapsed Millis) {
 		l.applyAnswer(a)
 	}
 	for i := range l.Hives {
-		// A hive starts out as healthy, so mark it unhealthy if the first pass cannot evaluate it.
+		// A hive starts out as healthy, so mark it unhealthy if the first pass cannot evaluate it
+		// because the observed declaration is missing or outdated.
 		if !l.Tally.Seen && l.declarationBehind(i) {
 			l.Hives[i].setHealthy(false, l.Driven)
 		}
@@ -114,7 +118,7 @@ func (l *Look) resetDeadlines() {
 
 // hiveGroups classifies the hives of a running rollout. The slices hold indexes into [Look.Hives].
 type hiveGroups struct {
-	changed    int   // hives that count towards the size of the step
+	changed    int   // hives that count towards the size of the current step
 	budgeted   int   // hives past their turn that are subject to the failure budget
 	budgetUsed int   // hives that use the failure budget now
 	proven     bool  // at least one hive is healthy with the change
@@ -232,6 +236,7 @@ func (l *Look) rollForward(elapsed Millis) (waitingFor string) {
 	// change. The branches that keep waiting store it again.
 	unprovenFor := l.Lonely + elapsed
 	l.Lonely = 0
+	// A step's target is the total number of hives to have changed by the end of that step.
 	remainingInStep := func() int { return min(l.Plan.stepTarget(l.Step, len(l.Hives))-c.changed, c.waiting()) }
 	for remainingInStep() <= 0 && len(c.pending)+len(c.awaited) == 0 {
 		if !c.proven {

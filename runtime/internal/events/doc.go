@@ -3,7 +3,7 @@
 // or stop in four ways, and this package handles each:
 //
 //   - A revision is evicted from the bucket's history before it is copied. The package tracks how far
-//     each bucket has been copied, so that the store can delay writes (progress.go, tracker.go).
+//     each bucket has been copied, so that package store can delay writes (progress.go, tracker.go).
 //   - A bucket is restored or recreated and reuses sequences that were already copied. The package
 //     advances the bucket's sequence and rewrites the affected keys (align.go, replay.go).
 //   - An older server cannot copy a message with a rollup header. The package replaces the message

@@ -13,11 +13,11 @@ import (
 	"muster/wire"
 )
 
-// The events stream copies KV buckets through JetStream sourcing. When a server fails, sourcing can
-// stall for half a minute or more, because the stream's leader waits for the failed server and then
-// backs off. Writes to hot keys stall too, since they must not evict revisions that have not been
-// copied. A new leader restarts sourcing immediately, so this file detects a stall and forces an
-// election.
+// The events stream holds a copy of every write to some KV buckets, made by JetStream sourcing.
+// When a server fails, sourcing can stall for half a minute or more, because the stream's leader
+// waits for the failed server and then backs off. Writes to frequently written keys stall too,
+// since they must not evict revisions that have not been copied. A new leader restarts sourcing
+// immediately, so this file detects a stall and forces an election.
 
 const (
 	// sourceIdleTimeout is how long a source may be inactive. A healthy one has a heartbeat every second.
@@ -42,7 +42,7 @@ func (s SourceStatus) problem(bucket string) string {
 		return "the bucket is not a source of the events stream"
 	case source.Error != nil:
 		return "the events stream's source is not running: " + source.Error.Description
-	case source.Active < 0:
+	case source.Active < 0: // Active is the time since the last activity, or negative if none
 		return "the events stream's source is not running yet"
 	case source.Active > sourceIdleTimeout:
 		return fmt.Sprintf("the events stream's source has been inactive for %v", source.Active.Round(time.Second))
@@ -55,14 +55,14 @@ func (s SourceStatus) problem(bucket string) string {
 func (t *Tracker) Problem(status SourceStatus, bucket string) string {
 	problem := status.problem(bucket)
 	if s := t.source(bucket); s != nil && problem == "" {
-		return s.alignmentProblem()
+		return s.alignmentProblem() // for example, a recreated bucket reuses sequences that were already copied
 	}
 	return problem
 }
 
 // Supervise reports whether all sources are running. If some have been stalled for long enough and
-// canFailOver is true, it requests that the stream's leader step down. Call it after every poll of the
-// stream, from one goroutine.
+// canFailOver is true (the stream is usable and replicated), it requests that the stream's leader
+// step down. Call it after every poll of the stream, from one goroutine.
 func (t *Tracker) Supervise(status SourceStatus, canFailOver bool) (running bool) {
 	stalled := slices.DeleteFunc(slices.Clone(t.spec.Sources), func(b spec.BucketSpec) bool { return status.problem(b.Name) == "" })
 	if t.stall.due(len(stalled) == 0 || !canFailOver, time.Now()) {
@@ -74,7 +74,7 @@ func (t *Tracker) Supervise(status SourceStatus, canFailOver bool) (running bool
 // stepDown requests a new leader for the stream. It does nothing if a stalled bucket has no leader
 // itself, because an election would not help then.
 func (t *Tracker) stepDown(stalled []spec.BucketSpec) {
-	ctx, cancel := context.WithTimeout(t.link.Closing, 2*t.link.Timeout())
+	ctx, cancel := context.WithTimeout(t.link.Closing, 2*t.link.Timeout()) // Closing is done at shutdown
 	defer cancel()
 	for _, bucket := range stalled {
 		source, err := t.link.JS.Stream(ctx, wire.BucketStream(bucket.Name))

@@ -103,8 +103,10 @@ func (s *Server) Script(name, qtype string, replies ...Reply) {
 // Zone scripts the given records, in zone file syntax, as the answers for their names and types.
 // Scripts for other names and types are unchanged.
 //
-//	s.Zone("_web._tcp.example.org. 5 IN SRV 0 0 80 w0.example.org.", "w0.example.org. 5 IN AAAA
-//	  fd00::1")
+//	s.Zone(
+//		"_web._tcp.example.org. 5 IN SRV 0 0 80 w0.example.org.",
+//		"w0.example.org. 5 IN AAAA fd00::1",
+//	)
 func (s *Server) Zone(records ...string) {
 	sets := map[question][]string{}
 	for _, r := range records {
@@ -135,10 +137,10 @@ func (s *Server) Queries(name, qtype string) []Query {
 // Count returns the number of queries received for a name and record type.
 func (s *Server) Count(name, qtype string) int { return len(s.Queries(name, qtype)) }
 
-// rateWindow is the window in which queries count as "within one second". The client sends them 1.1
-// s apart, but the server timestamps a query only when it is scheduled to handle it, so the window
-// allows for that delay. TestNoQuestionGoesOutTwiceWithinASecond checks the exact limit in fake
-// time.
+// rateWindow is the window in which queries count as "within one second". Muster's DNS client
+// repeats a question after no less than 1.1s, but this server timestamps a query only when its
+// handler runs, so the window allows for scheduling delay. TestNoQuestionGoesOutTwiceWithinASecond
+// checks the exact limit in fake time.
 const rateWindow = 750 * time.Millisecond
 
 // MaxPerSecond returns the peak number of queries per second for a name and record type.
@@ -205,7 +207,7 @@ func (s *Server) unscripted(m *mdns.Msg) Reply {
 	name := mdns.CanonicalName(m.Question[0].Name)
 	for q := range s.scripts {
 		if q.name == name {
-			return NoData(1)
+			return NoData(1) // here and below, 1 is the negative TTL in seconds
 		}
 	}
 	return NXDomain(1)

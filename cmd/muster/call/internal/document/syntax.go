@@ -23,7 +23,9 @@ import (
 // parseFailure is an error of the YAML parser in comparable form. The zero value means success.
 type parseFailure struct {
 	message string
-	start   int // the line where the enclosing construct begins; may be off by one
+	// line where the enclosing construct begins, counting the newline that parseLines prepends; may
+	// be off by one
+	start int
 }
 
 // unclosedQuote is the parser's message for a quoted string that is never closed.
@@ -63,7 +65,7 @@ func explainSyntaxError(text []byte, err error) error {
 	// errLine and prevLine are indexes into lines; messages count from 1.
 	errLine := sort.Search(len(lines)-1, func(i int) bool { return parseLines(lines[:i+1]) == f })
 	if before := parseLines(lines[:errLine]); before.message == unclosedQuote && !strings.Contains(f.message, "escape") {
-		// The real mistake is an unclosed quote on an earlier line, which a quote on this line
+		// The real mistake is an unclosed quote on an earlier line, which a quote on errLine
 		// closed by accident. Report the line where that string begins. start counts from 1 and
 		// includes the newline that parseLines prepends, hence the 2.
 		f, errLine = before, max(min(before.start-2, errLine), 0)
@@ -117,7 +119,8 @@ var (
 )
 
 // badCharacter describes a character in line that would explain failure f, such as a tab in the
-// indentation or an invisible character. It returns "" if there is none.
+// indentation or an invisible character. It returns "" if there is none. The descriptions other
+// than the tab's come from textfile.Suspect, which returns "" for an ordinary character.
 func badCharacter(line string, f parseFailure) string {
 	isEncodingError := strings.Contains(f.message, "UTF-8") || strings.Contains(f.message, "control characters")
 	if !isEncodingError {
@@ -154,7 +157,7 @@ func describeCause(lines []string, errLine, prevLine int, f parseFailure) string
 	if reworded, ok := causeByMessage[f.message]; ok {
 		return reworded
 	}
-	isolatedMessage := parseLines(lines[errLine : errLine+1]).message
+	isolatedMessage := parseLines(lines[errLine : errLine+1]).message // how the line fails when parsed alone
 	switch {
 	case strings.Contains(f.message, "anchor"):
 		return "an alias (*name) has no anchor (&name) above it; quote a value that begins with *"
