@@ -9,18 +9,19 @@ import (
 )
 
 // JoinCalls is the client of Muster's join service, which adds racks to the cluster. A rack is a
-// group of servers called sleds. During a join, each sled receives a share of the rack's secret and
-// the rack's network config, whose versions are numbered by a generation.
+// group of servers called sleds. During a join, each sled receives the rack's network config, whose
+// versions are numbered by a generation, and one Shamir share of a secret that is generated for the
+// rack.
 //
-// To join a rack, call [JoinCalls.Start], poll [JoinCalls.Status], and then call
-// [JoinCalls.Complete]. Create a JoinCalls with [Join].
-type JoinCalls struct{ f function }
+// To join a rack, call [JoinCalls.Start], poll [JoinCalls.Status] until the state is
+// "awaiting_completion", and then call [JoinCalls.Complete]. Create a JoinCalls with [Join].
+type JoinCalls struct{ f function } // f holds the NATS connection and the service's name
 
 // Join returns a client of the join service that uses nc.
 func Join(nc *nats.Conn) JoinCalls { return JoinCalls{function{nc, wire.Join}} }
 
-// Start begins a rack's join, and returns once the request is stored. Calling Start again during
-// the join corrects its sleds or network config.
+// Start begins a rack's join. It returns once the service has stored the request, without waiting
+// for the sleds. Calling Start again before Complete corrects the join's sleds or network config.
 func (c JoinCalls) Start(ctx context.Context, rack string, body wire.JoinRequest) (*wire.JoinStarted, error) {
 	return call[wire.JoinStarted](ctx, c.f, "start", body, rack)
 }
@@ -60,13 +61,14 @@ func (c JoinCalls) Members(ctx context.Context, rack string, body wire.RackMembe
 }
 
 // Configure gives a rack that has joined a new network config, on trial: the sleds roll back to the
-// previous config unless [JoinCalls.Confirm] is called in time.
+// previous config unless [JoinCalls.Confirm] is called within body.ConfirmWithin. A ConfirmWithin
+// of "0s" skips the trial.
 func (c JoinCalls) Configure(ctx context.Context, rack string, body wire.RackConfigure) (*wire.JoinStarted, error) {
 	return call[wire.JoinStarted](ctx, c.f, "configure", body, rack)
 }
 
 // Confirm makes the network config from [JoinCalls.Configure] permanent. It fails with
-// [wire.StaleGeneration] if the deadline has passed.
+// [wire.StaleGeneration] if the trial has timed out.
 func (c JoinCalls) Confirm(ctx context.Context, rack string, body wire.RackConfirm) (*wire.JoinStarted, error) {
 	return call[wire.JoinStarted](ctx, c.f, "confirm", body, rack)
 }
@@ -82,7 +84,8 @@ func (c JoinCalls) Racks(ctx context.Context, body wire.Page) (*wire.Racks, erro
 	return call[wire.Racks](ctx, c.f, "racks", body)
 }
 
-// Sleds returns one page of the sleds that have announced themselves in the last 30 s.
+// Sleds returns one page of the sleds that have sent a heartbeat (an announcement) in the last 30
+// s.
 func (c JoinCalls) Sleds(ctx context.Context, body wire.Page) (*wire.Sleds, error) {
 	return call[wire.Sleds](ctx, c.f, "sleds", body)
 }

@@ -10,9 +10,9 @@ import (
 // scrapeTimeout is how long a Prometheus scrape waits for a gauge's value to be computed.
 const scrapeTimeout = 3 * time.Second
 
-// gaugeCollector exports a [Gauge] to Prometheus, with one series for each label value. It calls
-// the gauge's Count function on every scrape. If Count fails, the series are omitted, not reported
-// as 0.
+// gaugeCollector exports a [Gauge], such as the number of racks in each state, to Prometheus. The
+// gauge has one label, and a series for each of its Values. The collector calls the gauge's Count
+// function on every scrape. If Count fails, the series are omitted, not reported as 0.
 type gaugeCollector struct {
 	Gauge
 	desc *prometheus.Desc

@@ -71,8 +71,9 @@ func (m *opMetrics) countPanic(err error) {
 	}
 }
 
-// newMetrics registers a function's metrics and returns them keyed by op name, or by consumer name
-// for background workers. Every series is exported from the start, with value 0.
+// newMetrics registers a function's metrics and returns them keyed by op name, or, for a background
+// worker, by the name of its durable JetStream consumer. Every series is exported from the start,
+// with value 0.
 func newMetrics(reg prometheus.Registerer, fn Function) map[string]*opMetrics {
 	seconds := prometheus.NewHistogram(prometheus.HistogramOpts{
 		Name: "muster_request_duration_seconds", Help: "Time from a request's arrival to its reply.",
@@ -111,6 +112,7 @@ func newMetrics(reg prometheus.Registerer, fn Function) map[string]*opMetrics {
 }
 
 // newTriggerCounts registers the counters for a function's triggers (queued asynchronous requests).
+// A dead trigger failed permanently and was moved to the dead-letter stream.
 func newTriggerCounts(reg prometheus.Registerer, function string) *trigger.Counts {
 	c := &trigger.Counts{}
 	for outcome, n := range map[string]*atomic.Uint64{"applied": &c.Applied, "retried": &c.Retried, "dead": &c.Dead} {

@@ -51,7 +51,7 @@ func (b Baseboard) Check() error {
 
 // Compare orders baseboards by part number and then by serial number, bytewise. It returns -1, 0 or
 // 1, for use with slices.SortFunc. Muster uses this order to list a rack's sleds, to choose the
-// sled that coordinates a join, and to assign subnets.
+// sled that leads the setup when a rack joins the cluster, and to assign subnets.
 func (b Baseboard) Compare(other Baseboard) int {
 	return cmp.Or(
 		cmp.Compare(b.PartNumber, other.PartNumber),

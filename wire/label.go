@@ -21,7 +21,7 @@ type Labelled struct {
 	Labels   map[string]string `json:"labels"`   // all labels of the hive
 }
 
-// LabelRecord is the value that [BucketLabels] stores for each hive.
+// LabelRecord is the value that the KV bucket [BucketLabels] stores for each hive.
 type LabelRecord struct {
 	Labels map[string]string `json:"labels"`
 }

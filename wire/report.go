@@ -16,15 +16,17 @@ type Report struct {
 	Agents         map[string]ReportAgent `json:"agents"`      // by agent name
 
 	// Before and Settled are the hive's private state, which it reads back after a restart. It
-	// needs them to handle [Replaces], the field of a declaration that orders the hive to destroy
-	// an older agent of the same name.
+	// needs them to handle [Replaces], a field of a declared agent. The field's value is a
+	// revision, and orders the hive to destroy any agent of the same name that dates from that
+	// revision or earlier.
 	//
 	// Before maps the name of an agent that may still exist on the hive to the last revision that
 	// the agent matched. An agent is omitted if it is listed in Agents and matches WantedRevision.
 	Before map[string]uint64 `json:"before,omitempty"`
 
 	// Settled maps an agent's name to a [Replaces] value that the hive must ignore, because the
-	// value was copied from another bucket or was already acted on before the bucket was restored.
+	// declaration was copied from a bucket with other revision numbers, or because the hive had
+	// already acted on the value before the declarations were restored from a backup.
 	Settled map[string]uint64 `json:"settled,omitempty"`
 
 	// Process uniquely identifies the `muster hive` process that wrote the report.

@@ -25,11 +25,13 @@ import (
 )
 
 func main() {
-	if config := os.Getenv(clientEnv); config != "" {
+	if config := os.Getenv(clientEnv); config != "" { // startClients runs this program again as a client process
 		exit(serveClient(config))
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	// kindTunedEtcd is etcd with clients that cache revisions and back off. kindLoop is the NATS KV
+	// loop.
 	b := bench{kinds: []kind{kindMuster, kindEtcd, kindTunedEtcd, kindLoop}, storages: availableStorages(), warmUp: 2 * time.Second, stderr: os.Stderr}
 	flag.IntVar(&b.rounds, "rounds", 3, "number of times each system is measured; the table shows medians")
 	flag.DurationVar(&b.time, "time", time.Second, "duration of each measurement in a round")
@@ -134,7 +136,8 @@ func serverVersion(ctx context.Context, binDir, name string) string {
 	return "left out"
 }
 
-// measure starts system s with a new store, runs each workload once, and adds the results to t.
+// measure starts system s with a new store, runs each workload once from separate client processes,
+// and adds the results to t.
 func (b bench) measure(ctx context.Context, s system, storage storage, t *table) error {
 	servers, err := newServers(storage)
 	if err != nil {
@@ -150,12 +153,12 @@ func (b bench) measure(ctx context.Context, s system, storage storage, t *table)
 		return err
 	}
 	defer stopClients()
-	if _, err := clients.run(0, b.warmUp); err != nil {
+	if _, err := clients.run(0, b.warmUp); err != nil { // warm up with workloads[0]
 		fmt.Fprintf(b.stderr, "%s, during warm-up: %v\n", s.name, err)
 	}
 	for i, w := range workloads {
 		if w.callers < len(clients) {
-			continue // fewer callers than processes
+			continue // some client processes would have no caller (a loop that repeats the operation)
 		}
 		value, err := clients.run(i, b.time)
 		if ctx.Err() != nil {

@@ -22,7 +22,7 @@ Description: control plane for a fleet of machines, on NATS
 `
 
 // reloadScript makes systemd reload its unit files. It restarts no service, because operators must
-// restart the replicas of Muster one at a time.
+// restart Muster's control plane processes one at a time to keep it available.
 const reloadScript = `#!/bin/sh
 if [ -z "${DPKG_ROOT:-}" ] && [ -d /run/systemd/system ]; then
 	systemctl daemon-reload || true
@@ -35,8 +35,9 @@ const addUserScript = `if [ -z "${DPKG_ROOT:-}" ] && command -v systemd-sysusers
 fi
 `
 
-// deb returns a Debian package, in the format described in deb(5), that installs contents under
-// /usr. It adapts the systemd units and the zsh completion to Debian's paths.
+// deb returns a Debian package, in the format described in deb(5). contents maps paths relative to
+// /usr to the files to install there. deb adapts the systemd units and the zsh completion to
+// Debian's paths.
 func (r release) deb(contents files, arch, maintainer string) []byte {
 	data, size := files{}, 0
 	var sums []byte

@@ -11,11 +11,14 @@ import (
 )
 
 // declaredAgent is one agent's entry in a declaration, the JSON record that holds the desired state
-// of all agents (managed programs) of a hive.
+// of all agents (managed programs) of a hive (a managed host).
 type declaredAgent struct {
-	state    wire.State // "" if the entry is invalid
-	config   string     // a JSON object, verbatim; "" for none
-	replaces uint64     // see [wire.Replaces]; 0 unless the agent was created over a destroyed one
+	state  wire.State // "" if the entry is invalid
+	config string     // a JSON object, verbatim; "" for none
+
+	// replaces is 0 unless the agent was created in place of a destroyed one of the same name. It is
+	// then the old agent's last declaration revision, and the hive destroys the old agent first.
+	replaces uint64
 }
 
 // parseDeclaration returns the agents of a declaration, by name. It ignores unknown fields. It
@@ -23,6 +26,7 @@ type declaredAgent struct {
 // applies exactly the state that the service shows to operators.
 func parseDeclaration(record []byte) (map[string]declaredAgent, error) {
 	var agents map[string]declaredAgent
+	// EachMember visits each field of a JSON object.
 	err := store.EachMember(record, func(name string, _, value jsontext.Value) error {
 		if name != "agents" {
 			return nil

@@ -11,8 +11,8 @@ import (
 	"muster/wire"
 )
 
-// Backoff after a failed change or an unexpected exit: it starts at minRetryDelay and doubles up to
-// maxRetryDelay.
+// Backoff after a failed change (an attempt to apply a state to an agent) or an unexpected exit: it
+// starts at minRetryDelay and doubles up to maxRetryDelay.
 const (
 	minRetryDelay = time.Second
 	maxRetryDelay = 30 * time.Second
@@ -53,22 +53,26 @@ type plan struct {
 
 	changedAt  time.Time // when the declaration last changed or an agent reached its state
 	reportedAt time.Time // when the last report was built
-	saveSoon   bool      // the state on disk is outdated, but saving can wait for the next tick
+	saveSoon   bool      // the hive's state on disk is outdated, but saving can wait for the next periodic tick
 
-	hasRunner       bool  // the runner applies changes
-	hasCheckCommand bool  // the operator's --check command health-checks every agent
-	runsConfigs     bool  // the runner executes agents' configs, including their service registrations
-	cannotRun       error // why the hive cannot execute the commands in configs; nil if it can
-	verifiesHistory bool  // consult the declaration's history before destroying data; see [plan.verify]
-	checkScheduler
-	offlineStart
-	leaseUpdates []*agent // agents whose service registration the event loop must update
+	hasRunner       bool     // the runner applies changes
+	hasCheckCommand bool     // the operator's --check command health-checks every agent
+	runsConfigs     bool     // the runner executes agents' configs, including their service registrations
+	cannotRun       error    // why the hive cannot execute the commands in configs; nil if it can
+	verifiesHistory bool     // consult the declaration's history before destroying an agent's data; see [plan.verify]
+	checkScheduler           // decides when health checks run
+	offlineStart             // tracks the agents started from the copy of the declaration that is cached on disk
+	leaseUpdates    []*agent // agents whose service registration the event loop must update
 }
 
-// agent is the plan's state for one agent. The hive works towards the agent's goal (see
-// [agent.goal]), which is normally its desired state. The embedded structs hold the agent's configs
-// (admission), the ownership of its data (lineage), its health checks (health), its reported values
-// (status) and its service registration (backend).
+// agent is the plan's state for one agent. The hive works towards the agent's goal, which is
+// normally its desired state; a goal of "" leaves the agent alone.
+//
+// An agent can be declared in place of a destroyed predecessor of the same name, whose data may
+// still be on the host. Its "replaces" field is then the predecessor's last declaration revision.
+// If the data's revision (dataRevision) is no higher, the agent has no goal until the declaration's
+// history confirms "replaces" (unverified), and then has the goal Destroyed until the data is gone
+// (destroyFirst).
 type agent struct {
 	name         string
 	declared     bool       // the last readable declaration lists the agent
@@ -76,21 +80,21 @@ type agent struct {
 	// state is the last state that was applied successfully. It is unknown during a change, and
 	// after a restart of the hive, which therefore applies every desired state once more.
 	state         wire.State
-	appliedConfig string // the config of the last finished change
-	admission
-	lineage
-	health
-	status
-	backend
-	hadGoal     bool      // the agent has had a goal since this hive process started
-	running     bool      // the runner has a process for the agent
-	exits       int       // unexpected exits since a process last ran for stableUptime
-	lastExit    string    // describes the last unexpected exit, until a health check passes
-	restarting  bool      // the next successful change counts as a restart
-	changeError string    // why the last change failed, or why none can start
-	failures    int       // consecutive failed changes
-	retryAt     time.Time // earliest time for the next change; zero for no delay
-	change      *change   // the change in progress, or nil
+	appliedConfig string    // the config of the last finished change
+	admission               // the declared config (desiredConfig) and the last one accepted as runnable (config)
+	lineage                 // whether the data on the host is this agent's or a predecessor's
+	health                  // health checks
+	status                  // values for the hive's status report
+	backend                 // registration in service discovery
+	hadGoal       bool      // the agent has had a goal since this hive process started
+	running       bool      // the runner has a process for the agent
+	exits         int       // unexpected exits since a process last ran for stableUptime
+	lastExit      string    // describes the last unexpected exit, until a health check passes
+	restarting    bool      // the next successful change counts as a restart
+	changeError   string    // why the last change failed, or why none can start
+	failures      int       // consecutive failed changes
+	retryAt       time.Time // earliest time for the next change; zero for no delay
+	change        *change   // the change in progress, or nil
 }
 
 // change is an attempt, still in progress, to apply a state and config to an agent.
@@ -122,15 +126,16 @@ func (p *plan) agent(name string) *agent {
 	return a
 }
 
-// setDeclaration applies a revision of the live declaration. An unreadable record changes nothing.
-// An agent that is missing from the record, or whose state is unreadable, is left alone: it is
-// neither started nor stopped.
+// setDeclaration applies a revision of the live declaration, as received from NATS. An unreadable
+// record changes nothing. An agent that is missing from the record, or whose state is unreadable,
+// is left alone, except that a missing agent is stopped if the hive started it from the cached
+// declaration.
 func (p *plan) setDeclaration(revision uint64, record []byte) error {
 	declared, err := parseDeclaration(record)
 	if err != nil {
 		return fmt.Errorf("read declaration of revision %d: %w", revision, err)
 	}
-	p.seenLive, p.fromStore = true, false
+	p.seenLive, p.fromStore = true, false // fromStore means that the cached declaration is in use
 	p.setDesired(revision, declared)
 	return nil
 }
@@ -153,16 +158,16 @@ func (p *plan) setDesired(revision uint64, declared map[string]declaredAgent) {
 		d, ok := declared[a.name]
 		if a.declared, a.desiredState = ok, d.state; d.state != "" {
 			a.desiredConfig, a.reportedDestroyed = d.config, a.reportedDestroyed && d.state == wire.Destroyed
-			// A declaration cached on disk may be older than the agent's data. Apply its "replaces"
-			// value only if the saved revision of that data rules this out.
+			// A cached declaration may be older than the agent's data. Apply its "replaces" value
+			// only if the data's revision, as saved on disk, is no newer than the declaration.
 			if !p.fromStore || a.revisionOnDisk && a.dataRevision <= revision {
 				p.applyReplaces(a, d.replaces)
 			}
 		}
 		if a.desiredState != oldState || a.desiredConfig != oldDesiredConfig || a.unverified != wasUnverified {
-			p.admit(a)
+			p.admit(a) // accept or reject the declared config
 		}
-		p.resolveOfflineStart(a)
+		p.resolveOfflineStart(a) // stop the agent if only the cached declaration listed it
 		if a.goal() != oldGoal || a.config != oldConfig {
 			p.resetForNewGoal(a)
 		}
@@ -181,10 +186,11 @@ func (p *plan) resetForNewGoal(a *agent) {
 		a.restoreRestarts(p.revision)
 	}
 	if a.hadGoal || a.goal() != wire.Up {
+		// recoveries counts the restarts that failed health checks caused.
 		a.exits, a.lastExit, a.restarting, a.unhealthy, a.recoveries = 0, "", false, false, 0
 	}
 	if a.hadGoal {
-		a.restarts, a.previous = 0, nil
+		a.restarts, a.previous = 0, nil // previous: the entry in the previous hive process's report
 	}
 	a.hadGoal = true
 	p.updateBackend(a)
@@ -195,7 +201,7 @@ func (p *plan) resetForNewGoal(a *agent) {
 func (p *plan) adopt(name string, revision uint64, startedAt time.Time) {
 	a := p.agent(name)
 	a.dataRevision, a.revisionOnDisk, a.running, a.adoptedStart = max(a.dataRevision, revision), a.revisionOnDisk || revision != 0, !startedAt.IsZero(), startedAt
-	a.unidentified = p.runsConfigs && a.running && a.spec.Command == nil
+	a.unidentified = p.runsConfigs && a.running && a.spec.Command == nil // the process's config is unknown
 }
 
 // setProcessInfo records, just before finishChange, whether the runner has a process for the agent
@@ -242,7 +248,7 @@ func (p *plan) inheritChange(name string, revision uint64, now time.Time) action
 // when it has finished.
 func (p *plan) startChanges(now time.Time) []action {
 	var actions []action
-	p.updateDrains(now)
+	p.updateDrains(now) // a drain is the wait between deregistering an agent and stopping it
 	free, _ := p.freeSlots(now)
 	for range free {
 		a := p.nextDue(now)
@@ -252,7 +258,7 @@ func (p *plan) startChanges(now time.Time) []action {
 		p.trackOfflineStart(a)
 		p.stopChecks(a)
 		if a.state = wire.StateUnknown; a.dataRevision == 0 { // the host has no data for the agent yet
-			p.settle(a, false)
+			p.settle(a, false) // false: the data about to be created is not a predecessor's
 		}
 		a.change = &change{state: a.goal(), config: a.config, startedAt: now}
 		if a.destroyFirst && a.config == "" { // destroying an earlier agent of this name, whose config is unknown
@@ -281,6 +287,8 @@ func (p *plan) nextDue(now time.Time) *agent {
 }
 
 // needsChange reports whether the agent differs from its goal and may be changed, ignoring delays.
+// A change must wait for a new report (awaitsReport) if a hive restarted with the old report would
+// destroy the data that the change creates.
 func (p *plan) needsChange(a *agent) bool {
 	goal := a.goal()
 	return a.change == nil && goal != "" && !a.matches(goal, a.state, a.appliedConfig) && !a.awaitsReport(p.revision)

@@ -20,7 +20,7 @@ const (
 
 // status holds the values that are reported for an agent.
 type status struct {
-	reportedState wire.State // the applied state once it is confirmed, and unknown otherwise
+	reportedState wire.State // the applied state once nothing is pending (see updateStatus), and unknown otherwise
 	since         time.Time  // when reportedState last changed
 	restarts      int
 	adoptedStart  time.Time       // start time of a process adopted from an earlier hive process; else zero
@@ -34,7 +34,8 @@ type previousStatus struct {
 }
 
 // restoreRestarts continues the restart count from the previous hive process, if the agent's
-// desired state and config are unchanged. revision is that of the current declaration.
+// desired state and config are unchanged and it does not replace an older agent of the same name
+// (destroyFirst). revision is that of the current declaration.
 func (a *agent) restoreRestarts(revision uint64) {
 	prev := a.previous
 	if prev == nil || a.destroyFirst || prev.revision != revision && (prev.State != a.desiredState || prev.ConfigHash != wire.Config(a.desiredConfig).Hash()) {
@@ -45,10 +46,11 @@ func (a *agent) restoreRestarts(revision uint64) {
 }
 
 // updateStatus recomputes the agent's reported state, and schedules a report if it has changed. The
-// state is unknown while the agent awaits a passed health check, its service registration or the
-// verification of its data, and if it has no runnable config.
+// state is unknown if the agent has no runnable config, and while it awaits a passed health check,
+// its registration in service discovery, or the decision whether its data on the host belongs to an
+// older agent of the same name (unverified).
 func (p *plan) updateStatus(a *agent, now time.Time) {
-	if !a.passedAt.IsZero() && now.Sub(a.passedAt) > p.passTTL(a) {
+	if !a.passedAt.IsZero() && now.Sub(a.passedAt) > p.passTTL(a) { // the last passed health check has expired
 		p.markUnhealthy(a)
 	}
 	state := a.state
@@ -86,8 +88,13 @@ func (p *plan) scheduleReport(now time.Time) time.Time {
 	return p.reportDue
 }
 
-// report builds the hive's report and clears the pending-report state. Before and Settled are for
-// the next hive process, which needs them to recognize each agent's data (see lineage).
+// report builds the hive's report and clears the pending-report state. FromStore means that the
+// declaration is the copy cached on disk.
+//
+// Before and Settled are for the next hive process, which must tell an agent's data from that of an
+// older agent of the same name (see lineage). Before holds the latest declaration revision for
+// which the data is valid. Settled holds the highest order to destroy older data (a "replaces"
+// revision) that must be ignored.
 func (p *plan) report(now time.Time) wire.Report {
 	p.updateAllStatuses(now)
 	p.unreportedSince, p.reportDue, p.reportedAt = time.Time{}, time.Time{}, now
@@ -116,7 +123,8 @@ func (p *plan) report(now time.Time) wire.Report {
 }
 
 // isReported reports whether the agent is listed in reports: it is declared, or is known to exist
-// on the host.
+// on the host. If shell commands manage the agents instead of the built-in runner, the hive sees no
+// processes and relies on the last applied state.
 func (p *plan) isReported(a *agent) bool {
 	return a.declared || a.desiredState != "" || a.running || !p.hasRunner && a.state != wire.StateUnknown && a.state != wire.Destroyed
 }
@@ -124,13 +132,15 @@ func (p *plan) isReported(a *agent) bool {
 // report returns the agent's entry in the report, without its Observed field.
 func (a *agent) report(now time.Time) wire.ReportAgent {
 	config := a.appliedConfig
+	// a.rejected is the reason why the declared config cannot be run.
 	if a.matches(a.goal(), a.state, a.appliedConfig) && a.rejected == "" {
 		config = a.desiredConfig // the same JSON value, but hashed as it was declared
 	}
 	return wire.ReportAgent{State: a.reportedState, Error: joinProblems(a.rejected, a.errorText(now)), Warning: a.warningText(), ConfigHash: wire.Config(config).Hash()}
 }
 
-// warningText explains a drain in progress, or else returns the config's warning.
+// warningText explains a drain in progress (the wait between deregistering the agent and stopping
+// it), or else returns the config's warning.
 func (a *agent) warningText() string {
 	if a.draining && !a.keepsProcess() {
 		return fmt.Sprintf("deregistered; draining for %v before the stop", a.service.Drain)
@@ -142,7 +152,7 @@ func (a *agent) warningText() string {
 func (a *agent) observed() *wire.Observed {
 	o := &wire.Observed{Restarts: a.restarts, Since: timestamp(a.since)}
 	switch {
-	case !a.checked:
+	case !a.checked: // no health checks apply
 	case a.reportedState == wire.StateUnknown:
 		o.ObservedAt = timestamp(a.checkedAt)
 	default: // an inconclusive check does not confirm the state
@@ -167,7 +177,7 @@ func (a *agent) errorText(now time.Time) string {
 		text = joinProblems(a.lastExit, a.checkError)
 	}
 	if a.change == nil || now.Sub(a.change.startedAt) < longChange {
-		return cmp.Or(text, a.leaseRejected, a.leasePending)
+		return cmp.Or(text, a.leaseRejected, a.leasePending) // the last two explain a missing service registration
 	}
 	return joinProblems(text, fmt.Sprintf("the command for %s has been running since %s", a.change.state, a.change.startedAt.UTC().Format(time.RFC3339)))
 }

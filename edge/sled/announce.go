@@ -19,8 +19,9 @@ const (
 	announceRetry           = time.Second // delay after a failed write
 )
 
-// announce writes the sled's announcement until ctx is done: periodically, after each state change,
-// and after each reconnect. The key is never deleted; it expires after the sled stops.
+// announce writes the sled's announcement until ctx is done: periodically, after each change of the
+// sled's state (wakeAnnouncer), and after each reconnect. The key is never deleted; it expires
+// after the sled stops.
 func (s *Sled) announce(ctx context.Context) {
 	connected := s.Bus.Conn().StatusChanged(nats.CONNECTED)
 	defer s.Bus.Conn().RemoveStatusListener(connected)

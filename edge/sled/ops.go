@@ -13,22 +13,26 @@ import (
 )
 
 // This file holds the handlers for the NATS requests (ops) that a sled, one machine of a rack,
-// serves. Most handlers read the request's headers and apply a transition to the sled's state.
+// serves. Most handlers read the request's headers and apply a transition to the sled's persistent
+// state with updateForRequest, which changes nothing if the caller has stopped waiting.
 //
-// The trust quorum is the set of sleds that hold shares of the rack secret, and an epoch is one
-// version of it. One sled, the coordinator, generates an epoch's shares and distributes them. Hooks
-// are shell commands that the operator configures.
+// The trust quorum is the set of sleds that hold Shamir shares of the rack's secret, and an epoch
+// is one version of that set and its secret. One sled, the coordinator, generates an epoch's shares
+// and distributes them. Each member stores its share (prepare), and the control plane then makes
+// the epoch final (commit). Hooks are shell commands that the operator configures. The sled's agent
+// is the workload that the on-start hook launches.
 
-// Function describes the service of the sled with baseboard b, for generating permissions and API
-// documents. The result cannot be served; use [Sled.Function] for that.
+// Function describes the service of the sled with baseboard (part and serial number) b, for
+// generating permissions and API documents. The result cannot be served; use [Sled.Function] for
+// that.
 func Function(b wire.Baseboard) runtime.Function {
 	s := &Sled{Config: Config{Baseboard: b}}
 	return s.Function()
 }
 
-// Function returns the definition of the sled's NATS micro service: its ops, the key that it writes
-// and the requests that it sends. The ops are request-reply only and cannot be queued in a stream
-// as triggers, because only the control plane and other sleds call them.
+// Function returns the definition of the sled's NATS micro service: its ops, the KV key that it
+// writes and the requests that it sends (Asks). The ops are request-reply only and cannot be queued
+// in a stream, because only the control plane and other sleds call them.
 func (s *Sled) Function() runtime.Function {
 	epochCodes := []wire.Code{wire.WrongRack, wire.StaleEpoch, wire.EpochConflict, wire.NotMember, wire.LastCommittedEpochMismatch}
 	return runtime.Function{
@@ -78,9 +82,9 @@ func (s *Sled) Function() runtime.Function {
 type emptyReply = struct{}
 
 // identity returns the sled's identity. If the caller names itself in a header, the reply includes
-// this process's clock. That header is set by the control plane (as wire.Join) and by a sled that
-// probes its own subject (as its process ID). Any other process ID therefore reveals a duplicate: a
-// second process that runs as this sled.
+// this process's monotonic clock, in which the control plane expresses deadlines. The control plane
+// names itself wire.Join. A sled that probes its own subject sends its processID, a random string.
+// Any other name therefore reveals a duplicate: a second process that runs as this sled.
 func (s *Sled) identity(_ context.Context, r *runtime.Request[struct{}]) (any, error) {
 	id := s.currentIdentity()
 	if caller := nats.Header(r.Header).Get(wire.HeaderAsker); caller != "" {
@@ -93,7 +97,8 @@ func (s *Sled) identity(_ context.Context, r *runtime.Request[struct{}]) (any, e
 }
 
 // currentIdentity returns the identity from the persistent state, plus the fields that are specific
-// to this process.
+// to this process: the sled's slot in the rack, the name of the hive (agent supervisor) that shares
+// the process, and whether a duplicate was detected.
 func (s *Sled) currentIdentity() wire.Identity {
 	id := s.state.Load().identity()
 	id.Slot, id.Hive, id.Twin = s.Slot, s.Hive, s.hasDuplicate.Load()
@@ -112,7 +117,7 @@ func (s *Sled) reconfigure(ctx context.Context, r *runtime.Request[quorum.Reconf
 		if err != nil || r.Body.LastCommittedEpoch != nil {
 			return next, err
 		}
-		return next.deal(s.random, nil)
+		return next.deal(s.random, nil) // generate the shares; nil: there are no earlier secrets
 	})
 	if err != nil {
 		return nil, err
@@ -148,6 +153,7 @@ func (s *Sled) coordinatorStatus(_ context.Context, r *runtime.Request[struct{}]
 	if rack == "" {
 		polledAt = time.Now()
 	}
+	// polled is true if this poll or an earlier one is recent enough to count.
 	polled := s.recordPoll(cur.coordination.request, polledAt)
 	p := s.progress.Load()
 	if p == nil || p.coordination != cur.coordination {
@@ -157,7 +163,7 @@ func (s *Sled) coordinatorStatus(_ context.Context, r *runtime.Request[struct{}]
 	if err != nil {
 		return nil, err
 	}
-	if !polled && cur.coordination.active() {
+	if !polled && cur.coordination.active() { // active: shares remain to be generated or distributed
 		status.Answered = time.Now().UnixMilli()
 	}
 	return status, nil
@@ -182,6 +188,7 @@ func uintHeader(header nats.Header, name string) (uint64, error) {
 }
 
 func (s *Sled) prepare(ctx context.Context, r *runtime.Request[quorum.Prepare]) (any, error) {
+	// Commitments are optional public values against which the sled verifies its share.
 	r.Body.Commitments = nats.Header(r.Header).Get(wire.HeaderCommitments)
 	return emptyReply{}, s.applyPrepare(ctx, r.Body)
 }
@@ -227,21 +234,23 @@ func (s *Sled) share(ctx context.Context, r *runtime.Request[quorum.ShareRequest
 	return quorum.SealedShare{Share: sealed}, err
 }
 
-// start saves the start request and runs the on-start hook, unless it has already succeeded.
+// start saves the request to start the sled's agent, and runs the on-start hook unless that hook
+// has already succeeded.
 func (s *Sled) start(ctx context.Context, r *runtime.Request[wire.StartSled]) (any, error) {
 	epoch, err := epochHeader(r.Header)
 	if err != nil {
 		return nil, err
 	}
-	// Finish a pending on-leave hook first. If it ran later, it would undo the start.
+	// Finish a pending on-leave hook (see reset) first. If it ran later, it would undo the start.
 	if err := s.runOnLeave(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.updateForRequest(ctx, func(cur *state) (*state, error) { return cur.start(r.Body, epoch, s.OnStart == "") }); err != nil {
+	noHook := s.OnStart == ""
+	if err := s.updateForRequest(ctx, func(cur *state) (*state, error) { return cur.start(r.Body, epoch, noHook) }); err != nil {
 		return nil, err
 	}
 	if a := s.state.Load().agent; a != nil && !a.started {
-		return emptyReply{}, s.startAgent(ctx, r.Body, false)
+		return emptyReply{}, s.startAgent(ctx, r.Body, false) // false: do not rerun a hook that has succeeded
 	}
 	return emptyReply{}, nil
 }
@@ -254,9 +263,9 @@ func (s *Sled) configure(ctx context.Context, r *runtime.Request[wire.SledNetwor
 	if r.Body.Epoch, err = epochHeader(r.Header); err != nil {
 		return nil, err
 	}
-	pending := false
+	pending, noHook := false, s.OnNetwork == ""
 	err = s.updateForRequest(ctx, func(cur *state) (*state, error) {
-		next, err := cur.acceptNetwork(r.Body, s.clock(), s.OnNetwork == "")
+		next, err := cur.acceptNetwork(r.Body, s.clock(), noHook)
 		r.Body.RackID = cur.rackID // the rack header is optional, but later steps compare the rack ID
 		pending = err == nil && next.isPendingNetwork(r.Body)
 		return next, err
@@ -272,7 +281,8 @@ func (s *Sled) configure(ctx context.Context, r *runtime.Request[wire.SledNetwor
 	return wire.SledNetworkDone{Generation: r.Body.Generation}, err
 }
 
-// reset erases the sled's rack membership and schedules the on-leave hook.
+// reset erases the sled's rack membership and schedules the on-leave hook. It rejects the
+// request if a later epoch has added the sled to the rack again (rejoinedSince).
 func (s *Sled) reset(ctx context.Context, r *runtime.Request[wire.SledForget]) (any, error) {
 	var err error
 	if r.Body.Epoch, err = epochHeader(r.Header); err != nil {

@@ -11,6 +11,11 @@ import (
 
 // This file validates the bodies of the requests that a sled (one machine of a rack) serves. The
 // checks do not depend on the sled's state, and each reports all problems in one error.
+//
+// A rack's sleds (members) each hold a share of the rack's secret, and threshold shares recover it.
+// An epoch is one numbered version of the members and the secret. A reconfigure request makes a
+// sled generate an epoch's shares, a prepare request delivers one, and a commit makes the epoch
+// final.
 
 // problems collects the validation errors of one request.
 type problems []wire.Problem
@@ -100,7 +105,8 @@ func checkShareRequest(r quorum.ShareRequest) error {
 	return l.err()
 }
 
-// startSchemaVersion is the only supported schema version of a start request.
+// startSchemaVersion is the only supported schema version of a start request, which launches the
+// sled's workload.
 const startSchemaVersion = 1
 
 func checkStart(r wire.StartSled) error {

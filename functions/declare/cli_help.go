@@ -14,7 +14,9 @@ var agentHelp = map[string]string{
 	"add":    "Declare the agent and its hive if they are not declared yet.",
 }
 
-// Command-line settings of each op.
+// Command-line settings of each op. Without lists request fields that get no flag, and Omit lists
+// reply fields that tables hide. Lists names the kind of name that shell completion can get from
+// the op's reply.
 var (
 	setCommand = spec.Command{
 		Examples: []string{

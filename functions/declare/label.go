@@ -23,6 +23,7 @@ type labelRecord struct {
 	Rest map[string]jsontext.Value `json:",embed"` // unknown fields, preserved on rewrite
 }
 
+// labelCodec tells package store how to create, decode, encode and copy a labelRecord.
 var labelCodec = store.Codec[*labelRecord]{
 	New: func() *labelRecord { return &labelRecord{} },
 	Decode: func(value []byte) (*labelRecord, error) {
@@ -42,7 +43,8 @@ var labelCodec = store.Codec[*labelRecord]{
 	Clone: func(r *labelRecord) *labelRecord { c := *r; return &c }, // shallow: relabel never modifies the old map
 }
 
-// label implements the label op, which sets and removes labels and replies with the result.
+// label handles the request muster.declare.label.<hive>, which sets and removes labels and replies
+// with the result. r.IDs[0] is the hive's name.
 func (f *function) label(ctx context.Context, r *spec.Request[wire.Label]) (any, error) {
 	if err := checkLabel(r.Body); err != nil {
 		return nil, err
@@ -104,7 +106,7 @@ func (r *labelRecord) relabel(request wire.Label) (changed bool, err error) {
 	return changed, nil
 }
 
-// labelsRevision returns the current revision of a hive's labels, or 0 if it has none.
+// labelsRevision returns the current KV revision of a hive's labels record, or 0 if it has none.
 func (f *function) labelsRevision(ctx context.Context, hive string) (uint64, error) {
 	if f.labels == nil {
 		return 0, nil
@@ -120,12 +122,17 @@ func (f *function) removeLabels(ctx context.Context, hive string, revision uint6
 	if revision == 0 || f.labels == nil {
 		return nil
 	}
+	// UpdateAlone is a compare-and-set loop whose callback may read other data. at.Revision is the
+	// record's current revision, at.Last also counts a delete marker, and the Verdict says whether
+	// to write or delete the record.
 	_, err := f.labels.UpdateAlone(ctx, hive, store.Origin{}, func(current *labelRecord, at store.Position) (store.Verdict, error) {
 		// Delete the whole record if it is unchanged. A lower revision (0) means that it is already
 		// deleted.
 		if at.Revision <= revision {
 			return store.Verdict{Removed: at.Revision == revision}, nil
 		}
+		// The record has changed since. Remove only the old labels that kept their value in every
+		// later revision. f.labelLog is the bucket behind f.labels, with its history.
 		stored, err := store.ReadAt(ctx, f.labelLog, revision)
 		if err != nil {
 			return store.Verdict{}, err

@@ -10,12 +10,12 @@ import (
 )
 
 // This file reads and compares past revisions of a declaration, which is the desired state of the
-// agents (workloads) on one hive (host). The history, undo, prune and remove ops use it.
+// agents (workloads) on one hive (host). The history, undo, prune and remove operations use it.
 
 // snapshot is a hive's declaration at one revision.
 type snapshot struct {
 	store.Revision
-	doc *document // empty if the hive was not declared; nil if the revision is corrupt
+	doc *document // the parsed declaration; empty if the hive was not declared; nil if the revision is corrupt
 }
 
 func decodeSnapshot(r store.Revision) snapshot {
@@ -26,8 +26,10 @@ func decodeSnapshot(r store.Revision) snapshot {
 	if err != nil {
 		return snapshot{r, nil}
 	}
-	// Drop "replaces" fields that were copied from another bucket, as the next write would. Undo
-	// then never restores such a field, and its removal does not count as a change.
+	// An agent's "replaces" field holds the last revision of a destroyed agent of the same name. If
+	// the record was copied from another bucket, that number is meaningless here. Drop such fields,
+	// as the next write would. Undo then never restores one, and its removal does not count as a
+	// change.
 	doc.dropForeignReplaces(r.Revision)
 	return snapshot{r, doc}
 }
@@ -65,7 +67,7 @@ type agentDiff struct {
 // diffAgents returns the agents that were added, changed or removed between two documents, sorted
 // by name.
 func diffAgents(from, to *document) (diffs []agentDiff) {
-	a, b := from.agents, to.agents
+	a, b := from.agents, to.agents // both sorted by name
 	for len(a) > 0 || len(b) > 0 {
 		switch {
 		case len(b) == 0 || len(a) > 0 && a[0].name < b[0].name:

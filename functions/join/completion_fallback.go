@@ -11,14 +11,15 @@ import (
 	"muster/runtime/store"
 )
 
-// This file is a fallback for clusters with replicas of mixed releases.
+// This file is a fallback for clusters whose replicas (control plane processes) run mixed releases.
 //
-// After an operator calls complete, the rack is "completing": its stored state is still
-// awaiting_completion while its sleds (servers) are verified one last time. Normally the work queue
-// runs step for such a rack. An older replica, however, finds no work in that state and
-// acknowledges the revision. So a replica that stores a completing rack, or finds one after a
-// restart, also runs step itself if the rack makes no progress. Concurrent steps on a rack are
-// safe.
+// An operator ends a rack's join to the cluster by calling complete. The rack is then "completing":
+// its stored state is still awaiting_completion while its sleds (servers) are verified one last
+// time. Normally a work queue delivers each revision of the rack's record to one replica, which
+// calls step: one round of requests to the sleds. An older replica, however, finds no work in that
+// state and acknowledges the revision. So a replica that stores a completing rack, or finds one
+// after a restart, also runs step itself if the rack makes no progress. Concurrent steps on a rack
+// are safe.
 
 const (
 	completionQueue = 1024                   // capacity of function.completions
@@ -26,7 +27,7 @@ const (
 )
 
 // ensureCompletion passes the rack to watchCompletions if it is completing. It never blocks: if the
-// channel is full, the rack is dropped.
+// channel is full, the rack is left to the work queue.
 func (f *function) ensureCompletion(rack string, r *machine.Record) {
 	if !r.Completing() {
 		return
@@ -52,6 +53,7 @@ func (f *function) watchCompletions(ctx context.Context) {
 			}
 			drivers.Go(func() {
 				defer driven.Delete(rack)
+				// Try turns a panic into an error.
 				if err := store.Try(func() error { f.driveCompletion(ctx, rack); return nil }); err != nil {
 					f.log.Error("cannot complete the join", "rack", rack, "cause", err)
 				}
@@ -60,14 +62,14 @@ func (f *function) watchCompletions(ctx context.Context) {
 	}
 }
 
-// driveCompletion calls step for as long as the rack is completing.
+// driveCompletion calls step for as long as the rack is completing and is not being reset.
 func (f *function) driveCompletion(ctx context.Context, rack string) {
-	var attempt spec.Attempt
+	var attempt spec.Attempt // the number of tries (N) and the time spent (Age) on one revision
 	for wait := time.Duration(0); ctxtime.Sleep(ctx, wait); {
 		view, err := f.racks.View(ctx, rack)
 		switch {
 		case err != nil:
-			wait = machine.Retry(attempt.N)
+			wait = machine.Retry(attempt.N) // exponential backoff
 			attempt.N++
 		case !view.Doc.Completing() || view.Doc.Resetting:
 			return

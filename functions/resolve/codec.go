@@ -5,7 +5,8 @@ import (
 	"muster/runtime/store"
 )
 
-// recordCodec defines how the store creates, decodes, encodes and clones service records.
+// recordCodec defines how package store creates, decodes, encodes and clones service records, which
+// hold the definition of each service in Muster's service discovery.
 var recordCodec = store.Codec[*machine.Record]{
 	New:    func() *machine.Record { return &machine.Record{} },
 	Decode: machine.DecodeRecord,
@@ -13,14 +14,15 @@ var recordCodec = store.Codec[*machine.Record]{
 	Clone:  func(r *machine.Record) *machine.Record { c := *r; return &c },
 }
 
-// leaseCodec does the same for the leases of registered backends. It sets Alone, which disables the
-// batching of concurrent updates to one key: all callers in a batch receive the final document, so
-// one backend would receive another backend's lease token.
+// leaseCodec does the same for the leases of registered backends (instances of a service). It sets
+// Alone, which disables the batching of concurrent updates to one key: all callers in a batch
+// receive the final document, so one backend would receive the token that proves another backend's
+// ownership of the lease.
 var leaseCodec = store.Codec[*machine.Lease]{
 	New:    func() *machine.Lease { return &machine.Lease{} },
 	Decode: machine.DecodeLease,
 	Encode: func(l *machine.Lease) []byte { return machine.Encode(l) },
 	Clone:  func(l *machine.Lease) *machine.Lease { c := *l; return &c },
-	TTL:    (*machine.Lease).Kept,
+	TTL:    (*machine.Lease).Kept, // how long the bucket retains the lease's key after a write
 	Alone:  true,
 }

@@ -12,15 +12,16 @@ import (
 	"muster/wire"
 )
 
-// This file ensures that no two active rollouts (running, paused or rolling back) change the same
-// agent on the same hive (managed host). One key, [wire.KeyRolloutsActive], lists the rollouts that
-// may be active. To become active, a rollout must claim its hives: it checks the listed rollouts
-// for conflicts, and rewrites the list with a compare-and-set in the same atomic batch as its own
-// record.
+// A rollout gradually changes agents (workloads) on many hives (managed hosts). This file ensures
+// that no two active rollouts (running, paused or rolling back) change the same agent on the same
+// hive. One KV key, [wire.KeyRolloutsActive], lists the rollouts that may be active. To become
+// active, a rollout must claim its hives: it checks the listed rollouts for conflicts, and rewrites
+// the list with a compare-and-set in the same atomic batch as its own record.
 
-// updateClaiming updates a rollout's record like [store.Store.UpdateAlone], for a decide function
-// that may call claim. All claims write the same key, so a replica serializes its own claims
-// instead of letting them conflict.
+// updateClaiming updates a rollout's record in a compare-and-set loop ([store.Store.UpdateAlone]),
+// for a decide function that may call claim. decide modifies the record and returns what to write;
+// from identifies the request. All claims write the same key, so each process serializes its own
+// claims instead of letting them conflict.
 func (f *function) updateClaiming(
 	ctx context.Context, name string, from store.Origin, decide func(*machine.Record, store.Position) (store.Verdict, error),
 ) (store.Result[*machine.Record], error) {
@@ -68,14 +69,14 @@ func (f *function) claim(ctx context.Context, name string, r *machine.Record, hi
 func (f *function) checkConflict(ctx context.Context, name string, plan *machine.Plan, hives []machine.Hive) (active bool, err error) {
 	stored, err := f.records.View(ctx, name)
 	if codeOf(err) == wire.CorruptRecord {
-		_, err = f.corruptStatus(ctx, name, err)
+		_, err = f.corruptStatus(ctx, name, err) // returns a nil error if the rollout was cancelled
 		return false, err
 	}
 	if err != nil || !stored.Doc.Active() {
 		return false, err
 	}
 	other := stored.Doc
-	agent := plan.Shared(&other.Plan)
+	agent := plan.Shared(&other.Plan) // an agent that both rollouts change
 	if agent == "" {
 		return true, nil
 	}

@@ -12,14 +12,16 @@ import (
 	"muster/wire"
 )
 
-// start handles rollout.start. It validates the request, selects the hives (managed hosts) to
-// change, and stores the new rollout. It changes no hive: the stored record becomes a work item,
-// from which any replica drives the rollout.
+// start handles the request rollout.start. A rollout gradually changes agents (workloads) on many
+// hives (managed hosts). start validates the request, selects the hives to change, and stores the
+// new rollout. It changes no hive: the stored record becomes an item in a work queue, from which
+// any replica (control plane process) drives the rollout.
 //
 // Repeating a start is a no-op while the rollout has not ended, and after it is done if its hives
-// have not changed since. Otherwise the name of a rollout that is done or rolled back is reused.
+// have not changed since. Otherwise a new rollout replaces one of the same name that is done or
+// rolled back.
 func (f *function) start(ctx context.Context, r *spec.Request[wire.RolloutStart]) (any, error) {
-	name := r.IDs[0]
+	name := r.IDs[0] // the rollout's name, from the subject
 	plan, err := machine.Parse(r.Body)
 	if err != nil {
 		return nil, err
@@ -35,13 +37,15 @@ func (f *function) start(ctx context.Context, r *spec.Request[wire.RolloutStart]
 	if r.Body.DryRun {
 		origin.MemoKey = "" // a dry run must not store an idempotency record
 	}
+	// The callback runs in a compare-and-set loop. Returning the zero v writes nothing.
 	result, err := f.updateClaiming(ctx, name, origin, func(doc *machine.Record, _ store.Position) (v store.Verdict, err error) {
 		switch nameInUse := doc.Exists() && !doc.Ended(); {
 		case nameInUse && doc.Digest == digest:
 			return v, nil
 		case nameInUse:
 			return v, stateError(name, doc, "rollout %s is %s with a different change; use another name, or roll it back first", name, doc.State)
-		// Overwriting the record of such a rollout would make it impossible to roll back.
+		// Overwriting the record of a rollout that was cancelled, or whose hives later rollouts
+		// have taken over (superseded), would make it impossible to roll back.
 		case doc.State == wire.RolloutCancelled || doc.State == wire.RolloutSuperseded:
 			return v, stateError(name, doc, "rollout %s is %s; use another name, or roll it back or remove it first", name, doc.State)
 		case selectErr != nil:
@@ -63,6 +67,7 @@ func (f *function) start(ctx context.Context, r *spec.Request[wire.RolloutStart]
 			return v, err
 		}
 		next.Fence(hives) // keep replicas of older releases from driving a rollout that they would mishandle
+		// The progress of the hives is stored in blocks, under keys separate from the record.
 		blocks, err := f.initialBlockWrites(ctx, name, &next, hives)
 		if err != nil {
 			return v, err
@@ -124,8 +129,8 @@ func exclude(hives []machine.Hive, names []string) ([]machine.Hive, error) {
 }
 
 // hivesUnchanged reports whether the finished rollout r covered exactly the selected hives, skipped
-// none, and has seen the latest revision of each. An identical rollout would then change nothing,
-// and would overwrite the record that is needed to roll r back.
+// none (Left), and has seen the latest revision (At) of each one's desired state. An identical
+// rollout would then change nothing, and would overwrite the record that is needed to roll r back.
 func (f *function) hivesUnchanged(ctx context.Context, name string, r *machine.Record, selected []machine.Hive) (bool, error) {
 	previous, err := f.readHives(ctx, name, r)
 	return err == nil && slices.EqualFunc(previous, selected, func(a, b machine.Hive) bool {
@@ -134,9 +139,9 @@ func (f *function) hivesUnchanged(ctx context.Context, name string, r *machine.R
 }
 
 // selectHives returns the named hives or, if named is nil, the hives that have all the labels. It
-// lists them through the declare function, which owns the hives' declarations (desired state).
-// named must be sorted. The result is sorted by name, and has each declaration's current revision
-// in At.
+// lists them through the declare function, the service that owns the hives' declarations (desired
+// state). named must be sorted. The result is sorted by name, and has each declaration's current
+// revision in At.
 func (f *function) selectHives(ctx context.Context, named []string, labels map[string]string) ([]machine.Hive, error) {
 	var hives []machine.Hive
 	for query := (wire.HiveQuery{Select: labels}); ; {

@@ -21,7 +21,7 @@ type Report struct {
 	Host    string   `json:"host"`    // name of the machine that runs the replica
 	Failing []string `json:"failing"` // the /readyz checks that fail, with their details
 	Streams []Stream `json:"streams"`
-	Quotas  []Quota  `json:"quotas"` // empty if usage could not be measured
+	Quotas  []Quota  `json:"quotas"` // JetStream storage limits and their usage; empty if usage could not be measured
 }
 
 // Stream is the state of one JetStream stream, which may back a key-value bucket.

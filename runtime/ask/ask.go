@@ -16,13 +16,13 @@ import (
 	"muster/wire"
 )
 
-// Send encodes body as JSON, sends it to subject and decodes the response into reply, which may be
-// nil. The time left until ctx's deadline is sent in a header, so that the service can report a
-// timeout while the caller is still waiting.
+// Send encodes body as JSON, sends it to subject and decodes the response into reply. A nil body
+// sends an empty message, and a nil reply discards the response. The time left until ctx's deadline
+// is sent in a header, so that the service can report a timeout while the caller is still waiting.
 //
-// Send returns a [*wire.Error] if the service replied with an error. It returns [wire.ErrSilent] if
-// there was no responder or ctx ended first. Unknown fields in the reply are ignored. A malformed
-// reply is an error even if reply is nil.
+// Send returns a [*wire.Error] if the service replied with an error. The error wraps
+// [wire.ErrSilent] if there was no responder or ctx ended first. Unknown fields in the response are
+// ignored. A malformed response is an error even if reply is nil.
 func Send(ctx context.Context, nc *nats.Conn, subject string, header map[string]string, body, reply any) error {
 	var data []byte
 	if body != nil {

@@ -8,9 +8,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// streamDifferences compares the configuration of an existing stream that is not a KV bucket with
-// the one that Muster would create. In addition to the settings that [differences] ignores, the
-// operator may choose the stream's retention limits and optional features.
+// streamDifferences compares have, the configuration of an existing stream that is not a KV bucket,
+// with want, the one that Muster would create. In addition to the settings that [differences]
+// ignores, the operator may choose the stream's retention limits and optional features.
 func streamDifferences(want, have jetstream.StreamConfig) []difference {
 	have.MaxAge, have.AllowDirect, have.MaxMsgsPerSubject = want.MaxAge, want.AllowDirect, want.MaxMsgsPerSubject
 	have.AllowMsgTTL, have.AllowAtomicPublish, have.AllowRollup = want.AllowMsgTTL, want.AllowAtomicPublish, want.AllowRollup
@@ -80,7 +80,7 @@ func differences(want, have jetstream.StreamConfig) []difference {
 	}
 	retention := "--retention=limits"
 	if want.Retention == jetstream.WorkQueuePolicy || have.Retention == jetstream.WorkQueuePolicy {
-		retention = ""
+		retention = "" // a stream cannot be edited to or from a work queue
 	}
 	compare("retention", want.Retention, have.Retention, retention)
 	compare("storage", want.Storage, have.Storage, "")
@@ -107,7 +107,8 @@ func differences(want, have jetstream.StreamConfig) []difference {
 		denyDelete = ""
 	}
 	compare("deny_delete", want.DenyDelete, have.DenyDelete, denyDelete)
-	// A longer duplicate window only wastes memory, so it is reported only along with other
+	// bucketDuplicates is the minimal duplicate window, which Muster sets on some buckets to save
+	// memory. A longer window does no other harm, so it is reported only along with other
 	// differences.
 	if len(d) > 0 && want.Duplicates == bucketDuplicates && have.Duplicates > want.Duplicates {
 		compare("duplicate_window", want.Duplicates, have.Duplicates, fmt.Sprintf("--dupe-window=%v", want.Duplicates))

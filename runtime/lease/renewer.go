@@ -1,12 +1,12 @@
-// Package lease registers a service backend with resolve, Muster's service registry, and renews the
-// backend's lease. Start with [Register] for a standalone program, or [Announce] for an agent (a
-// process on a managed host). Both return a [Keeper].
+// Package lease registers a backend (one named instance of a service) with resolve, Muster's
+// service registry, and renews the backend's lease. Start with [Register] for a standalone program,
+// or [Announce] for an agent (a process that Muster supervises on a host). Both return a [Keeper].
 //
 // The package guarantees the following:
 //   - Only one request is in flight at a time, so the most recent desired state wins.
-//   - The lease token is chosen before the first request. A lease whose grant was stored but whose
-//     reply was lost can therefore be renewed or ended like any other.
-//   - Only a program's first registration takes a backend name over from another holder.
+//   - The token that proves ownership of the lease is chosen before the first request. A lease whose
+//     grant was stored but whose reply was lost can therefore be renewed or ended like any other.
+//   - Only a standalone program's first registration takes a backend name over from another holder.
 //   - Failed requests are retried.
 //
 // If the process is killed or partitioned, its lease remains until the TTL expires.
@@ -89,8 +89,9 @@ func (k *Keeper) Set(b Backend, serving bool) {
 	k.update(func(d *desiredState) { d.Backend, d.serving, d.serial = b, serving && !d.ending, d.serial+1 })
 }
 
-// Rejected returns a channel that receives the error if a program's first registration fails
-// permanently, as defined by [Refused]. The Keeper continues to retry regardless.
+// Rejected returns a channel that receives the error if a standalone program's first registration
+// fails in a way that only an operator can fix ([Refused]). The Keeper continues to retry
+// regardless.
 func (k *Keeper) Rejected() <-chan error { return k.rejected }
 
 // End deregisters the backend and stops the Keeper, within three seconds. An error means that the
@@ -128,18 +129,18 @@ func (k *Keeper) run(ctx context.Context, inherits bool) {
 		d := k.desired
 		k.mu.Unlock()
 		if inherits && d.Service != "" { // assume that the previous process left this lease
-			s.stored, inherits = d.Backend, false
+			s.stored, inherits = d.Backend, false // stored: the lease that the registry may hold
 		}
 		if !d.serving {
 			d.Backend = Backend{}
 		}
 		s = s.withDesired(d.Backend)
 		status = k.reportStatus(s, status)
-		if !s.converged() {
+		if !s.converged() { // the registry is not known to match the desired state
 			confirmed = 0
 		} else if confirmed != d.serial && k.Confirmed != nil {
 			confirmed = d.serial
-			k.Confirmed(s.held)
+			k.Confirmed(s.held) // held: the registry has granted the lease
 		}
 		var due <-chan time.Time
 		r, needed := s.next()

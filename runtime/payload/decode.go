@@ -27,8 +27,9 @@ var byteOrderMark = []byte("\xEF\xBB\xBF")
 
 // Decode strictly decodes a JSON request body into the value that into points to. It rejects
 // unknown and duplicate fields, field names in the wrong case, wrong types, data after the object,
-// invalid UTF-8, and empty strings in optional fields (see [emptyTag]). An empty body is treated as
-// {}, and null as an omitted field.
+// invalid UTF-8, and empty strings in optional fields that lack the struct tag [emptyTag] (such a
+// string usually comes from an unset shell variable). An empty body is treated as {}, and null as
+// an omitted field.
 //
 // The error is a [*wire.Error] with code InvalidRequest. Its "field" detail holds the path of the
 // offending field, such as agents.a.state or ports[0].port.
@@ -66,7 +67,7 @@ func Explain(err error, text []byte, skipped int, bodyType reflect.Type) *wire.E
 		}
 		syntaxErr := newSyntaxError(text, e, skipped)
 		where := "byte " + strconv.Itoa(syntaxErr.offset)
-		if HasLines(text) {
+		if HasLines(text) { // several lines: give a line and column instead
 			where = formatPosition(text, syntaxErr.offset)
 		}
 		return wire.Invalid(field, "the body is not valid JSON, at %s: %v", where, syntaxErr)

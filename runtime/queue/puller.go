@@ -17,13 +17,13 @@ import (
 
 // Puller fetches messages from a durable JetStream consumer. It has a fixed number of slots, one
 // for each message in progress, and requests only as many messages as it has free slots. Messages
-// therefore never wait in a local buffer while another replica could process them.
+// therefore never wait in a local buffer while another process could handle them.
 type Puller struct {
-	link       *link.Link
-	durable    *Durable
+	link       *link.Link // the NATS connection
+	durable    *Durable   // the consumer: its desired config and its cached state
 	handle     func(m *Message)
 	wake       chan struct{}
-	connection uint64 // the link's connection counter when inbox was created
+	connection uint64 // link.Changes, the count of connects and disconnects, when inbox was created
 
 	mu           sync.Mutex
 	inbox        *nats.Subscription // receives the replies to pull requests
@@ -39,8 +39,8 @@ const (
 )
 
 // NewPuller returns a Puller with the given number of slots. It must be called before
-// [Durable.Tend]. handle receives each message and must not block. Each message occupies a slot
-// until [Puller.Release] is called.
+// [Durable.Tend], the loop that checks the consumer and recreates it if needed. handle receives
+// each message and must not block. Each message occupies a slot until [Puller.Release] is called.
 func NewPuller(l *link.Link, d *Durable, slots int, handle func(*Message)) *Puller {
 	p := &Puller{link: l, durable: d, handle: handle, free: slots, wake: make(chan struct{}, 1)}
 	d.wake = append(d.wake, p.signal)
@@ -97,7 +97,7 @@ func (p *Puller) pull() {
 	defer p.mu.Unlock()
 	if p.requested > 0 && time.Since(p.lastActivity) > pullSilence {
 		p.requested = 0
-		p.durable.Look()
+		p.durable.Look() // check the consumer now, since it may have been deleted
 	}
 	if p.requested > 0 || p.free <= 0 {
 		return
@@ -151,7 +151,8 @@ func (p *Puller) receive(msg *nats.Msg) {
 	case "408", "404": // expired, or no messages
 		p.signal()
 	default:
-		p.durable.source.Look() // the stream may have been deleted, and even recreated by another replica
+		// Refresh the cached state of the stream (source) and of the consumer.
+		p.durable.source.Look() // the stream may have been deleted, and even recreated by another process
 		p.durable.Look()
 	}
 }

@@ -81,8 +81,9 @@ func RejectionOf(e *jetstream.APIError) rejection {
 	return Unlisted
 }
 
-// Refuses returns the Unavailable error for a failed JetStream request about resource, such as
-// "bucket muster_racks". If JetStream replied with an error, the message includes its description.
+// Refuses converts err, from a failed JetStream request about resource (such as "bucket
+// muster_racks"), to the Unavailable error that Muster returns to its clients. If JetStream replied
+// with an error, the message includes its description.
 func Refuses(resource string, err error) *wire.Error {
 	e := wire.Errorf(wire.Unavailable, "JetStream does not answer")
 	if api := APIError(err); api != nil {

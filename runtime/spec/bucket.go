@@ -20,7 +20,7 @@ type BucketSpec struct {
 	EventType   string // CloudEvents type of the event that each write produces; "" for no events
 }
 
-// Buckets of the declare service: each hive's desired state, reported state and labels.
+// Buckets of the declare service: each hive's desired state (Wanted), reported state and labels.
 var (
 	Wanted = BucketSpec{
 		Name: wire.BucketWanted, Record: true, EventType: wire.EventHiveDeclared,
@@ -30,8 +30,9 @@ var (
 	Labels   = BucketSpec{Name: wire.BucketLabels, Record: true, Description: "labels by which hives are selected; key: hive"}
 )
 
-// Buckets of the join service: each rack's progress, the numbered versions (generations) of its
-// network config, and the sleds' periodic announcements of themselves.
+// Buckets of the join service, which adds racks to the cluster: each rack's progress, the numbered
+// versions (generations) of its network config, and the sleds' periodic announcements of
+// themselves.
 var (
 	Racks = BucketSpec{
 		Name: wire.BucketRacks, Record: true, EventType: wire.EventRackChanged,
@@ -44,9 +45,10 @@ var (
 	Sleds = BucketSpec{Name: wire.BucketSleds, Names: 2, Description: "sleds that answer, gone after 30 s of silence; key: part.serial"}
 )
 
-// Buckets of the resolve service, which provides service discovery: each service's definition and
-// last known backends, the leases of registered backends, and the current result ("answer") of
-// resolving each service, which one `muster serve` process keeps refreshing.
+// Buckets of the resolve service, which provides service discovery: each service's definition
+// ("source") and last known backends (addresses), the leases of registered backends, and the
+// current result ("answer") of resolving each service, which one `muster serve` process ("replica")
+// keeps refreshing.
 var (
 	Services = BucketSpec{
 		Name: wire.BucketServices, Record: true, EventType: wire.EventResolved,
@@ -66,9 +68,11 @@ var (
 // gradual change to many hives.
 var Rollouts = BucketSpec{Name: wire.BucketRollouts, Record: true, Description: "how far each rollout has come; key: rollout"}
 
-// eventful lists the buckets whose writes are published to the events stream.
+// eventful lists the buckets that the events stream sources. That JetStream stream offers each of
+// their writes to subscribers as a CloudEvents event.
 var eventful = []BucketSpec{Wanted, Racks, Services}
 
-// Records returns the wildcard subject that matches the bucket's regular keys. It excludes
-// idempotency records, whose keys have more tokens.
+// Records returns the wildcard subject that matches the bucket's regular keys, whether or not
+// b.Record is set. It excludes idempotency records (stored results of recent requests), whose keys
+// have more tokens.
 func (b BucketSpec) Records() string { return wire.RecordSubjects(b.Name, max(b.Names, 1)) }

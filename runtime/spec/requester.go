@@ -20,8 +20,8 @@ const maxRequesterLen = 256
 var requesterCache Recent[string]
 
 // ByOf returns the sender of a request, according to the header [wire.HeaderRequestInfo]: the NATS
-// user's name, or its public key if it has one. It returns "" if the header is missing or
-// malformed.
+// user's name, or its public key if it authenticates with a key or a JWT. It returns "" if the
+// header is missing or malformed.
 //
 // The NATS server sets that header only on requests that cross between accounts. If Muster shares
 // an account with its callers, they can forge it.

@@ -21,7 +21,7 @@ const maxConcurrentBatches = 2
 // with several entries needs a JetStream atomic batch, which takes about 2 ms on a single server
 // regardless of its size, so all waiting writes are combined into one batch, across keys.
 type batcher struct {
-	log Log
+	log Log // the KV bucket, not a logger
 
 	mu      sync.Mutex
 	waiting []submission
@@ -104,11 +104,12 @@ func (b *batcher) sendCombined(subs []submission) {
 		remaining := len(all) // revisions in a batch are consecutive, so count back from the last
 		for _, sub := range subs {
 			remaining -= len(sub.entries)
-			sub.callback(last-uint64(remaining), err)
+			sub.callback(last-uint64(remaining), err) // the revision is meaningless if err is not nil
 		}
 	}()
 }
 
+// send writes entries to the bucket atomically, in one attempt, and returns the last revision.
 func (b *batcher) send(entries []Entry) (uint64, error) {
 	ctx, cancel := withAttemptTimeout(context.Background(), b.log)
 	defer cancel()

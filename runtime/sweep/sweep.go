@@ -11,7 +11,7 @@ import (
 // runs only while the set is not empty.
 type Sweeper struct {
 	interval time.Duration
-	lock     sync.Locker // the owner's lock; guards the set and running
+	lock     sync.Locker // the owner's lock; guards the owner's set and the field running
 	collect  func(now time.Time) (expired []func(), pending bool)
 	running  bool
 }

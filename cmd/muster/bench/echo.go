@@ -17,8 +17,8 @@ import (
 // This file implements the benchmark's baseline: a NATS micro service that replies without doing
 // any work.
 
-// sizedReplyBytes is the approximate size of a resolve.lookup (service discovery) reply with three
-// backends.
+// sizedReplyBytes is the approximate size of a reply from Muster's service discovery
+// (resolve.lookup) that lists three addresses.
 const sizedReplyBytes = 490
 
 // serveEcho serves echoSubject, which returns the request body, and sizedSubject, which returns
@@ -58,8 +58,8 @@ func (c Command) startEcho(ctx context.Context) (stop func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	c.Flags = c.WithEnv()
-	cmd := exec.CommandContext(ctx, self, "bench", "--echo")
+	c.Flags = c.WithEnv()                                    // fill unset connection flags from the environment
+	cmd := exec.CommandContext(ctx, self, "bench", "--echo") // --echo selects serveEcho
 	cmd.Env = append(os.Environ(), "NATS_URL="+c.NATS, "NATS_CREDS="+c.Creds, "NATS_CONTEXT="+c.Context, "NATS_CA="+c.TLSCA, "MUSTER_INBOX_PREFIX="+c.Inbox)
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()

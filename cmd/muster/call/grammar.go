@@ -35,6 +35,7 @@ func Ops(fns []spec.Function) kong.Option {
 				group.Elem().Field(i).Addr().Interface().(*opCommand).configure(fn.Name, op)
 			}
 			help := sentence(fn.Description + ": " + strings.Join(names, ", "))
+			// The tag cli.Folded leaves the subcommands out of the top-level help.
 			if err := kong.DynamicCommand(fn.Name, help, "Functions (each op is a subcommand):", group.Interface(), cli.Folded+`:""`).Apply(k); err != nil {
 				return err
 			}
@@ -81,9 +82,9 @@ func (r *rawValues) Decode(ctx *kong.DecodeContext) error {
 
 // fieldFlag is the flag for one top-level field of a request body.
 type fieldFlag struct {
-	form.Member
+	form.Member    // the field's JSON name, type and allowed values
 	flagName, help string
-	inverted       bool          // the field defaults to true and the flag turns it off, as --add does for "existing"
+	inverted       bool          // the field is sent as true unless the flag is given, as "existing" is unless --add
 	value          reflect.Value // where kong stores the flag: a *bool or a rawValues
 }
 
@@ -96,7 +97,7 @@ var reservedFlags = strings.Fields("help version log-level log-format nats creds
 var commonFieldHelp = map[string]string{
 	"after":       `Start after this entry. Pass the "next" value of the previous page.`,
 	"limit":       "Maximum number of entries to return.",
-	"select":      "Only hives that have all of these labels.",
+	"select":      "Only hives that have all of these labels.", // a hive is a managed host
 	"dry_run":     "Show the result without changing anything.",
 	"if_revision": "Apply only if this is the current revision. 0 means that no revision may exist yet.",
 	"reply":       "Omit the agents from the reply.",
@@ -106,8 +107,8 @@ var commonFieldHelp = map[string]string{
 	"rack_network_config": "The rack's network config: subnet, ports, routes and BGP.",
 }
 
-// configure generates the command's positional arguments from the names in op's subject, and its
-// flags from the fields of op's request type.
+// configure generates the command's positional arguments from the parameters of op's NATS subject
+// (op.IDs), and its flags from the fields of op's request type.
 func (c *opCommand) configure(function string, op spec.Op) {
 	c.function, c.op, c.aliases = function, op, op.Command.Aliases
 	reserved := reservedFlags
@@ -115,7 +116,7 @@ func (c *opCommand) configure(function string, op spec.Op) {
 	for _, id := range op.IDs {
 		tags := []string{"arg", "", "name", id}
 		help := "Name of the " + id + "."
-		if c.acceptsManyHives() {
+		if c.acceptsManyHives() { // the first parameter is a hive, which --hives or --select can replace
 			tags = append(tags, "optional", "")
 			if id == hiveID {
 				help += " Omit it with --hives or --select."
@@ -157,8 +158,8 @@ func (c *opCommand) configure(function string, op spec.Op) {
 		c.flags[i].value = c.parsed.Field(len(op.IDs) + i)
 	}
 	c.Plugins = kong.Plugins{c.parsed.Addr().Interface()}
-	if op.Command.Formats != nil { // the op reads TOML rack files, which may need --bgp-key
-		c.Plugins = append(c.Plugins, &c.keys)
+	if op.Command.Formats != nil { // only ops that read a rack's TOML file have extra formats
+		c.Plugins = append(c.Plugins, &c.keys) // --bgp-key, for the keys that such a file refers to
 	}
 	if c.acceptsManyHives() {
 		c.Plugins = append(c.Plugins, &c.multiHive)
@@ -182,8 +183,8 @@ func (c *opCommand) Help() string {
 	return b.String()
 }
 
-// defaultExample generates example arguments for an op that provides none: its subject names and
-// its required flags.
+// defaultExample generates example arguments for an op that provides none: its positional arguments
+// and its required flags.
 func (c *opCommand) defaultExample() string {
 	samples := map[string]string{hiveID: "h1", "agent": "web", "rack": "r2", "service": "web", "backend": "w1"}
 	var words []string
@@ -193,7 +194,7 @@ func (c *opCommand) defaultExample() string {
 	for _, f := range c.flags {
 		switch {
 		case !f.Required || f.Switch() != "":
-		case f.Name == confirmField && len(c.op.IDs) > 0:
+		case f.Name == confirmField && len(c.op.IDs) > 0: // the flag must repeat the first argument
 			words = append(words, "--"+f.flagName, words[0])
 		default:
 			words = append(words, "--"+f.flagName, f.Sample())

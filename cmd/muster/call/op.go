@@ -28,8 +28,9 @@ import (
 )
 
 // opCommand is the command for one op (operation) of a Muster function (NATS service), such as
-// `muster declare set`. Its positional arguments are the names in the op's subject, and its flags
-// are the fields of the request body. grammar.go generates both from the op's description.
+// `muster declare set`. Its positional arguments are the parameters of the op's NATS subject
+// (op.IDs), such as a host's name, and its flags are the fields of the request body. grammar.go
+// generates both from the op's description.
 type opCommand struct {
 	kong.Plugins     // the generated arguments and flags
 	commonFlags      `group:"Request:"`
@@ -41,7 +42,7 @@ type opCommand struct {
 	parsed    reflect.Value      // generated struct that kong fills: the op's arguments, then its flags
 	flags     []fieldFlag        // one for each field of the request body
 	multiHive multiHiveFlags     // --hives and --select, which run the op on many hives (hosts)
-	keys      bgpKeys            // --bgp-key
+	keys      bgpKeys            // --bgp-key, which supplies the secrets that a rack's TOML file refers to
 	yaml      *document.Document // the file given with -f, if it is YAML
 }
 
@@ -69,11 +70,13 @@ func (c *opCommand) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	defer client.close()
-	if c.op.Changes {
+	if c.op.Changes { // the op writes, so it may take effect even if it times out
 		client.timeoutHint = retryHint
 	}
 	useTable := c.Output.useTable(std.Out)
 	body, err := c.buildBody(ctx, std, ids, client)
+	// For an invalid body, reportUnsent also prints a JSON error reply, which only JSON output
+	// needs.
 	switch {
 	case err != nil && useTable:
 		return client.reportUnsent(ctx, io.Discard, err)
@@ -101,7 +104,9 @@ func (c *opCommand) Run(ctx context.Context, std cli.Streams) error {
 	return err
 }
 
-// send sends the op's request for the given subject names. Its results are those of [caller.send].
+// send sends the op's request for the given subject names. It returns the body of the reply, or nil
+// if none arrived. For an error reply it returns both the body and an error. If -f named a rack's
+// TOML file, an error reply is rewritten to use that file's field names.
 func (c *opCommand) send(ctx context.Context, client *caller, ids []string, body requestBody) ([]byte, error) {
 	data, err := encode(body)
 	if err != nil {
@@ -159,7 +164,7 @@ func (c *opCommand) buildBody(ctx context.Context, std cli.Streams, ids []string
 			switch {
 			case value == nil && (inFile || !f.inverted): // no flag: keep the file's value, if any
 			case value == nil || *value != f.inverted: // the field is on, by default or by the flag
-				body[f.Name] = jsontext.Value(f.Switch())
+				body[f.Name] = jsontext.Value(f.Switch()) // true, or {} for a field that is an empty struct
 			default:
 				delete(body, f.Name)
 			}
@@ -238,6 +243,7 @@ func fileReader(ctx context.Context, stdin io.Reader) form.Files {
 
 // view returns the settings for rendering the op's replies as tables on out.
 func (c *opCommand) view(out io.Writer) reply.View {
+	// Named replaces NATS public keys in the output with user names.
 	v := reply.View{Screen: screen.Of(out), Now: time.Now(), Named: c.Named(), Omit: c.op.Command.Omit}
 	_, v.Type = c.op.Types()
 	if !c.op.Changes { // the "changed" field means nothing in the reply to a read
@@ -263,6 +269,8 @@ func (c *opCommand) hint(e *wire.ErrorBody, body requestBody) string {
 			return fmt.Sprintf("See --%s: %s\n", f.flagName, f.help)
 		}
 	}
+	// Line("") is the line of the document's root, to which a field that is not in the file falls
+	// back.
 	if field, _ := e.Details["field"].(string); c.yaml != nil && c.line(field) != c.yaml.Line("") {
 		return fmt.Sprintf("See %s\n", screen.Safe(c.location(e.Details)))
 	}

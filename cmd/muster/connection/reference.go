@@ -11,9 +11,11 @@ import (
 	"strings"
 )
 
-// This file resolves settings whose value refers to data stored elsewhere. It accepts the same
-// forms as the nats CLI: a file path, file://PATH, env://VARIABLE, data:;base64,DATA, and
-// nsc://OPERATOR/ACCOUNT/USER for credentials managed by the nsc tool.
+// This file resolves NATS connection settings, such as credentials, whose value refers to data
+// stored elsewhere. It accepts the same forms as the nats CLI: a file path, file://PATH,
+// env://VARIABLE, data:;base64,DATA, and nsc://OPERATOR/ACCOUNT/USER for credentials managed by the
+// nsc tool. s.errorf begins each error with the flag, variable or context field that supplied the
+// value.
 
 // path returns the file that the setting names, or "" if the value is another kind of reference.
 func (s setting) path() string {
@@ -39,7 +41,7 @@ func expandPath(path string) string {
 }
 
 // homeDir returns the current user's home directory, or "" if it is unknown. Like the nats CLI, it
-// uses the user's account entry rather than $HOME.
+// uses the operating system's user database rather than $HOME.
 func homeDir() string {
 	u, err := user.Current()
 	if err != nil {

@@ -81,6 +81,7 @@ type partialCommand struct {
 // parsePartial parses an incomplete command line, which kong itself would reject.
 func parsePartial(root *kong.Node, words []string) *partialCommand {
 	p := &partialCommand{cmd: root, flagValues: map[string]string{}}
+	// Normalize moves shared flags after the command's names, and resolves command aliases.
 	for _, word := range cmdline.Normalize(root, words) {
 		name, value, hasInlineValue := strings.Cut(word, "=")
 		child := slices.IndexFunc(p.cmd.Children, func(n *kong.Node) bool { return cmdline.IsNamed(n, word) })
@@ -126,7 +127,7 @@ func (p *partialCommand) candidates(ctx context.Context, word string) (candidate
 		return p.valueCandidates(ctx, p.findFlag(name), name+"=", value)
 	case strings.HasPrefix(word, "-"):
 		for _, f := range p.flags() {
-			if cli.Offered(f, p.cmd) {
+			if cli.Offered(f, p.cmd) { // hides the log flags, except for daemons
 				candidates = append(candidates, "--"+f.Name+"\t"+firstClause(f.Help))
 			}
 		}
@@ -160,6 +161,7 @@ func (p *partialCommand) argumentCandidates(ctx context.Context, word string) []
 	case arg.Name == "dir":
 		return []string{completeFiles}
 	case arg.Name == "name": // as in `muster watch rack NAME`, where the command is the kind of name
+		// lookupNames asks Muster for the existing names of one kind of object.
 		return p.lookupNames(ctx, p.cmd.Name, word)
 	default:
 		return p.lookupNames(ctx, arg.Name, word)

@@ -37,8 +37,8 @@ func Of(out io.Writer) Screen {
 	return s
 }
 
-// Tone is a text style. Plain, Good, Warn and Bad are in order of increasing severity, so max
-// returns the most severe.
+// Tone is a text style. Plain, Good, Warn and Bad are in order of increasing severity, so the
+// built-in max returns the most severe.
 type Tone int
 
 // The available tones.

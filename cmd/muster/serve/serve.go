@@ -33,9 +33,9 @@ import (
 const StopWithin = 25 * time.Second
 
 // ShareCores limits this process to half of the cores, unless GOMAXPROCS is set, because the NATS
-// server usually runs on the same machine. The process mostly relays messages. On a two-core
-// machine, using both cores lowers its throughput by 10 to 20%, mainly because threads spend time
-// waking each other.
+// server usually runs on the same machine. This process mostly relays messages. On a two-core
+// machine, letting it use both cores lowers throughput by 10 to 20%, mainly because threads spend
+// time waking each other.
 func ShareCores() {
 	if os.Getenv("GOMAXPROCS") == "" {
 		goruntime.GOMAXPROCS(max(goruntime.GOMAXPROCS(0)/2, 1))
@@ -47,16 +47,17 @@ const HTTPDefault = "127.0.0.1:9464"
 
 // process holds the running components of a process that serves functions.
 type process struct {
-	bus        *runtime.Bus
-	fns        []runtime.Function
-	services   []*runtime.Service
+	bus        *runtime.Bus       // the NATS connection, with the buckets and streams in use
+	fns        []runtime.Function // definitions of the functions to serve
+	services   []*runtime.Service // the running instance of each function
 	http       *runtime.HTTP
 	flushSpans func() // exports the trace spans that are still buffered
 	log        *slog.Logger
 }
 
 // startProcess connects to NATS, starts the HTTP endpoints and serves the named functions, or all
-// functions if names is empty. dns may be nil. It does not wait for readiness.
+// functions if names is empty. dns is nil if DNS is disabled. startProcess does not wait for
+// readiness.
 func startProcess(ctx context.Context, options runtime.Options, names []string, httpAddr cli.Address, dns *zone.Server, log *slog.Logger) (*process, error) {
 	startGCTuning()
 	tracer, flushSpans, err := otlp.FromEnv(ctx, cli.Release(), log)
@@ -71,6 +72,8 @@ func startProcess(ctx context.Context, options runtime.Options, names []string, 
 	}
 	p := &process{bus: bus, flushSpans: flushSpans, log: log}
 	reg := prometheus.NewRegistry()
+	// Dead triggers are queued requests that failed permanently and were moved to a dead-letter
+	// stream.
 	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), deadTriggersCollector{bus.Conn()})
 	if dns != nil {
 		reg.MustRegister(dns)
@@ -152,7 +155,7 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 		return cli.Exit(cli.Usage, errors.New("--replicas must be 1 to 5"))
 	}
 	log := cli.Log(std.Err)
-	dns, err := listenDNS(c.DNS, c.Zone, c.Functions)
+	dns, err := listenDNS(c.DNS, c.Zone, c.Functions) // nil without --dns; Close accepts nil
 	if err != nil {
 		return err
 	}

@@ -22,18 +22,21 @@ type hive struct {
 }
 
 // Run prints key=value lines until ctx ends. The first line gives the revision of the hive's
-// declaration (its desired state, stored in wire.BucketWanted), whether its report is stale, and
-// whether the two match.
+// declaration (its desired state, stored in wire.BucketWanted), whether the hive's report (its
+// actual state, in wire.BucketReported) is stale, and whether the report matches the declaration.
 func (c hive) Run(ctx context.Context, std cli.Streams) error {
 	if err := validateName("hive", c.Name); err != nil {
 		return err
 	}
+	// With --causes, also print the user and request behind each revision of the declaration.
 	std, stop, err := c.startCauses(ctx, c.Flags, std, wire.BucketWanted, c.Name)
 	if err != nil {
 		return err
 	}
 	defer stop()
 	lastLine := map[string]string{} // by agent name; "" for the hive's own line
+	// The callback runs periodically and whenever the report changes. It returns false to keep
+	// polling.
 	return pollOnChange(ctx, c.Flags, std, wire.BucketReported, c.Name, func(ctx context.Context, bus *runtime.Bus) (bool, error) {
 		var s wire.HiveStatus
 		if err := bus.Ask(ctx, wire.Subject(wire.Declare, "status", c.Name), nil, &s); err != nil {

@@ -15,8 +15,8 @@ import (
 	"muster/internal/ctxtime"
 )
 
-// Sizes in bytes. A log and its rotated part take up to 8 MiB together. The documented limit is 16
-// MiB per agent, which leaves 8 MiB for output written between two size checks.
+// Sizes in bytes. A log and its rotated part take up to 8 MiB together. Muster's manual promises at
+// most 16 MiB per agent, which leaves 8 MiB for output written between two size checks.
 const (
 	maxLogBytes  = 4 << 20  // a larger log is rotated
 	maxTailBytes = 16 << 10 // how much of the log is searched for the last line
@@ -36,7 +36,9 @@ type output struct {
 	runStart int64 // offset at which the current run's output starts
 	rotated  bool  // the log was rotated during the current run
 
-	sink      *os.File // the file that the current run writes to, even if renamed or deleted; or nil
+	// If the log is renamed or deleted during a run, the agent keeps writing to the old file, the
+	// sink. forward then copies the sink's new output to the log.
+	sink      *os.File // the file that the current run has open; or nil
 	forwarded int64    // offset up to which the contents of sink have reached the log
 }
 
@@ -66,6 +68,8 @@ func (o *output) startsLine(offset int64) bool {
 // written to it again, as "echo >/dev/stderr" does.
 func (o *output) truncatedByAgent(startedAt time.Time) bool {
 	info, err := os.Stat(o.file)
+	// Truncation shows as a newer file whose size is still runStart, or as a runStart that is no
+	// longer at the start of a line.
 	return err == nil && (info.Size() == o.runStart && info.ModTime().After(startedAt) || info.Size() > o.runStart && !o.startsLine(o.runStart))
 }
 
@@ -125,12 +129,13 @@ func oneLine(text []byte) string {
 // ms, or less often if that would exceed 500 checks per second. Logs that were rotated within the
 // last second are checked every 10 ms.
 func (r *Runner) rotateLogs(ctx context.Context) {
-	noisy := map[*agent]time.Time{} // time of the last rotation
+	noisy := map[*agent]time.Time{} // recently rotated logs, with the time of the last rotation
 	var nextSweep time.Time
 	for {
 		now := time.Now()
 		batch := slices.Collect(maps.Keys(noisy))
 		if !now.Before(nextSweep) {
+			// current is nil for an agent without a running process.
 			batch = slices.DeleteFunc(r.all(), func(a *agent) bool { return a.current.Load() == nil })
 			nextSweep = now.Add(max(100*time.Millisecond, time.Duration(len(batch))*2*time.Millisecond))
 		}

@@ -16,9 +16,10 @@ import (
 // Cgroup is the directory of a cgroup v2. The zero value means no cgroup: it contains no processes
 // and ignores writes.
 //
-// If systemd delegates a cgroup to the hive (the Muster daemon that runs agents on a host), each
-// agent runs in a child cgroup of it. Muster enables no controllers, so the hive itself can stay in
-// the parent cgroup, and systemd can restart it there.
+// If systemd delegates a cgroup to the hive (the Muster daemon on a host), each agent (a program
+// that the hive supervises) runs in a child cgroup. Muster enables no controllers, so the kernel's
+// "no internal processes" rule does not apply: the hive itself can stay in the parent cgroup, and
+// systemd can restart it there.
 type Cgroup string
 
 // CgroupOf returns the cgroup of a process on a unified or hybrid hierarchy, or "" if it has none.
@@ -48,11 +49,14 @@ func (c Cgroup) Delegated() bool {
 		var info unix.Stat_t
 		return unix.Stat(dir, &info) == nil && int(info.Uid) == os.Geteuid()
 	}
+	// Accept systemd's extended attribute for Delegate=yes, or a non-root user who owns c but not
+	// its parent.
 	return hasDelegateXattr(string(c)) || os.Geteuid() != 0 && owned(string(c)) && !owned(filepath.Dir(string(c)))
 }
 
-// childName names the cgroup of an agent whose main process is leader. The name differs for each
-// start of the agent, and a restarted hive can derive it from the agent's state file.
+// childName names the cgroup of an agent whose main process is leader. The name includes the PID
+// and the start time, so it differs for each start of the agent, and a restarted hive can derive it
+// from the agent's state file.
 func childName(agent string, leader ID) string {
 	return fmt.Sprintf("agent-%s.%d.%d", agent, leader.PID, leader.Started)
 }

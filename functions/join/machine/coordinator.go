@@ -9,14 +9,15 @@ import (
 	"muster/wire"
 )
 
-// This file chooses, monitors and replaces the coordinator: the sled (server) that generates a rack's
-// secret and sends each peer (desired member) a share of it. Every such attempt has a new number, its
-// epoch. The coordinator reports a quorum configuration, which lists the members and the digests of
-// their shares.
+// This file chooses, monitors and replaces the coordinator: the sled (server) that generates a
+// rack's secret and sends each peer (desired member) a Shamir share of it. Every such attempt has a
+// new number, its epoch. The coordinator reports a quorum configuration, which lists the members
+// and the digests of their shares. Once all peers have stored (prepared) their shares, the epoch is
+// committed, which makes it final. A Record is the stored progress of one rack.
 
 // chooseCoordinator starts the next epoch, given the peers' replies to identity requests. Of the
 // eligible peers that replied, it picks the one with the fewest failures as coordinator; ties go to
-// the lowest baseboard ID. If no epoch can start, it returns the reasons.
+// the lowest baseboard (part and serial number). If no epoch can start, it returns the reasons.
 //
 // No epoch starts while a peer belongs to another rack. That epoch could never finish, and it would
 // tie the remaining peers to this rack.
@@ -63,9 +64,10 @@ func (r *Record) chooseCoordinator(answers []Answer) (problems []sledProblem) {
 	}
 	chosen := slices.MinFunc(eligible, func(a, b wire.Baseboard) int { return cmp.Or(r.failureCount(a)-r.failureCount(b), a.Compare(b)) })
 	r.Coordinator, r.Epoch = &chosen, epoch+1
+	// Clear the previous epoch's progress. Told means that the coordinator has accepted the epoch.
 	r.Told, r.SilentSince, r.Config, r.Acked, r.Committed = false, nil, nil, nil, nil
 	r.State = Reconfiguring
-	r.Known = union(r.Known, r.Peers) // a reset of the rack must contact these sleds
+	r.Known = union(r.Known, r.Peers) // every sled that was ever a peer; a reset of the rack must contact them
 	return nil
 }
 
@@ -83,7 +85,7 @@ func (r *Record) applyCoordinatorReply(answers []Answer, now time.Time, age time
 		}
 		usable, problem := true, ""
 		switch {
-		// A slow coordinator may be done by the next poll.
+		// No reply (Silent) or a timeout: a slow coordinator may be done by the next poll.
 		case a.Silent, a.Err != nil && a.Err.Code == wire.DeadlineExceeded:
 			usable = false
 		case a.Err != nil && a.Op == wire.SledCoordinatorStatus && a.Err.Code == wire.NotCoordinator,
@@ -92,7 +94,7 @@ func (r *Record) applyCoordinatorReply(answers []Answer, now time.Time, age time
 			r.abandonEpoch(clipError(a.Err)) // retry in a higher epoch, with this sled or another
 			continue
 		case a.Err != nil:
-			usable = a.Err.Code.Retryable() // the coordinator is busy or temporarily unavailable
+			usable = a.Err.Code.Retryable() // a retryable error shows that the coordinator is alive
 			problem = clipError(a.Err)
 		case a.Op == wire.SledReconfigure:
 			r.Told = true // the coordinator accepted the epoch
@@ -110,8 +112,9 @@ func (r *Record) applyCoordinatorReply(answers []Answer, now time.Time, age time
 }
 
 // trackCoordinatorHealth updates r.SilentSince, and reports whether the coordinator has given no
-// usable reply for coordinatorTimeout. The duration is measured by age, which is local to this
-// replica, and not by SilentSince: wall clocks can jump and differ between replicas.
+// usable reply for coordinatorTimeout. Setting SilentSince changes the record, so age, the time for
+// which the record has been unchanged, measures the silence. age comes from this process's own
+// clock, whereas SilentSince is a wall-clock time, which can jump and differ between machines.
 func (r *Record) trackCoordinatorHealth(usable bool, now time.Time, age time.Duration) (timedOut bool) {
 	switch {
 	case usable:

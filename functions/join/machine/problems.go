@@ -8,16 +8,17 @@ import (
 	"muster/wire"
 )
 
-// This file builds the per-sled problems that a rack's status shows. A blocked rack must always
-// explain why: in Problems if the cause is a sled (server), and in Message otherwise.
+// This file builds the per-sled problems that a rack's status shows. The status of a blocked rack
+// must always explain why: in Problems if the cause is a sled (server), and in Message otherwise.
 //
-// The coordinator is the sled that sends each peer its key share for a new epoch (the prepare
-// step).
+// Each peer (desired member of the rack) holds a share of the rack's secret, and an epoch is one
+// version of that secret. The coordinator is the sled that sends each peer its share for a new
+// epoch (the prepare step).
 
 // prepareProblems explains why peers have not acked their shares. It uses the peers' own replies to
 // identity requests and the rejections that the coordinator reports. It returns nothing while the
-// coordinator is unresponsive, because storing a new problem would restart the coordinator's
-// timeout.
+// coordinator is unresponsive: the coordinator's timeout counts from the last change of the record,
+// so storing a new problem would restart it.
 func (r *Record) prepareProblems(answers []Answer) (problems []sledProblem) {
 	if r.coordinatorSuspect() {
 		return nil
@@ -60,7 +61,7 @@ func (r *Record) prepareProblems(answers []Answer) (problems []sledProblem) {
 // since replied successfully as coordinator.
 func (r *Record) coordinatorProblems(problems []sledProblem, answers []Answer) (all []sledProblem) {
 	// An older replica may have left r.Failures set in later states.
-	if r.State != Starting && r.State != Reconfiguring {
+	if r.State != Starting && r.State != Reconfiguring { // the states before a coordinator has created the shares
 		return nil
 	}
 	for _, f := range r.Failures {
@@ -80,18 +81,19 @@ func otherRackProblem(a Answer) sledProblem {
 		advice = fmt.Sprintf("; free it with: muster call %s '{\"rack_id\":\"%s\"}'",
 			strings.TrimPrefix(wire.SledSubject(a.From, wire.SledReset), "muster."), id)
 	}
-	switch owner := a.Others.Own; owner {
+	switch owner := a.Others.Own; owner { // the name of the rack with that ID; "" if this cluster has none
 	case "":
 		return sledProblem{a.From, "belongs to another rack, " + clipText(id) + ", which is unknown to this cluster" + advice}
-	case a.Others.First:
+	case a.Others.First: // that rack's record also lists the sled, with precedence
 		return claimedProblem(a)
 	default:
 		return sledProblem{a.From, "belongs to another rack: it has leftover state from rack " + owner + advice}
 	}
 }
 
-// claimedProblem describes a sled that another rack's record lists with precedence. The sled's own
-// identity does not matter in this case.
+// claimedProblem describes a sled that is listed in the record of another rack (a.Others.First),
+// whose claim takes precedence over this rack's. The sled's own identity does not matter in this
+// case.
 func claimedProblem(a Answer) sledProblem {
 	return sledProblem{a.From, "belongs to another rack, rack " + a.Others.First + "; reset that rack, or start this rack without the sled"}
 }

@@ -9,13 +9,16 @@ import (
 	"muster/wire"
 )
 
-// A Configuration describes one epoch of a rack's trust quorum: the sleds (machines) that hold
-// shares of that epoch's rack secret. Each sled is identified by its baseboard, that is, its part
-// and serial number. A Configuration is public, since it contains only digests of shares and
-// encrypted secrets. Its JSON form is
+// A Configuration describes a rack's trust quorum, the sleds (machines) that hold Shamir shares of
+// the rack's secret, in one epoch. An epoch is a numbered version of the members, with its own
+// secret. Each sled is identified by its baseboard, that is, its part and serial number. A
+// Configuration is public, since it contains only digests of shares and encrypted secrets. Its JSON
+// form is
 //
 //	{"rack_id":"9bb7…","epoch":1,"coordinator":{…},"members":[[{…},"650973…"],…],
 //	 "threshold":2,"encrypted_rack_secrets":null}
+//
+// where each member is a pair of its baseboard and the digest of its share.
 //
 // Decoding checks only the JSON structure, so call Validate before using a decoded configuration.
 // Rejecting unknown or duplicate top-level fields is the job of the caller's decoder.
@@ -28,11 +31,11 @@ type Configuration struct {
 	Coordinator wire.Baseboard `json:"coordinator"`
 	// Members lists 3 to 32 distinct sleds, sorted by part number and then serial number.
 	Members []Member `json:"members"`
-	// Threshold is the number of shares needed to recover the secret. It must equal
-	// Threshold(len(Members)).
+	// Threshold is the number of shares needed to recover the secret. It must be the majority that
+	// the function [Threshold] returns for len(Members).
 	Threshold int `json:"threshold"`
-	// EncryptedRackSecrets holds the secrets of earlier committed epochs. It is nil if there are
-	// none.
+	// EncryptedRackSecrets holds the secrets of earlier committed (finalized) epochs, encrypted
+	// under this epoch's secret. It is nil if there are none.
 	EncryptedRackSecrets *EncryptedRackSecrets `json:"encrypted_rack_secrets" jsonschema:"nullable"`
 }
 

@@ -20,7 +20,7 @@ const ShareSize = 64
 // scalars: the non-zero ID (the x coordinate), then the value (the y coordinate). A Share is
 // immutable, prints as "[hidden]" and must be compared with Equal. The zero value is empty.
 type Share struct {
-	redacted
+	redacted // supplies the methods that print and marshal "[hidden]"
 
 	reveal func() [ShareSize]byte // a closure, so that fmt cannot print the bytes; nil in the zero value
 }
@@ -74,16 +74,16 @@ func (s Share) Equal(other Share) bool {
 	return subtle.ConstantTimeCompare(s.Reveal(), other.Reveal()) == 1
 }
 
-// Digest returns the SHA3-256 hash of the plaintext share. A [Configuration] lists this digest for
-// each member.
+// Digest returns the SHA3-256 hash of the plaintext share. A [Configuration], the public list of
+// the sleds that hold shares (the members), has this digest for each member.
 func (s Share) Digest() Digest { return Digest(sha3.Sum256(s.Reveal())) }
 
 // Reasons for rejecting a share. They are wrapped in a [*ShareError]; test for them with errors.Is.
 var (
 	// ErrNotMember means that the configuration does not list the sled.
 	ErrNotMember = errors.New("not a member of the configuration")
-	// ErrShareMismatch means that the share does not match its digest in the configuration, or
-	// fails verification against the [Commitments].
+	// ErrShareMismatch means that the share does not match its digest in the configuration, or is
+	// not on the polynomial that the Feldman [Commitments] describe.
 	ErrShareMismatch = errors.New("key share does not match")
 	// ErrShareRepeated means that another member supplied a share with the same ID.
 	ErrShareRepeated = errors.New("key share has the same ID as another member's share")

@@ -7,8 +7,9 @@ import (
 )
 
 // This file validates references within a rack's network config: a route's next hop must be
-// reachable from its port, and a BGP peer must name a configured router. Paths and fields are the
-// JSON paths under which problems are reported.
+// reachable from its port, and a BGP peer must name a configured router. Variables named path and
+// field hold JSON paths into the config. A conflict between two fields is reported on both: addPair
+// does so, and completes each message with the other field's path.
 
 // uplink holds the settings of a switch port that its routes and BGP peers must agree with.
 type uplink struct {
@@ -40,7 +41,7 @@ func (u *uplink) rejectOwnAddress(l *problems, field string, a netip.Addr) bool 
 }
 
 // checkNextHop verifies that the port can reach the next hop of a route. A link-local next hop is
-// always reachable. The check is skipped if the port has unknown networks.
+// always reachable. Reachability is not checked if u.hasUnknownNets is set.
 func (u *uplink) checkNextHop(l *problems, routePath string, route routeKey) {
 	field := routePath + ".nexthop"
 	if u.rejectOwnAddress(l, field, route.nextHop) || u.hasUnknownNets || route.nextHop.IsLinkLocalUnicast() {

@@ -6,31 +6,34 @@ import (
 	"muster/runtime/backoff"
 )
 
-// The wait after a failure doubles from firstRetry to longestRetry. At the maximum, a DNS outage
-// causes a tenth of the permitted one query per second, and recovery is noticed within 10 s.
+// The wait after a failed DNS query doubles from firstRetry to longestRetry. At the maximum, a DNS
+// outage causes a tenth of the one query per second that [Client] allows itself, and recovery is
+// noticed within 10 s.
 const (
 	firstRetry   = time.Second
 	longestRetry = 10 * time.Second
 )
 
-// maxJitter is the most that is added to a TTL, so that services that were defined together do not
-// stay in lockstep. It is small because the answer is already overdue when its TTL ends.
+// maxJitter is the most that is added to a TTL, so that the queries for services that were defined
+// together do not stay in lockstep. It is small because the answer is already overdue when its TTL
+// ends.
 const maxJitter = 250 * time.Millisecond
 
-// Next returns how long to wait after result r before calling [Client.Ask] again. failures is the
-// number of consecutive Partial or Failure results, including r. rand is a random number in [0, 1).
+// Next returns how long to wait after result r before repeating the SRV query with [Client.Ask].
+// failures is the number of consecutive Partial or Failure results, including r. rand is a random
+// number in [0, 1).
 //
-// An Answer is refreshed when its TTL ends, and an Empty or Absent result within 5 s. After
+// An Answer is refreshed when its TTL ends, and an Empty or Absent result just before. After
 // failures, the wait grows from 1 s to 10 s, but a Partial result waits no longer than its TTL plus
 // jitter. The wait may be 0, because the Client enforces its own rate limit.
 func Next(r Result, failures int, rand float64) time.Duration {
-	left := max(0, r.TTL-r.Took)
+	left := max(0, r.TTL-r.Took) // Took is the part of the TTL that was spent resolving the targets' addresses
 	switch r.Outcome {
-	case Answer:
+	case Answer: // every SRV target has an address
 		return left + fraction(min(maxJitter, r.TTL/10), rand)
-	case Empty, Absent:
+	case Empty, Absent: // the SRV target is ".", or there is no SRV record; the TTL is at most 5 s
 		return left - fraction(left/10, rand)
-	case Partial:
+	case Partial: // some target has no address
 		return min(left, retryDelay(failures, rand)) + fraction(min(maxJitter, r.TTL/10), rand)
 	case Failure:
 	}

@@ -13,9 +13,11 @@ import (
 	"muster/wire"
 )
 
-// This file computes the answer to a service lookup ([Judge]) from a replica's in-memory copies of
-// three key-value buckets: service records, backend leases and published answers. Answers are
-// published by the resolver, the one replica that is elected to query DNS.
+// This file computes the answer to a service lookup ([Judge]): the service's backends (addresses).
+// They come from the service's source, which is a static list, DNS, or the leases of backends that
+// register themselves. A replica (control plane process) answers from its in-memory copies of three
+// key-value buckets: service records, backend leases and published answers. Answers are published
+// by the resolver, the one replica that is elected to query DNS.
 
 // Item is a replica's in-memory copy of one key of a bucket.
 type Item[T any] struct {
@@ -149,13 +151,13 @@ func (a *Answer) addReason(reason string) {
 // have prevented the backend from renewing it.
 func (a *Answer) addLeases(leases []Item[*Lease], asOf, now time.Time) {
 	for _, l := range leases {
-		name := l.Key[strings.IndexByte(l.Key, '.')+1:]
+		name := l.Key[strings.IndexByte(l.Key, '.')+1:] // the key is service.backend
 		switch {
 		case l.Gone:
 		case l.Err != nil:
 			a.complete = false
 			a.addReason("the lease of backend " + name + " cannot be read")
-		case l.Value.isLive():
+		case l.Value.isLive(): // not marked as ended, although possibly past its TTL
 			if end := l.Stored.Add(l.Value.ttl); !asOf.Before(end) {
 				a.markOverdue(end)
 			}
@@ -196,7 +198,8 @@ const maxClockSkew = time.Second
 // published. If there is no usable published answer, it falls back to fillFromRecord.
 func (a *Answer) fillFromPublished(s Seen, d Doubt, now time.Time) error {
 	c := s.Copied
-	if c == nil || c.Err != nil || c.Value.Of != s.Record.Value.sourceID { // Of is the ID of the answer's source.
+	// An answer that was published for another definition of the source is not usable.
+	if c == nil || c.Err != nil || c.Value.Of != s.Record.Value.sourceID {
 		return a.fillFromRecord(s, d, now)
 	}
 	v := c.Value
@@ -206,6 +209,7 @@ func (a *Answer) fillFromPublished(s Seen, d Doubt, now time.Time) error {
 		}
 		return notResolvedError(s.Service, v.Reason)
 	}
+	// AgeMS is the age that the answer had when it was published.
 	a.observed = c.Stored.Add(-time.Duration(v.AgeMS) * time.Millisecond)
 	a.Backends, a.complete = v.Backends, v.Complete
 	if v.Reason != "" {
@@ -233,6 +237,7 @@ func (a *Answer) fillFromRecord(s Seen, d Doubt, now time.Time) error {
 		return notResolvedError(s.Service, cmp.Or(d.Why, errNoResolver).Error())
 	}
 	a.Backends, a.complete = r.Answer.Backends, r.Answer.Complete
+	// Use the time in the record, unless DNS is known to have returned the same answer later.
 	a.observed = s.Confirmed.lastObserved(r.sourceID, r.Answer.ObservedAt)
 	if d.Why == nil {
 		a.markStale(errNoResolver.Error())

@@ -8,11 +8,13 @@ import (
 	"github.com/go-json-experiment/json"
 )
 
-// Only time during which a backend's lease could be renewed counts towards its expiry. This file
-// tracks that time as a renewal window, which is open while a replica is running and NATS stores
-// its writes. As long as any lease exists, one of the replicas writes a probe to a key in the lease
-// bucket every probeInterval. A gap between probes is an outage, during which the window is closed.
-// Each probe summarizes the window, so a replica that starts later needs only the latest probe.
+// A backend (an instance of a service) stays registered by renewing a lease in a NATS bucket,
+// through any replica (control plane process). Only time during which the lease could be renewed
+// counts towards its expiry. This file tracks that time as a renewal window, which is open while a
+// replica is running and NATS stores its writes. As long as any lease exists, one of the replicas
+// writes a probe to a key in the lease bucket every probeInterval. A gap between probes is an
+// outage, during which the window is closed. Each probe summarizes the window, so a replica that
+// starts later needs only the latest probe.
 //
 // A probe must fail whenever a renewal would fail for lack of space. A full bucket may accept a
 // small value and reject a large one, or accept a value that is no larger than the one it replaces.
@@ -129,7 +131,7 @@ func (o Open) expiry(stored time.Time, ttl time.Duration) time.Time {
 // deadline returns when lease l should be ended, given the information available at time now. While
 // the window is closed, the result is always in the future.
 func (o Open) deadline(l Item[*Lease], now time.Time) time.Time {
-	end := l.Stored.Add(l.Value.ttl)
+	end := l.Stored.Add(l.Value.ttl) // Stored is the time of the last renewal
 	if now.Before(end) {
 		return end
 	}

@@ -8,7 +8,9 @@ import (
 	"github.com/miekg/dns"
 )
 
-// This file builds the DNS reply to a query for a service, and fits it into the size limit.
+// This file builds the DNS reply to a query for a service, and fits it into the size limit. A
+// decision is the content of the reply before that fitting. It has one target for each of the
+// service's backends (addresses) to list.
 
 // Sizes in bytes.
 const (
@@ -58,7 +60,7 @@ func (z *zone) reply(query *dns.Msg, tcp bool, rotation uint32, now time.Time) (
 		case fits:
 		case !tcp:
 			m.Truncated = true
-		case edns != nil: // Over TCP, send a partial answer with a note.
+		case edns != nil: // too large even for TCP: send a partial answer, and say so in an extended error
 			d.fill(m, space-partialSize, rotation, ttl)
 			decision{reason: fmt.Sprintf("only %d of %d records fit; query again for others", len(m.Answer), len(d.targets))}.addExtendedError(opt)
 		}
@@ -78,8 +80,9 @@ func (z *zone) reply(query *dns.Msg, tcp bool, rotation uint32, now time.Time) (
 	return m, d
 }
 
-// addExtendedError adds an extended DNS error (RFC 8914) to opt if the decision is stale or has a
-// reason. It returns the number of bytes added.
+// addExtendedError adds an extended DNS error (RFC 8914) to opt if the decision is stale (its
+// backends may be out of date) or has a reason (a text for the client). It returns the number of
+// bytes added.
 func (d decision) addExtendedError(opt *dns.OPT) int {
 	if d.reason == "" && !d.stale {
 		return 0

@@ -13,8 +13,9 @@ import (
 	"muster/wire"
 )
 
-// Forecast is the predicted effect of a rollout's plan on one hive (a managed host). It is computed
-// before the rollout starts, for dry runs and to detect mistakes in the plan.
+// Forecast is the predicted effect of a rollout's plan, which changes the states and configs of
+// agents (workloads), on one hive (a managed host). It is computed before the rollout starts, for
+// dry runs and to detect mistakes in the plan.
 type Forecast struct {
 	Changes map[string]wire.AgentChange // the agents that would change
 	Skip    Reason                      // why the hive would be skipped; "" if it would not be
@@ -26,6 +27,7 @@ type Forecast struct {
 // address that includes a host, or if it needs a feature that older hives lack.
 func (p *Plan) NeedsForecast() bool {
 	for _, a := range p.Agents {
+		// With no supported features given, Missing returns every feature that the config needs.
 		if a.Patch != "" || a.State == "" || fixedAddress(a.Config) != "" || len(agentconfig.Missing(a.Config, "", nil)) > 0 {
 			return true
 		}
@@ -33,8 +35,8 @@ func (p *Plan) NeedsForecast() bool {
 	return false
 }
 
-// Forecast predicts the plan's effect on a hive from its encoded declaration and its last report r.
-// It also fills in the hive's stored progress h:
+// Forecast predicts the plan's effect on a hive from its encoded declaration and its last status
+// report r. It also fills in the hive's stored progress h:
 //
 //   - h.Want, the hash of the configs that the plan's patches should produce;
 //   - h.Needs, the features that the hive must support for the new configs;
@@ -43,11 +45,14 @@ func (p *Plan) NeedsForecast() bool {
 // Other reasons to skip the hive appear only in the result, because the running rollout evaluates
 // them again.
 func (p *Plan) Forecast(h *Hive, declaration []byte, r *Stored[Reported], now time.Time) Forecast {
+	// replaces marks agents that were created over destroyed ones. It is only passed through.
 	agents, replaces, err := decodeDeclaration(declaration)
 	if err != nil {
 		h.Left = Unreadable
 		return Forecast{Skip: h.Left, Why: h.skipMessage()}
 	}
+	// The lens compares a declaration with a report, for the plan's agents only. before is the
+	// result for the current declaration, whose revision is h.At.
 	lens, f := p.Lens(), Forecast{Changes: map[string]wire.AgentChange{}}
 	before := lens.See(&Stored[Declared]{Value: packDeclared(agents, replaces), Revision: h.At}, r, now)
 	var needs []string
@@ -83,8 +88,8 @@ func (p *Plan) Forecast(h *Hive, declaration []byte, r *Stored[Reported], now ti
 	return f
 }
 
-// applyChange returns agent a as the declare function would store it after the change. If the
-// change cannot be applied, it also returns the reason to skip the hive.
+// applyChange returns agent a as the declare service, which owns declarations, would store it after
+// the change. If the change cannot be applied, it also returns the reason to skip the hive.
 func applyChange(a, change wire.Agent) (wire.Agent, Reason) {
 	a.State = cmp.Or(change.State, a.State)
 	var err error
@@ -117,10 +122,10 @@ func neededFeatures(from, to wire.Agent, inSync bool) []string {
 	return agentconfig.Missing(to.Config, running, nil)
 }
 
-// Readdresses reports whether the plan gives the agent a service.address that includes a host, on
-// the hive that f describes, and returns the address that the agent has there now. ok is false if
-// the hive is skipped or the agent has no address yet. The caller uses this to reject a plan that
-// would give hives with different addresses the same one.
+// Readdresses reports whether the plan gives the agent a service.address (its address in service
+// discovery) that includes a host, on the hive that f describes, and returns the address that the
+// agent has there now. ok is false if the hive is skipped or the agent has no address yet. The
+// caller uses this to reject a plan that would give hives with different addresses the same one.
 func (p *Plan) Readdresses(agent string, f Forecast) (old string, ok bool) {
 	want := p.Agents[agent]
 	address := fixedAddress(want.Config) + fixedAddress(want.Patch)

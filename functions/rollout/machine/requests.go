@@ -7,14 +7,15 @@ import (
 	"muster/wire"
 )
 
-// This file defines the requests (orders) that a reconcile pass of a rollout (a [Look]) sends to
-// the declare function, and applies their results (answers). The declare function owns each hive's
-// declaration (the desired state of a managed host) and its revision history.
+// A rollout gradually applies one change to agents (workloads) on many hives (managed hosts). This
+// file defines the requests (orders) that a reconcile pass of a rollout (a [Look]) produces, and
+// applies their results (answers). The driver, the code that does the I/O, sends them to the
+// declare service, which owns each hive's declaration (its desired state) and its revision history.
 //
-// A hive's phase is Placed while its change is pending and Changed afterwards. In a rollback (state
-// "returning") it is Recalled and then Back, or Stuck if the rollback is impossible. [Hive.At] is
-// the revision up to which the hive's history has been read, and [Hive.Left] is the reason why the
-// hive is skipped.
+// A hive's phase is Waiting before its turn, Placed while its change is pending and Changed
+// afterwards, or Already if it needed no change. In a rollback (state "returning") it is Recalled
+// and then Back, or Stuck if the rollback is impossible. [Hive.At] is the revision up to which the
+// hive's history has been read, and [Hive.Left] is the reason why the hive is skipped.
 
 // Verb is the kind of an [Order].
 type Verb uint8
@@ -23,7 +24,7 @@ type Verb uint8
 // being received.
 const (
 	Check   Verb = iota + 1 // read the hive's history after revision [Hive.At]
-	Forth                   // write the change, unless another writer changed these agents after [Hive.At]
+	Forth                   // write the change, unless another writer changed the plan's agents after [Hive.At]
 	CallOff                 // ensure that a change that has not been written never will be, then Check
 	Undo                    // roll back the change, except for agents that another writer has changed since
 )
@@ -54,9 +55,11 @@ type Answer struct {
 // on unhealthy hives), and postpones writes to healthy hives that would exceed it.
 func (l Look) Orders() []Order {
 	l.Hives = slices.Clone(l.Hives)
-	l.refresh(nil)
+	l.refresh(nil) // update each hive's health (Unwell); nil: there are no answers to apply
 	free := l.Plan.MaxOff
 	for i := range l.Hives {
+		// Count each hive that is subject to the budget, has had its turn, and is unhealthy or has
+		// a write that took effect but was not acknowledged.
 		if h := &l.Hives[i]; h.budgeted() && !h.queued() && (h.Unwell || l.writeUnconfirmed(i)) {
 			free--
 		}
@@ -68,7 +71,7 @@ func (l Look) Orders() []Order {
 		switch {
 		case h.Phase == Placed && l.State == wire.RolloutReturning:
 			changes = append(changes, Order{CallOff, i})
-		case h.writePending() && l.Moving() && (!needsBudget || free > 0):
+		case h.writePending() && l.Moving() && (!needsBudget || free > 0): // Moving: running or rolling back
 			if needsBudget {
 				free--
 			}
@@ -77,6 +80,7 @@ func (l Look) Orders() []Order {
 				verb = Undo
 			}
 			changes = append(changes, Order{verb, i})
+		// Sights[i] is this pass's observation of hive i. Read the history if its revision has moved.
 		case h.Left == "" && l.Sights[i].Revision != h.At:
 			checks = append(checks, Order{Check, i})
 		}
@@ -84,7 +88,9 @@ func (l Look) Orders() []Order {
 	return append(changes, checks...)
 }
 
-// applyAnswer updates a hive's progress with the result of an order.
+// applyAnswer updates a hive's progress with the result of an order. h.Counts makes the hive
+// subject to the failure budget. markWritten starts the hive's progress deadline on l.Driven, the
+// rollout's own clock.
 func (l *Look) applyAnswer(a Answer) {
 	h := &l.Hives[a.Hive]
 	if h.Left == Unsupported && a.Left != "" { // upgrading the hive clears Unsupported, but must not clear this reason
@@ -109,9 +115,9 @@ func (l *Look) applyAnswer(a Answer) {
 	}
 }
 
-// Read adds one entry of a hive's history to a. It recognizes the rollout's own writes by their
-// request IDs. Any other write to one of the plan's agents makes the rollout skip the hive as
-// Touched.
+// Read adds one entry of a hive's history to a. It recognizes the rollout's own change (ForthID)
+// and rollback (BackID) by their request IDs. Any other write to one of the plan's agents makes the
+// rollout skip the hive as Touched.
 func (r *Record) Read(a *Answer, line wire.HistoryLine) {
 	a.At = max(a.At, line.Revision)
 	switch {

@@ -15,11 +15,15 @@ import (
 	"muster/wire"
 )
 
-// replaySkipped produces events for writes that the events stream skipped. After a KV bucket has
-// gone backwards, for example through a restore, its writes reuse sequences that the events stream
-// has already copied. replaySkipped finds those writes and rewrites the current value of each
-// affected key, so that one event stands in for all skipped changes of that key. event is the last
-// event that was copied from the bucket.
+// The events stream is a JetStream stream that sources Muster's KV buckets, so that each write
+// becomes a CloudEvents event. It always continues after the last bucket sequence (revision) that
+// it copied. A Source is this process's state for one such bucket.
+
+// replaySkipped produces events for writes that the events stream skipped. After a KV bucket's
+// sequence has gone backwards, for example through a restore, its writes reuse sequences that the
+// events stream has already copied. replaySkipped finds those writes and rewrites the current value
+// of each affected key, so that one event stands in for all skipped changes of that key. event is
+// the last event that was copied from the bucket; event.revision is its sequence there.
 func (s *Source) replaySkipped(ctx context.Context, event lastEvent) error {
 	origin, err := s.bucket.Get(ctx, server.Get{Seq: event.revision})
 	if err != nil || origin.Revision != 0 && event.isCopyOf(origin) { // the sequence was not reused
@@ -33,7 +37,7 @@ func (s *Source) replaySkipped(ctx context.Context, event lastEvent) error {
 	for r.Revision != 0 && r.Revision <= event.revision {
 		n, _ := strconv.Atoi(r.First(wire.HeaderCEChanges))
 		skipped[r.Key] = skippedWrites{last: r, changes: skipped[r.Key].changes + max(n, 1)}
-		if r, err = s.firstRecordFrom(ctx, r.Revision+1); err != nil {
+		if r, err = s.firstRecordFrom(ctx, r.Revision+1); err != nil { // skips internal keys, which produce no events
 			return err
 		}
 	}
@@ -54,7 +58,8 @@ type skippedWrites struct {
 	changes int // one revision can combine several changes
 }
 
-// isCopyOf reports whether the event was copied from rev. It allows for a second of clock skew.
+// isCopyOf reports whether the event was copied from rev: both have the same ID and value, and rev
+// was stored no later than the event, allowing for a second of clock skew.
 func (e lastEvent) isCopyOf(rev store.Revision) bool {
 	id := rev.Header[wire.HeaderCEID]
 	return !rev.Time.After(e.stored.Add(time.Second)) && e.header.Get(wire.HeaderCEID) == strings.Join(id, "") && bytes.Equal(rev.Value, e.data)
@@ -81,16 +86,17 @@ func (s *Source) firstSkipped(ctx context.Context, event lastEvent) (first store
 }
 
 // rewrite writes the current value of a key again, with the CloudEvents headers of its last skipped
-// write. The header ce-instead marks the new revision as a stand-in. If a revision above the sequence
-// copied already has that header, another process has done the rewrite, and nothing is written.
-func (s *Source) rewrite(ctx context.Context, skipped skippedWrites, copied uint64) error {
+// write. The header ce-instead marks the new revision as a stand-in. If a revision above
+// lastCopied, the last sequence that the events stream copied, already has that header, another
+// process has done the rewrite, and nothing is written.
+func (s *Source) rewrite(ctx context.Context, skipped skippedWrites, lastCopied uint64) error {
 	key := skipped.last.Key
 	for {
 		current, err := s.bucket.Last(ctx, key)
 		if err != nil {
 			return err
 		}
-		for r := (store.Revision{Revision: copied}); r.Revision < current.Revision; {
+		for r := (store.Revision{Revision: lastCopied}); r.Revision < current.Revision; {
 			if r, err = s.bucket.After(ctx, key, r.Revision); err != nil {
 				return err
 			}
@@ -98,13 +104,14 @@ func (s *Source) rewrite(ctx context.Context, skipped skippedWrites, copied uint
 				return nil
 			}
 		}
+		// Follows makes the write a compare-and-set on that revision.
 		e := store.Entry{Key: key, Value: current.Value, Follows: current.Revision, Header: map[string][]string{}}
 		for name, value := range skipped.last.Header {
 			if strings.HasPrefix(name, wire.HeaderCEPrefix) {
 				e.Header[name] = value
 			}
 		}
-		if current.Marker {
+		if current.Marker { // the key is deleted, so write a delete marker
 			e.Header[wire.HeaderKVOperation] = []string{wire.KVDelete}
 		}
 		e.Header[wire.HeaderCEID] = []string{nuid.Next()}

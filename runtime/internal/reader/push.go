@@ -17,20 +17,23 @@ import (
 )
 
 const (
-	requestTimeout = 2 * time.Second        // for querying the leader and for creating a consumer
+	requestTimeout = 2 * time.Second        // for querying the stream's leader and for creating a consumer
 	deleteTimeout  = 300 * time.Millisecond // for deleting a consumer, which expires anyway
 )
 
-// Run creates a push consumer and passes its messages to the Reader's callbacks. It returns nil
-// when ctx is done or Lifetime is over, and an error as soon as a message may have been missed.
-// A value received from stop also ends the run and is returned; stop may be nil.
+// Run creates a JetStream push consumer on r.Stream and passes its messages to the Reader's
+// callbacks. It returns nil when ctx is done or r.Lifetime is over, and an error as soon as a
+// message may have been missed. A value received from stop also ends the run and is returned; stop
+// may be nil.
 func (r Reader) Run(ctx context.Context, stop <-chan error) error {
 	p := &pushRun{consumer: consumer{Reader: r}, stop: stop}
 	return p.run(ctx)
 }
 
 // Loop repeats Run until ctx is done. After a failed run it calls OnError and waits for RetryDelay,
-// or until the connection's status changes. [Reader.Strict] defines what counts as a failure.
+// or until the connection's status changes. A lost message (errGap) or a change of that status
+// starts a new run silently, unless r.Strict is set: then both count as failures, as does the
+// deletion of the stream.
 func (r Reader) Loop(ctx context.Context) {
 	nc, watched, deleted := r.Link.NC, []nats.Status{nats.CONNECTED}, make(chan *nats.Msg, 4)
 	if r.Strict {
@@ -52,7 +55,7 @@ func (r Reader) Loop(ctx context.Context) {
 		if failed && r.OnError != nil { // before the request below, which may be slow
 			r.OnError(err)
 		}
-		if r.Strict && p.name != "" && nc.IsConnected() {
+		if r.Strict && p.name != "" && nc.IsConnected() { // p.name is the consumer's name, if one was created
 			deleteCtx, cancel := context.WithTimeout(context.Background(), deleteTimeout)
 			_ = r.Link.JS.DeleteConsumer(deleteCtx, r.Stream, p.name)
 			cancel()
@@ -71,7 +74,7 @@ func (r Reader) Loop(ctx context.Context) {
 // pushRun is the state of one run, which lasts as long as one push consumer.
 type pushRun struct {
 	consumer
-	epoch uint64 // the result of Epoch at the start
+	epoch uint64 // the result of Reader.Epoch at the start; it changes when earlier deliveries become invalid
 
 	// Events that end the run. Any of these channels may be nil.
 	stop     <-chan error
@@ -118,7 +121,9 @@ func (p *pushRun) run(ctx context.Context) error {
 	return err
 }
 
-// start queries the stream leader if Epoch is set, creates the consumer and calls OnStart.
+// start creates the consumer and calls OnStart. If Epoch is set, it first asks the stream's leader
+// for the end of the stream (TipOf) and for how far the leader's clock is ahead of the local one
+// (Ahead).
 func (p *pushRun) start(ctx context.Context, inbox string) (err error) {
 	start := Start{Reconnects: p.Link.NC.Stats().Reconnects}
 	if p.Epoch != nil {
@@ -163,7 +168,7 @@ func (p *pushRun) wait(ctx context.Context, failed <-chan error) error {
 		case err := <-failed:
 			return err
 		case <-p.deleted:
-			return errors.New("the bucket was deleted")
+			return errors.New("the bucket was deleted") // the streams that Strict readers read are KV buckets
 		case status := <-p.statuses:
 			if !p.Strict {
 				return nil

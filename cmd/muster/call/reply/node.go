@@ -80,8 +80,8 @@ func (n node) isZero() bool {
 	return slices.Contains([]string{"", "null", `""`, "false", "0", "[]", "{}"}, string(n.raw))
 }
 
-// isBaseboard reports whether n is the hardware id of a server, which is displayed as the single
-// value "part:serial".
+// isBaseboard reports whether n is a baseboard, the hardware id of a server, which is displayed as
+// the single value "part:serial".
 func (n node) isBaseboard() bool {
 	return len(n.children) == 2 && n.has("part_number") && n.has("serial_number")
 }
@@ -95,8 +95,9 @@ func (n node) isStruct() bool {
 // isTable reports whether n should be displayed as a table, which holds for a non-empty list or map
 // of structs.
 func (n node) isTable() bool {
-	// "kept" lists the workloads that a prune request did not remove. It is displayed inline, because
-	// tables have no title to explain it, and [View.Rows] omits nested tables.
+	// "kept" lists the workloads that `muster declare prune` did not remove. It is displayed on one
+	// line after its field name, because a table has no title to explain it, and [View.Rows] omits
+	// nested tables.
 	if n.isField("kept") {
 		return false
 	}
