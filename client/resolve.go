@@ -8,9 +8,10 @@ import (
 	"muster/wire"
 )
 
-// ResolveCalls is the client of Muster's resolve service, which provides service discovery. It maps
-// the name of a service to the service's backends (network addresses). The backends come from DNS
-// or a fixed list, or they register themselves under a lease. Create a ResolveCalls with [Resolve].
+// ResolveCalls is the client of Muster's resolve service, which provides service discovery. In the
+// methods, "service" is the name of a user's service, which resolves to its backends (network
+// addresses). The backends come from DNS or a fixed list, or they register themselves under a
+// lease. Create a ResolveCalls with [Resolve].
 //
 // Long-running programs should prefer [Watch] to repeated lookups, and the function [Register] to
 // renewing a lease themselves.
@@ -36,8 +37,8 @@ func (c ResolveCalls) Remove(ctx context.Context, service string) (*wire.Service
 }
 
 // Register adds a backend to a service and returns its lease. The backend disappears unless
-// [ResolveCalls.Heartbeat] renews the lease within its TTL. The first registration creates an
-// undefined service.
+// [ResolveCalls.Heartbeat] renews the lease within its TTL. If the service does not exist, Register
+// creates it.
 func (c ResolveCalls) Register(ctx context.Context, service, backend string, body wire.Register) (*wire.Lease, error) {
 	return call[wire.Lease](ctx, c.f, "register", body, service, backend)
 }

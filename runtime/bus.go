@@ -47,8 +47,8 @@ type Bus struct {
 
 	servedMu     sync.Mutex          // guards served and refreshers
 	served       map[string]*Service // by function name; only functions that accept triggers (queued requests)
-	refreshers   []func()            // each makes one worker recheck its JetStream consumer
-	scanAssigned atomic.Bool         // one function has been picked to scan for unroutable triggers
+	refreshers   []func()            // each makes one worker (see Work) recheck its JetStream consumer
+	scanAssigned atomic.Bool         // one function has been picked to scan for triggers that no function serves
 	reportsOnce  sync.Once           // starts the replica's health reports with its first function
 }
 
@@ -82,13 +82,13 @@ func (b *Bus) Conn() *nats.Conn { return b.link.NC }
 // connect.
 func (b *Bus) Link() uint64 { return b.link.Changes.Load() }
 
-// MaxValue returns the size limit in bytes for a record, reply or error: the server's maximum
+// MaxValue returns the size limit in bytes for a stored value, reply or error: the server's maximum
 // payload minus a reserve for headers.
 func (b *Bus) MaxValue() int { return b.link.MaxValue() }
 
 // Bucket returns the handle on a key-value bucket and starts monitoring the bucket. A missing
-// bucket is created if the spec and the user's permissions allow it. Repeated calls return the same
-// handle.
+// bucket is created if spec and the NATS user's permissions allow it. Repeated calls return the
+// same handle.
 func (b *Bus) Bucket(spec BucketSpec) *Bucket { return b.account.Bucket(spec) }
 
 // Stream is like [Bus.Bucket] for a JetStream stream.
@@ -98,7 +98,8 @@ func (b *Bus) Stream(spec StreamSpec) *Stream { return b.account.Stream(spec) }
 func (b *Bus) Close(ctx context.Context) error { return b.link.Close(ctx) }
 
 // Follow watches one key until ctx is done. It calls observe with the current revision, after each
-// change, and when the key becomes unreadable. See [watch.Follow].
+// change, and when the key becomes unreadable. A Sight holds the revision or the error. See
+// [watch.Follow].
 func (b *Bus) Follow(ctx context.Context, bucket, key string, observe func(Sight)) {
 	watch.Follow(ctx, b.link, bucket, key, observe)
 }
@@ -128,7 +129,7 @@ func (b *Bus) PutAfter(ctx context.Context, bucket, key string, value []byte, tt
 // connectionChanged is called on every connect and disconnect. It schedules a recheck of all
 // buckets, streams and consumers, and after a connect sends the deferred replies.
 func (b *Bus) connectionChanged(connected bool) {
-	b.account.Look()
+	b.account.Look() // Look starts a poll and does not wait for it
 	b.servedMu.Lock()
 	for _, s := range b.served {
 		s.triggers.Look()
@@ -165,8 +166,9 @@ func (b *Bus) checkTriggers(function string) Check {
 	return s.triggers.Check()
 }
 
-// Work runs w, a reconcile loop over the records of a bucket, until ctx is done. It then returns
-// unfinished records to the queue for other replicas. Each step that panics increments panics.
+// Work runs w, a reconcile loop over the records of a bucket, until ctx is done. The replicas share
+// the records through a JetStream consumer, to which Work then returns its unfinished ones. Each
+// call of w.Step that panics increments panics.
 func (b *Bus) Work(ctx context.Context, w Worker, panics *atomic.Uint64) {
 	worker := queue.NewWorker(b.link, b.Bucket(w.Bucket), w, panics)
 	b.servedMu.Lock()

@@ -23,14 +23,14 @@ import (
 
 const (
 	reportTimeout  = 1200 * time.Millisecond // below the 2 s that `muster status` waits
-	reportCacheTTL = 100 * time.Millisecond  // how long a report is cached for queued requests
+	reportCacheTTL = 100 * time.Millisecond  // how long a report is reused, so that a burst of requests builds only one
 )
 
 // serveReports replies to requests for this replica's [health.Report] until the connection closes.
 func (b *Bus) serveReports() error {
 	subject := wire.ReplicaHealth(b.id)
 	// A NATS user created for an older release may be denied this subscription. /readyz reports
-	// that, so suppress the log message.
+	// that, so Tries marks the denial as expected, which suppresses its log message.
 	b.link.Tries(subject, func() {})
 	var reply []byte
 	var builtAt time.Time
@@ -59,6 +59,7 @@ func (b *Bus) serveReports() error {
 // buildReport collects the state of the streams, the storage quotas and the failing readiness
 // checks.
 func (b *Bus) buildReport() (r health.Report) {
+	// The context Closing ends when the Bus is closed.
 	ctx, cancel := context.WithTimeout(b.link.Closing, reportTimeout)
 	defer cancel()
 	r.Host, _ = os.Hostname() // on error, the replica is shown by its id
@@ -73,7 +74,8 @@ func (b *Bus) buildReport() (r health.Report) {
 	return r
 }
 
-// functions returns the functions (services) that this replica serves, sorted by name.
+// functions returns the functions (services) in b.served, sorted by name: those of this replica
+// that accept triggers (queued requests).
 func (b *Bus) functions() (fns []Function) {
 	b.servedMu.Lock()
 	defer b.servedMu.Unlock()
@@ -124,7 +126,7 @@ func (c natsCollector) Collect(ch chan<- prometheus.Metric) {
 		if q.Limit == 0 {
 			limit = math.NaN()
 		}
-		gauge(storageUsedDesc, float64(q.Used), q.Scope)
+		gauge(storageUsedDesc, float64(q.Used), q.Scope) // Scope: the server, the account or one stream
 		gauge(storageLimitDesc, limit, q.Scope)
 	}
 }

@@ -45,6 +45,8 @@ func (r triggerResponder) fail(x *exchange, e *wire.Error) {
 	}
 }
 
+// owned is false once the ack deadline may have passed and JetStream may have redelivered the
+// trigger.
 func (r triggerResponder) owned() bool       { return r.Held() }
 func (r triggerResponder) release(*exchange) {}
 
@@ -63,9 +65,10 @@ func (requestResponder) succeed(x *exchange, reply any) {
 	buffer := replyBuffers.Get().(*[]byte)
 	defer replyBuffers.Put(buffer)
 	var data []byte
+	// Try turns a panic into an error.
 	err := store.Try(func() (err error) { data, err = payload.Encode((*buffer)[:0], reply); return err })
 	if err != nil {
-		x.metrics.countPanic(err)
+		x.metrics.countPanic(err) // counts err only if it is a panic
 		x.fail(fmt.Errorf("encode reply: %w", err))
 		return
 	}
@@ -123,6 +126,7 @@ func (x *exchange) send(data []byte, header nats.Header) bool {
 	if !x.replied.CompareAndSwap(false, true) {
 		return false
 	}
+	// While disconnected, sendReply holds the reply back; the last argument is the caller's deadline.
 	err := x.service.bus.sendReply(x.in.Reply, data, header, x.in.Arrived.Add(x.in.Timeout))
 	if err != nil {
 		x.service.log.Warn("reply not sent", "subject", x.in.Subject, "cause", err)

@@ -49,7 +49,7 @@ type Agent struct {
 
 // Config is an agent's configuration: the text of a JSON object, such as {"command":["./web"]}. The
 // hive interprets it. The empty string means that there is no config. A config is not secret: it is
-// visible to every user who may read declarations or events.
+// visible to every user who may read declarations or the events that announce their changes.
 type Config string
 
 // Size limits of configs as stored, in bytes.
@@ -117,8 +117,8 @@ type Set struct {
 	Config Config `json:"config,omitzero"`
 	// Existing makes declare.set fail instead of adding the agent if it is not declared.
 	Existing bool `json:"existing,omitzero"`
-	// IfRevision, if not nil, makes the request fail with [RevisionMismatch] unless it is the
-	// declaration's current revision. 0 requires that the hive is not declared yet.
+	// IfRevision, if not nil, makes the request fail with [RevisionMismatch] unless the declaration
+	// is at that revision. 0 requires that the hive is not declared yet.
 	IfRevision *uint64 `json:"if_revision,omitempty"`
 	// Reply is "" or [ReplyBrief].
 	Reply string `json:"reply,omitempty" jsonschema:"enum=brief"`

@@ -14,7 +14,8 @@ import (
 	"time"
 )
 
-// This file starts and stops the servers under test (NATS, etcd and Muster) as child processes.
+// This file starts and stops the servers that the benchmark compares (NATS, etcd and Muster) as
+// child processes.
 
 // Names that go build gives the server binaries.
 const (
@@ -29,7 +30,7 @@ type storage struct {
 	synced bool // every write reaches the disk before it is acknowledged
 }
 
-// availableStorages returns memory, if /dev/shm is a tmpfs, and disk.
+// availableStorages returns the media to benchmark: memory (only if /dev/shm is a tmpfs) and disk.
 func availableStorages() []storage {
 	disk := storage{"every write synced to disk", "/var/tmp", true}
 	if _, err := os.Stat(disk.dir); err != nil {
@@ -49,10 +50,10 @@ type servers struct {
 }
 
 // newServers returns an empty group with a new temporary directory on the given storage.
-func newServers(p storage) (*servers, error) {
-	dir, err := os.MkdirTemp(p.dir, "muster-peers-")
-	p.dir = dir
-	return &servers{storage: p}, err
+func newServers(medium storage) (*servers, error) {
+	dir, err := os.MkdirTemp(medium.dir, "muster-peers-")
+	medium.dir = dir
+	return &servers{storage: medium}, err
 }
 
 // stop kills the servers and removes their data.

@@ -47,7 +47,7 @@ func pack(out string, archs []string, maintainer string) error {
 	if err != nil {
 		return err
 	}
-	common, err := commonFiles(nativeBinary)
+	common, err := commonFiles(nativeBinary) // all packaged files except the binary, by path
 	if err != nil {
 		return err
 	}

@@ -11,10 +11,12 @@ import (
 	"muster/wire"
 )
 
-// This file decides when to health-check each agent (a program that the hive manages), and what the
-// results mean. A check passes, fails or is inconclusive. An agent is reported in its state only
-// after a check has passed, and two failures without a pass between them make the hive apply the
-// state again. The code performs no I/O; the event loop runs the checks.
+// This file decides when to health-check each agent (a program that the hive, the daemon on this
+// host, manages), and what the results mean. A check passes, fails or is inconclusive. After a
+// change (applying a desired state, such as up or paused), the hive reports the agent's state as
+// unknown until a check has passed. Two failures without a pass between them make the hive apply
+// the state again, which restarts the agent. The code performs no I/O; the event loop runs the
+// checks.
 
 // LookEvery is the default interval between health checks of an agent (--check-every).
 const LookEvery = 5 * time.Second
@@ -39,8 +41,8 @@ const (
 	firstCheckDelayAfterExit = 500 * time.Millisecond
 )
 
-// checkScheduler is the part of the plan that orders health checks. There may be a thousand checks
-// a second, so handling one must not iterate over all agents.
+// checkScheduler is the part of the plan (the hive's state machine) that orders health checks.
+// There may be a thousand checks a second, so handling one must not iterate over all agents.
 type checkScheduler struct {
 	interval       time.Duration
 	checkQueue     []*agent      // agents waiting for a check, sorted by checkDue
@@ -69,8 +71,8 @@ type health struct {
 	unhealthy           bool      // such a restart is pending
 }
 
-// passTTL returns how long a passed check remains valid: three intervals plus the timeout, or three
-// rounds over all agents if that takes longer.
+// passTTL returns how long a passed check remains valid: three intervals plus the timeout, or the
+// time to check all agents three times if that is longer.
 func (s *checkScheduler) passTTL(a *agent) time.Duration {
 	return max(3*s.interval+max(checkTimeout, a.spec.Check.Timeout), 3*s.totalCost/maxConcurrentChecks)
 }
@@ -97,9 +99,10 @@ func (s *checkScheduler) stopChecks(a *agent) {
 }
 
 // startChecks schedules the first check of an agent whose change has finished. If the change failed
-// or the agent has no checks, it removes the agent from service discovery instead.
+// (the state is unknown) or the agent has no checks, it removes the agent from service discovery
+// instead.
 func (p *plan) startChecks(a *agent, now time.Time) {
-	p.updateBackend(a)
+	p.updateBackend(a) // reconcile its service discovery registration
 	if a.checked = a.checked || p.hasCheckCommand; !a.checked || a.state == wire.StateUnknown {
 		p.deregister(a)
 		return
@@ -107,8 +110,10 @@ func (p *plan) startChecks(a *agent, now time.Time) {
 	a.changedAt = now
 	a.checkDue, a.graceUntil = now, now.Add(backoff.After(a.recoveries, minStartupGrace, maxStartupGrace))
 	switch {
-	case !p.hasRunner || a.state != wire.Up || a.previous != nil && !a.adoptedStart.IsZero(): // no new process, so no delay
-	case a.lastExit != "":
+	// No delay unless the runner (the hive's process supervisor) has just started a process. An
+	// adopted process was started by an earlier run of the hive.
+	case !p.hasRunner || a.state != wire.Up || a.previous != nil && !a.adoptedStart.IsZero():
+	case a.lastExit != "": // the previous process exited unexpectedly
 		a.checkDue = now.Add(firstCheckDelayAfterExit)
 	default:
 		a.checkDue = now.Add(firstCheckDelay)
@@ -118,8 +123,8 @@ func (p *plan) startChecks(a *agent, now time.Time) {
 	}
 }
 
-// dueChecks returns the agents to check now, and when to call it again; zero means after the next
-// event. The caller must call finishCheck for each returned agent.
+// dueChecks returns the agents to check now, and the time at which to call dueChecks again; zero
+// means after the next event. The caller must call finishCheck for each returned agent.
 func (s *checkScheduler) dueChecks(now time.Time) (due []*agent, next time.Time) {
 	free, nextFree := maxConcurrentChecks, now.Add(slowCheck)
 	for _, a := range s.checking {
@@ -170,7 +175,7 @@ func (p *plan) markUnhealthy(a *agent) {
 
 // evaluateCheck updates the agent's health from a check result; see finishCheck.
 func (p *plan) evaluateCheck(a *agent, result error, now time.Time) (reapply bool) {
-	// The reported state stays unknown, but the report gains an error text.
+	// The reported state stays unknown, but the hive's status report gains an error text.
 	if result != nil && a.checkError == "" && a.reportedState == wire.StateUnknown {
 		p.scheduleReport(now)
 	}
@@ -184,6 +189,8 @@ func (p *plan) evaluateCheck(a *agent, result error, now time.Time) (reapply boo
 		return false
 	case !failed:
 		a.checkError = "health check inconclusive: " + textOf(result)
+		// Tolerate inconclusive checks after a pass, but only a few if the agent is in service
+		// discovery.
 		if a.inconclusiveChecks++; a.passedAt.IsZero() || a.wantRegistered && a.inconclusiveChecks > maxInconclusiveChecks {
 			p.markUnhealthy(a)
 		}
@@ -197,10 +204,10 @@ func (p *plan) evaluateCheck(a *agent, result error, now time.Time) (reapply boo
 	if a.failedChecks++; a.failedChecks < 2 {
 		return false
 	}
-	if a.goal() == "" && a.running { // no state to apply, and the process may recover by itself
+	if a.goal() == "" && a.running { // no desired state to apply, and the process may recover by itself
 		return false
 	}
-	if a.matches(a.goal(), a.state, a.appliedConfig) {
+	if a.matches(a.goal(), a.state, a.appliedConfig) { // nothing else would change, so this is a restart
 		a.restarting, a.unhealthy, a.recoveries = true, true, a.recoveries+1
 	}
 	a.state, a.adoptedStart = wire.StateUnknown, time.Time{}

@@ -9,11 +9,14 @@ import (
 	"muster/wire"
 )
 
-// This file holds the goroutine that runs when a sled is the coordinator of an epoch, that is, of a
-// new version of the rack secret and of the set of member sleds that share it. The coordinator
-// recovers the previous secret if there is one, deals the epoch (generates its secret and shares),
-// and sends each member its share in a prepare request. This file does the I/O; the type
-// distribution decides which requests to send.
+// This file holds the goroutine that runs when a sled (a server in a rack) is the coordinator of an
+// epoch, that is, of a new version of the rack secret and of the set of member sleds that each hold
+// one Shamir share of it. The control plane appoints the coordinator with a reconfigure request.
+// The coordinator recovers the previous secret if there is one, deals the epoch (generates its
+// secret and shares), asks each member for its identity, which includes its public exchange key,
+// and sends each member its encrypted share in a prepare request. Once all members have prepared,
+// the control plane tells them to commit the epoch. This file does the I/O; the type distribution
+// decides which requests to send.
 
 // Timeouts for requests to members. prepareTimeout is longer than the resend interval, so a slow
 // reply still counts after the request has been resent.
@@ -27,9 +30,10 @@ const (
 // all members.
 const recheckInterval = time.Minute
 
-// coordinate works on the active coordination, whenever the state has one, until ctx is done. It
-// relies only on the persistent state and on the control plane's status polls, so after a restart
-// it resumes with the same configuration.
+// coordinate works on the active coordination (the epoch that this sled coordinates), whenever the
+// sled's state has one, until ctx is done. It relies only on the persistent state and on the
+// control plane's status polls (see statusPoll), so after a restart it resumes with the same
+// shares.
 func (s *Sled) coordinate(ctx context.Context) {
 	for ctx.Err() == nil {
 		var retry <-chan time.Time
@@ -57,7 +61,7 @@ func (s *Sled) coordinate(ctx context.Context) {
 func (s *Sled) runEpoch(ctx context.Context, c *coordination) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if c.config == nil {
+	if c.config == nil { // not dealt yet
 		return s.recoverAndDeal(ctx, c)
 	}
 	log := s.log.With("rack", c.request.RackID, "epoch", c.request.Epoch)
@@ -112,7 +116,7 @@ func (s *Sled) runEpoch(ctx context.Context, c *coordination) error {
 		case r := <-results:
 			switch {
 			case r.err != nil:
-				if dist.onFailure(r.step, r.err, time.Now()) {
+				if dist.onFailure(r.step, r.err, time.Now()) { // true if the error is new for this member
 					log.Warn("a member has not prepared; will retry", "member", r.member, "cause", r.err)
 				}
 			case r.keysVersion == 0: // the step was an identity request
@@ -149,7 +153,7 @@ type statusPoll struct {
 	rackID  string
 	epoch   uint64
 	connSeq uint64    // Sled.connSeq at arrival; a reconnect invalidates the poll
-	at      time.Time // wall clock time, which keeps advancing while the machine is suspended
+	at      time.Time // earliest time it was sent, by the wall clock, which keeps advancing during a suspend
 }
 
 // pollValidity is how long a poll remains valid. It is shorter than the time that a forced reset
@@ -227,7 +231,9 @@ type stepResult struct {
 }
 
 // executeStep sends the request that st describes: an identity request if st.keysVersion is 0, and
-// otherwise a prepare. Requests to the coordinator itself, which is also a member, bypass NATS.
+// otherwise a prepare. A prepare carries st.keys, the members' exchange keys as of that version,
+// and the commitments with which the member verifies its share. Requests to the coordinator itself,
+// which is also a member, bypass NATS.
 func (s *Sled) executeStep(ctx context.Context, c *coordination, st step) stepResult {
 	r := stepResult{step: st}
 	if st.keysVersion == 0 {
@@ -252,8 +258,8 @@ func (s *Sled) executeStep(ctx context.Context, c *coordination, st step) stepRe
 	return r
 }
 
-// fetchIdentity returns the identity of member b, after checking that the reply names b and has a
-// valid exchange key.
+// fetchIdentity returns the identity of the member with baseboard (part and serial number) b, after
+// checking that the reply names b and has a valid exchange key.
 func (s *Sled) fetchIdentity(ctx context.Context, b wire.Baseboard) (wire.Identity, error) {
 	if b == s.Baseboard {
 		return s.state.Load().identity(), nil
@@ -272,10 +278,10 @@ func (s *Sled) fetchIdentity(ctx context.Context, b wire.Baseboard) (wire.Identi
 
 // progress is a snapshot of the coordinator's work, published for the coordinator-status handler.
 type progress struct {
-	coordination *coordination // the coordination that this snapshot describes
-	acked        []wire.Baseboard
-	refusals     []quorum.Refusal
-	err          error // the last failure; stays set during retries, until distribution starts
+	coordination *coordination    // the coordination that this snapshot describes
+	acked        []wire.Baseboard // members that have prepared
+	refusals     []quorum.Refusal // errors with which members rejected their prepare
+	err          error            // the last failure; stays set during retries, until distribution starts
 }
 
 // busRequester returns a requestFunc that sends requests over NATS.

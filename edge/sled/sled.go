@@ -9,9 +9,10 @@
 // Each version of the trust quorum is a numbered epoch with its own secret. The control plane
 // (package functions/join) sends a reconfigure request to one sled, which becomes the epoch's
 // coordinator. The coordinator generates the secret, sends each member its share in a prepare
-// request, and reports which members have acknowledged. The control plane then sends commit, start
-// and network requests to every member. Between sleds there are only identity, prepare and share
-// requests.
+// request, and reports which members have acknowledged. The control plane then sends every member
+// a commit request (make the epoch current), a start request (start the agent) and a network
+// request (apply a config). Between sleds there are only prepare requests, identity requests (get
+// a sled's public key and state) and share requests (get a share, to recover the secret).
 //
 // # Safety
 //
@@ -19,8 +20,8 @@
 //   - A coordinator writes an epoch's configuration to disk before sending it to anyone, so each
 //     epoch has only one configuration, even across crashes.
 //   - Requests are idempotent: an identical retry gets the same reply.
-//   - Until it is reset, a sled belongs to one rack, and its epoch and network config generation
-//     only increase (except when an unconfirmed network config is rolled back).
+//   - Until it is reset, a sled belongs to one rack, and its epoch and the generation (version) of
+//     its network config only increase, except when an unconfirmed network config is rolled back.
 //   - A sled discloses its share only in encrypted form, and only to members of a committed epoch.
 //   - Once any member has committed an epoch, no further member receives a share of that epoch.
 //
@@ -70,12 +71,12 @@ const Version = "1.0.0"
 type Config struct {
 	Baseboard wire.Baseboard // part and serial number, which identify the sled
 	Dir       string         // directory for the state file; created if missing
-	OnStart   string         // shell command that starts the sled's agent; optional
+	OnStart   string         // shell command that starts the sled's agent (its management software); optional
 	OnNetwork string         // shell command that applies a network config; optional
 	OnLeave   string         // shell command that cleans up after a reset; optional
 	Slot      *int           // physical slot in the rack; nil if unknown
-	Hive      string         // name of the hive (agent supervisor) in the same process, if any
-	Bus       *runtime.Bus
+	Hive      string         // name of the hive (workload supervisor) in the same process, if any
+	Bus       *runtime.Bus   // the NATS connection
 	Log       *slog.Logger
 	Metrics   prometheus.Registerer // must not be shared between sleds; nil means a private registry
 	Output    io.Writer             // receives the shell commands' output; nil means os.Stderr
@@ -92,7 +93,7 @@ type Sled struct {
 	hooks            *hookRunner
 	announceInterval time.Duration // a field so that tests can override it
 
-	processID    string        // random; distinguishes this process from others that run as this sled
+	processID    string        // random, not a pid; distinguishes this process from others that run as this sled
 	startTime    time.Time     // origin of the process's monotonic clock
 	hasDuplicate atomic.Bool   // another process is running with the same baseboard
 	duplicateTTL time.Duration // how long hasDuplicate stays set; a field so that tests can override it
@@ -108,9 +109,9 @@ type Sled struct {
 	wakeAnnouncer      chan struct{} // the sled's identity may have changed
 	wakeCoordinator    chan struct{} // the state changed, or the control plane resumed polling
 	recheckMembers     chan struct{} // a reconfigure request was repeated: probe the members again
-	wakeTrialTimer     chan struct{} // the state changed, so a network trial may have started or ended
-	wakeCleanup        chan struct{} // the state changed, so a rollback or on-leave hook may be due
-	duplicateSuspected chan struct{} // another writer overwrote this sled's announcement
+	wakeTrialTimer     chan struct{} // the state changed, so a network trial (see Run) may have started or ended
+	wakeCleanup        chan struct{} // the state changed, so a network rollback or the OnLeave hook may be due
+	duplicateSuspected chan struct{} // another writer overwrote this sled's announcement (its key in the sleds bucket)
 	duplicateSeen      chan struct{} // another process sent an identity request as this sled
 }
 
@@ -162,7 +163,7 @@ const shutdownTimeout = 15 * time.Second
 // Run serves requests until ctx is done, and then closes the sled. A network config that is still
 // on trial (applied but not yet confirmed) is rolled back, both at startup and at shutdown.
 func (s *Sled) Run(ctx context.Context) error {
-	s.hooks.stopOrphans(s.log, s.hookOwner())
+	s.hooks.stopOrphans(s.log, s.hookOwner()) // hooks that an earlier process of this sled left running
 	s.abortTrial("the sled was restarted during the trial")
 	svc, err := s.Bus.Serve(ctx, s.Function(), s.Metrics)
 	if err != nil {
@@ -173,7 +174,7 @@ func (s *Sled) Run(ctx context.Context) error {
 	work.Go(func() { s.coordinate(ctx) })
 	work.Go(func() { s.watchDuplicate(ctx) })
 	work.Go(func() { s.watchTrial(ctx) })
-	// The on-start hook may depend on the network, so rerun it only after the cleanup loop has made
+	// The OnStart hook may depend on the network, so rerun it only after the cleanup loop has made
 	// its first attempt at any pending rollback.
 	restartAgent := sync.OnceFunc(func() { work.Go(func() { s.rerunOnStart(ctx) }) })
 	work.Go(func() { s.runCleanupLoop(ctx, restartAgent) })
@@ -237,7 +238,7 @@ func (s *Sled) setState(cur, next *state) {
 }
 
 // updateForRequest is like update, but changes nothing if the caller of the request has stopped
-// waiting for the reply.
+// waiting for the reply, which Awaited detects.
 func (s *Sled) updateForRequest(ctx context.Context, transition func(*state) (*state, error)) error {
 	return s.update(func(cur *state) (*state, error) {
 		if !buckets.Awaited(ctx) {
@@ -255,8 +256,8 @@ func wake(c chan struct{}) {
 	}
 }
 
-// logChange logs the old and new value of each summary field that changed. It never logs shares or
-// network configs, which contain secrets.
+// logChange logs the old and new value of each of the fields below that changed. It never logs
+// shares or network configs, which contain secrets.
 func (s *Sled) logChange(old, next *state) {
 	from, to := old.identity(), next.identity()
 	var attrs []any

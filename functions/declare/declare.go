@@ -36,7 +36,7 @@ type Deps struct {
 	Reported store.Log // reports (observed state): bucket [spec.Reported]
 	Now      func() time.Time
 	Labels   store.Log // bucket [spec.Labels]; if nil, no hive has labels
-	Rollouts store.Log // bucket [spec.Rollouts], which prune reads; if nil, nothing can be pruned
+	Rollouts store.Log // bucket [spec.Rollouts] (staged changes to many hives); if nil, nothing can be pruned
 }
 
 // function implements the ops that address a single hive. A store.Store performs compare-and-set
@@ -60,7 +60,8 @@ func New(deps Deps) spec.Function {
 	if deps.Labels != nil {
 		f.labels, f.labelLog = store.New(deps.Labels, labelCodec, store.Config{Now: deps.Now}), deps.Labels
 	}
-	fleet := newFleetIndex(deps)
+	fleet := newFleetIndex(deps) // in-memory summary of all hives; serves the ops that span hives
+	// These are values of Op.IDs, the names that follow the op in its subject.
 	hive, agent := []string{"hive"}, []string{"hive", "agent"}
 	// writeCodes returns an op's specific error codes plus those that any write can return.
 	writeCodes := func(specific ...wire.Code) []wire.Code {
@@ -70,9 +71,11 @@ func New(deps Deps) spec.Function {
 	reads := []wire.Code{wire.HiveNotDeclared, wire.CorruptRecord}
 	return spec.Function{
 		Name: wire.Declare, Version: Version, Description: "declares which agents each hive should run",
-		// NATS permissions are generated from this list. Added marks bucket uses and ops that were
-		// introduced after format version 1, the oldest release. A NATS user from that release lacks
-		// permission for them, and a server process with such a user still becomes ready.
+		// NATS permissions are generated from this list. Views means cached reads, and Index means
+		// that the in-memory fleet index reads the whole bucket. Added marks bucket uses and ops
+		// that were introduced after format version 1, the oldest release. A NATS user from that
+		// release lacks permission for them, and a server process with such a user still becomes
+		// ready.
 		Buckets: []spec.Use{
 			{Bucket: spec.Wanted, Writes: true, Views: true},
 			{Bucket: spec.Reported},
@@ -83,9 +86,11 @@ func New(deps Deps) spec.Function {
 		},
 		Tasks:  []func(context.Context){fleet.run},
 		Gauges: []spec.Gauge{fleet.stateGauge(), fleet.noticeGauge()},
-		Glance: statusSummary,
+		Glance: statusSummary, // the service's section of `muster status`
 		Ops: []spec.Op{
-			// A hot op has a non-blocking handler that delivers its reply through a callback.
+			// A hot op has a non-blocking handler that delivers its reply through a callback. The
+			// type arguments are the request and the reply. Changes marks the ops that write, Codes
+			// lists an op's error codes, and Command describes its CLI command.
 			spec.NewHotOp[wire.Set, wire.Declaration](spec.Op{
 				Name: "set", IDs: agent, Changes: true, Codes: writes, Command: setCommand,
 				Description: "adds or changes one agent, leaving the others unchanged",

@@ -17,21 +17,23 @@ import (
 // An agent that is created over a tombstone gets a [wire.Replaces] field, which makes the hive
 // destroy the old agent first. After a prune there is no tombstone and hence no such field. So a
 // tombstone is pruned only once the hive has confirmed that the old agent is gone. It is also
-// retained while an unfinished rollout changes the agent, because the rollout would declare the
-// agent again.
+// retained while an unfinished rollout (a staged change to many hives) changes the agent, because
+// the rollout would declare the agent again.
 func (f *function) prune(ctx context.Context, r *spec.Request[wire.Prune]) (any, error) {
-	hive, origin := r.IDs[0], r.Origin
+	hive, origin := r.IDs[0], r.Origin // origin identifies the request to the store
 	// Note carries the reply out of the callback. The store saves it in the request's idempotency
 	// record, so that a retry gets the same reply.
 	origin.Note = new([]byte)
 	if r.Body.DryRun {
 		origin.MemoKey = "" // a dry run uses no idempotency record
 	}
+	// UpdateAlone is a compare-and-set update that gets its own revision. It calls the callback
+	// again after a conflict, and writes d only if the verdict is Changed.
 	updated, err := f.declarations.UpdateAlone(ctx, hive, origin, func(d *document, at store.Position) (store.Verdict, error) {
 		if at.Revision == 0 {
 			return store.Verdict{}, wire.Errorf(wire.HiveNotDeclared, "hive %s is not declared", hive)
 		}
-		destroys, err := f.checkDestroys(ctx, hive, d, at.Revision)
+		destroys, err := f.checkDestroys(ctx, hive, d, at.Revision) // compares d with the hive's latest report
 		if err != nil {
 			return store.Verdict{}, err
 		}
@@ -39,7 +41,10 @@ func (f *function) prune(ctx context.Context, r *spec.Request[wire.Prune]) (any,
 		if err != nil {
 			return store.Verdict{}, err
 		}
-		d.dropForeignReplaces(at.Revision) // every write drops "replaces" values copied from another bucket
+		// As every write does, drop the "replaces" values that are not below the current revision.
+		// They were copied from another bucket, and would later make the hive destroy the wrong
+		// agent.
+		d.dropForeignReplaces(at.Revision)
 		result := d.prune(destroys.confirmed, rollouts)
 		*origin.Note, err = json.Marshal(result)
 		return store.Verdict{Changed: result.Changed && !r.Body.DryRun}, err
@@ -63,13 +68,14 @@ func (d *document) prune(confirmed []string, rollouts map[string]string) (result
 	for _, a := range d.agents {
 		_, isConfirmed := slices.BinarySearch(confirmed, a.name)
 		switch rollout := rollouts[a.name]; {
-		case !isDestroyed(&a):
+		case !isDestroyed(&a): // not a tombstone
 		case !isConfirmed:
 			result.Kept = append(result.Kept, wire.KeptAgent{Agent: a.name, Reason: wire.KeptUnconfirmed})
 		case rollout != "":
 			result.Kept = append(result.Kept, wire.KeptAgent{Agent: a.name, Reason: wire.KeptRollout, Rollout: rollout})
 		default:
 			result.Pruned, result.Changed = append(result.Pruned, a.name), true
+			// Update the size, and discard the cached JSON encodings.
 			d.size, d.agentsJSON, d.replyJSON = d.size-agentSize(a.name, len(a.raw)), nil, nil
 			continue
 		}

@@ -11,19 +11,21 @@ import (
 )
 
 // statusSummary defines the "hives" section of `muster status` and of the web dashboard. A hive is
-// a managed host, and its agents are its workloads.
+// a managed host, and its agents are its workloads. More is the command that shows details, Ops
+// lists the operations that the section calls, and Look fetches the section's data.
 var statusSummary = &spec.Glance{Title: "hives", More: "muster declare fleet", Ops: []string{"fleet"}, Look: summarize}
 
-// summarize calls the fleet op and converts the reply into counts and per-hive findings. It runs in
-// the client, not in a replica (server process).
+// summarize calls the fleet op and converts the reply into counts and per-hive findings, which are
+// graded Well (healthy), UnderWay (informational) or Wrong (a fault). It runs in the client, not in
+// a replica (server process).
 func summarize(ctx context.Context, call spec.AskOp) (spec.Summary, error) {
 	var f, retry wire.Fleet
 	q := wire.HiveQuery{Limit: spec.FindingsMax}
 	if err := call(ctx, "fleet", q, &f); err != nil {
 		return spec.Summary{}, err
 	}
-	// Retry a stale reply once: the replica may only have been slow to update its index, or the
-	// retry may reach a replica that is up to date.
+	// Retry a stale reply once: the replica may only have been slow to update its in-memory index
+	// of the hives, or the retry may reach a replica that is up to date.
 	if repliedAt := time.Now(); f.Stale {
 		if call(ctx, "fleet", q, &retry) == nil {
 			f = retry
@@ -39,7 +41,7 @@ func summarize(ctx context.Context, call spec.AskOp) (spec.Summary, error) {
 			{State: "in sync", N: f.InSync, Grade: spec.Well},
 		},
 	}
-	for _, hive := range f.Worst {
+	for _, hive := range f.Worst { // the hives that are out of sync or silent; Why says which
 		detail := cmp.Or(hive.Error, "it has stopped reporting")
 		if agents := strings.Join(hive.Agents, ", "); agents != "" && !strings.HasPrefix(detail, agents+" ") {
 			detail = agents + ": " + detail
@@ -53,8 +55,8 @@ func summarize(ctx context.Context, call spec.AskOp) (spec.Summary, error) {
 }
 
 // addNotices adds the fleet's notices to a summary. A notice flags something unusual about a hive
-// that is neither out of sync nor silent. Only a hive that runs undeclared agents is graded as a
-// fault (spec.Wrong); the grade spec.UnderWay is informational.
+// that is neither out of sync nor silent: it runs agents that are not declared, it reports a
+// warning, or it reports without having a declaration (desired state).
 func addNotices(s *spec.Summary, f wire.Fleet) {
 	for _, kind := range []struct {
 		notice string

@@ -14,10 +14,13 @@ import (
 	"muster/wire"
 )
 
-// This file is the driver, which advances a rack by exchanging requests with its sleds (servers). A
-// work queue delivers each revision of a rack's record to one replica, which calls step until the
-// record changes or no work remains. Package machine decides what to send and what the replies
-// mean.
+// This file is the driver, which advances a rack through its setup by exchanging requests with its
+// sleds (servers). One sled, the coordinator, gives each sled a share of the rack's secret; the
+// sleds then commit their shares, start their agents and apply the network config.
+//
+// A work queue delivers each revision of a rack's record to one replica (Muster process), which
+// calls step until the record changes or no work remains. Package machine decides what to send
+// (each request is an Ask) and what the replies (each an Answer) mean.
 
 // sledTimeout limits the wait for a sled's reply.
 const sledTimeout = 1500 * time.Millisecond
@@ -35,7 +38,8 @@ const (
 // a.Revision. The result says when to call step again; the zero value finishes the work item.
 func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.Progress {
 	retryLater := func(err error) spec.Progress {
-		// Log only the first failure; a.N alone is not enough, because sled heartbeats reset it.
+		// Log only the first failure. a.N alone is not enough, because a sled's heartbeat resets
+		// it, so also require that the first retry delay has not passed.
 		if a.N == 0 && a.Age < machine.Retry(0) && ctx.Err() == nil {
 			f.log.Warn("cannot advance the rack; will retry", "rack", rack, "cause", err)
 		}
@@ -50,7 +54,8 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 		return spec.Progress{Wait: backoff.After(a.N, readLagInitial, readLagMax)}
 	}
 	asks := machine.Plan(base.Doc, a.Age)
-	// Label hives only when idle, so that labeling never delays the sleds.
+	// Label the hives (managed hosts) on the sleds with their rack only when idle, so that labeling
+	// never delays the sleds.
 	if len(asks) == 0 && base.Revision <= a.Revision {
 		if err := f.syncLabels(ctx, rack, base.Doc); err != nil {
 			return retryLater(err)
@@ -60,13 +65,13 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 	if len(asks) == 0 || base.Revision > a.Revision {
 		return spec.Progress{}
 	}
-	// Back off if the sled that was chosen to distribute the key shares has rejected the task.
+	// Back off before choosing another coordinator if the last one rejected the role.
 	if wait := base.Doc.Pause() - a.Age; wait > 0 {
 		return spec.Progress{Wait: wait}
 	}
 	sentAt := f.Now()
 	roundCtx := ctx
-	if limit := base.Doc.Patience(asks, a.Age); limit > 0 {
+	if limit := base.Doc.Patience(asks, a.Age); limit > 0 { // a timeout for this round; 0 for the default
 		var cancel context.CancelFunc
 		roundCtx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
@@ -75,6 +80,8 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 	if err != nil {
 		retryLater(err) // only log, and continue so that the record shows the error too
 	}
+	// Note in the answers which sleds other racks also claim, so that no two racks take the same
+	// sled.
 	if err := f.markOtherRacks(ctx, rack, base.Doc, base.Revision, answers); err != nil {
 		return retryLater(err)
 	}
@@ -95,6 +102,9 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 		if revision != base.Revision { // the record changed during this round
 			age = 0
 		}
+		// Absorb applies the answers to doc and reports whether it changed. Every update goes
+		// through Dated, which preserves the revision that decides between racks that claim the
+		// same sled.
 		return doc.Dated(revision, func() (bool, error) { return machine.Absorb(base.Doc, doc, answers, now, ids, age), nil })
 	})
 	switch {
@@ -102,9 +112,12 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 		return retryLater(err)
 	case r.Changed:
 		f.logChange(rack, base.Doc, r.Doc)
+		// If an operator has asked to complete the join, pass the rack to the completion watcher.
 		f.ensureCompletion(rack, r.Doc)
-		return spec.Progress{Changed: true, Did: string(base.Doc.State)}
+		return spec.Progress{Changed: true, Did: string(base.Doc.State)} // Did names the trace span
 	}
+	// Pace is the delay until the next round. AtMost caps it at the deadline of a network trial, a
+	// config that the sleds roll back unless an operator confirms it in time.
 	return spec.Progress{Wait: r.Doc.AtMost(machine.Pace(r.Doc, answers, a.N, age), now)}
 }
 
@@ -159,7 +172,7 @@ func (f *function) loadConfigs(ctx context.Context, rack string, body any) (_ an
 		return n, err
 	case machine.OnTrial:
 		if n.Config, err = f.readConfig(ctx, rack, n.Generation); err == nil {
-			n.Back.Config, err = f.readConfig(ctx, rack, n.Back.Generation)
+			n.Back.Config, err = f.readConfig(ctx, rack, n.Back.Generation) // Back: the config to roll back to
 		}
 		return n, err
 	}
@@ -172,6 +185,7 @@ func (f *function) sendOne(ctx context.Context, a machine.Ask) machine.Answer {
 	out := machine.Answer{From: a.To, Op: a.Op}
 	// A config on trial rolls back at a deadline in the sled's own clock, so read that clock first.
 	if t, ok := a.Body.(machine.OnTrial); ok {
+		// The body SledAsker makes the sled include its clock in the identity.
 		clockReply := f.sendOne(ctx, machine.Ask{To: a.To, Op: wire.SledIdentity, Body: wire.SledAsker{}})
 		if out.Err, out.Silent = clockReply.Err, clockReply.Silent; out.Err == nil {
 			a.Body, out.Err = t.For(clockReply.Identity, f.Now())

@@ -12,10 +12,11 @@ import (
 // This file ensures that no two racks get the same rack_subnet. All rack subnets are /56 networks,
 // so any two are either equal or disjoint.
 //
-// The racks' records are the source of truth. To prevent races, each subnet also has a claim key in
-// the same bucket, whose value is a rack name. A request reads the claim, checks the records, and
-// writes the claim atomically with its own record, on condition that the claim is unchanged. If two
-// racks start concurrently, one write therefore conflicts and is evaluated again.
+// The racks' records in the KV bucket f.Racks (f.racks is its typed view) are the source of truth.
+// To prevent races, each subnet also has a claim key in the same bucket, whose value is a rack
+// name. A request reads the claim, checks the records, and writes the claim atomically with its
+// rack's record, on condition that the claim is unchanged. If two racks request the same subnet
+// concurrently, one write therefore conflicts and is evaluated again.
 
 // claimSubnet returns the claim entry to write with the rack's record, or an error if another rack
 // has the subnet.
@@ -30,18 +31,19 @@ func (f *function) claimSubnet(ctx context.Context, rack, subnet string) ([]stor
 			return nil, err
 		}
 	}
-	others, err := f.readRacks(ctx, rack)
+	others, err := f.readRacks(ctx, rack) // all racks except this one
 	for _, o := range others {
 		if o.RackSubnet == subnet {
 			return nil, invalidRequest([]wire.Problem{{Field: subnetField, Problem: "overlaps the subnet of rack " + o.Name + "; choose another subnet, or reset that rack"}}).
 				With("rack", o.Name)
 		}
 	}
-	return []store.Entry{{Key: key, Value: []byte(rack), Follows: last.Revision}}, err
+	return []store.Entry{{Key: key, Value: []byte(rack), Follows: last.Revision}}, err // Follows: the expected revision
 }
 
-// releaseSubnet deletes the rack's claim during a reset. revision is the revision of the record
-// that is being reset; a newer claim belongs to a later join and is left in place.
+// releaseSubnet deletes the rack's claim during a reset, which discards the rack's setup. revision
+// is the revision of the record that is being reset; a newer claim belongs to a later setup and is
+// left in place.
 func (f *function) releaseSubnet(ctx context.Context, rack, subnet string, revision uint64) error {
 	if subnet == "" {
 		return nil
@@ -61,15 +63,15 @@ type subnetIndex struct {
 
 const subnetIndexTTL = 2 * time.Second
 
-// racksSharingSubnet returns the other racks that have the same subnet as r, which older releases
-// allowed. It is best effort and ignores read errors.
+// racksSharingSubnet returns the other racks that have the same subnet as r, the record of the
+// named rack. Older releases allowed such duplicates. It is best effort and ignores read errors.
 func (f *function) racksSharingSubnet(ctx context.Context, rack string, r *machine.Record) (names []string) {
-	if len(r.Peers) == 0 {
+	if len(r.Peers) == 0 { // the rack has no member servers
 		return nil
 	}
 	index := f.subnetCache.Load()
 	if index == nil || f.Now().Sub(index.builtAt) > subnetIndexTTL {
-		all, err := f.readRacks(ctx, "")
+		all, err := f.readRacks(ctx, "") // "": exclude no rack
 		if err != nil {
 			return nil
 		}

@@ -11,13 +11,16 @@ import (
 	"muster/wire"
 )
 
-// This file handles the ops with which operators inspect and control an existing rollout: status,
-// pause, resume, rollback (the op "return", with the states "returning" and "returned") and cancel.
-// Apart from status, they only update the stored rollout. Its hives (managed hosts) are changed by
-// the reconcile passes that follow.
+// This file handles the ops (API operations) with which operators inspect and control an existing
+// rollout, a staged change to many hives (managed hosts): status, pause, resume, rollback (the op
+// "return", with the states "returning" and "returned") and cancel. Apart from status, they only
+// update the stored rollout. Its hives are changed by the reconcile passes that follow.
+//
+// A rollout is active while it is running, rolling back or paused. It has ended once it is done,
+// rolled back, cancelled or superseded. A halted (failed) rollout is neither.
 
-// stalePassAge is the age of the last reconcile pass above which the status warns that no replica
-// is driving the rollout.
+// stalePassAge is the age of the last reconcile pass (Record.Looked) above which the status warns
+// that no replica (Muster process) is driving the rollout.
 const stalePassAge machine.Millis = 15_000
 
 // status handles rollout.status.
@@ -45,8 +48,9 @@ func (f *function) transitionHandler(op string, transition func(*machine.Record)
 	return func(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 		name := r.IDs[0]
 		update := f.updateClaiming
-		// Ops that can make a rollout active take the same lock as rollout.start. Pause and cancel
-		// cannot, and must not wait for that lock.
+		// Ops that can make a rollout active take the same lock as rollout.start, in
+		// updateClaiming. Pause and cancel cannot, and must not wait for that lock. UpdateAlone is
+		// a compare-and-set update without it.
 		if op == "pause" || op == "cancel" {
 			update = f.records.UpdateAlone
 		}
@@ -54,14 +58,14 @@ func (f *function) transitionHandler(op string, transition func(*machine.Record)
 		result, err := update(ctx, name, r.Origin, func(doc *machine.Record, _ store.Position) (v store.Verdict, err error) {
 			previous = *doc
 			next := previous
-			var extra []store.Entry
+			var extra []store.Entry // other keys to write atomically with the record
 			switch {
 			case !previous.Exists():
 				return v, notFound(name)
 			case !transition(&next):
 				return v, stateError(name, doc, "rollout %s is %s, so there is nothing to %s", name, previous.State, op)
 			// The second condition is a repeated rollback, which may now reach hives that the first
-			// one skipped.
+			// one skipped (LeftAlone).
 			case next.Active() && !previous.Active(), previous.State == wire.RolloutReturned && previous.Tally.LeftAlone > 0:
 				extra, err = f.reactivate(ctx, name, &previous, &next)
 			case next.Ended() && !previous.Ended():
@@ -91,14 +95,16 @@ func (f *function) transitionHandler(op string, transition func(*machine.Record)
 // the hives that later rollouts have taken over (superseded). If a repeated rollback has nothing to
 // do, next ends up equal to previous.
 func (f *function) reactivate(ctx context.Context, name string, previous, next *machine.Record) ([]store.Entry, error) {
-	blocks, err := f.readBlocks(ctx, name, previous, nil)
+	blocks, err := f.readBlocks(ctx, name, previous, nil) // the rollout's hives are stored in blocks, one key each
 	if err != nil {
 		return nil, err
 	}
 	hives := hivesOf(blocks)
-	if previous.State == wire.RolloutReturned && !next.Reopen(hives) {
+	if previous.State == wire.RolloutReturned && !next.Reopen(hives) { // no skipped hive is left to roll back
 		return nil, nil
 	}
+	// claim checks for conflicts, and returns the write that adds the rollout to the list of active
+	// ones.
 	claim, err := f.claim(ctx, name, next, hives)
 	if err != nil {
 		return nil, err
@@ -108,7 +114,7 @@ func (f *function) reactivate(ctx context.Context, name string, previous, next *
 		// write will fail its compare-and-set, or they are corrupt and the next pass will report that.
 		return []store.Entry{claim}, nil //nolint:nilerr // see above
 	}
-	related, err := f.catalog.related(ctx, name, next)
+	related, err := f.catalog.related(ctx, name, next) // stopped rollouts that may have overwritten this one
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +122,7 @@ func (f *function) reactivate(ctx context.Context, name string, previous, next *
 	if err != nil {
 		return nil, err
 	}
-	switch workLeft := next.Yield(hives); {
+	switch workLeft := next.Yield(hives); { // Yield skips the superseded hives
 	case !workLeft && previous.State == wire.RolloutReturned:
 		*next = *previous
 		return nil, nil

@@ -40,7 +40,9 @@ type Check struct {
 	HTTP    string        // URL to probe
 	Command []string      // program and arguments to run
 	Timeout time.Duration // 0 for the default
-	Strict  bool          // a timeout or any non-zero exit code counts as failed rather than inconclusive
+	// Strict makes a timeout or any non-zero exit code a failure. By default, timeouts and exit
+	// codes above 1 are inconclusive.
+	Strict bool
 }
 
 // Service registers an agent as a backend in Muster's service discovery. The zero value registers
@@ -78,8 +80,8 @@ var runnerFields = []struct {
 	{"check", (*Spec).parseCheck}, {"service", (*Spec).parseService},
 }
 
-// Parse extracts the runner's fields from a config. A config without a command is valid and starts
-// no process, unless it has another runner field or a misspelling of one. If the error is an
+// Parse extracts the runner's fields from a config. A config without a command starts no process.
+// It is valid unless it has another runner field or a misspelling of one. If the error is an
 // [*Error], the Spec holds the fields that were parsed before the invalid one.
 func Parse(c wire.Config) (Spec, error) {
 	var s Spec
@@ -121,8 +123,8 @@ func (s *scalar) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// scalarText returns the text of v. If v was unquoted, it records that the config requires the
-// scalars feature.
+// scalarText returns the text of v. If v was unquoted, it adds the feature for unquoted values to
+// s.Features.
 func (s *Spec) scalarText(v scalar) string {
 	if v.unquoted {
 		s.require(wire.FeatureScalars)

@@ -1,6 +1,6 @@
 // Package holder elects the preferred writer, or "holder", among the replicas of a function (one of
-// Muster's NATS services). The holder receives nearly all requests that change records. Start with
-// [Replica].
+// Muster's NATS services). The holder receives nearly all requests that change records (values in
+// JetStream key-value buckets). Start with [Replica].
 //
 // Replicas that write the same records conflict with each other and have to reread and retry, so
 // two replicas achieve half the throughput of one. NATS delivers each request to a random

@@ -30,6 +30,7 @@ func (a *Account) Observe(ctx context.Context) ([]health.Stream, []health.Quota)
 			if s, err := a.link.JS.Stream(ctx, name); err == nil {
 				streams[i] = health.StreamOf(s.CachedInfo())
 			} else if !errors.Is(err, jetstream.ErrStreamNotFound) {
+				// Refuses builds the error that describes a failed JetStream request.
 				streams[i] = health.Stream{Name: name, Error: server.Refuses("stream "+name, err).Message}
 			}
 		})
@@ -41,12 +42,15 @@ func (a *Account) Observe(ctx context.Context) ([]health.Stream, []health.Quota)
 	}
 	requests.Wait()
 	streams = slices.DeleteFunc(streams, func(s health.Stream) bool { return s.Name == "" })
+	// maxFileStore is the server's max_file_store. If it is not configured, measure it, which needs
+	// permission to send requests that create the events stream.
 	maxFileStore := a.capacity.configured
 	if err == nil && maxFileStore == 0 && allowed.Covers(wire.APIStreamCreate(wire.StreamEvents)) {
 		maxFileStore, err = a.measureMaxFileStore(ctx, reservedBytes(streams, account))
 		if account != nil {
+			// Compare with the account's limit for streams that have one copy.
 			if limit := health.AccountQuota(account, 1).Limit; limit > 0 && maxFileStore >= limit-limit/100 {
-				maxFileStore = 0 // the measurement found the account's limit, not the server's
+				maxFileStore = 0 // within 1%: the measurement found the account's limit, not the server's
 			}
 		}
 	}

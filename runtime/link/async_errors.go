@@ -40,8 +40,9 @@ var (
 )
 
 // onAsyncError records permission violations and logs asynchronous errors. It does not log expected
-// or repeated denials. Denied replies are logged once per connection, because each has its own
-// subject.
+// denials (see [Link.Tries]) or repeated publish denials. Of the denied replies, only the first on
+// each connection is logged, because each has its own inbox subject and so never counts as
+// repeated.
 func (l *Link) onAsyncError(_ *nats.Conn, sub *nats.Subscription, err error) {
 	subject := ""
 	if sub != nil {
@@ -101,10 +102,10 @@ func (l *Link) Refused(subject string, since time.Time) bool {
 	return !l.denied[subject].Before(since)
 }
 
-// Tries declares that the caller expects that the server may deny a subject. Until done is called,
-// a denial calls onDenied and is neither logged nor recorded. This covers publishing to filter,
-// subscribing to it, and creating a consumer with it as the filter subject. onDenied runs with the
-// link's lock held and must not block.
+// Tries declares that the caller expects that the server may deny the subject filter. Until done is
+// called, a denial calls onDenied and is neither logged nor recorded. This covers publishing to
+// filter, subscribing to it, and creating a consumer with it as the filter subject. onDenied runs
+// with the link's lock held and must not block.
 func (l *Link) Tries(filter string, onDenied func()) (done func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -51,7 +51,7 @@ func StartProxy(t testing.TB, targetURL string) *Proxy {
 		t.Fatalf("natstest: the proxy target must be a single nats://host:port URL, got %q", targetURL)
 	}
 	port := reservePort(t)
-	inheritClusterSize(port, targetURL)
+	inheritClusterSize(port, targetURL) // the test helpers look up a cluster's size by port
 	p := &Proxy{t: t, target: u.Host, addr: address(port), conns: map[*proxyConn]bool{}}
 	u.Host = p.addr
 	p.url = u.String()
@@ -106,8 +106,8 @@ func (p *Proxy) Heal() {
 // Blackhole(false) delivers all delayed messages in order, including those from clients that have
 // since timed out or disconnected.
 //
-// Inside [FakeTime], the proxy closes new connections immediately while Blackhole or
-// [Proxy.DropToClient] is on.
+// Inside [FakeTime] (a test on a fake clock and an in-memory network), the proxy closes new
+// connections immediately while Blackhole or [Proxy.DropToClient] is on.
 func (p *Proxy) Blackhole(on bool) { p.blackhole.set(on) }
 
 // DropToClient(true) discards the messages that the server sends from then on, while client

@@ -36,7 +36,8 @@ func Eventually(t testing.TB, timeout time.Duration, description string, cond fu
 
 // OnTime calls try once and fails the test if try returns an error.
 //
-// Deprecated: Assert timing rules in [FakeTime]. OnTime remains only for compatibility.
+// Deprecated: Test timing under the fake clock of [FakeTime]. OnTime remains only for
+// compatibility.
 func OnTime(t testing.TB, try func() error) {
 	t.Helper()
 	if err := try(); err != nil {

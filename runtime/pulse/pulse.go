@@ -24,16 +24,22 @@ import (
 //
 // Package runtime starts a Pulse for every service that has mutating operations, and for
 // single-instance services, such as the one on each sled (a machine in a rack). The runtime drops
-// requests that have expired on arrival. A request can also expire while it is handled, so handlers
-// and background workers call store.Awaited on their context immediately before they act.
+// requests that have expired on arrival. A request can also expire while it is handled, so
+// immediately before they act, handlers and background workers check with store.Awaited that their
+// caller is still waiting.
 //
 // Pulse cannot detect a delay in the caller or in another NATS server.
+//
+// Times of type time.Duration are [Uptime] values: the time since the process started, including
+// any time for which the machine was suspended.
 type Pulse struct {
-	nc     *nats.Conn
-	log    *slog.Logger
-	once   sync.Once
-	oldest atomic.Int64 // [Uptime] at which unhandled messages may have been sent; 0 if not running
-	awake  awakeClock
+	nc   *nats.Conn
+	log  *slog.Logger
+	once sync.Once
+	// earliest [Uptime] at which an unhandled message may have been sent; 0 if not started or
+	// stopped
+	oldest atomic.Int64
+	awake  awakeClock // see Awake
 
 	mu       sync.Mutex          // guards barriers
 	barriers []func(done func()) // registered by Awaits

@@ -69,15 +69,16 @@ func (f *Function) Path() string { return strings.Join(append([]string{f.Name}, 
 type Use struct {
 	Bucket BucketSpec
 	Writes bool // the function writes to the bucket
-	Views  bool // it calls Store.View, whose cache needs a consumer on the bucket
-	Log    bool // it writes through a raw store.Log, and so stores no idempotency records
+	Views  bool // it reads through Store.View, whose cache needs a JetStream consumer on the bucket
+	Log    bool // it writes through a raw store.Log, and so stores no records to deduplicate retries
 	Mirror bool // it keeps a continuously updated copy in memory (not a JetStream mirror)
 	Index  bool // it keeps an in-memory index, which it updates on demand
 	Shown  bool // read-only users may watch the bucket's keys
 	Added  bool // see [Function.Added]
 }
 
-// Eventful reports whether the function's writes to the bucket are published as events.
+// Eventful reports whether the function's writes to the bucket are published as events. eventful
+// lists the buckets whose revisions the events stream copies.
 func (u Use) Eventful() bool {
 	return u.Writes && slices.ContainsFunc(eventful, func(b BucketSpec) bool { return b.Name == u.Bucket.Name })
 }
@@ -89,8 +90,8 @@ func (f *Function) Triggerable() bool {
 }
 
 // Acts reports whether op may have side effects, and so must not run after its caller has timed
-// out. The ops of per-machine functions do not set [Op.Changes], so Acts assumes that all of them
-// have side effects.
+// out. The ops of per-machine functions do not set [Op.Changes], which marks the ops that change
+// state, so Acts assumes that all of them have side effects.
 func (f *Function) Acts(op *Op) bool { return op.Changes || len(f.Instance) > 0 }
 
 // Streams returns the streams that the function needs: the events stream if it produces events, and

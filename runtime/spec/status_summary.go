@@ -6,8 +6,8 @@ import (
 )
 
 // Glance describes the section that a function (one of Muster's NATS micro services) contributes to
-// `muster status` and to the web dashboard. Look runs in the process that displays the status, so
-// it can get information only by sending requests to the function's ops (operations).
+// `muster status` and to the web dashboard. Its Look callback runs in the process that displays the
+// status, so it can get information only by sending requests to the function's ops (operations).
 type Glance struct {
 	Title string   // the items that the section counts, such as "services"
 	More  string   // the command that lists all items
@@ -17,19 +17,19 @@ type Glance struct {
 }
 
 // AskOp sends a request to one of the function's ops and decodes the reply. ids are the names that
-// follow the op in the subject. It is safe for concurrent use.
+// follow the op in the subject. An AskOp is safe for concurrent use.
 type AskOp func(ctx context.Context, op string, body, reply any, ids ...string) error
 
 // Summary is the status of the items that one function manages. Its strings are untrusted, so code
 // that displays them must escape control characters and markup.
 type Summary struct {
 	// Counts has the number of items in each state. An item is in at most one count whose grade is
-	// not [Well]. Counts of 0 are not shown.
+	// not [Well] (healthy). Counts of 0 are not shown.
 	Counts []Count
 	// Findings lists the items whose grade is not [Well]. Up to [FindingsMax] are shown, worst
 	// grade first and otherwise in this order.
 	Findings []Finding
-	// Age is the age of the data from which the function replied.
+	// Age is how old the function's data was when it replied, for example because it was cached.
 	Age time.Duration
 	// Stale is true if the function could not verify that this data is current.
 	Stale bool

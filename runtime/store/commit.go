@@ -12,13 +12,18 @@ import (
 // This file implements group commit. A group is a list of queued changes (waiters) to one key,
 // which are applied to a base document and written as one revision. The functions below that return
 // waiters return those that must be queued again, usually after a conflict; all other waiters have
-// received their outcome. "The leader" is the NATS server that leads the bucket's stream.
+// received their outcome. A waiter's rejection is the error with which its change rejected the
+// document. "The leader" is the NATS server that leads the bucket's stream, and s.log is the
+// bucket.
 //
-// A request that has an id stores its outcome in an idempotency record under Origin.MemoKey. When
-// such a request is retried, that record causes a conflict and supplies the original outcome.
+// A request that has an id stores its outcome in an idempotency record under Origin.MemoKey. When a
+// client repeats such a request, that record causes a conflict and supplies the original outcome.
+//
+// The events stream copies each revision of the bucket. A key's backlog is the number of its
+// revisions that may not have been copied yet; writers wait while it is too large.
 
 // commit makes one attempt to commit a group, without blocking. When the attempt is over, it calls
-// done with the waiters that must be retried.
+// done with the waiters that must be queued again.
 func (s *Store[D]) commit(key string, group []*waiter[D], done func(retry []*waiter[D])) {
 	a := s.tryFastPath(key, group)
 	if a == nil {
@@ -35,11 +40,11 @@ func (s *Store[D]) commit(key string, group []*waiter[D], done func(retry []*wai
 }
 
 // tryFastPath prepares a write that needs no read from the leader: the document is cached and
-// small, the key's backlog of unpublished events is below its limit, the group changes the
-// document, and no idempotency record has to be looked up. In all other cases it returns nil and
-// writes nothing.
+// small, the key's backlog is below its limit, the group changes the document, and no idempotency
+// record has to be looked up. In all other cases it returns nil and writes nothing.
 func (s *Store[D]) tryFastPath(key string, group []*waiter[D]) *attempt[D] {
-	base := s.cache.get(key, s.log.Epoch())
+	base := s.cache.get(key, s.log.Epoch()) // Epoch changes when cached reads may have become invalid
+	// decide is set by UpdateAlone, whose callback may block. codec.Alone forbids grouping changes.
 	if base == nil || group[0].decide != nil || base.size > maxFastPathSize || s.backlogOf(base).full() || s.codec.Alone && len(group) > 1 {
 		return nil
 	}
@@ -68,7 +73,7 @@ func (s *Store[D]) commitSlow(key string, group []*waiter[D]) []*waiter[D] {
 	if err != nil {
 		return s.finishReadError(group, err)
 	}
-	readTime := time.Since(began) // counts against the retry budget of the write
+	readTime := time.Since(began) // counts against the time limit for retrying the write
 	base = s.waitForBacklog(key, base, group)
 	p := s.prepare(base, group)
 	if !p.changed && !fresh && len(p.group) > 0 { // no write will check the cached document, so reread it
@@ -107,7 +112,7 @@ func (s *Store[D]) read(key string) (*cachedDoc[D], error) {
 }
 
 // finishReadError fails a group whose document could not be read. If the document is corrupt, a
-// retried request still receives the outcome of its first attempt.
+// repeated request still receives the outcome of its first attempt.
 func (s *Store[D]) finishReadError(group []*waiter[D], err error) []*waiter[D] {
 	if wire.AsError(err).Code != wire.CorruptRecord {
 		return s.failAll(group, err)
@@ -143,7 +148,7 @@ func (s *Store[D]) finishUnchanged(p pendingWrite[D]) []*waiter[D] {
 			w.finish(s.storeUnchangedOutcome(w, unchanged, encoded))
 		default:
 			r := unchanged
-			r.Note = w.origin.note()
+			r.Note = w.origin.note() // extra result data that the change produced
 			w.finish(r, nil)
 		}
 	})
@@ -151,13 +156,13 @@ func (s *Store[D]) finishUnchanged(p pendingWrite[D]) []*waiter[D] {
 }
 
 // write stores p on top of its base, together with the idempotency records of its requests. The
-// retry budget starts at began.
+// time limit for retrying the write runs from began.
 func (s *Store[D]) write(key string, p pendingWrite[D], began time.Time) []*waiter[D] {
 	if limit := s.log.MaxValue(); len(p.value) > limit {
 		return s.handleOversize(key, p.group, len(p.value), limit)
 	}
 	a := s.newAttempt(key, p, began)
-	if a == nil {
+	if a == nil { // a caller has just stopped waiting
 		return s.writeWithoutAbandoned(key, p, began)
 	}
 	revision, err := s.batcher.write(a.entries)
@@ -165,7 +170,7 @@ func (s *Store[D]) write(key string, p pendingWrite[D], began time.Time) []*wait
 }
 
 // writeWithoutAbandoned rebuilds p without the changes of callers that have stopped waiting, and
-// writes the result. No copy of p may be stored or still in flight.
+// writes the result. It requires that no earlier send of p was stored or is still in flight.
 func (s *Store[D]) writeWithoutAbandoned(key string, p pendingWrite[D], began time.Time) []*waiter[D] {
 	p.unmarkSent()
 	if p = s.prepare(p.base, p.group); p.changed {
@@ -201,7 +206,7 @@ func (s *Store[D]) finishWrite(a *attempt[D], revision uint64, err error) []*wai
 		time: s.cfg.Now(), writeID: a.writeID, epoch: a.base.epoch, backlog: s.backlogAfterWrite(a.base, revision),
 	}
 	if a.removes() {
-		next.revision = 0
+		next.revision = 0 // the write deleted the document; last remains the tombstone's revision
 	}
 	s.cache.put(a.key, next)
 	s.finishEach(a.group, func(w *waiter[D]) {
@@ -248,18 +253,18 @@ func (s *Store[D]) handleConflict(key string, p pendingWrite[D], found uint64) (
 	s.mu.Lock()
 	q := s.queues[key]
 	s.mu.Unlock()
-	if q.recordConflict(p.newestDependency(), found) {
+	if q.recordConflict(p.newestDependency(), found) { // true if no write has completed for too long
 		return s.failAll(p.group, unavailableError(s.log, errors.New("writes keep conflicting with another write that never completes")))
 	}
-	// Skip the lookup for callers that have stopped waiting.
+	// Skip the idempotency record lookup for callers that have stopped waiting.
 	needsLookup := func(w *waiter[D]) bool { return w.origin.MemoKey != "" && Awaited(w.ctx) }
 	if slices.ContainsFunc(p.group, func(w *waiter[D]) bool { return w.needsIdempotencyRecord() && needsLookup(w) }) && !s.conflictWasOnDocument(key, found) {
 		s.finishEach(p.group, func(w *waiter[D]) {
 			if !needsLookup(w) {
 				return
 			}
-			if first, found, err := s.Recall(w.origin); found || err != nil {
-				w.finish(first, err)
+			if recorded, ok, err := s.Recall(w.origin); ok || err != nil {
+				w.finish(recorded, err)
 			}
 		})
 	}

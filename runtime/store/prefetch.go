@@ -15,11 +15,12 @@ const (
 	maxPrefetchBytes = 4 << 20
 )
 
-// ReadAhead concurrently prefetches the history of a key, for a caller that is about to walk it
-// backwards with [Before]. It reads from revision first up to, but not including, last. The
-// returned log serves those revisions from memory. Prefetching is best effort: any revision that
-// was not prefetched is read from log on demand.
+// ReadAhead concurrently prefetches the history of a key from log (a KV bucket), for a caller that
+// is about to walk it backwards with [Before]. It reads the revisions of last.Key from number first
+// up to, but not including, last. The returned log serves those revisions from memory. Prefetching
+// is best effort: any revision that was not prefetched is read from log on demand.
 func ReadAhead(ctx context.Context, log Log, first uint64, last Revision) Log {
+	// Skip prefetching if a full history (KeptRevisions values of this size) would not fit.
 	if first == 0 || len(last.Value)*KeptRevisions > maxPrefetchBytes {
 		return log
 	}
@@ -43,7 +44,8 @@ type prefetchedLog struct {
 	bytes     int // total size of the values in revisions
 }
 
-// Delay implements [delayReporter] by forwarding to the wrapped log.
+// Delay implements [delayReporter], from which timeouts are derived, by forwarding to the wrapped
+// log.
 func (p *prefetchedLog) Delay() time.Duration { return delayOf(p.Log) }
 
 // fetchRange reads each revision of the key in the range (after, upTo] once. Revision numbers are

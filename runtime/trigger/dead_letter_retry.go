@@ -7,10 +7,11 @@ import (
 )
 
 // unsentLetters holds permanently failed triggers (queued asynchronous requests) whose dead letters
-// are not stored yet, usually because JetStream is out of storage. This replica keeps them and
-// retries the publish, because another replica that received them would not have the failure
-// reason. They occupy no puller slots, so they do not block other triggers. Triggers.mu guards all
-// fields.
+// (copies in the dead-letter stream, with the failure reason) are not stored yet, usually because
+// JetStream is out of storage. This replica (process) keeps the triggers and retries the publish,
+// because another replica that received them would not have the failure reason. They do not count
+// towards the puller's limit on triggers in progress, so they do not block other triggers.
+// Triggers.mu guards all fields.
 type unsentLetters struct {
 	byID   map[triggerID]*Delivery
 	bytes  int  // total size of the deliveries
@@ -25,7 +26,7 @@ type triggerID struct {
 }
 
 const (
-	maxUnsentBytes = 64 << 20 // per function and replica; triggers beyond it are requeued
+	maxUnsentBytes = 64 << 20 // per service and replica; triggers beyond it are requeued
 	retryBatchSize = 100      // dead letters published in each periodic retry
 )
 
@@ -78,7 +79,9 @@ func (t *Triggers) keepForRetry(d *Delivery, cause error) {
 	kept := wasUnsent && !t.unsent.closed || t.unsent.add(d)
 	alreadyLogged := d.publishFailed
 	d.publishFailed, d.sending = true, d.sending && !kept
-	if !d.due.IsZero() { // keep yielding to a replica that has the real failure reason
+	// due is set only if this replica lacks the real failure reason. Keep delaying by two heartbeat
+	// intervals (SignOf), so that a replica that has the reason can store its dead letter first.
+	if !d.due.IsZero() {
 		d.due = time.Now().Add(2 * queue.SignOf)
 	}
 	t.mu.Unlock()
@@ -89,11 +92,12 @@ func (t *Triggers) keepForRetry(d *Delivery, cause error) {
 	case !kept:
 		d.requeue()
 	case !wasUnsent:
-		d.puller.Release()
+		d.puller.Release() // free the slot that d occupied
 	}
 }
 
-// retryUnsent publishes up to n unsent dead letters. Each success starts one more retry.
+// retryUnsent publishes up to n unsent dead letters. Each successful publish then retries one more
+// dead letter.
 //
 // If the connection was interrupted since a trigger was delivered, another replica may have
 // received the trigger and succeeded. Such a trigger is requeued instead, provided that it has
@@ -103,7 +107,7 @@ func (t *Triggers) retryUnsent(n int) {
 	claimed := t.unsent.claimDue(n, time.Now())
 	t.mu.Unlock()
 	for _, d := range claimed {
-		if d.Count < maxDeliveries && d.Link != t.link.Changes.Load() {
+		if d.Count < maxDeliveries && d.Link != t.link.Changes.Load() { // Link and Changes count connects and disconnects
 			d.requeue()
 			continue
 		}
@@ -116,7 +120,7 @@ func (t *Triggers) retryUnsent(n int) {
 func (t *Triggers) requeueUnsent() {
 	t.mu.Lock()
 	t.unsent.closed = true
-	all := t.unsent.claimDue(len(t.unsent.byID), time.Now().Add(2*queue.SignOf))
+	all := t.unsent.claimDue(len(t.unsent.byID), time.Now().Add(2*queue.SignOf)) // include the delayed ones
 	t.mu.Unlock()
 	for _, d := range all {
 		d.requeue()

@@ -23,12 +23,14 @@ const (
 	watchIdleTimeout = 3 * watchHeartbeat
 	watchRetryDelay  = time.Second
 
-	// restoreDelay is how long a key must keep showing an older revision before Follow concludes that
-	// the bucket was restored from a backup, rather than read from a lagging server.
+	// restoreDelay is how long a key must keep showing an older revision before Follow concludes
+	// that the bucket was restored from a backup, rather than that the consumer's server is
+	// lagging.
 	restoreDelay = 2 * consumerLifetime
 )
 
-// newReader returns a reader, without callbacks, of the subjects of a bucket that match filter.
+// newReader returns a reader of the subjects of a bucket that match filter. A reader runs one
+// consumer after another; the caller sets its callbacks.
 func newReader(l *link.Link, bucket, filter string, policy jetstream.DeliverPolicy) reader.Reader {
 	return reader.Reader{
 		Link: l, Name: "watch", Stream: wire.BucketStream(bucket), Filter: filter, Policy: policy,
@@ -61,17 +63,17 @@ type Sight struct {
 func Follow(ctx context.Context, l *link.Link, bucket, key string, notify func(Sight)) {
 	var (
 		order      revisionOrder
-		last       Sight // the last revision that was passed to notify
-		notified   bool  // last is still valid: there was no error or reconnect since
-		unreadable bool  // the last call of notify reported an error
-		start      reader.Start
+		last       Sight        // the last revision that was passed to notify
+		notified   bool         // last is still valid: there was no error or reconnect since
+		unreadable bool         // the last call of notify reported an error
+		start      reader.Start // describes the current consumer's creation
 
 		// State of the current consumer.
 		serverSeq uint64 // the consumer's server is known to have the stream up to this sequence
 		caughtUp  bool   // the stored revision was delivered, so further messages are live updates
 		recheck   func() // passes the consumer's latest revision to report again
 	)
-	report := func(rev wire.Revision, stored time.Time, live bool) {
+	report := func(rev wire.Revision, stored time.Time, live bool) { // live: rev was written while the consumer ran
 		if !order.admit(rev, serverSeq, time.Now()) {
 			return
 		}
@@ -121,10 +123,10 @@ func Follow(ctx context.Context, l *link.Link, bucket, key string, notify func(S
 	r.Loop(ctx)
 }
 
-// estimateStored returns the local time at which rev was written. If rev is not older than the
-// revision in s, the result is derived from the difference between their timestamps, which both
-// come from the stream leader. Otherwise the result is fallback, which is less reliable because it
-// also depends on the clock of the consumer's server.
+// estimateStored returns the local time at which rev was written. If s has a revision and rev is
+// not older, the result is derived from s.Stored and the difference between their timestamps, which
+// both come from the stream leader. Otherwise the result is fallback, which is less reliable
+// because it also depends on the clock of the consumer's server.
 func (s Sight) estimateStored(rev wire.Revision, fallback time.Time) time.Time {
 	if s.Revision.Revision == 0 || rev.Time.Before(s.Revision.Time) {
 		return fallback
@@ -141,10 +143,10 @@ type revisionOrder struct {
 // admit reports whether rev should be treated as the key's current revision. Revision 0 means that
 // the key is absent. The delivering server has the stream at least up to serverSeq.
 //
-// A revision is older than the newest if its number is lower and its timestamp is not later; a lower
-// number with a later timestamp comes from a recreated bucket. An older revision is admitted only if
-// the server has reached the newest revision's sequence, which proves that the newest was lost, or
-// if older revisions persist for restoreDelay.
+// A revision is older than o.newest if its number is lower and its timestamp is not later; a lower
+// number with a later timestamp comes from a recreated bucket. An older revision is admitted only
+// if the server has reached the sequence of o.newest, which proves that o.newest is no longer
+// stored, or if older revisions persist for restoreDelay.
 func (o *revisionOrder) admit(rev wire.Revision, serverSeq uint64, now time.Time) bool {
 	older := rev.Revision < o.newest.Revision && !rev.Time.After(o.newest.Time)
 	switch {

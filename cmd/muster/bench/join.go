@@ -28,10 +28,10 @@ import (
 	"muster/wire"
 )
 
-// This file measures rack joins. In a join, the sleds (servers) of a rack each receive a share
-// of the rack's secret and a copy of the network config. The rack then waits for an operator to
-// complete the join. The sleds run in this process, each with its own NATS connection and state
-// directory.
+// This file measures rack joins. In a join, the sleds (servers) of a rack each receive a share of
+// the rack's secret (a key that is split among them) and a copy of the network config. The rack
+// then waits for an operator to complete the join. The sleds run in this process, each with its own
+// NATS connection and state directory.
 
 // joinWorkload is one row of the join table: a number of racks that join concurrently.
 type joinWorkload struct {
@@ -99,7 +99,8 @@ func (b *benchmark) measureJoins(ctx context.Context, workloads []joinWorkload) 
 	return table.Flush()
 }
 
-// baseboard returns the identity of the benchmark's i-th sled.
+// baseboard returns the identity of the benchmark's i-th sled. b.prefix is unique to this
+// invocation of the benchmark, and begins the name of everything that it creates.
 func (b *benchmark) baseboard(i int) wire.Baseboard {
 	return wire.Baseboard{PartNumber: b.prefix, SerialNumber: strconv.Itoa(i)}
 }
@@ -138,6 +139,7 @@ func (b *benchmark) startSleds(ctx context.Context, n int) (_ func(), err error)
 		})
 	}
 	announced := map[string]bool{}
+	// A sled's key in the bucket is <part number>.<serial number>.
 	return stop, b.watchKeys(ctx, wire.BucketSleds, []string{b.prefix + ".*"}, func() {}, func(e jetstream.KeyValueEntry) bool {
 		announced[e.Key()] = true
 		return len(announced) == n
@@ -188,7 +190,7 @@ func (b *benchmark) joinOnce(ctx context.Context, w joinWorkload, result *joinRe
 		return b.forEachRack(racks, func(i int) error {
 			body, err := b.joinRequest(b.subnet(i), i*w.sleds, w.sleds)
 			if err == nil {
-				_, err = b.request(i, wire.Subject(wire.Join, "start", racks[i]), body)
+				_, err = b.request(i, wire.Subject(wire.Join, "start", racks[i]), body) // i selects the connection
 			}
 			return err
 		})
@@ -227,7 +229,7 @@ func (b *benchmark) joinOnce(ctx context.Context, w joinWorkload, result *joinRe
 func (b *benchmark) rack(i int) string { return b.prefix + "-rack" + strconv.Itoa(i) }
 
 // subnet returns the i-th rack's subnet, an IPv6 unique local /56. It is a hash of the rack's name,
-// which is unique to this run, so it is very unlikely to collide with another rack's.
+// which includes b.prefix, so it is very unlikely to collide with another rack's.
 func (b *benchmark) subnet(i int) string {
 	sum := sha256.Sum256([]byte(b.rack(i)))
 	sum[0] = 0xfd
@@ -245,6 +247,7 @@ func (b *benchmark) forEachRack(racks []string, do func(i int) error) error {
 	return errors.Join(errs...)
 }
 
+// resetAll discards the joins of the racks, which frees their sleds.
 func (b *benchmark) resetAll(racks []string) error {
 	return b.forEachRack(racks, func(i int) error {
 		_, err := b.request(i, wire.Subject(wire.Join, "reset", racks[i]), []byte(`{"confirm":"`+racks[i]+`"}`))
@@ -252,7 +255,8 @@ func (b *benchmark) resetAll(racks []string) error {
 	})
 }
 
-// joinRequest returns the body of a request to join a rack of n sleds, numbered from first.
+// joinRequest returns the body of a request to join a rack of n sleds, numbered from first. All of
+// them become trust quorum peers, that is, holders of a share of the rack's secret.
 func (b *benchmark) joinRequest(subnet string, first, n int) ([]byte, error) {
 	r := wire.JoinRequest{}
 	config := `{"rack_subnet":"` + subnet + `","infra_ip_first":"192.0.2.1","infra_ip_last":"192.0.2.9","ports":[{"port":"qsfp0",

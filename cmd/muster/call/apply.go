@@ -43,21 +43,22 @@ The command shows the changes, asks for confirmation on a terminal, and updates 
     muster apply -f fleet/ --diff`
 }
 
-// Run plans the changes for all hives, asks for confirmation if it is interactive, and applies
-// them.
+// Run computes a plan (the difference and the request that applies it) for each hive, asks for
+// confirmation if the command is interactive, and applies the plans.
 func (c Apply) Run(ctx context.Context, std cli.Streams) error {
-	client, err := newCaller(c.Flags, c.Timeout, nil)
+	client, err := newCaller(c.Flags, c.Timeout, nil) // nil: no idempotency key
 	if err != nil {
 		return err
 	}
 	defer client.close()
 	fleet, err := c.readFiles(ctx, std.In)
 	if err != nil {
-		return client.reportUnsent(ctx, io.Discard, err)
+		return client.reportUnsent(ctx, io.Discard, err) // Discard: print no JSON error reply
 	}
-	plans, err := planAll(ctx, client, fleet, false)
-	// Read-only users may not send dry-run requests, so compute their diff locally. That needs a new
-	// caller, because a caller sends nothing more once NATS has denied one of its requests.
+	plans, err := planAll(ctx, client, fleet, false) // diff by dry-run requests
+	// client.denied is cancelled once NATS has denied a request, and the client then sends nothing
+	// more. Read-only users may not send dry-run requests, so compute their diff locally, with a
+	// new client.
 	if c.Diff && client.denied.Err() != nil {
 		if client, err = newCaller(c.Flags, c.Timeout, nil); err != nil {
 			return err
@@ -69,14 +70,16 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	printWarnings(std.Err, fleet, plans)
-	plans = slices.DeleteFunc(plans, func(p *plan) bool { return len(p.Agents) == 0 })
+	plans = slices.DeleteFunc(plans, func(p *plan) bool { return len(p.Agents) == 0 }) // drop the hives without changes
 	numToApply := 0
 	for _, p := range plans {
+		// A file can also ask for a dry run. p.blocked is the reason to skip the hive, if any.
 		if p.body.DryRun = p.body.DryRun || c.Diff; !p.body.DryRun && p.blocked == nil {
 			numToApply++
 		}
 	}
-	useTable, prompt, messages := c.Output.useTable(std.Out), numToApply > 0 && !c.Yes && std.Attended(), std.Err
+	useTable, messages := c.Output.useTable(std.Out), std.Err
+	prompt := numToApply > 0 && !c.Yes && std.Attended() // Attended: stdin or stdout is a terminal
 	if useTable {
 		messages = std.Out
 	}
@@ -84,6 +87,7 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 		fmt.Fprintln(messages, diffTable(screen.Of(messages), plans))
 	}
 	if prompt {
+		// hiveID is the word "hive".
 		if err := std.Confirm(ctx, fmt.Sprintf("Change %s?", screen.Count(numToApply, hiveID))); err != nil {
 			return err
 		}
@@ -92,6 +96,8 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 		if plans[i].body.DryRun || plans[i].blocked != nil {
 			return plans[i].blocked
 		}
+		// After a prompt, apply skips a hive whose diff is no longer the one that the user
+		// confirmed.
 		return plans[i].apply(ctx, client, prompt)
 	})
 	if useTable {
@@ -148,6 +154,7 @@ func planAll(ctx context.Context, client *caller, fleet manifest.Fleet, readOnly
 		if code := exitCodeOf(err); code == cli.Unavailable || code == cli.Interrupted { // not caused by a file
 			return nil, exitWithCauses(code, nothingChanged, err)
 		} else if err != nil {
+			// Place returns the position in the files that the error refers to.
 			rejections = append(rejections, fmt.Errorf("%s: hive %s: %w", fleet[plans[i].Hive].Place(client.errorBody(err).Details), plans[i].Hive, err))
 		}
 	}
@@ -176,7 +183,7 @@ func diffTable(s screen.Screen, plans []*plan) string {
 			} else if change.From == nil {
 				tone = screen.Good
 			}
-			for _, line := range reply.Change(change, 0) {
+			for _, line := range reply.Change(change, 0) { // 0: do not truncate values
 				rows = append(rows, []screen.Cell{{Text: p.Hive}, {Text: name}, {Text: line, Tone: tone}})
 			}
 		}

@@ -24,11 +24,11 @@ const (
 // forEachHive calls do concurrently for the indexes 0 to n-1, and returns the error for each index.
 //
 // It skips the remaining indexes, with an error for each, once ctx is cancelled, NATS has denied a
-// request, or too many calls in a row were unavailable. Calls in flight are never cancelled, so
-// that their outcome is known.
+// request for lack of permission (which cancels c.denied), or too many calls in a row were
+// unavailable. Calls in flight are never cancelled, so that their outcome is known.
 func (c *caller) forEachHive(ctx context.Context, n int, do func(ctx context.Context, i int) error) []error {
-	outcome := wire.NotApplied
-	if c.requestID != "" { // an earlier run with the same request id may have changed a skipped hive
+	outcome := wire.NotApplied // tells the user whether a skipped hive was changed
+	if c.requestID != "" {     // an earlier run with the same --id (idempotency key) may have changed it
 		outcome = wire.Unknown
 	}
 	skipError := func(code int, reason string) error {

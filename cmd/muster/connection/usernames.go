@@ -20,14 +20,16 @@ import (
 
 var (
 	userKey = regexp.MustCompile(`\bU[A-Z2-7]{55}\b`) // a user's public nkey
-	// keyWithName matches a user's line in the accounts.conf that muster perms writes. It captures
-	// the public key, and the user name in the trailing comment.
+	// keyWithName matches a user's line in accounts.conf, the NATS server config that the command
+	// `muster perms` generates. It captures the public key, and the user name in the trailing
+	// comment.
 	keyWithName = regexp.MustCompile(`nkey: *"?(U[A-Z2-7]{55})"?[ ,}]*# *(\S+)`)
 )
 
 // Named returns a function that replaces the public user keys in a text with user names. It looks
-// for names in accounts.conf files first and then in NATS contexts, in the directories listed by
-// searchDirs. The files are read when the first key is found. Unknown keys are left unchanged.
+// for names in accounts.conf files first and then in NATS contexts (the nats CLI's saved connection
+// settings), in the directories listed by searchDirs. The files are read when the first key is
+// found. Unknown keys are left unchanged.
 func (c Flags) Named() func(text string) string {
 	dirs := sync.OnceValue(c.searchDirs)
 	accounts := sync.OnceValue(func() map[string]string { return namesFromAccounts(dirs()) })
@@ -102,7 +104,7 @@ func (s settings) identity() (key, name string) {
 	}
 	if token, err := nkeys.ParseDecoratedJWT(data); err == nil {
 		if claims, err := jwt.DecodeUserClaims(token); err == nil {
-			return claims.Subject, cmp.Or(perms.User(token), claims.Name)
+			return claims.Subject, cmp.Or(perms.User(token), claims.Name) // "<role>.<name>" if muster perms issued the JWT
 		}
 	}
 	if pair, err := nkeys.ParseDecoratedNKey(data); err == nil {

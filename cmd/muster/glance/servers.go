@@ -11,14 +11,16 @@ import (
 )
 
 // This file builds the "NATS servers" section of the status summary. The state of each server is
-// inferred from the Raft state of the JetStream streams that it replicates.
+// inferred from the Raft state of the JetStream streams that it replicates. That state comes from
+// the health reports of the replicas (Muster server processes), and from a direct request for the
+// info of the dead-letter stream, whose error is survey.deadErr.
 
 const (
 	serversTitle        = "NATS servers"
 	streamReportCommand = "nats stream report"
 )
 
-// States of findings that affect the headline.
+// States of findings (the items that a section lists) that affect the summary's headline.
 const (
 	stateNoQuorum    = "no quorum"
 	stateUnavailable = "unavailable"
@@ -27,7 +29,8 @@ const (
 )
 
 // servers builds the section from the survey, the data that one poll collected. It covers only the
-// servers that hold a copy of one of Muster's streams.
+// servers that hold a copy of one of Muster's streams. A finding is graded Well (healthy), UnderWay
+// (informational) or Wrong (a fault), and More is the command that shows its details.
 func (s *survey) servers() (sum spec.Summary, err error) {
 	streams := s.streams()
 	if len(streams) == 0 && errors.Is(s.deadErr, errNotPermitted) {
@@ -61,7 +64,7 @@ func (s *survey) servers() (sum spec.Summary, err error) {
 	}
 	addStreamFinding(c.Unavailable, stateUnavailable, spec.Wrong, "no leader responds: JetStream is disabled, is electing a leader, or has lost its quorum")
 	addStreamFinding(c.Unreplicated, "one copy", spec.UnderWay, "not replicated; use nats stream edit --replicas 3, and muster serve --replicas 3")
-	if s.pendingUpgrade() != "" && streams[0].Clustered {
+	if s.pendingUpgrade() != "" && streams[0].Clustered { // the replicas cannot report until an upgrade is finished
 		addStreamFinding([]string{"other streams"}, stateUnchecked, spec.UnderWay, "without health reports from replicas, only the copies of "+wire.StreamDead+" are checked")
 	}
 	return sum, nil
@@ -96,14 +99,14 @@ func (s Section) outageHeadline() string {
 		return ""
 	case s.hasFinding(stateNoQuorum):
 		return "NATS has lost its quorum"
-	case s.hasFinding(stateUnavailable) && len(s.Counts) == 0:
+	case s.hasFinding(stateUnavailable) && len(s.Counts) == 0: // no counts: no server's state is known
 		return "JetStream is not responding"
 	}
 	return ""
 }
 
-// hasFinding reports whether the section's last refresh succeeded and it has a finding in the given
-// state.
+// hasFinding reports whether the section's last refresh succeeded (Blind is nil) and it has a
+// finding in the given state.
 func (s Section) hasFinding(state string) bool {
 	return s.Blind == nil && slices.ContainsFunc(s.Findings, func(f spec.Finding) bool { return f.State == state })
 }

@@ -21,8 +21,9 @@ import (
 const lookupTimeout = 2 * time.Second
 
 // lookupNames queries Muster for the existing names of one kind of object, such as "hive" or
-// "rack", for shell completion. It calls the op (API operation) whose Command.Lists equals kind. If
-// that op's subject needs names itself, they come from the arguments typed so far.
+// "rack", for shell completion. It searches the functions (Muster's NATS services) for the op (API
+// operation) that lists that kind. op.IDs are the names that the op's subject needs, such as the
+// hive whose agents to list; their values come from the arguments typed so far.
 //
 // The result contains every name that starts with prefix, and may contain others. After an error or
 // a timeout it is nil, never partial, because the shell would insert the common prefix of the
@@ -94,8 +95,9 @@ func (p *partialCommand) fetchNames(ctx context.Context, subject, kind, prefix, 
 }
 
 // expandedFlag returns a flag's value with the shell's basic expansions applied: surrounding
-// quotes, ~/ and environment variables. An unset or empty variable is left unexpanded. An empty
-// value would select the default server or user, and completion would then query the wrong one.
+// quotes, ~/ and environment variables. An unset or empty variable is left unexpanded, because an
+// empty flag value would select the default server or user, and completion would query the wrong
+// one.
 func (p *partialCommand) expandedFlag(flag string) string {
 	word := strings.Trim(p.flagValues[flag], `"'`)
 	if strings.HasPrefix(word, "~/") {
@@ -111,6 +113,7 @@ func cursorBefore(prefix string) string {
 		return ""
 	}
 	head := prefix[:len(prefix)-1]
+	// Lower the last character and append "z": "web" becomes "weaz".
 	for c := prefix[len(head)] - 1; c > ' '; c-- {
 		if name := head + string(rune(c)) + "z"; !isInvalidName(name) {
 			return name

@@ -15,13 +15,13 @@ import (
 )
 
 // rack is the command `muster watch rack`. It shows the progress of a rack's join, in which its
-// sleds (servers) form a trust quorum that shares the rack's secret, start their management agents
-// and apply a network config. For a rack that has joined, it shows the membership or network change
-// in progress.
+// sleds (servers) form a trust quorum (each stores one share of the rack's secret key), start their
+// management agents and apply a network config. For a rack that has joined, it shows the membership
+// or network change in progress.
 type rack struct {
 	connection.Flags
-	causesFlag
-	Name string `arg:"" help:"Name of the rack."`
+	causesFlag        // --causes: also print who wrote each revision of the rack's record
+	Name       string `arg:"" help:"Name of the rack."`
 }
 
 // Run displays progress until the join or change has ended. It returns an error if the join failed,
@@ -30,7 +30,8 @@ func (c rack) Run(ctx context.Context, std cli.Streams) error {
 	if err := validateName("rack", c.Name); err != nil {
 		return err
 	}
-	std, stop, err := c.startCauses(ctx, c.Flags, std, wire.BucketRacks, c.Name) // --causes wraps std.Out, which turns the bars into lines
+	// With --causes, std.Out is no longer a terminal, so the painter prints lines instead of bars.
+	std, stop, err := c.startCauses(ctx, c.Flags, std, wire.BucketRacks, c.Name)
 	if err != nil {
 		return err
 	}
@@ -39,7 +40,7 @@ func (c rack) Run(ctx context.Context, std cli.Streams) error {
 	failedPolls := 0
 	joined, sawChange := false, false
 	var last progress
-	err = pollOnChange(ctx, c.Flags, std, wire.BucketRacks, c.Name, func(ctx context.Context, bus *runtime.Bus) (bool, error) {
+	err = pollOnChange(ctx, c.Flags, std, wire.BucketRacks, c.Name, func(ctx context.Context, bus *runtime.Bus) (done bool, _ error) {
 		var s join.Status
 		if err := bus.Ask(ctx, wire.Subject(wire.Join, "status", c.Name), nil, &s); err != nil {
 			if failedPolls++; failedPolls >= maxFailedPolls {
@@ -59,13 +60,14 @@ func (c rack) Run(ctx context.Context, std cli.Streams) error {
 			sawChange = true
 			return false, nil
 		}
-		joined = s.State == join.Completed || s.State == join.Initialized
+		joined = s.State == join.Completed || s.State == join.Initialized // Initialized: set up on its own
+		// OutcomeWentBack means rolled back. A generation is a version of the network config.
 		if c := s.LastChange; sawChange && c != nil && c.Outcome == wire.OutcomeWentBack {
 			return true, cli.Exit(cli.Conflict, fmt.Errorf("network config generation %d was not confirmed in time; the sleds are rolling back to generation %d", c.Generation, s.Generation))
 		}
 		return joined, nil
 	})
-	if err == nil && !joined && sawChange {
+	if err == nil && !joined && sawChange { // pollOnChange also returns nil if ctx ends
 		return cli.Exit(cli.Interrupted, errors.New("interrupted; the rack's change continues"))
 	}
 	if err == nil && !joined {
@@ -89,7 +91,7 @@ func progressOfChange(s join.Status) progress {
 	if c.Kind == wire.ChangeNetwork {
 		p.bars = p.bars[len(p.bars)-1:] // only the "network" stage applies
 	}
-	if c.ConfirmBefore != nil { // a network trial, which is reverted unless confirmed
+	if c.ConfirmBefore != nil { // the config is on probation, and is reverted unless confirmed
 		p.notes = append(p.notes, "rolls back at "+c.ConfirmBefore.Format(time.RFC3339),
 			fmt.Sprintf(`to keep it: muster call join.confirm.%s '{"generation":%d}'`, s.Rack, c.Generation))
 	}

@@ -16,13 +16,16 @@ import (
 // the sink. It is normally the log itself; if an operator deletes or renames the log, the agent
 // keeps writing to the sink, and new output is copied from there to a new log.
 
-// attach opens the sink of the agent's main process, so that it stays accessible if the log is
-// deleted or renamed. If that has already happened, attach opens the sink through /proc.
+// attach opens the sink of the agent's main process (leader), so that the sink stays accessible if
+// the log, at path o.file, is deleted or renamed. If that has already happened, attach opens the
+// sink through /proc.
 func (o *output) attach(leader process.ID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	path := o.file
 	for _, fd := range []string{process.File(leader.PID, "fd/2"), process.File(leader.PID, "fd/1")} {
+		// The link reads "<log> (deleted)" for a deleted log, and "<log>.1" or similar for a
+		// renamed one.
 		if target, _ := os.Readlink(fd); target != o.file && strings.HasPrefix(target, o.file) && !leader.Gone() {
 			path = fd
 		}
@@ -43,8 +46,9 @@ func (o *output) detach() {
 
 func unlinked(info os.FileInfo) bool { return info.Sys().(*syscall.Stat_t).Nlink == 0 }
 
-// forward copies new output from the sink to the log if the two are different files, and truncates
-// the sink if it exceeds maxLogBytes. full reports whether the sink was truncated.
+// forward copies the sink's output after offset o.forwarded to the log if the two are different
+// files, and truncates the sink if it exceeds maxLogBytes. full reports whether the sink was
+// truncated.
 func (o *output) forward() (full bool) {
 	sink, err := o.sink.Stat()
 	if err != nil {
@@ -56,11 +60,11 @@ func (o *output) forward() (full bool) {
 		return false
 	}
 	if err != nil || log.Size() < o.runStart {
-		o.runStart = 0
+		o.runStart = 0 // offset in the log at which the current process's output begins
 	}
 	text, end := readData(o.sink, o.forwarded, maxLogBytes)
 	if unlinked(sink) {
-		punchHole(o.sink, end) // unlike truncating, this loses no concurrent write
+		punchHole(o.sink, end) // free the copied range; unlike truncating, this loses no concurrent write
 	}
 	if o.forwarded = end; overLimit(o.sink) {
 		rest, _ := readAndTruncate(o.sink, end)
@@ -75,8 +79,8 @@ func (o *output) forward() (full bool) {
 	return full
 }
 
-// rotate moves the end of the log to the rotated file if the log exceeds maxLogBytes. It reports
-// whether the log or the sink was over the limit.
+// rotate empties the log if it exceeds maxLogBytes, and saves its last maxLogBytes under the log's
+// name plus rotatedSuffix. It reports whether the log or the sink was truncated.
 func (o *output) rotate() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -97,7 +101,7 @@ func (o *output) rotate() bool {
 		return full
 	}
 	o.runStart, o.rotated = 0, true
-	_ = os.Remove(o.file + rotatedSuffix)               // the sink may have been renamed to this
+	_ = os.Remove(o.file + rotatedSuffix)               // the sink may have been renamed to this path
 	_ = os.WriteFile(o.file+rotatedSuffix, text, 0o600) // on a full disk, dropping the data is preferable
 	return true
 }
@@ -119,9 +123,9 @@ func readAndTruncate(f *os.File, from int64) ([]byte, error) {
 // extent is a range of a file that holds data.
 type extent struct{ start, end int64 }
 
-// extents returns the ranges of data after offset from, or all of them if the file has shrunk below
-// from. Logs can be sparse: a writer without O_APPEND keeps its offset when the log is truncated,
-// which leaves a hole before its next line.
+// extents returns the size of f and its ranges of data after offset from, or all of them if the
+// file has shrunk below from. Logs can be sparse: a writer without O_APPEND keeps its offset when
+// the log is truncated, which leaves a hole before its next line.
 func extents(f *os.File, from int64) (data []extent, size int64) {
 	info, err := f.Stat()
 	if err != nil {

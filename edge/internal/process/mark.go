@@ -67,7 +67,8 @@ type Marked struct {
 	Env  Env
 }
 
-// FindMarked returns the processes whose variable name holds a mark of the given owner.
+// FindMarked returns the processes in which the environment variable with the given name holds a
+// mark of the given owner.
 func FindMarked(name, owner string) (found []Marked, _ error) {
 	pids, err := listPIDs()
 	for _, pid := range pids {
@@ -84,8 +85,8 @@ func FindMarked(name, owner string) (found []Marked, _ error) {
 // tagBase puts tags far above any resource limit that an operator would set.
 const tagBase = 1 << 62
 
-// tag encodes id as a number that identifies its descendants when their mark is unreadable: nginx
-// and Redis overwrite their environment to set a process title, and `env -i` clears it. The tag is
-// stored as the soft RLIMIT_LOCKS, which all descendants inherit and Linux does not enforce.
-// A pid has at most 22 bits.
+// tag encodes id as a number that identifies the process's descendants when their mark is
+// unreadable: nginx and Redis overwrite their environment to set a process title, and `env -i`
+// clears it. The tag is stored as the soft RLIMIT_LOCKS, which all descendants inherit and Linux
+// does not enforce. A pid has at most 22 bits.
 func (id ID) tag() uint64 { return tagBase | id.Started<<22 | uint64(id.PID) }

@@ -6,8 +6,9 @@ import (
 	"muster/wire"
 )
 
-// Agent holds the fields of a declared agent (a workload on a hive) that the fleet index needs to
-// decide whether the agent is in sync.
+// Agent holds the fields of a declared agent (a workload on a hive) that the fleet index, the
+// in-memory summary of all hives, needs to decide whether the agent is in sync: whether the hive
+// reports it in the desired state and with the desired config.
 type Agent struct {
 	Name   string
 	State  wire.State // desired state; "" if the stored state cannot be decoded

@@ -11,10 +11,13 @@ import (
 
 // This file handles sleds (servers) that are unresponsive or have lost their store, the on-disk
 // state that holds their share of the rack's secret. The shares are versioned by epoch, and a
-// threshold number of them is needed to recover the secret.
+// threshold number of them is needed to recover the secret. A Record is the stored state of a rack,
+// a Baseboard identifies a sled, and an Answer is a sled's reply to one request (Silent if none
+// came).
 
-// Whole reports whether a sled still belongs to this rack and has committed its last committed
-// epoch or a later one. r.LastCommitted must not be nil.
+// Whole reports whether the sled with the given identity still has its state: it belongs to this
+// rack, and has committed the rack's last committed epoch or a later one. r.LastCommitted must not
+// be nil.
 func (r *Record) Whole(id *wire.Identity) bool {
 	return id.RackID != nil && *id.RackID == r.RackID && id.CommittedEpoch != nil && *id.CommittedEpoch >= *r.LastCommitted
 }
@@ -24,7 +27,8 @@ func (a Answer) reportsLostState() bool {
 	return a.Err != nil && (a.Err.Code == wire.NotPrepared || a.Err.Code == wire.WrongRack)
 }
 
-// updateLost updates r.Lost from the replies. A sled that did not reply keeps its previous status.
+// updateLost updates r.Lost, the sleds that have lost their store, from the replies. A sled that
+// did not reply keeps its previous status.
 func (r *Record) updateLost(answers []Answer) {
 	for _, a := range answers {
 		if !a.Silent {
@@ -40,11 +44,12 @@ func (r *Record) updateLost(answers []Answer) {
 // them. It is long enough for a restarting sled to come back and report any loss.
 const silentSledTimeout = 20 * time.Second
 
-// canCompleteWithoutSilent reports whether the final verification of a join may skip the sleds that
-// did not reply. That requires that all sleds wrote the accepted network config earlier, that none
-// has reported a loss or an error, and that the threshold plus a safety margin acked in this round.
+// canCompleteWithoutSilent reports whether the final verification of a join (the setup of a rack)
+// may skip the sleds that did not reply. That requires that all sleds wrote the desired network
+// config earlier, that none has reported a loss or an error, and that the threshold plus a safety
+// margin acked in this round of requests.
 func (r *Record) canCompleteWithoutSilent(answers []Answer) bool {
-	if r.Written != r.Accepted {
+	if r.Written != r.Accepted { // config versions: the last that all sleds wrote, and the desired one
 		return false
 	}
 	acked := 0
@@ -65,6 +70,7 @@ func (s *Status) Lose(r *Record, lost []wire.Baseboard) {
 	if len(lost) == 0 {
 		return
 	}
+	// The holders are the sleds that were given a share in the last committed epoch.
 	remaining, need := len(r.Holders())-len(lost), quorum.Threshold(len(r.Holders()))
 	problem := fmt.Sprintf("has lost its store, including its share of the rack's secret; %d sleds still have a share and %d are needed: ", remaining, need)
 	switch {

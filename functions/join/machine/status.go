@@ -8,11 +8,13 @@ import (
 )
 
 // Status is the reply of join.status: the state of a rack of sleds (servers), with the fields that
-// apply to that state. The flat layout follows the multirack join API that Muster implements.
-// Pointers to slices and maps distinguish "empty" from "not applicable in this state".
+// apply to that state. A rack is set up either by joining an existing cluster or by being
+// initialized on its own. The flat layout is fixed by the API. Pointers to slices and maps
+// distinguish "empty" from "not applicable in this state".
 //
 // The trust quorum is the set of sleds that hold shares of the rack's secret. Each distribution of
-// shares is an epoch, which the sleds first prepare (store) and then commit.
+// shares is an epoch: one sled, the coordinator, creates the shares, and the sleds first prepare
+// (store) and then commit them. A sled is identified by its baseboard (part and serial number).
 type Status struct {
 	State             State            `json:"state"`
 	Rack              string           `json:"rack"`
@@ -23,28 +25,30 @@ type Status struct {
 	Missing           []wire.Baseboard `json:"missing,omitzero"`            // sleds that the rack is waiting for
 	Problems          []sledProblem    `json:"problems,omitzero"`
 
-	// Set in trust_quorum_reconfigure and trust_quorum_committing.
+	// Set in the states Reconfiguring (waiting for the coordinator) and Committing.
 	RackID             string           `json:"rack_id,omitzero"`
 	Epoch              uint64           `json:"epoch,omitzero"`
 	LastCommittedEpoch *uint64          `json:"last_committed_epoch,omitzero"`
 	Members            []wire.Baseboard `json:"members,omitzero"`
 	Threshold          int              `json:"threshold,omitzero"` // shares needed to recover the secret
 
-	// Set in trust_quorum_preparing.
+	// Set in the state Preparing.
 	Config        *quorum.Configuration `json:"config,omitzero"`
 	AckedPrepares *[]wire.Baseboard     `json:"acked_prepares,omitzero"`
 
-	// Set in trust_quorum_committing.
-	Acked                *[]wire.Baseboard  `json:"acked,omitzero"`                  // sleds that committed
-	CommitCrashTolerance *int               `json:"commit_crash_tolerance,omitzero"` // commits needed beyond Threshold to replace the epoch
-	TransientErrors      *map[string]string `json:"transient_errors,omitzero"`       // Problems, keyed by sled
-	FatalErrors          *map[string]string `json:"fatal_errors,omitzero"`           // always empty
+	// Set in the state Committing.
+	Acked *[]wire.Baseboard `json:"acked,omitzero"` // sleds that committed
+	// CommitCrashTolerance is how many sleds beyond Threshold must commit this epoch before a later
+	// epoch may replace it.
+	CommitCrashTolerance *int               `json:"commit_crash_tolerance,omitzero"`
+	TransientErrors      *map[string]string `json:"transient_errors,omitzero"` // Problems, keyed by sled
+	FatalErrors          *map[string]string `json:"fatal_errors,omitzero"`     // always empty
 
-	// Set from start_sled_agents onward.
+	// Set from the state StartingAgents onward.
 	Sleds []sledStatus `json:"sleds,omitzero"`
 
 	// Set once the rack has joined.
-	Change     *wire.RackChange  `json:"change,omitzero"`
+	Change     *wire.RackChange  `json:"change,omitzero"` // membership or network change in progress
 	LastChange *wire.RackChanged `json:"last_change,omitzero"`
 	Expunged   []wire.Baseboard  `json:"expunged,omitempty"` // removed sleds that must still erase their rack state
 }
@@ -62,7 +66,9 @@ type startState struct {
 	LastError string `json:"last_error,omitzero"`
 }
 
-// Describe builds the status of the named rack from its record.
+// Describe builds the status of the named rack from its record. The status has r.Shown(), the
+// externally visible state, because during a change r.State is the state of that change. r.Peers
+// are the desired members.
 func Describe(rack string, r *Record) Status {
 	if !r.Exists() {
 		return Status{State: Uninitialized, Rack: rack}
@@ -91,7 +97,7 @@ func Describe(rack string, r *Record) Status {
 		s.TransientErrors, s.FatalErrors = &transient, &map[string]string{}
 		s.Missing = subtract(r.Peers, r.Committed)
 	case ConfiguringNetwork, AwaitingConfirmation:
-		s.Missing = subtract(r.Peers, r.Network)
+		s.Missing = subtract(r.Peers, r.Network) // r.Network: peers that wrote the current network config
 	case Starting:
 		s.Missing = r.Peers
 	case Requested, StartingAgents, AwaitingCompletion, Completed, Initialized, Failed, InvalidMembershipSize, Uninitialized:
@@ -122,10 +128,11 @@ func (s Status) withChange(r *Record) Status {
 	for _, p := range r.Problems {
 		c.Problems = append(c.Problems, wire.SledProblem(p))
 	}
+	// Sleds that were removed earlier and are rejoining must first erase their old state.
 	if rejoining := r.rejoiningPeers(); len(rejoining) > 0 {
 		c.Missing = rejoining
 	}
-	if t := r.trial(); t != nil {
+	if t := r.trial(); t != nil { // a network config that is rolled back unless confirmed by t.Before
 		c.ConfirmBefore = &t.Before
 	}
 	return Status{
@@ -180,8 +187,8 @@ func Operation(r *Record) wire.RackOperation {
 	return o
 }
 
-// Unfinished returns the error for a complete request that timed out while waiting for the join.
-// The error names the first sled that blocks the join, if any.
+// Unfinished returns the error for a join.complete request that timed out while waiting for the
+// join. The error names the first sled that blocks the join, if any.
 func (r *Record) Unfinished() error {
 	e := wire.Errorf(wire.DeadlineExceeded, "completion is recorded, but the join is not done yet; retry the request")
 	if len(r.Problems) > 0 {

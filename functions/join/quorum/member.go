@@ -12,7 +12,8 @@ import (
 )
 
 // This file defines the member entries of a trust quorum configuration, their share digests, and
-// their JSON encoding.
+// their JSON encoding. A trust quorum is the set of machines that each hold one Shamir share of a
+// rack's secret.
 
 // A Digest is a SHA3-256 hash. Its text form is 64 hex digits, written in lower case and accepted
 // in either case.

@@ -9,7 +9,8 @@ import (
 // This file parses the addresses and networks in a rack's network config. The parse errors are
 // phrased to follow a field name, as in "nexthop must be an IPv4 or IPv6 address".
 
-// A rack's subnet is a /56. It contains 256 /64 subnets, one per sled (server); number 0 is reserved.
+// A rack's subnet is a /56. It contains 256 /64 subnets, numbered from 0. Number 0 is reserved, and
+// each sled (server) gets one of the others.
 const (
 	rackBits      = 56
 	sledBits      = 64
@@ -41,7 +42,7 @@ func parseHostNet(s string) (netip.Prefix, error) {
 	if err := checkHostAddr(p.Addr()); err != nil {
 		return p, err
 	}
-	if kind := reservedAddrKind(p, p.Addr()); kind != "" {
+	if kind := reservedAddrKind(p, p.Addr()); kind != "" { // "first" or "broadcast"
 		return p, fmt.Errorf("must be the address of one host, not the %s address of its network", kind)
 	}
 	return p, nil

@@ -13,11 +13,11 @@ import (
 	"muster/wire"
 )
 
-// convertNetwork converts the network section of a rack's TOML file to the network config of a
-// request. It rewrites, in place, the values whose shape differs between the two formats, and
-// leaves other values, including malformed ones, to the strict JSON decoder. keys maps each
-// auth_key_id to the BGP key given on the command line.
-func convertNetwork(file table, keys map[string]string) (*wire.RackNetworkConfig, error) {
+// convertNetwork converts the network section of a rack's TOML file to the network config of a JSON
+// request that sets up the rack. It rewrites, in place, the values whose shape differs between the
+// two formats, and leaves other values, including malformed ones, to the strict JSON decoder.
+// bgpKeys maps each auth_key_id to the BGP secret given on the command line.
+func convertNetwork(file table, bgpKeys map[string]string) (*wire.RackNetworkConfig, error) {
 	t, ok := file[networkKey].(table)
 	if !ok {
 		return nil, errors.New("table " + networkKey + " is required")
@@ -37,7 +37,7 @@ func convertNetwork(file table, keys map[string]string) (*wire.RackNetworkConfig
 			return nil, fmt.Errorf("%s.%s must be a table of ports", networkKey, name)
 		}
 		for _, key := range slices.Sorted(maps.Keys(portTables)) {
-			p, err := convertPort(portTables[key], networkKey+"."+name+"."+wire.OneLine(key), keys)
+			p, err := convertPort(portTables[key], networkKey+"."+name+"."+wire.OneLine(key), bgpKeys)
 			if err != nil {
 				return nil, err
 			}
@@ -53,7 +53,7 @@ func convertNetwork(file table, keys map[string]string) (*wire.RackNetworkConfig
 
 // convertPort converts the table of one switch port; path names the table in errors. An empty
 // table, or one with kind "ddm", is a port for DDM, the routing protocol between racks.
-func convertPort(v any, path string, keys map[string]string) (p wire.Port, err error) {
+func convertPort(v any, path string, bgpKeys map[string]string) (p wire.Port, err error) {
 	t, ok := v.(table)
 	if !ok {
 		return p, errors.New(path + " must be a table")
@@ -77,7 +77,7 @@ func convertPort(v any, path string, keys map[string]string) (p wire.Port, err e
 		}
 	}
 	for i, b := range tablesIn(t["bgp_peers"]) {
-		if err := rewritePeer(b, fmt.Sprintf("%s.bgp_peers[%d]", path, i), keys); err != nil {
+		if err := rewritePeer(b, fmt.Sprintf("%s.bgp_peers[%d]", path, i), bgpKeys); err != nil {
 			return p, err
 		}
 	}
@@ -86,13 +86,13 @@ func convertPort(v any, path string, keys map[string]string) (p wire.Port, err e
 }
 
 // rewritePeer rewrites the table of a BGP peer, in place, to the shape that a request uses.
-func rewritePeer(t table, path string, keys map[string]string) error {
+func rewritePeer(t table, path string, bgpKeys map[string]string) error {
 	if t["md5_auth_key"] != nil {
 		return errors.New(path + ".md5_auth_key: a secret key does not belong in this file; refer to it with auth_key_id")
 	}
 	if v := pop(t, "auth_key_id"); v != nil {
 		id, _ := v.(string)
-		if t["md5_auth_key"] = keys[id]; keys[id] == "" {
+		if t["md5_auth_key"] = bgpKeys[id]; bgpKeys[id] == "" {
 			return fmt.Errorf("%s.auth_key_id: give that key with --bgp-key %s=@FILE", path, wire.OneLine(fmt.Sprint(v)))
 		}
 	}
@@ -137,8 +137,8 @@ func rejectKeys(t table, path string, keys ...string) error {
 }
 
 // decode decodes t with the strict rules for request bodies. It wraps t in a field named "table",
-// whose empty tag makes the decoder treat empty strings as omitted. In errors, that field name is
-// replaced by path, and request field names by the file's keys.
+// whose struct tag "empty" makes the decoder accept empty strings in optional fields. In errors,
+// that field name is replaced by path, and request field names by the file's keys.
 func decode[T any](t table, path string, into *T) error {
 	text, err := json.Marshal(table{"table": t}, json.Deterministic(true))
 	if err != nil {

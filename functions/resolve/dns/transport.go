@@ -78,6 +78,7 @@ func exchangeTCP(conn net.Conn, query []byte, accept func([]byte) bool) (time.Ti
 	return sent, nil
 }
 
+// newQuery returns the query for the name and record type in k. edns advertises udpSize with EDNS.
 func newQuery(k key, edns bool) *mdns.Msg {
 	m := new(mdns.Msg)
 	m.SetQuestion(k.name, k.qtype)
@@ -114,7 +115,8 @@ func isTimeout(err error) bool {
 	return errors.As(err, &t) && t.Timeout()
 }
 
-// abortedReply returns the failed reply for a query that the caller has canceled or vetoed.
+// abortedReply returns the failed reply for a query whose context has ended, or that the client's
+// maySend callback did not allow to be sent.
 func abortedReply() reply {
 	return reply{kind: failed, reason: "timed out before any server answered", aborted: true}
 }

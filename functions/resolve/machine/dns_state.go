@@ -8,8 +8,8 @@ import (
 )
 
 // dnsState accumulates the DNS results for one service. It is maintained by the resolver, the one
-// replica that is elected to query DNS and to publish each service's answer (its list of backends)
-// to a key-value bucket.
+// replica (Muster process) that is elected to query DNS and to publish each service's answer (its
+// list of backends) to a key-value bucket.
 type dnsState struct {
 	hasAnswer  bool // DNS has answered successfully at least once
 	backends   []Backend
@@ -22,9 +22,9 @@ type dnsState struct {
 	failures   int           // number of consecutive failed or partial results
 }
 
-// stateFromRecord returns the initial state for a service without a usable published answer. If the
-// service record holds an answer, that answer is served as stale; observed is when DNS last
-// returned it.
+// stateFromRecord returns the initial state for a service without a usable published answer. If r,
+// the service's stored definition, also holds its last known backends, they are served as stale;
+// observed is when DNS last returned them.
 func stateFromRecord(r *Record, observed time.Time) dnsState {
 	s := dnsState{status: wire.StatusUnresolved, reason: "waiting for the first DNS answer"}
 	if a := r.Answer; a != nil {
@@ -45,8 +45,9 @@ func stateFromPublished(c *Copied, stored time.Time) dnsState {
 
 // apply returns the state after DNS result r. The effect depends on r.Outcome:
 //
-//   - Answer, Partial: fresh. A target that did not resolve keeps its previous address.
-//   - Empty: fresh, with no backends.
+//   - Answer (every SRV target resolved), Partial (some did not): fresh. A target that did not
+//     resolve keeps its previous address.
+//   - Empty (the SRV target is "."): fresh, with no backends.
 //   - Absent: like Empty if confirmsAbsence is true, and like Failure otherwise.
 //   - Failure: the previous backends become stale. A Partial result that would leave no backend
 //     has the same effect.
@@ -87,7 +88,7 @@ func (s dnsState) answer(service string, now time.Time) Answer {
 		return a
 	}
 	a.age = max(now.Sub(s.observed), 0)
-	if a.Status == wire.StatusFresh && a.age > s.ttl+wire.FreshFor {
+	if a.Status == wire.StatusFresh && a.age > s.ttl+wire.FreshFor { // FreshFor: a grace period for the next query
 		a.markStale("the DNS answer expired and was not refreshed")
 	}
 	expires := now.Add(s.ttl - a.age).UTC()

@@ -34,9 +34,10 @@ type target struct {
 	port, priority, weight uint16
 }
 
-// newTable builds the table for a service in the zone origin. The SRV target of a backend is its
-// host name if its address has one, and otherwise <backend>.<service>.<origin>. If that name would
-// be invalid or ambiguous in DNS, the target is <hex address>.addr.<origin> instead.
+// newTable builds the table for a service and its backends (named host:port addresses). origin is
+// the domain name of the zone. The SRV target of a backend is its host name if its address has one,
+// and otherwise <backend>.<service>.<origin>. If that name would be invalid or ambiguous in DNS,
+// the target is <hex address>.addr.<origin> instead.
 func newTable(service string, backends []machine.Backend, origin string) *table {
 	t := &table{service: service, backends: backends, hosts: make(map[string][]target, len(backends))}
 	nameCount := make(map[string]int, len(backends))
@@ -52,7 +53,7 @@ func newTable(service string, backends []machine.Backend, origin string) *table 
 	for _, b := range backends {
 		host, digits, _ := net.SplitHostPort(b.Address)
 		port, err := strconv.ParseUint(digits, 10, 16)
-		// Skip a malformed address, which only a manual edit of the bucket can store.
+		// Skip a malformed address, which only a manual edit of the stored service can cause.
 		if _, ok := dns.IsDomainName(host); err != nil || !ok {
 			continue
 		}
@@ -100,7 +101,8 @@ func (t *table) builtFrom(service string, backends []machine.Backend) bool {
 	})
 }
 
-// isLabel reports whether resolvers accept a valid service or backend name as a host name label.
+// isLabel reports whether DNS resolvers accept name as a host name label. name must already be
+// valid as a Muster service or backend name.
 func isLabel(name string) bool { return len(name) <= maxLabel && !strings.HasSuffix(name, "-") }
 
 // parseHexAddress parses a label that spells an IP address in hexadecimal. It returns the zero Addr

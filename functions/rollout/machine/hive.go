@@ -10,9 +10,13 @@ import (
 )
 
 // This file defines the progress that a rollout stores for each hive (a managed host). A rollout
-// changes a hive by writing a new revision of its declaration (desired state) through the declare
-// function. Two limits apply: the failure budget is the number of hives that may be unhealthy at
-// once, and the progress deadline is the total time for which one hive may be unhealthy.
+// changes the agents (workloads) that its plan names, a few hives at a time; a hive's "turn" is the
+// moment when it is selected. The rollout changes a hive by writing a new revision of its
+// declaration (desired state) through the declare service. A hive is in sync if it reports the
+// declared state, and healthy once it has stayed in sync for long enough.
+//
+// Two limits apply: the failure budget is the number of hives that may be unhealthy at once, and
+// the progress deadline is the total time for which one hive may be unhealthy.
 
 // Phase is the progress of one hive in a rollout. Waiting is the empty string, so that the many
 // waiting hives of a large rollout take no space for it when stored.
@@ -23,7 +27,7 @@ type Phase string
 const (
 	Waiting  Phase = ""         // waiting for its turn
 	Already  Phase = "already"  // had the change already, so there is nothing to write or roll back
-	Placed   Phase = "placed"   // selected; the write may be in flight. Becomes Waiting if it is abandoned
+	Placed   Phase = "placed"   // selected; the write may be in flight. Back to Waiting if the write is abandoned
 	Changed  Phase = "changed"  // the change is written
 	Recalled Phase = "recalled" // selected for rollback; the write may be in flight
 	Back     Phase = "back"     // rolled back
@@ -46,8 +50,8 @@ const (
 	Unsupported Reason = "unsupported" // the hive lacks a feature that the new config needs
 )
 
-// skipMessages explains each Reason to operators. The message for Unsupported is built separately,
-// because it names the missing features.
+// skipMessages explains each Reason to operators; "these agents" are those that the plan names. The
+// message for Unsupported is built separately, because it names the missing features.
 var skipMessages = map[Reason]string{
 	Touched:    "these agents were changed outside this rollout",
 	Destroyed:  "one of these agents is destroyed",
@@ -62,16 +66,16 @@ var skipMessages = map[Reason]string{
 // passes, so the [Block] that holds it is rarely rewritten.
 type Hive struct {
 	Name   string `json:"hive"`
-	At     uint64 `json:"at"` // declaration revision up to which other writers' changes are known
+	At     uint64 `json:"at"` // declaration revision up to which the rollout has checked for other writers' changes
 	Phase  Phase  `json:"phase,omitzero"`
 	Made   uint64 `json:"made,omitzero"`   // revision that the rollout wrote: the change, later the rollback
 	Left   Reason `json:"left,omitzero"`   // why the hive is skipped; "" if it is not
-	Counts bool   `json:"counts,omitzero"` // subject to the failure budget: healthy at its turn or since
+	Counts bool   `json:"counts,omitzero"` // subject to the failure budget: it was healthy at its turn, or has been since
 	Failed bool   `json:"failed,omitzero"` // missed its progress deadline
 	Lapsed bool   `json:"lapsed,omitzero"` // missed its progress deadline after being rolled back
 
 	Unwell bool   `json:"unwell,omitzero"` // not healthy
-	Since  Millis `json:"since,omitzero"`  // server time since which it is observed in sync; 0 once healthy
+	Since  Millis `json:"since,omitzero"`  // NATS server time since which it has been observed in sync; 0 once healthy
 	Spent  Millis `json:"spent,omitzero"`  // progress deadline consumed, not counting the period since From
 	From   Millis `json:"from,omitzero"`   // value of [Clock.Driven] when it last became unhealthy
 
@@ -80,7 +84,7 @@ type Hive struct {
 	Inherited bool `json:"inherited,omitzero"`
 	Carried   bool `json:"carried,omitzero"` // was inherited at its turn, and has not been healthy since
 
-	Want       uint64   `json:"want,omitzero"`       // for a patch: hash of the configs that the patch should produce
+	Want       uint64   `json:"want,omitzero"`       // if the plan patches configs: hash of the expected results
 	Needs      string   `json:"needs,omitzero"`      // features that the hive must support, separated by commas
 	Superseded agentSet `json:"superseded,omitzero"` // agents that a later rollout has taken over
 	Partial    bool     `json:"partial,omitzero"`    // the rollback skipped some agents
@@ -93,7 +97,8 @@ func (s *agentSet) add(i int)      { s[i/64] |= 1 << (i % 64) }
 func (s *agentSet) has(i int) bool { return s[i/64]&(1<<(i%64)) != 0 }
 
 // deadlineUsed returns how much of its progress deadline the hive has consumed. driven, here and
-// below, is the current value of [Clock.Driven], the clock that runs only while the rollout does.
+// below, is the current value of [Clock.Driven], the clock that runs only while the rollout is
+// running or rolling back.
 func (h *Hive) deadlineUsed(driven Millis) Millis {
 	if h.Unwell {
 		return h.Spent + driven - h.From

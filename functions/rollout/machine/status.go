@@ -10,8 +10,9 @@ import (
 	"muster/wire"
 )
 
-// Tally is the summary of a rollout's hives (managed hosts) as of the last reconcile pass. It is
-// stored in the rollout's record, so that a status request does not have to read the hives.
+// Tally is the summary of the hives (managed hosts) of a rollout, a staged change to their agents
+// (workloads), as of the last reconcile pass. It is stored in the rollout's record, so that a
+// status request does not have to read the hives.
 type Tally struct {
 	wire.RolloutCounts
 	Seen       bool               `json:"seen,omitzero"`        // at least one pass has been saved
@@ -41,25 +42,25 @@ func (t *Tally) clearFailures() {
 // maxWorst is the maximum number of hives that a status lists.
 const maxWorst = 20
 
-// summarize computes the Tally of a pass. Each hive is in at most one of the categories skipped
-// ("left_alone"), failed, done, out of sync ("off") and silent (no recent report). Hives that were
-// fully rolled back are also counted in Back.
+// summarize computes the Tally of the reconcile pass l. Each hive is in at most one of the
+// categories skipped ("left_alone"), failed, done, out of sync ("off") and silent (no recent
+// report). Hives that were fully rolled back are also counted in Back.
 func (l *Look) summarize(waitingFor string) Tally {
 	t := Tally{Seen: true, WaitingFor: waitingFor, Said: l.lastErrors()}
 	var failed, outOfSync, silent, skipped []wire.RolloutHive
 	for i := range l.Hives {
-		h, s := &l.Hives[i], l.observation(i)
+		h, s := &l.Hives[i], l.observation(i) // the hive's stored progress, and what this pass observed
 		add := func(count *int, list *[]wire.RolloutHive, category string) {
 			if *count++; len(*list) < maxWorst {
 				*list = append(*list, wire.RolloutHive{Hive: h.Name, Why: category, Error: l.describeProblem(h, s, t.Said[h.Name])})
 			}
 		}
 		switch {
-		case h.Left != "" || h.Partial: // skipped entirely, or partly in a rollback
+		case h.Left != "" || h.Partial: // skipped entirely (Left is the reason), or partly in a rollback
 			add(&t.LeftAlone, &skipped, "left_alone")
 		case h.Failed:
 			add(&t.Failed, &failed, "failed")
-		case h.healthyWithChange() && s.Has: // s.Has: the declaration still contains the change
+		case h.healthyWithChange() && s.Has: // s.Has: the hive's desired state still contains the change
 			t.Done++
 		case s.Condition == Off:
 			add(&t.Off, &outOfSync, "off")
@@ -77,7 +78,8 @@ func (l *Look) summarize(waitingFor string) Tally {
 }
 
 // lastErrors computes [Tally.Said]. It covers hives that are unhealthy after this rollout's change
-// or an earlier rollout's (Inherited), and keeps the entries of hives that have failed.
+// or an earlier rollout's (Inherited) and count against the limit on unhealthy hives (usesBudget).
+// It also keeps the entries of hives that have failed.
 func (l *Look) lastErrors() map[string]string {
 	errs := map[string]string{}
 	for i := 0; i < len(l.Hives) && len(errs) < maxWorst; i++ {
@@ -92,9 +94,9 @@ func (l *Look) lastErrors() map[string]string {
 	return errs
 }
 
-// describeProblem returns the error text for a hive in the status. lastError is the hive's entry in
-// [Tally.Said]. The cause of a failure stays visible after the hive has recovered or been rolled
-// back.
+// describeProblem returns the error text for a hive in the status. s is the pass's observation of
+// the hive, and lastError is its entry in [Tally.Said]. The cause of a failure stays visible after
+// the hive has recovered or been rolled back.
 func (l *Look) describeProblem(h *Hive, s Sight, lastError string) string {
 	switch {
 	case h.Partial:
@@ -110,7 +112,7 @@ func (h *Hive) skipMessage() string {
 	switch {
 	case h.Left == Unsupported:
 		return "upgrade this hive: the config needs " + agentconfig.Describe(strings.Split(h.Needs, ","))
-	case h.Left == Touched && h.IsSuperseded():
+	case h.Left == Touched && h.IsSuperseded(): // Touched: another writer changed the agents
 		return "a later rollout has taken over these agents"
 	}
 	return skipMessages[h.Left]
@@ -122,7 +124,7 @@ func (r *Record) Status(name string) wire.RolloutStatus {
 		Rollout: name, By: r.By, State: r.State, Step: r.Step + 1, Hives: r.Hives, RolloutCounts: r.Tally.RolloutCounts,
 		WaitingFor: r.Tally.WaitingFor, Message: r.Message, Worst: append([]wire.RolloutHive{}, r.Tally.Worst...),
 	}
-	if !r.Moving() && !r.Ended() { // paused or halted
+	if !r.Moving() && !r.Ended() { // paused, or halted by a failure
 		s.WaitingFor = "resume, rollback or cancel"
 	}
 	return s

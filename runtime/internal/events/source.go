@@ -14,12 +14,16 @@ import (
 	"muster/wire"
 )
 
-// Source is this process's state for one KV bucket whose revisions the events stream copies. The
-// bucket's owner reports polls, reads and writes through the After methods.
+// Source is this process's state for one KV bucket that is a source of the events stream, the
+// JetStream stream that copies each revision of the bucket and presents it as an event. The code
+// that accesses the bucket reports its polls, reads and writes through AfterPoll, AfterRead and
+// AfterWrite.
 //
-// The events stream always copies the sequence after the last one that it copied. A bucket is
-// aligned if its next write gets such a new sequence. Source watches for evidence that the bucket's
-// sequence has gone backwards, and then verifies the alignment before the next write.
+// The events stream always copies the sequence after the last one that it copied. A bucket that was
+// restored or recreated reuses sequences, so its writes would never become events. A bucket is
+// aligned if its next write gets a sequence that has not been copied yet. Source watches for
+// evidence that the bucket's sequence has gone backwards, and then verifies the alignment before
+// the next write. It repairs a misaligned bucket by padding it with filler messages.
 //
 // For a bucket without an event type, a Source never delays or changes anything.
 type Source struct {
@@ -29,10 +33,10 @@ type Source struct {
 	bucket  Bucket
 	tracker func() *Tracker
 
-	progress progress
+	progress progress // how far the events stream has copied the bucket
 	align    alignment
 
-	repairs      atomic.Bool              // see EnableRepair
+	repairs      atomic.Bool              // this process writes to the bucket, and so may repair it
 	lastConflict atomic.Pointer[conflict] // the last rejected write, until its key is read again
 	copiedAtPoll uint64                   // progress.copied after the previous poll; used only by AfterPoll
 }
@@ -61,23 +65,24 @@ type conflict struct {
 	expected uint64
 }
 
-// NewSource returns the Source for a bucket. tracker returns the events stream's Tracker; it is
-// called only when needed, because the first call may start polling that stream.
+// NewSource returns the Source for a bucket. tracker returns the Tracker that polls the events
+// stream for its progress; it is called only when needed, because the first call may start that
+// polling.
 func NewSource(l *link.Link, spec spec.BucketSpec, bucket Bucket, tracker func() *Tracker) *Source {
 	s := &Source{link: l, spec: spec, stream: wire.BucketStream(spec.Name), bucket: bucket, tracker: tracker}
-	s.progress.setUnsourced()
+	s.progress.setUnsourced() // until the Tracker finds it, the bucket counts as copied by no stream
 	return s
 }
 
-// EnableRepair declares that this process writes to the bucket. Only then do polls and reads trigger
-// repairs, which need write permission.
+// EnableRepair declares that this process writes to the bucket. Until then AfterPoll does nothing,
+// because a repair needs write permission.
 func (s *Source) EnableRepair() { s.repairs.Store(true) }
 
 // LastSeq returns the highest sequence that this process has seen in the bucket.
 func (s *Source) LastSeq() uint64 { return s.progress.lastSeq.Load() }
 
-// AfterPoll reports the end of the bucket's stream at the previous and the current successful poll.
-// It must not be called concurrently.
+// AfterPoll takes the creation time and last sequence of the bucket's stream at the previous and
+// the current successful poll. It must not be called concurrently.
 func (s *Source) AfterPoll(previous, current server.Tip) {
 	if !s.repairs.Load() {
 		return
@@ -91,7 +96,7 @@ func (s *Source) AfterPoll(previous, current server.Tip) {
 	}
 }
 
-// AfterWrite reports the result of a write to key: its new revision, or err. expected is the revision
+// AfterWrite takes the result of a write to key: its new revision, or err. expected is the revision
 // that the write required the key to have, and lastSeq is the result of LastSeq before the write.
 func (s *Source) AfterWrite(key string, expected, lastSeq, revision uint64, err error) {
 	switch {
@@ -107,7 +112,7 @@ func (s *Source) AfterWrite(key string, expected, lastSeq, revision uint64, err 
 	}
 }
 
-// AfterRead reports the last revision of a key. If that is lower than the revision which a rejected
+// AfterRead takes the last revision of a key. If that is lower than the revision which a rejected
 // write expected, the bucket has gone backwards.
 func (s *Source) AfterRead(key string, revision uint64) {
 	if c := s.lastConflict.Load(); c != nil && c.key == key && s.lastConflict.CompareAndSwap(c, nil) && revision < c.expected {
@@ -115,8 +120,9 @@ func (s *Source) AfterRead(key string, revision uint64) {
 	}
 }
 
-// Progress returns the sequence up to which the bucket has been copied, or math.MaxUint64 if no
-// stream copies it. era changes whenever the sequence is reset.
+// Progress returns the sequence up to which the bucket has been copied, or math.MaxUint64
+// (unsourced) if no stream copies it. era changes whenever that sequence is reset or moves
+// backwards.
 func (s *Source) Progress() (seq, era uint64) { return s.progress.copied.Load(), s.progress.era.Load() }
 
 // RefreshProgress starts a refresh of Progress and returns a channel that is closed when the refresh

@@ -37,10 +37,10 @@ func (v View) Reply(data []byte) string {
 
 // Error renders an error reply: the message and error code, followed by the details.
 func (v View) Error(data []byte) string {
-	e := parse(node{raw: data}, nil, nil, maxDepth)
+	e := parse(node{raw: data}, nil, nil, maxDepth) // nil, nil: no Go type, and no fields to omit
 	text := fmt.Sprintf("%s (%s)\n", screen.Safe(v.formatValue(e.field("message"))), screen.Safe(e.field("error_code").text()))
 	details := e.field("details")
-	// Drop details.field, because the message already names the invalid field.
+	// Drop the detail named "field", because the message already names the invalid request field.
 	details.children = slices.DeleteFunc(details.children, func(field node) bool { return field.isField("field") })
 	for _, field := range details.children {
 		for i := range field.children {
@@ -66,8 +66,8 @@ func (v View) Replies(kind string, names []string, replies [][]byte) string {
 	return strings.Join(sections, "\n")
 }
 
-// Rows is like [View.Replies], but renders a single table with one row per reply. Nested tables are
-// omitted.
+// Rows is like [View.Replies], but renders a single table with one row per reply. It omits nested
+// tables, and the fields that appear only in JSON output.
 func (v View) Rows(kind string, names []string, replies [][]byte) string {
 	rows := v.parseAll(kind, names, replies)
 	for i := range rows {
@@ -76,14 +76,16 @@ func (v View) Rows(kind string, names []string, replies [][]byte) string {
 	return v.renderTable(node{children: rows})
 }
 
-// parseAll parses replies and inserts the field kind, with the value names[i], at the start of
-// each. An error reply is reduced to its code, outcome and message.
+// parseAll parses replies and inserts a field named kind, with the value names[i], at the start of
+// each. An error reply is reduced to its code, its outcome (whether the change was applied) and its
+// message.
 func (v View) parseAll(kind string, names []string, replies [][]byte) (all []node) {
 	for i, data := range replies {
 		n := parse(node{raw: data}, v.Type, v.Omit, maxDepth)
 		if n.has("error_code") {
 			n.children = []node{n.field("error_code"), n.field("details").field("outcome"), n.field("message")}
 		}
+		// The name "" matches the zero nodes that stand for fields which an error reply lacks.
 		n.children = slices.DeleteFunc(n.children, func(field node) bool { return field.isField(kind, "") })
 		n.children = slices.Insert(n.children, 0, node{name: kind, raw: []byte(strconv.Quote(names[i]))})
 		all = append(all, n)
@@ -120,7 +122,7 @@ func (v View) renderFields(n node, prefix string) (summary [][]screen.Cell, bloc
 			summary = append(summary, []screen.Cell{title, {Text: "never", Tone: screen.Bad}})
 		// Omit these timestamps in favour of age_ms, which does not depend on synchronized clocks.
 		case field.isField("reported_at", "observed_at") && n.has("age_ms"):
-		case field.isField("preview") && field.has("changes"):
+		case field.isField("preview") && field.has("changes"): // the changes that a rollout's dry run would make
 			blocks = append(blocks, v.preview(field))
 		case field.isTable():
 			blocks = append(blocks, v.renderTable(field))

@@ -11,17 +11,18 @@ import (
 	"muster/wire"
 )
 
-// This file decides which JSON type each YAML scalar gets.
+// This file decides which JSON type each YAML scalar gets when YAML is converted to JSON. The
+// decision depends on the target type, the Go type into which the JSON will be decoded.
 //
 // The config of an agent (a workload) needs special rules. It is free-form JSON that is read either
 // by Muster's built-in process runner or by a hook, which is a user's script. The runner expects
-// text in command, env and check.command, but a hook may expect numbers and booleans there. A scalar
-// in those fields therefore becomes a string only if it is not a valid JSON literal: 1.10 stays a
-// number, and 0755 becomes "0755".
+// text in command, env and check.command, and accepts a JSON number or boolean as its literal text.
+// A hook may expect real numbers and booleans there. A scalar in those fields therefore becomes a
+// string only if it is not a valid JSON literal: 1.10 stays a number, and 0755 becomes "0755".
 
 type (
-	// runnerText is the target type of those scalars in a config for the runner. The YAML boolean
-	// True becomes the string "True".
+	// runnerText is the target type of the scalars in those fields if the config is for the runner.
+	// The YAML boolean True becomes the string "True".
 	runnerText struct{}
 	// hookText is their target type in a config that may be for a hook. True becomes the boolean
 	// true.
@@ -62,7 +63,7 @@ func configType(t reflect.Type, pairs []*yaml.Node) reflect.Type {
 		switch pair[0].Value {
 		case "command":
 			forRunner = true
-		case "env", "dir", "check", "service":
+		case "env", "dir", "check", "service": // the runner's other fields
 		default:
 			return reflect.TypeFor[textFields[hookText]]()
 		}
