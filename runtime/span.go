@@ -10,8 +10,9 @@ import (
 )
 
 // startSpan starts the tracing span of an exchange (one handler invocation) if tracing is enabled.
-// It replaces the request's traceparent header, so that records written by the handler refer to the
-// new span as their parent.
+// The span is named <function>.<op>, after the NATS service and its operation. startSpan replaces
+// the request's traceparent header, so that KV records written by the handler refer to the new span
+// as their parent.
 func (x *exchange) startSpan() {
 	if x.service.bus.tracer == nil {
 		return
@@ -24,7 +25,7 @@ func (x *exchange) startSpan() {
 			"muster.request_id": in.First(wire.HeaderRequestID), "cloudevents.event_id": in.Cause,
 		},
 	}
-	if in.Trigger {
+	if in.Trigger { // an asynchronous request from a stream; in.Cause is its CloudEvents ID
 		s.Kind = spec.SpanTrigger
 	}
 	if in.Header == nil {
@@ -41,9 +42,11 @@ func (x *exchange) finishSpan(e *wire.Error) {
 	}
 }
 
-// withTracing wraps a background worker so that each step that reports progress, by setting
-// Progress.Did, is recorded as a span. The span starts when the record's revision was delivered to
-// this replica. Steps that only wait produce no span, because they may repeat for days.
+// withTracing wraps a background worker, which calls Step repeatedly for each new revision of a key
+// in a KV bucket. Each step that names a completed stage in Progress.Did is recorded as a span. The
+// span starts when the revision was delivered to this process, and its parent is the trace stored
+// with the revision (a.Trace). Steps that only wait produce no span, because they may repeat for
+// days.
 func (s *Service) withTracing(w Worker) Worker {
 	step, tracer := w.Step, s.bus.tracer
 	w.Step = func(ctx context.Context, key string, a spec.Attempt) spec.Progress {

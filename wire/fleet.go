@@ -49,7 +49,7 @@ type Fleet struct {
 	// AgeMS is the age, in milliseconds, of the in-memory index from which Muster replied.
 	AgeMS int64 `json:"age_ms"`
 	// Stale is true if that index may be out of date: it is older than 3 s, or Muster cannot read
-	// the buckets.
+	// the KV buckets that hold the declarations and reports.
 	Stale bool `json:"stale"`
 	// Worst lists the out-of-sync hives and then the silent ones, each group with the oldest Since
 	// first.

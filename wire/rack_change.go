@@ -3,9 +3,10 @@ package wire
 import "time"
 
 // This file defines changes to a rack that has already joined the cluster. A rack is a group of
-// servers called sleds. A change replaces either the rack's set of member sleds or its network
-// config. A generation numbers the rack's network configs. A name such as join.members is short for
-// the request subject muster.join.members.<rack>.
+// servers called sleds, each identified by its Baseboard (part and serial number). A change
+// replaces either the rack's set of member sleds or its network config. The members form the trust
+// quorum: each holds a share of the rack's secret. A generation numbers the rack's network configs.
+// A name such as join.members is short for the request subject muster.join.members.<rack>.
 
 // RackMembers is the request body of join.members, which adds, removes or replaces sleds.
 type RackMembers struct {
@@ -15,8 +16,8 @@ type RackMembers struct {
 // RackConfigure is the request body of join.configure, which starts a network trial: the sleds
 // apply the new config, and roll back to the previous one unless join.confirm follows in time.
 type RackConfigure struct {
-	// RackNetworkConfig is the new config. Its empty tag permits empty strings inside the config,
-	// which count as omitted fields.
+	// RackNetworkConfig is the new config. The struct tag named "empty" makes Muster's request
+	// decoder accept empty strings inside the config, which count as omitted fields.
 	RackNetworkConfig *RackNetworkConfig `json:"rack_network_config" empty:"left out"`
 	// ConfirmWithin is the length of the trial as a Go duration. The default is "5m". With "0s" the
 	// config is applied permanently, without a trial.
@@ -38,8 +39,8 @@ const (
 // RackChange describes a change to a rack that is in progress.
 type RackChange struct {
 	Kind string `json:"kind"` // [ChangeMembers] or [ChangeNetwork]
-	// State is one of the values of [RackStatus.State], or "awaiting_confirmation" once every sled
-	// has applied the config of a network trial.
+	// State is the current step, with the same names as the steps of a join ([RackStatus.State]),
+	// or "awaiting_confirmation" once every sled has applied the config of a network trial.
 	State         string        `json:"state"`
 	Generation    uint64        `json:"generation"`              // of the network config in effect
 	Members       []Baseboard   `json:"members"`                 // the members after the change

@@ -26,7 +26,7 @@ const (
 	heartbeatToken  = "_signs"
 
 	// Second tokens of the subjects that are stored in streams instead of being served as requests.
-	eventToken   = "event"
+	eventToken   = "event"   // changes to stored records
 	triggerToken = "trigger" // asynchronous requests
 	deadToken    = "dead"    // dead letters: asynchronous requests that failed permanently
 )
@@ -51,6 +51,7 @@ func RequestSubjects(function, op string, ids int) string {
 func FunctionSubjects(function string) string { return root + "." + function + ".>" }
 
 // SledSubjects returns the wildcard subject that matches one op on every sled (server of a rack).
+// The wildcards stand for the sled's part and serial number.
 func SledSubjects(op string) string { return root + "." + Sled + ".*.*." + op }
 
 // Signs returns the subject on which the replicas of a function exchange heartbeats. It cannot

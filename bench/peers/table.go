@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// table holds the benchmark results for one storage medium. It has a row for each system and a
-// column for each workload.
+// table holds the benchmark results for one storage medium. It has a row for each system (a store
+// under comparison) and a column for each workload (an operation that callers repeat).
 type table struct {
 	title   string
 	systems []system
@@ -20,7 +20,7 @@ type cell struct{ system, workload string }
 
 // result holds a cell's measurements.
 type result struct {
-	values []float64 // one per round
+	values []float64 // one per benchmark round: requests/s or a latency in µs, depending on the workload
 	failed bool      // true if any round failed
 }
 

@@ -14,21 +14,28 @@ var (
 	errDemoOnly   = errors.New("this demo hive does not run commands: use muster up --run, or muster hive with --run or --on-change")
 )
 
-// admission separates the config declared for an agent (a program that the hive manages) from the
-// config that the hive has accepted. They differ while the declared config is rejected: the agent
-// then keeps the process, health checks, registration and restart behaviour of the accepted one.
+// admission separates the config declared for an agent (a program on this host) from the config
+// that the hive (the daemon that manages the agents) has accepted. They differ while the declared
+// config is rejected: the agent then keeps the process, health checks, service registration and
+// restart behaviour of the accepted one.
+//
+// The hive either starts the command in a config with its built-in runner (--run;
+// plan.runsConfigs), or passes configs unchecked to the operator's shell command (--on-change).
+// plan is the hive's state machine. The desired states are up, paused (frozen), offline (stopped)
+// and destroyed.
 type admission struct {
 	desiredConfig string           // the declared config, as JSON; "" for none
 	config        string           // the accepted config; "" for none
 	spec          agentconfig.Spec // config, parsed; zero unless the hive runs configs (--run)
-	rejected      string           // why desiredConfig cannot be run
-	warning       string           // a problem with desiredConfig that does not affect the desired state
+	rejected      string           // why desiredConfig cannot be run; "" if it can, or the agent is not to be up
+	warning       string           // a problem with desiredConfig that does not keep the agent from its desired state
 
-	unidentified bool // the hive adopted a process whose config it does not know
+	unidentified bool // the agent's process survived a restart of the hive, and its config is unknown
 }
 
 // parseConfig returns a Spec that has a command only if that command can be started. An invalid
-// "service" field is returned as an error, but does not prevent a start.
+// "service" field (the agent's service registration) is returned as an error, but does not prevent
+// a start.
 func parseConfig(config string) (agentconfig.Spec, error) {
 	spec, err := agentconfig.Parse(wire.Config(config))
 	if invalid, ok := errors.AsType[*agentconfig.Error](err); ok && !strings.HasPrefix(invalid.Field, "service") {
@@ -46,8 +53,9 @@ func hasCommand(config string) bool {
 
 func equalConfigs(a, b string) bool { return agentconfig.Equal(wire.Config(a), wire.Config(b)) }
 
-// accept makes config the agent's accepted config. If it is the same JSON value as the accepted or
-// applied config, the existing text is reused, so that reformatting causes no change.
+// accept makes config the agent's accepted config. If it is the same JSON value as the accepted
+// config, or as the config of the last finished change (appliedConfig), the existing text is
+// reused, so that reformatting causes no change.
 func (p *plan) accept(a *agent, config string) {
 	switch {
 	case equalConfigs(config, a.config):
@@ -65,8 +73,10 @@ func (p *plan) accept(a *agent, config string) {
 func (p *plan) admit(a *agent) {
 	a.rejected, a.warning = "", ""
 	switch {
-	case a.desiredState == "":
-	case a.destroyFirst || a.unverified: // an earlier agent of this name is destroyed with its own config
+	case a.desiredState == "": // not declared, or its declared state is unreadable
+	// An earlier agent of this name must be destroyed first, or may have to be (unverified). Keep
+	// that agent's config for the destruction.
+	case a.destroyFirst || a.unverified:
 	case p.runsConfigs && a.desiredState == wire.Destroyed:
 		p.accept(a, "")
 	case p.runsConfigs:
@@ -74,7 +84,7 @@ func (p *plan) admit(a *agent) {
 	default:
 		p.accept(a, a.desiredConfig)
 		if p.cannotRun != nil && a.desiredState == wire.Up && hasCommand(a.desiredConfig) {
-			a.rejected = p.cannotRun.Error()
+			a.rejected = p.cannotRun.Error() // errNoExecutor or errDemoOnly
 		}
 	}
 }

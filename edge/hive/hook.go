@@ -14,11 +14,13 @@ import (
 	"muster/edge/hook"
 )
 
-// This file runs the operator's shell commands for an agent (a program that the hive manages):
-// --on-change, which applies a state to the agent, and --check, its health check.
+// This file runs the operator's shell commands (hooks) for an agent, a program that the hive (the
+// daemon on this host) manages. --on-change applies a state, such as up or offline, to the agent;
+// one such run is a "change". --check is the agent's health check. An action names an agent and the
+// state to apply or check.
 
-// owner identifies the executions of one command line by one hive, so that a restarted hive finds
-// them.
+// owner returns the tag that marks every process that the named hive starts for a command line, so
+// that a restarted hive can find those processes.
 func owner(hive, line string) string { return hook.Owner("hive", hive, line) }
 
 // runHook runs a command for a change and returns its error text, or "" on success. The command's
@@ -55,7 +57,8 @@ func (c Config) runOnChange(ctx context.Context, a action, config string, env ..
 	return runHook(ctx, cmp.Or[io.Writer](c.Output, os.Stderr), c.OnChange, c.Name, a, config, env...)
 }
 
-// revisionVar is the environment variable that holds the agent's dataRevision. If the hive dies
+// revisionVar is the environment variable that holds the agent's dataRevision: the latest revision
+// of the hive's desired state for which the agent's data on this host is valid. If the hive dies
 // during a command, the next hive process reads the variable to determine whether the command
 // worked on the current agent or on an earlier one with the same name.
 const revisionVar = "MUSTER_REVISION"
@@ -65,7 +68,8 @@ func (h *Hive) hookEnv(a *agent) []string {
 	return []string{revisionVar + "=" + strconv.FormatUint(a.dataRevision, 10), "MUSTER_ADDRESS=" + h.address}
 }
 
-// runCheck runs the --check command. A timeout is inconclusive.
+// runCheck runs the --check command. It returns nil if the check passed, a [hook.No] if it failed,
+// and any other error, as after a timeout, if it was inconclusive.
 func runCheck(ctx context.Context, c hook.Command) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -81,7 +85,7 @@ func runCheck(ctx context.Context, c hook.Command) error {
 func (h *Hive) stopOrphans(ctx context.Context) {
 	if h.Check != "" && h.Check != h.OnChange {
 		for _, o := range hook.Orphans(owner(h.Name, h.Check)) {
-			h.tasks.Go(o.End)
+			h.tasks.Go(o.End) // End sends SIGTERM, later SIGKILL, and waits for the exit
 		}
 	}
 	orphans := map[string][]hook.Orphan{} // by agent; several earlier processes may each have left one
@@ -96,6 +100,7 @@ func (h *Hive) stopOrphans(ctx context.Context) {
 			revision, _ := strconv.ParseUint(o.Getenv(revisionVar), 10, 64)
 			oldestRevision = min(oldestRevision, revision)
 		}
+		// Register the stopping as a change in progress, which holds back the agent's next change.
 		h.runChange(ctx, h.plan.inheritChange(agent, oldestRevision, h.now()), func(context.Context) string {
 			for _, o := range commands {
 				o.End()

@@ -9,7 +9,8 @@ import (
 	"github.com/go-json-experiment/json"
 )
 
-// This file splits a command's output into lines and redacts secrets from them.
+// This file splits the output of an operator's shell command into lines, redacts secrets from them
+// and forwards them to a logger.
 
 // maxLineBytes is the length of the longest line that is forwarded. It is large enough for any
 // document that a command receives as input and might echo. A longer line is replaced as a whole,

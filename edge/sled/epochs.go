@@ -12,10 +12,15 @@ import (
 )
 
 // This file holds a sled's state transitions for the trust quorum, the set of sleds (machines) that
-// hold shares of a rack's secret. Each version of the quorum is an epoch, established by a
-// two-phase commit. The control plane sends a reconfigure request to one sled, the coordinator. The
-// coordinator deals the epoch (generates its secret and shares) and sends each member a prepare
-// request. Once all members have acknowledged, the control plane sends each of them a commit.
+// hold shares of a rack's secret. A threshold number of shares recovers the secret. Each version of
+// the quorum is an epoch with its own secret, established by a two-phase commit. The control plane
+// sends a reconfigure request to one sled, the coordinator. The coordinator deals the epoch
+// (generates its secret and shares) and sends each member a prepare request. Once all members have
+// acknowledged, the control plane sends each of them a commit.
+//
+// An epoch's configuration is its public part: the members, a digest of each share, and the earlier
+// epochs' secrets encrypted under the new one. A baseboard (part and serial number) identifies a
+// sled. Each sled has an exchange key pair, with which shares are encrypted in transit.
 //
 // A transition does no I/O and never modifies its receiver. It returns the next state, or the
 // receiver itself if the request repeats one that was already applied.
@@ -67,7 +72,7 @@ func (s *state) deal(random io.Reader, prior quorum.Secrets) (*state, error) {
 	if err != nil {
 		return nil, fmt.Errorf("deal epoch %d: %w", c.request.Epoch, err)
 	}
-	commitments, err := deal.Commitments.MarshalText()
+	commitments, err := deal.Commitments.MarshalText() // let each member verify its share
 	if err != nil {
 		return nil, fmt.Errorf("deal epoch %d: %w", c.request.Epoch, err)
 	}
@@ -117,8 +122,9 @@ func (s *state) prepare(r quorum.Prepare) (*state, error) {
 	case stored != nil && maps.Equal(keys, stored.keys):
 		return s, nil
 	case stored != nil && stored.committed:
-		// The keys are fixed at commit. An ack would lead the coordinator to send a share to a member
-		// whose new key this sled lacks, and this sled could never request that share.
+		// The keys are fixed at commit. If this sled acknowledged the request, the coordinator
+		// would send a share to a member whose new key this sled lacks, and this sled could never
+		// request that share.
 		return nil, errEpochConflict(c.Epoch)
 	}
 	next := s.cloneForRack(c.RackID)
@@ -239,7 +245,8 @@ func (s *state) checkCoordinating(rack string, epoch uint64) error {
 	return nil
 }
 
-// status reports on the coordinated epoch. p is the coordinator goroutine's latest progress.
+// status reports on the coordinated epoch. p is the latest progress of the goroutine that deals the
+// epoch and sends the prepare requests: which members have acknowledged or rejected them.
 //
 // While the coordinator is still collecting shares of the previous epoch, status returns Busy. That
 // is not reported as a failure, because a different coordinator would have to wait for the same
@@ -253,18 +260,18 @@ func (s *state) status(p *progress) (quorum.CoordinatorStatus, error) {
 	case c.config == nil:
 		return quorum.CoordinatorStatus{}, wire.Errorf(wire.Busy,
 			"epoch %d has no shares yet: the secret of epoch %d is still being recovered", c.request.Epoch, *c.request.LastCommittedEpoch)
-	case !c.active() && s.lastCommitted() != c.request.Epoch:
+	case !c.active() && s.lastCommitted() != c.request.Epoch: // not active: the members' shares were discarded
 		return quorum.CoordinatorStatus{}, wire.Errorf(wire.NotCoordinator, "epoch %d was superseded", c.request.Epoch)
-	case !c.active():
+	case !c.active(): // this sled has committed the epoch, so all members have acknowledged
 		return quorum.CoordinatorStatus{Config: *c.config, AckedPrepares: c.config.Baseboards()}, nil
 	default:
 		return quorum.CoordinatorStatus{Config: *c.config, AckedPrepares: append([]wire.Baseboard{}, p.acked...), Refusals: p.refusals}, nil
 	}
 }
 
-// cloneForRack returns a copy of s that belongs to rack. If the sled had no rack, its network state
-// is cleared: that config did not come from the new rack, which numbers its config generations from
-// the start.
+// cloneForRack returns a copy of s that belongs to rack. If the sled had no rack, its network
+// config, and any record of a config applied on probation (a trial), are cleared: they did not come
+// from the new rack, which numbers its config generations (versions) from the start.
 func (s *state) cloneForRack(rack string) *state {
 	next := s.clone()
 	if s.rackID == "" {

@@ -27,9 +27,10 @@ type store struct {
 	lock io.Closer
 }
 
-// openStore locks dir, creating it if necessary, and returns the state of the sled identified by
-// board. An unreadable state file is an error and is never replaced with empty state, because the
-// rack may need the key share in it to recover its secret.
+// openStore locks dir, creating it if necessary, and returns the state of the sled whose part and
+// serial number are board. An unreadable state file is an error and is never replaced with empty
+// state, because the file holds the sled's share of the rack's secret, which the rack may need to
+// recover that secret.
 func openStore(dir string, board wire.Baseboard, random io.Reader) (*store, *state, error) {
 	if err := makeDir(dir); err != nil {
 		return nil, nil, fmt.Errorf("create store directory: %w", err)
@@ -46,8 +47,8 @@ func openStore(dir string, board wire.Baseboard, random io.Reader) (*store, *sta
 	return st, s, nil
 }
 
-// loadOrCreate loads the state file. If there is none, it generates a key pair and saves a new
-// state.
+// loadOrCreate loads the state file. If there is none, it generates the key pair that encrypts
+// shares in transit, and saves a new state.
 func (st *store) loadOrCreate(board wire.Baseboard, random io.Reader) (*state, error) {
 	if err := os.Remove(filepath.Join(st.dir, stateFile+tempSuffix)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("remove leftover temporary state file: %w", err)

@@ -17,7 +17,8 @@ import (
 
 // fleetIndex serves the queries that span all hives (managed hosts), from memory. census holds a
 // compact summary of each hive's declaration (desired state), report (observed state) and labels.
-// Each index.Index reads the changes of one bucket and passes them to census.
+// Each index.Index reads the changes of one KV bucket and passes them to census. deps.Wanted is the
+// bucket of declarations, and deps.Reported that of reports.
 type fleetIndex struct {
 	deps                          Deps
 	census                        census.Census
@@ -25,13 +26,13 @@ type fleetIndex struct {
 }
 
 const (
-	// fleetMaxAge is the age of the index above which a reply is marked stale.
+	// fleetMaxAge is how long after the index was last up to date a reply is marked stale.
 	fleetMaxAge = 3 * time.Second
 	// fleetSyncTimeout is how long a query waits for the index to catch up before it uses older data.
 	fleetSyncTimeout = time.Second
-	// backgroundSyncHives is the largest fleet whose periodic reports are read in the background, so
-	// that the first query has little to catch up on. At higher write rates the index treats the bucket
-	// as busy and reads it only on demand.
+	// backgroundSyncHives is the largest fleet whose periodic reports are read in the background,
+	// so that the first query has little to catch up on. At a write rate well above that fleet's
+	// (Index.AtRest), the index treats the bucket as busy and reads it only on demand.
 	backgroundSyncHives = 20_000
 )
 
@@ -55,9 +56,9 @@ func newFleetIndex(deps Deps) *fleetIndex {
 	if deps.Labels != nil {
 		fi.labels = index.New(deps.Labels, func(r wire.Revision) {
 			if record, err := labelCodec.Decode(r.Value); err == nil {
-				fi.census.Label(r, record.Labels, true)
+				fi.census.Label(r, record.Labels, true) // true: the value is readable
 			} else {
-				fi.census.Label(r, nil, false) // corrupt or deleted
+				fi.census.Label(r, nil, false) // unreadable or deleted
 			}
 		})
 	}
@@ -92,6 +93,8 @@ func toCensusDeclaration(record []byte, needs needsCache) census.Declaration {
 	}
 	agents := make([]census.Agent, len(d.agents))
 	for i, a := range d.agents {
+		// Replaces is nonzero if the agent was created in place of a destroyed one of the same
+		// name.
 		agents[i] = census.Agent{Name: a.name, State: a.state, Config: wire.Config(a.config).Hash(), Replaces: a.replaces, Needs: needs.get(a.config)}
 	}
 	return census.DeclarationOf(agents)
@@ -114,9 +117,9 @@ func (fi *fleetIndex) withLabels(needed bool, others ...*index.Index) []*index.I
 	return others
 }
 
-// fleet implements the fleet op. It counts the hives (managed hosts) that are in sync with their
-// declaration (desired state), out of sync ("off" on the wire) or silent (without a recent report),
-// and lists one page of the hives that need attention.
+// fleet handles the request declare.fleet. It counts the hives that are in sync with their
+// declaration, out of sync ("off" on the wire) or silent (without a recent report), and lists one
+// page of the hives that need attention.
 func (fi *fleetIndex) fleet(ctx context.Context, r *spec.Request[wire.HiveQuery]) (any, error) {
 	q := r.Body
 	limit, limitErr := spec.CheckPage(wire.Page{Limit: cmp.Or(q.Limit, wire.FleetPageDefault)}, 1)
@@ -124,6 +127,7 @@ func (fi *fleetIndex) fleet(ctx context.Context, r *spec.Request[wire.HiveQuery]
 	if err := cmp.Or(limitErr, afterErr, checkSelect(q.Select)); err != nil {
 		return nil, err
 	}
+	// Lines and Bytes limit the number of hives and the size of the reply.
 	return fi.queryFleet(ctx, census.Page{Select: q.Select, After: after, Lines: limit, Bytes: fi.deps.Wanted.MaxValue()})
 }
 
@@ -133,12 +137,13 @@ func (fi *fleetIndex) fleet(ctx context.Context, r *spec.Request[wire.HiveQuery]
 // Hives are evaluated as of the time when the index was last current. Otherwise every hive would
 // appear silent whenever this replica (server process) cannot read the buckets.
 func (fi *fleetIndex) queryFleet(ctx context.Context, p census.Page) (wire.Fleet, error) {
+	// Allow half of the remaining time, but at most fleetSyncTimeout.
 	shortCtx, cancel := context.WithTimeout(ctx, deadlineShare(ctx, 2, fleetSyncTimeout))
 	defer cancel()
 	syncedAt, syncFailed := time.Now(), false
 	// Sync reports before declarations, so that no report refers to a revision that the index lacks.
 	for _, idx := range fi.withLabels(len(p.Select) > 0, fi.reports, fi.declarations) {
-		if asOf, _ := idx.AsOf(); !asOf.IsZero() {
+		if asOf, _ := idx.AsOf(); !asOf.IsZero() { // AsOf is when idx was last up to date; zero if never
 			_ = idx.Sync(shortCtx) // AsOf reports any failure below
 		} else if err := idx.Sync(ctx); err != nil {
 			return wire.Fleet{}, err

@@ -5,12 +5,13 @@ import (
 	"strconv"
 )
 
-// declarationReply is the reply of the set, create, apply, view and undo ops. It shows the desired
-// state of the agents (workloads) on one hive (host). It encodes as a [wire.Declaration], but
-// reuses the already encoded agents instead of marshalling them for each reply.
+// declarationReply is the reply to the set, create, apply, view and undo requests. It shows a
+// declaration, the desired state of the agents (workloads) on one hive (host). It encodes as a
+// [wire.Declaration], but reuses the already encoded agents instead of marshalling them for each
+// reply.
 type declarationReply struct {
 	hive        string
-	revision    uint64
+	revision    uint64 // of the declaration in its KV bucket
 	changed     bool   // the request changed the declaration, or would have in a dry run
 	extraFields []byte // JSON object whose fields are merged into the reply; nil for none
 	agents      []byte // JSON object; nil omits the field

@@ -11,9 +11,14 @@ import (
 // This file computes the changes that undo makes to a declaration, which is the desired state of
 // the agents (workloads) on one hive (host). The functions are pure; undo.go reads the revisions
 // and writes the result. The "target" is the revision named in the undo request.
+//
+// A document is one decoded revision. An agentDiff holds an agent's value before (from) and after
+// (to) a change; from is nil for an added agent, and to is nil for a removed one. An offline agent
+// is stopped but keeps its data, whereas a destroyed agent loses its data and stays in the
+// declaration.
 
 // agentHistory summarizes the changes to one agent after the target revision. The exported fields
-// appear in the details of an Overtaken error.
+// appear in the details of the Overtaken error that planUndo returns.
 type agentHistory struct {
 	Revision uint64 `json:"revision"` // revision of the latest change
 	By       string `json:"by"`       // user who made the latest change
@@ -47,7 +52,8 @@ func isDestroyed(a *agent) bool { return a != nil && a.state == wire.Destroyed }
 // wasRecreated reports whether to is a new agent that was created after from was destroyed. A
 // create over a destroyed agent raises the agent's replaces field to the current revision, which
 // makes the hive destroy the old agent first. Comparing states is not enough, because a single
-// revision can contain both the destroy and the create.
+// revision can contain both the destroy and the create. sameReplaces excludes a value that an older
+// Muster release merely copied from the previous revision.
 func wasRecreated(from, to *agent) bool {
 	return from != nil && to != nil && to.replaces > from.replaces && !sameReplaces(from, to)
 }
@@ -58,7 +64,7 @@ func wasRecreated(from, to *agent) bool {
 // that undo would give it.
 func planUndo(diffs []agentDiff, isRemoval bool, current *document, later agentHistories) ([]change, error) {
 	var changes []change
-	var first string
+	var firstConflict string
 	conflicts := agentHistories{}
 	for _, d := range diffs {
 		present := current.agent(d.name)
@@ -70,21 +76,23 @@ func planUndo(diffs []agentDiff, isRemoval bool, current *document, later agentH
 		switch {
 		case !changedLater:
 			changes = append(changes, change{agent: d.name, state: want.state, restoreTo: &want})
-		case present != nil && equalJSON(present.replyJSON, want.replyJSON): // already reverted
+		// The agent is already reverted. replyJSON is its value without the replaces field.
+		case present != nil && equalJSON(present.replyJSON, want.replyJSON):
 		case len(conflicts) < maxListedAgents:
 			conflicts[d.name] = history
-			first = cmp.Or(first, d.name)
+			firstConflict = cmp.Or(firstConflict, d.name)
 		}
 	}
 	if len(conflicts) > 0 {
 		return nil, wire.Errorf(wire.Overtaken, "agent %s was changed again in revision %d, so nothing was undone; undo only the other agents, or use set for this agent",
-			first, conflicts[first].Revision).With("agents", conflicts)
+			firstConflict, conflicts[firstConflict].Revision).With("agents", conflicts)
 	}
 	return changes, nil
 }
 
-// planRewind returns the changes that revert current to target, regardless of later changes. Agents
-// that were destroyed after the target revision are not reverted, and are returned in skipped.
+// planRewind returns the changes that turn current back into target, the declaration as of the
+// target revision, by reverting all later changes. Agents that were destroyed after the target
+// revision are not reverted, and are returned in skipped.
 func planRewind(target, current *document, later agentHistories) (changes []change, skipped []string, err error) {
 	for _, name := range slices.Sorted(maps.Keys(later)) {
 		if later[name].destroyed {

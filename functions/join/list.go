@@ -18,7 +18,9 @@ import (
 // maxLineBytes is an upper bound on the encoded size of one list entry.
 const maxLineBytes = 420
 
-// listRacks handles join.racks, which returns one page of the list of racks.
+// listRacks handles the request join.racks, which returns one page of the list of racks. A "line"
+// is one entry of a list. f.Racks is the KV bucket with one record per rack, and f.racks decodes
+// those records.
 func (f *function) listRacks(ctx context.Context, r *spec.Request[wire.Page]) (any, error) {
 	lines, next, err := readPage(ctx, f.Racks, 1, r.Body, func(ctx context.Context, rack string) (wire.RackLine, error) {
 		doc, err := f.racks.View(ctx, rack)
@@ -28,7 +30,7 @@ func (f *function) listRacks(ctx context.Context, r *spec.Request[wire.Page]) (a
 		if err != nil || !doc.Doc.Exists() {
 			return wire.RackLine{}, err
 		}
-		o := machine.Operation(doc.Doc)
+		o := machine.Operation(doc.Doc) // the ID and coarse status of the rack's joining the cluster
 		return wire.RackLine{Rack: rack, Status: o.Status, ID: o.ID}, nil
 	})
 	if err != nil {
@@ -84,19 +86,20 @@ func (f *function) fillRackNames(ctx context.Context, lines []wire.SledLine) err
 	return err
 }
 
-// readPage calls readLine concurrently for each key on the requested page of a bucket. It returns
-// the lines and the cursor of the next page, which is "" after the last page. keyParts is the
-// number of dot-separated parts in the bucket's keys.
-func readPage[L any](ctx context.Context, log store.Log, keyParts int, page wire.Page, readLine func(context.Context, string) (L, error)) ([]L, string, error) {
+// readPage calls readLine concurrently for each key on the requested page of a KV bucket. It
+// returns the lines and the cursor of the next page, which is "" after the last page. keyParts is
+// the number of dot-separated parts in the bucket's keys. The page is shortened to fit into one
+// NATS message. For a deleted key readLine returns the zero line, which the callers drop.
+func readPage[L any](ctx context.Context, bucket store.Log, keyParts int, page wire.Page, readLine func(context.Context, string) (L, error)) ([]L, string, error) {
 	limit, err := spec.CheckPage(page, keyParts)
 	if err != nil {
 		return nil, "", err
 	}
-	keys, err := log.Keys(ctx)
+	keys, err := bucket.Keys(ctx)
 	if err != nil {
 		return nil, "", err
 	}
-	keys, next := spec.CutPage(keys, page.After, min(limit, log.MaxValue()/maxLineBytes))
+	keys, next := spec.CutPage(keys, page.After, min(limit, bucket.MaxValue()/maxLineBytes))
 	lines, err := parallel.Map(ctx, keys, readLine)
 	return lines, next, err
 }

@@ -12,8 +12,9 @@ import (
 	"muster/wire"
 )
 
-// logChange logs the main fields that differ between two versions of a rack's record. It logs
-// nothing if none differ, and uses warning level if the rack has an error message.
+// logChange logs the main fields that differ between two versions of the record that tracks a rack
+// of sleds (servers) as it joins the cluster and changes afterwards. It logs nothing if none
+// differ, and uses warning level if the rack has an error message.
 func (f *function) logChange(rack string, before, after *machine.Record) {
 	var attrs []any
 	addIfChanged := func(name string, from, to any) {
@@ -21,13 +22,15 @@ func (f *function) logChange(rack string, before, after *machine.Record) {
 			attrs = append(attrs, name, to, "old_"+name, from)
 		}
 	}
+	// Shown is the state that users see. It is "" if the rack has no record.
 	addIfChanged("state", cmp.Or(before.Shown(), machine.Uninitialized), cmp.Or(after.Shown(), machine.Uninitialized))
-	addIfChanged("epoch", before.Epoch, after.Epoch)
-	addIfChanged("generation", before.InForce(), after.InForce())
-	addIfChanged("change", before.Doing(), after.Doing())
-	addIfChanged("written_generation", before.Written, after.Written)
-	addIfChanged("sealed", before.Sealed, after.Sealed)
+	addIfChanged("epoch", before.Epoch, after.Epoch)                  // version of the rack's membership
+	addIfChanged("generation", before.InForce(), after.InForce())     // version of the network config in effect
+	addIfChanged("change", before.Doing(), after.Doing())             // "kind:state" of a membership or network change
+	addIfChanged("written_generation", before.Written, after.Written) // last generation that every sled has stored
+	addIfChanged("sealed", before.Sealed, after.Sealed)               // the join was finalized and can no longer be corrected
 	addIfChanged("resetting", before.Resetting, after.Resetting)
+	// Log the outcome of a membership or network change that has just ended.
 	if c := after.LastChange; c != nil && (before.LastChange == nil || !before.LastChange.Time.Equal(c.Time)) {
 		attrs = append(attrs, "outcome", c.Outcome)
 	}
@@ -44,7 +47,7 @@ func (f *function) logChange(rack string, before, after *machine.Record) {
 // stateUnreadable is reported as the state of a rack whose record cannot be decoded.
 const stateUnreadable = "unreadable"
 
-// racksByState returns the gauge that counts racks by state.
+// racksByState returns the Prometheus gauge that counts racks by state.
 func (f *function) racksByState() spec.Gauge {
 	g := spec.Gauge{
 		Name: "muster_racks", Help: "Number of racks, by state.", Label: "state", Values: []string{stateUnreadable}, Count: f.countByState,

@@ -14,12 +14,13 @@ import (
 var errNotRenewal = errors.New("not a plain renewal")
 
 // announce creates, renews or ends the lease that makes an agent (a workload) on a hive (a managed
-// host) a backend of a service. The backend is named <hive>-<agent>.
+// host) a backend of a service. The backend is named <hive>-<agent>. A lease is a registration that
+// expires unless it is renewed, and its token proves who holds it.
 //
 // NATS permissions on the request subject authenticate the hive, so the lease token is derived from
-// the subject instead of being a secret. A restarted hive therefore has the same token. The token
-// is joined with a dot, which names cannot contain, so hive "a-b" with agent "c" and hive "a" with
-// agent "b-c" get different tokens although their backend names collide.
+// the names in the subject (r.IDs) instead of being a secret. A restarted hive therefore has the
+// same token. The token is joined with a dot, which names cannot contain, so hive "a-b" with agent
+// "c" and hive "a" with agent "b-c" get different tokens although their backend names collide.
 func (f *function) announce(ctx context.Context, r *runtime.Request[wire.Announce]) (any, error) {
 	hive, service, agent := r.IDs[0], r.IDs[1], r.IDs[2]
 	name, token := hive+"-"+agent, hive+"."+agent
@@ -35,6 +36,8 @@ func (f *function) announce(ctx context.Context, r *runtime.Request[wire.Announc
 	if err != nil {
 		return nil, err
 	}
+	// Check the in-memory copy of the service's record: are its backends defined by leases, rather
+	// than by another source such as DNS?
 	usesLeases := f.recordView(service).kind() == wire.SourceLeases
 	// Fast path: renewing an unchanged lease does not read the service record from NATS.
 	lease, err := f.updateLease(ctx, service, name, r.Origin, func(l *machine.Lease, expired bool) (bool, error) {
@@ -44,6 +47,7 @@ func (f *function) announce(ctx context.Context, r *runtime.Request[wire.Announc
 		return true, nil
 	})
 	if errors.Is(err, errNotRenewal) {
+		// Register in full. ClaimIfFree fails if a lease with another token holds the name.
 		lease, err = f.grant(ctx, service, name, r.Origin, wire.Register{Address: r.Body.Address, TTL: r.Body.TTL, Lease: token, Claim: wire.ClaimIfFree})
 	}
 	reply.ExpiresAt = lease.ExpiresAt

@@ -12,14 +12,17 @@ import (
 	"muster/wire"
 )
 
-// This file holds the request handlers that change services and leases. A service's record names
-// the source of its backends. For the source "leases", each backend registers under its own key,
-// <service>.<backend>, and must renew that lease before its TTL runs out. r.IDs holds the names
-// from the request subject, and a store.Origin identifies a request so that its retries are
-// idempotent.
+// This file holds the request handlers of service discovery that change services and leases. A
+// service's record (in f.records) names the source of its backends, such as DNS. For the source
+// "leases", each backend registers under its own key, <service>.<backend>, and must renew that
+// lease before its TTL runs out. A token (the field Lease) identifies the holder of a lease.
+//
+// f.leaseStore updates leases with compare-and-set, and f.leaseLog is raw access to their KV
+// bucket. r.IDs holds the names from the request subject. A store.Origin identifies a request, so
+// that a caller's retries are idempotent; the zero Origin opts out of that.
 
-// define sets the source of a service. A source with an unusable address is rejected unless the
-// service already has exactly that source.
+// define sets the source of a service. A source that can never yield a reachable backend, such as
+// one with the address 0.0.0.0, is rejected unless the service already has exactly that source.
 func (f *function) define(ctx context.Context, r *runtime.Request[wire.Source]) (any, error) {
 	source := r.Body
 	if err := machine.CheckSource(&source); err != nil {
@@ -45,8 +48,9 @@ func (f *function) setSource(doc *machine.Record, service string, s *wire.Source
 	if !doc.Define(s, now) {
 		return false
 	}
+	// Why is nil if the in-memory leases are current
 	if s.Leases != nil && f.staleness(wire.SourceLeases, now).Why == nil {
-		doc.Leased(toMachineItems(f.backends.Group(service)), now)
+		doc.Leased(toMachineItems(f.backends.Group(service)), now) // saves the service's leases as the answer
 	}
 	return true
 }
@@ -73,7 +77,7 @@ func (f *function) remove(ctx context.Context, r *runtime.Request[struct{}]) (an
 		return nil, err
 	}
 	for _, rev := range leases {
-		if redefined && machine.RegisteredAfter(rev.Value, removedRevision) { // Registered after the removal.
+		if redefined && machine.RegisteredAfter(rev.Value, removedRevision) { // The backend registered after the removal.
 			continue
 		}
 		if err := f.purgeLease(ctx, rev); err != nil {
@@ -84,7 +88,8 @@ func (f *function) remove(ctx context.Context, r *runtime.Request[struct{}]) (an
 }
 
 // purgeLease deletes the listed lease, even if it has been renewed since it was listed. If the key
-// holds a different token by now, that registration was acknowledged to its backend and is kept.
+// holds a different token by now, a backend has registered anew and has received a success reply,
+// so its lease is kept.
 func (f *function) purgeLease(ctx context.Context, listed store.Revision) error {
 	for rev := listed; ; {
 		removed, err := store.PurgeAt(ctx, f.leaseLog, rev.Key, rev.Revision)
@@ -138,7 +143,8 @@ func (f *function) listLeases(ctx context.Context, service string) ([]store.Revi
 	return leases, nil
 }
 
-// register validates the claim of a register request and grants the lease.
+// register validates the optional claim of a register request, which states whether the caller may
+// replace another holder of the backend's name, and grants the lease.
 func (f *function) register(ctx context.Context, r *runtime.Request[wire.Register]) (any, error) {
 	switch claim := r.Body.Claim; {
 	case claim == "":
@@ -187,7 +193,9 @@ func (f *function) grant(ctx context.Context, service, name string, from store.O
 		if currentToken != "" && expired || !l.Register(currentToken, newToken, r.Address, ttl, time.Now()) {
 			return false, l.ErrExpired(service, name, expired)
 		}
-		l.Under = recordRevision // A remove compares Under with the revision of its own write.
+		// Under is the service record's revision at registration. remove spares the lease if Under
+		// shows that it came after the removal.
+		l.Under = recordRevision
 		return true, nil
 	})
 	if err != nil {
@@ -251,6 +259,7 @@ func (f *function) ensureLeaseSource(ctx context.Context, service string) (uint6
 	return doc.Revision, err
 }
 
+// heartbeat renews a lease.
 func (f *function) heartbeat(ctx context.Context, r *runtime.Request[wire.Heartbeat]) (any, error) {
 	service, name := r.IDs[0], r.IDs[1]
 	if r.Body.Lease == "" {
@@ -264,6 +273,7 @@ func (f *function) heartbeat(ctx context.Context, r *runtime.Request[wire.Heartb
 	})
 }
 
+// deregister ends a lease.
 func (f *function) deregister(ctx context.Context, r *runtime.Request[wire.Heartbeat]) (any, error) {
 	service, name := r.IDs[0], r.IDs[1]
 	if r.Body.Lease == "" {
@@ -295,7 +305,9 @@ func (f *function) updateLease(ctx context.Context, service, name string, from s
 }
 
 // isExpired reports whether the lease at the given key and revision has expired, although the key
-// still exists. It returns false if that revision is not in this replica's memory.
+// still exists. It returns false if that revision is not in this process's in-memory copy of the
+// leases. latestProbe is the last of the periodic test writes that show that renewals can be
+// stored, so that an outage of NATS does not count towards expiry.
 func (f *function) isExpired(key string, revision uint64, now time.Time) bool {
 	l, ok := f.backends.Get(key)
 	return ok && f.latestProbe.Load().IsOver(toMachineItem(l), revision, now)

@@ -8,12 +8,14 @@ import (
 	"muster/wire"
 )
 
-// statusSummary defines the "services" section of `muster status` and of the web dashboard. It runs
-// in those commands, not in a replica, and gets its data by calling the listed operations.
+// statusSummary defines the "services" section of `muster status` and of the web dashboard. Those
+// programs call Look (summarize) in their own process. It gets its data by sending requests to the
+// service discovery operations listed in Ops. More is the command that lists all services.
 var statusSummary = &spec.Glance{Title: "services", More: "muster resolve services", Ops: []string{"services", "lookup"}, Look: summarize}
 
-// summarize pages through all services and adds a finding for each. For a stale service it also
-// calls lookup to report the reason and age, as long as the summary has space for more findings.
+// summarize pages through all services and adds a finding (a graded status entry) for each. For a
+// stale service it also calls lookup to report the reason and age, as long as the summary has space
+// for more findings.
 func summarize(ctx context.Context, call spec.AskOp) (s spec.Summary, err error) {
 	for after, more := "", true; more; {
 		var page wire.Services
@@ -34,7 +36,8 @@ func summarize(ctx context.Context, call spec.AskOp) (s spec.Summary, err error)
 }
 
 // findingFor grades one service. Only a service with a fresh, non-empty list of backends is healthy
-// (spec.Well). The field More is the command that shows details.
+// (spec.Well); any other is faulty (spec.Wrong). A service's source, such as DNS, supplies that
+// list. The field More is the command that shows details.
 func findingFor(line wire.ServiceLine) spec.Finding {
 	f := spec.Finding{Name: line.Service, State: line.Status, Grade: spec.Wrong, More: "muster resolve lookup " + line.Service}
 	switch {

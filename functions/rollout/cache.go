@@ -15,19 +15,22 @@ import (
 	"muster/wire"
 )
 
-// driverCache is the data that a replica keeps in memory while it drives rollouts. Most of it is a
-// compact copy of the declaration (desired state) and the last report (observed state) of every
-// hive (managed host). Each reconcile pass must observe all hives of its rollout, because any of
-// them may go out of sync at any time, and a status request for each would take seconds. The
+// driverCache is the data that a replica (Muster process) keeps in memory while it drives rollouts,
+// which change many hives (managed hosts) a few at a time. Most of it is a compact copy of two KV
+// buckets: the declaration (desired state; Deps.Wanted) and the last report (observed state;
+// Deps.Reported) of every hive. Each reconcile pass must observe all hives of its rollout, because
+// any of them may go out of sync at any time, and a status request for each would take seconds. The
 // buckets are not read until the cache is first used.
 type driverCache struct {
 	declared      *bucketCache[machine.Declared]
 	reported      *bucketCache[machine.Reported]
 	now           func() time.Time
-	blocks        sync.Map    // by rollout name: the []block of per-hive progress that was last read
-	errorLoggedAt sync.Map    // by rollout name: the time.Time when an error was last logged
-	superseded    sync.Map    // by name of a halted rollout: its last supersededResult
-	used          atomic.Bool // set on use; cleared once a minute by evictIdleCache
+	blocks        sync.Map // by rollout name: the []block of per-hive progress that was last read
+	errorLoggedAt sync.Map // by rollout name: the time.Time when an error was last logged
+	// superseded maps a halted rollout's name to the supersededResult of the last search for later
+	// rollouts that have taken over its hives.
+	superseded sync.Map
+	used       atomic.Bool // set on use; cleared once a minute by evictIdleCache
 }
 
 func newDriverCache(deps Deps) *driverCache {
@@ -55,21 +58,21 @@ func (f *function) evictIdleCache(ctx context.Context) {
 // the cache keeps loading in the background.
 const syncTimeout = 2 * time.Second
 
-// observe sets the time of pass l, and its observation (Sight) of each hive. The observations
-// reflect every write that completed before the call. Reports are synced before declarations, so
-// that no report refers to a declaration revision that is not cached yet.
-func (c *driverCache) observe(ctx context.Context, l *machine.Look) error {
+// observe sets the time of the reconcile pass, and its observation (Sight) of each hive. The
+// observations reflect every write that completed before the call. Reports are synced before
+// declarations, so that no report refers to a declaration revision that is not cached yet.
+func (c *driverCache) observe(ctx context.Context, pass *machine.Look) error {
 	c.used.Store(true)
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
-	now, agents := c.now(), l.Plan.Lens()
+	now, agents := c.now(), pass.Plan.Lens() // the agents (workloads) that the rollout changes
 	if err := cmp.Or(c.reported.Sync(ctx), c.declared.Sync(ctx)); err != nil {
 		return err
 	}
-	l.Now, l.Sights = machine.Millis(now.UnixMilli()), slices.Grow(l.Sights[:0], len(l.Hives))
-	for i := range l.Hives {
-		name := l.Hives[i].Name
-		l.Sights = append(l.Sights, agents.Observe(&l.Hives[i], c.declared.get(name), c.reported.get(name), now))
+	pass.Now, pass.Sights = machine.Millis(now.UnixMilli()), slices.Grow(pass.Sights[:0], len(pass.Hives))
+	for i := range pass.Hives {
+		name := pass.Hives[i].Name
+		pass.Sights = append(pass.Sights, agents.Observe(&pass.Hives[i], c.declared.get(name), c.reported.get(name), now))
 	}
 	return nil
 }

@@ -12,8 +12,9 @@ import (
 // maxLineSize is the maximum size in bytes of one rollout's entry in a reply to rollout.list.
 const maxLineSize = 160
 
-// list handles rollout.list, which returns one page of all rollouts in name order. The first page
-// also has a summary of all of them.
+// list handles the request rollout.list, which returns one page of all rollouts (gradual changes of
+// many hosts) in name order. A "line" is one rollout's entry. The first page also has a summary of
+// all rollouts.
 func (f *function) list(ctx context.Context, r *spec.Request[wire.Page]) (any, error) {
 	limit, err := spec.CheckPage(r.Body, 1)
 	if err != nil {
@@ -35,8 +36,9 @@ func (f *function) list(ctx context.Context, r *spec.Request[wire.Page]) (any, e
 	return page, nil
 }
 
-// listAll returns an entry for every rollout, in name order. A rollout with a corrupt record is
-// listed with an error and without a state, unless it has been cancelled.
+// listAll returns an entry for every rollout, in name order, from the in-memory catalog. A rollout
+// with a corrupt record is listed with an error. It has no state unless it has been cancelled,
+// which for a corrupt record is stored under a separate key.
 func (f *function) listAll(ctx context.Context) ([]wire.RolloutLine, error) {
 	all, err := f.catalog.find(ctx, func(catalogEntry) bool { return true })
 	if err != nil {
@@ -58,7 +60,8 @@ func (f *function) listAll(ctx context.Context) ([]wire.RolloutLine, error) {
 }
 
 // summaryOf counts rollouts by state, and lists the first few that have not ended. Those that need
-// an operator (halted or corrupt) come before those in progress.
+// an operator (halted or corrupt; grade Wrong) come before those in progress (UnderWay). Ended
+// rollouts have the grade Well.
 func summaryOf(lines []wire.RolloutLine) *wire.RolloutSummary {
 	s := &wire.RolloutSummary{Counts: map[string]int{}}
 	byGrade := map[spec.Grade][]wire.RolloutLine{}

@@ -13,20 +13,22 @@ import (
 	"muster/wire"
 )
 
-// This file executes the orders of a rollout's reconcile pass ([machine.Order]) as requests to the
-// declare function. That function owns the declaration (desired state) of each hive (managed host),
-// and the history of its revisions. Writes carry a request ID that is fixed for the rollout, so any
-// replica can safely repeat them.
+// This file executes the orders ([machine.Order]) of one reconcile pass ([machine.Look]) of a
+// rollout, which changes agents (workloads) on many hives (managed hosts). Each order concerns one
+// hive and becomes requests to the declare function. That NATS service owns the declaration
+// (desired state) of each hive, and the history of its revisions. Writes carry a request ID
+// (idempotency key) that is fixed for the rollout, such as ForthID for the change itself, so any
+// replica (Muster process) can safely repeat them.
 
 const (
 	maxConcurrentOrders = 128
-	orderStartWindow    = 500 * time.Millisecond // later orders wait for the next pass and its fresher observations
+	orderStartWindow    = 500 * time.Millisecond // orders not started by then wait for the next pass and its fresher observations
 	orderTimeout        = 3 * time.Second        // for all orders of a pass together
 	maxWriteAttempts    = 16                     // a write conflicts whenever another agent of the hive is changed
 )
 
-// declareSubjects lists the subjects of the declare function to which this function sends requests.
-// Its NATS permissions are derived from the list.
+// declareSubjects lists the subjects of the declare function to which the rollout function sends
+// requests. The rollout function's NATS permissions are derived from the list.
 func declareSubjects() []spec.Ask {
 	asks := []spec.Ask{{Function: wire.Declare, Subject: wire.Subject(wire.Declare, "list")}}
 	for _, op := range []string{"apply", "history", "undo"} {
@@ -35,9 +37,9 @@ func declareSubjects() []spec.Ask {
 	return asks
 }
 
-// executeOrders executes orders concurrently. It returns the results of the orders that completed,
-// even if it also returns an error.
-func (f *function) executeOrders(ctx context.Context, name string, l *machine.Look, orders []machine.Order) ([]machine.Answer, error) {
+// executeOrders concurrently executes orders for the named rollout. It returns the results
+// (answers) of the orders that completed, even if it also returns an error.
+func (f *function) executeOrders(ctx context.Context, name string, pass *machine.Look, orders []machine.Order) ([]machine.Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
 	defer cancel()
 	answers, start := make([]machine.Answer, len(orders)), time.Now()
@@ -47,8 +49,8 @@ func (f *function) executeOrders(ctx context.Context, name string, l *machine.Lo
 		}
 		o := orders[i]
 		e := execution{
-			request: f.Ask, declarations: f.Wanted, rolloutName: name, rollout: &l.Record,
-			hive: l.Hives[o.Hive], observedRevision: l.Sights[o.Hive].Revision,
+			request: f.Ask, declarations: f.Wanted, rolloutName: name, rollout: &pass.Record,
+			hive: pass.Hives[o.Hive], observedRevision: pass.Sights[o.Hive].Revision,
 		}
 		e.Order, e.At = o, e.hive.At
 		switch o.Verb {
@@ -66,6 +68,7 @@ func (f *function) executeOrders(ctx context.Context, name string, l *machine.Lo
 		}
 		return err
 	})
+	// Verb 0: the order failed or was not started
 	return slices.DeleteFunc(answers, func(a machine.Answer) bool { return a.Verb == 0 }), err
 }
 
@@ -74,8 +77,8 @@ func (f *function) executeOrders(ctx context.Context, name string, l *machine.Lo
 // revisions of the rollout's change and rollback, and Left is the reason to skip the hive.
 type execution struct {
 	machine.Answer
-	request          Ask
-	declarations     store.Log
+	request          Ask       // sends a request to the declare function
+	declarations     store.Log // the KV bucket of declarations
 	rolloutName      string
 	rollout          *machine.Record
 	hive             machine.Hive // stored progress; hive.Made is the revision that the rollout last wrote
@@ -83,7 +86,8 @@ type execution struct {
 }
 
 // permanentErrors maps the errors of the declare function that a retry cannot fix to the reason for
-// skipping the hive.
+// skipping the hive. Forgotten means that the history no longer reaches back far enough, and Full
+// that the declaration would become too large.
 var permanentErrors = map[wire.Code]machine.Reason{
 	wire.AgentDestroyed: machine.Destroyed, wire.CorruptRecord: machine.Unreadable, wire.HiveNotDeclared: machine.Removed,
 	wire.RevisionNotFound: machine.Forgotten, wire.TooLarge: machine.Full, wire.AgentNotDeclared: machine.Undeclared,
@@ -93,7 +97,7 @@ var permanentErrors = map[wire.Code]machine.Reason{
 // error unchanged.
 func (e *execution) skipIfPermanent(err error) error {
 	if reason, permanent := permanentErrors[codeOf(err)]; permanent {
-		e.Left, e.Refused = reason, true
+		e.Left, e.Refused = reason, true // Refused: the request was rejected permanently
 		return nil
 	}
 	return err
@@ -129,7 +133,7 @@ func (e *execution) readHistory(ctx context.Context) error {
 			if line.Revision <= alreadyRead {
 				return nil
 			}
-			e.rollout.Read(&e.Answer, line)
+			e.rollout.Read(&e.Answer, line) // records the rollout's own write, or another writer's change to its agents
 		}
 		if query.Before = page.Next; page.Next == 0 {
 			// The history ends before reaching alreadyRead, so another writer's change may have
@@ -148,6 +152,8 @@ func (e *execution) readHistory(ctx context.Context) error {
 func (e *execution) applyChange(ctx context.Context) error {
 	for attempt := range maxWriteAttempts {
 		if attempt > 0 || e.observedRevision > e.At {
+			// Stop if the history shows that the change is already written, or that the hive must
+			// be skipped.
 			if err := e.readHistory(ctx); err != nil || e.Forth != 0 || e.Left != "" {
 				return err
 			}
@@ -158,7 +164,7 @@ func (e *execution) applyChange(ctx context.Context) error {
 			e.At, e.Forth = reply.Revision, reply.Revision
 			return nil
 		case err == nil: // another writer made the same change after the hive was selected
-			e.Left = machine.Touched
+			e.Left = machine.Touched // skip the hive as changed by another writer
 			return nil
 		case code == wire.RequestIDReused: // another replica has written or cancelled the change
 			return e.readHistory(ctx)

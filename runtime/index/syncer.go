@@ -12,7 +12,8 @@ import (
 	"muster/wire"
 )
 
-// Tuning of a pass. A scan reads revisions in bulk through a temporary consumer.
+// Tuning of a pass, which is one catch-up with the KV bucket. A scan reads revisions in bulk
+// through a temporary consumer.
 const (
 	scanThreshold = 32 // up to this many revisions, single reads are faster than setting up a scan
 	parallelReads = 32 // concurrent requests when reading key by key
@@ -29,19 +30,24 @@ const (
 	countDelayPerKey = 300 * time.Microsecond
 )
 
-// syncer runs the catch-up passes of an [Index]. It tracks the last reported revision of every key
-// in a KV bucket, and picks the cheapest way to find the keys that have changed.
+// syncer runs the catch-up passes of an [Index]. To "report" a revision is to pass it to onChange.
+// The syncer tracks the last reported revision of every key in a KV bucket, and picks the cheapest
+// way to find the keys that have changed.
+//
+// An Extent is the state of the bucket's stream: its Last sequence, its numbers of Messages and
+// Subjects, and its Era. The era changes whenever the bucket may have been recreated or have lost
+// its newest revisions. "The leader" is the NATS server that leads that stream.
 type syncer struct {
-	log      store.Log
-	source   Source // nil if log does not implement Source
+	log      store.Log // the bucket
+	source   Source    // reads the bucket in sequence order; nil if log cannot, and every pass then reads every key
 	onChange func(wire.Revision)
 
 	keys       map[string]entry
-	era        Era         // the history of the bucket that position refers to
+	era        Era         // the era that position refers to
 	position   uint64      // every revision up to this sequence has been processed
 	round      uint32      // incremented for each read of all keys
 	eraRound   uint32      // the first round of this era; revision numbers from earlier rounds are not comparable
-	removed    uint64      // total messages removed from the stream when the key count last matched
+	removed    uint64      // total messages ever removed from the stream when the key count last matched
 	countedAt  time.Time   // when the keys were last counted
 	scanFailed atomic.Bool // the last scanChanges failed, as it always does for a NATS user without permission
 }
@@ -53,7 +59,8 @@ type entry struct {
 	round    uint32 // the last round that read the key
 }
 
-// sync runs one pass: it reports all changes and returns the position that it reached.
+// sync runs one pass: it reports all changes and returns the state of the stream up to which it has
+// caught up. The result's Asked field is when the pass began to read that state.
 func (s *syncer) sync(ctx context.Context) (Extent, error) {
 	if s.source == nil {
 		start := time.Now()
@@ -61,7 +68,7 @@ func (s *syncer) sync(ctx context.Context) (Extent, error) {
 		s.eraRound = s.round
 		return Extent{Asked: start}, s.readByKey(ctx)
 	}
-	e, err := s.source.Extent(ctx, false)
+	e, err := s.source.Extent(ctx, false) // false: without counting the keys
 	if err != nil {
 		return e, err
 	}
@@ -100,6 +107,7 @@ func (s *syncer) readAll(ctx context.Context, e Extent) error {
 	if err := s.readRemaining(ctx, e); err != nil {
 		return err
 	}
+	// If the scan missed a known key, that key may have been purged.
 	for _, seen := range s.keys {
 		if seen.round != s.round {
 			return s.readByKey(ctx)
@@ -193,7 +201,7 @@ func (s *syncer) remove(key string) {
 // checkKeyCount compares the server's key count with the local count, and reconciles the keys by
 // name if the counts differ.
 func (s *syncer) checkKeyCount(ctx context.Context) error {
-	e, err := s.source.Extent(ctx, true)
+	e, err := s.source.Extent(ctx, true) // true: also count the keys
 	if err == nil && e.Keys != len(s.keys) {
 		err = s.readByKey(ctx)
 	}

@@ -19,9 +19,13 @@ import (
 	"muster/wire"
 )
 
-// This file implements store.Log on a Bucket: reads from the stream leader, and compare-and-set
-// writes. For buckets whose revisions become events, each write is coordinated with k.events, which
-// ensures that the events stream will copy the new revision.
+// This file implements store.Log, the interface through which package store reads and writes
+// records, on a Bucket: reads from the stream leader, and compare-and-set writes.
+//
+// The events stream sources some buckets, so that each of their revisions becomes an event. It
+// copies only sequences above the last one that it copied. A bucket is "aligned" if its next write
+// gets such a sequence, which may not hold after the bucket was recreated. k.events is given the
+// result of each read and write, and holds back writes until the bucket is aligned.
 
 // fullLogInterval limits how often a full JetStream store is logged, since every write fails then.
 const fullLogInterval = 10 * time.Second
@@ -30,7 +34,9 @@ const fullLogInterval = 10 * time.Second
 func (k *Bucket) Last(ctx context.Context, key string) (store.Revision, error) {
 	req := server.Get{LastFor: wire.KeySubject(k.spec.Name, key)}
 	r, err := k.get(ctx, req)
-	if err == nil && k.events.ReplaceRollup(ctx, r) { // r was a purge that blocked the events stream
+	// An older server cannot copy a purge marker to the events stream. ReplaceRollup rewrites such
+	// a marker and then returns true.
+	if err == nil && k.events.ReplaceRollup(ctx, r) {
 		r, err = k.get(ctx, req)
 	}
 	if err == nil {
@@ -68,7 +74,7 @@ func (k *Bucket) get(ctx context.Context, req server.Get) (store.Revision, error
 	if err != nil {
 		return store.Revision{}, k.requestError(err, subject, start)
 	}
-	if err := k.checkLeader(); err != nil {
+	if err := k.checkLeader(); err != nil { // a leader without a majority may have replied with old data
 		return store.Revision{}, err
 	}
 	var reply server.Got
@@ -90,13 +96,13 @@ func (k *Bucket) get(ctx context.Context, req server.Get) (store.Revision, error
 			return store.Revision{}, fmt.Errorf("decode headers of revision %d: %w", m.Seq, err)
 		}
 		r.Header = h
-		r.Marker, r.Purge = wire.Marked(h)
+		r.Marker, r.Purge = wire.Marked(h) // whether it is a delete marker, and whether a purge
 	}
 	return r, nil
 }
 
-// Write stores all entries atomically and returns the revision of the last one. It implements
-// [store.Log].
+// Write stores all entries atomically and returns the revision of the last one. The write fails
+// unless each entry's key is at the revision Follows. It implements [store.Log].
 func (k *Bucket) Write(ctx context.Context, entries []store.Entry) (uint64, error) {
 	if err := k.Usable(); err != nil { // fail before waiting
 		return 0, err
@@ -193,6 +199,7 @@ func (k *Bucket) message(e store.Entry) *nats.Msg {
 		h = nats.Header{}
 	}
 	h[jetstream.ExpectedLastSubjSeqHeader] = []string{strconv.FormatUint(e.Follows, 10)}
+	// Set an ID if revisions become events, and the bucket or the events stream is replicated.
 	if k.spec.EventType != "" && (k.state.Load().replicas > 1 || k.account.eventsReplicated.Load()) {
 		setMsgID(h)
 	}
@@ -205,10 +212,10 @@ func (k *Bucket) message(e store.Entry) *nats.Msg {
 	return &nats.Msg{Subject: wire.KeySubject(k.spec.Name, e.Key), Header: h, Data: e.Value}
 }
 
-// setMsgID sets Nats-Msg-Id on a revision that becomes an event. The bucket does not need the ID,
-// but the events stream uses it to drop the revisions that it copies a second time after a leader
-// change. Unreplicated streams have no leader changes, so message omits the ID there, where it
-// would cost a tenth of the write rate.
+// setMsgID sets Nats-Msg-Id on a revision that becomes an event, from its CloudEvents ID if it has
+// one. The bucket does not need the ID, but the events stream uses it to drop the revisions that it
+// copies a second time after a leader change. Unreplicated streams have no leader changes, so
+// Bucket.message omits the ID there, where it would cost a tenth of the write rate.
 func setMsgID(h nats.Header) {
 	if id := h[wire.HeaderCEID]; id != nil {
 		h[jetstream.MsgIDHeader] = id
@@ -234,7 +241,7 @@ func (k *Bucket) writeError(err error, subject string, size int, start time.Time
 				return overloadError{err}
 			}
 			return k.requestError(err, subject, start) // not stored; the store retries
-		case server.Unfit:
+		case server.Unfit: // the stream lacks a required feature
 			return k.errUnsupported(api.Description).Because(err)
 		case server.Outdated:
 			return wire.Errorf(wire.Unavailable, "the NATS server is too old, Muster needs %s or newer: %s", server.Needed, api.Description).
@@ -247,23 +254,25 @@ func (k *Bucket) writeError(err error, subject string, size int, start time.Time
 			}
 			return wire.Errorf(wire.Unavailable, "JetStream has no storage left for the change: %s", api.Description).
 				With("reason", wire.JetStreamUnavailable).Because(err)
-		case server.Unlisted:
+		case server.Unlisted: // an unexpected rejection
 		}
 		return fmt.Errorf("write to %s: %w", subject, wire.AsError(err))
 	}
+	// These errors, and a denied publish (Refused), prove that nothing was stored.
 	switch {
 	case errors.Is(err, nats.ErrNoResponders), errors.Is(err, nats.ErrMaxPayload), errors.Is(err, nats.ErrConnectionClosed),
 		errors.Is(err, nats.ErrConnectionReconnecting), errors.Is(err, nats.ErrReconnectBufExceeded), k.account.link.Refused(subject, start):
 		return k.requestError(err, subject, start)
 	}
-	k.Look()
+	k.Look() // poll the bucket's state now
 	return fmt.Errorf("%w: %w", store.ErrUnsure, err)
 }
 
 // tooManyRequests is JetStream's status for a full inbound queue and for too many open batches.
 const tooManyRequests = 429
 
-// overloadError marks such a rejection, so that the store retries and finally replies Busy.
+// overloadError marks a tooManyRequests rejection, so that the store retries and finally replies
+// with the error code Busy.
 type overloadError struct{ error }
 
 func (overloadError) Overloaded() {}
@@ -276,8 +285,8 @@ func (k *Bucket) errUnsupported(detail string) *wire.Error {
 		With("reason", wire.BucketMissing)
 }
 
-// Keys returns the bucket's record keys in sorted order, including keys with a delete marker. It
-// implements [store.Log].
+// Keys returns the bucket's keys in sorted order, including keys with a delete marker but not those
+// of idempotency records. It implements [store.Log].
 func (k *Bucket) Keys(ctx context.Context) ([]string, error) {
 	if err := k.Usable(); err != nil {
 		return nil, err
@@ -297,7 +306,7 @@ func (k *Bucket) Keys(ctx context.Context) ([]string, error) {
 			With("outcome", wire.NotApplied).Because(err)
 	}
 	if err != nil {
-		return nil, k.errExhausted(err, wire.APIStreamInfo(k.stream), start)
+		return nil, k.errExhausted(err, wire.APIStreamInfo(k.stream), start) // Busy under overload, otherwise Unavailable
 	}
 	keys := make([]string, 0, len(info.State.Subjects))
 	for subject := range info.State.Subjects {

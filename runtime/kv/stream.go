@@ -14,9 +14,10 @@ import (
 	"muster/wire"
 )
 
-// Stream is this process's handle on one of Muster's streams other than KV buckets: the events
-// stream and the trigger queues. It polls the stream and never changes the settings of an existing
-// one.
+// Stream is this process's handle on one of Muster's streams other than KV buckets. Those are the
+// events stream, which sources KV buckets so that each revision becomes an event, and the queues of
+// triggers (asynchronous requests). Stream polls the stream and never changes the settings of an
+// existing one.
 //
 // A missing stream is created, even if it existed before. Unlike an empty bucket, an empty queue
 // does not misrepresent any state, and the events stream refills from its source buckets.
@@ -32,7 +33,7 @@ type streamState struct {
 	condition                        // err, which is nil if the stream is usable, and any unexpected settings
 	created      time.Time           // zero until the stream has been found
 	sources      events.SourceStatus // as of the last successful poll
-	inconclusive bool                // the poll timed out, and that was tolerated
+	inconclusive bool                // the poll timed out, but the stream still counts as usable
 	messages     uint64
 
 	clustered bool // the stream has other replicas that could become its leader
@@ -70,6 +71,8 @@ func (s *Stream) Messages() uint64 { return s.state.Load().messages }
 func (s *Stream) monitor() {
 	s.state.Tend(s.account.link.Closing, s.poll, func(old, current *streamState) time.Duration {
 		s.account.logChange("stream", s.spec.Name, old.condition, current.condition)
+		// If sources stay stalled and the stream has other replicas, Supervise makes its leader
+		// step down.
 		sourcesRunning := s.tracker.Supervise(current.sources, current.err == nil && current.clustered)
 		switch {
 		case current.err != nil && current.err.Details["reason"] == wire.PermissionDenied:
@@ -98,7 +101,8 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 		if recreating {
 			s.account.link.AwaitRemoval() // the server may still be deleting the old stream's files
 		}
-		// Reset stops throttling writers. Any earlier, and they could overwrite revisions during the
+		// Writers wait until the stream has copied a revision before they overwrite it, and Reset
+		// ends that waiting. Called any earlier, it would let them overwrite revisions during the
 		// wait above, before the new stream has copied them.
 		s.tracker.Reset()
 		if bucket := s.ensureSources(ctx, !recreating); bucket != "" {
@@ -113,6 +117,7 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 		if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another process created it concurrently
 			got, err = s.account.link.JS.Stream(ctx, s.spec.Name)
 		}
+		// Refused reports whether the server has denied a publish to the subject since start.
 		if err != nil && s.account.link.Refused(wire.APIStreamCreate(s.spec.Name), start) {
 			state.err = wire.Errorf(wire.Unavailable, "stream %s is missing, and this process is not permitted to create it", s.spec.Name).
 				With("reason", wire.PermissionDenied).Because(err)
@@ -121,7 +126,7 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 	}
 	switch {
 	case err == nil:
-	// A single timeout does not prove an outage, and under overload neither do several.
+	// A single timeout does not prove an outage, and under overload (Delay > 0) neither do several.
 	case errors.Is(err, context.DeadlineExceeded) && old.err == nil && (!old.inconclusive || s.account.link.Delay() > 0):
 		state.inconclusive = true
 		return state
@@ -137,8 +142,9 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 			state.err = wireErr
 			return state
 		}
-		state.err = server.Refuses("stream "+s.spec.Name, err)
-		if api := server.APIError(err); api != nil && api.ErrorCode == server.CodeOverlap { // name the stream that has the subjects
+		state.err = server.Refuses("stream "+s.spec.Name, err) // an Unavailable error that quotes JetStream
+		// If another stream has these subjects, name that stream in the error.
+		if api := server.APIError(err); api != nil && api.ErrorCode == server.CodeOverlap {
 			if overlap, err := s.account.link.Captures(ctx, want.Subjects); err == nil && overlap != "" {
 				state.err.Message = overlap
 			}

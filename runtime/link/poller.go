@@ -32,9 +32,9 @@ func (t *Tended[S]) Store(s *S) { t.state.Store(s) }
 // Look requests an immediate poll. It does not block.
 func (t *Tended[S]) Look() { syncx.Signal(t.wake) }
 
-// minAlignedPause is the shortest pause that is rounded down to a common tick, so that an idle
-// process wakes up less often. Shorter pauses are retry delays after an error and must not be
-// shortened.
+// minAlignedPause is the shortest pause that pulse.InStep shortens to end on a 250 ms tick shared
+// by all timers, so that an idle process wakes up less often. Shorter pauses are retry delays after
+// an error and must not be shortened.
 const minAlignedPause = 500 * time.Millisecond
 
 // Tend polls until ctx is done. poll returns the new state, given the previous one. After each

@@ -7,13 +7,13 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// leaderLease is how long a stream leader is certain to be the only leader after its last contact
-// with a majority. Followers start an election after at least 4 s of silence; one second of that is
-// reserved for messages in transit.
+// leaderLease is how long a JetStream stream leader is certain to be the only leader after its last
+// contact with a majority. Followers start an election after at least 4 s of silence; one second of
+// that is reserved for messages in transit.
 //
-// The check is needed because a partitioned leader keeps replying as the leader, with stale data,
-// for up to 20 s. A short window remains: when the partition heals, the old leader is in contact
-// with its peers just before it learns of the new leader.
+// Readers must check the lease with [SoleUntil], because a partitioned leader keeps replying as the
+// leader, with stale data, for up to 20 s. A short window remains: when the partition heals, the
+// old leader is in contact with its peers just before it learns of the new leader.
 const leaderLease = 3 * time.Second
 
 // SoleUntil returns the time until which the server that reported c is certain to be the stream's
@@ -33,7 +33,7 @@ func SoleUntil(c *jetstream.ClusterInfo, requested time.Time) time.Time {
 	slices.Sort(idle)
 	needed := (len(c.Replicas) + 1) / 2 // followers that form a majority together with the leader
 	if len(idle) < needed {
-		return requested
+		return requested // no majority, so the lease has already ended
 	}
 	return requested.Add(leaderLease - idle[needed-1])
 }

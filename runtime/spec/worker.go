@@ -20,7 +20,7 @@ import (
 type Worker struct {
 	Bucket  BucketSpec
 	Durable string     // name of the durable consumer
-	Wake    BucketSpec // optional: a change in this bucket wakes all waiting items immediately
+	Wake    BucketSpec // optional: a change in this bucket ends the [Progress.Wait] of all items
 	// Heard, if not nil, is called on every replica with each revision in the Wake bucket. It must
 	// not block.
 	Heard func(wire.Revision)
@@ -38,10 +38,11 @@ type Attempt struct {
 	// Revision identifies the item. A newer revision of the same key is a separate item, which may
 	// go to another replica.
 	Revision uint64
-	// N counts the steps since the item was delivered or last woken.
+	// N is the number of earlier steps since the item was delivered, or was last woken through
+	// [Worker.Wake].
 	N int
 	// Age is the time since the item was delivered, excluding any time for which this replica was
-	// stalled.
+	// stalled, for example suspended.
 	Age time.Duration
 	// Trace is the revision's W3C traceparent, for the step to copy to the next revision. It is ""
 	// if tracing is off.
@@ -56,7 +57,7 @@ type Progress struct {
 	// Did names the stage that the step completed, from a small fixed set. It becomes the name of a
 	// trace span. If it is "", no span is recorded.
 	Did string
-	// Wait, if not 0, is the delay until the next step.
+	// Wait, if not 0, is the delay until the next step. If it is 0, the item is finished.
 	Wait time.Duration
 	// Release returns the item to JetStream for the duration of Wait, so that the item is not
 	// delayed if this replica dies. A released item cannot be woken, and its [Attempt] counters

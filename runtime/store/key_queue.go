@@ -7,12 +7,14 @@ import (
 	"muster/runtime/backoff"
 )
 
-// maxGroup limits the number of changes in one write. Each change can add an idempotency record,
-// and the NATS server accepts at most 1,000 messages in an atomic batch.
+// maxGroup limits the number of changes in one write. Each change can add an idempotency record
+// (the stored outcome of a request, for its retries), and the NATS server accepts at most 1,000
+// messages in an atomic batch.
 const maxGroup = 400
 
-// keyQueue holds the queued changes (waiters) of one key. They are committed in groups, one write
-// per group and one group at a time. The queue exists only while it has work.
+// keyQueue holds the queued changes (waiters) to the document under one key of a KV bucket. They
+// are committed in groups, one compare-and-set write per group and one group at a time. A conflict
+// is a write that failed that comparison. The queue exists only while it has work.
 type keyQueue[D any] struct {
 	mu      sync.Mutex
 	waiting []*waiter[D]
@@ -65,9 +67,10 @@ func (s *Store[D]) continueQueue(key string, q *keyQueue[D], retry []*waiter[D])
 }
 
 // recordConflict records a conflict and reports whether writes have stopped completing, as on a
-// cluster without quorum. dependency is the newest revision that the write expected, over all of
-// its keys, and found is the revision that the server reported, or 0. A new dependency or a nonzero
-// found proves that another write completed. That counts as contention, however long it lasts.
+// cluster without quorum, for longer than retryBudget. dependency is the newest revision that the
+// write expected, over the document's key and any keys written with it. found is the actual
+// revision that the server reported, or 0. A new dependency or a nonzero found proves that another
+// write completed. That counts as contention, however long it lasts.
 func (q *keyQueue[D]) recordConflict(dependency, found uint64) bool {
 	if q.conflictSince.IsZero() || q.conflictRevision != dependency || found != 0 {
 		q.conflictRevision, q.conflictSince = dependency, time.Now()
@@ -97,7 +100,7 @@ func splitGroup[D any](waiting []*waiter[D]) (group, rest []*waiter[D]) {
 			return group, append(rest, waiting[i:]...)
 		case len(group) > 0 && w.origin.By != group[0].origin.By:
 			rest = append(rest, w)
-		case w.markGrouped():
+		case w.markGrouped(): // false if the caller has stopped waiting
 			group = append(group, w)
 		}
 	}

@@ -61,9 +61,9 @@ type Codec[D any] struct {
 // returned to the caller unchanged.
 type Change[D any] func(doc D, rev uint64) (changed bool, err error)
 
-// Origin describes the request behind a change. It is used to recognize retries and to fill in the
-// headers of the event that is published for the new revision. A trigger is a request that arrives
-// through a stream and has no caller waiting for a reply.
+// Origin describes the request behind a change. It is used to recognize a caller's retries and to
+// fill in the headers of the new revision, which becomes an event if [Config.EventType] is set. A
+// trigger is a request that arrives through a stream and has no caller waiting for a reply.
 type Origin struct {
 	RequestID string // Muster-Request-Id header, or derived from a trigger's source and id; may be empty
 	MemoKey   string // key of the idempotency record; empty for a request without an id
@@ -125,12 +125,14 @@ func (c Config) withDefaults() Config {
 
 // Store holds documents of type D in one bucket. It is safe for concurrent use.
 type Store[D any] struct {
-	log      Log
-	codec    Codec[D]
-	cfg      Config
-	cache    *docCache[D]
-	batcher  *batcher
-	followed Followed // log, if its revisions feed the events stream; otherwise nil
+	log     Log // the bucket
+	codec   Codec[D]
+	cfg     Config
+	cache   *docCache[D]
+	batcher *batcher // combines writes to different keys
+	// followed is log if a stream copies its revisions as events, so that writes must not outrun
+	// that stream. Otherwise it is nil.
+	followed Followed
 
 	mu         sync.Mutex
 	queues     map[string]*keyQueue[D] // queued updates, by key
@@ -204,9 +206,10 @@ func (s *Store[D]) UpdateAlone(ctx context.Context, key string, origin Origin, d
 	})
 }
 
-// submit queues w and arranges for it to be abandoned when its context ends.
+// submit queues w, a pending change, and arranges for it to fail with a timeout (abandon) when its
+// context ends.
 func (s *Store[D]) submit(key string, w *waiter[D]) {
-	if !Awaited(w.ctx) {
+	if !Awaited(w.ctx) { // the caller has already stopped waiting
 		w.abandon()
 		return
 	}

@@ -20,7 +20,7 @@ import (
 const (
 	maxDeliveries = 20     // a trigger is dead-lettered after this many failed deliveries
 	maxConcurrent = 512    // concurrent triggers per function and replica; requests have their own limit
-	pullers       = 2      // they split maxConcurrent, so that one is busy while the other refills
+	pullers       = 2      // pull loops; they split maxConcurrent, so that one is busy while the other refills
 	maxAckPending = 20_000 // unacknowledged triggers across all replicas, including those awaiting a retry
 )
 
@@ -32,9 +32,10 @@ var retryAfter = []time.Duration{time.Second, 2 * time.Second, 5 * time.Second, 
 // without it the observed gap between two attempts could be shorter than retryAfter.
 const retryPad = 50 * time.Millisecond
 
-// Triggers consumes the triggers of one function (service) on this replica. A trigger is an
-// asynchronous request in a JetStream work queue, and it runs through the same handler as a normal
-// request. The outcome determines what happens to the message:
+// Triggers consumes the triggers of one function (NATS service) on this replica (Muster process). A
+// trigger is an asynchronous request in a JetStream work queue, and it runs through the same
+// handler as a normal request. A trigger that cannot succeed is dead-lettered: moved to the stream
+// MUSTER_DEAD. The outcome determines what happens to the message:
 //
 //	success                                 ack, after the change is stored
 //	retryable error, deliveries left        nak with a delay
@@ -101,7 +102,8 @@ func New(fn *spec.Function, a *kv.Account, log *slog.Logger, counts *Counts, ser
 	return t
 }
 
-// Look requests an immediate check of the JetStream consumer.
+// Look requests an immediate poll of the JetStream consumer's state. It does not wait for the
+// result.
 func (t *Triggers) Look() { t.consumer.Look() }
 
 // Rest pauses (true) or resumes (false) the fetching of triggers on this replica.
@@ -126,7 +128,7 @@ func (t *Triggers) Run(ctx context.Context, scanUnroutable bool) {
 		p = queue.NewPuller(t.link, t.consumer, maxConcurrent/pullers, func(m *queue.Message) { t.handle(p, m) })
 		all.Go(func() { p.Run(ctx) })
 	}
-	all.Go(func() { t.consumer.Tend(ctx) })
+	all.Go(func() { t.consumer.Tend(ctx) }) // polls the consumer, and recreates it if it is missing
 	all.Wait()
 	t.requeueUnsent()
 }
@@ -141,7 +143,7 @@ func (t *Triggers) Wait() {
 // sendHeartbeats periodically sends in-progress acks for long-running deliveries, which prevents
 // their redelivery. It also retries unsent dead letters. It runs until Wait returns.
 func (t *Triggers) sendHeartbeats() {
-	tick := time.NewTicker(queue.SignOf)
+	tick := time.NewTicker(queue.SignOf) // the heartbeat interval
 	defer tick.Stop()
 	for {
 		select {
@@ -151,13 +153,13 @@ func (t *Triggers) sendHeartbeats() {
 			t.mu.Lock()
 			var longRunning []*Delivery
 			for d := range t.active {
-				if now.Sub(d.Sent) > queue.SignOf/2 {
+				if now.Sub(d.Sent) > queue.SignOf/2 { // Sent is when the message was received
 					longRunning = append(longRunning, d)
 				}
 			}
 			t.mu.Unlock()
 			for _, d := range longRunning {
-				d.Alive()
+				d.Alive() // sends the in-progress ack
 			}
 			t.retryUnsent(retryBatchSize)
 		}
@@ -168,7 +170,9 @@ func (t *Triggers) sendHeartbeats() {
 func (t *Triggers) handle(p *queue.Puller, m *queue.Message) {
 	d := &Delivery{Message: m, triggers: t, puller: p}
 	t.mu.Lock()
-	// A trigger that is in unsent was redelivered because heartbeats were late. It has already failed.
+	// Ignore the message if it is in unsent: it has already failed, and was redelivered because
+	// heartbeats were late. Also ignore it if it arrived so late that the server may have
+	// redelivered it to another replica (Held is false).
 	awaitsDeadLetter := t.unsent.byID[d.id()] != nil
 	if awaitsDeadLetter || !d.Held() {
 		t.mu.Unlock()
@@ -192,6 +196,8 @@ func (t *Triggers) handle(p *queue.Puller, m *queue.Message) {
 	}
 	in.Arrived = m.Sent
 	if d.Count > maxDeliveries { // checked last, because a decoding error is the more useful reason
+		// Delay this dead letter, so that another replica that has the real cause can publish
+		// first.
 		d.deadLetterLater(wire.Errorf(wire.Internal, "delivered %d times, and no replica finished processing it", maxDeliveries))
 		return
 	}
@@ -200,7 +206,7 @@ func (t *Triggers) handle(p *queue.Puller, m *queue.Message) {
 
 // Succeed acknowledges the trigger. Call it only after the trigger's change is stored.
 func (d *Delivery) Succeed() {
-	d.Done()
+	d.Done() // ack
 	d.triggers.counts.Applied.Add(1)
 	d.finish()
 }
@@ -218,7 +224,7 @@ func (d *Delivery) Fail(e *wire.Error) {
 
 // requeue returns the trigger to the queue for redelivery after the retry delay.
 func (d *Delivery) requeue() {
-	d.Again(retryAfter[min(max(d.Count, 1), len(retryAfter))-1] + retryPad)
+	d.Again(retryAfter[min(max(d.Count, 1), len(retryAfter))-1] + retryPad) // nak
 	d.finish()
 }
 

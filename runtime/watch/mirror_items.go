@@ -10,10 +10,11 @@ import (
 
 // This file stores the contents of a Mirror, the in-memory copy of a KV bucket. Each key is an
 // Item. Keys that share their first dot-separated token form a group, which is a sorted,
-// copy-on-write slice, so that readers normally need no lock.
+// copy-on-write slice, so that readers normally need no lock. m.merged returns that slice.
 //
-// The mirror reads the bucket in numbered rounds. Each round delivers a snapshot (the last revision
-// of every key) and then live updates.
+// The mirror reads the bucket in numbered rounds, each with a new consumer. Each round delivers a
+// snapshot (the last revision of every key) and then live updates. A revision with Marker set is a
+// delete marker, and yields an Item with Gone set.
 
 // apply processes one revision that was received in the given round. stored is when the revision
 // was written, on the local clock.
@@ -23,7 +24,7 @@ import (
 // replace the mirror's contents, even where they are older.
 func (m *Mirror[T]) apply(r wire.Revision, round uint64, stored time.Time, live bool) {
 	for name := range strings.SplitSeq(r.Key, ".") {
-		if !wire.ValidName(name) { // not a user's key: written by Muster itself, or by hand
+		if !wire.ValidName(name) { // an internal key, or one written by hand: it goes to onInternal, not into a group
 			switch {
 			case m.onInternal == nil:
 			case live:
@@ -114,7 +115,8 @@ func byKey[T any](i Item[T], key string) int { return strings.Compare(i.Key, key
 
 // refresh reports whether the mirror already holds revision r, and if so marks the item as seen in
 // this round. An item that was received live keeps its Stored time. Any other item takes the
-// earlier of the two estimates, so that rereading the bucket never makes an item look newer.
+// earlier of its Stored time and stored, both estimates, so that rereading the bucket never makes
+// an item look newer.
 func (m *Mirror[T]) refresh(group string, r wire.Revision, round uint64, stored time.Time) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

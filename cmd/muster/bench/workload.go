@@ -14,7 +14,8 @@ import (
 	"muster/wire"
 )
 
-// workload is one row ("line") of the results table: a request that concurrent callers repeat.
+// workload is one row ("line") of the results table of `muster bench`: a request that concurrent
+// callers repeat. Each workload is measured in several timed rounds.
 type workload struct {
 	name    string
 	callers int
@@ -61,18 +62,18 @@ func (b *benchmark) measure(ctx context.Context, w workload, duration time.Durat
 	var extended atomic.Bool          // the round ran past its planned end
 	var firstErr atomic.Pointer[error]
 	var wg sync.WaitGroup
-	begin := time.Now().Add(min(warmUp, duration))
-	end := begin.Add(duration)
+	measureFrom := time.Now().Add(min(warmUp, duration))
+	measureUntil := measureFrom.Add(duration)
 	latencies := make([][]time.Duration, w.callers)
 	for i := range w.callers {
 		wg.Go(func() {
 			for n := 0; ctx.Err() == nil; n++ {
 				if w.pace > 0 {
 					// Stagger the callers evenly over the interval.
-					time.Sleep(time.Until(begin.Add(w.pace*time.Duration(i)/time.Duration(w.callers) + time.Duration(n)*w.pace)))
+					time.Sleep(time.Until(measureFrom.Add(w.pace*time.Duration(i)/time.Duration(w.callers) + time.Duration(n)*w.pace)))
 				}
 				sent := time.Now()
-				if sent.After(end) {
+				if sent.After(measureUntil) {
 					if finished.Load() > 0 {
 						return
 					}
@@ -83,7 +84,7 @@ func (b *benchmark) measure(ctx context.Context, w workload, duration time.Durat
 					failed.Add(1)
 					firstErr.CompareAndSwap(nil, &err)
 				}
-				if sent.After(begin) {
+				if sent.After(measureFrom) {
 					finished.Add(1)
 					if err == nil {
 						latencies[i] = append(latencies[i], time.Since(sent))
@@ -98,7 +99,7 @@ func (b *benchmark) measure(ctx context.Context, w workload, duration time.Durat
 	}
 	s.latencies = append(s.latencies, slices.Concat(latencies...)...)
 	if extended.Load() {
-		duration = time.Since(begin)
+		duration = time.Since(measureFrom)
 	}
 	s.measured += duration
 	s.failed += int(failed.Load())
@@ -121,7 +122,7 @@ func (b *benchmark) report(workloads []workload) error {
 			continue
 		}
 		compared := ""
-		if w.compare != nil && b.Only == "" {
+		if w.compare != nil && b.Only == "" { // the --only flag selects some workloads, and disables the ratios
 			compared = w.compare()
 		}
 		fmt.Fprintf(table, "%s\t%d\t%.0f\t%v\t%v\t%d\t%s\n", w.name, w.callers, s.rate(),
@@ -141,7 +142,8 @@ func (s *sample) quantile(q float64) time.Duration {
 	return s.latencies[int(q*float64(len(s.latencies)-1))]
 }
 
-// request sends a request on the caller's connection, and converts an error reply into an error.
+// request sends a request on one of the NATS connections that the callers share, chosen by the
+// caller's index. It converts an error reply into an error.
 func (b *benchmark) request(caller int, subject string, body []byte) (*nats.Msg, error) {
 	reply, err := b.conns[caller%numConns].Request(subject, body, 10*time.Second)
 	if err != nil {

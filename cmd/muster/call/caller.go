@@ -20,19 +20,21 @@ import (
 	"muster/wire"
 )
 
-// retryHint is appended to the timeout error of a request that may change state.
+// retryHint is the timeoutHint of a request that may change state.
 const retryHint = "; the change may or may not have been applied: retry with the same --id"
 
-// caller sends the NATS requests of one command. It connects on first use, so that mistakes in the
-// arguments are reported even when no server is reachable. Its errors carry an exit code; see
-// [cli.Exit].
+// caller sends the NATS requests of one command to Muster's functions (its NATS micro services),
+// each of which has a set of ops (operations). It connects on first use, so that mistakes in the
+// arguments are reported even when no NATS server is reachable. Its errors carry an exit code; see
+// [cli.Exit]. cli.Refused is the code for a rejected request, and cli.Fault for an unexpected
+// error.
 type caller struct {
 	timeout     time.Duration
 	requestID   string          // idempotency key from --id, or ""
 	timeoutHint string          // appended to the error when a request times out
 	connect     func() error    // connects on the first call; later calls return the same result
 	nc          *nats.Conn      // nil until connect succeeds
-	denied      context.Context // cancelled when the server reports a permissions violation
+	denied      context.Context // cancelled when the NATS server reports a permissions violation
 }
 
 // newCaller validates the values of --timeout and --id, and returns a caller that has not connected
@@ -47,8 +49,8 @@ func newCaller(connFlags connection.Flags, timeout time.Duration, id *string) (*
 	denied, cancelOnDenial := connection.Refusable(context.Background())
 	c := &caller{timeout: timeout, requestID: *cmp.Or(id, new(string)), denied: denied}
 	c.connect = sync.OnceValue(func() (err error) {
-		// Disable the reconnect buffer, so that a request that has timed out is not sent after a
-		// reconnect.
+		// DialToAsk connects for request-reply only, without JetStream. Disable the reconnect
+		// buffer, so that a request that has timed out is not sent after a reconnect.
 		if c.nc, err = connFlags.DialToAsk(nats.Name("muster call"), nats.Timeout(2*time.Second), nats.ReconnectBufSize(-1), cancelOnDenial); err != nil {
 			return connection.DialFailed(err)
 		}
@@ -69,7 +71,7 @@ func (c *caller) send(ctx context.Context, subject string, body []byte) (respons
 	if err := checkSubject(subject); err != nil {
 		return nil, cli.Exit(cli.Refused, err)
 	}
-	// Wait one second past the request's deadline, so that the server's own timeout error can
+	// Wait one second past the request's deadline, so that the function's own timeout error can
 	// arrive.
 	ctx, cancel := context.WithTimeout(ctx, c.timeout+time.Second)
 	defer cancel()
@@ -130,7 +132,7 @@ func (c *caller) request(ctx context.Context, subject string, body, reply any) e
 
 // reportUnsent handles err, a failure to build the request body, and returns the command's error.
 // If the body was rejected as invalid, it also prints an InvalidRequest reply on out, so that
-// scripts see the same JSON as for a rejection by the server.
+// scripts see the same JSON as for a rejection by the function.
 func (c *caller) reportUnsent(ctx context.Context, out io.Writer, err error) error {
 	if ctx.Err() != nil {
 		return cli.Exit(cli.Interrupted, errors.New("interrupted; nothing was sent"))

@@ -21,6 +21,10 @@ import (
 // This file checks the configs of agents (workloads) before they are sent. A hive (host) passes
 // each config either to the built-in process runner, `muster hive --run`, or to a hook, which is a
 // shell command supplied by the operator. The client cannot tell which of the two a hive uses.
+//
+// A plan is the change that `muster apply` makes to one hive. Its body.Agents holds every agent in
+// the input files, and its Agents holds only those that would change. A feature is an optional
+// config capability that a hive lists in its status if its Muster release supports it.
 
 // warning describes a probable mistake in a config. It is not an error, because a hook may accept
 // any config.
@@ -48,9 +52,9 @@ func lint(config, previous wire.Config) *warning {
 	return nil
 }
 
-// preflight sets the plan's warnings, and blocks the plan if the hive's release is too old for a
-// new config. current and next are the hive's agents before and after the change. preflight
-// requests the hive's status only if the result depends on it.
+// preflight sets the plan's warnings. It sets p.blocked, which makes apply skip the hive, if the
+// hive lacks a feature that a new config needs. current and next are the hive's agents before and
+// after the change. preflight requests the hive's status only if the result depends on it.
 func (p *plan) preflight(ctx context.Context, client *caller, current, next map[string]wire.Agent) {
 	p.warnings, p.blocked = map[string]*warning{}, nil
 	warnsOnUnchanged := false
@@ -81,9 +85,10 @@ func (p *plan) preflight(ctx context.Context, client *caller, current, next map[
 func hiveStatus(ctx context.Context, client *caller, hive string) (status wire.HiveStatus, hasReported bool, err error) {
 	err = client.request(ctx, wire.Subject(wire.Declare, "status", hive), nil, &status)
 	if !hasCode(err, wire.HiveNotDeclared) {
-		return status, status.AgeMS != nil, err
+		return status, status.AgeMS != nil, err // AgeMS, the age of the last report, is nil if there is none
 	}
-	// A hive can report before it is declared. The error's details then contain its features.
+	// A hive can report before any desired state is stored for it. The error's details then contain
+	// its features.
 	features, hasReported := client.errorBody(err).Details["features"].([]any)
 	for _, f := range features {
 		status.Features = append(status.Features, fmt.Sprint(f))
@@ -99,8 +104,8 @@ func checkFeatures(changed map[string]wire.AgentChange, current map[string]wire.
 		if next.State == wire.Destroyed || next.Config == current[name].Config {
 			continue
 		}
-		var running wire.Config // the config that the hive is known to run; its features count as supported
-		if a := status.Agents[name]; a.InSync && a.Wanted == wire.Up {
+		var running wire.Config                                        // the config that the hive is known to run; its features count as supported
+		if a := status.Agents[name]; a.InSync && a.Wanted == wire.Up { // Wanted is the desired state
 			running = current[name].Config
 		}
 		if missing := agentconfig.Missing(next.Config, running, status.Features); len(missing) > 0 {
@@ -122,7 +127,7 @@ func printWarnings(out io.Writer, fleet manifest.Fleet, plans []*plan) {
 			if p.body.Agents[name].Patch != "" {
 				parent = ".patch."
 			}
-			location := fleet[p.Hive].Place(map[string]any{"field": "agents." + name + parent + w.field})
+			location := fleet[p.Hive].Place(map[string]any{"field": "agents." + name + parent + w.field}) // "file:line"
 			line := fmt.Sprintf("%s: agent %s: %s", location, name, w.text)
 			if !seen[line] && len(seen) < maxShown {
 				fmt.Fprintln(out, "muster: warning:", screen.Safe(line))

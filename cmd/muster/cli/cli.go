@@ -46,7 +46,7 @@ var brokenPipes = make(chan os.Signal, 1)
 func Run(ctx context.Context, grammar any, args []string, std Streams, options ...kong.Option) int {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	out := &stdoutWriter{Writer: std.Out, cancel: cancel}
+	out := &stdoutWriter{Writer: std.Out, cancel: cancel} // a failed write cancels ctx, except in a daemon
 	std.Out, std.Err = out, redactingWriter{std.Err}
 	helpExitCode := -1 // set when kong tries to exit after --help or --version
 	var logOptions logFlags
@@ -58,8 +58,8 @@ func Run(ctx context.Context, grammar any, args []string, std Streams, options .
 		return reportError(err, std)
 	}
 	args = cmdline.Normalize(parser.Model.Node, args)
-	namesFolded := func(cmd *kong.Node) bool { return cmd.Name == args[0] && cmd.Tag.Has(Folded) }
-	if len(args) == 0 || len(args) == 1 && slices.ContainsFunc(parser.Model.Children, namesFolded) {
+	isNamedAndFolded := func(cmd *kong.Node) bool { return cmd.Name == args[0] && cmd.Tag.Has(Folded) }
+	if len(args) == 0 || len(args) == 1 && slices.ContainsFunc(parser.Model.Children, isNamedAndFolded) {
 		args = append(slices.Clone(args), "--help")
 	}
 	parsed, err := parser.Parse(args)
@@ -73,6 +73,7 @@ func Run(ctx context.Context, grammar any, args []string, std Streams, options .
 		fmt.Fprintf(std.Err, "muster: %s\nSee: %s --help\n", usageText(err), commandPath(err))
 		return Usage
 	}
+	// Warn about string flags that were given with an empty value.
 	for _, p := range parsed.Path {
 		if f := p.Flag; f != nil && f.Target.Kind() == reflect.String && f.Target.Len() == 0 {
 			fmt.Fprintf(std.Err, "muster: --%s is empty and is ignored; check for an unset shell variable\n", f.Name)
@@ -119,7 +120,7 @@ func printHelp(o kong.HelpOptions, ctx *kong.Context) error {
 	if ctx.Selected() == nil {
 		for _, cmd := range ctx.Model.Children {
 			if cmd.Tag.Has(Folded) {
-				cmd.Children = nil
+				cmd.Children = nil // omit the subcommands from the top-level help
 			}
 			if cmd.DefaultCmd != nil { // kong would list only the named subcommands
 				cmd.DefaultCmd.Name, cmd.DefaultCmd.Help, cmd.DefaultCmd.Hidden = "", cmd.Help, false

@@ -45,8 +45,8 @@ type release struct {
 	text    string // printed by --version
 }
 
-// packaged is the version of the OS package that this binary was built for, or "". deploy/pack sets
-// it by name with the linker's -X flag.
+// packaged is the version of the OS package that this binary was built for, or "". The packaging
+// tool in deploy/pack sets this variable by name, with the linker's -X flag.
 var packaged string
 
 // currentRelease returns the release of the running binary.

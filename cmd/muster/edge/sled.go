@@ -51,19 +51,21 @@ func (c sledFlags) baseboard() (wire.Baseboard, error) {
 	return b, nil
 }
 
-// sledRun is the command `muster sled`, the daemon that runs on each sled. When the rack starts the
-// sled, the daemon launches the sled's agent (its management software) with --on-start. It then
-// applies each generation (version) of the rack's network config with --on-network.
+// sledRun is the command `muster sled`, the daemon that runs on each sled. When the control plane
+// sends the sled a start request, as it does while the rack joins the cluster, the daemon launches
+// the sled's agent (its management software) with --on-start. It then applies each generation
+// (version) of the rack's network config with --on-network. A trial config is one that is rolled
+// back unless an operator confirms it in time.
 type sledRun struct {
 	connection.Flags
 	sledFlags
-	OnStart   string  `placeholder:"CMD" help:"Shell command that starts the sled's agent. It gets MUSTER_SLED_ID, MUSTER_SUBNET and MUSTER_RACK_ID in its environment. It runs when the rack starts the sled, and again each time this program starts. If it fails, the start fails and is retried."`
-	OnNetwork string  `placeholder:"CMD" help:"Shell command that applies a network config. It gets the JSON on standard input, the generation in MUSTER_GENERATION, and the variables of --on-start. It runs for each generation, and to roll back an unconfirmed trial config. If it fails, the config counts as not written and the command is retried."`
-	OnLeave   string  `placeholder:"CMD" help:"Shell command to run when the sled has left its rack, because it was removed or the rack was reset. It gets the variables that --on-start got. If it fails it is retried, and the sled cannot start in another rack until it succeeds."`
-	Slot      *int    `placeholder:"N" help:"Position of this sled in its rack, for rack files that select sleds by slot."`
-	Hive      *string `placeholder:"HIVE" help:"Also run the hive with this name, with its store in DIR/hive and the flags of muster hive. Once the sled has started, the hive has the labels rack, part and serial."`
-	hiveFlags
-	HTTP cli.Address `name:"http" placeholder:"ADDR" help:"Address for /livez, /readyz and /metrics (default: disabled)."`
+	OnStart   string      `placeholder:"CMD" help:"Shell command that starts the sled's agent. It gets MUSTER_SLED_ID, MUSTER_SUBNET and MUSTER_RACK_ID in its environment. It runs when the rack starts the sled, and again each time this program starts. If it fails, the start fails and is retried."`
+	OnNetwork string      `placeholder:"CMD" help:"Shell command that applies a network config. It gets the JSON on standard input, the generation in MUSTER_GENERATION, and the variables of --on-start. It runs for each generation, and to roll back an unconfirmed trial config. If it fails, the config counts as not written and the command is retried."`
+	OnLeave   string      `placeholder:"CMD" help:"Shell command to run when the sled has left its rack, because it was removed or the rack was reset. It gets the variables that --on-start got. If it fails it is retried, and the sled cannot start in another rack until it succeeds."`
+	Slot      *int        `placeholder:"N" help:"Position of this sled in its rack, for rack files that select sleds by slot."`
+	Hive      *string     `placeholder:"HIVE" help:"Also run the hive with this name, with its store in DIR/hive and the flags of muster hive. Once the sled has started, the hive has the labels rack, part and serial."`
+	hiveFlags             // the flags of `muster hive`, for --hive
+	HTTP      cli.Address `name:"http" placeholder:"ADDR" help:"Address for /livez, /readyz and /metrics (default: disabled)."`
 }
 
 // Daemon marks the command as a long-running service. See [cli.Daemon].
@@ -102,7 +104,7 @@ func (c sledRun) Run(ctx context.Context, std cli.Streams) (err error) {
 	}
 	defer stopHive()
 	if c.HTTP != "" {
-		fns := []runtime.Function{s.Function()}
+		fns := []runtime.Function{s.Function()} // the sled's NATS micro service
 		h, err := listenHTTP(c.HTTP, reg, std.Out, func(ctx context.Context) []runtime.Check {
 			return append(bus.Checks(ctx, fns), hiveChecks(ctx)...)
 		})
@@ -123,7 +125,7 @@ func (c sledRun) validateFlags() error {
 	case c.Hive == nil && c.anySet():
 		return cli.Exit(cli.Usage, errors.New("hive flags such as --run need --hive NAME"))
 	}
-	return c.validate(c.Store)
+	return c.validate(c.Store) // checks the hiveFlags
 }
 
 // startHive starts the hive (the daemon that runs workloads on a host) if --hive is set. It returns
@@ -174,9 +176,9 @@ func (c sledRun) startHive(ctx context.Context, log *slog.Logger, std cli.Stream
 // sledCloseTimeout limits how long the sled commands wait for a NATS connection to close.
 const sledCloseTimeout = 2 * time.Second
 
-// sledUnlock is the command `muster sled unlock`. It recovers the rack's secret as a test. It
-// prints the fingerprints of the secrets of the current epoch (membership version) and of earlier
-// ones.
+// sledUnlock is the command `muster sled unlock`. It recovers the rack's secret as a test. Each
+// epoch (version of the trust quorum's membership) has its own secret, which also decrypts
+// ("opens") those of earlier epochs. The command prints the fingerprints of all of them.
 type sledUnlock struct {
 	connection.Flags
 	sledFlags
@@ -202,7 +204,7 @@ func (c sledUnlock) Run(ctx context.Context, std cli.Streams) (err error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return cli.Exit(cli.Usage, fmt.Errorf("--store contains no sled state; pass the directory that muster sled uses: %w", err))
-	case errors.Is(err, sled.ErrNotCommitted):
+	case errors.Is(err, sled.ErrNotCommitted): // this sled has no share of a committed (fully established) epoch
 		return cli.Exit(cli.Conflict, err)
 	case err != nil && unlockCtx.Err() != nil:
 		return cli.Exit(cli.Unavailable, err)
@@ -211,7 +213,7 @@ func (c sledUnlock) Run(ctx context.Context, std cli.Streams) (err error) {
 	}
 	fmt.Fprintf(std.Out, "unlocked rack=%s epoch=%d shares=%d of %d fingerprint=%s\n",
 		u.RackID, u.Epoch, len(u.From), u.Members, u.Fingerprint)
-	for _, b := range u.From {
+	for _, b := range u.From { // the sleds whose shares were used
 		fmt.Fprintf(std.Out, "share of %v\n", b)
 	}
 	for _, p := range u.Prior {

@@ -17,17 +17,18 @@ import (
 	"muster/wire"
 )
 
-// survey is the data that one status poll collects from JetStream and from the replicas, the
-// processes that serve Muster's functions (its NATS services). The sections for NATS servers,
-// replicas, dead letters and storage are all computed from it.
+// survey is the data that one poll of the status poller, [Eye], collects from JetStream and from
+// the replicas, the processes that serve Muster's functions (its NATS services). The status
+// summary's sections for NATS servers, replicas, dead letters (asynchronous requests that failed
+// permanently) and storage are all computed from it.
 type survey struct {
 	functions []functionReplicas // the ping replies for each function
 	pingErr   error
 	reports   []replicaReport // sorted by replica ID
 
-	// deadInfo describes the dead-letter stream, the only stream that the NATS roles operator and
-	// reader may inspect directly. Its cluster info also shows the state of the NATS servers when
-	// no replica sends a report.
+	// deadInfo describes the dead-letter stream, the only stream that NATS users with Muster's
+	// "operator" or "reader" role may inspect directly. Its cluster info also shows the state of
+	// the NATS servers when no replica sends a report.
 	deadInfo *jetstream.StreamInfo
 	deadErr  error
 }
@@ -43,8 +44,10 @@ type replicaReport struct {
 // health reports to be requested or served. The replica itself may be healthy.
 var errReportUnsupported = errors.New("a NATS user predates this release: run muster perms again, reload the servers and restart the replicas")
 
-// takeSurvey pings every function and then requests a health report from each replica that replied.
-// It fetches the dead-letter stream's info concurrently.
+// takeSurvey pings every function and then requests a health report from each replica that replied
+// and is new enough to serve one. It fetches the dead-letter stream's info concurrently. Each
+// request goes through e.attempt, which adds a timeout and turns a permission denial into
+// errNotPermitted.
 func (e *Eye) takeSurvey(ctx context.Context) *survey {
 	s := &survey{functions: make([]functionReplicas, len(e.functionNames))}
 	var requests sync.WaitGroup
@@ -101,7 +104,7 @@ func (e *Eye) fetchDeadStreamInfo(ctx context.Context) (info *jetstream.StreamIn
 }
 
 // streams returns the stream states from all reports, and that of the dead-letter stream. A stream
-// appears once for each observer.
+// appears once for each process that inspected it.
 func (s *survey) streams() (all []health.Stream) {
 	for _, r := range s.reports {
 		all = append(all, r.Streams...)
@@ -120,6 +123,7 @@ func (s *survey) pendingUpgrade() string {
 		return ""
 	case len(s.reports) > 0:
 		return errReportUnsupported.Error()
+	// fn.older counts the replicas of older releases.
 	case slices.ContainsFunc(s.functions, func(fn functionReplicas) bool { return len(fn.older) > 0 }):
 		return "the replicas predate this release: upgrade them"
 	}

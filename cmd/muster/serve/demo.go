@@ -25,8 +25,9 @@ type demoFleet struct {
 	running sync.WaitGroup
 }
 
-// start connects to NATS and calls run in a new goroutine, which ends when ctx does. name
-// identifies the machine in logs and in the connection's name.
+// start connects to NATS and calls run in a new goroutine, passing it the connection as a
+// runtime.Bus. run must return when ctx ends. name identifies the machine in logs and in the
+// connection's name.
 func (d *demoFleet) start(ctx context.Context, name string, run func(context.Context, *runtime.Bus, *slog.Logger) error) error {
 	log := d.log.With("demo", name)
 	bus, err := runtime.Connect(runtime.Options{Name: "muster " + name, Version: cli.Release(), Dial: runtime.URL(d.url), Log: log})

@@ -1,5 +1,6 @@
-// Package status implements `muster status`, which prints the status summary from package glance as
-// text or JSON. Start with [Command.Run].
+// Package status implements `muster status`, which prints a summary of the health of Muster and its
+// fleet as text or JSON. Package glance builds the summary (a glance.Picture); each call of Look on
+// its poller (a glance.Eye) fetches a new one. Start with [Command.Run].
 package status
 
 import (
@@ -36,6 +37,8 @@ func (Command) Help() string {
 
 // Run polls once and prints the summary, or polls until ctx ends if --watch is set.
 func (c Command) Run(ctx context.Context, std cli.Streams) error {
+	// With --watch, Open keeps retrying if NATS is unreachable. Each of Muster's NATS services
+	// (functions.Values) may add a section to the summary.
 	poller, err := glance.Open(c.DialToAsk, "muster status", functions.Values(), c.Watch)
 	if err != nil {
 		return connection.DialFailed(err)
@@ -67,7 +70,7 @@ func (c Command) print(out io.Writer, p glance.Picture) error {
 		}
 		text = string(b) + "\n"
 	} else if c.Watch {
-		text = "--- " + glance.Clock(p.At) + "\n" + text
+		text = "--- " + glance.Clock(p.At) + "\n" + text // the time of day of the poll
 	}
 	_, err := io.WriteString(out, text)
 	return err
@@ -86,7 +89,7 @@ func (c Command) watch(ctx context.Context, poller *glance.Eye, out io.Writer) (
 		case !p.Same(printed):
 			printed, err = p, c.print(out, p)
 		}
-		ctxtime.Sleep(ctx, glance.Every)
+		ctxtime.Sleep(ctx, glance.Every) // the poll interval
 	}
 	return err
 }

@@ -1,5 +1,6 @@
-// Package watch implements `muster watch`, which shows changes to a rack, a hive (a managed host),
-// a service or a rollout as they happen. Start with [Command].
+// Package watch implements `muster watch`, which shows changes as they happen: to a rack of servers
+// that is joining the cluster, to a hive (a managed host) and its agents (workloads), to the
+// backends of a service, or to a rollout (a gradual change of many hives). Start with [Command].
 //
 // The rack, hive and rollout commands request the status whenever the object's key in a NATS KV
 // bucket changes. They also poll, because a KV watch can stop delivering updates without an error.
@@ -38,9 +39,10 @@ func validateName(kind, name string) error {
 	return cli.Exit(cli.Usage, fmt.Errorf("the %s's name must match %s", kind, wire.NamePattern))
 }
 
-// watchKey connects to NATS and watches a key in the background. It calls onUpdate with the key's
-// current revision, after each change, and when the key becomes unreadable. stop ends the watch,
-// waits for onUpdate to return and closes the connection.
+// watchKey connects to NATS and watches a key in the background. It calls onUpdate with an
+// observation of the key (a runtime.Sight) at the start, after each change, and when the key
+// becomes unreadable. bus is the connection. stop ends the watch, waits for onUpdate to return and
+// closes the connection.
 func watchKey(ctx context.Context, c connection.Flags, bucket, key string, onUpdate func(runtime.Sight)) (bus *runtime.Bus, stop func(), err error) {
 	bus, err = runtime.Connect(runtime.Options{Name: "muster watch", Dial: c.Dial, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {

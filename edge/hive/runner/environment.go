@@ -23,9 +23,10 @@ var unitVariables = []string{
 	"INVOCATION_ID", "JOURNAL_STREAM", "LOG_NAMESPACE", "MEMORY_PRESSURE_WATCH", "MEMORY_PRESSURE_WRITE",
 }
 
-// environment returns an agent's environment, sorted by name. It starts with inherited, minus the
-// NATS and systemd variables. Entries in added override those, and the config's "env" overrides
-// both. The variable that identifies the agent's processes is removed; only the runner may set it.
+// environment returns the environment of the agent whose parsed config is p, sorted by name. It
+// merges inherited and added, in that order, minus the NATS and systemd variables. The config's
+// "env" overrides both. The variable that identifies the agent's processes is removed; only the
+// runner (this package's process supervisor) may set it.
 func (p program) environment(inherited []string, added ...string) []string {
 	all := map[string]string{}
 	for _, v := range slices.Concat(inherited, added) {

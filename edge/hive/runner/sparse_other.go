@@ -4,8 +4,9 @@ package runner
 
 import "os"
 
-// These stubs for the sparse-file support in sparse_linux.go let the package build on other
-// systems. They are never used, because Open returns ErrUnsupported there.
+// These stubs let the package build on systems other than Linux. They replace sparse_linux.go,
+// which frees disk space by punching holes into files. They are never used, because the package's
+// constructor, Open, returns ErrUnsupported on those systems.
 
 const seekData, seekHole = -1, -1
 

@@ -11,7 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file wraps the system calls that exist only on Linux. process_other.go has their stubs.
+// This file wraps the system calls that exist only on Linux. process_other.go has their stubs. An
+// ID identifies a process even if its pid is later reused.
 
 // waitOnPidfd blocks until the process exits or ctx is done. It waits in Go's network poller, so it
 // occupies no thread, and it works for processes that are not children of the caller. It returns
@@ -26,6 +27,8 @@ func (id ID) waitOnPidfd(ctx context.Context) {
 	defer context.AfterFunc(ctx, func() { _ = f.Close() })()
 	if c, err := f.SyscallConn(); err == nil {
 		_ = c.Read(func(uintptr) bool {
+			// Stat fails once the process is gone. ErrHidden means that /proc hides a process that
+			// may still be running, so keep waiting.
 			_, err := id.Stat()
 			return err != nil && !errors.Is(err, ErrHidden)
 		})
@@ -74,7 +77,7 @@ func readTag(pid int) uint64 {
 		_, line, _ := strings.Cut(string(text), "Max file locks")
 		_, _ = fmt.Sscan(line, &limit.Cur) // "unlimited" leaves 0
 	}
-	if limit.Cur/tagBase != 1 { // an ordinary limit, or RLIM_INFINITY
+	if limit.Cur/tagBase != 1 { // tags lie in [tagBase, 2*tagBase); this is an ordinary limit, or RLIM_INFINITY
 		return 0
 	}
 	return limit.Cur

@@ -15,9 +15,11 @@ import (
 	"muster/wire"
 )
 
-// report is the cached form of the latest report (observed state) of a hive, a managed host.
+// report is the form in which the Census, the in-memory index of the fleet, caches the latest
+// report of a hive (a managed host). A report gives the observed state of the hive's agents
+// (workloads). An agent is out of sync if that state differs from the desired one.
 type report struct {
-	storedAt        int64             // when the report was stored, in Unix ns
+	storedAt        int64             // when the report was stored in NATS, in Unix ns
 	hash            uint64            // see contentHash
 	appliedRevision uint64            // revision of the declaration (desired state) that the hive was applying
 	agents          packed.Report     // all reported agents, encoded in one string
@@ -33,8 +35,8 @@ type report struct {
 	outOfSyncSince int64 // earliest state change of an out-of-sync agent, in Unix ns; 0 if unknown
 }
 
-// Report records the latest revision r of a hive's report. The value is decoded only if its content
-// hash differs from that of the previous report.
+// Report records r, the latest revision of a hive's key in the KV bucket of reports. The value is
+// decoded only if its content hash differs from that of the previous report.
 func (c *Census) Report(r wire.Revision) {
 	hash := contentHash(r.Value)
 	c.update(r.Key, func(h *hive) {
@@ -61,6 +63,8 @@ func decodeReport(value []byte) *report {
 		a := decoded.Agents[name]
 		agent := packed.Reported{Name: name, Warning: truncate(a.Warning)}
 		agent.State, agent.ConfigHash, agent.Error = a.State, a.ConfigHash, truncate(a.Error)
+		// Since is when the agent last changed state. Use it only if the hive has observed the
+		// agent.
 		if a.Observed != nil && a.Since != nil && a.Since.Unix() > 0 {
 			agent.Since = a.Since.UnixNano()
 		}
@@ -74,9 +78,9 @@ func decodeReport(value []byte) *report {
 
 var hashSeed = maphash.MakeSeed()
 
-// contentHash hashes an encoded report without the timestamps in reported_at and observed_at. Most
-// reports differ from the previous one only in those timestamps, and hashing is much cheaper than
-// decoding.
+// contentHash hashes an encoded report without the timestamps in fields whose names end in "_at"
+// (reported_at and observed_at). Most reports differ from the previous one only in those
+// timestamps, and hashing is much cheaper than decoding.
 func contentHash(value []byte) uint64 {
 	const keySuffix = `_at":"`
 	var h maphash.Hash

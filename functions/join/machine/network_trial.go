@@ -7,8 +7,11 @@ import (
 )
 
 // Trial is a network config applied on probation. Unless an operator confirms it in time, every
-// sled (server) of the rack rolls back on its own. Configs are identified by generation number, and
-// Record.Accepted remains the last confirmed generation during the trial.
+// sled (server) of the rack rolls back on its own. Configs are identified by generation number.
+//
+// In a [Record], the stored state of a rack, Accepted is the last confirmed generation, also during
+// a trial. Tried is the highest generation ever on trial, and Written is the last one that every
+// sled has stored. Change is the change of network or members that is in progress, or nil.
 type Trial struct {
 	Generation uint64    `json:"generation"`
 	Since      time.Time `json:"since"`          // start of the trial
@@ -34,7 +37,8 @@ func (r *Record) InForce() uint64 {
 // Highest returns the highest generation that was ever accepted or on trial.
 func (r *Record) Highest() uint64 { return max(r.Accepted, r.Tried) }
 
-// Astray reports whether a sled still has the config of a trial that has ended.
+// Astray reports whether a sled still has the config of a trial that has ended without
+// confirmation. id is the sled's description of itself.
 func (r *Record) Astray(id *wire.Identity) bool {
 	return r.Change == nil && id.NetworkGeneration > r.Accepted && id.NetworkGeneration <= r.Tried
 }
@@ -46,7 +50,8 @@ func (r *Record) Expire(now time.Time) (changed bool) {
 	if t == nil || now.Before(t.Before) {
 		return false
 	}
-	// Some sleds had not written the accepted config when the trial began.
+	// Record that the trial was rolled back. If some sleds had not stored the accepted config when
+	// the trial began, resume sending it to them.
 	if r.endChange(wire.OutcomeWentBack, t.Before); r.Written < r.Accepted {
 		r.beginNetworkChange(nil)
 	}
@@ -63,7 +68,8 @@ func (r *Record) At(now time.Time) *Record {
 	return r
 }
 
-// AtMost caps wait so that it ends at about the deadline of the trial, if there is one.
+// AtMost caps wait, the delay until the rack's next reconcile step, so that it ends at the deadline
+// of the trial, if there is one. The cap is never below pollInitial, the shortest poll interval.
 func (r *Record) AtMost(wait time.Duration, now time.Time) time.Duration {
 	if t := r.trial(); t != nil {
 		return min(wait, max(t.Before.Sub(now), pollInitial))
@@ -79,6 +85,7 @@ func (r *Record) beginNetworkChange(t *Trial) {
 
 // Unconfigurable returns the reason why the rack currently accepts no network config, or nil.
 func (r *Record) Unconfigurable() error {
+	// Unchangeable fails if the rack has not joined, has failed or is resetting.
 	if err := r.Unchangeable(); err != nil || !r.isChanging(wire.ChangeMembers) {
 		return err
 	}
@@ -86,15 +93,17 @@ func (r *Record) Unconfigurable() error {
 }
 
 // Configure applies the stored network config with the given generation, and reports whether r
-// changed. Generation 0 means the config that is in force in base, the snapshot against which the
-// request was evaluated. within is the duration of the trial; 0 confirms the config immediately.
-// Configure returns ErrMoved if base is outdated.
+// changed. Generation 0 means the config that is in force in base, the earlier copy of the record
+// against which the request was validated. within is the duration of the trial; 0 confirms the
+// config immediately. Configure returns ErrMoved if base is outdated; the caller should then reread
+// the record and retry.
 func (r *Record) Configure(base *Record, generation uint64, within time.Duration, now time.Time) (bool, error) {
-	return r.applyRequest(now, func(r *Record) (bool, error) {
+	return r.applyRequest(now, func(r *Record) (bool, error) { // runs on a copy in which an overdue trial has expired
 		if err := r.Unconfigurable(); err != nil {
 			return false, err
 		}
 		switch {
+		// Epoch is the version of the rack's membership.
 		case r.RackID != base.RackID || r.Epoch != base.Epoch || r.InForce() != base.InForce() || r.Highest() != base.Highest():
 			return false, ErrMoved
 		case generation == 0 && within == 0:
@@ -131,8 +140,9 @@ func (r *Record) Confirm(generation uint64, now time.Time) (bool, error) {
 	})
 }
 
-// OnTrial is the template of a network request during a trial. The deadline is expressed in each
-// sled's own clock, so the sender reads that clock first and then calls For.
+// OnTrial is the template of the request that sends a sled the config on trial. The deadline is
+// expressed in each sled's own clock, so the sender first requests the sled's identity, which
+// includes a reading of that clock, and then calls For.
 type OnTrial struct {
 	wire.SledNetworkConfig
 
@@ -150,14 +160,15 @@ func (t OnTrial) For(id *wire.Identity, now time.Time) (wire.SledNetworkConfig, 
 		return n, wire.Errorf(wire.InvalidRequest, "the sled %s; it will get the config once that is confirmed", noRollbackText)
 	}
 	until := *id.Clock
-	// Capped at the trial's length, in case this replica's clock is behind.
+	// Capped at the trial's length, in case the clock of this process is behind that of the process
+	// that began the trial.
 	until.MS += min(t.trial.Before.Sub(now), t.trial.Before.Sub(t.trial.Since)).Milliseconds()
 	n.Trial = &wire.SledTrial{Until: until, Back: t.Back}
 	return n, nil
 }
 
-// Untriable returns an error if any identity reply lacks a clock, which marks a sled that is too
-// old to support trials.
+// Untriable returns an error if a sled is too old to support trials. answers holds the sleds'
+// replies to identity requests, and the reply of such a sled lacks a clock.
 func Untriable(answers []Answer) error {
 	var old []wire.Baseboard
 	for _, a := range answers {

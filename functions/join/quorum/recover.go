@@ -13,8 +13,10 @@ import (
 	"muster/wire"
 )
 
-// This file reconstructs a rack secret from the Shamir shares that the members of the rack's trust
-// quorum hold. Members are identified by baseboard (part and serial number).
+// This file reconstructs a rack's secret from its Shamir shares. The trust quorum is the set of the
+// rack's servers (members) that each hold one share. Members are identified by baseboard (part and
+// serial number). A Configuration lists the members, the digests of their shares, and the
+// threshold: the number of shares needed.
 
 // A TooFewSharesError reports that [Recover] was given fewer shares than the threshold.
 type TooFewSharesError struct {
@@ -33,7 +35,7 @@ func (e *TooFewSharesError) Error() string {
 //
 // The error wraps one of the following:
 //
-//   - the rule violations of an invalid configuration (see [Broken]);
+//   - the rule violations of an invalid configuration ([Broken] lists them);
 //   - one [*ShareError] per rejected share, sorted by member and combined with errors.Join;
 //   - a [*TooFewSharesError];
 //   - [ErrUneven].

@@ -7,8 +7,11 @@ import (
 	"muster/wire"
 )
 
-// This file validates the BGP and BFD settings in a rack's network config. The parameters path and
-// field are the JSON paths under which problems are reported.
+// This file validates the BGP and BFD settings in a rack's network config. The checks do not stop
+// at an error: they add each one to n.problems. The parameters path and field are the JSON paths
+// under which problems are reported. addPair and duplicates.check report a conflict on both fields
+// involved, and complete a phrase such as "is the same peer as" with the other field's path. An
+// uplink is a switch port with its addresses.
 
 // Protocol limits.
 const (
@@ -41,25 +44,25 @@ type peerKey struct {
 	vlan    int64 // 0 for none
 }
 
-// checkBGPPeers validates the BGP peers of the switch port up.
-func (n *networkValidator) checkBGPPeers(path string, peers []wire.BGPPeer, up *uplink) {
+// checkBGPPeers validates the BGP peers of switchPort.
+func (n *networkValidator) checkBGPPeers(path string, peers []wire.BGPPeer, switchPort *uplink) {
 	requireList(n.problems, path, peers)
 	seen := duplicates[peerKey]{}
 	for i := range peers {
 		at := indexPath(path, i)
-		if key, ok := n.checkBGPPeer(at, &peers[i], up); ok {
+		if key, ok := n.checkBGPPeer(at, &peers[i], switchPort); ok {
 			seen.check(n.problems, key, at+".addr", "is the same peer as")
 		}
 	}
 }
 
 // checkBGPPeer validates one peer and returns its key, or false if the key's fields are invalid.
-func (n *networkValidator) checkBGPPeer(path string, p *wire.BGPPeer, up *uplink) (peerKey, bool) {
+func (n *networkValidator) checkBGPPeer(path string, p *wire.BGPPeer, switchPort *uplink) (peerKey, bool) {
 	checkRange(n.problems, path+".asn", &p.ASN, 1, maxASN)
-	n.bgp.checkPeerASN(n.problems, path+".asn", p.ASN)
+	n.bgp.checkPeerASN(n.problems, path+".asn", p.ASN) // one of the rack's routers must have this ASN
 	portValid := n.checkPortName(path+".port", p.Port)
-	if portValid && up.port != "" && p.Port != up.port {
-		n.addPair(path+".port", up.path+".port", "must be the same port as")
+	if portValid && switchPort.port != "" && p.Port != switchPort.port {
+		n.addPair(path+".port", switchPort.path+".port", "must be the same port as")
 	}
 	checkRange(n.problems, path+".remote_asn", p.RemoteASN, 0, maxASN)
 	checkRange(n.problems, path+".min_ttl", p.MinTTL, 0, math.MaxUint8)
@@ -72,7 +75,7 @@ func (n *networkValidator) checkBGPPeer(path string, p *wire.BGPPeer, up *uplink
 	n.checkPolicy(path+".allowed_export", p.AllowedExport)
 	n.checkPolicy(path+".allowed_import", p.AllowedImport)
 	n.checkAuthKey(path+".md5_auth_key", p.MD5AuthKey)
-	return n.checkPeerAddr(path+".addr", p, portValid, up)
+	return n.checkPeerAddr(path+".addr", p, portValid, switchPort)
 }
 
 // checkAuthKey validates an optional TCP-MD5 key. Problems must reveal nothing about the key, not
@@ -87,6 +90,7 @@ func (n *networkValidator) checkAuthKey(field string, key *string) {
 	}
 }
 
+// checkPolicy validates an optional filter for imported or exported routes.
 func (n *networkValidator) checkPolicy(path string, p *wire.RoutePolicy) {
 	if p == nil || !n.checkOneOf(path+".type", p.Type, "no_filtering", "allow") {
 		return
@@ -99,9 +103,9 @@ func (n *networkValidator) checkPolicy(path string, p *wire.RoutePolicy) {
 	}
 }
 
-// checkPeerAddr validates the address settings of a peer, with the same results as checkBGPPeer.
-// portValid is whether the peer's port name is valid.
-func (n *networkValidator) checkPeerAddr(path string, p *wire.BGPPeer, portValid bool, up *uplink) (peerKey, bool) {
+// checkPeerAddr validates the address settings of a peer. It returns the peer's key, or false if
+// the key's fields are invalid. portValid is whether the peer's port name is valid.
+func (n *networkValidator) checkPeerAddr(path string, p *wire.BGPPeer, portValid bool, switchPort *uplink) (peerKey, bool) {
 	a := &p.Addr
 	if !n.checkOneOf(path+".type", a.Type, "unnumbered", "numbered") {
 		return peerKey{}, false
@@ -124,7 +128,7 @@ func (n *networkValidator) checkPeerAddr(path string, p *wire.BGPPeer, portValid
 	}
 	target, ok := n.checkHost(path+".target_addr", a.TargetAddr)
 	if ok {
-		up.rejectOwnAddress(n.problems, path+".target_addr", target)
+		switchPort.rejectOwnAddress(n.problems, path+".target_addr", target)
 	}
 	if a.SrcAddr != nil {
 		if src, srcOK := n.checkHost(path+".src_addr", *a.SrcAddr); srcOK && ok {

@@ -22,8 +22,8 @@ func isBlank(line string) bool {
 	return line == "" || line[0] == '#'
 }
 
-// parse decodes a TOML file. It rewrites syntax errors to give the position and, for common
-// mistakes, a plainer cause than the TOML library does.
+// parse decodes the TOML file in which an operator describes a rack. It rewrites syntax errors to
+// give the position and, for common mistakes, a plainer cause than the TOML library does.
 func parse(text []byte) (file table, err error) {
 	if text, err = payload.UTF8(text); err != nil {
 		return nil, err
@@ -33,19 +33,20 @@ func parse(text []byte) (file table, err error) {
 	if !ok {
 		return file, err
 	}
-	number, offset := e.Position()
+	lineNumber, offset := e.Position()
 	lines := strings.Split(string(text), "\n")
-	line := lines[min(max(number, 1), len(lines))-1]
+	line := lines[min(max(lineNumber, 1), len(lines))-1]
 	offset = min(max(offset-1, 0), len(line))
 	message, cause := strings.TrimPrefix(e.Error(), "toml: "), textfile.Suspect(line[offset:])
 	switch {
 	case cause != "": // an invisible or look-alike character, such as a curly quote
-	// The mistake is at the end of the last non-blank line.
+	// A comma is expected at the start of a line, so the mistake is at the end of the previous
+	// non-blank line.
 	case strings.HasPrefix(message, "expected ','") && isBlank(line[:offset]):
-		for number--; number > 1 && isBlank(lines[number-1]); {
-			number--
+		for lineNumber--; lineNumber > 1 && isBlank(lines[lineNumber-1]); {
+			lineNumber--
 		}
-		return nil, fmt.Errorf("line %d: a comma or a closing bracket is missing", number)
+		return nil, fmt.Errorf("line %d: a comma or a closing bracket is missing", lineNumber)
 	case strings.Contains(message, "strings cannot have new lines"):
 		cause = "a quote is not closed"
 	case bareValue.MatchString(line[:min(offset+1, len(line))]):
@@ -53,5 +54,5 @@ func parse(text []byte) (file table, err error) {
 	default:
 		cause = message
 	}
-	return nil, fmt.Errorf("line %d, column %d: %s", number, utf8.RuneCountInString(line[:offset])+1, cause)
+	return nil, fmt.Errorf("line %d, column %d: %s", lineNumber, utf8.RuneCountInString(line[:offset])+1, cause)
 }

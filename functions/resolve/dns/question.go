@@ -11,12 +11,16 @@ import (
 	"muster/internal/ctxtime"
 )
 
-// This file resolves a single question, that is, one name and record type. It implements the
+// This file resolves a single DNS question, that is, one name and record type. It implements the
 // per-question rate limit, the reply cache, server failover and the TCP and EDNS fallbacks.
+//
+// The client looks up a service's backends with an SRV query, followed by address queries for its
+// targets. A reply is the outcome of a query, including a failure. Its kind is found (it has
+// records), absent (NXDOMAIN or NODATA) or failed, and its field at is the arrival time.
 
 // queryInterval is the minimum time between two queries for one question, measured from the end of
-// one send to the start of the next. The package guarantees one second. The margin ensures that a
-// server that is slow to read still never receives two queries within a second.
+// one send to the start of the next. The package guarantees at least one second. The extra 100 ms
+// keep two queries a second apart even at a server that reads the first one late.
 const queryInterval = 1100 * time.Millisecond
 
 // rateLimitDelay returns how long to wait at time now if the last query was sent at time sent.
@@ -34,8 +38,8 @@ const rememberTCP = 10 * time.Minute
 const srvCacheTime = time.Second
 
 // timeoutCacheTime is how long an address query is not repeated after it has timed out. Each
-// timeout delays the result of the whole service, and two such delays in a row would make a result
-// with a TTL of 1 s stale.
+// timeout delays the lookup of all of a service's backends, and two such delays in a row would make
+// a result with a TTL of 1 s stale.
 const timeoutCacheTime = 4 * time.Second
 
 // key identifies a question. The name is in canonical form: absolute and lower case.
@@ -82,8 +86,8 @@ func (c *Client) release(q *question) {
 }
 
 // sweep removes unused questions whose last query is older than any cached reply can be. It also
-// resets the preferred servers, so that the first server is tried again after an outage. It runs at
-// most once a minute. c.mu must be held.
+// forgets which server of each list last replied (and so is tried first), so that the list's first
+// server is tried again after an outage. It runs at most once a minute. c.mu must be held.
 func (c *Client) sweep(now time.Time) {
 	if now.Sub(c.lastSweep) < time.Minute {
 		return
@@ -141,8 +145,8 @@ func (r reply) cacheUntil(qtype uint16) time.Time {
 	case r.kind == found && qtype == mdns.TypeSRV:
 		return r.at.Add(srvCacheTime)
 	case r.kind == found:
-		// Expire the entry a second early. A caller that received a nearly expired reply would have
-		// to query again immediately.
+		// Expire the entry one second (minTTL) early. A caller that received a nearly expired reply
+		// would have to query again immediately.
 		return r.at.Add(max(minTTL, clampTTL(r.ttl, maxTTL)-minTTL))
 	case r.kind == absent && qtype != mdns.TypeSRV:
 		return r.at.Add(clampTTL(r.ttl, maxEmptyTTL))
@@ -159,7 +163,7 @@ func (c *Client) queryServers(ctx context.Context, q *question, k key, servers [
 	var (
 		reasons  []string
 		timedOut = false
-		alias    reply
+		alias    reply // the last failed reply that ended in a CNAME, for resolve to follow
 	)
 	order := c.serverOrder(servers, list)
 	for i := 0; i < len(order); i++ {
@@ -168,7 +172,7 @@ func (c *Client) queryServers(ctx context.Context, q *question, k key, servers [
 			c.setPreferred(order[i], list)
 			return r
 		}
-		if r.aborted {
+		if r.aborted { // the caller gave up
 			if len(reasons) == 0 {
 				return r
 			}
@@ -235,10 +239,10 @@ func (c *Client) send(ctx context.Context, q *question, query *mdns.Msg, network
 		return failedf("cannot encode the query")
 	}
 	var got reply
-	ignored := 0
+	ignored := 0 // packets that were malformed or not a reply to this query
 	queryCtx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	if c.maySend != nil && !c.maySend() {
+	if c.maySend != nil && !c.maySend() { // the caller may veto the query, as after losing its leadership
 		return abortedReply()
 	}
 	sent, err := c.exchange(queryCtx, network, server, packet, func(p []byte) bool {
@@ -251,7 +255,7 @@ func (c *Client) send(ctx context.Context, q *question, query *mdns.Msg, network
 	if !sent.IsZero() {
 		q.lastSent = sent
 	}
-	if err != nil || got.kind == 0 || got.kind == unrelated {
+	if err != nil || got.kind == 0 || got.kind == unrelated { // kind 0: no packet arrived
 		if ctx.Err() != nil {
 			return abortedReply()
 		}

@@ -7,8 +7,9 @@ import (
 	"muster/wire"
 )
 
-// Write is an instruction to store a service's answer. The resolver (the one replica that is
-// elected to query DNS and publish answers) executes up to three writes, in this order:
+// Write is an instruction to store a service's answer: the list of backends that its source, such
+// as DNS, has produced. The resolver (the one Muster process, or replica, that is elected to query
+// DNS and publish answers) executes up to three writes to NATS KV buckets, in this order:
 //
 //  1. the durable service record, if the set of backends has changed;
 //  2. the published answer ([Copied]), an expiring key that replicas and clients watch;
@@ -19,7 +20,7 @@ import (
 type Write struct {
 	Of       string // ID of the source that produced the answer; see [SourceOf]
 	Record   *Found // answer to save in the record; nil to skip that write
-	Follows  uint64 // expected revision of the published answer
+	Follows  uint64 // revision of the published answer that the compare-and-set write expects
 	Sure     bool   // Follows is valid; if false, read the revision first
 	Confirms bool   // write the confirmation too
 
@@ -54,8 +55,9 @@ type Stored struct {
 	Confirmed bool   // the confirmation was written
 }
 
-// publish returns a Write for answer a. The Write is nil if none is needed, another one is in
-// flight, or this replica is no longer the resolver (in.Held is false).
+// publish returns the next state of the service, and a Write for answer a. in is the resolver's
+// current snapshot of the service. The Write is nil if none is needed, another one is in flight, or
+// this replica is no longer the resolver (in.Held is false).
 func (s Service) publish(a Answer, in Sight) (Service, *Write) {
 	set := Found{Backends: a.Backends, Complete: a.complete, ObservedAt: a.observed.UTC()}
 	if s.writing || !in.Held || !s.needsWrite(a, set, in.Now) {
@@ -68,7 +70,7 @@ func (s Service) publish(a Answer, in Sight) (Service, *Write) {
 	if a.source == wire.SourceDNS && s.dnsState.ttl > 0 {
 		w.published.TTL = s.dnsState.ttl.String()
 	}
-	if a.Status != wire.StatusUnresolved {
+	if a.Status != wire.StatusUnresolved { // unresolved: the source has produced no answer yet
 		if s.sourceID != "" && !in.isRecorded(s.sourceID, set) {
 			w.Record = &set
 		}
@@ -91,7 +93,8 @@ func (s Service) needsWrite(a Answer, set Found, now time.Time) bool {
 		a.source == wire.SourceDNS && !set.ObservedAt.Equal(s.lastBackends.ObservedAt)
 }
 
-// isRecorded reports whether the service record has the given source and already holds answer f.
+// isRecorded reports whether the service record in snapshot s is readable, has the given source and
+// already holds answer f.
 func (s Seen) isRecorded(sourceID string, f Found) bool {
 	return s.Record != nil && s.Record.Err == nil && s.Record.Value.sourceID == sourceID && s.Record.Value.Answer != nil && s.Record.Value.Answer.equal(f)
 }

@@ -7,17 +7,22 @@ import (
 	"muster/wire"
 )
 
-// This file handles successive rollouts that change the same agents on the same hives (managed
-// hosts). A rollout inherits the hives that earlier rollouts left unhealthy: it changes them first,
-// and they use its failure budget, the limit on unhealthy hives. A later rollout also supersedes an
-// earlier one on the hives that it has reached, so that resuming or rolling back the earlier one
-// does not overwrite the later change.
+// This file handles successive rollouts that change the same agents (workloads) on the same hives
+// (managed hosts). A rollout inherits the hives that earlier rollouts left unhealthy: it changes
+// them first, and they use its failure budget, the limit on unhealthy hives. A later rollout also
+// supersedes an earlier one on the hives that it has reached, so that resuming or rolling back the
+// earlier one does not overwrite the later change.
 //
-// In a [Hive], Made is the revision of the hive's declaration (desired state) that the rollout
-// wrote, and At is the revision up to which it has read the history. Unwell means unhealthy, and
-// Counts means subject to the failure budget. Left is the reason why the hive is skipped, where
-// Touched means that another writer changed its agents. See [Phase] for the phases. The states
-// "returning" and "returned" mean rolling back and rolled back.
+// A [Record] is a stored rollout, and a [Hive] is its progress on one hive. In a Hive, Made is the
+// revision of the hive's declaration (desired state) that the rollout wrote, or 0, and At is the
+// revision up to which it has read the declaration's history. Unwell means unhealthy, and Counts
+// means subject to the failure budget. Left is the reason why the hive is skipped, or "", where
+// Touched means that another writer changed its agents.
+//
+// A hive's phase goes from Waiting through Placed (selected; the write may be in flight) to
+// Changed, or is Already if the hive had the change beforehand. In a rollback it goes through
+// Recalled (selected) to Back (rolled back), or to Stuck if no agent can be rolled back. The
+// rollout states "returning" and "returned" mean rolling back and rolled back.
 
 // findHive returns the named hive from a list that is sorted by name, or nil if it is absent.
 func findHive(hives []Hive, name string) *Hive {
@@ -50,6 +55,7 @@ func (r *Record) LeftUnhealthy(listed []string, hives []Hive) []string {
 	next := slices.DeleteFunc(slices.Clone(listed), func(name string) bool {
 		h := findHive(hives, name)
 		isListed[name] = true
+		// Tally.Seen is false until a reconcile pass has evaluated the hives' health.
 		return h != nil && r.Tally.Seen && (h.Left == Removed || h.Left == "" && !h.Unwell && !h.Inherited && !h.writePending())
 	})
 	for i := range hives {
@@ -100,8 +106,9 @@ func (h *Hive) supersedes(earlier *Hive) bool {
 	return h.Made > earlier.At || h.Made == earlier.At && earlier.Left == Touched
 }
 
-// Supersede ends a halted rollout if later rollouts have taken over every hive that still has its
-// change. A hive on which they took over only some of the agents must also be in sync.
+// Supersede ends the halted rollout of reconcile pass l if later rollouts have taken over every
+// hive that still has its change. A hive on which they took over only some of the agents must also
+// have been in sync for the plan's HealthyFor.
 //
 // marked holds the hives that [Record.MarkSuperseded] has marked, keyed by index into l.Hives. by
 // holds the names of the later rollouts.
@@ -111,8 +118,9 @@ func (l *Look) Supersede(marked map[int]Hive, by []string) {
 	}
 	for i, h := range l.Hives {
 		m, takenOver := marked[i]
-		s := l.Sights[i]
-		// For is Untold if the duration is unknown
+		s := l.Sights[i] // the hive's current observation
+		// For is how long the hive has been in its condition, or Untold if that is unknown.
+		// Revertible lists the agents that this rollout could still roll back.
 		recovered := s.Condition == InSync && (s.For == Untold || s.For >= l.Plan.HealthyFor)
 		if h.Phase == Changed && (!takenOver && h.Left == "" || takenOver && !recovered && len(l.Plan.Revertible(&m)) > 0) {
 			return
@@ -134,6 +142,7 @@ func (r *Record) Reopen(hives []Hive) (reopened bool) {
 		}
 	}
 	if reopened {
+		// Renew makes the next pass restart every hive's progress deadline.
 		r.State, r.Renew, r.Message, r.Tally.WaitingFor = wire.RolloutReturning, true, "", awaitingFirstPass
 	}
 	return reopened

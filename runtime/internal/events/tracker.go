@@ -19,21 +19,24 @@ import (
 )
 
 // Tracker finds out how far the events stream has copied each of its source KV buckets, and passes
-// that progress on to each bucket's [Source]. It uses the best method available:
+// that progress on to each bucket's [Source]. The events stream is a JetStream stream that sources
+// the buckets, so that every revision becomes an event. Writers wait for it in order not to
+// overwrite a revision that is not copied yet. The Tracker uses the best method available:
 //
-//  1. From nats-server 2.15 on, the stream's info includes each source's sequence.
+//  1. From nats-server 2.15 on (API level levelSourceSeq), the stream's info includes each source's
+//     sequence.
 //  2. On older servers, a header of the bucket's last event has the sequence.
 //  3. If the NATS user may not read events, or no event is retained, the sequence is estimated from
 //     the time of the source's last activity.
 //
 // A Tracker of a stream without sources sends no requests.
 type Tracker struct {
-	link       *link.Link
+	link       *link.Link // the NATS connection
 	spec       spec.StreamSpec
 	source     func(bucket string) *Source
 	onNotFound func()
 
-	stall        stallTimer  // used only by Supervise
+	stall        stallTimer  // how long sources have been stalled; used only by Supervise
 	rollupsBlock atomic.Bool // the server is too old to copy a message that has a rollup header
 
 	mu          sync.Mutex
@@ -72,8 +75,9 @@ func (t *Tracker) sources() (used []*Source) {
 	return used
 }
 
-// AfterPoll is called with the stream's info after each successful poll. It refreshes the progress of
-// all sources, replaces any rollup that blocks the stream, and returns the sources' status from info.
+// AfterPoll is called with the stream's info after each successful poll of the stream. It refreshes
+// the progress of all sources and returns their status from info. It also replaces any rollup
+// message, such as a KV purge marker, on which an older server's copying is stuck.
 func (t *Tracker) AfterPoll(ctx context.Context, info *jetstream.StreamInfo) SourceStatus {
 	if len(t.spec.Sources) > 0 {
 		t.checkReadPermission(ctx)
@@ -95,9 +99,9 @@ func (t *Tracker) Reset() {
 	}
 }
 
-// refresh requests an update of the sources' progress. It returns a channel that is closed when a
-// refresh that started after the call has ended, successfully or not. Callers share refreshes, and
-// only one is in flight at a time.
+// refresh requests an update of the sources' progress. urgent means that a write is waiting for it.
+// refresh returns a channel that is closed when a refresh that started after the call has ended,
+// successfully or not. Callers share refreshes, and only one is in flight at a time.
 func (t *Tracker) refresh(urgent bool) <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -139,7 +143,7 @@ func (t *Tracker) scheduleRefresh() {
 	}
 	requestedAt := time.Now()
 	for _, s := range t.sources() {
-		s.progress.addCheckpoint(requestedAt)
+		s.progress.addCheckpoint(requestedAt) // saves the bucket's current sequence, for method 3
 	}
 	go t.link.Requests.Send(&nats.Msg{Subject: wire.APIStreamInfo(t.spec.Name)}, func(reply *nats.Msg, err error) {
 		var info streamInfo
@@ -147,6 +151,7 @@ func (t *Tracker) scheduleRefresh() {
 		case err != nil || json.Unmarshal(reply.Data, &info) != nil:
 		case info.Error == nil:
 			t.rollupsBlock.Store(info.level() < levelRollups)
+			// Select the sources that need method 2 (see Tracker).
 			unreported := slices.DeleteFunc(t.sources(), func(s *Source) bool {
 				return info.level() >= levelSourceSeq || findSource(info.Config.Sources, s.stream) == nil || !t.canRead.Load()
 			})
@@ -183,9 +188,9 @@ func (t *Tracker) updateSources(info *streamInfo, requestedAt time.Time) {
 	for _, s := range t.sources() {
 		switch source := findSource(info.Sources, s.stream); {
 		case findSource(info.Config.Sources, s.stream) == nil:
-			s.progress.setUnsourced()
+			s.progress.setUnsourced() // the stream does not copy this bucket
 		case source == nil: // a newly elected leader does not report its sources yet
-			s.progress.setSourced()
+			s.progress.setSourced() // the bucket is copied, but it is unknown how far
 		case info.level() < levelSourceSeq && source.Seq == 0:
 			s.progress.update(s.progress.estimate(requestedAt, source), info.Created, requestedAt)
 		default:
@@ -194,8 +199,9 @@ func (t *Tracker) updateSources(info *streamInfo, requestedAt time.Time) {
 	}
 }
 
-// checkReadPermission sets canRead from the NATS user's permissions, once per connection. It returns
-// false if the server did not reply. That is not a denial, so the next call sends the request again.
+// checkReadPermission sets canRead from the NATS user's permissions, once per connection. It
+// returns false if the server did not reply. That is not a denial, so the next call sends the
+// request again. If the user may not even request its permissions (link.Refused), canRead is false.
 func (t *Tracker) checkReadPermission(ctx context.Context) (checked bool) {
 	connection, start := t.link.Changes.Load(), time.Now()
 	if t.permLock.Acquire(ctx, 1) != nil {

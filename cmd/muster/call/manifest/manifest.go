@@ -1,8 +1,9 @@
 // Package manifest reads the input files of `muster apply`, which declare the agents (workloads)
 // that each hive (host) should run. Start with [Find], and pass each file to [Fleet.Add].
 //
-// Each YAML or JSON document is the body of a declare.apply request with an added "hive" field. All
-// documents for one hive are merged into one request, so that the hive changes atomically.
+// Each YAML or JSON document is the body of a declare.apply request, which sets the desired state
+// of one hive's agents, with an added "hive" field. All documents for one hive are merged into one
+// request, so that the hive changes atomically.
 package manifest
 
 import (
@@ -128,9 +129,9 @@ type entry struct {
 	Hive       string                 `json:"hive"`
 	Agents     map[string]*wire.Agent `json:"agents"`
 	DryRun     bool                   `json:"dry_run"`
-	Existing   bool                   `json:"existing"`
-	IfRevision *uint64                `json:"if_revision"`
-	Reply      string                 `json:"reply"` // accepted but ignored
+	Existing   bool                   `json:"existing"`    // fail if any of the agents is not declared yet
+	IfRevision *uint64                `json:"if_revision"` // fail unless the hive's stored desired state has this revision
+	Reply      string                 `json:"reply"`       // selects the reply format in a request; accepted but ignored here
 }
 
 // add validates one document and merges it into its hive's request.
@@ -139,7 +140,9 @@ func (f Fleet) add(d origin) *wire.Error {
 	if err := payload.Decode(d.JSON, &e); err != nil {
 		return wire.AsError(err)
 	}
-	if reflect.ValueOf(e).IsZero() { // the document is empty or has only "x-" fields, which hold YAML anchors
+	// Skip a document that is empty or has only "x-" fields. Those hold YAML anchors, and are
+	// removed before this point.
+	if reflect.ValueOf(e).IsZero() {
 		return nil
 	}
 	if !wire.ValidName(e.Hive) {
