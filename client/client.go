@@ -63,8 +63,8 @@ type function struct {
 	name string // as in the subject muster.<name>.<op>
 }
 
-// call sends body to the operation op of f and decodes the reply. ids are the names that follow op
-// in the subject.
+// call sends body to the operation op of f and decodes the reply. ids are the names that the
+// operation acts on, such as a hive and an agent; they follow op in the subject.
 func call[Reply any](ctx context.Context, f function, op string, body any, ids ...string) (*Reply, error) {
 	for _, id := range ids {
 		if err := wire.CheckName("name", id); err != nil { // A dot or wildcard would change the subject.

@@ -22,7 +22,8 @@ import (
 // This file re-exports the most used names of the runtime's subpackages, so that most programs need
 // to import only package runtime. Each original has the full documentation.
 
-// Types that describe a function (a stateless service on NATS) and types for reading buckets.
+// Types that describe a function (a stateless service on NATS) and types for reading buckets. A
+// trigger is an asynchronous request, queued in a stream.
 type (
 	Function        = spec.Function    // a service: its ops and the resources it uses
 	Op              = spec.Op          // one operation of a function
@@ -57,7 +58,7 @@ var (
 	Racks    = spec.Racks    // bucket: the join progress of each rack
 	Networks = spec.Networks // bucket: the network configs of racks
 	Sleds    = spec.Sleds    // bucket: the sleds that are online
-	Services = spec.Services // bucket: the definition and last lookup result of each service
+	Services = spec.Services // bucket: service discovery's definition and last lookup result of each service
 	Backends = spec.Backends // bucket: the leases of registered service backends
 	Resolved = spec.Resolved // bucket: the current lookup result of each service
 	Events   = spec.Events   // stream: one event for each revision of a record
@@ -130,7 +131,8 @@ func CutPage(keys []string, after string, limit int) (page []string, next string
 }
 
 // Shorten truncates the longest texts in lines so that their JSON encoding shrinks by excess bytes.
-// It returns the excess that remains. See [payload.Shorten].
+// text selects the field of a line that may be truncated. Shorten returns the excess that remains.
+// See [payload.Shorten].
 func Shorten[K comparable, L any](lines map[K]L, text func(*L) *string, excess int) int {
 	return payload.Shorten(lines, text, excess)
 }
@@ -149,7 +151,8 @@ func NewNews() *News { return watch.NewNews() }
 
 // NewMirror returns an in-memory copy of a bucket, which stays empty until its Run method is
 // called. parse decodes a value; a panic in parse is treated as a parse error. A group is the set
-// of keys with the same first token. See [watch.NewMirror] for the callbacks onChange and keep.
+// of keys with the same first token. onChange is called after a group has changed, and keep reports
+// whether a group's deleted keys are retained; both may be nil. See [watch.NewMirror].
 func NewMirror[T any](b *Bus, spec BucketSpec, parse func([]byte) (T, error), onChange func(group string), keep func(group string) bool) *Mirror[T] {
 	safeParse := func(value []byte) (v T, err error) {
 		err = store.Try(func() (err error) { v, err = parse(value); return err })
@@ -190,5 +193,6 @@ func Revived(subject string, header nats.Header, data []byte) *nats.Msg {
 	return trigger.Revived(subject, header, data)
 }
 
-// Chair is a leader election among the replicas of a function. See [leader.Election].
+// Chair is a leader election among the replicas (processes) that serve a function. See
+// [leader.Election].
 type Chair = leader.Election

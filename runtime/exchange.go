@@ -11,9 +11,9 @@ import (
 	"muster/wire"
 )
 
-// An exchange is one invocation of an op's handler, from the incoming message to its single
-// outcome. The message is either a request with a waiting caller or a trigger (an asynchronous
-// request from a work queue). Only the responder differs between the two.
+// An exchange is one invocation of the handler of an op (a service's operation), from the incoming
+// message to its single outcome. The message is either a request with a waiting caller or a trigger
+// (an asynchronous request from a work queue). Only the responder differs between the two.
 type exchange struct {
 	service   *Service
 	responder responder
@@ -43,8 +43,8 @@ const maxInlineBody = 4 << 10
 // messages. That requires a small body and a "hot" op, whose handler never blocks.
 func (x *exchange) runsInline() bool { return x.op.Hot() && len(x.in.Data) <= maxInlineBody }
 
-// serve runs the handler and converts a panic into an error. The outcome is delivered before the
-// caller's deadline even if the handler never returns.
+// serve runs the handler and converts a panic into an error (store.Try). Even if the handler never
+// returns, the service's deadline tracker calls timeOut before the caller's deadline.
 func (x *exchange) serve() {
 	if err := store.Try(x.handle); err != nil {
 		x.done(nil, err)
@@ -58,10 +58,13 @@ func (x *exchange) handle() error {
 	if err := in.Parse(x.service.path, x.op); err != nil {
 		return err
 	}
-	// Both deadlines precede the caller's timeout, so that an error reply still arrives in time.
+	// The handler's context ends at the soft deadline, and timeOut is called at the hard one. Both
+	// precede the caller's timeout, so that an error reply still arrives in time. sweepEvery is the
+	// interval at which deadlines are checked.
 	margin := min(max(in.Timeout/10, min(in.Timeout/2, 2*sweepEvery)), 200*time.Millisecond)
 	end := in.Arrived.Add(in.Timeout)
 	x.ctx.soft, x.ctx.hard, x.ctx.owner = end.Add(-margin), end.Add(-margin/4), x
+	// Record the machine's total suspend time, so that later suspends count towards the deadlines.
 	x.ctx.suspended = pulse.Slept(in.Arrived)
 	// Never start an op with side effects after the caller has timed out.
 	if x.service.fn.Acts(x.op) && x.ctx.expired(time.Now()) {
@@ -82,9 +85,10 @@ func (x *exchange) handle() error {
 	return nil
 }
 
-// errTooOld rejects a request whose caller has probably timed out. After a stall, the age of queued
-// requests is estimated pessimistically. A request sent just after the stall may therefore be
-// rejected too, so the error states that a retry is safe.
+// errTooOld rejects a request whose caller has probably timed out. After this replica (process) or
+// its NATS server has stalled, the age of queued requests is estimated pessimistically. A request
+// sent just after the stall may therefore be rejected too, so the error states that a retry is
+// safe.
 func errTooOld() *wire.Error {
 	return wire.Errorf(wire.DeadlineExceeded, "this replica or its NATS server stalled, and the request may have expired while it was queued; this attempt changed nothing").
 		With("outcome", wire.NotApplied)
@@ -116,7 +120,7 @@ func (x *exchange) timeOut() {
 		return
 	}
 	e := wire.Errorf(wire.DeadlineExceeded, "the request timed out; changes that were already stored are not rolled back").With("outcome", wire.Unknown)
-	if !x.op.Changes {
+	if !x.op.Changes { // a read-only op
 		e = wire.Errorf(wire.DeadlineExceeded, "the request timed out before a result was available").With("outcome", wire.NotApplied)
 	}
 	x.fail(e)
@@ -128,7 +132,8 @@ func (x *exchange) fail(err error) {
 		return
 	}
 	e := x.requestOutcome(wire.AsError(err))
-	// If the handler rejected a field of the decoded body, add the field's position to the error.
+	// If the handler rejected a field of the decoded body (in.Read is true once it is decoded), add
+	// the field's position to the error.
 	if e.Code == wire.InvalidRequest && x.in.Read {
 		e = payload.Pointed(e, x.in.Data)
 	}

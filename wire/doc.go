@@ -39,7 +39,7 @@
 // All state is in JetStream key-value buckets, such as [BucketWanted]. A record is one key of a
 // bucket, and a revision is one stored value of that key. Revision numbers increase but are not
 // consecutive, because all keys of a bucket share one counter. Each revision of a declaration, rack
-// or service is also published as a CloudEvent in [StreamEvents].
+// or service is also published as a CloudEvent in the stream [StreamEvents].
 //
 // The repository's docs/contract.md specifies each op in full.
 package wire

@@ -25,20 +25,21 @@ const (
 	HeaderTraceparent = "traceparent"
 )
 
-// Optional headers of a request to a sled, which is one server of a rack. A rack's sleds each hold a
-// share of the rack's secret, and an epoch numbers one set of sleds and their shares. One sled, the
-// coordinator, distributes the shares, and each sled then commits the epoch.
+// Optional headers of a request to a sled, which is one server of a rack. A rack's sleds each hold
+// a share of the rack's secret, and an epoch numbers one set of sleds and their shares. One sled,
+// the coordinator, distributes the shares, and each sled then commits the epoch. The constants
+// named Sled… are the operations that a sled serves.
 const (
 	// HeaderCommitments, on [SledPrepare], carries cryptographic commitments to the secret. The
 	// sled verifies its share against them, in addition to checking the share's digest.
 	HeaderCommitments = "Muster-Commitments"
 	// HeaderEpoch is a precondition on the sled's epoch. On [SledStart] and [SledNetwork], the sled
-	// must have committed this epoch. On [SledCoordinatorStatus], the sled must be its coordinator.
-	// On [SledReset], the sled must have no later epoch. On [SledShare], it is the epoch that the
-	// requester has committed.
+	// must have committed this epoch. On [SledCoordinatorStatus], the sled must be the epoch's
+	// coordinator. On [SledReset], the sled must have no later epoch. On [SledShare], it is the
+	// epoch that the requester has committed.
 	HeaderEpoch = "Muster-Epoch"
 	// HeaderRackID is a precondition on the sled's rack. On [SledNetwork], the sled must belong to
-	// this rack. On [SledCoordinatorStatus], the sled must be its coordinator.
+	// this rack. On [SledCoordinatorStatus], the sled must be the rack's coordinator.
 	HeaderRackID = "Muster-Rack-Id"
 	// HeaderAnswered, on [SledCoordinatorStatus], repeats the field "answered_ms" of the sled's
 	// previous reply. This proves that the request is not an old, delayed message.
@@ -68,7 +69,8 @@ const (
 )
 
 // Headers of a revision, which is one stored value of a bucket key. They make the stored message a
-// CloudEvent in binary mode. Muster may combine several concurrent requests into one revision.
+// CloudEvent in binary mode, which JetStream copies from some buckets to the events stream
+// ([StreamEvents]). Muster may combine several concurrent requests into one revision.
 const (
 	HeaderCESpecVersion     = "ce-specversion"
 	HeaderCEPrefix          = "ce-"        // prefix of every attribute, in any letter case
@@ -83,7 +85,8 @@ const (
 	HeaderCERequestID       = "ce-requestid"  // request id of the first request
 	HeaderCERequestIDs      = "ce-requestids" // request ids of combined requests, comma-separated
 	// HeaderCEAuthID is the author of the change: a NATS user's name or public key, [ByTrigger]
-	// followed by a source, or [ByRollout] followed by a name.
+	// followed by a source, or [ByRollout] followed by the name of a rollout (a gradual change to
+	// many hosts).
 	HeaderCEAuthID = "ce-authid"
 	// HeaderCECausationID is the CloudEvents id of the trigger that caused the change, or
 	// [ByRollout] followed by a name.

@@ -2,8 +2,10 @@ package wire
 
 // This file defines the two requests that delete data from a declaration, which is the desired
 // state of the agents (workloads) on one hive (host). declare.prune deletes tombstones: the entries
-// that destroyed agents leave in a declaration. declare.remove deletes the whole declaration. Both
-// names are short for request subjects, such as muster.declare.prune.<hive>.
+// that destroyed agents leave in a declaration. An agent counts as destroyed here once its desired
+// state is "destroyed", even if the hive has not acted on that yet. declare.remove deletes the
+// whole declaration. Both names are short for request subjects, such as
+// muster.declare.prune.<hive>.
 
 // Prune is the request body of declare.prune, which deletes the entries of destroyed agents from a
 // hive's declaration.
@@ -15,7 +17,7 @@ type Prune struct {
 type Pruned struct {
 	Hive     string      `json:"hive"`
 	Revision uint64      `json:"revision"`       // of the declaration
-	Changed  bool        `json:"changed"`        // whether Pruned is not empty
+	Changed  bool        `json:"changed"`        // the Pruned field is not empty
 	Pruned   []string    `json:"pruned"`         // agents whose entries were deleted
 	Kept     []KeptAgent `json:"kept,omitempty"` // up to 100 destroyed agents that remain
 }

@@ -7,12 +7,13 @@ import (
 	"strings"
 )
 
-// This file defines the streams, subjects and ids of triggers. A trigger is an asynchronous request:
-// a CloudEvent whose data is the request body, which waits in a stream and gets no reply. Its subject
-// names a function (one of Muster's NATS micro services), an op (operation) of that function, and
-// the ids (names) that the op acts on. A trigger that fails permanently becomes a dead letter.
+// This file defines the streams, subjects and ids of triggers. A trigger is an asynchronous
+// request: a CloudEvent whose data is the request body, which waits in a stream and gets no reply.
+// Its subject names a function (one of Muster's NATS micro services), an op (operation) of that
+// function, and the ids (names) that the op acts on. A trigger that fails permanently is moved to a
+// second stream, as a dead letter.
 
-// Streams of triggers, which are asynchronous requests.
+// The streams of triggers and of dead letters.
 const (
 	StreamTriggers = "MUSTER_TRIGGERS" // pending triggers: muster.trigger.<function>.<op>[.<id>…]
 	StreamDead     = "MUSTER_DEAD"     // dead letters: muster.dead.<function>.<op>[.<id>…]

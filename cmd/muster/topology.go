@@ -70,7 +70,7 @@ func (c topology) Run(std cli.Streams) error {
 
 // topologyFile returns the path of a stream's configuration file, relative to --out.
 func topologyFile(stream string) string {
-	if bucket, ok := strings.CutPrefix(stream, wire.BucketStream("")); ok {
+	if bucket, ok := strings.CutPrefix(stream, wire.BucketStream("")); ok { // the prefix "KV_"
 		return filepath.Join("buckets", bucket+".json")
 	}
 	return filepath.Join("streams", stream+".json")

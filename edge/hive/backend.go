@@ -10,13 +10,13 @@ import (
 )
 
 // maxInconclusiveChecks is how many health checks of a registered agent may be inconclusive,
-// without a pass in between, before the agent is deregistered.
+// without a pass in between. One more deregisters the agent.
 const maxInconclusiveChecks = 3
 
-// backend is the state of an agent's registration as a backend of a service. An agent is a program
-// that the hive manages; the registration is a lease held with "resolve", Muster's service
-// discovery. This file only makes decisions, and queues them in plan.leaseUpdates for the event
-// loop.
+// backend is the state of an agent's registration as a backend of a service; [agent] embeds it. An
+// agent is a program that the hive (this host's daemon) manages. The registration is a lease held
+// with "resolve", Muster's service discovery. This file only makes decisions, as part of plan, the
+// hive's state machine, and queues them in plan.leaseUpdates for the event loop.
 //
 // An agent is registered while it passes its health checks, and is reported as up only once the
 // registration is confirmed. A planned stop deregisters it, waits for the confirmation and then for
@@ -34,7 +34,10 @@ type backend struct {
 	drainUntil time.Time // zero until updateDrains sets a deadline
 }
 
-// keepsProcess reports whether the agent has a process that applying its goal will not signal.
+// keepsProcess reports whether the agent has a process that applying its goal will not signal. The
+// goal is the state to apply next, or "" to leave the agent alone. a.config is the latest config
+// that the hive accepted as valid, a.spec is its parsed form, and a.appliedConfig is the config of
+// the last finished change.
 func (a *agent) keepsProcess() bool {
 	goal := a.goal()
 	if goal != wire.Up {
@@ -62,6 +65,7 @@ func (p *plan) updateBackend(a *agent) {
 			p.deregister(a)
 		}
 	}
+	// passedAt is zero unless a passed health check still counts.
 	if a.shouldServe() && !a.passedAt.IsZero() && (!a.wantRegistered || a.service != a.spec.Service) {
 		p.saveNow = p.saveNow || a.wantRegistered // the state on disk names the previous service
 		a.backend = backend{service: a.spec.Service, wantRegistered: true, discoverable: true, leaseRejected: a.leaseRejected}
@@ -86,12 +90,13 @@ func (p *plan) updateDrains(now time.Time) {
 		case a.drainUntil.IsZero():
 			a.drainUntil = now.Add(lease.DefaultTTL + a.service.Drain)
 		case !now.Before(a.drainUntil):
-			a.draining, p.saveNow = false, true
+			a.draining, p.saveNow = false, true // saveNow: rewrite the state on disk before the next change
 		}
 	}
 }
 
-// readyAt returns the earliest time for the agent's next change; zero means immediately.
+// readyAt returns the earliest time for the agent's next change (a start, stop or other state
+// change): the end of its retry backoff or of its drain. Zero means immediately.
 func (a *agent) readyAt() time.Time {
 	if a.draining && a.drainUntil.After(a.retryAt) && !a.keepsProcess() {
 		return a.drainUntil
@@ -104,7 +109,7 @@ func (p *plan) leaseConfirmed(a *agent, registered bool, now time.Time) {
 	switch {
 	case registered != a.wantRegistered: // confirmation of an outdated request
 	case registered:
-		if a.leaseRejected != "" { // restart the "since" time: the agent is healthy only from now on
+		if a.leaseRejected != "" { // the agent is healthy only from now on, so restart its time in the state up
 			a.reportedState = wire.StateUnknown
 		}
 		a.registered, a.discoverable, a.leaseRejected, a.leasePending = true, true, "", ""
@@ -120,7 +125,7 @@ func (p *plan) leaseFailed(a *agent, err error, now time.Time) {
 	switch {
 	case !a.wantRegistered:
 		return
-	case lease.Taken(err) || lease.Refused(err):
+	case lease.Taken(err) || lease.Refused(err): // another backend has the name, or an operator must fix the cause
 		a.leaseRejected, a.leasePending = "cannot register as a backend of "+a.service.Name+": "+textOf(err), ""
 	case a.registered:
 		return

@@ -16,6 +16,11 @@ import (
 // programs) of one host. The loop feeds events to the plan, a state machine without I/O, and
 // executes its decisions in goroutines. The hive's desired state is its declaration, a record in a
 // NATS bucket; its report is the status that it writes to another bucket.
+//
+// A change puts one agent into a state. h.runner makes changes by running agents as the hive's own
+// processes; if it is nil, the operator's shell commands (hooks) make them. h.store, which may be
+// nil, caches the declaration and the plan's state on disk. An agent that provides a service holds
+// a lease, which registers it with service discovery.
 
 // checkResult is the result of one health check: nil if it passed.
 type checkResult struct {
@@ -29,10 +34,10 @@ func (h *Hive) Run(ctx context.Context) {
 	defer h.shutdown()
 	var exits <-chan string
 	if h.runner != nil {
-		exits = h.runner.Ends()
+		exits = h.runner.Ends() // names of agents whose process has exited unexpectedly
 		h.adoptAgents(ctx)
 	} else {
-		h.stopOrphans(ctx)
+		h.stopOrphans(ctx) // hook commands that an earlier hive process left running
 	}
 	h.tasks.Go(func() { h.watchBuckets(ctx) })
 	var offline <-chan time.Time
@@ -40,7 +45,7 @@ func (h *Hive) Run(ctx context.Context) {
 		offline = time.After(offlineAfter)
 	}
 	everySecond, wakeup := time.Tick(time.Second), time.NewTimer(0)
-	var changeAt time.Time
+	var changeAt time.Time // when reconcile is next due; zero for never
 	for replan := true; ctx.Err() == nil; {
 		now := h.now()
 		h.updateLeases(ctx)
@@ -91,8 +96,8 @@ func (h *Hive) post(ctx context.Context, event func()) {
 // agents are left for the next hive process to renew. All other leases are ended.
 func (h *Hive) shutdown() {
 	for name, renewer := range h.leases {
-		if h.plan.agents[name].wantRegistered && !h.Demo {
-			renewer.Leave()
+		if h.plan.agents[name].wantRegistered && !h.Demo { // a demo hive stops its agents when it exits
+			renewer.Leave() // stops renewing without deregistering
 		} else {
 			h.tasks.Go(func() { _ = renewer.End() }) // on failure the lease expires
 		}
@@ -101,7 +106,9 @@ func (h *Hive) shutdown() {
 }
 
 // watchBuckets loads the previous hive process's last report. It then watches the declaration and,
-// if permitted, the hive's own report key, where writes by others reveal a duplicate hive.
+// if the NATS user may read it, the hive's own report key, where writes by others reveal a
+// duplicate hive: a second process with the same name. Bus.Follow watches one key, and passes each
+// update to the callback as a [runtime.Sight].
 func (h *Hive) watchBuckets(ctx context.Context) {
 	last, permitted := h.readLastReport(ctx)
 	h.post(ctx, func() {
@@ -142,11 +149,11 @@ func (c Config) applyUpdate(p *plan, update runtime.Sight) bool {
 	switch {
 	case update.Blind != nil: // the watch is disconnected
 		c.Log.Warn("cannot read the declaration; leaving agents unchanged", "cause", update.Blind)
-	case update.Revision.Removal():
+	case update.Revision.Removal(): // removed through Muster's API
 		c.Log.Info("the declaration was removed; agents keep running but will not be restarted")
 		p.removeDeclaration()
 		return true
-	case update.Revision.Absent():
+	case update.Revision.Absent(): // never declared, or deleted by hand
 		c.Log.Info("this hive has no declaration; leaving agents unchanged")
 	default:
 		if err := p.setDeclaration(update.Revision.Revision, update.Revision.Value); err != nil {
@@ -206,13 +213,13 @@ func (h *Hive) tick() {
 func (h *Hive) adoptAgents(ctx context.Context) {
 	for _, f := range h.found {
 		h.plan.adopt(f.Agent, f.Revision, f.Began)
-		if a := h.plan.agents[f.Agent]; h.runner.Recognize(a.name, a.config) {
+		if a := h.plan.agents[f.Agent]; h.runner.Recognize(a.name, a.config) { // the process was started from this config
 			a.appliedConfig = a.config
 		}
 		if f.Stopping {
 			h.Log.Info("resuming a stop that an earlier process of this hive began", "agent", f.Agent)
 			h.runChange(ctx, h.plan.inheritChange(f.Agent, f.Revision, h.now()), func(ctx context.Context) string {
-				return textOf(h.runner.Bring(ctx, runner.Order{Agent: f.Agent, State: wire.Offline}))
+				return textOf(h.runner.Bring(ctx, runner.Order{Agent: f.Agent, State: wire.Offline})) // Bring applies a state
 			})
 		}
 		h.handleExit(f.Agent)
@@ -228,9 +235,11 @@ func (h *Hive) reconcile(ctx context.Context, now time.Time) time.Time {
 		h.cancelChange[a.agent]()
 	}
 	h.prune()
-	h.verifyReplacements(ctx)
+	h.verifyReplacements(ctx) // looks in the declaration's history for agents that were destroyed and recreated
 	started := p.startChanges(now)
 	if s := h.store; s != nil && (s.dirty || p.saveNow) {
+		// Copy the plan's state to the store. save returns true if saving has begun to fail or has
+		// recovered, which the report must show.
 		if s.StartedOffline, s.Agents, p.saveNow = p.startedOffline, p.checkpoints(), false; s.save() {
 			p.scheduleReport(now)
 		}
@@ -262,6 +271,7 @@ func (h *Hive) runChange(ctx context.Context, a action, work func(context.Contex
 				h.Log.Warn("change failed; will retry", "agent", a.agent, "state", a.state, "cause", problem)
 			}
 			if h.runner != nil {
+				// Runs is true if the agent has a process, and Looks if health checks apply to it.
 				h.plan.setProcessInfo(a.agent, h.runner.Runs(a.agent), h.runner.Looks(a.agent))
 				defer h.handleExit(a.agent)
 			}
@@ -280,7 +290,7 @@ func (h *Hive) handleExit(name string) {
 	}
 	if end := h.runner.Ended(name); end != nil {
 		h.Log.Warn("agent exited", "agent", name, "cause", end.Why)
-		h.plan.processExited(name, end.Why, end.Ran, h.now())
+		h.plan.processExited(name, end.Why, end.Ran, h.now()) // Ran is how long the process ran
 	}
 }
 
@@ -300,7 +310,7 @@ func (h *Hive) runChecks(ctx context.Context, now time.Time) time.Time {
 			defer stop()
 			var err error
 			if h.runner != nil {
-				err = h.runner.Look(workCtx, expected.agent, expected.state)
+				err = h.runner.Look(workCtx, expected.agent, expected.state) // Look is the health check
 			} else {
 				err = runCheck(workCtx, commandFor(h.Check, h.Name, expected, config, env...))
 			}

@@ -9,11 +9,11 @@ import (
 	"muster/edge/internal/process"
 )
 
-// markVar is the environment variable that lets a restarted Muster daemon find the commands of its
-// predecessor. A file would not do, because the disk may be full. The value is a [process.Mark]:
-// the owner, the pid and start time of the daemon that ran the command, and the pid and start time
-// of the command's main process. Children inherit the variable, but their own ID differs from the
-// one in the mark.
+// markVar is the environment variable that lets a restarted Muster daemon find the shell commands
+// that its predecessor started. A file would not do, because the disk may be full. The value is a
+// [process.Mark]: the owner (see [Owner]), the pid and start time of the daemon that ran the
+// command (Detail), and the pid and start time of the command's main process (Leader). Children
+// inherit the variable, but their own pid and start time differ from Leader.
 const markVar = "MUSTER_RUN"
 
 // markScript appends the shell's own pid and start time to the mark, then executes the operator's
@@ -53,7 +53,9 @@ func Orphans(owner string) (found []Orphan) {
 	return found
 }
 
-// isRunning reports whether the process is visible in /proc and its main thread has not exited.
+// isRunning reports whether the process is visible in /proc (not Hidden by the hidepid mount
+// option) and its main thread has not exited. id holds a pid and a start time, so a reused pid does
+// not match.
 func isRunning(id process.ID) bool {
 	s, err := process.ReadStat(id.PID)
 	return err == nil && s.ID == id && !s.Zombie && !s.Hidden
@@ -63,7 +65,7 @@ func isRunning(id process.ID) bool {
 func (o Orphan) Getenv(name string) string { return o.leader.Env.Get(name) }
 
 // End stops the command. It sends SIGTERM to the command's process group and waits for the group to
-// exit, sending SIGKILL if that takes longer than the grace period.
+// exit, sending SIGKILL if that takes longer than defaultGrace.
 func (o Orphan) End() {
 	if isRunning(o.leader.ID) && syscall.Kill(-o.leader.PID, syscall.SIGTERM) == nil {
 		process.WaitOrKillGroup(o.leader.PID, time.Now().Add(defaultGrace))

@@ -16,12 +16,14 @@ import (
 )
 
 // hookRunner runs hooks, one at a time. Hooks are the shell commands that the operator configures
-// for a sled (one machine of a rack): on-start, on-network and on-leave.
+// for a sled (one machine of a rack): on-start, on-network and on-leave. Requests from the control
+// plane trigger them.
 //
 // A run outlives the request that triggered it, and a retry of that request waits for the same run.
 // A hook can therefore succeed even if it takes longer than any request's deadline. A run becomes
-// obsolete when a newer network config or a reset arrives. It is then canceled after a grace
-// period, so that a hung command does not block the others forever.
+// obsolete when a newer network config arrives, or a reset, which removes the sled from its rack.
+// The run is then canceled after a grace period, so that a hung command does not block the others
+// forever.
 type hookRunner struct {
 	mu            sync.Mutex
 	runs          map[string]*hookRun // queued, running and failed runs, by a key that identifies the work
@@ -33,11 +35,11 @@ type hookRunner struct {
 
 const (
 	// defaultObsoleteGrace is how long an obsolete run may continue. The command may just be slow,
-	// and killing it would leave its work half done. Hives, which supervise agents on other hosts,
-	// use the same period.
+	// and killing it would leave its work half done. Package hive uses the same period for its
+	// hooks.
 	defaultObsoleteGrace = 30 * time.Second
-	// slowRunAfter is the age at which a rerun is reported as slow, instead of with the previous
-	// run's error alone.
+	// slowRunAfter is how long after it was queued the rerun of a failed hook is reported as slow,
+	// instead of with the previous run's error alone.
 	slowRunAfter = time.Minute
 )
 
@@ -117,9 +119,9 @@ func (r *hookRun) finished() bool {
 }
 
 // errUnfinished returns the error for a caller that stops waiting for r. If the previous run
-// failed, it returns that error again, since no caller may have been waiting at the time. The text
-// is left unchanged because the control plane writes to its store whenever a sled's error text
-// changes.
+// failed, it returns that error again, since no caller may have been waiting at the time. Until
+// slowRunAfter the text is left unchanged, because the control plane writes to its store whenever a
+// sled's error text changes.
 func (r *hookRun) errUnfinished() error {
 	message := "the request is saved and the sled's hook command is still running; retry to get the result"
 	switch {
@@ -231,7 +233,7 @@ func (s *Sled) startAgent(ctx context.Context, r wire.StartSled, rerun bool) err
 // hook fails while r is on trial (not yet confirmed by the operator), the sled rolls back to the
 // last confirmed config.
 func (s *Sled) applyNetwork(ctx context.Context, r wire.SledNetworkConfig) error {
-	generation := strconv.FormatUint(r.Generation, 10)
+	generation := strconv.FormatUint(r.Generation, 10) // the config's version number
 	key := "network " + r.RackID + " " + generation + " " + string(encodeNetwork(r.Config))
 	needed := func() bool { return s.state.Load().isPendingNetwork(r) }
 	return s.hooks.run(ctx, key, needed, func(ctx context.Context) error {
@@ -239,7 +241,7 @@ func (s *Sled) applyNetwork(ctx context.Context, r wire.SledNetworkConfig) error
 		if !cur.isPendingNetwork(r) {
 			// r was applied, replaced or reset while this run was queued. Return the result that a
 			// new request for r would get, without changing the state.
-			_, err := cur.setNetwork(r, false)
+			_, err := cur.setNetwork(r, false) // false: do not count r as applied without the hook
 			return err
 		}
 		var membership wire.StartSledBody
@@ -267,7 +269,7 @@ func (s *Sled) runHook(ctx context.Context, name, line string, membership wire.S
 		Env: append(env, "MUSTER_SLED_ID="+membership.ID, "MUSTER_SUBNET="+membership.Subnet.Net, "MUSTER_RACK_ID="+membership.RackID),
 	}
 	if config != nil {
-		c.Stdin, c.Hide = encodeNetwork(config), secretsOf(config)
+		c.Stdin, c.Hide = encodeNetwork(config), secretsOf(config) // Hide: redact from output and errors
 	}
 	err := hook.Run(ctx, c)
 	if err == nil {

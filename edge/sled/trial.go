@@ -11,9 +11,9 @@ import (
 // unless it is confirmed before a deadline, the sled rolls back to the last confirmed config. The
 // confirmation is the same request without the Trial field. Configs are numbered by generation.
 //
-// The transitions do no I/O. The caller applies a config by running the operator's on-network hook
-// command. The parameter noHook is true if no such command is configured, in which case the config
-// counts as applied immediately.
+// The transitions do no I/O and never modify s: they return a new state, or s if nothing changes.
+// The caller applies a config by running the operator's on-network hook command. The parameter
+// noHook is true if no such command is configured; the config then counts as applied immediately.
 
 // trial marks the sled's network config as unconfirmed. A trial ends when the config is confirmed,
 // replaced by a later generation, or rolled back.
@@ -54,9 +54,11 @@ func (s *state) acceptNetwork(r wire.SledNetworkConfig, now wire.SledClock, noHo
 		return nil, s.rolledBack.err()
 	case s.network != nil && s.network.generation == r.Generation:
 		return next, nil // a repeat neither extends the trial nor undoes a confirmation
+	// Until is the deadline, on the clock of the sled process that it names.
 	case t.Until.Process != now.Process || t.Until.MS <= now.MS:
 		return nil, wire.Errorf(wire.DeadlineExceeded, "the trial's deadline has passed, or the request was sent before this sled restarted").With("outcome", wire.NotApplied)
 	}
+	// Back is the last confirmed config, which the control plane sends along.
 	next.trial = &trial{fallback: t.Back, deadline: time.Duration(t.Until.MS) * time.Millisecond}
 	return next, nil
 }

@@ -43,13 +43,14 @@ func (f *function) history(ctx context.Context, r *spec.Request[wire.HistoryQuer
 	if err != nil {
 		return nil, err
 	}
-	if before := r.Body.Before; before != 0 && before <= last.Revision {
+	if before := r.Body.Before; before != 0 && before <= last.Revision { // the paging cursor: list only older revisions
 		if last, err = store.LastBefore(ctx, f.declarationLog, hive, before); err != nil {
 			return nil, err
 		}
 	}
 	log := f.declarationLog
-	if agents != nil || limit > store.KeptRevisions/4 { // the walk is likely to be long, so prefetch
+	// Prefetch if the walk is likely to be long. KeptRevisions is the history's maximum length.
+	if agents != nil || limit > store.KeptRevisions/4 {
 		log = store.ReadAhead(ctx, log, oldest, last)
 	}
 	p := historyPage{hive: hive, complete: complete, bytesLeft: f.declarations.MaxValue() - replyOverhead}
@@ -123,12 +124,13 @@ func newHistoryEntry(previous, current snapshot, agents []string) *historyEntry 
 			break
 		}
 	}
-	if current.doc == nil || previous.doc == nil {
+	if current.doc == nil || previous.doc == nil { // a revision that cannot be decoded
 		entry.Error = wire.CorruptRecord
 		return entry
 	}
 	changes := filterDiffs(diffAgents(previous.doc, current.doc), agents...)
-	// The ce-instead header marks a revision that Muster rewrote only to make up for lost events.
+	// Muster publishes each revision as an event. The ce-instead header marks a revision that
+	// Muster rewrote only to make up for lost events. First returns a header's value.
 	if len(changes) == 0 && (len(agents) > 0 || current.First(wire.HeaderCEInstead) != "") {
 		return nil
 	}

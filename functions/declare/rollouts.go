@@ -14,10 +14,10 @@ import (
 	"muster/wire"
 )
 
-// A rollout changes agents (workloads) on many hives (hosts) in steps. The prune op must not remove
-// the entry of a destroyed agent that an unfinished rollout will change, because the rollout would
-// then declare the agent again. This file finds such agents by reading the rollout service's
-// bucket.
+// A rollout changes agents (workloads) on many hives (hosts) in steps. The prune op removes the
+// entries of destroyed agents from a hive's desired state. It must not remove an agent that an
+// unfinished rollout will change, because the rollout would then declare the agent again. This file
+// finds such agents by reading the rollout service's bucket, f.rolloutLog.
 
 // rolloutRecord holds the fields that prune needs from a rollout's record in [wire.BucketRollouts].
 type rolloutRecord struct {
@@ -61,6 +61,7 @@ func (f *function) findRolloutsByAgent(ctx context.Context, hive string, agents 
 	if err != nil {
 		return nil, err
 	}
+	// Only the keys of rollout records are valid names.
 	rollouts = slices.DeleteFunc(rollouts, func(key string) bool { return !wire.ValidName(key) })
 	matched, err := parallel.Map(ctx, rollouts, func(ctx context.Context, rollout string) ([]string, error) {
 		return f.agentsInRollout(ctx, rollout, hive, agents)
@@ -97,8 +98,8 @@ func (f *function) agentsInRollout(ctx context.Context, rollout, hive string, ag
 	if decodeErr == nil && (matched == nil || !slices.Contains(unfinishedStages, cmp.Or(r.Actual.State, r.State))) {
 		return nil, nil
 	}
-	// A corrupt record is never overwritten. Cancelling it stores its revision under a separate
-	// key.
+	// A corrupt record is never overwritten. Cancelling its rollout stores the record's revision
+	// under a separate key.
 	cancelled, err := store.Read(ctx, f.rolloutLog, wire.RolloutCancelledKey(rollout))
 	if err != nil || string(cancelled.Value) == strconv.FormatUint(stored.Revision, 10) {
 		return nil, err

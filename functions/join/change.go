@@ -22,22 +22,25 @@ import (
 
 // This file implements the ops that change a rack after it has joined: members replaces its sleds
 // (servers), and configure and confirm replace its network config. Each version of the config has a
-// number, its generation. The handlers only update the rack's record; the driver then contacts the
-// sleds.
+// number, its generation. The generation in force is the one that the sleds should have now: the
+// config on trial (see configure) if there is one, and otherwise the last confirmed config,
+// Accepted. The handlers store the change in the rack's record and at most query the sleds; a
+// background loop then applies the change to the sleds.
 
 // rackResult is the result of reading or updating a rack's record.
 type rackResult = store.Result[*machine.Record]
 
 // runChange calls attempt with a snapshot of the rack's record and builds the reply. attempt must
-// end in applyChange, and is called again with a new snapshot if it returns machine.ErrMoved. A
-// retried request gets the result of its first attempt.
+// end in applyChange, and is called again with a new snapshot if it returns machine.ErrMoved (the
+// record changed concurrently). If from identifies a request that the client is repeating, the
+// reply is built from that request's stored result instead.
 func (f *function) runChange(ctx context.Context, rack string, from store.Origin, attempt func(base *machine.Record) (rackResult, error)) (wire.JoinStarted, error) {
 	for {
 		result, isRetry, err := f.racks.Recall(from)
 		if err == nil && !isRetry {
 			var base rackResult
 			if base, err = f.racks.View(ctx, rack); err == nil {
-				result, err = attempt(base.Doc.At(f.Now()))
+				result, err = attempt(base.Doc.At(f.Now())) // At ends an overdue trial
 			}
 			if err == nil && result.Changed {
 				f.logChange(rack, base.Doc, result.Doc)
@@ -61,6 +64,7 @@ func (f *function) applyChange(ctx context.Context, rack string, from store.Orig
 	from.Note = new([]byte)
 	return f.racks.Update(ctx, rack, from, func(doc *machine.Record, revision uint64) (bool, error) {
 		now := f.Now()
+		// Dated preserves the rack's precedence over other racks that list the same sleds.
 		changed, err := doc.Dated(revision, func() (bool, error) { return request(doc, now) })
 		*from.Note = strconv.AppendUint(nil, doc.At(now).InForce(), 10)
 		return changed, err
@@ -69,8 +73,10 @@ func (f *function) applyChange(ctx context.Context, rack string, from store.Orig
 
 // members handles join.members, which sets the member sleds of a rack.
 func (f *function) members(ctx context.Context, r *spec.Request[wire.RackMembers]) (any, error) {
+	// TrustQuorumPeers are the requested members, which will share the rack's secret.
 	rack, problems := r.IDs[0], rackconfig.CheckPeers(r.Body.TrustQuorumPeers)
 	peers := slices.SortedFunc(slices.Values(r.Body.TrustQuorumPeers), wire.Baseboard.Compare)
+	// Broken lists the rule violations in an error.
 	for _, b := range quorum.Broken(quorum.CheckSize("trust_quorum_peers", len(peers))) {
 		problems = append(problems, wire.Problem{Field: b.Field, Problem: b.Problem})
 	}
@@ -82,7 +88,8 @@ func (f *function) members(ctx context.Context, r *spec.Request[wire.RackMembers
 		request := func(doc *machine.Record, now time.Time) (bool, error) {
 			return doc.SetMembers(base, peers, answers, now)
 		}
-		// A dry run shows that the decision needs the sleds' identities.
+		// In a dry run without answers, ErrMoved means that the decision needs the sleds'
+		// identities.
 		if _, err := request(base.Clone(), f.Now()); errors.Is(err, machine.ErrMoved) {
 			answers = f.pollMembers(ctx, base, peers)
 		}
@@ -95,8 +102,9 @@ const (
 	pollMargin = 750 * time.Millisecond // time reserved before the request's deadline to store the result
 )
 
-// pollMembers requests the identities of the rack's sleds. While only unresponsive sleds prevent
-// the change to peers, it polls again until shortly before the deadline.
+// pollMembers requests the identities of the sleds that hold, or are about to receive, a share of
+// the rack's secret (Concerned). While only unresponsive sleds prevent making peers the members
+// (NeedsSilent), it polls again until shortly before the deadline.
 func (f *function) pollMembers(ctx context.Context, base *machine.Record, peers []wire.Baseboard) []machine.Answer {
 	asks := machine.Each(base.Concerned(), wire.SledIdentity, nil)
 	answers := f.sendAll(ctx, asks)
@@ -148,10 +156,11 @@ func (f *function) configure(ctx context.Context, r *spec.Request[wire.RackConfi
 	})
 }
 
-// stageNextConfig validates c and stores it under the next generation. If c equals the config in
-// force, it stores nothing and returns generation 0. Redacted keys in c stand for the current keys.
+// stageNextConfig validates c and stores it in the bucket f.Networks under the next generation. If
+// c equals the config in force, it stores nothing and returns generation 0. Where c has a redacted
+// secret key, the key of the config in force is used.
 func (f *function) stageNextConfig(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig, onTrial bool) (stagedConfig, error) {
-	if err := base.Unconfigurable(); err != nil {
+	if err := base.Unconfigurable(); err != nil { // the rack's state allows no new config
 		return stagedConfig{}, err
 	}
 	current, err := f.readConfigInForce(ctx, rack, base)
@@ -196,6 +205,7 @@ func (f *function) checkTrialPossible(ctx context.Context, rack string, base *ma
 	if limit := min(payload.Max, f.Networks.MaxValue()) - trialOverhead; len(encoded) > limit {
 		return store.TooLarge("the trial config together with the rollback config", len(encoded), limit)
 	}
+	// SledAsker asks each sled for its clock. Untriable fails if a reply has none.
 	return machine.Untriable(f.sendAll(ctx, machine.Each(base.Peers, wire.SledIdentity, wire.SledAsker{})))
 }
 

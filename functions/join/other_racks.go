@@ -10,9 +10,10 @@ import (
 	"muster/wire"
 )
 
-// markOtherRacks annotates each reply from a sled (server) with the other racks that claim the
-// sled, so that two racks never take the same sled. r is the record of the named rack, stored at
-// revision. The other records are read only if r.Contested reports that they are needed.
+// markOtherRacks annotates each reply from a sled (server), in place, with the other racks that
+// claim the sled, so that two racks never take the same sled. r is the record of the named rack,
+// stored at revision. The other records are read only if r.Contested reports that they are needed:
+// the rack is about to take its sleds, or a sled reports that it belongs to another rack.
 func (f *function) markOtherRacks(ctx context.Context, rack string, r *machine.Record, revision uint64, answers []machine.Answer) error {
 	if !r.Contested(answers) {
 		return nil
@@ -25,8 +26,8 @@ func (f *function) markOtherRacks(ctx context.Context, rack string, r *machine.R
 	return nil
 }
 
-// readRacks returns the records of all racks other than except, which may be "". It skips records
-// that cannot be decoded.
+// readRacks returns the name, record and revision (a Rival) of all racks other than except, which
+// may be "". It skips records that cannot be decoded.
 func (f *function) readRacks(ctx context.Context, except string) ([]machine.Rival, error) {
 	keys, err := f.racks.Keys(ctx)
 	if err != nil {

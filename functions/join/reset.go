@@ -12,8 +12,8 @@ import (
 	"muster/wire"
 )
 
-// resetMargin is how many generations (version numbers) above a rack's highest a reset searches for
-// network configs that rejected requests have left behind.
+// resetMargin is how far a reset searches for network configs that rejected requests have left
+// behind: this many generations (config version numbers) above the highest that the rack has used.
 const resetMargin = 16
 
 // reset handles join.reset. It marks the rack's record as resetting, orders every sled (server)
@@ -25,13 +25,14 @@ func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (
 		return nil, wire.Invalid("confirm", "confirm must be the rack's name")
 	}
 	from := r.Origin
-	from.Digest = "" // allow a retry with the same request ID to add force
+	from.Digest = "" // clear the body's hash, so that a retry with the same request ID may add force
 	_, err := f.racks.Update(ctx, rack, from, func(doc *machine.Record, revision uint64) (bool, error) {
 		if !doc.Exists() {
 			return false, errNotFound(rack)
 		}
+		// Dated preserves the rack's precedence over other racks that list the same sleds.
 		return doc.Dated(revision, func() (bool, error) {
-			changed := !doc.Resetting // once the flag is set, the driver sends no more requests to the sleds
+			changed := !doc.Resetting // once set, the rack's background loop sends the sleds no more requests
 			doc.Resetting = true
 			return changed, nil
 		})
@@ -39,8 +40,8 @@ func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (
 	if err != nil {
 		return nil, err
 	}
-	// If this request is a retry, its first attempt may have finished and the rack may have been
-	// started again. The record is then not marked as resetting and must be left alone.
+	// If this request is a retry, its first attempt may have finished and a new join may have
+	// reused the rack's name. The record is then not marked as resetting and must be left alone.
 	current, err := f.racks.View(ctx, rack)
 	if err != nil {
 		return nil, err
@@ -54,6 +55,7 @@ func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (
 		return nil, wire.Errorf(wire.Unavailable, "%d sleds did not respond; repeat the reset when they are back, or use force to skip them", len(unreachable)).
 			With("reason", wire.NotConnected).With("unreachable", unreachable)
 	}
+	// Remove the rack's labels from the hives (managed hosts) that run on its sleds.
 	if err := f.removeLabels(ctx, rack, doc.Hives); err != nil && !r.Body.Force {
 		return nil, err
 	}
@@ -66,7 +68,7 @@ func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (
 
 // deleteRack deletes the rack's network configs up to generation lastGeneration, its subnet claim
 // and its record, provided that the record is still at revision. A concurrent reset may already
-// have finished and the rack may have been started again; the data of that new join is never
+// have finished and a new join may have reused the rack's name; the data of that join is never
 // deleted.
 func (f *function) deleteRack(ctx context.Context, rack string, revision, lastGeneration uint64, from store.Origin) error {
 	var configs []store.Revision
@@ -102,9 +104,10 @@ const (
 	eraseRetryDelay = 250 * time.Millisecond
 )
 
-// eraseSleds orders every sled in doc.Known to erase its state of the rack, and returns the sleds
-// that did not confirm. Each sled must confirm twice, because a key share that another sled sent
-// just before its own reset can arrive after the first request.
+// eraseSleds orders every sled that ever took part in the rack (doc.Known) to erase its state of
+// the rack, and returns the sleds that did not confirm. Sleds send each other shares of the rack's
+// secret. Each sled must confirm twice, because a share that another sled sent just before its own
+// reset can arrive after the first request.
 func (f *function) eraseSleds(ctx context.Context, doc *machine.Record) []wire.Baseboard {
 	unreachable, erasedOnce := []wire.Baseboard{}, map[wire.Baseboard]bool{}
 	pending := doc.Known
@@ -119,7 +122,7 @@ func (f *function) eraseSleds(ctx context.Context, doc *machine.Record) []wire.B
 				pending = append(pending, a.From)
 			// Done: second confirmation, or the sled now belongs to another rack.
 			case a.Err == nil, a.Err.Code == wire.WrongRack:
-			case !a.Silent && a.Err.Code.Retryable() && round < eraseRounds:
+			case !a.Silent && a.Err.Code.Retryable() && round < eraseRounds: // Silent: no reply at all
 				needsDelay = true
 				pending = append(pending, a.From)
 			default:

@@ -6,9 +6,9 @@ import (
 	"muster/functions/resolve/machine"
 )
 
-// cachedAnswer is the answer to a service lookup together with its JSON encoding. Lookups reuse it
-// for one millisecond, the precision of an answer's age, provided that the service's data has not
-// changed.
+// cachedAnswer is the answer to a service discovery lookup together with its JSON encoding. An
+// answer states the age of its data in milliseconds, so lookups reuse it for one millisecond,
+// provided that the service's data has not changed.
 type cachedAnswer struct {
 	machine.Answer
 	input      view // the data that the answer was computed from
@@ -19,8 +19,9 @@ type cachedAnswer struct {
 // AppendJSON implements [runtime.Appender].
 func (c *cachedAnswer) AppendJSON(b []byte) []byte { return append(b, c.json...) }
 
-// answerFor returns the lookup answer for s, this replica's view of a service. It caches the answer
-// that [machine.Judge] computes, except if the view may be out of date (d.Why is not nil).
+// answerFor returns the lookup answer for s, this process's in-memory view of a service. d.Why is
+// non-nil if that view may be out of date, and the cache is then neither read nor written.
+// Otherwise answerFor caches the answer that [machine.Judge] computes.
 func (f *function) answerFor(s view, d machine.Doubt, now time.Time) (*cachedAnswer, error) {
 	key := []byte(s.service)
 	if cached, ok := f.answerCache.Get(key); ok && d.Why == nil && now.Sub(cached.computedAt).Abs() < time.Millisecond && cached.input.identical(s) {

@@ -14,10 +14,12 @@ import (
 	"muster/wire"
 )
 
-// This file runs the background task that ends expired backend leases; [machine.Keeper] makes the
-// decisions. A lease must not expire during an outage that prevents its renewal. Replicas therefore
-// write a periodic probe to the key [wire.KeyOpen] in the lease bucket, and end a lease only after
-// a stored probe has shown that renewals were possible.
+// This file runs the background task that ends expired leases; [machine.Keeper] makes the
+// decisions. A lease registers one backend of a service for service discovery, and must not expire
+// during an outage that prevents its renewal. Replicas (Muster's server processes) therefore write
+// a periodic probe to the key [wire.KeyOpen] in the lease bucket (f.leaseLog), and end a lease only
+// after a stored probe has shown that renewals were possible. Every write is a compare-and-set on
+// the revision in Follows.
 
 const (
 	minCheckInterval   = 5 * time.Millisecond // shortest wait between two checks of the leases
@@ -25,15 +27,15 @@ const (
 	maxConcurrentEnds  = 64                   // leases that may be ended in parallel
 )
 
-// onProbe receives the internal keys of the lease bucket and records the latest probe. stored is
-// when r was written, on this process's clock.
+// onProbe is called by the watch on the lease bucket for each key that is not a lease, and records
+// the latest probe. stored is when r was written, on this process's clock.
 func (f *function) onProbe(r store.Revision, stored time.Time) {
 	if r.Key != wire.KeyOpen {
 		return
 	}
 	last := f.latestProbe.Load()
-	probe, err := last.Hear(r, stored)
-	if probe == last { // r is a redelivery or a delete marker.
+	probe, err := last.Hear(r, stored) // Hear decodes r.
+	if probe == last {                 // r is a redelivery or a delete marker.
 		return
 	}
 	if err != nil {
@@ -44,7 +46,7 @@ func (f *function) onProbe(r store.Revision, stored time.Time) {
 
 // runLeaseExpiry writes probes and ends expired leases until ctx is canceled.
 func (f *function) runLeaseExpiry(ctx context.Context) {
-	k := machine.NewKeeper(f.started, rand.Float64())
+	k := machine.NewKeeper(f.started, rand.Float64()) // the random number staggers the replicas' writes
 	for {
 		now := time.Now()
 		_, staleErr := f.backends.Doubt(now) // non-nil if the in-memory leases may be out of date
@@ -75,7 +77,7 @@ func (f *function) allLeases(yield func(machine.Item[*machine.Lease]) bool) {
 }
 
 // writeProbe writes a probe. It returns the Keeper's next state and the time to wait before the
-// next check.
+// next check, which is [machine.OpenAgain] if the probe must be retried.
 func (f *function) writeProbe(ctx context.Context, k machine.Keeper, now time.Time) (machine.Keeper, time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, expiryWriteTimeout)
 	defer cancel()
@@ -89,15 +91,15 @@ func (f *function) writeProbe(ctx context.Context, k machine.Keeper, now time.Ti
 		}
 		probe.Follows = rev.Revision
 	}
-	// With Beside, the probe must fit in addition to the previous probe, so a full bucket rejects
-	// it.
+	// With Beside, the probe must fit in addition to the previous probe, so that a full bucket
+	// rejects it and counts as an outage.
 	revision, err := f.leaseLog.Write(ctx, []store.Entry{{Key: wire.KeyOpen, Value: probe.Value, Follows: probe.Follows, Beside: true}})
 	if err != nil {
 		return k.Wrote(probe, classifyProbeError(err)), machine.OpenAgain
 	}
 	// Use the new probe immediately, unless the watch has already delivered a newer one.
-	f.latestProbe.CompareAndSwap(last, probe.Told(revision))
-	return k.Wrote(probe, machine.Taken), minCheckInterval
+	f.latestProbe.CompareAndSwap(last, probe.Told(revision)) // Told converts a written probe to an observed one
+	return k.Wrote(probe, machine.Taken), minCheckInterval   // Taken: the probe was stored
 }
 
 // classifyProbeError classifies a failed probe write: Overtaken for a lost race or a missing reply,

@@ -10,12 +10,14 @@ import (
 	"muster/wire"
 )
 
-// view references the data about one service in this replica's in-memory copies of the buckets.
-// That data is shared and immutable, so a view is cheap to build and two views can be compared by
-// pointer. snapshot converts a view into the input of package machine when an answer is needed.
+// view references the data about one service, for service discovery, in this replica's (server
+// process's) in-memory copies of the buckets. A copy's Group method returns the items of one
+// service. That data is shared and immutable, so a view is cheap to build and two views can be
+// compared by pointer. snapshot converts a view into the input of package machine when a lookup
+// needs an answer.
 type view struct {
 	service   string
-	record    *runtime.Item[*machine.Record] // the service's definition; nil if there is none
+	record    *runtime.Item[*machine.Record] // the service's definition and last DNS answer; nil if there is none
 	published *runtime.Item[*machine.Copied] // the answer published by the elected replica; may be nil
 	leases    []runtime.Item[*machine.Lease] // the leases of registered backends
 	confirmed *machine.Confirmed             // when DNS last returned the answer in record; may be nil
@@ -29,7 +31,7 @@ func (f *function) currentView(service string) view {
 	if g := f.published.Group(service); len(g) == 1 {
 		v.published = &g[0]
 	}
-	if v.published == nil || v.published.Gone { // An unexpired published answer carries its own age.
+	if v.published == nil || v.published.Gone { // Gone: deleted or expired. A live answer carries its own age.
 		if c, ok := f.confirmations.Load(service); ok {
 			v.confirmed = c.(*machine.Confirmed)
 		}
@@ -37,15 +39,16 @@ func (f *function) currentView(service string) view {
 	return v
 }
 
-// onConfirmation receives the internal keys of the bucket of published answers. It caches the
-// confirmations among them, which store when DNS last returned the answer in a service's record.
+// onConfirmation is called by the watch on the bucket of published answers for each key that is not
+// an answer. It caches the confirmations among them, which store when DNS last returned the answer
+// in a service's record. stored is when r was written, on this process's clock.
 func (f *function) onConfirmation(r store.Revision, stored time.Time) {
 	service, ok := strings.CutPrefix(r.Key, wire.ConfirmedKey(""))
 	if !ok {
 		return
 	}
 	c, err := machine.DecodeConfirmed(r.Value, stored)
-	if r.Marker || err != nil {
+	if r.Marker || err != nil { // Marker: the key was deleted
 		f.confirmations.Delete(service)
 		return
 	}
@@ -64,7 +67,7 @@ func (f *function) recordView(service string) view {
 
 // kind returns the service's source kind (DNS, static or leases), or "" if it has none.
 func (v view) kind() string {
-	if v.record == nil || v.record.Err != nil {
+	if v.record == nil || v.record.Err != nil { // Err: the record cannot be decoded
 		return machine.KindOf(nil, len(v.leases) > 0)
 	}
 	return machine.KindOf(v.record.Value, len(v.leases) > 0)

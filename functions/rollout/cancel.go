@@ -11,8 +11,9 @@ import (
 	"muster/wire"
 )
 
-// cancel handles rollout.cancel, which ends a rollout and leaves its hives (managed hosts) as they
-// are.
+// cancel handles rollout.cancel, which ends a rollout (a gradual change to many hives, or managed
+// hosts) and leaves its hives as they are. A rollout is stored as one record, plus blocks: keys
+// that each hold a part of its list of hives.
 //
 // A rollout with a corrupt record can be cancelled too. A corrupt record is never overwritten, so
 // the cancellation is stored under a separate marker key, [wire.RolloutCancelledKey]. The marker
@@ -37,8 +38,8 @@ func (f *function) cancel(ctx context.Context, r *spec.Request[struct{}]) (any, 
 	return f.status(ctx, r)
 }
 
-// cancellationWrites returns the writes to save atomically with a cancelled rollout: the updates to
-// the lists of hives that it leaves unhealthy. If the blocks that store the rollout's hives are
+// cancellationWrites returns the writes to save atomically with a cancelled rollout. They update
+// the stored lists of unhealthy hives, which later rollouts inherit. If the rollout's blocks are
 // corrupt, there are no writes, and the cancellation still succeeds.
 func (f *function) cancellationWrites(ctx context.Context, name string, r *machine.Record) ([]store.Entry, error) {
 	hives, err := f.readHives(ctx, name, r)
@@ -101,6 +102,8 @@ func (f *function) remove(ctx context.Context, r *spec.Request[struct{}]) (any, 
 		case !doc.Ended():
 			return v, stateError(name, doc, "rollout %s is %s; roll it back or cancel it first", name, doc.State)
 		}
+		// deleteBlocks only builds the writes, from block 0 on; they are stored atomically With the
+		// record's tombstone. The header from saveWith purges the record's earlier revisions.
 		blocks, err := f.deleteBlocks(ctx, name, 0)
 		return store.Verdict{Removed: true, MarkerTTL: tombstoneTTL, Header: saveWith(doc, nil).Header, With: blocks}, err
 	})

@@ -8,20 +8,22 @@ import (
 	"muster/wire"
 )
 
-// This file rolls back one hive (a managed host) by sending requests to the declare function, which
-// owns the hive's declaration (desired state) and its revision history. e.hive.Made is the revision
-// in which the rollout wrote its change. The methods record their outcome in the [machine.Answer]
-// that e embeds:
+// This file undoes a rollout's change to the agents (workloads) of one hive (a managed host). It
+// sends requests to declare, the service that owns the hive's declaration (desired state) and its
+// revision history. e.hive.Made is the revision in which the rollout wrote its change, and BackID
+// is the request ID (idempotency key) of the rollback. The methods record their outcome in the
+// [machine.Answer] that e embeds:
 //
-//	Back     the revision of the rollback
+//	Back     the revision of the rollback; 0 if there is none
 //	At       the revision up to which the hive's history is known
 //	Partial  some agents were not rolled back
 //	Refused  no agent was rolled back
 //	Left     why not; Touched means that another writer has changed the agents
 
 // rollBack rolls back the agents that the rollout changed, except those that it destroyed and those
-// that a later rollout has taken over. If no other writer has changed them since, one request to
-// declare.undo is enough. Otherwise it falls back to rollBackByValue.
+// that a later rollout has taken over: Reversible omits the former, and Revertible omits both. If
+// no other writer has changed the agents since, one request to declare.undo is enough. Otherwise
+// rollBack falls back to rollBackByValue.
 func (e *execution) rollBack(ctx context.Context) error {
 	agents := e.rollout.Plan.Revertible(&e.hive)
 	superseded := len(agents) < len(e.rollout.Plan.Reversible())
@@ -40,11 +42,11 @@ func (e *execution) rollBack(ctx context.Context) error {
 		}
 		return nil
 	case code == wire.Overtaken, code == wire.RequestIDReused:
-		// Either another writer has changed the agents, or a replica of an older release has
-		// already used the request ID to roll back some of them.
+		// Either another writer has changed the agents (Overtaken), or a process of an older Muster
+		// release has already used the request ID to roll back some of them.
 		return e.skipIfPermanent(e.rollBackByValue(ctx, agents))
 	default:
-		return e.skipIfPermanent(err)
+		return e.skipIfPermanent(err) // records a permanent error in the Answer and returns nil for it
 	}
 }
 
@@ -69,9 +71,10 @@ func (e *execution) rollBackByValue(ctx context.Context, agents []string) error 
 			return store.Corrupt(wire.BucketWanted, stored, decodeErr)
 		}
 		e.observedRevision = stored.Revision
-		if err := e.readHistory(ctx); err != nil {
+		if err := e.readHistory(ctx); err != nil { // sets e.Back if it finds an earlier rollback
 			return err
 		}
+		// skipped is true if some agent has neither its old nor its new value.
 		request, skipped := machine.Revert(agents, written, current)
 		if e.Back != 0 || len(request) == 0 { // already rolled back, or nothing to write
 			e.Partial = e.Partial || skipped

@@ -15,13 +15,13 @@ import (
 	"muster/wire"
 )
 
-// This file determines how much storage JetStream has, in order to size the events stream and to
-// report quotas.
+// This file determines how much storage JetStream has, in order to report quotas and to size the
+// events stream, which holds a copy of the writes to Muster's KV buckets.
 //
 // NATS reports max_file_store only to the system account. But a standalone server checks whether it
 // can reserve a new stream's max_bytes before it validates the rest of the config, so creating an
 // invalid stream is a dry run of the reservation. A cluster validates first; there the operator has
-// to state the limit.
+// to state the limit with [Account.SetMaxFileStore].
 
 // The byte limit of a new events stream.
 const (
@@ -71,8 +71,8 @@ func (a *Account) measureMaxFileStore(ctx context.Context, reserved int64) (int6
 		return 0, fmt.Errorf("measure storage: %w", err)
 	}
 	defer c.lock.Release(1)
-	// A stream created between reading reserved and the dry runs makes their sum too small, so the
-	// result is used again only while reserved stays the same.
+	// A stream created between reading reserved and the dry runs makes the sum of reserved and
+	// reservable bytes too small, so a measurement is reused only while reserved stays the same.
 	if time.Since(c.measuredAt) >= capacityTTL || reserved != c.reserved {
 		reservable, err := a.reservable(ctx, c.reservable)
 		if err != nil {
@@ -125,8 +125,8 @@ func (a *Account) reservable(ctx context.Context, previous int64) (int64, error)
 	return low, failure
 }
 
-// createStream creates a stream. If config has a byte limit, the limit is fitted to the available
-// storage.
+// createStream creates a stream. Only the events stream's config has a byte limit, which
+// createStream fits to the available storage.
 func (a *Account) createStream(ctx context.Context, config jetstream.StreamConfig) (jetstream.Stream, error) {
 	if config.MaxBytes <= 0 {
 		return a.link.MakeStream(ctx, config)

@@ -1,5 +1,5 @@
-// Package leader elects one replica as leader, using compare-and-set writes to a key with a TTL.
-// Start with [Election.Hold].
+// Package leader elects one of several replicas (processes) as leader, using compare-and-set writes
+// to a key with a TTL. Start with [Election.Hold].
 package leader
 
 import (
@@ -50,8 +50,8 @@ type Election struct {
 // campaigns again.
 //
 // work must call held immediately before any action that only the leader may take, because the
-// context can end late in a process that was paused. [store.Awaited] on the context also reports
-// whether the lease is still valid, and stores check it before each write.
+// context can end late in a process that was paused. Package store makes a similar check before
+// each write under that context: [store.Awaited] returns false once the lease has expired.
 func (e Election) Hold(ctx context.Context, work func(ctx context.Context, held func() bool)) {
 	id := e.Name + " " + nuid.Next()
 	var seen uint64      // the latest revision observed
@@ -81,19 +81,20 @@ func (e Election) Hold(ctx context.Context, work func(ctx context.Context, held 
 	}
 }
 
-// released reports whether an absent key was handed over by its holder or has expired. Otherwise an
-// operator may have deleted the key or its bucket, and the holder may not have noticed yet.
+// released reports whether an absent key was handed over by its holder or has expired, in which
+// case the NATS server wrote its delete marker (HeaderMarker). Otherwise an operator may have
+// deleted the key or its bucket, and the holder may not have noticed yet.
 func released(rev store.Revision) bool {
 	return rev.Header[wire.HeaderHandedOver] != nil || rev.Header[wire.HeaderMarker] != nil
 }
 
 // lead runs work and renews the key until leadership is lost, work returns or ctx is done. It then
-// resigns. revision is the key's current revision, whose write began at renewed. For the duration
-// of grace after that, work's held function returns false.
+// resigns. revision is the key's current revision, whose write began at renewed. Until renewed plus
+// grace, work's held function returns false.
 func (e Election) lead(ctx context.Context, id string, revision uint64, renewed time.Time, grace time.Duration, work func(context.Context, func() bool)) {
 	working, stop := context.WithCancel(ctx)
 	done := make(chan struct{})
-	var expiry atomic.Int64 // end of the lease, on a clock that includes machine suspends
+	var expiry atomic.Int64 // end of the lease on the clock pulse.Uptime, which includes machine suspends
 	remaining := func() time.Duration { return time.Duration(expiry.Load()) - pulse.Uptime(time.Now()) }
 	expiry.Store(int64(pulse.Uptime(renewed) + leaseDuration))
 	activeFrom := renewed.Add(grace)
@@ -161,7 +162,7 @@ func (e Election) verifyRenewal(ctx context.Context, id string, last uint64, err
 	switch {
 	case readErr != nil:
 		return 0, readErr
-	case string(rev.Value) == id && !rev.Marker:
+	case string(rev.Value) == id && !rev.Marker: // Marker: the key was deleted
 		if rev.Revision != last {
 			return rev.Revision, nil
 		}

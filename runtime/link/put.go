@@ -38,7 +38,7 @@ func (l *Link) put(ctx context.Context, bucket, key string, value []byte, ttl ti
 	if !l.NC.IsConnected() {
 		return server.NotConnected()
 	}
-	if e := l.Outdated(); e != nil {
+	if e := l.Outdated(); e != nil { // the NATS server is too old for Muster
 		return e
 	}
 	msg := &nats.Msg{Subject: wire.KeySubject(bucket, key), Data: value, Header: header}

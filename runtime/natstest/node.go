@@ -39,7 +39,7 @@ type Node struct {
 	release       string                  // nats-server release to run; "" is the compiled-in server
 	process       *serverProcess          // the child process if release is set; nil while stopped
 	srv           *server.Server          // the in-process server; nil while stopped
-	disconnect    func()                  // detaches srv from FakeTime's in-memory network
+	disconnect    func()                  // detaches srv from the in-memory network of a FakeTime test; otherwise nil
 	savedJSConfig *server.JetStreamConfig // saved by DisableJetStream for EnableJetStream
 	startedAt     time.Time               // when srv was started or its JetStream was re-enabled
 }
@@ -159,8 +159,8 @@ func (n *Node) Up() {
 	if n.srv != nil || n.process != nil {
 		return
 	}
-	// Retry while the port is in use: a child process that is starting may briefly hold a copy of
-	// the previous listener.
+	// Retry while the port is in use: a child process that this process is starting may briefly
+	// hold a copy of the previous listener, between fork and exec.
 	err := n.startLocked()
 	for deadline := time.Now().Add(rebindTimeout); err != nil && errors.Is(err, syscall.EADDRINUSE) && time.Now().Before(deadline); err = n.startLocked() {
 		time.Sleep(time.Millisecond)

@@ -12,7 +12,7 @@ import (
 )
 
 // MaxText is the maximum size in bytes of the input to [FromText]. A longer input would exceed
-// [Max] whatever its encoding.
+// [Max], the size limit of a request body, whatever its encoding.
 const MaxText = 4 * Max
 
 // FromText converts the contents of a text file into a JSON request body. It accepts UTF-8 and

@@ -16,17 +16,18 @@ import (
 	"muster/wire"
 )
 
-// Durable maintains the durable JetStream pull consumer that all replicas share. It polls the
-// consumer and creates it if it is missing. It never reconfigures an existing consumer: if the
-// settings differ from the desired ones, it only reports the differences.
+// Durable maintains the durable JetStream pull consumer that all replicas (Muster processes) share.
+// It polls the consumer's info and creates the consumer if it is missing; a Puller fetches the
+// messages. Durable never reconfigures an existing consumer: if the settings differ from the
+// desired ones, it only reports the differences.
 type Durable struct {
 	link    *link.Link
-	source  Source
+	source  Source // the cached state of the stream
 	stream  string
 	desired jetstream.ConsumerConfig
-	state   *link.Tended[durableState]
-	wake    []func()    // wakes each Puller of this consumer
-	paused  atomic.Bool // this replica does not pull; see Rest
+	state   *link.Tended[durableState] // runs poll periodically and caches its result
+	wake    []func()                   // wakes each Puller of this consumer
+	paused  atomic.Bool                // this replica does not pull; see Rest
 }
 
 // durableState is the result of one poll of the consumer.
@@ -34,7 +35,7 @@ type durableState struct {
 	problem     string    // why the consumer is unusable; "" if it is usable
 	differences []string  // settings that differ from the desired config
 	created     time.Time // the consumer's creation time; zero until the consumer is first seen
-	connection  uint64    // the link's connection counter at the time of the poll
+	connection  uint64    // the number of NATS connects and disconnects at the time of the poll
 	polledAt    time.Time
 }
 
@@ -47,9 +48,9 @@ const (
 // notCheckedYet is the problem that is reported before the first poll.
 const notCheckedYet = "not checked yet"
 
-// NewDurable returns a Durable for the consumer config c on the named stream, whose state source
-// tracks. It overrides c to use explicit acks and unlimited redeliveries. Call [Durable.Tend] to
-// run it.
+// NewDurable returns a Durable for the consumer config c on the named stream. source reports
+// whether that stream is usable. NewDurable overrides c to use explicit acks and unlimited
+// redeliveries. Call [Durable.Tend] to run the Durable.
 func NewDurable(l *link.Link, source Source, stream string, c jetstream.ConsumerConfig) *Durable {
 	c.AckPolicy, c.AckWait, c.MaxDeliver = jetstream.AckExplicitPolicy, cmp.Or(c.AckWait, AckWait), -1
 	return &Durable{link: l, source: source, stream: stream, desired: c, state: link.NewTended(&durableState{problem: notCheckedYet})}
@@ -98,7 +99,8 @@ func (q *Durable) logChanges(old, current *durableState) {
 	case current.problem == "":
 		log.Info("consumer usable")
 	case old.problem == notCheckedYet, q.link.TellsOutdated(outdated):
-		// No warning: errors are normal during startup, and TellsOutdated has its own log message.
+		// No warning: errors are normal during startup, and TellsOutdated is true only for a "NATS
+		// server too old" error, which it logs itself.
 		log.Debug("consumer unusable", "cause", current.problem)
 	default:
 		log.Warn("consumer unusable", "cause", current.problem)
@@ -122,7 +124,7 @@ func (q *Durable) poll(ctx context.Context, old *durableState) *durableState {
 	if errors.Is(err, jetstream.ErrConsumerNotFound) {
 		if !old.created.IsZero() {
 			q.link.Log.Warn("consumer was deleted; recreating it", "consumer", q.desired.Durable)
-			q.link.AwaitRemoval()
+			q.link.AwaitRemoval() // a short sleep, for the server to remove the old consumer's files
 		}
 		c, err = q.link.JS.CreateConsumer(ctx, q.stream, q.desired)
 		if errors.Is(err, jetstream.ErrConsumerExists) { // another replica created it concurrently

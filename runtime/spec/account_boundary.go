@@ -23,8 +23,8 @@ import (
 // Consumer pulls and service pings have several replies, and need separate exports. If such a reply
 // is addressed to an import with a wildcard, the server forwards it under its own internal reply
 // subject, where it is dropped. One gap remains: an import without a wildcard does deliver such a
-// reply as a request. Every such subject must therefore be harmless when its body is an event or a
-// ping reply.
+// reply as a request. Every such subject must therefore be harmless when its body is a ping reply
+// or an event, which is a message pulled from Muster's stream of changes.
 //
 // The inside account imports nothing. If two accounts import from each other, nats-server 2.15.2
 // reports one of them as having no JetStream while it loads their JWTs.
@@ -47,9 +47,9 @@ func BorderOf(inside, outside []Permissions) Border {
 		for _, s := range p.Subscribe {
 			subject, queue, _ := strings.Cut(s, " ")
 			switch {
-			case queue != "":
+			case queue != "": // Only services subscribe with a queue group.
 				servedOutside = append(servedOutside, subject)
-			case wire.IsDiscovery(subject): // Service discovery of outside users is not needed inside.
+			case wire.IsDiscovery(subject): // The inside does not need micro discovery ($SRV) of outside users.
 			// Ordinary replies reach an inbox without an import.
 			case createsConsumers || !wire.IsInbox(subject):
 				b.Heard = append(b.Heard, subject)
@@ -65,7 +65,8 @@ func BorderOf(inside, outside []Permissions) Border {
 	}
 	for _, p := range outside {
 		for _, s := range p.Publish {
-			// Requests between outside users, and their replies, do not cross the boundary.
+			// Requests between outside users, and their replies, do not cross the boundary. Replies
+			// to the inboxes of Muster's own services (wire.Functions) do.
 			staysOutside := withinAny(s, servedOutside) || wire.IsInbox(s) && !strings.HasPrefix(s, wire.Inbox(wire.Functions)+".")
 			// The server provides APIUserInfo in every account.
 			if s != wire.APIUserInfo && !staysOutside {

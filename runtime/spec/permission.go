@@ -12,7 +12,9 @@ import (
 // Muster's functions. A function is a NATS micro service with ops (operations). It is either a
 // control plane function, which runs in replicas (`muster serve` processes), or a per-machine
 // function, which has a [Function.Instance]. A trigger is an asynchronous request that is delivered
-// through a stream. Every inbox parameter is the prefix of the user's reply subjects.
+// through a stream; it is unroutable if no function consumes its subject. The events stream holds a
+// copy of the writes to Muster's buckets. Every inbox parameter is the prefix of the user's reply
+// subjects.
 
 // Permissions are the minimal NATS permissions for one role.
 type Permissions struct {
@@ -44,7 +46,7 @@ func PermissionsOf(fns []Function, inbox string) Permissions {
 
 // NeededOf returns the subset of [PermissionsOf] that a process must have to become ready. These
 // are the permissions that Muster's earliest releases (format version 1) granted, so that NATS
-// users created by those releases keep working.
+// users created by those releases keep working. The Added flags mark the parts that came later.
 func NeededOf(fns []Function, inbox string) Permissions {
 	var original []Function
 	for _, fn := range fns {
@@ -52,7 +54,7 @@ func NeededOf(fns []Function, inbox string) Permissions {
 		fn.Buckets = slices.DeleteFunc(slices.Clone(fn.Buckets), func(u Use) bool { return u.Added })
 		fn.Keys = slices.DeleteFunc(slices.Clone(fn.Keys), func(k Key) bool { return k.Added })
 		fn.Asks = slices.DeleteFunc(slices.Clone(fn.Asks), func(a Ask) bool { return a.Added })
-		fn.Glance = nil
+		fn.Glance = nil // the function's section of `muster status`
 		if !fn.Added {
 			original = append(original, fn)
 		}
@@ -68,7 +70,7 @@ func NeededOf(fns []Function, inbox string) Permissions {
 // of lacking each permission.
 func isOptionalPublish(subject string) bool {
 	function, isTriggerConsumerInfo := strings.CutPrefix(subject, wire.APIConsumerInfo(wire.StreamTriggers, wire.DurableTriggers("")))
-	return wire.IsSigns(subject) || // Without heartbeats, replicas compete for writes and are slower.
+	return wire.IsSigns(subject) || // Without heartbeats (Signs), replicas compete for writes and are slower.
 		wire.IsDiscovery(subject) || // Replicas of older releases go undetected.
 		subject == wire.APIMessageGet(wire.StreamEvents) || // Replicas rely on the stream's info instead of its messages.
 		subject == wire.APIInfo || // The account's storage limit is unknown.
@@ -89,7 +91,7 @@ func CallerPermissions(fns []Function, allowChanges bool, inbox string) Permissi
 	}
 	for _, fn := range fns {
 		for _, op := range WithSchema(fn).Ops {
-			if allowChanges || !op.Changes {
+			if allowChanges || !op.Changes { // Changes: the op modifies state
 				p.publish(wire.RequestSubjects(fn.Path(), op.Name, len(op.IDs)))
 			}
 		}
@@ -161,7 +163,7 @@ func (g *grants) addFunction(fn *Function) {
 			g.subscribe(wire.RequestSubjects(fn.Path(), op.Name, len(op.IDs)) + " " + wire.QueueGroup(fn.Name))
 		}
 	}
-	if fn.ChecksCapture() {
+	if fn.ChecksCapture() { // The readiness check looks for streams that capture fn's request subjects.
 		g.publish(wire.APIStreamNames)
 	}
 	for _, use := range fn.Buckets {
@@ -184,7 +186,7 @@ func (g *grants) addFunction(fn *Function) {
 			g.publish(wire.APIConsumerCreate(wire.BucketStream(key.Bucket), "*", wire.KeySubject(key.Bucket, key.Key)))
 		}
 	}
-	for _, ask := range fn.Asks {
+	for _, ask := range fn.Asks { // fn's requests to other functions
 		g.publish(ask.Subject)
 	}
 	for _, w := range fn.Workers {
@@ -249,22 +251,25 @@ func (g *grants) addBucket(use Use) {
 	if use.Views {
 		g.publish(wire.APIConsumerCreate(stream, "*", "")) // watches all keys, to validate cached values
 	}
-	if use.Index {
+	if use.Index { // an in-memory index, updated on demand
 		g.publish(wire.APIConsumerCreate(stream, "*", b.Records()), wire.APIConsumerNext(stream, "*"), wire.APIConsumerDelete(stream, "*"))
 	}
-	if use.Mirror {
+	if use.Mirror { // a continuously updated in-memory copy, not a JetStream mirror
 		g.publish(wire.APIConsumerCreate(stream, "*", b.Records()), wire.APIConsumerDelete(stream, "*"))
 		g.subscribe(wire.StreamDeleted(stream))
 	}
 	if use.Writes {
-		g.publish(b.Records())
+		g.publish(b.Records()) // Records matches the bucket's regular keys
+		// Buckets of records or leases also hold idempotency records, unless the function writes
+		// through a raw store.Log.
 		if (b.Record || b.Leases) && !use.Log {
-			g.publish(wire.MemoSubjects(b.Name)) // idempotency records
+			g.publish(wire.MemoSubjects(b.Name))
 		}
 	}
 }
 
-// addWorker grants consuming a worker's items and watching its Wake bucket.
+// addWorker grants what a worker (a reconcile loop) needs: consuming the records of its bucket, and
+// watching its optional Wake bucket, in which a change wakes the worker.
 func (g *grants) addWorker(w Worker) {
 	g.addDurable(wire.BucketStream(w.Bucket.Name), w.Durable, w.Bucket.Records())
 	if w.Wake.Name != "" {

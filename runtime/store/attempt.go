@@ -12,10 +12,12 @@ import (
 	"muster/wire"
 )
 
-// This file builds the entries and headers of a write, and determines whether a write that failed
-// or was not acknowledged has been stored. A write is conditional on its base, the revision that
-// its document was computed from. It can include idempotency records, which hold the outcomes of
-// requests that have an id.
+// This file builds the entries and headers of a write to a key-value bucket (s.log), and determines
+// whether a write that failed or was not acknowledged has been stored. One write combines a group
+// of changes to one document, each from a waiting caller. It is conditional (Entry.Follows) on its
+// base, the revision that its document was computed from. It can include idempotency records, which
+// hold the outcomes of requests that have an id. A change's verdict may add headers and other keys
+// (With); such a change is alone in its group.
 
 // attempt is a pending write that is ready to be sent to the bucket. Every resend uses the same
 // entries and write id, so the write is stored at most once.
@@ -73,7 +75,7 @@ func (s *Store[D]) resolveFailure(a *attempt[D], err error) (revision uint64, _ 
 		case conflict && !maybeStored:
 			return 0, err
 		case conflict: // the conflict may be with an earlier copy of this write
-		case errors.Is(err, ErrUnsure):
+		case errors.Is(err, ErrUnsure): // the write was not acknowledged
 			maybeStored = true
 		case isFinal(err):
 			return 0, markUnknownIf(err, maybeStored)
@@ -168,7 +170,7 @@ func (s *Store[D]) readStatus(a *attempt[D], deadline time.Time) (uint64, writeS
 		return 0, writeUnknown, err
 	case rev.Revision == 0:
 		return 0, writePending, nil
-	case rev.First(wire.HeaderCEID) == a.writeID:
+	case rev.First(wire.HeaderCEID) == a.writeID: // First returns a header's value
 		return rev.Revision, writeStored, nil
 	case rev.Purge, rev.First(wire.HeaderCEPrevious) != "" && rev.First(wire.HeaderCEPrevious) != strconv.FormatUint(a.base.last, 10):
 		return rev.Revision, writeUnknown, nil // the revision directly after the base has been removed

@@ -61,8 +61,9 @@ type Entry struct {
 	Follows uint64        // expected latest revision of the key; 0 if the key must have none
 	TTL     time.Duration // 0 for no expiry
 
-	// Beside makes the write fail in a full bucket. Without it, a full bucket may still accept a
-	// value that is no larger than the value it replaces.
+	// Beside requires space for the new value beside the old one, and so makes the write fail in a
+	// full bucket. Without it, a full bucket may still accept a value that is no larger than the
+	// value it replaces.
 	Beside bool
 }
 
@@ -94,11 +95,12 @@ const KeptRevisions = 256
 // Before reads the revision of r's key that preceded r. previous.Revision is 0 if there was none.
 // retained is false if the previous revision is no longer stored or cannot be determined.
 //
-// A revision written by Muster names its predecessor in a header. A revision that was rewritten to
-// make up for lost events has the ce-instead header, which takes precedence and names the last
-// revision whose event was lost. For a revision written manually, Before searches the bucket.
+// A revision written by Muster names its predecessor in the ce-previous header. Revisions are also
+// copied to a stream as events. A revision that was rewritten to make up for lost events has the
+// ce-instead header, which takes precedence and names the last revision whose event was lost. For a
+// revision written manually, Before searches the bucket.
 func Before(ctx context.Context, log Log, r Revision) (previous Revision, retained bool, err error) {
-	if r.Purge {
+	if r.Purge { // r erased the key's history
 		return previous, false, nil
 	}
 	if header := cmp.Or(r.First(wire.HeaderCEInstead), r.First(wire.HeaderCEPrevious)); header != "" {
@@ -127,8 +129,8 @@ func Before(ctx context.Context, log Log, r Revision) (previous Revision, retain
 // LastBefore reads the newest stored revision of key whose number is less than before. Its Revision
 // is 0 if there is none.
 func LastBefore(ctx context.Context, log Log, key string, before uint64) (found Revision, err error) {
-	// Invariant: the result is found, or lies between found and before. Most keys were written
-	// recently, so search backwards in growing steps until the first hit, and then bisect.
+	// Invariant: the result is the variable found, or lies between found and before. Most keys were
+	// written recently, so search backwards in growing steps until the first hit, and then bisect.
 	for step := uint64(1); found.Revision+1 < before; {
 		at := found.Revision + (before-found.Revision-1)/2
 		if found.Revision == 0 {
@@ -175,8 +177,8 @@ func Between(ctx context.Context, log Log, key string, after, last uint64, visit
 		if r.Revision == 0 || r.Revision > last {
 			return ErrGone
 		}
-		// r does not name after as its predecessor, so there may be a gap. The oldest revisions are
-		// evicted first, so nothing is missing if revision after is still stored.
+		// If r's predecessor is not the revision numbered after, there may be a gap. The oldest
+		// revisions are evicted first, so nothing is missing if that revision is still stored.
 		if r.First(wire.HeaderCEPrevious) != strconv.FormatUint(after, 10) {
 			if _, err := ReadAt(ctx, log, after); err != nil {
 				return err

@@ -18,7 +18,7 @@ import (
 type viewer[D any] struct {
 	key      string
 	callback func(Result[D], error)
-	stop     func() bool // cancels the timeout
+	stop     func() bool // cancels the callback that fails the read when its context ends
 	finished atomic.Bool
 }
 
@@ -35,6 +35,7 @@ func (s *Store[D]) ViewThen(ctx context.Context, key string, callback func(Resul
 	v.stop = afterDone(ctx, func() {
 		v.finish(Result[D]{}, wire.Errorf(wire.DeadlineExceeded, "the store did not reply in time").With("outcome", wire.NotApplied))
 	})
+	// The epoch changes when cached reads may have become invalid, as after a lost connection.
 	if s.cache.get(key, s.log.Epoch()) == nil {
 		s.enqueueRead(v)
 		return
@@ -93,6 +94,7 @@ func (s *Store[D]) confirm(c *confirmer) {
 		slowTimer.Stop()
 		for _, v := range viewers {
 			cached := s.cache.get(v.key, epoch)
+			// cached.last is the key's latest revision, which may be a tombstone.
 			if cached == nil || unchanged == nil || s.log.Epoch() != epoch || !unchanged(v.key, cached.last) {
 				s.enqueueRead(v)
 				continue

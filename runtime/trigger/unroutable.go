@@ -16,8 +16,9 @@ import (
 	"muster/wire"
 )
 
-// A trigger (a queued asynchronous request) is unroutable if its subject matches no function's
-// consumer; see [wire.IsStray]. This file moves such triggers to the dead-letter stream.
+// A trigger (a queued asynchronous request) is unroutable if its subject matches the consumer of no
+// function (Muster service); see [wire.IsStray]. This file moves such triggers to the dead-letter
+// stream.
 //
 // The consumers of a work queue must not overlap, so there cannot be a catch-all consumer. Instead,
 // a periodic scan compares counts. If the stream holds more messages than the consumers account
@@ -67,8 +68,9 @@ func (t *Triggers) scanUnroutable(ctx context.Context) (subjects int, err error)
 		case err == nil:
 			routable += c.CachedInfo().NumPending + uint64(c.CachedInfo().NumAckPending) //nolint:gosec // the count cannot overflow
 		case t.link.Refused(wire.APIConsumerInfo(wire.StreamTriggers, durable), began):
-			// The NATS user predates this function. As with a consumer that does not exist yet, the
-			// function's triggers go uncounted, which only causes the subjects to be listed.
+			// The server denied the request, because the NATS user was created before this function
+			// existed. As with a consumer that does not exist yet, the function's triggers go
+			// uncounted, which only causes the subjects to be listed.
 		case !errors.Is(err, jetstream.ErrConsumerNotFound):
 			return 0, fmt.Errorf("get the trigger consumer of %s: %w", function, err)
 		}
@@ -90,9 +92,9 @@ func (t *Triggers) scanUnroutable(ctx context.Context) (subjects int, err error)
 	return len(info.State.Subjects), nil
 }
 
-// deadLetterUnroutable publishes the first trigger on subject to MUSTER_DEAD and then deletes it.
-// Several replicas may do this for the same trigger. The server stores the dead letter once, and
-// only the replica whose delete succeeds counts it.
+// deadLetterUnroutable publishes the first trigger on subject to the dead-letter stream, and then
+// deletes the trigger from s. Several replicas (Muster processes) may do this for the same trigger.
+// The server stores the dead letter once, and only the replica whose delete succeeds counts it.
 func (t *Triggers) deadLetterUnroutable(ctx context.Context, s jetstream.Stream, subject string) error {
 	request, err := json.Marshal(server.Get{NextFor: subject, Seq: 1})
 	if err != nil {
@@ -115,13 +117,14 @@ func (t *Triggers) deadLetterUnroutable(ctx context.Context, s jetstream.Stream,
 	header, _ := nats.DecodeHeadersMsg(m.Header) // nil if the headers are missing or malformed
 	e := wire.Invalid("subject", "the subject must be %s, where the function is one of %s",
 		wire.TriggerSubject("<function>", "<op>"), strings.Join(wire.Triggerable(), ", "))
+	// The delivery count is 0, because no consumer received the trigger.
 	letter := newDeadLetter(&nats.Msg{Subject: subject, Header: header, Data: m.Data}, e, 0, m.Seq, m.Time, t.link.NC.MaxPayload())
 	if _, err := t.link.JS.PublishMsg(ctx, letter); err != nil {
 		return fmt.Errorf("store dead letter: %w", err)
 	}
 	switch err := s.DeleteMsg(ctx, m.Seq); {
 	case err == nil:
-		t.recordDeadLetter("", e, m.Seq, 0)
+		t.recordDeadLetter("", e, m.Seq, 0) // logs and counts it, with no op and 0 deliveries
 	case !errors.Is(err, jetstream.ErrMsgDeleteUnsuccessful):
 		return fmt.Errorf("delete a dead-lettered trigger: %w", err)
 	}

@@ -15,9 +15,9 @@ type staleness struct {
 	err       error     // why the mirror may be stale; nil if it is up to date
 }
 
-// stalenessCacheTTL is how long a result is reused. The cache matters because one service lookup
-// checks several mirrors, and each check takes the NATS connection's lock, which all traffic on the
-// connection needs.
+// stalenessCacheTTL is how long a result is reused. The cache matters because one service discovery
+// lookup checks several mirrors, and each check takes the NATS connection's lock, which all traffic
+// on the connection needs.
 const stalenessCacheTTL = time.Millisecond
 
 // Doubt is the mirror's staleness check. It returns a nil error if the mirror was up to date a
@@ -55,7 +55,7 @@ func (m *Mirror[T]) checkStale(now time.Time) (since time.Time, err error) {
 		return s.caughtUpAt, m.errLagging()
 	}
 	// A server that is partitioned from its cluster keeps sending heartbeats for its own outdated
-	// copy, so the latest poll of the stream leader must have succeeded too.
+	// copy, so the latest poll of the stream leader, which Told returns, must have succeeded too.
 	if leader := m.leader.Told(); leader.Err != nil {
 		return earlier(leader.Asked, s.confirmedAt), leader.Err // Asked is the time of the last successful poll
 	}

@@ -56,8 +56,8 @@ const (
 	echoSubject      = "bench.echo"
 	sizedSubject     = "bench.sized"           // replies with as many bytes as a lookup of three backends
 	plainBucket      = "muster_bench"          // for raw KV updates
-	sourcedBucket    = "muster_bench_followed" // for the "followed" KV updates, which sourcingStream copies
-	sourcingStream   = "MUSTER_BENCH_EVENTS"   // stands in for Muster's events stream
+	sourcedBucket    = "muster_bench_followed" // for the rows named "followed": KV updates that sourcingStream copies
+	sourcingStream   = "MUSTER_BENCH_EVENTS"   // stands in for the stream into which Muster's writes are copied as events
 	sourcingSubjects = "bench.event.>"
 )
 
@@ -131,14 +131,14 @@ func (b *benchmark) run(ctx context.Context) (err error) {
 	if err := b.report(workloads); err != nil {
 		return err
 	}
-	return b.measureJoins(ctx, joinWorkloads)
+	return b.measureJoins(ctx, joinWorkloads) // the second table: how long racks take to join the cluster
 }
 
-// workloads creates the benchmark's buckets and stream, and returns the rows of the first table in
-// order. "declare.set" writes the desired state of one agent to a hive's record, and "declare.view"
-// reads that record. In the "own hives" rows each caller uses a different hive; in the "one hive"
-// rows all callers use the same one. In the closures, i is the caller's index and n counts its
-// requests.
+// workloads creates the benchmark's buckets and stream, and returns the rows ("lines") of the first
+// table in order. "declare.set" writes the desired state of one agent to a hive's record, and
+// "declare.view" reads that record. In the "own hives" rows each caller uses a different hive; in
+// the "one hive" rows all callers use the same one. In the closures, i is the caller's index and n
+// counts its requests.
 func (b *benchmark) workloads(ctx context.Context) ([]workload, error) {
 	raw, err := b.newRawUpdater(ctx, plainBucket)
 	if err != nil {
@@ -171,6 +171,7 @@ func (b *benchmark) workloads(ctx context.Context) ([]workload, error) {
 		return b.request(i, echoSubject, []byte(`{"state":"up","reply":"brief"}`))
 	}
 	sized := func(i, _ int) (*nats.Msg, error) { return b.request(i, sizedSubject, nil) }
+	// A lookup is a service discovery query. It returns the backends (addresses) of one service.
 	lookupSubject := wire.Subject(wire.Resolve, "lookup", b.prefix)
 	lookup := func(i, _ int) (*nats.Msg, error) { return b.request(i, lookupSubject, nil) }
 	fixedAgent := func(int) string { return "one" }
@@ -188,7 +189,7 @@ func (b *benchmark) workloads(ctx context.Context) ([]workload, error) {
 	rate := func(name string) float64 { return b.samples[name].rate() }
 	p50 := func(name string) float64 { return float64(b.samples[name].quantile(0.5)) }
 	// toSeries compares a rate with the upper bound for a request that makes one write, which is
-	// 1 / (1/echo + 1/update).
+	// 1 / (1/echo rate + 1/KV update rate).
 	toSeries := func(name string) func() string {
 		return func() string {
 			ratio := func(update string) float64 { return rate(name) * (1/rate("echo") + 1/rate(update)) }
@@ -225,6 +226,8 @@ func (b *benchmark) workloads(ctx context.Context) ([]workload, error) {
 		{name: "KV update, one caller", callers: 1, do: raw},
 		{name: "KV update followed, one caller", callers: 1, do: sourced},
 		{name: "declare.set, one caller", callers: 1, do: set(hive, fixedAgent), compare: compareLatency},
+		// In these two rows a caller changes its hive and waits for the resulting event. A trigger
+		// is an asynchronous request, queued in a stream.
 		{name: "trigger, own hives", callers: triggerCallers * b.Callers, begin: events.subscribe, do: events.trigger, compare: compareTrigger},
 		{name: "event at 5,000/s", callers: b.Callers, pace: time.Duration(b.Callers) * time.Second / 5000, begin: events.consume, do: events.set},
 		{name: "declare.set, large hive", callers: 1, do: set(largeHive, agent), prepare: func() error { return b.declareAgents(largeHive(0), b.Agents) }},

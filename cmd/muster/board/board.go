@@ -1,9 +1,10 @@
-// Package board serves the board, a read-only web dashboard that shows the status summary from
-// package glance. Start with [Listen].
+// Package board serves the board, a read-only web dashboard that shows the fleet's status summary,
+// a [glance.Picture]. Start with [Listen].
 //
 // The page is rendered on the server and works without JavaScript. With JavaScript it receives
 // server-sent events: new content when the summary has changed, and otherwise only new timestamps.
-// All viewers share one cached summary, which is rarely refreshed while there are no viewers.
+// All viewers share one cached summary, which is refreshed only every idlePollInterval while there
+// are no viewers.
 package board
 
 import (
@@ -74,6 +75,8 @@ func Listen(addr string, poll func(context.Context) glance.Picture) (*Board, err
 		}),
 	}
 	go b.server.Serve(l) //nolint:errcheck // returns http.ErrServerClosed after Close; other errors cannot be handled here
+	// Keep the cache warm without viewers. The first poll comes after glance.Every, the short
+	// interval at which viewers are updated.
 	go func() {
 		for wait := glance.Every; ctxtime.Sleep(ctx, wait); wait = idlePollInterval {
 			b.summary(idlePollInterval / 2)

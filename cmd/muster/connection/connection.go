@@ -52,8 +52,8 @@ func (c Flags) WithEnv() Flags {
 }
 
 // Dial connects to NATS. Servers and credentials from flags or the environment override those of a
-// context. An invalid setting, such as a missing context or file, is a usage error. So is a context
-// that sets a JetStream domain or API prefix, which Muster does not support.
+// NATS context. An invalid setting, such as a missing NATS context or file, is a usage error. So is
+// a NATS context that sets a JetStream domain or API prefix, which Muster does not support.
 func (c Flags) Dial(options ...nats.Option) (*nats.Conn, error) {
 	s, err := c.settings()
 	if err == nil {
@@ -66,7 +66,7 @@ func (c Flags) Dial(options ...nats.Option) (*nats.Conn, error) {
 }
 
 // DialToAsk is like Dial, for commands that only send requests to Muster's services and never use
-// JetStream directly. It ignores a context's JetStream settings instead of rejecting them.
+// JetStream directly. It ignores a NATS context's JetStream settings instead of rejecting them.
 func (c Flags) DialToAsk(options ...nats.Option) (*nats.Conn, error) {
 	s, err := c.settings()
 	if err != nil {
@@ -75,6 +75,8 @@ func (c Flags) DialToAsk(options ...nats.Option) (*nats.Conn, error) {
 	return c.connect(s, options...)
 }
 
+// connect dials with s, the merged flags, environment and NATS context, keyed by the JSON field
+// names of a NATS context.
 func (c Flags) connect(s settings, options ...nats.Option) (*nats.Conn, error) {
 	base, err := s.options()
 	if err != nil {
@@ -138,8 +140,8 @@ func (s setting) validateServerURL(server string) error {
 	return nil
 }
 
-// Refusable returns a context and a dial option. If the server reports a permission violation on
-// the connection dialed with that option, the context is canceled with the violation as its cause.
+// Refusable returns a child of ctx and a dial option. If the server reports a permission violation
+// on the connection dialed with that option, the child is canceled with the violation as its cause.
 // A command can then fail immediately instead of waiting for a reply that will never arrive.
 func Refusable(ctx context.Context) (context.Context, nats.Option) {
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -166,23 +168,24 @@ func Failed(ctx context.Context, operation string, err error) error {
 // DialFailed attaches the exit code Unavailable and a hint to an error from Dial. An error that
 // already has an exit code, such as a usage error, is returned unchanged.
 func DialFailed(err error) error {
-	if e, ok := errors.AsType[*cli.Ended](err); ok {
+	if e, ok := errors.AsType[*cli.Ended](err); ok { // Ended is an error with an exit code
 		return e
 	}
 	return cli.Exit(cli.Unavailable, fmt.Errorf("connect to NATS: %w; check that the server is running, and set its address and your credentials with --context, or with --nats, --creds and --tlsca", err))
 }
 
 // CloseBus closes bus, a NATS connection, and waits at most timeout for its pending messages. It
-// takes no context, because a command's context has usually ended by then.
+// takes no ctx, because a command's ctx has usually ended by then.
 func CloseBus(bus *runtime.Bus, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	return bus.Close(ctx)
 }
 
-// setInboxPrefix is a [nats.Option] that selects the inbox prefix of a user created by muster
-// perms, because such a user may not subscribe to any other inbox. A prefix from --inbox-prefix is
-// left alone. So is a context's prefix, unless other credentials have replaced the context's user.
+// setInboxPrefix is a [nats.Option] that selects the inbox prefix of a NATS user created by the
+// command `muster perms`, because such a user may not subscribe to any other inbox. A prefix from
+// --inbox-prefix is left alone. So is a NATS context's prefix, unless other credentials have
+// replaced that context's user.
 func (c Flags) setInboxPrefix(o *nats.Options) error {
 	if c.Inbox != "" || o.InboxPrefix != "" && c.Creds == "" {
 		return nil

@@ -38,12 +38,14 @@ type Process struct {
 // registry has one entry per function, in the order in which functions are listed everywhere:
 //
 //   - declare stores the desired state of hives (managed hosts) in the bucket Wanted, and compares
-//     it with their reports
+//     it with the state that the hives write to the bucket Reported
 //   - join assembles sleds (servers) into racks
 //   - resolve provides service discovery
 //   - rollout applies a change to many hives in steps
 //
-// The dependencies named Ask send a NATS request and decode the reply.
+// The dependencies named Ask send a NATS request and decode the reply. A bucket's Now is the time
+// on the NATS server's clock. A [wire.Baseboard] identifies a sled. The buckets in package runtime
+// are aliases of those in package spec.
 var registry = []entry{
 	newEntry(declare.New, func(p Process) declare.Deps {
 		return declare.Deps{

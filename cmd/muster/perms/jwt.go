@@ -21,6 +21,11 @@ import (
 	"muster/wire"
 )
 
+// This file implements the "jwt" format of `muster perms`, which writes NATS accounts, users and
+// keys to the directory --out. There are two accounts: accountInside has JetStream and Muster's
+// functions (its NATS services), and accountOutside has all other users. A role identifies one user
+// by a kind and names, as in "hive:h1".
+
 // roleTag is the prefix of the tag in a user JWT that holds the kind of the user's role.
 const roleTag = "muster-role:"
 
@@ -32,14 +37,14 @@ type scope struct {
 	runtime.Permissions
 }
 
-// scope returns the scope that signs r's user. Each function (Muster service) has its own scope.
-// For other roles, all users of a kind share a template into which the server substitutes the
-// user's name.
+// scope returns the scope that signs r's user. Each function has its own scope. For other roles,
+// all users of a kind share a template into which the server substitutes the user's name.
 func (r role) scope() scope {
 	if r.kind == roleFunction {
 		return scope{r.user(), r.account(), r.permissions()}
 	}
-	if r.kind == roleBackend && len(r.names) == 2 { // one service backend; its JWT is named SERVICE.BACKEND
+	// The JWT of one backend (instance) of a service is named SERVICE.BACKEND.
+	if r.kind == roleBackend && len(r.names) == 2 {
 		s := role{roleBackend, []string{"$1", "$2"}}.templateScope()
 		s.name += ".one"
 		return s
@@ -71,7 +76,7 @@ func (r role) templateScope() scope {
 func allScopes() map[string]scope {
 	singleBackend := role{roleBackend, []string{"*", "*"}}.scope()
 	all := map[string]scope{singleBackend.name: singleBackend}
-	for _, fn := range append(functions.Names(), allFunctions) {
+	for _, fn := range append(functions.Names(), allFunctions) { // allFunctions: one user that serves every function
 		s := role{roleFunction, []string{fn}}.scope()
 		all[s.name] = s
 	}
@@ -245,6 +250,8 @@ func (a authority) addImports(c *jwt.AccountClaims, kind jwt.ExportType, subject
 	for _, s := range subjects {
 		c.Imports.Add(&jwt.Import{Name: s, Subject: jwt.Subject(s), Account: signer.public, Token: token, Type: kind, Share: kind == jwt.Service && wire.IsRequest(s)})
 	}
+	// Requests with several replies are exported separately, under aliases. The import maps each
+	// alias back to the real subject.
 	for _, s := range multiReplyExports {
 		if kind == jwt.Service {
 			c.Imports.Add(&jwt.Import{
@@ -256,8 +263,8 @@ func (a authority) addImports(c *jwt.AccountClaims, kind jwt.ExportType, subject
 }
 
 // loadAtStart makes the server load account before it accepts clients. At startup, the server loads
-// only the system account and the accounts that it imports from, so this adds a dummy import on
-// which nothing is published.
+// only the system account and the accounts from which the system account imports, so this adds a
+// dummy import on which nothing is published.
 //
 // Otherwise the account is loaded when its first client connects. If many clients connect together,
 // as after a server restart, nats-server 2.15.2 admits them while it is still adding the imports,

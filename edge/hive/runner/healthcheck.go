@@ -18,14 +18,14 @@ import (
 	"muster/wire"
 )
 
-// Look runs a health check: it verifies that an agent's processes are in the given state and, if
-// that state is up, runs the HTTP or command check from the agent's config with that check's
-// timeout. It returns nil if the check passed, a [hook.No] if it failed, and any other error if it
-// was inconclusive.
+// Look runs a health check: it verifies that the processes of the named agent (a supervised
+// program) are in the given state and, if that state is up, runs the HTTP or command check from the
+// agent's config with that check's timeout. It returns nil if the check passed, a [hook.No] if it
+// failed, and any other error if it was inconclusive.
 func (r *Runner) Look(ctx context.Context, name string, state wire.State) error {
 	a := r.find(name)
-	current, p := a.current.Load(), a.program.Load()
-	leader, err := process.Stat{}, process.ErrGone
+	current, p := a.current.Load(), a.program.Load() // the current run and the parsed config; either may be nil
+	leader, err := process.Stat{}, process.ErrGone   // leader is the agent's main process
 	if current != nil {
 		leader, err = current.LeaderStat()
 	}
@@ -40,7 +40,7 @@ func (r *Runner) Look(ctx context.Context, name string, state wire.State) error 
 		return nil
 	case state != wire.Up:
 		return hook.No("the process is running")
-	case leader.Stopped || current.Cgroup.Frozen():
+	case leader.Stopped || current.Cgroup.Frozen(): // by a stop signal, or by the cgroup freezer
 		return hook.No("the process is frozen")
 	case p != nil && (p.Check.HTTP != "" || p.Check.Command != nil):
 		return r.runConfiguredCheck(ctx, name, *p)
@@ -52,7 +52,7 @@ func (r *Runner) Look(ctx context.Context, name string, state wire.State) error 
 const defaultCheckTimeout = 10 * time.Second
 
 // runConfiguredCheck runs the health check from the config. Its results are those of [Runner.Look].
-// In strict mode, inconclusive results such as timeouts count as failures.
+// If the config sets check.strict, inconclusive results such as timeouts count as failures.
 func (r *Runner) runConfiguredCheck(ctx context.Context, name string, p program) (err error) {
 	timeout := cmp.Or(p.Check.Timeout, defaultCheckTimeout)
 	checkCtx, cancel := context.WithTimeout(ctx, timeout)
@@ -61,6 +61,8 @@ func (r *Runner) runConfiguredCheck(ctx context.Context, name string, p program)
 		err = checkHTTP(checkCtx, p.checkURL(r.address()))
 	} else {
 		dir, env := r.dirAndEnv(name, p)
+		// Alone keeps the command from inheriting this process's environment. Owner marks the
+		// command so that a restarted runner can find it.
 		err = hook.Check(checkCtx, hook.Command{Line: shellLine(p.Check.Command), Dir: dir, Env: env, Alone: true, Owner: r.owner})
 	}
 	switch {

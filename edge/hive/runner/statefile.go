@@ -16,7 +16,8 @@ import (
 )
 
 // savedState is the contents of an agent's state file, from which a restarted hive (the daemon that
-// supervises agents) adopts the agent. The file exists as long as the agent's directory does.
+// supervises agents, which are long-running programs) adopts the agent. The file exists as long as
+// the agent's directory does.
 type savedState struct {
 	// Revision is a revision of the hive's declaration (its desired state) that contained this agent,
 	// as opposed to an earlier agent of the same name.
@@ -25,8 +26,8 @@ type savedState struct {
 	// The remaining fields describe the current run, and are zero if the agent has no processes.
 	BootID    string     `json:"boot,omitzero"`    // the kernel's boot id
 	Leader    process.ID `json:"first,omitzero"`   // the main process
-	TextHash  string     `json:"program,omitzero"` // program.textHash, or the hash in the process's mark
-	Hash      string     `json:"value,omitzero"`   // program.hash; older releases omit it
+	TextHash  string     `json:"program,omitzero"` // hash of the config's JSON as written, or the hash in the process's mark
+	Hash      string     `json:"value,omitzero"`   // hash of the config's canonical JSON; older releases omit it
 	Began     time.Time  `json:"began,omitzero"`
 	LogOffset int64      `json:"output,omitzero"`  // where this run's output starts in the log
 	KillAt    time.Time  `json:"kill_at,omitzero"` // when to send SIGKILL; set once a stop has begun
@@ -73,8 +74,9 @@ func readStateFile(file string) (state savedState, err error) {
 }
 
 // loadStates returns the saved state of each agent, by name. If a state file is missing or
-// outdated, the state is rebuilt from the mark (a [process.Mark]) in the environment of running
-// processes.
+// outdated, the state is rebuilt from the mark of running processes: the variable MUSTER_MARK,
+// which an agent's processes inherit. It holds the agent's name, its config's hash and the ID of
+// its main process.
 //
 // The second result lists each agent's marked processes. They include daemons from earlier runs of
 // the agent, which older releases did not stop.
@@ -106,8 +108,9 @@ func (r *Runner) loadStates() (map[string]savedState, map[string][]process.ID, e
 			continue
 		}
 		marked[name] = append(marked[name], p.ID)
-		// Any process can copy a mark. Trust a mark that names a live main process only if the
-		// marked process is in that process's session.
+		// A mark replaces the saved state only if the saved main process is gone. Any process can
+		// copy a mark, so the marked process must be in the session of the main process that the
+		// mark names, unless that main process is gone too and none was saved.
 		state := states[name]
 		if state.Leader != leader && state.Leader.Gone() && (p.Session == leader.PID || state.Leader.PID == 0 && leader.Gone()) {
 			states[name] = savedState{Revision: state.Revision, BootID: r.bootID, Leader: leader, TextHash: hash, Began: time.Now()}

@@ -10,16 +10,18 @@ import (
 	"muster/wire"
 )
 
-// syncStatus is the result of comparing a hive's declaration (desired state) with its latest report
-// (observed state). A hive is a managed host. It is in sync, out of sync ([wire.HiveOff]), or
-// silent, which means that it has no recent report.
+// syncStatus is the result of comparing a hive's declaration (the desired state of its agents, or
+// workloads) with its latest report (their observed state). A hive is a managed host. It is in
+// sync, out of sync ([wire.HiveOff]), or silent, which means that it has no recent report.
 type syncStatus struct {
 	status        string // wire.HiveInSync, HiveOff or HiveSilent
 	since         int64  // when the hive entered that status, in Unix ns; 0 if it is in sync
 	corruptBucket string // bucket in which a record of the hive cannot be decoded; "" for none
 }
 
-// syncInput returns the hive-wide input for package insync as of now, in Unix ns.
+// syncInput returns the hive-wide input for package insync as of now, in Unix ns. Revision is the
+// declaration's current revision, and Follows is the one that the hive was applying when it
+// reported.
 func (h *hive) syncInput(now int64) insync.Hive {
 	r := h.report
 	if r == nil {
@@ -29,8 +31,8 @@ func (h *hive) syncInput(now int64) insync.Hive {
 }
 
 // evaluate returns the status of a declared hive as of now, in Unix ns. corruptLabels means that
-// the query selects by label and the hive's labels cannot be decoded. A hive with a corrupt record
-// counts as out of sync.
+// the caller is selecting hives by label and this hive's labels cannot be decoded. A hive with a
+// corrupt record counts as out of sync. BucketWanted is the bucket of declarations.
 func (h *hive) evaluate(now int64, corruptLabels bool) syncStatus {
 	r, cause := h.report, h.syncInput(now).Check()
 	switch {
@@ -78,6 +80,7 @@ func (h *hive) compareAgents() {
 // agentPairs yields each declared agent with its entry in the report. The entry is the zero value
 // if the report does not list the agent.
 func (h *hive) agentPairs(yield func(want packed.Declared, got packed.Reported) bool) {
+	// Both lists are sorted by name and packed into strings, which Next and Seek consume.
 	for desired, reported := h.desired.agents, h.report.agents; desired != ""; {
 		want := desired.Next()
 		if got, _ := reported.Seek(want.Name); !yield(want, got) {
@@ -88,7 +91,8 @@ func (h *hive) agentPairs(yield func(want packed.Declared, got packed.Reported) 
 
 // outOfSyncAgents yields the agents that are out of sync for a reason other than a hive-wide
 // problem. It adjusts each reported entry for display: State is unknown if the report does not
-// describe the agent, and Error includes advice to upgrade a hive that is too old for the config.
+// describe the agent, and Error includes advice to upgrade a hive whose release lacks a feature
+// that the config requires (want.Needs).
 func (h *hive) outOfSyncAgents(yield func(want packed.Declared, got packed.Reported) bool) {
 	in := h.syncInput(h.report.storedAt) // as of the report's arrival, so that its age is ignored
 	for want, got := range h.agentPairs {
@@ -102,8 +106,9 @@ func (h *hive) outOfSyncAgents(yield func(want packed.Declared, got packed.Repor
 	}
 }
 
-// fleetLine returns the hive's entry in [wire.Fleet.Worst]. An error that the hive reported takes
-// precedence over a description derived from the comparison.
+// fleetLine returns the hive's entry in [wire.Fleet.Worst], the fleet summary's list of hives that
+// are not in sync. An error that the hive reported takes precedence over a description derived from
+// the comparison.
 func (h *hive) fleetLine(v syncStatus) wire.FleetLine {
 	l := wire.FleetLine{Hive: h.name, Why: v.status, Since: time.Unix(0, v.since).UTC(), Agents: []string{}}
 	switch {

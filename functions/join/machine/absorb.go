@@ -8,13 +8,14 @@ import (
 )
 
 // Absorb applies the replies of a rack's sleds (servers) to its record r, advances the state, and
-// reports whether r changed. The replies belong to the requests that Plan returned for base. r may
-// be newer than base: concurrent changes are preserved, and obsolete replies are ignored.
+// reports whether r changed. The replies belong to one round of requests, which Plan returned for
+// base, an earlier copy of the record. If r is newer than base, concurrent changes are preserved
+// and obsolete replies are ignored.
 //
 // The peers are the desired members. They first set up a shared secret: one peer, the coordinator,
 // sends each a key share (prepare), and all then commit. Each such attempt is an epoch. The peers
-// then start their agents and write the network config. r.Change is set when a rack that has already
-// joined repeats these steps to change its members or its network.
+// then start their agents (workloads) and write the network config. r.Change is set when a rack
+// that has already joined repeats these steps to change its members or its network.
 //
 // In state Committing, ids must hold one unused sled ID per peer. age is how long the same requests
 // have been retried without a change to the record.
@@ -23,17 +24,20 @@ func Absorb(base, r *Record, answers []Answer, now time.Time, ids []string, age 
 	if r.Resetting || r.RackID != base.RackID || r.Epoch != base.Epoch || !slices.Equal(r.Peers, base.Peers) {
 		return false
 	}
-	// Ignore the replies if a change has begun, was replaced or has advanced since base.
+	// Ignore the replies if an r.Change has begun or was replaced (Turn counts both), or has
+	// advanced, since base.
 	if r.Turn != base.Turn || base.Change != nil && r.State != base.State {
 		return false
 	}
 	if r.Expire(now) { // an unconfirmed network config timed out
 		return true
 	}
+	// Dismiss requests make sleds erase their rack state. mayChoose is false if a peer still had to
+	// do so, which makes it too early to choose a coordinator.
 	answers, problems, mayChoose := r.applyDismissReplies(answers)
 	for _, a := range answers {
 		// Two kinds of failed identity request are reported elsewhere: by prepareProblems in state
-		// Preparing, and by chooseCoordinator if another rack has claimed the sled.
+		// Preparing, and by chooseCoordinator if another rack has claimed the sled (Others.First).
 		if a.Err != nil && (a.Op != wire.SledIdentity || base.State != Preparing && a.Others.First == "") {
 			problems = append(problems, sledProblem{a.From, clipError(a.Err)})
 		}
@@ -59,7 +63,7 @@ func Absorb(base, r *Record, answers []Answer, now time.Time, ids []string, age 
 	case ConfiguringNetwork, AwaitingConfirmation:
 		if r.Change != nil {
 			r.applyChangeNetworkReplies(answers, now)
-		} else if base.State == ConfiguringNetwork && base.Accepted == r.Accepted {
+		} else if base.State == ConfiguringNetwork && base.Accepted == r.Accepted { // same desired network config
 			r.applyNetworkReplies(base, answers, age)
 		}
 	case AwaitingCompletion, Completed, Initialized, Failed, InvalidMembershipSize, Uninitialized:
@@ -93,7 +97,7 @@ func shouldStore(before, r *Record, age time.Duration) bool {
 	case sameRecord(before, r):
 		return false
 	// During a membership change, batch prepare acks. Do not delay a new state, the coordinator's
-	// acceptance of the epoch (Told), or a change in its health.
+	// acceptance of the epoch (Told), or a change in the coordinator's health.
 	case r.Change != nil && (r.State == Reconfiguring || r.State == Preparing) && age < ackProgressDelay &&
 		r.State == before.State && r.Told == before.Told && r.coordinatorSuspect() == before.coordinatorSuspect():
 		return false
@@ -180,11 +184,11 @@ func (r *Record) restartIfShareLost(answers []Answer) {
 	r.State, r.Coordinator = Starting, previous
 }
 
-// applyNetworkReplies records which peers wrote the network config during a join. The state
-// advances only after two consecutive rounds in which all peers ack, because a sled that replied
-// early in the first round may have lost its state while another was still writing. Again is set
-// during the second round. As an exception, sleds that wrote the config earlier and have long been
-// unresponsive may be skipped.
+// applyNetworkReplies records in r.Network which peers wrote the network config during a join. The
+// state advances only after two consecutive rounds in which all peers ack, because a sled that
+// replied early in the first round may have lost its state while another was still writing. r.Again
+// is set during the second round. As an exception, sleds that wrote the config earlier and have
+// long been unresponsive may be skipped.
 func (r *Record) applyNetworkReplies(base *Record, answers []Answer, age time.Duration) {
 	network, all := r.collectAcks(r.Network, answers, wire.SledNetwork)
 	r.updateLost(answers)
@@ -192,7 +196,7 @@ func (r *Record) applyNetworkReplies(base *Record, answers []Answer, age time.Du
 	case all && base.Again, age >= silentSledTimeout && r.canCompleteWithoutSilent(answers):
 		r.markNetworkWritten()
 	case all:
-		r.Network, r.Again = nil, true // clear the acks: older replicas contact only peers that are not in r.Network
+		r.Network, r.Again = nil, true // clear the acks: older Muster releases contact only peers that are not in r.Network
 	default:
 		r.Network, r.Again = network, false
 	}

@@ -7,10 +7,11 @@ import (
 	"muster/wire"
 )
 
-// This file decides which rack owns a sled (server) that several racks list. Ownership follows from
-// the racks' records, not from the sled's own report, because a sled that lost its disk reports
-// itself as free. Each rack reads the other records before it starts an epoch (a distribution of
-// key shares), which is the first step that ties sleds to the rack.
+// This file decides which rack owns a sled (server) that several racks list, either as a peer (a
+// desired member) or as a member that already has an ID. Ownership follows from the racks' records,
+// not from the sled's own report, because a sled that lost its disk reports itself as free. Each
+// rack reads the other records before it starts an epoch, which is the first step that ties sleds
+// to the rack: the peers receive shares of the rack's secret, and then commit them.
 
 // otherRacks names the other racks that are associated with a sled. An empty string means none.
 type otherRacks struct {
@@ -25,9 +26,9 @@ type Rival struct {
 	Revision uint64 // store revision of the record, comparable between racks
 }
 
-// Contested reports whether the caller must read the other racks' records and call Recognize. That
-// is necessary before an epoch starts, and to name the rack of a sled that reports another rack's
-// ID.
+// Contested reports whether the caller must read the other racks' records and call Recognize on
+// answers, the sleds' replies. That is necessary before an epoch starts, and to name the rack of a
+// sled that reports another rack's ID.
 func (r *Record) Contested(answers []Answer) bool {
 	epochPending := r.State == Requested || r.State == Starting
 	return slices.ContainsFunc(answers, func(a Answer) bool { return a.Identity != nil && (epochPending || r.inOtherRack(a.Identity)) })
@@ -70,7 +71,7 @@ func (n Rival) precedes(other Rival, sled wire.Baseboard) bool {
 // the peers depend on each other's shares.
 func (n Rival) commitStarted() bool {
 	if n.isChanging(wire.ChangeMembers) {
-		return n.Change.Bound || n.State == Committing
+		return n.Change.Bound || n.State == Committing // Bound: this membership change has committed an epoch
 	}
 	return n.LastCommitted != nil || n.State == Committing
 }
@@ -79,9 +80,9 @@ func (n Rival) commitStarted() bool {
 func (n Rival) peersRevision() uint64 { return cmp.Or(n.Since, n.Revision) }
 
 // Dated runs change on r, which is stored at the given revision, and returns the results of change.
-// Every update must go through Dated. A zero r.Since means "the current revision", so Dated
-// replaces it with the actual number; otherwise an unrelated write would cost the rack its
-// precedence.
+// Every update must go through Dated. r.Since is the revision at which the rack last added a peer,
+// and zero means "the current revision". Dated replaces a zero with the actual number; otherwise an
+// unrelated write would cost the rack its precedence.
 func (r *Record) Dated(revision uint64, change func() (bool, error)) (changed bool, err error) {
 	alreadyDated := r.Since != 0 || !r.Exists()
 	if !alreadyDated {

@@ -8,7 +8,9 @@ import (
 )
 
 // This file holds the validation rules for a trust quorum, the set of sleds (machines) that hold
-// shares of a rack's secret. Each version of that set has a number, its epoch.
+// shares of a rack's secret. Each version of that set is a configuration, and has a number, its
+// epoch. A member commits an epoch when it makes that configuration its current one. A
+// configuration also carries the secrets of prior epochs, encrypted.
 
 // Limits on the size of a trust quorum. With fewer than three members, a majority would require
 // every member. A rack holds at most 32 sleds.

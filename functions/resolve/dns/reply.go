@@ -13,7 +13,8 @@ import (
 	"muster/runtime/store"
 )
 
-// This file parses and validates the packets that DNS servers send in reply to a query.
+// This file parses and validates the packets that DNS servers send in reply to a query. The records
+// supply the backends (addresses) of a service for service discovery.
 
 // replyKind classifies a reply.
 type replyKind int
@@ -32,7 +33,7 @@ type reply struct {
 	kind        replyKind
 	srv         []*mdns.SRV   // records of an SRV query, in the order received
 	addrs       []netip.Addr  // addresses of an A or AAAA query, in the order received
-	glue        map[key]reply // address records in the additional section of an SRV reply
+	glue        map[key]reply // address records in the additional section of an SRV reply, by name and type
 	ttl         time.Duration // smallest TTL of the records used, not clamped; -1 before the first
 	reason      string        // explanation, if kind is absent or failed
 	timedOut    bool          // failed because no packet arrived
@@ -41,7 +42,8 @@ type reply struct {
 	at          time.Time     // arrival time; set by the caller of parseReply
 }
 
-// defaultNegativeTTL is the TTL of a negative answer that has no SOA record.
+// defaultNegativeTTL is the TTL of a negative answer that has no SOA record. It equals the upper
+// limit for all negative answers.
 const defaultNegativeTTL = maxEmptyTTL
 
 func failedf(format string, args ...any) reply {

@@ -9,10 +9,10 @@ import (
 	"muster/wire"
 )
 
-// Copied is a service's published answer: a copy of its lookup answer at the time of writing, with
-// the age and TTL that readers need to decide later whether it is still fresh. One elected replica
-// writes it to the resolved bucket ([wire.BucketResolved]) every few seconds. The key expires if no
-// replica rewrites it.
+// Copied is a service's published answer: a copy of its service discovery answer (its backends) at
+// the time of writing, with the age and TTL that readers need to decide later whether the answer is
+// still fresh. One elected Muster server process writes it to the key-value bucket
+// [wire.BucketResolved] every few seconds. The key expires if no process rewrites it.
 type Copied struct {
 	wire.Copy[Backend]
 
@@ -24,7 +24,7 @@ func DecodeCopied(value []byte) (*Copied, error) {
 	c := &Copied{}
 	err := json.Unmarshal(value, c)
 	if err == nil {
-		c.ttl, err = c.Lasts()
+		c.ttl, err = c.Lasts() // validates the status, and parses the TTL
 	}
 	if err != nil {
 		return nil, fmt.Errorf("decode resolved answer: %w", err)

@@ -19,8 +19,9 @@ import (
 )
 
 // This file converts the two stored records of a hive (a managed host) to the compact form in which
-// a replica caches them while it drives rollouts. The declaration is the hive's desired state, and
-// the report is its observed state.
+// a Muster server process caches them while it runs rollouts (gradual changes to many hives). The
+// declaration is the desired state of the hive's agents (workloads), and the report is their
+// observed state.
 
 // Stored is the latest value of a key in a key-value bucket, with its metadata.
 type Stored[T any] struct {
@@ -47,8 +48,9 @@ func DecodeAgents(value []byte) (map[string]wire.Agent, error) {
 	return agents, err
 }
 
-// decodeDeclaration returns a declaration's agents and their "replaces" fields. That field is set
-// on an agent that was created in place of a destroyed agent of the same name; see [wire.Replaces].
+// decodeDeclaration returns a declaration's agents and their "replaces" fields. That field holds a
+// revision of the declaration, and is set on an agent that was created in place of a destroyed
+// agent of the same name; see [wire.Replaces].
 func decodeDeclaration(value []byte) (agents map[string]wire.Agent, replaces map[string]uint64, err error) {
 	var record *struct {
 		Agents map[string]jsontext.Value `json:"agents"`
@@ -111,10 +113,10 @@ func DecodeReported(value []byte) (Reported, error) {
 		entry.State, entry.ConfigHash, entry.Error = truncate(a.State), truncate(a.ConfigHash), truncate(a.Error)
 		if a.Observed != nil && !r.ReportedAt.IsZero() { // keep only durations, because the hive's clock may be wrong
 			if a.Since != nil {
-				entry.StateAge = int64(millis(r.ReportedAt.Sub(*a.Since)))
+				entry.StateAge = int64(millis(r.ReportedAt.Sub(*a.Since))) // time in its current state
 			}
 			if a.ObservedAt != nil && a.State == wire.Up {
-				entry.CheckAge = int64(millis(r.ReportedAt.Sub(*a.ObservedAt)))
+				entry.CheckAge = int64(millis(r.ReportedAt.Sub(*a.ObservedAt))) // time since its last passed health check
 			}
 		}
 		b = entry.Append(b)

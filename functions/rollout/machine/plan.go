@@ -26,7 +26,7 @@ type Plan struct {
 	Agents     map[string]*wire.Agent `json:"agents"`         // the change, by agent name
 	Steps      []string               `json:"steps"`          // cumulative hive counts ("5") or percentages ("10%")
 	MaxOff     int                    `json:"max_off"`        // failure budget: how many hives may be unhealthy at once
-	HealthyFor Millis                 `json:"healthy_for_ms"` // how long a hive must be in sync to be healthy
+	HealthyFor Millis                 `json:"healthy_for_ms"` // how long a hive must match its desired state to be healthy
 	Deadline   Millis                 `json:"deadline_ms"`    // progress deadline: total time a hive may be unhealthy
 	OnFailure  string                 `json:"on_failure"`     // "halt", or "return" to roll back
 }
@@ -79,7 +79,8 @@ func (p *Plan) validate() error {
 	return validateSteps(p.Steps)
 }
 
-// validateSelection checks the fields of a request that select hives.
+// validateSelection checks the fields of a request that select hives: by label (Select), by name
+// (Hives) or all of them, minus Exclude.
 func validateSelection(s wire.RolloutStart) error {
 	given := slices.DeleteFunc([]bool{s.Select != nil, s.Hives != nil, s.All}, func(isSet bool) bool { return !isSet })
 	switch {
@@ -108,9 +109,9 @@ func validateSelection(s wire.RolloutStart) error {
 	return nil
 }
 
-// normalizeAgents validates the change, and returns a copy with configs and patches in compact
-// JSON, which is how the declare function stores them. It rejects a change that the declare
-// function would reject for every hive.
+// normalizeAgents validates the change, and returns a copy with configs and patches (partial
+// configs) in compact JSON. That is the form used by declare, the service that stores each hive's
+// desired state. normalizeAgents rejects a change that declare would reject for every hive.
 func normalizeAgents(agents map[string]*wire.Agent) (map[string]*wire.Agent, error) {
 	if len(agents) == 0 || len(agents) > maxAgents {
 		return nil, wire.Invalid("agents", `agents is required, with 1 to %d entries, for example {"web":{"state":"up"}}`, maxAgents)
@@ -204,8 +205,9 @@ func (p *Plan) stepTarget(step, hives int) int {
 // agentNames returns the names of the plan's agents, sorted.
 func (p *Plan) agentNames() []string { return slices.Sorted(maps.Keys(p.Agents)) }
 
-// Reversible returns the sorted names of the agents whose change can be rolled back. Destroying an
-// agent cannot be.
+// Reversible returns the sorted names of the agents whose change can be rolled back, which are all
+// that the plan does not destroy. [Plan.Revertible] narrows that list for one hive; the zero Hive
+// excludes nothing.
 func (p *Plan) Reversible() []string { return p.Revertible(&Hive{}) }
 
 // Shared returns the first agent, in name order, that both plans change, or "" if there is none.

@@ -16,9 +16,11 @@ import (
 	"muster/wire"
 )
 
-// The events stream copies a KV bucket by sequence: it always waits for the sequence after the last
-// one that it copied. A bucket that was restored, was recreated or lost its newest revisions reuses
-// sequences that count as copied, so writes with those sequences would never become events.
+// The events stream is a JetStream stream that sources KV buckets, so that each write to a bucket
+// becomes an event. A [Source] is this process's state for one such bucket. The stream copies a
+// bucket by sequence (revision): it always waits for the sequence after the last one that it
+// copied. A bucket that was restored, was recreated or lost its newest revisions reuses sequences
+// that count as copied, so writes with those sequences would never become events.
 //
 // A bucket is aligned if its next write gets a sequence that has not been copied. A writer verifies
 // this after each reconnect and whenever the bucket appears to have gone backwards. If necessary it
@@ -64,9 +66,11 @@ func (s *Source) generation() uint64 {
 	return s.link.Changes.Load()<<32 | s.align.invalidations.Load()&(1<<32-1)
 }
 
-// CheckAligned returns nil if a write may proceed. Otherwise it starts a verification in the
-// background, if none is running, and returns a retryable error, or a final [*wire.Error] if the
-// bucket is still being padded after maxVerifyWait. It does not block.
+// CheckAligned returns nil if a write may proceed: the bucket produces no events, is verified, or
+// has been under verification for maxVerifyWait with no problem found. While the bucket is
+// unverified, it starts a background verification if none is running. Its error is the retryable
+// errUnverified, or a final [*wire.Error] if the bucket is still being padded after maxVerifyWait.
+// It does not block.
 func (s *Source) CheckAligned() error {
 	a := &s.align
 	if s.spec.EventType == "" || a.verified.Load() == s.generation() {
@@ -158,6 +162,7 @@ func (s *Source) ensureAligned(ctx context.Context) error {
 		return err
 	}
 	for firstTry := true; ; firstTry = false {
+		// s.LastSeq is the highest sequence that this process has seen in the bucket.
 		target := max(copied.revision, s.LastSeq())
 		position, err := s.readPosition(ctx)
 		if err != nil {
@@ -193,12 +198,12 @@ func (s *Source) ensureAligned(ctx context.Context) error {
 	if !copied.exact {
 		return nil
 	}
-	return s.replaySkipped(ctx, copied.lastEvent)
+	return s.replaySkipped(ctx, copied.lastEvent) // rewrites the keys whose writes produced no event
 }
 
 // copyState describes how far the events stream has copied a bucket.
 type copyState struct {
-	lastEvent
+	lastEvent           // the newest copied event: its sequence in the bucket (revision), and when it was stored
 	sourced        bool // the events stream exists and has the bucket as a source
 	exact          bool // lastEvent was read from the stream; otherwise it is estimated from stream info
 	serverRestarts bool // the server detects a recreated bucket itself and copies it from the start
@@ -221,7 +226,7 @@ func (s *Source) readCopyState(ctx context.Context) (c copyState, err error) {
 	if !t.checkReadPermission(ctx) {
 		return c, errors.New("check permission to read events: no reply from the server")
 	}
-	if t.canRead.Load() {
+	if t.canRead.Load() { // the NATS user may read messages from the events stream
 		ctx, cancel := context.WithTimeout(ctx, s.link.Timeout())
 		defer cancel()
 		if c.lastEvent, err = s.readLastEvent(ctx); err != nil {

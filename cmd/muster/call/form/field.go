@@ -80,7 +80,7 @@ const (
 	listSyntax                     // a,b
 	mapSyntax                      // k=v,l=w
 	structSyntax                   // like a map, or the shorthand a:b (see shorthandFields)
-	jsonSyntax                     // only JSON or @FILE
+	jsonSyntax                     // only JSON text, or @FILE to read the JSON from a file
 )
 
 // syntaxOf returns the command-line syntax for values of type t.
@@ -116,7 +116,7 @@ func syntaxOf(t reflect.Type) syntax {
 
 // shorthandFields returns the fields of struct type t that can be given without their names,
 // separated by colons, as in PART_NUMBER:SERIAL_NUMBER. These are the required fields, provided
-// that all of them are strings. It returns nil if t has no shorthand.
+// that all of them are strings, or else a leading enum. The result is empty if t has no shorthand.
 func shorthandFields(t reflect.Type) []Member {
 	required := slices.DeleteFunc(Members(t), func(m Member) bool { return !m.Required })
 	if all := Members(t); len(required) == 0 && len(all) > 0 && len(all[0].Choices) > 0 {
