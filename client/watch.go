@@ -22,8 +22,8 @@ import (
 var (
 	// ErrClosed means that the Watcher or its connection was closed, or that its context is done.
 	ErrClosed = errors.New("closed")
-	// ErrNobody means that no replica of Muster's resolve function is resolving the service. Either
-	// the service is not defined, or no replica is running.
+	// ErrNobody means that no replica of resolve, Muster's service discovery, is resolving the
+	// service. Either the service is not defined, or no replica is running.
 	ErrNobody = errors.New("no replica is resolving the service")
 	// ErrNotYet means that the Watcher has not received a result yet, or that the service's source
 	// of backends, such as DNS, has not replied yet.
@@ -40,10 +40,12 @@ func (e *StaleError) Error() string {
 	return fmt.Sprintf("stale since %s: %s", e.Since.UTC().Format(time.RFC3339), e.Reason)
 }
 
-// Watcher keeps the current backends of one service in memory. Create one with [Watch].
+// Watcher keeps the current backends (named network addresses) of one service in memory. Create one
+// with [Watch].
 //
-// Muster's resolve function stores the result for each service in a KV bucket and rewrites it every
-// [wire.CopyRefresh]. A Watcher watches that key.
+// One elected replica of resolve stores the result for each service, a [wire.Copy], in a KV bucket
+// and rewrites it every [wire.CopyRefresh]. The key expires after [wire.CopyTTL] without a rewrite.
+// A Watcher watches that key.
 type Watcher struct {
 	service        string
 	nc             *nats.Conn
@@ -102,7 +104,8 @@ func (w *Watcher) Backends() ([]wire.Backend, error) {
 
 // checkFresh returns why the last result may be out of date, or nil if it is fresh.
 func (w *Watcher) checkFresh(state *watchState, now time.Time) error {
-	observed := state.stored.Add(-time.Duration(state.resolved.AgeMS) * time.Millisecond) // when the source was queried
+	// when the source was queried; AgeMS is the result's age at the write
+	observed := state.stored.Add(-time.Duration(state.resolved.AgeMS) * time.Millisecond)
 	disconnectedAt := w.disconnectedAt.Load()
 	switch {
 	case disconnectedAt != nil:
@@ -115,6 +118,7 @@ func (w *Watcher) checkFresh(state *watchState, now time.Time) error {
 		return ErrNobody
 	case state.resolved.Status == wire.StatusStale:
 		return &StaleError{observed.Add(state.ttl), state.resolved.Reason}
+	// wire.FreshFor is a grace period, in which the next DNS query may still be in flight.
 	case state.resolved.Source == wire.SourceDNS && now.Sub(observed) > state.ttl+wire.FreshFor:
 		return &StaleError{observed.Add(state.ttl), "the DNS answer expired and was not refreshed"}
 	case now.Sub(state.stored) > 2*wire.CopyRefresh: // until another replica takes over, changes go unreported
@@ -173,7 +177,8 @@ func (w *Watcher) run(l *link.Link) {
 // does not apply while the key is absent, because no rewrite is due then.
 const refreshTimeout = wire.CopyRefresh + wire.CopyRefresh/4
 
-// watchKey watches the service's key until the Watcher is closed.
+// watchKey watches the service's key until the Watcher is closed. watch.Follow blocks until its
+// context is done, and passes each observation of the key (a Sight) to the callback.
 func (w *Watcher) watchKey(l *link.Link) {
 	for w.ctx.Err() == nil {
 		ctx, restart := context.WithCancel(w.ctx)
@@ -258,6 +263,6 @@ func decodeResolved(value []byte) (c *wire.Copy[wire.Backend], ttl time.Duration
 		return nil, 0, err
 	}
 	slices.SortFunc(c.Backends, func(a, b wire.Backend) int { return strings.Compare(a.Name, b.Name) })
-	ttl, err = c.Lasts()
+	ttl, err = c.Lasts() // parses c.TTL; 0 means no limit
 	return c, ttl, err
 }

@@ -26,7 +26,8 @@ type deferredReply struct {
 }
 
 // sendReply publishes a reply. If the process is disconnected, it defers the reply until the next
-// connect, unless maxInFlight replies are deferred already.
+// connect, unless maxInFlight replies are deferred already. deadline is when the requester stops
+// waiting.
 func (b *Bus) sendReply(subject string, data []byte, header nats.Header, deadline time.Time) (err error) {
 	if header == nil {
 		err = b.link.NC.Publish(subject, data)
@@ -36,7 +37,7 @@ func (b *Bus) sendReply(subject string, data []byte, header nats.Header, deadlin
 	if !errors.Is(err, nats.ErrReconnectBufExceeded) { // reconnect buffering is off: this means "disconnected"
 		return err
 	}
-	msg := &nats.Msg{Subject: subject, Data: bytes.Clone(data), Header: header} // the caller reuses data
+	msg := &nats.Msg{Subject: subject, Data: bytes.Clone(data), Header: header} // sendReply's caller reuses data
 	b.deferred.mu.Lock()
 	full := len(b.deferred.pending) == maxInFlight
 	if !full {

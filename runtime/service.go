@@ -24,10 +24,10 @@ import (
 	"muster/wire"
 )
 
-// Admission limits for one function on one replica. A request beyond maxInFlight or
-// maxInFlightBytes gets a Busy error, long before the NATS client would drop messages.
-// pendingMessages and pendingBytes limit the client's buffer for each subscription, which is
-// normally almost empty.
+// Admission limits for one function (a Muster service) on one replica (process). A request beyond
+// maxInFlight or maxInFlightBytes gets a Busy error, long before the NATS client would drop
+// messages. pendingMessages and pendingBytes limit the client's buffer for each subscription, which
+// is normally almost empty.
 const (
 	maxInFlight      = 4096
 	maxInFlightBytes = 64 << 20
@@ -39,22 +39,24 @@ const (
 // plus the function's background goroutines. It serves requests, which have a waiting caller, and
 // triggers, which are asynchronous requests from a JetStream work queue.
 type Service struct {
-	fn        Function // includes the generated "schema" op
-	declared  Function // as passed to Serve, without the "schema" op
-	path      string   // the part of the request subjects that names the function
-	bus       *Bus
-	log       *slog.Logger
-	micro     micro.Service
-	metrics   map[string]*opMetrics
-	triggers  *trigger.Triggers             // nil if the function accepts no triggers
-	extraSubs *extraSubscriptions           // attract writes to one replica; nil if triggers is nil
+	fn       Function // includes the generated "schema" op
+	declared Function // as passed to Serve, without the "schema" op
+	path     string   // the part of the request subjects that names the function
+	bus      *Bus     // the process's NATS connection and buckets, shared by its services
+	log      *slog.Logger
+	micro    micro.Service
+	metrics  map[string]*opMetrics
+	triggers *trigger.Triggers // nil if the function accepts no triggers
+	// extraSubs are additional queue subscriptions, which attract writes to one preferred replica.
+	// It is nil if triggers is nil.
+	extraSubs *extraSubscriptions
 	older     atomic.Pointer[olderReplicas] // latest count of replicas that run an older release
 
-	handlers      sync.WaitGroup // running request handlers
-	workers       sync.WaitGroup // background goroutines
-	inFlight      atomic.Int64   // admitted requests
-	inFlightBytes atomic.Int64   // total body size of the admitted requests
-	deadlines     *deadlineTracker
+	handlers      sync.WaitGroup   // running request handlers
+	workers       sync.WaitGroup   // background goroutines
+	inFlight      atomic.Int64     // admitted requests
+	inFlightBytes atomic.Int64     // total body size of the admitted requests
+	deadlines     *deadlineTracker // times out the requests in flight
 }
 
 // microSubscriptions is the number of subscriptions that a micro service holds in addition to its
@@ -72,7 +74,7 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 		}
 	}
 	for _, spec := range fn.Streams() {
-		b.Stream(spec)
+		b.Stream(spec) // creates the stream if it is missing, and polls it
 	}
 	declared := fn
 	fn = spec.WithSchema(fn)
@@ -81,13 +83,15 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 		s.workers.Go(func() { task(b.link.Feeding) }) // Stop cancels the Feeding context
 	}
 	b.awaitReady(ctx, fn)
-	// Ops with side effects need the stall detector, so that they can reject requests that expired
-	// while this process or its server was paused.
+	// Ops with side effects (Acts) need the stall detector (Pulse), so that they can reject
+	// requests that expired while this process or its server was paused.
 	if slices.ContainsFunc(fn.Ops, func(o Op) bool { return fn.Acts(&o) }) {
 		b.link.Pulse.Start(b.link.Closing, b.link.NC, b.link.Log, &b.link.Work)
 	}
-	if fn.Triggerable() { // false for the per-machine functions that run on managed hosts
+	if fn.Triggerable() { // fn accepts triggers; false for read-only functions and those that run on managed hosts
 		var err error
+		// Once per process, export NATS metrics and serve requests for this replica's health
+		// report.
 		b.reportsOnce.Do(func() { err = errors.Join(reg.Register(natsCollector{b}), b.serveReports()) })
 		if err != nil {
 			return nil, err
@@ -97,7 +101,7 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	if b.build != "" {
 		version += "+" + b.build
 	}
-	version = cmp.Or(b.version, version)
+	version = cmp.Or(b.version, version) // a configured version overrides the function's
 	svc, err := micro.AddService(b.link.NC, micro.Config{
 		Name: wire.Service(fn.Name), Version: version, Description: fn.Description,
 		QueueGroup: wire.QueueGroup(fn.Name),
@@ -133,15 +137,16 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	if fn.Triggerable() {
 		s.triggers = trigger.New(&s.fn, b.account, s.log, newTriggerCounts(reg, fn.Name), s.serveTrigger)
 		b.register(s)
-		scanUnroutable := !b.scanAssigned.Swap(true) // true for only one function in each process
+		// one function in each process also dead-letters triggers that match no function
+		scanUnroutable := !b.scanAssigned.Swap(true)
 		s.workers.Go(func() { s.triggers.Run(b.link.Feeding, scanUnroutable) })
 		s.extraSubs = newExtraSubscriptions(s)
-		b.link.Pulse.Awaits(s.extraSubs.barrier) // after a stall, this queue may hold old requests too
+		b.link.Pulse.Awaits(s.extraSubs.barrier) // after a stall, the queue of extraSubs may hold old requests too
 		b.link.Work.Go(s.extraSubs.dispatch)
 		s.workers.Go(func() { s.extraSubs.run(b.link.Feeding) })
 		s.workers.Go(func() { s.watchOlder(b.link.Feeding) })
 	}
-	for _, w := range fn.Workers {
+	for _, w := range fn.Workers { // reconcile loops over the records of a bucket; Durable is a worker's name
 		s.workers.Go(func() { b.Work(b.link.Feeding, s.withTracing(w), &s.metrics[w.Durable].panics) })
 	}
 	s.log.Info("serving", "version", version, "id", svc.Info().ID)
@@ -172,7 +177,7 @@ func (s *Service) addEndpoint(op *Op) error {
 		micro.WithEndpointMetadata(map[string]string{
 			"request_schema": wire.SchemaID(s.fn.Name, op.Name, "request"),
 			"reply_schema":   wire.SchemaID(s.fn.Name, op.Name, "reply"),
-			"triggerable":    strconv.FormatBool(op.Changes),
+			"triggerable":    strconv.FormatBool(op.Changes), // Changes: the op changes state
 		}))
 	if err != nil {
 		return fmt.Errorf("add endpoint %s: %w", op.Name, err)
@@ -198,6 +203,8 @@ func (s *Service) receive(op *Op, m *opMetrics, subject, reply string, data []by
 	if s.fn.Acts(op) {
 		arrived = s.bus.link.Pulse.Sent(arrived)
 	}
+	// An exchange is one invocation of the handler. spec.Spelled normalizes the case of header
+	// names.
 	x := &exchange{service: s, responder: requestResponder{}, op: op, metrics: m, in: spec.Inbound{
 		Subject: subject, Reply: reply, Data: data, Header: spec.Spelled(header), Arrived: arrived,
 	}}
@@ -239,7 +246,7 @@ const stopMargin = 2 * time.Second
 func (b *Bus) Stop(ctx context.Context, services ...*Service) error {
 	if end, hasDeadline := ctx.Deadline(); hasDeadline {
 		for _, s := range services {
-			s.deadlines.endBy(end.Add(-min(stopMargin, time.Until(end)/4)))
+			s.deadlines.endBy(end.Add(-min(stopMargin, time.Until(end)/4))) // caps the deadline of every request
 		}
 	}
 	b.link.EndFeeds() // stops watches and workers; workers requeue unfinished items

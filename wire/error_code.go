@@ -17,17 +17,17 @@ const (
 	AgentDestroyed Code = "AgentDestroyed"
 	// HiveNotDeclared means that the hive has no declaration.
 	HiveNotDeclared Code = "HiveNotDeclared"
-	// AgentNotDeclared means that the agent is not declared, and the request either sets Existing
-	// or gives no state.
+	// AgentNotDeclared means that the agent is not declared, and the request cannot add it, because
+	// it either sets the field Existing or gives no state.
 	AgentNotDeclared Code = "AgentNotDeclared"
-	// RevisionMismatch means that IfRevision is not the current revision, which is in
-	// Details["revision"].
+	// RevisionMismatch means that the request's precondition IfRevision is not the current
+	// revision, which is in Details["revision"].
 	RevisionMismatch Code = "RevisionMismatch"
 	// RevisionNotFound means that the revision is not one of this hive's, or that it or its
 	// predecessor is no longer stored.
 	RevisionNotFound Code = "RevisionNotFound"
-	// Overtaken means that an undo was rejected because the agents have changed again since that
-	// revision.
+	// Overtaken means that declare.undo was rejected because an agent has changed again since the
+	// revision to be undone.
 	Overtaken Code = "Overtaken"
 	// AgentsNotDestroyed means that declare.remove without Force found agents that are not
 	// destroyed.
@@ -57,8 +57,9 @@ const (
 )
 
 // Error codes of the join service, which adds a rack (a group of servers called sleds) to the
-// cluster. The first rack is initialized; each later rack performs a "multirack join". A generation
-// numbers a rack's network configs.
+// cluster. The first rack is initialized (join.initialize); each later rack performs a "multirack
+// join", from join.start to join.complete. The rack's secret is split into shares, one for each
+// member sled. A generation numbers a rack's network configs.
 const (
 	// RackNotFound means that no rack has this name.
 	RackNotFound Code = "RackNotFound"
@@ -74,11 +75,11 @@ const (
 	MultirackJoinInProgress Code = "MultirackJoinInProgress"
 	// MultirackJoinCompleted means that the rack has already joined.
 	MultirackJoinCompleted Code = "MultirackJoinCompleted"
-	// MultirackJoinFailed means that the join has failed. Reset the rack.
+	// MultirackJoinFailed means that the join has failed. Send join.reset to start over.
 	MultirackJoinFailed Code = "MultirackJoinFailed"
-	// MembershipChangeNoLongerAllowed means that the set of sleds cannot be corrected, because they
-	// are committing to it or have done so. Use join.members once the join or the current change
-	// has ended.
+	// MembershipChangeNoLongerAllowed means that the list of member sleds cannot be corrected,
+	// because the sleds are committing to that list or have done so. Use join.members once the join
+	// or the current change has ended.
 	MembershipChangeNoLongerAllowed Code = "MembershipChangeNoLongerAllowed"
 	// StillInitializing means that join.initialize is in progress for the rack.
 	StillInitializing Code = "StillInitializing"
@@ -92,17 +93,18 @@ const (
 	// NoSubnetLeft means that too few of the rack's 255 sled subnets remain. Subnets are never
 	// reused.
 	NoSubnetLeft Code = "NoSubnetLeft"
-	// TooFewMembers means that too few sleds respond to recover the rack's secret, or that none of
-	// them would remain a member. It is retryable.
+	// TooFewMembers means that too few sleds respond to recover the rack's secret from their
+	// shares, or that none of the responding sleds would remain a member. It is retryable.
 	TooFewMembers Code = "TooFewMembers"
 )
 
-// Error codes of the resolve service, which provides service discovery.
+// Error codes of the resolve service, which provides service discovery: it maps the name of a
+// user's service to its backends (network addresses).
 const (
 	// ServiceNotFound means that the service is not defined and has no registered backend.
 	ServiceNotFound Code = "ServiceNotFound"
-	// LeaseExpired means that the backend's lease has ended. If Details["taken"] is true, another
-	// process has registered the backend's name.
+	// LeaseExpired means that the backend's lease, a registration that must be renewed, has ended.
+	// If Details["taken"] is true, another process has registered the backend's name.
 	LeaseExpired Code = "LeaseExpired"
 	// NotResolvedYet means that the service is defined, but its backends are not known yet. It is
 	// retryable.
@@ -120,13 +122,15 @@ const (
 	RolloutState Code = "RolloutState"
 )
 
-// Error codes that sleds return to the join service and to each other. Each sled holds one share of
-// its rack's secret, and an epoch numbers one set of members and their shares.
+// Error codes that sleds return to the join service and to each other. An epoch numbers one set of
+// members and their shares of the rack's secret. Sleds prepare an epoch by storing their shares,
+// and then commit it.
 const (
 	// NotCoordinator means that the sled is not the one that distributes the shares for this rack
 	// and epoch.
 	NotCoordinator Code = "NotCoordinator"
-	// AlreadyStarted means that the sled was already started with different settings.
+	// AlreadyStarted means that the sled's management software was already started with different
+	// settings.
 	AlreadyStarted Code = "AlreadyStarted"
 	// LastCommittedEpochMismatch means that the request builds on an epoch other than the one that
 	// the sled last committed.

@@ -3,11 +3,12 @@ package wire
 import "time"
 
 // This file defines the messages with which a rack joins the cluster. A rack is a group of servers
-// called sleds. During a join the sleds form a trust quorum: each gets one share of the rack's
-// secret. An epoch numbers one set of members and their shares; sleds first prepare an epoch by
-// storing their shares, and then commit it. Each sled then starts its sled agent (its local
-// management software) and stores the rack's network config, whose versions are called generations.
-// The first rack of a cluster is initialized instead of joined, in the same stages.
+// called sleds, each identified by a Baseboard (its part and serial number). During a join the
+// sleds form a trust quorum: each gets one share of the rack's secret. An epoch numbers one set of
+// members and their shares; sleds first prepare an epoch by storing their shares, and then commit
+// it. Each sled then starts its sled agent (its local management software) and stores the rack's
+// network config, whose versions are called generations. The first rack of a cluster is initialized
+// instead of joined, in the same stages.
 //
 // A name such as join.start is short for the request subject muster.join.start.<rack>.
 
@@ -16,12 +17,14 @@ import "time"
 type JoinRequest struct {
 	// TrustQuorumPeers lists the rack's 3 to 32 sleds, in any order.
 	TrustQuorumPeers []Baseboard `json:"trust_quorum_peers"`
-	// RackNetworkConfig is required. Its empty tag permits empty strings inside the config, which
-	// count as omitted fields.
+	// RackNetworkConfig is required. The struct tag "empty" permits empty strings inside the
+	// config, which count as omitted fields.
 	RackNetworkConfig *RackNetworkConfig `json:"rack_network_config" empty:"left out"`
 }
 
-// JoinStarted is the reply to join.start, join.members, join.configure and join.confirm.
+// JoinStarted is the reply to join.start. It is also the reply to the requests that change a joined
+// rack: join.members for its sleds, join.configure for its network config, and join.confirm, which
+// makes a provisional network config permanent.
 type JoinStarted struct {
 	Rack       string `json:"rack"`
 	ID         string `json:"id"`         // identifies the join; corrections do not change it
@@ -35,7 +38,8 @@ type RackInitializing struct {
 	ID   string `json:"id"` // identifies the initialization
 }
 
-// JoinCompleted is the reply to join.complete.
+// JoinCompleted is the reply to join.complete, with which the operator ends a join that has reached
+// "awaiting_completion".
 type JoinCompleted struct {
 	// BootstoreGeneration is the generation of the network config that every sled had stored when
 	// the join finished. API version 1 omits it.
@@ -158,8 +162,8 @@ type RackStatus struct {
 	// Acked lists the sleds that have committed the epoch. It and the next three fields are set in
 	// "trust_quorum_committing".
 	Acked []Baseboard `json:"acked,omitempty"`
-	// CommitCrashTolerance is a safety margin. The set of sleds can be corrected only after
-	// Threshold plus this many sleds have committed.
+	// CommitCrashTolerance is a safety margin against sleds that crash. The list of members can be
+	// corrected only after Threshold plus this many sleds have committed.
 	CommitCrashTolerance *int `json:"commit_crash_tolerance,omitempty"`
 	// TransientErrors repeats Problems, keyed by [Baseboard.String].
 	TransientErrors map[string]string `json:"transient_errors,omitempty"`

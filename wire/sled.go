@@ -29,7 +29,7 @@ const (
 // Identity describes a sled and its progress in joining a rack. It is the reply to [SledIdentity],
 // and the value with which the sled announces itself in [BucketSleds].
 type Identity struct {
-	Baseboard Baseboard `json:"baseboard"`
+	Baseboard Baseboard `json:"baseboard"` // the sled's part and serial number
 	// ExchangeKey is the public key with which shares are encrypted for this sled. It is a NATS
 	// curve key, which begins with "X".
 	ExchangeKey string `json:"exchange_key"`
@@ -63,8 +63,8 @@ type SledClock struct {
 	MS      int64  `json:"ms"`      // milliseconds
 }
 
-// SledAsker is a [SledIdentity] request that also asks for [Identity.Clock]. It is sent as a
-// header, with an empty JSON body.
+// SledAsker is a [SledIdentity] request that also asks for [Identity.Clock]. It is sent as a header
+// that names the sender, with an empty JSON body.
 type SledAsker struct {
 	// Process is empty if the join service sends the request. A sled that queries its own subject,
 	// to detect a duplicate of itself, sets Process to its [SledClock.Process].
@@ -73,25 +73,25 @@ type SledAsker struct {
 
 // Headers returns the NATS headers to send with the request.
 func (a SledAsker) Headers() map[string]string {
-	return map[string]string{HeaderAsker: cmp.Or(a.Process, Join)}
+	return map[string]string{HeaderAsker: cmp.Or(a.Process, Join)} // Join is the name of the join service
 }
 
-// SledTrial marks a network config as provisional: the sled rolls back unless the config is
-// confirmed in time.
+// SledTrial marks a network config as provisional: the sled rolls back unless the operator confirms
+// the config in time.
 type SledTrial struct {
 	// Until is the deadline. It is an absolute time on the sled's own clock, so that a delayed
 	// message cannot extend the trial.
 	Until SledClock `json:"until"`
-	// Back is the config to roll back to: the last confirmed one, including its secrets. Its empty
-	// tag permits empty strings inside the config, which count as omitted fields.
+	// Back is the config to roll back to: the last confirmed one, including its secrets. The struct
+	// tag "empty" permits empty strings inside the config, which count as omitted fields.
 	Back RackNetwork `json:"back" empty:"left out"`
 }
 
-// StartSled is the request body of [SledStart], which makes the sled run its start hook to launch
-// its sled agent (its local management software). The format follows the start request of Oxide's
-// sled agent.
+// StartSled is the request body of [SledStart], which makes the sled run its start hook (an
+// operator's shell command) to launch its sled agent (its local management software). The format
+// follows the start request of the sled agent in Oxide Computer's racks.
 type StartSled struct {
-	Generation    uint64        `json:"generation"`     // always 0
+	Generation    uint64        `json:"generation"`     // always 0; unrelated to network generations
 	SchemaVersion uint64        `json:"schema_version"` // always 1
 	Body          StartSledBody `json:"body"`
 }

@@ -6,7 +6,8 @@ import (
 	"path/filepath"
 )
 
-// system is a row of the results table: one of the compared stores, run with a number of processes.
+// system is a row of the benchmark's results table: one of the compared stores, run with a number
+// of processes. Callers, the concurrent load generators, make read-modify-write updates to it.
 type system struct {
 	name      string
 	kind      kind
@@ -22,7 +23,7 @@ const (
 	kindMuster    kind = "muster"      // requests to Muster over NATS
 	kindEtcd      kind = "etcd"        // a read, then a transaction
 	kindTunedEtcd kind = "etcd, tuned" // etcd with cached revisions and backoff
-	kindLoop      kind = "loop"        // a read-modify-write loop on NATS KV
+	kindLoop      kind = "loop"        // etcd with clients that cache revisions and back off after conflicts
 )
 
 // clientProcesses returns the number of processes over which the callers are spread. Each system is
@@ -63,7 +64,8 @@ func systems(binDir string, musters []string) (all []system) {
 	return all
 }
 
-// start starts the system's servers in group, and returns the URL that callers connect to.
+// start starts the system's server processes, adds them to group, and returns the URL that callers
+// connect to.
 func (s system) start(ctx context.Context, group *servers) (url string, err error) {
 	if s.kind == kindEtcd || s.kind == kindTunedEtcd {
 		return group.startEtcd(ctx, s.server)

@@ -6,9 +6,10 @@ import (
 	"strings"
 )
 
-// This file determines the hive's address: the host name or IP address at which clients reach the
-// agents (programs) that the hive runs. Agents receive it as MUSTER_ADDRESS, and it completes the
-// addresses that they register in service discovery.
+// This file determines the address of the hive (this host's daemon): the host name or IP address at
+// which clients reach the agents (programs) that the hive runs. Agents receive the address as
+// MUSTER_ADDRESS, and it is the default host of the addresses that the hive registers for them in
+// service discovery.
 
 // localAddress returns the local IP address of the connection to NATS, or "" while there is none.
 func (c Config) localAddress() string {
@@ -19,8 +20,9 @@ func (c Config) localAddress() string {
 	return local.Addr().Unmap().String()
 }
 
-// learnAddress uses the local address of the first NATS connection as the hive's address, unless
-// one was configured. Reconnects do not change it, because agents may be listening on it.
+// learnAddress uses local, the local address of the first NATS connection, as the hive's address,
+// unless one was configured (h.Address). Reconnects do not change the address, because agents may
+// be listening on it.
 func (h *Hive) learnAddress(local string) {
 	if h.Address != "" || h.addressLearned || local == "" {
 		return
@@ -30,13 +32,14 @@ func (h *Hive) learnAddress(local string) {
 	h.setAddress(local)
 }
 
-// setAddress sets the hive's address, and queues an update of all service registrations.
+// setAddress sets the address in effect, and queues an update of all service registrations
+// (h.leases, by agent name).
 func (h *Hive) setAddress(host string) {
 	h.address = host
-	if h.store != nil {
+	if h.store != nil { // nil if the hive has no data directory
 		h.store.Address = host
 	}
-	if h.runner != nil {
+	if h.runner != nil { // nil unless the hive runs agents as its own processes
 		h.runner.SetAddress(host)
 	}
 	for name := range h.leases {

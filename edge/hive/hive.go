@@ -12,8 +12,8 @@
 // Start with [Open] and [Hive.Run]. All decisions are made by the type plan, which performs no I/O:
 // plan.go reconciles agents, healthcheck.go schedules and evaluates checks, status.go builds
 // reports, admission.go validates configs, backend.go registers and drains agents, and
-// predecessor.go protects their data. loop.go executes those decisions, either with the operator's
-// shell commands or with package runner.
+// predecessor.go decides when to destroy the data of an earlier agent of the same name. loop.go
+// executes those decisions, either with the operator's shell commands or with package runner.
 package hive
 
 import (
@@ -36,14 +36,14 @@ import (
 
 // Config configures a hive.
 type Config struct {
-	Name     string // name of the hive, and its key in the buckets
-	OnChange string // shell command that applies an agent's state; if "", changes succeed without effect
-	Bus      *runtime.Bus
+	Name     string       // name of the hive, and its key in the buckets
+	OnChange string       // shell command that applies an agent's state; if "", changes succeed without effect
+	Bus      *runtime.Bus // the NATS connection
 	Log      *slog.Logger
 	Output   io.Writer // receives the output of OnChange; nil for stderr. If it blocks, commands block too
 
 	Check        string        // shell command that health-checks an agent; "" for none
-	LookEvery    time.Duration // interval between health checks (--check-every); 0 for [LookEvery]
+	LookEvery    time.Duration // interval between health checks (--check-every); 0 for the default, [LookEvery]
 	Store        string        // the hive's data directory; required by Run, Demo and OfflineStart
 	Run          bool          // run the commands in agents' configs as processes, instead of OnChange and Check
 	Demo         bool          // run placeholders for agents without a command (Linux only); stop all agents on Close
@@ -56,15 +56,19 @@ type Config struct {
 }
 
 // Function describes the keys and subjects that the named hive uses, from which its NATS
-// permissions are derived. A hive serves no requests, so the function has no ops.
+// permissions are derived. A function is Muster's definition of a NATS service; this one has no
+// endpoints, because a hive serves no requests. Added marks permissions that NATS users created by
+// older releases lack.
 func Function(name string) runtime.Function {
 	return runtime.Function{
 		Name: wire.Hive, Instance: []string{name}, Version: "1.0.0", Description: "a hive: applies its declaration and reports its status",
 		Keys: []runtime.Key{
-			{Bucket: wire.BucketWanted, Key: name},
+			{Bucket: wire.BucketWanted, Key: name}, // to watch its declaration
 			{Bucket: wire.BucketReported, Key: name, Writes: true},
-			{Bucket: wire.BucketReported, Key: name, Added: true}, // to read its previous report and detect a duplicate hive
+			// to read its previous report and detect another process with its name
+			{Bucket: wire.BucketReported, Key: name, Added: true},
 		},
+		// The hive sends requests that register its agents in service discovery.
 		Asks: []runtime.Ask{{Function: wire.Resolve, Subject: wire.AnnounceSubject(name, "*", "*"), Added: true}},
 	}
 }
@@ -80,25 +84,25 @@ func (c Config) now() time.Time {
 type Hive struct {
 	Config
 	plan      *plan
-	store     *localStore    // nil without Config.Store
-	runner    *runner.Runner // nil unless the hive runs agents as its own processes
-	found     []runner.Found // agents left by an earlier hive process
-	duplicate duplicateDetector
+	store     *localStore       // nil without Config.Store
+	runner    *runner.Runner    // nil unless the hive runs agents as its own processes
+	found     []runner.Found    // agents left by an earlier hive process
+	duplicate duplicateDetector // detects another process that runs under this hive's name
 	reports   reportState
 
 	address        string // Config.Address, or else the address learned from NATS or cached in the store
 	addressLearned bool   // address was taken from this process's NATS connection
-	verifying      bool   // a read of the declaration's history is in progress
+	verifying      bool   // a read of the declaration's past revisions, needed before destroying data, is in progress
 
 	tasks                     sync.WaitGroup
-	events                    chan func() // callbacks to run on the event loop; see post
+	events                    chan func() // callbacks to run on the goroutine of Run; see post
 	checkResults              chan checkResult
 	cancelChange, cancelCheck map[string]context.CancelFunc // for work in progress, by agent name
 	leases                    map[string]*lease.Keeper      // renew the agents' service registrations, by agent name
 }
 
-// Open creates a hive. If it has a store, Open locks it and finds the agents that are still
-// running.
+// Open creates a hive. If c.Store is set, Open locks that directory. With c.Run or c.Demo, it also
+// finds the agents that an earlier hive process left running.
 func Open(c Config) (*Hive, error) {
 	h := &Hive{
 		Config: c, plan: newPlan(), reports: reportState{lastOutcome: storedInFull}, events: make(chan func(), 64), checkResults: make(chan checkResult, maxConcurrentChecks),
@@ -120,6 +124,8 @@ func Open(c Config) (*Hive, error) {
 	}
 	h.plan.hasRunner, h.plan.hasCheckCommand, h.plan.interval = h.runner != nil, c.Check != "", cmp.Or(c.LookEvery, LookEvery)
 	h.plan.runsConfigs, h.plan.verifiesHistory = c.Run, true
+	// cannotRun is the error to report for an agent whose config has a command that nothing would
+	// run.
 	switch {
 	case c.Run || c.OnChange != "":
 	case c.Demo:

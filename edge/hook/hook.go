@@ -1,5 +1,5 @@
 // Package hook runs the shell commands that operators configure for Muster's host daemons, such as
-// the command that starts an agent or applies a network config. Start with [Run]; [Check] runs a
+// the command that starts a workload or applies a network config. Start with [Run]; [Check] runs a
 // command as a health check.
 //
 // Commands must be idempotent. Callers retry a command until it succeeds, and run it again if they
@@ -7,8 +7,9 @@
 //
 // A command counts as running while its main process is alive. Background processes that outlive
 // the main process are assumed to be intentional. They survive the caller's exit and can keep
-// writing output (see drainer.go). If the caller dies while a command is running, its successor
-// finds and stops the command (see [Orphans]), so that it cannot undo the work of a newer one.
+// writing output (see drainer.go). If the caller dies while a command is running, the restarted
+// caller finds and stops the command (see [Orphans]), so that the old command cannot undo the work
+// of a newer one.
 package hook
 
 import (
@@ -32,7 +33,7 @@ type Command struct {
 	Env   []string  // NAME=value entries, added to the caller's environment
 	Stdin []byte    // standard input; nil for none
 	Hide  []string  // secrets to redact from the output and from errors
-	Owner string    // the result of [Owner]; a restarted caller passes it to [Orphans]
+	Owner string    // identifies the calling daemon (see [Owner]); after a restart, pass it to [Orphans]
 	Out   io.Writer // receives stdout and stderr; background processes may write after Run returns
 	Dir   string    // working directory; "" for the caller's
 	Alone bool      // do not inherit the caller's environment
@@ -54,7 +55,8 @@ func Run(ctx context.Context, c Command) error {
 		cmd.Env = os.Environ()
 	}
 	self, _ := process.Self()
-	// markScript completes this marker with the pid and start time of the command.
+	// The variable markVar lets [Orphans] find the command. markScript, a shell wrapper, appends
+	// its own pid and start time to the variable and then executes c.Line.
 	cmd.Env = append(append(cmd.Env, c.Env...), fmt.Sprintf("%s=%s %d %d", markVar, c.Owner, self.PID, self.Started))
 	if c.Stdin != nil {
 		cmd.Stdin = bytes.NewReader(c.Stdin)

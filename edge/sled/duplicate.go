@@ -23,7 +23,7 @@ const (
 )
 
 // watchDuplicate maintains s.hasDuplicate, which is published in the sled's announcement, until ctx
-// is done. It probes when a duplicate is suspected, and periodically while one is reported.
+// is done. It probes when a duplicate is suspected, and periodically while s.hasDuplicate is set.
 func (s *Sled) watchDuplicate(ctx context.Context) {
 	var lastSeen time.Time
 	for {
@@ -35,7 +35,7 @@ func (s *Sled) watchDuplicate(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-s.duplicateSeen:
+		case <-s.duplicateSeen: // a duplicate's identity request has arrived
 		case <-s.duplicateSuspected:
 			found = s.probeDuplicate(ctx)
 		case <-recheck:
@@ -56,9 +56,10 @@ func (s *Sled) watchDuplicate(ctx context.Context) {
 	}
 }
 
-// probeDuplicate reports whether a different process replies on this sled's subject. A reply
-// without a clock comes from an older release, and so from a different process. A failed request
-// ends the check with false.
+// probeDuplicate reports whether a different process replies on this sled's subject, which
+// s.Baseboard (the part and serial number) determines. The reply's Clock field carries the random
+// ID of the replying process. A reply without that field comes from an older release, and so from a
+// different process. A failed request ends the check with false.
 func (s *Sled) probeDuplicate(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, identityTimeout)
 	defer cancel()

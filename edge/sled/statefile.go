@@ -12,9 +12,10 @@ import (
 	"muster/wire"
 )
 
-// This file defines the JSON format of a sled's state file. A sled is one machine of a rack. It
-// holds one share of the rack secret per epoch, an epoch being one version of the secret and of the
-// set of sleds that share it.
+// This file defines the JSON format of a sled's state file. A sled is one machine of a rack. The
+// rack has a secret that is split into shares, one for each member sled. An epoch is one version of
+// the secret and of the set of members; it takes effect once the members commit it. Hooks are shell
+// commands that the operator configures.
 
 // recordVersion is the only version of the file format that this program reads and writes.
 const recordVersion = 1
@@ -24,7 +25,7 @@ const recordVersion = 1
 // keys in the network config.
 type record struct {
 	Version      int                 `json:"version"`
-	Baseboard    wire.Baseboard      `json:"baseboard"`
+	Baseboard    wire.Baseboard      `json:"baseboard"`     // this sled's part and serial number
 	ExchangeSeed string              `json:"exchange_seed"` // private seed of the key that encrypts shares in transit
 	RackID       string              `json:"rack_id,omitzero"`
 	Epochs       []epochRecord       `json:"epochs"`
@@ -32,9 +33,11 @@ type record struct {
 	Agent        *agentRecord        `json:"agent,omitzero"`
 	Network      *networkRecord      `json:"network,omitzero"`
 	Written      uint64              `json:"written_generation,omitzero"` // generation (version) of the applied network config
-	Back         *wire.RackNetwork   `json:"back,omitzero"`               // rollback target; set only while Network is unconfirmed
-	Lost         rolledBackTrial     `json:"lost_trial,omitzero"`         // the last unconfirmed config that was rolled back
-	Leaving      *wire.StartSledBody `json:"leaving,omitzero"`            // IDs in the former rack, until the on-leave hook succeeds
+	// config to roll back to; set only while Network awaits the operator's confirmation
+	Back *wire.RackNetwork `json:"back,omitzero"`
+	Lost rolledBackTrial   `json:"lost_trial,omitzero"` // the last unconfirmed config that was rolled back
+	// this sled's settings in the rack that it has left, until the on-leave hook succeeds
+	Leaving *wire.StartSledBody `json:"leaving,omitzero"`
 }
 
 type epochRecord struct {
@@ -44,12 +47,14 @@ type epochRecord struct {
 	Committed bool                 `json:"committed"`
 }
 
-// coordinationRecord is the epoch whose shares this sled generates and distributes.
+// coordinationRecord is the epoch that this sled coordinates: it generates and distributes the
+// epoch's shares.
 type coordinationRecord struct {
 	Order  quorum.Reconfigure    `json:"order"`           // the control plane's request
 	Config *quorum.Configuration `json:"config,omitzero"` // nil until the shares have been generated
 	Shares []shareRecord         `json:"shares,omitzero"` // every member's share, until the epoch is committed or superseded
 
+	// Commitments are the public Feldman commitments with which members verify their shares.
 	Commitments string `json:"commitments,omitzero"`
 }
 
@@ -58,6 +63,8 @@ type shareRecord struct {
 	Share  []byte         `json:"share"`
 }
 
+// agentRecord is the accepted request to start the sled's agent, the software that the on-start
+// hook launches.
 type agentRecord struct {
 	Request wire.StartSled `json:"request"`
 	Started bool           `json:"started"` // the operator's on-start hook has succeeded
@@ -71,7 +78,7 @@ type networkRecord struct {
 
 // encodeState returns the contents of the state file for s. Equal states have equal encodings.
 func encodeState(s *state) ([]byte, error) {
-	seed, err := s.key.Reveal()
+	seed, err := s.key.Reveal() // Reveal returns the raw bytes of a secret
 	if err != nil {
 		return nil, fmt.Errorf("reveal exchange key: %w", err)
 	}

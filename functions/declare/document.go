@@ -26,10 +26,10 @@ type document struct {
 	agents        []agent    // sorted by name
 	unknownFields []rawField // top-level fields other than "agents"
 	size          int        // upper bound on the size of the encoded document, in bytes
-	headroom      int        // bytes by which state changes alone could grow the document
-	configBytes   int        // sum of [agent.quotaUsage]
+	headroom      int        // bytes by which the document grows if every agent gets the longest state name
+	configBytes   int        // total size of the configs, except those of destroyed agents; subject to a quota
 	agentsJSON    []byte     // encoded "agents" object; nil if modified and not encoded yet
-	replyJSON     []byte     // like agentsJSON, but built from each agent's replyJSON
+	replyJSON     []byte     // the "agents" object for API replies, built from each agent's replyJSON
 }
 
 // agent is one entry of a document. raw is authoritative, and the other fields are derived from it.
@@ -46,9 +46,11 @@ type agent struct {
 	stateStart, stateEnd int
 
 	// replaces is nonzero if the agent was created in place of a destroyed agent of the same name.
-	// It is the last revision that held the destroyed agent, which the hive must destroy first.
+	// It is the last KV revision of the declaration that held the old agent. The hive must destroy
+	// the old agent before it starts this one.
 	replaces uint64
-	// droppedReplaces is the value that [agent.withoutForeignReplaces] removed, or 0.
+	// droppedReplaces is a "replaces" value that was removed because it was copied from another
+	// bucket, or 0; see [agent.withoutForeignReplaces].
 	droppedReplaces uint64
 }
 
@@ -88,7 +90,8 @@ var plainEncodings = func() map[wire.State][]byte {
 // agentSize returns how many bytes an agent adds to an encoded document, including its comma.
 func agentSize(name string, valueLen int) int { return len(name) + len(`"":,`) + valueLen }
 
-// find returns the index of the named agent and whether it exists.
+// find returns the index of the named agent, or the index at which to insert it, and whether it
+// exists.
 func (d *document) find(name string) (int, bool) {
 	return slices.BinarySearchFunc(d.agents, name, byName)
 }
@@ -128,7 +131,8 @@ func (a agent) withConfig(config []byte) agent {
 	return decodeAgent(a.name, slices.Concat(raw[:at], []byte(`,"`+configField+`":`), config, raw[at:]))
 }
 
-// insertOffset returns the offset in raw at which to insert a new field: directly after the state.
+// insertOffset returns the offset in raw at which to insert a new field: directly after the state,
+// or before the closing brace if the state's position is not recorded.
 func (a agent) insertOffset(raw []byte) int {
 	if a.stateEnd == 0 {
 		return len(raw) - 1

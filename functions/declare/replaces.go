@@ -3,9 +3,9 @@ package declare
 import "muster/wire"
 
 // When an agent (a workload) is created in place of a destroyed agent of the same name, its
-// "replaces" field records the last revision of the declaration (desired state) that held the old
-// agent. The hive (host) destroys any agent of that name from that revision or earlier before it
-// starts the new one.
+// "replaces" field records the last KV revision of the host's declaration (desired state) that held
+// the old agent. The hive (host) destroys any agent of that name from that revision or earlier
+// before it starts the new one.
 //
 // A genuine value is always lower than the revision that stores it. Any other value is "foreign":
 // it was copied from another bucket, whose revision numbers are unrelated. A hive ignores a foreign
@@ -23,8 +23,8 @@ func (a agent) withoutForeignReplaces(revision uint64) agent {
 	return cleaned
 }
 
-// dropForeignReplaces applies [agent.withoutForeignReplaces] to every agent of a document that is
-// stored at revision.
+// dropForeignReplaces applies [agent.withoutForeignReplaces] to every agent of d, a decoded
+// declaration that is stored at revision.
 func (d *document) dropForeignReplaces(revision uint64) {
 	for i := range d.agents {
 		if a := &d.agents[i]; a.replaces != 0 && a.replaces >= revision {
@@ -35,9 +35,9 @@ func (d *document) dropForeignReplaces(revision uint64) {
 	}
 }
 
-// sameReplaces reports whether next has the same "replaces" value as an earlier revision of the
-// agent. A foreign value that was dropped from earlier also matches, because older Muster releases
-// copy foreign values into the next revision.
+// sameReplaces reports whether next has the same "replaces" value as earlier, which is the same
+// agent at an earlier revision. A foreign value that was dropped from earlier also matches, because
+// older Muster releases copy foreign values into the next revision.
 func sameReplaces(earlier, next *agent) bool {
 	return next.replaces == earlier.replaces || next.replaces != 0 && next.replaces == earlier.droppedReplaces
 }

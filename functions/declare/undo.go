@@ -13,9 +13,9 @@ import (
 	"muster/wire"
 )
 
-// undo implements the undo op on the declaration (desired state) of a hive (managed host). It
-// reverts either the changes of one revision (Revision) or the whole declaration to a revision
-// (ToRevision). The revision named in the request is called the target.
+// undo handles an undo request for the declaration (desired state) of a hive (managed host), which
+// is one key of a KV bucket. It reverts either the changes of one revision (Revision) or the whole
+// declaration to a revision (ToRevision). The revision named in the request is called the target.
 //
 // Undo must read every revision after the target. It uses UpdateAlone to block this process's other
 // writers of the hive while it reads; on a busy hive it would otherwise lose every compare-and-set
@@ -25,8 +25,8 @@ func (f *function) undo(ctx context.Context, r *spec.Request[wire.Undo]) (any, e
 		return nil, err
 	}
 	u := &undoRequest{function: f, hive: r.IDs[0], body: r.Body}
-	origin := r.Origin
-	origin.Note = &u.extraFields // saved in the idempotency record, so that a retry gets the same reply
+	origin := r.Origin           // the requester and idempotency key
+	origin.Note = &u.extraFields // saved in the idempotency record, so that a client's retry gets the same reply
 	if r.Body.DryRun {
 		origin.MemoKey = "" // a dry run uses no idempotency record
 	}
@@ -45,7 +45,7 @@ func (f *function) undo(ctx context.Context, r *spec.Request[wire.Undo]) (any, e
 		preview.encode() // computes the JSON that the reply needs
 		result.Doc, result.Changed = preview, true
 	}
-	return f.buildReply(u.hive, result, r.Body.Reply), nil
+	return f.buildReply(u.hive, result, r.Body.Reply), nil // Body.Reply selects the form of the reply
 }
 
 func checkUndo(u wire.Undo) error {
@@ -70,14 +70,14 @@ func checkUndo(u wire.Undo) error {
 }
 
 // undoRequest holds one undo request and the history that has been read for it. The history is
-// reused after a write conflict, so that a retry reads only the new revisions.
+// reused after a write conflict, so that the next attempt reads only the new revisions.
 type undoRequest struct {
 	*function
 	hive        string
 	body        wire.Undo
 	extraFields []byte // JSON object with the reply's "added" and "left" fields
 
-	previous, target snapshot       // the target's predecessor, and the target
+	previous, target snapshot       // the target's predecessor, and the target; doc is nil if corrupt
 	readThrough      uint64         // newest revision read so far; 0 before the first read
 	lastReadable     *document      // newest decodable declaration up to readThrough
 	later            agentHistories // changes to agents (workloads) after the target, up to readThrough
@@ -97,8 +97,9 @@ func (u *undoRequest) apply(ctx context.Context, d *document, at store.Position)
 	} else if err != nil {
 		return false, err
 	}
-	// Past revisions are loaded without "replaces" fields that were copied from another bucket.
-	// Normalize d in the same way before comparing.
+	// An agent's "replaces" field holds a revision number, which is meaningless if it was copied
+	// from another bucket. Past revisions are loaded without such fields, so normalize d in the
+	// same way before comparing.
 	d.dropForeignReplaces(at.Revision)
 	var changes []change
 	var extra struct {
@@ -108,6 +109,7 @@ func (u *undoRequest) apply(ctx context.Context, d *document, at store.Position)
 	if u.body.ToRevision != 0 {
 		changes, extra.Left, err = planRewind(u.target.doc, d, u.later)
 	} else {
+		// Marker is true if the target is a delete marker, that is, if it removed the whole hive.
 		changes, err = planUndo(filterDiffs(diffAgents(u.previous.doc, u.target.doc), u.body.Agents...), u.target.Marker, d, u.later)
 	}
 	if err != nil {

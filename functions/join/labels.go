@@ -12,10 +12,11 @@ import (
 )
 
 // syncLabels sets or removes the labels "rack", "part" and "serial" of the hives (managed hosts)
-// that run on the rack's sleds (servers), as far as the record base lists such work as pending. It
-// then marks the finished work in the record. The labels are stored by the declare function.
+// that run on the rack's sleds (servers). base is a snapshot of the rack's stored record, which
+// lists the pending work. syncLabels then marks the finished work in the record. The labels are
+// stored by declare, the Muster service that holds the hives' desired state.
 func (f *function) syncLabels(ctx context.Context, rack string, base *machine.Record) error {
-	pending := base.Unlabelled()
+	pending := base.Unlabelled() // hives to label, or to unlabel if Gone is set
 	if len(pending) == 0 {
 		return nil
 	}
@@ -28,14 +29,17 @@ func (f *function) syncLabels(ctx context.Context, rack string, base *machine.Re
 			continue
 		}
 		if failed = fmt.Errorf("update labels of hive %s: %w", h.Name, err); h.Gone || errors.Is(err, wire.ErrSilent) {
-			break // keep a failed removal ahead of later entries, and do not wait for more timeouts
+			break // keep a failed removal ahead of later entries; after no reply (ErrSilent), avoid more timeouts
 		}
 	}
+	// Labelled marks the entries as done. A different RackID means that the rack was reset since
+	// base.
 	if err := f.updateRecord(ctx, rack, func(doc *machine.Record) bool { return doc.RackID == base.RackID && doc.Labelled(done) }); err != nil {
 		return err
 	}
 	current, err := f.racks.View(ctx, rack)
-	// A concurrent reset may have removed labels before these were set.
+	// A concurrent reset, which deletes the rack, may have finished removing labels before the loop
+	// above set them. Remove them again in that case.
 	if err == nil && (current.Doc.Resetting || !current.Doc.Exists()) {
 		err = f.removeLabels(ctx, rack, done)
 	}
@@ -61,7 +65,7 @@ func (f *function) removeLabels(ctx context.Context, rack string, hives []machin
 // them if any has a different value, which means that the hive has moved to another sled or its
 // sled to another rack.
 func (f *function) updateHiveLabels(ctx context.Context, rack string, h machine.Hive) error {
-	if f.Label == nil {
+	if f.Label == nil { // Label sends a request to declare; nil disables labeling
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, sledTimeout)

@@ -14,10 +14,11 @@ import (
 	"muster/wire"
 )
 
-// This file stores the racks' network configs. They have a separate bucket because they contain
-// secrets, whereas every revision of a rack's record is published as an event. A config is stored
-// under <rack>.<generation> before the record refers to that generation (version number), and is
-// never modified. Generations may have gaps.
+// This file stores the network configs of racks (groups of servers). They have a separate bucket,
+// f.Networks, because they contain secrets, whereas every revision of a rack's record (its other
+// stored state) is published as an event. A config is stored under <rack>.<generation> before the
+// record refers to that generation (version number), and is never modified. Generations may have
+// gaps. A reset of a rack deletes its configs and then its record.
 
 func networkKey(rack string, generation uint64) string {
 	return rack + "." + strconv.FormatUint(generation, 10)
@@ -57,8 +58,9 @@ func (f *function) storeConfig(ctx context.Context, rack string, from uint64, c 
 
 // ensureConfigStored verifies that the config of a newly created rack is still stored, and stores
 // it again if not. Between storing the config and creating the record, other requests may have
-// started and reset the rack, which deletes all its configs without leaving a trace. id is the ID
-// of the new join; nothing is restored if that join has itself been reset.
+// created and reset the rack, which deletes all its configs without leaving a trace. id is the ID
+// of the new join, the operation that adds the rack to the cluster; nothing is restored if that
+// join has itself been reset.
 func (f *function) ensureConfigStored(ctx context.Context, rack, id string, staged stagedConfig) error {
 	key := networkKey(rack, staged.generation)
 	for {
@@ -84,9 +86,9 @@ func (f *function) ensureConfigStored(ctx context.Context, rack, id string, stag
 // errNoConfig is the cause of the CorruptRecord error for a config that is missing.
 var errNoConfig = errors.New("the accepted network config is missing")
 
-// readConfigInForce reads the config that is in force according to the record base. It returns
-// machine.ErrMoved if the config is missing because of a reset, which deletes the configs before
-// the record.
+// readConfigInForce reads the config that the rack's servers should have according to base, a
+// snapshot of the rack's record. If the config is missing because of a reset, it returns
+// machine.ErrMoved, which tells the caller to reread the record and retry.
 func (f *function) readConfigInForce(ctx context.Context, rack string, base *machine.Record) (*wire.RackNetworkConfig, error) {
 	c, err := f.readConfig(ctx, rack, base.InForce())
 	if !errors.Is(err, errNoConfig) {

@@ -11,9 +11,10 @@ import (
 	"muster/wire"
 )
 
-// validateJoin validates the body of a start or initialize request, and returns an error that lists
-// all problems. It tolerates an invalid network config that the rack already has, because an older
-// release with weaker validation may have accepted that config.
+// validateJoin validates the body of a start or initialize request, which adds the rack (group of
+// servers) named r.IDs[0] to the cluster, and returns an error that lists all problems. It
+// tolerates an invalid network config that the rack already has, because an older release with
+// weaker validation may have accepted that config.
 func (f *function) validateJoin(ctx context.Context, r *spec.Request[wire.JoinRequest]) error {
 	problems := rackconfig.Check(&r.Body)
 	if len(problems) == 0 {
@@ -35,14 +36,14 @@ func invalidRequest(problems []wire.Problem) *wire.Error {
 	return wire.Invalid(problems[0].Field, "%s: %s%s", problems[0].Field, problems[0].Problem, more).With("problems", problems)
 }
 
-// alreadyAccepted reports whether the request is a retry of an accepted request, or has valid peers
-// and the rack's current network config. If the rack or its config cannot be read, it returns the
-// error only if a retry may succeed.
+// alreadyAccepted reports whether the request is a retry of an accepted request, or has a valid
+// list of servers (TrustQuorumPeers) and the rack's current network config. If the rack or its
+// config cannot be read, it returns the error only if the error is transient, and false otherwise.
 func (f *function) alreadyAccepted(ctx context.Context, r *spec.Request[wire.JoinRequest]) (bool, error) {
 	if !rackconfig.ValidPeers(r.Body.TrustQuorumPeers) || r.Body.RackNetworkConfig == nil {
 		return false, nil
 	}
-	if _, isRetry, err := f.racks.Recall(r.Origin); err != nil || isRetry {
+	if _, isRetry, err := f.racks.Recall(r.Origin); err != nil || isRetry { // looks up the request's idempotency key
 		return isRetry, err
 	}
 	current, err := f.racks.View(ctx, r.IDs[0])
@@ -52,6 +53,7 @@ func (f *function) alreadyAccepted(ctx context.Context, r *spec.Request[wire.Joi
 			return rackconfig.Same(accepted, r.Body.RackNetworkConfig), nil
 		}
 	}
+	// ErrMoved: the rack was reset concurrently
 	if err != nil && !errors.Is(err, machine.ErrMoved) && wire.AsError(err).Code.Retryable() {
 		return false, err
 	}

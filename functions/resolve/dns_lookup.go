@@ -13,8 +13,10 @@ import (
 	"muster/wire"
 )
 
-// This file connects the built-in DNS server (package zone) to this replica's service data. DNS
-// ignores letter case but service names do not, so one DNS name can match several services.
+// This file connects the built-in DNS server (package zone) to this replica's in-memory copy of the
+// service discovery data. A service exists if it has a record (a stored definition) or leases
+// (registrations of its backends). DNS ignores letter case but service names do not, so one DNS
+// name can match several services.
 
 // A DNS query for a service that is not in memory causes a read from the JetStream leader. DNS
 // clients are not authenticated, so the duration and concurrency of these reads are limited.
@@ -45,7 +47,8 @@ func (f *function) updateCaseIndex(service string) {
 	f.caseIndex.updateMu.Lock()
 	defer f.caseIndex.updateMu.Unlock()
 	names := slices.DeleteFunc(slices.Clone(f.caseIndex.get(lower)), func(name string) bool { return name == service })
-	if f.recordView(service).exists() || f.currentView(service).exists() { // The first check is cheaper.
+	// recordView omits the leases, so it is cheaper than currentView and is tried first.
+	if f.recordView(service).exists() || f.currentView(service).exists() {
 		names = append(names, service)
 	}
 	if slices.Sort(names); len(names) == 0 {
@@ -58,12 +61,13 @@ func (f *function) updateCaseIndex(service string) {
 // lookupIgnoringCase implements [zone.Source]. It returns the lookup result of every service whose
 // name in lower case is lower, or nil if there certainly is no such service.
 func (f *function) lookupIgnoringCase(lower string, now time.Time) (all []zone.Found) {
-	// Check whether the in-memory data may be out of date (stale.Why is not nil). Do so before
-	// reading the data, because a resync may finish in between.
+	// Check whether the in-memory data of any kind of service ("") may be out of date, in which
+	// case stale.Why is not nil. Do so before reading the data, because a resync may finish in
+	// between.
 	stale := f.staleness("", now)
 	for _, service := range append([]string{lower}, f.caseIndex.get(lower)...) {
-		if s, d := f.observe(service, now); s.exists() {
-			a, err := machine.Judge(s.snapshot(), d, now) // Judge computes the answer.
+		if s, staleness := f.observe(service, now); s.exists() {
+			a, err := machine.Judge(s.snapshot(), staleness, now) // Judge computes the answer: the backends and their freshness.
 			all = append(all, zone.Found{Service: service, Answer: a, Err: err})
 		}
 	}
@@ -90,7 +94,7 @@ func (f *function) lookupAtLeader(service string, now time.Time) zone.Found {
 	ctx, cancel := context.WithTimeout(context.Background(), uncachedTimeout)
 	defer cancel()
 	result := make(chan zone.Found, 1)
-	// The maximum age -1 accepts an answer of any age.
+	// The zero Doubt means "not out of date", and the maximum age -1 accepts an answer of any age.
 	f.lookupUncached(ctx, view{service: service}, machine.Doubt{}, now, -1, func(reply any, err error) {
 		found := zone.Found{Service: service, Err: err}
 		if err == nil {

@@ -29,9 +29,14 @@ const (
 	maxThrottle      = 600 * time.Millisecond
 )
 
-// resolver queries DNS and publishes the answers (backend lists) of all services. It runs on one
-// elected replica, for one term of leadership. It executes the effects that [machine.Service.Look]
-// returns, and feeds their results back. Only the goroutine of runResolver accesses the maps.
+// resolver queries DNS and publishes the answers (backend lists) of all services. A service has a
+// record, which defines the source of its backends (such as a DNS name), or leases, which backends
+// register themselves, or both.
+//
+// The resolver runs on one elected replica, for one term of leadership. [machine.Service.Look] is
+// the state machine of one service: it returns the next state and the effects to execute. The
+// resolver executes them and feeds their results back. Only the goroutine of runResolver accesses
+// the maps.
 type resolver struct {
 	*function
 	dns            *dns.Client
@@ -53,12 +58,13 @@ type effectResult struct {
 
 // runResolver runs the resolver loop until ctx is canceled.
 func (f *function) runResolver(ctx context.Context, isLeader func() bool) {
+	// The DNS client calls May before each query, and sends nothing if it returns false.
 	r := &resolver{
 		function: f, dns: dns.New(dns.Config{May: isLeader}), isLeader: isLeader, electedAt: time.Now(), changes: runtime.NewNews(),
 		querySlots: make(chan struct{}, maxQueries), results: make(chan effectResult, maxQueries), states: map[string]machine.Service{},
 		throttledUntil: map[string]time.Time{},
 	}
-	f.changed.Store(r.changes)
+	f.changed.Store(r.changes) // The bucket watches add changed services to this queue.
 	defer f.changed.Store(nil)
 	defer r.wg.Wait()
 	tick := time.NewTicker(resolverTick)
@@ -88,6 +94,7 @@ func (r *resolver) reconcileAll(ctx context.Context, now time.Time) {
 		return // Answers computed from outdated records could be wrong.
 	}
 	all := map[string]bool{}
+	// The names of the services with a record or leases.
 	for _, service := range append(r.services.Groups(), r.backends.Groups()...) {
 		all[service] = true
 	}
@@ -109,7 +116,7 @@ func (r *resolver) isolate(service string, work func()) {
 
 func (r *resolver) handlePanic(service string, s machine.Service, cause error) machine.Service {
 	r.Log.Error("resolving a service panicked; will retry", "service", service, "cause", cause)
-	return s.Panicked(time.Now())
+	return s.Panicked(time.Now()) // Panicked starts the period in which the service is skipped.
 }
 
 // reconcile advances the state of one service and starts the resulting effects. It saves the new
@@ -123,6 +130,7 @@ func (r *resolver) reconcile(ctx context.Context, service string, now time.Time)
 	if n := len(s.leases); n >= manyLeases {
 		r.throttledUntil[service] = now.Add(min(time.Duration(n)*throttlePerLease, maxThrottle))
 	}
+	// Sight is the state machine's input. Its Doubt is why the snapshot in Seen may be out of date.
 	next, effects := r.states[service].Look(machine.Sight{
 		Seen: s.snapshot(), Doubt: r.staleness(s.kind(), now), Begun: r.electedAt, Now: now,
 		Held: r.isLeader(), Free: len(r.querySlots) < cap(r.querySlots),
@@ -134,7 +142,7 @@ func (r *resolver) reconcile(ctx context.Context, service string, now time.Time)
 	if effects.Forget != 0 { // Forget is the revision of the published answer to delete.
 		r.wg.Go(func() { r.deletePublished(ctx, service, effects.Forget) })
 	}
-	if effects.Ask != nil {
+	if effects.Ask != nil { // Ask is a DNS query to send.
 		r.querySlots <- struct{}{}
 		r.wg.Go(func() {
 			defer func() { <-r.querySlots }()
@@ -160,7 +168,9 @@ func (r *resolver) queryDNS(ctx context.Context, service string, q *machine.Ques
 	defer cancel()
 	result := r.dns.Ask(queryCtx, q.Name, q.Servers)
 	r.sendResult(ctx, service, func(s machine.Service) machine.Service {
-		// q.Of identifies the source definition.
+		// Answered applies the result. ok is false if it was discarded because the source, which
+		// q.Of identifies, was redefined, or because leadership was lost. The random number is for
+		// jitter.
 		next, ok := s.Answered(q.Of, result, r.isLeader(), rand.Float64(), time.Now())
 		before, _ := s.Says() // Says returns the status and the number of backends.
 		if after, backends := next.Says(); ok && after != before {
@@ -170,13 +180,14 @@ func (r *resolver) queryDNS(ctx context.Context, service string, q *machine.Ques
 	})
 }
 
-// write stores an answer in up to three places: the service record, the published answer and the
-// confirmation. It then sends the result to the resolver loop.
+// write stores an answer in up to three places: the durable service record (unless w.Record is
+// nil), the published answer that clients watch, and the confirmation, a key that stores when DNS
+// last returned the answer. It then sends the result to the resolver loop.
 func (r *resolver) write(ctx context.Context, service string, w *machine.Write) {
 	var result machine.Stored
 	panicErr := store.Try(func() error {
-		result.Recorded = w.Record == nil || r.writeRecord(ctx, service, w)
-		result.Copy = r.writePublished(ctx, service, w)
+		result.Recorded = w.Record == nil || r.writeRecord(ctx, service, w) // Saved, or nothing to save.
+		result.Copy = r.writePublished(ctx, service, w)                     // The new revision, or 0.
 		result.Confirmed = w.Confirms && result.Recorded && r.writeConfirmation(ctx, service, w)
 		return nil
 	})
@@ -223,6 +234,7 @@ func (r *resolver) writePublished(ctx context.Context, service string, w *machin
 		if !r.isLeader() {
 			return 0
 		}
+		// w.Copy encodes the published answer, and Follows is the expected revision.
 		rev, err := r.publishedLog.Write(ctx, []store.Entry{{Key: service, Value: w.Copy(time.Now()), Follows: expected, TTL: wire.CopyTTL}})
 		if err == nil {
 			return rev
@@ -235,8 +247,9 @@ func (r *resolver) writePublished(ctx context.Context, service string, w *machin
 	return 0
 }
 
-// writeConfirmation stores when DNS last returned the service's answer, and reports whether it
-// succeeded. A failed write is repeated with a later Write, even if DNS was not queried again.
+// writeConfirmation stores when DNS last returned the service's answer, in a key with the TTL
+// machine.ConfirmedKept, and reports whether it succeeded. After a failure, a later [machine.Write]
+// requests the confirmation again, even if DNS was not queried again.
 func (r *resolver) writeConfirmation(ctx context.Context, service string, w *machine.Write) bool {
 	if !r.isLeader() {
 		return false

@@ -13,19 +13,21 @@ import (
 	"muster/wire"
 )
 
-// A rollout is stored under several keys of one bucket: a record, and blocks that each hold the
-// progress of up to [machine.BlockSize] hives (managed hosts). The record lists the current version
-// of every block, and changed blocks are written in one atomic batch with the record.
+// A rollout applies one change to many hives (managed hosts), a few at a time. It is stored under
+// several keys of one KV bucket, f.Rollouts: a record, and blocks that each hold the progress of up
+// to [machine.BlockSize] hives. The record's field Blocks lists the current version of every block,
+// and changed blocks are written in one atomic batch with the record.
 
 // block is a decoded block with the position at which it was read. Blocks are cached and shared,
 // and must not be modified.
 type block struct {
 	machine.Block
 	revision uint64 // revision of the block's key
-	epoch    uint64 // the bucket's [store.Log] epoch at the time; a change invalidates the cached block
+	epoch    uint64 // the bucket's Epoch at the read; that number changes whenever cached reads may be invalid
 }
 
-// matches reports whether b is the current block number n of record r.
+// matches reports whether b is the current block number n of record r. The ID distinguishes r's
+// blocks from those of an earlier rollout of the same name.
 func (b *block) matches(r *machine.Record, n int) bool {
 	return b.ID == r.BlockID() && b.Version == r.Blocks[n]
 }
@@ -64,6 +66,7 @@ func (f *function) readBlocks(ctx context.Context, name string, r *machine.Recor
 			return err
 		}
 		b, err := machine.DecodeBlock(stored.Value)
+		// r.Hives is the number of hives in all blocks together.
 		if err == nil && b.ID == r.BlockID() && len(b.Hives) != min(r.Hives-n*machine.BlockSize, machine.BlockSize) {
 			err = errors.New("the number of hives in the block does not match the rollout's record")
 		}

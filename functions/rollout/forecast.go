@@ -13,17 +13,19 @@ import (
 	"muster/wire"
 )
 
-// forecast predicts, before a rollout starts, the effect of its plan on the declaration (desired
-// state) of each selected hive (managed host). It writes nothing. It fills in the fields of hives
-// that the rollout needs later (see [machine.Plan.Forecast]), and rejects a plan that is probably a
-// mistake. The preview is nil unless dryRun is set.
+// forecast predicts the effect of a rollout (a gradual change to many hives) before it starts. plan
+// lists the changes to agents (workloads), and forecast evaluates them against the declaration
+// (desired state) of each selected hive (managed host). It stores nothing. It fills in the fields
+// of hives that the rollout needs later (see [machine.Plan.Forecast]), and rejects a plan that is
+// probably a mistake. The preview is nil unless dryRun is set.
 func (f *function) forecast(ctx context.Context, plan *machine.Plan, hives []machine.Hive, dryRun bool) (*wire.RolloutPreview, error) {
 	cache := f.cache.Load()
-	cache.used.Store(true)
-	if err := cache.reported.Sync(ctx); err != nil {
+	cache.used.Store(true)                           // postpones the eviction of an idle cache
+	if err := cache.reported.Sync(ctx); err != nil { // catch up on the hives' status reports
 		return nil, err
 	}
 	now, checks := f.Now(), planChecks{plan: plan, first: map[string]replacedAddress{}}
+	// the diffs may fill half of a maximum-size message
 	diffs := preview{wire.RolloutPreview{Changes: []wire.RolloutChange{}}, map[string]int{}, f.Rollouts.MaxValue() / 2}
 	declarations, err := f.readDeclarations(ctx, plan, hives)
 	if err != nil {
@@ -47,8 +49,9 @@ func (f *function) forecast(ctx context.Context, plan *machine.Plan, hives []mac
 // per hive.
 const scanThreshold = 2000
 
-// readDeclarations returns the stored declaration of each hive, reduced to the plan's agents to
-// save memory. The value is empty if the declaration is absent or cannot be decoded.
+// readDeclarations returns the stored declaration of each hive from the bucket f.Wanted, reduced to
+// the plan's agents to save memory. The value is empty if the declaration is absent or cannot be
+// decoded.
 func (f *function) readDeclarations(ctx context.Context, plan *machine.Plan, hives []machine.Hive) ([]store.Revision, error) {
 	all := make([]store.Revision, len(hives))
 	keep := func(i int, stored store.Revision) {
@@ -66,6 +69,7 @@ func (f *function) readDeclarations(ctx context.Context, plan *machine.Plan, hiv
 		})
 	}
 	hives = slices.Clone(hives) // the scan keeps running in the background if ctx ends
+	// Sync scans the bucket, and passes the last revision of every key to the callback.
 	return all, index.New(f.Wanted, func(stored wire.Revision) {
 		if i := indexOf(hives, stored.Key); i >= 0 {
 			keep(i, stored)
@@ -76,12 +80,13 @@ func (f *function) readDeclarations(ctx context.Context, plan *machine.Plan, hiv
 // planChecks detects mistakes in a plan that are visible only across all of its hives.
 type planChecks struct {
 	plan       *machine.Plan
-	undeclared int                        // number of hives that lack an agent for which the plan gives no state
+	undeclared int                        // number of hives that lack an agent which the plan cannot add, because it gives no state
 	first      map[string]replacedAddress // by agent: the first hive on which the plan replaces its address
 	collision  error                      // set if the plan would give different hives the same address
 }
 
-// replacedAddress is the current service.address of an agent on a hive.
+// replacedAddress is the current service.address of an agent on a hive. That config field is the
+// address that the agent has in service discovery.
 type replacedAddress struct{ hive, address string }
 
 // add checks the forecast for one hive.
@@ -90,6 +95,7 @@ func (c *planChecks) add(hive string, f machine.Forecast) {
 		c.undeclared++
 	}
 	for agent := range c.plan.Agents {
+		// ok: the plan replaces the agent's current address with one that names a host
 		address, ok := c.plan.Readdresses(agent, f)
 		first, seen := c.first[agent]
 		switch {

@@ -17,18 +17,19 @@ const (
 	maxNamesPerGroup = 5  // further hives of a group are only counted
 )
 
-// preview builds the reply to a dry run of a rollout. It groups hives (managed hosts) that would
-// get the same diff, or would be skipped for the same reason.
+// preview builds the reply to a dry run of a rollout, a gradual change to the agents (workloads) of
+// many hives (managed hosts). It groups hives that would get the same diff, or would be skipped for
+// the same reason. Each group is one element of Changes.
 type preview struct {
 	wire.RolloutPreview
 	groups    map[string]int // index into Changes, by the encoded group
 	bytesLeft int            // remaining size limit for Changes
 }
 
-// add puts a hive into the group for its forecast. If a new group would exceed the limits, the hive
-// is counted as omitted.
+// add puts a hive into the group for f, the rollout's predicted effect on that hive. If a new group
+// would exceed the limits, the hive is counted as omitted.
 func (p *preview) add(hive string, f machine.Forecast) {
-	group := wire.RolloutChange{Error: f.Why}
+	group := wire.RolloutChange{Error: f.Why} // Why explains f.Skip; both are "" unless the hive would be skipped
 	if f.Skip == "" {
 		if len(f.Changes) == 0 {
 			p.Unchanged++
@@ -71,7 +72,7 @@ func lint(config wire.Config) string {
 // minimalDiff drops the fields that a change leaves as they are, so that hives with different
 // configs and the same diff fall into one group.
 func minimalDiff(c wire.AgentChange) wire.AgentChange {
-	if c.From == nil {
+	if c.From == nil { // the agent is new
 		return c
 	}
 	from, to := *c.From, *c.To

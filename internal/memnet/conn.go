@@ -9,6 +9,7 @@ type conn struct {
 	addr   net.Addr // the listener's address, which both ends report as local and remote
 }
 
+// Write never blocks. The nil argument of push is a sender address, which only datagrams have.
 func (c *conn) Write(p []byte) (int, error) { return c.out.push(p, nil) }
 func (c *conn) LocalAddr() net.Addr         { return c.addr }
 func (c *conn) RemoteAddr() net.Addr        { return c.addr }

@@ -17,12 +17,13 @@ import (
 )
 
 // Source is a bucket that can be read in sequence order. It is an optional extension of
-// [store.Log]: without it, every pass reads every key.
+// [store.Log], Muster's interface to a KV bucket: without it, every pass reads every key.
 type Source interface {
 	// Extent requests the bucket's current state from the stream leader. If count is true it also
 	// fills in [Extent.Keys], which costs the server time for every key.
 	Extent(ctx context.Context, count bool) (Extent, error)
-	// LastExtent returns Era, Last and Asked from the most recent poll, without sending a request.
+	// LastExtent returns Era, Last and Asked from the Source's own periodic poll of the stream,
+	// without sending a request.
 	LastExtent() (Extent, error)
 	// Next reads from the leader the first revision of any key with a sequence above after. The
 	// result has Revision 0 if there is none.
@@ -39,7 +40,7 @@ type Extent struct {
 	Last     uint64 // last sequence
 	Messages uint64
 	Bytes    uint64
-	Subjects int       // keys, plus internal entries such as idempotency records
+	Subjects int       // keys, plus internal entries such as the records that deduplicate retried requests
 	Keys     int       // keys, including those with a delete marker; set only if counting was requested
 	Asked    time.Time // when the request was sent
 }
@@ -48,7 +49,7 @@ type Extent struct {
 // recreated or lost its newest revisions. Revision numbers from different eras are not comparable.
 type Era struct {
 	Made        int64  // creation time of the stream, in Unix nanoseconds
-	Links, Past uint64 // counts of connection changes, and of detected recreations or truncations
+	Links, Past uint64 // Links counts NATS connects and disconnects; Past, detected recreations or truncations
 }
 
 // Index reports the changes of one bucket to a callback.
@@ -57,7 +58,7 @@ type Index struct {
 	// this rate do not count towards the bucket being busy. Set it before calling Run.
 	AtRest uint64
 
-	syncer syncer // used by one pass at a time
+	syncer syncer // executes a pass; used by one pass at a time
 
 	mu      sync.Mutex
 	running bool   // the runPasses goroutine is active
@@ -175,20 +176,21 @@ func (x *Index) Run(ctx context.Context) {
 func (x *Index) passDue(previous, current Extent) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	age := current.Asked.Sub(x.synced.Asked)
+	sinceSync := current.Asked.Sub(x.synced.Asked)
 	threshold := uint64(busyThreshold)
-	// Without scans each revision costs a request, so even the background rate counts as busy.
+	// After a failed Scan, a pass needs one request for each revision, so even the background rate
+	// counts as busy.
 	if !x.syncer.scanFailed.Load() {
 		threshold += x.AtRest / uint64(time.Second/checkInterval)
 	}
 	switch {
 	case current.Era != x.synced.Era || x.lastErr != nil:
 		return true
-	case current.Last == x.synced.Last && age > 0:
+	case current.Last == x.synced.Last && sinceSync > 0:
 		x.synced.Asked = current.Asked
 		return false
 	case current.Last-previous.Last > threshold:
-		return age >= busyPassInterval
+		return sinceSync >= busyPassInterval
 	}
-	return age >= quietPassInterval
+	return sinceSync >= quietPassInterval
 }

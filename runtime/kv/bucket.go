@@ -33,30 +33,31 @@ const (
 // the stream if it is missing, and never changes the settings of an existing one. It implements
 // [store.Log], the storage interface behind Muster's compare-and-set store.
 type Bucket struct {
-	account *Account
+	account *Account // owns all buckets of this process and the NATS connection (link)
 	spec    spec.BucketSpec
 	stream  string                    // name of the bucket's stream
-	state   *link.Tended[bucketState] // result of the latest poll
+	state   *link.Tended[bucketState] // background poller; holds the result of the latest poll
 	polled  chan struct{}             // closed after the first poll
-	events  *events.Source            // ensures that each revision reaches the events stream
+	events  *events.Source            // ensures that each revision is copied to the events stream, Muster's change log
 
 	invalidations atomic.Uint64 // incremented to invalidate all cached reads; part of Epoch
-	fullLoggedAt  atomic.Int64  // when a full store was last logged, in Unix nanoseconds
-	scanDeniedAt  atomic.Int64  // when a scan was last denied permission, in Unix nanoseconds
+	fullLoggedAt  atomic.Int64  // when exhausted JetStream storage was last logged, in Unix nanoseconds
+	scanDeniedAt  atomic.Int64  // when Scan was last denied permission, in Unix nanoseconds
 
-	// State of the change feed, which validates cached reads (see Confirm).
+	// State of the change feed, an on-demand consumer of new revisions that validates cached reads
+	// (see Confirm).
 	feed          atomic.Pointer[feed] // nil while no feed is running
 	feedRunning   atomic.Bool          // a feed is running or starting
-	feedSkips     atomic.Int64         // how many requests for a feed must arrive before one is started
-	declared      atomic.Bool          // Account.Use was called for this bucket
-	declaredViews atomic.Bool          // at least one such call declared cached reads (spec.Use.Views)
+	feedSkips     atomic.Int64         // delays a restart: how many requests for a feed must arrive before one is started
+	declared      atomic.Bool          // a service has declared its use of this bucket with Account.Use
+	declaredViews atomic.Bool          // at least one such service caches reads (spec.Use.Views), and so needs a feed
 }
 
 // bucketState is the result of one poll. It is immutable once published.
 type bucketState struct {
 	condition                   // err, which is nil if the bucket is usable, and any unexpected settings
 	denied        bool          // err is a lack of permission to use or create the bucket
-	server.Tip                  // the end of the stream at the last successful poll; zero before that
+	server.Tip                  // the stream's creation time (Created) and last sequence at the last successful poll; zero before that
 	resets        uint64        // how often the bucket was recreated or lost its newest revisions
 	maxMsgSize    int32         // in bytes; -1 for the server's limit
 	replicas      int           // JetStream replicas of the stream
@@ -89,7 +90,7 @@ func (k *Bucket) monitor() {
 		if current.err == nil && !current.inconclusive {
 			k.events.AfterPoll(old.Tip, current.Tip)
 		}
-		if current.denied && current.Created.IsZero() {
+		if current.denied && current.Created.IsZero() { // never polled successfully
 			return pollIntervalDenied
 		}
 		if current.err != nil || current.inconclusive {
@@ -100,8 +101,8 @@ func (k *Bucket) monitor() {
 }
 
 // poll requests the stream's info and returns the bucket's new state. It creates a missing stream,
-// unless this process has seen the bucket before. Lease buckets are always recreated, because their
-// keys are rewritten regularly.
+// unless this process has seen the bucket before. Buckets of leases (expiring keys) are always
+// recreated, because their keys are rewritten regularly.
 func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 	ctx, cancel := context.WithTimeout(parent, k.account.link.Timeout())
 	defer cancel()
@@ -133,14 +134,15 @@ func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 		} else if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another process created it concurrently
 			info, err = k.info(ctx)
 		}
+		// Refused reports whether the server has denied a publish to the subject since start.
 		if err != nil && k.account.link.Refused(wire.APIStreamCreate(k.stream), start) {
 			state.err = k.errMissing("this process cannot create it: no permission to publish to " + wire.APIStreamCreate(k.stream))
 			state.denied = true
 			return state
 		}
 	}
-	// A single timeout does not prove an outage, and under overload neither do several. Requests
-	// are still attempted and detect an outage themselves.
+	// One timeout does not prove an outage, and under overload neither do several. If the failure
+	// is tolerated, the bucket stays usable, and reads and writes detect an outage themselves.
 	tolerated := old.err == nil && (!old.inconclusive || k.Delay() > 0)
 	if errors.Is(err, context.DeadlineExceeded) && tolerated {
 		state.inconclusive = true
@@ -159,6 +161,7 @@ func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 		state.err = wire.Errorf(wire.Unavailable, "the leader of bucket %s has lost contact with a majority of its replicas", k.spec.Name).With("reason", wire.JetStreamUnavailable)
 		return state
 	}
+	// Continues is false if the stream was recreated or truncated
 	if state.Tip = server.TipOf(info, start); !state.Continues(old.Tip) {
 		state.resets++
 	}
@@ -171,7 +174,8 @@ func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 	return state
 }
 
-// info requests the stream's info. It uses link.Requests, whose round trips feed [Bucket.Delay].
+// info requests the stream's info. It sends through link.Requests, which measures the round trips
+// for [Bucket.Delay].
 func (k *Bucket) info(ctx context.Context) (*jetstream.StreamInfo, error) {
 	msg, err := k.account.link.Requests.Request(ctx, &nats.Msg{Subject: wire.APIStreamInfo(k.stream)})
 	if err != nil {
@@ -218,7 +222,7 @@ func (k *Bucket) errUnavailable(err error, subject string, start time.Time) *wir
 		return wire.Errorf(wire.Unavailable, "this process is not permitted to use bucket %s", k.spec.Name).
 			With("reason", wire.PermissionDenied).Because(fmt.Errorf("publish to %s denied: %w", subject, err))
 	}
-	return server.Refuses("bucket "+k.spec.Name, err)
+	return server.Refuses("bucket "+k.spec.Name, err) // Unavailable, with JetStream's error description if there is one
 }
 
 // errExhausted is the error for a request that has stopped retrying: Busy under overload, otherwise
@@ -233,9 +237,9 @@ func (k *Bucket) errExhausted(err error, subject string, start time.Time) *wire.
 // Bucket returns the bucket's name. It implements [store.Log].
 func (k *Bucket) Bucket() string { return k.spec.Name }
 
-// Epoch returns a number that changes whenever cached reads may have become invalid. It implements
-// [store.Log]. The reset count is part of the polled state, so a recreated bucket never appears
-// usable under the old bucket's epoch.
+// Epoch returns a number that changes whenever cached reads may have become invalid, which includes
+// every connect and disconnect (link.Changes). It implements [store.Log]. The reset count is part
+// of the polled state, so a recreated bucket never appears usable under the old bucket's epoch.
 func (k *Bucket) Epoch() uint64 {
 	return k.account.link.Changes.Load()<<32 + k.invalidations.Load() + k.state.Load().resets
 }
@@ -280,8 +284,8 @@ func (k *Bucket) requestError(err error, subject string, start time.Time) error 
 	return fmt.Errorf("request %s: %w", subject, err)
 }
 
-// Store returns a compare-and-set store for the records in a bucket. The bucket's spec should have
-// Record set.
+// Store returns a compare-and-set store for the records (values of type D) in a bucket. The
+// bucket's spec should have Record set, which makes the bucket retain each key's earlier values.
 func Store[D any](k *Bucket, codec store.Codec[D]) *store.Store[D] {
 	return store.New(store.Log(k), codec, store.Config{EventType: k.spec.EventType})
 }

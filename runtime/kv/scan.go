@@ -18,8 +18,10 @@ import (
 	"muster/wire"
 )
 
-// This file implements index.Source on a Bucket: the ordered reads with which an index catches up on
-// a KV bucket's changes without keeping a watch open.
+// This file implements index.Source on a Bucket: the ordered reads with which an index (an
+// in-memory view) catches up on a KV bucket's changes without keeping a watch open. The reads cover
+// the bucket's records, that is, its regular keys (k.spec.Records is their subject filter). k.state
+// holds the result of the bucket's latest background poll.
 
 var _ index.Source = (*Bucket)(nil)
 
@@ -32,7 +34,8 @@ const (
 )
 
 // retry calls request until it succeeds, returns a final error (a [*wire.Error]), or timeout has
-// passed. The timeout is extended under overload. subject is the API subject that request uses.
+// passed. The timeout is extended under overload, in proportion to the server's reply delay
+// (k.Delay). subject is the API subject that request uses.
 func (k *Bucket) retry(ctx context.Context, timeout time.Duration, subject string, request func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout+4*k.Delay())
 	defer cancel()
@@ -85,7 +88,7 @@ func (k *Bucket) Extent(ctx context.Context, count bool) (e index.Extent, err er
 		}
 		s := info.State
 		e.Era.Made, e.Last, e.Messages, e.Bytes, e.Subjects, e.Keys = info.Created.UnixNano(), s.LastSeq, s.Msgs, s.Bytes, int(s.NumSubjects), info.Total
-		return k.checkLeader()
+		return k.checkLeader() // fails if the leader that replied may be partitioned from its cluster
 	})
 	return e, err
 }
@@ -98,6 +101,8 @@ func (k *Bucket) LastExtent() (index.Extent, error) {
 }
 
 // era returns a value that changes whenever the bucket may have been recreated or lost revisions.
+// It combines the stream's creation time, the number of NATS connects and disconnects, and the
+// number of detected recreations or truncations.
 func (k *Bucket) era(s *bucketState) index.Era {
 	return index.Era{Made: s.Created.UnixNano(), Links: k.account.link.Changes.Load(), Past: s.resets}
 }
@@ -139,8 +144,10 @@ func (k *Bucket) Scan(ctx context.Context, after uint64, extent index.Extent, ha
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	result := make(chan error)
-	started := k.account.link.Hear(func(running context.Context) { // a goroutine that shutdown cancels and waits for
+	// Hear starts a goroutine that shutdown cancels and waits for
+	started := k.account.link.Hear(func(running context.Context) {
 		defer context.AfterFunc(running, cancel)()
+		// CatchUp calls OnMessage for each message, and the function below after each batch.
 		result <- r.CatchUp(ctx, extent.Last, cap(batch), timeout, func() {
 			handle(batch)
 			batch = batch[:0]

@@ -32,8 +32,8 @@ type Link struct {
 	NC       *nats.Conn
 	JS       jetstream.JetStream
 	Log      *slog.Logger
-	Requests *Requester           // nil for a link from [Over]
-	Pulse    pulse.Pulse          // detects stalls of this process or its server
+	Requests *Requester           // sends requests and measures their round trips; nil for a link from [Over]
+	Pulse    pulse.Pulse          // detects stalls: pauses of this process or its server, after which messages may be old
 	Changes  atomic.Uint64        // incremented on every connect and disconnect
 	notify   func(connected bool) // called on every connect and disconnect
 
@@ -41,7 +41,7 @@ type Link struct {
 
 	mu                  sync.Mutex
 	denied              map[string]time.Time // time of the last denied publish, by subject
-	onDenied            map[string]func()    // callbacks for expected denials, by subject; see Tries
+	onDenied            map[string]func()    // callbacks for denials that a caller expects, by subject; registered by [Link.Tries]
 	deniedSub           string               // subject of the last denied subscription since connecting
 	replyDenialLogged   bool                 // a denied reply was logged since connecting
 	unreachableLoggedAt time.Time            // when a failed connection attempt was last logged
@@ -67,8 +67,9 @@ func New(log *slog.Logger, changed func(connected bool)) *Link {
 	return l
 }
 
-// Dial starts connecting, with name as the connection name. It does not wait for a server, and
-// fails only if the options are invalid.
+// Dial starts connecting, with name as the connection name. dial opens the connection with the
+// given options; see [URL]. Dial does not wait for a server, and fails only if the options are
+// invalid.
 func (l *Link) Dial(name string, dial func(...nats.Option) (*nats.Conn, error)) error {
 	nc, err := dial(
 		nats.Name(name),
@@ -212,8 +213,8 @@ func (l *Link) TellsOutdated(err *wire.Error) bool {
 	return true
 }
 
-// Hear runs f in a new goroutine with the [Link.Feeding] context. It returns false, without running
-// f, if that context is already done.
+// Hear starts a feed: it runs f in a new goroutine with the [Link.Feeding] context. It returns
+// false, without running f, if that context is already done.
 func (l *Link) Hear(f func(ctx context.Context)) bool {
 	l.feedMu.Lock()
 	defer l.feedMu.Unlock()

@@ -7,8 +7,9 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// This file turns JetStream off and on in a running test server, to simulate a JetStream outage
-// during which clients stay connected.
+// This file turns JetStream off and on in a running test server (a Node), to simulate a JetStream
+// outage during which clients stay connected. n.srv is nil if the server is stopped or runs as a
+// child process.
 
 // workerStartupTime is how long a server needs until all of its goroutines are running, on a busy
 // machine with two cores.

@@ -45,14 +45,15 @@ var latestPatch = map[string]string{
 //     "releases" build tag. To run such a test directly, use "go test -tags releases".
 func StartRelease(t testing.TB, release string, opts ...Option) *Node {
 	t.Helper()
-	n := reserveOne(t, opts)
+	n := reserveOne(t, opts) // allocates the address and data directory, but starts no server yet
 	n.release = release
 	n.Up()
 	return n
 }
 
-// defaultRelease is the release that [Start], [StartOne] and [Reserve] use for a single server. If
-// it is empty, they use the server that is compiled into the test binary.
+// defaultRelease is the release that [Start], [StartOne] and [Reserve], the ordinary constructors
+// of a test server ([Node]), use for a single server. If it is empty, they use the server that is
+// compiled into the test binary.
 var defaultRelease = os.Getenv("NATSTEST_RELEASE")
 
 // Become sets the nats-server release that the node runs from its next start on. The stored data is

@@ -28,12 +28,14 @@ import (
 )
 
 const (
-	flushTimeout      = 900 * time.Millisecond // shutdown leaves one second for flushing
+	flushTimeout      = 900 * time.Millisecond // must fit in the second that the process's shutdown leaves for flushing
 	maxAttributeBytes = 256                    // attributes include NATS subjects, whose length callers control
 
 	sdkVerbosity = 3 // moves the SDK's warnings to debug level, and its chattier messages below that
 )
 
+// spanKinds maps Muster's units of work to OpenTelemetry's kinds: a NATS request, a trigger (an
+// asynchronous request from a queue), and a step of a background worker.
 var spanKinds = map[spec.SpanKind]trace.SpanKind{
 	spec.SpanRequest: trace.SpanKindServer, spec.SpanTrigger: trace.SpanKindConsumer, spec.SpanStep: trace.SpanKindInternal,
 }
@@ -43,7 +45,7 @@ var spanKinds = map[spec.SpanKind]trace.SpanKind{
 // remaining spans and shuts the tracer down; it is never nil.
 func FromEnv(ctx context.Context, build string, log *slog.Logger) (t spec.Tracer, flush func(), err error) {
 	s, err := readSettings(os.Getenv)
-	if s == nil {
+	if s == nil { // tracing is off, or err describes an invalid setting
 		return nil, func() {}, err
 	}
 	// By default the SDK prints to standard error, in a format of its own.

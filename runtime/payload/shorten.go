@@ -41,8 +41,8 @@ func maxItemSize(sizes []int, budget int) (limit int) {
 	return limit
 }
 
-// truncate cuts s, whose quotedSize must exceed limit, to at most limit bytes. The result ends with
-// an ellipsis if one fits.
+// truncate cuts s, whose quotedSize must exceed limit, to a quotedSize of at most limit. The result
+// ends with an ellipsis if one fits.
 func truncate(s string, limit int) string {
 	ellipsis := "…"
 	if limit < len(ellipsis) {

@@ -23,7 +23,7 @@ type Op struct {
 	IDs         []string    // names of the subject's parameters, such as "hive" and "agent"
 	Changes     bool        // the op changes state
 	Codes       []wire.Code // error codes that it can return, in addition to commonCodes
-	Added       bool        // older NATS users lack its permissions; see [Function.Added]
+	Added       bool        // NATS users created by older releases lack permission for the op; see [Function.Added]
 	Command     Command     // customizes the op's CLI command
 	request     reflect.Type
 	reply       reflect.Type
@@ -44,7 +44,7 @@ func (o *Op) Handle(ctx context.Context, in *Inbound, respond func(any, error)) 
 type Request[In any] struct {
 	IDs    []string // validated values of the subject's parameters, in the order of [Op.IDs]
 	Body   In
-	Origin store.Origin // the requester and idempotency key, to pass to the store with a write
+	Origin store.Origin // the requester and idempotency key, to pass to package store with a write
 	API    int          // the API version: 1 or 2
 	Header map[string][]string
 }
@@ -109,19 +109,21 @@ func decodeRequest[In any](o *Op, in *Inbound, bodyCache *Recent[In]) (*Request[
 			bodyCache.Put(in.Data, r.Body)
 		}
 	}
-	in.Read = true
-	r.Origin = store.Origin{RequestID: in.RequestID, Trace: in.trace, Cause: in.Cause}
+	in.Read = true                                                                     // a later validation error comes from the handler, not from decoding
+	r.Origin = store.Origin{RequestID: in.RequestID, Trace: in.trace, Cause: in.Cause} // Cause is a trigger's event ID
 	if o.Changes {
-		r.Origin.By = cmp.Or(in.By, ByOf(in.Header))
+		r.Origin.By = cmp.Or(in.By, ByOf(in.Header)) // the author: preset for a trigger, otherwise the NATS user
 		if name := in.First(wire.HeaderRollout); name != "" && r.Origin.By == "" && wire.ValidName(name) {
-			// The store combines only changes by the same author into one write. Naming the rollout
-			// as the author therefore keeps its changes separate from all others.
+			// The request comes from a rollout, a gradual change to many hosts. The store combines
+			// only changes by the same author into one write. Naming the rollout as the author
+			// therefore keeps its changes separate from all others.
 			r.Origin.By, r.Origin.Cause = wire.ByRollout+name, wire.ByRollout+name
 		}
 	}
 	if in.RequestID != "" && o.Changes {
-		// The digest lets the store detect a request id that is reused with a different body.
-		// MemoKey is the bucket key of the request's idempotency record.
+		// MemoKey is the bucket key of the request's idempotency record, which stores the outcome
+		// for retries. The digest lets the store detect a request id that is reused with a
+		// different body.
 		digest, err := payload.Digest(r.Body)
 		if err != nil {
 			return nil, err

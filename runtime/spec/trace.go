@@ -27,7 +27,7 @@ type SpanKind int
 const (
 	SpanRequest SpanKind = iota + 1 // handling a NATS request
 	SpanTrigger                     // handling an asynchronous request from a stream
-	SpanStep                        // one step of a background [Worker]
+	SpanStep                        // one run of a [Worker], a background reconcile loop, for one key
 )
 
 // Layout of a traceparent in version 00 of W3C Trace Context: version, trace id, parent id and

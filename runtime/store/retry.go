@@ -8,8 +8,9 @@ import (
 	"muster/wire"
 )
 
-// Timeouts for calls to the bucket ([Log]), chosen so that an outage is reported as Unavailable
-// within 2 s. Under overload they are extended in proportion to the current reply delay.
+// Timeouts for calls to a [Log], the interface to a KV bucket, chosen so that an outage is reported
+// as Unavailable within 2 s. Under overload they are extended in proportion to the current reply
+// delay.
 const (
 	attemptTimeout = 600 * time.Millisecond  // limit for one call
 	retryBudget    = 1400 * time.Millisecond // limit for all attempts of one operation
@@ -42,7 +43,8 @@ func overdue(log Log, deadline time.Time) bool {
 }
 
 // withRetries calls call until it succeeds, fails with an error that retrying cannot fix, or uses
-// up retryBudget. It also stops when the request behind ctx has no waiting caller.
+// up retryBudget. It also stops once [Awaited] is false, which means that ctx has ended or that the
+// client whose request ctx serves has stopped waiting.
 func withRetries[T any](ctx context.Context, log Log, call func(context.Context) (T, error)) (T, error) {
 	return withRetriesUntil(ctx, log, time.Now().Add(retryBudget), call)
 }
@@ -56,6 +58,8 @@ func withRetriesUntil[T any](ctx context.Context, log Log, deadline time.Time, c
 		attempt, cancel := context.WithTimeout(ctx, max(min(attemptTimeout, time.Until(deadline)), retryInterval)+2*delayOf(log))
 		result, err = call(attempt)
 		cancel()
+		// A compare-and-set conflict and a revision that is no longer stored (ErrGone) are not
+		// retried.
 		if _, conflict := errors.AsType[*Conflict](err); err == nil || conflict || isFinal(err) || errors.Is(err, ErrGone) {
 			return result, err
 		}
@@ -63,6 +67,8 @@ func withRetriesUntil[T any](ctx context.Context, log Log, deadline time.Time, c
 			// The caller's deadline passed before the first attempt timed out, perhaps because
 			// earlier conflicts used up the time. That is no evidence of a JetStream outage.
 			timeout := wire.Errorf(wire.DeadlineExceeded, "the deadline passed while waiting for the store").Because(err)
+			// After an unacknowledged write (ErrUnsure), the outcome is "unknown" instead of "not
+			// applied".
 			return result, markUnknownIf(timeout.With("outcome", wire.NotApplied), errors.Is(err, ErrUnsure))
 		}
 		if overdue(log, deadline) || !Awaited(ctx) {

@@ -8,10 +8,10 @@ import (
 	"muster/wire"
 )
 
-// decodeRequest converts a trigger, which is a CloudEvent from the work queue, to the request that
-// a handler expects. The request id is derived from the event's source and id, so that a
-// redelivered trigger is not applied twice. A valid traceparent attribute in the event overrides
-// the header.
+// decodeRequest converts a trigger, an asynchronous request that is stored as a CloudEvent in a
+// JetStream work queue, to the request that a handler expects. The request id is derived from the
+// event's source and id, so that a redelivered trigger is not applied twice. A valid traceparent
+// attribute in the event overrides the header.
 func decodeRequest(subject string, header map[string][]string, data []byte) (*spec.Inbound, error) {
 	e, err := DecodeEvent(header, data)
 	if err != nil {
@@ -21,10 +21,12 @@ func decodeRequest(subject string, header map[string][]string, data []byte) (*sp
 	if err != nil {
 		return nil, err
 	}
+	// padToPosition prefixes body with whitespace, so that line numbers in errors refer to data.
 	in := &spec.Inbound{Subject: subject, Data: padToPosition(data, body), Arrived: time.Now(), Header: map[string][]string{}, Cause: e.ID(), Trigger: true}
-	in.By = wire.ByTrigger + e.Source()
+	in.By = wire.ByTrigger + e.Source() // the author that is recorded for any change
 	in.RequestID = wire.TriggerID(e.Source(), e.ID())
-	// Spelled normalizes the case of header names in place. A dead letter needs the originals.
+	// Spelled normalizes the case of header names in place. Clone first, because a trigger that
+	// fails is dead-lettered with its original headers.
 	sent := spec.Spelled(maps.Clone(header))
 	for _, name := range []string{wire.HeaderTimeout, wire.HeaderAPIVersion, wire.HeaderTraceparent} {
 		if v, ok := sent[name]; ok {

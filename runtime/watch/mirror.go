@@ -16,8 +16,8 @@ import (
 	"muster/wire"
 )
 
-// Timing and limits of a Mirror. Heartbeats are more frequent than in [Follow], because a Mirror
-// must report promptly that it may be stale.
+// Timing and limits of a Mirror. Its consumer's heartbeats are more frequent than those of
+// [Follow], which watches a single key, because a Mirror must report promptly that it may be stale.
 const (
 	mirrorHeartbeat   = 300 * time.Millisecond
 	mirrorIdleTimeout = 1500 * time.Millisecond // the mirror is stale after this long without a message or heartbeat
@@ -49,11 +49,11 @@ type Mirror[T any] struct {
 	cached atomic.Pointer[staleness] // the last result of Doubt
 
 	mu          sync.Mutex
-	state       syncState
+	state       syncState                     // progress of the current round, and whether the mirror is up to date
 	unmerged    map[string]map[string]Item[T] // pending updates of large groups, by group and key
 	hasUnmerged atomic.Bool                   // unmerged is not empty; read without mu
 
-	// Revisions of a snapshot that is still loading. Only the reader's callbacks use these fields.
+	// Revisions of a snapshot that is still loading. Only the callbacks in Run use these fields.
 	staged         map[string]Item[T] // by key
 	stagedInternal []func()           // deferred calls of onInternal
 }
@@ -139,8 +139,9 @@ func (m *Mirror[T]) Run(ctx context.Context) {
 	r := reader.Reader{
 		Link: m.link, Name: "mirror", Stream: wire.BucketStream(m.bucket), Filter: m.filter, Policy: jetstream.DeliverLastPerSubjectPolicy,
 		Heartbeat: mirrorHeartbeat, IdleTimeout: mirrorIdleTimeout, MaxPendingBytes: mirrorMaxPending,
+		// Strict: a gap or a reconnect calls OnError
 		Lifetime: consumerLifetime, Strict: true, RetryDelay: mirrorRetryDelay,
-		Epoch: func() uint64 { return m.leader.Told().Past },
+		Epoch: func() uint64 { return m.leader.Told().Past }, // a change ends the round
 		OnStart: func(s reader.Start) error {
 			start, m.staged, m.stagedInternal = s, map[string]Item[T]{}, nil
 			m.mu.Lock()
@@ -163,7 +164,7 @@ func (m *Mirror[T]) Run(ctx context.Context) {
 			m.state.markUnsynced(err)
 		},
 	}
-	r.Loop(ctx)
+	r.Loop(ctx) // runs one round after another, each for about Lifetime or until an error
 }
 
 // loaded reports whether the current round's snapshot is complete.
@@ -174,9 +175,10 @@ func (m *Mirror[T]) loaded() bool {
 }
 
 // advance records that every revision up to seq was received. drained means that the consumer has
-// nothing more to deliver. If that completes the snapshot, advance commits it and removes the keys
-// that it lacks, after a grace period if the bucket was recreated. It returns an error, which ends
-// the round, if the consumer's server lags too far behind the stream leader.
+// nothing more to deliver. If the snapshot is now complete, advance makes it visible to readers and
+// removes the keys that the snapshot lacks, after a grace period if the bucket was recreated. It
+// returns an error, which ends the round, if the consumer's server lags too far behind the stream
+// leader.
 func (m *Mirror[T]) advance(round, seq uint64, drained bool) error {
 	leader := m.leader.Told()
 	now := time.Now()
@@ -185,7 +187,8 @@ func (m *Mirror[T]) advance(round, seq uint64, drained bool) error {
 	graceLeft := m.state.graceLeft(now)
 	lagging := drained && m.state.lagging(now) // unless drained, the missing revisions may be in transit
 	if lagging {
-		m.state.confirmedAt = m.state.caughtUpAt // later heartbeats came from a lagging server
+		// backdate "last known up to date": later heartbeats came from a lagging server
+		m.state.confirmedAt = m.state.caughtUpAt
 		m.state.markUnsynced(m.errLagging())
 	}
 	m.mu.Unlock()
@@ -214,7 +217,7 @@ func (m *Mirror[T]) removeMissing(round uint64) {
 		keep := m.keepsDeleted(group)
 		m.update(group, func(items []Item[T]) []Item[T] {
 			if !slices.ContainsFunc(items, func(i Item[T]) bool { return i.round < round && !(keep && i.Gone) }) {
-				return nil
+				return nil // leave the group unchanged
 			}
 			items = slices.Clone(items)
 			if !keep {

@@ -1,7 +1,7 @@
 // Package call implements the commands that send requests to Muster's functions, which are NATS
 // micro services with one endpoint per op (operation). Start with [Command], which sends a raw
 // request. [Ops] generates a command with flags for every op, and [Apply] applies a directory of
-// declaration files.
+// files that declare the desired state of managed hosts.
 //
 // `muster call` prints every reply on standard output, including error replies. Failures without a
 // reply, such as a lost connection, go to standard error. The exit code gives the class of the
@@ -33,7 +33,7 @@ type Command struct {
 	File    *string       `short:"f" placeholder:"FILE" help:"Read the body from a file, or from standard input with -."`
 	Timeout time.Duration `default:"4s" help:"Deadline for the request, at most 60s."`
 	ID      *string       `placeholder:"ID" help:"Idempotency key, sent as Muster-Request-Id. A repeat with the same id within 10 minutes is not applied again and gets the first reply."`
-	bgpKeys
+	bgpKeys               // the --bgp-key flag (field BGPKey): secrets that a rack's TOML file refers to
 }
 
 // Help returns the long description for `muster call --help`.
@@ -62,7 +62,10 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	}
 	response, err := client.send(ctx, subject, body)
 	if response != nil {
+		// If the body came from a rack's TOML file, errors are printed with that file's field
+		// names.
 		printJSON(std.Out, translateRackError(c.File, body, response))
+		// Refused: the reply was a 4xx other than 409
 		if exitCodeOf(err) == cli.Refused && c.File != nil && len(body) == 0 {
 			return cli.Exit(cli.Refused, fmt.Errorf("%s is empty", *c.File))
 		}
@@ -71,7 +74,8 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 }
 
 // replyError returns nil for a successful reply. For an error reply it returns an error with the
-// matching exit code. The status comes from the error header or, if that is missing, from the body.
+// matching exit code, and without a message if the printed reply already explains the failure. The
+// HTTP-style status comes from the error header or, if that is missing, from the body.
 func replyError(reply *nats.Msg) error {
 	status, err := strconv.Atoi(reply.Header.Get(wire.HeaderErrorCode))
 	if err != nil {
@@ -122,6 +126,7 @@ func (c Command) readBody(ctx context.Context, std cli.Streams, subject string, 
 		return nil, usageErrorf("pass either a body argument or -f, not both")
 	}
 	src := bodySource{file: c.File, keys: c.bgpKeys}
+	// Find the op that subject addresses. op.IDs lists the names that follow the op in its subject.
 	for _, fn := range functions.Values() {
 		for _, op := range fn.Ops {
 			rest, ok := strings.CutPrefix(subject+".", wire.Subject(fn.Name, op.Name)+".")

@@ -11,8 +11,9 @@ import (
 	"muster/wire"
 )
 
-// predict is a client-side dry run of the declare.apply request body. current is the stored desired
-// state of a hive (host). predict returns the resulting state and config of each agent (workload)
+// predict is a client-side dry run of body, a request to the declare.apply endpoint, which sets
+// several agents (workloads) of a hive (host) at once. current is the hive's stored desired state;
+// its Revision is 0 if there is none. predict returns the resulting state and config of each agent
 // in body, or the error that the server would return. It does not check the size limits of a whole
 // hive.
 //
@@ -26,7 +27,8 @@ func predict(current wire.Declaration, body wire.Apply) (map[string]wire.Agent, 
 	for _, name := range slices.Sorted(maps.Keys(body.Agents)) {
 		requested := body.Agents[name]
 		stored, declared := current.Agents[name]
-		switch mustExist := body.Existing || requested.State == ""; { // a new agent needs a state
+		// Existing forbids new agents, and a new agent needs a state
+		switch mustExist := body.Existing || requested.State == ""; {
 		case mustExist && current.Revision == 0:
 			return nil, wire.Errorf(wire.HiveNotDeclared, "the hive is not declared")
 		case mustExist && !declared:

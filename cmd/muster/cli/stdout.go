@@ -46,7 +46,7 @@ func (w *stdoutWriter) exitError() error {
 	case w.firstErr == nil, w.isDaemon && errors.Is(w.firstErr, syscall.EPIPE):
 		return nil
 	case errors.Is(w.firstErr, syscall.EPIPE):
-		return Exit(Unread, nil)
+		return Exit(Unread, nil) // exit code 141, as after SIGPIPE
 	}
 	return Exit(Fault, fmt.Errorf("write to standard output failed, so the output is incomplete: %w", w.firstErr))
 }

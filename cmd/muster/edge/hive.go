@@ -33,8 +33,8 @@ type Hive struct {
 	HTTP cli.Address `name:"http" placeholder:"ADDR" help:"Address for /livez, /readyz and /metrics (default: disabled)."`
 }
 
-// hiveFlags configure how a hive manages its agents. `muster hive` and `muster sled --hive` share
-// them.
+// hiveFlags configure how a hive manages its agents. `muster hive` shares them with `muster sled
+// --hive`, which runs a hive inside the daemon of a rack server.
 type hiveFlags struct {
 	Runs         bool           `name:"run" help:"Run each agent as a process on this host, according to its config: command, env, dir, check, service. Requires --store. Anyone who may change this hive's declaration can then run any command on this host."`
 	OnChange     string         `placeholder:"CMD" help:"Shell command that reconciles one agent with its declared state. It gets MUSTER_HIVE, MUSTER_AGENT and MUSTER_STATE in its environment, and the config on standard input. It runs for every agent when the hive starts, and then for each agent that changes. A failed command is retried with a backoff of up to 30s. Without this flag or --run, nothing is run, and an agent whose config has a command reports an error."`
@@ -77,8 +77,9 @@ func validHost(host string) bool {
 	return len(host) <= 253 && hostName.MatchString(host)
 }
 
-// openHive opens a hive, which the caller must run and close. The flags must be valid. out receives
-// the output of the shell commands that the hive runs.
+// openHive opens a hive, which the caller must run and close. The flags must be valid. store is the
+// value of --store, and bus is the NATS connection. out receives the output of the shell commands
+// that the hive runs.
 func (f hiveFlags) openHive(name, store string, bus *runtime.Bus, log *slog.Logger, out io.Writer) (*hive.Hive, error) {
 	c := hive.Config{
 		Name: name, OnChange: f.OnChange, Check: f.Check, Store: store, Run: f.Runs, OfflineStart: f.OfflineStart,

@@ -55,12 +55,13 @@ func compareGrades(a, b spec.Grade) int {
 	return cmp.Compare(slices.Index(order, a), slices.Index(order, b))
 }
 
-// withSummary returns the section updated with sum, which was received at now.
+// withSummary returns the section updated with sum, a replica's reply that was received at now.
+// sum.Age is the age of the data in that reply.
 //
 // A summary is stale if the replica could not read its KV buckets and replied from its cache. A
-// stale summary marks the section as Unknown. Because the caches of replicas differ in age, it
-// replaces the contents only if there are none yet, or if the previous refresh succeeded and
-// observed an older state.
+// stale summary marks the section as Unknown. Because the caches of replicas differ in age, a stale
+// summary replaces the contents only if there are none yet, or if the previous refresh succeeded
+// and observed an older state.
 func (s Section) withSummary(sum spec.Summary, now time.Time) Section {
 	asOf := now.Add(-sum.Age)
 	if !sum.Stale || s.AsOf.IsZero() || s.Blind == nil && asOf.After(s.AsOf) {
@@ -120,8 +121,8 @@ func (s Section) Left(shown int) int {
 	return max(n, len(s.Findings)) - shown
 }
 
-// Trouble formats the counts that need attention for display, such as "2 out of sync, 1 silent". It
-// returns "" if there are none or the section is out of date.
+// Trouble formats the counts that need attention for display, such as "2 out of sync, 1 silent"
+// (not reporting). It returns "" if there are none or the section is out of date.
 func (s Section) Trouble() string {
 	var parts []string
 	for _, c := range s.Counts {
@@ -135,7 +136,7 @@ func (s Section) Trouble() string {
 // StateLabel returns the display text for the state of a count or finding. JSON output uses the
 // state itself.
 func StateLabel(state string) string {
-	if state == wire.HiveOff {
+	if state == wire.HiveOff { // a managed host whose report differs from its desired state
 		return "out of sync"
 	}
 	return state
@@ -170,7 +171,7 @@ func (p Picture) Headline() string {
 	switch {
 	case p.Blind != nil:
 		return "Status unknown since " + Clock(p.Blind.Since)
-	case p.Sections[0].outageHeadline() != "":
+	case p.Sections[0].outageHeadline() != "": // a JetStream failure
 		return p.Sections[0].outageHeadline()
 	case p.Grade == spec.Wrong && titleList == storageTitle:
 		return "Storage needs attention"
@@ -178,6 +179,8 @@ func (p Picture) Headline() string {
 		return strings.ToUpper(titleList[:1]) + titleList[1:] + " need attention"
 	case p.Grade == Unknown:
 		return "Cannot check " + titleList
+	// These findings mean that a check was skipped, or that a process is too old to report
+	// readiness.
 	case slices.ContainsFunc(p.Sections, func(s Section) bool { return s.hasFinding(stateUnchecked) || s.hasFinding(stateOutdated) }):
 		return "All is well, as far as it could be checked"
 	}

@@ -20,13 +20,14 @@ import (
 	"muster/wire"
 )
 
-// This file implements the "conf" format of muster perms: an accounts.conf that lists every user
-// with its permissions. Muster's services (functions) are in accountInside. Other users are in
-// accountOutside, which imports the subjects that they need.
+// This file implements the "conf" format of muster perms: an accounts.conf, to be included in the
+// NATS server's configuration, that lists every user with its permissions. Muster's services
+// (functions) are in the NATS account accountInside. Other users are in accountOutside, which
+// imports the subjects that they need.
 
 // confUser is a user in accounts.conf.
 type confUser struct {
-	role
+	role        // kind and name, such as hive:h1; determines the user name, account and permissions
 	nkey string // public key; "" if the user authenticates with a password
 }
 
@@ -34,7 +35,7 @@ type confUser struct {
 const (
 	generatedMarker = "# Made by muster perms " // begins every generated file
 	confMarker      = "accounts {"              // begins a line in the conf format
-	jwtMarker       = "operator: "              // begins a line in the jwt format
+	jwtMarker       = "operator: "              // begins a line in the other format, jwt, for servers in operator mode
 )
 
 // header is the first line of accounts.conf in both formats.
@@ -62,7 +63,9 @@ func accountsConf(users []confUser) []byte {
 	return b.Bytes()
 }
 
-// writeExports writes the exports and subject mappings of accountInside.
+// writeExports writes the exports and subject mappings of accountInside. One wildcard export covers
+// all requests that get a single reply. Each request that gets many replies (multiReplyExports) is
+// exported under an alias outside that wildcard, and is mapped back to its real subject.
 func writeExports(b *bytes.Buffer) {
 	fmt.Fprintf(b, "    exports: [\n      { service: %q, accounts: [%s] }\n      { stream: \">\", accounts: [%[2]s] }\n", singleReplyExport, accountOutside)
 	for _, c := range multiReplyExports {
@@ -75,9 +78,10 @@ func writeExports(b *bytes.Buffer) {
 	fmt.Fprintf(b, "    }\n")
 }
 
-// writeImports writes imports from accountInside; kind is "service" or "stream". Requests to
-// functions get "share: true", so that the server adds a header that identifies the sender.
-// Messages that JetStream stores do not, because that header includes the sender's address and JWT.
+// writeImports writes imports from accountInside; kind is "service" or "stream". Imports of
+// requests to functions get "share: true", so that the server adds a header that identifies the
+// sender. Imports of messages that JetStream stores omit it, so that the sender's address and JWT
+// in that header are not stored.
 func writeImports(b *bytes.Buffer, kind string, subjects []string) {
 	for _, s := range subjects {
 		share := ""
@@ -154,8 +158,8 @@ func parseUsers(conf string) (map[string]confUser, error) {
 }
 
 // writeConf writes accounts.conf with the existing users, the given roles, and every role that has
-// a key file in --out. It creates a key for each new user, and writes a NATS context for each user
-// whose key is in --out.
+// a key file in the directory --out. It creates a key for each new user, and writes a context file
+// for the nats CLI for each user whose key is in --out.
 func (c Command) writeConf(roles []role, out io.Writer) error {
 	conf, err := c.readAccountsConf()
 	if err != nil {
@@ -171,7 +175,7 @@ func (c Command) writeConf(roles []role, out io.Writer) error {
 	if roles, err = c.withExistingRoles(roles, seedSuffix); err != nil {
 		return err
 	}
-	var keyMoved []string
+	var keyMoved []string // existing users whose private key is no longer in --out
 	for _, r := range roles {
 		file := filepath.Join(c.Out, r.user()+seedSuffix)
 		if _, listed := users[r.user()]; listed && !exists(file) {

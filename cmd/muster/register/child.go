@@ -21,9 +21,10 @@ const (
 
 // runChild runs a program, forwards signals to it, and returns its exit code as a [cli.Exit] error.
 //
-// register is called once the program has started, to add it to service discovery. Its result,
-// deregister, is called on a termination signal and when the program exits, and returns how long to
-// delay the first SIGTERM so that clients can move to other backends.
+// register is called once the program has started, to add the program to service discovery. Its
+// result, deregister, is called on every termination signal and again when the program exits.
+// deregister returns how long to delay the first SIGTERM so that clients can move to other
+// backends.
 func runChild(ctx context.Context, args []string, register func() (deregister func() time.Duration)) error {
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
@@ -50,7 +51,7 @@ func runChild(ctx context.Context, args []string, register func() (deregister fu
 	go func() { exited <- cmd.Wait() }()
 	deregister := register()
 	defer deregister()
-	var drained <-chan time.Time
+	var drained <-chan time.Time // fires when the delayed SIGTERM is due; nil if none is pending
 	for stopping := false; ; {
 		select {
 		case <-drained:

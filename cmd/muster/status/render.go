@@ -45,7 +45,7 @@ func render(p glance.Picture, s screen.Screen, findingsLimit int) string {
 	headline := screen.Cell{Text: p.Headline() + ".", Tone: toneByGrade[p.Grade]}
 	if p.Blind != nil {
 		headline.Text = fmt.Sprintf("%s (%s): %s.", p.Headline(), screen.Ago(p.At.Sub(p.Blind.Since)), p.Blind.Why)
-	} else if p.Fine() {
+	} else if p.Fine() { // every section is current, and none needs attention
 		headline.Tone = screen.Good
 	}
 	out.writeTable("", []screen.Cell{headline})
@@ -83,7 +83,7 @@ func (p *page) writeCounts(s glance.Section) {
 	if text == "" {
 		text, tone = "none", screen.Plain
 	}
-	if s.AsOf.IsZero() {
+	if s.AsOf.IsZero() { // the section was never refreshed successfully
 		text = "not known"
 	} else if s.Blind != nil {
 		text += " (" + screen.Ago(p.now.Sub(s.AsOf)) + ")"
@@ -101,12 +101,13 @@ func (p *page) writeFindings(s glance.Section, n int) {
 	for _, f := range s.Findings[:n] {
 		state := glance.StateLabel(f.State)
 		if !f.Since.IsZero() {
-			state += " " + screen.Age(s.AsOf.Sub(f.Since))
+			state += " " + screen.Age(s.AsOf.Sub(f.Since)) // how long the object has been in this state
 		}
+		// Shown replaces the grade with glance.Unknown while the section is out of date.
 		rows = append(rows, []screen.Cell{{Text: f.Name}, {Text: state, Tone: toneByGrade[s.Shown(f.Grade)]}, {Text: f.Detail}})
 	}
 	p.writeTable(indent, rows...)
-	omitted := s.Left(n)
+	omitted := s.Left(n) // objects worth reporting beyond the first n
 	if command := s.Findings[0].More; omitted == 0 || command != s.More {
 		p.writeTable(indent, []screen.Cell{{Text: "see: " + command, Tone: screen.Faint}})
 	}

@@ -19,14 +19,16 @@ import (
 // of a service in Muster's service discovery whenever they change.
 type service struct {
 	connection.Flags
-	causesFlag
-	Name string `arg:"" help:"Name of the service."`
+	causesFlag        // --causes: also print who caused each change of the service's definition
+	Name       string `arg:"" help:"Name of the service."`
 }
 
 func (c service) Run(ctx context.Context, std cli.Streams) error {
 	if err := validateName("service", c.Name); err != nil {
 		return err
 	}
+	// With --causes, this prints in the background; the returned std serializes its output with
+	// ours.
 	std, stop, err := c.startCauses(ctx, c.Flags, std, wire.BucketServices, c.Name)
 	if err != nil {
 		return err
@@ -71,7 +73,8 @@ func (c service) Run(ctx context.Context, std cli.Streams) error {
 }
 
 // serviceLine formats the service's state, such as "web ok w1=10.0.0.5:80". If the backends are out
-// of date, it gives the error and the last known ones: "web stale since …: …, last w1=10.0.0.5:80".
+// of date, it gives the error and the last known backends: "web stale since …: …, last
+// w1=10.0.0.5:80".
 func serviceLine(name string, w *resolve.Watcher) string {
 	backends, err := w.Backends()
 	var entries []string

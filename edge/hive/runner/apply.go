@@ -21,14 +21,14 @@ type Order struct {
 	Agent    string
 	State    wire.State
 	Config   string // the agent's JSON config; "" for none
-	Revision uint64 // revision of the hive's declaration; saved and returned in Found.Revision
-	Unwell   bool   // health checks failed: restart the process, unless it was only frozen
+	Revision uint64 // revision of the host's desired state; saved for a restarted hive (Found.Revision)
+	Unwell   bool   // health checks failed: restart the process, unless it was only paused by SIGSTOP
 }
 
 // Bring reconciles an agent with the desired state: it starts, pauses, resumes, restarts, stops or
 // destroys the agent as needed. It is idempotent. If ctx is done during a stop, the next call
-// continues that stop, even in a later hive process. An invalid config never starts or replaces a
-// process, and never prevents a stop.
+// continues that stop, even after a restart of the hive (the daemon that owns r). An invalid config
+// never starts or replaces a process, and never prevents a stop.
 func (r *Runner) Bring(ctx context.Context, o Order) error {
 	if !wire.ValidName(o.Agent) { // the name becomes part of file paths
 		return errInvalidName
@@ -40,8 +40,10 @@ func (r *Runner) Bring(ctx context.Context, o Order) error {
 		return configErr
 	}
 	a.program.Store(&p)
+	// current is the agent's run: its main process (Leader) and all descendants. It is nil if there
+	// are no processes.
 	if current := a.current.Load(); current != nil && !current.stopping.Load() && !current.Leader.Gone() {
-		sameConfig := configErr == nil && r.recognize(a, p)
+		sameConfig := configErr == nil && r.recognize(a, p) // the running process was started from config p
 		switch {
 		case o.State == wire.Paused && (p.Command != nil || configErr != nil):
 			r.saveState(a, o.Revision)
@@ -56,7 +58,7 @@ func (r *Runner) Bring(ctx context.Context, o Order) error {
 	if err := r.stop(ctx, a); err != nil {
 		return err
 	}
-	a.exit.Store(nil)
+	a.exit.Store(nil) // discard any unexpected exit of the previous run
 	switch {
 	case o.State == wire.Destroyed:
 		return r.destroy(a)
@@ -99,12 +101,14 @@ func (r *Runner) start(a *agent, p program, revision uint64) error {
 	}
 	defer out.Close() //nolint:errcheck // the agent has its own copy
 	var cgroup process.Cgroup
-	err = spawn(out, p.isDemo, func(leader process.ID) (_ launchSpec, err error) {
+	dieWithParent := p.isDemo // demo mode runs this executable as a placeholder, which must not outlive the hive
+	err = spawn(out, dieWithParent, func(leader process.ID) (_ launchSpec, err error) {
 		if cgroup, err = r.cgroup.CreateChild(a.name, leader); err != nil {
 			r.Log.Warn("cannot create a cgroup; tracking the agent by ancestry and mark", "agent", a.name, "cause", err)
 		}
 		dir, env := r.dirAndEnv(a.name, p)
-		// The mark identifies the agent's processes if the state file is lost.
+		// The mark, an environment variable that descendants inherit, identifies the agent's
+		// processes if the state file is lost.
 		env = append(env, process.AgentMarkVar+"="+process.Mark{Owner: r.owner, Detail: [2]string{a.name, p.hash}, Leader: leader}.String())
 		spec := launchSpec{Program: p.Command[0], Args: p.Command, Dir: dir, Env: []byte(strings.Join(env, "\x00"))}
 		if p.isDemo {
@@ -118,7 +122,8 @@ func (r *Runner) start(a *agent, p program, revision uint64) error {
 		return err
 	}
 	r.Log.Info("agent started", "agent", a.name, "pid", a.saved.Leader.PID)
-	r.supervise(a, &run{Tree: process.NewTree(a.saved.Leader, true, cgroup, nil, &r.trees), startedAt: a.saved.Began})
+	const isChild = true // this process started the leader
+	r.supervise(a, &run{Tree: process.NewTree(a.saved.Leader, isChild, cgroup, nil, &r.trees), startedAt: a.saved.Began})
 	return nil
 }
 
@@ -126,7 +131,8 @@ func (r *Runner) start(a *agent, p program, revision uint64) error {
 // An unexpected exit is recorded and sent on r.exits, and any remaining processes are stopped.
 func (r *Runner) supervise(a *agent, current *run) {
 	current.exitHandled = make(chan struct{})
-	a.output.attach(current.Leader)
+	a.output.attach(current.Leader) // hold the log open, in case it is deleted or renamed
+	// identifies the run's config; older releases saved only TextHash
 	a.hash.Store(new(cmp.Or(a.saved.Hash, a.saved.TextHash)))
 	a.current.Store(current)
 	r.rotateOnce.Do(func() { r.goBackground(r.rotateLogs) })
@@ -159,7 +165,7 @@ func (r *Runner) stopIfCurrent(ctx context.Context, a *agent, current *run) {
 	if err := r.stop(ctx, a); err != nil && ctx.Err() == nil {
 		r.Log.Warn("cannot stop the agent's remaining processes", "agent", a.name, "cause", err)
 	}
-	r.prune(a)
+	r.prune(a) // free the agent's entry if Forget was called for it
 }
 
 // stop sends SIGTERM to the agent's processes, and SIGKILL after the grace period. It records its
@@ -177,7 +183,7 @@ func (r *Runner) stop(ctx context.Context, a *agent) error {
 		r.saveState(a, a.saved.Revision)
 	}
 	if !a.saved.TermSent {
-		if _, err := current.Resume(syscall.SIGTERM); err != nil {
+		if _, err := current.Resume(syscall.SIGTERM); err != nil { // SIGTERM, then SIGCONT in case the agent is paused
 			return err
 		}
 		a.saved.TermSent = true

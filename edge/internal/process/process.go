@@ -1,5 +1,6 @@
 // Package process identifies, finds, pauses and stops the processes that Muster starts on a host:
-// agents (the long-running programs that a hive manages) and hooks (operators' shell commands).
+// agents (the long-running programs that the host's daemon, the hive, manages) and hooks
+// (operators' shell commands).
 //
 // Both can outlive the Muster process that started them, and the kernel reuses pids, so a process
 // is always identified by an [ID]. A [Mark] in the environment lets a restarted Muster find its
@@ -114,8 +115,9 @@ func parseStat(pid int, text []byte) (Stat, error) {
 
 // Stat returns the state of the process, or [ErrGone] if it has exited or its pid has been reused.
 //
-// A hidden process has no readable start time, so it is recognized only if it leads a session, as
-// an agent's main process does, and carries its tag (see [ID.SetTag]). For a hidden session leader
+// A process hidden by hidepid has no readable start time, so it is recognized only if it leads a
+// session, as an agent's main process does, and carries the tag of id. The tag is a number derived
+// from id that [ID.SetTag] stores in a resource limit of the process. For a hidden session leader
 // without any tag, Stat returns the partial state and [ErrHidden].
 func (id ID) Stat() (Stat, error) {
 	s, err := ReadStat(id.PID)

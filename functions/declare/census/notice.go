@@ -12,17 +12,18 @@ import (
 )
 
 // A notice is a finding about a hive (a managed host) that is neither out of sync nor silent
-// (without a recent report), but that an operator should still see: the hive runs agents that are
-// not declared, an agent has a warning, or the hive reports without having a declaration.
+// (without a recent report), but that an operator should still see: the hive runs agents
+// (workloads) that are not in its declaration (desired state), an agent has a warning, or the hive
+// reports without having a declaration (h.revision is 0).
 
 // notice returns the kind of notice for a hive that is in sync or has no declaration, or "" if
-// there is none. An undeclared hive is not expected to report, so it has a notice only while it
-// does. now is in Unix ns.
+// there is none. An undeclared hive is not expected to report, so it has a notice only while its
+// reports are recent. now is in Unix ns.
 func (h *hive) notice(now int64) string {
 	if h.syncInput(now).Check() == insync.Silent {
 		return ""
 	}
-	switch h.compareAgents(); {
+	switch h.compareAgents(); { // sets h.report.hasUndeclared and hasWarning
 	case h.report.hasUndeclared:
 		return wire.NoticeRunningUndeclared
 	case h.revision == 0:
@@ -36,9 +37,11 @@ func (h *hive) notice(now int64) string {
 // noticeOrder lists the kinds of notice, the most urgent first.
 var noticeOrder = []string{wire.NoticeRunningUndeclared, wire.NoticeWarning, wire.NoticeUndeclared}
 
-// noticeRank returns the sort key and page cursor of a notice. Notices sort after all silent hives,
-// by urgency and then by hive name. The key has the form of a silent hive's rank with a timestamp
-// in the far future, so that an older replica, which has no notices, still accepts the cursor.
+// noticeRank returns the sort key and page cursor of a notice in the list of hives that need
+// attention. A Rank is a status, the time since which the hive has had it, and the hive's name.
+// Notices sort after all silent hives, by urgency and then by hive name. The key has the form of a
+// silent hive's rank with a timestamp in the far future, so that a server replica of an older
+// release, which has no notices, still accepts the cursor.
 func noticeRank(kind, hive string) Rank {
 	return Rank{wire.HiveSilent, firstNotice + int64(slices.Index(noticeOrder, kind)), hive}
 }
@@ -49,6 +52,8 @@ const firstNotice = math.MaxInt64 - 100
 func (a Rank) isNotice() bool { return a.status == wire.HiveSilent && a.since >= firstNotice }
 
 // undeclaredAgents yields the reported agents that are not declared and may have a running process.
+// Both agent lists are sorted by name and packed into strings, which Next and Seek consume from the
+// front.
 func (h *hive) undeclaredAgents(yield func(packed.Reported) bool) {
 	for desired, reported := h.desired.agents, h.report.agents; reported != ""; {
 		a := reported.Next()
@@ -60,7 +65,7 @@ func (h *hive) undeclaredAgents(yield func(packed.Reported) bool) {
 
 // warnedAgents yields the declared agents that are reported with a warning.
 func (h *hive) warnedAgents(yield func(packed.Reported) bool) {
-	for _, got := range h.agentPairs {
+	for _, got := range h.agentPairs { // each declared agent, with its entry in the report
 		if got.Warning != "" && !yield(got) {
 			return
 		}

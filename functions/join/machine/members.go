@@ -10,14 +10,17 @@ import (
 	"muster/wire"
 )
 
-// This file changes the member sleds (servers) of a rack that has joined. Each member holds a share
-// of the rack's secret, and a threshold number of shares recovers it. A change distributes shares
-// of a new secret in a new epoch. The new secret encrypts the previous one, so a threshold of the
-// old members must take part. Removed sleds are then ordered to erase their state of the rack.
+// This file changes the member sleds (servers) of a rack that has joined the cluster. Each member
+// holds a share of the rack's secret, and a threshold number of shares recovers it. A change
+// distributes shares of a new secret in a new epoch: sleds first store (prepare) their shares, and
+// then commit the epoch. The new secret encrypts the previous one, so a threshold of the old
+// members must take part. Removed sleds are then ordered to erase their state of the rack.
 //
-// In a Record, Known lists the sleds that took part in any epoch, Expunged the removed sleds that
-// must still erase their state, and Left the sleds that were removed earlier. Change.Bound is set
-// once a change has committed an epoch.
+// A Record is a rack's stored state. Known lists the sleds that took part in any epoch, Expunged
+// the removed sleds that must still erase their state, and Left the sleds that were removed
+// earlier. Change.Bound is set once a change has committed an epoch. An Ask is a request to a sled,
+// and an Answer is its reply or failure. A parameter named base is the earlier snapshot of the
+// record for which the requests were sent.
 
 // Members returns the sleds that have been assigned an ID and a subnet in the rack. During a change
 // they differ from r.Peers, the desired members.
@@ -40,12 +43,13 @@ func (r *Record) Holders() []wire.Baseboard {
 func (r *Record) Concerned() []wire.Baseboard { return union(r.Peers, r.Holders()) }
 
 // SetMembers starts or redirects a membership change toward peers, which must be sorted, and
-// reports whether r changed. answers holds the identity replies of base.Concerned(). SetMembers
-// returns ErrMoved if it needs those replies and they are missing or outdated.
+// reports whether r changed. answers holds the identity replies of base.Concerned(). If SetMembers
+// needs those replies and they are missing or outdated, it returns ErrMoved, and the caller should
+// reread the record and retry.
 func (r *Record) SetMembers(base *Record, peers []wire.Baseboard, answers []Answer, now time.Time) (bool, error) {
 	return r.applyRequest(now, func(r *Record) (bool, error) {
 		switch {
-		case r.trial() != nil:
+		case r.trial() != nil: // a new network config, with version InForce, awaits confirmation
 			return false, wire.Errorf(wire.ChangeInProgress, "network config %d is on trial; confirm it, or wait until the sleds have rolled back", r.InForce())
 		case slices.Equal(peers, r.Peers):
 			return false, nil
@@ -66,7 +70,7 @@ func (r *Record) SetMembers(base *Record, peers []wire.Baseboard, answers []Answ
 			r.Left = union(r.Left, subtract(r.Known, union(r.Peers, r.Expunged)))
 		}
 		r.setPeers(peers)
-		r.restartQuorum()
+		r.restartQuorum() // discard the progress of the current epoch
 		r.beginChange(c, Starting)
 		return true, nil
 	})
@@ -90,7 +94,8 @@ func (r *Record) checkMembers(peers []wire.Baseboard, s holderStatus) error {
 	return r.checkNewMembers(peers, s)
 }
 
-// epochToPreserve returns the epoch whose secret a new epoch would have to preserve.
+// epochToPreserve returns the epoch whose secret a new epoch would have to preserve: the one that
+// is being committed, or else the last committed one.
 func (r *Record) epochToPreserve() uint64 {
 	if r.State == Committing || r.LastCommitted == nil {
 		return r.Epoch
@@ -162,6 +167,7 @@ func (r *Record) checkRemovalOnly(peers []wire.Baseboard, s holderStatus) error 
 func (r *Record) markEpochCommitted() {
 	r.LastCommitted = new(r.Epoch)
 	if c := r.Change; c != nil {
+		// Started lists the sleds that acked a start request since the commit
 		c.Bound, c.Holders, c.Started = true, r.Peers, nil
 	}
 }
@@ -187,14 +193,15 @@ func (r *Record) admitPeers(ids []string) {
 		}
 		sleds = append(sleds, Sled{Baseboard: b, ID: ids[i], Subnet: wire.Subnet{Net: subnet}})
 	}
+	// schedule the removal of rack labels from the departed sleds' hosts
 	r.markHivesGone(func(h Hive) bool { return !slices.Contains(r.Peers, h.Sled) })
 	if r.Sleds = sleds; r.Change != nil {
 		r.Subnets, r.Expunged = allocated, subtract(r.Known, union(r.Peers, r.Left))
 	}
 }
 
-// agentStarted reports whether a sled needs no further start request. During a change, every member
-// must ack a start request again.
+// agentStarted reports whether a sled needs no further request to start its agent (its local
+// management software). During a change, every member must ack a start request again.
 func (r *Record) agentStarted(s Sled) bool {
 	return s.Started && (r.Change == nil || slices.Contains(r.Change.Started, s.Baseboard))
 }
@@ -212,7 +219,8 @@ func (r *Record) Dismiss(sleds []wire.Baseboard) []Ask {
 
 // Stray reports whether a sled that announces itself as part of this rack is not a member and
 // should be sent a Dismiss request. Sleds that a membership change is still removing are exempt
-// until the new epoch is committed.
+// until the new epoch is committed. Stray is false while the rack is Unchangeable: absent, still
+// joining, failed or being reset.
 func (r *Record) Stray(b wire.Baseboard) bool {
 	if r.Unchangeable() != nil || slices.Contains(r.Peers, b) {
 		return false
@@ -228,6 +236,7 @@ func (a Answer) confirmsErased() bool {
 // Dismissed applies the replies to base.Dismiss: sleds that erased their state move from r.Expunged
 // to r.Left. The replies are ignored if another change or a reset has begun since base.
 func (r *Record) Dismissed(base *Record, answers []Answer) (changed bool) {
+	// Turn increases whenever a change begins or is replaced
 	if r.RackID != base.RackID || r.Turn != base.Turn || r.Resetting {
 		return false
 	}
@@ -241,8 +250,8 @@ func (r *Record) Dismissed(base *Record, answers []Answer) (changed bool) {
 }
 
 // applyDismissReplies applies the replies to Dismiss requests, and returns the other replies in
-// rest. mayChoose is false if any peer still had to erase its state in this round, in which case it
-// is too early to choose a sled to coordinate the new epoch.
+// rest. mayChoose is false if any peer still had to erase its state before these replies, in which
+// case it is too early to choose the coordinator, the sled that distributes the new epoch's shares.
 func (r *Record) applyDismissReplies(answers []Answer) (rest []Answer, problems []sledProblem, mayChoose bool) {
 	mayChoose = len(r.rejoiningPeers()) == 0
 	r.Dismissed(r, answers)

@@ -16,9 +16,10 @@ import (
 	"golang.org/x/crypto/chacha20poly1305"
 )
 
-// Each time the sleds (machines) that share a rack's secret change, a new epoch starts with a new
-// secret. This file encrypts the secrets of earlier epochs under the new one, so that they remain
-// recoverable.
+// Each sled (machine) of a rack holds one share of the rack's secret. Each time the set of sleds
+// changes, a new epoch starts with a new secret; it is committed once the sleds have adopted it. A
+// [Configuration] is the public description of one epoch. This file encrypts the secrets of earlier
+// epochs under the new secret, so that they remain recoverable.
 
 // Secrets maps the epochs of one rack to their rack secrets.
 type Secrets map[uint64]RackSecret
@@ -139,8 +140,8 @@ func DecryptPrior(rackID string, epoch uint64, secret RackSecret, e *EncryptedRa
 }
 
 // Secrets takes the secret of c's epoch and returns it together with the decrypted secrets of all
-// earlier committed epochs. Once c is committed, the result is the Prior field of the next epoch's
-// [Plan]. The errors are those of [DecryptPrior].
+// earlier committed epochs. Once c is committed, the result is the Prior field of the [Plan] from
+// which the next epoch is generated. The errors are those of [DecryptPrior].
 func (c Configuration) Secrets(secret RackSecret) (Secrets, error) {
 	all, err := DecryptPrior(c.RackID, c.Epoch, secret, c.EncryptedRackSecrets)
 	if err != nil {

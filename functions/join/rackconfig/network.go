@@ -14,9 +14,9 @@ const (
 	maxVLAN     = 4094
 )
 
-// checkNetwork adds the problems of a rack's network config to l: malformed values, and values that
-// contradict each other. Here and in the methods below, path and field are the JSON paths under
-// which problems are reported.
+// checkNetwork adds the problems of the network config of a rack (a group of servers behind two
+// switches) to l: malformed values, and values that contradict each other. Here and in the methods
+// below, path and field are the JSON paths under which problems are reported.
 func checkNetwork(l *problems, path string, c *wire.RackNetworkConfig) {
 	n := networkValidator{
 		problems: l, addresses: duplicates[netip.Addr]{}, ports: duplicates[portOfSwitch]{}, bgp: newRouterSet(path+".bgp", c.BGP),
@@ -35,12 +35,12 @@ func checkNetwork(l *problems, path string, c *wire.RackNetworkConfig) {
 // networkValidator holds the state for checks that span several parts of a config.
 type networkValidator struct {
 	*problems
-	rack            netip.Prefix // zero if rack_subnet is invalid
-	rackField       string       // path of rack_subnet
-	overlapReported bool         // an overlap with an uplink address was already reported on rackField
-	addresses       duplicates[netip.Addr]
-	ports           duplicates[portOfSwitch]
-	bgp             routerSet
+	rack            netip.Prefix             // the rack's internal IPv6 subnet; zero if rack_subnet is invalid
+	rackField       string                   // path of rack_subnet
+	overlapReported bool                     // an overlap with an uplink address was already reported on rackField
+	addresses       duplicates[netip.Addr]   // IP addresses seen so far; check adds a problem for a repeated one
+	ports           duplicates[portOfSwitch] // switch ports seen so far
+	bgp             routerSet                // AS numbers of the rack's BGP routers
 }
 
 type portOfSwitch struct{ switchSlot, port string }
@@ -104,8 +104,8 @@ func (n *networkValidator) checkPortName(field, s string) bool {
 	return ok
 }
 
-// checkSubnets validates the rack's subnet and the infrastructure address range, which must not
-// overlap.
+// checkSubnets validates the rack's subnet and the range infra_ip_first to infra_ip_last. The
+// subnet and the range must not overlap.
 func (n *networkValidator) checkSubnets(path string, c *wire.RackNetworkConfig) {
 	n.rackField = path + ".rack_subnet"
 	var err error
@@ -137,6 +137,7 @@ func (n *networkValidator) checkPort(path string, p *wire.Port) {
 		n.ports.check(n.problems, portOfSwitch{p.Switch, p.Port}, path+".port", "is the same port of the same switch as")
 	}
 	n.checkLink(path, p)
+	// collects what the port's routes and BGP peers must agree with
 	up := uplink{path: path, hasUnknownNets: p.Addresses == nil}
 	if nameValid {
 		up.port = p.Port
@@ -238,8 +239,8 @@ type routeKey struct {
 	vlan        int64 // 0 for none
 }
 
-// checkRoute validates a route of the port up. It returns false if the route's addresses are
-// invalid.
+// checkRoute validates a route of the switch port that up describes. It returns false if the
+// route's addresses are invalid.
 func (n *networkValidator) checkRoute(path string, r *wire.Route, up *uplink) (routeKey, bool) {
 	checkRange(n.problems, path+".rib_priority", r.RIBPriority, 0, math.MaxUint8)
 	n.checkVLAN(path, r.VLANID)

@@ -7,11 +7,12 @@ import (
 	"muster/wire"
 )
 
-// This file decides when backend leases expire. A lease must not expire because of an outage that
-// prevented its renewal. One of the replicas therefore periodically writes a probe, a value at
-// least as large as a renewal, to one key in the lease bucket. A stored probe shows that renewals
-// could be stored at that time. The probes define the renewal window ([Open]), the latest period
-// without an outage.
+// This file decides when leases expire. A lease is a key in a KV bucket that registers one backend
+// of a service, and that the backend must keep renewing. A lease must not expire because of an
+// outage that prevented its renewal. One of the replicas (the processes that serve service
+// discovery) therefore periodically writes a probe, a value at least as large as a renewal, to one
+// key in the lease bucket. A stored probe shows that renewals could be stored at that time. The
+// probes define the renewal window ([Open]), the latest period without an outage.
 
 const (
 	// followerDelay is the minimum time by which other replicas lag behind the resolver (the
@@ -19,8 +20,8 @@ const (
 	followerDelay = 200 * time.Millisecond
 	// OpenAgain is the retry delay after a probe has failed or the leases could not be observed.
 	OpenAgain = 100 * time.Millisecond
-	// maxCheckInterval is the longest time between two checks. It is shorter than any lease, so a
-	// new lease is checked before it expires.
+	// maxCheckInterval is the longest time between two calls of [Keeper.Look]. It is shorter than
+	// any lease's TTL, so a new lease is checked before it expires.
 	maxCheckInterval = minTTL / 2
 )
 
@@ -45,7 +46,7 @@ func NewKeeper(started time.Time, rand float64) Keeper {
 
 // Told is the latest probe that a replica has observed. A nil *Told means that there is none.
 type Told struct {
-	Open
+	Open                 // the window that the probe reports
 	Revision   uint64    // revision of the probe key
 	serverTime time.Time // server's timestamp; zero for our own probe until the watch delivers it
 }
@@ -114,7 +115,7 @@ func (k Keeper) Look(in Leases) (Keeper, Chores) {
 	window, next, anyLive, needsProbe, maxUnknownBytes := in.Told.window(), in.Now.Add(maxCheckInterval), false, false, 0
 	var expired []Item[*Lease]
 	for l := range in.All {
-		if l.Gone || l.Err != nil || !l.Value.isLive() {
+		if l.Gone || l.Err != nil || !l.Value.isLive() { // deleted, corrupt or no longer live
 			continue
 		}
 		anyLive, maxUnknownBytes = true, max(maxUnknownBytes, len(l.Value.Rest)) // Rest holds the unknown JSON fields.
@@ -131,8 +132,8 @@ func (k Keeper) Look(in Leases) (Keeper, Chores) {
 		k.localWindow = idleWindow(in.Now)
 		return k, Chores{Next: in.Now.Add(maxCheckInterval)}
 	}
-	// A renewal stores the lease's unknown JSON fields twice: in the lease and in the request's
-	// idempotency record.
+	// Besides the lease, a renewal stores an idempotency record for detecting retries. Both contain
+	// the lease's unknown JSON fields, so those count twice.
 	if k.probeSize = minProbeSize + 2*maxUnknownBytes; k.tooLargeSize > 0 {
 		k.probeSize = min(k.probeSize, k.tooLargeSize/2)
 	}

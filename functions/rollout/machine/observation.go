@@ -14,8 +14,9 @@ import (
 )
 
 // This file compares the declaration (desired state) of a hive (a managed host) with its last
-// report (observed state). Only the agents (workloads) that a rollout's plan changes are
-// considered.
+// report (observed state), for a rollout: a gradual change to many hives. Only the agents
+// (workloads) that the rollout's plan changes are considered. Agent lists are sorted by name, and
+// Seek advances through a list to the named agent.
 
 // Condition is the sync status of a hive with respect to the rollout's agents.
 type Condition uint8
@@ -32,14 +33,14 @@ type Sight struct {
 	Revision uint64 // revision of the declaration; 0 if the hive is not declared
 	Has      bool   // the declaration already contains the rollout's change
 	Barred   Reason // why the declaration cannot accept the change; "" if it can
-	Idle     bool   // an agent is not up and the plan keeps its state, so health does not test the change
+	Idle     bool   // an agent is not up and the plan does not start it, so a healthy report says nothing about the change
 
 	Condition Condition
 	WasOff    bool   // the hive is silent, and was out of sync in its last report
 	For       Millis // how long the hive has been in this condition; [Untold] if unknown
 	Follows   uint64 // revision of the declaration that the report refers to
 	Age       Millis // age of the report
-	CheckAge  Millis // age of the agents' oldest passed health check when the report was created
+	CheckAge  Millis // time from the least recent of the agents' last passed health checks to the report
 
 	Agent    string     // the first agent that is out of sync; "" for none
 	Reported wire.State // that agent's reported state, if it is not the declared one
@@ -95,7 +96,7 @@ func (l Lens) fingerprint(d Declared) uint64 {
 	h := fnv.New64a()
 	for _, want := range l {
 		if current, _ := d.agents.Seek(want.name); want.patch {
-			h.Write([]byte(cmp.Or(current.CanonicalHash, current.ConfigHash) + ","))
+			h.Write([]byte(cmp.Or(current.CanonicalHash, current.ConfigHash) + ",")) // CanonicalHash is "" if the two are equal
 		}
 	}
 	return h.Sum64()
@@ -145,8 +146,8 @@ func (l Lens) See(d *Stored[Declared], r *Stored[Reported], now time.Time) Sight
 // declared yet is ignored.
 func (l Lens) compare(s *Sight, d *Stored[Declared], r *Reported, now time.Time) {
 	inSyncFor, outOfSyncFor := forever, Untold
-	// The report's age is left out here. The caller applies it, because it also needs the condition
-	// that a stale report showed.
+	// The report's age is left out here. See applies it afterwards, because See also needs the
+	// condition that a stale report showed.
 	hive := insync.Hive{Revision: d.Revision, HasReport: true, Follows: r.appliedRevision, Problem: r.problem}
 	declaredAgents, reportedAgents := d.Value.agents, r.agents
 	for _, want := range l {
@@ -157,9 +158,9 @@ func (l Lens) compare(s *Sight, d *Stored[Declared], r *Reported, now time.Time)
 		got, listed := reportedAgents.Seek(want.name)
 		stateAge := Untold
 		if listed && Millis(got.StateAge) != Untold {
-			stateAge = Millis(got.StateAge) + s.Age
+			stateAge = Millis(got.StateAge) + s.Age // how long the agent has been in its reported state, as of now
 		}
-		cause := hive.Agent(current.Declared, got.Reported)
+		cause := hive.Agent(current.Declared, got.Reported) // why the agent is out of sync, or OK
 		if cause == insync.OK {
 			inSyncFor, s.CheckAge = min(inSyncFor, stateAge), max(s.CheckAge, Millis(got.CheckAge))
 			continue
@@ -168,6 +169,7 @@ func (l Lens) compare(s *Sight, d *Stored[Declared], r *Reported, now time.Time)
 			continue
 		}
 		s.Agent, s.Error = want.name, got.Error
+		// hive.State is the reported state, or unknown if that describes an earlier agent of this name.
 		if state := hive.State(current.Declared, got.Reported); state != current.State {
 			s.Reported = state
 		}

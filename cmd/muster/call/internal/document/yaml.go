@@ -21,8 +21,8 @@ import (
 var version12 = regexp.MustCompile(`(?m)^%YAML 1\.2\b`)
 
 // YAML converts each non-empty YAML document in text to JSON. into is the Go type that will decode
-// the JSON, or nil if that is unknown. On an error, YAML also returns the documents before the
-// faulty one.
+// the JSON, or nil if that is unknown; it determines whether an unquoted scalar such as 8080
+// becomes a string. On an error, YAML also returns the documents before the faulty one.
 func YAML(text []byte, into reflect.Type) (docs []*Document, err error) {
 	if text, err = payload.UTF8(text); err != nil {
 		return nil, err
@@ -56,8 +56,9 @@ func errorAt(n *yaml.Node, format string, args ...any) error {
 	return fmt.Errorf("line %d: %s", n.Line, fmt.Sprintf(format, args...))
 }
 
-// visit must be called for each node before it is converted. It enforces the limits on size and
-// depth, rejects custom tags, and returns n or, if n is an alias, the node that n refers to.
+// visit must be called for each node before it is converted. It enforces the limits on size, depth
+// and nodes visited (d.steps, which aliases could inflate), rejects custom tags, and returns n or,
+// if n is an alias, the node that n refers to.
 func (d *Document) visit(n *yaml.Node, depth int) (*yaml.Node, error) {
 	if d.steps++; d.steps > 2*payload.Max || len(d.JSON) > payload.Max || depth > maxDepth {
 		return nil, errorAt(n, "the document is larger than %d bytes or deeper than %d levels", payload.Max, maxDepth)
@@ -71,8 +72,8 @@ func (d *Document) visit(n *yaml.Node, depth int) (*yaml.Node, error) {
 	return n, nil
 }
 
-// write appends n to d.JSON and records the lines of its fields. t is the Go type that will decode
-// n, or nil. path is the dotted path of n.
+// write appends n to d.JSON, and records the source line of each field in d.lines for later error
+// messages. t is the Go type that will decode n, or nil. path is the dotted path of n.
 func (d *Document) write(n *yaml.Node, t reflect.Type, path string, depth int) error {
 	n, err := d.visit(n, depth)
 	if err != nil {
@@ -87,7 +88,7 @@ func (d *Document) write(n *yaml.Node, t reflect.Type, path string, depth int) e
 		if content, err = d.mappingPairs(n, depth); err != nil {
 			return err
 		}
-		if isConfig(t) {
+		if isConfig(t) { // a workload's free-form config has no Go struct, so infer a type from its keys
 			t = configType(t, content)
 		} else if depth == 0 && kindOf(t) == reflect.Struct {
 			content = withoutExtensions(content)
@@ -174,7 +175,8 @@ func withoutExtensions(pairs []*yaml.Node) (kept []*yaml.Node) {
 	return kept
 }
 
-// writeString appends scalar n to d.JSON as a JSON string.
+// writeString appends scalar n to d.JSON as a JSON string. checkPlain rejects an unquoted scalar
+// with a misplaced invisible character, such as a no-break space.
 func (d *Document) writeString(n *yaml.Node) (err error) {
 	if err := checkPlain(n); err != nil {
 		return err
