@@ -34,15 +34,16 @@ func Register(ctx context.Context, nc *nats.Conn, service, backend, address stri
 		return err
 	}
 	renewer := lease.Register(nc, backend, lease.Options{Log: slog.Default().With("backend", backend)})
-	renewer.Set(lease.Backend{Service: service, Address: address}, ctx.Err() == nil)
+	serving := ctx.Err() == nil // if ctx has already ended, nothing is registered
+	renewer.Set(lease.Backend{Service: service, Address: address}, serving)
 	select {
 	case <-ctx.Done():
-		return renewer.End()
+		return renewer.End() // deregisters the backend and stops renewing
 	case err := <-renewer.Rejected():
 		_ = renewer.End() // The rejection is the more useful error.
 		return err
 	case <-closed:
-		renewer.Leave()
+		renewer.Leave() // stops renewing without deregistering; the registration will expire
 		return nats.ErrConnectionClosed
 	}
 }

@@ -16,9 +16,9 @@ import (
 	"muster/wire"
 )
 
-// Checks runs the readiness checks behind /readyz for the functions (stateless services) in fns.
-// The process is ready if every check is OK. A resource that several functions share is listed
-// once.
+// Checks runs the readiness checks behind /readyz for the functions (stateless services) in fns,
+// which this process serves on its NATS connection b. The process is ready if every check is OK. A
+// resource that several functions share is listed once.
 func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 	checks := []Check{{Name: "nats", OK: b.link.NC.IsConnected()}}
 	if !checks[0].OK {
@@ -39,7 +39,7 @@ func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 	}
 	for _, fn := range fns {
 		// A function or bucket marked Added is optional: a NATS user created for an older release
-		// may lack permission for it. That must not make the process unready.
+		// may lack permission for it (Barred). That must not make the process unready.
 		optionalAndDenied := func(use Use) bool { return (fn.Added || use.Added) && b.Bucket(use.Bucket).Barred() }
 		for _, use := range fn.Buckets {
 			c := b.Bucket(use.Bucket).Check()
@@ -53,20 +53,20 @@ func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 			add(b.Stream(spec).Check())
 		}
 		for _, use := range fn.Buckets {
-			// Writes to some buckets become events. Check that the events stream sources those
-			// buckets.
+			// Writes to an Eventful bucket become events in the stream Events. Check that the
+			// stream sources the bucket.
 			if use.Eventful() {
 				add(b.Stream(Events).Followed(use.Bucket))
 			}
 		}
-		if fn.Triggerable() {
+		if fn.Triggerable() { // fn also consumes requests that are queued in a stream
 			add(b.checkTriggers(fn.Name))
-			checks = append(checks, b.checkOlder(fn.Name)...)
+			checks = append(checks, b.checkOlder(fn.Name)...) // informational: lists processes of older releases
 		}
 		if fn.Ready != nil {
 			checks = append(checks, fn.Ready()...)
 		}
-		if fn.ChecksCapture() {
+		if fn.ChecksCapture() { // false for per-machine functions, which may not list streams
 			checks = append(checks, b.checkCapture(ctx, fn))
 		}
 	}

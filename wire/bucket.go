@@ -22,16 +22,17 @@ const (
 )
 
 // KeyResolver is the leader election key in [BucketResolved]. The Muster process that holds it
-// resolves all services.
+// resolves all services to their backends (network addresses).
 const KeyResolver = "_resolver"
 
 // ConfirmedKey returns the key in [BucketResolved] that records when DNS last confirmed the stored
 // backends of a service.
 func ConfirmedKey(service string) string { return "_confirmed_" + service }
 
-// KeyOpen is the key in [BucketBackends] that records since when leases have been renewable without
-// interruption. Muster uses it to avoid expiring leases because of its own outage. The key has two
-// tokens, like the key of a lease, so that watchers of the leases receive it too.
+// KeyOpen is the key in [BucketBackends] that records since when leases (registrations that
+// backends must renew) have been renewable without interruption. Muster uses it to avoid expiring
+// leases because of its own outage. The key has two tokens, like the key of a lease, so that
+// watchers of the leases receive it too.
 const KeyOpen = "_open.since"
 
 // DurableJoin is the durable consumer on [BucketRacks] that distributes racks with unfinished work
@@ -49,8 +50,9 @@ const (
 )
 
 // MemoKey returns the key of an idempotency record: _req.<op>[.<id>…].<request id>. The record
-// stores the outcome of a request that had a [HeaderRequestID], so that a retry gets the same reply.
-// op and ids are the operation and the names from the request's subject.
+// stores the outcome of a request that had a [HeaderRequestID], so that a retry gets the same
+// reply. op is the operation, and ids are the names that follow it in the request's subject, such
+// as a hive's name.
 func MemoKey(op string, ids []string, requestID string) string {
 	return idempotencyPrefix + strings.Join(append(append([]string{op}, ids...), requestID), ".")
 }

@@ -85,9 +85,11 @@ const (
 
 // Answer is the reply to resolve.lookup: a service's backends, and how current the list is.
 type Answer struct {
-	Service    string    `json:"service"`
-	Status     string    `json:"status"`   // [StatusFresh] or [StatusStale]
-	Complete   bool      `json:"complete"` // false if unresolvable backends have their previous address
+	Service string `json:"service"`
+	Status  string `json:"status"` // [StatusFresh] or [StatusStale]
+	// Complete is false if some backends could not be resolved. They keep their previous address, if
+	// they had one.
+	Complete   bool      `json:"complete"`
 	Backends   []Backend `json:"backends"`
 	Source     string    `json:"source"`      // see [Source.Kind]
 	Revision   uint64    `json:"revision"`    // of the service's key in [BucketServices]; 0 if absent
@@ -125,8 +127,8 @@ const (
 )
 
 // Announce is the request body of resolve.announce. A hive (managed host) sends it to create, renew
-// or end the lease of one of its agents (workloads). It needs no lease token, and never takes a
-// name over.
+// or end the lease of one of its agents (workloads). It needs no lease token, and never replaces
+// another process's registration under the same backend name.
 type Announce struct {
 	Address string   `json:"address,omitempty"` // "host:port"
 	TTL     LeaseTTL `json:"ttl,omitempty"`     // default "30s"

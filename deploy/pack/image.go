@@ -16,7 +16,7 @@ const (
 
 // image builds a multi-architecture container image in the OCI image layout.
 type image struct {
-	release
+	release            // the commit being packaged; provides version, time and tar
 	layout    files    // the layout's files, by path
 	manifests []object // descriptor of each architecture's manifest
 }
@@ -24,8 +24,9 @@ type image struct {
 // object is a JSON object.
 type object = map[string]any
 
-// add adds the image for one architecture. Its single layer holds the muster binary, the licences,
-// and empty home and temporary directories.
+// add adds the image for one architecture. contents holds that architecture's built files, by path.
+// The image's single layer holds the muster binary, the licences, and empty home and temporary
+// directories.
 func (i *image) add(contents files, arch string) {
 	layer := i.tar(files{"usr/" + binaryPath: contents[binaryPath], "usr/" + copyrightPath: contents[copyrightPath], imageHome: nil, imageTemp: nil}.withDirs())
 	config := object{

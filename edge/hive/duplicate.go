@@ -7,9 +7,10 @@ import (
 	"muster/wire"
 )
 
-// duplicateDetector detects a second process that runs under this hive's name. Each hive regularly
-// writes a status report to a key named after it, so the detector watches that key for reports by
-// other processes. Reports stored before this process's first one come from its predecessor.
+// duplicateDetector detects a second process that runs under the name of this hive (the daemon that
+// manages one host). Each hive regularly writes a status report to a NATS KV key with the hive's
+// name, so the detector watches that key for reports by other processes. Reports stored before this
+// process's first one come from its predecessor, the process that ran before a restart.
 type duplicateDetector struct {
 	self        string    // this process's identifier in reports
 	startedAt   time.Time // when this process started, by the local clock
@@ -22,9 +23,9 @@ type duplicateDetector struct {
 
 // reportOrigin holds the fields of a report that the detector needs.
 type reportOrigin struct {
-	Process    string    `json:"process"`
-	ReportedAt time.Time `json:"reported_at"`
-	Problem    string    `json:"problem"`
+	Process    string    `json:"process"`     // the writer's identifier
+	ReportedAt time.Time `json:"reported_at"` // by the writer's clock
+	Problem    string    `json:"problem"`     // "" if the writer has noticed no problem
 }
 
 // observe processes a report that the server stored at storedAt. reportNow is true if this hive
@@ -35,7 +36,7 @@ func (d *duplicateDetector) observe(r reportOrigin, storedAt, now time.Time) (re
 	case r.Process == d.self:
 		d.firstStored = earliest(d.firstStored, storedAt)
 	case d.firstStored.IsZero() || !storedAt.After(d.firstStored):
-	case !d.excusedLate && r.ReportedAt.Before(d.startedAt):
+	case !d.excusedLate && r.ReportedAt.Before(d.startedAt): // created before this process started, but stored late
 		d.excusedLate = true
 	default:
 		reportNow = d.lastSeen.IsZero() || r.Problem == ""
@@ -44,8 +45,8 @@ func (d *duplicateDetector) observe(r reportOrigin, storedAt, now time.Time) (re
 	return reportNow
 }
 
-// expire forgets a duplicate that has not reported for wire.ReportStale, and reports whether it
-// did.
+// expire forgets a duplicate that has not reported for wire.ReportStale (30 s). It returns true if
+// it forgot one.
 func (d *duplicateDetector) expire(now time.Time) bool {
 	if d.lastSeen.IsZero() || now.Sub(d.lastSeen) < wire.ReportStale {
 		return false

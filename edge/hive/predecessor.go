@@ -6,24 +6,25 @@ import (
 	"muster/wire"
 )
 
-// lineage tracks whether an agent's data on this host belongs to the currently declared agent or to
-// a predecessor: an earlier agent of the same name that was destroyed in the declaration (the
-// hive's desired state, a record with numbered revisions).
+// lineage, which is embedded in agent, tracks whether the data of an agent (a managed workload) on
+// this host belongs to the currently declared agent or to a predecessor. A predecessor is an
+// earlier agent of the same name that was destroyed in the declaration: the desired state of this
+// hive (the host's daemon), a NATS KV record with numbered revisions.
 //
 // An agent that is created over a destroyed one has a "replaces" field, which holds the last
 // revision before its creation. Data from that revision or an earlier one belongs to the
 // predecessor. The hive destroys such data before it starts the new agent, even if it never saw the
 // revision that declared the predecessor destroyed.
 //
-// The data outlives the hive process, so the next process reads its revision from the last report
-// (the status that the hive stores in NATS). The new agent therefore starts only after a stored
-// report shows that the predecessor is gone. Otherwise a crash could make the next process destroy
-// the new agent's data.
+// The data outlives the hive process, so the next process reads the data's revision from the last
+// report (the status that the hive stores in NATS). The new agent therefore starts only after a
+// stored report shows that the predecessor is gone. Otherwise a crash could make the next process
+// destroy the new agent's data.
 //
-// Data is destroyed only if all evidence agrees. The report, the hive's store on disk and the
-// runner's state file may each be outdated, so the highest revision among them counts. "replaces"
-// is also checked against the declaration's history, because a record copied from another bucket
-// carries that bucket's revision numbers.
+// Data is destroyed only if all evidence agrees. The report, the hive's cache on disk and the
+// process supervisor's state file may each be outdated, so the highest revision among them counts.
+// "replaces" is also checked against the declaration's history, because a record copied from
+// another bucket carries that bucket's revision numbers.
 type lineage struct {
 	replaces         uint64 // the declared "replaces" value; 0 for none
 	dataRevision     uint64 // latest revision that the data is, or may be, valid for; 0 if there is no data
@@ -42,12 +43,13 @@ func (a *agent) replacedBy(replaces, revision uint64) bool {
 	return a.dataRevision != 0 && a.dataRevision <= replaces && replaces < revision && replaces != a.settled
 }
 
-// applyReplaces applies an agent's "replaces" value from the current declaration.
+// applyReplaces applies an agent's "replaces" value from the current declaration, whose revision is
+// p.revision. p is the hive's state machine.
 func (p *plan) applyReplaces(a *agent, replaces uint64) {
 	replaced := a.replacedBy(replaces, p.revision) && (replaces != a.replaces || a.unverified)
 	a.replaces, a.unverified = replaces, false
 	switch {
-	case a.state == wire.Destroyed || a.destroyFirst:
+	case a.state == wire.Destroyed || a.destroyFirst: // a.state is the actual state
 		a.settled = 0
 	case replaced && p.verifiesHistory:
 		a.unverified = true
@@ -70,14 +72,14 @@ func (p *plan) settle(a *agent, replaced bool) {
 // config to fall back on.
 func (p *plan) dataDestroyed(a *agent) {
 	a.dataRevision, a.settled, a.destroyFirst, a.unverified, p.saveSoon = 0, 0, false, false, true
-	p.accept(a, "")
-	p.admit(a)
+	p.accept(a, "") // forget the last accepted config
+	p.admit(a)      // accept or reject the declared config afresh
 }
 
 // nextUnverified returns a "replaces" value that is waiting for [plan.verify], or 0.
 func (p *plan) nextUnverified() uint64 {
 	for _, a := range p.sorted {
-		if a.unverified && a.desiredState != "" {
+		if a.unverified && a.desiredState != "" { // desiredState is "" for an undeclared agent
 			return a.replaces
 		}
 	}
@@ -97,14 +99,15 @@ func (p *plan) verify(replaces uint64, past pastRevision) (copied []string) {
 			copied = append(copied, a.name)
 		}
 		p.admit(a)
-		p.resetForNewGoal(a)
+		p.resetForNewGoal(a) // clears the agent's errors and backoff if its goal has changed
 	}
 	return copied
 }
 
 // goal returns the state to apply to the agent next, or "" to leave it alone. It is the desired
 // state, except that a predecessor is destroyed first. An agent is also left alone until "replaces"
-// is verified, and if its process has an unknown config and the declared config is rejected.
+// is verified, and if its process was adopted with an unknown config (unidentified) while the
+// declared config cannot be run (rejected).
 func (a *agent) goal() wire.State {
 	switch {
 	case a.unverified, a.unidentified && a.rejected != "" && !a.destroyFirst:
@@ -117,11 +120,14 @@ func (a *agent) goal() wire.State {
 
 // awaitsReport reports whether the agent's next change must wait for a new report to be stored,
 // because a hive restarted with the old report would destroy the data that the change creates.
+// revision is that of the current declaration.
 func (a *agent) awaitsReport(revision uint64) bool {
 	return a.goal() != wire.Destroyed && a.reportedRevision != 0 && a.replaces >= a.reportedRevision && a.replaces < revision
 }
 
-// dataRevisions returns the dataRevision of each agent that has data according to a report.
+// dataRevisions returns the dataRevision of each agent that has data according to a report. That is
+// r.WantedRevision, the revision that the hive was applying, unless r.Before lists another one for
+// the agent.
 func dataRevisions(r wire.Report) map[string]uint64 {
 	revisions := map[string]uint64{}
 	for name, a := range r.Agents {
@@ -143,6 +149,8 @@ func (p *plan) loadLastReport(r wire.Report) {
 		if entry.State == wire.Destroyed {
 			p.agent(name).reportedDestroyed = true
 		}
+		// Retain the previous process's observations, unless this process has already given the
+		// agent a goal.
 		if a := p.agents[name]; a != nil && !a.hadGoal && entry.Observed != nil {
 			a.previous = &previousStatus{entry, r.WantedRevision}
 		}

@@ -19,9 +19,10 @@ import (
 // cacheFile is the name of the file in the store that holds savedState.
 const cacheFile = "declaration.json"
 
-// localStore manages the store, a hive's data directory. It locks the directory and caches the
-// hive's declaration (the desired state of its agents) there, so that the hive can start without
-// NATS. Package runner manages the other files in the directory.
+// localStore manages the store, the data directory of a hive (the daemon that manages one host). It
+// locks the directory and caches the hive's declaration, the desired state of its agents
+// (workloads), there, so that the hive can start without NATS. Package runner manages the other
+// files in the directory. A hive without a data directory has a nil localStore.
 type localStore struct {
 	savedState
 	file    string
@@ -34,14 +35,15 @@ type localStore struct {
 // savedState is the last declaration that the hive received, and the hive's own state.
 type savedState struct {
 	Hive     string    `json:"hive"`
-	Revision uint64    `json:"revision"` // 0 if there is no declaration
-	SeenAt   time.Time `json:"seen_at"`
-	Record   string    `json:"record"` // the declaration, as JSON
-	// StartedOffline holds the configs of the agents that were started from this copy, by name.
+	Revision uint64    `json:"revision"` // KV revision of the declaration; 0 if there is none
+	SeenAt   time.Time `json:"seen_at"`  // when the hive received the declaration
+	Record   string    `json:"record"`   // the declaration, as JSON
+	// StartedOffline holds the configs, by agent name, of the agents that were started from the
+	// cached declaration before the hive could get the current one from NATS.
 	StartedOffline map[string]string `json:"started_from_store,omitempty"`
 
 	Address string                `json:"address,omitzero"` // the hive's address, for a start without NATS
-	Agents  map[string]checkpoint `json:"agents"`           // nil if an older release wrote the file
+	Agents  map[string]checkpoint `json:"agents"`           // saved state of each agent; nil if an older release wrote the file
 }
 
 // envelope is the format of the file. The checksum detects corruption that leaves valid JSON.
@@ -96,9 +98,9 @@ func (s *localStore) setDeclaration(revision uint64, record []byte, now time.Tim
 	}
 }
 
-// save writes the cache file. A failure does not stop the hive. changed is true if this save failed
-// and the previous one succeeded, or the other way round.
-func (s *localStore) save() (changed bool) {
+// save writes the cache file. A failure does not stop the hive. problemChanged is true if this save
+// failed and the previous one succeeded, or the other way round.
+func (s *localStore) save() (problemChanged bool) {
 	text, err := json.Marshal(s.savedState)
 	if err == nil {
 		err = disk.Replace(s.file, fmt.Appendf(nil, "{\"sha256\":%q,\"kept\":%s}\n", checksum(text), text))
@@ -106,13 +108,13 @@ func (s *localStore) save() (changed bool) {
 	if err != nil && s.Revision == 0 { // even on a full disk, a removed declaration must not stay cached
 		_ = os.Remove(s.file)
 	}
-	if changed = (err == nil) != (s.saveErr == nil); changed && err != nil {
+	if problemChanged = (err == nil) != (s.saveErr == nil); problemChanged && err != nil {
 		s.log.Error("cannot save the declaration to the store; will retry", "cause", err)
-	} else if changed {
+	} else if problemChanged {
 		s.log.Info("the declaration was saved to the store again")
 	}
 	s.dirty, s.saveErr = false, err
-	return changed
+	return problemChanged
 }
 
 // problem describes a failed save for the hive's status report, or returns "".

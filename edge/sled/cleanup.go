@@ -17,8 +17,8 @@ import (
 //
 // Hooks are shell commands that the operator configures.
 
-// clock returns the process ID and the monotonic time since the process started. The control plane
-// expresses trial deadlines in this clock.
+// clock returns a random ID of this sled process (not its PID) and the monotonic time since the
+// process started. The control plane expresses trial deadlines in this clock.
 func (s *Sled) clock() wire.SledClock {
 	return wire.SledClock{Process: s.processID, MS: time.Since(s.startTime).Milliseconds()}
 }
@@ -34,7 +34,7 @@ func (s *Sled) watchTrial(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-s.wakeTrialTimer:
+		case <-s.wakeTrialTimer: // the state changed, so a trial may have started or ended
 		case <-expired:
 			s.rollBack(cur.network.generation, "the trial was not confirmed in time")
 		}
@@ -57,8 +57,9 @@ func (s *Sled) rollBack(generation uint64, reason string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	cur := s.state.Load()
-	next := cur.rollBack(generation, reason, s.OnNetwork == "")
-	if next == cur || s.store == nil {
+	noHook := s.OnNetwork == "" // without an on-network hook, the old config counts as applied at once
+	next := cur.rollBack(generation, reason, noHook)
+	if next == cur || s.store == nil { // that generation is not on trial, or the sled has been closed
 		return
 	}
 	s.log.Warn("rolling back to the last confirmed network config", "generation", next.network.generation, "old_generation", generation, "cause", reason)
@@ -92,8 +93,8 @@ func (s *Sled) runCleanupLoop(ctx context.Context, afterAttempt func()) {
 	}
 }
 
-// runPendingCleanup runs the on-network hook if a rollback is waiting to be applied, and otherwise
-// the on-leave hook if that is pending.
+// runPendingCleanup runs the on-network hook, which applies a network config, if a rollback is
+// waiting to be applied. Otherwise it runs the on-leave hook if that is pending.
 func (s *Sled) runPendingCleanup(ctx context.Context) error {
 	if r, ok := s.state.Load().pendingRollback(); ok {
 		return s.applyNetwork(ctx, r)
@@ -104,15 +105,17 @@ func (s *Sled) runPendingCleanup(ctx context.Context) error {
 // runOnLeave runs the on-leave hook if a reset has scheduled it, and saves its success in the
 // state.
 func (s *Sled) runOnLeave(ctx context.Context) error {
-	membership := s.state.Load().pendingLeave
+	membership := s.state.Load().pendingLeave // the sled's IDs in its former rack
 	if membership == nil {
 		return nil
 	}
 	needed := func() bool { return s.state.Load().pendingLeave == membership }
+	// The string is a deduplication key: a call joins an unfinished run with the same key.
 	return s.hooks.run(ctx, "leave "+membership.RackID+" "+membership.ID, needed, func(ctx context.Context) error {
 		if !needed() {
 			return nil
 		}
+		// The nils mean no extra environment variables and no network config.
 		if err := s.runHook(ctx, "on-leave", s.OnLeave, *membership, nil, nil); err != nil {
 			return err
 		}

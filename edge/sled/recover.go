@@ -15,10 +15,11 @@ import (
 	"muster/wire"
 )
 
-// This file recovers a rack secret by collecting Shamir shares from the other member sleds (the
-// machines of the rack). Each epoch, or version of the membership, has its own secret.
+// This file recovers a rack's secret, which is split into one Shamir share per member sled (machine
+// of the rack), by collecting shares from the other members. Each epoch, or version of the
+// membership, has its own secret. A sled is identified by its baseboard (part and serial number).
 
-// requestFunc sends a request for op to a sled and decodes the reply, like [runtime.Bus.Ask].
+// requestFunc sends a NATS request for the operation op to a sled and decodes the reply.
 type requestFunc func(ctx context.Context, to wire.Baseboard, op string, body, reply any) error
 
 // peerRequests lists the requests that a sled sends to other sleds. The sled's NATS permissions are
@@ -41,9 +42,9 @@ type recoveredSecret struct {
 }
 
 // recoverSecret recovers the secret of an epoch for which this sled holds a share. It requests the
-// other members' shares concurrently and retries with backoff, until it has a threshold of shares
-// (including its own) or ctx is done. onError, if not nil, is called when a request fails with an
-// error that differs from that member's previous one.
+// other members' shares concurrently and retries with backoff, until it has the Threshold number of
+// shares (including its own) or ctx is done. onError, if not nil, is called when a request fails
+// with an error that differs from that member's previous one.
 func (s *state) recoverSecret(ctx context.Context, epoch uint64, request requestFunc, onError func(wire.Baseboard, error)) (recoveredSecret, error) {
 	e := s.epochs[epoch]
 	if e == nil {
@@ -97,11 +98,12 @@ func (s *state) recoverSecret(ctx context.Context, epoch uint64, request request
 	return recoveredSecret{secret, slices.SortedFunc(maps.Keys(shares), wire.Baseboard.Compare)}, err
 }
 
-// fetchShare requests one member's share, decrypts it, and verifies it against the epoch's
-// configuration.
+// fetchShare requests one member's share, decrypts it, and verifies it against the share digest in
+// the epoch's configuration. Shares are encrypted in transit with the exchange keys (NATS xkeys) of
+// the two sleds.
 func (s *state) fetchShare(ctx context.Context, e *epochState, from wire.Baseboard, request requestFunc) (quorum.Share, error) {
-	key := e.keys[from]
-	if key == "" {
+	senderPublicKey := e.keys[from]
+	if senderPublicKey == "" {
 		return quorum.Share{}, errors.New("this sled never received the member's exchange key")
 	}
 	ctx, cancel := context.WithTimeout(ctx, shareTimeout)
@@ -111,7 +113,7 @@ func (s *state) fetchShare(ctx context.Context, e *epochState, from wire.Baseboa
 	if err := request(ctx, from, wire.SledShare, body, &sealed); err != nil {
 		return quorum.Share{}, err
 	}
-	share, err := s.key.Open(sealed.Share, key)
+	share, err := s.key.Open(sealed.Share, senderPublicKey) // s.key is this sled's own key pair
 	if err != nil {
 		return quorum.Share{}, err
 	}

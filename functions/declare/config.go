@@ -9,12 +9,13 @@ import (
 )
 
 // This file validates, patches and compares agent configs. An agent is a workload on a hive (a
-// managed host), and its config is a JSON object for the program that runs it. Hives report the
-// hash of a config's stored bytes, so a config is not rewritten unless its JSON value changes.
+// managed host), and its config is a JSON object for the program that runs it. A hive reports the
+// hash of a config's stored bytes to show which config it runs. New bytes would make the agent
+// appear out of date, so a config is not rewritten unless its JSON value changes.
 
-// parseChange validates the state, config and patch that a request gives for one agent. prefix is
-// the path of those fields in the request, such as "agents.web.", for error messages. The state may
-// be omitted if there is a config or a patch.
+// parseChange validates the desired state, config and patch (a JSON merge patch of the config) that
+// a request gives for one agent. prefix is the path of those fields in the request, such as
+// "agents.web.", for error messages. The state may be omitted if there is a config or a patch.
 func parseChange(name, prefix string, a wire.Agent) (c change, err error) {
 	c = change{agent: name, state: a.State}
 	if a.State != "" || a.Config == "" && a.Patch == "" {
@@ -72,7 +73,8 @@ func equalJSON(a, b []byte) bool {
 }
 
 // equalAgents reports whether two revisions of an agent differ at most in JSON formatting, such as
-// key order and whitespace.
+// key order and whitespace. The "replaces" field, which marks an agent that was created over a
+// destroyed one of the same name, is compared separately; replyJSON is the agent's JSON without it.
 func equalAgents(earlier, next *agent) bool {
 	return earlier.state == next.state && sameReplaces(earlier, next) && equalJSON(earlier.replyJSON, next.replyJSON)
 }

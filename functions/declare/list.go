@@ -22,20 +22,22 @@ const (
 	listFallbackDelay = time.Second
 )
 
-// list implements the list op, which returns one page of the declared hives, optionally selected by
-// labels. The page reflects every write that was acknowledged before the request.
+// list implements the declare.list request, which returns one page of the hives that have a
+// declaration (desired state), optionally selected by labels. The page reflects every write that
+// was acknowledged before the request.
 //
-// The page normally comes from the in-memory index, after the index has caught up with the buckets.
-// After a start or reconnect, catching up means reading the whole fleet. So if the index is slow
-// and the request has no label selector, list also reads the page directly from the bucket, and
-// returns the result that is ready first.
+// The page normally comes from the in-memory index (fi.census), after Sync has waited for the index
+// to catch up with the KV buckets of declarations and labels. After a start or reconnect, catching
+// up means reading the whole fleet. So if the index is slow and the request has no label selector,
+// list also reads the page directly from the bucket of declarations (fi.deps.Wanted), and returns
+// the result that is ready first.
 func (fi *fleetIndex) list(ctx context.Context, r *spec.Request[wire.HiveQuery]) (any, error) {
 	q := r.Body
-	limit, err := spec.CheckPage(wire.Page{After: q.After, Limit: q.Limit}, 1)
+	limit, err := spec.CheckPage(wire.Page{After: q.After, Limit: q.Limit}, 1) // 1: each key consists of one name
 	if err := cmp.Or(err, checkSelect(q.Select)); err != nil {
 		return nil, err
 	}
-	limit = min(limit, fi.deps.Wanted.MaxValue()/maxListEntrySize)
+	limit = min(limit, fi.deps.Wanted.MaxValue()/maxListEntrySize) // the reply must fit in one NATS message
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	fallback := make(chan wire.Hives, 1)
@@ -47,6 +49,7 @@ func (fi *fleetIndex) list(ctx context.Context, r *spec.Request[wire.HiveQuery])
 			}
 		}).Stop()
 	}
+	// withLabels adds the labels index if there is a selector.
 	for _, idx := range fi.withLabels(len(q.Select) > 0, fi.declarations) {
 		if err := idx.Sync(ctx); len(fallback) > 0 {
 			return <-fallback, nil
@@ -57,8 +60,9 @@ func (fi *fleetIndex) list(ctx context.Context, r *spec.Request[wire.HiveQuery])
 	return fi.census.List(q.Select, q.After, limit), nil
 }
 
-// readPage reads one page of hives directly from the bucket of declarations (desired states). The
-// keys of removed hives count towards limit, so the page may be shorter than limit.
+// readPage reads one page of hives directly from the bucket of declarations, and formats it through
+// a temporary index. The keys of removed hives count towards limit, so the page may be shorter than
+// limit.
 func (fi *fleetIndex) readPage(ctx context.Context, after string, limit int) (wire.Hives, error) {
 	keys, err := fi.deps.Wanted.Keys(ctx)
 	if err != nil {

@@ -17,16 +17,17 @@ import (
 	"muster/wire"
 )
 
-// status implements the status op. It compares the declaration (desired state) of a hive (managed
-// host) with the hive's latest report (observed state), for each agent (workload).
+// status implements the declare.status request. It compares the declaration (desired state) of a
+// hive (managed host) with the hive's latest report (observed state), for each agent (workload).
 func (f *function) status(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
-	hive := r.IDs[0]
+	hive := r.IDs[0] // from the request's subject
 	declaration, err := f.declarations.View(ctx, hive)
 	if err != nil {
 		return nil, err
 	}
 	report, arrived, err := f.readReport(ctx, hive)
-	// For an undeclared hive, HiveNotDeclared takes precedence over a corrupt report.
+	// Revision 0 means that the hive is undeclared. HiveNotDeclared then takes precedence over a
+	// corrupt report.
 	if err != nil && (declaration.Revision != 0 || wire.AsError(err).Code != wire.CorruptRecord) {
 		return nil, err
 	}
@@ -35,7 +36,7 @@ func (f *function) status(ctx context.Context, r *spec.Request[struct{}]) (any, 
 	if declaration.Revision == 0 {
 		return nil, addReportDetails(hiveNotDeclared(hive), status)
 	}
-	return encodeStatus(status, f.declarations.MaxValue())
+	return encodeStatus(status, f.declarations.MaxValue()) // the reply must fit in one NATS message
 }
 
 // addReportDetails adds information from the report of an undeclared hive, if there is a report, to
@@ -51,7 +52,7 @@ func addReportDetails(e *wire.Error, s wire.HiveStatus) error {
 // readReport returns a hive's latest report and the time at which NATS stored it. The report is nil
 // if there is none.
 func (f *function) readReport(ctx context.Context, hive string) (*wire.Report, time.Time, error) {
-	stored, err := store.Read(ctx, f.reportLog, hive)
+	stored, err := store.Read(ctx, f.reportLog, hive) // reportLog is the KV bucket of reports
 	if err != nil || stored.Absent() {
 		return nil, time.Time{}, err
 	}
@@ -99,8 +100,9 @@ func encodeStatus(s wire.HiveStatus, limit int) (statusBody, error) {
 }
 
 // fillStatus fills in s from a declaration and a report, which is nil if the hive has never
-// reported. The report's age is measured from arrived, not from the hive's own timestamp. An agent
-// that the report does not list has the state unknown; it is never assumed to be down.
+// reported. The report's age is measured from arrived, when NATS stored it, not from the hive's own
+// timestamp. An agent that the report does not list has the state unknown; it is never assumed to
+// be down.
 func fillStatus(s *wire.HiveStatus, declaration *document, report *wire.Report, arrived, now time.Time) {
 	h := insync.Hive{Revision: s.Revision}
 	if report == nil {
@@ -112,6 +114,7 @@ func fillStatus(s *wire.HiveStatus, declaration *document, report *wire.Report, 
 		if at := report.ReportedAt.UTC(); !at.IsZero() {
 			s.ReportedAt = &at
 		}
+		// FromStore means that the hive is applying the declaration that it cached on disk.
 		s.FromStore, s.Problem, s.Features = report.FromStore, report.Problem, report.Features
 		for _, name := range slices.Sorted(maps.Keys(report.Agents)) {
 			if _, isDeclared := declaration.find(name); !isDeclared && diagnosis.MayRun(report.Agents[name].State) {
@@ -119,8 +122,8 @@ func fillStatus(s *wire.HiveStatus, declaration *document, report *wire.Report, 
 			}
 		}
 	}
-	s.Stale, s.InSync = h.Check() == insync.Silent, h.Check() == insync.OK
-	release := diagnosis.ReleaseOf(report)
+	s.Stale, s.InSync = h.Check() == insync.Silent, h.Check() == insync.OK // Silent: no recent report
+	release := diagnosis.ReleaseOf(report)                                 // what the hive's Muster release supports
 	for _, a := range declaration.agents {
 		r := report.Agents[a.name]
 		want, got, needs := a.toDeclared(), toReported(r), ""
@@ -129,6 +132,7 @@ func fillStatus(s *wire.HiveStatus, declaration *document, report *wire.Report, 
 			needs = diagnosis.Needs(wire.Config(a.config))
 		}
 		agentStatus := wire.AgentStatus{
+			// unknownState is set instead of state if the stored state is not a valid one.
 			Wanted: cmp.Or(a.state, a.unknownState), Reported: h.State(want, got), InSync: h.Agent(want, got) == insync.OK,
 			Error: release.AgentError(h, want, got, needs), Warning: r.Warning, Observed: cmp.Or(r.Observed, &wire.Observed{}),
 		}
@@ -138,7 +142,8 @@ func fillStatus(s *wire.HiveStatus, declaration *document, report *wire.Report, 
 }
 
 // hiveSyncInput returns the hive-wide input of the in-sync check, for a declaration at revision and
-// a report of the given age.
+// a report of the given age. Follows and WantedRevision both mean the revision that the hive was
+// applying when it reported.
 func hiveSyncInput(revision uint64, r *wire.Report, age time.Duration) insync.Hive {
 	return insync.Hive{Revision: revision, HasReport: true, Follows: r.WantedRevision, Age: age, Problem: r.Problem}
 }

@@ -15,14 +15,15 @@ import (
 	"muster/wire"
 )
 
-// sledDiscovery compares the identities that sleds (servers) periodically announce with the records
-// of their racks. It orders removed sleds to erase their rack state, and records which hives
-// (managed hosts) run on members. It runs in every replica, because no worker processes a joined rack,
-// yet a removed sled may reappear at any time.
+// sledDiscovery compares the identities that sleds (servers) periodically announce in a KV bucket
+// with the stored records of their racks. It orders removed sleds to erase their rack state, and
+// records which hives (managed hosts) run on members. It runs in every replica (control plane
+// process), because the join worker stops processing a rack once the rack has joined, yet a removed
+// sled may reappear at any time.
 //
 // A healthy rack causes no reads. Its record is read only when a sled's announcement changes, or
 // while a sled is behind the rack's highest known epoch. The epoch increases with each membership
-// change, so a removed sled is always behind.
+// change that the members commit, so a removed sled is always behind.
 type sledDiscovery struct {
 	f        *function
 	incoming chan wire.Revision
@@ -66,7 +67,7 @@ const (
 
 func newSledDiscovery(f *function) *sledDiscovery {
 	d := &sledDiscovery{f: f, sleds: map[wire.Baseboard]announcement{}, racks: map[string]*trackedRack{}}
-	if f.racks != nil {
+	if f.racks != nil { // nil if the function is only being described, not served
 		d.incoming = make(chan wire.Revision, announcementQueueSize)
 	}
 	return d
@@ -101,7 +102,8 @@ func (d *sledDiscovery) run(ctx context.Context) {
 }
 
 // observe stores a valid announcement. It marks a rack dirty if the sled left the rack, is seen for
-// the first time as a committed member, reports a higher epoch, or changed the status of its hive.
+// the first time as a committed member, reports a higher epoch, names a different hive, or has a
+// hive and its Started flag (the sled has executed the rack's start request) changed.
 func (d *sledDiscovery) observe(r wire.Revision, now time.Time) {
 	current := announcement{receivedAt: now}
 	if json.Unmarshal(r.Value, &current.Identity) != nil || current.Baseboard.Check() != nil || wire.SledKey(current.Baseboard) != r.Key {
@@ -147,6 +149,7 @@ func (d *sledDiscovery) reconcile(ctx context.Context, now time.Time) (runAgain 
 		if rack.name != "" && (rack.dirty || len(d.announcing(rack.expunged)) > 0) {
 			runAgain = true
 			all.Go(func() error {
+				// Try converts a panic into an error.
 				return store.Try(func() error { return d.reconcileRack(ctx, id, rack, sledsByRack[id]) })
 			})
 		}
@@ -170,7 +173,7 @@ func (d *sledDiscovery) resolveNames(ctx context.Context, now time.Time) error {
 	}) {
 		return nil
 	}
-	all, err := d.f.readRacks(ctx, "")
+	all, err := d.f.readRacks(ctx, "") // "" excludes no rack
 	if err != nil {
 		return err
 	}
@@ -186,7 +189,7 @@ func (d *sledDiscovery) resolveNames(ctx context.Context, now time.Time) error {
 }
 
 // reconcileRack updates the hives in a rack's record and dismisses sleds that are not members.
-// sleds holds the identities that announce the rack ID id.
+// sleds holds the announced identities whose rack ID is id.
 func (d *sledDiscovery) reconcileRack(ctx context.Context, id string, rack *trackedRack, sleds []wire.Identity) error {
 	view, err := d.f.racks.View(ctx, rack.name)
 	if err != nil {
@@ -198,13 +201,14 @@ func (d *sledDiscovery) reconcileRack(ctx context.Context, id string, rack *trac
 		rack.name = ""
 		return nil
 	}
-	d.f.ensureCompletion(rack.name, base) // resume an unfinished complete request after a restart
-	if base.Clone().Hosts(sleds) {
+	d.f.ensureCompletion(rack.name, base) // resume the final step of the join, if a restart interrupted it
+	if base.Clone().Hosts(sleds) {        // Hosts updates the record's hives, and reports whether they changed
 		if err := d.f.updateRecord(ctx, rack.name, func(doc *machine.Record) bool { return doc.Hosts(sleds) }); err != nil {
 			return err
 		}
 	}
-	// The record lists the removed sleds only after the commit, so check again until then.
+	// During a membership change, the record lists the removed sleds only after the commit, so
+	// check again until then.
 	rack.dirty = base.Change != nil && base.State == machine.Committing
 	if base.Unchangeable() != nil { // the rack has not joined or is being reset
 		return nil
@@ -220,7 +224,9 @@ func (d *sledDiscovery) reconcileRack(ctx context.Context, id string, rack *trac
 	return d.f.dismiss(ctx, rack.name, base, slices.DeleteFunc(candidates, func(b wire.Baseboard) bool { return !base.Stray(b) }))
 }
 
-// dismiss orders the removed sleds to erase their state of the rack, and records which did.
+// dismiss orders the removed sleds to erase their state of the rack, and records which did. base is
+// the record on which that decision was based. Dismiss builds the requests, and Dismissed applies
+// the replies.
 func (f *function) dismiss(ctx context.Context, rack string, base *machine.Record, removed []wire.Baseboard) error {
 	if len(removed) == 0 {
 		return nil
@@ -234,8 +240,9 @@ func (f *function) dismiss(ctx context.Context, rack string, base *machine.Recor
 	return f.updateRecord(ctx, rack, func(doc *machine.Record) bool { return doc.Dismissed(base, answers) })
 }
 
-// updateRecord applies a change that does not originate from an operator's request. change reports
-// whether it modified the record. Dated preserves the revision at which the rack listed its sleds.
+// updateRecord applies a change that does not originate from an operator's request, hence the empty
+// Origin. change reports whether it modified the record. Dated preserves the revision at which the
+// rack listed its sleds, which decides precedence if two racks claim the same sled.
 func (f *function) updateRecord(ctx context.Context, rack string, change func(*machine.Record) bool) error {
 	_, err := f.racks.Update(ctx, rack, store.Origin{}, func(doc *machine.Record, revision uint64) (bool, error) {
 		return doc.Dated(revision, func() (bool, error) { return change(doc), nil })

@@ -17,25 +17,28 @@ import (
 	"muster/wire"
 )
 
-// status handles join.status. It describes the rack's record, and adds problems that the record
-// does not hold: sleds (servers) that lost their state, sleds that have not rolled back an expired
-// network trial, duplicate sled processes, and a subnet shared with another rack.
+// status handles the join.status request. It describes the stored record of a rack, and adds
+// problems that the record does not hold: sleds (the rack's servers) that lost their state, sleds
+// that have not rolled back an expired trial (a network config that was applied provisionally),
+// duplicate sled processes, and a subnet shared with another rack.
 func (f *function) status(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 	doc, err := f.racks.View(ctx, r.IDs[0])
 	if err != nil {
 		return nil, err
 	}
-	rack, record := r.IDs[0], doc.Doc.At(f.Now())
+	rack, record := r.IDs[0], doc.Doc.At(f.Now()) // At expires an overdue trial, even if that is not stored yet
 	s := machine.Describe(rack, record)
 	ctx, cancel := context.WithTimeout(ctx, statusProbeTimeout)
 	defer cancel()
-	announced := f.readAnnouncements(ctx, record.Concerned())
+	announced := f.readAnnouncements(ctx, record.Concerned()) // current and prospective members
 	lost, notRolledBack := f.probeSleds(ctx, record, announced)
+	// Lose and Say add a problem to each of the given sleds in the status.
 	s.Lose(record, lost)
 	s.Say(notRolledBack, "has not rolled back to the confirmed network config yet; if this persists, check the sled's log")
 	s.Say(slices.DeleteFunc(record.Concerned(), func(b wire.Baseboard) bool { return announced[b] == nil || !announced[b].Twin }),
 		"has a duplicate: two processes announce themselves as this sled; stop one, or correct its --part and --serial")
 	if others := f.racksSharingSubnet(ctx, rack, record); len(others) > 0 {
+		// Problems are listed per sled, so attach this one to the first sled.
 		s.Say(record.Peers[:1], "its rack shares "+record.RackSubnet+" with rack "+strings.Join(others, ", ")+"; reset one of the racks and start it with another rack_subnet")
 	}
 	return s, nil
@@ -50,7 +53,8 @@ func (f *function) operation(ctx context.Context, r *spec.Request[struct{}]) (an
 	return machine.Operation(doc.Doc), nil
 }
 
-// network handles join.network, which returns the network config in force with its keys redacted.
+// network handles join.network. It returns the network config that the sleds should currently have
+// (in force) and its generation (version number), with the config's authentication keys redacted.
 func (f *function) network(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 	rack := r.IDs[0]
 	for {
@@ -66,7 +70,7 @@ func (f *function) network(ctx context.Context, r *spec.Request[struct{}]) (any,
 		switch {
 		case errors.Is(err, machine.ErrMoved) && doc.Doc.Resetting: // the reset has already deleted the config
 			return nil, errNotFound(rack)
-		case errors.Is(err, machine.ErrMoved):
+		case errors.Is(err, machine.ErrMoved): // the record changed in the meantime
 			continue
 		case err != nil:
 			return nil, err
@@ -83,16 +87,18 @@ func errNotFound(rack string) error {
 // them.
 const statusProbeTimeout = time.Second
 
-// probeSleds returns the sleds that have lost their committed share of the rack's secret, and the
-// sleds that still use the config of an expired trial. The driver sends no requests to a finished
-// rack, so such sleds show up only in their announcements. An announcement may be stale, so
-// probeSleds confirms each suspect with a direct request.
+// probeSleds returns the sleds that have lost their share of the rack's secret (not Whole), and the
+// sleds that still use the config of an expired trial (Astray). Muster sends no routine requests to
+// a rack that has finished joining, so such sleds show up only in the identities that they
+// periodically announce. An announcement may be stale, so probeSleds confirms each suspect with a
+// direct request.
 func (f *function) probeSleds(ctx context.Context, r *machine.Record, announced map[wire.Baseboard]*wire.Identity) (lost, notRolledBack []wire.Baseboard) {
+	// There is nothing to probe before the join has committed shares, or during a reset.
 	if len(r.Sleds) == 0 || r.LastCommitted == nil || r.Resetting {
 		return nil, nil
 	}
 	var asks []machine.Ask
-	for _, b := range r.Holders() {
+	for _, b := range r.Holders() { // the sleds that were given a share
 		if id := announced[b]; id != nil && (!r.Whole(id) || r.Astray(id)) {
 			asks = append(asks, machine.Ask{To: b, Op: wire.SledIdentity})
 		}

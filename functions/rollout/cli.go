@@ -10,11 +10,12 @@ import (
 	"muster/wire"
 )
 
-// This file defines how rollouts appear in the muster command: the help and examples of the rollout
-// subcommands, and the rollouts section of "muster status".
+// This file defines how rollouts, which apply a change to many hives (managed hosts) in steps,
+// appear in the muster command: the help and examples of the rollout subcommands, and the rollouts
+// section of "muster status".
 
-// aliases gives the words that operators use for two wire names. "return" is both an op and a value
-// of on_failure.
+// aliases gives the words that operators use for two names in the API, "return" and "max_off".
+// "return" is both an op (API operation) and a value of on_failure.
 var aliases = map[string]string{wire.OnFailureReturn: "rollback", "max_off": "max_unhealthy"}
 
 // namedCommand describes the subcommands whose only argument is a rollout's name.
@@ -42,11 +43,12 @@ var startCommand = spec.Command{
 	Aliases: aliases,
 }
 
-// statusSection describes the rollouts section of "muster status".
+// statusSection describes the rollouts section of "muster status". More is the command that shows
+// details, and Look builds the section by calling the ops in Ops.
 var statusSection = &spec.Glance{Title: "rollouts", More: "muster rollout list", Ops: []string{"list", "status"}, Look: summarize}
 
-// summarize builds that section: the number of rollouts in each state, and the progress of the
-// first few that have not ended. call sends a request to an op of the rollout function.
+// summarize builds the rollouts section: the number of rollouts in each state, and the progress of
+// the first few that have not ended. call sends a request to an op of the rollout service.
 func summarize(ctx context.Context, call spec.AskOp) (section spec.Summary, err error) {
 	summary, err := fetchSummary(ctx, call)
 	if err != nil {
@@ -59,7 +61,7 @@ func summarize(ctx context.Context, call spec.AskOp) (section spec.Summary, err 
 	}
 	for _, line := range summary.Unfinished {
 		finding := spec.Finding{Name: line.Rollout, State: stateLabel(line), Grade: gradeOf(line.State), More: "muster rollout status " + line.Rollout}
-		if line.Error == "" {
+		if line.Error == "" { // otherwise the rollout's record is corrupt
 			var s wire.RolloutStatus
 			if err := call(ctx, "status", nil, &s, line.Rollout); err != nil {
 				return section, err
@@ -75,7 +77,7 @@ func summarize(ctx context.Context, call spec.AskOp) (section spec.Summary, err 
 // release sends no summary; in that case fetchSummary reads all pages and computes it.
 func fetchSummary(ctx context.Context, call spec.AskOp) (*wire.RolloutSummary, error) {
 	var lines []wire.RolloutLine
-	for page := (wire.Page{Limit: 1}); ; page.Limit = 0 {
+	for page := (wire.Page{Limit: 1}); ; page.Limit = 0 { // limit 0 selects the default page size
 		var list wire.Rollouts
 		if err := call(ctx, "list", page, &list); err != nil || list.Summary != nil {
 			return list.Summary, err

@@ -27,7 +27,8 @@ func Describe(features []string) string {
 	).Replace(strings.Join(features, ", "))
 }
 
-// require adds feature to s.Features, keeping the list sorted and free of duplicates.
+// require records that the parsed config s needs feature. It keeps s.Features sorted and free of
+// duplicates.
 func (s *Spec) require(feature string) {
 	if i, found := slices.BinarySearch(s.Features, feature); !found {
 		s.Features = slices.Insert(s.Features, i, feature)

@@ -52,11 +52,11 @@ func Quotas(streams []Stream, account *jetstream.AccountInfo, maxFileStore int64
 	byServer, tiers := map[string]int64{}, map[int]bool{}
 	for _, s := range streams {
 		for _, p := range s.copies() {
-			byServer[p.Name] += s.Bytes
+			byServer[p.Name] += s.Bytes // server p holds one copy (JetStream replica) of this size
 			total += s.Bytes
 		}
 		tiers[len(s.copies())] = true
-		if s.MaxBytes > 0 && !s.Evicts {
+		if s.MaxBytes > 0 && !s.Evicts { // a stream that evicts old messages does not reject writes
 			quotas = append(quotas, Quota{s.Name, s.Bytes, s.MaxBytes})
 		}
 	}

@@ -1,9 +1,10 @@
-// Package packed stores the agents of one hive (a managed host) in a single string.
+// Package packed stores the agents (workloads) of one hive (a managed host) in a single string.
 //
-// The fleet index and the rollout driver each cache the declaration (desired state) and the report
-// (observed state) of every hive, and there may be hundreds of thousands of hives. A packed list
-// is several times smaller than a slice of structs, and has no pointers for the garbage collector
-// to follow. The encoding is never persisted or sent to another process.
+// The in-memory index of all hives and the code that drives rollouts each cache the declaration
+// (desired state) and the report (observed state) of every hive, and there may be hundreds of
+// thousands of hives. A packed list is several times smaller than a slice of structs, and has no
+// pointers for the garbage collector to follow. The encoding is never persisted or sent to another
+// process.
 //
 // To build a list, call [Declared.Append] or [Reported.Append] for each agent in name order, and
 // convert the bytes to a [Declaration] or a [Report]. An unset field costs one byte, so each cache
@@ -19,18 +20,18 @@ import (
 
 // Declared is one agent of a hive's declaration.
 type Declared struct {
-	Name string
-	insync.Declared
-	CanonicalHash string // hash of the config with sorted keys; "" if that equals ConfigHash
-	Needs         string // hive features that the config requires, separated by spaces
+	Name            string
+	insync.Declared        // State, ConfigHash and Replaces (last revision of a destroyed agent of this name)
+	CanonicalHash   string // hash of the config with sorted keys; "" if that equals ConfigHash
+	Needs           string // hive features that the config requires, separated by spaces
 }
 
 // Reported is one agent of a hive's report.
 type Reported struct {
-	Name string
-	insync.Reported
-	Warning string
-	Since   int64 // when the agent entered its state, in Unix ns by the hive's clock; 0 if unknown
+	Name            string
+	insync.Reported // State, ConfigHash and Error
+	Warning         string
+	Since           int64 // when the agent entered its state, in Unix ns by the hive's clock; 0 if unknown
 
 	// The ages are in milliseconds, as of the time when the hive created the report.
 	StateAge int64 // how long the agent had been in its state; -1 if unknown

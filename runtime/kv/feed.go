@@ -18,13 +18,14 @@ import (
 	"muster/wire"
 )
 
-// feed is a change feed of a KV bucket, which validates cached reads in bulk. A headers-only consumer
-// delivers every new revision, and the feed remembers the latest revision of each key that changed.
-// To validate, [Bucket.Confirm] requests the leader's last sequence and waits for the feed to reach
-// it. Any key for which the feed has no newer revision is then unchanged.
+// feed is a change feed of a KV bucket, which validates cached reads in bulk. A headers-only
+// consumer delivers every new revision, and the feed remembers the latest revision of each key that
+// changed. To validate, [Bucket.Confirm] requests the last sequence from the leader of the bucket's
+// stream, and waits for the feed to reach it. Any key for which the feed has no newer revision is
+// then unchanged.
 //
 // A stream purge or an expiry removes a key without a message. The feed detects that from the
-// leader's message count (see removals) and invalidates all cached reads.
+// leader's message count and invalidates all cached reads, by incrementing Bucket.invalidations.
 //
 // A feed is started on demand. It ends when it is unused, misses a message or a heartbeat, or is
 // ahead of a stream that has lost its newest revisions. A feed that has ended validates nothing.
@@ -32,7 +33,7 @@ type feed struct {
 	bucket *Bucket
 
 	mu       sync.Mutex
-	removals *removals
+	removals *removals         // accounts for the messages that the stream has removed
 	position server.Tip        // every revision up to position.Last was received
 	changed  map[string]uint64 // the latest revision of each key written since the feed started
 	waiters  []feedWaiter
@@ -44,7 +45,7 @@ type feed struct {
 // feedWaiter is a call of Confirm that waits for the feed to reach a sequence.
 type feedWaiter struct {
 	seq   uint64
-	since time.Time
+	since time.Time // when the wait began
 	done  func(reached bool)
 }
 
@@ -71,7 +72,7 @@ var errFeedTooCostly = errors.New("too many writes for too few reads")
 // It implements [store.Log].
 func (k *Bucket) Confirm(done func(unchanged func(key string, rev uint64) bool)) {
 	f := k.feed.Load()
-	if f == nil || k.Usable() != nil {
+	if f == nil || k.Usable() != nil { // no feed is running, or the bucket is unavailable
 		k.startFeed()
 		done(nil)
 		return
@@ -81,11 +82,12 @@ func (k *Bucket) Confirm(done func(unchanged func(key string, rev uint64) bool))
 	f.mu.Unlock()
 	k.requestPosition(nil, func(leader server.Position, ok bool) {
 		switch {
-		case !ok || k.checkLeader() != nil:
+		case !ok || k.checkLeader() != nil: // a leader that has lost its majority may be outdated
 			done(nil)
 		case !leader.Tip().Continues(position):
-			// Either the leader briefly trails the follower that serves the feed, or the bucket has lost
-			// revisions. In the second case the poll ends the feed.
+			// The leader is behind the feed. Either it briefly trails the follower that serves the
+			// feed, or the bucket has lost revisions. Look triggers a poll of the bucket's state,
+			// which ends the feed in the second case.
 			k.Look()
 			done(nil)
 		default:
@@ -110,8 +112,9 @@ func (k *Bucket) requestPosition(body []byte, done func(p server.Position, ok bo
 	})
 }
 
-// checkRemovals reports whether the history limit explains every message that the stream has removed.
-// If not, it invalidates all cached reads and finds out which keys have a full history.
+// checkRemovals reports whether every message that the stream has removed is explained by a write
+// to a key whose history was full (recordHistory revisions), which is harmless. If not, it
+// invalidates all cached reads and queries which keys have a full history, for the next check.
 func (f *feed) checkRemovals(leader server.Position) bool {
 	f.mu.Lock()
 	ok, candidates := f.removals.explain(leader.State.Messages, leader.State.LastSeq)
@@ -176,8 +179,11 @@ func (f *feed) unlockAndRelease(reached bool, match func(feedWaiter) bool) {
 	}
 }
 
-// startFeed starts a feed in the background unless one is running. It does nothing if the bucket's
-// users declared no cached reads, because the NATS user then lacks permission to create the consumer.
+// startFeed starts a feed in the background unless one is running, or feedSkips is still counting
+// down after a feed that was too costly. Only buckets of authoritative state (spec.Record) get a
+// feed. startFeed also does nothing if the code that uses the bucket has declared its needs
+// (declared) without cached reads (declaredViews), because the NATS user then lacks permission to
+// create the consumer.
 func (k *Bucket) startFeed() {
 	if !k.spec.Record || k.declared.Load() && !k.declaredViews.Load() || k.feedSkips.Add(-1) > 0 || !k.feedRunning.CompareAndSwap(false, true) {
 		return

@@ -32,11 +32,14 @@ type request struct {
 	Backend
 }
 
-// state is the state machine of a [Keeper], which maintains one backend's lease in the registry.
-// Its methods are pure: they return a new state or a decision and perform no I/O.
+// state is the state machine of a [Keeper], which registers one named backend in the registry and
+// renews that registration, called a lease. Its methods are pure: they return a new state or a
+// decision and perform no I/O.
 type state struct {
 	renewInterval time.Duration // time between renewals
-	mayTakeOver   bool          // true until the first successful registration; always false for agents
+	// mayTakeOver is true until the first successful registration. It is always false if a host
+	// daemon registers the backend on behalf of a workload.
+	mayTakeOver bool
 
 	desired  Backend   // the backend to register; zero means none
 	stored   Backend   // the backend that the registry may hold for this Keeper; zero means certainly none
@@ -61,7 +64,7 @@ func (s state) converged() bool {
 	return s.problem == nil && s.stored == s.desired && (s.held || s.desired == Backend{})
 }
 
-// next returns the request to send at s.due. The result is false if no request is needed.
+// next returns the request to send at s.due. The bool is false if no request is needed.
 func (s state) next() (request, bool) {
 	switch {
 	case s.stored.Service != "" && s.stored.Service != s.desired.Service:
@@ -79,6 +82,7 @@ func (s state) next() (request, bool) {
 // withResult returns the state after request r, which was sent at sentAt, has returned err.
 func (s state) withResult(r request, err error, sentAt time.Time) state {
 	e, _ := errors.AsType[*wire.Error](err)
+	// LeaseExpired means that the lease has ended, or (see Taken) that another backend holds the name.
 	expired := e != nil && e.Code == wire.LeaseExpired
 	failures := s.failures
 	s.due, s.failures, s.problem = sentAt.Add(s.renewInterval), 0, err

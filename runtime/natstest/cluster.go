@@ -25,12 +25,12 @@ type Cluster struct {
 }
 
 // StartCluster starts a cluster of size servers and waits until all of them follow the same
-// JetStream meta leader. size must be at least 2. A cluster cannot run in [FakeTime].
+// JetStream meta leader. size must be at least 2. A cluster needs real sockets, so it cannot run in
+// [FakeTime], which has an in-memory network.
 //
 // Startup usually takes a third of a second, but a split Raft vote is retried only after 4 to 9 s
 // (measured: one of 72 starts took 8 s). A new replicated stream elects its first leader in the
-// same way, so create such a stream with a longer timeout than the JetStream client's default of 5
-// s.
+// same way, so create such a stream with a timeout above the JetStream client's default of 5 s.
 //
 // Members advertise each other's addresses to clients. A client that must stay connected to one
 // member, or behind a [Proxy], needs nats.IgnoreDiscoveredServers.
@@ -47,7 +47,7 @@ func StartCluster(t testing.TB, size int, opts ...Option) *Cluster {
 // reserveCluster allocates the ports and store directories of a cluster without starting it.
 func reserveCluster(t testing.TB, size int, opts []Option) *Cluster {
 	t.Helper()
-	if network.Replaced() {
+	if network.Replaced() { // FakeTime has installed its in-memory network
 		t.Fatal("natstest: a cluster needs real sockets, and so cannot run in fake time")
 	}
 	ports := make([]int, size)

@@ -54,11 +54,11 @@ func seekEmptyString(d *jsontext.Decoder, t reflect.Type) bool {
 			token, err = d.ReadToken()
 			name = token.String()
 		}
-		inner := childType(t, name)
+		inner := childType(t, name) // the type of the field or element
 		f, isField := fieldByJSONName(t, name)
 		switch {
 		case isField && f.Tag.Get(emptyTag) != "":
-			inner = nil
+			inner = nil // skip the field
 		case isField && isOptional(f) && d.PeekKind() == '"' && deref(inner).Kind() == reflect.String:
 			if token, err = d.ReadToken(); err == nil && token.String() == "" {
 				return true
@@ -74,8 +74,8 @@ func seekEmptyString(d *jsontext.Decoder, t reflect.Type) bool {
 }
 
 // NoBlanks adjusts s, the JSON schema of request type t, to match [Decode]. It sets minLength to 1
-// on optional strings that must not be empty, and allows numbers in string lists that are tagged to
-// accept them.
+// on optional strings that must not be empty, and allows numbers in string lists that have the
+// struct tag numbersTag, for which Decode converts numbers to text.
 func NoBlanks(s *jsonschema.Schema, t reflect.Type) {
 	t = deref(t)
 	switch {

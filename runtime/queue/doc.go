@@ -1,9 +1,10 @@
-// Package queue distributes the messages of a JetStream stream among replicas, one replica per
-// message. Start with [Durable], which maintains the shared durable consumer, and [Puller], which
-// fetches as many [Message] values from it as the replica has free slots. [Worker] builds on both
-// to run a reconcile loop over the records of a bucket.
+// Package queue distributes the messages of a JetStream stream among replicas (equivalent Muster
+// processes), one replica per message. Start with [Durable], which maintains the shared durable
+// consumer, and [Puller], which fetches as many [Message] values from it as the replica has
+// capacity to process. [Worker] builds on both to run a reconcile loop over the keys of a KV
+// bucket.
 //
 // A replica owns a message only as long as it keeps sending in-progress acks. Otherwise the server
-// redelivers the message to any replica. A replica that was stalled must therefore abandon its
-// messages; see [Message.Held].
+// redelivers the message to any replica. A replica that was stalled (stopped or suspended) must
+// therefore abandon its messages; see [Message.Held].
 package queue

@@ -24,10 +24,11 @@ const (
 )
 
 // Worker runs a [spec.Worker], a reconcile loop over the records (keys) of a key-value bucket, on
-// this replica. A durable consumer on the bucket's stream delivers each new revision to one
-// replica. That replica calls the worker's Step function until Step reports that it is finished,
-// and only then acknowledges the revision. A newer revision of the same key replaces the one in
-// progress.
+// this replica (one of several equivalent Muster processes). A durable consumer on the bucket's
+// stream delivers each new revision to one replica. That replica calls the worker's Step function
+// until Step reports that it is finished, and only then acknowledges the revision. Meanwhile it
+// sends heartbeats (in-progress acks) to prevent redelivery. A newer revision of the same key
+// replaces the one in progress.
 type Worker struct {
 	Durable *Durable
 
@@ -46,10 +47,12 @@ type item struct {
 	wake   chan struct{} // ends the pause between two steps
 }
 
-// delivery is one revision of a key, as delivered to this replica.
+// delivery is one revision of a key, as delivered to this replica. Of the message's methods, Done
+// acks it, Again naks it with a delay, Alive sends a heartbeat, and Held reports whether the server
+// cannot have redelivered it yet.
 type delivery struct {
 	*Message
-	receivedAt time.Duration // on a clock that excludes stalls of this process
+	receivedAt time.Duration // by Pulse.Awake, a clock that pauses while this process is stalled (stopped or suspended)
 }
 
 // sameRevision also compares timestamps, because a recreated bucket reuses sequence numbers.
@@ -68,7 +71,7 @@ func NewWorker(l *link.Link, records Source, w spec.Worker, panics *atomic.Uint6
 			DeliverPolicy: jetstream.DeliverLastPerSubjectPolicy,
 			FilterSubject: w.Bucket.Records(),
 			MaxAckPending: workerMaxAckPending,
-			AckWait:       w.Handover,
+			AckWait:       w.Handover, // 0 selects the default of 10 s
 		}),
 	}
 }
@@ -78,10 +81,10 @@ func (w *Worker) Run(ctx context.Context) {
 	var p *Puller
 	p = NewPuller(w.link, w.Durable, workerSlots, func(m *Message) {
 		w.dispatch(ctx, m)
-		p.Release()
+		p.Release() // frees the message's slot
 	})
 	w.goroutines.Go(func() { w.watchWake(ctx) })
-	w.goroutines.Go(func() { w.Durable.Tend(ctx) })
+	w.goroutines.Go(func() { w.Durable.Tend(ctx) }) // recreates the consumer if it is lost
 	p.Run(ctx)
 	w.goroutines.Wait()
 }
@@ -155,6 +158,7 @@ func (w *Worker) abandonIfLost(it *item) bool {
 func (w *Worker) process(ctx context.Context, it *item) {
 	for attempt := 0; ; attempt++ {
 		started := w.current(it)
+		// Through While, the step's writes to the store are abandoned once ownership is lost.
 		p, panicked := w.step(store.While(ctx, func() bool { return w.owns(it) }), it.key, spec.Attempt{
 			Revision: started.Seq, N: attempt, Age: w.age(started), Trace: spec.TraceOf(started.Header[wire.HeaderCETraceparent]),
 		})
@@ -204,8 +208,9 @@ func (w *Worker) step(ctx context.Context, key string, a spec.Attempt) (p spec.P
 	return p, false
 }
 
-// pause waits between two steps and sends heartbeats (in-progress acks) for the item. It returns
-// false if the item was woken early. If ignoreWake is true, the item cannot be woken.
+// pause waits between two steps and sends heartbeats for the item. It returns false if the item was
+// woken early, and true if the wait is over, ctx is done or ownership is lost. If ignoreWake is
+// true, the item cannot be woken.
 func (w *Worker) pause(ctx context.Context, it *item, wait time.Duration, ignoreWake bool) bool {
 	wake := it.wake
 	if ignoreWake {
@@ -213,7 +218,7 @@ func (w *Worker) pause(ctx context.Context, it *item, wait time.Duration, ignore
 	}
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
-	heartbeats := time.NewTicker(SignOf)
+	heartbeats := time.NewTicker(SignOf) // SignOf is the heartbeat interval, 3 s
 	defer heartbeats.Stop()
 	for {
 		select {
@@ -232,9 +237,10 @@ func (w *Worker) pause(ctx context.Context, it *item, wait time.Duration, ignore
 	}
 }
 
-// watchWake watches the worker's optional Wake bucket and wakes all waiting items when a key there
-// is created or changed. Rewriting a key with the same value, as a periodic heartbeat does, wakes
-// no items.
+// watchWake watches the worker's optional Wake bucket, which holds data that steps may be waiting
+// for, and wakes all waiting items when a key there is created or changed. Rewriting a key with the
+// same value, as a writer does to show that it is alive, wakes no items unless wakeAfterSilence has
+// passed.
 func (w *Worker) watchWake(ctx context.Context) {
 	if w.work.Wake.Name == "" {
 		return

@@ -27,7 +27,8 @@ type Command struct {
 	Lists string
 	// Timeout replaces the default timeout, for a slow op.
 	Timeout time.Duration
-	// Formats holds the file formats that -f accepts besides JSON, by extension, such as ".toml".
+	// Formats holds the formats, besides JSON, in which the -f flag accepts a file with the request
+	// body. It is keyed by file extension, such as ".toml".
 	Formats map[string]Format
 
 	// Aliases maps the API name of the op, a request field or an enum value to a more familiar
@@ -35,15 +36,16 @@ type Command struct {
 	Aliases map[string]string
 }
 
-// Format converts a file into a JSON request body. It must return an error from [File.Ask] with its
-// chain intact. Any other error describes what is wrong with the file, and omits the file's name.
+// Format converts a file into a JSON request body. If [File.Ask] fails, the Format must return that
+// error, or wrap it with %w. Any other error describes what is wrong with the file, and omits the
+// file's name.
 type Format func(context.Context, File) (body []byte, err error)
 
 // File is the input of a [Format].
 type File struct {
 	Text []byte            // the file's contents
 	IDs  []string          // values of the subject's parameters
-	Keys map[string]string // secrets from --bgp-key, by the name that the file uses for them
+	Keys map[string]string // BGP authentication keys from the --bgp-key flag, by the name that the file uses for them
 	Note func(text string) // prints a notice to the user
 	// Ask sends a request with the user's credentials and decodes the reply.
 	Ask func(ctx context.Context, subject string, body, reply any) error

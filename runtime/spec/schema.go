@@ -40,7 +40,7 @@ func SchemasOf(fn Function) *Schemas {
 		s.Ops[op.Name] = OpSchemas{
 			Subject:     wire.Subject(fn.Path(), op.Name, angleBracketed(op.IDs)...),
 			Description: op.Description,
-			Triggerable: op.Changes,
+			Triggerable: op.Changes, // true for every op that changes state
 			Errors:      op.AllCodes(),
 			Request:     schemaOf(op.request, wire.SchemaID(fn.Name, op.Name, "request"), false),
 			Reply:       schemaOf(op.reply, wire.SchemaID(fn.Name, op.Name, "reply"), true),
@@ -49,15 +49,15 @@ func SchemasOf(fn Function) *Schemas {
 	return s
 }
 
-// schemaOf generates the schema of t. Requests are decoded strictly, so a request schema forbids
-// unknown fields and most empty strings. A reply schema allows unknown fields, because later
-// releases may add some.
+// schemaOf generates the schema of t, which is the type of a reply if isReply is true and otherwise
+// of a request. Requests are decoded strictly, so a request schema forbids unknown fields and most
+// empty strings. A reply schema allows unknown fields, because later releases may add some.
 func schemaOf(t reflect.Type, id string, isReply bool) *jsonschema.Schema {
 	r := &jsonschema.Reflector{Anonymous: true, ExpandedStruct: true, DoNotReference: true, AllowAdditionalProperties: isReply, Mapper: customMarshalerSchema}
 	s := r.ReflectFromType(t)
 	s.ID = jsonschema.ID(id)
 	if !isReply {
-		payload.NoBlanks(s, t)
+		payload.NoBlanks(s, t) // forbids empty optional strings
 	}
 	return s
 }

@@ -13,8 +13,12 @@ import (
 // as much memory, and the process should stay under 60 MB.
 const cacheBytes = 2 << 20
 
-// cachedDoc is the most recently seen document of a key. It may be out of date, so it must be
-// verified, either by a conditional write or by the leader of the bucket's stream.
+// cachedDoc is the most recently seen document (decoded value) of a key in a KV bucket. It may be
+// out of date, so it must be verified, either by a conditional write or by the leader of the
+// bucket's stream.
+//
+// The events stream copies each revision out of the key's limited history. Writers use backlog to
+// avoid evicting a revision that has not been copied yet.
 type cachedDoc[D any] struct {
 	last     uint64 // latest revision of the key, possibly a tombstone; a write must expect it
 	revision uint64 // revision of the document; 0 if the key is absent
@@ -23,7 +27,7 @@ type cachedDoc[D any] struct {
 	size     int       // encoded size in bytes
 	time     time.Time // when the document was stored; by the local clock if this process wrote it
 	writeID  string    // id of the write; needed because a recreated bucket reuses revision numbers
-	epoch    uint64    // [Log.Epoch] at the time of the read; the entry is invalid in any other epoch
+	epoch    uint64    // [Log.Epoch] at the time of the read; changes on a disconnect or when the bucket is recreated
 	backlog  backlog   // revisions of the key, up to last, that the events stream may not have read yet
 }
 
@@ -118,12 +122,13 @@ func (c *docCache[D]) remove(e *list.Element) {
 const entryOverhead = 256
 
 // decodeAndCache decodes rev and caches the result. If the cache already holds the same write, it
-// skips decoding. epoch must have been obtained before rev was read.
+// skips decoding. For an absent key it returns an empty document and caches nothing. epoch must
+// have been obtained before rev was read.
 func (s *Store[D]) decodeAndCache(rev Revision, epoch uint64) (*cachedDoc[D], error) {
 	if rev.Absent() {
 		return &cachedDoc[D]{last: rev.Revision, doc: s.codec.New(), epoch: epoch}, nil
 	}
-	writeID := rev.First(wire.HeaderCEID)
+	writeID := rev.First(wire.HeaderCEID) // the first value of that header
 	if cached := s.cache.get(rev.Key, epoch); cached != nil && cached.revision == rev.Revision && cached.writeID == writeID && writeID != "" {
 		return cached, nil
 	}
@@ -136,7 +141,8 @@ func (s *Store[D]) decodeAndCache(rev Revision, epoch uint64) (*cachedDoc[D], er
 		time: rev.Time, writeID: writeID, epoch: epoch,
 	}
 	if earlier := s.cache.getIncludingStale(rev.Key, epoch); earlier != nil && cached.previous != 0 && earlier.backlog.last == cached.previous {
-		cached.backlog, _ = earlier.backlog.add(cached.last) // exactly one write happened since, so no recount is needed
+		// rev directly follows the last counted revision, so extend the count.
+		cached.backlog, _ = earlier.backlog.add(cached.last)
 	}
 	s.cache.put(rev.Key, cached)
 	return cached, nil

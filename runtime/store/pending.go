@@ -5,9 +5,9 @@ import (
 	"sync"
 )
 
-// pendingWrite is the result of applying a group of queued changes (waiters) to one document,
-// before the document is stored. A change whose request has an id also has an idempotency key
-// (Origin.MemoKey), under which its outcome is stored for retries.
+// pendingWrite is the result of applying a group of queued changes (waiters) to one document, the
+// decoded value of a KV key, before the document is stored. A change whose request has an id also
+// has an idempotency key (Origin.MemoKey), under which its outcome is stored for retries.
 type pendingWrite[D any] struct {
 	base    *cachedDoc[D] // the document that the changes were applied to
 	group   []*waiter[D]  // the changes whose callers were still waiting
@@ -34,11 +34,12 @@ func (s *Store[D]) prepare(base *cachedDoc[D], group []*waiter[D]) pendingWrite[
 }
 
 // removes reports whether p deletes the document. Only [Store.UpdateAlone] can delete a document or
-// write additional keys, and its waiter is the only one in its group.
+// write additional keys. Its waiter is the only one in its group, and the waiter's verdict holds
+// what its callback decided.
 func (p pendingWrite[D]) removes() bool { return p.changed && p.group[0].verdict.Removed }
 
-// newestDependency returns the highest revision that the write expects, over the document's key and
-// any additional keys.
+// newestDependency returns the highest revision that the conditional write expects, over the
+// document's key and any additional keys (With), each of which expects the revision Follows.
 func (p pendingWrite[D]) newestDependency() uint64 {
 	newest := p.base.last
 	for _, e := range p.group[0].verdict.With {
@@ -54,13 +55,13 @@ func (s *Store[D]) applyChanges(base *cachedDoc[D], group []*waiter[D]) (doc D, 
 	doc = s.codec.Clone(base.doc)
 	var byRequest map[string]*waiter[D] // first waiter for each idempotency key
 	for _, w := range group {
-		w.changed, w.rejection, w.duplicateOf = false, w.panicErr, nil
+		w.changed, w.rejection, w.duplicateOf = false, w.panicErr, nil // clear the outcome of any earlier attempt
 		if w.panicErr != nil {
 			continue
 		}
 		if k := w.origin.MemoKey; k != "" {
 			if first := byRequest[k]; first != nil {
-				if first.origin.Digest == w.origin.Digest {
+				if first.origin.Digest == w.origin.Digest { // hashes of the request bodies
 					w.duplicateOf = first
 				} else {
 					w.rejection = errRequestIDReused()
@@ -72,7 +73,7 @@ func (s *Store[D]) applyChanges(base *cachedDoc[D], group []*waiter[D]) (doc D, 
 			}
 			byRequest[k] = w
 		}
-		w.panicErr = Try(func() error { w.apply(doc, base); return nil })
+		w.panicErr = Try(func() error { w.apply(doc, base); return nil }) // Try converts a panic into an error
 		if w.panicErr != nil {
 			return s.applyChanges(base, group) // doc may be half modified, so start over without this change
 		}

@@ -66,32 +66,33 @@ func Revived(subject string, header nats.Header, data []byte) *nats.Msg {
 	return &nats.Msg{Subject: wire.LiveSubject(subject), Header: h, Data: data}
 }
 
-// deadLetter publishes the trigger to MUSTER_DEAD and, once that has succeeded, removes it from the
-// work queue. If a replica dies between the two steps, the server discards the duplicate dead
+// deadLetter publishes the trigger d, which failed with e, to the dead-letter stream MUSTER_DEAD
+// and, once that has succeeded, removes it from the work queue. If a replica (Muster process) dies
+// between the two steps, the trigger is redelivered, and the server discards the duplicate dead
 // letter.
 func (d *Delivery) deadLetter(e *wire.Error) {
 	d.reason = e
 	d.publishDeadLetter()
 }
 
-// deadLetterLater dead-letters a trigger whose real failure reason is not known on this replica.
-// Another replica may have that reason and be retrying its own dead letter, for example after an
-// outage. The delay lets that more informative dead letter be stored first.
+// deadLetterLater dead-letters a trigger after a delay, because its real failure reason is not
+// known on this replica. Another replica may have that reason and be retrying its own dead letter,
+// for example after an outage. The delay lets that more informative dead letter be stored first.
 func (d *Delivery) deadLetterLater(e *wire.Error) {
-	d.reason, d.due = e, time.Now().Add(2*queue.SignOf)
+	d.reason, d.due = e, time.Now().Add(2*queue.SignOf) // two heartbeat intervals, 6 s
 	d.triggers.mu.Lock()
 	queued := d.triggers.unsent.add(d)
 	d.triggers.mu.Unlock()
-	if !queued {
+	if !queued { // the list of unsent dead letters is full or closed, or has this trigger
 		d.publishDeadLetter()
 		return
 	}
-	d.puller.Release()
+	d.puller.Release() // the waiting trigger must not occupy a processing slot
 }
 
 // publishDeadLetter publishes d's dead letter asynchronously. If that fails, d is kept for a retry.
 func (d *Delivery) publishDeadLetter() {
-	if !d.Held() { // redelivered: the new owner retries or dead-letters the trigger
+	if !d.Held() { // possibly redelivered: the new owner retries or dead-letters the trigger
 		d.finish()
 		return
 	}
@@ -99,13 +100,13 @@ func (d *Delivery) publishDeadLetter() {
 	d.triggers.link.Requests.Send(letter, func(reply *nats.Msg, err error) {
 		isNew := false
 		if err == nil {
-			isNew, err = server.Published(reply)
+			isNew, err = server.Published(reply) // isNew is false if the server discarded a duplicate
 		}
 		if err != nil {
 			d.triggers.keepForRetry(d, err)
 			return
 		}
-		d.Drop()
+		d.Drop()                     // terminates the trigger in the work queue
 		if isNew || d.due.IsZero() { // a delayed duplicate was already counted by another replica
 			d.triggers.recordDeadLetter(d.opName(), d.reason, d.Seq, d.Count)
 		}

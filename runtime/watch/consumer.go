@@ -27,7 +27,7 @@ type Hearing struct {
 	Heartbeat time.Duration // interval of the consumer's idle heartbeats
 	Silence   time.Duration // Run fails after this long without a message or heartbeat
 	Pending   int           // limit of received but unprocessed bytes; 0 for the client's default
-	Life      time.Duration // Run returns nil after this long plus up to 25 %; 0 for never
+	Life      time.Duration // Run returns nil after this long plus up to 25 % jitter; 0 for never
 
 	Began func(c *jetstream.ConsumerInfo) error           // called once, before the first message
 	Take  func(m *nats.Msg, meta *nats.MsgMetadata) error // called for each message

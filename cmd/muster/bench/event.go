@@ -16,8 +16,9 @@ import (
 	"muster/wire"
 )
 
-// This file implements the workloads that change the desired state of a hive (host) and then wait
-// for the resulting event. Each caller changes its own hive.
+// This file implements the benchmark workloads that change the desired state of a hive (host) and
+// then wait for the event that Muster publishes for the change. Each caller, one of the benchmark's
+// concurrent clients, changes its own hive.
 
 // triggerCallers multiplies the number of callers for the trigger workload. Triggers are
 // asynchronous requests queued in a stream; real senders do not wait for the result, so more are in
@@ -86,8 +87,8 @@ func (e *eventWaiter) expect(hive string) chan struct{} {
 }
 
 // nextTrigger increments and returns the caller's trigger count. The count continues across
-// measuring rounds, so that the state always alternates: a trigger that changes nothing has no
-// event.
+// measuring rounds, so that setBody always alternates the state: a trigger that changes nothing
+// produces no event.
 func (e *eventWaiter) nextTrigger(caller int) int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -104,13 +105,14 @@ func awaitEvent(signal chan struct{}) error {
 	}
 }
 
-// setBody returns the body of the n-th declare.set request, which alternates an agent between up
-// and paused.
+// setBody returns the body of the n-th declare.set request, which sets the desired state of an
+// agent (a process on the hive). The state alternates between up and paused.
 func setBody(n int) string {
 	return `{"state":"` + []string{"up", "paused"}[n%2] + `","reply":"brief"}`
 }
 
-// trigger changes caller i's hive with a trigger, and waits for the event.
+// trigger changes the agent named "one" on caller i's hive with a trigger, and waits for the event.
+// The returned message is JetStream's publish ack.
 func (e *eventWaiter) trigger(i, _ int) (*nats.Msg, error) {
 	n := e.nextTrigger(i)
 	hive := e.b.prefix + "-t" + strconv.Itoa(i)
@@ -125,9 +127,9 @@ func (e *eventWaiter) trigger(i, _ int) (*nats.Msg, error) {
 	return reply, awaitEvent(signal)
 }
 
-// set changes caller i's hive with a request, and waits for the event if the request changed
-// anything. The measured time includes the request, so it slightly overstates the delay from write
-// to event.
+// set is like trigger, but sends a synchronous request, caller i's n-th. It waits for the event
+// only if the request changed anything. The measured time includes the request, so it slightly
+// overstates the delay from write to event.
 func (e *eventWaiter) set(i, n int) (*nats.Msg, error) {
 	hive := e.b.prefix + "-" + strconv.Itoa(i)
 	signal := e.expect(hive)

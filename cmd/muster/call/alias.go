@@ -28,9 +28,10 @@ func (a aliases) wireName(word string) string {
 	return word
 }
 
-// resolveAliases replaces aliases with wire names in body, a JSON object. It changes only the names
-// of top-level fields and their enum values. Line numbers stay the same, and invalid JSON is left
-// for the caller's decoder to report.
+// resolveAliases replaces aliases with wire names in body, the JSON object that the command c will
+// send as its request. It changes only the names of top-level fields and their enum values, which
+// c.flags lists as Choices. Line numbers stay the same, and invalid JSON is left for the caller's
+// decoder to report.
 func (c *opCommand) resolveAliases(body []byte) []byte {
 	if len(c.aliases) == 0 {
 		return body

@@ -10,7 +10,7 @@ import (
 	"muster/cmd/muster/screen"
 )
 
-// outputFormat is the value of the -o flag: "table", "json", or "" to choose by the kind of output.
+// outputFormat is the value of the -o flag: "table", "json", or "" for the default; see useTable.
 type outputFormat string
 
 func (o *outputFormat) UnmarshalText(text []byte) error {
@@ -35,7 +35,7 @@ func printJSON(out io.Writer, text []byte) {
 	}
 	var b strings.Builder
 	for _, r := range string(text) {
-		if screen.Acts(r) && r != '\n' && r != '\t' {
+		if screen.Acts(r) && r != '\n' && r != '\t' { // Acts reports whether a terminal may interpret r
 			fmt.Fprintf(&b, `\u%04x`, r)
 		} else {
 			b.WriteRune(r)

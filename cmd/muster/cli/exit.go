@@ -51,7 +51,7 @@ func reportError(err error, std Streams) int {
 	if !ok {
 		e = &Ended{Fault, err}
 	}
-	switch l, _ := std.Err.(logWriter); {
+	switch l, _ := std.Err.(logWriter); { // Run wraps standard error in a logWriter, which carries the log flags
 	case e.Err == nil:
 	case l.LogFormat.json:
 		Log(l).Error("command failed", "cause", e.Err, "exit_code", e.Code)

@@ -44,11 +44,12 @@ var envFields = []struct{ name, field string }{
 }
 
 // settings merges the NATS context, the environment and the flags, in increasing order of
-// precedence. The environment is ignored if --context is set. The context chosen with `nats context
-// select` is used only if neither servers nor another context are given.
+// precedence. The environment is ignored if --context is set, and the variables in envFields also
+// if a credentials file is given. The context chosen with `nats context select` is used only if
+// neither servers nor another context are given.
 func (c Flags) settings() (settings, error) {
 	flags, s := c, settings{}
-	c = c.WithEnv()
+	c = c.WithEnv() // c now includes the environment; flags holds only the command line
 	sourceOf := func(flag, flagValue, variable string) string {
 		if flagValue != "" {
 			return flag

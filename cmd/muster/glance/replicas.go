@@ -25,7 +25,11 @@ import (
 const pingQuietPeriod = 120 * time.Millisecond
 
 // functionReplicas describes the replicas (`muster serve` processes) of one function (a NATS micro
-// service) that replied to a ping. It is the input of the status summary's "replicas" section.
+// service) that replied to a ping. It is the input of the "replicas" section of `muster status`.
+//
+// A section consists of counts and findings (items to show). Each has a Grade: Well is healthy,
+// UnderWay is informational, and Wrong is a fault. A finding's More is the command that shows
+// details.
 type functionReplicas struct {
 	function string
 	versions map[string]int  // number of replicas by version
@@ -46,14 +50,15 @@ var unresponsiveFinding = spec.Finding{
 	Detail: "requests timed out and succeeded on a retry: a replica is frozen, overloaded or cut off",
 }
 
-// replicas builds the "replicas" section. A reply to a ping does not make a replica healthy: its
-// health report must also show no failing readiness checks.
+// replicas builds the "replicas" section from the ping replies and health reports that one status
+// poll collected in s. A reply to a ping does not make a replica healthy: its health report must
+// also show no failing readiness checks.
 func (s *survey) replicas() (spec.Summary, error) {
 	sum := summarizeVersions(s.functions)
 	for _, r := range s.reports {
 		f := spec.Finding{Name: cmp.Or(r.Host, r.id), Grade: spec.Wrong, More: replicaListCommand}
 		switch {
-		case errors.Is(r.err, errReportUnsupported):
+		case errors.Is(r.err, errReportUnsupported): // the NATS permissions predate health reports
 			f.Name, f.State, f.Grade, f.Detail = "readiness", stateUnchecked, spec.UnderWay, r.err.Error()
 		case r.err != nil:
 			f.State, f.Detail = unresponsiveFinding.State, "it responds to pings but sent no health report"
@@ -71,8 +76,8 @@ func (s *survey) replicas() (spec.Summary, error) {
 	return sum, s.pingErr
 }
 
-// ping pings all replicas of replicas.function and records their replies in the maps of replicas.
-// It is not an error if none replies.
+// ping pings all replicas of replicas.function on the connection of the status poller e, and
+// records their replies in the maps of replicas. It is not an error if none replies.
 func (e *Eye) ping(ctx context.Context, replicas functionReplicas) error {
 	sub, err := e.nc.SubscribeSync(e.nc.NewInbox())
 	if err == nil {
@@ -120,7 +125,7 @@ func summarizeVersions(all []functionReplicas) (s spec.Summary) {
 		}
 		switch command := "nats micro ls " + wire.Service(fn.function); {
 		case len(versions) == 0:
-			s.Add(spec.Finding{
+			s.Add(spec.Finding{ // unlike a plain append, Add also counts the finding
 				Name: fn.function, State: "not served", Grade: spec.Wrong, More: command, Detail: "no replica responds; start one: muster serve " + fn.function,
 			})
 		case len(fn.older) > 0:

@@ -71,7 +71,7 @@ func (p *manPage) writeCommand(cmd *kong.Node) {
 func (p *manPage) writeCommandFlags(cmd *kong.Node) {
 	var own []*kong.Flag
 	var groups []string
-	for _, f := range slices.Concat(cmd.AllFlags(true)[1:]...) { // [0] holds the top-level flags
+	for _, f := range slices.Concat(cmd.AllFlags(true)[1:]...) { // true omits hidden flags; [0] holds the top-level ones
 		group := groupOf(f)
 		if group == "" {
 			own = append(own, f)
@@ -99,6 +99,7 @@ func groupOf(f *kong.Flag) string {
 	if f.Group != nil {
 		return strings.TrimSuffix(f.Group.Title, ":")
 	}
+	// A connection flag is recognized by its help text.
 	for field := range reflect.TypeFor[connection.Flags]().Fields() {
 		if field.Tag.Get("help") == f.OrigHelp {
 			return "Connection"

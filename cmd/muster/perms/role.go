@@ -64,7 +64,7 @@ func newRole(parts []string) (role, error) {
 	case roleBackend:
 		wantNames = min(max(len(r.names), 1), 2)
 	case roleOperator, roleTrigger, roleReader, roleDead, roleAdmin:
-		if len(r.names) == 0 {
+		if len(r.names) == 0 { // the name defaults to the kind, as in "operator.operator"
 			r.names = []string{r.kind}
 		}
 	}
@@ -95,8 +95,9 @@ func Inbox(user string) string {
 	return r.inbox()
 }
 
-// inbox returns the prefix of the user's reply inboxes. An admin's prefix is nested under that of
-// the functions, because sleds may reply only to the functions' inboxes.
+// inbox returns the prefix of the user's reply inboxes. An admin's prefix is nested under the
+// prefix of the functions, because sleds may reply only to the functions' inboxes and an admin must
+// be able to call sleds too.
 func (r role) inbox() string {
 	if r.kind == roleAdmin {
 		return wire.Inbox(wire.Functions + "." + r.user())
@@ -166,7 +167,7 @@ func (r role) permissions() runtime.Permissions {
 		return runtime.DeadPermissions(r.inbox())
 	case roleBackend:
 		if len(r.names) == 1 {
-			return spec.BackendPermissions(r.names[0], "*", r.inbox())
+			return spec.BackendPermissions(r.names[0], "*", r.inbox()) // any backend of the service
 		}
 		return spec.BackendPermissions(r.names[0], r.names[1], r.inbox())
 	case roleListener:

@@ -8,7 +8,7 @@ import (
 // Cell is the text and style of one table cell.
 type Cell struct {
 	Text string
-	Tone Tone
+	Tone Tone // colour or emphasis
 }
 
 const (
@@ -53,7 +53,7 @@ func (s Screen) columnWidths(rows [][]Cell) (widths []int, fits bool) {
 			if i == len(widths) {
 				widths, minWidths = append(widths, 0), append(minWidths, minWrapWidth)
 			}
-			text := Safe(c.Text)
+			text := Safe(c.Text) // escapes control characters
 			widths[i] = max(widths[i], Width(text))
 			for w := range strings.FieldsSeq(text) {
 				if n := Width(w); i == 0 || n <= maxWordWidth { // never split the names in the first column, which users copy
@@ -66,7 +66,7 @@ func (s Screen) columnWidths(rows [][]Cell) (widths []int, fits bool) {
 	for _, w := range widths {
 		total += w + columnGap
 	}
-	for ; s.Width > 0 && total > s.Width; total-- {
+	for ; s.Width > 0 && total > s.Width; total-- { // a screen width of 0 means unlimited
 		widest := -1
 		for i, w := range widths {
 			if w > minWidths[i] && (widest < 0 || w > widths[widest]) {

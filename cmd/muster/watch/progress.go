@@ -31,7 +31,8 @@ const (
 )
 
 // painter displays successive progress values. On a terminal it redraws them in place. Otherwise it
-// prints a line for each change. It escapes all text, because sleds and hives supply some of it.
+// prints a line for each change. It escapes control characters in all text (screen.Cut and
+// screen.Safe both do), because managed machines supply some of the text.
 type painter struct {
 	out        io.Writer
 	width      func() int      // returns the terminal's width; nil if out is not a terminal

@@ -22,11 +22,12 @@ type program struct {
 	agentconfig.Spec
 	hash     string // hash of the canonical JSON; a different hash requires a restart
 	textHash string // hash of the JSON as written, which older releases compare instead
-	isDemo   bool   // the command is the placeholder of demo mode
+	isDemo   bool   // the command is a built-in stand-in, for demos
 }
 
-// parse parses a config; "" means no config. An invalid "service" field is not an error here: the
-// caller of the runner reports it, and the agent runs without being registered as a backend.
+// parse parses a config; "" means no config. An invalid "service" field, which configures service
+// discovery, is not an error here: the caller of the runner reports it, and the agent runs without
+// being registered.
 func parse(config string) (program, error) {
 	c := wire.Config(config)
 	spec, err := agentconfig.Parse(c)
@@ -36,9 +37,9 @@ func parse(config string) (program, error) {
 	return program{Spec: spec, hash: processHash(agentconfig.Canonical(c)), textHash: processHash(c)}, err
 }
 
-// processHash hashes every field except "check" and "service", which can change without a restart.
-// The result is stored in state files and in the environment of running agents, so changing the
-// formula would restart all agents on upgrade.
+// processHash hashes every field except "check" (the health check) and "service", which can change
+// without a restart. The result is stored in each agent's state file on disk and in the environment
+// of running agents, so changing the formula would restart all agents on upgrade.
 func processHash(c wire.Config) string {
 	var fields map[string]jsontext.Value
 	_ = json.Unmarshal([]byte(c), &fields) // agentconfig.Parse reports invalid JSON
@@ -58,8 +59,9 @@ func SameProcess(config, other string) bool {
 	return err == nil && err2 == nil && p.hash == q.hash
 }
 
-// Keeps reports whether the agent has a live process that [Runner.Bring] would keep if called with
-// state up and config. It never waits for a start or stop.
+// Keeps reports whether the named agent has a live process that would keep running if
+// [Runner.Bring], which reconciles an agent, were called with the state "up" and this config. Keeps
+// never waits for a start or stop.
 func (r *Runner) Keeps(name, config string) bool {
 	p, err := parse(config)
 	return err == nil && r.find(name).runsProgram(p)
@@ -67,13 +69,14 @@ func (r *Runner) Keeps(name, config string) bool {
 
 // runsProgram reports whether the agent has a live process that was started from p.
 func (a *agent) runsProgram(p program) bool {
-	current, hash := a.current.Load(), a.hash.Load()
+	current, hash := a.current.Load(), a.hash.Load() // the running process, and the hash of its config
 	return current != nil && !current.stopping.Load() && a.exit.Load() == nil && (*hash == p.hash || *hash == p.textHash)
 }
 
-// Recognize reports whether the agent's process was started from config. Call it after [Open] with
-// the config that the caller has cached on disk. Older releases saved only textHash, which would
-// not match a newer copy of the config whose keys have been reordered; Recognize saves hash too.
+// Recognize reports whether the agent's process was started from config. Call it after [Open] has
+// adopted the processes of an earlier runner, with the config that the caller has cached on disk.
+// Older releases saved only textHash, which would not match a newer copy of the config whose keys
+// have been reordered; Recognize saves hash too.
 func (r *Runner) Recognize(name, config string) bool {
 	a := r.find(name)
 	p, err := parse(config)

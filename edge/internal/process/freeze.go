@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// Freeze pauses all members of the tree (an agent's main process and its descendants) with SIGSTOP.
-// It waits up to a second for them to stop, because a process in a system call may stop only when
-// the call returns. A timeout is not an error; [Tree.Frozen] reports the result.
+// Freeze pauses all members of the tree (a supervised main process and its descendants) with
+// SIGSTOP. It waits up to a second for them to stop, because a process in a system call may stop
+// only when the call returns. A timeout is not an error; [Tree.Frozen] reports the result.
 func (t *Tree) Freeze(ctx context.Context) (err error) {
 	t.setPaused(true)
 	poll(ctx, time.Now().Add(time.Second), treePollInterval, func() bool {
@@ -21,9 +21,10 @@ func (t *Tree) Freeze(ctx context.Context) (err error) {
 	return err
 }
 
-// stopIfPaused returns the members, and sends them SIGSTOP if the tree is meant to be paused.
-// It uses the cgroup freezer only if it may not signal some member, because an older Muster release
-// that takes over the tree after a downgrade could not thaw the cgroup.
+// stopIfPaused returns the members, and sends them SIGSTOP if the tree is meant to be paused. It
+// uses the cgroup freezer only if it lacks permission to signal some member. The freezer is a last
+// resort because an older Muster release that takes over the tree after a downgrade could not thaw
+// the cgroup.
 func (t *Tree) stopIfPaused() ([]member, error) {
 	t.pauseMu.Lock()
 	defer t.pauseMu.Unlock()
@@ -32,7 +33,7 @@ func (t *Tree) stopIfPaused() ([]member, error) {
 	}
 	members, err := t.signal(syscall.SIGSTOP)
 	for i, m := range members {
-		if m.PID != 0 && errors.Is(syscall.Kill(m.PID, 0), syscall.EPERM) {
+		if m.PID != 0 && errors.Is(syscall.Kill(m.PID, 0), syscall.EPERM) { // PID 0 stands for processes that /proc hides
 			_ = t.Cgroup.write("cgroup.freeze", "1") // older kernels lack this file
 		} else if m.Hidden {
 			members[i].Stopped = true // its state is unreadable, but SIGSTOP cannot be ignored
@@ -52,8 +53,9 @@ func (t *Tree) Frozen() bool {
 	return err == nil && t.allStopped(members)
 }
 
-// allStopped reports whether none of the members can run. A blocked parent of a stopped child
-// counts as stopped: after vfork, which shells use, the parent sleeps until the child calls exec.
+// allStopped reports whether none of the members can run. A parent in uninterruptible sleep
+// (Blocked) with a stopped child counts as stopped: after vfork, which shells use, the parent
+// sleeps until the child calls exec.
 func (t *Tree) allStopped(members []member) bool {
 	var frozenPIDs []int
 	if t.Cgroup.Frozen() {

@@ -1,6 +1,7 @@
-// Package census is the fleet index: a replica's in-memory summary of all hives (managed hosts).
-// For each hive it keeps just enough of the declaration (desired state), the latest report
-// (observed state) and the labels to list the hive and to decide whether it is in sync.
+// Package census is the fleet index: the summary of all hives (managed hosts) that each replica
+// (control plane process) holds in memory. For each hive it keeps just enough of the declaration
+// (desired state), the latest report (observed state) and the labels to list the hive and to decide
+// whether it is in sync, that is, whether the two states match.
 //
 // Start with [Census]. The caller feeds it key-value revisions through Declare, Report and Label,
 // and queries it through List and Fleet. The package reads neither buckets nor clocks.
@@ -89,7 +90,7 @@ func (c *Census) Declare(r wire.Revision, d Declaration) {
 			h.revision, h.desired = 0, Declaration{}
 		}
 		if h.report != nil {
-			h.report.compared = false
+			h.report.compared = false // invalidates the cached in-sync result
 		}
 	})
 }

@@ -6,9 +6,10 @@ import (
 	"muster/wire"
 )
 
-// Hive is a managed host that runs on one of the rack's sleds (servers). Package join labels each
-// such hive with its rack and sled. The entry is stored before the labels are set and remains until
-// they are removed, because the sled may be unreachable by then.
+// Hive is an entry in a rack's stored [Record]: a managed host that runs on one of the rack's sleds
+// (servers). Package join gives each such hive labels, by which operators select hives, that name
+// its rack and sled. The entry is stored before the labels are set and remains until they are
+// removed, because the sled may be unreachable by then.
 type Hive struct {
 	Name     string         `json:"name"`
 	Sled     wire.Baseboard `json:"sled"`
@@ -16,8 +17,8 @@ type Hive struct {
 	Gone     bool           `json:"gone,omitzero"`     // the sled left the rack or no longer runs this hive
 }
 
-// Hosts updates r.Hives from the hive names that the sleds announce. It considers only members
-// whose agent has started, and does nothing during a reset.
+// Hosts updates r.Hives from the hive names that the sleds announce. It considers only members that
+// have executed the rack's start request (Started), and does nothing while the rack is being reset.
 func (r *Record) Hosts(sleds []wire.Identity) (changed bool) {
 	before := slices.Clone(r.Hives)
 	for _, s := range sleds {

@@ -13,13 +13,17 @@ import (
 	"muster/wire"
 )
 
-// State is the stage that a rack of sleds (servers) has reached in joining a cluster. The sleds
-// first form a trust quorum: one sled, the coordinator, distributes shares of a rack secret
-// (prepare), and all sleds commit that distribution, which is called an epoch. The sleds then start
-// their agents and write the rack's network config. The zero value means that no record exists.
+// State is the stage that a rack of sleds (servers) has reached in joining a cluster. The sleds,
+// called peers, first form a trust quorum, in which a majority can recover a secret that no single
+// sled stores. One sled, the coordinator, distributes shares of that rack secret (prepare), and all
+// sleds commit that distribution, which is called an epoch. The sleds then start their agents (the
+// software that makes each a working member) and write the rack's network config. The zero value
+// means that no record exists.
 type State string
 
-// The states of a rack, in order. Each comment lists transitions as "event → next state".
+// The states of a rack, in order. Each comment lists transitions as "event → next state". Start,
+// initialize, complete and reset are requests that an operator sends. A config on probation is
+// rolled back unless the operator confirms it in time.
 const (
 	Uninitialized         State = "uninitialized"            // no record; start or initialize → requested
 	Requested             State = "requested"                // → starting, or invalid_membership_size
@@ -48,19 +52,21 @@ const (
 // referenced by their version number, the generation. A sled is identified by its baseboard (part
 // and serial number).
 type Record struct {
-	Kind       string           `json:"kind"`             // ByJoin or ByInitialize
-	ID         string           `json:"id"`               // UUID of the join or initialization
-	RackID     string           `json:"rack_id"`          // UUID by which sleds identify the rack
-	State      State            `json:"state"`            // the rack's state or, while Change is set, the change's; see Shown
-	Message    string           `json:"message,omitzero"` // explains Failed and InvalidMembershipSize
-	Peers      []wire.Baseboard `json:"peers"`            // desired members, sorted
-	Known      []wire.Baseboard `json:"known"`            // peers of current and past epochs; a reset contacts them
-	Since      uint64           `json:"since,omitzero"`   // revision that last added a peer; 0 means the current revision
-	RackSubnet string           `json:"rack_subnet"`      // IPv6 /56 from which sled subnets are allocated
+	Kind    string           `json:"kind"`             // ByJoin or ByInitialize
+	ID      string           `json:"id"`               // UUID of the join or initialization
+	RackID  string           `json:"rack_id"`          // UUID by which sleds identify the rack
+	State   State            `json:"state"`            // the rack's state or, while Change is set, the change's; see encodeRecord
+	Message string           `json:"message,omitzero"` // explains Failed and InvalidMembershipSize
+	Peers   []wire.Baseboard `json:"peers"`            // desired members, sorted
+	Known   []wire.Baseboard `json:"known"`            // peers of current and past epochs; a reset contacts them
+	// Since is the revision that last added a peer; 0 means the current revision. If two racks list
+	// the same sled, the rack with the lower value takes precedence.
+	Since      uint64 `json:"since,omitzero"`
+	RackSubnet string `json:"rack_subnet"` // IPv6 /56 from which sled subnets are allocated
 
 	Accepted  uint64  `json:"generation"`                    // generation of the desired network config
 	Written   uint64  `json:"written_generation,omitzero"`   // last generation that every sled has written
-	Sealed    bool    `json:"sealed,omitzero"`               // a complete request was accepted; the join can no longer be corrected
+	Sealed    bool    `json:"sealed,omitzero"`               // a complete request was accepted; start requests can no longer amend the join
 	Completed *uint64 `json:"completed_generation,omitzero"` // generation returned by complete; never changes once set
 	Resetting bool    `json:"resetting,omitzero"`            // a reset has begun
 
@@ -76,8 +82,9 @@ type Record struct {
 	Sleds         []Sled                `json:"sleds,omitzero"`                // members; stored before any agent is started
 	Network       []wire.Baseboard      `json:"network,omitzero"`              // peers that wrote the current network config
 	Again         bool                  `json:"again,omitzero"`                // all peers acked that config; a verification round is running
-	Lost          []wire.Baseboard      `json:"lost,omitzero"`                 // peers whose last reply to that config reported lost state
-	Problems      []sledProblem         `json:"problems,omitzero"`             // per-sled reasons why the rack is blocked
+	// Lost lists the peers that, when last sent that config, replied that they had lost their state.
+	Lost     []wire.Baseboard `json:"lost,omitzero"`
+	Problems []sledProblem    `json:"problems,omitzero"` // per-sled reasons why the rack is blocked
 
 	Change     *Change           `json:"change,omitzero"`           // membership or network change in progress after the join
 	LastChange *wire.RackChanged `json:"last_change,omitzero"`      // outcome of the previous change
@@ -85,8 +92,9 @@ type Record struct {
 	Tried      uint64            `json:"tried_generation,omitzero"` // highest generation ever applied on probation
 	Subnets    int               `json:"subnets,omitzero"`          // number of sled subnets ever allocated; 0 means len(Sleds)
 	Expunged   []wire.Baseboard  `json:"expunged,omitzero"`         // removed sleds that must still erase their rack state
-	Left       []wire.Baseboard  `json:"left,omitzero"`             // sleds removed earlier; they must erase it if they reappear
-	Hives      []Hive            `json:"hives,omitzero"`            // hives (managed hosts) that run on the member sleds
+	// Left lists sleds removed earlier, which must erase their rack state if they reappear.
+	Left  []wire.Baseboard `json:"left,omitzero"`
+	Hives []Hive           `json:"hives,omitzero"` // hives (managed hosts) that run on the member sleds
 
 	Rest map[string]jsontext.Value `json:",embed"` // unknown JSON fields, preserved for newer releases
 }
@@ -118,8 +126,8 @@ var Codec = store.Codec[*Record]{
 	Decode: decodeRecord,
 	Encode: encodeRecord,
 	Clone:  (*Record).Clone,
-	// Disable write batching. In a batch, a repeated start request could be answered with the
-	// generation of a concurrent correction.
+	// Disable write batching. In a batch, a repeated start request could receive in its reply the
+	// generation of a concurrent start request that amends the config.
 	Alone: true,
 }
 
@@ -138,7 +146,7 @@ func decodeRecord(value []byte) (*Record, error) {
 		}
 		r.State, c.State = c.State, ""
 	}
-	if r.State == AwaitingCompletion && r.Sealed { // see Completing
+	if r.State == AwaitingCompletion && r.Sealed { // a complete request is in progress; see encodeRecord
 		r.State = ConfiguringNetwork
 	}
 	if field := r.missingField(); field != "" {
@@ -166,8 +174,10 @@ func (r *Record) missingField() string {
 	return ""
 }
 
-// encodeRecord serializes r. The stored state is the externally visible one (see Shown); the
-// progress of a change is stored in Change.State.
+// encodeRecord serializes r. The stored state is the externally visible one, which must not move
+// backward when the rack repeats earlier steps. During a change it is the final state, and the
+// change's progress is stored in Change.State. While a complete request verifies the network config
+// once more (Completing), it is AwaitingCompletion.
 func encodeRecord(r *Record) []byte {
 	if r.Change != nil {
 		stored, c := *r, *r.Change

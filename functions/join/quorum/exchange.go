@@ -10,8 +10,8 @@ import (
 )
 
 // An ExchangeKey is the NATS curve key pair (xkey) with which a sled, one machine of a rack,
-// encrypts and decrypts shares of the rack secret in transit. It prints as "[hidden]". The zero
-// value is not usable.
+// encrypts and decrypts shares in transit. A share is one sled's piece of the rack's secret, under
+// Shamir secret sharing. An ExchangeKey prints as "[hidden]". The zero value is not usable.
 type ExchangeKey struct {
 	redacted
 
@@ -50,7 +50,8 @@ func newExchangeKey(pair nkeys.KeyPair) (ExchangeKey, error) {
 	return ExchangeKey{pair: func() nkeys.KeyPair { return pair }, public: public}, nil
 }
 
-// Public returns the public key, which starts with "X". A sled publishes it in its wire.Identity.
+// Public returns the public key, which starts with "X". A sled publishes it to the other sleds as
+// part of its identity.
 func (k ExchangeKey) Public() string { return k.public }
 
 // Reveal returns the private seed, which starts with "SX".

@@ -13,8 +13,9 @@ import (
 	"muster/wire"
 )
 
-// A Plan is the input to [Split]. It describes a new epoch of a rack's trust quorum: the set of
-// sleds (machines) that will hold shares of a new rack secret.
+// A Plan is the input to [Split]. It describes a new epoch (numbered version) of a rack's trust
+// quorum: the set of sleds (machines) that will hold shares of a new rack secret. A majority of the
+// shares, the threshold, can recover the secret.
 type Plan struct {
 	// RackID and Epoch are copied into the [Configuration].
 	RackID string
@@ -23,18 +24,19 @@ type Plan struct {
 	Coordinator wire.Baseboard
 	// Members lists 3 to 32 distinct sleds, by part and serial number, in any order.
 	Members []wire.Baseboard
-	// Prior holds the secrets of all earlier committed epochs, as returned by
-	// [Configuration.Secrets] for the last of them. It is empty if no epoch has been committed.
+	// Prior holds the secrets of all earlier epochs that the sleds committed (put into effect), as
+	// returned by [Configuration.Secrets] for the last of them. It is empty if no epoch has been
+	// committed.
 	Prior Secrets
 }
 
 // A Deal is the result of [Split]: a new rack secret and its Shamir shares. Secret and Shares are
 // confidential; Config and Commitments are public.
 type Deal struct {
-	Config      Configuration
+	Config      Configuration // the members, a digest of each share, and the threshold
 	Secret      RackSecret
 	Shares      map[wire.Baseboard]Share
-	Commitments Commitments
+	Commitments Commitments // Feldman commitments, with which a member verifies its share
 }
 
 // Split generates a rack secret and splits it into one share per member. Share IDs count up from 1,

@@ -11,7 +11,7 @@ import (
 )
 
 // fileKeys maps the suffixes of field paths in a JSON request to the corresponding keys in a rack
-// file, the TOML file from which the request was built.
+// file: the TOML file, from which the request was built, that describes a server rack's network.
 var fileKeys = strings.NewReplacer(
 	".addr.target_addr", ".addr", ".addr.src_addr", ".src_addr", ".addr.router_lifetime", ".router_lifetime",
 	".address.ip_net", ".address", ".allowed_import.value", ".allowed_import", ".allowed_export.value", ".allowed_export",
@@ -32,6 +32,7 @@ func RenameFields(request, errorJSON []byte) []byte {
 		path, name := fmt.Sprintf("%s.ports[%d]", networkKey, i), string(quoted[1:len(quoted)-1])
 		names = append(names, path+".port", name, path, name)
 	}
+	// An error about the whole list of ports points to the first switch's table.
 	names = append(names, networkKey+".rack_subnet", networkKey+".rack_subnet_address", networkKey+".ports", networkKey+".switch0")
 	return []byte(fileKeys.Replace(strings.NewReplacer(names...).Replace(string(errorJSON))))
 }

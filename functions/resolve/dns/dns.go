@@ -33,7 +33,7 @@ type Outcome int
 
 // The outcomes of [Client.Ask]. Only the first three carry information about backends.
 const (
-	Answer  Outcome = iota + 1 // every target has an address
+	Answer  Outcome = iota + 1 // every SRV target has at least one address
 	Partial                    // some target has no address; see Result.Gaps
 	Empty                      // the service explicitly has no backends: the SRV target is "."
 	Absent                     // NXDOMAIN or no SRV record; trust it only if it occurs twice in a row
@@ -104,8 +104,8 @@ type Config struct {
 	// Timeout is how long one server may take for one query. 0 is DefaultTimeout.
 	Timeout time.Duration
 	// May is called immediately before each query is sent. If it returns false, the query is not
-	// sent and fails. Callers use it to stop a process that was paused and has lost its leadership
-	// in the meantime. A nil May allows all queries.
+	// sent and fails. Callers that elect one process to send all queries use it to stop a process
+	// that was paused and has lost its leadership in the meantime. A nil May allows all queries.
 	May func() bool
 	// ResolvConf is the file that names the system's servers. "" is /etc/resolv.conf.
 	ResolvConf string
@@ -122,9 +122,9 @@ type Client struct {
 	slots      chan struct{} // bounds how many sockets are open at once
 
 	mu        sync.Mutex
-	questions map[key]*question // rate limit and cache, by name and record type
+	questions map[key]*question // rate limit and cached reply for each name and record type
 	lastSweep time.Time         // when unused questions were last removed
-	preferred map[string]string // space-separated server list to the server that last replied
+	preferred map[string]string // the server that last replied, keyed by the space-separated server list
 }
 
 // maxSockets stays well below the usual limit of 1,024 open files.
@@ -187,7 +187,8 @@ func failure(reason string) Result {
 // either completely or not at all.
 func (c *Client) resolveAddresses(ctx context.Context, srv reply, hosts []string, servers []string) map[key]reply {
 	// A target that does not resolve must not delay the others until they become stale. The timeout
-	// is just long enough for one server to time out and a second one to answer.
+	// is just long enough for one server to time out and a second one to answer: the rate limit
+	// allows the second query after queryInterval (1.1 s).
 	ctx, cancel := context.WithTimeout(ctx, queryInterval+c.timeout/2)
 	defer cancel()
 	var mu sync.Mutex

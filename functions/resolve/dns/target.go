@@ -10,13 +10,16 @@ import (
 	mdns "github.com/miekg/dns"
 )
 
-// This file converts SRV and address records into the list of backends in a [Result].
+// This file converts SRV and address records into the list of backends in a [Result]. An SRV target
+// is a host name and port, whereas a [Target] is one backend: one address of an SRV target.
 
 // addressTypes are the record types queried for each SRV target. Every address is a backend.
 var addressTypes = []uint16{mdns.TypeAAAA, mdns.TypeA}
 
-// buildResult combines an SRV reply with the replies to the address queries for its targets. A
-// target with missing addresses becomes a [Gap].
+// buildResult combines an SRV reply with the replies to the address queries for its targets. An SRV
+// target with missing addresses becomes a [Gap]. The gap's Type is the record type whose query
+// failed, or "" if the SRV target has no address at all. Only the latter changes the outcome from
+// Answer to Partial.
 func buildResult(srv reply, addrReplies map[key]reply) Result {
 	res := Result{Outcome: Answer, At: srv.at, TTL: clampTTL(srv.ttl, maxTTL)}
 	var reasons []string
@@ -33,7 +36,7 @@ func buildResult(srv reply, addrReplies map[key]reply) Result {
 		hasAddress := false
 		for _, qtype := range addressTypes {
 			r := addrReplies[key{host, qtype}]
-			if r.kind == absent {
+			if r.kind == absent { // NXDOMAIN or NODATA
 				absences = append(absences, r.reason)
 				continue
 			}
@@ -98,9 +101,9 @@ func normalize(targets []Target) []Target {
 // previous list of targets. Targets that are no longer in the SRV records are dropped. complete is
 // true if no previous address was reused and every SRV target has an address.
 //
-// An Empty result gives a complete list without targets. Absent and Failure give last, marked as
-// incomplete. An empty, incomplete list means that the backends are unknown, not that there are
-// none.
+// An Empty result (the SRV target is ".") gives a complete list without targets. Absent (no SRV
+// record) and Failure give last, marked as incomplete. An empty, incomplete list means that the
+// backends are unknown, not that there are none.
 func Merge(last []Target, r Result) (targets []Target, complete bool) {
 	switch r.Outcome {
 	case Absent, Failure:

@@ -9,22 +9,23 @@ import (
 	"muster/wire"
 )
 
-// A confirmation stores when DNS last returned the answer that is saved in a service's record, so
-// that lookups can report the age of that answer after all replicas have been down. The other
-// stored data cannot provide this time: the record is written only when the answer changes, and the
-// published answer ([Copied]) expires seconds after the last replica stops. A confirmation is a
-// separate, long-lived key in the bucket of published answers.
+// A confirmation stores when DNS last returned the answer (list of backends) that is saved in a
+// service's durable record, so that lookups can report the age of that answer after all replicas
+// (Muster's server processes) have been down. The other stored data cannot provide this time: the
+// record is written only when the answer changes, and the copy of the answer that is published for
+// clients ([Copied]) expires seconds after the last replica stops. A confirmation is a separate,
+// long-lived key in the KV bucket of published answers.
 const (
-	// confirmInterval is the minimum time between two confirmation writes for a service. An answer
-	// can therefore appear older than it is by this much, but never younger.
+	// confirmInterval is the minimum time between two confirmation writes for a service (3 s). An
+	// answer can therefore appear older than it is by this much, but never younger.
 	confirmInterval = wire.CopyRefresh
-	// ConfirmedKept is the TTL of a confirmation key.
+	// ConfirmedKept is the TTL of a confirmation key (30 days).
 	ConfirmedKept = leaseRetention
 )
 
 // Confirmed is the stored form of a confirmation.
 type Confirmed struct {
-	Of    string `json:"of"`     // ID of the source that returned the answer; see [SourceOf]
+	Of    string `json:"of"`     // ID of the source (DNS name and servers) that returned the answer
 	AgeMS int64  `json:"age_ms"` // age of the answer when the confirmation was written
 
 	observed time.Time // when DNS returned the answer, on this process's clock

@@ -1,14 +1,17 @@
-// Package machine holds the decision logic of service discovery. It has three entry points:
+// Package machine holds the decision logic of service discovery. A service's answer is its list of
+// backends (network addresses). They come from the service's source: DNS, a static list, or leases
+// that the backends renew. The package has three entry points:
 //
-//   - [Judge] computes the answer to a lookup from a replica's snapshot of a service. Start here.
+//   - [Judge] computes the answer to a lookup from the snapshot of a service that a replica
+//     (a Muster server process) holds. Start here.
 //   - [Service.Look] runs on the resolver, the one replica that is elected to query DNS and publish
 //     answers. It decides which DNS queries to send and which answers to store.
 //   - [Keeper.Look] runs on every replica. It decides which backend leases have expired.
 //
 // The package is deterministic: the same state, snapshot and time give the same result. An answer
-// never claims more than was observed, and only time during which a lease could be renewed counts
-// towards its expiry. The package does no I/O. Package resolve executes the returned effects and
-// reports their results back.
+// is never reported as fresher than the observations behind it, and only time during which a lease
+// could be renewed counts towards its expiry. The package does no I/O. Package resolve executes the
+// returned effects and reports their results back.
 package machine
 
 import (
@@ -23,8 +26,8 @@ const (
 	// takeoverDelay postpones a new resolver's first DNS queries. The previous resolver may just
 	// have sent the same queries, and each name may be queried only once a second.
 	takeoverDelay = 1200 * time.Millisecond
-	// overdueGrace is how long publishing waits for an overdue lease to be ended. The answer is
-	// published as stale only if the lease is still there afterwards.
+	// overdueGrace is how long publishing waits for a lease that has missed its renewal to be
+	// deleted. The answer is published as stale only if the lease is still there afterwards.
 	overdueGrace = 500 * time.Millisecond
 
 	panicBackoff    = 10 * time.Second // how long a service is skipped after processing it panicked
@@ -57,8 +60,8 @@ type Service struct {
 
 // Sight is the input of [Service.Look]: a snapshot of the service and the resolver's own status.
 type Sight struct {
-	Seen
-	Doubt Doubt     // whether the snapshot may be out of date
+	Seen            // the snapshot: the service's Record, published answer (Copied) and leases
+	Doubt Doubt     // Doubt.Why is not nil if the snapshot may be out of date
 	Begun time.Time // when this replica became the resolver
 	Held  bool      // this replica is still the elected resolver
 	Free  bool      // the limit on concurrent DNS queries allows another one
@@ -82,7 +85,7 @@ type Question struct {
 
 // Look reconciles one service. It returns the service's next state and the effects to execute.
 func (s Service) Look(in Sight) (Service, Effects) {
-	kind := in.kind()
+	kind := in.kind() // the kind of source; "" if the service does not exist
 	switch {
 	case in.Now.Before(s.skipUntil):
 		return s, Effects{}
@@ -139,8 +142,8 @@ func (s Service) initFromStored(kind string, in Sight) Service {
 		return s
 	}
 	s.nextQuery = in.Begun.Add(takeoverDelay)
-	// Continue from the previous resolver's published answer if it has not expired, belongs to the
-	// same source and holds a DNS result.
+	// Continue from the previous resolver's published answer if it has not expired (Gone), belongs
+	// to the same source (Of) and holds a DNS result. c.Stored is when it was written.
 	if c := in.Copied; c != nil && c.Err == nil && !c.Gone && c.Value.Of == sourceID && c.Value.Status != wire.StatusUnresolved {
 		s.dnsState = stateFromPublished(c.Value, c.Stored)
 		s.lastStatus = s.dnsState.status
@@ -161,6 +164,7 @@ func (s Seen) lastObserved(now time.Time) time.Time {
 		return c.Stored.Add(-time.Duration(c.Value.AgeMS) * time.Millisecond)
 	}
 	if r.Answer != nil {
+		// s.Confirmed stores when DNS last repeated the record's answer.
 		if at := s.Confirmed.lastObserved(r.sourceID, r.Answer.ObservedAt); at.Before(now) {
 			return at
 		}
@@ -178,7 +182,7 @@ func (s Service) Answered(sourceID string, r dns.Result, isResolver bool, rand f
 	}
 	s.dnsState = s.dnsState.apply(r)
 	wait := dns.Next(r, s.dnsState.failures, rand)
-	if r.TTL == minDNSTTL { // A result shared with another service's query has already used part of its TTL.
+	if r.TTL == minDNSTTL { // a result shared with another service's query has already used part of its TTL
 		wait -= now.Sub(r.At)
 	}
 	s.nextQuery = now.Add(wait)

@@ -20,10 +20,11 @@ import (
 	"muster/runtime/store"
 )
 
-// This file holds the UDP and TCP listeners of the DNS server that answers queries for services.
+// This file holds the UDP and TCP listeners of the DNS server through which clients look up the
+// backends (network addresses) of the services in Muster's service discovery.
 
 const (
-	maxOrigin      = 253 - 2*(maxLabel+1) // leaves space for a backend label and a service label
+	maxOrigin      = 253 - 2*(maxLabel+1) // longest zone name; leaves space for a backend label and a service label
 	maxConnections = 1024                 // concurrent TCP connections; further ones wait
 	writeTimeout   = 2 * time.Second
 )
@@ -83,8 +84,8 @@ func (s *Server) Close() {
 	}
 }
 
-// Serve answers queries with data from source. It returns after ctx is canceled and the queries in
-// progress have been answered.
+// Serve answers queries with the backends that source looks up. It returns after ctx is canceled
+// and the queries in progress have been answered.
 func (s *Server) Serve(ctx context.Context, source Source, log *slog.Logger) {
 	z := &zone{origin: string(s.origin), source: source}
 	var wg sync.WaitGroup
@@ -107,20 +108,22 @@ func (s *Server) Serve(ctx context.Context, source Source, log *slog.Logger) {
 	wg.Wait()
 }
 
+// handler answers queries from z. tcp is true for the TCP listener and false for UDP, which limits
+// the size of replies.
 func (s *Server) handler(z *zone, tcp bool, log *slog.Logger) dns.HandlerFunc {
 	return func(w dns.ResponseWriter, query *dns.Msg) {
 		var packet []byte
 		var d decision
-		err := store.Try(func() (err error) {
+		err := store.Try(func() (err error) { // Try converts a panic into an error
 			var m *dns.Msg
-			m, d = z.reply(query, tcp, rand.Uint32(), time.Now())
+			m, d = z.reply(query, tcp, rand.Uint32(), time.Now()) // the random number rotates the backends, to spread load
 			packet, err = m.Pack()
 			return err
 		})
 		if err != nil {
 			log.Error("DNS query failed", "cause", err)
 			d = decision{rcode: dns.RcodeServerFailure}
-			packet, _ = new(dns.Msg).SetRcode(query, d.rcode).Pack() // This holds only data that was unpacked before.
+			packet, _ = new(dns.Msg).SetRcode(query, d.rcode).Pack() // Cannot fail: it holds only data from the parsed query.
 		}
 		s.answers[d.outcome()].Inc()
 		if _, err := w.Write(packet); err != nil {
@@ -132,7 +135,7 @@ func (s *Server) handler(z *zone, tcp bool, log *slog.Logger) dns.HandlerFunc {
 // outcome returns the metric label for a reply.
 func (d decision) outcome() string {
 	switch {
-	case d.stale:
+	case d.stale: // answered with backends that may be out of date
 		return "stale"
 	case d.rcode == dns.RcodeSuccess:
 		return "fresh"

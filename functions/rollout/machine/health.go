@@ -2,25 +2,31 @@ package machine
 
 import "muster/wire"
 
-// This file decides, in each reconcile pass of a rollout (a [Look]), whether a hive (a managed
-// host) is healthy, has failed or must be skipped. It compares the hive's stored progress, a
-// [Hive], with the current observation, a [Sight]. A hive is healthy once it has been in sync with
-// its declaration (desired state) for the plan's HealthyFor. It fails once it has been unhealthy
-// for the plan's Deadline in total. The fields used most are:
+// This file decides, in each reconcile pass (a [Look]) of a rollout (a staged change to many hives,
+// or managed hosts), whether a hive is healthy, has failed or must be skipped. It compares the
+// hive's stored progress, a [Hive], with the current observation, a [Sight]. A hive is healthy once
+// its status reports show that its agents (workloads) have been in sync with its declaration
+// (desired state) for the plan's HealthyFor. It fails once it has been unhealthy for the plan's
+// Deadline in total, measured on l.Driven, a clock that runs only while the rollout is active. The
+// fields used most are:
 //
 //	Hive.Made      the declaration revision that the rollout wrote; 0 before that
 //	Hive.At        the declaration revision up to which the rollout has read the history
 //	Hive.Unwell    the hive is not healthy
+//	Hive.Spent     how much of the deadline the hive has used
 //	Hive.Counts    the hive is subject to the failure budget, the limit on unhealthy hives
-//	Hive.Left      why the hive is skipped; Touched means that another writer changed its agents
+//	Hive.Left      why the hive is skipped: another writer changed its agents (Touched), it lacks
+//	               a feature in Hive.Needs (Unsupported), or its declaration is Unreadable
 //	Hive.Inherited an earlier rollout left the hive unhealthy (Carried: and this one changed it)
 //	Sight.Has      the declaration contains the rollout's change
 //	Sight.Follows  the declaration revision that the hive's last report refers to
+//	Sight.Age      the age of that report
 //	Sight.For      how long the hive has been in sync or out of sync (Off); Untold if unknown
 //	Tally.Seen     an earlier pass has been saved, so the stored health is meaningful
 //
-// A hive's phase is Placed while its change is being written, and Changed afterwards. In a rollback
-// (state "returning") the corresponding phases are Recalled and Back.
+// A hive's phase is Waiting before its turn, Placed while its change is being written, and Changed
+// afterwards, or Already if it needed no change. In a rollback (state "returning") the phase is
+// Recalled during the write, and Back afterwards.
 
 // confirmWithin is how long after HealthyFor a hive may take to confirm its health in a report. It
 // covers the default intervals of one health check and one report.
@@ -34,7 +40,7 @@ func (l *Look) observation(i int) Sight {
 	if s.Condition == InSync && (s.Follows < h.Made || h.Inherited && s.Follows < h.At) {
 		s.Condition, s.For = Off, Untold
 	}
-	if s.Agent != "" && s.Follows < h.Made {
+	if s.Agent != "" && s.Follows < h.Made { // Agent names the first agent that is out of sync
 		s.Error = ""
 	}
 	return s

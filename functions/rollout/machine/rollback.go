@@ -8,10 +8,11 @@ import (
 	"muster/wire"
 )
 
-// rollBack is the part of a reconcile pass that selects the next hives (managed hosts) to roll
-// back, by moving them from phase Changed to Recalled. Hives that are unhealthy (Unwell) or skipped
-// (Left) are selected immediately. Healthy hives are selected only while the failure budget
-// (MaxOff, the limit on unhealthy hives) has a free slot.
+// rollBack is the part of a rollout's reconcile pass (a [Look]) that selects the next hives
+// (managed hosts) to roll back. It moves them from phase Changed (has the rollout's change) to
+// Recalled (the reverting write is pending). Hives that are unhealthy (Unwell) or skipped (Left
+// holds the reason) are selected immediately. Healthy hives are selected only while the failure
+// budget (MaxOff, the limit on unhealthy hives) has a free slot.
 //
 // rollBack returns a description of what the rollback then waits for. If there is nothing, it ends
 // the rollout in state "returned" (rolled back) and returns "".
@@ -35,7 +36,7 @@ func (l *Look) rollBack() (waitingFor string) {
 		switch {
 		case h.writePending():
 			pending = append(pending, i)
-		case h.usesBudget():
+		case h.usesBudget(): // the rollback waits for the hive to become healthy
 			awaited = append(awaited, i)
 		case h.Partial, h.Phase == Stuck && h.Left == Touched: // another writer changed some or all of its agents
 			skipped = append(skipped, i)
@@ -56,8 +57,8 @@ func (l *Look) rollBack() (waitingFor string) {
 	return ""
 }
 
-// Revertible returns the agents to roll back on a hive: those that the plan does not destroy and
-// that no later rollout has taken over.
+// Revertible returns the agents (workloads) to roll back on a hive: those that the plan does not
+// destroy and that no later rollout has taken over.
 func (p *Plan) Revertible(h *Hive) []string {
 	var agents []string
 	for i, name := range p.agentNames() {
@@ -68,12 +69,12 @@ func (p *Plan) Revertible(h *Hive) []string {
 	return agents
 }
 
-// Revert builds the request to the declare function that rolls back the named agents on one hive.
-// It includes only agents whose current value is still the one that the rollout wrote.
+// Revert builds the request that rolls back the named agents in one hive's declaration (desired
+// state). It includes only agents whose current value is still the one that the rollout wrote.
 //
-// written holds the before and after values of the rollout's revision, from the hive's history.
-// current holds the agents as they are declared now. skipped reports whether any agent has neither
-// its old nor its new value.
+// written holds each agent's value before (From) and after (To) the rollout's write, from the
+// declaration's history. current holds the agents as they are declared now. skipped reports whether
+// any agent has neither its old nor its new value.
 func Revert(agents []string, written map[string]wire.AgentChange, current map[string]wire.Agent) (request map[string]*wire.Agent, skipped bool) {
 	request = map[string]*wire.Agent{}
 	for name, change := range written {

@@ -16,13 +16,15 @@ import (
 	"muster/wire"
 )
 
-// The events stream copies KV buckets through JetStream sourcing. Before version 2.14, nats-server
-// cannot copy a message that has a rollup header, such as the marker that `nats kv purge` writes.
-// It retries that message forever, and no later revision of the bucket becomes an event.
+// The events stream turns each revision of Muster's KV buckets into an event, by copying the
+// buckets through JetStream sourcing. A [Tracker] monitors that stream, and has a [Source] for each
+// bucket. Before version 2.14, nats-server cannot copy a message that has a rollup header, such as
+// the marker that `nats kv purge` writes. It retries that message forever, and no later revision of
+// the bucket becomes an event.
 //
-// This file replaces such a message with a copy that lacks the header. Only another rollup can remove
-// the original, so the replacement is a batch of two messages: a rollup that expires after a second,
-// followed by the plain copy.
+// This file replaces such a message with a copy that lacks the header. Only another rollup can
+// remove the original, so the replacement is a batch of two messages: a rollup that expires after a
+// second, followed by the plain copy.
 
 const (
 	levelRollups = 4           // the JetStream API level from which a server can copy rollups
@@ -35,8 +37,10 @@ func (s *Source) ReplaceRollup(ctx context.Context, last store.Revision) bool {
 	return s.blocksStream(last) && s.replace(ctx, last, 1) == nil
 }
 
-// blocksStream reports whether r is a rollup that this process should replace. The temporary rollup
-// of an earlier replacement does not count, because it expires.
+// blocksStream reports whether r is a rollup that this process should replace: the bucket produces
+// events, this process writes to the bucket (repairs), and the server is too old to copy rollups
+// (rollupsBlock). The temporary rollup of an earlier replacement does not count, because it
+// expires.
 func (s *Source) blocksStream(r store.Revision) bool {
 	return r.Header[wire.HeaderRollup] != nil && r.First(jetstream.MsgTTLHeader) != rollupTTL.String() &&
 		s.spec.EventType != "" && s.repairs.Load() && s.tracker().rollupsBlock.Load()
@@ -71,12 +75,13 @@ func (s *Source) replace(ctx context.Context, last store.Revision, changes int) 
 		s.link.Log.Warn("events stream is blocked by a purge marker that cannot be replaced", "bucket", s.spec.Name, "key", last.Key, "revision", last.Revision, "cause", err)
 		return err
 	}
-	s.progress.observe(revision)
+	s.progress.observe(revision) // the events stream has yet to copy this revision
 	s.link.Log.Info("replaced a purge marker that blocked the events stream", "bucket", s.spec.Name, "key", last.Key, "revision", revision, "old_revision", last.Revision)
 	return nil
 }
 
-// replaceBlockingRollups calls replaceNextRollup for each source bucket that this process writes to.
+// replaceBlockingRollups calls replaceNextRollup for each source bucket that this process writes
+// to. It does nothing unless the NATS user may read the events stream (canRead).
 func (t *Tracker) replaceBlockingRollups(ctx context.Context) {
 	for _, s := range t.sources() {
 		if !t.rollupsBlock.Load() || !t.canRead.Load() || !s.repairs.Load() {
@@ -104,6 +109,7 @@ func (s *Source) replaceNextRollup(ctx context.Context) error {
 	last, changes := next, 0
 	for r := next; r.Revision != 0; changes++ {
 		last = r
+		// After returns the key's next revision, or Revision 0 if there is none.
 		if r, err = s.bucket.After(readCtx, r.Key, r.Revision); err != nil {
 			return err
 		}

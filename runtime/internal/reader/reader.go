@@ -36,8 +36,9 @@ type Reader struct {
 	StartSeq    uint64 // for DeliverByStartSequencePolicy
 	HeadersOnly bool
 
-	// Optional means that the NATS user may lack permission to create the consumer. The read then fails
-	// immediately with [ErrNotPermitted], instead of timing out and logging a permission violation.
+	// Optional means that the NATS user may lack permission to create the consumer. The read then
+	// fails immediately with [ErrNotPermitted], instead of timing out and logging a permission
+	// violation.
 	Optional bool
 
 	// OnMessage receives each message, in stream order.
@@ -48,7 +49,7 @@ type Reader struct {
 	Heartbeat       time.Duration // interval of the consumer's idle heartbeats
 	IdleTimeout     time.Duration // the run fails after this long without a message or heartbeat
 	MaxPendingBytes int           // limit of received but unprocessed data; 0 for the client's default
-	Lifetime        time.Duration // the run ends normally after this long plus up to 25 %; 0 for never
+	Lifetime        time.Duration // a run (one consumer) ends normally after this long plus up to 25 % jitter; 0 for never
 
 	// Epoch is optional. It returns a number that changes when earlier deliveries can no longer be
 	// trusted, for example because the stream was recreated, and the run fails when that happens.
@@ -56,7 +57,7 @@ type Reader struct {
 	// DeliverNewPolicy start exactly after the last sequence that the leader reported.
 	Epoch func() uint64
 
-	OnStart      func(Start) error         // optional; called before the first message
+	OnStart      func(Start) error         // optional; called before the first message of each run
 	OnHeartbeat  func(seq uint64) error    // optional; every message up to seq has been delivered
 	OnTick       func(now time.Time) error // optional; called every TickInterval
 	TickInterval time.Duration
@@ -67,9 +68,10 @@ type Reader struct {
 	RetryDelay time.Duration // pause after a failed run
 
 	// Strict is for callers that must learn of every moment in which they may be out of date. It
-	// makes a gap, any change of the connection's status, and an advisory that the stream was deleted
-	// count as failures, and it deletes each consumer after use. The NATS user needs permission for
-	// that advisory and that deletion. Without Strict, a gap or a reconnect silently starts a new run.
+	// makes a gap, any change of the connection's status, and an advisory that the stream was
+	// deleted count as failures, and it deletes each consumer after use. The NATS user needs
+	// permission to subscribe to that advisory and to delete consumers. Without Strict, a gap or a
+	// reconnect silently starts a new run.
 	Strict bool
 }
 
@@ -107,6 +109,7 @@ func (c *consumer) create(ctx context.Context, inbox string, timeout time.Durati
 	ctx, deny := context.WithCancelCause(ctx)
 	defer deny(nil)
 	if c.Optional { // the server reports a permission violation asynchronously, and never replies
+		// Tries installs a handler for a denial of this subject. The deferred call removes it.
 		defer c.Link.Tries(c.Filter, func() { deny(ErrNotPermitted) })()
 	}
 	created, err := c.Link.JS.CreateConsumer(ctx, c.Stream, jetstream.ConsumerConfig{

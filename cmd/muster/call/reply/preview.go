@@ -11,9 +11,10 @@ import (
 	"muster/wire"
 )
 
-// preview renders the "preview" field in the reply to a rollout's dry run. That field groups the
-// hives (hosts) that would get the same change to their agents (workloads). The result is a table
-// with a row for each changed field of each group, skipped groups first, and then a summary line.
+// preview renders n, the parsed "preview" field in the reply to the dry run of a rollout (a staged
+// change to many hives, or hosts). That field groups the hives that would get the same change to
+// their agents (workloads). The result is a table with a row for each changed field of each group,
+// and then a summary line. Groups that the rollout would skip because of an error come first.
 // Values are not truncated, because two values may differ only at the end.
 func (v View) preview(n node) string {
 	var rows [][]screen.Cell
@@ -34,7 +35,7 @@ func (v View) preview(n node) string {
 			var change wire.AgentChange
 			lines := []string{string(agent.raw)}
 			if json.Unmarshal(agent.raw, &change) == nil {
-				lines = Change(change, 0)
+				lines = Change(change, 0) // one "old → new" line per field; 0 means no width limit
 			}
 			for _, line := range lines {
 				rows = append(rows, []screen.Cell{hives, {Text: agent.name}, {Text: line, Tone: screen.Warn}})
@@ -52,7 +53,7 @@ func (v View) preview(n node) string {
 	if m := n.field("unchanged"); !m.isZero() {
 		summary = append(summary, m.text()+" unchanged")
 	}
-	if m := n.field("omitted"); !m.isZero() {
+	if m := n.field("omitted"); !m.isZero() { // hives left out to limit the reply's size
 		summary = append(summary, m.text()+" more not shown")
 	}
 	text := v.wrapLines(strings.Join(summary, ", ") + ".")

@@ -23,7 +23,7 @@ type Document struct {
 	JSON []byte
 
 	lines map[string]int // line number by dotted field path; "" is the document itself
-	steps int            // YAML nodes visited; limited because aliases can expand without bound
+	steps int            // YAML nodes visited; limited because YAML aliases can expand without bound
 }
 
 const (
@@ -49,7 +49,8 @@ func IsYAML(file string) bool {
 	return ext == ".yaml" || ext == ".yml"
 }
 
-// Single is like [YAML] for a text that must contain exactly one document.
+// Single is like [YAML] for a text that must contain exactly one document. into is the Go type that
+// will decode the resulting JSON.
 func Single(text []byte, into reflect.Type) (*Document, error) {
 	all, err := YAML(text, into)
 	if err != nil {
@@ -64,22 +65,22 @@ func Single(text []byte, into reflect.Type) (*Document, error) {
 // JSON returns the JSON object in text as a single document, without its top-level "x-" fields. A
 // blank text yields no document.
 func JSON(text []byte) ([]*Document, error) {
-	text, err := payload.FromText(text)
+	text, err := payload.FromText(text) // converts to UTF-8, and checks that the text is a JSON object
 	if err != nil || text == nil {
 		return nil, err
 	}
 	d := &Document{JSON: bytes.Clone(text), lines: map[string]int{}}
 	dec := jsontext.NewDecoder(bytes.NewReader(text), jsontext.AllowDuplicateNames(true))
-	// line is the line number at offset counted, and fields is the number of fields recorded so
-	// far.
-	for line, counted, fields := 1, 0, 0; ; {
+	// line is the line number at the byte offset countedTo, and fields is the number of fields
+	// recorded so far.
+	for line, countedTo, fields := 1, 0, 0; ; {
 		start := int(dec.InputOffset())
 		token, err := dec.ReadToken()
 		if err != nil || dec.StackDepth() == 0 {
 			return []*Document{d}, err
 		}
 		end := int(dec.InputOffset())
-		line, counted = line+bytes.Count(text[counted:end], []byte("\n")), end
+		line, countedTo = line+bytes.Count(text[countedTo:end], []byte("\n")), end
 		kind, tokens := dec.StackIndex(dec.StackDepth())
 		switch isName := kind == '{' && tokens%2 == 1; {
 		case start == 0:
