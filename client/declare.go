@@ -17,14 +17,15 @@ type DeclareCalls struct{ f function }
 func Declare(nc *nats.Conn) DeclareCalls { return DeclareCalls{function{nc, wire.Declare}} }
 
 // Set adds an agent to a hive's declaration, or changes its desired state or config. It returns
-// once the change is stored; use [DeclareCalls.Status] to see whether the hive has applied it. Set
-// fails with [wire.AgentDestroyed] if it would change a destroyed agent.
+// once the change is stored; use [DeclareCalls.Status] to see whether the hive has applied it.
+// "Destroyed" is a final desired state: Set fails with [wire.AgentDestroyed] if it would give a
+// destroyed agent another state.
 func (c DeclareCalls) Set(ctx context.Context, hive, agent string, body wire.Set) (*wire.Declaration, error) {
 	return call[wire.Declaration](ctx, c.f, "set", body, hive, agent)
 }
 
 // Create declares an agent only if it is absent or destroyed. Otherwise it succeeds and changes
-// nothing. The body must not have Patch or Existing.
+// nothing. body.Patch and body.Existing must not be set.
 func (c DeclareCalls) Create(ctx context.Context, hive, agent string, body wire.Set) (*wire.Declaration, error) {
 	return call[wire.Declaration](ctx, c.f, "create", body, hive, agent)
 }
@@ -50,7 +51,7 @@ func (c DeclareCalls) List(ctx context.Context, body wire.HiveQuery) (*wire.Hive
 }
 
 // Fleet counts the hives that are in sync with their declaration, out of sync, and silent (not
-// reporting). It also returns one page of the hives that need attention.
+// reporting). It also returns one page of the out-of-sync and silent hives.
 func (c DeclareCalls) Fleet(ctx context.Context, body wire.HiveQuery) (*wire.Fleet, error) {
 	return call[wire.Fleet](ctx, c.f, "fleet", body)
 }

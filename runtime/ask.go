@@ -23,8 +23,8 @@ func (b *Bus) Ask(ctx context.Context, subject string, body, reply any) error {
 	if !b.link.NC.IsConnected() {
 		return server.NotConnected()
 	}
-	// If this process was paused, the work that needs this request may have expired or moved to
-	// another replica although ctx is not done yet.
+	// Awaited is a stricter ctx.Err() == nil. If this process was suspended, the work that needs
+	// this request may have expired or moved to another replica although ctx is not done yet.
 	if !store.Awaited(ctx) {
 		return fmt.Errorf("request to %s: %w", subject, ErrSilent)
 	}
@@ -32,6 +32,7 @@ func (b *Bus) Ask(ctx context.Context, subject string, body, reply any) error {
 	if h, ok := body.(interface{ Headers() map[string]string }); ok {
 		header = h.Headers()
 	}
+	// Try recovers panics
 	err := store.Try(func() error { return ask.Send(ctx, b.link.NC, subject, header, body, reply) })
 	if _, panicked := errors.AsType[*store.Panic](err); panicked {
 		return wire.Errorf(wire.Internal, "cannot decode the reply").Because(err)

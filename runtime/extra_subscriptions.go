@@ -20,10 +20,11 @@ import (
 )
 
 // extraSubscriptions steers nearly all writes of a function (service) to one of its replicas, the
-// preferred writer, so that replicas rarely conflict on a record. NATS delivers each request to a
-// random subscription of the queue group, so the preferred writer subscribes to each mutating op
-// (operation) hundreds of times. Replicas exchange heartbeats, from which package holder elects the
-// preferred writer and computes its number of extra subscriptions.
+// preferred writer, so that replicas rarely conflict in compare-and-set writes to a key. NATS
+// delivers each request to a random subscription of the queue group, so the preferred writer
+// subscribes to each mutating op (operation) hundreds of times. Replicas exchange heartbeats
+// (holder.Sign), from which package holder elects the preferred writer and computes its number of
+// extra subscriptions.
 //
 // All extra subscriptions feed one channel. One goroutine, dispatch, passes their messages to the
 // normal request path.
@@ -34,7 +35,7 @@ type extraSubscriptions struct {
 	count     int                             // current number of extra subscriptions for each op; see countFor
 	queue     chan *nats.Msg                  // requests and barrier markers
 	barriers  sync.Map                        // barrier marker (*nats.Msg) → func() to call when it is dequeued
-	overloads atomic.Int64                    // number of requests rejected as Busy
+	overloads atomic.Int64                    // number of requests rejected because this replica was overloaded
 	denied    chan struct{}                   // signaled when the server denies the heartbeat subject
 }
 
@@ -60,7 +61,7 @@ func newExtraSubscriptions(s *Service) *extraSubscriptions {
 // run takes part in the election until ctx is done, and retries if the heartbeats are denied. It
 // drains all extra subscriptions before it returns.
 func (e *extraSubscriptions) run(ctx context.Context) {
-	l, subject := e.service.bus.link, wire.Signs(e.service.path)
+	l, subject := e.service.bus.link, wire.Signs(e.service.path) // the NATS connection, and the heartbeat subject
 	// Signal e.denied if the server denies permission for the heartbeat subject.
 	defer l.Tries(subject, func() { syncx.Signal(e.denied) })()
 	warned := false
@@ -71,13 +72,13 @@ func (e *extraSubscriptions) run(ctx context.Context) {
 			return // the connection is closed
 		}
 		denied := e.participate(ctx, subject, heartbeats)
-		e.service.triggers.Rest(false) // resume fetching triggers, if participate paused that
+		e.service.triggers.Rest(false) // resume fetching triggers (queued requests), if participate paused that
 		e.drainAll()
 		dispatched := make(chan struct{})
 		e.barrier(func() { close(dispatched) })
 		select {
 		case <-dispatched:
-		case <-l.Closing.Done():
+		case <-l.Closing.Done(): // the connection is closing
 		}
 		reader.Drain(sub)
 		if !denied {
@@ -95,7 +96,9 @@ func (e *extraSubscriptions) run(ctx context.Context) {
 // is done, and true when the server denies permission for the heartbeat subject.
 func (e *extraSubscriptions) participate(ctx context.Context, subject string, heartbeats <-chan *nats.Msg) (denied bool) {
 	l := e.service.bus.link
-	now := func() time.Duration { return l.Pulse.Awake(time.Now()) } // a clock that excludes stalls
+	now := func() time.Duration { return l.Pulse.Awake(time.Now()) } // a clock that stops while this process is stalled
+	// election is an immutable value, whose methods return its next state. l.Changes counts
+	// connects and disconnects.
 	election, connection, overloads, preferred := holder.New(nuid.Next(), now()), l.Changes.Load(), e.overloads.Load(), false
 	publish := func(s holder.Sign) {
 		if data, err := json.Marshal(s); err == nil {
@@ -108,7 +111,7 @@ func (e *extraSubscriptions) participate(ctx context.Context, subject string, he
 			election = election.Hear(s, now())
 		}
 	}
-	defer func() { publish(election.Bye()) }()
+	defer func() { publish(election.Bye()) }() // announce that this replica is leaving
 	disconnected := l.NC.StatusChanged(nats.RECONNECTING)
 	defer l.NC.RemoveStatusListener(disconnected)
 	wait := time.NewTimer(0)
@@ -133,24 +136,25 @@ func (e *extraSubscriptions) participate(ctx context.Context, subject string, he
 			continue
 		}
 		if current := l.Changes.Load(); current != connection { // reconnected
-			election, connection = election.Linked(now()), current
+			election, connection = election.Linked(now()), current // forgets all peers
 		}
 		if n := e.overloads.Load(); n != overloads {
-			election, overloads = election.Busy(now()), n
+			election, overloads = election.Busy(now()), n // an overloaded preferred writer sheds its extra subscriptions
 		}
 		var decision holder.Do
-		election, decision = election.Look(now())
-		if decision.Say != nil { // a heartbeat is due
+		election, decision = election.Look(now()) // runs the election
+		if decision.Say != nil {                  // a heartbeat is due
 			publish(*decision.Say)
-			if decision.Say.Holds != preferred {
+			if decision.Say.Holds != preferred { // Holds: this replica is the preferred writer
 				preferred = decision.Say.Holds
 				e.service.log.Info("preferred writer changed", "most_come_here", preferred)
 			}
 		}
-		if !e.adjust(decision.Shares) {
+		if !e.adjust(decision.Shares) { // Shares: the desired number of extra subscriptions
 			decision.Wait = adjustInterval
 		}
-		// Stop fetching triggers (queued requests) while another replica takes nearly all writes.
+		// Pause fetching triggers while another replica takes nearly all writes, in which case
+		// Helps is false.
 		e.service.triggers.Rest(!decision.Helps)
 		wait.Reset(pulse.InStep(decision.Wait)) // aligned with other timers, to save wake-ups
 	}
@@ -187,7 +191,7 @@ func (e *extraSubscriptions) adjust(n int) (reached bool) {
 }
 
 // countFor returns the number of extra subscriptions for an op's subject. Ops that are not marked
-// as hot (high rate) get a tenth, because their requests rarely collide on a record.
+// as hot (high rate) get a tenth, because their requests rarely collide on a key.
 func (e *extraSubscriptions) countFor(subject string) int {
 	if e.ops[subject].Hot() {
 		return e.count

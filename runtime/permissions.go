@@ -12,10 +12,11 @@ import (
 	"muster/wire"
 )
 
-// checkPermissions is the readiness check that compares the NATS permissions required by fns with
-// the permissions that the server reports for this user. The check passes if the server does not
-// report them; a missing permission then shows up when it is used. Permissions that only features
-// of newer releases need produce a warning but do not fail the check.
+// checkPermissions is the readiness check that compares the NATS permissions required by fns (the
+// services that this process serves) with the permissions that the server reports for this user.
+// The check passes if the server does not report them; a missing permission then shows up when it
+// is used. Permissions that only features of newer releases need produce a warning but do not fail
+// the check.
 func (b *Bus) checkPermissions(ctx context.Context, fns []Function) Check {
 	c := Check{Name: "permissions", OK: true}
 	ctx, cancel := context.WithTimeout(ctx, b.link.Timeout())
@@ -23,7 +24,8 @@ func (b *Bus) checkPermissions(ctx context.Context, fns []Function) Check {
 	reply, err := b.link.NC.RequestWithContext(ctx, wire.APIUserInfo, nil)
 	if err != nil {
 		c.Detail = "unknown: no reply to " + wire.APIUserInfo
-		if denied := b.link.DeafTo(); denied != "" { // the reply inbox itself may be denied
+		// DeafTo returns the last denied subscription, which may be the reply inbox
+		if denied := b.link.DeafTo(); denied != "" {
 			c.OK, c.Detail = false, wire.PermissionDenied+": this user may not subscribe to "+denied
 		}
 		return c
@@ -33,6 +35,7 @@ func (b *Bus) checkPermissions(ctx context.Context, fns []Function) Check {
 		c.Detail = "unknown: cannot decode the server's reply to " + wire.APIUserInfo
 		return c
 	}
+	// NeededOf returns the mandatory permissions, and PermissionsOf adds those of newer features.
 	if missing := missingPermissions(&info, spec.NeededOf(fns, b.inboxPrefix())); len(missing) > 0 {
 		c.OK, c.Detail = false, wire.PermissionDenied+": this user may not "+strings.Join(missing, "; ")
 	} else if missing := missingPermissions(&info, PermissionsOf(fns, b.inboxPrefix())); len(missing) > 0 {
@@ -70,6 +73,7 @@ func missingPermissions(u *server.User, need Permissions) []string {
 			missing = append(missing, "subscribe to "+s)
 		}
 	}
+	// Answers: the process replies to requests
 	if need.Answers && p.Responses == nil && !p.Publish.Covers(wire.InboxDefault+".>") {
 		missing = append(missing, "reply to requests (allow_responses)")
 	}

@@ -15,9 +15,10 @@ import (
 	"muster/wire"
 )
 
-// During a rolling upgrade, replicas of an older release reject or drop the fields that newer
-// releases added to requests and records. A request can go to any replica, so each newer replica
-// polls for older ones and warns the operator.
+// During a rolling upgrade, the replicas (processes) of a function (a NATS micro service) run
+// different releases. Older replicas reject or drop the fields that newer releases added to
+// requests and stored records. A request can go to any replica, so each newer replica polls for
+// older ones and warns the operator.
 const (
 	olderPollInterval = 5 * time.Second
 	olderPollWait     = 500 * time.Millisecond // how long each poll collects replies
@@ -32,7 +33,7 @@ func (s *Service) watchOlder(ctx context.Context) {
 	var denied atomic.Bool
 	// Set denied if the server denies permission for the ping subject.
 	defer s.bus.link.Tries(wire.Ping(s.fn.Name), func() { denied.Store(true) })()
-	// All rounds share one subscription, because each subscribe or unsubscribe invalidates the
+	// All polls share one subscription, because each subscribe or unsubscribe invalidates the
 	// server's cache of subject matches.
 	inbox := s.bus.link.NC.NewInbox() + "."
 	replies := make(chan *nats.Msg, 1024)
@@ -42,8 +43,8 @@ func (s *Service) watchOlder(ctx context.Context) {
 	}
 	defer sub.Unsubscribe() //nolint:errcheck // fails only if the connection is closed
 	var previous olderReplicas
-	for round := 0; !denied.Load(); round++ {
-		if current, ok := s.countOlder(ctx, replies, inbox+strconv.Itoa(round)); ok {
+	for poll := 0; !denied.Load(); poll++ {
+		if current, ok := s.countOlder(ctx, replies, inbox+strconv.Itoa(poll)); ok {
 			s.older.Store(&current)
 			s.logOlder(previous, current)
 			previous = current
@@ -82,10 +83,11 @@ func (s *Service) countOlder(ctx context.Context, replies <-chan *nats.Msg, inbo
 		case <-wait.Done():
 			return n, ok && ctx.Err() == nil
 		}
-		if m.Subject != inbox || len(m.Data) == 0 { // from an earlier round, or "no responders"
+		if m.Subject != inbox || len(m.Data) == 0 { // from an earlier poll, or "no responders"
 			continue
 		}
 		var replica micro.Ping
+		// release.Older returns the name of the replica's release, or "" unless that is older.
 		if ok = true; json.Unmarshal(m.Data, &replica) == nil && release.Older(replica.Metadata) != "" {
 			n[release.Older(replica.Metadata)]++
 		}

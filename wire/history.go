@@ -10,7 +10,8 @@ import "time"
 // HistoryQuery is the request body of declare.history. The zero value requests the newest changes
 // to all agents.
 type HistoryQuery struct {
-	// Agent, if set, restricts the list to changes to this agent.
+	// Agent, if set, restricts the list to changes to this agent. The "empty" tag lets a request
+	// give "" explicitly, and says what that means.
 	Agent string `json:"agent,omitempty" empty:"of all agents"`
 	// Before, if not 0, restricts the list to revisions below this one.
 	Before uint64 `json:"before,omitzero"`
@@ -38,13 +39,14 @@ type History struct {
 type HistoryLine struct {
 	Revision uint64    `json:"revision"`
 	Time     time.Time `json:"time"`
-	// By is the author of the change, as in [HeaderCEAuthID], or "" if unknown.
+	// By is the author of the change: a NATS user's name or public key, an asynchronous request's
+	// source, or a rollout (see [HeaderCEAuthID]). It is "" if unknown.
 	By string `json:"by"`
 	// RequestIDs holds the ids of the requests that were combined into this revision, up to
 	// [RequestIDsMax].
 	RequestIDs []string `json:"request_ids"`
-	// Cause identifies the asynchronous request or the rollout that made the change, if any; see
-	// [HeaderCECausationID].
+	// Cause identifies the asynchronous request or the rollout (a staged change to many hives) that
+	// made the change, if any; see [HeaderCECausationID].
 	Cause string `json:"cause"`
 	// Removed is true if this revision removed the whole declaration.
 	Removed bool `json:"removed,omitzero"`
@@ -63,8 +65,8 @@ type AgentChange struct {
 
 // Undo is the request body of declare.undo. Set either Revision or ToRevision.
 //
-// An undo is stored as a new revision. It never revives a destroyed agent, and it never destroys
-// one: an agent that did not exist earlier becomes [Offline].
+// An undo is stored as a new revision. Because the state "destroyed" is final, an undo neither
+// revives nor destroys an agent: an agent that did not exist earlier becomes [Offline] (stopped).
 type Undo struct {
 	// Revision reverts the changes that this one revision made. Later changes to other agents are
 	// preserved. The request fails with [Overtaken] if an affected agent has changed again since.
@@ -73,12 +75,12 @@ type Undo struct {
 	Agents []string `json:"agents,omitzero"`
 	// ToRevision reverts the whole hive to this revision, regardless of later changes.
 	ToRevision uint64 `json:"to_revision,omitzero"`
-	// IfRevision, if not nil, makes the request fail with [RevisionMismatch] unless it is the
-	// declaration's current revision. It is required with ToRevision.
+	// IfRevision, if not nil, makes the request fail with [RevisionMismatch] unless the declaration
+	// is currently at this revision. It is required with ToRevision.
 	IfRevision *uint64 `json:"if_revision,omitempty"`
 	// DryRun returns the result but stores nothing.
 	DryRun bool `json:"dry_run,omitzero"`
-	// Reply is "" or [ReplyBrief].
+	// Reply is "", or [ReplyBrief] to omit the agents from the reply.
 	Reply string `json:"reply,omitempty" jsonschema:"enum=brief"`
 }
 

@@ -17,10 +17,11 @@ import (
 	"muster/wire"
 )
 
-// This file generates the load. The benchmark re-executes itself as one or more client processes
-// and controls them with net/rpc. Each client process runs callers: goroutines that send one
-// request at a time and verify that no acknowledged change is lost. A record is one stored value,
-// which maps agent (process) names to states.
+// This file generates the load of a benchmark that compares Muster with etcd and plain NATS KV. The
+// benchmark re-executes itself as one or more client processes and controls them with net/rpc. Each
+// client process runs callers: goroutines that send one request at a time and verify that no
+// acknowledged change is lost. A record is one stored value, which maps the names of agents
+// (workloads) to their desired states.
 
 // Total numbers of callers and connections. Both are divided evenly among the client processes.
 const (
@@ -59,7 +60,7 @@ var workloads = []workload{
 // caller changes agents in its own record and in a record that all callers share. No other caller
 // changes the same agents, so it can predict their states.
 type caller struct {
-	store
+	store      // connection to the system under test; provides change and read
 	id         int
 	ownChanges int                  // number of changes to its own record; selects the next agent
 	acked      map[agent]wire.State // last acknowledged state of each agent
@@ -139,8 +140,8 @@ type Client struct{ callers []*caller }
 
 // RunArgs are the arguments of [Client.Run].
 type RunArgs struct {
-	Workload int // index into workloads
-	Time     time.Duration
+	Workload int           // index into workloads
+	Time     time.Duration // measuring time, without the warm-up
 }
 
 // requestTimeout limits one request, and also the setup and the final check of a client process.
@@ -202,7 +203,7 @@ func (c *Client) Check(struct{}, *struct{}) error {
 const clientEnv = "MUSTER_PEERS_JOB"
 
 type clientConfig struct {
-	Kind        kind
+	Kind        kind // which system to connect to
 	URL         string
 	First       int // ID of the process's first caller
 	Callers     int
@@ -218,7 +219,7 @@ func serveClient(encoded string) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
-	var cache sync.Map
+	var cache sync.Map // the records that this process last wrote; used only for etcd
 	stores := make([]store, cfg.Connections)
 	for i := range stores {
 		var err error
@@ -241,7 +242,8 @@ func serveClient(encoded string) error {
 // clientPool holds an RPC connection to each client process of a system.
 type clientPool []*rpc.Client
 
-// startClients starts the client processes for s. The stop function kills them.
+// startClients starts the client processes for s, the system under test, whose server is at url.
+// The stop function kills the processes.
 func startClients(ctx context.Context, s system, url string) (pool clientPool, stop func(), err error) {
 	ctx, kill := context.WithCancel(ctx)
 	var running sync.WaitGroup

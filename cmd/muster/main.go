@@ -2,9 +2,9 @@
 // server, the daemons for managed machines, and the operator tools. Start with the commands type.
 //
 // A function is one of the control plane's NATS services, and an op is one of its endpoints. A hive
-// is a managed host, whose declaration is the desired state of its workloads. A sled is a server in
-// a rack, and the trust quorum is the group of sleds that share the rack's secret. A trigger is an
-// asynchronous request.
+// is a managed host, whose declaration is the desired state of its agents (workloads). A sled is a
+// server in a rack, and the trust quorum is the group of sleds that each hold a share of the rack's
+// secret. A trigger is an asynchronous request.
 package main
 
 import (
@@ -52,12 +52,12 @@ type commands struct {
 }
 
 func main() {
-	if needsInit(os.Args) {
-		os.Exit(runInit(os.Args))
+	if needsInit(os.Args) { // a daemon that runs as PID 1, as in a container
+		os.Exit(runInit(os.Args)) // reruns the command as a child, forwards signals and reaps orphans
 	}
 	// GOMAXPROCS is process-wide, so it is set here and not in the command, which tests run in-process.
 	if cli.CommandName(os.Args[1:]) == "serve" {
-		serve.ShareCores()
+		serve.ShareCores() // halves GOMAXPROCS, to leave cores for a NATS server on this machine
 	}
 	os.Exit(run(os.Args[1:], cli.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}))
 }
@@ -88,7 +88,7 @@ func command(ctx context.Context, args []string, std cli.Streams) int {
 		Complete manual.Complete `cmd:"" name:"__complete" hidden:""`
 		Version  cli.Version     `help:"Print Muster's version and the minimum NATS version."`
 	}
-	fns := functions.Values()
+	fns := functions.Values() // definitions of all functions and their ops
 	// These commands do not need the generated op subcommands, and building those would double their run time.
 	if name := cli.CommandName(args); name == "status" || name == "call" {
 		fns = nil

@@ -10,6 +10,8 @@ import (
 	"strings"
 )
 
+// This file collects the contents of Muster's release packages.
+
 // Paths of the packaged files, relative to an installation prefix such as /usr/local.
 const (
 	binaryPath        = "bin/muster"
@@ -21,9 +23,9 @@ const (
 	zshCompletionPath = "share/zsh/site-functions/_muster"
 )
 
-// commonFiles returns the files that are the same for all architectures, which is everything except
-// the muster binary. It runs nativeBinary, a muster built for this machine, to generate the shell
-// completions and the man page.
+// commonFiles returns, by path, the contents of the files that are the same for all architectures,
+// which is everything except the muster binary. It runs nativeBinary, a muster built for this
+// machine, to generate the shell completions and the man page.
 func commonFiles(nativeBinary string) (files, error) {
 	all := files{}
 	for name, args := range map[string][]string{

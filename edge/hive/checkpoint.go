@@ -7,28 +7,32 @@ import (
 	"muster/wire"
 )
 
-// checkpoint is the state that a hive saves on disk for each agent (a program that it manages).
-// Unlike the status report that the hive writes to NATS, it survives the loss or restore of a
-// bucket.
+// checkpoint is the state that a hive (the daemon of a managed host) saves on disk for each agent
+// (a program that it manages). Unlike the status report that the hive writes to NATS, it survives
+// the loss or restore of a bucket.
+//
+// The agents' desired state comes from the hive's declaration, which has numbered revisions. If an
+// agent is declared under the name of a destroyed one, its "replaces" field holds a revision
+// number, and the hive first destroys any data that belongs to that revision or an earlier one.
 type checkpoint struct {
-	Revision uint64 `json:"revision"`         // lineage.dataRevision: the declaration revision that the agent's data belongs to
-	Settled  uint64 `json:"settled,omitzero"` // lineage.settled: a "replaces" value that must not destroy that data
-	Config   string `json:"config,omitzero"`  // the last accepted config
+	Revision uint64 `json:"revision"`         // the latest revision that the agent's data on this host belongs to
+	Settled  uint64 `json:"settled,omitzero"` // a "replaces" value that must not destroy that data
+	Config   string `json:"config,omitzero"`  // the last config that the hive accepted as runnable
 
-	// Service and DrainMS are set if clients may be using the agent as a backend, so that the next
-	// hive process drains it before stopping it.
+	// Service and DrainMS are set if the agent may be registered in service discovery, so that the
+	// next hive process deregisters it and waits DrainMS for clients to leave before stopping it.
 	Service string `json:"service,omitzero"`
 	DrainMS int64  `json:"drain_ms,omitzero"`
 }
 
-// checkpoints returns the state to save, by agent.
+// checkpoints returns the state to save, by agent. p is the hive's state machine.
 func (p *plan) checkpoints() map[string]checkpoint {
 	all := map[string]checkpoint{}
 	for _, a := range p.sorted {
 		var service agentconfig.Service
 		if a.discoverable || a.draining {
 			service = a.service
-		} else if a.goal() == wire.Up {
+		} else if a.goal() == wire.Up { // about to be registered, if its config names a service
 			service = a.spec.Service
 		}
 		c := checkpoint{a.dataRevision, a.settled, a.config, service.Name, service.Drain.Milliseconds()}
@@ -48,10 +52,11 @@ func (p *plan) restore(saved savedState) {
 	for name, c := range saved.Agents {
 		a := p.agent(name)
 		a.dataRevision, a.settled, a.revisionOnDisk = c.Revision, c.Settled, c.Revision != 0
+		// runsConfigs means that the hive itself executes configs, and so parses them into a.spec.
 		if p.accept(a, c.Config); p.runsConfigs && c.Service != "" {
 			a.service, a.discoverable = agentconfig.Service{Name: c.Service, Drain: time.Duration(c.DrainMS) * time.Millisecond}, true
 		}
-		if p.runsConfigs && a.spec.Command == nil {
+		if p.runsConfigs && a.spec.Command == nil { // the config is not runnable
 			a.config = "" // a derived checkpoint may hold a config that was never accepted
 		}
 	}
@@ -61,10 +66,11 @@ func (p *plan) restore(saved savedState) {
 // declaration (the desired state of all agents).
 func deriveCheckpoints(saved savedState) map[string]checkpoint {
 	all := map[string]checkpoint{}
-	declared, _ := parseDeclaration([]byte(saved.Record)) // a new store has none
+	// Record is the declaration's JSON; empty if none was saved yet
+	declared, _ := parseDeclaration([]byte(saved.Record))
 	for name, d := range declared {
 		c := checkpoint{Config: d.config}
-		if d.replaces >= saved.Revision { // not a past revision, so it was copied from another bucket
+		if d.replaces >= saved.Revision { // impossible in this bucket, so the declaration was copied from another
 			c.Settled = d.replaces
 		}
 		if spec, _ := parseConfig(d.config); d.state == wire.Up {

@@ -7,12 +7,17 @@ import (
 	"muster/wire"
 )
 
-// offlineAfter is how long a hive with --offline-start waits for its live declaration (the desired
-// state of its agents, stored in NATS) before it uses the copy cached on disk.
+// offlineAfter is how long a hive (the daemon of a managed host) with --offline-start waits for its
+// live declaration before it uses the copy cached on disk. The declaration is the desired state of
+// the hive's agents (workloads), and is stored in NATS.
 const offlineAfter = 3 * time.Second
 
-// offlineStart tracks the agents that were started from the cached declaration. When the live
-// declaration arrives, it takes over the agents that it lists, and the others are stopped.
+// offlineStart is the part of plan, the hive's state machine, that tracks the agents that were
+// started from the cached declaration. When the live declaration arrives, the agents that it lists
+// follow it, and the others are stopped.
+//
+// "Offline start" means a start without NATS. The agent state wire.Offline is unrelated: it means
+// stopped.
 type offlineStart struct {
 	seenLive  bool // the live declaration, or its removal, has been received
 	fromStore bool // the current declaration is the cached one
@@ -20,7 +25,7 @@ type offlineStart struct {
 	// startedOffline holds the configs of those agents, by name. It is saved to disk before they are
 	// started, so that the next hive process can stop them too.
 	startedOffline map[string]string
-	saveNow        bool // the state on disk is outdated, and must be saved before the next change
+	saveNow        bool // the state on disk is outdated, and must be saved before any agent is changed
 }
 
 // restoreOffline loads the startedOffline map that an earlier hive process saved.
@@ -32,10 +37,10 @@ func (p *plan) restoreOffline(saved map[string]string) {
 	}
 }
 
-// setCachedDeclaration applies the declaration cached on disk. A hive never destroys an agent based
-// on that copy: a newer revision, which could not be saved, may have recreated the agent. If the
-// host may still have data of an earlier agent with the same name, the agent waits for the live
-// declaration.
+// setCachedDeclaration applies the declaration cached on disk, whose JSON is record. A hive never
+// destroys an agent based on that copy: a newer revision, which could not be saved, may have
+// recreated the agent. If the host may still have data of an earlier agent with the same name
+// (replacedBy), the agent waits for the live declaration.
 func (p *plan) setCachedDeclaration(revision uint64, record []byte) error {
 	declared, err := parseDeclaration(record)
 	if err != nil {
@@ -53,7 +58,8 @@ func (p *plan) setCachedDeclaration(revision uint64, record []byte) error {
 }
 
 // trackOfflineStart adds the agent to startedOffline if applying the cached declaration may start
-// it. The runner (the hive's own supervisor) starts nothing for "paused"; a shell command might.
+// it. A hive applies states either with its own supervisor (hasRunner), which starts nothing for
+// "paused", or with an operator's shell command, which might.
 func (p *plan) trackOfflineStart(a *agent) {
 	starts := a.desiredState == wire.Up && !a.running || a.desiredState == wire.Paused && !p.hasRunner
 	if _, tracked := p.startedOffline[a.name]; p.fromStore && starts && !tracked {
@@ -72,7 +78,7 @@ func (p *plan) resolveOfflineStart(a *agent) {
 		if a.desiredState = wire.Offline; a.state != wire.Offline {
 			return
 		}
-		a.desiredState = ""
+		a.desiredState = "" // no desired state: the hive leaves the agent alone
 	}
 	delete(p.startedOffline, a.name)
 	p.saveNow = true

@@ -15,12 +15,13 @@ import (
 // processes is logged after a command has exited.
 const pipeSize = 64 << 10
 
-// output captures a command's stdout and stderr and forwards them line by line. Background
-// processes of the command inherit the pipes, so the pipes are read until the last writer closes
-// them. If this process exits first, a helper process takes over (see drainer.go).
+// output captures a command's stdout and stderr and forwards them line by line to Command.Out, with
+// the secrets in Command.Hide redacted. Background processes of the command inherit the pipes, so
+// the pipes are read until the last writer closes them. If this process exits first, a helper
+// process, the drainer, keeps reading them so that the writers get no SIGPIPE.
 type output struct {
 	stdout, stderr *stream
-	release        io.Closer // closing it hands the pipes over to the helper process
+	release        io.Closer // closing it hands the pipes over to the drainer
 }
 
 // stream is the pipe for either stdout or stderr.
@@ -65,8 +66,8 @@ func (o *output) startCopying() {
 
 // finish forwards the remaining output of a command that has exited, and returns the last non-blank
 // line of stderr. If deadline is not zero, finish waits until then for output from the command's
-// children. Background processes that still hold the pipes afterwards are logged for the grace
-// period, without blocking finish; their later output is discarded.
+// children. If background processes still hold the pipes afterwards, their output is forwarded for
+// the duration grace, without blocking finish, and is discarded after that.
 func (o *output) finish(deadline time.Time, grace time.Duration) (lastLine string) {
 	for _, s := range o.streams() {
 		// Interrupt the goroutine of startCopying with a deadline in the past.

@@ -17,14 +17,18 @@ import (
 // The caller does the actual work by running a hook, a shell command that the operator configures,
 // and then records its success with markStarted or markApplied. The parameter noHook is true if no
 // such command is configured, in which case the work counts as done immediately.
+//
+// The rack's secret is split into shares, one for each member sled. An epoch is one numbered
+// version of the membership and the secret. A sled first prepares an epoch by storing its share,
+// and then commits it.
 
 // start accepts a request to start the sled's agent, the workload that the on-start hook launches.
-// If epoch is not 0, the sled must have committed it (see checkCommitted).
+// If epoch is not 0, the sled must have committed that epoch.
 func (s *state) start(r wire.StartSled, epoch uint64, noHook bool) (*state, error) {
 	if err := checkStart(r); err != nil {
 		return nil, err
 	}
-	if err := s.checkRack(r.Body.RackID); err != nil {
+	if err := s.checkRack(r.Body.RackID); err != nil { // fails if the sled belongs to another rack
 		return nil, err
 	}
 	if err := s.checkCommitted(epoch); err != nil {
@@ -41,10 +45,9 @@ func (s *state) start(r wire.StartSled, epoch uint64, noHook bool) (*state, erro
 	return next, nil
 }
 
-// checkCommitted returns a NotPrepared error unless epoch is 0 or this sled has committed it. An
-// epoch is one version of the rack secret, of which each member sled holds a share. The control
-// plane names an epoch that all members have committed, so the error means that this sled has lost
-// its share.
+// checkCommitted returns a NotPrepared error unless epoch is 0 or this sled has committed it. The
+// control plane names an epoch that all members have committed, so the error means that this sled
+// has lost its share.
 func (s *state) checkCommitted(epoch uint64) error {
 	if stored := s.epochs[epoch]; epoch != 0 && (stored == nil || !stored.committed) {
 		return wire.Errorf(wire.NotPrepared, "this sled has not committed epoch %d and holds no share of its secret", epoch).
@@ -121,9 +124,9 @@ func (s *state) isPendingNetwork(r wire.SledNetworkConfig) bool {
 	return n != nil && !n.applied && s.rackID == r.RackID && n.generation == r.Generation && sameConfig(n.config, r.Config)
 }
 
-// reset erases all state that belongs to the rack, except for a pending on-leave hook. It also
-// replaces the sled's key pair, so that shares still in transit to this sled can no longer be
-// decrypted.
+// reset erases all state that belongs to the rack, except for pendingLeave, the record that the
+// on-leave (cleanup) hook has yet to succeed. It also replaces the sled's key pair, so that shares
+// still in transit to this sled can no longer be decrypted.
 func (s *state) reset(r wire.SledForget, newKey func() (quorum.ExchangeKey, error)) (*state, error) {
 	if err := checkReset(r); err != nil {
 		return nil, err
@@ -141,7 +144,7 @@ func (s *state) reset(r wire.SledForget, newKey func() (quorum.ExchangeKey, erro
 	if err != nil {
 		return nil, err
 	}
-	next := newState(s.baseboard, key)
+	next := newState(s.baseboard, key) // the baseboard is the sled's hardware ID
 	next.pendingLeave = s.pendingLeave
 	return next, nil
 }

@@ -22,9 +22,9 @@ import (
 type Unlocked struct {
 	RackID      string
 	Epoch       uint64           // the latest committed epoch for which the sled holds a share
-	From        []wire.Baseboard // the members whose shares were used
+	From        []wire.Baseboard // the members whose shares were used, by baseboard (part and serial number)
 	Members     int              // number of members in the epoch
-	Fingerprint string           // quorum.Fingerprint of the epoch's secret
+	Fingerprint string           // a short hash of the epoch's secret
 	Prior       []PriorSecret    // the earlier committed epochs, in ascending order
 }
 
@@ -57,12 +57,12 @@ func (s *state) unlock(ctx context.Context, request requestFunc) (Unlocked, erro
 	if epoch == 0 {
 		return Unlocked{}, ErrNotCommitted
 	}
-	recovered, err := s.recoverSecret(ctx, epoch, request, nil)
+	recovered, err := s.recoverSecret(ctx, epoch, request, nil) // nil: no callback for failed requests
 	if err != nil {
 		return Unlocked{}, fmt.Errorf("unlock epoch %d: %w", epoch, err)
 	}
 	config := s.epochs[epoch].config
-	all, err := config.Secrets(recovered.secret)
+	all, err := config.Secrets(recovered.secret) // by epoch, including this one
 	if err != nil {
 		return Unlocked{}, fmt.Errorf("decrypt the secrets of the epochs before %d: %w", epoch, err)
 	}
@@ -77,10 +77,10 @@ func (s *state) unlock(ctx context.Context, request requestFunc) (Unlocked, erro
 	return u, nil
 }
 
-// withMissedCommit handles an unlock during a membership change. If this sled has not committed its
-// newest epoch, it queries the members of that epoch. If one of them has committed a newer epoch
-// than this sled has, and this sled holds a share of it, the result is a copy of s with that epoch
-// committed. Otherwise the result is s. Nothing is written to disk.
+// withMissedCommit handles an unlock during a membership change. If this sled has not committed the
+// newest epoch that it has prepared, it queries the members of that epoch. If one of them has
+// committed a newer epoch than this sled has, and this sled holds a share of that epoch, the result
+// is a copy of s with that epoch committed. Otherwise the result is s. Nothing is written to disk.
 func (s *state) withMissedCommit(ctx context.Context, request requestFunc) *state {
 	last := s.epochs[s.lastPrepared()]
 	if last == nil || last.committed {
@@ -93,7 +93,7 @@ func (s *state) withMissedCommit(ctx context.Context, request requestFunc) *stat
 	for i, b := range last.config.Baseboards() {
 		wg.Go(func() {
 			if epochs[i] = fetchCommittedEpoch(ctx, request, b, s.rackID); epochs[i] == last.config.Epoch {
-				cancel()
+				cancel() // the best possible reply, so stop waiting for the others
 			}
 		})
 	}

@@ -10,7 +10,8 @@ import (
 )
 
 // This file holds the rules for changing a declaration, which is the desired state of the agents
-// (workloads) on one hive (host). It performs no I/O. Start with applyChanges.
+// (workloads) on one hive (host). A document is a decoded declaration, and its revision is the one
+// that its key has in a NATS KV bucket. The file performs no I/O. Start with applyChanges.
 
 // change is a requested modification of one agent.
 type change struct {
@@ -27,6 +28,7 @@ func (c change) newAgent() agent {
 	if c.restoreTo != nil {
 		return *c.restoreTo
 	}
+	// raw is stored; replyJSON is shown in replies
 	a := agent{name: c.agent, state: c.state, raw: plainEncodings[c.state], replyJSON: plainEncodings[c.state]}
 	if c.config != nil {
 		return a.withConfig(c.config)
@@ -43,7 +45,7 @@ func (c change) applyTo(a agent, revision uint64) (next agent, changed bool, err
 		return a, false, nil
 	case c.isCreate && c.state != wire.Destroyed:
 		next = a.withState(c.state)
-		if config := cmp.Or(string(c.config), string(wire.NoConfig)); a.config != nil || c.config != nil {
+		if config := cmp.Or(string(c.config), string(wire.NoConfig)); a.config != nil || c.config != nil { // NoConfig is {}
 			next = next.withConfig([]byte(config))
 		}
 		if revision != 0 {
@@ -57,7 +59,7 @@ func (c change) applyTo(a agent, revision uint64) (next agent, changed bool, err
 		next, changed = a.restore(*c.restoreTo)
 		return next, changed, nil
 	}
-	if c, err = c.resolvePatch(a.config); err != nil {
+	if c, err = c.resolvePatch(a.config); err != nil { // turns c.patch into c.config
 		return a, false, err
 	}
 	next = a
@@ -73,18 +75,19 @@ func (c change) applyTo(a agent, revision uint64) (next agent, changed bool, err
 // applyChanges applies changes to d, which is stored at revision, and reports whether d changed. On
 // error, d is unmodified. The rules are:
 //
-//   - Agents that are not named in changes are preserved byte for byte. The exception is a
-//     "foreign" replaces field, copied from another bucket, which every write removes.
-//   - A config that equals the stored config as a JSON value is not a change.
 //   - The destroyed state is final, and destroying an agent again is a no-op. Only create can
-//     reuse the name. The new agent's replaces field records revision, so that the hive can
+//     reuse the name. The new agent's "replaces" field records revision, so that the hive can
 //     recognize and destroy the remains of the old agent.
+//   - Agents that are not named in changes are preserved byte for byte, except that every write
+//     removes "foreign" replaces fields. Such a value is not below revision, so it must have been
+//     copied from another bucket.
+//   - A config that equals the stored config as a JSON value is not a change.
 //   - Create does not modify an agent that is not destroyed, and does not inherit the config of a
 //     destroyed agent.
 //   - An agent with an invalid stored state is never overwritten, and does not block changes to
 //     other agents.
 //   - The document and a reply that contains it fit in limit bytes, with enough headroom that
-//     every agent can still be destroyed.
+//     every agent can still be destroyed. Headroom is the sum of the agents' stateHeadroom.
 func applyChanges(d *document, revision uint64, changes []change, limit int) (changed bool, err error) {
 	type step struct {
 		at int // index in d.agents; -1 for a new agent
@@ -96,7 +99,7 @@ func applyChanges(d *document, revision uint64, changes []change, limit int) (ch
 	configGrowth := 0 // bytes added to the configs of existing agents, including destroyed agents
 	// The store batches several requests into one write. Only the first that modifies d may drop
 	// foreign replaces fields, because a field set earlier in the batch would look foreign too.
-	isFirstChange := d.agentsJSON != nil
+	isFirstChange := d.agentsJSON != nil // the cached encoding, which any modification clears
 	for _, c := range changes {
 		at, found := d.find(c.agent)
 		if !found {
@@ -130,8 +133,8 @@ func applyChanges(d *document, revision uint64, changes []change, limit int) (ch
 			steps = append(steps, step{at, next})
 		}
 	}
-	// A declaration that already exceeds the config quota may be changed, but its usage may not
-	// grow.
+	// ConfigsPerHive is the quota for the total bytes of config, not counting destroyed agents. A
+	// declaration that already exceeds it may be changed, but its usage may not grow.
 	if configBytes > max(d.configBytes, wire.ConfigsPerHive) {
 		return false, store.TooLarge("the total size of the hive's agent configs", configBytes, wire.ConfigsPerHive)
 	}

@@ -13,9 +13,13 @@ import (
 )
 
 // This file implements the set, create, apply and view ops, which write and read the declaration of
-// a hive (a managed host): the desired state of each of its agents (workloads). The handlers do not
-// block, and call respond exactly once. A request's IDs are the names in its NATS subject: the
-// hive, and for set and create also the agent.
+// a hive (a managed host): the desired state of each of its agents (workloads). set adds or changes
+// one agent, create adds one only if it is absent or destroyed, and apply sets several atomically.
+//
+// The handlers do not block, and call respond exactly once. A request's IDs are the names in its
+// NATS subject: the hive, and for set and create also the agent. Its Origin identifies the request
+// and its user. f.declarations is the store, whose ViewThen and UpdateThen read and update a hive's
+// key and then call a callback.
 
 func (f *function) set(ctx context.Context, r *spec.Request[wire.Set], respond func(any, error)) {
 	f.setOrCreate(ctx, r, false, respond)
@@ -27,6 +31,7 @@ func (f *function) create(ctx context.Context, r *spec.Request[wire.Set], respon
 
 // setOrCreate handles a request for a single agent.
 func (f *function) setOrCreate(ctx context.Context, r *spec.Request[wire.Set], isCreate bool, respond func(any, error)) {
+	// "": no prefix for field names in errors
 	c, err := parseChange(r.IDs[1], "", wire.Agent{State: r.Body.State, Config: r.Body.Config, Patch: r.Body.Patch})
 	if err == nil && isCreate {
 		c.isCreate, err = true, checkCreate(r.Body)
@@ -118,8 +123,9 @@ type changeSet struct {
 
 // update applies request to a hive's declaration, and replies once the result is stored.
 func (f *function) update(ctx context.Context, hive string, origin store.Origin, request changeSet, replyFormat string, respond func(any, error)) {
-	// The change function writes additional reply fields to Note. The store saves them with the
-	// request's idempotency record, so that a retry gets the same reply.
+	// The change function writes additional reply fields to origin.Note. The store returns them as
+	// Result.Note, and saves them with the request's idempotency record, so that a client's retry
+	// gets the same reply.
 	origin.Note = new([]byte)
 	f.declarations.UpdateThen(ctx, hive, origin, f.changeFunc(request, hive, origin.Note), func(r store.Result[*document], err error) {
 		switch {
@@ -147,7 +153,7 @@ func (f *function) changeFunc(request changeSet, hive string, extraFields *[]byt
 		if ifRevision != nil && *ifRevision != revision {
 			return false, revisionMismatch(hive, revision)
 		}
-		if ifRevision != nil && d.agentsJSON == nil { // modified since it was stored
+		if ifRevision != nil && d.agentsJSON == nil { // the cached encoding was cleared by a change that is not stored yet
 			return false, errPendingChange
 		}
 		added := undeclaredAgents(d, request.changes)
@@ -170,19 +176,22 @@ func revisionMismatch(hive string, revision uint64) error {
 // returns other errors unchanged.
 func withRecordLocation(err error, hive string, revision uint64) error {
 	if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CorruptRecord {
+		// the bucket of declarations
 		return e.With("bucket", wire.BucketWanted).With("key", hive).With("revision", cmp.Or[any](e.Details["revision"], revision))
 	}
 	return err
 }
 
 // buildReply builds the reply for a result. The agents are omitted if the caller requested a brief
-// reply, or if the request is a retry whose original revision is no longer stored.
+// reply, or if the request is a client's retry whose original revision is no longer stored
+// (r.Partial).
 func (f *function) buildReply(hive string, r store.Result[*document], replyFormat string) declarationReply {
 	d := declarationReply{hive: hive, revision: r.Revision, changed: r.Changed, extraFields: r.Note}
 	if replyFormat != wire.ReplyBrief && !r.Partial {
 		d.agents = r.Doc.replyJSON
 	}
-	// The change is already stored, so drop the optional fields rather than exceed the message size.
+	// The change is already stored, so drop the optional fields rather than exceed the message
+	// size, for which MaxValue, the bucket's value limit, stands in.
 	if d.extraFields != nil && len(d.agents)+len(d.extraFields)+replyOverhead > f.declarations.MaxValue() {
 		d.extraFields = nil
 	}

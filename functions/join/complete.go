@@ -13,9 +13,10 @@ import (
 	"muster/wire"
 )
 
-// complete handles join.complete. It seals the join of a rack against further corrections, then
-// waits until the driver has finished the join. The reply holds the generation (version number) of
-// the network config that every sled (server) has written.
+// complete handles join.complete, the operator's last step in joining a rack to the cluster. It
+// seals the join, which means that the rack's sleds (servers) and network config can no longer be
+// corrected. It then polls the rack's record until a background worker has finished the join. The
+// reply holds the generation (version number) of the network config that every sled has written.
 func (f *function) complete(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 	rack := r.IDs[0]
 	reply := func(generation uint64) any {
@@ -24,19 +25,22 @@ func (f *function) complete(ctx context.Context, r *spec.Request[struct{}]) (any
 		}
 		return wire.JoinCompleted{BootstoreGeneration: generation}
 	}
+	// Recall returns the outcome of an earlier attempt with the same request ID. In its record,
+	// Completed is the final generation.
 	if first, isRetry, err := f.racks.Recall(r.Origin); err != nil {
 		return nil, err
 	} else if isRetry && first.Doc.Completed != nil { // the rack may have been reset and started again since
 		return reply(*first.Doc.Completed), nil
 	}
-	// The origin omits MemoKey, so that sealing creates no idempotency record: a retry that arrives
-	// while the first attempt is waiting must wait as well.
+	// Seal the join. The origin omits MemoKey, the key of the idempotency record, so that sealing
+	// creates none: a retry that arrives while the first attempt is waiting must wait as well.
 	var done bool
 	var generation uint64
 	var before *machine.Record
 	result, err := f.racks.Update(ctx, rack, store.Origin{RequestID: r.Origin.RequestID, Trace: r.Origin.Trace, Cause: r.Origin.Cause},
 		func(doc *machine.Record, revision uint64) (bool, error) {
 			before = doc.Clone()
+			// Dated runs the function, and keeps track of the revision at which the rack last added a sled.
 			return doc.Dated(revision, func() (changed bool, err error) {
 				changed, done, generation, err = machine.Complete(doc)
 				return changed, err
@@ -51,10 +55,10 @@ func (f *function) complete(ctx context.Context, r *spec.Request[struct{}]) (any
 	if done {
 		return reply(generation), f.recordCompletion(ctx, rack, r.Origin, generation)
 	}
-	f.ensureCompletion(rack, result.Doc)
+	f.ensureCompletion(rack, result.Doc) // drives the join from this replica if the worker does not
 	for attempt := 0; ; attempt++ {
 		if !ctxtime.Sleep(ctx, backoff.After(attempt, completePollInitial, completePollMax)) {
-			return nil, result.Doc.Unfinished()
+			return nil, result.Doc.Unfinished() // a timeout error that names the blocking sled
 		}
 		doc, err := f.racks.View(ctx, rack)
 		if err != nil {
@@ -64,11 +68,11 @@ func (f *function) complete(ctx context.Context, r *spec.Request[struct{}]) (any
 			return nil, err
 		}
 		result = doc
-		_, done, generation, err := machine.Complete(doc.Doc.Clone())
+		_, done, generation, err := machine.Complete(doc.Doc.Clone()) // on a copy, only to test for completion
 		if err != nil {
 			return nil, err
 		}
-		if done && doc.Doc.Shown() == machine.Completed {
+		if done && doc.Doc.Shown() == machine.Completed { // Shown is the externally visible state
 			return reply(generation), f.recordCompletion(ctx, rack, r.Origin, generation)
 		}
 	}
@@ -83,7 +87,7 @@ const (
 // recordCompletion stores an idempotency record for a successful complete request, so that a retry
 // with the same request ID gets the same reply. The update leaves the rack's record unchanged.
 func (f *function) recordCompletion(ctx context.Context, rack string, from store.Origin, generation uint64) error {
-	if from.MemoKey == "" {
+	if from.MemoKey == "" { // the request has no ID
 		return nil
 	}
 	_, err := f.racks.Update(ctx, rack, from, func(doc *machine.Record, _ uint64) (bool, error) {

@@ -12,9 +12,9 @@ import (
 	"muster/wire"
 )
 
-// start handles join.start, which begins to bring a rack of sleds (servers) into the cluster or
-// corrects a join in progress. It only updates the rack's record; a background worker then contacts
-// the sleds.
+// start handles join.start, which begins to bring a rack of sleds (servers) into the cluster, or
+// corrects the sleds or network config of a join in progress. It only stores the request; a
+// background worker then contacts the sleds.
 func (f *function) start(ctx context.Context, r *spec.Request[wire.JoinRequest]) (any, error) {
 	doc, changed, err := f.beginJoin(ctx, r, machine.ByJoin)
 	if err != nil {
@@ -35,14 +35,17 @@ func (f *function) initialize(ctx context.Context, r *spec.Request[wire.JoinRequ
 // beginJoin handles a start or initialize request, as selected by kind. It returns the rack's
 // record and whether the request changed it.
 //
-// The network config is stored first, under a new generation (version number), and the record is
-// then updated to refer to it. If that update is rejected, the config is deleted. The sequence
-// repeats if the record changed in between.
+// The network config is stored first, under its own key and a new generation (version number). The
+// record then accepts the config by setting its Accepted field to that generation. If that update
+// is rejected, the config is deleted. The sequence repeats if the record changed in between
+// (machine.ErrMoved).
 func (f *function) beginJoin(ctx context.Context, r *spec.Request[wire.JoinRequest], kind string) (*machine.Record, bool, error) {
 	if err := f.validateJoin(ctx, r); err != nil {
 		return nil, false, err
 	}
+	// r.IDs[0] is the rack's name from the subject. The new UUIDs are used only for a new record.
 	rack, req, ids := r.IDs[0], rackconfig.Normal(&r.Body), machine.Fresh{ID: f.NewID(), RackID: f.NewID()}
+	// A client's retry, recognized by its request ID, gets the outcome of the first attempt.
 	if first, isRetry, err := f.racks.Recall(r.Origin); err != nil || isRetry {
 		return first.Doc, first.Changed, err
 	}
@@ -59,10 +62,13 @@ func (f *function) beginJoin(ctx context.Context, r *spec.Request[wire.JoinReque
 			return nil, false, err
 		}
 		q := machine.Request{Base: base.Doc, Kind: kind, Join: req, Config: config.generation, Stored: config.revision != 0, IDs: ids}
+		// UpdateAlone is a compare-and-set update that is not batched with others, and writes the
+		// entries in v.With atomically with the record. Dated runs q.Begin, which applies the
+		// request, and keeps track of the revision at which the rack last added a sled.
 		result, err := f.racks.UpdateAlone(ctx, rack, r.Origin, func(doc *machine.Record, at store.Position) (v store.Verdict, err error) {
 			oldSubnet := doc.RackSubnet
 			if v.Changed, err = doc.Dated(at.Revision, func() (bool, error) { return q.Begin(doc) }); err == nil && doc.RackSubnet != oldSubnet {
-				v.With, err = f.claimSubnet(ctx, rack, doc.RackSubnet)
+				v.With, err = f.claimSubnet(ctx, rack, doc.RackSubnet) // fails if another rack has the subnet
 			}
 			return v, err
 		})
@@ -72,7 +78,7 @@ func (f *function) beginJoin(ctx context.Context, r *spec.Request[wire.JoinReque
 			continue
 		}
 		if err == nil && accepted && !base.Doc.Exists() {
-			err = f.ensureConfigStored(ctx, rack, result.Doc.ID, config)
+			err = f.ensureConfigStored(ctx, rack, result.Doc.ID, config) // a concurrent reset may have deleted it
 		}
 		if err == nil && result.Changed {
 			f.logChange(rack, base.Doc, result.Doc)
@@ -84,11 +90,12 @@ func (f *function) beginJoin(ctx context.Context, r *spec.Request[wire.JoinReque
 // settleConfig reports whether the record update with the given result and error accepted the
 // stored config. It deletes the config if it is certain never to be accepted.
 func (f *function) settleConfig(ctx context.Context, rack string, config stagedConfig, result store.Result[*machine.Record], err error) (bool, error) {
-	if config.revision == 0 {
+	if config.revision == 0 { // the request stored no config
 		return false, nil
 	}
-	accepted := !machine.NotTaken(result.Doc, config.generation, err)
-	// A non-zero Time marks the result of an earlier attempt. The rack may have been reset since.
+	accepted := !machine.NotTaken(result.Doc, config.generation, err) // NotTaken: certain never to be accepted
+	// A non-zero Time means that this call wrote nothing, as for a client's retry, so the result
+	// may be old and the rack may have been reset since.
 	if err == nil && accepted && !result.Time.IsZero() {
 		current, err := f.racks.View(ctx, rack)
 		if err != nil {
@@ -113,6 +120,9 @@ func (f *function) stageConfig(ctx context.Context, rack string, base *machine.R
 	subnet := req.RackNetworkConfig.RackSubnet
 	placeholder := stagedConfig{generation: base.Accepted + 1}
 	if base.Exists() {
+		// Refusal returns the error that rejects the request, or nil. Its last argument says
+		// whether the request matches the record: assume that here, and the opposite once the
+		// configs differ.
 		if machine.Refusal(base, kind, subnet, true) != nil {
 			return placeholder, nil
 		}

@@ -15,18 +15,19 @@ import (
 // a page to what fits into one NATS message.
 const maxLineSize = 256
 
-// list handles the "services" operation. It returns one page of services, sorted by name, each with
-// its source kind, status and number of backends. It reads only this replica's in-memory copies of
-// the buckets, in which keys are grouped by service name. Names that start with "_" are internal
-// keys.
+// list handles the "services" operation of service discovery. It returns one page of services,
+// sorted by name, each with the source of its backends (DNS, a static list or leases), its status
+// and its number of backends. It reads only f.services and f.backends, this replica's in-memory
+// copies of two buckets, in which keys are grouped by service name. Names that start with "_" are
+// internal keys, and are left out.
 func (f *function) list(_ context.Context, r *runtime.Request[wire.Page]) (any, error) {
-	limit, err := runtime.CheckPage(r.Body, 1)
+	limit, err := runtime.CheckPage(r.Body, 1) // 1: the cursor is a single name
 	if err != nil {
 		return nil, err
 	}
 	now := time.Now()
 	if !f.services.Synced() || !f.backends.Synced() {
-		cause := f.staleness("", now).Why
+		cause := f.staleness("", now).Why // why the two copies are out of date; "" is no particular source
 		return nil, wire.Errorf(wire.Unavailable, "services have not been loaded from NATS yet").With("reason", unavailableReason(cause)).Because(cause)
 	}
 	names := append(f.services.Groups(), f.backends.Groups()...)
@@ -34,12 +35,13 @@ func (f *function) list(_ context.Context, r *runtime.Request[wire.Page]) (any, 
 	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool {
 		return !f.currentView(name).exists() || strings.HasPrefix(name, "_")
 	})
+	// MaxValue is just under the message size limit
 	names, next := runtime.CutPage(names, r.Body.After, min(limit, f.records.MaxValue()/maxLineSize))
 	lines := make([]wire.ServiceLine, len(names))
 	for i, name := range names {
 		s := f.currentView(name)
 		line := wire.ServiceLine{Service: name, Source: s.kind(), Status: wire.StatusUnresolved}
-		a, err := machine.Judge(s.snapshot(), f.staleness(s.kind(), now), now) // Judge computes the lookup answer.
+		a, err := machine.Judge(s.snapshot(), f.staleness(s.kind(), now), now) // the answer that a lookup would get
 		switch {
 		case err == nil:
 			line.Status, line.Backends = a.Status, len(a.Backends)

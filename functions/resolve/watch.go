@@ -22,8 +22,8 @@ type StaleError = client.StaleError
 // backends may be wrong.
 var (
 	ErrClosed = client.ErrClosed // the Watcher was closed or its context was canceled
-	ErrNobody = client.ErrNobody // no replica is publishing the service's backends
-	ErrNotYet = client.ErrNotYet // no answer for the service has arrived yet
+	ErrNobody = client.ErrNobody // no Muster server is publishing the service's backends
+	ErrNotYet = client.ErrNotYet // the first list of backends has not arrived yet
 )
 
 // Watch starts watching the backends of a service over nc. It calls [client.Watch].

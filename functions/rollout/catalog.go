@@ -11,18 +11,19 @@ import (
 	"muster/wire"
 )
 
-// catalog is an in-memory list of all rollouts, with a few fields of each. Syncing it reads only
-// the records that have changed, so ended rollouts cost no further reads.
+// catalog is an in-memory list of all rollouts (staged changes to many hosts), with a few fields of
+// each rollout's stored record. Syncing it with the bucket reads only the records that have
+// changed, so ended rollouts cost no further reads.
 type catalog struct{ *bucketCache[catalogEntry] }
 
 // catalogEntry describes one rollout.
 type catalogEntry struct {
-	wire.RolloutLine
-	id       string         // distinguishes rollouts that reuse a name
-	agents   []string       // agents (workloads) that the rollout changes
-	lastPass machine.Millis // time of the last saved reconcile pass
-	stopped  bool           // halted or ended
-	version  uint64         // increases whenever the stored progress of any of its hives (hosts) changes
+	wire.RolloutLine                // the rollout's name, state and counts, as the list op shows them
+	id               string         // distinguishes rollouts that reuse a name
+	agents           []string       // agents (workloads) that the rollout changes
+	lastPass         machine.Millis // time of the last saved reconcile pass
+	stopped          bool           // halted after a failure, or ended
+	version          uint64         // increases whenever the stored progress of any of its hives (hosts) changes
 }
 
 // sameProgress reports whether two entries describe the same rollout, in the same state and with
@@ -45,7 +46,7 @@ func decodeCatalogEntry(value []byte) (catalogEntry, error) {
 		RolloutLine: wire.RolloutLine{State: r.State, Done: r.Tally.Done, Hives: r.Hives},
 		id:          r.ID, agents: slices.Collect(maps.Keys(r.Plan.Agents)), lastPass: r.Looked, stopped: !r.Active(),
 	}
-	for _, version := range r.Blocks {
+	for _, version := range r.Blocks { // Blocks holds the version of each block of per-hive progress
 		e.version += version
 	}
 	return e, nil
@@ -74,7 +75,8 @@ func (c *catalog) find(ctx context.Context, match func(catalogEntry) bool) ([]ca
 }
 
 // related returns the stopped rollouts that may have overwritten the change of rollout r, which has
-// the given name. They share an agent with r, and had not yet ended when r started.
+// the given name. They share an agent with r, and had their last pass no earlier than the start of
+// r.
 func (c *catalog) related(ctx context.Context, name string, r *machine.Record) ([]catalogEntry, error) {
 	return c.find(ctx, func(l catalogEntry) bool {
 		return l.Rollout != name && l.stopped && l.lastPass >= r.Started &&

@@ -5,27 +5,27 @@
 // Start with [New] for the ops that operators call, then read driver.go. All decisions are made by
 // the deterministic state machine in package machine; this package does the I/O.
 //
-// The whole state of a rollout is in a key-value bucket: one record, plus blocks that hold the
-// progress of its hives. Each revision of the record is a work item that any replica may take. The
-// replica runs one reconcile pass: it observes the hives' declarations (desired state) and reports
-// (observed state), has the declare function write the changes that the record has selected, and
-// saves the outcome.
+// The whole state of a rollout is in a key-value bucket: one record, plus blocks, which are further
+// keys that hold the progress of its hives. Each revision of the record is a work item that any
+// replica (server process) may take. The replica runs one reconcile pass: it observes the hives'
+// declarations (desired state) and reports (observed state), has the declare function, which owns
+// the declarations, write the changes that the record has selected, and saves the outcome.
 //
 // Invariants:
 //
 //   - The decision to change a hive is saved before the hive is changed.
-//   - A hive is changed at most once and rolled back at most once.
+//   - A rollout changes a hive at most once and rolls it back at most once.
 //   - Another writer's change to the same agents is never overwritten.
-//   - At most one active rollout covers a given agent on a given hive. A later rollout inherits
-//     the hives that an earlier one left unhealthy, and counts them against its own limit on
-//     unhealthy hives (the failure budget).
+//   - At most one active (running, paused or rolling back) rollout covers a given agent on a given
+//     hive. A later rollout inherits the hives that an earlier one left unhealthy, and counts them
+//     against its own limit on unhealthy hives (the failure budget).
 //
-// A rollout always makes progress, because every wait for a hive has a deadline, and the work of a
+// A running rollout cannot hang, because every wait for a hive has a deadline, and the work of a
 // replica that dies passes to the other replicas.
 //
-// There are two known limits. A hive may go out of sync between a pass's observation and its
-// writes. A rollback reads the old values from the hive's history, which retains only 256
-// revisions.
+// There are two known limits. A hive may go out of sync with its declaration between a pass's
+// observation and its writes. A rollback reads the old values from the declaration's history, which
+// retains only 256 revisions.
 package rollout
 
 import (
@@ -63,7 +63,7 @@ type Ask func(ctx context.Context, subject string, body, reply any) error
 type function struct {
 	Deps
 	records   *store.Store[*machine.Record]
-	cache     atomic.Pointer[driverCache] // replaced by an empty cache when idle
+	cache     atomic.Pointer[driverCache] // what passes have read from the buckets; replaced by an empty cache when idle
 	catalog   *catalog                    // in-memory list of all rollouts
 	claimLock chan struct{}               // held while this replica makes a rollout active
 }
@@ -76,15 +76,18 @@ func New(deps Deps) spec.Function {
 		f.cache.Store(newDriverCache(deps))
 		f.catalog, f.claimLock = newCatalog(deps.Rollouts), make(chan struct{}, 1)
 	}
-	ids := []string{"rollout"}
+	ids := []string{"rollout"} // the ops' one subject parameter: the rollout's name
 	transitionCodes := []wire.Code{wire.RolloutNotFound, wire.RolloutState, wire.RequestIDReused, wire.CorruptRecord, wire.Contended}
 	transitionOp := func(op, description string, transition func(*machine.Record) bool) spec.Op {
 		return spec.NewOp[struct{}, wire.RolloutStatus](spec.Op{
 			Name: op, IDs: ids, Changes: true, Description: description, Command: namedCommand, Codes: transitionCodes,
 		}, f.transitionHandler(op, transition))
 	}
+	// Added marks a function or op that NATS users created by the earliest releases lack permission
+	// for. Changes marks an op that mutates state.
 	return spec.Function{
 		Name: wire.Rollout, Version: Version, Description: "makes one change on many hives, a few at a time", Added: true,
+		// Views means cached reads, and Index an in-memory index that is updated on demand.
 		Buckets: []spec.Use{
 			{Bucket: spec.Rollouts, Writes: true, Views: true, Index: true}, {Bucket: spec.Wanted, Index: true}, {Bucket: spec.Reported, Index: true},
 		},
@@ -92,11 +95,12 @@ func New(deps Deps) spec.Function {
 			{Bucket: wire.BucketRollouts, Key: wire.RolloutBlockKeys, Writes: true},
 			{Bucket: wire.BucketRollouts, Key: wire.KeyRolloutsActive, Writes: true},
 		},
-		Asks:    declareSubjects(),
-		Tasks:   []func(context.Context){f.evictIdleCache},
+		Asks:  declareSubjects(), // the requests that it sends
+		Tasks: []func(context.Context){f.evictIdleCache},
+		// Handover is the ack wait
 		Workers: []spec.Worker{{Bucket: spec.Rollouts, Durable: wire.DurableRollout, Step: f.step, Handover: redeliverAfter}},
 		Gauges:  []spec.Gauge{f.stateGauge()},
-		Glance:  statusSection,
+		Glance:  statusSection, // its section of `muster status`
 		Ops: []spec.Op{
 			spec.NewOp[wire.RolloutStart, wire.RolloutStarted](spec.Op{
 				Name: "start", IDs: ids, Changes: true, Command: startCommand,
@@ -120,6 +124,8 @@ func New(deps Deps) spec.Function {
 				Description: "deletes a rollout that has ended",
 			}, f.remove),
 			spec.NewOp[wire.Page, wire.Rollouts](spec.Op{
+				// Lists lets shell completion use this op for rollout names. Omit hides a field in
+				// tables.
 				Name: "list", Description: "lists all rollouts, in pages", Command: spec.Command{Lists: "rollout", Omit: []string{"summary"}},
 			}, f.list),
 		},

@@ -48,7 +48,7 @@ func Assess(observed []Stream) Cluster {
 	streams := map[string]Stream{}
 	for _, s := range observed {
 		for _, p := range s.copies() {
-			alive[p.Name] = alive[p.Name] || p.Heard
+			alive[p.Name] = alive[p.Name] || p.Heard // Heard: the server was recently active
 		}
 		if best, ok := streams[s.Name]; !ok || s.reliability() > best.reliability() {
 			streams[s.Name] = s

@@ -13,10 +13,10 @@ import (
 	"muster/wire"
 )
 
-// recordHistory is how many revisions per key a record bucket retains. The events stream copies
-// revisions from the bucket, so the history must cover the writes to a hot key while that stream
-// starts or changes its leader. With unlimited history, clients could not open the stream as a KV
-// bucket.
+// recordHistory is how many revisions per key a record bucket (one that holds authoritative state)
+// retains. The events stream, which publishes each revision as an event, copies revisions from the
+// bucket, so the history must cover the writes to a hot key while that stream starts or changes its
+// leader. With unlimited history, clients could not open the stream as a KV bucket.
 const recordHistory = store.KeptRevisions
 
 // bucketDuplicates is the duplicate window of a bucket whose revisions become events. It is the
@@ -56,7 +56,8 @@ func bucketConfig(b spec.BucketSpec, replicas int) jetstream.StreamConfig {
 	}
 	if b.Leases { // history stays 1, or an older revision would reappear when the last one expires
 		c.AllowAtomicPublish = true
-		// notifies watchers of expiry; a longer marker TTL would extend shorter leases
+		// The marker notifies watchers that a key expired. The server raises a key's TTL to the
+		// marker's, so a longer marker TTL would extend shorter leases.
 		c.SubjectDeleteMarkerTTL = time.Second
 	}
 	return c
@@ -76,7 +77,7 @@ func streamConfig(s spec.StreamSpec, replicas int) jetstream.StreamConfig {
 		MaxConsumers:      -1,
 		Storage:           jetstream.FileStorage,
 		Replicas:          max(replicas, 1),
-		MaxAge:            s.Keep,
+		MaxAge:            s.Keep, // the initial retention; an operator may change it
 		Duplicates:        s.Duplicates,
 		AllowDirect:       true,
 	}

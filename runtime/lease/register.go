@@ -13,15 +13,16 @@ import (
 	"muster/wire"
 )
 
-// Register returns a [Keeper] that registers the calling program as the backend called name with
-// resolve, Muster's service registry, and keeps renewing the backend's lease. The first
+// Register returns a [Keeper], a background lease renewer, that registers the calling program as
+// the backend (service instance) called name in Muster's service registry, "resolve". The first
 // registration takes the name over from any current holder. The caller must validate the backend
 // and service names.
 func Register(nc *nats.Conn, name string, o Options) *Keeper {
-	token := rand.Text()
+	token := rand.Text() // proves ownership of the lease
 	// The request id makes the takeover idempotent: a retry must not evict a backend that has
 	// registered since the first attempt.
 	takeOverHeader := map[string]string{wire.HeaderRequestID: rand.Text()}
+	// false: no lease of an earlier process to continue
 	return startKeeper(o, false, func(ctx context.Context, r request) error {
 		var header map[string]string
 		body := wire.Register{Address: r.Address, TTL: wire.LeaseTTL(o.ttl().String()), Lease: token, Claim: wire.ClaimIfFree}
@@ -33,7 +34,7 @@ func Register(nc *nats.Conn, name string, o Options) *Keeper {
 			return send(ctx, nc, role, wire.Subject(wire.Resolve, "deregister", r.Service, name), nil, wire.Heartbeat{Lease: token})
 		case takeOver:
 			header, body.Claim = takeOverHeader, wire.ClaimTakeOver
-		case claim:
+		case claim: // register only if the name is free, which body already says
 		}
 		return send(ctx, nc, role, wire.Subject(wire.Resolve, "register", r.Service, name), header, body)
 	})
@@ -43,6 +44,7 @@ func Register(nc *nats.Conn, name string, o Options) *Keeper {
 // host). The lease is identified by the hive and agent names instead of a token. The Keeper
 // therefore continues or ends a lease that was left by an earlier run of the hive's daemon.
 func Announce(nc *nats.Conn, hive, agent string, o Options) *Keeper {
+	// true: an earlier process may have left a lease
 	return startKeeper(o, true, func(ctx context.Context, r request) error {
 		if err := wire.CheckName("service.name", r.Service); err != nil {
 			return err
@@ -64,6 +66,7 @@ func send(ctx context.Context, nc *nats.Conn, role, subject string, header map[s
 	before := nc.LastError()
 	err := ask.Send(ctx, nc, subject, header, body, nil)
 	last := nc.LastError()
+	// ErrSilent means that no reply arrived. Only a violation that is new since before counts.
 	if !errors.Is(err, wire.ErrSilent) || errors.Is(last, before) || !errors.Is(last, nats.ErrPermissionViolation) {
 		return err
 	}

@@ -15,7 +15,8 @@ import (
 // maxPendingBytes limits the replies that were received but not yet passed to their callbacks.
 const maxPendingBytes = 256 << 20
 
-// sweepEvery is the interval between timeout checks, and therefore the precision of timeouts.
+// sweepEvery is the interval between timeout checks (sweeps), and therefore the precision of
+// timeouts. LookTimeout is the base timeout of a request.
 const sweepEvery = LookTimeout / 10
 
 // errNoReply means that a request was sent but timed out.
@@ -25,11 +26,12 @@ var errNoReply = fmt.Errorf("no reply in time: %w", context.DeadlineExceeded)
 // needs no goroutine, channel or timer of its own. All replies are handled on one goroutine, so a
 // callback must not block.
 //
-// Requester also measures the reply delay that extends timeouts under overload; see [Link.Delay].
-// To measure late replies too, it keeps a request for a while after the request has timed out.
+// Requester also measures the reply delay, the longest recent round-trip time, which extends
+// timeouts under overload; see [Link.Delay]. To measure late replies too, it keeps a timed-out
+// request until that is maxDelay old.
 type Requester struct {
 	nc      *nats.Conn
-	closing context.Context
+	closing context.Context // done once the connection is being closed
 
 	mu      sync.Mutex
 	prefix  string // a reply subject is prefix plus the request's id
@@ -69,7 +71,7 @@ func (r *Requester) Send(msg *nats.Msg, callback func(*nats.Msg, error)) {
 		r.sweptAt = now
 	}
 	r.pending[id] = pendingRequest{now, callback}
-	r.sweeper.Begin()
+	r.sweeper.Begin() // does nothing if it is already running
 	r.mu.Unlock()
 	msg.Reply = r.prefix + strconv.FormatUint(id, 36)
 	if err := r.nc.PublishMsg(msg); err != nil {
@@ -140,7 +142,7 @@ func (r *Requester) currentDelay(now time.Time) time.Duration {
 // expire marks overdue requests as timed out and later removes them. It is called with r.mu held.
 // It returns the callbacks to run without the lock, and whether any request is still tracked.
 func (r *Requester) expire(now time.Time) (timeouts []func(), remaining bool) {
-	timeout := timeoutAt(r.currentDelay(now))
+	timeout := timeoutAt(r.currentDelay(now)) // LookTimeout plus twice the delay
 	r.sweptAt = now
 	for id, p := range r.pending {
 		switch age := now.Sub(p.sent); {

@@ -26,8 +26,9 @@ func WithoutJetStream() Option {
 }
 
 // Users, if not nil, returns the default users of every server whose options configure no
-// authentication. It does not apply to [StartConfig]. A client that connects without credentials is
-// logged in as the first user. Set Users before the first server starts, typically in TestMain.
+// authentication. It does not apply to servers that [StartConfig] starts from a configuration file.
+// A client that connects without credentials is logged in as the first user. Set Users before the
+// first server starts, typically in TestMain.
 var Users func() []*server.User
 
 // baseOptions returns the options of a single server with JetStream, after applying opts.

@@ -31,7 +31,8 @@ type Source interface {
 	Look()           // requests an immediate refresh of the cached state
 }
 
-// Message is one delivery of a JetStream message to this replica.
+// Message is one delivery of a JetStream message to this replica, one of the processes that share a
+// durable consumer.
 //
 // The server identifies a message only by its sequence number, so a stale ack could settle the
 // wrong delivery. Message therefore suppresses acks if the message may have been redelivered to
@@ -44,9 +45,9 @@ type Message struct {
 	Seq     uint64       // stream sequence number
 	Stored  time.Time    // when the stream stored the message, by the server's clock
 	Count   int          // number of deliveries, including this one
-	Sent    time.Time    // when the message was received, backdated after a stall
-	Link    uint64       // the link's connection counter when the message was received
-	Sign    atomic.Int64 // time of the last heartbeat, initially Sent, as a [pulse.Uptime]
+	Sent    time.Time    // when the message was received, or earlier if this process had stalled
+	Link    uint64       // number of NATS connects and disconnects before the message was received
+	Sign    atomic.Int64 // time of the last heartbeat, initially Sent, on the [pulse.Uptime] clock
 
 	acker         acker
 	source        Source
@@ -72,7 +73,8 @@ func newMessage(l *link.Link, source Source, m *nats.Msg, meta *nats.MsgMetadata
 	return msg.bind(l, source, m)
 }
 
-// bind records when and from where m was received, and returns m.
+// bind records when and from where m was received, and returns m. l is the NATS connection, and
+// l.Pulse its detector of process stalls, during which a message may have waited unread.
 func (m *Message) bind(l *link.Link, source Source, a acker) *Message {
 	now := time.Now()
 	m.Sent, m.Link = l.Pulse.Sent(now), l.Changes.Load()
@@ -87,7 +89,8 @@ func (m *Message) Size() int {
 }
 
 // Held reports whether this replica is certain to still own the message, which means that the last
-// heartbeat is too recent for the server to have redelivered it.
+// heartbeat is too recent for the server to have redelivered it. pulse.Uptime is the time since the
+// process started, including any time for which the machine was suspended.
 func (m *Message) Held() bool {
 	return pulse.Uptime(time.Now())-time.Duration(m.Sign.Load()) < ownershipTimeout
 }

@@ -24,9 +24,12 @@ type object map[string]any
 func ref(path ...string) object { return object{"$ref": "#/" + strings.Join(path, "/")} }
 
 // AsyncAPI returns the AsyncAPI 3 document for fns, as JSON. It describes every op as a request,
-// the triggers and dead letters of the ops that change state, and the events of the functions'
-// buckets. The caller must give the tokens of [Function.Instance] as placeholders, such as "{part}"
-// and "{serial}".
+// the triggers and dead letters of the ops that change state, and the events of the functions' KV
+// buckets.
+//
+// A function that runs once per machine has no triggers, and has the subject tokens that identify
+// the machine in [Function.Instance]. The caller must give those tokens as placeholders, such as
+// "{part}" and "{serial}".
 func AsyncAPI(fns []Function, version string) ([]byte, error) {
 	d := &asyncDocument{channels: object{}, operations: object{}, messages: object{}, schemas: object{}}
 	for i := range fns {
@@ -66,7 +69,7 @@ type asyncDocument struct{ channels, operations, messages, schemas object }
 
 // addFunction adds the requests, triggers and events of fn.
 func (d *asyncDocument) addFunction(fn *Function) {
-	withSchemaOp := WithSchema(*fn)
+	withSchemaOp := WithSchema(*fn) // adds the built-in op "schema"
 	schemas := SchemasOf(withSchemaOp).Ops
 	for i := range withSchemaOp.Ops {
 		op := &withSchemaOp.Ops[i]
@@ -76,7 +79,7 @@ func (d *asyncDocument) addFunction(fn *Function) {
 		}
 	}
 	for _, use := range fn.Buckets {
-		if use.Eventful() {
+		if use.Eventful() { // the function's writes to the bucket produce events
 			d.addEvent(use.Bucket)
 		}
 	}
@@ -112,7 +115,8 @@ func channelMessageRefs(channel string, messages []string) []object {
 	return refs
 }
 
-// addRequest adds the request and reply of op.
+// addRequest adds the request and reply of op. op.IDs names the parameters at the end of its
+// subject.
 func (d *asyncDocument) addRequest(fn *Function, op *Op, s OpSchemas) {
 	name := fn.Name + "." + op.Name
 	request, reply, replies := name+".request", name+".reply", name+".replies"
@@ -165,7 +169,7 @@ func (d *asyncDocument) addTrigger(fn *Function, op *Op) {
 
 // addEvent adds the event that each write to the bucket b produces.
 func (d *asyncDocument) addEvent(b BucketSpec) {
-	kind := wire.EventKind(b.EventType)
+	kind := wire.EventKind(b.EventType) // what a key of the bucket names, such as "hive"
 	name := "event." + kind
 	attributes := object{}
 	required := []string{

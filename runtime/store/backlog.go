@@ -5,12 +5,13 @@ import (
 	"time"
 )
 
-// This file implements backpressure for events. The events stream copies every revision from the
-// bucket, but the bucket retains only 256 revisions per key. To keep a revision from being evicted
-// before it is copied, a writer waits while its key has too many unread revisions.
+// This file implements backpressure for events. The events stream, called the consumer below,
+// copies every revision from the KV bucket to publish it as an event, but the bucket retains only
+// 256 revisions per key. To keep a revision from being evicted before it is copied, a writer waits
+// while its key has too many unread revisions.
 
-// Followed is an optional interface of a [Log] whose revisions must all be read by a consumer,
-// namely the events stream.
+// Followed is an optional interface of a [Log] (a bucket) whose revisions must all be read by a
+// consumer, namely the events stream.
 type Followed interface {
 	// Taken returns the revision up to which the consumer is known to have read the bucket. era
 	// changes whenever that position is reset; positions from different eras are not comparable.
@@ -80,14 +81,15 @@ func (b backlog) add(revision uint64) (_ backlog, refresh bool) {
 func (b backlog) full() bool { return b.upToCheckpoint+b.afterCheckpoint >= maxBacklog }
 
 // backlogOf returns the current backlog of a cached document's key. The backlog is empty if the
-// bucket has no consumer.
+// bucket has no consumer. cached.last is the key's latest revision, and cached.previous the one
+// before, or 0 if unknown.
 func (s *Store[D]) backlogOf(cached *cachedDoc[D]) backlog {
 	if s.followed == nil {
 		return backlog{}
 	}
 	consumed, era := s.followed.Taken()
 	switch {
-	case cached.backlog.last == cached.last:
+	case cached.backlog.last == cached.last: // the tracked backlog is up to date
 		return cached.backlog.advance(consumed, era)
 	case cached.previous != 0:
 		b, _ := estimateBacklog(cached.previous, consumed, era).add(cached.last)
@@ -104,13 +106,14 @@ func (s *Store[D]) backlogAfterWrite(base *cachedDoc[D], revision uint64) backlo
 	}
 	b, refresh := s.backlogOf(base).add(revision)
 	if refresh {
-		s.followed.LookTaken(false)
+		s.followed.LookTaken(false) // not urgent
 	}
 	return b
 }
 
-// waitForBacklog blocks until the key's backlog is below the limit, or all callers in the group
-// have stopped waiting. It returns base, possibly as a copy with a more accurate backlog.
+// waitForBacklog blocks until the key's backlog is below the limit, or all callers in group, whose
+// changes form the next write, have stopped waiting. It returns base, the key's cached document,
+// possibly as a copy with a more accurate backlog.
 func (s *Store[D]) waitForBacklog(key string, base *cachedDoc[D], group []*waiter[D]) *cachedDoc[D] {
 	for counted := false; s.backlogOf(base).full(); {
 		anyActive := false
@@ -142,7 +145,7 @@ func (s *Store[D]) countBacklog(key string, base *cachedDoc[D]) *cachedDoc[D] {
 	consumed, era := s.followed.Taken()
 	count := 0
 	for at := consumed; at < base.last && count < maxBacklog; count++ {
-		r, err := s.log.After(ctx, key, at)
+		r, err := s.log.After(ctx, key, at) // the key's next revision; Revision is 0 if there is none
 		if err != nil {
 			return base
 		}

@@ -10,9 +10,9 @@ import (
 	"muster/wire"
 )
 
-// Memory is an in-memory [Log] for testing code that uses the store. It behaves like a JetStream
-// bucket that retains [KeptRevisions] revisions per key; a conformance test suite runs against
-// both.
+// Memory is an in-memory [Log] (a key-value bucket with history) for testing code that uses the
+// store. It behaves like a JetStream bucket that retains [KeptRevisions] revisions per key; a
+// conformance test suite runs against both.
 type Memory struct {
 	mu       sync.Mutex
 	bucket   string
@@ -32,8 +32,9 @@ func NewMemory(bucket string) *Memory {
 }
 
 // Fault installs a fault injector. f is called with the bucket locked, and an error from f fails
-// the operation. op is "last", "after", "at" or "write" before the method of that name runs. It is
-// "acked" after a write has been stored, to simulate a lost acknowledgement.
+// the operation. op is "last", "after", "at" or "write" before the method of that name runs;
+// Confirm also uses "last". op is "acked" after a write has been stored, to simulate a lost
+// acknowledgement.
 func (m *Memory) Fault(f func(op, key string) error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -50,7 +51,8 @@ func (m *Memory) injectFault(op, key string) error {
 // Bucket implements [Log].
 func (m *Memory) Bucket() string { return m.bucket }
 
-// Epoch implements [Log].
+// Epoch implements [Log]. It is constant, because no recreation or reconnect ever invalidates
+// earlier reads.
 func (m *Memory) Epoch() uint64 { return 0 }
 
 // MaxValue implements [Log]. The limit is NATS's default payload size less an allowance for
@@ -66,7 +68,8 @@ func (m *Memory) unexpired(key string) []storedRevision {
 	return revs
 }
 
-// Confirm implements [Log].
+// Confirm implements [Log]. It passes callback a function that reports whether a revision is still
+// the latest of its key.
 func (m *Memory) Confirm(callback func(func(string, uint64) bool)) {
 	go callback(func(key string, rev uint64) bool {
 		m.mu.Lock()
@@ -76,7 +79,7 @@ func (m *Memory) Confirm(callback func(func(string, uint64) bool)) {
 	})
 }
 
-// Last implements [Log].
+// Last implements [Log]. It returns the latest revision of key, or the zero Revision.
 func (m *Memory) Last(_ context.Context, key string) (Revision, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -89,7 +92,7 @@ func (m *Memory) Last(_ context.Context, key string) (Revision, error) {
 	return Revision{}, nil
 }
 
-// After implements [Log].
+// After implements [Log]. It returns the oldest revision of key after rev, or the zero Revision.
 func (m *Memory) After(_ context.Context, key string, rev uint64) (Revision, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -104,7 +107,7 @@ func (m *Memory) After(_ context.Context, key string, rev uint64) (Revision, err
 	return Revision{}, nil
 }
 
-// At implements [Log].
+// At implements [Log]. It returns the revision with the number rev, of any key.
 func (m *Memory) At(_ context.Context, rev uint64) (Revision, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -121,7 +124,8 @@ func (m *Memory) At(_ context.Context, rev uint64) (Revision, error) {
 	return Revision{}, ErrGone
 }
 
-// Write implements [Log].
+// Write implements [Log]. It stores all entries, or none if a key's latest revision differs from
+// its entry's Follows, and returns the last revision written.
 func (m *Memory) Write(_ context.Context, entries []Entry) (uint64, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -140,7 +144,7 @@ func (m *Memory) Write(_ context.Context, entries []Entry) (uint64, error) {
 	for _, e := range entries {
 		r := storedRevision{Revision: Revision{Key: e.Key, Value: e.Value, Header: e.Header}}
 		operation := r.Revision.First(wire.HeaderKVOperation)
-		r.Marker, r.Purge = operation != "", operation == wire.KVPurge
+		r.Marker, r.Purge = operation != "", operation == wire.KVPurge // a Marker is a tombstone
 		if r.Purge {
 			m.byKey[e.Key] = nil
 		}
@@ -152,7 +156,7 @@ func (m *Memory) Write(_ context.Context, entries []Entry) (uint64, error) {
 	return m.revision, m.injectFault("acked", entries[len(entries)-1].Key)
 }
 
-// Send implements [Log].
+// Send implements [Log]. It is the asynchronous form of Write.
 func (m *Memory) Send(e Entry, callback func(uint64, error)) {
 	go func() { callback(m.Write(context.Background(), []Entry{e})) }()
 }
@@ -186,7 +190,8 @@ func (m *Memory) Delete(key string, purge bool) {
 	m.append(storedRevision{Revision: Revision{Key: key, Marker: true, Purge: purge}})
 }
 
-// Keys implements [Log]. It treats keys that contain a dot as auxiliary and omits them.
+// Keys implements [Log]. It omits keys that contain a dot, which hold auxiliary data such as
+// idempotency records.
 func (m *Memory) Keys(context.Context) ([]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

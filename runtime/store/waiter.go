@@ -8,8 +8,9 @@ import (
 	"muster/wire"
 )
 
-// This file tracks an update from the time it is queued until its caller has an outcome, and
-// decides whether that caller is still waiting.
+// This file tracks an update of a document (the decoded value of a KV key) from the time it is
+// queued until its caller has an outcome, and decides whether that caller is still waiting. A
+// conflict is a failed compare-and-set write.
 
 // Stages of a waiter. It normally passes through them in order, and returns to stageQueued after a
 // conflict.
@@ -23,11 +24,12 @@ const (
 // waiter is a queued change to a document, with the callback that receives its outcome. Waiters of
 // one key are committed in groups, with one write per group.
 type waiter[D any] struct {
-	ctx         context.Context
-	origin      Origin
-	change      Change[D]
-	decide      func(D, Position) (Verdict, error) // set instead of change by [Store.UpdateAlone]
-	callback    func(Result[D], error)             // receives the outcome
+	ctx    context.Context
+	origin Origin // the request's ID, body hash and user
+	change Change[D]
+	// set instead of change by [Store.UpdateAlone]; may also delete the document
+	decide      func(D, Position) (Verdict, error)
+	callback    func(Result[D], error) // receives the outcome
 	stage       atomic.Int32
 	hadConflict atomic.Bool // whether an earlier write of this change hit a conflict
 	stop        func() bool // cancels the call of abandon that is scheduled for the end of ctx
@@ -84,8 +86,9 @@ func (w *waiter[D]) modifiesDoc() bool {
 	return w.changed && w.rejection == nil && w.duplicateOf == nil
 }
 
-// needsOutcomeLookup reports whether w was rejected and has a request id. An earlier attempt of the
-// request may have succeeded, and its recorded outcome would then replace the rejection.
+// needsOutcomeLookup reports whether w was rejected and has an idempotency key (MemoKey). The
+// client may have sent the request before with success, and the recorded outcome would then replace
+// the rejection.
 func (w *waiter[D]) needsOutcomeLookup() bool { return w.rejection != nil && w.origin.MemoKey != "" }
 
 // finish records the outcome and delivers it to the caller, if the caller is still waiting.
@@ -100,8 +103,8 @@ func (w *waiter[D]) finish(r Result[D], err error) {
 	}
 }
 
-// deliver calls callback with an outcome. If callback panics, it is called again with the panic as
-// the error.
+// deliver calls callback with an outcome. If callback panics, Try recovers, and callback is called
+// again with the panic as the error.
 func deliver[D any](callback func(Result[D], error), r Result[D], err error) {
 	if panicErr := Try(func() error { callback(r, err); return nil }); panicErr != nil {
 		callback(Result[D]{}, panicErr)

@@ -11,8 +11,8 @@ import (
 // The mirror reads the bucket in rounds. Each round uses a new consumer, which delivers the last
 // revision of every key (the snapshot) and then live updates. The consumer may run on a server that
 // lags behind the stream leader, and its heartbeats cover only that server's copy. Progress is
-// therefore compared with the last sequence that the leader reported, a [server.Tip]
-// whose Asked field is the time of the request.
+// therefore compared with the leader's position, a [server.Tip]: Last is the stream's last
+// sequence, Asked is the time of the request, and Alone means that the stream is not replicated.
 type syncState struct {
 	synced        bool      // a snapshot was loaded, and keys missing from it were removed
 	err           error     // why synced is false; nil if no round has failed since the last snapshot
@@ -41,7 +41,7 @@ func (s *syncState) startRound(leader server.Tip, reconnects uint64, now time.Ti
 		s.regressedAt = time.Time{}
 	case leader.Alone, !s.regressedAt.IsZero() && now.Sub(s.regressedAt) > mirrorMaxLag: // the stream lost its newest revisions
 		s.highest, s.regressedAt = leader.Last, time.Time{}
-	case s.regressedAt.IsZero(): // the leader may briefly trail a follower, so wait before concluding that
+	case s.regressedAt.IsZero(): // a leader may briefly trail a follower, so wait before assuming a loss
 		s.regressedAt = now
 	}
 	s.streamCreated, s.reconnects, s.target = leader.Created, reconnects, leader

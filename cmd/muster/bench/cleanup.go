@@ -12,9 +12,9 @@ import (
 	"muster/wire"
 )
 
-// cleanUp removes the benchmark's own buckets and stream. From Muster's buckets and events stream,
-// it purges the records of the hives (hosts) and racks that the benchmark created, the idempotency
-// records of its requests, and its hives' events.
+// cleanUp removes the benchmark's own buckets and stream. It also purges what the benchmark wrote
+// to Muster's buckets and streams: its hives (hosts) and racks, the idempotency records of its
+// requests, and its hives' events.
 func (b *benchmark) cleanUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
@@ -31,16 +31,18 @@ func (b *benchmark) cleanUp(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("remove the benchmark's events: %w", err)
 	}
-	// These names must match those in benchmark.workloads and eventWaiter.trigger.
+	// These names must match those in benchmark.workloads and eventWaiter.trigger. b.prefix is
+	// unique to this run.
 	hives := []string{b.prefix + "-hot", b.prefix + "-large"}
 	for i := range b.Callers {
 		hives = append(hives, b.prefix+"-"+strconv.Itoa(i))
 	}
-	for i := range triggerCallers * b.Callers {
+	for i := range triggerCallers * b.Callers { // the hives of the workload that sends triggers (queued requests)
 		hives = append(hives, b.prefix+"-t"+strconv.Itoa(i))
 	}
-	// The events stream copies BucketWanted, which holds each hive's declaration (desired state) and,
-	// under MemoKey, the idempotency records.
+	// BucketWanted holds each hive's declaration (desired state) and, under MemoKey, the
+	// idempotency records. The events stream sources that bucket, and so gets one event for each
+	// change to a declaration.
 	awaitLastEvent(ctx, declarations, events, hives)
 	for _, hive := range hives {
 		if err := errors.Join(
@@ -59,7 +61,8 @@ func (b *benchmark) cleanUp(ctx context.Context) error {
 	return b.removeRacks(ctx)
 }
 
-// eventsLag is the time allowed for messages still in flight, which awaitLastEvent cannot see.
+// eventsLag is the time allowed for events that are still being copied to the events stream
+// although awaitLastEvent has returned.
 const eventsLag = 200 * time.Millisecond
 
 // eventSubject returns the subject of the events for changes to hive's declaration.
@@ -68,9 +71,9 @@ func eventSubject(hive string) string {
 }
 
 // awaitLastEvent waits until the latest change to any of the hives has been copied from the
-// declarations stream to the events stream. The server copies changes in order, so none of their
-// events can arrive after the purge. It returns after 10 s at most, or if the streams cannot be
-// read, because the cleanup must continue.
+// declarations stream to the events stream. The server copies changes in order, so the events of
+// all earlier changes have then arrived too, and a purge will remove them. It gives up after 10 s,
+// or if the streams cannot be read, because the cleanup must continue.
 func awaitLastEvent(ctx context.Context, declarations, events jetstream.Stream, hives []string) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

@@ -17,11 +17,11 @@ import (
 )
 
 // serveEvents handles the stream of server-sent events that keeps one browser's dashboard page up
-// to date. It sends the status summary once per poll interval (glance.Every) until the browser
-// disconnects.
+// to date. It sends the fleet's status summary (a glance.Picture) once per poll interval
+// (glance.Every) until the browser disconnects.
 func (b *Board) serveEvents(w http.ResponseWriter, r *http.Request) {
 	select {
-	case b.viewers <- struct{}{}:
+	case b.viewers <- struct{}{}: // a semaphore with one slot per open stream
 		defer func() { <-b.viewers }()
 	default:
 		http.Error(w, fmt.Sprintf("this board has reached its limit of %d viewers; try again later", maxViewers), http.StatusServiceUnavailable)
@@ -31,7 +31,8 @@ func (b *Board) serveEvents(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Accel-Buffering", "no") // nginx would otherwise buffer the events
 	controller := http.NewResponseController(w)
 	out, flush := io.Writer(w), controller.Flush
-	// One gzip stream spans all events, so content similar to the last takes a few hundred bytes.
+	// One gzip stream spans all events, so an event that resembles the previous one takes only a
+	// few hundred bytes.
 	if strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
 		w.Header().Set("Content-Encoding", "gzip")
 		z := gzip.NewWriter(w)
@@ -39,7 +40,7 @@ func (b *Board) serveEvents(w http.ResponseWriter, r *http.Request) {
 	}
 	var sent glance.Picture
 	for r.Method != http.MethodHead && controller.SetWriteDeadline(time.Now().Add(writeTimeout)) == nil {
-		p := b.summary(glance.Every)
+		p := b.summary(glance.Every) // cached; refreshed once it is a poll interval old
 		if writeEvents(out, sent, p) != nil || flush() != nil || !ctxtime.Sleep(r.Context(), glance.Every-time.Since(p.At)) {
 			return
 		}

@@ -21,8 +21,9 @@ import (
 // This file runs one op (API operation) on many hives (managed hosts), for --hives and --select.
 
 const (
-	// hiveID labels the hive's name among the names in an op's subject. An op accepts --hives and
-	// --select if that name comes first.
+	// An op's subject ends in parameters, whose names are listed in op.IDs. hiveID is the name of
+	// the parameter that identifies a hive. An op accepts --hives and --select if that parameter
+	// comes first.
 	hiveID = "hive"
 	// confirmField is the request field in which the user must repeat the name of the hive or rack
 	// that a destructive op acts on.
@@ -51,8 +52,8 @@ func (r rawValues) decodeInto(v any, read form.Files) error {
 
 // resolveHives returns the hives that the flags select, sorted and without duplicates. It fails if
 // there are none. With --select, hives also includes every hive whose stored labels or declaration
-// the server cannot read, because such a hive might match. unreadable maps those hives to the error
-// code.
+// (desired state) the server cannot read, because such a hive might match. unreadable maps those
+// hives to the error code.
 func (m multiHiveFlags) resolveHives(ctx context.Context, client *caller, read form.Files) (hives []string, unreadable map[string]wire.Code, err error) {
 	unreadable = map[string]wire.Code{}
 	if m.Select.values != nil {
@@ -75,8 +76,8 @@ func (m multiHiveFlags) resolveHives(ctx context.Context, client *caller, read f
 	return slices.Compact(hives), unreadable, nil
 }
 
-// listByLabels returns the hives that match --select, from all pages of declare.list. It adds the
-// entries that have an error to unreadable.
+// listByLabels returns the hives that match --select, from all pages of the op declare.list. It
+// adds the entries that have an error to unreadable.
 func (m multiHiveFlags) listByLabels(ctx context.Context, client *caller, read form.Files, unreadable map[string]wire.Code) (hives []string, err error) {
 	var labels map[string]string
 	if err := m.Select.decodeInto(&labels, read); err != nil {
@@ -102,11 +103,12 @@ func (m multiHiveFlags) listByLabels(ctx context.Context, client *caller, read f
 }
 
 // runOnHives sends the op's request to each selected hive and prints the replies. ids are the
-// subject names that follow the hive. A failure on one hive does not stop the others, and the exit
-// code is the highest of all hives.
+// values of the subject parameters that follow the hive. A failure on one hive does not stop the
+// others, and the exit code is the highest of all hives.
 func (c *opCommand) runOnHives(ctx context.Context, std cli.Streams, client *caller, ids []string, body requestBody) error {
 	// If the op has a confirm field, the user confirms once for all hives, with --yes or at the
-	// prompt, and each request gets its own hive's name in that field.
+	// prompt, and each request gets its own hive's name in that field. A prompt needs a terminal,
+	// which std.Attended tests for.
 	needsConfirm := slices.ContainsFunc(c.flags, func(f fieldFlag) bool { return f.Name == confirmField })
 	if needsConfirm && (body[confirmField] != nil || !c.multiHive.Yes && !std.Attended()) {
 		return usageErrorf("--confirm applies to a single hive; for many hives, use --yes or confirm on a terminal")
@@ -115,6 +117,7 @@ func (c *opCommand) runOnHives(ctx context.Context, std cli.Streams, client *cal
 	if err == nil {
 		err = client.connect()
 	}
+	// Changes: the op mutates state
 	if err == nil && c.op.Changes && !body.isDryRun() && !c.multiHive.Yes && std.Attended() {
 		action := strings.Join(append([]string{c.function, c.op.Name}, ids...), " ")
 		err = std.Confirm(ctx, fmt.Sprintf("%s on %s: %s.\nContinue?", action, screen.Count(len(hives), hiveID), abbreviateList(hives)))
@@ -141,13 +144,14 @@ func (c *opCommand) runOnHives(ctx context.Context, std cli.Streams, client *cal
 			continue
 		}
 		e := parseErrorReply(responses[i])
-		if e == nil {
+		if e == nil { // no error reply arrived, as after a timeout
 			e = new(client.errorBody(err))
 		}
 		if responses[i], err = encode(hiveError{hives[i], *e}); err != nil {
 			return fmt.Errorf("encode the error of hive %s: %w", hives[i], err)
 		}
-		// Only one hint is printed; max prefers any hint to the empty string.
+		// A hint names the flag or input to correct. Only one is printed; max prefers any hint to
+		// the empty string.
 		failed, hint = append(failed, hives[i]), max(hint, c.hint(e, body))
 	}
 	c.printReplies(std, hives, responses, body)

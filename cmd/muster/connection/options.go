@@ -16,8 +16,10 @@ import (
 )
 
 // This file converts settings into NATS client options: authentication, TLS and the SOCKS proxy.
-// Settings are keyed by the field names of a NATS context. A secret may be given indirectly, as a
-// file or as a reference such as env://NAME; setting.read resolves both.
+// Settings are keyed by the field names of a NATS context. Each has a value and a source: the flag,
+// environment variable or context field that it came from, which begins the messages of errorf. A
+// secret may be given indirectly, as a file or as a reference such as env://NAME; setting.read
+// resolves both.
 
 // options returns the client options for all settings except the server URLs. It validates each
 // setting here, because the client would fail only when connecting, with an error that does not
@@ -93,8 +95,8 @@ func (s setting) resolve() (string, error) {
 }
 
 // credsOption authenticates with credentials in the .creds format, which holds a user's JWT and
-// seed. If they are in a file, the client rereads it on every reconnect and so picks up renewed
-// credentials.
+// seed. If the credentials are in a file, the client rereads the file on every reconnect and so
+// picks up renewed ones.
 func (s setting) credsOption() (nats.Option, error) {
 	data, err := s.read()
 	if err != nil {
@@ -168,6 +170,7 @@ func (s settings) clientCertOption() (nats.Option, error) {
 		}
 	}
 	if _, err := tls.LoadX509KeyPair(cert.path(), key.path()); err != nil {
+		// the path might be a misplaced secret
 		return nil, cert.errorf("and its key are not a valid key pair: %w", withoutPath(err))
 	}
 	return nats.ClientCert(cert.path(), key.path()), nil

@@ -8,10 +8,10 @@ import (
 
 const deadListCommand = "muster dead list"
 
-// deadTriggers builds the "dead triggers" section of the status summary. A trigger is an
-// asynchronous request; one that fails permanently is moved to a dead-letter stream. The section
-// uses only that stream's message count and oldest message, because reading the messages requires
-// the NATS role "dead".
+// deadTriggers builds the "dead triggers" section of the summary that `muster status` shows. A
+// trigger is an asynchronous request; one that fails permanently is moved to a dead-letter stream.
+// The section uses only that stream's info (s.deadInfo, or s.deadErr if fetching it failed),
+// because only NATS users with Muster's role "dead" may read the messages.
 func (s *survey) deadTriggers() (sum spec.Summary, err error) {
 	if s.deadErr != nil {
 		return sum, s.deadErr
@@ -20,11 +20,13 @@ func (s *survey) deadTriggers() (sum spec.Summary, err error) {
 		return sum, fmt.Errorf("stream %s has no leader", s.deadInfo.Config.Name)
 	}
 	if state := s.deadInfo.State; state.Msgs > 0 {
+		// Report the oldest message. Grade Wrong marks a fault, and More is the command that shows
+		// details.
 		sum.Add(spec.Finding{
 			Name: fmt.Sprint("#", state.FirstSeq), State: "failed", Grade: spec.Wrong, Since: state.FirstTime,
 			Detail: "it failed permanently and is waiting to be replayed", More: deadListCommand,
 		})
-		sum.Counts[0].N = int(state.Msgs) // Add counted only the oldest message
+		sum.Counts[0].N = int(state.Msgs) // Add created this count with N = 1
 	}
 	return sum, nil
 }

@@ -57,7 +57,7 @@ func (c Command) validate() error {
 	if err := cmp.Or(wire.CheckName("service", c.Service), wire.CheckName("backend", c.Backend), machine.CheckAddress("--address", c.Address)); err != nil {
 		return errors.New(wire.AsError(err).Message)
 	}
-	if err := machine.CheckReachable("--address", c.Address); err != nil {
+	if err := machine.CheckReachable("--address", c.Address); err != nil { // rejects addresses such as 0.0.0.0:80
 		return errors.New(wire.AsError(err).Message)
 	}
 	if u, err := url.Parse(c.CheckHTTP); c.CheckHTTP != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https") {
@@ -79,13 +79,14 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 		return cli.Exit(cli.Usage, err)
 	}
 	log := cli.Log(std.Err).With("backend", c.Backend)
+	// bus wraps the NATS connection. DialToAsk connects for requests only, without JetStream.
 	bus, err := runtime.Connect(runtime.Options{Name: "muster register " + c.Service + " " + c.Backend, Dial: c.DialToAsk, Log: log})
 	if err != nil {
 		return err
 	}
 	defer connection.CloseBus(bus, time.Second) //nolint:errcheck // no messages are pending
 	renewer := lease.Register(bus.Conn(), c.Backend, lease.Options{TTL: min(max(3*c.CheckEvery, minTTL), maxTTL), Log: log})
-	defer renewer.Leave() // stops renewing, without deregistering
+	defer renewer.Leave() // only stops renewing; deregistering is done by startChecking's result
 	if len(c.Command) > 0 {
 		return runChild(ctx, c.Command, func() func() time.Duration { return c.startChecking(renewer, log) })
 	}
@@ -99,8 +100,9 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 }
 
 // startChecking runs health checks in the background, and keeps the backend registered while they
-// pass. The returned function stops the checks, deregisters the backend and returns how long to
-// drain it, which is 0 if no check ever passed. That function may be called repeatedly.
+// pass. The returned function stops the checks, deregisters the backend and returns the drain time:
+// how long the program should keep serving before it gets SIGTERM, or 0 if no check ever passed.
+// That function may be called repeatedly.
 func (c Command) startChecking(renewer *lease.Keeper, log *slog.Logger) (deregister func() time.Duration) {
 	ctx, stop := context.WithCancel(context.Background())
 	var drain time.Duration

@@ -15,29 +15,30 @@ import (
 	"muster/wire"
 )
 
-// causesFlag provides the --causes flag of the watch commands. With it, a command also prints the
-// origin of each revision of the watched object's record, which is a key in a NATS KV bucket.
+// causesFlag provides the --causes flag of the watch commands. The watched object is stored under
+// one key of a NATS KV bucket, as its record. With the flag, a command also prints the origin of
+// each revision of that key.
 type causesFlag struct {
 	Causes bool `help:"Also print a line for each revision of the record, with its origin: user, request ID, trigger ID and trace. This reads the bucket directly, which requires the role admin if the NATS users come from muster perms."`
 }
 
 // startCauses prints a line for each revision of the key in the background, until stop is called.
-// The caller must write its own output to the returned streams, which serialize the writes of both.
-// Without --causes, startCauses does nothing and returns std.
+// The caller must write its own output to the returned streams, so that its writes do not
+// interleave with those lines. Without --causes, startCauses does nothing and returns std.
 func (c causesFlag) startCauses(ctx context.Context, conn connection.Flags, std cli.Streams, bucket, key string) (out cli.Streams, stop func(), err error) {
 	if !c.Causes {
 		return std, func() {}, nil
 	}
 	std.Out = &lockedWriter{w: std.Out}
-	nameUsers := conn.Named() // replaces users' public keys in a text with their names
-	last := ""                // a reconnect delivers the current revision again
-	_, stop, err = watchKey(ctx, conn, bucket, key, func(s runtime.Sight) {
+	nameUsers := conn.Named()                                               // replaces users' public keys in a text with their names
+	last := ""                                                              // the last line printed; a reconnect delivers the current revision again
+	_, stop, err = watchKey(ctx, conn, bucket, key, func(s runtime.Sight) { // a Sight is one update of the watch
 		if s.Blind != nil { // the error that prevents reading the key
 			fmt.Fprintln(std.Err, "muster: causes are currently unavailable:", s.Blind)
 		}
 		if line := causeLine(key, s); line != "" && line != last {
 			last = line
-			fmt.Fprintln(std.Out, screen.Safe(nameUsers(line)))
+			fmt.Fprintln(std.Out, screen.Safe(nameUsers(line))) // Safe neutralizes control characters
 		}
 	})
 	return std, stop, err
@@ -55,6 +56,8 @@ func causeLine(key string, s runtime.Sight) string {
 	if r.Marker { // a tombstone
 		b.WriteString(" removed")
 	}
+	// causationid identifies the trigger (asynchronous request) or rollout behind the write,
+	// changes is the number of requests that were combined into it, and by is its author.
 	for _, h := range []struct{ name, header string }{
 		{"requestid", wire.HeaderCERequestID}, {"causationid", wire.HeaderCECausationID},
 		{"traceparent", wire.HeaderCETraceparent}, {"changes", wire.HeaderCEChanges}, {"by", wire.HeaderCEAuthID},

@@ -18,10 +18,11 @@ import (
 )
 
 // This file starts the process of an agent (a supervised program) in two steps. The pid must be
-// saved before the agent's program runs, or a crash in between would leave an untracked process. So
-// the runner first starts a launcher, which is a second instance of the current executable. The
-// launcher reads a launchSpec from a pipe and executes the program under the same pid. If the pipe
-// closes without a spec, the launcher exits.
+// saved to disk before the agent's program runs, or a crash in between would leave an untracked
+// process. So the runner, which is the supervisor inside the host's daemon (the hive), first starts
+// a launcher: a second instance of the current executable. The launcher reads a launchSpec from a
+// pipe and executes the program under the same pid. If the pipe closes without a spec, the launcher
+// exits.
 
 const (
 	selfExe = "/proc/self/exe" // works even if an upgrade has replaced the file
@@ -84,14 +85,15 @@ func runLauncher() error {
 	if err != nil && !errors.Is(err, exec.ErrDot) {
 		return err
 	}
-	// Ignored signals stay ignored across exec, for example under nohup, whereas handled signals
-	// are reset to their default action.
+	// Install handlers so that the agent starts with the default actions for these signals. Ignored
+	// signals stay ignored across exec, for example under nohup, whereas handled signals are reset.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGINT)
 	return fmt.Errorf("exec %q: %w", spec.Program, syscall.Exec(file, spec.Args, env))
 }
 
 // spawn starts a process in a new session, with stdout and stderr redirected to out. It calls
-// prepare with the ID of the process before executing the program that prepare returns. If spawn
+// prepare with the process's ID (a pid made unique against reuse) before executing the program that
+// prepare returns. If dieWithParent is true, the process gets SIGKILL when this one exits. If spawn
 // returns an error, no process is left running.
 func spawn(out *os.File, dieWithParent bool, prepare func(process.ID) (launchSpec, error)) error {
 	null, err1 := os.Open(os.DevNull)
@@ -128,7 +130,7 @@ func instructLauncher(pid int, specWrite, errorRead *os.File, prepare func(proce
 	if launcher.Hidden {
 		return errors.New("/proc hides the hive's own program (hidepid); remove its setuid bit or file capabilities")
 	}
-	launcher.SetTag()
+	launcher.SetTag() // an inherited mark by which the runner recognizes the agent's descendants
 	spec, err := prepare(launcher.ID)
 	if err != nil {
 		return err

@@ -16,17 +16,18 @@ import (
 	"muster/runtime/backoff"
 )
 
-// Tree is the set of processes of one running agent (a program that Muster supervises): the
-// leader, which was started in a new session, and all of its descendants, even if they leave that
-// session. These processes are the tree's members.
+// Tree is the set of processes of one running agent (a program that Muster supervises): the leader,
+// which was started in a new session, and all of its descendants, even if they leave that session.
+// These processes are the tree's members. A scan finds them by searching /proc, which hides some
+// processes if it is mounted with hidepid.
 //
 // This file waits for members to exit. members.go finds and signals them; freeze.go pauses them.
 type Tree struct {
-	Leader ID
+	Leader ID     // an ID identifies a process even if its pid is reused
 	Cgroup Cgroup // the cgroup that was created for this tree, or ""
 
 	isChild      bool        // the leader is a child of this process, so its exit status is available
-	leaderExited atomic.Bool // the leader's pid may have been reused
+	leaderExited atomic.Bool // set once the leader has exited, after which its pid may be reused
 	peers        *sync.Map   // the trees of all agents, keyed by the pid of their live leader
 
 	pauseMu sync.Mutex // keeps a health check from sending SIGSTOP after Resume has sent SIGCONT
@@ -69,7 +70,7 @@ func (t *Tree) WaitLeader(ctx context.Context) string {
 		t.hiddenGroup = hidepidActive()
 		t.mu.Unlock()
 	}
-	t.Leader.waitOnPidfd(ctx)
+	t.Leader.waitOnPidfd(ctx) // may return early, so the poll below confirms the exit
 	if !poll(ctx, time.Time{}, treePollInterval, t.Leader.Gone) {
 		return ""
 	}
@@ -95,6 +96,7 @@ func (t *Tree) WaitOrKill(ctx context.Context, killAt time.Time) error {
 		members, err := t.scan()
 		return err == nil && len(members) == 0
 	}
+	// liveMembers rechecks only t.known, which is cheap
 	allExited := func() bool { return len(t.liveMembers()) == 0 && scanFindsNone() }
 	if !poll(ctx, killAt, treePollInterval, allExited) && ctx.Err() == nil &&
 		!poll(ctx, time.Now().Add(killTimeout), treePollInterval, t.kill) && ctx.Err() == nil {

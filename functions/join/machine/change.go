@@ -7,13 +7,18 @@ import (
 	"muster/wire"
 )
 
-// Change is a membership or network change in progress on a rack that has already joined. A change
-// reuses the states and steps of a join, so in memory Record.State holds the progress of the
-// change. In the stored record and in the status, the rack remains in its final state and the
-// change has a separate state.
+// Change is a membership or network change in progress on a rack that has already joined the
+// cluster, or was initialized on its own. A change reuses the states and steps of a join, so in
+// memory Record.State holds the progress of the change. In the stored record and in the status, the
+// rack remains in its final state and the change has a separate state.
 //
-// The member sleds (servers) hold shares of a rack secret. A membership change distributes new
-// shares, and each such distribution is an epoch.
+// The member sleds (servers) hold shares of a rack secret. A membership change has one sled, the
+// coordinator, distribute new shares, and each such distribution is an epoch. Record.Peers lists
+// the desired members.
+//
+// Network configs are numbered by generation. Record.Accepted is the desired generation, and
+// Record.Written the last that every sled has written. A config on trial is applied provisionally,
+// and is rolled back unless the operator confirms it in time.
 //
 // Copies of a record share the slices and the Trial, so replace them instead of modifying them.
 type Change struct {
@@ -23,7 +28,8 @@ type Change struct {
 	Former  []wire.Baseboard `json:"former,omitzero"`  // member sleds before the change
 	Holders []wire.Baseboard `json:"holders,omitzero"` // sleds given a key share in the last committed epoch
 	Bound   bool             `json:"bound,omitzero"`   // this change committed an epoch and can no longer be canceled
-	// Sleds that acked a start request since that commit; older acks may predate a data loss.
+	// Sleds that acked a request to start their agent (workload) since that commit. A sled with an
+	// older ack may have lost its data since.
 	Started []wire.Baseboard `json:"started,omitzero"`
 
 	Trial *Trial `json:"trial,omitzero"` // set while a network config awaits the operator's confirmation
@@ -61,10 +67,10 @@ func (r *Record) Shown() State {
 	return r.State
 }
 
-// Completing reports whether the sleds are being verified one last time, after complete was called
-// on a rack in AwaitingCompletion. The verification repeats the steps of ConfiguringNetwork, so
-// State has that value in memory. The stored and visible state remains AwaitingCompletion, because
-// it must not move backward.
+// Completing reports whether the sleds are being verified one last time, after the operator's
+// complete request, which sets r.Sealed, reached a rack in AwaitingCompletion. The verification
+// repeats the steps of ConfiguringNetwork, so State has that value in memory. The stored and
+// visible state remains AwaitingCompletion, because it must not move backward.
 func (r *Record) Completing() bool {
 	return r.State == ConfiguringNetwork && r.Change == nil && r.Sealed && r.Written == r.Accepted
 }
@@ -88,15 +94,16 @@ func (r *Record) Unchangeable() error {
 	case !r.Exists():
 		return wire.Errorf(wire.RackNotFound, "the rack does not exist")
 	case r.Resetting, r.State == Failed:
-		return Refusal(r, r.Kind, r.RackSubnet, false)
-	case !r.Joined() || r.LastCommitted == nil:
+		return Refusal(r, r.Kind, r.RackSubnet, false) // the error that a start request with different settings would get
+	case !r.Joined() || r.LastCommitted == nil: // no epoch is committed
 		return wire.Errorf(wire.MultirackJoinInProgress, "the rack has not joined yet; until it is completed, use start to change its sleds or network")
 	}
 	return nil
 }
 
-// applyRequest runs an operator's request on a copy of the record as of now (see At). It updates r
-// only if the request reports a change, and returns the request's results.
+// applyRequest runs an operator's request on a copy of the record in which a trial that is overdue
+// at now has expired. request returns whether it changed the copy. applyRequest updates r only in
+// that case, and returns the request's results.
 func (r *Record) applyRequest(now time.Time, request func(*Record) (bool, error)) (bool, error) {
 	if err := r.Unchangeable(); err != nil {
 		return false, err
@@ -109,8 +116,8 @@ func (r *Record) applyRequest(now time.Time, request func(*Record) (bool, error)
 	return changed, err
 }
 
-// beginChange starts a change, replacing any change in progress. Incrementing Turn makes Absorb
-// discard replies to earlier requests.
+// beginChange starts a change, replacing any change in progress. Incrementing Turn makes Absorb,
+// which applies the sleds' replies, discard those to earlier requests.
 func (r *Record) beginChange(c Change, state State) {
 	r.Change, r.State, r.Network, r.Problems = &c, state, nil, nil
 	r.Turn++
@@ -119,6 +126,7 @@ func (r *Record) beginChange(c Change, state State) {
 // endChange ends the change and stores its outcome in r.LastChange. A membership change that ends
 // with the original members counts as canceled.
 func (r *Record) endChange(outcome string, now time.Time) {
+	// InForce is the generation on trial, if any, and otherwise r.Accepted.
 	last := &wire.RackChanged{Kind: r.Change.Kind, Outcome: outcome, Generation: r.InForce(), Time: now.UTC()}
 	if r.isChanging(wire.ChangeMembers) {
 		last.Added, last.Removed = subtract(r.Peers, r.Change.Former), subtract(r.Change.Former, r.Peers)
@@ -129,18 +137,20 @@ func (r *Record) endChange(outcome string, now time.Time) {
 	r.Change, r.LastChange, r.State, r.Problems = nil, last, r.finalState(), nil
 }
 
-// planChange returns the requests for a change: those of a join in the same state, with
-// adjustments. A peer that was removed earlier must erase its old state before anything else
-// happens.
-func (r *Record) planChange(age time.Duration) []Ask {
-	asks := r.planState(age)
+// planChange returns the requests to send to sleds during a change: those of a join in the same
+// state, with adjustments. A peer that was removed earlier must erase its old state before anything
+// else happens. unchangedFor is how long the record has been unchanged.
+func (r *Record) planChange(unchangedFor time.Duration) []Ask {
+	asks := r.planState(unchangedFor)
 	switch rejoining := r.rejoiningPeers(); {
 	case len(rejoining) > 0:
-		return r.Dismiss(rejoining)
-	// The coordinating sled does not report whose old shares it is waiting for.
-	case r.State == Reconfiguring && r.Told && r.shouldProbeMembers(age):
+		return r.Dismiss(rejoining) // requests to erase their state
+	// The coordinator has accepted the epoch (Told), but does not report whose old shares it is
+	// waiting for. Probe the other holders of old shares to find the unreachable ones.
+	case r.State == Reconfiguring && r.Told && r.shouldProbeMembers(unchangedFor):
 		return append(asks, Each(subtract(r.Holders(), []wire.Baseboard{*r.Coordinator}), wire.SledIdentity, nil)...)
-	case r.State == StartingAgents: // the new members have committed, so removed sleds may erase their shares
+	// the new members have committed, so removed sleds (Expunged) may erase their shares
+	case r.State == StartingAgents:
 		return append(asks, r.Dismiss(r.Expunged)...)
 	case r.trial() != nil: // add the deadline and the config to roll back to
 		for i, a := range asks {
@@ -150,14 +160,15 @@ func (r *Record) planChange(age time.Duration) []Ask {
 	return asks
 }
 
-// applyChangeNetworkReplies records which peers wrote the network config, the last step of every
-// change. Once all have, the change ends or, if the config is on trial, waits for confirmation.
+// applyChangeNetworkReplies records in r.Network which peers wrote the network config, the last
+// step of every change. Once all have, the change ends or, if the config is on trial, waits for
+// confirmation.
 func (r *Record) applyChangeNetworkReplies(answers []Answer, now time.Time) {
 	for _, a := range answers {
 		switch from := []wire.Baseboard{a.From}; {
 		case a.Err == nil:
 			r.Network = intersect(r.Peers, union(r.Network, from))
-		case !a.Silent:
+		case !a.Silent: // an error reply; no reply at all leaves an earlier ack valid
 			r.Network = subtract(r.Network, from)
 		}
 	}

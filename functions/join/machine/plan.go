@@ -9,15 +9,16 @@ import (
 	"muster/wire"
 )
 
-// Ask is a request to one sled (server) of a rack. It is derived only from a stored record. After a
-// crash the same request is therefore sent again, which is safe because sled ops are idempotent.
+// Ask is a request to one sled (server) of a rack. It is derived only from the rack's stored
+// [Record]. After a crash the same request is therefore sent again, which is safe because sled ops
+// are idempotent.
 type Ask struct {
-	To   wire.Baseboard
+	To   wire.Baseboard // the sled's hardware ID
 	Op   string
 	Body any // may be nil; for wire.SledNetwork, the sender fills in the config
 }
 
-// startRequest is the body of a request to start a sled's agent.
+// startRequest is the body of a request to start a sled's agent (its workload).
 type startRequest struct {
 	wire.StartSled
 
@@ -45,26 +46,28 @@ func Silent(a Ask) Answer {
 	return Answer{From: a.To, Op: a.Op, Silent: true, Err: wire.Errorf(wire.Unavailable, "no answer")}
 }
 
-// Plan returns the requests to send next, or none if the rack is not waiting for any sled. age is
-// how long the record has been unchanged.
+// Plan returns the requests to send next, or none if the rack is not waiting for any sled.
+// unchangedFor is how long the record has been unchanged.
 //
-// Commit and network requests go to every peer until all ack in the same round, because a peer that
-// acked earlier may have lost its state since.
-func Plan(r *Record, age time.Duration) []Ask {
+// To join a rack, its peers (the desired member sleds) identify themselves, receive and commit key
+// shares of the rack's secret, start their agents and write the network config. Each round of
+// commit or network requests goes to every peer, because a peer that acked earlier may have lost
+// its state since.
+func Plan(r *Record, unchangedFor time.Duration) []Ask {
 	if r.Resetting {
 		return nil
 	}
-	if r.Change != nil {
-		return r.planChange(age)
+	if r.Change != nil { // a membership or network change after the join
+		return r.planChange(unchangedFor)
 	}
-	return r.planState(age)
+	return r.planState(unchangedFor)
 }
 
 // planState returns the requests for the current state. The coordinator is the sled that
 // distributes the key shares of an epoch (one version of the rack's shared secret). It is sent one
 // reconfigure request, which sets r.Told, and is then polled until all peers have acked their
 // shares.
-func (r *Record) planState(age time.Duration) []Ask {
+func (r *Record) planState(unchangedFor time.Duration) []Ask {
 	switch r.State {
 	case Requested, Starting:
 		return Each(r.Peers, wire.SledIdentity, nil)
@@ -72,13 +75,14 @@ func (r *Record) planState(age time.Duration) []Ask {
 		if !r.Told {
 			return []Ask{{*r.Coordinator, wire.SledReconfigure, quorum.Reconfigure{
 				RackID: r.RackID, Epoch: r.Epoch, LastCommittedEpoch: r.LastCommitted,
-				Threshold: quorum.Threshold(len(r.Peers)), Members: r.Peers,
+				Threshold: quorum.Threshold(len(r.Peers)), Members: r.Peers, // Threshold: shares needed to recover the secret
 			}}}
 		}
 		return []Ask{{*r.Coordinator, wire.SledCoordinatorStatus, wire.SledEpoch{RackID: r.RackID, Epoch: r.Epoch}}}
 	case Preparing:
 		asks := []Ask{{*r.Coordinator, wire.SledCoordinatorStatus, wire.SledEpoch{RackID: r.RackID, Epoch: r.Epoch}}}
-		if r.shouldProbeMembers(age) {
+		if r.shouldProbeMembers(unchangedFor) {
+			// Acked: peers that stored their share
 			asks = slices.Concat(asks, Each(subtract(r.Peers, r.Acked), wire.SledIdentity, nil))
 		}
 		return asks
@@ -95,6 +99,7 @@ func (r *Record) planState(age time.Duration) []Ask {
 		}
 		return asks
 	case ConfiguringNetwork, AwaitingConfirmation:
+		// InForce is the generation (version) of the network config that the sleds should have now.
 		return Each(r.Peers, wire.SledNetwork, wire.SledNetworkConfig{Generation: r.InForce(), RackID: r.RackID, Epoch: r.Epoch})
 	case AwaitingCompletion, Completed, Initialized, Failed, InvalidMembershipSize, Uninitialized:
 	}
@@ -106,11 +111,12 @@ func (r *Record) planState(age time.Duration) []Ask {
 // healthy join the extra requests.
 const memberProbeDelay = 2 * time.Second
 
-// shouldProbeMembers reports whether to request the identities of pending members. Probing
-// continues while any problem is recorded, because problems are rebuilt from each round's replies
-// and would otherwise disappear.
-func (r *Record) shouldProbeMembers(age time.Duration) bool {
-	return !r.coordinatorSuspect() && (age >= memberProbeDelay || len(r.Problems) > 0)
+// shouldProbeMembers reports whether to request the identities of pending members. It does not
+// while the coordinator itself gives no usable replies. Probing continues while r.Problems lists
+// any blocked sled, because that list is rebuilt from each round's replies and the entry would
+// otherwise disappear.
+func (r *Record) shouldProbeMembers(unchangedFor time.Duration) bool {
+	return !r.coordinatorSuspect() && (unchangedFor >= memberProbeDelay || len(r.Problems) > 0)
 }
 
 // Each returns the same request for each of the given sleds.

@@ -11,9 +11,10 @@ import (
 	"github.com/cloudflare/circl/secretsharing"
 )
 
-// Commitments are the Feldman commitments to the polynomial with which [Split] shares a rack
-// secret. There is one group element per coefficient, so their number equals the threshold (the
-// number of shares needed to recover the secret).
+// Commitments are the Feldman commitments to the polynomial with which [Split] divides a rack's
+// secret into Shamir shares, one for each member machine. There is one group element per
+// coefficient, so their number equals the threshold (the number of shares needed to recover the
+// secret).
 //
 // Commitments are public. They allow a member to verify that its share lies on the polynomial, and
 // they reveal no more about the secret than a public key reveals about its private key. They prove
@@ -42,9 +43,9 @@ func (c Commitments) Check(threshold int, s Share) error {
 
 // verifyPoint reports whether p lies on the committed polynomial. It is a faster equivalent of
 // circl's secretsharing.Verify, which does a full scalar multiplication per element. Split assigns
-// IDs of at most six bits, so Horner's rule with double-and-add needs only a few additions per
-// element. Variable-time arithmetic is safe here because IDs are public. An ID that does not fit in
-// one byte falls back to circl.
+// share IDs (x coordinates) of at most six bits, so Horner's rule with double-and-add needs only a
+// few additions per element. Variable-time arithmetic is safe here because IDs are public. An ID
+// that does not fit in one byte falls back to circl.
 func (c Commitments) verifyPoint(p secretsharing.Share) bool {
 	g, id := group.Ristretto255, mustMarshal(p.ID)[0]
 	if !g.NewScalar().SetUint64(uint64(id)).IsEqual(p.ID) {

@@ -12,9 +12,10 @@ import (
 	"muster/wire"
 )
 
-// maxPeers limits the size of the stored rack record. The tighter limit on the size of a trust
-// quorum is not checked here: violating it puts the rack into an error state instead of failing the
-// request.
+// maxPeers limits the number of sleds, and so the size of the rack's stored record. The sleds form
+// a trust quorum, in which each holds a share of the rack's secret. The tighter limit on the size
+// of that quorum is not checked here: violating it puts the rack into an error state instead of
+// failing the request.
 const maxPeers = 256
 
 // Check returns the problems of r, or nil if it is valid. The list has at most maxProblems entries,
@@ -41,12 +42,12 @@ func CheckPeers(peers []wire.Baseboard) []wire.Problem {
 }
 
 func checkPeers(l *problems, path string, peers []wire.Baseboard) {
-	requireList(l, path, peers)
+	requireList(l, path, peers) // adds a problem if the list is absent
 	if len(peers) > maxPeers {
 		l.add(path, "must be at most %d sleds; got %d", maxPeers, len(peers))
 		return
 	}
-	seen := duplicates[wire.Baseboard]{}
+	seen := duplicates[wire.Baseboard]{} // a baseboard is a sled's hardware ID
 	for i, b := range peers {
 		field := indexPath(path, i)
 		partOK, serialOK := wire.ValidName(b.PartNumber), wire.ValidName(b.SerialNumber)

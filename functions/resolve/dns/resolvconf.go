@@ -47,10 +47,10 @@ func (s systemConfig) searchNames(name string) []string {
 }
 
 // search queries the names in order, and resolves the targets of the first one that has SRV
-// records. The result is Absent only if every name is absent. If no name has records and any query
-// failed, the result is a Failure.
+// records. The result is Absent only if the servers reply for every name that it has none. If no
+// name has records and any query failed, the result is a Failure.
 func (c *Client) search(ctx context.Context, names, servers []string) Result {
-	var negative, firstFailure reply
+	var negative, firstFailure reply // kind is 0 until they are set
 	for _, name := range names {
 		srv := c.resolve(ctx, key{name, mdns.TypeSRV}, servers)
 		switch {
@@ -63,7 +63,7 @@ func (c *Client) search(ctx context.Context, names, servers []string) Result {
 		case srv.kind == absent:
 			negative.at, negative.ttl = srv.at, min(negative.ttl, srv.ttl)
 		}
-		if srv.aborted {
+		if srv.aborted { // ctx is done
 			break
 		}
 	}

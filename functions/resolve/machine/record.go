@@ -14,8 +14,9 @@ import (
 	"muster/wire"
 )
 
-// Record is the durable record of a service: the source of its backends (DNS, a static list or
-// leases) and the last answer from that source. A record without a source is the tombstone of a
+// Record is the durable record of a service in service discovery: the source of its backends and
+// the last answer (set of backends) from that source. The source is DNS, a static list, or leases,
+// which backends register and renew themselves. A record without a source is the tombstone of a
 // removed service.
 type Record struct {
 	Source *wire.Source   `json:"source,omitzero"`
@@ -53,7 +54,7 @@ func DecodeRecord(value []byte) (*Record, error) {
 
 // Encode returns the deterministic JSON encoding of one of this package's stored types.
 func Encode(v any) []byte {
-	// Reasons may quote external text.
+	// Invalid UTF-8 is allowed because stored failure reasons may quote external text.
 	b, err := json.Marshal(v, json.Deterministic(true), jsontext.AllowInvalidUTF8(true))
 	if err != nil {
 		panic(fmt.Sprintf("encode: %v", err)) // Unreachable: the types are encodable, and unknown fields were valid JSON.
@@ -108,7 +109,7 @@ func (r *Record) Answered(sourceID string, f Found) (changed bool) {
 // Leased saves the backends of the given live leases as the record's answer.
 func (r *Record) Leased(leases []Item[*Lease], now time.Time) {
 	a := Answer{complete: true}
-	a.addLeases(leases, now, now)
+	a.addLeases(leases, now, now) // fills in a.Backends, and may clear a.complete
 	r.Answered(r.sourceID, Found{Backends: a.Backends, Complete: a.complete, ObservedAt: now.UTC()})
 }
 

@@ -14,7 +14,9 @@ import (
 	"muster/wire"
 )
 
-// Codec encodes and decodes rollout records for package store.
+// Codec encodes and decodes rollout records for package store. A rollout gives agents (workloads)
+// on many hives (hosts) a new state, a new config or a patch to their config. Any replica (server
+// process) may drive it, that is, carry it forward.
 var Codec = store.Codec[*Record]{
 	New:    func() *Record { return &Record{} },
 	Clone:  func(r *Record) *Record { return new(*r) },
@@ -33,15 +35,15 @@ func Encode(v any) []byte {
 }
 
 // storedRecord is the stored form of a [Record]. It must remain readable by older replicas (those
-// of the format version 2 release, a13c4cc) that run in the same deployment. Older replicas reject
-// unknown rollout states and agents without a state, and drop unknown fields when they rewrite a
-// record. Therefore:
+// of the format version 2 release, commit a13c4cc) that run in the same deployment. Older replicas
+// reject unknown rollout states and agents without a state, and drop unknown fields when they
+// rewrite a record. Therefore:
 //
 //   - A cancelled or superseded rollout is stored as "returned" (rolled back), a state in which
 //     older replicas never rewrite a record. Actual holds the real state.
 //   - A patch is stored as a config, and a missing agent state as "up". The affected agents are
-//     listed in a [fence], which is appended to the Digest field because older replicas preserve
-//     that field.
+//     listed in a [fence], which is appended to the Digest field (the hash of the start request)
+//     because older replicas preserve that field.
 type storedRecord struct {
 	Record
 	Actual struct {
@@ -56,19 +58,20 @@ type fence struct {
 	KeepState []string `json:"keep_state,omitempty"` // agents whose stored state "up" really means no change
 }
 
-// BlockID returns the ID that is stored in the blocks that hold the rollout's per-hive progress.
-// For a fenced rollout it differs from the record's ID. An older replica then treats the blocks as
-// corrupt: it changes neither the blocks nor any hive, and returns the rollout to the work queue.
+// BlockID returns the ID that is stored in the rollout's blocks, the separate keys that hold its
+// per-hive progress. For a fenced rollout it differs from the record's ID. An older replica then
+// treats the blocks as corrupt: it changes neither the blocks nor any hive, and puts the rollout
+// back on the work queue for another replica.
 func (r *Record) BlockID() string {
 	if r.Fenced {
-		return r.ID + "/3"
+		return r.ID + "/3" // format version 3
 	}
 	return r.ID
 }
 
 // Fence sets [Record.Fenced] if the rollout depends on behaviour that older replicas lack: patches,
-// agents without a state, hives that an earlier rollout left unhealthy, required hive features, or
-// hives that a later rollout has taken over.
+// agents without a state, hives that an earlier rollout left unhealthy (Inherited), features that a
+// hive must support (Needs), or hives that a later rollout has taken over (IsSuperseded).
 func (r *Record) Fence(hives []Hive) {
 	for _, a := range r.Plan.Agents {
 		r.Fenced = r.Fenced || a.Patch != "" || a.State == ""

@@ -3,9 +3,13 @@ package machine
 import "muster/wire"
 
 // This file defines the stored record of a rollout, the state transitions that operators can
-// request, and the rollout's clock. A replica drives a rollout in reconcile passes. A changed hive
-// (a managed host) fails once it has been unhealthy for the plan's progress deadline. The states
-// "returning" and "returned" mean rolling back and rolled back.
+// request, and the rollout's clock. A rollout makes one change to the agents (workloads) of many
+// hives (managed hosts), in steps. A replica (server process) drives it in reconcile passes. A
+// changed hive fails once it has been unhealthy for the plan's progress deadline.
+//
+// The states "returning" and "returned" mean rolling back and rolled back. A "halted" rollout has
+// failed and changes no more hives. It becomes "superseded" once later rollouts have taken over
+// every hive that it changed.
 
 // Record is the stored state of a rollout, except for its per-hive progress, which is stored in
 // blocks (see [Block]). Copies of a Record share its slices and maps, so those must be replaced
@@ -26,7 +30,7 @@ type Record struct {
 	Message string            `json:"message,omitzero"` // why the rollout failed or ended
 	Renew   bool              `json:"renew,omitzero"`   // the next pass resets every hive's progress deadline
 	Clock
-	Tally Tally `json:"tally"` // summary of the last pass, for the status
+	Tally Tally `json:"tally"` // summary of the last pass, for status replies
 }
 
 // Clock measures the time that counts towards progress deadlines. It stops while the rollout is
@@ -77,9 +81,9 @@ func (r *Record) Pause() bool {
 	return r.State == wire.RolloutPaused
 }
 
-// Resume continues a paused, halted or superseded rollout. The last two also get their failures
-// cleared and their progress deadlines reset. It is idempotent, and returns false if the rollout's
-// state does not allow resuming.
+// Resume continues a paused, halted or superseded rollout. A halted or superseded one also gets its
+// failures cleared and its progress deadlines reset. Resume is idempotent, and returns false if the
+// rollout's state does not allow resuming.
 func (r *Record) Resume() bool {
 	failed := r.State == wire.RolloutHalted || r.State == wire.RolloutSuperseded
 	if failed {
@@ -124,9 +128,9 @@ func joinMessages(a, b string) string {
 	return a + "; " + b
 }
 
-// ForthID returns the request ID (idempotency key) with which the change is written to each hive.
-// The request that cancels an in-flight change uses the same ID, so only one of the two takes
-// effect.
+// ForthID returns the request ID (idempotency key) with which the change is written to each hive's
+// desired state. To cancel a write that may be in flight, a replica sends an empty change with the
+// same ID, so only one of the two takes effect.
 func (r *Record) ForthID() string { return r.ID + "-forth" }
 
 // BackID returns the request ID with which the rollback is written to each hive.
@@ -138,8 +142,8 @@ const (
 	minSaveInterval, maxSaveInterval Millis = 1000, 5000
 	idleSaveInterval                 Millis = 10_000 // while the rollout is paused or halted
 
-	// After a gap longer than outageGap, NATS may have been unavailable and every report may be
-	// stale. Hives then get a grace period of the same length to report again.
+	// After a gap longer than outageGap, NATS may have been unavailable and the hives' status
+	// reports may all be stale. Hives then get a grace period of outageGap to report again.
 	outageGap Millis = 15_000
 )
 

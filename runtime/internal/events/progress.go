@@ -7,11 +7,13 @@ import (
 	"time"
 )
 
-// progress records how far the events stream has copied the revisions of one KV bucket. Writers
-// consult it so that they do not evict a revision from the bucket's history before it is copied.
+// progress records how far the events stream has copied the revisions of one KV bucket. That stream
+// has the bucket as a JetStream source, and turns each revision into an event. Writers consult
+// progress so that they do not evict a revision from the bucket's history before it is copied. A
+// report is the source's position according to the events stream's info, which this process polls.
 type progress struct {
-	copied  atomic.Uint64 // every revision up to this sequence has been copied, or unsourced
-	era     atomic.Uint64 // incremented whenever copied is reset or moves backwards
+	copied  atomic.Uint64 // every revision up to this sequence has been copied; or the constant unsourced
+	era     atomic.Uint64 // incremented whenever copied is reset or moves backwards, so that readers notice
 	lastSeq atomic.Uint64 // the highest sequence that this process has seen in the bucket
 
 	mu            sync.Mutex
@@ -73,8 +75,9 @@ func (p *progress) addCheckpoint(now time.Time) {
 }
 
 // estimate returns how far the bucket has been copied when the server does not report it. If the
-// source's lag is small, every revision that existed at the source's last activity counts as copied.
-// requestedAt is when the source's info was requested.
+// source's lag is small, every revision that existed at the source's last activity counts as
+// copied. requestedAt is when the source's info was requested, and source.Active is the time since
+// that activity, or negative if there was none.
 func (p *progress) estimate(requestedAt time.Time, source *sourceInfo) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()

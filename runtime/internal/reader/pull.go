@@ -12,8 +12,9 @@ import (
 	"muster/wire"
 )
 
-// CatchUp reads the stored messages through a pull consumer, which it deletes afterwards. It passes
-// each message to OnMessage and calls flush after each batch, also after an incomplete one.
+// CatchUp reads the messages stored in r.Stream through a pull consumer, which it deletes
+// afterwards. It passes each message to r.OnMessage and calls flush after each batch, also after an
+// incomplete one.
 //
 // CatchUp returns once the consumer has nothing more to deliver. If that happens before the stream
 // sequence target, it keeps pulling for as long as batches are not empty. The consumer may run on a
@@ -25,8 +26,8 @@ func (r Reader) CatchUp(ctx context.Context, target uint64, batchSize int, timeo
 	if err != nil {
 		return fmt.Errorf("subscribe to %s: %w", r.Stream, err)
 	}
-	defer sub.Unsubscribe() //nolint:errcheck // fails only if the connection is closed
-	if _, err := c.create(ctx, "", timeout); err != nil {
+	defer sub.Unsubscribe()                               //nolint:errcheck // fails only if the connection is closed
+	if _, err := c.create(ctx, "", timeout); err != nil { // no deliver subject, so a pull consumer
 		return err
 	}
 	// The reply is ignored: a consumer that is not deleted expires.
@@ -57,12 +58,12 @@ func (c *consumer) receiveBatch(ctx context.Context, sub *nats.Subscription, tar
 			return false, fmt.Errorf("pull from stream %s: %w", c.Stream, err)
 		}
 		switch server.StatusOf(msg) {
-		case "":
+		case "": // a stored message, not a status
 			if err := c.deliver(msg); err != nil {
 				return false, err
 			}
 		case "404", "408": // no more messages for now
-			return received > 0 && c.streamSeq < target, nil
+			return received > 0 && c.streamSeq < target, nil // streamSeq is that of the last delivered message
 		default:
 			return false, statusError(msg)
 		}

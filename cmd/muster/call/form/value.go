@@ -14,6 +14,9 @@ import (
 	"muster/runtime/payload"
 )
 
+// This file converts the text of command-line flags into the JSON fields of a request body. The Go
+// type of a field selects the syntax that its flag accepts (see syntaxOf).
+
 // Files is a function that reads the file named by a flag value of the form @FILE.
 type Files func(name string) ([]byte, error)
 
@@ -23,13 +26,13 @@ type Files func(name string) ([]byte, error)
 //
 //	a,b                    a list; or @FILE with one item per line and # comments
 //	zone=b,web.state=up    fields of an object; dots select nested fields
-//	913-0000019:2FAKE001   the required fields of an object, in declaration order
+//	913-0000019:2FAKE001   a struct's required fields in order, here PART:SERIAL
 //	{…}  […]  @FILE        an object or a list as JSON, which is passed on as written
 func Value(t reflect.Type, values []string, read Files) (jsontext.Value, error) {
 	var v any
 	for _, value := range values {
 		var err error
-		if v, err = read.add(v, Bare(t), value); err != nil {
+		if v, err = read.add(v, Bare(t), value); err != nil { // Bare strips pointers
 			return nil, err
 		}
 	}
@@ -55,7 +58,7 @@ func (read Files) add(acc any, t reflect.Type, arg string) (any, error) {
 		return nil, errEmpty
 	case s == listSyntax:
 		items, _ := acc.([]any)
-		return read.addItems(items, Within(t, ""), arg)
+		return read.addItems(items, Within(t, ""), arg) // Within gives the element type
 	case (s == mapSyntax || s == structSyntax) && arg[0] != '@' && strings.TrimSpace(arg)[0] != '{':
 		return read.addFields(acc, t, arg)
 	case acc != nil:
@@ -63,6 +66,7 @@ func (read Files) add(acc any, t reflect.Type, arg string) (any, error) {
 	case s == stringSyntax:
 		return arg, nil
 	case s == numberSyntax || s == boolSyntax:
+		// 'n' is null
 		if jsontext.Value(arg).Kind() == 'n' || json.Unmarshal([]byte(arg), reflect.New(t).Interface()) != nil {
 			return nil, fmt.Errorf("must be %s, not %q", map[syntax]string{numberSyntax: "a number within the field's range", boolSyntax: "true or false"}[s], arg)
 		}
@@ -79,7 +83,7 @@ func (read Files) load(file string, t reflect.Type) ([]byte, error) {
 	}
 	d := &document.Document{}
 	if document.IsYAML(file) {
-		d, err = document.Single(content, t)
+		d, err = document.Single(content, t) // rejects a file with several YAML documents
 	} else {
 		d.JSON, err = payload.UTF8(content)
 	}
@@ -96,7 +100,7 @@ func (read Files) parseObject(t reflect.Type, arg string) (any, error) {
 		if strings.TrimSpace(arg)[0] != '{' {
 			return nil, errors.New("must be a JSON object, or @FILE for a file that contains one")
 		}
-		body, err := payload.FromText([]byte(arg))
+		body, err := payload.FromText([]byte(arg)) // checks that the text is a JSON object
 		return jsontext.Value(body), err
 	}
 	body, err := read.load(file, t)
@@ -157,7 +161,7 @@ func (read Files) addItems(acc []any, t reflect.Type, arg string) (any, error) {
 }
 
 // addFields merges the comma-separated parts of arg into acc, an object of type t. Each part is
-// PATH=VALUE or the colon-separated shorthand of a struct.
+// PATH=VALUE, or the shorthand of a struct: the values of its required fields, separated by colons.
 func (read Files) addFields(acc any, t reflect.Type, arg string) (_ any, err error) {
 	for _, part := range splitAtCommas(arg) {
 		path, value, hasName := strings.Cut(part, "=")
@@ -167,7 +171,7 @@ func (read Files) addFields(acc any, t reflect.Type, arg string) (_ any, err err
 			values = strings.SplitN(part, ":", len(paths))
 		}
 		if path == "" || len(paths) == 0 || len(values) < len(paths) {
-			return nil, fmt.Errorf("must be %s", Member{Type: t}.Placeholder())
+			return nil, fmt.Errorf("must be %s", Member{Type: t}.Placeholder()) // the flag's syntax, as shown in help
 		}
 		for i, path := range paths {
 			acc, err = read.setField(acc, t, path, values[i])
@@ -193,11 +197,11 @@ func (read Files) setField(acc any, t reflect.Type, path, arg string) (_ any, er
 	}
 	object, isMap := acc.(map[string]any)
 	name, rest, isNested := strings.Cut(path, ".")
-	switch fieldType := Within(t, name); {
+	switch fieldType := Within(t, name); { // nil if t has no such field
 	case !isMap:
 		err = errDuplicate
 	case fieldType == nil:
-		err = unknownFieldError(fieldNames(Members(t)))
+		err = unknownFieldError(fieldNames(Members(t))) // Members lists t's JSON fields
 	case !isNested:
 		object[name], err = read.add(object[name], document.FieldType(name, fieldType), arg)
 	case syntaxOf(fieldType) == mapSyntax || syntaxOf(fieldType) == structSyntax:

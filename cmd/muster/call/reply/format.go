@@ -13,26 +13,31 @@ import (
 	"muster/wire"
 )
 
-// This file formats and colours single values of a JSON reply. The rules are based on field names,
-// which have the same meaning in all of Muster's replies.
+// This file formats and colours single values of a JSON reply, for the CLI's tables. A node is one
+// value in the reply's parse tree. The rules are based on field names, which have the same meaning
+// in all of Muster's replies.
 
 // maxRawWidth is the number of columns at which unparsed JSON, such as a config, is truncated in a
 // table cell.
 const maxRawWidth = 120
 
-// tone returns the colour for n, which also ranks its severity. If no rule matches n itself, it
-// takes the tone of the most severe problem among its children.
+// tone returns the colour for n, which also ranks its severity: Warn and then Bad rank highest. If
+// no rule matches n itself, it takes the tone of the most severe problem among its children.
 func (n node) tone() screen.Tone {
 	switch {
-	case n.isField("in_sync") && n.raw.Kind() == 'f':
+	case n.isField("in_sync") && n.raw.Kind() == 'f': // 'f' is false
 		return screen.Bad
 	case n.isField("complete") && n.raw.Kind() == 'f':
 		return screen.Warn
 	case n.isZero():
 		return screen.Plain
+	// Failures. "off" counts the hosts that are out of sync, "silent" those that do not report, and
+	// "why" says which problem a listed host has.
 	case n.isField("error", "error_code", "last_error", "fatal_errors", "problem", "problems", "why", "stale", "off", "silent", "failed",
 		"running_undeclared"), n.isField("notice") && n.text() == wire.NoticeRunningUndeclared:
 		return screen.Bad
+	// Warnings. "from_store" marks a host that runs from its cached desired state, "expunged" lists
+	// removed servers, and "left" and "left_alone" are what an undo or a rollout skipped.
 	case n.isField("reason", "missing", "transient_errors", "unreachable", "undeclared", "expunged", "from_store", "left", "left_alone",
 		"warning", "warnings", "unconfirmed"):
 		return screen.Warn
@@ -56,6 +61,7 @@ func (n node) tone() screen.Tone {
 // "progress".
 var stateTones = map[string]screen.Tone{
 	"failed": screen.Bad, "invalid": screen.Bad, "halted": screen.Bad, "stale": screen.Bad, "unresolved": screen.Bad,
+	// "returning" and "returned" mean rolling back and rolled back.
 	"awaiting": screen.Warn, "progress": screen.Warn, "returning": screen.Warn, "returned": screen.Warn,
 	"fresh": screen.Good, "completed": screen.Good, "initialized": screen.Good, "done": screen.Good,
 }
@@ -98,7 +104,7 @@ var displayNames = map[string]string{wire.HiveOff: "out of sync", "back": "rolle
 func (v View) cell(n node) screen.Cell { return screen.Cell{Text: v.formatValue(n), Tone: n.tone()} }
 
 // formatValue formats n on one line. Booleans become yes or no, durations and timestamps become
-// ages, and public keys become user names.
+// ages, and the NATS public keys in an author ("by") or a message become user names.
 func (v View) formatValue(n node) string {
 	switch n.raw.Kind() {
 	case 't':
@@ -139,12 +145,12 @@ func (v View) formatComposite(n node) string {
 		return ""
 	case n.children == nil: // left unparsed, such as a config
 		return screen.Cut(string(n.raw), maxRawWidth)
-	case n.isBaseboard():
+	case n.isBaseboard(): // a server's hardware ID
 		return n.field("part_number").text() + ":" + n.field("serial_number").text()
-	case n.has("agent") && n.has("reason"): // an agent (workload) that a prune request kept, and the reason
+	case n.has("agent") && n.has("reason"): // an agent (workload) that a prune request did not delete, and the reason
 		return n.field("agent").text() + " (" + strings.TrimSpace(n.field("reason").text()+" "+n.field("rollout").text()) + ")"
 	case n.has("from") && n.has("to") && json.Unmarshal(n.raw, &change) == nil:
-		return cmp.Or(strings.Join(Change(change, maxRawWidth/2), ", "), "same value")
+		return cmp.Or(strings.Join(Change(change, maxRawWidth/2), ", "), "same value") // "old → new" for each difference
 	}
 	var parts []string
 	separator := ", "

@@ -19,13 +19,13 @@ const waitTimeout = time.Minute
 
 // Running is a command that a test has started in the background with [Program.Start].
 type Running struct {
-	Out, Err Output
+	Out, Err Output             // standard output and standard error so far
 	Code     chan int           // holds the exit code once the command has exited
 	cancel   context.CancelFunc // requests a graceful stop, like SIGTERM
 }
 
-// Start runs a command in the background. The command is stopped at the end of the test if it is
-// still running.
+// Start runs a muster command in a goroutine of the test process. The command is stopped at the end
+// of the test if it is still running.
 func (p Program) Start(t *testing.T, args ...string) *Running {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -114,7 +114,7 @@ func Main(m *testing.M, program func()) {
 	if err := errors.Join(unsetInherited(), os.Setenv("XDG_CONFIG_HOME", home)); err != nil {
 		panic(err)
 	}
-	natstest.Parallel(8)
+	natstest.Parallel(8) // the default of -test.parallel
 	code := m.Run()
 	if err := os.RemoveAll(home); err != nil {
 		panic(err)
@@ -125,7 +125,8 @@ func Main(m *testing.M, program func()) {
 // configVariable matches the names of environment variables that affect muster commands.
 var configVariable = regexp.MustCompile(`^((NATS|MUSTER|OTEL)_.*|COLUMNS|NO_COLOR|TERM)$`)
 
-// unsetInherited removes those variables from the environment of the test process.
+// unsetInherited removes the variables that match configVariable from the environment of the test
+// process.
 func unsetInherited() (err error) {
 	for _, variable := range os.Environ() {
 		if name, _, _ := strings.Cut(variable, "="); configVariable.MatchString(name) {

@@ -19,6 +19,7 @@ func MayRun(s wire.State) bool { return s != wire.Offline && s != wire.Destroyed
 // Needs returns the names of the optional features that a hive must support to run config,
 // separated by spaces.
 func Needs(config wire.Config) string {
+	// with nothing supported, all required features are missing
 	return strings.Join(agentconfig.Missing(config, "", nil), " ")
 }
 
@@ -45,16 +46,19 @@ func ReleaseOf(report *wire.Report) Release {
 }
 
 // AgentError returns the error to display for an agent: the reported error, with advice to upgrade
-// if the hive is too old for the declared config. needs is the result of [Needs] for that config.
+// if the hive is too old for the declared config. want is the agent's entry in the hive's
+// declaration (desired state), got is its entry in the report, and h holds the hive-wide fields of
+// both. needs is the result of [Needs] for the declared config.
 //
 // A missing feature is mentioned only if the agent reports an error. An older hive that delegates
-// agents to a user-supplied command passes any config to that command, so the config may work
-// without the feature.
+// agents to a user-supplied command, instead of its built-in supervisor (the runner), passes any
+// config to that command, so the config may work without the feature.
 func (r Release) AgentError(h insync.Hive, want insync.Declared, got insync.Reported, needs string) string {
-	h.Age = 0 // treat a stale report as fresh, so that it gets the same advice
+	h.Age = 0 // the report's age; a stale report gets the same advice as a fresh one
 	switch {
 	case h.Follows != h.Revision: // the report is for a different revision of the declaration
 		return got.Error
+	// h.Agent returns why the agent is out of sync
 	case r.ignoresConfigs && got.ConfigHash == "" && h.Agent(want, got) == insync.WrongConfig:
 		return "upgrade this hive: its release does not support configs"
 	case got.Error == "" || want.State == wire.Destroyed:
