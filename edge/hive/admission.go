@@ -53,10 +53,10 @@ func hasCommand(config string) bool {
 
 func equalConfigs(a, b string) bool { return agentconfig.Equal(wire.Config(a), wire.Config(b)) }
 
-// accept makes config the agent's accepted config. If it is the same JSON value as the accepted
+// acceptConfig makes config the agent's accepted config. If it is the same JSON value as the accepted
 // config, or as the config of the last finished change (appliedConfig), the existing text is
 // reused, so that reformatting causes no change.
-func (p *plan) accept(a *agent, config string) {
+func (p *plan) acceptConfig(a *agent, config string) {
 	switch {
 	case equalConfigs(config, a.config):
 	case equalConfigs(config, a.appliedConfig):
@@ -78,11 +78,11 @@ func (p *plan) admit(a *agent) {
 	// that agent's config for the destruction.
 	case a.destroyFirst || a.unverified:
 	case p.runsConfigs && a.desiredState == wire.Destroyed:
-		p.accept(a, "")
+		p.acceptConfig(a, "")
 	case p.runsConfigs:
 		p.admitToRunner(a)
 	default:
-		p.accept(a, a.desiredConfig)
+		p.acceptConfig(a, a.desiredConfig)
 		if p.cannotRun != nil && a.desiredState == wire.Up && hasCommand(a.desiredConfig) {
 			a.rejected = p.cannotRun.Error() // errNoExecutor or errDemoOnly
 		}
@@ -100,7 +100,7 @@ func (p *plan) admitToRunner(a *agent) {
 	problem := textOf(err)
 	switch {
 	case err == nil, spec.Command != nil && (!protected || equalConfigs(a.desiredConfig, a.config)):
-		p.accept(a, a.desiredConfig)
+		p.acceptConfig(a, a.desiredConfig)
 	case a.unidentified && a.desiredState == wire.Paused: // given an invalid config, the runner freezes the existing process
 		a.config = a.desiredConfig
 	case a.spec.Command != nil:

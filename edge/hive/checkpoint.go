@@ -53,7 +53,7 @@ func (p *plan) restore(saved savedState) {
 		a := p.agent(name)
 		a.dataRevision, a.settled, a.revisionOnDisk = c.Revision, c.Settled, c.Revision != 0
 		// runsConfigs means that the hive itself executes configs, and so parses them into a.spec.
-		if p.accept(a, c.Config); p.runsConfigs && c.Service != "" {
+		if p.acceptConfig(a, c.Config); p.runsConfigs && c.Service != "" {
 			a.service, a.discoverable = agentconfig.Service{Name: c.Service, Drain: time.Duration(c.DrainMS) * time.Millisecond}, true
 		}
 		if p.runsConfigs && a.spec.Command == nil { // the config is not runnable

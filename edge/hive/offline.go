@@ -20,7 +20,7 @@ const offlineAfter = 3 * time.Second
 // stopped.
 type offlineStart struct {
 	seenLive  bool // the live declaration, or its removal, has been received
-	fromStore bool // the current declaration is the cached one
+	fromCache bool // the current declaration is the cached one
 
 	// startedOffline holds the configs of those agents, by name. It is saved to disk before they are
 	// started, so that the next hive process can stop them too.
@@ -33,7 +33,7 @@ func (p *plan) restoreOffline(saved map[string]string) {
 	p.startedOffline = map[string]string{}
 	maps.Copy(p.startedOffline, saved)
 	for name, config := range saved {
-		p.accept(p.agent(name), config)
+		p.acceptConfig(p.agent(name), config)
 	}
 }
 
@@ -49,7 +49,7 @@ func (p *plan) setCachedDeclaration(revision uint64, record []byte) error {
 	maps.DeleteFunc(declared, func(name string, d declaredAgent) bool {
 		return d.state == wire.Destroyed || p.agent(name).replacedBy(d.replaces, revision)
 	})
-	p.fromStore = true
+	p.fromCache = true
 	p.setDesired(revision, declared)
 	for _, a := range p.sorted { // all together, so that a single write saves them
 		p.trackOfflineStart(a)
@@ -62,7 +62,7 @@ func (p *plan) setCachedDeclaration(revision uint64, record []byte) error {
 // "paused", or with an operator's shell command, which might.
 func (p *plan) trackOfflineStart(a *agent) {
 	starts := a.desiredState == wire.Up && !a.running || a.desiredState == wire.Paused && !p.hasRunner
-	if _, tracked := p.startedOffline[a.name]; p.fromStore && starts && !tracked {
+	if _, tracked := p.startedOffline[a.name]; p.fromCache && starts && !tracked {
 		p.startedOffline[a.name], p.saveNow = a.config, true
 	}
 }

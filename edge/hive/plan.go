@@ -135,14 +135,14 @@ func (p *plan) setDeclaration(revision uint64, record []byte) error {
 	if err != nil {
 		return fmt.Errorf("read declaration of revision %d: %w", revision, err)
 	}
-	p.seenLive, p.fromStore = true, false // fromStore means that the cached declaration is in use
+	p.seenLive, p.fromCache = true, false
 	p.setDesired(revision, declared)
 	return nil
 }
 
 // removeDeclaration records that the declaration was deleted. Agents keep running.
 func (p *plan) removeDeclaration() {
-	p.seenLive, p.fromStore = true, false
+	p.seenLive, p.fromCache = true, false
 	p.setDesired(0, nil)
 }
 
@@ -160,7 +160,7 @@ func (p *plan) setDesired(revision uint64, declared map[string]declaredAgent) {
 			a.desiredConfig, a.reportedDestroyed = d.config, a.reportedDestroyed && d.state == wire.Destroyed
 			// A cached declaration may be older than the agent's data. Apply its "replaces" value
 			// only if the data's revision, as saved on disk, is no newer than the declaration.
-			if !p.fromStore || a.revisionOnDisk && a.dataRevision <= revision {
+			if !p.fromCache || a.revisionOnDisk && a.dataRevision <= revision {
 				p.applyReplaces(a, d.replaces)
 			}
 		}

@@ -72,8 +72,8 @@ func (p *plan) settle(a *agent, replaced bool) {
 // config to fall back on.
 func (p *plan) dataDestroyed(a *agent) {
 	a.dataRevision, a.settled, a.destroyFirst, a.unverified, p.saveSoon = 0, 0, false, false, true
-	p.accept(a, "") // forget the last accepted config
-	p.admit(a)      // accept or reject the declared config afresh
+	p.acceptConfig(a, "") // forget the last accepted config
+	p.admit(a)            // accept or reject the declared config afresh
 }
 
 // nextUnverified returns a "replaces" value that is waiting for [plan.verify], or 0.

@@ -17,7 +17,7 @@ func (p *plan) prune() (names []string) {
 		// Clear the agent's config, so that a later declaration cannot fall back on it. An
 		// unidentified agent is one whose process the hive adopted without knowing its config.
 		if a.spec.Command != nil || a.unidentified {
-			p.accept(a, "")
+			p.acceptConfig(a, "")
 		}
 		if a.dataRevision != 0 && !a.reportedDestroyed { // the agent may still have data on this host
 			return false

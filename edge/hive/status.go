@@ -98,7 +98,7 @@ func (p *plan) scheduleReport(now time.Time) time.Time {
 func (p *plan) report(now time.Time) wire.Report {
 	p.updateAllStatuses(now)
 	p.unreportedSince, p.reportDue, p.reportedAt = time.Time{}, time.Time{}, now
-	r := wire.Report{WantedRevision: p.revision, ReportedAt: now.UTC(), FromStore: p.fromStore, Agents: map[string]wire.ReportAgent{}}
+	r := wire.Report{WantedRevision: p.revision, ReportedAt: now.UTC(), FromStore: p.fromCache, Agents: map[string]wire.ReportAgent{}}
 	for _, a := range p.sorted {
 		reported := p.isReported(a)
 		if reported {

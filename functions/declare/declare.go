@@ -42,18 +42,18 @@ type Deps struct {
 // function implements the ops that address a single hive. A store.Store performs compare-and-set
 // updates of a bucket, and a store.Log gives direct access to a bucket's revisions.
 type function struct {
-	declarations   *store.Store[*document]
-	declarationLog store.Log // the bucket behind declarations
-	reportLog      store.Log
-	labels         *store.Store[*labelRecord] // nil if Deps.Labels is nil
-	labelLog       store.Log                  // the bucket behind labels
-	rolloutLog     store.Log                  // may be nil
-	now            func() time.Time
+	declarations      *store.Store[*document]
+	declarationBucket store.Log // the bucket behind declarations
+	reportBucket      store.Log
+	labels            *store.Store[*labelRecord] // nil if Deps.Labels is nil
+	labelLog          store.Log                  // the bucket behind labels
+	rolloutBucket     store.Log                  // may be nil
+	now               func() time.Time
 }
 
 // New returns the definition of the declare service, which package runtime serves on NATS.
 func New(deps Deps) spec.Function {
-	f := &function{declarationLog: deps.Wanted, reportLog: deps.Reported, rolloutLog: deps.Rollouts, now: deps.Now}
+	f := &function{declarationBucket: deps.Wanted, reportBucket: deps.Reported, rolloutBucket: deps.Rollouts, now: deps.Now}
 	if deps.Wanted != nil {
 		f.declarations = store.New(deps.Wanted, codec, store.Config{EventType: spec.Wanted.EventType, Now: deps.Now})
 	}

@@ -86,12 +86,12 @@ func (f *function) destroyedThroughout(ctx context.Context, hive string, agents 
 		doc := decodeSnapshot(r).doc
 		agents = slices.DeleteFunc(agents, func(name string) bool { return r.Key != hive || doc == nil || !isDestroyed(doc.agent(name)) })
 	}
-	r, err := store.ReadAt(ctx, f.declarationLog, first)
+	r, err := store.ReadAt(ctx, f.declarationBucket, first)
 	if err == nil {
 		filter(r)
 	}
 	if err == nil && len(agents) > 0 {
-		err = store.Between(ctx, f.declarationLog, hive, first, last, filter)
+		err = store.Between(ctx, f.declarationBucket, hive, first, last, filter)
 	}
 	if errors.Is(err, store.ErrGone) { // a revision is no longer stored
 		return nil, nil

@@ -21,11 +21,11 @@ type fixture struct {
 func newFixture() *fixture {
 	r := &fixture{wantedLog: store.NewMemory(wire.BucketWanted), reportedLog: store.NewMemory(wire.BucketReported)}
 	r.function = &function{
-		declarations:   store.New(r.wantedLog, codec, store.Config{EventType: runtime.Wanted.EventType}),
-		declarationLog: r.wantedLog,
-		reportLog:      r.reportedLog,
-		rolloutLog:     store.NewMemory(wire.BucketRollouts),
-		now:            time.Now,
+		declarations:      store.New(r.wantedLog, codec, store.Config{EventType: runtime.Wanted.EventType}),
+		declarationBucket: r.wantedLog,
+		reportBucket:      r.reportedLog,
+		rolloutBucket:     store.NewMemory(wire.BucketRollouts),
+		now:               time.Now,
 	}
 	r.labelLog = store.NewMemory(wire.BucketLabels)
 	r.labels = store.New(r.labelLog, labelCodec, store.Config{})

@@ -32,7 +32,7 @@ func (f *function) history(ctx context.Context, r *spec.Request[wire.HistoryQuer
 		}
 		agents = []string{r.Body.Agent}
 	}
-	last, err := store.Read(ctx, f.declarationLog, hive)
+	last, err := store.Read(ctx, f.declarationBucket, hive)
 	if err != nil {
 		return nil, err
 	}
@@ -44,11 +44,11 @@ func (f *function) history(ctx context.Context, r *spec.Request[wire.HistoryQuer
 		return nil, err
 	}
 	if before := r.Body.Before; before != 0 && before <= last.Revision { // the paging cursor: list only older revisions
-		if last, err = store.LastBefore(ctx, f.declarationLog, hive, before); err != nil {
+		if last, err = store.LastBefore(ctx, f.declarationBucket, hive, before); err != nil {
 			return nil, err
 		}
 	}
-	log := f.declarationLog
+	log := f.declarationBucket
 	// Prefetch if the walk is likely to be long. KeptRevisions is the history's maximum length.
 	if agents != nil || limit > store.KeptRevisions/4 {
 		log = store.ReadAhead(ctx, log, oldest, last)
@@ -83,11 +83,11 @@ func (f *function) history(ctx context.Context, r *spec.Request[wire.HistoryQuer
 // oldestRevision returns the oldest stored revision of a hive's declaration. complete is true if no
 // earlier revision was discarded.
 func (f *function) oldestRevision(ctx context.Context, hive string) (revision uint64, complete bool, err error) {
-	first, err := store.First(ctx, f.declarationLog, hive)
+	first, err := store.First(ctx, f.declarationBucket, hive)
 	if err != nil {
 		return 0, false, err
 	}
-	_, complete, err = store.Before(ctx, f.declarationLog, first)
+	_, complete, err = store.Before(ctx, f.declarationBucket, first)
 	return first.Revision, complete, err
 }
 

@@ -82,7 +82,7 @@ func TestPrune_KeepsWhatUnfinishedRolloutsName(t *testing.T) {
 		{`[`, "a", `"h"`, "1", pruned},
 	} {
 		r := newFixture()
-		log := r.rolloutLog.(*store.Memory)
+		log := r.rolloutBucket.(*store.Memory)
 		log.Put("v2", fmt.Appendf(nil, `{"state":%s,"plan":{"agents":{%q:{"state":"up"}}},"blocks":[1,1]}`, c.state, c.agent))
 		log.Put(wire.RolloutBlockKey("v2", 0), []byte(`{"hives":[{"hive":"first"}]}`))
 		log.Put(wire.RolloutBlockKey("v2", 1), []byte(`{"hives":[{"hive":`+c.hive+`}]}`))

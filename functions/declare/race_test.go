@@ -16,7 +16,7 @@ import (
 // replica returns a second instance of the service, with its own store on top of log.
 func (r *fixture) replica(log store.Log) *fixture {
 	return &fixture{wantedLog: r.wantedLog, reportedLog: r.reportedLog, function: &function{
-		declarations: store.New(log, codec, store.Config{EventType: runtime.Wanted.EventType}), declarationLog: log, reportLog: r.reportedLog, now: time.Now,
+		declarations: store.New(log, codec, store.Config{EventType: runtime.Wanted.EventType}), declarationBucket: log, reportBucket: r.reportedLog, now: time.Now,
 	}}
 }
 

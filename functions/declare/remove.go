@@ -121,7 +121,7 @@ func checkRemovable(hive string, d *document, force bool) error {
 // of the hive's key. It fails with HiveNotDeclared if the hive never existed or its key was deleted
 // by other means than this op.
 func (f *function) readRemoval(ctx context.Context, hive string, last uint64) (removal, error) {
-	marker, err := store.LastBefore(ctx, f.declarationLog, hive, last+1)
+	marker, err := store.LastBefore(ctx, f.declarationBucket, hive, last+1)
 	if err != nil {
 		return removal{}, err
 	}
@@ -136,14 +136,14 @@ func (f *function) readRemoval(ctx context.Context, hive string, last uint64) (r
 // removeReport deletes a hive's report, unless the hive has been declared again since the delete
 // marker at revision marker.
 func (f *function) removeReport(ctx context.Context, hive string, marker uint64) error {
-	report, err := store.Read(ctx, f.reportLog, hive)
+	report, err := store.Read(ctx, f.reportBucket, hive)
 	if err != nil || report.Absent() {
 		return err
 	}
-	if last, err := store.Read(ctx, f.declarationLog, hive); err != nil || last.Revision != marker {
+	if last, err := store.Read(ctx, f.declarationBucket, hive); err != nil || last.Revision != marker {
 		return err
 	}
 	// A conflict is ignored: a newer report means that the hive is running and would report again.
-	_, err = store.DeleteAt(ctx, f.reportLog, hive, report.Revision)
+	_, err = store.DeleteAt(ctx, f.reportBucket, hive, report.Revision)
 	return err
 }

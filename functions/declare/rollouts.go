@@ -17,7 +17,7 @@ import (
 // A rollout changes agents (workloads) on many hives (hosts) in steps. The prune op removes the
 // entries of destroyed agents from a hive's desired state. It must not remove an agent that an
 // unfinished rollout will change, because the rollout would then declare the agent again. This file
-// finds such agents by reading the rollout service's bucket, f.rolloutLog.
+// finds such agents by reading the rollout service's bucket, f.rolloutBucket.
 
 // rolloutRecord holds the fields that prune needs from a rollout's record in [wire.BucketRollouts].
 type rolloutRecord struct {
@@ -54,10 +54,10 @@ func (f *function) findRolloutsByAgent(ctx context.Context, hive string, agents 
 	if len(agents) == 0 {
 		return byAgent, nil
 	}
-	if f.rolloutLog == nil {
+	if f.rolloutBucket == nil {
 		return nil, wire.Errorf(wire.Unavailable, "this replica is not configured with bucket %s", wire.BucketRollouts).With("reason", wire.BucketMissing)
 	}
-	rollouts, err := f.rolloutLog.Keys(ctx)
+	rollouts, err := f.rolloutBucket.Keys(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +80,7 @@ func (f *function) findRolloutsByAgent(ctx context.Context, hive string, agents 
 // agentsInRollout returns the subset of agents that one rollout changes on hive. The result is
 // empty if the rollout has finished. A corrupt rollout is an error until an operator cancels it.
 func (f *function) agentsInRollout(ctx context.Context, rollout, hive string, agents []string) ([]string, error) {
-	stored, err := store.Read(ctx, f.rolloutLog, rollout)
+	stored, err := store.Read(ctx, f.rolloutBucket, rollout)
 	if err != nil || stored.Absent() {
 		return nil, err
 	}
@@ -100,7 +100,7 @@ func (f *function) agentsInRollout(ctx context.Context, rollout, hive string, ag
 	}
 	// A corrupt record is never overwritten. Cancelling its rollout stores the record's revision
 	// under a separate key.
-	cancelled, err := store.Read(ctx, f.rolloutLog, wire.RolloutCancelledKey(rollout))
+	cancelled, err := store.Read(ctx, f.rolloutBucket, wire.RolloutCancelledKey(rollout))
 	if err != nil || string(cancelled.Value) == strconv.FormatUint(stored.Revision, 10) {
 		return nil, err
 	}
@@ -120,7 +120,7 @@ func (f *function) agentsInRollout(ctx context.Context, rollout, hive string, ag
 func (f *function) maySelect(ctx context.Context, rollout string, blocks int, hive string) (bool, error) {
 	selected := false
 	for n := 0; n < blocks && !selected; n++ {
-		stored, err := store.Read(ctx, f.rolloutLog, wire.RolloutBlockKey(rollout, n))
+		stored, err := store.Read(ctx, f.rolloutBucket, wire.RolloutBlockKey(rollout, n))
 		if err != nil {
 			return false, err
 		}

@@ -52,13 +52,13 @@ func addReportDetails(e *wire.Error, s wire.HiveStatus) error {
 // readReport returns a hive's latest report and the time at which NATS stored it. The report is nil
 // if there is none.
 func (f *function) readReport(ctx context.Context, hive string) (*wire.Report, time.Time, error) {
-	stored, err := store.Read(ctx, f.reportLog, hive) // reportLog is the KV bucket of reports
+	stored, err := store.Read(ctx, f.reportBucket, hive)
 	if err != nil || stored.Absent() {
 		return nil, time.Time{}, err
 	}
 	report := new(wire.Report)
 	if err := json.Unmarshal(stored.Value, report); err != nil {
-		return nil, time.Time{}, store.Corrupt(f.reportLog.Bucket(), stored, err)
+		return nil, time.Time{}, store.Corrupt(f.reportBucket.Bucket(), stored, err)
 	}
 	return report, stored.Time, nil
 }

@@ -132,7 +132,7 @@ func (u *undoRequest) readUpTo(ctx context.Context, last uint64) error {
 			return err
 		}
 	}
-	return store.Between(ctx, u.declarationLog, u.hive, u.readThrough, last, func(r store.Revision) {
+	return store.Between(ctx, u.declarationBucket, u.hive, u.readThrough, last, func(r store.Revision) {
 		// The changes in a corrupt revision are attributed to the next decodable revision.
 		if s := decodeSnapshot(r); s.doc != nil {
 			u.later.record(diffAgents(u.lastReadable, s.doc), r.Revision, requester(r), r.Marker)
@@ -149,7 +149,7 @@ func (u *undoRequest) readTarget(ctx context.Context, last uint64) error {
 	if number > last {
 		return store.ErrGone
 	}
-	r, err := store.ReadAt(ctx, u.declarationLog, number)
+	r, err := store.ReadAt(ctx, u.declarationBucket, number)
 	if err != nil {
 		return err
 	}
@@ -157,7 +157,7 @@ func (u *undoRequest) readTarget(ctx context.Context, last uint64) error {
 		return store.ErrGone
 	}
 	target := decodeSnapshot(r)
-	previous, retained, err := previousSnapshot(ctx, u.declarationLog, target)
+	previous, retained, err := previousSnapshot(ctx, u.declarationBucket, target)
 	switch {
 	case err != nil:
 		return err

@@ -94,9 +94,9 @@ func getOrStart[H interface{ monitor() }](a *Account, handles map[string]H, name
 func (a *Account) Use(ctx context.Context, use spec.Use) error {
 	k := a.Bucket(use.Bucket)
 	if use.Views {
-		k.declaredViews.Store(true) // the function needs cached reads
+		k.usesCachedReads.Store(true) // the function needs cached reads
 	}
-	k.declared.Store(true) // from now on, reads are cached only if declaredViews is set
+	k.declared.Store(true) // from now on, reads are cached only if usesCachedReads is set
 	if use.Eventful() {    // the function's writes are copied to the events stream
 		k.events.EnableRepair() // let this process repair the copying, which needs write permission
 	}

@@ -46,11 +46,11 @@ type Bucket struct {
 
 	// State of the change feed, an on-demand consumer of new revisions that validates cached reads
 	// (see Confirm).
-	feed          atomic.Pointer[feed] // nil while no feed is running
-	feedRunning   atomic.Bool          // a feed is running or starting
-	feedSkips     atomic.Int64         // delays a restart: how many requests for a feed must arrive before one is started
-	declared      atomic.Bool          // a service has declared its use of this bucket with Account.Use
-	declaredViews atomic.Bool          // at least one such service caches reads (spec.Use.Views), and so needs a feed
+	feed            atomic.Pointer[feed] // nil while no feed is running
+	feedRunning     atomic.Bool          // a feed is running or starting
+	feedSkips       atomic.Int64         // delays a restart: how many requests for a feed must arrive before one is started
+	declared        atomic.Bool          // a service has declared its use of this bucket with Account.Use
+	usesCachedReads atomic.Bool          // at least one such service caches reads (spec.Use.Views), and so needs a feed
 }
 
 // bucketState is the result of one poll. It is immutable once published.

@@ -182,10 +182,10 @@ func (f *feed) unlockAndRelease(reached bool, match func(feedWaiter) bool) {
 // startFeed starts a feed in the background unless one is running, or feedSkips is still counting
 // down after a feed that was too costly. Only buckets of authoritative state (spec.Record) get a
 // feed. startFeed also does nothing if the code that uses the bucket has declared its needs
-// (declared) without cached reads (declaredViews), because the NATS user then lacks permission to
+// (declared) without cached reads, because the NATS user then lacks permission to
 // create the consumer.
 func (k *Bucket) startFeed() {
-	if !k.spec.Record || k.declared.Load() && !k.declaredViews.Load() || k.feedSkips.Add(-1) > 0 || !k.feedRunning.CompareAndSwap(false, true) {
+	if !k.spec.Record || k.declared.Load() && !k.usesCachedReads.Load() || k.feedSkips.Add(-1) > 0 || !k.feedRunning.CompareAndSwap(false, true) {
 		return
 	}
 	started := k.account.link.Hear(func(ctx context.Context) { // a goroutine that is stopped at shutdown

@@ -84,10 +84,10 @@ func (b backlog) full() bool { return b.upToCheckpoint+b.afterCheckpoint >= maxB
 // bucket has no consumer. cached.last is the key's latest revision, and cached.previous the one
 // before, or 0 if unknown.
 func (s *Store[D]) backlogOf(cached *cachedDoc[D]) backlog {
-	if s.followed == nil {
+	if s.eventsConsumer == nil {
 		return backlog{}
 	}
-	consumed, era := s.followed.Taken()
+	consumed, era := s.eventsConsumer.Taken()
 	switch {
 	case cached.backlog.last == cached.last: // the tracked backlog is up to date
 		return cached.backlog.advance(consumed, era)
@@ -101,12 +101,12 @@ func (s *Store[D]) backlogOf(cached *cachedDoc[D]) backlog {
 // backlogAfterWrite returns the key's backlog after revision was written on top of base. It starts
 // a refresh of the consumer's position when one is due.
 func (s *Store[D]) backlogAfterWrite(base *cachedDoc[D], revision uint64) backlog {
-	if s.followed == nil {
+	if s.eventsConsumer == nil {
 		return backlog{}
 	}
 	b, refresh := s.backlogOf(base).add(revision)
 	if refresh {
-		s.followed.LookTaken(false) // not urgent
+		s.eventsConsumer.LookTaken(false) // not urgent
 	}
 	return b
 }
@@ -124,7 +124,7 @@ func (s *Store[D]) waitForBacklog(key string, base *cachedDoc[D], group []*waite
 		if !anyActive {
 			break
 		}
-		<-s.followed.LookTaken(true)
+		<-s.eventsConsumer.LookTaken(true)
 		switch {
 		case !s.backlogOf(base).full():
 		case counted:
@@ -142,7 +142,7 @@ func (s *Store[D]) waitForBacklog(key string, base *cachedDoc[D], group []*waite
 func (s *Store[D]) countBacklog(key string, base *cachedDoc[D]) *cachedDoc[D] {
 	ctx, cancel := withAttemptTimeout(context.Background(), s.log)
 	defer cancel()
-	consumed, era := s.followed.Taken()
+	consumed, era := s.eventsConsumer.Taken()
 	count := 0
 	for at := consumed; at < base.last && count < maxBacklog; count++ {
 		r, err := s.log.After(ctx, key, at) // the key's next revision; Revision is 0 if there is none

@@ -130,9 +130,9 @@ type Store[D any] struct {
 	cfg     Config
 	cache   *docCache[D]
 	batcher *batcher // combines writes to different keys
-	// followed is log if a stream copies its revisions as events, so that writes must not outrun
+	// eventsConsumer is the log field if a stream copies its revisions as events, so that writes must not outrun
 	// that stream. Otherwise it is nil.
-	followed Followed
+	eventsConsumer Followed
 
 	mu         sync.Mutex
 	queues     map[string]*keyQueue[D] // queued updates, by key
@@ -144,7 +144,7 @@ type Store[D any] struct {
 // New returns a store for the bucket behind log. A panic in codec.Decode is treated as a decoding
 // error.
 func New[D any](log Log, codec Codec[D], cfg Config) *Store[D] {
-	followed, _ := log.(Followed)
+	eventsConsumer, _ := log.(Followed)
 	decode := codec.Decode
 	codec.Decode = func(value []byte) (doc D, err error) {
 		err = Try(func() (err error) { doc, err = decode(value); return err })
@@ -152,11 +152,11 @@ func New[D any](log Log, codec Codec[D], cfg Config) *Store[D] {
 	}
 	return &Store[D]{
 		log: log, codec: codec, cfg: cfg.withDefaults(),
-		cache:      newDocCache[D](cacheBytes),
-		batcher:    &batcher{log: log},
-		followed:   followed,
-		queues:     map[string]*keyQueue[D]{},
-		readQueues: map[string][]*viewer[D]{},
+		cache:          newDocCache[D](cacheBytes),
+		batcher:        &batcher{log: log},
+		eventsConsumer: eventsConsumer,
+		queues:         map[string]*keyQueue[D]{},
+		readQueues:     map[string][]*viewer[D]{},
 	}
 }
 

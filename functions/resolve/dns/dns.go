@@ -171,7 +171,7 @@ func (c *Client) Ask(ctx context.Context, name string, servers []string) Result 
 func (c *Client) resolveTargets(ctx context.Context, srv reply, servers []string) Result {
 	hosts := srv.hosts()
 	if len(hosts) == 0 {
-		return Result{Outcome: Empty, At: srv.at, TTL: clampTTL(srv.ttl, maxEmptyTTL), Reason: "the zone marks the service as unavailable (SRV target is a dot)"}
+		return Result{Outcome: Empty, At: srv.arrivedAt, TTL: clampTTL(srv.ttl, maxEmptyTTL), Reason: "the zone marks the service as unavailable (SRV target is a dot)"}
 	}
 	return buildResult(srv, c.resolveAddresses(ctx, srv, hosts, servers))
 }
@@ -203,7 +203,7 @@ func (c *Client) resolveAddresses(ctx context.Context, srv reply, hosts []string
 		for _, qtype := range addressTypes {
 			k := key{host, qtype}
 			if glue, ok := srv.glue[k]; ok {
-				glue.at = srv.at
+				glue.arrivedAt = srv.arrivedAt
 				setReply(k, glue)
 			} else {
 				wg.Go(func() { setReply(k, c.resolve(ctx, k, servers)) })

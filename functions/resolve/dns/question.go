@@ -127,7 +127,7 @@ func (c *Client) cachedQuery(ctx context.Context, k key, servers []string) reply
 		return abortedReply()
 	}
 	list := strings.Join(servers, " ")
-	if cached, ok := q.cache[list]; ok && (cached.reply.at.After(calledAt) || time.Now().Before(cached.until)) {
+	if cached, ok := q.cache[list]; ok && (cached.reply.arrivedAt.After(calledAt) || time.Now().Before(cached.until)) {
 		return cached.reply
 	}
 	r := c.queryServers(ctx, q, k, servers, list)
@@ -143,15 +143,15 @@ func (c *Client) cachedQuery(ctx context.Context, k key, servers []string) reply
 func (r reply) cacheUntil(qtype uint16) time.Time {
 	switch {
 	case r.kind == found && qtype == mdns.TypeSRV:
-		return r.at.Add(srvCacheTime)
+		return r.arrivedAt.Add(srvCacheTime)
 	case r.kind == found:
 		// Expire the entry one second (minTTL) early. A caller that received a nearly expired reply
 		// would have to query again immediately.
-		return r.at.Add(max(minTTL, clampTTL(r.ttl, maxTTL)-minTTL))
+		return r.arrivedAt.Add(max(minTTL, clampTTL(r.ttl, maxTTL)-minTTL))
 	case r.kind == absent && qtype != mdns.TypeSRV:
-		return r.at.Add(clampTTL(r.ttl, maxEmptyTTL))
+		return r.arrivedAt.Add(clampTTL(r.ttl, maxEmptyTTL))
 	case r.timedOut && qtype != mdns.TypeSRV:
-		return r.at.Add(timeoutCacheTime)
+		return r.arrivedAt.Add(timeoutCacheTime)
 	}
 	return time.Time{}
 }
@@ -190,7 +190,7 @@ func (c *Client) queryServers(ctx context.Context, q *question, k key, servers [
 		}
 	}
 	r := failedf("%s", strings.Join(reasons, "; "))
-	r.at, r.timedOut, r.aliasTarget, r.ttl = time.Now(), timedOut, alias.aliasTarget, alias.ttl
+	r.arrivedAt, r.timedOut, r.aliasTarget, r.ttl = time.Now(), timedOut, alias.aliasTarget, alias.ttl
 	return r
 }
 
@@ -261,7 +261,7 @@ func (c *Client) send(ctx context.Context, q *question, query *mdns.Msg, network
 		}
 		return transportFailure(err, network, server, c.timeout, ignored)
 	}
-	got.at = time.Now()
+	got.arrivedAt = time.Now()
 	if got.kind == failed {
 		got.reason += " from " + server
 	}

@@ -39,7 +39,7 @@ type reply struct {
 	timedOut    bool          // failed because no packet arrived
 	aliasTarget string        // failed because the answer ends in a CNAME to this name
 	aborted     bool          // failed because the caller gave up, not because of a server
-	at          time.Time     // arrival time; set by the caller of parseReply
+	arrivedAt   time.Time     // arrival time; set by the caller of parseReply
 }
 
 // defaultNegativeTTL is the TTL of a negative answer that has no SOA record. It equals the upper
@@ -267,8 +267,8 @@ func clampTTL(ttl, limit time.Duration) time.Duration { return min(max(ttl, minT
 
 // remainingTTL returns the clamped TTL that is left at time at. If at is before the reply's
 // arrival, that is the full TTL.
-func (r reply) remainingTTL(at time.Time) time.Duration {
-	return clampTTL(clampTTL(r.ttl, maxTTL)-max(0, at.Sub(r.at)), maxTTL)
+func (r reply) remainingTTL(arrivedAt time.Time) time.Duration {
+	return clampTTL(clampTTL(r.ttl, maxTTL)-max(0, arrivedAt.Sub(r.arrivedAt)), maxTTL)
 }
 
 // hosts returns the distinct SRV targets, sorted. It omits the target ".", which means that the

@@ -61,7 +61,7 @@ func (c *Client) search(ctx context.Context, names, servers []string) Result {
 		case srv.kind == absent && negative.kind == 0:
 			negative = srv
 		case srv.kind == absent:
-			negative.at, negative.ttl = srv.at, min(negative.ttl, srv.ttl)
+			negative.arrivedAt, negative.ttl = srv.arrivedAt, min(negative.ttl, srv.ttl)
 		}
 		if srv.aborted { // ctx is done
 			break
@@ -73,5 +73,5 @@ func (c *Client) search(ctx context.Context, names, servers []string) Result {
 	if len(names) > 1 {
 		negative.reason += ", for each of " + strings.Join(names, " ")
 	}
-	return Result{Outcome: Absent, At: negative.at, TTL: clampTTL(negative.ttl, maxEmptyTTL), Reason: truncateReason(negative.reason)}
+	return Result{Outcome: Absent, At: negative.arrivedAt, TTL: clampTTL(negative.ttl, maxEmptyTTL), Reason: truncateReason(negative.reason)}
 }

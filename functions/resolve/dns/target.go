@@ -21,7 +21,7 @@ var addressTypes = []uint16{mdns.TypeAAAA, mdns.TypeA}
 // failed, or "" if the SRV target has no address at all. Only the latter changes the outcome from
 // Answer to Partial.
 func buildResult(srv reply, addrReplies map[key]reply) Result {
-	res := Result{Outcome: Answer, At: srv.at, TTL: clampTTL(srv.ttl, maxTTL)}
+	res := Result{Outcome: Answer, At: srv.arrivedAt, TTL: clampTTL(srv.ttl, maxTTL)}
 	var reasons []string
 	for _, s := range distinctSRV(srv.srv) {
 		host := mdns.CanonicalName(s.Target)
@@ -45,7 +45,7 @@ func buildResult(srv reply, addrReplies map[key]reply) Result {
 				continue
 			}
 			hasAddress = true
-			res.TTL = min(res.TTL, r.remainingTTL(srv.at))
+			res.TTL = min(res.TTL, r.remainingTTL(srv.arrivedAt))
 			for _, a := range r.addrs {
 				res.Targets = append(res.Targets, Target{
 					Host: hostPort, Address: netip.AddrPortFrom(a, s.Port).String(), Priority: s.Priority, Weight: s.Weight,

@@ -23,7 +23,7 @@ func validName(s string) bool { return namePattern.MatchString(s) }
 
 // addressReply returns a successful reply with the given addresses.
 func addressReply(at time.Time, addrs ...string) reply {
-	r := reply{kind: found, ttl: 9 * time.Second, at: at}
+	r := reply{kind: found, ttl: 9 * time.Second, arrivedAt: at}
 	for _, a := range addrs {
 		r.addrs = append(r.addrs, netip.MustParseAddr(a))
 	}
@@ -72,7 +72,7 @@ func TestOrderMeansNothing(t *testing.T) {
 	now := time.Unix(1000, 0)
 	host := rapid.SampledFrom([]string{"m.x.", "m.y.", "M.X.", "m-v4.x.", "m-80.x.", "m-80-v4.z.", "_m.x.", "-.x.", "n.x.", "."})
 	rapid.Check(t, func(t *rapid.T) {
-		srv := reply{kind: found, ttl: 5 * time.Second, at: now}
+		srv := reply{kind: found, ttl: 5 * time.Second, arrivedAt: now}
 		for range rapid.IntRange(1, 8).Draw(t, "records") {
 			srv.srv = append(srv.srv, srvRecord(host.Draw(t, "host"), rapid.Uint16Range(80, 81).Draw(t, "port"), rapid.Uint16Range(0, 1).Draw(t, "priority")))
 		}

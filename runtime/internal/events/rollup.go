@@ -38,12 +38,12 @@ func (s *Source) ReplaceRollup(ctx context.Context, last store.Revision) bool {
 }
 
 // blocksStream reports whether r is a rollup that this process should replace: the bucket produces
-// events, this process writes to the bucket (repairs), and the server is too old to copy rollups
+// events, this process writes to the bucket, and the server is too old to copy rollups
 // (rollupsBlock). The temporary rollup of an earlier replacement does not count, because it
 // expires.
 func (s *Source) blocksStream(r store.Revision) bool {
 	return r.Header[wire.HeaderRollup] != nil && r.First(jetstream.MsgTTLHeader) != rollupTTL.String() &&
-		s.spec.EventType != "" && s.repairs.Load() && s.tracker().rollupsBlock.Load()
+		s.spec.EventType != "" && s.repairEnabled.Load() && s.tracker().rollupsBlock.Load()
 }
 
 // replace removes all revisions of a key and writes its last revision again without a rollup header.
@@ -84,7 +84,7 @@ func (s *Source) replace(ctx context.Context, last store.Revision, changes int) 
 // to. It does nothing unless the NATS user may read the events stream (canRead).
 func (t *Tracker) replaceBlockingRollups(ctx context.Context) {
 	for _, s := range t.sources() {
-		if !t.rollupsBlock.Load() || !t.canRead.Load() || !s.repairs.Load() {
+		if !t.rollupsBlock.Load() || !t.canRead.Load() || !s.repairEnabled.Load() {
 			continue
 		}
 		if err := s.replaceNextRollup(ctx); err != nil {

@@ -36,9 +36,9 @@ type Source struct {
 	progress progress // how far the events stream has copied the bucket
 	align    alignment
 
-	repairs      atomic.Bool              // this process writes to the bucket, and so may repair it
-	lastConflict atomic.Pointer[conflict] // the last rejected write, until its key is read again
-	copiedAtPoll uint64                   // progress.copied after the previous poll; used only by AfterPoll
+	repairEnabled atomic.Bool              // this process writes to the bucket, and so may repair it
+	lastConflict  atomic.Pointer[conflict] // the last rejected write, until its key is read again
+	copiedAtPoll  uint64                   // progress.copied after the previous poll; used only by AfterPoll
 }
 
 // Bucket holds the operations on a KV bucket that a [Source] needs. Reads go to the stream leader
@@ -76,7 +76,7 @@ func NewSource(l *link.Link, spec spec.BucketSpec, bucket Bucket, tracker func()
 
 // EnableRepair declares that this process writes to the bucket. Until then AfterPoll does nothing,
 // because a repair needs write permission.
-func (s *Source) EnableRepair() { s.repairs.Store(true) }
+func (s *Source) EnableRepair() { s.repairEnabled.Store(true) }
 
 // LastSeq returns the highest sequence that this process has seen in the bucket.
 func (s *Source) LastSeq() uint64 { return s.progress.lastSeq.Load() }
@@ -84,7 +84,7 @@ func (s *Source) LastSeq() uint64 { return s.progress.lastSeq.Load() }
 // AfterPoll takes the creation time and last sequence of the bucket's stream at the previous and
 // the current successful poll. It must not be called concurrently.
 func (s *Source) AfterPoll(previous, current server.Tip) {
-	if !s.repairs.Load() {
+	if !s.repairEnabled.Load() {
 		return
 	}
 	if !current.Created.Equal(previous.Created) || current.Last < previous.Last || current.Last < s.copiedAtPoll {
