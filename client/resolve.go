@@ -49,7 +49,8 @@ func (c ResolveCalls) Heartbeat(ctx context.Context, service, backend string, bo
 	return call[wire.Lease](ctx, c.f, "heartbeat", body, service, backend)
 }
 
-// Deregister ends a backend's lease, which removes the backend from the service.
+// Deregister ends a backend's lease, which removes the backend from the service. As for Heartbeat,
+// body holds the token that identifies the lease.
 func (c ResolveCalls) Deregister(ctx context.Context, service, backend string, body wire.Heartbeat) (*wire.Deregistered, error) {
 	return call[wire.Deregistered](ctx, c.f, "deregister", body, service, backend)
 }

@@ -26,8 +26,8 @@
 // Function rollout applies one change to many hives, a few at a time. Start with [RolloutStart] and
 // [RolloutStatus].
 //
-// Function resolve provides service discovery: it maps a service's name to its backends. Start with
-// [Source], [Register] and [Answer].
+// Function resolve provides service discovery: it maps the name of a user's service to its backends
+// (network addresses). Start with [Source], [Register] and [Answer].
 //
 // Function join adds racks to the cluster. A rack is a group of servers called sleds. The sleds
 // form a trust quorum, in which each holds one share of the rack's secret. An epoch numbers one set

@@ -15,18 +15,19 @@ type Report struct {
 	ReportedAt     time.Time              `json:"reported_at"` // by the hive's clock
 	Agents         map[string]ReportAgent `json:"agents"`      // by agent name
 
-	// Before and Settled are the hive's private state, which it reads back after a restart. It
-	// needs them to handle [Replaces], a field of a declared agent. The field's value is a
-	// revision, and orders the hive to destroy any agent of the same name that dates from that
-	// revision or earlier.
+	// Before and Settled let a restarted hive handle [Replaces], a field of a declared agent. The
+	// field's value is a revision, and orders the hive to destroy any agent of the same name that
+	// dates from that revision or earlier.
 	//
 	// Before maps the name of an agent that may still exist on the hive to the last revision that
-	// the agent matched. An agent is omitted if it is listed in Agents and matches WantedRevision.
+	// the hive applied to that agent. An agent is omitted if it is listed in Agents and that
+	// revision is WantedRevision.
 	Before map[string]uint64 `json:"before,omitempty"`
 
-	// Settled maps an agent's name to a [Replaces] value that the hive must ignore, because the
-	// declaration was copied from a bucket with other revision numbers, or because the hive had
-	// already acted on the value before the declarations were restored from a backup.
+	// Settled maps an agent's name to a [Replaces] value that must not destroy the agent, although
+	// it is not below the agent's revision. That happens if the declaration was copied from a
+	// bucket with other revision numbers, or if a restore from a backup lowered the revision
+	// numbers after the hive had already acted on the value.
 	Settled map[string]uint64 `json:"settled,omitempty"`
 
 	// Process uniquely identifies the `muster hive` process that wrote the report.
@@ -70,8 +71,8 @@ type ReportAgent struct {
 
 // Observed holds the results of a hive's monitoring of one agent.
 type Observed struct {
-	// ObservedAt is the time of the health check that confirmed the agent's state, or nil if the
-	// agent has no health checks.
+	// ObservedAt is the time of the health check that confirmed the agent's state or, if the state
+	// is unknown, of the latest check. It is nil if there has been no such check.
 	ObservedAt *time.Time `json:"observed_at" jsonschema:"nullable"`
 	// Restarts counts how often the hive has had to restore the agent's desired state since the
 	// agent was last changed.
@@ -105,8 +106,8 @@ type HiveStatus struct {
 	AgeMS *int64 `json:"age_ms" jsonschema:"nullable"`
 	// Stale is true if the hive has not reported for [ReportStale].
 	Stale bool `json:"stale"`
-	// InSync is true if the report is for the current revision and every agent is in sync; see
-	// [AgentStatus.InSync].
+	// InSync is true if the report is not stale, has no Problem and is for the current revision,
+	// and every agent is in sync; see [AgentStatus.InSync].
 	InSync     bool                   `json:"in_sync"`
 	FromStore  bool                   `json:"from_store,omitzero"` // see [Report.FromStore]
 	Problem    string                 `json:"problem,omitzero"`    // see [Report.Problem]
@@ -117,10 +118,11 @@ type HiveStatus struct {
 
 // AgentStatus compares the desired and reported state of one agent.
 type AgentStatus struct {
-	Wanted   State `json:"wanted"`   // the desired state
-	Reported State `json:"reported"` // [StateUnknown] if the hive has not reported the agent
+	Wanted State `json:"wanted"` // the desired state
+	// [StateUnknown] if the report lacks the agent or describes an earlier agent of that name
+	Reported State `json:"reported"`
 	// InSync is true if the report is not stale, has no Problem, and shows the agent's declared
-	// state and config without an error.
+	// state and config without an error. The config of a destroyed agent is not compared.
 	InSync    bool   `json:"in_sync"`
 	Error     string `json:"error"` // why the agent is not in its desired state, or ""
 	*Observed        // nil only if dropped to keep the reply within the size limit

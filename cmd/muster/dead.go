@@ -186,10 +186,11 @@ func (c deadReplay) replay(ctx context.Context, js jetstream.JetStream, s jetstr
 	return nil
 }
 
-// republishAndDelete republishes the dead letter m as the original trigger (runtime.Revived) and then deletes
-// it from s. If the command is interrupted between the two steps, the next replay uses the same
-// message ID, so the trigger stream deduplicates it. The ID includes the creation time of s,
-// because sequences restart when a stream is recreated.
+// republishAndDelete publishes the dead letter m again as the original trigger, which
+// runtime.Revived reconstructs, and then deletes m from s. If the command is interrupted between
+// the two steps, the next replay of m uses the same message ID, so the trigger stream discards it
+// if it arrives within the duplicate window. The ID includes the creation time of s, because
+// sequences restart when a stream is recreated.
 func republishAndDelete(ctx context.Context, js jetstream.JetStream, s jetstream.Stream, m *jetstream.RawStreamMsg) error {
 	ctx, cancel := context.WithTimeout(ctx, deadRequestTimeout)
 	defer cancel()

@@ -20,8 +20,8 @@ import (
 // the daemon that runs a host's agents (workloads), and its declaration is their desired state,
 // stored as one key in a NATS bucket. When an agent is destroyed and created again under the same
 // name, its "replaces" field holds the last revision that contained its predecessor, and the hive
-// deletes the predecessor's data. A declaration copied from another bucket has meaningless revision
-// numbers, which must not delete anything.
+// deletes the predecessor's data. In a declaration that was copied from another bucket, "replaces"
+// refers to that bucket's revisions, so the hive must not delete data because of it.
 
 // historyTimeout limits one attempt to read an old revision of the declaration.
 const historyTimeout = 5 * time.Second
@@ -34,10 +34,10 @@ type pastRevision struct {
 }
 
 // confirms reports whether an agent's "replaces" value was written by a create request in this
-// bucket. r is the first entry at or after revision replaces. A create request names the revision
-// that it overwrites, so that revision must exist for this hive and contain the predecessor. If the
-// bucket retains its maximum of revisions for the key and all are newer, there is nothing to check
-// against and the value is trusted.
+// bucket. r is the first entry at or after revision replaces. A create request sets "replaces" to
+// the revision that it overwrites, so r must be exactly that revision and contain the predecessor.
+// There is one exception: if r is newer and the key's history is full, that revision may have been
+// evicted, so the value cannot be checked and is trusted.
 func (r pastRevision) confirms(agent string, replaces uint64) bool {
 	if r.revision != replaces {
 		return r.newerEntries+1 >= store.KeptRevisions
@@ -48,8 +48,9 @@ func (r pastRevision) confirms(agent string, replaces uint64) bool {
 	return err == nil && found && predecessor.replaces != replaces
 }
 
-// verifyReplacements starts the next history lookup that h.plan, the hive's state machine, is
-// waiting for. One lookup runs at a time, and a failed one is repeated after a delay.
+// verifyReplacements starts reading the history for the next "replaces" value that h.plan, the
+// hive's state machine, needs to have verified. One read runs at a time. After a failure, the value
+// stays unverified, and a later call retries it no sooner than minRetryDelay.
 func (h *Hive) verifyReplacements(ctx context.Context) {
 	if h.verifying {
 		return

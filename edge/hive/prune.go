@@ -4,8 +4,8 @@ import "slices"
 
 // prune removes from the plan (the hive's state machine) the agents that are no longer in the
 // hive's declaration (its desired state) and have no process or data left on this host, and returns
-// their names. An undeclared agent that may still have data is retained, so that a new agent of the
-// same name cannot inherit that data.
+// their names. An undeclared agent that may still have data stays in the plan, because the hive
+// needs its dataRevision to recognize and destroy that data if the name is used for a new agent.
 func (p *plan) prune() (names []string) {
 	if !p.seenLive { // no declaration has arrived from NATS yet; a cached one may be outdated
 		return nil
@@ -14,8 +14,9 @@ func (p *plan) prune() (names []string) {
 		if a.declared || a.desiredState != "" || a.running || a.change != nil {
 			return false
 		}
-		// Clear the agent's config, so that a later declaration cannot fall back on it. An
-		// unidentified agent is one whose process the hive adopted without knowing its config.
+		// Clear the agent's config, so that the hive does not fall back on it if the agent is
+		// declared again with an invalid one. An unidentified agent is one whose process the hive
+		// adopted without knowing its config.
 		if a.spec.Command != nil || a.unidentified {
 			p.acceptConfig(a, "")
 		}

@@ -23,8 +23,9 @@ type status struct {
 	reportedState wire.State // the applied state once nothing is pending (see updateStatus), and unknown otherwise
 	since         time.Time  // when reportedState last changed
 	restarts      int
-	adoptedStart  time.Time       // start time of a process adopted from an earlier hive process; else zero
-	previous      *previousStatus // nil once it has been used or has become irrelevant
+	adoptedStart  time.Time // start time of a process adopted from an earlier hive process; else zero
+	// nil once reportedState has been other than unknown, or the agent's goal or config has changed
+	previous *previousStatus
 }
 
 // previousStatus is an agent's entry in the last report of the previous hive process.
@@ -35,7 +36,7 @@ type previousStatus struct {
 
 // restoreRestarts continues the restart count from the previous hive process, if the agent's
 // desired state and config are unchanged and it does not replace an older agent of the same name
-// (destroyFirst). revision is that of the current declaration.
+// (destroyFirst). Otherwise it discards a.previous. revision is that of the current declaration.
 func (a *agent) restoreRestarts(revision uint64) {
 	prev := a.previous
 	if prev == nil || a.destroyFirst || prev.revision != revision && (prev.State != a.desiredState || prev.ConfigHash != wire.Config(a.desiredConfig).Hash()) {
@@ -45,10 +46,11 @@ func (a *agent) restoreRestarts(revision uint64) {
 	a.restarts = prev.Restarts
 }
 
-// updateStatus recomputes the agent's reported state, and schedules a report if it has changed. The
-// state is unknown if the agent has no runnable config, and while it awaits a passed health check,
-// its registration in service discovery, or the decision whether its data on the host belongs to an
-// older agent of the same name (unverified).
+// updateStatus recomputes the agent's reported state, and schedules a report if that state has
+// changed. The reported state is a.state, the last one applied, but is unknown if the agent has no
+// runnable config, and while it awaits a passed health check, its registration in service
+// discovery, or the decision whether its data on the host belongs to an older agent of the same
+// name (unverified).
 func (p *plan) updateStatus(a *agent, now time.Time) {
 	if !a.passedAt.IsZero() && now.Sub(a.passedAt) > p.passTTL(a) { // the last passed health check has expired
 		p.markUnhealthy(a)
@@ -67,7 +69,7 @@ func (p *plan) updateStatus(a *agent, now time.Time) {
 	p.scheduleReport(now)
 	if prev := a.previous; prev != nil && state != wire.StateUnknown {
 		if a.previous = nil; prev.State == state && prev.Since != nil && !a.adoptedStart.IsZero() && a.adoptedStart.Before(*prev.Since) && prev.Since.Before(now) {
-			a.since = *prev.Since // the previous report described this same process
+			a.since = *prev.Since // the same process was already in this state in the previous report
 		}
 	}
 }
@@ -91,10 +93,12 @@ func (p *plan) scheduleReport(now time.Time) time.Time {
 // report builds the hive's report and clears the pending-report state. FromStore means that the
 // declaration is the copy cached on disk.
 //
-// Before and Settled are for the next hive process, which must tell an agent's data from that of an
-// older agent of the same name (see lineage). Before holds the latest declaration revision for
-// which the data is valid. Settled holds the highest order to destroy older data (a "replaces"
-// revision) that must be ignored.
+// The next hive process reads Before and Settled to decide whether an agent's data belongs to an
+// older agent of the same name. A declared agent's "replaces" field holds a revision, and makes the
+// hive destroy data that was last in use at or before that revision. Before holds the last revision
+// at which the data was in use, unless the agent is listed and that is the current one. Settled
+// holds a "replaces" value for which the hive has already decided to keep the data, so that the
+// next process keeps it too.
 func (p *plan) report(now time.Time) wire.Report {
 	p.updateAllStatuses(now)
 	p.unreportedSince, p.reportDue, p.reportedAt = time.Time{}, time.Time{}, now
@@ -140,7 +144,7 @@ func (a *agent) report(now time.Time) wire.ReportAgent {
 }
 
 // warningText explains a drain in progress (the wait between deregistering the agent and stopping
-// it), or else returns the config's warning.
+// it), or else returns the warning about a probable mistake in the agent's config.
 func (a *agent) warningText() string {
 	if a.draining && !a.keepsProcess() {
 		return fmt.Sprintf("deregistered; draining for %v before the stop", a.service.Drain)
@@ -155,7 +159,7 @@ func (a *agent) observed() *wire.Observed {
 	case !a.checked: // no health checks apply
 	case a.reportedState == wire.StateUnknown:
 		o.ObservedAt = timestamp(a.checkedAt)
-	default: // an inconclusive check does not confirm the state
+	default: // not checkedAt, which may be the time of an inconclusive check
 		o.ObservedAt = timestamp(a.passedAt)
 	}
 	return o
@@ -169,15 +173,17 @@ func timestamp(t time.Time) *time.Time {
 	return new(t.UTC().Truncate(time.Millisecond))
 }
 
-// errorText describes the agent's current problem, or returns "". For a long-running change it
-// gives the start time instead of the duration, so that the text is the same in successive reports.
+// errorText describes the agent's current problem, or returns "". A change (a command that applies
+// a state) counts as a problem once it has run for longChange. The text gives its start time
+// instead of its duration, so that it is the same in successive reports.
 func (a *agent) errorText(now time.Time) string {
 	text := a.changeError
 	if text == "" && a.reportedState == wire.StateUnknown {
 		text = joinProblems(a.lastExit, a.checkError)
 	}
 	if a.change == nil || now.Sub(a.change.startedAt) < longChange {
-		return cmp.Or(text, a.leaseRejected, a.leasePending) // the last two explain a missing service registration
+		// the last two say why the agent is not registered in service discovery
+		return cmp.Or(text, a.leaseRejected, a.leasePending)
 	}
 	return joinProblems(text, fmt.Sprintf("the command for %s has been running since %s", a.change.state, a.change.startedAt.UTC().Format(time.RFC3339)))
 }

@@ -11,14 +11,13 @@ import (
 	"time"
 )
 
-// pipeSize is the capacity of a Linux pipe, in bytes. It also limits how much output of background
-// processes is logged after a command has exited.
+// pipeSize is the capacity of a Linux pipe, in bytes.
 const pipeSize = 64 << 10
 
 // output captures a command's stdout and stderr and forwards them line by line to Command.Out, with
 // the secrets in Command.Hide redacted. Background processes of the command inherit the pipes, so
-// the pipes are read until the last writer closes them. If this process exits first, a helper
-// process, the drainer, keeps reading them so that the writers get no SIGPIPE.
+// the pipes are read until the last writer closes them. If this process exits before then, a helper
+// process, the drainer, keeps reading the pipes so that the writers get no SIGPIPE.
 type output struct {
 	stdout, stderr *stream
 	release        io.Closer // closing it hands the pipes over to the drainer
@@ -65,9 +64,10 @@ func (o *output) startCopying() {
 }
 
 // finish forwards the remaining output of a command that has exited, and returns the last non-blank
-// line of stderr. If deadline is not zero, finish waits until then for output from the command's
-// children. If background processes still hold the pipes afterwards, their output is forwarded for
-// the duration grace, without blocking finish, and is discarded after that.
+// line of stderr. If deadline is not zero, finish also forwards output from the command's children
+// until they close the pipes or the deadline passes. If background processes still hold the pipes
+// when finish returns, a goroutine forwards their output for the duration grace and then discards
+// it. Each of these two phases forwards at most pipeSize bytes per pipe.
 func (o *output) finish(deadline time.Time, grace time.Duration) (lastLine string) {
 	for _, s := range o.streams() {
 		// Interrupt the goroutine of startCopying with a deadline in the past.

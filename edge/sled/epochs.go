@@ -59,8 +59,8 @@ func (s *state) reconfigure(r quorum.Reconfigure) (*state, error) {
 }
 
 // deal generates the secret, shares and configuration of the coordinated epoch, unless they already
-// exist. prior holds the secrets of the earlier committed epochs. Once the result is saved, the
-// epoch's configuration is fixed, even across crashes.
+// exist. prior holds the secrets of the earlier committed epochs. Once the caller has saved the
+// returned state to disk, the epoch is never dealt again, even after a crash.
 func (s *state) deal(random io.Reader, prior quorum.Secrets) (*state, error) {
 	c := s.coordination
 	if c == nil || c.config != nil {
@@ -122,9 +122,9 @@ func (s *state) prepare(r quorum.Prepare) (*state, error) {
 	case stored != nil && maps.Equal(keys, stored.keys):
 		return s, nil
 	case stored != nil && stored.committed:
-		// The keys are fixed at commit. If this sled acknowledged the request, the coordinator
-		// would send a share to a member whose new key this sled lacks, and this sled could never
-		// request that share.
+		// The keys are fixed at commit, so this sled cannot store the new key. It must not
+		// acknowledge the request either: the coordinator would then give a share to the member
+		// with that key, and this sled could never obtain that share.
 		return nil, errEpochConflict(c.Epoch)
 	}
 	next := s.cloneForRack(c.RackID)
@@ -167,9 +167,10 @@ func (s *state) commit(r quorum.Commit) (*state, error) {
 	return s.withCommitted(r.Epoch), nil
 }
 
-// mayHaveMissedCommit reports whether r comes from a known member and requests a share of an epoch
-// that this sled has prepared but not committed. If the requester has committed that epoch, this
-// sled may commit it too, even if it has since prepared a higher one.
+// mayHaveMissedCommit reports whether r requests a share of an epoch that this sled has prepared
+// and that is above its last committed one, and whether this sled has the requester's key for that
+// epoch. If the requester has committed the epoch, this sled may commit it too, even if it has
+// since prepared a higher one.
 func (s *state) mayHaveMissedCommit(r quorum.ShareRequest) bool {
 	stored := s.epochs[r.Epoch]
 	return s.rackID == r.RackID && stored != nil && r.Epoch > s.lastCommitted() && stored.keys[r.Requester] != ""
@@ -184,8 +185,8 @@ const retainedEpochs = 4
 // This sled must have prepared the epoch.
 func (s *state) withCommitted(epoch uint64) *state {
 	next, stored := s.clone(), s.epochs[epoch]
-	// Drop earlier epochs that this sled never committed. If other members did commit one, its
-	// secret is encrypted under the new secret.
+	// Drop earlier epochs that this sled never committed. No secret is lost: if other members did
+	// commit such an epoch, the new epoch's configuration contains its secret in encrypted form.
 	maps.DeleteFunc(next.epochs, func(e uint64, p *epochState) bool { return e < epoch && !p.committed })
 	next.epochs[epoch] = &epochState{config: stored.config, share: stored.share, keys: stored.keys, committed: true}
 	all := slices.Sorted(maps.Keys(next.epochs))
@@ -248,9 +249,9 @@ func (s *state) checkCoordinating(rack string, epoch uint64) error {
 // status reports on the coordinated epoch. p is the latest progress of the goroutine that deals the
 // epoch and sends the prepare requests: which members have acknowledged or rejected them.
 //
-// While the coordinator is still collecting shares of the previous epoch, status returns Busy. That
-// is not reported as a failure, because a different coordinator would have to wait for the same
-// shares.
+// While this sled is still collecting shares to recover the previous epoch's secret, status returns
+// Busy. Unlike a failure, Busy is no reason for the control plane to choose another coordinator,
+// which would have to wait for the same shares.
 func (s *state) status(p *progress) (quorum.CoordinatorStatus, error) {
 	switch c := s.coordination; {
 	case c == nil:

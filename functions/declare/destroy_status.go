@@ -23,16 +23,16 @@ type destroyStatus struct {
 }
 
 // checkDestroys compares d, a hive's declaration at the given revision of its KV bucket, with the
-// hive's latest report. The report may be of any age, because destruction is permanent. A missing
-// or corrupt report confirms nothing.
+// hive's latest report. Even a stale report counts, because a destroyed agent stays gone for as
+// long as it is declared as destroyed. A missing or corrupt report confirms nothing.
 func (f *function) checkDestroys(ctx context.Context, hive string, d *document, revision uint64) (destroyStatus, error) {
 	report, _, err := f.readReport(ctx, hive)
 	if err != nil && wire.AsError(err).Code != wire.CorruptRecord {
 		return destroyStatus{}, err
 	}
-	// WantedRevision is the revision that the hive was applying when it reported. If that revision
-	// does not exist yet, the report refers to a different bucket, such as one that has since been
-	// recreated.
+	// WantedRevision is the revision that the hive was applying when it reported. If it is above
+	// the current revision, it was numbered by a different bucket, such as one that has since been
+	// recreated, so the report is ignored.
 	if report == nil || report.WantedRevision > revision {
 		report = &wire.Report{}
 	}
@@ -45,8 +45,8 @@ func (f *function) checkDestroys(ctx context.Context, hive string, d *document, 
 			result.confirmed = append(result.confirmed, a.name)
 		}
 	}
-	// h.Follows is report.WantedRevision. If the report is for an older revision, check the
-	// revisions since.
+	// h.Follows is report.WantedRevision. If the report is for an older revision, it confirms only
+	// the agents that have been declared as destroyed ever since.
 	if len(result.confirmed) > 0 && h.Follows != revision {
 		if result.confirmed, err = f.destroyedThroughout(ctx, hive, result.confirmed, h.Follows, revision); err != nil {
 			return destroyStatus{}, err
@@ -62,8 +62,8 @@ func (f *function) checkDestroys(ctx context.Context, hive string, d *document, 
 
 // predecessorRemains reports whether a was created in place of a destroyed agent of the same name
 // that may still exist on the hive. a.replaces is the last revision that held the predecessor, or 0
-// if there was none. A value at or above the current revision was copied from another bucket, and
-// is ignored.
+// if there was none. A value at or above the current revision cannot come from this bucket's
+// history, so it was copied from another bucket and is ignored.
 func predecessorRemains(a agent, revision uint64, report *wire.Report) bool {
 	// applied is the latest revision that the hive has applied to this agent.
 	applied, listed := report.Before[a.name]

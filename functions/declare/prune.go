@@ -27,8 +27,8 @@ func (f *function) prune(ctx context.Context, r *spec.Request[wire.Prune]) (any,
 	if r.Body.DryRun {
 		origin.MemoKey = "" // a dry run uses no idempotency record
 	}
-	// UpdateAlone is a compare-and-set update that gets its own revision. It calls the callback
-	// again after a conflict, and writes d only if the verdict is Changed.
+	// UpdateAlone is a compare-and-set update that is not batched with other updates. It calls the
+	// callback again after a conflict, and writes d only if the verdict is Changed.
 	updated, err := f.declarations.UpdateAlone(ctx, hive, origin, func(d *document, at store.Position) (store.Verdict, error) {
 		if at.Revision == 0 {
 			return store.Verdict{}, wire.Errorf(wire.HiveNotDeclared, "hive %s is not declared", hive)
@@ -42,8 +42,8 @@ func (f *function) prune(ctx context.Context, r *spec.Request[wire.Prune]) (any,
 			return store.Verdict{}, err
 		}
 		// As every write does, drop the "replaces" values that are not below the current revision.
-		// They were copied from another bucket, and would later make the hive destroy the wrong
-		// agent.
+		// They were copied from another bucket. Once this bucket's revisions passed them, they
+		// would look genuine, and the hive would destroy an agent that was never replaced.
 		d.dropForeignReplaces(at.Revision)
 		result := d.prune(destroys.confirmed, rollouts)
 		*origin.Note, err = json.Marshal(result)
@@ -62,7 +62,7 @@ func (f *function) prune(ctx context.Context, r *spec.Request[wire.Prune]) (any,
 
 // prune removes from d the destroyed agents that are in confirmed, which must be sorted, and are
 // not in rollouts, which maps agent names to unfinished rollouts. The result lists the pruned
-// agents, and the retained tombstones with the reason for each.
+// agents, and up to maxListedAgents retained tombstones with the reason for each.
 func (d *document) prune(confirmed []string, rollouts map[string]string) (result wire.Pruned) {
 	remaining := d.agents[:0]
 	for _, a := range d.agents {

@@ -39,8 +39,8 @@ func (f *function) status(ctx context.Context, r *spec.Request[struct{}]) (any, 
 	return encodeStatus(status, f.declarations.MaxValue()) // the reply must fit in one NATS message
 }
 
-// addReportDetails adds information from the report of an undeclared hive, if there is a report, to
-// the details of e.
+// addReportDetails adds the report's age, the hive's features and its undeclared agents from s to
+// the details of e. It returns e unchanged if the hive has never reported.
 func addReportDetails(e *wire.Error, s wire.HiveStatus) error {
 	if s.AgeMS == nil {
 		return e

@@ -17,9 +17,9 @@ import (
 // its stored state is still awaiting_completion while its sleds (servers) are verified one last
 // time. Normally a work queue delivers each revision of the rack's record to one replica, which
 // calls step: one round of requests to the sleds. An older replica, however, finds no work in that
-// state and acknowledges the revision. So a replica that stores a completing rack, or finds one
-// after a restart, also runs step itself if the rack makes no progress. Concurrent steps on a rack
-// are safe.
+// state and acknowledges the revision, so the join would never finish. A replica that stores a
+// completing rack, or finds one after a restart, therefore also runs step itself once the record
+// has had the same revision for completionGrace. Concurrent steps on a rack are safe.
 
 const (
 	completionQueue = 1024                   // capacity of function.completions
@@ -76,8 +76,9 @@ func (f *function) driveCompletion(ctx context.Context, rack string) {
 		case view.Revision != attempt.Revision:
 			attempt, wait = spec.Attempt{Revision: view.Revision}, completionGrace
 		default:
-			// Age sums bounded intervals instead of measuring elapsed time, so that a stall of this
-			// process does not count as time in which a sled was unresponsive.
+			// step uses Age to judge how long a sled has been unresponsive. Age sums bounded
+			// intervals instead of measuring elapsed time, so that a stall of this process does not
+			// count against the sled.
 			attempt.Age += wait
 			started := f.Now()
 			wait = max(f.step(ctx, rack, attempt).Wait, completePollInitial)

@@ -28,7 +28,8 @@ func (f *function) logChange(rack string, before, after *machine.Record) {
 	addIfChanged("generation", before.InForce(), after.InForce())     // version of the network config in effect
 	addIfChanged("change", before.Doing(), after.Doing())             // "kind:state" of a membership or network change
 	addIfChanged("written_generation", before.Written, after.Written) // last generation that every sled has stored
-	addIfChanged("sealed", before.Sealed, after.Sealed)               // the join was finalized and can no longer be corrected
+	// the operator has asked to complete the join, so it can no longer be amended
+	addIfChanged("sealed", before.Sealed, after.Sealed)
 	addIfChanged("resetting", before.Resetting, after.Resetting)
 	// Log the outcome of a membership or network change that has just ended.
 	if c := after.LastChange; c != nil && (before.LastChange == nil || !before.LastChange.Time.Equal(c.Time)) {

@@ -83,8 +83,8 @@ func errNotFound(rack string) error {
 	return wire.Errorf(wire.RackNotFound, "rack %s does not exist", rack)
 }
 
-// statusProbeTimeout limits the search for additional problems. On timeout, status replies without
-// them.
+// statusProbeTimeout limits the search for problems that the record does not hold. On timeout,
+// status replies with the problems that it has found so far.
 const statusProbeTimeout = time.Second
 
 // probeSleds returns the sleds that have lost their share of the rack's secret (not Whole), and the

@@ -15,9 +15,9 @@ var recordCodec = store.Codec[*machine.Record]{
 }
 
 // leaseCodec does the same for the leases of registered backends (instances of a service). It sets
-// Alone, which disables the batching of concurrent updates to one key: all callers in a batch
-// receive the final document, so one backend would receive the token that proves another backend's
-// ownership of the lease.
+// Alone, which disables the batching of concurrent updates to one key. With batching, all callers
+// would receive the batch's final document, so one backend could receive the token that proves
+// another backend's ownership of the lease.
 var leaseCodec = store.Codec[*machine.Lease]{
 	New:    func() *machine.Lease { return &machine.Lease{} },
 	Decode: machine.DecodeLease,

@@ -17,9 +17,9 @@ import (
 // This file runs the background task that ends expired leases; [machine.Keeper] makes the
 // decisions. A lease registers one backend of a service for service discovery, and must not expire
 // during an outage that prevents its renewal. Replicas (Muster's server processes) therefore write
-// a periodic probe to the key [wire.KeyOpen] in the lease bucket (f.leaseLog), and end a lease only
-// after a stored probe has shown that renewals were possible. Every write is a compare-and-set on
-// the revision in Follows.
+// a periodic probe to the key [wire.KeyOpen] in the lease bucket (f.leaseLog). A stored probe shows
+// that a renewal could have been stored too, so a replica ends a lease only once a probe was stored
+// at or after the lease's deadline. Every write is a compare-and-set on the revision in Follows.
 
 const (
 	minCheckInterval   = 5 * time.Millisecond // shortest wait between two checks of the leases
@@ -84,15 +84,15 @@ func (f *function) writeProbe(ctx context.Context, k machine.Keeper, now time.Ti
 	last := f.latestProbe.Load()
 	// Word builds the probe. The bucket's Now is the time on the NATS server's clock.
 	probe := k.Word(last, now, f.Bus.Bucket(runtime.Backends).Now())
-	if probe.Unsure { // The expected revision (Follows) must be verified first.
+	if probe.Unsure { // No probe is known, or the last write failed, so read the key's revision first.
 		rev, err := f.leaseLog.Last(ctx, wire.KeyOpen)
 		if err != nil || !rev.Absent() && rev.Revision != probe.Follows {
 			return k, machine.OpenAgain // Retry after the watch has delivered the newer probe.
 		}
 		probe.Follows = rev.Revision
 	}
-	// With Beside, the probe must fit in addition to the previous probe, so that a full bucket
-	// rejects it and counts as an outage.
+	// Beside requires space for both the new probe and the one that it replaces. A full bucket,
+	// which rejects renewals, therefore rejects the probe too.
 	revision, err := f.leaseLog.Write(ctx, []store.Entry{{Key: wire.KeyOpen, Value: probe.Value, Follows: probe.Follows, Beside: true}})
 	if err != nil {
 		return k.Wrote(probe, classifyProbeError(err)), machine.OpenAgain

@@ -21,9 +21,9 @@ const (
 	writeTimeout = 2 * time.Second
 	queryTimeout = 8 * time.Second
 
-	// Reconciling a service reads all of its leases and may write all of them as its answer. A
-	// service with at least manyLeases is therefore not reconciled on every change, but pauses for
-	// throttlePerLease times its number of leases, up to maxThrottle.
+	// Reconciling a service reads all of its leases and may write all of them as its answer. After
+	// a service with at least manyLeases has been reconciled, it is therefore skipped for
+	// throttlePerLease times its number of leases, up to maxThrottle, even if it changes.
 	manyLeases       = 256
 	throttlePerLease = 100 * time.Microsecond
 	maxThrottle      = 600 * time.Millisecond
@@ -33,10 +33,10 @@ const (
 // record, which defines the source of its backends (such as a DNS name), or leases, which backends
 // register themselves, or both.
 //
-// The resolver runs on one elected replica, for one term of leadership. [machine.Service.Look] is
-// the state machine of one service: it returns the next state and the effects to execute. The
-// resolver executes them and feeds their results back. Only the goroutine of runResolver accesses
-// the maps.
+// The resolver runs on one elected replica (Muster server process), for one term of leadership.
+// [machine.Service.Look] is the state machine of one service: it returns the next state and the
+// effects to execute. The resolver executes them and feeds their results back. Only the goroutine
+// of runResolver accesses states and throttledUntil.
 type resolver struct {
 	*function
 	dns            *dns.Client
@@ -88,13 +88,14 @@ func (f *function) runResolver(ctx context.Context, isLeader func() bool) {
 	}
 }
 
-// reconcileAll reconciles every service that has a record, leases or resolver state.
+// reconcileAll reconciles every service that has a record, leases or an entry in r.states. It does
+// nothing while the in-memory records may be out of date, because the answers could be wrong.
 func (r *resolver) reconcileAll(ctx context.Context, now time.Time) {
-	if _, cause := r.services.Doubt(now); cause != nil { // The in-memory records may be out of date.
-		return // Answers computed from outdated records could be wrong.
+	if _, cause := r.services.Doubt(now); cause != nil { // Doubt returns why the records may be out of date.
+		return
 	}
 	all := map[string]bool{}
-	// The names of the services with a record or leases.
+	// Groups returns service names.
 	for _, service := range append(r.services.Groups(), r.backends.Groups()...) {
 		all[service] = true
 	}
@@ -119,8 +120,8 @@ func (r *resolver) handlePanic(service string, s machine.Service, cause error) m
 	return s.Panicked(time.Now()) // Panicked starts the period in which the service is skipped.
 }
 
-// reconcile advances the state of one service and starts the resulting effects. It saves the new
-// state first, so that no effect is started twice.
+// reconcile advances the state of one service and starts the resulting effects. It stores the new
+// state in r.states before it starts them, so that no effect is started twice.
 func (r *resolver) reconcile(ctx context.Context, service string, now time.Time) {
 	if now.Before(r.throttledUntil[service]) { // A later reconcileAll picks the service up.
 		return
@@ -215,10 +216,10 @@ func (r *resolver) writeRecord(ctx context.Context, service string, w *machine.W
 
 var errNotLeader = errors.New("this replica is no longer the resolver")
 
-// writePublished replaces the published answer, an expiring key that replicas and clients watch. It
-// returns the new revision, or 0 if the write failed or its outcome is unknown. The write is a
-// compare-and-set, so a resolver that has not yet noticed its loss of leadership cannot overwrite
-// its successor's answer. A conflict is retried once.
+// writePublished replaces the published answer. It returns the new revision, or 0 if the write
+// failed or its outcome is unknown. The write is a compare-and-set on a revision that was obtained
+// before the leadership check, so a resolver that is deposed after the check cannot overwrite its
+// successor's answer. After a conflict, writePublished rereads the revision and tries once more.
 func (r *resolver) writePublished(ctx context.Context, service string, w *machine.Write) uint64 {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
@@ -260,8 +261,8 @@ func (r *resolver) writeConfirmation(ctx context.Context, service string, w *mac
 }
 
 // deletePublished deletes the published answer and the confirmation of a removed service. The
-// published answer is deleted only if it is still at the given revision: a newer revision may
-// belong to a redefined service, and otherwise expires by itself.
+// published answer is deleted only if it is still at the given revision, because a newer revision
+// may belong to a service that was defined again. Any leftover key expires by its TTL.
 func (r *resolver) deletePublished(ctx context.Context, service string, revision uint64) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()

@@ -23,11 +23,12 @@ const (
 	minPassInterval     = 100 * time.Millisecond
 	passIntervalPerHive = 8 * time.Microsecond
 
-	// idlePassInterval applies after an error, and while a rollout is paused or halted (failed),
-	// when a pass only refreshes the status.
+	// idlePassInterval applies after an error, and while a rollout is paused or halted (failed). In
+	// those two states a pass selects no further hives.
 	idlePassInterval = time.Second
 
-	// staleReadLimit is how long to wait for reads of a record to catch up with its work item.
+	// staleReadLimit is how long step waits for a read of the record to return the work item's
+	// revision. After that, step uses the older revision that it reads.
 	staleReadLimit = 10 * time.Second
 
 	// redeliverAfter is how long a pass may take before another replica also gets the work item.
@@ -52,7 +53,8 @@ func (f *function) step(ctx context.Context, name string, a spec.Attempt) spec.P
 		return spec.Progress{}
 	case err != nil:
 		return requeueAfter(idlePassInterval)
-	// A JetStream follower can deliver a revision before the leader has stored it.
+	// A JetStream follower can deliver the work item's revision before the leader, which serves the
+	// read above, has stored it. Read again shortly.
 	case base.Revision < a.Revision && a.Age < staleReadLimit:
 		return spec.Progress{Wait: minPassInterval}
 	case base.Revision > a.Revision || !base.Doc.Exists() || base.Doc.Ended():
@@ -93,9 +95,9 @@ func (f *function) reconcile(ctx context.Context, cache *driverCache, name strin
 		err = verifyBlocks(name, base.Doc, blocks)
 	}
 	if codeOf(err) == wire.CorruptRecord {
-		// Stop the clock for the hives' deadlines (Ticking) and show the error in the status. If
-		// the blocks only mismatch because another replica has saved a newer record, the save below
-		// does nothing.
+		// Stop the clock for the hives' deadlines (Ticking) and show the error in the status. The
+		// blocks also fail verification if another replica has just saved a newer record; the
+		// compare-and-set in save then writes nothing.
 		l.Ticking, l.Tally.WaitingFor = false, "an operator to repair the stored rollout: "+wire.AsError(err).Message
 		if l.Newsworthy(base.Doc) { // the record differs enough to be worth saving
 			return f.save(ctx, name, base, &l.Record, nil)
@@ -139,8 +141,8 @@ func (f *function) reconcile(ctx context.Context, cache *driverCache, name strin
 }
 
 // save writes next, together with the other keys in extra, provided that the stored record is still
-// base. It reports whether it wrote. If it did not, no work is lost: the next pass finds this
-// pass's changes in the history of each hive's desired state.
+// base. It reports whether it wrote. If it did not, the changes that this pass made to hives are
+// not forgotten: the next pass finds them in the history of each hive's desired state.
 func (f *function) save(ctx context.Context, name string, base store.Result[*machine.Record], next *machine.Record, extra []store.Entry) (bool, error) {
 	attempted := false
 	result, err := f.records.UpdateAlone(ctx, name, store.Origin{}, func(doc *machine.Record, at store.Position) (store.Verdict, error) {

@@ -17,9 +17,9 @@ import (
 // new rollout. It changes no hive: the stored record becomes an item in a work queue, from which
 // any replica (control plane process) drives the rollout.
 //
-// Repeating a start is a no-op while the rollout has not ended, and after it is done if its hives
-// have not changed since. Otherwise a new rollout replaces one of the same name that is done or
-// rolled back.
+// An identical request is a no-op if the rollout of that name has not ended, or if it is done and
+// its hives have not changed since. In all other cases, the new rollout replaces an existing one of
+// that name if that one is done or rolled back, and is rejected if it is in any other state.
 func (f *function) start(ctx context.Context, r *spec.Request[wire.RolloutStart]) (any, error) {
 	name := r.IDs[0] // the rollout's name, from the subject
 	plan, err := machine.Parse(r.Body)
@@ -30,8 +30,9 @@ func (f *function) start(ctx context.Context, r *spec.Request[wire.RolloutStart]
 	if err != nil {
 		return nil, err
 	}
-	// Selecting hives may take seconds, so it runs before updateClaiming takes its lock. Any error
-	// is held back until it is clear that the request is not a repeat, which must still succeed.
+	// Selecting hives may take seconds, so it runs before updateClaiming takes its lock. selectErr
+	// is returned only later, because a repeat of an unfinished rollout's request must succeed even
+	// if the selection now fails.
 	selected, preview, selectErr := f.prepare(ctx, &plan, r.Body)
 	origin := r.Origin
 	if r.Body.DryRun {
@@ -99,7 +100,8 @@ func digestOf(plan machine.Plan, s wire.RolloutStart) (string, error) {
 
 func sortedSet(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
 
-// prepare selects the hives of a new rollout and checks the plan against them. The preview is nil
+// prepare selects the hives of a new rollout. For a dry run, and for a plan that needs it
+// (NeedsForecast), it also checks the plan against each hive's desired state. The preview is nil
 // unless the request is a dry run.
 func (f *function) prepare(ctx context.Context, plan *machine.Plan, s wire.RolloutStart) ([]machine.Hive, *wire.RolloutPreview, error) {
 	hives, err := f.selectHives(ctx, sortedSet(s.Hives), s.Select)
@@ -179,8 +181,9 @@ func (f *function) selectHives(ctx context.Context, named []string, labels map[s
 	return hives, nil
 }
 
-// listError converts the error of a request to declare.list for the client. An error from the
-// declare function is passed on. Any other error means that no valid reply arrived.
+// listError converts the error of a request to declare.list for the client. An error with a code
+// other than Internal is passed on. Internal, which is also the code of a timeout or a malformed
+// reply, becomes DeadlineExceeded.
 func listError(err error) error {
 	if e := wire.AsError(err); e.Code != wire.Internal {
 		return e

@@ -25,15 +25,19 @@ import (
 
 // The byte limit of a new events stream.
 const (
-	eventsShare    = 4       // the stream gets at most 1/eventsShare of the storage
-	eventsMaxBytes = 2 << 30 // JetStream reserves the whole limit, also on a server that restores a backup
+	eventsShare = 4 // the stream gets at most 1/eventsShare of the storage
+	// upper bound, because any server that restores a backup must be able to reserve the whole
+	// limit
+	eventsMaxBytes = 2 << 30
 
-	// eventsDefaultBytes applies when the storage size is unknown. It is well away from the usual
-	// values of max_file_store: a stream that reserves everything blocks all new streams.
+	// eventsDefaultBytes applies when the storage size is unknown. It is deliberately not a round
+	// number such as 1 GiB: if it equaled max_file_store, the stream would reserve all storage and
+	// no other stream could be created.
 	eventsDefaultBytes = 600 << 20
 
-	// eventsShrink is the divisor applied to a limit that JetStream rejects. Small steps would end
-	// just below the storage size, and leave nothing for the KV buckets.
+	// eventsShrink is the divisor applied to a limit that JetStream rejects. With a small divisor,
+	// the first accepted limit would be just below the storage size and leave nothing for the KV
+	// buckets.
 	eventsShrink = 100
 )
 

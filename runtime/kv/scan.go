@@ -21,21 +21,22 @@ import (
 // This file implements index.Source on a Bucket: the ordered reads with which an index (an
 // in-memory view) catches up on a KV bucket's changes without keeping a watch open. The reads cover
 // the bucket's records, that is, its regular keys (k.spec.Records is their subject filter). k.state
-// holds the result of the bucket's latest background poll.
+// holds the state of the bucket's stream, which a background task polls.
 
 var _ index.Source = (*Bucket)(nil)
 
 const (
-	scanTimeout     = 1400 * time.Millisecond // for one request with its retries; the API must report an outage within 2 s
-	scanSlowTimeout = 5 * time.Second         // for a request whose cost grows with the number of keys
-	scanBatchSize   = 500                     // maximum revisions per pull request
-	scanBatchBytes  = 2 << 20                 // approximate maximum bytes per pull request
-	scanDeniedPause = time.Minute             // how long Scan fails immediately after permission was denied
+	// for one request with its retries; Muster's clients must get an error within 2 s of an outage
+	scanTimeout     = 1400 * time.Millisecond
+	scanSlowTimeout = 5 * time.Second // for a request whose cost grows with the number of keys
+	scanBatchSize   = 500             // maximum revisions per pull request
+	scanBatchBytes  = 2 << 20         // approximate maximum bytes per pull request
+	scanDeniedPause = time.Minute     // how long Scan fails immediately after permission was denied
 )
 
-// retry calls request until it succeeds, returns a final error (a [*wire.Error]), or timeout has
-// passed. The timeout is extended under overload, in proportion to the server's reply delay
-// (k.Delay). subject is the API subject that request uses.
+// retry calls request until it succeeds, it returns a final error (a [*wire.Error]), the bucket is
+// not Usable, or timeout has passed. The timeout is extended under overload, in proportion to the
+// server's reply delay (k.Delay). subject is the API subject that request uses.
 func (k *Bucket) retry(ctx context.Context, timeout time.Duration, subject string, request func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout+4*k.Delay())
 	defer cancel()
@@ -93,8 +94,8 @@ func (k *Bucket) Extent(ctx context.Context, count bool) (e index.Extent, err er
 	return e, err
 }
 
-// LastExtent returns the bucket's position at the latest poll, without sending a request. It
-// implements [index.Source].
+// LastExtent returns the bucket's last sequence as of the latest background poll, without sending a
+// request. It implements [index.Source].
 func (k *Bucket) LastExtent() (index.Extent, error) {
 	s := k.state.Load()
 	return index.Extent{Era: k.era(s), Last: s.Last, Asked: s.Asked}, k.Usable()
@@ -138,8 +139,9 @@ func (k *Bucket) Scan(ctx context.Context, after uint64, extent index.Extent, ha
 	if after > 0 {
 		r.Policy, r.StartSeq = jetstream.DeliverByStartSequencePolicy, after+1
 	}
-	// A cluster may place the consumer on a server that is down. The timeout grows with the bucket,
-	// because for a small bucket the index's fallback, reading key by key, is faster than waiting.
+	// A cluster may place the consumer on a server that is down, and Scan then times out. The index
+	// falls back to reading key by key, which is fast for a small bucket and slow for a large one,
+	// so the timeout grows with the number of keys.
 	timeout := min(scanTimeout/2+time.Duration(extent.Subjects)*50*time.Microsecond, scanSlowTimeout)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -12,7 +12,8 @@ const (
 	delayGrace = time.Second     // extra lifetime of an observation, to last until the next periodic request
 )
 
-// delay is the longest recent round-trip time, or the longest recent stall of this process.
+// delay is a recently observed round-trip time or stall of this process. A new observation replaces
+// it if the new one is at least as long or expires later.
 type delay struct {
 	length time.Duration
 	until  time.Time // when the observation expires

@@ -46,8 +46,8 @@ func baseOptions(name string, opts []Option) *server.Options {
 	return o
 }
 
-// configOptions loads a configuration file and isolates the server that it describes. It removes
-// log and PID files and outgoing cluster, gateway and leaf node connections. It moves the
+// configOptions loads a configuration file and isolates the server that it describes. It disables
+// the log and PID files, clustering, gateways and outgoing leaf node connections. It moves the
 // monitoring, profiling, leaf node, WebSocket and MQTT listeners to random ports, and sets their
 // hosts to loopback.
 func configOptions(file string) (*server.Options, error) {

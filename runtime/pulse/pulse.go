@@ -86,7 +86,8 @@ func (p *Pulse) Awaits(barrier func(done func())) {
 // Beat records, for the [Pulse.Awake] clock, that the process is running. now is an [Uptime].
 func (p *Pulse) Beat(now time.Duration) { p.awake.tick(now) }
 
-// Awake converts t, the current time, to a clock that pauses while this process is stalled.
+// Awake returns the reading at t, which must be the current time, of a clock that pauses while this
+// process is stalled.
 func (p *Pulse) Awake(t time.Time) time.Duration { return p.awake.at(Uptime(t)) }
 
 // run drives the detector with ticks and ping results until ctx ends.
@@ -121,8 +122,9 @@ func (p *Pulse) run(ctx context.Context) {
 	}
 }
 
-// ping makes a round trip to the server, if connected, and reports whether it succeeded. If drain
-// is true, it also waits up to drainTimeout for the messages received so far to be handled.
+// ping makes a round trip to the server, and reports whether it succeeded. While disconnected, it
+// skips the round trip and counts it as a success. If drain is true, it also waits up to
+// drainTimeout for the messages received so far to be handled.
 func (p *Pulse) ping(ctx context.Context, drain bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()

@@ -47,8 +47,8 @@ func NewPuller(l *link.Link, d *Durable, slots int, handle func(*Message)) *Pull
 	return p
 }
 
-// Run fetches messages until ctx is done. Messages that are in transit at that point are still
-// handled.
+// Run fetches messages until ctx is done. Messages that the server has already sent by then are
+// still passed to handle.
 func (p *Puller) Run(ctx context.Context) {
 	if err := p.ensureInbox(); err != nil {
 		p.link.Log.Error("cannot subscribe to pull replies; no messages will be processed", "consumer", p.durable.desired.Durable, "cause", err)
@@ -88,7 +88,8 @@ func (p *Puller) ensureInbox() error {
 	return nil
 }
 
-// pull sends a pull request for all free slots, unless a request is outstanding.
+// pull sends a pull request for all free slots, unless the consumer is unusable or an earlier
+// request is still outstanding.
 func (p *Puller) pull() {
 	if !p.durable.usable() || p.ensureInbox() != nil {
 		return

@@ -27,7 +27,7 @@ type Summary struct {
 	// not [Well] (healthy). Counts of 0 are not shown.
 	Counts []Count
 	// Findings lists the items whose grade is not [Well]. Up to [FindingsMax] are shown, worst
-	// grade first and otherwise in this order.
+	// grade first and, within a grade, in the order of this slice.
 	Findings []Finding
 	// Age is how old the function's data was when it replied, for example because it was cached.
 	Age time.Duration

@@ -14,15 +14,16 @@ import (
 const cacheBytes = 2 << 20
 
 // cachedDoc is the most recently seen document (decoded value) of a key in a KV bucket. It may be
-// out of date, so it must be verified, either by a conditional write or by the leader of the
-// bucket's stream.
+// out of date, so it must be verified, either by a compare-and-set write on its revision or by a
+// read from the leader of the bucket's stream.
 //
-// The events stream copies each revision out of the key's limited history. Writers use backlog to
-// avoid evicting a revision that has not been copied yet.
+// The events stream copies each revision out of the key's limited history in the bucket. A writer
+// waits if backlog is large, so that its write does not push an uncopied revision out of that
+// history.
 type cachedDoc[D any] struct {
 	last     uint64 // latest revision of the key, possibly a tombstone; a write must expect it
 	revision uint64 // revision of the document; 0 if the key is absent
-	previous uint64 // revision of the key before last; 0 if unknown
+	previous uint64 // the key's revision that preceded the one in field last; 0 if unknown
 	doc      D
 	size     int       // encoded size in bytes
 	time     time.Time // when the document was stored; by the local clock if this process wrote it
@@ -141,7 +142,7 @@ func (s *Store[D]) decodeAndCache(rev Revision, epoch uint64) (*cachedDoc[D], er
 		time: rev.Time, writeID: writeID, epoch: epoch,
 	}
 	if earlier := s.cache.getIncludingStale(rev.Key, epoch); earlier != nil && cached.previous != 0 && earlier.backlog.last == cached.previous {
-		// rev directly follows the last counted revision, so extend the count.
+		// rev directly follows the last revision that the earlier backlog counts, so add rev to it.
 		cached.backlog, _ = earlier.backlog.add(cached.last)
 	}
 	s.cache.put(rev.Key, cached)

@@ -21,9 +21,9 @@ import (
 // stream.
 //
 // The consumers of a work queue must not overlap, so there cannot be a catch-all consumer. Instead,
-// a periodic scan compares counts. If the stream holds more messages than the consumers account
-// for, the scan lists the stream's subjects. The more subjects there are, the longer the next
-// pause.
+// a periodic scan compares counts. If the stream holds more messages than the consumers have
+// pending or unacknowledged, the scan lists the stream's subjects to find the unroutable ones. The
+// more subjects there are, the longer the pause before the next scan.
 const (
 	scanInterval      = 2 * time.Second  // minimum pause between scans
 	subjectsPerSecond = 5000             // the pause grows by one second for this many subjects
@@ -70,7 +70,8 @@ func (t *Triggers) scanUnroutable(ctx context.Context) (subjects int, err error)
 		case t.link.Refused(wire.APIConsumerInfo(wire.StreamTriggers, durable), began):
 			// The server denied the request, because the NATS user was created before this function
 			// existed. As with a consumer that does not exist yet, the function's triggers go
-			// uncounted, which only causes the subjects to be listed.
+			// uncounted. That causes a needless listing of the subjects, but the triggers are not
+			// dead-lettered.
 		case !errors.Is(err, jetstream.ErrConsumerNotFound):
 			return 0, fmt.Errorf("get the trigger consumer of %s: %w", function, err)
 		}

@@ -72,11 +72,12 @@ type Item[T any] struct {
 	serverTime time.Time // the server's timestamp; tells equal revision numbers of a recreated bucket apart
 }
 
-// Leader provides the result of the latest poll of a bucket's stream leader. The implementation,
-// normally a kv.Bucket, does the polling; Told must not block.
+// Leader provides the latest known state of a bucket's stream, according to the stream's leader.
+// The implementation, normally a kv.Bucket, polls the leader in the background; Told must not
+// block.
 type Leader interface{ Told() Told }
 
-// Told is the result of polling a bucket's stream leader.
+// Told is the latest known state of a bucket's stream; see [Leader].
 type Told struct {
 	server.Tip        // the end of the stream at the last successful poll
 	Past       uint64 // incremented whenever the bucket is recreated or loses its newest revisions
@@ -139,9 +140,9 @@ func (m *Mirror[T]) Run(ctx context.Context) {
 	r := reader.Reader{
 		Link: m.link, Name: "mirror", Stream: wire.BucketStream(m.bucket), Filter: m.filter, Policy: jetstream.DeliverLastPerSubjectPolicy,
 		Heartbeat: mirrorHeartbeat, IdleTimeout: mirrorIdleTimeout, MaxPendingBytes: mirrorMaxPending,
-		// Strict: a gap or a reconnect calls OnError
+		// Strict: a gap in the consumer's sequence or a reconnect ends the round and calls OnError
 		Lifetime: consumerLifetime, Strict: true, RetryDelay: mirrorRetryDelay,
-		Epoch: func() uint64 { return m.leader.Told().Past }, // a change ends the round
+		Epoch: func() uint64 { return m.leader.Told().Past }, // the round ends when this value changes
 		OnStart: func(s reader.Start) error {
 			start, m.staged, m.stagedInternal = s, map[string]Item[T]{}, nil
 			m.mu.Lock()
@@ -187,7 +188,8 @@ func (m *Mirror[T]) advance(round, seq uint64, drained bool) error {
 	graceLeft := m.state.graceLeft(now)
 	lagging := drained && m.state.lagging(now) // unless drained, the missing revisions may be in transit
 	if lagging {
-		// backdate "last known up to date": later heartbeats came from a lagging server
+		// confirmedAt is when the mirror was last known to be up to date. Set it back to when the
+		// consumer last matched the leader, because later heartbeats came from a lagging server.
 		m.state.confirmedAt = m.state.caughtUpAt
 		m.state.markUnsynced(m.errLagging())
 	}

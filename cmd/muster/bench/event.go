@@ -21,8 +21,8 @@ import (
 // concurrent clients, changes its own hive.
 
 // triggerCallers multiplies the number of callers for the trigger workload. Triggers are
-// asynchronous requests queued in a stream; real senders do not wait for the result, so more are in
-// flight.
+// asynchronous requests queued in a stream. Real senders do not wait for the result, so they have
+// more triggers in flight than they would have synchronous requests.
 const triggerCallers = 8
 
 // eventWaiter receives hive events and wakes the caller that is waiting for each.
@@ -86,9 +86,9 @@ func (e *eventWaiter) expect(hive string) chan struct{} {
 	return signal
 }
 
-// nextTrigger increments and returns the caller's trigger count. The count continues across
-// measuring rounds, so that setBody always alternates the state: a trigger that changes nothing
-// produces no event.
+// nextTrigger increments and returns the caller's trigger count, from which setBody derives the
+// state. The count is not reset between the benchmark's measuring rounds, because a caller that set
+// the same state twice in a row would change nothing and get no event.
 func (e *eventWaiter) nextTrigger(caller int) int {
 	e.mu.Lock()
 	defer e.mu.Unlock()

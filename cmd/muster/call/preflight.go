@@ -34,7 +34,8 @@ type warning struct {
 	runnerRejects bool // the built-in runner would not start the agent
 }
 
-// lint returns a warning about config, or nil. previous is the config that it replaces, or "".
+// lint returns a warning about config, or nil. previous is the agent's current config, or "" if it
+// has none.
 func lint(config, previous wire.Config) *warning {
 	const rejectionNote = "; `muster hive --run` would reject this config"
 	spec, err := agentconfig.Parse(config)
@@ -52,9 +53,10 @@ func lint(config, previous wire.Config) *warning {
 	return nil
 }
 
-// preflight sets the plan's warnings. It sets p.blocked, which makes apply skip the hive, if the
-// hive lacks a feature that a new config needs. current and next are the hive's agents before and
-// after the change. preflight requests the hive's status only if the result depends on it.
+// preflight sets the plan's warnings. It sets p.blocked, which makes apply skip the hive, if a
+// changed config needs a feature and the hive either reports that it lacks the feature or its
+// status request fails. current and next are the hive's agents before and after the change.
+// preflight requests the hive's status only if the result depends on it.
 func (p *plan) preflight(ctx context.Context, client *caller, current, next map[string]wire.Agent) {
 	p.warnings, p.blocked = map[string]*warning{}, nil
 	warnsOnUnchanged := false
@@ -64,7 +66,7 @@ func (p *plan) preflight(ctx context.Context, client *caller, current, next map[
 			p.warnings[name], warnsOnUnchanged = w, warnsOnUnchanged || !changed
 		}
 	}
-	// An empty status has no features, so this tests whether any config needs an optional feature.
+	// An empty status has no features, so this tests whether any changed config needs a feature.
 	needsFeatures := checkFeatures(p.Agents, current, wire.HiveStatus{}) != nil
 	if !needsFeatures && !warnsOnUnchanged {
 		return
@@ -77,7 +79,8 @@ func (p *plan) preflight(ctx context.Context, client *caller, current, next map[
 	}
 	maps.DeleteFunc(p.warnings, func(name string, _ *warning) bool {
 		_, changed := p.Agents[name]
-		return !changed && status.Agents[name].InSync // the hive already runs this config, so the warning is wrong
+		// the hive runs this config successfully, so the warning is a false alarm
+		return !changed && status.Agents[name].InSync
 	})
 }
 
@@ -116,8 +119,9 @@ func checkFeatures(changed map[string]wire.AgentChange, current map[string]wire.
 	return nil
 }
 
-// printWarnings prints the warnings of all plans with their files and lines. A config that many
-// hives share through a YAML anchor is reported once.
+// printWarnings prints the first maxShown warnings of all plans with their files and lines, and the
+// number of remaining ones. A warning about a config that many hives share through a YAML anchor is
+// printed once.
 func printWarnings(out io.Writer, fleet manifest.Fleet, plans []*plan) {
 	const maxShown = 20
 	seen := map[string]bool{}

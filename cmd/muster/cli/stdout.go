@@ -37,8 +37,8 @@ func (w *stdoutWriter) Write(b []byte) (int, error) {
 }
 
 // exitError returns the error that the command should exit with because of a failed write, or nil
-// if all writes succeeded. A broken pipe means that the reader closed the pipe on purpose, so no
-// message is printed. For a daemon it is not an error at all.
+// if all writes succeeded. A broken pipe means that the reader closed the pipe on purpose, so it
+// yields an exit code without a message or, for a daemon, nil.
 func (w *stdoutWriter) exitError() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -12,8 +12,8 @@ import (
 
 // This file builds the "NATS servers" section of the status summary. The state of each server is
 // inferred from the Raft state of the JetStream streams that it replicates. That state comes from
-// the health reports of the replicas (Muster server processes), and from a direct request for the
-// info of the dead-letter stream, whose error is survey.deadErr.
+// the health reports of the replicas (Muster server processes), and from this process's own request
+// for the info of the dead-letter stream. survey.deadErr is the error of that request.
 
 const (
 	serversTitle        = "NATS servers"
@@ -64,7 +64,8 @@ func (s *survey) servers() (sum spec.Summary, err error) {
 	}
 	addStreamFinding(c.Unavailable, stateUnavailable, spec.Wrong, "no leader responds: JetStream is disabled, is electing a leader, or has lost its quorum")
 	addStreamFinding(c.Unreplicated, "one copy", spec.UnderWay, "not replicated; use nats stream edit --replicas 3, and muster serve --replicas 3")
-	if s.pendingUpgrade() != "" && streams[0].Clustered { // the replicas cannot report until an upgrade is finished
+	// the replicas send no health reports until the operator finishes an upgrade
+	if s.pendingUpgrade() != "" && streams[0].Clustered {
 		addStreamFinding([]string{"other streams"}, stateUnchecked, spec.UnderWay, "without health reports from replicas, only the copies of "+wire.StreamDead+" are checked")
 	}
 	return sum, nil
@@ -91,8 +92,8 @@ func nameOrCount(streams []string) string {
 	return fmt.Sprintf("%d streams", len(streams))
 }
 
-// outageHeadline returns the headline for a JetStream failure that explains the problems in all
-// other sections, or "" if s shows no such failure.
+// outageHeadline returns the summary's headline if s is the servers section and shows a JetStream
+// outage, which would also explain the problems in the other sections. Otherwise it returns "".
 func (s Section) outageHeadline() string {
 	switch {
 	case s.Title != serversTitle:

@@ -48,7 +48,8 @@ type manPage struct {
 	shared map[string][]*kong.Flag // flags by group title
 }
 
-// writeCommand writes a section for cmd, if it is runnable, and for each of its subcommands.
+// writeCommand writes a section for cmd, if it is runnable, and for each of its subcommands. It
+// skips a hidden command together with its subcommands.
 func (p *manPage) writeCommand(cmd *kong.Node) {
 	if cmd.Hidden {
 		return
@@ -67,7 +68,8 @@ func (p *manPage) writeCommand(cmd *kong.Node) {
 }
 
 // writeCommandFlags writes the flags that are specific to cmd, followed by the names of the shared
-// groups that it accepts. A shared flag is repeated here if cmd gives it a different default.
+// groups that cmd accepts. It also writes a shared flag whose default in cmd differs from the
+// default in the first command that used the flag.
 func (p *manPage) writeCommandFlags(cmd *kong.Node) {
 	var own []*kong.Flag
 	var groups []string

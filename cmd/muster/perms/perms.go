@@ -112,8 +112,9 @@ func (c Command) hasAccountsConf() bool {
 
 // existingFormat returns the format of the files in --out, or "conf" if there are none.
 func (c Command) existingFormat() string {
-	conf, _ := c.readAccountsConf()                             // checkFormat reports the error
-	if c.Out == "" || strings.Contains(conf, "\n"+confMarker) { // each format has a marker line
+	conf, _ := c.readAccountsConf() // checkFormat reads the file again and returns any error
+	// accounts.conf has a marker line that identifies its format
+	if c.Out == "" || strings.Contains(conf, "\n"+confMarker) {
 		return "conf"
 	}
 	// A machine that only adds users has signing keys, but no accounts.conf.

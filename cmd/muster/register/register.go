@@ -43,7 +43,7 @@ type Command struct {
 	Drain      time.Duration `default:"6s" placeholder:"DURATION" help:"On SIGTERM, how long the command keeps serving after it is deregistered (default ${default}, just over the DNS TTL)."`
 }
 
-// Daemon implements [cli.Daemon], which marks a long-running command that others depend on.
+// Daemon implements [cli.Daemon], so that the command keeps running if its standard output fails.
 func (Command) Daemon() {}
 
 // Help is printed by muster register --help.
@@ -72,8 +72,9 @@ func (c Command) validate() error {
 	return nil
 }
 
-// Run keeps the backend registered until the child program exits or, if there is none, until ctx is
-// done or the registration is rejected.
+// Run keeps the backend registered while its health check passes. With a child program, it returns
+// when the program exits. Without one, it returns when ctx is done, or when the initial
+// registration is rejected for a reason that only an operator can fix.
 func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	if err := c.validate(); err != nil {
 		return cli.Exit(cli.Usage, err)
@@ -86,7 +87,7 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	}
 	defer connection.CloseBus(bus, time.Second) //nolint:errcheck // no messages are pending
 	renewer := lease.Register(bus.Conn(), c.Backend, lease.Options{TTL: min(max(3*c.CheckEvery, minTTL), maxTTL), Log: log})
-	defer renewer.Leave() // only stops renewing; deregistering is done by startChecking's result
+	defer renewer.Leave() // only stops renewing; the function that startChecking returns deregisters
 	if len(c.Command) > 0 {
 		return runChild(ctx, c.Command, func() func() time.Duration { return c.startChecking(renewer, log) })
 	}

@@ -76,8 +76,9 @@ func (c Command) print(out io.Writer, p glance.Picture) error {
 	return err
 }
 
-// watch polls until ctx ends. It redraws a table on a terminal after every poll, and otherwise
-// prints only summaries that differ from the previous one.
+// watch fetches summaries until ctx ends or a write fails. For table output on a terminal, it
+// redraws the screen every time. For JSON output or a pipe, it prints a summary only if that
+// differs from the last one printed.
 func (c Command) watch(ctx context.Context, poller *glance.Eye, out io.Writer) (err error) {
 	var printed glance.Picture
 	for err == nil {

@@ -20,14 +20,14 @@ import (
 // running process can be kept when the config changes.
 type program struct {
 	agentconfig.Spec
-	hash     string // hash of the canonical JSON; a different hash requires a restart
-	textHash string // hash of the JSON as written, which older releases compare instead
+	hash     string // processHash of the canonical JSON; a different hash requires a restart
+	textHash string // processHash of the JSON as written; older releases compare this one instead
 	isDemo   bool   // the command is a built-in stand-in, for demos
 }
 
-// parse parses a config; "" means no config. An invalid "service" field, which configures service
-// discovery, is not an error here: the caller of the runner reports it, and the agent runs without
-// being registered.
+// parse parses a config; "" means no config. If the config has a command, an invalid "service"
+// field (for service discovery) is not an error here: the hive that calls the runner shows that
+// error in the agent's status, and the agent runs without being registered.
 func parse(config string) (program, error) {
 	c := wire.Config(config)
 	spec, err := agentconfig.Parse(c)
@@ -67,7 +67,8 @@ func (r *Runner) Keeps(name, config string) bool {
 	return err == nil && r.find(name).runsProgram(p)
 }
 
-// runsProgram reports whether the agent has a live process that was started from p.
+// runsProgram reports whether the agent has a live process that was started from p and is not being
+// stopped.
 func (a *agent) runsProgram(p program) bool {
 	current, hash := a.current.Load(), a.hash.Load() // the running process, and the hash of its config
 	return current != nil && !current.stopping.Load() && a.exit.Load() == nil && (*hash == p.hash || *hash == p.textHash)
@@ -75,8 +76,8 @@ func (a *agent) runsProgram(p program) bool {
 
 // Recognize reports whether the agent's process was started from config. Call it after [Open] has
 // adopted the processes of an earlier runner, with the config that the caller has cached on disk.
-// Older releases saved only textHash, which would not match a newer copy of the config whose keys
-// have been reordered; Recognize saves hash too.
+// If the config matches, Recognize saves its canonical hash. Older releases saved only textHash, so
+// without this step the same config with reordered keys would restart the process.
 func (r *Runner) Recognize(name, config string) bool {
 	a := r.find(name)
 	p, err := parse(config)

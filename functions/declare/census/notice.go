@@ -52,8 +52,8 @@ const firstNotice = math.MaxInt64 - 100
 func (a Rank) isNotice() bool { return a.status == wire.HiveSilent && a.since >= firstNotice }
 
 // undeclaredAgents yields the reported agents that are not declared and may have a running process.
-// Both agent lists are sorted by name and packed into strings, which Next and Seek consume from the
-// front.
+// The lists of declared and of reported agents are both sorted by name and packed into strings,
+// which Next and Seek consume from the front.
 func (h *hive) undeclaredAgents(yield func(packed.Reported) bool) {
 	for desired, reported := h.desired.agents, h.report.agents; reported != ""; {
 		a := reported.Next()

@@ -28,8 +28,8 @@ type Change struct {
 	Former  []wire.Baseboard `json:"former,omitzero"`  // member sleds before the change
 	Holders []wire.Baseboard `json:"holders,omitzero"` // sleds given a key share in the last committed epoch
 	Bound   bool             `json:"bound,omitzero"`   // this change committed an epoch and can no longer be canceled
-	// Sleds that acked a request to start their agent (workload) since that commit. A sled with an
-	// older ack may have lost its data since.
+	// Sleds that acked a request to start their agent (workload) after this change committed an
+	// epoch. Earlier acks do not count, because the sled may have lost its data since.
 	Started []wire.Baseboard `json:"started,omitzero"`
 
 	Trial *Trial `json:"trial,omitzero"` // set while a network config awaits the operator's confirmation
@@ -70,7 +70,8 @@ func (r *Record) Shown() State {
 // Completing reports whether the sleds are being verified one last time, after the operator's
 // complete request, which sets r.Sealed, reached a rack in AwaitingCompletion. The verification
 // repeats the steps of ConfiguringNetwork, so State has that value in memory. The stored and
-// visible state remains AwaitingCompletion, because it must not move backward.
+// visible state remains AwaitingCompletion, so that users never see the join return to an earlier
+// state.
 func (r *Record) Completing() bool {
 	return r.State == ConfiguringNetwork && r.Change == nil && r.Sealed && r.Written == r.Accepted
 }
@@ -101,9 +102,9 @@ func (r *Record) Unchangeable() error {
 	return nil
 }
 
-// applyRequest runs an operator's request on a copy of the record in which a trial that is overdue
-// at now has expired. request returns whether it changed the copy. applyRequest updates r only in
-// that case, and returns the request's results.
+// applyRequest runs an operator's request, unless the rack is Unchangeable. It passes request a
+// copy of r, after expiring any trial that is overdue at now. request returns whether it changed
+// the copy, and only then does the copy replace r. applyRequest returns the results of request.
 func (r *Record) applyRequest(now time.Time, request func(*Record) (bool, error)) (bool, error) {
 	if err := r.Unchangeable(); err != nil {
 		return false, err
@@ -116,8 +117,8 @@ func (r *Record) applyRequest(now time.Time, request func(*Record) (bool, error)
 	return changed, err
 }
 
-// beginChange starts a change, replacing any change in progress. Incrementing Turn makes Absorb,
-// which applies the sleds' replies, discard those to earlier requests.
+// beginChange starts a change, replacing any change in progress. It increments Turn, so that
+// Absorb, which applies the sleds' replies, discards replies to requests that were sent before.
 func (r *Record) beginChange(c Change, state State) {
 	r.Change, r.State, r.Network, r.Problems = &c, state, nil, nil
 	r.Turn++
@@ -152,7 +153,7 @@ func (r *Record) planChange(unchangedFor time.Duration) []Ask {
 	// the new members have committed, so removed sleds (Expunged) may erase their shares
 	case r.State == StartingAgents:
 		return append(asks, r.Dismiss(r.Expunged)...)
-	case r.trial() != nil: // add the deadline and the config to roll back to
+	case r.trial() != nil: // add the trial's deadline and the generation to roll back to
 		for i, a := range asks {
 			asks[i].Body = OnTrial{a.Body.(wire.SledNetworkConfig), wire.RackNetwork{Generation: r.Accepted}, *r.trial()}
 		}

@@ -11,7 +11,7 @@ import (
 // desired member) or as a member that already has an ID. Ownership follows from the racks' records,
 // not from the sled's own report, because a sled that lost its disk reports itself as free. Each
 // rack reads the other records before it starts an epoch, which is the first step that ties sleds
-// to the rack: the peers receive shares of the rack's secret, and then commit them.
+// to the rack: the peers receive shares of the rack's secret, and then commit the epoch.
 
 // otherRacks names the other racks that are associated with a sled. An empty string means none.
 type otherRacks struct {
@@ -54,9 +54,9 @@ func findOtherRacks(own Rival, all []Rival, a Answer) (o otherRacks) {
 	return o
 }
 
-// precedes reports whether n has a stronger claim than other to a sled that both list. The
-// criteria, in order, are: the sled is already a member; the rack has begun to commit; the rack
-// listed its peers first.
+// precedes reports whether n has a stronger claim than other to a sled that both list. The first of
+// these criteria in which the racks differ decides: the sled is already a member of the rack; the
+// rack has begun to commit an epoch; the rack's latest addition of a peer is the earlier one.
 func (n Rival) precedes(other Rival, sled wire.Baseboard) bool {
 	if a, b := slices.Contains(n.Members(), sled), slices.Contains(other.Members(), sled); a != b {
 		return a
@@ -80,9 +80,10 @@ func (n Rival) commitStarted() bool {
 func (n Rival) peersRevision() uint64 { return cmp.Or(n.Since, n.Revision) }
 
 // Dated runs change on r, which is stored at the given revision, and returns the results of change.
-// Every update must go through Dated. r.Since is the revision at which the rack last added a peer,
-// and zero means "the current revision". Dated replaces a zero with the actual number; otherwise an
-// unrelated write would cost the rack its precedence.
+// Every update must go through Dated. r.Since is the revision at which the rack last added a peer.
+// The write that adds a peer cannot know its own revision, so it stores zero. Dated replaces the
+// zero with revision in the next write. Otherwise every later write would look like the addition of
+// a peer, and the rack would lose its precedence.
 func (r *Record) Dated(revision uint64, change func() (bool, error)) (changed bool, err error) {
 	alreadyDated := r.Since != 0 || !r.Exists()
 	if !alreadyDated {

@@ -46,9 +46,9 @@ func (s systemConfig) searchNames(name string) []string {
 	return names
 }
 
-// search queries the names in order, and resolves the targets of the first one that has SRV
-// records. The result is Absent only if the servers reply for every name that it has none. If no
-// name has records and any query failed, the result is a Failure.
+// search queries the names in order, and resolves the targets of the first name that has SRV
+// records. If no name has any, the result is a Failure if at least one query failed, and Absent if
+// every query got a negative reply.
 func (c *Client) search(ctx context.Context, names, servers []string) Result {
 	var negative, firstFailure reply // kind is 0 until they are set
 	for _, name := range names {

@@ -15,8 +15,8 @@ import (
 //  2. the published answer ([Copied]), an expiring key that replicas and clients watch;
 //  3. the confirmation ([Confirmed]), which stores when DNS last returned the answer.
 //
-// With this order, a reader of the published answer also finds the updated record, and an answer is
-// never confirmed before it is in the record.
+// With this order, a reader of the published answer also finds the updated record, unless the write
+// of the record failed. In that case the answer is still published, but not confirmed.
 type Write struct {
 	Of       string // ID of the source that produced the answer; see [SourceOf]
 	Record   *Found // answer to save in the record; nil to skip that write
@@ -83,7 +83,7 @@ func (s Service) publish(a Answer, in Sight) (Service, *Write) {
 // needsWrite reports whether answer a must be written; set holds the backends of a. A write is
 // needed if the status or the backends have changed, if DNS has returned the answer again (so that
 // readers do not consider it expired), or if the published answer is due for its periodic refresh.
-// After a failed write, a write is needed as soon as the retry delay has passed.
+// After a failed write, only the retry delay matters: a write is needed once it has passed.
 func (s Service) needsWrite(a Answer, set Found, now time.Time) bool {
 	sinceWrite := now.Sub(s.lastWrite)
 	if s.writeFailed {

@@ -27,7 +27,7 @@ type Phase string
 const (
 	Waiting  Phase = ""         // waiting for its turn
 	Already  Phase = "already"  // had the change already, so there is nothing to write or roll back
-	Placed   Phase = "placed"   // selected; the write may be in flight. Back to Waiting if the write is abandoned
+	Placed   Phase = "placed"   // selected; the write may be in flight. Becomes Waiting again if the write is abandoned
 	Changed  Phase = "changed"  // the change is written
 	Recalled Phase = "recalled" // selected for rollback; the write may be in flight
 	Back     Phase = "back"     // rolled back
@@ -65,19 +65,23 @@ var skipMessages = map[Reason]string{
 // Hive is the stored progress of one hive in a rollout. No field changes merely because time
 // passes, so the [Block] that holds it is rarely rewritten.
 type Hive struct {
-	Name   string `json:"hive"`
-	At     uint64 `json:"at"` // declaration revision up to which the rollout has checked for other writers' changes
-	Phase  Phase  `json:"phase,omitzero"`
-	Made   uint64 `json:"made,omitzero"`   // revision that the rollout wrote: the change, later the rollback
-	Left   Reason `json:"left,omitzero"`   // why the hive is skipped; "" if it is not
-	Counts bool   `json:"counts,omitzero"` // subject to the failure budget: it was healthy at its turn, or has been since
-	Failed bool   `json:"failed,omitzero"` // missed its progress deadline
-	Lapsed bool   `json:"lapsed,omitzero"` // missed its progress deadline after being rolled back
+	Name  string `json:"hive"`
+	At    uint64 `json:"at"` // declaration revision up to which the rollout has checked for other writers' changes
+	Phase Phase  `json:"phase,omitzero"`
+	Made  uint64 `json:"made,omitzero"` // revision that the rollout wrote: the change, later the rollback
+	Left  Reason `json:"left,omitzero"` // why the hive is skipped; "" if it is not
+	// subject to the failure budget: it was healthy or Inherited at its turn, or became healthy
+	// later
+	Counts bool `json:"counts,omitzero"`
+	Failed bool `json:"failed,omitzero"` // missed its progress deadline
+	Lapsed bool `json:"lapsed,omitzero"` // missed its progress deadline after being rolled back
 
-	Unwell bool   `json:"unwell,omitzero"` // not healthy
-	Since  Millis `json:"since,omitzero"`  // NATS server time since which it has been observed in sync; 0 once healthy
-	Spent  Millis `json:"spent,omitzero"`  // progress deadline consumed, not counting the period since From
-	From   Millis `json:"from,omitzero"`   // value of [Clock.Driven] when it last became unhealthy
+	Unwell bool `json:"unwell,omitzero"` // not healthy
+	// NATS server time since which it has been observed in sync; reset to 0 once it is healthy
+	Since Millis `json:"since,omitzero"`
+	Spent Millis `json:"spent,omitzero"` // progress deadline consumed, not counting the period since From
+	// value of [Clock.Driven] when it last became unhealthy or its deadline was reset
+	From Millis `json:"from,omitzero"`
 
 	// Inherited is set while the hive is still unhealthy from an earlier rollout and this rollout
 	// has not changed it. An inherited hive uses the failure budget.
@@ -131,8 +135,8 @@ func (h *Hive) markWritten(to Phase, revision uint64, driven Millis) {
 	h.resetDeadline(driven)
 }
 
-// writePending reports whether the hive is selected for a change or a rollback that is not
-// confirmed yet.
+// writePending reports whether the hive is selected for a change or a rollback, and the result of
+// that write has not been recorded yet.
 func (h *Hive) writePending() bool { return h.Phase == Placed || h.Phase == Recalled }
 
 // budgeted reports whether the hive is subject to the failure budget. The rollout waits only for

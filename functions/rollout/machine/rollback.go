@@ -44,7 +44,9 @@ func (l *Look) rollBack() (waitingFor string) {
 			stuck = append(stuck, i)
 		}
 	}
-	if len(pending)+len(awaited) > 0 { // if both are empty the budget was free, so every changed hive was selected
+	// If both lists are empty, the whole budget was free and yet no hive was selected, so no hive is
+	// left in phase Changed.
+	if len(pending)+len(awaited) > 0 {
 		return l.describeWait(awaited, pending)
 	}
 	l.State = wire.RolloutReturned

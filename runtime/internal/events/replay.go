@@ -21,9 +21,10 @@ import (
 
 // replaySkipped produces events for writes that the events stream skipped. After a KV bucket's
 // sequence has gone backwards, for example through a restore, its writes reuse sequences that the
-// events stream has already copied. replaySkipped finds those writes and rewrites the current value
-// of each affected key, so that one event stands in for all skipped changes of that key. event is
-// the last event that was copied from the bucket; event.revision is its sequence there.
+// events stream has already copied. replaySkipped finds those writes and writes the current value
+// of each affected key again, so that one event stands in for all skipped changes of that key.
+// event is the last event that was copied from the bucket, and event.revision is its bucket
+// sequence.
 func (s *Source) replaySkipped(ctx context.Context, event lastEvent) error {
 	origin, err := s.bucket.Get(ctx, server.Get{Seq: event.revision})
 	if err != nil || origin.Revision != 0 && event.isCopyOf(origin) { // the sequence was not reused
@@ -86,9 +87,9 @@ func (s *Source) firstSkipped(ctx context.Context, event lastEvent) (first store
 }
 
 // rewrite writes the current value of a key again, with the CloudEvents headers of its last skipped
-// write. The header ce-instead marks the new revision as a stand-in. If a revision above
-// lastCopied, the last sequence that the events stream copied, already has that header, another
-// process has done the rewrite, and nothing is written.
+// write. The header ce-instead marks the new revision as a stand-in. lastCopied is the last
+// sequence that the events stream copied. If a revision of the key above lastCopied already has
+// that header, another process has done the rewrite, and nothing is written.
 func (s *Source) rewrite(ctx context.Context, skipped skippedWrites, lastCopied uint64) error {
 	key := skipped.last.Key
 	for {

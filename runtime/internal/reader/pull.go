@@ -16,10 +16,9 @@ import (
 // afterwards. It passes each message to r.OnMessage and calls flush after each batch, also after an
 // incomplete one.
 //
-// CatchUp returns once the consumer has nothing more to deliver. If that happens before the stream
-// sequence target, it keeps pulling for as long as batches are not empty. The consumer may run on a
-// lagging follower, so success does not mean that target was reached. timeout applies to creating
-// the consumer and to each batch.
+// CatchUp returns after an empty batch, or after an incomplete batch that reached the stream
+// sequence target. The consumer may run on a lagging follower, so success does not mean that target
+// was reached. timeout applies to creating the consumer and to each batch.
 func (r Reader) CatchUp(ctx context.Context, target uint64, batchSize int, timeout time.Duration, flush func()) error {
 	nc, c := r.Link.NC, &consumer{Reader: r}
 	sub, err := nc.SubscribeSync(nc.NewInbox())

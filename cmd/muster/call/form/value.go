@@ -24,10 +24,10 @@ type Files func(name string) ([]byte, error)
 // lists are concatenated, and repeated NAME=VALUE pairs are merged. Besides plain strings, numbers
 // and booleans, it accepts:
 //
-//	a,b                    a list; or @FILE with one item per line and # comments
+//	a,b                    a list; or @FILE, with items separated by spaces, lines or commas, and # comments
 //	zone=b,web.state=up    fields of an object; dots select nested fields
 //	913-0000019:2FAKE001   a struct's required fields in order, here PART:SERIAL
-//	{…}  […]  @FILE        an object or a list as JSON, which is passed on as written
+//	{…}  […]  @FILE        an object or a list as JSON; a file may also be YAML
 func Value(t reflect.Type, values []string, read Files) (jsontext.Value, error) {
 	var v any
 	for _, value := range values {
@@ -66,7 +66,7 @@ func (read Files) add(acc any, t reflect.Type, arg string) (any, error) {
 	case s == stringSyntax:
 		return arg, nil
 	case s == numberSyntax || s == boolSyntax:
-		// 'n' is null
+		// Kind 'n' is JSON null, which Unmarshal would accept.
 		if jsontext.Value(arg).Kind() == 'n' || json.Unmarshal([]byte(arg), reflect.New(t).Interface()) != nil {
 			return nil, fmt.Errorf("must be %s, not %q", map[syntax]string{numberSyntax: "a number within the field's range", boolSyntax: "true or false"}[s], arg)
 		}
