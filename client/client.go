@@ -20,15 +20,15 @@
 // # Timeouts, errors and retries
 //
 // A method sends one request, waits for the reply until ctx ends, and does not retry. Always
-// give ctx a deadline, or a lost request blocks forever. The deadline is also passed on to Muster,
-// which by default works on a request for at most 4 s.
+// give ctx a deadline, or a lost request blocks forever. Muster works on a request until that
+// deadline, but for at most 60 s, or for 4 s if ctx has no deadline.
 //
 // If Muster replies with an error, the method returns a [*wire.Error]. Branch on its Code, and see
 // [wire.Code.Retryable]. If there is no reply, the error wraps [ErrSilent], and the request may or
 // may not have been executed. Use [WithRequestID] to retry such a request safely.
 //
 // Names, such as those of hives and agents, must match [wire.NamePattern]. List methods return one
-// page; pass the reply's Next as After to get the next page.
+// page; to get the next page, copy the reply's Next field to the After field of the request.
 package client
 
 import (
@@ -50,9 +50,10 @@ type requestIDKey struct{}
 // WithRequestID returns a context whose calls carry id as their idempotency key. The id must be 1
 // to 64 letters, digits, "-" or "_".
 //
-// If a change succeeds, then for 10 minutes a call of the same method with the same names and id
-// returns the first reply and is not applied again. Use a new id for each change, and the same id
-// for its retries. Reusing an id with a different body fails with [wire.RequestIDReused].
+// If a call changes something and succeeds, then for 10 minutes a call of the same method with the
+// same id and the same name arguments (such as hive and agent) returns the first reply and is not
+// applied again. Use a new id for each change, and the same id for its retries. Reusing an id with
+// a different body fails with [wire.RequestIDReused].
 func WithRequestID(ctx context.Context, id string) context.Context {
 	return context.WithValue(ctx, requestIDKey{}, id)
 }

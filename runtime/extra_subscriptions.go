@@ -32,11 +32,11 @@ type extraSubscriptions struct {
 	service   *Service
 	ops       map[string]*Op                  // mutating ops, by request subject
 	subs      map[string][]*nats.Subscription // by request subject
-	count     int                             // current number of extra subscriptions for each op; see countFor
+	count     int                             // current number of extra subscriptions for each hot op; see countFor
 	queue     chan *nats.Msg                  // requests and barrier markers
 	barriers  sync.Map                        // barrier marker (*nats.Msg) → func() to call when it is dequeued
 	overloads atomic.Int64                    // number of requests rejected because this replica was overloaded
-	denied    chan struct{}                   // signaled when the server denies the heartbeat subject
+	denied    chan struct{}                   // signaled when the NATS server denies permission for the heartbeat subject
 }
 
 const (
@@ -58,11 +58,13 @@ func newExtraSubscriptions(s *Service) *extraSubscriptions {
 	return e
 }
 
-// run takes part in the election until ctx is done, and retries if the heartbeats are denied. It
-// drains all extra subscriptions before it returns.
+// run takes part in the election until ctx is done. If the server denies permission for the
+// heartbeat subject, run tries again after deniedRetryDelay. It drains all extra subscriptions
+// before each such pause and before it returns.
 func (e *extraSubscriptions) run(ctx context.Context) {
 	l, subject := e.service.bus.link, wire.Signs(e.service.path) // the NATS connection, and the heartbeat subject
-	// Signal e.denied if the server denies permission for the heartbeat subject.
+	// Tries registers a callback for permission errors on the subject; the deferred call removes
+	// it.
 	defer l.Tries(subject, func() { syncx.Signal(e.denied) })()
 	warned := false
 	for ctx.Err() == nil {
@@ -136,7 +138,7 @@ func (e *extraSubscriptions) participate(ctx context.Context, subject string, he
 			continue
 		}
 		if current := l.Changes.Load(); current != connection { // reconnected
-			election, connection = election.Linked(now()), current // forgets all peers
+			election, connection = election.Linked(now()), current // Linked forgets all other replicas
 		}
 		if n := e.overloads.Load(); n != overloads {
 			election, overloads = election.Busy(now()), n // an overloaded preferred writer sheds its extra subscriptions
@@ -153,16 +155,17 @@ func (e *extraSubscriptions) participate(ctx context.Context, subject string, he
 		if !e.adjust(decision.Shares) { // Shares: the desired number of extra subscriptions
 			decision.Wait = adjustInterval
 		}
-		// Pause fetching triggers while another replica takes nearly all writes, in which case
-		// Helps is false.
+		// Helps is false while another replica takes nearly all writes. Pause fetching triggers
+		// then, because their writes would conflict with that replica's.
 		e.service.triggers.Rest(!decision.Helps)
 		wait.Reset(pulse.InStep(decision.Wait)) // aligned with other timers, to save wake-ups
 	}
 }
 
-// adjust takes one step towards n extra subscriptions and reports whether the target is reached.
-// Subscribing all at once would delay the server's processing of this replica's heartbeats and
-// writes for so long that another replica would take over, with even more subscriptions.
+// adjust moves e.count towards n by at most adjustStep, and subscribes or drains to match. It
+// returns true if e.count has reached n or the connection is closed. Subscribing all at once would
+// delay the server's processing of this replica's heartbeats and writes for so long that another
+// replica would take over, with even more subscriptions.
 func (e *extraSubscriptions) adjust(n int) (reached bool) {
 	if e.count == n {
 		return true
@@ -199,8 +202,8 @@ func (e *extraSubscriptions) countFor(subject string) int {
 	return e.count / 10
 }
 
-// drainAll drains all extra subscriptions step by step. If the server is too slow, it drains the
-// remainder in one step.
+// drainAll drains all extra subscriptions step by step. If that takes longer than twice
+// reader.DrainTimeout, it drains the remainder in one step.
 func (e *extraSubscriptions) drainAll() {
 	for end := time.Now().Add(2 * reader.DrainTimeout); !e.adjust(0); {
 		if !e.service.bus.link.NC.IsConnected() {
@@ -211,9 +214,9 @@ func (e *extraSubscriptions) drainAll() {
 	}
 }
 
-// dropAll unsubscribes without draining. It is called while disconnected. Otherwise the client
-// would resend all subscriptions at once on reconnect, the server might then miss the client's
-// pings, and the client would reconnect in an endless loop.
+// dropAll removes all extra subscriptions without draining. It is called while disconnected. If
+// they were kept, the client would resend them all at once on reconnect, the busy server might then
+// not answer the client's pings in time, and the client would reconnect in an endless loop.
 func (e *extraSubscriptions) dropAll() {
 	for _, subs := range e.subs {
 		for _, s := range subs {

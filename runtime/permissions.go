@@ -13,10 +13,10 @@ import (
 )
 
 // checkPermissions is the readiness check that compares the NATS permissions required by fns (the
-// services that this process serves) with the permissions that the server reports for this user.
-// The check passes if the server does not report them; a missing permission then shows up when it
-// is used. Permissions that only features of newer releases need produce a warning but do not fail
-// the check.
+// services that this process serves) with the permissions that the server reports for this user. If
+// the server does not report them, the check passes, unless the request got no reply and a
+// subscription has been denied. If only permissions for features of newer releases are missing, the
+// check passes and lists them in its Detail.
 func (b *Bus) checkPermissions(ctx context.Context, fns []Function) Check {
 	c := Check{Name: "permissions", OK: true}
 	ctx, cancel := context.WithTimeout(ctx, b.link.Timeout())
@@ -24,7 +24,8 @@ func (b *Bus) checkPermissions(ctx context.Context, fns []Function) Check {
 	reply, err := b.link.NC.RequestWithContext(ctx, wire.APIUserInfo, nil)
 	if err != nil {
 		c.Detail = "unknown: no reply to " + wire.APIUserInfo
-		// DeafTo returns the last denied subscription, which may be the reply inbox
+		// DeafTo returns the subject of the last denied subscription. If that was the reply inbox,
+		// it explains the missing reply.
 		if denied := b.link.DeafTo(); denied != "" {
 			c.OK, c.Detail = false, wire.PermissionDenied+": this user may not subscribe to "+denied
 		}
@@ -61,8 +62,9 @@ func missingPermissions(u *server.User, need Permissions) []string {
 		switch {
 		case p.Publish.Covers(s):
 		case strings.HasPrefix(s, wire.APIStreamCreate("")):
-			// Creating streams is optional, because another process may have created the buckets. A
-			// bucket that is missing and cannot be created fails its own check.
+			// The permission to create streams is optional, because another process may have
+			// created the buckets. A bucket that is missing and cannot be created fails its own
+			// readiness check.
 		case p.Responses != nil && wire.IsInbox(s): // covered by allow_responses
 		default:
 			missing = append(missing, "publish to "+s)
@@ -73,7 +75,7 @@ func missingPermissions(u *server.User, need Permissions) []string {
 			missing = append(missing, "subscribe to "+s)
 		}
 	}
-	// Answers: the process replies to requests
+	// need.Answers is true if the process replies to requests.
 	if need.Answers && p.Responses == nil && !p.Publish.Covers(wire.InboxDefault+".>") {
 		missing = append(missing, "reply to requests (allow_responses)")
 	}

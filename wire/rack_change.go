@@ -5,7 +5,7 @@ import "time"
 // This file defines changes to a rack that has already joined the cluster. A rack is a group of
 // servers called sleds, each identified by its Baseboard (part and serial number). A change
 // replaces either the rack's set of member sleds or its network config. The members form the trust
-// quorum: each holds a share of the rack's secret. A generation numbers the rack's network configs.
+// quorum: each holds a share of the rack's secret. A generation is a network config's version number.
 // A name such as join.members is short for the request subject muster.join.members.<rack>.
 
 // RackMembers is the request body of join.members, which adds, removes or replaces sleds.
@@ -36,7 +36,7 @@ const (
 	ChangeNetwork = "network" // requested with join.configure
 )
 
-// RackChange describes a change to a rack that is in progress.
+// RackChange describes a rack's unfinished membership or network change.
 type RackChange struct {
 	Kind string `json:"kind"` // [ChangeMembers] or [ChangeNetwork]
 	// State is the current step, with the same names as the steps of a join ([RackStatus.State]),
@@ -56,7 +56,7 @@ const (
 	OutcomeWentBack  = "went_back"  // rolled back: the network trial was not confirmed in time
 )
 
-// RackChanged describes a change to a rack that has ended.
+// RackChanged describes how a rack's membership or network change ended.
 type RackChanged struct {
 	Kind       string      `json:"kind"`              // [ChangeMembers] or [ChangeNetwork]
 	Outcome    string      `json:"outcome"`           // one of the Outcome constants

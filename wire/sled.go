@@ -8,10 +8,10 @@ import (
 // This file defines the requests that a sled (one server of a rack) serves. Muster's join service
 // sends them to set up a rack, and sleds send some to each other.
 //
-// Each sled holds one share of its rack's secret. An epoch numbers one set of members and their
-// shares. One sled, the coordinator, creates and distributes the shares. The members prepare the
-// epoch by storing their shares, and then commit it. A generation numbers the rack's network
-// configs. The messages that carry shares are in package functions/join/quorum.
+// Each sled holds one share of its rack's secret. An epoch is one numbered version of the members
+// and their shares. One sled, the coordinator, creates and distributes the shares. The members
+// prepare the epoch by storing their shares, and then commit it. A generation is the version number
+// of a network config. The messages that carry shares are in package functions/join/quorum.
 
 // Operations of a sled. Their subjects are muster.sled.<part>.<serial>.<op>; see [SledSubject].
 const (
@@ -51,8 +51,8 @@ type Identity struct {
 	Hive string `json:"hive,omitzero"`
 	// Twin is true if the sled has detected another process with the same part and serial number.
 	Twin bool `json:"twin,omitzero"`
-	// Clock is the sled's current time. It is set only in the reply to a [SledAsker], and only by
-	// sleds that support a [SledTrial].
+	// Clock is the current reading of the sled's clock. It is set only in the reply to a
+	// [SledAsker], and only by sleds whose release supports a [SledTrial].
 	Clock *SledClock `json:"clock,omitzero"`
 }
 
@@ -63,8 +63,8 @@ type SledClock struct {
 	MS      int64  `json:"ms"`      // milliseconds
 }
 
-// SledAsker is a [SledIdentity] request that also asks for [Identity.Clock]. It is sent as a header
-// that names the sender, with an empty JSON body.
+// SledAsker is a [SledIdentity] request that also asks for [Identity.Clock]. Its body is an empty
+// JSON object, and the header [HeaderAsker] names the sender.
 type SledAsker struct {
 	// Process is empty if the join service sends the request. A sled that queries its own subject,
 	// to detect a duplicate of itself, sets Process to its [SledClock.Process].
@@ -134,8 +134,9 @@ type SledEpoch struct {
 	RackID string `json:"-"` // see [HeaderRackID]
 	Epoch  uint64 `json:"-"` // see [HeaderEpoch]
 
-	// Answered repeats a timestamp from the coordinator's previous reply, to prove that this
-	// request is not an old, delayed message; see [HeaderAnswered].
+	// Answered repeats the timestamp (Unix milliseconds) from the coordinator's previous reply. The
+	// coordinator compares it with its clock, to recognize an old, delayed request; see
+	// [HeaderAnswered].
 	Answered int64 `json:"-"`
 }
 

@@ -32,7 +32,7 @@ const (
 // workload is a column of the results table: an operation that each caller repeats.
 type workload struct {
 	name      string
-	callers   int
+	callers   int // the most callers in each client process that run the workload
 	do        func(*caller, context.Context) error
 	summarize func(latencies []time.Duration, duration time.Duration) float64 // computes the value shown in the table
 }
@@ -86,7 +86,7 @@ func (c *caller) changeShared(ctx context.Context) error {
 
 func (c *caller) readOwn(ctx context.Context) error { return c.check(ctx, c.ownRecord()) }
 
-// checkAll verifies each record in which the caller has an acknowledged change.
+// checkAll calls check for each record in which the caller has an acknowledged change.
 func (c *caller) checkAll(ctx context.Context) error {
 	for _, record := range []string{c.ownRecord(), sharedRecord} {
 		for a := range c.acked {
@@ -101,8 +101,9 @@ func (c *caller) checkAll(ctx context.Context) error {
 	return nil
 }
 
-// toggle switches an agent between up and paused. If the store reports that nothing changed, the
-// previous acknowledged change was lost.
+// toggle switches an agent between the states up and paused. If an earlier change of the agent was
+// acknowledged and the store reports that this one changed nothing, the earlier change was lost,
+// and toggle returns an error.
 func (c *caller) toggle(ctx context.Context, a agent) error {
 	next := wire.Up
 	if c.acked[a] == wire.Up {
@@ -147,7 +148,8 @@ type RunArgs struct {
 // requestTimeout limits one request, and also the setup and the final check of a client process.
 const requestTimeout = 10 * time.Second
 
-// forEachCaller calls do concurrently for up to n callers, and returns the first error.
+// forEachCaller calls do concurrently for the first n callers of this process, or for all if there
+// are fewer, and returns the first error.
 func (c *Client) forEachCaller(n int, do func(*caller) error) error {
 	var wg sync.WaitGroup
 	var firstErr atomic.Pointer[error]
@@ -191,7 +193,8 @@ func (c *Client) Run(args RunArgs, latencies *[]time.Duration) error {
 	})
 }
 
-// Check verifies all records that this process's callers changed.
+// Check returns an error if a record lacks a change that was acknowledged to one of this process's
+// callers.
 func (c *Client) Check(struct{}, *struct{}) error {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
@@ -203,7 +206,7 @@ func (c *Client) Check(struct{}, *struct{}) error {
 const clientEnv = "MUSTER_PEERS_JOB"
 
 type clientConfig struct {
-	Kind        kind // which system to connect to
+	Kind        kind // the system under test
 	URL         string
 	First       int // ID of the process's first caller
 	Callers     int

@@ -22,9 +22,9 @@ func (asyncapi) Help() string {
 const apiVersion = "1.0.0"
 
 func (asyncapi) Run(std cli.Streams) error {
-	// functions.Values returns the definitions of Muster's functions (its NATS micro services),
-	// except for the one that each sled (a server in a rack) runs under its own part and serial
-	// number. Describe that function once, with placeholders.
+	// functions.Values returns the definitions of Muster's functions (its NATS micro services), but
+	// omits the sled function: each sled (a server in a rack) serves that one on subjects that
+	// contain the sled's part and serial number. Describe it once, with placeholders for both.
 	anySled := sled.Function(wire.Baseboard{PartNumber: "{part}", SerialNumber: "{serial}"})
 	doc, err := runtime.AsyncAPI(append(functions.Values(), anySled), apiVersion)
 	if err != nil {

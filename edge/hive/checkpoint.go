@@ -13,14 +13,16 @@ import (
 //
 // The agents' desired state comes from the hive's declaration, which has numbered revisions. If an
 // agent is declared under the name of a destroyed one, its "replaces" field holds a revision
-// number, and the hive first destroys any data that belongs to that revision or an earlier one.
+// number. If Revision is at most that number, the data on this host is the old agent's, and the
+// hive destroys it before it starts the new agent.
 type checkpoint struct {
 	Revision uint64 `json:"revision"`         // the latest revision that the agent's data on this host belongs to
-	Settled  uint64 `json:"settled,omitzero"` // a "replaces" value that must not destroy that data
+	Settled  uint64 `json:"settled,omitzero"` // a "replaces" value that the hive has decided does not apply to that data
 	Config   string `json:"config,omitzero"`  // the last config that the hive accepted as runnable
 
-	// Service and DrainMS are set if the agent may be registered in service discovery, so that the
-	// next hive process deregisters it and waits DrainMS for clients to leave before stopping it.
+	// Service and DrainMS are set if the agent may be registered in service discovery. If a
+	// restarted hive has to stop the agent, it first deregisters the agent from Service and waits
+	// DrainMS milliseconds for clients to leave.
 	Service string `json:"service,omitzero"`
 	DrainMS int64  `json:"drain_ms,omitzero"`
 }
@@ -57,7 +59,7 @@ func (p *plan) restore(saved savedState) {
 			a.service, a.discoverable = agentconfig.Service{Name: c.Service, Drain: time.Duration(c.DrainMS) * time.Millisecond}, true
 		}
 		if p.runsConfigs && a.spec.Command == nil { // the config is not runnable
-			a.config = "" // a derived checkpoint may hold a config that was never accepted
+			a.config = "" // deriveCheckpoints copies configs without checking them
 		}
 	}
 }
@@ -66,11 +68,13 @@ func (p *plan) restore(saved savedState) {
 // declaration (the desired state of all agents).
 func deriveCheckpoints(saved savedState) map[string]checkpoint {
 	all := map[string]checkpoint{}
-	// Record is the declaration's JSON; empty if none was saved yet
+	// saved.Record is the declaration's JSON. If it is empty or invalid, there are no checkpoints.
 	declared, _ := parseDeclaration([]byte(saved.Record))
 	for name, d := range declared {
 		c := checkpoint{Config: d.config}
-		if d.replaces >= saved.Revision { // impossible in this bucket, so the declaration was copied from another
+		// A valid "replaces" is below the declaration's revision. Any other value was copied from
+		// another bucket, and must not destroy data.
+		if d.replaces >= saved.Revision {
 			c.Settled = d.replaces
 		}
 		if spec, _ := parseConfig(d.config); d.state == wire.Up {

@@ -18,9 +18,9 @@ import (
 // NATS bucket; its report is the status that it writes to another bucket.
 //
 // A change puts one agent into a state. h.runner makes changes by running agents as the hive's own
-// processes; if it is nil, the operator's shell commands (hooks) make them. h.store, which may be
-// nil, caches the declaration and the plan's state on disk. An agent that provides a service holds
-// a lease, which registers it with service discovery.
+// processes; if h.runner is nil, the operator's shell commands (hooks) make them. h.store, which may
+// be nil, caches the declaration and the plan's state on disk. An agent that provides a service is
+// registered in service discovery with a lease, which expires unless the hive renews it.
 
 // checkResult is the result of one health check: nil if it passed.
 type checkResult struct {
@@ -49,7 +49,8 @@ func (h *Hive) Run(ctx context.Context) {
 	for replan := true; ctx.Err() == nil; {
 		now := h.now()
 		h.updateLeases(ctx)
-		// reconcile iterates over all agents, so skip it after timers and routine check results.
+		// reconcile iterates over all agents, so skip it after the wakeup timer and after check
+		// results that require no change, unless it is due anyway.
 		if replan || !changeAt.IsZero() && !now.Before(changeAt) {
 			changeAt = h.reconcile(ctx, now)
 		}
@@ -106,15 +107,16 @@ func (h *Hive) shutdown() {
 }
 
 // watchBuckets loads the previous hive process's last report. It then watches the declaration and,
-// if the NATS user may read it, the hive's own report key, where writes by others reveal a
-// duplicate hive: a second process with the same name. Bus.Follow watches one key, and passes each
-// update to the callback as a [runtime.Sight].
+// if the NATS user may read reports, the key of the hive's own report. A write to that key by
+// another process reveals a duplicate hive: a second process with the same name. Bus.Follow watches
+// one key until ctx is done, and passes each update to the callback as a [runtime.Sight].
 func (h *Hive) watchBuckets(ctx context.Context) {
 	last, permitted := h.readLastReport(ctx)
 	h.post(ctx, func() {
 		h.plan.loadLastReport(last)
-		// Delay the first report briefly, so that it can include the declaration. Until then, the
-		// previous report is more useful.
+		// Delay the first report briefly, so that the declaration can arrive first. A report
+		// written without the declaration would say less than the previous process's report, which
+		// it overwrites.
 		h.reports.nextAt = h.now().Add(maxReportDelay / 4)
 	})
 	if permitted {
@@ -166,8 +168,9 @@ func (c Config) applyUpdate(p *plan, update runtime.Sight) bool {
 	return false
 }
 
-// checkForDuplicate handles a report that was stored under this hive's key, and raises the alarm if
-// another running process wrote it.
+// checkForDuplicate handles a report that was stored under this hive's key. If another running
+// process wrote it, checkForDuplicate schedules a report that names the problem, and logs an error
+// the first time.
 func (h *Hive) checkForDuplicate(r reportOrigin, storedAt time.Time) {
 	firstDetection := h.duplicate.problem() == ""
 	if !h.duplicate.observe(r, storedAt, h.now()) {
@@ -178,7 +181,7 @@ func (h *Hive) checkForDuplicate(r reportOrigin, storedAt time.Time) {
 	}
 }
 
-// startOffline applies the declaration cached on disk, unless the live one has been received.
+// startOffline applies the declaration cached on disk, unless one has already arrived from NATS.
 func (h *Hive) startOffline() {
 	switch cached := h.store.savedState; {
 	case h.plan.seenLive:
@@ -191,8 +194,8 @@ func (h *Hive) startOffline() {
 	}
 }
 
-// tick runs once a second. It expires old check results and duplicate-hive warnings, and requests
-// saves that were deferred or have failed.
+// tick runs once a second. It expires old check results and duplicate-hive warnings. If saving the
+// hive's state to disk was deferred or has failed, it makes the next reconcile save it.
 func (h *Hive) tick() {
 	now := h.now()
 	h.plan.updateAllStatuses(now)
@@ -213,7 +216,8 @@ func (h *Hive) tick() {
 func (h *Hive) adoptAgents(ctx context.Context) {
 	for _, f := range h.found {
 		h.plan.adopt(f.Agent, f.Revision, f.Began)
-		if a := h.plan.agents[f.Agent]; h.runner.Recognize(a.name, a.config) { // the process was started from this config
+		// Recognize returns true if the running process was started from this config.
+		if a := h.plan.agents[f.Agent]; h.runner.Recognize(a.name, a.config) {
 			a.appliedConfig = a.config
 		}
 		if f.Stopping {
@@ -295,7 +299,7 @@ func (h *Hive) handleExit(name string) {
 }
 
 // runChecks cancels and starts health checks as the plan directs, and returns when to call it again
-// (zero for never).
+// (zero for never). Each check sends its result to h.checkResults.
 func (h *Hive) runChecks(ctx context.Context, now time.Time) time.Time {
 	for _, name := range h.plan.checksToCancel {
 		h.cancelCheck[name]()

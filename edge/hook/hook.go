@@ -6,10 +6,10 @@
 // crash before recording its success.
 //
 // A command counts as running while its main process is alive. Background processes that outlive
-// the main process are assumed to be intentional. They survive the caller's exit and can keep
-// writing output (see drainer.go). If the caller dies while a command is running, the restarted
-// caller finds and stops the command (see [Orphans]), so that the old command cannot undo the work
-// of a newer one.
+// the main process are assumed to be intentional. They survive the calling daemon's exit and can
+// keep writing output (see drainer.go). If the daemon dies while a command is running, it finds and
+// stops that command after its restart (see [Orphans]), so that the old command cannot undo the
+// work of a newer one.
 package hook
 
 import (
@@ -41,8 +41,8 @@ type Command struct {
 	grace time.Duration // 0 for defaultGrace; only tests set it
 }
 
-// defaultGrace is how long a command may take to exit after SIGTERM, and how long the output of its
-// background processes is still logged.
+// defaultGrace is how long a command may take to exit after SIGTERM. It is also how long the output
+// of background processes is still copied to Command.Out after Run has returned.
 const defaultGrace = 5 * time.Second
 
 // Run executes the command and waits for its main process to exit. If ctx is done first, the
@@ -78,10 +78,12 @@ func Run(ctx context.Context, c Command) error {
 	if err == nil {
 		err = cmd.Wait()
 	}
-	// After a failure, the command's children may still print the reason until this deadline.
+	// After a failure, Run waits until this deadline for more output, because the command's
+	// children may still print the reason. Zero means no waiting.
 	var outputDeadline time.Time
 	switch {
-	case errors.Is(err, exec.ErrWaitDelay): // success, but a background process holds unread input
+	// The command succeeded, but a background process keeps its stdin open without reading it.
+	case errors.Is(err, exec.ErrWaitDelay):
 		err = nil
 	case !terminatedAt.IsZero():
 		outputDeadline = terminatedAt.Add(grace)

@@ -18,22 +18,22 @@ import (
 // the control plane tells them to commit the epoch. This file does the I/O; the type distribution
 // decides which requests to send.
 
-// Timeouts for requests to members. prepareTimeout is longer than the resend interval, so a slow
-// reply still counts after the request has been resent.
+// Timeouts for requests to members. prepareTimeout is longer than the interval at which
+// distribution resends a prepare, so a slow reply to the first copy is still accepted.
 const (
 	identityTimeout = 1500 * time.Millisecond
 	prepareTimeout  = 20 * time.Second
 )
 
 // recheckInterval is how often the coordinator fetches all members' identities, to detect that the
-// epoch was committed or superseded without its knowledge. Until then its disk holds the shares of
-// all members.
+// epoch was committed or superseded although no request about that reached this sled. Detecting it
+// lets the coordinator erase the other members' shares, which it keeps on disk until then.
 const recheckInterval = time.Minute
 
-// coordinate works on the active coordination (the epoch that this sled coordinates), whenever the
-// sled's state has one, until ctx is done. It relies only on the persistent state and on the
-// control plane's status polls (see statusPoll), so after a restart it resumes with the same
-// shares.
+// coordinate runs until ctx is done. Whenever the sled's state has an active coordination (an epoch
+// whose shares this sled must still generate or distribute), it calls runEpoch, and retries after a
+// failure. It relies only on the state saved on disk and on the control plane's status polls (see
+// statusPoll), so after a restart it resumes with the same shares.
 func (s *Sled) coordinate(ctx context.Context) {
 	for ctx.Err() == nil {
 		var retry <-chan time.Time
@@ -142,13 +142,13 @@ func (s *Sled) updateIfCurrent(c *coordination, transition func(*state) (*state,
 	})
 }
 
-// statusPoll records a coordinator-status request from the control plane. It acts as a short lease:
-// the coordinator sends prepare requests only while the latest poll is valid.
+// statusPoll records a coordinator-status request from the control plane. The coordinator sends
+// prepare requests only while the latest poll is valid, that is, for pollValidity after it was sent.
 //
 // An operator may force a reset of a rack while its coordinator is disconnected or paused. Without
-// the lease, the returning coordinator would enroll the freed sleds in the old rack again. The
-// reconfigure request grants no lease, because it may arrive late. A poll may also arrive late, so
-// it is dated by the timestamp that it echoes from an earlier reply, not by its arrival.
+// this rule, the returning coordinator would enroll the freed sleds in the old rack again. The
+// reconfigure request does not count as a poll, because it may arrive late. A poll may also arrive
+// late, so it is dated by the timestamp that it echoes from an earlier reply, not by its arrival.
 type statusPoll struct {
 	rackID  string
 	epoch   uint64
@@ -157,8 +157,9 @@ type statusPoll struct {
 }
 
 // pollValidity is how long a poll remains valid. It is shorter than the time that a forced reset
-// takes when the coordinator is unreachable. While the control plane waits for members, it polls at
-// about this interval, and the coordinator sends overdue requests after each poll.
+// takes when the coordinator is unreachable, so every poll has expired when such a reset ends.
+// While the control plane waits for members, it polls at about this interval, and after each poll
+// the coordinator sends the prepare requests that it had held back.
 const pollValidity = time.Second
 
 // validFor reports whether p is a recent poll for the epoch of r that arrived on the current
@@ -168,8 +169,8 @@ func (p *statusPoll) validFor(r quorum.Reconfigure, connSeq uint64, now time.Tim
 }
 
 // recordPoll records a poll for the epoch of r that was sent no earlier than at. It ignores a poll
-// that has already expired, and wakes the coordinator if polling has resumed. It reports whether a
-// valid poll, this one or an earlier one, is now in effect.
+// that has already expired, and wakes the coordinator if the previous poll was no longer valid. It
+// reports whether a valid poll, this one or an earlier one, is now in effect.
 func (s *Sled) recordPoll(r quorum.Reconfigure, at time.Time) bool {
 	now, next, last := time.Now(), &statusPoll{r.RackID, r.Epoch, s.connSeq(), at.Round(0)}, s.lastPoll.Load()
 	wasValid := last.validFor(r, next.connSeq, now)
@@ -231,9 +232,10 @@ type stepResult struct {
 }
 
 // executeStep sends the request that st describes: an identity request if st.keysVersion is 0, and
-// otherwise a prepare. A prepare carries st.keys, the members' exchange keys as of that version,
-// and the commitments with which the member verifies its share. Requests to the coordinator itself,
-// which is also a member, bypass NATS.
+// otherwise a prepare. Besides the encrypted share, a prepare carries st.keys (the members' public
+// exchange keys; st.keysVersion increases whenever that list changes) and the Feldman commitments
+// with which the member verifies its share. Requests to the coordinator itself, which is also a
+// member, bypass NATS.
 func (s *Sled) executeStep(ctx context.Context, c *coordination, st step) stepResult {
 	r := stepResult{step: st}
 	if st.keysVersion == 0 {

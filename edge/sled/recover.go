@@ -42,9 +42,9 @@ type recoveredSecret struct {
 }
 
 // recoverSecret recovers the secret of an epoch for which this sled holds a share. It requests the
-// other members' shares concurrently and retries with backoff, until it has the Threshold number of
-// shares (including its own) or ctx is done. onError, if not nil, is called when a request fails
-// with an error that differs from that member's previous one.
+// other members' shares concurrently and retries with backoff, until ctx is done or it has as many
+// shares (including its own) as the epoch's Threshold requires. onError, if not nil, is called when
+// a request fails with an error that differs from that member's previous one.
 func (s *state) recoverSecret(ctx context.Context, epoch uint64, request requestFunc, onError func(wire.Baseboard, error)) (recoveredSecret, error) {
 	e := s.epochs[epoch]
 	if e == nil {

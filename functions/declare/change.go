@@ -36,8 +36,9 @@ func (c change) newAgent() agent {
 	return a
 }
 
-// applyTo returns the result of applying c to an existing agent, and reports whether the result
-// differs from a. a must have a valid state. revision is the declaration's current revision.
+// applyTo returns the result of applying c to the existing agent a, and reports whether the result
+// differs from a. The stored state of a must be valid. revision is the declaration's current
+// revision.
 func (c change) applyTo(a agent, revision uint64) (next agent, changed bool, err error) {
 	destroyed := a.state == wire.Destroyed
 	switch {
@@ -79,15 +80,16 @@ func (c change) applyTo(a agent, revision uint64) (next agent, changed bool, err
 //     reuse the name. The new agent's "replaces" field records revision, so that the hive can
 //     recognize and destroy the remains of the old agent.
 //   - Agents that are not named in changes are preserved byte for byte, except that every write
-//     removes "foreign" replaces fields. Such a value is not below revision, so it must have been
-//     copied from another bucket.
+//     removes "foreign" replaces fields: those whose value is revision or higher. A create always
+//     stores a lower value, so these were copied from another bucket.
 //   - A config that equals the stored config as a JSON value is not a change.
 //   - Create does not modify an agent that is not destroyed, and does not inherit the config of a
 //     destroyed agent.
 //   - An agent with an invalid stored state is never overwritten, and does not block changes to
 //     other agents.
-//   - The document and a reply that contains it fit in limit bytes, with enough headroom that
-//     every agent can still be destroyed. Headroom is the sum of the agents' stateHeadroom.
+//   - The document and a reply that contains it fit in limit bytes. A change that adds an agent or
+//     grows a config must also leave headroom, the sum of the agents' stateHeadroom, so that every
+//     agent can still be destroyed.
 func applyChanges(d *document, revision uint64, changes []change, limit int) (changed bool, err error) {
 	type step struct {
 		at int // index in d.agents; -1 for a new agent
@@ -97,8 +99,9 @@ func applyChanges(d *document, revision uint64, changes []change, limit int) (ch
 	var steps []step
 	size, headroom, configBytes, added := d.size, d.headroom, d.configBytes, 0
 	configGrowth := 0 // bytes added to the configs of existing agents, including destroyed agents
-	// The store batches several requests into one write. Only the first that modifies d may drop
-	// foreign replaces fields, because a field set earlier in the batch would look foreign too.
+	// The store batches several requests into one write. Only the first request that modifies d may
+	// drop foreign replaces fields: a create earlier in the batch sets its field to revision, so a
+	// later request would mistake that field for a foreign one.
 	isFirstChange := d.agentsJSON != nil // the cached encoding, which any modification clears
 	for _, c := range changes {
 		at, found := d.find(c.agent)
@@ -141,8 +144,8 @@ func applyChanges(d *document, revision uint64, changes []change, limit int) (ch
 	if len(steps) == 0 {
 		return false, nil
 	}
-	// Adding agents or growing configs must leave space for every agent to change to the longest
-	// state. Other changes may use that space.
+	// Adding agents or growing configs must leave space for every agent to change to longestState.
+	// Other changes may use that space.
 	needed := size
 	if added > 0 || configGrowth > 0 {
 		needed += headroom

@@ -49,7 +49,8 @@ func (f *function) history(ctx context.Context, r *spec.Request[wire.HistoryQuer
 		}
 	}
 	log := f.declarationBucket
-	// Prefetch if the walk is likely to be long. KeptRevisions is the history's maximum length.
+	// Prefetch the revisions if many will be read: with an agent filter, which skips revisions, or
+	// with a large limit. KeptRevisions is the most revisions that the bucket keeps for a key.
 	if agents != nil || limit > store.KeptRevisions/4 {
 		log = store.ReadAhead(ctx, log, oldest, last)
 	}
@@ -112,7 +113,8 @@ type agentChange struct {
 }
 
 // newHistoryEntry describes what current changed relative to previous, for the given agents or, if
-// agents is empty, for all. It returns nil if the revision should not be listed.
+// agents is empty, for all. It returns nil if agents is not empty and none of them changed, or if
+// the revision is a substitute (see below) that changed no agent.
 func newHistoryEntry(previous, current snapshot, agents []string) *historyEntry {
 	entry := &historyEntry{
 		Revision: current.Revision.Revision, Time: current.Time.UTC(), By: requester(current.Revision), Cause: eventAttribute(current.Revision, wire.HeaderCECausationID),
@@ -129,8 +131,8 @@ func newHistoryEntry(previous, current snapshot, agents []string) *historyEntry 
 		return entry
 	}
 	changes := filterDiffs(diffAgents(previous.doc, current.doc), agents...)
-	// Muster publishes each revision as an event. The ce-instead header marks a revision that
-	// Muster rewrote only to make up for lost events. First returns a header's value.
+	// Muster publishes each revision as an event. If events were lost, it writes the same value
+	// again as a substitute, marked by the ce-instead header. First returns a header's value.
 	if len(changes) == 0 && (len(agents) > 0 || current.First(wire.HeaderCEInstead) != "") {
 		return nil
 	}

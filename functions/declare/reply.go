@@ -17,7 +17,8 @@ type declarationReply struct {
 	agents      []byte // JSON object; nil omits the field
 }
 
-// AppendJSON implements [payload.Appender]. The hive's name is validated, so it needs no escaping.
+// AppendJSON appends the reply's JSON to b, and so implements [payload.Appender]. A valid hive name
+// has no characters that need escaping.
 func (d declarationReply) AppendJSON(b []byte) []byte {
 	b = slices.Grow(b, replyOverhead+len(d.extraFields)+len(d.agents))
 	b = append(b, `{"hive":"`...)

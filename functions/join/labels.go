@@ -13,8 +13,9 @@ import (
 
 // syncLabels sets or removes the labels "rack", "part" and "serial" of the hives (managed hosts)
 // that run on the rack's sleds (servers). base is a snapshot of the rack's stored record, which
-// lists the pending work. syncLabels then marks the finished work in the record. The labels are
-// stored by declare, the Muster service that holds the hives' desired state.
+// lists the hives whose labels must change. syncLabels then notes in the stored record which hives
+// it has updated. The labels are stored by declare, the Muster service that holds the hives'
+// desired state.
 func (f *function) syncLabels(ctx context.Context, rack string, base *machine.Record) error {
 	pending := base.Unlabelled() // hives to label, or to unlabel if Gone is set
 	if len(pending) == 0 {
@@ -28,12 +29,14 @@ func (f *function) syncLabels(ctx context.Context, rack string, base *machine.Re
 			done = append(done, h)
 			continue
 		}
+		// Stop after a failed removal, which must precede any later entry that labels the same hive.
+		// Also stop if declare did not reply (ErrSilent), because each further hive would time out too.
 		if failed = fmt.Errorf("update labels of hive %s: %w", h.Name, err); h.Gone || errors.Is(err, wire.ErrSilent) {
-			break // keep a failed removal ahead of later entries; after no reply (ErrSilent), avoid more timeouts
+			break
 		}
 	}
-	// Labelled marks the entries as done. A different RackID means that the rack was reset since
-	// base.
+	// doc.Labelled marks the entries as done. If RackID differs, the rack was reset after base was
+	// read, and the record is left unchanged.
 	if err := f.updateRecord(ctx, rack, func(doc *machine.Record) bool { return doc.RackID == base.RackID && doc.Labelled(done) }); err != nil {
 		return err
 	}
@@ -46,8 +49,9 @@ func (f *function) syncLabels(ctx context.Context, rack string, base *machine.Re
 	return errors.Join(failed, err)
 }
 
-// removeLabels removes the rack's labels from the hives, and stops at the first failure. The
-// failure is returned only if that hive or a later one is recorded as labeled.
+// removeLabels removes the rack's labels from the hives, and stops at the first failure. It returns
+// the failure only if that hive or a later one has Labelled set, which means that labels are known
+// to remain.
 func (f *function) removeLabels(ctx context.Context, rack string, hives []machine.Hive) error {
 	for i, h := range hives {
 		h.Gone = true
@@ -61,9 +65,9 @@ func (f *function) removeLabels(ctx context.Context, rack string, hives []machin
 	return nil
 }
 
-// updateHiveLabels sets the labels of a hive, or removes them if h.Gone is true. It does not remove
-// them if any has a different value, which means that the hive has moved to another sled or its
-// sled to another rack.
+// updateHiveLabels sets the three labels of a hive, or removes them if h.Gone is true. It removes
+// none if any label's current value differs from the one that it would set, because the hive has
+// then moved to another sled, or its sled to another rack.
 func (f *function) updateHiveLabels(ctx context.Context, rack string, h machine.Hive) error {
 	if f.Label == nil { // Label sends a request to declare; nil disables labeling
 		return nil

@@ -11,10 +11,10 @@ import (
 	"muster/wire"
 )
 
-// validateJoin validates the body of a start or initialize request, which adds the rack (group of
-// servers) named r.IDs[0] to the cluster, and returns an error that lists all problems. It
-// tolerates an invalid network config that the rack already has, because an older release with
-// weaker validation may have accepted that config.
+// validateJoin validates the body of a start or initialize request, which sets up the rack (group
+// of servers) named r.IDs[0], and returns an error that lists the problems. It returns nil despite
+// problems if alreadyAccepted is true, because an older release with weaker validation may have
+// accepted the same network config.
 func (f *function) validateJoin(ctx context.Context, r *spec.Request[wire.JoinRequest]) error {
 	problems := rackconfig.Check(&r.Body)
 	if len(problems) == 0 {
@@ -36,9 +36,9 @@ func invalidRequest(problems []wire.Problem) *wire.Error {
 	return wire.Invalid(problems[0].Field, "%s: %s%s", problems[0].Field, problems[0].Problem, more).With("problems", problems)
 }
 
-// alreadyAccepted reports whether the request is a retry of an accepted request, or has a valid
-// list of servers (TrustQuorumPeers) and the rack's current network config. If the rack or its
-// config cannot be read, it returns the error only if the error is transient, and false otherwise.
+// alreadyAccepted reports whether the request has a valid list of servers (TrustQuorumPeers) and
+// either is a retry of an accepted request or has the rack's current network config. If the rack or
+// its config cannot be read, the result is false, with the error only if a retry may help.
 func (f *function) alreadyAccepted(ctx context.Context, r *spec.Request[wire.JoinRequest]) (bool, error) {
 	if !rackconfig.ValidPeers(r.Body.TrustQuorumPeers) || r.Body.RackNetworkConfig == nil {
 		return false, nil
@@ -53,7 +53,7 @@ func (f *function) alreadyAccepted(ctx context.Context, r *spec.Request[wire.Joi
 			return rackconfig.Same(accepted, r.Body.RackNetworkConfig), nil
 		}
 	}
-	// ErrMoved: the rack was reset concurrently
+	// ErrMoved means that the rack was reset concurrently, so it has no config to compare with.
 	if err != nil && !errors.Is(err, machine.ErrMoved) && wire.AsError(err).Code.Retryable() {
 		return false, err
 	}

@@ -11,9 +11,9 @@ import (
 	"muster/wire"
 )
 
-// catalog is an in-memory list of all rollouts (staged changes to many hosts), with a few fields of
-// each rollout's stored record. Syncing it with the bucket reads only the records that have
-// changed, so ended rollouts cost no further reads.
+// catalog is an in-memory list of all rollouts (staged changes to many hives, or managed hosts),
+// with a few fields of each rollout's stored record. Sync rereads only the records that have
+// changed in the KV bucket, so ended rollouts cost no further reads.
 type catalog struct{ *bucketCache[catalogEntry] }
 
 // catalogEntry describes one rollout.
@@ -21,9 +21,9 @@ type catalogEntry struct {
 	wire.RolloutLine                // the rollout's name, state and counts, as the list op shows them
 	id               string         // distinguishes rollouts that reuse a name
 	agents           []string       // agents (workloads) that the rollout changes
-	lastPass         machine.Millis // time of the last saved reconcile pass
+	lastPass         machine.Millis // when a reconcile pass last saved the record
 	stopped          bool           // halted after a failure, or ended
-	version          uint64         // increases whenever the stored progress of any of its hives (hosts) changes
+	version          uint64         // increases whenever the stored progress of any of its hives changes
 }
 
 // sameProgress reports whether two entries describe the same rollout, in the same state and with
@@ -74,9 +74,9 @@ func (c *catalog) find(ctx context.Context, match func(catalogEntry) bool) ([]ca
 	return found, nil
 }
 
-// related returns the stopped rollouts that may have overwritten the change of rollout r, which has
-// the given name. They share an agent with r, and had their last pass no earlier than the start of
-// r.
+// related returns the other rollouts that have stopped and may have overwritten the change of
+// rollout r. name is the name of r. Each result changes an agent that r changes too, and has a
+// lastPass no earlier than the start of r.
 func (c *catalog) related(ctx context.Context, name string, r *machine.Record) ([]catalogEntry, error) {
 	return c.find(ctx, func(l catalogEntry) bool {
 		return l.Rollout != name && l.stopped && l.lastPass >= r.Started &&

@@ -22,12 +22,13 @@ const (
 // the same reason. Each group is one element of Changes.
 type preview struct {
 	wire.RolloutPreview
-	groups    map[string]int // index into Changes, by the encoded group
-	bytesLeft int            // remaining size limit for Changes
+	groups    map[string]int // index into Changes, keyed by the group's JSON without its hives and count
+	bytesLeft int            // bytes that further groups may add to Changes
 }
 
-// add puts a hive into the group for f, the rollout's predicted effect on that hive. If a new group
-// would exceed the limits, the hive is counted as omitted.
+// add puts a hive into the group for f, the rollout's predicted effect on that hive. A hive that
+// would not change is only counted in Unchanged. If a new group would exceed bytesLeft or
+// maxPreviewGroups, the hive is only counted in Omitted.
 func (p *preview) add(hive string, f machine.Forecast) {
 	group := wire.RolloutChange{Error: f.Why} // Why explains f.Skip; both are "" unless the hive would be skipped
 	if f.Skip == "" {
@@ -59,8 +60,8 @@ func (p *preview) add(hive string, f machine.Forecast) {
 }
 
 // lint returns the error or warning that a hive's built-in process runner would report for a
-// config, or "" if there is none. The check runs here rather than in the client, because the client
-// does not have the config that results from a patch.
+// config, or "" if there is none. The check runs here rather than in the client, because a rollout
+// may patch each hive's stored config, and the client does not have the patched result.
 func lint(config wire.Config) string {
 	spec, err := agentconfig.Parse(config)
 	if err != nil {

@@ -89,8 +89,9 @@ func (h Hive) Agent(want Declared, got Reported) Cause {
 	return OK
 }
 
-// State returns the agent's reported state. The state is unknown if the report does not list the
-// agent, or if the report is so old that it describes a destroyed predecessor of the same name.
+// State returns the agent's reported state. It returns wire.StateUnknown if the report does not
+// list the agent, or if the report predates the agent's creation and so describes a destroyed agent
+// of the same name.
 func (h Hive) State(want Declared, got Reported) wire.State {
 	// A Replaces value at or above the current revision cannot come from this declaration's history
 	// (the declaration may have been copied from another KV bucket), and is ignored.

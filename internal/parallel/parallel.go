@@ -1,5 +1,5 @@
-// Package parallel runs a function for many items with bounded concurrency. [Map] stops at the
-// first error, and [ForEach] does not.
+// Package parallel runs a function for many items with bounded concurrency. After an error, [Map]
+// cancels the context of the other calls, whereas [ForEach] lets them finish normally.
 package parallel
 
 import (
@@ -12,8 +12,9 @@ import (
 const MaxReads = 32
 
 // Map calls read for every item, with at most [MaxReads] calls running concurrently, and returns
-// the results in the order of items. The first error cancels the context of the other calls. Map
-// waits for all calls, and returns that error together with the results.
+// the results in the order of items. The first error cancels the context of the other calls,
+// including those that have not started. Map waits for all calls, and returns that error together
+// with the results.
 func Map[T, R any](ctx context.Context, items []T, read func(context.Context, T) (R, error)) ([]R, error) {
 	results := make([]R, len(items))
 	g, ctx := errgroup.WithContext(ctx)

@@ -18,8 +18,8 @@ const (
 	scanThreshold = 32 // up to this many revisions, single reads are faster than setting up a scan
 	parallelReads = 32 // concurrent requests when reading key by key
 
-	// A scan that ends more than rescanThreshold revisions early is resumed, up to maxRescans times,
-	// because single reads cost ten times as much.
+	// A scan that ends more than rescanThreshold revisions short of the stream's end is resumed, up
+	// to maxRescans times, because reading those revisions one by one would cost ten times as much.
 	rescanThreshold = 250
 	maxRescans      = 3
 
@@ -45,9 +45,9 @@ type syncer struct {
 	keys       map[string]entry
 	era        Era         // the era that position refers to
 	position   uint64      // every revision up to this sequence has been processed
-	round      uint32      // incremented for each read of all keys
+	round      uint32      // incremented for each read of all keys; not every pass has one
 	eraRound   uint32      // the first round of this era; revision numbers from earlier rounds are not comparable
-	removed    uint64      // total messages ever removed from the stream when the key count last matched
+	removed    uint64      // Last minus Messages (the messages ever removed) at the last conclusive key count
 	countedAt  time.Time   // when the keys were last counted
 	scanFailed atomic.Bool // the last scanChanges failed, as it always does for a NATS user without permission
 }
@@ -60,7 +60,7 @@ type entry struct {
 }
 
 // sync runs one pass: it reports all changes and returns the state of the stream up to which it has
-// caught up. The result's Asked field is when the pass began to read that state.
+// caught up. The result's Asked field is when that state was requested from the server.
 func (s *syncer) sync(ctx context.Context) (Extent, error) {
 	if s.source == nil {
 		start := time.Now()
@@ -93,7 +93,8 @@ func (s *syncer) sync(ctx context.Context) (Extent, error) {
 	return e, nil
 }
 
-// readAll reads the last revision of every key, and removes the keys that no longer exist.
+// readAll reads the last revision of every key, and reports the keys that no longer exist as
+// absent.
 func (s *syncer) readAll(ctx context.Context, e Extent) error {
 	s.round++
 	s.position = 0
@@ -116,9 +117,9 @@ func (s *syncer) readAll(ctx context.Context, e Extent) error {
 	return s.checkKeyCount(ctx)
 }
 
-// readChanges reads the revisions written since the last pass. It reads until there are no more,
-// rather than stopping at e.Last, because a newer revision of a key may have evicted an unread one
-// from the bucket's history.
+// readChanges reads the revisions written since the last pass. It reads a short backlog one by one,
+// and continues past e.Last, because a revision after e.Last may have evicted an unread one of the
+// same key from the bucket's history. It scans a long backlog.
 func (s *syncer) readChanges(ctx context.Context, e Extent) error {
 	if e.Last == s.position {
 		return nil
@@ -198,8 +199,8 @@ func (s *syncer) remove(key string) {
 	s.onChange(wire.Revision{Key: key})
 }
 
-// checkKeyCount compares the server's key count with the local count, and reconciles the keys by
-// name if the counts differ.
+// checkKeyCount compares the server's key count with len(s.keys), and calls readByKey if they
+// differ.
 func (s *syncer) checkKeyCount(ctx context.Context) error {
 	e, err := s.source.Extent(ctx, true) // true: also count the keys
 	if err == nil && e.Keys != len(s.keys) {
@@ -208,7 +209,8 @@ func (s *syncer) checkKeyCount(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if s.countedAt = time.Now(); e.Last == s.position { // otherwise a new key may be hiding a purged one
+	// The count is conclusive only if all revisions were read: a new key could offset a purged one.
+	if s.countedAt = time.Now(); e.Last == s.position {
 		s.removed = e.Last - e.Messages
 	}
 	return nil

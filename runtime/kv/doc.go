@@ -6,10 +6,12 @@
 //   - A [Stream] is a stream that is not a bucket: the events stream, or a queue of triggers
 //     (asynchronous requests).
 //
-// Both are polled in the background and created if they are missing. Unexpected settings are
-// reported, never changed.
+// A background loop requests the stream info of each Bucket and Stream, to learn whether it is
+// usable, and creates a missing one. The exception is a bucket of durable records that this process
+// has seen before: an empty replacement would hide the loss. If the settings differ from Muster's,
+// they are left unchanged, a warning is logged, and the readiness check fails.
 //
 // The events stream is Muster's change log: it copies the revisions of some buckets through
-// JetStream sourcing. Package muster/runtime/internal/events ensures that the stream misses no
-// revision; Bucket and Stream call that package on each poll, read and write.
+// JetStream sourcing. Bucket and Stream call package muster/runtime/internal/events, which keeps a
+// write from evicting a revision that the stream has not copied yet.
 package kv

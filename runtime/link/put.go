@@ -17,7 +17,8 @@ import (
 
 // Put writes value to a key of a key-value bucket unconditionally. It is meant for keys with a
 // single writer. The key expires ttl after the last Put; a ttl below one second means no expiry.
-// Put publishes directly to the bucket's stream because the client's KV update would drop the TTL.
+// Put publishes directly to the bucket's stream, because the KV API of nats.go cannot set a TTL
+// when it updates a key.
 func (l *Link) Put(ctx context.Context, bucket, key string, value []byte, ttl time.Duration) error {
 	return l.put(ctx, bucket, key, value, ttl, nats.Header{}, new(uint64))
 }

@@ -11,7 +11,7 @@ import (
 // outage during which clients stay connected. n.srv is nil if the server is stopped or runs as a
 // child process.
 
-// workerStartupTime is how long a server needs until all of its goroutines are running, on a busy
+// workerStartupTime is how long a server needs to start its JetStream worker goroutines, on a busy
 // machine with two cores.
 const workerStartupTime = 300 * time.Millisecond
 
@@ -57,9 +57,9 @@ func (n *Node) DisableJetStream() {
 // connected. For about 20 ms during the call, JetStream API requests fail with "no responders", or
 // with a permissions violation for users with restricted permissions.
 //
-// In nats-server 2.15.2, the old API subscription survives, as it does after a configuration
-// reload. After each call, the server therefore handles every API request one additional time and
-// drops the extra reply. Do not count API requests after calling EnableJetStream.
+// In nats-server 2.15.2, the server's previous subscription to the JetStream API stays active next
+// to the new one. After each call, the server therefore handles every API request one additional
+// time and drops the extra reply. Do not count API requests after calling EnableJetStream.
 //
 // The test fails if the node is a cluster member: use [Node.Restart], as an operator would have to.
 // If n represents a whole cluster (see [Start]), EnableJetStream restarts all members, which

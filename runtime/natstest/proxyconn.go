@@ -122,10 +122,10 @@ func (c *proxyConn) copyToClient(server net.Conn) {
 	}
 }
 
-// pong is the server's reply to a PING. Dropped PONGs are resent before the next message that is
-// forwarded. The client matches PONGs to PINGs by order, so one missing PONG would shift every
-// later match. A real TCP connection cannot lose data and then continue, so clients do not handle
-// that.
+// pong is the server's reply to a PING. PONGs that the proxy has dropped are sent before the next
+// message that it forwards. The client matches PONGs to PINGs by order, so one missing PONG would
+// shift every later match. Clients do not recover from such a gap, because a real TCP connection
+// cannot lose data and then continue.
 var pong = []byte("PONG\r\n")
 
 // forwardToClient delivers, delays or drops a server message, depending on the faults that are on.

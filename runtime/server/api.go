@@ -64,8 +64,9 @@ type Position struct {
 	Error *jetstream.APIError `json:"error"`
 }
 
-// Tip returns the end of the stream. It leaves unset the fields that p has no data for: Asked (when
-// the info was requested) and Alone (the stream is not replicated).
+// Tip returns the stream's creation time and the sequence and time of its last message. It leaves
+// unset the fields that p has no data for: Asked (when the info was requested) and Alone (the
+// stream is not replicated).
 func (p Position) Tip() Tip {
 	return Tip{Created: p.Created, Last: p.State.LastSeq, Stored: p.State.LastTime}
 }
@@ -78,7 +79,8 @@ func TTL(d time.Duration) string {
 
 // SequenceIn parses the number at the end of a JetStream error description, such as "wrong last
 // sequence: 42". The server reports the conflicting sequence number in no other form. SequenceIn
-// returns 0 if there is no number; callers then still work, but need additional reads.
+// returns 0 if there is no number; a caller that needs the sequence must then read it from the
+// stream.
 func SequenceIn(description string) uint64 {
 	n, err := strconv.ParseUint(description[strings.LastIndexByte(description, ' ')+1:], 10, 64)
 	if err != nil {

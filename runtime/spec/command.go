@@ -7,8 +7,8 @@ import (
 
 // Command customizes the CLI command that Muster generates for an op (an operation of one of its
 // services). The zero value gives the default command: the parameters of the op's subject are the
-// arguments, the fields of the request body are the flags, and the reply is shown as a table. All
-// fields are referred to by their JSON names.
+// arguments, the fields of the request body are the flags, and the reply is shown as a table. The
+// settings below refer to request and reply fields by their JSON names.
 type Command struct {
 	// Examples holds the arguments of example invocations for the help text, such as "h1 web
 	// --state up". If it is empty, an example is generated.
@@ -25,7 +25,7 @@ type Command struct {
 	// Lists names the subject parameter, such as "service", whose values the op's reply lists.
 	// Shell completion calls the op to complete that parameter.
 	Lists string
-	// Timeout replaces the default timeout, for a slow op.
+	// Timeout, if not zero, replaces the command's default deadline for the request, for a slow op.
 	Timeout time.Duration
 	// Formats holds the formats, besides JSON, in which the -f flag accepts a file with the request
 	// body. It is keyed by file extension, such as ".toml".

@@ -14,10 +14,11 @@ import (
 
 // This file builds the entries and headers of a write to a key-value bucket (s.log), and determines
 // whether a write that failed or was not acknowledged has been stored. One write combines a group
-// of changes to one document, each from a waiting caller. It is conditional (Entry.Follows) on its
-// base, the revision that its document was computed from. It can include idempotency records, which
-// hold the outcomes of requests that have an id. A change's verdict may add headers and other keys
-// (With); such a change is alone in its group.
+// of changes to one document, each from a waiting caller. The write succeeds only if the key is
+// still at its base (Entry.Follows), the revision that the new document was computed from. It can
+// include idempotency records, which hold the outcomes of requests that have an id. A change from
+// [Store.UpdateAlone] is alone in its group, and its result (verdict) may add headers and other
+// keys (With) to the write.
 
 // attempt is a pending write that is ready to be sent to the bucket. Every resend uses the same
 // entries and write id, so the write is stored at most once.
@@ -29,8 +30,8 @@ type attempt[D any] struct {
 	began   time.Time // start of the retry budget
 }
 
-// newAttempt marks p as sent and builds its entries. It returns nil if a caller whose change is
-// part of p has just stopped waiting.
+// newAttempt marks the changes in p as in flight and builds the entries of the write. It returns
+// nil if a caller whose change is part of p has just stopped waiting.
 func (s *Store[D]) newAttempt(key string, p pendingWrite[D], began time.Time) *attempt[D] {
 	if !p.markSent() {
 		return nil
@@ -134,9 +135,9 @@ const (
 )
 
 // statusAfterConflict determines the status of a write that was rejected with a conflict although
-// no revision follows its base. Either another write is in flight, or one of the entries before the
-// document, such as an idempotency record, has changed. If another request wrote that entry, no
-// copy of this write can ever be stored.
+// no revision follows its base. Either another write is in flight, and the status is writePending,
+// or the key of another entry of this write, such as an idempotency record, has changed. If another
+// request changed that key, no copy of this write can ever be stored.
 func (s *Store[D]) statusAfterConflict(a *attempt[D], deadline time.Time) (uint64, writeStatus, error) {
 	for _, entry := range a.entries[:len(a.entries)-1] {
 		rev, err := withRetriesUntil(context.Background(), s.log, deadline, func(ctx context.Context) (Revision, error) {
@@ -148,7 +149,8 @@ func (s *Store[D]) statusAfterConflict(a *attempt[D], deadline time.Time) (uint6
 		if rev.Revision == entry.Follows || entry.Follows == 0 && rev.Absent() {
 			continue
 		}
-		// The batch is atomic, so this write changed the entry only if it stored the document too.
+		// The entries are stored atomically. So if the document still has no new revision, another
+		// write changed the entry's key.
 		revision, status, err := s.readStatus(a, deadline)
 		if err == nil && status == writePending {
 			status = writeSuperseded
@@ -180,7 +182,8 @@ func (s *Store[D]) readStatus(a *attempt[D], deadline time.Time) (uint64, writeS
 }
 
 // eventHeaders returns the headers of a new revision, which form a CloudEvent in binary mode whose
-// id is writeID. The user, request id, cause and trace are those of the first change in the group.
+// id is writeID. previous is the write's base. The user, request id, cause and trace are those of
+// the first change in the group that modified the document.
 func (s *Store[D]) eventHeaders(key, writeID string, previous uint64, group []*waiter[D]) map[string][]string {
 	if s.cfg.EventType == "" { // not an event: only the headers needed to recognize the write later
 		return map[string][]string{

@@ -21,8 +21,8 @@ type keyQueue[D any] struct {
 
 	// The fields below need no lock, because only one group is committed at a time.
 	conflicts        int       // number of consecutive conflicts
-	conflictRevision uint64    // revision that the last conflicting write depended on
-	conflictSince    time.Time // start of the current run of conflicts without progress
+	conflictRevision uint64    // the dependency argument of the last recordConflict
+	conflictSince    time.Time // first of the consecutive conflicts during which no other write completed
 }
 
 // enqueue adds w to the queue of key, and starts committing if the queue is new.
@@ -66,11 +66,12 @@ func (s *Store[D]) continueQueue(key string, q *keyQueue[D], retry []*waiter[D])
 	time.AfterFunc(time.Duration(s.cfg.Rand()*float64(maxBackoff(q.conflicts))), func() { s.commitNext(key, q) })
 }
 
-// recordConflict records a conflict and reports whether writes have stopped completing, as on a
-// cluster without quorum, for longer than retryBudget. dependency is the newest revision that the
-// write expected, over the document's key and any keys written with it. found is the actual
-// revision that the server reported, or 0. A new dependency or a nonzero found proves that another
-// write completed. That counts as contention, however long it lasts.
+// recordConflict records a conflict, and reports whether conflicts have continued for longer than
+// retryBudget without any write completing, as on a cluster without quorum. dependency is the
+// newest revision that the write expected, over the document's key and any keys written with it.
+// found is the actual revision that the server reported, or 0. A new dependency or a nonzero found
+// proves that another write completed, and restarts the measurement. Ordinary contention therefore
+// never yields true.
 func (q *keyQueue[D]) recordConflict(dependency, found uint64) bool {
 	if q.conflictSince.IsZero() || q.conflictRevision != dependency || found != 0 {
 		q.conflictRevision, q.conflictSince = dependency, time.Now()
@@ -80,8 +81,8 @@ func (q *keyQueue[D]) recordConflict(dependency, found uint64) bool {
 }
 
 // maxBackoff returns the longest delay after the given number of consecutive conflicts. The first
-// conflict needs no delay, because rereading the document takes about as long as the winner's next
-// write.
+// conflict needs no delay, because rereading the document already takes about as long as the
+// competing process needs for its next write.
 func maxBackoff(conflicts int) time.Duration {
 	if conflicts <= 1 {
 		return 0

@@ -8,9 +8,9 @@ import (
 	"muster/wire"
 )
 
-// Timeouts for calls to a [Log], the interface to a KV bucket, chosen so that an outage is reported
-// as Unavailable within 2 s. Under overload they are extended in proportion to the current reply
-// delay.
+// Timeouts for calls to a [Log], the interface to a KV bucket, chosen so that during an outage the
+// caller gets the error Unavailable within 2 s. Under overload they are extended by a multiple of
+// the current reply delay (see delayReporter).
 const (
 	attemptTimeout = 600 * time.Millisecond  // limit for one call
 	retryBudget    = 1400 * time.Millisecond // limit for all attempts of one operation
@@ -20,7 +20,7 @@ const (
 // delayReporter is an optional interface of a [Log] that distinguishes overload from an outage.
 type delayReporter interface {
 	// Delay returns how late the server's replies currently are. It is zero if replies are prompt,
-	// and also if there are none.
+	// and also if no replies arrive at all, as in an outage.
 	Delay() time.Duration
 }
 
@@ -36,8 +36,8 @@ func withAttemptTimeout(ctx context.Context, log Log) (context.Context, context.
 	return context.WithTimeout(ctx, attemptTimeout+2*delayOf(log))
 }
 
-// overdue reports whether an operation has run past its deadline. Under overload the deadline is
-// extended by four round trips.
+// overdue reports whether an operation has run past its deadline, extended by four times the
+// current reply delay.
 func overdue(log Log, deadline time.Time) bool {
 	return !time.Now().Before(deadline.Add(4 * delayOf(log)))
 }

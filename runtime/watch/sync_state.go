@@ -28,11 +28,12 @@ type syncState struct {
 	caughtUpAt time.Time  // when the last target that the mirror reached was requested from the leader
 
 	highest     uint64    // highest sequence received from this stream in any round
-	regressedAt time.Time // when the leader first reported a sequence below highest; zero if it does not
+	regressedAt time.Time // since when the leader's last sequence has been below highest; zero if it is not
 }
 
 // startRound starts a round and returns its number. leader is the position that the stream leader
-// reported just before the round's consumer was created.
+// reported just before the round's consumer was created. It becomes the first target, but not below
+// highest, so that a lagging server cannot take the mirror back to an older state.
 func (s *syncState) startRound(leader server.Tip, reconnects uint64, now time.Time) (round uint64) {
 	switch {
 	case !s.streamCreated.IsZero() && !s.streamCreated.Equal(leader.Created):
@@ -41,7 +42,8 @@ func (s *syncState) startRound(leader server.Tip, reconnects uint64, now time.Ti
 		s.regressedAt = time.Time{}
 	case leader.Alone, !s.regressedAt.IsZero() && now.Sub(s.regressedAt) > mirrorMaxLag: // the stream lost its newest revisions
 		s.highest, s.regressedAt = leader.Last, time.Time{}
-	case s.regressedAt.IsZero(): // a leader may briefly trail a follower, so wait before assuming a loss
+	// The leader may briefly trail the follower that was read, so wait before assuming a loss.
+	case s.regressedAt.IsZero():
 		s.regressedAt = now
 	}
 	s.streamCreated, s.reconnects, s.target = leader.Created, reconnects, leader
@@ -77,8 +79,7 @@ func (s *syncState) advance(seq uint64, drained bool, latest server.Tip, now tim
 }
 
 // markSynced records that the keys missing from the given round's snapshot were removed. It has no
-// effect if that round has ended or failed, or during the grace period after a bucket was
-// recreated.
+// effect if that round has ended or failed, or while graceLeft is positive.
 func (s *syncState) markSynced(round uint64, now time.Time) {
 	if round == s.round && s.loaded && s.graceLeft(now) <= 0 {
 		s.synced, s.confirmedAt, s.recreatedAt = true, now, time.Time{}

@@ -4,8 +4,8 @@
 // files that declare the desired state of managed hosts.
 //
 // `muster call` prints every reply on standard output, including error replies. Failures without a
-// reply, such as a lost connection, go to standard error. The exit code gives the class of the
-// error.
+// reply, such as a lost connection, go to standard error. The exit code tells conflicts, rejected
+// requests, outages and other faults apart.
 package call
 
 import (
@@ -62,10 +62,11 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	}
 	response, err := client.send(ctx, subject, body)
 	if response != nil {
-		// If the body came from a rack's TOML file, errors are printed with that file's field
-		// names.
+		// If the body came from a TOML file that describes a rack of servers, an error reply is
+		// printed with that file's field names in place of the JSON ones.
 		printJSON(std.Out, translateRackError(c.File, body, response))
-		// Refused: the reply was a 4xx other than 409
+		// If the request was rejected (a 4xx status other than 409) and the file was empty, name
+		// that as the cause.
 		if exitCodeOf(err) == cli.Refused && c.File != nil && len(body) == 0 {
 			return cli.Exit(cli.Refused, fmt.Errorf("%s is empty", *c.File))
 		}
@@ -73,9 +74,10 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	return err
 }
 
-// replyError returns nil for a successful reply. For an error reply it returns an error with the
-// matching exit code, and without a message if the printed reply already explains the failure. The
-// HTTP-style status comes from the error header or, if that is missing, from the body.
+// replyError returns nil for a successful reply. For an error reply it returns an error that has
+// the matching exit code and no message, because the reply itself is printed. The HTTP-style status
+// comes from the error header or, if that is missing, from the body. A reply from a stream that
+// intercepted the request is an error too, and has a message.
 func replyError(reply *nats.Msg) error {
 	status, err := strconv.Atoi(reply.Header.Get(wire.HeaderErrorCode))
 	if err != nil {
@@ -126,7 +128,8 @@ func (c Command) readBody(ctx context.Context, std cli.Streams, subject string, 
 		return nil, usageErrorf("pass either a body argument or -f, not both")
 	}
 	src := bodySource{file: c.File, keys: c.bgpKeys}
-	// Find the op that subject addresses. op.IDs lists the names that follow the op in its subject.
+	// Find the op that subject addresses. op.IDs has one entry for each name, such as that of a
+	// hive, that must follow the op in the subject.
 	for _, fn := range functions.Values() {
 		for _, op := range fn.Ops {
 			rest, ok := strings.CutPrefix(subject+".", wire.Subject(fn.Name, op.Name)+".")

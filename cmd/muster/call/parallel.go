@@ -17,18 +17,19 @@ const (
 	// server process) to batch its writes, and far below the number at which it replies Busy.
 	maxInFlight = 16
 	// maxUnavailable is the number of consecutive "unavailable" errors after which the remaining
-	// hives are skipped. The crash of one replica fails at most maxInFlight requests.
+	// hives are skipped. It exceeds maxInFlight, the most requests that the crash of one replica
+	// can fail, so that such a crash alone skips no hive.
 	maxUnavailable = maxInFlight + 1
 )
 
 // forEachHive calls do concurrently for the indexes 0 to n-1, and returns the error for each index.
 //
 // It skips the remaining indexes, with an error for each, once ctx is cancelled, NATS has denied a
-// request for lack of permission (which cancels c.denied), or too many calls in a row were
-// unavailable. Calls in flight are never cancelled, so that their outcome is known.
+// request for lack of permission (which cancels c.denied), or maxUnavailable calls in a row failed
+// as unavailable. Calls in flight are never cancelled, so that their outcome is known.
 func (c *caller) forEachHive(ctx context.Context, n int, do func(ctx context.Context, i int) error) []error {
 	outcome := wire.NotApplied // tells the user whether a skipped hive was changed
-	if c.requestID != "" {     // an earlier run with the same --id (idempotency key) may have changed it
+	if c.requestID != "" {     // an earlier run with the same --id (idempotency key) may have changed the hive
 		outcome = wire.Unknown
 	}
 	skipError := func(code int, reason string) error {

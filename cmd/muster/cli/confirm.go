@@ -20,8 +20,9 @@ func (s Streams) stdinIsTerminal() bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// Confirm prompts the user with a yes-or-no question before a change. It returns nil if the user
-// answers yes, and otherwise an error with the exit code for the command.
+// Confirm asks the user a yes-or-no question before a command changes anything. It returns nil if
+// the user answers yes. Otherwise it returns an error with the exit code Refused, or Interrupted if
+// ctx ended first.
 func (s Streams) Confirm(ctx context.Context, question string) error {
 	in, out := s.In, s.Err
 	if Terminal(s.Out) != nil {

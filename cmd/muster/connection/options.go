@@ -16,14 +16,14 @@ import (
 )
 
 // This file converts settings into NATS client options: authentication, TLS and the SOCKS proxy.
-// Settings are keyed by the field names of a NATS context. Each has a value and a source: the flag,
-// environment variable or context field that it came from, which begins the messages of errorf. A
-// secret may be given indirectly, as a file or as a reference such as env://NAME; setting.read
-// resolves both.
+// Settings are keyed by the field names of a nats CLI context. Each has a value and a source, which
+// names the flag, environment variable or context field that supplied the value. setting.errorf
+// puts the source in front of its message. A value may be a file's path or a reference such as
+// env://NAME; setting.read returns the content of either.
 
 // options returns the client options for all settings except the server URLs. It validates each
 // setting here, because the client would fail only when connecting, with an error that does not
-// name the setting. Each helper returns a nil option if its settings are absent.
+// name the setting. The methods in the list below return a nil option if their settings are absent.
 func (s settings) options() ([]nats.Option, error) {
 	var all []nats.Option
 	for _, build := range []func() (nats.Option, error){s.authOption, s.clientCertOption, s.rootCAOption, s.proxyOption} {
@@ -48,8 +48,9 @@ func (s settings) options() ([]nats.Option, error) {
 }
 
 // authOption returns the option that authenticates the connection. The order of precedence is user
-// and password, credentials file, nkey, JWT, token. If the credentials come from the nsc tool and
-// no server is set, authOption also sets s["url"] to the servers in the nsc profile.
+// (with a password, or as a token), credentials file, nkey, JWT, token. If the credentials come
+// from the nsc tool and no server is set, authOption also sets s["url"] to the servers in the nsc
+// profile.
 func (s settings) authOption() (nats.Option, error) {
 	creds, hasCreds := s["creds"]
 	if nsc, ok := s["nsc"]; ok && !hasCreds {
@@ -155,7 +156,8 @@ func (s settings) jwtOption() (nats.Option, error) {
 	return nats.UserJWT(func() (string, error) { return token, nil }, sign), nil
 }
 
-// clientCertOption presents a TLS client certificate. It requires both the certificate and its key.
+// clientCertOption presents a TLS client certificate. It returns a nil option unless both the
+// certificate and its key are set.
 func (s settings) clientCertOption() (nats.Option, error) {
 	cert, key := s["cert"], s["key"]
 	if cert.value == "" || key.value == "" {
@@ -170,7 +172,7 @@ func (s settings) clientCertOption() (nats.Option, error) {
 		}
 	}
 	if _, err := tls.LoadX509KeyPair(cert.path(), key.path()); err != nil {
-		// the path might be a misplaced secret
+		// Keep the path out of the error, in case the user passed a secret in its place.
 		return nil, cert.errorf("and its key are not a valid key pair: %w", withoutPath(err))
 	}
 	return nats.ClientCert(cert.path(), key.path()), nil

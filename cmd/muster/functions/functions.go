@@ -43,9 +43,9 @@ type Process struct {
 //   - resolve provides service discovery
 //   - rollout applies a change to many hives in steps
 //
-// The dependencies named Ask send a NATS request and decode the reply. A bucket's Now is the time
-// on the NATS server's clock. A [wire.Baseboard] identifies a sled. The buckets in package runtime
-// are aliases of those in package spec.
+// A dependency named Ask sends a NATS request and decodes the reply. A bucket's Now method returns
+// the time on the NATS server's clock. A [wire.Baseboard] identifies a sled. Bucket definitions in
+// package runtime, such as runtime.Wanted, are aliases of those in package spec.
 var registry = []entry{
 	newEntry(declare.New, func(p Process) declare.Deps {
 		return declare.Deps{
@@ -95,8 +95,8 @@ func newEntry[Deps any](construct func(Deps) runtime.Function, deps func(Process
 	}
 }
 
-// Serving builds the named functions for p, or all functions if names is empty. Duplicate names are
-// ignored.
+// Serving builds the named functions for p, or all functions if names is empty. Duplicate and
+// unknown names are ignored.
 func Serving(p Process, names []string) []runtime.Function {
 	var fns []runtime.Function
 	for _, f := range registry {

@@ -27,8 +27,8 @@ type survey struct {
 	reports   []replicaReport // sorted by replica ID
 
 	// deadInfo describes the dead-letter stream, the only stream that NATS users with Muster's
-	// "operator" or "reader" role may inspect directly. Its cluster info also shows the state of
-	// the NATS servers when no replica sends a report.
+	// "operator" or "reader" role may inspect directly. If no replica sends a report, the summary
+	// takes the state of the NATS servers from this stream's cluster info.
 	deadInfo *jetstream.StreamInfo
 	deadErr  error
 }
@@ -78,8 +78,9 @@ func (e *Eye) takeSurvey(ctx context.Context) *survey {
 func (e *Eye) fetchReport(ctx context.Context, id string) replicaReport {
 	r, subject, start := replicaReport{id: id}, wire.ReplicaHealth(id), time.Now()
 	r.err = e.attempt(ctx, subject, func(ctx context.Context) error { return ask.Send(ctx, e.nc, subject, nil, nil, &r.Report) })
-	// wire.ErrSilent covers both a timeout and "no responders". The latter arrives early, and means
-	// that the replica, which has just replied to a ping, was not allowed to subscribe.
+	// wire.ErrSilent covers both a timeout and "no responders", so the elapsed time tells them
+	// apart. The replica has just replied to a ping, so "no responders" means that it was not
+	// allowed to subscribe to its health subject.
 	noResponders := errors.Is(r.err, wire.ErrSilent) && time.Since(start) < requestTimeout
 	if noResponders || errors.Is(r.err, errNotPermitted) {
 		r.err = errReportUnsupported
@@ -103,8 +104,8 @@ func (e *Eye) fetchDeadStreamInfo(ctx context.Context) (info *jetstream.StreamIn
 	return info, err
 }
 
-// streams returns the stream states from all reports, and that of the dead-letter stream. A stream
-// appears once for each process that inspected it.
+// streams returns the stream states from all reports, followed by the state in deadInfo. The same
+// stream can therefore appear several times.
 func (s *survey) streams() (all []health.Stream) {
 	for _, r := range s.reports {
 		all = append(all, r.Streams...)
@@ -115,8 +116,8 @@ func (s *survey) streams() (all []health.Stream) {
 	return all
 }
 
-// pendingUpgrade returns instructions for the operator if an unfinished upgrade prevents all
-// replicas from sending health reports. Otherwise it returns "".
+// pendingUpgrade returns instructions for the operator if no replica could send a health report,
+// and the cause is outdated NATS permissions or outdated replicas. Otherwise it returns "".
 func (s *survey) pendingUpgrade() string {
 	switch {
 	case slices.ContainsFunc(s.reports, func(r replicaReport) bool { return !errors.Is(r.err, errReportUnsupported) }):

@@ -22,9 +22,9 @@ const (
 // runChild runs a program, forwards signals to it, and returns its exit code as a [cli.Exit] error.
 //
 // register is called once the program has started, to add the program to service discovery. Its
-// result, deregister, is called on every termination signal and again when the program exits.
-// deregister returns how long to delay the first SIGTERM so that clients can move to other
-// backends.
+// result, deregister, is called on every SIGTERM, SIGINT or SIGQUIT, and again when the program
+// exits. If the first of these signals is SIGTERM, it is forwarded only after the delay that
+// deregister returns, so that clients can move to other backends. A second one ends the delay.
 func runChild(ctx context.Context, args []string, register func() (deregister func() time.Duration)) error {
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
@@ -32,8 +32,8 @@ func runChild(ctx context.Context, args []string, register func() (deregister fu
 		signal.Notify(signals, syscall.SIGHUP)
 	}
 	defer signal.Stop(signals)
-	// From here on, only signals matter. ctx is also cancelled by SIGHUP, which should merely make
-	// the program reload.
+	// ctx is checked only here, before the start. SIGHUP also cancels ctx, but must only be
+	// forwarded to the program (to make it reload) and not stop it.
 	if ctx.Err() != nil {
 		return cli.Exit(cli.Interrupted, nil)
 	}
@@ -42,7 +42,7 @@ func runChild(ctx context.Context, args []string, register func() (deregister fu
 	// In its own session, the program receives a terminal's Ctrl-C only through this process, but
 	// can still read from the terminal.
 	cmd.SysProcAttr = withParentDeathSignal(&syscall.SysProcAttr{Setsid: true})
-	runtime.LockOSThread() // the parent-death signal fires when the starting thread exits
+	runtime.LockOSThread() // Linux sends the program its parent-death signal when the starting thread exits
 	defer runtime.UnlockOSThread()
 	if err := cmd.Start(); err != nil {
 		return cli.Exit(exitCannotStart, fmt.Errorf("start the command: %w", err))
@@ -55,7 +55,7 @@ func runChild(ctx context.Context, args []string, register func() (deregister fu
 	for stopping := false; ; {
 		select {
 		case <-drained:
-			_ = cmd.Process.Signal(syscall.SIGTERM) // it may have exited
+			_ = cmd.Process.Signal(syscall.SIGTERM) // fails only if the program has exited
 		case s := <-signals:
 			if s == syscall.SIGTERM || s == syscall.SIGINT || s == syscall.SIGQUIT {
 				drain, isFirst := deregister(), !stopping
@@ -68,10 +68,10 @@ func runChild(ctx context.Context, args []string, register func() (deregister fu
 			if s == syscall.SIGINT { // signal the whole group, as a terminal does; shells rely on that
 				_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGINT)
 			} else {
-				_ = cmd.Process.Signal(s) // it may have exited
+				_ = cmd.Process.Signal(s) // fails only if the program has exited
 			}
 		case err := <-exited:
-			_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) // leftover children would hold the port
+			_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) // leftover children would keep the service's port open
 			if cmd.ProcessState == nil {
 				return fmt.Errorf("wait for the command: %w", err)
 			}

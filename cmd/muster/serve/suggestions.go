@@ -18,8 +18,9 @@ import (
 var demoRack []byte
 
 // suggestions returns the example commands for the NATS server at url. They can be pasted into a
-// shell unchanged: they invoke the program the way it was started, and the rack file that they
-// refer to is written to the --store directory.
+// shell unchanged, because they invoke the program the way it was started. If the demo has at least
+// three sleds, suggestions also writes demoRack to the --store directory and adds commands that use
+// that file.
 func (c Up) suggestions(url string) string {
 	commands := []string{
 		"declare create h1 atlas --state up",
@@ -50,8 +51,8 @@ Programs send JSON, with any NATS client:
 
 `
 
-// ensureFile writes content to file if the file is missing or empty, so that a user's edits are
-// preserved. It reports whether the file is available afterwards.
+// ensureFile writes content to file only if the file is missing or empty, so that a user's edits
+// are preserved. It returns false if that write fails.
 func ensureFile(file string, content []byte) bool {
 	info, err := os.Stat(file)
 	return err == nil && info.Size() > 0 || os.WriteFile(file, content, 0o600) == nil

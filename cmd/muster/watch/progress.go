@@ -31,8 +31,8 @@ const (
 )
 
 // painter displays successive progress values. On a terminal it redraws them in place. Otherwise it
-// prints a line for each change. It escapes control characters in all text (screen.Cut and
-// screen.Safe both do), because managed machines supply some of the text.
+// prints only the lines that have changed. It passes all text through screen.Cut or screen.Safe,
+// which escape control characters, because managed machines supply some of the text.
 type painter struct {
 	out        io.Writer
 	width      func() int      // returns the terminal's width; nil if out is not a terminal

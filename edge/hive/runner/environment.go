@@ -23,10 +23,10 @@ var unitVariables = []string{
 	"INVOCATION_ID", "JOURNAL_STREAM", "LOG_NAMESPACE", "MEMORY_PRESSURE_WATCH", "MEMORY_PRESSURE_WRITE",
 }
 
-// environment returns the environment of the agent whose parsed config is p, sorted by name. It
-// merges inherited and added, in that order, minus the NATS and systemd variables. The config's
-// "env" overrides both. The variable that identifies the agent's processes is removed; only the
-// runner (this package's process supervisor) may set it.
+// environment returns the environment of the agent whose parsed config is p, sorted by name.
+// Variables in added override those in inherited; NATS_* and unitVariables are dropped from both.
+// The config's "env" overrides the result. process.AgentMarkVar, which identifies the agent's
+// processes, is always removed, so that only the code that starts the process can set it.
 func (p program) environment(inherited []string, added ...string) []string {
 	all := map[string]string{}
 	for _, v := range slices.Concat(inherited, added) {
@@ -44,8 +44,8 @@ func (p program) environment(inherited []string, added ...string) []string {
 }
 
 // SetAddress sets the hive's host name or IP address, without brackets or port. Agents started
-// afterwards receive it as MUSTER_ADDRESS. It is also the default host of an HTTP health check if
-// the agent's service address has the form ":port".
+// afterwards receive it as MUSTER_ADDRESS. If an agent's service address has the form ":port", an
+// HTTP health check that names no host of its own connects to this one.
 func (r *Runner) SetAddress(host string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -20,8 +20,8 @@ import (
 // If /proc is mounted with hidepid, it hides processes that have changed their user or gained
 // capabilities. Such a process is Hidden: its parent, start time and environment are unreadable.
 
-// scanRounds limits how often one scan lists /proc. Listing again finds the child of a process that
-// forked and exited during the previous round, as a daemon does.
+// scanRounds limits how many times one scan lists /proc. Listing again finds the child of a process
+// that forked and exited during the previous round, as a daemon does.
 const scanRounds = 4
 
 // member is a process that belongs to a tree, or a candidate that may belong to it.
@@ -34,7 +34,8 @@ type member struct {
 // selectMembers returns the live members among the candidates, oldest first. Starting from the
 // proven candidates, it repeatedly adds the children of members, the processes in a session that a
 // member leads, and the processes in leaderSession if a member is in that session. Adding sessions
-// is safe: a session id is not reused while any process has it, and outsiders cannot join one.
+// is safe: a session id is not reused while any process has it, and a process cannot move into an
+// existing session.
 func selectMembers(candidates []member, leaderSession int) []member {
 	pids, sessions := map[int]bool{}, map[int]bool{}
 	for grown := true; grown; {
@@ -77,7 +78,7 @@ func (t *Tree) scan() ([]member, error) {
 		if err := errors.Join(err, err2); err != nil {
 			return nil, fmt.Errorf("list processes: %w", err)
 		}
-		for _, id := range t.known { // /proc may have started to hide them
+		for _, id := range t.known { // members of the last scan, which hidepid may hide from the listing by now
 			unproven = append(unproven, id.PID)
 		}
 		if hidepid {
@@ -111,9 +112,10 @@ func (t *Tree) scan() ([]member, error) {
 	return members, nil
 }
 
-// inspect returns pid as a candidate. Unless the caller passes proven as true, inspect searches for
-// direct proof of membership. Kernel threads and processes in the sessions of other trees yield a
-// zero member, at the cost of a single system call.
+// inspect returns pid as a candidate. If proven is false, inspect sets the candidate's proven field
+// if the process is the leader, was a member in the last scan, or has the leader's tag or mark.
+// Unproven kernel threads and processes in the sessions of other trees yield a zero member, at the
+// cost of a single system call.
 func (t *Tree) inspect(pid int, proven bool) (member, error) {
 	if session, err := unix.Getsid(pid); err == nil && !proven && session != t.Leader.PID {
 		if _, otherTree := t.peers.Load(session); otherTree || session == 0 { // peers is keyed by each tree's leader pid
@@ -165,7 +167,7 @@ func (t *Tree) signal(signals ...syscall.Signal) ([]member, error) {
 				m.Signal(signal)
 			} else if !signalledGroups[m.Group] {
 				signalledGroups[m.Group] = true
-				_ = syscall.Kill(-m.Group, signal) // callers check the effect
+				_ = syscall.Kill(-m.Group, signal) // callers check whether the processes have stopped or exited
 			}
 		}
 	}

@@ -1,9 +1,10 @@
 // Package machine is the state machine that brings a rack of sleds (servers) into a cluster.
 //
 // To join, the sleds form a trust quorum: they share a rack secret that any majority can recover.
-// Each distribution of key shares is an epoch. One sled, the coordinator, sends every peer its
-// share (prepare), and the peers then commit the epoch. Next, each sled starts its agent and writes
-// the rack's network config. Versions of that config are numbered by generation.
+// Each distribution of key shares is an epoch. One sled, the coordinator, sends every member (peer)
+// its share (prepare), and the peers then commit the epoch. Next, each sled starts its agent (its
+// local management software) and writes the rack's network config to its disk. Versions of that
+// config are numbered by generation.
 //
 // Start with [Record], the stored state of a rack, and its [State]. [Request.Begin] and [Complete]
 // apply operator requests to a record. [Plan] returns the next requests to send to sleds, [Absorb]
@@ -33,15 +34,15 @@ type Fresh struct {
 var ErrMoved = errors.New("the record changed concurrently")
 
 // Request is an operator's start or initialize request, evaluated against a snapshot of the record.
-// start joins the rack to a cluster, and initialize sets it up on its own. Sending start again with
-// other peers (member sleds) or another network config corrects a join in progress.
+// start joins the rack to a cluster, and initialize sets up a rack that joins none. Sending start
+// again with other peers or another network config corrects a join in progress.
 type Request struct {
 	Base   *Record           // the snapshot
 	Kind   string            // ByJoin or ByInitialize
 	Join   *wire.JoinRequest // normalized by rackconfig.Normal
 	Config uint64            // generation assigned to the request's config; 0 if it equals the accepted config
-	// Stored means that the config was saved under its own key. It is false if the snapshot showed
-	// that the request would be rejected.
+	// Stored means that the request's network config was saved, under a key separate from the
+	// record. It is false if the snapshot showed that the request would be rejected.
 	Stored bool
 	IDs    Fresh // used only if the request creates the record
 }
@@ -52,7 +53,8 @@ func (q *Request) Begin(r *Record) (changed bool, err error) {
 	if base := q.Base; r.Exists() != base.Exists() || r.Accepted != base.Accepted || r.ID != base.ID {
 		return false, ErrMoved
 	}
-	// The config was not saved because a rejection was expected, but r would accept the request.
+	// If the config was not saved because the snapshot would have rejected the request, but r would
+	// accept it, the caller must start over and save the config.
 	const matchesRecord = false
 	if q.Config != 0 && !q.Stored && Refusal(r, q.Kind, q.Join.RackNetworkConfig.RackSubnet, matchesRecord) == nil {
 		return false, ErrMoved
@@ -106,7 +108,8 @@ func Refusal(r *Record, kind, subnet string, matchesRecord bool) error {
 		return wire.Errorf(wire.MultirackJoinFailed, "the join failed, reset the rack to start over: %s", r.Message)
 	case r.Kind == ByInitialize && kind == ByInitialize && matchesRecord:
 		return nil
-	// Shown returns the state that users see. It stays final while a joined rack is being changed.
+	// Shown returns the state that users see. It remains Initialized or Completed while the rack's
+	// members or network config are being changed later on.
 	case r.Kind == ByInitialize && r.Shown() == Initialized:
 		return wire.Errorf(wire.AlreadyInitialized, "the rack is initialized")
 	case r.Kind == ByInitialize:
@@ -124,8 +127,8 @@ func Refusal(r *Record, kind, subnet string, matchesRecord bool) error {
 	return nil
 }
 
-// correctPeers replaces the peers of a join in progress. It fails once all sleds have committed,
-// and during the commit until canSupersedeEpoch holds.
+// correctPeers replaces the peers of a join in progress. It fails if all sleds have committed, or
+// if they are committing and canSupersedeEpoch is still false.
 func (r *Record) correctPeers(peers []wire.Baseboard) error {
 	switch r.State {
 	case Requested, Starting, Reconfiguring, Preparing, InvalidMembershipSize: // nothing is committed yet
@@ -143,9 +146,9 @@ func (r *Record) correctPeers(peers []wire.Baseboard) error {
 	return nil
 }
 
-// setPeers replaces the peers. If two racks list the same sled, the rack with the older Since (the
-// revision that last added a peer) has precedence. Adding a sled therefore resets Since to 0, which
-// stands for the current revision.
+// setPeers replaces the peers. If two racks list the same sled, the rack with the lower Since (the
+// record's revision that last added a peer) has precedence. If peers adds a sled, Since is
+// therefore set to 0, which stands for the revision that stores this change.
 func (r *Record) setPeers(peers []wire.Baseboard) {
 	if len(subtract(peers, r.Peers)) > 0 {
 		r.Since = 0
@@ -158,7 +161,7 @@ func (r *Record) setPeers(peers []wire.Baseboard) {
 func (r *Record) canSupersedeEpoch() bool { return len(r.Committed) >= r.commitsToSupersede() }
 
 // commitsToSupersede returns the number of commits that canSupersedeEpoch requires: the number of
-// shares that recover the secret, plus the number of sleds that may be lost.
+// shares that recover the secret, plus a margin of sleds that may fail permanently.
 func (r *Record) commitsToSupersede() int {
 	return r.Config.Threshold + quorum.Tolerance(len(r.Config.Members))
 }
@@ -166,8 +169,8 @@ func (r *Record) commitsToSupersede() int {
 // restartQuorum discards the progress of the current epoch and starts over with the current peers.
 // It leaves r.Epoch unchanged, so that the next epoch is higher than all earlier ones.
 func (r *Record) restartQuorum() {
-	// Told means that the coordinator accepted its role, and SilentSince is when it stopped
-	// replying.
+	// Told means that the coordinator accepted its role, and SilentSince is when the coordinator
+	// stopped replying.
 	r.Coordinator, r.Told, r.SilentSince, r.Config = nil, false, nil, nil
 	r.Acked, r.Committed, r.Problems, r.Failures, r.Message = nil, nil, nil, nil, ""
 	r.State = Requested
@@ -187,9 +190,9 @@ func (r *Record) setSizeMessage() {
 		len(r.Peers), quorum.MinMembers, quorum.MaxMembers, advice)
 }
 
-// Complete applies a complete request, which seals the join against further corrections. If done is
-// true, the join has finished and generation is its final network config generation. Otherwise the
-// caller should wait and call Complete again.
+// Complete applies an operator's complete request, which sets r.Sealed so that start can no longer
+// correct the join. If done is true, the join has finished and generation is that of its final
+// network config. If done is false and err is nil, the caller should wait and call Complete again.
 func Complete(r *Record) (changed, done bool, generation uint64, err error) {
 	switch {
 	case !r.Exists():
@@ -211,7 +214,7 @@ func Complete(r *Record) (changed, done bool, generation uint64, err error) {
 	case r.Written != 0 && r.Accepted > r.Written: // Written is the last generation that every sled wrote
 		return false, false, 0, wire.Errorf(wire.MultirackJoinPendingConfigUpdate,
 			"network config %d is accepted but not yet written by all sleds; retry complete once it is", r.Accepted)
-	case r.State == AwaitingCompletion: // the acks may be old, so verify every sled again
+	case r.State == AwaitingCompletion: // the sleds' acks of the network config may be old, so collect them again
 		r.Sealed, r.State, r.Network, r.Again = true, ConfiguringNetwork, nil, false
 		return true, false, 0, nil
 	}

@@ -66,9 +66,9 @@ type startState struct {
 	LastError string `json:"last_error,omitzero"`
 }
 
-// Describe builds the status of the named rack from its record. The status has r.Shown(), the
-// externally visible state, because during a change r.State is the state of that change. r.Peers
-// are the desired members.
+// Describe builds the status of the named rack from its record. Status.State is r.Shown(), the
+// state that users see, and not r.State, which during a membership or network change is the step of
+// that change. r.Peers are the desired members.
 func Describe(rack string, r *Record) Status {
 	if !r.Exists() {
 		return Status{State: Uninitialized, Rack: rack}
@@ -119,7 +119,8 @@ func Describe(rack string, r *Record) Status {
 }
 
 // withChange converts s into the status of a rack with a membership or network change in progress.
-// The pending sleds and the problems move into Change, and the trust quorum fields are dropped.
+// Missing and Problems move into Change, and the fields of the states Reconfiguring, Preparing and
+// Committing are dropped.
 func (s Status) withChange(r *Record) Status {
 	c := &wire.RackChange{
 		Kind: r.Change.Kind, State: string(r.State), Generation: s.Generation, Members: r.Peers, Missing: nonNil(s.Missing),
@@ -128,7 +129,8 @@ func (s Status) withChange(r *Record) Status {
 	for _, p := range r.Problems {
 		c.Problems = append(c.Problems, wire.SledProblem(p))
 	}
-	// Sleds that were removed earlier and are rejoining must first erase their old state.
+	// If sleds that were removed earlier are rejoining, the change first waits for them to erase
+	// their old state.
 	if rejoining := r.rejoiningPeers(); len(rejoining) > 0 {
 		c.Missing = rejoining
 	}
@@ -141,7 +143,7 @@ func (s Status) withChange(r *Record) Status {
 	}
 }
 
-// Say adds the given problem to the status for each of the sleds.
+// Say appends one entry with the given text to s.Problems for each of the sleds.
 func (s *Status) Say(sleds []wire.Baseboard, problem string) {
 	if len(sleds) > 0 {
 		s.Problems = slices.Concat(s.Problems, problemForEach(sleds, "%s", problem))
@@ -199,8 +201,8 @@ func (r *Record) Unfinished() error {
 	return e.With("outcome", wire.Recorded)
 }
 
-// SledState derives the state that join.sleds lists from a sled's identity. A sled counts as a
-// member only once it has committed an epoch.
+// SledState returns the state that join.sleds shows for the sled with the identity id. A sled
+// counts as a member only once it has committed an epoch.
 func SledState(id wire.Identity) string {
 	switch {
 	case id.Started:

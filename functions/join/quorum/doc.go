@@ -14,13 +14,13 @@
 // configuration, in a [Prepare] request. The member decrypts the share, validates the
 // configuration, checks the share against its digest ([Configuration.CheckShare]), stores both, and
 // then acknowledges. Once every member has acknowledged, the control plane commits the epoch. From
-// then on, any [Threshold] members can recover the secret with [Recover], even without the
-// coordinator.
+// then on, any majority of the members (see [Threshold]) can recover the secret with [Recover],
+// even without the coordinator.
 //
-// The coordinator of the next epoch first recovers the secret of the last committed epoch, uses it
-// to decrypt all earlier secrets ([Configuration.Secrets]), and encrypts all of them under the new
-// secret (Plan.Prior). The newest secret therefore gives access to the secret of every committed
-// epoch.
+// The coordinator of the next epoch first recovers the secret of the last committed epoch, and uses
+// that secret to decrypt all earlier ones ([Configuration.Secrets]). It then encrypts the recovered
+// and the earlier secrets (Plan.Prior) under the new secret. The newest secret therefore gives
+// access to the secret of every committed epoch.
 //
 // # Guarantees
 //
@@ -35,10 +35,10 @@
 //
 // Split also produces Feldman [Commitments]. A digest only shows that a share is the one listed in
 // the configuration; the commitments also show that it lies on the same polynomial as the other
-// members' shares. The wire format (docs/contract.md) has no field for them: a plaintext share is
-// exactly 64 bytes, and the fields of the prepare request and of the configuration are fixed. The
-// digest is therefore the mandatory check. The commitments are sent in an optional message header,
-// and [Prepare.CheckShare] verifies them when they are present.
+// members' shares. The wire format (docs/contract.md) has no field for commitments: a plaintext
+// share is exactly 64 bytes, and the fields of the prepare request and of the configuration are
+// fixed. The digest is therefore the mandatory check. The commitments are sent in an optional
+// message header, and [Prepare.CheckShare] verifies the share against them when they are present.
 //
 // The configuration does not include the commitments, so a malicious coordinator could send
 // different ones to each member. Such a coordinator could also just retain the secret, so the

@@ -19,7 +19,7 @@ const redactedText = "[hidden]"
 //
 // The embedding type must also store its secret in a closure. When a value is an unexported field
 // of another struct, fmt bypasses these methods and prints the value by reflection; with a verb
-// such as %s it even follows pointers. It cannot print the variables of a closure.
+// such as %s it even follows pointers. Reflection cannot reach the variables of a closure.
 type redacted struct{}
 
 // String returns "[hidden]".

@@ -28,7 +28,7 @@ func (l *problems) add(field, format string, args ...any) {
 	l.list = append(l.list, wire.Problem{Field: field, Problem: fmt.Sprintf(format, args...)})
 }
 
-// addPair reports a conflict between fields a and b on both of them. relation is a phrase such as
+// addPair adds a problem to each of the conflicting fields a and b. relation is a phrase such as
 // "is the same address as", to which the other field's path is appended.
 func (l *problems) addPair(a, b, relation string) {
 	l.add(a, "%s %s", relation, b)
@@ -76,7 +76,8 @@ func requireList[T any](l *problems, field string, list []T) {
 	}
 }
 
-// duplicates detects values that must be unique. It maps each value to its first occurrence.
+// duplicates detects repeats among values that must be unique. It maps each value to its first
+// occurrence.
 type duplicates[K comparable] map[K]*occurrence
 
 type occurrence struct {

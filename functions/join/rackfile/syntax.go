@@ -13,7 +13,7 @@ import (
 	"muster/runtime/payload"
 )
 
-// bareValue matches the start of a TOML line that ends inside an unquoted value.
+// bareValue matches a prefix of a TOML line if that prefix ends inside an unquoted value.
 var bareValue = regexp.MustCompile(`=[\s\[]*[\w.:/-]+$`)
 
 // isBlank reports whether line is empty or only a comment.
@@ -40,8 +40,8 @@ func parse(text []byte) (file table, err error) {
 	message, cause := strings.TrimPrefix(e.Error(), "toml: "), textfile.Suspect(line[offset:])
 	switch {
 	case cause != "": // an invisible or look-alike character, such as a curly quote
-	// A comma is expected at the start of a line, so the mistake is at the end of the previous
-	// non-blank line.
+	// The parser found the start of a line where it expected a comma, so the mistake is at the end
+	// of the previous non-blank line.
 	case strings.HasPrefix(message, "expected ','") && isBlank(line[:offset]):
 		for lineNumber--; lineNumber > 1 && isBlank(lines[lineNumber-1]); {
 			lineNumber--

@@ -8,15 +8,15 @@ import (
 )
 
 // dnsState accumulates the DNS results for one service. It is maintained by the resolver, the one
-// replica (Muster process) that is elected to query DNS and to publish each service's answer (its
-// list of backends) to a key-value bucket.
+// replica (Muster process) that is elected to query DNS. From this state the resolver derives the
+// service's answer (its list of backends), and publishes that to a key-value bucket.
 type dnsState struct {
 	hasAnswer  bool // DNS has answered successfully at least once
 	backends   []Backend
 	complete   bool          // every SRV target resolved; see [dns.Merge]
-	observed   time.Time     // when the last successful answer arrived
-	ttl        time.Duration // TTL of the last successful answer
-	status     string        // wire.StatusUnresolved, StatusFresh or StatusStale
+	observed   time.Time     // when the last successful DNS reply arrived
+	ttl        time.Duration // TTL of that reply
+	status     string        // of the answer: wire.StatusUnresolved, StatusFresh or StatusStale
 	reason     string        // why the answer is unresolved, stale or incomplete
 	lastAbsent bool          // the last result was dns.Absent (NXDOMAIN or no SRV records)
 	failures   int           // number of consecutive failed or partial results
@@ -35,7 +35,8 @@ func stateFromRecord(r *Record, observed time.Time) dnsState {
 }
 
 // stateFromPublished returns the initial state from the previous resolver's published answer c,
-// which was written at time stored and has not expired. A fresh answer stays fresh.
+// which was written at time stored and has not expired. Unlike in stateFromRecord, the answer keeps
+// its status, so a change of resolver does not make it stale.
 func stateFromPublished(c *Copied, stored time.Time) dnsState {
 	return dnsState{
 		hasAnswer: true, backends: c.Backends, complete: c.Complete, observed: stored.Add(-time.Duration(c.AgeMS) * time.Millisecond),
@@ -45,12 +46,12 @@ func stateFromPublished(c *Copied, stored time.Time) dnsState {
 
 // apply returns the state after DNS result r. The effect depends on r.Outcome:
 //
-//   - Answer (every SRV target resolved), Partial (some did not): fresh. A target that did not
-//     resolve keeps its previous address.
+//   - Answer (every SRV target resolved), Partial (some did not): the backends are replaced and
+//     fresh. A target that did not resolve keeps its previous address.
 //   - Empty (the SRV target is "."): fresh, with no backends.
 //   - Absent: like Empty if confirmsAbsence is true, and like Failure otherwise.
-//   - Failure: the previous backends become stale. A Partial result that would leave no backend
-//     has the same effect.
+//   - Failure: the previous backends, if DNS has ever answered, are kept and become stale. A
+//     Partial result that would leave no backend has the same effect.
 func (s dnsState) apply(r dns.Result) dnsState {
 	next := s
 	next.reason = r.Reason
@@ -88,7 +89,8 @@ func (s dnsState) answer(service string, now time.Time) Answer {
 		return a
 	}
 	a.age = max(now.Sub(s.observed), 0)
-	if a.Status == wire.StatusFresh && a.age > s.ttl+wire.FreshFor { // FreshFor: a grace period for the next query
+	// FreshFor is extra time after the TTL, in which the next query can complete.
+	if a.Status == wire.StatusFresh && a.age > s.ttl+wire.FreshFor {
 		a.markStale("the DNS answer expired and was not refreshed")
 	}
 	expires := now.Add(s.ttl - a.age).UTC()

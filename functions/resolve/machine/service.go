@@ -1,6 +1,6 @@
 // Package machine holds the decision logic of service discovery. A service's answer is its list of
 // backends (network addresses). They come from the service's source: DNS, a static list, or leases
-// that the backends renew. The package has three entry points:
+// (registrations that expire unless the backend renews them). The package has three entry points:
 //
 //   - [Judge] computes the answer to a lookup from the snapshot of a service that a replica
 //     (a Muster server process) holds. Start here.
@@ -9,9 +9,9 @@
 //   - [Keeper.Look] runs on every replica. It decides which backend leases have expired.
 //
 // The package is deterministic: the same state, snapshot and time give the same result. An answer
-// is never reported as fresher than the observations behind it, and only time during which a lease
-// could be renewed counts towards its expiry. The package does no I/O. Package resolve executes the
-// returned effects and reports their results back.
+// is never reported as fresher than the observations behind it. Time during which a lease could not
+// be renewed, such as a NATS outage, does not count towards its expiry. The package does no I/O.
+// Package resolve executes the returned effects and passes their results back to this package.
 package machine
 
 import (
@@ -26,8 +26,9 @@ const (
 	// takeoverDelay postpones a new resolver's first DNS queries. The previous resolver may just
 	// have sent the same queries, and each name may be queried only once a second.
 	takeoverDelay = 1200 * time.Millisecond
-	// overdueGrace is how long publishing waits for a lease that has missed its renewal to be
-	// deleted. The answer is published as stale only if the lease is still there afterwards.
+	// overdueGrace is how long publishing pauses after a lease has missed its renewal, to give
+	// [Keeper.Look] time to expire the lease. The answer is published as stale only if the lease
+	// still exists afterwards.
 	overdueGrace = 500 * time.Millisecond
 
 	panicBackoff    = 10 * time.Second // how long a service is skipped after processing it panicked
@@ -46,7 +47,7 @@ type Service struct {
 
 	lastStatus        string // status of the last answer written; "" before the first Look
 	lastBackends      Found  // backends of the last answer written
-	writeFailed       bool   // part of the last write was not stored
+	writeFailed       bool   // the record or the published answer of the last write was not stored
 	publishedRevision uint64 // revision of the published answer after the last write
 	revisionKnown     bool   // publishedRevision is valid
 
@@ -114,8 +115,9 @@ func (s Service) Look(in Sight) (Service, Effects) {
 	return s, Effects{Write: write}
 }
 
-// drop handles a service that was removed or whose record is corrupt. If a write is in flight, it
-// does nothing yet, so that the write cannot recreate the deleted published answer.
+// drop discards the state of a service that was removed or whose record is corrupt and, on the
+// resolver, requests the deletion of its published answer. While a write is in flight it does
+// nothing, because that write could recreate the published answer after the deletion.
 func (s Service) drop(isResolver bool) (Service, Effects) {
 	if s.writing {
 		return s, Effects{}
@@ -142,8 +144,8 @@ func (s Service) initFromStored(kind string, in Sight) Service {
 		return s
 	}
 	s.nextQuery = in.Begun.Add(takeoverDelay)
-	// Continue from the previous resolver's published answer if it has not expired (Gone), belongs
-	// to the same source (Of) and holds a DNS result. c.Stored is when it was written.
+	// Continue from the previous resolver's published answer if it has not expired (Gone is false),
+	// belongs to the same source (Of) and holds a DNS result. c.Stored is when it was written.
 	if c := in.Copied; c != nil && c.Err == nil && !c.Gone && c.Value.Of == sourceID && c.Value.Status != wire.StatusUnresolved {
 		s.dnsState = stateFromPublished(c.Value, c.Stored)
 		s.lastStatus = s.dnsState.status
@@ -164,7 +166,7 @@ func (s Seen) lastObserved(now time.Time) time.Time {
 		return c.Stored.Add(-time.Duration(c.Value.AgeMS) * time.Millisecond)
 	}
 	if r.Answer != nil {
-		// s.Confirmed stores when DNS last repeated the record's answer.
+		// s.Confirmed stores when DNS last returned the same backends as the record holds.
 		if at := s.Confirmed.lastObserved(r.sourceID, r.Answer.ObservedAt); at.Before(now) {
 			return at
 		}
@@ -182,7 +184,7 @@ func (s Service) Answered(sourceID string, r dns.Result, isResolver bool, rand f
 	}
 	s.dnsState = s.dnsState.apply(r)
 	wait := dns.Next(r, s.dnsState.failures, rand)
-	if r.TTL == minDNSTTL { // a result shared with another service's query has already used part of its TTL
+	if r.TTL == minDNSTTL { // r may be reused from another service's query; deduct its age from so short a TTL
 		wait -= now.Sub(r.At)
 	}
 	s.nextQuery = now.Add(wait)

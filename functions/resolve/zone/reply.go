@@ -8,9 +8,9 @@ import (
 	"github.com/miekg/dns"
 )
 
-// This file builds the DNS reply to a query for a service, and fits it into the size limit. A
-// decision is the content of the reply before that fitting. It has one target for each of the
-// service's backends (addresses) to list.
+// This file builds the DNS reply to a query for a service, and shortens the reply if it exceeds the
+// size limit for UDP or TCP. A decision is the full content of the reply, before any shortening. It
+// has one target for each of the service's backends (addresses) to list.
 
 // Sizes in bytes.
 const (
@@ -118,7 +118,7 @@ func (d decision) fill(m *dns.Msg, space int, rotation, ttl uint32) (fits bool) 
 			continue
 		}
 		rr, size := t.record(t.name, t.addressType(), ttl)
-		if space -= size + len(t.name); space < 0 { // The owner name may be out of reach of a compression pointer.
+		if space -= size + len(t.name); space < 0 { // Count the name in full, in case it cannot be compressed.
 			break
 		}
 		added[t.name], m.Extra = true, append(m.Extra, rr)

@@ -35,8 +35,8 @@ type Stored[T any] struct {
 // agent that cannot be decoded has an empty state.
 type Declared struct{ agents packed.Declaration }
 
-// DecodeDeclared decodes a stored declaration. An agent that cannot be decoded does not cause an
-// error, so that it does not hide the other agents.
+// DecodeDeclared decodes a stored declaration. An agent that cannot be decoded causes no error, so
+// that the other agents remain usable.
 func DecodeDeclared(value []byte) (Declared, error) {
 	agents, replaces, err := decodeDeclaration(value)
 	return packDeclared(agents, replaces), err
@@ -77,8 +77,9 @@ func decodeDeclaration(value []byte) (agents map[string]wire.Agent, replaces map
 	return agents, replaces, nil
 }
 
-// packDeclared builds the cached form. It keeps two hashes of a config: that of its exact bytes,
-// which hives report, and that of its canonical form, which ignores the order of keys.
+// packDeclared builds the cached form. It keeps the hash of a config's exact bytes, for comparison
+// with the hash in the hive's report. If the config is not in canonical form (which has sorted
+// keys), it also keeps the hash of that form.
 func packDeclared(agents map[string]wire.Agent, replaces map[string]uint64) Declared {
 	var b []byte
 	for _, name := range slices.Sorted(maps.Keys(agents)) {
@@ -125,6 +126,6 @@ func DecodeReported(value []byte) (Reported, error) {
 	return Reported{r.WantedRevision, packed.Report(b), strings.Clone(truncate(r.Problem)), features}, nil
 }
 
-// truncate cuts s to the length that a rollout's status shows, which bounds the cache's memory use.
-// No valid name, state or hash is that long.
+// truncate cuts s to maxErrorLen, the longest error that a rollout's status shows, to bound the
+// cache's memory use. Valid names, states and hashes are shorter, and so are never cut.
 func truncate[S ~string](s S) S { return s[:min(len(s), maxErrorLen)] }

@@ -9,9 +9,9 @@ import (
 
 // This file handles successive rollouts that change the same agents (workloads) on the same hives
 // (managed hosts). A rollout inherits the hives that earlier rollouts left unhealthy: it changes
-// them first, and they use its failure budget, the limit on unhealthy hives. A later rollout also
-// supersedes an earlier one on the hives that it has reached, so that resuming or rolling back the
-// earlier one does not overwrite the later change.
+// them first, and they count against its failure budget, the limit on unhealthy hives. A later
+// rollout also supersedes an earlier one on each hive that the later one has reached, so that
+// resuming or rolling back the earlier one does not overwrite the later change.
 //
 // A [Record] is a stored rollout, and a [Hive] is its progress on one hive. In a Hive, Made is the
 // revision of the hive's declaration (desired state) that the rollout wrote, or 0, and At is the
@@ -32,8 +32,9 @@ func findHive(hives []Hive, name string) *Hive {
 	return nil
 }
 
-// Inherit marks the hives that earlier rollouts left unhealthy, unless this rollout has already
-// selected or changed them. The next reconcile pass clears the mark on hives that have recovered.
+// Inherit sets Inherited on the hives named in unhealthy, which earlier rollouts left unhealthy. It
+// omits a hive that this rollout has already selected or changed, unless that hive is now skipped.
+// The next reconcile pass clears the mark on hives that have recovered.
 func Inherit(hives []Hive, unhealthy []string) {
 	for _, name := range unhealthy {
 		if h := findHive(hives, name); h != nil && (h.Left != "" || h.Phase == Waiting || h.Phase == Already) {
@@ -46,10 +47,10 @@ func Inherit(hives []Hive, unhealthy []string) {
 // even with the longest names.
 const maxListedUnhealthy = 10_000
 
-// LeftUnhealthy returns listed, an agent's stored list of unhealthy hives, updated with the outcome
-// of a rollout that has stopped. It drops hives that are healthy or removed, and adds hives that
-// use the failure budget because of this rollout. If the list grows beyond maxListedUnhealthy, the
-// oldest entries are dropped.
+// LeftUnhealthy updates listed, the stored names of the hives on which earlier rollouts left an
+// agent unhealthy, with the outcome of r, which has stopped. It drops hives that are healthy or
+// removed, and adds hives that count against the failure budget because of r. If the result is
+// longer than maxListedUnhealthy, the oldest entries are dropped.
 func (r *Record) LeftUnhealthy(listed []string, hives []Hive) []string {
 	isListed := map[string]bool{}
 	next := slices.DeleteFunc(slices.Clone(listed), func(name string) bool {
@@ -66,10 +67,10 @@ func (r *Record) LeftUnhealthy(listed []string, hives []Hive) []string {
 	return next[max(len(next)-maxListedUnhealthy, 0):]
 }
 
-// MarkSuperseded adds to [Hive.Superseded], for each of r's hives, the agents that the rollout
-// other has taken over since. theirs holds the hives of other. The result reports whether any agent
-// was marked. Declaration revisions determine which rollout came later on a hive. A rollout that
-// was rolled back supersedes nothing.
+// MarkSuperseded adds to [Hive.Superseded] the agents that r shares with the rollout other, on each
+// hive that other reached after r did. hives belongs to r, and theirs to other. The result reports
+// whether any agent was marked. Declaration revisions determine which rollout came later on a hive.
+// A rollout that was rolled back supersedes nothing.
 func (r *Record) MarkSuperseded(hives []Hive, other *Record, theirs []Hive) (marked bool) {
 	if other.State == wire.RolloutReturned {
 		return false
@@ -90,8 +91,8 @@ func (r *Record) MarkSuperseded(hives []Hive, other *Record, theirs []Hive) (mar
 	return marked
 }
 
-// supersedes reports whether h's rollout reached the hive after the rollout of earlier did. Both
-// arguments describe the same hive.
+// supersedes compares the progress of two rollouts on the same hive. It reports whether the rollout
+// of h reached that hive after the rollout of earlier did.
 func (h *Hive) supersedes(earlier *Hive) bool {
 	switch {
 	case h.Phase == Already: // h's rollout wrote nothing, but found its agents healthy as of revision At
@@ -101,14 +102,15 @@ func (h *Hive) supersedes(earlier *Hive) bool {
 	case earlier.Made != 0:
 		return h.Made > earlier.Made
 	}
-	// The earlier rollout never wrote to the hive. It may already have read h's revision in the
-	// history, and skipped the hive because of it.
+	// The earlier rollout never wrote to the hive, so compare with the last revision that it read.
+	// If that revision is h's own write, h came later if the write made the earlier rollout skip
+	// the hive.
 	return h.Made > earlier.At || h.Made == earlier.At && earlier.Left == Touched
 }
 
 // Supersede ends the halted rollout of reconcile pass l if later rollouts have taken over every
-// hive that still has its change. A hive on which they took over only some of the agents must also
-// have been in sync for the plan's HealthyFor.
+// hive that it has changed and not skipped. A hive on which it could still roll back some agents
+// must also have been in sync for the duration Plan.HealthyFor.
 //
 // marked holds the hives that [Record.MarkSuperseded] has marked, keyed by index into l.Hives. by
 // holds the names of the later rollouts.
@@ -148,8 +150,10 @@ func (r *Record) Reopen(hives []Hive) (reopened bool) {
 	return reopened
 }
 
-// Yield makes a rollout that is being resumed or rolled back skip its superseded hives. It returns
-// false if later rollouts have taken over everything that this rollout would change.
+// Yield makes a rollout that is being resumed or rolled back skip its superseded hives. A rollback
+// skips only those that have no agent left to roll back. For a resume, Yield returns false if every
+// hive is superseded. For a rollback, it returns false if it skipped a hive and no other hive is
+// left to roll back.
 func (r *Record) Yield(hives []Hive) (workLeft bool) {
 	yielded := false
 	for i := range hives {

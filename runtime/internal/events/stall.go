@@ -14,17 +14,19 @@ import (
 )
 
 // The events stream holds a copy of every write to some KV buckets, made by JetStream sourcing.
-// When a server fails, sourcing can stall for half a minute or more, because the stream's leader
-// waits for the failed server and then backs off. Writes to frequently written keys stall too,
-// since they must not evict revisions that have not been copied. A new leader restarts sourcing
-// immediately, so this file detects a stall and forces an election.
+// When a server fails, sourcing can stall for half a minute or more, because the events stream's
+// leader waits for the failed server and then backs off. Writes to frequently written keys stall
+// too, because Muster holds back a write that would evict an uncopied revision from the key's
+// history. A new leader restarts sourcing immediately, so this file detects a stall and forces a
+// leader election for the events stream.
 
 const (
 	// sourceIdleTimeout is how long a source may be inactive. A healthy one has a heartbeat every second.
 	sourceIdleTimeout = 5 * time.Second
 
-	// A stall is tolerated for minStallDelay. The delay doubles after each election, up to maxStallDelay.
-	// Up to 100 % of jitter is added, so that usually only one process requests the election.
+	// The first election is requested after a stall of minStallDelay. The delay doubles after each
+	// election, up to maxStallDelay. Up to 100 % of jitter is added, so that usually only one of
+	// the Muster processes requests the election.
 	minStallDelay = 2 * time.Second
 	maxStallDelay = time.Minute
 )
@@ -60,9 +62,10 @@ func (t *Tracker) Problem(status SourceStatus, bucket string) string {
 	return problem
 }
 
-// Supervise reports whether all sources are running. If some have been stalled for long enough and
-// canFailOver is true (the stream is usable and replicated), it requests that the stream's leader
-// step down. Call it after every poll of the stream, from one goroutine.
+// Supervise reports whether all sources are running. If some have been stalled for the current
+// delay (see minStallDelay) and canFailOver is true (the events stream is usable and replicated),
+// it requests that the stream's leader step down. Call it after each request for the stream's info,
+// from one goroutine.
 func (t *Tracker) Supervise(status SourceStatus, canFailOver bool) (running bool) {
 	stalled := slices.DeleteFunc(slices.Clone(t.spec.Sources), func(b spec.BucketSpec) bool { return status.problem(b.Name) == "" })
 	if t.stall.due(len(stalled) == 0 || !canFailOver, time.Now()) {
@@ -71,8 +74,8 @@ func (t *Tracker) Supervise(status SourceStatus, canFailOver bool) (running bool
 	return len(stalled) == 0
 }
 
-// stepDown requests a new leader for the stream. It does nothing if a stalled bucket has no leader
-// itself, because an election would not help then.
+// stepDown requests a new leader for the events stream. It does nothing if a stalled bucket has no
+// leader itself or its info is unavailable, because an election would not help then.
 func (t *Tracker) stepDown(stalled []spec.BucketSpec) {
 	ctx, cancel := context.WithTimeout(t.link.Closing, 2*t.link.Timeout()) // Closing is done at shutdown
 	defer cancel()
@@ -92,9 +95,10 @@ type stallTimer struct {
 	deadline time.Time     // when the next election is due
 }
 
-// due reports whether to request an election now. A call with healthy set resets the timer.
-func (s *stallTimer) due(healthy bool, now time.Time) bool {
-	if healthy {
+// due reports whether to request an election now. If reset is true, it stops the timer. The first
+// call after that with reset false only starts the timer.
+func (s *stallTimer) due(reset bool, now time.Time) bool {
+	if reset {
 		*s = stallTimer{}
 		return false
 	}

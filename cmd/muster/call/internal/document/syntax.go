@@ -23,8 +23,8 @@ import (
 // parseFailure is an error of the YAML parser in comparable form. The zero value means success.
 type parseFailure struct {
 	message string
-	// line where the enclosing construct begins, counting the newline that parseLines prepends; may
-	// be off by one
+	// start is the line number in the parser's error, usually where the enclosing block or string
+	// begins. It counts the newline that parseLines prepends, and may be off by one.
 	start int
 }
 
@@ -55,6 +55,7 @@ var lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n")
 // explainSyntaxError replaces err, the parser's error for text, with an error that has the right
 // line and the likely cause. The parser reports only where the enclosing block begins, so this
 // function finds the line by searching for the shortest prefix of text that fails in the same way.
+// It returns err itself if parsing text again does not fail.
 func explainSyntaxError(text []byte, err error) error {
 	lines := slices.Collect(strings.Lines(lineEnds.Replace(string(text))))
 	f := parseLines(lines)
@@ -88,8 +89,9 @@ func explainSyntaxError(text []byte, err error) error {
 	return fmt.Errorf("line %d: %s", errLine+1, describeCause(lines, errLine, prevLine, f))
 }
 
-// withoutEarlierDocuments replaces the YAML documents before failure f with empty lines, provided
-// that f still occurs without them. That keeps the search from parsing a large file many times.
+// withoutEarlierDocuments replaces the YAML documents before the one that has failure f with empty
+// lines, provided that f still occurs without them. The search in explainSyntaxError then does not
+// parse those documents again for every prefix.
 func withoutEarlierDocuments(lines []string, f parseFailure) []string {
 	for i := min(f.start-2, len(lines)-1); i > 0; i-- {
 		if strings.HasPrefix(lines[i], "---") {
