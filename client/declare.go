@@ -24,8 +24,8 @@ func (c DeclareCalls) Set(ctx context.Context, hive, agent string, body wire.Set
 	return call[wire.Declaration](ctx, c.f, "set", body, hive, agent)
 }
 
-// Create declares an agent only if it is absent or destroyed. Otherwise it succeeds and changes
-// nothing. body.Patch and body.Existing must not be set.
+// Create declares an agent only if it is absent or destroyed. For any other agent, Create succeeds
+// and changes nothing. body.Patch and body.Existing must not be set.
 func (c DeclareCalls) Create(ctx context.Context, hive, agent string, body wire.Set) (*wire.Declaration, error) {
 	return call[wire.Declaration](ctx, c.f, "create", body, hive, agent)
 }
@@ -66,14 +66,15 @@ func (c DeclareCalls) Undo(ctx context.Context, hive string, body wire.Undo) (*w
 	return call[wire.Undone](ctx, c.f, "undo", body, hive)
 }
 
-// Remove deletes the declaration, last report and labels of a decommissioned hive. Unless
-// body.Force is set, all of its agents must be destroyed first.
+// Remove deletes the declaration, last report and labels of a decommissioned hive. body.Confirm
+// must be the hive's name. Unless body.Force is set, all of the hive's agents must be destroyed
+// first.
 func (c DeclareCalls) Remove(ctx context.Context, hive string, body wire.RemoveHive) (*wire.HiveRemoved, error) {
 	return call[wire.HiveRemoved](ctx, c.f, "remove", body, hive)
 }
 
-// Prune deletes the entries of destroyed agents from a hive's declaration, once the hive has
-// confirmed their destruction.
+// Prune deletes the entries of destroyed agents from a hive's declaration, but only those that the
+// hive has reported as destroyed.
 func (c DeclareCalls) Prune(ctx context.Context, hive string, body wire.Prune) (*wire.Pruned, error) {
 	return call[wire.Pruned](ctx, c.f, "prune", body, hive)
 }

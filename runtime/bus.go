@@ -28,14 +28,15 @@ type Options struct {
 	Tracer   spec.Tracer // nil disables tracing
 	Version  string      // SemVer reported by all services; "" means each function's version plus Build
 
-	// MaxFileStore is the servers' max_file_store in bytes. If it is 0, it is measured on a
-	// standalone server and stays unknown on a cluster.
+	// MaxFileStore is the servers' max_file_store in bytes. If it is 0, the Bus determines the
+	// limit itself on a standalone server, and treats it as unknown on a cluster.
 	MaxFileStore int64
 }
 
 // Bus is a process's connection to NATS, together with the buckets and streams that the process
 // uses and the functions (stateless services) that it serves. A Bus can be created before any
-// server is reachable. It adapts as servers, buckets and permissions appear and disappear.
+// server is reachable. It reconnects by itself, and keeps checking whether each bucket and stream
+// exists and may be used.
 type Bus struct {
 	id       string // random id of this replica (process)
 	account  *kv.Account
@@ -48,8 +49,8 @@ type Bus struct {
 	servedMu     sync.Mutex          // guards served and refreshers
 	served       map[string]*Service // by function name; only functions that accept triggers (queued requests)
 	refreshers   []func()            // each makes one worker (see Work) recheck its JetStream consumer
-	scanAssigned atomic.Bool         // one function has been picked to scan for triggers that no function serves
-	reportsOnce  sync.Once           // starts the replica's health reports with its first function
+	scanAssigned atomic.Bool         // one function has been picked to also dead-letter the triggers that match no function
+	reportsOnce  sync.Once           // the first function served also starts serving the replica's health report
 }
 
 // Connect returns a Bus that connects in the background. It does not wait for a server, and fails
@@ -97,9 +98,9 @@ func (b *Bus) Stream(spec StreamSpec) *Stream { return b.account.Stream(spec) }
 // Close flushes published messages and closes the connection. It stops waiting when ctx is done.
 func (b *Bus) Close(ctx context.Context) error { return b.link.Close(ctx) }
 
-// Follow watches one key until ctx is done. It calls observe with the current revision, after each
-// change, and when the key becomes unreadable. A Sight holds the revision or the error. See
-// [watch.Follow].
+// Follow watches one key until ctx is done. It calls observe with the current revision at the
+// start, after each change and after each reconnect, and with an error when the key becomes
+// unreadable. See [watch.Follow].
 func (b *Bus) Follow(ctx context.Context, bucket, key string, observe func(Sight)) {
 	watch.Follow(ctx, b.link, bucket, key, observe)
 }
@@ -120,8 +121,9 @@ func (b *Bus) Put(ctx context.Context, bucket, key string, value []byte, ttl tim
 	return b.link.Put(ctx, bucket, key, value, ttl)
 }
 
-// PutAfter is like [Bus.Put], but also reports whether the key had changed since revision *last,
-// and stores the new revision in *last. See [link.Link.PutAfter].
+// PutAfter is like [Bus.Put], but also reports whether the key was at a revision other than *last,
+// the caller's previous write. It writes the value in either case, and stores the new revision in
+// *last. See [link.Link.PutAfter].
 func (b *Bus) PutAfter(ctx context.Context, bucket, key string, value []byte, ttl time.Duration, last *uint64) (overwritten bool, err error) {
 	return b.link.PutAfter(ctx, bucket, key, value, ttl, last)
 }
@@ -166,9 +168,9 @@ func (b *Bus) checkTriggers(function string) Check {
 	return s.triggers.Check()
 }
 
-// Work runs w, a reconcile loop over the records of a bucket, until ctx is done. The replicas share
-// the records through a JetStream consumer, to which Work then returns its unfinished ones. Each
-// call of w.Step that panics increments panics.
+// Work runs w, a reconcile loop over the records of a bucket, until ctx is done. A shared JetStream
+// consumer assigns each record to one replica. When ctx is done, Work hands its unfinished records
+// back to that consumer. Each call of w.Step that panics increments panics.
 func (b *Bus) Work(ctx context.Context, w Worker, panics *atomic.Uint64) {
 	worker := queue.NewWorker(b.link, b.Bucket(w.Bucket), w, panics)
 	b.servedMu.Lock()

@@ -13,8 +13,8 @@ import (
 // Optional headers of a request to any of Muster's services. Their names are case-insensitive.
 const (
 	// HeaderRequestID carries an idempotency key; see [ValidRequestID]. For 10 minutes, a repeat of
-	// a successful request with the same subject and id gets the first reply and is not applied
-	// again.
+	// a successful write request, with the same subject and id, gets the original reply and is not
+	// applied again.
 	HeaderRequestID = "Muster-Request-Id"
 	// HeaderTimeout is how long the caller waits for the reply, as a Go duration. The default is 4s
 	// and the maximum 60s.
@@ -33,16 +33,17 @@ const (
 	// HeaderCommitments, on [SledPrepare], carries cryptographic commitments to the secret. The
 	// sled verifies its share against them, in addition to checking the share's digest.
 	HeaderCommitments = "Muster-Commitments"
-	// HeaderEpoch is a precondition on the sled's epoch. On [SledStart] and [SledNetwork], the sled
-	// must have committed this epoch. On [SledCoordinatorStatus], the sled must be the epoch's
-	// coordinator. On [SledReset], the sled must have no later epoch. On [SledShare], it is the
-	// epoch that the requester has committed.
+	// HeaderEpoch carries an epoch. On [SledStart] and [SledNetwork], the sled must have committed
+	// this epoch. On [SledCoordinatorStatus], the sled must be the epoch's coordinator. On
+	// [SledReset], the sled must have no later epoch. On [SledShare], the header is no
+	// precondition, but states the epoch that the requester has committed.
 	HeaderEpoch = "Muster-Epoch"
 	// HeaderRackID is a precondition on the sled's rack. On [SledNetwork], the sled must belong to
 	// this rack. On [SledCoordinatorStatus], the sled must be the rack's coordinator.
 	HeaderRackID = "Muster-Rack-Id"
-	// HeaderAnswered, on [SledCoordinatorStatus], repeats the field "answered_ms" of the sled's
-	// previous reply. This proves that the request is not an old, delayed message.
+	// HeaderAnswered, on [SledCoordinatorStatus], repeats the timestamp "answered_ms" from an
+	// earlier reply of the sled. If that timestamp is recent, the request cannot be an old, delayed
+	// message.
 	HeaderAnswered = "Muster-Answered"
 	// HeaderAsker, on [SledIdentity], identifies the caller and makes the sled include its clock in
 	// the reply; see [SledAsker].
@@ -82,7 +83,7 @@ const (
 	HeaderCEDataContentType = "ce-datacontenttype"
 	HeaderCEPrevious        = "ce-previous"   // the key's previous revision, or 0 for a new key
 	HeaderCEChanges         = "ce-changes"    // number of combined requests, if more than one
-	HeaderCERequestID       = "ce-requestid"  // request id of the first request
+	HeaderCERequestID       = "ce-requestid"  // request id of the request, or of the first of the combined requests
 	HeaderCERequestIDs      = "ce-requestids" // request ids of combined requests, comma-separated
 	// HeaderCEAuthID is the author of the change: a NATS user's name or public key, [ByTrigger]
 	// followed by a source, or [ByRollout] followed by the name of a rollout (a gradual change to
@@ -146,7 +147,8 @@ const (
 	HeaderLastStream   = "Nats-Last-Stream"   // stream sequence up to which the consumer has read
 )
 
-// ContentTypeJSON is the content type of every value that Muster stores in a bucket.
+// ContentTypeJSON is the content type of the records that Muster stores in buckets, and so of the
+// data of its events.
 const ContentTypeJSON = "application/json"
 
 // EncodeHeader percent-encodes a CloudEvents attribute for use as a header value, as the

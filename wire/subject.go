@@ -38,8 +38,8 @@ func Subject(function, op string, ids ...string) string {
 }
 
 // RequestSubjects returns the subscription subject of an op that takes the given number of ids.
-// Unless that number is 0, the subject matches any number of ids. A caller that puts a dot in a name
-// then gets a validation error instead of a misleading "no responders".
+// Unless that number is 0, the subject matches one or more ids, however many the op takes. A caller
+// that puts a dot in a name then gets a validation error instead of a misleading "no responders".
 func RequestSubjects(function, op string, ids int) string {
 	if ids == 0 {
 		return Subject(function, op)
@@ -91,8 +91,8 @@ func CallSubject(s string) string {
 // Service returns the name of a function's NATS micro service, such as "muster-declare".
 func Service(function string) string { return namePrefix + function }
 
-// IsRequest reports whether subject is one of Muster's request-reply subjects, as opposed to a
-// subject whose messages are stored in a stream.
+// IsRequest reports whether subject is one of Muster's own and its messages are not stored in a
+// stream. That is true of requests, and also of heartbeats ([Signs]).
 func IsRequest(subject string) bool {
 	rest, isMuster := strings.CutPrefix(subject, root+".")
 	kind, _, _ := strings.Cut(rest, ".")

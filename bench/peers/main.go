@@ -3,8 +3,9 @@
 // Muster does not pull in etcd. Start reading at bench.run.
 //
 // The systems run one at a time on this machine, each with a new, empty store. A record maps agent
-// (process) names to their desired states, and a change sets the state of one agent. If an
-// acknowledged change is later missing, the measurement is reported as failed.
+// (process) names to their desired states, and a change sets the state of one agent. If a system
+// acknowledges a change that is later missing from the record, the table marks that measurement as
+// failed.
 package main
 
 import (
@@ -30,8 +31,8 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	// kindTunedEtcd is etcd with clients that cache revisions and back off. kindLoop is the NATS KV
-	// loop.
+	// kindTunedEtcd is etcd with clients that cache revisions and back off. kindLoop is the
+	// read-modify-write loop on NATS KV.
 	b := bench{kinds: []kind{kindMuster, kindEtcd, kindTunedEtcd, kindLoop}, storages: availableStorages(), warmUp: 2 * time.Second, stderr: os.Stderr}
 	flag.IntVar(&b.rounds, "rounds", 3, "number of times each system is measured; the table shows medians")
 	flag.DurationVar(&b.time, "time", time.Second, "duration of each measurement in a round")
@@ -126,7 +127,7 @@ func (b bench) run(ctx context.Context, out io.Writer) error {
 }
 
 // serverVersion returns the last word on the first line of a server's --version output, or "left
-// out" if the server was not built.
+// out" if that command fails, as it does for a server that was not built.
 func serverVersion(ctx context.Context, binDir, name string) string {
 	out, err := exec.CommandContext(ctx, filepath.Join(binDir, name), "--version").Output()
 	first, _, _ := strings.Cut(string(out), "\n")
@@ -158,7 +159,7 @@ func (b bench) measure(ctx context.Context, s system, storage storage, t *table)
 	}
 	for i, w := range workloads {
 		if w.callers < len(clients) {
-			continue // some client processes would have no caller (a loop that repeats the operation)
+			continue // too few callers (loops that repeat the operation) to give each client process one
 		}
 		value, err := clients.run(i, b.time)
 		if ctx.Err() != nil {

@@ -16,8 +16,9 @@ type declaredAgent struct {
 	state  wire.State // "" if the entry is invalid
 	config string     // a JSON object, verbatim; "" for none
 
-	// replaces is 0 unless the agent was created in place of a destroyed one of the same name. It is
-	// then the old agent's last declaration revision, and the hive destroys the old agent first.
+	// replaces is 0 unless the agent was created in place of a destroyed one of the same name. It
+	// is then the last revision of the declaration that held the old agent, and the hive destroys
+	// the old agent before it starts the new one.
 	replaces uint64
 }
 

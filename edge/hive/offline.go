@@ -13,8 +13,8 @@ import (
 const offlineAfter = 3 * time.Second
 
 // offlineStart is the part of plan, the hive's state machine, that tracks the agents that were
-// started from the cached declaration. When the live declaration arrives, the agents that it lists
-// follow it, and the others are stopped.
+// started from the cached declaration. When the live declaration arrives, the hive gives each of
+// those agents the state declared there, and stops any that are not declared.
 //
 // "Offline start" means a start without NATS. The agent state wire.Offline is unrelated: it means
 // stopped.
@@ -22,8 +22,8 @@ type offlineStart struct {
 	seenLive  bool // the live declaration, or its removal, has been received
 	fromCache bool // the current declaration is the cached one
 
-	// startedOffline holds the configs of those agents, by name. It is saved to disk before they are
-	// started, so that the next hive process can stop them too.
+	// startedOffline holds the configs of the agents started from the cached declaration, by name.
+	// It is saved to disk before they are started, so that the next hive process can stop them too.
 	startedOffline map[string]string
 	saveNow        bool // the state on disk is outdated, and must be saved before any agent is changed
 }
@@ -38,9 +38,10 @@ func (p *plan) restoreOffline(saved map[string]string) {
 }
 
 // setCachedDeclaration applies the declaration cached on disk, whose JSON is record. A hive never
-// destroys an agent based on that copy: a newer revision, which could not be saved, may have
-// recreated the agent. If the host may still have data of an earlier agent with the same name
-// (replacedBy), the agent waits for the live declaration.
+// destroys an agent based on that copy, because a newer revision, which the hive failed to cache,
+// may have recreated the agent. Two kinds of entry are therefore ignored until the live declaration
+// arrives: destroyed agents, and agents whose start would first destroy the data of an earlier
+// agent with the same name (replacedBy).
 func (p *plan) setCachedDeclaration(revision uint64, record []byte) error {
 	declared, err := parseDeclaration(record)
 	if err != nil {
@@ -51,7 +52,7 @@ func (p *plan) setCachedDeclaration(revision uint64, record []byte) error {
 	})
 	p.fromCache = true
 	p.setDesired(revision, declared)
-	for _, a := range p.sorted { // all together, so that a single write saves them
+	for _, a := range p.sorted { // track all agents now, so that one write to disk saves them all
 		p.trackOfflineStart(a)
 	}
 	return nil
@@ -59,7 +60,7 @@ func (p *plan) setCachedDeclaration(revision uint64, record []byte) error {
 
 // trackOfflineStart adds the agent to startedOffline if applying the cached declaration may start
 // it. A hive applies states either with its own supervisor (hasRunner), which starts nothing for
-// "paused", or with an operator's shell command, which might.
+// "paused", or with an operator's shell command, which might start the agent even for "paused".
 func (p *plan) trackOfflineStart(a *agent) {
 	starts := a.desiredState == wire.Up && !a.running || a.desiredState == wire.Paused && !p.hasRunner
 	if _, tracked := p.startedOffline[a.name]; p.fromCache && starts && !tracked {

@@ -20,8 +20,8 @@ import (
 // to that key, along with the other members' keys.
 
 // Retry delays. A failed request is retried after retryMin. A request without a reply is resent
-// after resendAfter; a reply to any of the attempts counts, however late. Both delays double with
-// each attempt, up to retryMax.
+// after resendAfter; a successful reply to an earlier attempt is still accepted. Both delays double
+// with each attempt, up to retryMax.
 const (
 	retryMin    = 250 * time.Millisecond
 	retryMax    = 5 * time.Second
@@ -32,8 +32,8 @@ const (
 // methods take the time as an argument and do no I/O.
 //
 // Every member must end up with the exchange keys of all others. However, an unreachable member
-// must not block the rest, because operators identify it by its missing ack. Distribution therefore
-// proceeds in this order:
+// must not block the rest, because operators find that member by looking for the only missing ack.
+// Distribution therefore proceeds in this order:
 //
 //  1. Probe every member for its key.
 //  2. Prepare the members that replied, with the keys known so far.
@@ -44,9 +44,9 @@ const (
 // applies to a member that lost its stored state and has a new key: it receives its share only
 // after all other members have that key.
 //
-// The keys become fixed when any member commits the epoch. No further shares are sent after that:
-// a committed member cannot learn a new key, so it could never decrypt a share that the key's owner
-// sends it.
+// The keys become fixed when any member commits the epoch. Once the coordinator learns of a commit,
+// it sends no further shares. A committed member cannot learn a new key, so it could never exchange
+// shares with a member that was prepared under a new key.
 type distribution struct {
 	epoch       uint64
 	rackID      string
@@ -55,7 +55,7 @@ type distribution struct {
 	keysVersion int                       // starts at 1 and increases whenever keys changes
 	peers       map[wire.Baseboard]*peer
 	polled      bool // the control plane is still polling for this epoch's progress; if false, only probes are sent
-	superseded  bool // a member has seen a higher epoch
+	superseded  bool // a member has prepared a higher epoch, or rejected this one as stale
 	committed   bool // a member has committed this epoch
 }
 
@@ -63,7 +63,7 @@ type distribution struct {
 type peer struct {
 	probed          bool      // at least one probe has succeeded or failed
 	needsProbe      bool      // its key and epochs must be fetched again
-	hasShare        bool      // it has stored a share at some point, and its key has not changed since
+	hasShare        bool      // it has stored its share of this epoch at some point, and its key has not changed since
 	ackedVersion    int       // keysVersion of the latest prepare that it acked; 0 if none
 	attempts        int       // number of requests sent
 	attemptsAtReply int       // value of attempts at its last successful reply, or at recheckAll
@@ -111,7 +111,7 @@ func (d *distribution) nextAction(b wire.Baseboard) action {
 	case d.keys[b] == "" || m.needsProbe:
 		return actionProbe
 	case !d.polled || !d.allPeers(func(m *peer) bool { return m.probed }):
-		return actionNone // paused, or the first probes are still in progress
+		return actionNone // the control plane has stopped polling, or the first probes are still in progress
 	case m.ackedVersion == d.keysVersion:
 		return actionNone
 	case !d.allKeysKnown():

@@ -19,18 +19,19 @@
 //   - A sled writes a state change to disk before it replies.
 //   - A coordinator writes an epoch's configuration to disk before sending it to anyone, so each
 //     epoch has only one configuration, even across crashes.
-//   - Requests are idempotent: an identical retry gets the same reply.
+//   - Requests are idempotent: repeating one that succeeded does not change the sled's state again.
 //   - Until it is reset, a sled belongs to one rack, and its epoch and the generation (version) of
 //     its network config only increase, except when an unconfirmed network config is rolled back.
 //   - A sled discloses its share only in encrypted form, and only to members of a committed epoch.
-//   - Once any member has committed an epoch, no further member receives a share of that epoch.
+//   - Once a coordinator learns that any member has committed its epoch, it sends no more shares.
 //
 // # Liveness
 //
 // A coordinator retries unresponsive members, even across its own restarts, until all have
 // acknowledged or a higher epoch supersedes its own. It does so only while the control plane keeps
-// polling the status of that rack and epoch. A coordinator that was disconnected or paused, or that
-// received its request late, therefore cannot revive a rack that has since been reset.
+// polling the status of that rack and epoch. The control plane stops polling a rack that it resets.
+// A coordinator that was disconnected or paused, or that received its request late, therefore
+// cannot hand out shares for that rack afterwards.
 //
 // # Security limits
 //
@@ -96,7 +97,7 @@ type Sled struct {
 	processID    string        // random, not a pid; distinguishes this process from others that run as this sled
 	startTime    time.Time     // origin of the process's monotonic clock
 	hasDuplicate atomic.Bool   // another process is running with the same baseboard
-	duplicateTTL time.Duration // how long hasDuplicate stays set; a field so that tests can override it
+	duplicateTTL time.Duration // how long hasDuplicate stays set after the other process was last seen; tests override it
 
 	mu    sync.Mutex            // serializes state changes
 	store *store                // nil after Close
@@ -146,8 +147,8 @@ func New(c Config) (*Sled, error) {
 	return s, nil
 }
 
-// Run creates a sled and runs it until ctx is done. It then stops accepting requests, finishes
-// those in progress, and returns.
+// Run creates a sled and runs it until ctx is done. It then stops accepting requests, waits up to
+// shutdownTimeout for those in progress, and returns.
 func Run(ctx context.Context, c Config) error {
 	s, err := New(c)
 	if err != nil {

@@ -15,8 +15,8 @@ var agentHelp = map[string]string{
 }
 
 // Command-line settings of each op. Without lists request fields that get no flag, and Omit lists
-// reply fields that tables hide. Lists names the kind of name that shell completion can get from
-// the op's reply.
+// reply fields that tables hide. Lists names the argument, hive or agent, whose values shell
+// completion gets by calling the op.
 var (
 	setCommand = spec.Command{
 		Examples: []string{

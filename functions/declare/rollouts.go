@@ -22,7 +22,7 @@ import (
 // rolloutRecord holds the fields that prune needs from a rollout's record in [wire.BucketRollouts].
 type rolloutRecord struct {
 	State wire.RolloutStage `json:"state"`
-	// Actual.State, if set, takes precedence over State. It holds the states that older Muster
+	// Actual.State, if set, takes precedence over State. It is set for the states that older Muster
 	// releases would reject in State.
 	Actual struct {
 		State wire.RolloutStage `json:"state"`
@@ -61,7 +61,8 @@ func (f *function) findRolloutsByAgent(ctx context.Context, hive string, agents 
 	if err != nil {
 		return nil, err
 	}
-	// Only the keys of rollout records are valid names.
+	// Keep only the rollouts' records. The bucket's other keys, such as blocks, are not valid
+	// names.
 	rollouts = slices.DeleteFunc(rollouts, func(key string) bool { return !wire.ValidName(key) })
 	matched, err := parallel.Map(ctx, rollouts, func(ctx context.Context, rollout string) ([]string, error) {
 		return f.agentsInRollout(ctx, rollout, hive, agents)
@@ -78,7 +79,8 @@ func (f *function) findRolloutsByAgent(ctx context.Context, hive string, agents 
 }
 
 // agentsInRollout returns the subset of agents that one rollout changes on hive. The result is
-// empty if the rollout has finished. A corrupt rollout is an error until an operator cancels it.
+// empty if the rollout has finished or was cancelled. If the rollout's record is corrupt,
+// agentsInRollout returns an error until an operator cancels the rollout.
 func (f *function) agentsInRollout(ctx context.Context, rollout, hive string, agents []string) ([]string, error) {
 	stored, err := store.Read(ctx, f.rolloutBucket, rollout)
 	if err != nil || stored.Absent() {
@@ -98,8 +100,8 @@ func (f *function) agentsInRollout(ctx context.Context, rollout, hive string, ag
 	if decodeErr == nil && (matched == nil || !slices.Contains(unfinishedStages, cmp.Or(r.Actual.State, r.State))) {
 		return nil, nil
 	}
-	// A corrupt record is never overwritten. Cancelling its rollout stores the record's revision
-	// under a separate key.
+	// A corrupt record is never overwritten. Cancelling its rollout instead stores the record's
+	// revision under a separate key, so the rollout is cancelled if the two revisions match.
 	cancelled, err := store.Read(ctx, f.rolloutBucket, wire.RolloutCancelledKey(rollout))
 	if err != nil || string(cancelled.Value) == strconv.FormatUint(stored.Revision, 10) {
 		return nil, err

@@ -49,11 +49,13 @@ func (histories agentHistories) record(diffs []agentDiff, revision uint64, user 
 
 func isDestroyed(a *agent) bool { return a != nil && a.state == wire.Destroyed }
 
-// wasRecreated reports whether to is a new agent that was created after from was destroyed. A
-// create over a destroyed agent raises the agent's replaces field to the current revision, which
-// makes the hive destroy the old agent first. Comparing states is not enough, because a single
-// revision can contain both the destroy and the create. sameReplaces excludes a value that an older
-// Muster release merely copied from the previous revision.
+// wasRecreated reports whether to is a new agent that was created after from was destroyed.
+// Comparing states is not enough, because a single revision can contain both the destroy and the
+// create. wasRecreated instead looks for a rise of the replaces field. A create sets that field to
+// the last revision that held the old agent, which makes the hive destroy the old agent first.
+//
+// sameReplaces rules out one false rise. A replaces value that came from another bucket is dropped
+// when the earlier revision is read, but an older Muster release keeps it in the later revision.
 func wasRecreated(from, to *agent) bool {
 	return from != nil && to != nil && to.replaces > from.replaces && !sameReplaces(from, to)
 }
@@ -105,7 +107,9 @@ func planRewind(target, current *document, later agentHistories) (changes []chan
 			continue
 		}
 		// The agent was destroyed at the target revision, then recreated, and then dropped from the
-		// declaration. It may still exist on the hive, so it must not be restored as destroyed.
+		// declaration. The recreated agent may still exist on the hive, and restoring "destroyed"
+		// would destroy it. Treat its last value as current, so that revertedAgent makes it
+		// offline.
 		if d.to == nil && isDestroyed(d.from) && !isDestroyed(history.lastSeen) {
 			d.to = history.lastSeen
 		}
@@ -113,8 +117,9 @@ func planRewind(target, current *document, later agentHistories) (changes []chan
 		if err != nil {
 			return nil, nil, err
 		}
-		// The target's replaces field may have been lost when the hive was removed and declared again.
-		// Restoring the field would make the hive destroy the current agent, so omit it.
+		// Removing the hive and declaring it again drops an agent's replaces field, so
+		// want.replaces can be higher than the agent's latest value. The hive would take that rise
+		// as an order to destroy the current agent, so restore the agent without the field.
 		if wasRecreated(cmp.Or(d.to, history.lastSeen), &want) {
 			want = decodeAgent(d.name, want.replyJSON) // replyJSON is the value without replaces
 		}

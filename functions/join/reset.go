@@ -12,25 +12,27 @@ import (
 	"muster/wire"
 )
 
-// resetMargin is how far a reset searches for network configs that rejected requests have left
-// behind: this many generations (config version numbers) above the highest that the rack has used.
+// resetMargin is the number of generations (network config versions) above the rack's highest that
+// a reset also deletes. A rejected request can leave a stored config there that the rack's record
+// does not mention.
 const resetMargin = 16
 
-// reset handles join.reset. It marks the rack's record as resetting, orders every sled (server)
-// that ever took part in the rack to erase its rack state, and then deletes the rack. The record is
-// deleted last, so that an interrupted reset can be repeated.
+// reset handles join.reset. It marks the rack's record as resetting, orders the rack's sleds
+// (servers) to erase their state of the rack, and then deletes the rack. The record is deleted
+// last, so that an interrupted reset can be repeated.
 func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (any, error) {
 	rack := r.IDs[0]
 	if r.Body.Confirm != rack {
 		return nil, wire.Invalid("confirm", "confirm must be the rack's name")
 	}
 	from := r.Origin
-	from.Digest = "" // clear the body's hash, so that a retry with the same request ID may add force
+	from.Digest = "" // otherwise a retry with the same request ID that adds force would be rejected for its different body
 	_, err := f.racks.Update(ctx, rack, from, func(doc *machine.Record, revision uint64) (bool, error) {
 		if !doc.Exists() {
 			return false, errNotFound(rack)
 		}
-		// Dated preserves the rack's precedence over other racks that list the same sleds.
+		// If two racks list the same sled, the rack that listed it first has precedence. Dated
+		// keeps this write from changing that order.
 		return doc.Dated(revision, func() (bool, error) {
 			changed := !doc.Resetting // once set, the rack's background loop sends the sleds no more requests
 			doc.Resetting = true
@@ -67,9 +69,9 @@ func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (
 }
 
 // deleteRack deletes the rack's network configs up to generation lastGeneration, its subnet claim
-// and its record, provided that the record is still at revision. A concurrent reset may already
-// have finished and a new join may have reused the rack's name; the data of that join is never
-// deleted.
+// and its record. It deletes nothing if the record is no longer at revision. A concurrent reset may
+// already have finished and a new join may have reused the rack's name; the data of that join is
+// never deleted.
 func (f *function) deleteRack(ctx context.Context, rack string, revision, lastGeneration uint64, from store.Origin) error {
 	var configs []store.Revision
 	for generation := uint64(1); generation <= lastGeneration; generation++ {
@@ -104,10 +106,10 @@ const (
 	eraseRetryDelay = 250 * time.Millisecond
 )
 
-// eraseSleds orders every sled that ever took part in the rack (doc.Known) to erase its state of
-// the rack, and returns the sleds that did not confirm. Sleds send each other shares of the rack's
-// secret. Each sled must confirm twice, because a share that another sled sent just before its own
-// reset can arrive after the first request.
+// eraseSleds orders every current or former member that may hold state of the rack (doc.Known) to
+// erase that state, and returns the sleds that did not confirm. Each sled is ordered twice. Sleds
+// send each other shares of the rack's secret, and a share that was in flight can arrive after the
+// first order; the second order erases it.
 func (f *function) eraseSleds(ctx context.Context, doc *machine.Record) []wire.Baseboard {
 	unreachable, erasedOnce := []wire.Baseboard{}, map[wire.Baseboard]bool{}
 	pending := doc.Known

@@ -19,8 +19,9 @@ var errNotRenewal = errors.New("not a plain renewal")
 //
 // NATS permissions on the request subject authenticate the hive, so the lease token is derived from
 // the names in the subject (r.IDs) instead of being a secret. A restarted hive therefore has the
-// same token. The token is joined with a dot, which names cannot contain, so hive "a-b" with agent
-// "c" and hive "a" with agent "b-c" get different tokens although their backend names collide.
+// same token. The token joins the hive and agent names with a dot, which names cannot contain, so
+// hive "a-b" with agent "c" and hive "a" with agent "b-c" get different tokens although their
+// backend names collide.
 func (f *function) announce(ctx context.Context, r *runtime.Request[wire.Announce]) (any, error) {
 	hive, service, agent := r.IDs[0], r.IDs[1], r.IDs[2]
 	name, token := hive+"-"+agent, hive+"."+agent
@@ -36,8 +37,8 @@ func (f *function) announce(ctx context.Context, r *runtime.Request[wire.Announc
 	if err != nil {
 		return nil, err
 	}
-	// Check the in-memory copy of the service's record: are its backends defined by leases, rather
-	// than by another source such as DNS?
+	// The fast path below requires that the service's backends come from leases, not from another
+	// source such as DNS. recordView returns the in-memory copy of the service's record.
 	usesLeases := f.recordView(service).kind() == wire.SourceLeases
 	// Fast path: renewing an unchanged lease does not read the service record from NATS.
 	lease, err := f.updateLease(ctx, service, name, r.Origin, func(l *machine.Lease, expired bool) (bool, error) {

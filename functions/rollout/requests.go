@@ -16,15 +16,15 @@ import (
 // This file executes the orders ([machine.Order]) of one reconcile pass ([machine.Look]) of a
 // rollout, which changes agents (workloads) on many hives (managed hosts). Each order concerns one
 // hive and becomes requests to the declare function. That NATS service owns the declaration
-// (desired state) of each hive, and the history of its revisions. Writes carry a request ID
-// (idempotency key) that is fixed for the rollout, such as ForthID for the change itself, so any
-// replica (Muster process) can safely repeat them.
+// (desired state) of each hive, and the history of its revisions. Each write carries a request ID
+// (idempotency key) that is the same on every attempt, such as ForthID for the rollout's change, so
+// any replica (Muster process) can safely repeat the write.
 
 const (
 	maxConcurrentOrders = 128
-	orderStartWindow    = 500 * time.Millisecond // orders not started by then wait for the next pass and its fresher observations
+	orderStartWindow    = 500 * time.Millisecond // an order not started within this time is dropped; the next pass decides again
 	orderTimeout        = 3 * time.Second        // for all orders of a pass together
-	maxWriteAttempts    = 16                     // a write conflicts whenever another agent of the hive is changed
+	maxWriteAttempts    = 16                     // per order; a write conflicts even if only another agent of the hive was changed
 )
 
 // declareSubjects lists the subjects of the declare function to which the rollout function sends
@@ -126,7 +126,8 @@ func (e *execution) readHistory(ctx context.Context) error {
 			return err
 		}
 		for i, line := range page.Changes {
-			// If the newest revision is older than a known one, the bucket was restored from a backup.
+			// If the newest revision is older than one seen before, the bucket was restored from a
+			// backup. The history then no longer shows what happened to the hive, so skip it.
 			if query.Before == 0 && i == 0 && max(line.Revision, e.observedRevision) < max(alreadyRead, e.hive.Made) {
 				e.Left = machine.Forgotten
 			}
@@ -147,8 +148,9 @@ func (e *execution) readHistory(ctx context.Context) error {
 	}
 }
 
-// applyChange writes the rollout's change. The write is conditional on a revision up to which the
-// history shows no other writer's change to the same agents.
+// applyChange writes the rollout's change. The write succeeds only if the declaration is still at
+// e.At, up to which the history shows that no other writer changed the same agents. After a
+// conflict, applyChange reads the newer history and tries again.
 func (e *execution) applyChange(ctx context.Context) error {
 	for attempt := range maxWriteAttempts {
 		if attempt > 0 || e.observedRevision > e.At {

@@ -15,7 +15,7 @@ const (
 	// and stored records. Releases with format version 1 do not set the key.
 	Key = "release"
 	// Current is this release's format version. When requests or records gain fields that released
-	// replicas reject or drop, increase Current and add the previous value to older.
+	// replicas reject or drop, increase Current and add its previous value to the map named older.
 	Current = "3"
 )
 

@@ -15,8 +15,9 @@ import (
 	"muster/wire"
 )
 
-// Account holds the buckets and streams that this process uses in its JetStream account. Each one
-// is polled by its own goroutine until the connection closes.
+// Account holds the buckets and streams that this process uses in its JetStream account. Until the
+// connection closes, one goroutine for each of them polls the server to check that it exists, is
+// usable and has the expected settings.
 type Account struct {
 	link             *link.Link
 	replicas         int         // JetStream replicas of the streams that this process creates
@@ -63,14 +64,15 @@ func (a *Account) eventSource(name string) *events.Source {
 	return nil
 }
 
-// Bucket returns the Bucket for spec. The first call starts polling the bucket, which creates it if
-// it is missing and the NATS user has permission. Later calls return the same value.
+// Bucket returns the Bucket for spec. The first call starts polling the bucket. A poll creates a
+// missing bucket if spec and the NATS user's permissions allow that. Later calls return the same
+// value.
 func (a *Account) Bucket(spec spec.BucketSpec) *Bucket {
 	return getOrStart(a, a.buckets, spec.Name, func() *Bucket { return newBucket(a, spec) })
 }
 
-// Stream returns the Stream for spec. The first call starts polling the stream, which creates it if
-// it is missing and the NATS user has permission. Later calls return the same value.
+// Stream returns the Stream for spec. The first call starts polling the stream. A poll creates a
+// missing stream if the NATS user has permission. Later calls return the same value.
 func (a *Account) Stream(spec spec.StreamSpec) *Stream {
 	return getOrStart(a, a.streams, spec.Name, func() *Stream { return newStream(a, spec) })
 }
@@ -98,7 +100,7 @@ func (a *Account) Use(ctx context.Context, use spec.Use) error {
 	}
 	k.declared.Store(true) // from now on, reads are cached only if usesCachedReads is set
 	if use.Eventful() {    // the function's writes are copied to the events stream
-		k.events.EnableRepair() // let this process repair the copying, which needs write permission
+		k.events.EnableRepair() // let this process repair the copying if it breaks; repairs write to the bucket
 	}
 	select {
 	case <-k.polled:
@@ -119,7 +121,7 @@ func (a *Account) logChange(kind, name string, old, current condition) {
 	switch {
 	case a.link.Closing.Err() != nil: // the poll was interrupted by shutdown, so its result is meaningless
 		return
-	case a.link.TellsOutdated(current.err): // the server is too old, which the link logs once for all streams
+	case a.link.TellsOutdated(current.err): // the NATS server is too old; TellsOutdated logs that once, instead of per bucket or stream
 	case current.err != nil && (old.err == nil || old.err.Details["reason"] != current.err.Details["reason"]):
 		a.link.Log.Warn(kind+" unusable", kind, name, "reason", current.err.Details["reason"], "cause", current.err) //nolint:sloglint // kind is one of two constants
 	case current.err == nil && old.err != nil:

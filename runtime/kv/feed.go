@@ -21,14 +21,15 @@ import (
 // feed is a change feed of a KV bucket, which validates cached reads in bulk. A headers-only
 // consumer delivers every new revision, and the feed remembers the latest revision of each key that
 // changed. To validate, [Bucket.Confirm] requests the last sequence from the leader of the bucket's
-// stream, and waits for the feed to reach it. Any key for which the feed has no newer revision is
-// then unchanged.
+// stream, and waits for the feed to reach it. A cached revision of a key is then still current
+// unless the feed has recorded a newer one.
 //
 // A stream purge or an expiry removes a key without a message. The feed detects that from the
 // leader's message count and invalidates all cached reads, by incrementing Bucket.invalidations.
 //
-// A feed is started on demand. It ends when it is unused, misses a message or a heartbeat, or is
-// ahead of a stream that has lost its newest revisions. A feed that has ended validates nothing.
+// A feed is started on demand. It ends when it exceeds one of the limits below, misses a message or
+// a heartbeat, or when the connection changes or the bucket is recreated or loses its newest
+// revisions. A feed that has ended validates nothing.
 type feed struct {
 	bucket *Bucket
 
@@ -39,7 +40,7 @@ type feed struct {
 	waiters  []feedWaiter
 	lastUsed time.Time
 	ended    bool
-	cost     int // revisions received, minus feedCreditPerRead for each validation; never negative
+	cost     int // revisions received, minus feedCreditPerRead for each key validated; never negative
 }
 
 // feedWaiter is a call of Confirm that waits for the feed to reach a sequence.
@@ -62,7 +63,7 @@ const (
 const (
 	feedMaxCost       = 256 // the feed ends when its cost exceeds this
 	feedCreditPerRead = 4   // one read costs as much as this many deliveries
-	feedRestartAfter  = 8   // calls of Confirm that it takes to restart a feed that was too costly
+	feedRestartAfter  = 8   // after a feed that was too costly, the next one starts only after this many calls of Confirm
 )
 
 var errFeedTooCostly = errors.New("too many writes for too few reads")
@@ -113,8 +114,9 @@ func (k *Bucket) requestPosition(body []byte, done func(p server.Position, ok bo
 }
 
 // checkRemovals reports whether every message that the stream has removed is explained by a write
-// to a key whose history was full (recordHistory revisions), which is harmless. If not, it
-// invalidates all cached reads and queries which keys have a full history, for the next check.
+// to a key whose history was full (recordHistory revisions). Such a write evicts only the key's
+// oldest revision, which no cached read depends on. Otherwise checkRemovals invalidates all cached
+// reads and queries which keys have a full history, for the next check.
 func (f *feed) checkRemovals(leader server.Position) bool {
 	f.mu.Lock()
 	ok, candidates := f.removals.explain(leader.State.Messages, leader.State.LastSeq)
@@ -181,9 +183,9 @@ func (f *feed) unlockAndRelease(reached bool, match func(feedWaiter) bool) {
 
 // startFeed starts a feed in the background unless one is running, or feedSkips is still counting
 // down after a feed that was too costly. Only buckets of authoritative state (spec.Record) get a
-// feed. startFeed also does nothing if the code that uses the bucket has declared its needs
-// (declared) without cached reads, because the NATS user then lacks permission to
-// create the consumer.
+// feed. startFeed also does nothing if the bucket's users have declared how they use it
+// (k.declared) and none needs cached reads, because the NATS user then lacks permission to create
+// the consumer.
 func (k *Bucket) startFeed() {
 	if !k.spec.Record || k.declared.Load() && !k.usesCachedReads.Load() || k.feedSkips.Add(-1) > 0 || !k.feedRunning.CompareAndSwap(false, true) {
 		return

@@ -3,10 +3,12 @@
 // or [Announce] for an agent (a process that Muster supervises on a host). Both return a [Keeper].
 //
 // The package guarantees the following:
-//   - Only one request is in flight at a time, so the most recent desired state wins.
+//   - A Keeper sends one request at a time, each for the state most recently passed to
+//     [Keeper.Set].
 //   - The token that proves ownership of the lease is chosen before the first request. A lease whose
 //     grant was stored but whose reply was lost can therefore be renewed or ended like any other.
-//   - Only a standalone program's first registration takes a backend name over from another holder.
+//   - Only a Keeper from [Register] takes a backend name over from another holder, and only until
+//     it has registered successfully for the first time.
 //   - Failed requests are retried.
 //
 // If the process is killed or partitioned, its lease remains until the TTL expires.
@@ -23,12 +25,12 @@ import (
 	"muster/runtime/internal/syncx"
 )
 
-// DefaultTTL is the default lifetime of a lease, and so the time for which a killed backend is
-// still listed. A lease is renewed three times per TTL.
+// DefaultTTL is the default lifetime of a lease, and so the longest time for which a killed backend
+// is still listed. A lease is renewed three times per TTL.
 const DefaultTTL = 15 * time.Second
 
-// requestTimeout limits one request. endTimeout limits [Keeper.End] and allows for one lost
-// request.
+// requestTimeout limits one request. endTimeout limits the requests of [Keeper.End] together, and
+// leaves time to resend one that was lost.
 const (
 	requestTimeout = 2 * time.Second
 	endTimeout     = requestTimeout + time.Second
@@ -73,7 +75,8 @@ type desiredState struct {
 }
 
 // startKeeper starts a Keeper that sends its requests through send. If inherits is true, the Keeper
-// assumes that a previous process may have left a lease, and it never takes a name over.
+// assumes that a previous process may have left a lease, and it never takes the backend name over
+// from another holder.
 func startKeeper(o Options, inherits bool, send func(context.Context, request) error) *Keeper {
 	ctx, stop := context.WithCancel(context.Background())
 	k := &Keeper{Options: o, send: send, stop: stop, wake: make(chan struct{}, 1), ended: make(chan struct{}), rejected: make(chan error, 1)}
@@ -89,12 +92,13 @@ func (k *Keeper) Set(b Backend, serving bool) {
 	k.update(func(d *desiredState) { d.Backend, d.serving, d.serial = b, serving && !d.ending, d.serial+1 })
 }
 
-// Rejected returns a channel that receives the error if a standalone program's first registration
-// fails in a way that only an operator can fix ([Refused]). The Keeper continues to retry
-// regardless.
+// Rejected returns a channel that receives the error if a registration fails in a way that only an
+// operator can fix ([Refused]). That applies only to a Keeper from [Register], and only until it
+// has registered successfully for the first time. The Keeper continues to retry regardless.
 func (k *Keeper) Rejected() <-chan error { return k.rejected }
 
-// End deregisters the backend and stops the Keeper, within three seconds. An error means that the
+// End deregisters the backend and waits for the Keeper to stop. It gives up on deregistering after
+// endTimeout, but also waits for a running Told or Confirmed callback. An error means that the
 // lease may remain until it expires.
 func (k *Keeper) End() error {
 	k.update(func(d *desiredState) { d.serving, d.ending = false, true })
@@ -103,8 +107,8 @@ func (k *Keeper) End() error {
 	return k.endErr
 }
 
-// Leave stops the Keeper immediately without ending the lease, so that the next process can
-// continue it.
+// Leave cancels any request in flight and waits for the Keeper to stop. It does not end the lease,
+// so that the next process can continue to renew it.
 func (k *Keeper) Leave() {
 	k.stop()
 	<-k.ended
@@ -170,7 +174,8 @@ func (k *Keeper) run(ctx context.Context, inherits bool) {
 }
 
 // reportStatus logs the registration status and calls Told, unless the status equals last. The
-// returned status is used only for that comparison. It is "" if no registration is desired.
+// caller passes the result as last in the next call. The status is "" if no registration is
+// desired.
 func (k *Keeper) reportStatus(s state, last string) (status string) {
 	var problem error
 	switch {

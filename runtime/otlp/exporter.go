@@ -91,7 +91,8 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // checkRedirect rejects the redirects 301, 302 and 303, and overly long redirect chains. Those
-// codes turn the POST into a GET without the spans, to which a login page would reply with success.
+// codes turn the POST into a GET without the spans, to which a login page would reply with success,
+// so the spans would be lost unnoticed.
 func checkRedirect(r *http.Request, via []*http.Request) error {
 	if r.Method != http.MethodPost || len(via) >= maxRedirects {
 		return fmt.Errorf("redirected with status %d: set %sENDPOINT to the collector's own URL", r.Response.StatusCode, envPrefix)

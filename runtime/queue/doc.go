@@ -5,6 +5,6 @@
 // bucket.
 //
 // A replica owns a message only as long as it keeps sending in-progress acks. Otherwise the server
-// redelivers the message to any replica. A replica that was stalled (stopped or suspended) must
-// therefore abandon its messages; see [Message.Held].
+// redelivers the message to any replica. After a stall (the process was stopped or suspended), a
+// replica must therefore abandon each message for which [Message.Held] is false.
 package queue

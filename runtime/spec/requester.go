@@ -15,8 +15,8 @@ import (
 // maxRequesterLen is the length in bytes to which a requester's name is truncated.
 const maxRequesterLen = 256
 
-// requesterCache maps recent header values to their results. All requests from one connection have
-// the same header, so this avoids most JSON decoding.
+// requesterCache maps recent values of the header that [ByOf] reads to the results of ByOf. All
+// requests from one connection have the same header, so this avoids most JSON decoding.
 var requesterCache Recent[string]
 
 // ByOf returns the sender of a request, according to the header [wire.HeaderRequestInfo]: the NATS

@@ -8,7 +8,7 @@ import (
 // This file implements backpressure for events. The events stream, called the consumer below,
 // copies every revision from the KV bucket to publish it as an event, but the bucket retains only
 // 256 revisions per key. To keep a revision from being evicted before it is copied, a writer waits
-// while its key has too many unread revisions.
+// while its key has maxBacklog or more revisions that the consumer has not read.
 
 // Followed is an optional interface of a [Log] (a bucket) whose revisions must all be read by a
 // consumer, namely the events stream.
@@ -111,9 +111,9 @@ func (s *Store[D]) backlogAfterWrite(base *cachedDoc[D], revision uint64) backlo
 	return b
 }
 
-// waitForBacklog blocks until the key's backlog is below the limit, or all callers in group, whose
-// changes form the next write, have stopped waiting. It returns base, the key's cached document,
-// possibly as a copy with a more accurate backlog.
+// waitForBacklog blocks until the key's backlog is below maxBacklog, or until all callers in group
+// have stopped waiting. group holds the changes that form the next write. It returns base, the
+// key's cached document, possibly as a copy with a more accurate backlog.
 func (s *Store[D]) waitForBacklog(key string, base *cachedDoc[D], group []*waiter[D]) *cachedDoc[D] {
 	for counted := false; s.backlogOf(base).full(); {
 		anyActive := false

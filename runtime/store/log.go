@@ -21,8 +21,8 @@ import (
 type Log interface {
 	// Bucket returns the bucket's name.
 	Bucket() string
-	// Epoch returns a number that changes whenever earlier reads may have become invalid, because
-	// the bucket was recreated or the connection was lost.
+	// Epoch returns a number that changes whenever earlier reads may have become invalid, for
+	// example because the bucket was recreated or purged, or the connection was lost.
 	Epoch() uint64
 	// MaxValue returns the size in bytes of the largest value that can be stored.
 	MaxValue() int
@@ -84,7 +84,7 @@ var (
 )
 
 // Read reads the latest revision of key from the leader, for data that no [Store] manages. It
-// retries transient failures until the retry budget is used up.
+// retries transient failures for up to retryBudget.
 func Read(ctx context.Context, log Log, key string) (rev Revision, err error) {
 	return withRetries(ctx, log, func(ctx context.Context) (Revision, error) { return log.Last(ctx, key) })
 }
@@ -96,9 +96,10 @@ const KeptRevisions = 256
 // retained is false if the previous revision is no longer stored or cannot be determined.
 //
 // A revision written by Muster names its predecessor in the ce-previous header. Revisions are also
-// copied to a stream as events. A revision that was rewritten to make up for lost events has the
-// ce-instead header, which takes precedence and names the last revision whose event was lost. For a
-// revision written manually, Before searches the bucket.
+// copied to a stream as events. If some never reached that stream, Muster writes the key again, and
+// the new revision's ce-instead header names the last of them. Before then returns the revision
+// that ce-instead names. A revision written manually has neither header, so Before searches the
+// bucket.
 func Before(ctx context.Context, log Log, r Revision) (previous Revision, retained bool, err error) {
 	if r.Purge { // r erased the key's history
 		return previous, false, nil

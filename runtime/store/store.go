@@ -9,8 +9,9 @@
 // The store guarantees the following:
 //
 //   - A document is only written on top of the revision it was computed from, so no update is lost.
-//   - Changes to one key that are queued in this process are applied in order and written once
-//     (group commit), so that the writers of a hot key do not conflict with each other.
+//   - Changes to one key that are queued in this process are applied in order and stored together
+//     as one revision (group commit), so that the writers of a hot key do not conflict with each
+//     other.
 //   - The latest document of a recently used key is cached. A cached document is either the base of
 //     a write, whose revision the server checks, or is confirmed by the leader before it is returned.
 //   - When a write is not acknowledged, the store searches the bucket for the write's id before it
@@ -24,9 +25,9 @@
 //
 // There are two known limitations. If an operator purges a key between an unacknowledged write and
 // the search for that write, the outcome is unknown unless the request had an id. And a replica
-// checks only every half second whether a bucket was deleted and recreated. Until then, a document
-// cached from the old bucket can overwrite a key that has reached the same revision number in the
-// new bucket. Stop all replicas before you recreate a bucket.
+// checks only every half second whether a bucket was deleted and recreated. Until that check, a
+// document cached from the old bucket can overwrite a key that has reached the same revision number
+// in the new bucket. Stop all replicas before you recreate a bucket.
 package store
 
 import (
@@ -90,7 +91,7 @@ type Result[D any] struct {
 	Revision uint64    // revision of the document; 0 if the key is absent
 	Changed  bool      // false if the document was already in the desired state
 	Doc      D         // the document at Revision; shared, so it must not be modified
-	Time     time.Time // when the document (for a retry, the first outcome) was stored; zero after a write
+	Time     time.Time // when the document, or for a retry its idempotency record, was stored; zero if this update wrote the document
 	Note     []byte    // additional result data; see [Origin]
 	Partial  bool      // Doc is empty because this is a retry and the original revision is no longer stored
 }
@@ -130,8 +131,8 @@ type Store[D any] struct {
 	cfg     Config
 	cache   *docCache[D]
 	batcher *batcher // combines writes to different keys
-	// eventsConsumer is the log field if a stream copies its revisions as events, so that writes must not outrun
-	// that stream. Otherwise it is nil.
+	// eventsConsumer reports how far the events stream has copied the bucket, so that writes can
+	// wait for that stream. It is nil unless log implements [Followed].
 	eventsConsumer Followed
 
 	mu         sync.Mutex
@@ -167,8 +168,9 @@ func (s *Store[D]) MaxValue() int { return s.log.MaxValue() }
 func (s *Store[D]) Keys(ctx context.Context) ([]string, error) { return s.log.Keys(ctx) }
 
 // Update applies change to the document under key. It returns no later than when ctx ends. In that
-// case the error is [wire.Contended] if the write kept losing conflicts, and otherwise
-// [wire.DeadlineExceeded] with an "outcome" detail that states whether the change may be stored.
+// case the error is [wire.Contended] if the change has lost a conflict and no write of it is in
+// flight, and otherwise [wire.DeadlineExceeded] with an "outcome" detail that states whether the
+// change may be stored.
 func (s *Store[D]) Update(ctx context.Context, key string, origin Origin, change Change[D]) (Result[D], error) {
 	return wait(func(callback func(Result[D], error)) { s.UpdateThen(ctx, key, origin, change, callback) })
 }
@@ -206,8 +208,8 @@ func (s *Store[D]) UpdateAlone(ctx context.Context, key string, origin Origin, d
 	})
 }
 
-// submit queues w, a pending change, and arranges for it to fail with a timeout (abandon) when its
-// context ends.
+// submit queues w, a pending change, and arranges for w.abandon to fail it with a timeout error
+// when its context ends.
 func (s *Store[D]) submit(key string, w *waiter[D]) {
 	if !Awaited(w.ctx) { // the caller has already stopped waiting
 		w.abandon()

@@ -261,8 +261,8 @@ func setAttribute(e *event.Event, name, value string) error {
 	return nil
 }
 
-// isForbidden reports whether r is a control character or invalid UTF-8, which CloudEvents forbids
-// in strings.
+// isForbidden reports whether r is a control character or U+FFFD, the rune that invalid UTF-8
+// decodes to. CloudEvents forbids control characters and invalid UTF-8 in strings.
 func isForbidden(r rune) bool { return r < ' ' || r >= 0x7F && r <= 0x9F || r == '\uFFFD' }
 
 // checkEvent validates e. If several attributes are invalid, it reports the first in alphabetical
@@ -301,7 +301,8 @@ func eventBody(e event.Event) ([]byte, error) {
 
 // padToPosition prefixes inner, a multi-line request body, with whitespace in place of the bytes
 // that precede it in text, the enclosing event. The lines and columns in validation errors then
-// match the file that the user wrote. A single-line body is returned unchanged.
+// match the file that the user wrote. inner is returned unchanged if it has only one line, is not
+// found in text, or would exceed payload.Max with the padding.
 func padToPosition(text, inner []byte) []byte {
 	at := bytes.Index(text, inner) // JSON strings have no raw line breaks, so this is not inside one
 	if at <= 0 || !payload.HasLines(inner) || at+len(inner) > payload.Max {

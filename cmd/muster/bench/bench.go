@@ -54,7 +54,7 @@ const numConns = 4
 // Subjects, buckets and streams that only the benchmark uses.
 const (
 	echoSubject      = "bench.echo"
-	sizedSubject     = "bench.sized"           // replies with as many bytes as a lookup of three backends
+	sizedSubject     = "bench.sized"           // its replies are as large as the reply to a lookup of a service with three addresses
 	plainBucket      = "muster_bench"          // for raw KV updates
 	sourcedBucket    = "muster_bench_followed" // for the rows named "followed": KV updates that sourcingStream copies
 	sourcingStream   = "MUSTER_BENCH_EVENTS"   // stands in for the stream into which Muster's writes are copied as events
@@ -188,8 +188,8 @@ func (b *benchmark) workloads(ctx context.Context) ([]workload, error) {
 	}
 	rate := func(name string) float64 { return b.samples[name].rate() }
 	p50 := func(name string) float64 { return float64(b.samples[name].quantile(0.5)) }
-	// toSeries compares a rate with the upper bound for a request that makes one write, which is
-	// 1 / (1/echo rate + 1/KV update rate).
+	// toSeries formats a workload's rate as a fraction of the rate that a request could reach if it
+	// cost exactly one echo plus one KV update: 1 / (1/echo rate + 1/KV update rate).
 	toSeries := func(name string) func() string {
 		return func() string {
 			ratio := func(update string) float64 { return rate(name) * (1/rate("echo") + 1/rate(update)) }
@@ -226,8 +226,9 @@ func (b *benchmark) workloads(ctx context.Context) ([]workload, error) {
 		{name: "KV update, one caller", callers: 1, do: raw},
 		{name: "KV update followed, one caller", callers: 1, do: sourced},
 		{name: "declare.set, one caller", callers: 1, do: set(hive, fixedAgent), compare: compareLatency},
-		// In these two rows a caller changes its hive and waits for the resulting event. A trigger
-		// is an asynchronous request, queued in a stream.
+		// In the next two rows a caller changes its hive and waits for the resulting event. The
+		// first row sends the change as a trigger, an asynchronous request that is queued in a
+		// stream.
 		{name: "trigger, own hives", callers: triggerCallers * b.Callers, begin: events.subscribe, do: events.trigger, compare: compareTrigger},
 		{name: "event at 5,000/s", callers: b.Callers, pace: time.Duration(b.Callers) * time.Second / 5000, begin: events.consume, do: events.set},
 		{name: "declare.set, large hive", callers: 1, do: set(largeHive, agent), prepare: func() error { return b.declareAgents(largeHive(0), b.Agents) }},

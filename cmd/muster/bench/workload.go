@@ -26,8 +26,8 @@ type workload struct {
 	compare func() string                                     // optional; formats the ratios to other workloads
 }
 
-// warmUp is how long a workload runs before each round is measured. It is capped at the round's
-// length.
+// warmUp is how long a workload runs unmeasured at the start of each round. If the round's
+// measuring time is shorter, the warm-up lasts only that long.
 const warmUp = 200 * time.Millisecond
 
 // sample accumulates a workload's measurements over all rounds.

@@ -16,7 +16,7 @@ import (
 // the command prints for the hive.
 type plan struct {
 	Hive     string                      `json:"hive"`
-	Revision uint64                      `json:"revision"` // the declaration's revision when compared, or after apply
+	Revision uint64                      `json:"revision"` // the declaration's revision that compute read; apply sets it to the resulting one
 	Changed  bool                        `json:"changed"`  // apply has changed the declaration
 	Agents   map[string]wire.AgentChange `json:"agents"`   // only the agents that differ, by name
 
@@ -79,8 +79,8 @@ const maxApplyAttempts = 5
 
 // apply sends the plan's request. confirmed means that the user has approved the displayed diff,
 // possibly long ago. The request is then conditional on the revision that the diff was based on. If
-// the revision has changed, apply recomputes the diff and retries only if the diff is still the
-// same.
+// the revision has changed, apply recomputes the diff. It succeeds if the new diff is empty,
+// retries if the diff is the same as before, and otherwise fails.
 func (p *plan) apply(ctx context.Context, client *caller, confirmed bool) (err error) {
 	for range maxApplyAttempts {
 		body := p.body

@@ -92,7 +92,8 @@ func (s setting) read() ([]byte, error) {
 }
 
 // readFile reads the file at path. The "path" may be a secret that was pasted by mistake, so the
-// error includes it only if it is absolute and its parent directory exists and is not the root.
+// error includes path only if it looks like a real one: it is absolute, and its parent directory
+// exists and is not "/".
 func (s setting) readFile(path string) ([]byte, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {

@@ -20,8 +20,8 @@ func (s *survey) deadTriggers() (sum spec.Summary, err error) {
 		return sum, fmt.Errorf("stream %s has no leader", s.deadInfo.Config.Name)
 	}
 	if state := s.deadInfo.State; state.Msgs > 0 {
-		// Report the oldest message. Grade Wrong marks a fault, and More is the command that shows
-		// details.
+		// List only the oldest message, but count all of them. Grade Wrong marks a fault, and More
+		// is the command that shows details.
 		sum.Add(spec.Finding{
 			Name: fmt.Sprint("#", state.FirstSeq), State: "failed", Grade: spec.Wrong, Since: state.FirstTime,
 			Detail: "it failed permanently and is waiting to be replayed", More: deadListCommand,

@@ -17,11 +17,11 @@ import (
 const singleReplyExport = "*.*.>"
 
 // multiReplyExports are the requests that get many replies: pulls from a consumer of the events
-// stream (the JetStream stream of all changes to Muster's records), and NATS micro pings. They have
-// separate exports because the server tracks each request of a multi-reply export for minutes. An
-// account JWT does not allow an export that is a subset of another, so each is exported under a
-// two-token alias, which singleReplyExport does not match. accountInside maps the alias back to the
-// real subject.
+// stream (the JetStream stream of all changes to Muster's records), and NATS micro pings. The
+// server tracks each request of a multi-reply export for minutes, which is too costly for all
+// requests, so only these use such an export. An account JWT does not allow an export that is a
+// subset of another, so each is exported under a two-token alias, which singleReplyExport does not
+// match. accountInside maps the alias back to the real subject.
 var multiReplyExports = []aliasedExport{
 	{subject: wire.APIConsumerNext(wire.StreamEvents, "*"), alias: "_PULL.*"},
 	{subject: strings.Replace(wire.Ping(""), wire.Service(""), "*", 1), alias: "_PING.*"}, // $SRV.PING.*

@@ -64,7 +64,7 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 		srv.WaitForShutdown()
 	}()
 	url := srv.ClientURL()
-	dns, err := listenDNS(c.DNS, "muster.", nil) // nil here and below selects all functions
+	dns, err := listenDNS(c.DNS, "muster.", nil) // nil, here and for startProcess, means that all functions are served
 	if err != nil {
 		return err
 	}

@@ -25,12 +25,14 @@ type rack struct {
 }
 
 // Run displays progress until the join or change has ended. It returns an error if the join failed,
-// a network change was rolled back, or the wait was interrupted.
+// a network change was rolled back, maxFailedPolls status requests failed in a row, or the wait was
+// interrupted.
 func (c rack) Run(ctx context.Context, std cli.Streams) error {
 	if err := validateName("rack", c.Name); err != nil {
 		return err
 	}
-	// With --causes, std.Out is no longer a terminal, so the painter prints lines instead of bars.
+	// With --causes, the returned std.Out does not count as a terminal, so the painter prints lines
+	// instead of bars.
 	std, stop, err := c.startCauses(ctx, c.Flags, std, wire.BucketRacks, c.Name)
 	if err != nil {
 		return err
@@ -60,7 +62,7 @@ func (c rack) Run(ctx context.Context, std cli.Streams) error {
 			sawChange = true
 			return false, nil
 		}
-		joined = s.State == join.Completed || s.State == join.Initialized // Initialized: set up on its own
+		joined = s.State == join.Completed || s.State == join.Initialized // Initialized: like Completed, for a cluster's first rack
 		// OutcomeWentBack means rolled back. A generation is a version of the network config.
 		if c := s.LastChange; sawChange && c != nil && c.Outcome == wire.OutcomeWentBack {
 			return true, cli.Exit(cli.Conflict, fmt.Errorf("network config generation %d was not confirmed in time; the sleds are rolling back to generation %d", c.Generation, s.Generation))

@@ -20,8 +20,9 @@ import (
 
 // Look runs a health check: it verifies that the processes of the named agent (a supervised
 // program) are in the given state and, if that state is up, runs the HTTP or command check from the
-// agent's config with that check's timeout. It returns nil if the check passed, a [hook.No] if it
-// failed, and any other error if it was inconclusive.
+// agent's config with that check's timeout. An agent without a process passes for every state
+// except up. Look returns nil if the check passed, a [hook.No] if it failed, and any other error if
+// it was inconclusive.
 func (r *Runner) Look(ctx context.Context, name string, state wire.State) error {
 	a := r.find(name)
 	current, p := a.current.Load(), a.program.Load() // the current run and the parsed config; either may be nil
@@ -52,7 +53,8 @@ func (r *Runner) Look(ctx context.Context, name string, state wire.State) error 
 const defaultCheckTimeout = 10 * time.Second
 
 // runConfiguredCheck runs the health check from the config. Its results are those of [Runner.Look].
-// If the config sets check.strict, inconclusive results such as timeouts count as failures.
+// If the config sets check.strict, inconclusive results such as timeouts count as failures, unless
+// ctx is done or the runner was out of resources.
 func (r *Runner) runConfiguredCheck(ctx context.Context, name string, p program) (err error) {
 	timeout := cmp.Or(p.Check.Timeout, defaultCheckTimeout)
 	checkCtx, cancel := context.WithTimeout(ctx, timeout)
@@ -86,9 +88,10 @@ func outOfResources(err error) bool {
 	return slices.Contains([]syscall.Errno{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS, syscall.EAGAIN}, errno)
 }
 
-// checkURL returns the URL of the HTTP check. If the URL has no host, as in http://:8080/, it uses
-// hiveAddress (this host's advertised address) when the agent's service address has no host either,
-// and localhost otherwise.
+// checkURL returns the URL of the HTTP check. If both that URL and the address at which the agent
+// is registered as a service lack a host, as in http://:8080/ and :8080, checkURL inserts
+// hiveAddress, this host's advertised address. Any other URL is returned unchanged; without a host,
+// it refers to localhost.
 func (p program) checkURL(hiveAddress string) string {
 	u, err := url.Parse(p.Check.HTTP)
 	if err != nil || u.Hostname() != "" || !strings.HasPrefix(p.Service.Address, ":") {

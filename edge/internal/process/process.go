@@ -63,11 +63,13 @@ func Self() (id ID, usable bool) {
 	return s.ID, pid == os.Getpid()
 }
 
-// hidepidActive reports whether /proc is mounted with hidepid. If so, it hides even the caller's
-// own descendants once they gain capabilities or change their user.
+// hidepidActive reports whether the hidepid mount option hides processes from the caller, by trying
+// pid 1. If so, /proc hides even the caller's own descendants once they gain capabilities or change
+// their user.
 func hidepidActive() bool { return unix.Access(File(1, "stat"), unix.R_OK) != nil }
 
-// ReadStat returns the state of the process that currently has pid, or [ErrGone].
+// ReadStat returns the state of the process that currently has pid, or [ErrGone] if there is none.
+// For a process that /proc hides, it returns a partial state with Hidden set.
 //
 // This function dominates the cost of a health check, so it uses raw system calls and parses only
 // the fields it needs. The prometheus/procfs equivalent takes more than twice as long.
@@ -152,7 +154,7 @@ func (id ID) Signal(signal syscall.Signal) {
 		return
 	}
 	if s, err := ReadStat(id.PID); err == nil && s.ID == id {
-		_ = handle.Signal(signal) // callers check the effect
+		_ = handle.Signal(signal) // callers check the process's state afterwards
 	}
 	_ = handle.Release()
 }

@@ -6,9 +6,10 @@
 // Start with [Census]. The caller feeds it key-value revisions through Declare, Report and Label,
 // and queries it through List and Fleet. The package reads neither buckets nor clocks.
 //
-// Query results depend only on the latest revision of each key, not on the order in which revisions
-// arrived. Replicas that have received the same revisions therefore agree, and a client can fetch
-// each page of a listing from a different replica.
+// The caller must pass the revisions of each key in order. Query results then depend only on the
+// latest revision of each key, not on the order in which different keys were updated. Replicas that
+// have received the same revisions therefore agree, and a client can fetch each page of a listing
+// from a different replica.
 package census
 
 import (
@@ -54,7 +55,8 @@ func labelToken(key, value string) string { return " " + key + "=" + value + " "
 func (h *hive) empty() bool { return h.revision == 0 && h.report == nil && h.labels == nil }
 
 // update calls f, under the lock, with the entry of the named hive. It creates and deletes entries
-// as needed. A key that is not a valid hive name was written by hand, and is ignored.
+// as needed. If name is not a valid hive name, the bucket key was written by hand, and update does
+// nothing.
 func (c *Census) update(name string, f func(*hive)) {
 	if !wire.ValidName(name) {
 		return
@@ -138,8 +140,8 @@ func newSelector(labels map[string]string) (s selector) {
 	return s
 }
 
-// match reports whether the selector matches h. A hive whose labels cannot be decoded might match,
-// so it is included, with corruptLabels set.
+// match reports whether the selector matches h. An empty selector matches every hive. For any other
+// selector, a hive whose labels cannot be decoded counts as a match, with corruptLabels set.
 func (s selector) match(h *hive) (matched, corruptLabels bool) {
 	switch {
 	case len(s) > 0 && h.labels == nil:

@@ -16,11 +16,12 @@ import (
 // then commit the epoch. The new secret encrypts the previous one, so a threshold of the old
 // members must take part. Removed sleds are then ordered to erase their state of the rack.
 //
-// A Record is a rack's stored state. Known lists the sleds that took part in any epoch, Expunged
-// the removed sleds that must still erase their state, and Left the sleds that were removed
-// earlier. Change.Bound is set once a change has committed an epoch. An Ask is a request to a sled,
-// and an Answer is its reply or failure. A parameter named base is the earlier snapshot of the
-// record for which the requests were sent.
+// A Record is a rack's stored state. Known lists the sleds that took part in any epoch, and
+// Expunged the removed sleds that must still erase their state. When a sled confirms the erasure,
+// it moves from both lists to Left, the sleds that were removed earlier. Change.Bound is set once a
+// change has committed an epoch. An Ask is a request to a sled, and an Answer is its reply or
+// failure. A parameter named base is the earlier snapshot of the record for which the requests were
+// sent.
 
 // Members returns the sleds that have been assigned an ID and a subnet in the rack. During a change
 // they differ from r.Peers, the desired members.
@@ -42,14 +43,14 @@ func (r *Record) Holders() []wire.Baseboard {
 // Concerned returns the sleds that hold a share or are about to receive one.
 func (r *Record) Concerned() []wire.Baseboard { return union(r.Peers, r.Holders()) }
 
-// SetMembers starts or redirects a membership change toward peers, which must be sorted, and
-// reports whether r changed. answers holds the identity replies of base.Concerned(). If SetMembers
-// needs those replies and they are missing or outdated, it returns ErrMoved, and the caller should
-// reread the record and retry.
+// SetMembers makes peers, which must be sorted, the desired members, and reports whether r changed.
+// It starts a membership change, or restarts the one in progress. answers holds the identity
+// replies of base.Concerned(). If SetMembers needs those replies and they are missing or outdated,
+// it returns ErrMoved, and the caller should reread the record and retry.
 func (r *Record) SetMembers(base *Record, peers []wire.Baseboard, answers []Answer, now time.Time) (bool, error) {
 	return r.applyRequest(now, func(r *Record) (bool, error) {
 		switch {
-		case r.trial() != nil: // a new network config, with version InForce, awaits confirmation
+		case r.trial() != nil: // a new network config awaits an operator's confirmation; InForce returns its version
 			return false, wire.Errorf(wire.ChangeInProgress, "network config %d is on trial; confirm it, or wait until the sleds have rolled back", r.InForce())
 		case slices.Equal(peers, r.Peers):
 			return false, nil
@@ -218,9 +219,9 @@ func (r *Record) Dismiss(sleds []wire.Baseboard) []Ask {
 }
 
 // Stray reports whether a sled that announces itself as part of this rack is not a member and
-// should be sent a Dismiss request. Sleds that a membership change is still removing are exempt
-// until the new epoch is committed. Stray is false while the rack is Unchangeable: absent, still
-// joining, failed or being reset.
+// should be sent a Dismiss request. A sled that a membership change is removing is not stray until
+// the new epoch is committed. Stray is false while the rack is Unchangeable: absent, still joining,
+// failed or being reset.
 func (r *Record) Stray(b wire.Baseboard) bool {
 	if r.Unchangeable() != nil || slices.Contains(r.Peers, b) {
 		return false
@@ -236,7 +237,7 @@ func (a Answer) confirmsErased() bool {
 // Dismissed applies the replies to base.Dismiss: sleds that erased their state move from r.Expunged
 // to r.Left. The replies are ignored if another change or a reset has begun since base.
 func (r *Record) Dismissed(base *Record, answers []Answer) (changed bool) {
-	// Turn increases whenever a change begins or is replaced
+	// Turn increases whenever a membership or network change begins or is restarted
 	if r.RackID != base.RackID || r.Turn != base.Turn || r.Resetting {
 		return false
 	}

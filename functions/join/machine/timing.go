@@ -14,6 +14,8 @@ import (
 // once it has stopped giving usable replies.
 //
 // The parameter age is how long this process has worked on the current revision of the record.
+// Marking the coordinator as suspect writes a revision, so age then also measures how long it has
+// been suspect.
 
 // coordinatorTimeout is how long a coordinator may give no usable reply before it is replaced.
 const coordinatorTimeout = 5 * time.Second
@@ -37,8 +39,9 @@ const (
 	rejectedMax     = 10 * time.Second
 )
 
-// Pause returns how long to wait before choosing the next coordinator. It is 0 unless the last
-// coordinator rejected the role, and doubles with each failure of that sled.
+// Pause returns how long to wait before choosing the next coordinator. The caller subtracts age.
+// The result is 0 unless the last coordinator rejected the role, and doubles with each failure of
+// that sled, up to rejectedMax.
 func (r *Record) Pause() time.Duration {
 	if !r.coordinatorRejected() {
 		return 0
@@ -51,7 +54,8 @@ func (r *Record) Patience(asks []Ask, age time.Duration) time.Duration {
 	switch {
 	case r.coordinatorSuspect(): // end the round when the coordinator is due to be replaced
 		return max(coordinatorTimeout-age, retryInitial)
-	// A hung member must not delay detecting a hung coordinator.
+	// The round also has requests to other members, and lasts until all have replied. Keep it
+	// short, so that a hung member does not delay detecting a hung coordinator.
 	case (r.State == Preparing || r.State == Reconfiguring) && len(asks) > 1:
 		return blockedPollMax
 	}
@@ -70,7 +74,8 @@ func Pace(r *Record, answers []Answer, attempt int, age time.Duration) time.Dura
 	for _, a := range answers {
 		// An error means that progress is blocked, except for Busy during a membership change
 		// (r.Change), when the coordinator is collecting the old shares. An identity request also
-		// indicates a delay, because it is sent only to members that are late.
+		// indicates a delay, because it is sent only to members that have not acked their share in
+		// time. In both cases, poll less often.
 		if a.Err != nil && (r.Change == nil || a.Err.Code != wire.Busy) || a.Op == wire.SledIdentity {
 			return backoff.After(attempt, retryInitial, blockedPollMax)
 		}

@@ -1,9 +1,9 @@
 // Package rackconfig validates and normalizes the description of a rack in a join request: its
 // sleds (servers) and its network config. Start with [Check] and [Normal].
 //
-// Problems name the offending field instead of echoing its value, so secrets never appear in them.
-// The normalized form of a valid request is also valid. Validation covers syntax and internal
-// consistency, not whether the upstream routers will accept the config.
+// A validation error ([wire.Problem]) names the offending field instead of echoing its value, so it
+// never contains a secret. The normalized form of a valid request is also valid. Validation covers
+// syntax and internal consistency, not whether the upstream routers will accept the config.
 package rackconfig
 
 import (

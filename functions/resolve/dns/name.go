@@ -40,8 +40,8 @@ func CheckName(name string) error {
 var errServer = errors.New("not the address of a DNS server: an IP address and a port, IPv6 in brackets, as in [::1]:53")
 
 // CheckServer validates the address of a DNS server: an IP literal and a port, with IPv6 in
-// brackets. Host names are rejected, because resolving them would need another DNS server. The
-// error does not include the address.
+// brackets. Host names are rejected, because resolving them would need another DNS server. Port 0
+// and unspecified or multicast addresses are rejected too. The error does not include the address.
 func CheckServer(addr string) error {
 	a, err := netip.ParseAddrPort(addr)
 	if err != nil || a.Port() == 0 || a.Addr().IsUnspecified() || a.Addr().IsMulticast() ||

@@ -24,7 +24,7 @@ type Lease struct {
 	Address   string         `json:"address"`
 	Lease     string         `json:"lease"`          // the token that identifies the lease holder
 	TTL       string         `json:"ttl"`            // a Go duration
-	ExpiresAt time.Time      `json:"expires_at"`     // informational; expiry counts from the time of the write
+	ExpiresAt time.Time      `json:"expires_at"`     // only shown to clients; replicas count the TTL from the time of the write
 	Ended     bool           `json:"ended,omitzero"` // deregistered or expired; the key is removed after EndedTTL
 	Under     uint64         `json:"under,omitzero"` // revision of the service's record at the holder's last registration
 	Rest      jsontext.Value `json:",embed"`         // unknown JSON fields, preserved when rewriting
@@ -73,8 +73,8 @@ func SameLease(a, b []byte) bool {
 }
 
 // RegisteredAfter reports whether the holder of an encoded lease registered after the given
-// revision of the service's record (its stored definition). Removing a service spares such leases.
-// Renewals do not count as registrations.
+// revision of the service's record (its stored definition). Removing a service uses this to keep
+// the leases that were registered after the removal. Renewals do not count as registrations.
 func RegisteredAfter(value []byte, revision uint64) bool {
 	l, err := DecodeLease(value)
 	return err == nil && l.Under > revision
@@ -88,8 +88,8 @@ func (l *Lease) HeldByOther(token string) bool { return l.isLive() && l.Lease !=
 
 // ErrExpired returns the LeaseExpired error for a caller whose token is no longer valid. expired is
 // true if the stored lease has expired but is not marked as ended yet. If another process holds the
-// backend name, the error reports that, because two processes that keep registering the same name
-// would replace each other forever.
+// backend name, the error says so and does not advise registering again, because two processes that
+// keep registering the same name would replace each other forever.
 func (l *Lease) ErrExpired(service, backend string, expired bool) error {
 	taken := l.isLive() && !expired
 	e := wire.Errorf(wire.LeaseExpired, "the lease of backend %s of %s has expired or was removed: register again", backend, service)

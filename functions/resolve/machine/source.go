@@ -46,8 +46,8 @@ func CheckSource(s *wire.Source) error {
 
 // CheckReach rejects a source that passes [CheckSource] but can never yield a usable backend: it
 // contains an address that no client can connect to, or it combines explicit DNS servers, for which
-// no search list applies, with a name that has no domain. Only new definitions are checked; stored
-// sources remain valid.
+// no search list applies, with a name that has no domain. Call it only for new definitions, so that
+// sources that are already stored remain valid.
 func CheckReach(s *wire.Source) error {
 	for _, name := range slices.Sorted(maps.Keys(s.Static)) {
 		if err := CheckReachable("static."+name, s.Static[name]); err != nil {

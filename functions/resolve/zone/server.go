@@ -108,8 +108,8 @@ func (s *Server) Serve(ctx context.Context, source Source, log *slog.Logger) {
 	wg.Wait()
 }
 
-// handler answers queries from z. tcp is true for the TCP listener and false for UDP, which limits
-// the size of replies.
+// handler answers queries from z. tcp is true for the TCP listener. It is false for UDP, where
+// replies have a lower size limit.
 func (s *Server) handler(z *zone, tcp bool, log *slog.Logger) dns.HandlerFunc {
 	return func(w dns.ResponseWriter, query *dns.Msg) {
 		var packet []byte

@@ -41,9 +41,10 @@ func Encode(v any) []byte {
 //
 //   - A cancelled or superseded rollout is stored as "returned" (rolled back), a state in which
 //     older replicas never rewrite a record. Actual holds the real state.
-//   - A patch is stored as a config, and a missing agent state as "up". The affected agents are
-//     listed in a [fence], which is appended to the Digest field (the hash of the start request)
-//     because older replicas preserve that field.
+//   - A patch is stored as a config, and an agent without a state (whose state the rollout leaves
+//     unchanged) is stored as "up". The affected agents are listed in a [fence], which is appended
+//     to the Digest field (the hash of the start request) because older replicas preserve that
+//     field.
 type storedRecord struct {
 	Record
 	Actual struct {

@@ -27,7 +27,7 @@ type Plan struct {
 	Steps      []string               `json:"steps"`          // cumulative hive counts ("5") or percentages ("10%")
 	MaxOff     int                    `json:"max_off"`        // failure budget: how many hives may be unhealthy at once
 	HealthyFor Millis                 `json:"healthy_for_ms"` // how long a hive must match its desired state to be healthy
-	Deadline   Millis                 `json:"deadline_ms"`    // progress deadline: total time a hive may be unhealthy
+	Deadline   Millis                 `json:"deadline_ms"`    // progress deadline: total time a hive may be unhealthy before it counts as failed
 	OnFailure  string                 `json:"on_failure"`     // "halt", or "return" to roll back
 }
 
@@ -63,8 +63,8 @@ func Parse(s wire.RolloutStart) (p Plan, err error) {
 	return p, p.validate()
 }
 
-// validate checks the plan's limits and steps. Its messages give both the command line's name and
-// the wire name where the two differ.
+// validate checks the plan's limits and steps. Where the command line and the NATS API name a field
+// or value differently, its errors give both names.
 func (p *Plan) validate() error {
 	switch {
 	case p.MaxOff < 1:
@@ -111,7 +111,7 @@ func validateSelection(s wire.RolloutStart) error {
 
 // normalizeAgents validates the change, and returns a copy with configs and patches (partial
 // configs) in compact JSON. That is the form used by declare, the service that stores each hive's
-// desired state. normalizeAgents rejects a change that declare would reject for every hive.
+// desired state. normalizeAgents rejects a change that declare would reject regardless of the hive.
 func normalizeAgents(agents map[string]*wire.Agent) (map[string]*wire.Agent, error) {
 	if len(agents) == 0 || len(agents) > maxAgents {
 		return nil, wire.Invalid("agents", `agents is required, with 1 to %d entries, for example {"web":{"state":"up"}}`, maxAgents)
@@ -192,8 +192,9 @@ func parseStep(step string) (n int, isPercent bool) {
 	return n, isPercent
 }
 
-// stepTarget returns how many hives, out of the given total, must be changed by the end of a step.
-// Percentages are rounded up.
+// stepTarget returns how many hives, out of the given total, must be changed by the end of
+// p.Steps[step]. Percentages are rounded up. A count is returned as it is, even if it exceeds the
+// total.
 func (p *Plan) stepTarget(step, hives int) int {
 	n, isPercent := parseStep(p.Steps[step])
 	if isPercent {

@@ -22,14 +22,15 @@ import (
 // copied. A bucket that was restored, was recreated or lost its newest revisions reuses sequences
 // that count as copied, so writes with those sequences would never become events.
 //
-// A bucket is aligned if its next write gets a sequence that has not been copied. A writer verifies
-// this after each reconnect and whenever the bucket appears to have gone backwards. If necessary it
-// pads the bucket with filler messages, and rewrites the keys that were changed in the meantime.
+// A bucket is aligned if its next write gets a sequence that has not been copied. Each process that
+// writes to the bucket verifies this after each reconnect, and whenever the bucket's last sequence
+// appears to have decreased. If necessary, the process pads the bucket with filler messages, and
+// then rewrites the keys whose writes produced no event.
 
 // alignment records whether a bucket is known to be aligned. Each reason to verify it again starts
 // a new generation (see Source.generation).
 type alignment struct {
-	invalidations atomic.Uint64 // how often the bucket appeared to have gone backwards
+	invalidations atomic.Uint64 // how often the bucket's last sequence appeared to have decreased
 	verified      atomic.Uint64 // the last generation in which the bucket was found to be aligned
 
 	mu           sync.Mutex
@@ -46,7 +47,7 @@ const (
 
 	verifyRetryDelay = 50 * time.Millisecond
 
-	// recheckDelay is the pause before a bucket that appears to have gone backwards is queried a second
+	// recheckDelay is the pause before a bucket whose last sequence is too low is queried a second
 	// time. A newly elected leader may briefly be behind.
 	recheckDelay = 100 * time.Millisecond
 
@@ -68,9 +69,9 @@ func (s *Source) generation() uint64 {
 
 // CheckAligned returns nil if a write may proceed: the bucket produces no events, is verified, or
 // has been under verification for maxVerifyWait with no problem found. While the bucket is
-// unverified, it starts a background verification if none is running. Its error is the retryable
-// errUnverified, or a final [*wire.Error] if the bucket is still being padded after maxVerifyWait.
-// It does not block.
+// unverified, it starts a background verification if none is running. Its error is errUnverified,
+// on which the caller should wait and call again, or a [*wire.Error], which fails the write, if the
+// bucket is still being padded after maxVerifyWait. It does not block.
 func (s *Source) CheckAligned() error {
 	a := &s.align
 	if s.spec.EventType == "" || a.verified.Load() == s.generation() {
@@ -94,8 +95,8 @@ func (s *Source) CheckAligned() error {
 	return nil
 }
 
-// AwaitAligned is the blocking form of CheckAligned. It waits until the result is nil or final, or
-// until ctx is done.
+// AwaitAligned is the blocking form of CheckAligned. It waits while the result is errUnverified,
+// and returns that error only if ctx is done.
 func (s *Source) AwaitAligned(ctx context.Context) error {
 	for {
 		err := s.CheckAligned()
@@ -154,8 +155,9 @@ func (s *Source) alignmentProblem() string {
 	return s.align.problem
 }
 
-// ensureAligned compares the bucket's last sequence with the last one that was copied, and repairs
-// the bucket if it is behind.
+// ensureAligned compares the bucket's last sequence with the last one that was copied, and pads the
+// bucket if it is behind. It returns nil without padding if the server will copy a recreated bucket
+// from the start, or if the bucket's settings do not allow padding.
 func (s *Source) ensureAligned(ctx context.Context) error {
 	copied, err := s.readCopyState(ctx)
 	if err != nil || !copied.sourced {

@@ -2,9 +2,9 @@
 // [View.Reply].
 //
 // Rendering is generic, so a new op (API operation) needs no code here. Scalar fields become "name
-// value" lines, lists of objects become tables, and empty strings and columns are omitted. Problems
-// are listed first. They are recognized by field names, which have the same meaning in all replies;
-// see format.go.
+// value" lines, lists of objects become tables, and empty strings and columns are omitted. Fields
+// and rows that indicate a problem are listed first. They are recognized by field names, which have
+// the same meaning in all replies; see format.go.
 package reply
 
 import (
@@ -44,7 +44,7 @@ func (v View) Error(data []byte) string {
 	details.children = slices.DeleteFunc(details.children, func(field node) bool { return field.isField("field") })
 	for _, field := range details.children {
 		for i := range field.children {
-			field.children[i].isMapEntry = field.raw.Kind() == '{' // objects within details are always maps
+			field.children[i].isMapEntry = field.raw.Kind() == '{' // the keys of an object within details are data, such as agent names, not field names
 		}
 	}
 	if e.field("status").text() == "500" { // users need the request id to search the server's log
@@ -111,13 +111,13 @@ func (v View) render(n node) string {
 
 // renderFields renders the fields of struct n. summary has a name and a value for each one-line
 // field, and blocks has the multi-line parts, such as tables. Nested structs are flattened, with
-// their name added to prefix. The first field identifies the object and stays first; the others are
-// sorted by severity.
+// their name added to prefix. The first field identifies the object and stays first; of the others,
+// those that indicate a problem come first.
 func (v View) renderFields(n node, prefix string) (summary [][]screen.Cell, blocks []string) {
 	for _, field := range slices.Concat(n.children[:1], worstFirst(n.children[1:])) {
 		title := screen.Cell{Text: prefix + field.title(), Tone: screen.Faint}
 		switch {
-		case field.isField("next") && v.Next != "", field.jsonOnly(): // render prints the cursor; JSON-only fields are omitted
+		case field.isField("next") && v.Next != "", field.jsonOnly(): // skipped here; render prints the cursor last
 		case field.isField("reported_at") && field.isZero():
 			summary = append(summary, []screen.Cell{title, {Text: "never", Tone: screen.Bad}})
 		// Omit these timestamps in favour of age_ms, which does not depend on synchronized clocks.

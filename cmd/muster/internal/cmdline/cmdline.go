@@ -34,10 +34,10 @@ func IsNamed(command *kong.Node, word string) bool {
 	return command.Name == word || slices.Contains(command.Aliases, word)
 }
 
-// Normalize moves shared flags from before and between the command's names to just after them, and
-// replaces command aliases with the commands' names. node is the root of kong's command tree. If
-// args do not name a runnable command, Normalize drops those flags, so that kong prints the help or
-// reports the unknown command instead of an unknown flag.
+// Normalize moves the shared flags that precede a command or subcommand name to just after the last
+// such name, and replaces command aliases with the commands' names. node is the root of kong's
+// command tree. If args do not name a runnable command, Normalize drops those flags, so that kong
+// prints the help or reports the unknown command instead of an unknown flag.
 func Normalize(node *kong.Node, args []string) []string {
 	var names, moved []string
 	for len(node.Children) > 0 {

@@ -50,11 +50,11 @@ func ReleaseOf(report *wire.Report) Release {
 // declaration (desired state), got is its entry in the report, and h holds the hive-wide fields of
 // both. needs is the result of [Needs] for the declared config.
 //
-// A missing feature is mentioned only if the agent reports an error. An older hive that delegates
-// agents to a user-supplied command, instead of its built-in supervisor (the runner), passes any
-// config to that command, so the config may work without the feature.
+// A missing feature is mentioned only if the agent reports an error, because the config may work
+// without the feature. That is the case on a hive that passes configs to a user-supplied command
+// instead of its built-in supervisor (the runner).
 func (r Release) AgentError(h insync.Hive, want insync.Declared, got insync.Reported, needs string) string {
-	h.Age = 0 // the report's age; a stale report gets the same advice as a fresh one
+	h.Age = 0 // treat the report as fresh, so that a stale report gets the same advice
 	switch {
 	case h.Follows != h.Revision: // the report is for a different revision of the declaration
 		return got.Error

@@ -56,9 +56,9 @@ func errorAt(n *yaml.Node, format string, args ...any) error {
 	return fmt.Errorf("line %d: %s", n.Line, fmt.Sprintf(format, args...))
 }
 
-// visit must be called for each node before it is converted. It enforces the limits on size, depth
-// and nodes visited (d.steps, which aliases could inflate), rejects custom tags, and returns n or,
-// if n is an alias, the node that n refers to.
+// visit must be called for each node before it is converted. It enforces the limits on output size,
+// depth and the number of nodes visited (d.steps; aliases can make a small document expand to many
+// nodes), rejects custom tags, and returns n or, if n is an alias, the node that n refers to.
 func (d *Document) visit(n *yaml.Node, depth int) (*yaml.Node, error) {
 	if d.steps++; d.steps > 2*payload.Max || len(d.JSON) > payload.Max || depth > maxDepth {
 		return nil, errorAt(n, "the document is larger than %d bytes or deeper than %d levels", payload.Max, maxDepth)
@@ -72,8 +72,9 @@ func (d *Document) visit(n *yaml.Node, depth int) (*yaml.Node, error) {
 	return n, nil
 }
 
-// write appends n to d.JSON, and records the source line of each field in d.lines for later error
-// messages. t is the Go type that will decode n, or nil. path is the dotted path of n.
+// write appends n to d.JSON, and records the source line of each field, down to maxLineDepth
+// levels, in d.lines for later error messages. t is the Go type that will decode n, or nil. path is
+// the dotted path of n.
 func (d *Document) write(n *yaml.Node, t reflect.Type, path string, depth int) error {
 	n, err := d.visit(n, depth)
 	if err != nil {
@@ -164,8 +165,8 @@ func (d *Document) mappingPairs(n *yaml.Node, depth int) (pairs []*yaml.Node, er
 	return pairs, nil
 }
 
-// withoutExtensions removes the "x-" fields, which only hold anchors, from alternating keys and
-// values.
+// withoutExtensions returns pairs, which alternates keys and values, without the fields whose names
+// start with "x-". Users add such fields only to define YAML anchors in them.
 func withoutExtensions(pairs []*yaml.Node) (kept []*yaml.Node) {
 	for pair := range slices.Chunk(pairs, 2) {
 		if !strings.HasPrefix(pair[0].Value, extensionPrefix) {
