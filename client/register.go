@@ -14,16 +14,16 @@ import (
 // Register keeps the calling program registered with Muster's service discovery, as the backend
 // named backend of the given service. address has the form "10.0.0.5:8080". Register blocks and
 // renews the registration until ctx ends, and then deregisters the backend and returns. It does not
-// wait for clients to drain: DNS clients may use the address for another 6 s, so keep serving for
-// that long.
+// wait for clients to drain: DNS clients may use the address for 6 s after Register returns, so
+// keep serving for that long.
 //
-// At the start, Register replaces any existing registration of the backend's name. If another
-// process later takes the name over, Register waits until the name is free and then registers
-// again.
+// Until its first successful registration, Register replaces any other process's registration of
+// the same backend name. If another process takes the name over after that, Register waits until
+// the name is free and then registers again.
 //
 // While NATS or Muster is unavailable, Register keeps retrying and logs to [slog.Default]. It
-// returns before ctx ends only if a name is invalid, Muster rejects the first registration, or nc
-// is closed.
+// returns before ctx ends only if nc is closed, if service or backend is not a valid name, or if a
+// request is rejected as invalid or not permitted before any registration has succeeded.
 func Register(ctx context.Context, nc *nats.Conn, service, backend, address string) error {
 	closed := nc.StatusChanged(nats.CLOSED)
 	defer nc.RemoveStatusListener(closed)

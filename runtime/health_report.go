@@ -29,8 +29,9 @@ const (
 // serveReports replies to requests for this replica's [health.Report] until the connection closes.
 func (b *Bus) serveReports() error {
 	subject := wire.ReplicaHealth(b.id)
-	// A NATS user created for an older release may be denied this subscription. /readyz reports
-	// that, so Tries marks the denial as expected, which suppresses its log message.
+	// A NATS user created for an older release may be denied this subscription. /readyz already
+	// lists the missing permission, so Tries marks the denial as expected, which keeps it out of
+	// the log.
 	b.link.Tries(subject, func() {})
 	var reply []byte
 	var builtAt time.Time
@@ -74,8 +75,8 @@ func (b *Bus) buildReport() (r health.Report) {
 	return r
 }
 
-// functions returns the functions (services) in b.served, sorted by name: those of this replica
-// that accept triggers (queued requests).
+// functions returns the functions (services) that this replica serves and that accept triggers
+// (queued requests), sorted by name. b.served holds no others.
 func (b *Bus) functions() (fns []Function) {
 	b.servedMu.Lock()
 	defer b.servedMu.Unlock()
@@ -94,8 +95,8 @@ var (
 	storageLimitDesc  = prometheus.NewDesc("muster_storage_limit_bytes", "JetStream storage at which writes are rejected; NaN if unknown.", []string{"scope"}, nil)
 )
 
-// natsCollector exports the state of the NATS servers and their storage. Its gauges are omitted
-// while the process is disconnected.
+// natsCollector exports the state of the NATS servers and their storage. It exports no gauges if no
+// stream's state is available, as while the process is disconnected.
 type natsCollector struct{ bus *Bus }
 
 func (natsCollector) Describe(ch chan<- *prometheus.Desc) {

@@ -72,8 +72,8 @@ func (m *opMetrics) countPanic(err error) {
 }
 
 // newMetrics registers a function's metrics and returns them keyed by op name, or, for a background
-// worker, by the name of its durable JetStream consumer. Every series is exported from the start,
-// with value 0.
+// worker, by the name of its durable JetStream consumer. Every counter is exported with value 0
+// before its first event.
 func newMetrics(reg prometheus.Registerer, fn Function) map[string]*opMetrics {
 	seconds := prometheus.NewHistogram(prometheus.HistogramOpts{
 		Name: "muster_request_duration_seconds", Help: "Time from a request's arrival to its reply.",

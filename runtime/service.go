@@ -47,8 +47,8 @@ type Service struct {
 	micro    micro.Service
 	metrics  map[string]*opMetrics
 	triggers *trigger.Triggers // nil if the function accepts no triggers
-	// extraSubs are additional queue subscriptions, which attract writes to one preferred replica.
-	// It is nil if triggers is nil.
+	// extraSubs are additional subscriptions to the function's queue group. The preferred replica
+	// holds them, so that NATS delivers most writes to it. The field is nil if triggers is nil.
 	extraSubs *extraSubscriptions
 	older     atomic.Pointer[olderReplicas] // latest count of replicas that run an older release
 
@@ -74,7 +74,7 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 		}
 	}
 	for _, spec := range fn.Streams() {
-		b.Stream(spec) // creates the stream if it is missing, and polls it
+		b.Stream(spec) // starts a background poll of the stream's state, and creates the stream if it is missing
 	}
 	declared := fn
 	fn = spec.WithSchema(fn)
@@ -88,7 +88,7 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	if slices.ContainsFunc(fn.Ops, func(o Op) bool { return fn.Acts(&o) }) {
 		b.link.Pulse.Start(b.link.Closing, b.link.NC, b.link.Log, &b.link.Work)
 	}
-	if fn.Triggerable() { // fn accepts triggers; false for read-only functions and those that run on managed hosts
+	if fn.Triggerable() { // fn accepts triggers; false if fn is read-only or runs on a managed host
 		var err error
 		// Once per process, export NATS metrics and serve requests for this replica's health
 		// report.
@@ -120,7 +120,8 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 		return nil, fmt.Errorf("add service %s: %w", fn.Name, err)
 	}
 	s.micro = svc
-	for i := range slices.Backward(fn.Ops) { // in reverse: once the first op replies, all ops do
+	// Subscribe in reverse, so that a reply from fn.Ops[0] proves that all ops are subscribed.
+	for i := range slices.Backward(fn.Ops) {
 		if err := s.addEndpoint(&fn.Ops[i]); err != nil {
 			return nil, err
 		}
@@ -128,8 +129,8 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	if b.link.NC.IsConnected() {
 		flush, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
-		// Cancellation is not an error here. The service may have accepted requests already, so the
-		// caller needs it in order to stop it gracefully.
+		// Cancellation is not an error here. The service may have accepted requests already, so
+		// Serve must return it to the caller, which can then stop it gracefully.
 		if err := b.link.NC.FlushWithContext(flush); err != nil && b.link.NC.IsConnected() && !errors.Is(err, context.Canceled) {
 			return nil, fmt.Errorf("flush subscriptions of %s: %w", fn.Name, err)
 		}
@@ -137,11 +138,13 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	if fn.Triggerable() {
 		s.triggers = trigger.New(&s.fn, b.account, s.log, newTriggerCounts(reg, fn.Name), s.serveTrigger)
 		b.register(s)
-		// one function in each process also dead-letters triggers that match no function
+		// The first such function in each process also dead-letters triggers that match no
+		// function.
 		scanUnroutable := !b.scanAssigned.Swap(true)
 		s.workers.Go(func() { s.triggers.Run(b.link.Feeding, scanUnroutable) })
 		s.extraSubs = newExtraSubscriptions(s)
-		b.link.Pulse.Awaits(s.extraSubs.barrier) // after a stall, the queue of extraSubs may hold old requests too
+		// After a stall, treat requests as old until the queue of extraSubs has drained too.
+		b.link.Pulse.Awaits(s.extraSubs.barrier)
 		b.link.Work.Go(s.extraSubs.dispatch)
 		s.workers.Go(func() { s.extraSubs.run(b.link.Feeding) })
 		s.workers.Go(func() { s.watchOlder(b.link.Feeding) })
@@ -190,16 +193,18 @@ func (s *Service) addEndpoint(op *Op) error {
 // outlives the callback must not touch the Request. Replies are published on the connection
 // instead.
 func (s *Service) receive(op *Op, m *opMetrics, subject, reply string, data []byte, header nats.Header) {
-	// Without a reply inbox, no caller is waiting. The message was a plain publish, was delivered
-	// by a stream, or has a reply subject that would get the reply stored in a stream.
+	// Drop the message unless its reply subject is an inbox. Any other message has no waiting
+	// caller: it was a plain publish or was delivered by a stream. Its reply subject may even
+	// belong to a stream, which would store the reply.
 	if !wire.IsInbox(reply) {
 		m.noReply.Add(1)
 		return
 	}
 	m.requests.Add(1)
 	arrived := time.Now()
-	// After a stall, backdate requests with side effects to the earliest time at which they may have
-	// been sent. Reads are harmless, so they are served in case the caller is still waiting.
+	// After a stall, backdate requests with side effects to the earliest time at which they may
+	// have been sent, so that they are rejected if their deadline has passed. Reads are harmless,
+	// so they are served in case the caller is still waiting.
 	if s.fn.Acts(op) {
 		arrived = s.bus.link.Pulse.Sent(arrived)
 	}
@@ -268,7 +273,7 @@ func (b *Bus) Stop(ctx context.Context, services ...*Service) error {
 		}
 	}
 	// A subscription counts as drained when its last message is dequeued, which is slightly before
-	// receive has added that message to s.handlers.
+	// receive has added that message to s.handlers. Pause, so that s.handlers.Wait covers it.
 	ctxtime.Sleep(ctx, 25*time.Millisecond)
 	done := make(chan struct{})
 	go func() {

@@ -11,7 +11,7 @@ import (
 // change to a declaration is stored as a new revision. A name such as declare.set is short for the
 // request subject muster.declare.set.<hive>.<agent>.
 
-// State is the desired or reported state of an agent (a workload on a host).
+// State is the desired or reported state of an agent.
 type State string
 
 // States that can be declared for an agent.
@@ -19,7 +19,7 @@ const (
 	Up        State = "up"        // running
 	Offline   State = "offline"   // stopped, with its data retained
 	Paused    State = "paused"    // suspended
-	Destroyed State = "destroyed" // stopped, with its data deleted; only declare.create can change this state
+	Destroyed State = "destroyed" // stopped, with its data deleted; final until the next declare.create
 )
 
 // States returns all states that can be declared.
@@ -98,10 +98,10 @@ func (c *Config) UnmarshalJSON(b []byte) error {
 // object".
 func (Config) JSONKind() string { return "an object" }
 
-// Replaces is the name of a JSON field of an agent in the stored declaration. Replies omit it. The
-// value N means that the agent was created in place of a destroyed agent of the same name, right
-// after revision N. Before the hive starts the new agent, it destroys any agent of that name that
-// dates from revision N or earlier.
+// Replaces is the name of a JSON field of an agent in the stored declaration. Replies omit the
+// field. The value N means that the agent was created in place of a destroyed agent of the same
+// name, and that N was the declaration's last revision before that. Before the hive starts the new
+// agent, it destroys any agent of that name, with its data, that dates from revision N or earlier.
 const Replaces = "replaces"
 
 // ReplyBrief, as the Reply field of a request, omits [Declaration.Agents] from the reply.
@@ -137,7 +137,7 @@ type Apply struct {
 	Reply string `json:"reply,omitempty" jsonschema:"enum=brief"`
 }
 
-// Declaration is the desired state of all agents of one hive (host) at one revision. It is the
+// Declaration is the desired state of all agents of one hive at one revision. It is the
 // reply to declare.set, declare.create, declare.apply and declare.view.
 type Declaration struct {
 	Hive     string           `json:"hive"`

@@ -52,8 +52,9 @@ func TriggerRequest(function, subject string) (request, op string) {
 }
 
 // Triggerable returns the functions that accept triggers, whether or not they are running. Muster
-// dead-letters triggers for any other function. A process of an older release therefore also
-// dead-letters the triggers for a function that was added to this list later.
+// dead-letters triggers for any other function. The list is compiled in, so while a process of an
+// older release runs, it dead-letters the triggers for any function that was added after that
+// release.
 func Triggerable() []string { return []string{Declare, Join, Resolve, Rollout} }
 
 // IsStray reports whether a trigger with the given subject is unroutable: the subject has no op, or

@@ -27,7 +27,7 @@ const (
 type storage struct {
 	name   string // title of the results table
 	dir    string
-	synced bool // every write reaches the disk before it is acknowledged
+	synced bool // the servers must sync every write to disk before they acknowledge it
 }
 
 // availableStorages returns the media to benchmark: memory (only if /dev/shm is a tmpfs) and disk.
@@ -82,7 +82,7 @@ func (s *servers) start(ctx context.Context, healthURL, program string, args ...
 	exited := make(chan struct{})
 	go func() {
 		defer close(exited)
-		cmd.Wait() //nolint:errcheck // an early exit is reported below
+		cmd.Wait() //nolint:errcheck // start returns an error if the server exits early
 	}()
 	s.stops = append(s.stops, func() { kill(); <-exited })
 	timeout := time.After(30 * time.Second)

@@ -36,9 +36,10 @@ func currentRelease() (r release, err error) {
 // commits since the tag, the commit hash and the "-dirty" suffix.
 var describePattern = regexp.MustCompile(`^(?:v(\d+\.\d+\.\d+(?:-[0-9A-Za-z.-]+)?)-(\d+)-g)?([0-9a-f]+)(-dirty)?$`)
 
-// versionOf converts the output of git describe into a version. Only a clean checkout of a tagged
-// commit gets the tag's version. Later commits and dirty checkouts get a suffix, which dpkg sorts
-// after the tag.
+// versionOf converts the output of git describe into a version. A clean checkout of a tagged commit
+// gets the tag's version. A later commit or a dirty checkout gets that version plus a suffix such
+// as +3.gHASH, which dpkg sorts after the plain version. If no tag precedes the commit, the version
+// is built from the commit's time (committed) and hash.
 func versionOf(described string, committed time.Time) (string, error) {
 	m := describePattern.FindStringSubmatch(described)
 	if m == nil {
@@ -49,7 +50,7 @@ func versionOf(described string, committed time.Time) (string, error) {
 		return tag, nil
 	}
 	if tag == "" {
-		return version.Untagged(commit, committed, dirty != ""), nil // a version with the commit's time and hash
+		return version.Untagged(commit, committed, dirty != ""), nil
 	}
 	return tag + "+" + commitsSinceTag + ".g" + commit + strings.Replace(dirty, "-", ".", 1), nil
 }

@@ -14,21 +14,22 @@ import (
 // This file decides when to health-check each agent (a program that the hive, the daemon on this
 // host, manages), and what the results mean. A check passes, fails or is inconclusive. After a
 // change (applying a desired state, such as up or paused), the hive reports the agent's state as
-// unknown until a check has passed. Two failures without a pass between them make the hive apply
-// the state again, which restarts the agent. The code performs no I/O; the event loop runs the
-// checks.
+// unknown until a check has passed. Outside the grace period (see below), two failures without a
+// pass between them make the hive apply the state again, which restarts the agent. This code
+// performs no I/O; the hive's event loop runs the checks.
 
 // LookEvery is the default interval between health checks of an agent (--check-every).
 const LookEvery = 5 * time.Second
 
 const (
 	maxConcurrentChecks = 8
-	slowCheck           = time.Second      // a slower check stops counting towards that limit
+	slowCheck           = time.Second      // a check that has run this long stops counting towards maxConcurrentChecks
 	checkTimeout        = 10 * time.Second // a check that takes longer is inconclusive
 )
 
-// After a change, failed checks cause no restart until a check has passed or a grace period has
-// ended. The period doubles with each restart by failed checks, so that slow starters come up.
+// Bounds of the grace period. After a change, failed checks cause no restart until a check has
+// passed or that period has ended. The period doubles with each restart that failed checks cause,
+// so that a program that starts slowly eventually gets enough time.
 const (
 	minStartupGrace = 30 * time.Second
 	maxStartupGrace = 24 * time.Hour
@@ -57,22 +58,25 @@ type health struct {
 	checked       bool          // health checks apply to the agent
 	checkDue      time.Time     // time of the next check; zero for none
 	checkStarted  time.Time     // start of the check in progress; zero for none
-	checkOutdated bool          // that check started before the latest change, so its result is ignored
+	checkOutdated bool          // the check in progress started before the latest change, so its result is ignored
 	checkCost     time.Duration // duration of the last check, capped at slowCheck
 
-	changedAt time.Time // when the agent was last changed or became healthy
+	changedAt time.Time // when a change last finished, or the reported state last changed to a known one
 
-	checkedAt, passedAt time.Time // end of the last check, and of the last passed check that still counts
-	failedChecks        int       // failures since the last pass, not counting the grace period
+	// checkedAt is the end of the last check, and passedAt the end of the last passed check.
+	// passedAt is zero once that pass is discarded.
+	checkedAt, passedAt time.Time
+	failedChecks        int       // failures since the last pass or change, except those in the grace period
 	inconclusiveChecks  int       // inconclusive checks since the last pass
 	checkError          string    // why the last check did not pass
 	graceUntil          time.Time // end of the startup grace period
 	recoveries          int       // restarts caused by failed checks since the last pass
-	unhealthy           bool      // such a restart is pending
+	unhealthy           bool      // a restart caused by failed checks is pending
 }
 
-// passTTL returns how long a passed check remains valid: three intervals plus the timeout, or the
-// time to check all agents three times if that is longer.
+// passTTL returns how long a passed check counts as evidence of health: three intervals plus the
+// agent's check timeout (at least checkTimeout), or the time to check all agents three times if
+// that is longer.
 func (s *checkScheduler) passTTL(a *agent) time.Duration {
 	return max(3*s.interval+max(checkTimeout, a.spec.Check.Timeout), 3*s.totalCost/maxConcurrentChecks)
 }
@@ -82,8 +86,8 @@ func (s *checkScheduler) enqueue(a *agent) {
 	s.checkQueue = slices.Insert(s.checkQueue, pos, a)
 }
 
-// stopChecks unschedules an agent's checks and discards their results, because its state is
-// changing.
+// stopChecks unschedules an agent's next check, cancels its running check and discards its last
+// pass, because the agent's state is changing.
 func (s *checkScheduler) stopChecks(a *agent) {
 	if !a.checkDue.IsZero() {
 		s.checkQueue = slices.DeleteFunc(s.checkQueue, func(b *agent) bool { return a == b })
@@ -110,8 +114,9 @@ func (p *plan) startChecks(a *agent, now time.Time) {
 	a.changedAt = now
 	a.checkDue, a.graceUntil = now, now.Add(backoff.After(a.recoveries, minStartupGrace, maxStartupGrace))
 	switch {
-	// No delay unless the runner (the hive's process supervisor) has just started a process. An
-	// adopted process was started by an earlier run of the hive.
+	// The first check is delayed only if the runner (the hive's process supervisor) has just
+	// started a process. The last condition detects a process that an earlier run of the hive
+	// started.
 	case !p.hasRunner || a.state != wire.Up || a.previous != nil && !a.adoptedStart.IsZero():
 	case a.lastExit != "": // the previous process exited unexpectedly
 		a.checkDue = now.Add(firstCheckDelayAfterExit)
@@ -124,7 +129,7 @@ func (p *plan) startChecks(a *agent, now time.Time) {
 }
 
 // dueChecks returns the agents to check now, and the time at which to call dueChecks again; zero
-// means after the next event. The caller must call finishCheck for each returned agent.
+// means after the event loop's next event. The caller must call finishCheck for each returned agent.
 func (s *checkScheduler) dueChecks(now time.Time) (due []*agent, next time.Time) {
 	free, nextFree := maxConcurrentChecks, now.Add(slowCheck)
 	for _, a := range s.checking {
@@ -167,7 +172,8 @@ func (p *plan) finishCheck(name string, result error, now time.Time) (reapply bo
 }
 
 // markUnhealthy discards the agent's last passed check. Until another check passes, the agent is
-// reported as unknown and removed from service discovery.
+// reported as unknown and removed from service discovery. It does not set a.unhealthy, and causes
+// no restart.
 func (p *plan) markUnhealthy(a *agent) {
 	a.passedAt = time.Time{}
 	p.deregister(a)
@@ -175,7 +181,8 @@ func (p *plan) markUnhealthy(a *agent) {
 
 // evaluateCheck updates the agent's health from a check result; see finishCheck.
 func (p *plan) evaluateCheck(a *agent, result error, now time.Time) (reapply bool) {
-	// The reported state stays unknown, but the hive's status report gains an error text.
+	// This is the first error of an agent that is already reported as unknown. Its state will not
+	// change, so nothing else would schedule the status report that carries the error's text.
 	if result != nil && a.checkError == "" && a.reportedState == wire.StateUnknown {
 		p.scheduleReport(now)
 	}
@@ -189,8 +196,8 @@ func (p *plan) evaluateCheck(a *agent, result error, now time.Time) (reapply boo
 		return false
 	case !failed:
 		a.checkError = "health check inconclusive: " + textOf(result)
-		// Tolerate inconclusive checks after a pass, but only a few if the agent is in service
-		// discovery.
+		// An inconclusive check does not discard the last pass, unless the agent is in service
+		// discovery and has had more than maxInconclusiveChecks of them.
 		if a.inconclusiveChecks++; a.passedAt.IsZero() || a.wantRegistered && a.inconclusiveChecks > maxInconclusiveChecks {
 			p.markUnhealthy(a)
 		}
@@ -204,10 +211,11 @@ func (p *plan) evaluateCheck(a *agent, result error, now time.Time) (reapply boo
 	if a.failedChecks++; a.failedChecks < 2 {
 		return false
 	}
-	if a.goal() == "" && a.running { // no desired state to apply, and the process may recover by itself
+	if a.goal() == "" && a.running { // leave a running process alone if there is no state to apply; it may recover
 		return false
 	}
-	if a.matches(a.goal(), a.state, a.appliedConfig) { // nothing else would change, so this is a restart
+	// If the state and config are already as desired, applying them again is a restart.
+	if a.matches(a.goal(), a.state, a.appliedConfig) {
 		a.restarting, a.unhealthy, a.recoveries = true, true, a.recoveries+1
 	}
 	a.state, a.adoptedStart = wire.StateUnknown, time.Time{}

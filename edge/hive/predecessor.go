@@ -18,27 +18,29 @@ import (
 //
 // The data outlives the hive process, so the next process reads the data's revision from the last
 // report (the status that the hive stores in NATS). The new agent therefore starts only after a
-// stored report shows that the predecessor is gone. Otherwise a crash could make the next process
-// destroy the new agent's data.
+// stored report shows that the predecessor is gone. Otherwise, after a crash, the next process would
+// read the predecessor's revision, attribute the new agent's data to it, and destroy that data.
 //
-// Data is destroyed only if all evidence agrees. The report, the hive's cache on disk and the
-// process supervisor's state file may each be outdated, so the highest revision among them counts.
-// "replaces" is also checked against the declaration's history, because a record copied from
-// another bucket carries that bucket's revision numbers.
+// The data's revision is recorded in the report, in the hive's cache on disk and in the process
+// supervisor's state file. Each may be outdated, so the hive uses the highest of the three, which
+// errs towards retaining the data. Before destroying data, the hive also looks up "replaces" in the
+// declaration's history, because a record that was copied from another bucket carries that bucket's
+// revision numbers, which mean nothing here.
 type lineage struct {
 	replaces         uint64 // the declared "replaces" value; 0 for none
-	dataRevision     uint64 // latest revision that the data is, or may be, valid for; 0 if there is no data
+	dataRevision     uint64 // latest declaration revision whose agent owns, or may own, the data; 0 if there is no data
 	destroyFirst     bool   // the data belongs to a predecessor and must be destroyed first
 	reportedRevision uint64 // the dataRevision that a restarted hive would read from the report
 	revisionOnDisk   bool   // dataRevision is also saved on the host's disk
 
-	settled           uint64 // the highest "replaces" under which the data was retained; that value never destroys it
+	settled           uint64 // highest "replaces" for which the hive decided to retain the data; never acted on again
 	unverified        bool   // "replaces" would destroy the data, but has not been checked against the history yet
 	reportedDestroyed bool   // an earlier hive process reported the agent destroyed, and it is still declared so
 }
 
-// replacedBy reports whether a "replaces" value in the given revision marks the data on this host
-// as a predecessor's. A value that is not below the revision was copied from another bucket.
+// replacedBy reports whether a "replaces" value, declared in the given revision, marks the data on
+// this host as a predecessor's. A genuine value is always below that revision. Any other value was
+// copied from another bucket and is ignored.
 func (a *agent) replacedBy(replaces, revision uint64) bool {
 	return a.dataRevision != 0 && a.dataRevision <= replaces && replaces < revision && replaces != a.settled
 }
@@ -68,12 +70,12 @@ func (p *plan) settle(a *agent, replaced bool) {
 	a.dataRevision, a.settled, p.saveNow = p.revision, max(a.settled, a.replaces), true
 }
 
-// dataDestroyed records that the agent's data is gone. A successor inherits nothing, not even a
-// config to fall back on.
+// dataDestroyed records that the agent's data is gone. A new agent of the same name inherits
+// nothing, not even the last accepted config as a fallback for an invalid one.
 func (p *plan) dataDestroyed(a *agent) {
 	a.dataRevision, a.settled, a.destroyFirst, a.unverified, p.saveSoon = 0, 0, false, false, true
-	p.acceptConfig(a, "") // forget the last accepted config
-	p.admit(a)            // accept or reject the declared config afresh
+	p.acceptConfig(a, "")
+	p.admit(a) // accept or reject the declared config afresh
 }
 
 // nextUnverified returns a "replaces" value that is waiting for [plan.verify], or 0.
@@ -86,9 +88,10 @@ func (p *plan) nextUnverified() uint64 {
 	return 0
 }
 
-// verify settles the agents that are waiting for the given "replaces" value to be checked against
-// past, an entry in the declaration's history. It returns the agents whose value turned out to be
-// copied from another bucket; their data is retained.
+// verify decides whose data is on this host for each agent whose unverified "replaces" has the
+// given value. past is the declaration's first stored revision at or after that value. verify
+// returns the agents for which past does not confirm the value, which must then have been copied
+// from another bucket. Their data is retained.
 func (p *plan) verify(replaces uint64, past pastRevision) (copied []string) {
 	for _, a := range p.sorted {
 		if !a.unverified || a.desiredState == "" || a.replaces != replaces {
@@ -105,9 +108,9 @@ func (p *plan) verify(replaces uint64, past pastRevision) (copied []string) {
 }
 
 // goal returns the state to apply to the agent next, or "" to leave it alone. It is the desired
-// state, except that a predecessor is destroyed first. An agent is also left alone until "replaces"
-// is verified, and if its process was adopted with an unknown config (unidentified) while the
-// declared config cannot be run (rejected).
+// state, except that a predecessor is destroyed first. The result is "" in two further cases: while
+// "replaces" is unverified, and while the agent has a process from an earlier run of the hive whose
+// config is unknown (unidentified) and its declared config cannot be run (rejected).
 func (a *agent) goal() wire.State {
 	switch {
 	case a.unverified, a.unidentified && a.rejected != "" && !a.destroyFirst:
@@ -149,15 +152,17 @@ func (p *plan) loadLastReport(r wire.Report) {
 		if entry.State == wire.Destroyed {
 			p.agent(name).reportedDestroyed = true
 		}
-		// Retain the previous process's observations, unless this process has already given the
-		// agent a goal.
+		// Retain the previous process's observations of the agent, unless this process has already
+		// had a state to apply to it (hadGoal).
 		if a := p.agents[name]; a != nil && !a.hadGoal && entry.Observed != nil {
 			a.previous = &previousStatus{entry, r.WantedRevision}
 		}
 	}
 }
 
-// reportSent records that a report is being written, and so may be stored at any time from now on.
+// reportSent records that the write of r has begun. A restarted hive may read r from now on, even
+// if the write is never acknowledged. An agent that already has a reportedRevision keeps it until
+// reportStored, because the old report may still be the stored one.
 func (p *plan) reportSent(r wire.Report) {
 	for name, revision := range dataRevisions(r) {
 		if a := p.agents[name]; a.reportedRevision == 0 {

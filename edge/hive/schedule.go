@@ -13,10 +13,10 @@ import (
 // minInterval is the shortest time between two scheduled checks of an agent, or two scheduled reports.
 const minInterval = 250 * time.Millisecond
 
-// decayingInterval returns half the time since a change, clamped between minInterval and regular. A
-// rollout (a staged change across many hives) proceeds only once a check and a report show that an
-// agent has been healthy for the rollout's healthy_for duration. With the regular intervals, even a
-// short healthy_for would be a long wait.
+// decayingInterval returns half the time since a change, clamped between minInterval and regular.
+// The short intervals speed up rollouts (staged changes across many hives). A rollout proceeds only
+// once a check and a report show that the changed agent has been healthy for a configured time.
+// With the regular intervals, that evidence would arrive many seconds late.
 func decayingInterval(sinceChange, regular time.Duration) time.Duration {
 	return min(max(sinceChange/2, minInterval), regular)
 }
@@ -24,13 +24,14 @@ func decayingInterval(sinceChange, regular time.Duration) time.Duration {
 // nextCheck returns when to check an agent whose check has just ended. p.interval is the regular
 // interval between checks.
 func (p *plan) nextCheck(a *agent, now time.Time) time.Time {
-	// After a failed check, the agent gets a full interval to recover, because a second failure
-	// restarts it. Failures during the startup grace period are not in failedChecks.
+	// Use the short interval only if the agent has no failed checks. A second failure restarts the
+	// agent, so it gets a regular interval to recover from the first. Failures during the startup
+	// grace period cause no restart and are not in failedChecks.
 	if interval := decayingInterval(now.Sub(a.changedAt), p.interval); interval < p.interval && a.failedChecks == 0 {
 		return now.Add(interval)
 	}
-	// Delay regular checks by up to 5% so that several share the due time p.batchAt, and so one
-	// timer wake-up, which costs more than a check.
+	// Delay regular checks by up to 5% of the interval, so that several agents share the due time
+	// p.batchAt. One timer wake-up, which costs more than a check, then serves them all.
 	if due := now.Add(p.interval); p.batchAt.Before(due) {
 		p.batchAt = due.Add(p.interval / 20)
 	}
@@ -42,8 +43,9 @@ func (p *plan) nextReport(now time.Time) time.Time {
 	return now.Add(decayingInterval(now.Sub(p.changedAt), wire.ReportEvery))
 }
 
-// reportPassed schedules an early report of a passed check if the agent changed recently. The
-// report waits at least reportDelay, so that it can cover a burst of events.
+// reportPassed schedules an early report of a passed check if the agent changed recently. It does
+// not make a report due sooner than reportDelay from now, so that one report covers a burst of
+// events, or sooner than minInterval after the previous report.
 func (p *plan) reportPassed(a *agent, now time.Time) {
 	if decayingInterval(now.Sub(a.changedAt), wire.ReportEvery) < wire.ReportEvery {
 		p.reportDue = earliest(p.reportDue, now.Add(max(reportDelay, minInterval-now.Sub(p.reportedAt))))

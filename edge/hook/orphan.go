@@ -10,15 +10,16 @@ import (
 )
 
 // markVar is the environment variable that lets a restarted Muster daemon find the shell commands
-// that its predecessor started. A file would not do, because the disk may be full. The value is a
-// [process.Mark]: the owner (see [Owner]), the pid and start time of the daemon that ran the
-// command (Detail), and the pid and start time of the command's main process (Leader). Children
-// inherit the variable, but their own pid and start time differ from Leader.
+// that its previous process started. Recording them in a file would fail when the disk is full. The
+// value is a [process.Mark]: the owner (see [Owner]), the pid and start time of the daemon that ran
+// the command (Detail), and the pid and start time of the command's main process (Leader). The
+// command's children inherit the variable, but are not mistaken for the command, because their own
+// pid and start time differ from Leader.
 const markVar = "MUSTER_RUN"
 
 // markScript appends the shell's own pid and start time to the mark, then executes the operator's
 // command, which is passed as $0. The mark is therefore complete before the command starts. If
-// /proc is missing, the script removes the mark, which could not be searched for anyway.
+// /proc is missing, the script removes the mark, because [Orphans] needs /proc to find it.
 const markScript = `{ read -r s </proc/self/stat; } 2>/dev/null && set -- ${s%% *} ${s##*) } && ` +
 	markVar + `="$` + markVar + ` $1 ${21}" || unset ` + markVar + `; unset s; exec sh -c "$0"`
 

@@ -32,19 +32,22 @@ type record struct {
 	Coordination *coordinationRecord `json:"coordination,omitzero"`
 	Agent        *agentRecord        `json:"agent,omitzero"`
 	Network      *networkRecord      `json:"network,omitzero"`
-	Written      uint64              `json:"written_generation,omitzero"` // generation (version) of the applied network config
-	// config to roll back to; set only while Network awaits the operator's confirmation
+	// Written is the generation (version) of the last network config that was applied successfully.
+	Written uint64 `json:"written_generation,omitzero"`
+	// Back is the config to roll back to. It is set only while Network awaits an operator's
+	// confirmation.
 	Back *wire.RackNetwork `json:"back,omitzero"`
 	Lost rolledBackTrial   `json:"lost_trial,omitzero"` // the last unconfirmed config that was rolled back
-	// this sled's settings in the rack that it has left, until the on-leave hook succeeds
+	// Leaving holds the settings that this sled had in a rack that it has left. They are retained
+	// until the on-leave hook has succeeded.
 	Leaving *wire.StartSledBody `json:"leaving,omitzero"`
 }
 
 type epochRecord struct {
 	Config    quorum.Configuration `json:"config"`
-	Share     []byte               `json:"share"` // this sled's share
-	Keys      []quorum.MemberKey   `json:"keys"`  // the members' public exchange keys
-	Committed bool                 `json:"committed"`
+	Share     []byte               `json:"share"`     // this sled's share
+	Keys      []quorum.MemberKey   `json:"keys"`      // the members' public exchange keys
+	Committed bool                 `json:"committed"` // this sled has committed the epoch
 }
 
 // coordinationRecord is the epoch that this sled coordinates: it generates and distributes the

@@ -9,11 +9,12 @@
 //
 // The package maintains these invariants:
 //
-//   - A declared agent stays in the declaration until it is pruned or its hive is removed,
-//     regardless of concurrent writers.
-//   - Only create takes an agent out of the destroyed state, and create never modifies an agent
-//     that is in any other state.
-//   - A declaration that cannot be decoded is reported as an error and is never overwritten.
+//   - A declared agent stays in the declaration, regardless of concurrent writers, until the prune
+//     op removes it after its destruction or the remove op deletes its hive.
+//   - Only the create op takes an agent out of the destroyed state, and create never modifies an
+//     agent that is in any other state.
+//   - A request for a declaration that cannot be decoded gets an error reply, and never overwrites
+//     that declaration.
 package declare
 
 import (
@@ -73,16 +74,15 @@ func New(deps Deps) spec.Function {
 		Name: wire.Declare, Version: Version, Description: "declares which agents each hive should run",
 		// NATS permissions are generated from this list. Views means cached reads, and Index means
 		// that the in-memory fleet index reads the whole bucket. Added marks bucket uses and ops
-		// that were introduced after format version 1, the oldest release. A NATS user from that
-		// release lacks permission for them, and a server process with such a user still becomes
-		// ready.
+		// that Muster's oldest release did not have. A NATS user created for that release lacks
+		// permission for them, and the missing permission does not make a server process unready.
 		Buckets: []spec.Use{
 			{Bucket: spec.Wanted, Writes: true, Views: true},
 			{Bucket: spec.Reported},
 			{Bucket: spec.Wanted, Index: true, Added: true},
 			{Bucket: spec.Reported, Writes: true, Index: true, Added: true}, // removing a hive deletes its report
 			{Bucket: spec.Labels, Writes: true, Index: true, Added: true},
-			{Bucket: spec.Rollouts, Added: true}, // prune retains agents that unfinished rollouts change
+			{Bucket: spec.Rollouts, Added: true}, // read by prune, which retains agents that an unfinished rollout changes
 		},
 		Tasks:  []func(context.Context){fleet.run},
 		Gauges: []spec.Gauge{fleet.stateGauge(), fleet.noticeGauge()},

@@ -33,7 +33,8 @@ const (
 // the result that is ready first.
 func (fi *fleetIndex) list(ctx context.Context, r *spec.Request[wire.HiveQuery]) (any, error) {
 	q := r.Body
-	limit, err := spec.CheckPage(wire.Page{After: q.After, Limit: q.Limit}, 1) // 1: each key consists of one name
+	// 1 is the number of names in a key: only the hive's
+	limit, err := spec.CheckPage(wire.Page{After: q.After, Limit: q.Limit}, 1)
 	if err := cmp.Or(err, checkSelect(q.Select)); err != nil {
 		return nil, err
 	}
@@ -49,7 +50,7 @@ func (fi *fleetIndex) list(ctx context.Context, r *spec.Request[wire.HiveQuery])
 			}
 		}).Stop()
 	}
-	// withLabels adds the labels index if there is a selector.
+	// Wait for the index of declarations and, if there is a selector, for the index of labels.
 	for _, idx := range fi.withLabels(len(q.Select) > 0, fi.declarations) {
 		if err := idx.Sync(ctx); len(fallback) > 0 {
 			return <-fallback, nil

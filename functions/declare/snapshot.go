@@ -26,10 +26,11 @@ func decodeSnapshot(r store.Revision) snapshot {
 	if err != nil {
 		return snapshot{r, nil}
 	}
-	// An agent's "replaces" field holds the last revision of a destroyed agent of the same name. If
-	// the record was copied from another bucket, that number is meaningless here. Drop such fields,
-	// as the next write would. Undo then never restores one, and its removal does not count as a
-	// change.
+	// An agent's "replaces" field holds the last revision of a destroyed agent of the same name. A
+	// value that is not below r.Revision was copied from another bucket and is meaningless here.
+	// The next write to the declaration drops such a field, so drop it from the snapshot too.
+	// Otherwise undo could restore the field, and comparing the two revisions would show the agent
+	// as changed.
 	doc.dropForeignReplaces(r.Revision)
 	return snapshot{r, doc}
 }

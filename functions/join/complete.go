@@ -14,9 +14,10 @@ import (
 )
 
 // complete handles join.complete, the operator's last step in joining a rack to the cluster. It
-// seals the join, which means that the rack's sleds (servers) and network config can no longer be
-// corrected. It then polls the rack's record until a background worker has finished the join. The
-// reply holds the generation (version number) of the network config that every sled has written.
+// seals the join, which means that join requests can no longer correct the rack's sleds (servers)
+// or network config. It then polls the rack's record until background work has finished the join,
+// or until ctx ends. The reply holds the generation (version number) of the network config that
+// every sled has written.
 func (f *function) complete(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 	rack := r.IDs[0]
 	reply := func(generation uint64) any {
@@ -25,22 +26,24 @@ func (f *function) complete(ctx context.Context, r *spec.Request[struct{}]) (any
 		}
 		return wire.JoinCompleted{BootstoreGeneration: generation}
 	}
-	// Recall returns the outcome of an earlier attempt with the same request ID. In its record,
-	// Completed is the final generation.
+	// If an earlier request with the same ID succeeded, Recall returns the rack's record as it was
+	// then. Its Completed field is the final generation.
 	if first, isRetry, err := f.racks.Recall(r.Origin); err != nil {
 		return nil, err
-	} else if isRetry && first.Doc.Completed != nil { // the rack may have been reset and started again since
+	} else if isRetry && first.Doc.Completed != nil { // use that record, because the rack may since have been reset
 		return reply(*first.Doc.Completed), nil
 	}
 	// Seal the join. The origin omits MemoKey, the key of the idempotency record, so that sealing
-	// creates none: a retry that arrives while the first attempt is waiting must wait as well.
+	// stores no such record. The request has not succeeded yet, and a retry that arrives now must
+	// wait for the join too.
 	var done bool
 	var generation uint64
 	var before *machine.Record
 	result, err := f.racks.Update(ctx, rack, store.Origin{RequestID: r.Origin.RequestID, Trace: r.Origin.Trace, Cause: r.Origin.Cause},
 		func(doc *machine.Record, revision uint64) (bool, error) {
 			before = doc.Clone()
-			// Dated runs the function, and keeps track of the revision at which the rack last added a sled.
+			// Every update goes through Dated, which runs the function and preserves the revision
+			// that decides between two racks that list the same sled.
 			return doc.Dated(revision, func() (changed bool, err error) {
 				changed, done, generation, err = machine.Complete(doc)
 				return changed, err
@@ -55,7 +58,7 @@ func (f *function) complete(ctx context.Context, r *spec.Request[struct{}]) (any
 	if done {
 		return reply(generation), f.recordCompletion(ctx, rack, r.Origin, generation)
 	}
-	f.ensureCompletion(rack, result.Doc) // drives the join from this replica if the worker does not
+	f.ensureCompletion(rack, result.Doc) // lets this process finish the join in case the background worker does not
 	for attempt := 0; ; attempt++ {
 		if !ctxtime.Sleep(ctx, backoff.After(attempt, completePollInitial, completePollMax)) {
 			return nil, result.Doc.Unfinished() // a timeout error that names the blocking sled
@@ -92,7 +95,7 @@ func (f *function) recordCompletion(ctx context.Context, rack string, from store
 	}
 	_, err := f.racks.Update(ctx, rack, from, func(doc *machine.Record, _ uint64) (bool, error) {
 		if doc.Completed == nil || *doc.Completed != generation {
-			return false, machine.ErrMoved // the rack was reset, so the current record is not this request's result
+			return false, machine.ErrMoved // the rack was reset since, so store no idempotency record
 		}
 		return false, nil
 	})

@@ -11,7 +11,7 @@ type State = machine.State
 type Status = machine.Status
 
 // The states of a rack. A join passes through them in order up to AwaitingCompletion, and ends in
-// Completed. Package machine documents the transitions.
+// Completed; it skips AwaitingConfirmation. Package machine documents the transitions.
 const (
 	Uninitialized         = machine.Uninitialized // no join was requested
 	Requested             = machine.Requested
@@ -22,7 +22,7 @@ const (
 	StartingAgents        = machine.StartingAgents       // each sled launches its workload
 	ConfiguringNetwork    = machine.ConfiguringNetwork   // the sleds apply the rack's network config
 	AwaitingCompletion    = machine.AwaitingCompletion   // waiting for the operator to call complete
-	AwaitingConfirmation  = machine.AwaitingConfirmation // a later network config is rolled back unless confirmed
+	AwaitingConfirmation  = machine.AwaitingConfirmation // after the join: a new network config reverts unless confirmed
 	Completed             = machine.Completed
 	Initialized           = machine.Initialized           // like Completed, for the first rack of a cluster
 	Failed                = machine.Failed                // only a reset of the rack leaves this state

@@ -42,13 +42,14 @@ func (f *function) define(ctx context.Context, r *runtime.Request[wire.Source]) 
 }
 
 // setSource sets the source in a service record. For a lease source it also fills in the answer
-// (the list of backends) if the leases in memory are current. Otherwise a background write would
-// add the answer soon afterwards, and repeating the same define would return a different revision.
+// (the list of backends), provided that this process's in-memory copy of the leases is current. If
+// the answer were left to the background write that follows, that write would change the record's
+// revision, and repeating the same define would return a different one.
 func (f *function) setSource(doc *machine.Record, service string, s *wire.Source, now time.Time) (changed bool) {
 	if !doc.Define(s, now) {
 		return false
 	}
-	// Why is nil if the in-memory leases are current
+	// Why is the reason why the in-memory leases are stale; nil if they are current.
 	if s.Leases != nil && f.staleness(wire.SourceLeases, now).Why == nil {
 		doc.Leased(toMachineItems(f.backends.Group(service)), now) // saves the service's leases as the answer
 	}
@@ -56,8 +57,9 @@ func (f *function) setSource(doc *machine.Record, service string, s *wire.Source
 }
 
 // remove deletes a service. It clears the record before it deletes the leases, so that a concurrent
-// register notices the removal and defines the service again. A retry resumes the first attempt,
-// and spares backends that have registered since that attempt.
+// register finds the record cleared and defines the service again. A retry with the same request ID
+// does not clear the record again. It deletes the remaining leases, except those of backends that
+// registered after the first attempt cleared the record.
 func (f *function) remove(ctx context.Context, r *runtime.Request[struct{}]) (any, error) {
 	service := r.IDs[0]
 	removedRevision, err := f.clearRecord(ctx, service, r.Origin)
@@ -87,9 +89,9 @@ func (f *function) remove(ctx context.Context, r *runtime.Request[struct{}]) (an
 	return wire.ServiceRemoved{Service: service}, nil
 }
 
-// purgeLease deletes the listed lease, even if it has been renewed since it was listed. If the key
-// holds a different token by now, a backend has registered anew and has received a success reply,
-// so its lease is kept.
+// purgeLease deletes the lease that listLeases returned, even if it has been renewed since. If the
+// key holds a different token by now, a backend has registered anew and has received a success
+// reply, so its lease is kept.
 func (f *function) purgeLease(ctx context.Context, listed store.Revision) error {
 	for rev := listed; ; {
 		removed, err := store.PurgeAt(ctx, f.leaseLog, rev.Key, rev.Revision)
@@ -158,7 +160,8 @@ func (f *function) register(ctx context.Context, r *runtime.Request[wire.Registe
 
 // grant creates or updates the lease of backend name. Without r.Claim, r.Lease is the caller's
 // current token, or empty to replace any existing lease. With r.Claim, r.Lease is a token chosen by
-// the caller, and the claim decides whether another holder is replaced.
+// the caller: ClaimTakeOver replaces another holder of the name, and ClaimIfFree fails if another
+// holder has an unexpired lease.
 func (f *function) grant(ctx context.Context, service, name string, from store.Origin, r wire.Register) (none wire.Lease, _ error) {
 	ttl, err := machine.TTLOf(r.TTL)
 	if err != nil {
@@ -194,20 +197,22 @@ func (f *function) grant(ctx context.Context, service, name string, from store.O
 			return false, l.ErrExpired(service, name, expired)
 		}
 		// Under is the service record's revision at registration. remove spares the lease if Under
-		// shows that it came after the removal.
+		// is above the revision at which remove cleared the record.
 		l.Under = recordRevision
 		return true, nil
 	})
 	if err != nil {
 		return none, err
 	}
-	// Check the record again. A concurrent remove may have cleared it since the first check,
-	// whether or not that remove saw this lease.
+	// A concurrent remove may have cleared the service's record since ensureLeaseSourceCached, and
+	// may have missed this lease. Define the service again in that case, so that the lease is not
+	// left without a service.
 	latestRevision, err := f.ensureLeaseSource(ctx, service)
 	if err != nil || latestRevision == recordRevision {
 		return lease, err
 	}
-	// Store the new revision in the lease, so that a retry of that remove spares this backend.
+	// The record has changed. Store its new revision in the lease, so that a retry of such a remove
+	// spares this backend.
 	_, err = f.leaseStore.Update(ctx, service+"."+name, store.Origin{}, func(l *machine.Lease, _ uint64) (bool, error) {
 		if l.Lease != lease.Lease || l.Under >= latestRevision {
 			return false, nil
@@ -231,9 +236,10 @@ func (f *function) matchesStoredLease(ctx context.Context, key string, r wire.Re
 	return err == nil && l.Lease == r.Lease && l.Address == r.Address, nil //nolint:nilerr // a corrupt lease matches nothing
 }
 
-// ensureLeaseSourceCached is like ensureLeaseSource, but trusts the in-memory record if it lists
-// many backends, because such a record is slow to read. The caller must verify the result with
-// ensureLeaseSource afterwards.
+// ensureLeaseSourceCached is like ensureLeaseSource, but uses this process's in-memory copy of the
+// record if that is current and lists at least manyLeases backends, because such a record is slow
+// to read. The copy may lag, so the caller must call ensureLeaseSource after it has written the
+// lease.
 func (f *function) ensureLeaseSourceCached(ctx context.Context, service string) (uint64, error) {
 	if s := f.recordView(service); s.kind() == wire.SourceLeases && f.staleness(wire.SourceLeases, time.Now()).Why == nil {
 		if a := s.record.Value.Answer; a != nil && len(a.Backends) >= manyLeases {
@@ -306,8 +312,8 @@ func (f *function) updateLease(ctx context.Context, service, name string, from s
 
 // isExpired reports whether the lease at the given key and revision has expired, although the key
 // still exists. It returns false if that revision is not in this process's in-memory copy of the
-// leases. latestProbe is the last of the periodic test writes that show that renewals can be
-// stored, so that an outage of NATS does not count towards expiry.
+// leases. latestProbe is the last of the periodic test writes to the lease bucket. A lease expires
+// only if a test write succeeded at or after its deadline, so that a NATS outage expires no leases.
 func (f *function) isExpired(key string, revision uint64, now time.Time) bool {
 	l, ok := f.backends.Get(key)
 	return ok && f.latestProbe.Load().IsOver(toMachineItem(l), revision, now)

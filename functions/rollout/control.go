@@ -49,8 +49,8 @@ func (f *function) transitionHandler(op string, transition func(*machine.Record)
 		name := r.IDs[0]
 		update := f.updateClaiming
 		// Ops that can make a rollout active take the same lock as rollout.start, in
-		// updateClaiming. Pause and cancel cannot, and must not wait for that lock. UpdateAlone is
-		// a compare-and-set update without it.
+		// updateClaiming. Pause and cancel never make one active, and must not be delayed by that
+		// lock. UpdateAlone is a compare-and-set update without it.
 		if op == "pause" || op == "cancel" {
 			update = f.records.UpdateAlone
 		}
@@ -64,8 +64,8 @@ func (f *function) transitionHandler(op string, transition func(*machine.Record)
 				return v, notFound(name)
 			case !transition(&next):
 				return v, stateError(name, doc, "rollout %s is %s, so there is nothing to %s", name, previous.State, op)
-			// The second condition is a repeated rollback, which may now reach hives that the first
-			// one skipped (LeftAlone).
+			// The second condition is a rollback of a rollout that is already rolled back. It may
+			// now be able to revert hives that the first rollback skipped (LeftAlone counts them).
 			case next.Active() && !previous.Active(), previous.State == wire.RolloutReturned && previous.Tally.LeftAlone > 0:
 				extra, err = f.reactivate(ctx, name, &previous, &next)
 			case next.Ended() && !previous.Ended():
@@ -80,7 +80,9 @@ func (f *function) transitionHandler(op string, transition func(*machine.Record)
 		switch {
 		case err != nil:
 			return nil, err
-		case result.Partial: // a retried request whose resulting revision is no longer stored
+		// Partial marks a retry of a request that was already applied, and whose resulting record is
+		// no longer stored. Reply with the current status instead.
+		case result.Partial:
 			return f.status(ctx, r)
 		case result.Changed:
 			f.logTransition(name, &previous, result.Doc)
@@ -89,11 +91,12 @@ func (f *function) transitionHandler(op string, transition func(*machine.Record)
 	}
 }
 
-// reactivate prepares a stopped rollout to be resumed or rolled back, and returns the writes to
-// save atomically with next, its new record. Other rollouts may have changed its hives in the
-// meantime. reactivate therefore fails if an active rollout conflicts with it, and makes it skip
-// the hives that later rollouts have taken over (superseded). If a repeated rollback has nothing to
-// do, next ends up equal to previous.
+// reactivate prepares a rollout that is not active to be resumed or rolled back, and returns the
+// writes to save atomically with next, its new record. Other rollouts may have changed its hives
+// while it was inactive. reactivate therefore fails if an active rollout covers one of the same
+// agents on the same hive, and makes this rollout skip the hives on which later rollouts have
+// changed its agents (superseded it). If a repeated rollback has nothing to do, next ends up equal
+// to previous.
 func (f *function) reactivate(ctx context.Context, name string, previous, next *machine.Record) ([]store.Entry, error) {
 	blocks, err := f.readBlocks(ctx, name, previous, nil) // the rollout's hives are stored in blocks, one key each
 	if err != nil {
@@ -110,11 +113,12 @@ func (f *function) reactivate(ctx context.Context, name string, previous, next *
 		return nil, err
 	}
 	if verifyBlocks(name, previous, blocks) != nil {
-		// The blocks that store the hives do not match the record. Either the record is outdated and this
-		// write will fail its compare-and-set, or they are corrupt and the next pass will report that.
+		// The blocks do not match the record. Either previous is outdated, and the caller's write
+		// will fail its compare-and-set and be retried, or the blocks are corrupt, which the next
+		// reconcile pass detects.
 		return []store.Entry{claim}, nil //nolint:nilerr // see above
 	}
-	related, err := f.catalog.related(ctx, name, next) // stopped rollouts that may have overwritten this one
+	related, err := f.catalog.related(ctx, name, next) // inactive rollouts that may have overwritten this one's change
 	if err != nil {
 		return nil, err
 	}
@@ -130,7 +134,8 @@ func (f *function) reactivate(ctx context.Context, name string, previous, next *
 		return nil, stateError(name, previous, "rollout %s is superseded on its hives by %s; it can change them again only after those are rolled back",
 			name, strings.Join(supersededBy, ", "))
 	case next.State == wire.RolloutRunning:
-		// Mark the hives that earlier rollouts left unhealthy.
+		// Mark the hives that earlier rollouts left unhealthy, so that they count against this
+		// rollout's limit on unhealthy hives.
 		if err := f.inherit(ctx, &next.Plan, hives); err != nil {
 			return nil, err
 		}

@@ -7,9 +7,10 @@
 //
 // The whole state of a rollout is in a key-value bucket: one record, plus blocks, which are further
 // keys that hold the progress of its hives. Each revision of the record is a work item that any
-// replica (server process) may take. The replica runs one reconcile pass: it observes the hives'
-// declarations (desired state) and reports (observed state), has the declare function, which owns
-// the declarations, write the changes that the record has selected, and saves the outcome.
+// replica (server process) may take. The replica runs one reconcile pass. It observes the hives'
+// declarations (desired state) and reports (observed state). It asks the declare function, which
+// owns the declarations, to write the changes that an earlier pass selected. It then saves the
+// outcome and the next selection.
 //
 // Invariants:
 //
@@ -24,8 +25,9 @@
 // replica that dies passes to the other replicas.
 //
 // There are two known limits. A hive may go out of sync with its declaration between a pass's
-// observation and its writes. A rollback reads the old values from the declaration's history, which
-// retains only 256 revisions.
+// observation and its writes, and the pass may then exceed the failure budget. A rollback reads the
+// old values from the declaration's history, which retains only 256 revisions, so it cannot revert
+// an older change.
 package rollout
 
 import (
@@ -95,9 +97,10 @@ func New(deps Deps) spec.Function {
 			{Bucket: wire.BucketRollouts, Key: wire.RolloutBlockKeys, Writes: true},
 			{Bucket: wire.BucketRollouts, Key: wire.KeyRolloutsActive, Writes: true},
 		},
-		Asks:  declareSubjects(), // the requests that it sends
+		Asks:  declareSubjects(), // the requests that this function sends to the declare function
 		Tasks: []func(context.Context){f.evictIdleCache},
-		// Handover is the ack wait
+		// Handover is the consumer's ack wait: the time after which a work item passes to another
+		// replica.
 		Workers: []spec.Worker{{Bucket: spec.Rollouts, Durable: wire.DurableRollout, Step: f.step, Handover: redeliverAfter}},
 		Gauges:  []spec.Gauge{f.stateGauge()},
 		Glance:  statusSection, // its section of `muster status`
@@ -124,8 +127,8 @@ func New(deps Deps) spec.Function {
 				Description: "deletes a rollout that has ended",
 			}, f.remove),
 			spec.NewOp[wire.Page, wire.Rollouts](spec.Op{
-				// Lists lets shell completion use this op for rollout names. Omit hides a field in
-				// tables.
+				// Lists makes shell completion use this op to find rollout names. Omit hides the
+				// reply's "summary" field in the CLI's table output.
 				Name: "list", Description: "lists all rollouts, in pages", Command: spec.Command{Lists: "rollout", Omit: []string{"summary"}},
 			}, f.list),
 		},

@@ -24,8 +24,9 @@ import (
 //
 // The events stream sources some buckets, so that each of their revisions becomes an event. It
 // copies only sequences above the last one that it copied. A bucket is "aligned" if its next write
-// gets such a sequence, which may not hold after the bucket was recreated. k.events is given the
-// result of each read and write, and holds back writes until the bucket is aligned.
+// gets such a sequence, which may not hold after the bucket was recreated. k.events checks that,
+// using the revisions that Last and the writes return, and makes writes wait or fail until the
+// bucket is aligned.
 
 // fullLogInterval limits how often a full JetStream store is logged, since every write fails then.
 const fullLogInterval = 10 * time.Second
@@ -34,8 +35,9 @@ const fullLogInterval = 10 * time.Second
 func (k *Bucket) Last(ctx context.Context, key string) (store.Revision, error) {
 	req := server.Get{LastFor: wire.KeySubject(k.spec.Name, key)}
 	r, err := k.get(ctx, req)
-	// An older server cannot copy a purge marker to the events stream. ReplaceRollup rewrites such
-	// a marker and then returns true.
+	// An older server cannot copy a purge marker (a rollup) to the events stream. If r is such a
+	// marker, ReplaceRollup replaces it with a newer revision and returns true, so read the key
+	// again.
 	if err == nil && k.events.ReplaceRollup(ctx, r) {
 		r, err = k.get(ctx, req)
 	}
@@ -102,7 +104,8 @@ func (k *Bucket) get(ctx context.Context, req server.Get) (store.Revision, error
 }
 
 // Write stores all entries atomically and returns the revision of the last one. The write fails
-// unless each entry's key is at the revision Follows. It implements [store.Log].
+// unless the current revision of each entry's key equals that entry's Follows. It implements
+// [store.Log].
 func (k *Bucket) Write(ctx context.Context, entries []store.Entry) (uint64, error) {
 	if err := k.Usable(); err != nil { // fail before waiting
 		return 0, err
@@ -131,7 +134,8 @@ func (k *Bucket) write(ctx context.Context, entries []store.Entry) (revision uin
 	}
 	// An entry with Beside set must fail unless there is space for both the old and the new value.
 	// A full bucket accepts a plain write that is no larger than the value it replaces, but rejects
-	// an atomic batch, so such an entry is sent as a batch.
+	// an atomic batch. Such an entry is therefore sent as a batch of one, if the stream allows
+	// batches.
 	if len(msgs) == 1 && !(record.Beside && k.state.Load().atomicPublish) {
 		reply, err := k.account.link.Requests.Request(ctx, last)
 		return k.parseAck(reply, err, last.Subject, size, start)
@@ -212,9 +216,10 @@ func (k *Bucket) message(e store.Entry) *nats.Msg {
 	return &nats.Msg{Subject: wire.KeySubject(k.spec.Name, e.Key), Header: h, Data: e.Value}
 }
 
-// setMsgID sets Nats-Msg-Id on a revision that becomes an event, from its CloudEvents ID if it has
-// one. The bucket does not need the ID, but the events stream uses it to drop the revisions that it
-// copies a second time after a leader change. Unreplicated streams have no leader changes, so
+// setMsgID sets Nats-Msg-Id on a revision that becomes an event. It uses the CloudEvents ID if
+// there is one, generates an ID for a delete marker that has none, and leaves other revisions
+// alone. The bucket does not need the ID, but the events stream uses it to drop the revisions that
+// it copies a second time after a leader change. Unreplicated streams have no leader changes, so
 // Bucket.message omits the ID there, where it would cost a tenth of the write rate.
 func setMsgID(h nats.Header) {
 	if id := h[wire.HeaderCEID]; id != nil {
@@ -224,9 +229,10 @@ func setMsgID(h nats.Header) {
 	}
 }
 
-// writeError classifies a failed write of size bytes. It returns a [*store.Conflict], a final
-// [*wire.Error], an error that wraps [store.ErrUnsure] if the write may have been stored, or any
-// other error if nothing was stored and the write can be retried.
+// writeError classifies a failed write of size bytes that was sent to subject at start. It returns
+// a [*store.Conflict] if the key was at another revision, a [*wire.Error] if the write must not be
+// retried, an error that wraps [store.ErrUnsure] if the write may have been stored, or any other
+// error if nothing was stored and the write can be retried.
 func (k *Bucket) writeError(err error, subject string, size int, start time.Time) error {
 	if final, ok := errors.AsType[*wire.Error](err); ok { // nothing was sent
 		return final
@@ -240,7 +246,7 @@ func (k *Bucket) writeError(err error, subject string, size int, start time.Time
 			if api.Code == tooManyRequests {
 				return overloadError{err}
 			}
-			return k.requestError(err, subject, start) // not stored; the store retries
+			return k.requestError(err, subject, start) // nothing was stored; package store retries the write
 		case server.Unfit: // the stream lacks a required feature
 			return k.errUnsupported(api.Description).Because(err)
 		case server.Outdated:
@@ -264,15 +270,15 @@ func (k *Bucket) writeError(err error, subject string, size int, start time.Time
 		errors.Is(err, nats.ErrConnectionReconnecting), errors.Is(err, nats.ErrReconnectBufExceeded), k.account.link.Refused(subject, start):
 		return k.requestError(err, subject, start)
 	}
-	k.Look() // poll the bucket's state now
+	k.Look() // the bucket may have become unavailable, so poll its state now
 	return fmt.Errorf("%w: %w", store.ErrUnsure, err)
 }
 
 // tooManyRequests is JetStream's status for a full inbound queue and for too many open batches.
 const tooManyRequests = 429
 
-// overloadError marks a tooManyRequests rejection, so that the store retries and finally replies
-// with the error code Busy.
+// overloadError marks a tooManyRequests rejection. Package store retries the write, and returns the
+// error code Busy if it runs out of time or attempts.
 type overloadError struct{ error }
 
 func (overloadError) Overloaded() {}

@@ -10,13 +10,13 @@ import "slices"
 // removed a key's last revision, so the cache must be invalidated.
 //
 // Full keys are discovered on demand: after an unexplained removal, explain names recently written
-// keys, the caller queries their history length, and calls markFull. A key can only stop being full
-// through an unexplained removal, which clears the set of full keys, so a stale entry cannot hide a
-// removal.
+// keys, and the caller queries their history length and calls markFull for the full ones. A key
+// stops being full only through a rollup, which record sees, or an unexplained removal, which clears
+// the whole set. A key that is wrongly listed as full therefore cannot hide a removal.
 type removals struct {
 	baseSeq     uint64              // removals up to this stream sequence are accounted for
 	baseRemoved uint64              // total messages removed at baseSeq
-	full        map[string]uint64   // keys whose history is full, and the sequence since which it is
+	full        map[string]uint64   // keys whose history is full, and the stream sequence at which that was found
 	evictions   []uint64            // ascending sequences above baseSeq of writes that evicted a revision
 	written     map[string]struct{} // keys written since the last call of explain
 }
@@ -47,8 +47,8 @@ func (r *removals) record(key string, seq uint64, rollup bool) {
 }
 
 // markFull notes that a key's history was full when the stream had the given message count and last
-// sequence, and restarts the accounting there. Earlier removals then stay unexplained, so the
-// caller must invalidate its cache if the result is true. If last is older than baseSeq, markFull
+// sequence, restarts the accounting there, and returns true. Removals before that point are never
+// checked, so the caller must then invalidate its cache. If last is older than baseSeq, markFull
 // does nothing and returns false.
 func (r *removals) markFull(key string, messages, last uint64) bool {
 	if last < r.baseSeq {
@@ -71,9 +71,10 @@ func (r *removals) evictionsUpTo(last uint64) int {
 	return n
 }
 
-// explain reports whether evictions from full keys account for every removal, given the stream's
-// message count and last sequence. Every write up to last must have been recorded. If ok is false,
-// candidates lists keys whose history may be full.
+// explain reports whether evictions from full keys account for every removal since baseSeq, given
+// the stream's message count and last sequence, and restarts the accounting there. Every write up
+// to last must have been passed to record. If ok is false, candidates lists keys whose history may
+// be full.
 func (r *removals) explain(messages, last uint64) (ok bool, candidates []string) {
 	removed := totalRemoved(messages, last)
 	if last < r.baseSeq { // newer stream info was already processed

@@ -40,9 +40,9 @@ var (
 )
 
 // onAsyncError records permission violations and logs asynchronous errors. It does not log expected
-// denials (see [Link.Tries]) or repeated publish denials. Of the denied replies, only the first on
-// each connection is logged, because each has its own inbox subject and so never counts as
-// repeated.
+// denials (see [Link.Tries]), or a denied publish to a subject that was also denied within
+// denialRepeatWindow. That rule cannot limit denied replies to requests, because each reply has its
+// own inbox subject, so only the first denied reply on each connection is logged.
 func (l *Link) onAsyncError(_ *nats.Conn, sub *nats.Subscription, err error) {
 	subject := ""
 	if sub != nil {
@@ -83,8 +83,8 @@ func (l *Link) onAsyncError(_ *nats.Conn, sub *nats.Subscription, err error) {
 // is not logged.
 const denialRepeatWindow = time.Minute
 
-// maxDenied bounds the number of recorded subjects. A process that exceeds it is misconfigured
-// anyway.
+// maxDenied bounds the number of subjects in Link.denied. At the limit, all of them are forgotten;
+// a process with that many denied subjects is misconfigured anyway.
 const maxDenied = 1000
 
 // DeafTo returns the subject of the last subscription that the server denied since the connection
@@ -102,10 +102,10 @@ func (l *Link) Refused(subject string, since time.Time) bool {
 	return !l.denied[subject].Before(since)
 }
 
-// Tries declares that the caller expects that the server may deny the subject filter. Until done is
-// called, a denial calls onDenied and is neither logged nor recorded. This covers publishing to
-// filter, subscribing to it, and creating a consumer with it as the filter subject. onDenied runs
-// with the link's lock held and must not block.
+// Tries marks permission violations for the subject filter as expected. Until done is called, such
+// a violation calls onDenied and is neither logged nor recorded for [Link.Refused] or
+// [Link.DeafTo]. This covers publishing to filter, subscribing to it, and creating a consumer with
+// it as the filter subject. onDenied runs with the link's lock held and must not block.
 func (l *Link) Tries(filter string, onDenied func()) (done func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

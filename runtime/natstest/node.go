@@ -39,7 +39,7 @@ type Node struct {
 	release       string                  // nats-server release to run; "" is the compiled-in server
 	process       *serverProcess          // the child process if release is set; nil while stopped
 	srv           *server.Server          // the in-process server; nil while stopped
-	disconnect    func()                  // detaches srv from the in-memory network of a FakeTime test; otherwise nil
+	disconnect    func()                  // in a test that uses FakeTime, detaches srv from the in-memory network; otherwise nil
 	savedJSConfig *server.JetStreamConfig // saved by DisableJetStream for EnableJetStream
 	startedAt     time.Time               // when srv was started or its JetStream was re-enabled
 }
@@ -218,7 +218,7 @@ func (n *Node) startLocked() error {
 // pinStreamDirs creates a placeholder in each account's streams directory, so that the directory is
 // never empty. nats-server removes an empty streams directory after it has replied to the deletion
 // of the last stream, and creating a stream at that moment fails with "error creating store".
-// Muster's services retry after that error; the placeholder saves tests from having to.
+// Muster's services retry after that error; with the placeholder, tests need no such retry.
 func pinStreamDirs(store string, accounts []*server.Account) error {
 	for _, account := range append([]*server.Account{{Name: server.DEFAULT_GLOBAL_ACCOUNT}}, accounts...) {
 		if err := os.MkdirAll(filepath.Join(store, server.JetStreamStoreDir, account.Name, "streams", "natstest"), 0o700); err != nil {
@@ -228,8 +228,8 @@ func pinStreamDirs(store string, accounts []*server.Account) error {
 	return nil
 }
 
-// Stop shuts the server down and waits until it has exited. Clients are disconnected without
-// notice, and in-flight requests get no reply. Stop does nothing if the server is stopped.
+// Stop shuts the server down and waits until it has exited. Clients are disconnected without a
+// lame duck notice, and in-flight requests get no reply. Stop does nothing if the server is stopped.
 //
 // This is the most abrupt stop that an in-process server allows, but unlike a crash it closes files
 // cleanly and transfers Raft leadership. A child process receives SIGTERM; see also [Node.Kill].

@@ -28,9 +28,9 @@ type settings struct {
 	timeout  time.Duration // per batch, including retries; 0 means no limit
 }
 
-// readSettings parses the environment. A variable with the TRACES_ infix overrides the general one.
-// The result is nil if tracing is disabled. Errors never quote the endpoint or the headers, which
-// may hold secrets.
+// readSettings parses the environment. OTEL_EXPORTER_OTLP_TRACES_X overrides OTEL_EXPORTER_OTLP_X.
+// The result is nil if no endpoint is set or tracing is disabled. Errors never quote the endpoint
+// or the headers, which may hold secrets.
 func readSettings(getenv func(string) string) (*settings, error) {
 	get := func(name string) string { return strings.TrimSpace(getenv(envPrefix + name)) }
 	setting := func(name string) string { return cmp.Or(get("TRACES_"+name), get(name)) }
@@ -48,7 +48,8 @@ func readSettings(getenv func(string) string) (*settings, error) {
 		u = u.JoinPath("v1/traces")
 	}
 	s := &settings{endpoint: u, timeout: defaultTimeout}
-	if ms, err := strconv.ParseUint(setting("TIMEOUT"), 10, 31); err == nil { // otlptracehttp logs a malformed value
+	// A malformed value leaves the default in place. otlptracehttp logs that value.
+	if ms, err := strconv.ParseUint(setting("TIMEOUT"), 10, 31); err == nil {
 		s.timeout = time.Duration(ms) * time.Millisecond
 	}
 	if s.headers, err = parseHeaders(setting("HEADERS")); err != nil {

@@ -25,9 +25,9 @@ func acceptsNumber(p jsontext.Pointer, t reflect.Type) bool {
 	return ok && f.Tag.Get(numbersTag) != ""
 }
 
-// unmarshal decodes body into a value of type t, and rejects unknown fields. If the first pass
-// fails on a number (JSON kind '0') in a list with numbersTag, it decodes again with a slower
-// decoder that accepts such numbers.
+// unmarshal decodes body into the value that into points to, whose type is t, and rejects unknown
+// fields. If that fails on a number (JSON kind '0') in a list with numbersTag, it decodes again
+// with a slower decoder that accepts such numbers.
 func unmarshal(body []byte, into any, t reflect.Type) error {
 	err := json.Unmarshal(body, into, strict)
 	if e, ok := errors.AsType[*json.SemanticError](err); !ok || e.JSONKind != '0' || !acceptsNumber(e.JSONPointer, t) {

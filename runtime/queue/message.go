@@ -34,10 +34,10 @@ type Source interface {
 // Message is one delivery of a JetStream message to this replica, one of the processes that share a
 // durable consumer.
 //
-// The server identifies a message only by its sequence number, so a stale ack could settle the
-// wrong delivery. Message therefore suppresses acks if the message may have been redelivered to
-// another replica, or if the stream was recreated since. A lost or suppressed ack is safe: it
-// causes at most a redelivery.
+// The server identifies a message only by its sequence number, so a late ack could apply to a later
+// delivery, or to a different message in a recreated stream. Message therefore suppresses acks if
+// the message may have been redelivered to another replica, or if the stream was recreated after
+// the message was stored. A lost or suppressed ack is safe: it causes at most a redelivery.
 type Message struct {
 	Subject string
 	Header  nats.Header
@@ -45,7 +45,7 @@ type Message struct {
 	Seq     uint64       // stream sequence number
 	Stored  time.Time    // when the stream stored the message, by the server's clock
 	Count   int          // number of deliveries, including this one
-	Sent    time.Time    // when the message was received, or earlier if this process had stalled
+	Sent    time.Time    // when the message was received; after a stall, the earliest time at which it may have been sent
 	Link    uint64       // number of NATS connects and disconnects before the message was received
 	Sign    atomic.Int64 // time of the last heartbeat, initially Sent, on the [pulse.Uptime] clock
 
@@ -133,10 +133,10 @@ func (m *Message) sendAck(ack func(...nats.AckOpt) error) {
 }
 
 // fromDeletedStream reports whether a message belongs to an earlier stream of the same name. That
-// is the case if the stream's creation time has changed since the message was received, and the
-// message was stored before the current stream was created. Neither condition is enough alone: a
-// recreated stream is noticed slightly after its first messages arrive, and the clocks of servers
-// differ.
+// is the case if the stream's known creation time has changed since the message was received, and
+// the message was stored before the current stream was created. The first condition alone would
+// match the first messages of a recreated stream, which arrive before this process learns the new
+// creation time. The second alone would be wrong if the clocks of the servers differ.
 func fromDeletedStream(stored, createdAtReceipt, createdNow time.Time) bool {
 	return !createdAtReceipt.Equal(createdNow) && stored.Before(createdNow)
 }

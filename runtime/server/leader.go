@@ -12,8 +12,9 @@ import (
 // that is reserved for messages in transit.
 //
 // Readers must check the lease with [SoleUntil], because a partitioned leader keeps replying as the
-// leader, with stale data, for up to 20 s. A short window remains: when the partition heals, the
-// old leader is in contact with its peers just before it learns of the new leader.
+// leader, with stale data, for up to 20 s. The check has one gap: when the partition heals, the old
+// leader regains contact, which renews its lease, just before it learns of the new leader. A read
+// at that moment can still be stale.
 const leaderLease = 3 * time.Second
 
 // SoleUntil returns the time until which the server that reported c is certain to be the stream's

@@ -35,14 +35,14 @@ type Function struct {
 	Glance      *Glance                 // its section of `muster status`; may be nil
 
 	// Added marks a function whose permissions older NATS users lack, because Muster's earliest
-	// releases (format version 1) did not grant them. A replica with such a user still becomes
-	// ready, without the function, and /readyz lists the missing permissions. The parts of a
-	// function ([Op], [Use], [Key] and [Ask]) have the same flag.
+	// releases did not grant them. A replica with such a user cannot serve the function, but still
+	// becomes ready, and /readyz lists the missing permissions. The parts of a function ([Op],
+	// [Use], [Key] and [Ask]) have the same flag.
 	Added bool
 }
 
-// Key declares access to a single key of a bucket. It grants no permission to create the bucket or
-// to use its other keys.
+// Key declares access to one key of a bucket, or to the keys that match a wildcard. It grants no
+// permission to create the bucket or to use its other keys.
 type Key struct {
 	Bucket string
 	Key    string // may contain wildcards
@@ -77,8 +77,8 @@ type Use struct {
 	Added  bool // see [Function.Added]
 }
 
-// Eventful reports whether the function's writes to the bucket are published as events. eventful
-// lists the buckets whose revisions the events stream copies.
+// Eventful reports whether the function writes to the bucket and those writes are published as
+// events. The package variable eventful lists the buckets whose revisions the events stream copies.
 func (u Use) Eventful() bool {
 	return u.Writes && slices.ContainsFunc(eventful, func(b BucketSpec) bool { return b.Name == u.Bucket.Name })
 }

@@ -63,8 +63,9 @@ func schemaOf(t reflect.Type, id string, isReply bool) *jsonschema.Schema {
 }
 
 // customMarshalerSchema returns the schema of a type that has its own marshal method, whose Go
-// fields therefore do not describe its JSON form. For a JSON marshaler, it infers the JSON type by
-// encoding the zero value. It returns nil, which selects the default schema, for all other types.
+// fields therefore do not describe its JSON form. A text marshaler is a string. A JSON marshaler is
+// an array or an object if its zero value encodes as one, and otherwise may be any JSON value. The
+// result is nil, which selects the default schema, for time.Time and all other types.
 func customMarshalerSchema(t reflect.Type) *jsonschema.Schema {
 	switch v := reflect.Zero(t).Interface().(type) {
 	case time.Time: // The default schema, a date-time string, is correct.

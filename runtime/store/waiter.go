@@ -27,7 +27,8 @@ type waiter[D any] struct {
 	ctx    context.Context
 	origin Origin // the request's ID, body hash and user
 	change Change[D]
-	// set instead of change by [Store.UpdateAlone]; may also delete the document
+	// decide is set instead of change by [Store.UpdateAlone]. Unlike change, it can delete the
+	// document.
 	decide      func(D, Position) (Verdict, error)
 	callback    func(Result[D], error) // receives the outcome
 	stage       atomic.Int32
@@ -40,7 +41,7 @@ type waiter[D any] struct {
 	err         error
 	changed     bool       // whether the change modified the document in the current attempt
 	verdict     Verdict    // result of decide in the current attempt
-	rejection   error      // why the change was rejected in the current attempt, usually its own error
+	rejection   error      // why the change was rejected in the current attempt; usually the error from change or decide
 	duplicateOf *waiter[D] // earlier waiter in the group with the same request id and body
 
 	panicErr error // set if the change panicked; it is then not called again
@@ -86,9 +87,9 @@ func (w *waiter[D]) modifiesDoc() bool {
 	return w.changed && w.rejection == nil && w.duplicateOf == nil
 }
 
-// needsOutcomeLookup reports whether w was rejected and has an idempotency key (MemoKey). The
-// client may have sent the request before with success, and the recorded outcome would then replace
-// the rejection.
+// needsOutcomeLookup reports whether w was rejected and has an idempotency key (MemoKey). w may
+// then be a retry of a request that already succeeded, and is rejected only because of that
+// success. The store must look for the earlier outcome, and return that instead of the rejection.
 func (w *waiter[D]) needsOutcomeLookup() bool { return w.rejection != nil && w.origin.MemoKey != "" }
 
 // finish records the outcome and delivers it to the caller, if the caller is still waiting.
@@ -111,7 +112,9 @@ func deliver[D any](callback func(Result[D], error), r Result[D], err error) {
 	}
 }
 
-// abandon finishes w with a timeout error that states whether the change may be stored.
+// abandon finishes w because its caller's context has ended. If a write of the change may be in
+// flight, the error states that the outcome is unknown. Otherwise nothing was stored, and the error
+// is Contended if an earlier write hit a conflict, or else a timeout.
 func (w *waiter[D]) abandon() {
 	var err error
 	switch w.stage.Swap(stageFinished) {
@@ -163,8 +166,8 @@ func Awaited(ctx context.Context) bool {
 	return !ok || a.Awaited()
 }
 
-// markStored records on the request behind ctx, if any, that one of its changes is stored. A later
-// failure of that request must not be reported as not_applied.
+// markStored records on the request behind ctx, if any, that one of its changes is stored. If that
+// request fails later, its error reply must not claim that nothing was applied (wire.NotApplied).
 func markStored(ctx context.Context) {
 	if request, ok := ctx.Value(AwaitedKey{}).(interface{ MarkStored() }); ok {
 		request.MarkStored()

@@ -20,7 +20,7 @@ import (
 const (
 	maxDeliveries = 20     // a trigger is dead-lettered after this many failed deliveries
 	maxConcurrent = 512    // concurrent triggers per function and replica; requests have their own limit
-	pullers       = 2      // pull loops; they split maxConcurrent, so that one is busy while the other refills
+	pullers       = 2      // pull loops; each gets half of maxConcurrent, so that one has work while the other fetches
 	maxAckPending = 20_000 // unacknowledged triggers across all replicas, including those awaiting a retry
 )
 
@@ -28,8 +28,8 @@ const (
 // failures.
 var retryAfter = []time.Duration{time.Second, 2 * time.Second, 5 * time.Second, 10 * time.Second, 30 * time.Second}
 
-// retryPad is added to each retry delay. The later attempt may fail faster than the earlier one, so
-// without it the observed gap between two attempts could be shorter than retryAfter.
+// retryPad is added to each retry delay. An attempt may take less time to fail than the one before
+// it, so without the pad two consecutive failures could appear closer together than retryAfter.
 const retryPad = 50 * time.Millisecond
 
 // Triggers consumes the triggers of one function (NATS service) on this replica (Muster process). A
@@ -117,7 +117,7 @@ func (t *Triggers) Check() spec.Check {
 
 // Run fetches triggers until ctx is done. Handlers may still be running when it returns; see
 // [Triggers.Wait]. If scanUnroutable is true, Run also dead-letters triggers that match no
-// function. That is needed for only one function in each process.
+// function. That scan covers the whole stream, so only one function in each process needs it.
 func (t *Triggers) Run(ctx context.Context, scanUnroutable bool) {
 	var all sync.WaitGroup
 	if scanUnroutable {
@@ -170,9 +170,9 @@ func (t *Triggers) sendHeartbeats() {
 func (t *Triggers) handle(p *queue.Puller, m *queue.Message) {
 	d := &Delivery{Message: m, triggers: t, puller: p}
 	t.mu.Lock()
-	// Ignore the message if it is in unsent: it has already failed, and was redelivered because
-	// heartbeats were late. Also ignore it if it arrived so late that the server may have
-	// redelivered it to another replica (Held is false).
+	// Ignore the message if it is in unsent: the trigger has already failed here, and was
+	// redelivered because its in-progress acks were late. Also ignore it if it arrived so late that
+	// the server may have redelivered it to another replica (Held is false).
 	awaitsDeadLetter := t.unsent.byID[d.id()] != nil
 	if awaitsDeadLetter || !d.Held() {
 		t.mu.Unlock()
@@ -196,8 +196,8 @@ func (t *Triggers) handle(p *queue.Puller, m *queue.Message) {
 	}
 	in.Arrived = m.Sent
 	if d.Count > maxDeliveries { // checked last, because a decoding error is the more useful reason
-		// Delay this dead letter, so that another replica that has the real cause can publish
-		// first.
+		// This replica does not know why the earlier deliveries failed. Delay the dead letter, so
+		// that a replica that does know, and is still trying to publish its own, can publish first.
 		d.deadLetterLater(wire.Errorf(wire.Internal, "delivered %d times, and no replica finished processing it", maxDeliveries))
 		return
 	}

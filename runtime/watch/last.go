@@ -29,7 +29,8 @@ func Last(ctx context.Context, l *link.Link, bucket, key string) (wire.Revision,
 		return wire.Revision{}, server.NotConnected()
 	}
 	rev, r := wire.Revision{Key: key}, newReader(l, bucket, wire.KeySubject(bucket, key), jetstream.DeliverLastPerSubjectPolicy)
-	r.Optional, r.Lifetime = true, 0 // fail at once without permission; no time limit besides ctx
+	// Optional: fail at once if permission is denied; Lifetime 0: only ctx limits the time
+	r.Optional, r.Lifetime = true, 0
 	r.OnStart = func(s reader.Start) error {
 		if s.Consumer.NumPending == 0 && s.Consumer.Delivered.Consumer == 0 { // the key does not exist
 			return errDone

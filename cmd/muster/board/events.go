@@ -17,8 +17,9 @@ import (
 )
 
 // serveEvents handles the stream of server-sent events that keeps one browser's dashboard page up
-// to date. It sends the fleet's status summary (a glance.Picture) once per poll interval
-// (glance.Every) until the browser disconnects.
+// to date. Once per glance.Every, the interval at which the fleet's status is polled, it sends the
+// events for the latest status summary (a glance.Picture). It returns when the browser disconnects
+// or a write fails or times out.
 func (b *Board) serveEvents(w http.ResponseWriter, r *http.Request) {
 	select {
 	case b.viewers <- struct{}{}: // a semaphore with one slot per open stream
@@ -40,7 +41,8 @@ func (b *Board) serveEvents(w http.ResponseWriter, r *http.Request) {
 	}
 	var sent glance.Picture
 	for r.Method != http.MethodHead && controller.SetWriteDeadline(time.Now().Add(writeTimeout)) == nil {
-		p := b.summary(glance.Every) // cached; refreshed once it is a poll interval old
+		// Use the cached summary, or poll for a new one if that is older than glance.Every.
+		p := b.summary(glance.Every)
 		if writeEvents(out, sent, p) != nil || flush() != nil || !ctxtime.Sleep(r.Context(), glance.Every-time.Since(p.At)) {
 			return
 		}

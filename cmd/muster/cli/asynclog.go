@@ -15,7 +15,7 @@ const maxBufferedLog = 1 << 20
 // not fit in the buffer are dropped and counted. Errors of the underlying writer are ignored.
 type asyncLog struct {
 	out     io.Writer
-	flags   logFlags      // for the warning about dropped lines
+	flags   logFlags      // configure the logger that formats the warning about dropped lines
 	wake    chan struct{} // signals that Write was called
 	closing chan struct{} // closed by close
 	done    chan struct{} // closed when run has written the rest of the buffer
@@ -68,7 +68,7 @@ func (l *asyncLog) run() {
 	}
 }
 
-// close flushes the buffer, waiting at most one second.
+// close makes run write the rest of the buffer and exit. It waits for that for at most one second.
 func (l *asyncLog) close() {
 	close(l.closing)
 	select {

@@ -28,8 +28,8 @@ var (
 
 // Named returns a function that replaces the public user keys in a text with user names. It looks
 // for names in accounts.conf files first and then in NATS contexts (the nats CLI's saved connection
-// settings), in the directories listed by searchDirs. The files are read when the first key is
-// found. Unknown keys are left unchanged.
+// settings), in the directories listed by searchDirs. The files are read once, and only when a text
+// contains a key. Unknown keys are left unchanged.
 func (c Flags) Named() func(text string) string {
 	dirs := sync.OnceValue(c.searchDirs)
 	accounts := sync.OnceValue(func() map[string]string { return namesFromAccounts(dirs()) })
@@ -48,7 +48,7 @@ func (c Flags) Named() func(text string) string {
 // credentials, nkey and context files in use. If a key has several names, the last directory wins.
 func (c Flags) searchDirs() (all []string) {
 	all = append(all, filepath.Join(cmp.Or(os.Getenv("XDG_CONFIG_HOME"), filepath.Join(homeDir(), ".config")), "nats", "context"))
-	s, _ := c.settings() // Dial reports invalid settings
+	s, _ := c.settings() // invalid settings can be ignored here, because Dial fails on them
 	for _, file := range []string{s["creds"].path(), s["nkey"].path(), c.WithEnv().Context} {
 		if info, err := os.Stat(file); err == nil && !info.IsDir() {
 			all = append(all, filepath.Dir(file))
@@ -91,8 +91,8 @@ func (c Flags) namesFromContexts(dirs []string) map[string]string {
 }
 
 // identity returns the public key of the user that s authenticates as, and the user's name if the
-// credentials include a JWT. Either is "" if unknown. References to the nsc tool are skipped,
-// because resolving them would run a program.
+// credentials include a JWT. Either is "" if unknown. Both are "" if the credentials are an "nsc:"
+// reference, because resolving it would run the nsc program.
 func (s settings) identity() (key, name string) {
 	secret := cmp.Or(s["creds"], s["nkey"])
 	if secret.value == "" || strings.HasPrefix(secret.value, "nsc:") {

@@ -42,9 +42,9 @@ const (
 	replicaListCommand = "nats micro ls"
 )
 
-// unresponsiveFinding is reported when a request timed out and its retry succeeded. That is the
-// only evidence of a frozen replica, which does not reply to pings but still receives its share of
-// requests.
+// unresponsiveFinding is shown when one of the status poll's requests timed out and its retry
+// succeeded. That is the only evidence of a frozen replica, which does not reply to pings but still
+// receives its share of requests.
 var unresponsiveFinding = spec.Finding{
 	Name: "some replica", State: "unresponsive", Grade: spec.Wrong, More: replicaListCommand,
 	Detail: "requests timed out and succeeded on a retry: a replica is frozen, overloaded or cut off",
@@ -58,7 +58,7 @@ func (s *survey) replicas() (spec.Summary, error) {
 	for _, r := range s.reports {
 		f := spec.Finding{Name: cmp.Or(r.Host, r.id), Grade: spec.Wrong, More: replicaListCommand}
 		switch {
-		case errors.Is(r.err, errReportUnsupported): // the NATS permissions predate health reports
+		case errors.Is(r.err, errReportUnsupported): // the NATS user is older than health reports and may not request them
 			f.Name, f.State, f.Grade, f.Detail = "readiness", stateUnchecked, spec.UnderWay, r.err.Error()
 		case r.err != nil:
 			f.State, f.Detail = unresponsiveFinding.State, "it responds to pings but sent no health report"
@@ -107,7 +107,8 @@ func (e *Eye) ping(ctx context.Context, replicas functionReplicas) error {
 
 // summarizeVersions counts replicas by version. It adds a finding for each function that has no
 // replica, replicas of an older release, or mixed versions. Functions with the same number of
-// replicas of a version share one count, because the same processes usually serve them.
+// replicas of a version are listed in one count, such as "3 of 1.2.0 (declare, join)", because the
+// same processes usually serve them.
 func summarizeVersions(all []functionReplicas) (s spec.Summary) {
 	type group struct {
 		n       int

@@ -81,7 +81,8 @@ type partialCommand struct {
 // parsePartial parses an incomplete command line, which kong itself would reject.
 func parsePartial(root *kong.Node, words []string) *partialCommand {
 	p := &partialCommand{cmd: root, flagValues: map[string]string{}}
-	// Normalize moves shared flags after the command's names, and resolves command aliases.
+	// Normalize moves global flags such as --nats from before the subcommand's name to after it,
+	// and resolves command aliases.
 	for _, word := range cmdline.Normalize(root, words) {
 		name, value, hasInlineValue := strings.Cut(word, "=")
 		child := slices.IndexFunc(p.cmd.Children, func(n *kong.Node) bool { return cmdline.IsNamed(n, word) })
@@ -147,8 +148,9 @@ func (p *partialCommand) argumentCandidates(ctx context.Context, word string) []
 	if len(positional) == 0 {
 		return nil
 	}
-	// --hives and --select pick many hives (hosts) and replace the hive argument. Use the first of
-	// --hives as that argument, so that later arguments can be looked up for it.
+	// --hives and --select each pick many hives (hosts), and the user then omits the positional
+	// hive argument. Insert the first name in --hives ("" with --select) in its place, so that the
+	// later arguments keep their positions and their completions are looked up on that hive.
 	if hives := p.flagValues["hives"]; positional[0].Name == "hive" && hives+p.flagValues["select"] != "" {
 		first, _, _ := strings.Cut(hives, ",")
 		p.args = slices.Insert(p.args, 0, first)
@@ -160,7 +162,7 @@ func (p *partialCommand) argumentCandidates(ctx context.Context, word string) []
 		return arg.EnumSlice()
 	case arg.Name == "dir":
 		return []string{completeFiles}
-	case arg.Name == "name": // as in `muster watch rack NAME`, where the command is the kind of name
+	case arg.Name == "name": // in `muster watch rack NAME`, the subcommand ("rack") is the kind of object
 		// lookupNames asks Muster for the existing names of one kind of object.
 		return p.lookupNames(ctx, p.cmd.Name, word)
 	default:

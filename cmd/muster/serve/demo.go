@@ -46,7 +46,7 @@ func (d *demoFleet) start(ctx context.Context, name string, run func(context.Con
 }
 
 // startHives starts n hives named h1, h2 and so on, with their state under dir. If runCommands is
-// true, they execute the commands in their workloads' configs. Otherwise they run only a
+// true, the hives execute the commands in their workloads' configs. Otherwise they can run only a
 // placeholder program.
 func (d *demoFleet) startHives(ctx context.Context, n int, dir string, runCommands bool) error {
 	for i := range n {

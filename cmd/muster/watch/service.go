@@ -27,8 +27,8 @@ func (c service) Run(ctx context.Context, std cli.Streams) error {
 	if err := validateName("service", c.Name); err != nil {
 		return err
 	}
-	// With --causes, this prints in the background; the returned std serializes its output with
-	// ours.
+	// With --causes, startCauses prints the author of each change from a background goroutine. The
+	// returned std keeps that output from interleaving with the lines printed below.
 	std, stop, err := c.startCauses(ctx, c.Flags, std, wire.BucketServices, c.Name)
 	if err != nil {
 		return err
@@ -72,9 +72,9 @@ func (c service) Run(ctx context.Context, std cli.Streams) error {
 	return connection.Failed(ctx, "watch the service", nc.LastError())
 }
 
-// serviceLine formats the service's state, such as "web ok w1=10.0.0.5:80". If the backends are out
-// of date, it gives the error and the last known backends: "web stale since …: …, last
-// w1=10.0.0.5:80".
+// serviceLine formats the service's state, such as "web ok w1=10.0.0.5:80". If w.Backends returns
+// an error, the line has that error, followed by the last known backends if there are any: "web
+// stale since …: …, last w1=10.0.0.5:80".
 func serviceLine(name string, w *resolve.Watcher) string {
 	backends, err := w.Backends()
 	var entries []string

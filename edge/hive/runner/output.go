@@ -36,9 +36,10 @@ type output struct {
 	runStart int64 // offset at which the current run's output starts
 	rotated  bool  // the log was rotated during the current run
 
-	// If the log is renamed or deleted during a run, the agent keeps writing to the old file, the
-	// sink. forward then copies the sink's new output to the log.
-	sink      *os.File // the file that the current run has open; or nil
+	// sink is the file that the current run has open. Normally that is the log. If the log is
+	// renamed or deleted during a run, the agent keeps writing to sink, and the method forward
+	// copies that output to a new log.
+	sink      *os.File // may be nil
 	forwarded int64    // offset up to which the contents of sink have reached the log
 }
 
@@ -68,8 +69,9 @@ func (o *output) startsLine(offset int64) bool {
 // written to it again, as "echo >/dev/stderr" does.
 func (o *output) truncatedByAgent(startedAt time.Time) bool {
 	info, err := os.Stat(o.file)
-	// Truncation shows as a newer file whose size is still runStart, or as a runStart that is no
-	// longer at the start of a line.
+	// After a truncation, either the file was modified since startedAt although its size equals
+	// runStart again, or it has grown past runStart and that offset is no longer at the start of a
+	// line. (A file that is shorter than runStart is handled by tail.)
 	return err == nil && (info.Size() == o.runStart && info.ModTime().After(startedAt) || info.Size() > o.runStart && !o.startsLine(o.runStart))
 }
 
@@ -129,7 +131,7 @@ func oneLine(text []byte) string {
 // ms, or less often if that would exceed 500 checks per second. Logs that were rotated within the
 // last second are checked every 10 ms.
 func (r *Runner) rotateLogs(ctx context.Context) {
-	noisy := map[*agent]time.Time{} // recently rotated logs, with the time of the last rotation
+	noisy := map[*agent]time.Time{} // agents whose log was rotated within the last second, and when
 	var nextSweep time.Time
 	for {
 		now := time.Now()

@@ -27,8 +27,9 @@ func (id ID) waitOnPidfd(ctx context.Context) {
 	defer context.AfterFunc(ctx, func() { _ = f.Close() })()
 	if c, err := f.SyscallConn(); err == nil {
 		_ = c.Read(func(uintptr) bool {
-			// Stat fails once the process is gone. ErrHidden means that /proc hides a process that
-			// may still be running, so keep waiting.
+			// Returning true ends the wait. Stat fails once the process is gone. It also fails,
+			// with ErrHidden, if /proc hides a process that may still be running; the wait then
+			// continues.
 			_, err := id.Stat()
 			return err != nil && !errors.Is(err, ErrHidden)
 		})
@@ -63,8 +64,8 @@ func hasExited(pid int) bool {
 }
 
 // SetTag stores the process's tag, a number derived from id, as its soft RLIMIT_LOCKS. Descendants
-// inherit the limit, which identifies them even if they clear their environment. If the hard limit
-// forbids the change, the process stays untagged.
+// inherit the limit, so readTag can attribute them to this process even if they clear their
+// environment. If the hard limit forbids the change, the process stays untagged.
 func (id ID) SetTag() {
 	_ = unix.Prlimit(id.PID, unix.RLIMIT_LOCKS, &unix.Rlimit{Cur: id.tag(), Max: unix.RLIM_INFINITY}, nil)
 }
@@ -72,12 +73,12 @@ func (id ID) SetTag() {
 // readTag returns the tag that a process was given by [ID.SetTag] or inherited, or 0 if it has none.
 func readTag(pid int) uint64 {
 	var limit unix.Rlimit
-	if errors.Is(unix.Prlimit(pid, unix.RLIMIT_LOCKS, nil, &limit), unix.EPERM) { // it runs as another user
+	if errors.Is(unix.Prlimit(pid, unix.RLIMIT_LOCKS, nil, &limit), unix.EPERM) { // the process runs as another user
 		text, _ := os.ReadFile(File(pid, "limits"))
 		_, line, _ := strings.Cut(string(text), "Max file locks")
 		_, _ = fmt.Sscan(line, &limit.Cur) // "unlimited" leaves 0
 	}
-	if limit.Cur/tagBase != 1 { // tags lie in [tagBase, 2*tagBase); this is an ordinary limit, or RLIM_INFINITY
+	if limit.Cur/tagBase != 1 { // not in [tagBase, 2*tagBase), so an ordinary limit or RLIM_INFINITY
 		return 0
 	}
 	return limit.Cur

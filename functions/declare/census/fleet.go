@@ -22,8 +22,8 @@ import (
 // Rank is the sort key of a hive that needs attention, and serves as the page cursor. The zero
 // value sorts before all hives.
 type Rank struct {
-	status string // wire.HiveOff or wire.HiveSilent; "off" sorts before "silent"
-	since  int64  // when the hive entered that status, in Unix ns; a notice ranks as silent since the far future
+	status string // wire.HiveOff, which sorts first, or wire.HiveSilent, which is also used for notices
+	since  int64  // when the hive entered that status, in Unix ns; a far-future value for a notice
 	name   string // name of the hive
 }
 
@@ -136,7 +136,7 @@ func (h *hive) count(f *wire.Fleet, now int64, corruptLabels bool) (r Rank, list
 type lowestRanks struct {
 	n     int
 	ranks []Rank
-	full  bool // ranks[:n] is sorted, so any rank above ranks[n-1] can be discarded
+	full  bool // ranks[:n] holds n sorted ranks, so any rank above ranks[n-1] can be discarded
 }
 
 func (t *lowestRanks) add(r Rank) {

@@ -14,8 +14,8 @@ import (
 //
 // The peers are the desired members. They first set up a shared secret: one peer, the coordinator,
 // sends each a key share (prepare), and all then commit. Each such attempt is an epoch. The peers
-// then start their agents (workloads) and write the network config. r.Change is set when a rack
-// that has already joined repeats these steps to change its members or its network.
+// then start their agents (workloads) and write the network config. r.Change is set while a rack
+// that has already joined repeats some of these steps to change its members or its network.
 //
 // In state Committing, ids must hold one unused sled ID per peer. age is how long the same requests
 // have been retried without a change to the record.
@@ -24,20 +24,22 @@ func Absorb(base, r *Record, answers []Answer, now time.Time, ids []string, age 
 	if r.Resetting || r.RackID != base.RackID || r.Epoch != base.Epoch || !slices.Equal(r.Peers, base.Peers) {
 		return false
 	}
-	// Ignore the replies if an r.Change has begun or was replaced (Turn counts both), or has
-	// advanced, since base.
+	// Ignore the replies if a Change has begun or was replaced since base (either increments Turn),
+	// or if base's Change has since moved to another state.
 	if r.Turn != base.Turn || base.Change != nil && r.State != base.State {
 		return false
 	}
 	if r.Expire(now) { // an unconfirmed network config timed out
 		return true
 	}
-	// Dismiss requests make sleds erase their rack state. mayChoose is false if a peer still had to
-	// do so, which makes it too early to choose a coordinator.
+	// A peer that was removed from this rack earlier must erase its old state, which a dismiss
+	// request makes it do. mayChoose is false if any peer had not done so before this round; the
+	// coordinator is then chosen in a later round.
 	answers, problems, mayChoose := r.applyDismissReplies(answers)
 	for _, a := range answers {
-		// Two kinds of failed identity request are reported elsewhere: by prepareProblems in state
-		// Preparing, and by chooseCoordinator if another rack has claimed the sled (Others.First).
+		// Record each error as a problem, except for two kinds of failed identity request that get
+		// their problem below: from prepareProblems in state Preparing, and from chooseCoordinator
+		// if another rack has a prior claim on the sled (Others.First).
 		if a.Err != nil && (a.Op != wire.SledIdentity || base.State != Preparing && a.Others.First == "") {
 			problems = append(problems, sledProblem{a.From, clipError(a.Err)})
 		}
@@ -85,7 +87,7 @@ const (
 	newProblemDelay  = 200 * time.Millisecond // before storing that the set of sleds with problems changed
 	problemTextDelay = 5 * time.Second        // before storing a change in only the text of a problem
 	lostShareDelay   = 3 * time.Second        // before treating a sled's key share as lost
-	ackProgressDelay = time.Second            // before storing partial prepare acks of a membership change
+	ackProgressDelay = time.Second            // before storing that only some peers acked a membership change's prepare
 )
 
 // shouldStore reports whether the difference between before and r justifies a new revision.
@@ -96,8 +98,9 @@ func shouldStore(before, r *Record, age time.Duration) bool {
 	switch {
 	case sameRecord(before, r):
 		return false
-	// During a membership change, batch prepare acks. Do not delay a new state, the coordinator's
-	// acceptance of the epoch (Told), or a change in the coordinator's health.
+	// During a membership change, delay the write so that one revision covers several prepare acks.
+	// Do not delay it if the state has changed, if the coordinator has accepted the epoch (Told),
+	// or if the coordinator has stopped or resumed giving usable replies.
 	case r.Change != nil && (r.State == Reconfiguring || r.State == Preparing) && age < ackProgressDelay &&
 		r.State == before.State && r.Told == before.Told && r.coordinatorSuspect() == before.coordinatorSuspect():
 		return false
@@ -129,10 +132,10 @@ func (r *Record) sledsWithProblems() []wire.Baseboard {
 	return all
 }
 
-// mergeAcks combines the acks of earlier rounds with those of the current round. all reports
-// whether every peer acked in the current round, which is required to advance. If the peers have
-// all acked, but in different rounds, only the current round's acks are returned, so that the other
-// peers are listed as pending again.
+// mergeAcks returns the peers that acked in earlier rounds or in the current round. all reports
+// whether every peer acked in the current round, which is required to advance the state. If the
+// peers have all acked, but in different rounds, only the current round's acks are returned.
+// Otherwise the record would show no pending peer although the state cannot advance.
 func (r *Record) mergeAcks(earlier, current []wire.Baseboard) (acked []wire.Baseboard, all bool) {
 	pending := subtract(r.Peers, current)
 	acked = subtract(r.Peers, subtract(pending, earlier))
@@ -171,8 +174,8 @@ func (r *Record) applyCommitReplies(answers []Answer, ids []string) {
 }
 
 // restartIfShareLost starts a new epoch with the same peers if a peer lost its key share between
-// prepare and commit, because that peer can never commit the current epoch. Enough other peers must
-// have committed to keep the secret recoverable.
+// prepare and commit, because that peer can never commit the current epoch. It does nothing until
+// enough other peers have committed the current epoch to keep its secret recoverable.
 func (r *Record) restartIfShareLost(answers []Answer) {
 	lost := func(a Answer) bool { return a.Op == wire.SledCommit && a.Err != nil && a.Err.Code == wire.NotPrepared }
 	if r.State != Committing || !r.canSupersedeEpoch() || !slices.ContainsFunc(answers, lost) {
@@ -187,8 +190,9 @@ func (r *Record) restartIfShareLost(answers []Answer) {
 // applyNetworkReplies records in r.Network which peers wrote the network config during a join. The
 // state advances only after two consecutive rounds in which all peers ack, because a sled that
 // replied early in the first round may have lost its state while another was still writing. r.Again
-// is set during the second round. As an exception, sleds that wrote the config earlier and have
-// long been unresponsive may be skipped.
+// is set during the second round. As an exception, the state also advances once age reaches
+// silentSledTimeout if every sled wrote the config earlier, enough of them acked in this round, and
+// the rest merely did not reply.
 func (r *Record) applyNetworkReplies(base *Record, answers []Answer, age time.Duration) {
 	network, all := r.collectAcks(r.Network, answers, wire.SledNetwork)
 	r.updateLost(answers)
@@ -196,7 +200,8 @@ func (r *Record) applyNetworkReplies(base *Record, answers []Answer, age time.Du
 	case all && base.Again, age >= silentSledTimeout && r.canCompleteWithoutSilent(answers):
 		r.markNetworkWritten()
 	case all:
-		r.Network, r.Again = nil, true // clear the acks: older Muster releases contact only peers that are not in r.Network
+		// Clear the acks, or an older Muster release would skip these peers in the second round.
+		r.Network, r.Again = nil, true
 	default:
 		r.Network, r.Again = network, false
 	}

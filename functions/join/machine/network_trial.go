@@ -38,7 +38,8 @@ func (r *Record) InForce() uint64 {
 func (r *Record) Highest() uint64 { return max(r.Accepted, r.Tried) }
 
 // Astray reports whether a sled still has the config of a trial that has ended without
-// confirmation. id is the sled's description of itself.
+// confirmation. It is always false while a Change is in progress. id is the sled's description of
+// itself.
 func (r *Record) Astray(id *wire.Identity) bool {
 	return r.Change == nil && id.NetworkGeneration > r.Accepted && id.NetworkGeneration <= r.Tried
 }
@@ -58,8 +59,8 @@ func (r *Record) Expire(now time.Time) (changed bool) {
 	return true
 }
 
-// At returns the record as of now, with an overdue trial expired even if that is not stored yet. It
-// does not modify r, but may return r itself.
+// At returns the record as of now: if the trial's deadline has passed, the result is a copy on
+// which [Record.Expire] has ended the trial. At does not modify r, but may return r itself.
 func (r *Record) At(now time.Time) *Record {
 	if r.trial() != nil {
 		r = r.Clone()
@@ -68,8 +69,9 @@ func (r *Record) At(now time.Time) *Record {
 	return r
 }
 
-// AtMost caps wait, the delay until the rack's next reconcile step, so that it ends at the deadline
-// of the trial, if there is one. The cap is never below pollInitial, the shortest poll interval.
+// AtMost shortens wait, the delay until the rack's next reconcile step, so that it ends no later
+// than the deadline of the trial, if there is one. It never shortens wait to less than pollInitial,
+// the shortest poll interval.
 func (r *Record) AtMost(wait time.Duration, now time.Time) time.Duration {
 	if t := r.trial(); t != nil {
 		return min(wait, max(t.Before.Sub(now), pollInitial))
@@ -92,11 +94,14 @@ func (r *Record) Unconfigurable() error {
 	return wire.Errorf(wire.ChangeInProgress, "a membership change is in progress; the rack's status shows what it is waiting for")
 }
 
-// Configure applies the stored network config with the given generation, and reports whether r
-// changed. Generation 0 means the config that is in force in base, the earlier copy of the record
-// against which the request was validated. within is the duration of the trial; 0 confirms the
-// config immediately. Configure returns ErrMoved if base is outdated; the caller should then reread
-// the record and retry.
+// Configure starts sending the sleds the network config that is stored under the given generation,
+// and reports whether r changed. within is the duration of the trial; 0 confirms the config
+// immediately. base is the earlier copy of the record against which the request was validated.
+// Configure returns ErrMoved if base is outdated; the caller should then reread the record and
+// retry.
+//
+// Generation 0 means that the requested config equals the one in force. Configure then confirms
+// that config if within is 0, and otherwise does nothing.
 func (r *Record) Configure(base *Record, generation uint64, within time.Duration, now time.Time) (bool, error) {
 	return r.applyRequest(now, func(r *Record) (bool, error) { // runs on a copy in which an overdue trial has expired
 		if err := r.Unconfigurable(); err != nil {
@@ -152,16 +157,17 @@ type OnTrial struct {
 
 const noRollbackText = "runs an older release that cannot roll back a trial"
 
-// For returns the request for the sled with the given identity. now must be taken after the sled
-// read its clock, so that the trial never ends later on the sled than in the record.
+// For returns the request for the sled with the given identity, or an error if the sled is too old
+// to support trials. now must be taken after the sled read its clock, so that the trial never ends
+// later on the sled than in the record.
 func (t OnTrial) For(id *wire.Identity, now time.Time) (wire.SledNetworkConfig, *wire.Error) {
 	n := t.SledNetworkConfig
 	if id.Clock == nil {
 		return n, wire.Errorf(wire.InvalidRequest, "the sled %s; it will get the config once that is confirmed", noRollbackText)
 	}
 	until := *id.Clock
-	// Capped at the trial's length, in case the clock of this process is behind that of the process
-	// that began the trial.
+	// Add the remaining time of the trial, but at most its full length, in case the clock of this
+	// process is behind that of the process that began the trial.
 	until.MS += min(t.trial.Before.Sub(now), t.trial.Before.Sub(t.trial.Since)).Milliseconds()
 	n.Trial = &wire.SledTrial{Until: until, Back: t.Back}
 	return n, nil

@@ -34,11 +34,12 @@ type CoordinatorStatus struct {
 	AckedPrepares []wire.Baseboard `json:"acked_prepares"`    // members that have stored their share
 	Refusals      []Refusal        `json:"refusals,omitzero"` // members that rejected their prepare request
 
-	// Answered is a freshness challenge. A coordinator sends prepare requests only while the
-	// control plane is polling it, but a poll may have been delayed in transit. A paused
-	// coordinator therefore sets Answered to its current Unix time in milliseconds, and resumes
-	// when a poll promptly echoes that value in the header wire.HeaderAnswered. Answered is 0 if
-	// the coordinator is not waiting for such a poll.
+	// Answered is a freshness challenge. A coordinator pauses its prepare requests when the control
+	// plane stops polling for this status. A poll that arrives later may be an old one that was
+	// delayed in transit, so it does not end the pause. Instead, the coordinator sets Answered to
+	// its current Unix time in milliseconds, and resumes when a poll promptly echoes that value in
+	// the header wire.HeaderAnswered. Answered is 0 if the coordinator is not waiting for such a
+	// poll.
 	Answered int64 `json:"answered_ms,omitzero"`
 }
 
@@ -90,7 +91,8 @@ type MemberKey struct {
 	Key    string
 }
 
-// Commit notifies a member that all members have acknowledged the epoch's prepare request.
+// Commit instructs a member to make the epoch final. It is sent once all members have acknowledged
+// the epoch's prepare request.
 type Commit struct {
 	RackID string `json:"rack_id"`
 	Epoch  uint64 `json:"epoch"`
@@ -131,7 +133,8 @@ type SealedShare struct {
 // MarshalJSON encodes k as a [baseboard, key] array.
 func (k MemberKey) MarshalJSON() ([]byte, error) { return marshalPair(k.Member, k.Key) }
 
-// UnmarshalJSON decodes a [baseboard, key] array, as strictly as [Member.UnmarshalJSON].
+// UnmarshalJSON decodes a [baseboard, key] array. It rejects an array of any other length, and
+// validates the baseboard like [Member.UnmarshalJSON].
 func (k *MemberKey) UnmarshalJSON(data []byte) error {
 	var pair []json.RawMessage
 	if err := json.Unmarshal(data, &pair); err != nil || len(pair) != 2 {

@@ -10,8 +10,9 @@ import (
 	"muster/wire"
 )
 
-// fileKeys maps the suffixes of field paths in a JSON request to the corresponding keys in a rack
-// file: the TOML file, from which the request was built, that describes a server rack's network.
+// fileKeys translates the ends of field paths in a JSON request into the corresponding keys of a
+// rack file. That is the TOML file that describes a server rack's network, and from which the
+// request was built.
 var fileKeys = strings.NewReplacer(
 	".addr.target_addr", ".addr", ".addr.src_addr", ".src_addr", ".addr.router_lifetime", ".router_lifetime",
 	".address.ip_net", ".address", ".allowed_import.value", ".allowed_import", ".allowed_export.value", ".allowed_export",
@@ -26,13 +27,14 @@ func RenameFields(request, errorJSON []byte) []byte {
 	if json.Unmarshal(request, &r) != nil || r.RackNetworkConfig == nil {
 		return errorJSON
 	}
-	var names []string // old/new pairs; a path must come before its prefixes
+	var names []string // old/new pairs; the first match wins, so a path must precede its prefixes
 	for i, p := range r.RackNetworkConfig.Ports {
 		quoted, _ := jsontext.AppendQuote(nil, networkKey+"."+p.Switch+"."+p.Port) // decoded text is valid UTF-8
 		path, name := fmt.Sprintf("%s.ports[%d]", networkKey, i), string(quoted[1:len(quoted)-1])
 		names = append(names, path+".port", name, path, name)
 	}
-	// An error about the whole list of ports points to the first switch's table.
+	// The file has no key for the whole list of ports, so an error about that list names the first
+	// switch's table.
 	names = append(names, networkKey+".rack_subnet", networkKey+".rack_subnet_address", networkKey+".ports", networkKey+".switch0")
 	return []byte(fileKeys.Replace(strings.NewReplacer(names...).Replace(string(errorJSON))))
 }

@@ -34,7 +34,7 @@ type reply struct {
 	srv         []*mdns.SRV   // records of an SRV query, in the order received
 	addrs       []netip.Addr  // addresses of an A or AAAA query, in the order received
 	glue        map[key]reply // address records in the additional section of an SRV reply, by name and type
-	ttl         time.Duration // smallest TTL of the records used, not clamped; -1 before the first
+	ttl         time.Duration // smallest TTL of the records used, not clamped; -1 until a record is added
 	reason      string        // explanation, if kind is absent or failed
 	timedOut    bool          // failed because no packet arrived
 	aliasTarget string        // failed because the answer ends in a CNAME to this name
@@ -42,8 +42,8 @@ type reply struct {
 	arrivedAt   time.Time     // arrival time; set by the caller of parseReply
 }
 
-// defaultNegativeTTL is the TTL of a negative answer that has no SOA record. It equals the upper
-// limit for all negative answers.
+// defaultNegativeTTL is the TTL of a negative answer that has no SOA record. It equals maxEmptyTTL,
+// the cap on the TTL of any negative answer.
 const defaultNegativeTTL = maxEmptyTTL
 
 func failedf(format string, args ...any) reply {
@@ -75,8 +75,9 @@ func parseReply(query *mdns.Msg, packet []byte) reply {
 	if hasQuestion {
 		return readRecords(m)
 	}
-	// Some servers omit the question section. Records carry their own name and can still be matched
-	// to the query, but a negative answer cannot.
+	// Some servers omit the question section. A reply with matching records is still accepted,
+	// because each record carries its name and type. A negative answer has nothing that ties it to
+	// the question, so it counts as a failure.
 	m.Question = query.Question
 	if r := readRecords(m); r.kind == found {
 		return r
@@ -267,8 +268,8 @@ func clampTTL(ttl, limit time.Duration) time.Duration { return min(max(ttl, minT
 
 // remainingTTL returns the clamped TTL that is left at time at. If at is before the reply's
 // arrival, that is the full TTL.
-func (r reply) remainingTTL(arrivedAt time.Time) time.Duration {
-	return clampTTL(clampTTL(r.ttl, maxTTL)-max(0, arrivedAt.Sub(r.arrivedAt)), maxTTL)
+func (r reply) remainingTTL(at time.Time) time.Duration {
+	return clampTTL(clampTTL(r.ttl, maxTTL)-max(0, at.Sub(r.arrivedAt)), maxTTL)
 }
 
 // hosts returns the distinct SRV targets, sorted. It omits the target ".", which means that the
@@ -287,8 +288,8 @@ func (r reply) hosts() []string {
 // maxReason is the maximum length of Result.Reason in bytes.
 const maxReason = 300
 
-// truncateReason shortens a reason to maxReason bytes. Text from packets has already been escaped
-// to printable ASCII, so it can be cut at any byte.
+// truncateReason shortens a reason to at most maxReason bytes. Text from packets has already been
+// escaped to printable ASCII, so cutting it at any byte leaves valid UTF-8.
 func truncateReason(reason string) string {
 	reason = strings.ToValidUTF8(reason, "?")
 	if len(reason) > maxReason {

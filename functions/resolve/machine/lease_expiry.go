@@ -15,25 +15,27 @@ import (
 // probes define the renewal window ([Open]), the latest period without an outage.
 
 const (
-	// followerDelay is the minimum time by which other replicas lag behind the resolver (the
-	// replica elected to query DNS), so that normally only the resolver writes.
+	// followerDelay is the minimum extra time that a replica waits before it writes a probe or ends
+	// a lease. The resolver (the replica elected to query DNS) does not wait, so normally only it
+	// writes.
 	followerDelay = 200 * time.Millisecond
-	// OpenAgain is the retry delay after a probe has failed or the leases could not be observed.
+	// OpenAgain is the delay before [Keeper.Look] is called again after the write of a probe has
+	// failed, or when the snapshot of the leases may be out of date.
 	OpenAgain = 100 * time.Millisecond
 	// maxCheckInterval is the longest time between two calls of [Keeper.Look]. It is shorter than
-	// any lease's TTL, so a new lease is checked before it expires.
+	// any lease's TTL, so Look sees a new lease before that lease expires.
 	maxCheckInterval = minTTL / 2
 )
 
 // Keeper is one replica's state for expiring leases. It schedules probes, and ends a lease only
-// after a probe was stored at or after the lease's deadline. No lease is therefore ended while
-// renewals cannot be stored, and all replicas agree on which leases have expired.
+// after a probe was stored at or after the lease's deadline. An outage alone therefore ends no
+// lease, and replicas that have observed the same probe agree on which leases have expired.
 type Keeper struct {
-	delay           time.Duration // how far this replica lags behind the resolver
+	delay           time.Duration // this replica's extra wait while it is not the resolver; see followerDelay
 	started         time.Time     // when this replica started
 	localWindow     Open          // window assumed while there are no leases, and hence no probes
 	lastRejected    time.Time     // when the server last rejected a probe
-	revisionUnknown bool          // the last probe failed, so the key's revision must be read again
+	revisionUnknown bool          // the last probe was not confirmed as stored, so the key's revision must be reread
 	probeSize       int           // bytes to pad a probe to: the size of the largest renewal
 	tooLargeSize    int           // a size known to exceed the bucket's value limit; 0 if none
 }
@@ -118,7 +120,8 @@ func (k Keeper) Look(in Leases) (Keeper, Chores) {
 		if l.Gone || l.Err != nil || !l.Value.isLive() { // deleted, corrupt or no longer live
 			continue
 		}
-		anyLive, maxUnknownBytes = true, max(maxUnknownBytes, len(l.Value.Rest)) // Rest holds the unknown JSON fields.
+		// Rest holds the lease's JSON fields that this release does not know.
+		anyLive, maxUnknownBytes = true, max(maxUnknownBytes, len(l.Value.Rest))
 		switch end := window.deadline(l, in.Now).Add(delay); {
 		case in.Now.Before(end):
 			next = earlier(next, end)
@@ -132,14 +135,14 @@ func (k Keeper) Look(in Leases) (Keeper, Chores) {
 		k.localWindow = idleWindow(in.Now)
 		return k, Chores{Next: in.Now.Add(maxCheckInterval)}
 	}
-	// Besides the lease, a renewal stores an idempotency record for detecting retries. Both contain
-	// the lease's unknown JSON fields, so those count twice.
+	// Make the probe as large as the largest renewal. A renewal stores the lease and an idempotency
+	// record for detecting retries. Both contain the unknown JSON fields, so those count twice.
 	if k.probeSize = minProbeSize + 2*maxUnknownBytes; k.tooLargeSize > 0 {
 		k.probeSize = min(k.probeSize, k.tooLargeSize/2)
 	}
 	probeDue := window.lastProbe.Add(probeInterval + delay)
 	chores := Chores{Tell: needsProbe || !in.Now.Before(probeDue), Next: earlier(next, probeDue)}
-	if in.Now.Before(probeDue) { // End leases only while the latest probe is recent.
+	if in.Now.Before(probeDue) { // End leases only if no periodic probe is overdue.
 		chores.End = endWrites(expired)
 	}
 	return k, chores
@@ -166,7 +169,7 @@ func earlier(a, b time.Time) time.Time {
 type Word struct {
 	Value     []byte // the encoded, padded probe
 	Follows   uint64 // expected revision of the probe key
-	Unsure    bool   // read the key first; write only if it is absent or still at Follows
+	Unsure    bool   // Follows may be wrong: read the key first, and write only if it is absent or at Follows
 	createdAt time.Time
 	Open      // the window that the probe reports
 }
@@ -192,11 +195,12 @@ func (w Word) Told(revision uint64) *Told {
 // Fate is the result of writing a probe.
 type Fate int
 
-// The results of writing a probe. Only Refused implies that a renewal would have failed too.
+// The results of writing a probe. Only Refused counts as an outage, because only it implies that a
+// renewal would have failed too.
 const (
 	Taken     Fate = iota + 1 // the probe was stored
 	Overtaken                 // the key was changed or removed concurrently, or no reply came
-	TooLarge                  // the probe exceeds the value limit, which no renewal can exceed
+	TooLarge                  // the probe exceeds the bucket's value limit; stored leases do not, so the probe must shrink
 	Refused                   // any other failure, such as a full bucket
 )
 

@@ -8,7 +8,8 @@
 //
 // The server returns NXDOMAIN only if a name certainly does not exist, and SERVFAIL if it cannot
 // determine the answer. Stale answers have TTL 0 and carry an extended DNS error (RFC 8914).
-// Clients without EDNS get no extended errors, so they see no reasons and no mark on stale answers.
+// Clients without EDNS get no extended errors, so they see neither the reason for a SERVFAIL nor
+// that an answer is stale.
 package zone
 
 import (
@@ -89,11 +90,12 @@ func (z *zone) decide(q dns.Question, now time.Time) decision {
 	case !isSubdomain && q.Qtype == dns.TypeSOA:
 		success.rrtype = dns.TypeSOA
 		return success
-	case !isSubdomain, relative == "_tcp": // NXDOMAIN would deny all names below these (RFC 8020).
+	// Other names exist below these two, and NXDOMAIN would deny those too (RFC 8020).
+	case !isSubdomain, relative == "_tcp":
 		return success
 	case second == "": // <service>
 		d := z.find(first, now).decideService(q.Qtype)
-		if first == addrLabel && d.rcode == dns.RcodeNameError { // The addr label has names below it too.
+		if first == addrLabel && d.rcode == dns.RcodeNameError { // Likewise, <hex address>.addr exists below this name.
 			return success
 		}
 		return d
@@ -135,9 +137,9 @@ func (z *zone) find(name string, now time.Time) *service {
 }
 
 // choose selects one of the services whose names differ only in letter case, and derives the
-// response code, staleness and validity from its answer. A service that certainly has no backends
-// is chosen only if all are like that. If more than one service may have backends, the result is
-// SERVFAIL.
+// response code, the staleness and validUntil from its answer. It prefers a service that may have
+// backends to one that certainly has none. If more than one service may have backends, the result
+// is SERVFAIL.
 func choose(all []Found, now time.Time) (chosen Found, d decision) {
 	d.validUntil = now.Add(maxTTL)
 	if len(all) == 0 {
@@ -177,9 +179,10 @@ func (f Found) certainlyEmpty() bool {
 	return f.Err == nil && len(f.Answer.Backends) == 0 && f.Answer.Status == wire.StatusFresh && f.Answer.Complete()
 }
 
-// decideService answers a query for the service's own name. If a stale answer has addresses of only
-// the other IP family, the reply is still NOERROR, because some resolvers abandon both families
-// after one SERVFAIL.
+// decideService answers a query for the service's own name. An A or AAAA query gets SERVFAIL if the
+// backend list is stale or incomplete and has no address at all. If the list has addresses of only
+// the other IP family, the reply is NOERROR without records, because some resolvers abandon both
+// families after one SERVFAIL.
 func (s *service) decideService(qtype uint16) decision {
 	d := s.decision
 	switch {

@@ -7,17 +7,18 @@ import "muster/wire"
 // hive's stored progress, a [Hive], with the current observation, a [Sight]. A hive is healthy once
 // its status reports show that its agents (workloads) have been in sync with its declaration
 // (desired state) for the plan's HealthyFor. It fails once it has been unhealthy for the plan's
-// Deadline in total, measured on l.Driven, a clock that runs only while the rollout is active. The
-// fields used most are:
+// Deadline in total, measured on l.Driven, a clock that advances only while the rollout is running
+// or rolling back. The fields used most are:
 //
-//	Hive.Made      the declaration revision that the rollout wrote; 0 before that
+//	Hive.Made      the declaration revision of the rollout's change, later of its rollback; or 0
 //	Hive.At        the declaration revision up to which the rollout has read the history
 //	Hive.Unwell    the hive is not healthy
 //	Hive.Spent     how much of the deadline the hive has used
 //	Hive.Counts    the hive is subject to the failure budget, the limit on unhealthy hives
 //	Hive.Left      why the hive is skipped: another writer changed its agents (Touched), it lacks
 //	               a feature in Hive.Needs (Unsupported), or its declaration is Unreadable
-//	Hive.Inherited an earlier rollout left the hive unhealthy (Carried: and this one changed it)
+//	Hive.Inherited an earlier rollout left the hive unhealthy, and this one has not changed it
+//	Hive.Carried   the hive was Inherited at its turn, and has not been healthy since
 //	Sight.Has      the declaration contains the rollout's change
 //	Sight.Follows  the declaration revision that the hive's last report refers to
 //	Sight.Age      the age of that report
@@ -32,9 +33,10 @@ import "muster/wire"
 // covers the default intervals of one health check and one report.
 const confirmWithin Millis = 20_000
 
-// observation returns the observation of hive i, corrected for an outdated report. A report from
-// before the hive's last change is no evidence of health, and its errors do not concern that
-// change.
+// observation returns the observation of hive i, corrected for an outdated report. A report that
+// refers to a revision before the rollout's write (for an Inherited hive, before Hive.At) is no
+// evidence of health, so the hive counts as out of sync. An agent's error in a report from before
+// the write is dropped, because the write did not cause it.
 func (l *Look) observation(i int) Sight {
 	h, s := &l.Hives[i], l.Sights[i]
 	if s.Condition == InSync && (s.Follows < h.Made || h.Inherited && s.Follows < h.At) {
@@ -47,8 +49,9 @@ func (l *Look) observation(i int) Sight {
 }
 
 // declarationBehind reports whether the observed declaration of hive i is missing, or is older than
-// a revision that the rollout has already seen. The hive cannot be evaluated until a read of its
-// history shows the cause.
+// a revision that the rollout has already seen. Either the observation lags or the hive was
+// removed. The hive is not evaluated until a later observation or a read of its history shows
+// which.
 func (l *Look) declarationBehind(i int) bool {
 	return l.Sights[i].Revision < max(l.Hives[i].At, l.Hives[i].Made)
 }
@@ -85,8 +88,9 @@ func (l *Look) updateHealth(i int, previousPass Millis) {
 // updateSkipReason sets or clears [Hive.Left] of hive i from its declaration and its report.
 func (l *Look) updateSkipReason(i int) {
 	h, s := &l.Hives[i], &l.Sights[i]
-	// A rollback compares each agent's value when it reaches the hive. Until then, a hive that
-	// another writer has changed is not skipped, and waits for the failure budget like any other.
+	// A rollback checks for other writers' changes itself, agent by agent, when it reaches the
+	// hive. So a hive that awaits its rollback is not skipped as Touched, and takes its turn within
+	// the failure budget like any other.
 	rollingBack := l.State == wire.RolloutReturning && (h.Phase == Changed || h.Phase == Recalled)
 	if h.Left == Touched && rollingBack || h.Left == Unsupported && s.supports(h.Needs) {
 		h.Left, h.Failed = "", h.Failed && rollingBack
@@ -125,21 +129,27 @@ func (l *Look) evaluateHealth(h *Hive, s Sight, previousPass Millis) bool {
 		switch {
 		case s.Condition == Off || s.WasOff: // out of sync now, or in its last report before it fell silent
 			h.Since = 0
-		case !h.Unwell && l.Tally.Seen: // healthy until it fell silent, so one good report restores its health
+		// The hive was healthy until its reports stopped. Backdate Since, so that one good report
+		// restores its health.
+		case !h.Unwell && l.Tally.Seen:
 			h.Since = l.Now - s.Age - l.Plan.HealthyFor
 		}
 		return false
 	}
-	unverified := s.Age + s.CheckAge // time since the oldest passed health check in the report
+	unverified := s.Age + s.CheckAge // time since the agent that was checked least recently passed its health check
 	longEnough := s.For == Untold || s.For-unverified >= l.Plan.HealthyFor
 	switch {
-	case s.For != Untold && (h.Made == 0 || !h.Unwell): // no new change to verify: trust the reported duration
+	// Trust the reported duration if the rollout has not written to the hive, or if the hive was
+	// already healthy.
+	case s.For != Untold && (h.Made == 0 || !h.Unwell):
 		return longEnough
 	case !h.Unwell && l.Tally.Seen: // no reported duration: a healthy hive stays healthy
 		return true
 	case h.Since != 0: // keep timing from the first observation
 	case h.Phase == Changed && !h.Counts && l.State == wire.RolloutReturning:
-		h.Since = previousPass // no passes run after a rollout ends, and the hive may have recovered then
+		// No passes run between a rollout's end and its rollback, so the hive may have been in sync
+		// since the last pass.
+		h.Since = previousPass
 	default:
 		h.Since = max(l.Now-s.Age, previousPass)
 	}

@@ -21,12 +21,12 @@ import (
 type Verb uint8
 
 // Values of Verb. Each request is safe to repeat, to deliver late, and to execute without the reply
-// being received.
+// being received by the driver.
 const (
 	Check   Verb = iota + 1 // read the hive's history after revision [Hive.At]
 	Forth                   // write the change, unless another writer changed the plan's agents after [Hive.At]
-	CallOff                 // ensure that a change that has not been written never will be, then Check
-	Undo                    // roll back the change, except for agents that another writer has changed since
+	CallOff                 // ensure that a pending change can no longer be written, then Check whether it already was
+	Undo                    // roll back the change, except for agents that now hold another writer's value
 )
 
 // Order is a request that the driver must execute for one hive.
@@ -43,7 +43,7 @@ type Answer struct {
 	Forth   uint64 // revision of the change, if it was written or found in the history
 	Back    uint64 // revision of the rollback, if it was written or found in the history
 	Left    Reason // why the hive must be skipped; "" if it need not be
-	Refused bool   // the request was rejected permanently; after Undo, the change stays
+	Refused bool   // the request was rejected permanently; for Undo, the rollout's change stays on the hive
 	Partial bool   // the rollback skipped some agents
 }
 
@@ -80,7 +80,8 @@ func (l Look) Orders() []Order {
 				verb = Undo
 			}
 			changes = append(changes, Order{verb, i})
-		// Sights[i] is this pass's observation of hive i. Read the history if its revision has moved.
+		// Sights[i] is this pass's observation of hive i. Read the hive's history if the observed
+		// revision of its declaration differs from the last one read.
 		case h.Left == "" && l.Sights[i].Revision != h.At:
 			checks = append(checks, Order{Check, i})
 		}
@@ -89,18 +90,23 @@ func (l Look) Orders() []Order {
 }
 
 // applyAnswer updates a hive's progress with the result of an order. h.Counts makes the hive
-// subject to the failure budget. markWritten starts the hive's progress deadline on l.Driven, the
-// rollout's own clock.
+// subject to the failure budget. markWritten starts the time within which the hive must become
+// healthy. That time is measured on l.Driven, a clock that advances only while the rollout is
+// running or rolling back.
 func (l *Look) applyAnswer(a Answer) {
 	h := &l.Hives[a.Hive]
-	if h.Left == Unsupported && a.Left != "" { // upgrading the hive clears Unsupported, but must not clear this reason
+	// A hive keeps its first reason for being skipped, unless that is Unsupported (the hive is too
+	// old). An upgrade of the hive clears Unsupported, and a.Left would be lost with it.
+	if h.Left == Unsupported && a.Left != "" {
 		h.Left = a.Left
 	}
 	h.At, h.Left = max(h.At, a.At), cmp.Or(h.Left, a.Left)
 	switch {
 	case h.Phase == Placed && a.Forth != 0:
 		h.markWritten(Changed, a.Forth, l.Driven)
-	case a.Forth != 0 && (h.Phase == Waiting || h.Phase == Already): // the rollout's record was restored from a backup
+	// The history has this rollout's change, although the stored phase says that it was never sent.
+	// The rollout's record was restored from an older backup, so bring the phase up to date.
+	case a.Forth != 0 && (h.Phase == Waiting || h.Phase == Already):
 		h.Counts = true
 		h.markWritten(Changed, a.Forth, l.Driven)
 	case h.Phase == Placed && (a.Left != "" || a.Verb == CallOff):
@@ -108,16 +114,19 @@ func (l *Look) applyAnswer(a Answer) {
 	case h.Phase == Recalled && a.Refused:
 		h.Phase, h.Left = Stuck, a.Left
 	case h.Phase == Recalled && (a.Back != 0 || a.Verb == Undo):
-		if h.Partial = a.Partial; h.Left == Touched { // another writer's change preceded the rollback, which has handled it
+		// Touched means that another writer changed the hive's agents. The rollback has left that
+		// writer's values in place and reverted the rest, so the hive need not be skipped any longer.
+		if h.Partial = a.Partial; h.Left == Touched {
 			h.Left = ""
 		}
 		h.markWritten(Back, a.Back, l.Driven)
 	}
 }
 
-// Read adds one entry of a hive's history to a. It recognizes the rollout's own change (ForthID)
-// and rollback (BackID) by their request IDs. Any other write to one of the plan's agents makes the
-// rollout skip the hive as Touched.
+// Read updates answer a with one entry of a hive's history. It recognizes the rollout's own change
+// (ForthID) and rollback (BackID) by their request IDs. Other entries make the rollout skip the
+// hive if they removed the hive (Removed), cannot be decoded (Unreadable), or changed one of the
+// plan's agents (Touched).
 func (r *Record) Read(a *Answer, line wire.HistoryLine) {
 	a.At = max(a.At, line.Revision)
 	switch {

@@ -12,8 +12,8 @@ import (
 // progress so that they do not evict a revision from the bucket's history before it is copied. A
 // report is the source's position according to the events stream's info, which this process polls.
 type progress struct {
-	copied  atomic.Uint64 // every revision up to this sequence has been copied; or the constant unsourced
-	era     atomic.Uint64 // incremented whenever copied is reset or moves backwards, so that readers notice
+	copied  atomic.Uint64 // every revision up to this sequence has been copied; unsourced if the bucket is no source
+	era     atomic.Uint64 // incremented when copied is reset or moves backwards, so that readers discard earlier values
 	lastSeq atomic.Uint64 // the highest sequence that this process has seen in the bucket
 
 	mu            sync.Mutex
@@ -39,11 +39,14 @@ type checkpoint struct {
 }
 
 const (
-	// maxEstimateLag is the largest source lag at which estimate advances. An estimate can be too high
-	// by this many revisions, which the bucket's history is long enough to absorb.
+	// maxEstimateLag is the largest source lag, in messages, at which estimate advances. An
+	// estimate can be too high by this many revisions. The bucket retains more revisions per key
+	// than that, so the error does not cause an uncopied revision to be evicted.
 	maxEstimateLag = 100
 
-	// estimateSlack allows for this process learning of a revision later than the events stream does.
+	// estimateSlack is how long after the source's last activity a checkpoint may have been taken
+	// and still count as copied. This process may learn of a revision later than the events stream
+	// does.
 	estimateSlack = 20 * time.Millisecond
 
 	maxCheckpoints = 64
@@ -74,10 +77,11 @@ func (p *progress) addCheckpoint(now time.Time) {
 	}
 }
 
-// estimate returns how far the bucket has been copied when the server does not report it. If the
-// source's lag is small, every revision that existed at the source's last activity counts as
-// copied. requestedAt is when the source's info was requested, and source.Active is the time since
-// that activity, or negative if there was none.
+// estimate returns how far the bucket has been copied, for servers too old to report the source's
+// position. If the source's lag is at most maxEstimateLag, every revision that existed at the
+// source's last activity counts as copied; otherwise the previous estimate stands. requestedAt is
+// when the source's info was requested, and source.Active is the time since that activity, or
+// negative if there was none.
 func (p *progress) estimate(requestedAt time.Time, source *sourceInfo) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -127,8 +131,10 @@ func (p *progress) update(seq uint64, streamCreated, requestedAt time.Time) {
 	}
 }
 
-// bucketRecreated records that the bucket, which had been copied up to oldSeq, was replaced by a new
-// one that ends at lastSeq. The server will detect that and copy the new bucket from its start.
+// bucketRecreated records that the bucket, which had been copied up to oldSeq, was replaced by a
+// new one that ends at lastSeq. The server will detect that and copy the new bucket from its start.
+// The revisions up to lastSeq count as copied already, so that writers do not wait for them
+// meanwhile.
 func (p *progress) bucketRecreated(oldSeq, lastSeq uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

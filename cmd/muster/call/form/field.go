@@ -23,8 +23,8 @@ type Member struct {
 	Choices  []string     // the allowed values, if the field is an enum
 }
 
-// Members returns the JSON fields of struct type t in declaration order, including those of
-// embedded structs. It returns nil if t is nil or not a struct.
+// Members returns the fields of struct type t that have a name in their json tag, in declaration
+// order, including those of embedded structs. It returns nil if t is nil or not a struct.
 func Members(t reflect.Type) (all []Member) {
 	if t = Bare(t); t == nil || t.Kind() != reflect.Struct {
 		return nil
@@ -48,8 +48,9 @@ func Members(t reflect.Type) (all []Member) {
 	return all
 }
 
-// Within returns the element type of a map or slice type t, or the type of the JSON field name if t
-// is a struct. The result has its pointers removed, and is nil if there is no such type.
+// Within returns the element type if t is a map or slice type. If t is a struct, it returns the
+// type of the field whose JSON name is name. The result has its pointers removed, and is nil if
+// there is no such type.
 func Within(t reflect.Type, name string) reflect.Type {
 	if t = Bare(t); t != nil && (t.Kind() == reflect.Map || t.Kind() == reflect.Slice) {
 		return Bare(t.Elem())
@@ -114,13 +115,14 @@ func syntaxOf(t reflect.Type) syntax {
 	return jsonSyntax
 }
 
-// shorthandFields returns the fields of struct type t that can be given without their names,
-// separated by colons, as in PART_NUMBER:SERIAL_NUMBER. These are the required fields, provided
-// that all of them are strings, or else a leading enum. The result is empty if t has no shorthand.
+// shorthandFields returns the fields of struct type t whose values can be given without field
+// names, separated by colons, as in PART_NUMBER:SERIAL_NUMBER. These are the required fields,
+// provided that all of them are strings. If no field is required, it is the first field, provided
+// that it is an enum. In all other cases t has no shorthand, and the result is empty.
 func shorthandFields(t reflect.Type) []Member {
 	required := slices.DeleteFunc(Members(t), func(m Member) bool { return !m.Required })
 	if all := Members(t); len(required) == 0 && len(all) > 0 && len(all[0].Choices) > 0 {
-		// No field is required, so a leading enum is the shorthand: web=up means web.state=up.
+		// For example, in a map of such structs, web=up means web.state=up.
 		return all[:1]
 	}
 	if slices.ContainsFunc(required, func(m Member) bool { return syntaxOf(m.Type) != stringSyntax }) {

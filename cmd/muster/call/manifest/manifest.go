@@ -23,7 +23,7 @@ import (
 	"muster/wire"
 )
 
-// MaxFile is the maximum size of a file in bytes. It allows about 50,000 hives with a few agents
+// MaxFile is the maximum size of an input file in bytes: enough for about 50,000 hives with a few agents
 // each.
 const MaxFile = 32 << 20
 
@@ -74,7 +74,8 @@ type Hive struct {
 }
 
 // Place returns the "file:line" that caused a declare.apply error, given the details of the error
-// reply. If the details name no agent, the location is in the hive's first document.
+// reply. The location is in the document that declares the agent that the details name, or in the
+// hive's first document if they name none.
 func (h *Hive) Place(details map[string]any) string {
 	agent, _ := details["agent"].(string)
 	field, _ := details["field"].(string)
@@ -85,8 +86,9 @@ func (h *Hive) Place(details map[string]any) string {
 	return cmp.Or(h.origins[agent], h.origins[""]).location(field)
 }
 
-// Add merges the documents in text, the contents of file, into f. It returns all errors that it
-// finds, each prefixed with the file name and, where known, the line.
+// Add merges the documents in text, the contents of file, into f. It returns the first error of
+// each invalid document, and any error in parsing the file. Each is prefixed with the file name
+// and, where known, the line.
 func (f Fleet) Add(file string, text []byte) (errs []error) {
 	var docs []*document.Document
 	var err error
@@ -140,8 +142,8 @@ func (f Fleet) add(d origin) *wire.Error {
 	if err := payload.Decode(d.JSON, &e); err != nil {
 		return wire.AsError(err)
 	}
-	// Skip a document that is empty or has only "x-" fields. Those hold YAML anchors, and are
-	// removed before this point.
+	// Skip a document that is empty or had only "x-" fields. Such fields exist to hold YAML
+	// anchors, and are no longer in d.JSON.
 	if reflect.ValueOf(e).IsZero() {
 		return nil
 	}
@@ -178,8 +180,8 @@ func (f Fleet) add(d origin) *wire.Error {
 	return nil
 }
 
-// sameRequest reports whether a and b request the same change. An absent config differs from {}:
-// the first keeps the stored config, and the second removes it.
+// sameRequest reports whether a and b request the same change. An absent config differs from {}: an
+// absent one leaves the agent's stored config unchanged, whereas {} removes it.
 func sameRequest(a, b wire.Agent) bool {
 	return a.State == b.State && (a.Config == "") == (b.Config == "") &&
 		agentconfig.Equal(a.Config, b.Config) && agentconfig.Equal(a.Patch, b.Patch)
