@@ -13,7 +13,8 @@ import (
 
 // An exchange is one invocation of the handler of an op (a service's operation), from the incoming
 // message to its single outcome. The message is either a request with a waiting caller or a trigger
-// (an asynchronous request from a work queue). Only the responder differs between the two.
+// (an asynchronous request from a work queue). The two differ only in their responder, which
+// delivers the outcome.
 type exchange struct {
 	service   *Service
 	responder responder
@@ -26,7 +27,8 @@ type exchange struct {
 	returned  atomic.Bool       // the handler has produced its result
 }
 
-// start serves the exchange, on the calling goroutine if possible.
+// start serves the exchange on the calling goroutine if it is cheap (runsInline), and otherwise on
+// a new one.
 func (x *exchange) start() {
 	if x.runsInline() {
 		x.serve()
@@ -64,13 +66,15 @@ func (x *exchange) handle() error {
 	margin := min(max(in.Timeout/10, min(in.Timeout/2, 2*sweepEvery)), 200*time.Millisecond)
 	end := in.Arrived.Add(in.Timeout)
 	x.ctx.soft, x.ctx.hard, x.ctx.owner = end.Add(-margin), end.Add(-margin/4), x
-	// Record the machine's total suspend time, so that later suspends count towards the deadlines.
+	// Go's monotonic clock stops while the machine is suspended. Record the total suspend time so
+	// far, so that the deadlines can take later suspends into account.
 	x.ctx.suspended = pulse.Slept(in.Arrived)
 	// Never start an op with side effects after the caller has timed out.
 	if x.service.fn.Acts(x.op) && x.ctx.expired(time.Now()) {
 		return errTooOld()
 	}
-	// Most inline handlers finish before Handle returns, so track their deadline only if they do not.
+	// Most inline handlers call done before Handle returns. Add an inline exchange to the deadline
+	// tracker only if its handler has not done so.
 	inline := x.runsInline()
 	if !inline {
 		x.service.deadlines.add(&x.ctx)
@@ -86,16 +90,17 @@ func (x *exchange) handle() error {
 }
 
 // errTooOld rejects a request whose caller has probably timed out. After this replica (process) or
-// its NATS server has stalled, the age of queued requests is estimated pessimistically. A request
-// sent just after the stall may therefore be rejected too, so the error states that a retry is
-// safe.
+// its NATS server has stalled, the age of queued requests is unknown and is overestimated. A
+// request whose caller is still waiting may therefore be rejected too, so the error states that
+// nothing was changed, which makes a retry safe.
 func errTooOld() *wire.Error {
 	return wire.Errorf(wire.DeadlineExceeded, "this replica or its NATS server stalled, and the request may have expired while it was queued; this attempt changed nothing").
 		With("outcome", wire.NotApplied)
 }
 
-// done delivers the handler's result. Only the first call has an effect, in case a handler responds
-// twice or panics after responding. Every panic is counted.
+// done delivers the handler's result. Only the first call delivers anything, in case a handler
+// responds twice or panics after responding. Every panic is counted in the metrics, even on a later
+// call.
 func (x *exchange) done(reply any, err error) {
 	x.metrics.countPanic(err)
 	if !x.returned.CompareAndSwap(false, true) {
@@ -133,7 +138,7 @@ func (x *exchange) fail(err error) {
 	}
 	e := x.requestOutcome(wire.AsError(err))
 	// If the handler rejected a field of the decoded body (in.Read is true once it is decoded), add
-	// the field's position to the error.
+	// the field's position in the JSON text to the error.
 	if e.Code == wire.InvalidRequest && x.in.Read {
 		e = payload.Pointed(e, x.in.Data)
 	}

@@ -22,7 +22,7 @@ type HiveQuery struct {
 // Sync states of a declared hive.
 const (
 	HiveInSync = "in_sync" // its report matches its declaration
-	HiveOff    = "off"     // out of sync: it reports, but the report differs or is unreadable
+	HiveOff    = "off"     // out of sync: its report differs from its declaration, or its stored data is unreadable
 	HiveSilent = "silent"  // it has not reported for [ReportStale], or has never reported
 )
 
@@ -30,7 +30,7 @@ const (
 const (
 	NoticeRunningUndeclared = "running_undeclared" // the hive runs agents that are not declared
 	NoticeWarning           = "warning"            // the hive is in sync, but an agent has a warning
-	NoticeUndeclared        = "undeclared"         // the hive reports, but has no declaration or agents
+	NoticeUndeclared        = "undeclared"         // the hive reports, but has no declaration and runs no agents
 )
 
 // Limits of a [Fleet] reply.
@@ -46,10 +46,11 @@ type Fleet struct {
 	InSync int `json:"in_sync"`
 	Off    int `json:"off"`    // out of sync
 	Silent int `json:"silent"` // not reporting; see [HiveSilent]
-	// AgeMS is the age, in milliseconds, of the in-memory index from which Muster replied.
+	// AgeMS is the time, in milliseconds, since the in-memory index from which Muster replied was
+	// last known to be up to date.
 	AgeMS int64 `json:"age_ms"`
-	// Stale is true if that index may be out of date: it is older than 3 s, or Muster cannot read
-	// the KV buckets that hold the declarations and reports.
+	// Stale is true if that index may be out of date: AgeMS exceeds 3 s, or Muster cannot read the
+	// KV buckets that hold the declarations and reports.
 	Stale bool `json:"stale"`
 	// Worst lists the out-of-sync hives and then the silent ones, each group with the oldest Since
 	// first.

@@ -28,7 +28,7 @@ type JoinRequest struct {
 type JoinStarted struct {
 	Rack       string `json:"rack"`
 	ID         string `json:"id"`         // identifies the join; corrections do not change it
-	Generation uint64 `json:"generation"` // of the accepted network config
+	Generation uint64 `json:"generation"` // generation of the network config that was accepted
 	Changed    bool   `json:"changed"`    // false if the request had no effect
 }
 
@@ -162,8 +162,9 @@ type RackStatus struct {
 	// Acked lists the sleds that have committed the epoch. It and the next three fields are set in
 	// "trust_quorum_committing".
 	Acked []Baseboard `json:"acked,omitempty"`
-	// CommitCrashTolerance is a safety margin against sleds that crash. The list of members can be
-	// corrected only after Threshold plus this many sleds have committed.
+	// CommitCrashTolerance is how many sleds may be lost without losing the secret. A correction of
+	// the list of members starts a new epoch, and is accepted only after Threshold plus this many
+	// sleds have committed the current one.
 	CommitCrashTolerance *int `json:"commit_crash_tolerance,omitempty"`
 	// TransientErrors repeats Problems, keyed by [Baseboard.String].
 	TransientErrors map[string]string `json:"transient_errors,omitempty"`

@@ -20,8 +20,9 @@ const (
 	DurableRollout = "muster-rollout"
 
 	// KeyRolloutsActive is the key that lists the rollouts that may be running, paused or rolling
-	// back. A rollout must write this key to become active, so two overlapping rollouts that start
-	// at the same time detect each other.
+	// back. A rollout must write this key with compare-and-set to become active. If two overlapping
+	// rollouts start at the same time, one of the writes fails, and that rollout then detects the
+	// other.
 	KeyRolloutsActive = "_active.names"
 
 	// RolloutBlockKeys is a wildcard key that matches every [RolloutBlockKey],
@@ -47,8 +48,9 @@ func RolloutUnhealthyKey(agent string) string { return rolloutHivesPrefix + "_un
 // Attribution of a hive's change to the rollout that made it, for the hive's history.
 const (
 	// HeaderRollout is the request header in which a rollout sends its name when it changes a hive.
-	// Muster ignores it if the NATS server identifies the requesting user. In the recommended
-	// setup, the server identifies every user except admins and Muster's own services.
+	// Muster ignores it if the NATS server identifies the requesting user, so that such a user
+	// cannot pose as a rollout. In the recommended setup, the server identifies every user except
+	// admins and Muster's own services.
 	HeaderRollout = "Muster-Rollout"
 	// ByRollout, followed by the rollout's name, is recorded as the author and the cause of such a
 	// change; see [HistoryLine].
@@ -106,7 +108,8 @@ type RolloutStart struct {
 	// that single step. The numbers tag lets JSON callers send a count without quotes.
 	Steps []string `json:"steps,omitzero" numbers:"as text"`
 	// MaxOff is the failure budget: how many changed hives may be unhealthy at the same time. The
-	// rollout fails when this many hives have failed. The default is 1.
+	// rollout fails at the latest when this many hives have failed (see Deadline). The default is
+	// 1.
 	MaxOff *int `json:"max_off,omitzero"`
 	// HealthyFor is how long a changed hive must stay in sync to count as healthy, as a Go
 	// duration. The default is "30s".
@@ -170,7 +173,8 @@ type RolloutStatus struct {
 }
 
 // RolloutCounts counts a rollout's hives by condition. A hive is counted in at most one of the
-// first five fields; the remaining hives are in sync.
+// first five fields: the first that applies of LeftAlone, Failed, Done, Off and Silent. The
+// remaining hives are in sync, but do not have the change or have not proved healthy with it yet.
 type RolloutCounts struct {
 	Done      int `json:"done"`          // healthy with the change
 	Off       int `json:"off"`           // out of sync, whether changed or not

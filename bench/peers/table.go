@@ -62,8 +62,9 @@ func (t *table) markdown() string {
 	return b.String()
 }
 
-// formatCell returns the median of c, followed by its ratio to the median of base if that is
-// available. A cell that was not measured shows a dash.
+// formatCell returns the median of c, followed by its ratio to the median of base if base is
+// another cell with a nonzero result. It returns a dash if c was not measured, and "failed" if any
+// round of c failed.
 func (t *table) formatCell(c, base cell) string {
 	r, baseline := t.results[c], t.results[base]
 	switch {

@@ -9,35 +9,38 @@ import (
 	"muster/wire"
 )
 
-// maxInconclusiveChecks is how many health checks of a registered agent may be inconclusive,
-// without a pass in between. One more deregisters the agent.
+// maxInconclusiveChecks is how many health checks of a registered agent may be inconclusive
+// (neither pass nor fail, as after a timeout) without a pass in between. One more deregisters the
+// agent.
 const maxInconclusiveChecks = 3
 
 // backend is the state of an agent's registration as a backend of a service; [agent] embeds it. An
 // agent is a program that the hive (this host's daemon) manages. The registration is a lease held
-// with "resolve", Muster's service discovery. This file only makes decisions, as part of plan, the
-// hive's state machine, and queues them in plan.leaseUpdates for the event loop.
+// with "resolve", Muster's service discovery. This file does no I/O. It is part of plan, the hive's
+// state machine, and lists in plan.leaseUpdates the agents whose lease the event loop must update.
 //
-// An agent is registered while it passes its health checks, and is reported as up only once the
-// registration is confirmed. A planned stop deregisters it, waits for the confirmation and then for
-// the drain period, and only then signals the process. A failed agent is deregistered without a
-// drain.
+// An agent is registered while it passes its health checks, and is not reported as up while its
+// registration is pending. Before a planned stop, the hive deregisters the agent, waits for resolve
+// to confirm that, and then waits for the drain period, in which clients stop using the agent. Only
+// then does it signal the process. A failed agent is deregistered without a drain.
 type backend struct {
 	service        agentconfig.Service // the service of the latest registration
 	wantRegistered bool                // the agent should be registered
 	registered     bool                // resolve has confirmed the registration
-	discoverable   bool                // clients may find it: registered, pending, or left by an earlier hive process
-	leaseRejected  string              // why resolve rejects the registration
-	leasePending   string              // why the registration is not confirmed yet
+	// discoverable means that clients may find the agent: its lease is confirmed, has been
+	// requested, or was left by an earlier hive process.
+	discoverable  bool
+	leaseRejected string // why resolve rejects the registration
+	leasePending  string // why the registration is not confirmed yet
 
 	draining   bool
 	drainUntil time.Time // zero until updateDrains sets a deadline
 }
 
-// keepsProcess reports whether the agent has a process that applying its goal will not signal. The
-// goal is the state to apply next, or "" to leave the agent alone. a.config is the latest config
-// that the hive accepted as valid, a.spec is its parsed form, and a.appliedConfig is the config of
-// the last finished change.
+// keepsProcess reports whether the agent has a running process that can stay untouched when the
+// hive applies the agent's goal. The goal is the state to apply next, or "" to leave the agent
+// alone. a.config is the latest valid config, a.spec is its parsed form, and a.appliedConfig is the
+// config that the hive last finished applying.
 func (a *agent) keepsProcess() bool {
 	goal := a.goal()
 	if goal != wire.Up {
@@ -52,8 +55,9 @@ func (a *agent) shouldServe() bool {
 	return a.spec.Service.Name != "" && a.state == wire.Up && a.appliedConfig == a.config && a.keepsProcess()
 }
 
-// updateBackend reconciles the registration with the agent's goal, config and health. A change that
-// keeps the process leaves the registration alone until the next health check.
+// updateBackend reconciles the registration with the agent's goal, config and health. If a new
+// config keeps the process and still has a service, the old registration stays. It is replaced once
+// the config has been applied, if the service differs and the agent is passing its health checks.
 func (p *plan) updateBackend(a *agent) {
 	switch {
 	case !a.running:
@@ -65,9 +69,10 @@ func (p *plan) updateBackend(a *agent) {
 			p.deregister(a)
 		}
 	}
-	// passedAt is zero unless a passed health check still counts.
+	// passedAt is the time of the last passed health check, or zero if that pass is no longer
+	// valid.
 	if a.shouldServe() && !a.passedAt.IsZero() && (!a.wantRegistered || a.service != a.spec.Service) {
-		p.saveNow = p.saveNow || a.wantRegistered // the state on disk names the previous service
+		p.saveNow = p.saveNow || a.wantRegistered // save if the service changed: the state on disk still names the old one
 		a.backend = backend{service: a.spec.Service, wantRegistered: true, discoverable: true, leaseRejected: a.leaseRejected}
 		p.leaseUpdates = append(p.leaseUpdates, a)
 	}
@@ -80,9 +85,9 @@ func (p *plan) deregister(a *agent) {
 	}
 }
 
-// updateDrains ends the drains that are over. It gives new drains a deadline in case their
-// deregistration is never confirmed; by that deadline the lease has expired and the drain has
-// passed.
+// updateDrains ends the drains whose deadline has passed, and gives each new drain a fallback
+// deadline: the lease's TTL plus the drain period. That covers a deregistration that is never
+// confirmed, because the lease then expires. A confirmation moves the deadline earlier.
 func (p *plan) updateDrains(now time.Time) {
 	for _, a := range p.sorted {
 		switch {
@@ -96,7 +101,8 @@ func (p *plan) updateDrains(now time.Time) {
 }
 
 // readyAt returns the earliest time for the agent's next change (a start, stop or other state
-// change): the end of its retry backoff or of its drain. Zero means immediately.
+// change): the end of its retry backoff, or the end of its drain if that is later and the change
+// affects the process. Zero means immediately.
 func (a *agent) readyAt() time.Time {
 	if a.draining && a.drainUntil.After(a.retryAt) && !a.keepsProcess() {
 		return a.drainUntil
@@ -109,7 +115,7 @@ func (p *plan) leaseConfirmed(a *agent, registered bool, now time.Time) {
 	switch {
 	case registered != a.wantRegistered: // confirmation of an outdated request
 	case registered:
-		if a.leaseRejected != "" { // the agent is healthy only from now on, so restart its time in the state up
+		if a.leaseRejected != "" { // after a rejection, make updateStatus restart the time for which the agent has been up
 			a.reportedState = wire.StateUnknown
 		}
 		a.registered, a.discoverable, a.leaseRejected, a.leasePending = true, true, "", ""
@@ -119,13 +125,15 @@ func (p *plan) leaseConfirmed(a *agent, registered bool, now time.Time) {
 	}
 }
 
-// leaseFailed records why a registration or renewal failed. An outage does not affect a confirmed
-// registration, because resolve does not expire leases while renewals are impossible.
+// leaseFailed records why a registration or renewal failed. If resolve was merely unavailable, a
+// confirmed registration stays in effect, because resolve does not expire leases while renewals are
+// impossible.
 func (p *plan) leaseFailed(a *agent, err error, now time.Time) {
 	switch {
 	case !a.wantRegistered:
 		return
-	case lease.Taken(err) || lease.Refused(err): // another backend has the name, or an operator must fix the cause
+	// Another backend has the name (Taken), or the request fails until an operator acts (Refused).
+	case lease.Taken(err) || lease.Refused(err):
 		a.leaseRejected, a.leasePending = "cannot register as a backend of "+a.service.Name+": "+textOf(err), ""
 	case a.registered:
 		return

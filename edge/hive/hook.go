@@ -19,8 +19,8 @@ import (
 // one such run is a "change". --check is the agent's health check. An action names an agent and the
 // state to apply or check.
 
-// owner returns the tag that marks every process that the named hive starts for a command line, so
-// that a restarted hive can find those processes.
+// owner returns the tag that the named hive puts on every process that it starts for the shell
+// command line, so that a restarted hive can find those processes.
 func owner(hive, line string) string { return hook.Owner("hive", hive, line) }
 
 // runHook runs a command for a change and returns its error text, or "" on success. The command's
@@ -58,9 +58,10 @@ func (c Config) runOnChange(ctx context.Context, a action, config string, env ..
 }
 
 // revisionVar is the environment variable that holds the agent's dataRevision: the latest revision
-// of the hive's desired state for which the agent's data on this host is valid. If the hive dies
-// during a command, the next hive process reads the variable to determine whether the command
-// worked on the current agent or on an earlier one with the same name.
+// of the hive's desired state that the agent's files on this host may belong to. If the hive dies
+// during a command, the next hive process reads the variable from the orphaned command. The
+// revision shows whether that command worked on the current agent or on a destroyed agent with the
+// same name.
 const revisionVar = "MUSTER_REVISION"
 
 // hookEnv returns the variables that a hook gets in addition to those set by commandFor.
@@ -81,14 +82,15 @@ func runCheck(ctx context.Context, c hook.Command) error {
 }
 
 // stopOrphans stops the commands that were still running when an earlier hive process died. An
-// agent's next change waits until its --on-change commands have exited, but not for its checks.
+// agent's next change waits until the agent's orphaned --on-change commands have exited. It does
+// not wait for orphaned --check commands.
 func (h *Hive) stopOrphans(ctx context.Context) {
 	if h.Check != "" && h.Check != h.OnChange {
 		for _, o := range hook.Orphans(owner(h.Name, h.Check)) {
 			h.tasks.Go(o.End) // End sends SIGTERM, later SIGKILL, and waits for the exit
 		}
 	}
-	orphans := map[string][]hook.Orphan{} // by agent; several earlier processes may each have left one
+	orphans := map[string][]hook.Orphan{} // by agent; an agent can have orphans from several earlier hive processes
 	for _, o := range hook.Orphans(owner(h.Name, h.OnChange)) {
 		agent := o.Getenv("MUSTER_AGENT")
 		orphans[agent] = append(orphans[agent], o)
@@ -100,7 +102,8 @@ func (h *Hive) stopOrphans(ctx context.Context) {
 			revision, _ := strconv.ParseUint(o.Getenv(revisionVar), 10, 64)
 			oldestRevision = min(oldestRevision, revision)
 		}
-		// Register the stopping as a change in progress, which holds back the agent's next change.
+		// Run the termination as a change of the agent, so that no other change starts until it
+		// ends.
 		h.runChange(ctx, h.plan.inheritChange(agent, oldestRevision, h.now()), func(context.Context) string {
 			for _, o := range commands {
 				o.End()

@@ -37,8 +37,9 @@ var drainer struct {
 }
 
 // shareWithDrainer sends the read ends of output pipes to the drainer, starting it if necessary.
-// The drainer does not read them until the returned Closer is closed or this process exits. Errors
-// are ignored: without a drainer, the pipes work for as long as this process lives.
+// The drainer does not read them until they are released, which happens when the returned Closer is
+// closed or this process exits. Errors are ignored: without a drainer, the pipes work for as long
+// as this process lives.
 func shareWithDrainer(outputs ...*os.File) io.Closer {
 	releaseRead, releaseWrite, err := os.Pipe() // EOF on this pipe is the drainer's signal to start reading
 	if err != nil {
@@ -51,7 +52,7 @@ func shareWithDrainer(outputs ...*os.File) io.Closer {
 	if drainer.socket != nil && sendFiles(drainer.socket, files) == nil {
 		return releaseWrite
 	}
-	if drainer.socket != nil { // the drainer has been killed
+	if drainer.socket != nil { // the send failed, probably because the drainer was killed; start a new one
 		drainer.socket.Close()                                //nolint:errcheck // the socket is already broken
 		syscall.Wait4(drainer.pid, nil, syscall.WNOHANG, nil) //nolint:errcheck // reaping is best effort
 	}
@@ -109,7 +110,7 @@ func sendFiles(socket *os.File, files []*os.File) error {
 }
 
 // runDrainer is the drainer's main function. Each message on the socket carries a release pipe,
-// followed by the output pipes of one command.
+// whose EOF is the signal to start reading, followed by the output pipes of one command.
 func runDrainer(socket int) {
 	os.WriteFile("/proc/self/comm", []byte(drainerName), 0) //nolint:errcheck // only affects the name that ps shows
 	var copies sync.WaitGroup

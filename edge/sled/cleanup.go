@@ -11,14 +11,14 @@ import (
 // This file holds the background work that a sled (one machine of a rack) does without a request
 // and without needing a NATS connection:
 //
-//   - It rolls back a network trial, which is a network config that was applied provisionally and
-//     not confirmed in time. Configs are numbered by generation.
+//   - It rolls back a network config that is on trial (applied provisionally) if the operator does
+//     not confirm the config in time. Configs are numbered by generation.
 //   - It runs the on-leave hook after the sled has been reset and has left its rack.
 //
 // Hooks are shell commands that the operator configures.
 
 // clock returns a random ID of this sled process (not its PID) and the monotonic time since the
-// process started. The control plane expresses trial deadlines in this clock.
+// process started. The control plane sends a trial's deadline as a value of this clock.
 func (s *Sled) clock() wire.SledClock {
 	return wire.SledClock{Process: s.processID, MS: time.Since(s.startTime).Milliseconds()}
 }
@@ -51,8 +51,9 @@ func (s *Sled) abortTrial(reason string) {
 // rollBack ends the trial of the given generation and cancels all running and queued hooks, so that
 // runCleanupLoop can apply the last confirmed config without delay.
 //
-// Unlike other state changes, it takes effect even if it cannot be saved, for example on a full
-// disk. That is safe because a sled also rolls back any trial that it finds on disk at startup.
+// Unlike other state changes, the rollback takes effect even if it cannot be saved, for example on
+// a full disk. The disk then still shows the trial, which is safe: at startup, a sled rolls back any
+// trial that it finds on disk.
 func (s *Sled) rollBack(generation uint64, reason string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,8 +103,8 @@ func (s *Sled) runPendingCleanup(ctx context.Context) error {
 	return s.runOnLeave(ctx)
 }
 
-// runOnLeave runs the on-leave hook if a reset has scheduled it, and saves its success in the
-// state.
+// runOnLeave runs the on-leave hook if a reset has scheduled it. If the hook succeeds, runOnLeave
+// clears pendingLeave in the saved state.
 func (s *Sled) runOnLeave(ctx context.Context) error {
 	membership := s.state.Load().pendingLeave // the sled's IDs in its former rack
 	if membership == nil {

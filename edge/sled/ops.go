@@ -20,11 +20,11 @@ import (
 // is one version of that set and its secret. One sled, the coordinator, generates an epoch's shares
 // and distributes them. Each member stores its share (prepare), and the control plane then makes
 // the epoch final (commit). Hooks are shell commands that the operator configures. The sled's agent
-// is the workload that the on-start hook launches.
+// is the program that the on-start hook launches.
 
 // Function describes the service of the sled with baseboard (part and serial number) b, for
-// generating permissions and API documents. The result cannot be served; use [Sled.Function] for
-// that.
+// generating permissions and API documents. The handlers in the result have no state and must not
+// be called; to serve requests, use [Sled.Function].
 func Function(b wire.Baseboard) runtime.Function {
 	s := &Sled{Config: Config{Baseboard: b}}
 	return s.Function()
@@ -82,9 +82,10 @@ func (s *Sled) Function() runtime.Function {
 type emptyReply = struct{}
 
 // identity returns the sled's identity. If the caller names itself in a header, the reply includes
-// this process's monotonic clock, in which the control plane expresses deadlines. The control plane
-// names itself wire.Join. A sled that probes its own subject sends its processID, a random string.
-// Any other name therefore reveals a duplicate: a second process that runs as this sled.
+// this process's monotonic clock, which the control plane uses to send deadlines. The control plane
+// names itself wire.Join. To detect a duplicate, a second process that runs as the same sled, each
+// sled process also sends this request to its own subject, named by its random processID. Any name
+// other than those two therefore comes from a duplicate.
 func (s *Sled) identity(_ context.Context, r *runtime.Request[struct{}]) (any, error) {
 	id := s.currentIdentity()
 	if caller := nats.Header(r.Header).Get(wire.HeaderAsker); caller != "" {
@@ -96,9 +97,9 @@ func (s *Sled) identity(_ context.Context, r *runtime.Request[struct{}]) (any, e
 	return id, nil
 }
 
-// currentIdentity returns the identity from the persistent state, plus the fields that are specific
-// to this process: the sled's slot in the rack, the name of the hive (agent supervisor) that shares
-// the process, and whether a duplicate was detected.
+// currentIdentity returns the identity from the persistent state, plus the fields that are not
+// stored: the sled's slot in the rack, the name of the hive (a daemon that runs workloads) in this
+// process, if any, and whether a duplicate was detected.
 func (s *Sled) currentIdentity() wire.Identity {
 	id := s.state.Load().identity()
 	id.Slot, id.Hive, id.Twin = s.Slot, s.Hive, s.hasDuplicate.Load()
@@ -132,10 +133,11 @@ func (s *Sled) reconfigure(ctx context.Context, r *runtime.Request[quorum.Reconf
 // coordinator distributes shares only while the control plane polls for the matching rack and
 // epoch.
 //
-// A poll may have been delayed in transit, so it is dated by the timestamp that it echoes from an
-// earlier reply (status.Answered). The reply carries a new timestamp whenever the coordinator is
-// waiting for a fresh poll. Older control plane replicas send no headers; their polls count as
-// fresh and match any rack and epoch.
+// A delayed poll must not act as a keepalive. A poll is therefore dated by the timestamp that it
+// echoes from an earlier reply (status.Answered), because it cannot have been sent before that
+// time. If no poll is recent enough, the reply carries a new timestamp for the next poll to echo.
+// Older control plane releases send no headers; their polls count as recent and match any rack and
+// epoch.
 func (s *Sled) coordinatorStatus(_ context.Context, r *runtime.Request[struct{}]) (any, error) {
 	epoch, err := epochHeader(r.Header)
 	if err != nil {
@@ -203,9 +205,10 @@ func (s *Sled) commit(ctx context.Context, r *runtime.Request[quorum.Commit]) (a
 	return quorum.Committed{Status: quorum.StatusCommitted}, err
 }
 
-// catchUp handles a missed commit: if the requester has committed the requested epoch and this sled
-// has only prepared it, this sled commits it too. The requester normally states its committed epoch
-// in a header. Otherwise catchUp fetches the requester's identity to find out.
+// catchUp handles a commit that this sled missed. If this sled has only prepared the requested
+// epoch, and the sled that requests the share has committed that epoch, this sled commits it too.
+// The requester normally states its committed epoch in a header. If the header is absent or names
+// another epoch, catchUp fetches the requester's identity to find out.
 func (s *Sled) catchUp(ctx context.Context, r *runtime.Request[quorum.ShareRequest]) error {
 	requesterEpoch, err := epochHeader(r.Header)
 	body := r.Body
@@ -281,17 +284,19 @@ func (s *Sled) configure(ctx context.Context, r *runtime.Request[wire.SledNetwor
 	return wire.SledNetworkDone{Generation: r.Body.Generation}, err
 }
 
-// reset erases the sled's rack membership and schedules the on-leave hook. It rejects the
-// request if a later epoch has added the sled to the rack again (rejoinedSince).
+// reset erases the sled's rack membership and schedules the on-leave hook. It rejects an outdated
+// request: one from an epoch before the epoch that added the sled to the rack again
+// (rejoinedSince).
 func (s *Sled) reset(ctx context.Context, r *runtime.Request[wire.SledForget]) (any, error) {
 	var err error
 	if r.Body.Epoch, err = epochHeader(r.Header); err != nil {
 		return nil, err
 	}
 	// If the network config is on trial (applied but not confirmed), roll it back first, because
-	// the reset erases the config to roll back to. The rollback hook must at least have started
-	// before the reset proceeds. If the hook fails, the reset goes ahead. If it hangs, this request
-	// times out, but a retry does not wait for it.
+	// the reset erases the config to roll back to. Also wait if an on-network hook is still queued,
+	// since it may be applying a rollback. If the hook fails, the reset goes ahead. If the hook
+	// hangs, this request times out. The caller's retry then finds neither a trial nor a queued
+	// hook, and resets the sled without waiting.
 	if cur := s.state.Load(); (cur.trial != nil || s.hooks.hasQueued("network")) && cur.rackID == r.Body.RackID && !cur.rejoinedSince(r.Body) {
 		s.abortTrial("the sled was reset during the trial")
 		if rollback, ok := s.state.Load().pendingRollback(); ok {

@@ -77,10 +77,11 @@ func (s *state) unlock(ctx context.Context, request requestFunc) (Unlocked, erro
 	return u, nil
 }
 
-// withMissedCommit handles an unlock during a membership change. If this sled has not committed the
-// newest epoch that it has prepared, it queries the members of that epoch. If one of them has
-// committed a newer epoch than this sled has, and this sled holds a share of that epoch, the result
-// is a copy of s with that epoch committed. Otherwise the result is s. Nothing is written to disk.
+// withMissedCommit lets an unlock use an epoch whose commit has not reached this sled yet. If this
+// sled has not committed the newest epoch that it has prepared, it asks that epoch's members which
+// epoch they last committed. If the highest reply is newer than this sled's last commit, and this
+// sled holds a share of that epoch, the result is a copy of s with that epoch committed. Otherwise
+// the result is s. Nothing is written to disk.
 func (s *state) withMissedCommit(ctx context.Context, request requestFunc) *state {
 	last := s.epochs[s.lastPrepared()]
 	if last == nil || last.committed {
@@ -93,7 +94,7 @@ func (s *state) withMissedCommit(ctx context.Context, request requestFunc) *stat
 	for i, b := range last.config.Baseboards() {
 		wg.Go(func() {
 			if epochs[i] = fetchCommittedEpoch(ctx, request, b, s.rackID); epochs[i] == last.config.Epoch {
-				cancel() // the best possible reply, so stop waiting for the others
+				cancel() // this sled holds no share of a newer epoch, so stop waiting for the others
 			}
 		})
 	}

@@ -26,13 +26,13 @@ type fleetIndex struct {
 }
 
 const (
-	// fleetMaxAge is how long after the index was last up to date a reply is marked stale.
+	// fleetMaxAge is how far the index may lag behind the buckets before replies are marked stale.
 	fleetMaxAge = 3 * time.Second
 	// fleetSyncTimeout is how long a query waits for the index to catch up before it uses older data.
 	fleetSyncTimeout = time.Second
-	// backgroundSyncHives is the largest fleet whose periodic reports are read in the background,
-	// so that the first query has little to catch up on. At a write rate well above that fleet's
-	// (Index.AtRest), the index treats the bucket as busy and reads it only on demand.
+	// backgroundSyncHives is the largest fleet whose periodic reports the index reads every few
+	// seconds in the background, so that a query has little to catch up on. If reports are written
+	// much faster than such a fleet writes them (Index.AtRest), background reads become rare.
 	backgroundSyncHives = 20_000
 )
 
@@ -134,17 +134,19 @@ func (fi *fleetIndex) fleet(ctx context.Context, r *spec.Request[wire.HiveQuery]
 // queryFleet gives the in-memory index a short time to catch up with the buckets, and then queries
 // it. If the index has never been loaded, queryFleet may wait up to the deadline of ctx.
 //
-// Hives are evaluated as of the time when the index was last current. Otherwise every hive would
-// appear silent whenever this replica (server process) cannot read the buckets.
+// The age of each hive's report is measured at the time when the index was last up to date.
+// Measured at the current time, every hive would appear silent whenever this replica (server
+// process) cannot read the buckets.
 func (fi *fleetIndex) queryFleet(ctx context.Context, p census.Page) (wire.Fleet, error) {
 	// Allow half of the remaining time, but at most fleetSyncTimeout.
 	shortCtx, cancel := context.WithTimeout(ctx, deadlineShare(ctx, 2, fleetSyncTimeout))
 	defer cancel()
 	syncedAt, syncFailed := time.Now(), false
-	// Sync reports before declarations, so that no report refers to a revision that the index lacks.
+	// Read the reports first and the declarations second, so that no report refers to a revision of
+	// a declaration that the index lacks.
 	for _, idx := range fi.withLabels(len(p.Select) > 0, fi.reports, fi.declarations) {
 		if asOf, _ := idx.AsOf(); !asOf.IsZero() { // AsOf is when idx was last up to date; zero if never
-			_ = idx.Sync(shortCtx) // AsOf reports any failure below
+			_ = idx.Sync(shortCtx) // the next call of AsOf returns the error of a failed read
 		} else if err := idx.Sync(ctx); err != nil {
 			return wire.Fleet{}, err
 		}
@@ -171,8 +173,8 @@ func (fi *fleetIndex) stateGauge() spec.Gauge {
 	}
 }
 
-// noticeGauge defines the Prometheus gauge of hives with a notice, which flags something unusual
-// about a hive that is neither out of sync nor silent.
+// noticeGauge defines the Prometheus gauge of hives with a notice. A notice flags a hive that is
+// neither out of sync nor silent, but has one of the conditions that Help lists.
 func (fi *fleetIndex) noticeGauge() spec.Gauge {
 	return spec.Gauge{
 		Name: "muster_hive_notices", Help: "Number of hives that run undeclared agents, have warnings or have no declaration.", Label: "notice",

@@ -18,8 +18,8 @@ import (
 // declaration to a revision (ToRevision). The revision named in the request is called the target.
 //
 // Undo must read every revision after the target. It uses UpdateAlone to block this process's other
-// writers of the hive while it reads; on a busy hive it would otherwise lose every compare-and-set
-// race.
+// writers of the hive during those reads. Otherwise a busy hive would get a new revision during
+// every attempt, and undo's compare-and-set would always fail.
 func (f *function) undo(ctx context.Context, r *spec.Request[wire.Undo]) (any, error) {
 	if err := checkUndo(r.Body); err != nil {
 		return nil, err
@@ -97,9 +97,10 @@ func (u *undoRequest) apply(ctx context.Context, d *document, at store.Position)
 	} else if err != nil {
 		return false, err
 	}
-	// An agent's "replaces" field holds a revision number, which is meaningless if it was copied
-	// from another bucket. Past revisions are loaded without such fields, so normalize d in the
-	// same way before comparing.
+	// An agent that was created in place of a destroyed one has a "replaces" field, which holds an
+	// earlier revision number. A number that is not below the declaration's own revision must have
+	// been copied from another bucket. Past revisions are loaded without such fields, so drop them
+	// from d too, or they would show up as differences.
 	d.dropForeignReplaces(at.Revision)
 	var changes []change
 	var extra struct {
@@ -123,7 +124,7 @@ func (u *undoRequest) apply(ctx context.Context, d *document, at store.Position)
 }
 
 // readUpTo reads the target and all later revisions up to last, skipping those already read. It
-// returns [store.ErrGone] if any of them is no longer stored.
+// returns [store.ErrGone] if any of them, or the target's predecessor, is no longer stored.
 func (u *undoRequest) readUpTo(ctx context.Context, last uint64) error {
 	// Start over if the key is at a lower revision than was already read, which can happen after
 	// the bucket has lost data or was recreated.

@@ -1,15 +1,15 @@
 // Package join implements the ops (NATS requests) that bring a rack of sleds (servers) into a
 // cluster. The sleds form a trust quorum, in which each holds a share of a rack secret. They then
-// start their agents (one workload per sled) and write the rack's network config, and the control
-// plane completes the join. A joined rack accepts one change at a time to its members or its
-// network config.
+// start their agents (one workload per sled) and save the rack's network config, and an operator's
+// "complete" request ends the join. A joined rack accepts one change at a time to its members or
+// its network config.
 //
 // Each rack has one record in a key-value bucket. Operator requests only update that record
 // (start.go, complete.go, change.go). The driver (driver.go) receives each revision as a work item,
-// sends the requests that the record calls for, and stores the replies. One sled, the coordinator,
-// generates the secret and distributes the shares; the control plane never sees the secret. Each
-// distribution is an epoch, which the sleds commit once all have stored their share. Each version
-// of the network config is a generation.
+// sends the sleds the requests that the record's state calls for, and saves the results in the
+// record. One sled, the coordinator, generates the secret and distributes the shares; the control
+// plane never sees the secret. Each distribution is an epoch, which the sleds commit once all have
+// stored their share. Each version of the network config is a generation.
 //
 // Start reading at [New]. Package machine holds the state machine, package rackconfig validates
 // requests, and package rackfile converts TOML files to requests.
@@ -21,17 +21,18 @@
 //   - Sled IDs and subnets are stored before the first agent is started.
 //   - Once a complete request is accepted, the join accepts no other config and its generation is
 //     fixed.
-//   - A sled's ack no longer counts once the sled reports having lost its state. A join finishes
-//     only after all sleds have acked in the same round of requests.
+//   - A sled's ack of a commit or network config no longer counts once the sled reports having lost
+//     its state. A join finishes only after all sleds have acked the config in one round of
+//     requests, except that a few that acked earlier and have since gone silent may be skipped.
 //   - If two racks list the same sled, only one of them gets it.
 //
 // # Failure handling
 //
 // Requests to unresponsive sleds are retried, an unresponsive coordinator is replaced, and other
-// replicas take over the work of a failed replica. A sled that loses its stored state receives a
-// share in a new epoch. One case is not handled: if the loss occurs during the commit and too few
-// other sleds have committed, or after all have, the join is blocked until an operator resets the
-// rack.
+// replicas take over the work of a failed replica. If a sled loses its share while an epoch is being
+// committed, it receives a share in a new epoch. That is not possible if too few other sleds have
+// committed to keep the secret recoverable, or if the loss occurs after all sleds have committed.
+// The join is then blocked until an operator resets the rack.
 package join
 
 import (
@@ -110,7 +111,8 @@ func New(deps Deps) spec.Function {
 	readCodes := []wire.Code{wire.CorruptRecord}
 	return spec.Function{
 		Name: wire.Join, Version: Version, Description: "brings racks of sleds into a cluster",
-		// The flags determine NATS permissions: Views means cached reads, and Log means raw writes.
+		// The flags determine NATS permissions. Views means reads through a cache, and Log means
+		// writes that go directly to the bucket and not through a store.Store.
 		Buckets: []spec.Use{
 			{Bucket: spec.Racks, Writes: true, Views: true}, {Bucket: spec.Networks, Writes: true, Log: true}, {Bucket: spec.Sleds},
 		},
@@ -120,8 +122,8 @@ func New(deps Deps) spec.Function {
 		Glance: statusSection, // the function's section of `muster status`
 		Gauges: []spec.Gauge{f.racksByState()},
 		Workers: []spec.Worker{{
-			// Step runs for each revision of a rack. A sled's announcement (Wake) wakes the racks
-			// that are waiting, and is passed to Heard.
+			// Step runs for each revision of a rack. Each sled announcement in the Wake bucket
+			// makes the waiting racks run Step again at once, and is also passed to Heard.
 			Bucket: spec.Racks, Durable: wire.DurableJoin, Wake: spec.Sleds, Step: f.step, Heard: discovery.enqueue,
 		}},
 		Tasks: []func(context.Context){discovery.run, f.watchCompletions},

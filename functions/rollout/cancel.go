@@ -38,9 +38,10 @@ func (f *function) cancel(ctx context.Context, r *spec.Request[struct{}]) (any, 
 	return f.status(ctx, r)
 }
 
-// cancellationWrites returns the writes to save atomically with a cancelled rollout. They update
-// the stored lists of unhealthy hives, which later rollouts inherit. If the rollout's blocks are
-// corrupt, there are no writes, and the cancellation still succeeds.
+// cancellationWrites returns the writes to save atomically with the record of a cancelled rollout.
+// They update the stored lists of hives that rollouts have left unhealthy, which later rollouts
+// read. If the rollout's blocks are corrupt, there are no writes, and the cancellation still
+// succeeds.
 func (f *function) cancellationWrites(ctx context.Context, name string, r *machine.Record) ([]store.Entry, error) {
 	hives, err := f.readHives(ctx, name, r)
 	switch {
@@ -68,7 +69,7 @@ func (f *function) readCancellation(ctx context.Context, name string) (c cancell
 }
 
 // corruptStatus returns the status of a rollout with a corrupt record if the rollout was cancelled.
-// Otherwise it returns cause, the error from decoding the record.
+// Otherwise it returns cause, the error from decoding the record, with a hint on how to cancel.
 func (f *function) corruptStatus(ctx context.Context, name string, cause error) (s wire.RolloutStatus, err error) {
 	switch c, err := f.readCancellation(ctx, name); {
 	case err != nil:
@@ -102,8 +103,9 @@ func (f *function) remove(ctx context.Context, r *spec.Request[struct{}]) (any, 
 		case !doc.Ended():
 			return v, stateError(name, doc, "rollout %s is %s; roll it back or cancel it first", name, doc.State)
 		}
-		// deleteBlocks only builds the writes, from block 0 on; they are stored atomically With the
-		// record's tombstone. The header from saveWith purges the record's earlier revisions.
+		// deleteBlocks deletes nothing itself. It returns the writes that delete all blocks, which
+		// the store saves atomically with the record's tombstone (Verdict.With). The header from
+		// saveWith purges the record's earlier revisions.
 		blocks, err := f.deleteBlocks(ctx, name, 0)
 		return store.Verdict{Removed: true, MarkerTTL: tombstoneTTL, Header: saveWith(doc, nil).Header, With: blocks}, err
 	})
@@ -114,7 +116,7 @@ func (f *function) remove(ctx context.Context, r *spec.Request[struct{}]) (any, 
 }
 
 // removeCorrupt deletes a rollout with a corrupt record if the rollout was cancelled. Otherwise it
-// returns cause.
+// returns cause with a hint on how to cancel.
 func (f *function) removeCorrupt(ctx context.Context, name string, cause error) error {
 	c, err := f.readCancellation(ctx, name)
 	if err != nil {

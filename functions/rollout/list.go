@@ -28,7 +28,8 @@ func (f *function) list(ctx context.Context, r *spec.Request[wire.Page]) (any, e
 	if r.Body.After == "" {
 		page.Summary = summaryOf(lines)
 	}
-	// Leave space in the NATS message for the up to FindingsMax entries of the summary.
+	// Limit the page so that it fits in one NATS message (MaxValue bytes) together with the
+	// summary, which has up to FindingsMax entries.
 	limit = max(min(limit, f.Rollouts.MaxValue()/maxLineSize-spec.FindingsMax), 1)
 	if page.Rollouts = slices.DeleteFunc(lines, func(l wire.RolloutLine) bool { return l.Rollout <= r.Body.After }); len(page.Rollouts) > limit {
 		page.Rollouts, page.Next = page.Rollouts[:limit], page.Rollouts[limit-1].Rollout
@@ -37,8 +38,8 @@ func (f *function) list(ctx context.Context, r *spec.Request[wire.Page]) (any, e
 }
 
 // listAll returns an entry for every rollout, in name order, from the in-memory catalog. A rollout
-// with a corrupt record is listed with an error. It has no state unless it has been cancelled,
-// which for a corrupt record is stored under a separate key.
+// with a corrupt record is listed with an error and an empty state. If a separate marker key shows
+// that such a rollout was cancelled, its state is "cancelled" instead.
 func (f *function) listAll(ctx context.Context) ([]wire.RolloutLine, error) {
 	all, err := f.catalog.find(ctx, func(catalogEntry) bool { return true })
 	if err != nil {

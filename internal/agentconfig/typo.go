@@ -56,7 +56,7 @@ func checkMissingCommand(fields []string) (err error) {
 
 // Warning returns a message about the unknown fields of a config that has a command. It returns ""
 // if there is no command or no unknown field. The message names one field, preferably a probable
-// misspelling, and counts the rest.
+// misspelling, and gives the number of other unknown fields.
 func (s Spec) Warning() string {
 	if s.Command == nil || len(s.Unknown) == 0 {
 		return ""

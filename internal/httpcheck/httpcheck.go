@@ -40,14 +40,15 @@ func Status(ctx context.Context, url string) (int, error) {
 	}
 	resp, err := transport.RoundTrip(req)
 	if err != nil {
-		// A dial or TLS handshake continues after its request is cancelled. This call aborts it, so
-		// that a hung server does not cost one open connection per check.
+		// net/http continues a dial or TLS handshake after its request is cancelled. This call
+		// aborts the dial or handshake, so that a hung server does not cost one open connection per
+		// check.
 		transport.CloseIdleConnections()
 		return 0, err
 	}
 	defer resp.Body.Close()
-	// Read the body, because servers log an error if the client disconnects early. The body of a
-	// 101 response is the raw connection, which cancel would not interrupt.
+	// Read the body, because servers log an error if the client disconnects early. Skip a 101
+	// response: its body is the raw connection, and cancel would not interrupt a read from it.
 	if resp.StatusCode != http.StatusSwitchingProtocols {
 		defer time.AfterFunc(bodyTimeout, cancel).Stop()
 		_, _ = io.CopyN(io.Discard, resp.Body, maxResponseBytes)

@@ -7,8 +7,8 @@
 // process.
 //
 // To build a list, call [Declared.Append] or [Reported.Append] for each agent in name order, and
-// convert the bytes to a [Declaration] or a [Report]. An unset field costs one byte, so each cache
-// sets only the fields that it reads.
+// convert the bytes to a [Declaration] or a [Report]. An unset field takes only one byte, so each
+// cache saves memory by setting only the fields that it reads.
 package packed
 
 import (
@@ -21,7 +21,7 @@ import (
 // Declared is one agent of a hive's declaration.
 type Declared struct {
 	Name            string
-	insync.Declared        // State, ConfigHash and Replaces (last revision of a destroyed agent of this name)
+	insync.Declared        // State, ConfigHash and Replaces (the last revision that declared a destroyed agent of this name)
 	CanonicalHash   string // hash of the config with sorted keys; "" if that equals ConfigHash
 	Needs           string // hive features that the config requires, separated by spaces
 }
@@ -104,7 +104,8 @@ func appendStrings(b []byte, all ...string) []byte {
 // the Append methods produce lists.
 type reader string
 
-// An encoded agent is five strings, starting with its name, followed by one or three numbers.
+// An encoded agent is five strings, starting with its name, followed by one number (Declared) or
+// three (Reported).
 const agentStrings, declaredNumbers, reportedNumbers = 5, 1, 3
 
 // skipTo drops the agents that sort before name, which is faster than decoding them. It reports

@@ -55,8 +55,9 @@ func decodeReply(msg *nats.Msg, reply any) error {
 		Code wire.Code `json:"error_code"`
 	}
 	var err error
-	// Skip the probe if the body cannot contain error_code, even with \u escapes, and is about to be
-	// decoded anyway. A typical successful reply is then parsed only once.
+	// Decoding into probe only serves to find error_code. Skip that step if the body cannot contain
+	// the field, even spelled with \u escapes, and will be decoded into reply anyway. A typical
+	// successful reply is then parsed only once.
 	if reply == nil || bytes.Contains(msg.Data, []byte("error_code")) || bytes.Contains(msg.Data, []byte(`\u`)) {
 		err = json.Unmarshal(msg.Data, &probe)
 	}

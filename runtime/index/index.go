@@ -22,8 +22,8 @@ type Source interface {
 	// Extent requests the bucket's current state from the stream leader. If count is true it also
 	// fills in [Extent.Keys], which costs the server time for every key.
 	Extent(ctx context.Context, count bool) (Extent, error)
-	// LastExtent returns Era, Last and Asked from the Source's own periodic poll of the stream,
-	// without sending a request.
+	// LastExtent returns an Extent with only Era, Last and Asked set. It sends no request: the
+	// values come from the Source's own periodic poll of the stream.
 	LastExtent() (Extent, error)
 	// Next reads from the leader the first revision of any key with a sequence above after. The
 	// result has Revision 0 if there is none.
@@ -48,8 +48,10 @@ type Extent struct {
 // Era identifies one continuous history of a bucket. It changes whenever the bucket may have been
 // recreated or lost its newest revisions. Revision numbers from different eras are not comparable.
 type Era struct {
-	Made        int64  // creation time of the stream, in Unix nanoseconds
-	Links, Past uint64 // Links counts NATS connects and disconnects; Past, detected recreations or truncations
+	Made int64 // creation time of the stream, in Unix nanoseconds
+	// counts of NATS connects and disconnects (Links), and of detected recreations or data losses
+	// (Past)
+	Links, Past uint64
 }
 
 // Index reports the changes of one bucket to a callback.
@@ -80,8 +82,9 @@ func New(log store.Log, onChange func(wire.Revision)) *Index {
 	return &Index{syncer: syncer{log: log, source: source, onChange: onChange, keys: map[string]entry{}}}
 }
 
-// Sync returns once every change stored before the call has been passed to the callback. Concurrent
-// callers share a pass. If ctx is done first, Sync returns an error and the pass continues.
+// Sync returns nil once every change stored before the call has been passed to the callback, or the
+// error of the pass that failed to read them. Concurrent callers share a pass. If ctx is done
+// first, Sync returns an error and the pass continues.
 func (x *Index) Sync(ctx context.Context) error {
 	x.mu.Lock()
 	if x.next == nil {
@@ -115,7 +118,8 @@ func (x *Index) runPasses() {
 		if x.lastErr = err; err == nil {
 			x.synced = extent
 		} else if x.next != nil && time.Since(start) > time.Second {
-			// Fail the queued callers too, rather than repeat a slow failure.
+			// Also fail the callers that wait for the next pass, which would probably fail as
+			// slowly.
 			x.next.finish(err)
 			x.next = nil
 		}
@@ -129,8 +133,8 @@ func (p *pass) finish(err error) {
 	close(p.done)
 }
 
-// AsOf returns the time up to which all changes have been reported, and the error of the last pass.
-// The time is zero until a pass has succeeded.
+// AsOf returns the time up to which all changes have been passed to the callback, and the error of
+// the last pass. The time is zero until a pass has succeeded.
 func (x *Index) AsOf() (time.Time, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -141,12 +145,13 @@ func (x *Index) AsOf() (time.Time, error) {
 const (
 	checkInterval     = 500 * time.Millisecond // how often Run checks whether a pass is due
 	quietPassInterval = 3 * time.Second        // time between passes while the bucket is not busy
-	busyPassInterval  = 30 * time.Second       // time between passes while it is busy, when they would slow down writers
+	busyPassInterval  = 30 * time.Second       // time between passes while it is busy; more would slow down its writers
 	busyThreshold     = 250                    // a bucket is busy above this many revisions per checkInterval
 )
 
-// Run catches up in the background until ctx is done, so that Sync has little left to read. It
-// sends no requests while the bucket is unchanged.
+// Run catches up in the background until ctx is done, so that Sync has little left to read. Once it
+// has caught up, it sends no requests while the bucket is unchanged. It returns immediately if the
+// bucket is not a [Source].
 func (x *Index) Run(ctx context.Context) {
 	source := x.syncer.source
 	if source == nil {
@@ -170,16 +175,16 @@ func (x *Index) Run(ctx context.Context) {
 	}
 }
 
-// passDue reports whether a background pass should start, given two consecutive polls of the
-// bucket. If nothing was written since the last pass, it advances the time that AsOf returns
-// instead.
+// passDue reports whether a background pass should start, given two consecutive results of
+// LastExtent. If nothing was written since the last pass, it returns false and advances the time
+// that AsOf returns.
 func (x *Index) passDue(previous, current Extent) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	sinceSync := current.Asked.Sub(x.synced.Asked)
 	threshold := uint64(busyThreshold)
-	// After a failed Scan, a pass needs one request for each revision, so even the background rate
-	// counts as busy.
+	// After a failed Scan, a pass needs one request for each revision. That is costly, so even the
+	// writes within AtRest then count towards the bucket being busy.
 	if !x.syncer.scanFailed.Load() {
 		threshold += x.AtRest / uint64(time.Second/checkInterval)
 	}

@@ -14,13 +14,13 @@ import (
 )
 
 // Register returns a [Keeper], a background lease renewer, that registers the calling program as
-// the backend (service instance) called name in Muster's service registry, "resolve". The first
-// registration takes the name over from any current holder. The caller must validate the backend
-// and service names.
+// the backend (service instance) called name in Muster's service registry, "resolve". Until a
+// registration has succeeded, the Keeper takes the name over from any current holder. After that it
+// registers again only if the name is free. The caller must validate the backend and service names.
 func Register(nc *nats.Conn, name string, o Options) *Keeper {
 	token := rand.Text() // proves ownership of the lease
-	// The request id makes the takeover idempotent: a retry must not evict a backend that has
-	// registered since the first attempt.
+	// All takeover attempts share one request id, so that resolve applies the takeover only once.
+	// Otherwise a retry could evict a backend that has registered since the first attempt.
 	takeOverHeader := map[string]string{wire.HeaderRequestID: rand.Text()}
 	// false: no lease of an earlier process to continue
 	return startKeeper(o, false, func(ctx context.Context, r request) error {
@@ -34,7 +34,7 @@ func Register(nc *nats.Conn, name string, o Options) *Keeper {
 			return send(ctx, nc, role, wire.Subject(wire.Resolve, "deregister", r.Service, name), nil, wire.Heartbeat{Lease: token})
 		case takeOver:
 			header, body.Claim = takeOverHeader, wire.ClaimTakeOver
-		case claim: // register only if the name is free, which body already says
+		case claim: // register only if the name is free; body.Claim is already ClaimIfFree
 		}
 		return send(ctx, nc, role, wire.Subject(wire.Resolve, "register", r.Service, name), header, body)
 	})
@@ -66,7 +66,8 @@ func send(ctx context.Context, nc *nats.Conn, role, subject string, header map[s
 	before := nc.LastError()
 	err := ask.Send(ctx, nc, subject, header, body, nil)
 	last := nc.LastError()
-	// ErrSilent means that no reply arrived. Only a violation that is new since before counts.
+	// ErrSilent means that no reply arrived. Blame a permission violation only if the connection
+	// reported it during this request.
 	if !errors.Is(err, wire.ErrSilent) || errors.Is(last, before) || !errors.Is(last, nats.ErrPermissionViolation) {
 		return err
 	}

@@ -32,13 +32,14 @@ func (t *Tended[S]) Store(s *S) { t.state.Store(s) }
 // Look requests an immediate poll. It does not block.
 func (t *Tended[S]) Look() { syncx.Signal(t.wake) }
 
-// minAlignedPause is the shortest pause that pulse.InStep shortens to end on a 250 ms tick shared
-// by all timers, so that an idle process wakes up less often. Shorter pauses are retry delays after
-// an error and must not be shortened.
+// minAlignedPause is the shortest pause that Tend passes to pulse.InStep. InStep shortens a pause
+// to end on a 250 ms tick shared by all timers, so that an idle process wakes up less often. Pauses
+// below this limit are retry delays after an error, and must keep their full length.
 const minAlignedPause = 500 * time.Millisecond
 
-// Tend polls until ctx is done. poll returns the new state, given the previous one. After each
-// poll, onResult receives both states and returns the pause before the next poll.
+// Tend calls poll repeatedly and caches its result, until ctx is done. poll returns the new state,
+// given the previous one. After each poll, onResult receives both states and returns the pause
+// before the next poll.
 func (t *Tended[S]) Tend(ctx context.Context, poll func(ctx context.Context, old *S) *S, onResult func(old, current *S) (wait time.Duration)) {
 	for {
 		old := t.state.Load()

@@ -46,7 +46,7 @@ func FakeTime(t *testing.T, test func(t *testing.T)) {
 		test(t)
 		return
 	}
-	t.Setenv("NATSTEST_FAKE_TIME", "1") // t.Setenv panics in a parallel test, which enforces the rule above
+	t.Setenv("NATSTEST_FAKE_TIME", "1") // t.Setenv panics in a parallel test, which enforces the rule against parallel tests
 	startGlobalGoroutines()
 	emptyPools()
 	defer emptyPools()
@@ -92,8 +92,9 @@ func reportHang(test string) {
 }
 
 // tolerateServerLeaks recovers from the panic that synctest raises when goroutines are still
-// blocked at the end of a bubble. It must be deferred. nats-server sometimes leaks a goroutine at
-// shutdown, which is ignored. A leaked goroutine with Muster code on its stack fails the test.
+// blocked at the end of a bubble. Call it with defer. It ignores the goroutines that nats-server
+// sometimes leaks at shutdown, but fails the test if a leaked goroutine has Muster code on its
+// stack.
 func tolerateServerLeaks(t *testing.T) {
 	cause := recover()
 	if cause == nil {

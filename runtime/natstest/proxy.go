@@ -175,9 +175,9 @@ func (p *Proxy) acceptLoop(listener net.Listener) {
 func (p *Proxy) addConn(listener net.Listener, client net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// With the network replaced by FakeTime, reject a client whose handshake would get no reply.
-	// nats.go holds a mutex during the handshake, and a goroutine that waits for a mutex keeps the
-	// fake clock from advancing.
+	// Under FakeTime (network.Replaced), reject a client whose handshake would get no reply.
+	// nats.go holds a mutex until the handshake times out. Another goroutine that waits for that
+	// mutex would keep the fake clock from advancing, so the timeout would never fire.
 	wouldBlockClock := network.Replaced() && (p.blackhole.isOn() || p.dropToClient.isOn())
 	if p.listener != listener || wouldBlockClock {
 		client.Close()

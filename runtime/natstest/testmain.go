@@ -16,7 +16,7 @@ import (
 //
 //	func TestMain(m *testing.M) { os.Exit(natstest.Main(m)) }
 //
-// A leak fails the run only if its stack mentions a package of this module ("muster/"), because
+// Leaks fail the run only if a leaked stack mentions a package of this module ("muster/"), because
 // nats-server occasionally leaks goroutines of its own at shutdown.
 func Main(m *testing.M) int {
 	Parallel(8)

@@ -57,8 +57,8 @@ func Decode(body []byte, into any) error {
 }
 
 // Explain converts an error from decoding text into an InvalidRequest error. The message quotes
-// field names, but no values. skipped is the number of leading whitespace bytes of text that the
-// decoder was not given, and bodyType is the type that text was decoded into.
+// field names, but no values. The decoder was given text without its first skipped bytes, which are
+// whitespace. bodyType is the type that text was decoded into.
 func Explain(err error, text []byte, skipped int, bodyType reflect.Type) *wire.Error {
 	if e, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
 		field := dottedPath(e.JSONPointer, bodyType)

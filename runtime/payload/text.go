@@ -77,7 +77,8 @@ func detectEncoding(text []byte) (name string, highByte, bomSize int) {
 	return "", 0, 0
 }
 
-// UTF8 converts a text file from UTF-16 if necessary, and removes its byte order mark.
+// UTF8 returns the contents of a text file as UTF-8 without a byte order mark, converting from
+// UTF-16 if necessary. It fails for UTF-32 and for malformed UTF-16.
 func UTF8(text []byte) ([]byte, error) {
 	name, highByte, bomSize := detectEncoding(text)
 	switch {

@@ -23,10 +23,10 @@ func TipOf(info *jetstream.StreamInfo, requested time.Time) Tip {
 	}
 }
 
-// Continues reports whether t can be a later state of the same stream as the tip named earlier. It
+// Continues reports whether t can be a later state of the same stream as the parameter earlier. It
 // is true if earlier is the zero Tip. If it is false, the stream was recreated, or lost its latest
 // messages in a crash or restore. Code that caches data from the stream must then discard the
-// cache, because the stream's current contents are authoritative.
+// cache, which may hold messages that the stream no longer has.
 func (t Tip) Continues(earlier Tip) bool {
 	return earlier.Created.IsZero() || t.Created.Equal(earlier.Created) &&
 		(t.Last > earlier.Last || t.Last == earlier.Last && t.Stored.Equal(earlier.Stored))

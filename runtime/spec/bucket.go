@@ -45,10 +45,10 @@ var (
 	Sleds = BucketSpec{Name: wire.BucketSleds, Names: 2, Description: "sleds that answer, gone after 30 s of silence; key: part.serial"}
 )
 
-// Buckets of the resolve service, which provides service discovery: each service's definition
-// ("source") and last known backends (addresses), the leases of registered backends, and the
-// current result ("answer") of resolving each service, which one `muster serve` process ("replica")
-// keeps refreshing.
+// Buckets of the resolve service, which provides service discovery for users' services. Services
+// holds each such service's definition ("source") and last known backends (addresses). Backends
+// holds the leases of registered backends. Resolved holds each service's current list of backends
+// ("answer"), which one `muster serve` process ("replica") keeps refreshing.
 var (
 	Services = BucketSpec{
 		Name: wire.BucketServices, Record: true, EventType: wire.EventResolved,

@@ -46,7 +46,8 @@ func PermissionsOf(fns []Function, inbox string) Permissions {
 
 // NeededOf returns the subset of [PermissionsOf] that a process must have to become ready. These
 // are the permissions that Muster's earliest releases (format version 1) granted, so that NATS
-// users created by those releases keep working. The Added flags mark the parts that came later.
+// users created by those releases keep working. It omits the functions, ops, buckets, keys and
+// requests whose Added flag shows that a later release introduced them.
 func NeededOf(fns []Function, inbox string) Permissions {
 	var original []Function
 	for _, fn := range fns {
@@ -65,17 +66,18 @@ func NeededOf(fns []Function, inbox string) Permissions {
 	return p
 }
 
-// isOptionalPublish reports whether subject is one that every control plane function publishes to,
-// but can work without, because older NATS users lack the permission. The comments give the effect
-// of lacking each permission.
+// isOptionalPublish reports whether a control plane function can work without permission to publish
+// to subject, a permission that older NATS users lack. The comments give the effect of lacking each
+// permission.
 func isOptionalPublish(subject string) bool {
 	function, isTriggerConsumerInfo := strings.CutPrefix(subject, wire.APIConsumerInfo(wire.StreamTriggers, wire.DurableTriggers("")))
 	return wire.IsSigns(subject) || // Without heartbeats (Signs), replicas compete for writes and are slower.
 		wire.IsDiscovery(subject) || // Replicas of older releases go undetected.
-		subject == wire.APIMessageGet(wire.StreamEvents) || // Replicas rely on the stream's info instead of its messages.
+		subject == wire.APIMessageGet(wire.StreamEvents) || // Replicas cannot read a bucket's last event, and use the stream info alone.
 		subject == wire.APIInfo || // The account's storage limit is unknown.
-		// For a function newer than these three, replicas cannot count its pending triggers, and scan
-		// them when they search for unroutable triggers.
+		// Older users may request the info of only these three functions' trigger consumers. For
+		// any other function, replicas cannot count its pending triggers, and so must read them one
+		// by one when they search for unroutable triggers.
 		isTriggerConsumerInfo && !slices.Contains([]string{wire.Declare, wire.Join, wire.Resolve}, function)
 }
 
@@ -210,8 +212,8 @@ func (g *grants) addStatusSummary(fns []Function) {
 }
 
 // addStream grants what package kv needs to maintain a stream: inspecting and creating the stream
-// and its source buckets. If the stream has sources, kv also reads its messages, and forces a
-// leader election when it stops copying from them.
+// and its source buckets. If the stream has sources, kv also reads the stream's messages, and
+// forces a leader election if the stream stops copying from its sources.
 func (g *grants) addStream(spec StreamSpec) {
 	g.publish(wire.APIStreamInfo(spec.Name), wire.APIStreamCreate(spec.Name))
 	if len(spec.Sources) > 0 {
@@ -249,7 +251,8 @@ func (g *grants) addBucket(use Use) {
 	stream := wire.BucketStream(b.Name)
 	g.publish(wire.APIStreamInfo(stream), wire.APIStreamCreate(stream), wire.APIMessageGet(stream))
 	if use.Views {
-		g.publish(wire.APIConsumerCreate(stream, "*", "")) // watches all keys, to validate cached values
+		// a consumer of all keys, which shows whether cached values are current
+		g.publish(wire.APIConsumerCreate(stream, "*", ""))
 	}
 	if use.Index { // an in-memory index, updated on demand
 		g.publish(wire.APIConsumerCreate(stream, "*", b.Records()), wire.APIConsumerNext(stream, "*"), wire.APIConsumerDelete(stream, "*"))

@@ -28,8 +28,8 @@ type Worker struct {
 	Step func(ctx context.Context, key string, a Attempt) Progress
 
 	// Handover, if set, replaces the default ack wait of 10 s. After that time an item is
-	// redelivered to another replica, whether its own replica has died or is only slow. It is meant
-	// for workers whose steps set [Progress.Release].
+	// redelivered to another replica, whether the first replica has died or is only slow. It is
+	// meant for workers whose steps set [Progress.Release], and so hold an item only during a step.
 	Handover time.Duration
 }
 
@@ -57,10 +57,11 @@ type Progress struct {
 	// Did names the stage that the step completed, from a small fixed set. It becomes the name of a
 	// trace span. If it is "", no span is recorded.
 	Did string
-	// Wait, if not 0, is the delay until the next step. If it is 0, the item is finished.
+	// Wait, if not 0, is the delay until the next step for this item. If it is 0, the item is
+	// finished.
 	Wait time.Duration
-	// Release returns the item to JetStream for the duration of Wait, so that the item is not
-	// delayed if this replica dies. A released item cannot be woken, and its [Attempt] counters
-	// restart when it is redelivered.
+	// Release returns the item to JetStream, which redelivers it to any replica after Wait. The
+	// item is then not delayed if this replica dies meanwhile. [Worker.Wake] cannot end the wait of
+	// a released item, and its [Attempt.N] and [Attempt.Age] restart when it is redelivered.
 	Release bool
 }

@@ -14,9 +14,10 @@ import (
 // Entry.Follows is the revision that the key must be at.
 
 // RemoveAt deletes the document under key if it is at the given revision. removed is true if the
-// key is absent afterwards, and false if the key holds a different revision, which is left in
-// place. Like any other change, the deletion is published as a CloudEvent, which has no data.
-// origin describes the request, for the event's headers.
+// key is absent afterwards, even if another writer deleted it. It is false if the key holds a
+// document at another revision, which is left in place. Like any other change, the deletion is
+// published as a CloudEvent; that event has no data. origin describes the request, for the event's
+// headers.
 func (s *Store[D]) RemoveAt(ctx context.Context, key string, revision uint64, origin Origin) (removed bool, err error) {
 	header := s.eventHeaders(key, s.cfg.NewID(), revision, []*waiter[D]{{origin: origin, changed: true}})
 	markDeleted(header)
@@ -49,13 +50,14 @@ func writeMarker(ctx context.Context, log Log, marker Entry) (removed bool, err 
 		return revision, err
 	})
 	if err == nil {
-		markStored(ctx) // a later failure of the request must not be reported as "not applied"
+		markStored(ctx) // note in ctx that the request changed data, so that a later error does not claim "not applied"
 		return true, nil
 	}
 	if _, conflict := errors.AsType[*Conflict](err); !conflict {
 		return false, markUnknownIf(err, maybeStored) // marks the outcome as unknown if maybeStored
 	}
-	rev, err := Read(ctx, log, marker.Key) // the conflict may be with an unacknowledged copy of this write
+	// the conflict may be with an earlier attempt that was stored but not acknowledged
+	rev, err := Read(ctx, log, marker.Key)
 	if err != nil {
 		return false, markUnknownIf(err, maybeStored)
 	}

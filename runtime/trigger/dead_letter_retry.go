@@ -9,9 +9,9 @@ import (
 // unsentLetters holds permanently failed triggers (queued asynchronous requests) whose dead letters
 // (copies in the dead-letter stream, with the failure reason) are not stored yet, usually because
 // JetStream is out of storage. This replica (process) keeps the triggers and retries the publish,
-// because another replica that received them would not have the failure reason. They do not count
-// towards the puller's limit on triggers in progress, so they do not block other triggers.
-// Triggers.mu guards all fields.
+// because another replica that received them would not have the failure reason. Kept triggers do
+// not count towards the limit on triggers in progress (Delivery.puller), so they do not block other
+// triggers. Triggers.mu guards all fields.
 type unsentLetters struct {
 	byID   map[triggerID]*Delivery
 	bytes  int  // total size of the deliveries
@@ -54,9 +54,9 @@ func (u *unsentLetters) remove(d *Delivery) bool {
 	return true
 }
 
-// claimDue returns up to n deliveries that are due by the given time and are not being sent, and
-// marks them as being sent. The order is random, so that a dead letter that always fails does not
-// block the others.
+// claimDue returns up to n deliveries whose dead letter is due by the given time and is not being
+// published, and sets their sending flag. The order is random, so that a dead letter whose publish
+// always fails does not block the others.
 func (u *unsentLetters) claimDue(n int, by time.Time) []*Delivery {
 	var claimed []*Delivery
 	for _, d := range u.byID {
@@ -79,8 +79,9 @@ func (t *Triggers) keepForRetry(d *Delivery, cause error) {
 	kept := wasUnsent && !t.unsent.closed || t.unsent.add(d)
 	alreadyLogged := d.publishFailed
 	d.publishFailed, d.sending = true, d.sending && !kept
-	// due is set only if this replica lacks the real failure reason. Keep delaying by two heartbeat
-	// intervals (SignOf), so that a replica that has the reason can store its dead letter first.
+	// due is set only if this replica lacks the real failure reason. Postpone the publish again by
+	// two intervals between in-progress acks (SignOf). A replica that has the reason retries once
+	// per interval, and so can store its more informative dead letter first.
 	if !d.due.IsZero() {
 		d.due = time.Now().Add(2 * queue.SignOf)
 	}
@@ -100,14 +101,16 @@ func (t *Triggers) keepForRetry(d *Delivery, cause error) {
 // dead letter.
 //
 // If the connection was interrupted since a trigger was delivered, another replica may have
-// received the trigger and succeeded. Such a trigger is requeued instead, provided that it has
-// deliveries left, so that it runs again only if it is still in the queue.
+// received the trigger and succeeded, and a dead letter would be wrong. Such a trigger is requeued
+// instead, unless it has reached maxDeliveries. The requeue has no effect if the other replica has
+// acked the trigger; otherwise the trigger runs again.
 func (t *Triggers) retryUnsent(n int) {
 	t.mu.Lock()
 	claimed := t.unsent.claimDue(n, time.Now())
 	t.mu.Unlock()
 	for _, d := range claimed {
-		if d.Count < maxDeliveries && d.Link != t.link.Changes.Load() { // Link and Changes count connects and disconnects
+		// both count connects and disconnects: Link at delivery, Changes now
+		if d.Count < maxDeliveries && d.Link != t.link.Changes.Load() {
 			d.requeue()
 			continue
 		}

@@ -8,10 +8,10 @@
 //	hang       keep the port open and stop responding
 //	kill-hive  kill the hive process, whose pid is in the file $PID_DIR/$MUSTER_HIVE, then crash
 //
-// kill-hive kills only once per version. With any other value of $FAULT the app hangs, as it also
-// does while its working directory has a file named "hang".
+// kill-hive kills the hive only once per $VERSION; later runs only crash. Any other non-empty $FAULT
+// acts like hang. The app also hangs while its working directory has a file named "hang".
 //
-// The app does not handle SIGTERM, so requests fail unless it is drained before it is stopped.
+// The app exits at once on SIGTERM, so requests fail unless clients stop using it beforehand.
 package main
 
 import (

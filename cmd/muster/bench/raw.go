@@ -43,7 +43,7 @@ func (b *benchmark) createSourcingStream(ctx context.Context) error {
 
 // newRawUpdater creates a bucket with the same configuration as Muster's bucket of desired state
 // (wire.BucketWanted). It returns a workload function that makes one compare-and-set update of the
-// key of caller i, one of the concurrent load generators. The function returns no reply message.
+// key that belongs to load generator i. That function ignores n and returns a nil message.
 func (b *benchmark) newRawUpdater(ctx context.Context, bucket string) (func(i, n int) (*nats.Msg, error), error) {
 	s, err := b.js.Stream(ctx, wire.BucketStream(wire.BucketWanted))
 	if err != nil {

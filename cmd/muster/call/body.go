@@ -49,13 +49,13 @@ func (k bgpKeys) read(ctx context.Context, stdin io.Reader) (map[string]string, 
 type bodySource struct {
 	file    *string                // value of -f: nil if not given, "-" for standard input
 	formats map[string]spec.Format // converters to JSON, by file extension
-	ids     []string               // the names in the request's subject, for the converter
+	ids     []string               // names of the request's target, such as a rack; passed to the converter
 	keys    bgpKeys
 }
 
-// read returns the file's contents as JSON, or nil if no file was given. Errors name the file and,
-// for invalid content, the position. A converter may send requests through client to look up values
-// that the file omits.
+// read returns the file's contents as JSON, or nil if no file was given. An error about the
+// contents names the file and, if known, the position. A converter may send requests through client
+// to look up values that the file omits.
 func (s bodySource) read(ctx context.Context, std cli.Streams, client *caller) ([]byte, error) {
 	file := *cmp.Or(s.file, new(string))
 	format := s.formats[strings.ToLower(filepath.Ext(file))]
@@ -80,7 +80,8 @@ func (s bodySource) read(ctx context.Context, std cli.Streams, client *caller) (
 		text, err = format(ctx, spec.File{Text: text, IDs: s.ids, Keys: keys, Note: note, Ask: client.request})
 	}
 	if err == nil {
-		// runtime.Body turns JSON text into a request body, and rejects oversized text.
+		// runtime.Body converts the text to UTF-8, and rejects it if it is too large or not a JSON
+		// object.
 		if text, err = runtime.Body(text); err == nil {
 			return text, nil
 		}
@@ -104,8 +105,8 @@ func translateRackError(file *string, request, response []byte) []byte {
 	return rackfile.RenameFields(request, response)
 }
 
-// fileError is a validation error, in the form that the server would return, for the contents of a
-// file.
+// fileError is a validation error for the contents of a file. The CLI detects the error itself, but
+// wraps the same type of error that the server would return.
 type fileError struct {
 	file string // file name, optionally followed by ":line"
 	err  *wire.Error

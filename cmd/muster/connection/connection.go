@@ -75,8 +75,8 @@ func (c Flags) DialToAsk(options ...nats.Option) (*nats.Conn, error) {
 	return c.connect(s, options...)
 }
 
-// connect dials with s, the merged flags, environment and NATS context, keyed by the JSON field
-// names of a NATS context.
+// connect dials with s, which holds the settings merged from the flags, the environment and the
+// NATS context. The keys of s are the JSON field names of a NATS context.
 func (c Flags) connect(s settings, options ...nats.Option) (*nats.Conn, error) {
 	base, err := s.options()
 	if err != nil {
@@ -114,9 +114,8 @@ var invalidHostChar = regexp.MustCompile(`[^0-9A-Za-z._:%\[\]-]`)
 // No real host name is expected to look like this.
 var seedLikeHost = regexp.MustCompile(`^S[A-Z][A-Z2-7]{16,}$`)
 
-// validateServerURL rejects a malformed URL before the NATS client sees it. The client's errors
-// would print the URL with its password, and it might send part of the password to DNS as a host
-// name.
+// validateServerURL rejects a malformed URL before the NATS client sees it. The client would print
+// the URL with its password in errors, and might send part of the password to DNS as a host name.
 func (s setting) validateServerURL(server string) error {
 	if !strings.Contains(server, "://") {
 		server = "nats://" + server
@@ -175,17 +174,17 @@ func DialFailed(err error) error {
 }
 
 // CloseBus closes bus, a NATS connection, and waits at most timeout for its pending messages. It
-// takes no ctx, because a command's ctx has usually ended by then.
+// takes no ctx, because a command's ctx has usually ended by the time the command closes bus.
 func CloseBus(bus *runtime.Bus, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	return bus.Close(ctx)
 }
 
-// setInboxPrefix is a [nats.Option] that selects the inbox prefix of a NATS user created by the
-// command `muster perms`, because such a user may not subscribe to any other inbox. A prefix from
-// --inbox-prefix is left alone. So is a NATS context's prefix, unless other credentials have
-// replaced that context's user.
+// setInboxPrefix is a [nats.Option]. If the NATS user was created by the command `muster perms`,
+// the option selects the only inbox prefix to which that user may subscribe. It keeps a prefix from
+// --inbox-prefix or its variable. It also keeps a NATS context's prefix, unless --creds or its
+// variable has replaced that context's user.
 func (c Flags) setInboxPrefix(o *nats.Options) error {
 	if c.Inbox != "" || o.InboxPrefix != "" && c.Creds == "" {
 		return nil

@@ -52,10 +52,10 @@ func (c sledFlags) baseboard() (wire.Baseboard, error) {
 }
 
 // sledRun is the command `muster sled`, the daemon that runs on each sled. When the control plane
-// sends the sled a start request, as it does while the rack joins the cluster, the daemon launches
-// the sled's agent (its management software) with --on-start. It then applies each generation
-// (version) of the rack's network config with --on-network. A trial config is one that is rolled
-// back unless an operator confirms it in time.
+// sends the sled a start request, as it does while the rack joins the cluster, the daemon runs the
+// --on-start command to launch the sled's agent (its management software). It then runs the
+// --on-network command for each generation (version) of the rack's network config. A trial config
+// is rolled back unless an operator confirms it in time.
 type sledRun struct {
 	connection.Flags
 	sledFlags
@@ -132,8 +132,8 @@ func (c sledRun) validateFlags() error {
 // a func for the hive's readiness checks, and one that stops the hive and waits for it.
 //
 // The hive gets its own NATS connection, with a hive's inbox prefix. Other sleds may publish to
-// this sled's inboxes, so on the sled's connection they could forge a reply that contains the
-// hive's declaration (its desired state).
+// this sled's inboxes. If the hive shared the sled's connection, they could therefore forge the
+// reply from which the hive reads its desired state.
 func (c sledRun) startHive(ctx context.Context, log *slog.Logger, std cli.Streams) (checks func(context.Context) []runtime.Check, stop func(), err error) {
 	if c.Hive == nil {
 		return func(context.Context) []runtime.Check { return nil }, func() {}, nil
@@ -176,9 +176,10 @@ func (c sledRun) startHive(ctx context.Context, log *slog.Logger, std cli.Stream
 // sledCloseTimeout limits how long the sled commands wait for a NATS connection to close.
 const sledCloseTimeout = 2 * time.Second
 
-// sledUnlock is the command `muster sled unlock`. It recovers the rack's secret as a test. Each
-// epoch (version of the trust quorum's membership) has its own secret, which also decrypts
-// ("opens") those of earlier epochs. The command prints the fingerprints of all of them.
+// sledUnlock is the command `muster sled unlock`. It recovers the rack's secret to prove that this
+// is possible. Each epoch (version of the trust quorum's membership) has its own secret, which also
+// decrypts ("opens") the secrets of earlier epochs. The command prints a fingerprint of each
+// secret.
 type sledUnlock struct {
 	connection.Flags
 	sledFlags

@@ -45,7 +45,7 @@ const header = generatedMarker + "from the definitions of Muster's functions; do
 // file only as validated names, which contain no quotes, braces or dollar signs.
 func accountsConf(users []confUser) []byte {
 	var b bytes.Buffer
-	boundary := accountBoundary() // Asked lists the service imports, and Heard the stream imports
+	boundary := accountBoundary() // subjects that accountOutside imports: Asked as services, Heard as streams
 	b.WriteString(header)
 	fmt.Fprintf(&b, confMarker+"\n  # Functions trust each other.\n  %s {\n    jetstream: enabled\n", accountInside)
 	writeExports(&b)
@@ -140,8 +140,9 @@ var (
 )
 
 // parseUsers returns the users in an existing accounts.conf, by name. That file is the only
-// complete list, because private keys are usually moved to their owners' machines. parseUsers fails
-// on a user that it cannot regenerate, such as one added by hand.
+// complete list of users: the key files in --out are not, because they are usually moved to their
+// owners' machines. parseUsers fails on a user that muster perms could not write back, such as one
+// added by hand.
 func parseUsers(conf string) (map[string]confUser, error) {
 	users := map[string]confUser{}
 	for _, line := range userLine.FindAllStringSubmatch(conf, -1) {

@@ -15,9 +15,9 @@ import (
 	"muster/runtime/backoff"
 )
 
-// timeoutSlack is added to the check interval to get the timeout of a health check. If the backend
-// (the program that `muster register` registers for service discovery) hangs, that is therefore
-// detected within two intervals and a second.
+// timeoutSlack is added to the check interval to get the timeout of a health check. A hang of the
+// backend (the program that `muster register` registers for service discovery) is then detected
+// within two intervals plus one second: up to one interval until the next check, plus its timeout.
 const timeoutSlack = 400 * time.Millisecond
 
 // checkLoop runs the health check until ctx is done and passes each result to report. Until the
@@ -73,7 +73,8 @@ func checkHTTP(ctx context.Context, url string) error {
 	return nil
 }
 
-// checkShell passes if the shell command exits with 0. The error includes its last line of output.
+// checkShell passes if the shell command exits with 0. Otherwise the error includes the command's
+// last line of output.
 func checkShell(ctx context.Context, line string) error {
 	var output tailBuffer
 	cmd := exec.CommandContext(ctx, "sh", "-c", line)

@@ -19,9 +19,9 @@ var sizeUnits = map[string]int64{
 	"t": 1e12, "tb": 1 << 40, "ti": 1 << 40, "tib": 1 << 40,
 }
 
-// minSize is the smallest accepted size. It catches a forgotten unit: the size limit of the
-// JetStream stream that holds Muster's change events is derived from this flag, and would be only a
-// few bytes.
+// minSize is the smallest accepted size. It catches a forgotten unit, as in "10" for "10GB". The
+// size limit of the JetStream stream that holds Muster's change events is derived from this flag,
+// so that mistake would limit the stream to a few bytes.
 const minSize = 1e6
 
 // UnmarshalText implements [encoding.TextUnmarshaler]. Empty text leaves s unchanged.

@@ -21,9 +21,10 @@ type hive struct {
 	Name string `arg:"" help:"Name of the hive."`
 }
 
-// Run prints key=value lines until ctx ends. The first line gives the revision of the hive's
-// declaration (its desired state, stored in wire.BucketWanted), whether the hive's report (its
-// actual state, in wire.BucketReported) is stale, and whether the report matches the declaration.
+// Run prints key=value lines until ctx ends. One line describes the hive itself, and is printed
+// again when it changes. It gives the revision of the hive's declaration (its desired state, stored
+// in wire.BucketWanted), whether the hive's report (its actual state, in wire.BucketReported) is
+// too old (stale), and whether the report matches the declaration.
 func (c hive) Run(ctx context.Context, std cli.Streams) error {
 	if err := validateName("hive", c.Name); err != nil {
 		return err
@@ -35,8 +36,8 @@ func (c hive) Run(ctx context.Context, std cli.Streams) error {
 	}
 	defer stop()
 	lastLine := map[string]string{} // by agent name; "" for the hive's own line
-	// The callback runs periodically and whenever the report changes. It returns false to keep
-	// polling.
+	// The callback requests the hive's status, periodically and whenever the report changes. It
+	// returns false to be called again, even after an error.
 	return pollOnChange(ctx, c.Flags, std, wire.BucketReported, c.Name, func(ctx context.Context, bus *runtime.Bus) (bool, error) {
 		var s wire.HiveStatus
 		if err := bus.Ask(ctx, wire.Subject(wire.Declare, "status", c.Name), nil, &s); err != nil {

@@ -18,7 +18,7 @@ const AgentMarkVar = "MUSTER_MARK"
 type Mark struct {
 	Owner  string    // the Muster instance that started the process
 	Detail [2]string // defined by the owner; for an agent, its name and the hash of its config
-	Leader ID        // the process that the owner started; zero if the last two words are missing
+	Leader ID        // the process that the owner started; zero if the mark has only three words
 }
 
 // String returns the value of the environment variable.
@@ -82,11 +82,12 @@ func FindMarked(name, owner string) (found []Marked, _ error) {
 	return found, err
 }
 
-// tagBase puts tags far above any resource limit that an operator would set.
+// tagBase makes every tag far larger than any resource limit that an operator would set, so that
+// the two cannot be confused.
 const tagBase = 1 << 62
 
 // tag encodes id as a number that identifies the process's descendants when their mark is
 // unreadable: nginx and Redis overwrite their environment to set a process title, and `env -i`
-// clears it. The tag is stored as the soft RLIMIT_LOCKS, which all descendants inherit and Linux
-// does not enforce. A pid has at most 22 bits.
+// clears it. [ID.SetTag] stores the tag as the soft RLIMIT_LOCKS, which all descendants inherit and
+// Linux does not enforce. The low 22 bits are enough for any pid.
 func (id ID) tag() uint64 { return tagBase | id.Started<<22 | uint64(id.PID) }

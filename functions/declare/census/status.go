@@ -56,8 +56,9 @@ func (h *hive) evaluate(now int64, corruptLabels bool) syncStatus {
 	return syncStatus{status: wire.HiveOff, since: cmp.Or(r.outOfSyncSince, h.declaredAt)}
 }
 
-// compareAgents compares the reported agents with the declared ones, and caches the result in
-// h.report until the report or the declaration changes.
+// compareAgents compares the reported agents with the declared ones, and stores the results in
+// h.report. It does nothing if they are already there; a new report or declaration invalidates
+// them.
 func (h *hive) compareAgents() {
 	r := h.report
 	if r.compared {
@@ -90,9 +91,9 @@ func (h *hive) agentPairs(yield func(want packed.Declared, got packed.Reported) 
 }
 
 // outOfSyncAgents yields the agents that are out of sync for a reason other than a hive-wide
-// problem. It adjusts each reported entry for display: State is unknown if the report does not
-// describe the agent, and Error includes advice to upgrade a hive whose release lacks a feature
-// that the config requires (want.Needs).
+// problem. It adjusts each reported entry for display. State becomes unknown if the report omits
+// the agent or describes a destroyed agent of the same name. Error gains advice to upgrade the hive
+// if its release lacks a feature that the config requires (want.Needs).
 func (h *hive) outOfSyncAgents(yield func(want packed.Declared, got packed.Reported) bool) {
 	in := h.syncInput(h.report.storedAt) // as of the report's arrival, so that its age is ignored
 	for want, got := range h.agentPairs {

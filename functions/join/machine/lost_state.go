@@ -41,13 +41,13 @@ func (r *Record) updateLost(answers []Answer) {
 }
 
 // silentSledTimeout is how long a join waits for unresponsive sleds before it may complete without
-// them. It is long enough for a restarting sled to come back and report any loss.
+// them. It is long enough for a restarting sled to come back and report if it has lost its store.
 const silentSledTimeout = 20 * time.Second
 
-// canCompleteWithoutSilent reports whether the final verification of a join (the setup of a rack)
-// may skip the sleds that did not reply. That requires that all sleds wrote the desired network
-// config earlier, that none has reported a loss or an error, and that the threshold plus a safety
-// margin acked in this round of requests.
+// canCompleteWithoutSilent reports whether a join (the setup of a rack) may skip the sleds that did
+// not reply when it sends the network config one last time, to verify that they still have it. That
+// requires that all sleds wrote the desired config earlier, that none has reported a lost store or
+// an error, and that the threshold plus a safety margin acked in this round of requests.
 func (r *Record) canCompleteWithoutSilent(answers []Answer) bool {
 	if r.Written != r.Accepted { // config versions: the last that all sleds wrote, and the desired one
 		return false

@@ -22,7 +22,7 @@ import (
 type State string
 
 // The states of a rack, in order. Each comment lists transitions as "event → next state". Start,
-// initialize, complete and reset are requests that an operator sends. A config on probation is
+// initialize, complete and reset are requests that an operator sends. A network config on trial is
 // rolled back unless the operator confirms it in time.
 const (
 	Uninitialized         State = "uninitialized"            // no record; start or initialize → requested
@@ -38,7 +38,7 @@ const (
 	Initialized           State = "initialized"              // final state of an initialization
 	Failed                State = "failed"                   // only a reset leaves this state
 	InvalidMembershipSize State = "invalid_membership_size"  // start request with other peers → requested
-	AwaitingConfirmation  State = "awaiting_confirmation"    // a new config is on probation: confirmed → configuring_network; timeout → final state
+	AwaitingConfirmation  State = "awaiting_confirmation"    // a new config is on trial: confirmed → configuring_network; timeout → final state
 )
 
 // Values of Record.Kind. A rack cannot switch between them without a reset.
@@ -58,9 +58,12 @@ type Record struct {
 	State   State            `json:"state"`            // the rack's state or, while Change is set, the change's; see encodeRecord
 	Message string           `json:"message,omitzero"` // explains Failed and InvalidMembershipSize
 	Peers   []wire.Baseboard `json:"peers"`            // desired members, sorted
-	Known   []wire.Baseboard `json:"known"`            // peers of current and past epochs; a reset contacts them
-	// Since is the revision that last added a peer; 0 means the current revision. If two racks list
-	// the same sled, the rack with the lower value takes precedence.
+	// Known lists the peers of current and past epochs, except removed sleds that have erased their
+	// state. A reset contacts all of them.
+	Known []wire.Baseboard `json:"known"`
+	// Since is the revision of this record that last added a peer. 0 stands for the revision that
+	// holds this value, whose number is unknown before the write. If two racks list the same sled,
+	// the rack with the lower revision gets the sled.
 	Since      uint64 `json:"since,omitzero"`
 	RackSubnet string `json:"rack_subnet"` // IPv6 /56 from which sled subnets are allocated
 
@@ -81,17 +84,21 @@ type Record struct {
 	Committed     []wire.Baseboard      `json:"committed,omitzero"`            // peers that committed Epoch
 	Sleds         []Sled                `json:"sleds,omitzero"`                // members; stored before any agent is started
 	Network       []wire.Baseboard      `json:"network,omitzero"`              // peers that wrote the current network config
-	Again         bool                  `json:"again,omitzero"`                // all peers acked that config; a verification round is running
+	// Again means that all peers acked that config once, and are being sent it a second time to
+	// verify that they still have it.
+	Again bool `json:"again,omitzero"`
 	// Lost lists the peers that, when last sent that config, replied that they had lost their state.
 	Lost     []wire.Baseboard `json:"lost,omitzero"`
 	Problems []sledProblem    `json:"problems,omitzero"` // per-sled reasons why the rack is blocked
 
-	Change     *Change           `json:"change,omitzero"`           // membership or network change in progress after the join
-	LastChange *wire.RackChanged `json:"last_change,omitzero"`      // outcome of the previous change
-	Turn       uint64            `json:"turn,omitzero"`             // incremented whenever a change begins or is replaced
-	Tried      uint64            `json:"tried_generation,omitzero"` // highest generation ever applied on probation
-	Subnets    int               `json:"subnets,omitzero"`          // number of sled subnets ever allocated; 0 means len(Sleds)
-	Expunged   []wire.Baseboard  `json:"expunged,omitzero"`         // removed sleds that must still erase their rack state
+	Change     *Change           `json:"change,omitzero"`      // membership or network change in progress after the join
+	LastChange *wire.RackChanged `json:"last_change,omitzero"` // outcome of the previous change
+	// Turn is incremented when a change begins or is replaced, so that replies for an older change
+	// can be ignored.
+	Turn     uint64           `json:"turn,omitzero"`
+	Tried    uint64           `json:"tried_generation,omitzero"` // highest generation ever applied on trial
+	Subnets  int              `json:"subnets,omitzero"`          // number of sled subnets ever allocated; 0 means len(Sleds)
+	Expunged []wire.Baseboard `json:"expunged,omitzero"`         // removed sleds that must still erase their rack state
 	// Left lists sleds removed earlier, which must erase their rack state if they reappear.
 	Left  []wire.Baseboard `json:"left,omitzero"`
 	Hives []Hive           `json:"hives,omitzero"` // hives (managed hosts) that run on the member sleds
@@ -126,8 +133,9 @@ var Codec = store.Codec[*Record]{
 	Decode: decodeRecord,
 	Encode: encodeRecord,
 	Clone:  (*Record).Clone,
-	// Disable write batching. In a batch, a repeated start request could receive in its reply the
-	// generation of a concurrent start request that amends the config.
+	// Disable write batching, because all requests in a batch get the record that results from the
+	// whole batch. A repeated start request could then be given the generation of a concurrent
+	// start request with a different config.
 	Alone: true,
 }
 
@@ -175,9 +183,10 @@ func (r *Record) missingField() string {
 }
 
 // encodeRecord serializes r. The stored state is the externally visible one, which must not move
-// backward when the rack repeats earlier steps. During a change it is the final state, and the
-// change's progress is stored in Change.State. While a complete request verifies the network config
-// once more (Completing), it is AwaitingCompletion.
+// backward when the rack repeats earlier steps. During a change, the stored state is therefore
+// Completed or Initialized, and the change's progress is stored in Change.State. While a complete
+// request verifies the network config once more (Completing), the stored state is
+// AwaitingCompletion.
 func encodeRecord(r *Record) []byte {
 	if r.Change != nil {
 		stored, c := *r, *r.Change

@@ -12,8 +12,8 @@ import (
 // A Configuration describes a rack's trust quorum, the sleds (machines) that hold Shamir shares of
 // the rack's secret, in one epoch. An epoch is a numbered version of the members, with its own
 // secret. Each sled is identified by its baseboard, that is, its part and serial number. A
-// Configuration is public, since it contains only digests of shares and encrypted secrets. Its JSON
-// form is
+// Configuration is not confidential: it holds shares only as digests, and secrets only
+// encrypted. Its JSON form is
 //
 //	{"rack_id":"9bb7…","epoch":1,"coordinator":{…},"members":[[{…},"650973…"],…],
 //	 "threshold":2,"encrypted_rack_secrets":null}
@@ -81,8 +81,8 @@ func (c Configuration) ShareDigest(member wire.Baseboard) (Digest, bool) {
 	return Digest{}, false
 }
 
-// Equal reports whether all fields of c and other are equal. Two unequal configurations for the
-// same rack and epoch are in conflict.
+// Equal reports whether all fields of c and other are equal. A rack must never have two unequal
+// configurations for the same epoch.
 func (c Configuration) Equal(other Configuration) bool {
 	return c.RackID == other.RackID &&
 		c.Epoch == other.Epoch &&

@@ -12,8 +12,8 @@ import (
 // epoch. A member commits an epoch when it makes that configuration its current one. A
 // configuration also carries the secrets of prior epochs, encrypted.
 
-// Limits on the size of a trust quorum. With fewer than three members, a majority would require
-// every member. A rack holds at most 32 sleds.
+// Limits on the size of a trust quorum. Recovering the secret takes the shares of a majority, which
+// with fewer than three members would be every member. A rack holds at most 32 sleds.
 const (
 	MinMembers = 3
 	MaxMembers = 32
@@ -125,7 +125,7 @@ func Tolerance(n int) int {
 	return 4
 }
 
-// CheckSize reports a violation of RuleMembershipSize unless n is between 3 and 32. In all Check
+// CheckSize returns a violation of RuleMembershipSize unless n is between 3 and 32. In all Check
 // functions, field is the JSON path to use in the error.
 func CheckSize(field string, n int) error {
 	if n < MinMembers || n > MaxMembers {
@@ -135,9 +135,9 @@ func CheckSize(field string, n int) error {
 	return nil
 }
 
-// CheckNames reports each baseboard (a sled's part and serial number) that is malformed (RuleName)
-// or repeats an earlier entry (RuleDuplicateMember). The errors use paths such as
-// field[i].part_number and field[i]. It does not check the size or order of the list.
+// CheckNames returns a violation for each baseboard (a sled's part and serial number) that is
+// malformed (RuleName) or repeats an earlier entry (RuleDuplicateMember). The errors use paths such
+// as field[i].part_number and field[i]. It does not check the size or order of the list.
 func CheckNames(field string, boards []wire.Baseboard) error {
 	return checkNames(boards, func(i int) string { return fmt.Sprintf("%s[%d]", field, i) })
 }
@@ -168,7 +168,7 @@ func CheckMembers(field string, boards []wire.Baseboard) error {
 	return violations.err()
 }
 
-// CheckThreshold reports a violation of RuleThreshold unless threshold equals Threshold(n).
+// CheckThreshold returns a violation of RuleThreshold unless threshold equals Threshold(n).
 func CheckThreshold(field string, threshold, n int) error {
 	if want := Threshold(n); threshold != want {
 		return &RuleError{RuleThreshold, field,
@@ -177,7 +177,7 @@ func CheckThreshold(field string, threshold, n int) error {
 	return nil
 }
 
-// CheckEpoch reports a violation of RuleEpoch unless epoch is between 1 and MaxEpoch.
+// CheckEpoch returns a violation of RuleEpoch unless epoch is between 1 and MaxEpoch.
 func CheckEpoch(field string, epoch uint64) error {
 	if epoch < 1 || epoch > MaxEpoch {
 		return &RuleError{RuleEpoch, field, fmt.Sprintf("want 1 to 2^63-1, got %d", epoch)}
@@ -185,7 +185,7 @@ func CheckEpoch(field string, epoch uint64) error {
 	return nil
 }
 
-// CheckRackID reports a violation of RuleRackID unless id matches wire.NamePattern. Rack IDs are
+// CheckRackID returns a violation of RuleRackID unless id matches wire.NamePattern. Rack IDs are
 // UUIDs in practice, but this package does not depend on that.
 func CheckRackID(field, id string) error {
 	if !wire.ValidName(id) {

@@ -78,8 +78,8 @@ func (n *networkValidator) checkBGPPeer(path string, p *wire.BGPPeer, switchPort
 	return n.checkPeerAddr(path+".addr", p, portValid, switchPort)
 }
 
-// checkAuthKey validates an optional TCP-MD5 key. Problems must reveal nothing about the key, not
-// even its length.
+// checkAuthKey validates an optional TCP-MD5 key. The key is a secret, so the error messages must
+// not contain the key or its length.
 func (n *networkValidator) checkAuthKey(field string, key *string) {
 	switch {
 	case key == nil:

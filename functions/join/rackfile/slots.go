@@ -13,7 +13,7 @@ import (
 
 // resolveSlots returns the part and serial numbers (Baseboard) of the sleds (servers) that occupy
 // the slots listed in file, a rack's parsed TOML file. A slot is a physical position in the rack;
-// each sled announces its own. Every listed slot must match exactly one sled.
+// each sled announces its slot to the control plane. Every listed slot must match exactly one sled.
 func resolveSlots(ctx context.Context, file table, f spec.File) ([]wire.Baseboard, error) {
 	key := slotsKey
 	if file[oldSlotsKey] != nil {

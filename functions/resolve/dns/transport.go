@@ -78,7 +78,8 @@ func exchangeTCP(conn net.Conn, query []byte, accept func([]byte) bool) (time.Ti
 	return sent, nil
 }
 
-// newQuery returns the query for the name and record type in k. edns advertises udpSize with EDNS.
+// newQuery returns the query for the name and record type in k. If edns is true, the query
+// advertises udpSize with EDNS.
 func newQuery(k key, edns bool) *mdns.Msg {
 	m := new(mdns.Msg)
 	m.SetQuestion(k.name, k.qtype)
@@ -115,8 +116,8 @@ func isTimeout(err error) bool {
 	return errors.As(err, &t) && t.Timeout()
 }
 
-// abortedReply returns the failed reply for a query whose context has ended, or that the client's
-// maySend callback did not allow to be sent.
+// abortedReply returns the failed reply for a query that the caller abandoned, either by ending the
+// context or by vetoing the send in its maySend callback.
 func abortedReply() reply {
 	return reply{kind: failed, reason: "timed out before any server answered", aborted: true}
 }

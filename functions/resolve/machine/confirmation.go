@@ -16,8 +16,9 @@ import (
 // clients ([Copied]) expires seconds after the last replica stops. A confirmation is a separate,
 // long-lived key in the KV bucket of published answers.
 const (
-	// confirmInterval is the minimum time between two confirmation writes for a service (3 s). An
-	// answer can therefore appear older than it is by this much, but never younger.
+	// confirmInterval is the minimum time between two confirmation writes for a service (3 s). A
+	// confirmation can therefore miss the latest DNS replies, so that the answer appears older than
+	// it is, but never younger.
 	confirmInterval = wire.CopyRefresh
 	// ConfirmedKept is the TTL of a confirmation key (30 days).
 	ConfirmedKept = leaseRetention
@@ -53,7 +54,7 @@ func (c *Confirmed) lastObserved(sourceID string, first time.Time) time.Time {
 
 // confirmThrottle limits how often confirmations are written for one service.
 type confirmThrottle struct {
-	confirmed   time.Time // observation time in the last confirmation that was stored
+	confirmed   time.Time // when DNS returned the answer, according to the last stored confirmation
 	lastAttempt time.Time // when a confirmation write was last attempted
 }
 

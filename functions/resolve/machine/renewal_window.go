@@ -12,9 +12,9 @@ import (
 // through any replica (control plane process). Only time during which the lease could be renewed
 // counts towards its expiry. This file tracks that time as a renewal window, which is open while a
 // replica is running and NATS stores its writes. As long as any lease exists, one of the replicas
-// writes a probe to a key in the lease bucket every probeInterval. A gap between probes is an
-// outage, during which the window is closed. Each probe summarizes the window, so a replica that
-// starts later needs only the latest probe.
+// writes a probe (a test write) to a key in the lease bucket every probeInterval. A gap of more than
+// maxProbeGap is an outage, during which the window is closed. Each probe summarizes the window, so
+// a replica that starts later needs only the latest probe.
 //
 // A probe must fail whenever a renewal would fail for lack of space. A full bucket may accept a
 // small value and reject a large one, or accept a value that is no larger than the one it replaces.
@@ -23,7 +23,7 @@ import (
 const (
 	probeInterval = 700 * time.Millisecond
 	maxProbeGap   = 2 * time.Second // a longer gap between probes closes the window
-	minProbeSize  = 2 << 10         // upper bound on the bytes of a renewal and its idempotency record
+	minProbeSize  = 2 << 10         // a renewal with its idempotency record fits in this many bytes, unknown JSON fields aside
 )
 
 // probeValue is the stored form of a probe. Its durations are as of the time of writing.
@@ -76,14 +76,15 @@ func (o Open) reopen(now time.Time) Open {
 	return Open{lastProbe: o.lastProbe, openedAt: now, closedAt: o.lastProbe}
 }
 
-// idleWindow returns the window that a replica assumes when it observes no live lease at time now.
-// The window starts slightly in the past, so that it covers a lease that is already stored but has
-// not reached this replica yet.
+// idleWindow returns the window that a replica assumes when it observes no live lease at time now,
+// since no probes are written then. The window starts slightly in the past. A lease that is already
+// stored but has not reached this replica yet then falls inside the window, and gets no extension.
 func idleWindow(now time.Time) Open { return Open{lastProbe: now, openedAt: now.Add(-maxProbeGap)} }
 
 // withLocal returns the window to report in a new probe. It combines o, the window of the latest
-// probe, with this replica's own observations: local is the window that the replica assumed while
-// there were no leases, and lastRejected is when the server last rejected one of its probes.
+// probe, with this replica's own observations. local is the replica's idleWindow from when it last
+// observed no leases, and lastRejected is when the NATS server last rejected a probe from this
+// replica. A rejection after the latest stored probe counts as an outage.
 func (o Open) withLocal(local Open, lastRejected, now time.Time) Open {
 	if local.lastProbe.After(o.lastProbe) { // No probes are written while there are no leases.
 		o = local

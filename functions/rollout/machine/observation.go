@@ -33,18 +33,20 @@ type Sight struct {
 	Revision uint64 // revision of the declaration; 0 if the hive is not declared
 	Has      bool   // the declaration already contains the rollout's change
 	Barred   Reason // why the declaration cannot accept the change; "" if it can
-	Idle     bool   // an agent is not up and the plan does not start it, so a healthy report says nothing about the change
+	// Idle means that an agent is not up and the plan sets no state for it. Being in sync then does
+	// not show that the change works.
+	Idle bool
 
 	Condition Condition
 	WasOff    bool   // the hive is silent, and was out of sync in its last report
 	For       Millis // how long the hive has been in this condition; [Untold] if unknown
 	Follows   uint64 // revision of the declaration that the report refers to
 	Age       Millis // age of the report
-	CheckAge  Millis // time from the least recent of the agents' last passed health checks to the report
+	CheckAge  Millis // at the time of the report, the longest time since any in-sync agent last passed a health check
 
 	Agent    string     // the first agent that is out of sync; "" for none
 	Reported wire.State // that agent's reported state, if it is not the declared one
-	Error    string     // the error that the hive reports for that agent, or for itself
+	Error    string     // the error that the hive reports for that agent, or for the hive as a whole
 
 	featuresKnown bool   // the hive has a readable report
 	features      string // features that the hive supports, separated by commas
@@ -73,7 +75,7 @@ type desiredAgent struct {
 	name       string
 	configHash string     // hash of the canonical config, which ignores the order of keys
 	state      wire.State // "" keeps the declared state
-	keepConfig bool       // the plan gives no whole config, so configHash is not compared
+	keepConfig bool       // the plan does not replace the config, so configHash is not compared
 	patch      bool       // the plan patches the config
 }
 
@@ -90,8 +92,9 @@ func (l Lens) hasPatch() bool {
 	return slices.ContainsFunc(l, func(w desiredAgent) bool { return w.patch })
 }
 
-// fingerprint hashes the configs that the patched agents have in a declaration. The result of a
-// patch differs from hive to hive, so each hive's expected fingerprint is stored in [Hive.Want].
+// fingerprint hashes the configs that the patched agents have in declaration d. The result of a
+// patch differs from hive to hive, so [Hive.Want] stores, for each hive, the fingerprint that its
+// declaration should have once the patch is applied.
 func (l Lens) fingerprint(d Declared) uint64 {
 	h := fnv.New64a()
 	for _, want := range l {
@@ -110,7 +113,8 @@ func (l Lens) Observe(h *Hive, d *Stored[Declared], r *Stored[Reported], now tim
 	return s
 }
 
-// See compares a hive's declaration d with its report r, as of now.
+// See compares a hive's declaration d with its report r, as of now. It does not check whether a
+// patch has been applied.
 func (l Lens) See(d *Stored[Declared], r *Stored[Reported], now time.Time) Sight {
 	age := now.Sub(r.Time)
 	s := Sight{Revision: d.Revision, Has: true, For: Untold, Follows: r.Value.appliedRevision, Age: millis(age)}
@@ -142,12 +146,12 @@ func (l Lens) See(d *Stored[Declared], r *Stored[Reported], now time.Time) Sight
 }
 
 // compare sets the condition in s and its duration. A hive has been in sync since the last of its
-// agents came into sync, and out of sync since the first of them left it. An agent that is not
-// declared yet is ignored.
+// agents came into sync, and out of sync since the first of them went out of sync. An agent that is
+// not declared yet is ignored.
 func (l Lens) compare(s *Sight, d *Stored[Declared], r *Reported, now time.Time) {
 	inSyncFor, outOfSyncFor := forever, Untold
-	// The report's age is left out here. See applies it afterwards, because See also needs the
-	// condition that a stale report showed.
+	// Omit the report's age, so that even a stale report yields InSync or Off. See needs that
+	// result for WasOff, and then replaces it with Silent.
 	hive := insync.Hive{Revision: d.Revision, HasReport: true, Follows: r.appliedRevision, Problem: r.problem}
 	declaredAgents, reportedAgents := d.Value.agents, r.agents
 	for _, want := range l {
@@ -180,7 +184,8 @@ func (l Lens) compare(s *Sight, d *Stored[Declared], r *Reported, now time.Time)
 	switch {
 	case s.Agent == "":
 		s.Condition, s.For = InSync, inSyncFor
-	case r.appliedRevision < d.Revision: // the agent's state may have been correct until the declaration changed
+	// the report predates the declaration, so count at most the time since the declaration changed
+	case r.appliedRevision < d.Revision:
 		s.Condition, s.For = Off, min(outOfSyncFor, millis(now.Sub(d.Time)))
 	default:
 		s.Condition, s.For = Off, outOfSyncFor

@@ -16,16 +16,17 @@ import (
 
 // Source is this process's state for one KV bucket that is a source of the events stream, the
 // JetStream stream that copies each revision of the bucket and presents it as an event. The code
-// that accesses the bucket reports its polls, reads and writes through AfterPoll, AfterRead and
-// AfterWrite.
+// that accesses the bucket must call AfterPoll after each poll of the bucket's stream info, and
+// AfterRead and AfterWrite after each read and write of a key.
 //
 // The events stream always copies the sequence after the last one that it copied. A bucket that was
-// restored or recreated reuses sequences, so its writes would never become events. A bucket is
-// aligned if its next write gets a sequence that has not been copied yet. Source watches for
-// evidence that the bucket's sequence has gone backwards, and then verifies the alignment before
-// the next write. It repairs a misaligned bucket by padding it with filler messages.
+// restored or recreated reuses sequences, and writes with a reused sequence would never become
+// events. A bucket is aligned if its next write gets a sequence that has not been copied yet. Source
+// watches for evidence that the bucket's sequence has gone backwards, and then verifies the
+// alignment before the next write. It repairs a misaligned bucket by writing filler messages until
+// the sequence has caught up.
 //
-// For a bucket without an event type, a Source never delays or changes anything.
+// For a bucket without an event type, a Source never delays a write and writes no filler.
 type Source struct {
 	link    *link.Link
 	spec    spec.BucketSpec
@@ -55,7 +56,8 @@ type Bucket struct {
 	Write func(ctx context.Context, entries []store.Entry) (uint64, error)
 	// Publish stores raw messages as an atomic batch.
 	Publish func(ctx context.Context, msgs []*nats.Msg) (uint64, error)
-	// CheckLeader returns an error if a reply that just arrived may be from a partitioned leader.
+	// CheckLeader returns an error if a reply that just arrived may be from a stream leader that is
+	// cut off from its cluster, and so may be outdated.
 	CheckLeader func() error
 }
 
@@ -82,7 +84,8 @@ func (s *Source) EnableRepair() { s.repairEnabled.Store(true) }
 func (s *Source) LastSeq() uint64 { return s.progress.lastSeq.Load() }
 
 // AfterPoll takes the creation time and last sequence of the bucket's stream at the previous and
-// the current successful poll. It must not be called concurrently.
+// the current successful poll. It starts a verification of the alignment if the stream was
+// recreated or its sequence went backwards. It must not be called concurrently.
 func (s *Source) AfterPoll(previous, current server.Tip) {
 	if !s.repairEnabled.Load() {
 		return
@@ -112,8 +115,9 @@ func (s *Source) AfterWrite(key string, expected, lastSeq, revision uint64, err 
 	}
 }
 
-// AfterRead takes the last revision of a key. If that is lower than the revision which a rejected
-// write expected, the bucket has gone backwards.
+// AfterRead takes the last revision of a key. If that is lower than the revision that a rejected
+// write to the key expected, the bucket's sequence has gone backwards, so AfterRead starts a
+// verification of the alignment.
 func (s *Source) AfterRead(key string, revision uint64) {
 	if c := s.lastConflict.Load(); c != nil && c.key == key && s.lastConflict.CompareAndSwap(c, nil) && revision < c.expected {
 		s.invalidateAlignment()
@@ -125,8 +129,9 @@ func (s *Source) AfterRead(key string, revision uint64) {
 // backwards.
 func (s *Source) Progress() (seq, era uint64) { return s.progress.copied.Load(), s.progress.era.Load() }
 
-// RefreshProgress starts a refresh of Progress and returns a channel that is closed when the refresh
-// has ended. urgent means that a write is waiting for it.
+// RefreshProgress starts an update of the values that Progress returns, and returns a channel that
+// is closed when the update has ended, successfully or not. urgent means that a write is waiting
+// for it.
 func (s *Source) RefreshProgress(urgent bool) <-chan struct{} {
 	if s.progress.copied.Load() == unsourced {
 		return closedChan

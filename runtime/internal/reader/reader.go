@@ -1,7 +1,7 @@
 // Package reader reads a JetStream stream in order through an ephemeral consumer. Every watch of a
 // KV bucket in Muster is built on it. Fill in a [Reader] and call one of its methods:
 //
-//   - [Reader.Run] delivers messages from one push consumer until something may have been missed.
+//   - [Reader.Run] delivers messages from one push consumer until a message may have been missed.
 //   - [Reader.Loop] repeats Run with a new consumer each time.
 //   - [Reader.CatchUp] pulls the stored messages in batches and returns at the end of the stream.
 //
@@ -24,9 +24,10 @@ import (
 	"muster/runtime/server"
 )
 
-// Reader describes what to read and how to handle it. OnStart, OnMessage and OnHeartbeat are never
-// called concurrently, but OnTick may overlap with the latter two. A callback that returns an error
-// ends the run with that error. No callback is called after the run has ended.
+// Reader describes what to read and how to handle it. A run is the reading of one consumer.
+// OnStart, OnMessage and OnHeartbeat are never called concurrently, but OnTick may overlap with the
+// latter two. A callback that returns an error ends the run with that error. No callback is called
+// after the run has ended.
 type Reader struct {
 	Link        *link.Link // the NATS connection
 	Name        string     // prefix of the consumer's name
@@ -49,7 +50,7 @@ type Reader struct {
 	Heartbeat       time.Duration // interval of the consumer's idle heartbeats
 	IdleTimeout     time.Duration // the run fails after this long without a message or heartbeat
 	MaxPendingBytes int           // limit of received but unprocessed data; 0 for the client's default
-	Lifetime        time.Duration // a run (one consumer) ends normally after this long plus up to 25 % jitter; 0 for never
+	Lifetime        time.Duration // a run ends normally after this long plus up to 25 % jitter; 0 for never
 
 	// Epoch is optional. It returns a number that changes when earlier deliveries can no longer be
 	// trusted, for example because the stream was recreated, and the run fails when that happens.
@@ -67,11 +68,11 @@ type Reader struct {
 	OnError    func(error)   // optional; called when a run has failed
 	RetryDelay time.Duration // pause after a failed run
 
-	// Strict is for callers that must learn of every moment in which they may be out of date. It
-	// makes a gap, any change of the connection's status, and an advisory that the stream was
-	// deleted count as failures, and it deletes each consumer after use. The NATS user needs
-	// permission to subscribe to that advisory and to delete consumers. Without Strict, a gap or a
-	// reconnect silently starts a new run.
+	// Strict is for callers that must be notified whenever they may have missed a message. It makes
+	// three events fail the run, so that OnError is called: a gap in the delivery sequence, any
+	// change of the connection's status, and an advisory that the stream was deleted. It also
+	// deletes each consumer after use. The NATS user needs permission to subscribe to that advisory
+	// and to delete consumers. Without Strict, a gap or a reconnect silently starts a new run.
 	Strict bool
 }
 
@@ -109,7 +110,8 @@ func (c *consumer) create(ctx context.Context, inbox string, timeout time.Durati
 	ctx, deny := context.WithCancelCause(ctx)
 	defer deny(nil)
 	if c.Optional { // the server reports a permission violation asynchronously, and never replies
-		// Tries installs a handler for a denial of this subject. The deferred call removes it.
+		// Tries installs a handler for a permission violation that names c.Filter. The deferred
+		// call removes the handler.
 		defer c.Link.Tries(c.Filter, func() { deny(ErrNotPermitted) })()
 	}
 	created, err := c.Link.JS.CreateConsumer(ctx, c.Stream, jetstream.ConsumerConfig{
@@ -120,7 +122,8 @@ func (c *consumer) create(ctx context.Context, inbox string, timeout time.Durati
 	if err != nil && errors.Is(context.Cause(ctx), ErrNotPermitted) {
 		return nil, fmt.Errorf("read %s: %w", c.Filter, ErrNotPermitted)
 	}
-	// Muster creates no streams on a server that is too old, so report that as the cause.
+	// Muster creates no streams on a NATS server whose version is too old. If that explains the
+	// missing stream, return the version error instead.
 	if tooOld := c.Link.Outdated(); tooOld != nil && errors.Is(err, jetstream.ErrStreamNotFound) {
 		return nil, tooOld
 	}

@@ -86,8 +86,8 @@ func (n node) isBaseboard() bool {
 	return len(n.children) == 2 && n.has("part_number") && n.has("serial_number")
 }
 
-// isStruct reports whether n is a non-empty object whose fields are displayed individually. Maps
-// and baseboards are not.
+// isStruct reports whether n is a non-empty object whose fields are displayed individually. It is
+// false for maps and baseboards.
 func (n node) isStruct() bool {
 	return n.raw.Kind() == '{' && len(n.children) > 0 && !n.children[0].isMapEntry && !n.isBaseboard()
 }
@@ -95,9 +95,9 @@ func (n node) isStruct() bool {
 // isTable reports whether n should be displayed as a table, which holds for a non-empty list or map
 // of structs.
 func (n node) isTable() bool {
-	// "kept" lists the workloads that `muster declare prune` did not remove. It is displayed on one
-	// line after its field name, because a table has no title to explain it, and [View.Rows] omits
-	// nested tables.
+	// "kept" lists the workloads that `muster declare prune` did not remove. As a table, the list
+	// would appear without its field name, and [View.Rows] would omit it because it is nested. It
+	// is therefore displayed on one line after its field name.
 	if n.isField("kept") {
 		return false
 	}

@@ -14,7 +14,8 @@ import (
 	"muster/runtime/natstest"
 )
 
-// waitTimeout limits every wait in this file. It is generous because the test machine may be busy.
+// waitTimeout limits how long Stop, Ready and InSync wait. It is generous because the test machine
+// may be busy.
 const waitTimeout = time.Minute
 
 // Running is a command that a test has started in the background with [Program.Start].
@@ -100,9 +101,9 @@ func (p Program) InSync(t *testing.T, hive string, flags ...string) {
 // Main runs a package's tests, isolated from the user's environment variables and NATS contexts.
 // Call it from TestMain.
 //
-// Some tests, and `muster bench`, execute the test binary as if it were muster. Main then calls
-// program, which should be the real main function, instead of running tests. program may be nil if
-// no test of the package does that.
+// Some tests, and `muster bench`, execute the test binary as if it were muster: with
+// MUSTER_TEST_MAIN set, or with "bench" as the first argument. Main then calls program, which must
+// exit the process, as the real main function does. program may be nil if no test needs this.
 func Main(m *testing.M, program func()) {
 	if len(os.Args) > 1 && os.Args[1] == "bench" || os.Getenv("MUSTER_TEST_MAIN") != "" {
 		program()

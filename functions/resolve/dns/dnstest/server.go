@@ -137,13 +137,15 @@ func (s *Server) Queries(name, qtype string) []Query {
 // Count returns the number of queries received for a name and record type.
 func (s *Server) Count(name, qtype string) int { return len(s.Queries(name, qtype)) }
 
-// rateWindow is the window in which queries count as "within one second". Muster's DNS client
-// repeats a question after no less than 1.1s, but this server timestamps a query only when its
-// handler runs, so the window allows for scheduling delay. TestNoQuestionGoesOutTwiceWithinASecond
-// checks the exact limit in fake time.
+// rateWindow is the window in which queries count as "within one second". Muster's DNS client waits
+// at least 1.1s before it repeats a question. This server timestamps a query only when its handler
+// runs, so a scheduling delay can make two queries appear closer than that, and the window is
+// shorter to allow for it. TestNoQuestionGoesOutTwiceWithinASecond checks the exact limit in fake
+// time.
 const rateWindow = 750 * time.Millisecond
 
-// MaxPerSecond returns the peak number of queries per second for a name and record type.
+// MaxPerSecond returns the highest number of queries for a name and record type that arrived within
+// one rateWindow.
 func (s *Server) MaxPerSecond(name, qtype string) int { return peakRate(s.Queries(name, qtype)) }
 
 // Busiest returns the highest [Server.MaxPerSecond] of any question, and that question.

@@ -17,15 +17,15 @@ import (
 // The config of an agent (a workload) needs special rules. It is free-form JSON that is read either
 // by Muster's built-in process runner or by a hook, which is a user's script. The runner expects
 // text in command, env and check.command, and accepts a JSON number or boolean as its literal text.
-// A hook may expect real numbers and booleans there. A scalar in those fields therefore becomes a
-// string only if it is not a valid JSON literal: 1.10 stays a number, and 0755 becomes "0755".
+// A hook may expect real numbers and booleans there. A YAML number in those fields therefore becomes
+// a string only if it is not a valid JSON number: 1.10 stays a number, and 0755 becomes "0755".
 
 type (
 	// runnerText is the target type of the scalars in those fields if the config is for the runner.
-	// The YAML boolean True becomes the string "True".
+	// The YAML boolean true stays a boolean, but True becomes the string "True".
 	runnerText struct{}
-	// hookText is their target type in a config that may be for a hook. True becomes the boolean
-	// true.
+	// hookText replaces runnerText if the config may be for a hook. Both true and True become the
+	// boolean true.
 	hookText struct{}
 
 	// textFields is the target type of a config. It lists the fields where the runner expects text.
