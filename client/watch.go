@@ -22,8 +22,9 @@ import (
 var (
 	// ErrClosed means that the Watcher or its connection was closed, or that its context is done.
 	ErrClosed = errors.New("closed")
-	// ErrNobody means that no replica of resolve, Muster's service discovery, is resolving the
-	// service. Either the service is not defined, or no replica is running.
+	// ErrNobody means that the service's result is absent from its KV bucket or has expired. Either
+	// the service is not defined, or no replica (server process) of resolve, Muster's service
+	// discovery, is running to refresh the result.
 	ErrNobody = errors.New("no replica is resolving the service")
 	// ErrNotYet means that the Watcher has not received a result yet, or that the service's source
 	// of backends, such as DNS, has not replied yet.
@@ -47,23 +48,24 @@ func (e *StaleError) Error() string {
 // and rewrites it every [wire.CopyRefresh]. The key expires after [wire.CopyTTL] without a rewrite.
 // A Watcher watches that key.
 type Watcher struct {
-	service        string
-	nc             *nats.Conn
-	ctx            context.Context //nolint:containedctx // Backends must report ErrClosed as soon as it is done
-	cancel         context.CancelFunc
-	changes        chan struct{}
-	done           chan struct{} // closed when run has returned
-	state          atomic.Pointer[watchState]
-	disconnectedAt atomic.Pointer[time.Time] // set at a disconnect; nil once the key has been read again
+	service string
+	nc      *nats.Conn
+	ctx     context.Context //nolint:containedctx // Backends must report ErrClosed as soon as it is done
+	cancel  context.CancelFunc
+	changes chan struct{}
+	done    chan struct{} // closed when run has returned
+	state   atomic.Pointer[watchState]
+	// set at a disconnect; nil again once the key has been read after the reconnect
+	disconnectedAt atomic.Pointer[time.Time]
 }
 
 // watchState is what a Watcher last received. It is immutable and replaced as a whole.
 type watchState struct {
 	resolved   *wire.Copy[wire.Backend] // the last valid result; nil if there was none
-	ttl        time.Duration            // how long the result stays fresh after its source was queried
+	ttl        time.Duration            // how long after the DNS query the result stays fresh; 0 for no limit
 	receivedAt time.Time                // when the key was last read
 	stored     time.Time                // when the result was written, on the local clock
-	err        error                    // why there is no current result; nil if there is one
+	err        error                    // why resolved is nil or no longer reflects the key; nil if it does
 }
 
 // Watch watches the backends of a service until ctx is done or the Watcher is closed. It returns
@@ -104,7 +106,8 @@ func (w *Watcher) Backends() ([]wire.Backend, error) {
 
 // checkFresh returns why the last result may be out of date, or nil if it is fresh.
 func (w *Watcher) checkFresh(state *watchState, now time.Time) error {
-	// when the source was queried; AgeMS is the result's age at the write
+	// observed is when the source was queried. AgeMS is the age that the result had when it was
+	// stored.
 	observed := state.stored.Add(-time.Duration(state.resolved.AgeMS) * time.Millisecond)
 	disconnectedAt := w.disconnectedAt.Load()
 	switch {
@@ -121,7 +124,8 @@ func (w *Watcher) checkFresh(state *watchState, now time.Time) error {
 	// wire.FreshFor is a grace period, in which the next DNS query may still be in flight.
 	case state.resolved.Source == wire.SourceDNS && now.Sub(observed) > state.ttl+wire.FreshFor:
 		return &StaleError{observed.Add(state.ttl), "the DNS answer expired and was not refreshed"}
-	case now.Sub(state.stored) > 2*wire.CopyRefresh: // until another replica takes over, changes go unreported
+	// The elected replica has stopped rewriting the key, so backend changes may be missing.
+	case now.Sub(state.stored) > 2*wire.CopyRefresh:
 		return &StaleError{state.stored, "no update from the resolving replica"}
 	}
 	return nil
@@ -140,8 +144,8 @@ func (w *Watcher) Close() {
 // recheckInterval is how often run checks whether the result has gone stale with age.
 const recheckInterval = 250 * time.Millisecond
 
-// run starts watchKey, and signals the changes that are caused by time or by the connection's
-// status. It returns when the Watcher is closed.
+// run starts watchKey, and signals on w.changes when the result of Backends changes through age or
+// through the connection's status. It returns when the Watcher or its connection is closed.
 func (w *Watcher) run(l *link.Link) {
 	defer close(w.done)
 	statuses := w.nc.StatusChanged(nats.CONNECTED, nats.RECONNECTING, nats.DISCONNECTED, nats.CLOSED)
@@ -196,8 +200,8 @@ func (w *Watcher) watchKey(l *link.Link) {
 	}
 }
 
-// checkConnection records a disconnect. It clears the record once the connection is back and the
-// key has been read again.
+// checkConnection sets w.disconnectedAt when the connection is down, and clears it once the
+// connection is back and the key has been read again.
 func (w *Watcher) checkConnection() {
 	now, disconnectedAt := time.Now(), w.disconnectedAt.Load() // take the time first, so that it precedes any read after a reconnect
 	switch {
@@ -208,8 +212,8 @@ func (w *Watcher) checkConnection() {
 	}
 }
 
-// fingerprint returns the result of Backends in a comparable form. It omits lease expiry times,
-// which change with every renewal.
+// fingerprint returns the result of Backends in a comparable form. It omits ExpiresAt, which
+// changes each time a backend renews its registration.
 func (w *Watcher) fingerprint() string {
 	backends, err := w.Backends()
 	for i := range backends {
@@ -218,8 +222,8 @@ func (w *Watcher) fingerprint() string {
 	return fmt.Sprint(backends, err)
 }
 
-// update records a new revision of the key, or the error that prevents reading it. The last valid
-// result is retained in either case.
+// update records a new revision of the key, or the error that prevents reading the key. The
+// previous backends are retained unless the revision holds a valid result.
 func (w *Watcher) update(s watch.Sight) {
 	now, last := time.Now(), w.state.Load()
 	next := &watchState{resolved: last.resolved, ttl: last.ttl, receivedAt: now, stored: last.stored}
@@ -263,6 +267,6 @@ func decodeResolved(value []byte) (c *wire.Copy[wire.Backend], ttl time.Duration
 		return nil, 0, err
 	}
 	slices.SortFunc(c.Backends, func(a, b wire.Backend) int { return strings.Compare(a.Name, b.Name) })
-	ttl, err = c.Lasts() // parses c.TTL; 0 means no limit
+	ttl, err = c.Lasts() // parses c.TTL
 	return c, ttl, err
 }

@@ -11,20 +11,21 @@ import (
 	"muster/wire"
 )
 
-// Ask sends a request to a Muster function, or to any service that uses the same reply format, and
-// decodes the response into reply, which may be nil. The time left until ctx's deadline is sent in
-// a header, so that the service can report a timeout while the caller is still waiting. If body has
-// a method Headers() map[string]string, those headers are sent too.
+// Ask sends a request to a Muster function (NATS service), or to any service that uses the same
+// reply format, and decodes the response into reply, which may be nil. The time left until ctx's
+// deadline is sent in a header, so that the service can reply with a timeout error while the caller
+// is still waiting. If body has a method Headers() map[string]string, those headers are sent too.
 //
-// Ask returns a [*wire.Error] if the service replied with an error, and [ErrSilent] if no reply
-// arrived. Unknown fields in the reply are ignored. A malformed reply is an error even if reply is
-// nil.
+// Ask returns a [*wire.Error] if the service replied with an error or NATS is disconnected, and
+// [ErrSilent] if no reply arrived. Unknown fields in the reply are ignored. A malformed reply is an
+// error even if reply is nil.
 func (b *Bus) Ask(ctx context.Context, subject string, body, reply any) error {
 	if !b.link.NC.IsConnected() {
 		return server.NotConnected()
 	}
-	// Awaited is a stricter ctx.Err() == nil. If this process was suspended, the work that needs
-	// this request may have expired or moved to another replica although ctx is not done yet.
+	// Do not send a request that is no longer needed. ctx.Err() is not enough: after this process
+	// was suspended, ctx may not be cancelled yet although its deadline has passed or another
+	// process has taken over the work. Awaited checks for both.
 	if !store.Awaited(ctx) {
 		return fmt.Errorf("request to %s: %w", subject, ErrSilent)
 	}
@@ -32,7 +33,7 @@ func (b *Bus) Ask(ctx context.Context, subject string, body, reply any) error {
 	if h, ok := body.(interface{ Headers() map[string]string }); ok {
 		header = h.Headers()
 	}
-	// Try recovers panics
+	// Try turns a panic into a *store.Panic error.
 	err := store.Try(func() error { return ask.Send(ctx, b.link.NC, subject, header, body, reply) })
 	if _, panicked := errors.AsType[*store.Panic](err); panicked {
 		return wire.Errorf(wire.Internal, "cannot decode the reply").Because(err)

@@ -11,11 +11,12 @@
 // a single key.
 //
 // The package guarantees the following:
-//   - Every request with a reply subject gets exactly one reply before its deadline.
-//   - Requests never wait for a connection. A request that cannot be served fails immediately,
-//     with the reason.
+//   - While the process is connected to NATS, every request that it receives with a reply subject
+//     gets exactly one reply before its deadline.
+//   - A handler never waits for NATS to reconnect. A request that needs the connection while it
+//     is down fails immediately, with an error that gives the reason.
 //   - Untrusted input is validated before it is used in a subject, a metric label or a log line.
 //
-// A process that is killed cannot reply. The caller must then retry, with the same request id if
-// the request must not be applied twice.
+// A process that is killed cannot reply. The caller must then retry. If the request must not be
+// applied twice, each attempt must carry the same Muster-Request-Id header.
 package runtime

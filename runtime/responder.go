@@ -24,7 +24,7 @@ import (
 type responder interface {
 	succeed(x *exchange, reply any)
 	fail(x *exchange, e *wire.Error)
-	owned() bool         // reports whether this replica is still responsible for the exchange
+	owned() bool         // false if the exchange may have been handed to another Muster process
 	release(x *exchange) // frees the exchange's resources after its handler has returned
 }
 
@@ -111,8 +111,8 @@ func (requestResponder) fail(x *exchange, e *wire.Error) {
 	}
 	x.finishSpan(e)
 	x.metrics.countError(e.Code)
-	// Only internal errors are logged as errors. A rejected request is the caller's problem, and an
-	// outage was already logged when it began.
+	// Log only status 500 at error level. Any other failure is either the caller's mistake, or due
+	// to overload or an outage, which would otherwise be logged once for every request.
 	level := slog.LevelDebug
 	if e.Code.Status() == 500 {
 		level = slog.LevelError
@@ -126,7 +126,8 @@ func (x *exchange) send(data []byte, header nats.Header) bool {
 	if !x.replied.CompareAndSwap(false, true) {
 		return false
 	}
-	// While disconnected, sendReply holds the reply back; the last argument is the caller's deadline.
+	// While NATS is disconnected, sendReply queues the reply for the next connect. The last
+	// argument is the caller's deadline, after which a queued reply is useless.
 	err := x.service.bus.sendReply(x.in.Reply, data, header, x.in.Arrived.Add(x.in.Timeout))
 	if err != nil {
 		x.service.log.Warn("reply not sent", "subject", x.in.Subject, "cause", err)

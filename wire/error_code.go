@@ -13,18 +13,20 @@ const (
 	InvalidRequest Code = "InvalidRequest"
 	// UnsupportedAPIVersion means that [HeaderAPIVersion] is neither 1 nor 2.
 	UnsupportedAPIVersion Code = "UnsupportedApiVersion"
-	// AgentDestroyed means that the agent is destroyed, so only declare.create can change it.
+	// AgentDestroyed means that the request would change a destroyed agent. Use declare.create to
+	// reuse the agent's name.
 	AgentDestroyed Code = "AgentDestroyed"
 	// HiveNotDeclared means that the hive has no declaration.
 	HiveNotDeclared Code = "HiveNotDeclared"
-	// AgentNotDeclared means that the agent is not declared, and the request cannot add it, because
-	// it either sets the field Existing or gives no state.
+	// AgentNotDeclared means that the agent is not declared, and the request cannot add it: the
+	// request either gives the agent no state, or sets the field Existing, which forbids adding.
 	AgentNotDeclared Code = "AgentNotDeclared"
 	// RevisionMismatch means that the request's precondition IfRevision is not the current
 	// revision, which is in Details["revision"].
 	RevisionMismatch Code = "RevisionMismatch"
-	// RevisionNotFound means that the revision is not one of this hive's, or that it or its
-	// predecessor is no longer stored.
+	// RevisionNotFound means that the requested revision is not one of this hive's, or that it or
+	// its predecessor is no longer stored. declare.undo needs both to find out what the revision
+	// changed.
 	RevisionNotFound Code = "RevisionNotFound"
 	// Overtaken means that declare.undo was rejected because an agent has changed again since the
 	// revision to be undone.
@@ -40,8 +42,8 @@ const (
 	// CorruptRecord means that a stored value is unreadable. Details has its "bucket", "key" and
 	// "revision".
 	CorruptRecord Code = "CorruptRecord"
-	// Internal means an unexpected error. The server's log has the cause under
-	// [ErrorBody.RequestID].
+	// Internal means an unexpected error. The Muster process that replied logs the cause, with
+	// [ErrorBody.RequestID] as request_id.
 	Internal Code = "Internal"
 	// Busy means that Muster or JetStream is overloaded. It is retryable.
 	Busy Code = "Busy"
@@ -52,7 +54,7 @@ const (
 	// request needs. Details["reason"] may give the cause, such as [NotConnected]. It is retryable.
 	Unavailable Code = "Unavailable"
 	// DeadlineExceeded means that the request did not finish in time. Details["outcome"] states
-	// whether the change was applied; see [NotApplied]. It is retryable.
+	// whether the change may have been applied; see [NotApplied]. It is retryable.
 	DeadlineExceeded Code = "DeadlineExceeded"
 )
 
@@ -77,9 +79,9 @@ const (
 	MultirackJoinCompleted Code = "MultirackJoinCompleted"
 	// MultirackJoinFailed means that the join has failed. Send join.reset to start over.
 	MultirackJoinFailed Code = "MultirackJoinFailed"
-	// MembershipChangeNoLongerAllowed means that the list of member sleds cannot be corrected,
-	// because the sleds are committing to that list or have done so. Use join.members once the join
-	// or the current change has ended.
+	// MembershipChangeNoLongerAllowed means that a request tried to correct the list of member
+	// sleds during a join or a change of members, after the sleds had begun to commit to the
+	// earlier list. Use join.members once that join or change has ended.
 	MembershipChangeNoLongerAllowed Code = "MembershipChangeNoLongerAllowed"
 	// StillInitializing means that join.initialize is in progress for the rack.
 	StillInitializing Code = "StillInitializing"
@@ -129,8 +131,8 @@ const (
 	// NotCoordinator means that the sled is not the one that distributes the shares for this rack
 	// and epoch.
 	NotCoordinator Code = "NotCoordinator"
-	// AlreadyStarted means that the sled's management software was already started with different
-	// settings.
+	// AlreadyStarted means that the sled has already accepted a different request to start its
+	// agent.
 	AlreadyStarted Code = "AlreadyStarted"
 	// LastCommittedEpochMismatch means that the request builds on an epoch other than the one that
 	// the sled last committed.
@@ -141,15 +143,17 @@ const (
 	StaleEpoch Code = "StaleEpoch"
 	// EpochConflict means that the sled already has a different configuration for this epoch.
 	EpochConflict Code = "EpochConflict"
-	// NotPrepared means that the sled has no share for this epoch, or belongs to no rack.
+	// NotPrepared means that the sled has no share for this epoch, has not committed an epoch that
+	// the request requires, or belongs to no rack.
 	NotPrepared Code = "NotPrepared"
 	// NotMember means that the sled or the requester is not a member of the rack in this epoch.
 	NotMember Code = "NotMember"
 	// ShareMismatch means that a share cannot be decrypted, or does not match the epoch's
 	// configuration.
 	ShareMismatch Code = "ShareMismatch"
-	// StaleGeneration means that the sled has a newer network config, or that the deadline to
-	// confirm this config has passed. A late join.confirm also returns this code.
+	// StaleGeneration means that the sled has a newer network config, or that it applied this
+	// config on trial and has rolled it back. A join.confirm that arrives after the trial's
+	// deadline also returns this code.
 	StaleGeneration Code = "StaleGeneration"
 	// GenerationConflict means that the sled already has a different network config with this
 	// generation.

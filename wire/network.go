@@ -64,10 +64,10 @@ type BGP struct {
 	MaxPaths  *int64   `json:"max_paths,omitzero"` // equal-cost paths to use: 1 to 32, default 1
 }
 
-// BGPPeer configures a BGP session on a [Port]. ASN must be that of one of the rack's [BGP]
-// routers, and Port must name the port under which the peer is listed. ConnectRetry, DelayOpen,
-// HoldTime, IdleHoldTime and Keepalive are the BGP timers of RFC 4271, in seconds. MD5AuthKey is a
-// secret, which Muster redacts in replies to users.
+// BGPPeer configures a BGP session on a [Port]. ASN is the local AS number, and must be that of one
+// of the rack's [BGP] routers. The field Port must name the port under which the peer is listed.
+// ConnectRetry, DelayOpen, HoldTime, IdleHoldTime and Keepalive are the BGP timers of RFC 4271, in
+// seconds. MD5AuthKey is a secret, which Muster redacts in replies to users.
 type BGPPeer struct {
 	ASN                    int64        `json:"asn"`
 	Port                   string       `json:"port"`
@@ -125,8 +125,8 @@ type LLDP struct {
 	SystemName        *string  `json:"system_name,omitzero"`
 }
 
-// TxEq overrides the transmit equalization of a port's transceiver: the main tap, and the two taps
-// after and before it.
+// TxEq overrides the transmit equalization of a port's transceiver: the main tap, the two taps
+// after it (Post) and the two before it (Pre).
 type TxEq struct {
 	Main  *int64 `json:"main,omitzero"`
 	Post1 *int64 `json:"post1,omitzero"`

@@ -21,8 +21,9 @@ func (r Revision) Absent() bool { return r.Revision == 0 || r.Marker }
 // First returns the first value of the named header, or "" if there is none.
 func (r Revision) First(name string) string { return firstValue(r.Header, name) }
 
-// Removal reports whether r is a delete marker that Muster wrote in response to a remove request.
-// Such a marker carries CloudEvents headers; one written by hand, as with `nats kv del`, does not.
+// Removal reports whether r is a delete marker that Muster wrote for a request to remove the object
+// under the key, such as declare.remove. Such a marker carries CloudEvents headers; one written by
+// hand, as with `nats kv del`, does not.
 func (r Revision) Removal() bool { return r.Marker && !r.Purge && r.First(HeaderCEType) != "" }
 
 // Marked derives [Revision.Marker] and [Revision.Purge] from the headers of a bucket message. An

@@ -25,8 +25,8 @@ func needsInit(args []string) bool {
 	return os.Getpid() == 1 && len(args) > 1 && slices.Contains(daemonCommands, cli.CommandName(args[1:]))
 }
 
-// forwardedSignals are the signals that PID 1 forwards to the program. A signal that was ignored
-// when PID 1 started is not forwarded, and the program inherits that disposition.
+// forwardedSignals are the signals that PID 1 forwards to its child. A signal that was ignored when
+// PID 1 started is not forwarded, and the child starts with that signal ignored too.
 var forwardedSignals = []os.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2}
 
 // runInit starts this executable again as a child with the same args, forwards signals to it, and
@@ -41,8 +41,9 @@ func runInit(args []string) int {
 	}
 	child, err := syscall.ForkExec(program, args, &syscall.ProcAttr{
 		Env: os.Environ(), Files: []uintptr{0, 1, 2},
-		// Without its own process group, the child would get a terminal's signals twice, directly and
-		// forwarded. It treats a second signal as a request to exit immediately.
+		// Without its own process group, the child would get a terminal's signals twice, directly
+		// and forwarded. The child would take the second one as a request to skip its graceful
+		// shutdown.
 		Sys: &syscall.SysProcAttr{Setpgid: true},
 	})
 	if err != nil {

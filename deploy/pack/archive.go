@@ -26,9 +26,9 @@ func (f files) withPrefix(prefix string) files {
 	return moved
 }
 
-// withDirs adds an entry for every parent directory to f, and returns f. The release's .tar.gz
-// archive is built without these entries, so that unpacking it does not change the modes of
-// existing directories in /usr/local.
+// withDirs adds an entry for every parent directory to f, and returns f. Do not use it for the
+// release's .tar.gz archive: unpacking such entries would change the modes of existing directories
+// in /usr/local.
 func (f files) withDirs() files {
 	for _, name := range f.names() {
 		for i, c := range name {

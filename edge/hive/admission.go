@@ -19,23 +19,23 @@ var (
 // config is rejected: the agent then keeps the process, health checks, service registration and
 // restart behaviour of the accepted one.
 //
-// The hive either starts the command in a config with its built-in runner (--run;
-// plan.runsConfigs), or passes configs unchecked to the operator's shell command (--on-change).
-// plan is the hive's state machine. The desired states are up, paused (frozen), offline (stopped)
-// and destroyed.
+// With --run (plan.runsConfigs; plan is the hive's state machine), the hive's built-in runner
+// starts the command in a config. With --on-change, the hive passes configs unchecked to the
+// operator's shell command. With neither flag, it rejects a config that has a command. The desired
+// states are up, paused (frozen), offline (stopped) and destroyed.
 type admission struct {
 	desiredConfig string           // the declared config, as JSON; "" for none
 	config        string           // the accepted config; "" for none
 	spec          agentconfig.Spec // config, parsed; zero unless the hive runs configs (--run)
-	rejected      string           // why desiredConfig cannot be run; "" if it can, or the agent is not to be up
-	warning       string           // a problem with desiredConfig that does not keep the agent from its desired state
+	rejected      string           // why desiredConfig cannot be run; "" if it can, or if the desired state is not up
+	warning       string           // a problem with desiredConfig that is reported but does not count as a rejection
 
 	unidentified bool // the agent's process survived a restart of the hive, and its config is unknown
 }
 
-// parseConfig returns a Spec that has a command only if that command can be started. An invalid
-// "service" field (the agent's service registration) is returned as an error, but does not prevent
-// a start.
+// parseConfig parses a config. If it is invalid, the Spec is empty, so that nothing is started. The
+// exception is an invalid "service" field (the agent's service registration): the error is then
+// returned with a Spec whose command can be started.
 func parseConfig(config string) (agentconfig.Spec, error) {
 	spec, err := agentconfig.Parse(wire.Config(config))
 	if invalid, ok := errors.AsType[*agentconfig.Error](err); ok && !strings.HasPrefix(invalid.Field, "service") {
@@ -53,9 +53,9 @@ func hasCommand(config string) bool {
 
 func equalConfigs(a, b string) bool { return agentconfig.Equal(wire.Config(a), wire.Config(b)) }
 
-// acceptConfig makes config the agent's accepted config. If it is the same JSON value as the accepted
-// config, or as the config of the last finished change (appliedConfig), the existing text is
-// reused, so that reformatting causes no change.
+// acceptConfig makes config the agent's accepted config. If config is the same JSON value as
+// a.config, or as the config that was last applied to the agent (appliedConfig), the existing text
+// is reused, so that a reformatted config does not count as a change.
 func (p *plan) acceptConfig(a *agent, config string) {
 	switch {
 	case equalConfigs(config, a.config):
@@ -74,8 +74,9 @@ func (p *plan) admit(a *agent) {
 	a.rejected, a.warning = "", ""
 	switch {
 	case a.desiredState == "": // not declared, or its declared state is unreadable
-	// An earlier agent of this name must be destroyed first, or may have to be (unverified). Keep
-	// that agent's config for the destruction.
+	// A former agent of the same name must be destroyed first, or the hive is still checking
+	// whether it must (unverified). Leave a.config alone, because that agent is destroyed with its
+	// own config.
 	case a.destroyFirst || a.unverified:
 	case p.runsConfigs && a.desiredState == wire.Destroyed:
 		p.acceptConfig(a, "")
@@ -89,8 +90,10 @@ func (p *plan) admit(a *agent) {
 	}
 }
 
-// admitToRunner is admit for a hive that runs configs itself. An agent is protected if it has, or
-// may have, a working command: an invalid or command-less config must not replace that command.
+// admitToRunner is admit for a hive with --run. An agent is protected if its accepted config has a
+// command, or may have one (unidentified). An invalid config does not replace the config of a
+// protected agent. Nor does a config without a command, unless it is empty or the desired state is
+// offline.
 func (p *plan) admitToRunner(a *agent) {
 	spec, err := parseConfig(a.desiredConfig)
 	protected := a.spec.Command != nil || a.unidentified
@@ -101,17 +104,18 @@ func (p *plan) admitToRunner(a *agent) {
 	switch {
 	case err == nil, spec.Command != nil && (!protected || equalConfigs(a.desiredConfig, a.config)):
 		p.acceptConfig(a, a.desiredConfig)
-	case a.unidentified && a.desiredState == wire.Paused: // given an invalid config, the runner freezes the existing process
+	// Pass the rejected config on, so that the runner freezes the process instead of stopping it.
+	case a.unidentified && a.desiredState == wire.Paused:
 		a.config = a.desiredConfig
 	case a.spec.Command != nil:
 		problem += "; the last accepted config stays in effect"
 	}
 	if a.warning = spec.Warning(); a.desiredState == wire.Up {
 		a.rejected = problem
-	} else if err != nil { // an invalid config never prevents a stop
+	} else if err != nil { // only a warning, because an invalid config must not prevent pausing or stopping
 		a.warning = problem
 	}
 }
 
-// cannotStart reports whether the agent's config is rejected and there is none to fall back on.
+// cannotStart reports whether the declared config is rejected and no accepted config has a command.
 func (a *agent) cannotStart() bool { return a.rejected != "" && a.spec.Command == nil }

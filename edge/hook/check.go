@@ -19,7 +19,7 @@ func (n No) Error() string { return string(n) }
 func Check(ctx context.Context, c Command) error {
 	c.Out = io.Discard
 	err := Run(ctx, c)
-	if ctx.Err() != nil { // the command was signalled, so its exit code is meaningless
+	if ctx.Err() != nil { // the command may have been killed, so its exit code is meaningless
 		return ctx.Err()
 	}
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 1 {

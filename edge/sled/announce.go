@@ -55,8 +55,8 @@ func (s *Sled) announce(ctx context.Context) {
 }
 
 // putAnnouncement writes the announcement once and updates lastRevision, the KV revision of this
-// process's previous write. If the key had a different revision, a second process may be running as
-// this sled, so putAnnouncement triggers a check for duplicates.
+// process's previous write. If another writer has changed the key since then, a second process may
+// be running as this sled, so putAnnouncement wakes the goroutine that checks for such a duplicate.
 func (s *Sled) putAnnouncement(ctx context.Context, lastRevision *uint64) error {
 	value, err := json.Marshal(s.currentIdentity(), json.Deterministic(true))
 	if err != nil {

@@ -10,13 +10,14 @@ import (
 	"muster/wire"
 )
 
-// This file holds the state transitions for the start, network and reset requests, which a sled
-// (one machine of a rack) receives after it has joined the rack. They do no I/O: each returns the
-// next state, or the receiver itself if nothing changes.
+// This file holds the state transitions for the start, network and reset requests, which the
+// control plane sends to a sled (one machine of a rack). The transitions do no I/O: each returns
+// the next state, or the receiver itself if nothing changes.
 //
-// The caller does the actual work by running a hook, a shell command that the operator configures,
-// and then records its success with markStarted or markApplied. The parameter noHook is true if no
-// such command is configured, in which case the work counts as done immediately.
+// The caller starts the agent or applies the network config by running a hook, a shell command that
+// the operator configures, and then records the hook's success with markStarted or markApplied. The
+// parameter noHook is true if no such command is configured, in which case the request counts as
+// executed immediately.
 //
 // The rack's secret is split into shares, one for each member sled. An epoch is one numbered
 // version of the membership and the secret. A sled first prepares an epoch by storing its share,
@@ -45,9 +46,9 @@ func (s *state) start(r wire.StartSled, epoch uint64, noHook bool) (*state, erro
 	return next, nil
 }
 
-// checkCommitted returns a NotPrepared error unless epoch is 0 or this sled has committed it. The
-// control plane names an epoch that all members have committed, so the error means that this sled
-// has lost its share.
+// checkCommitted returns a NotPrepared error unless epoch is 0 (the request names no epoch) or this
+// sled has committed it. Requests name only epochs that all members have committed, so the error
+// means that this sled has since lost its share.
 func (s *state) checkCommitted(epoch uint64) error {
 	if stored := s.epochs[epoch]; epoch != 0 && (stored == nil || !stored.committed) {
 		return wire.Errorf(wire.NotPrepared, "this sled has not committed epoch %d and holds no share of its secret", epoch).
@@ -124,7 +125,7 @@ func (s *state) isPendingNetwork(r wire.SledNetworkConfig) bool {
 	return n != nil && !n.applied && s.rackID == r.RackID && n.generation == r.Generation && sameConfig(n.config, r.Config)
 }
 
-// reset erases all state that belongs to the rack, except for pendingLeave, the record that the
+// reset erases all state that belongs to the rack, except for pendingLeave, which records that the
 // on-leave (cleanup) hook has yet to succeed. It also replaces the sled's key pair, so that shares
 // still in transit to this sled can no longer be decrypted.
 func (s *state) reset(r wire.SledForget, newKey func() (quorum.ExchangeKey, error)) (*state, error) {
@@ -149,8 +150,9 @@ func (s *state) reset(r wire.SledForget, newKey func() (quorum.ExchangeKey, erro
 	return next, nil
 }
 
-// rejoinedSince reports whether the reset request r is obsolete: r.Epoch removed this sled from the
-// rack, but a later epoch added it again. r.Epoch is 0 when the whole rack is reset.
+// rejoinedSince reports whether the reset request r is obsolete because the sled is a member of an
+// epoch later than r.Epoch, the epoch that removed it from the rack. A reset of the whole rack has
+// r.Epoch 0 and is never obsolete.
 func (s *state) rejoinedSince(r wire.SledForget) bool {
 	return r.Epoch != 0 && s.highestEpoch() > r.Epoch
 }

@@ -19,11 +19,12 @@ import (
 // replaced by a later generation, or rolled back.
 type trial struct {
 	fallback wire.RackNetwork // the last confirmed config
-	deadline time.Duration    // monotonic time since process start; not saved, since a restart ends the trial
+	// monotonic time since process start; not saved to disk, because a restart rolls the trial back
+	deadline time.Duration
 }
 
-// rolledBackTrial records the most recent rollback. The sled accepts no further trial of this or an
-// earlier generation, but does accept such a config once it is confirmed.
+// rolledBackTrial records the most recent rollback. The sled rejects any further trial of this or
+// an earlier generation. A confirmed config (a request without Trial) is not subject to that rule.
 type rolledBackTrial struct {
 	Generation uint64 `json:"generation"`
 	Why        string `json:"why"` // human-readable reason for the rollback
@@ -54,7 +55,8 @@ func (s *state) acceptNetwork(r wire.SledNetworkConfig, now wire.SledClock, noHo
 		return nil, s.rolledBack.err()
 	case s.network != nil && s.network.generation == r.Generation:
 		return next, nil // a repeat neither extends the trial nor undoes a confirmation
-	// Until is the deadline, on the clock of the sled process that it names.
+	// Until is the deadline, as a reading of one sled process's clock. It is meaningless to any
+	// other process, such as this sled after a restart.
 	case t.Until.Process != now.Process || t.Until.MS <= now.MS:
 		return nil, wire.Errorf(wire.DeadlineExceeded, "the trial's deadline has passed, or the request was sent before this sled restarted").With("outcome", wire.NotApplied)
 	}
@@ -88,8 +90,9 @@ func (s *state) pendingRollback() (r wire.SledNetworkConfig, ok bool) {
 	return wire.SledNetworkConfig{Generation: n.generation, Config: n.config, RackID: s.rackID}, true
 }
 
-// checkApplied returns an error if the accepted request r cannot be acknowledged, because its
-// config is still waiting to be applied or its trial was rolled back.
+// checkApplied returns an error if the sled must not reply with success to r, a request that
+// acceptNetwork has accepted, because its config is still waiting to be applied or its trial was
+// rolled back.
 func (s *state) checkApplied(r wire.SledNetworkConfig) error {
 	switch {
 	case s.isPendingNetwork(r):

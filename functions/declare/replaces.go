@@ -8,9 +8,10 @@ import "muster/wire"
 // before it starts the new one.
 //
 // A genuine value is always lower than the revision that stores it. Any other value is "foreign":
-// it was copied from another bucket, whose revision numbers are unrelated. A hive ignores a foreign
-// value at first, but would wrongly destroy the agent once the declaration's revision had passed
-// the value. Every write therefore removes foreign values.
+// it was copied from another bucket, whose revision numbers are unrelated. A hive ignores a value
+// that is not below the declaration's revision. Later writes raise that revision, however, so a
+// foreign value would eventually look genuine and the hive would destroy the agent. Every write
+// therefore removes foreign values.
 
 // withoutForeignReplaces returns a without its "replaces" field if the value is foreign. revision
 // is the revision at which a is stored. An agent with an invalid state is never modified.
@@ -36,8 +37,10 @@ func (d *document) dropForeignReplaces(revision uint64) {
 }
 
 // sameReplaces reports whether next has the same "replaces" value as earlier, which is the same
-// agent at an earlier revision. A foreign value that was dropped from earlier also matches, because
-// older Muster releases copy foreign values into the next revision.
+// agent at an earlier revision. The value also counts as the same if it equals the foreign value
+// that withoutForeignReplaces removed from earlier. Older Muster releases do not remove foreign
+// values, so one can be carried into a revision in which it looks genuine, although no agent was
+// created.
 func sameReplaces(earlier, next *agent) bool {
 	return next.replaces == earlier.replaces || next.replaces != 0 && next.replaces == earlier.droppedReplaces
 }

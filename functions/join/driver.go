@@ -15,31 +15,33 @@ import (
 )
 
 // This file is the driver, which advances a rack through its setup by exchanging requests with its
-// sleds (servers). One sled, the coordinator, gives each sled a share of the rack's secret; the
-// sleds then commit their shares, start their agents and apply the network config.
+// sleds (servers). One sled, the coordinator, gives each sled a share of the rack's secret. The
+// sleds then commit to using those shares, start their agents (workloads) and apply the network
+// config.
 //
 // A work queue delivers each revision of a rack's record to one replica (Muster process), which
-// calls step until the record changes or no work remains. Package machine decides what to send
-// (each request is an Ask) and what the replies (each an Answer) mean.
+// calls step until the record changes or no work remains. Package machine decides which requests to
+// send (each is an Ask) and how the replies (each an Answer) change the record.
 
 // sledTimeout limits the wait for a sled's reply.
 const sledTimeout = 1500 * time.Millisecond
 
-// If the stored record is missing or older than the delivered revision, step reads it again with
-// exponential backoff. After readLagLimit, step accepts the stored record as current.
+// If the record that step reads is missing or older than the delivered revision, step is repeated
+// with exponential backoff. After readLagLimit, step uses the record that it reads.
 const (
 	readLagInitial = 20 * time.Millisecond
 	readLagMax     = 5 * time.Second
 	readLagLimit   = 10 * time.Second
 )
 
-// step runs one round for a rack: it sends the requests that the record calls for and stores the
-// replies in one update. a.N and a.Age are the number of rounds and the time spent on revision
-// a.Revision. The result says when to call step again; the zero value finishes the work item.
+// step runs one round for a rack: it sends the requests that the record's state requires, and
+// applies the replies to the record in one update. a.N is the number of earlier rounds for revision
+// a.Revision, and a.Age is the time since its delivery. The result says when to call step again;
+// the zero value removes the revision from the work queue.
 func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.Progress {
 	retryLater := func(err error) spec.Progress {
-		// Log only the first failure. a.N alone is not enough, because a sled's heartbeat resets
-		// it, so also require that the first retry delay has not passed.
+		// Log only a failure in the first round. a.N is also reset to 0 whenever a sled's periodic
+		// announcement wakes the rack, so also require that a.Age is below the first retry delay.
 		if a.N == 0 && a.Age < machine.Retry(0) && ctx.Err() == nil {
 			f.log.Warn("cannot advance the rack; will retry", "rack", rack, "cause", err)
 		}
@@ -54,14 +56,15 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 		return spec.Progress{Wait: backoff.After(a.N, readLagInitial, readLagMax)}
 	}
 	asks := machine.Plan(base.Doc, a.Age)
-	// Label the hives (managed hosts) on the sleds with their rack only when idle, so that labeling
-	// never delays the sleds.
+	// Label the hives (managed hosts) that run on the sleds with their rack's name. Do so only when
+	// there is no request to send, so that labeling never delays the rack's setup.
 	if len(asks) == 0 && base.Revision <= a.Revision {
 		if err := f.syncLabels(ctx, rack, base.Doc); err != nil {
 			return retryLater(err)
 		}
 	}
-	// A newer revision is a separate work item, to which a.Age does not apply.
+	// Finish if there is nothing to send or the record has a newer revision. The work queue
+	// delivers that revision separately, with its own a.Age.
 	if len(asks) == 0 || base.Revision > a.Revision {
 		return spec.Progress{}
 	}
@@ -92,7 +95,9 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 		}
 	}
 	now := f.Now()
-	// Any time beyond sledTimeout was a stall of this process, not of a sled.
+	// age is a.Age plus the duration of this round. A round waits at most sledTimeout for the
+	// sleds, so any further time was a stall of this process and must not count towards a sled's
+	// timeout.
 	age := a.Age + min(now.Sub(sentAt), sledTimeout)
 	r, err := f.racks.Update(ctx, rack, store.Origin{Trace: a.Trace}, func(doc *machine.Record, revision uint64) (bool, error) {
 		if !doc.Exists() {
@@ -102,9 +107,9 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 		if revision != base.Revision { // the record changed during this round
 			age = 0
 		}
-		// Absorb applies the answers to doc and reports whether it changed. Every update goes
-		// through Dated, which preserves the revision that decides between racks that claim the
-		// same sled.
+		// Absorb applies the answers to doc and reports whether doc changed. Of two racks that
+		// claim the same sled, the one that claimed it at the earlier revision wins. Dated keeps
+		// this write from changing that revision.
 		return doc.Dated(revision, func() (bool, error) { return machine.Absorb(base.Doc, doc, answers, now, ids, age), nil })
 	})
 	switch {
@@ -112,7 +117,9 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 		return retryLater(err)
 	case r.Changed:
 		f.logChange(rack, base.Doc, r.Doc)
-		// If an operator has asked to complete the join, pass the rack to the completion watcher.
+		// If an operator has asked to complete the join, also hand the rack to watchCompletions. It
+		// calls step if the work queue delivers the new revision to an older replica, which would
+		// ignore it.
 		f.ensureCompletion(rack, r.Doc)
 		return spec.Progress{Changed: true, Did: string(base.Doc.State)} // Did names the trace span
 	}
@@ -121,9 +128,9 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 	return spec.Progress{Wait: r.Doc.AtMost(machine.Pace(r.Doc, answers, a.N, age), now)}
 }
 
-// sendRound is like sendAll, but first fills in the stored configs that network requests refer to.
-// asks must not be empty. If a config cannot be loaded, sendRound sends nothing and returns the
-// error, which it also sets in every Answer.
+// sendRound is like sendAll, but first loads the network configs, which requests from package
+// machine name only by generation (version number). asks must not be empty. If a config cannot be
+// loaded, sendRound sends nothing and returns the error, which it also sets in every Answer.
 func (f *function) sendRound(ctx context.Context, rack string, asks []machine.Ask) ([]machine.Answer, error) {
 	network, err := f.loadConfigs(ctx, rack, asks[0].Body)
 	if err != nil {
@@ -163,8 +170,8 @@ func (f *function) sendAll(ctx context.Context, asks []machine.Ask) []machine.An
 	return answers
 }
 
-// loadConfigs returns the body of a network request with the stored configs that it refers to
-// filled in. Other bodies are returned unchanged.
+// loadConfigs returns the body of a network request with its configs read from storage. Other
+// bodies are returned unchanged.
 func (f *function) loadConfigs(ctx context.Context, rack string, body any) (_ any, err error) {
 	switch n := body.(type) {
 	case wire.SledNetworkConfig:
@@ -210,8 +217,9 @@ func (f *function) sendOne(ctx context.Context, a machine.Ask) machine.Answer {
 		reply = &done
 	}
 	err := f.Ask(ctx, a.To, a.Op, a.Body, reply)
-	// A non-zero Answered is a challenge from the coordinating sled: it pauses until a request
-	// echoes the value, which proves that the request is recent and was not delayed in transit.
+	// The coordinator stops sending shares unless the driver keeps polling its status. To resume,
+	// it needs proof that a poll is recent and was not delayed in transit: it sets Answered to a
+	// timestamp, which the next poll must echo.
 	if query, ok := a.Body.(wire.SledEpoch); ok && err == nil && out.Status.Answered != 0 {
 		query.Answered = out.Status.Answered
 		*out.Status = quorum.CoordinatorStatus{}

@@ -11,7 +11,8 @@ import (
 )
 
 // statusSection defines the "racks" section of the muster status command and of the dashboard. Look
-// fetches its contents by calling Ops, and More is a command that shows details.
+// fetches the section's contents, Ops lists the join operations that Look calls, and More is the
+// shell command that lists all racks.
 var statusSection = &spec.Glance{Title: "racks", More: "muster join racks", Ops: []string{"racks", "status"}, Look: summarizeRacks}
 
 // summarizeRacks lists all racks, requests the status of each, and returns the counts and findings.
@@ -75,9 +76,9 @@ func classifyRack(l wire.RackLine, s *wire.RackStatus) spec.Finding {
 	return f
 }
 
-// firstProblem describes the first problem of any sled (server) in the rack and counts the rest. If
-// there is none, it falls back to errors from starting the sleds' agents (workloads), and then to
-// "".
+// firstProblem describes the first problem that the status lists for a sled (server), followed by
+// the number of further problems. If the status lists none, it uses the errors from starting the
+// sleds' agents (workloads) instead. It returns "" if there are none of those either.
 func firstProblem(s *wire.RackStatus) string {
 	problems := s.Problems
 	if s.Change != nil {

@@ -10,15 +10,15 @@ import (
 	"muster/wire"
 )
 
-// view references the data about one service, for service discovery, in this replica's (server
-// process's) in-memory copies of the buckets. A copy's Group method returns the items of one
-// service. That data is shared and immutable, so a view is cheap to build and two views can be
-// compared by pointer. snapshot converts a view into the input of package machine when a lookup
-// needs an answer.
+// view holds references to everything that this replica (server process) has in memory about one
+// service in service discovery. The items come from the in-memory copies of the KV buckets, whose
+// Group method returns the items of one service. They are shared and immutable, so a view is cheap
+// to build and two views can be compared by pointer.
 type view struct {
-	service   string
-	record    *runtime.Item[*machine.Record] // the service's definition and last DNS answer; nil if there is none
-	published *runtime.Item[*machine.Copied] // the answer published by the elected replica; may be nil
+	service string
+	record  *runtime.Item[*machine.Record] // the service's definition and last DNS answer; nil if there is none
+	// the backends as published by the replica that is elected to query DNS; may be nil
+	published *runtime.Item[*machine.Copied]
 	leases    []runtime.Item[*machine.Lease] // the leases of registered backends
 	confirmed *machine.Confirmed             // when DNS last returned the answer in record; may be nil
 }
@@ -31,7 +31,8 @@ func (f *function) currentView(service string) view {
 	if g := f.published.Group(service); len(g) == 1 {
 		v.published = &g[0]
 	}
-	if v.published == nil || v.published.Gone { // Gone: deleted or expired. A live answer carries its own age.
+	// confirmed is needed only if published, which has the age, is absent, deleted or expired.
+	if v.published == nil || v.published.Gone {
 		if c, ok := f.confirmations.Load(service); ok {
 			v.confirmed = c.(*machine.Confirmed)
 		}
@@ -40,8 +41,9 @@ func (f *function) currentView(service string) view {
 }
 
 // onConfirmation is called by the watch on the bucket of published answers for each key that is not
-// an answer. It caches the confirmations among them, which store when DNS last returned the answer
-// in a service's record. stored is when r was written, on this process's clock.
+// an answer, and ignores all keys but confirmations. A confirmation stores when DNS last returned
+// the answer in a service's record. onConfirmation caches it in f.confirmations. stored is when r
+// was written, on this process's clock.
 func (f *function) onConfirmation(r store.Revision, stored time.Time) {
 	service, ok := strings.CutPrefix(r.Key, wire.ConfirmedKey(""))
 	if !ok {
@@ -83,7 +85,7 @@ func (v view) identical(o view) bool {
 		(len(v.leases) == 0 || &v.leases[0] == &o.leases[0])
 }
 
-// snapshot converts the view into the input of package machine.
+// snapshot converts the view into the input from which package machine computes a lookup's answer.
 func (v view) snapshot() machine.Seen {
 	s := machine.Seen{Service: v.service, Leases: toMachineItems(v.leases), Confirmed: v.confirmed}
 	if v.record != nil {

@@ -15,17 +15,17 @@ import (
 	"muster/wire"
 )
 
-// driverCache is the data that a replica (Muster process) keeps in memory while it drives rollouts,
+// driverCache is the data that a replica (Muster process) keeps in memory while it runs rollouts,
 // which change many hives (managed hosts) a few at a time. Most of it is a compact copy of two KV
 // buckets: the declaration (desired state; Deps.Wanted) and the last report (observed state;
-// Deps.Reported) of every hive. Each reconcile pass must observe all hives of its rollout, because
-// any of them may go out of sync at any time, and a status request for each would take seconds. The
-// buckets are not read until the cache is first used.
+// Deps.Reported) of every hive. Each reconcile pass must check all hives of its rollout, because
+// any of them may go out of sync at any time, and sending a status request for each would take
+// seconds. The buckets are not read until the cache is first used.
 type driverCache struct {
 	declared      *bucketCache[machine.Declared]
 	reported      *bucketCache[machine.Reported]
 	now           func() time.Time
-	blocks        sync.Map // by rollout name: the []block of per-hive progress that was last read
+	blocks        sync.Map // by rollout name: the last read []block, the KV values that store the progress of its hives
 	errorLoggedAt sync.Map // by rollout name: the time.Time when an error was last logged
 	// superseded maps a halted rollout's name to the supersededResult of the last search for later
 	// rollouts that have taken over its hives.
@@ -44,8 +44,8 @@ func newDriverCache(deps Deps) *driverCache {
 // ends.
 func (f *function) evictIdleCache(ctx context.Context) {
 	for ctxtime.Sleep(ctx, time.Minute) {
-		// Clear the per-rollout entries even if the cache is in use. Otherwise those of ended rollouts
-		// would stay for as long as any other rollout is driven.
+		// Clear the per-rollout entries even if the cache is in use. Otherwise those of ended
+		// rollouts would stay for as long as this replica runs any other rollout.
 		f.cache.Load().blocks.Clear()
 		f.cache.Load().superseded.Clear()
 		if !f.cache.Load().used.Swap(false) {
@@ -58,7 +58,7 @@ func (f *function) evictIdleCache(ctx context.Context) {
 // the cache keeps loading in the background.
 const syncTimeout = 2 * time.Second
 
-// observe sets the time of the reconcile pass, and its observation (Sight) of each hive. The
+// observe sets pass.Now, and pass.Sights to one observation of each hive of the reconcile pass. The
 // observations reflect every write that completed before the call. Reports are synced before
 // declarations, so that no report refers to a declaration revision that is not cached yet.
 func (c *driverCache) observe(ctx context.Context, pass *machine.Look) error {

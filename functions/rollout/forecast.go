@@ -15,9 +15,10 @@ import (
 
 // forecast predicts the effect of a rollout (a gradual change to many hives) before it starts. plan
 // lists the changes to agents (workloads), and forecast evaluates them against the declaration
-// (desired state) of each selected hive (managed host). It stores nothing. It fills in the fields
-// of hives that the rollout needs later (see [machine.Plan.Forecast]), and rejects a plan that is
-// probably a mistake. The preview is nil unless dryRun is set.
+// (desired state) of each selected hive (managed host). It writes to no bucket, but updates the
+// elements of hives with the declaration's revision and with the results of
+// [machine.Plan.Forecast]. It returns an error for the mistakes that planChecks detects. The
+// preview is nil unless dryRun is set.
 func (f *function) forecast(ctx context.Context, plan *machine.Plan, hives []machine.Hive, dryRun bool) (*wire.RolloutPreview, error) {
 	cache := f.cache.Load()
 	cache.used.Store(true)                           // postpones the eviction of an idle cache
@@ -25,7 +26,7 @@ func (f *function) forecast(ctx context.Context, plan *machine.Plan, hives []mac
 		return nil, err
 	}
 	now, checks := f.Now(), planChecks{plan: plan, first: map[string]replacedAddress{}}
-	// the diffs may fill half of a maximum-size message
+	// The preview's diffs are limited to half of the maximum message size, so that the reply fits.
 	diffs := preview{wire.RolloutPreview{Changes: []wire.RolloutChange{}}, map[string]int{}, f.Rollouts.MaxValue() / 2}
 	declarations, err := f.readDeclarations(ctx, plan, hives)
 	if err != nil {
@@ -33,7 +34,8 @@ func (f *function) forecast(ctx context.Context, plan *machine.Plan, hives []mac
 	}
 	for i, stored := range declarations {
 		h := &hives[i]
-		h.At = max(h.At, stored.Revision) // the rollout looks for other writers' changes after this revision
+		// The rollout checks the revisions after h.At for changes by other writers.
+		h.At = max(h.At, stored.Revision)
 		forecast := plan.Forecast(h, stored.Value, cache.reported.get(h.Name), now)
 		if checks.add(h.Name, forecast); dryRun {
 			diffs.add(h.Name, forecast)
@@ -68,7 +70,7 @@ func (f *function) readDeclarations(ctx context.Context, plan *machine.Plan, hiv
 			return err
 		})
 	}
-	hives = slices.Clone(hives) // the scan keeps running in the background if ctx ends
+	hives = slices.Clone(hives) // if ctx ends, the callback can still run after the caller has reused hives
 	// Sync scans the bucket, and passes the last revision of every key to the callback.
 	return all, index.New(f.Wanted, func(stored wire.Revision) {
 		if i := indexOf(hives, stored.Key); i >= 0 {
@@ -80,9 +82,10 @@ func (f *function) readDeclarations(ctx context.Context, plan *machine.Plan, hiv
 // planChecks detects mistakes in a plan that are visible only across all of its hives.
 type planChecks struct {
 	plan       *machine.Plan
-	undeclared int                        // number of hives that lack an agent which the plan cannot add, because it gives no state
-	first      map[string]replacedAddress // by agent: the first hive on which the plan replaces its address
-	collision  error                      // set if the plan would give different hives the same address
+	undeclared int // number of hives that lack an agent which the plan cannot add, because it gives no state
+	// by agent: the first hive for which Readdresses returned ok, and the address there
+	first     map[string]replacedAddress
+	collision error // set if the plan would give different hives the same address
 }
 
 // replacedAddress is the current service.address of an agent on a hive. That config field is the
@@ -95,14 +98,17 @@ func (c *planChecks) add(hive string, f machine.Forecast) {
 		c.undeclared++
 	}
 	for agent := range c.plan.Agents {
-		// ok: the plan replaces the agent's current address with one that names a host
+		// ok is true if the agent already has an address on this hive, and the plan sets one with a
+		// fixed host part, which would be the same on all hives. address is the current one.
 		address, ok := c.plan.Readdresses(agent, f)
 		first, seen := c.first[agent]
 		switch {
 		case !ok || c.collision != nil:
 		case !seen:
 			c.first[agent] = replacedAddress{hive, address}
-		case address != first.address || address[0] == ':': // ":8080" stands for each hive's own address, so it differs too
+		// ":8080" stands for each hive's own IP address, so it differs between hives even if the
+		// text is equal.
+		case address != first.address || address[0] == ':':
 			c.collision = wire.Invalid("agents."+agent,
 				`agent %s has different addresses on hives %s and %s, and this would give both the same service.address; `+
 					`use "address":":PORT" for each hive's own address, or a patch that leaves it out`, agent, first.hive, hive)
@@ -110,7 +116,7 @@ func (c *planChecks) add(hive string, f machine.Forecast) {
 	}
 }
 
-// err returns the mistake that was found, if any. hives is the number of hives that were added.
+// err returns the mistake that was found, if any. hives is the number of calls to add.
 func (c *planChecks) err(hives int) error {
 	if c.undeclared == hives {
 		stateless := slices.DeleteFunc(slices.Sorted(maps.Keys(c.plan.Agents)), func(name string) bool { return c.plan.Agents[name].State != "" })

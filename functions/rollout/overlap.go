@@ -36,8 +36,8 @@ func (f *function) readUnhealthy(ctx context.Context, agent string) (hives []str
 }
 
 // inherit marks the hives on which earlier rollouts left one of the plan's agents unhealthy. It
-// must run after [function.claim], which rejects a rollout that overlaps an active one. The earlier
-// rollouts have then stopped, so their lists are complete.
+// must run after [function.claim], which rejects a rollout that overlaps an active one. All
+// overlapping rollouts have then stopped, and so have added their unhealthy hives to the lists.
 func (f *function) inherit(ctx context.Context, plan *machine.Plan, hives []machine.Hive) error {
 	for agent := range plan.Agents {
 		unhealthy, _, err := f.readUnhealthy(ctx, agent)
@@ -50,13 +50,13 @@ func (f *function) inherit(ctx context.Context, plan *machine.Plan, hives []mach
 }
 
 // unhealthyListWrites returns the writes that update the lists of unhealthy hives with the outcome
-// of rollout r. They are saved atomically with every write of a rollout that has halted (failed) or
-// ended.
+// of rollout r. Whenever the caller saves a rollout that has halted (failed) or ended, it includes
+// these writes in the same atomic batch.
 func (f *function) unhealthyListWrites(ctx context.Context, r *machine.Record, hives []machine.Hive) (writes []store.Entry, err error) {
 	for _, agent := range slices.Sorted(maps.Keys(r.Plan.Agents)) {
 		listed, revision, err := f.readUnhealthy(ctx, agent)
-		// A corrupt list must not keep the rollout from stopping. Starting the next rollout of this
-		// agent reports the corruption.
+		// Skip a corrupt list, so that the rollout can still be saved as stopped. The next request
+		// to start a rollout of this agent fails with the CorruptRecord error.
 		if codeOf(err) == wire.CorruptRecord {
 			continue
 		}
@@ -103,7 +103,7 @@ func (f *function) markSuperseded(ctx context.Context, r *machine.Record, hives 
 type supersededResult struct {
 	// The inputs. The result is valid while they are unchanged.
 	id      string   // unique id of the halted rollout
-	blocks  []uint64 // versions of the blocks that store the rollout's hives
+	blocks  []uint64 // versions of the KV values (blocks) that store the progress of the rollout's hives
 	related []catalogEntry
 
 	// The result.
@@ -134,6 +134,6 @@ func (f *function) endIfSuperseded(ctx context.Context, cache *driverCache, name
 		}
 		cache.superseded.Store(name, c)
 	}
-	l.Supersede(c.marked, c.by) // ends the rollout if the marked hives cover all that still have its change
+	l.Supersede(c.marked, c.by) // ends the rollout if later ones have taken over every hive that still has its change
 	return nil
 }

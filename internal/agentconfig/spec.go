@@ -70,8 +70,9 @@ type Error struct {
 
 func (e *Error) Error() string { return "config." + e.Field + " " + e.Problem }
 
-// runnerFields lists the runner's fields in parsing order. "command" must be first. "service" is
-// last, so that the rest of the Spec is complete even if the service is invalid.
+// runnerFields lists the runner's fields in parsing order. "command" must be first, because Parse
+// stops if there is none. "service" is last, so that the other fields are parsed even if it is
+// invalid.
 var runnerFields = []struct {
 	name  string
 	parse func(*Spec, jsontext.Value) error
@@ -81,8 +82,9 @@ var runnerFields = []struct {
 }
 
 // Parse extracts the runner's fields from a config. A config without a command starts no process.
-// It is valid unless it has another runner field or a misspelling of one. If the error is an
-// [*Error], the Spec holds the fields that were parsed before the invalid one.
+// Such a config is an error only if it seems meant to have a command: "command" is null, or the
+// config has another runner field or a misspelled one. If the error is an [*Error], the Spec holds
+// the fields that were parsed before the invalid one.
 func Parse(c wire.Config) (Spec, error) {
 	var s Spec
 	fields, err := decode(c)

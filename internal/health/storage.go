@@ -38,10 +38,10 @@ func (q Quota) Share() float64 {
 // limit.
 func (q Quota) NearlyFull() bool { return q.Share() >= warnFraction }
 
-// Quotas returns the stream, account and server limits that apply to streams. The server quota
-// shows the usage of the fullest server. account is nil if the NATS user may not read the account
-// info, and maxFileStore is 0 if unknown. Quotas returns nil if the state of any stream is unknown,
-// because a partial sum would understate the usage.
+// Quotas returns the stream, account and server limits that apply to the given streams. The server
+// quota shows the usage of the fullest server. account is nil if the NATS user may not read the
+// account info, and maxFileStore is 0 if unknown. Quotas returns nil if it is unknown which servers
+// hold one of the streams, because a partial sum would understate the usage.
 func Quotas(streams []Stream, account *jetstream.AccountInfo, maxFileStore int64) []Quota {
 	if len(streams) == 0 || slices.ContainsFunc(streams, func(s Stream) bool { return len(s.copies()) == 0 }) {
 		return nil

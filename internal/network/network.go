@@ -1,7 +1,7 @@
 // Package network opens the sockets that Muster's services and commands use.
 //
 // It lets a test substitute an in-memory network with [Replace], so that whole commands can run
-// under the fake clock of testing/synctest; see natstest.FakeTime. In production, each function
+// under the fake clock of testing/synctest; see natstest.FakeTime. In production, this package only
 // calls package net or the NATS client directly.
 package network
 

@@ -7,9 +7,9 @@ import (
 
 // This file elects the holder, the preferred writer among the replicas (`muster serve` processes).
 // The holder makes many extra subscriptions ("shares") to the NATS queue group of each operation
-// (request subject), so that it receives nearly all writes and replicas rarely conflict over a key.
-// Replicas exchange heartbeats. If there is no holder, the live replica with the lowest id takes
-// over.
+// (request subject). NATS picks a subscription at random, so the holder receives nearly all writes
+// and replicas rarely conflict over a KV key. Replicas exchange heartbeats. If there is no holder,
+// the live replica with the lowest id takes over.
 
 // Heartbeat intervals and timeouts. All times in this package come from a clock that pauses while
 // the process is stalled, so that a replica does not mistake its own stall for the silence of its
@@ -18,7 +18,7 @@ const (
 	holderInterval   = 250 * time.Millisecond // between heartbeats of the holder
 	peerInterval     = 2 * time.Second        // between heartbeats of other replicas
 	holderTimeout    = time.Second            // silence after which the holder is considered lost
-	peerTimeout      = 5 * time.Second        // silence after which another replica is forgotten
+	peerTimeout      = 5 * time.Second        // silence after which a replica other than the holder is forgotten
 	overloadCooldown = 10 * time.Second       // how long an overloaded holder drops its extra subscriptions
 
 	// orphanTimeout is how long the subscriptions of a lost holder may remain at the NATS server. The
@@ -28,14 +28,15 @@ const (
 
 // Numbers of extra subscriptions that the holder makes per operation.
 //
-// Extra subscriptions have a cost: for each one, the NATS server copies the subscriber list of
-// every matching subject in its cache. With 300, requests pause for 0.1 s when the holder stops.
-// With 1,000, they pause twice as long and are also slower in normal operation. On the other hand,
-// a write that reaches another replica costs ten times as much, so the holder makes more
-// subscriptions when there are many replicas.
+// Extra subscriptions have a cost: whenever one is added or removed, the NATS server copies the
+// subscriber list of every matching subject in its cache. With 300, requests pause for 0.1 s when
+// the holder stops. With 1,000, they pause twice as long and are also slower in normal operation.
+// On the other hand, a write costs ten times as much on another replica as on the holder. More
+// replicas draw more writes away from the holder, so a large group uses more subscriptions.
 //
 // A holder that disappears without notice may leave its subscriptions at the server, and requests
-// routed to them are lost. Its successor therefore makes three times as many, up to maxShares.
+// routed to them are lost. To draw most requests away from them, its successor makes three times as
+// many, up to maxShares.
 const (
 	baseShares       = 300
 	largeGroup       = 4 // number of replicas from which largeGroupShares applies
@@ -93,7 +94,8 @@ func (r Replica) Hear(s Sign, now time.Duration) Replica {
 	if s.ID == r.id || s.ID == "" {
 		return r
 	}
-	if _, lost := r.lostHolders[s.ID]; lost && !s.Holds { // it is alive and removes its own extra subscriptions
+	// A lost holder that is alive and no longer claims the role removes its extra subscriptions.
+	if _, lost := r.lostHolders[s.ID]; lost && !s.Holds {
 		r.lostHolders = withoutPeer(r.lostHolders, s.ID)
 	}
 	if s.Bye {
@@ -166,7 +168,8 @@ func (r Replica) Look(now time.Duration) (Replica, Do) {
 	if heartbeat != before || now >= r.nextHeartbeat {
 		do.Say, r.nextHeartbeat = &heartbeat, now+peerInterval
 		if r.holds {
-			r.nextHeartbeat = now + holderInterval/2 // due at the next Look, even if that runs early
+			// This is sooner than Wait, so the next Look sends a heartbeat even if it runs early.
+			r.nextHeartbeat = now + holderInterval/2
 		}
 	}
 	return r, do

@@ -9,8 +9,8 @@ import (
 )
 
 // streamDifferences compares have, the configuration of an existing stream that is not a KV bucket,
-// with want, the one that Muster would create. In addition to the settings that [differences]
-// ignores, the operator may choose the stream's retention limits and optional features.
+// with want, the one that Muster would create. It is like [differences], but also compares the
+// sources, and ignores the six settings below, which the operator may choose for such a stream.
 func streamDifferences(want, have jetstream.StreamConfig) []difference {
 	have.MaxAge, have.AllowDirect, have.MaxMsgsPerSubject = want.MaxAge, want.AllowDirect, want.MaxMsgsPerSubject
 	have.AllowMsgTTL, have.AllowAtomicPublish, have.AllowRollup = want.AllowMsgTTL, want.AllowAtomicPublish, want.AllowRollup
@@ -74,7 +74,7 @@ func differences(want, have jetstream.StreamConfig) []difference {
 	if have.MaxMsgsPerSubject != want.MaxMsgsPerSubject {
 		text := fmt.Sprintf("history (max_msgs_per_subject) is %d, not %d", have.MaxMsgsPerSubject, want.MaxMsgsPerSubject)
 		if have.MaxMsgsPerSubject > 0 && have.MaxMsgsPerSubject < want.MaxMsgsPerSubject {
-			text += ", older revisions are lost" // `nats kv edit` resets a history of 256 to 1
+			text += ", older revisions are lost" // a likely cause is `nats kv edit`, which resets Muster's history of 256 to 1
 		}
 		d = append(d, difference{text, fmt.Sprintf("--max-msgs-per-subject=%d", want.MaxMsgsPerSubject)})
 	}
@@ -108,8 +108,8 @@ func differences(want, have jetstream.StreamConfig) []difference {
 	}
 	compare("deny_delete", want.DenyDelete, have.DenyDelete, denyDelete)
 	// bucketDuplicates is the minimal duplicate window, which Muster sets on some buckets to save
-	// memory. A longer window does no other harm, so it is reported only along with other
-	// differences.
+	// memory. A longer window only wastes memory, so it is listed only if the stream needs fixing
+	// anyway.
 	if len(d) > 0 && want.Duplicates == bucketDuplicates && have.Duplicates > want.Duplicates {
 		compare("duplicate_window", want.Duplicates, have.Duplicates, fmt.Sprintf("--dupe-window=%v", want.Duplicates))
 	}

@@ -18,26 +18,29 @@ import (
 	"muster/wire"
 )
 
-// Election timing. A leader that cannot renew steps down (leaseDuration) before a candidate may
-// take over (takeoverAfter), which in turn is before the server deletes the key (keyTTL).
+// Election timing. A leader that cannot renew steps down after leaseDuration. A candidate takes
+// over only after takeoverAfter, which is longer. The server deletes the key last, after keyTTL.
 const (
-	renewEvery    = 1500 * time.Millisecond // interval between the leader's renewals
-	writeTimeout  = time.Second             // after this, the leader reads the key to learn if the renewal was stored
+	renewEvery = 1500 * time.Millisecond // interval between the leader's renewals
+	// limit on a renewal's write, and on the read that checks whether a failed write was stored
+	writeTimeout  = time.Second
 	leaseDuration = 4 * time.Second         // leadership ends this long after the last successful renewal began
 	takeoverAfter = 5500 * time.Millisecond // a candidate takes over a key that was unchanged for this long
 	keyTTL        = 8 * time.Second
 	pollInterval  = 500 * time.Millisecond // interval between a candidate's reads
-	// takeoverGrace delays a new leader if the key vanished without a handover or an expiry. The
-	// previous leader does not notice such a loss until its next renewal fails.
+	// takeoverGrace is how long a new leader must not act if the key vanished without a handover or
+	// an expiry, for example because an operator deleted it. The previous leader keeps acting until
+	// its next renewal fails, so this is longer than renewEvery.
 	takeoverGrace = 2 * time.Second
 )
 
 // Election selects one replica for work that would be harmful or too expensive if several replicas
-// did it. The leader is the replica whose id is stored under Key. A leader that is paused for
-// longer than its lease has lost leadership when it resumes.
+// did it. The leader is the replica whose id is stored under Key. A leader whose process is paused
+// for longer than leaseDuration has lost leadership when it resumes.
 //
 // At most one replica is the leader at any time, provided that the replicas' clocks run at the same
-// rate. The clocks need not be synchronized.
+// rate and that no operator deletes the key (but see takeoverGrace). The clocks need not be
+// synchronized.
 type Election struct {
 	Log  store.Log // the key-value bucket; it must support per-key TTLs
 	Key  string
@@ -60,9 +63,9 @@ func (e Election) Hold(ctx context.Context, work func(ctx context.Context, held 
 		rev, err := store.Read(ctx, e.Log, e.Key)
 		switch {
 		case err != nil:
-		// Try to acquire the key if it is absent, if its holder has stopped renewing, or if it
-		// holds our own id. The last case occurs when a renewal was stored but we stepped down
-		// without its ack.
+		// Try to acquire the key if it is absent, if it has this replica's id, or if the leader has
+		// stopped renewing it. It has this replica's id if a renewal was stored but its ack was
+		// lost, and this replica stepped down.
 		case rev.Absent(), string(rev.Value) == id, rev.Revision == seen && time.Since(seenAt) > takeoverAfter:
 			began := time.Now()
 			if revision, err := e.write(ctx, id, rev.Revision); err == nil {
@@ -81,9 +84,10 @@ func (e Election) Hold(ctx context.Context, work func(ctx context.Context, held 
 	}
 }
 
-// released reports whether an absent key was handed over by its holder or has expired, in which
-// case the NATS server wrote its delete marker (HeaderMarker). Otherwise an operator may have
-// deleted the key or its bucket, and the holder may not have noticed yet.
+// released reports whether the previous leader is known to have stepped down: the delete marker rev
+// was written by its resign call (HeaderHandedOver), or by the NATS server when the key expired
+// (HeaderMarker). Otherwise an operator may have deleted the key or its bucket, and the previous
+// leader may not have noticed yet.
 func released(rev store.Revision) bool {
 	return rev.Header[wire.HeaderHandedOver] != nil || rev.Header[wire.HeaderMarker] != nil
 }
@@ -149,14 +153,15 @@ func (e Election) renew(ctx context.Context, id string, revision uint64, deadlin
 	return rev, err
 }
 
-// write stores id under the key if the key's current revision is expected.
+// write stores id under the key, provided that the key's current revision equals expected.
 func (e Election) write(ctx context.Context, id string, expected uint64) (uint64, error) {
 	return e.Log.Write(ctx, []store.Entry{{Key: e.Key, Value: []byte(id), Follows: expected, TTL: keyTTL}})
 }
 
-// verifyRenewal reads the key after a renewal of revision last failed with err. It returns the new
-// revision if the renewal was stored, an ordinary error if the key is still ours but was not
-// renewed, and a [*store.Conflict] if the key is no longer ours.
+// verifyRenewal reads the key after a renewal failed with err. last is the key's revision before
+// that renewal. It returns the new revision if the renewal was stored, and a [*store.Conflict] if
+// the key no longer has this replica's id. Any other error means that the key was not renewed or
+// cannot be read.
 func (e Election) verifyRenewal(ctx context.Context, id string, last uint64, err error) (uint64, error) {
 	rev, readErr := e.Log.Last(ctx, e.Key)
 	switch {
@@ -166,7 +171,7 @@ func (e Election) verifyRenewal(ctx context.Context, id string, last uint64, err
 		if rev.Revision != last {
 			return rev.Revision, nil
 		}
-		return 0, fmt.Errorf("renew leadership: %v", err) //nolint:errorlint // %w would expose a false conflict
+		return 0, fmt.Errorf("renew leadership: %v", err) //nolint:errorlint // with %w, lead could take a Conflict in err for lost leadership
 	}
 	return 0, &store.Conflict{Found: rev.Revision}
 }

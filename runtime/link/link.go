@@ -33,7 +33,7 @@ type Link struct {
 	JS       jetstream.JetStream
 	Log      *slog.Logger
 	Requests *Requester           // sends requests and measures their round trips; nil for a link from [Over]
-	Pulse    pulse.Pulse          // detects stalls: pauses of this process or its server, after which messages may be old
+	Pulse    pulse.Pulse          // detects pauses of this process or its NATS server; messages received just after one may be old
 	Changes  atomic.Uint64        // incremented on every connect and disconnect
 	notify   func(connected bool) // called on every connect and disconnect
 
@@ -68,8 +68,8 @@ func New(log *slog.Logger, changed func(connected bool)) *Link {
 }
 
 // Dial starts connecting, with name as the connection name. dial opens the connection with the
-// given options; see [URL]. Dial does not wait for a server, and fails only if the options are
-// invalid.
+// given options; see [URL]. An unreachable server is not an error: the link keeps trying in the
+// background.
 func (l *Link) Dial(name string, dial func(...nats.Option) (*nats.Conn, error)) error {
 	nc, err := dial(
 		nats.Name(name),
@@ -91,8 +91,9 @@ func (l *Link) Dial(name string, dial func(...nats.Option) (*nats.Conn, error)) 
 		return fmt.Errorf("connect to NATS: %w", err)
 	}
 	l.NC = nc
-	// The client subscribes to its reply inbox on the first request. Force that now: a graceful
-	// shutdown waits for the subscription count to drop, and a new subscription would prevent that.
+	// nats.go subscribes to its reply inbox on the first request. Force that now. A graceful
+	// shutdown waits until the connection's subscription count has dropped to a precomputed number,
+	// which it would never reach if the inbox subscription were added during the wait.
 	_, _ = nc.Request("", nil, time.Second) // the subject is invalid, so nothing is sent
 	if l.Requests, err = newRequester(l.Closing, nc); err != nil {
 		nc.Close()
@@ -132,8 +133,8 @@ func (l *Link) onDisconnect(_ *nats.Conn, err error) {
 	l.notify(false)
 }
 
-// Close stops the background goroutines, flushes published messages and closes the connection. It
-// stops waiting for the flush when ctx is done.
+// Close cancels the background goroutines, flushes published messages and closes the connection. It
+// stops waiting for the flush when ctx is done, but always waits for the goroutines to exit.
 func (l *Link) Close(ctx context.Context) error {
 	l.close()
 	l.EndFeeds()

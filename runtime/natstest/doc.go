@@ -32,5 +32,6 @@
 //
 // An in-process server cannot crash. [Node.Stop] closes files cleanly and transfers Raft
 // leadership, and a killed process does neither. Stopping a server also never loses writes that
-// were acknowledged but not yet synced to disk; use [Node.Keep] to simulate that loss.
+// were acknowledged but not yet synced to disk. To simulate that loss, take a snapshot of the
+// server's data with [Node.Keep] and restore it later.
 package natstest

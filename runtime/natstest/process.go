@@ -185,7 +185,7 @@ func (l *logWriter) Write(b []byte) (int, error) {
 		case strings.Contains(line, "[FTL]"), strings.HasPrefix(line, "nats-server: "):
 			var cause error
 			if strings.Contains(line, syscall.EADDRINUSE.Error()) {
-				cause = syscall.EADDRINUSE // lets Node.Up retry, as it does for an in-process server
+				cause = syscall.EADDRINUSE // Node.Up retries the start if the log shows that the address is in use
 			}
 			l.log.Fatalf("%s (%v)", line, cause)
 		case strings.Contains(line, "[ERR]"):

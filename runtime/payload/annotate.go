@@ -15,8 +15,9 @@ import (
 // Pointed annotates a handler's InvalidRequest error about one field of the request body, so that
 // the message points to the mistake. It appends the line and column of the field's value if body
 // has several lines. It also appends a hint if a string value has a problem that is hard to see:
-// surrounding whitespace, or a non-ASCII character that may look like an ASCII one. The message
-// never includes the value, which might be a secret. Other errors are returned unchanged.
+// surrounding whitespace, or a non-ASCII character that may look like an ASCII one. The added text
+// never includes the value, which might be a secret. Any other error, and one whose field is not in
+// body, is returned unchanged.
 func Pointed(e *wire.Error, body []byte) *wire.Error {
 	field, _ := e.Details["field"].(string)
 	if e.Code != wire.InvalidRequest || field == "" {
@@ -42,8 +43,9 @@ func Pointed(e *wire.Error, body []byte) *wire.Error {
 	return &annotated
 }
 
-// findValue reads the next JSON value from d, whose dotted path is path, and searches it for the
-// value at the dotted path field, such as ports[0].port. It returns nil if there is none.
+// findValue reads the next JSON value from d and returns the value within it that field names, or
+// nil if there is none. path is the location of the value being read. Both path and field are
+// dotted paths from the root of the document, such as ports[0].port.
 func findValue(d *jsontext.Decoder, path, field string) jsontext.Value {
 	rest, isPrefix := strings.CutPrefix(field, path)
 	kind := d.PeekKind()

@@ -33,8 +33,8 @@ const (
 )
 
 // newSyntaxError rescans text up to the position of err, to recover the parser's state there. The
-// text is valid JSON up to that position. skipped is the number of leading bytes that the decoder
-// was not given.
+// text has no syntax error before that position. skipped is the number of leading bytes that the
+// decoder was not given, so err's offset is relative to text[skipped:].
 func newSyntaxError(text []byte, err *jsontext.SyntacticError, skipped int) syntaxError {
 	s := syntaxError{offset: min(skipped+int(err.ByteOffset), len(text)), text: text, expect: expectValue}
 	inName := false // whether the current string is a field name
@@ -72,7 +72,8 @@ func newSyntaxError(text []byte, err *jsontext.SyntacticError, skipped int) synt
 
 func isClosingBracket(c byte) bool { return c == '}' || c == ']' }
 
-// entryStart returns the token that starts an entry of the innermost open object or array.
+// entryStart returns what the grammar expects at the start of an entry: a name if the innermost
+// open bracket is an object's, and otherwise a value.
 func (s *syntaxError) entryStart() expectation {
 	if len(s.open) > 0 && s.text[s.open[len(s.open)-1]] == '{' {
 		return expectName

@@ -34,7 +34,7 @@ const (
 // rejections classifies the error codes that nats-server documents in its errors.json.
 var rejections = map[jetstream.ErrorCode]rejection{
 	10071: Conflict, // wrong last sequence
-	10164: Conflict, // another write to the key is not replicated yet; the expected sequence may be right
+	10164: Conflict, // another write to the key is not replicated yet (even if the expected sequence matches)
 	10158: Conflict, // an earlier copy of this write is not replicated yet
 	10201: Conflict, // a message of the batch is already stored or in flight
 
@@ -83,7 +83,7 @@ func RejectionOf(e *jetstream.APIError) rejection {
 
 // Refuses converts err, from a failed JetStream request about resource (such as "bucket
 // muster_racks"), to the Unavailable error that Muster returns to its clients. If JetStream replied
-// with an error, the message includes its description.
+// with an error, the message includes that error's description.
 func Refuses(resource string, err error) *wire.Error {
 	e := wire.Errorf(wire.Unavailable, "JetStream does not answer")
 	if api := APIError(err); api != nil {

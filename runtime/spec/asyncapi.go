@@ -27,8 +27,8 @@ func ref(path ...string) object { return object{"$ref": "#/" + strings.Join(path
 // the triggers and dead letters of the ops that change state, and the events of the functions' KV
 // buckets.
 //
-// A function that runs once per machine has no triggers, and has the subject tokens that identify
-// the machine in [Function.Instance]. The caller must give those tokens as placeholders, such as
+// A function that runs once per machine has no triggers. Its subjects contain tokens that identify
+// the machine ([Function.Instance]). The caller must set those tokens to placeholders, such as
 // "{part}" and "{serial}".
 func AsyncAPI(fns []Function, version string) ([]byte, error) {
 	d := &asyncDocument{channels: object{}, operations: object{}, messages: object{}, schemas: object{}}
@@ -63,8 +63,8 @@ func AsyncAPI(fns []Function, version string) ([]byte, error) {
 	}, json.Deterministic(true), jsontext.WithIndent("  "))
 }
 
-// asyncDocument accumulates the sections of the document. Each is keyed by the names of its
-// entries.
+// asyncDocument accumulates the sections of the document. Each section maps an entry's name to its
+// definition.
 type asyncDocument struct{ channels, operations, messages, schemas object }
 
 // addFunction adds the requests, triggers and events of fn.

@@ -33,7 +33,7 @@ const (
 // Layout of a traceparent in version 00 of W3C Trace Context: version, trace id, parent id and
 // flags, in lower-case hexadecimal.
 const (
-	traceparentTemplate = "00-00000000000000000000000000000000-0000000000000000-00" // "0" stands for any digit
+	traceparentTemplate = "00-00000000000000000000000000000000-0000000000000000-00" // "0" stands for any hex digit
 	traceIDOffset       = 3
 	parentIDOffset      = 36
 	flagsOffset         = 53
@@ -61,7 +61,8 @@ func TraceOf(values []string) string {
 			return ""
 		}
 	}
-	// Each slice includes the "-" after the id, so only that remains of an all-zero id.
+	// Reject all-zero ids. Each slice includes the "-" after the id, so trimming the zeros from
+	// such an id leaves "-".
 	if id, parent := s[traceIDOffset:parentIDOffset], s[parentIDOffset:flagsOffset]; strings.Trim(id, "0") == "-" || strings.Trim(parent, "0") == "-" {
 		return ""
 	}
@@ -69,7 +70,7 @@ func TraceOf(values []string) string {
 		return s
 	}
 	flags := "00"
-	// An odd digit means "sampled", the only flag of version 00.
+	// Keep only the lowest bit of the flags, "sampled", which is the only flag of version 00.
 	if strings.IndexByte("13579bdf", s[flagsOffset+1]) >= 0 {
 		flags = "01"
 	}

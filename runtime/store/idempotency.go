@@ -20,9 +20,10 @@ type idempotencyRecord struct {
 	Digest   string         `json:"digest"`            // hash of the request body
 	Changed  bool           `json:"changed"`           // whether the request changed the document
 	Revision uint64         `json:"revision,omitzero"` // revision of the document, if no new one was written
-	Ahead    uint64         `json:"ahead,omitzero"`    // otherwise: the document's revision minus this record's
+	Ahead    uint64         `json:"ahead,omitzero"`    // if a new one was written: the document's revision minus this record's
 	Note     jsontext.Value `json:"note,omitzero"`     // additional result data; see [Origin]
-	Record   jsontext.Value `json:"record,omitzero"`   // copy of the document; if too large, it is read by revision
+	// copy of the document; omitted if too large, in which case a retry reads that revision
+	Record jsontext.Value `json:"record,omitzero"`
 }
 
 // maxInlineBytes limits the total size of the document copies in the idempotency records of one
@@ -60,8 +61,8 @@ func (s *Store[D]) idempotencyEntries(group []*waiter[D], encoded []byte) []Entr
 	return entries
 }
 
-// needsIdempotencyRecord reports whether w's request has an id, is not a duplicate within its
-// group, and was not rejected.
+// needsIdempotencyRecord reports whether w's request has an id, is not a retry of another request
+// in the same write, and was not rejected.
 func (w *waiter[D]) needsIdempotencyRecord() bool {
 	return w.origin.MemoKey != "" && w.duplicateOf == nil && w.rejection == nil
 }
@@ -126,9 +127,9 @@ func (s *Store[D]) finishRejected(w *waiter[D]) {
 }
 
 // Recall returns the recorded outcome of an earlier attempt of the request. found is false if there
-// is none or the request has no id. A handler that modifies more than the one key it passes to
-// [Store.Update] must call Recall first, so that a retry does not overwrite changes that others
-// have made since the first attempt.
+// is none or the request has no id. [Store.Update] detects a retry only for the key that it writes.
+// A handler that also modifies other keys must therefore call Recall first and stop if found is
+// true, or a retry would overwrite changes made to those keys since the first attempt.
 func (s *Store[D]) Recall(origin Origin) (first Result[D], found bool, err error) {
 	if origin.MemoKey == "" {
 		return first, false, nil

@@ -16,11 +16,13 @@ const (
 )
 
 // ReadAhead concurrently prefetches the history of a key from log (a KV bucket), for a caller that
-// is about to walk it backwards with [Before]. It reads the revisions of last.Key from number first
-// up to, but not including, last. The returned log serves those revisions from memory. Prefetching
-// is best effort: any revision that was not prefetched is read from log on demand.
+// is about to walk that history backwards with [Before]. It reads the revisions of last.Key whose
+// numbers are at least first and below last.Revision. The returned log serves those revisions from
+// memory. Prefetching is best effort: any revision that was not prefetched is read from log on
+// demand.
 func ReadAhead(ctx context.Context, log Log, first uint64, last Revision) Log {
-	// Skip prefetching if a full history (KeptRevisions values of this size) would not fit.
+	// Skip prefetching if the longest possible history, KeptRevisions values the size of
+	// last.Value, would exceed the memory limit.
 	if first == 0 || len(last.Value)*KeptRevisions > maxPrefetchBytes {
 		return log
 	}
@@ -44,14 +46,14 @@ type prefetchedLog struct {
 	bytes     int // total size of the values in revisions
 }
 
-// Delay implements [delayReporter], from which timeouts are derived, by forwarding to the wrapped
-// log.
+// Delay implements [delayReporter] by forwarding to the wrapped log, so that reads through p get
+// the same timeouts as reads of that log.
 func (p *prefetchedLog) Delay() time.Duration { return delayOf(p.Log) }
 
-// fetchRange reads each revision of the key in the range (after, upTo] once. Revision numbers are
-// shared with other keys, so it bisects: it reads the key's first revision above the midpoint,
-// recurses into the upper half, and continues with the lower half, which ends at that revision's
-// predecessor.
+// fetchRange reads each revision of the key in the range (after, upTo] once. All keys of the bucket
+// draw their revision numbers from one sequence, so the key's numbers are not known in advance.
+// fetchRange therefore bisects: it reads r, the key's first revision above the midpoint, recurses
+// into the range above r, and continues with the range that ends at r's predecessor.
 func (p *prefetchedLog) fetchRange(ctx context.Context, after, upTo uint64) {
 	for after < upTo {
 		r, err := p.After(ctx, p.key, after+(upTo-after)/2)

@@ -17,13 +17,13 @@ import (
 )
 
 // newDeadLetter builds the dead letter for a trigger (a queued asynchronous request) that has
-// failed permanently. The dead letter is the original message plus headers with the reason. If that
-// exceeds limit bytes, the data is dropped, and then the original headers too. The reason is always
-// kept.
+// failed permanently. The dead letter is the original message plus headers with the reason. If it
+// exceeds limit bytes, the data is dropped. If it is still too large, so are the original headers.
+// The reason is always kept.
 //
-// The message id is the same on every replica, so that the server deduplicates dead letters. It
-// includes the time at which the trigger was stored, because a recreated stream reuses sequence
-// numbers.
+// Every replica (Muster process) computes the same message id for a trigger, so that the server
+// deduplicates dead letters. The id includes the time at which the trigger was stored, because a
+// recreated stream reuses sequence numbers.
 func newDeadLetter(trigger *nats.Msg, e *wire.Error, deliveries int, sequence uint64, stored time.Time, limit int64) *nats.Msg {
 	reason := nats.Header{
 		wire.HeaderDeadCode:       {string(e.Code)},
@@ -67,30 +67,33 @@ func Revived(subject string, header nats.Header, data []byte) *nats.Msg {
 }
 
 // deadLetter publishes the trigger d, which failed with e, to the dead-letter stream MUSTER_DEAD
-// and, once that has succeeded, removes it from the work queue. If a replica (Muster process) dies
-// between the two steps, the trigger is redelivered, and the server discards the duplicate dead
-// letter.
+// and, once that has succeeded, removes it from the work queue. If this replica dies between the
+// two steps, the trigger is redelivered, and the server discards the duplicate dead letter.
 func (d *Delivery) deadLetter(e *wire.Error) {
 	d.reason = e
 	d.publishDeadLetter()
 }
 
-// deadLetterLater dead-letters a trigger after a delay, because its real failure reason is not
-// known on this replica. Another replica may have that reason and be retrying its own dead letter,
-// for example after an outage. The delay lets that more informative dead letter be stored first.
+// deadLetterLater dead-letters a trigger after a delay. It is for a trigger whose real error is not
+// known on this replica, so that e is only a generic reason. Another replica may have the real
+// error and still be retrying the publication of its dead letter, for example after an outage. The
+// server keeps only the first dead letter of a trigger, so the delay lets the more informative one
+// win.
 func (d *Delivery) deadLetterLater(e *wire.Error) {
 	d.reason, d.due = e, time.Now().Add(2*queue.SignOf) // two heartbeat intervals, 6 s
 	d.triggers.mu.Lock()
 	queued := d.triggers.unsent.add(d)
 	d.triggers.mu.Unlock()
-	if !queued { // the list of unsent dead letters is full or closed, or has this trigger
+	// Publish now if the list of unsent dead letters is full, is closed, or has this trigger already.
+	if !queued {
 		d.publishDeadLetter()
 		return
 	}
 	d.puller.Release() // the waiting trigger must not occupy a processing slot
 }
 
-// publishDeadLetter publishes d's dead letter asynchronously. If that fails, d is kept for a retry.
+// publishDeadLetter publishes d's dead letter asynchronously. If that fails, keepForRetry keeps d
+// for another attempt or returns it to the work queue.
 func (d *Delivery) publishDeadLetter() {
 	if !d.Held() { // possibly redelivered: the new owner retries or dead-letters the trigger
 		d.finish()
@@ -106,8 +109,10 @@ func (d *Delivery) publishDeadLetter() {
 			d.triggers.keepForRetry(d, err)
 			return
 		}
-		d.Drop()                     // terminates the trigger in the work queue
-		if isNew || d.due.IsZero() { // a delayed duplicate was already counted by another replica
+		d.Drop() // terminates the trigger in the work queue
+		// Skip a duplicate from deadLetterLater: the replica that stored the dead letter has
+		// counted it.
+		if isNew || d.due.IsZero() {
 			d.triggers.recordDeadLetter(d.opName(), d.reason, d.Seq, d.Count)
 		}
 		d.finish()

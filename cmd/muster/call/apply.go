@@ -55,10 +55,10 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 	if err != nil {
 		return client.reportUnsent(ctx, io.Discard, err) // Discard: print no JSON error reply
 	}
-	plans, err := planAll(ctx, client, fleet, false) // diff by dry-run requests
-	// client.denied is cancelled once NATS has denied a request, and the client then sends nothing
-	// more. Read-only users may not send dry-run requests, so compute their diff locally, with a
-	// new client.
+	plans, err := planAll(ctx, client, fleet, false) // false: send dry-run requests to get the diffs
+	// client.denied is a context that is cancelled when NATS denies a request for lack of
+	// permission, after which the client sends nothing more. Read-only users may not send dry-run
+	// requests, so read the stored state with a new client and compute the diffs locally.
 	if c.Diff && client.denied.Err() != nil {
 		if client, err = newCaller(c.Flags, c.Timeout, nil); err != nil {
 			return err
@@ -87,7 +87,7 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 		fmt.Fprintln(messages, diffTable(screen.Of(messages), plans))
 	}
 	if prompt {
-		// hiveID is the word "hive".
+		// hiveID is the constant "hive", so the prompt reads "Change 3 hives?".
 		if err := std.Confirm(ctx, fmt.Sprintf("Change %s?", screen.Count(numToApply, hiveID))); err != nil {
 			return err
 		}
@@ -96,8 +96,8 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 		if plans[i].body.DryRun || plans[i].blocked != nil {
 			return plans[i].blocked
 		}
-		// After a prompt, apply skips a hive whose diff is no longer the one that the user
-		// confirmed.
+		// If prompt is true, apply does not change a hive whose diff is no longer the one that the
+		// user confirmed.
 		return plans[i].apply(ctx, client, prompt)
 	})
 	if useTable {
@@ -136,8 +136,9 @@ func (c Apply) readFiles(ctx context.Context, stdin io.Reader) (_ manifest.Fleet
 	return fleet, nil
 }
 
-// planAll returns a plan for each hive in fleet. It fails if the change to any hive would be
-// rejected. With readOnly, the changes are computed locally instead of by dry-run requests.
+// planAll returns a plan for each hive in fleet. It fails if the diff of any hive cannot be
+// computed, for example because its dry run is rejected. With readOnly, the diffs are computed
+// locally instead of by dry-run requests.
 func planAll(ctx context.Context, client *caller, fleet manifest.Fleet, readOnly bool) (plans []*plan, err error) {
 	if err := client.connect(); err != nil {
 		return nil, err

@@ -36,9 +36,10 @@ type opCommand struct {
 	commonFlags      `group:"Request:"`
 	connection.Flags `group:"Connection:"`
 
-	function  string // name of the function that has the op
-	op        spec.Op
-	aliases   aliases            // friendlier names for the op, its fields and their values
+	function string // name of the function that has the op
+	op       spec.Op
+	// the CLI's alternatives to the API's names for the op, its fields and their values
+	aliases   aliases
 	parsed    reflect.Value      // generated struct that kong fills: the op's arguments, then its flags
 	flags     []fieldFlag        // one for each field of the request body
 	multiHive multiHiveFlags     // --hives and --select, which run the op on many hives (hosts)
@@ -75,8 +76,8 @@ func (c *opCommand) Run(ctx context.Context, std cli.Streams) error {
 	}
 	useTable := c.Output.useTable(std.Out)
 	body, err := c.buildBody(ctx, std, ids, client)
-	// For an invalid body, reportUnsent also prints a JSON error reply, which only JSON output
-	// needs.
+	// If the body is invalid, reportUnsent prints a JSON error reply to the given writer. Table
+	// output discards that reply.
 	switch {
 	case err != nil && useTable:
 		return client.reportUnsent(ctx, io.Discard, err)
@@ -104,9 +105,10 @@ func (c *opCommand) Run(ctx context.Context, std cli.Streams) error {
 	return err
 }
 
-// send sends the op's request for the given subject names. It returns the body of the reply, or nil
-// if none arrived. For an error reply it returns both the body and an error. If -f named a rack's
-// TOML file, an error reply is rewritten to use that file's field names.
+// send sends the op's request, with ids as the parameters of its subject. It returns the body of
+// the reply, or nil if none arrived. For an error reply it returns both the body and an error. If
+// -f named a TOML file with a rack's config, an error reply is rewritten to use that file's field
+// names.
 func (c *opCommand) send(ctx context.Context, client *caller, ids []string, body requestBody) ([]byte, error) {
 	data, err := encode(body)
 	if err != nil {
@@ -116,8 +118,8 @@ func (c *opCommand) send(ctx context.Context, client *caller, ids []string, body
 	return translateRackError(c.File, data, response), err
 }
 
-// subjectNames validates and returns the positional arguments, which are the names in the op's
-// subject. With --hives or --select, the hive's name is not among them.
+// subjectNames validates and returns the positional arguments. With --hives or --select, the first
+// argument, the hive's name, must be left out and is not in the result.
 func (c *opCommand) subjectNames() (ids []string, err error) {
 	for i := range c.op.IDs {
 		if id := c.parsed.Field(i).Interface().(*string); id != nil {
@@ -159,6 +161,8 @@ func (c *opCommand) buildBody(ctx context.Context, std cli.Streams, ids []string
 	}
 	for _, f := range c.flags {
 		switch value := f.value.Interface().(type) {
+		// An inverted flag turns off a field that the CLI sets by default. For example, --add turns
+		// off the field that requires an agent or hive to be declared already.
 		case *bool:
 			_, inFile := body[f.Name]
 			switch {
@@ -170,7 +174,7 @@ func (c *opCommand) buildBody(ctx context.Context, std cli.Streams, ids []string
 			}
 		case rawValues:
 			if value.values == nil || f.Blank && slices.Equal(value.values, []string{""}) {
-				continue // not given, or empty where that selects the default, as in --after=""
+				continue // not given, or "" for a field (f.Blank) in which that means the default, as in --after=""
 			}
 			if len(f.Choices) > 0 && len(value.values) == 1 {
 				value.values[0] = c.aliases.wireName(value.values[0])
@@ -261,7 +265,8 @@ func (c *opCommand) view(out io.Writer) reply.View {
 // place in the YAML file, that the user should change.
 func (c *opCommand) hint(e *wire.ErrorBody, body requestBody) string {
 	for _, f := range c.flags {
-		// An inverted flag, such as --add, turns off a field that requires the target to exist.
+		// The field of an inverted flag was sent, so the request was not allowed to add the missing
+		// target.
 		if f.inverted && body[f.Name] != nil && e.Status == 404 {
 			return fmt.Sprintf("Use --%s to declare it.\n", f.flagName)
 		}
@@ -269,8 +274,8 @@ func (c *opCommand) hint(e *wire.ErrorBody, body requestBody) string {
 			return fmt.Sprintf("See --%s: %s\n", f.flagName, f.help)
 		}
 	}
-	// Line("") is the line of the document's root, to which a field that is not in the file falls
-	// back.
+	// For a field that is not in the file, Line falls back to Line(""), the first line of the
+	// document. Give no hint then.
 	if field, _ := e.Details["field"].(string); c.yaml != nil && c.line(field) != c.yaml.Line("") {
 		return fmt.Sprintf("See %s\n", screen.Safe(c.location(e.Details)))
 	}

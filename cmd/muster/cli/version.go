@@ -63,8 +63,8 @@ var currentRelease = sync.OnceValue(func() release {
 var invalidMetadataChars = regexp.MustCompile(`[^0-9A-Za-z.-]+`)
 
 // releaseOf derives a release from the build information that the go command embeds in a binary. If
-// that has neither a revision nor a version, as in a build outside the repository, the result of
-// digest identifies the build.
+// info has neither a git revision nor a module version, as in a build outside the repository, the
+// build is identified by digest, which returns a hash of the executable.
 func releaseOf(info *debug.BuildInfo, digest func() string) release {
 	settings := map[string]string{}
 	for _, s := range info.Settings {

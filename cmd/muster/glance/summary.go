@@ -58,10 +58,10 @@ func compareGrades(a, b spec.Grade) int {
 // withSummary returns the section updated with sum, a replica's reply that was received at now.
 // sum.Age is the age of the data in that reply.
 //
-// A summary is stale if the replica could not read its KV buckets and replied from its cache. A
-// stale summary marks the section as Unknown. Because the caches of replicas differ in age, a stale
-// summary replaces the contents only if there are none yet, or if the previous refresh succeeded
-// and observed an older state.
+// sum is stale if the replica could not read its KV buckets and replied from its cache. The section
+// is then marked as Unknown. A stale sum replaces the counts and findings only if the section has
+// none yet, or if this is the first failed refresh and sum is newer than they are. Otherwise the
+// display would alternate between the caches of different replicas, which differ in age.
 func (s Section) withSummary(sum spec.Summary, now time.Time) Section {
 	asOf := now.Add(-sum.Age)
 	if !sum.Stale || s.AsOf.IsZero() || s.Blind == nil && asOf.After(s.AsOf) {
@@ -109,8 +109,9 @@ func (s Section) Shown(g spec.Grade) spec.Grade {
 	return g
 }
 
-// Left returns the N for "and N more": the number of objects with a grade other than spec.Well that
-// remain unlisted when only the first shown findings are displayed.
+// Left returns the N for "and N more" below a list of findings. shown is the number of findings in
+// that list. The total from which it is subtracted is the number of counted objects with a grade
+// other than spec.Well, or the number of findings if that is larger.
 func (s Section) Left(shown int) int {
 	n := 0
 	for _, c := range s.Counts {
@@ -155,8 +156,8 @@ func newPicture(sections []Section, outage *Blind, now time.Time) Picture {
 // Fine reports whether every section is current and none needs attention.
 func (p Picture) Fine() bool { return compareGrades(p.Grade, Unknown) > 0 }
 
-// Headline returns a one-line summary. It names the sections with the worst grade, unless a NATS
-// outage explains the problems.
+// Headline returns a one-line summary. It reports a NATS or JetStream outage if there is one, and
+// otherwise names the sections with the worst grade if that grade is spec.Wrong or Unknown.
 func (p Picture) Headline() string {
 	var titles []string
 	for _, s := range p.Sections {

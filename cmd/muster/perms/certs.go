@@ -113,7 +113,7 @@ func parseCert(certPEM []byte) (*x509.Certificate, error) {
 func (c Certs) loadOrCreateCA(now time.Time) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	certPEM, err := os.ReadFile(filepath.Join(c.Dir, "ca.crt"))
 	if errors.Is(err, os.ErrNotExist) {
-		if exists(filepath.Join(c.Dir, "ca.key")) { // clients and servers still trust this key's certificate
+		if exists(filepath.Join(c.Dir, "ca.key")) { // do not overwrite the key: clients and servers may still trust its CA
 			return nil, nil, cli.Exit(cli.Usage, fmt.Errorf("%s has ca.key but no ca.crt; restore ca.crt from a server or client, or move ca.key away to create a new CA, which existing servers and clients will not trust", c.Dir))
 		}
 		key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -152,8 +152,8 @@ func (c Certs) loadOrCreateCA(now time.Time) (*x509.Certificate, *ecdsa.PrivateK
 	return ca, key, nil
 }
 
-// issue signs cert for key with the CA, and writes NAME.crt and NAME.key to c.Dir. Package x509
-// chooses a random serial number.
+// issue signs cert, which is for the public half of key, with the CA. It writes <name>.crt and
+// <name>.key to c.Dir. Package x509 chooses a random serial number.
 func (c Certs) issue(name string, cert, ca *x509.Certificate, key, caKey *ecdsa.PrivateKey) error {
 	cert.NotBefore = time.Now().Add(-time.Hour) // allow for clock skew
 	der, err := x509.CreateCertificate(rand.Reader, cert, ca, key.Public(), caKey)

@@ -19,7 +19,7 @@ const (
 
 // Table formats rows in aligned columns below the headers in head, which may be nil. Every line
 // ends with a newline and fits the screen, and no text is truncated. Long cells are wrapped. If the
-// table is still too wide, each row is printed as a paragraph instead.
+// table is still too wide, each row is printed as a list of "header: text" lines instead.
 func (s Screen) Table(head []string, rows [][]Cell) string {
 	all := rows
 	if head != nil {

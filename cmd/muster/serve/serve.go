@@ -1,9 +1,10 @@
-// Package serve implements the commands that serve Muster's functions (its NATS services). Start
-// with [Command], which is `muster serve` and uses an existing NATS server. [Up] is `muster up`,
-// which also runs an embedded NATS server and a demo fleet.
+// Package serve implements the commands that run Muster's functions. A function is a NATS micro
+// service that handles one area of the API. Start with [Command], which is `muster serve` and uses
+// an existing NATS server. [Up] is `muster up`, which also runs an embedded NATS server and a demo
+// fleet.
 //
-// Shutdown is graceful: a process finishes the requests that it has accepted and stops its
-// components in the reverse order of their start, so that no request is lost.
+// Shutdown is graceful: a process stops accepting requests, and replies to those that it has
+// accepted before it closes its NATS connection.
 package serve
 
 import (
@@ -33,9 +34,9 @@ import (
 const StopWithin = 25 * time.Second
 
 // ShareCores limits this process to half of the cores, unless GOMAXPROCS is set, because the NATS
-// server usually runs on the same machine. This process mostly relays messages. On a two-core
-// machine, letting it use both cores lowers throughput by 10 to 20%, mainly because threads spend
-// time waking each other.
+// server usually runs on the same machine and needs the rest. On a two-core machine, letting this
+// process use both cores lowers throughput by 10 to 20%: it does little work per message, so its
+// threads spend much of their time waking each other.
 func ShareCores() {
 	if os.Getenv("GOMAXPROCS") == "" {
 		goruntime.GOMAXPROCS(max(goruntime.GOMAXPROCS(0)/2, 1))
@@ -49,15 +50,15 @@ const HTTPDefault = "127.0.0.1:9464"
 type process struct {
 	bus        *runtime.Bus       // the NATS connection, with the buckets and streams in use
 	fns        []runtime.Function // definitions of the functions to serve
-	services   []*runtime.Service // the running instance of each function
+	running    []*runtime.Service // the running instance of each function
 	http       *runtime.HTTP
 	flushSpans func() // exports the trace spans that are still buffered
 	log        *slog.Logger
 }
 
 // startProcess connects to NATS, starts the HTTP endpoints and serves the named functions, or all
-// functions if names is empty. dns is nil if DNS is disabled. startProcess does not wait for
-// readiness.
+// functions if names is empty. dns is the DNS server for service discovery, or nil without --dns.
+// startProcess does not wait for the readiness checks to pass.
 func startProcess(ctx context.Context, options runtime.Options, names []string, httpAddr cli.Address, dns *zone.Server, log *slog.Logger) (*process, error) {
 	startGCTuning()
 	tracer, flushSpans, err := otlp.FromEnv(ctx, cli.Release(), log)
@@ -88,7 +89,7 @@ func startProcess(ctx context.Context, options runtime.Options, names []string, 
 		if err != nil {
 			return nil, errors.Join(err, p.stop())
 		}
-		p.services = append(p.services, s)
+		p.running = append(p.running, s)
 	}
 	return p, nil
 }
@@ -120,12 +121,13 @@ func (p *process) waitReady(ctx context.Context) error {
 	return nil
 }
 
-// stop drains the functions, then closes the NATS connection and the HTTP server.
+// stop waits for the functions to finish their accepted requests, then closes the NATS connection
+// and the HTTP server.
 func (p *process) stop() error {
 	defer p.flushSpans()
 	ctx, cancel := context.WithTimeout(context.Background(), StopWithin-time.Second)
 	defer cancel()
-	return errors.Join(p.bus.Stop(ctx, p.services...), p.bus.Close(ctx), p.http.Close())
+	return errors.Join(p.bus.Stop(ctx, p.running...), p.bus.Close(ctx), p.http.Close())
 }
 
 // Command is the command `muster serve`.
@@ -141,7 +143,7 @@ type Command struct {
 	MaxFileStore byteSize `placeholder:"SIZE" help:"The max_file_store of the NATS servers, such as 10GB. A cluster does not report this limit to clients, so pass it to get a warning before storage is full."`
 }
 
-// Daemon marks the command as a long-running service. See [cli.Daemon].
+// Daemon marks the command as one that runs until it is signalled. See [cli.Daemon].
 func (Command) Daemon() {}
 
 // Help is printed by muster serve --help.

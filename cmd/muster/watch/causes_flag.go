@@ -16,8 +16,8 @@ import (
 )
 
 // causesFlag provides the --causes flag of the watch commands. The watched object is stored under
-// one key of a NATS KV bucket, as its record. With the flag, a command also prints the origin of
-// each revision of that key.
+// one key of a NATS KV bucket, whose value is called the record. With the flag, a command also
+// prints, for each revision of that key, the user and request that wrote it.
 type causesFlag struct {
 	Causes bool `help:"Also print a line for each revision of the record, with its origin: user, request ID, trigger ID and trace. This reads the bucket directly, which requires the role admin if the NATS users come from muster perms."`
 }
@@ -31,7 +31,7 @@ func (c causesFlag) startCauses(ctx context.Context, conn connection.Flags, std 
 	}
 	std.Out = &lockedWriter{w: std.Out}
 	nameUsers := conn.Named()                                               // replaces users' public keys in a text with their names
-	last := ""                                                              // the last line printed; a reconnect delivers the current revision again
+	last := ""                                                              // the last line printed, to skip the repeat of a revision after a reconnect
 	_, stop, err = watchKey(ctx, conn, bucket, key, func(s runtime.Sight) { // a Sight is one update of the watch
 		if s.Blind != nil { // the error that prevents reading the key
 			fmt.Fprintln(std.Err, "muster: causes are currently unavailable:", s.Blind)
@@ -56,14 +56,15 @@ func causeLine(key string, s runtime.Sight) string {
 	if r.Marker { // a tombstone
 		b.WriteString(" removed")
 	}
-	// causationid identifies the trigger (asynchronous request) or rollout behind the write,
-	// changes is the number of requests that were combined into it, and by is its author.
+	// causationid identifies the trigger (asynchronous request) or rollout that caused the write,
+	// changes is the number of requests that were combined into the write, and by is the user who
+	// made it.
 	for _, h := range []struct{ name, header string }{
 		{"requestid", wire.HeaderCERequestID}, {"causationid", wire.HeaderCECausationID},
 		{"traceparent", wire.HeaderCETraceparent}, {"changes", wire.HeaderCEChanges}, {"by", wire.HeaderCEAuthID},
 	} {
 		if v := r.Header[h.header]; len(v) > 0 {
-			fmt.Fprintf(&b, " %s=%s", h.name, v[0]) // left in its encoded form, which has no spaces
+			fmt.Fprintf(&b, " %s=%s", h.name, v[0]) // the value stays percent-encoded, so it has no spaces
 		}
 	}
 	return b.String()

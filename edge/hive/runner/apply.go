@@ -22,13 +22,13 @@ type Order struct {
 	State    wire.State
 	Config   string // the agent's JSON config; "" for none
 	Revision uint64 // revision of the host's desired state; saved for a restarted hive (Found.Revision)
-	Unwell   bool   // health checks failed: restart the process, unless it was only paused by SIGSTOP
+	Unwell   bool   // health checks failed: restart the process, unless it is frozen, in which case only resume it
 }
 
 // Bring reconciles an agent with the desired state: it starts, pauses, resumes, restarts, stops or
-// destroys the agent as needed. It is idempotent. If ctx is done during a stop, the next call
-// continues that stop, even after a restart of the hive (the daemon that owns r). An invalid config
-// never starts or replaces a process, and never prevents a stop.
+// destroys the agent as needed. It is idempotent unless o.Unwell is set. If ctx is done during a
+// stop, the next call continues that stop, even after a restart of the hive (the daemon that owns
+// r). An invalid config never starts or replaces a process, and never prevents a stop.
 func (r *Runner) Bring(ctx context.Context, o Order) error {
 	if !wire.ValidName(o.Agent) { // the name becomes part of file paths
 		return errInvalidName
@@ -79,7 +79,8 @@ func (r *Runner) saveState(a *agent, revision uint64) {
 	}
 }
 
-// dirAndEnv returns the working directory and environment of an agent and its check command.
+// dirAndEnv returns the working directory and environment for an agent's program, which its
+// health-check command also uses.
 func (r *Runner) dirAndEnv(name string, p program) (dir string, env []string) {
 	dir = cmp.Or(p.Dir, r.workDir(name))
 	extra := []string{"PWD=" + dir, "MUSTER_HIVE=" + r.Hive, "MUSTER_AGENT=" + name}
@@ -89,8 +90,9 @@ func (r *Runner) dirAndEnv(name string, p program) (dir string, env []string) {
 	return dir, p.environment(os.Environ(), extra...)
 }
 
-// start starts a new run of the agent. The program is executed only after the state file has been
-// written, so that a later hive process can always find it.
+// start starts a new run of the agent. spawn creates the process, but lets it execute the program
+// only after the callback has written the state file, so that a later hive process can find every
+// running agent.
 func (r *Runner) start(a *agent, p program, revision uint64) error {
 	if err := os.MkdirAll(r.workDir(a.name), 0o700); err != nil {
 		return err
@@ -107,8 +109,8 @@ func (r *Runner) start(a *agent, p program, revision uint64) error {
 			r.Log.Warn("cannot create a cgroup; tracking the agent by ancestry and mark", "agent", a.name, "cause", err)
 		}
 		dir, env := r.dirAndEnv(a.name, p)
-		// The mark, an environment variable that descendants inherit, identifies the agent's
-		// processes if the state file is lost.
+		// The mark is an environment variable that descendants inherit. It identifies the agent's
+		// processes even if they leave its session or the state file is lost.
 		env = append(env, process.AgentMarkVar+"="+process.Mark{Owner: r.owner, Detail: [2]string{a.name, p.hash}, Leader: leader}.String())
 		spec := launchSpec{Program: p.Command[0], Args: p.Command, Dir: dir, Env: []byte(strings.Join(env, "\x00"))}
 		if p.isDemo {
@@ -132,7 +134,7 @@ func (r *Runner) start(a *agent, p program, revision uint64) error {
 func (r *Runner) supervise(a *agent, current *run) {
 	current.exitHandled = make(chan struct{})
 	a.output.attach(current.Leader) // hold the log open, in case it is deleted or renamed
-	// identifies the run's config; older releases saved only TextHash
+	// The hash identifies the run's config. A state file from an older release has only TextHash.
 	a.hash.Store(new(cmp.Or(a.saved.Hash, a.saved.TextHash)))
 	a.current.Store(current)
 	r.rotateOnce.Do(func() { r.goBackground(r.rotateLogs) })
@@ -168,8 +170,8 @@ func (r *Runner) stopIfCurrent(ctx context.Context, a *agent, current *run) {
 	r.prune(a) // free the agent's entry if Forget was called for it
 }
 
-// stop sends SIGTERM to the agent's processes, and SIGKILL after the grace period. It records its
-// progress in the state file, so that an interrupted stop resumes with the original deadline and
+// stop sends SIGTERM to the agent's processes, and SIGKILL after the grace period. Once the state
+// file records that SIGTERM was sent, an interrupted stop resumes with the original deadline and
 // without a second SIGTERM. The caller holds a.opMu.
 func (r *Runner) stop(ctx context.Context, a *agent) error {
 	current := a.current.Load()
@@ -206,8 +208,9 @@ func (r *Runner) stop(ctx context.Context, a *agent) error {
 	return nil
 }
 
-// destroy deletes an agent's working directory, logs and state file. The state file goes last,
-// because its revision identifies which agent of this name the other files belong to.
+// destroy deletes an agent's working directory, logs and state file. The state file goes last:
+// after a crash, its revision shows that any remaining files belong to this agent, and not to a
+// later agent of the same name.
 func (r *Runner) destroy(a *agent) error {
 	dir := r.workDir(a.name)
 	err := os.RemoveAll(dir)

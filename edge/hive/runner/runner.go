@@ -3,7 +3,7 @@
 // reports what it observes; the hive decides when to restart an agent. Start with [Open], then
 // [Runner.Bring] (apply a state) and [Runner.Look] (health check).
 //
-// Each agent runs in its own session and does not depend on the hive process. It survives a restart
+// Each agent runs in its own Unix session and does not depend on the hive process. It survives a restart
 // of the hive, and the next hive process adopts it. To make that crash-safe, the runner writes a
 // state file before it starts a program and before it sends SIGTERM. It never signals a process
 // that it cannot prove to be the agent's.
@@ -62,7 +62,7 @@ type Runner struct {
 	grace      time.Duration  // stopGrace, except in tests
 	exits      chan string    // see Ends
 	cgroup     process.Cgroup // the cgroup delegated to the hive, or ""
-	trees      sync.Map       // shared by all process trees; see process.NewTree
+	trees      sync.Map       // shared by all agents' process trees, so that each skips the others' sessions when it scans /proc
 	rotateOnce sync.Once      // starts log rotation when the first agent runs
 
 	goBackground   func(func(context.Context)) // runs a task in a goroutine that Close cancels
@@ -80,7 +80,7 @@ type agent struct {
 	output  output
 	program atomic.Pointer[program] // the parsed config from the most recent call of Bring
 	current atomic.Pointer[run]     // nil if the agent has no processes
-	exit    atomic.Pointer[End]     // an unexpected exit that Ended has not returned yet
+	exit    atomic.Pointer[End]     // an unexpected exit that has not been collected with Ended yet
 
 	// hash identifies the config of the current run. It is program.hash, the hash of the canonical
 	// JSON. For a process adopted from an older release it is program.textHash, the hash of the
@@ -105,7 +105,7 @@ type Found struct {
 	Agent    string
 	Revision uint64    // revision of the hive's desired state that was last passed to Bring; 0 if unknown
 	Began    time.Time // when its process started; zero if it is not running
-	Stopping bool      // a stop was interrupted; call Bring with wire.Offline to finish it
+	Stopping bool      // a stop was interrupted; call Bring with the state wire.Offline to finish it
 }
 
 // End describes an unexpected exit of an agent's main process.
@@ -193,16 +193,18 @@ func (r *Runner) Close() {
 func (r *Runner) Ends() <-chan string { return r.exits }
 
 // Ended returns and clears the record of an agent's unexpected exit. It returns nil if there was
-// none, or if the agent has been started or stopped since.
+// none, or if [Runner.Bring] has started or stopped the agent since.
 func (r *Runner) Ended(name string) *End { return r.find(name).exit.Swap(nil) }
 
-// Runs reports whether the agent has a process whose exit has not been noticed yet.
+// Runs reports whether the agent has processes and no unexpected exit is waiting to be collected
+// with [Runner.Ended].
 func (r *Runner) Runs(name string) bool {
 	a := r.find(name)
 	return a.current.Load() != nil && a.exit.Load() == nil
 }
 
-// Looks reports whether the agent has a command, so that health checks ([Runner.Look]) apply to it.
+// Looks reports whether the last call of [Runner.Bring] gave the agent a command to run. Health
+// checks ([Runner.Look]) apply only to such agents.
 func (r *Runner) Looks(name string) bool {
 	p := r.find(name).program.Load()
 	return p != nil && p.Command != nil
@@ -219,7 +221,8 @@ func (r *Runner) agent(name string) *agent {
 	return r.agents[name]
 }
 
-// find returns the named agent, or an idle placeholder. Unlike agent, it adds no entry.
+// find returns the named agent. If there is none, it returns an empty agent and does not add it to
+// r.agents.
 func (r *Runner) find(name string) *agent {
 	r.mu.Lock()
 	defer r.mu.Unlock()

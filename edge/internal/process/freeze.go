@@ -21,10 +21,10 @@ func (t *Tree) Freeze(ctx context.Context) (err error) {
 	return err
 }
 
-// stopIfPaused returns the members, and sends them SIGSTOP if the tree is meant to be paused. It
-// uses the cgroup freezer only if it lacks permission to signal some member. The freezer is a last
-// resort because an older Muster release that takes over the tree after a downgrade could not thaw
-// the cgroup.
+// stopIfPaused returns the members, and sends them SIGSTOP if t.paused is set (by Freeze, until
+// Resume). It uses the cgroup freezer only if it lacks permission to signal some member. The
+// freezer is a last resort because an older Muster release that takes over the tree after a
+// downgrade could not thaw the cgroup.
 func (t *Tree) stopIfPaused() ([]member, error) {
 	t.pauseMu.Lock()
 	defer t.pauseMu.Unlock()
@@ -43,7 +43,8 @@ func (t *Tree) stopIfPaused() ([]member, error) {
 }
 
 // Frozen reports whether all members are stopped. The state of members that /proc hides (hidepid)
-// is unreadable, so if a paused tree has any, Frozen sends SIGSTOP again to be certain.
+// is unreadable. If a paused tree has such members, Frozen sends SIGSTOP again and then counts them
+// as stopped.
 func (t *Tree) Frozen() bool {
 	members := t.liveMembers()
 	if len(members) > 0 && !slices.ContainsFunc(members, func(m member) bool { return m.Hidden }) {
@@ -71,7 +72,7 @@ func (t *Tree) allStopped(members []member) bool {
 }
 
 // Resume sends the given signals and then SIGCONT to all members, and thaws the cgroup.
-// wasFrozen is true if any member was stopped before the call.
+// wasFrozen is true if the cgroup was frozen or any member was stopped before the call.
 func (t *Tree) Resume(signals ...syscall.Signal) (wasFrozen bool, _ error) {
 	t.setPaused(false)
 	wasFrozen = t.Cgroup.Frozen()

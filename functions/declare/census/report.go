@@ -31,7 +31,7 @@ type report struct {
 	compared       bool  // the fields below are valid
 	outOfSync      bool  // a declared agent is out of sync
 	hasUndeclared  bool  // an agent that is not declared may be running
-	hasWarning     bool  // a declared agent has a warning
+	hasWarning     bool  // the hive reports a warning for a declared agent
 	outOfSyncSince int64 // earliest state change of an out-of-sync agent, in Unix ns; 0 if unknown
 }
 
@@ -63,8 +63,8 @@ func decodeReport(value []byte) *report {
 		a := decoded.Agents[name]
 		agent := packed.Reported{Name: name, Warning: truncate(a.Warning)}
 		agent.State, agent.ConfigHash, agent.Error = a.State, a.ConfigHash, truncate(a.Error)
-		// Since is when the agent last changed state. Use it only if the hive has observed the
-		// agent.
+		// Since is when the agent last changed state. Ignore it if the report has no observed state
+		// for the agent (Observed is nil).
 		if a.Observed != nil && a.Since != nil && a.Since.Unix() > 0 {
 			agent.Since = a.Since.UnixNano()
 		}

@@ -7,9 +7,10 @@ import (
 )
 
 // Hive is an entry in a rack's stored [Record]: a managed host that runs on one of the rack's sleds
-// (servers). Package join gives each such hive labels, by which operators select hives, that name
-// its rack and sled. The entry is stored before the labels are set and remains until they are
-// removed, because the sled may be unreachable by then.
+// (servers). Package join labels each such hive with its rack and sled, so that operators can
+// select hives by those labels. The entry is stored before the labels are set, and is deleted only
+// after they are removed. The hive to unlabel is thus known even if its sled has become
+// unreachable.
 type Hive struct {
 	Name     string         `json:"name"`
 	Sled     wire.Baseboard `json:"sled"`
@@ -17,8 +18,9 @@ type Hive struct {
 	Gone     bool           `json:"gone,omitzero"`     // the sled left the rack or no longer runs this hive
 }
 
-// Hosts updates r.Hives from the hive names that the sleds announce. It considers only members that
-// have executed the rack's start request (Started), and does nothing while the rack is being reset.
+// Hosts updates r.Hives from the hive name in each sled's announced identity. It considers only
+// sleds that are members of the rack and have executed its start request (Started). It does nothing
+// while the rack is being reset.
 func (r *Record) Hosts(sleds []wire.Identity) (changed bool) {
 	before := slices.Clone(r.Hives)
 	for _, s := range sleds {
@@ -46,8 +48,9 @@ func (r *Record) Unlabelled() []Hive {
 	return slices.DeleteFunc(slices.Clone(r.Hives), func(h Hive) bool { return r.Resetting || h.Labelled && !h.Gone })
 }
 
-// Labelled records that the given entries from Unlabelled were processed. An entry that has changed
-// in the meantime is skipped.
+// Labelled records that the labels of the given entries from Unlabelled were set or removed. It
+// marks each entry as Labelled, or deletes it if it is Gone. An entry that has changed in the
+// meantime is skipped.
 func (r *Record) Labelled(done []Hive) (changed bool) {
 	for _, h := range done {
 		switch i := slices.Index(r.Hives, h); {

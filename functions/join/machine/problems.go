@@ -16,9 +16,10 @@ import (
 // epoch (the prepare step).
 
 // prepareProblems explains why peers have not acked their shares. It uses the peers' own replies to
-// identity requests and the rejections that the coordinator reports. It returns nothing while the
-// coordinator is unresponsive: the coordinator's timeout counts from the last change of the record,
-// so storing a new problem would restart it.
+// identity requests, and the peers' rejections of their shares, which the coordinator's status
+// lists. It returns nothing while the coordinator is unresponsive. Such a coordinator is replaced
+// once the record has been unchanged for a timeout, so storing a new problem would delay the
+// replacement.
 func (r *Record) prepareProblems(answers []Answer) (problems []sledProblem) {
 	if r.coordinatorSuspect() {
 		return nil
@@ -57,10 +58,10 @@ func (r *Record) prepareProblems(answers []Answer) (problems []sledProblem) {
 }
 
 // coordinatorProblems returns the errors of sleds that failed as coordinator, so that the status
-// shows why no coordinator is found. It omits sleds that have a newer entry in problems or have
-// since replied successfully as coordinator.
+// shows why no coordinator is found. It omits sleds that already have an entry in problems, or
+// whose reply in answers shows that they now work as coordinator.
 func (r *Record) coordinatorProblems(problems []sledProblem, answers []Answer) (all []sledProblem) {
-	// An older replica may have left r.Failures set in later states.
+	// A replica (Muster process) of an older release may not clear r.Failures, so check the state.
 	if r.State != Starting && r.State != Reconfiguring { // the states before a coordinator has created the shares
 		return nil
 	}
@@ -84,7 +85,7 @@ func otherRackProblem(a Answer) sledProblem {
 	switch owner := a.Others.Own; owner { // the name of the rack with that ID; "" if this cluster has none
 	case "":
 		return sledProblem{a.From, "belongs to another rack, " + clipText(id) + ", which is unknown to this cluster" + advice}
-	case a.Others.First: // that rack's record also lists the sled, with precedence
+	case a.Others.First: // the owner's record also lists the sled, and its claim takes precedence over this rack's
 		return claimedProblem(a)
 	default:
 		return sledProblem{a.From, "belongs to another rack: it has leftover state from rack " + owner + advice}
@@ -92,8 +93,8 @@ func otherRackProblem(a Answer) sledProblem {
 }
 
 // claimedProblem describes a sled that is listed in the record of another rack (a.Others.First),
-// whose claim takes precedence over this rack's. The sled's own identity does not matter in this
-// case.
+// whose claim takes precedence over this rack's. That applies whichever rack ID the sled itself
+// reports.
 func claimedProblem(a Answer) sledProblem {
 	return sledProblem{a.From, "belongs to another rack, rack " + a.Others.First + "; reset that rack, or start this rack without the sled"}
 }

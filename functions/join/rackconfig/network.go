@@ -37,7 +37,7 @@ type networkValidator struct {
 	*problems
 	rack            netip.Prefix             // the rack's internal IPv6 subnet; zero if rack_subnet is invalid
 	rackField       string                   // path of rack_subnet
-	overlapReported bool                     // an overlap with an uplink address was already reported on rackField
+	overlapReported bool                     // rackField already has a problem for overlapping a port's network; it gets only one
 	addresses       duplicates[netip.Addr]   // IP addresses seen so far; check adds a problem for a repeated one
 	ports           duplicates[portOfSwitch] // switch ports seen so far
 	bgp             routerSet                // AS numbers of the rack's BGP routers
@@ -137,7 +137,7 @@ func (n *networkValidator) checkPort(path string, p *wire.Port) {
 		n.ports.check(n.problems, portOfSwitch{p.Switch, p.Port}, path+".port", "is the same port of the same switch as")
 	}
 	n.checkLink(path, p)
-	// collects what the port's routes and BGP peers must agree with
+	// up collects the port's name and networks, against which its routes and BGP peers are checked.
 	up := uplink{path: path, hasUnknownNets: p.Addresses == nil}
 	if nameValid {
 		up.port = p.Port
@@ -202,8 +202,8 @@ func (n *networkValidator) checkLink(path string, p *wire.Port) {
 }
 
 // checkAddress validates an address of a port and returns it. An IP address may occur only once in
-// the rack, even on different VLANs. The result is false if the network is unknown, because the
-// address is invalid or is autoconfigured (addrconf).
+// the rack, even on different VLANs. The bool result is false if the address's network is unknown,
+// because the address cannot be parsed or is autoconfigured (addrconf).
 func (n *networkValidator) checkAddress(path string, a *wire.UplinkAddress) (portAddress, bool) {
 	n.checkVLAN(path, a.VLANID)
 	field := path + ".address.ip_net"
@@ -240,7 +240,7 @@ type routeKey struct {
 }
 
 // checkRoute validates a route of the switch port that up describes. It returns false if the
-// route's addresses are invalid.
+// destination or next hop cannot be parsed, or if an IPv6 destination has an IPv4 next hop.
 func (n *networkValidator) checkRoute(path string, r *wire.Route, up *uplink) (routeKey, bool) {
 	checkRange(n.problems, path+".rib_priority", r.RIBPriority, 0, math.MaxUint8)
 	n.checkVLAN(path, r.VLANID)

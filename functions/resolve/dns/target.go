@@ -17,9 +17,9 @@ import (
 var addressTypes = []uint16{mdns.TypeAAAA, mdns.TypeA}
 
 // buildResult combines an SRV reply with the replies to the address queries for its targets. An SRV
-// target with missing addresses becomes a [Gap]. The gap's Type is the record type whose query
-// failed, or "" if the SRV target has no address at all. Only the latter changes the outcome from
-// Answer to Partial.
+// target becomes a [Gap] in two cases. If it has no address at all, or port 0, the gap's Type is ""
+// and the outcome changes from Answer to Partial. If one address query returned addresses and the
+// other failed, Type is the record type of the failed query and the outcome is unchanged.
 func buildResult(srv reply, addrReplies map[key]reply) Result {
 	res := Result{Outcome: Answer, At: srv.arrivedAt, TTL: clampTTL(srv.ttl, maxTTL)}
 	var reasons []string
@@ -97,9 +97,9 @@ func normalize(targets []Target) []Target {
 	return targets
 }
 
-// Merge fills the gaps of an Answer or Partial result with the matching addresses from last, the
-// previous list of targets. Targets that are no longer in the SRV records are dropped. complete is
-// true if no previous address was reused and every SRV target has an address.
+// Merge returns the targets of an Answer or Partial result, plus the targets in last, the previous
+// list, that match one of the result's gaps. All other targets in last are dropped. complete is
+// true if nothing was taken from last and every SRV target has an address.
 //
 // An Empty result (the SRV target is ".") gives a complete list without targets. Absent (no SRV
 // record) and Failure give last, marked as incomplete. An empty, incomplete list means that the

@@ -36,8 +36,9 @@ type Seen struct {
 	Copied  *Item[*Copied] // the published answer, possibly expired; nil if never observed
 	Leases  []Item[*Lease] // the leases of registered backends, sorted by backend name
 
-	// Confirmed is when DNS last returned the answer that is stored in Record. It is nil if that
-	// time is unknown, or if Copied has not expired and therefore carries the time itself.
+	// Confirmed is when DNS last returned the backends that are stored in Record. It is nil if that
+	// time is unknown. It is also nil while Copied has not expired, because Copied then gives the
+	// age.
 	Confirmed *Confirmed
 }
 
@@ -46,7 +47,7 @@ type Seen struct {
 type Doubt struct {
 	Why   error     // the cause; nil if the snapshot is current
 	Since time.Time // when the snapshot was last known to be current
-	Never bool      // the replica has never read the bucket
+	Never bool      // a needed bucket has never been read; implies that Why is set
 }
 
 // kind returns the service's source kind; see [KindOf].
@@ -167,8 +168,8 @@ func (a *Answer) addLeases(leases []Item[*Lease], asOf, now time.Time) {
 	}
 }
 
-// markOverdue marks the answer as stale because one of its leases was due at time end. The age of
-// the answer then counts from the earliest such time.
+// markOverdue marks the answer as stale because one of its leases passed its TTL at time end. The
+// age of the answer then counts from the earliest such time, at the latest.
 func (a *Answer) markOverdue(end time.Time) {
 	if a.overdue.IsZero() {
 		a.markStale("a backend has not renewed its lease, possibly because of an outage")
@@ -181,9 +182,10 @@ func (a *Answer) markOverdue(end time.Time) {
 	}
 }
 
-// expiresAt returns the wall-clock expiry time to report for a lease. It prefers the time that was
-// returned to the backend, so that all replicas report the same value. If that time differs from
-// the locally computed one by maxClockSkew or more, it returns the local one.
+// expiresAt returns the wall-clock expiry time to report for a lease. It prefers the time that is
+// stored in the lease and was returned to the backend, so that all replicas report the same value.
+// If that time is maxClockSkew or more away from the write time plus the TTL on this process's
+// clock, it returns the latter.
 func expiresAt(l Item[*Lease], now time.Time) time.Time {
 	local := now.Add(l.Stored.Add(l.Value.ttl).Sub(now)).UTC()
 	if local.Sub(l.Value.ExpiresAt).Abs() < maxClockSkew {
@@ -198,7 +200,8 @@ const maxClockSkew = time.Second
 // published. If there is no usable published answer, it falls back to fillFromRecord.
 func (a *Answer) fillFromPublished(s Seen, d Doubt, now time.Time) error {
 	c := s.Copied
-	// An answer that was published for another definition of the source is not usable.
+	// Of is the ID of the source for which the answer was published. It differs if the service has
+	// been redefined since.
 	if c == nil || c.Err != nil || c.Value.Of != s.Record.Value.sourceID {
 		return a.fillFromRecord(s, d, now)
 	}

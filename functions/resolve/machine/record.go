@@ -28,9 +28,11 @@ type Record struct {
 
 // Found is a set of backends that a source has produced.
 type Found struct {
-	Backends   []Backend `json:"backends"`
-	Complete   bool      `json:"complete"`    // false if some backends are missing or outdated
-	ObservedAt time.Time `json:"observed_at"` // in a Record: when this set was first observed
+	Backends []Backend `json:"backends"`
+	// false if some backends could not be determined, and are missing or have an old address
+	Complete bool `json:"complete"`
+	// in a Record: when the source first returned this set; a repeat does not update it
+	ObservedAt time.Time `json:"observed_at"`
 }
 
 // Backend is a [wire.Backend] together with the SRV target that it was resolved from.
@@ -109,7 +111,7 @@ func (r *Record) Answered(sourceID string, f Found) (changed bool) {
 // Leased saves the backends of the given live leases as the record's answer.
 func (r *Record) Leased(leases []Item[*Lease], now time.Time) {
 	a := Answer{complete: true}
-	a.addLeases(leases, now, now) // fills in a.Backends, and may clear a.complete
+	a.addLeases(leases, now, now) // fills in a.Backends, and clears a.complete if a lease cannot be decoded
 	r.Answered(r.sourceID, Found{Backends: a.Backends, Complete: a.complete, ObservedAt: now.UTC()})
 }
 

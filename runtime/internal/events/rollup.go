@@ -22,9 +22,9 @@ import (
 // the marker that `nats kv purge` writes. It retries that message forever, and no later revision of
 // the bucket becomes an event.
 //
-// This file replaces such a message with a copy that lacks the header. Only another rollup can
-// remove the original, so the replacement is a batch of two messages: a rollup that expires after a
-// second, followed by the plain copy.
+// This file replaces such a message with a copy that lacks the header. The buckets forbid deleting
+// messages, so only another rollup can remove the original. The replacement is therefore a batch of
+// two messages: a rollup that expires after a second, followed by the plain copy.
 
 const (
 	levelRollups = 4           // the JetStream API level from which a server can copy rollups
@@ -32,14 +32,15 @@ const (
 )
 
 // ReplaceRollup replaces last, the last revision of a key, if it is a rollup that blocks the events
-// stream. It returns true if last has been superseded, so that the caller should read the key again.
+// stream. It returns true if the key now has a newer revision, whether from this call or from
+// another writer. The caller should then read the key again.
 func (s *Source) ReplaceRollup(ctx context.Context, last store.Revision) bool {
 	return s.blocksStream(last) && s.replace(ctx, last, 1) == nil
 }
 
 // blocksStream reports whether r is a rollup that this process should replace: the bucket produces
-// events, this process writes to the bucket, and the server is too old to copy rollups
-// (rollupsBlock). The temporary rollup of an earlier replacement does not count, because it
+// events, this process writes to the bucket (repairEnabled), and the server is too old to copy
+// rollups (rollupsBlock). The temporary rollup of an earlier replacement does not count, because it
 // expires.
 func (s *Source) blocksStream(r store.Revision) bool {
 	return r.Header[wire.HeaderRollup] != nil && r.First(jetstream.MsgTTLHeader) != rollupTTL.String() &&
@@ -51,7 +52,7 @@ func (s *Source) blocksStream(r store.Revision) bool {
 func (s *Source) replace(ctx context.Context, last store.Revision, changes int) error {
 	header := nats.Header{jetstream.MsgIDHeader: {nuid.Next()}}
 	for name, value := range last.Header {
-		if !strings.HasPrefix(name, "Nats-") { // the server has already acted on those headers
+		if !strings.HasPrefix(name, "Nats-") { // drop Nats-* headers, or the server would act on them again
 			header[name] = value
 		}
 	}
@@ -75,13 +76,14 @@ func (s *Source) replace(ctx context.Context, last store.Revision, changes int) 
 		s.link.Log.Warn("events stream is blocked by a purge marker that cannot be replaced", "bucket", s.spec.Name, "key", last.Key, "revision", last.Revision, "cause", err)
 		return err
 	}
-	s.progress.observe(revision) // the events stream has yet to copy this revision
+	s.progress.observe(revision) // record the bucket's new last revision, which the events stream has yet to copy
 	s.link.Log.Info("replaced a purge marker that blocked the events stream", "bucket", s.spec.Name, "key", last.Key, "revision", revision, "old_revision", last.Revision)
 	return nil
 }
 
 // replaceBlockingRollups calls replaceNextRollup for each source bucket that this process writes
-// to. It does nothing unless the NATS user may read the events stream (canRead).
+// to. It does nothing unless the server is too old to copy rollups and the NATS user may read the
+// events stream (canRead).
 func (t *Tracker) replaceBlockingRollups(ctx context.Context) {
 	for _, s := range t.sources() {
 		if !t.rollupsBlock.Load() || !t.canRead.Load() || !s.repairEnabled.Load() {

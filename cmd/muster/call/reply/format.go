@@ -21,8 +21,8 @@ import (
 // table cell.
 const maxRawWidth = 120
 
-// tone returns the colour for n, which also ranks its severity: Warn and then Bad rank highest. If
-// no rule matches n itself, it takes the tone of the most severe problem among its children.
+// tone returns the colour for n. Tones are ordered by severity: Plain, Good, Warn, Bad. If no rule
+// matches n itself, n is Bad or Warn if any child is, and otherwise Plain.
 func (n node) tone() screen.Tone {
 	switch {
 	case n.isField("in_sync") && n.raw.Kind() == 'f': // 'f' is false
@@ -36,8 +36,9 @@ func (n node) tone() screen.Tone {
 	case n.isField("error", "error_code", "last_error", "fatal_errors", "problem", "problems", "why", "stale", "off", "silent", "failed",
 		"running_undeclared"), n.isField("notice") && n.text() == wire.NoticeRunningUndeclared:
 		return screen.Bad
-	// Warnings. "from_store" marks a host that runs from its cached desired state, "expunged" lists
-	// removed servers, and "left" and "left_alone" are what an undo or a rollout skipped.
+	// Warnings. "from_store" marks a host that runs from its cached desired state, and "expunged"
+	// lists the servers removed from a rack. "left" and "left_alone" mark the hosts or workloads
+	// that a rollout or an undo did not change.
 	case n.isField("reason", "missing", "transient_errors", "unreachable", "undeclared", "expunged", "from_store", "left", "left_alone",
 		"warning", "warnings", "unconfirmed"):
 		return screen.Warn
@@ -103,8 +104,9 @@ var displayNames = map[string]string{wire.HiveOff: "out of sync", "back": "rolle
 
 func (v View) cell(n node) screen.Cell { return screen.Cell{Text: v.formatValue(n), Tone: n.tone()} }
 
-// formatValue formats n on one line. Booleans become yes or no, durations and timestamps become
-// ages, and the NATS public keys in an author ("by") or a message become user names.
+// formatValue formats n on one line. Booleans become yes or no, "_ms" fields become readable
+// durations, and timestamps become relative to v.Now. NATS public keys in an author ("by") or a
+// message become user names.
 func (v View) formatValue(n node) string {
 	switch n.raw.Kind() {
 	case 't':
@@ -124,7 +126,7 @@ func (v View) formatValue(n node) string {
 	if n.isField("by", "message") {
 		return v.Named(text)
 	}
-	// A Duration can hold at most 44 bits of milliseconds.
+	// The limit of 44 bits keeps the conversion to a Duration from overflowing.
 	if ms, err := strconv.ParseInt(text, 10, 44); err == nil && strings.HasSuffix(n.name, "_ms") {
 		return screen.Age(time.Duration(ms) * time.Millisecond)
 	}

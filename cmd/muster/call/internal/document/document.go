@@ -71,8 +71,8 @@ func JSON(text []byte) ([]*Document, error) {
 	}
 	d := &Document{JSON: bytes.Clone(text), lines: map[string]int{}}
 	dec := jsontext.NewDecoder(bytes.NewReader(text), jsontext.AllowDuplicateNames(true))
-	// line is the line number at the byte offset countedTo, and fields is the number of fields
-	// recorded so far.
+	// line is the line number at the byte offset countedTo. fields counts the field names read so
+	// far, except for "x-" fields.
 	for line, countedTo, fields := 1, 0, 0; ; {
 		start := int(dec.InputOffset())
 		token, err := dec.ReadToken()
@@ -90,7 +90,8 @@ func JSON(text []byte) ([]*Document, error) {
 			_ = dec.SkipValue() // FromText has checked the syntax
 			blankOut(d.JSON[start:dec.InputOffset()])
 		default:
-			if fields++; fields == 1 { // if extension fields preceded this one, erase the comma that they left
+			// If only "x-" fields preceded this field, erase the comma that they left behind.
+			if fields++; fields == 1 {
 				blankOut(d.JSON[start : start+bytes.IndexByte(text[start:], '"')])
 			}
 			d.lines[strings.ReplaceAll(string(dec.StackPointer()[1:]), "/", ".")] = line
