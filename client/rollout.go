@@ -12,8 +12,8 @@ import (
 // workloads of many hives (managed hosts), a few hives at a time. It halts or rolls back if the
 // changed hives do not stay healthy. Create a RolloutCalls with [Rollout].
 //
-// A method fails with [wire.RolloutState] if the rollout's state does not allow it, or if it would
-// activate a rollout that overlaps another active one.
+// A method fails with [wire.RolloutState] if the rollout's state does not allow the call, or if two
+// active (running, paused or rolling back) rollouts would change the same workload on the same hive.
 type RolloutCalls struct{ f function } // f sends the requests to the service
 
 // Rollout returns a client of the rollout service that uses nc.

@@ -58,15 +58,16 @@ var (
 	Racks    = spec.Racks    // bucket: the join progress of each rack
 	Networks = spec.Networks // bucket: the network configs of racks
 	Sleds    = spec.Sleds    // bucket: the sleds that are online
-	Services = spec.Services // bucket: service discovery's definition and last lookup result of each service
+	Services = spec.Services // bucket: the definition and last known backends of each discoverable service
 	Backends = spec.Backends // bucket: the leases of registered service backends
-	Resolved = spec.Resolved // bucket: the current lookup result of each service
+	Resolved = spec.Resolved // bucket: each such service's current lookup result, which expires unless rewritten
 	Events   = spec.Events   // stream: one event for each revision of a record
 	Triggers = spec.Triggers // stream: queued asynchronous requests
 	Dead     = spec.Dead     // stream: dead letters, the triggers that failed permanently
 )
 
-// ErrSilent means that a request got no reply in time. The request may have been executed.
+// ErrSilent means that a request had no responder or got no reply in time. The request may have
+// been executed.
 var ErrSilent = spec.ErrSilent
 
 // AnswerWithin is the longest time after a request at which its reply may still be sent.
@@ -173,7 +174,7 @@ type (
 func Store[D any](k *Bucket, codec store.Codec[D]) *store.Store[D] { return kv.Store(k, codec) }
 
 // Topology returns the configs of the JetStream streams and buckets that fns create, sorted by
-// name.
+// name. replicas is the JetStream replication factor.
 func Topology(fns []Function, replicas int) []jetstream.StreamConfig {
 	return kv.Topology(fns, replicas)
 }

@@ -9,11 +9,12 @@ import (
 // requestOutcome converts the error from one step of a request's handler into the error for the
 // whole request. Errors of read-only operations (op.Changes is false) are returned as they are.
 //
-// An error whose "outcome" detail is not_applied, or whose code is Contended (too many write
-// conflicts), means only that the failed step wrote nothing. The caller would read it as a
-// guarantee that the request had no effect. That is false if an earlier step of the handler stored
-// a change, or if another attempt with the same request id (idempotency key) did or still will. In
-// those cases requestOutcome returns a copy of the error with the outcome unknown.
+// An error whose "outcome" detail is not_applied, or that has no outcome and the code Contended (too
+// many write conflicts), means only that the failed step wrote nothing. The caller would read it as
+// a guarantee that the request had no effect. That is false if an earlier step of the handler stored
+// a change. It may also be false if the request has an id (idempotency key), because another attempt
+// with that id may have been applied, or may yet be. In both cases requestOutcome returns a copy of
+// the error with the outcome unknown.
 func (x *exchange) requestOutcome(e *wire.Error) *wire.Error {
 	outcome := e.Details["outcome"]
 	unwritten := outcome == wire.NotApplied || outcome == nil && e.Code == wire.Contended

@@ -17,8 +17,8 @@ import (
 
 // During a rolling upgrade, the replicas (processes) of a function (a NATS micro service) run
 // different releases. Older replicas reject or drop the fields that newer releases added to
-// requests and stored records. A request can go to any replica, so each newer replica polls for
-// older ones and warns the operator.
+// requests and stored records. A request can go to any replica, so each newer replica periodically
+// pings all replicas, and warns about older ones in its log and in /readyz.
 const (
 	olderPollInterval = 5 * time.Second
 	olderPollWait     = 500 * time.Millisecond // how long each poll collects replies
@@ -55,7 +55,8 @@ func (s *Service) watchOlder(ctx context.Context) {
 	}
 }
 
-// logOlder logs when an older release appears, and when the last one is gone.
+// logOlder logs a warning for each release that is in current but not in previous, and logs once
+// when no older replica is left.
 func (s *Service) logOlder(previous, current olderReplicas) {
 	for name, n := range current {
 		if previous[name] == 0 {
@@ -68,7 +69,8 @@ func (s *Service) logOlder(previous, current olderReplicas) {
 }
 
 // countOlder pings the function's micro service and counts the replies from older releases. ok is
-// false if the count is unusable: ctx is done, or no replica replied, not even this one.
+// false if the count is unusable: the ping could not be sent, ctx is done, or no replica replied,
+// not even this one.
 func (s *Service) countOlder(ctx context.Context, replies <-chan *nats.Msg, inbox string) (n olderReplicas, ok bool) {
 	if s.bus.link.NC.PublishRequest(wire.Ping(s.fn.Name), inbox, nil) != nil {
 		return nil, false

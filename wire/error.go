@@ -17,11 +17,13 @@ type Error struct {
 
 // ErrorBody is the JSON body of an error reply. It is the wire form of an [Error].
 type ErrorBody struct {
-	Code      Code           `json:"error_code"`
-	Message   string         `json:"message"`
-	RequestID string         `json:"request_id"` // identifies the request in the server's log
-	Status    int            `json:"status"`     // see [Code.Status]
-	Retryable bool           `json:"retryable"`  // see [Code.Retryable]
+	Code    Code   `json:"error_code"`
+	Message string `json:"message"`
+	// RequestID is the caller's [HeaderRequestID], or else a generated id. The server logs it with
+	// the error.
+	RequestID string         `json:"request_id"`
+	Status    int            `json:"status"`    // see [Code.Status]
+	Retryable bool           `json:"retryable"` // see [Code.Retryable]
 	Details   map[string]any `json:"details"`
 }
 
@@ -34,12 +36,12 @@ const (
 	ServerTooOld         = "server_too_old"        // the NATS server's version is not supported
 )
 
-// Values of Details["outcome"] in a [DeadlineExceeded], [Unavailable] or [Busy] error. They state
-// whether the requested change was applied.
+// Values of Details["outcome"] in errors such as [DeadlineExceeded], [Unavailable] and [Busy]. They
+// state whether the requested change was applied.
 const (
 	NotApplied = "not_applied" // nothing was changed, and nothing will be
-	Recorded   = "recorded"    // the change is stored, but the work that follows from it is unfinished
-	Unknown    = "unknown"     // the change may have been stored; retry with the same request id
+	Recorded   = "recorded"    // the change is stored, but a later step is unfinished; repeat the request
+	Unknown    = "unknown"     // the change may have been stored; retry with the same [HeaderRequestID]
 )
 
 // maxMessageLen is the maximum length of an error message, in bytes.

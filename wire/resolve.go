@@ -61,8 +61,8 @@ type ServiceRemoved struct {
 
 // Lookup is the request body of resolve.lookup, which returns a service's backends.
 type Lookup struct {
-	// MaxAge, if set, is a Go duration. The lookup fails with [TooStale] instead of returning an
-	// older answer.
+	// MaxAge, if set, is a Go duration. If the answer is older than MaxAge, the lookup fails with
+	// [TooStale].
 	MaxAge string `json:"max_age,omitempty"`
 }
 
@@ -111,8 +111,8 @@ type Register struct {
 	Address string   `json:"address"`       // "host:port"
 	TTL     LeaseTTL `json:"ttl,omitempty"` // default "30s"
 	// Lease is the token of the caller's current lease, to change that lease's address or TTL. If
-	// it is empty, the caller gets a new lease and takes the backend's name over from any other
-	// process.
+	// it is empty, the caller gets a new lease, which replaces any other process's registration
+	// under the same backend name.
 	Lease string `json:"lease,omitempty"`
 	// Claim, if set, is [ClaimTakeOver] or [ClaimIfFree]. Lease is then a token that the caller
 	// chooses, of 1 to 64 letters, digits, "-" or "_", and need not be the current one.
@@ -210,7 +210,7 @@ type Copy[B any] struct {
 	ObservedAt time.Time `json:"observed_at"`
 	AgeMS      int64     `json:"age_ms"` // at the time of the write
 	Reason     string    `json:"reason"`
-	TTL        string    `json:"ttl"` // how long the answer is fresh, as a Go duration; "" for no limit
+	TTL        string    `json:"ttl"` // how long after ObservedAt the answer is fresh, as a Go duration; "" for no limit
 	Of         string    `json:"of"`  // hash of the [Source] that produced the answer
 }
 

@@ -22,8 +22,8 @@ type kind string
 const (
 	kindMuster    kind = "muster"      // requests to Muster over NATS
 	kindEtcd      kind = "etcd"        // a read, then a transaction
-	kindTunedEtcd kind = "etcd, tuned" // etcd with cached revisions and backoff
-	kindLoop      kind = "loop"        // etcd with clients that cache revisions and back off after conflicts
+	kindTunedEtcd kind = "etcd, tuned" // etcd with clients that cache revisions and back off after conflicts
+	kindLoop      kind = "loop"        // NATS KV without Muster: read, compare-and-set, retry after a conflict
 )
 
 // clientProcesses returns the number of processes over which the callers are spread. Each system is

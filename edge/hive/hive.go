@@ -3,11 +3,12 @@
 // key-value bucket, reconciles the agents with it, and writes a status report to another bucket.
 //
 // The hive never acts on missing information: while the declaration is absent, unreadable or
-// unreachable, agents are left unchanged. To survive a dead watch, it rereads the declaration on
-// every reconnect and on a slow poll. A failed change is reported and retried with backoff. A
-// change that hangs never blocks other agents for long, and blocks a newer change of its own agent
-// only for a limited time. If an agent has a health check, the hive reports the result and
-// reapplies the desired state when the check keeps failing.
+// unreachable, agents are left unchanged. A watch can stop without an error, so the hive also
+// rereads the declaration periodically and on every reconnect. If applying a change to an agent
+// fails, the hive puts the error in its status report and retries with backoff. A change that hangs
+// delays other agents, and newer changes of its own agent, only for a limited time. If an agent has
+// a health check, the status report includes the result, and the hive reapplies the desired state
+// when the check keeps failing.
 //
 // Start with [Open] and [Hive.Run]. All decisions are made by the type plan, which performs no I/O:
 // plan.go reconciles agents, healthcheck.go schedules and evaluates checks, status.go builds
@@ -44,7 +45,7 @@ type Config struct {
 
 	Check        string        // shell command that health-checks an agent; "" for none
 	LookEvery    time.Duration // interval between health checks (--check-every); 0 for the default, [LookEvery]
-	Store        string        // the hive's data directory; required by Run, Demo and OfflineStart
+	Store        string        // the hive's data directory; required if Run, Demo or OfflineStart is set
 	Run          bool          // run the commands in agents' configs as processes, instead of OnChange and Check
 	Demo         bool          // run placeholders for agents without a command (Linux only); stop all agents on Close
 	OfflineStart bool          // use the declaration cached in Store if the live one is unavailable at startup
@@ -57,8 +58,8 @@ type Config struct {
 
 // Function describes the keys and subjects that the named hive uses, from which its NATS
 // permissions are derived. A function is Muster's definition of a NATS service; this one has no
-// endpoints, because a hive serves no requests. Added marks permissions that NATS users created by
-// older releases lack.
+// endpoints, because a hive serves no requests. Added marks a permission that is missing if the
+// hive's NATS user was created by an older release.
 func Function(name string) runtime.Function {
 	return runtime.Function{
 		Name: wire.Hive, Instance: []string{name}, Version: "1.0.0", Description: "a hive: applies its declaration and reports its status",

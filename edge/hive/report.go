@@ -36,9 +36,9 @@ type reportState struct {
 	lastOutcome reportOutcome
 }
 
-// sendReportIfDue starts to write a report if the periodic one is due, or if an event needs to be
-// reported (h.plan.reportDue). It returns when to call it again, or zero to wait for the next
-// event.
+// sendReportIfDue starts to write a report if the periodic one is due, or if a change of status is
+// due to be reported (at h.plan.reportDue). It returns the time at which the event loop must call
+// it again. Zero means that no timer is needed, because the loop calls it after every event.
 func (h *Hive) sendReportIfDue(ctx context.Context, now time.Time) time.Time {
 	if h.reports.nextAt.IsZero() {
 		return time.Time{}
@@ -103,8 +103,8 @@ func (c Config) putReport(ctx context.Context, r *wire.Report) (reportOutcome, e
 	return outcome, err
 }
 
-// Retry limits for reading the previous report. Only attempts during which the declaration (the
-// hive's desired state, in BucketWanted) is readable count towards the maximum.
+// Retry limits for reading the previous report. A failed attempt counts towards the maximum only if
+// the declaration (the hive's desired state, in BucketWanted) can be read right afterwards.
 const (
 	maxLastReportAttempts = 10
 	lastReportRetryDelay  = 500 * time.Millisecond
@@ -112,9 +112,9 @@ const (
 
 // readLastReport reads the last report of the previous hive process, before this process overwrites
 // it. That report shows which data on the host belongs to destroyed agents; without it, such data
-// would never be removed. While the declaration is unreadable too, the hive has nothing to do, so
-// readLastReport keeps retrying. permitted is false if the NATS user may not read reports, or if
-// ctx is done.
+// would never be removed. If there is no report, or it cannot be read within the retry limits, the
+// result is empty. Retrying is unlimited while the declaration is unreadable too, because the hive
+// can do nothing then. permitted is false if the NATS user may not read reports, or if ctx is done.
 func (c Config) readLastReport(ctx context.Context) (_ wire.Report, permitted bool) {
 	warned := false
 	for attempts := 0; ; {
@@ -149,10 +149,10 @@ func (c Config) readLastReport(ctx context.Context) (_ wire.Report, permitted bo
 // omitZero omits zero-valued fields, which readers treat the same as missing ones.
 var omitZero = json.JoinOptions(json.Deterministic(true), json.OmitZeroStructFields(true))
 
-// encodeReport encodes a report, shrinking it to limit bytes if possible. It first drops each
-// agent's Observed and Warning fields, then shortens errors, and finally omits empty fields. The
-// agents' states alone should fit, because the declaration that lists those agents has the same
-// limit.
+// encodeReport encodes a report. While the result exceeds limit bytes, it takes these steps in
+// order: it drops each agent's Observed and Warning fields, shortens errors, and omits empty
+// fields. The result may still be too large, but rarely: little more than the agents' names and
+// states is left, and the declaration, which holds those too, is subject to the same limit.
 func encodeReport(r wire.Report, limit int) ([]byte, error) {
 	body, err := json.Marshal(r, json.Deterministic(true))
 	if err != nil || len(body) <= limit {

@@ -32,7 +32,8 @@ type localStore struct {
 	saveErr error // result of the last save
 }
 
-// savedState is the last declaration that the hive received, and the hive's own state.
+// savedState is the last declaration that the hive received, and the other state that the hive
+// needs after a restart.
 type savedState struct {
 	Hive     string    `json:"hive"`
 	Revision uint64    `json:"revision"` // KV revision of the declaration; 0 if there is none
@@ -54,8 +55,8 @@ type envelope struct {
 
 func checksum(text []byte) string { return fmt.Sprintf("%x", sha256.Sum256(text)) }
 
-// openStore locks dir and loads its cache file. A damaged file is ignored; a file of a different
-// hive is an error.
+// openStore locks dir and loads its cache file. A damaged or unreadable file is logged and ignored;
+// a file that belongs to a different hive is an error.
 func openStore(dir, hive string, log *slog.Logger) (*localStore, error) {
 	lock, err := disk.Lock(dir)
 	if errors.Is(err, disk.ErrLocked) {

@@ -21,9 +21,9 @@ import (
 //
 // A run outlives the request that triggered it, and a retry of that request waits for the same run.
 // A hook can therefore succeed even if it takes longer than any request's deadline. A run becomes
-// obsolete when a newer network config arrives, or a reset, which removes the sled from its rack.
-// The run is then canceled after a grace period, so that a hung command does not block the others
-// forever.
+// obsolete when the sled is reset (removed from its rack), or when a newer network config replaces
+// the one that the run applies. An obsolete run is canceled after a grace period, so that a hung
+// command does not block the other hooks forever.
 type hookRunner struct {
 	mu            sync.Mutex
 	runs          map[string]*hookRun // queued, running and failed runs, by a key that identifies the work
@@ -38,8 +38,8 @@ const (
 	// and killing it would leave its work half done. Package hive uses the same period for its
 	// hooks.
 	defaultObsoleteGrace = 30 * time.Second
-	// slowRunAfter is how long after it was queued the rerun of a failed hook is reported as slow,
-	// instead of with the previous run's error alone.
+	// slowRunAfter applies to the rerun of a failed hook, and counts from when it was queued. Once
+	// it has passed, errUnfinished adds "has not finished" to the previous run's error.
 	slowRunAfter = time.Minute
 )
 
@@ -119,9 +119,9 @@ func (r *hookRun) finished() bool {
 }
 
 // errUnfinished returns the error for a caller that stops waiting for r. If the previous run
-// failed, it returns that error again, since no caller may have been waiting at the time. Until
-// slowRunAfter the text is left unchanged, because the control plane writes to its store whenever a
-// sled's error text changes.
+// failed, it returns that run's error, because all callers may have timed out before that run
+// ended. The error's text stays the same until slowRunAfter has passed, because every change of a
+// sled's error text costs the control plane a write.
 func (r *hookRun) errUnfinished() error {
 	message := "the request is saved and the sled's hook command is still running; retry to get the result"
 	switch {
@@ -203,8 +203,8 @@ func (h *hookRunner) stop() {
 	h.work.Wait()
 }
 
-// cancelAll cancels all running and queued runs. Callers see this as a failure, and retry the work
-// that is still needed.
+// cancelAll cancels the contexts of all running and queued runs. The callers that wait for those
+// runs get an error, and retry the work that is still needed.
 func (h *hookRunner) cancelAll() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -229,9 +229,9 @@ func (s *Sled) startAgent(ctx context.Context, r wire.StartSled, rerun bool) err
 }
 
 // applyNetwork runs the on-network hook for r and saves the success in the state. It skips the hook
-// if r is no longer the desired config, so that an old config never overwrites a newer one. If the
-// hook fails while r is on trial (not yet confirmed by the operator), the sled rolls back to the
-// last confirmed config.
+// if r has already been applied, or is no longer the desired config, so that an old config never
+// overwrites a newer one. If the hook fails while r is on trial (not yet confirmed by the
+// operator), the sled rolls back to the last confirmed config.
 func (s *Sled) applyNetwork(ctx context.Context, r wire.SledNetworkConfig) error {
 	generation := strconv.FormatUint(r.Generation, 10) // the config's version number
 	key := "network " + r.RackID + " " + generation + " " + string(encodeNetwork(r.Config))

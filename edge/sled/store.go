@@ -29,8 +29,8 @@ type store struct {
 
 // openStore locks dir, creating it if necessary, and returns the state of the sled whose part and
 // serial number are board. An unreadable state file is an error and is never replaced with empty
-// state, because the file holds the sled's share of the rack's secret, which the rack may need to
-// recover that secret.
+// state: the file holds the sled's share of the rack's secret, and without that share the rack may
+// have too few to reconstruct the secret.
 func openStore(dir string, board wire.Baseboard, random io.Reader) (*store, *state, error) {
 	if err := makeDir(dir); err != nil {
 		return nil, nil, fmt.Errorf("create store directory: %w", err)

@@ -39,7 +39,7 @@ type agent struct {
 	unknownState wire.State // the stored state, if it is a string but not a valid state
 	raw          []byte     // the agent's JSON value as stored
 	replyJSON    []byte     // raw without the "replaces" field, which replies do not show
-	config       []byte     // the "config" field; nil if absent or empty
+	config       []byte     // the "config" field; nil if absent, empty, duplicated or not an object
 
 	// raw[stateStart:stateEnd] is the quoted state. Both are 0 if raw is one of plainEncodings or
 	// the state is invalid.
@@ -49,8 +49,9 @@ type agent struct {
 	// It is the last KV revision of the declaration that held the old agent. The hive must destroy
 	// the old agent before it starts this one.
 	replaces uint64
-	// droppedReplaces is a "replaces" value that was removed because it was copied from another
-	// bucket, or 0; see [agent.withoutForeignReplaces].
+	// droppedReplaces is a "replaces" value that was removed from raw, or 0. A value is removed if
+	// it is not lower than the declaration's own revision, which shows that it was copied from
+	// another bucket; see [agent.withoutForeignReplaces].
 	droppedReplaces uint64
 }
 
@@ -104,7 +105,8 @@ func (d *document) agent(name string) *agent {
 	return nil
 }
 
-// withState returns a copy of a with state s. All other JSON fields are preserved.
+// withState returns a copy of a with state s. All other JSON fields are preserved, unless a's
+// stored state is invalid: then the copy has only the state.
 func (a agent) withState(s wire.State) agent {
 	if a.stateEnd == 0 {
 		a.state, a.raw, a.replyJSON = s, plainEncodings[s], plainEncodings[s]

@@ -22,18 +22,19 @@ import (
 
 // removal is the state that a repeated request needs to finish a removal. It is stored in the
 // request's idempotency record (the saved outcome that a retry with the same request id receives)
-// and in the headers of the declaration's delete marker.
+// and, except for Revision, in the headers of the declaration's delete marker.
 type removal struct {
 	// Revision is the revision of an existing delete marker, or 0 if this request writes the marker.
 	Revision uint64 `json:"revision"`
 	// Labels is the revision of the hive's labels at the time of removal, or 0 if it had none.
 	Labels uint64 `json:"labels"`
-	// Unconfirmed lists the agents (workloads) whose destruction the hive has not confirmed.
+	// Unconfirmed lists up to maxListedAgents agents (workloads) whose destruction the hive has not
+	// confirmed.
 	Unconfirmed []string `json:"unconfirmed,omitempty"`
 }
 
-// planRemoval collects the information that must be saved before the hive's report and labels are
-// deleted. d is the hive's declaration at the given revision.
+// planRemoval returns the removal for a hive that is still declared. It must run while the hive's
+// report and labels still exist. d is the hive's declaration at the given revision.
 func (f *function) planRemoval(ctx context.Context, hive string, d *document, revision uint64) (removal, error) {
 	destroys, err := f.checkDestroys(ctx, hive, d, revision)
 	if err != nil {
@@ -57,7 +58,7 @@ func (r removal) header() map[string]string {
 
 // remove first writes the declaration's delete marker, which also publishes the removal as an
 // event. It then deletes the report and labels. It deletes them even if the marker already exists,
-// because an earlier attempt may have crashed between the steps.
+// because the process that wrote the marker may have crashed before deleting them.
 func (f *function) remove(ctx context.Context, r *spec.Request[wire.RemoveHive]) (any, error) {
 	hive, origin := r.IDs[0], r.Origin // IDs holds the names in the request's subject
 	if r.Body.Confirm != hive {
@@ -143,7 +144,8 @@ func (f *function) removeReport(ctx context.Context, hive string, marker uint64)
 	if last, err := store.Read(ctx, f.declarationBucket, hive); err != nil || last.Revision != marker {
 		return err
 	}
-	// A conflict is ignored: a newer report means that the hive is running and would report again.
+	// DeleteAt does nothing if a newer report exists. That is fine: the hive is then still running,
+	// and would write another report anyway.
 	_, err = store.DeleteAt(ctx, f.reportBucket, hive, report.Revision)
 	return err
 }

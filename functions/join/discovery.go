@@ -21,9 +21,10 @@ import (
 // process), because the join worker stops processing a rack once the rack has joined, yet a removed
 // sled may reappear at any time.
 //
-// A healthy rack causes no reads. Its record is read only when a sled's announcement changes, or
-// while a sled is behind the rack's highest known epoch. The epoch increases with each membership
-// change that the members commit, so a removed sled is always behind.
+// A healthy rack causes no reads. Its record is read only when a sled's announcement changes, while
+// a membership change is being committed, or while a sled that is removed or behind the rack's
+// highest known epoch keeps announcing itself. The epoch increases with each membership change that
+// the members commit.
 type sledDiscovery struct {
 	f        *function
 	incoming chan wire.Revision
@@ -128,8 +129,9 @@ func (d *sledDiscovery) observe(r wire.Revision, now time.Time) {
 	rack.epoch = max(rack.epoch, epoch)
 }
 
-// reconcile drops expired announcements and reconciles the racks that need it. It returns true if
-// it found work or failed, in which case another pass should follow.
+// reconcile drops expired announcements, and calls reconcileRack for each rack that is dirty or has
+// an expunged sled that still announces itself. It returns true if there was such a rack or if the
+// search for rack names failed; another pass must then follow.
 func (d *sledDiscovery) reconcile(ctx context.Context, now time.Time) (runAgain bool) {
 	maps.DeleteFunc(d.sleds, func(_ wire.Baseboard, a announcement) bool { return now.Sub(a.receivedAt) > announcementTTL })
 	sledsByRack := map[string][]wire.Identity{}
@@ -207,8 +209,8 @@ func (d *sledDiscovery) reconcileRack(ctx context.Context, id string, rack *trac
 			return err
 		}
 	}
-	// During a membership change, the record lists the removed sleds only after the commit, so
-	// check again until then.
+	// During a membership change, the record lists the removed sleds only after the commit. If the
+	// commit is in progress, keep the rack dirty, so that the next pass reads the record again.
 	rack.dirty = base.Change != nil && base.State == machine.Committing
 	if base.Unchangeable() != nil { // the rack has not joined or is being reset
 		return nil
@@ -242,7 +244,7 @@ func (f *function) dismiss(ctx context.Context, rack string, base *machine.Recor
 
 // updateRecord applies a change that does not originate from an operator's request, hence the empty
 // Origin. change reports whether it modified the record. Dated preserves the revision at which the
-// rack listed its sleds, which decides precedence if two racks claim the same sled.
+// rack last added a sled, which decides precedence if two racks claim the same sled.
 func (f *function) updateRecord(ctx context.Context, rack string, change func(*machine.Record) bool) error {
 	_, err := f.racks.Update(ctx, rack, store.Origin{}, func(doc *machine.Record, revision uint64) (bool, error) {
 		return doc.Dated(revision, func() (bool, error) { return change(doc), nil })

@@ -13,7 +13,7 @@ import (
 // markOtherRacks annotates each reply from a sled (server), in place, with the other racks that
 // claim the sled, so that two racks never take the same sled. r is the record of the named rack,
 // stored at revision. The other records are read only if r.Contested reports that they are needed:
-// the rack is about to take its sleds, or a sled reports that it belongs to another rack.
+// the rack is about to make its sleds members, or a sled reports that it belongs to another rack.
 func (f *function) markOtherRacks(ctx context.Context, rack string, r *machine.Record, revision uint64, answers []machine.Answer) error {
 	if !r.Contested(answers) {
 		return nil

@@ -14,9 +14,9 @@ import (
 //
 // The racks' records in the KV bucket f.Racks (f.racks is its typed view) are the source of truth.
 // To prevent races, each subnet also has a claim key in the same bucket, whose value is a rack
-// name. A request reads the claim, checks the records, and writes the claim atomically with its
-// rack's record, on condition that the claim is unchanged. If two racks request the same subnet
-// concurrently, one write therefore conflicts and is evaluated again.
+// name. A request reads the claim, checks that no other record has the subnet, and writes the claim
+// atomically with its rack's record, on condition that the claim is unchanged. If two racks request
+// the same subnet concurrently, one write conflicts; that request starts over and is rejected.
 
 // claimSubnet returns the claim entry to write with the rack's record, or an error if another rack
 // has the subnet.
@@ -27,7 +27,8 @@ func (f *function) claimSubnet(ctx context.Context, rack, subnet string) ([]stor
 		return nil, err
 	}
 	if owner := string(last.Value); wire.ValidName(owner) && owner != rack {
-		if _, err := f.racks.View(ctx, owner); err != nil { // a rack whose record is unreadable keeps its subnet
+		// Fail if the owner's record is unreadable: it may have the subnet, but readRacks skips it.
+		if _, err := f.racks.View(ctx, owner); err != nil {
 			return nil, err
 		}
 	}
@@ -42,8 +43,8 @@ func (f *function) claimSubnet(ctx context.Context, rack, subnet string) ([]stor
 }
 
 // releaseSubnet deletes the rack's claim during a reset, which discards the rack's setup. revision
-// is the revision of the record that is being reset; a newer claim belongs to a later setup and is
-// left in place.
+// is the revision of the record that is being reset. A claim with a higher revision was written
+// when the rack was set up again, and is left in place.
 func (f *function) releaseSubnet(ctx context.Context, rack, subnet string, revision uint64) error {
 	if subnet == "" {
 		return nil

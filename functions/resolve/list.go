@@ -27,7 +27,7 @@ func (f *function) list(_ context.Context, r *runtime.Request[wire.Page]) (any, 
 	}
 	now := time.Now()
 	if !f.services.Synced() || !f.backends.Synced() {
-		cause := f.staleness("", now).Why // why the two copies are out of date; "" is no particular source
+		cause := f.staleness("", now).Why // why a copy is out of date; "" checks both copies
 		return nil, wire.Errorf(wire.Unavailable, "services have not been loaded from NATS yet").With("reason", unavailableReason(cause)).Because(cause)
 	}
 	names := append(f.services.Groups(), f.backends.Groups()...)
@@ -35,7 +35,7 @@ func (f *function) list(_ context.Context, r *runtime.Request[wire.Page]) (any, 
 	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool {
 		return !f.currentView(name).exists() || strings.HasPrefix(name, "_")
 	})
-	// MaxValue is just under the message size limit
+	// MaxValue is slightly less than the maximum size of a NATS message.
 	names, next := runtime.CutPage(names, r.Body.After, min(limit, f.records.MaxValue()/maxLineSize))
 	lines := make([]wire.ServiceLine, len(names))
 	for i, name := range names {

@@ -13,9 +13,9 @@ import (
 // service discovery operations listed in Ops. More is the command that lists all services.
 var statusSummary = &spec.Glance{Title: "services", More: "muster resolve services", Ops: []string{"services", "lookup"}, Look: summarize}
 
-// summarize pages through all services and adds a finding (a graded status entry) for each. For a
-// stale service it also calls lookup to report the reason and age, as long as the summary has space
-// for more findings.
+// summarize pages through all services, counts them by status, and adds a finding (a graded status
+// entry) for each one that is not healthy. For a stale service it also calls lookup to get the
+// reason and the age, unless the summary already has spec.FindingsMax findings.
 func summarize(ctx context.Context, call spec.AskOp) (s spec.Summary, err error) {
 	for after, more := "", true; more; {
 		var page wire.Services

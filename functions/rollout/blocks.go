@@ -158,7 +158,8 @@ func (f *function) deleteBlocks(ctx context.Context, name string, first int) (wr
 	return writes, nil
 }
 
-// readHives reads the hives of record r. If the rollout is in progress, some may be newer than r.
+// readHives reads the hives of record r. If the rollout was saved again after r was read, some
+// hives may show progress that is newer than r.
 func (f *function) readHives(ctx context.Context, name string, r *machine.Record) ([]machine.Hive, error) {
 	blocks, err := f.readBlocks(ctx, name, r, nil)
 	return hivesOf(blocks), err

@@ -28,7 +28,7 @@ type Report struct {
 type Stream struct {
 	Name      string `json:"name"`
 	Error     string `json:"error,omitzero"` // why the stream info request failed; if set, only Name is valid
-	Leader    string `json:"leader"`         // name of the leading server; "" if there is no leader
+	Leader    string `json:"leader"`         // name of the leading server; "" if there is none; "standalone" without cluster info
 	Peers     []Peer `json:"peers"`          // the copies other than the leader's
 	Clustered bool   `json:"clustered"`
 	Bytes     int64  `json:"bytes"`

@@ -74,8 +74,9 @@ func (q *queue) pop(p []byte) (n int, from net.Addr, err error) {
 	return n, from, nil
 }
 
-// wait blocks until data is available, and then returns nil. It returns an error if the read
-// deadline passes or the queue is closed first. The caller must hold q.mu.
+// wait blocks until data is available, and then returns nil. It returns an error if the reader is
+// closed or the read deadline has passed, even if there is data. It returns io.EOF once the writer
+// is closed and all data has been read. The caller must hold q.mu.
 func (q *queue) wait() error {
 	for {
 		switch {

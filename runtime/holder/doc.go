@@ -3,10 +3,10 @@
 // JetStream key-value buckets). Start with [Replica].
 //
 // Replicas that write the same records conflict with each other and have to reread and retry, so
-// two replicas achieve half the throughput of one. NATS delivers each request to a random
-// subscription in the queue group, not to a random client. The holder exploits this by subscribing
-// to each mutating operation hundreds of times, while the other replicas subscribe once. As a
-// result, the holder's cached records stay current and it can combine many changes in one write.
+// two such replicas together achieve half the throughput of a single one. NATS delivers each request
+// to a random subscription in the queue group, not to a random client. The holder exploits this by
+// subscribing to each mutating operation hundreds of times, while the other replicas subscribe once.
+// As a result, the holder's cached records stay current and it can combine many changes in one write.
 //
 // Correctness does not depend on the election, because every write is conditional on the record's
 // revision. Having two holders, or none, only reduces throughput. The election can therefore rely

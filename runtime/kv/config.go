@@ -15,8 +15,9 @@ import (
 
 // recordHistory is how many revisions per key a record bucket (one that holds authoritative state)
 // retains. The events stream, which publishes each revision as an event, copies revisions from the
-// bucket, so the history must cover the writes to a hot key while that stream starts or changes its
-// leader. With unlimited history, clients could not open the stream as a KV bucket.
+// bucket, but pauses while it starts or changes its leader. The history must hold all writes to a
+// hot key during such a pause. With unlimited history, clients could not open the bucket's stream
+// as a KV bucket.
 const recordHistory = store.KeptRevisions
 
 // bucketDuplicates is the duplicate window of a bucket whose revisions become events. It is the
@@ -25,9 +26,9 @@ const recordHistory = store.KeptRevisions
 const bucketDuplicates = 100 * time.Millisecond
 
 // bucketConfig returns the configuration of the stream behind a KV bucket. A record bucket keeps a
-// history of each key, and the keys of a lease bucket expire unless they are renewed. Both kinds are
-// read only from the leader and written in atomic batches. If EventType is set, the events stream
-// copies every revision of the bucket.
+// history of each key, and the keys of a lease bucket expire unless they are renewed. For both
+// kinds, all reads go to the stream's leader, and writes may be atomic batches. If EventType is
+// set, the events stream copies every revision of the bucket.
 func bucketConfig(b spec.BucketSpec, replicas int) jetstream.StreamConfig {
 	c := jetstream.StreamConfig{
 		Name:              wire.BucketStream(b.Name),
@@ -43,9 +44,10 @@ func bucketConfig(b spec.BucketSpec, replicas int) jetstream.StreamConfig {
 		Replicas:          max(replicas, 1),
 		Duplicates:        2 * time.Minute,
 		DenyDelete:        true,
-		AllowRollup:       b.Record || b.Leases, // managed hosts write to the other buckets, and one rollup could erase every key
-		AllowMsgTTL:       true,
-		AllowDirect:       !b.Record && !b.Leases,
+		// Other buckets allow no rollups: managed hosts write to them, and a rollup can erase every key.
+		AllowRollup: b.Record || b.Leases,
+		AllowMsgTTL: true,
+		AllowDirect: !b.Record && !b.Leases,
 	}
 	if b.Record {
 		c.MaxMsgsPerSubject = recordHistory
@@ -63,8 +65,8 @@ func bucketConfig(b spec.BucketSpec, replicas int) jetstream.StreamConfig {
 	return c
 }
 
-// streamConfig returns the configuration of a stream that is not a KV bucket. The stream that has
-// sources is the events stream, which copies the revisions of those buckets.
+// streamConfig returns the configuration of a stream that is not a KV bucket. Only the events
+// stream has s.Sources, the buckets whose revisions it copies.
 func streamConfig(s spec.StreamSpec, replicas int) jetstream.StreamConfig {
 	c := jetstream.StreamConfig{
 		Name:              s.Name,
@@ -102,7 +104,7 @@ func streamConfig(s spec.StreamSpec, replicas int) jetstream.StreamConfig {
 }
 
 // Topology returns the configurations of all buckets and streams that the given functions (Muster
-// services) create, sorted by stream name.
+// services) create, sorted by stream name. replicas is the JetStream replication factor.
 func Topology(fns []spec.Function, replicas int) []jetstream.StreamConfig {
 	all := map[string]jetstream.StreamConfig{}
 	for _, fn := range fns {

@@ -16,8 +16,8 @@ import (
 
 // Stream is this process's handle on one of Muster's streams other than KV buckets. Those are the
 // events stream, which sources KV buckets so that each revision becomes an event, and the queues of
-// triggers (asynchronous requests). Stream polls the stream and never changes the settings of an
-// existing one.
+// triggers (asynchronous requests). Stream polls the stream's info to check that the stream exists
+// and is usable. Unexpected settings are logged, but never changed.
 //
 // A missing stream is created, even if it existed before. Unlike an empty bucket, an empty queue
 // does not misrepresent any state, and the events stream refills from its source buckets.
@@ -25,7 +25,7 @@ type Stream struct {
 	account *Account
 	spec    spec.StreamSpec
 	state   *link.Tended[streamState] // result of the latest poll
-	tracker *events.Tracker           // watches the stream's source buckets; idle if it has none
+	tracker *events.Tracker           // tracks how far each source bucket has been copied; idle if there are none
 }
 
 // streamState is the result of one poll. It is immutable once published.
@@ -101,9 +101,9 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 		if recreating {
 			s.account.link.AwaitRemoval() // the server may still be deleting the old stream's files
 		}
-		// Writers wait until the stream has copied a revision before they overwrite it, and Reset
-		// ends that waiting. Called any earlier, it would let them overwrite revisions during the
-		// wait above, before the new stream has copied them.
+		// While the stream exists, writers wait for it to copy a key's old revisions before they
+		// push them out of the bucket's history. Reset stops that waiting, so it must come after
+		// AwaitRemoval: otherwise revisions could be lost while the old files are being deleted.
 		s.tracker.Reset()
 		if bucket := s.ensureSources(ctx, !recreating); bucket != "" {
 			state.err = wire.Errorf(wire.Unavailable, "stream %s and its source bucket %s are both missing; the stream will be recreated once the bucket exists",
@@ -126,7 +126,8 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 	}
 	switch {
 	case err == nil:
-	// A single timeout does not prove an outage, and under overload (Delay > 0) neither do several.
+	// Keep a usable stream usable after the first timeout, which does not prove an outage, and
+	// after further ones while NATS is replying but slowly (Delay > 0).
 	case errors.Is(err, context.DeadlineExceeded) && old.err == nil && (!old.inconclusive || s.account.link.Delay() > 0):
 		state.inconclusive = true
 		return state
@@ -165,12 +166,12 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 }
 
 // ensureSources checks that the stream's source buckets exist before the stream is created, because
-// NATS retries a missing source at growing intervals of up to two minutes. That includes the
-// buckets of services that run in other processes or have not started yet.
+// NATS retries a missing source at growing intervals of up to two minutes. It checks all sources,
+// even the buckets of services that run in other processes or have not started yet.
 //
-// If create is true, missing buckets are created. Otherwise the stream existed before, and so did
-// its buckets, which must not be replaced by empty ones: the name of the first missing bucket is
-// returned.
+// If create is true, it tries to create missing buckets and returns "". The caller passes false if
+// the stream existed before. Its buckets then existed too, and an empty replacement would hide the
+// loss of their data, so ensureSources returns the name of the first missing bucket instead.
 func (s *Stream) ensureSources(ctx context.Context, create bool) (missing string) {
 	timeout := func() (context.Context, context.CancelFunc) { // short: a request without permission gets no reply
 		return context.WithTimeout(ctx, s.account.link.Timeout()/2)

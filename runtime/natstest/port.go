@@ -22,7 +22,7 @@ const loopback = "127.0.0.1"
 // redials a stopped server cannot get that port as its source port and connect to itself.
 const firstPort, endPort = 20000, 32000
 
-// rebindTimeout is how long a restarted server or proxy retries when its port is still in use.
+// rebindTimeout is how long a restarted server or proxy keeps trying to listen on a port in use.
 // Between fork and exec, a child process holds a copy of every socket of this process, including a
 // listener that this process has closed since the fork.
 const rebindTimeout = 2 * time.Second

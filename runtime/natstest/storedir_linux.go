@@ -8,7 +8,7 @@ import (
 
 const (
 	tmpfsDir     = "/dev/shm"
-	minFreeBytes = 8 << 30 // JetStream derives its storage limit from the free space
+	minFreeBytes = 8 << 30 // with less free space, JetStream's default storage limit could be too low for tests
 )
 
 // storeDir returns a JetStream store directory that is removed when the test ends. It prefers the

@@ -26,9 +26,9 @@ const (
 // Worker runs a [spec.Worker], a reconcile loop over the records (keys) of a key-value bucket, on
 // this replica (one of several equivalent Muster processes). A durable consumer on the bucket's
 // stream delivers each new revision to one replica. That replica calls the worker's Step function
-// until Step reports that it is finished, and only then acknowledges the revision. Meanwhile it
-// sends heartbeats (in-progress acks) to prevent redelivery. A newer revision of the same key
-// replaces the one in progress.
+// until Step has nothing left to do for the revision, and then acknowledges it. Between steps it
+// sends heartbeats (in-progress acks) to prevent redelivery. If the replica receives a newer
+// revision of the same key, it acknowledges the older one and continues with the newer.
 type Worker struct {
 	Durable *Durable
 
@@ -76,7 +76,8 @@ func NewWorker(l *link.Link, records Source, w spec.Worker, panics *atomic.Uint6
 	}
 }
 
-// Run processes records until ctx is done, and then returns the unfinished ones to the queue.
+// Run processes records until ctx is done, and then naks the unfinished ones, so that they are
+// redelivered to another replica.
 func (w *Worker) Run(ctx context.Context) {
 	var p *Puller
 	p = NewPuller(w.link, w.Durable, workerSlots, func(m *Message) {
@@ -89,8 +90,8 @@ func (w *Worker) Run(ctx context.Context) {
 	w.goroutines.Wait()
 }
 
-// dispatch starts work on a delivered revision, or replaces the older revision of a key in
-// progress.
+// dispatch starts work on a delivered revision, or passes it to the item that is already working on
+// its key. A delete marker needs no work, and is acked at once.
 func (w *Worker) dispatch(ctx context.Context, m *Message) {
 	if ctx.Err() != nil {
 		m.Again(0) // requeue for another replica
@@ -137,8 +138,9 @@ func (w *Worker) age(d delivery) time.Duration {
 	return max(w.link.Pulse.Awake(time.Now())-d.receivedAt, 0)
 }
 
-// owns reports whether this replica is certain to still own an item. If not, the item has been or
-// will be redelivered, and this replica must stop working on it. That happens after a stall.
+// owns reports whether this replica is certain to still own an item. It is false once the last
+// heartbeat is too old, as after a stall. The item may then have been redelivered to another
+// replica, so this one must stop working on it.
 func (w *Worker) owns(it *item) bool { return w.current(it).Held() }
 
 // abandonIfLost removes an item that this replica may no longer own, and reports whether it did.
@@ -239,8 +241,8 @@ func (w *Worker) pause(ctx context.Context, it *item, wait time.Duration, ignore
 
 // watchWake watches the worker's optional Wake bucket, which holds data that steps may be waiting
 // for, and wakes all waiting items when a key there is created or changed. Rewriting a key with the
-// same value, as a writer does to show that it is alive, wakes no items unless wakeAfterSilence has
-// passed.
+// same value, as a writer does to show that it is alive, wakes the items only if the key's previous
+// write was at least wakeAfterSilence ago.
 func (w *Worker) watchWake(ctx context.Context) {
 	if w.work.Wake.Name == "" {
 		return

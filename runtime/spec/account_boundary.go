@@ -16,15 +16,16 @@ import (
 // stores nothing, so a caller cannot use replies to write to a bucket.
 //
 // A reply must also not re-enter the inside account, which could happen if the caller names an
-// imported subject as its reply subject. The server prevents this among imports of the same export.
-// The inside account therefore has one broad export, restricted to the outside account, for all
-// requests with a single reply, and the imports select from it.
+// imported subject as its reply subject. The server prevents that if the request and the reply
+// subject are imported from the same export. The inside account therefore has one broad export,
+// restricted to the outside account, for all requests with a single reply, and each import selects
+// some of its subjects.
 //
-// Consumer pulls and service pings have several replies, and need separate exports. If such a reply
-// is addressed to an import with a wildcard, the server forwards it under its own internal reply
-// subject, where it is dropped. One gap remains: an import without a wildcard does deliver such a
-// reply as a request. Every such subject must therefore be harmless when its body is a ping reply
-// or an event, which is a message pulled from Muster's stream of changes.
+// Consumer pulls and service pings have several replies, and need separate exports, so their
+// replies can re-enter. If the reply subject matches an import with a wildcard, the server forwards
+// the reply under its own internal reply subject, where it is dropped. One gap remains: an import
+// without a wildcard delivers the reply as a request. A request on any such import must therefore be
+// harmless if its body is a ping reply or an event (a message from Muster's stream of changes).
 //
 // The inside account imports nothing. If two accounts import from each other, nats-server 2.15.2
 // reports one of them as having no JetStream while it loads their JWTs.

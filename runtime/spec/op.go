@@ -16,7 +16,7 @@ import (
 // [NewHotOp].
 //
 // An op that changes state can also be requested by a trigger, which is an asynchronous request
-// delivered through a stream. Its handler writes to buckets through package store.
+// delivered through a stream. The op's handler writes to buckets through package store.
 type Op struct {
 	Name        string
 	Description string
@@ -109,7 +109,7 @@ func decodeRequest[In any](o *Op, in *Inbound, bodyCache *Recent[In]) (*Request[
 			bodyCache.Put(in.Data, r.Body)
 		}
 	}
-	in.Read = true                                                                     // a later validation error comes from the handler, not from decoding
+	in.Read = true                                                                     // the body is decoded, so a later InvalidRequest error comes from the handler
 	r.Origin = store.Origin{RequestID: in.RequestID, Trace: in.trace, Cause: in.Cause} // Cause is a trigger's event ID
 	if o.Changes {
 		r.Origin.By = cmp.Or(in.By, ByOf(in.Header)) // the author: preset for a trigger, otherwise the NATS user

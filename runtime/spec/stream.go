@@ -20,9 +20,9 @@ type StreamSpec struct {
 
 // Muster's streams.
 var (
-	// Events holds one CloudEvent for each write to its source buckets, which eventful lists. After
-	// a leader change, the new leader may copy the last few writes again. It resumes copying within
-	// 30 s, so the duplicate window is long enough to drop the repeats.
+	// Events holds one CloudEvent for each write to its source buckets. After the stream's leader
+	// changes, the new leader may copy the last few writes again. It resumes copying within 30 s,
+	// so the duplicate window is long enough to drop the repeats.
 	Events = StreamSpec{
 		Name: wire.StreamEvents, Description: "every revision of every record, an event each",
 		Sources: eventful, Keep: 30 * 24 * time.Hour, Duplicates: 2 * time.Minute,
@@ -33,9 +33,10 @@ var (
 		Name: wire.StreamTriggers, Description: "requests without a caller, until they are done",
 		Subjects: []string{wire.AllTriggers()}, Queue: true, Keep: 30 * 24 * time.Hour, Duplicates: 10 * time.Minute,
 	}
-	// Dead holds dead letters: triggers that failed permanently. Its duplicate window is longer
-	// than an unacknowledged trigger takes to be redelivered, so a trigger that is dead-lettered
-	// twice is stored once. That also holds for a trigger that an operator replayed and that fails
+	// Dead holds dead letters: triggers that failed permanently. If a process dies after storing a
+	// dead letter but before acking the trigger, the trigger is redelivered and dead-lettered
+	// again. The duplicate window outlasts that redelivery, so the second copy is dropped. A
+	// trigger that an operator replayed is a new message, and gets its own dead letter if it fails
 	// again.
 	Dead = StreamSpec{
 		Name: wire.StreamDead, Description: "triggers that failed for good; see muster dead --help",

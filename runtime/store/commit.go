@@ -40,8 +40,9 @@ func (s *Store[D]) commit(key string, group []*waiter[D], done func(retry []*wai
 }
 
 // tryFastPath prepares a write that needs no read from the leader: the document is cached and
-// small, the key's backlog is below its limit, the group changes the document, and no idempotency
-// record has to be looked up. In all other cases it returns nil and writes nothing.
+// small, the key's backlog is below its limit, the changes may be grouped and cannot block, they
+// modify the document without exceeding the size limit, and no idempotency record has to be looked
+// up. In all other cases it returns nil and writes nothing.
 func (s *Store[D]) tryFastPath(key string, group []*waiter[D]) *attempt[D] {
 	base := s.cache.get(key, s.log.Epoch()) // Epoch changes when cached reads may have become invalid
 	// decide is set by UpdateAlone, whose callback may block. codec.Alone forbids grouping changes.
@@ -59,8 +60,8 @@ func (s *Store[D]) tryFastPath(key string, group []*waiter[D]) *attempt[D] {
 // path modifies and encodes documents on goroutines that other requests share.
 const maxFastPathSize = 16 << 10
 
-// commitSlow commits a group that the fast path cannot handle. It may block on reads from the
-// leader and on the event backlog.
+// commitSlow commits a group that the fast path cannot handle. It may block while it reads from the
+// leader, and while the key's backlog is too large.
 func (s *Store[D]) commitSlow(key string, group []*waiter[D]) []*waiter[D] {
 	if s.codec.Alone && len(group) > 1 {
 		return s.commitEach(key, group)
@@ -132,8 +133,8 @@ func (s *Store[D]) failAll(group []*waiter[D], err error) []*waiter[D] {
 	return nil
 }
 
-// finishUnchanged finishes a group that leaves the leader's document unchanged. It stores an
-// idempotency record for each accepted request that has an id.
+// finishUnchanged finishes a group whose changes do not modify p.base, which was just read from the
+// leader. It stores an idempotency record for each accepted request that has an id.
 func (s *Store[D]) finishUnchanged(p pendingWrite[D]) []*waiter[D] {
 	unchanged := Result[D]{Revision: p.base.revision, Doc: p.base.doc, Time: p.base.time}
 	var encoded []byte
@@ -176,7 +177,7 @@ func (s *Store[D]) writeWithoutAbandoned(key string, p pendingWrite[D], began ti
 	if p = s.prepare(p.base, p.group); p.changed {
 		return s.write(key, p, began)
 	}
-	var retry []*waiter[D] // the remaining changes are no-ops; requeue them so that the base is verified
+	var retry []*waiter[D] // the other changes are no-ops on a base that may be outdated, so requeue them
 	for _, w := range p.group {
 		if w.stage.CompareAndSwap(stageGrouped, stageQueued) {
 			retry = append(retry, w)
@@ -247,13 +248,15 @@ func TooLarge(what string, size, limit int) *wire.Error {
 
 // handleConflict handles a write that was rejected with a conflict. A request that already has an
 // idempotency record receives the recorded outcome, and the others are returned for another
-// attempt. found is the revision that the server reported in the conflict, or 0.
+// attempt. If writes to the key have kept conflicting for retryBudget although no other write
+// completed, the whole group fails instead. found is the revision that the server reported in the
+// conflict, or 0.
 func (s *Store[D]) handleConflict(key string, p pendingWrite[D], found uint64) (retry []*waiter[D]) {
 	s.cache.markStale(key)
 	s.mu.Lock()
 	q := s.queues[key]
 	s.mu.Unlock()
-	if q.recordConflict(p.newestDependency(), found) { // true if no write has completed for too long
+	if q.recordConflict(p.newestDependency(), found) { // true once retryBudget is used up
 		return s.failAll(p.group, unavailableError(s.log, errors.New("writes keep conflicting with another write that never completes")))
 	}
 	// Skip the idempotency record lookup for callers that have stopped waiting.

@@ -83,8 +83,8 @@ func (s *Store[D]) applyChanges(base *cachedDoc[D], group []*waiter[D]) (doc D, 
 }
 
 // markSent marks the changes in p as in flight. A caller that times out from now on gets an error
-// saying that its change may be stored. If a caller whose change is in p has already stopped
-// waiting, markSent undoes the marks and returns false.
+// saying that its change may be stored. If a caller whose change modified the document has already
+// stopped waiting, markSent undoes the marks and returns false, and p must not be sent.
 func (p pendingWrite[D]) markSent() bool {
 	for _, w := range p.group {
 		switch {

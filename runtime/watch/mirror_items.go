@@ -20,8 +20,9 @@ import (
 // was written, on the local clock.
 //
 // live is false while the round's snapshot is loading. Snapshot revisions may come from a server
-// that lags behind, so they are only staged. Once the snapshot is complete, commitStaged lets them
-// replace the mirror's contents, even where they are older.
+// that lags behind, so they are only staged. Once the consumer has caught up with the stream's
+// leader, the snapshot is authoritative: commitStaged then replaces the mirror's items with the
+// staged ones, even with those that have a lower revision.
 func (m *Mirror[T]) apply(r wire.Revision, round uint64, stored time.Time, live bool) {
 	for name := range strings.SplitSeq(r.Key, ".") {
 		if !wire.ValidName(name) { // an internal key, or one written by hand: it goes to onInternal, not into a group
@@ -190,7 +191,8 @@ func upsert[T any](items []Item[T], it Item[T]) []Item[T] {
 }
 
 // update replaces a group's items with the result of f and calls onChange. f must not modify its
-// argument. It returns nil to leave the group unchanged, and an empty slice to delete the group.
+// argument. f returns an empty slice to delete the group, or nil to leave it unchanged, in which
+// case onChange is not called.
 func (m *Mirror[T]) update(group string, f func([]Item[T]) []Item[T]) {
 	m.mu.Lock()
 	m.merge(group)

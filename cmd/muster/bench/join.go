@@ -57,12 +57,12 @@ func (b *benchmark) joins() []joinWorkload {
 // joinResult accumulates the measurements of a joinWorkload.
 type joinResult struct {
 	durations []time.Duration // per successful run, until the last rack awaits completion
-	revisions int             // highest number of writes to one rack's record
+	revisions int             // highest number of writes to one rack's record in one run
 	failed    int             // number of failed runs
 }
 
 // measureJoins starts the sleds, runs each workload, and prints the join table. A workload runs at
-// least once, and repeats until --time has passed or it has run maxJoinRuns times.
+// least once, and repeats until it has used up --time or has run maxJoinRuns times.
 func (b *benchmark) measureJoins(ctx context.Context, workloads []joinWorkload) error {
 	if len(workloads) == 0 {
 		return nil

@@ -30,8 +30,8 @@ func (a aliases) wireName(word string) string {
 
 // resolveAliases replaces aliases with wire names in body, the JSON object that the command c will
 // send as its request. It changes only the names of top-level fields and their enum values, which
-// c.flags lists as Choices. Line numbers stay the same, and invalid JSON is left for the caller's
-// decoder to report.
+// c.flags lists as Choices. Line breaks are preserved, so line numbers in later errors match the
+// user's input. From the first syntax error on, body is copied unchanged.
 func (c *opCommand) resolveAliases(body []byte) []byte {
 	if len(c.aliases) == 0 {
 		return body

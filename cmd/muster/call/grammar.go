@@ -84,7 +84,7 @@ func (r *rawValues) Decode(ctx *kong.DecodeContext) error {
 type fieldFlag struct {
 	form.Member    // the field's JSON name, type and allowed values
 	flagName, help string
-	inverted       bool          // the field is sent as true unless the flag is given, as "existing" is unless --add
+	inverted       bool          // the field is true unless the flag is given; for example, --add turns off "existing"
 	value          reflect.Value // where kong stores the flag: a *bool or a rawValues
 }
 
@@ -130,7 +130,7 @@ func (c *opCommand) configure(function string, op spec.Op) {
 		if slices.Contains(op.Command.Without, m.Name) { // the op rejects this field
 			continue
 		}
-		// Command.Unless gives the flag name for a field whose flag is inverted.
+		// Command.Unless maps a field to the name of its inverted flag, if it has one.
 		name := cmp.Or(op.Command.Unless[m.Name], m.Name)
 		f := fieldFlag{Member: m, flagName: strings.ReplaceAll(name, "_", "-"), inverted: name != m.Name}
 		f.help = cmp.Or(op.Command.Help[name], commonFieldHelp[name], fmt.Sprintf("Sets the request field %q.", name))

@@ -51,9 +51,9 @@ func (r rawValues) decodeInto(v any, read form.Files) error {
 }
 
 // resolveHives returns the hives that the flags select, sorted and without duplicates. It fails if
-// there are none. With --select, hives also includes every hive whose stored labels or declaration
-// (desired state) the server cannot read, because such a hive might match. unreadable maps those
-// hives to the error code.
+// there are none. With --select, the result also includes every hive whose stored labels or
+// declaration (desired state) the server cannot read, because such a hive might match. unreadable
+// maps each such hive to the code of the read error.
 func (m multiHiveFlags) resolveHives(ctx context.Context, client *caller, read form.Files) (hives []string, unreadable map[string]wire.Code, err error) {
 	unreadable = map[string]wire.Code{}
 	if m.Select.values != nil {
@@ -102,9 +102,9 @@ func (m multiHiveFlags) listByLabels(ctx context.Context, client *caller, read f
 	}
 }
 
-// runOnHives sends the op's request to each selected hive and prints the replies. ids are the
-// values of the subject parameters that follow the hive. A failure on one hive does not stop the
-// others, and the exit code is the highest of all hives.
+// runOnHives sends the op's request once for each selected hive and prints the replies. ids are the
+// values of the subject parameters that follow the hive. A failure for one hive does not stop the
+// other requests. The command exits with the highest exit code that any of the requests produced.
 func (c *opCommand) runOnHives(ctx context.Context, std cli.Streams, client *caller, ids []string, body requestBody) error {
 	// If the op has a confirm field, the user confirms once for all hives, with --yes or at the
 	// prompt, and each request gets its own hive's name in that field. A prompt needs a terminal,

@@ -29,8 +29,8 @@ type Streams struct {
 	Out, Err io.Writer
 }
 
-// Daemon marks a long-running command, such as `muster serve`. A daemon keeps running when its
-// standard output fails, and never blocks on its standard error.
+// Daemon marks a long-running command, such as `muster serve`. A daemon keeps running when a write
+// to its standard output fails, and its writes to standard error never block.
 type Daemon interface{ Daemon() }
 
 // Folded is a struct tag key for a command with many subcommands. The top-level help lists only the
@@ -100,7 +100,8 @@ func Run(ctx context.Context, grammar any, args []string, std Streams, options .
 }
 
 // usageText returns the message for a parse error. It keeps kong's "did you mean" suggestion for
-// flags but drops it for commands, because a wrongly suggested command could start a daemon.
+// flags but drops it for commands, because a user who follows a wrong suggestion could start a
+// daemon by accident.
 func usageText(err error) string {
 	text, suggestion, _ := strings.Cut(err.Error(), ", did you mean ")
 	if flag := strings.TrimPrefix(suggestion, "one of "); strings.HasPrefix(flag, `"-`) {
@@ -110,7 +111,8 @@ func usageText(err error) string {
 }
 
 // printHelp adjusts kong's model and prints the help of the selected command. If that command has a
-// default subcommand, which runs when no subcommand is named, the help includes its flags.
+// default subcommand, which runs when no subcommand is named, the help includes the subcommand's
+// flags.
 func printHelp(o kong.HelpOptions, ctx *kong.Context) error {
 	if cmd := ctx.Selected(); cmd != nil && cmd.DefaultCmd != nil {
 		defaultCmd := *cmd.DefaultCmd
@@ -122,7 +124,7 @@ func printHelp(o kong.HelpOptions, ctx *kong.Context) error {
 			if cmd.Tag.Has(Folded) {
 				cmd.Children = nil // omit the subcommands from the top-level help
 			}
-			if cmd.DefaultCmd != nil { // kong would list only the named subcommands
+			if cmd.DefaultCmd != nil { // list the default subcommand under its parent's name, with the parent's help
 				cmd.DefaultCmd.Name, cmd.DefaultCmd.Help, cmd.DefaultCmd.Hidden = "", cmd.Help, false
 			}
 		}
@@ -134,7 +136,8 @@ func printHelp(o kong.HelpOptions, ctx *kong.Context) error {
 }
 
 // Offered reports whether help and shell completion should show flag f for cmd, which is nil for
-// the top-level help. Every command accepts the log flags, but only daemons show them.
+// the top level. Every command accepts the log flags, but they are shown only at the top level and
+// for daemons.
 func Offered(f *kong.Flag, cmd *kong.Node) bool {
 	if f.Group == nil || f.Group.Key != logGroup || cmd == nil {
 		return !f.Hidden

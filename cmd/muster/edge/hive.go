@@ -67,7 +67,8 @@ func (f hiveFlags) validate(store string) error {
 	return cli.Exit(cli.Usage, errors.New(problem))
 }
 
-// hostName matches DNS names. The last label starts with a letter, which rules out mistyped IP addresses.
+// hostName matches DNS names. The last label must start with a letter, which rules out mistyped IP
+// addresses.
 var hostName = regexp.MustCompile(`^([[:alnum:]]([[:alnum:]-]*[[:alnum:]])?\.)*[[:alpha:]]([[:alnum:]-]*[[:alnum:]])?\.?$`)
 
 func validHost(host string) bool {
@@ -77,9 +78,9 @@ func validHost(host string) bool {
 	return len(host) <= 253 && hostName.MatchString(host)
 }
 
-// openHive opens a hive, which the caller must run and close. The flags must be valid. store is the
-// value of --store, and bus is the NATS connection. out receives the output of the shell commands
-// that the hive runs.
+// openHive opens a hive, which the caller must run and close. f must have passed validate. store is
+// the value of --store, and bus is the NATS connection. out receives the output of the shell
+// commands that the hive runs.
 func (f hiveFlags) openHive(name, store string, bus *runtime.Bus, log *slog.Logger, out io.Writer) (*hive.Hive, error) {
 	c := hive.Config{
 		Name: name, OnChange: f.OnChange, Check: f.Check, Store: store, Run: f.Runs, OfflineStart: f.OfflineStart,

@@ -22,7 +22,7 @@ const storageTitle = "storage"
 // Each finding is graded Well (healthy), UnderWay (informational) or Wrong (a fault). Its More
 // field is a command that shows details.
 func (s *survey) storage() (sum spec.Summary, err error) {
-	if advice := s.pendingUpgrade(); advice != "" { // an unfinished upgrade prevents all health reports
+	if advice := s.pendingUpgrade(); advice != "" { // all replicas are too old to send health reports
 		sum.Add(spec.Finding{Name: "JetStream", State: stateUnchecked, Grade: spec.UnderWay, Detail: advice, More: streamReportCommand})
 		return sum, nil
 	}
@@ -41,7 +41,7 @@ func (s *survey) storage() (sum spec.Summary, err error) {
 		case q.Limit > 0:
 			f.State = q.Scope + " limit (" + usage + " used)"
 		case slices.ContainsFunc(quotas, isAccountQuota):
-			continue // the server's limit is unknown; assume that the servers can hold the account's limit
+			continue // the server's limit is unknown; assume that the account's limit is reached first
 		default:
 			f.State, f.Grade = stateUnchecked, spec.UnderWay
 			f.Detail = "NATS does not report its max_file_store; pass it to muster serve --max-file-store"

@@ -26,8 +26,8 @@ const lookupTimeout = 2 * time.Second
 // hive whose agents to list; their values come from the arguments typed so far.
 //
 // The result contains every name that starts with prefix, and may contain others. After an error or
-// a timeout it is nil, never partial, because the shell would insert the common prefix of the
-// partial list.
+// a timeout it is nil, never partial: the shell inserts the prefix that all results share, which
+// for a partial list could rule out the name that the user wants.
 func (p *partialCommand) lookupNames(ctx context.Context, kind, prefix string) []string {
 	for _, fn := range functions.Values() {
 		for _, op := range fn.Ops {

@@ -137,8 +137,8 @@ func accountBoundary() runtime.Border {
 	return runtime.BorderOf(inside, outside)
 }
 
-// functions returns the NATS services that a process in this role serves. Hives and sleds each
-// serve a service of their own.
+// functions returns the function definitions from which the role's permissions are derived, or nil
+// if the role has none. A hive or sled has its own definition, which includes its name.
 func (r role) functions() []runtime.Function {
 	switch r.kind {
 	case roleFunction:

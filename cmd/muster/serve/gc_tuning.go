@@ -18,7 +18,8 @@ const (
 )
 
 // gcPercent returns the GOGC value for a live heap of the given size in bytes. It aims for a
-// headroom of twice the live heap, within the bounds above, but never returns less than 50.
+// headroom of twice the live heap, clamped to the bounds above. It never returns less than 50, so
+// the headroom exceeds maxHeadroom once the live heap is larger than 80 MiB.
 func gcPercent(live uint64) int {
 	live = max(live, 4<<20)                                                  // the Go runtime's minimum heap size
 	return int(max(min(max(2*live, minHeadroom), maxHeadroom)*100/live, 50)) //nolint:gosec // 650 at most

@@ -2,8 +2,9 @@
 // that is joining the cluster, to a hive (a managed host) and its agents (workloads), to the
 // backends of a service, or to a rollout (a gradual change of many hives). Start with [Command].
 //
-// The rack, hive and rollout commands request the status whenever the object's key in a NATS KV
-// bucket changes. They also poll, because a KV watch can stop delivering updates without an error.
+// The rack, hive and rollout commands request the object's status whenever its key in a NATS KV
+// bucket changes. They also request it periodically, because a KV watch can stop delivering updates
+// without an error.
 package watch
 
 import (
@@ -58,9 +59,10 @@ func watchKey(ctx context.Context, c connection.Flags, bucket, key string, onUpd
 	}, nil
 }
 
-// pollOnChange calls poll immediately, after each change of the key, and every pollInterval, until
-// poll reports done or ctx ends. If poll reports done, pollOnChange returns its error. An error
-// without done is printed to standard error, and polling continues.
+// pollOnChange calls poll immediately, after each change of the key, and after pollInterval without
+// a change. If poll reports done, or ctx ends during the call, pollOnChange returns poll's error;
+// if ctx ends between calls, it returns nil. Any other error from poll is printed to standard
+// error, and polling continues.
 func pollOnChange(ctx context.Context, c connection.Flags, std cli.Streams, bucket, key string, poll func(context.Context, *runtime.Bus) (done bool, err error)) error {
 	changed := make(chan struct{}, 1)
 	bus, stop, err := watchKey(ctx, c, bucket, key, func(runtime.Sight) {

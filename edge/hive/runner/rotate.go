@@ -30,7 +30,7 @@ func (o *output) attach(leader process.ID) {
 			path = fd
 		}
 	}
-	o.sink, _ = os.OpenFile(path, os.O_RDWR, 0) // without it, the log is still rotated by name
+	o.sink, _ = os.OpenFile(path, os.O_RDWR, 0) // on failure, o.sink is nil and only the file at o.file is rotated
 	o.forwarded = 0
 	if info, err := o.sink.Stat(); err == nil && !unlinked(info) {
 		o.forwarded = info.Size()
@@ -46,9 +46,9 @@ func (o *output) detach() {
 
 func unlinked(info os.FileInfo) bool { return info.Sys().(*syscall.Stat_t).Nlink == 0 }
 
-// forward copies the sink's output after offset o.forwarded to the log if the two are different
-// files, and truncates the sink if it exceeds maxLogBytes. full reports whether the sink was
-// truncated.
+// forward does nothing but advance o.forwarded if the sink is the log. Otherwise it appends the
+// sink's output after offset o.forwarded to the log, and empties the sink if the sink exceeds
+// maxLogBytes. full reports whether the sink was emptied.
 func (o *output) forward() (full bool) {
 	sink, err := o.sink.Stat()
 	if err != nil {
@@ -101,8 +101,9 @@ func (o *output) rotate() bool {
 		return full
 	}
 	o.runStart, o.rotated = 0, true
-	_ = os.Remove(o.file + rotatedSuffix)               // the sink may have been renamed to this path
-	_ = os.WriteFile(o.file+rotatedSuffix, text, 0o600) // on a full disk, dropping the data is preferable
+	_ = os.Remove(o.file + rotatedSuffix) // the sink may have been renamed to this path
+	// Ignore a failure: on a full disk, freeing the space matters more than the old output.
+	_ = os.WriteFile(o.file+rotatedSuffix, text, 0o600)
 	return true
 }
 

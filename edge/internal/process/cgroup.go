@@ -79,9 +79,10 @@ func (c Cgroup) CreateChild(agent string, leader ID) (Cgroup, error) {
 	return child, nil
 }
 
-// FindChild returns the cgroup that an earlier hive process created with [Cgroup.CreateChild], even
-// if that hive had a parent cgroup other than c. It returns "" if there is none, or if the calling
-// process is inside that cgroup and would therefore be killed along with the agent.
+// FindChild returns the cgroup that an earlier hive process created with [Cgroup.CreateChild]. It
+// looks at the leader's current cgroup, which may have a parent other than c, and then below c. It
+// returns "" if it finds none, or if the calling process is inside the agent's cgroup and would
+// therefore be killed along with the agent.
 func (c Cgroup) FindChild(agent string, leader ID) Cgroup {
 	name := childName(agent, leader)
 	if strings.Contains(string(CgroupOf(os.Getpid())), name) {

@@ -30,7 +30,7 @@ type Tree struct {
 	leaderExited atomic.Bool // set once the leader has exited, after which its pid may be reused
 	peers        *sync.Map   // the trees of all agents, keyed by the pid of their live leader
 
-	pauseMu sync.Mutex // keeps a health check from sending SIGSTOP after Resume has sent SIGCONT
+	pauseMu sync.Mutex // guards paused; held while SIGSTOP is sent, so that none is sent after Resume
 	paused  bool       // Freeze was called more recently than Resume
 
 	mu          sync.Mutex
@@ -90,7 +90,8 @@ func (t *Tree) WaitLeader(ctx context.Context) string {
 }
 
 // WaitOrKill waits until all members have exited, and sends SIGKILL to any that remain at killAt.
-// It returns an error if ctx is done, or if members survive SIGKILL for killTimeout.
+// It returns an error if ctx is done, or if members are still alive killTimeout after the first
+// SIGKILL.
 func (t *Tree) WaitOrKill(ctx context.Context, killAt time.Time) error {
 	scanFindsNone := func() bool {
 		members, err := t.scan()
@@ -118,8 +119,9 @@ func (t *Tree) kill() (wasEmpty bool) {
 	return len(members) == 0
 }
 
-// WaitOrKillGroup waits until a process group is empty, and sends it SIGKILL at killAt otherwise.
-// Zombies count as part of the group until they are reaped, which at worst delays the return.
+// WaitOrKillGroup waits until a process group is empty. If the group still has processes at killAt,
+// it sends them SIGKILL and returns. Unreaped zombies count as processes, so they can delay the
+// return until killAt.
 func WaitOrKillGroup(pgid int, killAt time.Time) {
 	if !poll(context.Background(), killAt, groupPollInterval, func() bool { return syscall.Kill(-pgid, 0) != nil }) {
 		_ = syscall.Kill(-pgid, syscall.SIGKILL)

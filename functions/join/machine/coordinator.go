@@ -17,7 +17,8 @@ import (
 
 // chooseCoordinator starts the next epoch, given the peers' replies to identity requests. Of the
 // eligible peers that replied, it picks the one with the fewest failures as coordinator; ties go to
-// the lowest baseboard (part and serial number). If no epoch can start, it returns the reasons.
+// the lowest baseboard (part and serial number). The previous coordinator is picked only if no other
+// peer is eligible. If no epoch can start, it returns the problems that the replies show, if any.
 //
 // No epoch starts while a peer belongs to another rack. That epoch could never finish, and it would
 // tie the remaining peers to this rack.
@@ -76,8 +77,10 @@ func (r *Record) inOtherRack(id *wire.Identity) bool {
 	return id.RackID != nil && *id.RackID != r.RackID
 }
 
-// applyCoordinatorReply records the coordinator's progress, and abandons the epoch if the
-// coordinator rejected it or has timed out. age is how long the record has been unchanged.
+// applyCoordinatorReply records the coordinator's progress. It abandons the epoch if the
+// coordinator rejects the epoch, replies that it is not coordinating it, or has timed out. It
+// returns a problem if the coordinator's status is invalid. age is how long the record has been
+// unchanged.
 func (r *Record) applyCoordinatorReply(answers []Answer, now time.Time, age time.Duration) (problems []sledProblem) {
 	for _, a := range answers {
 		if r.Coordinator == nil || a.From != *r.Coordinator || a.Op == wire.SledIdentity {
@@ -112,9 +115,10 @@ func (r *Record) applyCoordinatorReply(answers []Answer, now time.Time, age time
 }
 
 // trackCoordinatorHealth updates r.SilentSince, and reports whether the coordinator has given no
-// usable reply for coordinatorTimeout. Setting SilentSince changes the record, so age, the time for
-// which the record has been unchanged, measures the silence. age comes from this process's own
-// clock, whereas SilentSince is a wall-clock time, which can jump and differ between machines.
+// usable reply for coordinatorTimeout. The first unusable reply sets SilentSince and thus changes
+// the record, so from then on age, the time for which the record has been unchanged, measures the
+// silence. now minus SilentSince is not used, because wall clocks can jump and differ between
+// machines, whereas age is measured within this process.
 func (r *Record) trackCoordinatorHealth(usable bool, now time.Time, age time.Duration) (timedOut bool) {
 	switch {
 	case usable:
@@ -182,8 +186,9 @@ func (r *Record) applyCoordinatorStatus(s *quorum.CoordinatorStatus) (problem st
 	r.Config, r.State, r.Failures = c, Preparing, nil
 	var all bool
 	// Along with its share, each member receives the public keys of all members, which a commit
-	// makes final. A restarted coordinator loses track of which keys it has delivered. Therefore
-	// all acks must appear in a single status before the commit may begin.
+	// makes final. A restarted coordinator loses track of which keys it has delivered, so an ack
+	// from before the restart does not prove that the member has the current keys. The commit
+	// therefore begins only when a single status lists the acks of all peers.
 	if r.Acked, all = r.mergeAcks(r.Acked, s.AckedPrepares); all {
 		r.State = Committing
 	}

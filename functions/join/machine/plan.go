@@ -64,9 +64,9 @@ func Plan(r *Record, unchangedFor time.Duration) []Ask {
 }
 
 // planState returns the requests for the current state. The coordinator is the sled that
-// distributes the key shares of an epoch (one version of the rack's shared secret). It is sent one
-// reconfigure request, which sets r.Told, and is then polled until all peers have acked their
-// shares.
+// distributes the key shares of an epoch (one version of the rack's shared secret). It is sent the
+// reconfigure request until it accepts, which sets r.Told. It is then asked for its status until
+// that shows that all peers have acked their shares.
 func (r *Record) planState(unchangedFor time.Duration) []Ask {
 	switch r.State {
 	case Requested, Starting:
@@ -106,15 +106,15 @@ func (r *Record) planState(unchangedFor time.Duration) []Ask {
 	return nil
 }
 
-// memberProbeDelay is how long the coordinator may make no progress before the pending members are
-// contacted directly. The coordinator cannot always report why a member is late. The delay spares a
-// healthy join the extra requests.
+// memberProbeDelay is how long the record may stay unchanged before the members that have not acked
+// their shares are asked for their identities. Their replies can show why they are late, which the
+// coordinator cannot always report. The delay spares a healthy join the extra requests.
 const memberProbeDelay = 2 * time.Second
 
-// shouldProbeMembers reports whether to request the identities of pending members. It does not
-// while the coordinator itself gives no usable replies. Probing continues while r.Problems lists
-// any blocked sled, because that list is rebuilt from each round's replies and the entry would
-// otherwise disappear.
+// shouldProbeMembers reports whether to request the identities of the members that have not acked.
+// It is false while the coordinator itself gives no usable replies. Probing continues while
+// r.Problems lists any blocked sled, because that list is rebuilt from each round's replies and the
+// entry would otherwise disappear.
 func (r *Record) shouldProbeMembers(unchangedFor time.Duration) bool {
 	return !r.coordinatorSuspect() && (unchangedFor >= memberProbeDelay || len(r.Problems) > 0)
 }

@@ -8,7 +8,7 @@
 //
 //   - A Client sends at most one query per second for each name and record type. The limit also
 //     covers failover to another server, TCP retries and services that share a target. To keep
-//     the limit across a deployment, the caller must use only one Client at a time.
+//     the limit across a deployment, only one of its Clients may send queries at any time.
 //   - A failure is never reported as "no backends". Any reply that is not complete, trustworthy
 //     and a match for the query results in [Failure].
 //   - The same records give the same result, in whichever order the server lists them.
@@ -36,7 +36,7 @@ const (
 	Answer  Outcome = iota + 1 // every SRV target has at least one address
 	Partial                    // some target has no address; see Result.Gaps
 	Empty                      // the service explicitly has no backends: the SRV target is "."
-	Absent                     // NXDOMAIN or no SRV record; trust it only if it occurs twice in a row
+	Absent                     // NXDOMAIN or no SRV record; treat as Empty only if it occurs twice in a row
 	Failure                    // SERVFAIL, REFUSED, timeout, malformed or truncated reply, or no server
 )
 
@@ -54,7 +54,7 @@ type Target struct {
 	// Host is the host name and port of the SRV target, as in "web0.example.org:8080". [Merge]
 	// identifies targets by Host, so callers must store it with the target.
 	Host string
-	// Address is "host:port", IPv6 in brackets.
+	// Address is the IP address and port, with an IPv6 address in brackets.
 	Address          string
 	Priority, Weight uint16
 }
@@ -143,7 +143,7 @@ func New(cfg Config) *Client {
 }
 
 // Ask resolves the backends of an SRV name once. It tries the servers (such as "[::1]:5353"; see
-// [CheckServer]) in order until one answers, starting with the server that answered last. If
+// [CheckServer]) in order until one answers, starting with the one that answered most recently. If
 // servers is empty, Ask rereads resolv.conf and uses its servers, and applies its search list and
 // ndots option to a name without a trailing dot.
 //
@@ -186,9 +186,9 @@ func failure(reason string) Result {
 // already covers. Glue comes from the same trusted server, and a server includes a record set
 // either completely or not at all.
 func (c *Client) resolveAddresses(ctx context.Context, srv reply, hosts []string, servers []string) map[key]reply {
-	// A target that does not resolve must not delay the others until they become stale. The timeout
-	// is just long enough for one server to time out and a second one to answer: the rate limit
-	// allows the second query after queryInterval (1.1 s).
+	// Limit the wait, or one target that does not resolve could delay the whole result until it is
+	// stale. If the first server does not answer, the rate limit allows a query to the second after
+	// queryInterval (1.1 s), and that query gets half of the usual timeout.
 	ctx, cancel := context.WithTimeout(ctx, queryInterval+c.timeout/2)
 	defer cancel()
 	var mu sync.Mutex
@@ -214,8 +214,8 @@ func (c *Client) resolveAddresses(ctx context.Context, srv reply, hosts []string
 	return replies
 }
 
-// serverOrder rotates servers so that the one that answered last comes first. list is the key of
-// servers in c.preferred.
+// serverOrder rotates servers so that the one that answered most recently comes first. list is the
+// key of servers in c.preferred.
 func (c *Client) serverOrder(servers []string, list string) []string {
 	c.mu.Lock()
 	first := slices.Index(servers, c.preferred[list])

@@ -6,9 +6,9 @@ import (
 	"muster/runtime/backoff"
 )
 
-// The wait after a failed DNS query doubles from firstRetry to longestRetry. At the maximum, a DNS
-// outage causes a tenth of the one query per second that [Client] allows itself, and recovery is
-// noticed within 10 s.
+// The wait after a failed DNS query doubles from firstRetry to longestRetry. During a long DNS
+// outage, each name is therefore queried about every 10 s, a tenth of [Client]'s rate limit, and
+// recovery is noticed within that time.
 const (
 	firstRetry   = time.Second
 	longestRetry = 10 * time.Second
@@ -23,9 +23,9 @@ const maxJitter = 250 * time.Millisecond
 // failures is the number of consecutive Partial or Failure results, including r. rand is a random
 // number in [0, 1).
 //
-// An Answer is refreshed when its TTL ends, and an Empty or Absent result just before. After
+// An Answer is refreshed just after its TTL ends, and an Empty or Absent result just before. After
 // failures, the wait grows from 1 s to 10 s, but a Partial result waits no longer than its TTL plus
-// jitter. The wait may be 0, because the Client enforces its own rate limit.
+// jitter. The wait may be 0; that is safe because the Client enforces its own rate limit.
 func Next(r Result, failures int, rand float64) time.Duration {
 	left := max(0, r.TTL-r.Took) // Took is the part of the TTL that was spent resolving the targets' addresses
 	switch r.Outcome {

@@ -30,7 +30,7 @@
 //	Looked           the time of the last pass
 //	Driven           the clock for progress deadlines; it runs only while Ticking
 //	Lonely           the time spent waiting for a first hive to be healthy with the change
-//	Doubt            the remaining grace period for hives to report after a NATS outage
+//	Doubt            the remaining grace period for hives to report after a suspected NATS outage
 //	Tally            the summary of the last pass; Tally.Seen is false before the first
 //
 // docs/rollouts.md describes the rules, and invariants_test.go lists the invariants.
@@ -68,8 +68,8 @@ func (l *Look) Advance(answers []Answer) {
 	l.Tally = l.summarize(waitingFor)
 }
 
-// refresh advances the rollout's clock, applies the answers and updates the health of every hive.
-// It returns the elapsed time that counts towards progress deadlines.
+// refresh advances the clock l.Driven, applies the answers and updates the health of every hive. It
+// returns the time since the last pass that counts towards progress deadlines.
 func (l *Look) refresh(answers []Answer) (elapsed Millis) {
 	previousPass := l.Looked
 	if elapsed = l.tick(l.Now); l.awaitsReports() {
@@ -90,8 +90,9 @@ func (l *Look) refresh(answers []Answer) (elapsed Millis) {
 	return elapsed
 }
 
-// awaitsReports reports whether a hive that is subject to the failure budget may be silent only
-// because of a NATS outage that has just ended. Progress deadlines are suspended while this holds.
+// awaitsReports reports whether a hive that is subject to the failure budget is silent during the
+// grace period l.Doubt. That period starts after a long gap between two passes, which suggests that
+// NATS was down and hives could not report. Progress deadlines are suspended while this holds.
 func (l *Look) awaitsReports() bool {
 	for i := 0; l.Doubt > 0 && i < len(l.Hives); i++ {
 		if l.Hives[i].budgeted() && l.Sights[i].Condition == Silent {
@@ -102,7 +103,8 @@ func (l *Look) awaitsReports() bool {
 }
 
 // resetDeadlines gives every hive a full progress deadline if a resume or a rollback has set
-// [Record.Renew]. A resume clears the hives' failures; a rollback keeps them for operators to see.
+// [Record.Renew]. A resume clears each hive's Failed flag. A rollback keeps Failed for operators to
+// see, and clears Inherited.
 func (l *Look) resetDeadlines() {
 	if !l.Renew {
 		return
@@ -130,10 +132,11 @@ type hiveGroups struct {
 	failed  []int // missed the progress deadline
 
 	// Hives waiting for their turn, in the order in which the queues are served. Hives in
-	// recovering and degrading are not changed, but block the later queues until they settle.
+	// recovering and degrading are not changed, and block the later queues until a later pass puts
+	// them in another queue.
 	inherited  []int // left unhealthy by an earlier rollout
 	healthy    []int
-	recovering []int // not healthy yet, but expected to become so
+	recovering []int // expected to become healthy, or the observed declaration is outdated
 	outOfSync  []int // out of sync for a whole progress deadline
 	degrading  []int // out of sync for less than a progress deadline
 	idle       []int // healthy, but the agent is not running, so its health does not test the change
@@ -146,8 +149,9 @@ func (c *hiveGroups) waiting() int {
 }
 
 // classify groups the hives. It also moves a waiting hive that already has the change to phase
-// [Already], once the hive's health has settled. If the agent runs on none of the hives, no hive is
-// treated as idle, because the rollout could otherwise never finish.
+// [Already], unless the hive is recovering or degrading. If every hive that is not skipped is idle,
+// none is treated as idle, because no hive could then prove the change and the rollout could never
+// finish.
 func (l *Look) classify() (c hiveGroups) {
 	anyRunning := false
 	for i := 0; i < len(l.Hives) && !anyRunning; i++ {
@@ -181,7 +185,8 @@ func (c *hiveGroups) count(h *Hive, i int, idle bool) {
 	if h.Left == "" && h.Phase != Waiting && !h.healthyWithChange() {
 		c.unproven = append(c.unproven, i)
 	}
-	// An inherited hive that will not get a turn is awaited, and can fail, like a changed hive.
+	// An inherited hive that will not get a turn, because it is skipped or already has the change,
+	// is awaited and can fail like a changed hive.
 	if !hadTurn && (!h.Inherited || h.queued()) {
 		return
 	}
@@ -264,7 +269,8 @@ func (l *Look) rollForward(elapsed Millis) (waitingFor string) {
 	case len(c.healthy) > 0:
 		selectHives(c.healthy, min(remainingInStep(), l.Plan.MaxOff-c.budgetUsed))
 	case len(c.pending) > 0, len(c.recovering) > 0 && len(c.awaited) > 0:
-		// Select no unhealthy hive until the hives that are in progress have settled.
+		// Select no more hives for now: the remaining ones are unhealthy or idle, and hives that
+		// were selected earlier are still pending or awaited.
 	case len(c.recovering) > 0:
 		return l.listNames(c.recovering) + " to be healthy before the change"
 	case len(c.outOfSync) > 0:
@@ -288,8 +294,8 @@ func (l *Look) rollForward(elapsed Millis) (waitingFor string) {
 }
 
 // awaitHealthyHive keeps a step open until at least one hive is healthy with the change. It fails
-// the rollout if that does not happen within the progress deadline. waited is the time spent so
-// far.
+// the rollout if that does not happen within the progress deadline, or cannot happen because every
+// hive past its turn was skipped. waited is the time spent waiting so far.
 func (l *Look) awaitHealthyHive(c *hiveGroups, waited Millis) (waitingFor string) {
 	switch {
 	case len(c.unproven) == 0:
@@ -305,7 +311,7 @@ func (l *Look) awaitHealthyHive(c *hiveGroups, waited Millis) (waitingFor string
 
 // failureReason returns why the failed hives fail the whole rollout, or "" if they do not. They do
 // if they fill the failure budget, if all hives that are subject to the budget have failed, or if
-// an inherited hive has failed and is silent.
+// an Inherited or Carried hive has failed and is silent.
 func (l *Look) failureReason(c *hiveGroups) string {
 	var silent []string
 	var inherited []int

@@ -26,15 +26,15 @@ type Tally struct {
 	Said map[string]string `json:"said,omitempty"`
 }
 
-// equal compares two tallies. It ignores Due, which changes only together with a hive's stored
-// progress.
+// equal compares two tallies, to decide whether the record must be saved. It ignores Due, which
+// changes only when a hive's progress does, and that causes a save anyway.
 func (t *Tally) equal(o Tally) bool {
 	return t.RolloutCounts == o.RolloutCounts && t.Seen == o.Seen && t.WaitingFor == o.WaitingFor && slices.Equal(t.Worst, o.Worst) &&
 		maps.Equal(t.Said, o.Said)
 }
 
-// clearFailures removes the failed hives, which come first in Worst, from the tally. The next pass
-// classifies those hives again.
+// clearFailures sets the Failed count to 0 and removes the failed hives, which come first, from
+// Worst. The next pass classifies those hives again.
 func (t *Tally) clearFailures() {
 	t.Worst, t.Failed = t.Worst[max(min(t.Failed, len(t.Worst)), 0):], 0
 }

@@ -22,18 +22,19 @@ const (
 )
 
 // Run creates a JetStream push consumer on r.Stream and passes its messages to the Reader's
-// callbacks. It returns nil when ctx is done or r.Lifetime is over, and an error as soon as a
-// message may have been missed. A value received from stop also ends the run and is returned; stop
-// may be nil.
+// callbacks. It returns nil when ctx is done or r.Lifetime is over. It returns an error if the
+// consumer cannot be created, if a callback fails, or as soon as a message may have been missed. A
+// value received from stop also ends the run and is returned; stop may be nil.
 func (r Reader) Run(ctx context.Context, stop <-chan error) error {
 	p := &pushRun{consumer: consumer{Reader: r}, stop: stop}
 	return p.run(ctx)
 }
 
 // Loop repeats Run until ctx is done. After a failed run it calls OnError and waits for RetryDelay,
-// or until the connection's status changes. A lost message (errGap) or a change of that status
-// starts a new run silently, unless r.Strict is set: then both count as failures, as does the
-// deletion of the stream.
+// or until one of the watched events occurs. Without r.Strict, it watches only for a reconnect, and
+// a reconnect or a lost message (errGap) starts a new run without counting as a failure. With
+// r.Strict, it also watches for a disconnect and for the deletion of the stream, and all four count
+// as failures.
 func (r Reader) Loop(ctx context.Context) {
 	nc, watched, deleted := r.Link.NC, []nats.Status{nats.CONNECTED}, make(chan *nats.Msg, 4)
 	if r.Strict {
@@ -52,7 +53,7 @@ func (r Reader) Loop(ctx context.Context) {
 			err = p.run(ctx)
 		}
 		failed := err != nil && (r.Strict || !errors.Is(err, errGap) && ctx.Err() == nil)
-		if failed && r.OnError != nil { // before the request below, which may be slow
+		if failed && r.OnError != nil { // call it first, because deleting the consumer may be slow
 			r.OnError(err)
 		}
 		if r.Strict && p.name != "" && nc.IsConnected() { // p.name is the consumer's name, if one was created
