@@ -21,7 +21,8 @@ type JoinCalls struct{ f function } // f holds the NATS connection and the servi
 func Join(nc *nats.Conn) JoinCalls { return JoinCalls{function{nc, wire.Join}} }
 
 // Start begins a rack's join. It returns once the service has stored the request, without waiting
-// for the sleds. Calling Start again before Complete corrects the join's sleds or network config.
+// for the sleds. Until Complete is called, another call of Start corrects the join: it replaces the
+// list of sleds and the network config.
 func (c JoinCalls) Start(ctx context.Context, rack string, body wire.JoinRequest) (*wire.JoinStarted, error) {
 	return call[wire.JoinStarted](ctx, c.f, "start", body, rack)
 }
@@ -31,8 +32,9 @@ func (c JoinCalls) Status(ctx context.Context, rack string) (*wire.RackStatus, e
 	return call[wire.RackStatus](ctx, c.f, "status", nil, rack)
 }
 
-// Complete permanently ends corrections to a join and waits for the join to finish. It returns the
-// generation of the network config that every sled has stored. If it times out, call it again.
+// Complete makes the join's sleds and network config final, so that Start can no longer correct
+// them, and waits for the join to finish. It returns the generation of the network config that
+// every sled has stored. If Complete times out, call it again.
 func (c JoinCalls) Complete(ctx context.Context, rack string) (*wire.JoinCompleted, error) {
 	return call[wire.JoinCompleted](ctx, c.f, "complete", nil, rack)
 }
@@ -61,31 +63,31 @@ func (c JoinCalls) Members(ctx context.Context, rack string, body wire.RackMembe
 }
 
 // Configure gives a rack that has joined a new network config, on trial: the sleds roll back to the
-// previous config unless [JoinCalls.Confirm] is called within body.ConfirmWithin. A ConfirmWithin
-// of "0s" skips the trial.
+// previous config unless [JoinCalls.Confirm] is called within body.ConfirmWithin (default "5m"). A
+// ConfirmWithin of "0s" makes the config permanent without a trial.
 func (c JoinCalls) Configure(ctx context.Context, rack string, body wire.RackConfigure) (*wire.JoinStarted, error) {
 	return call[wire.JoinStarted](ctx, c.f, "configure", body, rack)
 }
 
 // Confirm makes the network config from [JoinCalls.Configure] permanent. It fails with
-// [wire.StaleGeneration] if the trial has timed out.
+// [wire.StaleGeneration] if body.Generation is neither on trial nor the permanent config, as after
+// the trial has timed out.
 func (c JoinCalls) Confirm(ctx context.Context, rack string, body wire.RackConfirm) (*wire.JoinStarted, error) {
 	return call[wire.JoinStarted](ctx, c.f, "confirm", body, rack)
 }
 
-// Reset makes every sled erase its data for the rack, including its share of the secret, and then
-// deletes the rack.
+// Reset makes every sled of the rack erase its data for the rack, including its share of the
+// secret. The service then deletes its own record of the rack.
 func (c JoinCalls) Reset(ctx context.Context, rack string, body wire.RackReset) (*wire.RackWasReset, error) {
 	return call[wire.RackWasReset](ctx, c.f, "reset", body, rack)
 }
 
-// Racks returns one page of the racks.
+// Racks returns one page of the list of racks.
 func (c JoinCalls) Racks(ctx context.Context, body wire.Page) (*wire.Racks, error) {
 	return call[wire.Racks](ctx, c.f, "racks", body)
 }
 
-// Sleds returns one page of the sleds that have sent a heartbeat (an announcement) in the last 30
-// s.
+// Sleds returns one page of the list of sleds that have sent a heartbeat in the last 30 seconds.
 func (c JoinCalls) Sleds(ctx context.Context, body wire.Page) (*wire.Sleds, error) {
 	return call[wire.Sleds](ctx, c.f, "sleds", body)
 }

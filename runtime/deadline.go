@@ -19,13 +19,13 @@ const sweepEvery = 5 * time.Millisecond
 type deadlineTracker struct {
 	mu         sync.Mutex
 	head       *requestContext // unordered doubly linked list of in-flight requests
-	shutdownAt time.Time       // during shutdown, an upper bound on all deadlines; otherwise zero
+	shutdownAt time.Time       // during shutdown, when all contexts end at the latest; otherwise zero
 	sweeper    *sweep.Sweeper
 }
 
 // requestContext is the [context.Context] of one request. The context ends at the soft deadline,
-// which leaves the handler time to return its own error. If the request is still tracked at the
-// hard deadline, its owner sends a timeout reply without waiting for the handler.
+// which leaves the handler time to return its own error. If the handler has not finished by the
+// later hard deadline, owner.timeOut sends a timeout reply without waiting for it.
 //
 // Go's monotonic clock stops while the machine is suspended. Deadline checks therefore add the
 // suspended time, which [pulse.Slept] measures.
@@ -50,7 +50,8 @@ func newDeadlineTracker() *deadlineTracker {
 	return d
 }
 
-// endBy makes all current and future requests expire no later than t. It is called on shutdown.
+// endBy makes the contexts of all current and future requests end no later than t. It is called on
+// shutdown.
 func (d *deadlineTracker) endBy(t time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -120,9 +121,10 @@ func (c *requestContext) AfterFunc(f func()) (stop func() bool) {
 	return stop
 }
 
-// sweep ends the contexts that are past their soft deadline and unlinks those past their hard
-// deadline. It is called with d.mu held. It returns the timeOut callbacks of the unlinked requests,
-// to be called without the lock, and whether any request is still tracked.
+// sweep ends the contexts that are past their soft deadline or d.shutdownAt. It unlinks those past
+// their hard deadline, and all of them once shutdownGrace has passed too. It is called with d.mu
+// held. It returns the timeOut callbacks of the unlinked requests, to be called without the lock,
+// and whether any request is still tracked.
 func (d *deadlineTracker) sweep(now time.Time) (timeouts []func(), remaining bool) {
 	suspended := pulse.Slept(now)
 	abort := !d.shutdownAt.IsZero() && now.After(d.shutdownAt)
@@ -148,7 +150,8 @@ func (d *deadlineTracker) sweep(now time.Time) (timeouts []func(), remaining boo
 // Deadline returns the soft deadline.
 func (c *requestContext) Deadline() (time.Time, bool) { return c.soft, true }
 
-// Done returns a channel that is closed at the soft deadline or when the request finishes.
+// Done returns a channel that is closed at the soft deadline, at the shutdown deadline or when the
+// request finishes, whichever comes first.
 func (c *requestContext) Done() <-chan struct{} {
 	if done := c.done.Load(); done != nil {
 		return *done
@@ -163,8 +166,8 @@ func (c *requestContext) Done() <-chan struct{} {
 // closedChan is returned by Done if the context ended before the first call to Done.
 var closedChan = func() chan struct{} { c := make(chan struct{}); close(c); return c }()
 
-// Err returns nil until the context ends. It then returns DeadlineExceeded if the deadline has
-// passed or was shortened by a shutdown, and Canceled if the request finished in time.
+// Err returns nil until the context ends. It then returns DeadlineExceeded if a shutdown ended the
+// context or the soft deadline has passed by the time of the call, and otherwise Canceled.
 func (c *requestContext) Err() error {
 	switch {
 	case !c.ended.Load():
@@ -182,13 +185,14 @@ func (c *requestContext) expired(now time.Time) bool {
 }
 
 // Awaited reports whether the request's result is still needed from this process. Package store
-// calls it through [store.Awaited] before each write to a KV bucket, to avoid late writes.
+// calls it through [store.Awaited] before each write to a KV bucket, and skips the write if the
+// request has ended, timed out or may have passed to another process.
 func (c *requestContext) Awaited() bool {
 	return !c.ended.Load() && !c.expired(time.Now()) && c.owner.owned()
 }
 
-// MarkStored is called by package store after it has written a change under this context. A later
-// failure of the request is then not reported as "not applied".
+// MarkStored is called by package store after it has written a change under this context. If the
+// request fails later, its error reply then does not claim that the change was not applied.
 func (c *requestContext) MarkStored() { c.stored.Store(true) }
 
 // Value returns c for [store.AwaitedKey] and nil for any other key.

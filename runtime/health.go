@@ -18,7 +18,7 @@ import (
 
 // Checks runs the readiness checks behind /readyz for the functions (stateless services) in fns,
 // which this process serves on its NATS connection b. The process is ready if every check is OK. A
-// resource that several functions share is listed once.
+// bucket or stream that several functions share is listed once.
 func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 	checks := []Check{{Name: "nats", OK: b.link.NC.IsConnected()}}
 	if !checks[0].OK {
@@ -38,8 +38,9 @@ func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 		}
 	}
 	for _, fn := range fns {
-		// A function or bucket marked Added is optional: a NATS user created for an older release
-		// may lack permission for it (Barred). That must not make the process unready.
+		// Added marks a function or bucket that older Muster releases did not have. A NATS user
+		// that was created for such a release may lack permission for the bucket (Barred). That
+		// must not make the process unready.
 		optionalAndDenied := func(use Use) bool { return (fn.Added || use.Added) && b.Bucket(use.Bucket).Barred() }
 		for _, use := range fn.Buckets {
 			c := b.Bucket(use.Bucket).Check()
@@ -66,7 +67,9 @@ func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 		if fn.Ready != nil {
 			checks = append(checks, fn.Ready()...)
 		}
-		if fn.ChecksCapture() { // false for per-machine functions, which may not list streams
+		// false for functions that run on each managed machine, which lack permission to list
+		// streams
+		if fn.ChecksCapture() {
 			checks = append(checks, b.checkCapture(ctx, fn))
 		}
 	}
@@ -74,7 +77,8 @@ func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 }
 
 // checkCapture checks that no JetStream stream captures the request subjects of fn or of the
-// functions that fn calls. Such a stream would reply to requests with its own publish acks.
+// functions that fn calls. Such a stream would reply to requests with its own publish acks. The
+// check passes if the streams cannot be listed.
 func (b *Bus) checkCapture(ctx context.Context, fn Function) Check {
 	c := Check{Name: "requests " + fn.Name, OK: true}
 	if !b.link.NC.IsConnected() {

@@ -29,10 +29,10 @@ const KeyResolver = "_resolver"
 // backends of a service.
 func ConfirmedKey(service string) string { return "_confirmed_" + service }
 
-// KeyOpen is the key in [BucketBackends] that records since when leases (registrations that
-// backends must renew) have been renewable without interruption. Muster uses it to avoid expiring
-// leases because of its own outage. The key has two tokens, like the key of a lease, so that
-// watchers of the leases receive it too.
+// KeyOpen is the key in [BucketBackends] that records since when backends have been able to renew
+// their leases (registrations) without interruption. Muster uses it to avoid expiring a lease whose
+// renewal failed only because Muster was unavailable. The key has two tokens, like the key of a
+// lease, so that watchers of the leases receive it too.
 const KeyOpen = "_open.since"
 
 // DurableJoin is the durable consumer on [BucketRacks] that distributes racks with unfinished work
@@ -44,8 +44,8 @@ const (
 	kvStreamPrefix  = "KV_"
 
 	// idempotencyPrefix begins the keys of idempotency records; see [MemoKey]. [SubnetKey] and
-	// [KeyGap] use it too, because writers already have permission for these keys, and because keys
-	// with several tokens produce no events.
+	// [KeyGap] use it too, because the NATS users that write a bucket may already write keys with
+	// this prefix, and because keys with several tokens produce no events.
 	idempotencyPrefix = "_req."
 )
 
@@ -66,8 +66,9 @@ func SubnetKey(subnet string) string {
 }
 
 // KeyGap is the key of empty filler messages, which Muster writes only to advance a bucket's
-// sequence number. After a bucket is restored or recreated, its sequence may be behind the position
-// from which [StreamEvents] reads, and real writes would produce no events until it caught up.
+// sequence number. After a bucket is restored or recreated, its sequence may be lower than the last
+// one that [StreamEvents] has copied. Without the fillers, real writes would produce no events
+// until the sequence had passed that point.
 const KeyGap = idempotencyPrefix + "gap"
 
 // KeySubject returns the subject under which a bucket's stream stores a key.

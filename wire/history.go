@@ -11,7 +11,7 @@ import "time"
 // to all agents.
 type HistoryQuery struct {
 	// Agent, if set, restricts the list to changes to this agent. The "empty" tag lets a request
-	// give "" explicitly, and says what that means.
+	// give "" explicitly; its text describes what "" selects.
 	Agent string `json:"agent,omitempty" empty:"of all agents"`
 	// Before, if not 0, restricts the list to revisions below this one.
 	Before uint64 `json:"before,omitzero"`
@@ -32,7 +32,7 @@ type History struct {
 	Hive     string        `json:"hive"`
 	Changes  []HistoryLine `json:"changes"`
 	Next     uint64        `json:"next"`     // [HistoryQuery.Before] for the next page; 0 on the last page
-	Complete bool          `json:"complete"` // false if older revisions have been discarded
+	Complete bool          `json:"complete"` // false if the bucket has discarded the hive's oldest revisions
 }
 
 // HistoryLine describes one revision by its difference from the preceding revision.
@@ -66,7 +66,8 @@ type AgentChange struct {
 // Undo is the request body of declare.undo. Set either Revision or ToRevision.
 //
 // An undo is stored as a new revision. Because the state "destroyed" is final, an undo neither
-// revives nor destroys an agent: an agent that did not exist earlier becomes [Offline] (stopped).
+// revives nor destroys an agent. An agent that the reverted change added is therefore set to
+// [Offline] (stopped) instead of being removed.
 type Undo struct {
 	// Revision reverts the changes that this one revision made. Later changes to other agents are
 	// preserved. The request fails with [Overtaken] if an affected agent has changed again since.

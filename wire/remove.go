@@ -1,11 +1,10 @@
 package wire
 
 // This file defines the two requests that delete data from a declaration, which is the desired
-// state of the agents (workloads) on one hive (host). declare.prune deletes tombstones: the entries
-// that destroyed agents leave in a declaration. An agent counts as destroyed here once its desired
-// state is "destroyed", even if the hive has not acted on that yet. declare.remove deletes the
-// whole declaration. Both names are short for request subjects, such as
-// muster.declare.prune.<hive>.
+// state of the agents (workloads) on one hive (host). declare.prune deletes the entries of
+// destroyed agents, and declare.remove deletes the whole declaration. Both names are short for
+// request subjects, such as muster.declare.prune.<hive>. "Destroyed" here refers to an agent's
+// desired state; the hive may not have destroyed the agent yet.
 
 // Prune is the request body of declare.prune, which deletes the entries of destroyed agents from a
 // hive's declaration.
@@ -17,7 +16,7 @@ type Prune struct {
 type Pruned struct {
 	Hive     string      `json:"hive"`
 	Revision uint64      `json:"revision"`       // of the declaration
-	Changed  bool        `json:"changed"`        // the Pruned field is not empty
+	Changed  bool        `json:"changed"`        // true if at least one entry was pruned
 	Pruned   []string    `json:"pruned"`         // agents whose entries were deleted
 	Kept     []KeptAgent `json:"kept,omitempty"` // up to 100 destroyed agents that remain
 }
@@ -36,7 +35,7 @@ const (
 	// KeptUnconfirmed means that the hive has not reported the agent as destroyed.
 	KeptUnconfirmed = "unconfirmed"
 	// KeptRollout means that an unfinished rollout (a gradual change to many hives) includes the
-	// agent, and would declare it again.
+	// agent. If the entry were pruned, the rollout would declare the agent again.
 	KeptRollout = "rollout"
 )
 
@@ -45,7 +44,8 @@ const (
 type RemoveHive struct {
 	// Confirm must repeat the hive's name, as a guard against mistakes.
 	Confirm string `json:"confirm"`
-	// Force removes the hive even if some of its agents are not destroyed. They keep running.
+	// Force removes the declaration even if some of its agents are not destroyed. Those agents keep
+	// running on the host.
 	Force bool `json:"force,omitzero"`
 }
 
@@ -55,9 +55,9 @@ type HiveRemoved struct {
 	Revision uint64 `json:"revision"` // of the removal; pass it as [Undo.Revision] to restore the hive
 	Changed  bool   `json:"changed"`  // false if the hive had already been removed
 
-	// Unconfirmed lists up to 100 destroyed agents that may still be running, because the hive never
-	// reported their destruction. It is nil if there are none. The pointer keeps HiveRemoved
-	// comparable.
+	// Unconfirmed lists up to 100 destroyed agents that may still be running, because the hive
+	// never reported their destruction. It is nil if there are none. It is a pointer because a
+	// slice field would prevent comparing HiveRemoved values with ==.
 	Unconfirmed *[]string `json:"unconfirmed,omitzero"`
 	// Warning explains to an operator how to get the unconfirmed agents destroyed.
 	Warning string `json:"warning,omitzero"`
@@ -68,5 +68,6 @@ type HiveRemoved struct {
 const HeaderCEUnconfirmed = "ce-unconfirmed"
 
 // HeaderCELabels is a header of the delete marker that declare.remove stores. It holds the revision
-// of the hive's labels at that time, so that a retried removal does not delete newer labels.
+// of the hive's labels at the time of the removal, so that a retried removal does not delete labels
+// that were set later.
 const HeaderCELabels = "ce-labels"

@@ -57,15 +57,16 @@ func main() {
 	}
 	// GOMAXPROCS is process-wide, so it is set here and not in the command, which tests run in-process.
 	if cli.CommandName(os.Args[1:]) == "serve" {
-		serve.ShareCores() // halves GOMAXPROCS, to leave cores for a NATS server on this machine
+		serve.ShareCores() // halves GOMAXPROCS unless the environment sets it, to leave cores for a local NATS server
 	}
 	os.Exit(run(os.Args[1:], cli.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}))
 }
 
 // run runs the command line args with signal handling, and returns the exit code.
 func run(args []string, std cli.Streams) int {
-	// SIGHUP requests a graceful stop, unless it is ignored, as under nohup. A closing terminal may
-	// send it several times, so repeats have no further effect.
+	// SIGHUP requests a graceful stop by cancelling ctx, unless the signal is ignored, as under
+	// nohup. A closing terminal may send it several times, so its handler stays installed and a
+	// repeat does not kill the process.
 	ctx := context.Background()
 	if !signal.Ignored(syscall.SIGHUP) {
 		hup, stop := signal.NotifyContext(ctx, syscall.SIGHUP)

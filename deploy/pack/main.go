@@ -43,6 +43,7 @@ func pack(out string, archs []string, maintainer string) error {
 		return err
 	}
 	defer os.RemoveAll(work) //nolint:errcheck // best effort; the directory is temporary
+	// runs on this machine, to generate packaged files such as the manual page
 	nativeBinary, err := r.build(work, runtime.GOOS, runtime.GOARCH)
 	if err != nil {
 		return err

@@ -10,7 +10,8 @@ import (
 // duplicateDetector detects a second process that runs under the name of this hive (the daemon that
 // manages one host). Each hive regularly writes a status report to a NATS KV key with the hive's
 // name, so the detector watches that key for reports by other processes. Reports stored before this
-// process's first one come from its predecessor, the process that ran before a restart.
+// process's first one are ignored, because they may come from its predecessor, the process that ran
+// before a restart. One report of the predecessor may also arrive late.
 type duplicateDetector struct {
 	self        string    // this process's identifier in reports
 	startedAt   time.Time // when this process started, by the local clock
@@ -28,9 +29,9 @@ type reportOrigin struct {
 	Problem    string    `json:"problem"`     // "" if the writer has noticed no problem
 }
 
-// observe processes a report that the server stored at storedAt. reportNow is true if this hive
-// should report immediately, because the duplicate is new or has not noticed the conflict yet. Both
-// processes then show the problem in their reports.
+// observe updates the detector with a report that the server stored at storedAt. reportNow is true
+// if this hive should write its own report immediately: because it has just found the duplicate, or
+// because the duplicate has not noticed the conflict yet and will do so on seeing that report.
 func (d *duplicateDetector) observe(r reportOrigin, storedAt, now time.Time) (reportNow bool) {
 	switch {
 	case r.Process == d.self:

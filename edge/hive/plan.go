@@ -21,8 +21,9 @@ const (
 // stableUptime is how long a process must run for its restart backoff to be reset.
 const stableUptime = time.Minute
 
-// At most maxConcurrentChanges changes run at a time. A change that takes longer than slowChange
-// gives up its slot, because it may never finish.
+// At most maxConcurrentChanges changes hold a slot, which a change needs in order to start. A
+// change that takes longer than slowChange (or less; see freeSlots) keeps running but gives up its
+// slot, because it may never finish.
 const (
 	maxConcurrentChanges = 8
 	slowChange           = 10 * time.Second
@@ -31,7 +32,7 @@ const (
 const (
 	// staleChangeGrace is how long a change may continue after the agent's goal has changed.
 	staleChangeGrace = 30 * time.Second
-	// longChange is the duration after which a running change is reported as an error.
+	// longChange is how long a change may run before the hive's status report shows it as an error.
 	longChange = time.Minute
 )
 
@@ -55,11 +56,13 @@ type plan struct {
 	reportedAt time.Time // when the last report was built
 	saveSoon   bool      // the hive's state on disk is outdated, but saving can wait for the next periodic tick
 
-	hasRunner       bool     // the runner applies changes
-	hasCheckCommand bool     // the operator's --check command health-checks every agent
-	runsConfigs     bool     // the runner executes agents' configs, including their service registrations
-	cannotRun       error    // why the hive cannot execute the commands in configs; nil if it can
-	verifiesHistory bool     // consult the declaration's history before destroying an agent's data; see [plan.verify]
+	hasRunner       bool  // the runner applies changes
+	hasCheckCommand bool  // the operator's --check command health-checks every agent
+	runsConfigs     bool  // the runner executes agents' configs, including their service registrations
+	cannotRun       error // why the hive cannot execute the commands in configs; nil if it can
+	// check "replaces" (see agent) against the declaration's history before destroying data; see
+	// [plan.verify]
+	verifiesHistory bool
 	checkScheduler           // decides when health checks run
 	offlineStart             // tracks the agents started from the copy of the declaration that is cached on disk
 	leaseUpdates    []*agent // agents whose service registration the event loop must update
@@ -70,9 +73,10 @@ type plan struct {
 //
 // An agent can be declared in place of a destroyed predecessor of the same name, whose data may
 // still be on the host. Its "replaces" field is then the predecessor's last declaration revision.
-// If the data's revision (dataRevision) is no higher, the agent has no goal until the declaration's
-// history confirms "replaces" (unverified), and then has the goal Destroyed until the data is gone
-// (destroyFirst).
+// dataRevision is the latest revision that declared the owner of the data, so the data is the
+// predecessor's if dataRevision is at most "replaces". The agent then has no goal until the
+// declaration's history confirms "replaces" (field unverified), and next has the goal Destroyed
+// until the data is gone (field destroyFirst).
 type agent struct {
 	name         string
 	declared     bool       // the last readable declaration lists the agent
@@ -106,7 +110,8 @@ type change struct {
 	cancelled bool
 }
 
-// action tells the event loop to apply a state to an agent, or identifies such a change.
+// action tells the event loop to apply a state to an agent. It also identifies that change when the
+// change is cancelled or finishes.
 type action struct {
 	agent string
 	state wire.State
@@ -127,9 +132,9 @@ func (p *plan) agent(name string) *agent {
 }
 
 // setDeclaration applies a revision of the live declaration, as received from NATS. An unreadable
-// record changes nothing. An agent that is missing from the record, or whose state is unreadable,
-// is left alone, except that a missing agent is stopped if the hive started it from the cached
-// declaration.
+// record changes nothing. An agent whose declared state is unreadable is left alone. So is an agent
+// that is missing from the record, unless the hive started it from the cached declaration; such an
+// agent is stopped.
 func (p *plan) setDeclaration(revision uint64, record []byte) error {
 	declared, err := parseDeclaration(record)
 	if err != nil {
@@ -158,8 +163,9 @@ func (p *plan) setDesired(revision uint64, declared map[string]declaredAgent) {
 		d, ok := declared[a.name]
 		if a.declared, a.desiredState = ok, d.state; d.state != "" {
 			a.desiredConfig, a.reportedDestroyed = d.config, a.reportedDestroyed && d.state == wire.Destroyed
-			// A cached declaration may be older than the agent's data. Apply its "replaces" value
-			// only if the data's revision, as saved on disk, is no newer than the declaration.
+			// A cached declaration may be older than the agent's data, and its "replaces" value
+			// must not destroy newer data. So use that value only if the data's revision was saved
+			// on disk and is no higher than the cached declaration's.
 			if !p.fromCache || a.revisionOnDisk && a.dataRevision <= revision {
 				p.applyReplaces(a, d.replaces)
 			}
@@ -178,8 +184,9 @@ func (p *plan) setDesired(revision uint64, declared map[string]declaredAgent) {
 }
 
 // resetForNewGoal clears the errors, backoff and counters of an agent whose goal or config has
-// changed. For the first goal after the hive starts, it keeps the restart count of the previous
-// hive process and, if the goal is up, any exit that has already been observed.
+// changed. The first goal after the hive starts is not a real change. For that goal it keeps the
+// restart count of the previous hive process (see restoreRestarts) and, if the goal is up, any exit
+// that has already been observed.
 func (p *plan) resetForNewGoal(a *agent) {
 	a.failures, a.retryAt, a.changeError = 0, time.Time{}, ""
 	if !a.hadGoal {
@@ -196,8 +203,9 @@ func (p *plan) resetForNewGoal(a *agent) {
 	p.updateBackend(a)
 }
 
-// adopt adds an agent that the runner found on disk. revision is the declaration revision in its
-// state file, or 0. startedAt is when its process started, or zero if it is not running.
+// adopt adds an agent that the runner found on disk. revision is the declaration revision in the
+// agent's state file, or 0. startedAt is when the agent's process started, or zero if none is
+// running.
 func (p *plan) adopt(name string, revision uint64, startedAt time.Time) {
 	a := p.agent(name)
 	a.dataRevision, a.revisionOnDisk, a.running, a.adoptedStart = max(a.dataRevision, revision), a.revisionOnDisk || revision != 0, !startedAt.IsZero(), startedAt
@@ -211,8 +219,9 @@ func (p *plan) setProcessInfo(name string, running, checked bool) {
 	a.running, a.checked, a.revisionOnDisk = running, checked, a.revisionOnDisk || running
 }
 
-// processExited records the unexpected exit of an agent's process and schedules a restart with
-// backoff. The agent must have no change in progress.
+// processExited records the unexpected exit of an agent's process. It schedules a restart with
+// backoff if the agent was up with its current config and should stay up, or has had no goal yet.
+// The agent must have no change in progress.
 func (p *plan) processExited(name, reason string, uptime time.Duration, now time.Time) {
 	a := p.agents[name]
 	a.running, a.adoptedStart = false, time.Time{}
@@ -234,7 +243,8 @@ func (p *plan) processExited(name, reason string, uptime time.Duration, now time
 
 // inheritChange registers a change that an earlier hive process left unfinished, and that the
 // caller is now terminating. No other change starts for the agent until the caller passes the
-// result to finishChange. revision is the agent's dataRevision at the time of the original change.
+// returned action to finishChange. revision is the agent's dataRevision at the time of the original
+// change.
 func (p *plan) inheritChange(name string, revision uint64, now time.Time) action {
 	a := p.agent(name)
 	a.dataRevision, a.adoptedStart = max(a.dataRevision, revision), time.Time{}
@@ -271,8 +281,9 @@ func (p *plan) startChanges(now time.Time) []action {
 	return actions
 }
 
-// nextDue returns the agent that has waited longest for a change, or nil. Agents that have not been
-// tried come before agents that failed, so that failing agents cannot starve the others.
+// nextDue returns the next agent to change, or nil if none needs a change now. Agents without a
+// backoff come first, by name, so that failing agents cannot starve the others. Among the rest, it
+// picks the one whose backoff ended first.
 func (p *plan) nextDue(now time.Time) *agent {
 	var first *agent
 	for _, a := range p.sorted {
@@ -287,8 +298,9 @@ func (p *plan) nextDue(now time.Time) *agent {
 }
 
 // needsChange reports whether the agent differs from its goal and may be changed, ignoring delays.
-// A change must wait for a new report (awaitsReport) if a hive restarted with the old report would
-// destroy the data that the change creates.
+// A restarted hive reads dataRevision from the last stored status report. If that report would make
+// it mistake the change's new data for a predecessor's and destroy it, the change must wait for a
+// new report (awaitsReport).
 func (p *plan) needsChange(a *agent) bool {
 	goal := a.goal()
 	return a.change == nil && goal != "" && !a.matches(goal, a.state, a.appliedConfig) && !a.awaitsReport(p.revision)
@@ -304,8 +316,8 @@ func (a *agent) matches(goal, state wire.State, config string) bool {
 // because its change has become slow.
 func (p *plan) freeSlots(now time.Time) (n int, nextFree time.Time) {
 	n, slotTime := maxConcurrentChanges, slowChange
-	// With the runner, a longer change is only waiting for a process to exit, which must not delay
-	// the restart of an agent that crashed.
+	// With the runner, a change that takes more than a second is only waiting for a process to
+	// exit. That must not delay the restart of an agent that crashed.
 	if p.hasRunner {
 		slotTime = time.Second
 	}
@@ -369,8 +381,9 @@ func earliest(a, b time.Time) time.Time {
 }
 
 // finishChange records the result of a change; problem is its error text, or "" on success. A
-// failed change leaves the agent's state unknown. The result is true if a new report is needed.
-// Without the runner, a change that fails again for the same reason needs none.
+// failed change leaves the agent's state unknown. With the runner, needsReport is always true.
+// Without it, needsReport is true only if the agent's entry in the status report has changed, so a
+// repeat of the same failure causes no report.
 func (p *plan) finishChange(finished action, problem string, now time.Time) (needsReport bool) {
 	a := p.agents[finished.agent]
 	wasReported, before, matchesGoal := p.isReported(a), a.report(now), a.matches(a.goal(), finished.state, a.change.config)

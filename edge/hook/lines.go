@@ -13,8 +13,8 @@ import (
 // and forwards them to a logger.
 
 // maxLineBytes is the length of the longest line that is forwarded. It is large enough for any
-// document that a command receives as input and might echo. A longer line is replaced as a whole,
-// because truncating it could cut a secret in two and defeat the redaction.
+// document that a command receives as input and might echo. A longer line is replaced by
+// tooLongText, because truncating it could cut a secret in two and defeat the redaction.
 const maxLineBytes = 1 << 20
 
 // maxLastLineBytes limits how much of a failed command's last line is included in the error.
@@ -48,7 +48,7 @@ func newRedactor(secrets []string) *strings.Replacer {
 
 // lineWriter is an io.Writer that forwards complete lines with secrets redacted.
 type lineWriter struct {
-	dest     *log.Logger // shared by stdout and stderr; writes whole lines and ignores errors
+	dest     *log.Logger // shared by the writers for stdout and stderr; writes whole lines and ignores errors
 	redactor *strings.Replacer
 	partial  []byte // the current line, whose newline has not arrived yet
 	tooLong  bool   // the current line exceeds maxLineBytes

@@ -12,14 +12,15 @@ import (
 // receives only some of the sled's requests.
 //
 // A sled suspects a duplicate when another writer overwrites its announcement, the key that it
-// periodically writes to a KV bucket. It then sends identity requests to its own subject. A
-// duplicate is confirmed when a different process replies, or when such a request arrives from a
-// different process. A restart raises only the suspicion, because the old process is gone.
+// periodically writes to a KV bucket. It then probes: it sends identity requests to its own
+// subject. A duplicate is confirmed when a different process replies, or when that process's probe
+// arrives here. After a restart, the old process's announcement can raise a suspicion, but the
+// probe does not confirm it, because the old process is gone.
 
 const (
-	duplicateProbes        = 24               // requests per check; NATS delivers each to a random process
-	duplicateProbeInterval = 2 * time.Second  // time between checks while a duplicate is reported
-	defaultDuplicateTTL    = 28 * time.Second // how long a duplicate is reported after it was last seen
+	duplicateProbes        = 24               // requests per probe; NATS delivers each to a random process
+	duplicateProbeInterval = 2 * time.Second  // time between probes while s.hasDuplicate is set
+	defaultDuplicateTTL    = 28 * time.Second // how long s.hasDuplicate stays set after the last confirmation
 )
 
 // watchDuplicate maintains s.hasDuplicate, which is published in the sled's announcement, until ctx
@@ -57,9 +58,9 @@ func (s *Sled) watchDuplicate(ctx context.Context) {
 }
 
 // probeDuplicate reports whether a different process replies on this sled's subject, which
-// s.Baseboard (the part and serial number) determines. The reply's Clock field carries the random
-// ID of the replying process. A reply without that field comes from an older release, and so from a
-// different process. A failed request ends the check with false.
+// s.Baseboard (the part and serial number) determines. The reply's Clock.Process is the random ID
+// of the replying process. A reply without Clock comes from an older Muster release, and so from a
+// different process. If any request fails, the result is false.
 func (s *Sled) probeDuplicate(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, identityTimeout)
 	defer cancel()

@@ -10,10 +10,10 @@ import (
 
 // state is the persistent state of a sled, one machine of a rack. It covers the sled's part in the
 // trust quorum, its agent and its network config. The trust quorum is the set of sleds that each
-// hold a share of the rack's secret. Each distribution of shares is an epoch, which a sled first
-// prepares (stores its share) and then commits. Hooks are shell commands that the operator
-// configures to start the agent, apply a network config, and clean up after a reset removes the
-// sled from its rack.
+// hold a share of the rack's secret. Each distribution of shares is a numbered epoch, which a sled
+// first prepares (stores its share) and then commits (puts into effect). Hooks are shell commands
+// that the operator configures to start the agent, apply a network config, and clean up after a
+// reset removes the sled from its rack.
 //
 // A state is immutable. A transition returns a modified copy, or the same pointer if nothing
 // changes.
@@ -22,7 +22,7 @@ type state struct {
 	key               quorum.ExchangeKey     // key pair that encrypts shares in transit
 	rackID            string                 // "" if in no rack; set by the first reconfigure, prepare or start request
 	epochs            map[uint64]*epochState // epochs for which this sled holds a share
-	coordination      *coordination          // nil unless this sled is a coordinator
+	coordination      *coordination          // the epoch that this sled coordinates or last coordinated; may be nil
 	agent             *agentState            // nil until the sled accepts a start request
 	network           *networkState          // nil until the sled accepts a network config
 	appliedGeneration uint64                 // generation (version) of the applied network config; 0 if none
@@ -34,9 +34,10 @@ type state struct {
 	pendingLeave *wire.StartSledBody
 }
 
-// epochState is an epoch for which this sled holds a share. An epoch that is superseded before this
-// sled commits it is retained until a later epoch commits. Other members may have committed it, in
-// which case the next coordinator needs its secret.
+// epochState is an epoch for which this sled holds a share. Even if a higher epoch is prepared
+// before this one commits here, the share is retained until a higher epoch commits. Other members
+// may have committed this epoch, and the next coordinator then needs the share to recover its
+// secret.
 type epochState struct {
 	config    quorum.Configuration
 	share     quorum.Share
@@ -46,7 +47,7 @@ type epochState struct {
 
 // coordination describes the epoch that this sled coordinates, that is, whose shares it generates
 // and distributes. The work ends when this sled commits the epoch, a higher epoch supersedes it, or
-// the sled is reset.
+// the sled is reset. The value may outlive the work, without its shares; see active.
 type coordination struct {
 	request quorum.Reconfigure              // the request to coordinate; Members is sorted
 	config  *quorum.Configuration           // nil until the shares have been generated
@@ -85,8 +86,7 @@ func (s *state) clone() *state {
 	return &c
 }
 
-// highestEpoch returns the highest epoch that this sled holds a share of or coordinates, or 0 if
-// there is none.
+// highestEpoch returns the highest epoch in s.epochs and s.coordination, or 0 if there is none.
 func (s *state) highestEpoch() uint64 {
 	highest := s.lastPrepared()
 	if s.coordination != nil {
@@ -113,7 +113,8 @@ func (s *state) lastEpoch(match func(*epochState) bool) (epoch uint64) {
 	return epoch
 }
 
-// identity returns the public summary of the state.
+// identity returns the summary of the state that the sled sends to other processes. It contains no
+// secrets.
 func (s *state) identity() wire.Identity {
 	id := wire.Identity{
 		Baseboard: s.baseboard, ExchangeKey: s.key.Public(), NetworkGeneration: s.appliedGeneration,

@@ -9,9 +9,10 @@ import (
 )
 
 // This file validates, patches and compares agent configs. An agent is a workload on a hive (a
-// managed host), and its config is a JSON object for the program that runs it. A hive reports the
-// hash of a config's stored bytes to show which config it runs. New bytes would make the agent
-// appear out of date, so a config is not rewritten unless its JSON value changes.
+// managed host), and its config is a JSON object for the program that runs it. A hive shows which
+// config it runs by reporting the hash of the config's stored bytes. Storing the same JSON value
+// with different bytes would make the agent appear out of date, so a config is not rewritten unless
+// its value changes.
 
 // parseChange validates the desired state, config and patch (a JSON merge patch of the config) that
 // a request gives for one agent. prefix is the path of those fields in the request, such as
@@ -73,15 +74,15 @@ func equalJSON(a, b []byte) bool {
 }
 
 // equalAgents reports whether two revisions of an agent differ at most in JSON formatting, such as
-// key order and whitespace. The "replaces" field, which marks an agent that was created over a
-// destroyed one of the same name, is compared separately; replyJSON is the agent's JSON without it.
+// key order and whitespace. sameReplaces compares the "replaces" field, which marks an agent that
+// was created over a destroyed one of the same name. replyJSON holds all other fields.
 func equalAgents(earlier, next *agent) bool {
 	return earlier.state == next.state && sameReplaces(earlier, next) && equalJSON(earlier.replyJSON, next.replyJSON)
 }
 
-// restore returns the value that reverts a to an earlier revision of the agent, and reports whether
-// that value differs from a. If the two configs are equal as JSON values, the current bytes are
-// retained, so that the config's hash does not change.
+// restore returns the value to store in order to revert a to earlier, an earlier revision of the
+// same agent, and reports whether that value differs from a. If the two configs are equal as JSON
+// values, the result has a's config bytes, so that the config's hash does not change.
 func (a agent) restore(earlier agent) (next agent, changed bool) {
 	if equalAgents(&earlier, &a) {
 		return a, false

@@ -89,8 +89,8 @@ func checkLabel(l wire.Label) error {
 	return nil
 }
 
-// relabel applies a request to the record. A record that already exceeds the limit on the number of
-// labels may be changed, but may not grow.
+// relabel sets and removes the labels that request names. It fails if the result would have more
+// than wire.LabelsMax labels, unless the record already had at least as many as the result.
 func (r *labelRecord) relabel(request wire.Label) (changed bool, err error) {
 	next := map[string]string{}
 	maps.Copy(next, r.Labels)
@@ -115,19 +115,18 @@ func (f *function) labelsRevision(ctx context.Context, hive string) (uint64, err
 	return current.Revision, err
 }
 
-// removeLabels deletes the labels that a hive had at the given revision of its labels record. It is
-// called after the hive was removed. Labels that were added or changed after that revision are
-// retained.
+// removeLabels deletes the labels of a hive that has been removed. revision is that of the labels
+// record at the time of the removal. Labels that were added or changed after that revision are
+// retained. If the history needed to tell them apart was discarded, all labels are retained.
 func (f *function) removeLabels(ctx context.Context, hive string, revision uint64) error {
 	if revision == 0 || f.labels == nil {
 		return nil
 	}
 	// UpdateAlone is a compare-and-set loop whose callback may read other data. at.Revision is the
-	// record's current revision, at.Last also counts a delete marker, and the Verdict says whether
-	// to write or delete the record.
+	// record's current revision, or 0 if it is deleted. at.Last is the key's latest revision, even
+	// if that is a delete marker. The Verdict says whether to write or delete the record.
 	_, err := f.labels.UpdateAlone(ctx, hive, store.Origin{}, func(current *labelRecord, at store.Position) (store.Verdict, error) {
-		// Delete the whole record if it is unchanged. A lower revision (0) means that it is already
-		// deleted.
+		// Delete the whole record if it is still at revision. If it is already deleted, do nothing.
 		if at.Revision <= revision {
 			return store.Verdict{Removed: at.Revision == revision}, nil
 		}
@@ -148,7 +147,7 @@ func (f *function) removeLabels(ctx context.Context, hive string, revision uint6
 		changed, err := current.relabel(wire.Label{Remove: slices.Collect(maps.Keys(oldLabels))})
 		return store.Verdict{Changed: changed}, err
 	})
-	if errors.Is(err, store.ErrGone) { // the history needed to identify the old labels was discarded
+	if errors.Is(err, store.ErrGone) { // the history was discarded
 		return nil
 	}
 	return err

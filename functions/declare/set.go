@@ -18,8 +18,8 @@ import (
 //
 // The handlers do not block, and call respond exactly once. A request's IDs are the names in its
 // NATS subject: the hive, and for set and create also the agent. Its Origin identifies the request
-// and its user. f.declarations is the store, whose ViewThen and UpdateThen read and update a hive's
-// key and then call a callback.
+// and its user. f.declarations is the store. Its ViewThen reads a hive's declaration and its
+// UpdateThen modifies it; both pass the result to a callback.
 
 func (f *function) set(ctx context.Context, r *spec.Request[wire.Set], respond func(any, error)) {
 	f.setOrCreate(ctx, r, false, respond)
@@ -123,9 +123,9 @@ type changeSet struct {
 
 // update applies request to a hive's declaration, and replies once the result is stored.
 func (f *function) update(ctx context.Context, hive string, origin store.Origin, request changeSet, replyFormat string, respond func(any, error)) {
-	// The change function writes additional reply fields to origin.Note. The store returns them as
-	// Result.Note, and saves them with the request's idempotency record, so that a client's retry
-	// gets the same reply.
+	// The function from changeFunc writes additional reply fields to origin.Note. The store returns
+	// them as Result.Note. It also saves them with the request's idempotency record, so that a
+	// client's retry gets the same reply.
 	origin.Note = new([]byte)
 	f.declarations.UpdateThen(ctx, hive, origin, f.changeFunc(request, hive, origin.Note), func(r store.Result[*document], err error) {
 		switch {
@@ -141,8 +141,8 @@ func (f *function) update(ctx context.Context, hive string, origin store.Origin,
 
 // errPendingChange makes update resubmit a request. The store batches concurrent requests for a
 // hive into one write, so a request's if_revision can match the stored revision although an earlier
-// request in the batch has already modified the document. The precondition is then checked again
-// after that batch has been written.
+// request in the batch has already modified the declaration in memory. The resubmitted request has
+// its if_revision checked after that batch has been written.
 var errPendingChange = errors.New("an earlier request in the same batch modifies the declaration")
 
 // changeFunc returns the function that applies request to a declaration. That function sets
@@ -176,7 +176,8 @@ func revisionMismatch(hive string, revision uint64) error {
 // returns other errors unchanged.
 func withRecordLocation(err error, hive string, revision uint64) error {
 	if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CorruptRecord {
-		// the bucket of declarations
+		// BucketWanted is the bucket of declarations. A revision that the error already has is
+		// kept.
 		return e.With("bucket", wire.BucketWanted).With("key", hive).With("revision", cmp.Or[any](e.Details["revision"], revision))
 	}
 	return err
@@ -190,8 +191,9 @@ func (f *function) buildReply(hive string, r store.Result[*document], replyForma
 	if replyFormat != wire.ReplyBrief && !r.Partial {
 		d.agents = r.Doc.replyJSON
 	}
-	// The change is already stored, so drop the optional fields rather than exceed the message
-	// size, for which MaxValue, the bucket's value limit, stands in.
+	// The change is already stored, so the reply must not fail for being too large. Drop
+	// extraFields if the reply would exceed MaxValue, the bucket's value limit, which is slightly
+	// below the maximum size of a NATS message.
 	if d.extraFields != nil && len(d.agents)+len(d.extraFields)+replyOverhead > f.declarations.MaxValue() {
 		d.extraFields = nil
 	}

@@ -20,27 +20,28 @@ import (
 	"muster/wire"
 )
 
-// This file implements the ops that change a rack after it has joined: members replaces its sleds
-// (servers), and configure and confirm replace its network config. Each version of the config has a
-// number, its generation. The generation in force is the one that the sleds should have now: the
-// config on trial (see configure) if there is one, and otherwise the last confirmed config,
-// Accepted. The handlers store the change in the rack's record and at most query the sleds; a
-// background loop then applies the change to the sleds.
+// This file implements the ops that change a rack after it has joined: members changes its set of
+// sleds (servers), and configure and confirm replace its network config. Each version of the config
+// has a number, its generation. The generation in force is the one that the sleds should have now:
+// that of the config on trial (see configure) if there is one, and otherwise that of the last
+// confirmed config, Record.Accepted. The handlers store the change in the rack's record. They may
+// query the sleds but never modify them; a background loop does that later.
 
 // rackResult is the result of reading or updating a rack's record.
 type rackResult = store.Result[*machine.Record]
 
-// runChange calls attempt with a snapshot of the rack's record and builds the reply. attempt must
-// end in applyChange, and is called again with a new snapshot if it returns machine.ErrMoved (the
-// record changed concurrently). If from identifies a request that the client is repeating, the
-// reply is built from that request's stored result instead.
+// runChange calls attempt with a snapshot of the rack's record and builds the reply. On success,
+// attempt must return the result of applyChange. If it returns machine.ErrMoved (the record changed
+// concurrently), it is called again with a new snapshot. If from identifies a request that the
+// client is repeating, attempt is not called, and the reply is built from that request's stored
+// result.
 func (f *function) runChange(ctx context.Context, rack string, from store.Origin, attempt func(base *machine.Record) (rackResult, error)) (wire.JoinStarted, error) {
 	for {
 		result, isRetry, err := f.racks.Recall(from)
 		if err == nil && !isRetry {
 			var base rackResult
 			if base, err = f.racks.View(ctx, rack); err == nil {
-				result, err = attempt(base.Doc.At(f.Now())) // At ends an overdue trial
+				result, err = attempt(base.Doc.At(f.Now())) // in At's copy, a trial that has timed out is over
 			}
 			if err == nil && result.Changed {
 				f.logChange(rack, base.Doc, result.Doc)
@@ -58,13 +59,14 @@ func (f *function) runChange(ctx context.Context, rack string, from store.Origin
 }
 
 // applyChange updates the record with request, and puts the generation then in force into the
-// result's Note. That generation depends on the time, so it is saved with the request's idempotency
-// record to give a retry the same reply.
+// result's Note. The store saves the Note with the request's idempotency record. A retry thus gets
+// the same generation, even if a trial has timed out in the meantime.
 func (f *function) applyChange(ctx context.Context, rack string, from store.Origin, request func(*machine.Record, time.Time) (bool, error)) (rackResult, error) {
 	from.Note = new([]byte)
 	return f.racks.Update(ctx, rack, from, func(doc *machine.Record, revision uint64) (bool, error) {
 		now := f.Now()
-		// Dated preserves the rack's precedence over other racks that list the same sleds.
+		// If several racks list the same sled, the order in which they added sleds decides which
+		// one gets it. Dated keeps this write from changing the rack's place in that order.
 		changed, err := doc.Dated(revision, func() (bool, error) { return request(doc, now) })
 		*from.Note = strconv.AppendUint(nil, doc.At(now).InForce(), 10)
 		return changed, err
@@ -88,8 +90,8 @@ func (f *function) members(ctx context.Context, r *spec.Request[wire.RackMembers
 		request := func(doc *machine.Record, now time.Time) (bool, error) {
 			return doc.SetMembers(base, peers, answers, now)
 		}
-		// In a dry run without answers, ErrMoved means that the decision needs the sleds'
-		// identities.
+		// Try the request on a copy first. Because answers is still empty, ErrMoved here means that
+		// SetMembers needs the sleds' identities in order to decide.
 		if _, err := request(base.Clone(), f.Now()); errors.Is(err, machine.ErrMoved) {
 			answers = f.pollMembers(ctx, base, peers)
 		}
@@ -103,8 +105,9 @@ const (
 )
 
 // pollMembers requests the identities of the sleds that hold, or are about to receive, a share of
-// the rack's secret (Concerned). While only unresponsive sleds prevent making peers the members
-// (NeedsSilent), it polls again until shortly before the deadline.
+// the rack's secret (Concerned). If changing the members to peers would be rejected only because
+// some sleds did not reply (NeedsSilent), it repeats the requests until they do, or until
+// pollMargin before ctx's deadline.
 func (f *function) pollMembers(ctx context.Context, base *machine.Record, peers []wire.Baseboard) []machine.Answer {
 	asks := machine.Each(base.Concerned(), wire.SledIdentity, nil)
 	answers := f.sendAll(ctx, asks)
@@ -158,7 +161,7 @@ func (f *function) configure(ctx context.Context, r *spec.Request[wire.RackConfi
 
 // stageNextConfig validates c and stores it in the bucket f.Networks under the next generation. If
 // c equals the config in force, it stores nothing and returns generation 0. Where c has a redacted
-// secret key, the key of the config in force is used.
+// BGP authentication key, the same peer's key from the config in force is used.
 func (f *function) stageNextConfig(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig, onTrial bool) (stagedConfig, error) {
 	if err := base.Unconfigurable(); err != nil { // the rack's state allows no new config
 		return stagedConfig{}, err
@@ -191,8 +194,9 @@ const subnetField = "rack_network_config.rack_subnet"
 // trialOverhead is an upper bound on the bytes in a trial request besides its two configs.
 const trialOverhead = 512
 
-// checkTrialPossible returns an error if a trial request for c would be too large, or if a
-// responding sled is too old to support trials.
+// checkTrialPossible returns an error if a sled that replies is too old to support trials, or if
+// the request that starts the trial on a sled would be too large. That request carries both c and
+// the config to roll back to.
 func (f *function) checkTrialPossible(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig) error {
 	rollback, err := f.readConfig(ctx, rack, base.Accepted)
 	if err != nil {
@@ -205,7 +209,8 @@ func (f *function) checkTrialPossible(ctx context.Context, rack string, base *ma
 	if limit := min(payload.Max, f.Networks.MaxValue()) - trialOverhead; len(encoded) > limit {
 		return store.TooLarge("the trial config together with the rollback config", len(encoded), limit)
 	}
-	// SledAsker asks each sled for its clock. Untriable fails if a reply has none.
+	// A request with the body SledAsker makes a sled that supports trials include its clock in the
+	// reply. Untriable returns an error if a reply has no clock.
 	return machine.Untriable(f.sendAll(ctx, machine.Each(base.Peers, wire.SledIdentity, wire.SledAsker{})))
 }
 

@@ -19,8 +19,8 @@ import (
 const maxLineBytes = 420
 
 // listRacks handles the request join.racks, which returns one page of the list of racks. A "line"
-// is one entry of a list. f.Racks is the KV bucket with one record per rack, and f.racks decodes
-// those records.
+// is one entry of a list. f.Racks is the KV bucket with one record per rack, and f.racks is the
+// store that reads and decodes those records.
 func (f *function) listRacks(ctx context.Context, r *spec.Request[wire.Page]) (any, error) {
 	lines, next, err := readPage(ctx, f.Racks, 1, r.Body, func(ctx context.Context, rack string) (wire.RackLine, error) {
 		doc, err := f.racks.View(ctx, rack)
@@ -30,7 +30,7 @@ func (f *function) listRacks(ctx context.Context, r *spec.Request[wire.Page]) (a
 		if err != nil || !doc.Doc.Exists() {
 			return wire.RackLine{}, err
 		}
-		o := machine.Operation(doc.Doc) // the ID and coarse status of the rack's joining the cluster
+		o := machine.Operation(doc.Doc) // the ID and coarse status of the operation that adds the rack to the cluster
 		return wire.RackLine{Rack: rack, Status: o.Status, ID: o.ID}, nil
 	})
 	if err != nil {
@@ -51,7 +51,7 @@ func (f *function) listSleds(ctx context.Context, r *spec.Request[wire.Page]) (a
 		line := wire.SledLine{Baseboard: wire.Baseboard{PartNumber: part, SerialNumber: serial}, SeenAt: rev.Time.UTC()}
 		var id wire.Identity
 		if err := json.Unmarshal(rev.Value, &id); err != nil || id.Baseboard != line.Baseboard {
-			line.Error = wire.CorruptRecord // a corrupt announcement must not fail the whole list
+			line.Error = wire.CorruptRecord // one corrupt identity must not fail the whole list
 			return line, nil
 		}
 		line.RackID, line.State, line.Slot = id.RackID, machine.SledState(id), id.Slot

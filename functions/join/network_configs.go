@@ -14,11 +14,11 @@ import (
 	"muster/wire"
 )
 
-// This file stores the network configs of racks (groups of servers). They have a separate bucket,
-// f.Networks, because they contain secrets, whereas every revision of a rack's record (its other
-// stored state) is published as an event. A config is stored under <rack>.<generation> before the
-// record refers to that generation (version number), and is never modified. Generations may have
-// gaps. A reset of a rack deletes its configs and then its record.
+// This file stores the network configs of racks (groups of servers). The configs contain secrets,
+// so they have their own bucket, f.Networks. The rest of a rack's state is in its record, every
+// revision of which is published as an event. A config is stored under <rack>.<generation> before
+// the record refers to that generation (version number), and is never modified. Generations may
+// have gaps. A reset of a rack deletes its configs and then its record.
 
 func networkKey(rack string, generation uint64) string {
 	return rack + "." + strconv.FormatUint(generation, 10)
@@ -57,10 +57,10 @@ func (f *function) storeConfig(ctx context.Context, rack string, from uint64, c 
 }
 
 // ensureConfigStored verifies that the config of a newly created rack is still stored, and stores
-// it again if not. Between storing the config and creating the record, other requests may have
-// created and reset the rack, which deletes all its configs without leaving a trace. id is the ID
-// of the new join, the operation that adds the rack to the cluster; nothing is restored if that
-// join has itself been reset.
+// it again if not. After this request stored the config and before it created the record, other
+// requests may have created and reset the rack, which deletes all of the rack's configs. id is the
+// ID of this request's join, the operation that adds the rack to the cluster; nothing is restored
+// if that join has been or is being reset.
 func (f *function) ensureConfigStored(ctx context.Context, rack, id string, staged stagedConfig) error {
 	key := networkKey(rack, staged.generation)
 	for {
@@ -72,7 +72,7 @@ func (f *function) ensureConfigStored(ctx context.Context, rack, id string, stag
 		if err != nil || current.Doc.ID != id || current.Doc.Resetting {
 			return err
 		}
-		if !rev.Absent() { // left by a competing request that lost the race
+		if !rev.Absent() { // a different config, stored by a request whose join did not create the record
 			if _, err := store.PurgeAt(ctx, f.Networks, key, rev.Revision); err != nil {
 				return err
 			}

@@ -23,7 +23,7 @@ func (f *function) start(ctx context.Context, r *spec.Request[wire.JoinRequest])
 	return wire.JoinStarted{Rack: r.IDs[0], ID: doc.ID, Generation: doc.Accepted, Changed: changed}, nil
 }
 
-// initialize handles join.initialize, which sets up a rack without joining a cluster.
+// initialize handles join.initialize, which sets up the first rack of a new cluster.
 func (f *function) initialize(ctx context.Context, r *spec.Request[wire.JoinRequest]) (any, error) {
 	doc, _, err := f.beginJoin(ctx, r, machine.ByInitialize)
 	if err != nil {
@@ -35,10 +35,10 @@ func (f *function) initialize(ctx context.Context, r *spec.Request[wire.JoinRequ
 // beginJoin handles a start or initialize request, as selected by kind. It returns the rack's
 // record and whether the request changed it.
 //
-// The network config is stored first, under its own key and a new generation (version number). The
-// record then accepts the config by setting its Accepted field to that generation. If that update
-// is rejected, the config is deleted. The sequence repeats if the record changed in between
-// (machine.ErrMoved).
+// The network config is stored first, under its own key and a new generation (version number). An
+// update of the record then accepts the config by setting Record.Accepted to that generation. If
+// that update is rejected, the config is deleted. Both steps are repeated if another writer changed
+// the record in between (machine.ErrMoved).
 func (f *function) beginJoin(ctx context.Context, r *spec.Request[wire.JoinRequest], kind string) (*machine.Record, bool, error) {
 	if err := f.validateJoin(ctx, r); err != nil {
 		return nil, false, err
@@ -63,8 +63,9 @@ func (f *function) beginJoin(ctx context.Context, r *spec.Request[wire.JoinReque
 		}
 		q := machine.Request{Base: base.Doc, Kind: kind, Join: req, Config: config.generation, Stored: config.revision != 0, IDs: ids}
 		// UpdateAlone is a compare-and-set update that is not batched with others, and writes the
-		// entries in v.With atomically with the record. Dated runs q.Begin, which applies the
-		// request, and keeps track of the revision at which the rack last added a sled.
+		// entries in v.With atomically with the record. q.Begin applies the request. Dated runs it
+		// and maintains the revision at which the rack last added a sled, which decides between
+		// racks that list the same sled.
 		result, err := f.racks.UpdateAlone(ctx, rack, r.Origin, func(doc *machine.Record, at store.Position) (v store.Verdict, err error) {
 			oldSubnet := doc.RackSubnet
 			if v.Changed, err = doc.Dated(at.Revision, func() (bool, error) { return q.Begin(doc) }); err == nil && doc.RackSubnet != oldSubnet {
@@ -87,15 +88,16 @@ func (f *function) beginJoin(ctx context.Context, r *spec.Request[wire.JoinReque
 	}
 }
 
-// settleConfig reports whether the record update with the given result and error accepted the
-// stored config. It deletes the config if it is certain never to be accepted.
+// settleConfig reports whether the record update that returned result and err accepted the stored
+// config. It deletes the config if it is certain never to be accepted. If err leaves the outcome of
+// the update unknown, it keeps the config and returns false.
 func (f *function) settleConfig(ctx context.Context, rack string, config stagedConfig, result store.Result[*machine.Record], err error) (bool, error) {
 	if config.revision == 0 { // the request stored no config
 		return false, nil
 	}
 	accepted := !machine.NotTaken(result.Doc, config.generation, err) // NotTaken: certain never to be accepted
-	// A non-zero Time means that this call wrote nothing, as for a client's retry, so the result
-	// may be old and the rack may have been reset since.
+	// A non-zero Time means that the update wrote nothing, as for a client's retry. result may then
+	// be old, and the rack may have been reset since, so check the current record.
 	if err == nil && accepted && !result.Time.IsZero() {
 		current, err := f.racks.View(ctx, rack)
 		if err != nil {
@@ -121,8 +123,8 @@ func (f *function) stageConfig(ctx context.Context, rack string, base *machine.R
 	placeholder := stagedConfig{generation: base.Accepted + 1}
 	if base.Exists() {
 		// Refusal returns the error that rejects the request, or nil. Its last argument says
-		// whether the request matches the record: assume that here, and the opposite once the
-		// configs differ.
+		// whether the request has the record's sleds and config. Pass true first, to find the
+		// rejections that apply even then, and false once the configs are known to differ.
 		if machine.Refusal(base, kind, subnet, true) != nil {
 			return placeholder, nil
 		}

@@ -7,8 +7,8 @@ import (
 )
 
 // cachedAnswer is the answer to a service discovery lookup together with its JSON encoding. An
-// answer states the age of its data in milliseconds, so lookups reuse it for one millisecond,
-// provided that the service's data has not changed.
+// answer states the age of its data in whole milliseconds, so it stays accurate for one
+// millisecond. Lookups reuse it for that long, provided that the service's data has not changed.
 type cachedAnswer struct {
 	machine.Answer
 	input      view // the data that the answer was computed from
@@ -19,9 +19,9 @@ type cachedAnswer struct {
 // AppendJSON implements [runtime.Appender].
 func (c *cachedAnswer) AppendJSON(b []byte) []byte { return append(b, c.json...) }
 
-// answerFor returns the lookup answer for s, this process's in-memory view of a service. d.Why is
-// non-nil if that view may be out of date, and the cache is then neither read nor written.
-// Otherwise answerFor caches the answer that [machine.Judge] computes.
+// answerFor returns the lookup answer for s, this process's in-memory view of a service. It returns
+// the cached answer if that is reusable, and otherwise computes one with [machine.Judge] and caches
+// it. d.Why is non-nil if the view may be out of date; the cache is then bypassed.
 func (f *function) answerFor(s view, d machine.Doubt, now time.Time) (*cachedAnswer, error) {
 	key := []byte(s.service)
 	if cached, ok := f.answerCache.Get(key); ok && d.Why == nil && now.Sub(cached.computedAt).Abs() < time.Millisecond && cached.input.identical(s) {

@@ -59,11 +59,13 @@ func (f *function) updateCaseIndex(service string) {
 }
 
 // lookupIgnoringCase implements [zone.Source]. It returns the lookup result of every service whose
-// name in lower case is lower, or nil if there certainly is no such service.
+// name in lower case is lower, or nil if there is no such service. If it cannot determine that, it
+// returns one result with an error.
 func (f *function) lookupIgnoringCase(lower string, now time.Time) (all []zone.Found) {
-	// Check whether the in-memory data of any kind of service ("") may be out of date, in which
-	// case stale.Why is not nil. Do so before reading the data, because a resync may finish in
-	// between.
+	// stale.Why is not nil if the in-memory data may be out of date, so that a service's absence
+	// from it proves nothing; "" says that the service's kind is unknown. Check this before reading
+	// the data. Otherwise a reload could finish in between, and outdated data would pass as
+	// current.
 	stale := f.staleness("", now)
 	for _, service := range append([]string{lower}, f.caseIndex.get(lower)...) {
 		if s, staleness := f.observe(service, now); s.exists() {

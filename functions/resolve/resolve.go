@@ -1,6 +1,7 @@
-// Package resolve implements service discovery: it reports which backends currently serve a
-// service, and never reports "unknown" as "no backends". Start with [New], which lists the
-// operations. The decision logic is in package machine; this package does the I/O.
+// Package resolve implements service discovery: it tells clients which backends currently serve a
+// service. If it cannot find out, it returns an error or a stale answer, never an empty list. Start
+// with [New], which lists the operations. The decision logic is in package machine; this package
+// does the I/O.
 //
 // A service's record names the source of its backends: a static list, DNS SRV records, or leases
 // that backends register and renew. One elected replica (`muster serve` process), the resolver,
@@ -14,9 +15,9 @@
 //   - An answer is either correct or marked as stale, with its age.
 //   - A published answer expires if no replica rewrites it.
 //   - An expired lease appears in no answer, and a late heartbeat does not revive it.
-//   - A backend whose name was taken over cannot remove its successor's lease.
-//   - Another replica takes over if the resolver stops renewing its leadership, and a bucket is
-//     read again if its watch falls silent.
+//   - If a new backend registers under an old one's name, the old one cannot remove the new lease.
+//   - Another replica becomes the resolver if the resolver stops renewing its leadership.
+//   - A replica reloads a bucket if its watch stops delivering.
 //
 // A registration becomes visible on other replicas only when their watches deliver it, which
 // usually takes milliseconds.
@@ -41,9 +42,9 @@ import (
 // Version is the version that the function advertises as a NATS micro service.
 const Version = "1.0.0"
 
-// Deps holds the dependencies of the function (NATS micro service). With the zero value, [New]
-// returns a function that can describe itself (for schemas, permissions and commands) but cannot
-// serve requests.
+// Deps holds the dependencies of the function, Muster's term for one of its own NATS micro
+// services. With the zero value, [New] returns a function that can describe itself (for schemas,
+// permissions and commands) but cannot serve requests.
 type Deps struct {
 	Bus   *runtime.Bus
 	NewID func() string // generates lease tokens
@@ -73,8 +74,8 @@ type function struct {
 	// confirmations maps a service name to a *machine.Confirmed, the time at which DNS last
 	// returned the answer in the service's record.
 	confirmations sync.Map
-	// latestProbe is the last of the periodic test writes that show that leases can be renewed.
-	// It is nil if none was observed.
+	// latestProbe is the last test write that this replica has seen, or nil. Periodic test writes
+	// to the bucket of leases show that backends are able to renew their leases.
 	latestProbe atomic.Pointer[machine.Told]
 
 	answerCache runtime.Recent[*cachedAnswer] // recently computed answers
@@ -86,8 +87,8 @@ func New(deps Deps) runtime.Function {
 	f := &function{Deps: deps, started: time.Now()}
 	if deps.Bus != nil {
 		// NewMirror takes a decoder, a change callback, and a filter that selects which deleted
-		// keys to retain. Own sets the callback for a bucket's internal keys, here the test writes
-		// and the DNS confirmations.
+		// keys to retain in memory. Own sets the callback for a bucket's internal keys, which hold
+		// the test writes (see latestProbe) and the DNS confirmations.
 		f.services = runtime.NewMirror(deps.Bus, runtime.Services, machine.DecodeRecord, f.onChange, nil)
 		f.backends = runtime.NewMirror(deps.Bus, runtime.Backends, machine.DecodeLease, f.onChange, nil)
 		f.backends.Own(f.onProbe)
@@ -176,15 +177,16 @@ func (f *function) onChange(service string) {
 	}
 }
 
-// mayExist reports whether the service exists or the records are not loaded yet. An expired
-// published answer is retained in memory only for such services.
+// mayExist reports whether the service exists or the records are not loaded yet. When a published
+// answer expires, its in-memory copy is retained only if mayExist is true.
 func (f *function) mayExist(service string) bool {
 	return f.currentView(service).exists() || !f.services.Synced()
 }
 
-// staleness reports whether the in-memory buckets that a source kind depends on may be out of date:
-// d.Why is the cause, or nil if they are current. If several buckets are affected, it returns the
-// oldest problem. Kind "" is an unknown service, which could have leases.
+// staleness reports whether the in-memory buckets that are needed for a service with the given kind
+// of source may be out of date: d.Why is the cause, or nil if they are current. If several buckets
+// are affected, it returns the oldest problem. Kind "" is a service without a known source, which
+// could have leases.
 func (f *function) staleness(kind string, now time.Time) (d machine.Doubt) {
 	consider := func(since time.Time, cause error) {
 		if cause == nil || d.Why != nil && !since.Before(d.Since) {
@@ -209,7 +211,7 @@ func (f *function) staleness(kind string, now time.Time) (d machine.Doubt) {
 func (f *function) observe(service string, now time.Time) (view, machine.Doubt) {
 	s := f.currentView(service)
 	d := f.staleness(s.kind(), now)
-	if d.Why == nil { // A resync may have finished after s was read, so read it again.
+	if d.Why == nil { // A reload may have finished after s was read, so s may predate it. Read it again.
 		s = f.currentView(service)
 	}
 	return s, d

@@ -14,8 +14,8 @@ import (
 // appear in the muster command: the help and examples of the rollout subcommands, and the rollouts
 // section of "muster status".
 
-// aliases gives the words that operators use for two names in the API, "return" and "max_off".
-// "return" is both an op (API operation) and a value of on_failure.
+// aliases maps two names in the API to the words that the command line shows and also accepts.
+// "return" is both an op (API operation) and a value of on_failure; "max_off" is a request field.
 var aliases = map[string]string{wire.OnFailureReturn: "rollback", "max_off": "max_unhealthy"}
 
 // namedCommand describes the subcommands whose only argument is a rollout's name.
@@ -73,7 +73,7 @@ func summarize(ctx context.Context, call spec.AskOp) (section spec.Summary, err 
 	return section, nil
 }
 
-// fetchSummary returns the summary from the first page of rollout.list. A replica of an older
+// fetchSummary returns the summary from the first page of rollout.list. A server of an older Muster
 // release sends no summary; in that case fetchSummary reads all pages and computes it.
 func fetchSummary(ctx context.Context, call spec.AskOp) (*wire.RolloutSummary, error) {
 	var lines []wire.RolloutLine
@@ -88,9 +88,9 @@ func fetchSummary(ctx context.Context, call spec.AskOp) (*wire.RolloutSummary, e
 	}
 }
 
-// gradeOf returns the severity of a state: Well (ended), UnderWay (in progress) or Wrong (needs an
-// operator). "Returning" and "returned" mean rolling back and rolled back. The state of a corrupt
-// record, like any unknown state, is Wrong.
+// gradeOf returns the severity of a state: Well (ended), UnderWay (in progress or paused) or Wrong
+// (needs an operator). "Returning" and "returned" mean rolling back and rolled back. The state of a
+// corrupt record, like any unknown state, is Wrong.
 func gradeOf(state wire.RolloutStage) spec.Grade {
 	switch state {
 	case wire.RolloutDone, wire.RolloutReturned, wire.RolloutCancelled, wire.RolloutSuperseded:

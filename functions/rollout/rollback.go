@@ -15,15 +15,15 @@ import (
 // [machine.Answer] that e embeds:
 //
 //	Back     the revision of the rollback; 0 if there is none
-//	At       the revision up to which the hive's history is known
+//	At       the revision up to which the hive's history has been read
 //	Partial  some agents were not rolled back
-//	Refused  no agent was rolled back
-//	Left     why not; Touched means that another writer has changed the agents
+//	Refused  no agent was rolled back, and the rollback will not be retried
+//	Left     the reason for Refused; Touched means that another writer has changed the agents
 
 // rollBack rolls back the agents that the rollout changed, except those that it destroyed and those
-// that a later rollout has taken over: Reversible omits the former, and Revertible omits both. If
-// no other writer has changed the agents since, one request to declare.undo is enough. Otherwise
-// rollBack falls back to rollBackByValue.
+// that a later rollout has taken over. (Reversible omits only the destroyed agents; Revertible
+// omits both kinds.) If no other writer has changed the remaining agents since the rollout did, one
+// request to declare.undo is enough. Otherwise rollBack falls back to rollBackByValue.
 func (e *execution) rollBack(ctx context.Context) error {
 	agents := e.rollout.Plan.Revertible(&e.hive)
 	superseded := len(agents) < len(e.rollout.Plan.Reversible())
@@ -51,8 +51,9 @@ func (e *execution) rollBack(ctx context.Context) error {
 }
 
 // rollBackByValue rolls back the agents that currently have the value that the rollout wrote, even
-// if they were changed and restored in between. The write is conditional on a revision up to which
-// the history shows no earlier rollback, so a hive is rolled back at most once.
+// if they were changed and restored in between. It reads the declaration, checks the history for an
+// earlier rollback, and writes only if the declaration is still at the revision that it read. A
+// hive is therefore rolled back at most once.
 func (e *execution) rollBackByValue(ctx context.Context, agents []string) error {
 	written, err := e.readChange(ctx)
 	if err != nil {

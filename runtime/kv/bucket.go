@@ -29,9 +29,10 @@ const (
 	pollIntervalDenied  = 2 * time.Second // while permission is denied; the server logs every violation
 )
 
-// Bucket is this process's handle on a JetStream KV bucket. It polls the bucket's stream, creates
-// the stream if it is missing, and never changes the settings of an existing one. It implements
-// [store.Log], the storage interface behind Muster's compare-and-set store.
+// Bucket is this process's handle on a JetStream KV bucket. It periodically requests the info of
+// the bucket's stream (a poll) to find out whether the bucket is usable. It can create a missing
+// stream (see poll), but never changes the settings of an existing one. It implements [store.Log],
+// the storage interface behind Muster's compare-and-set store.
 type Bucket struct {
 	account *Account // owns all buckets of this process and the NATS connection (link)
 	spec    spec.BucketSpec
@@ -46,11 +47,13 @@ type Bucket struct {
 
 	// State of the change feed, an on-demand consumer of new revisions that validates cached reads
 	// (see Confirm).
-	feed            atomic.Pointer[feed] // nil while no feed is running
-	feedRunning     atomic.Bool          // a feed is running or starting
-	feedSkips       atomic.Int64         // delays a restart: how many requests for a feed must arrive before one is started
-	declared        atomic.Bool          // a service has declared its use of this bucket with Account.Use
-	usesCachedReads atomic.Bool          // at least one such service caches reads (spec.Use.Views), and so needs a feed
+	feed        atomic.Pointer[feed] // nil while no feed is running
+	feedRunning atomic.Bool          // a feed is running or starting
+	// after a feed that was too costly, counts down the calls of startFeed until the next one
+	// starts
+	feedSkips       atomic.Int64
+	declared        atomic.Bool // a service has declared its use of this bucket with Account.Use
+	usesCachedReads atomic.Bool // at least one such service caches reads (spec.Use.Views), and so needs a feed
 }
 
 // bucketState is the result of one poll. It is immutable once published.
@@ -63,7 +66,7 @@ type bucketState struct {
 	replicas      int           // JetStream replicas of the stream
 	atomicPublish bool          // the stream accepts atomic batches
 	clockOffset   time.Duration // the server's clock minus the local clock
-	inconclusive  bool          // the poll timed out or could not confirm the leader, and that was tolerated
+	inconclusive  bool          // the poll timed out or could not confirm the leader, but the bucket still counts as usable
 	leaderUntil   time.Time     // no other leader can be elected before this time; zero if the stream has one replica
 }
 
@@ -101,8 +104,8 @@ func (k *Bucket) monitor() {
 }
 
 // poll requests the stream's info and returns the bucket's new state. It creates a missing stream,
-// unless this process has seen the bucket before. Buckets of leases (expiring keys) are always
-// recreated, because their keys are rewritten regularly.
+// unless this process has seen the bucket before. Buckets of leases (expiring keys) are recreated
+// even then, because the keys' owners soon write them again.
 func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 	ctx, cancel := context.WithTimeout(parent, k.account.link.Timeout())
 	defer cancel()
@@ -116,7 +119,8 @@ func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 	want := bucketConfig(k.spec, k.account.replicas)
 	info, err := k.info(ctx)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		// Invalidate cached reads, so that no write based on the old bucket goes to a new one.
+		// Invalidate cached reads, so that a write that was computed from the old bucket's contents
+		// cannot go to a recreated bucket.
 		k.invalidations.Add(1)
 		if !old.Created.IsZero() && !k.spec.Leases { // an empty replacement would wrongly report every record as absent
 			state.err = k.errMissing("it existed before; restore it with its contents, or restart this process to create an empty one")
@@ -141,8 +145,9 @@ func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 			return state
 		}
 	}
-	// One timeout does not prove an outage, and under overload neither do several. If the failure
-	// is tolerated, the bucket stays usable, and reads and writes detect an outage themselves.
+	// One timeout does not prove an outage, and under overload neither do several. So tolerate the
+	// first inconclusive poll of a usable bucket, and further ones while replies are delayed. The
+	// bucket then stays usable, and reads and writes detect an outage themselves.
 	tolerated := old.err == nil && (!old.inconclusive || k.Delay() > 0)
 	if errors.Is(err, context.DeadlineExceeded) && tolerated {
 		state.inconclusive = true
@@ -161,7 +166,7 @@ func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 		state.err = wire.Errorf(wire.Unavailable, "the leader of bucket %s has lost contact with a majority of its replicas", k.spec.Name).With("reason", wire.JetStreamUnavailable)
 		return state
 	}
-	// Continues is false if the stream was recreated or truncated
+	// Continues is false if the stream was recreated or has lost its newest revisions.
 	if state.Tip = server.TipOf(info, start); !state.Continues(old.Tip) {
 		state.resets++
 	}
@@ -225,8 +230,8 @@ func (k *Bucket) errUnavailable(err error, subject string, start time.Time) *wir
 	return server.Refuses("bucket "+k.spec.Name, err) // Unavailable, with JetStream's error description if there is one
 }
 
-// errExhausted is the error for a request that has stopped retrying: Busy under overload, otherwise
-// Unavailable.
+// errExhausted returns the error for a request that has stopped retrying: Busy if it timed out
+// under overload, and otherwise the result of errUnavailable.
 func (k *Bucket) errExhausted(err error, subject string, start time.Time) *wire.Error {
 	if delay := k.Delay(); delay > 0 && errors.Is(err, context.DeadlineExceeded) && k.account.link.NC.IsConnected() {
 		return store.SlowReplies(delay, err)
@@ -238,8 +243,9 @@ func (k *Bucket) errExhausted(err error, subject string, start time.Time) *wire.
 func (k *Bucket) Bucket() string { return k.spec.Name }
 
 // Epoch returns a number that changes whenever cached reads may have become invalid, which includes
-// every connect and disconnect (link.Changes). It implements [store.Log]. The reset count is part
-// of the polled state, so a recreated bucket never appears usable under the old bucket's epoch.
+// every connect and disconnect (link.Changes). It implements [store.Log]. A poll publishes resets
+// and err in one bucketState, so the epoch has already changed when a recreated bucket becomes
+// usable.
 func (k *Bucket) Epoch() uint64 {
 	return k.account.link.Changes.Load()<<32 + k.invalidations.Load() + k.state.Load().resets
 }
@@ -271,8 +277,9 @@ func (k *Bucket) Usable() error {
 	return nil
 }
 
-// requestError classifies the failure of a request on subject, sent at start, and triggers a poll.
-// A [*wire.Error] result is final; any other error may be retried.
+// requestError triggers a poll and returns the error for a failed request on subject, sent at
+// start. The result is a [*wire.Error], which must not be retried, if the message was too large,
+// the connection is down or permission was denied. Otherwise it wraps err.
 func (k *Bucket) requestError(err error, subject string, start time.Time) error {
 	k.Look()
 	switch {
@@ -290,8 +297,9 @@ func Store[D any](k *Bucket, codec store.Codec[D]) *store.Store[D] {
 	return store.New(store.Log(k), codec, store.Config{EventType: k.spec.EventType})
 }
 
-// checkLeader returns an error unless the stream leader was recently in contact with a majority.
-// Call it after receiving a reply: a partitioned leader keeps replying with outdated data.
+// checkLeader returns an error if the stream leader's last known contact with a majority is so old
+// that another leader may have been elected. Call it after receiving a reply: a partitioned leader
+// keeps replying with outdated data.
 func (k *Bucket) checkLeader() error {
 	until := k.state.Load().leaderUntil
 	if until.IsZero() || time.Now().Before(until) {

@@ -15,8 +15,8 @@ import (
 )
 
 // Observe returns the state of the streams and buckets that this process uses, and their storage
-// quotas. It omits streams that do not exist or that the NATS user may not inspect; the /readyz
-// endpoint reports those.
+// quotas. It omits streams that do not exist or that the NATS user may not inspect; those appear as
+// checks of the /readyz endpoint. The quotas are nil if a request for them fails.
 func (a *Account) Observe(ctx context.Context) ([]health.Stream, []health.Quota) {
 	if !a.link.NC.IsConnected() {
 		return nil, nil
@@ -42,8 +42,9 @@ func (a *Account) Observe(ctx context.Context) ([]health.Stream, []health.Quota)
 	}
 	requests.Wait()
 	streams = slices.DeleteFunc(streams, func(s health.Stream) bool { return s.Name == "" })
-	// maxFileStore is the server's max_file_store. If it is not configured, measure it, which needs
-	// permission to send requests that create the events stream.
+	// maxFileStore is the server's max_file_store. Unless Muster's configuration gives it, measure
+	// it by testing how many more bytes a stream could reserve. The tests are dry runs of creating
+	// the events stream, and need the permission for that.
 	maxFileStore := a.capacity.configured
 	if err == nil && maxFileStore == 0 && allowed.Covers(wire.APIStreamCreate(wire.StreamEvents)) {
 		maxFileStore, err = a.measureMaxFileStore(ctx, reservedBytes(streams, account))
@@ -85,8 +86,8 @@ func (a *Account) streamNames() []string {
 	return names
 }
 
-// permissions returns the subjects on which the NATS user may publish. If the server does not
-// report any, the result allows every subject.
+// permissions returns the subjects on which the NATS user may publish. If the request fails or the
+// reply has no permissions, the result allows every subject.
 func (a *Account) permissions(ctx context.Context) server.Subjects {
 	var user server.User
 	if a.link.Ask(ctx, wire.APIUserInfo, nil, &user) != nil || user.Data.Permissions == nil {

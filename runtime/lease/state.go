@@ -32,17 +32,19 @@ type request struct {
 	Backend
 }
 
-// state is the state machine of a [Keeper], which registers one named backend in the registry and
-// renews that registration, called a lease. Its methods are pure: they return a new state or a
-// decision and perform no I/O.
+// state is the state machine of a [Keeper], which registers one backend in the registry and renews
+// that registration, called a lease. The backend has a name, under which only one Keeper per
+// service can hold a lease. The methods are pure: they return a new state or a decision and perform
+// no I/O.
 type state struct {
 	renewInterval time.Duration // time between renewals
-	// mayTakeOver is true until the first successful registration. It is always false if a host
-	// daemon registers the backend on behalf of a workload.
+	// mayTakeOver makes a registration use takeOver instead of claim. It is true until a
+	// registration has succeeded. It is always false if a host daemon registers the backend for a
+	// workload.
 	mayTakeOver bool
 
 	desired  Backend   // the backend to register; zero means none
-	stored   Backend   // the backend that the registry may hold for this Keeper; zero means certainly none
+	stored   Backend   // the backend for which the registry may hold this Keeper's lease; zero if it certainly holds none
 	held     bool      // the lease for stored was granted, and no later result has put that in question
 	due      time.Time // earliest time for the next request
 	failures int       // consecutive transient failures, for the backoff
@@ -96,7 +98,8 @@ func (s state) withResult(r request, err error, sentAt time.Time) state {
 		// Another backend holds the name. Try again after the renewal interval.
 		s.stored, s.held = Backend{}, false
 	case Refused(err):
-		// A permanent error. An earlier request may still have stored the lease.
+		// A permanent error. An earlier request may have stored the lease, so it must still be
+		// ended later.
 		s.stored, s.held = r.Backend, false
 	default:
 		s.due, s.failures = sentAt.Add(backoff.After(failures, minRetryDelay, min(maxRetryDelay, s.renewInterval))), failures+1

@@ -12,7 +12,8 @@ import (
 	"muster/runtime/sweep"
 )
 
-// maxPendingBytes limits the replies that were received but not yet passed to their callbacks.
+// maxPendingBytes limits the total size of the replies that were received but not yet passed to
+// their callbacks.
 const maxPendingBytes = 256 << 20
 
 // sweepEvery is the interval between timeout checks (sweeps), and therefore the precision of
@@ -23,12 +24,12 @@ const sweepEvery = LookTimeout / 10
 var errNoReply = fmt.Errorf("no reply in time: %w", context.DeadlineExceeded)
 
 // Requester sends NATS requests and passes the replies to callbacks, so that an in-flight request
-// needs no goroutine, channel or timer of its own. All replies are handled on one goroutine, so a
-// callback must not block.
+// needs no goroutine, channel or timer of its own. The callbacks of all replies run on one
+// goroutine, so a callback must not block.
 //
 // Requester also measures the reply delay, the longest recent round-trip time, which extends
 // timeouts under overload; see [Link.Delay]. To measure late replies too, it keeps a timed-out
-// request until that is maxDelay old.
+// request in pending until maxDelay after it was sent.
 type Requester struct {
 	nc      *nats.Conn
 	closing context.Context // done once the connection is being closed
@@ -130,8 +131,9 @@ func (r *Requester) receive(msg *nats.Msg) {
 }
 
 // currentDelay returns the reply delay, counting a stall of this process as a delay too. A stall
-// shows up as an overdue sweep. It must extend the timeout because timers may fire before the
-// replies that arrived during the stall are read. r.mu must be held.
+// shows up as an overdue sweep. After a stall, the sweep may run before the replies that arrived in
+// the meantime are read, and would time out their requests unless the timeout were extended. r.mu
+// must be held.
 func (r *Requester) currentDelay(now time.Time) time.Duration {
 	if len(r.pending) > 0 {
 		r.delay.observe(now.Sub(r.sweptAt)-sweepEvery, now)

@@ -40,9 +40,10 @@ func reserveClusterAsNode(t testing.TB, size int, opts []Option) *Node {
 }
 
 // Copies returns the JetStream replica count that a test should use for streams and buckets at url.
-// If url leads to a cluster of this package, directly or through a [Proxy], the result is the
-// larger of copies and the cluster's size. Otherwise it is copies. A test that calls Copies instead
-// of hard-coding the count is fully replicated when NATSTEST_SERVERS is set.
+// If url leads to a cluster that this package started, directly or through a [Proxy], the result is
+// the larger of copies and the cluster's size. Otherwise it is copies. If a test calls Copies
+// instead of hard-coding the count, its streams are replicated to every server when
+// NATSTEST_SERVERS is set.
 func Copies(url string, copies int) int {
 	portsMu.Lock()
 	defer portsMu.Unlock()

@@ -1,8 +1,9 @@
 // Package otlp exports trace spans to an OpenTelemetry collector, configured by the standard OTEL_*
 // environment variables. Start with [FromEnv].
 //
-// Requests never wait for the collector: spans that it does not accept in time are dropped. Only
-// the muster command imports this package, so library users do not depend on the OpenTelemetry SDK.
+// Muster's request handlers never wait for the collector: spans that it does not accept in time are
+// dropped. Only the muster command imports this package, so programs that use Muster as a library
+// do not depend on the OpenTelemetry SDK.
 package otlp
 
 import (
@@ -86,7 +87,8 @@ func tracerOf(t trace.Tracer) spec.Tracer {
 		return carrier[wire.HeaderTraceparent], func(e *wire.Error) {
 			if e != nil {
 				span.SetAttributes(attribute.String("error.type", string(e.Code)))
-				// A 4xx reply is the caller's error, so it does not mark a request span as failed.
+				// An error whose code maps to an HTTP 4xx status is the caller's fault, so it does
+				// not mark a request span as failed. Any error fails a span of another kind.
 				if e.Code.Status() >= 500 || s.Kind != spec.SpanRequest {
 					span.SetStatus(codes.Error, string(e.Code))
 				}

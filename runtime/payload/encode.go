@@ -2,8 +2,8 @@ package payload
 
 import "github.com/go-json-experiment/json"
 
-// Appender is implemented by replies on hot paths that encode themselves. AppendJSON must append
-// exactly one JSON object.
+// Appender is implemented by replies that encode themselves, which is faster than reflection.
+// AppendJSON must append exactly one JSON object.
 type Appender interface {
 	AppendJSON([]byte) []byte
 }

@@ -17,9 +17,9 @@ import (
 )
 
 // Durable maintains the durable JetStream pull consumer that all replicas (Muster processes) share.
-// It polls the consumer's info and creates the consumer if it is missing; a Puller fetches the
-// messages. Durable never reconfigures an existing consumer: if the settings differ from the
-// desired ones, it only reports the differences.
+// It periodically requests the consumer's info (a poll) and creates the consumer if it is missing;
+// a Puller fetches the messages. Durable never reconfigures an existing consumer: if the settings
+// differ from the desired ones, it logs the differences and returns them from [Durable.Problem].
 type Durable struct {
 	link    *link.Link
 	source  Source // the cached state of the stream
@@ -45,7 +45,7 @@ const (
 	pollWhenUnusable = 500 * time.Millisecond
 )
 
-// notCheckedYet is the problem that is reported before the first poll.
+// notCheckedYet is the value of durableState.problem before the first poll.
 const notCheckedYet = "not checked yet"
 
 // NewDurable returns a Durable for the consumer config c on the named stream. source reports
@@ -79,7 +79,8 @@ func (q *Durable) Tend(ctx context.Context) {
 			return 0
 		}
 		q.logChanges(old, current)
-		// Wake the pullers only on a change. Otherwise a rejected pull would be repeated after every poll.
+		// Wake the pullers only on a change. A puller whose pull is rejected requests a poll, so
+		// waking it after every poll would make it repeat the pull in a loop.
 		if current.problem != old.problem || !current.created.Equal(old.created) || current.connection != old.connection {
 			for _, wake := range q.wake {
 				wake()
@@ -147,8 +148,9 @@ func (q *Durable) poll(ctx context.Context, old *durableState) *durableState {
 	return current
 }
 
-// explain describes why the consumer could not be created. A work queue stream rejects consumers
-// with overlapping filters, so explain looks for such a consumer and names it.
+// explain returns the text for cause, a failure to read or create the consumer. A work queue stream
+// rejects consumers with overlapping filters, so for a rejection (code 400) explain looks for such
+// a consumer and names it instead.
 func (q *Durable) explain(ctx context.Context, cause error) string {
 	if api := server.APIError(cause); api == nil || api.Code != 400 {
 		return cause.Error()

@@ -15,8 +15,8 @@ import (
 // messages one by one.
 const Needed = "2.12.1"
 
-// metaVersion is the stream metadata key that holds the version of the server replying for the
-// stream. It exists since nats-server 2.11.
+// metaVersion is the stream metadata key that holds the version of the server that sent the
+// stream's info. It exists since nats-server 2.11.
 const metaVersion = "_nats.ver"
 
 // TooOld returns an error if version is older than [Needed], and nil otherwise. An empty version

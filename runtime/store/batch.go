@@ -13,13 +13,14 @@ const (
 	maxBatchBytes   = 2 << 20
 )
 
-// maxConcurrentBatches is the number of batches in flight. With two, the next batch is sent while
-// the server stores the previous one.
+// maxConcurrentBatches is the most batches that are in flight at once. With two, the next batch is
+// sent while the server stores the previous one.
 const maxConcurrentBatches = 2
 
 // batcher sends atomic writes to a bucket. A write with a single entry is sent directly. A write
 // with several entries needs a JetStream atomic batch, which takes about 2 ms on a single server
-// regardless of its size, so all waiting writes are combined into one batch, across keys.
+// regardless of its size. Waiting writes are therefore combined into one batch, up to its size
+// limits, even if they are for different keys.
 type batcher struct {
 	log Log // the KV bucket, not a logger
 
@@ -87,8 +88,9 @@ func (b *batcher) run() {
 	}
 }
 
-// sendCombined writes subs as one batch. If the batch is rejected with a conflict or a permanent
-// error, it retries each half separately, so that only the offending submissions fail.
+// sendCombined writes subs as one batch. If the batch is rejected with a conflict (a key is not at
+// the expected revision) or a permanent error, it retries each half separately, so that only the
+// offending submissions fail.
 func (b *batcher) sendCombined(subs []submission) {
 	var all []Entry
 	for _, sub := range subs {

@@ -33,8 +33,8 @@ func NewMemory(bucket string) *Memory {
 
 // Fault installs a fault injector. f is called with the bucket locked, and an error from f fails
 // the operation. op is "last", "after", "at" or "write" before the method of that name runs;
-// Confirm also uses "last". op is "acked" after a write has been stored, to simulate a lost
-// acknowledgement.
+// Confirm also uses "last". op is "acked" after a write has been stored: an error then simulates a
+// lost acknowledgement, and the write stays stored.
 func (m *Memory) Fault(f func(op, key string) error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -51,8 +51,8 @@ func (m *Memory) injectFault(op, key string) error {
 // Bucket implements [Log].
 func (m *Memory) Bucket() string { return m.bucket }
 
-// Epoch implements [Log]. It is constant, because no recreation or reconnect ever invalidates
-// earlier reads.
+// Epoch implements [Log]. A Log changes its epoch to invalidate cached reads. A Memory is never
+// recreated or disconnected, so its epoch is constant.
 func (m *Memory) Epoch() uint64 { return 0 }
 
 // MaxValue implements [Log]. The limit is NATS's default payload size less an allowance for
@@ -107,7 +107,8 @@ func (m *Memory) After(_ context.Context, key string, rev uint64) (Revision, err
 	return Revision{}, nil
 }
 
-// At implements [Log]. It returns the revision with the number rev, of any key.
+// At implements [Log]. It returns the revision with the number rev, of any key, or ErrGone if that
+// revision is not stored.
 func (m *Memory) At(_ context.Context, rev uint64) (Revision, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -124,8 +125,9 @@ func (m *Memory) At(_ context.Context, rev uint64) (Revision, error) {
 	return Revision{}, ErrGone
 }
 
-// Write implements [Log]. It stores all entries, or none if a key's latest revision differs from
-// its entry's Follows, and returns the last revision written.
+// Write implements [Log]. It stores all entries and returns the last revision written. If the
+// latest revision of any key (0 for none) differs from its entry's Follows, it stores nothing and
+// returns a [*Conflict].
 func (m *Memory) Write(_ context.Context, entries []Entry) (uint64, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -190,8 +192,8 @@ func (m *Memory) Delete(key string, purge bool) {
 	m.append(storedRevision{Revision: Revision{Key: key, Marker: true, Purge: purge}})
 }
 
-// Keys implements [Log]. It omits keys that contain a dot, which hold auxiliary data such as
-// idempotency records.
+// Keys implements [Log]. It includes keys whose latest revision is a tombstone. It omits keys that
+// contain a dot, which hold auxiliary data such as idempotency records.
 func (m *Memory) Keys(context.Context) ([]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

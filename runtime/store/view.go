@@ -9,16 +9,17 @@ import (
 	"muster/wire"
 )
 
-// This file implements linearizable reads. A cached document is returned once the leader (the NATS
-// server that leads the bucket's stream) has confirmed that it is current; one confirmation covers
-// all keys. Any other document is fetched from the leader, with one fetch for all waiting readers
-// of its key.
+// This file implements linearizable reads of documents, the decoded values of keys. A cached
+// document is returned once the leader (the NATS server that leads the bucket's stream) has
+// confirmed that it is current; one confirmation request covers all keys. A document that is not
+// cached or not confirmed is fetched from the leader, with one fetch for all waiting readers of its
+// key.
 
 // viewer is a pending call of [Store.ViewThen].
 type viewer[D any] struct {
 	key      string
 	callback func(Result[D], error)
-	stop     func() bool // cancels the callback that fails the read when its context ends
+	stop     func() bool // unregisters the function that fails the read when its context ends
 	finished atomic.Bool
 }
 
@@ -50,8 +51,9 @@ func (s *Store[D]) ViewThen(ctx context.Context, key string, callback func(Resul
 }
 
 // confirmer is a loop that calls [Log.Confirm] repeatedly, each time for all viewers that are
-// waiting. Normally only one runs, because a second would cost the leader more than it saves. A
-// second starts only if the request of the first appears to be lost.
+// waiting. Normally only one runs, because the extra load that a second puts on the leader
+// outweighs the shorter wait. A second starts only if the request of the first has taken
+// slowConfirm.
 type confirmer struct {
 	began time.Time // when the current request was sent
 }
@@ -94,7 +96,8 @@ func (s *Store[D]) confirm(c *confirmer) {
 		slowTimer.Stop()
 		for _, v := range viewers {
 			cached := s.cache.get(v.key, epoch)
-			// cached.last is the key's latest revision, which may be a tombstone.
+			// unchanged is nil if the confirmation failed. cached.last is the key's latest revision
+			// when it was cached, which may be a tombstone.
 			if cached == nil || unchanged == nil || s.log.Epoch() != epoch || !unchanged(v.key, cached.last) {
 				s.enqueueRead(v)
 				continue
@@ -119,8 +122,9 @@ func (s *Store[D]) startBackupConfirmer() {
 	}
 }
 
-// enqueueRead queues v for a fetch of its key from the leader. That fetch starts after this call. A
-// key has an entry in s.readQueues, possibly empty, for as long as serveReads runs for the key.
+// enqueueRead queues v for a fetch of its key from the leader. v never joins a fetch that is
+// already in flight, whose result could be older than v's call. A key has an entry in s.readQueues,
+// possibly empty, for as long as serveReads runs for the key.
 func (s *Store[D]) enqueueRead(v *viewer[D]) {
 	s.mu.Lock()
 	waiting, running := s.readQueues[v.key]

@@ -9,9 +9,10 @@ import (
 )
 
 // decodeRequest converts a trigger, an asynchronous request that is stored as a CloudEvent in a
-// JetStream work queue, to the request that a handler expects. The request id is derived from the
-// event's source and id, so that a redelivered trigger is not applied twice. A valid traceparent
-// attribute in the event overrides the header.
+// JetStream work queue, to the request that a handler expects. The request id, which is the
+// idempotency key, is derived from the event's source and id, so that a redelivered trigger is not
+// applied twice. A valid traceparent attribute in the event overrides the message's traceparent
+// header.
 func decodeRequest(subject string, header map[string][]string, data []byte) (*spec.Inbound, error) {
 	e, err := DecodeEvent(header, data)
 	if err != nil {

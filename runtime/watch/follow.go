@@ -23,9 +23,9 @@ const (
 	watchIdleTimeout = 3 * watchHeartbeat
 	watchRetryDelay  = time.Second
 
-	// restoreDelay is how long a key must keep showing an older revision before Follow concludes
-	// that the bucket was restored from a backup, rather than that the consumer's server is
-	// lagging.
+	// restoreDelay is how long Follow keeps ignoring a revision that is older than one it has
+	// already seen. Such a revision usually comes from a lagging server. If it persists this long,
+	// Follow concludes that the bucket was restored from a backup, and accepts it as current.
 	restoreDelay = 2 * consumerLifetime
 )
 
@@ -52,7 +52,7 @@ func All(ctx context.Context, l *link.Link, bucket string, notify func(wire.Revi
 // Sight is one observation of a watched key: its current revision, or the reason why it cannot be read.
 type Sight struct {
 	Revision wire.Revision // the current revision; Absent if the key has no value
-	Stored   time.Time     // when the revision was written, on the local clock
+	Stored   time.Time     // when the revision was written, converted to the local clock
 	Blind    error         // why the key cannot be read; if set, the other fields are zero
 }
 
@@ -88,7 +88,8 @@ func Follow(ctx context.Context, l *link.Link, bucket, key string, notify func(S
 	}
 	r := newReader(l, bucket, wire.KeySubject(bucket, key), jetstream.DeliverLastPerSubjectPolicy)
 	r.OnStart = func(s reader.Start) error {
-		// A caller that noticed a disconnect needs confirmation even if the key is unchanged.
+		// After a reconnect, call notify even if the key is unchanged, so that a caller that
+		// noticed the disconnect learns that its value is still current.
 		notified = notified && s.Reconnects == start.Reconnects
 		start, serverSeq, caughtUp = s, 0, false
 		if c := s.Consumer.Cluster; c == nil || c.Name == "" { // a standalone server cannot lag
@@ -107,8 +108,9 @@ func Follow(ctx context.Context, l *link.Link, bucket, key string, notify func(S
 		caughtUp = caughtUp || meta.NumPending == 0
 		return nil
 	}
-	// Only a heartbeat shows that a key is absent. The pending count of a new consumer does not,
-	// because in a cluster the consumer may start on a server that lags behind the leader.
+	// A heartbeat with no message before it is the only evidence that the key is absent. A pending
+	// count of 0 on a new consumer is not, because in a cluster the consumer may start on a server
+	// that lags behind the leader.
 	r.OnHeartbeat = func(seq uint64) error {
 		serverSeq, caughtUp = max(serverSeq, seq), true
 		recheck()
@@ -151,7 +153,8 @@ func (o *revisionOrder) admit(rev wire.Revision, serverSeq uint64, now time.Time
 	older := rev.Revision < o.newest.Revision && !rev.Time.After(o.newest.Time)
 	switch {
 	case older && rev.Revision == 0 && serverSeq >= o.newest.Revision:
-		// The key was removed. Keep newest, because a lagging server may still deliver older revisions.
+		// The key was removed. Keep o.newest, in order to reject the older revisions that a lagging
+		// server may still deliver.
 		o.olderSince = time.Time{}
 		return true
 	case !older, serverSeq >= o.newest.Revision:

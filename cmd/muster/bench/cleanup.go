@@ -31,8 +31,8 @@ func (b *benchmark) cleanUp(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("remove the benchmark's events: %w", err)
 	}
-	// These names must match those in benchmark.workloads and eventWaiter.trigger. b.prefix is
-	// unique to this run.
+	// These hive names must match the ones that benchmark.workloads and eventWaiter.trigger write
+	// to. b.prefix is unique to this run, and b.Callers is the number of concurrent clients.
 	hives := []string{b.prefix + "-hot", b.prefix + "-large"}
 	for i := range b.Callers {
 		hives = append(hives, b.prefix+"-"+strconv.Itoa(i))
@@ -72,8 +72,9 @@ func eventSubject(hive string) string {
 
 // awaitLastEvent waits until the latest change to any of the hives has been copied from the
 // declarations stream to the events stream. The server copies changes in order, so the events of
-// all earlier changes have then arrived too, and a purge will remove them. It gives up after 10 s,
-// or if the streams cannot be read, because the cleanup must continue.
+// all earlier changes have then arrived too, and none can appear after cleanUp has purged the
+// events. awaitLastEvent gives up after 10 s, or if the streams cannot be read, because the cleanup
+// must continue.
 func awaitLastEvent(ctx context.Context, declarations, events jetstream.Stream, hives []string) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

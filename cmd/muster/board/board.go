@@ -3,8 +3,8 @@
 //
 // The page is rendered on the server and works without JavaScript. With JavaScript it receives
 // server-sent events: new content when the summary has changed, and otherwise only new timestamps.
-// All viewers share one cached summary, which is refreshed only every idlePollInterval while there
-// are no viewers.
+// All viewers (open pages) share one cached summary. Their requests refresh it; without viewers, a
+// background loop refreshes it every idlePollInterval.
 package board
 
 import (
@@ -29,7 +29,7 @@ const (
 	idlePollInterval = 30 * time.Second
 
 	maxViewers   = 100              // each event stream needs about 1 MB for its gzip state
-	writeTimeout = 15 * time.Second // covers one poll and sending its result
+	writeTimeout = 15 * time.Second // limits a write to a viewer, including the poll that precedes it
 )
 
 // contentSecurityPolicy restricts the page to the board's own scripts and assets, as a second
@@ -76,7 +76,8 @@ func Listen(addr string, poll func(context.Context) glance.Picture) (*Board, err
 	}
 	go b.server.Serve(l) //nolint:errcheck // returns http.ErrServerClosed after Close; other errors cannot be handled here
 	// Keep the cache warm without viewers. The first poll comes after glance.Every, the short
-	// interval at which viewers are updated.
+	// interval at which viewers are updated. The loop skips a poll if the cached summary is less
+	// than half an idlePollInterval old.
 	go func() {
 		for wait := glance.Every; ctxtime.Sleep(ctx, wait); wait = idlePollInterval {
 			b.summary(idlePollInterval / 2)

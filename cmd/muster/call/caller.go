@@ -25,9 +25,9 @@ const retryHint = "; the change may or may not have been applied: retry with the
 
 // caller sends the NATS requests of one command to Muster's functions (its NATS micro services),
 // each of which has a set of ops (operations). It connects on first use, so that mistakes in the
-// arguments are reported even when no NATS server is reachable. Its errors carry an exit code; see
-// [cli.Exit]. cli.Refused is the code for a rejected request, and cli.Fault for an unexpected
-// error.
+// arguments are printed even when no NATS server is reachable. Its errors carry the process's exit
+// code; see [cli.Exit]. cli.Refused is the code for a rejected request, and cli.Fault for an
+// unexpected error.
 type caller struct {
 	timeout     time.Duration
 	requestID   string          // idempotency key from --id, or ""
@@ -71,8 +71,8 @@ func (c *caller) send(ctx context.Context, subject string, body []byte) (respons
 	if err := checkSubject(subject); err != nil {
 		return nil, cli.Exit(cli.Refused, err)
 	}
-	// Wait one second past the request's deadline, so that the function's own timeout error can
-	// arrive.
+	// The function gets c.timeout as its time limit. Wait one second longer, so that the function's
+	// own timeout error can arrive.
 	ctx, cancel := context.WithTimeout(ctx, c.timeout+time.Second)
 	defer cancel()
 	if err := c.connect(); err != nil {
@@ -107,8 +107,8 @@ func (c *caller) send(ctx context.Context, subject string, body []byte) (respons
 	return append([]byte{}, reply.Data...), replyError(reply)
 }
 
-// request encodes body as JSON, sends it, and decodes the reply into reply. For an error reply, the
-// returned error wraps a [*wire.Error].
+// request encodes body as JSON, sends it, and decodes the response into reply. If the function
+// replies with an error, the returned error wraps a [*wire.Error].
 func (c *caller) request(ctx context.Context, subject string, body, reply any) error {
 	if body == nil {
 		body = struct{}{}
@@ -130,9 +130,10 @@ func (c *caller) request(ctx context.Context, subject string, body, reply any) e
 	return nil
 }
 
-// reportUnsent handles err, a failure to build the request body, and returns the command's error.
-// If the body was rejected as invalid, it also prints an InvalidRequest reply on out, so that
-// scripts see the same JSON as for a rejection by the function.
+// reportUnsent returns the command's error for err, a failure to build the request body: err
+// itself, or "interrupted" if ctx is done. If err has the exit code cli.Refused, the body was
+// invalid, and reportUnsent also prints an InvalidRequest reply on out. Scripts thus see the same
+// JSON as for a rejection by the function.
 func (c *caller) reportUnsent(ctx context.Context, out io.Writer, err error) error {
 	if ctx.Err() != nil {
 		return cli.Exit(cli.Interrupted, errors.New("interrupted; nothing was sent"))

@@ -14,8 +14,8 @@ import (
 // predict is a client-side dry run of body, a request to the declare.apply endpoint, which sets
 // several agents (workloads) of a hive (host) at once. current is the hive's stored desired state;
 // its Revision is 0 if there is none. predict returns the resulting state and config of each agent
-// in body, or the error that the server would return. It does not check the size limits of a whole
-// hive.
+// in body, or the error that the endpoint would return. It checks the size of each config, but not
+// the limits on the total size of a hive's desired state.
 //
 // `muster apply --diff` uses predict for read-only users. A server-side dry run has the same
 // subject as a real write, so NATS permissions cannot allow one without the other.
@@ -27,7 +27,8 @@ func predict(current wire.Declaration, body wire.Apply) (map[string]wire.Agent, 
 	for _, name := range slices.Sorted(maps.Keys(body.Agents)) {
 		requested := body.Agents[name]
 		stored, declared := current.Agents[name]
-		// Existing forbids new agents, and a new agent needs a state
+		// The agent must already exist if body.Existing forbids new agents, or if the request gives
+		// no state, which a new agent would need.
 		switch mustExist := body.Existing || requested.State == ""; {
 		case mustExist && current.Revision == 0:
 			return nil, wire.Errorf(wire.HiveNotDeclared, "the hive is not declared")

@@ -17,8 +17,8 @@ import (
 // This file merges connection settings from flags, environment variables and a NATS context (one of
 // the nats CLI's JSON connection profiles).
 
-// setting is one connection setting. Its value may be a secret, even where none is expected, so
-// errors name the source and do not print the value.
+// setting is one connection setting. Any setting may hold a secret that was put there by mistake,
+// so errors name the source and do not print the value.
 type setting struct {
 	value  string
 	source string // flag, variable or context field; begins each error message
@@ -32,8 +32,9 @@ func (s setting) errorf(format string, args ...any) error {
 // settings holds a connection's settings, keyed by the JSON field names of a NATS context.
 type settings map[string]setting
 
-// authFields are the settings that authenticate a user. If a flag or variable sets any of them, all
-// of them are dropped from the context, so that two identities are never mixed.
+// authFields are the settings that authenticate a user. If a flag or environment variable sets any
+// of them, the NATS context's values for all of them are ignored, so that two identities are never
+// mixed.
 var authFields = []string{"creds", "nsc", "user", "password", "token", "nkey", "user_jwt", "user_seed"}
 
 // envFields maps the nats CLI's environment variables that have no flag in Muster to context
@@ -44,9 +45,11 @@ var envFields = []struct{ name, field string }{
 }
 
 // settings merges the NATS context, the environment and the flags, in increasing order of
-// precedence. The environment is ignored if --context is set, and the variables in envFields also
-// if a credentials file is given. The context chosen with `nats context select` is used only if
-// neither servers nor another context are given.
+// precedence, with three exceptions:
+//
+//   - If --context is set, the environment variables are ignored.
+//   - If --creds or NATS_CREDS is set, the variables in envFields are ignored.
+//   - If --nats or NATS_URL is set, the context chosen with `nats context select` is not loaded.
 func (c Flags) settings() (settings, error) {
 	flags, s := c, settings{}
 	c = c.WithEnv() // c now includes the environment; flags holds only the command line
@@ -122,8 +125,8 @@ func (s settings) reject(advice string, fields ...string) error {
 	return nil
 }
 
-// loadContext adds the fields of a NATS context to s. The value of context is a context name or a
-// file path. If it is empty, the nats CLI's selected context is loaded, if there is one.
+// loadContext adds the fields of a NATS context to s. context.value is a context name or a file
+// path. If it is empty, the context chosen with `nats context select` is loaded, if there is one.
 func (s settings) loadContext(context setting) error {
 	file := context.value
 	if !strings.ContainsRune(file, filepath.Separator) && !strings.HasSuffix(file, ".json") {

@@ -30,17 +30,19 @@ var errNotPermitted = errors.New("permission denied for this NATS user; use the 
 
 // Eye is the status poller. It queries Muster's functions (its NATS services) and their replicas
 // (the processes that serve them) over a dedicated NATS connection. The status has a section for
-// each kind of object, such as servers. Eye retains the last result of each section, to show while
-// that section cannot be refreshed. [Eye.Look] must not be called concurrently.
+// each kind of object, such as NATS servers. Eye retains the last result of each section, to show
+// while that section cannot be refreshed. [Eye.Look] must not be called concurrently.
 type Eye struct {
 	nc          *nats.Conn
 	summarizers []func(context.Context) (spec.Summary, error)
 	sections    []Section // the last result of each summarizer, at the same index
 	outage      *Blind    // since when and why NATS was unreachable in the last poll; nil if it was reachable
 
-	functionNames     []string
-	awaitSurvey       func() *survey // blocks until the current poll's survey of the replicas and of JetStream is complete
-	recoveredTimeouts atomic.Int64   // requests of the current poll that timed out and then succeeded on a retry
+	functionNames []string
+	// waits for the survey: the data on replicas and JetStream that a poll fetches once for several
+	// sections
+	awaitSurvey       func() *survey
+	recoveredTimeouts atomic.Int64 // requests of the current poll that timed out and then succeeded on a retry
 
 	disconnectedAt atomic.Pointer[time.Time] // time of the last disconnect; nil after a poll that reached NATS
 	inFlight       sync.Map                  // set of *request
@@ -124,14 +126,16 @@ func (e *Eye) Look(ctx context.Context) Picture {
 			})
 		}
 		wg.Wait()
-		// If NATS failed during the poll, missing replies are no evidence about the replicas.
+		// Check again: if NATS failed during the poll, missing replies do not mean that replicas
+		// are down, so the results are discarded below.
 		outage = e.checkConnection(context.WithoutCancel(ctx), start)
 	}
 	if e.outage = outage; outage == nil {
 		e.disconnectedAt.Store(nil)
 	}
 	for i, s := range e.sections {
-		// A timeout followed by a successful retry is the only sign of a frozen replica.
+		// A request that timed out and then succeeded on a retry probably first went to a replica
+		// that is connected but frozen. No other check detects such a replica.
 		if s.Title == replicasTitle && e.recoveredTimeouts.Swap(0) > 0 {
 			summaries[i].Findings = append(summaries[i].Findings, unresponsiveFinding)
 		}
@@ -148,7 +152,8 @@ func (e *Eye) Look(ctx context.Context) Picture {
 }
 
 // checkConnection pings the NATS server and returns nil if it responds. Otherwise it returns the
-// reason and the start of the outage, which is now unless an earlier time was recorded.
+// reason and the start of the outage. The start is taken from the previous poll if that failed too,
+// or else from the last disconnect, or else it is the argument now.
 func (e *Eye) checkConnection(ctx context.Context, now time.Time) *Blind {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -169,7 +174,8 @@ func (e *Eye) checkConnection(ctx context.Context, now time.Time) *Blind {
 
 // opCaller returns a func that calls operations of the named function. The func makes up to
 // maxAttempts attempts. It retries if there is no reply (wire.ErrSilent), or if the reply is the
-// error DeadlineExceeded or Busy.
+// error DeadlineExceeded or Busy. It counts a success that follows a timeout in
+// e.recoveredTimeouts.
 func (e *Eye) opCaller(function string) spec.AskOp {
 	return func(ctx context.Context, op string, body, reply any, ids ...string) (err error) {
 		subject := wire.Subject(function, op, ids...)

@@ -22,9 +22,10 @@ import (
 )
 
 // This file implements the "jwt" format of `muster perms`, which writes NATS accounts, users and
-// keys to the directory --out. There are two accounts: accountInside has JetStream and Muster's
-// functions (its NATS services), and accountOutside has all other users. A role identifies one user
-// by a kind and names, as in "hive:h1".
+// keys to the directory --out. Besides the system account there are two: accountInside has
+// JetStream and the users of Muster's functions (its NATS services), and accountOutside has all
+// other users. A role identifies one user by a kind and names, as in "hive:h1" (kind hive, name
+// h1).
 
 // roleTag is the prefix of the tag in a user JWT that holds the kind of the user's role.
 const roleTag = "muster-role:"
@@ -37,13 +38,14 @@ type scope struct {
 	runtime.Permissions
 }
 
-// scope returns the scope that signs r's user. Each function has its own scope. For other roles,
-// all users of a kind share a template into which the server substitutes the user's name.
+// scope returns the scope whose key signs r's user. Each function has its own scope. For other
+// roles, the users of a kind share a template into which the server substitutes the user's name.
+// The backend kind has two templates: for a whole service, and for one of its backends (instances).
 func (r role) scope() scope {
 	if r.kind == roleFunction {
 		return scope{r.user(), r.account(), r.permissions()}
 	}
-	// The JWT of one backend (instance) of a service is named SERVICE.BACKEND.
+	// The user of a single backend has the name SERVICE.BACKEND in its JWT.
 	if r.kind == roleBackend && len(r.names) == 2 {
 		s := role{roleBackend, []string{"$1", "$2"}}.templateScope()
 		s.name += ".one"
@@ -56,9 +58,9 @@ func (r role) scope() scope {
 	return placeholder.templateScope()
 }
 
-// templateScope returns the scope for a role whose names are the placeholders $1, $2. In each
-// subject, it replaces the placeholders with {{name()}}, which the server expands to the name in
-// the user's JWT.
+// templateScope returns the scope for a role whose names are the placeholder $1, or $1 and $2. In
+// each subject, it replaces "$1" or "$1.$2" with one {{name()}}, which the server expands to the
+// name in the user's JWT.
 func (r role) templateScope() scope {
 	p := r.permissions()
 	for _, list := range [][]string{p.Publish, p.Subscribe} {
@@ -104,7 +106,7 @@ func (s scope) userScope(key string) *jwt.UserScope {
 // a signing key and the public key of that key's account.
 type authority struct {
 	operator, system keyPair            // keys of the operator and system account; zero without operator.nk
-	operatorJWT      string             // reused, because a running server rejects a reload that changes it
+	operatorJWT      string             // read from disk, not signed anew: a running server rejects a reload that changes it
 	accounts         map[string]keyPair // by account name
 	signing          map[string]keyPair // by scope name
 }
@@ -112,9 +114,9 @@ type authority struct {
 // accountFiles maps each account to the base name of its key files.
 var accountFiles = map[string]string{accountInside: "account", accountOutside: "outside"}
 
-// publicSuffix is the extension of a file that holds a public key. Such files identify an account
-// on a machine that has only a signing key, and identify a key whose private half was moved
-// elsewhere.
+// publicSuffix is the extension of a file that holds a public key. A machine that has only a
+// signing key needs the account's public key to create users. The account JWTs need the public key
+// of each signing key, even if its private key was moved elsewhere.
 const publicSuffix = ".pub"
 
 // hasAuthority reports whether dir contains the operator key or any public key.
@@ -154,7 +156,8 @@ func openAuthority(dir string) (a authority, err error) {
 
 // loadOrCreateAccountKey loads or generates an account or signing key, and writes its public key
 // next to it; file has no extension. If only the public key exists, the private key was moved
-// elsewhere and the result lacks it. The key is not replaced, because existing users depend on it.
+// elsewhere, and the result has a nil KeyPair. No new key is generated then, because existing users
+// depend on the old one.
 func loadOrCreateAccountKey(file string) (keyPair, error) {
 	if data, err := os.ReadFile(file + publicSuffix); err == nil && !exists(file+seedSuffix) {
 		return keyPair{public: string(bytes.TrimSpace(data))}, nil
@@ -234,8 +237,8 @@ func (a authority) accountClaims(account string) (*jwt.AccountClaims, error) {
 
 // addImports adds imports from accountInside to c, with an activation token signed by that account.
 // Requests to functions are imported with Share, so that the server adds a header that identifies
-// the sender. Messages that JetStream stores are not, because that header includes the sender's
-// address and JWT.
+// the sender. Subjects that JetStream stores are imported without Share, because that header
+// includes the sender's address and JWT, which would be stored with the message.
 func (a authority) addImports(c *jwt.AccountClaims, kind jwt.ExportType, subjects []string) error {
 	signer := a.accounts[accountInside]
 	if signer.KeyPair == nil {
@@ -335,8 +338,8 @@ func (a authority) newCredentials(r role) ([]byte, error) {
 }
 
 // writeJWT implements the "jwt" format. It writes accounts.conf if the operator key is present, and
-// credentials and a NATS context for each role. If roles is empty, it uses the users that have
-// credentials in --out. Existing keys and credentials are reused.
+// credentials and a NATS context for each role. An empty roles stands for all users that already
+// have credentials in --out. Existing keys and credentials are reused.
 func (c Command) writeJWT(roles []role, out io.Writer) error {
 	keys := filepath.Join(c.Out, "keys")
 	if c.hasAccountsConf() && !hasAuthority(keys) {

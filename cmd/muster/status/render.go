@@ -22,8 +22,9 @@ const maxFindings = 10
 // glance.Unknown gets no colour.
 var toneByGrade = map[spec.Grade]screen.Tone{spec.Well: screen.Good, spec.UnderWay: screen.Warn, spec.Wrong: screen.Bad}
 
-// renderToFit renders p with as many findings per section as fit in height lines, but never limits
-// a section to fewer than one. A height of 0 means no limit.
+// renderToFit renders p with as many findings per section as fit in height lines, up to
+// maxFindings. It always allows one finding per section, so the result may exceed height. A height
+// of 0 means no limit.
 func renderToFit(p glance.Picture, s screen.Screen, height int) string {
 	for n := maxFindings; ; n-- {
 		if t := render(p, s, n); height <= 0 || n == 1 || strings.Count(t, "\n") <= height {
@@ -92,7 +93,8 @@ func (p *page) writeCounts(s glance.Section) {
 }
 
 // writeFindings writes the first n findings of s, followed by the command that shows details of the
-// first one and the command that lists the omitted ones. A command is not printed twice.
+// first finding and, if any were omitted, the command that lists them all. If the two commands are
+// the same, only the second is printed.
 func (p *page) writeFindings(s glance.Section, n int) {
 	if n == 0 {
 		return

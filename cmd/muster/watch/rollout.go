@@ -37,7 +37,7 @@ func (c rollout) Run(ctx context.Context, std cli.Streams) error {
 				return true, cli.Exit(cli.Refused, errors.New(e.Message))
 			case e.Code == wire.CorruptRecord:
 				return true, cli.Exit(cli.Fault, errors.New(e.Message))
-			case last.State != "": // the rollout exists and will continue after an outage, so retry indefinitely
+			case last.State != "": // an earlier request succeeded, so assume an outage and retry indefinitely
 				p := rolloutProgress(last, display.isTerminal())
 				p.notes = []string{"request failed, retrying: " + err.Error()}
 				display.paint(p)
@@ -73,8 +73,9 @@ func (c rollout) Run(ctx context.Context, std cli.Streams) error {
 var terminalLabels = map[string]string{"back": "rolled back", "off": "out of sync", "left": "skipped", "left_alone": "skipped"}
 
 // rolloutProgress returns the progress of a rollout: a bar for the hives that are healthy with the
-// change, a bar for each other nonzero count, and notes on the hives with the worst problems. A hive
-// is "silent" if it has stopped reporting.
+// change, and a bar for each other nonzero count of hives. Notes list the hives with the worst
+// problems, and then either the commands that continue a stopped rollout or what the rollout is
+// waiting for. A hive is "silent" if it has stopped sending status reports.
 func rolloutProgress(s wire.RolloutStatus, onTerminal bool) progress {
 	label := func(name string) string {
 		if text, ok := terminalLabels[name]; ok && onTerminal {

@@ -18,11 +18,11 @@ import (
 )
 
 // This file starts the process of an agent (a supervised program) in two steps. The pid must be
-// saved to disk before the agent's program runs, or a crash in between would leave an untracked
-// process. So the runner, which is the supervisor inside the host's daemon (the hive), first starts
-// a launcher: a second instance of the current executable. The launcher reads a launchSpec from a
-// pipe and executes the program under the same pid. If the pipe closes without a spec, the launcher
-// exits.
+// saved to disk before the agent's program runs, or a crash of the supervisor in between would
+// leave an untracked process. So the runner, which is the supervisor inside the host's daemon (the
+// hive), first starts a launcher: a second instance of the current executable. The runner saves the
+// launcher's pid and then sends it a launchSpec through a pipe. The launcher executes the program
+// under the same pid, or exits if the pipe closes without a spec.
 
 const (
 	selfExe = "/proc/self/exe" // works even if an upgrade has replaced the file
@@ -31,7 +31,7 @@ const (
 	launcherName  = "muster-starts-an-agent"
 	demoAgentName = "muster-demo-agent"
 
-	specFD, errorFD = 3, 4 // the launcher's pipes: it reads its spec and writes an error message
+	specFD, errorFD = 3, 4 // the launcher reads its spec from specFD, and writes any error to errorFD
 )
 
 // init runs the launcher or the demo agent if this process was started as one. Neither reaches
@@ -91,10 +91,10 @@ func runLauncher() error {
 	return fmt.Errorf("exec %q: %w", spec.Program, syscall.Exec(file, spec.Args, env))
 }
 
-// spawn starts a process in a new session, with stdout and stderr redirected to out. It calls
-// prepare with the process's ID (a pid made unique against reuse) before executing the program that
-// prepare returns. If dieWithParent is true, the process gets SIGKILL when this one exits. If spawn
-// returns an error, no process is left running.
+// spawn starts a launcher in a new session, with stdout and stderr redirected to out. It calls
+// prepare with the launcher's ID (a pid made unique against reuse), and the launcher then executes
+// the program that prepare returns. If dieWithParent is true, the new process gets SIGKILL when the
+// calling process exits. If spawn returns an error, it has killed the new process.
 func spawn(out *os.File, dieWithParent bool, prepare func(process.ID) (launchSpec, error)) error {
 	null, err1 := os.Open(os.DevNull)
 	specRead, specWrite, err2 := os.Pipe()
@@ -120,8 +120,9 @@ func spawn(out *os.File, dieWithParent bool, prepare func(process.ID) (launchSpe
 	return err
 }
 
-// instructLauncher tags the launcher process, sends it its spec and waits for the result. A
-// successful exec closes the error pipe without a message.
+// instructLauncher calls prepare, sends the resulting spec to the launcher, and waits until the
+// launcher has executed the program or failed. A successful exec closes the error pipe without a
+// message.
 func instructLauncher(pid int, specWrite, errorRead *os.File, prepare func(process.ID) (launchSpec, error)) error {
 	launcher, err := process.ReadStat(pid)
 	if err != nil {
@@ -130,7 +131,7 @@ func instructLauncher(pid int, specWrite, errorRead *os.File, prepare func(proce
 	if launcher.Hidden {
 		return errors.New("/proc hides the hive's own program (hidepid); remove its setuid bit or file capabilities")
 	}
-	launcher.SetTag() // an inherited mark by which the runner recognizes the agent's descendants
+	launcher.SetTag() // sets an rlimit that descendants inherit, and by which the runner recognizes them
 	spec, err := prepare(launcher.ID)
 	if err != nil {
 		return err

@@ -19,19 +19,21 @@ import (
 // supervises agents, which are long-running programs) adopts the agent. The file exists as long as
 // the agent's directory does.
 type savedState struct {
-	// Revision is a revision of the hive's declaration (its desired state) that contained this agent,
-	// as opposed to an earlier agent of the same name.
+	// Revision is a revision of the hive's declaration (its desired state) that contained this
+	// agent. It tells the agent's data from that of a later agent with the same name.
 	Revision uint64 `json:"revision"`
 
-	// The remaining fields describe the current run, and are zero if the agent has no processes.
-	BootID    string     `json:"boot,omitzero"`    // the kernel's boot id
-	Leader    process.ID `json:"first,omitzero"`   // the main process
-	TextHash  string     `json:"program,omitzero"` // hash of the config's JSON as written, or the hash in the process's mark
-	Hash      string     `json:"value,omitzero"`   // hash of the config's canonical JSON; older releases omit it
-	Began     time.Time  `json:"began,omitzero"`
-	LogOffset int64      `json:"output,omitzero"`  // where this run's output starts in the log
-	KillAt    time.Time  `json:"kill_at,omitzero"` // when to send SIGKILL; set once a stop has begun
-	TermSent  bool       `json:"told,omitzero"`    // SIGTERM was sent; many programs abort on a second one
+	// The remaining fields describe the current run (one execution of the agent's program), and are
+	// zero if the agent has no processes.
+	BootID string     `json:"boot,omitzero"`  // the kernel's boot id
+	Leader process.ID `json:"first,omitzero"` // the main process
+	// hash of the config's JSON as written; loadStates may substitute the hash in MUSTER_MARK
+	TextHash  string    `json:"program,omitzero"`
+	Hash      string    `json:"value,omitzero"` // hash of the config's canonical JSON; older releases omit it
+	Began     time.Time `json:"began,omitzero"`
+	LogOffset int64     `json:"output,omitzero"`  // where this run's output starts in the log
+	KillAt    time.Time `json:"kill_at,omitzero"` // when to send SIGKILL; set once a stop has begun
+	TermSent  bool      `json:"told,omitzero"`    // SIGTERM was sent; many programs abort on a second one
 }
 
 // stateFileSize is the size to which every state file is padded. The file is overwritten in place
@@ -73,13 +75,13 @@ func readStateFile(file string) (state savedState, err error) {
 	return state, nil
 }
 
-// loadStates returns the saved state of each agent, by name. If a state file is missing or
-// outdated, the state is rebuilt from the mark of running processes: the variable MUSTER_MARK,
-// which an agent's processes inherit. It holds the agent's name, its config's hash and the ID of
-// its main process.
+// loadStates returns the saved state of each agent, by name. If a state file is missing or damaged,
+// or names a main process that has exited, the state is rebuilt from the mark of running processes.
+// The mark is the environment variable MUSTER_MARK, which an agent's processes inherit. It holds
+// the agent's name, its config's hash and the ID of its main process.
 //
 // The second result lists each agent's marked processes. They include daemons from earlier runs of
-// the agent, which older releases did not stop.
+// the agent, which older Muster releases did not stop.
 func (r *Runner) loadStates() (map[string]savedState, map[string][]process.ID, error) {
 	files, err := os.ReadDir(filepath.Join(r.Dir, stateDir))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -108,9 +110,10 @@ func (r *Runner) loadStates() (map[string]savedState, map[string][]process.ID, e
 			continue
 		}
 		marked[name] = append(marked[name], p.ID)
-		// A mark replaces the saved state only if the saved main process is gone. Any process can
-		// copy a mark, so the marked process must be in the session of the main process that the
-		// mark names, unless that main process is gone too and none was saved.
+		// A mark replaces the saved state only if the saved main process has exited or none was
+		// saved. Any process can copy a mark, so p must also be in the session of leader, the main
+		// process that the mark names. That check is waived if no main process was saved and leader
+		// has exited.
 		state := states[name]
 		if state.Leader != leader && state.Leader.Gone() && (p.Session == leader.PID || state.Leader.PID == 0 && leader.Gone()) {
 			states[name] = savedState{Revision: state.Revision, BootID: r.bootID, Leader: leader, TextHash: hash, Began: time.Now()}

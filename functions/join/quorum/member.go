@@ -45,8 +45,9 @@ func newDomainHash(purpose string) *sha3.SHA3 {
 
 // A Member is one sled (machine) in a [Configuration]. It holds the sled's baseboard, which
 // identifies the sled by part and serial number, and the digest of the sled's share of the rack
-// secret. In JSON it is a two-element array: [{"part_number":…,"serial_number":…},"hex
-// digest"].
+// secret. In JSON it is a two-element array:
+//
+//	[{"part_number":"…","serial_number":"…"},"<64 hex digits>"]
 type Member struct {
 	Baseboard   wire.Baseboard
 	ShareDigest Digest

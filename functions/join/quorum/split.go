@@ -14,8 +14,8 @@ import (
 )
 
 // A Plan is the input to [Split]. It describes a new epoch (numbered version) of a rack's trust
-// quorum: the set of sleds (machines) that will hold shares of a new rack secret. A majority of the
-// shares, the threshold, can recover the secret.
+// quorum: the set of sleds (machines) that will hold shares of a new rack secret. Recovering the
+// secret takes a majority of the shares; that number is the threshold.
 type Plan struct {
 	// RackID and Epoch are copied into the [Configuration].
 	RackID string
@@ -25,8 +25,8 @@ type Plan struct {
 	// Members lists 3 to 32 distinct sleds, by part and serial number, in any order.
 	Members []wire.Baseboard
 	// Prior holds the secrets of all earlier epochs that the sleds committed (put into effect), as
-	// returned by [Configuration.Secrets] for the last of them. It is empty if no epoch has been
-	// committed.
+	// returned by [Configuration.Secrets] of the last committed epoch. It is empty if no epoch has
+	// been committed.
 	Prior Secrets
 }
 
@@ -104,9 +104,9 @@ func (d Deal) verify() error {
 }
 
 // randomPolynomial returns a polynomial with threshold uniformly random coefficients, derived only
-// from the bytes of random. It replaces circl's secretsharing.New, which for Ristretto255 ignores
-// its reader argument and uses the operating system's randomness, so that tests could not reproduce
-// a result.
+// from the bytes of random. circl's secretsharing.New is not used, because for Ristretto255 it
+// ignores its reader argument and reads the operating system's randomness. Tests could then not
+// reproduce a result.
 func randomPolynomial(random io.Reader, threshold int) (polynomial.Polynomial, error) {
 	coefficients := make([]group.Scalar, threshold)
 	for i := range coefficients {

@@ -8,8 +8,9 @@ import (
 
 // This file validates references within a rack's network config: a route's next hop must be
 // reachable from its port, and a BGP peer must name a configured router. Variables named path and
-// field hold JSON paths into the config. A conflict between two fields is reported on both: addPair
-// does so, and completes each message with the other field's path.
+// field hold JSON paths into the config. l is the list of problems that is returned to the user. A
+// conflict between two fields adds a problem for each: addPair does so, and completes each message
+// with the other field's path.
 
 // uplink holds the settings of a switch port that its routes and BGP peers must agree with.
 type uplink struct {
@@ -17,7 +18,7 @@ type uplink struct {
 	port           string        // port name; "" if the name is invalid
 	static         []portAddress // valid static addresses
 	hasUnknownNets bool          // the address list is missing, or has an invalid or autoconfigured entry
-	hopReported    bool          // an unreachable next hop was already reported on the address list
+	hopReported    bool          // the address list already has a problem for an unreachable next hop; it gets only one
 }
 
 // portAddress is a static address of a port.
@@ -40,8 +41,10 @@ func (u *uplink) rejectOwnAddress(l *problems, field string, a netip.Addr) bool 
 	return false
 }
 
-// checkNextHop verifies that the port can reach the next hop of a route. A link-local next hop is
-// always reachable. Reachability is not checked if u.hasUnknownNets is set.
+// checkNextHop adds a problem if the next hop of a route is the port's own address, or if the port
+// cannot reach it. Reachable means a host address in one of the port's networks, on the same VLAN
+// if both have one. Reachability is not checked for a link-local next hop, or if u.hasUnknownNets
+// is set.
 func (u *uplink) checkNextHop(l *problems, routePath string, route routeKey) {
 	field := routePath + ".nexthop"
 	if u.rejectOwnAddress(l, field, route.nextHop) || u.hasUnknownNets || route.nextHop.IsLinkLocalUnicast() {
@@ -93,7 +96,7 @@ type routerSet struct {
 	path     string
 	asns     map[int64]bool
 	invalid  bool // a router has an invalid or duplicate ASN, so peers are not checked
-	reported bool // a peer without a router was already reported on path
+	reported bool // path already has a problem for a peer without a router; it gets only one
 }
 
 func newRouterSet(path string, routers []wire.BGP) routerSet {
@@ -105,7 +108,8 @@ func newRouterSet(path string, routers []wire.BGP) routerSet {
 	return r
 }
 
-// checkPeerASN adds a problem if no router has the ASN. An out-of-range ASN is reported elsewhere.
+// checkPeerASN adds a problem if no router has the ASN. It skips an out-of-range ASN, which the
+// check of the field's own value rejects.
 func (r *routerSet) checkPeerASN(l *problems, field string, asn int64) {
 	if r.invalid || r.asns[asn] || asn < 1 || asn > maxASN {
 		return

@@ -15,8 +15,8 @@ import (
 // per-question rate limit, the reply cache, server failover and the TCP and EDNS fallbacks.
 //
 // The client looks up a service's backends with an SRV query, followed by address queries for its
-// targets. A reply is the outcome of a query, including a failure. Its kind is found (it has
-// records), absent (NXDOMAIN or NODATA) or failed, and its field at is the arrival time.
+// targets. A reply is the outcome of a query, including a failure. After the fallbacks, its kind is
+// found (it has records), absent (NXDOMAIN or NODATA) or failed.
 
 // queryInterval is the minimum time between two queries for one question, measured from the end of
 // one send to the start of the next. The package guarantees at least one second. The extra 100 ms
@@ -37,9 +37,9 @@ const rememberTCP = 10 * time.Minute
 // so the cache never suppresses a query that the rate limit would allow.
 const srvCacheTime = time.Second
 
-// timeoutCacheTime is how long an address query is not repeated after it has timed out. Each
-// timeout delays the lookup of all of a service's backends, and two such delays in a row would make
-// a result with a TTL of 1 s stale.
+// timeoutCacheTime is how long an address query is not repeated after it has timed out. The lookup
+// of a service waits for all its address queries, so each timeout delays the whole result. If two
+// lookups in a row were delayed, a result with a TTL of 1 s would become stale.
 const timeoutCacheTime = 4 * time.Second
 
 // key identifies a question. The name is in canonical form: absolute and lower case.
@@ -85,9 +85,10 @@ func (c *Client) release(q *question) {
 	c.mu.Unlock()
 }
 
-// sweep removes unused questions whose last query is older than any cached reply can be. It also
-// forgets which server of each list last replied (and so is tried first), so that the list's first
-// server is tried again after an outage. It runs at most once a minute. c.mu must be held.
+// sweep removes the questions that no caller has acquired and whose cached replies have certainly
+// expired. It also clears c.preferred, which holds the server of each list that last replied and is
+// therefore tried first. That lets a list's first server be used again after an outage. sweep runs
+// at most once a minute. c.mu must be held.
 func (c *Client) sweep(now time.Time) {
 	if now.Sub(c.lastSweep) < time.Minute {
 		return
@@ -137,16 +138,17 @@ func (c *Client) cachedQuery(ctx context.Context, k key, servers []string) reply
 	return r
 }
 
-// cacheUntil returns until when reply r may be reused. SRV replies are cached only briefly, because
-// the caller already schedules its queries by TTL. Negative SRV replies are not cached, because the
-// caller needs two independent ones before it trusts them.
+// cacheUntil returns until when reply r may be reused, or zero if it may not. SRV replies are
+// cached only briefly, because the user of the Client already schedules its lookups by TTL.
+// Negative SRV replies are not cached, because that user treats a service as empty only after two
+// separate queries have said so.
 func (r reply) cacheUntil(qtype uint16) time.Time {
 	switch {
 	case r.kind == found && qtype == mdns.TypeSRV:
 		return r.arrivedAt.Add(srvCacheTime)
 	case r.kind == found:
-		// Expire the entry one second (minTTL) early. A caller that received a nearly expired reply
-		// would have to query again immediately.
+		// Expire the entry one second (minTTL) before its TTL, but cache it for at least a second.
+		// A caller that received a nearly expired reply would have to query again immediately.
 		return r.arrivedAt.Add(max(minTTL, clampTTL(r.ttl, maxTTL)-minTTL))
 	case r.kind == absent && qtype != mdns.TypeSRV:
 		return r.arrivedAt.Add(clampTTL(r.ttl, maxEmptyTTL))
@@ -242,7 +244,7 @@ func (c *Client) send(ctx context.Context, q *question, query *mdns.Msg, network
 	ignored := 0 // packets that were malformed or not a reply to this query
 	queryCtx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	if c.maySend != nil && !c.maySend() { // the caller may veto the query, as after losing its leadership
+	if c.maySend != nil && !c.maySend() { // the Client's user may veto the query, as after losing its leadership
 		return abortedReply()
 	}
 	sent, err := c.exchange(queryCtx, network, server, packet, func(p []byte) bool {

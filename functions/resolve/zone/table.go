@@ -35,9 +35,9 @@ type target struct {
 }
 
 // newTable builds the table for a service and its backends (named host:port addresses). origin is
-// the domain name of the zone. The SRV target of a backend is its host name if its address has one,
-// and otherwise <backend>.<service>.<origin>. If that name would be invalid or ambiguous in DNS,
-// the target is <hex address>.addr.<origin> instead.
+// the domain name of the zone. The SRV target of a backend is the host of its address if that is a
+// name. If the host is an IP address, the target is <backend>.<service>.<origin>, or <hex
+// address>.addr.<origin> if the former would be invalid or ambiguous in DNS.
 func newTable(service string, backends []machine.Backend, origin string) *table {
 	t := &table{service: service, backends: backends, hosts: make(map[string][]target, len(backends))}
 	nameCount := make(map[string]int, len(backends))
@@ -76,8 +76,9 @@ func newTable(service string, backends []machine.Backend, origin string) *table 
 	return t
 }
 
-// defaultWeights sets weight 1 where all weights of a priority are 0. RFC 2782 spreads traffic over
-// such targets either way, but HAProxy sends none to a target with weight 0.
+// defaultWeights gives weight 1 to the targets of each priority whose weights are all 0. Under RFC
+// 2782, equal weights of 0 and of 1 both spread the traffic, but HAProxy sends none to a target
+// with weight 0.
 func defaultWeights(targets []target) {
 	weighted := map[uint16]bool{} // by priority
 	for _, t := range targets {

@@ -23,8 +23,9 @@ type Forecast struct {
 }
 
 // NeedsForecast reports whether the plan must be forecast even without a dry run. That is the case
-// if its effect depends on a hive's current declaration (desired state), if it sets a service
-// address that includes a host, or if it needs a feature that older hives lack.
+// if, for any agent, the plan has a patch or no state (so the result depends on the hive's
+// declaration, its current desired state), sets a service address that includes a host, or sets a
+// config that needs a feature that older hives lack.
 func (p *Plan) NeedsForecast() bool {
 	for _, a := range p.Agents {
 		// With no supported features given, Missing returns every feature that the config needs.
@@ -45,7 +46,8 @@ func (p *Plan) NeedsForecast() bool {
 // Other reasons to skip the hive appear only in the result, because the running rollout evaluates
 // them again.
 func (p *Plan) Forecast(h *Hive, declaration []byte, r *Stored[Reported], now time.Time) Forecast {
-	// replaces marks agents that were created over destroyed ones. It is only passed through.
+	// replaces marks agents that were created over destroyed ones. Forecast only hands it to
+	// packDeclared.
 	agents, replaces, err := decodeDeclaration(declaration)
 	if err != nil {
 		h.Left = Unreadable
@@ -109,8 +111,9 @@ func applyChange(a, change wire.Agent) (wire.Agent, Reason) {
 }
 
 // neededFeatures returns the features that a hive must list in its report before an agent can be
-// changed from one value to the other. If the agent is up and in sync, the features of its current
-// config are known to work and are left out.
+// changed from the value from to the value to. inSync means that the hive runs the plan's agents as
+// currently declared. If it does and the agent is up, the features of the agent's current config
+// are known to work and are left out.
 func neededFeatures(from, to wire.Agent, inSync bool) []string {
 	if to.State == wire.Destroyed || agentconfig.Equal(from.Config, to.Config) {
 		return nil
@@ -122,10 +125,11 @@ func neededFeatures(from, to wire.Agent, inSync bool) []string {
 	return agentconfig.Missing(to.Config, running, nil)
 }
 
-// Readdresses reports whether the plan gives the agent a service.address (its address in service
-// discovery) that includes a host, on the hive that f describes, and returns the address that the
-// agent has there now. ok is false if the hive is skipped or the agent has no address yet. The
-// caller uses this to reject a plan that would give hives with different addresses the same one.
+// Readdresses reports whether the plan sets the agent's service.address (its address in service
+// discovery) to one that includes a host. If so, old is the agent's address before the rollout, on
+// the hive that f describes. ok is also false if that hive is skipped or the agent has no address
+// there yet. The caller uses this to reject a plan that would give the same address to hives whose
+// addresses differ now.
 func (p *Plan) Readdresses(agent string, f Forecast) (old string, ok bool) {
 	want := p.Agents[agent]
 	address := fixedAddress(want.Config) + fixedAddress(want.Patch)

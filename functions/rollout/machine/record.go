@@ -4,8 +4,9 @@ import "muster/wire"
 
 // This file defines the stored record of a rollout, the state transitions that operators can
 // request, and the rollout's clock. A rollout makes one change to the agents (workloads) of many
-// hives (managed hosts), in steps. A replica (server process) drives it in reconcile passes. A
-// changed hive fails once it has been unhealthy for the plan's progress deadline.
+// hives (managed hosts), in steps. A replica (Muster server process) drives it by running reconcile
+// passes, each of which checks the hives and decides which to change next. A changed hive fails
+// once it has been unhealthy for the plan's progress deadline.
 //
 // The states "returning" and "returned" mean rolling back and rolled back. A "halted" rollout has
 // failed and changes no more hives. It becomes "superseded" once later rollouts have taken over
@@ -22,7 +23,7 @@ type Record struct {
 	Hives  int      `json:"hives"`  // number of hives
 	Blocks []uint64 `json:"blocks"` // current version of each block of hives
 
-	Started Millis `json:"started_ms,omitzero"` // server time; 0 if an older replica wrote the record
+	Started Millis `json:"started_ms,omitzero"` // by the NATS server's clock; 0 if an older release wrote the record
 	Fenced  bool   `json:"-"`                   // replicas of older releases must not drive it; see [Record.BlockID]
 
 	State   wire.RolloutStage `json:"state"`
@@ -39,7 +40,7 @@ type Clock struct {
 	Looked  Millis `json:"looked_ms"`          // time of the last pass, by the NATS server's clock
 	Ticking bool   `json:"ticking,omitzero"`   // the rollout has been running or rolling back since that pass
 	Driven  Millis `json:"driven_ms"`          // total time counted so far; deadlines are measured against it
-	Lonely  Millis `json:"lonely_ms,omitzero"` // time spent waiting for any hive to be healthy with the change
+	Lonely  Millis `json:"lonely_ms,omitzero"` // time spent waiting for a first hive to be healthy with the change
 	Doubt   Millis `json:"doubt_ms,omitzero"`  // remaining grace period for hives to report after an outage
 }
 
@@ -59,7 +60,7 @@ const awaitingFirstPass = "a replica to check the hives"
 func (r *Record) Exists() bool { return r.State != "" }
 
 // Ended reports whether the rollout is done, rolled back, cancelled or superseded. No replica
-// drives an ended rollout. A halted rollout has not ended.
+// drives an ended rollout, unless Resume or Return restarts it. A halted rollout has not ended.
 func (r *Record) Ended() bool { return r.Exists() && !r.Active() && r.State != wire.RolloutHalted }
 
 // Moving reports whether the rollout is running or rolling back. Only then are hives changed and do
@@ -96,7 +97,8 @@ func (r *Record) Resume() bool {
 	return r.State == wire.RolloutRunning
 }
 
-// Return starts a rollback. It is idempotent and allowed in every state, so it always returns true.
+// Return starts a rollback, unless one is running or has finished. It is allowed in every state, so
+// it always returns true.
 func (r *Record) Return() bool {
 	if r.State == wire.RolloutCancelled || r.State == wire.RolloutSuperseded {
 		r.Message = ""
@@ -116,7 +118,8 @@ func (r *Record) Cancel() bool {
 	return r.State == wire.RolloutCancelled
 }
 
-// end moves the rollout to a final state. The message keeps the cause of any earlier failure.
+// end moves the rollout to a state for which Ended is true. Message becomes reason, followed by the
+// cause of any earlier failure.
 func (r *Record) end(state wire.RolloutStage, reason string) {
 	r.State, r.Message, r.Ticking, r.Tally.WaitingFor = state, joinMessages(reason, r.Message), false, ""
 }
@@ -130,14 +133,14 @@ func joinMessages(a, b string) string {
 
 // ForthID returns the request ID (idempotency key) with which the change is written to each hive's
 // desired state. To cancel a write that may be in flight, a replica sends an empty change with the
-// same ID, so only one of the two takes effect.
+// same ID. Only the request that arrives first takes effect.
 func (r *Record) ForthID() string { return r.ID + "-forth" }
 
 // BackID returns the request ID with which the rollback is written to each hive.
 func (r *Record) BackID() string { return r.ID + "-back" }
 
-// A pass is saved at least once per save interval, so a much longer gap between saved passes means
-// that no replica was driving the rollout.
+// The record is saved after a pass at least once per save interval, so a much longer gap between
+// saved passes means that no replica was driving the rollout.
 const (
 	minSaveInterval, maxSaveInterval Millis = 1000, 5000
 	idleSaveInterval                 Millis = 10_000 // while the rollout is paused or halted
@@ -147,9 +150,9 @@ const (
 	outageGap Millis = 15_000
 )
 
-// saveInterval returns how often a running rollout is saved when nothing changes. Up to one and a
-// half intervals of an outage count towards progress deadlines, so the interval is a small fraction
-// of the deadline.
+// saveInterval returns how often a running rollout is saved when nothing changes. tick cannot tell
+// an outage from a normal gap between passes, and counts up to one and a half intervals of any gap
+// towards progress deadlines. The interval is therefore a small fraction of the deadline.
 func (r *Record) saveInterval() Millis {
 	return min(max(r.Plan.Deadline/60, minSaveInterval), maxSaveInterval)
 }
@@ -158,7 +161,8 @@ func (r *Record) saveInterval() Millis {
 // progress deadlines.
 func (r *Record) tick(now Millis) (elapsed Millis) {
 	gap := now - r.Looked
-	if r.Ticking || r.Fenced && r.Moving() { // an older replica clears Ticking whenever it loads a fenced rollout
+	// a fenced rollout's Ticking is unreliable: a replica of an older release clears it on load
+	if r.Ticking || r.Fenced && r.Moving() {
 		elapsed = min(max(gap, 0), r.saveInterval()*3/2)
 	}
 	if r.Doubt = max(r.Doubt-max(gap, 0), 0); gap > outageGap {
@@ -170,8 +174,9 @@ func (r *Record) tick(now Millis) (elapsed Millis) {
 }
 
 // Newsworthy reports whether r should be saved over previous, the record that it was derived from,
-// even if no hive has changed. That is the case if the save interval has passed, if the server's
-// clock was set back, or if the state or the status differs.
+// even if no hive has changed. That is the case if the save interval has passed, if the NATS
+// server's clock was set back by a second or more, or if State, Step, Renew, Ticking or Tally
+// differs.
 func (r *Record) Newsworthy(previous *Record) bool {
 	interval := idleSaveInterval
 	if r.Moving() {

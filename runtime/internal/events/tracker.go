@@ -20,8 +20,9 @@ import (
 
 // Tracker finds out how far the events stream has copied each of its source KV buckets, and passes
 // that progress on to each bucket's [Source]. The events stream is a JetStream stream that sources
-// the buckets, so that every revision becomes an event. Writers wait for it in order not to
-// overwrite a revision that is not copied yet. The Tracker uses the best method available:
+// the buckets, so that every revision becomes an event. A write waits for that progress if it would
+// evict an uncopied revision from its key's history. To find the last copied sequence, the Tracker
+// uses the best method available:
 //
 //  1. From nats-server 2.15 on (API level levelSourceSeq), the stream's info includes each source's
 //     sequence.
@@ -52,8 +53,9 @@ type Tracker struct {
 	permCheckedOn uint64 // the value of link.Changes, which identifies a connection, at the last check
 }
 
-// Minimum pauses between refreshes. The urgent pause is short enough not to throttle a key that is
-// written at the maximum rate of about three times per millisecond.
+// Minimum pauses between refreshes. A write may have to wait for a refresh, so the urgent pause is
+// short enough not to slow down even a key that is written three times per millisecond, about the
+// highest rate possible.
 const (
 	refreshPause       = 20 * time.Millisecond
 	urgentRefreshPause = 2 * time.Millisecond
@@ -75,9 +77,9 @@ func (t *Tracker) sources() (used []*Source) {
 	return used
 }
 
-// AfterPoll is called with the stream's info after each successful poll of the stream. It refreshes
-// the progress of all sources and returns their status from info. It also replaces any rollup
-// message, such as a KV purge marker, on which an older server's copying is stuck.
+// AfterPoll is called with the stream's info after each successful request for that info by package
+// kv. It refreshes the progress of all sources and returns their status from info. It also replaces
+// any rollup message, such as a KV purge marker, on which an older server's copying is stuck.
 func (t *Tracker) AfterPoll(ctx context.Context, info *jetstream.StreamInfo) SourceStatus {
 	if len(t.spec.Sources) > 0 {
 		t.checkReadPermission(ctx)
@@ -199,9 +201,10 @@ func (t *Tracker) updateSources(info *streamInfo, requestedAt time.Time) {
 	}
 }
 
-// checkReadPermission sets canRead from the NATS user's permissions, once per connection. It
-// returns false if the server did not reply. That is not a denial, so the next call sends the
-// request again. If the user may not even request its permissions (link.Refused), canRead is false.
+// checkReadPermission sets canRead from the NATS user's permissions, once per connection. If the
+// user may not even request its permissions (link.Refused), canRead becomes false. If the request
+// fails for any other reason, canRead also becomes false, but only until the next call, which
+// repeats the request. checked is false in that case, and if ctx ends first.
 func (t *Tracker) checkReadPermission(ctx context.Context) (checked bool) {
 	connection, start := t.link.Changes.Load(), time.Now()
 	if t.permLock.Acquire(ctx, 1) != nil {
