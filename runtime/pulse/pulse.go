@@ -41,8 +41,9 @@ type Pulse struct {
 	oldest atomic.Int64
 	awake  awakeClock // see Awake
 
-	mu       sync.Mutex          // guards barriers
-	barriers []func(done func()) // registered by Awaits
+	// barriers holds the functions registered by Awaits. A plain slice would make Pulse
+	// incomparable, which would break the released API.
+	barriers atomic.Pointer[[]func(done func())]
 }
 
 const (
@@ -78,9 +79,16 @@ func (p *Pulse) Start(ctx context.Context, nc *nats.Conn, log *slog.Logger, work
 // subscription queues of the connection. barrier must call done once all messages that are in the
 // queue at the time of the call have been handled.
 func (p *Pulse) Awaits(barrier func(done func())) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.barriers = append(p.barriers, barrier)
+	for {
+		old := p.barriers.Load()
+		all := []func(func()){barrier}
+		if old != nil {
+			all = append(all, *old...)
+		}
+		if p.barriers.CompareAndSwap(old, &all) {
+			return
+		}
+	}
 }
 
 // Beat records, for the [Pulse.Awake] clock, that the process is running. now is an [Uptime].
@@ -139,12 +147,12 @@ func (p *Pulse) ping(ctx context.Context, drain bool) bool {
 	if p.nc.Barrier(handled.Done) != nil {
 		return false
 	}
-	p.mu.Lock()
-	for _, barrier := range p.barriers {
-		handled.Add(1)
-		go barrier(handled.Done)
+	if barriers := p.barriers.Load(); barriers != nil {
+		handled.Add(len(*barriers))
+		for _, barrier := range *barriers {
+			go barrier(handled.Done)
+		}
 	}
-	p.mu.Unlock()
 	drained := make(chan struct{})
 	go func() { handled.Wait(); close(drained) }()
 	select {
