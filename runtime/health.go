@@ -38,9 +38,9 @@ func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 		}
 	}
 	for _, fn := range fns {
-		// Added marks a function or bucket that older Muster releases did not have. A NATS user
-		// that was created for such a release may lack permission for the bucket (Barred). That
-		// must not make the process unready.
+		// Added marks a function or bucket that Muster's first release did not have. A NATS user
+		// that was generated for that release may be denied access to the bucket (Barred). The
+		// bucket's check then passes anyway.
 		optionalAndDenied := func(use Use) bool { return (fn.Added || use.Added) && b.Bucket(use.Bucket).Barred() }
 		for _, use := range fn.Buckets {
 			c := b.Bucket(use.Bucket).Check()
@@ -62,13 +62,13 @@ func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 		}
 		if fn.Triggerable() { // fn also consumes requests that are queued in a stream
 			add(b.checkTriggers(fn.Name))
-			checks = append(checks, b.checkOlder(fn.Name)...) // informational: lists processes of older releases
+			checks = append(checks, b.checkOlder(fn.Name)...) // always OK; names older releases that share the queue
 		}
 		if fn.Ready != nil {
 			checks = append(checks, fn.Ready()...)
 		}
-		// false for functions that run on each managed machine, which lack permission to list
-		// streams
+		// Only control-plane functions run this check. A function that runs on a rack's servers has
+		// no permission to list streams.
 		if fn.ChecksCapture() {
 			checks = append(checks, b.checkCapture(ctx, fn))
 		}

@@ -7,9 +7,10 @@ import (
 )
 
 // This file defines declarations and the requests that change them. A hive is a managed host, an
-// agent is a workload on a hive, and a hive's declaration is the desired state of its agents. Each
-// change to a declaration is stored as a new revision. A name such as declare.set is short for the
-// request subject muster.declare.set.<hive>.<agent>.
+// agent is a workload on a hive, and a hive's declaration is the desired state of its agents. A
+// destroyed agent still counts as declared. Each change to a declaration is stored as a new
+// revision. A name such as declare.set is short for the request subject muster.declare.set,
+// followed by the names of the hive and agent where the operation has them.
 
 // State is the desired or reported state of an agent.
 type State string
@@ -149,7 +150,8 @@ type Declaration struct {
 
 // Page is the request body of a paginated list. The zero value requests the first page.
 type Page struct {
-	// After is the Next field of the previous reply, or "" for the first page.
+	// After is the Next field of the previous reply, or "" for the first page. The tag "empty"
+	// makes Muster's strict decoder accept "" here, and documents its meaning.
 	After string `json:"after,omitempty" empty:"from the beginning"`
 	// Limit is the maximum number of entries, up to [PageMax]; 0 means [PageDefault]. A page may be
 	// shorter so that it fits in one NATS message.
@@ -165,7 +167,7 @@ const (
 // Hives is the reply to declare.list: one page of declared hives.
 type Hives struct {
 	Hives []HiveLine `json:"hives"`
-	Next  string     `json:"next"` // [HiveQuery.After] for the next page; "" on the last page
+	Next  string     `json:"next"` // the request's After for the next page; "" on the last page
 }
 
 // HiveLine is one entry of [Hives].

@@ -15,7 +15,7 @@ var (
 )
 
 // admission separates the config declared for an agent (a program on this host) from the config
-// that the hive (the daemon that manages the agents) has accepted. They differ while the declared
+// that the hive (the daemon that manages the agents) has accepted. With --run, they can differ while the declared
 // config is rejected: the agent then keeps the process, health checks, service registration and
 // restart behaviour of the accepted one.
 //
@@ -91,9 +91,9 @@ func (p *plan) admit(a *agent) {
 }
 
 // admitToRunner is admit for a hive with --run. An agent is protected if its accepted config has a
-// command, or may have one (unidentified). An invalid config does not replace the config of a
-// protected agent. Nor does a config without a command, unless it is empty or the desired state is
-// offline.
+// command, or may have one (unidentified). An invalid config does not replace the accepted spec of
+// a protected agent. Nor does a config without a command, unless it is "" or {}, or the desired
+// state is offline.
 func (p *plan) admitToRunner(a *agent) {
 	spec, err := parseConfig(a.desiredConfig)
 	protected := a.spec.Command != nil || a.unidentified
@@ -104,7 +104,8 @@ func (p *plan) admitToRunner(a *agent) {
 	switch {
 	case err == nil, spec.Command != nil && (!protected || equalConfigs(a.desiredConfig, a.config)):
 		p.acceptConfig(a, a.desiredConfig)
-	// Pass the rejected config on, so that the runner freezes the process instead of stopping it.
+	// An unidentified agent has no accepted config, and the runner stops a process whose config is
+	// empty. Pass it the rejected config instead, so that it only freezes the process.
 	case a.unidentified && a.desiredState == wire.Paused:
 		a.config = a.desiredConfig
 	case a.spec.Command != nil:

@@ -49,13 +49,14 @@ func (histories agentHistories) record(diffs []agentDiff, revision uint64, user 
 
 func isDestroyed(a *agent) bool { return a != nil && a.state == wire.Destroyed }
 
-// wasRecreated reports whether to is a new agent that was created after from was destroyed.
+// wasRecreated reports whether an agent was destroyed and created again between two revisions.
 // Comparing states is not enough, because a single revision can contain both the destroy and the
 // create. wasRecreated instead looks for a rise of the replaces field. A create sets that field to
 // the last revision that held the old agent, which makes the hive destroy the old agent first.
 //
-// sameReplaces rules out one false rise. A replaces value that came from another bucket is dropped
-// when the earlier revision is read, but an older Muster release keeps it in the later revision.
+// sameReplaces rules out one false rise. If an operator copies a record from another KV bucket, its
+// replaces value is meaningless here, and decoding resets it to 0 in from. An older Muster release
+// that writes the next revision keeps the value, so it can reappear in to.
 func wasRecreated(from, to *agent) bool {
 	return from != nil && to != nil && to.replaces > from.replaces && !sameReplaces(from, to)
 }
@@ -78,7 +79,8 @@ func planUndo(diffs []agentDiff, isRemoval bool, current *document, later agentH
 		switch {
 		case !changedLater:
 			changes = append(changes, change{agent: d.name, state: want.state, restoreTo: &want})
-		// The agent is already reverted. replyJSON is its value without the replaces field.
+		// The agent is already reverted. replyJSON is its value as API replies show it, without the
+		// replaces field.
 		case present != nil && equalJSON(present.replyJSON, want.replyJSON):
 		case len(conflicts) < maxListedAgents:
 			conflicts[d.name] = history
@@ -86,7 +88,7 @@ func planUndo(diffs []agentDiff, isRemoval bool, current *document, later agentH
 		}
 	}
 	if len(conflicts) > 0 {
-		return nil, wire.Errorf(wire.Overtaken, "agent %s was changed again in revision %d, so nothing was undone; undo only the other agents, or use set for this agent",
+		return nil, wire.Errorf(wire.Overtaken, "agent %s was changed again in revision %d, so nothing was undone; undo only the other agents, or use declare set for this agent",
 			firstConflict, conflicts[firstConflict].Revision).With("agents", conflicts)
 	}
 	return changes, nil

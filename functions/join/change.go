@@ -65,8 +65,9 @@ func (f *function) applyChange(ctx context.Context, rack string, from store.Orig
 	from.Note = new([]byte)
 	return f.racks.Update(ctx, rack, from, func(doc *machine.Record, revision uint64) (bool, error) {
 		now := f.Now()
-		// If several racks list the same sled, the order in which they added sleds decides which
-		// one gets it. Dated keeps this write from changing the rack's place in that order.
+		// If several racks list the same sled, the rack that last added a sled at the lowest
+		// revision gets it. Dated stores that revision in the record, so that a write that adds no
+		// sled does not count as a newer claim.
 		changed, err := doc.Dated(revision, func() (bool, error) { return request(doc, now) })
 		*from.Note = strconv.AppendUint(nil, doc.At(now).InForce(), 10)
 		return changed, err
@@ -134,7 +135,7 @@ const (
 )
 
 // configure handles join.configure. It applies a network config on trial: the sleds roll back
-// unless the config is confirmed within the requested time.
+// unless the config is confirmed within the requested time. A time of 0 skips the trial.
 func (f *function) configure(ctx context.Context, r *spec.Request[wire.RackConfigure]) (any, error) {
 	within, err := time.ParseDuration(cmp.Or(r.Body.ConfirmWithin, trialDefault))
 	switch {
@@ -152,6 +153,7 @@ func (f *function) configure(ctx context.Context, r *spec.Request[wire.RackConfi
 		result, err := f.applyChange(ctx, rack, r.Origin, func(doc *machine.Record, now time.Time) (bool, error) {
 			return doc.Configure(base, config.generation, within, now)
 		})
+		// config.revision is nonzero if this request stored the config in its own bucket.
 		if config.revision != 0 && machine.NotTaken(result.Doc, config.generation, err) {
 			err = cmp.Or(err, f.deleteConfig(rack, config)) // the record did not accept the config
 		}

@@ -62,7 +62,8 @@ func (f *function) watchCompletions(ctx context.Context) {
 	}
 }
 
-// driveCompletion calls step for as long as the rack is completing and is not being reset.
+// driveCompletion calls step for as long as the rack is completing. It stops if an operator resets
+// the rack, which abandons the join.
 func (f *function) driveCompletion(ctx context.Context, rack string) {
 	var attempt spec.Attempt // the number of tries (N) and the time spent (Age) on one revision
 	for wait := time.Duration(0); ctxtime.Sleep(ctx, wait); {

@@ -18,10 +18,11 @@ import (
 // active, a rollout must claim its hives: it checks the listed rollouts for conflicts, and rewrites
 // the list with a compare-and-set in the same atomic batch as its own record.
 
-// updateClaiming updates a rollout's record in a compare-and-set loop ([store.Store.UpdateAlone]),
-// for a decide function that may call claim. decide modifies the record and returns what to write;
-// from identifies the request. All claims write the same key, so the calls of updateClaiming in one
-// process run one at a time, instead of conflicting and retrying.
+// updateClaiming updates a rollout's record in a compare-and-set loop, for a decide function that
+// may call claim. [store.Store.UpdateAlone] does not combine the update with other requests. decide
+// modifies the record and returns what to write; from identifies the request. All claims write the
+// same key, so the calls of updateClaiming in one process run one at a time, instead of conflicting
+// and retrying.
 func (f *function) updateClaiming(
 	ctx context.Context, name string, from store.Origin, decide func(*machine.Record, store.Position) (store.Verdict, error),
 ) (store.Result[*machine.Record], error) {
@@ -37,7 +38,7 @@ func (f *function) updateClaiming(
 
 // claim returns an error if rollout r shares an agent and a hive with another active rollout.
 // Otherwise it returns the write of the new list, which holds name and the other rollouts that are
-// still active. The caller must save that write atomically with r. It fails if another claim has
+// still active. The caller must save that write atomically with r. The write fails if another claim has
 // rewritten the list in the meantime.
 func (f *function) claim(ctx context.Context, name string, r *machine.Record, hives []machine.Hive) (claim store.Entry, err error) {
 	stored, err := store.Read(ctx, f.Rollouts, wire.KeyRolloutsActive)

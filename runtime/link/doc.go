@@ -1,5 +1,6 @@
 // Package link manages a process's connection to NATS. Start with [Link], which can be created
-// before a server is reachable, reconnects indefinitely, and records connection changes and
-// permission errors. [Requester] sends requests whose replies are handled by callbacks. [Tended]
-// polls the state of a server-side resource, such as a stream.
+// before a server is reachable and reconnects indefinitely. It logs connection changes, and
+// remembers permission errors so that callers can explain a failed request. [Requester] sends
+// requests whose replies are handled by callbacks. [Tended] runs a caller's poll function
+// periodically and keeps its latest result, such as whether a stream exists.
 package link

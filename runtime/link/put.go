@@ -23,7 +23,7 @@ func (l *Link) Put(ctx context.Context, bucket, key string, value []byte, ttl ti
 	return l.put(ctx, bucket, key, value, ttl, nats.Header{}, new(uint64))
 }
 
-// PutAfter is like [Link.Put], but detects other writers. *last is the revision of the caller's
+// PutAfter is like [Link.Put], but detects a changed or expired key. *last is the revision of the caller's
 // previous write. If the key is at a different revision, the value is written anyway and
 // overwritten is true. On success, *last is set to the new revision.
 func (l *Link) PutAfter(ctx context.Context, bucket, key string, value []byte, ttl time.Duration, last *uint64) (overwritten bool, err error) {

@@ -57,7 +57,8 @@ func plainHeaders(h nats.Header) nats.Header {
 	return plain
 }
 
-// Revived converts a dead letter back to the original trigger, ready to be published again.
+// Revived converts a dead letter back to a trigger, ready to be published again. It cannot restore
+// data or headers that were dropped because the dead letter was too large.
 func Revived(subject string, header nats.Header, data []byte) *nats.Msg {
 	h := plainHeaders(header)
 	for _, name := range []string{wire.HeaderDeadCode, wire.HeaderDeadError, wire.HeaderDeliveries, wire.HeaderStreamSequence} {
@@ -80,7 +81,8 @@ func (d *Delivery) deadLetter(e *wire.Error) {
 // server keeps only the first dead letter of a trigger, so the delay lets the more informative one
 // win.
 func (d *Delivery) deadLetterLater(e *wire.Error) {
-	d.reason, d.due = e, time.Now().Add(2*queue.SignOf) // two heartbeat intervals, 6 s
+	// Wait 6 s: two of the intervals at which a replica sends in-progress acks for a trigger.
+	d.reason, d.due = e, time.Now().Add(2*queue.SignOf)
 	d.triggers.mu.Lock()
 	queued := d.triggers.unsent.add(d)
 	d.triggers.mu.Unlock()
@@ -110,8 +112,9 @@ func (d *Delivery) publishDeadLetter() {
 			return
 		}
 		d.Drop() // terminates the trigger in the work queue
-		// Skip a duplicate from deadLetterLater: the replica that stored the dead letter has
-		// counted it.
+		// Count and log the dead letter once. If a delayed one (due is set) is a duplicate, another
+		// replica stored and counted it. Any other duplicate is taken to be this replica's own
+		// earlier publish, whose ack was lost.
 		if isNew || d.due.IsZero() {
 			d.triggers.recordDeadLetter(d.opName(), d.reason, d.Seq, d.Count)
 		}

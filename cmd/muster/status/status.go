@@ -37,8 +37,9 @@ func (Command) Help() string {
 
 // Run polls once and prints the summary, or polls until ctx ends if --watch is set.
 func (c Command) Run(ctx context.Context, std cli.Streams) error {
-	// With --watch, Open keeps retrying if NATS is unreachable. Each of Muster's NATS services
-	// (functions.Values) may add a section to the summary.
+	// DialToAsk connects for plain requests, without JetStream. With --watch, Open keeps retrying
+	// if NATS is unreachable. functions.Values describes Muster's NATS services, each of which may
+	// add a section to the summary.
 	poller, err := glance.Open(c.DialToAsk, "muster status", functions.Values(), c.Watch)
 	if err != nil {
 		return connection.DialFailed(err)
@@ -105,7 +106,7 @@ func redraw(out io.Writer, p glance.Picture) error {
 }
 
 // terminalRows returns the height of the terminal, less one row for the cursor. It returns 0 if out
-// is not a terminal.
+// is not a terminal or its size is unknown.
 func terminalRows(out io.Writer) int {
 	if f := cli.Terminal(out); f != nil {
 		if _, rows, err := term.GetSize(int(f.Fd())); err == nil {

@@ -25,7 +25,7 @@ type State string
 // initialize, complete and reset are requests that an operator sends. A network config on trial is
 // rolled back unless the operator confirms it in time.
 const (
-	Uninitialized         State = "uninitialized"            // no record; start or initialize → requested
+	Uninitialized         State = "uninitialized"            // shown if there is no record; start or initialize → requested
 	Requested             State = "requested"                // → starting, or invalid_membership_size
 	Starting              State = "starting"                 // a coordinator is chosen → trust_quorum_reconfigure
 	Reconfiguring         State = "trust_quorum_reconfigure" // the coordinator created the shares → preparing; it failed → starting
@@ -37,7 +37,7 @@ const (
 	Completed             State = "completed"                // final state of a join
 	Initialized           State = "initialized"              // final state of an initialization
 	Failed                State = "failed"                   // only a reset leaves this state
-	InvalidMembershipSize State = "invalid_membership_size"  // start request with other peers → requested
+	InvalidMembershipSize State = "invalid_membership_size"  // not 3 to 32 peers; a start request with a corrected list → requested
 	AwaitingConfirmation  State = "awaiting_confirmation"    // a new config is on trial: confirmed → configuring_network; timeout → final state
 )
 
@@ -67,23 +67,25 @@ type Record struct {
 	Since      uint64 `json:"since,omitzero"`
 	RackSubnet string `json:"rack_subnet"` // IPv6 /56 from which sled subnets are allocated
 
-	Accepted  uint64  `json:"generation"`                    // generation of the desired network config
-	Written   uint64  `json:"written_generation,omitzero"`   // last generation that every sled has written
-	Sealed    bool    `json:"sealed,omitzero"`               // a complete request was accepted; start requests can no longer amend the join
-	Completed *uint64 `json:"completed_generation,omitzero"` // generation returned by complete; never changes once set
-	Resetting bool    `json:"resetting,omitzero"`            // a reset has begun
+	Accepted uint64 `json:"generation"`                  // generation of the desired network config
+	Written  uint64 `json:"written_generation,omitzero"` // last generation that every sled has written
+	Sealed   bool   `json:"sealed,omitzero"`             // a complete request was accepted; start requests can no longer amend the join
+	// the config generation that complete requests return; never changes once set
+	Completed *uint64 `json:"completed_generation,omitzero"`
+	Resetting bool    `json:"resetting,omitzero"` // a reset has begun
 
-	Epoch         uint64                `json:"epoch,omitzero"`                // highest epoch ever started
-	LastCommitted *uint64               `json:"last_committed_epoch,omitzero"` // epoch whose secret the next epoch must preserve
-	Coordinator   *wire.Baseboard       `json:"coordinator,omitzero"`          // coordinator of Epoch
-	Failures      []coordinatorFailure  `json:"failures,omitzero"`             // cleared when a coordinator creates its shares
-	Told          bool                  `json:"told,omitzero"`                 // the coordinator accepted the request to run Epoch
-	SilentSince   *time.Time            `json:"silent_since,omitzero"`         // when the coordinator stopped giving usable replies
-	Config        *quorum.Configuration `json:"config,omitzero"`               // members and share digests of Epoch; set once per epoch
-	Acked         []wire.Baseboard      `json:"acked_prepares,omitzero"`       // peers that stored their share of Epoch
-	Committed     []wire.Baseboard      `json:"committed,omitzero"`            // peers that committed Epoch
-	Sleds         []Sled                `json:"sleds,omitzero"`                // members; stored before any agent is started
-	Network       []wire.Baseboard      `json:"network,omitzero"`              // peers that wrote the current network config
+	Epoch uint64 `json:"epoch,omitzero"` // highest epoch ever started
+	// the next epoch gets a new secret, and stores this epoch's secret encrypted under it
+	LastCommitted *uint64               `json:"last_committed_epoch,omitzero"`
+	Coordinator   *wire.Baseboard       `json:"coordinator,omitzero"`    // coordinator of Epoch
+	Failures      []coordinatorFailure  `json:"failures,omitzero"`       // cleared when a coordinator creates its shares
+	Told          bool                  `json:"told,omitzero"`           // the coordinator accepted the request to run Epoch
+	SilentSince   *time.Time            `json:"silent_since,omitzero"`   // when the coordinator stopped giving usable replies
+	Config        *quorum.Configuration `json:"config,omitzero"`         // members and share digests of Epoch; set once per epoch
+	Acked         []wire.Baseboard      `json:"acked_prepares,omitzero"` // peers that stored their share of Epoch
+	Committed     []wire.Baseboard      `json:"committed,omitzero"`      // peers that committed Epoch
+	Sleds         []Sled                `json:"sleds,omitzero"`          // members; stored before any agent is started
+	Network       []wire.Baseboard      `json:"network,omitzero"`        // peers that wrote the current network config
 	// Again means that all peers acked that config once, and are being sent it a second time to
 	// verify that they still have it.
 	Again bool `json:"again,omitzero"`
@@ -101,7 +103,7 @@ type Record struct {
 	Expunged []wire.Baseboard `json:"expunged,omitzero"`         // removed sleds that must still erase their rack state
 	// Left lists sleds removed earlier, which must erase their rack state if they reappear.
 	Left  []wire.Baseboard `json:"left,omitzero"`
-	Hives []Hive           `json:"hives,omitzero"` // hives (managed hosts) that run on the member sleds
+	Hives []Hive           `json:"hives,omitzero"` // the names under which member sleds also run as hives (hosts for workloads)
 
 	Rest map[string]jsontext.Value `json:",embed"` // unknown JSON fields, preserved for newer releases
 }

@@ -23,12 +23,12 @@
 //	Placed           selected to be changed; this is the hive's "turn"
 //	Already          had the change before its turn
 //	Has              the hive's declaration contains the change
-//	Idle             an agent (workload) to be changed is not up, and the change keeps its state
+//	Idle             an agent (workload) to be changed is not up, and the change does not start it
 //	Sight.For        how long the hive has been in its current condition
 //	Left             why a hive is skipped ("left alone")
 //	Return, Back     rollback; rolled back
 //	Looked           the time of the last pass
-//	Driven           the clock for progress deadlines; it runs only while Ticking
+//	Driven           the clock for progress deadlines; Ticking while running or rolling back (Moving)
 //	Lonely           the time spent waiting for a first hive to be healthy with the change
 //	Doubt            the remaining grace period for hives to report after a suspected NATS outage
 //	Tally            the summary of the last pass; Tally.Seen is false before the first
@@ -321,7 +321,7 @@ func (l *Look) failureReason(c *hiveGroups) string {
 		if h.Inherited || h.Carried {
 			inherited, fatal = append(inherited, i), fatal || isSilent
 		}
-		if isSilent && len(silent) < maxWorst {
+		if isSilent && len(silent) < maxWorst { // list no more hives than the status does
 			silent = append(silent, h.Name)
 		}
 	}

@@ -24,8 +24,8 @@ const (
 	// sourceIdleTimeout is how long a source may be inactive. A healthy one has a heartbeat every second.
 	sourceIdleTimeout = 5 * time.Second
 
-	// The first election is requested after a stall of minStallDelay. The delay doubles after each
-	// election, up to maxStallDelay. Up to 100 % of jitter is added, so that usually only one of
+	// The first election is requested after a stall of minStallDelay. The delay doubles each time
+	// it expires, up to maxStallDelay. Up to 100 % of jitter is added, so that usually only one of
 	// the Muster processes requests the election.
 	minStallDelay = 2 * time.Second
 	maxStallDelay = time.Minute
@@ -57,13 +57,15 @@ func (s SourceStatus) problem(bucket string) string {
 func (t *Tracker) Problem(status SourceStatus, bucket string) string {
 	problem := status.problem(bucket)
 	if s := t.source(bucket); s != nil && problem == "" {
-		return s.alignmentProblem() // for example, a recreated bucket reuses sequences that were already copied
+		// The source may run but skip writes, because the bucket's sequence is behind the position that
+		// the events stream has copied up to. That happens when the bucket is recreated or restored.
+		return s.alignmentProblem()
 	}
 	return problem
 }
 
 // Supervise reports whether all sources are running. If some have been stalled for the current
-// delay (see minStallDelay) and canFailOver is true (the events stream is usable and replicated),
+// delay (see minStallDelay) and canFailOver is true (the events stream passes its checks and is replicated),
 // it requests that the stream's leader step down. Call it after each request for the stream's info,
 // from one goroutine.
 func (t *Tracker) Supervise(status SourceStatus, canFailOver bool) (running bool) {

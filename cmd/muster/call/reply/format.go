@@ -32,13 +32,15 @@ func (n node) tone() screen.Tone {
 	case n.isZero():
 		return screen.Plain
 	// Failures. "off" counts the hosts that are out of sync, "silent" those that do not report, and
-	// "why" says which problem a listed host has.
+	// "running_undeclared" those that run workloads missing from their desired state. "why" says
+	// which problem a listed host has.
 	case n.isField("error", "error_code", "last_error", "fatal_errors", "problem", "problems", "why", "stale", "off", "silent", "failed",
 		"running_undeclared"), n.isField("notice") && n.text() == wire.NoticeRunningUndeclared:
 		return screen.Bad
-	// Warnings. "from_store" marks a host that runs from its cached desired state, and "expunged"
-	// lists the servers removed from a rack. "left" and "left_alone" mark the hosts or workloads
-	// that a rollout or an undo did not change.
+	// Warnings. "from_store" marks a host that runs from its cached desired state, "undeclared"
+	// marks hosts or workloads that have no desired state, and "expunged" lists the servers removed
+	// from a rack. "left_alone" counts the hosts that a rollout skipped, and "left" lists the
+	// workloads that `muster declare undo` did not revert.
 	case n.isField("reason", "missing", "transient_errors", "unreachable", "undeclared", "expunged", "from_store", "left", "left_alone",
 		"warning", "warnings", "unconfirmed"):
 		return screen.Warn
@@ -90,8 +92,8 @@ func worstFirst(nodes []node) []node {
 	return slices.Concat(bySeverity[screen.Bad], bySeverity[screen.Warn], bySeverity[screen.Plain])
 }
 
-// title returns the label of a field: its name with spaces for underscores, and without an "_at" or
-// "_ms" suffix. Map keys are returned unchanged.
+// title returns the label of a field: its entry in displayNames, or else its name with spaces for
+// underscores and without an "_at" or "_ms" suffix. Map keys are returned unchanged.
 func (n node) title() string {
 	if n.isMapEntry {
 		return n.name
