@@ -11,6 +11,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
+	"muster/cmd/muster/screen"
 	"muster/functions/resolve"
 	"muster/wire"
 )
@@ -47,7 +48,8 @@ func (c service) Run(ctx context.Context, std cli.Streams) error {
 	defer w.Close()
 	last := ""
 	printIfChanged := func() {
-		if line := serviceLine(c.Name, w); line != last {
+		backends, err := w.Backends()
+		if line := serviceLine(c.Name, backends, err); line != last {
 			last = line
 			fmt.Fprintf(std.Out, "%s %s\n", time.Now().UTC().Format(time.RFC3339), line)
 		}
@@ -72,23 +74,25 @@ func (c service) Run(ctx context.Context, std cli.Streams) error {
 	return connection.Failed(ctx, "watch the service", nc.LastError())
 }
 
-// serviceLine formats the service's state, such as "web ok w1=10.0.0.5:80". If w.Backends returns
-// an error, the line has that error, followed by the last known backends if there are any: "web
-// stale since …: …, last w1=10.0.0.5:80".
-func serviceLine(name string, w *resolve.Watcher) string {
-	backends, err := w.Backends()
+// serviceLine formats the service's state, such as "web ok w1=10.0.0.5:80". If err is set, the line
+// has that error, followed by the last known backends if there are any: "web stale since …: …, last
+// w1=10.0.0.5:80". Control characters are escaped, because other processes supply the text.
+func serviceLine(name string, backends []wire.Backend, err error) string {
 	var entries []string
 	for _, b := range backends {
 		entries = append(entries, b.Name+"="+b.Address)
 	}
 	list := strings.Join(entries, " ")
+	var state string
 	switch {
 	case err == nil && list == "":
-		return name + " ok, no backends"
+		state = "ok, no backends"
 	case err == nil:
-		return name + " ok " + list
+		state = "ok " + list
 	case list == "":
-		return fmt.Sprintf("%s %v", name, err)
+		state = err.Error()
+	default:
+		state = fmt.Sprintf("%v, last %s", err, list)
 	}
-	return fmt.Sprintf("%s %v, last %s", name, err, list)
+	return name + " " + screen.Safe(state)
 }
