@@ -74,7 +74,7 @@ func (p *Plan) validate() error {
 	case p.HealthyFor >= p.Deadline:
 		return wire.Invalid("healthy_for", "healthy_for (%s) must be shorter than deadline (%s), or every hive would fail", p.HealthyFor, p.Deadline)
 	case p.OnFailure != wire.OnFailureHalt && p.OnFailure != wire.OnFailureReturn:
-		return wire.Invalid("on_failure", `on_failure must be halt or rollback ("return" in the NATS API)`)
+		return wire.Invalid("on_failure", `on_failure must be "halt" or "return"; only the muster command accepts "rollback" for "return"`)
 	}
 	return validateSteps(p.Steps)
 }
