@@ -161,6 +161,13 @@ func (k *Bucket) publish(ctx context.Context, msgs []*nats.Msg) (uint64, error) 
 	return ack.Sequence, nil
 }
 
+// Replicated reports whether the bucket is stored on several servers and accepts atomic batches.
+// Package store then combines concurrent writes into batches.
+func (k *Bucket) Replicated() bool {
+	state := k.state.Load()
+	return state.replicas > 1 && state.atomicPublish
+}
+
 // Send writes one entry asynchronously and calls done once with the result. It implements
 // [store.Log].
 func (k *Bucket) Send(entry store.Entry, done func(uint64, error)) {
@@ -202,6 +209,10 @@ func (k *Bucket) message(e store.Entry) *nats.Msg {
 	if h == nil {
 		h = nats.Header{}
 	}
+	// An earlier send may have been part of a batch.
+	delete(h, jetstreamext.BatchIDHeader)
+	delete(h, jetstreamext.BatchSeqHeader)
+	delete(h, jetstreamext.BatchCommitHeader)
 	h[jetstream.ExpectedLastSubjSeqHeader] = []string{strconv.FormatUint(e.Follows, 10)}
 	// Set an ID if revisions become events, and the bucket or the events stream is replicated.
 	if k.spec.EventType != "" && (k.state.Load().replicas > 1 || k.account.eventsReplicated.Load()) {

@@ -25,20 +25,60 @@ import (
 type attempt[D any] struct {
 	pendingWrite[D]
 	key     string
-	writeID string    // unique id, sent as the CloudEvents id of the revision
-	entries []Entry   // in order: additional keys, idempotency records, the document itself
-	began   time.Time // start of the retry budget
+	writeID string  // unique id, sent as the CloudEvents id of the revision
+	entries []Entry // in order: additional keys, idempotency records, the document itself
+	log     Log
+	began   time.Time // start of the retry budget, which excludes the wait for the first send
+	queued  time.Time // when that wait began
+
+	sent        bool // the changes are marked as in flight
+	maybeStored bool // a send was not acknowledged
 }
 
-// newAttempt marks the changes in p as in flight and builds the entries of the write. It returns
-// nil if a caller whose change is part of p has just stopped waiting.
+// newAttempt builds the entries of the write.
 func (s *Store[D]) newAttempt(key string, p pendingWrite[D], began time.Time) *attempt[D] {
-	if !p.markSent() {
-		return nil
-	}
 	id := s.cfg.NewID()
 	entries := slices.Insert(append(s.idempotencyEntries(p.group, p.value), s.documentEntry(key, id, p)), 0, p.group[0].verdict.With...)
-	return &attempt[D]{pendingWrite: p, key: key, writeID: id, entries: entries, began: began}
+	return &attempt[D]{pendingWrite: p, key: key, writeID: id, entries: entries, log: s.log, began: began, queued: time.Now()}
+}
+
+// submission returns a for the batcher. A resend goes alone, because it is likely to conflict with
+// an earlier copy and would then fail a whole batch.
+func (a *attempt[D]) submission() *submission {
+	sub := &submission{entries: a.entries, alone: a.sent, owner: a}
+	for _, w := range a.group {
+		if deadline, ok := w.ctx.Deadline(); ok && deadline.After(sub.deadline) {
+			sub.deadline = deadline
+		}
+	}
+	return sub
+}
+
+// throttled implements [submitter].
+func (a *attempt[D]) throttled() {
+	for _, w := range a.group {
+		w.throttled.Store(true)
+	}
+}
+
+// beforeSend checks that a is still wanted after its wait in the batcher, and marks its changes as
+// in flight. It implements [submitter].
+func (a *attempt[D]) beforeSend() error {
+	active, total := a.countWriters()
+	switch {
+	case a.maybeStored && active == 0:
+		return errExpired()
+	case !a.maybeStored && active < total:
+		return errAbandoned
+	case a.sent:
+		return nil
+	case a.base.epoch != a.log.Epoch() && time.Since(a.queued) > minQueueWait:
+		return &Conflict{} // the bucket may have been recreated during the wait, so reread the base
+	case !a.markSent():
+		return errAbandoned
+	}
+	a.sent, a.began = true, a.began.Add(time.Since(a.queued))
+	return nil
 }
 
 // documentEntry returns the entry that stores p's document, or the tombstone that deletes it.
@@ -67,28 +107,22 @@ func (s *Store[D]) documentEntry(key, writeID string, p pendingWrite[D]) Entry {
 //     must be written without that caller's change.
 //   - Any other error is final. It has the detail outcome=unknown if the write may be stored.
 func (s *Store[D]) resolveFailure(a *attempt[D], err error) (revision uint64, _ error) {
-	maybeStored := false
-	for deadline := a.began.Add(retryBudget); ; revision, err = s.batcher.write(a.entries) {
+	for deadline := a.began.Add(retryBudget); ; revision, err = s.batcher.write(a.submission()) {
 		_, conflict := errors.AsType[*Conflict](err)
 		switch {
 		case err == nil:
 			return revision, nil
-		case conflict && !maybeStored:
+		case conflict && !a.maybeStored, errors.Is(err, errAbandoned):
 			return 0, err
 		case conflict: // the conflict may be with an earlier copy of this write
 		case errors.Is(err, ErrUnsure): // the write was not acknowledged
-			maybeStored = true
+			a.maybeStored = true
 		case isFinal(err):
-			return 0, markUnknownIf(err, maybeStored)
+			return 0, markUnknownIf(err, a.maybeStored)
 		case overdue(s.log, deadline):
-			return 0, markUnknownIf(unavailableError(s.log, err), maybeStored)
+			return 0, markUnknownIf(unavailableError(s.log, err), a.maybeStored)
 		default: // the write was not accepted, probably because of a leader election
 			time.Sleep(retryInterval)
-			if active, total := a.countWriters(); active < total && !maybeStored {
-				return 0, errAbandoned
-			} else if active == 0 {
-				return 0, markUnknownIf(unavailableError(s.log, err), maybeStored)
-			}
 			continue
 		}
 		revision, status, err := s.readStatus(a, deadline)
@@ -105,9 +139,6 @@ func (s *Store[D]) resolveFailure(a *attempt[D], err error) (revision uint64, _ 
 		case status == writeUnknown || overdue(s.log, deadline):
 			return 0, wire.Errorf(wire.DeadlineExceeded, "a write was not acknowledged, and the key's history does not show whether it was stored").
 				With("outcome", wire.Unknown)
-		}
-		if active, _ := a.countWriters(); active == 0 {
-			return 0, markUnknownIf(errExpired(), true)
 		}
 	}
 }

@@ -115,11 +115,17 @@ func (s *Store[D]) backlogAfterWrite(base *cachedDoc[D], revision uint64) backlo
 // have stopped waiting. group holds the changes that form the next write. It returns base, the
 // key's cached document, possibly as a copy with a more accurate backlog.
 func (s *Store[D]) waitForBacklog(key string, base *cachedDoc[D], group []*waiter[D]) *cachedDoc[D] {
+	if !s.backlogOf(base).full() {
+		return base
+	}
+	consumedAtStart, _ := s.eventsConsumer.Taken()
 	for counted := false; s.backlogOf(base).full(); {
+		consumed, _ := s.eventsConsumer.Taken()
 		anyActive := false
 		for _, w := range group {
 			anyActive = w.checkActive() || anyActive
-			w.hadConflict.Store(false) // a timeout here is due to the backlog, so do not report contention
+			w.hadConflict.Store(false)                    // a timeout here is due to the backlog, so do not report contention
+			w.throttled.Store(consumed > consumedAtStart) // a consumer that advances is overloaded, not stalled
 		}
 		if !anyActive {
 			break

@@ -3,117 +3,201 @@ package store
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
+	"time"
+
+	"muster/runtime/internal/pacer"
+	"muster/wire"
 )
 
-// Size limits of one atomic batch. The NATS server accepts at most 1,000 messages per batch.
-const (
-	maxBatchEntries = 900
-	maxBatchBytes   = 2 << 20
-)
+// replicatedLog is an optional interface of a [Log].
+type replicatedLog interface {
+	// Replicated reports whether the bucket is stored on several servers and accepts atomic batches.
+	Replicated() bool
+}
 
-// maxConcurrentBatches is the most batches that are in flight at once. With two, the next batch is
-// sent while the server stores the previous one.
-const maxConcurrentBatches = 2
-
-// batcher sends atomic writes to a bucket. A write with a single entry is sent directly. A write
-// with several entries needs a JetStream atomic batch, which takes about 2 ms on a single server
-// regardless of its size. Waiting writes are therefore combined into one batch, up to its size
-// limits, even if they are for different keys.
+// batcher sends all writes of a store to its bucket. Package pacer decides when a write is sent, and
+// which other writes share its atomic batch.
 type batcher struct {
 	log Log // the KV bucket, not a logger
 
-	mu      sync.Mutex
-	waiting []submission
-	running int // number of goroutines executing run
+	mu     sync.Mutex
+	queue  pacer.Queue[*submission]
+	timer  *time.Timer // calls dispatch when a batch that is being held back becomes due
+	wakeAt time.Time   // when timer fires
 }
 
-// submission is a queued write whose entries must be stored together.
+type flight = pacer.Flight[*submission]
+
+// submission is a write whose entries must be stored together.
 type submission struct {
 	entries  []Entry
+	alone    bool      // never combine it with other writes
+	patient  bool      // use [Log.Write], which may wait for the bucket to accept writes, instead of [Log.Send]
+	deadline time.Time // when its last caller stops waiting; zero if unknown
+	owner    submitter // may be nil
+	// callback receives the revision of the last entry, or an error. It runs on a shared goroutine
+	// and must not block.
 	callback func(revision uint64, err error)
 }
 
-// write stores entries atomically and returns the revision of the last entry.
-func (b *batcher) write(entries []Entry) (uint64, error) {
-	if len(entries) == 1 {
-		return b.send(entries)
-	}
-	return wait(func(callback func(uint64, error)) { b.submit(entries, callback) })
+// submitter is notified of the progress of its submission.
+type submitter interface {
+	throttled()        // the submission has to wait because the server is overloaded
+	beforeSend() error // called right before each send; an error fails the submission instead
 }
 
-// submit is the asynchronous form of write. It returns immediately and passes the outcome to
-// callback, which runs on a shared goroutine and must not block.
-func (b *batcher) submit(entries []Entry, callback func(revision uint64, err error)) {
-	if len(entries) == 1 {
-		b.log.Send(entries[0], callback)
-		return
+// Limits on the time that a submission waits for its turn. With a deadline, it waits for half of the
+// remaining time, so that the write itself can still finish.
+const (
+	minQueueWait     = 100 * time.Millisecond
+	defaultQueueWait = 2 * time.Second
+)
+
+// write is the blocking form of submit.
+func (b *batcher) write(sub *submission) (uint64, error) {
+	return wait(func(callback func(uint64, error)) {
+		sub.patient, sub.callback = true, callback
+		b.submit(sub)
+	})
+}
+
+// submit queues sub and returns without waiting.
+func (b *batcher) submit(sub *submission) {
+	now, maxWait := time.Now(), defaultQueueWait
+	if !sub.deadline.IsZero() {
+		maxWait = max(sub.deadline.Sub(now)/2, minQueueWait)
 	}
+	w := pacer.Write[*submission]{Item: sub, Entries: len(sub.entries), Alone: sub.alone, Queued: now, Expires: now.Add(maxWait)}
+	for _, e := range sub.entries {
+		w.Bytes += len(e.Value)
+	}
+	log, ok := b.log.(replicatedLog)
 	b.mu.Lock()
-	b.waiting = append(b.waiting, submission{entries, callback})
-	start := b.running < maxConcurrentBatches
-	if start {
-		b.running++
+	b.queue.Replicated = ok && log.Replicated()
+	if b.queue.Add(w) && sub.owner != nil {
+		sub.owner.throttled()
 	}
 	b.mu.Unlock()
-	if start {
-		go b.run()
-	}
+	b.dispatch()
 }
 
-// run sends the waiting submissions in batches until none are left.
-func (b *batcher) run() {
+// dispatch fails the submissions that have waited too long, and sends those that are due.
+func (b *batcher) dispatch() {
 	for {
 		b.mu.Lock()
-		if len(b.waiting) == 0 {
-			b.running--
+		now := time.Now()
+		if w, ok := b.queue.Expired(now); ok {
+			overloaded := b.queue.StoredSince(w.Queued)
+			b.mu.Unlock()
+			err := errThrottled()
+			if !overloaded {
+				err = unavailableError(b.log, errors.New("earlier writes were not acknowledged"))
+			}
+			w.Item.callback(0, err)
+			continue
+		}
+		f, ok := b.queue.Next(now)
+		if !ok {
+			b.setTimer(now)
 			b.mu.Unlock()
 			return
 		}
-		n, entries, bytes := 0, 0, 0
-		for ; n < len(b.waiting); n++ {
-			entries += len(b.waiting[n].entries)
-			for _, e := range b.waiting[n].entries {
-				bytes += len(e.Value)
-			}
-			if n > 0 && (entries > maxBatchEntries || bytes > maxBatchBytes) {
-				break
-			}
-		}
-		subs := slices.Clone(b.waiting[:n])
-		b.waiting = append([]submission(nil), b.waiting[n:]...)
 		b.mu.Unlock()
-		b.sendCombined(subs)
+		b.send(f)
 	}
 }
 
-// sendCombined writes subs as one batch. If the batch is rejected with a conflict (a key is not at
-// the expected revision) or a permanent error, it retries each half separately, so that only the
-// offending submissions fail.
-func (b *batcher) sendCombined(subs []submission) {
-	var all []Entry
-	for _, sub := range subs {
-		all = append(all, sub.entries...)
-	}
-	last, err := b.send(all)
-	if _, conflict := errors.AsType[*Conflict](err); (conflict || isFinal(err)) && len(subs) > 1 {
-		b.sendCombined(subs[:len(subs)/2])
-		b.sendCombined(subs[len(subs)/2:])
+// errThrottled is the error for a write that waited for an overloaded server and was never sent.
+func errThrottled() *wire.Error {
+	return wire.Errorf(wire.Busy, "writes arrive faster than JetStream can store them; try again").With("outcome", wire.NotApplied)
+}
+
+// setTimer schedules a dispatch for the batch that is being held back, if any. b.mu must be held.
+func (b *batcher) setTimer(now time.Time) {
+	at, held := b.queue.WakeAt(now)
+	if !held || at.Equal(b.wakeAt) {
 		return
 	}
-	go func() { // so that the callbacks do not delay the next batch
-		remaining := len(all) // revisions in a batch are consecutive, so count back from the last
-		for _, sub := range subs {
-			remaining -= len(sub.entries)
-			sub.callback(last-uint64(remaining), err) // the revision is meaningless if err is not nil
-		}
-	}()
+	if b.wakeAt = at; b.timer == nil {
+		b.timer = time.AfterFunc(at.Sub(now), b.dispatch)
+	} else {
+		b.timer.Reset(at.Sub(now))
+	}
 }
 
-// send writes entries to the bucket atomically, in one attempt, and returns the last revision.
-func (b *batcher) send(entries []Entry) (uint64, error) {
-	ctx, cancel := withAttemptTimeout(context.Background(), b.log)
-	defer cancel()
-	return b.log.Write(ctx, entries)
+// send sends f without blocking. It first drops the submissions that must no longer be sent.
+func (b *batcher) send(f flight) {
+	subs := make([]*submission, 0, len(f.Writes))
+	for i, w := range f.Writes {
+		if w.Item.owner != nil {
+			if err := w.Item.owner.beforeSend(); err != nil {
+				f.Writes[i].Item = droppedSubmission
+				w.Item.callback(0, err)
+				continue
+			}
+		}
+		if w.Item != droppedSubmission {
+			subs = append(subs, w.Item)
+		}
+	}
+	switch {
+	case len(subs) == 0:
+		b.finish(f, nil, 0, errAbandoned)
+	case len(subs) == 1 && len(subs[0].entries) == 1 && !subs[0].patient:
+		b.log.Send(subs[0].entries[0], func(last uint64, err error) { b.finish(f, subs, last, err) })
+	default:
+		go func() {
+			ctx, cancel := withAttemptTimeout(context.Background(), b.log)
+			defer cancel()
+			var entries []Entry
+			for _, sub := range subs {
+				entries = append(entries, sub.entries...)
+			}
+			last, err := b.log.Write(ctx, entries)
+			b.finish(f, subs, last, err)
+		}()
+	}
+}
+
+// droppedSubmission replaces a submission in its flight once its callback has been called.
+var droppedSubmission = &submission{}
+
+// finish handles the reply to f, of which subs were sent. last is the revision of the last entry. If
+// a batch was rejected with a conflict or a permanent error, finish resends its parts, so that only
+// the offending submissions fail.
+func (b *batcher) finish(f flight, subs []*submission, last uint64, err error) {
+	outcome := outcomeOf(err)
+	b.mu.Lock()
+	if len(subs) > 1 && (outcome == pacer.Conflict || isFinal(err)) {
+		parts := b.queue.Split(f, time.Now())
+		b.mu.Unlock()
+		for _, part := range parts {
+			b.send(part)
+		}
+		return
+	}
+	b.queue.Done(f, outcome, time.Now())
+	b.mu.Unlock()
+	b.dispatch() // before the callbacks, so that they do not delay the next batch
+	remaining := 0
+	for _, sub := range subs {
+		remaining += len(sub.entries)
+	}
+	for _, sub := range subs {
+		remaining -= len(sub.entries)
+		sub.callback(last-uint64(remaining), err) // revisions in a batch are consecutive
+	}
+}
+
+func outcomeOf(err error) pacer.Outcome {
+	switch _, conflict := errors.AsType[*Conflict](err); {
+	case err == nil:
+		return pacer.Stored
+	case conflict:
+		return pacer.Conflict
+	case errors.Is(err, ErrUnsure):
+		return pacer.TimedOut
+	}
+	return pacer.Failed
 }

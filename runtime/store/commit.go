@@ -30,13 +30,15 @@ func (s *Store[D]) commit(key string, group []*waiter[D], done func(retry []*wai
 		go func() { done(s.commitSlow(key, group)) }()
 		return
 	}
-	s.batcher.submit(a.entries, func(revision uint64, err error) {
+	sub := a.submission()
+	sub.callback = func(revision uint64, err error) {
 		if err == nil {
 			done(s.finishWrite(a, revision, nil))
 			return
 		}
 		go func() { done(s.finishWrite(a, 0, err)) }()
-	})
+	}
+	s.batcher.submit(sub)
 }
 
 // tryFastPath prepares a write that needs no read from the leader: the document is cached and
@@ -163,10 +165,7 @@ func (s *Store[D]) write(key string, p pendingWrite[D], began time.Time) []*wait
 		return s.handleOversize(key, p.group, len(p.value), limit)
 	}
 	a := s.newAttempt(key, p, began)
-	if a == nil { // a caller has just stopped waiting
-		return s.writeWithoutAbandoned(key, p, began)
-	}
-	revision, err := s.batcher.write(a.entries)
+	revision, err := s.batcher.write(a.submission())
 	return s.finishWrite(a, revision, err)
 }
 

@@ -104,7 +104,7 @@ func (s *Store[D]) storeUnchangedOutcome(w *waiter[D], unchanged Result[D], enco
 	}
 	entry := s.idempotencyEntry(w.origin.MemoKey, rec)
 	_, err := withRetries(context.Background(), s.log, func(context.Context) (uint64, error) {
-		return s.batcher.write([]Entry{entry})
+		return s.batcher.write(&submission{entries: []Entry{entry}, alone: true}) // alone: every retry conflicts
 	})
 	if _, conflict := errors.AsType[*Conflict](err); !conflict {
 		return unchanged, err

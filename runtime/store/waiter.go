@@ -33,6 +33,7 @@ type waiter[D any] struct {
 	callback    func(Result[D], error) // receives the outcome
 	stage       atomic.Int32
 	hadConflict atomic.Bool // whether an earlier write of this change hit a conflict
+	throttled   atomic.Bool // whether the change had to wait for an overloaded server
 	stop        func() bool // cancels the call of abandon that is scheduled for the end of ctx
 
 	// The fields below are used only by the code that commits the group.
@@ -114,7 +115,7 @@ func deliver[D any](callback func(Result[D], error), r Result[D], err error) {
 
 // abandon finishes w because its caller's context has ended. If a write of the change may be in
 // flight, the error states that the outcome is unknown. Otherwise nothing was stored, and the error
-// is Contended if an earlier write hit a conflict, or else a timeout.
+// is Contended if an earlier write hit a conflict, Busy under overload, or else a timeout.
 func (w *waiter[D]) abandon() {
 	var err error
 	switch w.stage.Swap(stageFinished) {
@@ -126,6 +127,8 @@ func (w *waiter[D]) abandon() {
 	default:
 		if w.hadConflict.Load() {
 			err = wire.Errorf(wire.Contended, "the write kept conflicting with other writers and was not stored")
+		} else if w.throttled.Load() {
+			err = errThrottled()
 		} else {
 			err = errExpired()
 		}
