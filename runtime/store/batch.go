@@ -4,9 +4,10 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	"muster/runtime/internal/pacer"
+	"muster/runtime/store/internal/pacer"
 	"muster/wire"
 )
 
@@ -19,7 +20,8 @@ type replicatedLog interface {
 // batcher sends all writes of a store to its bucket. Package pacer decides when a write is sent, and
 // which other writes share its atomic batch.
 type batcher struct {
-	log Log // the KV bucket, not a logger
+	log       Log         // the KV bucket, not a logger
+	scheduled atomic.Bool // a goroutine is about to call dispatch
 
 	mu     sync.Mutex
 	queue  pacer.Queue[*submission]
@@ -79,7 +81,15 @@ func (b *batcher) submit(sub *submission) {
 		sub.owner.throttled()
 	}
 	b.mu.Unlock()
-	b.dispatch()
+	if len(sub.entries) == 1 {
+		b.dispatch()
+	} else if !b.scheduled.Swap(true) {
+		// A batch is costly however small it is, so let the requests that have already arrived join it.
+		go func() {
+			b.scheduled.Store(false)
+			b.dispatch()
+		}()
+	}
 }
 
 // dispatch fails the submissions that have waited too long, and sends those that are due.
@@ -179,7 +189,17 @@ func (b *batcher) finish(f flight, subs []*submission, last uint64, err error) {
 	}
 	b.queue.Done(f, outcome, time.Now())
 	b.mu.Unlock()
-	b.dispatch() // before the callbacks, so that they do not delay the next batch
+	if len(subs) > 1 { // so that the callbacks do not delay the next batch
+		go report(subs, last, err)
+		b.dispatch()
+		return
+	}
+	b.dispatch()
+	report(subs, last, err)
+}
+
+// report calls the callbacks of submissions that were sent together.
+func report(subs []*submission, last uint64, err error) {
 	remaining := 0
 	for _, sub := range subs {
 		remaining += len(sub.entries)

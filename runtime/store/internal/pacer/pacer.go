@@ -25,6 +25,11 @@ const (
 	maxBatchBytes   = 2 << 20
 )
 
+// maxLocalBatches is the most batches in flight to a single server. With two, the next batch is sent
+// while the server stores the previous one.
+const maxLocalBatches = 2
+
+// Batching on a replicated bucket, where one large batch at a time is fastest.
 const (
 	// maxUnbatched is the number of writes that may be in flight before further ones are held back to
 	// form a batch. It keeps the latency low when there are few callers.
@@ -59,7 +64,8 @@ type Flight[T any] struct {
 	Writes []Write[T]
 	sent   time.Time
 	load   int  // writes in flight when it was sent, including its own
-	holds  bool // further combined writes wait for it
+	holds  bool // it holds back the next batch of a replicated bucket
+	local  bool // it counts towards maxLocalBatches
 }
 
 // Outcome is the way in which a flight ended.
@@ -78,10 +84,11 @@ const (
 type Queue[T any] struct {
 	Replicated bool // the bucket is replicated and accepts atomic batches
 
-	single   []Write[T] // waiting writes that will be sent one by one, oldest first
-	combined []Write[T] // waiting writes that will be sent in batches, oldest first
-	inFlight int
-	window   window
+	single       []Write[T] // waiting writes that will be sent one by one, oldest first
+	combined     []Write[T] // waiting writes that will be sent in batches, oldest first
+	inFlight     int
+	localBatches int
+	window       window
 
 	// The next batch is held back until holdUntil, or until holdFor writes are waiting for it.
 	holdUntil time.Time
@@ -123,7 +130,7 @@ func (q *Queue[T]) Expired(now time.Time) (w Write[T], ok bool) {
 // Next returns the writes to send now, or false if there are none.
 func (q *Queue[T]) Next(now time.Time) (f Flight[T], ok bool) {
 	free := q.window.size() - q.inFlight
-	batchDue := len(q.combined) > 0 && (!now.Before(q.holdUntil) || min(len(q.combined), maxWindow) >= q.holdFor)
+	batchDue := len(q.combined) > 0 && q.localBatches < maxLocalBatches && (!now.Before(q.holdUntil) || len(q.combined) >= q.holdFor)
 	switch {
 	case free <= 0:
 		return f, false
@@ -131,7 +138,9 @@ func (q *Queue[T]) Next(now time.Time) (f Flight[T], ok bool) {
 		f.Writes = take(&q.single, 1)
 	case batchDue:
 		f.Writes = take(&q.combined, batchLength(q.combined[:min(free, len(q.combined))]))
-		if f.holds = q.inFlight+len(f.Writes) >= maxUnbatched; f.holds {
+		if f.local = !q.Replicated; f.local {
+			q.localBatches++
+		} else if f.holds = q.inFlight+len(f.Writes) >= maxUnbatched; f.holds {
 			q.holdUntil, q.holdFor = now.Add(maxHold), math.MaxInt
 		}
 	default:
@@ -150,7 +159,9 @@ func (q *Queue[T]) WakeAt(now time.Time) (time.Time, bool) {
 // Done records the end of a flight.
 func (q *Queue[T]) Done(f Flight[T], outcome Outcome, now time.Time) {
 	n, took := len(f.Writes), now.Sub(f.sent)
-	q.inFlight -= n
+	if q.inFlight -= n; f.local {
+		q.localBatches--
+	}
 	if outcome == Stored || outcome == TimedOut { // a rejection is quick even under overload
 		q.window.observe(f.load, took)
 	}
@@ -165,7 +176,7 @@ func (q *Queue[T]) Done(f Flight[T], outcome Outcome, now time.Time) {
 	if f.holds {
 		// The callers of a batch often send their next writes right away. Waiting for nearly all of
 		// them keeps batches large.
-		q.holdUntil, q.holdFor = now.Add(min(took, maxLinger)), (n+len(q.combined))*9/10
+		q.holdUntil, q.holdFor = now.Add(min(took, maxLinger)), min(n+len(q.combined), q.window.size())*9/10
 	}
 }
 
@@ -180,7 +191,8 @@ func (q *Queue[T]) Split(f Flight[T], now time.Time) (parts []Flight[T]) {
 		parts = append(parts, Flight[T]{Writes: rest[:min(size, len(rest))], sent: now, load: f.load})
 		rest = rest[min(size, len(rest)):]
 	}
-	parts[len(parts)-1].holds = f.holds
+	last := &parts[len(parts)-1] // takes the batch's place
+	last.holds, last.local = f.holds, f.local
 	return parts
 }
 
