@@ -255,6 +255,7 @@ linters:
             - "!$test"
           allow:
             - muster/wire$
+            - muster/internal/resend$
             - muster/runtime/ask$
             - muster/runtime/lease$
             - muster/runtime/link$
@@ -452,6 +453,7 @@ linters:
           list-mode: lax
           files:
             - "${config-path}/internal/**"
+            - "!$test"
           allow:
             - muster/internal/
             - muster/wire$
@@ -562,7 +564,7 @@ linters:
         path: _test\.go$
       - linters: [forbidigo]
         text: '\[pure\]'
-        path-except: ^functions/([^/]+/machine/.+\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(change|undo_plan)\.go)$|^edge/hive/(plan|changes|predecessor|healthcheck|status|offline|backend|duplicate)\.go$|^edge/sled/(state|validate|epochs|lifecycle|distribution|trial)\.go$
+        path-except: ^functions/([^/]+/machine/.+\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(change|undo_plan)\.go)$|^runtime/store/internal/pacer/|^edge/hive/(plan|changes|predecessor|healthcheck|status|offline|backend|duplicate)\.go$|^edge/sled/(state|validate|epochs|lifecycle|distribution|trial)\.go$
       # These tables call the state machine only to reach a state.
       - linters: [errcheck]
         path: ^functions/join/machine/machine_test\.go$

@@ -19,9 +19,13 @@
 //
 // # Timeouts, errors and retries
 //
-// A method sends one request, waits for the reply until ctx ends, and does not retry. Always
-// give ctx a deadline, or a lost request blocks forever. Muster works on a request until that
-// deadline, but for at most 60 s, or for 4 s if ctx has no deadline.
+// A method waits for the reply until ctx ends. Always give ctx a deadline, or a lost request blocks
+// forever. Muster works on a request until that deadline, but for at most 60 s, or for 4 s if ctx has
+// no deadline.
+//
+// While there is no reply, a read or a change with [WithRequestID] is sent again, at most every
+// 250 ms. Such calls therefore succeed while one Muster replica is frozen. A change without an id is
+// sent only once. No call is retried after an error reply.
 //
 // If Muster replies with an error, the method returns a [*wire.Error]. Branch on its Code, and see
 // [wire.Code.Retryable]. If there is no reply, the error wraps [ErrSilent], and the request may or
@@ -36,6 +40,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/resend"
 	"muster/runtime/ask"
 	"muster/wire"
 )
@@ -64,6 +69,11 @@ type function struct {
 	name string // as in the subject muster.<name>.<op>
 }
 
+// read is like call for an operation that changes nothing, and is therefore always safe to resend.
+func read[Reply any](ctx context.Context, f function, op string, body any, ids ...string) (*Reply, error) {
+	return call[Reply](resend.Allow(ctx, f.name+"."+op), f, op, body, ids...)
+}
+
 // call sends body to the operation op of f and decodes the reply. ids are the names that the
 // operation acts on, such as a hive and an agent; they follow op in the subject.
 func call[Reply any](ctx context.Context, f function, op string, body any, ids ...string) (*Reply, error) {
@@ -75,6 +85,7 @@ func call[Reply any](ctx context.Context, f function, op string, body any, ids .
 	var header map[string]string
 	if id, ok := ctx.Value(requestIDKey{}).(string); ok {
 		header = map[string]string{wire.HeaderRequestID: id}
+		ctx = resend.Allow(ctx, f.name+"."+op)
 	}
 	reply := new(Reply)
 	if err := ask.Send(ctx, f.nc, wire.Subject(f.name, op, ids...), header, body, reply); err != nil {

@@ -37,28 +37,28 @@ func (c DeclareCalls) Apply(ctx context.Context, hive string, body wire.Apply) (
 
 // View returns a hive's declaration. It fails with [wire.HiveNotDeclared] if there is none.
 func (c DeclareCalls) View(ctx context.Context, hive string) (*wire.Declaration, error) {
-	return call[wire.Declaration](ctx, c.f, "view", nil, hive)
+	return read[wire.Declaration](ctx, c.f, "view", nil, hive)
 }
 
 // Status compares a hive's declaration with the state that the hive last reported.
 func (c DeclareCalls) Status(ctx context.Context, hive string) (*wire.HiveStatus, error) {
-	return call[wire.HiveStatus](ctx, c.f, "status", nil, hive)
+	return read[wire.HiveStatus](ctx, c.f, "status", nil, hive)
 }
 
 // List returns one page of the declared hives.
 func (c DeclareCalls) List(ctx context.Context, body wire.HiveQuery) (*wire.Hives, error) {
-	return call[wire.Hives](ctx, c.f, "list", body)
+	return read[wire.Hives](ctx, c.f, "list", body)
 }
 
 // Fleet counts the hives that are in sync with their declaration, out of sync, and silent (not
 // reporting). It also returns one page of the out-of-sync and silent hives.
 func (c DeclareCalls) Fleet(ctx context.Context, body wire.HiveQuery) (*wire.Fleet, error) {
-	return call[wire.Fleet](ctx, c.f, "fleet", body)
+	return read[wire.Fleet](ctx, c.f, "fleet", body)
 }
 
 // History returns one page of the changes to a hive's declaration and their authors, newest first.
 func (c DeclareCalls) History(ctx context.Context, hive string, body wire.HistoryQuery) (*wire.History, error) {
-	return call[wire.History](ctx, c.f, "history", body, hive)
+	return read[wire.History](ctx, c.f, "history", body, hive)
 }
 
 // Undo reverts the changes of one revision, or reverts the whole hive to an earlier revision.

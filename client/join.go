@@ -29,7 +29,7 @@ func (c JoinCalls) Start(ctx context.Context, rack string, body wire.JoinRequest
 
 // Status returns the detailed progress of a rack's join, or of a later change to the rack.
 func (c JoinCalls) Status(ctx context.Context, rack string) (*wire.RackStatus, error) {
-	return call[wire.RackStatus](ctx, c.f, "status", nil, rack)
+	return read[wire.RackStatus](ctx, c.f, "status", nil, rack)
 }
 
 // Complete makes the join's sleds and network config final, so that Start can no longer correct
@@ -48,12 +48,12 @@ func (c JoinCalls) Initialize(ctx context.Context, rack string, body wire.JoinRe
 // Operation returns a short status: whether the rack's join or initialization is in progress, has
 // finished or has failed.
 func (c JoinCalls) Operation(ctx context.Context, rack string) (*wire.RackOperation, error) {
-	return call[wire.RackOperation](ctx, c.f, "operation", nil, rack)
+	return read[wire.RackOperation](ctx, c.f, "operation", nil, rack)
 }
 
 // Network returns the rack's current network config, with its secrets redacted.
 func (c JoinCalls) Network(ctx context.Context, rack string) (*wire.RackNetwork, error) {
-	return call[wire.RackNetwork](ctx, c.f, "network", nil, rack)
+	return read[wire.RackNetwork](ctx, c.f, "network", nil, rack)
 }
 
 // Members begins to add, remove or replace sleds of a rack that has joined. The body lists all
@@ -84,10 +84,10 @@ func (c JoinCalls) Reset(ctx context.Context, rack string, body wire.RackReset) 
 
 // Racks returns one page of the list of racks.
 func (c JoinCalls) Racks(ctx context.Context, body wire.Page) (*wire.Racks, error) {
-	return call[wire.Racks](ctx, c.f, "racks", body)
+	return read[wire.Racks](ctx, c.f, "racks", body)
 }
 
 // Sleds returns one page of the list of sleds that have sent a heartbeat in the last 30 seconds.
 func (c JoinCalls) Sleds(ctx context.Context, body wire.Page) (*wire.Sleds, error) {
-	return call[wire.Sleds](ctx, c.f, "sleds", body)
+	return read[wire.Sleds](ctx, c.f, "sleds", body)
 }

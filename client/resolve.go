@@ -23,7 +23,7 @@ func Resolve(nc *nats.Conn) ResolveCalls { return ResolveCalls{function{nc, wire
 // Lookup returns the backends of a service. If the reply's Status is [wire.StatusStale], they are
 // the last known backends and may be out of date.
 func (c ResolveCalls) Lookup(ctx context.Context, service string, body wire.Lookup) (*wire.Answer, error) {
-	return call[wire.Answer](ctx, c.f, "lookup", body, service)
+	return read[wire.Answer](ctx, c.f, "lookup", body, service)
 }
 
 // Define creates a service or changes where its backends come from.
@@ -63,5 +63,5 @@ func (c ResolveCalls) Announce(ctx context.Context, hive, service, agent string,
 
 // Services returns one page of the services.
 func (c ResolveCalls) Services(ctx context.Context, body wire.Page) (*wire.Services, error) {
-	return call[wire.Services](ctx, c.f, "services", body)
+	return read[wire.Services](ctx, c.f, "services", body)
 }

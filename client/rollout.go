@@ -27,7 +27,7 @@ func (c RolloutCalls) Start(ctx context.Context, rollout string, body wire.Rollo
 
 // Status returns a rollout's state and progress.
 func (c RolloutCalls) Status(ctx context.Context, rollout string) (*wire.RolloutStatus, error) {
-	return call[wire.RolloutStatus](ctx, c.f, "status", nil, rollout)
+	return read[wire.RolloutStatus](ctx, c.f, "status", nil, rollout)
 }
 
 // Pause stops a running rollout from changing more hives. Changes that were already sent are still
@@ -61,5 +61,5 @@ func (c RolloutCalls) Remove(ctx context.Context, rollout string) (*wire.Rollout
 
 // List returns one page of the rollouts.
 func (c RolloutCalls) List(ctx context.Context, body wire.Page) (*wire.Rollouts, error) {
-	return call[wire.Rollouts](ctx, c.f, "list", body)
+	return read[wire.Rollouts](ctx, c.f, "list", body)
 }

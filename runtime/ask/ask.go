@@ -13,6 +13,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/resend"
 	"muster/wire"
 )
 
@@ -38,7 +39,7 @@ func Send(ctx context.Context, nc *nats.Conn, subject string, header map[string]
 	for name, value := range header {
 		request.Header.Set(name, value)
 	}
-	msg, err := nc.RequestMsgWithContext(ctx, request)
+	msg, err := resend.Request(ctx, nc, request) // sends once, unless the caller has allowed repeats
 	if err != nil {
 		if errors.Is(err, nats.ErrNoResponders) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 			return fmt.Errorf("request to %s: %w", subject, wire.ErrSilent)

@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/go-json-experiment/json"
@@ -22,6 +23,7 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
 	"muster/cmd/muster/functions"
+	"muster/runtime/spec"
 	"muster/wire"
 )
 
@@ -128,17 +130,26 @@ func (c Command) readBody(ctx context.Context, std cli.Streams, subject string, 
 		return nil, usageErrorf("pass either a body argument or -f, not both")
 	}
 	src := bodySource{file: c.File, keys: c.bgpKeys}
-	// Find the op that subject addresses. op.IDs has one entry for each name, such as that of a
-	// hive, that must follow the op in the subject.
-	for _, fn := range functions.Values() {
-		for _, op := range fn.Ops {
+	if _, op, ids := findOp(subject); op != nil {
+		src.formats, src.ids = op.Command.Formats, ids
+	}
+	return src.read(ctx, std, client)
+}
+
+var allFunctions = sync.OnceValue(functions.Values)
+
+// findOp returns the function and op that subject addresses, and the names, such as that of a hive,
+// that follow the op in the subject. op is nil if this release has no such op.
+func findOp(subject string) (function string, op *spec.Op, ids []string) {
+	for _, fn := range allFunctions() {
+		for i, op := range fn.Ops {
 			rest, ok := strings.CutPrefix(subject+".", wire.Subject(fn.Name, op.Name)+".")
 			if ids := strings.FieldsFunc(rest, func(r rune) bool { return r == '.' }); ok && len(ids) == len(op.IDs) {
-				src.formats, src.ids = op.Command.Formats, ids
+				return fn.Name, &fn.Ops[i], ids
 			}
 		}
 	}
-	return src.read(ctx, std, client)
+	return "", nil, nil
 }
 
 // checkSubject rejects a subject with an empty token or an invalid name, because such a request

@@ -17,6 +17,7 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
 	"muster/internal/ctxtime"
+	"muster/internal/resend"
 	"muster/wire"
 )
 
@@ -66,7 +67,8 @@ func (c *caller) close() {
 }
 
 // send sends a request and returns the body of the reply, or nil if no reply arrived. For an error
-// reply it returns both the body and an error with the exit code.
+// reply it returns both the body and an error with the exit code. While there is no reply, it resends a
+// read, or a change that has a request id.
 func (c *caller) send(ctx context.Context, subject string, body []byte) (response []byte, err error) {
 	if err := checkSubject(subject); err != nil {
 		return nil, cli.Exit(cli.Refused, err)
@@ -87,12 +89,15 @@ func (c *caller) send(ctx context.Context, subject string, body []byte) (respons
 	if c.requestID != "" {
 		msg.Header.Set(wire.HeaderRequestID, c.requestID)
 	}
-	reply, err := c.nc.RequestMsgWithContext(ctx, msg)
+	if function, op, _ := findOp(subject); op != nil && (!op.Changes || c.requestID != "") {
+		ctx = resend.Allow(ctx, function+"."+op.Name)
+	}
+	reply, err := resend.Request(ctx, c.nc, msg)
 	for errors.Is(err, nats.ErrReconnectBufExceeded) { // disconnected, so nothing was sent; retry until reconnected
 		if !ctxtime.Sleep(ctx, 50*time.Millisecond) {
 			return nil, cli.Exit(cli.Unavailable, errors.New("the connection to NATS was lost; the request was not sent"))
 		}
-		reply, err = c.nc.RequestMsgWithContext(ctx, msg)
+		reply, err = resend.Request(ctx, c.nc, msg)
 	}
 	switch {
 	case errors.Is(err, nats.ErrNoResponders):

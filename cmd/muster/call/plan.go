@@ -8,6 +8,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/internal/agentconfig"
+	"muster/internal/resend"
 	"muster/wire"
 )
 
@@ -70,6 +71,7 @@ func (p *plan) dryRun(ctx context.Context, client *caller, current wire.Declarat
 	var next wire.Declaration
 	request := p.body
 	request.DryRun = true
+	ctx = resend.Allow(ctx, "dry run") // it changes nothing
 	err := client.request(ctx, wire.Subject(wire.Declare, "apply", p.Hive), request, &next)
 	return next.Agents, err
 }

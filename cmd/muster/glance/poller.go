@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/resend"
 	"muster/runtime/ask"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -189,6 +190,8 @@ func (e *Eye) opCaller(function string) spec.AskOp {
 				e.recoveredTimeouts.Add(1)
 				return nil
 			case errors.Is(err, wire.ErrSilent):
+				// Only the first attempt is a single request, whose loss reveals a frozen replica.
+				ctx = resend.Allow(ctx, function+"."+op)
 				timedOut = timedOut || time.Since(start) >= requestTimeout // a faster failure means "no responders"
 				err = fmt.Errorf("no replica responds to %s.%s", function, op)
 			case !isReply || replyErr.Code != wire.DeadlineExceeded && replyErr.Code != wire.Busy:

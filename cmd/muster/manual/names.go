@@ -13,6 +13,7 @@ import (
 
 	"muster/cmd/muster/connection"
 	"muster/cmd/muster/functions"
+	"muster/internal/resend"
 	"muster/runtime/ask"
 	"muster/wire"
 )
@@ -75,7 +76,7 @@ func (p *partialCommand) fetchNames(ctx context.Context, subject, kind, prefix, 
 		query := struct {
 			After string `json:"after,omitempty"`
 		}{after}
-		if ask.Send(ctx, nc, subject, nil, query, &page) != nil {
+		if ask.Send(resend.Allow(ctx, subject), nc, subject, nil, query, &page) != nil {
 			return nil
 		}
 		switch listed := page[kind+"s"].(type) {

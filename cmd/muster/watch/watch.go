@@ -16,6 +16,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
+	"muster/internal/resend"
 	"muster/runtime"
 	"muster/wire"
 )
@@ -77,7 +78,7 @@ func pollOnChange(ctx context.Context, c connection.Flags, std cli.Streams, buck
 	defer stop()
 	lastError := ""
 	for {
-		pollCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
+		pollCtx, cancel := context.WithTimeout(resend.Allow(ctx, "watch"), 5*time.Second) // poll only reads
 		done, err := poll(pollCtx, bus)
 		cancel()
 		if done || ctx.Err() != nil {
