@@ -8,6 +8,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -46,14 +48,13 @@ const natsClusterConf = `cluster { name: whole, listen: %q, advertise: %q, route
 // startServers starts n servers, as a cluster if n > 1, and returns when all of them are healthy.
 func startServers(t testing.TB, n int) []*natsProcess {
 	t.Helper()
-	address := func() string { return strings.TrimPrefix(natstest.Reserve(t).URL(), "nats://") }
 	var all []*natsProcess
 	var routeAddresses []string
 	for i := range n {
-		all, routeAddresses = append(all, &natsProcess{name: fmt.Sprintf("n%d", i+1)}), append(routeAddresses, address())
+		all, routeAddresses = append(all, &natsProcess{name: fmt.Sprintf("n%d", i+1)}), append(routeAddresses, reserveAddress(t))
 	}
 	for i, s := range all {
-		client, monitor, dir := address(), address(), t.TempDir()
+		client, monitor, dir := reserveAddress(t), reserveAddress(t), t.TempDir()
 		s.url, s.monitor, s.conf = "nats://"+client, "http://"+monitor, filepath.Join(dir, "server.conf")
 		conf := fmt.Sprintf(natsConf, s.name, client, monitor, dir)
 		if n > 1 {
@@ -65,7 +66,7 @@ func startServers(t testing.TB, n int) []*natsProcess {
 					routes = append(routes, "nats-route"+strings.TrimPrefix(proxy.URL(), "nats"))
 				}
 			}
-			conf += fmt.Sprintf(natsClusterConf, routeAddresses[i], address(), strings.Join(routes, ", "))
+			conf += fmt.Sprintf(natsClusterConf, routeAddresses[i], reserveAddress(t), strings.Join(routes, ", "))
 		}
 		if err := os.WriteFile(s.conf, []byte(conf), 0o600); err != nil {
 			t.Fatal(err)
@@ -165,4 +166,40 @@ func (s *natsProcess) getMonitor(path string, v any) bool {
 	}
 	defer r.Body.Close()
 	return json.NewDecoder(r.Body).Decode(v) == nil
+}
+
+// deployOnly matches the parts of deploy/nats/cluster.conf that need files: its users and TLS.
+var deployOnly = regexp.MustCompile(`(?ms)^include [^\n]*$|^ *tls \{.*?\}`)
+
+// startDeployedCluster starts three servers with deploy/nats/cluster.conf, without its users and TLS.
+func startDeployedCluster(t testing.TB) []*natsProcess {
+	t.Helper()
+	deployed, err := os.ReadFile("../deploy/nats/cluster.conf")
+	if err != nil {
+		t.Fatal(err)
+	}
+	routes := []string{reserveAddress(t), reserveAddress(t), reserveAddress(t)}
+	var all []*natsProcess
+	for i, route := range routes {
+		client, monitor, dir := reserveAddress(t), reserveAddress(t), t.TempDir()
+		s := &natsProcess{name: fmt.Sprintf("n%d", i+1), url: "nats://" + client, monitor: "http://" + monitor, conf: filepath.Join(dir, "server.conf")}
+		conf := strings.NewReplacer(
+			"$NODE", s.name, "$LISTEN", strconv.Quote(client), "$ROUTE", strconv.Quote(route), "$STORE", strconv.Quote(dir),
+			"127.0.0.1:6231", routes[0], "127.0.0.1:6232", routes[1], "127.0.0.1:6233", routes[2],
+		).Replace(deployOnly.ReplaceAllString(string(deployed), ""))
+		if err := os.WriteFile(s.conf, fmt.Appendf(nil, "%s\nhttp: %q\n", conf, monitor), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		s.boot(t)
+		all = append(all, s)
+	}
+	for _, s := range all {
+		s.waitHealthy(len(all))
+	}
+	return all
+}
+
+// reserveAddress returns an unused loopback address.
+func reserveAddress(t testing.TB) string {
+	return strings.TrimPrefix(natstest.Reserve(t).URL(), "nats://")
 }

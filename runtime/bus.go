@@ -44,7 +44,8 @@ type Bus struct {
 	build    string
 	version  string
 	tracer   spec.Tracer
-	deferred deferredReplies // replies waiting for a reconnect
+	deferred deferredReplies    // replies waiting for a reconnect
+	budget   subscriptionBudget // limits the extra subscriptions of all functions
 
 	servedMu     sync.Mutex          // guards served and refreshers
 	served       map[string]*Service // by function name; only functions that accept triggers (queued requests)
@@ -59,6 +60,7 @@ func Connect(o Options) (*Bus, error) {
 	b := &Bus{id: nuid.Next(), build: o.Build, version: o.Version, tracer: o.Tracer, served: map[string]*Service{}}
 	l := link.New(o.Log, b.connectionChanged)
 	b.link, b.account = l, kv.NewAccount(l, o.Replicas)
+	b.budget.link, b.budget.dial, b.budget.name = l, o.Dial, o.Name+" (limit check)"
 	b.account.SetMaxFileStore(o.MaxFileStore)
 	if err := l.Dial(o.Name, o.Dial); err != nil {
 		return nil, err

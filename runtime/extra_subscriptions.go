@@ -24,19 +24,34 @@ import (
 // delivers each request to a random subscription of the queue group, so the preferred writer
 // subscribes to each mutating op (operation) hundreds of times. Replicas exchange heartbeats
 // (holder.Sign), from which package holder elects the preferred writer and computes its number of
-// extra subscriptions.
+// extra subscriptions. subscriptionBudget may lower that number.
 //
 // All extra subscriptions feed one channel. One goroutine, dispatch, passes their messages to the
 // normal request path.
 type extraSubscriptions struct {
 	service   *Service
-	ops       map[string]*Op                  // mutating ops, by request subject
+	ops       map[string]*Op                  // ops that get extra subscriptions, by request subject
 	subs      map[string][]*nats.Subscription // by request subject
 	count     int                             // current number of extra subscriptions for each hot op; see countFor
 	queue     chan *nats.Msg                  // requests and barrier markers
 	barriers  sync.Map                        // barrier marker (*nats.Msg) → func() to call when it is dequeued
 	overloads atomic.Int64                    // number of requests rejected because this replica was overloaded
 	denied    chan struct{}                   // signaled when the NATS server denies permission for the heartbeat subject
+	measured  chan struct{}                   // signaled when the budget has measured the server's limit
+}
+
+// Weights of ops. The preferred writer's subscriptions to an op are proportional to its weight. Ops
+// that are not marked as hot (high rate) need fewer, because their requests rarely collide on a key.
+const (
+	hotWeight   = 10
+	otherWeight = 1
+)
+
+func weightOf(op *Op) int {
+	if op.Hot() {
+		return hotWeight
+	}
+	return otherWeight
 }
 
 const (
@@ -47,12 +62,19 @@ const (
 )
 
 func newExtraSubscriptions(s *Service) *extraSubscriptions {
-	e := &extraSubscriptions{service: s, ops: map[string]*Op{}, subs: map[string][]*nats.Subscription{}, queue: make(chan *nats.Msg, extraQueueSize), denied: make(chan struct{}, 1)}
+	e := &extraSubscriptions{service: s, ops: map[string]*Op{}, subs: map[string][]*nats.Subscription{}, queue: make(chan *nats.Msg, extraQueueSize), denied: make(chan struct{}, 1), measured: make(chan struct{}, 1)}
+	// A function with background workers needs no extra subscriptions: it gets few requests, and the
+	// workers do most of its writes.
+	if len(s.fn.Workers) > 0 {
+		return e
+	}
+	// Hot reads of records that hot ops write go to the preferred writer too. It has the records
+	// cached, and can validate all concurrent reads with one request to JetStream.
+	hotWrites := slices.ContainsFunc(s.fn.Ops, func(op Op) bool { return op.Hot() && op.Changes })
 	for i := range s.fn.Ops {
-		// A function with background workers needs no extra subscriptions: it gets few requests,
-		// and the workers do most of its writes.
-		if op := &s.fn.Ops[i]; op.Changes && len(s.fn.Workers) == 0 {
+		if op := &s.fn.Ops[i]; op.Changes || op.Hot() && hotWrites {
 			e.ops[wire.RequestSubjects(s.path, op.Name, len(op.IDs))] = op
+			s.bus.budget.addWeight(weightOf(op))
 		}
 	}
 	return e
@@ -127,6 +149,7 @@ func (e *extraSubscriptions) participate(ctx context.Context, subject string, he
 		case m := <-heartbeats:
 			receive(m)
 		case <-disconnected:
+		case <-e.measured:
 		case <-wait.C:
 		}
 		for len(heartbeats) > 0 { // read the backlog first, or a live peer would appear silent
@@ -152,7 +175,11 @@ func (e *extraSubscriptions) participate(ctx context.Context, subject string, he
 				e.service.log.Info("preferred writer changed", "most_come_here", preferred)
 			}
 		}
-		if !e.adjust(decision.Shares) { // Shares: the desired number of extra subscriptions
+		desired := decision.Shares // number of extra subscriptions
+		if desired > 0 && len(e.ops) > 0 {
+			desired = min(desired, e.service.bus.budget.limit(func() { syncx.Signal(e.measured) }))
+		}
+		if !e.adjust(desired) {
 			decision.Wait = adjustInterval
 		}
 		// Helps is false while another replica takes nearly all writes. Pause fetching triggers
@@ -181,6 +208,7 @@ func (e *extraSubscriptions) adjust(n int) (reached bool) {
 		e.subs[subject] = slices.Delete(subs, keep, len(subs))
 	}
 	reader.Drain(removed...)
+	e.service.bus.budget.addHeld(-len(removed))
 	for subject := range e.ops {
 		for len(e.subs[subject]) < e.countFor(subject) {
 			sub, err := e.service.bus.link.NC.ChanQueueSubscribe(subject, wire.QueueGroup(e.service.fn.Name), e.queue)
@@ -188,18 +216,15 @@ func (e *extraSubscriptions) adjust(n int) (reached bool) {
 				return true // the connection is closed
 			}
 			e.subs[subject] = append(e.subs[subject], sub)
+			e.service.bus.budget.addHeld(1)
 		}
 	}
 	return e.count == n
 }
 
-// countFor returns the number of extra subscriptions for an op's subject. Ops that are not marked
-// as hot (high rate) get a tenth, because their requests rarely collide on a key.
+// countFor returns the number of extra subscriptions for an op's subject.
 func (e *extraSubscriptions) countFor(subject string) int {
-	if e.ops[subject].Hot() {
-		return e.count
-	}
-	return e.count / 10
+	return e.count * weightOf(e.ops[subject]) / hotWeight
 }
 
 // drainAll drains all extra subscriptions step by step. If that takes longer than twice
@@ -222,6 +247,7 @@ func (e *extraSubscriptions) dropAll() {
 		for _, s := range subs {
 			_ = s.Unsubscribe() // fails only if the connection is closed
 		}
+		e.service.bus.budget.addHeld(-len(subs))
 	}
 	clear(e.subs)
 	e.count = 0

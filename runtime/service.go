@@ -102,16 +102,12 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 		version += "+" + b.build
 	}
 	version = cmp.Or(b.version, version) // a configured version overrides the function's
+	stats := &microStats{metrics: s.metrics, counters: map[string]*micro.EndpointStats{}}
 	svc, err := micro.AddService(b.link.NC, micro.Config{
 		Name: wire.Service(fn.Name), Version: version, Description: fn.Description,
-		QueueGroup: wire.QueueGroup(fn.Name),
-		Metadata:   map[string]string{"function": fn.Name, release.Key: release.Current, health.ReplicaKey: b.id},
-		StatsHandler: func(e *micro.Endpoint) any {
-			if m := s.metrics[e.Name]; m != nil {
-				return m.stats()
-			}
-			return nil
-		},
+		QueueGroup:   wire.QueueGroup(fn.Name),
+		Metadata:     map[string]string{"function": fn.Name, release.Key: release.Current, health.ReplicaKey: b.id},
+		StatsHandler: stats.collect,
 		ErrorHandler: func(_ micro.Service, err *micro.NATSError) {
 			s.log.Error("service subscription failed", "subject", err.Subject, "cause", err.Description)
 		},
@@ -126,6 +122,7 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 			return nil, err
 		}
 	}
+	svc.Stats() // shows stats all endpoints, so that the first STATS reply is already correct
 	if b.link.NC.IsConnected() {
 		flush, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
