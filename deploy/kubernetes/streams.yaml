@@ -126,7 +126,7 @@ spec:
   maxMsgs: -1
   maxBytes: -1
   maxMsgSize: -1
-  maxConsumers: -1
+  maxConsumers: 1000000
   duplicateWindow: "2m0s"
   denyDelete: true
   allowRollup: false
@@ -262,7 +262,7 @@ spec:
   maxMsgs: -1
   maxBytes: -1
   maxMsgSize: -1
-  maxConsumers: -1
+  maxConsumers: 1000000
   duplicateWindow: "100ms"
   denyDelete: true
   allowRollup: true

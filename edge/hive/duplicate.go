@@ -9,7 +9,7 @@ import (
 
 // duplicateDetector detects a second process that runs under the name of this hive (the daemon that
 // manages one host). Each hive regularly writes a status report to a NATS KV key with the hive's
-// name, so the detector watches that key for reports by other processes. Reports stored before this
+// name, so the detector checks that key for reports by other processes. Reports stored before this
 // process's first one are ignored, because they may come from its predecessor, the process that ran
 // before a restart. One report of the predecessor may also arrive late.
 type duplicateDetector struct {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/go-json-experiment/json"
-
 	"muster/edge/hive/runner"
 	"muster/runtime"
 	"muster/runtime/lease"
@@ -106,29 +104,19 @@ func (h *Hive) shutdown() {
 	h.tasks.Wait()
 }
 
-// watchBuckets loads the previous hive process's last report. It then watches the declaration and,
-// if the NATS user may read reports, the key of the hive's own report. A write to that key by
-// another process reveals a duplicate hive: a second process with the same name. Bus.Follow watches
-// one key until ctx is done, and passes each update to the callback as a [runtime.Sight].
+// watchBuckets loads the previous hive process's last report, and then watches the declaration.
+// Bus.Follow watches one key until ctx is done, and passes each update to the callback as a
+// [runtime.Sight].
 func (h *Hive) watchBuckets(ctx context.Context) {
 	last, permitted := h.readLastReport(ctx)
 	h.post(ctx, func() {
 		h.plan.loadLastReport(last)
+		h.reports.readable = permitted
 		// Delay the first report briefly, so that the declaration can arrive first. A report
 		// written without the declaration would say less than the previous process's report, which
 		// it overwrites.
 		h.reports.nextAt = h.now().Add(maxReportDelay / 4)
 	})
-	if permitted {
-		h.tasks.Go(func() {
-			h.Bus.Follow(ctx, wire.BucketReported, h.Name, func(s runtime.Sight) {
-				var r reportOrigin
-				if json.Unmarshal(s.Revision.Value, &r) == nil {
-					h.post(ctx, func() { h.checkForDuplicate(r, s.Revision.Time) })
-				}
-			})
-		})
-	}
 	h.Bus.Follow(ctx, wire.BucketWanted, h.Name, func(s runtime.Sight) {
 		local := h.localAddress()
 		h.post(ctx, func() {
@@ -166,19 +154,6 @@ func (c Config) applyUpdate(p *plan, update runtime.Sight) bool {
 		return true
 	}
 	return false
-}
-
-// checkForDuplicate handles a report that was stored under this hive's key. If another running
-// process wrote it, checkForDuplicate schedules a report that names the problem, and logs an error
-// the first time.
-func (h *Hive) checkForDuplicate(r reportOrigin, storedAt time.Time) {
-	firstDetection := h.duplicate.problem() == ""
-	if !h.duplicate.observe(r, storedAt, h.now()) {
-		return
-	}
-	if h.plan.scheduleReport(h.now()); firstDetection {
-		h.Log.Error("duplicate hive: another process reports under this name", "problem", h.duplicate.problem())
-	}
 }
 
 // startOffline applies the declaration cached on disk, unless one has already arrived from NATS.

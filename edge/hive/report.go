@@ -34,6 +34,10 @@ const (
 type reportState struct {
 	nextAt      time.Time // time of the next periodic report; zero during startup and while one is in flight
 	lastOutcome reportOutcome
+	revision    uint64 // of the previous report; 0 if there is none, or if it may not have been stored
+
+	readable   bool        // the NATS user may read the hive's report
+	watchTimer *time.Timer // ends the watch for a duplicate hive; nil before the first watch
 }
 
 // sendReportIfDue starts to write a report if the periodic one is due, or if a change of status is
@@ -53,9 +57,15 @@ func (h *Hive) sendReportIfDue(ctx context.Context, now time.Time) time.Time {
 	r.Process, r.Problem = h.duplicate.self, joinProblems(h.duplicate.problem(), h.store.problem())
 	r.Features = agentconfig.Features() // the config features that this release supports
 	h.plan.reportSent(r)
+	previous := h.reports.revision
 	h.tasks.Go(func() {
-		outcome, err := h.putReport(ctx, &r)
-		h.post(ctx, func() { h.finishReport(r, outcome, err) }) // runs on the event loop
+		put, err := h.putReport(ctx, &r, previous)
+		h.post(ctx, func() { // runs on the event loop
+			if h.reports.revision = put.revision; put.overwrote && previous != 0 && h.reports.readable {
+				h.watchForDuplicate(ctx)
+			}
+			h.finishReport(r, put.outcome, err)
+		})
 	})
 	return time.Time{}
 }
@@ -79,28 +89,38 @@ func (h *Hive) finishReport(r wire.Report, outcome reportOutcome, err error) {
 	h.reports.lastOutcome = outcome
 }
 
-// putReport stores a report, removing from r any parts that do not fit. The error is nil only if
+// putResult is the result of putReport.
+type putResult struct {
+	outcome   reportOutcome
+	revision  uint64 // of the stored report; 0 if the outcome is notStored
+	overwrote bool   // the key was not at the expected revision
+}
+
+// putReport stores a report, removing from r any parts that do not fit. previous is the revision
+// that the key is expected to have, but the report is stored in any case. The error is nil only if
 // the outcome is storedInFull.
-func (c Config) putReport(ctx context.Context, r *wire.Report) (reportOutcome, error) {
+func (c Config) putReport(ctx context.Context, r *wire.Report, previous uint64) (putResult, error) {
 	limit := c.Bus.MaxValue()
 	body, err := encodeReport(*r, limit)
 	if err != nil {
-		return notStored, fmt.Errorf("encode report: %w", err)
+		return putResult{outcome: notStored}, fmt.Errorf("encode report: %w", err)
 	}
 	outcome := storedInFull
 	if size := len(body); size > limit { // without any report, the hive would appear to be down
 		r.Agents = nil
 		if body, err = json.Marshal(r, omitZero); err != nil {
-			return notStored, fmt.Errorf("encode report: %w", err)
+			return putResult{outcome: notStored}, fmt.Errorf("encode report: %w", err)
 		}
 		outcome, err = storedWithoutAgents, store.TooLarge("the report", size, limit)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	if err := c.Bus.Put(ctx, wire.BucketReported, c.Name, body, 0); err != nil { // 0 means no TTL
-		return notStored, err
+	revision := previous
+	overwrote, putErr := c.Bus.PutAfter(ctx, wire.BucketReported, c.Name, body, 0, &revision) // 0 means no TTL
+	if putErr != nil {
+		return putResult{outcome: notStored}, putErr
 	}
-	return outcome, err
+	return putResult{outcome, revision, overwrote}, err
 }
 
 // Retry limits for reading the previous report. A failed attempt counts towards the maximum only if

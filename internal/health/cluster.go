@@ -38,6 +38,10 @@ type Cluster struct {
 	NoQuorum     []string // streams with half or more of their servers missing
 	Unavailable  []string // other streams that have no leader, or whose info request failed
 	Unreplicated []string // streams that have a single copy although NATS is clustered
+	Crowded      []string // streams that are at or near their limit of consumers
+	// SlowVersion is a version older than [FastRelease] that the leader of a replicated stream runs,
+	// or "". The versions of the other servers are unknown.
+	SlowVersion string
 }
 
 // Assess derives the state of the cluster from observations of streams. A stream may appear once
@@ -71,6 +75,12 @@ func Assess(observed []Stream) Cluster {
 			} else if s.Leader != "" { // only a leader has regular contact with its peers
 				behind[p.Name] = name
 			}
+		}
+		if len(copies) > 1 && OlderThan(s.Version, FastRelease) {
+			c.SlowVersion = s.Version
+		}
+		if s.nearConsumerLimit() {
+			c.Crowded = append(c.Crowded, name)
 		}
 		tolerances = append(tolerances, max(current-majority, 0))
 		switch {

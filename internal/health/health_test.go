@@ -63,6 +63,32 @@ func TestAssess(t *testing.T) {
 	}
 }
 
+func TestAssess_VersionsAndConsumerLimits(t *testing.T) {
+	for _, c := range []struct {
+		version          string
+		standalone       bool
+		consumers, limit int
+		slow, crowded    bool
+	}{
+		{version: "2.14.10", consumers: 900, slow: true}, // it has no default limit
+		{version: "2.14.10", standalone: true},
+		{version: "2.15.0-RC.1", consumers: 799},
+		{version: "2.15.2", consumers: 800, crowded: true},
+		{version: "2.15.2", consumers: 1001}, // the server's default limit has been raised
+		{version: "2.15.2", consumers: 900, limit: 1_000_000},
+		{version: "3.0.0", consumers: 40, limit: 50, crowded: true},
+		{version: "", consumers: 900}, // reported by an older Muster release
+	} {
+		s := stream("S", "a", heard("b", 0), heard("c", 0))
+		if s.Version, s.Consumers, s.MaxConsumers = c.version, c.consumers, c.limit; c.standalone {
+			s.Peers = nil
+		}
+		if got := Assess([]Stream{s}); (got.SlowVersion != "") != c.slow || (got.Crowded != nil) != c.crowded {
+			t.Errorf("%+v: got %+v", c, got)
+		}
+	}
+}
+
 func TestQuotas(t *testing.T) {
 	events := stream("E", "a", heard("b", 0), heard("c", 0))
 	events.MaxBytes = 100 // full, which is normal for a stream that evicts

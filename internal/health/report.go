@@ -27,13 +27,17 @@ type Report struct {
 // Stream is the state of one JetStream stream, which may back a key-value bucket.
 type Stream struct {
 	Name      string `json:"name"`
-	Error     string `json:"error,omitzero"` // why the stream info request failed; if set, only Name is valid
-	Leader    string `json:"leader"`         // name of the leading server; "" if there is none; "standalone" without cluster info
-	Peers     []Peer `json:"peers"`          // the copies other than the leader's
+	Error     string `json:"error,omitzero"`   // why the stream info request failed; if set, only Name is valid
+	Leader    string `json:"leader"`           // name of the leading server; "" if there is none; "standalone" without cluster info
+	Version   string `json:"version,omitzero"` // nats-server release of the leader; "" if unknown
+	Peers     []Peer `json:"peers"`            // the copies other than the leader's
 	Clustered bool   `json:"clustered"`
 	Bytes     int64  `json:"bytes"`
 	MaxBytes  int64  `json:"max_bytes"` // 0 for no limit
 	Evicts    bool   `json:"evicts"`    // at MaxBytes, the stream discards old messages instead of rejecting new ones
+
+	Consumers    int `json:"consumers,omitzero"`
+	MaxConsumers int `json:"max_consumers,omitzero"` // 0 if the stream sets no limit
 }
 
 // Peer is one server's copy of a stream, as seen by the server that replied to the stream info
@@ -53,7 +57,8 @@ const maxSilence = 3500 * time.Millisecond
 func StreamOf(info *jetstream.StreamInfo) Stream {
 	s := Stream{
 		Name: info.Config.Name, Bytes: int64(info.State.Bytes), MaxBytes: max(info.Config.MaxBytes, 0),
-		Evicts: info.Config.Discard == jetstream.DiscardOld,
+		Evicts: info.Config.Discard == jetstream.DiscardOld, Version: info.Config.Metadata[VersionKey],
+		Consumers: info.State.Consumers, MaxConsumers: max(info.Config.MaxConsumers, 0),
 	}
 	if info.Cluster == nil {
 		s.Leader = "standalone"

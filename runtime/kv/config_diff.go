@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/internal/health"
 )
 
 // streamDifferences compares have, the configuration of an existing stream that is not a KV bucket,
@@ -112,6 +114,11 @@ func differences(want, have jetstream.StreamConfig) []difference {
 	// anyway.
 	if len(d) > 0 && want.Duplicates == bucketDuplicates && have.Duplicates > want.Duplicates {
 		compare("duplicate_window", want.Duplicates, have.Duplicates, fmt.Sprintf("--dupe-window=%v", want.Duplicates))
+	}
+	// The same goes for the consumer limit, which only large fleets reach; `muster status` warns
+	// before they do. The oldest servers cannot edit that limit, but have no default limit either.
+	if len(d) > 0 && want.MaxConsumers > 0 && have.MaxConsumers <= 0 && health.LimitsConsumers(have.Metadata[health.VersionKey]) {
+		compare("max_consumers", want.MaxConsumers, have.MaxConsumers, fmt.Sprintf("--max-consumers=%d", want.MaxConsumers))
 	}
 	return d
 }

@@ -1,12 +1,9 @@
 package server
 
 import (
-	"slices"
-	"strconv"
-	"strings"
-
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/health"
 	"muster/wire"
 )
 
@@ -15,15 +12,10 @@ import (
 // messages one by one.
 const Needed = "2.12.1"
 
-// metaVersion is the stream metadata key that holds the version of the server that sent the
-// stream's info. It exists since nats-server 2.11.
-const metaVersion = "_nats.ver"
-
 // TooOld returns an error if version is older than [Needed], and nil otherwise. An empty version
 // means a server older than 2.11. A version that cannot be parsed is accepted.
 func TooOld(version string) *wire.Error {
-	// A version without leading numbers is assumed to be a custom build.
-	if have := parseVersion(version); version != "" && have == nil || slices.Compare(have, parseVersion(Needed)) >= 0 {
+	if version != "" && !health.OlderThan(version, Needed) {
 		return nil
 	}
 	if version == "" {
@@ -33,21 +25,7 @@ func TooOld(version string) *wire.Error {
 		With("reason", wire.ServerTooOld).With("server_version", version).With("needed_version", Needed)
 }
 
-// parseVersion returns the leading numbers of a version, such as [2 12 1] for "2.12.1-RC.2".
-func parseVersion(version string) []int {
-	var parts []int
-	version, _, _ = strings.Cut(version, "-")
-	for part := range strings.SplitSeq(version, ".") {
-		n, err := strconv.Atoi(part)
-		if err != nil {
-			break
-		}
-		parts = append(parts, n)
-	}
-	return parts
-}
-
 // ServedBy returns an error if the stream's current leader is too old, and nil otherwise. c must
 // come from a stream info reply, whose metadata has the leader's version. In a cluster with mixed
 // versions, the result can change when the leader changes.
-func ServedBy(c jetstream.StreamConfig) *wire.Error { return TooOld(c.Metadata[metaVersion]) }
+func ServedBy(c jetstream.StreamConfig) *wire.Error { return TooOld(c.Metadata[health.VersionKey]) }

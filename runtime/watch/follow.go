@@ -16,9 +16,10 @@ import (
 
 // Timing of the KV watches [Follow] and [All]. A consumer can stop delivering without an error, for
 // example when its bucket is recreated. It is therefore replaced when its heartbeats stop, after
-// every reconnect, and in any case after consumerLifetime.
+// every reconnect, and as a precaution after consumerLifetime. The lifetime is long, because every
+// hive (managed host) has watches, and a cluster must agree on each consumer that is created.
 const (
-	consumerLifetime = 20 * time.Second
+	consumerLifetime = 15 * time.Minute
 	watchHeartbeat   = 2 * time.Second
 	watchIdleTimeout = 3 * watchHeartbeat
 	watchRetryDelay  = time.Second
@@ -26,7 +27,7 @@ const (
 	// restoreDelay is how long Follow keeps ignoring a revision that is older than one it has
 	// already seen. Such a revision usually comes from a lagging server. If it persists this long,
 	// Follow concludes that the bucket was restored from a backup, and accepts it as current.
-	restoreDelay = 2 * consumerLifetime
+	restoreDelay = 40 * time.Second
 )
 
 // newReader returns a reader of the subjects of a bucket that match filter. A reader runs one

@@ -62,6 +62,12 @@ func (s *survey) servers() (sum spec.Summary, err error) {
 		}
 		sum.Add(f)
 	}
+	for _, name := range c.Crowded {
+		addStreamFinding([]string{name}, "consumer limit", spec.Wrong, "it will refuse further watches, such as those of hives; raise the limit: nats stream edit "+name+" --max-consumers 1000000")
+	}
+	if c.SlowVersion != "" {
+		addStreamFinding([]string{"nats-server " + c.SlowVersion}, "slow", spec.UnderWay, "a cluster stores changes several times faster from "+health.FastRelease+" on; upgrade all servers")
+	}
 	addStreamFinding(c.Unavailable, stateUnavailable, spec.Wrong, "no leader responds: JetStream is disabled, is electing a leader, or has lost its quorum")
 	addStreamFinding(c.Unreplicated, "one copy", spec.UnderWay, "not replicated; use nats stream edit --replicas 3, and muster serve --replicas 3")
 	// the replicas send no health reports until the operator finishes an upgrade

@@ -17,8 +17,9 @@ import (
 )
 
 const (
-	requestTimeout = 2 * time.Second        // for querying the stream's leader and for creating a consumer
-	deleteTimeout  = 300 * time.Millisecond // for deleting a consumer, which expires anyway
+	requestTimeout   = 2 * time.Second        // for querying the stream's leader and for creating a consumer
+	maxCreateTimeout = 10 * time.Second       // see Loop
+	deleteTimeout    = 300 * time.Millisecond // for deleting a consumer, which expires anyway
 )
 
 // Run creates a JetStream push consumer on r.Stream and passes its messages to the Reader's
@@ -26,7 +27,7 @@ const (
 // consumer cannot be created, if a callback fails, or as soon as a message may have been missed. A
 // value received from stop also ends the run and is returned; stop may be nil.
 func (r Reader) Run(ctx context.Context, stop <-chan error) error {
-	p := &pushRun{consumer: consumer{Reader: r}, stop: stop}
+	p := &pushRun{consumer: consumer{Reader: r}, createTimeout: requestTimeout, stop: stop}
 	return p.run(ctx)
 }
 
@@ -35,6 +36,10 @@ func (r Reader) Run(ctx context.Context, stop <-chan error) error {
 // a reconnect or a lost message (errGap) starts a new run without counting as a failure. With
 // r.Strict, it also watches for a disconnect and for the deletion of the stream, and all four count
 // as failures.
+//
+// Without r.Strict, the timeout for creating a consumer doubles each time that it expires. After a
+// server restart thousands of clients create consumers at once, and a request that has timed out is
+// still executed. Repeating it at a fixed interval would keep the cluster overloaded.
 func (r Reader) Loop(ctx context.Context) {
 	nc, watched, deleted := r.Link.NC, []nats.Status{nats.CONNECTED}, make(chan *nats.Msg, 4)
 	if r.Strict {
@@ -46,11 +51,17 @@ func (r Reader) Loop(ctx context.Context) {
 	}
 	statuses := nc.StatusChanged(watched...)
 	defer nc.RemoveStatusListener(statuses)
+	createTimeout := requestTimeout
 	for ctx.Err() == nil {
-		p := &pushRun{consumer: consumer{Reader: r}, statuses: statuses, deleted: deleted}
+		p := &pushRun{consumer: consumer{Reader: r}, createTimeout: createTimeout, statuses: statuses, deleted: deleted}
 		err := error(server.NotConnected())
 		if nc.IsConnected() {
 			err = p.run(ctx)
+		}
+		if errors.Is(err, context.DeadlineExceeded) && !r.Strict {
+			createTimeout = min(2*createTimeout, maxCreateTimeout)
+		} else {
+			createTimeout = requestTimeout
 		}
 		failed := err != nil && (r.Strict || !errors.Is(err, errGap) && ctx.Err() == nil)
 		if failed && r.OnError != nil { // call it first, because deleting the consumer may be slow
@@ -75,7 +86,8 @@ func (r Reader) Loop(ctx context.Context) {
 // pushRun is the state of one run, which lasts as long as one push consumer.
 type pushRun struct {
 	consumer
-	epoch uint64 // the result of Reader.Epoch at the start; it changes when earlier deliveries become invalid
+	epoch         uint64 // the result of Reader.Epoch at the start; it changes when earlier deliveries become invalid
+	createTimeout time.Duration
 
 	// Events that end the run. Any of these channels may be nil.
 	stop     <-chan error
@@ -141,7 +153,7 @@ func (p *pushRun) start(ctx context.Context, inbox string) (err error) {
 			p.Policy, p.StartSeq = jetstream.DeliverByStartSequencePolicy, start.Leader.Last+1
 		}
 	}
-	if start.Consumer, err = p.create(ctx, inbox, requestTimeout); err != nil || p.OnStart == nil {
+	if start.Consumer, err = p.create(ctx, inbox, p.createTimeout); err != nil || p.OnStart == nil {
 		return err
 	}
 	start.Time = time.Now()
