@@ -4,12 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net/rpc"
 	"os"
 	"os/exec"
 	"slices"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,133 +15,28 @@ import (
 	"muster/wire"
 )
 
-// This file generates the load of a benchmark that compares Muster with etcd and plain NATS KV. The
-// benchmark re-executes itself as one or more client processes and controls them with net/rpc. Each
-// client process runs callers: goroutines that send one request at a time and verify that no
-// acknowledged change is lost. A record is one stored value, which maps the names of agents
-// (workloads) to their desired states.
-
-// Total numbers of callers and connections. Both are divided evenly among the client processes.
-const (
-	callers     = 64
-	connections = 4
-)
-
-// workload is a column of the results table: an operation that each caller repeats.
-type workload struct {
-	name      string
-	callers   int // the most callers in each client process that run the workload
-	do        func(*caller, context.Context) error
-	summarize func(latencies []time.Duration, duration time.Duration) float64 // computes the value shown in the table
-}
-
-// rate returns the number of requests per second.
-func rate(latencies []time.Duration, duration time.Duration) float64 {
-	return float64(len(latencies)) / duration.Seconds()
-}
-
-// p50 returns the median latency in µs, or the whole duration if no request completed.
-func p50(latencies []time.Duration, duration time.Duration) float64 {
-	if len(latencies) == 0 {
-		return float64(duration.Microseconds())
-	}
-	return float64(median(latencies).Microseconds())
-}
-
-var workloads = []workload{
-	{"own records", callers, (*caller).changeOwn, rate},
-	{"one record", callers, (*caller).changeShared, rate},
-	{"reads", callers, (*caller).readOwn, rate},
-	{"one caller, p50 in µs", 1, (*caller).changeOwn, p50},
-}
-
-// caller changes agents in its own record and in a record that all callers share. No other caller
-// changes the same agents, so it can predict their states.
-type caller struct {
-	store      // connection to the system under test; provides change and read
-	id         int
-	ownChanges int                  // number of changes to its own record; selects the next agent
-	acked      map[agent]wire.State // last acknowledged state of each agent
-}
-
-type agent struct{ record, name string }
-
-const (
-	ownAgents    = 8        // agents in a caller's own record
-	sharedRecord = "shared" // holds one agent per caller
-)
-
-func (c *caller) ownRecord() string { return "own" + strconv.Itoa(c.id) }
-
-func (c *caller) changeOwn(ctx context.Context) error {
-	c.ownChanges++
-	return c.toggle(ctx, agent{c.ownRecord(), "agent" + strconv.Itoa(c.ownChanges%ownAgents)})
-}
-
-func (c *caller) changeShared(ctx context.Context) error {
-	return c.toggle(ctx, agent{sharedRecord, "agent" + strconv.Itoa(c.id)})
-}
-
-func (c *caller) readOwn(ctx context.Context) error { return c.check(ctx, c.ownRecord()) }
-
-// checkAll calls check for each record in which the caller has an acknowledged change.
-func (c *caller) checkAll(ctx context.Context) error {
-	for _, record := range []string{c.ownRecord(), sharedRecord} {
-		for a := range c.acked {
-			if a.record == record {
-				if err := c.check(ctx, record); err != nil {
-					return err
-				}
-				break
-			}
-		}
-	}
-	return nil
-}
-
-// toggle switches an agent between the states up and paused. If an earlier change of the agent was
-// acknowledged and the store reports that this one changed nothing, the earlier change was lost,
-// and toggle returns an error.
-func (c *caller) toggle(ctx context.Context, a agent) error {
-	next := wire.Up
-	if c.acked[a] == wire.Up {
-		next = wire.Paused
-	}
-	_, wasAcked := c.acked[a]
-	delete(c.acked, a) // the state is unknown until the change is acknowledged
-	changed, err := c.change(ctx, a.record, a.name, next)
-	if err != nil {
-		return err
-	}
-	c.acked[a] = next
-	if !changed && wasAcked {
-		return fmt.Errorf("a change of %s in record %s was acknowledged and lost", a.name, a.record)
-	}
-	return nil
-}
-
-// check reads a record and compares it with the acknowledged states.
-func (c *caller) check(ctx context.Context, record string) error {
-	stored, err := c.read(ctx, record)
-	if err != nil {
-		return err
-	}
-	for a, state := range c.acked {
-		if a.record == record && stored[a.name].State != state {
-			return fmt.Errorf("%s in record %s is %q, but %q was acknowledged", a.name, record, stored[a.name].State, state)
-		}
-	}
-	return nil
-}
+// This file generates the load. The benchmark re-executes itself as one or more client processes,
+// which run the callers, and controls them with net/rpc.
 
 // Client is the RPC service of a client process. It is exported because net/rpc requires that.
 type Client struct{ callers []*caller }
 
 // RunArgs are the arguments of [Client.Run].
 type RunArgs struct {
-	Workload int           // index into workloads
+	Workload string        // name of one of allWorkloads
+	Callers  int           // in this process
 	Time     time.Duration // measuring time, without the warm-up
 }
+
+// RunReply is the result of [Client.Run]. Its fields are described at measurement.
+type RunReply struct {
+	Latencies []time.Duration
+	Duration  time.Duration
+	Total     int
+}
+
+// busyPause is how long a caller waits after Muster has rejected its request as Busy.
+const busyPause = 100 * time.Millisecond
 
 // requestTimeout limits one request, and also the setup and the final check of a client process.
 const requestTimeout = 10 * time.Second
@@ -167,30 +60,40 @@ func (c *Client) forEachCaller(n int, do func(*caller) error) error {
 	return nil
 }
 
-// Run runs a workload and returns the latency of each request that completed in the measuring time.
-// A warm-up of a fifth of that time comes first.
-func (c *Client) Run(args RunArgs, latencies *[]time.Duration) error {
+// Run runs a workload. A warm-up of a fifth of the measuring time comes first. A Busy reply is
+// neither counted nor an error.
+func (c *Client) Run(args RunArgs, reply *RunReply) error {
+	w := allWorkloads[slices.IndexFunc(allWorkloads, func(w workload) bool { return w.name == args.Workload })]
 	var mu sync.Mutex
 	begin := time.Now().Add(args.Time / 5)
 	end := begin.Add(args.Time)
-	return c.forEachCaller(workloads[args.Workload].callers, func(cl *caller) error {
-		var measured []time.Duration
+	err := c.forEachCaller(args.Callers, func(cl *caller) error {
 		for sent := time.Now(); sent.Before(end); sent = time.Now() {
 			ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
-			err := workloads[args.Workload].do(cl, ctx)
+			err := w.do(cl, ctx)
 			cancel()
-			if err != nil {
+			if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.Busy {
+				time.Sleep(busyPause)
+				continue
+			} else if err != nil {
 				return err
 			}
+			mu.Lock()
+			reply.Total++
 			if now := time.Now(); now.After(begin) && now.Before(end) {
-				measured = append(measured, now.Sub(sent))
+				reply.Latencies = append(reply.Latencies, now.Sub(sent))
 			}
+			mu.Unlock()
 		}
-		mu.Lock()
-		defer mu.Unlock()
-		*latencies = append(*latencies, measured...)
 		return nil
 	})
+	reply.Duration = args.Time
+	if m, ok := c.callers[0].store.(musterStore); ok && err == nil {
+		var waited time.Duration
+		waited, err = m.awaitEvents()
+		reply.Duration += waited
+	}
+	return err
 }
 
 // Check returns an error if a record lacks a change that was acknowledged to one of this process's
@@ -198,7 +101,7 @@ func (c *Client) Run(args RunArgs, latencies *[]time.Duration) error {
 func (c *Client) Check(struct{}, *struct{}) error {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
-	return c.forEachCaller(callers, func(cl *caller) error { return cl.checkAll(ctx) })
+	return c.forEachCaller(maxCallers, func(cl *caller) error { return cl.checkAll(ctx) })
 }
 
 // clientEnv is the environment variable that makes this program run as a client process. Its value
@@ -207,7 +110,8 @@ const clientEnv = "MUSTER_PEERS_JOB"
 
 type clientConfig struct {
 	Kind        kind // the system under test
-	URL         string
+	IDs         bool // changes carry request ids
+	URLs        []string
 	First       int // ID of the process's first caller
 	Callers     int
 	Connections int
@@ -226,7 +130,7 @@ func serveClient(encoded string) error {
 	stores := make([]store, cfg.Connections)
 	for i := range stores {
 		var err error
-		if stores[i], err = dial(ctx, cfg.Kind, cfg.URL, &cache); err != nil {
+		if stores[i], err = dial(ctx, cfg, cfg.URLs[i%len(cfg.URLs)], &cache); err != nil {
 			return err
 		}
 	}
@@ -245,9 +149,9 @@ func serveClient(encoded string) error {
 // clientPool holds an RPC connection to each client process of a system.
 type clientPool []*rpc.Client
 
-// startClients starts the client processes for s, the system under test, whose server is at url.
+// startClients starts the client processes for s, the system under test, whose servers are at urls.
 // The stop function kills the processes.
-func startClients(ctx context.Context, s system, url string) (pool clientPool, stop func(), err error) {
+func startClients(ctx context.Context, s system, urls []string) (pool clientPool, stop func(), err error) {
 	ctx, kill := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	stop = func() { kill(); running.Wait() }
@@ -262,7 +166,7 @@ func startClients(ctx context.Context, s system, url string) (pool clientPool, s
 	}
 	n := s.clientProcesses()
 	for i := range n {
-		encoded, err := json.Marshal(clientConfig{s.kind, url, i * callers / n, callers / n, connections / n})
+		encoded, err := json.Marshal(clientConfig{s.kind, s.ids, urls, i * maxCallers / n, maxCallers / n, connections / n})
 		if err != nil {
 			return nil, nil, err
 		}
@@ -285,13 +189,17 @@ func startClients(ctx context.Context, s system, url string) (pool clientPool, s
 	return pool, stop, nil
 }
 
-// run runs the workload with the given index in all client processes, checks that no acknowledged
-// change was lost, and returns the value for the table.
-func (c clientPool) run(index int, duration time.Duration) (value float64, err error) {
-	latencies := make([][]time.Duration, len(c))
-	err = c.forEach(func(i int) error { return c[i].Call("Client.Run", RunArgs{index, duration}, &latencies[i]) })
-	value = workloads[index].summarize(slices.Concat(latencies...), duration)
-	return value, errors.Join(err, c.forEach(func(i int) error { return c[i].Call("Client.Check", struct{}{}, nil) }))
+// run runs w in all client processes, and checks that no acknowledged change was lost.
+func (c clientPool) run(w workload, duration time.Duration) (m measurement, err error) {
+	replies := make([]RunReply, len(c))
+	err = c.forEach(func(i int) error {
+		return c[i].Call("Client.Run", RunArgs{w.name, w.callers / len(c), duration}, &replies[i])
+	})
+	m.duration = duration
+	for _, r := range replies {
+		m.latencies, m.duration, m.total = append(m.latencies, r.Latencies...), max(m.duration, r.Duration), m.total+r.Total
+	}
+	return m, errors.Join(err, c.forEach(func(i int) error { return c[i].Call("Client.Check", struct{}{}, nil) }))
 }
 
 // forEach calls do concurrently with the index of each client process, and joins the errors.

@@ -18,6 +18,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -33,7 +34,7 @@ func main() {
 	defer stop()
 	// kindTunedEtcd is etcd with clients that cache revisions and back off. kindLoop is the
 	// read-modify-write loop on NATS KV.
-	b := bench{kinds: []kind{kindMuster, kindEtcd, kindTunedEtcd, kindLoop}, storages: availableStorages(), warmUp: 2 * time.Second, stderr: os.Stderr}
+	b := bench{kinds: []kind{kindMuster, kindEtcd, kindTunedEtcd, kindLoop}, setups: availableSetups(), only: regexp.MustCompile(""), warmUp: 2 * time.Second, stderr: os.Stderr}
 	flag.IntVar(&b.rounds, "rounds", 3, "number of times each system is measured; the table shows medians")
 	flag.DurationVar(&b.time, "time", time.Second, "duration of each measurement in a round")
 	flag.Func("muster", "`path` of a muster binary to measure instead of this checkout; repeat to compare several", func(path string) error {
@@ -41,11 +42,15 @@ func main() {
 		b.musters = append(b.musters, path)
 		return errors.Join(err, checkExecutable(path))
 	})
-	flag.Func("store", "storage `medium`, memory or disk (default: one table for each)", func(name string) error {
-		if b.storages = slices.DeleteFunc(availableStorages(), func(p storage) bool { return !strings.HasSuffix(p.name, " "+name) }); len(b.storages) == 0 {
-			return errors.New("must be disk or memory; memory requires a tmpfs at /dev/shm")
+	flag.Func("store", "`setup` to measure: cluster, memory, disk or slow (default: one table for each)", func(name string) error {
+		if b.setups = slices.DeleteFunc(availableSetups(), func(s setup) bool { return s.name != name }); len(b.setups) == 0 {
+			return errors.New("must be cluster, memory, disk or slow; memory requires a tmpfs at /dev/shm, and slow requires strace")
 		}
 		return nil
+	})
+	flag.Func("only", "measure only the cells whose \"row: column\" matches `regexp`", func(pattern string) (err error) {
+		b.only, err = regexp.Compile(pattern)
+		return err
 	})
 	flag.Parse()
 	if flag.NArg() > 0 || b.rounds < 1 || b.time <= 0 {
@@ -70,18 +75,19 @@ func checkExecutable(path string) error {
 
 // bench is the configuration of a benchmark run.
 type bench struct {
-	kinds    []kind    // the systems to measure
-	storages []storage // each gets its own table
-	rounds   int
-	time     time.Duration // duration of each measurement in a round
-	warmUp   time.Duration // how long a system is under load before it is measured
-	musters  []string      // paths of muster binaries; if empty, this checkout is built
-	stderr   io.Writer     // receives build output and the causes of failures
+	kinds   []kind         // the systems to measure
+	setups  []setup        // each gets its own table
+	only    *regexp.Regexp // selects the cells to measure
+	rounds  int
+	time    time.Duration // duration of each measurement in a round
+	warmUp  time.Duration // how long a system is under load before it is measured
+	musters []string      // paths of muster binaries; if empty, this checkout is built
+	stderr  io.Writer     // receives build output and the causes of failures
 }
 
 var errFailed = errors.New("some measurements failed; see the errors above")
 
-// run builds the servers, measures every system, and prints one table per storage medium.
+// run builds the servers, measures every system, and prints one table per setup.
 func (b bench) run(ctx context.Context, out io.Writer) error {
 	binDir, err := os.MkdirTemp("", "muster-peers-")
 	if err != nil {
@@ -102,15 +108,17 @@ func (b bench) run(ctx context.Context, out io.Writer) error {
 	if err := build.Run(); err != nil {
 		return fmt.Errorf("build the servers (run this with go -C bench/peers run .): %w", err)
 	}
-	all := slices.DeleteFunc(systems(binDir, b.musters), func(s system) bool { return !slices.Contains(b.kinds, s.kind) })
 	fmt.Fprintf(out, "%s, %d cores, %s; NATS server %s, etcd %s; %d callers on %d connections, %v a figure in each of %d rounds\n", runtime.GOARCH, runtime.NumCPU(), runtime.Version(),
 		serverVersion(ctx, binDir, natsProgram), serverVersion(ctx, binDir, etcdProgram), callers, connections, b.time, b.rounds)
 	failed := false
-	for _, storage := range b.storages {
-		t := table{title: storage.name, systems: all, results: map[cell]*result{}}
+	for _, setup := range b.setups {
+		t := table{title: setup.title, workloads: setup.workloads, results: map[cell]*result{}}
+		t.systems = slices.DeleteFunc(systems(setup, binDir, b.musters), func(s system) bool {
+			return !slices.Contains(b.kinds, s.kind) || len(b.workloadsOf(s, setup)) == 0
+		})
 		for range b.rounds {
 			for _, s := range t.systems {
-				if err := b.measure(ctx, s, storage, &t); ctx.Err() != nil {
+				if err := b.measure(ctx, s, setup, &t); ctx.Err() != nil {
 					return errors.New("interrupted; the results are incomplete")
 				} else if err != nil {
 					return fmt.Errorf("%s: %w", s.name, err)
@@ -137,38 +145,53 @@ func serverVersion(ctx context.Context, binDir, name string) string {
 	return "left out"
 }
 
+// workloadsOf returns the workloads to measure for s. It leaves out those that have too few callers
+// to give each client process one.
+func (b bench) workloadsOf(s system, setup setup) []workload {
+	return slices.DeleteFunc(slices.Clone(setup.workloads), func(w workload) bool {
+		return w.callers < s.clientProcesses() || !b.only.MatchString(s.name+": "+w.name)
+	})
+}
+
 // measure starts system s with a new store, runs each workload once from separate client processes,
 // and adds the results to t.
-func (b bench) measure(ctx context.Context, s system, storage storage, t *table) error {
-	servers, err := newServers(storage)
+func (b bench) measure(ctx context.Context, s system, setup setup, t *table) error {
+	servers, err := newServers(setup)
 	if err != nil {
 		return err
 	}
 	defer servers.stop()
-	url, err := s.start(ctx, servers)
+	urls, err := s.start(ctx, servers)
 	if err != nil {
 		return err
 	}
-	clients, stopClients, err := startClients(ctx, s, url)
+	clients, stopClients, err := startClients(ctx, s, urls)
 	if err != nil {
 		return err
 	}
 	defer stopClients()
-	if _, err := clients.run(0, b.warmUp); err != nil { // warm up with workloads[0]
+	if _, err := clients.run(ownRecords, b.warmUp); err != nil {
 		fmt.Fprintf(b.stderr, "%s, during warm-up: %v\n", s.name, err)
 	}
-	for i, w := range workloads {
-		if w.callers < len(clients) {
-			continue // too few callers (loops that repeat the operation) to give each client process one
+	for _, w := range b.workloadsOf(s, setup) {
+		var stopCounting func() (int, bool)
+		if w.countsFsyncs {
+			stopCounting = countFsyncs(ctx, servers.storePIDs)
 		}
-		value, err := clients.run(i, b.time)
+		m, err := clients.run(w, b.time)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if err != nil {
-			fmt.Fprintf(b.stderr, "%s, %s, %s: %v\n", storage.name, s.name, w.name, err)
+		if w.countsFsyncs {
+			var counted bool
+			if m.fsyncs, counted = stopCounting(); !counted {
+				continue
+			}
 		}
-		t.add(cell{s.name, w.name}, value, err)
+		if err != nil {
+			fmt.Fprintf(b.stderr, "%s, %s, %s: %v\n", setup.title, s.name, w.name, err)
+		}
+		t.add(cell{s.name, w.name}, w.summarize(m), err)
 	}
 	return nil
 }

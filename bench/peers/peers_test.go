@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"regexp"
+	"slices"
 	"testing"
 	"time"
 
@@ -23,7 +24,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestTable_ShowsMediansRatiosAndFailures(t *testing.T) {
-	table := table{title: "here", systems: []system{{name: "a"}, {name: "b"}}, results: map[cell]*result{}}
+	table := table{title: "here", systems: []system{{name: "a"}, {name: "b"}}, workloads: []workload{ownRecords, oneRecord, reads, fsyncs}, results: map[cell]*result{}}
 	for _, rate := range []float64{3000, 1000, 1234567} {
 		table.add(cell{"a", "own records"}, rate, nil)
 	}
@@ -31,13 +32,14 @@ func TestTable_ShowsMediansRatiosAndFailures(t *testing.T) {
 	table.add(cell{"b", "own records"}, 2100, nil)
 	table.add(cell{"a", "one record"}, 10, nil)
 	table.add(cell{"b", "one record"}, 10, nil)
+	table.add(cell{"a", fsyncs.name}, 0.254, nil)
 	if table.failed() {
 		t.Error("it has failed before anything did")
 	}
 	table.add(cell{"b", "one record"}, 10, errors.New("lost"))
-	const want = `| here | own records | one record | reads | one caller, p50 in µs |
+	const want = `| here | own records | one record | reads | fsyncs per change |
 | --- | ---: | ---: | ---: | ---: |
-| a | 3,000 | 10 | – | – |
+| a | 3,000 | 10 | – | 0.25 |
 | b | 1,500 (0.50) | failed | – | – |
 `
 	if diff := cmp.Diff(want, table.markdown()); diff != "" || !table.failed() {
@@ -52,6 +54,7 @@ func (lossyStore) change(_ context.Context, _, _ string, state wire.State) (bool
 	return state == wire.Up, nil
 }
 func (lossyStore) read(context.Context, string) (map[string]wire.Agent, error) { return nil, nil }
+func (lossyStore) rewrite(context.Context, string) error                       { return nil }
 
 func TestCaller_NoticesThatAnAcknowledgedChangeIsGone(t *testing.T) {
 	c := &caller{store: lossyStore{}, acked: map[agent]wire.State{}}
@@ -74,12 +77,19 @@ func TestBench_EverySystemDoesEveryLine(t *testing.T) {
 		kinds = kinds[:2]
 	}
 	var out, failures bytes.Buffer
-	b := bench{kinds: kinds, storages: availableStorages(), rounds: 1, time: 20 * time.Millisecond, warmUp: 20 * time.Millisecond, stderr: &failures}
+	b := bench{kinds: kinds, setups: availableSetups(), only: regexp.MustCompile(""), rounds: 1, time: 100 * time.Millisecond, warmUp: 20 * time.Millisecond, stderr: &failures}
+	if testing.Short() { // these take long, and differ from the others only in the servers' settings
+		b.setups = slices.DeleteFunc(b.setups, func(s setup) bool { return s.name == "slow" || s.name == "disk" })
+	}
 	if err := b.run(t.Context(), &out); err != nil {
 		t.Fatalf("%v\n%s%s", err, &failures, &out)
 	}
-	figures := regexp.MustCompile(`(?m)^\| (Muster|etcd|plain loop), [124] .* \| [1-9][0-9,]*( \([0-9.]+\))? \|`).FindAllString(out.String(), -1)
-	if want := 3 * len(kinds) * len(availableStorages()); len(figures) != want {
+	want := 0
+	for _, setup := range b.setups {
+		want += len(slices.DeleteFunc(systems(setup, "", []string{"muster"}), func(s system) bool { return !slices.Contains(kinds, s.kind) }))
+	}
+	figures := regexp.MustCompile(`(?m)^\| (Muster|etcd|plain loop), [124] [^|]*\| [1-9]`).FindAllString(out.String(), -1)
+	if len(figures) != want || want < 3 {
 		t.Errorf("%d rows with figures, want %d:\n%s", len(figures), want, &out)
 	}
 }

@@ -23,37 +23,18 @@ const (
 	etcdProgram = "server"
 )
 
-// storage is the medium on which the servers store their data.
-type storage struct {
-	name   string // title of the results table
-	dir    string
-	synced bool // the servers must sync every write to disk before they acknowledge it
-}
-
-// availableStorages returns the media to benchmark: memory (only if /dev/shm is a tmpfs) and disk.
-func availableStorages() []storage {
-	disk := storage{"every write synced to disk", "/var/tmp", true}
-	if _, err := os.Stat(disk.dir); err != nil {
-		disk.dir = os.TempDir()
-	}
-	const memory = "/dev/shm"
-	if mounts, err := os.ReadFile("/proc/mounts"); err != nil || !strings.Contains(string(mounts), " "+memory+" tmpfs ") {
-		return []storage{disk}
-	}
-	return []storage{{"store in memory", memory, false}, disk}
-}
-
 // servers is a group of server processes that listen on loopback and share a temporary directory.
 type servers struct {
-	storage
-	stops []func() // each kills one process and waits for it to exit
+	setup
+	stops     []func() // each kills one process and waits for it to exit
+	storePIDs []int    // the NATS or etcd processes
 }
 
-// newServers returns an empty group with a new temporary directory on the given storage.
-func newServers(medium storage) (*servers, error) {
-	dir, err := os.MkdirTemp(medium.dir, "muster-peers-")
-	medium.dir = dir
-	return &servers{storage: medium}, err
+// newServers returns an empty group with a new temporary directory below s.dir.
+func newServers(s setup) (*servers, error) {
+	dir, err := os.MkdirTemp(s.dir, "muster-peers-")
+	s.dir = dir
+	return &servers{setup: s}, err
 }
 
 // stop kills the servers and removes their data.
@@ -64,30 +45,42 @@ func (s *servers) stop() {
 	os.RemoveAll(s.dir) //nolint:errcheck // best effort; the directory is temporary
 }
 
-// start starts a server and waits until healthURL returns 200. If the server exits first or 30 s
-// pass, the error includes the server's log.
-func (s *servers) start(ctx context.Context, healthURL, program string, args ...string) error {
+// process is a server that has been started, but may not be ready yet.
+type process struct {
+	pid       int
+	log       string // path of the file with its output
+	healthURL string
+	exited    <-chan struct{}
+}
+
+// start starts a server that returns 200 at healthURL once it is ready.
+func (s *servers) start(ctx context.Context, healthURL string, command ...string) (process, error) {
 	log, err := os.Create(filepath.Join(s.dir, "log"+strconv.Itoa(len(s.stops))))
 	if err != nil {
-		return err
+		return process{}, err
 	}
 	defer log.Close() //nolint:errcheck // only the child process writes to the file
 	ctx, kill := context.WithCancel(ctx)
-	cmd := exec.CommandContext(ctx, program, args...)
+	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {
 		kill()
-		return err
+		return process{}, err
 	}
 	exited := make(chan struct{})
 	go func() {
 		defer close(exited)
-		cmd.Wait() //nolint:errcheck // start returns an error if the server exits early
+		cmd.Wait() //nolint:errcheck // awaitReady returns an error if the server exits early
 	}()
 	s.stops = append(s.stops, func() { kill(); <-exited })
+	return process{cmd.Process.Pid, log.Name(), healthURL, exited}, nil
+}
+
+// awaitReady waits until p is healthy. If p exits first or 30 s pass, the error includes its log.
+func (p process) awaitReady() error {
 	timeout := time.After(30 * time.Second)
 	for {
-		if resp, err := http.Get(healthURL); err == nil {
+		if resp, err := http.Get(p.healthURL); err == nil {
 			resp.Body.Close()
 			if resp.StatusCode == http.StatusOK {
 				return nil
@@ -96,40 +89,102 @@ func (s *servers) start(ctx context.Context, healthURL, program string, args ...
 		select {
 		case <-time.After(10 * time.Millisecond):
 			continue
-		case <-exited:
+		case <-p.exited:
 		case <-timeout:
 		}
-		output, _ := os.ReadFile(log.Name())
-		return fmt.Errorf("%s failed to start:\n%s", program, output)
+		output, _ := os.ReadFile(p.log)
+		return fmt.Errorf("a server failed to start:\n%s", output)
 	}
 }
 
-// startNATS starts a NATS server with JetStream.
-func (s *servers) startNATS(ctx context.Context, program string) (url string, err error) {
-	address, httpAddress := freeAddress(), freeAddress()
-	config := fmt.Sprintf("listen: %q\nhttp: %q\njetstream {\n store_dir: %q\n", address, httpAddress, s.dir)
-	if s.synced {
-		config += " sync_interval: always\n"
-	}
-	file := filepath.Join(s.dir, "nats.conf")
-	if err := os.WriteFile(file, []byte(config+"}\n"), 0o600); err != nil {
-		return "", err
-	}
-	return "nats://" + address, s.start(ctx, "http://"+httpAddress+"/healthz", program, "-c", file)
+// member is one server of a NATS or etcd cluster.
+type member struct {
+	healthURL string
+	command   []string
 }
 
-// startEtcd starts an etcd server with its default settings, which sync every write.
-func (s *servers) startEtcd(ctx context.Context, program string) (url string, err error) {
-	url = "http://" + freeAddress()
-	peers := "http://" + freeAddress()
-	return url, s.start(ctx, url+"/health", program, "--data-dir", filepath.Join(s.dir, "etcd"), "--listen-client-urls", url, "--advertise-client-urls", url,
-		"--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, "--initial-cluster", "default="+peers)
+// startStore starts all members and then waits for them, because none is healthy without a majority.
+func (s *servers) startStore(ctx context.Context, members []member) error {
+	var started []process
+	for _, m := range members {
+		p, err := s.start(ctx, m.healthURL, delayFsync(s.fsyncDelay, m.command)...)
+		if err != nil {
+			return err
+		}
+		started, s.storePIDs = append(started, p), append(s.storePIDs, p.pid)
+	}
+	for _, p := range started {
+		if err := p.awaitReady(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// startNATS starts the NATS servers, with JetStream, and returns their URLs.
+func (s *servers) startNATS(ctx context.Context, program string) ([]string, error) {
+	urls, routes := s.freeURLs("nats"), s.freeURLs("nats-route")
+	members := make([]member, s.members)
+	for i := range members {
+		name, monitor := "n"+strconv.Itoa(i), freeAddress()
+		config := fmt.Sprintf("server_name: %s\nlisten: %q\nhttp: %q\n", name, hostPort(urls[i]), monitor)
+		if s.members > 1 {
+			config += fmt.Sprintf("cluster {\n name: peers\n listen: %q\n routes: [%s]\n}\n", hostPort(routes[i]), strings.Join(routes, ", "))
+		}
+		config += fmt.Sprintf("jetstream {\n store_dir: %q\n", filepath.Join(s.dir, name))
+		if s.synced {
+			config += " sync_interval: always\n"
+		}
+		file := filepath.Join(s.dir, name+".conf")
+		if err := os.WriteFile(file, []byte(config+"}\n"), 0o600); err != nil {
+			return nil, err
+		}
+		members[i] = member{"http://" + monitor + "/healthz", []string{program, "-c", file}}
+	}
+	return urls, s.startStore(ctx, members)
+}
+
+// startEtcd starts the etcd members with their default settings, which sync every write, and returns
+// their URLs.
+func (s *servers) startEtcd(ctx context.Context, program string) ([]string, error) {
+	urls, peers := s.freeURLs("http"), s.freeURLs("http")
+	var cluster []string
+	for i, peer := range peers {
+		cluster = append(cluster, fmt.Sprintf("e%d=%s", i, peer))
+	}
+	members := make([]member, s.members)
+	for i := range members {
+		name := "e" + strconv.Itoa(i)
+		members[i] = member{urls[i] + "/health", []string{
+			program, "--name", name, "--data-dir", filepath.Join(s.dir, name), "--listen-client-urls", urls[i], "--advertise-client-urls", urls[i],
+			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i], "--initial-cluster", strings.Join(cluster, ","),
+		}}
+	}
+	return urls, s.startStore(ctx, members)
 }
 
 // startMuster starts one `muster serve` replica that connects to the NATS server at url.
 func (s *servers) startMuster(ctx context.Context, program, url string) error {
-	httpAddress := freeAddress()
-	return s.start(ctx, "http://"+httpAddress+"/readyz", program, "serve", "--nats", url, "--http", httpAddress)
+	address := freeAddress()
+	p, err := s.start(ctx, "http://"+address+"/readyz", program, "serve", "--nats", url, "--http", address, "--replicas", strconv.Itoa(s.members))
+	if err != nil {
+		return err
+	}
+	return p.awaitReady()
+}
+
+// freeURLs returns a URL with an unused loopback address for each member of the store.
+func (s *servers) freeURLs(scheme string) []string {
+	urls := make([]string, s.members)
+	for i := range urls {
+		urls[i] = scheme + "://" + freeAddress()
+	}
+	return urls
+}
+
+func hostPort(url string) string {
+	_, address, _ := strings.Cut(url, "://")
+	return address
 }
 
 // usedAddresses holds the addresses that freeAddress has returned. The kernel may offer a port

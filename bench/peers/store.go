@@ -11,6 +11,7 @@ import (
 	"github.com/go-json-experiment/json"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+	"github.com/nats-io/nuid"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"muster/client"
@@ -25,25 +26,32 @@ type store interface {
 	change(ctx context.Context, record, agent string, state wire.State) (changed bool, err error)
 	// read returns the agents of a record.
 	read(ctx context.Context, record string) (map[string]wire.Agent, error)
+	// rewrite stores the same value under a new revision, as another writer would, bypassing any
+	// cache.
+	rewrite(ctx context.Context, record string) error
 }
 
-// dial opens a connection to the system k at url. cache is shared by all etcd connections of the
+// dial opens a connection to the server at url. cache is shared by all etcd connections of the
 // process; see etcdStore.
-func dial(ctx context.Context, k kind, url string, cache *sync.Map) (store, error) {
-	if k == kindEtcd || k == kindTunedEtcd {
+func dial(ctx context.Context, cfg clientConfig, url string, cache *sync.Map) (store, error) {
+	if cfg.Kind == kindEtcd || cfg.Kind == kindTunedEtcd {
 		c, err := clientv3.New(clientv3.Config{Endpoints: []string{url}})
-		return etcdStore{c, k == kindTunedEtcd, cache}, err
+		return etcdStore{c, cfg.Kind == kindTunedEtcd, cache}, err
 	}
 	nc, err := nats.Connect(url)
-	if err != nil || k == kindMuster {
-		return musterStore{client.Declare(nc)}, err
+	if err != nil {
+		return nil, err
 	}
 	js, err := jetstream.New(nc)
 	if err != nil {
 		return nil, err
 	}
-	kv, err := js.KeyValue(ctx, loopBucket)
-	return loopStore{kv}, err
+	if cfg.Kind == kindLoop {
+		kv, err := js.KeyValue(ctx, loopBucket)
+		return loopStore{kv}, err
+	}
+	kv, err := js.KeyValue(ctx, wire.BucketWanted)
+	return musterStore{client.Declare(nc), cfg.IDs, nc, kv}, err
 }
 
 const loopBucket = "hives"
@@ -65,9 +73,17 @@ func createLoopBucket(ctx context.Context, url string) error {
 }
 
 // musterStore sends requests to Muster's declare service, which does the read-modify-write.
-type musterStore struct{ declare client.DeclareCalls }
+type musterStore struct {
+	declare client.DeclareCalls
+	ids     bool // every change carries a request id
+	nc      *nats.Conn
+	kv      jetstream.KeyValue // the bucket behind declare
+}
 
 func (s musterStore) change(ctx context.Context, record, agent string, state wire.State) (bool, error) {
+	if s.ids {
+		ctx = client.WithRequestID(ctx, nuid.Next())
+	}
 	d, err := s.declare.Set(ctx, record, agent, wire.Set{State: state, Reply: wire.ReplyBrief})
 	return err == nil && d.Changed, err
 }
@@ -78,6 +94,32 @@ func (s musterStore) read(ctx context.Context, record string) (map[string]wire.A
 		return nil, err
 	}
 	return d.Agents, nil
+}
+
+func (s musterStore) rewrite(ctx context.Context, record string) error {
+	return loopStore{s.kv}.rewrite(ctx, record)
+}
+
+// awaitEvents waits until every change has become an event, and returns how long that took. Without
+// this, Muster could look faster than it is by leaving work for later. Events are in order, so it is
+// enough to write one more record and wait for its event.
+func (s musterStore) awaitEvents() (time.Duration, error) {
+	const marker = "marker"
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	defer cancel()
+	events, err := s.nc.SubscribeSync(wire.EventSubject("hive", marker))
+	if err != nil {
+		return 0, err
+	}
+	defer events.Unsubscribe() //nolint:errcheck // fails only if the connection is closed
+	if _, err := s.kv.Put(ctx, marker, []byte(`{"agents":{}}`)); err != nil {
+		return 0, fmt.Errorf("wait for events: %w", err)
+	}
+	began := time.Now()
+	if _, err := events.NextMsgWithContext(ctx); err != nil {
+		return 0, fmt.Errorf("wait for events: %w", err)
+	}
+	return time.Since(began), nil
 }
 
 // loopStore is the naive approach on NATS KV: read, modify, write with compare-and-set, and retry
@@ -111,6 +153,14 @@ func (s loopStore) read(ctx context.Context, record string) (map[string]wire.Age
 		return nil, err
 	}
 	return decodeAgents(e.Value())
+}
+
+func (s loopStore) rewrite(ctx context.Context, record string) error {
+	e, err := s.kv.Get(ctx, record)
+	if err == nil {
+		_, err = s.kv.Put(ctx, record, e.Value())
+	}
+	return err
 }
 
 // etcdStore reads a record, then writes it in a transaction that compares its revision.
@@ -191,6 +241,14 @@ func (s etcdStore) read(ctx context.Context, record string) (map[string]wire.Age
 		return nil, err
 	}
 	return decodeAgents(stored.value)
+}
+
+func (s etcdStore) rewrite(ctx context.Context, record string) error {
+	stored, err := s.get(ctx, record)
+	if err == nil {
+		_, err = s.c.Put(ctx, record, string(stored.value))
+	}
+	return err
 }
 
 // setAgent sets an agent's state in a JSON-encoded record, as loopStore and etcdStore store it. An

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 )
 
 // system is a row of the benchmark's results table: one of the compared stores, run with a number
@@ -14,6 +15,7 @@ type system struct {
 	server    string // path of the NATS or etcd binary
 	muster    string // path of the muster binary; only for kindMuster
 	processes int    // Muster replicas for kindMuster, otherwise client processes
+	ids       bool   // every change carries a request id; only for kindMuster
 }
 
 // kind selects the servers to start and the client code that callers use.
@@ -36,51 +38,57 @@ func (s system) clientProcesses() int {
 	return s.processes
 }
 
-// systems returns the rows of the table, given the directory of the server binaries and the paths
-// of the muster binaries. The first row is the baseline for ratios.
-func systems(binDir string, musters []string) (all []system) {
+// systems returns the rows of the table for setup, given the directory of the server binaries and
+// the paths of the muster binaries. The first row is the baseline for ratios.
+func systems(setup setup, binDir string, musters []string) []system {
 	nats, etcd := filepath.Join(binDir, natsProgram), filepath.Join(binDir, etcdProgram)
-	// addScaled adds rows for s with 1, 2 and 4 processes.
-	addScaled := func(s system, noun, pluralSuffix string) {
-		for _, n := range []int{1, 2, 4} {
+	// scaled returns a row for s with each of the setup's process counts.
+	scaled := func(s system, noun, pluralSuffix string) (rows []system) {
+		for _, n := range setup.processes {
 			row := s
 			row.processes = n
 			if row.name += fmt.Sprintf(", %d %s", n, noun); n > 1 {
 				row.name += pluralSuffix
 			}
-			all = append(all, row)
+			rows = append(rows, row)
 		}
+		return rows
 	}
+	var muster []system
 	for _, program := range musters {
 		name := "Muster"
 		if len(musters) > 1 {
 			name = filepath.Base(program)
 		}
-		addScaled(system{name: name, kind: kindMuster, server: nats, muster: program}, "replica", "s")
+		rows := scaled(system{name: name, kind: kindMuster, server: nats, muster: program}, "replica", "s")
+		withIDs := rows[0]
+		withIDs.name, withIDs.ids = withIDs.name+", request ids", true
+		muster = append(append(muster, rows...), withIDs)
 	}
-	addScaled(system{name: "etcd", kind: kindEtcd, server: etcd}, "client process", "es")
-	all = append(all, system{name: "etcd, cached revisions and backoff", kind: kindTunedEtcd, server: etcd, processes: 1})
-	addScaled(system{name: "plain loop", kind: kindLoop, server: nats}, "client process", "es")
-	return all
+	plainEtcd := scaled(system{name: "etcd", kind: kindEtcd, server: etcd}, "client process", "es")
+	tunedEtcd := []system{{name: "etcd, cached revisions and backoff", kind: kindTunedEtcd, server: etcd, processes: 1}}
+	if setup.members > 1 { // The plain loop is left out, because followers would serve it stale reads.
+		return slices.Concat(plainEtcd[:1], tunedEtcd, muster)
+	}
+	return slices.Concat(muster, plainEtcd, tunedEtcd, scaled(system{name: "plain loop", kind: kindLoop, server: nats}, "client process", "es"))
 }
 
-// start starts the system's server processes, adds them to group, and returns the URL that callers
-// connect to.
-func (s system) start(ctx context.Context, group *servers) (url string, err error) {
+// start starts the system's server processes, adds them to group, and returns the URLs that callers
+// connect to. Replicas and callers are spread evenly over the members of a cluster.
+func (s system) start(ctx context.Context, group *servers) (urls []string, err error) {
 	if s.kind == kindEtcd || s.kind == kindTunedEtcd {
 		return group.startEtcd(ctx, s.server)
 	}
-	url, err = group.startNATS(ctx, s.server)
-	if err != nil {
-		return "", err
+	if urls, err = group.startNATS(ctx, s.server); err != nil {
+		return nil, err
 	}
 	if s.kind == kindLoop {
-		return url, createLoopBucket(ctx, url)
+		return urls, createLoopBucket(ctx, urls[0])
 	}
-	for range s.processes {
-		if err := group.startMuster(ctx, s.muster, url); err != nil {
-			return "", err
+	for i := range s.processes {
+		if err := group.startMuster(ctx, s.muster, urls[i%len(urls)]); err != nil {
+			return nil, err
 		}
 	}
-	return url, nil
+	return urls, nil
 }

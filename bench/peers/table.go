@@ -8,19 +8,20 @@ import (
 	"time"
 )
 
-// table holds the benchmark results for one storage medium. It has a row for each system (a store
+// table holds the benchmark results for one setup. It has a row for each system (a store
 // under comparison) and a column for each workload (an operation that callers repeat).
 type table struct {
-	title   string
-	systems []system
-	results map[cell]*result
+	title     string
+	systems   []system
+	workloads []workload
+	results   map[cell]*result
 }
 
 type cell struct{ system, workload string }
 
 // result holds a cell's measurements.
 type result struct {
-	values []float64 // one per benchmark round: requests/s or a latency in µs, depending on the workload
+	values []float64 // one per benchmark round: in the unit of the workload
 	failed bool      // true if any round failed
 }
 
@@ -48,13 +49,13 @@ func (t *table) failed() bool {
 func (t *table) markdown() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| %s |", t.title)
-	for _, w := range workloads {
+	for _, w := range t.workloads {
 		fmt.Fprintf(&b, " %s |", w.name)
 	}
-	fmt.Fprintf(&b, "\n| --- |%s\n", strings.Repeat(" ---: |", len(workloads)))
+	fmt.Fprintf(&b, "\n| --- |%s\n", strings.Repeat(" ---: |", len(t.workloads)))
 	for _, s := range t.systems {
 		fmt.Fprintf(&b, "| %s |", s.name)
-		for _, w := range workloads {
+		for _, w := range t.workloads {
 			fmt.Fprintf(&b, " %s |", t.formatCell(cell{s.name, w.name}, cell{t.systems[0].name, w.name}))
 		}
 		b.WriteByte('\n')
@@ -73,9 +74,9 @@ func (t *table) formatCell(c, base cell) string {
 	case r.failed:
 		return "failed"
 	case c == base || baseline == nil || baseline.failed || median(baseline.values) == 0:
-		return formatThousands(median(r.values))
+		return formatNumber(median(r.values))
 	}
-	return fmt.Sprintf("%s (%.2f)", formatThousands(median(r.values)), median(r.values)/median(baseline.values))
+	return fmt.Sprintf("%s (%.2f)", formatNumber(median(r.values)), median(r.values)/median(baseline.values))
 }
 
 func median[N float64 | time.Duration](values []N) N {
@@ -84,8 +85,12 @@ func median[N float64 | time.Duration](values []N) N {
 	return (sorted[(n-1)/2] + sorted[n/2]) / 2
 }
 
-// formatThousands rounds x and formats it with commas, as in 12,345.
-func formatThousands(x float64) string {
+// formatNumber rounds x and formats it with commas, as in 12,345. A number below 10 gets two
+// decimals.
+func formatNumber(x float64) string {
+	if x < 10 {
+		return strconv.FormatFloat(x, 'f', 2, 64)
+	}
 	s := strconv.FormatFloat(x, 'f', 0, 64)
 	for i := len(s) - 3; i > 0; i -= 3 {
 		s = s[:i] + "," + s[i:]

@@ -1,0 +1,50 @@
+package main
+
+import (
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+)
+
+// setup describes the servers that store the data. Each setup has its own table of results.
+type setup struct {
+	name       string // value of the --store flag
+	title      string // of the table
+	dir        string
+	members    int           // number of NATS or etcd servers
+	synced     bool          // the servers must sync every write to disk before they acknowledge it
+	fsyncDelay time.Duration // added to every fsync
+	processes  []int         // the numbers of replicas or client processes to measure
+	workloads  []workload
+}
+
+// availableSetups returns the setups that this machine can run. "memory" needs a tmpfs at /dev/shm,
+// and "slow" needs strace.
+func availableSetups() []setup {
+	disk := "/var/tmp"
+	if _, err := os.Stat(disk); err != nil {
+		disk = os.TempDir()
+	}
+	all := []setup{{
+		name: "cluster", title: "three synced servers", dir: disk, members: 3, synced: true, processes: []int{1, 4},
+		workloads: []workload{ownRecords, conflicting, oneRecord, reads, oneCaller, fsyncs},
+	}, {
+		name: "disk", title: "one synced server", dir: disk, members: 1, synced: true, processes: []int{1, 2, 4},
+		workloads: []workload{ownRecords, oneRecord, reads, oneCaller, fsyncs},
+	}}
+	const memory = "/dev/shm"
+	if mounts, err := os.ReadFile("/proc/mounts"); err == nil && strings.Contains(string(mounts), " "+memory+" tmpfs ") {
+		all = append(all, setup{
+			name: "memory", title: "one server, store in memory", dir: memory, members: 1, processes: []int{1, 2, 4},
+			workloads: []workload{ownRecords, oneRecord, reads, oneCaller},
+		})
+	}
+	if _, err := exec.LookPath("strace"); err == nil {
+		all = append(all, setup{
+			name: "slow", title: "one server, fsync takes 2 ms more", dir: disk, members: 1, synced: true, processes: []int{1},
+			fsyncDelay: 2 * time.Millisecond, workloads: []workload{ownRecords, overload},
+		})
+	}
+	return all
+}
