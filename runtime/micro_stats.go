@@ -26,7 +26,8 @@ type microStats struct {
 // collect is the service's [micro.StatsHandler], and returns the custom data of an endpoint. The
 // library calls it for each endpoint in turn, with the lock that guards its counters held, but after
 // it has copied that endpoint's counters. Each call therefore updates all endpoints seen so far.
-// That is in time for all but the first one, the op "schema", which the library counts correctly.
+// The update thus precedes the copy for every endpoint but the first. That one is the op "schema",
+// which has no extra subscriptions.
 func (m *microStats) collect(e *micro.Endpoint) any {
 	m.mu.Lock()
 	defer m.mu.Unlock()

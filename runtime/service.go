@@ -122,7 +122,7 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 			return nil, err
 		}
 	}
-	svc.Stats() // shows stats all endpoints, so that the first STATS reply is already correct
+	svc.Stats() // registers every endpoint with stats, so that the first STATS reply is already correct
 	if b.link.NC.IsConnected() {
 		flush, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()

@@ -27,7 +27,7 @@ type subscriptionBudget struct {
 	connection uint64    // the value of link.Changes for which spare was measured
 	spare      int       // extra subscriptions that all functions together may hold
 	measuring  bool      // a measurement is running
-	retryAt    time.Time // no measurement starts before this time
+	retryAt    time.Time // when to measure again after a failure; zero if the last measurement succeeded
 }
 
 const (
@@ -83,13 +83,13 @@ func (b *subscriptionBudget) measure(ctx context.Context, connection uint64) {
 	defer b.mu.Unlock()
 	b.measuring = false
 	if err != nil {
-		b.retryAt = time.Now().Add(measureRetryDelay)
-		if ctx.Err() == nil {
+		firstFailure := b.retryAt.IsZero()
+		if b.retryAt = time.Now().Add(measureRetryDelay); firstFailure && ctx.Err() == nil {
 			b.link.Log.Warn("cannot measure the NATS server's max_subscriptions, so writes are spread over all replicas for now", "cause", err)
 		}
 		return
 	}
-	b.connection, b.spare = connection, max(allowed-needed, 0)
+	b.connection, b.spare, b.retryAt = connection, max(allowed-needed, 0), time.Time{}
 	if b.spare < maxExtraSubscriptions {
 		b.link.Log.Info("max_subscriptions limits the preferred writer", "extra_subscriptions", b.spare)
 	}

@@ -17,33 +17,35 @@ import (
 	"github.com/go-json-experiment/json"
 	"github.com/nats-io/nats.go"
 
-	"muster/internal/ctxtime"
 	"muster/wire"
 )
 
 const (
 	minInterval = 250 * time.Millisecond // between two attempts
 	minTimeout  = 50 * time.Millisecond  // the least time that must be left for a copy to be worth sending
-	maxElapsed  = time.Minute            // no copy is sent later, so a request id cannot have expired
+
+	// The default and the maximum of the header Muster-Timeout.
+	defaultTimeout = 4 * time.Second
+	maxTimeout     = time.Minute
 )
 
-// latencies maps the name of an op (operation) to an *atomic.Int64, the recent duration of its
+// latencies maps a kind of request to an *atomic.Int64, the recent duration of its
 // successful attempts in nanoseconds. All callers in the process share it.
 var latencies sync.Map
 
 type latencyKey struct{}
 
-// Allow returns a context under which [Request] repeats requests. op names the operation, such as
-// "declare.view". Requests of one op are expected to take about equally long.
-func Allow(ctx context.Context, op string) context.Context {
-	latency, ok := latencies.Load(op)
+// Allow returns a context under which [Request] repeats requests. kind names a group of requests that
+// take about equally long, usually those of one operation, such as "declare.view".
+func Allow(ctx context.Context, kind string) context.Context {
+	latency, ok := latencies.Load(kind)
 	if !ok {
-		latency, _ = latencies.LoadOrStore(op, new(atomic.Int64))
+		latency, _ = latencies.LoadOrStore(kind, new(atomic.Int64))
 	}
 	return context.WithValue(ctx, latencyKey{}, latency)
 }
 
-// interval returns how long to wait before the next attempt. It grows with the op's recent latency,
+// interval returns how long to wait before the next attempt. It grows with the recent latency,
 // so that repeats do not add to an overload, and with the time that the request has taken so far.
 func interval(latency, elapsed time.Duration) time.Duration {
 	return max(minInterval, 2*latency, elapsed/8)
@@ -53,83 +55,105 @@ func interval(latency, elapsed time.Duration) time.Duration {
 // copies of msg until a reply arrives. Earlier attempts stay open, so a slow request is not cut
 // short. A copy's Muster-Timeout is reduced by the time that has passed, so that no attempt can take
 // effect later than the first could.
+//
+// While another attempt may still succeed, an error reply is held back: a temporary error to a copy,
+// and any rejection of a change. The caller gets it when all attempts have failed or time is up.
 func Request(ctx context.Context, nc *nats.Conn, msg *nats.Msg) (*nats.Msg, error) {
 	latency, allowed := ctx.Value(latencyKey{}).(*atomic.Int64)
 	if !allowed {
 		return nc.RequestMsgWithContext(ctx, msg)
 	}
-	r := &request{nc: nc, msg: msg, began: time.Now(), latency: latency}
-	r.ctx, r.cancel = context.WithCancel(ctx)
-	defer r.cancel()
-	defer time.AfterFunc(interval(time.Duration(latency.Load()), 0), r.repeat).Stop()
-	reply, err := r.attempt(msg)
-	if other := r.final.Load(); other != nil {
-		return other, nil
-	}
-	if fallback := r.fallback.Load(); err != nil && fallback != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return fallback, nil
-	}
-	return reply, err
-}
-
-// request is one call of Request. The first attempt runs on the caller's goroutine.
-type request struct {
-	ctx     context.Context
-	cancel  context.CancelFunc // ends all attempts
-	nc      *nats.Conn
-	msg     *nats.Msg
-	began   time.Time
-	latency *atomic.Int64
-
-	final    atomic.Pointer[nats.Msg] // the reply to a copy that ended the request
-	fallback atomic.Pointer[nats.Msg] // the latest temporary error that a copy received
-}
-
-// attempt sends msg once and waits for its reply.
-func (r *request) attempt(msg *nats.Msg) (*nats.Msg, error) {
-	sent := time.Now()
-	reply, err := r.nc.RequestMsgWithContext(r.ctx, msg)
-	if err == nil && reply.Header.Get(wire.HeaderErrorCode) == "" {
-		r.latency.Store(max(int64(time.Since(sent)), r.latency.Load()/2))
-	}
-	return reply, err
-}
-
-// repeat sends copies until the request ends.
-func (r *request) repeat() {
-	timeout, err := time.ParseDuration(r.msg.Header.Get(wire.HeaderTimeout)) // an error if there is no deadline
-	for elapsed := time.Since(r.began); elapsed < maxElapsed; elapsed = time.Since(r.began) {
-		header := nats.Header{}
-		maps.Copy(header, r.msg.Header)
-		if err == nil {
-			if timeout-elapsed < minTimeout {
-				return
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	began, limit, results := time.Now(), timeoutOf(msg), make(chan result)
+	go attempt(ctx, nc, msg, true, results)
+	timer := time.NewTimer(interval(time.Duration(latency.Load()), 0))
+	defer timer.Stop()
+	var held *nats.Msg // the latest error reply
+	for open, resending := 1, true; ; {
+		select {
+		case <-ctx.Done():
+			if held != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+				return held, nil
 			}
-			header.Set(wire.HeaderTimeout, (timeout - elapsed).String())
-		}
-		go r.sendCopy(&nats.Msg{Subject: r.msg.Subject, Data: r.msg.Data, Header: header})
-		if !ctxtime.Sleep(r.ctx, interval(time.Duration(r.latency.Load()), elapsed)) {
-			return
+			return nil, ctx.Err()
+		case <-timer.C:
+			elapsed := time.Since(began)
+			switch left := limit - elapsed; {
+			case resending && left >= minTimeout:
+				open++
+				go attempt(ctx, nc, withTimeout(msg, left), false, results)
+				timer.Reset(min(interval(time.Duration(latency.Load()), elapsed), left))
+			case left > 0:
+				timer.Reset(left)
+			case held != nil:
+				return held, nil
+			}
+		case r := <-results:
+			open--
+			switch {
+			case r.err != nil && r.first:
+				return nil, r.err
+			case r.err != nil: // only the first attempt decides whether the request can be sent
+			case r.reply.Header.Get(wire.HeaderErrorCode) == "":
+				latency.Store(max(int64(r.took), latency.Load()/2))
+				return r.reply, nil
+			case temporary(r.reply):
+				if held = r.reply; r.first {
+					return held, nil
+				}
+			case msg.Header.Get(wire.HeaderRequestID) == "": // a rejected read
+				return r.reply, nil
+			default:
+				held, resending = r.reply, false
+			}
+			if held != nil && (open == 0 || time.Since(began) >= limit) {
+				return held, nil
+			}
 		}
 	}
 }
 
-// sendCopy makes one further attempt. Its reply ends the request, unless it is a temporary error,
-// such as Busy. An earlier attempt may then still succeed, so that reply is only a fallback.
-func (r *request) sendCopy(msg *nats.Msg) {
-	reply, err := r.attempt(msg)
-	switch {
-	case err != nil: // the first attempt decides which error the caller sees
-	case temporary(reply):
-		r.fallback.Store(reply)
-	default:
-		r.final.CompareAndSwap(nil, reply)
-		r.cancel()
+// result is the outcome of one attempt.
+type result struct {
+	reply *nats.Msg
+	err   error
+	first bool // it is the original, not a copy
+	took  time.Duration
+}
+
+// attempt sends msg once, and delivers the outcome unless ctx ends.
+func attempt(ctx context.Context, nc *nats.Conn, msg *nats.Msg, first bool, results chan<- result) {
+	sent := time.Now()
+	reply, err := nc.RequestMsgWithContext(ctx, msg)
+	if ctx.Err() != nil {
+		return
+	}
+	select {
+	case results <- result{reply, err, first, time.Since(sent)}:
+	case <-ctx.Done():
 	}
 }
 
-// temporary reports whether reply is an error that a retry may fix.
+// timeoutOf returns the time for which Muster works on msg.
+func timeoutOf(msg *nats.Msg) time.Duration {
+	timeout, err := time.ParseDuration(msg.Header.Get(wire.HeaderTimeout))
+	if err != nil {
+		return defaultTimeout
+	}
+	return min(timeout, maxTimeout)
+}
+
+// withTimeout returns a copy of msg with another Muster-Timeout.
+func withTimeout(msg *nats.Msg, timeout time.Duration) *nats.Msg {
+	header := nats.Header{}
+	maps.Copy(header, msg.Header)
+	header.Set(wire.HeaderTimeout, timeout.String())
+	return &nats.Msg{Subject: msg.Subject, Data: msg.Data, Header: header}
+}
+
+// temporary reports whether an error reply says that a retry may succeed.
 func temporary(reply *nats.Msg) bool {
 	var e wire.ErrorBody
-	return reply.Header.Get(wire.HeaderErrorCode) != "" && json.Unmarshal(reply.Data, &e) == nil && e.Retryable
+	return json.Unmarshal(reply.Data, &e) == nil && e.Retryable
 }

@@ -101,6 +101,29 @@ func TestRequest_WhichReplyTheCallerGets(t *testing.T) {
 	}
 }
 
+// A rejection stores no idempotency record, so it does not prevent another attempt from being applied.
+func TestRequest_ARejectedChangeWaitsForTheOtherAttempts(t *testing.T) {
+	for first, want := range map[string]struct {
+		reply string
+		took  time.Duration
+	}{"applied": {"applied", 2 * time.Second}, rejected: {rejected, 2 * time.Second}, "": {rejected, timeout}} {
+		natstest.FakeTime(t, func(t *testing.T) {
+			s := startService(t, func(n int64) (string, time.Duration) {
+				if n == 0 {
+					return first, 2 * time.Second
+				}
+				return rejected, 0
+			})
+			began := time.Now()
+			msg := &nats.Msg{Subject: "op", Header: nats.Header{wire.HeaderTimeout: {timeout.String()}, wire.HeaderRequestID: {"r1"}}}
+			reply, err := resend.Request(resend.Allow(t.Context(), nuid.Next()), s.nc, msg)
+			if err != nil || string(reply.Data) != want.reply || time.Since(began) != want.took || s.requests.Load() != 2 {
+				t.Errorf("first reply %q: got %v, %v after %v and %d attempts", first, reply, err, time.Since(began), s.requests.Load())
+			}
+		})
+	}
+}
+
 func TestRequest_SendsOnceUnlessAllowed(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := startService(t, func(int64) (string, time.Duration) { return "", 0 })

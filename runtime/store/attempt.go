@@ -42,12 +42,17 @@ func (s *Store[D]) newAttempt(key string, p pendingWrite[D], began time.Time) *a
 	return &attempt[D]{pendingWrite: p, key: key, writeID: id, entries: entries, log: s.log, began: began, queued: time.Now()}
 }
 
-// submission returns a for the batcher. A resend goes alone, because it is likely to conflict with
-// an earlier copy and would then fail a whole batch.
+// submission returns a for the batcher. A write that may be stored already goes alone, because it
+// would then conflict with its earlier copy and fail a whole batch.
 func (a *attempt[D]) submission() *submission {
-	sub := &submission{entries: a.entries, alone: a.sent, owner: a}
+	sub := &submission{entries: a.entries, alone: a.maybeStored, urgent: a.rebuilt && !a.sent, owner: a}
 	for _, w := range a.group {
-		if deadline, ok := w.ctx.Deadline(); ok && deadline.After(sub.deadline) {
+		deadline, ok := w.ctx.Deadline()
+		if !ok {
+			sub.deadline = time.Time{}
+			break
+		}
+		if deadline.After(sub.deadline) {
 			sub.deadline = deadline
 		}
 	}
@@ -64,6 +69,10 @@ func (a *attempt[D]) throttled() {
 // beforeSend checks that a is still wanted after its wait in the batcher, and marks its changes as
 // in flight. It implements [submitter].
 func (a *attempt[D]) beforeSend() error {
+	waited := time.Since(a.queued)
+	if !a.sent {
+		a.began = a.began.Add(waited)
+	}
 	active, total := a.countWriters()
 	switch {
 	case a.maybeStored && active == 0:
@@ -72,12 +81,12 @@ func (a *attempt[D]) beforeSend() error {
 		return errAbandoned
 	case a.sent:
 		return nil
-	case a.base.epoch != a.log.Epoch() && time.Since(a.queued) > minQueueWait:
+	case a.base.epoch != a.log.Epoch() && waited > minQueueWait:
 		return &Conflict{} // the bucket may have been recreated during the wait, so reread the base
 	case !a.markSent():
 		return errAbandoned
 	}
-	a.sent, a.began = true, a.began.Add(time.Since(a.queued))
+	a.sent = true
 	return nil
 }
 

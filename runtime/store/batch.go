@@ -35,8 +35,9 @@ type flight = pacer.Flight[*submission]
 type submission struct {
 	entries  []Entry
 	alone    bool      // never combine it with other writes
-	patient  bool      // use [Log.Write], which may wait for the bucket to accept writes, instead of [Log.Send]
-	deadline time.Time // when its last caller stops waiting; zero if unknown
+	mayBlock bool      // use [Log.Write], which may wait for the bucket to accept writes, instead of [Log.Send]
+	deadline time.Time // the latest deadline of its callers; zero if one of them has none
+	urgent   bool      // it replaces a submission whose turn had come
 	owner    submitter // may be nil
 	// callback receives the revision of the last entry, or an error. It runs on a shared goroutine
 	// and must not block.
@@ -59,7 +60,7 @@ const (
 // write is the blocking form of submit.
 func (b *batcher) write(sub *submission) (uint64, error) {
 	return wait(func(callback func(uint64, error)) {
-		sub.patient, sub.callback = true, callback
+		sub.mayBlock, sub.callback = true, callback
 		b.submit(sub)
 	})
 }
@@ -70,7 +71,7 @@ func (b *batcher) submit(sub *submission) {
 	if !sub.deadline.IsZero() {
 		maxWait = max(sub.deadline.Sub(now)/2, minQueueWait)
 	}
-	w := pacer.Write[*submission]{Item: sub, Entries: len(sub.entries), Alone: sub.alone, Queued: now, Expires: now.Add(maxWait)}
+	w := pacer.Write[*submission]{Item: sub, Entries: len(sub.entries), Alone: sub.alone, Urgent: sub.urgent, Queued: now, Expires: now.Add(maxWait)}
 	for _, e := range sub.entries {
 		w.Bytes += len(e.Value)
 	}
@@ -118,7 +119,7 @@ func (b *batcher) dispatch() {
 	}
 }
 
-// errThrottled is the error for a write that waited for an overloaded server and was never sent.
+// errThrottled is the error for a write that waited too long for an overloaded server.
 func errThrottled() *wire.Error {
 	return wire.Errorf(wire.Busy, "writes arrive faster than JetStream can store them; try again").With("outcome", wire.NotApplied)
 }
@@ -154,7 +155,7 @@ func (b *batcher) send(f flight) {
 	switch {
 	case len(subs) == 0:
 		b.finish(f, nil, 0, errAbandoned)
-	case len(subs) == 1 && len(subs[0].entries) == 1 && !subs[0].patient:
+	case len(subs) == 1 && len(subs[0].entries) == 1 && !subs[0].mayBlock:
 		b.log.Send(subs[0].entries[0], func(last uint64, err error) { b.finish(f, subs, last, err) })
 	default:
 		go func() {

@@ -144,3 +144,34 @@ func TestBatch_WritesToDifferentKeysAreIndependent(t *testing.T) {
 		}
 	})
 }
+
+// Writes that wait behind unacknowledged ones learn of an outage as soon as those do.
+func TestOverload_QueuedWritesReportAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := NewMemory("b")
+		m.Fault(func(op, _ string) error {
+			if op != "write" {
+				return nil
+			}
+			time.Sleep(attemptTimeout)
+			return ErrUnsure
+		})
+		s, began := New(m, textCodec, Config{}), time.Now()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		var callers sync.WaitGroup
+		var unavailable atomic.Int64
+		for i := range 500 {
+			callers.Go(func() {
+				_, err := s.Update(ctx, "k"+strconv.Itoa(i), Origin{}, appendOne)
+				if err != nil && wire.AsError(err).Code == wire.Unavailable && time.Since(began) <= 2*time.Second {
+					unavailable.Add(1)
+				}
+			})
+		}
+		callers.Wait()
+		if n := unavailable.Load(); n < 450 { // the others were sent, so their outcome is unknown
+			t.Errorf("only %d of 500 writes got Unavailable within 2 s", n)
+		}
+	})
+}

@@ -174,6 +174,7 @@ func (s *Store[D]) write(key string, p pendingWrite[D], began time.Time) []*wait
 func (s *Store[D]) writeWithoutAbandoned(key string, p pendingWrite[D], began time.Time) []*waiter[D] {
 	p.unmarkSent()
 	if p = s.prepare(p.base, p.group); p.changed {
+		p.rebuilt = true // at the back of the queue, it would lose another caller and never be sent
 		return s.write(key, p, began)
 	}
 	var retry []*waiter[D] // the other changes are no-ops on a base that may be outdated, so requeue them

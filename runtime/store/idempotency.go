@@ -104,7 +104,8 @@ func (s *Store[D]) storeUnchangedOutcome(w *waiter[D], unchanged Result[D], enco
 	}
 	entry := s.idempotencyEntry(w.origin.MemoKey, rec)
 	_, err := withRetries(context.Background(), s.log, func(context.Context) (uint64, error) {
-		return s.batcher.write(&submission{entries: []Entry{entry}, alone: true}) // alone: every retry conflicts
+		// It is sent alone, because a repeated request conflicts and would fail a batch.
+		return s.batcher.write(&submission{entries: []Entry{entry}, alone: true})
 	})
 	if _, conflict := errors.AsType[*Conflict](err); !conflict {
 		return unchanged, err

@@ -14,6 +14,7 @@ type pendingWrite[D any] struct {
 	doc     D             // the resulting document
 	changed bool          // whether any change modified or deleted the document
 	value   []byte        // doc encoded; nil if it is unchanged or deleted
+	rebuilt bool          // it replaces a write that contained the change of a caller who stopped waiting
 }
 
 // prepare applies the changes whose callers are still waiting to a copy of base. It sends nothing.

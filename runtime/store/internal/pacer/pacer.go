@@ -16,6 +16,7 @@ package pacer
 
 import (
 	"math"
+	"slices"
 	"time"
 )
 
@@ -55,11 +56,12 @@ type Write[T any] struct {
 	Entries int
 	Bytes   int
 	Alone   bool      // never combine it with other writes
+	Urgent  bool      // it replaces a write whose turn had come, so it is sent next, and alone
 	Queued  time.Time // when it was added
 	Expires time.Time // when to give up if it has not been sent
 }
 
-// Flight is a group of writes that are sent together. It is a batch if it has more than one write.
+// Flight is a group of writes that are sent together.
 type Flight[T any] struct {
 	Writes []Write[T]
 	sent   time.Time
@@ -105,22 +107,32 @@ func (q *Queue[T]) Add(w Write[T]) (throttled bool) {
 	if q.Replicated {
 		combine = q.conflictRate*float64(max(ahead, typicalBatch)) < maxBatchConflicts
 	}
-	if combine && !w.Alone {
+	switch {
+	case w.Urgent:
+		q.single = slices.Insert(q.single, 0, w)
+	case combine && !w.Alone:
 		q.combined = append(q.combined, w)
-	} else {
+	default:
 		q.single = append(q.single, w)
 	}
-	return ahead >= q.window.size() && q.StoredSince(w.Queued.Add(-time.Second))
+	return ahead >= q.window.size() && q.StoredSince(w.Queued.Add(-maxSilence))
 }
 
 // StoredSince reports whether the server has acknowledged any write since t. That distinguishes
 // overload from an outage.
 func (q *Queue[T]) StoredSince(t time.Time) bool { return q.lastStored.After(t) }
 
-// Expired removes and returns a write that has expired by the time its turn comes.
+// maxSilence is the time without any acknowledgement after which the server counts as unavailable
+// rather than overloaded.
+const maxSilence = time.Second
+
+// Expired removes and returns the next write if it has expired, or if the server is unavailable.
 func (q *Queue[T]) Expired(now time.Time) (w Write[T], ok bool) {
 	for _, lane := range [...]*[]Write[T]{&q.single, &q.combined} {
-		if len(*lane) > 0 && now.After((*lane)[0].Expires) {
+		if len(*lane) == 0 {
+			continue
+		}
+		if next := &(*lane)[0]; now.After(next.Expires) || now.Sub(next.Queued) > maxSilence && !q.StoredSince(next.Queued) {
 			return take(lane, 1)[0], true
 		}
 	}
@@ -134,7 +146,7 @@ func (q *Queue[T]) Next(now time.Time) (f Flight[T], ok bool) {
 	switch {
 	case free <= 0:
 		return f, false
-	case len(q.single) > 0 && (!batchDue || q.single[0].Queued.Before(q.combined[0].Queued)):
+	case len(q.single) > 0 && (!batchDue || q.single[0].Urgent || q.single[0].Queued.Before(q.combined[0].Queued)):
 		f.Writes = take(&q.single, 1)
 	case batchDue:
 		f.Writes = take(&q.combined, batchLength(q.combined[:min(free, len(q.combined))]))
@@ -162,16 +174,16 @@ func (q *Queue[T]) Done(f Flight[T], outcome Outcome, now time.Time) {
 	if q.inFlight -= n; f.local {
 		q.localBatches--
 	}
-	if outcome == Stored || outcome == TimedOut { // a rejection is quick even under overload
-		q.window.observe(f.load, took)
-	}
 	switch outcome {
 	case Stored:
+		q.window.observe(f.load, took)
 		q.lastStored = now
 		q.conflictRate *= max(1-float64(n)/conflictMemory, 0)
 	case Conflict:
 		q.conflictRate += (1 - q.conflictRate) / conflictMemory
-	case TimedOut, Failed:
+	case TimedOut:
+		q.window.shrink(f.load / 2)
+	case Failed:
 	}
 	if f.holds {
 		// The callers of a batch often send their next writes right away. Waiting for nearly all of

@@ -28,7 +28,7 @@ func (w *window) size() int {
 	return w.limit
 }
 
-// observe adjusts the window after a write that took the given time, and was sent with load writes
+// observe adjusts the window after a stored write that took the given time, and was sent with load writes
 // in flight. The window grows only while it is in use, and at most doubles per round trip.
 func (w *window) observe(load int, took time.Duration) {
 	if load <= minWindow {
@@ -37,8 +37,11 @@ func (w *window) observe(load int, took time.Duration) {
 	allowed := w.unloaded + maxServerWait
 	fits := int(min(float64(load)*float64(allowed)/float64(max(took, 1)), maxWindow))
 	if took > allowed {
-		w.limit = max(min(w.size(), fits), minWindow)
+		w.shrink(fits)
 	} else {
 		w.limit = max(w.size(), min(fits, 2*load))
 	}
 }
+
+// shrink lowers the window to limit, unless it is smaller already.
+func (w *window) shrink(limit int) { w.limit = max(min(w.size(), limit), minWindow) }
