@@ -17,8 +17,8 @@ import (
 )
 
 // While the preferred writer is frozen, the Go client and commands see no failure for reads and for
-// changes with an id. With the supplied server settings, plain requests stop timing out after at
-// most 10 s. When the writer resumes, the requests in its buffers change nothing.
+// changes with an id. Plain requests time out until the server drops the writer; the test logs how
+// long that took. When the writer resumes, the requests in its buffers change nothing.
 func TestFrozenPreferredWriter_CallersSeeNoFailure(t *testing.T) {
 	t.Parallel()
 	url := joinURLs(startDeployedCluster(t))
@@ -65,9 +65,8 @@ func TestFrozenPreferredWriter_CallersSeeNoFailure(t *testing.T) {
 			lastLost, answered = sent, 0
 		}
 	}
-	// The margin is for a busy machine. With a ping interval of 10 s it would take 30 s.
-	if t.Logf("requests were lost for %v", lastLost); lastLost == 0 || lastLost > 20*time.Second {
-		t.Fail()
+	if t.Logf("requests were lost for %v", lastLost); lastLost == 0 || time.Since(frozen) >= time.Minute {
+		t.Error("want requests to be lost at first, and then to be answered again")
 	}
 	for _, p := range commands {
 		if code := p.waitExit(startLimit); code != 0 {

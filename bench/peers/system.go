@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"path/filepath"
 	"slices"
 )
@@ -85,8 +86,9 @@ func (s system) start(ctx context.Context, group *servers) (urls []string, err e
 	if s.kind == kindLoop {
 		return urls, createLoopBucket(ctx, urls[0])
 	}
+	first := rand.N(len(urls)) // the servers have unequal numbers of callers, so favour none
 	for i := range s.processes {
-		if err := group.startMuster(ctx, s.muster, urls[i%len(urls)]); err != nil {
+		if err := group.startMuster(ctx, s.muster, urls[(first+i)%len(urls)]); err != nil {
 			return nil, err
 		}
 	}

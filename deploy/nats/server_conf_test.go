@@ -65,8 +65,18 @@ func TestServerConf_Settings(t *testing.T) {
 	if o.LameDuckGracePeriod != time.Second || o.LameDuckDuration != 30*time.Second {
 		t.Errorf("lame duck %v, %v", o.LameDuckGracePeriod, o.LameDuckDuration)
 	}
+	wantFrozenClientsDropped(t, o)
 	if len(o.Users) > 0 || o.Username != "" || o.TLSConfig != nil {
 		t.Error("users or TLS are set: the comments and the README say they are not")
+	}
+}
+
+// wantFrozenClientsDropped checks that the server stops routing requests to a frozen replica within
+// 10 s. It skips the first ping if the client was active during the interval.
+func wantFrozenClientsDropped(t *testing.T, o *server.Options) {
+	t.Helper()
+	if longest := time.Duration(o.MaxPingsOut+2) * o.PingInterval; longest <= 0 || longest > 10*time.Second {
+		t.Errorf("a frozen client is dropped after up to %v", longest)
 	}
 }
 
@@ -111,6 +121,7 @@ func TestClusterConf_Settings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	wantFrozenClientsDropped(t, o)
 	if !o.JetStream || !o.SyncAlways || o.StoreDir != "store/n1" || o.JetStreamMaxStore <= 0 {
 		t.Errorf("JetStream %t, sync always %t, store %q of %d bytes", o.JetStream, o.SyncAlways, o.StoreDir, o.JetStreamMaxStore)
 	}

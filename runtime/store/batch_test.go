@@ -145,18 +145,18 @@ func TestBatch_WritesToDifferentKeysAreIndependent(t *testing.T) {
 	})
 }
 
+// unacknowledgedLog is a bucket that neither stores nor acknowledges writes.
+type unacknowledgedLog struct{ *Memory }
+
+func (unacknowledgedLog) Write(ctx context.Context, _ []Entry) (uint64, error) {
+	<-ctx.Done()
+	return 0, ErrUnsure
+}
+
 // Writes that wait behind unacknowledged ones learn of an outage as soon as those do.
 func TestOverload_QueuedWritesReportAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := NewMemory("b")
-		m.Fault(func(op, _ string) error {
-			if op != "write" {
-				return nil
-			}
-			time.Sleep(attemptTimeout)
-			return ErrUnsure
-		})
-		s, began := New(m, textCodec, Config{}), time.Now()
+		s, began := New(unacknowledgedLog{NewMemory("b")}, textCodec, Config{}), time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var callers sync.WaitGroup

@@ -44,7 +44,7 @@ const (
 	conflictMemory = 512 // number of recent writes over which the conflict rate is averaged
 	// maxBatchConflicts is the expected number of conflicts per batch above which failed batches cost
 	// more than successful ones save.
-	maxBatchConflicts = 0.3
+	maxBatchConflicts = 0.7
 	// typicalBatch is the smallest batch size assumed for that estimate. Without it, every brief dip
 	// in the load would start a batch.
 	typicalBatch = 32
