@@ -45,6 +45,7 @@ type Link struct {
 	deniedSub           string               // subject of the last denied subscription since connecting
 	replyDenialLogged   bool                 // a denied reply was logged since connecting
 	unreachableLoggedAt time.Time            // when a failed connection attempt was last logged
+	crowd               crowd
 
 	Closing context.Context // done once Close is called
 	close   context.CancelFunc

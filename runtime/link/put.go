@@ -61,5 +61,8 @@ func (l *Link) put(ctx context.Context, bucket, key string, value []byte, ttl ti
 		return fmt.Errorf("put %s in %s: %w", key, bucket, ack.Error)
 	}
 	*revision = ack.Seq
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.crowd.observe(ack.Seq, time.Now())
 	return nil
 }

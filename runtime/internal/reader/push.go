@@ -18,7 +18,7 @@ import (
 
 const (
 	requestTimeout   = 2 * time.Second        // for querying the stream's leader and for creating a consumer
-	maxCreateTimeout = 10 * time.Second       // see Loop
+	maxCreateTimeout = 16 * time.Second       // see Loop
 	deleteTimeout    = 300 * time.Millisecond // for deleting a consumer, which expires anyway
 )
 
@@ -37,9 +37,10 @@ func (r Reader) Run(ctx context.Context, stop <-chan error) error {
 // r.Strict, it also watches for a disconnect and for the deletion of the stream, and all four count
 // as failures.
 //
-// Without r.Strict, the timeout for creating a consumer doubles each time that it expires. After a
-// server restart thousands of clients create consumers at once, and a request that has timed out is
-// still executed. Repeating it at a fixed interval would keep the cluster overloaded.
+// After a server restart, thousands of clients may need new consumers at once, and a request that has
+// timed out is still executed. In a large fleet, Loop therefore waits for a random part of
+// [link.Link.Spread] between runs. Without r.Strict, the timeout for creating a consumer also doubles
+// each time that it expires.
 func (r Reader) Loop(ctx context.Context) {
 	nc, watched, deleted := r.Link.NC, []nats.Status{nats.CONNECTED}, make(chan *nats.Msg, 4)
 	if r.Strict {
@@ -80,6 +81,13 @@ func (r Reader) Loop(ctx context.Context) {
 			case <-time.After(r.RetryDelay):
 			}
 		}
+		// A run that ended on schedule is already spread out, and one without a connection sent nothing.
+		if spread := r.Link.Spread(); spread > 0 && !p.expired && nc.IsConnected() {
+			select {
+			case <-ctx.Done():
+			case <-time.After(rand.N(spread)):
+			}
+		}
 	}
 }
 
@@ -88,6 +96,7 @@ type pushRun struct {
 	consumer
 	epoch         uint64 // the result of Reader.Epoch at the start; it changes when earlier deliveries become invalid
 	createTimeout time.Duration
+	expired       bool // the run ended because its lifetime was over
 
 	// Events that end the run. Any of these channels may be nil.
 	stop     <-chan error
@@ -175,6 +184,7 @@ func (p *pushRun) wait(ctx context.Context, failed <-chan error) error {
 		case <-ctx.Done():
 			return nil
 		case <-expired:
+			p.expired = true
 			return nil
 		case err := <-p.stop:
 			return err
