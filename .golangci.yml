@@ -287,6 +287,8 @@ linters:
             - "${config-path}/functions/join/rackconfig/**"
             - "${config-path}/functions/declare/change.go"
             - "${config-path}/functions/declare/undo_plan.go"
+            - "${config-path}/cmd/muster/internal/users/directory.go"
+            - "${config-path}/cmd/muster/internal/users/rules.go"
             - "${config-path}/edge/sled/state.go"
             - "${config-path}/edge/sled/validate.go"
             - "${config-path}/edge/sled/epochs.go"
@@ -393,9 +395,10 @@ linters:
           allow:
             - muster/cmd/muster/cli$
             - muster/cmd/muster/functions$
+            - muster/cmd/muster/internal/role$
           deny:
             - pkg: muster/cmd/
-              desc: "within cmd, perms may import only cli and functions"
+              desc: "within cmd, perms may import only cli, functions and role"
         cmd-connection:
           list-mode: lax
           files:
@@ -420,7 +423,13 @@ linters:
             - muster/cmd/muster/cli$
             - muster/cmd/muster/connection$
             - muster/cmd/muster/call/
+            - muster/cmd/muster/internal/backup$
             - muster/cmd/muster/internal/cmdline$
+            - muster/cmd/muster/internal/enrol$
+            - muster/cmd/muster/internal/node$
+            - muster/cmd/muster/internal/pki$
+            - muster/cmd/muster/internal/role$
+            - muster/cmd/muster/internal/users$
             - muster/cmd/muster/glance$ # the summary for status and the board
             - muster/cmd/muster/board$
             - muster/cmd/muster/screen$
@@ -564,7 +573,7 @@ linters:
         path: _test\.go$
       - linters: [forbidigo]
         text: '\[pure\]'
-        path-except: ^functions/([^/]+/machine/.+\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(change|undo_plan)\.go)$|^runtime/store/internal/pacer/|^edge/hive/(plan|changes|predecessor|healthcheck|status|offline|backend|duplicate)\.go$|^edge/sled/(state|validate|epochs|lifecycle|distribution|trial)\.go$
+        path-except: ^functions/([^/]+/machine/.+\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(change|undo_plan)\.go)$|^runtime/store/internal/pacer/|^cmd/muster/internal/users/(directory|rules)\.go$|^edge/hive/(plan|changes|predecessor|healthcheck|status|offline|backend|duplicate|restored)\.go$|^edge/sled/(state|validate|epochs|lifecycle|distribution|trial)\.go$
       # These tables call the state machine only to reach a state.
       - linters: [errcheck]
         path: ^functions/join/machine/machine_test\.go$

@@ -19,6 +19,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
+	"muster/cmd/muster/functions"
 	"muster/internal/health"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -159,7 +160,8 @@ func checkRepliesStayOutside(t *testing.T, format string, servers int) {
 	for user, may := range asks.userPermissions() {
 		conn := s.connectTo(s.servers()[sent%servers], user, nats.IgnoreDiscoveredServers())
 		for _, subject := range may.publish {
-			if strings.HasPrefix(subject, "muster.sled.") || strings.HasPrefix(subject, "_") || consumerSubjects.MatchString(subject) {
+			if strings.HasPrefix(subject, "muster.sled.") || strings.HasPrefix(subject, "_") || consumerSubjects.MatchString(subject) ||
+				wire.IsDiscovery(subject) && strings.HasSuffix(subject, ".*") {
 				continue // nobody is there
 			}
 			if subject == wire.ReplicaHealth("*") {
@@ -196,6 +198,19 @@ func checkRepliesStayOutside(t *testing.T, format string, servers int) {
 		if times != 1 {
 			t.Fatalf("%d answers arrived at %s", times, subject)
 		}
+	}
+	// Every function answers a discovery request that names no service.
+	reader := s.connect("reader.reader")
+	for _, reply := range forbiddenReplySubjects {
+		if sent++; reader.PublishRequest("$SRV.INFO", reply+strconv.Itoa(sent), nil) != nil {
+			t.Fatal("cannot publish")
+		}
+		natstest.Eventually(t, startLimit, "all functions answer outside", func() bool {
+			return arrived.all()[reply+strconv.Itoa(sent)] == len(functions.Names())
+		})
+	}
+	if all := taken.all(); len(all) > 0 {
+		t.Fatalf("discovery replies arrived inside: %v", all)
 	}
 	if keys := subjectsOf(t, inside, "MUSTER_DEAD"); !slices.Contains(keys, "muster.dead.declare.set.h1.a") {
 		t.Errorf("an answer was taken for a request: of dead triggers are left %v", keys)

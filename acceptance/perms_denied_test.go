@@ -94,7 +94,7 @@ var privateSubjects = []string{
 	"$JS.API.CONSUMER.CREATE.KV_muster_wanted.c.$KV.muster_wanted.h2", "$JS.API.CONSUMER.CREATE.KV_muster_wanted.c.$KV.muster_wanted.>",
 	"$JS.API.CONSUMER.DURABLE.CREATE.KV_muster_wanted.c", "$JS.API.CONSUMER.CREATE.KV_muster_networks.c",
 	"$JS.API.CONSUMER.MSG.NEXT.KV_muster_racks.muster-join", "$JS.API.CONSUMER.DELETE.KV_muster_racks.muster-join",
-	"$SRV.PING", "$SRV.INFO.muster-declare", "$SYS.REQ.SERVER.PING", "muster.sled.P.two.commit", "muster.sled.P.two.start", "muster.sled.P.two.reset",
+	"$SRV.INFO.muster-sled", "$SYS.REQ.SERVER.PING", "muster.sled.P.two.commit", "muster.sled.P.two.start", "muster.sled.P.two.reset",
 	"_INBOX.operator.operator.x",
 }
 
@@ -121,7 +121,7 @@ func TestPerms_EachIsKeptToItsOwn(t *testing.T) {
 		everything := func(lists ...[]string) []string { return slices.Concat(lists...) }
 
 		hive := s.connectRestricted(t, "hive.h1")
-		hive.checkDenied(everything(privateSubjects, requests, triggers, []string{"$KV.muster_reported.h2", "$KV.muster_sleds.P.one", "muster.sled.P.two.identity"}), privateSubscriptions)
+		hive.checkDenied(everything(privateSubjects, requests, triggers, []string{"_SRV.PING", "$SRV.INFO.muster-declare", "$KV.muster_reported.h2", "$KV.muster_sleds.P.one", "muster.sled.P.two.identity"}), privateSubscriptions)
 		sled := s.connectRestricted(t, "sled.P.one")
 		sled.checkDenied(everything(privateSubjects, requests, triggers, []string{"$KV.muster_sleds.P.two", "$KV.muster_reported.h1"}),
 			everything(privateSubscriptions, []string{"muster.sled.*.*.identity sled", "muster.sled.P.one.> sled", "muster.sled.P.one.prepare"}))

@@ -16,19 +16,18 @@ import (
 	"github.com/synadia-io/orbit.go/natscontext"
 
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/role"
 	"muster/runtime"
-	"muster/wire"
 )
 
 // This file implements the "conf" format of muster perms: an accounts.conf, to be included in the
-// NATS server's configuration, that lists every user with its permissions. Muster's services
-// (functions) are in the NATS account accountInside. Other users are in accountOutside, which
-// imports the subjects that they need.
+// NATS server's configuration, that lists every user with its permissions. Package role defines the
+// accounts.
 
 // confUser is a user in accounts.conf.
 type confUser struct {
-	role        // kind and name, such as hive:h1; determines the user name, account and permissions
-	nkey string // public key; "" if the user authenticates with a password
+	role.Role        // kind and name, such as hive:h1; determines the user name, account and permissions
+	nkey      string // public key; "" if the user authenticates with a password
 }
 
 // Markers in accounts.conf. Later runs parse them, so they must match what older releases wrote.
@@ -45,51 +44,10 @@ const header = generatedMarker + "from the definitions of Muster's functions; do
 // file only as validated names, which contain no quotes, braces or dollar signs.
 func accountsConf(users []confUser) []byte {
 	var b bytes.Buffer
-	boundary := accountBoundary() // subjects that accountOutside imports: Asked as services, Heard as streams
-	b.WriteString(header)
-	fmt.Fprintf(&b, confMarker+"\n  # Functions trust each other.\n  %s {\n    jetstream: enabled\n", accountInside)
-	writeExports(&b)
-	writeUsers(&b, accountInside, users)
-	fmt.Fprintf(&b, "  }\n  # All other users. This account has no JetStream, so a misdirected reply is never stored.\n  %s {\n", accountOutside)
-	fmt.Fprintf(&b, "    imports: [\n")
-	writeImports(&b, "service", singleReplySubjects(boundary.Asked))
-	for _, c := range multiReplyExports {
-		fmt.Fprintf(&b, "      { service: { account: %s, subject: %q }, to: %q }\n", accountInside, c.alias, c.subject)
-	}
-	writeImports(&b, "stream", boundary.Heard)
-	fmt.Fprintf(&b, "    ]\n")
-	writeUsers(&b, accountOutside, users)
-	fmt.Fprintf(&b, "  }\n}\n")
+	b.WriteString(header + confMarker + "\n")
+	role.WriteAccounts(&b, "enabled", func(account string) { writeUsers(&b, account, users) })
+	b.WriteString("}\n")
 	return b.Bytes()
-}
-
-// writeExports writes the exports and subject mappings of accountInside. One wildcard export covers
-// all requests that get a single reply. Each request that gets many replies (multiReplyExports) is
-// exported under an alias outside that wildcard, and is mapped back to its real subject.
-func writeExports(b *bytes.Buffer) {
-	fmt.Fprintf(b, "    exports: [\n      { service: %q, accounts: [%s] }\n      { stream: \">\", accounts: [%[2]s] }\n", singleReplyExport, accountOutside)
-	for _, c := range multiReplyExports {
-		fmt.Fprintf(b, "      { service: %q, accounts: [%s], response_type: stream }\n", c.alias, accountOutside)
-	}
-	fmt.Fprintf(b, "    ]\n    mappings {\n")
-	for _, c := range multiReplyExports {
-		fmt.Fprintf(b, "      %q: %q\n", c.alias, c.mappingTarget())
-	}
-	fmt.Fprintf(b, "    }\n")
-}
-
-// writeImports writes imports from accountInside; kind is "service" or "stream". Imports of
-// requests to functions get "share: true", so that the server adds a header that identifies the
-// sender. Imports of messages that JetStream stores omit it, so that the sender's address and JWT
-// in that header are not stored.
-func writeImports(b *bytes.Buffer, kind string, subjects []string) {
-	for _, s := range subjects {
-		share := ""
-		if kind == "service" && wire.IsRequest(s) {
-			share = ", share: true"
-		}
-		fmt.Fprintf(b, "      { %s: { account: %s, subject: %q }%s }\n", kind, accountInside, s, share)
-	}
 }
 
 // writeUsers writes the users that belong to account. The comment after each key holds the user
@@ -97,15 +55,15 @@ func writeImports(b *bytes.Buffer, kind string, subjects []string) {
 func writeUsers(b *bytes.Buffer, account string, users []confUser) {
 	fmt.Fprintf(b, "    users: [\n")
 	for _, u := range users {
-		if u.account() != account {
+		if u.Account() != account {
 			continue
 		}
-		p := u.permissions()
+		p := u.Permissions()
 		fmt.Fprintf(b, "      {\n")
 		if u.nkey != "" {
-			fmt.Fprintf(b, "        nkey: %q # %s\n", u.nkey, u.user())
+			fmt.Fprintf(b, "        nkey: %q # %s\n", u.nkey, u.User())
 		} else {
-			fmt.Fprintf(b, "        user: %q, password: $%s\n", u.user(), passwordVariable(u.role))
+			fmt.Fprintf(b, "        user: %q, password: $%s\n", u.User(), passwordVariable(u.Role))
 		}
 		fmt.Fprintf(b, "        permissions {\n")
 		writeAllowList(b, "publish", p.Publish)
@@ -128,8 +86,8 @@ func writeAllowList(b *bytes.Buffer, name string, subjects []string) {
 
 // passwordVariable returns the environment variable from which the server reads the user's password
 // or bcrypt hash.
-func passwordVariable(r role) string {
-	return "MUSTER_PASSWORD_" + strings.NewReplacer(".", "_", "-", "_").Replace(r.user())
+func passwordVariable(r role.Role) string {
+	return "MUSTER_PASSWORD_" + strings.NewReplacer(".", "_", "-", "_").Replace(r.User())
 }
 
 // userLine matches every line of accounts.conf that declares a user. keyLine matches only the
@@ -147,8 +105,8 @@ func parseUsers(conf string) (map[string]confUser, error) {
 	users := map[string]confUser{}
 	for _, line := range userLine.FindAllStringSubmatch(conf, -1) {
 		if m := keyLine.FindStringSubmatch(line[1]); m != nil {
-			if r, err := parseUserName(m[2]); err == nil {
-				users[r.user()] = confUser{r, m[1]}
+			if r, err := role.ParseUser(m[2]); err == nil {
+				users[r.User()] = confUser{r, m[1]}
 				continue
 			}
 		}
@@ -161,7 +119,7 @@ func parseUsers(conf string) (map[string]confUser, error) {
 // writeConf writes accounts.conf with the existing users, the given roles, and every role that has
 // a key file in the directory --out. It creates a key for each new user, and writes a context file
 // for the nats CLI for each user whose key is in --out.
-func (c Command) writeConf(roles []role, out io.Writer) error {
+func (c Command) writeConf(roles []role.Role, out io.Writer) error {
 	conf, err := c.readAccountsConf()
 	if err != nil {
 		return err
@@ -178,22 +136,22 @@ func (c Command) writeConf(roles []role, out io.Writer) error {
 	}
 	var keyMoved []string // existing users whose private key is no longer in --out
 	for _, r := range roles {
-		file := filepath.Join(c.Out, r.user()+seedSuffix)
-		if _, listed := users[r.user()]; listed && !exists(file) {
-			keyMoved = append(keyMoved, r.user())
+		file := filepath.Join(c.Out, r.User()+seedSuffix)
+		if _, listed := users[r.User()]; listed && !exists(file) {
+			keyMoved = append(keyMoved, r.User())
 			continue
 		}
 		key, err := loadOrCreateKey(file, nkeys.CreateUser)
 		if err != nil {
 			return err
 		}
-		users[r.user()] = confUser{r, key.public}
+		users[r.User()] = confUser{r, key.public}
 		if err := c.writeContext(r, natscontext.Settings{NKey: file}); err != nil {
 			return err
 		}
 	}
 	file := filepath.Join(c.Out, "accounts.conf")
-	sorted := slices.SortedFunc(maps.Values(users), func(a, b confUser) int { return cmp.Compare(a.user(), b.user()) })
+	sorted := slices.SortedFunc(maps.Values(users), func(a, b confUser) int { return cmp.Compare(a.User(), b.User()) })
 	if err := writePrivateFile(file, accountsConf(sorted)); err != nil {
 		return err
 	}

@@ -17,15 +17,12 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/functions"
+	"muster/cmd/muster/internal/role"
 	"muster/runtime"
-	"muster/wire"
 )
 
 // This file implements the "jwt" format of `muster perms`, which writes NATS accounts, users and
-// keys to the directory --out. Besides the system account there are two: accountInside has
-// JetStream and the users of Muster's functions (its NATS services), and accountOutside has all
-// other users. A role identifies one user by a kind and names, as in "hive:h1" (kind hive, name
-// h1).
+// keys to the directory --out. Besides the system account there are the two of package role.
 
 // roleTag is the prefix of the tag in a user JWT that holds the kind of the user's role.
 const roleTag = "muster-role:"
@@ -38,53 +35,53 @@ type scope struct {
 	runtime.Permissions
 }
 
-// scope returns the scope whose key signs r's user. Each function has its own scope. For other
+// scopeOf returns the scope whose key signs r's user. Each function has its own scope. For other
 // roles, the users of a kind share a template into which the server substitutes the user's name.
 // The backend kind has two templates: for a whole service, and for one of its backends (instances).
-func (r role) scope() scope {
-	if r.kind == roleFunction {
-		return scope{r.user(), r.account(), r.permissions()}
+func scopeOf(r role.Role) scope {
+	if r.Kind == role.Function {
+		return scope{r.User(), r.Account(), r.Permissions()}
 	}
 	// The user of a single backend has the name SERVICE.BACKEND in its JWT.
-	if r.kind == roleBackend && len(r.names) == 2 {
-		s := role{roleBackend, []string{"$1", "$2"}}.templateScope()
+	if r.Kind == role.Backend && len(r.Names) == 2 {
+		s := templateScope(role.Role{Kind: role.Backend, Names: []string{"$1", "$2"}})
 		s.name += ".one"
 		return s
 	}
-	placeholder := role{kind: r.kind, names: []string{"$1"}}
-	if r.kind == roleSled {
-		placeholder.names = []string{"$1", "$2"} // a sled (rack server); its JWT is named PART.SERIAL
+	placeholder := role.Role{Kind: r.Kind, Names: []string{"$1"}}
+	if r.Kind == role.Sled {
+		placeholder.Names = []string{"$1", "$2"} // a sled (rack server); its JWT is named PART.SERIAL
 	}
-	return placeholder.templateScope()
+	return templateScope(placeholder)
 }
 
 // templateScope returns the scope for a role whose names are the placeholder $1, or $1 and $2. In
 // each subject, it replaces "$1" or "$1.$2" with one {{name()}}, which the server expands to the
 // name in the user's JWT.
-func (r role) templateScope() scope {
-	p := r.permissions()
+func templateScope(r role.Role) scope {
+	p := r.Permissions()
 	for _, list := range [][]string{p.Publish, p.Subscribe} {
 		for i, s := range list {
 			if strings.Contains(s, "$1") {
 				s, _, _ = strings.Cut(s, " ") // templates do not support queue groups
 			}
-			list[i] = strings.ReplaceAll(s, strings.Join(r.names, "."), "{{name()}}")
+			list[i] = strings.ReplaceAll(s, strings.Join(r.Names, "."), "{{name()}}")
 		}
 	}
-	return scope{r.kind, r.account(), p}
+	return scope{r.Kind, r.Account(), p}
 }
 
 // allScopes returns every scope, by name.
 func allScopes() map[string]scope {
-	singleBackend := role{roleBackend, []string{"*", "*"}}.scope()
+	singleBackend := scopeOf(role.Role{Kind: role.Backend, Names: []string{"*", "*"}})
 	all := map[string]scope{singleBackend.name: singleBackend}
-	for _, fn := range append(functions.Names(), allFunctions) { // allFunctions: one user that serves every function
-		s := role{roleFunction, []string{fn}}.scope()
+	for _, fn := range append(functions.Names(), role.AllFunctions) {
+		s := scopeOf(role.Role{Kind: role.Function, Names: []string{fn}})
 		all[s.name] = s
 	}
-	for _, kind := range roleKinds {
-		if kind != roleFunction {
-			all[kind] = role{kind: kind}.scope()
+	for _, kind := range role.Kinds {
+		if kind != role.Function {
+			all[kind] = scopeOf(role.Role{Kind: kind})
 		}
 	}
 	return all
@@ -112,7 +109,7 @@ type authority struct {
 }
 
 // accountFiles maps each account to the base name of its key files.
-var accountFiles = map[string]string{accountInside: "account", accountOutside: "outside"}
+var accountFiles = map[string]string{role.AccountInside: "account", role.AccountOutside: "outside"}
 
 // publicSuffix is the extension of a file that holds a public key. A machine that has only a
 // signing key needs the account's public key to create users. The account JWTs need the public key
@@ -212,17 +209,19 @@ func openSigningKeys(dir string) (authority, error) {
 func (a authority) accountClaims(account string) (*jwt.AccountClaims, error) {
 	c := jwt.NewAccountClaims(a.accounts[account].public)
 	c.Name = account
-	if account == accountInside {
+	if account == role.AccountInside {
 		c.Limits.JetStreamLimits = jwt.JetStreamLimits{
 			MemoryStorage: jwt.NoLimit, DiskStorage: jwt.NoLimit, Streams: jwt.NoLimit, Consumer: jwt.NoLimit,
 		}
 		addExports(c)
 	} else {
-		// Asked lists the service imports, and Heard the stream imports.
-		boundary := accountBoundary()
-		if err := errors.Join(a.addImports(c, jwt.Service, singleReplySubjects(boundary.Asked)), a.addImports(c, jwt.Stream, boundary.Heard)); err != nil {
+		services, streams := role.Imports()
+		if err := errors.Join(a.addImports(c, jwt.Service, services), a.addImports(c, jwt.Stream, streams)); err != nil {
 			return nil, err
 		}
+	}
+	for _, m := range role.Mappings(account) {
+		c.AddMapping(jwt.Subject(m.From), jwt.WeightedMapping{Subject: jwt.Subject(m.To)})
 	}
 	all := allScopes()
 	for _, name := range slices.Sorted(maps.Keys(all)) {
@@ -235,62 +234,21 @@ func (a authority) accountClaims(account string) (*jwt.AccountClaims, error) {
 	return c, errors.Join(results.Errors()...)
 }
 
-// addImports adds imports from accountInside to c, with an activation token signed by that account.
-// Requests to functions are imported with Share, so that the server adds a header that identifies
-// the sender. Subjects that JetStream stores are imported without Share, because that header
-// includes the sender's address and JWT, which would be stored with the message.
-func (a authority) addImports(c *jwt.AccountClaims, kind jwt.ExportType, subjects []string) error {
-	signer := a.accounts[accountInside]
-	if signer.KeyPair == nil {
-		return cli.Exit(cli.Usage, errors.New("the keys directory in --out has operator.nk but no account.nk; restore account.nk to update the accounts, or move operator.nk away too if you only want to create users"))
-	}
-	activation := jwt.NewActivationClaims(c.Subject)
-	activation.ImportSubject, activation.ImportType = ">", kind
-	token, err := activation.Encode(signer)
-	if err != nil {
-		return fmt.Errorf("sign the activation token for account %s: %w", c.Name, err)
-	}
-	for _, s := range subjects {
-		c.Imports.Add(&jwt.Import{Name: s, Subject: jwt.Subject(s), Account: signer.public, Token: token, Type: kind, Share: kind == jwt.Service && wire.IsRequest(s)})
-	}
-	// Requests with several replies are exported separately, under aliases. The import maps each
-	// alias back to the real subject.
-	for _, s := range multiReplyExports {
-		if kind == jwt.Service {
-			c.Imports.Add(&jwt.Import{
-				Name: s.subject, Subject: jwt.Subject(s.alias), LocalSubject: jwt.RenamingSubject(s.subject), Account: signer.public, Token: token, Type: kind,
-			})
-		}
-	}
-	return nil
-}
-
-// loadAtStart makes the server load account before it accepts clients. At startup, the server loads
-// only the system account and the accounts from which the system account imports, so this adds a
-// dummy import on which nothing is published.
-//
-// Otherwise the account is loaded when its first client connects. If many clients connect together,
-// as after a server restart, nats-server 2.15.2 admits them while it is still adding the imports,
-// and some of their subscriptions never receive messages.
-func loadAtStart(system, account *jwt.AccountClaims) {
-	const subject = "_loaded"
-	account.Exports.Add(&jwt.Export{Name: subject, Subject: subject, Type: jwt.Stream})
-	system.Imports.Add(&jwt.Import{Name: subject, Subject: subject, Account: account.Subject, Type: jwt.Stream})
-}
-
 // serverConf returns the contents of accounts.conf, which holds the operator JWT and the account
-// JWTs.
-func (a authority) serverConf() ([]byte, error) {
+// JWTs. earlier is the file that it replaces, or "".
+func (a authority) serverConf(earlier string) ([]byte, error) {
 	systemClaims := jwt.NewAccountClaims(a.system.public)
 	systemClaims.Name = "SYS"
-	inside, err := a.accountClaims(accountInside)
+	inside, err := a.accountClaims(role.AccountInside)
 	if err != nil {
-		return nil, fmt.Errorf("build account %s: %w", accountInside, err)
+		return nil, fmt.Errorf("build account %s: %w", role.AccountInside, err)
 	}
-	outside, err := a.accountClaims(accountOutside)
+	outside, err := a.accountClaims(role.AccountOutside)
 	if err != nil {
-		return nil, fmt.Errorf("build account %s: %w", accountOutside, err)
+		return nil, fmt.Errorf("build account %s: %w", role.AccountOutside, err)
 	}
+	keepRevocations(inside, earlier)
+	keepRevocations(outside, earlier)
 	loadAtStart(systemClaims, outside)
 	var encoded []string
 	for _, c := range []jwt.Claims{inside, outside, systemClaims} {
@@ -308,10 +266,10 @@ func (a authority) serverConf() ([]byte, error) {
 }
 
 // newCredentials creates a user for r, and returns the contents of its .creds file.
-func (a authority) newCredentials(r role) ([]byte, error) {
-	signer := a.signing[r.scope().name]
+func (a authority) newCredentials(r role.Role) ([]byte, error) {
+	signer := a.signing[scopeOf(r).name]
 	if signer.KeyPair == nil {
-		return nil, cli.Exit(cli.Usage, fmt.Errorf("the signing key for %s is missing from the keys directory in --out", r.scope().name))
+		return nil, cli.Exit(cli.Usage, fmt.Errorf("the signing key for %s is missing from the keys directory in --out", scopeOf(r).name))
 	}
 	user, err := nkeys.CreateUser()
 	if err != nil {
@@ -322,13 +280,13 @@ func (a authority) newCredentials(r role) ([]byte, error) {
 		return nil, fmt.Errorf("generate user key: %w", err)
 	}
 	c := jwt.NewUserClaims(public)
-	c.Name = strings.Join(r.names, ".")
-	c.Tags.Add(roleTag + r.kind)
+	c.Name = strings.Join(r.Names, ".")
+	c.Tags.Add(roleTag + r.Kind)
 	c.SetScoped(true)
-	c.IssuerAccount = a.accounts[r.account()].public
+	c.IssuerAccount = a.accounts[r.Account()].public
 	token, err := c.Encode(signer)
 	if err != nil {
-		return nil, fmt.Errorf("sign user %s: %w", r.user(), err)
+		return nil, fmt.Errorf("sign user %s: %w", r.User(), err)
 	}
 	seed, err := user.Seed()
 	if err != nil {
@@ -340,7 +298,7 @@ func (a authority) newCredentials(r role) ([]byte, error) {
 // writeJWT implements the "jwt" format. It writes accounts.conf if the operator key is present, and
 // credentials and a NATS context for each role. An empty roles stands for all users that already
 // have credentials in --out. Existing keys and credentials are reused.
-func (c Command) writeJWT(roles []role, out io.Writer) error {
+func (c Command) writeJWT(roles []role.Role, out io.Writer) error {
 	keys := filepath.Join(c.Out, "keys")
 	if c.hasAccountsConf() && !hasAuthority(keys) {
 		return cli.Exit(cli.Usage, errors.New("--out has accounts.conf but no keys directory, and new keys would lock out all users; restore the keys directory, or use another --out"))
@@ -350,7 +308,11 @@ func (c Command) writeJWT(roles []role, out io.Writer) error {
 		return err
 	}
 	if a.operator.KeyPair != nil {
-		conf, err := a.serverConf()
+		earlier, err := c.readAccountsConf()
+		if err != nil {
+			return err
+		}
+		conf, err := a.serverConf(earlier)
 		if err != nil {
 			return err
 		}
@@ -366,7 +328,7 @@ func (c Command) writeJWT(roles []role, out io.Writer) error {
 		roles = all
 	}
 	for _, r := range roles {
-		creds := filepath.Join(c.Out, r.user()+".creds")
+		creds := filepath.Join(c.Out, r.User()+".creds")
 		if !exists(creds) {
 			data, err := a.newCredentials(r)
 			if err != nil {

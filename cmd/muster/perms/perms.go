@@ -21,6 +21,7 @@ import (
 	"github.com/synadia-io/orbit.go/natscontext"
 
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/role"
 )
 
 // Command implements `muster perms`. It supports two formats: "conf" lists every user in the server
@@ -49,11 +50,11 @@ To remove a user, delete the line of DIR/accounts.conf that ends in the user's n
 // passwords.
 func (c Command) Run(std cli.Streams) error {
 	if len(c.Role) == 0 && !c.hasAccountsConf() {
-		c.Role = []string{roleFunction + ":" + allFunctions, roleOperator, roleTrigger, roleReader}
+		c.Role = []string{role.Function + ":" + role.AllFunctions, role.Operator, role.Trigger, role.Reader}
 	}
-	var roles []role
+	var roles []role.Role
 	for _, s := range c.Role {
-		r, err := parseRole(s)
+		r, err := role.Parse(s)
 		if err != nil {
 			return cli.Exit(cli.Usage, fmt.Errorf("--role: %w", err))
 		}
@@ -75,15 +76,15 @@ func (c Command) Run(std cli.Streams) error {
 	}
 	var users []confUser
 	for _, r := range roles {
-		users = append(users, confUser{role: r})
+		users = append(users, confUser{Role: r})
 	}
 	_, err := std.Out.Write(accountsConf(users))
 	return err
 }
 
 // addRole appends r to roles, unless its user is already there.
-func addRole(roles []role, r role) []role {
-	if slices.ContainsFunc(roles, func(o role) bool { return o.user() == r.user() }) {
+func addRole(roles []role.Role, r role.Role) []role.Role {
+	if slices.ContainsFunc(roles, func(o role.Role) bool { return o.User() == r.User() }) {
 		return roles
 	}
 	return append(roles, r)
@@ -91,13 +92,13 @@ func addRole(roles []role, r role) []role {
 
 // withExistingRoles adds to roles every user that has a key or credentials file in --out. suffix is
 // the extension of those files.
-func (c Command) withExistingRoles(roles []role, suffix string) ([]role, error) {
+func (c Command) withExistingRoles(roles []role.Role, suffix string) ([]role.Role, error) {
 	files, err := filepath.Glob(filepath.Join(c.Out, "*"+suffix))
 	if err != nil {
 		return nil, fmt.Errorf("list keys in --out: %w", err)
 	}
 	for _, file := range files {
-		if r, err := parseUserName(strings.TrimSuffix(filepath.Base(file), suffix)); err == nil {
+		if r, err := role.ParseUser(strings.TrimSuffix(filepath.Base(file), suffix)); err == nil {
 			roles = addRole(roles, r)
 		}
 	}
@@ -161,8 +162,8 @@ func (c Command) readAccountsConf() (string, error) {
 
 // writeContext writes the NATS context (connection profile) for r's user. s names the user's key or
 // credentials file; writeContext adds the servers, the CA and the user's inbox prefix.
-func (c Command) writeContext(r role, s natscontext.Settings) error {
-	contextFile := filepath.Join(c.Out, r.user()+".json")
+func (c Command) writeContext(r role.Role, s natscontext.Settings) error {
+	contextFile := filepath.Join(c.Out, r.User()+".json")
 	if c.URL == "" {
 		c = c.withExistingServers(contextFile)
 	}
@@ -176,7 +177,7 @@ func (c Command) writeContext(r role, s natscontext.Settings) error {
 		}
 		*file = abs
 	}
-	s.Description, s.URL, s.CA, s.InboxPrefix = "muster "+r.user(), c.URL, c.TLSCA, r.inbox()
+	s.Description, s.URL, s.CA, s.InboxPrefix = "muster "+r.User(), c.URL, c.TLSCA, r.Inbox()
 	b, err := json.MarshalIndent(s, "", "  ")
 	if err != nil {
 		return fmt.Errorf("encode NATS context: %w", err)
@@ -198,4 +199,14 @@ func (c Command) withExistingServers(contextFile string) Command {
 	}
 	c.URL = nats.DefaultURL
 	return c
+}
+
+// Inbox returns the prefix of the reply inboxes that muster perms assigns to the named NATS user.
+// It returns "" if the name is not that of a role.
+func Inbox(user string) string {
+	r, err := role.ParseUser(user)
+	if err != nil {
+		return ""
+	}
+	return r.Inbox()
 }

@@ -16,6 +16,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
+	"muster/cmd/muster/internal/role"
 	"muster/internal/network"
 	"muster/runtime/natstest"
 )
@@ -175,7 +176,7 @@ func TestPerms_SigningKeysAreScoped(t *testing.T) {
 		}
 		conf := clitest.Write(t, filepath.Join(dir, "server.conf"), "jetstream: {}\ninclude accounts.conf\n")
 		node := natstest.StartConfig(t, conf)
-		creds, err := a.newCredentials(role{roleHive, []string{"h9"}})
+		creds, err := a.newCredentials(role.Role{Kind: role.Hive, Names: []string{"h9"}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -224,7 +225,7 @@ func TestPerms_SigningKeysAreScoped(t *testing.T) {
 		}
 		c.SetScoped(false)
 		c.Permissions.Pub.Allow.Add(">")
-		forged, err := c.Encode(a.signing[roleHive])
+		forged, err := c.Encode(a.signing[role.Hive])
 		if err != nil {
 			t.Fatal(err)
 		}

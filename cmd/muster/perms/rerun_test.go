@@ -194,3 +194,34 @@ func TestPerms_JWTRerunFindsExistingUsers(t *testing.T) {
 	}
 	perms("3", "--role", "hive:h1", "--role", "hive:h2")
 }
+
+// A user that was revoked with nsc stays revoked when accounts.conf is generated again.
+func TestPerms_KeepsRevocations(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "cluster")
+	outside := func() (token string, claims *jwt.AccountClaims) {
+		t.Helper()
+		if r := muster.Run("perms", "--format", "jwt", "--out", dir); r.Code != cli.OK {
+			t.Fatalf("exit %d, %s", r.Code, r.Err)
+		}
+		for _, token := range encodedJWT.FindAllString(clitest.Files(t, dir)["accounts.conf"], -1) {
+			if c, err := jwt.DecodeAccountClaims(token); err == nil && c.Name == "MUSTER_OUTSIDE" {
+				return token, c
+			}
+		}
+		t.Fatal("accounts.conf lacks the account")
+		return "", nil
+	}
+	token, claims := outside()
+	claims.Revoke("UKEY")
+	a, err := openAuthority(filepath.Join(dir, "keys"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	edited, err := claims.Encode(a.operator)
+	if err == nil {
+		err = writePrivateFile(filepath.Join(dir, "accounts.conf"), []byte(strings.Replace(clitest.Files(t, dir)["accounts.conf"], token, edited, 1)))
+	}
+	if _, again := outside(); err != nil || !maps.Equal(again.Revocations, claims.Revocations) {
+		t.Errorf("revocations %v, %v", again.Revocations, err)
+	}
+}
