@@ -27,7 +27,11 @@ func (l *Link) onConnectError(_ *nats.Conn, err error) {
 		l.unreachableLoggedAt = time.Now()
 	}
 	l.mu.Unlock()
-	if !loggedRecently && l.Closing.Err() == nil {
+	switch {
+	case loggedRecently || l.Closing.Err() != nil:
+	case isRejection(err):
+		l.Log.Warn("NATS rejects this user, whose credentials are unknown or revoked; retrying", "cause", err)
+	default:
 		l.Log.Warn("cannot connect to NATS; retrying", "cause", err)
 	}
 }
@@ -44,6 +48,10 @@ var (
 // denialRepeatWindow. That rule cannot limit denied replies to requests, because each reply has its
 // own inbox subject, so only the first denied reply on each connection is logged.
 func (l *Link) onAsyncError(_ *nats.Conn, sub *nats.Subscription, err error) {
+	if isRejection(err) {
+		l.reconnect.rejected.Store(true) // nextReconnectDelay logs it
+		return
+	}
 	subject := ""
 	if sub != nil {
 		subject = sub.Subject

@@ -37,6 +37,7 @@ type Link struct {
 	Changes  atomic.Uint64        // incremented on every connect and disconnect
 	notify   func(connected bool) // called on every connect and disconnect
 
+	reconnect      reconnectState
 	outdatedLogged atomic.Value // the last server version that was logged as too old
 
 	mu                  sync.Mutex
@@ -76,8 +77,7 @@ func (l *Link) Dial(name string, dial func(...nats.Option) (*nats.Conn, error)) 
 		nats.Name(name),
 		nats.RetryOnFailedConnect(true),
 		nats.MaxReconnects(-1),
-		nats.ReconnectWait(200*time.Millisecond),
-		nats.ReconnectJitter(100*time.Millisecond, 200*time.Millisecond),
+		nats.CustomReconnectDelay(l.nextReconnectDelay),
 		nats.ReconnectBufSize(-1), // fail publishes while disconnected; never send them late
 		nats.IgnoreAuthErrorAbort(),
 		nats.PingInterval(2*time.Second),
@@ -92,6 +92,7 @@ func (l *Link) Dial(name string, dial func(...nats.Option) (*nats.Conn, error)) 
 		return fmt.Errorf("connect to NATS: %w", err)
 	}
 	l.NC = nc
+	l.reconnect.conn.Store(nc)
 	// nats.go subscribes to its reply inbox on the first request. Force that now. A graceful
 	// shutdown waits until the connection's subscription count has dropped to a precomputed number,
 	// which it would never reach if the inbox subscription were added during the wait.
@@ -119,6 +120,7 @@ func Over(nc *nats.Conn) (*Link, error) {
 
 func (l *Link) onConnect(nc *nats.Conn) {
 	l.Changes.Add(1)
+	l.reconnect.rejections.Store(0)
 	l.mu.Lock()
 	l.deniedSub, l.replyDenialLogged, l.unreachableLoggedAt = "", false, time.Time{}
 	l.mu.Unlock()
