@@ -79,6 +79,12 @@ func (c DeclareCalls) Prune(ctx context.Context, hive string, body wire.Prune) (
 	return call[wire.Pruned](ctx, c.f, "prune", body, hive)
 }
 
+// Accept lets a hive apply a declaration that was restored from a backup; see [wire.Restored]. It
+// is idempotent.
+func (c DeclareCalls) Accept(ctx context.Context, hive string) (*wire.Declaration, error) {
+	return call[wire.Declaration](ctx, c.f, "accept", nil, hive)
+}
+
 // Label sets and removes labels of a hive, and returns all of the hive's labels.
 func (c DeclareCalls) Label(ctx context.Context, hive string, body wire.Label) (*wire.Labelled, error) {
 	return call[wire.Labelled](ctx, c.f, "label", body, hive)

@@ -48,6 +48,7 @@ func (p *plan) checkpoints() map[string]checkpoint {
 // restore loads the state that an earlier hive process saved.
 func (p *plan) restore(saved savedState) {
 	p.restoreOffline(saved.StartedOffline)
+	p.lastRecord, p.lastRevision = saved.Record, saved.Revision
 	if saved.Agents == nil {
 		saved.Agents = deriveCheckpoints(saved)
 	}

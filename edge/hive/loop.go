@@ -2,6 +2,7 @@ package hive
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"muster/edge/hive/runner"
@@ -124,6 +125,8 @@ func (h *Hive) watchBuckets(ctx context.Context) {
 			before := h.plan.revision
 			if h.applyUpdate(h.plan, s) {
 				h.store.setDeclaration(h.plan.revision, s.Revision.Value, h.now())
+			} else if h.plan.differences != nil && h.store != nil && !h.plan.fromCache {
+				h.startOffline() // the cached declaration is newer than the restored one
 			}
 			if h.plan.revision != before {
 				h.plan.changedAt = h.now()
@@ -139,14 +142,18 @@ func (c Config) applyUpdate(p *plan, update runtime.Sight) bool {
 	switch {
 	case update.Blind != nil: // the watch is disconnected
 		c.Log.Warn("cannot read the declaration; leaving agents unchanged", "cause", update.Blind)
-	case update.Revision.Removal(): // removed through Muster's API
+	case update.Revision.Removal() && !p.isOldRemoval(update.Revision.Revision): // removed through Muster's API
 		c.Log.Info("the declaration was removed; agents keep running but will not be restarted")
 		p.removeDeclaration()
 		return true
-	case update.Revision.Absent(): // never declared, or deleted by hand
+	case update.Revision.Absent(): // never declared, deleted by hand, or declared after a restored backup
+		p.differences = nil
 		c.Log.Info("this hive has no declaration; leaving agents unchanged")
 	default:
-		if err := p.setDeclaration(update.Revision.Revision, update.Revision.Value); err != nil {
+		if err := p.setDeclaration(update.Revision.Revision, update.Revision.Value); errors.Is(err, errHeld) {
+			c.Log.Warn("the declaration was restored from a backup; keeping the previous one", "cause", p.restoreHold.problem(c.Name))
+			return false
+		} else if err != nil {
 			c.Log.Error("the declaration is invalid; leaving agents unchanged", "cause", err)
 			return false
 		}
@@ -163,7 +170,7 @@ func (h *Hive) startOffline() {
 	case cached.Revision == 0 || h.plan.setCachedDeclaration(cached.Revision, []byte(cached.Record)) != nil:
 		h.Log.Warn("the declaration is unavailable and the store has no copy; leaving agents unchanged")
 	default:
-		h.Log.Warn("the declaration is unavailable; applying the copy cached in the store",
+		h.Log.Warn("the declaration is unavailable or on hold; applying the copy cached in the store",
 			"from_store", true, "revision", cached.Revision, "age", h.now().Sub(cached.SeenAt).Round(time.Second).String())
 		h.plan.scheduleReport(h.now())
 	}

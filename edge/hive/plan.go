@@ -65,6 +65,7 @@ type plan struct {
 	verifiesHistory bool
 	checkScheduler           // decides when health checks run
 	offlineStart             // tracks the agents started from the copy of the declaration that is cached on disk
+	restoreHold              // keeps a declaration that was restored from a backup from changing agents
 	leaseUpdates    []*agent // agents whose service registration the event loop must update
 }
 
@@ -134,20 +135,23 @@ func (p *plan) agent(name string) *agent {
 // setDeclaration applies a revision of the live declaration, as received from NATS. An unreadable
 // record changes nothing. An agent whose declared state is unreadable is left alone. So is an agent
 // that is missing from the record, unless the hive started it from the cached declaration; such an
-// agent is stopped.
+// agent is stopped. It returns errHeld, and changes nothing, if holdRestored holds the record.
 func (p *plan) setDeclaration(revision uint64, record []byte) error {
 	declared, err := parseDeclaration(record)
 	if err != nil {
 		return fmt.Errorf("read declaration of revision %d: %w", revision, err)
 	}
-	p.seenLive, p.fromCache = true, false
+	if p.holdRestored(revision, record, declared) {
+		return errHeld
+	}
+	p.seenLive, p.fromCache, p.lastRecord, p.lastRevision = true, false, string(record), revision
 	p.setDesired(revision, declared)
 	return nil
 }
 
 // removeDeclaration records that the declaration was deleted. Agents keep running.
 func (p *plan) removeDeclaration() {
-	p.seenLive, p.fromCache = true, false
+	p.seenLive, p.fromCache, p.restoreHold = true, false, restoreHold{lastRecord: "{}"}
 	p.setDesired(0, nil)
 }
 

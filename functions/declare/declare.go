@@ -84,9 +84,10 @@ func New(deps Deps) spec.Function {
 			{Bucket: spec.Labels, Writes: true, Index: true, Added: true},
 			{Bucket: spec.Rollouts, Added: true}, // read by prune, which retains agents that an unfinished rollout changes
 		},
-		Tasks:  []func(context.Context){fleet.run},
-		Gauges: []spec.Gauge{fleet.stateGauge(), fleet.noticeGauge()},
-		Glance: statusSummary, // the service's section of `muster status`
+		Tasks:        []func(context.Context){fleet.run},
+		Gauges:       []spec.Gauge{fleet.stateGauge(), fleet.noticeGauge()},
+		Glance:       statusSummary, // the service's section of `muster status`
+		AfterRestore: f.markRestored,
 		Ops: []spec.Op{
 			// A hot op has a non-blocking handler that delivers its reply through a callback. The
 			// type arguments are the request and the reply. Changes marks the ops that write, Codes
@@ -140,6 +141,10 @@ func New(deps Deps) spec.Function {
 				Name: "prune", IDs: hive, Changes: true, Added: true, Codes: writeCodes(wire.HiveNotDeclared), Command: pruneCommand,
 				Description: "removes the entries of agents whose destruction the hive has confirmed",
 			}, f.prune),
+			spec.NewOp[struct{}, wire.Declaration](spec.Op{
+				Name: "accept", IDs: hive, Changes: true, Added: true, Codes: writeCodes(wire.HiveNotDeclared),
+				Description: "lets a hive apply a declaration that was restored from a backup and differs from what it runs",
+			}, f.accept),
 		},
 	}
 }

@@ -227,7 +227,11 @@ func decodeDocument(value []byte) (*document, error) {
 	err := store.EachMember(value, func(name string, quoted, raw jsontext.Value) error {
 		if name != "agents" {
 			d.unknownFields = append(d.unknownFields, rawField{bytes.Clone(quoted), bytes.Clone(raw)})
-			d.size += len(quoted) + len(raw) + len(`:,`)
+			// A restore must not make a full declaration unchangeable. Its mark is not in replies, so
+			// it fits in replyOverhead.
+			if string(quoted) != restoredField || len(quoted)+len(raw) > replyOverhead-len(`:,`) {
+				d.size += len(quoted) + len(raw) + len(`:,`)
+			}
 			return nil
 		}
 		if sawAgents {

@@ -101,9 +101,10 @@ func New(deps Deps) spec.Function {
 		Tasks: []func(context.Context){f.evictIdleCache},
 		// Handover is the consumer's ack wait: the time after which a work item passes to another
 		// replica.
-		Workers: []spec.Worker{{Bucket: spec.Rollouts, Durable: wire.DurableRollout, Step: f.step, Handover: redeliverAfter}},
-		Gauges:  []spec.Gauge{f.stateGauge()},
-		Glance:  statusSection, // its section of `muster status`
+		Workers:      []spec.Worker{{Bucket: spec.Rollouts, Durable: wire.DurableRollout, Step: f.step, Handover: redeliverAfter}},
+		Gauges:       []spec.Gauge{f.stateGauge()},
+		Glance:       statusSection, // its section of `muster status`
+		AfterRestore: f.stopAfterRestore,
 		Ops: []spec.Op{
 			spec.NewOp[wire.RolloutStart, wire.RolloutStarted](spec.Op{
 				Name: "start", IDs: ids, Changes: true, Command: startCommand,

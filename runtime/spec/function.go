@@ -34,6 +34,10 @@ type Function struct {
 	Ready       func() []Check          // additional checks for /readyz; may be nil
 	Glance      *Glance                 // its section of `muster status`; may be nil
 
+	// AfterRestore, if not nil, makes the function's records safe to serve after they were restored
+	// from a backup. It runs before any function is served, and again with the same id if it fails.
+	AfterRestore func(ctx context.Context, id string) error
+
 	// Added marks a function whose permissions older NATS users lack, because Muster's earliest
 	// releases did not grant them. A replica with such a user cannot serve the function, but still
 	// becomes ready, and /readyz lists the missing permissions. The parts of a function ([Op],

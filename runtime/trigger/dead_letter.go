@@ -46,6 +46,12 @@ func newDeadLetter(trigger *nats.Msg, e *wire.Error, deliveries int, sequence ui
 	return msg
 }
 
+// DeadLetter returns the dead letter of at most limit bytes for a trigger that was never delivered.
+// sequence and stored give the trigger's place in its stream.
+func DeadLetter(trigger *nats.Msg, e *wire.Error, sequence uint64, stored time.Time, limit int64) *nats.Msg {
+	return newDeadLetter(trigger, e, 0, sequence, stored, limit)
+}
+
 // plainHeaders returns a copy of h without the Nats-* headers, which the server would act on.
 func plainHeaders(h nats.Header) nats.Header {
 	plain := nats.Header{}

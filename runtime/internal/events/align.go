@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -52,6 +53,8 @@ const (
 	recheckDelay = 100 * time.Millisecond
 
 	padBatchSize = 500 // filler messages per atomic batch
+
+	sourceIdentityField = 5 // index of the bucket's identity among the fields of Nats-Stream-Source
 )
 
 var errUnverified = errors.New("the bucket's sequence has not been verified against the events stream yet")
@@ -236,6 +239,11 @@ func (s *Source) readCopyState(ctx context.Context) (c copyState, err error) {
 		}
 	}
 	c.sourced, c.exact, c.serverRestarts = true, c.revision > 0, info.level() >= levelSourceSeq
+	// The server recognizes a recreated bucket by the identity in the last event. Events that
+	// `muster server --restore` stored have none, so that copying continues where the backup ended.
+	if c.exact && len(strings.Fields(c.header.Get(wire.HeaderStreamSource))) <= sourceIdentityField {
+		c.serverRestarts = false
+	}
 	if source := findSource(info.Sources, s.stream); source != nil && !c.exact {
 		c.revision, c.stored = source.Seq, info.State.LastTime // an upper bound for the event's time
 	}

@@ -1,0 +1,84 @@
+package declare
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/go-json-experiment/json"
+
+	"muster/internal/parallel"
+	"muster/runtime/spec"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+// This file maintains the [wire.Restored] mark, which keeps a hive (managed host) from applying a
+// declaration (desired state) that a backup has brought back.
+
+// restoredField is the name of the mark in a stored declaration, with its quotes.
+const restoredField = `"restored"`
+
+// markRestored marks every declaration with the given restore id. It skips unreadable ones, which
+// no hive applies.
+func (f *function) markRestored(ctx context.Context, id string) error {
+	hives, err := f.declarations.Keys(ctx)
+	if err != nil {
+		return err
+	}
+	return parallel.ForEach(len(hives), parallel.MaxReads, func(i int) error {
+		_, err := f.declarations.UpdateAlone(ctx, hives[i], store.Origin{By: "restore"}, func(d *document, at store.Position) (store.Verdict, error) {
+			if at.Revision == 0 || d.restored().ID == id {
+				return store.Verdict{}, nil
+			}
+			return store.Verdict{Changed: true}, d.setRestored(wire.Restored{ID: id, Revision: at.Revision}, at.Revision)
+		})
+		if err != nil && wire.AsError(err).Code != wire.CorruptRecord {
+			return fmt.Errorf("mark the declaration of hive %s as restored: %w", hives[i], err)
+		}
+		return nil
+	})
+}
+
+// accept implements the accept op, which lets a hive apply its restored declaration.
+func (f *function) accept(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
+	hive := r.IDs[0]
+	result, err := f.declarations.UpdateAlone(ctx, hive, r.Origin, func(d *document, at store.Position) (store.Verdict, error) {
+		if at.Revision == 0 {
+			return store.Verdict{}, hiveNotDeclared(hive)
+		}
+		mark := d.restored()
+		if mark.ID == "" || mark.Accepted {
+			return store.Verdict{}, nil
+		}
+		mark.Accepted = true
+		return store.Verdict{Changed: true}, d.setRestored(mark, at.Revision)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return f.buildReply(hive, result, ""), nil
+}
+
+func isRestoredField(f rawField) bool { return string(f.name) == restoredField }
+
+// restored returns d's mark, or the zero value if it has no readable one.
+func (d *document) restored() (mark wire.Restored) {
+	if i := slices.IndexFunc(d.unknownFields, isRestoredField); i < 0 || json.Unmarshal(d.unknownFields[i].raw, &mark) != nil {
+		return wire.Restored{}
+	}
+	return mark
+}
+
+// setRestored replaces the mark of d, which is stored at revision.
+func (d *document) setRestored(mark wire.Restored, revision uint64) error {
+	raw, err := json.Marshal(mark)
+	if err != nil {
+		return err
+	}
+	d.dropForeignReplaces(revision) // as every write does
+	// Clones of a document share unknownFields.
+	d.unknownFields = append(slices.DeleteFunc(slices.Clone(d.unknownFields), isRestoredField), rawField{[]byte(restoredField), raw})
+	d.agentsJSON, d.replyJSON = nil, nil
+	return nil
+}

@@ -1,0 +1,11 @@
+package wire
+
+// Restored is the field "restored" of a stored declaration, which replies omit. `muster server
+// --restore` adds it to every declaration. A backup may be older than what a hive runs, so a hive
+// that sees a new ID keeps its previous declaration if the restored one differs, until Accepted is
+// set by declare.accept.
+type Restored struct {
+	ID       string `json:"id"`       // identifies the restore
+	Revision uint64 `json:"revision"` // the declaration's last revision in the backup
+	Accepted bool   `json:"accepted,omitzero"`
+}
