@@ -21,16 +21,11 @@ func TestOperations_BackupAndRestore(t *testing.T) {
 		t.Fatalf("%d commands in the manual", len(all))
 	}
 	dir := t.TempDir()
-	build := exec.Command("go", "tool", "-modfile=tools/go.mod", "-n", "nats")
-	build.Dir = ".."
-	tool, err := build.Output()
-	if err != nil {
-		t.Fatalf("build the nats tool: %v", err)
-	}
+	tool := natsTool(t)
 	run := func(url string, s docCommand) {
 		t.Helper()
 		cmd := exec.Command("sh", "-c", `nats() { "$NATS_TOOL" "$@"; }; `+s.command)
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), "NATS_URL="+url, "HOME="+dir, "NATS_TOOL="+strings.TrimSpace(string(tool)))
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "NATS_URL="+url, "HOME="+dir, "NATS_TOOL="+tool)
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("$ %s\n%v\n%s", s.command, err, out)
 		}
@@ -65,4 +60,16 @@ func TestOperations_BackupAndRestore(t *testing.T) {
 	if now := string(wantedBucket(t, c.nc).lastMessage("h0").Data); !strings.Contains(now, `"a30"`) || !strings.Contains(now, `"a50"`) {
 		t.Errorf("a new server with the backup holds %s", now)
 	}
+}
+
+// natsTool builds the nats command-line tool, and returns its path.
+func natsTool(t *testing.T) string {
+	t.Helper()
+	build := exec.Command("go", "tool", "-modfile=tools/go.mod", "-n", "nats")
+	build.Dir = ".."
+	tool, err := build.Output()
+	if err != nil {
+		t.Fatalf("build the nats tool: %v", err)
+	}
+	return strings.TrimSpace(string(tool))
 }

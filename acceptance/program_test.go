@@ -202,7 +202,7 @@ func (p *program) running() bool {
 	}
 }
 
-var readyLine = regexp.MustCompile(`(?m)^ready nats=(nats://\S+) http=(http://\S+)(?: dns=(\S+))?$`)
+var readyLine = regexp.MustCompile(`(?m)^ready nats=((?:nats|tls)://\S+) http=(http://\S+)(?: dns=(\S+))?$`)
 
 // waitReady waits for the ready line on standard output and returns the addresses in it.
 func (p *program) waitReady() (nats, http string) {

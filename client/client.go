@@ -1,5 +1,5 @@
-// Package client calls Muster, a fleet control plane, over a NATS connection that you provide.
-// Requests and replies are the types of package [muster/wire].
+// Package client calls Muster, a fleet control plane, over a NATS connection: one from
+// [Connect], or your own. Requests and replies are the types of package [muster/wire].
 //
 // Muster consists of four services, called functions. Each has a client with one method per
 // operation:

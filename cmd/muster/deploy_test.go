@@ -18,6 +18,7 @@ import (
 
 	"muster/cmd/muster/connection"
 	"muster/cmd/muster/functions"
+	"muster/cmd/muster/internal/enrol"
 	"muster/cmd/muster/serve"
 )
 
@@ -42,6 +43,9 @@ func expectValidArgs(t *testing.T, args []string) {
 // connection flags.
 func expectEnvVarRead(t *testing.T, variable string) {
 	t.Helper()
+	if variable == enrol.TokenVariable {
+		return
+	}
 	t.Setenv(variable, "something")
 	if (connection.Flags{}).WithEnv() == (connection.Flags{}) {
 		t.Errorf("the program does not read %s", variable)
@@ -56,7 +60,7 @@ func expectEnvVarRead(t *testing.T, variable string) {
 var unitKeys = map[string][]string{
 	"Unit": {"Description", "Documentation", "After", "Wants", "Conflicts", "StartLimitIntervalSec"},
 	"Service": {
-		"User", "Group", "DynamicUser", "WorkingDirectory", "EnvironmentFile", "Environment", "LoadCredential", "ExecStart", "ExecReload", "ExecStop",
+		"User", "Group", "DynamicUser", "WorkingDirectory", "EnvironmentFile", "Environment", "LoadCredential", "SetCredential", "ExecStart", "ExecReload", "ExecStop",
 		"KillMode", "TimeoutStopSec", "Restart", "RestartSec", "LimitNOFILE", "StateDirectory", "StateDirectoryMode", "UMask", "NoNewPrivileges", "ProtectSystem",
 		"ProtectHome", "PrivateTmp", "PrivateDevices", "ProtectKernelTunables", "ProtectControlGroups", "CapabilityBoundingSet",
 		"RestrictAddressFamilies", "SystemCallFilter", "MemoryDenyWriteExecute", "Delegate", "OOMPolicy", "TasksMax",
@@ -68,10 +72,10 @@ var unitKeys = map[string][]string{
 // supports.
 func TestDeploy_Units(t *testing.T) {
 	units, err := filepath.Glob("../../deploy/systemd/*.service")
-	if err != nil || len(units) != 5 {
+	if err != nil || len(units) != 6 {
 		t.Fatalf("units %v, %v", units, err)
 	}
-	example := strings.NewReplacer("${HIVE}", "h1", "${PART}", "913-0000019", "${SERIAL}", "2FAKE001")
+	example := strings.NewReplacer("${HIVE}", "h1", "${PART}", "913-0000019", "${SERIAL}", "2FAKE001", "%H", "n1", "$OPTIONS", "")
 	for _, file := range units {
 		text, err := os.ReadFile(file)
 		if err != nil {

@@ -18,7 +18,7 @@ import (
 // only reaps children and forwards signals, and runs the actual program as its child.
 
 // daemonCommands are the long-running subcommands, whose child processes may leave orphans.
-var daemonCommands = []string{"hive", "sled", "serve", "up", "register"}
+var daemonCommands = []string{"hive", "sled", "serve", "server", "up", "register"}
 
 // needsInit reports whether this process is PID 1 and args (os.Args) selects a daemon command.
 func needsInit(args []string) bool {

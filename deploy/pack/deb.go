@@ -18,7 +18,7 @@ Section: admin
 Priority: optional
 Description: control plane for a fleet of machines, on NATS
  Contains the control plane services, the daemons for managed hosts, and the CLI.
- No service is enabled or restarted: see /usr/share/doc/muster/docs/install.md.
+ No service is enabled or restarted: see /usr/share/doc/muster/docs/deploy.md.
 `
 
 // reloadScript makes systemd reload its unit files. It restarts no service, because operators must
@@ -29,7 +29,7 @@ if [ -z "${DPKG_ROOT:-}" ] && [ -d /run/systemd/system ]; then
 fi
 `
 
-// addUserScript creates the system user that muster-hive-run.service runs as.
+// addUserScript creates the system users that the units run as.
 const addUserScript = `if [ -z "${DPKG_ROOT:-}" ] && command -v systemd-sysusers >/dev/null; then
 	systemd-sysusers muster.conf || true
 fi

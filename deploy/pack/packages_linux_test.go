@@ -5,7 +5,9 @@ package main
 import (
 	"bufio"
 	"encoding/json"
+	"errors"
 	"flag"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +16,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"muster/runtime/natstest"
 )
 
 var archs = flag.String("arch", runtime.GOARCH, "architectures to pack; foreign ones run under qemu-user-static")
@@ -71,18 +75,54 @@ func TestGoInstall(t *testing.T) {
 	bin := t.TempDir()
 	sh(t, clone(t), `GOBIN=$1 go install ./cmd/muster; rm -rf "$PWD"`, bin)
 	smokeTest(t, t.TempDir(), nil, filepath.Join(bin, "muster"), true)
+	checkUnitsRun(t, "../systemd", filepath.Join(bin, "muster"))
 }
 
 // checkInstalled checks the files installed under root+prefix, and runs the binary.
 func checkInstalled(t *testing.T, root, prefix, arch string) {
 	t.Helper()
-	sh(t, root+prefix, `for unit in muster muster-hive muster-hive-run muster-sled; do grep -q "^ExecStart=$1/bin/muster " lib/systemd/system/$unit.service; done
+	sh(t, root+prefix, `for unit in muster muster-server muster-hive muster-hive-run muster-sled; do grep -q "^ExecStart=$1/bin/muster " lib/systemd/system/$unit.service; done
 		for script in share/bash-completion/completions/muster share/zsh/*/_muster share/fish/*/muster.fish; do grep -q __complete $script; done
-		grep -q '^u muster-hive ' lib/sysusers.d/muster.conf
+		for user in muster-server muster-hive; do grep -q "^u $user " lib/sysusers.d/muster.conf; done
 		test -z "$(find . -name testdata -o -name '*_test.*')"
 		zgrep -q 'muster declare set' share/man/man1/muster.1.gz
 		grep -q nats-server share/doc/muster/copyright`, prefix)
 	checkRunsInRoot(t, root, prefix+"/bin/muster", arch)
+	if arch == runtime.GOARCH {
+		checkUnitsRun(t, root+prefix+"/lib/systemd/system", root+prefix+"/bin/muster")
+	}
+}
+
+// checkUnitsRun runs the commands of the server's and the runner's units, as systemd would but with
+// temporary directories and loopback ports, until an agent has run.
+func checkUnitsRun(t *testing.T, units, program string) {
+	t.Helper()
+	dir, port := t.TempDir(), natstest.Ports(t, 1)
+	start := func(unit string, env ...string) {
+		line := sh(t, units, `sed -n 's/^ExecStart=[^ ]* //p' "$1"`, unit)
+		args := strings.Fields(strings.NewReplacer("/var/lib", dir, "%H", fmt.Sprint("localhost:", port), "0.0.0.0:4222", fmt.Sprint("127.0.0.1:", port),
+			"$OPTIONS", "--http=127.0.0.1:0 --dns=127.0.0.1:0", "--name ${HIVE}", "--name=", ":9465", ":0").Replace(line))
+		cmd := exec.Command(program, append(args, "--log-level=warn")...)
+		cmd.Dir, cmd.Env, cmd.Stderr = dir, env, t.Output()
+		if err := cmd.Start(); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() {
+			if err := errors.Join(cmd.Process.Signal(syscall.SIGTERM), cmd.Wait()); err != nil {
+				t.Errorf("%s: %v", unit, err)
+			}
+		})
+	}
+	waitFile := func(name string) {
+		natstest.Eventually(t, time.Minute, name+" exists", func() bool { _, err := os.Stat(filepath.Join(dir, name)); return err == nil })
+	}
+	const asAdmin = `"$@" --context muster-server/admin.json`
+	start("muster-server.service")
+	waitFile("muster-server/admin.json")
+	// The unit points these variables at placeholders if the machine has no credentials files.
+	start("muster-hive-run.service", "MUSTER_TOKEN="+sh(t, dir, asAdmin, program, "user", "add", "hive:h1"), "NATS_CREDS=/dev/null", "NATS_CA=/dev/null")
+	sh(t, dir, asAdmin, program, "declare", "create", "h1", "a", "--state=up", `--config={"command":["/bin/sh","-c",": >ran"]}`)
+	waitFile("muster-hive/agents/a/ran")
 }
 
 // unpack walks an OCI layout from the index or manifest in file, extracts the layers for arch into

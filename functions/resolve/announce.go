@@ -48,6 +48,9 @@ func (f *function) announce(ctx context.Context, r *runtime.Request[wire.Announc
 		return true, nil
 	})
 	if errors.Is(err, errNotRenewal) {
+		if err := f.checkDeclared(ctx, r.Origin.By, hive, agent, service); err != nil {
+			return nil, err
+		}
 		// Register in full. ClaimIfFree fails if a lease with another token holds the name.
 		lease, err = f.grant(ctx, service, name, r.Origin, wire.Register{Address: r.Body.Address, TTL: r.Body.TTL, Lease: token, Claim: wire.ClaimIfFree})
 	}

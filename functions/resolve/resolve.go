@@ -50,6 +50,9 @@ type Deps struct {
 	NewID func() string // generates lease tokens
 	Log   *slog.Logger
 	DNS   *zone.Server // serves this replica's answers over DNS; nil to disable
+	// Wanted and Reported are the buckets of the hives' declarations and reports. If they are not
+	// nil, a hive may announce only the services that its declaration names.
+	Wanted, Reported store.Log
 }
 
 // function is the state of service discovery on one replica.

@@ -73,9 +73,10 @@ func Run(ctx context.Context, grammar any, args []string, std Streams, options .
 		fmt.Fprintf(std.Err, "muster: %s\nSee: %s --help\n", usageText(err), commandPath(err))
 		return Usage
 	}
-	// Warn about string flags that were given with an empty value.
+	// Warn about string flags that were given with an empty value. The tag emptyok marks flags that
+	// the supplied systemd units pass empty on purpose.
 	for _, p := range parsed.Path {
-		if f := p.Flag; f != nil && f.Target.Kind() == reflect.String && f.Target.Len() == 0 {
+		if f := p.Flag; f != nil && f.Target.Kind() == reflect.String && f.Target.Len() == 0 && !f.Tag.Has("emptyok") {
 			fmt.Fprintf(std.Err, "muster: --%s is empty and is ignored; check for an unset shell variable\n", f.Name)
 		}
 	}

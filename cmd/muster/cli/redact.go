@@ -10,10 +10,11 @@ import (
 // the wrong argument, and for the error messages of libraries.
 type redactingWriter struct{ io.Writer }
 
-// secretPattern matches the user and password in a URL, NATS nkey seeds (private keys), and JWTs.
-var secretPattern = regexp.MustCompile(`(://)[^\s"]*(@)|\bS[A-Z][A-Z2-7]{56}\b|\beyJ[\w-]+\.[\w-]+\.[\w-]+`)
+// secretPattern matches the user and password in a URL, NATS nkey seeds (private keys), JWTs and
+// enrolment tokens.
+var secretPattern = regexp.MustCompile(`(://)[^\s"]*(@)|\bS[A-Z][A-Z2-7]{56}\b|\beyJ[\w-]+\.[\w-]+\.[\w-]+|\bmu1_\w+`)
 
-// Hide returns text with URL credentials, nkey seeds and JWTs replaced by "[hidden]".
+// Hide returns text with URL credentials, nkey seeds, JWTs and tokens replaced by "[hidden]".
 func Hide(text []byte) []byte { return secretPattern.ReplaceAll(text, []byte("${1}[hidden]${2}")) }
 
 func (w redactingWriter) Write(b []byte) (int, error) {

@@ -9,6 +9,7 @@ package connection
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/url"
@@ -169,6 +170,12 @@ func Failed(ctx context.Context, operation string, err error) error {
 func DialFailed(err error) error {
 	if e, ok := errors.AsType[*cli.Ended](err); ok { // Ended is an error with an exit code
 		return e
+	}
+	if errors.Is(err, nats.ErrAuthorization) {
+		return cli.Exit(cli.Unavailable, fmt.Errorf("connect to NATS: %w; the credentials are missing, unknown to the server or revoked. Choose a user with --context or --creds, or get a new token for muster login", err))
+	}
+	if _, isForeign := errors.AsType[x509.UnknownAuthorityError](err); isForeign {
+		return cli.Exit(cli.Unavailable, fmt.Errorf("connect to NATS: %w; name the servers' CA with --context or --tlsca, or enrol again if the cluster has a new secret", err))
 	}
 	return cli.Exit(cli.Unavailable, fmt.Errorf("connect to NATS: %w; check that the server is running, and set its address and your credentials with --context, or with --nats, --creds and --tlsca", err))
 }

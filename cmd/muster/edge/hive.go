@@ -17,6 +17,8 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
+	"muster/cmd/muster/internal/enrol"
+	"muster/cmd/muster/internal/role"
 	"muster/edge/hive"
 	"muster/runtime"
 	"muster/wire"
@@ -27,8 +29,9 @@ import (
 // reports their actual state.
 type Hive struct {
 	connection.Flags
-	Name  string `required:"" placeholder:"HIVE" help:"Name of this hive, as in its declaration."`
-	Store string `placeholder:"DIR" help:"Directory for the hive's cached declaration and, with --run, its agents' directories and logs. Only one hive can use it at a time."`
+	Enrol enrol.Flags `embed:""`
+	Name  string      `emptyok:"" placeholder:"HIVE" help:"Name of this hive, as in its declaration. An enrolled hive needs none. With a token for many hosts, it defaults to the host name."`
+	Store string      `placeholder:"DIR" help:"Directory for the hive's user, its cached declaration and, with --run, its agents' directories and logs. Only one hive can use it at a time."`
 	hiveFlags
 	HTTP cli.Address `name:"http" placeholder:"ADDR" help:"Address for /livez, /readyz and /metrics (default: disabled)."`
 }
@@ -97,11 +100,24 @@ func (Hive) Daemon() {}
 
 // Run runs the hive until ctx ends.
 func (c Hive) Run(ctx context.Context, std cli.Streams) error {
-	if !wire.ValidName(c.Name) {
+	if c.Name != "" && !wire.ValidName(c.Name) {
 		return cli.Exit(cli.Usage, errors.New("--name must match "+wire.NamePattern))
 	}
 	if err := c.validate(c.Store); err != nil {
 		return err
+	}
+	id, err := useIdentity(ctx, &c.Flags, &c.Enrol, enrol.Daemon{
+		Store: c.Store, Role: role.Role{Kind: role.Hive, Names: []string{c.Name}}, WorksOffline: c.OfflineStart, Log: cli.Log(std.Err),
+	})
+	switch {
+	case ctx.Err() != nil:
+		return nil
+	case err != nil:
+		return err
+	case id != nil:
+		c.Name = id.Role.HiveName()
+	case c.Name == "":
+		return cli.Exit(cli.Usage, errors.New("give the hive a --name, or enrol it with --token and --store"))
 	}
 	log := cli.Log(std.Err).With("hive", c.Name)
 	bus, err := runtime.Connect(runtime.Options{Name: "muster hive " + c.Name, Version: cli.Release(), Dial: c.Dial, Log: log})
@@ -121,8 +137,19 @@ func (c Hive) Run(ctx context.Context, std cli.Streams) error {
 		}
 		defer h.Close() //nolint:errcheck // the process is exiting
 	}
+	go id.RememberNodes(ctx, bus.Conn(), log)
 	host.Run(ctx)
 	return connection.CloseBus(bus, 5*time.Second)
+}
+
+// useIdentity returns the enrolled user of a daemon, or nil, and makes conn connect as that user.
+func useIdentity(ctx context.Context, conn *connection.Flags, f *enrol.Flags, d enrol.Daemon) (*enrol.Identity, error) {
+	d.OwnCredentials = conn.Context != "" || conn.Creds != ""
+	id, err := f.Identity(ctx, d)
+	if err == nil && id != nil {
+		conn.Context = id.File
+	}
+	return id, err
 }
 
 // listenHTTP serves the readiness checks and the metrics in reg at addr, and prints the URL to out.

@@ -17,6 +17,8 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
+	"muster/cmd/muster/internal/enrol"
+	"muster/cmd/muster/internal/role"
 	"muster/edge/hive"
 	"muster/edge/sled"
 	"muster/runtime"
@@ -33,22 +35,32 @@ type Sled struct {
 
 // sledFlags identify a sled and its state directory.
 type sledFlags struct {
-	Part   string `required:"" placeholder:"P" help:"Part number of this sled's baseboard."`
-	Serial string `required:"" placeholder:"S" help:"Serial number of this sled's baseboard."`
+	Part   string `emptyok:"" placeholder:"P" help:"Part number of this sled's baseboard. An enrolled sled needs none."`
+	Serial string `emptyok:"" placeholder:"S" help:"Serial number of this sled's baseboard. An enrolled sled needs none."`
 	Store  string `required:"" placeholder:"DIR" help:"Directory for the sled's key, shares and network config. These are secrets, so the directory is created with access for its owner only."`
 }
 
-// baseboard validates and returns the sled's identity, the part and serial number of its main
-// board.
-func (c sledFlags) baseboard() (wire.Baseboard, error) {
-	b := wire.Baseboard{PartNumber: c.Part, SerialNumber: c.Serial}
+// identify returns the part and serial number of the sled's main board, and its enrolled user or
+// nil. It makes conn connect as that user. hive is the value of --hive.
+func (c sledFlags) identify(ctx context.Context, conn *connection.Flags, f *enrol.Flags, hive string, std cli.Streams) (b wire.Baseboard, id *enrol.Identity, err error) {
+	b = wire.Baseboard{PartNumber: c.Part, SerialNumber: c.Serial}
 	switch {
-	case !wire.ValidName(c.Part):
-		return b, cli.Exit(cli.Usage, errors.New("--part must match "+wire.NamePattern))
-	case !wire.ValidName(c.Serial):
-		return b, cli.Exit(cli.Usage, errors.New("--serial must match "+wire.NamePattern))
+	case c.Part != "" && !wire.ValidName(c.Part):
+		return b, nil, cli.Exit(cli.Usage, errors.New("--part must match "+wire.NamePattern))
+	case c.Serial != "" && !wire.ValidName(c.Serial):
+		return b, nil, cli.Exit(cli.Usage, errors.New("--serial must match "+wire.NamePattern))
 	}
-	return b, nil
+	id, err = useIdentity(ctx, conn, f, enrol.Daemon{
+		Store: c.Store, Role: role.Role{Kind: role.Sled, Names: []string{c.Part, c.Serial, hive}}, WorksOffline: true, Log: cli.Log(std.Err),
+	})
+	switch {
+	case err != nil:
+	case id != nil:
+		b = wire.Baseboard{PartNumber: id.Role.Names[0], SerialNumber: id.Role.Names[1]}
+	case c.Part == "" || c.Serial == "":
+		err = cli.Exit(cli.Usage, errors.New("give the sled's --part and --serial, or enrol it with --token"))
+	}
+	return b, id, err
 }
 
 // sledRun is the command `muster sled`, the daemon that runs on each sled. When the control plane
@@ -58,6 +70,7 @@ func (c sledFlags) baseboard() (wire.Baseboard, error) {
 // is rolled back unless an operator confirms it in time.
 type sledRun struct {
 	connection.Flags
+	Enrol enrol.Flags `embed:""`
 	sledFlags
 	OnStart   string      `placeholder:"CMD" help:"Shell command that starts the sled's agent. It gets MUSTER_SLED_ID, MUSTER_SUBNET and MUSTER_RACK_ID in its environment. It runs when the rack starts the sled, and again each time this program starts. If it fails, the start fails and is retried."`
 	OnNetwork string      `placeholder:"CMD" help:"Shell command that applies a network config. It gets the JSON on standard input, the generation in MUSTER_GENERATION, and the variables of --on-start. It runs for each generation, and to roll back an unconfirmed trial config. If it fails, the config counts as not written and the command is retried."`
@@ -77,11 +90,13 @@ func (sledRun) Help() string {
 }
 
 func (c sledRun) Run(ctx context.Context, std cli.Streams) (err error) {
-	baseboard, err := c.baseboard()
-	if err != nil {
+	if err := c.validateFlags(); err != nil {
 		return err
 	}
-	if err := c.validateFlags(); err != nil {
+	baseboard, id, err := c.identify(ctx, &c.Flags, &c.Enrol, *cmp.Or(c.Hive, new(string)), std)
+	if ctx.Err() != nil {
+		return nil
+	} else if err != nil {
 		return err
 	}
 	log := cli.Log(std.Err)
@@ -113,6 +128,7 @@ func (c sledRun) Run(ctx context.Context, std cli.Streams) (err error) {
 		}
 		defer h.Close() //nolint:errcheck // the process is exiting
 	}
+	go id.RememberNodes(ctx, bus.Conn(), log)
 	return s.Run(ctx)
 }
 
@@ -187,7 +203,7 @@ type sledUnlock struct {
 }
 
 func (c sledUnlock) Run(ctx context.Context, std cli.Streams) (err error) {
-	baseboard, err := c.baseboard()
+	baseboard, _, err := c.identify(ctx, &c.Flags, nil, "", std)
 	if err != nil {
 		return err
 	}

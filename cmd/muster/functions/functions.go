@@ -33,6 +33,10 @@ type Process struct {
 	Bus *runtime.Bus // the NATS connection
 	Log *slog.Logger // Serving adds the function's name as an attribute
 	DNS *zone.Server // nil if the process does not serve DNS
+
+	// Enrolled means that the NATS users are those of `muster server`, so requests carry the names
+	// of their senders' roles.
+	Enrolled bool
 }
 
 // registry has one entry per function, in the order in which functions are listed everywhere:
@@ -66,7 +70,11 @@ var registry = []entry{
 		}
 	}),
 	newEntry(resolve.New, func(p Process) resolve.Deps {
-		return resolve.Deps{Bus: p.Bus, NewID: uuid.NewString, Log: p.Log, DNS: p.DNS}
+		deps := resolve.Deps{Bus: p.Bus, NewID: uuid.NewString, Log: p.Log, DNS: p.DNS}
+		if p.Enrolled {
+			deps.Wanted, deps.Reported = p.Bus.Bucket(spec.Wanted), p.Bus.Bucket(spec.Reported)
+		}
+		return deps
 	}),
 	newEntry(rollout.New, func(p Process) rollout.Deps {
 		reported := p.Bus.Bucket(spec.Reported)
@@ -101,7 +109,7 @@ func Serving(p Process, names []string) []runtime.Function {
 	var fns []runtime.Function
 	for _, f := range registry {
 		if len(names) == 0 || slices.Contains(names, f.name) {
-			fns = append(fns, f.build(Process{p.Bus, p.Log.With("function", f.name), p.DNS}))
+			fns = append(fns, f.build(Process{p.Bus, p.Log.With("function", f.name), p.DNS, p.Enrolled}))
 		}
 	}
 	return fns

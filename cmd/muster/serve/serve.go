@@ -1,7 +1,7 @@
 // Package serve implements the commands that run Muster's functions. A function is a NATS micro
 // service that handles one area of the API. Start with [Command], which is `muster serve` and uses
-// an existing NATS server. [Up] is `muster up`, which also runs an embedded NATS server and a demo
-// fleet.
+// an existing NATS server. [Server] is `muster server`, which embeds NATS with TLS and users. [Up]
+// is `muster up`, which embeds NATS without them, and runs a demo fleet.
 //
 // Shutdown is graceful: a process stops accepting requests, and replies to those that it has
 // accepted before it closes its NATS connection.
@@ -56,10 +56,17 @@ type process struct {
 	log        *slog.Logger
 }
 
-// startProcess connects to NATS, starts the HTTP endpoints and serves the named functions, or all
-// functions if names is empty. dns is the DNS server for service discovery, or nil without --dns.
-// startProcess does not wait for the readiness checks to pass.
-func startProcess(ctx context.Context, options runtime.Options, names []string, httpAddr cli.Address, dns *zone.Server, log *slog.Logger) (*process, error) {
+// processConfig says what a process serves.
+type processConfig struct {
+	functions  []string // empty for all
+	http       cli.Address
+	dns        *zone.Server           // the DNS server for service discovery, or nil
+	nodeChecks func() []runtime.Check // readiness of the node of `muster server`; nil for other commands
+}
+
+// startProcess connects to NATS, starts the HTTP endpoints and serves the functions. It does not
+// wait for the readiness checks to pass.
+func startProcess(ctx context.Context, options runtime.Options, c processConfig, log *slog.Logger) (*process, error) {
 	startGCTuning()
 	tracer, flushSpans, err := otlp.FromEnv(ctx, cli.Release(), log)
 	if err != nil { // not fatal: the OTEL_* variables may be intended for other programs on the host
@@ -76,12 +83,23 @@ func startProcess(ctx context.Context, options runtime.Options, names []string, 
 	// Dead triggers are queued requests that failed permanently and were moved to a dead-letter
 	// stream.
 	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), deadTriggersCollector{bus.Conn()})
-	if dns != nil {
-		reg.MustRegister(dns)
-		log.Info("dns", "address", dns.Addr())
+	if c.dns != nil {
+		reg.MustRegister(c.dns)
+		log.Info("dns", "address", c.dns.Addr())
 	}
-	p.fns = functions.Serving(functions.Process{Bus: bus, Log: log, DNS: dns}, names)
-	if p.http, err = listenHTTP(httpAddr, reg, p.checks, log); err != nil {
+	p.fns = functions.Serving(functions.Process{Bus: bus, Log: log, DNS: c.dns, Enrolled: c.nodeChecks != nil}, c.functions)
+	if c.nodeChecks != nil {
+		// A replica reports only its functions' checks to `muster status`, so attach these to a
+		// function.
+		ready := p.fns[0].Ready
+		p.fns[0].Ready = func() (checks []runtime.Check) {
+			if ready != nil {
+				checks = ready()
+			}
+			return append(checks, c.nodeChecks()...)
+		}
+	}
+	if p.http, err = listenHTTP(c.http, reg, p.checks, log); err != nil {
 		return nil, errors.Join(err, bus.Close(ctx))
 	}
 	for _, fn := range p.fns {
@@ -168,7 +186,7 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	}
 	defer stopBoard()
 	options := runtime.Options{Dial: c.Dial, Replicas: c.Replicas, MaxFileStore: int64(c.MaxFileStore)}
-	p, err := startProcess(ctx, options, c.Functions, c.HTTP, dns, log)
+	p, err := startProcess(ctx, options, processConfig{functions: c.Functions, http: c.HTTP, dns: dns}, log)
 	switch {
 	case err != nil && ctx.Err() != nil: // a signal arrived during startup
 		log.Info("stopped during startup", "cause", err)

@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"path/filepath"
-	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/node"
 	"muster/runtime"
 	"muster/runtime/disk"
 )
@@ -55,7 +54,7 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 	}
 	defer unlock()
 	log := cli.Log(std.Err)
-	srv, err := startEmbeddedServer(host, port, c.Store, log)
+	srv, err := node.StartNATS(&server.Options{ServerName: "muster-up", Host: host, Port: port, StoreDir: c.Store}, log)
 	if err != nil {
 		return err
 	}
@@ -64,13 +63,13 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 		srv.WaitForShutdown()
 	}()
 	url := srv.ClientURL()
-	dns, err := listenDNS(c.DNS, "muster.", nil) // nil, here and for startProcess, means that all functions are served
+	dns, err := listenDNS(c.DNS, "muster.", nil) // nil means that all functions are served
 	if err != nil {
 		return err
 	}
 	defer dns.Close()
 	// Replicas is the streams' replication factor.
-	p, err := startProcess(ctx, runtime.Options{Dial: runtime.URL(url), Replicas: 1}, nil, c.HTTP, dns, log)
+	p, err := startProcess(ctx, runtime.Options{Dial: runtime.URL(url), Replicas: 1}, processConfig{http: c.HTTP, dns: dns}, log)
 	if err != nil {
 		return err
 	}
@@ -110,55 +109,4 @@ func lockStore(dir string) (unlock func(), err error) {
 		return nil, fmt.Errorf("lock --store %s: %w", dir, err)
 	}
 	return func() { f.Close() }, nil //nolint:errcheck // nothing was written
-}
-
-// startEmbeddedServer starts a NATS server with JetStream in this process. The server syncs every
-// write to disk before acknowledging it.
-func startEmbeddedServer(host string, port int, store string, log *slog.Logger) (*server.Server, error) {
-	srv, err := server.NewServer(&server.Options{
-		ServerName: "muster-up", Host: host, Port: port, JetStream: true, StoreDir: store, SyncAlways: true,
-		NoSigs: true, NoLog: true,
-	})
-	if err != nil {
-		return nil, fmt.Errorf("create NATS server: %w", err)
-	}
-	logger := serverLogger{log: log, fatal: make(chan string, 1)}
-	srv.SetLogger(logger, false, false) // no debug or trace output
-	srv.Start()
-	select {
-	case message := <-logger.fatal: // a standalone nats-server would have exited here
-		err = fmt.Errorf("start NATS server: %s (see --listen and --store)", message)
-	default:
-		if srv.ReadyForConnections(10 * time.Second) {
-			return srv, nil
-		}
-		err = errors.New("start NATS server: not accepting connections after 10s")
-	}
-	srv.Shutdown()
-	srv.WaitForShutdown()
-	return nil, err
-}
-
-// serverLogger forwards the embedded server's warnings and errors to log, and drops the rest.
-type serverLogger struct {
-	log   *slog.Logger
-	fatal chan string // receives the first fatal message
-}
-
-func (l serverLogger) Noticef(string, ...any) {}
-func (l serverLogger) Debugf(string, ...any)  {}
-func (l serverLogger) Tracef(string, ...any)  {}
-func (l serverLogger) Warnf(f string, v ...any) {
-	l.log.Warn("nats server", "message", fmt.Sprintf(f, v...))
-}
-func (l serverLogger) Errorf(f string, v ...any) {
-	l.log.Error("nats server", "message", fmt.Sprintf(f, v...))
-}
-func (l serverLogger) Fatalf(f string, v ...any) {
-	message := fmt.Sprintf(f, v...)
-	l.log.Error("nats server", "message", message)
-	select {
-	case l.fatal <- message:
-	default:
-	}
 }

@@ -1,0 +1,125 @@
+// Package admin implements the commands that administer a cluster of `muster server`: [User],
+// [Login] and [Backup].
+package admin
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"muster/cmd/muster/cli"
+	"muster/cmd/muster/connection"
+	"muster/cmd/muster/internal/enrol"
+	"muster/cmd/muster/internal/role"
+	"muster/cmd/muster/internal/users"
+)
+
+// User holds the subcommands of `muster user`.
+type User struct {
+	Add    userAdd    `cmd:"" help:"Print a token with which a hive, sled, person or program enrols."`
+	List   userList   `cmd:"" help:"List the users and the tokens that can still be used."`
+	Revoke userRevoke `cmd:"" help:"Revoke a user or a token, and close the user's connections."`
+}
+
+// Help is printed by muster user --help.
+func (User) Help() string {
+	return `These commands manage the users of muster server, and need the role admin. For your own NATS servers, use muster perms.`
+}
+
+// requestTimeout is how long a command retries while the cluster is unavailable. It outlasts the
+// election of a new leader.
+const requestTimeout = 15 * time.Second
+
+// asAdmin connects to the account that manages users, and calls do. action describes the command
+// for its errors.
+func asAdmin(ctx context.Context, flags connection.Flags, action string, do func(context.Context, *nats.Conn) error) error {
+	ctx, cancelOnDenial := connection.Refusable(ctx)
+	nc, err := flags.DialToAsk(nats.Name(users.AdminConnection), cancelOnDenial)
+	if err != nil {
+		return connection.DialFailed(err)
+	}
+	defer nc.Close()
+	if err = users.CheckManaged(ctx, nc); err == nil {
+		err = do(ctx, nc)
+	}
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(context.Cause(ctx), nats.ErrPermissionViolation):
+		return cli.Exit(cli.Refused, fmt.Errorf("%s: only a user with the role admin may do this, such as admin.json in a node's store", action))
+	case ctx.Err() != nil:
+		return connection.Failed(ctx, action, err)
+	default:
+		return cli.Exit(enrol.ExitCode(err), fmt.Errorf("%s: %w", action, err))
+	}
+}
+
+type userAdd struct {
+	connection.Flags
+	Role    string            `arg:"" help:"hive:NAME, sled:PART:SERIAL[:HIVE], operator:NAME, reader:NAME, admin:NAME, trigger:NAME, dead:NAME, listener:NAME or backend:SERVICE[:NAME]. With just hive, each host enrols under its own new name."`
+	Uses    int               `default:"1" placeholder:"N" help:"Number of hosts that may enrol with the token, for the role hive without a name (default ${default})."`
+	Labels  map[string]string `mapsep:"," placeholder:"KEY=VALUE,..." help:"Labels that a hive gets when it enrols."`
+	Expires time.Duration     `default:"24h" placeholder:"DURATION" help:"How long the token can be used (default ${default}). The user that it enrols does not expire."`
+}
+
+// Help is printed by muster user add --help.
+func (userAdd) Help() string {
+	return `Pass the token to muster hive --token, muster sled --token or muster login. Until it is used, treat it like a password. Running the command again for the same user replaces its unused token.`
+}
+
+func (c userAdd) Run(ctx context.Context, std cli.Streams) (err error) {
+	var token users.Token
+	_, _ = rand.Read(token.Secret[:]) // never fails
+	request := users.AddRequest{Role: c.Role, Hash: token.Hash(), Uses: c.Uses, LifetimeSeconds: int64(c.Expires.Seconds()), Labels: c.Labels}
+	if token.Role, err = request.Validate(); err != nil {
+		return cli.Exit(cli.Usage, err)
+	}
+	return asAdmin(ctx, c.Flags, "add "+token.Role, func(ctx context.Context, nc *nats.Conn) error {
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
+		if token.Cluster, err = users.Call[users.Cluster](ctx, nc, users.OpAdd, request); err == nil {
+			fmt.Fprintln(std.Out, token.Text())
+		}
+		return err
+	})
+}
+
+type userRevoke struct {
+	connection.Flags
+	Name string `arg:"" help:"A user such as hive:h1, or token:ID, from muster user list."`
+}
+
+// Help is printed by muster user revoke --help.
+func (userRevoke) Help() string {
+	return `Revoking a user also revokes the unused tokens for it, and those that it created as an admin. Revoking a token does not affect the users that it has enrolled. A revoked hive keeps running its agents.`
+}
+
+func (c userRevoke) Run(ctx context.Context, std cli.Streams) error {
+	if _, err := role.Parse(c.Name); err != nil && !strings.HasPrefix(c.Name, users.TokenPrefix) {
+		return cli.Exit(cli.Usage, fmt.Errorf("name a user or token as muster user list shows it, such as operator:alice: %w", err))
+	}
+	return asAdmin(ctx, c.Flags, "revoke", func(ctx context.Context, nc *nats.Conn) error {
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
+		r, err := users.Call[users.Revoked](ctx, nc, users.OpRevoke, users.RevokeRequest{Name: c.Name, ID: rand.Text()})
+		if err != nil {
+			if users.AsRefusal(err).Reason == users.Unavailable {
+				err = fmt.Errorf("%w; the revocation may not be stored, so run the command again once a majority of the nodes is up", err)
+			}
+			return err
+		}
+		fmt.Fprintf(std.Out, "revoked %s\n", c.Name)
+		if len(r.Confirmed) > 0 {
+			fmt.Fprintf(std.Out, "in effect on: %s\n", strings.Join(r.Confirmed, ", "))
+		}
+		if len(r.Unconfirmed) > 0 {
+			fmt.Fprintf(std.Out, "not confirmed by: %s (a node that is down or cut off applies it when it catches up)\n", strings.Join(r.Unconfirmed, ", "))
+		}
+		return nil
+	})
+}

@@ -1,0 +1,198 @@
+package enrol
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/role"
+	"muster/cmd/muster/internal/users"
+	"muster/internal/ctxtime"
+	"muster/runtime/disk"
+	"muster/wire"
+)
+
+// This file enrols the daemons of managed machines, which keep their identity in their store.
+
+// TokenVariable is the environment variable that holds a token.
+const TokenVariable = "MUSTER_TOKEN"
+
+// Flags give a token to `muster hive` and `muster sled`.
+type Flags struct {
+	Token     string `xor:"token" placeholder:"TOKEN" help:"Token from muster user add, with which to enrol. The user is saved in --store, so later starts need no token. Defaults to $$MUSTER_TOKEN."`
+	TokenFile string `xor:"token" placeholder:"FILE" help:"File that holds the token. It may be deleted once the user is saved."`
+}
+
+// Daemon describes the process that needs an identity.
+type Daemon struct {
+	Store string
+	// Role holds the daemon's kind, and the names that its flags give: "" for those that they omit.
+	Role role.Role
+	// OwnCredentials means that a flag names a context or credentials, which override the store's.
+	OwnCredentials bool
+	// WorksOffline means that the daemon has work to do even while the cluster is unreachable.
+	WorksOffline bool
+	Log          *slog.Logger
+}
+
+// reenrolTimeout limits how long a daemon that has a user and works offline tries a new token.
+const reenrolTimeout = 3 * time.Second
+
+// Identity returns the daemon's identity, and enrols it first if there is a new token. It returns
+// nil if the daemon connects in another way. If f is nil, it never enrols.
+func (f *Flags) Identity(ctx context.Context, d Daemon) (*Identity, error) {
+	var saved *Identity
+	var err error
+	file := filepath.Join(d.Store, "user.json")
+	if d.Store != "" && !d.OwnCredentials {
+		if saved, err = Load(file); err != nil {
+			return nil, cli.Exit(cli.Usage, err)
+		}
+	}
+	token, err := f.read(saved != nil)
+	switch {
+	case err != nil:
+	case token != nil && d.Store == "":
+		err = errors.New("a token needs --store DIR, where the user's key is saved")
+	case token != nil && d.OwnCredentials:
+		err = errors.New("a token cannot be combined with --context or --creds")
+	case token != nil && (saved == nil || saved.TokenID != token.ID()):
+		return d.enrol(ctx, file, *token, saved)
+	case saved != nil && !d.matches(saved.Role):
+		err = fmt.Errorf("store %s is enrolled as %s, which does not match this command; correct the flags, or choose another store", d.Store, saved.Role)
+	}
+	if err != nil {
+		return nil, cli.Exit(cli.Usage, err)
+	}
+	if saved != nil {
+		err = saved.Save()
+	}
+	return saved, err
+}
+
+// read returns the token, or nil if there is none. It removes the token from the environment, so
+// that no agent or hook inherits it. An enrolled daemon tolerates a deleted token file.
+func (f *Flags) read(isEnrolled bool) (*users.Token, error) {
+	if f == nil {
+		return nil, nil //nolint:nilnil // no token
+	}
+	source, text := "--token", f.Token
+	if f.TokenFile != "" {
+		data, err := os.ReadFile(f.TokenFile)
+		if err != nil && (!isEnrolled || !errors.Is(err, fs.ErrNotExist)) {
+			return nil, fmt.Errorf("--token-file: %w", err)
+		} else if len(data) == 0 && !isEnrolled {
+			return nil, errors.New("--token-file: the file is empty")
+		}
+		source, text = "--token-file", string(data)
+	} else if text == "" {
+		source, text = TokenVariable, os.Getenv(TokenVariable)
+	}
+	if err := os.Unsetenv(TokenVariable); err != nil || text == "" {
+		return nil, err
+	}
+	token, err := users.ParseToken(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", source, err)
+	}
+	scrubToken(strings.Clone(text)) // text may be the memory that is overwritten
+	return &token, nil
+}
+
+// matches reports whether r has the daemon's kind and every name that its flags give.
+func (d Daemon) matches(r role.Role) bool {
+	for i, name := range d.Role.Names {
+		if name != "" && (i >= len(r.Names) || r.Names[i] != name) {
+			return false
+		}
+	}
+	return r.Kind == d.Role.Kind
+}
+
+// enrol redeems a token, after checking that it is meant for this daemon. saved may be nil.
+func (d Daemon) enrol(ctx context.Context, file string, token users.Token, saved *Identity) (*Identity, error) {
+	r, err := d.roleFor(token, saved)
+	if err != nil {
+		return nil, cli.Exit(cli.Usage, err)
+	}
+	lock, err := disk.Lock(d.Store)
+	if err != nil {
+		return nil, fmt.Errorf("lock store %s: %w", d.Store, err)
+	}
+	defer lock.Close() //nolint:errcheck // nothing was written to it
+
+	// Configuration management may give a new token to hosts that are enrolled already. A failure
+	// must not keep those from starting.
+	canFallBack := saved != nil && saved.Pin == token.Pin && d.matches(saved.Role)
+	if canFallBack && d.WorksOffline {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, reenrolTimeout)
+		defer cancel()
+	}
+	id, err := Enrol(ctx, file, token, r.HiveName(), func(err error) { d.Log.Warn("cannot enrol yet; retrying", "cause", err) })
+	switch {
+	case err == nil:
+		d.Log.Info("enrolled", "user", id.Role.String())
+	case canFallBack:
+		d.Log.Warn("cannot enrol with the new token; using the saved user", "cause", err)
+		return saved, saved.Save()
+	}
+	return id, err
+}
+
+// roleFor returns the role that the token would give this daemon.
+func (d Daemon) roleFor(token users.Token, saved *Identity) (role.Role, error) {
+	name := token.Role
+	if name == users.AnyHive && d.Role.Kind == role.Hive {
+		host, _ := os.Hostname()
+		if host, _, _ = strings.Cut(host, "."); saved != nil {
+			host = saved.Role.HiveName()
+		}
+		if host = cmp.Or(d.Role.Names[0], host); !wire.ValidName(host) {
+			return role.Role{}, fmt.Errorf("the host name %q does not match %s; choose the hive's name with --name", host, wire.NamePattern)
+		}
+		name += ":" + host
+	}
+	r, err := role.Parse(name)
+	switch {
+	case err != nil || !d.matches(r):
+		return r, fmt.Errorf("the token is for %q, which does not match this command", token.Role)
+	case saved != nil && (saved.Role.Kind != r.Kind || !slices.Equal(machineOf(saved.Role), machineOf(r))):
+		return r, fmt.Errorf("the token is for %s, but store %s is enrolled as %s; choose another store", r, d.Store, saved.Role)
+	}
+	return r, nil
+}
+
+// machineOf returns the names that identify a role's machine. A sled may add or drop its hive.
+func machineOf(r role.Role) []string { return r.Names[:min(len(r.Names), 2)] }
+
+// RememberNodes saves the nodes that nc discovers or was given, until ctx ends. After a restore to
+// other nodes, the daemon can then start although the original ones are down. id may be nil.
+func (id *Identity) RememberNodes(ctx context.Context, nc *nats.Conn, log *slog.Logger) {
+	for id != nil && ctxtime.Sleep(ctx, 2*time.Second) {
+		updated := *id
+		for _, url := range nc.Servers() {
+			if _, node, _ := strings.Cut(url, "://"); nc.IsConnected() && !slices.Contains(updated.Nodes, node) {
+				updated.Nodes = append(slices.Clip(updated.Nodes), node)
+			}
+		}
+		if len(updated.Nodes) == len(id.Nodes) {
+			continue
+		}
+		if err := updated.Save(); err != nil {
+			log.Warn("cannot save the cluster's new nodes", "cause", err)
+		}
+		id = &updated
+	}
+}

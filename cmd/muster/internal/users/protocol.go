@@ -1,0 +1,214 @@
+package users
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"muster/internal/ctxtime"
+	"muster/wire"
+)
+
+// This file defines the requests that nodes serve. They use two NATS accounts of their own, which
+// export nothing and contain no function. A client chooses one by the name of its connection.
+const (
+	// AdminConnection puts an admin into the account that holds the log. Other users stay in their
+	// usual account, where they may not publish to these subjects.
+	AdminConnection = "muster users"
+	// EnrolConnection admits any key for a few seconds, with permission only to enrol itself. NATS
+	// cannot say why it rejects a connection, whereas a reply can.
+	EnrolConnection = "muster enrol"
+)
+
+// Operations. All are idempotent.
+const (
+	OpAdd    = "add"    // AddRequest, answered with a Cluster
+	OpRevoke = "revoke" // RevokeRequest, answered with Revoked
+	OpList   = "list"   // ListRequest, answered with a Page
+	OpEnrol  = "enrol"  // EnrolRequest, answered with Enrolled
+)
+
+// Subject returns the subject of an operation. Permissions restrict each client to the subjects
+// that end in its own public key, which tells the node who is asking.
+func Subject(op, key string) string { return "_users." + op + "." + key }
+
+// EnrolInbox returns the inbox prefix of a key that is enrolling.
+func EnrolInbox(key string) string { return "_INBOX." + key }
+
+// AddRequest creates a token. The client generates the secret, and sends only its hash.
+type AddRequest struct {
+	Role            string            `json:"role"`
+	Hash            string            `json:"hash"`
+	Uses            int               `json:"uses"`
+	LifetimeSeconds int64             `json:"lifetime_seconds"`
+	Labels          map[string]string `json:"labels,omitempty"`
+}
+
+// RevokeRequest revokes a user or a token.
+type RevokeRequest struct {
+	Name string `json:"name"` // a role, or token:ID
+	ID   string `json:"id"`   // random, and the same in retries
+}
+
+// Revoked says where a stored revocation has taken effect.
+type Revoked struct {
+	Confirmed   []string `json:"confirmed"`   // nodes that have saved it and closed the user's connections
+	Unconfirmed []string `json:"unconfirmed"` // the other nodes, which apply it when they catch up
+}
+
+// ListRequest requests one page of the directory.
+type ListRequest struct {
+	Offset int `json:"offset"`
+}
+
+// Page is a part of the directory.
+type Page struct {
+	Users  []User  `json:"users"`
+	Grants []Grant `json:"grants"`
+	Next   int     `json:"next,omitzero"` // the next request's Offset; 0 on the last page
+	Cluster
+}
+
+// EnrolRequest redeems a token for the key in the request's subject.
+type EnrolRequest struct {
+	Secret []byte `json:"secret"`
+	Name   string `json:"name,omitzero"` // the hive's name, if the token's role is AnyHive
+}
+
+// Enrolled holds what a new user saves besides its key.
+type Enrolled struct {
+	Role string `json:"role"`
+	CA   string `json:"ca"` // in PEM format
+	Cluster
+}
+
+// Reason classifies a [Refusal].
+type Reason string
+
+// Reasons for a refusal. Only Unavailable is temporary.
+const (
+	Invalid      Reason = "invalid"
+	NotFound     Reason = "not_found"
+	Exists       Reason = "exists"
+	TokenUnknown Reason = "token_unknown"
+	TokenExpired Reason = "token_expired"
+	TokenUsed    Reason = "token_used"
+	TokenRevoked Reason = "token_revoked"
+	KeyUsed      Reason = "key_used" // the client must generate another key
+	Unavailable  Reason = "unavailable"
+)
+
+// Refusal is the error of a request.
+type Refusal struct {
+	Reason  Reason `json:"reason"`
+	Message string `json:"message"`
+}
+
+func (r *Refusal) Error() string { return r.Message }
+
+func refuse(reason Reason, format string, args ...any) error {
+	return &Refusal{reason, fmt.Sprintf(format, args...)}
+}
+
+// AsRefusal returns the Refusal in err. Any other error counts as Unavailable.
+func AsRefusal(err error) *Refusal {
+	if r, ok := errors.AsType[*Refusal](err); ok {
+		return r
+	}
+	return &Refusal{Unavailable, err.Error()}
+}
+
+// Reply is the body of every reply.
+type Reply[T any] struct {
+	Result T        `json:"result,omitzero"`
+	Error  *Refusal `json:"error,omitempty"`
+}
+
+// A node replies within HandlerTimeout, and a client waits for attemptTimeout before it sends its
+// request again.
+const (
+	HandlerTimeout = 4 * time.Second
+	attemptTimeout = HandlerTimeout + time.Second
+)
+
+// Request sends one request. The error is a [*Refusal] if a node replied with one.
+func Request[Out, In any](ctx context.Context, nc *nats.Conn, subject string, body In) (Out, error) {
+	var reply Reply[Out]
+	data, err := json.Marshal(body)
+	if err != nil {
+		return reply.Result, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	msg, err := nc.RequestWithContext(ctx, subject, data)
+	if err == nil {
+		err = json.Unmarshal(msg.Data, &reply)
+	}
+	if err == nil && reply.Error != nil {
+		err = reply.Error
+	}
+	return reply.Result, err
+}
+
+// ErrUnmanaged means that a connection is not to `muster server`.
+var ErrUnmanaged error = &Refusal{Invalid, "these NATS servers are not run by muster server; manage their users with muster perms"}
+
+// Account is the NATS account that holds the log. Whoever can write the log is an admin, so it is
+// out of the functions' reach.
+const Account = "MUSTER_USERS"
+
+// CheckManaged returns ErrUnmanaged unless nc, which is named AdminConnection, is in Account.
+func CheckManaged(ctx context.Context, nc *nats.Conn) error {
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	m, err := nc.RequestWithContext(ctx, wire.APIUserInfo, nil)
+	var info struct {
+		Data struct {
+			Account string `json:"account"`
+		} `json:"data"`
+	}
+	if err == nil {
+		err = json.Unmarshal(m.Data, &info)
+	}
+	if errors.Is(err, nats.ErrNoResponders) || err == nil && info.Data.Account != Account {
+		return ErrUnmanaged
+	}
+	return err
+}
+
+// Call sends an admin's request on a connection named AdminConnection. While the cluster is
+// unavailable, it retries until ctx ends.
+func Call[Out, In any](ctx context.Context, nc *nats.Conn, op string, body In) (out Out, err error) {
+	for {
+		out, attemptErr := Request[Out](ctx, nc, Subject(op, nc.Opts.Nkey), body)
+		if attemptErr == nil || AsRefusal(attemptErr).Reason != Unavailable {
+			return out, attemptErr
+		}
+		if err == nil || ctx.Err() == nil { // prefer a node's explanation to the final timeout
+			err = attemptErr
+		}
+		if !ctxtime.Sleep(ctx, 200*time.Millisecond) {
+			return out, err
+		}
+	}
+}
+
+// List returns the whole directory. Each page may take pageTimeout.
+func List(ctx context.Context, nc *nats.Conn, pageTimeout time.Duration) (all Page, err error) {
+	for {
+		pageCtx, cancel := context.WithTimeout(ctx, pageTimeout)
+		page, err := Call[Page](pageCtx, nc, OpList, ListRequest{all.Next})
+		cancel()
+		if err != nil {
+			return all, err
+		}
+		all = Page{append(all.Users, page.Users...), append(all.Grants, page.Grants...), page.Next, page.Cluster}
+		if all.Next == 0 {
+			return all, nil
+		}
+	}
+}

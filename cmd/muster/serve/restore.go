@@ -1,0 +1,62 @@
+package serve
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"time"
+
+	"muster/cmd/muster/connection"
+	"muster/cmd/muster/functions"
+	"muster/cmd/muster/internal/node"
+	"muster/internal/ctxtime"
+	"muster/runtime"
+)
+
+// afterRestoreTimeout is how long a function's AfterRestore may keep failing.
+const afterRestoreTimeout = time.Minute
+
+// afterRestore lets each function prepare its restored records, without serving requests.
+func afterRestore(ctx context.Context, n *node.Node) (err error) {
+	bus, err := runtime.Connect(runtime.Options{Name: "muster restore", Dial: n.Dial, Replicas: len(n.All), MaxFileStore: n.MaxFileStore, Log: n.Log})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, connection.CloseBus(bus, time.Second)) }()
+	id := rand.Text() // not the backup's ID, because the same backup may be restored again later
+	for _, fn := range functions.Serving(functions.Process{Bus: bus, Log: n.Log}, nil) {
+		for deadline := time.Now().Add(afterRestoreTimeout); fn.AfterRestore != nil; {
+			// The first attempts fail until the bus has found the buckets.
+			err := fn.AfterRestore(ctx, id)
+			if err == nil {
+				break
+			} else if time.Now().After(deadline) || !ctxtime.Sleep(ctx, 100*time.Millisecond) {
+				return fmt.Errorf("prepare the restored records of %s: %w", fn.Name, err)
+			}
+		}
+	}
+	return nil
+}
+
+// restoreNotice tells the operator what --restore has done, and what is left to do.
+func restoreNotice(n *node.Node) string {
+	taken := n.Restore.Time.Format(time.RFC3339)
+	if !n.HasRestored() {
+		return fmt.Sprintf("The cluster was already restored from the backup of %s, so --restore is ignored. To restore it again, empty every node's store.\n", taken)
+	}
+	usersLine := "Users revoked since then are valid again, and users added since then must enrol again. All tokens are void. See: muster user list"
+	if n.Restore.Pin == "" || n.DropUsers {
+		usersLine = "No users were restored. Enrol each hive, sled and person with: muster user add"
+	}
+	text := fmt.Sprintf(`Restored the backup of %s.
+- %s
+- Running rollouts are paused, and rollbacks are cancelled. See: muster rollout list
+- A hive whose restored declaration differs keeps its agents as they are until you accept it. See: muster status
+- Listeners must create their consumers of the events again.
+`, taken, usersLine)
+	if pending := n.Restore.PendingTriggers(); pending > 0 {
+		text += fmt.Sprintf("- %d pending triggers were not run, because they may have run since. See: muster dead list\n", pending)
+	}
+	return text
+}

@@ -1,0 +1,164 @@
+package serve
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"syscall"
+
+	"muster/cmd/muster/cli"
+	"muster/cmd/muster/functions"
+	"muster/cmd/muster/internal/backup"
+	"muster/cmd/muster/internal/node"
+	"muster/cmd/muster/internal/pki"
+	"muster/functions/resolve/zone"
+	"muster/runtime"
+)
+
+// Server holds the commands `muster server` and `muster server keygen`.
+type Server struct {
+	Run    serverRun `cmd:"" default:"withargs" hidden:"" help:"Run one node (the default for muster server)."`
+	Keygen keygen    `cmd:"" help:"Print a new secret for the nodes of a cluster."`
+}
+
+type keygen struct{}
+
+func (keygen) Run(std cli.Streams) error {
+	_, err := std.Out.Write(pki.NewSecret().Text())
+	return err
+}
+
+// serverRun is the command `muster server`. It runs a NATS server and all functions in one process.
+type serverRun struct {
+	Host       string      `required:"" placeholder:"HOST[:PORT]" help:"Name or IP address at which clients and other nodes reach this node. The default port is 4222."`
+	Store      string      `required:"" placeholder:"DIR" help:"Directory for this node's data, secret and admin context."`
+	Peers      []string    `placeholder:"HOST[:PORT]" help:"The three nodes of a cluster, including this one. Nodes connect to each other on their port plus 2000. Omit it for a single node."`
+	SecretFile string      `placeholder:"FILE" help:"The cluster's secret, from muster server keygen. The first start copies it to the store. A single node generates its own."`
+	Listen     cli.Address `placeholder:"ADDR" help:"Address on which NATS listens, such as 0.0.0.0:4222 (default: --host)."`
+
+	Restore   string `placeholder:"FILE" help:"Begin with a backup from muster backup. Every node's store must be empty; one node needs the file."`
+	DropUsers bool   `help:"With --restore, discard the backup's users, so that all must enrol again. Use it if the secret is lost or has leaked."`
+
+	MaxFileStore byteSize    `default:"10GB" placeholder:"SIZE" help:"Disk space that the streams may use (default ${default})."`
+	HTTP         cli.Address `name:"http" placeholder:"ADDR" help:"Address for /livez, /readyz and /metrics (default 127.0.0.1:9464, or a free port if that is in use)."`
+	DNS          cli.Address `name:"dns" placeholder:"ADDR" help:"Address at which to answer DNS queries for services (default 127.0.0.1:9453, or a free port if that is in use)."`
+	Zone         zone.Origin `default:"muster." placeholder:"ZONE" help:"DNS zone that --dns serves (default ${default})."`
+	Board        cli.Address `placeholder:"ADDR" help:"Address for the board, a live web page of muster status. It has no login (default: disabled)."`
+}
+
+// dnsDefault is the default address of the DNS server of `muster server`.
+const dnsDefault = "127.0.0.1:9453"
+
+// Daemon marks the command as one that runs until it is signalled. See [cli.Daemon].
+func (serverRun) Daemon() {}
+
+// Help is printed by muster server --help.
+func (serverRun) Help() string {
+	return `Run it on one machine, or on three to survive the loss of any one. TLS, users and synced writes are always on. It prints the line "ready nats=… http=… dns=…" once it serves requests. DIR/admin.json is then a NATS context for muster and the nats tool:
+
+    muster server --host n1.example.org --store DIR
+    muster user add hive:h1 --context DIR/admin.json
+
+SIGTERM stops it within 40 seconds.`
+}
+
+func (c serverRun) Run(ctx context.Context, std cli.Streams) error {
+	log := cli.Log(std.Err)
+	config, err := c.nodeConfig(log)
+	if err != nil {
+		return cli.Exit(cli.Usage, err)
+	}
+	if c.Restore != "" {
+		file, err := os.Open(c.Restore)
+		if err == nil {
+			defer file.Close() //nolint:errcheck // the file is only read
+			config.Restore, err = backup.Open(file)
+		}
+		if err != nil {
+			return cli.Exit(cli.Usage, fmt.Errorf("--restore %s: %w; nothing was changed", c.Restore, err))
+		}
+	}
+	dns, err := c.listenDNS()
+	if err != nil {
+		return err
+	}
+	defer dns.Close()
+	n, err := node.Start(config)
+	if err != nil {
+		return err
+	}
+	defer n.Stop()
+	switch err := n.Join(ctx); {
+	case ctx.Err() != nil:
+		log.Info("stopped during startup")
+		return nil
+	case err != nil:
+		return err
+	case config.Restore != nil:
+		fmt.Fprint(std.Out, restoreNotice(n))
+	}
+	return c.serve(ctx, n, dns, std.Out)
+}
+
+func (c serverRun) nodeConfig(log *slog.Logger) (config node.Config, err error) {
+	if c.Store == "" {
+		return config, errors.New("--store must name a directory")
+	}
+	if c.DropUsers && c.Restore == "" {
+		return config, errors.New("--drop-users needs --restore")
+	}
+	config = node.Config{
+		Store: c.Store, SecretFile: c.SecretFile, MaxFileStore: int64(c.MaxFileStore), Log: log, DropUsers: c.DropUsers, AfterRestore: afterRestore,
+	}
+	if c.Listen != "" {
+		if config.Listen.Host, config.Listen.Port = c.Listen.Split(); config.Listen.Port == 0 {
+			return config, errors.New("--listen needs a fixed port, because clients save it")
+		}
+	}
+	config.Members, err = node.ParseMembers(c.Host, c.Peers)
+	config.Streams = runtime.Topology(functions.Values(), len(config.All))
+	return config, err
+}
+
+func (c serverRun) listenDNS() (*zone.Server, error) {
+	if c.DNS != "" {
+		return zone.Listen(string(c.DNS), c.Zone)
+	}
+	dns, err := zone.Listen(dnsDefault, c.Zone)
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return zone.Listen("127.0.0.1:0", c.Zone)
+	}
+	return dns, err
+}
+
+// serve serves the functions until ctx ends.
+func (c serverRun) serve(ctx context.Context, n *node.Node, dns *zone.Server, out io.Writer) error {
+	stopBoard, err := startBoard(c.Board, n.Dial, out)
+	if err != nil {
+		return err
+	}
+	defer stopBoard()
+	options := runtime.Options{Dial: n.Dial, Replicas: len(n.All), MaxFileStore: n.MaxFileStore}
+	p, err := startProcess(ctx, options, processConfig{http: c.HTTP, dns: dns, nodeChecks: n.Checks}, n.Log)
+	if err != nil && ctx.Err() != nil {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	n.Log.Info("http", "address", p.http.Addr)
+	if err = p.waitReady(ctx); err == nil {
+		var admin string
+		if admin, err = n.EnsureAdmin(ctx); err == nil {
+			fmt.Fprintf(out, "admin=%s\nready nats=%s http=http://%s%s\n", admin, n.URL(), p.http.Addr, dnsReadyField(dns))
+			<-ctx.Done()
+		}
+	}
+	if ctx.Err() != nil {
+		err = nil
+	}
+	n.Log.Info("stopping")
+	return errors.Join(err, p.stop())
+}
