@@ -94,7 +94,8 @@ func (w *interrupting) Write(p []byte) (int, error) {
 	return w.Buffer.Write(p)
 }
 
-// While the backup runs, one key loses its whole unread history, and one that was read is erased.
+// While the backup runs, it loses its consumer, one key loses its whole unread history, and one that
+// was read is erased.
 func TestWrite_WhileKeysChange(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		nc, js := startWithBucket(t)
@@ -109,6 +110,9 @@ func TestWrite_WhileKeysChange(t *testing.T) {
 		}
 		put(t.Context(), "hot", "old", nil)
 		file := &interrupting{f: func() {
+			for name := range must(js.Stream(t.Context(), bucket)).ConsumerNames(t.Context()).Name() { // as if its server had died
+				must(0, js.DeleteConsumer(t.Context(), bucket, name))
+			}
 			put(t.Context(), "erased", "", nats.Header{jetstream.MsgRollup: {jetstream.MsgRollupSubject}})
 			put(t.Context(), "hot", "newer", nil)
 			put(t.Context(), "hot", "newest", nil)

@@ -23,10 +23,7 @@ import (
 	"muster/wire"
 )
 
-const (
-	requestTimeout = 10 * time.Second
-	stallTimeout   = 30 * time.Second // how long a stream may deliver nothing although it has more
-)
+const requestTimeout = 10 * time.Second
 
 // Write writes a backup of the account that nc is connected to, while Muster keeps running. It
 // contains every change that was acknowledged before the call. directory is the zero value if the
@@ -133,7 +130,7 @@ func (w *writer) copyStream(ctx context.Context, atStart *jetstream.StreamInfo) 
 		return w.err
 	}
 	if config.Retention == jetstream.LimitsPolicy {
-		err = w.consume(ctx, stream, visit)
+		err = (&streamReader{js: w.js, stream: stream, visit: visit}).run(ctx)
 	} else { // a consumer would take the messages of a work queue
 		err = w.getEach(ctx, name, last, visit)
 	}
@@ -150,53 +147,6 @@ func sourceOf(header nats.Header) (stream string, seq uint64) {
 		return fields[0], seq
 	}
 	return "", 0
-}
-
-// consume visits a stream's messages, at least up to the last sequence in its cached info. For a
-// bucket it continues until it has caught up with the writers. Only then is it certain to have seen
-// a value of every key, because a write may evict a key's unread history.
-func (w *writer) consume(ctx context.Context, stream jetstream.Stream, visit func(*message, nats.Header) error) error {
-	info := stream.CachedInfo()
-	if info.State.Msgs == 0 {
-		return nil
-	}
-	isBucket := info.Config.MaxMsgsPerSubject > 0
-	consumer, err := stream.OrderedConsumer(ctx, jetstream.OrderedConsumerConfig{InactiveThreshold: stallTimeout, MaxResetAttempts: 5})
-	if err != nil {
-		return err
-	}
-	messages, err := consumer.Messages(jetstream.PullMaxBytes(16 << 20))
-	if err != nil {
-		return err
-	}
-	defer messages.Stop()
-	for seq, progressAt := uint64(0), time.Now(); ctx.Err() == nil; {
-		m, err := messages.Next(jetstream.NextMaxWait(200 * time.Millisecond))
-		if errors.Is(err, nats.ErrTimeout) {
-			// The last messages may have expired, or the consumer may be on a server that lags.
-			if next, err := nextMessage(ctx, w.js.Conn(), info.Config.Name, seq); err != nil || next == nil {
-				return err
-			} else if time.Since(progressAt) > stallTimeout {
-				return fmt.Errorf("the servers stopped sending after message %d", seq)
-			}
-			continue
-		} else if err != nil {
-			return err
-		}
-		meta, err := m.Metadata()
-		if err != nil {
-			return err
-		}
-		seq, progressAt = meta.Sequence.Stream, time.Now()
-		if err := visit(&message{m.Subject(), seq, encodeHeader(m.Headers()), m.Data(), meta.Timestamp}, m.Headers()); err != nil {
-			return err
-		}
-		withinBatch := m.Headers().Get("Nats-Batch-Id") != "" && m.Headers().Get("Nats-Batch-Commit") == ""
-		if seq >= info.State.LastSeq && (!isBucket || meta.NumPending == 0 && !withinBatch) {
-			return nil
-		}
-	}
-	return ctx.Err()
 }
 
 // getEach visits a stream's messages up to last, with one request for each.
