@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"sync"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"muster/cmd/muster/perms"
+	"muster/internal/dial"
 )
 
 // This file translates NATS users' public keys into readable names. Muster records the author of a
@@ -28,10 +28,10 @@ var (
 
 // Named returns a function that replaces the public user keys in a text with user names. It looks
 // for names in accounts.conf files first and then in NATS contexts (the nats CLI's saved connection
-// settings), in the directories listed by searchDirs. The files are read once, and only when a text
+// settings), in the directories listed by [dial.Flags.Dirs]. The files are read once, and only when a text
 // contains a key. Unknown keys are left unchanged.
 func (c Flags) Named() func(text string) string {
-	dirs := sync.OnceValue(c.searchDirs)
+	dirs := sync.OnceValue(dial.Flags(c).Dirs)
 	accounts := sync.OnceValue(func() map[string]string { return namesFromAccounts(dirs()) })
 	contexts := sync.OnceValue(func() map[string]string { return c.namesFromContexts(dirs()) })
 	return func(text string) string {
@@ -42,19 +42,6 @@ func (c Flags) Named() func(text string) string {
 			return cmp.Or(contexts()[key], key)
 		})
 	}
-}
-
-// searchDirs returns the nats CLI's context directory, followed by the directories of the
-// credentials, nkey and context files in use. If a key has several names, the last directory wins.
-func (c Flags) searchDirs() (all []string) {
-	all = append(all, filepath.Join(cmp.Or(os.Getenv("XDG_CONFIG_HOME"), filepath.Join(homeDir(), ".config")), "nats", "context"))
-	s, _ := c.settings() // invalid settings can be ignored here, because Dial fails on them
-	for _, file := range []string{s["creds"].path(), s["nkey"].path(), c.WithEnv().Context} {
-		if info, err := os.Stat(file); err == nil && !info.IsDir() {
-			all = append(all, filepath.Dir(file))
-		}
-	}
-	return slices.Compact(all)
 }
 
 // namesFromAccounts maps public keys to the user names in each directory's accounts.conf.
@@ -73,16 +60,13 @@ func namesFromAccounts(dirs []string) map[string]string {
 // dirs. A context's user gets the name in its JWT, or else the name of the context.
 func (c Flags) namesFromContexts(dirs []string) map[string]string {
 	names := map[string]string{}
-	if current, err := c.settings(); err == nil {
-		key, name := current.identity()
-		names[key] = name
-	}
+	key, name := identity(dial.Flags(c).Secret())
+	names[key] = name
 	for _, dir := range dirs {
 		entries, _ := os.ReadDir(dir) // the directory may not exist
 		for _, e := range entries {
-			s := settings{}
-			if context, ok := strings.CutSuffix(e.Name(), ".json"); ok && s.loadContext(setting{value: filepath.Join(dir, e.Name())}) == nil {
-				key, name := s.identity()
+			if context, ok := strings.CutSuffix(e.Name(), ".json"); ok {
+				key, name := identity(dial.Flags{Context: filepath.Join(dir, e.Name())}.Secret())
 				names[key] = cmp.Or(name, context)
 			}
 		}
@@ -90,18 +74,9 @@ func (c Flags) namesFromContexts(dirs []string) map[string]string {
 	return names
 }
 
-// identity returns the public key of the user that s authenticates as, and the user's name if the
-// credentials include a JWT. Either is "" if unknown. Both are "" if the credentials are an "nsc:"
-// reference, because resolving it would run the nsc program.
-func (s settings) identity() (key, name string) {
-	secret := cmp.Or(s["creds"], s["nkey"])
-	if secret.value == "" || strings.HasPrefix(secret.value, "nsc:") {
-		return "", ""
-	}
-	data, err := secret.read()
-	if err != nil {
-		return "", ""
-	}
+// identity returns the public key of the user in a credentials or nkey file, and the user's name if
+// the file includes a JWT. Either is "" if unknown.
+func identity(data []byte) (key, name string) {
 	if token, err := nkeys.ParseDecoratedJWT(data); err == nil {
 		if claims, err := jwt.DecodeUserClaims(token); err == nil {
 			return claims.Subject, cmp.Or(perms.User(token), claims.Name) // "<role>.<name>" if muster perms issued the JWT

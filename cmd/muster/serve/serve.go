@@ -26,6 +26,7 @@ import (
 	"muster/cmd/muster/functions"
 	"muster/functions/resolve/zone"
 	"muster/internal/ctxtime"
+	"muster/internal/gctune"
 	"muster/runtime"
 	"muster/runtime/otlp"
 )
@@ -67,7 +68,7 @@ type processConfig struct {
 // startProcess connects to NATS, starts the HTTP endpoints and serves the functions. It does not
 // wait for the readiness checks to pass.
 func startProcess(ctx context.Context, options runtime.Options, c processConfig, log *slog.Logger) (*process, error) {
-	startGCTuning()
+	gctune.Start()
 	tracer, flushSpans, err := otlp.FromEnv(ctx, cli.Release(), log)
 	if err != nil { // not fatal: the OTEL_* variables may be intended for other programs on the host
 		log.Error("tracing is disabled", "cause", err)

@@ -1,4 +1,4 @@
-package connection
+package dial
 
 import (
 	"encoding/json"
@@ -10,8 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"muster/cmd/muster/cli"
 )
 
 // This file merges connection settings from flags, environment variables and a NATS context (one of
@@ -24,9 +22,9 @@ type setting struct {
 	source string // flag, variable or context field; begins each error message
 }
 
-// errorf returns a usage error whose message begins with the setting's source.
+// errorf returns a [SettingError] whose message begins with the setting's source.
 func (s setting) errorf(format string, args ...any) error {
-	return cli.Exit(cli.Usage, fmt.Errorf("%s "+format, append([]any{s.source}, args...)...))
+	return SettingError{fmt.Errorf("%s "+format, append([]any{s.source}, args...)...)}
 }
 
 // settings holds a connection's settings, keyed by the JSON field names of a NATS context.

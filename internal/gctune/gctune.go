@@ -1,4 +1,7 @@
-package serve
+// Package gctune adjusts the garbage collector's target percentage (GOGC) to the size of the live heap.
+// With a small heap, a high percentage saves about a tenth of the CPU time for a few megabytes. In
+// a process that caches a large fleet, the same percentage would cost about 100 MB.
+package gctune
 
 import (
 	"runtime"
@@ -6,10 +9,6 @@ import (
 	"runtime/metrics"
 	"sync"
 )
-
-// This file adjusts the garbage collector's target percentage (GOGC) to the size of the live heap.
-// With a small heap, a high percentage saves about a tenth of the CPU time for a few megabytes. In
-// a process that caches a large fleet, the same percentage would cost about 100 MB.
 
 // Bounds on the headroom, the number of bytes by which the heap may grow between collections.
 const (
@@ -25,8 +24,8 @@ func gcPercent(live uint64) int {
 	return int(max(min(max(2*live, minHeadroom), maxHeadroom)*100/live, 50)) //nolint:gosec // 650 at most
 }
 
-// startGCTuning starts adjusting GOGC after every collection, for the life of the process.
-var startGCTuning = sync.OnceFunc(func() { tuneGC(0) })
+// Start starts adjusting GOGC after every collection, for the life of the process.
+var Start = sync.OnceFunc(func() { tuneGC(0) })
 
 // tuneGC sets GOGC for the current live heap and schedules itself to run after the next collection.
 func tuneGC(previousPercent int) {

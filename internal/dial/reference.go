@@ -1,4 +1,4 @@
-package connection
+package dial
 
 import (
 	"encoding/base64"
