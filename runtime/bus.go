@@ -31,6 +31,10 @@ type Options struct {
 	// MaxFileStore is the servers' max_file_store in bytes. If it is 0, the Bus determines the
 	// limit itself on a standalone server, and treats it as unknown on a cluster.
 	MaxFileStore int64
+
+	// Custom means that the process serves a custom function, whose streams and consumers the
+	// registry creates.
+	Custom bool
 }
 
 // Bus is a process's connection to NATS, together with the buckets and streams that the process
@@ -59,6 +63,7 @@ type Bus struct {
 func Connect(o Options) (*Bus, error) {
 	b := &Bus{id: nuid.Next(), build: o.Build, version: o.Version, tracer: o.Tracer, served: map[string]*Service{}}
 	l := link.New(o.Log, b.connectionChanged)
+	l.Custom = o.Custom
 	b.link, b.account = l, kv.NewAccount(l, o.Replicas)
 	b.budget.link, b.budget.dial, b.budget.name = l, o.Dial, o.Name+" (limit check)"
 	b.account.SetMaxFileStore(o.MaxFileStore)
@@ -136,7 +141,9 @@ func (b *Bus) connectionChanged(connected bool) {
 	b.account.Look() // Look starts a poll and does not wait for it
 	b.servedMu.Lock()
 	for _, s := range b.served {
-		s.triggers.Look()
+		for _, q := range s.queues {
+			q.Look()
+		}
 	}
 	for _, refresh := range b.refreshers {
 		refresh()
@@ -161,13 +168,16 @@ func (b *Bus) service(function string) *Service {
 	return b.served[function]
 }
 
-// checkTriggers returns the readiness check for a function's trigger consumer.
-func (b *Bus) checkTriggers(function string) Check {
+// checkTriggers returns the readiness checks for a function's trigger consumers.
+func (b *Bus) checkTriggers(function string) (checks []Check) {
 	s := b.service(function)
 	if s == nil {
-		return Check{Name: "triggers " + function, Detail: "not served yet"}
+		return []Check{{Name: "triggers " + function, Detail: "not served yet"}}
 	}
-	return s.triggers.Check()
+	for _, q := range s.queues {
+		checks = append(checks, q.Check())
+	}
+	return checks
 }
 
 // Work runs w, a reconcile loop over the records of a bucket, until ctx is done. A shared JetStream

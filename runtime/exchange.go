@@ -17,6 +17,7 @@ import (
 // delivers the outcome.
 type exchange struct {
 	service   *Service
+	path      string // the part of the subject that names the function
 	responder responder
 	op        *Op
 	metrics   *opMetrics
@@ -57,7 +58,7 @@ func (x *exchange) serve() {
 // x.done. It returns an error only if the handler was not called.
 func (x *exchange) handle() error {
 	in := &x.in
-	if err := in.Parse(x.service.path, x.op); err != nil {
+	if err := in.Parse(x.path, x.op); err != nil {
 		return err
 	}
 	// The handler's context ends at the soft deadline, and timeOut is called at the hard one. Both

@@ -96,7 +96,7 @@ func (e *extraSubscriptions) run(ctx context.Context) {
 			return // the connection is closed
 		}
 		denied := e.participate(ctx, subject, heartbeats)
-		e.service.triggers.Rest(false) // resume fetching triggers (queued requests), if participate paused that
+		e.setPreferred(true) // without an election, every replica does its share
 		e.drainAll()
 		dispatched := make(chan struct{})
 		e.barrier(func() { close(dispatched) })
@@ -131,7 +131,8 @@ func (e *extraSubscriptions) participate(ctx context.Context, subject string, he
 	}
 	receive := func(m *nats.Msg) {
 		var s holder.Sign
-		if json.Unmarshal(m.Data, &s) == nil {
+		// A message that a consumer was told to deliver here has another subject.
+		if m.Subject == subject && json.Unmarshal(m.Data, &s) == nil {
 			election = election.Hear(s, now())
 		}
 	}
@@ -184,8 +185,16 @@ func (e *extraSubscriptions) participate(ctx context.Context, subject string, he
 		}
 		// Helps is false while another replica takes nearly all writes. Pause fetching triggers
 		// then, because their writes would conflict with that replica's.
-		e.service.triggers.Rest(!decision.Helps)
+		e.setPreferred(decision.Helps)
 		wait.Reset(pulse.InStep(decision.Wait)) // aligned with other timers, to save wake-ups
+	}
+}
+
+// setPreferred resumes (true) or pauses (false) this replica's triggers and background writes.
+func (e *extraSubscriptions) setPreferred(preferred bool) {
+	e.service.triggers.Rest(!preferred)
+	if notify := e.service.fn.Preferred; notify != nil {
+		notify(preferred)
 	}
 }
 

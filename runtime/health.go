@@ -54,14 +54,14 @@ func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 			add(b.Stream(spec).Check())
 		}
 		for _, use := range fn.Buckets {
-			// Writes to an Eventful bucket become events in the stream Events. Check that the
-			// stream sources the bucket.
+			// Writes to an Eventful bucket become events. Check that the events stream
+			// sources the bucket.
 			if use.Eventful() {
-				add(b.Stream(Events).Followed(use.Bucket))
+				add(b.Stream(use.Bucket.EventStream()).Followed(use.Bucket))
 			}
 		}
 		if fn.Triggerable() { // fn also consumes requests that are queued in a stream
-			add(b.checkTriggers(fn.Name))
+			checks = append(checks, b.checkTriggers(fn.Name)...)
 			checks = append(checks, b.checkOlder(fn.Name)...) // always OK; names older releases that share the queue
 		}
 		if fn.Ready != nil {

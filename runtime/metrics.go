@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -85,7 +86,7 @@ func newMetrics(reg prometheus.Registerer, fn Function) map[string]*opMetrics {
 		reg.MustRegister(newGaugeCollector(g))
 	}
 	ops := map[string]*opMetrics{}
-	for _, op := range fn.Ops {
+	for _, op := range slices.Concat(fn.Ops, fn.Jobs) {
 		m := &opMetrics{errors: map[wire.Code]*atomic.Uint64{}, seconds: seconds}
 		labels := prometheus.Labels{"function": fn.Name, "op": op.Name}
 		registerCounter(reg, "muster_requests_total", "Requests received, whether or not a reply was sent.", labels, valueOf(&m.requests))

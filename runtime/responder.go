@@ -104,7 +104,7 @@ func (requestResponder) fail(x *exchange, e *wire.Error) {
 	}
 	sent := x.send(data, nats.Header{
 		wire.HeaderError:     {wire.OneLine(e.Message)},
-		wire.HeaderErrorCode: {strconv.Itoa(e.Code.Status())},
+		wire.HeaderErrorCode: {strconv.Itoa(e.Status())},
 	})
 	if !sent {
 		return
@@ -114,7 +114,7 @@ func (requestResponder) fail(x *exchange, e *wire.Error) {
 	// Log only status 500 at error level. Any other failure is either the caller's mistake, or due
 	// to overload or an outage, which would otherwise be logged once for every request.
 	level := slog.LevelDebug
-	if e.Code.Status() == 500 {
+	if e.Status() == 500 {
 		level = slog.LevelError
 	}
 	x.service.log.Log(context.Background(), level, "request failed", "subject", x.in.Subject, "code", e.Code, "request_id", id, "cause", e.Unwrap())

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"muster/internal/ctxtime"
+	"muster/internal/custom"
 	"muster/internal/health"
 	"muster/internal/release"
 	"muster/runtime/spec"
@@ -46,7 +47,8 @@ type Service struct {
 	log      *slog.Logger
 	micro    micro.Service
 	metrics  map[string]*opMetrics
-	triggers *trigger.Triggers // nil if the function accepts no triggers
+	triggers *trigger.Triggers   // nil if the function accepts no triggers
+	queues   []*trigger.Triggers // triggers, followed by the consumer of the function's jobs if it has any
 	// extraSubs are additional subscriptions to the function's queue group. The preferred replica
 	// holds them, so that NATS delivers most writes to it. The field is nil if triggers is nil.
 	extraSubs *extraSubscriptions
@@ -88,7 +90,7 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	if slices.ContainsFunc(fn.Ops, func(o Op) bool { return fn.Acts(&o) }) {
 		b.link.Pulse.Start(b.link.Closing, b.link.NC, b.link.Log, &b.link.Work)
 	}
-	if fn.Triggerable() { // fn accepts triggers; false if fn is read-only or runs on a managed host
+	if fn.Triggerable() && !fn.Custom { // false if fn is read-only or runs on a managed host
 		var err error
 		// Once per process, export NATS metrics and serve requests for this replica's health
 		// report.
@@ -133,24 +135,42 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 		}
 	}
 	if fn.Triggerable() {
-		s.triggers = trigger.New(&s.fn, b.account, s.log, newTriggerCounts(reg, fn.Name), s.serveTrigger)
-		b.register(s)
-		// The first such function in each process also dead-letters triggers that match no
-		// function.
-		scanUnroutable := !b.scanAssigned.Swap(true)
-		s.workers.Go(func() { s.triggers.Run(b.link.Feeding, scanUnroutable) })
-		s.extraSubs = newExtraSubscriptions(s)
-		// After a stall, treat requests as old until the queue of extraSubs has drained too.
-		b.link.Pulse.Awaits(s.extraSubs.barrier)
-		b.link.Work.Go(s.extraSubs.dispatch)
-		s.workers.Go(func() { s.extraSubs.run(b.link.Feeding) })
-		s.workers.Go(func() { s.watchOlder(b.link.Feeding) })
+		s.startTriggers(reg)
 	}
 	for _, w := range fn.Workers { // reconcile loops over the records of a bucket; Durable is a worker's name
 		s.workers.Go(func() { b.Work(b.link.Feeding, s.withTracing(w), &s.metrics[w.Durable].panics) })
 	}
 	s.log.Info("serving", "version", version, "id", svc.Info().ID)
 	return s, nil
+}
+
+// startTriggers starts the function's trigger consumers, and joins the election of the preferred
+// writer.
+func (s *Service) startTriggers(reg prometheus.Registerer) {
+	b := s.bus
+	consume := func(fn *Function) *trigger.Triggers {
+		path := fn.Path()
+		serve := func(op *Op, in *spec.Inbound, d *trigger.Delivery) { s.serveTrigger(path, op, in, d) }
+		t := trigger.New(fn, b.account, s.log, newTriggerCounts(reg, fn.Name), serve)
+		// The first built-in function in each process also dead-letters triggers that match no function.
+		scanUnroutable := !s.fn.Custom && !b.scanAssigned.Swap(true)
+		s.workers.Go(func() { t.Run(b.link.Feeding, scanUnroutable) })
+		s.queues = append(s.queues, t)
+		return t
+	}
+	s.triggers = consume(&s.fn)
+	if len(s.fn.Jobs) > 0 {
+		consume(&Function{Name: custom.Jobs(s.fn.Name), Ops: s.fn.Jobs})
+	}
+	b.register(s)
+	s.extraSubs = newExtraSubscriptions(s)
+	// After a stall, treat requests as old until the queue of extraSubs has drained too.
+	b.link.Pulse.Awaits(s.extraSubs.barrier)
+	b.link.Work.Go(s.extraSubs.dispatch)
+	s.workers.Go(func() { s.extraSubs.run(b.link.Feeding) })
+	if !s.fn.Custom {
+		s.workers.Go(func() { s.watchOlder(b.link.Feeding) })
+	}
 }
 
 // awaitReady waits up to readyTimeout for fn's own readiness checks to pass. Without the wait, a
@@ -207,7 +227,7 @@ func (s *Service) receive(op *Op, m *opMetrics, subject, reply string, data []by
 	}
 	// An exchange is one invocation of the handler. spec.Spelled normalizes the case of header
 	// names.
-	x := &exchange{service: s, responder: requestResponder{}, op: op, metrics: m, in: spec.Inbound{
+	x := &exchange{service: s, path: s.path, responder: requestResponder{}, op: op, metrics: m, in: spec.Inbound{
 		Subject: subject, Reply: reply, Data: data, Header: spec.Spelled(header), Arrived: arrived,
 	}}
 	x.startSpan()
@@ -227,8 +247,8 @@ func (s *Service) receive(op *Op, m *opMetrics, subject, reply string, data []by
 
 // serveTrigger runs a trigger through the same handler as a request. Triggers have their own
 // concurrency limit and skip admission.
-func (s *Service) serveTrigger(op *Op, in *spec.Inbound, d *trigger.Delivery) {
-	x := &exchange{service: s, responder: triggerResponder{d}, op: op, metrics: s.metrics[op.Name], in: *in}
+func (s *Service) serveTrigger(path string, op *Op, in *spec.Inbound, d *trigger.Delivery) {
+	x := &exchange{service: s, path: path, responder: triggerResponder{d}, op: op, metrics: s.metrics[op.Name], in: *in}
 	x.startSpan()
 	x.start()
 }
@@ -277,8 +297,8 @@ func (b *Bus) Stop(ctx context.Context, services ...*Service) error {
 		defer close(done)
 		for _, s := range services {
 			s.handlers.Wait()
-			if s.triggers != nil {
-				s.triggers.Wait()
+			for _, q := range s.queues {
+				q.Wait()
 			}
 			s.log.Info("stopped")
 		}

@@ -13,6 +13,7 @@ type Error struct {
 	Message string         // for the caller; at most 512 bytes; never quotes the request body
 	Details map[string]any // keys depend on Code, as listed in docs/contract.md; may be nil
 	cause   error          // logged, but never sent to the caller
+	status  int            // set by WithStatus
 }
 
 // ErrorBody is the JSON body of an error reply. It is the wire form of an [Error].
@@ -87,9 +88,30 @@ func (e *Error) Because(cause error) *Error {
 	return e
 }
 
+// WithStatus sets the HTTP-like status of an error whose code a custom function has defined, and
+// returns e. It does not affect Muster's own codes.
+func (e *Error) WithStatus(status int) *Error {
+	if _, isOwn := codeInfos[e.Code]; !isOwn {
+		e.status = status
+	}
+	return e
+}
+
+// Status returns the error's HTTP-like status. Unlike [Code.Status], it covers custom codes.
+func (e *Error) Status() int {
+	if e.status != 0 {
+		return e.status
+	}
+	return e.Code.Status()
+}
+
+// Retryable reports whether the request may succeed if it is sent again unchanged. A custom code is
+// retryable if its status is 503.
+func (e *Error) Retryable() bool { return e.status == 503 || e.Code.Retryable() }
+
 // Error returns the code, the message and, if there is one, the cause.
 func (e *Error) Error() string {
-	if e.cause != nil {
+	if e.cause != nil && e.cause.Error() != e.Message {
 		return fmt.Sprintf("%s: %s: %v", e.Code, e.Message, e.cause)
 	}
 	return fmt.Sprintf("%s: %s", e.Code, e.Message)
@@ -104,7 +126,7 @@ func (e *Error) Body(requestID string) ErrorBody {
 	if details == nil {
 		details = map[string]any{}
 	}
-	return ErrorBody{e.Code, truncateMessage(e.Message), requestID, e.Code.Status(), e.Code.Retryable(), details}
+	return ErrorBody{e.Code, truncateMessage(e.Message), requestID, e.Status(), e.Retryable(), details}
 }
 
 // AsError returns the first [*Error] in err's chain. If there is none, it returns an [Internal]

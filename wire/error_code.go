@@ -1,9 +1,9 @@
 package wire
 
 // Code identifies the kind of error in a reply; it is the JSON field "error_code". Callers should
-// branch on the code, never on the message. The constants below are the complete list. Their
-// comments refer to the keys of [Error.Details], and use names such as declare.create for the
-// request subject muster.declare.create.<hive>.<agent>.
+// branch on the code, never on the message. The constants below are the complete list, apart from
+// the codes of custom functions. Their comments refer to the keys of [Error.Details], and use names
+// such as declare.create for the request subject muster.declare.create.<hive>.<agent>.
 type Code string
 
 // General error codes, and those of the declare service. That service stores a declaration for each
@@ -124,6 +124,17 @@ const (
 	RolloutState Code = "RolloutState"
 )
 
+// Error codes that concern custom functions, which users write with package fn.
+const (
+	// RecordNotFound means that a custom function has no record with this key.
+	RecordNotFound Code = "RecordNotFound"
+	// FunctionRunning means that registry.remove was rejected because the function has a replica.
+	FunctionRunning Code = "FunctionRunning"
+	// HopLimitExceeded is the code of a dead letter that ended a chain of sends and reactions longer
+	// than [HopsMax].
+	HopLimitExceeded Code = "HopLimitExceeded"
+)
+
 // Error codes that sleds return to the join service and to each other. An epoch numbers one set of
 // members and their shares of the rack's secret. Sleds prepare an epoch by storing their shares,
 // and then commit it.
@@ -207,6 +218,10 @@ var codeInfos = map[Code]codeInfo{
 
 	RolloutNotFound: {404, false},
 	RolloutState:    {409, false},
+
+	RecordNotFound:   {404, false},
+	FunctionRunning:  {409, false},
+	HopLimitExceeded: {409, false},
 
 	NotCoordinator:             {409, false},
 	AlreadyStarted:             {409, false},

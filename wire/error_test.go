@@ -35,6 +35,7 @@ var contract = map[string]row{
 	"NotResolvedYet": {503, true}, "TooStale": {503, true}, "DeadlineExceeded": {504, true},
 	"ChangeInProgress": {409, false}, "NoSubnetLeft": {409, false}, "TooFewMembers": {503, true},
 	"RolloutNotFound": {404, false}, "RolloutState": {409, false},
+	"RecordNotFound": {404, false}, "FunctionRunning": {409, false}, "HopLimitExceeded": {409, false},
 	// Codes returned by sleds.
 	"NotCoordinator": {409, false}, "AlreadyStarted": {409, false}, "LastCommittedEpochMismatch": {409, false},
 	"WrongRack": {409, false}, "StaleEpoch": {409, false}, "EpochConflict": {409, false}, "NotPrepared": {409, false},

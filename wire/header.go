@@ -92,6 +92,8 @@ const (
 	// HeaderCECausationID is the CloudEvents id of the trigger that caused the change, or
 	// [ByRollout] followed by a name.
 	HeaderCECausationID = "ce-causationid"
+	// HeaderCEHops is the [HeaderHops] of the trigger that caused the change.
+	HeaderCEHops = "ce-hops"
 	// HeaderCETraceparent is the W3C Trace Context of the request.
 	HeaderCETraceparent = "ce-traceparent"
 	// HeaderCEInstead marks a substitute event, which Muster writes when earlier revisions of the
@@ -110,6 +112,18 @@ const (
 	HeaderDeliveries     = "Muster-Deliveries"      // number of delivery attempts
 	HeaderStreamSequence = "Muster-Stream-Sequence" // the trigger's sequence in [StreamTriggers]
 )
+
+// Optional headers of a trigger. The sends, timers and effects of custom functions set them.
+const (
+	// HeaderExpires is a time in RFC 3339 format, at most 24 hours ahead. Muster retries the trigger
+	// until then, however often it fails, and never applies it later.
+	HeaderExpires = "Muster-Expires"
+	// HeaderHops counts the sends that led to the trigger, including the trigger itself.
+	HeaderHops = "Muster-Hops"
+)
+
+// HopsMax is the highest value of [HeaderHops] with which a trigger is applied.
+const HopsMax = 16
 
 // HeaderContentType shows whether a CloudEvent is in structured, batch or binary mode. The name is
 // case-insensitive.

@@ -133,6 +133,15 @@ type SledLine struct {
 	Error Code `json:"error_code,omitempty"`
 }
 
+// RackRecord holds the main fields of a rack's stored record, which is the data of its events.
+type RackRecord struct {
+	RackID     string      `json:"rack_id"`
+	State      string      `json:"state"`       // as in [RackStatus]; "completed" once the rack has joined
+	Peers      []Baseboard `json:"peers"`       // the member sleds
+	RackSubnet string      `json:"rack_subnet"` // an IPv6 /56
+	Generation uint64      `json:"generation"`  // of the desired network config
+}
+
 // RackStatus is the reply to join.status. Fields that do not apply to the current state are empty.
 type RackStatus struct {
 	// State passes through "uninitialized", "requested", "starting", "trust_quorum_reconfigure",

@@ -51,14 +51,13 @@ func TriggerRequest(function, subject string) (request, op string) {
 	return Subject(function, rest), op
 }
 
-// Triggerable returns the functions that accept triggers, whether or not they are running. Muster
-// dead-letters triggers for any other function. The list is compiled in, so while a process of an
-// older release runs, it dead-letters the triggers for any function that was added after that
-// release.
-func Triggerable() []string { return []string{Declare, Join, Resolve, Rollout} }
+// Triggerable returns the built-in functions that accept triggers, whether or not they are running.
+// Muster dead-letters triggers for any other function, unless it is a registered custom function. A
+// process of an older release knows neither custom functions nor those that were added later.
+func Triggerable() []string { return []string{Declare, Join, Resolve, Rollout, Registry} }
 
-// IsStray reports whether a trigger with the given subject is unroutable: the subject has no op, or
-// its function is not in [Triggerable].
+// IsStray reports whether no built-in function consumes a trigger with the given subject: the subject
+// has no op, or its function is not in [Triggerable].
 func IsStray(trigger string) bool {
 	function, op, _ := strings.Cut(strings.TrimPrefix(trigger, Subject(triggerToken, "")), ".")
 	return op == "" || !slices.Contains(Triggerable(), function)

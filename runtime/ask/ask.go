@@ -68,7 +68,7 @@ func decodeReply(msg *nats.Msg, reply any) error {
 		if err := json.Unmarshal(msg.Data, &e); err != nil || e.Code == "" {
 			return wire.Errorf(wire.Internal, "cannot decode the error reply")
 		}
-		return &wire.Error{Code: e.Code, Message: e.Message, Details: e.Details}
+		return (&wire.Error{Code: e.Code, Message: e.Message, Details: e.Details}).WithStatus(e.Status)
 	case err == nil && jsontext.Value(msg.Data).Kind() != jsontext.KindBeginObject:
 		err = errors.New("not a JSON object")
 	case err == nil && reply != nil:

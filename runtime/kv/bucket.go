@@ -76,7 +76,7 @@ func newBucket(a *Account, spec spec.BucketSpec) *Bucket {
 		state: link.NewTended(&bucketState{condition: condition{err: server.NotConnected()}}), polled: make(chan struct{}),
 	}
 	ops := events.Bucket{Get: k.get, Last: k.Last, After: k.After, Write: k.write, Publish: k.publish, CheckLeader: k.checkLeader}
-	k.events = events.NewSource(a.link, spec, ops, a.eventsTracker)
+	k.events = events.NewSource(a.link, spec, ops, func() *events.Tracker { return a.Stream(spec.EventStream()).tracker })
 	return k
 }
 
@@ -124,6 +124,10 @@ func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 		k.invalidations.Add(1)
 		if !old.Created.IsZero() && !k.spec.Leases { // an empty replacement would wrongly report every record as absent
 			state.err = k.errMissing("it existed before; restore it with its contents, or restart this process to create an empty one")
+			return state
+		}
+		if k.account.link.Custom {
+			state.err = k.errMissing(link.AwaitsRegistry)
 			return state
 		}
 		if !old.Created.IsZero() {

@@ -90,8 +90,13 @@ func (k *Bucket) get(ctx context.Context, req server.Get) (store.Revision, error
 	default:
 		return store.Revision{}, k.requestError(e, subject, start)
 	}
+	return revisionOf(&reply, wire.SubjectKey(k.spec.Name, reply.Message.Subject))
+}
+
+// revisionOf converts a stored message to a revision of key.
+func revisionOf(reply *server.Got, key string) (store.Revision, error) {
 	m := reply.Message
-	r := store.Revision{Key: wire.SubjectKey(k.spec.Name, m.Subject), Revision: m.Seq, Value: m.Data, Time: m.Time}
+	r := store.Revision{Key: key, Revision: m.Seq, Value: m.Data, Time: m.Time}
 	if len(m.Header) > 0 {
 		h, err := nats.DecodeHeadersMsg(m.Header)
 		if err != nil {
@@ -213,7 +218,9 @@ func (k *Bucket) message(e store.Entry) *nats.Msg {
 	delete(h, jetstreamext.BatchIDHeader)
 	delete(h, jetstreamext.BatchSeqHeader)
 	delete(h, jetstreamext.BatchCommitHeader)
-	h[jetstream.ExpectedLastSubjSeqHeader] = []string{strconv.FormatUint(e.Follows, 10)}
+	if !e.Unconditional {
+		h[jetstream.ExpectedLastSubjSeqHeader] = []string{strconv.FormatUint(e.Follows, 10)}
+	}
 	// Set an ID if revisions become events, and the bucket or the events stream is replicated.
 	if k.spec.EventType != "" && (k.state.Load().replicas > 1 || k.account.eventsReplicated.Load()) {
 		setMsgID(h)

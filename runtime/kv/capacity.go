@@ -129,9 +129,9 @@ func (a *Account) reservable(ctx context.Context, previous int64) (int64, error)
 	return low, failure
 }
 
-// createStream creates a stream. Only the events stream's config has a byte limit, which
-// createStream fits to the available storage.
-func (a *Account) createStream(ctx context.Context, config jetstream.StreamConfig) (jetstream.Stream, error) {
+// createStream creates a stream. If its config has a byte limit, createStream replaces that with
+// 1/share of the available storage, provided that the storage's size is known.
+func (a *Account) createStream(ctx context.Context, config jetstream.StreamConfig, share int64) (jetstream.Stream, error) {
 	if config.MaxBytes <= 0 {
 		return a.link.MakeStream(ctx, config)
 	}
@@ -140,7 +140,7 @@ func (a *Account) createStream(ctx context.Context, config jetstream.StreamConfi
 		return nil, err
 	}
 	if available > 0 {
-		config.MaxBytes = min(max(available/eventsShare, 1), eventsMaxBytes)
+		config.MaxBytes = min(max(available/share, 1), eventsMaxBytes)
 	}
 	for {
 		stream, err := a.link.MakeStream(ctx, config)

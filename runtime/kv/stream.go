@@ -96,6 +96,11 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 	start := time.Now()
 	want := streamConfig(s.spec, s.account.replicas)
 	got, err := s.account.link.JS.Stream(ctx, s.spec.Name)
+	if errors.Is(err, jetstream.ErrStreamNotFound) && s.account.link.Custom {
+		s.tracker.Reset()
+		state.err = wire.Errorf(wire.Unavailable, "stream %s is missing: %s", s.spec.Name, link.AwaitsRegistry).With("reason", wire.BucketMissing)
+		return state
+	}
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		recreating := !old.created.IsZero()
 		if recreating {
@@ -113,7 +118,7 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 		if recreating {
 			s.account.link.Log.Warn("stream is missing; recreating it", "stream", s.spec.Name)
 		}
-		got, err = s.account.createStream(ctx, want)
+		got, err = s.account.createStream(ctx, want, eventsShare)
 		if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another process created it concurrently
 			got, err = s.account.link.JS.Stream(ctx, s.spec.Name)
 		}
@@ -158,7 +163,7 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 	}
 	state.created, state.messages = info.Created, info.State.Msgs
 	state.clustered = info.Cluster != nil && len(info.Cluster.Replicas) > 0
-	if s.spec.Name == wire.StreamEvents {
+	if len(s.spec.Sources) > 0 {
 		s.account.eventsReplicated.Store(info.Config.Replicas > 1)
 	}
 	state.sources = s.tracker.AfterPoll(ctx, info)
@@ -212,6 +217,3 @@ func (k *Bucket) Taken() (revision, era uint64) { return k.events.Progress() }
 // LookTaken starts a refresh of the result of [Bucket.Taken] and returns a channel that is closed when
 // the refresh has ended. urgent means that a write is waiting. It implements [store.Followed].
 func (k *Bucket) LookTaken(urgent bool) <-chan struct{} { return k.events.RefreshProgress(urgent) }
-
-// eventsTracker returns the tracker of the events stream. The first call starts polling that stream.
-func (a *Account) eventsTracker() *events.Tracker { return a.Stream(spec.Events).tracker }

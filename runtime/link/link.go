@@ -37,6 +37,10 @@ type Link struct {
 	Changes  atomic.Uint64        // incremented on every connect and disconnect
 	notify   func(connected bool) // called on every connect and disconnect
 
+	// Custom means that the process serves a custom function. It creates no streams or consumers,
+	// because the registry does that for it.
+	Custom bool
+
 	reconnect      reconnectState
 	outdatedLogged atomic.Value // the last server version that was logged as too old
 
@@ -194,6 +198,9 @@ const removalWait = 400 * time.Millisecond
 // name in that window loses its files too: it appears healthy but stores nothing until the server
 // restarts.
 func (l *Link) AwaitRemoval() { ctxtime.Sleep(l.Closing, removalWait) }
+
+// AwaitsRegistry explains why a stream or consumer of a custom function does not exist.
+const AwaitsRegistry = "the registry has not created it yet"
 
 // MakeStream creates a stream. It fails if the server is too old, because an old server silently
 // ignores settings that it does not support.

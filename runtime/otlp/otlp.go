@@ -89,7 +89,7 @@ func tracerOf(t trace.Tracer) spec.Tracer {
 				span.SetAttributes(attribute.String("error.type", string(e.Code)))
 				// An error whose code maps to an HTTP 4xx status is the caller's fault, so it does
 				// not mark a request span as failed. Any error fails a span of another kind.
-				if e.Code.Status() >= 500 || s.Kind != spec.SpanRequest {
+				if e.Status() >= 500 || s.Kind != spec.SpanRequest {
 					span.SetStatus(codes.Error, string(e.Code))
 				}
 			}

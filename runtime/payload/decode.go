@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
+	"encoding"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"reflect"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
@@ -190,14 +192,23 @@ func describeType(t reflect.Type) string {
 	if custom, ok := reflect.Zero(t).Interface().(interface{ JSONKind() string }); ok {
 		return custom.JSONKind()
 	}
+	if t == reflect.TypeFor[time.Time]() {
+		return "an RFC 3339 time, such as 2030-01-31T12:00:00Z"
+	} else if p := reflect.PointerTo(t); p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]()) && t.Kind() != reflect.String {
+		return "a string that is a valid " + t.Name()
+	}
 	switch t.Kind() {
 	case reflect.String:
 		return "a string"
 	case reflect.Bool:
 		return "true or false"
-	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64:
+	case reflect.Int8, reflect.Int16, reflect.Int32:
+		return fmt.Sprintf("an integer from %d to %d", int64(-1)<<(t.Bits()-1), int64(1)<<(t.Bits()-1)-1)
+	case reflect.Uint8, reflect.Uint16, reflect.Uint32:
+		return fmt.Sprintf("an unsigned integer up to %d", uint64(1)<<t.Bits()-1)
+	case reflect.Int, reflect.Int64:
 		return "an integer"
-	case reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
+	case reflect.Uint, reflect.Uint64:
 		return "an unsigned integer"
 	case reflect.Float32, reflect.Float64:
 		return "a number"

@@ -122,6 +122,10 @@ func (q *Durable) poll(ctx context.Context, old *durableState) *durableState {
 		return current
 	}
 	c, err := q.link.JS.Consumer(ctx, q.stream, q.desired.Durable)
+	if errors.Is(err, jetstream.ErrConsumerNotFound) && q.link.Custom {
+		current.problem = "consumer " + q.desired.Durable + " is missing: " + link.AwaitsRegistry
+		return current
+	}
 	if errors.Is(err, jetstream.ErrConsumerNotFound) {
 		if !old.created.IsZero() {
 			q.link.Log.Warn("consumer was deleted; recreating it", "consumer", q.desired.Durable)

@@ -170,12 +170,12 @@ func (d *asyncDocument) addTrigger(fn *Function, op *Op) {
 // addEvent adds the event that each write to the bucket b produces.
 func (d *asyncDocument) addEvent(b BucketSpec) {
 	kind := wire.EventKind(b.EventType) // what a key of the bucket names, such as "hive"
-	name := "event." + kind
+	name, key := "event."+kind, kind
 	attributes := object{}
 	required := []string{
 		wire.HeaderCEID, wire.HeaderCESource, wire.HeaderCESpecVersion, wire.HeaderCEType, wire.HeaderCESubject, wire.HeaderCETime, wire.HeaderCEPrevious,
 	}
-	for _, h := range append(required, wire.HeaderCEChanges, wire.HeaderCERequestID, wire.HeaderCECausationID, wire.HeaderCETraceparent) {
+	for _, h := range append(required, wire.HeaderCEChanges, wire.HeaderCERequestID, wire.HeaderCECausationID, wire.HeaderCEHops, wire.HeaderCETraceparent) {
 		attributes[h] = object{"type": "string"}
 	}
 	attributes[wire.HeaderCEType] = object{"const": b.EventType}
@@ -184,8 +184,11 @@ func (d *asyncDocument) addEvent(b BucketSpec) {
 		"name": name, "title": "A CloudEvent whose data is the new value of a bucket key", "payload": object{"type": "object", "description": b.Description},
 		"headers": object{"type": "object", "required": required, "properties": attributes},
 	}
-	d.addChannel(name, wire.EventSubject(kind, "{"+kind+"}"), []string{kind}, "Stream "+wire.StreamEvents, name)
-	d.addOperation(name, "send", name, fmt.Sprintf("one event for each write to the bucket %s, in order for each %s", b.Name, kind), name)
+	if b.Function != "" { // a custom function's kind is its name
+		key = "key"
+	}
+	d.addChannel(name, wire.EventSubject(kind, "{"+key+"}"), []string{key}, "Stream "+b.EventStream().Name, name)
+	d.addOperation(name, "send", name, fmt.Sprintf("one event for each write to the bucket %s, in order for each %s", b.Name, key), name)
 }
 
 // braced formats parameter names as AsyncAPI placeholders, such as "{service}".

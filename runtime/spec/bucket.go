@@ -18,6 +18,7 @@ type BucketSpec struct {
 	Record      bool   // holds authoritative state, and retains each key's earlier values
 	Leases      bool   // holds keys that expire unless they are renewed
 	EventType   string // CloudEvents type of the event that each write produces; "" for no events
+	Function    string // the custom function that owns the bucket; "" for a built-in bucket
 }
 
 // Buckets of the declare service: each hive's desired state (Wanted), reported state and labels.
@@ -67,6 +68,9 @@ var (
 // Rollouts is the bucket of the rollout service. It holds the progress of each rollout, which is a
 // gradual change to many hives.
 var Rollouts = BucketSpec{Name: wire.BucketRollouts, Record: true, Description: "how far each rollout has come; key: rollout"}
+
+// Functions is the bucket of the registry. Running custom functions keep rewriting their keys.
+var Functions = BucketSpec{Name: wire.BucketFunctions, Leases: true, Description: "latest reports of each custom function; key: function"}
 
 // eventful lists the buckets that the events stream sources. That JetStream stream offers each of
 // their writes to subscribers as a CloudEvents event.

@@ -43,6 +43,25 @@ type Function struct {
 	// becomes ready, and /readyz lists the missing permissions. The parts of a function ([Op],
 	// [Use], [Key] and [Ask]) have the same flag.
 	Added bool
+
+	// Custom marks a function that a user has written with package fn. It is not trusted like the
+	// built-in ones, so the registry creates its streams and consumers.
+	Custom bool
+
+	// Schemas, if not nil, replaces the schemas of the ops' Go types. It is set for a function that
+	// another program serves.
+	Schemas *Schemas
+
+	// Jobs are ops of a custom function that only triggers can request. They have their own consumer.
+	Jobs []Op
+
+	// Provisions means that the function creates and reads the streams of custom functions.
+	Provisions bool
+
+	// Preferred, if not nil, is told whether this replica should do the function's background writes.
+	// That is true of the preferred writer, and of all replicas while there is none. It is called
+	// several times a second, and must not block.
+	Preferred func(bool)
 }
 
 // Key declares access to one key of a bucket, or to the keys that match a wildcard. It grants no
@@ -82,9 +101,9 @@ type Use struct {
 }
 
 // Eventful reports whether the function writes to the bucket and those writes are published as
-// events. The package variable eventful lists the buckets whose revisions the events stream copies.
+// events.
 func (u Use) Eventful() bool {
-	return u.Writes && slices.ContainsFunc(eventful, func(b BucketSpec) bool { return b.Name == u.Bucket.Name })
+	return u.Writes && slices.ContainsFunc(u.Bucket.EventStream().Sources, func(b BucketSpec) bool { return b.Name == u.Bucket.Name })
 }
 
 // Triggerable reports whether the function accepts triggers, which are asynchronous requests
@@ -102,10 +121,12 @@ func (f *Function) Acts(op *Op) bool { return op.Changes || len(f.Instance) > 0 
 // the trigger and dead-letter streams if it accepts triggers.
 func (f *Function) Streams() []StreamSpec {
 	var specs []StreamSpec
-	if slices.ContainsFunc(f.Buckets, Use.Eventful) {
-		specs = append(specs, Events)
+	if i := slices.IndexFunc(f.Buckets, Use.Eventful); i >= 0 {
+		specs = append(specs, f.Buckets[i].Bucket.EventStream())
 	}
-	if f.Triggerable() {
+	if f.Custom { // it may publish dead letters, but not inspect their stream
+		specs = append(specs, Triggers)
+	} else if f.Triggerable() {
 		specs = append(specs, Triggers, Dead)
 	}
 	return specs
@@ -114,8 +135,8 @@ func (f *Function) Streams() []StreamSpec {
 // ChecksCapture reports whether the function's readiness check searches for streams that capture
 // its request subjects. Such a stream would reply to callers with its own acknowledgements.
 // Per-machine functions skip the check, which needs permission to list all streams; the control
-// plane function that calls them checks their subjects instead.
-func (f *Function) ChecksCapture() bool { return len(f.Ops) > 0 && len(f.Instance) == 0 }
+// plane function that calls them checks their subjects instead. Custom functions skip it too.
+func (f *Function) ChecksCapture() bool { return len(f.Ops) > 0 && len(f.Instance) == 0 && !f.Custom }
 
 // Check is the result of one readiness check, as shown by /readyz.
 type Check struct {

@@ -82,6 +82,7 @@ type Inbound struct {
 	Cause     string        // CloudEvents id of the trigger
 	By        string        // the requester's identity; if "", it is taken from the headers
 	Trigger   bool          // it is a trigger, so no caller is waiting for a reply
+	Hops      int           // of a trigger; see [wire.HeaderHops]
 	trace     string        // W3C traceparent, or ""; set by Parse
 	api       int           // API version; set by Parse
 	Timeout   time.Duration // set by Parse

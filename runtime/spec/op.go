@@ -25,6 +25,13 @@ type Op struct {
 	Codes       []wire.Code // error codes that it can return, in addition to commonCodes
 	Added       bool        // NATS users created by older releases lack permission for the op; see [Function.Added]
 	Command     Command     // customizes the op's CLI command
+
+	// Private means that operators and readers may not call the op, so it has no command. Only users
+	// whose own permissions name its subject may.
+	Private bool
+
+	// Required rejects a request that lacks a field which its schema lists as required.
+	Required    bool
 	request     reflect.Type
 	reply       reflect.Type
 	nonBlocking bool // handle never blocks
@@ -44,6 +51,7 @@ func (o *Op) Handle(ctx context.Context, in *Inbound, respond func(any, error)) 
 type Request[In any] struct {
 	IDs    []string // validated values of the subject's parameters, in the order of [Op.IDs]
 	Body   In
+	Data   []byte       // Body before it was decoded
 	Origin store.Origin // the requester and idempotency key, to pass to package store with a write
 	API    int          // the API version: 1 or 2
 	Header map[string][]string
@@ -96,7 +104,7 @@ func withHandler[In, Reply any](o Op, bodyCache *Recent[In], handle func(context
 // decodeRequest converts in, which [Inbound.Parse] has accepted, into a handler's Request.
 // bodyCache holds recently decoded bodies. It is nil if requests must not share bodies.
 func decodeRequest[In any](o *Op, in *Inbound, bodyCache *Recent[In]) (*Request[In], error) {
-	r := &Request[In]{IDs: in.ids, API: in.api, Header: in.Header}
+	r := &Request[In]{IDs: in.ids, Data: in.Data, API: in.api, Header: in.Header}
 	cacheable, cached := bodyCache != nil && len(in.Data) <= maxCachedBody, false
 	if cacheable {
 		r.Body, cached = bodyCache.Get(in.Data)
@@ -105,12 +113,17 @@ func decodeRequest[In any](o *Op, in *Inbound, bodyCache *Recent[In]) (*Request[
 		if err := payload.Decode(in.Data, &r.Body); err != nil {
 			return nil, err
 		}
+		if o.Required {
+			if err := payload.CheckRequired(in.Data, o.request); err != nil {
+				return nil, err
+			}
+		}
 		if cacheable {
 			bodyCache.Put(in.Data, r.Body)
 		}
 	}
-	in.Read = true                                                                     // the body is decoded, so a later InvalidRequest error comes from the handler
-	r.Origin = store.Origin{RequestID: in.RequestID, Trace: in.trace, Cause: in.Cause} // Cause is a trigger's event ID
+	in.Read = true // the body is decoded, so a later InvalidRequest error comes from the handler
+	r.Origin = store.Origin{RequestID: in.RequestID, Trace: in.trace, Cause: in.Cause, Trigger: in.Trigger, Hops: in.Hops}
 	if o.Changes {
 		r.Origin.By = cmp.Or(in.By, ByOf(in.Header)) // the author: preset for a trigger, otherwise the NATS user
 		if name := in.First(wire.HeaderRollout); name != "" && r.Origin.By == "" && wire.ValidName(name) {
@@ -145,6 +158,13 @@ func (o *Op) AllCodes() []wire.Code {
 	codes := append(slices.Clone(commonCodes), o.Codes...)
 	slices.Sort(codes)
 	return slices.Compact(codes)
+}
+
+// WithTypes returns o with the given types of request body and reply, and without a handler. It
+// describes an op that another program serves.
+func (o Op) WithTypes(request, reply reflect.Type) Op {
+	o.request, o.reply = request, reply
+	return o
 }
 
 // Types returns the Go types of the op's request body and reply.

@@ -2,7 +2,6 @@ package spec
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"muster/wire"
@@ -21,6 +20,7 @@ type Permissions struct {
 	Publish   []string
 	Subscribe []string // each is "subject" or "subject queue-group"
 	Answers   bool     // allow_responses: one reply per request, to any subject, within [AnswerWithin]
+	Deny      []string // exceptions to Publish
 }
 
 // AnswerWithin is how long after a request its reply may be published: the longest timeout that a
@@ -32,7 +32,11 @@ func PermissionsOf(fns []Function, inbox string) Permissions {
 	p := newGrants(inbox)
 	p.publish(wire.APIUserInfo)
 	for i := range fns {
-		p.addFunction(&fns[i])
+		if fns[i].Custom {
+			p.addCustomFunction(&fns[i])
+		} else {
+			p.addFunction(&fns[i])
+		}
 	}
 	if p.allowResponses && len(fns) > 1 {
 		// allow_responses permits one reply per request for the whole connection. A service
@@ -70,15 +74,13 @@ func NeededOf(fns []Function, inbox string) Permissions {
 // to subject, a permission that older NATS users lack. The comments give the effect of lacking each
 // permission.
 func isOptionalPublish(subject string) bool {
-	function, isTriggerConsumerInfo := strings.CutPrefix(subject, wire.APIConsumerInfo(wire.StreamTriggers, wire.DurableTriggers("")))
 	return wire.IsSigns(subject) || // Without heartbeats (Signs), replicas compete for writes and are slower.
 		wire.IsDiscovery(subject) || // Replicas of older releases go undetected.
 		subject == wire.APIMessageGet(wire.StreamEvents) || // Replicas cannot read a bucket's last event, and use the stream info alone.
 		subject == wire.APIInfo || // The account's storage limit is unknown.
-		// Older users may request the info of only these three functions' trigger consumers. For
-		// any other function, replicas cannot count its pending triggers, and so must read them one
-		// by one when they search for unroutable triggers.
-		isTriggerConsumerInfo && !slices.Contains([]string{wire.Declare, wire.Join, wire.Resolve}, function)
+		// Replicas cannot count the pending triggers of newer functions, and take those of custom
+		// functions to be unroutable.
+		subject == anyTriggerConsumerInfo
 }
 
 // CallerPermissions returns the permissions of a user that calls fns. With allowChanges, the user
@@ -93,7 +95,7 @@ func CallerPermissions(fns []Function, allowChanges bool, inbox string) Permissi
 	}
 	for _, fn := range fns {
 		for _, op := range WithSchema(fn).Ops {
-			if allowChanges || !op.Changes { // Changes: the op modifies state
+			if !op.Private && (allowChanges || !op.Changes) { // Changes: the op modifies state
 				p.publish(wire.RequestSubjects(fn.Path(), op.Name, len(op.IDs)))
 			}
 		}
@@ -168,6 +170,9 @@ func (g *grants) addFunction(fn *Function) {
 	if fn.ChecksCapture() { // The readiness check looks for streams that capture fn's request subjects.
 		g.publish(wire.APIStreamNames)
 	}
+	if fn.Provisions {
+		g.addProvisioning()
+	}
 	for _, use := range fn.Buckets {
 		g.addBucket(use)
 	}
@@ -233,15 +238,15 @@ func (g *grants) addDurable(stream, durable, filter string) {
 	)
 }
 
+// anyTriggerConsumerInfo lets a replica find out which custom functions consume triggers.
+var anyTriggerConsumerInfo = wire.APIConsumerInfo(wire.StreamTriggers, "*")
+
 // addDeadLettering grants publishing dead letters, and finding and deleting triggers that no
 // function will consume. Every replica cleans up such unroutable triggers, whichever functions it
 // runs.
 func (g *grants) addDeadLettering() {
 	const stream = wire.StreamTriggers
-	for _, function := range wire.Triggerable() {
-		g.publish(wire.APIConsumerInfo(stream, wire.DurableTriggers(function)))
-	}
-	g.publish(wire.APIMessageGet(stream), wire.APIMessageDelete(stream), wire.DeadSubjects())
+	g.publish(anyTriggerConsumerInfo, wire.APIMessageGet(stream), wire.APIMessageDelete(stream), wire.DeadSubjects())
 }
 
 // addBucket grants inspecting and creating a bucket and reading from its leader, plus the access

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding"
 	"reflect"
+	"slices"
 	"sync"
 	"time"
 
@@ -21,6 +22,8 @@ type Schemas struct {
 	Function string               `json:"function"`
 	Version  string               `json:"version"`
 	Ops      map[string]OpSchemas `json:"ops"`
+
+	Description string `json:"description,omitzero"` // set only for a custom function
 }
 
 // OpSchemas describes one op.
@@ -35,7 +38,13 @@ type OpSchemas struct {
 
 // SchemasOf generates the schemas of fn's ops from their Go types.
 func SchemasOf(fn Function) *Schemas {
+	if fn.Schemas != nil {
+		return fn.Schemas
+	}
 	s := &Schemas{Function: fn.Name, Version: fn.Version, Ops: map[string]OpSchemas{}}
+	if fn.Custom {
+		s.Description = fn.Description
+	}
 	for _, op := range fn.Ops {
 		s.Ops[op.Name] = OpSchemas{
 			Subject:     wire.Subject(fn.Path(), op.Name, angleBracketed(op.IDs)...),
@@ -53,13 +62,38 @@ func SchemasOf(fn Function) *Schemas {
 // of a request. Requests are decoded strictly, so a request schema forbids unknown fields and most
 // empty strings. A reply schema allows unknown fields, because later releases may add some.
 func schemaOf(t reflect.Type, id string, isReply bool) *jsonschema.Schema {
-	r := &jsonschema.Reflector{Anonymous: true, ExpandedStruct: true, DoNotReference: true, AllowAdditionalProperties: isReply, Mapper: customMarshalerSchema}
+	expanded := map[reflect.Type]bool{}
+	mapper := func(t reflect.Type) *jsonschema.Schema {
+		if expanded[t] && containsType(t, t, map[reflect.Type]bool{}) { // expand a recursive type only once
+			return &jsonschema.Schema{}
+		}
+		expanded[t] = true
+		return customMarshalerSchema(t)
+	}
+	r := &jsonschema.Reflector{Anonymous: true, DoNotReference: true, AllowAdditionalProperties: isReply, Mapper: mapper}
 	s := r.ReflectFromType(t)
 	s.ID = jsonschema.ID(id)
 	if !isReply {
 		payload.NoBlanks(s, t) // forbids empty optional strings
 	}
 	return s
+}
+
+// containsType reports whether a value of type t can hold a value of type target.
+func containsType(t, target reflect.Type, visited map[reflect.Type]bool) bool {
+	var parts []reflect.Type
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
+		parts = append(parts, t.Elem())
+	case reflect.Struct:
+		for f := range t.Fields() {
+			if f.IsExported() || f.Anonymous {
+				parts = append(parts, f.Type)
+			}
+		}
+	}
+	visited[t] = true
+	return slices.ContainsFunc(parts, func(p reflect.Type) bool { return p == target || !visited[p] && containsType(p, target, visited) })
 }
 
 // customMarshalerSchema returns the schema of a type that has its own marshal method, whose Go

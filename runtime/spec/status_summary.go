@@ -12,6 +12,10 @@ type Glance struct {
 	Title string   // the items that the section counts, such as "services"
 	More  string   // the command that lists all items
 	Ops   []string // the read-only ops that Look calls; used to derive permissions
+	// Optional means that Muster works without the function. Its absence is then no fault, and its
+	// section is left out while it has nothing to show.
+	Optional bool
+
 	// Look fetches the current status.
 	Look func(ctx context.Context, call AskOp) (Summary, error)
 }

@@ -16,9 +16,9 @@ import (
 // whether a write that failed or was not acknowledged has been stored. One write combines a group
 // of changes to one document, each from a waiting caller. The write succeeds only if the key is
 // still at its base (Entry.Follows), the revision that the new document was computed from. It can
-// include idempotency records, which hold the outcomes of requests that have an id. A change from
-// [Store.UpdateAlone] is alone in its group, and its result (verdict) may add headers and other
-// keys (With) to the write.
+// include idempotency records, which hold the outcomes of requests that have an id. The result
+// (verdict) of a change may add other keys (With) to the write, and also headers if the change is
+// alone in its group.
 
 // attempt is a pending write that is ready to be sent to the bucket. Every resend uses the same
 // entries and write id, so the write is stored at most once.
@@ -38,7 +38,7 @@ type attempt[D any] struct {
 // newAttempt builds the entries of the write.
 func (s *Store[D]) newAttempt(key string, p pendingWrite[D], began time.Time) *attempt[D] {
 	id := s.cfg.NewID()
-	entries := slices.Insert(append(s.idempotencyEntries(p.group, p.value), s.documentEntry(key, id, p)), 0, p.group[0].verdict.With...)
+	entries := slices.Insert(append(s.idempotencyEntries(p.group, p.value), s.documentEntry(key, id, p)), 0, p.with...)
 	return &attempt[D]{pendingWrite: p, key: key, writeID: id, entries: entries, log: s.log, began: began, queued: time.Now()}
 }
 
@@ -96,7 +96,7 @@ func (s *Store[D]) documentEntry(key, writeID string, p pendingWrite[D]) Entry {
 	for name, value := range p.group[0].verdict.Header {
 		e.Header[name] = []string{value}
 	}
-	if p.removes() {
+	if p.removed {
 		markDeleted(e.Header)
 		e.TTL = p.group[0].verdict.MarkerTTL
 	} else if s.codec.TTL != nil {
@@ -180,6 +180,9 @@ const (
 // request changed that key, no copy of this write can ever be stored.
 func (s *Store[D]) statusAfterConflict(a *attempt[D], deadline time.Time) (uint64, writeStatus, error) {
 	for _, entry := range a.entries[:len(a.entries)-1] {
+		if entry.Unconditional {
+			continue
+		}
 		rev, err := withRetriesUntil(context.Background(), s.log, deadline, func(ctx context.Context) (Revision, error) {
 			return s.log.Last(ctx, entry.Key)
 		})
@@ -222,8 +225,8 @@ func (s *Store[D]) readStatus(a *attempt[D], deadline time.Time) (uint64, writeS
 }
 
 // eventHeaders returns the headers of a new revision, which form a CloudEvent in binary mode whose
-// id is writeID. previous is the write's base. The user, request id, cause and trace are those of
-// the first change in the group that modified the document.
+// id is writeID. previous is the write's base. The user, request id, cause, trace and hops are
+// those of the first change in the group that modified the document.
 func (s *Store[D]) eventHeaders(key, writeID string, previous uint64, group []*waiter[D]) map[string][]string {
 	if s.cfg.EventType == "" { // not an event: only the headers needed to recognize the write later
 		return map[string][]string{
@@ -255,6 +258,9 @@ func (s *Store[D]) eventHeaders(key, writeID string, previous uint64, group []*w
 		h.set(wire.HeaderCERequestID, wire.EncodeHeader(w.origin.RequestID))
 		h.set(wire.HeaderCECausationID, wire.EncodeHeader(w.origin.Cause))
 		h.set(wire.HeaderCETraceparent, wire.EncodeHeader(w.origin.Trace))
+		if w.origin.Hops > 0 {
+			h.set(wire.HeaderCEHops, strconv.Itoa(w.origin.Hops))
+		}
 	}
 	if changes > 1 {
 		h.set(wire.HeaderCEChanges, strconv.Itoa(changes))

@@ -47,12 +47,12 @@ func (s *Store[D]) commit(key string, group []*waiter[D], done func(retry []*wai
 // up. In all other cases it returns nil and writes nothing.
 func (s *Store[D]) tryFastPath(key string, group []*waiter[D]) *attempt[D] {
 	base := s.cache.get(key, s.log.Epoch()) // Epoch changes when cached reads may have become invalid
-	// decide is set by UpdateAlone, whose callback may block. codec.Alone forbids grouping changes.
-	if base == nil || group[0].decide != nil || base.size > maxFastPathSize || s.backlogOf(base).full() || s.codec.Alone && len(group) > 1 {
+	// The callback of UpdateAlone may block. codec.Alone forbids grouping changes.
+	if base == nil || group[0].alone || base.size > maxFastPathSize || s.backlogOf(base).full() || s.codec.Alone && len(group) > 1 {
 		return nil
 	}
 	p := s.prepare(base, group)
-	if !p.changed || len(p.value) > s.log.MaxValue() || slices.ContainsFunc(p.group, (*waiter[D]).needsOutcomeLookup) {
+	if !p.changed || len(p.value) > s.log.MaxValue() || p.tooManyEntries() || slices.ContainsFunc(p.group, (*waiter[D]).needsOutcomeLookup) {
 		return nil
 	}
 	return s.newAttempt(key, p, time.Now())
@@ -164,6 +164,10 @@ func (s *Store[D]) write(key string, p pendingWrite[D], began time.Time) []*wait
 	if limit := s.log.MaxValue(); len(p.value) > limit {
 		return s.handleOversize(key, p.group, len(p.value), limit)
 	}
+	if p.tooManyEntries() {
+		half := len(p.group) / 2
+		return append(s.commitSlow(key, p.group[:half]), s.commitSlow(key, p.group[half:])...)
+	}
 	a := s.newAttempt(key, p, began)
 	revision, err := s.batcher.write(a.submission())
 	return s.finishWrite(a, revision, err)
@@ -206,7 +210,7 @@ func (s *Store[D]) finishWrite(a *attempt[D], revision uint64, err error) []*wai
 		last: revision, revision: revision, doc: a.doc, size: len(a.value),
 		time: s.cfg.Now(), writeID: a.writeID, epoch: a.base.epoch, backlog: s.backlogAfterWrite(a.base, revision),
 	}
-	if a.removes() {
+	if a.removed {
 		next.revision = 0 // the write deleted the document; last remains the tombstone's revision
 	}
 	s.cache.put(a.key, next)

@@ -30,6 +30,15 @@ type idempotencyRecord struct {
 // write.
 const maxInlineBytes = 64 << 10
 
+// maxTriggerInlineBytes limits the document copy in a trigger's idempotency record, which is kept
+// much longer.
+const maxTriggerInlineBytes = 512
+
+// inlines reports whether the idempotency records of n requests like o each get a copy of encoded.
+func (s *Store[D]) inlines(o Origin, n int, encoded []byte) bool {
+	return !s.codec.NoteOnly && n*len(encoded) <= maxInlineBytes && (!o.Trigger || len(encoded) <= maxTriggerInlineBytes)
+}
+
 func errRequestIDReused() *wire.Error {
 	return wire.Errorf(wire.RequestIDReused, "this Muster-Request-Id was already used on this subject with a different body; use a new id")
 }
@@ -53,10 +62,10 @@ func (s *Store[D]) idempotencyEntries(group []*waiter[D], encoded []byte) []Entr
 			continue
 		}
 		rec := idempotencyRecord{Digest: w.origin.Digest, Changed: w.changed, Ahead: uint64(n - len(entries)), Note: w.origin.note()}
-		if n*len(encoded) <= maxInlineBytes {
+		if s.inlines(w.origin, n, encoded) {
 			rec.Record = encoded
 		}
-		entries = append(entries, s.idempotencyEntry(w.origin.MemoKey, rec))
+		entries = append(entries, s.idempotencyEntry(w.origin, rec))
 	}
 	return entries
 }
@@ -67,8 +76,12 @@ func (w *waiter[D]) needsIdempotencyRecord() bool {
 	return w.origin.MemoKey != "" && w.duplicateOf == nil && w.rejection == nil
 }
 
-func (s *Store[D]) idempotencyEntry(key string, rec idempotencyRecord) Entry {
-	return Entry{Key: key, Value: rec.encode(), TTL: s.cfg.MemoTTL}
+func (s *Store[D]) idempotencyEntry(o Origin, rec idempotencyRecord) Entry {
+	e := Entry{Key: o.MemoKey, Value: rec.encode(), TTL: s.cfg.MemoTTL}
+	if o.Trigger {
+		e.TTL = TriggerIdempotencyTTL
+	}
+	return e
 }
 
 // encode builds the JSON by hand, because an encoder would parse the embedded document again.
@@ -99,10 +112,10 @@ func (rec idempotencyRecord) encode() []byte {
 func (s *Store[D]) storeUnchangedOutcome(w *waiter[D], unchanged Result[D], encoded []byte) (Result[D], error) {
 	unchanged.Note = w.origin.note()
 	rec := idempotencyRecord{Digest: w.origin.Digest, Revision: unchanged.Revision, Note: unchanged.Note}
-	if unchanged.Revision != 0 && len(encoded) <= maxInlineBytes {
+	if unchanged.Revision != 0 && s.inlines(w.origin, 1, encoded) {
 		rec.Record = encoded
 	}
-	entry := s.idempotencyEntry(w.origin.MemoKey, rec)
+	entry := s.idempotencyEntry(w.origin, rec)
 	_, err := withRetries(context.Background(), s.log, func(context.Context) (uint64, error) {
 		// It is sent alone, because a repeated request conflicts and would fail a batch.
 		return s.batcher.write(&submission{entries: []Entry{entry}, alone: true})
@@ -162,7 +175,8 @@ func (s *Store[D]) Recall(origin Origin) (first Result[D], found bool, err error
 // reads revision r.Revision instead, and sets r.Partial if that is no longer stored.
 func (s *Store[D]) attachDocument(r *Result[D], encoded []byte) (err error) {
 	r.Doc = s.codec.New()
-	if r.Revision == 0 {
+	if r.Revision == 0 || s.codec.NoteOnly {
+		r.Partial = r.Revision != 0
 		return nil
 	}
 	if encoded == nil {

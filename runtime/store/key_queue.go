@@ -45,8 +45,15 @@ func (s *Store[D]) enqueue(key string, w *waiter[D]) {
 // commitNext starts to commit the next group, if any, and returns without waiting. The completion
 // callback continues with the following group.
 func (s *Store[D]) commitNext(key string, q *keyQueue[D]) {
-	if group := s.takeGroup(key, q); group != nil {
-		s.commit(key, group, func(retry []*waiter[D]) { s.continueQueue(key, q, retry) })
+	group := s.takeGroup(key, q)
+	if group == nil {
+		return
+	}
+	done := func(retry []*waiter[D]) { s.continueQueue(key, q, retry) }
+	if s.codec.Isolated {
+		go s.commit(key, group, done)
+	} else {
+		s.commit(key, group, done)
 	}
 }
 
@@ -92,12 +99,12 @@ func maxBackoff(conflicts int) time.Duration {
 
 // splitGroup selects the waiters for the next write and drops those whose callers have stopped
 // waiting. All changes in a group come from one user, because a revision names a single author. A
-// change from [Store.UpdateAlone] (decide != nil) forms a group of its own.
+// change from [Store.UpdateAlone] forms a group of its own.
 func splitGroup[D any](waiting []*waiter[D]) (group, rest []*waiter[D]) {
 	group = make([]*waiter[D], 0, min(len(waiting), maxGroup))
 	for i, w := range waiting {
 		switch {
-		case len(group) == maxGroup, len(group) > 0 && (group[0].decide != nil || w.decide != nil):
+		case len(group) == maxGroup, len(group) > 0 && (group[0].alone || w.alone):
 			return group, append(rest, waiting[i:]...)
 		case len(group) > 0 && w.origin.By != group[0].origin.By:
 			rest = append(rest, w)

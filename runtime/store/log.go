@@ -65,6 +65,10 @@ type Entry struct {
 	// full bucket. Without it, a full bucket may still accept a value that is no larger than the
 	// value it replaces.
 	Beside bool
+
+	// Unconditional ignores Follows. It suits a key that is only written together with a document,
+	// whose own condition then orders the writes.
+	Unconditional bool
 }
 
 // Conflict reports that a key was not at the revision that a write expected. Nothing was written.

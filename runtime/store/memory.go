@@ -139,7 +139,7 @@ func (m *Memory) Write(_ context.Context, entries []Entry) (uint64, error) {
 		if revs := m.unexpired(e.Key); len(revs) > 0 {
 			last = revs[len(revs)-1].Revision.Revision
 		}
-		if last != e.Follows {
+		if last != e.Follows && !e.Unconditional {
 			return 0, &Conflict{Found: last}
 		}
 	}

@@ -14,6 +14,8 @@ type pendingWrite[D any] struct {
 	doc     D             // the resulting document
 	changed bool          // whether any change modified or deleted the document
 	value   []byte        // doc encoded; nil if it is unchanged or deleted
+	removed bool          // the last change that modified the document deleted it
+	with    []Entry       // other keys that the changes write
 	rebuilt bool          // it replaces a write that contained the change of a caller who stopped waiting
 }
 
@@ -25,8 +27,14 @@ func (s *Store[D]) prepare(base *cachedDoc[D], group []*waiter[D]) pendingWrite[
 			p.group = append(p.group, w)
 		}
 	}
-	switch p.doc, p.changed = s.applyChanges(base, p.group); {
-	case p.removes():
+	p.doc, p.changed = s.applyChanges(base, p.group)
+	for _, w := range p.group {
+		if w.decide != nil && w.modifiesDoc() {
+			p.removed, p.with = w.verdict.Removed, append(p.with, w.verdict.With...)
+		}
+	}
+	switch p.with = lastOfEachKey(p.with); {
+	case p.removed:
 		p.doc = s.codec.New()
 	case p.changed:
 		p.value = s.codec.Encode(p.doc)
@@ -34,16 +42,45 @@ func (s *Store[D]) prepare(base *cachedDoc[D], group []*waiter[D]) pendingWrite[
 	return p
 }
 
-// removes reports whether p deletes the document. Only [Store.UpdateAlone] can delete a document or
-// write additional keys. Its waiter is the only one in its group, and the waiter's verdict holds
-// what its callback decided.
-func (p pendingWrite[D]) removes() bool { return p.changed && p.group[0].verdict.Removed }
+// lastOfEachKey drops the entries whose key a later entry writes too.
+func lastOfEachKey(entries []Entry) []Entry {
+	if len(entries) < 2 {
+		return entries
+	}
+	last := make(map[string]int, len(entries))
+	for i, e := range entries {
+		last[e.Key] = i
+	}
+	kept := entries[:0]
+	for i, e := range entries {
+		if last[e.Key] == i {
+			kept = append(kept, e)
+		}
+	}
+	return kept
+}
+
+// Limits on the other keys in the write of a group. With the idempotency records of maxGroup
+// changes, they stay below the server's limit of 1,000 messages in an atomic batch.
+const (
+	maxWithEntries = 500
+	maxWithBytes   = 4 << 20
+)
+
+// tooManyEntries reports whether p's group must be split, because it writes too many other keys.
+func (p pendingWrite[D]) tooManyEntries() bool {
+	bytes := 0
+	for _, e := range p.with {
+		bytes += len(e.Value)
+	}
+	return len(p.group) > 1 && (len(p.with) > maxWithEntries || bytes > maxWithBytes)
+}
 
 // newestDependency returns the highest revision that the conditional write expects, over the
 // document's key and any additional keys (With), each of which expects the revision Follows.
 func (p pendingWrite[D]) newestDependency() uint64 {
 	newest := p.base.last
-	for _, e := range p.group[0].verdict.With {
+	for _, e := range p.with {
 		newest = max(newest, e.Follows)
 	}
 	return newest

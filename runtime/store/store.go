@@ -54,6 +54,14 @@ type Codec[D any] struct {
 	// holds data that only the caller of one change may see. With group commit, all callers in a
 	// group receive the document that results from the whole group.
 	Alone bool
+
+	// Isolated runs each key's changes on a goroutine of their own, so that a slow change does not
+	// delay other keys. Set it for changes that users have written.
+	Isolated bool
+
+	// NoteOnly means that a repeated request needs only [Origin.Note]. Idempotency records then hold
+	// no copy of the document, and the Result of a repeat is Partial.
+	NoteOnly bool
 }
 
 // Change modifies doc in place and reports whether it did so. rev is the revision of the stored
@@ -72,6 +80,8 @@ type Origin struct {
 	By        string // requesting user, if known; changes of different users never share a write
 	Cause     string // CloudEvents id of the trigger; empty for an ordinary request
 	Trace     string // W3C traceparent
+	Trigger   bool   // the request is a trigger, so its idempotency record lasts [TriggerIdempotencyTTL]
+	Hops      int    // see [wire.HeaderHops]
 
 	// Note, if not nil, points to a variable in which the change function stores additional result
 	// data as JSON. The data is saved in the idempotency record and returned in [Result].
@@ -109,6 +119,13 @@ type Config struct {
 // MemoTTL is the default lifetime of an idempotency record, which holds the outcome of a request
 // with an id.
 const MemoTTL = 10 * time.Minute
+
+// TriggerWindow is how long after its first attempt a trigger may be attempted again.
+const TriggerWindow = 24 * time.Hour
+
+// TriggerIdempotencyTTL is the lifetime of a trigger's idempotency record. It exceeds TriggerWindow by a
+// margin for clock skew.
+const TriggerIdempotencyTTL = TriggerWindow + time.Hour
 
 func (c Config) withDefaults() Config {
 	c.MemoTTL = cmp.Or(c.MemoTTL, MemoTTL)
@@ -187,8 +204,8 @@ type Position struct {
 	Last     uint64 // latest revision of the key: the document's, or that of the tombstone that deleted it
 }
 
-// Verdict is the decision that the callback of [Store.UpdateAlone] makes about a document. The zero
-// value leaves the stored document unchanged.
+// Verdict is the decision that the callback of [Store.UpdateAlone] or [Store.DecideThen] makes about
+// a document. The zero value leaves the stored document unchanged.
 type Verdict struct {
 	Changed bool              // write the modified document
 	Removed bool              // replace the document with a tombstone, whose event has no data
@@ -204,8 +221,16 @@ type Verdict struct {
 // again after every conflict.
 func (s *Store[D]) UpdateAlone(ctx context.Context, key string, origin Origin, decide func(doc D, at Position) (Verdict, error)) (Result[D], error) {
 	return wait(func(callback func(Result[D], error)) {
-		s.submit(key, &waiter[D]{ctx: ctx, origin: origin, decide: decide, callback: callback})
+		s.submit(key, &waiter[D]{ctx: ctx, origin: origin, decide: decide, alone: true, callback: callback})
 	})
+}
+
+// DecideThen is like [Store.UpdateThen], for a change that may delete the document or write other
+// keys with it. Unlike [Store.UpdateAlone], it takes part in group commit, so decide has the
+// obligations of a [Change], and must reset a document that it deletes. If several changes of a
+// group write the same other key, the last one wins.
+func (s *Store[D]) DecideThen(ctx context.Context, key string, origin Origin, decide func(doc D, at Position) (Verdict, error), callback func(Result[D], error)) {
+	s.submit(key, &waiter[D]{ctx: ctx, origin: origin, decide: decide, callback: callback})
 }
 
 // submit queues w, a pending change, and arranges for w.abandon to fail it with a timeout error

@@ -27,9 +27,10 @@ type waiter[D any] struct {
 	ctx    context.Context
 	origin Origin // the request's ID, body hash and user
 	change Change[D]
-	// decide is set instead of change by [Store.UpdateAlone]. Unlike change, it can delete the
-	// document.
+	// decide is set instead of change by [Store.UpdateAlone] and [Store.DecideThen]. Unlike change, it
+	// can delete the document and write other keys.
 	decide      func(D, Position) (Verdict, error)
+	alone       bool                   // decide may block, and needs its own revision
 	callback    func(Result[D], error) // receives the outcome
 	stage       atomic.Int32
 	hadConflict atomic.Bool // whether an earlier write of this change hit a conflict

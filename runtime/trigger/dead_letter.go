@@ -63,11 +63,12 @@ func plainHeaders(h nats.Header) nats.Header {
 	return plain
 }
 
-// Revived converts a dead letter back to a trigger, ready to be published again. It cannot restore
-// data or headers that were dropped because the dead letter was too large.
+// Revived converts a dead letter back to a trigger, ready to be published again. The trigger starts
+// over, without its expiry time and hop count. Revived cannot restore data or headers that were
+// dropped because the dead letter was too large.
 func Revived(subject string, header nats.Header, data []byte) *nats.Msg {
 	h := plainHeaders(header)
-	for _, name := range []string{wire.HeaderDeadCode, wire.HeaderDeadError, wire.HeaderDeliveries, wire.HeaderStreamSequence} {
+	for _, name := range []string{wire.HeaderDeadCode, wire.HeaderDeadError, wire.HeaderDeliveries, wire.HeaderStreamSequence, wire.HeaderExpires, wire.HeaderHops} {
 		delete(h, name)
 	}
 	return &nats.Msg{Subject: wire.LiveSubject(subject), Header: h, Data: data}
@@ -107,7 +108,7 @@ func (d *Delivery) publishDeadLetter() {
 		d.finish()
 		return
 	}
-	letter := newDeadLetter(&nats.Msg{Subject: d.Subject, Header: d.Header, Data: d.Data}, d.reason, min(d.Count, maxDeliveries), d.Seq, d.Stored, d.triggers.link.NC.MaxPayload())
+	letter := newDeadLetter(&nats.Msg{Subject: d.Subject, Header: d.Header, Data: d.Data}, d.reason, d.deliveries(), d.Seq, d.Stored, d.triggers.link.NC.MaxPayload())
 	d.triggers.link.Requests.Send(letter, func(reply *nats.Msg, err error) {
 		isNew := false
 		if err == nil {
@@ -133,7 +134,7 @@ func (d *Delivery) publishDeadLetter() {
 func (t *Triggers) recordDeadLetter(op string, e *wire.Error, seq uint64, deliveries int) {
 	t.counts.Dead.Add(1)
 	level := slog.LevelWarn
-	if e.Code.Status() == 500 {
+	if e.Status() == 500 {
 		level = slog.LevelError
 	}
 	t.log.Log(context.Background(), level, "trigger dead-lettered", "op", op, "code", e.Code, "sequence", seq,

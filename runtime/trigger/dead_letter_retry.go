@@ -110,7 +110,7 @@ func (t *Triggers) retryUnsent(n int) {
 	t.mu.Unlock()
 	for _, d := range claimed {
 		// both count connects and disconnects: Link at delivery, Changes now
-		if d.Count < maxDeliveries && d.Link != t.link.Changes.Load() {
+		if !d.isLastAttempt(time.Now()) && d.Link != t.link.Changes.Load() {
 			d.requeue()
 			continue
 		}

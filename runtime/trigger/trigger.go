@@ -44,7 +44,8 @@ const retryPad = 50 * time.Millisecond
 //	too many deliveries without an outcome  dead-lettered by the next replica to receive it
 //
 // The consumer itself redelivers without limit, and the replicas enforce maxDeliveries. No
-// component therefore has to listen for the server's max-deliveries advisories.
+// component therefore has to listen for the server's max-deliveries advisories. A trigger with an
+// expiry time has no limit on its deliveries; see expiry.go.
 type Triggers struct {
 	fn       *spec.Function
 	ops      map[string]*spec.Op // by name; only ops that change state can be triggered
@@ -59,7 +60,8 @@ type Triggers struct {
 	mu       sync.Mutex             // guards active and unsent
 	active   map[*Delivery]struct{} // deliveries that are being handled or are in unsent
 	unsent   unsentLetters          // dead letters that could not be published yet
-	quit     chan struct{}          // stops sendHeartbeats
+	attempts firstAttempts
+	quit     chan struct{} // stops sendHeartbeats
 }
 
 // Counts holds the number of deliveries by outcome.
@@ -71,6 +73,7 @@ type Delivery struct {
 	*queue.Message
 	triggers *Triggers
 	puller   *queue.Puller // the delivery occupies one of this puller's slots
+	expires  time.Time     // from the header Muster-Expires; zero if there is none
 
 	// The remaining fields are used only for dead-lettering.
 	reason        *wire.Error // why the trigger failed
@@ -91,15 +94,23 @@ func New(fn *spec.Function, a *kv.Account, log *slog.Logger, counts *Counts, ser
 			t.ops[op.Name] = op
 		}
 	}
-	t.consumer = queue.NewDurable(t.link, t.stream, wire.StreamTriggers, jetstream.ConsumerConfig{
-		Durable:       wire.DurableTriggers(fn.Name),
-		Description:   "hands out triggers; made and owned by muster",
-		DeliverPolicy: jetstream.DeliverAllPolicy,
-		FilterSubject: wire.TriggersOf(fn.Name),
-		MaxAckPending: maxAckPending,
-	})
+	t.consumer = queue.NewDurable(t.link, t.stream, wire.StreamTriggers, ConsumerConfig(fn.Name))
 	go t.sendHeartbeats()
 	return t
+}
+
+// ConsumerConfig returns the configuration of the consumer that delivers a function's triggers.
+func ConsumerConfig(function string) jetstream.ConsumerConfig {
+	return jetstream.ConsumerConfig{
+		Durable:       wire.DurableTriggers(function),
+		Description:   "hands out triggers; made and owned by muster",
+		DeliverPolicy: jetstream.DeliverAllPolicy,
+		FilterSubject: wire.TriggersOf(function),
+		MaxAckPending: maxAckPending,
+		AckPolicy:     jetstream.AckExplicitPolicy,
+		AckWait:       queue.AckWait,
+		MaxDeliver:    -1,
+	}
 }
 
 // Look requests an immediate poll of the JetStream consumer's state. It does not wait for the
@@ -162,6 +173,7 @@ func (t *Triggers) sendHeartbeats() {
 				d.Alive() // sends the in-progress ack
 			}
 			t.retryUnsent(retryBatchSize)
+			t.attempts.forget(now)
 		}
 	}
 }
@@ -194,8 +206,12 @@ func (t *Triggers) handle(p *queue.Puller, m *queue.Message) {
 		d.deadLetter(wire.AsError(err))
 		return
 	}
+	if e := d.checkLimits(in, time.Now()); e != nil {
+		d.deadLetter(e)
+		return
+	}
 	in.Arrived = m.Sent
-	if d.Count > maxDeliveries { // checked last, because a decoding error is the more useful reason
+	if d.Count > maxDeliveries && d.expires.IsZero() { // checked last, because a decoding error is the more useful reason
 		// This replica does not know why the earlier deliveries failed. Delay the dead letter, so
 		// that a replica that does know, and is still trying to publish its own, can publish first.
 		d.deadLetterLater(wire.Errorf(wire.Internal, "delivered %d times, and no replica finished processing it", maxDeliveries))
@@ -214,7 +230,7 @@ func (d *Delivery) Succeed() {
 // Fail requeues the trigger if e is retryable and deliveries are left. Otherwise it dead-letters
 // the trigger.
 func (d *Delivery) Fail(e *wire.Error) {
-	if !e.Code.Retryable() || d.Count >= maxDeliveries {
+	if !e.Retryable() || d.isLastAttempt(time.Now()) {
 		d.deadLetter(e)
 		return
 	}
@@ -224,8 +240,12 @@ func (d *Delivery) Fail(e *wire.Error) {
 
 // requeue returns the trigger to the queue for redelivery after the retry delay.
 func (d *Delivery) requeue() {
-	d.Again(retryAfter[min(max(d.Count, 1), len(retryAfter))-1] + retryPad) // nak
+	d.Again(d.retryDelay()) // nak
 	d.finish()
+}
+
+func (d *Delivery) retryDelay() time.Duration {
+	return retryAfter[min(max(d.Count, 1), len(retryAfter))-1] + retryPad
 }
 
 // opName returns the name of the requested op for logging, or "" if the function has no such op.

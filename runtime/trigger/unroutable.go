@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-json-experiment/json"
@@ -12,13 +15,14 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/internal/ctxtime"
+	"muster/internal/custom"
 	"muster/runtime/server"
 	"muster/wire"
 )
 
 // A trigger (a queued asynchronous request) is unroutable if its subject matches the consumer of no
-// function (Muster service); see [wire.IsStray]. This file moves such triggers to the dead-letter
-// stream.
+// function (Muster service). A built-in function counts even before its consumer exists. This file
+// moves such triggers to the dead-letter stream.
 //
 // The consumers of a work queue must not overlap, so there cannot be a catch-all consumer. Instead,
 // a periodic scan compares counts. If the stream holds more messages than the consumers have
@@ -34,12 +38,13 @@ const (
 // watchUnroutable scans for unroutable triggers until ctx is done. They belong to no function, so
 // they appear in the logs and metrics of t's function.
 func (t *Triggers) watchUnroutable(ctx context.Context) {
+	customQueues := map[string]bool{} // those that earlier scans have found a consumer for
 	for wait := scanInterval; ctxtime.Sleep(ctx, wait); {
 		wait = scanInterval
 		if t.stream.Messages() == 0 {
 			continue
 		}
-		subjects, err := t.scanUnroutable(ctx)
+		subjects, err := t.scanUnroutable(ctx, customQueues)
 		wait += time.Duration(subjects) * time.Second / subjectsPerSecond //nolint:gosec // the count cannot overflow
 		if err != nil && ctx.Err() == nil {
 			t.log.Warn("cannot scan for unroutable triggers", "cause", err)
@@ -49,8 +54,8 @@ func (t *Triggers) watchUnroutable(ctx context.Context) {
 }
 
 // scanUnroutable dead-letters all unroutable triggers and returns the number of subjects that it
-// listed.
-func (t *Triggers) scanUnroutable(ctx context.Context) (subjects int, err error) {
+// listed. It keeps customQueues up to date.
+func (t *Triggers) scanUnroutable(ctx context.Context, customQueues map[string]bool) (subjects int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
 	defer cancel()
 	s, err := t.link.JS.Stream(ctx, wire.StreamTriggers)
@@ -59,21 +64,13 @@ func (t *Triggers) scanUnroutable(ctx context.Context) (subjects int, err error)
 	}
 	state := s.CachedInfo().State
 	routable := uint64(0)
-	for _, function := range wire.Triggerable() {
-		durable, began := wire.DurableTriggers(function), time.Now()
-		infoCtx, cancel := context.WithTimeout(ctx, scanInterval)
-		c, err := t.link.JS.Consumer(infoCtx, wire.StreamTriggers, durable)
-		cancel()
-		switch {
-		case err == nil:
-			routable += c.CachedInfo().NumPending + uint64(c.CachedInfo().NumAckPending) //nolint:gosec // the count cannot overflow
-		case t.link.Refused(wire.APIConsumerInfo(wire.StreamTriggers, durable), began):
-			// The server denied the request, because the NATS user was created before this function
-			// existed. As with a consumer that does not exist yet, the function's triggers go
-			// uncounted. That causes a needless listing of the subjects, but the triggers are not
-			// dead-lettered.
-		case !errors.Is(err, jetstream.ErrConsumerNotFound):
-			return 0, fmt.Errorf("get the trigger consumer of %s: %w", function, err)
+	for _, function := range slices.AppendSeq(wire.Triggerable(), maps.Keys(customQueues)) {
+		pending, exists, err := t.pendingOf(ctx, function)
+		if err != nil {
+			return 0, err
+		}
+		if routable += pending; !exists {
+			delete(customQueues, function)
 		}
 	}
 	if state.Msgs <= routable {
@@ -84,13 +81,40 @@ func (t *Triggers) scanUnroutable(ctx context.Context) (subjects int, err error)
 		return int(state.NumSubjects), fmt.Errorf("list the subjects of %s: %w", wire.StreamTriggers, err) //nolint:gosec // the count cannot overflow
 	}
 	for subject, n := range info.State.Subjects { // random order: a failing subject cannot block the rest
-		for ; n > 0 && wire.IsStray(subject); n-- {
+		function, op, _ := strings.Cut(strings.TrimPrefix(subject, strings.TrimSuffix(wire.AllTriggers(), ">")), ".")
+		if op != "" && custom.IsQueue(function) && !customQueues[function] {
+			if _, exists, err := t.pendingOf(ctx, function); err != nil {
+				return len(info.State.Subjects), err
+			} else if exists {
+				customQueues[function] = true
+			}
+		}
+		for ; n > 0 && wire.IsStray(subject) && (op == "" || !customQueues[function]); n-- {
 			if err := t.deadLetterUnroutable(ctx, s, subject); err != nil {
 				return len(info.State.Subjects), err
 			}
 		}
 	}
 	return len(info.State.Subjects), nil
+}
+
+// pendingOf returns the number of triggers that a function's consumer has not finished. A NATS user
+// that predates the function may not inspect its consumer, which then counts as missing. For a
+// built-in function, that only causes a needless listing of the subjects.
+func (t *Triggers) pendingOf(ctx context.Context, function string) (pending uint64, exists bool, err error) {
+	durable := wire.DurableTriggers(function)
+	ctx, cancel := context.WithTimeout(ctx, scanInterval)
+	defer cancel()
+	var denied atomic.Bool
+	defer t.link.Tries(wire.APIConsumerInfo(wire.StreamTriggers, durable), func() { denied.Store(true); cancel() })()
+	c, err := t.link.JS.Consumer(ctx, wire.StreamTriggers, durable)
+	switch {
+	case err == nil:
+		return c.CachedInfo().NumPending + uint64(c.CachedInfo().NumAckPending), true, nil //nolint:gosec // the count cannot overflow
+	case errors.Is(err, jetstream.ErrConsumerNotFound), denied.Load():
+		return 0, false, nil
+	}
+	return 0, false, fmt.Errorf("get the trigger consumer of %s: %w", function, err)
 }
 
 // deadLetterUnroutable publishes the first trigger on subject to the dead-letter stream, and then
@@ -116,7 +140,7 @@ func (t *Triggers) deadLetterUnroutable(ctx context.Context, s jetstream.Stream,
 		return nil
 	}
 	header, _ := nats.DecodeHeadersMsg(m.Header) // nil if the headers are missing or malformed
-	e := wire.Invalid("subject", "the subject must be %s, where the function is one of %s",
+	e := wire.Invalid("subject", "the subject must be %s, where the function is one of %s, or a custom function in muster registry list",
 		wire.TriggerSubject("<function>", "<op>"), strings.Join(wire.Triggerable(), ", "))
 	// The delivery count is 0, because no consumer received the trigger.
 	letter := newDeadLetter(&nats.Msg{Subject: subject, Header: header, Data: m.Data}, e, 0, m.Seq, m.Time, t.link.NC.MaxPayload())

@@ -218,7 +218,7 @@ type copyState struct {
 // permission, and otherwise relies on the stream's info.
 func (s *Source) readCopyState(ctx context.Context) (c copyState, err error) {
 	var info streamInfo
-	if err := s.link.Ask(ctx, wire.APIStreamInfo(wire.StreamEvents), nil, &info); err != nil {
+	if err := s.link.Ask(ctx, wire.APIStreamInfo(s.spec.EventStream().Name), nil, &info); err != nil {
 		return c, err
 	}
 	if info.Error != nil && info.Error.ErrorCode != server.CodeStreamNotFound {

@@ -78,7 +78,7 @@ func (s *Source) lastEventRequest() *nats.Msg {
 	if err != nil {
 		panic(err) // unreachable: the struct holds only a valid subject
 	}
-	return &nats.Msg{Subject: wire.APIMessageGet(wire.StreamEvents), Data: body}
+	return &nats.Msg{Subject: wire.APIMessageGet(s.spec.EventStream().Name), Data: body}
 }
 
 // readLastEvent requests the bucket's last event and waits for the reply.

@@ -1,0 +1,75 @@
+package custom
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"muster/wire"
+)
+
+// Grants is what a function may access besides its own data.
+type Grants struct {
+	Sends  []string `json:"sends,omitempty"`  // ops of other functions, as FUNCTION.OP
+	Events []string `json:"events,omitempty"` // kinds of events
+}
+
+// MaxGrants limits the entries of a [Grants].
+const MaxGrants = 64
+
+// BuiltInKinds lists the kinds of the built-in functions' events.
+var BuiltInKinds = []string{wire.EventKind(wire.EventHiveDeclared), wire.EventKind(wire.EventRackChanged), wire.EventKind(wire.EventResolved)}
+
+// IsZero reports whether g grants nothing.
+func (g Grants) IsZero() bool { return len(g.Sends)+len(g.Events) == 0 }
+
+// Check returns an error if an entry is malformed.
+func (g Grants) Check() error {
+	if n := len(g.Sends) + len(g.Events); n > MaxGrants {
+		return fmt.Errorf("%d sends and events are too many; the limit is %d", n, MaxGrants)
+	}
+	for _, target := range g.Sends {
+		function, op, _ := strings.Cut(target, ".")
+		if !slices.Contains(wire.Triggerable(), function) && CheckName(function) != nil || CheckWord(op) != nil {
+			return fmt.Errorf("cannot send to %.80q: write FUNCTION.OP, such as declare.set", target)
+		}
+	}
+	for _, kind := range g.Events {
+		if err := CheckKind(kind); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// CheckKind returns an error unless kind can be a kind of events.
+func CheckKind(kind string) error {
+	if !slices.Contains(BuiltInKinds, kind) && CheckName(kind) != nil {
+		return fmt.Errorf("%.80q is not a kind of event: use %s or the name of a custom function", kind, strings.Join(BuiltInKinds, ", "))
+	}
+	return nil
+}
+
+// Subjects returns the subjects to which the grants let a function publish.
+func (g Grants) Subjects(function string) (all []string) {
+	for _, target := range g.Sends {
+		to, op, _ := strings.Cut(target, ".")
+		all = append(all, wire.TriggerSubject(to, op, ">"))
+	}
+	for _, kind := range g.Events {
+		all = append(all, EventsSubject(function, kind))
+	}
+	return all
+}
+
+// Flags returns the flags of `muster user add` and `muster perms` that grant g.
+func (g Grants) Flags() string {
+	var flags []string
+	if len(g.Sends) > 0 {
+		flags = append(flags, "--sends "+strings.Join(g.Sends, ","))
+	}
+	if len(g.Events) > 0 {
+		flags = append(flags, "--events "+strings.Join(g.Events, ","))
+	}
+	return strings.Join(flags, " ")
+}

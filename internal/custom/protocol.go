@@ -1,0 +1,95 @@
+package custom
+
+import (
+	"encoding/json"
+	"time"
+
+	"muster/wire"
+)
+
+// This file defines the requests that a custom function sends to the registry. The function's name
+// is in their subjects, so permissions keep one function from speaking for another.
+
+// Names of the registry's ops for custom functions.
+const (
+	OpReport = "report" // a [Report], answered with an empty object
+	OpEvents = "events" // an [EventQuery], answered with an [EventPage]
+)
+
+// ReportSubject returns the subject of a function's reports.
+func ReportSubject(function string) string { return wire.Subject(wire.Registry, OpReport, function) }
+
+// EventsSubject returns the subject on which a function reads the events of one kind.
+func EventsSubject(function, kind string) string {
+	return wire.Subject(wire.Registry, OpEvents, function, kind)
+}
+
+const (
+	// ReportInterval is the time between the reports of a replica.
+	ReportInterval = 3 * time.Second
+	// ReportLifetime is how long a report counts as evidence that its replica is running.
+	ReportLifetime = 10 * time.Second
+)
+
+// Limits of a [Report].
+const (
+	MaxProblems = 8
+	MaxText     = 512 // bytes in one string
+)
+
+// Report is the heartbeat of one replica.
+type Report struct {
+	Replica  string   `json:"replica"` // random id of the process
+	Version  string   `json:"version"`
+	Problems []string `json:"problems,omitempty"`
+	// New means that the replica has not seen the function's bucket yet. Only then does the registry
+	// create a missing bucket, because an empty replacement would hide a loss of data.
+	New bool `json:"new,omitzero"`
+	// Unready asks the registry to create the function's other streams and consumers if they are missing.
+	Unready bool `json:"unready,omitzero"`
+	Stopped bool `json:"stopped,omitzero"` // the replica does not serve requests, yet or any more
+}
+
+// Cursor is a reader's position in the events of one kind.
+type Cursor struct {
+	Created  time.Time `json:"created"`  // identifies the stream that Seq refers to
+	Seq      uint64    `json:"seq"`      // events up to this sequence have been read
+	Stored   time.Time `json:"stored"`   // when the stream stored the last of them
+	Revision uint64    `json:"revision"` // the last of them, as a revision of its bucket
+	Time     time.Time `json:"time"`     // the reader has seen the events that were stored before this time
+	// Refilling means that the stream was recreated or restored, and is being read from its start.
+	// Events up to Revision are then skipped.
+	Refilling bool `json:"refilling,omitzero"`
+	// Rewound means that the stream lost its latest events and may reuse their sequences, and is being
+	// read from its start. Events up to Stored are then skipped.
+	Rewound bool `json:"rewound,omitzero"`
+}
+
+// EventQuery requests the events that follow a cursor.
+type EventQuery struct {
+	After *Cursor `json:"after,omitempty"` // nil requests no events, and a cursor at the end
+}
+
+// EventPage holds consecutive events.
+type EventPage struct {
+	Events []Event `json:"events"`
+	Cursor Cursor  `json:"cursor"`
+	More   bool    `json:"more"` // further events may be waiting
+	// Gap means that the stream discarded events before the reader had seen them.
+	Gap bool `json:"gap"`
+}
+
+// Event is one change of a record.
+type Event struct {
+	ID   string `json:"id"`
+	Key  string `json:"key"`
+	Hops int    `json:"hops,omitzero"`
+	Transition
+	Error string `json:"error,omitzero"` // why Transition is empty
+}
+
+// Transition holds a record before and after a change. Each is empty if the record did not exist.
+type Transition struct {
+	Before json.RawMessage `json:"before,omitempty"`
+	After  json.RawMessage `json:"after,omitempty"`
+}

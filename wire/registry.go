@@ -1,0 +1,35 @@
+package wire
+
+import "time"
+
+// This file defines the registry, the built-in function that keeps track of custom functions. A
+// custom function is one that a user has written with package fn.
+
+// Registry is the name of the registry function.
+const Registry = "registry"
+
+// BucketFunctions holds the latest reports of each custom function's replicas, by function name.
+const BucketFunctions = "muster_functions"
+
+// CustomFunctions is the reply to registry.list.
+type CustomFunctions struct {
+	Functions []CustomFunction `json:"functions"`
+	Next      string           `json:"next"` // [Page.After] for the next page; "" on the last page
+}
+
+// CustomFunction is the status of one custom function.
+type CustomFunction struct {
+	Function string    `json:"function"`
+	Replicas int       `json:"replicas"`           // those that have reported within the last 10 s
+	Versions []string  `json:"versions"`           // of those replicas
+	LastSeen time.Time `json:"last_seen,omitzero"` // when a replica last reported
+	Bytes    int64     `json:"bytes"`              // size of the function's bucket
+	MaxBytes int64     `json:"max_bytes"`          // the bucket's limit; 0 for none
+	Problems []string  `json:"problems"`           // empty if the function is running and healthy
+}
+
+// Unregistered is the reply to registry.remove.
+type Unregistered struct {
+	Function string `json:"function"`
+	Changed  bool   `json:"changed"` // false if the function was not registered
+}
