@@ -1,13 +1,14 @@
 // Package client calls Muster, a fleet control plane, over a NATS connection: one from
 // [Connect], or your own. Requests and replies are the types of package [muster/wire].
 //
-// Muster consists of four services, called functions. Each has a client with one method per
+// Muster consists of five services, called functions. Each has a client with one method per
 // operation:
 //
 //   - [Declare] sets the desired state of agents (workloads) on hives (managed hosts).
 //   - [Rollout] applies one change to many hives, a few at a time.
 //   - [Resolve] provides service discovery.
 //   - [Join] adds racks of servers to the cluster.
+//   - [Registry] lists the functions that users have written, which [Call] calls.
 //
 // For example, this call declares that the agent "web" should run on the hive "h1":
 //

@@ -23,6 +23,9 @@ func TestOps_Examples(t *testing.T) {
 		away, man := natstest.Reserve(t).URL(), strings.ReplaceAll(muster.Run("man").Out, `\-`, "-")
 		for _, fn := range functions.Values() {
 			for _, op := range fn.Ops {
+				if op.Private {
+					continue
+				}
 				name := "muster " + fn.Name + " " + cmp.Or(op.Command.Aliases[op.Name], op.Name)
 				examples := regexp.MustCompile(`(?m)^    `+name+`.*`).FindAllString(muster.Run(fn.Name, op.Name, "--help").Out, -1)
 				if examples == nil || !strings.Contains(man, "\n.SS "+name+" ") {

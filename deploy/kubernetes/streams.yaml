@@ -31,6 +31,34 @@ spec:
 apiVersion: jetstream.nats.io/v1beta2
 kind: Stream
 metadata:
+  name: "kv-muster-functions"
+spec:
+  name: "KV_muster_functions"
+  description: "latest reports of each custom function; key: function"
+  subjects:
+    - "$KV.muster_functions.>"
+  retention: "limits"
+  storage: "file"
+  discard: "new"
+  replicas: 3
+  maxMsgsPerSubject: 1
+  maxMsgs: -1
+  maxBytes: -1
+  maxMsgSize: -1
+  maxConsumers: -1
+  duplicateWindow: "2m0s"
+  subjectDeleteMarkerTtl: "1s"
+  denyDelete: true
+  allowRollup: true
+  allowMsgTtl: true
+  allowDirect: false
+  allowAtomicPublish: true
+  denyPurge: false
+  preventDelete: true
+---
+apiVersion: jetstream.nats.io/v1beta2
+kind: Stream
+metadata:
   name: "kv-muster-labels"
 spec:
   name: "KV_muster_labels"

@@ -18,6 +18,7 @@ import (
 	"muster/cmd/muster/connection"
 	"muster/internal/ctxtime"
 	"muster/internal/resend"
+	"muster/runtime/spec"
 	"muster/wire"
 )
 
@@ -36,6 +37,10 @@ type caller struct {
 	connect     func() error    // connects on the first call; later calls return the same result
 	nc          *nats.Conn      // nil until connect succeeds
 	denied      context.Context // cancelled when the NATS server reports a permissions violation
+
+	// The op that the command is for, if any. findOp does not know those of custom functions.
+	function string
+	op       *spec.Op
 }
 
 // newCaller validates the values of --timeout and --id, and returns a caller that has not connected
@@ -89,7 +94,11 @@ func (c *caller) send(ctx context.Context, subject string, body []byte) (respons
 	if c.requestID != "" {
 		msg.Header.Set(wire.HeaderRequestID, c.requestID)
 	}
-	if function, op, _ := findOp(subject); op != nil && (!op.Changes || c.requestID != "") {
+	function, op, _ := findOp(subject)
+	if op == nil {
+		function, op = c.function, c.op
+	}
+	if op != nil && (!op.Changes || c.requestID != "") {
 		ctx = resend.Allow(ctx, function+"."+op.Name)
 	}
 	reply, err := resend.Request(ctx, c.nc, msg)

@@ -22,6 +22,7 @@ import (
 func Ops(fns []spec.Function) kong.Option {
 	return kong.OptionFunc(func(k *kong.Kong) error {
 		for _, fn := range fns {
+			fn.Ops = slices.DeleteFunc(slices.Clone(fn.Ops), func(op spec.Op) bool { return op.Private })
 			var ops structBuilder
 			var names []string
 			for _, op := range fn.Ops {
@@ -134,7 +135,8 @@ func (c *opCommand) configure(function string, op spec.Op) {
 		name := cmp.Or(op.Command.Unless[m.Name], m.Name)
 		f := fieldFlag{Member: m, flagName: strings.ReplaceAll(name, "_", "-"), inverted: name != m.Name}
 		f.help = cmp.Or(op.Command.Help[name], commonFieldHelp[name], fmt.Sprintf("Sets the request field %q.", name))
-		if slices.Contains(reserved, f.flagName) {
+		// A custom function may have fields whose flags would collide, such as a_b and a-b.
+		for slices.Contains(reserved, f.flagName) || slices.ContainsFunc(c.flags, func(other fieldFlag) bool { return other.flagName == f.flagName }) {
 			f.flagName = "body-" + f.flagName
 		}
 		t := reflect.TypeFor[rawValues]()

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -74,6 +75,7 @@ func (c *opCommand) Run(ctx context.Context, std cli.Streams) error {
 	if c.op.Changes { // the op writes, so it may take effect even if it times out
 		client.timeoutHint = retryHint
 	}
+	client.function, client.op = c.function, &c.op
 	useTable := c.Output.useTable(std.Out)
 	body, err := c.buildBody(ctx, std, ids, client)
 	// If the body is invalid, reportUnsent prints a JSON error reply to the given writer. Table
@@ -166,6 +168,9 @@ func (c *opCommand) buildBody(ctx context.Context, std cli.Streams, ids []string
 		case *bool:
 			_, inFile := body[f.Name]
 			switch {
+			// An op that enforces required fields tells false from absent.
+			case c.op.Required && f.Switch() == "true" && (value != nil || f.Required && !inFile):
+				body[f.Name] = jsontext.Value(strconv.FormatBool(value != nil && *value))
 			case value == nil && (inFile || !f.inverted): // no flag: keep the file's value, if any
 			case value == nil || *value != f.inverted: // the field is on, by default or by the flag
 				body[f.Name] = jsontext.Value(f.Switch()) // true, or {} for a field that is an empty struct
@@ -173,7 +178,7 @@ func (c *opCommand) buildBody(ctx context.Context, std cli.Streams, ids []string
 				delete(body, f.Name)
 			}
 		case rawValues:
-			if value.values == nil || f.Blank && slices.Equal(value.values, []string{""}) {
+			if value.values == nil || f.Blank && (!c.op.Required || !f.Required) && slices.Equal(value.values, []string{""}) {
 				continue // not given, or "" for a field (f.Blank) in which that means the default, as in --after=""
 			}
 			if len(f.Choices) > 0 && len(value.values) == 1 {

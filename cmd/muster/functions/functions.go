@@ -1,11 +1,11 @@
-// Package functions is the registry of Muster's functions. A function is a NATS service, defined by
+// Package functions is the table of Muster's built-in functions. A function is a NATS service, defined by
 // a [runtime.Function] value that lists its operations and the buckets that it uses. Start with
 // [Serving], which builds functions that can handle requests. [Values] returns only their
 // definitions.
 //
-// Everything that enumerates functions is derived from this registry: serving, NATS permissions,
+// Everything that enumerates functions is derived from this table: serving, NATS permissions,
 // buckets and streams, API documents, and the command line. To add a function to the product, add
-// an entry to the registry.
+// an entry to the table.
 package functions
 
 import (
@@ -19,6 +19,7 @@ import (
 
 	"muster/functions/declare"
 	"muster/functions/join"
+	"muster/functions/registry"
 	"muster/functions/resolve"
 	"muster/functions/resolve/zone"
 	"muster/functions/rollout"
@@ -39,18 +40,19 @@ type Process struct {
 	Enrolled bool
 }
 
-// registry has one entry per function, in the order in which functions are listed everywhere:
+// table has one entry per function, in the order in which functions are listed everywhere:
 //
 //   - declare stores the desired state of hives (managed hosts) in the bucket Wanted, and compares
 //     it with the state that the hives write to the bucket Reported
 //   - join assembles sleds (servers) into racks
 //   - resolve provides service discovery
 //   - rollout applies a change to many hives in steps
+//   - registry supports the custom functions that users write
 //
 // A dependency named Ask sends a NATS request and decodes the reply. A bucket's Now method returns
 // the time on the NATS server's clock. A [wire.Baseboard] identifies a sled. Bucket definitions in
 // package runtime, such as runtime.Wanted, are aliases of those in package spec.
-var registry = []entry{
+var table = []entry{
 	newEntry(declare.New, func(p Process) declare.Deps {
 		return declare.Deps{
 			Wanted: p.Bus.Bucket(runtime.Wanted), Reported: p.Bus.Bucket(runtime.Reported), Now: p.Bus.Bucket(runtime.Reported).Now,
@@ -83,9 +85,10 @@ var registry = []entry{
 			Ask: p.Bus.Ask, Now: reported.Now, NewID: uuid.NewString, Log: p.Log,
 		}
 	}),
+	newEntry(registry.New, func(p Process) registry.Deps { return registry.Deps{Bus: p.Bus} }),
 }
 
-// entry is one function in the registry.
+// entry is one function in the table.
 type entry struct {
 	name     string
 	describe func() runtime.Function        // returns the definition without dependencies, so it cannot serve
@@ -107,7 +110,7 @@ func newEntry[Deps any](construct func(Deps) runtime.Function, deps func(Process
 // unknown names are ignored.
 func Serving(p Process, names []string) []runtime.Function {
 	var fns []runtime.Function
-	for _, f := range registry {
+	for _, f := range table {
 		if len(names) == 0 || slices.Contains(names, f.name) {
 			fns = append(fns, f.build(Process{p.Bus, p.Log.With("function", f.name), p.DNS, p.Enrolled}))
 		}
@@ -119,7 +122,7 @@ func Serving(p Process, names []string) []runtime.Function {
 // requests.
 func Values() []runtime.Function {
 	var fns []runtime.Function
-	for _, f := range registry {
+	for _, f := range table {
 		fns = append(fns, f.describe())
 	}
 	return fns
@@ -128,7 +131,7 @@ func Values() []runtime.Function {
 // Names returns the names of all functions.
 func Names() []string {
 	var names []string
-	for _, f := range registry {
+	for _, f := range table {
 		names = append(names, f.name)
 	}
 	return names

@@ -32,6 +32,7 @@ const pingQuietPeriod = 120 * time.Millisecond
 // details.
 type functionReplicas struct {
 	function string
+	optional bool            // see [spec.Glance.Optional]
 	versions map[string]int  // number of replicas by version
 	older    map[string]int  // number of replicas of older releases, by release name
 	ids      map[string]bool // IDs of the replicas that serve a health report
@@ -125,6 +126,10 @@ func summarizeVersions(all []functionReplicas) (s spec.Summary) {
 			}
 		}
 		switch command := "nats micro ls " + wire.Service(fn.function); {
+		case len(versions) == 0 && fn.optional:
+			s.Findings = append(s.Findings, spec.Finding{
+				Name: fn.function, State: stateUnchecked, Grade: spec.UnderWay, More: command, Detail: "no replica responds, so custom functions are unchecked and their reactions wait; start one: muster serve " + fn.function,
+			})
 		case len(versions) == 0:
 			s.Add(spec.Finding{ // unlike a plain append, Add also counts the finding
 				Name: fn.function, State: "not served", Grade: spec.Wrong, More: command, Detail: "no replica responds; start one: muster serve " + fn.function,

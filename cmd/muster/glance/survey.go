@@ -56,9 +56,13 @@ func (e *Eye) takeSurvey(ctx context.Context) *survey {
 
 	var pings errgroup.Group
 	for i, name := range e.functionNames {
-		s.functions[i] = functionReplicas{function: name, versions: map[string]int{}, older: map[string]int{}, ids: map[string]bool{}}
+		s.functions[i] = functionReplicas{function: name, optional: e.optional[name], versions: map[string]int{}, older: map[string]int{}, ids: map[string]bool{}}
 		pings.Go(func() error {
-			return e.attempt(ctx, wire.Ping(name), func(ctx context.Context) error { return e.ping(ctx, s.functions[i]) })
+			err := e.attempt(ctx, wire.Ping(name), func(ctx context.Context) error { return e.ping(ctx, s.functions[i]) })
+			if e.optional[name] && errors.Is(err, errNotPermitted) { // the NATS user predates the function
+				return nil
+			}
+			return err
 		})
 	}
 	s.pingErr = pings.Wait()
@@ -72,6 +76,11 @@ func (e *Eye) takeSurvey(ctx context.Context) *survey {
 		requests.Go(func() { s.reports[i] = e.fetchReport(ctx, id) })
 	}
 	return s
+}
+
+// isServed reports whether a replica of the function has replied to the ping.
+func (s *survey) isServed(function string) bool {
+	return slices.ContainsFunc(s.functions, func(f functionReplicas) bool { return f.function == function && len(f.versions) > 0 })
 }
 
 // fetchReport requests the health report of the replica with the given ID.

@@ -1,0 +1,37 @@
+package client
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/nats-io/nats.go"
+
+	"muster/wire"
+)
+
+// RegistryCalls is the client of the registry, which keeps track of the custom functions that users
+// write with package fn. Create one with [Registry].
+type RegistryCalls struct{ f function }
+
+// Registry returns a client of the registry that uses nc.
+func Registry(nc *nats.Conn) RegistryCalls { return RegistryCalls{function{nc, wire.Registry}} }
+
+// List returns one page of the custom functions, with their status.
+func (c RegistryCalls) List(ctx context.Context, page wire.Page) (*wire.CustomFunctions, error) {
+	return read[wire.CustomFunctions](ctx, c.f, "list", page)
+}
+
+// Remove forgets a custom function and dead-letters its triggers. The function's records stay. It
+// fails with [wire.FunctionRunning] while the function has a replica.
+func (c RegistryCalls) Remove(ctx context.Context, function string) (*wire.Unregistered, error) {
+	return call[wire.Unregistered](ctx, c.f, "remove", nil, function)
+}
+
+// Call calls an op of a custom function on the record with the given key. A failure is a
+// [*wire.Error], whose Code may be one that the function defines.
+func Call[Reply, Body any](ctx context.Context, nc *nats.Conn, name, op, key string, body Body) (*Reply, error) {
+	if err := cmp.Or(wire.CheckName("function", name), wire.CheckName("op", op)); err != nil {
+		return nil, err
+	}
+	return call[Reply](ctx, function{nc, name}, op, body, key)
+}

@@ -1,0 +1,115 @@
+// Package registry is the built-in function that supports custom functions, which users write with
+// package fn. Start with [New].
+//
+// A custom function may not create streams or consumers, or read other functions' streams, because
+// each of those permissions reaches other data. The registry does these things for it:
+//
+//   - Every replica of a custom function sends a report every few seconds. The first one makes the
+//     registry create the function's storage. The latest ones are its status.
+//   - A custom function reads the events that it reacts to from the registry.
+//
+// While no replica of the registry runs, custom functions keep serving requests, but their reactions
+// wait, and a new function cannot start.
+package registry
+
+import (
+	"context"
+	"time"
+
+	"github.com/go-json-experiment/json"
+
+	"muster/internal/custom"
+	"muster/runtime"
+	"muster/runtime/spec"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+// Deps holds the registry's dependencies. The zero value describes the function without serving it.
+type Deps struct {
+	Bus *runtime.Bus
+}
+
+type registry struct {
+	bus     *runtime.Bus
+	entries *store.Store[*entry]
+	now     func() time.Time // by the NATS server's clock
+}
+
+// New returns the registry function.
+func New(deps Deps) runtime.Function {
+	r := &registry{bus: deps.Bus}
+	if deps.Bus != nil {
+		bucket := deps.Bus.Bucket(spec.Functions)
+		r.entries, r.now = runtime.Store(bucket, entryCodec), bucket.Now
+	}
+	function := []string{"function"}
+	return runtime.Function{
+		Name: wire.Registry, Version: "1.0.0", Description: "keeps track of your own functions", Added: true, Provisions: true,
+		Buckets: []runtime.Use{{Bucket: spec.Functions, Writes: true}},
+		Glance:  &spec.Glance{Title: "functions", More: listCommand, Ops: []string{"list"}, Optional: true, Look: summarize},
+		Ops: []runtime.Op{
+			runtime.NewOp[wire.Page, wire.CustomFunctions](runtime.Op{
+				Name: "list", Description: "list the custom functions with their replicas and problems", Command: spec.Command{Lists: "function"},
+			}, r.list),
+			runtime.NewOp[struct{}, wire.Unregistered](runtime.Op{
+				Name: "remove", Description: "forget a stopped function and dead-letter its triggers, but keep its records", IDs: function, Changes: true,
+				Codes: []wire.Code{wire.FunctionRunning, wire.RequestIDReused, wire.Contended, wire.CorruptRecord}, Command: spec.Command{Examples: []string{"counter"}},
+			}, r.remove),
+			runtime.NewOp[custom.Report, struct{}](runtime.Op{
+				Name: custom.OpReport, Description: "record the heartbeat of a custom function's replica", IDs: function, Private: true,
+				Codes: []wire.Code{wire.Contended, wire.CorruptRecord},
+			}, r.report),
+			runtime.NewOp[custom.EventQuery, custom.EventPage](runtime.Op{
+				Name: custom.OpEvents, Description: "read events for a custom function's reaction", IDs: []string{"function", "kind"}, Private: true,
+			}, r.events),
+		},
+	}
+}
+
+var entryCodec = store.Codec[*entry]{
+	New: func() *entry { return &entry{} },
+	Decode: func(value []byte) (*entry, error) {
+		e := &entry{}
+		return e, json.Unmarshal(value, e)
+	},
+	Encode: func(e *entry) []byte {
+		value, _ := json.Marshal(e, json.Deterministic(true)) // every field was decoded from JSON or is a time
+		return value
+	},
+	Clone: (*entry).clone,
+}
+
+func (r *registry) report(ctx context.Context, req *runtime.Request[custom.Report]) (any, error) {
+	function, report := req.IDs[0], req.Body
+	if err := checkReport(function, report); err != nil {
+		return nil, err
+	}
+	// Record the report first, so that status shows a function whose storage cannot be created.
+	now := r.now().UTC()
+	_, err := r.entries.Update(ctx, function, store.Origin{}, func(e *entry, _ uint64) (bool, error) { return true, e.record(report, now) })
+	if report.New || report.Unready {
+		if err := r.bus.Provision(ctx, function, report.New); err != nil {
+			return nil, err
+		}
+	}
+	return struct{}{}, err
+}
+
+func (r *registry) remove(ctx context.Context, req *runtime.Request[struct{}]) (any, error) {
+	function := req.IDs[0]
+	if err := checkName(function); err != nil {
+		return nil, err
+	}
+	if first, isRetry, err := r.entries.Recall(req.Origin); isRetry || err != nil {
+		return wire.Unregistered{Function: function, Changed: first.Changed}, err
+	}
+	result, err := r.entries.UpdateAlone(ctx, function, req.Origin, func(e *entry, at store.Position) (store.Verdict, error) {
+		if len(e.live(r.now())) > 0 {
+			return store.Verdict{}, wire.Errorf(wire.FunctionRunning, "function %s has reported within the last %v; stop all its replicas first", function, custom.ReportLifetime)
+		}
+		// A replica that starts now finds its consumers missing, and has them created again.
+		return store.Verdict{Removed: at.Revision != 0}, r.bus.DeleteConsumers(ctx, function)
+	})
+	return wire.Unregistered{Function: function, Changed: result.Changed}, err
+}

@@ -1,0 +1,91 @@
+package registry
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"muster/internal/custom"
+	"muster/internal/health"
+	"muster/internal/parallel"
+	"muster/runtime"
+	"muster/runtime/spec"
+	"muster/wire"
+)
+
+const listCommand = "muster registry list"
+
+// maxPage keeps a page within one NATS message, even if every function has the most problems.
+const maxPage = 20
+
+func (r *registry) list(ctx context.Context, req *runtime.Request[wire.Page]) (any, error) {
+	limit, err := runtime.CheckPage(req.Body, 1)
+	if err != nil {
+		return nil, err
+	}
+	names, err := r.entries.Keys(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var page wire.CustomFunctions
+	names, page.Next = runtime.CutPage(names, req.Body.After, min(limit, maxPage))
+	page.Functions, err = parallel.Map(ctx, names, r.statusOf)
+	page.Functions = slices.DeleteFunc(page.Functions, func(f wire.CustomFunction) bool { return f.Function == "" })
+	return page, err
+}
+
+// statusOf returns the zero value for a function that was just removed.
+func (r *registry) statusOf(ctx context.Context, function string) (s wire.CustomFunction, err error) {
+	stored, err := r.entries.View(ctx, function)
+	if err != nil && wire.AsError(err).Code == wire.CorruptRecord {
+		return wire.CustomFunction{Function: function, Problems: []string{wire.AsError(err).Message}}, nil
+	} else if err != nil || stored.Revision == 0 {
+		return s, err
+	}
+	s = stored.Doc.status(function, r.now())
+	stream := wire.BucketStream(custom.Bucket(function))
+	switch info, err := r.bus.Account().Info(ctx, stream); {
+	case err != nil:
+		s.Problems = append(s.Problems, wire.AsError(err).Message)
+	case info != nil: // the replicas report a missing bucket
+		s.Bytes, s.MaxBytes = int64(info.State.Bytes), max(info.Config.MaxBytes, 0)
+		if q := (health.Quota{Used: s.Bytes, Limit: s.MaxBytes}); q.NearlyFull() {
+			s.Problems = append(s.Problems, fmt.Sprintf("its bucket is %d%% full, and writes fail at the limit; raise it: nats stream edit %s --max-bytes SIZE", int(100*q.Share()), stream))
+		}
+	}
+	return s, nil
+}
+
+// maxNamed is the most healthy functions that `muster status` lists by name.
+const maxNamed = 6
+
+// summarize builds the registry's section of `muster status`.
+func summarize(ctx context.Context, call spec.AskOp) (sum spec.Summary, err error) {
+	var healthy []string
+	for query := (wire.Page{}); ; {
+		var page wire.CustomFunctions
+		if err := call(ctx, "list", query, &page); err != nil {
+			return sum, err
+		}
+		for _, f := range page.Functions {
+			switch {
+			case len(f.Problems) == 0:
+				healthy = append(healthy, f.Function)
+			case f.Replicas == 0:
+				sum.Add(spec.Finding{Name: f.Function, State: "silent", Since: f.LastSeen, Grade: spec.Wrong, Detail: f.Problems[0], More: listCommand})
+			default:
+				sum.Add(spec.Finding{Name: f.Function, State: "unhealthy", Grade: spec.Wrong, Detail: f.Problems[0], More: listCommand})
+			}
+		}
+		if query.After = page.Next; query.After == "" {
+			break
+		}
+	}
+	count := spec.Count{State: "healthy", N: len(healthy), Grade: spec.Well}
+	if len(healthy) <= maxNamed {
+		count.State += " (" + strings.Join(healthy, ", ") + ")"
+	}
+	sum.Counts = append(sum.Counts, count)
+	return sum, nil
+}
