@@ -17,6 +17,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/internal/role"
+	"muster/internal/custom"
 	"muster/runtime"
 )
 
@@ -42,10 +43,16 @@ const header = generatedMarker + "from the definitions of Muster's functions; do
 
 // accountsConf returns the contents of accounts.conf. No escaping is needed: user input reaches the
 // file only as validated names, which contain no quotes, braces or dollar signs.
-func accountsConf(users []confUser) []byte {
+func accountsConf(users []confUser, grants map[string]custom.Grants) []byte {
+	accounts := role.Accounts{JetStream: "enabled"}
+	for i, u := range users {
+		if u.IsCustom() {
+			accounts.Custom, accounts.Functions, users[i].Grants = true, append(accounts.Functions, u.Names[0]), grants[u.Names[0]]
+		}
+	}
 	var b bytes.Buffer
 	b.WriteString(header + confMarker + "\n")
-	role.WriteAccounts(&b, "enabled", func(account string) { writeUsers(&b, account, users) })
+	accounts.Write(&b, func(account string) { writeUsers(&b, account, users) })
 	b.WriteString("}\n")
 	return b.Bytes()
 }
@@ -66,8 +73,8 @@ func writeUsers(b *bytes.Buffer, account string, users []confUser) {
 			fmt.Fprintf(b, "        user: %q, password: $%s\n", u.User(), passwordVariable(u.Role))
 		}
 		fmt.Fprintf(b, "        permissions {\n")
-		writeAllowList(b, "publish", p.Publish)
-		writeAllowList(b, "subscribe", p.Subscribe)
+		writeAllowList(b, "publish", p.Publish, p.Deny)
+		writeAllowList(b, "subscribe", p.Subscribe, nil)
 		if p.Answers { // may reply to the requests that it receives
 			fmt.Fprintf(b, "          allow_responses { max: 1, expires: %q }\n", runtime.AnswerWithin)
 		}
@@ -76,10 +83,16 @@ func writeUsers(b *bytes.Buffer, account string, users []confUser) {
 	fmt.Fprintf(b, "    ]\n")
 }
 
-func writeAllowList(b *bytes.Buffer, name string, subjects []string) {
+func writeAllowList(b *bytes.Buffer, name string, allow, deny []string) {
+	writeSubjects := func(subjects []string) {
+		for _, s := range subjects {
+			fmt.Fprintf(b, "            %q\n", s)
+		}
+	}
 	fmt.Fprintf(b, "          %s { allow: [\n", name)
-	for _, s := range subjects {
-		fmt.Fprintf(b, "            %q\n", s)
+	if writeSubjects(allow); len(deny) > 0 {
+		fmt.Fprintf(b, "          ], deny: [\n")
+		writeSubjects(deny)
 	}
 	fmt.Fprintf(b, "          ] }\n")
 }
@@ -119,7 +132,7 @@ func parseUsers(conf string) (map[string]confUser, error) {
 // writeConf writes accounts.conf with the existing users, the given roles, and every role that has
 // a key file in the directory --out. It creates a key for each new user, and writes a context file
 // for the nats CLI for each user whose key is in --out.
-func (c Command) writeConf(roles []role.Role, out io.Writer) error {
+func (c Command) writeConf(roles []role.Role, grants map[string]custom.Grants, out io.Writer) error {
 	conf, err := c.readAccountsConf()
 	if err != nil {
 		return err
@@ -127,6 +140,13 @@ func (c Command) writeConf(roles []role.Role, out io.Writer) error {
 	users, err := parseUsers(conf)
 	if err != nil {
 		return err
+	}
+	for _, u := range users {
+		if !u.IsCustom() {
+			continue
+		} else if _, isKnown := grants[u.Names[0]]; !isKnown {
+			return cli.Exit(cli.Usage, fmt.Errorf("accounts.conf has the user %s, but %s lacks its grants; restore that file, or name the role again", u.Role, grantsFile))
+		}
 	}
 	if err := os.MkdirAll(c.Out, 0o700); err != nil {
 		return fmt.Errorf("create the --out directory: %w", err)
@@ -152,7 +172,10 @@ func (c Command) writeConf(roles []role.Role, out io.Writer) error {
 	}
 	file := filepath.Join(c.Out, "accounts.conf")
 	sorted := slices.SortedFunc(maps.Values(users), func(a, b confUser) int { return cmp.Compare(a.User(), b.User()) })
-	if err := writePrivateFile(file, accountsConf(sorted)); err != nil {
+	if err := c.saveGrants(grants); err != nil {
+		return err
+	}
+	if err := writePrivateFile(file, accountsConf(sorted, grants)); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "%d users in %s\n", len(users), file)

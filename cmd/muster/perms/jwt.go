@@ -18,11 +18,12 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/functions"
 	"muster/cmd/muster/internal/role"
+	"muster/internal/custom"
 	"muster/runtime"
 )
 
 // This file implements the "jwt" format of `muster perms`, which writes NATS accounts, users and
-// keys to the directory --out. Besides the system account there are the two of package role.
+// keys to the directory --out. Besides the system account there are those of package role.
 
 // roleTag is the prefix of the tag in a user JWT that holds the kind of the user's role.
 const roleTag = "muster-role:"
@@ -71,12 +72,12 @@ func templateScope(r role.Role) scope {
 	return scope{r.Kind, r.Account(), p}
 }
 
-// allScopes returns every scope, by name.
-func allScopes() map[string]scope {
+// allScopes returns every scope, by name. grants lists the custom functions.
+func allScopes(grants map[string]custom.Grants) map[string]scope {
 	singleBackend := scopeOf(role.Role{Kind: role.Backend, Names: []string{"*", "*"}})
 	all := map[string]scope{singleBackend.name: singleBackend}
-	for _, fn := range append(functions.Names(), role.AllFunctions) {
-		s := scopeOf(role.Role{Kind: role.Function, Names: []string{fn}})
+	for _, fn := range slices.AppendSeq(append(functions.Names(), role.AllFunctions), maps.Keys(grants)) {
+		s := scopeOf(role.Role{Kind: role.Function, Names: []string{fn}, Grants: grants[fn]})
 		all[s.name] = s
 	}
 	for _, kind := range role.Kinds {
@@ -91,7 +92,7 @@ func allScopes() map[string]scope {
 func (s scope) userScope(key string) *jwt.UserScope {
 	t := jwt.NewUserScope()
 	t.Key, t.Role = key, s.name
-	t.Template.Pub.Allow, t.Template.Sub.Allow = s.Publish, s.Subscribe
+	t.Template.Pub.Allow, t.Template.Pub.Deny, t.Template.Sub.Allow = s.Publish, s.Deny, s.Subscribe
 	if s.Answers { // may reply to the requests that it receives
 		t.Template.Resp = &jwt.ResponsePermission{MaxMsgs: 1, Expires: runtime.AnswerWithin}
 	}
@@ -106,10 +107,12 @@ type authority struct {
 	operatorJWT      string             // read from disk, not signed anew: a running server rejects a reload that changes it
 	accounts         map[string]keyPair // by account name
 	signing          map[string]keyPair // by scope name
+
+	grants map[string]custom.Grants // by custom function; role.AccountCustom exists only if there is one
 }
 
 // accountFiles maps each account to the base name of its key files.
-var accountFiles = map[string]string{role.AccountInside: "account", role.AccountOutside: "outside"}
+var accountFiles = map[string]string{role.AccountInside: "account", role.AccountOutside: "outside", role.AccountCustom: "custom"}
 
 // publicSuffix is the extension of a file that holds a public key. A machine that has only a
 // signing key needs the account's public key to create users. The account JWTs need the public key
@@ -124,9 +127,10 @@ func hasAuthority(dir string) bool {
 
 // openAuthority loads the keys in dir and generates any that are missing. If dir has public keys
 // but no operator key, it generates nothing, and returns an authority that can only create users.
-func openAuthority(dir string) (a authority, err error) {
+func openAuthority(dir string, grants map[string]custom.Grants) (a authority, err error) {
+	a.grants = grants
 	if hasAuthority(dir) && !exists(filepath.Join(dir, "operator"+seedSuffix)) {
-		return openSigningKeys(dir)
+		return openSigningKeys(dir, grants)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return a, fmt.Errorf("create the keys directory: %w", err)
@@ -139,9 +143,11 @@ func openAuthority(dir string) (a authority, err error) {
 	a.system = collectErr(loadOrCreateKey(filepath.Join(dir, "system"+seedSuffix), nkeys.CreateAccount))
 	a.accounts, a.signing = map[string]keyPair{}, map[string]keyPair{}
 	for account, file := range accountFiles {
-		a.accounts[account] = collectErr(loadOrCreateAccountKey(filepath.Join(dir, file)))
+		if account != role.AccountCustom || len(grants) > 0 {
+			a.accounts[account] = collectErr(loadOrCreateAccountKey(filepath.Join(dir, file)))
+		}
 	}
-	for name := range allScopes() {
+	for name := range allScopes(grants) {
 		a.signing[name] = collectErr(loadOrCreateAccountKey(filepath.Join(dir, "signs."+name)))
 	}
 	if err != nil {
@@ -183,14 +189,14 @@ func (a authority) loadOrCreateOperatorJWT(file string) (string, error) {
 
 // openSigningKeys returns an authority without an operator. It loads each signing key in dir whose
 // account's public key is also there.
-func openSigningKeys(dir string) (authority, error) {
+func openSigningKeys(dir string, grants map[string]custom.Grants) (authority, error) {
 	a := authority{accounts: map[string]keyPair{}, signing: map[string]keyPair{}}
 	for account, file := range accountFiles {
 		if public, err := os.ReadFile(filepath.Join(dir, file+publicSuffix)); err == nil {
 			a.accounts[account] = keyPair{public: string(bytes.TrimSpace(public))}
 		}
 	}
-	for name, s := range allScopes() {
+	for name, s := range allScopes(grants) {
 		file := filepath.Join(dir, "signs."+name+seedSuffix)
 		if !exists(file) || a.accounts[s.account].public == "" {
 			continue
@@ -213,17 +219,15 @@ func (a authority) accountClaims(account string) (*jwt.AccountClaims, error) {
 		c.Limits.JetStreamLimits = jwt.JetStreamLimits{
 			MemoryStorage: jwt.NoLimit, DiskStorage: jwt.NoLimit, Streams: jwt.NoLimit, Consumer: jwt.NoLimit,
 		}
-		addExports(c)
-	} else {
-		services, streams := role.Imports()
-		if err := errors.Join(a.addImports(c, jwt.Service, services), a.addImports(c, jwt.Stream, streams)); err != nil {
-			return nil, err
-		}
+	}
+	addExports(c, account)
+	if err := a.addImports(c, account); err != nil {
+		return nil, err
 	}
 	for _, m := range role.Mappings(account) {
 		c.AddMapping(jwt.Subject(m.From), jwt.WeightedMapping{Subject: jwt.Subject(m.To)})
 	}
-	all := allScopes()
+	all := allScopes(a.grants)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if all[name].account == account {
 			c.SigningKeys.AddScopedSigner(all[name].userScope(a.signing[name].public))
@@ -239,29 +243,28 @@ func (a authority) accountClaims(account string) (*jwt.AccountClaims, error) {
 func (a authority) serverConf(earlier string) ([]byte, error) {
 	systemClaims := jwt.NewAccountClaims(a.system.public)
 	systemClaims.Name = "SYS"
-	inside, err := a.accountClaims(role.AccountInside)
-	if err != nil {
-		return nil, fmt.Errorf("build account %s: %w", role.AccountInside, err)
+	var accounts []*jwt.AccountClaims
+	for _, name := range slices.Sorted(maps.Keys(a.accounts)) {
+		c, err := a.accountClaims(name)
+		if err != nil {
+			return nil, fmt.Errorf("build account %s: %w", name, err)
+		}
+		if keepRevocations(c, earlier); name != role.AccountInside {
+			loadAtStart(systemClaims, c)
+		}
+		accounts = append(accounts, c)
 	}
-	outside, err := a.accountClaims(role.AccountOutside)
-	if err != nil {
-		return nil, fmt.Errorf("build account %s: %w", role.AccountOutside, err)
-	}
-	keepRevocations(inside, earlier)
-	keepRevocations(outside, earlier)
-	loadAtStart(systemClaims, outside)
-	var encoded []string
-	for _, c := range []jwt.Claims{inside, outside, systemClaims} {
+	var b bytes.Buffer
+	b.WriteString(header)
+	fmt.Fprintf(&b, jwtMarker+"%q\nsystem_account: %q\nresolver: MEMORY\nresolver_preload {\n", a.operatorJWT, a.system.public)
+	for _, c := range append(accounts, systemClaims) {
 		token, err := c.Encode(a.operator)
 		if err != nil {
 			return nil, fmt.Errorf("sign account JWT: %w", err)
 		}
-		encoded = append(encoded, token)
+		fmt.Fprintf(&b, "  %s: %q\n", c.Subject, token)
 	}
-	var b bytes.Buffer
-	b.WriteString(header)
-	fmt.Fprintf(&b, jwtMarker+"%q\nsystem_account: %q\nresolver: MEMORY\nresolver_preload {\n  %s: %q\n  %s: %q\n  %s: %q\n}\n",
-		a.operatorJWT, a.system.public, inside.Subject, encoded[0], outside.Subject, encoded[1], a.system.public, encoded[2])
+	b.WriteString("}\n")
 	return b.Bytes(), nil
 }
 
@@ -298,12 +301,15 @@ func (a authority) newCredentials(r role.Role) ([]byte, error) {
 // writeJWT implements the "jwt" format. It writes accounts.conf if the operator key is present, and
 // credentials and a NATS context for each role. An empty roles stands for all users that already
 // have credentials in --out. Existing keys and credentials are reused.
-func (c Command) writeJWT(roles []role.Role, out io.Writer) error {
+func (c Command) writeJWT(roles []role.Role, grants map[string]custom.Grants, out io.Writer) error {
 	keys := filepath.Join(c.Out, "keys")
 	if c.hasAccountsConf() && !hasAuthority(keys) {
 		return cli.Exit(cli.Usage, errors.New("--out has accounts.conf but no keys directory, and new keys would lock out all users; restore the keys directory, or use another --out"))
 	}
-	a, err := openAuthority(keys)
+	a, err := openAuthority(keys, grants)
+	if err == nil {
+		err = c.saveGrants(grants)
+	}
 	if err != nil {
 		return err
 	}

@@ -1,8 +1,10 @@
 package perms
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/nats-io/jwt/v2"
 
@@ -12,41 +14,52 @@ import (
 
 // This file adds the exports and imports between the NATS accounts to their JWTs.
 
-// addExports adds the exports to the JWT claims of the inside account. An importing account needs an
-// activation token.
-func addExports(c *jwt.AccountClaims) {
-	c.Exports.Add(
-		&jwt.Export{Name: "everything", Subject: role.SingleReplyExport, Type: jwt.Service, TokenReq: true},
-		&jwt.Export{Name: "everything", Subject: ">", Type: jwt.Stream, TokenReq: true},
-	)
-	for _, s := range role.MultiReplyExports {
-		c.Exports.Add(&jwt.Export{Name: s.Subject, Subject: jwt.Subject(s.Name), Type: jwt.Service, TokenReq: true, ResponseType: jwt.ResponseTypeStream})
+// addExports adds an account's exports to its claims. An importing account needs an activation token.
+func addExports(c *jwt.AccountClaims, account string) {
+	multiReply := func(name, subject string) *jwt.Export {
+		return &jwt.Export{Name: name, Subject: jwt.Subject(subject), Type: jwt.Service, TokenReq: true, ResponseType: jwt.ResponseTypeStream}
+	}
+	switch account {
+	case role.AccountInside:
+		c.Exports.Add(
+			&jwt.Export{Name: "everything", Subject: role.SingleReplyExport, Type: jwt.Service, TokenReq: true},
+			&jwt.Export{Name: "everything", Subject: ">", Type: jwt.Stream, TokenReq: true},
+		)
+		for _, s := range append(slices.Clone(role.MultiReplyExports), role.TriggerPulls) {
+			c.Exports.Add(multiReply(s.Subject, s.Name))
+		}
+	case role.AccountCustom:
+		c.Exports.Add(&jwt.Export{Name: "requests", Subject: role.CustomRequests, Type: jwt.Service, TokenReq: true}, multiReply("discovery", role.CustomDiscovery))
 	}
 }
 
-// addImports adds imports from the inside account to c, with an activation token signed by it.
-func (a authority) addImports(c *jwt.AccountClaims, kind jwt.ExportType, subjects []string) error {
-	signer := a.accounts[role.AccountInside]
-	if signer.KeyPair == nil {
-		return cli.Exit(cli.Usage, errors.New("the keys directory in --out has operator.nk but no account.nk; restore account.nk to update the accounts, or move operator.nk away too if you only want to create users"))
+// addImports adds an account's imports to its claims, with activation tokens from the exporting accounts.
+func (a authority) addImports(c *jwt.AccountClaims, account string) error {
+	var imports []role.Import
+	switch account {
+	case role.AccountOutside:
+		imports = role.Accounts{Custom: len(a.grants) > 0, Functions: slices.Sorted(maps.Keys(a.grants))}.OutsideImports()
+	case role.AccountCustom:
+		imports = role.CustomImports()
 	}
-	activation := jwt.NewActivationClaims(c.Subject)
-	activation.ImportSubject, activation.ImportType = ">", kind
-	token, err := activation.Encode(signer)
-	if err != nil {
-		return fmt.Errorf("sign the activation token for account %s: %w", c.Name, err)
-	}
-	for _, s := range subjects {
-		c.Imports.Add(&jwt.Import{Name: s, Subject: jwt.Subject(s), Account: signer.public, Token: token, Type: kind, Share: kind == jwt.Service && role.SharesSender(s)})
-	}
-	// Requests with several replies are exported separately, under aliases. The import maps each
-	// alias back to the real subject.
-	for _, s := range role.MultiReplyExports {
-		if kind == jwt.Service {
-			c.Imports.Add(&jwt.Import{
-				Name: s.Subject, Subject: jwt.Subject(s.Name), LocalSubject: jwt.RenamingSubject(s.LocalSubject()), Account: signer.public, Token: token, Type: kind,
-			})
+	for _, i := range imports {
+		signer, kind := a.accounts[i.From], jwt.Service
+		if i.Stream {
+			kind = jwt.Stream
 		}
+		if signer.KeyPair == nil {
+			return cli.Exit(cli.Usage, fmt.Errorf("the keys directory in --out has operator.nk but no %s.nk; restore %[1]s.nk to update the accounts, or move operator.nk away too if you only want to create users", accountFiles[i.From]))
+		}
+		activation := jwt.NewActivationClaims(c.Subject)
+		activation.ImportSubject, activation.ImportType = ">", kind
+		token, err := activation.Encode(signer)
+		if err != nil {
+			return fmt.Errorf("sign the activation token for account %s: %w", c.Name, err)
+		}
+		c.Imports.Add(&jwt.Import{
+			Name: cmp.Or(i.Local, i.Subject), Subject: jwt.Subject(i.Subject), LocalSubject: jwt.RenamingSubject(i.Local),
+			Account: signer.public, Token: token, Type: kind, Share: i.Share,
+		})
 	}
 	return nil
 }

@@ -30,7 +30,9 @@ import (
 type Command struct {
 	// Among the roles, trigger publishes queued requests, dead reads those that failed permanently,
 	// hive is a managed host, and sled is one server of a rack.
-	Role   []string `placeholder:"ROLE" sep:"none" help:"Role of a user to create; repeatable. One of function:NAME (function:all to serve all functions), operator, trigger, reader, dead, admin (add a name for more users, as in operator:alice), backend:SERVICE (backend:SERVICE:NAME for a single backend), listener:NAME, hive:NAME, sled:PART:SERIAL. Defaults to the existing users in --out, or on the first run to function:all, operator, trigger and reader."`
+	Role   []string `placeholder:"ROLE" sep:"none" help:"Role of a user to create; repeatable. One of function:NAME (function:all to serve all built-in functions), operator, trigger, reader, dead, admin (add a name for more users, as in operator:alice), backend:SERVICE (backend:SERVICE:NAME for a single backend), listener:NAME, hive:NAME, sled:PART:SERIAL. Defaults to the existing users in --out, or on the first run to function:all, operator, trigger and reader."`
+	Sends  []string `placeholder:"FUNCTION.OP" help:"Ops of other functions to which the custom function in --role may send. Naming its role again replaces its --sends and --events."`
+	Events []string `placeholder:"KIND" help:"Events to which the custom function in --role may react: hive, rack, service, or another function's name."`
 	Format string   `enum:"auto,conf,jwt" default:"auto" help:"conf lists the users in the server configuration. jwt uses NATS operator mode, so users can be added without reloading the servers. auto keeps the format of --out, or uses conf (default ${default})."`
 	Out    string   `placeholder:"DIR" help:"Directory for keys, NATS contexts and accounts.conf, readable only by its owner. Later runs add users and keep existing ones, even if their keys were moved away. Without --out, the conf format prints accounts that read passwords from the server's environment."`
 	URL    string   `name:"url" placeholder:"URL" help:"Server URLs for the generated NATS contexts. Defaults to the servers and CA of the existing contexts in --out, or nats://127.0.0.1:4222."`
@@ -66,11 +68,15 @@ func (c Command) Run(std cli.Streams) error {
 	if err := c.checkFormat(); err != nil {
 		return err
 	}
+	grants, err := c.loadGrants(roles)
+	if err != nil {
+		return err
+	}
 	switch {
 	case c.Out != "" && c.Format == "jwt":
-		return c.writeJWT(roles, std.Out)
+		return c.writeJWT(roles, grants, std.Out)
 	case c.Out != "":
-		return c.writeConf(roles, std.Out)
+		return c.writeConf(roles, grants, std.Out)
 	case c.Format == "jwt":
 		return cli.Exit(cli.Usage, errors.New("--format jwt writes keys; choose a directory with --out"))
 	}
@@ -78,7 +84,7 @@ func (c Command) Run(std cli.Streams) error {
 	for _, r := range roles {
 		users = append(users, confUser{Role: r})
 	}
-	_, err := std.Out.Write(accountsConf(users))
+	_, err = std.Out.Write(accountsConf(users, grants))
 	return err
 }
 

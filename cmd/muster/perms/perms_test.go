@@ -26,7 +26,7 @@ import (
 func TestPerms_NamesThatBreakOut(t *testing.T) {
 	for _, role := range []string{
 		"", "nobody", "hive", "hive:", "hive:h1:h2", "hive:*", "hive:>", "hive:h1.h2", `hive:h"1`, "hive:h1\n", "hive:h1 x", "hive:{{name()}}", "hive:$PATH",
-		"hive:_req", "sled", "sled:P", "sled:P:S:H:T", "sled:P:S:*", "sled:P:*", "sled:*:S", "sled::S", "function", "function:", "function:nothing", "function:>",
+		"hive:_req", "sled", "sled:P", "sled:P:S:H:T", "sled:P:S:*", "sled:P:*", "sled:*:S", "sled::S", "function", "function:", "function:status", "function:No_thing", "function:>",
 		"operator:a:b", "operator:a.b", "operator:", "reader:>", "trigger:*", "hive:" + strings.Repeat("h", 65),
 	} {
 		for _, format := range []string{"conf", "jwt"} {
@@ -170,7 +170,7 @@ func TestPerms_SigningKeysAreScoped(t *testing.T) {
 		if r := muster.Run("perms", "--format", "jwt", "--out", dir, "--role", "operator"); r.Code != cli.OK {
 			t.Fatal(r.Err)
 		}
-		a, err := openAuthority(filepath.Join(dir, "keys"))
+		a, err := openAuthority(filepath.Join(dir, "keys"), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -245,7 +245,7 @@ func TestPerms_SigningKeysAreScoped(t *testing.T) {
 			nc.Close()
 			t.Error("a hive's key gave more than a hive has")
 		}
-		for name, s := range allScopes() {
+		for name, s := range allScopes(nil) {
 			for _, list := range [][]string{s.Publish, s.Subscribe} {
 				for _, subject := range list {
 					if strings.Contains(subject, "$1") || strings.Contains(subject, "$2") || strings.Contains(subject, "..") {

@@ -100,7 +100,7 @@ func TestPerms_SigningKeysStayWithoutTheirFiles(t *testing.T) {
 	}
 	before := perms("hive:h1", cli.OK)
 	remove(t, dir, "keys/signs.hive.nk", "keys/outside.nk")
-	if after := perms("operator", cli.OK); !maps.Equal(after, before) || len(before) != len(allScopes()) {
+	if after := perms("operator", cli.OK); !maps.Equal(after, before) || len(before) != len(allScopes(nil)) {
 		t.Errorf("keys %v, before %v", after, before)
 	}
 	perms("hive:h2", cli.Usage) // needs the signing key
@@ -213,7 +213,7 @@ func TestPerms_KeepsRevocations(t *testing.T) {
 	}
 	token, claims := outside()
 	claims.Revoke("UKEY")
-	a, err := openAuthority(filepath.Join(dir, "keys"))
+	a, err := openAuthority(filepath.Join(dir, "keys"), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -223,5 +223,25 @@ func TestPerms_KeepsRevocations(t *testing.T) {
 	}
 	if _, again := outside(); err != nil || !maps.Equal(again.Revocations, claims.Revocations) {
 		t.Errorf("revocations %v, %v", again.Revocations, err)
+	}
+}
+
+func TestPerms_GrantsStayUntilTheFunctionIsNamedAgain(t *testing.T) {
+	dir := t.TempDir()
+	for _, step := range []struct {
+		args    string
+		code    int
+		granted bool
+	}{
+		{"--role function:shop --sends bank.credit", cli.OK, true},
+		{"--role hive:h1", cli.OK, true},
+		{"--role function:shop --sends bank", cli.Usage, true},
+		{"--role hive:h1 --sends bank.debit", cli.Usage, true},
+		{"--role function:shop", cli.OK, false},
+	} {
+		r := muster.Run(append([]string{"perms", "--out", dir}, strings.Fields(step.args)...)...)
+		if granted := strings.Contains(clitest.Files(t, dir)["accounts.conf"], `"muster.trigger.bank.credit.>"`); r.Code != step.code || granted != step.granted {
+			t.Errorf("%s: granted: %v; %+v", step.args, granted, r)
+		}
 	}
 }

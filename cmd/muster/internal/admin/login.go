@@ -38,6 +38,9 @@ func (c Login) Run(ctx context.Context, std cli.Streams) error {
 	if c.Out == "" && (r.Kind == role.Hive || r.Kind == role.Sled) {
 		return cli.Exit(cli.Usage, fmt.Errorf("this token is for a %s; pass it to muster %[1]s --token, or give --out to write a context for an older release", r.Kind))
 	}
+	if c.Out == "" && r.Kind == role.Function {
+		return cli.Exit(cli.Usage, fmt.Errorf("this token is for a function; add --out %s.json, and start the function with --context %[1]s.json", r.Names[0]))
+	}
 	name, file := "muster-"+strings.ReplaceAll(r.User(), ".", "-"), c.Out
 	if file == "" {
 		if file, err = natsConfigDir(); err != nil {

@@ -3,10 +3,12 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"time"
 
@@ -17,11 +19,13 @@ import (
 	"muster/cmd/muster/internal/enrol"
 	"muster/cmd/muster/internal/role"
 	"muster/cmd/muster/internal/users"
+	"muster/internal/custom"
 )
 
 // User holds the subcommands of `muster user`.
 type User struct {
 	Add    userAdd    `cmd:"" help:"Print a token with which a hive, sled, person or program enrols."`
+	Grant  userGrant  `cmd:"" help:"Replace the sends and events that a function's user is granted."`
 	List   userList   `cmd:"" help:"List the users and the tokens that can still be used."`
 	Revoke userRevoke `cmd:"" help:"Revoke a user or a token, and close the user's connections."`
 }
@@ -61,10 +65,11 @@ func asAdmin(ctx context.Context, flags connection.Flags, action string, do func
 
 type userAdd struct {
 	connection.Flags
-	Role    string            `arg:"" help:"hive:NAME, sled:PART:SERIAL[:HIVE], operator:NAME, reader:NAME, admin:NAME, trigger:NAME, dead:NAME, listener:NAME or backend:SERVICE[:NAME]. With just hive, each host enrols under its own new name."`
-	Uses    int               `default:"1" placeholder:"N" help:"Number of hosts that may enrol with the token, for the role hive without a name (default ${default})."`
-	Labels  map[string]string `mapsep:"," placeholder:"KEY=VALUE,..." help:"Labels that a hive gets when it enrols."`
-	Expires time.Duration     `default:"24h" placeholder:"DURATION" help:"How long the token can be used (default ${default}). The user that it enrols does not expire."`
+	Role   string            `arg:"" help:"hive:NAME, sled:PART:SERIAL[:HIVE], operator:NAME, reader:NAME, admin:NAME, trigger:NAME, dead:NAME, listener:NAME, function:NAME or backend:SERVICE[:NAME]. With just hive, each host enrols under its own new name."`
+	Uses   int               `default:"1" placeholder:"N" help:"Number of hosts that may enrol with the token, for the role hive without a name (default ${default})."`
+	Labels map[string]string `mapsep:"," placeholder:"KEY=VALUE,..." help:"Labels that a hive gets when it enrols."`
+	grantFlags
+	Expires time.Duration `default:"24h" placeholder:"DURATION" help:"How long the token can be used (default ${default}). The user that it enrols does not expire."`
 }
 
 // Help is printed by muster user add --help.
@@ -76,6 +81,7 @@ func (c userAdd) Run(ctx context.Context, std cli.Streams) (err error) {
 	var token users.Token
 	_, _ = rand.Read(token.Secret[:]) // never fails
 	request := users.AddRequest{Role: c.Role, Hash: token.Hash(), Uses: c.Uses, LifetimeSeconds: int64(c.Expires.Seconds()), Labels: c.Labels}
+	request.Access = custom.Grants(c.grantFlags)
 	if token.Role, err = request.Validate(); err != nil {
 		return cli.Exit(cli.Usage, err)
 	}
@@ -87,6 +93,48 @@ func (c userAdd) Run(ctx context.Context, std cli.Streams) (err error) {
 		}
 		return err
 	})
+}
+
+type grantFlags struct {
+	Sends  []string `placeholder:"FUNCTION.OP" help:"Ops of other functions to which a function may send."`
+	Events []string `placeholder:"KIND" help:"Events to which a function may react: hive, rack, service, or another function's name."`
+}
+
+type userGrant struct {
+	connection.Flags
+	Role string `arg:"" help:"The function's user, such as function:ipam."`
+	grantFlags
+}
+
+// Help is printed by muster user grant --help.
+func (userGrant) Help() string {
+	return `Name all grants, because the function loses any others. Its replicas reconnect, and need no restart. muster user list shows the current grants.`
+}
+
+func (c userGrant) Run(ctx context.Context, std cli.Streams) error {
+	request := users.AccessRequest{Role: c.Role, Access: custom.Grants(c.grantFlags), ID: rand.Text()}
+	if err := request.Validate(); err != nil {
+		return cli.Exit(cli.Usage, err)
+	}
+	return asAdmin(ctx, c.Flags, "grant", func(ctx context.Context, nc *nats.Conn) error {
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
+		r, err := users.Call[users.Revoked](ctx, nc, users.OpAccess, request)
+		if err == nil {
+			fmt.Fprintf(std.Out, "%s has %s\n", c.Role, cmp.Or(request.Access.Flags(), "no grants"))
+			printConfirmations(std.Out, r)
+		}
+		return err
+	})
+}
+
+func printConfirmations(out io.Writer, r users.Revoked) {
+	if len(r.Confirmed) > 0 {
+		fmt.Fprintf(out, "in effect on: %s\n", strings.Join(r.Confirmed, ", "))
+	}
+	if len(r.Unconfirmed) > 0 {
+		fmt.Fprintf(out, "not confirmed by: %s (a node that is down or cut off applies it when it catches up)\n", strings.Join(r.Unconfirmed, ", "))
+	}
 }
 
 type userRevoke struct {
@@ -114,12 +162,7 @@ func (c userRevoke) Run(ctx context.Context, std cli.Streams) error {
 			return err
 		}
 		fmt.Fprintf(std.Out, "revoked %s\n", c.Name)
-		if len(r.Confirmed) > 0 {
-			fmt.Fprintf(std.Out, "in effect on: %s\n", strings.Join(r.Confirmed, ", "))
-		}
-		if len(r.Unconfirmed) > 0 {
-			fmt.Fprintf(std.Out, "not confirmed by: %s (a node that is down or cut off applies it when it catches up)\n", strings.Join(r.Unconfirmed, ", "))
-		}
+		printConfirmations(std.Out, r)
 		return nil
 	})
 }

@@ -63,7 +63,7 @@ func (l listing) tables(s screen.Screen, now time.Time) string {
 		if u.Revoked != nil {
 			state = fmt.Sprintf("revoked %s by %s", timestamp(u.Revoked.Time), u.Revoked.By)
 		}
-		userRows = append(userRows, row(u.Role, state, timestamp(u.Enrolled), u.By))
+		userRows = append(userRows, row(strings.TrimSpace(u.Role+" "+u.Access.Flags()), state, timestamp(u.Enrolled), u.By))
 	}
 	for _, g := range l.Tokens {
 		state := "valid"
@@ -74,7 +74,7 @@ func (l listing) tables(s screen.Screen, now time.Time) string {
 		for _, key := range slices.Sorted(maps.Keys(g.Labels)) {
 			labels = append(labels, key+"="+g.Labels[key])
 		}
-		tokenRows = append(tokenRows, row(users.TokenPrefix+g.ID, g.Role, state, fmt.Sprintf("%d of %d", g.Used, g.Uses), timestamp(g.Expires), strings.Join(labels, ",")))
+		tokenRows = append(tokenRows, row(users.TokenPrefix+g.ID, strings.TrimSpace(g.Role+" "+g.Access.Flags()), state, fmt.Sprintf("%d of %d", g.Used, g.Uses), timestamp(g.Expires), strings.Join(labels, ",")))
 	}
 	text := s.Table([]string{"user", "state", "enrolled", "added by"}, userRows)
 	if tokenRows != nil {

@@ -19,6 +19,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/internal/ctxtime"
+	"muster/internal/custom"
 	"muster/wire"
 )
 
@@ -142,7 +143,7 @@ func (s *streamIndex) writeSnapshot(w *archive.Writer, r reader) error {
 		case rec.LastSeq != nil:
 			return errors.Join(write(archive.Header{}, nil, nil), w.Flush())
 		case m != nil && m.Seq >= s.keepFrom[m.Subject]:
-			if s.config.Name == wire.StreamEvents {
+			if custom.IsEventStream(s.config.Name) {
 				m.Header = withoutSourceIdentity(m.Header)
 			}
 			err = write(archive.Header{Name: m.Subject, Sequence: m.Seq, Timestamp: m.Time.UnixNano()}, m.Header, m.Data)

@@ -19,6 +19,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/cmd/muster/internal/users"
+	"muster/internal/custom"
 	"muster/runtime/server"
 	"muster/wire"
 )
@@ -56,7 +57,7 @@ func Write(ctx context.Context, out io.Writer, nc *nats.Conn, directory users.Pa
 
 // copyFirst lists the streams whose messages refer to the contents of other streams, or are about
 // to change them. Streams are copied one after another, so whatever they refer to is then in the
-// backup too. The events stream comes last; see copyStream.
+// backup too. The events streams come last; see copyStream.
 var copyFirst = []string{wire.StreamTriggers, wire.BucketStream(wire.BucketRollouts), wire.BucketStream(wire.BucketRacks)}
 
 // isMusters reports whether a stream belongs to Muster, and not to another application.
@@ -88,7 +89,7 @@ func listStreams(ctx context.Context, js jetstream.JetStream) (all []*jetstream.
 	rank := func(s *jetstream.StreamInfo) int {
 		if i := slices.Index(copyFirst, s.Config.Name); i >= 0 {
 			return i
-		} else if s.Config.Name == wire.StreamEvents {
+		} else if custom.IsEventStream(s.Config.Name) {
 			return len(copyFirst) + 1
 		}
 		return len(copyFirst)
@@ -122,7 +123,7 @@ func (w *writer) copyStream(ctx context.Context, atStart *jetstream.StreamInfo) 
 	w.emit(record{Stream: &config})
 	visit := func(m *message, header nats.Header) error {
 		last = max(last, m.Seq)
-		if source, seq := sourceOf(header); name == wire.StreamEvents && m.Seq > atStart.State.LastSeq && seq > w.copied[source] {
+		if source, seq := sourceOf(header); custom.IsEventStream(name) && m.Seq > atStart.State.LastSeq && seq > w.copied[source] {
 			return nil // the event's change was made after its bucket was copied
 		}
 		w.emit(record{Message: m})

@@ -40,6 +40,9 @@ type authenticator struct {
 	mu          sync.RWMutex
 	directory   users.Directory
 	connections map[uint64]string // public key, by NATS client id
+
+	importsMu sync.Mutex
+	imported  map[string]bool // the roles of the custom functions that callers can reach
 }
 
 // login is the result of authenticating a connection.
@@ -56,7 +59,7 @@ func loginOf(r role.Role) login {
 }
 
 func newAuthenticator(log *slog.Logger) *authenticator {
-	return &authenticator{log: log, own: map[string]login{}, connections: map[uint64]string{}}
+	return &authenticator{log: log, own: map[string]login{}, connections: map[uint64]string{}, imported: map[string]bool{}}
 }
 
 // rejectWhileStarting fails TLS handshakes until the node admits users. Clients then try the next
@@ -84,7 +87,8 @@ func (a *authenticator) Check(c server.ClientAuthentication) bool {
 		return false
 	}
 	permissions := &server.Permissions{
-		Publish: &server.SubjectPermission{Allow: l.permissions.Publish}, Subscribe: &server.SubjectPermission{Allow: l.permissions.Subscribe},
+		Publish:   &server.SubjectPermission{Allow: l.permissions.Publish, Deny: l.permissions.Deny},
+		Subscribe: &server.SubjectPermission{Allow: l.permissions.Subscribe},
 	}
 	if l.permissions.Answers {
 		permissions.Response = &server.ResponsePermission{MaxMsgs: 1, Expires: runtime.AnswerWithin}
@@ -127,11 +131,12 @@ func (a *authenticator) authenticate(c server.ClientAuthentication) (l login, pr
 		return l, "this release does not know the role " + user.Role
 	case r.Kind == role.Admin && connectionName == users.AdminConnection:
 		p := runtime.Permissions{Publish: []string{wire.APIUserInfo}, Subscribe: []string{r.Inbox() + ".>"}}
-		for _, op := range []string{users.OpAdd, users.OpRevoke, users.OpList} {
+		for _, op := range []string{users.OpAdd, users.OpRevoke, users.OpAccess, users.OpList} {
 			p.Publish = append(p.Publish, users.Subject(op, key))
 		}
 		return login{name: r.User(), account: accountUsers, permissions: p}, ""
 	}
+	r.Grants = user.Access
 	return loginOf(r), ""
 }
 
@@ -148,19 +153,22 @@ func verifySignature(key string, nonce []byte, signature string) bool {
 }
 
 // apply applies a change to the directory, and closes the connections of the users that it revokes.
+// It also closes those of a function whose grants change, because NATS sets permissions only when a
+// client connects.
 func (a *authenticator) apply(c users.Change) {
-	revoked := map[string]bool{}
+	a.importFunctions(c.Users)
+	var ids []uint64
+	outdated := map[string]bool{}
+	a.mu.Lock()
 	for _, u := range c.Users {
-		if u.Revoked != nil {
-			revoked[u.Key] = true
+		if before, isKnown := a.directory.User(u.Key); u.Revoked != nil || isKnown && before.Access.Flags() != u.Access.Flags() {
+			outdated[u.Key] = true
 		}
 	}
-	var ids []uint64
-	a.mu.Lock()
 	a.directory.Apply(c)
-	if len(revoked) > 0 {
+	if len(outdated) > 0 {
 		for id, key := range a.connections {
-			if revoked[key] {
+			if outdated[key] {
 				ids = append(ids, id)
 			}
 		}

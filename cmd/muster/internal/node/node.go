@@ -27,6 +27,7 @@ import (
 	"muster/cmd/muster/internal/backup"
 	"muster/cmd/muster/internal/enrol"
 	"muster/cmd/muster/internal/role"
+	"muster/cmd/muster/internal/users"
 )
 
 // Config configures a node.
@@ -114,6 +115,7 @@ func (n *Node) start() error {
 	if err := startNATS(n.srv, n.Log); err != nil {
 		return err
 	}
+	n.auth.read(func(d *users.Directory) { n.auth.importFunctions(d.Users) })
 	for i, conn := range []**nats.Conn{&n.usersConn, &n.enrolConn, &n.insideConn} {
 		logError := func(_ *nats.Conn, _ *nats.Subscription, err error) { n.Log.Warn("nats error", "cause", err) }
 		if *conn, err = n.dial(keys[i], nats.Name("muster server"), nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond), nats.ErrorHandler(logError)); err != nil {

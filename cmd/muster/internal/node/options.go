@@ -46,7 +46,7 @@ func (n *Node) natsOptions() (*server.Options, error) {
 	var conf strings.Builder
 	fmt.Fprintf(&conf, settings, n.MaxFileStore+usersReserve)
 	// An account's limit counts the copies on all nodes.
-	role.WriteAccounts(&conf, fmt.Sprintf("{ max_file: %d }", n.MaxFileStore*int64(len(n.All))), func(string) {})
+	role.Accounts{JetStream: fmt.Sprintf("{ max_file: %d }", n.MaxFileStore*int64(len(n.All))), Custom: true}.Write(&conf, func(string) {})
 	o := &server.Options{}
 	if err := o.ProcessConfigString(conf.String() + "}\n"); err != nil {
 		return nil, fmt.Errorf("configure NATS: %w", err)

@@ -51,6 +51,7 @@ func (n *Node) serveUsers() error {
 	return errors.Join(
 		handle(n, n.usersConn, users.Subject(users.OpAdd, "*"), n.add),
 		handle(n, n.usersConn, users.Subject(users.OpRevoke, "*"), n.revoke),
+		handle(n, n.usersConn, users.Subject(users.OpAccess, "*"), n.setAccess),
 		handle(n, n.usersConn, users.Subject(users.OpList, "*"), n.list),
 		handle(n, n.enrolConn, users.Subject(users.OpEnrol, "*"), n.enrol),
 		n.usersConn.Flush(), n.enrolConn.Flush(),
@@ -129,6 +130,15 @@ func (n *Node) revoke(ctx context.Context, key string, r users.RevokeRequest) (u
 		return users.Revoked{}, err
 	}
 	n.Log.Info("revoked", "user", r.Name, "by", by)
+	return n.propagate(ctx, seq), nil
+}
+
+func (n *Node) setAccess(ctx context.Context, key string, r users.AccessRequest) (users.Revoked, error) {
+	by, seq, err := n.commitAs(ctx, key, func(d *users.Directory, _ string) (users.Change, error) { return d.SetAccess(r) })
+	if err != nil {
+		return users.Revoked{}, err
+	}
+	n.Log.Info("grants replaced", "user", r.Role, "grants", r.Access.Flags(), "by", by)
 	return n.propagate(ctx, seq), nil
 }
 

@@ -10,8 +10,9 @@ import (
 	"muster/wire"
 )
 
-// The two NATS accounts. Functions, which trust each other, and admins are in AccountInside, which
-// has JetStream. All other users are in AccountOutside, which imports the subjects that they need.
+// The main NATS accounts. The built-in functions, which trust each other, and admins are in
+// AccountInside, which has JetStream. Custom functions are in [AccountCustom]. All other users are in
+// AccountOutside, which imports the subjects that they need.
 const (
 	AccountInside  = "MUSTER"
 	AccountOutside = "MUSTER_OUTSIDE"
@@ -19,6 +20,9 @@ const (
 
 // Account returns the NATS account of the role's user.
 func (r Role) Account() string {
+	if r.IsCustom() {
+		return AccountCustom
+	}
 	if r.Kind == Function || r.Kind == Admin {
 		return AccountInside
 	}
@@ -65,10 +69,13 @@ func newMapping(from, to string) Mapping { return Mapping{from, strings.Replace(
 
 // Mappings returns the subject mappings of an account.
 func Mappings(account string) (all []Mapping) {
-	if account == AccountOutside {
+	switch account {
+	case AccountOutside:
 		return []Mapping{newMapping(discoverAll.Subject, discoverAll.Name)}
+	case AccountCustom:
+		return nil
 	}
-	for _, a := range MultiReplyExports {
+	for _, a := range append(slices.Clone(MultiReplyExports), TriggerPulls) {
 		all = append(all, newMapping(a.Name, a.Subject))
 	}
 	return all
@@ -92,18 +99,21 @@ func discoverySubjects(fns []runtime.Function) (all []string) {
 // a single reply, and streams. It uses wildcards for names, so the result does not depend on which
 // users exist.
 func Imports() (services, streams []string) {
-	inside := []runtime.Permissions{Role{Function, []string{AllFunctions}}.Permissions()}
+	inside := []runtime.Permissions{Role{Kind: Function, Names: []string{AllFunctions}}.Permissions()}
 	var outside []runtime.Permissions
 	for _, kind := range Kinds {
-		wildcard := Role{kind, []string{"*"}}
+		wildcard := Role{Kind: kind, Names: []string{"*"}}
 		if kind == Sled {
 			wildcard.Names = []string{"*", "*"}
 		}
 		if wildcard.Account() == AccountOutside {
-			outside = append(outside, wildcard.Permissions())
+			outside = append(outside, wildcard.builtInPermissions())
 		}
 	}
 	boundary := runtime.BorderOf(inside, outside)
+	// The reply of a custom function can be any JSON object. Through an import without a wildcard, a
+	// caller could turn it into a request to delete a dead letter.
+	boundary.Asked[slices.Index(boundary.Asked, wire.APIMessageDelete(wire.StreamDead))] = wire.APIMessageDelete("*")
 	return slices.DeleteFunc(boundary.Asked, func(s string) bool {
 		return slices.ContainsFunc(MultiReplyExports, func(a Alias) bool { return wire.Within(s, a.LocalSubject()) })
 	}), boundary.Heard
@@ -114,40 +124,70 @@ func Imports() (services, streams []string) {
 // sender's address and JWT, which would be stored with the message.
 func SharesSender(subject string) bool { return wire.IsRequest(subject) }
 
-// WriteAccounts writes both accounts in the syntax of a nats-server configuration file, for the
-// inside of its accounts block. jetStream is the value of AccountInside's setting of that name. It
-// calls writeUsers at the end of each account.
-func WriteAccounts(w io.Writer, jetStream string, writeUsers func(account string)) {
+// Accounts describes the accounts of one installation.
+type Accounts struct {
+	JetStream string   // the value of AccountInside's setting of that name
+	Custom    bool     // AccountCustom exists
+	Functions []string // the custom functions that callers can reach
+}
+
+// Write writes the accounts in the syntax of a nats-server configuration file, for the inside of its
+// accounts block. It calls writeUsers at the end of each account.
+func (c Accounts) Write(w io.Writer, writeUsers func(account string)) {
 	finish := func(account string) {
-		fmt.Fprintf(w, "    ]\n    mappings {\n")
-		for _, m := range Mappings(account) {
-			fmt.Fprintf(w, "      %q: %q\n", m.From, m.To)
+		fmt.Fprintf(w, "    ]\n")
+		if mappings := Mappings(account); mappings != nil {
+			fmt.Fprintf(w, "    mappings {\n")
+			for _, m := range mappings {
+				fmt.Fprintf(w, "      %q: %q\n", m.From, m.To)
+			}
+			fmt.Fprintf(w, "    }\n")
 		}
-		fmt.Fprintf(w, "    }\n")
 		writeUsers(account)
 		fmt.Fprintf(w, "  }\n")
 	}
-	fmt.Fprintf(w, "  # Functions trust each other.\n  %s {\n    jetstream: %s\n    exports: [\n", AccountInside, jetStream)
-	fmt.Fprintf(w, "      { service: %q, accounts: [%s] }\n      { stream: \">\", accounts: [%[2]s] }\n", SingleReplyExport, AccountOutside)
+	const multiReplyExport = "      { service: %q, accounts: [%s], response_type: stream }\n"
+	importers := AccountOutside
+	if c.Custom {
+		importers += ", " + AccountCustom
+	}
+	fmt.Fprintf(w, "  # The built-in functions trust each other.\n  %s {\n    jetstream: %s\n    exports: [\n", AccountInside, c.JetStream)
+	fmt.Fprintf(w, "      { service: %q, accounts: [%s] }\n      { stream: \">\", accounts: [%[2]s] }\n", SingleReplyExport, importers)
 	for _, a := range MultiReplyExports {
-		fmt.Fprintf(w, "      { service: %q, accounts: [%s], response_type: stream }\n", a.Name, AccountOutside)
+		fmt.Fprintf(w, multiReplyExport, a.Name, AccountOutside)
+	}
+	if c.Custom {
+		fmt.Fprintf(w, multiReplyExport, TriggerPulls.Name, AccountCustom)
 	}
 	finish(AccountInside)
 
+	if c.Custom {
+		fmt.Fprintf(w, "  # Custom functions. Their permissions limit each to its own streams.\n  %s {\n    exports: [\n", AccountCustom)
+		fmt.Fprintf(w, "      { service: %q, accounts: [%s] }\n", CustomRequests, AccountOutside)
+		fmt.Fprintf(w, multiReplyExport+"    ]\n    imports: [\n", CustomDiscovery, AccountOutside)
+		writeImports(w, CustomImports())
+		finish(AccountCustom)
+	}
+
 	fmt.Fprintf(w, "  # All other users. This account has no JetStream, so a misdirected reply is never stored.\n  %s {\n    imports: [\n", AccountOutside)
+	writeImports(w, c.OutsideImports())
+	finish(AccountOutside)
+}
+
+// OutsideImports returns all imports of AccountOutside.
+func (c Accounts) OutsideImports() (all []Import) {
 	services, streams := Imports()
 	for _, s := range services {
-		share := ""
-		if SharesSender(s) {
-			share = ", share: true"
-		}
-		fmt.Fprintf(w, "      { service: { account: %s, subject: %q }%s }\n", AccountInside, s, share)
+		all = append(all, Import{From: AccountInside, Subject: s, Share: SharesSender(s)})
 	}
 	for _, a := range MultiReplyExports {
-		fmt.Fprintf(w, "      { service: { account: %s, subject: %q }, to: %q }\n", AccountInside, a.Name, a.LocalSubject())
+		all = append(all, Import{From: AccountInside, Subject: a.Name, Local: a.LocalSubject()})
 	}
 	for _, s := range streams {
-		fmt.Fprintf(w, "      { stream: { account: %s, subject: %q } }\n", AccountInside, s)
+		all = append(all, Import{From: AccountInside, Subject: s, Stream: true})
 	}
-	finish(AccountOutside)
+	if c.Custom {
+		all = append(all, CallerImports(c.Functions)...)
+	}
+	return all
 }

@@ -12,6 +12,7 @@ import (
 	"muster/cmd/muster/functions"
 	"muster/edge/hive"
 	"muster/edge/sled"
+	"muster/internal/custom"
 	"muster/runtime"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -22,6 +23,8 @@ import (
 type Role struct {
 	Kind  string   // one of Kinds
 	Names []string // identify the user within its kind; see roleSyntax
+
+	Grants custom.Grants // of a custom function; not part of its identity
 }
 
 // Role kinds. A function is one of Muster's NATS services, and a trigger is an asynchronous request
@@ -46,7 +49,7 @@ var Kinds = []string{Function, Operator, Trigger, Reader, Dead, Admin, Hive, Sle
 const AllFunctions = "all"
 
 // roleSyntax lists the valid roles for error messages.
-const roleSyntax = "operator, trigger, reader, dead, admin (each with an optional :NAME), backend:SERVICE[:NAME], listener:NAME, hive:NAME, sled:PART:SERIAL[:HIVE], and for muster perms function:NAME or function:all"
+const roleSyntax = "operator, trigger, reader, dead, admin (each with an optional :NAME), backend:SERVICE[:NAME], listener:NAME, hive:NAME, sled:PART:SERIAL[:HIVE], function:NAME, and for muster perms function:all"
 
 // Parse parses a role in command-line form, such as "hive:h1".
 func Parse(s string) (Role, error) { return newRole(strings.Split(s, ":")) }
@@ -80,8 +83,8 @@ func newRole(parts []string) (Role, error) {
 			return r, fmt.Errorf("%q is not a valid name: it must match %s", name, wire.NamePattern)
 		}
 	}
-	if r.Kind == Function && r.Names[0] != AllFunctions && !slices.Contains(functions.Names(), r.Names[0]) {
-		return r, errors.New("unknown function; valid functions are " + strings.Join(functions.Names(), ", ") + ", " + AllFunctions)
+	if r.IsCustom() {
+		return r, custom.CheckName(r.Names[0])
 	}
 	return r, nil
 }
@@ -104,6 +107,9 @@ func (r Role) HiveName() string {
 // prefix of the functions, because sleds may reply only to the functions' inboxes and an admin must
 // be able to call sleds too.
 func (r Role) Inbox() string {
+	if r.IsCustom() {
+		return custom.Inbox(r.Names[0])
+	}
 	if r.Kind == Admin {
 		return wire.Inbox(wire.Functions + "." + r.User())
 	}
@@ -115,6 +121,9 @@ func (r Role) Inbox() string {
 func (r Role) functions() []runtime.Function {
 	switch r.Kind {
 	case Function:
+		if r.IsCustom() {
+			return []runtime.Function{spec.Custom(r.Names[0], r.Grants)}
+		}
 		return slices.DeleteFunc(functions.Values(), func(fn runtime.Function) bool {
 			return r.Names[0] != AllFunctions && fn.Name != r.Names[0]
 		})
@@ -128,6 +137,15 @@ func (r Role) functions() []runtime.Function {
 
 // Permissions returns the least permissions that the role needs.
 func (r Role) Permissions() runtime.Permissions {
+	p := r.builtInPermissions()
+	if allow, deny := customCalls(r.Kind); allow != nil {
+		p.Publish, p.Deny = union(p.Publish, allow), deny
+	}
+	return p
+}
+
+// builtInPermissions returns the role's permissions without those for calling custom functions.
+func (r Role) builtInPermissions() runtime.Permissions {
 	switch r.Kind {
 	case Operator, Reader:
 		fns := functions.Values()
@@ -151,19 +169,17 @@ func (r Role) Permissions() runtime.Permissions {
 	}
 	p := runtime.PermissionsOf(r.functions(), r.Inbox())
 	if r.Kind == Function && r.Names[0] == AllFunctions {
-		p.Publish = union(p.Publish, []string{importedReplies})
+		// A discovery request from another account reaches every function on the connection, and
+		// allow_responses would let only one of them reply.
+		p.Publish = union(p.Publish, []string{custom.ImportedReplies})
 	}
 	if r.Kind == Sled && len(r.Names) == 3 { // this sled also connects as the hive names[2]
-		h := Role{Hive, r.Names[2:]}.Permissions()
+		h := Role{Kind: Hive, Names: r.Names[2:]}.Permissions()
 		p.Publish = union(p.Publish, h.Publish)
 		p.Subscribe = append(p.Subscribe, h.Subscribe...)
 	}
 	return p
 }
-
-// importedReplies matches the reply subjects of requests from another account. A discovery request
-// reaches every function on a connection, and allow_responses would let only one of them reply.
-const importedReplies = "_R_.>"
 
 func union(a, b []string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))

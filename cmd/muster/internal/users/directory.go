@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"muster/cmd/muster/internal/role"
+	"muster/internal/custom"
 )
 
 // User is one enrolled key.
@@ -26,6 +27,10 @@ type User struct {
 
 	// PendingLabels are the token's labels, until the user's hive has been given them.
 	PendingLabels map[string]string `json:"pending_labels,omitempty"`
+
+	Access custom.Grants `json:"access,omitzero"` // of a custom function
+	// AccessRequests holds the IDs of the latest requests that changed Access, to recognize retries.
+	AccessRequests []string `json:"access_requests,omitempty"`
 
 	Revoked *Revocation `json:"revoked,omitempty"`
 }
@@ -43,6 +48,7 @@ type Grant struct {
 	Hash    string            `json:"hash,omitzero"` // of the secret
 	Role    string            `json:"role"`          // a role, or AnyHive
 	Labels  map[string]string `json:"labels,omitempty"`
+	Access  custom.Grants     `json:"access,omitzero"`
 	Uses    int               `json:"uses"`
 	Used    int               `json:"used"`
 	Expires time.Time         `json:"expires"`

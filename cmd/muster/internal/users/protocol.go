@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/internal/ctxtime"
+	"muster/internal/custom"
 	"muster/wire"
 )
 
@@ -28,6 +29,7 @@ const (
 const (
 	OpAdd    = "add"    // AddRequest, answered with a Cluster
 	OpRevoke = "revoke" // RevokeRequest, answered with Revoked
+	OpAccess = "access" // AccessRequest, answered with Revoked
 	OpList   = "list"   // ListRequest, answered with a Page
 	OpEnrol  = "enrol"  // EnrolRequest, answered with Enrolled
 )
@@ -46,6 +48,7 @@ type AddRequest struct {
 	Uses            int               `json:"uses"`
 	LifetimeSeconds int64             `json:"lifetime_seconds"`
 	Labels          map[string]string `json:"labels,omitempty"`
+	Access          custom.Grants     `json:"access,omitzero"`
 }
 
 // RevokeRequest revokes a user or a token.
@@ -54,7 +57,14 @@ type RevokeRequest struct {
 	ID   string `json:"id"`   // random, and the same in retries
 }
 
-// Revoked says where a stored revocation has taken effect.
+// AccessRequest replaces the access of a custom function's user.
+type AccessRequest struct {
+	Role   string        `json:"role"`
+	Access custom.Grants `json:"access"`
+	ID     string        `json:"id"` // random, and the same in retries
+}
+
+// Revoked says where a stored revocation, or a change of access, has taken effect.
 type Revoked struct {
 	Confirmed   []string `json:"confirmed"`   // nodes that have saved it and closed the user's connections
 	Unconfirmed []string `json:"unconfirmed"` // the other nodes, which apply it when they catch up

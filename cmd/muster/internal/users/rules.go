@@ -18,15 +18,18 @@ const (
 
 // Validate checks a request, and returns its role in canonical form.
 func (r AddRequest) Validate() (string, error) {
-	name, hasHive := r.Role, true
+	name, hasHive, isCustom := r.Role, true, false
 	if r.Role != AnyHive {
 		parsed, err := role.Parse(r.Role)
-		if kind, _, _ := strings.Cut(r.Role, ":"); kind == role.Function {
-			return "", refuse(Invalid, "every node runs all functions, so they need no user")
-		} else if err != nil {
+		if err != nil {
 			return "", refuse(Invalid, "%v", err)
+		} else if parsed.Kind == role.Function && !parsed.IsCustom() {
+			return "", refuse(Invalid, "every node runs the built-in functions, so they need no user")
 		}
-		name, hasHive = parsed.String(), parsed.HiveName() != ""
+		name, hasHive, isCustom = parsed.String(), parsed.HiveName() != "", parsed.IsCustom()
+	}
+	if err := role.CheckGrants(r.Access); err != nil {
+		return "", refuse(Invalid, "%v", err)
 	}
 	switch {
 	case len(r.Hash) != hashLen:
@@ -37,6 +40,8 @@ func (r AddRequest) Validate() (string, error) {
 		return "", refuse(Invalid, "--uses needs the role hive without a name, because each user has its own token and key")
 	case r.LifetimeSeconds < 1 || r.LifetimeSeconds > int64(MaxLifetime.Seconds()):
 		return "", refuse(Invalid, "--expires must be 1s to %.0fh", MaxLifetime.Hours())
+	case !r.Access.IsZero() && !isCustom:
+		return "", refuse(Invalid, "--sends and --events need the role of a function")
 	case len(r.Labels) > 0 && !hasHive:
 		return "", refuse(Invalid, "--labels needs the role of a hive")
 	case len(r.Labels) > wire.LabelsMax:
@@ -68,7 +73,7 @@ func (d *Directory) Add(r AddRequest, by string, now time.Time) (c Change, err e
 		c.Grants = d.revokeGrants(&Revocation{Time: now, By: by}, func(g Grant) bool { return g.Role == name })
 	}
 	expires := now.Add(time.Duration(r.LifetimeSeconds) * time.Second)
-	c.Grants = append(c.Grants, Grant{ID: id, Hash: r.Hash, Role: name, Labels: r.Labels, Uses: r.Uses, Expires: expires, By: by})
+	c.Grants = append(c.Grants, Grant{ID: id, Hash: r.Hash, Role: name, Labels: r.Labels, Access: r.Access, Uses: r.Uses, Expires: expires, By: by})
 	return c, nil
 }
 
@@ -142,7 +147,7 @@ func (d *Directory) Enrol(r EnrolRequest, key string, hasRecords bool, now time.
 		return u, c, err
 	}
 	g.Used++
-	u = User{Role: name, Key: key, Enrolled: now, Token: g.ID, By: g.By, PendingLabels: g.Labels}
+	u = User{Role: name, Key: key, Enrolled: now, Token: g.ID, By: g.By, PendingLabels: g.Labels, Access: g.Access}
 	return u, Change{Users: []User{u}, Grants: []Grant{g}}, nil
 }
 
@@ -232,8 +237,8 @@ func (d *Directory) Replace(name, key string, now time.Time) (c Change) {
 	return c
 }
 
-// pageSize keeps a [Page] below the maximum payload, even if every token has the most labels.
-const pageSize = 200
+// pageSize keeps a [Page] below the maximum payload, even if every token has the most labels or grants.
+const pageSize = 100
 
 // Page returns the users and tokens from offset on, without the tokens' hashes.
 func (d *Directory) Page(offset int) (p Page) {

@@ -12,6 +12,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/internal/pki"
+	"muster/internal/custom"
 	_ "muster/internal/fixedseed"
 	"muster/wire"
 )
@@ -104,6 +105,51 @@ func TestDirectory_Rules(t *testing.T) {
 	}
 	if f.now = start.Add(time.Minute); f.enrol(5, "K7", "") != TokenExpired {
 		t.Error("a token is valid at its expiry")
+	}
+}
+
+func TestDirectory_FunctionGetsTheAccessOfItsToken(t *testing.T) {
+	f, access := &fixture{now: start}, custom.Grants{Sends: []string{"declare.set"}, Events: []string{"rack"}}
+	add := func(role string, access custom.Grants) Reason {
+		return f.commit(f.Add(AddRequest{Role: role, Hash: tokenNumber(1).Hash(), Uses: 1, LifetimeSeconds: 60, Access: access}, "admin:root", f.now))
+	}
+	for i, got := range []Reason{
+		add("operator", access), add("function:declare", access), add("function:status", access),
+		add("function:shop", custom.Grants{Sends: []string{"declare.sett"}}), add("function:shop", custom.Grants{Sends: []string{"declare.view"}}),
+		add("function:shop", custom.Grants{Sends: []string{"declare.>"}}), add("function:shop", custom.Grants{Events: []string{"*"}}),
+	} {
+		if got != Invalid {
+			t.Errorf("request %d: got %q", i, got)
+		}
+	}
+	refusal, secret := add("function:shop", access), tokenNumber(1).Secret
+	if u, _, err := f.Enrol(EnrolRequest{secret[:], ""}, "K1", false, f.now); refusal != "" || err != nil || !reflect.DeepEqual(u.Access, access) {
+		t.Errorf("got %q, %v and the user %+v", refusal, err, u)
+	}
+}
+
+func TestDirectory_SetAccess(t *testing.T) {
+	f := &fixture{now: start}
+	set := func(role, id, event string) Reason {
+		return f.commit(f.SetAccess(AccessRequest{role, custom.Grants{Events: []string{event}}, id}))
+	}
+	for i, step := range []struct{ got, want Reason }{
+		{f.add(1, "function:shop", 1, "admin:root"), ""},
+		{set("function:shop", "first", "rack"), NotFound},
+		{f.enrol(1, "K1", ""), ""},
+		{set("operator:shop", "first", "rack"), Invalid},
+		{set("function:shop", "first", "rack"), ""},
+		{set("function:shop", "second", "hive"), ""},
+		{set("function:shop", "first", "rack"), ""}, // a late retry
+		{f.revoke("function:shop", "third"), ""},
+		{set("function:shop", "fourth", "service"), NotFound},
+	} {
+		if step.got != step.want {
+			t.Errorf("step %d: got %q, want %q", i, step.got, step.want)
+		}
+	}
+	if u, _ := f.User("K1"); u.Access.Flags() != "--events hive" {
+		t.Errorf("the user has %q", u.Access.Flags())
 	}
 }
 
