@@ -1,0 +1,145 @@
+// Package host serves a custom function on NATS. It turns the function's definition into a
+// [spec.Function] for package runtime, and adds the background work. Start with [Run].
+//
+// A function's bucket holds four kinds of key, so that one atomic write can change any of them:
+//
+//	<key>                a record
+//	_out.<id>            the sends and effects of one request, until they are published (outbox.go)
+//	_timer.<key>.<name>  a timer (timers.go)
+//	_cursor.<kind>       how far a reaction has read its events (reactions.go)
+//
+// The preferred writer does the background work. That is only an optimization: any number of
+// replicas can do it at once without applying anything twice.
+package host
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"muster/fn/internal/core"
+	"muster/internal/custom"
+	"muster/internal/scan"
+	"muster/runtime"
+	"muster/runtime/spec"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+// host is one replica of a function.
+type host struct {
+	def     *core.Function
+	bus     *runtime.Bus
+	bucket  *runtime.Bucket
+	records *store.Store[*core.Record]
+	log     *slog.Logger
+
+	preferred atomic.Bool   // this replica does the background work
+	lastWrite atomic.Uint64 // a recent revision that this replica has written
+	problems  problems
+
+	outboxWake chan struct{}
+	timers     *timers
+	reactions  []*reaction
+}
+
+func newHost(def *core.Function, bus *runtime.Bus, log *slog.Logger) *host {
+	h := &host{def: def, bus: bus, log: log, outboxWake: make(chan struct{}, 1), problems: problems{log: log}}
+	h.bucket = bus.Bucket(spec.Custom(def.Name, custom.Grants{}).Buckets[0].Bucket)
+	h.records = runtime.Store(h.bucket, store.Codec[*core.Record]{
+		New: func() *core.Record { return &core.Record{} },
+		Decode: func(value []byte) (*core.Record, error) {
+			r, err := def.Decode(value)
+			return &r, err
+		},
+		Encode:   func(r *core.Record) []byte { return r.Value },
+		Clone:    func(r *core.Record) *core.Record { return new(*r) },
+		Isolated: true, NoteOnly: true,
+	})
+	h.timers = newTimers(h)
+	for _, kind := range slices.Sorted(maps.Keys(def.Reactions)) {
+		h.reactions = append(h.reactions, &reaction{host: h, kind: kind})
+	}
+	return h
+}
+
+// function returns the description that package runtime serves.
+func (h *host) function(version string) spec.Function {
+	f := spec.Custom(h.def.Name, h.def.Grants())
+	f.Version, f.Description = version, "a custom function with one record for each "+h.def.Key
+	f.Ops, f.Jobs = h.ops(), h.jobs()
+	f.Preferred = h.preferred.Store
+	f.Tasks = []func(context.Context){h.relay, h.timers.follow, h.timers.run}
+	for _, r := range h.reactions {
+		f.Tasks = append(f.Tasks, r.run)
+	}
+	return f
+}
+
+// now returns the time by the NATS server's clock, which all replicas share.
+func (h *host) now() time.Time { return h.bucket.Now().UTC() }
+
+func signal(wake chan struct{}) {
+	select {
+	case wake <- struct{}{}:
+	default:
+	}
+}
+
+const (
+	pollInterval = 100 * time.Millisecond // between two checks whether the bucket has grown
+	idleRescan   = 5 * time.Second        // between two reads of a bucket that has not
+	readTimeout  = 5 * time.Second
+)
+
+// follower reads the revisions of some keys of the bucket, in order.
+type follower struct {
+	*host
+	filter string
+	wake   chan struct{} // signaled after this replica has written such a key
+
+	after  uint64    // revisions up to this one have been handled
+	resets uint64    // how often the bucket had been recreated or truncated by then
+	last   uint64    // the bucket's last revision when a read found nothing
+	readAt time.Time // the time of that read; zero if more revisions may be waiting
+	failed bool      // the latest read has failed
+	atEnd  bool      // the latest read has reached the end of the bucket
+}
+
+// next waits briefly for new revisions, and returns some of them. The caller sets f.after once it
+// has handled them. After the bucket was recreated, next starts over.
+func (f *follower) next(ctx context.Context) []wire.Revision {
+	if !f.readAt.IsZero() {
+		pause := time.NewTimer(pollInterval)
+		defer pause.Stop()
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-f.wake:
+			f.readAt = time.Time{}
+		case <-pause.C:
+		}
+	}
+	state := f.bucket.Told() // from the bucket's latest poll
+	if state.Past != f.resets {
+		f.after, f.resets, f.readAt = 0, state.Past, time.Time{}
+	}
+	if !f.failed && state.Last == f.last && time.Since(f.readAt) < idleRescan {
+		return nil
+	}
+	readCtx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	read := func(ctx context.Context, after uint64) (wire.Revision, error) {
+		return f.bucket.After(ctx, f.filter, after)
+	}
+	revisions, err := scan.Read(readCtx, read, f.after, max(state.Last, f.lastWrite.Load()))
+	f.failed = err != nil // the readiness checks report an outage of the bucket
+	f.last, f.readAt, f.atEnd = state.Last, time.Now(), !f.failed
+	if len(revisions) > 0 {
+		f.readAt, f.atEnd = time.Time{}, revisions[len(revisions)-1].Revision >= state.Last
+	}
+	return revisions
+}

@@ -1,0 +1,191 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-json-experiment/json"
+
+	"muster/fn/internal/core"
+	"muster/internal/ctxtime"
+	"muster/internal/custom"
+	"muster/runtime/spec"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+const (
+	cursorPrefix = "_cursor."
+	eventsPoll   = 250 * time.Millisecond
+	// A cursor is saved with every send. Without sends, it is saved after saveMoved if it has moved,
+	// and otherwise after saveIdle.
+	saveMoved = 5 * time.Second
+	saveIdle  = 10 * time.Minute
+	// maxWriteBytes is the size from which a page's sends are stored ahead of its cursor. Their ids
+	// come from the events, so a repeat does no harm.
+	maxWriteBytes = 2 << 20
+)
+
+// reaction reads one kind of events from the registry, and passes them to the function's reaction.
+type reaction struct {
+	*host
+	kind    string
+	started atomic.Pointer[string] // why the reaction has no stored cursor yet; "" once it has
+
+	cursor   *custom.Cursor // nil if it must be read from the bucket
+	revision uint64         // of the stored cursor
+	savedSeq uint64
+	savedAt  time.Time
+}
+
+// check fails until the reaction has its starting point, because earlier changes never reach it.
+func (r *reaction) check() spec.Check {
+	c := spec.Check{Name: "reaction to " + r.kind, Detail: "not started yet"}
+	if problem := r.started.Load(); problem != nil {
+		c.OK, c.Detail = *problem == "", *problem
+	}
+	return c
+}
+
+// run processes events until ctx ends.
+func (r *reaction) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		var more bool
+		var err error
+		switch hasStarted := r.check().OK; {
+		case !hasStarted:
+			if err = r.load(ctx); err != nil {
+				r.started.Store(new(wire.AsError(err).Message))
+			} else {
+				r.started.Store(new(""))
+			}
+		case r.preferred.Load():
+			more, err = r.step(ctx)
+			if ctx.Err() == nil {
+				r.problems.attempted(cursorPrefix+r.kind, "the reaction to "+r.kind, err)
+			}
+		default:
+			r.cursor = nil
+		}
+		if !more {
+			ctxtime.Sleep(ctx, eventsPoll)
+		}
+	}
+}
+
+// load reads the stored cursor. If there is none, it stores one at the end of the events.
+func (r *reaction) load(ctx context.Context) error {
+	key := cursorPrefix + r.kind
+	stored, err := store.Read(ctx, r.bucket, key)
+	if err != nil {
+		return err
+	}
+	r.revision, r.savedAt = stored.Revision, time.Now()
+	if stored.Absent() {
+		page, err := r.read(ctx, nil)
+		if err != nil {
+			return err
+		}
+		return r.save(ctx, page.Cursor, nil)
+	}
+	var cursor custom.Cursor
+	if err := json.Unmarshal(stored.Value, &cursor); err != nil {
+		return store.Corrupt(r.bucket.Bucket(), stored, err)
+	}
+	r.cursor, r.savedSeq = &cursor, cursor.Seq
+	return nil
+}
+
+func (r *reaction) read(ctx context.Context, after *custom.Cursor) (page custom.EventPage, err error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	err = r.askRegistry(ctx, custom.EventsSubject(r.def.Name, r.kind), custom.EventQuery{After: after}, &page)
+	return page, err
+}
+
+// save stores entries together with the cursor, unless another replica has moved the cursor.
+func (r *reaction) save(ctx context.Context, cursor custom.Cursor, entries []store.Entry) (err error) {
+	value, _ := json.Marshal(cursor) // it was decoded from JSON
+	r.cursor = nil
+	r.revision, err = r.writeRevision(ctx, append(entries, store.Entry{
+		Key: cursorPrefix + r.kind, Value: value, Follows: r.revision, Header: map[string][]string{wire.HeaderRollup: {wire.RollupSubject}},
+	}))
+	if _, isConflict := errors.AsType[*store.Conflict](err); isConflict {
+		return wire.Errorf(wire.Contended, "another replica has moved the cursor")
+	} else if err == nil {
+		r.cursor, r.savedSeq, r.savedAt = &cursor, cursor.Seq, time.Now()
+	}
+	return err
+}
+
+// step processes one page of events, and reports whether more may be waiting.
+func (r *reaction) step(ctx context.Context) (more bool, err error) {
+	if r.cursor == nil {
+		if err := r.load(ctx); err != nil {
+			return false, err
+		}
+	}
+	page, err := r.read(ctx, r.cursor)
+	if err != nil {
+		return false, err
+	}
+	var entries []store.Entry
+	if page.Gap {
+		e := wire.Errorf(wire.RevisionNotFound, "events of the kind %s since %s were discarded before the reaction could read them", r.kind, r.cursor.Time.Format(time.RFC3339))
+		entries = append(entries, outboxEntry([]core.Message{r.deadJob(jobReaction+r.kind, "gap-"+strconv.FormatInt(r.cursor.Time.UnixNano(), 36), "gap", []byte("{}"), e)}, ""))
+	}
+	bytes := 0
+	for _, e := range page.Events {
+		if messages := r.react(e); len(messages) > 0 {
+			entries = append(entries, outboxEntry(messages, ""))
+			bytes += len(entries[len(entries)-1].Value)
+		}
+		if bytes > maxWriteBytes {
+			if err := r.write(ctx, entries...); err != nil {
+				return false, err
+			}
+			entries, bytes, r.savedAt = nil, 0, time.Time{}
+		}
+	}
+	if unsaved := time.Since(r.savedAt); len(entries) > 0 || unsaved > saveIdle || unsaved > saveMoved && page.Cursor.Seq != r.savedSeq {
+		err = r.save(ctx, page.Cursor, entries)
+	} else {
+		r.cursor = &page.Cursor
+	}
+	return page.More && err == nil, err
+}
+
+// react returns the messages of the reaction to e, or a dead letter if it fails.
+func (r *reaction) react(e custom.Event) []core.Message {
+	messages, err := []core.Message(nil), error(wire.Errorf(wire.CorruptRecord, "%s", e.Error))
+	if e.Error == "" {
+		if messages, err = r.def.Reactions[r.kind].Run(r.def, core.Input{Key: e.Key, ID: e.ID, Time: r.now(), Hops: e.Hops}, e.Transition); err == nil {
+			return messages
+		}
+	}
+	r.log.Error("reaction failed", "kind", r.kind, "key", e.Key, "cause", err)
+	body, _ := json.Marshal(e.Transition) // it was decoded from JSON
+	key := e.Key
+	if !wire.ValidName(key) { // written by hand
+		key = "invalid"
+	}
+	return []core.Message{r.deadJob(jobReaction+r.kind, e.ID, key, body, wire.AsError(err))}
+}
+
+// replay runs the reaction for a replayed dead letter. It does nothing if that has no event.
+func (r *reaction) replay(ctx context.Context, id, key string, body []byte) error {
+	var t custom.Transition
+	if err := json.Unmarshal(body, &t); err != nil {
+		return wire.Invalid("", "the body is not an event")
+	} else if len(t.Before)+len(t.After) == 0 {
+		return nil
+	}
+	messages, err := r.def.Reactions[r.kind].Run(r.def, core.Input{Key: key, ID: id, Time: r.now()}, t)
+	if err != nil {
+		return err
+	}
+	return r.enqueue(ctx, messages)
+}

@@ -1,0 +1,183 @@
+package host
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-json-experiment/json"
+
+	"muster/fn/internal/core"
+	"muster/runtime/backoff"
+	"muster/runtime/spec"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+// This file schedules timers. Each replica keeps the due times of all timers in memory, but only as
+// a hint: to fire a timer, it reads the timer again, and removes it in the same write as the change
+// to the record (timer_fire.go).
+
+const (
+	timerPrefix = "_timer."
+	// markerTTL is how long other replicas have to notice that a timer is gone.
+	markerTTL = time.Minute
+	// standbyDelay is how long the other replicas leave a due timer to the preferred writer.
+	standbyDelay = 30 * time.Second
+	maxFiring    = 128 // records whose timers fire concurrently
+)
+
+func timerKey(key, name string) string { return timerPrefix + key + "." + name }
+
+// splitTimerKey reverses timerKey.
+func splitTimerKey(bucketKey string) (key, name string) {
+	key, name, _ = strings.Cut(strings.TrimPrefix(bucketKey, timerPrefix), ".")
+	return key, name
+}
+
+// timerEntry returns the entry that sets a timer, or removes it if t is nil. It erases the key's
+// history, so that nothing reappears when the marker expires.
+func timerEntry(bucketKey string, t *core.Timer) store.Entry {
+	e := store.Entry{Key: bucketKey, Header: map[string][]string{wire.HeaderRollup: {wire.RollupSubject}}, Unconditional: true}
+	if t == nil {
+		e.Header[wire.HeaderKVOperation], e.TTL = []string{wire.KVPurge}, markerTTL
+	} else {
+		e.Value, _ = json.Marshal(t) // the body is valid JSON, and a delay is at most 292 years
+	}
+	return e
+}
+
+type timers struct {
+	*host
+	written chan struct{} // this replica may have written a timer
+	changed chan struct{} // the queue has changed, or a record has finished firing
+	loaded  atomic.Bool   // the queue has caught up with the bucket since this replica started
+
+	mu    sync.Mutex
+	queue timerQueue
+	// firing holds the due timers of each record that has a goroutine. One record's timers fire one
+	// at a time, so that they delay neither other records nor its own requests for long.
+	firing map[string][]*waiting
+}
+
+func newTimers(h *host) *timers {
+	return &timers{host: h, written: make(chan struct{}, 1), changed: make(chan struct{}, 1), firing: map[string][]*waiting{}}
+}
+
+// count returns the number of timers that have not fired yet.
+func (t *timers) count() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	n := len(t.queue.byKey)
+	for _, due := range t.firing {
+		n += len(due)
+	}
+	return n
+}
+
+// follow keeps the queue up to date with the bucket until ctx ends.
+func (t *timers) follow(ctx context.Context) {
+	f := follower{host: t.host, filter: timerPrefix + "*.*", wake: t.written}
+	for ctx.Err() == nil {
+		for _, r := range f.next(ctx) {
+			var timer core.Timer
+			_ = json.Unmarshal(r.Value, &timer) // an unreadable timer is due, and fire reports it
+			t.mu.Lock()
+			if r.Marker {
+				t.queue.remove(r.Key)
+			} else {
+				t.queue.put(&waiting{key: strings.Clone(r.Key), due: ceilMilli(timer.Due)})
+			}
+			t.mu.Unlock()
+			f.after = r.Revision
+			signal(t.changed)
+		}
+		if f.atEnd {
+			t.loaded.Store(true)
+		}
+	}
+}
+
+// check keeps a new replica unready until it knows all timers, so that a rolling restart delays none.
+func (t *timers) check() spec.Check {
+	if t.loaded.Load() {
+		return spec.Check{Name: "timers", OK: true}
+	}
+	return spec.Check{Name: "timers", Detail: "still loading; a timer that is due may fire late"}
+}
+
+// run fires the due timers until ctx ends.
+func (t *timers) run(ctx context.Context) {
+	var goroutines sync.WaitGroup
+	defer goroutines.Wait()
+	pause := time.NewTimer(0)
+	defer pause.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.changed:
+		case <-pause.C:
+		}
+		pause.Reset(t.startDue(func(key string) { goroutines.Go(func() { t.fireAll(ctx, key) }) }))
+	}
+}
+
+// startDue moves the due timers to t.firing, and calls start for each record that is new there. It
+// returns how long to wait until the next call.
+func (t *timers) startDue(start func(key string)) time.Duration {
+	const maxWait = 2 * pollInterval // after which this replica may have become the preferred writer
+	now := t.now()
+	if !t.preferred.Load() {
+		now = now.Add(-standbyDelay)
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for len(t.firing) < maxFiring && t.bucket.Usable() == nil {
+		w, wait := t.queue.popDue(now, maxWait)
+		if w == nil {
+			return wait
+		}
+		key, _ := splitTimerKey(w.key)
+		due, isFiring := t.firing[key]
+		if t.firing[key] = append(due, w); !isFiring {
+			start(key)
+		}
+	}
+	return maxWait
+}
+
+// fireAll fires the due timers of one record.
+func (t *timers) fireAll(ctx context.Context, key string) {
+	defer signal(t.changed)
+	for {
+		t.mu.Lock()
+		due := t.firing[key]
+		if len(due) == 0 || ctx.Err() != nil {
+			delete(t.firing, key)
+			t.mu.Unlock()
+			return
+		}
+		t.firing[key] = due[1:]
+		t.mu.Unlock()
+		if w := due[0]; t.fire(ctx, w) {
+			t.retryLater(w)
+		}
+	}
+}
+
+// retryLater returns a timer to the queue, unless it has been replaced there.
+func (t *timers) retryLater(w *waiting) {
+	now := t.now()
+	if w.failures == 0 {
+		w.failingFrom = now.Unix()
+	}
+	w.due, w.failures = ceilMilli(now.Add(backoff.After(w.failures, 250*time.Millisecond, 30*time.Second))), w.failures+1
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.queue.byKey[w.key] == nil {
+		t.queue.put(w)
+	}
+}

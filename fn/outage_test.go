@@ -1,0 +1,73 @@
+package fn_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"muster/internal/banktest"
+	"muster/runtime/natstest"
+	"muster/wire"
+)
+
+// During the outage, sends wait in the outbox and in the triggers stream, some of them applied but
+// not acknowledged. It outlasts the idempotency records of requests and the stream's deduplication.
+func TestTransfersAreExactAcrossAnOutageOfAnHour(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		replicas := []*replica{start(w, banktest.New()), start(w, banktest.New())}
+		load := banktest.StartLoad(t.Context(), natstest.Connect(t, w.server.URL(), nats.MaxReconnects(-1)), time.Second)
+		time.Sleep(3 * time.Second)
+		replicas[0].kill()
+		replicas[0] = start(w, banktest.New())
+		time.Sleep(3 * time.Second)
+		// A request may be repeated for only 10 minutes, so the callers finish first.
+		load.Stop()
+		w.expect(`{"balance":-5}`, "bank.transfer.last", `{"to":"first","amount":5}`)
+		w.await(`"balance":5}`, "bank.view.first")
+		for _, r := range replicas {
+			r.proxy.Cut()
+		}
+		unpurged, timers := len(w.messages("KV_muster_fn_bank", "$KV.muster_fn_bank._out.*")), len(w.messages("KV_muster_fn_bank", "$KV.muster_fn_bank._timer.>"))
+		if unpurged == 0 || timers == 0 || load.Check() == nil {
+			t.Fatalf("the outage interrupts nothing: %d entries in the outbox, %d timers", unpurged, timers)
+		}
+		replicas[0].stop()
+		w.server.Stop()
+		time.Sleep(time.Hour)
+		w.server.Up()
+		start(w, banktest.New()) // it publishes the outbox again
+		replicas[1].proxy.Heal()
+		w.eventually("the balances are exact", func() bool { return load.Check() == nil })
+		time.Sleep(time.Minute)
+		must(t, load.Check())
+		w.expect(`"balance":5}`, "bank.view.first", "")
+		if n := len(w.deadLetters()) + len(w.messages(wire.StreamTriggers, ">")); n > 0 || load.Done.Load() < 200 {
+			t.Errorf("%d triggers are left or dead after %d transfers", n, load.Done.Load())
+		}
+	})
+}
+
+// A trigger from anyone else would be dead-lettered after 20 deliveries.
+func TestSendsRetryWithoutACount(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		start(w, newCounter("count", nil))
+		start(w, newForwarder())
+		bucket, err := w.js.Stream(t.Context(), "KV_muster_fn_count")
+		must(t, err)
+		setLimit := func(bytes int64) {
+			config := bucket.CachedInfo().Config
+			config.MaxBytes = bytes
+			_, err := w.js.UpdateStream(t.Context(), config)
+			must(t, err)
+		}
+		setLimit(1)
+		w.expect("{}", "forward.do.k", by(3))
+		time.Sleep(11 * time.Minute)
+		if problems := w.status("count").Problems; len(problems) == 0 {
+			t.Error("the registry shows no problem")
+		}
+		setLimit(1 << 20)
+		w.await(`"value":3}`, "count.view.k")
+	})
+}
