@@ -1,32 +1,46 @@
 package main
 
 import (
+	"context"
 	"fmt"
 
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/connection"
 	"muster/cmd/muster/functions"
+	"muster/cmd/muster/internal/discover"
 	"muster/edge/sled"
 	"muster/runtime"
 	"muster/wire"
 )
 
 // asyncapi is the command `muster asyncapi`, which prints a description of Muster's NATS API.
-type asyncapi struct{}
+type asyncapi struct {
+	connection.Flags
+	Custom bool `help:"Also describe the custom functions that are running. Any connection flag implies it."`
+}
 
 // Help is printed by muster asyncapi --help.
 func (asyncapi) Help() string {
-	return `The document is AsyncAPI 3 in JSON. It is generated from the definitions of Muster's functions and needs no NATS connection.`
+	return `The document is AsyncAPI 3 in JSON. Without --custom it covers the built-in functions, and needs no NATS connection.`
 }
 
 // apiVersion is the version of the API as a whole: all subjects and message bodies.
 const apiVersion = "1.0.0"
 
-func (asyncapi) Run(std cli.Streams) error {
+func (c asyncapi) Run(ctx context.Context, std cli.Streams) error {
 	// functions.Values returns the definitions of Muster's functions (its NATS micro services), but
 	// omits the sled function: each sled (a server in a rack) serves that one on subjects that
 	// contain the sled's part and serial number. Describe it once, with placeholders for both.
 	anySled := sled.Function(wire.Baseboard{PartNumber: "{part}", SerialNumber: "{serial}"})
-	doc, err := runtime.AsyncAPI(append(functions.Values(), anySled), apiVersion)
+	fns := append(functions.Values(), anySled)
+	if c.Custom || c.Flags != (connection.Flags{}) {
+		running, err := discover.All(ctx, c.Flags, std.Err)
+		if err != nil {
+			return err
+		}
+		fns = append(fns, running...)
+	}
+	doc, err := runtime.AsyncAPI(fns, apiVersion)
 	if err != nil {
 		return fmt.Errorf("generate the AsyncAPI document: %w", err)
 	}

@@ -89,7 +89,11 @@ func getDeadLetter(ctx context.Context, s jetstream.Stream, seq uint64, opts ...
 	defer cancel()
 	m, err := s.GetMsg(ctx, seq, opts...)
 	if err != nil && !errors.Is(err, jetstream.ErrMsgNotFound) {
-		return nil, connection.Failed(ctx, "read dead trigger", err)
+		operation := "read dead trigger"
+		if errors.Is(context.Cause(ctx), nats.ErrPermissionViolation) {
+			operation += ", which needs the role dead or admin"
+		}
+		return nil, connection.Failed(ctx, operation, err)
 	}
 	return m, err
 }
@@ -144,7 +148,7 @@ type deadReplay struct {
 
 // Help is printed by muster dead replay --help.
 func (deadReplay) Help() string {
-	return `A replayed trigger keeps its source and ID. If the original did take effect, a replay within 10 minutes of it is not applied again. Running this command twice is safe: replayed triggers leave the list, and if a broken connection leaves one behind, the trigger stream discards its second replay as a duplicate. A trigger that fails again gets a new number.`
+	return `A replayed trigger keeps its source and ID. If the original did take effect, a replay within 24 hours of it is not applied again. Running this command twice is safe: replayed triggers leave the list, and if a broken connection leaves one behind, the trigger stream discards its second replay as a duplicate. A trigger that fails again gets a new number.`
 }
 
 func (c deadReplay) Run(ctx context.Context, std cli.Streams) error {

@@ -21,12 +21,16 @@ import (
 	"muster/cmd/muster/edge"
 	"muster/cmd/muster/functions"
 	"muster/cmd/muster/internal/admin"
+	"muster/cmd/muster/internal/discover"
+	"muster/cmd/muster/internal/scaffold"
 	"muster/cmd/muster/manual"
 	"muster/cmd/muster/perms"
 	"muster/cmd/muster/register"
 	"muster/cmd/muster/serve"
 	"muster/cmd/muster/status"
 	"muster/cmd/muster/watch"
+	"muster/internal/custom"
+	"muster/runtime/spec"
 )
 
 // commands lists the fixed subcommands, as a grammar for the kong parser. The subcommands for ops,
@@ -37,9 +41,10 @@ type commands struct {
 	Serve    serve.Command    `cmd:"" help:"Serve functions on an existing NATS server or cluster."`
 	Sled     edge.Sled        `cmd:"" help:"Run on a sled: take part in the rack's trust quorum, start its agent and apply its network config."`
 	Hive     edge.Hive        `cmd:"" help:"Run on a hive: apply its declaration and report its state."`
-	User     admin.User       `cmd:"" help:"Add, list and revoke the users of muster server."`
+	User     admin.User       `cmd:"" help:"Manage the users of muster server."`
 	Login    admin.Login      `cmd:"" help:"Enrol with a token, and save a NATS context."`
 	Backup   admin.Backup     `cmd:"" help:"Write all of Muster's data to one file, while it keeps running."`
+	New      scaffold.Command `cmd:"" help:"Create a Go module for your own function."`
 	Status   status.Command   `cmd:"" help:"Summarize the fleet's health on one screen."`
 	Register register.Command `cmd:"" help:"Keep a program registered as a backend of a service."`
 	Call     call.Command     `cmd:"" help:"Send one request and print the reply."`
@@ -98,7 +103,13 @@ func command(ctx context.Context, args []string, std cli.Streams) int {
 	// These commands do not need the generated op subcommands, and building those would double their run time.
 	if name := cli.CommandName(args); name == "status" || name == "call" {
 		fns = nil
+	} else if custom.CheckName(name) == nil { // the names of all other commands are reserved
+		fn, err := discover.Command(ctx, name, args)
+		if err != nil {
+			return discover.Report(std.Err, err)
+		}
+		fns = []spec.Function{fn}
 	}
 	return cli.Run(ctx, &grammar, args, std, kong.Vars(functions.Vars()), call.Ops(fns),
-		kong.Description("A fleet control plane built from stateless functions on NATS. To try it, run muster up.\n\n"+cli.Codes))
+		kong.Description("A fleet control plane built from stateless functions on NATS. To try it, run muster up. A running function of your own is a command too: muster NAME --help.\n\n"+cli.Codes))
 }
