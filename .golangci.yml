@@ -458,10 +458,39 @@ linters:
             - pkg: muster/
               desc: "benchmarks measure what users get, so they import only client and wire"
 
+        fn:
+          list-mode: lax
+          files:
+            - "${config-path}/fn/**"
+            - "!$test"
+          allow:
+            - muster/fn$
+            - muster/fn/
+            - muster/internal/
+            - muster/wire$
+            - muster/runtime$
+            - muster/runtime/
+          deny:
+            - pkg: muster/
+              desc: "users link fn, so it imports only wire, internal and runtime"
+        examples:
+          list-mode: lax
+          files:
+            - "${config-path}/examples/**"
+          allow:
+            - muster/client$
+            - muster/fn$
+            - muster/fn/fntest$
+            - muster/wire$
+          deny:
+            - pkg: muster/
+              desc: "examples use what users get, so they import only fn, client and wire"
+
         internal:
           list-mode: lax
           files:
             - "${config-path}/internal/**"
+            - "!${config-path}/internal/banktest/**" # a custom function for tests
             - "!$test"
           allow:
             - muster/internal/
@@ -493,6 +522,9 @@ linters:
             - "!${config-path}/functions/**"
             - "!${config-path}/edge/**"
             - "!${config-path}/client/**"
+            - "!${config-path}/fn/**"
+            - "!${config-path}/examples/**"
+            - "!${config-path}/source.go"
             - "!${config-path}/bench/**"
             - "!${config-path}/cmd/**"
             - "!${config-path}/deploy/**_test.go"
@@ -573,7 +605,7 @@ linters:
         path: _test\.go$
       - linters: [forbidigo]
         text: '\[pure\]'
-        path-except: ^functions/([^/]+/machine/.+\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(change|undo_plan)\.go)$|^runtime/store/internal/pacer/|^cmd/muster/internal/users/(directory|rules)\.go$|^edge/hive/(plan|changes|predecessor|healthcheck|status|offline|backend|duplicate|restored)\.go$|^edge/sled/(state|validate|epochs|lifecycle|distribution|trial)\.go$
+        path-except: ^functions/([^/]+/machine/.+\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(change|undo_plan)\.go)$|^runtime/store/internal/pacer/|^fn/internal/core/|^functions/registry/entry\.go$|^cmd/muster/internal/users/(directory|rules)\.go$|^edge/hive/(plan|changes|predecessor|healthcheck|status|offline|backend|duplicate|restored)\.go$|^edge/sled/(state|validate|epochs|lifecycle|distribution|trial)\.go$
       # These tables call the state machine only to reach a state.
       - linters: [errcheck]
         path: ^functions/join/machine/machine_test\.go$

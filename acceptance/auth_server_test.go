@@ -106,7 +106,8 @@ func (s *authServer) userPermissions() map[string]permissions {
 	}
 	all := map[string]permissions{}
 	for _, m := range userInConf.FindAllStringSubmatch(string(text), -1) {
-		all[m[2]] = permissions{nkey: m[1], publish: unquoteLines(m[3]), subscribe: unquoteLines(m[4])}
+		allowed, _, _ := strings.Cut(m[3], "], deny: [")
+		all[m[2]] = permissions{nkey: m[1], publish: unquoteLines(allowed), subscribe: unquoteLines(m[4])}
 	}
 	return all
 }

@@ -306,4 +306,6 @@ var rolloutErrorCodes = map[wire.Code]struct {
 }{
 	"RolloutNotFound": {404, false},
 	"RolloutState":    {409, false},
+	"FunctionRunning": {409, false},
+	"RecordNotFound":  {404, false},
 }

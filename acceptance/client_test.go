@@ -20,7 +20,7 @@ import (
 func TestClient_HasACallForEachOp(t *testing.T) {
 	calls := map[string]reflect.Type{
 		wire.Declare: reflect.TypeFor[client.DeclareCalls](), wire.Join: reflect.TypeFor[client.JoinCalls](), wire.Resolve: reflect.TypeFor[client.ResolveCalls](),
-		wire.Rollout: reflect.TypeFor[client.RolloutCalls](),
+		wire.Rollout: reflect.TypeFor[client.RolloutCalls](), wire.Registry: reflect.TypeFor[client.RegistryCalls](),
 	}
 	for _, fn := range functions.Values() {
 		if calls[fn.Name] == nil {
@@ -29,6 +29,9 @@ func TestClient_HasACallForEachOp(t *testing.T) {
 		}
 		for i := range fn.Ops {
 			op := &fn.Ops[i]
+			if op.Private {
+				continue
+			}
 			body, reply := op.Types()
 			want := []reflect.Type{calls[fn.Name], reflect.TypeFor[context.Context]()}
 			for range op.IDs {

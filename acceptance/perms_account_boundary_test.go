@@ -160,7 +160,8 @@ func checkRepliesStayOutside(t *testing.T, format string, servers int) {
 	for user, may := range asks.userPermissions() {
 		conn := s.connectTo(s.servers()[sent%servers], user, nats.IgnoreDiscoveredServers())
 		for _, subject := range may.publish {
-			if strings.HasPrefix(subject, "muster.sled.") || strings.HasPrefix(subject, "_") || consumerSubjects.MatchString(subject) ||
+			forCustom := strings.HasPrefix(subject, "muster.*.") // the tests of package fn cover these
+			if forCustom || strings.HasPrefix(subject, "muster.sled.") || strings.HasPrefix(subject, "_") || consumerSubjects.MatchString(subject) ||
 				wire.IsDiscovery(subject) && strings.HasSuffix(subject, ".*") {
 				continue // nobody is there
 			}

@@ -71,8 +71,8 @@ func removeEachPermission(t *testing.T, fn runtime.Function) {
 		removed = append(removed, what)
 	}
 	for _, s := range p.publish {
-		if wider := strings.Replace(s, wire.DurableRollout, "*", 1); wider != s && slices.Contains(p.publish, wider) {
-			continue // the permission to scan the bucket covers its work queue
+		if slices.ContainsFunc(p.publish, func(wider string) bool { return wider != s && wire.Within(s, wider) }) {
+			continue // another permission covers it
 		}
 		remove("publish to "+s, permissions{publish: without(p.publish, s), subscribe: p.subscribe}, true)
 	}

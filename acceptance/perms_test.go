@@ -55,11 +55,13 @@ func (l *trace) Tracef(format string, v ...any) {
 }
 
 // uses maps each function to a scenario that exercises all of its permissions.
-var uses = map[string]func(t *testing.T, operator, reader *nats.Conn){wire.Declare: useDeclare, wire.Join: useJoin, wire.Resolve: useResolve, wire.Rollout: useRollout}
+var uses = map[string]func(t *testing.T, operator, reader *nats.Conn){
+	wire.Declare: useDeclare, wire.Join: useJoin, wire.Resolve: useResolve, wire.Rollout: useRollout, wire.Registry: useRegistry,
+}
 
 // TestPerms_EverythingRunsOnThem runs functions, sleds, a hive and an operator, each with its own generated permissions.
 func TestPerms_EverythingRunsOnThem(t *testing.T) {
-	roles := []string{"operator", "reader", "trigger", "dead", "hive:h1"}
+	roles := []string{"operator", "reader", "trigger", "dead", "admin", "hive:h1"}
 	for _, name := range functions.Names() {
 		roles = append(roles, "function:"+name)
 	}
@@ -90,6 +92,7 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 		}
 		all = append(all, launch(t, s.argsAs("hive.h1", "hive", "--name", "h1", "--http", "127.0.0.1:0")...))
 		operator, reader := s.connect("operator.operator"), s.connect("reader.reader")
+		actAsCustomFunction(t, s.connect("admin.admin"))
 		for _, name := range functions.Names() {
 			use := uses[name]
 			if use == nil {
@@ -294,7 +297,7 @@ func (s *authServer) unused(log *trace) (all []string) {
 		}
 	}
 	for user, p := range s.userPermissions() {
-		if kind, _, _ := strings.Cut(user, "."); slices.Contains([]string{"operator", "reader", "trigger", "dead"}, kind) {
+		if kind, _, _ := strings.Cut(user, "."); slices.Contains([]string{"operator", "reader", "trigger", "dead", "admin"}, kind) {
 			continue
 		}
 		for verb, subjects := range map[string][]string{"PUB ": p.publish, "SUB ": p.subscribe} {

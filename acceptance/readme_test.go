@@ -167,6 +167,9 @@ func TestContract_Tables(t *testing.T) {
 		t.Fatal(err)
 	}
 	subjects, codes := map[string]bool{}, map[string]bool{}
+	for _, code := range []wire.Code{wire.RecordNotFound, wire.HopLimitExceeded} { // only custom functions cause these
+		codes[fmt.Sprintf("%s | %d | no", code, code.Status())] = true
+	}
 	sled := sled.Function(wire.Baseboard{PartNumber: "<part>", SerialNumber: "<serial>"})
 	for _, fn := range append(functions.Values(), sled) {
 		for _, op := range runtime.SchemasOf(fn).Ops {

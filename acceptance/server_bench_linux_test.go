@@ -122,10 +122,20 @@ func startBenchSetup(b *testing.B, size, replicas int) (*nats.Conn, []*program) 
 		c := startServerCluster(b, size)
 		return c.connect(c.login("operator")), c.nodes
 	}
+	nc, programs, _ := startSeparate(b, size, replicas)
+	return nc, programs
+}
+
+// startSeparate starts separate nats-server and `muster serve` processes. It also returns the
+// directory of the contexts, which has one for each of roles.
+func startSeparate(b *testing.B, size, replicas int, roles ...string) (*nats.Conn, []*program, string) {
 	port := nodePorts(b)
 	c := newServerCluster(b, size, port)
 	c.must("certs", c.path("tls"))
 	c.must("perms", "--out", c.dir, "--url", "tls://"+strings.Join(c.hosts, ",tls://"), "--tlsca", c.path("tls/ca.crt"))
+	for _, role := range roles {
+		c.must("perms", "--out", c.dir, "--role", role)
+	}
 	conf, err := os.ReadFile("../deploy/nats/cluster.conf")
 	if err != nil {
 		b.Fatal(err)
@@ -150,5 +160,5 @@ func startBenchSetup(b *testing.B, size, replicas int) (*nats.Conn, []*program) 
 		p.waitReady()
 		programs = append(programs, p)
 	}
-	return c.connect(c.path("operator.operator.json")), programs
+	return c.connect(c.path("operator.operator.json")), programs, c.dir
 }
