@@ -12,6 +12,7 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 
 	"muster/cmd/muster/cli"
+	"muster/runtime/natstest"
 )
 
 // validateAsyncAPI checks doc against the parts of the AsyncAPI 3.0.0 specification that Muster's
@@ -206,4 +207,22 @@ func TestAsyncAPI(t *testing.T) {
 			t.Errorf("%s: not seen", what)
 		}
 	}
+}
+
+func TestAsyncAPI_Custom(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		printed := serveShop(t, func(s string) string { return s })("asyncapi --custom")
+		var doc map[string]any
+		if err := json.Unmarshal([]byte(printed.Out), &doc); err != nil || !strings.Contains(printed.Out, `"muster.shop.order.{cart}"`) {
+			t.Fatalf("%v: %.300v", err, printed)
+		}
+		if problems := validateAsyncAPI(doc); len(problems) > 0 {
+			t.Errorf("not AsyncAPI 3.0.0:\n%s", strings.Join(problems, "\n"))
+		}
+		if path := os.Getenv("ASYNCAPI_SCHEMA"); path != "" {
+			if err := jsonschema.NewCompiler().MustCompile(path).Validate(doc); err != nil {
+				t.Errorf("the published schema rejects the document: %v", err)
+			}
+		}
+	})
 }

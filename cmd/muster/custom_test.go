@@ -42,7 +42,7 @@ func serveShop(t *testing.T, edit func(schema string) string) (run func(line str
 	url := natstest.Start(t).URL()
 	f := spec.Custom("shop", custom.Grants{})
 	f.Ops = []spec.Op{spec.Op{Name: "order", IDs: []string{"cart"}, Changes: true, Required: true}.WithTypes(reflect.TypeFor[order](), reflect.TypeFor[order]())}
-	schema, err := json.Marshal(spec.SchemasOf(f))
+	schema, err := json.Marshal(spec.SchemasOf(spec.WithSchema(f)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +53,10 @@ func serveShop(t *testing.T, edit func(schema string) string) (run func(line str
 		}
 		_ = m.Respond(m.Data) // the command fails without it
 	})
-	if err != nil || nc.Flush() != nil {
+	_, listErr := nc.Subscribe("muster.registry.list", func(m *nats.Msg) {
+		_ = m.Respond([]byte(`{"functions":[{"function":"shop"}],"next":""}`)) // the command fails without it
+	})
+	if err != nil || listErr != nil || nc.Flush() != nil {
 		t.Fatal("cannot subscribe")
 	}
 	return func(line string) clitest.Result { return muster.Run(append(strings.Fields(line), "--nats="+url)...) }

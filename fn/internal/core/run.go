@@ -95,7 +95,7 @@ func handlerError(err error, who string) *wire.Error {
 	return WireError(err)
 }
 
-// runHandler decodes the record and the request anew for each run, so that the handler can modify
+// runHandler decodes the record and the request again for each run, so that the handler can modify
 // both without affecting a later run.
 func runHandler[R, In, Out any](c *Call, stored Record, body []byte, handler func(*Call, *R, In) (Out, error)) (out Outcome, err error) {
 	var record R
