@@ -89,3 +89,19 @@ func (c DeclareCalls) Accept(ctx context.Context, hive string) (*wire.Declaratio
 func (c DeclareCalls) Label(ctx context.Context, hive string, body wire.Label) (*wire.Labelled, error) {
 	return call[wire.Labelled](ctx, c.f, "label", body, hive)
 }
+
+// Search returns one page of the hives whose names and labels match, with their state and labels.
+func (c DeclareCalls) Search(ctx context.Context, query wire.HiveSearch) (*wire.HivesFound, error) {
+	return read[wire.HivesFound](ctx, c.f, "search", query)
+}
+
+// Restart restarts an agent that is up, with the newest versions of its secrets. Use [WithRequestID]
+// to retry it.
+func (c DeclareCalls) Restart(ctx context.Context, hive, agent string) (*wire.Declaration, error) {
+	return call[wire.Declaration](ctx, c.f, "restart", nil, hive, agent)
+}
+
+// Logs returns part of an agent's output, which its hive reads from its own files.
+func (c DeclareCalls) Logs(ctx context.Context, hive, agent string, query wire.LogQuery) (*wire.Logs, error) {
+	return read[wire.Logs](ctx, c.f, "logs", query, hive, agent)
+}

@@ -62,6 +62,10 @@ func (requestResponder) release(x *exchange) {
 }
 
 func (requestResponder) succeed(x *exchange, reply any) {
+	if raw, isRaw := reply.(wire.Raw); isRaw {
+		x.sendSuccess(raw)
+		return
+	}
 	buffer := replyBuffers.Get().(*[]byte)
 	defer replyBuffers.Put(buffer)
 	var data []byte
@@ -75,6 +79,11 @@ func (requestResponder) succeed(x *exchange, reply any) {
 	if cap(data) <= maxReplyBuffer {
 		*buffer = data
 	}
+	x.sendSuccess(data)
+}
+
+// sendSuccess sends an encoded reply, or an error if the reply is too large.
+func (x *exchange) sendSuccess(data []byte) {
 	if limit := x.service.bus.link.MaxValue(); len(data) > limit {
 		x.fail(store.TooLarge("the reply", len(data), limit))
 		return

@@ -197,7 +197,7 @@ func (s *Service) addEndpoint(op *Op) error {
 		micro.WithEndpointMetadata(map[string]string{
 			"request_schema": wire.SchemaID(s.fn.Name, op.Name, "request"),
 			"reply_schema":   wire.SchemaID(s.fn.Name, op.Name, "reply"),
-			"triggerable":    strconv.FormatBool(op.Changes), // Changes: the op changes state
+			"triggerable":    strconv.FormatBool(op.Triggerable()),
 		}))
 	if err != nil {
 		return fmt.Errorf("add endpoint %s: %w", op.Name, err)

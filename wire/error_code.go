@@ -124,6 +124,24 @@ const (
 	RolloutState Code = "RolloutState"
 )
 
+// Error codes of apps, and of the files and secrets that agents' configs refer to.
+const (
+	// AppNotFound means that no app has this name.
+	AppNotFound Code = "AppNotFound"
+	// AppState means that the app's state or owner does not allow the request.
+	AppState Code = "AppState"
+	// FileNotFound means that no file has this digest, or that its upload is incomplete.
+	FileNotFound Code = "FileNotFound"
+	// DigestMismatch means that the uploaded bytes do not have the file's digest. They were discarded.
+	DigestMismatch Code = "DigestMismatch"
+	// SecretNotFound means that no secret has this name, or that the version is no longer stored.
+	SecretNotFound Code = "SecretNotFound"
+	// InUse means that a file or secret cannot be removed, because a config refers to it.
+	InUse Code = "InUse"
+	// NotDeclared means that a hive requested a file or secret that its declaration does not name.
+	NotDeclared Code = "NotDeclared"
+)
+
 // Error codes that concern custom functions, which users write with package fn.
 const (
 	// RecordNotFound means that a custom function has no record with this key.
@@ -218,6 +236,14 @@ var codeInfos = map[Code]codeInfo{
 
 	RolloutNotFound: {404, false},
 	RolloutState:    {409, false},
+
+	AppNotFound:    {404, false},
+	AppState:       {409, false},
+	FileNotFound:   {404, false},
+	DigestMismatch: {400, false},
+	SecretNotFound: {404, false},
+	InUse:          {409, false},
+	NotDeclared:    {403, false},
 
 	RecordNotFound:   {404, false},
 	FunctionRunning:  {409, false},

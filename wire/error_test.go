@@ -36,6 +36,8 @@ var contract = map[string]row{
 	"ChangeInProgress": {409, false}, "NoSubnetLeft": {409, false}, "TooFewMembers": {503, true},
 	"RolloutNotFound": {404, false}, "RolloutState": {409, false},
 	"RecordNotFound": {404, false}, "FunctionRunning": {409, false}, "HopLimitExceeded": {409, false},
+	"AppNotFound": {404, false}, "AppState": {409, false}, "FileNotFound": {404, false}, "DigestMismatch": {400, false},
+	"SecretNotFound": {404, false}, "InUse": {409, false}, "NotDeclared": {403, false},
 	// Codes returned by sleds.
 	"NotCoordinator": {409, false}, "AlreadyStarted": {409, false}, "LastCommittedEpochMismatch": {409, false},
 	"WrongRack": {409, false}, "StaleEpoch": {409, false}, "EpochConflict": {409, false}, "NotPrepared": {409, false},

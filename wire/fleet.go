@@ -94,3 +94,33 @@ type FleetLine struct {
 	// Code is [CorruptRecord] if some of the hive's stored data is unreadable.
 	Code Code `json:"error_code,omitempty"`
 }
+
+// HiveSearch is the request body of declare.search.
+type HiveSearch struct {
+	// Name restricts the result to the hives whose names contain this text, in any letter case.
+	Name   string            `json:"name,omitempty" empty:"any name"`
+	Select map[string]string `json:"select,omitempty"` // see [HiveQuery.Select]
+	After  string            `json:"after,omitempty" empty:"from the beginning"`
+	Limit  int               `json:"limit,omitempty"` // up to [PageMax]; 0 means [FleetPageDefault]
+}
+
+// HivesFound is the reply to declare.search: one page of the hives that have a declaration, labels or
+// a report, by name.
+type HivesFound struct {
+	Hives []HiveFound `json:"hives"`
+	Total int         `json:"total"` // the number of matching hives on all pages
+	Stale bool        `json:"stale"` // see [Fleet.Stale]
+	Next  string      `json:"next"`  // [HiveSearch.After] for the next page; "" on the last page
+}
+
+// HiveUndeclared is the [HiveFound.State] of a hive without a declaration.
+const HiveUndeclared = "undeclared"
+
+// HiveFound is one entry of [HivesFound].
+type HiveFound struct {
+	Hive   string            `json:"hive"`
+	State  string            `json:"state" jsonschema:"enum=in_sync,enum=off,enum=silent,enum=undeclared"`
+	Agents int               `json:"agents"` // the number of declared agents
+	Labels map[string]string `json:"labels"`
+	Error  string            `json:"error"` // why the hive needs attention, if that is known
+}

@@ -35,6 +35,9 @@ func APIMessageGet(stream string) string { return jetStreamAPI + "STREAM.MSG.GET
 // APIMessageDelete returns the JetStream API subject that deletes a message from a stream.
 func APIMessageDelete(stream string) string { return jetStreamAPI + "STREAM.MSG.DELETE." + stream }
 
+// APIPurge returns the JetStream API subject that removes messages from a stream.
+func APIPurge(stream string) string { return jetStreamAPI + "STREAM.PURGE." + stream }
+
 // APIDirectGet returns the JetStream API subject that reads a message from any server that has a
 // copy of the stream. The result may be out of date.
 func APIDirectGet(stream string) string { return jetStreamAPI + "DIRECT.GET." + stream }

@@ -24,8 +24,8 @@ type Pruned struct {
 // KeptAgent is a destroyed agent whose entry cannot be pruned yet.
 type KeptAgent struct {
 	Agent string `json:"agent"`
-	// Reason is [KeptUnconfirmed] or [KeptRollout].
-	Reason string `json:"reason" jsonschema:"enum=unconfirmed,enum=rollout"`
+	// Reason is [KeptUnconfirmed], [KeptRollout] or [KeptApp].
+	Reason string `json:"reason" jsonschema:"enum=unconfirmed,enum=rollout,enum=app"`
 	// Rollout names the rollout if Reason is [KeptRollout].
 	Rollout string `json:"rollout,omitzero"`
 }
@@ -37,6 +37,8 @@ const (
 	// KeptRollout means that an unfinished rollout (a gradual change to many hives) includes the
 	// agent. If the entry were pruned, the rollout would declare the agent again.
 	KeptRollout = "rollout"
+	// KeptApp means that an app has the agent's name, and would declare the agent again.
+	KeptApp = "app"
 )
 
 // RemoveHive is the request body of declare.remove, which deletes a hive's declaration, status

@@ -47,9 +47,12 @@ type Report struct {
 const (
 	FeatureCheckStrict  = "check.strict"  // the health check option "strict"
 	FeatureCheckTimeout = "check.timeout" // the health check option "timeout"
+	FeatureFiles        = "files"         // the field "files"
+	FeatureSecrets      = "secrets"       // secrets in "env" and "files"
 	FeatureHiveAddress  = "hive-address"  // service.address without a host, as in ":8080"
 	FeatureScalars      = "scalars"       // numbers and booleans in "command" and "env"
 	FeatureServiceDrain = "service.drain" // the delay between deregistering an agent and stopping it
+	FeatureRunner       = "runner"        // the hive has --run, so it also fetches files and secrets
 )
 
 // ReportAgent is the actual state of one agent in a [Report].

@@ -16,7 +16,7 @@ const (
 	Declare = "declare" // stores the desired state of hosts
 	Join    = "join"    // adds racks of servers to the cluster
 	Resolve = "resolve" // provides service discovery
-	Hive    = "hive"    // the program on each managed host; it serves no requests
+	Hive    = "hive"    // the program on each managed host
 )
 
 const (

@@ -54,7 +54,7 @@ func TriggerRequest(function, subject string) (request, op string) {
 // Triggerable returns the built-in functions that accept triggers, whether or not they are running.
 // Muster dead-letters triggers for any other function, unless it is a registered custom function. A
 // process of an older release knows neither custom functions nor those that were added later.
-func Triggerable() []string { return []string{Declare, Join, Resolve, Rollout, Registry} }
+func Triggerable() []string { return []string{Declare, Join, Resolve, Rollout, App, Registry} }
 
 // IsStray reports whether no built-in function consumes a trigger with the given subject: the subject
 // has no op, or its function is not in [Triggerable].

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"muster/functions/internal/references"
 	"muster/functions/rollout/machine"
 	"muster/internal/parallel"
 	"muster/runtime/index"
@@ -13,25 +14,35 @@ import (
 	"muster/wire"
 )
 
+// prediction is the result of a forecast.
+type prediction struct {
+	preview  *wire.RolloutPreview // only for a dry run
+	replaced []string             // see [machine.Record.Replaced]
+}
+
+// maxReplaced limits the size of a rollout's record. A rollout that replaces more files and secrets
+// keeps all of them in use.
+const maxReplaced = 200
+
 // forecast predicts the effect of a rollout (a gradual change to many hives) before it starts. plan
 // lists the changes to agents (workloads), and forecast evaluates them against the declaration
 // (desired state) of each selected hive (managed host). It writes to no bucket, but updates the
 // elements of hives with the declaration's revision and with the results of
-// [machine.Plan.Forecast]. It returns an error for the mistakes that planChecks detects. The
-// preview is nil unless dryRun is set.
-func (f *function) forecast(ctx context.Context, plan *machine.Plan, hives []machine.Hive, dryRun bool) (*wire.RolloutPreview, error) {
+// [machine.Plan.Forecast]. It returns an error for the mistakes that planChecks detects.
+func (f *function) forecast(ctx context.Context, plan *machine.Plan, hives []machine.Hive, dryRun bool) (p prediction, err error) {
 	cache := f.cache.Load()
 	cache.used.Store(true)                           // postpones the eviction of an idle cache
 	if err := cache.reported.Sync(ctx); err != nil { // catch up on the hives' status reports
-		return nil, err
+		return p, err
 	}
 	now, checks := f.Now(), planChecks{plan: plan, first: map[string]replacedAddress{}}
 	// The preview's diffs are limited to half of the maximum message size, so that the reply fits.
 	diffs := preview{wire.RolloutPreview{Changes: []wire.RolloutChange{}}, map[string]int{}, f.Rollouts.MaxValue() / 2}
 	declarations, err := f.readDeclarations(ctx, plan, hives)
 	if err != nil {
-		return nil, err
+		return p, err
 	}
+	replaced, seen := map[string]bool{}, map[wire.Config]bool{}
 	for i, stored := range declarations {
 		h := &hives[i]
 		// The rollout checks the revisions after h.At for changes by other writers.
@@ -40,11 +51,22 @@ func (f *function) forecast(ctx context.Context, plan *machine.Plan, hives []mac
 		if checks.add(h.Name, forecast); dryRun {
 			diffs.add(h.Name, forecast)
 		}
+		for _, change := range forecast.Changes {
+			if change.From != nil && !seen[change.From.Config] {
+				seen[change.From.Config] = true
+				for _, key := range references.Keys(change.From.Config) {
+					replaced[key] = true
+				}
+			}
+		}
 	}
-	if err := checks.err(len(hives)); err != nil || !dryRun {
-		return nil, err
+	if p.replaced = slices.Sorted(maps.Keys(replaced)); len(replaced) > maxReplaced {
+		p.replaced = []string{references.Everything}
 	}
-	return &diffs.RolloutPreview, nil
+	if err = checks.err(len(hives)); err == nil && dryRun {
+		p.preview = &diffs.RolloutPreview
+	}
+	return p, err
 }
 
 // scanThreshold is the number of hives from which one scan of the bucket is faster than one read

@@ -51,6 +51,7 @@ type Deps struct {
 	Rollouts store.Log // bucket [spec.Rollouts]: the rollouts' records and blocks
 	Wanted   store.Log // bucket [spec.Wanted]: the hives' declarations; read-only
 	Reported store.Log // bucket [spec.Reported]: the hives' reports; read-only
+	Secrets  store.Log // bucket [spec.Secrets], to pin the versions of secrets; may be nil
 	Ask      Ask
 	Now      func() time.Time // the NATS server's clock, which also timestamps reports
 	NewID    func() string    // returns a new UUID
@@ -92,6 +93,7 @@ func New(deps Deps) spec.Function {
 		// Views means cached reads, and Index an in-memory index that is updated on demand.
 		Buckets: []spec.Use{
 			{Bucket: spec.Rollouts, Writes: true, Views: true, Index: true}, {Bucket: spec.Wanted, Index: true}, {Bucket: spec.Reported, Index: true},
+			{Bucket: spec.Secrets, Added: true},
 		},
 		Keys: []spec.Key{
 			{Bucket: wire.BucketRollouts, Key: wire.RolloutBlockKeys, Writes: true},

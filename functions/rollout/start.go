@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"muster/functions/internal/references"
 	"muster/functions/rollout/machine"
 	"muster/runtime/payload"
 	"muster/runtime/spec"
@@ -33,7 +34,7 @@ func (f *function) start(ctx context.Context, r *spec.Request[wire.RolloutStart]
 	// Selecting hives may take seconds, so it runs before updateClaiming takes its lock. selectErr
 	// is returned only later, because a repeat of an unfinished rollout's request must succeed even
 	// if the selection now fails.
-	selected, preview, selectErr := f.prepare(ctx, &plan, r.Body)
+	selected, predicted, selectErr := f.prepare(ctx, &plan, r.Body)
 	origin := r.Origin
 	if r.Body.DryRun {
 		origin.MemoKey = "" // a dry run must not store an idempotency record
@@ -57,7 +58,7 @@ func (f *function) start(ctx context.Context, r *spec.Request[wire.RolloutStart]
 			}
 		}
 		next, hives := machine.Begin(f.NewID(), plan, len(selected), f.now()), slices.Clone(selected)
-		next.Digest, next.By = digest, r.Origin.By
+		next.Digest, next.By, next.Replaced = digest, r.Origin.By, predicted.replaced
 		// Reject the rollout if an active one changes the same agents on the same hives.
 		claim, err := f.claim(ctx, name, &next, hives)
 		if err != nil || r.Body.DryRun {
@@ -80,7 +81,7 @@ func (f *function) start(ctx context.Context, r *spec.Request[wire.RolloutStart]
 	case err != nil:
 		return nil, err
 	case r.Body.DryRun:
-		return wire.RolloutStarted{Rollout: name, Hives: len(selected), Preview: preview}, selectErr
+		return wire.RolloutStarted{Rollout: name, Hives: len(selected), Preview: predicted.preview}, selectErr
 	case result.Changed:
 		f.Log.Info("rollout started", "rollout", name, "hives", result.Doc.Hives, "by", result.Doc.By)
 	}
@@ -100,19 +101,28 @@ func digestOf(plan machine.Plan, s wire.RolloutStart) (string, error) {
 
 func sortedSet(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
 
-// prepare selects the hives of a new rollout. For a dry run, and for a plan that needs it
-// (NeedsForecast), it also checks the plan against each hive's desired state. The preview is nil
-// unless the request is a dry run.
-func (f *function) prepare(ctx context.Context, plan *machine.Plan, s wire.RolloutStart) ([]machine.Hive, *wire.RolloutPreview, error) {
-	hives, err := f.selectHives(ctx, sortedSet(s.Hives), s.Select)
-	if err != nil {
-		return nil, nil, err
+// prepare pins the secrets of a new rollout, so that all hives get the same versions, and selects its
+// hives. For a dry run, and for a plan that changes configs or sets no state, it also checks the plan
+// against each hive's desired state.
+func (f *function) prepare(ctx context.Context, plan *machine.Plan, s wire.RolloutStart) (hives []machine.Hive, p prediction, err error) {
+	needsForecast := s.DryRun || plan.NeedsForecast()
+	for _, a := range plan.Agents {
+		if a.Config, err = references.Pin(ctx, f.Secrets, a.Config); err != nil {
+			return nil, p, err
+		}
+		if a.Patch, err = references.Pin(ctx, f.Secrets, a.Patch); err != nil {
+			return nil, p, err
+		}
+		needsForecast = needsForecast || a.Config != "" // to find the files and secrets that it replaces
 	}
-	if hives, err = exclude(hives, s.Exclude); err != nil || !s.DryRun && !plan.NeedsForecast() {
-		return hives, nil, err
+	if hives, err = f.selectHives(ctx, sortedSet(s.Hives), s.Select); err != nil {
+		return nil, p, err
 	}
-	preview, err := f.forecast(ctx, plan, hives, s.DryRun)
-	return hives, preview, err
+	if hives, err = exclude(hives, s.Exclude); err != nil || !needsForecast {
+		return hives, p, err
+	}
+	p, err = f.forecast(ctx, plan, hives, s.DryRun)
+	return hives, p, err
 }
 
 // exclude removes the named hives from a selection. A name that is not in the selection is probably

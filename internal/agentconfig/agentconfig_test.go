@@ -14,12 +14,14 @@ import (
 const full = `{"command":["sleep",900],"env":{"V":1.10,"ON":true},"dir":"/srv","owner":"me",
 	"check":{"http":"http://:80/","timeout":"2s","strict":true},"service":{"name":"web","address":":80","drain":0}}`
 
+var featuresOfFull = []string{wire.FeatureCheckStrict, wire.FeatureCheckTimeout, wire.FeatureHiveAddress, wire.FeatureScalars, wire.FeatureServiceDrain}
+
 func TestParse(t *testing.T) {
 	got, err := Parse(full)
 	want := Spec{
 		Command: []string{"sleep", "900"}, Env: map[string]string{"V": "1.10", "ON": "true"}, Dir: "/srv",
 		Check:   Check{HTTP: "http://:80/", Timeout: 2 * time.Second, Strict: true},
-		Service: Service{Name: "web", Address: ":80"}, Unknown: []string{"owner"}, Features: Features(),
+		Service: Service{Name: "web", Address: ":80"}, Unknown: []string{"owner"}, Features: featuresOfFull,
 	}
 	if diff := cmp.Diff(want, got); err != nil || diff != "" {
 		t.Errorf("error %v, diff:\n%s", err, diff)
@@ -31,18 +33,18 @@ func TestErrorsAndWarningsNameTheField(t *testing.T) {
 		``:                                                          "",
 		`{"version":2}`:                                             "",
 		`{"command":["x"],"env":null}`:                              "",
-		`{"commnad":["secret"]}`:                                    `did you mean "command"`,
-		`{"check":{},"CMD":["secret"]}`:                             `did you mean "command"`,
-		`{"env":{"V":"secret"}}`:                                    `config.env is set, but "command" is missing`,
+		`{"commnad":["hunter2"]}`:                                   `did you mean "command"`,
+		`{"check":{},"CMD":["hunter2"]}`:                            `did you mean "command"`,
+		`{"env":{"V":"hunter2"}}`:                                   `config.env is set, but "command" is missing`,
 		`{"command":null}`:                                          "config.command",
 		`{"command":[]}`:                                            "config.command",
-		`{"command":"secret"}`:                                      "config.command",
+		`{"command":"hunter2"}`:                                     "config.command",
 		`{"command":["x"],"env":{"A":[1]}}`:                         "config.env",
-		`{"command":["x"],"env":{"A=secret":""}}`:                   "config.env",
-		`{"command":["x"],"dir":"secret"}`:                          "config.dir",
+		`{"command":["x"],"env":{"A=hunter2":""}}`:                  "config.env",
+		`{"command":["x"],"dir":"hunter2"}`:                         "config.dir",
 		`{"command":["x"],"a":1,"chek":{}}`:                         `"chek" (did you mean "check"?) and 1 more`,
 		`{"command":["x"],"check":{"strict":true}}`:                 "config.check",
-		`{"command":["x"],"check":{"http":"secret"}}`:               "config.check.http",
+		`{"command":["x"],"check":{"http":"hunter2"}}`:              "config.check.http",
 		`{"command":["x"],"check":{"command":["y"],"timeout":2}}`:   "config.check.timeout",
 		`{"command":["x"],"service":{"name":"a b","address":":1"}}`: "config.service.name",
 	} {
@@ -51,7 +53,7 @@ func TestErrorsAndWarningsNameTheField(t *testing.T) {
 		if err != nil {
 			got = err.Error()
 		}
-		if !strings.Contains(got, want) || want == "" && got != "" || strings.Contains(got, "secret") {
+		if !strings.Contains(got, want) || want == "" && got != "" || strings.Contains(got, "hunter2") {
 			t.Errorf("%s: got %q, want %q", config, got, want)
 		}
 	}
@@ -63,7 +65,8 @@ func TestMissing(t *testing.T) {
 		config, running wire.Config
 		supported, want []string
 	}{
-		{config: full, want: Features()},
+		{config: full, want: featuresOfFull},
+		{config: withAssets, supported: featuresOfFull, want: []string{wire.FeatureFiles, wire.FeatureSecrets}},
 		{config: full, supported: Features()},
 		{config: numbers, running: numbers},
 		{config: `{"env":{"PORT":1}}`},

@@ -14,8 +14,8 @@ import (
 // Features returns all features of this release, as a hive lists them in [wire.Report.Features].
 func Features() []string {
 	return []string{
-		wire.FeatureCheckStrict, wire.FeatureCheckTimeout, wire.FeatureHiveAddress,
-		wire.FeatureScalars, wire.FeatureServiceDrain,
+		wire.FeatureCheckStrict, wire.FeatureCheckTimeout, wire.FeatureFiles, wire.FeatureHiveAddress,
+		wire.FeatureScalars, wire.FeatureSecrets, wire.FeatureServiceDrain,
 	}
 }
 

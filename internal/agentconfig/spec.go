@@ -31,6 +31,9 @@ type Spec struct {
 	Check   Check
 	Service Service
 
+	Files      []File               // sorted by path
+	EnvSecrets map[string]SecretRef // the variables whose values are secrets; they are not in Env
+
 	Unknown  []string // names of the top-level fields that the runner does not use, sorted
 	Features []string // optional features that a hive must support to run this config, sorted
 }
@@ -78,7 +81,7 @@ var runnerFields = []struct {
 	parse func(*Spec, jsontext.Value) error
 }{
 	{"command", (*Spec).parseCommand}, {"env", (*Spec).parseEnv}, {"dir", (*Spec).parseDir},
-	{"check", (*Spec).parseCheck}, {"service", (*Spec).parseService},
+	{filesField, (*Spec).parseFiles}, {"check", (*Spec).parseCheck}, {"service", (*Spec).parseService},
 }
 
 // Parse extracts the runner's fields from a config. A config without a command starts no process.
@@ -91,7 +94,13 @@ func Parse(c wire.Config) (Spec, error) {
 	if err != nil {
 		return s, err
 	}
+	delete(fields, AppField)
+	delete(fields, RestartField)
 	for _, f := range runnerFields {
+		// Configs that predate the field may use its name for something else.
+		if f.name == filesField && fields[f.name].Kind() != '{' && fields[f.name].Kind() != 'n' {
+			continue
+		}
 		if value, ok := fields[f.name]; ok && value.Kind() != 'n' { // 'n' is JSON null
 			if err := f.parse(&s, value); err != nil {
 				return s, err
@@ -156,16 +165,31 @@ func (s *Spec) parseCommand(value jsontext.Value) (err error) {
 }
 
 func (s *Spec) parseEnv(value jsontext.Value) error {
-	var env map[string]scalar
+	invalid := &Error{"env", `must be an object whose values are strings without NUL, or {"secret":"NAME"}`}
+	var env object
 	if json.Unmarshal(value, &env) != nil {
-		return &Error{"env", "must be an object of strings without NUL"}
+		return invalid
 	}
 	s.Env = make(map[string]string, len(env))
 	for _, name := range slices.Sorted(maps.Keys(env)) {
-		if name == "" || strings.ContainsAny(name, "=\x00") {
+		var text scalar
+		var secret SecretRef
+		switch {
+		case name == "" || strings.ContainsAny(name, "=\x00"):
 			return &Error{"env", `has a variable name that is empty or contains "=" or NUL`}
+		case env[name].Kind() != '{' && json.Unmarshal(env[name], &text) == nil:
+			s.Env[name] = s.scalarText(text)
+		case json.Unmarshal(env[name], &secret, json.RejectUnknownMembers(true)) != nil || secret.Name == "":
+			return invalid
+		default:
+			if err := s.requireSecret("env."+name, secret); err != nil {
+				return err
+			}
+			if s.EnvSecrets == nil {
+				s.EnvSecrets = map[string]SecretRef{}
+			}
+			s.EnvSecrets[name] = secret
 		}
-		s.Env[name] = s.scalarText(env[name])
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package agentconfig
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -47,7 +48,7 @@ func checkMissingCommand(fields []string) (err error) {
 			return &Error{name, "must be an array of strings, not null"}
 		case field == "command":
 			return &Error{name, `is not a known field; did you mean "command"?`}
-		case field != "" && err == nil:
+		case field != "" && field != filesField && err == nil:
 			err = &Error{name, `is set, but "command" is missing`}
 		}
 	}
@@ -65,10 +66,16 @@ func (s Spec) Warning() string {
 	if len(s.Unknown) > 1 {
 		more = fmt.Sprintf(" and %d more", len(s.Unknown)-1)
 	}
-	for _, name := range s.Unknown {
-		if field := suggestField(name); field != "" {
-			return fmt.Sprintf("unknown config field %.64q (did you mean %q?)%s", name, field, more)
-		}
+	name := s.Suspect()
+	if name == filesField {
+		return `config field "files" is ignored, because it is not an object` + more
+	} else if field := suggestField(name); field != "" {
+		return fmt.Sprintf("unknown config field %.64q (did you mean %q?)%s", name, field, more)
 	}
-	return fmt.Sprintf("unknown config field %.64q%s", s.Unknown[0], more)
+	return fmt.Sprintf("unknown config field %.64q%s", name, more)
+}
+
+// Suspect returns the unknown field that [Spec.Warning] names. There must be one.
+func (s Spec) Suspect() string {
+	return s.Unknown[max(slices.IndexFunc(s.Unknown, func(name string) bool { return suggestField(name) != "" }), 0)]
 }

@@ -80,6 +80,3 @@ func JobKeys(key string) []string { return []string{"for", key} }
 // IsQueue reports whether name, from the subject of a trigger, may be that of a custom function or
 // of its jobs.
 func IsQueue(name string) bool { return CheckName(strings.TrimSuffix(name, jobsSuffix)) == nil }
-
-// APIPurge returns the JetStream API subject that removes messages from a stream.
-func APIPurge(stream string) string { return "$JS.API.STREAM.PURGE." + stream }

@@ -183,7 +183,24 @@ func (s settings) loadContext(context setting) error {
 			s[field] = entry
 		}
 	}
+	if fields["muster"] != nil { // muster login wrote the context
+		s.findBeside(file, "nkey", "ca")
+	}
 	return nil
+}
+
+// findBeside replaces each of the fields that names a missing file by a file of the same name beside
+// the context, if there is one. A context then still works after it was copied to another machine.
+func (s settings) findBeside(context string, fields ...string) {
+	for _, field := range fields {
+		entry := s[field]
+		beside := filepath.Join(filepath.Dir(context), filepath.Base(entry.path()))
+		_, besideErr := os.Stat(beside)
+		if _, err := os.Stat(entry.path()); entry.path() != "" && err != nil && besideErr == nil {
+			entry.value = beside
+			s[field] = entry
+		}
+	}
 }
 
 // withoutPath strips the path from a file error, because the path may be a misplaced secret.

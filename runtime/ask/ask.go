@@ -1,5 +1,5 @@
 // Package ask sends one JSON request over NATS and decodes the reply, in the format that Muster's
-// services use. Its only entry point is [Send].
+// services use. Start with [Send].
 package ask
 
 import (
@@ -23,10 +23,11 @@ import (
 //
 // Send returns a [*wire.Error] if the service replied with an error. The error wraps
 // [wire.ErrSilent] if there was no responder or ctx ended first. Unknown fields in the response are
-// ignored. A malformed response is an error even if reply is nil.
+// ignored. A malformed response is an error even if reply is nil. A body of type [wire.Raw], and a
+// reply of type *wire.Raw, are not JSON.
 func Send(ctx context.Context, nc *nats.Conn, subject string, header map[string]string, body, reply any) error {
-	var data []byte
-	if body != nil {
+	data, isRaw := body.(wire.Raw)
+	if body != nil && !isRaw {
 		var err error
 		if data, err = json.Marshal(body, json.Deterministic(true), jsontext.PreserveRawStrings(true)); err != nil {
 			return fmt.Errorf("encode request to %s: %w", subject, err)
@@ -46,12 +47,16 @@ func Send(ctx context.Context, nc *nats.Conn, subject string, header map[string]
 		}
 		return fmt.Errorf("request to %s: %w", subject, err)
 	}
-	return decodeReply(msg, reply)
+	return Decode(msg, reply)
 }
 
-// decodeReply decodes msg into reply. A reply is an error if its body has an error_code field or if
-// it has the error code header.
-func decodeReply(msg *nats.Msg, reply any) error {
+// Decode decodes msg into reply. A reply is an error if it has the error code header, or if it is
+// JSON with an error_code field.
+func Decode(msg *nats.Msg, reply any) error {
+	if raw, isRaw := reply.(*wire.Raw); isRaw && msg.Header.Get(wire.HeaderErrorCode) == "" {
+		*raw = msg.Data
+		return nil
+	}
 	var probe struct {
 		Code wire.Code `json:"error_code"`
 	}

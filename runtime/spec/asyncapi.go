@@ -74,7 +74,7 @@ func (d *asyncDocument) addFunction(fn *Function) {
 	for i := range withSchemaOp.Ops {
 		op := &withSchemaOp.Ops[i]
 		d.addRequest(fn, op, schemas[op.Name])
-		if op.Changes && len(fn.Instance) == 0 {
+		if op.Triggerable() && len(fn.Instance) == 0 {
 			d.addTrigger(fn, op)
 		}
 	}

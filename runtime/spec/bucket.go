@@ -69,6 +69,13 @@ var (
 // gradual change to many hives.
 var Rollouts = BucketSpec{Name: wire.BucketRollouts, Record: true, Description: "how far each rollout has come; key: rollout"}
 
+// Buckets of apps, and of the files and secrets that configs refer to.
+var (
+	Apps    = BucketSpec{Name: wire.BucketApps, Record: true, Description: "selector and versions of each app; key: app"}
+	Files   = BucketSpec{Name: wire.BucketFiles, Description: "files for agents, in chunks; key: SHA-256"}
+	Secrets = BucketSpec{Name: wire.BucketSecrets, Record: true, Description: "secrets for agents; key: secret"}
+)
+
 // Functions is the bucket of the registry. Running custom functions keep rewriting their keys.
 var Functions = BucketSpec{Name: wire.BucketFunctions, Leases: true, Description: "latest reports of each custom function; key: function"}
 

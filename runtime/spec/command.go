@@ -10,6 +10,8 @@ import (
 // arguments, the fields of the request body are the flags, and the reply is shown as a table. The
 // settings below refer to request and reply fields by their JSON names.
 type Command struct {
+	// Hidden omits the command, for an op that is one step of a protocol.
+	Hidden bool
 	// Examples holds the arguments of example invocations for the help text, such as "h1 web
 	// --state up". If it is empty, an example is generated.
 	Examples []string

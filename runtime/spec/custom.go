@@ -44,7 +44,7 @@ func (g *grants) addCustomFunction(fn *Function) {
 	g.subscribe(wire.FunctionSubjects(name)+" "+wire.QueueGroup(name), wire.Signs(name))
 	g.publish(
 		custom.ImportedReplies, custom.AdminReplies, wire.Signs(name), custom.ReportSubject(name), custom.EventsSubject(name, name),
-		wire.BucketSubjects(custom.Bucket(name)), wire.APIStreamInfo(bucket), wire.APIMessageGet(bucket), custom.APIPurge(bucket),
+		wire.BucketSubjects(custom.Bucket(name)), wire.APIStreamInfo(bucket), wire.APIMessageGet(bucket), wire.APIPurge(bucket),
 		wire.APIStreamInfo(events), wire.APIMessageGet(events), wire.APILeaderStepDown(events), wire.APIStreamInfo(wire.StreamTriggers),
 	)
 	for _, queue := range []string{name, custom.Jobs(name)} {

@@ -30,6 +30,7 @@ type Function struct {
 	Workers     []Worker                // background work on the keys of its buckets
 	Gauges      []Gauge                 // Prometheus gauges
 	Asks        []Ask                   // requests that it sends to other functions
+	Hears       []Hear                  // subjects that it subscribes to, besides those of its ops
 	Tasks       []func(context.Context) // goroutines that run for as long as it is served
 	Ready       func() []Check          // additional checks for /readyz; may be nil
 	Glance      *Glance                 // its section of `muster status`; may be nil
@@ -80,6 +81,12 @@ type Ask struct {
 	Added    bool   // see [Function.Added]
 }
 
+// Hear declares a subscription. NATS users of older releases lack the permission for it.
+type Hear struct {
+	Subject string // may contain wildcards
+	Replies string // the subjects on which the function answers those messages; "" if it does not
+}
+
 // ErrSilent means that a request got no reply. The request may or may not have been executed.
 var ErrSilent = wire.ErrSilent
 
@@ -96,6 +103,7 @@ type Use struct {
 	Log    bool // it writes through a raw store.Log, and so stores no records to deduplicate retries
 	Mirror bool // it keeps a continuously updated copy in memory (not a JetStream mirror)
 	Index  bool // it keeps an in-memory index, which it updates on demand
+	Chunks bool // it reads chunks from any server, and purges them
 	Shown  bool // read-only users may watch the bucket's keys
 	Added  bool // see [Function.Added]
 }
@@ -107,9 +115,9 @@ func (u Use) Eventful() bool {
 }
 
 // Triggerable reports whether the function accepts triggers, which are asynchronous requests
-// delivered through a stream. Every control plane function with an op that changes state does.
+// delivered through a stream. A control plane function does if one of its ops does.
 func (f *Function) Triggerable() bool {
-	return len(f.Instance) == 0 && slices.ContainsFunc(f.Ops, func(o Op) bool { return o.Changes })
+	return len(f.Instance) == 0 && slices.ContainsFunc(f.Ops, func(o Op) bool { return o.Triggerable() })
 }
 
 // Acts reports whether op may have side effects, and so must not run after its caller has timed

@@ -124,9 +124,13 @@ func (in *Inbound) Parse(function string, op *Op) error {
 			return err
 		}
 	}
-	if len(in.Data) > payload.Max {
-		return wire.Errorf(wire.TooLarge, "the body is %d bytes, the limit is %d", len(in.Data), payload.Max).
-			With("size", len(in.Data)).With("limit", payload.Max)
+	limit := payload.Max
+	if op.TakesRaw() {
+		limit = wire.FileChunk
+	}
+	if len(in.Data) > limit {
+		return wire.Errorf(wire.TooLarge, "the body is %d bytes, the limit is %d", len(in.Data), limit).
+			With("size", len(in.Data)).With("limit", limit)
 	}
 	return nil
 }

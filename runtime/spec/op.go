@@ -29,6 +29,11 @@ type Op struct {
 	// Private means that operators and readers may not call the op, so it has no command. Only users
 	// whose own permissions name its subject may.
 	Private bool
+	// Restricted means that readers may not call the op, although it changes nothing.
+	Restricted bool
+	// NoTrigger means that an op which changes state cannot be requested by a trigger, because
+	// streams must not store its body.
+	NoTrigger bool
 
 	// Required rejects a request that lacks a field which its schema lists as required.
 	Required    bool
@@ -37,6 +42,12 @@ type Op struct {
 	nonBlocking bool // handle never blocks
 	handle      func(ctx context.Context, in *Inbound, respond func(any, error))
 }
+
+// Triggerable reports whether a trigger can request the op.
+func (o *Op) Triggerable() bool { return o.Changes && !o.NoTrigger }
+
+// TakesRaw reports whether the op's request body is a [wire.Raw] instead of JSON.
+func (o *Op) TakesRaw() bool { return o.request == reflect.TypeFor[wire.Raw]() }
 
 // Hot reports whether the op's handler is non-blocking; see [NewHotOp].
 func (o *Op) Hot() bool { return o.nonBlocking }
@@ -109,7 +120,9 @@ func decodeRequest[In any](o *Op, in *Inbound, bodyCache *Recent[In]) (*Request[
 	if cacheable {
 		r.Body, cached = bodyCache.Get(in.Data)
 	}
-	if !cached {
+	if raw, isRaw := any(&r.Body).(*wire.Raw); isRaw {
+		*raw = in.Data
+	} else if !cached {
 		if err := payload.Decode(in.Data, &r.Body); err != nil {
 			return nil, err
 		}
@@ -122,7 +135,7 @@ func decodeRequest[In any](o *Op, in *Inbound, bodyCache *Recent[In]) (*Request[
 			bodyCache.Put(in.Data, r.Body)
 		}
 	}
-	in.Read = true // the body is decoded, so a later InvalidRequest error comes from the handler
+	in.Read = !o.TakesRaw() // the body is decoded, so a later InvalidRequest error comes from the handler
 	r.Origin = store.Origin{RequestID: in.RequestID, Trace: in.trace, Cause: in.Cause, Trigger: in.Trigger, Hops: in.Hops}
 	if o.Changes {
 		r.Origin.By = cmp.Or(in.By, ByOf(in.Header)) // the author: preset for a trigger, otherwise the NATS user
@@ -131,6 +144,9 @@ func decodeRequest[In any](o *Op, in *Inbound, bodyCache *Recent[In]) (*Request[
 			// only changes by the same author into one write. Naming the rollout as the author
 			// therefore keeps its changes separate from all others.
 			r.Origin.By, r.Origin.Cause = wire.ByRollout+name, wire.ByRollout+name
+		}
+		if name := in.First(wire.HeaderApp); name != "" && r.Origin.By == "" && wire.ValidName(name) {
+			r.Origin.By, r.Origin.Cause = wire.ByApp+name, wire.ByApp+name
 		}
 	}
 	if in.RequestID != "" && o.Changes {

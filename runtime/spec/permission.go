@@ -59,6 +59,7 @@ func NeededOf(fns []Function, inbox string) Permissions {
 		fn.Buckets = slices.DeleteFunc(slices.Clone(fn.Buckets), func(u Use) bool { return u.Added })
 		fn.Keys = slices.DeleteFunc(slices.Clone(fn.Keys), func(k Key) bool { return k.Added })
 		fn.Asks = slices.DeleteFunc(slices.Clone(fn.Asks), func(a Ask) bool { return a.Added })
+		fn.Hears = nil
 		fn.Glance = nil // the function's section of `muster status`
 		if !fn.Added {
 			original = append(original, fn)
@@ -95,7 +96,7 @@ func CallerPermissions(fns []Function, allowChanges bool, inbox string) Permissi
 	}
 	for _, fn := range fns {
 		for _, op := range WithSchema(fn).Ops {
-			if !op.Private && (allowChanges || !op.Changes) { // Changes: the op modifies state
+			if !op.Private && (allowChanges || !op.Changes && !op.Restricted) {
 				p.publish(wire.RequestSubjects(fn.Path(), op.Name, len(op.IDs)))
 			}
 		}
@@ -114,7 +115,7 @@ func TriggerPermissions(fns []Function, inbox string) Permissions {
 	p := newGrants(inbox)
 	for _, fn := range fns {
 		for _, op := range fn.Ops {
-			if op.Changes {
+			if op.Triggerable() {
 				p.publish(wire.TriggerSubjects(fn.Name, op.Name, len(op.IDs)))
 			}
 		}
@@ -196,6 +197,11 @@ func (g *grants) addFunction(fn *Function) {
 	for _, ask := range fn.Asks { // fn's requests to other functions
 		g.publish(ask.Subject)
 	}
+	for _, hear := range fn.Hears {
+		if g.subscribe(hear.Subject); hear.Replies != "" {
+			g.publish(hear.Replies)
+		}
+	}
 	for _, w := range fn.Workers {
 		g.addWorker(w)
 	}
@@ -265,6 +271,9 @@ func (g *grants) addBucket(use Use) {
 	if use.Mirror { // a continuously updated in-memory copy, not a JetStream mirror
 		g.publish(wire.APIConsumerCreate(stream, "*", b.Records()), wire.APIConsumerDelete(stream, "*"))
 		g.subscribe(wire.StreamDeleted(stream))
+	}
+	if use.Chunks { // APIInfo gives the account's storage limit
+		g.publish(wire.APIDirectGet(stream), wire.APIPurge(stream), wire.APIInfo)
 	}
 	if use.Writes {
 		g.publish(b.Records()) // Records matches the bucket's regular keys

@@ -49,7 +49,7 @@ func SchemasOf(fn Function) *Schemas {
 		s.Ops[op.Name] = OpSchemas{
 			Subject:     wire.Subject(fn.Path(), op.Name, angleBracketed(op.IDs)...),
 			Description: op.Description,
-			Triggerable: op.Changes, // true for every op that changes state
+			Triggerable: op.Triggerable(),
 			Errors:      op.AllCodes(),
 			Request:     schemaOf(op.request, wire.SchemaID(fn.Name, op.Name, "request"), false),
 			Reply:       schemaOf(op.reply, wire.SchemaID(fn.Name, op.Name, "reply"), true),
@@ -62,6 +62,9 @@ func SchemasOf(fn Function) *Schemas {
 // of a request. Requests are decoded strictly, so a request schema forbids unknown fields and most
 // empty strings. A reply schema allows unknown fields, because later releases may add some.
 func schemaOf(t reflect.Type, id string, isReply bool) *jsonschema.Schema {
+	if t == reflect.TypeFor[wire.Raw]() {
+		return &jsonschema.Schema{ID: jsonschema.ID(id), Version: jsonschema.Version, Type: "string", ContentMediaType: "application/octet-stream"}
+	}
 	expanded := map[reflect.Type]bool{}
 	mapper := func(t reflect.Type) *jsonschema.Schema {
 		if expanded[t] && containsType(t, t, map[reflect.Type]bool{}) { // expand a recursive type only once

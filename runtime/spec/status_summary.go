@@ -11,7 +11,7 @@ import (
 type Glance struct {
 	Title string   // the items that the section counts, such as "services"
 	More  string   // the command that lists all items
-	Ops   []string // the read-only ops that Look calls; used to derive permissions
+	Ops   []string // the read-only ops that Look and the dashboard's pages call; used to derive permissions
 	// Optional means that Muster works without the function. Its absence is then no fault, and its
 	// section is left out while it has nothing to show.
 	Optional bool

@@ -90,7 +90,7 @@ func New(fn *spec.Function, a *kv.Account, log *slog.Logger, counts *Counts, ser
 		active: map[*Delivery]struct{}{}, unsent: unsentLetters{byID: map[triggerID]*Delivery{}}, quit: make(chan struct{}),
 	}
 	for i := range fn.Ops {
-		if op := &fn.Ops[i]; op.Changes {
+		if op := &fn.Ops[i]; op.Triggerable() {
 			t.ops[op.Name] = op
 		}
 	}

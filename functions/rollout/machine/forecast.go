@@ -61,6 +61,9 @@ func (p *Plan) Forecast(h *Hive, declaration []byte, r *Stored[Reported], now ti
 	for name, want := range p.Agents {
 		from, declared := agents[name]
 		to, skipReason := applyChange(from, *want)
+		if agentconfig.AppMustSkip(from, *want) && from.State != wire.Destroyed {
+			skipReason = Touched
+		}
 		if skipReason != "" {
 			h.Left = skipReason
 		}

@@ -166,19 +166,19 @@ func (l Lens) compare(s *Sight, d *Stored[Declared], r *Reported, now time.Time)
 		}
 		cause := hive.Agent(current.Declared, got.Reported) // why the agent is out of sync, or OK
 		if cause == insync.OK {
+			if current.State == wire.Offline && want.state == wire.Up { // like an undeclared agent, it has no health to prove
+				stateAge = forever
+			}
 			inSyncFor, s.CheckAge = min(inSyncFor, stateAge), max(s.CheckAge, Millis(got.CheckAge))
 			continue
 		}
 		if outOfSyncFor = max(outOfSyncFor, stateAge); s.Agent != "" {
 			continue
 		}
-		s.Agent, s.Error = want.name, got.Error
+		s.Agent, s.Error = want.name, cmp.Or(got.Error, r.problem)
 		// hive.State is the reported state, or unknown if that describes an earlier agent of this name.
 		if state := hive.State(current.Declared, got.Reported); state != current.State {
 			s.Reported = state
-		}
-		if cause == insync.HiveProblem {
-			s.Error = r.problem
 		}
 	}
 	switch {

@@ -5,12 +5,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/go-json-experiment/json/jsontext"
 
+	"muster/internal/pacing"
 	"muster/runtime/store"
 	"muster/wire"
 )
@@ -31,52 +30,35 @@ type Plan struct {
 	OnFailure  string                 `json:"on_failure"`     // "halt", or "return" to roll back
 }
 
-// Limits on the size of a plan, which is stored in every revision of the rollout's record.
-const (
-	maxSteps  = 100
-	maxAgents = 100
-)
-
-const lastStep = "100%"
+// maxAgents limits the size of a plan, which is stored in every revision of the rollout's record.
+const maxAgents = 100
 
 // Parse validates a start request and returns its plan.
 func Parse(s wire.RolloutStart) (p Plan, err error) {
 	if err := validateSelection(s); err != nil {
 		return p, err
 	}
-	p = Plan{Steps: s.Steps, MaxOff: 1, OnFailure: cmp.Or(s.OnFailure, wire.OnFailureHalt)}
-	if s.Steps == nil {
-		p.Steps = []string{lastStep}
-	}
-	if s.MaxOff != nil {
-		p.MaxOff = *s.MaxOff
-	}
 	if p.Agents, err = normalizeAgents(s.Agents); err != nil {
 		return p, err
 	}
-	if p.HealthyFor, err = parseDuration("healthy_for", cmp.Or(s.HealthyFor, "30s")); err != nil {
+	pace, err := pacing.Parse(s)
+	if err != nil {
 		return p, err
 	}
-	if p.Deadline, err = parseDuration("deadline", cmp.Or(s.Deadline, "5m")); err != nil {
-		return p, err
-	}
+	p.Steps, p.MaxOff, p.OnFailure = pace.Steps, pace.MaxUnhealthy, cmp.Or(s.OnFailure, wire.OnFailureHalt)
+	p.HealthyFor, p.Deadline = Millis(pace.HealthyFor.Milliseconds()), Millis(pace.Deadline.Milliseconds())
 	return p, p.validate()
 }
 
 // validate checks the plan's limits and steps. Where the command line and the NATS API name a field
 // or value differently, its errors give both names.
 func (p *Plan) validate() error {
-	switch {
-	case p.MaxOff < 1:
-		return wire.Invalid("max_off", "max_unhealthy (max_off in the NATS API) must be at least 1")
-	case p.Deadline <= 0:
-		return wire.Invalid("deadline", "deadline must be greater than 0, for example 5m")
-	case p.HealthyFor >= p.Deadline:
-		return wire.Invalid("healthy_for", "healthy_for (%s) must be shorter than deadline (%s), or every hive would fail", p.HealthyFor, p.Deadline)
-	case p.OnFailure != wire.OnFailureHalt && p.OnFailure != wire.OnFailureReturn:
+	if p.OnFailure != wire.OnFailureHalt && p.OnFailure != wire.OnFailureReturn {
 		return wire.Invalid("on_failure", `on_failure must be "halt" or "return"; only the muster command accepts "rollback" for "return"`)
 	}
-	return validateSteps(p.Steps)
+	return pacing.Pace{
+		Steps: p.Steps, MaxUnhealthy: p.MaxOff, HealthyFor: time.Duration(p.HealthyFor) * time.Millisecond, Deadline: time.Duration(p.Deadline) * time.Millisecond,
+	}.Check()
 }
 
 // validateSelection checks the fields of a request that select hives: by label (Select), by name
@@ -151,52 +133,11 @@ func normalizeAgents(agents map[string]*wire.Agent) (map[string]*wire.Agent, err
 	return all, nil
 }
 
-// parseDuration parses a duration that must not be negative. field names it in the error.
-func parseDuration(field, text string) (Millis, error) {
-	d, err := time.ParseDuration(text)
-	if err != nil || d < 0 {
-		return 0, wire.Invalid(field, "%s must be a duration, for example 30s or 5m", field)
-	}
-	return Millis(d.Milliseconds()), nil
-}
-
-// validateSteps checks that the steps never decrease and end at 100%. Counts are compared only with
-// counts and percentages only with percentages, because whether "5" exceeds "10%" depends on the
-// size of the fleet.
-func validateSteps(steps []string) error {
-	if len(steps) == 0 || len(steps) > maxSteps || steps[len(steps)-1] != lastStep {
-		return wire.Invalid("steps", `steps must end with "100%%" and have at most %d entries, for example ["1","10%%","100%%"]`, maxSteps)
-	}
-	previous := map[bool]int{} // last count (false) and last percentage (true)
-	for i, step := range steps {
-		n, isPercent := parseStep(step)
-		field := fmt.Sprintf("steps[%d]", i)
-		if n == 0 {
-			return wire.Invalid(field, `%s must be a number of hives of at least "1", or a percentage from "1%%" to "100%%"`, field)
-		}
-		if n < previous[isPercent] {
-			return wire.Invalid(field, "%s is smaller than an earlier step; steps are cumulative and count all hives changed so far", field)
-		}
-		previous[isPercent] = n
-	}
-	return nil
-}
-
-// parseStep parses a count such as "5" or a percentage such as "10%". n is 0 if step is invalid.
-func parseStep(step string) (n int, isPercent bool) {
-	digits, isPercent := strings.CutSuffix(step, "%")
-	n, err := strconv.Atoi(digits)
-	if err != nil || n < 1 || isPercent && n > 100 || strconv.Itoa(n) != digits {
-		return 0, false
-	}
-	return n, isPercent
-}
-
 // stepTarget returns how many hives, out of the given total, must be changed by the end of
 // p.Steps[step]. Percentages are rounded up. A count is returned as it is, even if it exceeds the
 // total.
 func (p *Plan) stepTarget(step, hives int) int {
-	n, isPercent := parseStep(p.Steps[step])
+	n, isPercent := pacing.ParseStep(p.Steps[step])
 	if isPercent {
 		return (n*hives + 99) / 100
 	}

@@ -23,6 +23,10 @@ type Record struct {
 	Hives  int      `json:"hives"`  // number of hives
 	Blocks []uint64 `json:"blocks"` // current version of each block of hives
 
+	// Replaced identifies the files and secrets of the configs that the rollout replaces. They are
+	// kept for as long as it can be rolled back.
+	Replaced []string `json:"replaced,omitempty"`
+
 	Started Millis `json:"started_ms,omitzero"` // by the NATS server's clock; 0 if an older release wrote the record
 	Fenced  bool   `json:"-"`                   // replicas of older releases must not drive it; see [Record.BlockID]
 

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-json-experiment/json"
 	"github.com/google/go-cmp/cmp"
@@ -140,11 +141,11 @@ func (s *simulation) play(t *testing.T, line string) (hasResult bool) {
 	case line == "no-since":
 		s.noSince = true
 	case words[0] == "run":
-		d, _ := parseDuration("", words[1])
+		d := storyDuration(words[1])
 		s.run(d)
 		return true
 	case words[0] == "down":
-		d, _ := parseDuration("", words[1])
+		d := storyDuration(words[1])
 		s.advanceTime(d)
 	case slices.Contains(behaviors, words[0]):
 		for _, name := range words[1:] {
@@ -156,4 +157,13 @@ func (s *simulation) play(t *testing.T, line string) (hasResult bool) {
 		all[slices.IndexFunc(all, func(m event) bool { return m.name == line })].do(s.world)
 	}
 	return false
+}
+
+// storyDuration parses a duration of a script.
+func storyDuration(text string) Millis {
+	d, err := time.ParseDuration(text)
+	if err != nil {
+		panic(err)
+	}
+	return Millis(d.Milliseconds())
 }

@@ -35,7 +35,7 @@ func CheckGrants(g custom.Grants) error {
 	for _, f := range functions.Values() {
 		var ops []string
 		for _, op := range f.Ops {
-			if op.Changes {
+			if op.Triggerable() {
 				ops = append(ops, op.Name)
 			}
 		}
@@ -75,7 +75,7 @@ func CustomImports() []Import {
 	}
 	for _, s := range []string{
 		custom.AdminReplies, custom.ReportSubject("*"), custom.EventsSubject("*", "*"), wire.AllTriggers(), wire.DeadSubjects(),
-		wire.BucketSubjects("*"), wire.APIInfo, wire.APIStreamInfo("*"), wire.APIMessageGet("*"), custom.APIPurge("*"), wire.APILeaderStepDown("*"),
+		wire.BucketSubjects("*"), wire.APIInfo, wire.APIStreamInfo("*"), wire.APIMessageGet("*"), wire.APIPurge("*"), wire.APILeaderStepDown("*"),
 		wire.APIConsumerInfo(wire.StreamTriggers, "*"), wire.AckSubjects(wire.StreamTriggers, "*"),
 	} {
 		all = append(all, Import{From: AccountInside, Subject: s})
@@ -105,7 +105,8 @@ func CallerImports(names []string) []Import {
 func customCalls(kind string) (allow, deny []string) {
 	switch kind {
 	case Trigger:
-		return []string{wire.TriggerSubject("*", "*", "*")}, nil
+		// A trigger for a function without triggers would be stored as a dead letter, with its body.
+		return []string{wire.TriggerSubject("*", "*", "*")}, []string{wire.TriggersOf(wire.Secret)}
 	case Operator:
 		allow = []string{wire.Subject("*", "*", "*")}
 	case Reader:

@@ -1,0 +1,171 @@
+package references
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-json-experiment/json"
+
+	"muster/internal/agentconfig"
+	"muster/internal/ctxtime"
+	"muster/runtime/index"
+	"muster/runtime/spec"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+// Holders are the buckets whose records can keep a file or secret in use.
+type Holders struct{ Apps, Rollouts, Declarations store.Log }
+
+// HolderUses returns what a function must declare in order to call [Holders.Scan].
+func HolderUses() []spec.Use {
+	return []spec.Use{{Bucket: spec.Apps, Index: true}, {Bucket: spec.Rollouts, Index: true}, {Bucket: spec.Wanted, Index: true}}
+}
+
+// Everything stands for all keys in a rollout's list of replaced references, if that list would be
+// too long.
+const Everything = "*"
+
+// InUse maps the key of each file and secret version in use to a description of one of its holders.
+type InUse map[string]string
+
+// Holder returns what keeps key in use, or "".
+func (u InUse) Holder(key string) string { return cmp.Or(u[key], u[Everything]) }
+
+// SecretHolder returns what keeps any version of a secret in use, or "".
+func (u InUse) SecretHolder(name string) string {
+	for _, key := range slices.Sorted(maps.Keys(u)) {
+		if strings.HasPrefix(key, SecretKey(name, "")) {
+			return u[key]
+		}
+	}
+	return u[Everything]
+}
+
+func (u InUse) add(keys []string, holder string) {
+	for _, key := range keys {
+		u[key] = cmp.Or(u[key], holder)
+	}
+}
+
+// Scan reads every app, rollout and declaration. It fails if any of them is unreadable, because that
+// record might refer to anything. A reference moves from an app to a rollout to a declaration, so
+// reading them in that order misses none.
+func (h Holders) Scan(ctx context.Context) (InUse, error) {
+	used := InUse{}
+	for _, bucket := range []struct {
+		log store.Log
+		add func(InUse, wire.Revision) error
+	}{{h.Apps, InUse.addApp}, {h.Rollouts, InUse.addRollout}, {h.Declarations, InUse.addDeclaration}} {
+		var corrupt error
+		err := index.New(bucket.log, func(r wire.Revision) {
+			if r.Absent() || !wire.ValidName(r.Key) {
+				return
+			}
+			if err := bucket.add(used, r); err != nil {
+				corrupt = store.Corrupt(bucket.log.Bucket(), r, err)
+			}
+		}).Sync(ctx)
+		if err != nil { // the callback may still be running
+			return nil, err
+		} else if corrupt != nil {
+			return nil, corrupt
+		}
+	}
+	return used, nil
+}
+
+func (u InUse) addApp(r wire.Revision) error {
+	type version struct {
+		Config wire.Config `json:"config"`
+	}
+	var app struct {
+		Candidate version `json:"candidate"`
+		Good      version `json:"good"`
+		Previous  version `json:"previous"`
+	}
+	err := json.Unmarshal(r.Value, &app)
+	u.add(slices.Concat(Keys(app.Candidate.Config), Keys(app.Good.Config), Keys(app.Previous.Config)), "a version of app "+r.Key)
+	return err
+}
+
+func (u InUse) addRollout(r wire.Revision) error {
+	type stage struct {
+		State wire.RolloutStage `json:"state"`
+	}
+	var rollout struct {
+		stage
+		Actual stage `json:"actual"` // takes precedence if it is set
+		Plan   struct {
+			Agents map[string]wire.Agent `json:"agents"` // a patch is stored as a config
+		} `json:"plan"`
+		Replaced []string `json:"replaced"`
+	}
+	if err := json.Unmarshal(r.Value, &rollout); err != nil {
+		return err
+	}
+	state := cmp.Or(rollout.Actual.State, rollout.State)
+	if !slices.Contains(wire.RolloutStages(), state) {
+		return fmt.Errorf("unknown state %.40q", state)
+	}
+	if state != wire.RolloutReturned {
+		u.add(rollout.Replaced, "rollout "+r.Key+", which can still be rolled back")
+	}
+	for _, a := range rollout.Plan.Agents {
+		if state != wire.RolloutReturned && state != wire.RolloutDone {
+			u.add(Keys(a.Config), "rollout "+r.Key)
+		}
+	}
+	return nil
+}
+
+func (u InUse) addDeclaration(r wire.Revision) error {
+	var d struct {
+		Agents map[string]wire.Agent `json:"agents"`
+	}
+	err := json.Unmarshal(r.Value, &d)
+	for name, a := range d.Agents {
+		if a.State != wire.Destroyed && agentconfig.MayRefer(a.Config) {
+			u.add(Keys(a.Config), fmt.Sprintf("agent %s of hive %s, until it is destroyed or gets another config", name, r.Key))
+		}
+	}
+	return err
+}
+
+// Unused files and secret versions are collected after Retention. Every replica checks for them once
+// per collectEvery.
+const (
+	Retention    = 24 * time.Hour
+	collectEvery = time.Hour
+)
+
+// Age updates the time since which something has been unused, which is zero while it is in use.
+// expired is true if it can now be deleted.
+func Age(unusedSince time.Time, inUse bool, now time.Time) (next time.Time, expired bool) {
+	switch {
+	case inUse:
+		return time.Time{}, false
+	case unusedSince.IsZero():
+		return now.UTC(), false
+	}
+	return unusedSince, now.Sub(unusedSince) >= Retention
+}
+
+// Collector returns a task that calls collect periodically.
+func Collector(log *slog.Logger, collect func(context.Context) error) func(context.Context) {
+	return func(ctx context.Context) {
+		for ctxtime.Sleep(ctx, collectEvery) {
+			passCtx, cancel := context.WithTimeout(ctx, collectEvery/2)
+			if err := collect(passCtx); err != nil && ctx.Err() == nil && !IsDenied(err) {
+				log.Warn("cannot collect what is no longer in use; will retry in an hour", "cause", err)
+			}
+			cancel()
+		}
+	}
+}

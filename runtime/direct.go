@@ -1,0 +1,109 @@
+package runtime
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/go-json-experiment/json"
+	"github.com/nats-io/nats.go"
+
+	"muster/internal/ctxtime"
+	"muster/runtime/ask"
+	"muster/runtime/payload"
+	"muster/runtime/server"
+	"muster/wire"
+)
+
+// This file sends requests to a process that is no micro service and is not trusted, such as a hive.
+// The requester chooses a reply subject that only this process may publish to, so that the process
+// cannot answer other requests.
+
+// AskAt is like [Bus.Ask], but receives the reply on replySubject, which must be unique.
+func (b *Bus) AskAt(ctx context.Context, subject, replySubject string, body, reply any) error {
+	data, err := json.Marshal(body)
+	if err != nil {
+		return fmt.Errorf("encode request to %s: %w", subject, err)
+	}
+	sub, err := b.link.NC.SubscribeSync(replySubject)
+	if err != nil {
+		return server.NotConnected().Because(err)
+	}
+	defer sub.Unsubscribe() //nolint:errcheck // fails only if the connection is closed
+	if err := b.link.NC.PublishRequest(subject, replySubject, data); err != nil {
+		return server.NotConnected().Because(err)
+	}
+	msg, err := sub.NextMsgWithContext(ctx)
+	if err != nil {
+		return fmt.Errorf("request to %s: %w", subject, ErrSilent)
+	}
+	return ask.Decode(msg, reply)
+}
+
+// permissionRecheck is how often Answer checks whether a missing permission has been granted.
+const permissionRecheck = time.Minute
+
+// Answer serves requests from [Bus.AskAt] on the subjects that match pattern, one at a time, until ctx
+// is done. It ignores requests whose reply subject does not match replies. If the NATS user may not
+// subscribe to pattern, Answer waits for that permission.
+func Answer[In, Out any](ctx context.Context, b *Bus, pattern, replies string, handle func(subject string, body In) (Out, error)) {
+	for {
+		permitted, err := b.maySubscribe(ctx, pattern)
+		wait := permissionRecheck
+		if permitted {
+			break
+		} else if err != nil {
+			wait = time.Second
+		}
+		if errors.Is(err, ErrNotPermitted) || !ctxtime.Sleep(ctx, wait) {
+			return
+		}
+	}
+	sub, err := b.link.NC.Subscribe(pattern, func(m *nats.Msg) {
+		if wire.Within(m.Reply, replies) {
+			_ = m.Respond(answer(m, handle)) // the requester times out
+		}
+	})
+	if err == nil { // it fails only if the connection is closed
+		<-ctx.Done()
+		_ = sub.Unsubscribe()
+	}
+}
+
+func answer[In, Out any](m *nats.Msg, handle func(string, In) (Out, error)) (data []byte) {
+	defer func() { // a fault in a handler must not end a process that supervises others
+		if recover() != nil {
+			data, _ = json.Marshal(wire.Errorf(wire.Internal, "the request could not be handled").Body("")) // an error body is always valid
+		}
+	}()
+	var body In
+	var reply Out
+	err := json.Unmarshal(m.Data, &body) // ignores the fields that newer releases add
+	if err == nil {
+		reply, err = handle(m.Subject, body)
+	}
+	if err == nil {
+		data, err = payload.Encode(nil, reply)
+	}
+	if err != nil {
+		data, _ = json.Marshal(wire.AsError(err).Body("")) // an error body is always valid
+	}
+	return data
+}
+
+// maySubscribe asks the server, because it would log a denied subscription as an error.
+func (b *Bus) maySubscribe(ctx context.Context, pattern string) (bool, error) {
+	if !b.link.NC.IsConnected() {
+		return false, server.NotConnected()
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer b.link.Tries(wire.APIUserInfo, func() { cancel(ErrNotPermitted) })() // for a user that Muster did not create
+	var user server.User
+	if err := b.link.Ask(ctx, wire.APIUserInfo, nil, &user); err != nil {
+		return false, cmp.Or(context.Cause(ctx), err)
+	}
+	return user.Data.Permissions == nil || user.Data.Permissions.Subscribe.Covers(pattern), nil
+}
