@@ -15,12 +15,15 @@ import (
 
 // change is a requested modification of one agent.
 type change struct {
-	agent     string
-	state     wire.State // "" keeps the stored state
-	isCreate  bool       // create op: takes effect only if the agent is absent or destroyed
-	config    []byte     // nil keeps the stored config, and {} removes it
-	patch     []byte     // JSON Merge Patch of the stored config; an alternative to config
-	restoreTo *agent     // undo op: the complete value to restore
+	agent    string
+	state    wire.State // "" keeps the stored state
+	isCreate bool       // create op: takes effect only if the agent is absent or destroyed
+	config   []byte     // nil keeps the stored config, and {} removes it
+	patch    []byte     // JSON Merge Patch of the stored config; an alternative to config
+	// requested is config before its secrets were pinned, or "". A stored config that differs from it
+	// only in what Muster has added is kept.
+	requested wire.Config
+	restoreTo *agent // undo op: the complete value to restore
 }
 
 // newAgent returns the agent that c adds to a declaration that has no agent of that name.
@@ -67,7 +70,7 @@ func (c change) applyTo(a agent, revision uint64) (next agent, changed bool, err
 	if c.state != "" && a.state != c.state {
 		next, changed = a.withState(c.state), true
 	}
-	if c.config != nil && !c.isCreate && !equalJSON(c.config, a.config) {
+	if c.config != nil && !c.isCreate && !equalJSON(c.config, a.config) && !c.isSatisfiedBy(a.config) {
 		next, changed = next.withConfig(c.config), true
 	}
 	return next, changed, nil

@@ -35,9 +35,12 @@ var (
 			"existing": "Fail unless all of the agents are already declared.",
 		},
 	}
-	viewCommand    = spec.Command{Lists: "agent"}
-	listCommand    = spec.Command{Lists: "hive", Examples: []string{"--select zone=b"}}
-	fleetCommand   = spec.Command{Examples: []string{"--select zone=b"}}
+	viewCommand   = spec.Command{Lists: "agent"}
+	listCommand   = spec.Command{Lists: "hive", Examples: []string{"--select zone=b"}}
+	fleetCommand  = spec.Command{Examples: []string{"--select zone=b"}}
+	searchCommand = spec.Command{
+		Examples: []string{"--name web --select zone=b"}, Help: map[string]string{"name": "Only hives whose name contains this text."},
+	}
 	historyCommand = spec.Command{
 		Examples: []string{"h1 --agent web"},
 		Help:     map[string]string{"agent": "List only changes to this agent.", "before": "List only revisions older than this one."},
@@ -51,9 +54,10 @@ var (
 			"to_revision": "Revert the whole hive to this revision. Requires --if-revision.",
 		},
 	}
-	removeCommand = spec.Command{Help: map[string]string{"force": "Remove the hive even if some agents are not destroyed. Those agents keep running."}}
-	pruneCommand  = spec.Command{Examples: []string{"h1 --dry-run", "--select zone=b"}}
-	labelCommand  = spec.Command{
+	removeCommand  = spec.Command{Help: map[string]string{"force": "Remove the hive even if some agents are not destroyed. Those agents keep running."}}
+	restartCommand = spec.Command{Examples: []string{"h1 web"}}
+	pruneCommand   = spec.Command{Examples: []string{"h1 --dry-run", "--select zone=b"}}
+	labelCommand   = spec.Command{
 		Examples: []string{"h1 --labels zone=b,disk=ssd --remove old", "--hives h1,h2 --labels zone=b"},
 		Help:     map[string]string{"labels": "Labels to set. Other labels are unchanged.", "remove": "Keys of labels to remove."},
 	}

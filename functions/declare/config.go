@@ -1,6 +1,8 @@
 package declare
 
 import (
+	"bytes"
+
 	"github.com/go-json-experiment/json/jsontext"
 
 	"muster/internal/agentconfig"
@@ -66,6 +68,13 @@ func (c change) resolvePatch(stored []byte) (change, error) {
 		c.config = []byte(merged)
 	}
 	return c, nil
+}
+
+// isSatisfiedBy reports whether the stored config is the requested one with pinned secrets or the mark
+// of a restart.
+func (c change) isSatisfiedBy(stored []byte) bool {
+	hasAdditions := bytes.Contains(stored, []byte(agentconfig.RestartField)) || bytes.Contains(stored, []byte(`"version"`)) && agentconfig.MayRefer(c.requested)
+	return c.requested != "" && hasAdditions && agentconfig.Satisfies(wire.Config(stored), c.requested)
 }
 
 // equalJSON reports whether two encoded objects are the same JSON value. Nil equals {}.

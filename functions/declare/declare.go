@@ -38,6 +38,10 @@ type Deps struct {
 	Now      func() time.Time
 	Labels   store.Log // bucket [spec.Labels]; if nil, no hive has labels
 	Rollouts store.Log // bucket [spec.Rollouts] (staged changes to many hives); if nil, nothing can be pruned
+	Apps     store.Log // bucket [spec.Apps]; if nil, there are no apps
+	Secrets  store.Log // bucket [spec.Secrets]; if nil, there are no secrets
+	// AskHive sends a request to a hive, and receives the reply on replySubject. The op logs needs it.
+	AskHive func(ctx context.Context, subject, replySubject string, body, reply any) error
 }
 
 // function implements the ops that address a single hive. A store.Store performs compare-and-set
@@ -49,12 +53,18 @@ type function struct {
 	labels            *store.Store[*labelRecord] // nil if Deps.Labels is nil
 	labelLog          store.Log                  // the bucket behind labels
 	rolloutBucket     store.Log                  // may be nil
+	appBucket         store.Log                  // may be nil
+	secretBucket      store.Log                  // may be nil
+	askHive           func(ctx context.Context, subject, replySubject string, body, reply any) error
 	now               func() time.Time
 }
 
 // New returns the definition of the declare service, which package runtime serves on NATS.
 func New(deps Deps) spec.Function {
-	f := &function{declarationBucket: deps.Wanted, reportBucket: deps.Reported, rolloutBucket: deps.Rollouts, now: deps.Now}
+	f := &function{
+		declarationBucket: deps.Wanted, reportBucket: deps.Reported, rolloutBucket: deps.Rollouts, appBucket: deps.Apps, secretBucket: deps.Secrets,
+		askHive: deps.AskHive, now: deps.Now,
+	}
 	if deps.Wanted != nil {
 		f.declarations = store.New(deps.Wanted, codec, store.Config{EventType: spec.Wanted.EventType, Now: deps.Now})
 	}
@@ -83,7 +93,11 @@ func New(deps Deps) spec.Function {
 			{Bucket: spec.Reported, Writes: true, Index: true, Added: true}, // removing a hive deletes its report
 			{Bucket: spec.Labels, Writes: true, Index: true, Added: true},
 			{Bucket: spec.Rollouts, Added: true}, // read by prune, which retains agents that an unfinished rollout changes
+			{Bucket: spec.Apps, Added: true},     // read by prune too
+			{Bucket: spec.Secrets, Added: true},  // to pin the versions of secrets
 		},
+		Asks:         []spec.Ask{{Function: wire.Hive, Subject: wire.HiveLogs("*", "*"), Added: true}},
+		Hears:        []spec.Hear{{Subject: wire.HiveReply("*", "*")}},
 		Tasks:        []func(context.Context){fleet.run},
 		Gauges:       []spec.Gauge{fleet.stateGauge(), fleet.noticeGauge()},
 		Glance:       statusSummary, // the service's section of `muster status`
@@ -116,6 +130,10 @@ func New(deps Deps) spec.Function {
 				Name: "fleet", Added: true, Command: fleetCommand,
 				Description: "counts the hives that are in sync, out of sync and silent, and lists the worst",
 			}, fleet.fleet),
+			spec.NewOp[wire.HiveSearch, wire.HivesFound](spec.Op{
+				Name: "search", Added: true, Command: searchCommand,
+				Description: "finds hives by name and labels, and shows their state and labels",
+			}, fleet.search),
 			spec.NewOp[struct{}, wire.HiveStatus](spec.Op{
 				Name: "status", IDs: hive, Codes: reads,
 				Description: "compares a hive's declaration with its latest report",
@@ -145,6 +163,16 @@ func New(deps Deps) spec.Function {
 				Name: "accept", IDs: hive, Changes: true, Added: true, Codes: writeCodes(wire.HiveNotDeclared),
 				Description: "lets a hive apply a declaration that was restored from a backup and differs from what it runs",
 			}, f.accept),
+			spec.NewOp[struct{}, wire.Declaration](spec.Op{
+				Name: "restart", IDs: agent, Changes: true, Added: true, Command: restartCommand,
+				Codes:       writeCodes(wire.HiveNotDeclared, wire.AgentNotDeclared, wire.AgentDestroyed),
+				Description: "restarts an agent, with the newest versions of its secrets",
+			}, f.restart),
+			spec.NewOp[wire.LogQuery, wire.Logs](spec.Op{
+				Name: "logs", IDs: agent, Restricted: true, Added: true, Command: spec.Command{Hidden: true}, // see muster logs
+				Codes:       []wire.Code{wire.HiveNotDeclared, wire.AgentNotDeclared, wire.CorruptRecord},
+				Description: "reads an agent's output from its hive",
+			}, f.logs),
 		},
 	}
 }

@@ -131,34 +131,59 @@ func (fi *fleetIndex) fleet(ctx context.Context, r *spec.Request[wire.HiveQuery]
 	return fi.queryFleet(ctx, census.Page{Select: q.Select, After: after, Lines: limit, Bytes: fi.deps.Wanted.MaxValue()})
 }
 
-// queryFleet gives the in-memory index a short time to catch up with the buckets, and then queries
-// it. If the index has never been loaded, queryFleet may wait up to the deadline of ctx.
+// search handles the request declare.search.
+func (fi *fleetIndex) search(ctx context.Context, r *spec.Request[wire.HiveSearch]) (_ any, err error) {
+	q := r.Body
+	q.Limit, err = spec.CheckPage(wire.Page{After: q.After, Limit: cmp.Or(q.Limit, wire.FleetPageDefault)}, 1)
+	if err := cmp.Or(err, checkSelect(q.Select)); err != nil {
+		return nil, err
+	}
+	age, stale, err := fi.catchUp(ctx, true)
+	if err != nil {
+		return nil, err
+	}
+	page := fi.census.Search(q, fi.deps.Wanted.MaxValue(), fi.deps.Now().Add(-age))
+	page.Stale = stale
+	return page, nil
+}
+
+// queryFleet returns one page of the fleet's status.
+func (fi *fleetIndex) queryFleet(ctx context.Context, p census.Page) (wire.Fleet, error) {
+	age, stale, err := fi.catchUp(ctx, len(p.Select) > 0)
+	if err != nil {
+		return wire.Fleet{}, err
+	}
+	f := fi.census.Fleet(p, fi.deps.Now().Add(-age))
+	f.AgeMS, f.Stale = age.Milliseconds(), stale
+	return f, nil
+}
+
+// catchUp gives the in-memory index a short time to catch up with the buckets, and returns how long
+// ago it was up to date. If the index has never been loaded, it may wait up to the deadline of ctx.
 //
-// The age of each hive's report is measured at the time when the index was last up to date.
+// Callers measure the age of each hive's report at the time when the index was last up to date.
 // Measured at the current time, every hive would appear silent whenever this replica (server
 // process) cannot read the buckets.
-func (fi *fleetIndex) queryFleet(ctx context.Context, p census.Page) (wire.Fleet, error) {
+func (fi *fleetIndex) catchUp(ctx context.Context, withLabels bool) (age time.Duration, stale bool, err error) {
 	// Allow half of the remaining time, but at most fleetSyncTimeout.
 	shortCtx, cancel := context.WithTimeout(ctx, deadlineShare(ctx, 2, fleetSyncTimeout))
 	defer cancel()
 	syncedAt, syncFailed := time.Now(), false
 	// Read the reports first and the declarations second, so that no report refers to a revision of
 	// a declaration that the index lacks.
-	for _, idx := range fi.withLabels(len(p.Select) > 0, fi.reports, fi.declarations) {
+	for _, idx := range fi.withLabels(withLabels, fi.reports, fi.declarations) {
 		if asOf, _ := idx.AsOf(); !asOf.IsZero() { // AsOf is when idx was last up to date; zero if never
 			_ = idx.Sync(shortCtx) // the next call of AsOf returns the error of a failed read
 		} else if err := idx.Sync(ctx); err != nil {
-			return wire.Fleet{}, err
+			return 0, false, err
 		}
 		asOf, err := idx.AsOf()
 		if syncFailed = syncFailed || err != nil; asOf.Before(syncedAt) {
 			syncedAt = asOf
 		}
 	}
-	age := time.Since(syncedAt)
-	f := fi.census.Fleet(p, fi.deps.Now().Add(-age))
-	f.AgeMS, f.Stale = age.Milliseconds(), syncFailed || age > fleetMaxAge
-	return f, nil
+	age = time.Since(syncedAt)
+	return age, syncFailed || age > fleetMaxAge, nil
 }
 
 // stateGauge defines the Prometheus gauge of hives by sync state.

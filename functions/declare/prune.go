@@ -6,6 +6,7 @@ import (
 
 	"github.com/go-json-experiment/json"
 
+	"muster/functions/internal/references"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
@@ -17,8 +18,8 @@ import (
 // An agent that is created over a tombstone gets a [wire.Replaces] field, which makes the hive
 // destroy the old agent first. After a prune there is no tombstone and hence no such field. So a
 // tombstone is pruned only once the hive has confirmed that the old agent is gone. It is also
-// retained while an unfinished rollout (a staged change to many hives) changes the agent, because
-// the rollout would declare the agent again.
+// retained while an unfinished rollout (a staged change to many hives) changes the agent, or
+// an app has its name, because they would declare the agent again.
 func (f *function) prune(ctx context.Context, r *spec.Request[wire.Prune]) (any, error) {
 	hive, origin := r.IDs[0], r.Origin // origin identifies the request to the store
 	// Note carries the reply out of the callback. The store saves it in the request's idempotency
@@ -37,7 +38,7 @@ func (f *function) prune(ctx context.Context, r *spec.Request[wire.Prune]) (any,
 		if err != nil {
 			return store.Verdict{}, err
 		}
-		rollouts, err := f.findRolloutsByAgent(ctx, hive, destroys.confirmed)
+		kept, err := f.findKept(ctx, hive, destroys.confirmed)
 		if err != nil {
 			return store.Verdict{}, err
 		}
@@ -45,7 +46,7 @@ func (f *function) prune(ctx context.Context, r *spec.Request[wire.Prune]) (any,
 		// They were copied from another bucket. Once this bucket's revisions passed them, they
 		// would look genuine, and the hive would destroy an agent that was never replaced.
 		d.dropForeignReplaces(at.Revision)
-		result := d.prune(destroys.confirmed, rollouts)
+		result := d.prune(destroys.confirmed, kept)
 		*origin.Note, err = json.Marshal(result)
 		return store.Verdict{Changed: result.Changed && !r.Body.DryRun}, err
 	})
@@ -60,19 +61,47 @@ func (f *function) prune(ctx context.Context, r *spec.Request[wire.Prune]) (any,
 	return reply, nil
 }
 
+// findKept returns those of agents that a rollout or an app would declare again, by name.
+func (f *function) findKept(ctx context.Context, hive string, agents []string) (map[string]wire.KeptAgent, error) {
+	rollouts, err := f.findRolloutsByAgent(ctx, hive, agents)
+	if err != nil {
+		return nil, err
+	}
+	kept := map[string]wire.KeptAgent{}
+	for name, rollout := range rollouts {
+		kept[name] = wire.KeptAgent{Agent: name, Reason: wire.KeptRollout, Rollout: rollout}
+	}
+	if f.appBucket == nil || len(agents) == 0 {
+		return kept, nil
+	}
+	apps, err := f.appBucket.Keys(ctx) // includes removed apps
+	if references.IsDenied(err) {      // the NATS users predate apps
+		return kept, nil
+	}
+	for _, name := range apps {
+		if _, isCandidate := slices.BinarySearch(agents, name); isCandidate && err == nil {
+			var app store.Revision
+			if app, err = store.Read(ctx, f.appBucket, name); !app.Absent() {
+				kept[name] = wire.KeptAgent{Agent: name, Reason: wire.KeptApp}
+			}
+		}
+	}
+	return kept, err
+}
+
 // prune removes from d the destroyed agents that are in confirmed, which must be sorted, and are
-// not in rollouts, which maps agent names to unfinished rollouts. The result lists the pruned
+// not in kept. The result lists the pruned
 // agents, and up to maxListedAgents retained tombstones with the reason for each.
-func (d *document) prune(confirmed []string, rollouts map[string]string) (result wire.Pruned) {
+func (d *document) prune(confirmed []string, kept map[string]wire.KeptAgent) (result wire.Pruned) {
 	remaining := d.agents[:0]
 	for _, a := range d.agents {
 		_, isConfirmed := slices.BinarySearch(confirmed, a.name)
-		switch rollout := rollouts[a.name]; {
+		switch {
 		case !isDestroyed(&a): // not a tombstone
 		case !isConfirmed:
 			result.Kept = append(result.Kept, wire.KeptAgent{Agent: a.name, Reason: wire.KeptUnconfirmed})
-		case rollout != "":
-			result.Kept = append(result.Kept, wire.KeptAgent{Agent: a.name, Reason: wire.KeptRollout, Rollout: rollout})
+		case kept[a.name].Reason != "":
+			result.Kept = append(result.Kept, kept[a.name])
 		default:
 			result.Pruned, result.Changed = append(result.Pruned, a.name), true
 			// Update the size, and discard the cached JSON encodings.

@@ -40,7 +40,8 @@ func (f *function) setOrCreate(ctx context.Context, r *spec.Request[wire.Set], i
 		respond(nil, err)
 		return
 	}
-	f.update(ctx, r.IDs[0], r.Origin, changeSet{[]change{c}, r.Body.Existing, r.Body.IfRevision}, r.Body.Reply, respond)
+	request := changeSet{[]change{c}, r.Body.Existing, r.Body.IfRevision}
+	f.withPins(ctx, r.Origin, request.changes, respond, func() { f.update(ctx, r.IDs[0], r.Origin, request, r.Body.Reply, respond) })
 }
 
 // checkCreate validates the restrictions that apply to create but not to set.
@@ -61,11 +62,13 @@ func (f *function) apply(ctx context.Context, r *spec.Request[wire.Apply], respo
 		return
 	}
 	hive, request := r.IDs[0], changeSet{changes, r.Body.Existing, r.Body.IfRevision}
-	if !r.Body.DryRun {
-		f.update(ctx, hive, r.Origin, request, r.Body.Reply, respond)
-		return
-	}
-	f.dryRun(ctx, hive, request, r.Body.Reply, respond)
+	f.withPins(ctx, r.Origin, changes, respond, func() {
+		if r.Body.DryRun {
+			f.dryRun(ctx, hive, request, r.Body.Reply, respond)
+		} else {
+			f.update(ctx, hive, r.Origin, request, r.Body.Reply, respond)
+		}
+	})
 }
 
 // dryRun replies with the declaration that would result from request, without storing it.

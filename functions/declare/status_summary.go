@@ -12,8 +12,11 @@ import (
 
 // statusSummary defines the "hives" section of `muster status` and of the web dashboard. A hive is
 // a managed host, and its agents are its workloads. More is the command that shows details, Ops
-// lists the operations that the section calls, and Look fetches the section's data.
-var statusSummary = &spec.Glance{Title: "hives", More: "muster declare fleet", Ops: []string{"fleet"}, Look: summarize}
+// lists the operations that the section and the dashboard's pages of hives call, and Look fetches
+// the section's data.
+var statusSummary = &spec.Glance{
+	Title: "hives", More: "muster declare fleet", Ops: []string{"fleet", "search", "status", "view", "history"}, Look: summarize,
+}
 
 // summarize calls the fleet op and converts the reply into counts and per-hive findings, which are
 // graded Well (healthy), UnderWay (informational) or Wrong (a fault). It runs in the client, not in

@@ -35,6 +35,10 @@ func (f *function) list(_ context.Context, r *runtime.Request[wire.Page]) (any, 
 	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool {
 		return !f.currentView(name).exists() || strings.HasPrefix(name, "_")
 	})
+	// The lines of a stale list say that they are stale. An empty one could not.
+	if cause := f.staleness("", now).Why; cause != nil && len(names) == 0 {
+		return nil, wire.Errorf(wire.Unavailable, "the list of services is out of date").With("reason", unavailableReason(cause)).Because(cause)
+	}
 	// MaxValue is slightly less than the maximum size of a NATS message.
 	names, next := runtime.CutPage(names, r.Body.After, min(limit, f.records.MaxValue()/maxLineSize))
 	lines := make([]wire.ServiceLine, len(names))

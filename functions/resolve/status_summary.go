@@ -48,7 +48,7 @@ func findingFor(line wire.ServiceLine) spec.Finding {
 	case line.Status != wire.StatusFresh:
 		f.Detail = "its source (" + line.Source + ") has not answered yet"
 	case line.Backends == 0:
-		f.State, f.Detail = "empty", "it has no backends"
+		f.State, f.Detail = "empty", "it has no backends; if it is no longer needed, run muster resolve remove "+line.Service
 	default:
 		f.Grade = spec.Well
 	}

@@ -1,0 +1,59 @@
+package census
+
+import (
+	"strings"
+	"time"
+
+	"muster/wire"
+)
+
+// maxFoundSize is an upper bound on the encoded size of a [wire.HiveFound] without its labels, in bytes.
+const maxFoundSize = 200 + 6*wire.FleetErrorMax
+
+// Search returns one page of the hives that match q, with their state as of the NATS server's time
+// at. q.Limit must be positive. A page of more than one hive has at most maxBytes when encoded.
+func (c *Census) Search(q wire.HiveSearch, maxBytes int, at time.Time) wire.HivesFound {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	page, size := wire.HivesFound{Hives: []wire.HiveFound{}}, replyOverhead
+	sel, name := newSelector(q.Select), strings.ToLower(q.Name)
+	for _, h := range c.sortedHives() {
+		matched, _ := sel.match(h)
+		if !matched || h.empty() || name != "" && !strings.Contains(strings.ToLower(h.name), name) {
+			continue
+		}
+		if page.Total++; h.name <= q.After || page.Next != "" {
+			continue
+		}
+		if size += maxFoundSize; h.labels != nil {
+			size += 2 * len(h.labels.tokens)
+		}
+		if n := len(page.Hives); n == q.Limit || n > 0 && size > maxBytes {
+			page.Next = page.Hives[n-1].Hive
+		} else {
+			page.Hives = append(page.Hives, h.found(at.UnixNano()))
+		}
+	}
+	return page
+}
+
+// found describes the hive as of now, in Unix ns.
+func (h *hive) found(now int64) wire.HiveFound {
+	f := wire.HiveFound{Hive: h.name, State: wire.HiveUndeclared, Agents: int(h.desired.count), Labels: map[string]string{}}
+	if h.labels != nil {
+		for label := range strings.FieldsSeq(h.labels.tokens) {
+			key, value, _ := strings.Cut(label, "=")
+			f.Labels[key] = value
+		}
+	}
+	if h.revision != 0 {
+		result := h.evaluate(now, h.labels != nil && h.labels.unreadable)
+		if f.State = result.status; f.State != wire.HiveInSync {
+			f.Error = h.fleetLine(result).Error
+		}
+	}
+	if f.Error == "" && h.notice(now) == wire.NoticeRunningUndeclared {
+		f.Error = "it runs agents that are not declared"
+	}
+	return f
+}
