@@ -1,0 +1,151 @@
+package file
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"time"
+
+	"muster/runtime"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+// This file handles uploads. A client sends begin, and then the chunks in order. Both ops are
+// idempotent and reply with the progress, so a client can resume after any failure.
+
+const (
+	// Files may use storagePercent of the storage, so that records and events always have space.
+	storagePercent = 40
+	// defaultCapacity applies if NATS does not reveal its storage limit.
+	defaultCapacity = 10 << 30
+	// An upload checks the limit again after this many chunks, because others may run beside it.
+	spaceCheckEvery = 32
+)
+
+func (f *function) begin(ctx context.Context, r *runtime.Request[wire.FileBegin]) (any, error) {
+	digest, size := r.IDs[0], r.Body.Size
+	if err := checkDigest(digest); err != nil {
+		return nil, err
+	}
+	if size < 0 {
+		return nil, wire.Invalid("size", "size must not be negative")
+	} else if size > wire.FileMax {
+		return nil, store.TooLarge("the file", int(size), wire.FileMax)
+	}
+	result, err := f.records.UpdateAlone(ctx, digest, store.Origin{}, func(file *record, _ store.Position) (v store.Verdict, err error) {
+		switch {
+		case file.exists() && file.Size == size:
+			v.Changed, file.UnusedSince = !file.UnusedSince.IsZero(), time.Time{} // a config is about to refer to it
+			return v, nil
+		case file.Complete && !file.Discarded:
+			return v, wire.Invalid("size", "the file with this digest has %d bytes", file.Size)
+		case file.Discarded:
+			if err := f.deleteChunks(ctx, file.Upload); err != nil {
+				return v, err
+			}
+		case file.exists(): // begun with a wrong size
+			return v, wire.Invalid("size", "an upload with this digest and %d bytes is incomplete; remove it with muster file remove %s", file.Size, digest)
+		}
+		next := record{Upload: rand.Text(), Size: size}
+		if size > 0 {
+			err = f.checkSpace(ctx, size)
+		} else if next, err = next.withChunk(nil, digest); next.Discarded {
+			err = digestMismatch()
+		}
+		*file = next
+		return store.Verdict{Changed: true}, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return result.Doc.status(digest), nil
+}
+
+func (f *function) put(ctx context.Context, r *runtime.Request[wire.Raw]) (any, error) {
+	digest := r.IDs[0]
+	index, err := parseIndex(r.IDs[1])
+	if err != nil {
+		return nil, err
+	}
+	file, err := f.read(ctx, digest)
+	if err != nil {
+		return nil, err
+	}
+	switch offset := index * wire.FileChunk; {
+	case offset < file.Received || file.Complete: // a retry, or another client was faster
+		return file.status(digest), nil
+	case offset > file.Received:
+		return nil, wire.Invalid("chunk", "the next chunk is %d", file.Received/wire.FileChunk)
+	case int64(len(r.Body)) != min(file.Size-offset, wire.FileChunk):
+		return nil, wire.Invalid("chunk", "chunk %d must have %d bytes, not %d", index, min(file.Size-offset, wire.FileChunk), len(r.Body))
+	case index%spaceCheckEvery == spaceCheckEvery-1:
+		if err := f.checkSpace(ctx, file.Size-offset); err != nil {
+			return nil, err
+		}
+	}
+	chunk, err := f.storeChunk(ctx, chunkKey(file.Upload, r.IDs[1]), r.Body)
+	if err != nil {
+		return nil, err
+	}
+	next, err := file.withChunk(chunk, digest)
+	if err != nil {
+		return nil, err
+	}
+	result, err := f.records.Update(ctx, digest, store.Origin{}, func(current *record, _ uint64) (bool, error) {
+		if current.Upload != file.Upload || current.Received != file.Received || current.Discarded {
+			return false, nil
+		}
+		*current = next
+		current.UnusedSince = time.Time{}
+		return true, nil
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case result.Changed && next.Discarded:
+		return nil, cmp.Or(f.finishDiscard(ctx, digest, file.Upload), digestMismatch())
+	case result.Doc.Upload != file.Upload || result.Doc.Discarded: // it was removed meanwhile
+		return nil, cmp.Or(f.deleteChunks(ctx, file.Upload), notFound(digest))
+	}
+	return result.Doc.status(digest), nil
+}
+
+func digestMismatch() error {
+	return wire.Errorf(wire.DigestMismatch, "the uploaded bytes do not have the file's SHA-256, and were discarded; check that the file does not change during the upload")
+}
+
+// storeChunk writes a chunk unless it exists, and returns the stored one. The digest is computed from
+// that, so concurrent clients cannot complete a file with other contents.
+func (f *function) storeChunk(ctx context.Context, key string, chunk []byte) ([]byte, error) {
+	_, err := f.bucket.Write(ctx, []store.Entry{{Key: key, Value: chunk}})
+	if _, exists := errors.AsType[*store.Conflict](err); exists {
+		if chunk, err = f.bucket.ReadChunk(ctx, key); err == nil && chunk == nil {
+			err = wire.Errorf(wire.Contended, "another client is writing this chunk; try again")
+		}
+	}
+	if _, isFinal := errors.AsType[*wire.Error](err); err != nil && !isFinal {
+		return nil, wire.Errorf(wire.DeadlineExceeded, "JetStream did not confirm the chunk; send it again").With("outcome", wire.Unknown).Because(err)
+	}
+	return chunk, err
+}
+
+// checkSpace fails if storing size more bytes would exceed the limit for all files.
+func (f *function) checkSpace(ctx context.Context, size int64) error {
+	capacity, err := f.bucket.Capacity(ctx)
+	if err != nil {
+		return err
+	}
+	extent, err := f.bucket.Extent(ctx, false)
+	if err != nil {
+		return err
+	}
+	used, limit := int64(extent.Bytes), cmp.Or(capacity, defaultCapacity)/100*storagePercent //nolint:gosec // no stream has 2^63 bytes
+	if used+size <= limit {
+		return nil
+	}
+	return wire.Errorf(wire.TooLarge, "files use %d MiB, and %d MiB more would exceed their limit of %d MiB, which is %d%% of the storage; "+
+		"raise --max-file-store, or remove unused files: muster file list", used>>20, size>>20, limit>>20, storagePercent).
+		With("size", used+size).With("limit", limit)
+}

@@ -1,0 +1,202 @@
+// Package secret is the function that stores the secrets which agents (workloads) need, and serves them
+// to hives (managed hosts). Start with [New].
+//
+// A secret's record lists its versions, and each value is a further key of the same bucket. A config
+// names one version, so setting a secret changes no agent.
+//
+// A value leaves the bucket only in a reply to a hive whose declaration names its version. The
+// function therefore has no triggers, no events and no op that shows a value. Its errors never quote a
+// request body.
+package secret
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"muster/functions/internal/references"
+	"muster/internal/parallel"
+	"muster/runtime"
+	"muster/runtime/spec"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+// Deps holds the function's dependencies. The zero value describes the function without serving it.
+type Deps struct {
+	Bus *runtime.Bus
+	Log *slog.Logger
+}
+
+type function struct {
+	bucket  *runtime.Bucket
+	records *store.Store[*record]
+	holders references.Holders
+}
+
+func newFunction(deps Deps) *function {
+	f := &function{}
+	if bus := deps.Bus; bus != nil {
+		f.bucket = bus.Bucket(spec.Secrets)
+		f.records = runtime.Store(f.bucket, codec)
+		f.holders = references.Holders{Apps: bus.Bucket(spec.Apps), Rollouts: bus.Bucket(spec.Rollouts), Declarations: bus.Bucket(spec.Wanted)}
+	}
+	return f
+}
+
+// New returns the secret function.
+func New(deps Deps) runtime.Function {
+	f := newFunction(deps)
+	secret := []string{"secret"}
+	return runtime.Function{
+		Name: wire.Secret, Version: "1.0.0", Description: "stores the secrets of agents", Added: true,
+		Buckets: append([]runtime.Use{{Bucket: spec.Secrets, Writes: true}}, references.HolderUses()...),
+		Keys:    []runtime.Key{{Bucket: wire.BucketSecrets, Key: valueKey("*", "*"), Writes: true}},
+		Tasks:   []func(context.Context){references.Collector(deps.Log, f.collect)},
+		AfterRestore: func(ctx context.Context, _ string) error { // keeps every version for another day
+			return f.age(ctx, func() (references.InUse, error) { return references.InUse{references.Everything: "a restore"}, nil })
+		},
+		Ops: []runtime.Op{
+			runtime.NewOp[wire.SecretQuery, wire.Secrets](runtime.Op{
+				Name: "list", Description: "lists the secrets, without their values",
+				Command: spec.Command{Lists: "secret", Help: map[string]string{"names": "List only these secrets."}},
+			}, f.list),
+			runtime.NewOp[wire.Raw, wire.SecretChanged](runtime.Op{
+				Name: "set", Description: "stores a new version of a secret, and restarts nothing", IDs: secret, Changes: true, NoTrigger: true,
+				Codes:   []wire.Code{wire.RequestIDReused, wire.CorruptRecord, wire.Contended},
+				Command: spec.Command{Examples: []string{"db < password.txt", "tls-key -f server.key"}},
+			}, f.set),
+			runtime.NewOp[struct{}, wire.SecretChanged](runtime.Op{
+				Name: "remove", Description: "deletes a secret that is not in use", IDs: secret, Changes: true, NoTrigger: true,
+				Codes:   []wire.Code{wire.InUse, wire.RequestIDReused, wire.CorruptRecord, wire.Contended},
+				Command: spec.Command{Examples: []string{"db"}, Timeout: 30 * time.Second},
+			}, f.remove),
+			runtime.NewOp[struct{}, wire.Raw](runtime.Op{
+				Name: "fetch", Description: "sends a hive a secret that its declaration names", IDs: []string{"hive", "secret", "version"}, Private: true,
+				Codes: []wire.Code{wire.NotDeclared, wire.SecretNotFound, wire.CorruptRecord},
+			}, f.fetch),
+		},
+	}
+}
+
+func (f *function) set(ctx context.Context, r *runtime.Request[wire.Raw]) (any, error) {
+	name, value := r.IDs[0], r.Body
+	if len(value) == 0 {
+		return nil, wire.Invalid("", "the secret is empty; give its value on standard input, or as the request's body")
+	} else if len(value) > wire.SecretMax {
+		return nil, store.TooLarge("the secret", len(value), wire.SecretMax)
+	}
+	result, err := f.records.UpdateAlone(ctx, name, r.Origin, func(secret *record, _ store.Position) (v store.Verdict, err error) {
+		if secret.Newest != "" {
+			stored, err := store.Read(ctx, f.bucket, valueKey(name, secret.Newest))
+			if err != nil || !stored.Absent() && bytes.Equal(stored.Value, value) {
+				return v, err
+			}
+		}
+		if err := secret.add(version{ID: strings.ToLower(rand.Text()[:12]), Set: f.bucket.Now().UTC(), By: r.Origin.By}); err != nil {
+			return v, err
+		}
+		return store.Verdict{Changed: true, With: []store.Entry{{Key: valueKey(name, secret.Newest), Value: value}}}, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return wire.SecretChanged{Secret: name, Version: result.Doc.Newest, Changed: result.Changed}, nil
+}
+
+func (f *function) remove(ctx context.Context, r *runtime.Request[struct{}]) (any, error) {
+	name := r.IDs[0]
+	result, err := f.records.UpdateAlone(ctx, name, r.Origin, func(secret *record, at store.Position) (v store.Verdict, err error) {
+		if at.Revision == 0 {
+			return v, nil
+		}
+		used, err := f.holders.Scan(ctx)
+		if err != nil {
+			return v, err
+		}
+		if holder := used.SecretHolder(name); holder != "" {
+			return v, wire.Errorf(wire.InUse, "secret %s is in use by %s", name, holder)
+		}
+		return store.Verdict{Removed: true, With: valueDeletions(name, secret.Versions)}, nil
+	})
+	return wire.SecretChanged{Secret: name, Changed: result.Changed}, err
+}
+
+func (f *function) names(ctx context.Context) ([]string, error) {
+	keys, err := f.records.Keys(ctx)
+	return slices.DeleteFunc(keys, func(key string) bool { return !wire.ValidName(key) }), err
+}
+
+func (f *function) list(ctx context.Context, r *runtime.Request[wire.SecretQuery]) (any, error) {
+	limit, err := runtime.CheckPage(wire.Page{After: r.Body.After, Limit: r.Body.Limit}, 1)
+	if err != nil {
+		return nil, err
+	}
+	names, err := f.names(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if r.Body.Names != nil {
+		names = slices.DeleteFunc(names, func(name string) bool { return !slices.Contains(r.Body.Names, name) })
+	}
+	var page wire.Secrets
+	names, page.Next = runtime.CutPage(names, r.Body.After, limit)
+	page.Secrets, err = parallel.Map(ctx, names, func(ctx context.Context, name string) (wire.SecretLine, error) {
+		stored, err := f.records.View(ctx, name)
+		if err != nil && wire.AsError(err).Code == wire.CorruptRecord {
+			return wire.SecretLine{Secret: name, Error: wire.CorruptRecord}, nil
+		} else if err != nil || stored.Revision == 0 {
+			return wire.SecretLine{}, err
+		}
+		newest := stored.Doc.Versions[len(stored.Doc.Versions)-1]
+		return wire.SecretLine{Secret: name, Version: newest.ID, Set: newest.Set, By: newest.By}, nil
+	})
+	page.Secrets = slices.DeleteFunc(page.Secrets, func(s wire.SecretLine) bool { return s.Secret == "" })
+	return page, err
+}
+
+// fetch relies on NATS permissions: only a hive may publish to the subject with its name.
+func (f *function) fetch(ctx context.Context, r *runtime.Request[struct{}]) (any, error) {
+	hive, name, id := r.IDs[0], r.IDs[1], r.IDs[2]
+	if err := references.CheckDeclared(ctx, f.holders.Declarations, hive, references.SecretKey(name, id)); err != nil {
+		return nil, err
+	}
+	stored, err := store.Read(ctx, f.bucket, valueKey(name, id))
+	if err == nil && stored.Absent() {
+		err = wire.Errorf(wire.SecretNotFound, "version %s of secret %s is not stored; to use the newest, run muster app restart or muster declare restart", id, name)
+	}
+	return wire.Raw(stored.Value), err
+}
+
+// collect deletes the old versions that have been unused for a day.
+func (f *function) collect(ctx context.Context) error {
+	return f.age(ctx, func() (references.InUse, error) { return f.holders.Scan(ctx) })
+}
+
+// age updates the old versions of all secrets. It calls scan only if there are any.
+func (f *function) age(ctx context.Context, scan func() (references.InUse, error)) error {
+	names, err := f.names(ctx)
+	now := f.bucket.Now()
+	var used references.InUse
+	for _, name := range names {
+		_, updateErr := f.records.UpdateAlone(ctx, name, store.Origin{}, func(secret *record, _ store.Position) (v store.Verdict, _ error) {
+			if len(secret.Versions) > 1 && used == nil && err == nil {
+				used, err = scan()
+			}
+			if used == nil {
+				return v, nil
+			}
+			expired, changed := secret.age(func(id string) bool { return used.Holder(references.SecretKey(name, id)) != "" }, now)
+			return store.Verdict{Changed: changed, With: valueDeletions(name, expired)}, nil
+		})
+		if updateErr != nil && wire.AsError(updateErr).Code != wire.CorruptRecord {
+			return errors.Join(err, updateErr)
+		}
+	}
+	return err
+}
