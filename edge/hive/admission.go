@@ -71,7 +71,7 @@ func (p *plan) acceptConfig(a *agent, config string) {
 
 // admit accepts or rejects the agent's declared config after its declaration has changed.
 func (p *plan) admit(a *agent) {
-	a.rejected, a.warning = "", ""
+	a.rejected, a.warning, a.staging = "", "", staging{staged: a.staged, fetching: a.fetching}
 	switch {
 	case a.desiredState == "": // not declared, or its declared state is unreadable
 	// A former agent of the same name must be destroyed first, or the hive is still checking
@@ -103,7 +103,9 @@ func (p *plan) admitToRunner(a *agent) {
 	problem := textOf(err)
 	switch {
 	case err == nil, spec.Command != nil && (!protected || equalConfigs(a.desiredConfig, a.config)):
-		p.acceptConfig(a, a.desiredConfig)
+		if !p.deferAcceptance(a, spec.HasAssets()) {
+			p.acceptConfig(a, a.desiredConfig)
+		}
 	// An unidentified agent has no accepted config, and the runner stops a process whose config is
 	// empty. Pass it the rejected config instead, so that it only freezes the process.
 	case a.unidentified && a.desiredState == wire.Paused:
@@ -118,5 +120,8 @@ func (p *plan) admitToRunner(a *agent) {
 	}
 }
 
-// cannotStart reports whether the declared config is rejected and no accepted config has a command.
-func (a *agent) cannotStart() bool { return a.rejected != "" && a.spec.Command == nil }
+// keepsOldConfig reports whether the declared config is rejected, or waits for its files and secrets.
+func (a *agent) keepsOldConfig() bool { return a.rejected != "" || a.awaitsAssets }
+
+// cannotStart reports whether neither the declared config nor an accepted one can be started.
+func (a *agent) cannotStart() bool { return a.keepsOldConfig() && a.spec.Command == nil }

@@ -12,8 +12,8 @@
 //
 // Start with [Open] and [Hive.Run]. All decisions are made by the type plan, which performs no I/O:
 // plan.go reconciles agents, healthcheck.go schedules and evaluates checks, status.go builds
-// reports, admission.go validates configs, backend.go registers and drains agents, and
-// predecessor.go decides when to destroy the data of an earlier agent of the same name. loop.go
+// reports, admission.go validates configs, staging.go schedules the download of files and secrets,
+// backend.go registers and drains agents, and predecessor.go decides when to destroy the data of an earlier agent of the same name. loop.go
 // executes those decisions, either with the operator's shell commands or with package runner.
 package hive
 
@@ -29,9 +29,11 @@ import (
 	"sync"
 	"time"
 
+	"muster/edge/hive/internal/assets"
 	"muster/edge/hive/runner"
 	"muster/runtime"
 	"muster/runtime/lease"
+	"muster/runtime/spec"
 	"muster/wire"
 )
 
@@ -57,8 +59,8 @@ type Config struct {
 }
 
 // Function describes the keys and subjects that the named hive uses, from which its NATS
-// permissions are derived. A function is Muster's definition of a NATS service; this one has no
-// endpoints, because a hive serves no requests. Added marks a permission that is missing if the
+// permissions are derived. A function is Muster's definition of a NATS service; a hive is no
+// micro service, and has no ops. Added marks a permission that is missing if the
 // hive's NATS user was created by an older release.
 func Function(name string) runtime.Function {
 	return runtime.Function{
@@ -69,8 +71,13 @@ func Function(name string) runtime.Function {
 			// to read its previous report and detect another process with its name
 			{Bucket: wire.BucketReported, Key: name, Added: true},
 		},
-		// The hive sends requests that register its agents in service discovery.
-		Asks: []runtime.Ask{{Function: wire.Resolve, Subject: wire.AnnounceSubject(name, "*", "*"), Added: true}},
+		// The hive registers its agents in service discovery, and fetches their files and secrets.
+		Asks: []runtime.Ask{
+			{Function: wire.Resolve, Subject: wire.AnnounceSubject(name, "*", "*"), Added: true},
+			{Function: wire.File, Subject: wire.Subject(wire.File, "fetch", name, "*", "*"), Added: true},
+			{Function: wire.Secret, Subject: wire.Subject(wire.Secret, "fetch", name, "*", "*"), Added: true},
+		},
+		Hears: []spec.Hear{{Subject: wire.HiveLogs(name, "*"), Replies: wire.HiveReply(name, "*")}},
 	}
 }
 
@@ -99,7 +106,9 @@ type Hive struct {
 	events                    chan func() // callbacks to run on the goroutine of Run; see post
 	checkResults              chan checkResult
 	cancelChange, cancelCheck map[string]context.CancelFunc // for work in progress, by agent name
-	leases                    map[string]*lease.Keeper      // renew the agents' service registrations, by agent name
+	cancelFetch               map[string]context.CancelFunc
+	source                    *assets.Source           // fetches agents' files and secrets
+	leases                    map[string]*lease.Keeper // renew the agents' service registrations, by agent name
 }
 
 // Open creates a hive. If c.Store is set, Open locks that directory. With c.Run or c.Demo, it also
@@ -108,6 +117,7 @@ func Open(c Config) (*Hive, error) {
 	h := &Hive{
 		Config: c, plan: newPlan(), reports: reportState{lastOutcome: storedInFull}, events: make(chan func(), 64), checkResults: make(chan checkResult, maxConcurrentChecks),
 		cancelChange: map[string]context.CancelFunc{}, cancelCheck: map[string]context.CancelFunc{}, leases: map[string]*lease.Keeper{},
+		cancelFetch: map[string]context.CancelFunc{}, source: assets.NewSource(c.Name, c.Bus.Ask),
 	}
 	host, _ := os.Hostname()
 	h.duplicate = duplicateDetector{self: fmt.Sprintf("%s/%d/%.6s", host, os.Getpid(), rand.Text()), startedAt: c.now()}

@@ -39,6 +39,7 @@ func (h *Hive) Run(ctx context.Context) {
 		h.stopOrphans(ctx) // hook commands that an earlier hive process left running
 	}
 	h.tasks.Go(func() { h.watchBuckets(ctx) })
+	h.tasks.Go(func() { h.serveLogs(ctx) })
 	var offline <-chan time.Time
 	if h.OfflineStart {
 		offline = time.After(offlineAfter)
@@ -222,6 +223,7 @@ func (h *Hive) reconcile(ctx context.Context, now time.Time) time.Time {
 	}
 	h.prune()
 	h.verifyReplacements(ctx) // looks in the declaration's history for agents that were destroyed and recreated
+	fetchAt := h.runFetches(ctx, now)
 	started := p.startChanges(now)
 	if s := h.store; s != nil && (s.dirty || p.saveNow) {
 		// Copy the plan's state to the store. save returns true if saving has begun to fail or has
@@ -234,14 +236,15 @@ func (h *Hive) reconcile(ctx context.Context, now time.Time) time.Time {
 		h.Log.Info("changing agent", "agent", act.agent, "state", act.state)
 		a := p.agents[act.agent]
 		order, env := runner.Order{Agent: a.name, State: act.state, Config: a.change.config, Revision: a.dataRevision, Unwell: a.unhealthy}, h.hookEnv(a)
+		mayFetch := a.fetching == "" && !a.awaitsAssets
 		h.runChange(ctx, act, func(ctx context.Context) string {
 			if h.runner != nil {
-				return textOf(h.runner.Bring(ctx, order))
+				return textOf(h.bring(ctx, order, mayFetch))
 			}
 			return h.runOnChange(ctx, act, order.Config, env...)
 		})
 	}
-	return p.nextWakeup(now)
+	return earliest(p.nextWakeup(now), fetchAt)
 }
 
 // runChange runs work in a goroutine and passes its result (an error text, or "") to the plan.

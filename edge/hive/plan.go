@@ -87,6 +87,7 @@ type agent struct {
 	state         wire.State
 	appliedConfig string    // the config of the last finished change
 	admission               // the declared config (desiredConfig) and the last one accepted as runnable (config)
+	staging                 // the download of the declared config's files and secrets
 	lineage                 // whether the data on the host is this agent's or a predecessor's
 	health                  // health checks
 	status                  // values for the hive's status report

@@ -110,10 +110,10 @@ func (p *plan) verify(replaces uint64, past pastRevision) (copied []string) {
 // goal returns the state to apply to the agent next, or "" to leave it alone. It is the desired
 // state, except that a predecessor is destroyed first. The result is "" in two further cases: while
 // "replaces" is unverified, and while the agent has a process from an earlier run of the hive whose
-// config is unknown (unidentified) and its declared config cannot be run (rejected).
+// config is unknown (unidentified) and its declared config cannot be run yet.
 func (a *agent) goal() wire.State {
 	switch {
-	case a.unverified, a.unidentified && a.rejected != "" && !a.destroyFirst:
+	case a.unverified, a.unidentified && a.keepsOldConfig() && !a.destroyFirst:
 		return ""
 	case a.destroyFirst && a.desiredState != "":
 		return wire.Destroyed

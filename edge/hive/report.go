@@ -56,6 +56,9 @@ func (h *Hive) sendReportIfDue(ctx context.Context, now time.Time) time.Time {
 	// second hive process with the same name, or a failure to save state to disk.
 	r.Process, r.Problem = h.duplicate.self, joinProblems(h.plan.restoreHold.problem(h.Name), joinProblems(h.duplicate.problem(), h.store.problem()))
 	r.Features = agentconfig.Features() // the config features that this release supports
+	if h.plan.runsConfigs {
+		r.Features = append(r.Features, wire.FeatureRunner)
+	}
 	h.plan.reportSent(r)
 	previous := h.reports.revision
 	h.tasks.Go(func() {

@@ -10,6 +10,7 @@ import (
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
+	"muster/internal/agentconfig"
 	"muster/runtime/store"
 	"muster/wire"
 )
@@ -57,7 +58,7 @@ func (p *plan) holdRestored(revision uint64, record []byte, declared map[string]
 	// nothing about data that is newer than the backup. Such data is retained.
 	newerThanBackup := func(a *agent) bool { return a.dataRevision > mark.Revision }
 	if !mark.Accepted {
-		p.differences = p.compareRestored(declared, func(a *agent, replaces uint64) bool {
+		p.differences = p.compareRestored(mark.ID, declared, func(a *agent, replaces uint64) bool {
 			return !newerThanBackup(a) && a.replacedBy(replaces, revision)
 		})
 	}
@@ -72,9 +73,10 @@ func (p *plan) holdRestored(revision uint64, record []byte, declared map[string]
 	return false
 }
 
-// compareRestored describes how applying restored would change each agent. destroysData reports
-// whether a "replaces" value would destroy an agent's data.
-func (p *plan) compareRestored(restored map[string]declaredAgent, destroysData func(a *agent, replaces uint64) bool) (differences []string) {
+// compareRestored describes how applying restored would change each agent. It omits the version of an
+// app that was created after the restore with the given ID. destroysData reports whether a "replaces"
+// value would destroy an agent's data.
+func (p *plan) compareRestored(id string, restored map[string]declaredAgent, destroysData func(a *agent, replaces uint64) bool) (differences []string) {
 	last, err := parseDeclaration([]byte(p.lastRecord))
 	if err != nil {
 		// The runner knows every agent on this host, whereas hooks may have left anything.
@@ -87,6 +89,7 @@ func (p *plan) compareRestored(restored map[string]declaredAgent, destroysData f
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		from, to, a := last[name], restored[name], p.agents[name]
+		stamp, _ := agentconfig.StampOf(wire.Config(to.config))
 		switch {
 		case from.state == wire.Destroyed && (to.state == "" || to.state == wire.Destroyed):
 		case to.state == "":
@@ -95,7 +98,7 @@ func (p *plan) compareRestored(restored map[string]declaredAgent, destroysData f
 			differences = append(differences, fmt.Sprintf("%s would be %s", name, to.state))
 		case a != nil && from.replaces != to.replaces && destroysData(a, to.replaces):
 			differences = append(differences, name+" would be recreated without its data")
-		case !equalConfigs(from.config, to.config):
+		case stamp.Restore != id && !equalConfigs(from.config, to.config):
 			differences = append(differences, name+" would get another config")
 		}
 	}

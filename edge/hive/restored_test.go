@@ -38,6 +38,17 @@ func TestRestored_HoldsUntilAccepted(t *testing.T) {
 	}
 }
 
+func TestRestored_AppliesAnAppsLaterVersion(t *testing.T) {
+	for restore, want := range map[string]error{"r": nil, "earlier": errHeld} {
+		s := &scenario{newPlan(), start}
+		mustDeclare(t, s.plan, 9, "a:up:1")
+		record := fmt.Appendf(nil, `{"agents":{"a":{"state":"up","config":{"muster_app":{"version":2,"restore":%q}}}}}`, restore)
+		if err := s.setDeclaration(6, restoredAt(record, 5, false)); !errors.Is(err, want) {
+			t.Errorf("a version from after the restore %q: %v", restore, err)
+		}
+	}
+}
+
 func TestRestored_HoldsOnlyOnce(t *testing.T) {
 	s := &scenario{newPlan(), start}
 	mustDeclare(t, s.plan, 9, "a:up")

@@ -136,18 +136,21 @@ func (p *plan) isReported(a *agent) bool {
 // report returns the agent's entry in the report, without its Observed field.
 func (a *agent) report(now time.Time) wire.ReportAgent {
 	config := a.appliedConfig
-	// a.rejected is the reason why the declared config cannot be run.
-	if a.matches(a.goal(), a.state, a.appliedConfig) && a.rejected == "" {
+	if a.matches(a.goal(), a.state, a.appliedConfig) && !a.keepsOldConfig() {
 		config = a.desiredConfig // the same JSON value, but hashed as it was declared
 	}
-	return wire.ReportAgent{State: a.reportedState, Error: joinProblems(a.rejected, a.errorText(now)), Warning: a.warningText(), ConfigHash: wire.Config(config).Hash()}
+	problem := joinProblems(joinProblems(a.rejected, a.fetchProblem()), a.errorText(now))
+	return wire.ReportAgent{State: a.reportedState, Error: problem, Warning: a.warningText(), ConfigHash: wire.Config(config).Hash()}
 }
 
 // warningText explains a drain in progress (the wait between deregistering the agent and stopping
-// it), or else returns the warning about a probable mistake in the agent's config.
+// it) or a download, or else returns the warning about a probable mistake in the agent's config.
 func (a *agent) warningText() string {
 	if a.draining && !a.keepsProcess() {
 		return fmt.Sprintf("deregistered; draining for %v before the stop", a.service.Drain)
+	}
+	if a.awaitsAssets && a.fetchError == "" {
+		return "fetching the files and secrets of the new config"
 	}
 	return a.warning
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -81,13 +82,19 @@ func (r *Runner) saveState(a *agent, revision uint64) {
 
 // dirAndEnv returns the working directory and environment for an agent's program, which its
 // health-check command also uses.
-func (r *Runner) dirAndEnv(name string, p program) (dir string, env []string) {
+func (r *Runner) dirAndEnv(name string, p program) (dir string, env []string, err error) {
+	secrets, err := r.Assets(name).Env(p.Spec)
+	if err != nil {
+		return "", nil, err
+	}
+	maps.Copy(secrets, p.Env)
+	p.Env = secrets
 	dir = cmp.Or(p.Dir, r.workDir(name))
 	extra := []string{"PWD=" + dir, "MUSTER_HIVE=" + r.Hive, "MUSTER_AGENT=" + name}
 	if host := r.address(); host != "" {
 		extra = append(extra, addressVar+"="+host)
 	}
-	return dir, p.environment(os.Environ(), extra...)
+	return dir, p.environment(os.Environ(), extra...), nil
 }
 
 // start starts a new run of the agent. spawn creates the process, but lets it execute the program
@@ -95,6 +102,13 @@ func (r *Runner) dirAndEnv(name string, p program) (dir string, env []string) {
 // running agent.
 func (r *Runner) start(a *agent, p program, revision uint64) error {
 	if err := os.MkdirAll(r.workDir(a.name), 0o700); err != nil {
+		return err
+	}
+	dir, env, err := r.dirAndEnv(a.name, p)
+	if err == nil {
+		err = r.Assets(a.name).Install(p.Spec)
+	}
+	if err != nil {
 		return err
 	}
 	out, logOffset, err := a.output.open()
@@ -108,7 +122,6 @@ func (r *Runner) start(a *agent, p program, revision uint64) error {
 		if cgroup, err = r.cgroup.CreateChild(a.name, leader); err != nil {
 			r.Log.Warn("cannot create a cgroup; tracking the agent by ancestry and mark", "agent", a.name, "cause", err)
 		}
-		dir, env := r.dirAndEnv(a.name, p)
 		// The mark is an environment variable that descendants inherit. It identifies the agent's
 		// processes even if they leave its session or the state file is lost.
 		env = append(env, process.AgentMarkVar+"="+process.Mark{Owner: r.owner, Detail: [2]string{a.name, p.hash}, Leader: leader}.String())
@@ -125,7 +138,7 @@ func (r *Runner) start(a *agent, p program, revision uint64) error {
 	}
 	r.Log.Info("agent started", "agent", a.name, "pid", a.saved.Leader.PID)
 	const isChild = true // this process started the leader
-	r.supervise(a, &run{Tree: process.NewTree(a.saved.Leader, isChild, cgroup, nil, &r.trees), startedAt: a.saved.Began})
+	r.supervise(a, &run{Tree: process.NewTree(a.saved.Leader, isChild, cgroup, nil, &r.trees), startedAt: a.saved.Began, configHash: p.configHash})
 	return nil
 }
 
@@ -144,9 +157,10 @@ func (r *Runner) supervise(a *agent, current *run) {
 			close(current.exitHandled)
 			return
 		}
-		if line := a.output.lastLine(current.startedAt); line != "" {
+		if line := lastLine(r.Assets(a.name).Redact(a.output.runTail(current.startedAt))); line != "" {
 			reason += ": " + line
 		}
+		current.exited.Store(true)
 		a.exit.Store(&End{Why: reason, Ran: time.Since(current.startedAt)})
 		close(current.exitHandled)
 		r.goBackground(func(ctx context.Context) { r.stopIfCurrent(ctx, a, current) })
@@ -200,6 +214,7 @@ func (r *Runner) stop(ctx context.Context, a *agent) error {
 		return ctx.Err()
 	}
 	current.Cgroup.Remove()
+	a.recordFailure(current)
 	a.output.rotate()
 	a.output.detach()
 	a.saved = savedState{Revision: a.saved.Revision}
@@ -208,7 +223,7 @@ func (r *Runner) stop(ctx context.Context, a *agent) error {
 	return nil
 }
 
-// destroy deletes an agent's working directory, logs and state file. The state file goes last:
+// destroy deletes an agent's working directory, logs, cached files and state file. The state file goes last:
 // after a crash, its revision shows that any remaining files belong to this agent, and not to a
 // later agent of the same name.
 func (r *Runner) destroy(a *agent) error {
@@ -223,7 +238,7 @@ func (r *Runner) destroy(a *agent) error {
 		})
 		err = os.RemoveAll(dir)
 	}
-	if err = errors.Join(err, a.output.remove()); err != nil {
+	if err = errors.Join(err, a.output.remove(), r.Assets(a.name).Remove()); err != nil {
 		return err
 	}
 	a.saved = savedState{}

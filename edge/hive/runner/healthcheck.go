@@ -44,7 +44,11 @@ func (r *Runner) Look(ctx context.Context, name string, state wire.State) error 
 	case leader.Stopped || current.Cgroup.Frozen(): // by a stop signal, or by the cgroup freezer
 		return hook.No("the process is frozen")
 	case p != nil && (p.Check.HTTP != "" || p.Check.Command != nil):
-		return r.runConfiguredCheck(ctx, name, *p)
+		err := r.runConfiguredCheck(ctx, name, *p)
+		if ctx.Err() == nil {
+			current.failing.Store(err != nil)
+		}
+		return err
 	}
 	return nil
 }
@@ -62,10 +66,7 @@ func (r *Runner) runConfiguredCheck(ctx context.Context, name string, p program)
 	if p.Check.HTTP != "" {
 		err = checkHTTP(checkCtx, p.checkURL(r.address()))
 	} else {
-		dir, env := r.dirAndEnv(name, p)
-		// Alone keeps the command from inheriting this process's environment. Owner marks the
-		// command so that a restarted runner can find it.
-		err = hook.Check(checkCtx, hook.Command{Line: shellLine(p.Check.Command), Dir: dir, Env: env, Alone: true, Owner: r.owner})
+		err = r.checkCommand(checkCtx, name, p)
 	}
 	switch {
 	case err == nil:
@@ -77,6 +78,27 @@ func (r *Runner) runConfiguredCheck(ctx context.Context, name string, p program)
 	}
 	if p.Check.Strict && !outOfResources(err) {
 		return hook.No(err.Error())
+	}
+	return err
+}
+
+// checkCommand runs the check's command. Its error quotes the command's output, without secrets.
+func (r *Runner) checkCommand(ctx context.Context, name string, p program) error {
+	dir, env, err := r.dirAndEnv(name, p)
+	if err != nil {
+		return err
+	}
+	// Alone keeps the command from inheriting this process's environment. Owner marks the command so
+	// that a restarted runner can find it.
+	err = hook.Check(ctx, hook.Command{Line: shellLine(p.Check.Command), Dir: dir, Env: env, Alone: true, Owner: r.owner})
+	if err == nil || !p.HasAssets() {
+		return err
+	}
+	text := string(r.Assets(name).Redact([]byte(err.Error())))
+	if _, failed := errors.AsType[hook.No](err); failed {
+		return hook.No(text)
+	} else if text != err.Error() {
+		return errors.New(text)
 	}
 	return err
 }

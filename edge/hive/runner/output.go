@@ -36,6 +36,9 @@ type output struct {
 	runStart int64 // offset at which the current run's output starts
 	rotated  bool  // the log was rotated during the current run
 
+	rotations int64 // how often this process has rotated the log
+	rotatedAt int64 // the offset in the old log at which its rotated part ends
+
 	// sink is the file that the current run has open. Normally that is the log. If the log is
 	// renamed or deleted during a run, the agent keeps writing to sink, and the method forward
 	// copies that output to a new log.
@@ -83,8 +86,8 @@ func (o *output) size() int64 {
 	return info.Size()
 }
 
-// lastLine returns the last non-blank line of the current run, which started at startedAt.
-func (o *output) lastLine(startedAt time.Time) string {
+// runTail returns the end of the output of the current run, which started at startedAt.
+func (o *output) runTail(startedAt time.Time) []byte {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.forward()
@@ -96,6 +99,11 @@ func (o *output) lastLine(startedAt time.Time) string {
 		before, _ := tail(o.file+rotatedSuffix, 0, maxTailBytes)
 		text = append(before, text...)
 	}
+	return text
+}
+
+// lastLine returns the last non-blank line of text.
+func lastLine(text []byte) string {
 	text = bytes.TrimSpace(text)
 	return oneLine(text[bytes.LastIndexAny(text, "\r\n")+1:])
 }

@@ -20,9 +20,10 @@ import (
 // running process can be kept when the config changes.
 type program struct {
 	agentconfig.Spec
-	hash     string // processHash of the canonical JSON; a different hash requires a restart
-	textHash string // processHash of the JSON as written; older releases compare this one instead
-	isDemo   bool   // the command is a built-in stand-in, for demos
+	hash       string // processHash of the canonical JSON; a different hash requires a restart
+	textHash   string // processHash of the JSON as written; older releases compare this one instead
+	configHash string // see [wire.LogQuery.ConfigHash]
+	isDemo     bool   // the command is a built-in stand-in, for demos
 }
 
 // parse parses a config; "" means no config. If the config has a command, an invalid "service"
@@ -34,10 +35,11 @@ func parse(config string) (program, error) {
 	if invalid, ok := errors.AsType[*agentconfig.Error](err); ok && spec.Command != nil && strings.HasPrefix(invalid.Field, "service") {
 		err = nil
 	}
-	return program{Spec: spec, hash: processHash(agentconfig.Canonical(c)), textHash: processHash(c)}, err
+	canonical := agentconfig.Canonical(c)
+	return program{Spec: spec, hash: processHash(canonical), textHash: processHash(c), configHash: canonical.Hash()}, err
 }
 
-// processHash hashes every field except "check" (the health check) and "service", which can change
+// processHash hashes every field except "check", "service" and an app's version, which can change
 // without a restart. The result is stored in each agent's state file on disk and in the environment
 // of running agents, so changing the formula would restart all agents on upgrade.
 func processHash(c wire.Config) string {
@@ -45,7 +47,7 @@ func processHash(c wire.Config) string {
 	_ = json.Unmarshal([]byte(c), &fields) // agentconfig.Parse reports invalid JSON
 	sum := sha256.New()
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
-		if name != "check" && name != "service" {
+		if name != "check" && name != "service" && name != agentconfig.AppField {
 			fmt.Fprintf(sum, "%q:%s,", name, fields[name])
 		}
 	}

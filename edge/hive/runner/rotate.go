@@ -67,7 +67,7 @@ func (o *output) forward() (full bool) {
 		punchHole(o.sink, end) // free the copied range; unlike truncating, this loses no concurrent write
 	}
 	if o.forwarded = end; overLimit(o.sink) {
-		rest, _ := readAndTruncate(o.sink, end)
+		rest, _, _ := readAndTruncate(o.sink, end)
 		text, o.forwarded, full = append(text, rest...), 0, true
 	}
 	if text = bytes.TrimLeft(text, "\x00"); len(text) > 0 {
@@ -96,11 +96,11 @@ func (o *output) rotate() bool {
 	if !overLimit(f) {
 		return full
 	}
-	text, err := readAndTruncate(f, 0)
+	text, end, err := readAndTruncate(f, 0)
 	if err != nil {
 		return full
 	}
-	o.runStart, o.rotated = 0, true
+	o.runStart, o.rotated, o.rotations, o.rotatedAt = 0, true, o.rotations+1, end
 	_ = os.Remove(o.file + rotatedSuffix) // the sink may have been renamed to this path
 	// Ignore a failure: on a full disk, freeing the space matters more than the old output.
 	_ = os.WriteFile(o.file+rotatedSuffix, text, 0o600)
@@ -108,8 +108,9 @@ func (o *output) rotate() bool {
 }
 
 // readAndTruncate empties a file and returns up to maxLogBytes from the end of its data after
-// offset from. Output written between the last read and the truncation is lost.
-func readAndTruncate(f *os.File, from int64) ([]byte, error) {
+// offset from, and the offset of that end. Output written between the last read and the truncation is
+// lost.
+func readAndTruncate(f *os.File, from int64) ([]byte, int64, error) {
 	text, end := readData(f, from, maxLogBytes)
 	parts := [][]byte{text}
 	for len(text) > 0 && len(parts) < 4 { // catch up with the writer
@@ -118,7 +119,7 @@ func readAndTruncate(f *os.File, from int64) ([]byte, error) {
 	}
 	err := f.Truncate(0)
 	text = bytes.Join(parts, nil)
-	return text[max(len(text)-maxLogBytes, 0):], err
+	return text[max(len(text)-maxLogBytes, 0):], end, err
 }
 
 // extent is a range of a file that holds data.

@@ -26,6 +26,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"muster/edge/hive/internal/assets"
 	"muster/edge/hook"
 	"muster/edge/internal/process"
 	"muster/wire"
@@ -81,6 +82,7 @@ type agent struct {
 	program atomic.Pointer[program] // the parsed config from the most recent call of Bring
 	current atomic.Pointer[run]     // nil if the agent has no processes
 	exit    atomic.Pointer[End]     // an unexpected exit that has not been collected with Ended yet
+	failed  atomic.Pointer[failedRun]
 
 	// hash identifies the config of the current run. It is program.hash, the hash of the canonical
 	// JSON. For a process adopted from an older release it is program.textHash, the hash of the
@@ -97,6 +99,9 @@ type run struct {
 	*process.Tree
 	startedAt   time.Time
 	stopping    atomic.Bool   // a stop was requested, so an exit is expected
+	configHash  string        // see [wire.LogQuery.ConfigHash]; "" for an adopted process
+	exited      atomic.Bool   // the main process exited unexpectedly
+	failing     atomic.Bool   // the latest health check did not pass
 	exitHandled chan struct{} // closed after the main process has exited and agent.exit is up to date
 }
 
@@ -215,7 +220,7 @@ func (r *Runner) agent(name string) *agent {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.agents[name] == nil {
-		r.agents[name] = &agent{name: name, output: output{file: filepath.Join(r.Dir, logsDir, name+".log")}}
+		r.agents[name] = r.newAgent(name)
 	}
 	r.agents[name].forgotten.Store(false)
 	return r.agents[name]
@@ -229,7 +234,17 @@ func (r *Runner) find(name string) *agent {
 	if a := r.agents[name]; a != nil {
 		return a
 	}
-	return &agent{name: name}
+	return r.newAgent(name)
+}
+
+func (r *Runner) newAgent(name string) *agent {
+	return &agent{name: name, output: output{file: filepath.Join(r.Dir, logsDir, name+".log")}}
+}
+
+// Assets returns the cache of an agent's files and secrets. [Runner.Bring] starts an agent only if
+// the cache holds those of its config.
+func (r *Runner) Assets(name string) assets.Cache {
+	return assets.CacheOf(r.Dir, name, r.workDir(name))
 }
 
 // lock returns the named agent with its opMu held.

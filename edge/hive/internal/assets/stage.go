@@ -1,0 +1,232 @@
+package assets
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"io/fs"
+	"os"
+	"strconv"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
+
+	"muster/internal/agentconfig"
+	"muster/wire"
+)
+
+const (
+	partialSuffix = ".part" // of an entry that is being written
+
+	// window is the number of chunks that a download requests ahead. With maxDownloads, it limits
+	// the hive's buffers to 16 MiB.
+	window       = 8
+	maxDownloads = 4
+
+	// A download syncs in the background after this many bytes, so that little is left for the end.
+	syncEvery = 16 * wire.FileChunk
+
+	requestTimeout = 10 * time.Second
+
+	// diskReserve is the space that a download leaves free for the agents that are running.
+	diskReserve = 16 << 20
+)
+
+// Source fetches files and secrets from Muster for one hive.
+type Source struct {
+	hive      string
+	ask       func(ctx context.Context, subject string, body, reply any) error
+	downloads *semaphore.Weighted
+}
+
+// NewSource returns the source of a hive. ask sends a request and decodes the reply.
+func NewSource(hive string, ask func(ctx context.Context, subject string, body, reply any) error) *Source {
+	return &Source{hive, ask, semaphore.NewWeighted(maxDownloads)}
+}
+
+func (s *Source) fetch(ctx context.Context, function string, ids ...string) (wire.Raw, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	var data wire.Raw
+	err := s.ask(ctx, wire.Subject(function, "fetch", append([]string{s.hive}, ids...)...), nil, &data)
+	if errors.Is(err, wire.ErrSilent) {
+		return nil, fmt.Errorf("the function %s does not reply; check that a replica serves it, and that this hive's NATS user is from this release", function)
+	}
+	return data, err
+}
+
+// Stage makes the cache hold the verified files and secrets of spec. It first deletes the entries that
+// neither spec, nor running, nor the installed version needs. After a failure, the next call resumes
+// an interrupted download. Calls for one agent must not overlap.
+func (c Cache) Stage(ctx context.Context, spec, running agentconfig.Spec, source *Source) error {
+	if err := errors.Join(os.MkdirAll(c.dir, 0o700), os.MkdirAll(c.workDir, 0o700)); err != nil {
+		return err
+	}
+	if err := c.prune(spec, running); err != nil {
+		return err
+	}
+	for _, a := range assetsOf(spec) {
+		if err := c.stage(ctx, a, source); err != nil {
+			if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+				err = pathErr.Err // the path would crowd the cause out of the status
+			}
+			return fmt.Errorf("cannot fetch %s: %w", a, err)
+		}
+	}
+	_, err := c.Env(spec)
+	return err
+}
+
+func (c Cache) stage(ctx context.Context, a asset, source *Source) error {
+	if c.isIntact(a) {
+		return nil
+	}
+	if a.isSecret() && a.Secret.Version == "" {
+		return errors.New("it did not exist when the agent was declared; set it, and run muster declare restart")
+	}
+	partial := c.path(a.key() + partialSuffix)
+	f, err := os.OpenFile(partial, os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return err
+	}
+	resumable := false
+	if a.SHA256 != "" {
+		resumable, err = source.download(ctx, f, a.SHA256, a.Size)
+	} else {
+		err = source.writeSmall(ctx, f, a)
+	}
+	if err == nil {
+		err = errors.Join(f.Chmod(a.mode()), f.Sync())
+	}
+	if closeErr := f.Close(); err == nil {
+		err = closeErr
+	}
+	if err == nil {
+		err = os.Rename(partial, c.path(a.key()))
+	}
+	if err != nil && !resumable {
+		_ = os.Remove(partial) // frees the space on a full disk
+	}
+	return err
+}
+
+// isIntact reports whether the cache has the asset. It verifies a file's digest again, because the
+// agent may have modified the file.
+func (c Cache) isIntact(a asset) bool {
+	f, err := os.Open(c.path(a.key()))
+	if err != nil {
+		return false
+	}
+	defer f.Close() //nolint:errcheck // read-only file
+	if a.isSecret() {
+		return true
+	}
+	sum := sha256.New()
+	_, err = io.Copy(sum, f)
+	return err == nil && hex.EncodeToString(sum.Sum(nil)) == a.digest()
+}
+
+// writeSmall writes a secret, or text from the config, to f.
+func (s *Source) writeSmall(ctx context.Context, f *os.File, a asset) (err error) {
+	var data []byte
+	if !a.isSecret() {
+		data = []byte(*a.Text)
+	} else if data, err = s.fetch(ctx, wire.Secret, a.Secret.Name, a.Secret.Version); err != nil {
+		return err
+	}
+	if _, err := f.Write(data); err != nil {
+		return err
+	}
+	return f.Truncate(int64(len(data)))
+}
+
+// download completes f, which may hold the beginning of the file, and verifies it. resumable is true
+// if it failed because of the transfer, so that what f holds is worth keeping.
+func (s *Source) download(ctx context.Context, f *os.File, digest string, size int64) (resumable bool, err error) {
+	if size > wire.FileChunk { // small files do not wait for large ones
+		if err := s.downloads.Acquire(ctx, 1); err != nil {
+			return true, err
+		}
+		defer s.downloads.Release(1)
+	}
+	sum := sha256.New()
+	offset, err := resume(f, sum, size)
+	if err != nil {
+		return false, err
+	}
+	if err := checkSpace(f, size-offset); err != nil {
+		return false, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var syncs errgroup.Group
+	syncs.SetLimit(1)
+	defer func() {
+		if syncErr := syncs.Wait(); syncErr != nil { // the final sync would not report it again
+			resumable, err = false, syncErr
+		}
+	}()
+	type chunk struct {
+		data []byte
+		err  error
+	}
+	var inFlight []chan chunk
+	for requested := offset; offset < size; inFlight = inFlight[1:] {
+		for ; len(inFlight) < window && requested < size; requested += wire.FileChunk {
+			result, index := make(chan chunk, 1), strconv.FormatInt(requested/wire.FileChunk, 10)
+			inFlight = append(inFlight, result)
+			go func() {
+				data, err := s.fetch(ctx, wire.File, digest, index)
+				result <- chunk{data, err}
+			}()
+		}
+		next := <-inFlight[0]
+		if next.err != nil {
+			return true, next.err
+		}
+		if int64(len(next.data)) != min(size-offset, wire.FileChunk) {
+			return false, fmt.Errorf("the stored file does not have the declared size of %d bytes", size)
+		}
+		if _, err := io.MultiWriter(f, sum).Write(next.data); err != nil {
+			return false, err
+		}
+		if offset += int64(len(next.data)); offset%syncEvery == 0 {
+			syncs.TryGo(f.Sync)
+		}
+	}
+	if hex.EncodeToString(sum.Sum(nil)) != digest {
+		return false, errors.New("its SHA-256 is not the declared one; if this persists, remove the stored file with muster file remove --force, and apply again")
+	}
+	return false, nil
+}
+
+// resume adds the whole chunks that f holds to sum, and truncates f after them. It returns their size.
+func resume(f *os.File, sum hash.Hash, size int64) (offset int64, err error) {
+	info, err := f.Stat()
+	if err != nil {
+		return 0, err
+	}
+	offset = min(info.Size(), size) / wire.FileChunk * wire.FileChunk
+	if _, err := io.CopyN(sum, f, offset); err != nil || info.Size() == offset {
+		return offset, err
+	}
+	return offset, f.Truncate(offset)
+}
+
+// checkSpace fails if writing size bytes to f would fill its disk.
+func checkSpace(f *os.File, size int64) error {
+	var disk syscall.Statfs_t
+	if syscall.Fstatfs(int(f.Fd()), &disk) != nil || disk.Blocks == 0 { // the writes will show it
+		return nil //nolint:nilerr // see above
+	}
+	if free := int64(disk.Bavail) * int64(disk.Bsize); free < size+diskReserve { //nolint:unconvert // the types differ between systems
+		return fmt.Errorf("%w: it needs %d MiB, and %d MiB are free", syscall.ENOSPC, (size+diskReserve)>>20, free>>20)
+	}
+	return nil
+}

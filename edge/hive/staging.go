@@ -1,0 +1,77 @@
+package hive
+
+import (
+	"time"
+
+	"muster/runtime/backoff"
+	"muster/wire"
+)
+
+// staging is the part of an [agent]'s state that tracks the download of its files and secrets. A
+// declared config that has any is accepted only once they are all on this host. Until then the agent
+// keeps the process, health checks and registration of its last accepted config. This file does no
+// I/O; fetch.go executes its decisions.
+type staging struct {
+	awaitsAssets bool   // the declared config is valid, but not staged yet
+	staged       string // the declared config, once it is staged
+	fetching     string // the config that is being staged; "" for none
+
+	fetchError    string // why the last attempt failed
+	fetchFailures int
+	fetchAt       time.Time // earliest time for the next attempt
+}
+
+// deferAcceptance reports whether the agent's valid, declared config must be staged before it is
+// accepted. Only an agent that should be up waits, so that no download delays a stop.
+func (p *plan) deferAcceptance(a *agent, hasAssets bool) bool {
+	a.awaitsAssets = hasAssets && a.desiredState == wire.Up && a.staged != a.desiredConfig && !equalConfigs(a.desiredConfig, a.config)
+	if a.awaitsAssets && !a.running && (a.state == wire.Offline || a.state == wire.Paused) {
+		p.acceptConfig(a, "") // do not start the old version in the meantime
+	}
+	return a.awaitsAssets
+}
+
+// dueFetches returns the agents whose declared config to stage now, and the agents whose download is
+// no longer needed. The caller passes the outcome of each download to finishFetch, even if it cancels
+// it. next is when a failed download is due again, or zero.
+func (p *plan) dueFetches(now time.Time) (start, cancel []*agent, next time.Time) {
+	for _, a := range p.sorted {
+		switch {
+		case a.fetching != "" && (!a.awaitsAssets || a.fetching != a.desiredConfig):
+			cancel = append(cancel, a)
+		case a.fetching != "" || !a.awaitsAssets || a.change != nil: // a change may stage or install files
+		case now.Before(a.fetchAt):
+			next = earliest(next, a.fetchAt)
+		default:
+			a.fetching = a.desiredConfig
+			start = append(start, a)
+		}
+	}
+	return start, cancel, next
+}
+
+// finishFetch records the outcome of staging a.fetching. problem is "" on success.
+func (p *plan) finishFetch(a *agent, problem string, now time.Time) {
+	config := a.fetching
+	switch a.fetching = ""; {
+	case !a.awaitsAssets || config != a.desiredConfig:
+		return
+	case problem != "":
+		a.fetchError, a.fetchAt = problem, now.Add(backoff.After(a.fetchFailures, minRetryDelay, maxRetryDelay))
+		a.fetchFailures++
+	default:
+		a.staged = config
+		p.admit(a)
+		p.resetForNewGoal(a)
+		a.staged, p.saveNow = "", true
+	}
+	p.scheduleReport(now)
+}
+
+// fetchProblem returns the error to report for a failing download, or "".
+func (a *agent) fetchProblem() string {
+	if a.fetchError != "" && a.running {
+		return a.fetchError + "; the previous version keeps running"
+	}
+	return a.fetchError
+}
