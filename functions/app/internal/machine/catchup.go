@@ -1,0 +1,136 @@
+package machine
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"muster/internal/insync"
+	"muster/wire"
+)
+
+// This file decides on catch-ups. A catch-up is a rollout of the good version to the hives that have
+// missed it: they joined during its rollout, were not selected, or have a superseded version.
+
+const (
+	// catchUpPause is the time between two catch-ups, so that a hive which cannot be changed does not
+	// cause a stream of them.
+	catchUpPause = time.Minute
+	// maxBehind limits [App.Behind].
+	maxBehind = 1000
+)
+
+func (a *App) isConverging() bool { return a.Converging || a.Reverting || a.Behind != nil }
+
+func (a *App) endConverging() {
+	a.Converging, a.Reverting, a.Behind = false, false, nil
+	a.CatchUpAt, a.CatchUpFailure, a.CatchUpFailures = time.Time{}, "", nil
+}
+
+// mustCatchUp reports whether the hive has missed the good version, as opposed to having been set to
+// another one by hand.
+func (p *pass) mustCatchUp(h *Hive) bool {
+	return p.good.isBehind(h) && (p.Converging || p.Reverting && h.Version > p.Good.Number || p.isListed(h))
+}
+
+func (p *pass) isListed(h *Hive) bool {
+	_, listed := slices.BinarySearch(p.Behind, h.Name)
+	return listed
+}
+
+// narrowCatchUp forgets the hives that have caught up. It keeps unselected hives, which catch up if they
+// are selected again.
+func (p *pass) narrowCatchUp() {
+	var behind []string
+	for i := range p.Hives {
+		if h := &p.Hives[i]; p.mustCatchUp(h) || h.Unreadable && p.isListed(h) {
+			behind = append(behind, h.Name)
+		}
+	}
+	if behind == nil {
+		p.endConverging()
+	} else if len(behind) <= maxBehind {
+		p.Converging, p.Reverting, p.Behind = false, false, behind
+	}
+}
+
+// catchUpTargets returns the hives that a catch-up would change now. While the good version is failing
+// on any hive, those are only the hives that are failing too.
+func (p *pass) catchUpTargets() (hives []*Hive) {
+	isFailing := func(h *Hive) bool { return h.State == wire.Up && h.Sync != insync.OK && h.Sync != insync.Silent }
+	goodUnverified := p.silentAfterCatchUp() != nil || slices.ContainsFunc(p.selected, func(h *Hive) bool {
+		return p.good.isOn(h) && !h.Edited && (isFailing(h) || h.State == wire.Up && h.Sync == insync.OK && h.InSyncFor < p.pace.HealthyFor)
+	})
+	for _, h := range p.selected {
+		if h.State == wire.Up && p.mustCatchUp(h) && h.Sync != insync.Silent && p.good.missing(h) == nil && (!goodUnverified || isFailing(h)) {
+			hives = append(hives, h)
+		}
+	}
+	return hives
+}
+
+// silentAfterCatchUp returns a hive on which a catch-up has failed and that is silent, or nil. The good
+// version may have brought its host down.
+func (p *pass) silentAfterCatchUp() *Hive {
+	for _, h := range p.selected {
+		if h.Sync == insync.Silent && slices.ContainsFunc(p.CatchUpFailures, func(f wire.RolloutHive) bool { return f.Hive == h.Name }) {
+			return h
+		}
+	}
+	return nil
+}
+
+// describeFailedCatchUp returns why the hives that must catch up do not, or "".
+func (p *pass) describeFailedCatchUp() string {
+	switch h := p.silentAfterCatchUp(); {
+	case !slices.ContainsFunc(p.selected, p.mustCatchUp):
+	case p.CatchUpFailure != "":
+		return fmt.Sprintf("version %d failed on hives that had missed it: %s; apply a fix, or the same file to retry", p.Good.Number, p.CatchUpFailure)
+	case h != nil && !p.isCatchingUp():
+		return fmt.Sprintf("%s is silent since version %d failed on it, so no further hive gets that version; apply a fix, or remove the hive", h.Name, p.Good.Number)
+	}
+	return ""
+}
+
+func (p *pass) isCatchUpDue() bool {
+	return p.isConverging() && p.CatchUpFailure == "" && !p.Now.Before(p.CatchUpAt) && p.catchUpTargets() != nil
+}
+
+// isCatchingUp reports whether a catch-up is under way or about to start.
+func (p *pass) isCatchingUp() bool {
+	return p.Run != nil && p.Run.CatchUp || p.Run == nil && p.isCatchUpDue()
+}
+
+func (p *pass) followCatchUp(status wire.RolloutStatus) {
+	if !hasEnded(status.State) && status.State != wire.RolloutHalted {
+		return
+	}
+	p.CatchUpAt, p.Last, p.Run = p.Now.Add(catchUpPause).UTC(), p.Run.Name, nil
+	switch {
+	case status.State == wire.RolloutHalted, status.State == wire.RolloutReturned && status.Message != "":
+		p.CatchUpFailure, p.CatchUpFailures = cmp.Or(status.Message, "its rollout has halted"), status.Worst[:min(len(status.Worst), maxFailures)]
+	case status.State != wire.RolloutDone: // an operator has cancelled it or rolled it back
+		p.endConverging()
+	}
+	p.Prune = p.Prune && status.State == wire.RolloutDone
+	p.record(p.Now, "", "catch-up to version %d ended; rollout %s: %s", p.Good.Number, p.Last, strings.Replace(string(status.State), "returned", "rolled back", 1))
+}
+
+// retryCatchUp lets a catch-up start again after a failure.
+func (a *App) retryCatchUp(c Caller) {
+	if a.CatchUpFailure != "" {
+		a.CatchUpAt, a.CatchUpFailure = c.Now.UTC(), ""
+		a.record(c.Now, c.By, "catch-up to version %d retried", a.Good.number())
+	}
+}
+
+// detectManualRollback ends all catching up if an operator rolls back the rollout that has made the newest version
+// good.
+func (p *pass) detectManualRollback() {
+	isGoodRollout := p.Run == nil && p.Good.number() == p.Versions && p.CatchUpAt.IsZero()
+	if state := p.Observation.Rollouts[p.Last].State; isGoodRollout && (state == wire.RolloutReturning || state == wire.RolloutReturned) {
+		p.endConverging()
+	}
+}

@@ -1,0 +1,198 @@
+package machine
+
+import (
+	"bytes"
+	"slices"
+	"time"
+
+	"muster/internal/agentconfig"
+	"muster/internal/insync"
+	"muster/internal/pacing"
+	"muster/wire"
+)
+
+// Observation is the input of [Decide], besides the record. The caller must read the rollouts first,
+// then the declarations, then the labels, and the record last. Every declaration then results from that
+// record or an earlier one, and each write is conditional on the declaration's revision. A delayed
+// write therefore never undoes a newer change.
+type Observation struct {
+	Name string // of the app
+	// Hives holds at least the hives that are selected or have the agent, sorted by name.
+	Hives    []Hive
+	Rollouts map[string]wire.RolloutStatus // those of [App.Rollouts] that exist
+	Now      time.Time
+}
+
+// Decision is the result of [Decide]. If Save or Delete is set, there are no requests.
+type Decision struct {
+	Save   *App
+	Delete bool
+
+	Rollouts []RolloutRequest
+	Writes   []Write
+	Recheck  time.Duration // when to decide again even if no record or label changes; 0 for never
+}
+
+// RolloutRequest is a request to the rollout function.
+type RolloutRequest struct {
+	Op, Name string
+	Start    *wire.RolloutStart // the body of the op "start"
+}
+
+// Write changes the app's agent on a hive whose declaration is at IfRevision.
+type Write struct {
+	Hive       string
+	IfRevision uint64
+	Agent      wire.Agent
+}
+
+// Values of [Decision.Recheck].
+const (
+	recheckSoon  = 200 * time.Millisecond
+	recheckLater = 2 * time.Second
+)
+
+// pass holds the state of one decision.
+type pass struct {
+	*App
+	Observation
+	good, candidate target
+	selected        []*Hive
+	pace            pacing.Pace
+	decision        Decision
+}
+
+func newPass(a *App, o Observation) *pass {
+	p := &pass{App: a, Observation: o, good: targetOf(a.Good)}
+	if a.Candidate != nil {
+		p.candidate = targetOf(&a.Candidate.Version)
+	}
+	p.pace, _ = pacing.Parse(startOf(a.Policy)) // Check has validated it
+	for i := range o.Hives {
+		if a.Select.Matches(o.Hives[i].Labels) {
+			p.selected = append(p.selected, &o.Hives[i])
+		}
+	}
+	return p
+}
+
+// Decide returns the next step for an app that exists. It does not modify a.
+func Decide(a *App, o Observation) Decision {
+	if a.Paused {
+		return Decision{}
+	}
+	p, stored := newPass(a.Clone(), o), a.Encode()
+	// Each step sees the record as it is stored, so that no request depends on an unsaved change.
+	for _, step := range []func(){p.endRetired, p.followRun, p.detectManualRollback, p.beginRun, p.settle} {
+		if step(); !bytes.Equal(p.Encode(), stored) {
+			return Decision{Save: p.App}
+		}
+	}
+	waiting := p.writeHives()
+	switch d := &p.decision; {
+	case p.Removed && len(d.Writes) == 0 && len(p.Retired) == 0 && p.isSettled(o.Now) && !slices.ContainsFunc(p.Hives, func(h Hive) bool { return p.blocksRemoval(&h) }):
+		return Decision{Delete: true}
+	case len(d.Writes)+len(d.Rollouts) > 0 || p.Run != nil && (p.Run.CatchUp || p.Candidate.Failure == "" || p.Candidate.RollBack):
+		d.Recheck = recheckSoon
+	case waiting || p.Removed || p.Run != nil || p.Candidate.isLive() || p.isConverging() || len(p.Former)+len(p.Retired) > 0:
+		d.Recheck = recheckLater
+	}
+	return p.decision
+}
+
+// settle completes the prune and the catch-up, and drops the former selectors that no hive needs.
+func (p *pass) settle() {
+	if p.Removed || p.Run != nil {
+		return
+	}
+	if p.Prune && p.Candidate == nil && p.pruneBlocker() == "" {
+		p.Former, p.Prune = nil, false
+		p.record(p.Now, "", "unselected hives pruned")
+	}
+	if !p.isSettled(p.Now) {
+		return
+	}
+	p.narrowCatchUp()
+	p.Former = slices.DeleteFunc(p.Former, func(former Selector) bool {
+		// A hive whose labels are unknown may be one of the former selector's.
+		return !slices.ContainsFunc(p.Hives, func(h Hive) bool {
+			return h.Unreadable || p.isUnselected(&h) && (h.Labels == nil || former.Matches(h.Labels))
+		})
+	})
+	p.Prune = p.Prune && len(p.Former) > 0
+}
+
+// pruneBlocker returns what a prune is waiting for, or "" if every selected hive that should run the
+// app has been healthy for long enough.
+func (p *pass) pruneBlocker() string {
+	blocker := "a selected hive"
+	for _, h := range p.selected {
+		switch {
+		case h.needsJoin(), h.State == wire.Up && (p.mustCatchUp(h) || h.Sync != insync.OK || h.InSyncFor < p.pace.HealthyFor):
+			return h.Name
+		case h.State == wire.Up:
+			blocker = ""
+		}
+	}
+	return blocker
+}
+
+// blocksRemoval reports whether the agent of a removed app may still be running on the hive.
+func (p *pass) blocksRemoval(h *Hive) bool {
+	return h.isStopping() || h.Unreadable && p.Select.Matches(h.Labels)
+}
+
+// isUnselected reports whether the app has started the hive's agent, and the selector does not match.
+func (p *pass) isUnselected(h *Hive) bool {
+	return h.Stamped && !h.Stopped && h.runs() && !p.Select.Matches(h.Labels)
+}
+
+// mustStop reports whether the hive's agent must be set offline now.
+func (p *pass) mustStop(h *Hive) bool {
+	if p.Removed {
+		return h.runs() && (h.Stamped || p.Good != nil && p.Select.Matches(h.Labels))
+	}
+	return p.isUnselected(h) && h.Labels != nil && !slices.ContainsFunc(p.Former, func(s Selector) bool { return s.Matches(h.Labels) })
+}
+
+// Patches of an agent's stamp.
+const (
+	markStopped  wire.Config = `{"` + agentconfig.AppField + `":{"stopped":true}}`
+	clearStopped wire.Config = `{"` + agentconfig.AppField + `":{"stopped":null}}`
+)
+
+// writeHives adds the changes that need no health gate: they stop an agent, or affect none that is up.
+// It reports whether a hive is waiting for an upgrade.
+func (p *pass) writeHives() (waiting bool) {
+	write := func(h *Hive, agent wire.Agent) {
+		p.decision.Writes = append(p.decision.Writes, Write{h.Name, h.Revision, agent})
+	}
+	for i := range p.Hives {
+		if h := &p.Hives[i]; p.mustStop(h) {
+			write(h, wire.Agent{State: wire.Offline, Patch: markStopped})
+		}
+	}
+	for _, h := range p.selected {
+		behind := p.Run == nil && !p.Candidate.isLive() && h.State != wire.Up && p.mustCatchUp(h)
+		switch {
+		case p.Removed:
+		case p.Good == nil:
+			// A rollout changes only declared agents, and its rollback reverts them to this entry.
+			if h.isOpen() && h.State == "" && p.Candidate.isLive() && (p.Run == nil || !p.Run.Started) {
+				write(h, wire.Agent{State: wire.Offline, Config: markStopped})
+			}
+		case !h.needsJoin() && !behind:
+		case p.good.missing(h) != nil:
+			waiting = true
+		case behind:
+			write(h, wire.Agent{Config: p.Good.Config})
+		case h.State != "" && h.State != wire.Offline: // started by hand while it was not selected
+			write(h, wire.Agent{Patch: clearStopped})
+		case h.Edited && p.good.isOn(h):
+			write(h, wire.Agent{State: wire.Up, Patch: clearStopped})
+		default:
+			write(h, wire.Agent{State: wire.Up, Config: p.Good.Config})
+		}
+	}
+	return waiting
+}

@@ -1,0 +1,123 @@
+package machine
+
+import (
+	"slices"
+	"time"
+
+	"github.com/go-json-experiment/json"
+
+	"muster/internal/agentconfig"
+	"muster/internal/insync"
+	"muster/wire"
+)
+
+// unstamped returns config without its stamp.
+func unstamped(config wire.Config) wire.Config {
+	return agentconfig.WithField(config, agentconfig.AppField, nil)
+}
+
+// fingerprint hashes a config without what `muster declare restart` changes, which is not drift.
+func fingerprint(config wire.Config) string {
+	return agentconfig.Canonical(agentconfig.Unpin(agentconfig.WithField(unstamped(config), agentconfig.RestartField, nil))).Hash()
+}
+
+func withStamp(config wire.Config, stamp agentconfig.Stamp) wire.Config {
+	value, _ := json.Marshal(stamp) // no field can fail
+	return agentconfig.Canonical(agentconfig.WithField(config, agentconfig.AppField, value))
+}
+
+// Config is what an app needs to know about a declared config.
+type Config struct {
+	agentconfig.Stamp
+	Stamped bool
+	Edited  bool // it has no stamp, or does not match its stamp
+}
+
+// DescribeConfig reads the stamp of a config.
+func DescribeConfig(config wire.Config) (c Config) {
+	c.Stamp, c.Stamped = agentconfig.StampOf(config)
+	c.Edited = !c.Stamped || c.Hash != fingerprint(config)
+	return c
+}
+
+// Hive is the observation of one hive for one app.
+type Hive struct {
+	Name string
+	// Labels is nil if the hive's labels are missing or unreadable, or date from before its removal.
+	Labels map[string]string
+
+	Revision    uint64        // of the declaration; 0 if the hive is not declared
+	DeclaredFor time.Duration // time since that revision was stored
+	Unreadable  bool          // the declaration, or the agent's entry, cannot be decoded
+	State       wire.State    // the agent's declared state; "" if it is not declared
+	Config
+
+	Sync      insync.Cause
+	InSyncFor time.Duration // how long the agent had been in its state when the hive last reported
+	Error     string        // reported for the agent or the hive
+	HasReport bool
+	WasActive bool // the latest report, however old, shows that the agent may have a process
+	Features  []string
+}
+
+// runs reports whether the agent is declared to have a process.
+func (h *Hive) runs() bool { return h.State == wire.Up || h.State == wire.Paused }
+
+// isOpen reports whether the app may change the hive's agent.
+func (h *Hive) isOpen() bool { return !h.Unreadable && h.State != wire.Destroyed }
+
+// needsJoin reports whether the agent of a selected hive has yet to be declared, or started again.
+func (h *Hive) needsJoin() bool { return h.isOpen() && (h.State == "" || h.Stopped) }
+
+// isStopping reports whether the app has set the agent offline, and the hive has not confirmed that.
+func (h *Hive) isStopping() bool {
+	return h.Stopped && h.State == wire.Offline && h.Sync != insync.OK && (h.Sync != insync.Silent || h.WasActive)
+}
+
+// target is a version, in the form in which it is compared with many hives.
+type target struct {
+	*Version
+	stamp agentconfig.Stamp
+	needs []string // features
+}
+
+// targetOf returns the zero value if v is nil.
+func targetOf(v *Version) target {
+	if v == nil {
+		return target{}
+	}
+	needs := agentconfig.Missing(v.Config, "", nil)
+	if slices.Contains(needs, wire.FeatureFiles) || slices.Contains(needs, wire.FeatureSecrets) {
+		needs = append(needs, wire.FeatureRunner) // a hook gets the config, but not what it names
+	}
+	return target{v, DescribeConfig(v.Config).Stamp, needs}
+}
+
+// isOn reports whether the hive's config is the version, or an edited copy of it.
+func (t target) isOn(h *Hive) bool {
+	return t.Version != nil && h.Version == t.stamp.Version && h.Hash == t.stamp.Hash
+}
+
+// missing returns the features that the hive lacks for the version. A hive without a report is assumed
+// to have all.
+func (t target) missing(h *Hive) (features []string) {
+	for _, f := range t.needs {
+		if h.HasReport && !slices.Contains(h.Features, f) {
+			features = append(features, f)
+		}
+	}
+	return features
+}
+
+// describeMissing says what to do about a hive that lacks features.
+func describeMissing(features []string) string {
+	if features = slices.DeleteFunc(features, func(f string) bool { return f == wire.FeatureRunner }); len(features) == 0 {
+		return "start this hive with --run: the config has files or secrets"
+	}
+	return "upgrade this hive: the config needs " + agentconfig.Describe(features)
+}
+
+// isBehind reports whether a selected hive has an unedited version other than t.
+func (t target) isBehind(h *Hive) bool {
+	return t.Version != nil && h.isOpen() && !h.needsJoin() && !h.Edited && !t.isOn(h)
+}

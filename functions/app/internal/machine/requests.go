@@ -1,0 +1,280 @@
+package machine
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"muster/internal/agentconfig"
+	"muster/internal/pacing"
+	"muster/wire"
+)
+
+// This file holds the changes that users request. Each modifies only the record; [Decide] then changes
+// the hives. A method that fails may leave the record modified, so callers pass a copy.
+
+// Caller is the user who requests a change, and the time of the request.
+type Caller struct {
+	By  string
+	Now time.Time
+}
+
+const (
+	maxFormer = 20
+	// configReserve is the space in a config for its stamp and the mark of a restart.
+	configReserve = 200
+)
+
+// Check validates the name and definition of an app. Unlike declare, it rejects every config that the
+// hive's runner would reject or warn about.
+func Check(name string, def wire.AppApply) error {
+	switch {
+	case len(name) > wire.AppNameMax:
+		return wire.Invalid("app", "an app's name can have at most %d characters", wire.AppNameMax)
+	case len(def.Select) == 0 || len(def.Select) > wire.LabelsMax:
+		return wire.Invalid("select", "select is required, with 1 to %d labels, such as role: web", wire.LabelsMax)
+	case def.Owner != "" && !wire.ValidName(def.Owner):
+		return wire.CheckName("owner", def.Owner)
+	case !slices.Contains([]string{"", wire.OnFailureHalt, wire.OnFailureRollback}, def.Rollout.OnFailure):
+		return wire.Invalid("rollout.on_failure", `rollout.on_failure must be "halt" or "rollback"`)
+	}
+	for _, key := range slices.Sorted(maps.Keys(def.Select)) {
+		if !wire.ValidName(key) || !wire.ValidName(def.Select[key]) {
+			return wire.Invalid("select."+key, "keys and values of select must match %s", wire.NamePattern)
+		}
+	}
+	pace, err := pacing.Parse(startOf(def.Rollout))
+	if err != nil {
+		e := wire.AsError(err)
+		field := strings.Replace(fmt.Sprint(e.Details["field"]), "max_off", "max_unhealthy", 1)
+		return wire.Invalid("rollout."+field, "rollout.%s", strings.Replace(e.Message, " (max_off in the NATS API)", "", 1))
+	}
+	return checkConfig(def.Config, pace.Deadline)
+}
+
+func checkConfig(config wire.Config, deadline time.Duration) error {
+	spec, err := agentconfig.Parse(config)
+	if invalid, ok := errors.AsType[*agentconfig.Error](err); ok {
+		return wire.Invalid("config."+invalid.Field, "%v", invalid)
+	} else if err != nil || spec.Command == nil {
+		return wire.Invalid("config", "config is required, with a command")
+	}
+	if len(spec.Unknown) > 0 {
+		return wire.Invalid("config."+spec.Suspect(), "%s", spec.Warning())
+	}
+	if program, isLocal := strings.CutPrefix(spec.Command[0], "./"); isLocal && spec.Dir == "" {
+		if i := slices.IndexFunc(spec.Files, func(f agentconfig.File) bool { return f.Path == program }); i < 0 {
+			return wire.Invalid("config.command", "config.command starts ./%s, which is not in config.files", program)
+		} else if !spec.Files[i].Executable {
+			return wire.Invalid("config.files."+program, "config.files.%s is the command, so it needs executable: true", program)
+		}
+	}
+	if spec.Service.Name != "" && spec.Service.Drain >= deadline {
+		return wire.Invalid("rollout.deadline", "rollout.deadline is %v, and must be longer than config.service.drain, which is %v", deadline, spec.Service.Drain)
+	}
+	for _, field := range []string{agentconfig.AppField, agentconfig.RestartField} {
+		if agentconfig.Field(config, field) != nil {
+			return wire.Invalid("config."+field, "config.%s is set by Muster; remove it", field)
+		}
+	}
+	return nil
+}
+
+// startOf returns the start request for a policy, without hives and agents.
+func startOf(p wire.AppRollout) wire.RolloutStart {
+	s := wire.RolloutStart{Steps: p.Steps, MaxOff: p.MaxUnhealthy, HealthyFor: p.HealthyFor, Deadline: p.Deadline}
+	if p.OnFailure == wire.OnFailureRollback {
+		s.OnFailure = wire.OnFailureReturn
+	}
+	return s
+}
+
+// Apply creates or changes the app. def must have passed [Check], and pinned is its config with the
+// newest versions of secrets. id is used if the app does not exist.
+//
+// An equal definition changes nothing, even if a secret has a newer version. The config of a failed
+// version is tried again, and that of the good version withdraws any newer one.
+func (a *App) Apply(def wire.AppApply, pinned wire.Config, id string, c Caller) error {
+	a.ID = cmp.Or(a.ID, id)
+	if a.Removed { // Decide starts the agents again
+		a.Removed = false
+		a.record(c.Now, c.By, "removal cancelled")
+	}
+	a.Resume(c)
+	a.retryCatchUp(c)
+	if err := a.setSelector(def, c); err != nil {
+		return err
+	}
+	if owner := cmp.Or(def.Owner, a.Owner); owner != a.Owner || !reflect.DeepEqual(def.Rollout, a.Policy) {
+		if a.Owner, a.Policy = owner, def.Rollout; a.Versions > 0 {
+			a.record(c.Now, c.By, "rollout settings or owner changed")
+		}
+	}
+	switch {
+	case a.Candidate.isLive() && agentconfig.Satisfies(unstamped(a.Candidate.Config), def.Config):
+	case a.Good != nil && agentconfig.Satisfies(unstamped(a.Good.Config), def.Config):
+		if a.Candidate != nil { // a prune that was requested with it does not outlast it
+			a.Prune = a.Prune && def.Prune
+		}
+		a.withdraw(c)
+	default:
+		if a.Good != nil { // a change that needs no restart must not cause one
+			pinned = agentconfig.WithField(pinned, agentconfig.RestartField, agentconfig.Field(a.Good.Config, agentconfig.RestartField))
+		}
+		return a.addVersion(pinned, c, "applied")
+	}
+	return nil
+}
+
+func (a *App) setSelector(def wire.AppApply, c Caller) error {
+	if !maps.Equal(a.Select, def.Select) {
+		a.Former = slices.DeleteFunc(a.Former, func(s Selector) bool { return maps.Equal(s, def.Select) })
+		if a.Select != nil {
+			a.Former = append(a.Former, a.Select)
+			a.record(c.Now, c.By, "select changed to %s", Selector(def.Select))
+		}
+		if a.Select, a.Prune = def.Select, false; len(a.Former) > maxFormer && !def.Prune {
+			return wire.Errorf(wire.AppState, "the app still runs on the hives of %d earlier selectors; apply it with --prune", maxFormer)
+		}
+	}
+	if def.Prune && !a.Prune && len(a.Former) > 0 {
+		a.Prune = true
+		a.record(c.Now, c.By, "prune of the unselected hives requested")
+	}
+	return nil
+}
+
+func (s Selector) String() string {
+	var labels []string
+	for _, key := range slices.Sorted(maps.Keys(s)) {
+		labels = append(labels, key+"="+s[key])
+	}
+	return strings.Join(labels, ",")
+}
+
+// addVersion makes config the candidate. It supersedes a rollout that is under way.
+func (a *App) addVersion(config wire.Config, c Caller, how string) error {
+	bare := agentconfig.Canonical(agentconfig.WithField(unstamped(config), agentconfig.RestartField, nil))
+	if limit := wire.ConfigMax - configReserve; len(bare) > limit {
+		return wire.Errorf(wire.TooLarge, `config has %d bytes, the limit is %d; give long texts as files with "from"`, len(bare), limit).
+			With("size", len(bare)).With("limit", limit).With("field", "config")
+	}
+	a.retireRun(c.Now)
+	a.Versions, a.Runs, a.Problem = a.Versions+1, 0, ""
+	config = withStamp(config, agentconfig.Stamp{Version: a.Versions, Hash: fingerprint(config), Restore: a.Restore})
+	a.Candidate = &Candidate{Version: Version{a.Versions, config, c.Now.UTC(), c.By}}
+	a.record(c.Now, c.By, "version %d %s", a.Versions, how)
+	return nil
+}
+
+// withdraw rolls the app back to its good version, if it has a candidate.
+func (a *App) withdraw(c Caller) {
+	if a.Candidate != nil && !a.Candidate.Withdrawn {
+		a.Candidate.RollBack, a.Candidate.Withdrawn = true, true
+		a.record(c.Now, c.By, "version %d withdrawn", a.Candidate.Number)
+	}
+}
+
+// CheckChangeable fails if the app does not exist, or is being removed.
+func (a *App) CheckChangeable(name string) error {
+	if !a.Exists() {
+		return NotFound(name)
+	} else if a.Removed {
+		return wire.Errorf(wire.AppState, "app %s is being removed; apply it again to keep it", name)
+	}
+	return nil
+}
+
+// NotFound returns the error for an app that does not exist.
+func NotFound(name string) error {
+	return wire.Errorf(wire.AppNotFound, "app %s does not exist; muster app list shows all apps", name)
+}
+
+// RollBack withdraws the candidate. If there is none, the previous good config becomes a new version.
+func (a *App) RollBack(c Caller) error {
+	switch {
+	case a.Good == nil && !a.Candidate.RollBack:
+		a.Candidate.RollBack, a.Candidate.Failure = true, cmp.Or(a.Candidate.Failure, "it was rolled back on request")
+		a.record(c.Now, c.By, "rollback of version %d requested", a.Candidate.Number)
+	case a.Candidate != nil && a.Good != nil:
+		a.withdraw(c)
+	case a.Previous == nil:
+		return wire.Errorf(wire.AppState, "the app has no earlier good version to roll back to")
+	default:
+		if err := a.addVersion(a.Previous.Config, c, fmt.Sprintf("created as a rollback to version %d", a.Previous.Number)); err != nil {
+			return err
+		}
+	}
+	a.Prune = false // its user has seen the list of hives only for the version that is now withdrawn
+	a.Resume(c)
+	return nil
+}
+
+// Current returns the config of the newest version that has not failed or, if there is none, of the
+// failed one. It has no stamp.
+func (a *App) Current() wire.Config {
+	if a.Good == nil || a.Candidate.isLive() {
+		return unstamped(a.Candidate.Config)
+	}
+	return unstamped(a.Good.Config)
+}
+
+// Restart creates a version that restarts every agent. repinned is [App.Current] with the newest
+// versions of its secrets.
+func (a *App) Restart(repinned wire.Config, c Caller) error {
+	a.Resume(c)
+	mark := strconv.Quote(fmt.Sprintf("%s v%d", c.Now.UTC().Format(time.RFC3339), a.Versions+1))
+	return a.addVersion(agentconfig.WithField(repinned, agentconfig.RestartField, []byte(mark)), c, "created as a restart")
+}
+
+// Remove has the app's agents set offline, and the app deleted afterwards. If owner is not "", the app
+// must have that owner.
+func (a *App) Remove(owner string, c Caller) error {
+	if owner != "" && owner != a.Owner {
+		return wire.Errorf(wire.AppState, "the app has the owner %q, not %q", a.Owner, owner)
+	}
+	if !a.Removed {
+		a.Removed, a.Paused = true, false
+		a.retireRun(c.Now)
+		a.retire(a.Last, c.Now)
+		a.Last = ""
+		a.record(c.Now, c.By, "removal requested")
+	}
+	return nil
+}
+
+// Pause stops all changes to hives after the restore with the given ID, because the record may be older
+// than what they run.
+func (a *App) Pause(restore string, now time.Time) {
+	if a.Restore = restore; !a.Paused {
+		a.Paused = true
+		a.record(now, "restore", "paused after a restore")
+	}
+}
+
+// Resume ends a [App.Pause]. The restore has also stopped the app's rollout, so a rollback is requested
+// again, and any other rollout is replaced.
+func (a *App) Resume(c Caller) {
+	if !a.Paused {
+		return
+	}
+	if a.Run != nil && (a.Run.CatchUp || a.Candidate.isLive()) {
+		a.retireRun(c.Now)
+	} else if a.Run != nil {
+		a.Run.Returning = false
+	}
+	a.Paused = false
+	a.record(c.Now, c.By, "resumed")
+}
+
+// Definition returns the app in the form in which it is applied.
+func (a *App) Definition() wire.AppApply {
+	config := agentconfig.WithField(a.Current(), agentconfig.RestartField, nil)
+	return wire.AppApply{Select: a.Select, Config: config, Rollout: a.Policy, Owner: a.Owner, Prune: a.Prune}
+}

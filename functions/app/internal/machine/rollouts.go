@@ -1,0 +1,263 @@
+package machine
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"muster/wire"
+)
+
+// This file holds the steps of a decision that start, follow and end the app's rollouts.
+
+const (
+	// declareWait is how long the first rollout waits for every selected hive to get its agent's entry.
+	declareWait = 30 * time.Second
+	// maxListed is the number of hives above which a start request is too large to name them all.
+	maxListed   = 2000
+	maxFailures = 5
+)
+
+func (p *pass) request(op, name string) {
+	p.decision.Rollouts = append(p.decision.Rollouts, RolloutRequest{Op: op, Name: name})
+}
+
+func hasEnded(state wire.RolloutStage) bool {
+	return slices.Contains([]wire.RolloutStage{wire.RolloutDone, wire.RolloutReturned, wire.RolloutCancelled, wire.RolloutSuperseded}, state)
+}
+
+// endRetired cancels and removes the retired rollouts. It keeps the name of one that does not exist
+// until a delayed request can no longer start it.
+func (p *pass) endRetired() {
+	p.Retired = slices.DeleteFunc(p.Retired, func(r Retired) bool {
+		status, exists := p.Observation.Rollouts[r.Name]
+		if exists && hasEnded(status.State) {
+			p.request("remove", r.Name)
+		} else if exists {
+			p.request("cancel", r.Name)
+		}
+		return !exists && p.Now.Sub(r.At).Abs() >= settleTime
+	})
+}
+
+// beginRun names the next rollout, if one is needed.
+func (p *pass) beginRun() {
+	switch c := p.Candidate; {
+	case p.Removed || p.Run != nil:
+	case c != nil && c.RollBack && !c.RolledBack: // it has no rollout to roll back
+		p.endRollBack()
+	case c != nil && c.Withdrawn:
+		p.Candidate = nil
+	case c.isLive():
+		undeclared := p.Good == nil && p.Now.Sub(p.ChangedAt) < declareWait && slices.ContainsFunc(p.selected, func(h *Hive) bool { return h.isOpen() && h.State == "" })
+		if !undeclared && p.targets(false) != nil {
+			p.nameRun(false)
+		}
+	case (c == nil || c.RolledBack) && p.isCatchUpDue():
+		p.nameRun(true)
+	}
+}
+
+func (p *pass) nameRun(catchUp bool) {
+	name := fmt.Sprintf("app-%s-v%d", p.Name, p.Versions)
+	if p.Runs++; p.Runs > 1 {
+		name += fmt.Sprint("-", p.Runs)
+	}
+	p.Run = &Run{Name: name, CatchUp: catchUp}
+}
+
+var runSuffix = regexp.MustCompile(`^-v\d+(-\d+)?$`)
+
+// targets returns the hives of the candidate's rollout, or of a catch-up. It returns nil if none of
+// them would run the version, because the rollout could then prove nothing.
+func (p *pass) targets(catchUp bool) (hives []*Hive) {
+	if catchUp {
+		return p.catchUpTargets()
+	}
+	anyUp := false
+	for _, h := range p.selected {
+		included := h.isOpen() && h.State != "" && p.candidate.missing(h) == nil
+		if p.Good == nil { // the first rollout sets the state, so it leaves out one that was set by hand
+			included = included && (h.State == wire.Up || h.Stopped)
+		} else {
+			included = included && !h.Stopped
+		}
+		if included {
+			hives, anyUp = append(hives, h), anyUp || h.State == wire.Up || h.Stopped
+		}
+	}
+	if !anyUp {
+		return nil
+	}
+	return hives
+}
+
+// start requests the current rollout, or gives it up if it is no longer needed.
+func (p *pass) start() {
+	hives := p.targets(p.Run.CatchUp)
+	if hives == nil || !p.Run.CatchUp && !p.Candidate.isLive() {
+		p.retireRun(p.Now)
+		return
+	}
+	if slices.ContainsFunc(p.decision.Rollouts, func(r RolloutRequest) bool { return r.Op == "cancel" }) {
+		return // a retired rollout may still be active on the same hives
+	}
+	start, agent := startOf(p.Policy), wire.Agent{}
+	switch {
+	case p.Run.CatchUp:
+		if agent.Config = p.Good.Config; p.Candidate != nil { // it completes a rollback, which is not itself rolled back
+			start.OnFailure = wire.OnFailureHalt
+		}
+	case p.Good == nil:
+		agent = wire.Agent{State: wire.Up, Config: p.Candidate.Config}
+	default:
+		agent.Config = p.Candidate.Config
+	}
+	start.Agents = map[string]*wire.Agent{p.Name: &agent}
+	var others []string
+	for _, h := range p.selected {
+		if len(hives) > 0 && hives[0] == h {
+			start.Hives, hives = append(start.Hives, h.Name), hives[1:]
+		} else if h.Revision != 0 {
+			others = append(others, h.Name)
+		}
+	}
+	if len(start.Hives) > max(maxListed, len(others)) {
+		start.Hives, start.Select, start.Exclude = nil, p.Select, others
+	}
+	p.decision.Rollouts = append(p.decision.Rollouts, RolloutRequest{"start", p.Run.Name, &start})
+}
+
+// followRun advances the record with the state of the current rollout.
+func (p *pass) followRun() {
+	if p.Run == nil {
+		return
+	}
+	switch status, exists := p.Observation.Rollouts[p.Run.Name]; {
+	case !p.Run.Reserved && exists: // another user's, or left by an earlier app of this name
+		p.nameRun(p.Run.CatchUp)
+	case !p.Run.Reserved:
+		p.Run.Reserved = true
+		p.retire(p.Last, p.Now)
+		p.Last = ""
+	case !exists && !p.Run.Started:
+		p.start()
+	case !exists:
+		if !p.Run.CatchUp {
+			p.fail(wire.RolloutStatus{Message: "its rollout was removed"})
+		}
+		p.Run = nil
+	case !p.Run.Started:
+		p.Run.Started = true
+	case p.Run.CatchUp:
+		p.followCatchUp(status)
+	default:
+		p.followCandidate(status)
+	}
+}
+
+func (p *pass) followCandidate(status wire.RolloutStatus) {
+	c := p.Candidate
+	switch status.State {
+	case wire.RolloutReturning, wire.RolloutReturned:
+		p.fail(status)
+		if c.RollBack, p.Run.Returning = true, true; status.State == wire.RolloutReturned {
+			p.Last, p.Run = p.Run.Name, nil
+			p.endRollBack()
+		} else if p.awaitsSuperseded() {
+			p.retireRun(p.Now)
+			p.endRollBack()
+		}
+		return
+	case wire.RolloutRunning, wire.RolloutPaused:
+		if !c.RollBack && c.Failure != "" {
+			c.Failure, c.Failures = "", nil
+			p.record(p.Now, "", "rollout of version %d resumed", c.Number)
+		}
+	case wire.RolloutHalted, wire.RolloutCancelled, wire.RolloutSuperseded:
+		if p.fail(status); p.Run.Returning { // an operator has cancelled the rollback
+			c.RollBack, c.Withdrawn, p.Run.Returning = false, false, false
+			c.Failure = cmp.Or(c.Failure, status.Message)
+		}
+	case wire.RolloutDone:
+		p.finish(status)
+	}
+	if p.Run != nil && c.RollBack {
+		p.request("return", p.Run.Name)
+	}
+}
+
+// awaitsSuperseded reports whether a rollback has reverted every hive, and is now waiting for one that
+// it has reverted to a broken, superseded version. A catch-up repairs that hive sooner.
+func (p *pass) awaitsSuperseded() bool {
+	return !slices.ContainsFunc(p.Hives, func(h Hive) bool { return p.candidate.isOn(&h) && !h.Edited && !h.Stopped }) &&
+		slices.ContainsFunc(p.selected, func(h *Hive) bool { return h.State == wire.Up && !h.Edited && !p.good.isOn(h) && h.Error != "" })
+}
+
+// finish makes the candidate good if its rollout has ended with a healthy hive and no failed one.
+func (p *pass) finish(status wire.RolloutStatus) {
+	c := p.Candidate
+	proven := status.Done > 0 && slices.ContainsFunc(p.Hives, func(h Hive) bool { return h.State == wire.Up && p.candidate.isOn(&h) })
+	switch {
+	case c.RollBack:
+	case status.Failed == 0 && proven:
+		p.Previous, p.Good, p.Candidate = p.Good, &c.Version, nil
+		p.Last, p.Run = p.Run.Name, nil
+		p.endConverging()
+		p.Converging = true
+		p.record(p.Now, "", "version %d is good", c.Number)
+	case c.Failure == "":
+		if status.Message = "no hive runs it"; status.Failed > 0 {
+			status.Message = fmt.Sprintf("%d of %d hives failed", status.Failed, status.Hives)
+		}
+		p.fail(status)
+		c.RollBack = p.Policy.OnFailure == wire.OnFailureRollback
+	}
+}
+
+// fail records the first failure of the candidate. It also cancels a prune, which a later rollback must
+// not set off.
+func (a *App) fail(status wire.RolloutStatus, now time.Time) {
+	if c := a.Candidate; c.Failure == "" && !c.Withdrawn {
+		c.Failure, c.Failures = cmp.Or(status.Message, "its rollout was rolled back by hand"), status.Worst[:min(len(status.Worst), maxFailures)]
+		a.Prune = false
+		a.record(now, "", "version %d failed: %s", c.Number, c.Failure)
+	}
+}
+
+func (p *pass) fail(status wire.RolloutStatus) { p.App.fail(status, p.Now) }
+
+// endRollBack lets a catch-up bring the good version to the hives that the rollback has not, such as
+// those of a superseded version.
+func (p *pass) endRollBack() {
+	p.Candidate.RolledBack, p.Reverting, p.CatchUpAt, p.CatchUpFailure = true, true, time.Time{}, ""
+	p.record(p.Now, "", "version %d rolled back", p.Candidate.Number)
+}
+
+// Rejected updates the app with the error of a request that [Decide] has returned for it. It reports
+// whether that has resolved the problem; otherwise the request is sent again.
+func (a *App) Rejected(name string, r RolloutRequest, e *wire.Error, now time.Time) (resolved bool) {
+	if a.Run == nil || a.Run.Name != r.Name {
+		return e.Code == wire.RolloutNotFound || e.Code == wire.RolloutState // the next observation shows its state
+	}
+	other, _ := e.Details["rollout"].(string)
+	field, _ := e.Details["field"].(string)
+	suffix, hasPrefix := strings.CutPrefix(other, "app-"+name)
+	switch {
+	case e.Code == wire.RequestIDReused, r.Op == "start" && e.Code == wire.RolloutState && other == r.Name: // another replica has started it
+	case e.Code == wire.RolloutState && other == r.Name: // later rollouts have taken over all its hives
+		a.retireRun(now)
+	case e.Code == wire.RolloutState && hasPrefix && runSuffix.MatchString(suffix): // started by a delayed request, or by hand
+		a.retire(other, now)
+	case !a.Run.CatchUp && e.Code == wire.InvalidRequest && strings.HasPrefix(field, "agents."):
+		a.fail(wire.RolloutStatus{Message: e.Message}, now)
+		a.Candidate.RollBack = a.Policy.OnFailure == wire.OnFailureRollback
+		a.retireRun(now)
+	default:
+		return false
+	}
+	return true
+}

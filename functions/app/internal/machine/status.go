@@ -1,0 +1,251 @@
+package machine
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"muster/internal/insync"
+	"muster/wire"
+)
+
+// maxAgents is the number of hives that a status or a plan names.
+const maxAgents = 100
+
+// hiveStates lists the states of a hive in the order in which a status shows them.
+var hiveStates = []string{
+	wire.AppHiveUnhealthy, wire.AppHiveSilent, wire.AppHiveUnsupported, wire.AppHivePending,
+	wire.AppHiveUnselected, wire.AppHiveDrifted, wire.AppHiveDestroyed, wire.AppHiveHealthy,
+}
+
+// Status describes an app that exists.
+func Status(a *App, o Observation) wire.AppStatus {
+	p := newPass(a, o)
+	s := wire.AppStatus{
+		AppLine: wire.AppLine{App: o.Name, Version: a.Good.number(), Good: a.Good.number(), Hives: len(p.selected), Owner: a.Owner},
+		Select:  a.Select, Rollout: a.Last, Counts: map[string]int{}, Changes: a.Changes, Removed: a.Removed,
+	}
+	if a.Candidate != nil {
+		s.Version, s.Failures = a.Candidate.Number, a.Candidate.Failures
+	}
+	if a.Run != nil && a.Run.Started {
+		s.Rollout = a.Run.Name
+	}
+	byState, byVersion := map[string][]wire.AppAgent{}, map[int]int{}
+	for i := range o.Hives {
+		h := &o.Hives[i]
+		state, detail := p.describeHive(h)
+		if h.runs() {
+			byVersion[h.Version]++
+		}
+		if state == "" {
+			continue
+		}
+		if s.Counts[state]++; len(byState[state]) < maxAgents {
+			byState[state] = append(byState[state], wire.AppAgent{Hive: h.Name, State: state, Version: h.Version, Detail: detail})
+		}
+	}
+	for _, state := range hiveStates {
+		s.Agents = append(s.Agents, byState[state][:min(len(byState[state]), maxAgents-len(s.Agents))]...)
+	}
+	s.Healthy, s.Versions = s.Counts[wire.AppHiveHealthy], a.describeVersions(byVersion)
+	if s.State, s.Message = p.describeApp(s.Counts, byState); s.State == wire.AppFailed && a.Candidate == nil {
+		s.Failures = a.CatchUpFailures
+	}
+	return s
+}
+
+// describeHive returns the state "" for a hive that the app does not manage.
+func (p *pass) describeHive(h *Hive) (state, detail string) {
+	wanted := p.good
+	if p.Candidate.isLive() || p.Good == nil {
+		wanted = p.candidate
+	}
+	switch {
+	case p.mustStop(h):
+		return wire.AppHivePending, "about to be set offline"
+	case p.Removed && h.isStopping() && h.Sync != insync.Silent && h.DeclaredFor < wire.ReportStale: // an error may be from before
+		return wire.AppHivePending, "stopping"
+	case p.Removed && h.isStopping():
+		return p.outOfSyncState(h), cmp.Or(h.Error, "its agent may still be running")
+	case p.Removed && !p.blocksRemoval(h):
+		return "", ""
+	case !p.Select.Matches(h.Labels):
+		return describeUnselected(h)
+	case h.Unreadable:
+		return wire.AppHiveUnhealthy, "the hive's declaration cannot be read"
+	case h.State == wire.Destroyed:
+		return wire.AppHiveDestroyed, "to start it again: muster declare create " + h.Name + " " + p.Name + " --state up"
+	case wanted.missing(h) != nil && (!wanted.isOn(h) || h.Stopped):
+		return wire.AppHiveUnsupported, describeMissing(wanted.missing(h))
+	case h.needsJoin() && p.good.missing(h) != nil: // it would start with the good version
+		return wire.AppHiveUnsupported, describeMissing(p.good.missing(h))
+	case h.needsJoin() && p.Good == nil && !p.Candidate.isLive():
+		return wire.AppHivePending, "no version is good yet"
+	case h.needsJoin():
+		return wire.AppHivePending, "not started yet"
+	case h.Sync == insync.Silent:
+		return wire.AppHiveSilent, "the hive is not reporting, so what it runs is unknown"
+	case h.Sync != insync.OK:
+		return p.outOfSyncState(h), cmp.Or(h.Error, "the hive has not applied its declaration")
+	case h.State != wire.Up:
+		return wire.AppHiveDrifted, "set " + string(h.State) + " by hand"
+	case h.Edited:
+		return wire.AppHiveDrifted, "its config was changed by hand"
+	case (p.candidate.isOn(h) || p.good.isOn(h)) && h.InSyncFor < p.pace.HealthyFor: // an agent that keeps crashing is in sync at times
+		return wire.AppHivePending, "in sync for less than " + p.pace.HealthyFor.String()
+	case p.good.isOn(h), p.candidate.isOn(h) && !p.Candidate.RollBack:
+		return wire.AppHiveHealthy, ""
+	case p.mustCatchUp(h) || p.Candidate != nil && !p.Candidate.RolledBack:
+		return wire.AppHivePending, "has another version"
+	}
+	return wire.AppHiveDrifted, "set to another version by hand; muster app restart " + p.Name + " replaces it"
+}
+
+// outOfSyncState returns the state of a hive that is not in sync.
+func (p *pass) outOfSyncState(h *Hive) string {
+	switch {
+	case h.Sync == insync.Silent:
+		return wire.AppHiveSilent
+	case h.Error == "" && h.DeclaredFor < p.pace.Deadline:
+		return wire.AppHivePending
+	}
+	return wire.AppHiveUnhealthy
+}
+
+func describeUnselected(h *Hive) (state, detail string) {
+	switch {
+	case !h.Stamped || !h.runs():
+		return "", ""
+	case h.Labels == nil:
+		return wire.AppHiveUnselected, "its labels are missing or unreadable, so it keeps running"
+	case h.Stopped:
+		return wire.AppHiveDrifted, "not selected, but started by hand"
+	}
+	return wire.AppHiveUnselected, "matched an earlier selector; muster apply --prune stops it"
+}
+
+// describeApp returns the app's state. byState holds the first hives in each state.
+func (p *pass) describeApp(counts map[string]int, byState map[string][]wire.AppAgent) (state, message string) {
+	// summarize names the first hive in each of the states.
+	summarize := func(states ...string) string {
+		var parts []string
+		for _, state := range states {
+			if n := counts[state]; n == 1 {
+				parts = append(parts, fmt.Sprintf("%s is %s: %s", byState[state][0].Hive, state, byState[state][0].Detail))
+			} else if n > 1 {
+				parts = append(parts, fmt.Sprintf("%d hives are %s, such as %s: %s", n, state, byState[state][0].Hive, byState[state][0].Detail))
+			}
+		}
+		return strings.Join(parts, "; ")
+	}
+	var rollout wire.RolloutStatus
+	if p.Run != nil {
+		rollout = p.Observation.Rollouts[p.Run.Name]
+	}
+	c, faults := p.Candidate, summarize(wire.AppHiveUnhealthy, wire.AppHiveSilent, wire.AppHiveUnsupported)
+	switch {
+	case p.Paused:
+		return wire.AppPaused, "restored from a backup; check it, and then run muster app resume " + p.Name
+	case p.Problem != "":
+		return wire.AppDegraded, p.Problem
+	case p.Removed && faults != "" && counts[wire.AppHivePending] == 0:
+		return wire.AppDegraded, "the removal is waiting: " + faults
+	case p.Removed:
+		return wire.AppRemoving, ""
+	case rollout.State == wire.RolloutPaused && (c == nil || !c.RollBack || p.Run.CatchUp || p.Run.Returning):
+		return wire.AppPaused, "its rollout is paused; to continue: muster rollout resume " + p.Run.Name
+	case c != nil && !c.RollBack && rollout.State == wire.RolloutRunning: // the record may not show yet that it was resumed
+		return wire.AppUpdating, fmt.Sprintf("rolling out version %d; waiting for %s", c.Number, cmp.Or(rollout.WaitingFor, "its first hives"))
+	case c != nil && c.RollBack && (!c.RolledBack || c.Withdrawn || p.isCatchingUp()):
+		return wire.AppRollingBack, p.describeFailure()
+	case c != nil && !c.isLive():
+		return wire.AppFailed, p.describeFailure()
+	case c == nil && p.describeFailedCatchUp() != "":
+		return wire.AppFailed, p.describeFailedCatchUp()
+	case len(p.selected) == 0:
+		return wire.AppWaiting, "no hive has the labels " + p.Select.String()
+	case c != nil && p.Run == nil && p.targets(false) == nil && counts[wire.AppHivePending] == 0:
+		return wire.AppWaiting, "no selected hive can run the agent: " + summarize(hiveStates[:len(hiveStates)-1]...)
+	case c != nil || p.isCatchingUp():
+		return wire.AppUpdating, fmt.Sprintf("rolling out version %d", p.Wanted())
+	case faults != "" && p.Prune:
+		return wire.AppDegraded, "the prune is waiting: " + faults
+	case faults != "":
+		return wire.AppDegraded, faults
+	case counts[wire.AppHivePending] > 0:
+		return wire.AppUpdating, summarize(wire.AppHivePending)
+	case p.Prune && counts[wire.AppHiveHealthy] > 0:
+		return wire.AppUpdating, "the prune is waiting for " + cmp.Or(p.pruneBlocker(), "the selected hives") + " to stay healthy"
+	case counts[wire.AppHiveHealthy] == 0:
+		return wire.AppDegraded, "no hive runs the good version: " + summarize(wire.AppHiveDrifted, wire.AppHiveDestroyed)
+	}
+	return wire.AppHealthy, summarize(wire.AppHiveUnselected, wire.AppHiveDrifted, wire.AppHiveDestroyed)
+}
+
+func (p *pass) describeFailure() string {
+	c := p.Candidate
+	text := fmt.Sprintf("version %d failed: %s", c.Number, c.Failure)
+	switch {
+	case c.Withdrawn:
+		return fmt.Sprintf("version %d was withdrawn", c.Number)
+	case c.RolledBack && p.Good != nil:
+		return text + fmt.Sprintf("; rolled back to version %d", p.Good.Number)
+	case c.RolledBack:
+		return text + "; rolled back, and no version was good before"
+	case !c.RollBack:
+		return text + "; apply a fix, or run muster app rollback " + p.Name
+	}
+	return text
+}
+
+// describeVersions lists the kept versions. hives counts the hives that run each.
+func (a *App) describeVersions(hives map[int]int) (all []wire.AppVersion) {
+	add := func(v *Version, state string) {
+		if v != nil {
+			all = append(all, wire.AppVersion{
+				Version: v.Number, State: state, Hives: hives[v.Number], Created: v.Created, By: v.By, Config: unstamped(v.Config), ConfigHash: v.Config.Hash(),
+			})
+		}
+	}
+	switch c := a.Candidate; {
+	case c == nil:
+	case c.Withdrawn:
+		add(&c.Version, "withdrawn")
+	case c.isLive():
+		add(&c.Version, "new")
+	default:
+		add(&c.Version, "failed")
+	}
+	add(a.Good, "good")
+	add(a.Previous, "previous")
+	return all
+}
+
+// Plan describes the change from the app before, which may not exist, to after.
+func Plan(before, after *App, o Observation) wire.AppPlan {
+	p := newPass(after, o)
+	plan := wire.AppPlan{
+		AppChanged: wire.AppChanged{App: o.Name, Version: after.Wanted(), Changed: !slices.Equal(before.Encode(), after.Encode())},
+		To:         after.Definition(), NewVersion: after.Versions > before.Versions, Hives: len(p.selected),
+	}
+	if before.Exists() {
+		plan.From = new(before.Definition())
+	}
+	for _, h := range p.selected {
+		if h.needsJoin() {
+			plan.Starts++
+		} else if h.isOpen() && h.Edited && plan.NewVersion {
+			plan.Replaces++
+		}
+	}
+	for i := range o.Hives {
+		if h := &o.Hives[i]; p.isUnselected(h) && h.Labels != nil {
+			if plan.Unselected++; plan.Unselected <= maxAgents {
+				plan.UnselectedHives = append(plan.UnselectedHives, h.Name)
+			}
+		}
+	}
+	return plan
+}

@@ -1,0 +1,117 @@
+package app
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"math"
+	"slices"
+
+	"muster/functions/app/internal/machine"
+	"muster/internal/parallel"
+	"muster/runtime"
+	"muster/runtime/spec"
+	"muster/wire"
+)
+
+// This file serves the ops and the metric that describe apps. All of them fail, instead of describing
+// old data, if a bucket cannot be read.
+
+// maxPage keeps a page within one NATS message.
+const maxPage = 200
+
+func (f *function) status(ctx context.Context, r *runtime.Request[struct{}]) (any, error) {
+	name := r.IDs[0]
+	stored, err := f.records.View(ctx, name)
+	if err != nil {
+		return nil, err
+	} else if !stored.Doc.Exists() {
+		return nil, machine.NotFound(name)
+	}
+	fleet := f.fleet()
+	if err := fleet.sync(ctx); err != nil {
+		return nil, err
+	}
+	return f.describe(ctx, fleet, name, stored.Doc), nil
+}
+
+func (f *function) describe(ctx context.Context, fleet *fleet, name string, a *machine.App) wire.AppStatus {
+	var rollouts map[string]wire.RolloutStatus
+	if a.Run != nil {
+		rollouts, _ = f.readRollouts(ctx, []string{a.Run.Name}) // the reconcile loop records a failure as the app's problem
+	}
+	return machine.Status(a, fleet.observe(name, a.Select, rollouts, f.now()))
+}
+
+func (f *function) list(ctx context.Context, r *runtime.Request[wire.Page]) (any, error) {
+	limit, err := runtime.CheckPage(r.Body, 1)
+	if err != nil {
+		return nil, err
+	}
+	return f.page(ctx, r.Body.After, min(limit, maxPage))
+}
+
+func (f *function) page(ctx context.Context, after string, limit int) (page wire.Apps, err error) {
+	if err := f.catalog.Sync(ctx); err != nil {
+		return page, err
+	}
+	apps := slices.DeleteFunc(f.catalog.entries(), func(e entry) bool { return e.name <= after })
+	if len(apps) == 0 {
+		return page, nil
+	} else if len(apps) > limit {
+		apps, page.Next = apps[:limit], apps[limit-1].name
+	}
+	fleet := f.fleet()
+	if err := fleet.sync(ctx); err != nil {
+		return page, err
+	}
+	page.Apps = make([]wire.AppLine, len(apps))
+	return page, parallel.ForEach(len(apps), maxConcurrentApps, func(i int) error {
+		page.Apps[i] = wire.AppLine{App: apps[i].name, State: wire.AppUnreadable, Message: "inspect it with: nats kv get " + wire.BucketApps + " " + apps[i].name}
+		if apps[i].app != nil {
+			page.Apps[i] = f.describe(ctx, fleet, apps[i].name, apps[i].app).AppLine
+		}
+		return nil
+	})
+}
+
+// grades gives the severity of each state of an app.
+var grades = map[string]spec.Grade{
+	wire.AppHealthy: spec.Well, wire.AppUpdating: spec.UnderWay, wire.AppRemoving: spec.UnderWay,
+	wire.AppDegraded: spec.Wrong, wire.AppWaiting: spec.Wrong, wire.AppRollingBack: spec.Wrong, wire.AppFailed: spec.Wrong,
+	wire.AppPaused: spec.Wrong, wire.AppUnreadable: spec.Wrong,
+}
+
+// summarize builds the section "apps" of `muster status`.
+func summarize(ctx context.Context, call spec.AskOp) (sum spec.Summary, err error) {
+	for query := (wire.Page{}); ; {
+		var page wire.Apps
+		if err := call(ctx, "list", query, &page); err != nil {
+			return sum, err
+		}
+		for _, a := range page.Apps {
+			finding := spec.Finding{Name: a.App, State: a.State, Grade: cmp.Or(grades[a.State], spec.Wrong), Detail: a.Message, More: "muster app status " + a.App}
+			if a.State == wire.AppHealthy && a.Message != "" { // some hives have drifted or are no longer selected
+				finding.State, finding.Grade = "healthy with exceptions", spec.UnderWay
+			}
+			sum.Add(finding)
+		}
+		if query.After = page.Next; query.After == "" {
+			return sum, nil
+		}
+	}
+}
+
+func (f *function) stateGauge() spec.Gauge {
+	return spec.Gauge{
+		Name: "muster_apps", Help: "Number of apps, by state.", Label: "state", Values: slices.Sorted(maps.Keys(grades)),
+		Count: func(ctx context.Context) (map[string]int, error) {
+			page, err := f.page(ctx, "", math.MaxInt)
+			counts := map[string]int{}
+			for _, a := range page.Apps {
+				counts[a.State]++
+			}
+			return counts, err
+		},
+	}
+}
